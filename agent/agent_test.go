@@ -206,7 +206,7 @@ func unresponsivePort(t *testing.T, ip [4]byte) (port int) {
 func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	t.Parallel()
 	limits := probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}
-	etcd := storetest.StartEndpoints(t)
+	etcd := storetest.StartEtcd(t)
 	rec := newStoreView(t, openStore(t, etcd))
 	c := &fakeCluster{}
 	for i := range 2 {

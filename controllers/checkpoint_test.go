@@ -33,7 +33,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 		"the directive": term.PutDirective(t.Context(), back.name(), record.Directive{
 			Failover: env.namespace + "/earlier", Incarnation: back.record.Incarnation, Drain: true, Rate: 10,
 		}),
-		"the penalty": term.PutPenalty(t.Context(), back.name(), record.FlapPenalty{
+		"the penalty": term.PutFlapPenalty(t.Context(), back.name(), record.FlapPenalty{
 			Incarnation: back.record.Incarnation, Value: 5500, FailedAt: failed,
 		}),
 	} {
@@ -71,7 +71,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	// The next failure adds to the old penalty. The new penalty is stored in etcd, too.
 	env.reportFromZones(back, wire.ProbeHung, "a", "b", "c")
 	env.eventually("the server is kept out of service because of its penalty", func() bool {
-		p := firstWatchSnapshot(t, env.store.WatchPenalties)[back.name()]
+		p := firstWatchSnapshot(t, env.store.WatchFlapPenalties)[back.name()]
 		return p.Value > 6000 && p.Value < 6500 && p.SuppressedUntil.After(p.FailedAt) && !judged().SuppressedUntil.IsZero()
 	})
 }

@@ -55,7 +55,7 @@ type fakeServer struct {
 	env          *testEnv
 	pod          *corev1.Pod
 	record       record.Server
-	registration *store.Registration
+	registration *store.ServerRegistration
 }
 
 // agentZones are the zones of the agents. Each has one node with an agent, and no server.
@@ -90,7 +90,7 @@ func newTestEnvWithZones(t *testing.T, servers int, zones ...string) *testEnv {
 	t.Cleanup(env.deleteTestObjects)
 	env.store = env.openStore()
 	go env.trackDirectives(env.store.WatchDirectives(t.Context()))
-	elsewhere, err := env.store.Register(t.Context(), env.namespace+"/elsewhere", record.Server{Incarnation: "elsewhere.1"})
+	elsewhere, err := env.store.RegisterServer(t.Context(), env.namespace+"/elsewhere", record.Server{Incarnation: "elsewhere.1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -239,7 +239,7 @@ func (s *fakeServer) name() string { return s.env.namespace + "/" + s.pod.Name }
 
 func (s *fakeServer) register() {
 	s.env.t.Helper()
-	r, err := s.env.store.Register(s.env.t.Context(), s.name(), s.record)
+	r, err := s.env.store.RegisterServer(s.env.t.Context(), s.name(), s.record)
 	if err != nil {
 		s.env.t.Fatal(err)
 	}

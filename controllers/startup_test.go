@@ -18,7 +18,7 @@ func TestTheControllerWaitsForTheAPIServer(t *testing.T) {
 		t.Skip("takes a second")
 	}
 	s, err := store.Open(t.Context(), store.Config{
-		Endpoints: storetest.StartEndpoints(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		Endpoints: storetest.StartEtcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -42,9 +42,9 @@ func watchStore(ctx context.Context, s *store.Store, namespace string, l *contro
 	forwardUpdates(ctx, &wg, l, s.WatchPresence(ctx, namespace, evidence.NodesPresence))
 	forwardUpdates(ctx, &wg, l, s.WatchDirectives(ctx))
 	forwardUpdates(ctx, &wg, l, s.WatchPause(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchAssignments(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchFallbackAssignments(ctx))
 	forwardUpdates(ctx, &wg, l, s.WatchPendingFailbacks(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchPenalties(ctx))
+	forwardUpdates(ctx, &wg, l, s.WatchFlapPenalties(ctx))
 	wg.Wait()
 }
 

@@ -16,7 +16,7 @@ import (
 // A browser can't connect to the address for MQTT over TCP.
 func TestWebSocketClientsMoveToWebSocketAddresses(t *testing.T) {
 	t.Parallel()
-	etcd := storetest.StartEndpoints(t)
+	etcd := storetest.StartEtcd(t)
 	at := func(address string) func(*server.Config) {
 		return func(c *server.Config) { c.AdvertiseWebSocket = address }
 	}
@@ -46,7 +46,7 @@ func TestServerWorksWithIPv6Only(t *testing.T) {
 		l.Close()
 	}
 	p := newPKI(t)
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) {
 		c.Listen, c.ListenBeats, c.ListenWebSocket, c.ListenTLS, c.ListenUDP = "[::1]:0", "[::1]:0", "[::1]:0", "[::1]:0", "[::1]:0"
 		c.TLS, c.ConnectionsPerAddress = p.server.ServerConfig(false), 1
 	})

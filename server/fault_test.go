@@ -14,7 +14,7 @@ import (
 func TestAnswerDelayFaultKeepsOrderOfAnswers(t *testing.T) {
 	t.Parallel()
 	faults := transport.NewFaults()
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Faults = faults })
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) { c.Faults = faults })
 	const delay = 400 * time.Millisecond
 	faults.SetAnswerDelay(delay)
 

@@ -61,7 +61,7 @@ func (c *mqtt5Client) sign(t *testing.T, at time.Time, topic, payload string) pa
 
 func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := mustConnect(t, a.addr(), withClientID("c"), withUserName("im/signed"), withKeepAlive(10))
 	now := time.Now()
 	signed := c.sign(t, now, wire.TopicHeartbeat, `{"attributes":{"a":"b"}}`)
@@ -111,7 +111,7 @@ func (c *mqtt5Client) publishQoS0(t *testing.T, signed paho.UserProperty) {
 
 func TestLateSignedHeartbeatKeepsConnection(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := mustConnect(t, a.addr(), withClientID("c"), withUserName("im/signed"), withKeepAlive(10))
 	now := time.Now()
 	c.publishQoS0(t, c.sign(t, now.Add(-2*time.Minute), wire.TopicHeartbeat, ""))
@@ -151,7 +151,7 @@ func TestResumedServerKeepsClientsWithSignedHeartbeats(t *testing.T) {
 
 func TestPingsDontRenewLeaseIfSignaturesAreRequired(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := dialRaw(t, a.addr())
 	c.send(connect5Packet("pings", "im/signed", "alice", 1))
 	c.readPacket()
@@ -180,7 +180,7 @@ func TestPingsDontRenewLeaseIfSignaturesAreRequired(t *testing.T) {
 
 func TestMQTT311IsRefusedIfSignaturesAreRequired(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := dialRaw(t, a.addr())
 	c.send(connect311Packet(4, "old", "im/signed", "alice"))
 	if got := c.readUntilClosed(); string(got) != "\x20\x02\x00\x05" {
@@ -193,7 +193,7 @@ func TestMQTT311IsRefusedIfSignaturesAreRequired(t *testing.T) {
 
 func TestIntervalBoundsDependOnNetworkAndRegion(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	home := mustConnect(t, a.addr(), withClientID("home"), withUserName("im/roaming"), withKeepAlive(60))
 	if k := home.connack.Properties.ServerKeepAlive; k != nil {
 		t.Errorf("without a network: got a keepalive of %d s, want none", *k)
@@ -227,7 +227,7 @@ func TestIntervalBoundsDependOnNetworkAndRegion(t *testing.T) {
 
 func TestClientOutcomesSetAdvisedInterval(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	for i := range 24 { // the intervalAdvisor may count different clients as one, if their hashes collide
 		c := mustConnect(t, a.addr(), withClientID(fmt.Sprintf("c%d", i)), withUserName("im/roaming"), withUserProperty(wire.PropNetwork, "cell"))
 		if code := c.publish(t, wire.TopicHeartbeat, `{"outcomes":[{"interval":60000,"answered":120},{"interval":300000,"answered":110,"lost":10}]}`); code != 0 {
@@ -247,7 +247,7 @@ func TestClientOutcomesSetAdvisedInterval(t *testing.T) {
 
 func TestLastAttributesAreRecorded(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := mustConnect(t, a.addr(), withClientID("c"), withKeepAlive(60))
 	pingUntilOnline(t, a, "phone", "c", c.conn)
 	for i := range 5 {
@@ -264,7 +264,7 @@ func TestLastAttributesAreRecorded(t *testing.T) {
 
 func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := mustConnect(t, a.addr(), withClientID("c"), withKeepAlive(60))
 	awaitOnline(t, a, "phone", "c") // the client must be recorded as online before it can be recorded as offline
 	for _, says := range []string{"one", "two"} {
@@ -281,7 +281,7 @@ func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 
 func TestSDKSignsHeartbeatsIfRequired(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	registry := prometheus.NewRegistry()
 	events := make(chan client.Event, 100)
 	c, err := client.Dial(t.Context(), client.Config{

@@ -176,7 +176,7 @@ func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 
 func TestHTTPClientGoesOfflineAfterLease(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener)
+	a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener)
 	r := httpClientFor(t, a, "alice")
 	if got := r.request(http.MethodPut, "/v1/beats/im/quick/once", `{"interval":1000}`); got.status != 200 || got.Lease != 2000 {
 		t.Fatalf("got the answer %+v", got)
@@ -216,7 +216,7 @@ func TestHTTPClientMovesToAnotherServer(t *testing.T) {
 
 func TestInvalidHTTPHeartbeatsAreRefused(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, func(c *server.Config) { c.SessionsPerPresence = 1 })
+	a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener, func(c *server.Config) { c.SessionsPerPresence = 1 })
 	if got := httpClientFor(t, a, "alice").request(http.MethodPut, "/v1/beats/im/late/first", ""); got.status != 200 {
 		t.Fatalf("got the answer %+v", got)
 	}
@@ -292,7 +292,7 @@ func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
 func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) {
 		c.Authenticator, c.ListenBeatsTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", p.server.ServerConfig(false)
 	})
 	r := newHTTPClient(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.ClientConfig("rollcall"))
@@ -331,7 +331,7 @@ func TestClientCertificateAllowsHTTPSHeartbeats(t *testing.T) {
 func TestHTTPListenerReadsProxyHeader(t *testing.T) {
 	t.Parallel()
 	addresses := &addressRecorder{}
-	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, func(c *server.Config) {
+	a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener, func(c *server.Config) {
 		c.Authenticator, c.Listeners = addresses, map[transport.Listener]transport.Options{transport.HTTP: {Proxied: loopbackNetworks}}
 	})
 	ask := func(beginning []byte) string {
@@ -359,7 +359,7 @@ func TestHTTPListenerReadsProxyHeader(t *testing.T) {
 // heartbeats.
 func TestOrdinaryHTTPClientsCanSendHeartbeats(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener)
+	a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener)
 	for _, c := range []struct {
 		name, method, authorization, body string
 		status                            int

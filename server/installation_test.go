@@ -14,7 +14,7 @@ func init() {
 
 func TestRefusalNamesInstallationOfPresence(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	for presence, want := range map[string]string{
 		"im/theirs":  "Presence im/theirs belongs to the installation of Rollcall in namespace rollcall-b: connect to its servers",
 		"im/default": "Presence im/default belongs to the cluster's default installation of Rollcall: connect to its servers",

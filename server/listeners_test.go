@@ -26,7 +26,7 @@ func TestAllListenersBehaveTheSame(t *testing.T) {
 		{"TLS, event loops", 2, true}, {"TLS, the standard library", -1, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a := &tcpOrTLSServer{testServer: startServer(t, storetest.StartEndpoints(t), "a", func(cfg *server.Config) {
+			a := &tcpOrTLSServer{testServer: startServer(t, storetest.StartEtcd(t), "a", func(cfg *server.Config) {
 				cfg.Loops = c.loops
 				if c.tls {
 					cfg.ListenTLS, cfg.TLS = "127.0.0.1:0", files.server.ServerConfig(false)

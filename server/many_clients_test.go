@@ -39,7 +39,7 @@ func TestIdleClientsNeedNoGoroutine(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a while")
 	}
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Capacity, c.ConnectRate = 10000, 1e6 })
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) { c.Capacity, c.ConnectRate = 10000, 1e6 })
 	before := runtime.NumGoroutine()
 	idle := make([]net.Conn, 2000)
 	for i := range idle {
@@ -118,7 +118,7 @@ func (s blockingAuthenticator) Authenticate(ctx context.Context, c auth.Credenti
 func TestSlowAuthenticatorDoesntBlockOtherClients(t *testing.T) {
 	t.Parallel()
 	authenticator := blockingAuthenticator{release: make(chan struct{})}
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) {
 		c.Authenticator = authenticator
 		if c.Loops == 0 {
 			c.Loops = 1 // so that one loop has both connections

@@ -44,7 +44,7 @@ func runClientProgram(t *testing.T, addr, program string, args ...string) (lines
 // Mosquitto's own clients can subscribe in both versions with QoS 0 and 1.
 func TestMosquittoSubGetsPresenceChanges(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
+	a := startServer(t, storetest.StartEtcd(t), "a", withWatchAuthenticator)
 	for _, version := range []string{"311", "5"} {
 		for _, qos := range []string{"0", "1", "2"} {
 			t.Run(version+" with QoS "+qos, func(t *testing.T) {

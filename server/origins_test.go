@@ -60,7 +60,7 @@ func TestAllowedOriginCanSendHeartbeats(t *testing.T) {
 	t.Parallel()
 	for name, allowed := range map[string]string{"by its name": pageOrigin, "like all": "*"} {
 		t.Run(name, func(t *testing.T) {
-			a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, withAllowedOrigins("https://other.example.com", allowed), func(c *server.Config) { c.SessionsPerPresence = 1 })
+			a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener, withAllowedOrigins("https://other.example.com", allowed), func(c *server.Config) { c.SessionsPerPresence = 1 })
 			httpClientFor(t, a, "alice").request(http.MethodPut, "/v1/beats/im/late/first", "")
 			got := fetchFromPage(t, pageOrigin, a)
 			for i, status := range []int{200, 200, 204, 401, 503} {
@@ -80,7 +80,7 @@ func TestAllowedOriginCanSendHeartbeats(t *testing.T) {
 
 func TestRefusedOriginGetsSettingToChange(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, withWebSocketListener, withAllowedOrigins("https://other.example.com"))
+	a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener, withWebSocketListener, withAllowedOrigins("https://other.example.com"))
 	for _, f := range fetchFromPage(t, pageOrigin, a) {
 		if f.Failed == "" {
 			t.Errorf("%s: the browser let the page read %+v", f.Request, f)
@@ -103,7 +103,7 @@ func TestRefusedOriginGetsSettingToChange(t *testing.T) {
 // own host.
 func TestAllowedOriginsApplyToHTTPAndWebSocket(t *testing.T) {
 	t.Parallel()
-	etcd := storetest.StartEndpoints(t)
+	etcd := storetest.StartEtcd(t)
 	for _, c := range []struct {
 		name            string
 		set             func(*server.Config)
@@ -145,7 +145,7 @@ func TestWildcardOriginCantUseClientCertificate(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
 	for allowed, want := range map[string]int{"*": http.StatusForbidden, pageOrigin: http.StatusOK} {
-		a := startServer(t, storetest.StartEndpoints(t), "a", withAllowedOrigins(allowed), func(c *server.Config) {
+		a := startServer(t, storetest.StartEtcd(t), "a", withAllowedOrigins(allowed), func(c *server.Config) {
 			c.Authenticator, c.ListenBeatsTLS, c.TLS = &revokingAuthenticator{}, "127.0.0.1:0", p.server.ServerConfig(false)
 		})
 		r := newHTTPClient(t, "https://"+a.AddrOf(transport.HTTPS).String(), "", p.client.ClientConfig("rollcall"))

@@ -15,7 +15,7 @@ import (
 
 func TestInvalidPacketsInSessionAreRefused(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	publish := func(flags byte, topic, rest string) []byte {
 		body := append([]byte{0, byte(len(topic))}, topic+rest...)
 		return append([]byte{0x30 | flags, byte(len(body))}, body...)
@@ -103,7 +103,7 @@ func publishPacket(version byte, flags byte, topic, properties string, payload i
 // client stays connected.
 func TestUnsupportedMessagesKeepConnection(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
+	a := startServer(t, storetest.StartEtcd(t), "a", withWatchAuthenticator)
 	const plug, beat = "home/plug-1/status", wire.TopicHeartbeat
 	mine := wire.PresenceTopic("im", "phone", "c")
 	subscribe := func(version byte, filter, properties string, options byte) []byte {
@@ -196,7 +196,7 @@ func TestUnsupportedMessagesKeepConnection(t *testing.T) {
 
 func TestLongMessageMayArriveInPieces(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	r := dialRaw(t, a.addr())
 	r.send(connect311Packet(4, "c", "im/phone", "alice"))
 	expectBytes(t, r.conn, connack311Packet, "CONNACK")
@@ -214,7 +214,7 @@ func TestLongMessageMayArriveInPieces(t *testing.T) {
 
 func TestMessagesContainSubscriptionIdentifier(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
+	a := startServer(t, storetest.StartEtcd(t), "a", withWatchAuthenticator)
 	got := make(chan int, 16)
 	r := dialRaw(t, a.addr())
 	r.send(connect5Packet("c", "im/phone", "eve", 20))
@@ -236,7 +236,7 @@ func TestMessagesContainSubscriptionIdentifier(t *testing.T) {
 
 func TestNumericAndBooleanAttributesBecomeText(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := mustConnect(t, a.addr(), withClientID("c"))
 	if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte("\ufeff" + `{"attributes":{"battery":80,"mains":true,"room":null}}`)}); err != nil {
 		t.Fatal(err)

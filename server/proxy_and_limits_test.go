@@ -72,7 +72,7 @@ func startBehindProxy(t *testing.T, authenticator auth.Authenticator, loops int)
 	} {
 		options[l] = transport.Options{Proxied: loopbackNetworks}
 	}
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) {
 		const any = "127.0.0.1:0"
 		c.Authenticator, c.TLS, c.Listeners, c.Loops = authenticator, files.server.ServerConfig(false), options, loops
 		c.ListenTLS, c.ListenBalanced, c.ListenWebSocket, c.ListenWebSocketTLS = any, any, any, any
@@ -181,7 +181,7 @@ func TestProxyHeaderOfUntrustedAddressIsRefused(t *testing.T) {
 	t.Parallel()
 	for name, loops := range map[string]int{"event loops": 0, "the standard library": -1} {
 		t.Run(name, func(t *testing.T) {
-			a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, func(c *server.Config) {
+			a := startServer(t, storetest.StartEtcd(t), "a", withWebSocketListener, func(c *server.Config) {
 				elsewhere := transport.Options{Proxied: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
 				c.Loops, c.Listeners = loops, map[transport.Listener]transport.Options{transport.Plain: elsewhere, transport.WebSocket: elsewhere}
 			})
@@ -212,7 +212,7 @@ func TestConnectionsPerAddressAreLimited(t *testing.T) {
 	t.Parallel()
 	for name, loops := range map[string]int{"event loops": 0, "the standard library": -1} {
 		t.Run(name, func(t *testing.T) {
-			a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
+			a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) {
 				c.Authenticator, c.Loops, c.ConnectionsPerAddress = &addressRecorder{}, loops, 2
 				c.Listeners = map[transport.Listener]transport.Options{transport.Plain: {Proxied: loopbackNetworks}}
 			})
@@ -257,7 +257,7 @@ func TestConnectionsFarBeyondLimitAreClosedAtOnce(t *testing.T) {
 			"connections": func(c *server.Config) { c.MaxConnections = 6 },
 		} {
 			t.Run(name+"/"+limit, func(t *testing.T) {
-				a := startServer(t, storetest.StartEndpoints(t), "a", change, func(c *server.Config) { c.Loops = loops })
+				a := startServer(t, storetest.StartEtcd(t), "a", change, func(c *server.Config) { c.Loops = loops })
 				for range 6 {
 					dialRaw(t, a.addr())
 				}
@@ -278,7 +278,7 @@ func TestConnectionsFarBeyondLimitAreClosedAtOnce(t *testing.T) {
 
 func TestInvalidListenerConfigIsRefused(t *testing.T) {
 	t.Parallel()
-	st := openStore(t, storetest.StartEndpoints(t))
+	st := openStore(t, storetest.StartEtcd(t))
 	for name, change := range map[string]func(*server.Config){
 		"options for a listener that is off": func(c *server.Config) {
 			c.Listeners = map[transport.Listener]transport.Options{transport.TLS: {Connections: 1}}
@@ -306,7 +306,7 @@ func TestLoadBalancerMayPreserveClientAddresses(t *testing.T) {
 	for name, loops := range map[string]int{"event loops": 0, "the standard library": -1} {
 		t.Run(name, func(t *testing.T) {
 			addresses := &addressRecorder{}
-			a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
+			a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) {
 				c.Authenticator, c.Loops, c.ConnectionsPerAddress = addresses, loops, 10
 				c.Listeners = map[transport.Listener]transport.Options{transport.Plain: {
 					Proxied: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, PreservesAddress: true,

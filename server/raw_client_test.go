@@ -107,7 +107,7 @@ func connect311Packet(level byte, client, user, password string) []byte {
 // stay online if they ping as they said.
 func TestMQTT311KeepAliveMayExceedMaxInterval(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	for _, c := range []struct {
 		name     string
 		seconds  byte

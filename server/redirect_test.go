@@ -17,7 +17,7 @@ import (
 func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 	t.Parallel()
 	etcd, err := store.Open(t.Context(), store.Config{
-		Endpoints: storetest.StartEndpoints(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		Endpoints: storetest.StartEtcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
 		t.Fatal(err)

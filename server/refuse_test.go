@@ -21,7 +21,7 @@ func TestRefusedConnectGetsStandardReasonCode(t *testing.T) {
 	for name, by := range map[string]auth.Authenticator{"authenticated on the event loop": instantAuthenticator{}, "authenticated aside": passwordAuthenticator{}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			checkRefusals(t, startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Authenticator = by }))
+			checkRefusals(t, startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) { c.Authenticator = by }))
 		})
 	}
 }
@@ -105,7 +105,7 @@ func withProperties(connect []byte, properties string) []byte {
 
 func TestTooLargeMQTT5ConnectGetsReasonCode(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	r := dialRaw(t, a.addr())
 	b := connect5Packet("c", "im/phone", strings.Repeat("x", 17_000), 20)
 	r.send(b[:100]) // the header says that the packet is too long, and the version follows it
@@ -115,7 +115,7 @@ func TestTooLargeMQTT5ConnectGetsReasonCode(t *testing.T) {
 
 func TestHeartbeatAnswerContainsServerLoad(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	c := mustConnect(t, a.addr(), withClientID("c"))
@@ -149,7 +149,7 @@ func TestHeartbeatAnswerContainsServerLoad(t *testing.T) {
 
 func TestClientsBeyondConnectRateGetRetryTime(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 0.1, 2 })
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 0.1, 2 })
 	mustConnect(t, a.addr(), withClientID("c1"))
 	mustConnect(t, a.addr(), withClientID("c2"))
 	last := 0
@@ -171,7 +171,7 @@ func TestClientsBeyondConnectRateGetRetryTime(t *testing.T) {
 
 func TestRefusedCredentialsDontUseConnectRate(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 0.1, 2 })
+	a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener, func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 0.1, 2 })
 	for range 10 {
 		if c := connectMQTT5(t, a.addr(), withClientID("stranger"), withToken("junk")); c.connectErr == nil || c.connack.ReasonCode != 0x86 {
 			t.Fatalf("with a wrong password: got %v, want bad user name or password", c.connack)
@@ -188,7 +188,7 @@ func TestRefusedCredentialsDontUseConnectRate(t *testing.T) {
 
 func TestFullServerRefusesNewClients(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Capacity = 1 })
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) { c.Capacity = 1 })
 	mustConnect(t, a.addr(), withClientID("c1"))
 	if c := connectMQTT5(t, a.addr(), withClientID("c2")); c.connectErr == nil || c.connack.ReasonCode != 0x97 {
 		t.Errorf("got %v, want quota exceeded", c.connack)
@@ -197,7 +197,7 @@ func TestFullServerRefusesNewClients(t *testing.T) {
 
 func TestConnectionWithoutConnectPacketTimesOut(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	silent, slow := dialRaw(t, a.addr()), dialRaw(t, a.addr())
 	from := time.Now()
 	slow.send(connect5Packet("c", "im/phone", "alice", 20)[:20])

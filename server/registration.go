@@ -26,7 +26,7 @@ var ErrReplaced = errors.New("another process has registered under this name")
 func (s *Server) maintainRegistration(ctx context.Context, registered chan<- struct{}) error {
 	for first := true; ; first = false {
 		written, restoreCount := s.currentRecord(), s.cfg.Store.Rewinds()
-		r, err := s.cfg.Store.Register(ctx, s.name, written)
+		r, err := s.cfg.Store.RegisterServer(ctx, s.name, written)
 		if err != nil {
 			return err
 		}
@@ -58,7 +58,7 @@ func (s *Server) registeredIncarnation(ctx context.Context) string {
 
 // updateRecordUntilLost writes the server's record whenever it changes. It returns true when the registration
 // is lost, and false when the context ends.
-func (s *Server) updateRecordUntilLost(ctx context.Context, r *store.Registration, written record.Server) (lost bool) {
+func (s *Server) updateRecordUntilLost(ctx context.Context, r *store.ServerRegistration, written record.Server) (lost bool) {
 	tick := time.NewTicker(recordUpdateInterval)
 	defer tick.Stop()
 	for {
@@ -75,7 +75,7 @@ func (s *Server) updateRecordUntilLost(ctx context.Context, r *store.Registratio
 	}
 }
 
-func (s *Server) unregister(r *store.Registration) {
+func (s *Server) unregister(r *store.ServerRegistration) {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownWriteTimeout)
 	defer cancel()
 	if err := r.Close(ctx); err != nil {

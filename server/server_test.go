@@ -16,7 +16,7 @@ import (
 
 func TestClientConnectsSendsHeartbeatAndLeaves(t *testing.T) {
 	t.Parallel()
-	endpoints := storetest.StartEndpoints(t)
+	endpoints := storetest.StartEtcd(t)
 	a := startServer(t, endpoints, "a", func(c *server.Config) { c.Zone, c.Node = "z1", "n1" })
 	c := mustConnect(t, a.addr(), withClientID("c1"), withKeepAlive(20))
 	first := awaitOnline(t, a, "phone", "c1")
@@ -58,7 +58,7 @@ func sendPing(t testing.TB, conn net.Conn) {
 
 func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 	t.Parallel()
-	endpoints := storetest.StartEndpoints(t)
+	endpoints := storetest.StartEtcd(t)
 	a := startServer(t, endpoints, "a")
 	lost := make(chan error, 1)
 	options := mqtt3.NewClientOptions().AddBroker("tcp://" + a.addr()).SetClientID("old").SetUsername("im/phone").SetPassword("alice").
@@ -94,7 +94,7 @@ func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 
 func TestServerKeepAliveIsWithinPresenceBounds(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	for _, c := range []struct {
 		name      string
 		requested uint16
@@ -114,7 +114,7 @@ func TestServerKeepAliveIsWithinPresenceBounds(t *testing.T) {
 
 func TestSilentClientGoesOfflineAfterLease(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := dialRaw(t, a.addr())
 	from := time.Now()
 	c.send(connect5Packet("silent", "im/late", "alice", 1))
@@ -140,7 +140,7 @@ func TestSilentClientGoesOfflineAfterLease(t *testing.T) {
 
 func TestAnyPacketRenewsLease(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := mustConnect(t, a.addr(), withUserName("im/quick"), withKeepAlive(3)) // a lease of 5 s
 	beat := time.NewTicker(500 * time.Millisecond)
 	defer beat.Stop()

@@ -45,7 +45,7 @@ func getSessionPage(t *testing.T, s *server.Server, token, query string) (sessio
 
 func TestSessionListNeedsWatchPermission(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withHTTPListener, withWatchAuthenticator)
+	a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener, withWatchAuthenticator)
 	want := map[string]bool{}
 	for i := range 25 {
 		name := fmt.Sprintf("c-%d", i)

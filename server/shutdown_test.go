@@ -64,7 +64,7 @@ func (c *mqtt5Client) serverHints() string { return c.connack.Properties.User.Ge
 func TestReplacedServerDisconnectsItsClients(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	endpoints := storetest.StartEndpoints(t)
+	endpoints := storetest.StartEtcd(t)
 	twin := func(incarnation string) (*server.Server, <-chan error) {
 		s, err := server.New(server.Config{
 			Name: "twin", Namespace: "rollcall-system", Incarnation: incarnation, Listen: "127.0.0.1:0", ListenTLS: "127.0.0.1:0",

@@ -20,7 +20,7 @@ import (
 
 func TestAnyMQTTClientIDIsAccepted(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
+	a := startServer(t, storetest.StartEtcd(t), "a", withWatchAuthenticator)
 	l := subscribe(t, mustConnect(t, a.addr(), withClientID("w"), withToken("eve")), allClientsFilter(1))
 	for _, name := range []string{
 		"mosqsub|1234-host", "device/17", "sensor 7", "werkstatt-ö", "{uuid}", "auth0|5f7c8ec7", "+", "#", "$current", "\x1b[2J", "100%",
@@ -36,7 +36,7 @@ func TestAnyMQTTClientIDIsAccepted(t *testing.T) {
 
 func TestSubscriberWithoutClientIDIsNotCounted(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
+	a := startServer(t, storetest.StartEtcd(t), "a", withWatchAuthenticator)
 	assigned := mustConnect(t, a.addr(), withClientID(""), withToken("eve")).connack.Properties.AssignedClientID
 	if assigned == "" {
 		t.Error("a client with MQTT 5 didn't get its assigned client ID")
@@ -65,7 +65,7 @@ func TestSubscriberWithoutClientIDIsNotCounted(t *testing.T) {
 
 func TestHeartbeatWithoutClientIDIsRefused(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	c := mustConnect(t, a.addr(), withClientID(""))
 	_, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte("{}")})
 	if err == nil || a.refusalCount("client-id") != 1 {
@@ -76,7 +76,7 @@ func TestHeartbeatWithoutClientIDIsRefused(t *testing.T) {
 
 func TestWatchOnlyClientTakesOverNoSession(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) {
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) {
 		c.Authenticator = viewerAuthenticator{watchAuthenticator{mayWatchOthers: true}}
 	})
 	member := mustConnect(t, a.addr(), withClientID("c"))
@@ -95,7 +95,7 @@ func TestWatchOnlyClientTakesOverNoSession(t *testing.T) {
 
 func TestPahoReportsWrongPassword(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	var output []string
 	for line := range runClientProgram(t, a.addr(), "paho_cs_pub", "-t", wire.TopicHeartbeat, "-m", "{}", "-i", "w", "-u", "im/phone", "-P", "wrong") {
 		output = append(output, line)
@@ -108,7 +108,7 @@ func TestPahoReportsWrongPassword(t *testing.T) {
 func TestLongTokenIsAcceptedInMQTT311AndMQTT5(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("t", 8<<10)
-	a := startServer(t, storetest.StartEndpoints(t), "a", func(c *server.Config) { c.Authenticator = singlePasswordAuthenticator(long) })
+	a := startServer(t, storetest.StartEtcd(t), "a", func(c *server.Config) { c.Authenticator = singlePasswordAuthenticator(long) })
 	for _, version := range []string{"311", "5"} {
 		for range runClientProgram(t, a.addr(), "mosquitto_pub", "-V", version, "-i", "v"+version, "-q", "1", "-u", "im/phone", "-P", long, "-t", wire.TopicHeartbeat, "-m", "{}") {
 			t.Error("mosquitto_pub printed an error")
@@ -128,7 +128,7 @@ func withShortInterval(c *server.Config) {
 // interval, or never.
 func TestClientIgnoringServerKeepAliveStaysOnline(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withShortInterval)
+	a := startServer(t, storetest.StartEtcd(t), "a", withShortInterval)
 	runClientProgram(t, a.addr(), "paho_c_sub", "-V", "5", "-k", "60", "-i", "paho-c", "-u", "im/phone", "-P", "alice", "-t", "x")
 	idle := map[string]*rawClient{}
 	for name, connect := range map[string][]byte{
@@ -190,7 +190,7 @@ func TestSilentConnectionsDontBlockNewClients(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes a while")
 	}
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	from := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	for range 3000 {
 		c, err := from.DialContext(t.Context(), "tcp", a.addr())

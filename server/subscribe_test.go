@@ -210,7 +210,7 @@ func TestOfflineClientCanBeWatched(t *testing.T) {
 
 func TestSubscriptionsPerClientAreLimited(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWatchAuthenticator)
+	a := startServer(t, storetest.StartEtcd(t), "a", withWatchAuthenticator)
 	w := mustConnect(t, a.addr(), withClientID("w"), withToken("eve"))
 	for i := range 17 {
 		ack, _ := w.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: wire.PresenceTopic("im", "phone", fmt.Sprint("c", i))}}})

@@ -15,7 +15,7 @@ import (
 
 func TestWebSocketWithoutPongIsDisconnected(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, func(c *server.Config) { c.WebSocketPing = time.Second })
+	a := startServer(t, storetest.StartEtcd(t), "a", withWebSocketListener, func(c *server.Config) { c.WebSocketPing = time.Second })
 	pinged := func(answers bool) (*websocket.Conn, *atomic.Int64) {
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
@@ -53,7 +53,7 @@ func TestWebSocketWithoutPongIsDisconnected(t *testing.T) {
 // A browser answers pings even if the program on its page hangs.
 func TestWebSocketPongDoesntRenewLease(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, func(c *server.Config) { c.WebSocketPing = time.Second })
+	a := startServer(t, storetest.StartEtcd(t), "a", withWebSocketListener, func(c *server.Config) { c.WebSocketPing = time.Second })
 	conn := dialWebSocket(t, "ws://"+a.AddrOf(transport.WebSocket).String(), nil, "mqtt")
 	over := websocket.NetConn(t.Context(), conn, websocket.MessageBinary)
 	if _, err := over.Write(connect5Packet("hung", "im/quick", "alice", 5)); err != nil {

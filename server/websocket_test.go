@@ -57,7 +57,7 @@ func connectOverWebSocket(t *testing.T, conn *websocket.Conn, name string) *mqtt
 func TestClientsConnectOverWebSocket(t *testing.T) {
 	t.Parallel()
 	p := newPKI(t)
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, func(c *server.Config) { c.ListenWebSocketTLS, c.TLS = "127.0.0.1:0", p.server.ServerConfig(false) })
+	a := startServer(t, storetest.StartEtcd(t), "a", withWebSocketListener, func(c *server.Config) { c.ListenWebSocketTLS, c.TLS = "127.0.0.1:0", p.server.ServerConfig(false) })
 	over := &http.Client{Transport: &http.Transport{TLSClientConfig: p.client.ClientConfig("rollcall")}}
 	t.Cleanup(over.CloseIdleConnections)
 	for name, dial := range map[string]func() *websocket.Conn{
@@ -95,7 +95,7 @@ func TestClientsConnectOverWebSocket(t *testing.T) {
 
 func TestMQTTPacketsMaySpanWebSocketFrames(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener)
+	a := startServer(t, storetest.StartEtcd(t), "a", withWebSocketListener)
 	conn := dialWebSocket(t, "ws://"+a.AddrOf(transport.WebSocket).String(), nil, "mqtt")
 	r := &rawClient{t, websocket.NetConn(t.Context(), conn, websocket.MessageBinary)}
 	all := append(connect311Packet(4, "c", "im/phone", "alice"), pingreqPacket...)
@@ -111,7 +111,7 @@ func TestMQTTPacketsMaySpanWebSocketFrames(t *testing.T) {
 
 func TestWebSocketWithoutMQTTIsRefused(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener)
+	a := startServer(t, storetest.StartEtcd(t), "a", withWebSocketListener)
 	url := "ws://" + a.AddrOf(transport.WebSocket).String()
 	ends := func(c *websocket.Conn) {
 		t.Helper()
@@ -152,7 +152,7 @@ func TestMQTTJSConnectsOverWebSocket(t *testing.T) {
 		reason, _, _ := strings.Cut(string(out), "\n")
 		t.Skipf("SKIPPED: node has no MQTT.js (npm install -g mqtt, NODE_PATH=$(npm root -g)): %v %s", err, reason)
 	}
-	a := startServer(t, storetest.StartEndpoints(t), "a", withWebSocketListener, withWatchAuthenticator)
+	a := startServer(t, storetest.StartEtcd(t), "a", withWebSocketListener, withWatchAuthenticator)
 	host, port, _ := net.SplitHostPort(a.AddrOf(transport.WebSocket).String())
 	for _, version := range []int{4, 5} {
 		script := fmt.Sprintf(`

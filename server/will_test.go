@@ -76,7 +76,7 @@ func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 
 func TestOnlyInvalidPresenceWillPreventsConnect(t *testing.T) {
 	t.Parallel()
-	a := startServer(t, storetest.StartEndpoints(t), "a")
+	a := startServer(t, storetest.StartEtcd(t), "a")
 	for _, c := range []struct {
 		name   string
 		change func(*paho.WillMessage, *paho.WillProperties)

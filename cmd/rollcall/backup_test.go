@@ -123,7 +123,7 @@ func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 }
 
 func TestRestoreRefusesInvalidBackup(t *testing.T) {
-	etcdURL := "http://" + strings.Join(storetest.StartEndpoints(t), ",http://")
+	etcdURL := "http://" + strings.Join(storetest.StartEtcd(t), ",http://")
 	for _, tt := range []struct{ name, in, wantErr string }{
 		{"an empty backup", "", "the backup is incomplete"},
 		{"a snapshot of etcd", "\x00\x01\x02", "line 1 is not from a backup"},

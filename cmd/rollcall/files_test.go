@@ -110,7 +110,7 @@ func TestFilesInWindowsEncodingsAreRead(t *testing.T) {
 
 // PowerShell writes the output of a command to a file in UTF-16.
 func TestBackupInUTF16IsRestored(t *testing.T) {
-	etcdURL := "http://" + strings.Join(storetest.StartEndpoints(t), ",http://")
+	etcdURL := "http://" + strings.Join(storetest.StartEtcd(t), ",http://")
 	for how, text := range inAllEncodings(t, "{\"end\": 0}\n") {
 		if _, output, err := runWithStdin(t.Context(), text, "restore", "--etcd", etcdURL); err != nil || !strings.Contains(output, "Restored 0 of 0 clients") {
 			t.Errorf("%s: %q, %v", how, output, err)

@@ -24,7 +24,7 @@ func runAndCaptureStdout(ctx context.Context, environ []string, args ...string) 
 }
 
 func TestPauseAndResumeReportPreviousState(t *testing.T) {
-	etcd := "http://" + strings.Join(storetest.StartEndpoints(t), ",http://")
+	etcd := "http://" + strings.Join(storetest.StartEtcd(t), ",http://")
 	controller := []string{"ROLLCALL_ETCD=" + etcd, "ROLLCALL_NAMESPACE=rollcall-system", "ROLLCALL_ID=controller-0"}
 	times := regexp.MustCompile(`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC`)
 	for _, step := range []struct {

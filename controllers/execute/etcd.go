@@ -33,15 +33,15 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 		return r, x.withdrawDirective(ctx, t, e)
 	case effect.PutCheckpoint:
 		if e.Assignment != nil {
-			return r, t.PutAssignment(ctx, e.Server, *e.Assignment)
+			return r, t.PutFallbackAssignment(ctx, e.Server, *e.Assignment)
 		}
-		return r, t.PutPenalty(ctx, e.Server, *e.Penalty)
+		return r, t.PutFlapPenalty(ctx, e.Server, *e.Penalty)
 	case effect.DeleteCheckpoint:
 		switch e.Kind {
 		case effect.CheckpointAssignment:
-			err = t.DeleteAssignment(ctx, e.Server)
+			err = t.DeleteFallbackAssignment(ctx, e.Server)
 		case effect.CheckpointPenalty:
-			err = t.DeletePenalty(ctx, e.Server)
+			err = t.DeleteFlapPenalty(ctx, e.Server)
 		case effect.CheckpointPendingFailback:
 			err = t.DeletePendingFailback(ctx, e.Server)
 		}

@@ -18,7 +18,7 @@ import (
 func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 	ctx := t.Context()
 	s, err := store.Open(ctx, store.Config{
-		Endpoints: storetest.StartEndpoints(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
+		Endpoints: storetest.StartEtcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -42,7 +42,7 @@ func newFakeServer(ctx context.Context, etcd *controlplane.Etcd, t probeTarget) 
 		Attend: s.setAwaitingPacket, Lost: func(record.SessionKey, uint64, recorder.Loss) {}, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err == nil {
-		_, err = s.store.Register(ctx, t.name, record.Server{
+		_, err = s.store.RegisterServer(ctx, t.name, record.Server{
 			Incarnation: t.incarnation, Address: t.address, Zone: zoneName(t.nodeIndex), Node: nodeName(t.nodeIndex), Capacity: serverCapacity,
 		})
 	}

@@ -68,9 +68,9 @@ var allowedPacketsByProperty = map[int]packetTypeSet{
 	propMaximumPacketSize: inConnect,
 }
 
-// properties has the properties that a heartbeat server uses. Other properties are checked and
+// parsedProperties has the properties that a heartbeat server uses. Other properties are checked and
 // ignored.
-type properties struct {
+type parsedProperties struct {
 	sessionExpiry        uint32
 	noProblemInfo        bool
 	receiveMaximum       uint16 // 0: there is none
@@ -88,10 +88,10 @@ type properties struct {
 // readProperties reads the properties of a packet. Only user properties may appear more than once.
 // A property in the wrong packet makes the packet malformed, and a repeated property is a
 // protocol error (section 2.2.2.2).
-func (r *packetReader) readProperties(in packetTypeSet) (p properties) {
+func (r *packetReader) readProperties(in packetTypeSet) (p parsedProperties) {
 	propsReader := packetReader{rest: r.readBytes(r.readVarint("properties"), "properties")}
 	if r.err != nil {
-		return properties{}
+		return parsedProperties{}
 	}
 	var seen uint64
 	for len(propsReader.rest) > 0 && r.err == nil {
@@ -114,7 +114,7 @@ func (r *packetReader) readProperties(in packetTypeSet) (p properties) {
 	}
 	if propsReader.err != nil {
 		r.setError(propsReader.err)
-		return properties{}
+		return parsedProperties{}
 	}
 	if p.hasAuthData && !p.hasAuthMethod && in&inConnect != 0 {
 		r.failProtocolError("authentication data without a method") // section 3.1.2.11.10
@@ -122,7 +122,7 @@ func (r *packetReader) readProperties(in packetTypeSet) (p properties) {
 	return p
 }
 
-func (r *packetReader) readProperty(id int, p *properties) {
+func (r *packetReader) readProperty(id int, p *parsedProperties) {
 	switch id {
 	case propPayloadFormat:
 		r.readBool("payload format indicator")

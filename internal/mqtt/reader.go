@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// packetReader reads the fields of a packet. It keeps the first error in err. After that, everything
-// it returns is zero.
+// packetReader reads the fields of a packet. It keeps the first error in err, and returns zero values from
+// then on.
 type packetReader struct {
 	rest []byte
 	err  error

@@ -1,9 +1,8 @@
 package mqtt
 
-// AppendSuback appends a SUBACK. For each filter it has the granted QoS or the reason why it is
-// refused. text is a reason string for version 5. It is left out if the packet would be longer
-// than limit bytes; 0: no limit.
-func AppendSuback(b []byte, v Version, packetID uint16, reasons []ReasonCode, text string, limit uint32) []byte {
+// AppendSuback appends a SUBACK. reasons has, for each filter, the granted QoS or the reason for refusing it.
+// reasonString is for version 5, and is omitted if the packet would be longer than limit bytes; 0: no limit.
+func AppendSuback(b []byte, v Version, packetID uint16, reasons []ReasonCode, reasonString string, limit uint32) []byte {
 	codes := make([]byte, len(reasons))
 	for i, r := range reasons {
 		codes[i] = byte(r)
@@ -14,7 +13,7 @@ func AppendSuback(b []byte, v Version, packetID uint16, reasons []ReasonCode, te
 	if v != V5 {
 		return appendFrame(b, SUBACK, encodePacketID(packetID), codes)
 	}
-	return (&propertyWriter{reasonString: text}).appendPacket(b, SUBACK, encodePacketID(packetID), codes, limit)
+	return (&propertyWriter{reasonString: reasonString}).appendPacket(b, SUBACK, encodePacketID(packetID), codes, limit)
 }
 
 // AppendUnsuback appends an UNSUBACK. For each filter it has Success or NoSubscriptionExisted.

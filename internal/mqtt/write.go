@@ -12,7 +12,8 @@ type Connack struct {
 	// KeepAlive replaces the client's keep-alive, in seconds, if HasKeepAlive is set.
 	KeepAlive    uint16
 	HasKeepAlive bool
-	// NoSessionExpiry tells the client that its session expiry isn't granted.
+	// NoSessionExpiry sends a session expiry interval of 0, which refuses the interval that the client
+	// requested.
 	NoSessionExpiry bool
 	// MaximumPacketSize is the longest packet that the server accepts, in bytes; 0: it isn't sent.
 	MaximumPacketSize uint32

@@ -10,7 +10,7 @@ import (
 
 func TestTenThousandSessionsAreWrittenAndFound(t *testing.T) {
 	t.Parallel()
-	s := openStore(t, storetest.StartEndpoints(t))
+	s := openStore(t, storetest.StartEtcd(t))
 	const n = 10_000
 	startedAt := time.Now()
 	for i := 0; i < n; i += MaxSessionsPerBucket {
@@ -56,7 +56,7 @@ func TestTenThousandSessionsAreWrittenAndFound(t *testing.T) {
 
 // BenchmarkWriteSessions measures takeovers of sessions in full batches. Each operation is one session.
 func BenchmarkWriteSessions(b *testing.B) {
-	s := openStore(b, storetest.StartEndpoints(b))
+	s := openStore(b, storetest.StartEtcd(b))
 	bucket := s.mustCreateBucket(b, serverA, serverA+".1")
 	revisions := make([]int64, MaxBatchSize)
 	writes := make([]SessionWrite, MaxBatchSize)

@@ -59,7 +59,7 @@ func (s *Store) NewBucket(ctx context.Context, server, incarnation string) (Buck
 	}
 	id := BucketID(lease)
 	if err := s.retryRequest(ctx, opLease, func(ctx context.Context) error {
-		_, err := s.client.Put(ctx, bucketPath(server, id), string(value), clientv3.WithLease(lease))
+		_, err := s.client.Put(ctx, bucketEtcdKey(server, id), string(value), clientv3.WithLease(lease))
 		return err
 	}); err != nil {
 		return Bucket{}, err

@@ -10,25 +10,25 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// PutAssignment sets which servers and controllers observe a server ("namespace/pod") in addition
+// PutFallbackAssignment sets which servers and controllers observe a server ("namespace/pod") in addition
 // to the agents.
-func (l *Leadership) PutAssignment(ctx context.Context, server string, a record.FallbackAssignment) error {
+func (l *Leadership) PutFallbackAssignment(ctx context.Context, server string, a record.FallbackAssignment) error {
 	a.Term = l.term
 	return l.putServerRecord(ctx, assignmentsPrefix, server, a)
 }
 
-// DeleteAssignment deletes the assignment, so that only agents observe the server.
-func (l *Leadership) DeleteAssignment(ctx context.Context, server string) error {
+// DeleteFallbackAssignment deletes the assignment, so that only agents observe the server.
+func (l *Leadership) DeleteFallbackAssignment(ctx context.Context, server string) error {
 	return l.deleteServerRecord(ctx, assignmentsPrefix, server)
 }
 
-// PutPenalty stores the penalty of a server.
-func (l *Leadership) PutPenalty(ctx context.Context, server string, p record.FlapPenalty) error {
+// PutFlapPenalty stores the penalty of a server.
+func (l *Leadership) PutFlapPenalty(ctx context.Context, server string, p record.FlapPenalty) error {
 	return l.putServerRecord(ctx, penaltiesPrefix, server, p)
 }
 
-// DeletePenalty deletes the penalty of a server.
-func (l *Leadership) DeletePenalty(ctx context.Context, server string) error {
+// DeleteFlapPenalty deletes the penalty of a server.
+func (l *Leadership) DeleteFlapPenalty(ctx context.Context, server string) error {
 	return l.deleteServerRecord(ctx, penaltiesPrefix, server)
 }
 

@@ -14,7 +14,7 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 	etcd := storetest.Start(t)
 	a, b := openStore(t, etcd.Endpoints()), openStore(t, etcd.Endpoints())
 	first := must(a.Campaign(a.ctx, "a"))(t)
-	assignments, failbacks, penalties := b.WatchAssignments(b.ctx), b.WatchPendingFailbacks(b.ctx), b.WatchPenalties(b.ctx)
+	assignments, failbacks, penalties := b.WatchFallbackAssignments(b.ctx), b.WatchPendingFailbacks(b.ctx), b.WatchFlapPenalties(b.ctx)
 	receive(t, assignments)
 	receive(t, failbacks)
 	receive(t, penalties)
@@ -26,12 +26,12 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	check(first.PutAssignment(a.ctx, serverA, record.FallbackAssignment{Address: "a:1", Observers: []record.FallbackObserver{{Name: record.ServerObserver("ns/b"), BootTime: 7}}}))
+	check(first.PutFallbackAssignment(a.ctx, serverA, record.FallbackAssignment{Address: "a:1", Observers: []record.FallbackObserver{{Name: record.ServerObserver("ns/b"), BootTime: 7}}}))
 	if got := receive(t, assignments).Put[serverA]; got.Term != first.Term() || got.Address != "a:1" || got.Observers[0].Name != "server:ns:b" {
 		t.Errorf("got assignment %+v, want address a:1 and stand-in server:ns:b in term %d", got, first.Term())
 	}
 	want := record.FlapPenalty{Incarnation: "u.1", Value: 3000, FailedAt: at, SuppressedUntil: at.Add(time.Hour)}
-	check(first.PutPenalty(a.ctx, serverA, want))
+	check(first.PutFlapPenalty(a.ctx, serverA, want))
 	if got := receive(t, penalties).Put[serverA]; got != want {
 		t.Errorf("got penalty %+v, want %+v", got, want)
 	}
@@ -51,8 +51,8 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 
 	must(etcd.Client().Revoke(a.ctx, first.lease.id))(t)
 	for what, err := range map[string]error{
-		"an assignment":                 first.PutAssignment(a.ctx, serverA, record.FallbackAssignment{}),
-		"a penalty":                     first.DeletePenalty(a.ctx, serverA),
+		"an assignment":                 first.PutFallbackAssignment(a.ctx, serverA, record.FallbackAssignment{}),
+		"a penalty":                     first.DeleteFlapPenalty(a.ctx, serverA),
 		"a record of clients to return": first.DeletePendingFailback(a.ctx, serverA),
 	} {
 		if !errors.Is(err, ErrNotLeader) {
@@ -60,8 +60,8 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 		}
 	}
 	second := must(b.Campaign(b.ctx, "b"))(t)
-	check(second.DeleteAssignment(b.ctx, serverA))
-	check(second.DeletePenalty(b.ctx, serverA))
+	check(second.DeleteFallbackAssignment(b.ctx, serverA))
+	check(second.DeleteFlapPenalty(b.ctx, serverA))
 	check(second.DeletePendingFailback(b.ctx, serverA))
 	for what, deleted := range map[string][]string{
 		"assignment": receive(t, assignments).Deleted, "penalty": receive(t, penalties).Deleted, "due": receive(t, failbacks).Deleted,

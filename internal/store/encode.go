@@ -35,7 +35,7 @@ func appendSessionJSON(b []byte, s *record.Session) []byte {
 func appendJSONString(b []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' || c > '~' || c == '"' || c == '\\' || c == '<' || c == '>' || c == '&' {
-			return appendJSON(b, s) // it may need escapes
+			return appendJSON(b, s) // the string may need escapes
 		}
 	}
 	return append(append(append(b, '"'), s...), '"')

@@ -10,7 +10,7 @@ import (
 // A request from before an election of etcd's leader may be lost. A later one isn't.
 func TestEtcdElectionCancelsOnlyEarlierRequests(t *testing.T) {
 	t.Parallel()
-	s := openStore(t, storetest.StartEndpoints(t))
+	s := openStore(t, storetest.StartEtcd(t))
 	term := s.etcdElections.raftTerm.Load()
 	if term == 0 {
 		t.Fatal("the term of etcd's leader isn't known")

@@ -15,7 +15,7 @@ import (
 type KeyedSession struct {
 	Key      record.SessionKey
 	Session  *record.Session // nil: the record was deleted
-	Revision int64           // of the change
+	Revision int64           // the revision of the change
 }
 
 // SessionEvents is a batch of session changes, in the order in which they happened.
@@ -117,7 +117,7 @@ func (s *Store) ListPresence(ctx context.Context, namespace, presence string, fn
 	return s.listSessions(ctx, presencePrefix(namespace, presence), func(k KeyedSession, _ clientv3.LeaseID) error { return fn(k) })
 }
 
-// listSessions is ListPresence for all keys below root. It also passes the lease of each session.
+// listSessions is ListPresence for all keys below prefix. It also passes the lease of each session.
 func (s *Store) listSessions(ctx context.Context, prefix string, fn func(KeyedSession, clientv3.LeaseID) error) (int64, error) {
 	return s.listPrefix(ctx, prefix, func(kv *mvccpb.KeyValue) error {
 		key, ok := parseSessionKey(strings.TrimPrefix(string(kv.Key), sessionsPrefix))

@@ -31,7 +31,7 @@ func TestOfflineRecordsExpireDespiteEtcdElections(t *testing.T) {
 		lease := must(raw.Grant(s.ctx, ttl))(t).ID
 		must(raw.Put(s.ctx, key, `{"offline":true}`, clientv3.WithLease(lease)))(t)
 	}
-	put(sessionPath(clientKey("earlier")), 3*3600)
+	put(sessionEtcdKey(clientKey("earlier")), 3*3600)
 	put("/another/program", 3600)
 
 	w := tombstoneCollector{store: s.Store, unrelatedLeases: map[clientv3.LeaseID]bool{}}

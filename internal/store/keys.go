@@ -33,7 +33,7 @@ const (
 	healthCheckKey = rootPrefix + "nothing"
 )
 
-func sessionPath(k record.SessionKey) string {
+func sessionEtcdKey(k record.SessionKey) string {
 	return sessionsPrefix + k.Namespace + "/" + k.Presence + "/" + wire.EscapeClientID(k.Client)
 }
 
@@ -53,15 +53,17 @@ func validateSessionKey(k record.SessionKey) error {
 
 func serverBucketsPrefix(server string) string { return bucketsPrefix + server + "/" }
 
-func bucketPath(server string, id BucketID) string {
+func bucketEtcdKey(server string, id BucketID) string {
 	return serverBucketsPrefix(server) + strconv.FormatInt(int64(id), 16)
 }
 
-func observationPath(k record.ObservationKey) string {
+func observationEtcdKey(k record.ObservationKey) string {
 	return observationsPrefix + k.Server + "/" + k.Observer
 }
 
-func suspicionPath(k record.SuspicionKey) string { return suspicionsPrefix + k.Node + "/" + k.Reporter }
+func suspicionEtcdKey(k record.SuspicionKey) string {
+	return suspicionsPrefix + k.Node + "/" + k.Reporter
+}
 
 // areValidSegments reports whether each name can be one segment of a key.
 func areValidSegments(names ...string) bool {

@@ -66,7 +66,7 @@ func (s *Store) campaignOnce(ctx context.Context, id string, timeout *growingTim
 		s.withdrawCandidacy(ctx, lease)
 		return nil, err
 	}
-	s.spawn(func() { s.runTombstoneCollector(held.ctx) })
+	s.startGoroutine(func() { s.runTombstoneCollector(held.ctx) })
 	return l, nil
 }
 
@@ -77,7 +77,7 @@ func (s *Store) withdrawCandidacy(ctx context.Context, lease clientv3.LeaseID) {
 		_ = s.requestOnce(s.ctx, opCampaign, func(ctx context.Context) error { return s.revokeLeaseOnce(ctx, lease) })
 		return
 	}
-	s.spawn(func() {
+	s.startGoroutine(func() {
 		ctx, cancel := context.WithTimeout(s.ctx, 4*LeaderTTL) // By then the lease has expired.
 		defer cancel()
 		var timeout growingTimeout
@@ -90,10 +90,10 @@ func (s *Store) withdrawCandidacy(ctx context.Context, lease clientv3.LeaseID) {
 }
 
 func (s *Store) waitUntilElected(ctx context.Context, id string, held *heldLease) (*Leadership, error) {
-	// election.Campaign waits for its turn. It must stop if the lease is lost.
+	// election.Campaign blocks until this candidate is elected, so cancel it if the lease is lost.
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 	defer cancel()
-	s.spawn(func() {
+	s.startGoroutine(func() {
 		select {
 		case <-held.lost:
 			cancel()
@@ -111,7 +111,7 @@ func (s *Store) waitUntilElected(ctx context.Context, id string, held *heldLease
 		return nil, fmt.Errorf("store: campaign: %w", err)
 	}
 	l := &Leadership{store: s, lease: held, electionKey: election.Key(), term: election.Rev()}
-	// Campaign doesn't notice if our own key disappears while it waits.
+	// election.Campaign doesn't notice if this candidate's key disappears while it waits, so check the key.
 	if err := s.requestOnce(ctx, opCampaign, func(ctx context.Context) error {
 		_, err := l.commitInTerm(ctx)
 		return err
@@ -129,7 +129,7 @@ type noKeepAliveLease struct {
 
 func (r noKeepAliveLease) KeepAlive(context.Context, clientv3.LeaseID) (<-chan *clientv3.LeaseKeepAliveResponse, error) {
 	ended := make(chan *clientv3.LeaseKeepAliveResponse)
-	if !r.held.store.spawn(func() { <-r.held.lost; close(ended) }) {
+	if !r.held.store.startGoroutine(func() { <-r.held.lost; close(ended) }) {
 		close(ended)
 	}
 	return ended, nil
@@ -186,9 +186,9 @@ func (s *Store) RevokeLeadership(ctx context.Context, isGone func(id string) boo
 	return revoked, nil
 }
 
-// growingTimeout is for urgent requests. They may reach an etcd member that has just died, so the
-// first timeout is short, and the next attempt asks another member. It doubles each time, because
-// etcd may only be slow. The zero value is ready to use.
+// growingTimeout is the timeout for attempts of an urgent request. An attempt may reach an etcd member that
+// has just died, so the first timeout is short, and the next attempt asks another member. The timeout doubles
+// each time, because etcd may only be slow. The zero value is ready to use.
 type growingTimeout struct{ current time.Duration }
 
 func (g *growingTimeout) withNextTimeout(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -104,7 +104,7 @@ func (s *Store) holdLease(id clientv3.LeaseID, kind string, requestedAt time.Tim
 	ctx, cancel := context.WithCancel(s.ctx)
 	l := &heldLease{store: s, id: id, kind: kind, lost: make(chan struct{}), ctx: ctx, cancel: cancel}
 	l.setDeadline(requestedAt.Add(ttl))
-	if !s.spawn(func() { l.runRenewals(ttl) }) {
+	if !s.startGoroutine(func() { l.runRenewals(ttl) }) {
 		l.markLost()
 	}
 	return l
@@ -188,8 +188,8 @@ func renewInterval(ttl time.Duration) time.Duration {
 	return ttl/5 - rand.N(max(ttl/50, 1))
 }
 
-// release ends the lease, which removes its records at once.
-func (l *heldLease) release(ctx context.Context) error {
+// revoke ends the lease, which removes its records at once.
+func (l *heldLease) revoke(ctx context.Context) error {
 	l.markLost()
 	return l.store.revokeLease(ctx, l.id)
 }

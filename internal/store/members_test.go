@@ -27,7 +27,7 @@ func TestLearnerEndpointIsNotUsed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := openStore(t, endpoints)
 			bucket := s.mustCreateBucket(t, serverA, "1")
-			lease := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
+			lease := must(s.RegisterServer(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 			follow := s.WatchServers(s.ctx)
 			for _, found := receive(t, follow).Put[serverA]; !found; _, found = receive(t, follow).Put[serverA] {
 			}
@@ -68,7 +68,7 @@ func TestEndpointsOfTwoClustersAreRefused(t *testing.T) {
 	logLines := make(chan string, 100)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	endpoints := slices.Concat(storetest.StartEndpoints(t), storetest.StartEndpoints(t))
+	endpoints := slices.Concat(storetest.StartEtcd(t), storetest.StartEtcd(t))
 	go func() {
 		_, err := Open(ctx, Config{Endpoints: endpoints, Logger: slog.New(slog.NewTextHandler(lineWriter(logLines), nil))})
 		ended <- err

@@ -7,8 +7,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// merger merges the values that are added, until take returns them as one.
-type merger[T any] interface {
+// valueMerger merges the values that are added, until take returns them as one.
+type valueMerger[T any] interface {
 	add(T)
 	take() T
 }
@@ -20,10 +20,10 @@ type mergingQueue[T any] struct {
 	notEmpty chan struct{} // holds a value while there are pending values
 
 	mu      sync.Mutex
-	pending merger[T]
+	pending valueMerger[T]
 }
 
-func newMergingQueue[T any](m merger[T]) *mergingQueue[T] {
+func newMergingQueue[T any](m valueMerger[T]) *mergingQueue[T] {
 	return &mergingQueue[T]{out: make(chan T), notEmpty: make(chan struct{}, 1), pending: m}
 }
 

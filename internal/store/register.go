@@ -14,16 +14,16 @@ import (
 // ServerTTL is how long the record of a server stays after its last renewal.
 const ServerTTL = 5 * time.Second
 
-// Registration is the record of a heartbeat server, with a lease that the store renews.
-type Registration struct {
-	path  string
+// ServerRegistration is the record of a heartbeat server, with a lease that the store renews.
+type ServerRegistration struct {
+	key   string
 	lease *heldLease
 }
 
-// Register writes the record of a server ("namespace/pod"), and replaces the record of an
+// RegisterServer writes the record of a server ("namespace/pod"), and replaces the record of an
 // earlier incarnation. It tries until it succeeds or ctx ends, even if etcd refuses: the server
 // must keep running, because it has clients.
-func (s *Store) Register(ctx context.Context, server string, rec record.Server) (*Registration, error) {
+func (s *Store) RegisterServer(ctx context.Context, server string, rec record.Server) (*ServerRegistration, error) {
 	if err := validateServerName(server); err != nil {
 		return nil, fmt.Errorf("store: %w", err)
 	}
@@ -48,12 +48,12 @@ func (s *Store) Register(ctx context.Context, server string, rec record.Server) 
 	}); err != nil {
 		return nil, err
 	}
-	return &Registration{path: path, lease: s.holdLease(id, kindServer, requestedAt, ttl)}, nil
+	return &ServerRegistration{key: path, lease: s.holdLease(id, kindServer, requestedAt, ttl)}, nil
 }
 
 // Update replaces the record. It returns ErrLeaseLost if the lease has ended or another incarnation
 // has registered under the same name. Then Lost is closed too.
-func (r *Registration) Update(ctx context.Context, rec record.Server) error {
+func (r *ServerRegistration) Update(ctx context.Context, rec record.Server) error {
 	value, err := json.Marshal(rec)
 	if err != nil {
 		return fmt.Errorf("store: encode server: %w", err)
@@ -63,10 +63,10 @@ func (r *Registration) Update(ctx context.Context, rec record.Server) error {
 		if !r.lease.isValid(s.clock()) {
 			return ErrLeaseLost
 		}
-		// While the record is ours, it has our lease.
+		// The record still belongs to this process only if it is attached to this lease.
 		resp, err := s.client.Txn(ctx).
-			If(clientv3.Compare(clientv3.LeaseValue(r.path), "=", r.lease.id)).
-			Then(clientv3.OpPut(r.path, string(value), clientv3.WithLease(r.lease.id))).
+			If(clientv3.Compare(clientv3.LeaseValue(r.key), "=", r.lease.id)).
+			Then(clientv3.OpPut(r.key, string(value), clientv3.WithLease(r.lease.id))).
 			Commit()
 		if err == nil && !resp.Succeeded {
 			r.lease.recordLoss("Another process has registered under this name")
@@ -80,10 +80,10 @@ func (r *Registration) Update(ctx context.Context, rec record.Server) error {
 // IsValid reports, without asking etcd, whether the lease certainly still exists. It is false
 // from the moment at which the lease may have ended, even if this process was suspended and
 // has only just resumed.
-func (r *Registration) IsValid(now time.Time) bool { return r.lease.isValid(now) }
+func (r *ServerRegistration) IsValid(now time.Time) bool { return r.lease.isValid(now) }
 
 // Lost returns a channel that is closed when the lease has ended, or couldn't be renewed in time.
-func (r *Registration) Lost() <-chan struct{} { return r.lease.lost }
+func (r *ServerRegistration) Lost() <-chan struct{} { return r.lease.lost }
 
 // Close removes the record at once.
-func (r *Registration) Close(ctx context.Context) error { return r.lease.release(ctx) }
+func (r *ServerRegistration) Close(ctx context.Context) error { return r.lease.revoke(ctx) }

@@ -24,7 +24,7 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 		run  func(t *testing.T, s *testStore)
 	}{
 		{"a record exists until its registration is closed", func(t *testing.T, s *testStore) {
-			r := must(s.Register(s.ctx, "ns/closed", record))(t)
+			r := must(s.RegisterServer(s.ctx, "ns/closed", record))(t)
 			if held(t, s, "ns/closed") != 1 || !r.IsValid(time.Now()) {
 				t.Fatal("the record doesn't exist, or the registration isn't valid")
 			}
@@ -40,15 +40,15 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 			}
 		}},
 		{"a lease that is revoked is lost within a second or so", func(t *testing.T, s *testStore) {
-			r := must(s.Register(s.ctx, "ns/revoked", record))(t)
+			r := must(s.RegisterServer(s.ctx, "ns/revoked", record))(t)
 			must(raw.Revoke(s.ctx, r.lease.id))(t)
 			waitForClose(t, "the registration is lost", r.Lost())
 		}},
 		{"an incarnation that has been replaced cannot write its record", func(t *testing.T, s *testStore) {
-			old := must(s.Register(s.ctx, "ns/replaced", record))(t)
+			old := must(s.RegisterServer(s.ctx, "ns/replaced", record))(t)
 			newer := record
 			newer.Incarnation = "2"
-			must(s.Register(s.ctx, "ns/replaced", newer))(t)
+			must(s.RegisterServer(s.ctx, "ns/replaced", newer))(t)
 			if err := old.Update(s.ctx, record); !errors.Is(err, ErrLeaseLost) {
 				t.Errorf("error %v, want %v", err, ErrLeaseLost)
 			}
@@ -59,7 +59,7 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 			}
 		}},
 		{"a watch gets an update", func(t *testing.T, s *testStore) {
-			r := must(s.Register(s.ctx, "ns/updated", record))(t)
+			r := must(s.RegisterServer(s.ctx, "ns/updated", record))(t)
 			watch := s.WatchServers(s.ctx)
 			if got := receive(t, watch); !got.Reset || got.Put["ns/updated"].Capacity != 10 {
 				t.Fatalf("the first update is %+v, want a reset with capacity 10", got)
@@ -75,7 +75,7 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 			}
 		}},
 		{"a process that was suspended for longer than the TTL loses its lease at once", func(t *testing.T, s *testStore) {
-			r := must(s.Register(s.ctx, "ns/stopped", record))(t)
+			r := must(s.RegisterServer(s.ctx, "ns/stopped", record))(t)
 			s.clockOffset.Store(int64(ServerTTL + time.Second))
 			if r.IsValid(s.clock()) {
 				t.Error("the registration is still valid")
@@ -86,7 +86,7 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 			waitForClose(t, "the registration is lost", r.Lost())
 		}},
 		{"an invalid name is refused", func(t *testing.T, s *testStore) {
-			if _, err := s.Register(s.ctx, "pod", record); err == nil {
+			if _, err := s.RegisterServer(s.ctx, "pod", record); err == nil {
 				t.Error("registered")
 			}
 		}},
@@ -99,7 +99,7 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
-	r := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
+	r := must(s.RegisterServer(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	stopped := time.Now()
 	etcd.Stop()
 	waitUntil(t, "etcd is detected as away", func() bool { return s.Away(time.Now()) > 0 })
@@ -112,7 +112,7 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 	}
 	etcd.Restart()
 	waitUntil(t, "etcd answers", func() bool { return s.Away(time.Now()) == 0 })
-	must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
+	must(s.RegisterServer(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 }
 
 func TestShortEtcdOutageKeepsLease(t *testing.T) {
@@ -120,7 +120,7 @@ func TestShortEtcdOutageKeepsLease(t *testing.T) {
 	etcd := storetest.Start(t)
 	proxy := etcd.NewProxy()
 	s := openStore(t, proxy.Endpoints())
-	r := must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
+	r := must(s.RegisterServer(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	cut := time.Now()
 	proxy.Disconnect()
 	waitUntil(t, "a renewal fails", func() bool {
@@ -143,7 +143,7 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 	t.Parallel()
 	etcd := storetest.Start(t)
 	s := openStore(t, etcd.Endpoints())
-	must(s.Register(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
+	must(s.RegisterServer(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	bucket := s.mustCreateBucket(t, serverA, "1")
 	s.mustWrite(t, SessionWrite{Key: clientKey("a"), Session: onlineSession(serverA), Bucket: bucket})
 	l := must(s.Campaign(s.ctx, "me"))(t)

@@ -18,7 +18,7 @@ const (
 	// silent for longest is forgotten.
 	maxTrackedAgents = 1 << 14
 
-	// maxBootClockSkew is how far an agent's clock may be ahead of this one.
+	// maxBootClockSkew is how far an agent's clock may be ahead of this process's clock.
 	maxBootClockSkew = time.Hour
 )
 
@@ -64,7 +64,7 @@ type reportReconciler struct {
 	clock       func() time.Time
 
 	mu                sync.Mutex
-	lastByAgent       map[string]*lastReport
+	lastByAgent       map[string]*lastAgentReport
 	dirtyAgents       map[string]bool
 	cachedEntries     map[string]cachedEntry     // by key in etcd
 	cachedKeysByAgent map[string]map[string]bool // index into cachedEntries
@@ -72,7 +72,7 @@ type reportReconciler struct {
 	bucket            BucketID                   // the lease of the entries that this process writes; 0: none yet
 }
 
-type lastReport struct {
+type lastAgentReport struct {
 	boot, seq  int64
 	receivedAt time.Time
 	entries    map[string]reportEntry // by key in etcd
@@ -90,13 +90,13 @@ func (r *reportReconciler) start(s *Store) {
 	r.clock = s.clock
 	r.wakeWriter = make(chan struct{}, 1)
 	r.cacheSynced = make(chan struct{})
-	r.lastByAgent = make(map[string]*lastReport)
+	r.lastByAgent = make(map[string]*lastAgentReport)
 	r.dirtyAgents = make(map[string]bool)
 	r.cachedEntries = make(map[string]cachedEntry)
 	r.cachedKeysByAgent = make(map[string]map[string]bool)
-	s.spawn(func() { s.runEntryCache(observationsPrefix) })
-	s.spawn(func() { s.runEntryCache(suspicionsPrefix) })
-	s.spawn(s.runReportWriter)
+	s.startGoroutine(func() { s.runEntryCache(observationsPrefix) })
+	s.startGoroutine(func() { s.runEntryCache(suspicionsPrefix) })
+	s.startGoroutine(s.runReportWriter)
 }
 
 // acceptReport stores a report as the agent's last one, and returns a channel that is closed when etcd has
@@ -110,7 +110,7 @@ func (r *reportReconciler) acceptReport(report wire.AgentReport, entries map[str
 		if len(r.lastByAgent) >= maxTrackedAgents {
 			r.forgetLongestSilentAgent()
 		}
-		last = &lastReport{}
+		last = &lastAgentReport{}
 		r.lastByAgent[report.Node] = last
 	case r.isOlder(report.BootTime, report.Seq, last.boot, last.seq):
 		return nil
@@ -142,9 +142,9 @@ func (r *reportReconciler) forgetAgent(agent string) {
 	delete(r.dirtyAgents, agent)
 }
 
-// hasAgentRestarted reports whether an agent has restarted since its last report here, and now sends
-// its reports through another server. The caller must then drop the last report. Its Boot may
-// be ahead of the clock, and the report would later count as the newest one.
+// hasAgentRestarted reports whether an agent has restarted since its last report to this process, and now
+// reports through another server. The caller must then forget the last report: its Boot may be in the future,
+// and the report would later count as the newest one.
 func (r *reportReconciler) hasAgentRestarted(agent string) bool {
 	for key := range r.cachedKeysByAgent[agent] {
 		if r.isOlder(r.lastByAgent[agent].boot, 0, r.cachedEntries[key].boot, 0) {

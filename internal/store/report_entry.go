@@ -56,7 +56,7 @@ func reportEntriesByKey(r wire.AgentReport) (map[string]reportEntry, error) {
 			return nil, err
 		}
 		rec := record.Observation{Observation: o, Node: r.Node, Zone: r.Zone, BootTime: r.BootTime, Seq: r.Seq, HealthPenalty: r.HealthPenalty}
-		if err := add(observationPath(record.ObservationKey{Server: server, Observer: r.Node}), rec, observationEntry(rec)); err != nil {
+		if err := add(observationEtcdKey(record.ObservationKey{Server: server, Observer: r.Node}), rec, observationEntry(rec)); err != nil {
 			return nil, err
 		}
 	}
@@ -65,7 +65,7 @@ func reportEntriesByKey(r wire.AgentReport) (map[string]reportEntry, error) {
 			return nil, fmt.Errorf("node %q is empty or has a slash", node)
 		}
 		rec := record.Suspicion{Suspicion: u, Zone: r.Zone, BootTime: r.BootTime, Seq: r.Seq, HealthPenalty: r.GossipHealthPenalty}
-		if err := add(suspicionPath(record.SuspicionKey{Node: node, Reporter: r.Node}), rec, suspicionEntry(rec)); err != nil {
+		if err := add(suspicionEtcdKey(record.SuspicionKey{Node: node, Reporter: r.Node}), rec, suspicionEntry(rec)); err != nil {
 			return nil, err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 func TestRetryUntilSuccessRetriesRefusedRequests(t *testing.T) {
 	t.Parallel()
-	s := openStore(t, storetest.StartEndpoints(t))
+	s := openStore(t, storetest.StartEtcd(t))
 	requests := 0
 	if err := s.retryUntilSuccess(s.ctx, opWriteServer, func(context.Context) error {
 		if requests++; requests < 3 {

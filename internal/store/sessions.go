@@ -20,7 +20,7 @@ import (
 // (max-txn-ops), and the transaction itself counts as one.
 const MaxBatchSize = 127
 
-// typicalSessionBytes is a size that the JSON of few sessions exceeds. It sizes buffers.
+// typicalSessionBytes is the buffer size per session. The JSON of most sessions fits.
 const typicalSessionBytes = 256
 
 const (
@@ -33,7 +33,7 @@ const (
 type SessionWrite struct {
 	Key     record.SessionKey
 	Session record.Session
-	// Revision at which the record was last changed. 0: there must be no record.
+	// Revision is the revision at which the record was last changed. 0: there must be no record.
 	Revision int64
 	// Bucket is the lease of an online session. Leave it 0 for tombstones: the store gives them
 	// a lease that lasts for Retention.
@@ -63,7 +63,7 @@ func (w *SessionWrite) validate() error {
 type SessionResult struct {
 	// Written reports that the record had the expected revision and was written.
 	Written bool
-	// Revision of the record, after the write if it was made.
+	// Revision is the revision at which the record was last changed, including by this write.
 	Revision int64
 	// AsOfRevision is etcd's revision when it answered. Changes with a higher revision are newer than
 	// this result.
@@ -156,7 +156,7 @@ func (s *Store) fillWriteBatch(ctx context.Context, batch *writeBatch, writes []
 		if err := w.validate(); err != nil {
 			return fmt.Errorf("store: %w", err)
 		}
-		e := conditionalWrite{key: sessionPath(w.Key), expectedRevision: w.Revision}
+		e := conditionalWrite{key: sessionEtcdKey(w.Key), expectedRevision: w.Revision}
 		if batch.seenKeys[e.key] {
 			return fmt.Errorf("store: session %q appears twice in one batch", w.Key)
 		}
@@ -182,8 +182,8 @@ func (s *Store) fillWriteBatch(ctx context.Context, batch *writeBatch, writes []
 // commitSessions makes the changes whose records still have the expected revision.
 func (s *Store) commitSessions(ctx context.Context, changes []conditionalWrite, guards []clientv3.Cmp) ([]SessionResult, error) {
 	historyID := s.Rewinds()
-	// Usually no record has changed. Then a transaction with one condition for all writes is enough,
-	// and costs half as much as one that decides about each.
+	// Usually no record has changed. Then an all-or-nothing transaction is enough, and costs half as much as
+	// a transaction with a separate condition for each write.
 	if len(guards) == 0 && s.lastBatchConflictFree.Load() {
 		o, err := s.commitAllOrNone(ctx, changes)
 		switch {
@@ -253,7 +253,7 @@ func (s *Store) ReadSessions(ctx context.Context, keys []record.SessionKey) ([]S
 			if err := validateSessionKey(k); err != nil {
 				return nil, fmt.Errorf("store: %w", err)
 			}
-			ops[i] = clientv3.OpGet(sessionPath(k))
+			ops[i] = clientv3.OpGet(sessionEtcdKey(k))
 		}
 		var resp *clientv3.TxnResponse
 		if err := s.retryRequest(ctx, opRead, func(ctx context.Context) (err error) {
@@ -269,8 +269,8 @@ func (s *Store) ReadSessions(ctx context.Context, keys []record.SessionKey) ([]S
 	return results, nil
 }
 
-// decodeRecord parses a record. If it can't, it logs and counts that, and returns the zero value and
-// false.
+// decodeRecord parses a record's JSON. On failure it logs and counts the error, and returns the zero value
+// and false.
 func decodeRecord[T any](s *Store, kind string, kv *mvccpb.KeyValue) (T, bool) {
 	var v T
 	if session, ok := any(&v).(*record.Session); ok && decodeSessionFast(kv.Value, session) {

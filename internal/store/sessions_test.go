@@ -140,7 +140,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 			if got := s.mustRead(t, clientKey("leaver")); !got.Current.Offline || got.Current.LastSeen != 5 {
 				t.Errorf("got record %+v, want it offline and last seen at 5", got.Current)
 			}
-			kv := must(raw.Get(s.ctx, sessionPath(clientKey("leaver"))))(t).Kvs[0]
+			kv := must(raw.Get(s.ctx, sessionEtcdKey(clientKey("leaver"))))(t).Kvs[0]
 			ttl := must(raw.TimeToLive(s.ctx, clientv3.LeaseID(kv.Lease)))(t).GrantedTTL
 			if ttl < 3600 || ttl > 3800 {
 				t.Errorf("its lease was granted for %d s, want an hour and a little", ttl)
@@ -151,12 +151,12 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 				return SessionWrite{Key: clientKey(name), Session: record.Session{Offline: true, Server: serverA}}
 			}
 			expectWritten(t, s.mustWrite(t, tomb("tomb-1")), true)
-			kv := must(raw.Get(s.ctx, sessionPath(clientKey("tomb-1"))))(t).Kvs[0]
+			kv := must(raw.Get(s.ctx, sessionEtcdKey(clientKey("tomb-1"))))(t).Kvs[0]
 			must(raw.Revoke(s.ctx, clientv3.LeaseID(kv.Lease)))(t)
 			expectWritten(t, s.mustWrite(t, tomb("tomb-2")), true)
 		}},
 		{"a record that can't be read has no owner and can be replaced", func(t *testing.T) {
-			must(raw.Put(s.ctx, sessionPath(clientKey("foreign")), "not ours"))(t)
+			must(raw.Put(s.ctx, sessionEtcdKey(clientKey("foreign")), "not ours"))(t)
 			r := s.mustWrite(t, online("foreign", serverA, inA, 0))
 			expectWritten(t, r, false)
 			if r[0].Current == nil || r[0].IsOwnedBy("") {

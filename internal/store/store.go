@@ -2,7 +2,7 @@
 // directives, reports of agents, and what the leader remembers. No other package knows etcd,
 // its keys or its errors. The store decides nothing.
 //
-// Start reading at [Open]. Heartbeat servers use [Store.Register] and [Store.WriteSessions],
+// Start reading at [Open]. Heartbeat servers use [Store.RegisterServer] and [Store.WriteSessions],
 // and pass on agents' reports with [Store.PutReport]. Controllers use [Store.Campaign] and the
 // methods of [Leadership]. records.go lists what is stored, and keys.go under which keys.
 //
@@ -37,7 +37,7 @@ import (
 )
 
 const (
-	// dialKeepAlive is the shortest interval that gRPC allows.
+	// dialKeepAlive is the interval of gRPC's keepalive pings, and the shortest that gRPC allows.
 	dialKeepAlive = 10 * time.Second
 	// dialKeepAliveTimeout is also the connection's TCP_USER_TIMEOUT: it ends if the other
 	// kernel doesn't acknowledge data for so long. If the machine of an etcd member loses its
@@ -75,7 +75,7 @@ type Store struct {
 	client  *clientv3.Client
 	clock   func() time.Time
 
-	// endpoints are those of the Config. The client uses only those of voting members.
+	// endpoints has all of Config.Endpoints. The etcd client uses only the endpoints of voting members.
 	endpoints []string
 	// learnerCheckSignal holds a value after a learner has refused a request.
 	learnerCheckSignal chan struct{}
@@ -132,10 +132,10 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 	client, err := clientv3.New(clientv3.Config{
 		Context:              s.ctx,
 		Endpoints:            cfg.Endpoints,
-		Logger:               zap.New(zapToSlog{s.log}),
+		Logger:               zap.New(zapToSlogCore{s.log}),
 		DialKeepAliveTime:    dialKeepAlive,
 		DialKeepAliveTimeout: dialKeepAliveTimeout,
-		MaxUnaryRetries:      1, // the store retries itself, and counts it
+		MaxUnaryRetries:      1, // the store does and counts its own retries
 		DialOptions:          options,
 	})
 	if err != nil {
@@ -153,9 +153,9 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 			return nil, fmt.Errorf("store: register metrics: %w", err)
 		}
 	}
-	s.spawn(s.runHealthChecks)
-	s.spawn(s.runBucketRenewal)
-	s.spawn(s.runLearnerChecks)
+	s.startGoroutine(s.runHealthChecks)
+	s.startGoroutine(s.runBucketRenewal)
+	s.startGoroutine(s.runLearnerChecks)
 	return s, nil
 }
 
@@ -172,9 +172,9 @@ func (s *Store) Close() error {
 	return nil
 }
 
-// spawn runs f in a goroutine that Close waits for. After Close it returns false and doesn't
+// startGoroutine runs f in a goroutine that Close waits for. After Close it returns false and doesn't
 // run f.
-func (s *Store) spawn(f func()) bool {
+func (s *Store) startGoroutine(f func()) bool {
 	s.closeMu.Lock()
 	defer s.closeMu.Unlock()
 	if s.closed {

@@ -59,7 +59,7 @@ var txnBufferPool = mem.NewTieredBufferPool(4<<10, 16<<10, 64<<10, 128<<10)
 // txnCodec is gRPC's codec for commitAllOrNone.
 type txnCodec struct{}
 
-// Name is empty, so that gRPC names the default content type.
+// Name returns "", so that gRPC sends the default content type.
 func (txnCodec) Name() string { return "" }
 
 // Marshal encodes a txnRequest as a pb.TxnRequest.

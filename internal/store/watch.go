@@ -34,8 +34,8 @@ func (s *Store) WatchDirectives(ctx context.Context) <-chan record.WatchUpdate[s
 	return watchRecords(ctx, s, recordType[string, record.Directive]{kindDirective, directivesPrefix, parseServerKey})
 }
 
-// WatchAssignments watches assignments by the server that is observed.
-func (s *Store) WatchAssignments(ctx context.Context) <-chan record.WatchUpdate[string, record.FallbackAssignment] {
+// WatchFallbackAssignments watches assignments by the server that is observed.
+func (s *Store) WatchFallbackAssignments(ctx context.Context) <-chan record.WatchUpdate[string, record.FallbackAssignment] {
 	return watchRecords(ctx, s, recordType[string, record.FallbackAssignment]{kindAssignment, assignmentsPrefix, parseServerKey})
 }
 
@@ -44,12 +44,12 @@ func (s *Store) WatchPendingFailbacks(ctx context.Context) <-chan record.WatchUp
 	return watchRecords(ctx, s, recordType[string, record.PendingFailback]{kindPendingFailback, pendingFailbacksPrefix, parseServerKey})
 }
 
-// WatchPenalties watches the penalties of servers.
-func (s *Store) WatchPenalties(ctx context.Context) <-chan record.WatchUpdate[string, record.FlapPenalty] {
+// WatchFlapPenalties watches the penalties of servers.
+func (s *Store) WatchFlapPenalties(ctx context.Context) <-chan record.WatchUpdate[string, record.FlapPenalty] {
 	return watchRecords(ctx, s, recordType[string, record.FlapPenalty]{kindPenalty, penaltiesPrefix, parseServerKey})
 }
 
-// WatchPause watches whether Rollcall is paused. The only key is PauseKey.
+// WatchPause watches whether Rollcall is paused. The updates have only one key.
 func (s *Store) WatchPause(ctx context.Context) <-chan record.WatchUpdate[string, record.FailoverPause] {
 	return watchRecords(ctx, s, recordType[string, record.FailoverPause]{kindPause, pauseKey, func(rest string) (string, bool) { return record.PauseKey, rest == "" }})
 }
@@ -118,12 +118,12 @@ func (w recordType[K, V]) addToUpdate(s *Store, u *updateMerger[K, V], kv *mvccp
 // the queue.
 func startWatcher[T any](ctx context.Context, s *Store, queue *mergingQueue[T], f prefixWatcher) <-chan T {
 	ctx, cancel := s.withStoreContext(ctx)
-	s.spawn(func() { s.runWatcher(ctx, f) })
+	s.startGoroutine(func() { s.runWatcher(ctx, f) })
 	send := func() {
 		defer cancel()
 		queue.run(ctx)
 	}
-	if !s.spawn(send) {
+	if !s.startGoroutine(send) {
 		send() // the store is closed, so ctx has ended and this only closes the channel
 	}
 	return queue.out

@@ -161,7 +161,7 @@ func TestAWatchListsMoreThanOnePageAtOneRevision(t *testing.T) {
 
 func TestPauseIsSetSeenAndCleared(t *testing.T) {
 	t.Parallel()
-	s := openStore(t, storetest.StartEndpoints(t))
+	s := openStore(t, storetest.StartEtcd(t))
 	watch := s.WatchPause(s.ctx)
 	if got := receive(t, watch); !got.Reset || len(got.Put) > 0 {
 		t.Fatalf("the first update is %+v, want an empty reset", got)
@@ -182,7 +182,7 @@ func TestPauseIsSetSeenAndCleared(t *testing.T) {
 
 func TestAWatchEndsWithItsContextAndWithTheStore(t *testing.T) {
 	t.Parallel()
-	s := openStore(t, storetest.StartEndpoints(t))
+	s := openStore(t, storetest.StartEtcd(t))
 	ctx, cancel := context.WithCancel(s.ctx)
 	byContext, byStore := s.WatchServers(ctx), s.WatchServers(s.ctx)
 	sessions := must(s.WatchSessions(s.ctx, 0))(t)

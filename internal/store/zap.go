@@ -7,11 +7,11 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// zapToSlog receives the log messages of the etcd client. It lowers their level, because the
+// zapToSlogCore receives the log messages of the etcd client. It lowers their level, because the
 // client warns of every failed attempt, and the store counts and logs these itself.
-type zapToSlog struct{ log *slog.Logger }
+type zapToSlogCore struct{ log *slog.Logger }
 
-func (z zapToSlog) slogLevel(l zapcore.Level) slog.Level {
+func (z zapToSlogCore) slogLevel(l zapcore.Level) slog.Level {
 	switch {
 	case l >= zapcore.ErrorLevel:
 		return slog.LevelWarn
@@ -21,28 +21,28 @@ func (z zapToSlog) slogLevel(l zapcore.Level) slog.Level {
 	return slog.LevelDebug - 4
 }
 
-func (z zapToSlog) Enabled(l zapcore.Level) bool {
+func (z zapToSlogCore) Enabled(l zapcore.Level) bool {
 	return z.log.Enabled(context.Background(), z.slogLevel(l))
 }
 
-func (z zapToSlog) With(fields []zapcore.Field) zapcore.Core {
-	return zapToSlog{z.log.With(toSlogArgs(fields)...)}
+func (z zapToSlogCore) With(fields []zapcore.Field) zapcore.Core {
+	return zapToSlogCore{z.log.With(toSlogArgs(fields)...)}
 }
 
-func (z zapToSlog) Check(e zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+func (z zapToSlogCore) Check(e zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
 	if z.Enabled(e.Level) {
 		return to.AddCore(e, z)
 	}
 	return to
 }
 
-func (z zapToSlog) Write(e zapcore.Entry, fields []zapcore.Field) error {
+func (z zapToSlogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	args := append(toSlogArgs(fields), "detail", e.Message)
 	z.log.Log(context.Background(), z.slogLevel(e.Level), "Message from the etcd client", args...)
 	return nil
 }
 
-func (z zapToSlog) Sync() error { return nil }
+func (z zapToSlogCore) Sync() error { return nil }
 
 func toSlogArgs(fields []zapcore.Field) []any {
 	m := zapcore.NewMapObjectEncoder()

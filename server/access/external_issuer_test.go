@@ -40,7 +40,7 @@ func TestClientIDMustMatchExternalToken(t *testing.T) {
 	cluster.mustSucceed(err)
 	cluster.bindRole("im", "rollcall-client", rbacv1.Subject{Kind: rbacv1.GroupKind, APIGroup: rbacv1.GroupName, Name: jwtGroup})
 
-	st, err := store.Open(t.Context(), store.Config{Endpoints: storetest.StartEndpoints(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()})
+	st, err := store.Open(t.Context(), store.Config{Endpoints: storetest.StartEtcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()})
 	cluster.mustSucceed(err)
 	defer st.Close()
 	at, err := server.New(server.Config{

@@ -10,7 +10,7 @@ type Slot uint32
 
 // slotOf returns the slot of a session, given the hash of its key.
 func slotOf[L any](s *Session[L], hash uint64) Slot {
-	return Slot(s.shardIndex*numShards + uint32(hash&(numShards-1)))
+	return Slot(s.indexInShard*numShards + uint32(hash&(numShards-1)))
 }
 
 // datagramSession returns the session in a slot if it has this arrival number and its client may send
@@ -28,7 +28,7 @@ func (sh *tableShard[L]) datagramSession(p Slot, arrival uint64) *Session[L] {
 
 func (t *Table[L]) shardOfSlot(p Slot) *tableShard[L] { return &t.shards[uint32(p)%numShards] }
 
-// Outcome is the result of a datagram.
+// Outcome is the result of checking a datagram against its session.
 type Outcome uint8
 
 const (

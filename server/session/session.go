@@ -74,8 +74,8 @@ type Session[L any] struct {
 	*heartbeatState
 	flags atomic.Uint32
 
-	nextFree   uint32 // the next free session, if this one is free
-	shardIndex uint32 // index + 1 of the session in its shard
+	nextFree     uint32 // the next free session, if this one is free
+	indexInShard uint32 // index + 1 of the session in its shard
 
 	intervalMillis uint32
 	refCount       uint32 // links that haven't called Release

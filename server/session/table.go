@@ -32,11 +32,11 @@ type Table[L any] struct {
 // tableShard is a part of the table with its own lock and memory.
 type tableShard[L any] struct {
 	mu         sync.Mutex
-	byKey      index.Index // the sessions by Session.shardIndex
+	byKey      index.Index // the sessions by Session.indexInShard
 	chunks     []*[chunkSize]Session[L]
 	heartbeats []*[chunkSize]heartbeatState // one for each chunk
 	nextScanAt []Tick                       // when ExpireSilent must scan each chunk next
-	firstFree  uint32                       // Session.shardIndex of a free session; 0: there is none
+	firstFree  uint32                       // Session.indexInShard of a free session; 0: there is none
 
 	lastArrival uint64
 	_           [64]byte
@@ -138,7 +138,7 @@ type Arrival[L any] struct {
 	Client, Principal string
 	Lease             Lease
 	Link              *L
-	// Now is when the client's packet was read. WallClock is the same in Unix milliseconds.
+	// Now is when the client's packet was read. WallClock is the same time in Unix milliseconds.
 	Now       Tick
 	WallClock int64
 	// Datagrams allows the client to send datagrams. Datagrams of earlier arrivals aren't accepted any more.
@@ -188,7 +188,7 @@ func (t *Table[L]) Attach(a Arrival[L]) (Attached[L], error) {
 	s.owner, s.client, s.link, s.beganMillis = a.Class.ownerFor(a.Principal), a.Client, a.Link, a.WallClock
 	s.isLive, s.isLate, s.refCount = true, false, 1
 	sh.setLease(s, a.Lease)
-	sh.byKey.Put(s.shardIndex, hash, t.hashFunc(sh))
+	sh.byKey.Put(s.indexInShard, hash, t.hashFunc(sh))
 	a.Class.liveCount.Add(1)
 	s.arrival = sh.nextArrival()
 	return Attached[L]{s, s.arrival, s.beganMillis, true, nil, slotOf(s, hash)}, nil
@@ -209,7 +209,7 @@ func (sh *tableShard[L]) setLease(s *Session[L], l Lease) {
 	s.intervalMillis = uint32(l.Interval / time.Millisecond)
 	s.lateAfter, s.offlineAfter = Ticks(l.Late), Ticks(l.Offline)
 	late, offline := s.deadlines(Tick(s.lastBeat.Load()))
-	scanAt := &sh.nextScanAt[(s.shardIndex-1)/chunkSize]
+	scanAt := &sh.nextScanAt[(s.indexInShard-1)/chunkSize]
 	*scanAt = minTick(*scanAt, minTick(late, offline))
 }
 
@@ -348,7 +348,7 @@ func (sh *tableShard[L]) allocate() *Session[L] {
 		chunk, heartbeats := new([chunkSize]Session[L]), new([chunkSize]heartbeatState)
 		sh.chunks, sh.heartbeats, sh.nextScanAt = append(sh.chunks, chunk), append(sh.heartbeats, heartbeats), append(sh.nextScanAt, 0)
 		for i := range uint32(chunkSize) {
-			chunk[i].heartbeatState, chunk[i].shardIndex, chunk[i].nextFree = &heartbeats[i], first+i, first+i+1
+			chunk[i].heartbeatState, chunk[i].indexInShard, chunk[i].nextFree = &heartbeats[i], first+i, first+i+1
 		}
 		chunk[chunkSize-1].nextFree = 0
 		sh.firstFree = first
@@ -362,7 +362,7 @@ func (sh *tableShard[L]) allocate() *Session[L] {
 func (t *Table[L]) endSession(sh *tableShard[L], s *Session[L]) View[L] {
 	v := s.view()
 	_, hash := t.shardOfSession(s)
-	sh.byKey.Remove(s.shardIndex, hash, t.hashFunc(sh))
+	sh.byKey.Remove(s.indexInShard, hash, t.hashFunc(sh))
 	s.owner.class.liveCount.Add(-1)
 	if s.isLate {
 		s.owner.class.updateLateCount(false)
@@ -375,6 +375,6 @@ func (t *Table[L]) endSession(sh *tableShard[L], s *Session[L]) View[L] {
 func (sh *tableShard[L]) freeIfUnused(s *Session[L]) {
 	if !s.isLive && s.refCount == 0 {
 		s.client, s.owner, s.link = "", nil, nil
-		s.nextFree, sh.firstFree = sh.firstFree, s.shardIndex
+		s.nextFree, sh.firstFree = sh.firstFree, s.indexInShard
 	}
 }

@@ -18,8 +18,8 @@ type Faults struct{ delay atomic.Int64 }
 // NewFaults returns Faults without a delay.
 func NewFaults() *Faults { return &Faults{} }
 
-// SetAnswerDelay delays everything that is sent from now on, in order. What clients send is
-// handled without delay.
+// SetAnswerDelay delays everything that the server sends from now on, and keeps its order. Data from clients
+// is handled without delay.
 func (f *Faults) SetAnswerDelay(d time.Duration) { f.delay.Store(int64(d)) }
 
 // delayQueue runs send functions in order, each after the configured delay.

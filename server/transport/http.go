@@ -26,8 +26,8 @@ type httpTransport struct {
 	handler   http.Handler
 }
 
-func newHTTPTransport(at *tcpListener, secure bool, handler http.Handler) *httpTransport {
-	return &httpTransport{at, at.httpTLSConfig(secure), handler}
+func newHTTPTransport(listener *tcpListener, secure bool, handler http.Handler) *httpTransport {
+	return &httpTransport{listener, listener.httpTLSConfig(secure), handler}
 }
 
 func (r *httpTransport) Run(ctx context.Context, _ acceptFunc) error {

@@ -7,5 +7,5 @@ import "time"
 // KeepAlive leaves the kernel's settings as they are.
 func KeepAlive(Link, time.Duration) {}
 
-// LastAnswer knows only that the connection is open, so the client counts as there.
+// LastAnswer always returns 0 and true: without TCP_INFO, a client with an open connection counts as alive.
 func LastAnswer(Link) (ago time.Duration, ok bool) { return 0, true }

@@ -51,8 +51,8 @@ func (l *connLimits) addressCount() int {
 	return len(l.countByAddress)
 }
 
-// addressKey returns what counts as one client address: an IPv4 address, or an IPv6 network of
-// 64 bits, because one machine may use all addresses in it.
+// addressKey returns the key under which a client address is counted: the IPv4 address, or the IPv6 /64
+// network, because one machine may use all addresses in that network.
 func addressKey(a netip.Addr) netip.Addr {
 	a = a.Unmap().WithZone("")
 	if a.Is6() {

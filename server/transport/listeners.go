@@ -142,23 +142,27 @@ func (l *Listeners) Listen(name Listener, address string, o Options, secure bool
 
 // ListenWebSocket binds an address for MQTT over WebSocket.
 func (l *Listeners) ListenWebSocket(name Listener, address string, o Options, secure bool) error {
-	return l.addListener(name, address, o, func(at *tcpListener) (listenerTransport, error) { return newWebSocketTransport(at, secure), nil })
+	return l.addListener(name, address, o, func(listener *tcpListener) (listenerTransport, error) {
+		return newWebSocketTransport(listener, secure), nil
+	})
 }
 
 // ListenHTTP binds an address for HTTP requests, which handler serves. RequestOf returns the connection of a
 // request.
 func (l *Listeners) ListenHTTP(name Listener, address string, o Options, secure bool, handler http.Handler) error {
-	return l.addListener(name, address, o, func(at *tcpListener) (listenerTransport, error) { return newHTTPTransport(at, secure, handler), nil })
+	return l.addListener(name, address, o, func(listener *tcpListener) (listenerTransport, error) {
+		return newHTTPTransport(listener, secure, handler), nil
+	})
 }
 
 func (l *Listeners) addListener(name Listener, address string, o Options, newTransport func(*tcpListener) (listenerTransport, error)) error {
-	at, err := l.listen(name, address, o)
+	listener, err := l.listen(name, address, o)
 	if err != nil {
 		return err
 	}
-	c, err := newTransport(at)
+	c, err := newTransport(listener)
 	if err != nil {
-		_ = at.Close() // it may be closed already
+		_ = listener.Close() // it may be closed already
 		return err
 	}
 	l.transportsByName[name] = c

@@ -16,7 +16,7 @@ import (
 // reads it and answers its client. An idle connection has no goroutine and no buffer.
 type eventLoopGroup struct {
 	*tcpListener
-	listenFD   int // -1: connections come from TLS handshakes
+	listenFD   int // -1: the loops don't accept connections, but get them after their TLS handshake
 	startedAt  time.Time
 	eventLoops []*eventLoop
 	workers    workerPool
@@ -24,11 +24,11 @@ type eventLoopGroup struct {
 }
 
 // listenPlain uses event loops unless Config.Loops is negative.
-func (l *Listeners) listenPlain(at *tcpListener) (listenerTransport, error) {
+func (l *Listeners) listenPlain(listener *tcpListener) (listenerTransport, error) {
 	if l.cfg.Loops < 0 {
-		return tcpStreamTransport{at}, nil
+		return tcpStreamTransport{listener}, nil
 	}
-	group, err := newEventLoopGroup(at)
+	group, err := newEventLoopGroup(listener)
 	if err != nil {
 		return nil, err
 	}
@@ -40,12 +40,12 @@ func (l *Listeners) listenPlain(at *tcpListener) (listenerTransport, error) {
 
 // newEventLoopGroup creates event loops that don't accept connections yet. By default there is one for two
 // processors: on two busy processors a PINGREQ costs 15 µs of CPU time with one loop, and 23 µs with two.
-func newEventLoopGroup(at *tcpListener) (*eventLoopGroup, error) {
-	n := at.cfg.Loops
+func newEventLoopGroup(listener *tcpListener) (*eventLoopGroup, error) {
+	n := listener.cfg.Loops
 	if n == 0 {
 		n = (runtime.GOMAXPROCS(0) + 1) / 2
 	}
-	group := &eventLoopGroup{tcpListener: at, listenFD: -1, startedAt: time.Now(), workers: workerPool{tasks: make(chan func(), maxPendingConns)}}
+	group := &eventLoopGroup{tcpListener: listener, listenFD: -1, startedAt: time.Now(), workers: workerPool{tasks: make(chan func(), maxPendingConns)}}
 	for range n {
 		l, err := newEventLoop(group)
 		if err != nil {
@@ -53,55 +53,55 @@ func newEventLoopGroup(at *tcpListener) (*eventLoopGroup, error) {
 		}
 		group.eventLoops = append(group.eventLoops, l)
 	}
-	at.busyTimeFuncs = append(at.busyTimeFuncs, group.longestBusyTime)
+	listener.busyTimeFuncs = append(listener.busyTimeFuncs, group.longestBusyTime)
 	return group, nil
 }
 
 // takeFromRuntime takes the listening socket from the Go runtime. On Linux, accepted connections
 // inherit the options that are set here.
-func (group *eventLoopGroup) takeFromRuntime() error {
-	raw, err := group.socket.SyscallConn()
+func (g *eventLoopGroup) takeFromRuntime() error {
+	raw, err := g.socket.SyscallConn()
 	if err != nil {
 		return err
 	}
 	var setErr error
 	err = raw.Control(func(fd uintptr) {
-		if group.listenFD, setErr = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); setErr != nil {
+		if g.listenFD, setErr = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); setErr != nil {
 			return
 		}
 		setErr = errors.Join(
-			unix.SetsockoptInt(group.listenFD, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
-			unix.SetsockoptInt(group.listenFD, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
-			unix.SetsockoptInt(group.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, int(keepAliveIdle/time.Second)),
-			unix.SetsockoptInt(group.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, int(keepAliveInterval/time.Second)),
-			unix.SetsockoptInt(group.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, keepAliveCount),
+			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
+			unix.SetsockoptInt(g.listenFD, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
+			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, int(keepAliveIdle/time.Second)),
+			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, int(keepAliveInterval/time.Second)),
+			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, keepAliveCount),
 		)
 	})
-	return errors.Join(err, setErr, group.socket.Close())
+	return errors.Join(err, setErr, g.socket.Close())
 }
 
-func (group *eventLoopGroup) Close() error {
-	for _, l := range group.eventLoops {
+func (g *eventLoopGroup) Close() error {
+	for _, l := range g.eventLoops {
 		l.closeFDs()
 	}
-	if group.listenFD >= 0 {
-		unix.Close(group.listenFD)
-		group.listenFD = -1
+	if g.listenFD >= 0 {
+		unix.Close(g.listenFD)
+		g.listenFD = -1
 		return nil
 	}
-	return group.tcpListener.Close()
+	return g.tcpListener.Close()
 }
 
-func (group *eventLoopGroup) Run(ctx context.Context, accept acceptFunc) error {
-	group.newPeer = accept
-	failed := make(chan error, len(group.eventLoops))
-	for _, l := range group.eventLoops {
+func (g *eventLoopGroup) Run(ctx context.Context, accept acceptFunc) error {
+	g.newPeer = accept
+	failed := make(chan error, len(g.eventLoops))
+	for _, l := range g.eventLoops {
 		if err := l.prepare(); err != nil {
 			return fmt.Errorf("server: event loop: %w", err)
 		}
 	}
 	var running sync.WaitGroup
-	for _, l := range group.eventLoops {
+	for _, l := range g.eventLoops {
 		running.Go(func() {
 			if err := l.run(); err != nil {
 				failed <- fmt.Errorf("server: event loop: %w", err)
@@ -113,21 +113,21 @@ func (group *eventLoopGroup) Run(ctx context.Context, accept acceptFunc) error {
 	case <-ctx.Done():
 	case err = <-failed:
 	}
-	for _, l := range group.eventLoops {
+	for _, l := range g.eventLoops {
 		l.post(l.beginShutdown)
 	}
 	running.Wait()
-	group.workers.running.Wait()
-	for _, l := range group.eventLoops {
+	g.workers.running.Wait()
+	for _, l := range g.eventLoops {
 		l.runPosted() // functions that were posted after the loop ended
 	}
 	return err
 }
 
 // leastLoaded returns the loop with the fewest connections, preferably l.
-func (group *eventLoopGroup) leastLoaded(l *eventLoop) *eventLoop {
+func (g *eventLoopGroup) leastLoaded(l *eventLoop) *eventLoop {
 	best, n := l, l.connCount.Load()
-	for _, other := range group.eventLoops {
+	for _, other := range g.eventLoops {
 		if m := other.connCount.Load(); m < n {
 			best, n = other, m
 		}
@@ -135,11 +135,11 @@ func (group *eventLoopGroup) leastLoaded(l *eventLoop) *eventLoop {
 	return best
 }
 
-func (group *eventLoopGroup) longestBusyTime(now time.Time) time.Duration {
+func (g *eventLoopGroup) longestBusyTime(now time.Time) time.Duration {
 	worst := time.Duration(0)
-	for _, l := range group.eventLoops {
+	for _, l := range g.eventLoops {
 		if since := l.batchStartNanos.Load(); since != 0 {
-			worst = max(worst, time.Duration(int64(now.Sub(group.startedAt))-since))
+			worst = max(worst, time.Duration(int64(now.Sub(g.startedAt))-since))
 		}
 	}
 	return worst

@@ -35,7 +35,7 @@ func hasHungUp(fd int32) bool {
 	return err == nil && n > 0
 }
 
-// rawAccept also returns the address of the connection's other end.
+// rawAccept accepts a connection, and returns its descriptor and the address of its other end.
 func rawAccept(fd int) (int, netip.AddrPort, unix.Errno) {
 	for {
 		var from unix.RawSockaddrAny

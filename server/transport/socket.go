@@ -47,11 +47,11 @@ type tcpSocket struct {
 	readInfo           ReadInfo
 }
 
-func newTCPSocket(at *tcpListener, c *net.TCPConn, raw syscall.RawConn, e *admission) *tcpSocket {
-	s := &tcpSocket{listener: at, conn: c, raw: raw, admission: e, drainedAtGap: -1}
+func newTCPSocket(listener *tcpListener, c *net.TCPConn, raw syscall.RawConn, e *admission) *tcpSocket {
+	s := &tcpSocket{listener: listener, conn: c, raw: raw, admission: e, drainedAtGap: -1}
 	s.tryReadFunc = s.tryRead // one closure for the life of the connection
 	s.readLimit.Store(math.MaxInt64)
-	if now := at.cfg.Clock.Stamp(); isAcceptTrusted(now, at.cfg.Clock) {
+	if now := listener.cfg.Clock.Stamp(); isAcceptTrusted(now, listener.cfg.Clock) {
 		s.drainedAtGap = int64(now.Gaps)
 	}
 	return s

@@ -2,10 +2,10 @@
 
 package transport
 
-func (*Listeners) listenPlain(at *tcpListener) (listenerTransport, error) {
-	return tcpStreamTransport{at}, nil
+func (*Listeners) listenPlain(listener *tcpListener) (listenerTransport, error) {
+	return tcpStreamTransport{listener}, nil
 }
 
-func (l *Listeners) listenTLS(at *tcpListener) (listenerTransport, error) {
-	return &tlsStreamTransport{at, l.tlsConfigFor()}, nil
+func (l *Listeners) listenTLS(listener *tcpListener) (listenerTransport, error) {
+	return &tlsStreamTransport{listener, l.tlsConfigFor()}, nil
 }

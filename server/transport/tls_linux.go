@@ -22,12 +22,12 @@ type tlsLoopTransport struct {
 }
 
 // listenTLS uses event loops unless Config.Loops is negative.
-func (l *Listeners) listenTLS(at *tcpListener) (listenerTransport, error) {
-	streams := tlsStreamTransport{at, l.tlsConfigFor()}
+func (l *Listeners) listenTLS(listener *tcpListener) (listenerTransport, error) {
+	streams := tlsStreamTransport{listener, l.tlsConfigFor()}
 	if l.cfg.Loops < 0 {
 		return &streams, nil
 	}
-	group, err := newEventLoopGroup(at)
+	group, err := newEventLoopGroup(listener)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (t *tlsLoopTransport) handshakeAndHandOver(s *tcpSocket) {
 		to.connCount.Add(-1)
 		// After replaceConn, other goroutines can close c, which only works once c is registered with the
 		// loop.
-		if !to.limits.pending.replaceConn(s, c) { // it was closed, perhaps in favour of a newer connection
+		if !to.limits.pending.replaceConn(s, c) { // the connection was closed, perhaps evicted by a newer one
 			unix.Close(int(c.fd))
 			to.release(c.admission())
 			return
@@ -154,12 +154,13 @@ type underlyingConn struct {
 	loopConn *loopConn // nil until then
 	// drained reports that the socket was read empty since readTLS began.
 	drained bool
-	// startFinishTimeout describes the last read from the socket, which completed all the records that crypto/tls still
+	// lastRead describes the last read from the socket, which completed all the records that crypto/tls still
 	// buffers.
 	lastRead ReadInfo
 }
 
-// errWouldBlock is a temporary error for crypto/tls, which keeps what it has of a record.
+// errWouldBlock means that the socket has no more data. It is a temporary error, so crypto/tls keeps the
+// incomplete record that it has read.
 var errWouldBlock net.Error = wouldBlockError{}
 
 type wouldBlockError struct{}

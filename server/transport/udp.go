@@ -30,11 +30,11 @@ type UDP struct {
 
 // ListenUDP binds an address for datagrams.
 func (l *Listeners) ListenUDP(address string) (*UDP, error) {
-	at, err := net.ListenPacket("udp", address)
+	conn, err := net.ListenPacket("udp", address)
 	if err != nil {
 		return nil, fmt.Errorf("server: ListenUDP: %w", err)
 	}
-	u := &UDP{cfg: &l.cfg, socket: at.(*net.UDPConn)}
+	u := &UDP{cfg: &l.cfg, socket: conn.(*net.UDPConn)}
 	_ = u.socket.SetReadBuffer(udpSocketBufferSize) // as far as the system allows it
 	u.addr = u.socket.LocalAddr().(*net.UDPAddr).AddrPort()
 	return u, nil
@@ -46,7 +46,7 @@ func (u *UDP) Addr() netip.AddrPort { return u.addr }
 // Close releases the address.
 func (u *UDP) Close() error { return u.socket.Close() }
 
-// udpBatchSize holds datagrams that were received together. The next read overwrites them.
+// udpBatch holds datagrams that were received together. The next read overwrites them.
 type udpBatch interface {
 	// read waits for datagrams, and may time out with n = 0. It calls newReadInfo after the wait and before
 	// it reads.

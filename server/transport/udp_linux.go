@@ -37,7 +37,7 @@ type mmsgBatch struct {
 	pendingReplies int            // replies that wait for flush
 	schedulerYielder
 
-	in, out             [udpBatchSize]mmsghdr
+	received, replies   [udpBatchSize]mmsghdr
 	inIovecs, outIovecs [udpBatchSize]unix.Iovec
 	addrs               [udpBatchSize]unix.RawSockaddrInet6 // an IPv4 address is shorter
 	bufs                [udpBatchSize][udpReadSize]byte
@@ -61,11 +61,11 @@ func newUDPBatch(socket *net.UDPConn) (udpBatch, error) {
 	for i := range udpBatchSize {
 		l.inIovecs[i].Base = &l.bufs[i][0]
 		l.inIovecs[i].SetLen(udpReadSize)
-		l.in[i].Name, l.in[i].Iov = (*byte)(unsafe.Pointer(&l.addrs[i])), &l.inIovecs[i]
-		l.in[i].SetIovlen(1)
+		l.received[i].Name, l.received[i].Iov = (*byte)(unsafe.Pointer(&l.addrs[i])), &l.inIovecs[i]
+		l.received[i].SetIovlen(1)
 		l.outIovecs[i].SetLen(datagram.Size)
-		l.out[i].Iov = &l.outIovecs[i]
-		l.out[i].SetIovlen(1)
+		l.replies[i].Iov = &l.outIovecs[i]
+		l.replies[i].SetIovlen(1)
 	}
 	return l, nil
 }
@@ -97,11 +97,11 @@ func (l *mmsgBatch) read(newReadInfo func() ReadInfo) (int, ReadInfo, error) {
 
 // recvmmsg reads the datagrams that have arrived, without blocking.
 func (l *mmsgBatch) recvmmsg() (int, error) {
-	for i := range l.in {
-		l.in[i].Namelen = unix.SizeofSockaddrInet6
+	for i := range l.received {
+		l.received[i].Namelen = unix.SizeofSockaddrInet6
 	}
 	for {
-		n, _, errno := syscall.Syscall6(unix.SYS_RECVMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.in)), udpBatchSize, unix.MSG_DONTWAIT, 0, 0)
+		n, _, errno := syscall.Syscall6(unix.SYS_RECVMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.received)), udpBatchSize, unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:
 			return int(n), nil
@@ -114,7 +114,7 @@ func (l *mmsgBatch) recvmmsg() (int, error) {
 	}
 }
 
-func (l *mmsgBatch) payload(i int) []byte { return l.bufs[i][:min(l.in[i].n, udpReadSize)] }
+func (l *mmsgBatch) payload(i int) []byte { return l.bufs[i][:min(l.received[i].n, udpReadSize)] }
 
 func (l *mmsgBatch) sourceAddr(i int) netip.AddrPort {
 	if name := &l.addrs[i]; name.Family == unix.AF_INET6 {
@@ -132,16 +132,16 @@ func ntohs(port uint16) uint16 {
 }
 
 func (l *mmsgBatch) reply(i int) {
-	l.out[l.pendingReplies].Name, l.out[l.pendingReplies].Namelen = l.in[i].Name, l.in[i].Namelen
+	l.replies[l.pendingReplies].Name, l.replies[l.pendingReplies].Namelen = l.received[i].Name, l.received[i].Namelen
 	l.outIovecs[l.pendingReplies].Base = &l.bufs[i][0]
 	l.pendingReplies++
 }
 
-// flush sends the answers that wait. Those that the kernel doesn't take at once are lost, as
-// if the network had lost them.
+// flush sends the pending replies. Replies that the kernel doesn't take at once are dropped, as if the
+// network had lost them.
 func (l *mmsgBatch) flush() {
 	for sent := 0; sent < l.pendingReplies; {
-		n, _, errno := syscall.Syscall6(unix.SYS_SENDMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.out[sent])), uintptr(l.pendingReplies-sent), unix.MSG_DONTWAIT, 0, 0)
+		n, _, errno := syscall.Syscall6(unix.SYS_SENDMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.replies[sent])), uintptr(l.pendingReplies-sent), unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:
 			sent += int(n)

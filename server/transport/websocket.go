@@ -27,17 +27,17 @@ type webSocketTransport struct {
 	tlsConfig *tls.Config // nil: there is no TLS
 }
 
-func newWebSocketTransport(at *tcpListener, secure bool) *webSocketTransport {
-	return &webSocketTransport{at, at.httpTLSConfig(secure)}
+func newWebSocketTransport(listener *tcpListener, secure bool) *webSocketTransport {
+	return &webSocketTransport{listener, listener.httpTLSConfig(secure)}
 }
 
 func (w *webSocketTransport) Run(ctx context.Context, accept acceptFunc) error {
-	web := &http.Server{
+	srv := &http.Server{
 		ReadHeaderTimeout: ConnectWithin, IdleTimeout: ConnectWithin, MaxHeaderBytes: maxHTTPHeaderBytes,
 		Handler: http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { w.serve(rw, r, accept) }),
 	}
-	web.SetKeepAlivesEnabled(false) // other requests are answered once
-	return w.serveHTTP(ctx, w.tlsConfig, false, web)
+	srv.SetKeepAlivesEnabled(false) // other requests are answered once
+	return w.serveHTTP(ctx, w.tlsConfig, false, srv)
 }
 
 // serve serves one client until it disconnects.

@@ -62,7 +62,7 @@ func startServer(t *testing.T, options ...func(*server.Config)) *testServer {
 	r := &testServer{registry: prometheus.NewRegistry(), log: &logBuffer{}}
 	logger := slog.New(slog.NewTextHandler(r.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	var err error
-	r.store, err = store.Open(t.Context(), store.Config{Endpoints: storetest.StartEndpoints(t), Logger: logger, Registerer: prometheus.NewRegistry()})
+	r.store, err = store.Open(t.Context(), store.Config{Endpoints: storetest.StartEtcd(t), Logger: logger, Registerer: prometheus.NewRegistry()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ type observerCache struct {
 func watchObservers(ctx context.Context, s *store.Store) *observerCache {
 	v := &observerCache{assignments: map[string]record.FallbackAssignment{}, observations: map[string]map[string]record.Observation{}}
 	go func() {
-		for u := range s.WatchAssignments(ctx) {
+		for u := range s.WatchFallbackAssignments(ctx) {
 			v.mu.Lock()
 			if u.Reset {
 				clear(v.assignments)

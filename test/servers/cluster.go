@@ -78,7 +78,7 @@ func Start(t testing.TB, c Config) *Cluster {
 	if testing.Short() {
 		t.Skip("runs an etcd")
 	}
-	endpoints := storetest.StartEndpoints(t)
+	endpoints := storetest.StartEtcd(t)
 	ctx, cancel := context.WithTimeout(context.Background(), harness.WaitTimeout)
 	defer cancel()
 	st, err := store.Open(ctx, store.Config{Endpoints: endpoints})

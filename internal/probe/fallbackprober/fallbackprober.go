@@ -134,7 +134,7 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 		probers.Close()
 	}()
 	targetsByServer := map[string]prober.Target{}
-	for u := range f.cfg.Store.WatchAssignments(ctx) {
+	for u := range f.cfg.Store.WatchFallbackAssignments(ctx) {
 		if u.Reset {
 			clear(targetsByServer)
 		}

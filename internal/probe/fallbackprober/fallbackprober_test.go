@@ -91,7 +91,7 @@ func TestObserverProbesOnlyAssignedServers(t *testing.T) {
 		for _, n := range names {
 			to.Observers = append(to.Observers, record.FallbackObserver{Name: n, Node: "n1", BootTime: 7})
 		}
-		if err := term.PutAssignment(t.Context(), "im/a", to); err != nil {
+		if err := term.PutFallbackAssignment(t.Context(), "im/a", to); err != nil {
 			t.Fatal(err)
 		}
 	}

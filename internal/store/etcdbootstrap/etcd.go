@@ -19,7 +19,7 @@ const (
 	memberChangeTimeout = 8 * time.Second
 )
 
-// EtcdClient implements [MemberAPI] with requests to running etcd members. ClientURLs has their ClientURLs by
+// EtcdClient implements [MemberAPI] with requests to running etcd members. ClientURLs has their URLs by
 // member name.
 type EtcdClient struct {
 	ClientURLs map[string]string
@@ -27,7 +27,7 @@ type EtcdClient struct {
 	TLS *tls.Config
 }
 
-// ListMembers implements [Etcd].
+// ListMembers implements [MemberAPI].
 func (c EtcdClient) ListMembers(ctx context.Context, from string, needQuorum bool) ([]Member, error) {
 	var options []clientv3.OpOption
 	if !needQuorum {
@@ -44,7 +44,7 @@ func (c EtcdClient) ListMembers(ctx context.Context, from string, needQuorum boo
 	return all, err
 }
 
-// AddMember implements [Etcd].
+// AddMember implements [MemberAPI].
 func (c EtcdClient) AddMember(ctx context.Context, via, peerURL string) ([]Member, error) {
 	var all []Member
 	err := c.callMember(ctx, memberChangeTimeout, via, func(ctx context.Context, etcd *clientv3.Client) error {
@@ -57,7 +57,7 @@ func (c EtcdClient) AddMember(ctx context.Context, via, peerURL string) ([]Membe
 	return all, err
 }
 
-// RemoveMember implements [Etcd].
+// RemoveMember implements [MemberAPI].
 func (c EtcdClient) RemoveMember(ctx context.Context, via string, id uint64) error {
 	return c.callMember(ctx, memberChangeTimeout, via, func(ctx context.Context, etcd *clientv3.Client) error {
 		_, err := etcd.MemberRemove(ctx, id)

@@ -52,7 +52,7 @@ type KubernetesAPI interface {
 	DeletePod(ctx context.Context, name, uid string) error
 }
 
-// MemberAPI manages etcd's membership through a running member, which from or via names by its pod.
+// MemberAPI manages etcd's membership. Each call goes to one running member, which it names by its pod.
 type MemberAPI interface {
 	// ListMembers returns the members that one member knows. If needQuorum is true, it fails unless the
 	// cluster has a quorum.
@@ -254,8 +254,8 @@ func (m *bootstrapper) joinCluster(ctx context.Context, state ClusterState, pods
 	return nil, errors.Join(failures...)
 }
 
-// peerURLsByName returns the members' ClientURLs by name. etcd doesn't know the name of a member that hasn't
-// started, so it comes from the settings.
+// peerURLsByName returns the members' peer URLs by name. etcd doesn't know the name of a member that hasn't
+// started, so that name comes from the settings.
 func (m *bootstrapper) peerURLsByName(members []Member) map[string]string {
 	names := map[string]string{}
 	for name, url := range m.Settings.PeerURLs {

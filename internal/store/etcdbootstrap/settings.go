@@ -25,7 +25,7 @@ type Settings struct {
 	Name string
 	// DataDir is the directory for etcd's data.
 	DataDir string
-	// PeerURLs are the ClientURLs at which the members reach each other, by name.
+	// PeerURLs are the URLs at which the members reach each other, by name.
 	PeerURLs map[string]string
 	// CertFile, KeyFile and CAFile are for TLS with etcd's clients. Empty: no TLS.
 	CertFile, KeyFile, CAFile string

@@ -13,11 +13,11 @@ type Proxy struct {
 	listener net.Listener
 	wg       sync.WaitGroup
 
-	mu            sync.Mutex
-	cond          *sync.Cond
-	isCut         bool
-	holdResponses bool
-	conns         map[net.Conn]bool
+	mu             sync.Mutex
+	cond           *sync.Cond
+	isDisconnected bool
+	holdResponses  bool
+	conns          map[net.Conn]bool
 }
 
 // NewProxy creates another proxy for this etcd server. It ends with the test.
@@ -52,8 +52,8 @@ func (p *Proxy) Disconnect() { p.disconnectTemporarily() }
 func (p *Proxy) disconnectTemporarily() (undo func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	wasCut := p.isCut
-	p.isCut = true
+	wasDisconnected := p.isDisconnected
+	p.isDisconnected = true
 	p.cond.Broadcast()
 	for c := range p.conns {
 		_ = c.Close()
@@ -61,7 +61,7 @@ func (p *Proxy) disconnectTemporarily() (undo func()) {
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.isCut = wasCut
+		p.isDisconnected = wasDisconnected
 	}
 }
 
@@ -77,7 +77,7 @@ func (p *Proxy) HoldResponses() {
 func (p *Proxy) Heal() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.isCut, p.holdResponses = false, false
+	p.isDisconnected, p.holdResponses = false, false
 	p.cond.Broadcast()
 }
 
@@ -130,7 +130,7 @@ type responseWriter struct {
 
 func (a responseWriter) Write(b []byte) (int, error) {
 	a.proxy.mu.Lock()
-	for a.proxy.holdResponses && !a.proxy.isCut {
+	for a.proxy.holdResponses && !a.proxy.isDisconnected {
 		a.proxy.cond.Wait()
 	}
 	a.proxy.mu.Unlock()
@@ -141,7 +141,7 @@ func (a responseWriter) Write(b []byte) (int, error) {
 func (p *Proxy) trackConn(c net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.isCut {
+	if p.isDisconnected {
 		_ = c.Close()
 		return false
 	}

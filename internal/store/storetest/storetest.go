@@ -32,8 +32,8 @@ type Server struct {
 	proxies         []*Proxy // the first one is for Endpoints
 }
 
-// StartEndpoints starts an etcd server and returns its endpoints. It stops with the test.
-func StartEndpoints(t testing.TB) []string {
+// StartEtcd starts an etcd server and returns its endpoints. It stops with the test.
+func StartEtcd(t testing.TB) []string {
 	t.Helper()
 	return Start(t).Endpoints()
 }

@@ -40,7 +40,7 @@ type Reloader struct {
 	lastCheckAt time.Time
 	fileInfos   [3]os.FileInfo // of CertFile, KeyFile and CAFile when they were last loaded
 	keyPair     *tls.Certificate
-	caPool      *x509.CertPool // nil: there is no CAFile file
+	caPool      *x509.CertPool // nil if CAFile is empty
 }
 
 // NewReloader loads the files that cfg names.
@@ -59,7 +59,7 @@ func NewReloader(cfg Config) (*Reloader, error) {
 	return f, f.loadFiles(infos)
 }
 
-// currentCerts returns this process's certificate and the CAFile pool, reloaded if the files have changed.
+// currentCerts returns this process's certificate and the pool of CAs, reloaded if the files have changed.
 func (f *Reloader) currentCerts() (*tls.Certificate, *x509.CertPool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

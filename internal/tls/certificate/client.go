@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 )
 
-// VerifiedClientCert returns the client's certificate if a CAFile in config has signed it for client
+// VerifiedClientCert returns the client's certificate if a CA in config has signed it for client
 // authentication, and nil otherwise. If a server requests certificates without requiring them, crypto/tls
 // doesn't verify them, so the server must call VerifiedClientCert.
 func VerifiedClientCert(config *tls.Config, state *tls.ConnectionState) *x509.Certificate {

@@ -8,10 +8,10 @@ import (
 // ServerCerts has the certificates of a server. A client gets the first certificate that is valid for the
 // requested name and that the client supports. The order is Public, Primary, RSA.
 type ServerCerts struct {
-	// Primary has the server's main certificate, and the CAFile that signs client certificates.
+	// Primary has the server's main certificate, and the CA that signs client certificates.
 	Primary *Reloader
-	// Public has a certificate for clients that don't trust the CAFile of Primary. Clients that request
-	// InternalServerName trust that CAFile, and never get Public. nil: there is no such certificate.
+	// Public has a certificate for clients that don't trust the CA of Primary. Clients that request
+	// InternalServerName trust that CA, and never get Public. nil: there is no such certificate.
 	Public             *Reloader
 	InternalServerName string
 	// RSA has a certificate for clients that don't support elliptic curves. With it, the server also
@@ -24,10 +24,10 @@ func (f *Reloader) ServerConfig(requireClientCert bool) *tls.Config {
 	return ServerCerts{Primary: f}.TLSConfig(requireClientCert)
 }
 
-// TLSConfig returns the TLS settings of the server. If Primary has a CAFile, the server requests a certificate
-// from clients but doesn't verify it in the handshake, because a client with a certificate of another CAFile may
+// TLSConfig returns the TLS settings of the server. If Primary has a CA, the server requests a certificate
+// from clients but doesn't verify it in the handshake, because a client with a certificate of another CA may
 // still have a valid token. VerifiedClientCert verifies the certificate. If requireClientCert is true, the
-// handshake rejects all clients without a certificate of that CAFile.
+// handshake rejects all clients without a certificate of Primary's CA.
 func (s ServerCerts) TLSConfig(requireClientCert bool) *tls.Config {
 	auth := tls.NoClientCert
 	if s.Primary.cfg.CAFile != "" {

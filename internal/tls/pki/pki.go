@@ -92,7 +92,7 @@ func ParseAuthority(p KeyPair) (*Authority, error) {
 }
 
 // RenewIfNeeded returns the authority with a new certificate if the old one is in the last third of its
-// lifetime, and otherwise a itself. Name and key stay the same. So old certificates are valid under the new
+// lifetime, and otherwise unchanged. Name and key stay the same. So old certificates are valid under the new
 // authority and new ones under the old authority, and the components can switch at different times.
 func (a *Authority) RenewIfNeeded(now time.Time) (*Authority, error) {
 	if !needsRenewal(a.cert, now) {
