@@ -1,17 +1,17 @@
 // Package store keeps Rollcall's records in etcd: sessions of clients, servers and their
-// directives, reports of agents, and what the leader remembers. No other package knows etcd,
-// its keys or its errors. The store decides nothing.
+// directives, reports of agents, and the leader's checkpoint. No other package depends on
+// etcd's client, keys or errors. The store makes no failover decisions.
 //
 // Start reading at [Open]. Heartbeat servers use [Store.RegisterServer] and [Store.WriteSessions],
 // and pass on agents' reports with [Store.PutReport]. Controllers use [Store.Campaign] and the
-// methods of [Leadership]. records.go lists what is stored, and keys.go under which keys.
+// methods of [Leadership]. Package record defines the stored types, and keys.go their keys.
 //
 // The store promises its callers:
 //
 //   - While nothing changes, it writes nothing. It only renews leases, and reads a missing key
 //     once a second to find out whether etcd answers.
 //   - A session is written only if it still has the revision that the caller names. A leader's
-//     write is made only while it leads. An error says whether a write may have been made
+//     write is made only while it leads. An error shows whether a write may have been made
 //     anyway (ErrUnknownOutcome).
 //   - A watch starts with all records (Reset) and continues with changes. If it has missed
 //     changes, it starts again with all records.

@@ -2,7 +2,7 @@
 // heartbeat, and which clients were silent for too long. It does no I/O.
 //
 // It is made for millions of sessions. A heartbeat is one atomic write of the current tick.
-// Patrol finds silent clients by reading these ticks, which are next to each other in memory.
+// ExpireSilent finds silent clients by reading these ticks, which are next to each other in memory.
 // So a heartbeat needs no lock, no timer and no allocation.
 package session
 

@@ -4,14 +4,14 @@
 // A connection passes these steps:
 //
 //  1. A listener accepts it and checks the limits (listener.go, limits.go). Behind a load
-//     balancer, the PROXY protocol header names the client (entry.go).
+//     balancer, the PROXY protocol header names the client (admission.go).
 //  2. Until the client has connected, the connection is pending, and may be closed in favour
-//     of a newer one (pending.go). TLS handshakes take turns (handshakes.go).
+//     of a newer one (pending.go). Concurrent TLS handshakes are limited (handshakes.go).
 //  3. The server's accept function returns a Peer for it. On Linux an event loop reads the
 //     connection (loop_linux.go), elsewhere a goroutine does (stream.go). Both pass what they
 //     read to Peer.Feed.
-//  4. The Peer answers through its Link. What the kernel doesn't take at once waits in an
-//     outbox (outbox.go).
+//  4. The Peer answers through its Link. Bytes that the kernel doesn't take at once wait in
+//     a send buffer (send_buffer.go).
 //  5. After the connection is closed, Peer.Gone is called.
 package transport
 

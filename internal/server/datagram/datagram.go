@@ -1,37 +1,38 @@
-// Package datagram converts between bytes and heartbeats by UDP, without allocating.
-// It knows no sessions, no sockets and no clock.
+// Package datagram encodes, encrypts and decodes UDP heartbeats, without allocating.
+// It does no I/O, and has no session table and no clock.
 //
 // A client connects with MQTT 5 over TLS and the user property rollcall-udp = 1. If the
 // server accepts datagrams, CONNACK has a user property of the same name. Its value has
 // these fields, separated by spaces, and more may follow: the address for datagrams
-// (host:port), the place and the arrival (decimal numbers), the session's key (32 bytes in
+// (host:port), the slot and the arrival (decimal numbers), the session's key (32 bytes in
 // base64url without padding), and the server's time in Unix milliseconds. They are valid
 // until the session ends or another connection takes it over.
 //
-// A question and its answer have 48 bytes each. Numbers are big endian:
+// A request and its response have 48 bytes each. Numbers are big endian:
 //
 //	 0  version: 1
 //	 1  kind: see the constants
 //	 2  zero, 2 bytes
-//	 4  place
+//	 4  slot
 //	 8  arrival
-//	16  counter: from 1, and greater than in any earlier question. The answer repeats it
+//	16  counter: from 1, and greater than in any earlier request. The response repeats it
 //	20  encrypted: time in ms, 8 bytes; interval in ms, 4 bytes
 //	32  tag, 16 bytes
 //
-// A client sends the last time that the server told it, plus what has passed since on a
-// monotonic clock. If that differs by more than 30 s from the server's, the heartbeat has
-// no effect, and the answer KindClockSkew has the right time. The interval 0 leaves the interval as
-// it is, as does one out of bounds. The answer has the one that counts. Gone has neither.
-// The server answers a question at most once: repeat it with the next counter.
+// A client sends the last time that it received from the server, plus the time that has
+// passed since on a monotonic clock. If that differs by more than 30 s from the server's
+// time, the heartbeat has no effect, and a KindClockSkew response has the right time. An
+// interval of 0, or one out of bounds, leaves the interval unchanged. The response has the
+// interval that is in effect. A KindSessionGone response has neither time nor interval.
+// The server answers a request at most once, so a retry must use the next counter.
 //
 // The encryption is ChaCha20-Poly1305 (RFC 8439) with the session's key. The first 20
 // bytes are its additional data, and its nonce is four zeros, the kind, three zeros and
-// the counter. So question and answer differ in their nonces, and no counter is used twice
+// the counter. So request and response differ in their nonces, and no counter is used twice
 // for one kind.
 //
-// The session's key is HChaCha20 of the server's own key and the 16 bytes place, arrival
-// and four zeros. So the server opens a datagram with XChaCha20-Poly1305, its own key and
+// The session's key is HChaCha20 of the server's own key and 16 bytes: slot, arrival and
+// four zeros. So the server opens a datagram with XChaCha20-Poly1305, its own key and
 // those bytes before the nonce. It stores no other key.
 package datagram
 

@@ -9,12 +9,12 @@
 //   - starts a new cluster, because the existing one can never have a quorum again. Rollcall then
 //     writes its records again.
 //
-// The pods agree on this through a [Record] in Kubernetes. A member counts as lost only if its pod
-// no longer exists, or if the pod itself reports that its data is gone. A member that can't be
+// The pods agree on this through a [ClusterState] in Kubernetes. A member counts as lost only if its
+// pod no longer exists, or if the pod itself reports that its data is gone. A member that can't be
 // reached doesn't count as lost: it could still vote.
 //
-// Other designs have drawbacks. A single etcd pod would be away while it is replaced, but Rollcall
-// must detect a dead node within 6 s. An etcd inside Rollcall's binary would need the same
+// Other designs have drawbacks. A single etcd pod would be unavailable while it is replaced, but
+// Rollcall must detect a dead node within 6 s. An etcd inside Rollcall's binary would need the same
 // decisions. Supervisors beside etcd would need a consensus of their own.
 package etcdbootstrap
 
