@@ -12,7 +12,7 @@ func BenchmarkFramePing(b *testing.B) {
 }
 
 func BenchmarkParseConnect(b *testing.B) {
-	frame := connect5(0xc2, "\x26\x00\x0drollcall-left\x00\x0810.0.0.1", "\x00\x08client-1\x00\x08im/phone\x00\x05token")
+	frame := buildConnectV5(0xc2, "\x26\x00\x0drollcall-left\x00\x0810.0.0.1", "\x00\x08client-1\x00\x08im/phone\x00\x05token")
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := ParseConnect(frame); err != nil {

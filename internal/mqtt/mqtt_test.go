@@ -10,7 +10,7 @@ import (
 	mochi "github.com/mochi-mqtt/server/v2/packets"
 )
 
-func TestFrameWaitsForWholePacket(t *testing.T) {
+func TestPacketLengthWaitsForWholePacket(t *testing.T) {
 	whole := [][]byte{
 		PingReq,
 		{0xe0, 0},
@@ -29,7 +29,7 @@ func TestFrameWaitsForWholePacket(t *testing.T) {
 	}
 }
 
-func TestFrameRefusesInvalidHeader(t *testing.T) {
+func TestPacketLengthRefusesInvalidHeader(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		b    []byte
@@ -79,15 +79,15 @@ func TestParseConnectReadsPacketsOfMochi(t *testing.T) {
 	}
 }
 
-// connect5 returns a CONNECT of version 5 with these flags and properties, and the rest of the
+// buildConnectV5 returns a CONNECT of version 5 with these flags and properties, and the rest of the
 // packet.
-func connect5(flags byte, props, rest string) []byte {
+func buildConnectV5(flags byte, props, rest string) []byte {
 	b := []byte("\x00\x04MQTT\x05")
 	b = append(b, flags, 0, 30, byte(len(props)))
 	return appendFrame(nil, CONNECT, b, []byte(props+rest))
 }
 
-func connect311(level byte, rest string) []byte {
+func buildConnectV311(level byte, rest string) []byte {
 	return appendFrame(nil, CONNECT, append([]byte("\x00\x04MQTT"), level), []byte(rest))
 }
 
@@ -97,30 +97,30 @@ func TestParseConnectRefusesInvalidPackets(t *testing.T) {
 		frame []byte
 		want  ReasonCode
 	}{
-		{"a valid CONNECT", connect5(2, "", "\x00\x01c"), Success},
-		{"an empty client id is the server's to judge", connect5(2, "", "\x00\x00"), Success},
-		{"a password of nothing", connect5(0xc2, "", "\x00\x01c\x00\x01u\x00\x00"), Success},
-		{"a password without a user name, in 5", connect5(0x42, "", "\x00\x01c\x00\x01p"), Success},
-		{"a password without a user name, in 3.1.1", connect311(4, "\x42\x00\x1e\x00\x01c\x00\x01p"), MalformedPacket},
-		{"version 3 with the protocol name of version 4", connect311(3, ""), UnsupportedVersion},
-		{"version 6", connect311(6, ""), UnsupportedVersion},
+		{"a valid CONNECT", buildConnectV5(2, "", "\x00\x01c"), Success},
+		{"an empty client id is the server's to judge", buildConnectV5(2, "", "\x00\x00"), Success},
+		{"a password of nothing", buildConnectV5(0xc2, "", "\x00\x01c\x00\x01u\x00\x00"), Success},
+		{"a password without a user name, in 5", buildConnectV5(0x42, "", "\x00\x01c\x00\x01p"), Success},
+		{"a password without a user name, in 3.1.1", buildConnectV311(4, "\x42\x00\x1e\x00\x01c\x00\x01p"), MalformedPacket},
+		{"version 3 with the protocol name of version 4", buildConnectV311(3, ""), UnsupportedVersion},
+		{"version 6", buildConnectV311(6, ""), UnsupportedVersion},
 		{"another protocol", appendFrame(nil, CONNECT, []byte("\x00\x04AMQP\x05"), nil), ProtocolError},
-		{"the reserved flag", connect5(3, "", "\x00\x01c"), MalformedPacket},
-		{"will flags without a will", connect5(0x22, "", "\x00\x01c"), MalformedPacket},
-		{"a will of QoS 3", connect5(0x1e, "", "\x00\x01c\x00\x00\x01t\x00\x00"), MalformedPacket},
-		{"bytes after the end", connect5(2, "", "\x00\x01cX"), MalformedPacket},
-		{"a client id longer than the packet", connect5(2, "", "\x00\x09c"), MalformedPacket},
-		{"a client id that is not UTF-8", connect5(2, "", "\x00\x01\xff"), MalformedPacket},
-		{"a client id with a NUL", connect5(2, "", "\x00\x01\x00"), MalformedPacket},
+		{"the reserved flag", buildConnectV5(3, "", "\x00\x01c"), MalformedPacket},
+		{"will flags without a will", buildConnectV5(0x22, "", "\x00\x01c"), MalformedPacket},
+		{"a will of QoS 3", buildConnectV5(0x1e, "", "\x00\x01c\x00\x00\x01t\x00\x00"), MalformedPacket},
+		{"bytes after the end", buildConnectV5(2, "", "\x00\x01cX"), MalformedPacket},
+		{"a client id longer than the packet", buildConnectV5(2, "", "\x00\x09c"), MalformedPacket},
+		{"a client id that is not UTF-8", buildConnectV5(2, "", "\x00\x01\xff"), MalformedPacket},
+		{"a client id with a NUL", buildConnectV5(2, "", "\x00\x01\x00"), MalformedPacket},
 		{"properties longer than the packet", appendFrame(nil, CONNECT, []byte("\x00\x04MQTT\x05\x02\x00\x1e\x7f"), nil), MalformedPacket},
-		{"a property that goes beyond the properties", connect5(2, "\x21\x00", "\x01\x00\x01c"), MalformedPacket},
-		{"a property of PUBLISH", connect5(2, "\x23\x00\x01", "\x00\x01c"), MalformedPacket},
-		{"an unknown property", connect5(2, "\x7e\x00", "\x00\x01c"), MalformedPacket},
-		{"the same property twice", connect5(2, "\x21\x00\x01\x21\x00\x01", "\x00\x01c"), ProtocolError},
-		{"receive maximum 0", connect5(2, "\x21\x00\x00", "\x00\x01c"), ProtocolError},
-		{"maximum packet size 0", connect5(2, "\x27\x00\x00\x00\x00", "\x00\x01c"), ProtocolError},
-		{"a boolean of 2", connect5(2, "\x17\x02", "\x00\x01c"), ProtocolError},
-		{"authentication data without a method", connect5(2, "\x16\x00\x01x", "\x00\x01c"), ProtocolError},
+		{"a property that goes beyond the properties", buildConnectV5(2, "\x21\x00", "\x01\x00\x01c"), MalformedPacket},
+		{"a property of PUBLISH", buildConnectV5(2, "\x23\x00\x01", "\x00\x01c"), MalformedPacket},
+		{"an unknown property", buildConnectV5(2, "\x7e\x00", "\x00\x01c"), MalformedPacket},
+		{"the same property twice", buildConnectV5(2, "\x21\x00\x01\x21\x00\x01", "\x00\x01c"), ProtocolError},
+		{"receive maximum 0", buildConnectV5(2, "\x21\x00\x00", "\x00\x01c"), ProtocolError},
+		{"maximum packet size 0", buildConnectV5(2, "\x27\x00\x00\x00\x00", "\x00\x01c"), ProtocolError},
+		{"a boolean of 2", buildConnectV5(2, "\x17\x02", "\x00\x01c"), ProtocolError},
+		{"authentication data without a method", buildConnectV5(2, "\x16\x00\x01x", "\x00\x01c"), ProtocolError},
 		{"too many user properties", appendFrame(nil, CONNECT,
 			append([]byte("\x00\x04MQTT\x05\x02\x00\x1e\xc5\x02"), strings.Repeat("\x26\x00\x00\x00\x00", MaxUserProperties+1)...), []byte("\x00\x01c")), MalformedPacket},
 	} {
@@ -132,7 +132,7 @@ func TestParseConnectRefusesInvalidPackets(t *testing.T) {
 }
 
 func TestPeekVersionReadsIncompletePacket(t *testing.T) {
-	whole := connect5(2, "", "\x00\x01c")
+	whole := buildConnectV5(2, "", "\x00\x01c")
 	for n := range whole {
 		want := Version(0)
 		if n >= 9 {

@@ -73,7 +73,7 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 		t.Errorf("from revision %d on: got %+v, want only client a, and no gap", a, got)
 	}
 
-	// A compaction is no gap if the watch had seen everything...
+	// A compaction is no gap if the watch had seen everything.
 	proxy.Disconnect()
 	etcd.Compact()
 	proxy.Heal()
@@ -81,7 +81,7 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	if got, gap := receiveUntilRevision(t, events, b); gap || len(got) != 1 {
 		t.Errorf("after a compaction: got %+v, gap %v, want one change and no gap", got, gap)
 	}
-	// ...and it is one if the watch had missed a change.
+	// A compaction is a gap if the watch had missed a change.
 	proxy.Disconnect()
 	put("c", put("c", 0))
 	etcd.Compact()

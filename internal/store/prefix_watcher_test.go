@@ -72,7 +72,7 @@ func TestFollowPresenceTellsEveryChangeInOrder(t *testing.T) {
 	if got, _ := f.revisionsAndGaps("a"); !slices.Equal(got, want) {
 		t.Errorf("got changes at revisions %v, want %v", got, want)
 	}
-	// After a broken connection, nothing is missing...
+	// After a broken connection, no change is missing.
 	proxy.Disconnect()
 	rev = put("a", rev)
 	proxy.Heal()
@@ -81,7 +81,7 @@ func TestFollowPresenceTellsEveryChangeInOrder(t *testing.T) {
 	if _, gaps := f.revisionsAndGaps("a"); gaps != 1 {
 		t.Errorf("got %d gaps, want only the one at the start", gaps)
 	}
-	// ...unless etcd has deleted the changes. Then there is a gap.
+	// If etcd has compacted the missed changes, there is a gap.
 	proxy.Disconnect()
 	put("a", put("a", rev))
 	etcd.Compact()

@@ -95,7 +95,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			put(t, b, newReport(node+"-other", 1, wire.ProbeOK))
 			put(t, b, newReport(node, 2, wire.ProbeOK))
 			exists := func(key string) bool { return len(must(raw.Get(a.ctx, key))(t).Kvs) > 0 }
-			// The other server sees them through its watch.
+			// The other server learns of the old observations through its watch.
 			waitUntil(t, "the agent's missing observations are deleted", func() bool {
 				return !exists(path(serverB, node)) && !exists(suspicionEtcdKey(record.SuspicionKey{"n9", node}))
 			})

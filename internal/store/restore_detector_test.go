@@ -71,7 +71,7 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 			var w watchedServers
 			watch := s.WatchServers(s.ctx)
 			w.waitForServers(t, watch, "ns/a", "ns/b")
-			putServers(t, etcd.Client(), "ns/a", "ns/b") // again
+			putServers(t, etcd.Client(), "ns/a", "ns/b") // write the same keys again
 			putServers(t, etcd.Client(), "ns/c")
 			w.waitForServers(t, watch, "ns/a", "ns/b", "ns/c")
 			// This record is in the first backup too, with an older revision.
@@ -95,7 +95,7 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 	}
 }
 
-// After a new connection, the store may see a record before it has checked the canary. The next check must
+// After a new connection, the store may see a record before it has checked for a restore. The next check must
 // ask etcd for this record too, because there may be no newer one that shows a restore.
 func TestRecordSeenBeforeCheckShowsLaterRestore(t *testing.T) {
 	t.Parallel()

@@ -236,7 +236,8 @@ func TestSlowReaderGetsAllAnswersInOrder(t *testing.T) {
 	}
 }
 
-// The kernel reports only once that it takes more. That may happen before the rest is kept.
+// The kernel reports only once that a socket is writable again. That may happen before the unsent bytes are
+// buffered.
 func TestKeptDataIsSentIfSocketIsWritableAgain(t *testing.T) {
 	l, c, client := newTestLoop(t, session.NewClock(nil))
 	full := &blockOnceWriter{socketWriter: c}

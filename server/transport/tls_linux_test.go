@@ -86,7 +86,7 @@ func acceptTestSocket(t testing.TB, l *Listeners) (*tcpSocket, net.Conn) {
 	return s, dialled
 }
 
-// crypto/tls would read and keep up to 256 KiB.
+// Without a limit, crypto/tls would read and keep up to 256 KiB.
 func TestTLSHandshakeSizeIsLimited(t *testing.T) {
 	s, client := acceptTestSocket(t, New(testConfig(session.NewClock(nil))))
 	h := newStreamConn(s, true, false)
@@ -120,7 +120,7 @@ func expectPongs(t testing.TB, client *tls.Conn, n int) {
 	}
 }
 
-// No event comes for records that were read but not handled. They are as old as the read.
+// No epoll event comes for TLS records that were read but not handled. They keep the time of their read.
 func TestRemainingTLSRecordsAreHandledLater(t *testing.T) {
 	l, c, client := newTLSTestLoop(t, session.NewClock(nil))
 	l.beginBatch()
@@ -237,7 +237,7 @@ func BenchmarkPingOverTLS(b *testing.B) {
 	}
 }
 
-// Otherwise many new clients would delay the answers to others.
+// Without a limit, many new clients would delay the responses to others.
 func TestConcurrentTLSHandshakesAreLimited(t *testing.T) {
 	for name, blockingWrites := range map[string]bool{"MQTT": false, "HTTP": true} {
 		t.Run(name, func(t *testing.T) { testHandshakeWaitsForSlot(t, blockingWrites) })

@@ -71,8 +71,8 @@ func TestRecentLossesShortenAdvice(t *testing.T) {
 	}
 }
 
-// If clients use intervals of all lengths, the advice is the step below the limit of the network.
-// In any case, the advice is below the shortest interval that is known to be too long.
+// If clients use intervals of all lengths, the advice is the bucket below the network's idle timeout. In any
+// case, the advice is below the shortest interval that is known to be too long.
 func TestAdviceStaysBelowTimeoutOfNetwork(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		limit := time.Duration(rapid.IntRange(31, 10*3600).Draw(t, "limit")) * time.Second

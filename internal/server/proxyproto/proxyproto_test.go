@@ -88,8 +88,7 @@ func TestParseRefusesInvalidHeaderEarly(t *testing.T) {
 	}
 }
 
-// However the bytes are split, the header is the same. Missing never leads to reading beyond
-// it.
+// However the bytes are split, the header is the same. BytesNeeded never leads to reading beyond the header.
 func FuzzParse(f *testing.F) {
 	f.Add(buildHeader(0x21, 0x11, addresses4+alpnTLV))
 	f.Add(buildHeader(0x21, 0x21, addresses6))
@@ -110,7 +109,7 @@ func FuzzParse(f *testing.F) {
 				t.Fatalf("the first %d bytes give error %v, but the whole header is valid", cut, e)
 			}
 		}
-		have := 0 // as a connection is read
+		have := 0 // read in pieces, as from a connection
 		for have < len(b) {
 			_, m, e := Parse(b[:have])
 			if m != 0 || e != nil {
