@@ -2,7 +2,7 @@ package mqtt
 
 import "testing"
 
-func BenchmarkFramePing(b *testing.B) {
+func BenchmarkPacketLengthOfPing(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if n, err := PacketLength(PingReq, 4096); n != 2 || err != nil || !IsPingReq(PingReq) {

@@ -22,7 +22,7 @@ func addSeedCorpus(f *testing.F) {
 const fuzzLimit = 4096
 
 // However the bytes are split, the packets are the same. None is longer than the limit.
-func FuzzFrame(f *testing.F) {
+func FuzzPacketLength(f *testing.F) {
 	addSeedCorpus(f)
 	f.Fuzz(func(t *testing.T, b []byte, _ bool) {
 		n, err := PacketLength(b, fuzzLimit)

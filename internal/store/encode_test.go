@@ -8,8 +8,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// FuzzAppendSession compares the records of sessions with those of encoding/json.
-func FuzzAppendSession(f *testing.F) {
+// FuzzAppendSessionJSON compares the records of sessions with those of encoding/json.
+func FuzzAppendSessionJSON(f *testing.F) {
 	f.Add("im/server-0", "pid-1.2", "anonymous", false, int64(1_700_000_000_000), int64(0), int64(60_000), "", "", "", false)
 	f.Add("", "", "", true, int64(-1), int64(5), int64(0), "zone", "<a> & \"b\" \\ \u2028 \x7f \x00 é \xff", "gone", true)
 	f.Add("a\nb", "\x1f", "~ ", true, int64(0), int64(-5), int64(-1), "", "x", "", true)
@@ -33,8 +33,8 @@ func FuzzAppendSession(f *testing.F) {
 	})
 }
 
-// FuzzReadSession compares the sessions that decodeSessionFast reads with those of encoding/json.
-func FuzzReadSession(f *testing.F) {
+// FuzzDecodeSessionFast compares the sessions that decodeSessionFast reads with those of encoding/json.
+func FuzzDecodeSessionFast(f *testing.F) {
 	for _, record := range []string{
 		`{"server":"im/server-0","incarnation":"pid-1.2","principal":"alice","offline":true,"since":1700000000000,"lastSeen":5,"interval":60000}`,
 		`{"server":"","incarnation":"","since":0,"interval":0}`,

@@ -57,8 +57,8 @@ func BenchmarkStampAndBeat(b *testing.B) {
 	}
 }
 
-// BenchmarkPatrol measures a tick over a million sessions with an interval of 10 s.
-func BenchmarkPatrol(b *testing.B) {
+// BenchmarkExpireSilent measures a tick over a million sessions with an interval of 10 s.
+func BenchmarkExpireSilent(b *testing.B) {
 	table, all, now := newFilledTable(b, 1_000_000, 10*time.Second)
 	var silent []View[fakeLink]
 	next := 0
