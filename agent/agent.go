@@ -84,9 +84,8 @@ type Config struct {
 	// Servers are addresses of heartbeat servers to report to first, "host:port". Without them, the
 	// agent waits until Cluster knows servers.
 	Servers []string
-	// Presence is the Presence of nodes for which the agent sends heartbeats, "namespace/name". It
-	// is in the namespace of the installation. The servers of all Presences in this namespace are
-	// heartbeat servers.
+	// Presence ("namespace/name") is the Presence that tracks nodes, for which the agent sends heartbeats. It
+	// is in Rollcall's own namespace. The servers of all Presences in this namespace are heartbeat servers.
 	Presence string
 	// Token returns the agent's credential for each connection. It needs the permission to report.
 	// Without Token, the agent sends no credential.
@@ -96,7 +95,8 @@ type Config struct {
 	TLS func() *tls.Config
 	// Gossip configures gossip. The agent sets its fields Node, Logger and Registerer.
 	Gossip gossip.Config
-	// Secret reads a Secret with headers for probes. Without it, such probes don't work.
+	// Secret reads a Secret that holds HTTP headers for probes. If it is nil, probes that need such headers
+	// don't work.
 	Secret GetSecret
 	// KubeletPort helps to distinguish a dead node from a dead agent, if agents can reach the port. Its
 	// default is DefaultKubeletPort.
@@ -149,7 +149,7 @@ type Agent struct {
 	probePhase      time.Duration
 	reportEndpoints atomic.Pointer[[]report.ServerEndpoint]
 	scrapeSlots     atomic.Pointer[map[string]scrapeSlot] // by server
-	probers         *prober.Group                         // only applyAssignments uses it
+	probers         *prober.Group                         // only used by applyAssignments
 	secrets         *secretCache
 }
 
@@ -231,7 +231,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// SetGossipKeys replaces the keys of gossip without a restart: see gossip.Keys.
+// SetGossipKeys replaces the gossip encryption keys without a restart: see gossip.Keys.
 func (a *Agent) SetGossipKeys(keys gossip.Keys) (changed bool, err error) {
 	return a.gossip.SetKeys(keys)
 }

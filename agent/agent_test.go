@@ -34,7 +34,7 @@ import (
 const agentPassword = "agent"
 
 func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "8") // tests mostly wait
+	_ = flag.Set("test.parallel", "8") // the tests mostly wait, so many can run in parallel
 	m.Run()
 }
 
@@ -236,7 +236,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 		c.nodes = append(c.nodes, Node{Name: n, Zone: fmt.Sprintf("z%d", i%3), Address: fmt.Sprintf("127.0.0.%d", i+1)})
 		c.agents = append(c.agents, Peer{Node: n, GossipAddress: fmt.Sprintf("127.0.0.%d:%d", i+1, freePort(t, fmt.Sprintf("127.0.0.%d", i+1)))})
 	}
-	c.servers[0].ObserverCount = 6 // all agents but the one on its node; those of n5 and n6 don't run
+	c.servers[0].ObserverCount = 6 // every agent except the one on the server's node; n5 and n6 run no agent
 	var end []func()
 	for i := range 5 {
 		host, port, err := net.SplitHostPort(c.agents[i].GossipAddress)

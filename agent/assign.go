@@ -26,10 +26,10 @@ type observerAssignment struct {
 	scrapeSlots     map[string]scrapeSlot // by server; when this agent reads the server's metrics
 }
 
-// computeAssignment returns what the agent on localNode observes. Nodes count if they have an agent, or had
-// one recently, so that the restart of an agent doesn't change assignments. isKnownToGossip reports whether
-// gossip remembers a node's agent. Instead of gossip, the controller uses the agents' sessions, which it
-// remembers for the same time.
+// computeAssignment returns the servers and nodes that the agent on localNode observes. It includes nodes
+// whose agent has recently gone, so that the restart of an agent doesn't change assignments. isKnownToGossip
+// reports whether gossip still remembers a node's agent. The controller computes the same assignments from
+// the agents' sessions, which it remembers for just as long.
 func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip func(node string) bool) observerAssignment {
 	a := observerAssignment{scrapeSlots: map[string]scrapeSlot{}}
 	agents := map[string]Peer{}

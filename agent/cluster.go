@@ -37,7 +37,7 @@ type KubeCluster struct {
 	log          *slog.Logger
 	api          *kube.API
 
-	baseCache    cache.Cache // everything but the servers' pods
+	baseCache    cache.Cache // caches all objects except the servers' pods
 	podCaches    map[podSelection]*podCache
 	cacheChanges kube.Changes // signals changes of any cache
 

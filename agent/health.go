@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// healthCheckInterval is how often the agent checks its own health. The process already wakes up at these
-	// times, to probe.
+	// healthCheckInterval is how often the agent checks its own health. It is a multiple of the probe
+	// interval, so the checks cause no extra wake-ups.
 	healthCheckInterval = 2 * probe.Interval
 	// maxHealthyGossipScore is the highest memberlist health score that still counts as healthy. One lost
 	// packet can cause this score.

@@ -17,8 +17,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 )
 
-// scrapeSlot is this agent's index among the observers of a server, from 0, and their number. The observers
-// take turns to read the server's metrics.
+// scrapeSlot is this agent's zero-based position among a server's observers, and the number of observers. The
+// observers take turns to scrape the server's metrics.
 type scrapeSlot struct{ index, observerCount int }
 
 // metricsAddress returns the address of a pod's metrics. It is empty if there is no progress probe, or if
@@ -47,7 +47,7 @@ func progressProbeFor(t prober.Target, secrets *secretCache, onProgress func(pro
 		return nil, 0 // protocolFor reports the error
 	}
 	stalledAfter := cmp.Or(spec.Progress.StalledAfter.Duration, progress.Presets[string(spec.Progress.Preset)].StalledAfter, progress.DefaultStalledAfter)
-	// With many observers, each reads the metrics so seldom that it needs more time to see progress.
+	// With many observers, each one scrapes rarely, so it needs a longer timeout to see progress.
 	stalledAfter = max(stalledAfter, 2*time.Second*time.Duration(t.ObserverCount)/prober.ScrapesPerSecond)
 	s, err := buildScrapeProbe(spec.Progress, t, secrets)
 	if err != nil {

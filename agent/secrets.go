@@ -35,7 +35,7 @@ const (
 	// secretIdleTTL is how long the agent keeps a Secret after its last use.
 	secretIdleTTL = 2 * time.Minute
 
-	// These limits are the same as for headers in a Presence.
+	// The headers from a Secret have the same limits as the headers in a Presence.
 	maxSecretHeaders     = 16
 	maxHeaderNameLength  = 256
 	maxHeaderValueLength = 4096
@@ -50,7 +50,7 @@ type secretCache struct {
 	getSecret  GetSecret
 	log        *slog.Logger
 	readsTotal *prometheus.CounterVec
-	wake       chan struct{} // signals that another Secret may be due; capacity 1
+	wake       chan struct{} // makes run recompute which Secret to read next; capacity 1
 
 	mu      sync.Mutex
 	entries map[types.NamespacedName]*cachedSecret
@@ -58,7 +58,7 @@ type secretCache struct {
 
 // cachedSecret is the last known state of a Secret.
 type cachedSecret struct {
-	headers           http.Header              // nil if there are none
+	headers           http.Header              // nil if the Secret is unread or unusable
 	unavailableReason *probe.InconclusiveError // why there are no headers; nil before the first attempt
 	lastUsedAt        time.Time
 	nextReadAt        time.Time
@@ -207,10 +207,11 @@ func (s *secretCache) refreshSecret(ctx context.Context, name types.NamespacedNa
 	entry.headers, entry.unavailableReason = headers, reason
 }
 
-// headerNamePattern matches the keys that are valid header names. Presences have the same rule.
+// headerNamePattern matches the Secret keys that are valid HTTP header names. Headers in a Presence are
+// validated by the same rule.
 var headerNamePattern = regexp.MustCompile(`^[-A-Za-z0-9_]+$`)
 
-// headersFromSecretData turns the data of a Secret into headers. Its errors contain no values.
+// headersFromSecretData turns the data of a Secret into HTTP headers. Its errors never contain secret values.
 func headersFromSecretData(data map[string][]byte) (http.Header, error) {
 	switch {
 	case len(data) == 0:

@@ -75,8 +75,8 @@ func forbiddenError() error {
 	return apierrors.NewForbidden(corev1.Resource("secrets"), probeSecretName.Name, nil)
 }
 
-// expectHeaders checks the header Authorization, and why there are no headers. If both are empty, the
-// Secret must not have been read yet.
+// expectHeaders checks the Authorization header, and the reason why headers are unavailable. If authorization
+// and wantReason are both empty, the Secret must not have been read yet.
 func expectHeaders(t *testing.T, c prober.Credentials, authorization, wantReason string) {
 	t.Helper()
 	h, why := c.Headers()

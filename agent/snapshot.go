@@ -101,7 +101,8 @@ func nodeAddress(n *corev1.Node) string {
 	return ""
 }
 
-// stripAgentPod is pods.StripUnusedFields for the pods of agents. It also keeps whether the pod is being deleted.
+// stripAgentPod is the cache transform for agent pods. It keeps the same fields as pods.StripUnusedFields,
+// and whether the pod is being deleted.
 func stripAgentPod(o any) (any, error) {
 	result, err := pods.StripUnusedFields(o)
 	original, ok := o.(*corev1.Pod)

@@ -30,19 +30,20 @@ const (
 	// members. In tests with 3 to 40 members this took 1.6 s in the median, and at most 2.5 s.
 	DefaultInterval = 400 * time.Millisecond
 	suspicionMult   = 2
-	// retransmitMult sets how often memberlist sends a message: this many times log10 of the number of
-	// members. Memberlist picks the receivers at random, even among members that just died. With its default
-	// of 4, one of five agents missed a leave message in 3 % of tests, and took the agent for dead.
+	// retransmitMult sets how often memberlist sends a message: retransmitMult × log10(number of members)
+	// times. Memberlist picks the receivers at random, even among members that just died. With its default of
+	// 4, one of five agents missed a leave message in 3 % of tests, and considered the leaving agent dead.
 	retransmitMult = 10
 
-	// joinTimeout limits an attempt to join, and so how long Run takes to end.
+	// joinTimeout limits an attempt to join another agent. It therefore also limits how long Run takes to
+	// return.
 	joinTimeout = time.Second
 	// rejoinInterval is the average time between attempts to join lost agents.
 	rejoinInterval = 5 * time.Second
 	// isolatedRejoinInterval replaces rejoinInterval while this agent knows no other live agent.
 	isolatedRejoinInterval = 500 * time.Millisecond
-	// maxJoinAttempts limits the agents to try in one round. One answer is enough, because it lists the other
-	// members.
+	// maxJoinAttempts limits how many agents are contacted in one round of joining. One answer is enough,
+	// because it lists the other members.
 	maxJoinAttempts = 3
 	// leaveTimeout limits the wait until other agents know that this agent leaves.
 	leaveTimeout = time.Second
@@ -189,10 +190,9 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.AdvertiseAddr, c.AdvertisePort = g.cfg.AdvertiseAddr, g.cfg.AdvertisePort
 	c.Keyring = g.keyring
 	c.ProbeInterval = g.cfg.Interval
-	// If this agent gets no answer, it asks others to probe in its place. They also wait for
-	// ProbeTimeout before they answer "no". If their answer takes longer than ProbeInterval,
-	// memberlist considers this agent unhealthy. So both waits and the time on the network must fit
-	// into ProbeInterval.
+	// If a probe gets no answer, memberlist asks other agents to probe indirectly. They also wait for
+	// ProbeTimeout before they send a nack. If the nack arrives after ProbeInterval, memberlist considers
+	// this agent unhealthy. So two ProbeTimeouts and the network latency must fit into ProbeInterval.
 	c.ProbeTimeout = g.cfg.Interval * 3 / 8
 	c.SuspicionMult = suspicionMult
 	c.RetransmitMult = retransmitMult
@@ -241,9 +241,9 @@ func (g *Gossip) joinMissingPeers(ctx context.Context, list *memberlist.Memberli
 	}
 }
 
-// leaveAndShutdown announces that this agent leaves, by a change of its metadata, and stops memberlist. It
-// doesn't call memberlist's own Leave, because receivers can't distinguish that from a death. If that message
-// arrived before the metadata, they would also ignore the metadata.
+// leaveAndShutdown announces in this agent's metadata that it leaves, and stops memberlist. It doesn't call
+// memberlist's Leave, because receivers can't distinguish a leave message from a death. If the leave message
+// arrived first, they would also ignore the new metadata.
 func (g *Gossip) leaveAndShutdown(list *memberlist.Memberlist) {
 	g.memberlist.Store(nil)
 	if !g.skipGracefulLeave {

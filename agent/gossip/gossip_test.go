@@ -20,7 +20,7 @@ import (
 
 // A probe of memberlist may go on for seconds after Shutdown.
 func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "8") // tests mostly wait
+	_ = flag.Set("test.parallel", "8") // the tests mostly wait, so many can run in parallel
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probe"))
 }
 

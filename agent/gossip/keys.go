@@ -62,7 +62,7 @@ func (k Keys) Format() string {
 	return b.String()
 }
 
-// isSubsetOf reports whether others contain all of the keys.
+// isSubsetOf reports whether every key of k is also in others.
 func (k Keys) isSubsetOf(others Keys) bool {
 	return !slices.ContainsFunc(k, func(key []byte) bool {
 		return !slices.ContainsFunc(others, func(o []byte) bool { return bytes.Equal(o, key) })
@@ -77,8 +77,8 @@ func (k Keys) newKeyring() (*memberlist.Keyring, error) {
 	return memberlist.NewKeyring(k, k[0])
 }
 
-// SetKeys replaces the keys while gossip runs. It reports whether they were different. It can't
-// turn encryption on or off. It may be called concurrently.
+// SetKeys replaces the keys while gossip runs, and reports whether they changed. It can't turn encryption on
+// or off. It may be called concurrently.
 func (g *Gossip) SetKeys(keys Keys) (changed bool, err error) {
 	switch err := keys.validate(); {
 	case err != nil:

@@ -13,7 +13,7 @@ import (
 const DefaultWindow = time.Second
 
 // Older compares Presences by age, for sorting the oldest first. If several Presences select a pod, the
-// oldest one counts, as in the controller.
+// oldest one wins, as in the controller.
 func Older(a, b v1alpha1.Presence) int {
 	return cmp.Or(
 		a.CreationTimestamp.Compare(b.CreationTimestamp.Time),

@@ -225,7 +225,7 @@ func (r *Reporter) recordResult(e checkResult, now time.Time) {
 // checkNode starts the ping and dials that are due for one node, and reports a change of its state.
 func (r *Reporter) checkNode(ctx context.Context, s *trackedNode, now time.Time) {
 	if m, ok := r.cfg.Gossip.Member(s.target.Node); ok {
-		s.RecordGossipAck(m.Answered, now) // must come first: the agent may have left gossip after this answer
+		s.RecordGossipAck(m.Answered, now) // must come first: the agent may have left gossip since it answered
 		s.RecordGossipState(m.State == gossip.Lost, m.State == gossip.Left, now)
 	}
 	ping, dial := s.NextPingAndDial()

@@ -16,7 +16,7 @@ import (
 // fakePodSockets is the network namespace of a pod, with sockets that the test sets.
 type fakePodSockets struct {
 	queue      sockets.AcceptQueue
-	clients    []string // their addresses
+	clients    []string // the clients' addresses
 	listErr    error
 	closeCalls int
 	queries    []sockets.Query

@@ -7,8 +7,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// minPressureWindow is the shortest window over which the sampler measures resource pressure. Pauses of a
-// second are normal.
+// minPressureWindow is the shortest window over which the sampler measures resource pressure. It is normal
+// for a process to pause for a second.
 const minPressureWindow = time.Second
 
 // cgroupReader reads the cgroups of one pod.

@@ -60,7 +60,7 @@ func TestCPUThrottlingIsReported(t *testing.T) {
 		{risingPressure, fastScanInterval, ""},
 		{throttledPressure, fastScanInterval, "throttled"},
 		{throttledPressure, fastScanInterval, "throttled"},
-		{cgroup.Pressure{}, quickScanInterval - fastScanInterval, ""}, // when the sockets are due
+		{cgroup.Pressure{}, quickScanInterval - fastScanInterval, ""}, // the wait ends at the next socket scan
 	} {
 		c.pressure = tt.pressure
 		wait := w.runDueScans(t.Context(), now)
@@ -158,7 +158,7 @@ func TestConnectionsOfSuspectServerAreCountedAtOnce(t *testing.T) {
 		}
 	}
 	simulate(10 * time.Minute)
-	for w.nextCountAt.Sub(now) < maxRecountInterval-5*time.Second { // right after a count
+	for w.nextCountAt.Sub(now) < maxRecountInterval-5*time.Second { // advance to just after a full scan
 		simulate(quickScanInterval)
 	}
 	for i := range 30 {

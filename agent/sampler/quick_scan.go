@@ -72,8 +72,8 @@ func (qs *quickScan) scanSockets(ctx context.Context, ns podSockets, port uint16
 	}
 	wasQueued := qs.hadQueuedConns
 	qs.hadQueuedConns = waiting > 0
-	// A server with few connections may have only as many workers. The sampler must notice this
-	// before waiting observers report the server as hung.
+	// A server with few connections may have only one worker for each, so that new connections must wait. A
+	// full scan must detect this before the waiting observers report the server as hung.
 	if listeners == 0 || waiting > 0 && (wasQueued || waiting > limit || len(qs.sampled) <= sockethealth.MaxBusyWorkers) {
 		return 0, nil
 	}

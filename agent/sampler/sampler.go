@@ -87,7 +87,7 @@ type Cluster interface {
 	// Observers returns the addresses of the pods that probe servers. Their connections don't count
 	// as clients.
 	Observers() map[netip.Addr]bool
-	// Moving reports whether any server of a Presence is currently losing its clients.
+	// Moving reports whether clients are currently being moved off any server of a Presence.
 	Moving(presence types.NamespacedName) bool
 	// Doubted reports whether the status of a server is Suspect or worse.
 	Doubted(server string) bool
@@ -276,11 +276,11 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 	return w
 }
 
-// recordWakeup checks for a pause of this process, and updates the health score in the reports. Reports don't
-// count for a while after a pause. Each watcher calls recordWakeup before it scans, and often enough to
-// notice the end of that time.
+// recordWakeup checks for a pause of this process, and updates the health score in the reports. The
+// controller ignores the reports for pausedetector.DistrustPeriod after a pause. Each watcher calls
+// recordWakeup before it scans, and often enough to notice the end of that period.
 func (s *Sampler) recordWakeup(due, now time.Time) {
-	s.mu.Lock() // otherwise an older result could replace a newer one
+	s.mu.Lock() // otherwise an older health score could overwrite a newer one
 	defer s.mu.Unlock()
 	s.pauseDetector.CheckForPause(due, now)
 	s.collector.SetHealth(s.pauseDetector.HealthPenalty(now))

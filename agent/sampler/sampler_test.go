@@ -25,7 +25,7 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 	var reported wire.AgentReport
 	for _, wakeup := range []struct {
 		what  string
-		after time.Duration // since the last one
+		after time.Duration // since the previous step
 		late  time.Duration
 		want  int // reported health
 	}{

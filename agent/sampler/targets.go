@@ -49,9 +49,8 @@ func (t Target) equal(o Target) bool {
 		slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
 
-// findTargets finds the servers among the pods of a node. If several Presences select a pod, the oldest
-// counts. Heartbeat servers are left out, because they report their connections and their load
-// themselves.
+// findTargets finds the servers among the pods of a node. If several Presences select a pod, the oldest wins.
+// Heartbeat servers are left out, because they report their connections and their load themselves.
 func findTargets(presences []v1alpha1.Presence, localPods []corev1.Pod, installation v1alpha1.Installation, node string) []Target {
 	presences = slices.Clone(presences)
 	slices.SortFunc(presences, kube.Older)
@@ -105,8 +104,8 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	return t, true
 }
 
-// suspectServers returns the servers whose status is Suspect or worse. The status of a Presence lists only
-// some of them. For others, the sampler counts connections a little later.
+// suspectServers returns the servers whose status is Suspect or worse. The status of a Presence may omit some
+// of them. For the omitted ones, the sampler starts frequent connection counts a little later.
 func suspectServers(presences []v1alpha1.Presence) map[string]bool {
 	all := map[string]bool{}
 	for i := range presences {

@@ -74,8 +74,8 @@ type serverWatcher struct {
 	isMovingClients func() bool
 	// isSuspect reports whether the status of the server is Suspect or worse.
 	isSuspect func() bool
-	// isEvidenceNeeded reports whether the controller needs this watcher to judge the server. wake signals
-	// when that begins, so that the watcher scans at once.
+	// isEvidenceNeeded reports whether the controller needs this watcher's scans to judge the server. wake
+	// signals when it becomes true, so that the watcher scans at once.
 	isEvidenceNeeded func() bool
 	wake             chan struct{}
 	// openCgroups opens the cgroups of the pod. It is nil if this node's cgroups can't be read.
@@ -92,10 +92,10 @@ type serverWatcher struct {
 	ns                podSockets // nil if the namespace isn't open
 	namespaceOpenedAt time.Time
 	healthTracker     *sockethealth.Tracker
-	// pendingFullScans must follow because connections or data are waiting for the server. A quick scan
-	// requests two, because the first also counts what the server read before it stopped. nextCountAt is when
-	// the next full scan follows in any case. recountInterval is the time between the last full scan and
-	// nextCountAt.
+	// pendingFullScans is the number of full scans still to run because connections or data are waiting for
+	// the server. A quick scan requests two, because the first still sees the reads from before the server
+	// stopped. nextCountAt is the latest time for the next full scan. recountInterval is the time from the
+	// last full scan to nextCountAt.
 	pendingFullScans int
 	nextCountAt      time.Time
 	recountInterval  time.Duration
@@ -105,7 +105,8 @@ type serverWatcher struct {
 	// probeUnansweredFor is how long an observer's probe request had waited at the last full scan, or zero if
 	// none was waiting.
 	probeUnansweredFor time.Duration
-	// countChangedAt is when the number of connections in lastReported last changed.
+	// lastReported is the last published observation. countChangedAt is when its number of connections last
+	// changed.
 	lastReported   wire.Observation
 	countChangedAt time.Time
 }
@@ -207,7 +208,7 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 	return quickScanInterval
 }
 
-// canSkipRecount reports whether a new count would probably give nearly the same number.
+// canSkipRecount reports whether counting the connections again would probably give nearly the same number.
 func (w *serverWatcher) canSkipRecount(now time.Time) bool {
 	if w.recountInterval < maxRecountInterval || now.Sub(w.lastFullScanAt) >= maxCountAge || now.Sub(w.quickScan.lastReadAt) > recentReadWindow || w.lastSocketCount < 0 {
 		return false
@@ -244,7 +245,7 @@ func (w *serverWatcher) closeNamespace() {
 		_ = w.ns.Close() // the error doesn't matter, because nothing was written
 	}
 	w.ns = nil
-	w.resetHealthTracker() // the next namespace may belong to another process
+	w.resetHealthTracker() // the next namespace may hold another server process, so drop the history
 }
 
 // runFullScan lists all sockets of the server's port. It opens the network namespace if needed.
@@ -304,8 +305,8 @@ func toHealthSocket(s sockets.Socket, isClient bool) sockethealth.Socket {
 	}
 	o.BytesReceived, o.BytesUnread, o.SinceReceived = s.Info.BytesReceived, s.ReadQueue, s.Info.SinceReceived
 	if s.State == sockets.CloseWait && o.BytesUnread > 0 {
-		// The kernel counts the end of a connection as a byte. A server may leave it unread: some
-		// keep connections that they no longer need.
+		// The kernel counts the client's FIN as one received byte. Ignore that byte: a healthy server may
+		// never read it, because some keep connections that they no longer need.
 		o.BytesReceived, o.BytesUnread = o.BytesReceived-min(o.BytesReceived, 1), o.BytesUnread-1
 	}
 	return o
@@ -359,7 +360,8 @@ func (w *serverWatcher) updateAtRisk(now time.Time, isAtRisk bool) {
 }
 
 // needsFrequentCounts reports whether to count all connections every minRecountInterval. That applies while
-// clients are moved, and briefly after they come at risk, so that a Failover starts with a correct count.
+// clients are being moved, and briefly after a move first seems likely, so that a Failover starts with a
+// correct count.
 func (w *serverWatcher) needsFrequentCounts(now time.Time) bool {
 	return w.isMovingClients() || !w.atRiskSince.IsZero() && now.Sub(w.atRiskSince) < shortRecountDelay
 }

@@ -326,7 +326,7 @@ func TestEndedSampleConnectionsAreReplacedSoon(t *testing.T) {
 		}
 	}
 	simulate(10 * time.Minute)
-	for w.nextCountAt.Sub(now) < maxRecountInterval-5*time.Second { // right after a count
+	for w.nextCountAt.Sub(now) < maxRecountInterval-5*time.Second { // advance to just after a full scan
 		simulate(quickScanInterval)
 	}
 	before := p.fullScanCount()

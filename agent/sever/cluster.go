@@ -149,7 +149,7 @@ func targetForPod(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node
 // checkOutOfService checks that Rollcall has taken a pod out of service.
 func checkOutOfService(pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
 	switch order.Divert {
-	case v1alpha1.DivertEndpointSlice: // the pod itself doesn't change
+	case v1alpha1.DivertEndpointSlice: // this mode changes nothing in the pod, so there is nothing to check
 	case v1alpha1.DivertReadinessGate:
 		if v1alpha1.GateOf(pod) != corev1.ConditionFalse {
 			return refusalError{v1alpha1.ReasonNotDiverted, "The pod's condition " + v1alpha1.AcceptingGate + " isn't False yet, so clients would reconnect to the pod."}
@@ -170,7 +170,7 @@ func (k *kubeCluster) checkDiverted(ctx context.Context, pod *corev1.Pod, order 
 	if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
 		return fmt.Errorf("list Services: %w", err)
 	}
-	if mode == v1alpha1.DivertEndpointSlice { // Services for other ports may keep the pod as their last endpoint
+	if mode == v1alpha1.DivertEndpointSlice { // skip Services for other ports, or for the pod's DNS name: they may still route to the pod
 		services.Items = slices.DeleteFunc(services.Items, func(s corev1.Service) bool {
 			return !pods.ServiceRoutesTo(&s, pod, order.Port) || pods.ServiceGivesDNSName(&s, pod)
 		})
@@ -222,8 +222,8 @@ func divertingServices(pod *corev1.Pod, services []corev1.Service, mode v1alpha1
 	return names
 }
 
-// endpointsRouteTo reports whether any endpoint routes to a pod. With usesReadyCondition, endpoints that aren't ready
-// don't count. An endpoint without this condition is ready.
+// endpointsRouteTo reports whether any endpoint routes to a pod. If mode uses the Ready condition, endpoints
+// that aren't ready are ignored. An endpoint without that condition is ready.
 func endpointsRouteTo(all []discoveryv1.EndpointSlice, pod *corev1.Pod, mode v1alpha1.DivertMode) bool {
 	for _, s := range all {
 		for _, e := range s.Endpoints {

@@ -37,7 +37,7 @@ func TestOnlyPodsOutOfServiceAreSevered(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*corev1.Pod, *v1alpha1.SeverOrder)
-		reason string // empty if it may be severed
+		reason string // empty if the pod's connections may be closed
 		port   uint16
 	}{
 		{"a pod out of service by its label", func(*corev1.Pod, *v1alpha1.SeverOrder) {}, "", 1883},

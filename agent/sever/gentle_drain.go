@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// minNoProgressTime is the shortest time without progress before a wave, even if the order has a shorter
-	// one.
+	// minNoProgressTime is how long the server must at least have made no progress before the severer closes
+	// active connections. It is a lower bound for order.After.
 	minNoProgressTime = time.Second
 	// The severer gets its order after the server has stopped, so it can't watch the server for all of
 	// order.After. It must have watched for at least order.After / minWatchDivisor.
@@ -28,11 +28,12 @@ const (
 type gentleDrain struct {
 	startedAt time.Time // when an order first requested the drain; zero if none has
 	limiter   tokenBucket
-	// closable are connections of the last list that may be closed.
+	// closable samples the connections from the last scan that may be closed.
 	closable reservoirSample[sockets.Socket]
 }
 
-// beginScan forgets the connections of the last list.
+// beginScan discards the connections of the previous scan. It also records when the drain was first
+// requested.
 func (g *gentleDrain) beginScan(order *v1alpha1.SeverOrder, now time.Time) {
 	if order.GentlePerSecond > 0 && g.startedAt.IsZero() {
 		g.startedAt = now
@@ -40,15 +41,15 @@ func (g *gentleDrain) beginScan(order *v1alpha1.SeverOrder, now time.Time) {
 	g.closable = reservoirSample[sockets.Socket]{capacity: min(int(order.GentlePerSecond), maxSampledConns)}
 }
 
-// addCandidate adds a client's connection to closable if it may be closed. reused is the result of
-// progressTracker.observe.
+// addCandidate adds a client's connection to closable if it may be closed. reused is true if the connection
+// carries one request after the other, and the server has just answered on it.
 func (g *gentleDrain) addCandidate(s sockets.Socket, reused bool, now time.Time) {
 	if g.closable.capacity > 0 && (isIdle(s) || reused && now.Sub(g.startedAt) >= idleOnlyPeriod) {
 		g.closable.offer(s)
 	}
 }
 
-// canCloseActiveConns reports whether the next wave may close connections with requests in progress.
+// canCloseActiveConns reports whether the next batch may close connections with requests in progress.
 func (j *severJob) canCloseActiveConns(order *v1alpha1.SeverOrder, now time.Time) bool {
 	watched := order.After == nil || now.Sub(j.progress.firstScanAt) >= order.After.Duration/minWatchDivisor
 	return order.ClientsPerSecond > 0 && watched && !j.isServerProgressing(order, now)
@@ -59,12 +60,12 @@ func (j *severJob) isServerProgressing(order *v1alpha1.SeverOrder, now time.Time
 	return order.After != nil && j.progress.hasProgressWithin(max(order.After.Duration, minNoProgressTime), now)
 }
 
-// closeGently leaves requests in progress open, and sets the reason in the condition. It closes long-lived
-// connections if the order requests a gentle drain.
+// closeGently closes long-lived connections between requests, if the order asks for a gentle drain. It leaves
+// requests in progress open, and explains why in the condition Severing.
 func (j *severJob) closeGently(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
-	allowed := j.gentle.limiter.refill(now, float64(order.GentlePerSecond), 0)
-	closed, gone, err := j.closeConnections(ctx, &j.gentle.closable.items, allowed, now)
-	j.gentle.limiter.consume(closed)
+	allowed := j.gentleDrain.limiter.refill(now, float64(order.GentlePerSecond), 0)
+	closed, gone, err := j.closeConnections(ctx, &j.gentleDrain.closable.items, allowed, now)
+	j.gentleDrain.limiter.consume(closed)
 	remaining := j.clientSample.offered + len(j.reconnectedConns) - closed - gone
 	j.recordCounts(closed, remaining, now)
 	switch {

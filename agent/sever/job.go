@@ -22,12 +22,12 @@ const (
 	// The severer closes connections in small batches. They are at least minBatchInterval apart, plus a
 	// jitter of up to maxBatchJitter.
 	minBatchInterval, maxBatchJitter = 50 * time.Millisecond, 100 * time.Millisecond
-	// minListInterval is the shortest time between two lists of connections. After maxListAge, a new list
-	// replaces the old one even if that has connections left.
+	// minListInterval is the shortest time between two listings of the pod's connections. After maxListAge,
+	// the connections are listed again, even if some from the last listing are still open.
 	minListInterval, maxListAge = 100 * time.Millisecond, time.Second
-	// If the order requests a check of the server's progress, each wave has its own list. The severer then
-	// rests listRestFactor times as long as the list took. While it closes no waves, it lists the connections
-	// every progressCheckInterval.
+	// If the order requests a check of the server's progress, the severer lists the connections before each
+	// batch. To limit its CPU use, it then sleeps listRestFactor times as long as the listing took. While it
+	// may not close active connections, it lists them every progressCheckInterval.
 	listRestFactor, progressCheckInterval = 2, 200 * time.Millisecond
 	// targetCheckInterval is how often the severer checks that the pod is still the right one, and that no
 	// Service routes to it. While a Service still does, divertCheckInterval applies.
@@ -37,10 +37,10 @@ const (
 	targetCheckTTL = v1alpha1.SeverOrderGood
 	// kernelRefusalRetryDelay is the wait after the kernel has refused a request.
 	kernelRefusalRetryDelay = 10 * time.Second
-	// maxSampledConns limits the connections that are kept between two lists.
+	// maxSampledConns limits how many connections are kept in memory from one listing to the next.
 	maxSampledConns = 20000
-	// firstCheckTimeout limits the first check of the target. Later checks are limited by
-	// targetCheckInterval, because clients wait for them.
+	// firstCheckTimeout limits the first check of the target pod. Later checks time out after
+	// targetCheckInterval, because no connections are closed during a check.
 	firstCheckTimeout = 5 * time.Second
 )
 
@@ -81,12 +81,12 @@ type severJob struct {
 	lastCheckAttemptAt time.Time
 	ns                 podSockets
 	clientSample       reservoirSample[sockets.Socket]
-	reconnectedConns   []sockets.Socket // from addresses in recentlyClosed; not in clientSample
+	reconnectedConns   []sockets.Socket // clients that reconnected from an address in recentlyClosed; not in clientSample
 	recentlyClosed     closedAddressSet
 	listedAt           time.Time
 	surplus            surplusState
 	progress           progressTracker
-	gentle             gentleDrain
+	gentleDrain        gentleDrain
 	retryAt            time.Time // do nothing before this time
 	reporter           statusReporter
 }
@@ -101,8 +101,8 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
 		j.reporter.desired.Severed = *d.DeepCopy()
-		j.limiter.hasStarted = d.Connections > 0 // an earlier severer has closed the first wave
-		j.surplus.isSelectionFinal = d.Port != 0 // an earlier severer has chosen connections, and this one doesn't know which
+		j.limiter.hasStarted = d.Connections > 0 // a previous severer process has already used the initial burst
+		j.surplus.isSelectionFinal = d.Port != 0 // a previous severer process chose the connections to close, and its choice is lost
 	}
 	s.metrics.activeJobs.Inc()
 	s.wg.Go(func() {
@@ -125,7 +125,8 @@ func (j *severJob) setFailover(fo *v1alpha1.Failover, order *v1alpha1.SeverOrder
 	timing.Wake(j.wake)
 }
 
-// run works until ctx ends. If the Failover is over, it then reports the end.
+// run closes connections as ordered until ctx ends. If the Failover is over by then, run writes the final
+// status.
 func (j *severJob) run(ctx context.Context) {
 	var reports sync.WaitGroup
 	reports.Go(func() { j.reporter.run(ctx, j.log) })
@@ -221,11 +222,11 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	t, err := j.severer.cluster.resolveTarget(ctx, fo, order)
-	j.lastCheckAttemptAt = time.Now() // use the end of the check, or a slow check would be repeated without a pause
+	j.lastCheckAttemptAt = time.Now() // measure from the end of the check, or a slow check would be repeated at once
 	var r refusalError
 	switch {
 	case err != nil && hasValidResult && !errors.As(err, &r):
-		return true, nil // the last result is still valid
+		return true, nil // the previous check's result is still valid
 	case err != nil:
 		return false, err
 	}
@@ -243,8 +244,8 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 	return true, nil
 }
 
-// listClients finds the connections of clients. Unless it must check the server's progress, it does so only
-// if the last list is used up or old.
+// listClients lists the connections of clients. If the order requests no progress check, it keeps the
+// previous list until that is empty or old.
 func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
 	checksProgress := order.After != nil
 	if age := now.Sub(j.listedAt); !checksProgress && !j.listedAt.IsZero() && (age < minListInterval || age < maxListAge && len(j.clientSample.items) > 0) {
@@ -256,7 +257,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	}
 	j.clientSample, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns)}, nil
 	j.progress.beginScan(now)
-	j.gentle.beginScan(order, now)
+	j.gentleDrain.beginScan(order, now)
 	observerConns := 0
 	err := j.ns.List(ctx, sockets.Query{LocalPort: j.target.port, WithTCPInfo: checksProgress}, func(s sockets.Socket) error {
 		if !j.target.isExternalClient(s) {
@@ -271,7 +272,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 			j.reconnectedConns = append(j.reconnectedConns, s)
 		default:
 			j.clientSample.offer(s)
-			j.gentle.addCandidate(s, reused, now)
+			j.gentleDrain.addCandidate(s, reused, now)
 		}
 		return nil
 	})
@@ -286,8 +287,9 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	return nil
 }
 
-// noClientsLeftMessage returns the message when no clients are left. It mentions connections from the addresses
-// of observers: clients with such an address, for example that of a node, stay connected.
+// noClientsLeftMessage returns the condition's message for a pod without clients. It mentions connections
+// from observers' addresses, because a client that shares such an address, for example a node's, is never
+// disconnected.
 func noClientsLeftMessage(port uint16, observerConns int) string {
 	if observerConns == 0 {
 		return fmt.Sprintf("No clients are connected to port %d.", port)
@@ -331,7 +333,7 @@ func (j *severJob) closeWave(ctx context.Context, order *v1alpha1.SeverOrder, no
 		j.recordWave(closed, j.clientSample.offered, now)
 	}()
 	if len(j.clientSample.items) == 0 {
-		return nil // keep the first wave for when there are clients
+		return nil // save the initial burst until there are clients to close
 	}
 	allowed := j.limiter.refill(now, float64(order.ClientsPerSecond), int(order.FirstWave))
 	closedNow, gone, err := j.closeConnections(ctx, &j.clientSample.items, allowed, now)
@@ -360,7 +362,8 @@ func (j *severJob) closeConnections(ctx context.Context, list *[]sockets.Socket,
 	return closed, gone, nil
 }
 
-// recordWave calls recordCounts. If connections were closed, it also sets the condition Severing to True.
+// recordWave records the counts of a batch in the metrics and the status. If connections were closed, it also
+// sets the condition Severing to True.
 func (j *severJob) recordWave(closed, remaining int, now time.Time) {
 	j.recordCounts(closed, remaining, now)
 	if closed > 0 {

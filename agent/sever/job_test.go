@@ -56,7 +56,8 @@ func TestSeveringKeepsOrderedRate(t *testing.T) {
 	})
 }
 
-// These clients were already disconnected once, and would get no answer here.
+// A client that was disconnected and lands on the hung server again would get no answer, so the rate limit
+// doesn't apply to it.
 func TestReturningClientsAreDisconnectedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSeverFixture(t, 500)

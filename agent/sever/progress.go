@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// maxControlFrameSize is the most that a server's runtime sends while the program hangs, in bytes per TCP
-	// segment: a WebSocket ping, or an HTTP/2 window update and ping, in a TLS record.
+	// maxControlFrameSize is the most bytes per TCP segment that a server's runtime sends while the
+	// application hangs. It covers a WebSocket ping, or an HTTP/2 window update and ping, in a TLS record.
 	maxControlFrameSize = 64
 	// minKeepaliveInterval is the shortest usual time between two keepalive pings of a client. Messages that
 	// follow each other sooner are requests.
@@ -46,13 +46,13 @@ type connectionState struct {
 	segmentsSent    uint32 // counts only segments with data
 	hasClientSent   bool   // the client has sent data since the first scan
 	// segmentsReceived counts only segments with data. unansweredSegments is how many more were received than
-	// sent since the first scan. caughtUpAt is when a response last left none unanswered.
+	// sent since the first scan. caughtUpAt is when a response last brought unansweredSegments down to zero.
 	segmentsReceived   uint32
 	unansweredSegments int32
 	caughtUpAt         time.Time
 }
 
-// beginScan starts a scan. Call observe for each connection then.
+// beginScan starts a scan. Afterwards, call observe for each connection.
 func (p *progressTracker) beginScan(now time.Time) {
 	if p.firstScanAt.IsZero() {
 		p.firstScanAt = now
@@ -76,7 +76,8 @@ func (p *progressTracker) observe(s sockets.Socket, isClient bool, now time.Time
 		unreadBytes: s.ReadQueue, isInAcceptQueue: s.Inode == 0, bytesReceived: s.Info.BytesReceived,
 		bytesWritten: s.Info.BytesAcked + uint64(s.WriteQueue), segmentsSent: s.Info.DataSegmentsSent, segmentsReceived: s.Info.DataSegmentsReceived,
 	}
-	// The kernel doesn't read its counters at one moment. So only a shorter queue proves a read.
+	// The kernel doesn't sample a socket's counters atomically. So only a shorter queue proves that the
+	// server has read.
 	consumed := known && (current.unreadBytes < previous.unreadBytes || previous.isInAcceptQueue && !current.isInAcceptQueue)
 	switch {
 	case current.unreadBytes == 0 && !current.isInAcceptQueue:

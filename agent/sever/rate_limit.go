@@ -10,8 +10,9 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// tokenBucket limits how many connections may be closed. It starts with the first wave, and then fills at the
-// given rate. So after t seconds, at most the first wave plus rate × t connections have been closed.
+// tokenBucket limits how many connections may be closed. It starts with an initial burst, the order's
+// FirstWave, and then fills at the given rate. So after t seconds, at most FirstWave + rate × t connections
+// have been closed.
 type tokenBucket struct {
 	hasStarted bool
 	tokens     float64

@@ -62,7 +62,7 @@ func TestOrderIsValidOnlyWhileRenewed(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		renewals []*metav1.MicroTime // one second apart
-		wait     time.Duration       // after the last one
+		wait     time.Duration       // after the last renewal
 		want     bool
 	}{
 		{"a new order", []*metav1.MicroTime{nil, at(0)}, 0, true},
@@ -87,22 +87,22 @@ func TestOrderIsValidOnlyWhileRenewed(t *testing.T) {
 }
 
 func TestSampleKeepsItemsWithEqualProbability(t *testing.T) {
-	const size, shown, rounds = 10, 100, 2000
+	const size, offered, rounds = 10, 100, 2000
 	times := map[int]int{}
 	for range rounds {
 		s := reservoirSample[int]{capacity: size}
-		for i := range shown {
+		for i := range offered {
 			s.offer(i)
 		}
-		if len(s.items) != size || s.offered != shown {
+		if len(s.items) != size || s.offered != offered {
 			t.Fatalf("the sample keeps %d of %d items", len(s.items), s.offered)
 		}
 		for _, v := range s.items {
 			times[v]++
 		}
 	}
-	// On average, each is kept 200 times. The standard deviation is 13.
-	for i := range shown {
+	// On average, each value is sampled 200 times. The standard deviation is 13.
+	for i := range offered {
 		if times[i] < 100 || times[i] > 300 {
 			t.Errorf("item %d was kept %d times in %d rounds, want 100 to 300", i, times[i], rounds)
 		}

@@ -149,7 +149,7 @@ func Enter(ctx context.Context, dir string, addresses []netip.Addr) (*sockets.Di
 		return nil, err
 	}
 	conn, err := sockets.Open(ns)
-	if err := errors.Join(err, ns.Close()); err != nil { // the open socket keeps the namespace
+	if err := errors.Join(err, ns.Close()); err != nil { // the open socket keeps the namespace alive
 		return nil, err
 	}
 	return conn, nil
@@ -213,8 +213,8 @@ func (s *Severer) onFailoverChanged(o any) {
 			delete(s.jobs, key)
 			return
 		}
-		// Start the job even if there is no order yet. The job then knows that a later order is
-		// new.
+		// Start the job even if there is no order yet. The job then sees the order arrive, and knows that it
+		// isn't stale.
 		j = s.newJob(fo)
 		s.jobs[key] = j
 	}
@@ -255,8 +255,8 @@ func (s *Severer) orderForThisNode(fo *v1alpha1.Failover) *v1alpha1.SeverOrder {
 	return o
 }
 
-// hasUnfinishedSevering reports whether the status shows that this node's severer is closing connections. An
-// earlier process has written that status.
+// hasUnfinishedSevering reports whether the Failover's status shows that this node's severer is closing
+// connections. A previous severer process has written that status.
 func (s *Severer) hasUnfinishedSevering(fo *v1alpha1.Failover) bool {
 	d := fo.Status.Severed
 	return d != nil && d.Node == s.cfg.Node && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSevering)

@@ -22,7 +22,8 @@ const (
 	statusUpdateTimeout = 5 * time.Second
 )
 
-// transientReasons are the reasons of Severing=False that hold only while the Failover lasts.
+// transientReasons are the reasons for the condition Severing=False that only apply while the Failover is in
+// progress.
 var transientReasons = []string{v1alpha1.ReasonNoneLeft, v1alpha1.ReasonWaiting, v1alpha1.ReasonServerProgresses}
 
 // severStatus is the severer's part of a Failover's status.

@@ -20,8 +20,8 @@ const maxSurplusConns = 50000
 // close, before any severer closes the first one. It never closes a connection that came later, because its
 // client may have moved already.
 type surplusState struct {
-	// closable are the connections that may still be closed. If isSelectionFinal is true, the job chooses no
-	// more.
+	// closable are the connections that may still be closed. Once isSelectionFinal is true, no connections
+	// are added.
 	closable         []sockets.Socket
 	isSelectionFinal bool
 	openConns        int

@@ -53,13 +53,13 @@ func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
 		}
 		return cmp.Or(conn.CheckDestroySupport(), conn.Close())
 	})
-	if err == nil && !entered { // the severer's own pod has a namespace
+	if err == nil && !entered { // the directory can't be right: at least the severer's own pod has a namespace
 		err = fmt.Errorf("%s has no network namespaces: set the Helm value agent.sever.networkNamespaces to where the container runtime keeps them", s.cfg.Namespaces)
 	}
 	return cmp.Or(err, nodeErr)
 }
 
-// withProblem adds an error to a report.
+// withProblem returns the report with Problem and Detail set from err. A nil err changes nothing.
 func withProblem(s wire.SweepReport, err error) wire.SweepReport {
 	switch {
 	case err == nil:

@@ -128,7 +128,7 @@ func addRoutes(host, last int) error {
 func (n *testNetwork) applyNftRules(ns *os.File, rules string) {
 	n.t.Helper()
 	n.runIn(ns, func() error {
-		cmd := exec.Command("nft", "-f", "-") // a child begins in the namespace of its thread
+		cmd := exec.Command("nft", "-f", "-") // a child process starts in the network namespace of the calling thread
 		cmd.Stdin = strings.NewReader(rules)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("nft: %w: %s", err, out)
@@ -137,7 +137,7 @@ func (n *testNetwork) applyNftRules(ns *os.File, rules string) {
 	})
 }
 
-// routeServicesTo has the Services send new clients to a host.
+// routeServicesTo makes the Services send new clients to a host.
 func (n *testNetwork) routeServicesTo(host int) {
 	n.applyNftRules(n.node, strings.ReplaceAll(serviceNATRules, "BACKEND", fmt.Sprint(host)))
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// podDialTimeout is how long a pod has to answer the sweeper's own dial. Every client waits that much longer.
+// podDialTimeout is how long the sweeper waits for a pod to answer its dial. It delays the closing of every
+// client's connection, so it is short.
 const podDialTimeout = 100 * time.Millisecond
 
 // waitingClientsQuery selects the states in which a client can wait for a pod. It also selects listening
@@ -33,20 +34,21 @@ type stuckSocket struct {
 	diagConn   *sockets.DiagConn
 }
 
-// sweepState has the flows and sockets that one sweep has found to lead to the targets. Nothing else is kept
-// in memory.
+// sweepState holds the conntrack entries and sockets that one sweep has found for the target pods. To save
+// memory, it keeps no others.
 type sweepState struct {
 	sweepTargets
 	flows []sockets.ConntrackEntry
-	// backends are the pods to which Services have sent TCP connections.
+	// backends maps each TCP connection through a Service to the pod that the Service chose.
 	backends     map[connectionKey]netip.AddrPort
 	stuckSockets []stuckSocket
-	// undecidedConns are the connections that a later sweep has to judge.
+	// undecidedConns are the connections that are too new to judge. A later sweep checks them again.
 	undecidedConns map[connectionKey]bool
-	// dialAddressByPod has a port in use for each pod that was found. alivePods gave a sign of life.
+	// dialAddressByPod holds an address to dial for each pod that was found, with a port that clients use.
+	// alivePods are the pods that gave a sign of life.
 	dialAddressByPod map[netip.Addr]netip.AddrPort
 	alivePods        map[netip.Addr]bool
-	// openDiagConns belong to the namespaces with stuck sockets.
+	// openDiagConns are the sock_diag connections to the network namespaces that have stuck sockets.
 	openDiagConns []*sockets.DiagConn
 }
 
@@ -60,7 +62,7 @@ func (s *Sweeper) sweepOnce(ctx context.Context, t sweepTargets) (wire.SweepRepo
 	defer f.closeDiagConns()
 	node, table, nodeErr := s.openNodeNetwork()
 	if nodeErr == nil {
-		defer func() { _, _ = node.Close(), table.Close() }() // all requests were answered
+		defer func() { _, _ = node.Close(), table.Close() }() // errors don't matter, because the kernel has answered all requests
 		nodeErr = cmp.Or(table.List(f.addFlow), f.addSockets(ctx, node, nil))
 	}
 	observers := s.cfg.ObserverAddresses()
@@ -83,8 +85,9 @@ func (f *sweepState) addFlow(flow sockets.ConntrackEntry) {
 	}
 }
 
-// addSockets lists the sockets of one network namespace. Connections that a server there has accepted stay
-// open: closing them could release a lock that a pod on a cut-off node still relies on.
+// addSockets collects the stuck client sockets of one network namespace. It skips connections that a server
+// in the namespace has accepted: closing them could release a lock that a pod on a partitioned node still
+// relies on.
 func (f *sweepState) addSockets(ctx context.Context, ns *os.File, observers map[netip.Addr]bool) error {
 	conn, err := sockets.Open(ns)
 	if err != nil {
@@ -104,7 +107,7 @@ func (f *sweepState) addSockets(ctx context.Context, ns *os.File, observers map[
 		return nil
 	})
 	if err != nil {
-		f.stuckSockets = f.stuckSockets[:before] // listening sockets may be missing
+		f.stuckSockets = f.stuckSockets[:before] // without all listening sockets, accepted connections can't be excluded
 	}
 	clients := slices.DeleteFunc(f.stuckSockets[before:], func(s stuckSocket) bool { return listening[s.Local.Port()] })
 	if f.stuckSockets = f.stuckSockets[:before+len(clients)]; len(clients) == 0 {
@@ -130,7 +133,7 @@ func (f *sweepState) addSocket(diagConn *sockets.DiagConn, s sockets.Socket) {
 	case peerAlive:
 		f.alivePods[pod.Addr()] = true
 	case peerSilent:
-		s.Info = nil // Info needs more memory than the rest of the socket
+		s.Info = nil // saves memory: Info is larger than the rest of the socket
 		f.stuckSockets = append(f.stuckSockets, stuckSocket{s, pod.Addr(), diagConn})
 	case peerUndecided:
 		f.undecidedConns[connectionKey{s.Local, s.Remote}] = true
@@ -138,9 +141,9 @@ func (f *sweepState) addSocket(diagConn *sockets.DiagConn, s sockets.Socket) {
 	}
 }
 
-// dialPods dials the pods that were found, and marks those that answer as alive. Idle connections can't show
-// that the node is back, that only other nodes can't reach it, or that a new pod has the address. A frozen
-// node is skipped, because its kernel always answers.
+// dialPods dials the pods that were found, and marks those that answer as alive. Idle connections look silent
+// even if the node is back, if it is only unreachable from other nodes, or if a new pod has the address. The
+// pods of a frozen node aren't dialed, because its kernel always answers.
 func (f *sweepState) dialPods(node *os.File) error {
 	if f.isNodeFrozen {
 		return nil
@@ -152,8 +155,8 @@ func (f *sweepState) dialPods(node *os.File) error {
 	return err
 }
 
-// closeConnections closes the stuck sockets and then deletes the flows, in this order so that the resets are
-// still routed. If table is nil, there are no flows.
+// closeConnections closes the stuck sockets and then deletes the conntrack entries. The order matters,
+// because the resets need the entries to be routed. If table is nil, there are no entries.
 func (f *sweepState) closeConnections(ctx context.Context, table *sockets.Conntrack) (result wire.SweepReport, firstErr error) {
 	succeeded := func(err error) bool {
 		if !errors.Is(err, sockets.ErrGone) {
@@ -182,6 +185,6 @@ func (f *sweepState) closeConnections(ctx context.Context, table *sockets.Conntr
 
 func (f *sweepState) closeDiagConns() {
 	for _, conn := range f.openDiagConns {
-		_ = conn.Close() // all requests were answered
+		_ = conn.Close() // an error doesn't matter, because the kernel has answered all requests
 	}
 }

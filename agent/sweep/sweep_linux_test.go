@@ -154,7 +154,7 @@ func TestWhichConnectionsStayOpen(t *testing.T) {
 
 func TestAcknowledgementsOfAFrozenNodeAreNoSignOfLife(t *testing.T) {
 	n, order := newTestNetwork(t), failingPodOrder()
-	namespacetest.Listen(t, n.hosts[hostFailing], "tcp", ":8080") // only its kernel works
+	namespacetest.Listen(t, n.hosts[hostFailing], "tcp", ":8080") // the kernel accepts connections, but no process serves them
 	client := n.dial(n.hosts[hostClient], "tcp", failingService)
 	order.Frozen, order.SilentFor, order.Addresses = true, metav1.Duration{Duration: time.Minute}, []string{"10.0.2.2:8080"}
 	harness.Eventually(t, "the connection is old enough to be closed", func() bool {
@@ -219,7 +219,7 @@ func TestOnlyRenewedOrdersOfTheInstallationAreFollowed(t *testing.T) {
 		}
 	}
 	for _, fo := range []*v1alpha1.Failover{
-		ordered("shop", "node-2", 1), ordered("shop", "node-2", 2), // a user's
+		ordered("shop", "node-2", 1), ordered("shop", "node-2", 2), // Failovers in a user's namespace
 		ordered("rollcall-system", "node-1", 1), ordered("rollcall-system", "node-1", 2), // about the severer's own node
 		ordered("rollcall-system", "node-2", 1), ordered("rollcall-system", "node-2", 1), // from before the severer started
 	} {

@@ -27,7 +27,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// selfCheckInterval is how often the sweeper checks that it could sweep.
+// selfCheckInterval is how often the sweeper checks that it has the permissions and kernel features for a
+// sweep.
 const selfCheckInterval = time.Minute
 
 // Config configures a Sweeper. Node, Namespace, Namespaces, Logger and Registerer are needed.
@@ -111,10 +112,10 @@ func New(cfg Config) (*Sweeper, error) {
 	return s, nil
 }
 
-// Follow receives the current state of a node's Failover. An order that is present at the first call may be
-// old, so only its next renewal counts.
+// Follow receives the current state of a node's Failover. If the Failover already has a sweep order at the
+// first call, that order may be stale, so the sweeper waits for its next renewal.
 func (s *Sweeper) Follow(fo *v1alpha1.Failover) {
-	// Users may write Failovers in their own namespaces, so only those of the installation count.
+	// Users may write Failovers in their own namespaces, so only those in Rollcall's namespace are trusted.
 	if fo.Namespace != s.cfg.Namespace || fo.Spec.Server == s.cfg.Node {
 		return
 	}

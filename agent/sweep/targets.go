@@ -13,7 +13,8 @@ const firstResponseTimeout = time.Second
 
 // sweepTargets selects the flows and sockets that an order covers.
 type sweepTargets struct {
-	// podAddresses have port 0, unless the pod uses its node's address.
+	// podAddresses are the addresses of the failed node's pods. Port 0 matches all ports. Only pods that use
+	// their node's address have a port.
 	podAddresses map[netip.AddrPort]bool
 	// Connections through exemptClusterIPs stay open.
 	exemptClusterIPs map[netip.Addr]bool
@@ -47,8 +48,8 @@ func (t sweepTargets) contains(a netip.AddrPort) bool {
 	return t.podAddresses[netip.AddrPortFrom(a.Addr(), 0)] || t.podAddresses[a]
 }
 
-// isServiceFlowToTarget reports whether a Service sends a flow to one of the pods. Deleting other flows
-// wouldn't change where their packets go.
+// isServiceFlowToTarget reports whether a conntrack entry routes a Service address to one of the target pods.
+// Deleting other entries wouldn't change where their packets go.
 func (t sweepTargets) isServiceFlowToTarget(f sockets.ConntrackEntry) bool {
 	return !f.IsClosed && f.Backend != f.Destination && f.Backend.Port() != 0 && t.contains(f.Backend) && !t.exemptClusterIPs[f.Destination.Addr()]
 }
@@ -57,10 +58,11 @@ func (t sweepTargets) isServiceFlowToTarget(f sockets.ConntrackEntry) bool {
 type peerState int
 
 const (
-	// peerUnknown means that the socket's process has closed it, or that its first SYN is on the way. Without
-	// its conntrack entry, the next SYN reaches another pod.
+	// peerUnknown means that the socket's process has closed it, or that its first SYN is still in flight.
+	// Once its conntrack entry is deleted, the next SYN reaches another pod.
 	peerUnknown peerState = iota
-	// peerUndecided means that the connection is too new to judge. The next sweep needs its conntrack entry.
+	// peerUndecided means that the connection is too new to judge. Its conntrack entry is kept for the next
+	// sweep.
 	peerUndecided
 	peerSilent
 	peerAlive
@@ -78,7 +80,7 @@ func (t sweepTargets) peerStateOf(s sockets.Socket) peerState {
 		return peerAlive
 	case s.Info.BytesReceived > 0 && s.Info.SinceReceived < t.minSilence:
 		return peerAlive
-	case t.isNodeFrozen && s.Info.SinceReceived < firstResponseTimeout: // without data, this is the connection's age
+	case t.isNodeFrozen && s.Info.SinceReceived < firstResponseTimeout: // if no data has arrived, SinceReceived is the connection's age
 		return peerUndecided
 	}
 	return peerSilent

@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// placementCheckInterval is the average time between checks whether a session should move.
+	// placementCheckInterval is the average time between checks whether a session should move to a better
+	// server.
 	placementCheckInterval = 5 * time.Second
 )
 
@@ -54,7 +55,7 @@ type Reporter struct {
 	reportsTotal *prometheus.CounterVec
 
 	mu           sync.Mutex
-	sessions     []*reportSession // two after Run has connected them
+	sessions     []*reportSession // both sessions, once Run has started them
 	latestReport encodedReport
 	ackedSeq     int64         // sequence number of the newest report that a server has acknowledged
 	stateChanged chan struct{} // closed and replaced when latestReport or ackedSeq changes
@@ -167,7 +168,7 @@ func (r *Reporter) closeSessions() {
 	wg.Wait()
 }
 
-// encodeReports encodes a report for each change.
+// encodeReports encodes a new report whenever the Collector's state changes.
 func (r *Reporter) encodeReports(ctx context.Context) error {
 	for r.awaitChange(ctx) {
 		next := wire.AgentReport{Node: r.cfg.Node, Zone: r.cfg.Zone(), BootTime: r.cfg.BootTime}
@@ -269,8 +270,8 @@ func (r *Reporter) publishReport(ctx context.Context, s *reportSession, encoded 
 	return true
 }
 
-// sendDelay returns how long a session waits before it sends a report about its own server. The other
-// session sends it at once.
+// sendDelay returns how long a session holds back a report about the server that it is connected to. The
+// other session sends that report at once.
 func (r *Reporter) sendDelay(s *reportSession, latest encodedReport) time.Duration {
 	_, ownServer := s.client.Server()
 	if !latest.changedServers[ownServer] {

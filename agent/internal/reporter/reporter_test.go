@@ -21,7 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "8") // tests mostly wait
+	_ = flag.Set("test.parallel", "8") // the tests mostly wait, so many can run in parallel
 	goleak.VerifyTestMain(m)
 }
 
@@ -183,7 +183,7 @@ func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
 		t.Errorf("report %+v", r)
 	}
 	harness.Eventually(t, "an acknowledgement", func() bool { return f.lastAckedSeq() == 1 })
-	if time.Since(begun) < report.SameServerDelay { // after that, a report may go through its own server
+	if time.Since(begun) < report.SameServerDelay { // after that delay, the report about a may also be sent through a
 		expectNoReports(t, a)
 	}
 }

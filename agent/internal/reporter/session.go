@@ -21,8 +21,8 @@ const (
 	ackTimeout        = 500 * time.Millisecond
 	maxMissedAcks     = 2
 
-	// preferredServerTimeout is how long a disconnected session looks for a well-placed server. After that,
-	// it accepts any server.
+	// preferredServerTimeout is how long a disconnected session only accepts a best-ranked server (see
+	// report.RankEndpoint). After that, it accepts any server.
 	preferredServerTimeout = time.Second
 )
 
@@ -47,7 +47,7 @@ type reportSession struct {
 	needsResend bool
 }
 
-// newReportSession starts to connect. exclude reports whether to avoid an address.
+// newReportSession creates session n and starts to connect it. exclude reports whether to avoid an address.
 func newReportSession(cfg Config, n int, exclude func(address string) bool) (*reportSession, error) {
 	s := &reportSession{stateChanged: make(chan struct{}, 1), searchingSince: time.Now(), resolvedAddresses: map[string]string{}}
 	dialer := net.Dialer{}

@@ -134,9 +134,9 @@ func (c *Collector) TakeReport(r *wire.AgentReport) (changedServers map[string]b
 }
 
 // hasSignificantChange reports whether the change from a to b needs a new report. Response times and queue
-// delays count when they cross a limit: above half of latencyLimit, a server gets no new clients. Long
-// response times also count when they double, so that a replay can show what other limits would have done. A
-// new reason counts only if it is shown to users.
+// delays are significant when they cross a limit: above half of latencyLimit, a server gets no new clients.
+// Long response times are also significant when they double, so that a replay can show what other limits
+// would have done. A changed Detail is significant only if users see it.
 func hasSignificantChange(a, b wire.Observation, latencyLimit time.Duration) bool {
 	limitMicros := latencyLimit.Microseconds()
 	return a.Result != b.Result || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Pressure.Kind != b.Pressure.Kind || a.Progress != b.Progress || a.Load != b.Load ||

@@ -3,7 +3,7 @@ package report
 // ServerEndpoint is a heartbeat server to which an agent's session can connect.
 type ServerEndpoint struct {
 	Server  string // "namespace/pod"
-	Address string // the address that observers probe; clients may use another one
+	Address string // the address that observers probe; clients may connect to a different one
 	// IsOnLocalNode is true if the server runs on the agent's node. If the node dies, a session on that
 	// server can't report anything more.
 	IsOnLocalNode bool

@@ -9,8 +9,8 @@ import (
 // DialPort identifies a TCP port that agents dial to check whether a node is alive.
 type DialPort uint8
 
-// A firewall may block either port. So silence on a port only counts if dials from this node succeeded while
-// the remote agent was healthy.
+// The ports that agents dial. A firewall may block either one. So a port's silence is only evidence if dials
+// from this node succeeded while the remote agent was healthy.
 const (
 	// KubeletPort is the port of the kubelet. In many clusters only the control plane can reach it.
 	KubeletPort DialPort = iota
@@ -43,8 +43,8 @@ const (
 	// failed check, the next one follows after PortRecheckInterval.
 	PortCheckInterval   = time.Minute
 	PortRecheckInterval = 5 * time.Second
-	// checksUntilClosed is how many checks in a row must fail before a port counts as closed. A
-	// single one may fail because of lost packets, or because the node just died.
+	// checksUntilClosed is how many checks in a row must fail before a port is considered closed. A single
+	// check may fail because of lost packets, or because the node just died.
 	checksUntilClosed = 3
 )
 

@@ -17,9 +17,8 @@ const (
 	// pings, so a shorter interval costs noticeably more.
 	PingInterval     = 800 * time.Millisecond
 	FastPingInterval = 80 * time.Millisecond
-	// PingsUntilSuspect is how many pings in a row must stay unanswered before the node is suspect. If
-	// 30 % of packets are lost, half of the pings fail. Then 1 in 250 series of this length fails by
-	// chance.
+	// PingsUntilSuspect is how many pings in a row must stay unanswered before the node is suspect. If 30 %
+	// of packets are lost, half of the pings fail, and 8 in a row fail by chance once in 250 times.
 	PingsUntilSuspect = 8
 	// PingsUntilDecided is how many pings in a row must stay unanswered before the node can be called
 	// dead, or its agent down.
@@ -33,10 +32,11 @@ const (
 	// DialsUntilDead is how many dials in a row must fail before the node counts as dead. The limit applies
 	// to each port that was open before.
 	DialsUntilDead = 3
-	// decidedInterval is the time between pings, and between dials, once the node's failure is decided.
+	// decidedInterval is the time between pings, and between dials, once the node is declared dead or its
+	// agent down.
 	decidedInterval = time.Second
-	// During the first recoveryWindow of a failure, a node is pinged every recoveryPingInterval even after
-	// the decision. If the node returns in this time, its connections must not be closed.
+	// During the first recoveryWindow of a failure, a node is pinged every recoveryPingInterval, even after
+	// it is declared dead. If the node returns in this time, the connections to its pods must not be closed.
 	recoveryPingInterval, recoveryWindow = 200 * time.Millisecond, 10 * time.Second
 	// gossipFailureTimeout is the longest time until memberlist declares an agent dead that answers neither
 	// UDP nor TCP. If memberlist still counts a silent agent as alive after that, only UDP is blocked.
@@ -197,8 +197,8 @@ func (s *NodeTracker) RecordDialResult(port DialPort, result DialResult, sent, n
 	s.updateState(now)
 }
 
-// RecordGossipState records the state of the node's agent in gossip. If gossip has lost the agent, a ping
-// follows at once. If the agent has left, no ping has to confirm it. Otherwise gossip counts the agent as
+// RecordGossipState records the state of the node's agent in gossip. If lost is true, a ping follows at once.
+// If left is true, the node is reported as left without a ping. If both are false, gossip considers the agent
 // alive.
 func (s *NodeTracker) RecordGossipState(lost, left bool, now time.Time) {
 	s.isAliveInGossip = !lost && !left
@@ -217,7 +217,7 @@ func (s *NodeTracker) RecordPause(now time.Time) { s.pauseEndedAt = now }
 
 func (s *NodeTracker) resetFailures(now time.Time) {
 	if s.unansweredPings >= PingsUntilDial || s.state != wire.NodeAlive {
-		s.nextDialAt = now // check the ports again, they may have changed
+		s.nextDialAt = now // check the ports again, because they may have opened or closed
 	}
 	s.unansweredPings = 0
 	for port := range s.ports {
