@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// abstentionHoldTime is how long the probe keeps abstaining after the last rejected request. A rate limiter
-// accepts some requests and rejects others. Without this wait, the probe result would change each time, and
-// each change is written to etcd.
+// abstentionHoldTime is how long after the last rejected request the probe keeps abstaining from judging the
+// server. A rate limiter accepts some requests and rejects others. Without this wait, the probe result would
+// change each time, and each change is written to etcd.
 const abstentionHoldTime = 30 * time.Second
 
 // InconclusiveError explains why the probe can't judge the server: the probe can't send its request, or the
@@ -20,15 +20,15 @@ type InconclusiveError struct {
 	ReasonKey string
 	// ServerAnswered is true if the server itself rejected the request, which shows that it doesn't hang.
 	ServerAnswered bool
-	// ConnClosed is true if the connection ended without an answer, probably because of Reason. A long
-	// silence before the close still counts against the server.
+	// ConnClosed is true if the connection ended without an answer, probably for the cause in Reason. A long
+	// silence before the close is still evidence of a hang.
 	ConnClosed bool
 }
 
 func (e *InconclusiveError) Error() string { return e.Reason }
 
-// abstention is the current reason not to judge the server. The zero value means that there is
-// none.
+// abstention records why the probe currently doesn't judge the server, for example because the server rejects
+// its requests. The zero value means that the probe judges normally.
 type abstention struct {
 	// abstainReason and abstainReasonKey are copied from the InconclusiveError. The reason is empty while the
 	// probe doesn't abstain.

@@ -173,9 +173,8 @@ func (e *Evidence) RecordBytesWritten(id int, total uint64) {
 	}
 }
 
-// RecordAnswer records the answer to the oldest request with this kind and packet identifier. limit is
-// the longest time that counts as in time. RecordAnswer returns how long the answer took, or false if
-// there was no such request.
+// RecordAnswer records the answer to the oldest request with this kind and packet identifier. An answer that
+// took longer than limit is late. RecordAnswer returns the latency, or false if there was no such request.
 func (e *Evidence) RecordAnswer(id int, kind RequestKind, packetID uint16, limit time.Duration, now time.Time) (time.Duration, bool) {
 	conn := e.connByID(id)
 	if conn == nil {
@@ -216,7 +215,8 @@ func (e *Evidence) completeRequest(conn *connState, i int, limit time.Duration, 
 	return took
 }
 
-// RecordServerError records an answer that reports an error of the server. It counts as late.
+// RecordServerError records an answer that reports an error of the server, such as HTTP 503. It is treated
+// like a late answer.
 func (e *Evidence) RecordServerError(id int, kind RequestKind, message string, now time.Time) (time.Duration, bool) {
 	took, ok := e.RecordAnswer(id, kind, 0, -1, now)
 	if ok {

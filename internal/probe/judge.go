@@ -96,7 +96,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 		}
 		if e.lastServerError != "" {
 			if wire.AnsweredError(prev.Result, prev.Detail) == "" {
-				prev.Result = "" // report the errors, although the result stays the same
+				prev.Result = "" // forces a new Detail with the server's error, although the result stays the same
 			}
 			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
@@ -104,7 +104,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	}
 	if e.abstainReason != "" {
 		if prev.Detail != e.abstainReason {
-			prev.Result = "" // report the new reason, although the result stays the same
+			prev.Result = "" // forces a new Detail with the new reason, although the result stays the same
 		}
 		return withResult(wire.ProbeMisconfigured, "%s", e.abstainReason)
 	}
@@ -142,8 +142,9 @@ const lateAnswerThreshold = 3
 // impossible. Each attempt sends two SYN packets.
 const blockedDialThreshold = 2
 
-// unansweredWait is how long the server has left a request unanswered. If several connections wait, the
-// longest time counts. Zero means that no request has waited for longer than the limit.
+// unansweredWait is the longest time that a request has been unanswered, over all connections. hungFor covers
+// requests that the server's kernel has acknowledged without packet loss, and lossyFor the others. Zero means
+// that no request has waited for longer than the limit.
 type unansweredWait struct {
 	hungFor, lossyFor time.Duration
 	requestName       string

@@ -353,7 +353,7 @@ func hasAnsweredAfter(s *probeSim, t time.Time) bool {
 	return s.evidence.lastTimelyAnswerAt.After(t) || s.evidence.lastLateAnswerAt.After(t)
 }
 
-// People read why a server can't be judged, so a new reason must be reported at once.
+// Users read the reason why a server can't be judged, so a new reason must be reported at once.
 func TestNewReasonForSkippedProbeIsReported(t *testing.T) {
 	begun := time.Now()
 	e := NewEvidence(begun)

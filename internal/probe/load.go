@@ -9,32 +9,37 @@ import (
 )
 
 const (
-	// minLoadSamples is how many answers an estimate needs, and minQueuedSamples how many of them must have
-	// clearly waited. A pause of the server delays one answer only, because the probe sends no request
-	// meanwhile.
+	// A load estimate needs minLoadSamples answers, of which minQueuedSamples must have clearly waited in a
+	// queue. A single pause of the server can't cause an estimate: it delays only one answer, because the
+	// probe sends no request meanwhile.
 	minLoadSamples, minQueuedSamples = 10, 4
-	// maxLoadSamples and maxSampleAge limit the answers that count while the load is steady. With 30
-	// answers, chance alone moves the estimate by 9 points, and each change is written to etcd.
+	// maxLoadSamples and maxSampleAge limit the answers that an estimate uses while the load is steady. Many
+	// are needed: with 30 answers, chance alone moves the estimate by 9 percentage points, and each change is
+	// written to etcd.
 	maxLoadSamples, maxSampleAge = 512, 20 * time.Minute
-	// noiseSamples is how many of the last connections show the delays of the network and the agent.
-	noiseSamples = 32
-	// An answer has clearly waited if it took longer than the fast answers by queueWaitFactor times their
-	// latency plus queueWaitMargin. So a health check may take anything from 3 to 15 ms.
+	// handshakeNoiseSamples is how many recent TCP handshakes are used to estimate the delays of the network
+	// and the agent.
+	handshakeNoiseSamples = 32
+	// An answer has clearly waited in a queue if its latency exceeds the baseline by more than
+	// queueWaitFactor × baseline + queueWaitMargin. So a health check may vary from 3 to 15 ms without
+	// looking like load.
 	queueWaitFactor, queueWaitMargin = 3, 4 * time.Millisecond
-	// handshakeNoiseFactor is how many times longer than a slow handshake a wait must be.
+	// An extra delay only counts as queueing if it is handshakeNoiseFactor times as long as a slow TCP
+	// handshake.
 	handshakeNoiseFactor = 3
-	// fastClusterStdDevs is by how many standard deviations the cluster of fast answers must stand out.
-	// changePointThreshold is the extra log-likelihood that a change of the load needs. Both come from the
-	// simulations in the tests.
+	// fastClusterStdDevs is by how many standard deviations the fastest answers must outnumber the slightly
+	// slower ones before a first load estimate. changePointThreshold is the gain in log-likelihood that
+	// proves a change of the load. Both values come from the simulations in the tests.
 	fastClusterStdDevs, changePointThreshold = 1.5, 2.5
 )
 
-// LoadMeter estimates how busy a server is, from the share of probes that had to wait behind other
-// work. If probes come at random moments, this share is the utilisation of a server with one event
-// loop (Wolff, "Poisson Arrivals See Time Averages", 1982). A server with many workers makes few
-// probes wait, so its load seems lower than it is.
+// LoadMeter estimates how busy a server is, from the share of probes that had to wait behind other work. If
+// probes come at random moments, this share is the utilisation of a server with one event loop (Wolff,
+// "Poisson Arrivals See Time Averages", 1982). A server with many workers makes few probes wait, so its load
+// seems lower than it is.
 //
-// A load that is too high keeps a hung server in service. So if in doubt, the estimate is zero.
+// If the estimates are too high, the other servers seem to lack room, and a hung server stays in service. So
+// if in doubt, the estimate is zero.
 //
 // The zero value is ready to use. Only one goroutine may use it.
 type LoadMeter struct {
@@ -50,8 +55,8 @@ type loadSample struct {
 // Load returns the estimate in percent, as wire.LoadToReport reports it.
 func (m *LoadMeter) Load() int { return m.loadPercent }
 
-// Add records a good answer on a new connection. handshake is how long it took to connect, and took
-// how long the answer took after that.
+// Add records a good answer on a new connection. handshake is the time to connect, and took is the answer's
+// latency after that.
 func (m *LoadMeter) Add(now time.Time, handshake, took time.Duration) {
 	oldest := now.Add(-maxSampleAge).Unix()
 	m.dropOldest(max(len(m.samples)+1-maxLoadSamples, 0))
@@ -83,10 +88,10 @@ func (m *LoadMeter) baselineLatency() (fast, margin time.Duration) {
 		times = append(times, s.answerTime)
 	}
 	slices.Sort(times)
-	fast = times[1+len(times)/16] // not the fastest, which may be an exception
+	fast = times[1+len(times)/16] // a low percentile, because the fastest answer may be an outlier
 
 	times = buffer[:0]
-	for _, s := range m.samples[max(0, len(m.samples)-noiseSamples):] {
+	for _, s := range m.samples[max(0, len(m.samples)-handshakeNoiseSamples):] {
 		times = append(times, s.handshakeTime)
 	}
 	slices.Sort(times)
@@ -120,7 +125,7 @@ func (m *LoadMeter) findChangePoint(limit time.Duration) int {
 		return 0
 	}
 	gain := logLikelihood(waitsBefore, point) + logLikelihood(totalWaits-waitsBefore, n-point) - logLikelihood(totalWaits, n)
-	if gain < math.Log(float64(n))+changePointThreshold { // the more samples, the more chances to be wrong
+	if gain < math.Log(float64(n))+changePointThreshold { // the threshold grows with n, because more samples offer more splits that fit by chance
 		return 0
 	}
 	return point
@@ -154,9 +159,9 @@ func (m *LoadMeter) estimateLoad(fast, margin time.Duration) int {
 			longWaits++
 		}
 	}
-	// A server that is sometimes idle answers all probes during idle times with nearly the same latency.
-	// Without such a cluster, the variation comes from the health check itself. A first estimate needs an
-	// especially clear cluster.
+	// A server that is sometimes idle answers those probes with nearly the same latency, so the fast answers
+	// form a cluster. Without such a cluster, the variation comes from the health check itself, and not from
+	// load. A first estimate needs an especially clear cluster.
 	needed := float64(nearFastCount)
 	if m.loadPercent == 0 {
 		needed += fastClusterStdDevs * math.Sqrt(float64(fastCount+nearFastCount))
@@ -164,6 +169,7 @@ func (m *LoadMeter) estimateLoad(fast, margin time.Duration) int {
 	if shortWaits+longWaits < minQueuedSamples || float64(fastCount) <= needed {
 		return 0
 	}
-	// Waits below the margin are about as frequent as those just above it.
+	// Waits below the margin can't be seen directly. Assume that they are about as frequent as those just
+	// above it.
 	return 100 * (min(nearFastCount+ambiguousCount, shortWaits) + shortWaits + longWaits) / len(m.samples)
 }

@@ -49,7 +49,8 @@ func simulateLoadEstimates(seed, seconds int, times latencyModel) []int {
 	return all
 }
 
-// Each case runs 200 times, with one observer. Above 45 %, one of two pods no longer goes out of service.
+// Each case runs 200 times, with one observer. An estimate above 45 % would keep a hung pod in service if
+// there are only two pods.
 func TestLoadIsEstimatedFromWaits(t *testing.T) {
 	idle := eventLoopModel(0, 0)
 	delays := func(r *rand.Rand, _ int) (float64, float64) {
@@ -61,7 +62,7 @@ func TestLoadIsEstimatedFromWaits(t *testing.T) {
 		times    latencyModel
 		seconds  int
 		from, to int // the range of the estimate
-		percent  int // of the runs must be in the range
+		percent  int // share of the runs whose estimate must be in the range
 	}{
 		{"an idle server", idle, 30, 0, 0, 100},
 		{"too few answers", eventLoopModel(50, 0.6), minLoadSamples - 1, 0, 0, 100},
@@ -102,7 +103,7 @@ func TestLoadIsEstimatedFromWaits(t *testing.T) {
 	}
 }
 
-// Each change is written to etcd.
+// Each change of the estimate is written to etcd, so changes must be rare.
 func TestSteadyLoadRarelyChangesTheEstimate(t *testing.T) {
 	const hours, warmupSeconds = 5, 600
 	for utilisation, maxPerHour := range map[float64]int{0: 0, 0.1: 1, 0.3: 3, 0.6: 3} {

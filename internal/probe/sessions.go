@@ -47,8 +47,8 @@ type SessionManager struct {
 	// RandFloat returns numbers in [0, 1).
 	RandFloat func() float64
 
-	// replacement replaces current as soon as the server has answered on it. Each may be nil. While both
-	// exist, both carry requests.
+	// current is the session in use. replacement takes over as soon as the server has answered on it. Either
+	// may be nil. While both exist, both carry requests.
 	current, replacement *sessionState
 	isDialing            bool
 	dialCount            int
@@ -236,7 +236,7 @@ func (s *SessionManager) HandleConnLost(id int, byPeer bool, now time.Time) {
 	switch {
 	case s.current != nil: // the other session goes on
 	case x.hasAnswered:
-		s.retryAt = now // a refusal now shows that the process is gone
+		s.retryAt = now // redial at once: a refused connection would show that the process is gone
 	default:
 		s.scheduleRetry(maxDialBackoff, now)
 	}

@@ -2,10 +2,10 @@ package record
 
 import "time"
 
-// The leader stores these records for the next leader.
+// This file defines the checkpoint records, which the leading controller stores for the next leader.
 
-// FallbackAssignment makes servers and controllers observe a server that too few agents can observe. It
-// applies until it is deleted.
+// FallbackAssignment orders heartbeat servers and controllers to probe a server for which there are too few
+// agents. It applies until it is deleted.
 type FallbackAssignment struct {
 	Observers []FallbackObserver `json:"standIns"`
 	// Address at which to probe the server, host:port.
@@ -23,7 +23,7 @@ type FallbackObserver struct {
 	Name string `json:"name"`
 	Node string `json:"node,omitempty"`
 	Zone string `json:"zone,omitempty"`
-	// BootTime is the value in the observer's reports.
+	// BootTime is when the observer's process started, as given in its reports.
 	BootTime int64 `json:"boot"`
 }
 

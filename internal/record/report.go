@@ -6,7 +6,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Observation is the latest report of one observer about one server. Its key contains both.
+// Observation is the latest report of one observer about one server. Its key in etcd contains the names of
+// both.
 type Observation struct {
 	wire.Observation `snapshot:"Observation"`
 	Node             string `json:"node"`
@@ -16,7 +17,8 @@ type Observation struct {
 	HealthPenalty    int    `json:"health,omitempty"`
 }
 
-// Suspicion is the latest report of one agent about another node. Its key contains both.
+// Suspicion is the latest report of one agent about another node. Its key in etcd contains the names of both
+// nodes.
 type Suspicion struct {
 	wire.Suspicion `snapshot:"Suspicion"`
 	Zone           string `json:"zone,omitempty"`
@@ -57,7 +59,8 @@ func (k *SuspicionKey) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Prefixes for the names of observers that aren't agents. The name of a node has no colon.
+// Prefixes for the names of observers that aren't agents. They can't clash with an agent's name, because a
+// node name has no colon.
 const (
 	serverObserverPrefix     = "server:"
 	controllerObserverPrefix = "controller:"

@@ -40,7 +40,8 @@ type Server struct {
 	// AdvisedIntervals is the longest heartbeat interval that connections survive, in milliseconds, by
 	// Presence and kind of network. Clients report it.
 	AdvisedIntervals map[string]map[string]int64 `json:"advised,omitempty"`
-	// ObserverBootTime is the BootTime in the server's reports about other servers. 0: it can't observe.
+	// ObserverBootTime is the BootTime in this server's reports about other servers. It is 0 if this server
+	// can't act as a fallback observer.
 	ObserverBootTime int64 `json:"observes,omitempty"`
 	// Duplicates lists at most 16 client IDs that several devices use at the same time.
 	Duplicates []DuplicateClientID `json:"duplicates,omitempty"`

@@ -1,7 +1,7 @@
 package record
 
-// WatchUpdate is a set of changes. Reset is set in the first update of a watch, and in the first one
-// after the watch has missed changes. Put then has all records that exist.
+// WatchUpdate is a batch of changes from a watch. Reset is true in the first update, and in the first one
+// after the watch has missed changes. In such an update, Put holds all existing records.
 type WatchUpdate[K comparable, V any] struct {
 	Reset bool `json:"Reset"`
 	// Revision up to which the watch has seen everything.

@@ -8,8 +8,8 @@ import (
 // MaxClientIDBytes is the maximum length of a client ID, in bytes.
 const MaxClientIDBytes = 512
 
-// ValidClientID reports whether a client ID is 1 to MaxClientIDBytes bytes of UTF-8 without U+0000.
-// MQTT requires the latter two [MQTT-1.5.4-1] [MQTT-1.5.4-2].
+// ValidClientID reports whether a client ID is 1 to MaxClientIDBytes bytes of UTF-8 without U+0000. MQTT
+// requires valid UTF-8 [MQTT-1.5.4-1] and forbids U+0000 [MQTT-1.5.4-2].
 func ValidClientID(id string) bool {
 	return id != "" && len(id) <= MaxClientIDBytes && utf8.ValidString(id) && strings.IndexByte(id, 0) < 0
 }

@@ -58,7 +58,7 @@ type PresenceState struct {
 	Attributes map[string]string `json:"attributes,omitempty"`
 	// Will of an offline client that had one.
 	Will []byte `json:"will,omitzero"`
-	// OnlineClients is only set for EndOfClientList.
+	// OnlineClients is the number of clients in the list. It is only set for EndOfClientList.
 	OnlineClients int `json:"online,omitempty"`
 }
 

@@ -106,12 +106,12 @@ const (
 	ProbeSocketsUnreadable ProbeResult = "blind"
 )
 
-// KernelObserver is the name under which the severer on a node reports what the kernel knows
-// about the servers there. The name of a node has no colon, so the two can't be confused.
+// KernelObserver returns the observer name under which a node's severer reports what the kernel knows about
+// the servers there. It can't clash with an agent's name, because a node name has no colon.
 func KernelObserver(node string) string { return "kernel:" + node }
 
-// ErrorAnswerPrefix begins the Detail of a ProbeSlow if the server answers with errors, however
-// quickly. The error follows, for example "it answers 503".
+// ErrorAnswerPrefix starts the Detail of a ProbeSlow result if the server answers with errors, however
+// quickly. The error follows the prefix, as in "it answers 503".
 const ErrorAnswerPrefix = "it answers "
 
 // AnsweredError returns the error that a server answers with, if that error is the cause of a ProbeSlow.
@@ -128,7 +128,8 @@ func AnsweredError(result ProbeResult, detail string) string {
 type ResourcePressure struct {
 	// Kind is "throttled" (by a CPU limit), "processors" or "memory".
 	Kind string `json:"kind"`
-	// Detail continues "its pod was …", for example "throttled 93 % of the last 2s, by its CPU limit".
+	// Detail is a phrase that completes "its pod was …", for example "throttled 93 % of the last 2s, by its
+	// CPU limit".
 	Detail string `json:"detail,omitempty"`
 }
 
@@ -144,9 +145,9 @@ type ProgressState string
 
 // The values of ProgressState.
 const (
-	// ProgressBusy comes with a ProbeOK: the server answers late, but gets work done.
+	// ProgressBusy means that the server answers late, but gets work done. The ProbeResult is then ProbeOK.
 	ProgressBusy ProgressState = "busy"
-	// ProgressStalled comes with a ProbeHung: requests wait, and no work gets done.
+	// ProgressStalled means that requests wait, and no work gets done. The ProbeResult is then ProbeHung.
 	ProgressStalled ProgressState = "stalled"
 	// ProgressUnknown means that the metrics are inconclusive. The ProbeResult is that of the health check.
 	ProgressUnknown ProgressState = "unknown"
@@ -166,12 +167,13 @@ type Suspicion struct {
 	State  NodeState `json:"word"`
 	Since  time.Time `json:"since"`
 	Detail string    `json:"detail,omitempty"`
-	// Sweep is only set with NodeSweep.
+	// Sweep is only set if State is NodeSweep.
 	Sweep SweepReport `json:"sweep,omitzero"`
 }
 
-// SweepReport is what a KernelObserver has done about the connections to a failed node's pods. In the report
-// about its own node, only Problem and Detail are set: they show whether it can sweep.
+// SweepReport is the result of a severer's sweeps, which close the connections to a failed node's pods. In
+// the report about the severer's own node, only Problem and Detail are set: they show whether sweeps would
+// work.
 type SweepReport struct {
 	// FailoverUID identifies the node's Failover. Round is the last completed round of the Failover's sweep
 	// order.

@@ -100,7 +100,7 @@ func New(cfg Config) (*Observer, error) {
 	return &Observer{cfg: cfg, collector: report.NewCollector(), metrics: metrics, probePhase: rand.N(probe.Interval)}, nil
 }
 
-// Identity returns how assignments refer to this process.
+// Identity returns the record that identifies this observer in a FallbackAssignment.
 func (f *Observer) Identity() record.FallbackObserver {
 	return record.FallbackObserver{Name: f.cfg.Name, Node: f.cfg.Node, Zone: f.cfg.Zone, BootTime: f.cfg.BootTime}
 }
@@ -130,7 +130,7 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 		Forget: f.collector.RemoveServer,
 	})
 	defer func() {
-		probers.SetTargets(ctx, nil) // withdraws what was reported about them
+		probers.SetTargets(ctx, nil) // withdraws the observations of all servers
 		probers.Close()
 	}()
 	targetsByServer := map[string]prober.Target{}

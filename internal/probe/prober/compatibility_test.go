@@ -183,8 +183,8 @@ func TestErrorExplainsFailedTLSHandshake(t *testing.T) {
 	}
 }
 
-// MariaDB quotes its error to clients that it has blocked, and closes the connection. Redis waits
-// for more.
+// MariaDB sends an error to clients that it has blocked, and closes the connection. Redis sends an error and
+// keeps the connection open.
 func TestErrorQuotesUnexpectedTCPAnswer(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

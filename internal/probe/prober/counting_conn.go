@@ -14,7 +14,7 @@ type countingConn struct {
 	net.Conn
 	bytesWritten atomic.Uint64
 	statsReader  tcpStatsReader
-	initialStats probe.TCPStats // from before the first write
+	initialStats probe.TCPStats // TCP counters from before the first write
 }
 
 func newCountingConn(conn net.Conn) *countingConn {

@@ -71,7 +71,7 @@ func (m *MySQLProbe) Open(_ context.Context, conn net.Conn) (ProbeFunc, error) {
 // which both sides increment during a login.
 type mysqlSession struct {
 	conn       net.Conn
-	sequenceID byte // of the next packet
+	sequenceID byte // sequence ID of the next packet
 }
 
 const (

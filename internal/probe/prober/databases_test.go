@@ -17,7 +17,7 @@ func (s replayConn) Read(b []byte) (int, error) { return s.Reader.Read(b) }
 
 func (replayConn) Write(b []byte) (int, error) { return len(b), nil }
 
-// test/databases probes real servers.
+// This test only fuzzes the parser. The tests in test/databases probe real servers.
 func FuzzMySQL(f *testing.F) {
 	greeting := "\x0a9.6.0\x00\x01\x00\x00\x00saltsalt\x00\xff\xff\xff\x02\x00\xff\xdf\x15" + "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00moresaltsalt\x00caching_sha2_password\x00"
 	greetingPacket := string([]byte{byte(len(greeting)), 0, 0, 0}) + greeting

@@ -11,6 +11,6 @@ import (
 // a slow probe. After 200 ms the kernel sends the packet alone.
 func delayHandshakeAck(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 0) // otherwise the kernel sends the last packet alone, at once
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 0) // if this fails, the kernel just sends the handshake's ACK at once
 	})
 }

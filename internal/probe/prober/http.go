@@ -38,8 +38,8 @@ type HTTPProbe struct {
 
 // Values of HTTPProbe.methodChoice.
 const (
-	tryGET  int32 = iota // until HEAD seems better
-	tryHEAD              // until the server refuses HEAD
+	tryGET  int32 = iota // use GET until HEAD seems better
+	tryHEAD              // use HEAD until the server refuses it
 	alwaysGET
 )
 
@@ -132,7 +132,7 @@ func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
 	if !isStreamingResponse(resp) {
 		_, err := io.CopyN(&bodyPrefix, resp.Body, maxAnswerBytes)
 		if err == nil || limited.N <= 0 {
-			h.methodChoice.CompareAndSwap(tryGET, tryHEAD) // long answers cost the server too much
+			h.methodChoice.CompareAndSwap(tryGET, tryHEAD) // a long body is expensive for the server, so try HEAD next
 		} else if !errors.Is(err, io.EOF) && h.SuccessCodes.contains(resp.StatusCode) {
 			return err
 		}
@@ -140,7 +140,7 @@ func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
 	return h.classifyResponse(resp, bodyPrefix.Bytes())
 }
 
-// tlsAlertRecordType is the first byte of the answer of a TLS server to plain text.
+// tlsAlertRecordType is the first byte that a TLS server sends when it receives a plain-text request.
 const tlsAlertRecordType = 0x15
 
 // isStreamingResponse reports whether the server keeps sending for as long as the connection is open.

@@ -43,7 +43,7 @@ type answerPacket struct {
 // mqttConn is one MQTT connection. The prober's loop owns its fields.
 type mqttConn struct {
 	id            int
-	conn          net.Conn // carries MQTT: raw, or TLS over it
+	conn          net.Conn // carries MQTT: the TCP connection, or TLS on top of it
 	tcpConn       *countingConn
 	connectPacket []byte // sent first
 }

@@ -29,8 +29,8 @@ type Config struct {
 	// Limits come from the server's Presence.
 	Limits probe.Limits
 
-	// Protocol probes a server that isn't a heartbeat server. Interval is the time in which it sends two
-	// requests: see ServiceInterval.
+	// Protocol is how to probe a server that isn't a heartbeat server. The prober sends such a server two
+	// requests per Interval: see ServiceInterval.
 	Protocol Protocol
 	Interval time.Duration
 
@@ -97,7 +97,7 @@ type Prober struct {
 	evidence           *probe.Evidence
 	judgement          probe.Judgement
 	observation        wire.Observation
-	observationChanged bool // since Observe was last called
+	observationChanged bool // true if the observation has changed since Observe was last called
 }
 
 // requestDriver decides when to connect and to send requests. There is one implementation for heartbeat

@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 		m.Run() // runs TestServe
 		return
 	}
-	_ = flag.Set("test.parallel", "16") // tests mostly wait
+	_ = flag.Set("test.parallel", "16") // the tests mostly wait, so many can run in parallel
 	goleak.VerifyTestMain(m)
 }
 
@@ -315,9 +315,9 @@ func TestProbeOfAProcessThatIsStopped(t *testing.T) {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	}()
-	var address, word string
-	for word != "listening" {
-		if _, err := fmt.Fscan(stdout, &word); err != nil {
+	var address, token string
+	for token != "listening" {
+		if _, err := fmt.Fscan(stdout, &token); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -93,8 +93,8 @@ func startTLS(ctx context.Context, conn net.Conn, config *tls.Config, protocols 
 	return s, nil
 }
 
-// classifyConnError turns the error of a connection into an InconclusiveError with advice. It returns nil,
-// errRetryLater and an InconclusiveError unchanged.
+// classifyConnError turns the error of a connection into an InconclusiveError with advice. If err is nil,
+// errRetryLater or already an InconclusiveError, it is returned unchanged.
 func classifyConnError(conn net.Conn, err error) error {
 	if _, known := errors.AsType[*probe.InconclusiveError](err); known || err == nil || errors.Is(err, errRetryLater) {
 		return err
@@ -106,8 +106,8 @@ func classifyConnError(conn net.Conn, err error) error {
 	_, isPlaintext := errors.AsType[tls.RecordHeaderError](err)
 	switch {
 	case untrusted:
-		// The server's clients may trust another authority, so the server may be fine. The current
-		// time is removed, or the message would change with each request.
+		// The server's clients may trust another certificate authority, so the server may be fine. Cut the
+		// current time from the message, or it would change with each request.
 		reason, _, _ := strings.Cut(certErr.Err.Error(), ": current time")
 		return &probe.InconclusiveError{ServerAnswered: true, Reason: "its certificate is not trusted (" + reason + "): change caBundle or serverName in tls of servers.probe"}
 	case isTLS && s.clientCertRequested.Load() && (alert || isConnClosed(err)):

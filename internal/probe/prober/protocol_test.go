@@ -117,9 +117,9 @@ func TestProbeRequestIsSentInOneWrite(t *testing.T) {
 
 	long := http.Header{"Authorization": {strings.Repeat("a", 5000)}}
 	for _, c := range []struct {
-		name string
-		way  Protocol
-		to   *httptest.Server
+		name     string
+		protocol Protocol
+		to       *httptest.Server
 	}{
 		{"HTTP with a long header", &HTTPProbe{Address: "web", Path: "/", Headers: long, SuccessCodes: StatusCodes{{200, 200}}}, plain},
 		{"HTTPS with a long header", &HTTPProbe{Address: "web", Path: "/", Headers: long, SuccessCodes: StatusCodes{{200, 200}}, TLS: trusting}, secure},
@@ -133,17 +133,17 @@ func TestProbeRequestIsSentInOneWrite(t *testing.T) {
 			}
 			defer conn.Close()
 			counted := &writeCountingConn{Conn: conn}
-			ask, err := c.way.Open(t.Context(), counted)
+			sendProbe, err := c.protocol.Open(t.Context(), counted)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if c.way.Multiplexes() { // HTTP/2 starts with more writes
-				if err := ask(t.Context()); err != nil {
+			if c.protocol.Multiplexes() { // HTTP/2 starts with more writes
+				if err := sendProbe(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 			}
 			before := counted.writeCount.Load()
-			if err := ask(t.Context()); err != nil {
+			if err := sendProbe(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			if n := counted.writeCount.Load() - before; n != 1 {

@@ -110,7 +110,7 @@ func (s *MetricsScraper) readPage(conn net.Conn, req *http.Request) (io.Reader, 
 func (s *MetricsScraper) rejectionError(resp *http.Response) error {
 	const field = "servers.probe.progress."
 	code := resp.StatusCode
-	bodyPrefix, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // only for the advice
+	bodyPrefix, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // the body is only used for the advice, so a read error doesn't matter
 	advice := "set " + field + "path to the path of its metrics"
 	switch {
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
@@ -147,9 +147,9 @@ func withScrapeSettingNames(err error) error {
 // ScrapesPerSecond is how many times a second all observers together read a server's metrics.
 const ScrapesPerSecond = 1
 
-// NextScrapeAt returns when observer number index of total next reads the metrics. The observers take turns
-// by their clocks. stalledAfter is a multiple of the scrape interval, so each observer reads the metrics just
-// when the server has been without progress for that time.
+// NextScrapeAt returns when an observer next scrapes a server's metrics. index is its position among the
+// server's total observers, which take turns by wall-clock time. The scrape interval divides stalledAfter, so
+// an observer scrapes just when the server has been without progress for that long.
 func NextScrapeAt(now time.Time, index, total int, stalledAfter time.Duration) time.Time {
 	round := scrapeInterval(total, stalledAfter)
 	offset := time.Duration(now.UnixNano() % int64(round))

@@ -199,31 +199,31 @@ func TestAPodWithoutAPortForMetricsIsStillProbed(t *testing.T) {
 
 func TestObserversScrapeMetricsInTurn(t *testing.T) {
 	for _, c := range []struct {
-		of    int
-		after time.Duration
+		observers    int
+		stalledAfter time.Duration
 	}{{1, 30 * time.Second}, {2, 5 * time.Second}, {3, 10 * time.Second}, {3, 30 * time.Second}, {5, 7 * time.Second}, {13, 5 * time.Second}} {
 		now := time.Unix(1_700_000_000, 123)
 		var last time.Time
-		for range 5 * c.of { // the next scrape of any observer
+		for range 5 * c.observers { // the next scrape of any observer
 			var next time.Time
-			for n := range c.of {
-				if at := NextScrapeAt(now, n, c.of, c.after); next.IsZero() || at.Before(next) {
+			for n := range c.observers {
+				if at := NextScrapeAt(now, n, c.observers, c.stalledAfter); next.IsZero() || at.Before(next) {
 					next = at
 				}
 			}
 			if !last.IsZero() && next.Sub(last) < time.Second {
-				t.Errorf("%d observers: %v between two scrapes", c.of, next.Sub(last))
+				t.Errorf("%d observers: %v between two scrapes", c.observers, next.Sub(last))
 			}
 			last, now = next, next
 		}
 		// One of the later scrapes of an observer comes when stalledAfter is over.
-		first := NextScrapeAt(now, 0, c.of, c.after)
+		first := NextScrapeAt(now, 0, c.observers, c.stalledAfter)
 		at := first
-		for at.Sub(first) < c.after-time.Millisecond {
-			at = NextScrapeAt(at, 0, c.of, c.after)
+		for at.Sub(first) < c.stalledAfter-time.Millisecond {
+			at = NextScrapeAt(at, 0, c.observers, c.stalledAfter)
 		}
-		if late := at.Sub(first) - c.after; late > time.Millisecond && c.after > time.Duration(c.of)*time.Second {
-			t.Errorf("%d observers notice a stall %v late", c.of, late)
+		if late := at.Sub(first) - c.stalledAfter; late > time.Millisecond && c.stalledAfter > time.Duration(c.observers)*time.Second {
+			t.Errorf("%d observers notice a stall %v late", c.observers, late)
 		}
 	}
 }

@@ -27,8 +27,8 @@ const (
 	// earlyCloseThreshold is how many connections in a row the server must close without an answer before the
 	// probe counts that as a rejection.
 	earlyCloseThreshold = 2
-	// maxJitter is the longest random delay of a request on a new connection. Without it, the probe
-	// could always come at the same moment of a regular load, and see the server always busy or never.
+	// maxJitter is the longest random delay of a request on a new connection. Without jitter, probes could
+	// stay in phase with a periodic load, and find the server always busy or always idle.
 	maxJitter = 200 * time.Millisecond
 )
 
@@ -304,7 +304,7 @@ func (d *serviceDriver) handleResult(sc *serviceConn, err error, endedAt, now ti
 	if !serverAnswered || sc == d.persistentConn {
 		return
 	}
-	// The server has answered a later request, so it has lost the earlier ones.
+	// The server has answered a later request, so it must have lost the earlier ones. Drop their connections.
 	for _, old := range slices.Clone(d.oneShotConns) {
 		if old.dialedAt.Before(sc.dialedAt) {
 			d.dropConn(old, now)

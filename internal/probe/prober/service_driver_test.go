@@ -48,7 +48,7 @@ type fakeWebServer struct {
 	*httptest.Server
 	statusCode              atomic.Int32
 	mu                      sync.Mutex
-	hangUntil               chan struct{} // nil if it answers
+	hangUntil               chan struct{} // nil while the server answers
 	requests, connsOpened   atomic.Int32
 	lastHost, lastUseHeader string
 }
@@ -361,7 +361,7 @@ func TestServicesAreAskedSixTimesASecondAtMost(t *testing.T) {
 				}
 				requests, opened := s.requests.Load(), s.connsOpened.Load()
 				took := time.Since(began).Seconds()
-				limit := int32(took*MaxRequestsPerSecond) + int32(2*observers) // all observers ask their first requests at once
+				limit := int32(took*MaxRequestsPerSecond) + int32(2*observers) // all observers send their first requests at once
 				t.Logf("%d requests on %d connections in %.1f s", requests, opened, took)
 				if requests > limit || opened > limit || requests == 0 {
 					t.Errorf("%d requests on %d connections in %.1f s, want at most %d", requests, opened, took, limit)

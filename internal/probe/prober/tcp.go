@@ -18,7 +18,8 @@ const (
 	// unexpectedAnswerTimeout is how long the server must be silent before an unexpected answer counts as complete.
 	// It is shorter than the time after which a server counts as hung.
 	unexpectedAnswerTimeout = time.Second
-	// knownPrefixBytes is how many bytes are enough to recognise the usual answer.
+	// knownPrefixBytes is how many leading bytes of an expected answer are remembered, to recognise the
+	// server's greeting.
 	knownPrefixBytes = 4
 )
 

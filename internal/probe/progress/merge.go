@@ -10,7 +10,7 @@ import (
 // answers metrics scrapes. If the server has never sent metrics, the settings are probably wrong.
 func ObserveMetricsOnly(metrics wire.Observation) wire.Observation {
 	o := metrics
-	o.AnswerMicros = 0 // answers to clients may take a different time
+	o.AnswerMicros = 0 // the latency of a scrape doesn't show the latency for clients
 	if isDown(o.Result) && !o.HasAnswered {
 		o.Result, o.Detail = wire.ProbeMisconfigured, missingMetricsReason(metrics)
 	}

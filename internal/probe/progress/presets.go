@@ -24,15 +24,15 @@ var Presets = map[string]Preset{
 	"vllm": {
 		DisplayName:      "vLLM",
 		WaitingSelectors: []string{"vllm:num_requests_running", "vllm:num_requests_waiting"},
-		// prompt_tokens_total increases with the first token of the answer. This takes long for a long
-		// prompt.
+		// prompt_tokens_total only increases with the first token of the answer. That can take long for a
+		// long prompt, so StalledAfter is above the default.
 		DoneSelectors: []string{"vllm:prompt_tokens_total", "vllm:generation_tokens_total"},
 		StalledAfter:  time.Minute,
 	},
 	"sglang": {
 		DisplayName:      "SGLang with `--enable-metrics`",
 		WaitingSelectors: []string{"sglang:num_running_reqs", "sglang:num_queue_reqs"},
-		// generation_tokens_total only increases at the end of a request.
+		// generation_tokens_total isn't used, because it only increases at the end of a request.
 		DoneSelectors: []string{"sglang:realtime_tokens_total"},
 		StalledAfter:  time.Minute,
 	},
@@ -59,7 +59,7 @@ var Presets = map[string]Preset{
 		DisplayName: "Envoy. Add `http` with a path that Envoy serves",
 		Port:        9901,
 		Path:        "/stats/prometheus",
-		// The admin interface counts the requests for the metrics.
+		// Exclude the admin interface, which counts the scrapes themselves as requests.
 		WaitingSelectors: []string{`envoy_http_downstream_rq_active{envoy_http_conn_manager_prefix!="admin"}`},
 		DoneSelectors:    []string{`envoy_http_downstream_rq_completed{envoy_http_conn_manager_prefix!="admin"}`},
 	},
@@ -77,7 +77,7 @@ var Presets = map[string]Preset{
 	"spring-boot": {
 		DisplayName: "Spring Boot (Java) with Actuator and a HikariCP pool",
 		Path:        "/actuator/prometheus",
-		// Metrics of requests would also count the requests for the metrics.
+		// The HTTP request metrics aren't used, because they also count the scrapes.
 		WaitingSelectors: []string{"hikaricp_connections_pending"},
 		DoneSelectors:    []string{"hikaricp_connections_usage_seconds_count"},
 	},
@@ -86,7 +86,7 @@ var Presets = map[string]Preset{
 		Port:        9187,
 		// Without active clients, the exporter has a series without a backend_type.
 		WaitingSelectors: []string{`pg_stat_activity_count{state="active",backend_type=~"client backend|",datname!="postgres"}`},
-		// These counters increase at the end of a transaction.
+		// These counters only increase at the end of a transaction, so StalledAfter is long.
 		DoneSelectors: []string{`pg_stat_database_xact_commit{datname!="postgres"}`, `pg_stat_database_xact_rollback{datname!="postgres"}`},
 		StalledAfter:  10 * time.Minute,
 	},

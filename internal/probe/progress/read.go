@@ -186,7 +186,7 @@ func (s *pageScanner) parseComment(line []byte) error {
 }
 
 // checkAllFound returns a MetricsError if a selected metric doesn't exist. Without the metric, a working
-// server could look stalled. Some servers declare a metric before it has series.
+// server could look stalled. A metric that is declared but has no series yet is accepted.
 func (s *pageScanner) checkAllFound() error {
 	for i := range s.metrics {
 		f := &s.metrics[i]
@@ -203,8 +203,8 @@ func (s *pageScanner) checkAllFound() error {
 
 func isBlank(b byte) bool { return b == ' ' || b == '\t' }
 
-// quotedMetricName returns the name of the metric if it is in the labels of a series. It is the only quoted
-// text without a value there.
+// quotedMetricName returns the metric name from inside the braces of a series, as in
+// {"my.metric",code="200"}. The name is the only quoted text there that has no value.
 func quotedMetricName(labels []byte) (name []byte, ok bool) {
 	for {
 		label, _, after, more := cutLabel(labels)

@@ -39,8 +39,9 @@ const (
 	// counter decreases when its process restarts. Repeated decreases mean that several processes answer in
 	// turn.
 	maxCounterResets = 4
-	// Times may be off by StalledAfter / toleranceDivisor. Observers read the metrics just when StalledAfter
-	// is over. Without a tolerance, a reading that is a few milliseconds early would cost another round.
+	// Stall detection allows a timing error of StalledAfter / toleranceDivisor. Observers scrape just when
+	// StalledAfter is over. Without this tolerance, a scrape that is a few milliseconds early would delay the
+	// detection by a whole scrape interval.
 	toleranceDivisor = 20
 	// unrelatedResetGap is how many readings must lie between two counter resets for them to count as
 	// unrelated.
@@ -49,13 +50,14 @@ const (
 
 // StallDetector derives a WorkStatus from a series of readings. Set StalledAfter before the first reading.
 type StallDetector struct {
-	// StalledAfter is how long no work may be done while requests wait.
+	// StalledAfter is how long requests may wait without any work being done before the server counts as
+	// stalled.
 	StalledAfter time.Duration
 
 	hasReading         bool
 	hasSeenHealthy     bool // there was a time without waiting requests, or with progress
 	lastReading        MetricsReading
-	noProgressSince    time.Time // only while requests wait; within the tolerance
+	noProgressSince    time.Time // since when requests have waited without progress, accurate to within the tolerance
 	counterResets      int
 	readingsSinceReset int
 }

@@ -10,7 +10,7 @@ import (
 
 // podPaths lists the cgroup directories of a pod, and the files to read in each.
 type podPaths struct {
-	dirs  []string // relative to the root of each file
+	dirs  []string // relative to each fileSpec.root
 	files []fileSpec
 }
 
@@ -91,7 +91,7 @@ func relativePath(root, dir string) string {
 }
 
 // maxKubeletRootDepth is how many directories may lie between the cgroup root and the kubelet's directory.
-// There are some if the kubelet has the setting cgroupRoot, or runs in a container.
+// Such directories exist if the kubelet has the setting cgroupRoot, or runs in a container.
 const maxKubeletRootDepth = 2
 
 // findPodDir finds the directory of a pod. It knows the names from both cgroup drivers of the

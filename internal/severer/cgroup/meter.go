@@ -67,7 +67,7 @@ type Counters struct {
 	CPUQuota, CPUPeriod time.Duration
 }
 
-type stalledShares [3]float64 // shares of the elapsed time, in the order of PressureKinds
+type stalledShares [3]float64 // stalledShares are the shares of the elapsed time in which a cgroup couldn't run, in the order of PressureKinds.
 
 // stalledSharesSince returns the share of the elapsed time in which the cgroup was kept from running, for
 // each PressureKind. It returns false if the counters were reset.
@@ -154,7 +154,7 @@ func (m *PressureMeter) windowStartReading(now time.Time, window time.Duration) 
 	return best, !best.at.IsZero()
 }
 
-// storeLastReading stores the last reading, unless it is too close to the one before.
+// storeLastReading adds lastReading to readings, unless it is too close in time to the previous one.
 func (m *PressureMeter) storeLastReading(window time.Duration) {
 	if m.numReadings > 0 && m.lastReading.at.Sub(m.readings[m.numReadings-1].at) < window/8 {
 		return

@@ -16,7 +16,7 @@ type secondUsage struct {
 
 // simulate runs through the seconds in steps of 0.1 s, with one reading per interval. It returns the result
 // after each second, and when pressure was first reported (zero if never).
-func simulate(interval time.Duration, seconds ...secondUsage) (previousKind []PressureKind, first time.Duration) {
+func simulate(interval time.Duration, seconds ...secondUsage) (kinds []PressureKind, first time.Duration) {
 	const step = 100 * time.Millisecond
 	var m PressureMeter
 	var c Counters
@@ -39,9 +39,9 @@ func simulate(interval time.Duration, seconds ...secondUsage) (previousKind []Pr
 				next = after + interval
 			}
 		}
-		previousKind = append(previousKind, s.Kind)
+		kinds = append(kinds, s.Kind)
 	}
-	return previousKind, first
+	return kinds, first
 }
 
 func repeatSeconds(n int, l secondUsage) (all []secondUsage) {

@@ -3,8 +3,8 @@ package cgroup
 import "time"
 
 const (
-	// The usage is measured over usageWindow, with readings that are at least usageStep apart. It is
-	// known after usageMinWindow.
+	// CPU usage is averaged over usageWindow, from readings that are at least usageStep apart. The first
+	// result is available after usageMinWindow.
 	usageWindow, usageMinWindow, usageStep = 30 * time.Second, 10 * time.Second, 5 * time.Second
 )
 
@@ -18,7 +18,7 @@ type usageMeter struct {
 func (u *usageMeter) addReading(now time.Time, c Counters) {
 	if u.numReadings > 0 {
 		switch last := u.readings[u.numReadings-1]; {
-		case c.CPUUsed < last.CPUUsed || now.Sub(last.at) > usageWindow: // from another cgroup, or too old
+		case c.CPUUsed < last.CPUUsed || now.Sub(last.at) > usageWindow: // the last reading is from another cgroup, or too old
 			u.numReadings = 0
 		case now.Sub(last.at) < usageStep:
 			return
@@ -34,7 +34,7 @@ func (u *usageMeter) addReading(now time.Time, c Counters) {
 	first := u.readings[0]
 	if elapsed := now.Sub(first.at); elapsed >= usageMinWindow && c.CPUQuota > 0 && c.CPUPeriod > 0 {
 		allowed := elapsed.Seconds() * float64(c.CPUQuota) / float64(c.CPUPeriod)
-		// The limit may have been lowered since the first reading.
+		// Cap at 100 %, because the limit may have been lowered since the first reading.
 		u.percentOfLimit = int(min(100, 100*(c.CPUUsed-first.CPUUsed).Seconds()/allowed+0.5))
 	}
 }

@@ -55,12 +55,12 @@ const (
 	// maxTrackedConns limits the connections whose state is kept. If there are more, a sample is kept. The
 	// same limit applies to connections in the accept queue.
 	maxTrackedConns = 2048
-	// maxListeners limits the addresses whose accept queues are added up.
+	// maxListeners limits how many listening addresses and sockets a scan tracks.
 	maxListeners = 64
 	// minStuckConns is how many connections must wait before a server counts as hung.
 	minStuckConns = 2
-	// MaxBusyWorkers is the highest number of connections at a time for a Busy server. If a server with
-	// more connections accepts no others, it probably hangs.
+	// MaxBusyWorkers is the most connections that a server may handle at a time and still count as Busy. If a
+	// server with more connections accepts no new ones, it probably hangs.
 	MaxBusyWorkers = 4
 	// minBusyQueueWait is how long a connection must have waited in the accept queue before the server can be
 	// Busy. minBusyReadDelay is the least time between the start of that wait and a later read from another
@@ -80,7 +80,8 @@ type Socket struct {
 	Local                               netip.AddrPort
 	AcceptQueueLength, AcceptQueueLimit uint32
 
-	// BytesReceived have arrived on the connection. The server hasn't read the last BytesUnread of them.
+	// BytesReceived is how many bytes have arrived on the connection. BytesUnread is how many of them the
+	// server hasn't read yet.
 	BytesReceived uint64
 	BytesUnread   uint32
 	// SinceReceived is the time since data last arrived. It has no meaning if BytesReceived is 0.
@@ -129,7 +130,8 @@ type Tracker struct {
 // connState is the state of a connection at the last scan.
 type connState struct {
 	bytesRead uint64 // bytes that the server has read
-	// stuckFor is how long the connection has had unread data while the server read none of it.
+	// hasUnreadData is true if data was waiting for the server. stuckFor is how long the data has waited
+	// while the server read none of it.
 	hasUnreadData bool
 	stuckFor      time.Duration
 	// isAgeUnknown is true if the data was already unread at the first scan. Such data doesn't count until
@@ -138,7 +140,7 @@ type connState struct {
 	lastSeenScan uint64 // number of the last scan that found the connection
 }
 
-// NewTracker returns a Tracker without history. window comes from the Presence.
+// NewTracker returns a Tracker without history. window is the overload window of the server's Presence.
 func NewTracker(window time.Duration) *Tracker {
 	return &Tracker{window: window, connections: map[uint64]connState{}}
 }
@@ -161,8 +163,9 @@ type Scan struct {
 	unreadBytes     uint64
 	unreadConns     int
 	hasRead         bool
-	// newestReadAge is the age of the newest data that the server has read on an accepted connection.
-	// longestQueueWait is the age of the oldest unread data on connections in the accept queue.
+	// acceptedConns counts the connections that the server has accepted. newestReadAge is the age of the
+	// newest data that it has read on them. longestQueueWait is the age of the oldest unread data on
+	// connections in the accept queue.
 	acceptedConns                   int
 	newestReadAge, longestQueueWait time.Duration
 	// queuedConnIDs are the connections in the accept queue.
@@ -255,7 +258,7 @@ func (scan *Scan) updateConnState(sock Socket) {
 	c, known := s.connections[sock.ID]
 	switch {
 	case !known:
-		// This connection is new, and the server has already read from it.
+		// If the server has already read from a new connection, it has read since the last scan.
 		scan.hasRead = scan.hasRead || !scan.isFirst && read > 0
 		c = connState{hasUnreadData: sock.BytesUnread > 0, isAgeUnknown: scan.isFirst && sock.BytesUnread > 0}
 	case read > c.bytesRead:
@@ -389,7 +392,7 @@ func (scan *Scan) fullestQueue() acceptQueue {
 // isSampled reports whether a connection belongs to the sample. The result is stable as long as sampleShift
 // doesn't change.
 func (s *Tracker) isSampled(id uint64) bool {
-	// IDs count up, so they are mixed with the finaliser of MurmurHash3.
+	// IDs are sequential, so hash them with the finaliser of MurmurHash3.
 	id = (id ^ id>>33) * 0xff51afd7ed558ccd
 	id = (id ^ id>>33) * 0xc4ceb9fe1a85ec53
 	return (id^id>>33)&(1<<s.sampleShift-1) == 0

@@ -33,7 +33,7 @@ func Open(ns *os.File) (*DiagConn, error) {
 			return fmt.Errorf("open a sock_diag socket: %w", translateError(err))
 		}
 		for _, name := range []string{"sockstat", "sockstat6"} {
-			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // otherwise CountInUse returns an error, or counts only the other IP version
+			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // without this file, CountInUse fails or counts only the other IP version
 				c.sockstatFiles = append(c.sockstatFiles, f)
 			}
 		}
@@ -233,7 +233,7 @@ func (c *DiagConn) Destroy(ctx context.Context, s Socket) error {
 	if s.State == Listen {
 		return fmt.Errorf("destroy the socket %v: %w", s.Local, ErrNotConnected)
 	}
-	// Without a cookie, the kernel could close the listening socket instead.
+	// Without a socket cookie in the request, the kernel could close the listening socket instead.
 	if !s.id.isValid() {
 		return fmt.Errorf("destroy the connection of %v: %w", s.Remote, ErrGone)
 	}

@@ -42,7 +42,8 @@ type ConntrackEntry struct {
 
 	protocol uint8
 	id       [4]byte
-	// zone applies to both directions, and originalZone only to the client's. At most one is set.
+	// zone is the conntrack zone of both directions, and originalZone that of the client's direction only. At
+	// most one is set.
 	zone, originalZone [2]byte
 }
 

@@ -81,7 +81,7 @@ func findNamespaceOnThread(ctx context.Context, dir string, addresses []netip.Ad
 	if err != nil {
 		return nil, fmt.Errorf("look for network namespaces: %w", translateError(err))
 	}
-	own, err := os.Stat("/proc/thread-self/ns/net") // the namespace of the process may differ: see runOnDisposableThread
+	own, err := os.Stat("/proc/thread-self/ns/net") // use the thread's namespace, because /proc/self may show another one: see runOnDisposableThread
 	if err != nil {
 		return nil, fmt.Errorf("look for network namespaces: %w", err)
 	}

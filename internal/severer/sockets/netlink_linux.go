@@ -19,13 +19,13 @@ const receiveBufferSize = 64 << 10
 // time.
 var receiveBufferPool = sync.Pool{New: func() any { return new([receiveBufferSize]byte) }}
 
-// netlinkSocket sends requests to the kernel, and reads the answers one datagram at a time. So a list of
-// any length needs no more memory than that.
+// netlinkSocket sends requests to the kernel, and reads the answers one datagram at a time. So a list of any
+// length needs only one datagram's worth of memory.
 type netlinkSocket struct {
 	mu  sync.Mutex
 	fd  int // -1 before open and after close
 	seq uint32
-	buf *[receiveBufferSize]byte // only while locked
+	buf *[receiveBufferSize]byte // only set while the socket is locked
 }
 
 // open creates the socket in the network namespace of the current thread.

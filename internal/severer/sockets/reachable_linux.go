@@ -13,7 +13,7 @@ import (
 // ReachableAddresses dials all addresses at once from the network namespace ns. It returns the addresses
 // whose kernel accepts or refuses the connection within timeout. A nil ns means the namespace of the caller.
 //
-// It makes system calls, because a net.Dialer would need a thread in the namespace for each address.
+// It uses raw system calls, because a net.Dialer would need a thread in the namespace for each address.
 func ReachableAddresses(ns *os.File, addresses []netip.AddrPort, timeout time.Duration) (reachable []netip.AddrPort, err error) {
 	fds := make([]int, 0, len(addresses))
 	defer func() {
