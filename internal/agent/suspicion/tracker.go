@@ -32,11 +32,12 @@ const (
 	// DialsUntilDead is how many dials in a row must fail before the node counts as dead. The limit applies
 	// to each port that was open before.
 	DialsUntilDead = 3
-	// decidedInterval is the time between pings, and between dials, once the node is declared dead or its
-	// agent down.
+	// decidedInterval is the time between pings, and between dials, once the kind of failure is known, such
+	// as a dead node or a stopped agent.
 	decidedInterval = time.Second
-	// During the first recoveryWindow of a failure, a node is pinged every recoveryPingInterval, even after
-	// it is declared dead. If the node returns in this time, the connections to its pods must not be closed.
+	// During the first recoveryWindow of a failure, a node is pinged every recoveryPingInterval, even if the
+	// kind of failure is already known. If the node returns in this time, the connections to its pods must
+	// not be closed.
 	recoveryPingInterval, recoveryWindow = 200 * time.Millisecond, 10 * time.Second
 	// gossipFailureTimeout is the longest time until memberlist declares an agent dead that answers neither
 	// UDP nor TCP. If memberlist still counts a silent agent as alive after that, only UDP is blocked.
