@@ -67,7 +67,7 @@ type Counters struct {
 	CPUQuota, CPUPeriod time.Duration
 }
 
-type stalledShares [3]float64 // stalledShares are the shares of the elapsed time in which a cgroup couldn't run, in the order of PressureKinds.
+type stalledShares [3]float64 // shares of the elapsed time in which a cgroup couldn't run, in the order of PressureKinds
 
 // stalledSharesSince returns the share of the elapsed time in which the cgroup was kept from running, for
 // each PressureKind. It returns false if the counters were reset.
