@@ -15,8 +15,9 @@ import (
 const (
 	// gossipInterval is the time between two probes of memberlist, by the agent's default.
 	gossipInterval = 400 * time.Millisecond
-	// healthCheckInterval and maxHealthyScore are as in package agent. maxHealthScore is memberlist's highest
-	// health score.
+	// healthCheckInterval is how often an agent checks its own network, and maxHealthyScore the highest
+	// memberlist health score that counts as healthy, both as in package agent. maxHealthScore is
+	// memberlist's worst score.
 	healthCheckInterval = 200 * time.Millisecond
 	maxHealthyScore     = 1
 	maxHealthScore      = 7
@@ -39,10 +40,10 @@ type simAgent struct {
 	healthCheckQueued bool
 
 	bootCount    int
-	reportSeq    int // number of the last report
+	reportSeq    int // sequence number of the last report
 	reportQueued bool
 	latestReport *agentReport
-	ackedSeq     int // number of the newest report that a server has acknowledged
+	ackedSeq     int // sequence number of the newest report that a server has acknowledged
 }
 
 // agentReport is a report about everything that an agent observes.
@@ -50,7 +51,7 @@ type agentReport struct {
 	node           int
 	version        reportVersion
 	createdAt      time.Duration
-	changedServers map[string]bool // since the last report
+	changedServers map[string]bool // servers whose observation has changed since the previous report
 	observations   map[record.ObservationKey]record.Observation
 	suspicions     map[record.SuspicionKey]record.Suspicion
 }
@@ -70,7 +71,7 @@ func (cl *simCluster) newAgent(i int) *simAgent {
 
 func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 
-// startAgent starts the process.
+// startAgent starts the agent's simulated process.
 func (a *simAgent) startAgent() {
 	a.markStarted()
 	a.bootCount++
@@ -89,7 +90,7 @@ func (a *simAgent) startAgent() {
 
 func (a *simAgent) stopAgent() {
 	a.markDead()
-	a.instance++ // so that events in progress are ignored
+	a.instance++ // makes the agent ignore events that were queued before it stopped
 	for _, p := range a.probers {
 		p.closeAll()
 	}
@@ -288,7 +289,7 @@ func (s *simServer) handleReport(r *agentReport, c *simClient, version uint32, a
 	})
 }
 
-// rankServer returns how good a server is for one of the agent's sessions. 0 is best.
+// rankServer returns how suitable a server is for one of the agent's sessions. 0 is best.
 func (a *simAgent) rankServer(server, sessionIndex int) int {
 	s, other := a.cluster.servers[server], ""
 	if o := a.sessions[1-sessionIndex]; o.state == clientOnline {

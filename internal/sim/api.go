@@ -32,7 +32,7 @@ type simAPIServer struct {
 	presences      []*v1alpha1.Presence
 	nodes          []*corev1.Node
 	otherPods      []*corev1.Pod // pods of agents and controllers
-	serverPods     []*corev1.Pod // by the number of the server
+	serverPods     []*corev1.Pod // indexed by server
 	podCounts      []int         // number of pods that each server has had
 	leaseRenewedAt map[string]time.Duration
 }
@@ -102,7 +102,7 @@ func (a *simAPIServer) newServerPod(i int, ready bool) *corev1.Pod {
 	return p
 }
 
-// snapshot returns all objects for a controller that starts.
+// snapshot returns all objects, as a controller lists them when it starts.
 func (a *simAPIServer) snapshot() (all []core.Input) {
 	for _, p := range a.presences {
 		all = append(all, core.ObjectUpdate{Presence: p})
@@ -147,7 +147,7 @@ func (a *simAPIServer) markPodReady(i int) {
 	a.updatePod(i, func(p *corev1.Pod) { p.Status.Conditions[0].Status = corev1.ConditionTrue })
 }
 
-// trackedFailover is a Failover and the number of its server.
+// trackedFailover is a Failover and the index of its server.
 type trackedFailover struct {
 	object  *v1alpha1.Failover
 	server  int

@@ -22,8 +22,8 @@ const (
 // BaselineNames are the detectors that Rollcall is compared with, in the order of the table.
 var BaselineNames = []string{baselineTCP, baselineHTTP, baselineLiveness, baselineTunedLiveness, baselineMemberlist, baselinePhi, baselineNodeLease}
 
-// baselineGroups create detectors. Those of one group watch the same run. Detectors that restart servers need a
-// run of their own.
+// baselineGroups create the detectors to compare with. The detectors of a group share one simulation run. A
+// detector that restarts servers needs a run of its own.
 var baselineGroups = []func(cl *simCluster) []baselineDetector{
 	func(cl *simCluster) []baselineDetector {
 		return []baselineDetector{
@@ -56,12 +56,12 @@ func shouldDetect(name string, f *injectedFault) bool {
 type kubeletProber struct {
 	cluster             *simCluster
 	detectorName        string
-	period              time.Duration // periodSeconds
+	period              time.Duration // the probe's periodSeconds
 	failureThreshold    int
 	isHTTP              bool          // an HTTP probe needs a working process. The kernel alone answers a TCP probe
 	isLiveness          bool          // a liveness probe restarts the server
-	gracePeriod         time.Duration // terminationGracePeriodSeconds
-	consecutiveFailures []int         // by server
+	gracePeriod         time.Duration // the pod's terminationGracePeriodSeconds
+	consecutiveFailures []int         // indexed by server
 	restarts            []int
 	restarting          []bool
 }
@@ -170,7 +170,7 @@ type nodeLeaseDetector struct {
 // These are the events of a nodeLeaseDetector.
 const (
 	eventLeaseCheck = iota
-	eventLeaseRenew // the argument is the node
+	eventLeaseRenew // the event's argument is the index of the node
 )
 
 func (l *nodeLeaseDetector) name() string { return baselineNodeLease }

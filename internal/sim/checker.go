@@ -31,14 +31,15 @@ type injectedFault struct {
 	beganAt, endedAt time.Duration // endedAt is -1 until the fault has ended
 	mustBeDetected   bool
 	nodeOff          bool                     // the server's node is off
-	detectedAt       map[string]time.Duration // by detector
+	detectedAt       map[string]time.Duration // when each detector first reported the fault, by the detector's name
 
-	// These are the server's clients when the fault began, and those that have left.
+	// affectedClients is how many clients the server had when the fault began, and departedClients how many
+	// of them have left.
 	affectedClients, departedClients  int
-	firstDepartureAt, lastDepartureAt time.Duration // when the first and the last one left. -1: not yet
+	firstDepartureAt, lastDepartureAt time.Duration // when the first and the last client left. -1: not yet
 }
 
-// matches reports whether a detector has found this fault if it reports the subject as failed now.
+// matches reports whether this fault explains a report, made at now, that the subject has failed.
 func (f *injectedFault) matches(now time.Duration, kind subjectKind, subject int) bool {
 	return f.kind == kind && f.subject == subject && (f.endedAt < 0 || now <= f.endedAt+detectionLag)
 }
@@ -69,8 +70,8 @@ type detectorStats struct {
 	reportedFailed     map[subjectKey]bool
 	falsePositiveSince map[subjectKey]time.Duration // healthy subjects in reportedFailed, and since when the detector has reported them
 	falsePositives     int
-	falsePositiveTime  time.Duration // of the false positives that have ended
-	restarts           int           // number of processes that it restarted
+	falsePositiveTime  time.Duration // total duration of the false positives that have ended
+	restarts           int           // number of processes that the detector restarted
 }
 
 func newDetectorStats() *detectorStats {
@@ -100,7 +101,7 @@ type runChecker struct {
 	frozenDecisions                     int
 
 	outOfService   []bool        // the servers that Rollcall has taken out of service
-	healthyServers int           // in service
+	healthyServers int           // number of healthy servers that are in service
 	lastUnservedAt time.Duration // when there last was no healthy server in service
 
 	violations []string
@@ -167,7 +168,8 @@ func (o *runChecker) unservedWithin(d time.Duration) bool {
 	return o.healthyServers == 0 || o.cluster.now-o.lastUnservedAt < d
 }
 
-// trackPeakLoad is called when a server has accepted a client.
+// trackPeakLoad updates the highest ratio of a server's clients to the mean. It is called when a server has
+// accepted a client.
 func (o *runChecker) trackPeakLoad(s *simServer) {
 	if o.healthyServers == 0 || len(o.cluster.clients) == 0 || o.lastFaultChangeAt < 0 {
 		return
@@ -177,7 +179,7 @@ func (o *runChecker) trackPeakLoad(s *simServer) {
 	if o.cluster.withRollcall {
 		n -= 2 * len(o.cluster.agents) / len(o.cluster.servers)
 	}
-	if mean >= 50 { // random differences would dominate a smaller mean
+	if mean >= 50 { // with fewer clients per server, random differences would dominate the ratio
 		o.peakLoadRatio = max(o.peakLoadRatio, float64(n)/mean)
 	}
 }
@@ -299,7 +301,7 @@ func (o *runChecker) noteStep(s *FaultStep) {
 	o.plot.addNote(label, "%s", label)
 }
 
-// noteViolation notes the first time that a Property doesn't hold.
+// noteViolation records the first violation of a Property.
 func (o *runChecker) noteViolation(p Property, how string) {
 	if !o.violated[p] {
 		o.violated[p] = true

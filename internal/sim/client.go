@@ -29,7 +29,7 @@ type clientConfig struct {
 	interval, ackTimeout   time.Duration
 	jitter                 float64       // each interval varies at random by up to this share
 	maxMisses              int           // late answers in a row until the client leaves
-	avoidFor               time.Duration // how long it avoids a server that it has left
+	avoidFor               time.Duration // how long a client avoids a server that it has left
 	minBackoff, maxBackoff time.Duration
 	leaseDuration          time.Duration // silence after which a server declares the client offline
 }
@@ -55,35 +55,35 @@ type simClient struct {
 	// stateVersion changes with state, so that events for an earlier state can be ignored.
 	stateVersion      uint32
 	server            int32 // the current or last server. -1: none
-	connectedInstance int   // instance of that server. See simCluster.serverOfInstance
+	connectedInstance int   // the instance of the client's server. See simCluster.serverOfInstance
 	connectedAt       time.Duration
 	leaveReason       leaveReason
 
 	// What the client knows about servers. See nextServer.
-	redirectTargets []int32 // from its last server
+	redirectTargets []int32 // servers that a redirect has told the client to try first
 	hints           []serverHint
 	serverBackoffs  []serverBackoff
-	triedServers    []int32 // servers tried in this round
+	triedServers    []int32 // servers tried in the current round of connection attempts
 	dialingServers  []int32
 	nextAttemptAt   time.Duration
-	failedRounds    int           // number of rounds without success
-	disconnectedAt  time.Duration // when it left its last server
+	failedRounds    int           // number of rounds of connection attempts without success
+	disconnectedAt  time.Duration // when the client left its last server
 
 	// Heartbeats.
 	unansweredSentAt []time.Duration // when heartbeats without an answer were sent, the oldest first
-	ackDeadline      time.Duration   // when the next answer is late. 0: there is none
+	ackDeadline      time.Duration   // when the next answer counts as late. 0: no answer is expected
 	missedAcks       int
 	missForgiven     bool // one late answer didn't count, because the client itself was late
 
 	// What servers and etcd know about the client.
 	sessionInstance    int           // instance of the server that has the session. 0: none
-	sessionSlot        int32         // index in that server's sessions. -1: none
-	lastHeartbeatAt    time.Duration // when that server last heard of it
-	connectCount       int32         // number of times that it has connected
-	countedByInstances []int         // the server instances that count its session
+	sessionSlot        int32         // index in the sessions of the server that has the session. -1: none
+	lastHeartbeatAt    time.Duration // when the server with the session last heard from the client
+	connectCount       int32         // how often the client has connected
+	countedByInstances []int         // the server instances that count the client's session
 	ownerInEtcd        int           // instance of the server that has the session according to etcd
 	offline            bool
-	redirected         bool // its server asked it to use another one
+	redirected         bool // the client's server has asked it to use another server
 
 	moveCount         int
 	movedAt           time.Duration
@@ -101,11 +101,11 @@ const (
 	eventClientHeartbeat = iota
 	eventClientAckDeadline
 	eventClientRetry
-	eventClientNextAttempt // another attempt begins, although one is running
-	eventClientDialTimeout // an attempt ends. Bits 32 and up are its server
+	eventClientNextAttempt // another connection attempt begins while one is still running
+	eventClientDialTimeout // a connection attempt times out. Bits 32 and up of the argument are the server
 )
 
-// These are the values of package client.
+// These settings for connection attempts have the same values as in package client.
 const (
 	maxParallelDials = 3
 	dialInterval     = 2500 * time.Millisecond
@@ -162,7 +162,7 @@ func (c *simClient) sendHeartbeat() {
 		c.setAckDeadline(cl.now + c.cfg.ackTimeout)
 	}
 	version, instance := c.stateVersion, c.connectedInstance
-	cl.sendTCP(c.location, s.location, nil, func() { s.handleHeartbeat(c, version, instance) }) // the kernel sends it even if the client closes the connection
+	cl.sendTCP(c.location, s.location, nil, func() { s.handleHeartbeat(c, version, instance) }) // the kernel sends the heartbeat even if the client closes the connection
 }
 
 func (c *simClient) setAckDeadline(t time.Duration) {
@@ -204,7 +204,7 @@ func (c *simClient) handleHeartbeatAck(version uint32) {
 	}
 }
 
-// handleAckTimeout counts a late answer. Enough of them make the client leave.
+// handleAckTimeout counts a late answer. After maxMisses of them in a row, the client leaves its server.
 func (c *simClient) handleAckTimeout() {
 	if c.state != clientOnline || c.ackDeadline == 0 || c.cluster.now < c.ackDeadline {
 		return
@@ -241,7 +241,7 @@ func (c *simClient) redirect(s *simServer, to int) {
 	})
 }
 
-// resetConnection closes the connection from the server's node.
+// resetConnection sends the client a TCP reset from the server's node.
 func (c *simClient) resetConnection(s *simServer) {
 	version := c.stateVersion
 	c.cluster.sendTCP(s.location, c.location, func() bool { return c.stateVersion == version }, func() { c.handleConnBroken(int32(s.id), version) })
@@ -310,7 +310,8 @@ func (c *simClient) detachSession() {
 	c.sessionInstance, c.sessionSlot = 0, -1
 }
 
-// dialNextServer tries the next server. If there is none and no attempt is running, the round is over.
+// dialNextServer tries the next server. If there is none and no attempt is running, the round of attempts has
+// failed.
 func (c *simClient) dialNextServer() {
 	if len(c.dialingServers) == maxParallelDials {
 		return
@@ -341,7 +342,7 @@ func (c *simClient) dialNextServer() {
 	c.sendSYN(s, version, synRTO)
 }
 
-// endAttempt ends an attempt. It returns false if the attempt has already ended.
+// endAttempt ends the attempt to connect to a server. It returns false if the attempt has already ended.
 func (c *simClient) endAttempt(server int32) bool {
 	i := slices.Index(c.dialingServers, server)
 	if i < 0 {
@@ -407,7 +408,7 @@ func (c *simClient) sendConnack(s *simServer, version uint32, a connack) {
 func (c *simClient) handleConnected(s *simServer, instance int) {
 	c.setState(clientOnline)
 	if c.sessionInstance != instance && s.instance == instance {
-		s.attachSession(c) // another server got the session later, and the client closes that connection
+		s.attachSession(c) // a parallel attempt gave another server the session, and the client closes that connection
 	}
 	if !c.isAgent && c.server != int32(s.id) {
 		c.cluster.checker.noteClientMoved(c, s)

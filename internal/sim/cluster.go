@@ -39,25 +39,25 @@ type simCluster struct {
 
 	servers         []*simServer
 	agents          []*simAgent
-	clients         []*simClient // clients of agents come last
+	clients         []*simClient // the ordinary clients, followed by the agents' clients
 	controllers     []*simController
 	failovers       []*trackedFailover
-	serverIndex     map[string]int       // number of each server, by name
+	serverIndex     map[string]int       // index of each server, by name
 	observers       [][]verdict.Observer // observers of each server
 	withRollcall    bool                 // false: agents do nothing, and there are no controllers
 	paused          bool                 // failover is stopped by `rollcall pause`
 	networkHealedAt time.Duration        // when a network fault last ended
 	recording       io.Writer            // nil: nothing is recorded
-	recordingErr    error                // why the recording isn't complete
+	recordingErr    error                // the first error in writing the recording
 
 	clientConfig, agentConfig clientConfig
 	hints                     hintCache
 	hintScratch               []serverHint // memory that simClient.nextServer reuses
 
-	// An instance is one run of a server's process. Instances are numbered from 1. These fields use that
-	// number.
-	serverOfInstance      []int       // number of the server
-	incarnations          []string    // the name in etcd
+	// An instance is one run of a server's process. Instances are numbered from 1, and the following fields
+	// use these numbers.
+	serverOfInstance      []int       // index of each instance's server
+	incarnations          []string    // each instance's name in etcd
 	clientsByInstance     map[int]int // number of clients according to etcd
 	instanceByIncarnation map[string]int
 }
@@ -172,7 +172,7 @@ func (cl *simCluster) installRollcall() {
 		}
 	}
 	for _, a := range cl.agents {
-		next := a.location // the sessions go to servers on other nodes
+		next := a.location // an agent connects to servers on other nodes
 		for sessionIndex := range a.sessions {
 			for cl.servers[next%cfg.Servers].location == a.location && cfg.Servers > 1 {
 				next++
@@ -192,7 +192,7 @@ func (cl *simCluster) installRollcall() {
 	}
 }
 
-// newInstance numbers the next run of a server's process.
+// newInstance returns the instance number for the next run of a server's process.
 func (cl *simCluster) newInstance(server int) int {
 	instance := len(cl.serverOfInstance)
 	incarnation := string(cl.api.serverPods[server].UID) + "." + strconv.Itoa(instance)
@@ -201,7 +201,7 @@ func (cl *simCluster) newInstance(server int) int {
 	return instance
 }
 
-// liveServerOf returns the server whose current process has this number, or nil if that process has ended.
+// liveServerOf returns the server of an instance, or nil if that instance has ended.
 func (cl *simCluster) liveServerOf(instance int) *simServer {
 	if instance <= 0 {
 		return nil
@@ -212,7 +212,7 @@ func (cl *simCluster) liveServerOf(instance int) *simServer {
 	return nil
 }
 
-// publishToControllers shows a change in etcd or in the Kubernetes API to all controllers.
+// publishToControllers delivers a change in etcd or in the Kubernetes API to the watches of all controllers.
 func (cl *simCluster) publishToControllers(in core.Input) {
 	for _, c := range cl.controllers {
 		c.enqueueInput(in)

@@ -24,15 +24,15 @@ type simController struct {
 	// recorder is nil, except for the first controller of a run that is recorded.
 	recorder *core.Recorder
 
-	pendingInputs   []core.Input // changes that the watches have yet to show
-	readQueued      bool         // an event to show them is queued
+	pendingInputs   []core.Input // changes that the watches haven't delivered yet
+	readQueued      bool         // an event to deliver pendingInputs is queued
 	nextDecisionAt  time.Duration
 	scheduleVersion int64 // changes with nextDecisionAt, so that outdated events can be ignored
 	lastResult      *judge.Result
 	runningEffects  map[string]*runningEffect // effects in progress, by key
 
 	storeLostAt   time.Duration // when this controller lost its connection to etcd. -1: etcd is available
-	termRenewedAt time.Duration // when its term was last renewed
+	termRenewedAt time.Duration // when the controller last renewed its term as the leader
 	term          int           // the term that the core knows. 0: this controller doesn't lead
 	leasesReadAt  time.Duration // when the Leases of kubelets were last read
 }
@@ -45,7 +45,7 @@ type runningEffect struct {
 // These are the events of a controller.
 const (
 	eventControllerRead   = iota
-	eventControllerDecide // the argument is the scheduleVersion
+	eventControllerDecide // the event's argument is the scheduleVersion
 	eventControllerRenewTerm
 )
 
@@ -55,11 +55,11 @@ func (cl *simCluster) newController(i int) *simController {
 	return c
 }
 
-// startController starts the process.
+// startController starts the controller's simulated process.
 func (c *simController) startController() {
 	c.markStarted()
 	if c.core != nil {
-		c.recorder = nil // a recording ends with its process
+		c.recorder = nil // a restarted controller doesn't continue the recording
 	}
 	c.core = core.New(core.Config{Installation: installation}, c.clock())
 	c.cluster.noteRecordingError(c.recorder.WriteHeader(c.clock(), c.core.Snapshot()))
@@ -113,7 +113,7 @@ func (c *simController) readInputs() {
 	}
 }
 
-// deliverInput gives the core an input, and decides as soon as the core wants to.
+// deliverInput gives the core an input, and schedules the next decision for the time that the core requests.
 func (c *simController) deliverInput(in core.Input) {
 	c.cluster.noteRecordingError(c.recorder.WriteInput(c.clock(), in))
 	c.core.Apply(c.clock(), in)
@@ -172,7 +172,7 @@ func (c *simController) readLeases() {
 	})
 }
 
-// checkStoreReachable updates storeLostAt and the term.
+// checkStoreReachable notes whether the controller can reach etcd, and updates its term as the leader.
 func (c *simController) checkStoreReachable() {
 	unreachable := c.cluster.etcd.unavailable || c.cluster.isPartitioned(c.location, c.cluster.net.storeLocation()) || c.cluster.isPartitioned(c.cluster.net.storeLocation(), c.location)
 	switch {
@@ -235,7 +235,7 @@ func (c *simController) startEffect(e effect.Effect) {
 	cl, x, instance := c.cluster, &runningEffect{effect: e}, c.instance
 	switch e.(type) {
 	case effect.Event, effect.StateChanged:
-		return // these effects only inform people
+		return // these effects are only information for users, so the simulation skips them
 	}
 	c.runningEffects[e.Key()] = x
 	// callAPI calls the Kubernetes API. It fails together with the network path to etcd.
@@ -267,7 +267,7 @@ func (c *simController) startEffect(e effect.Effect) {
 			}
 		})
 	}
-	// These effects have no result other than their end.
+	// noResult wraps an effect that completes with an empty result.
 	noResult := func(do func()) func() effect.Result {
 		return func() effect.Result { do(); return effect.Result{} }
 	}

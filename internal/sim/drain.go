@@ -50,11 +50,11 @@ func (s *simServer) redirectNextClients() {
 	}
 }
 
-// movableClients returns the clients that can be redirected. If everyone is true, that includes agents.
-func (s *simServer) movableClients(everyone bool) []drain.Client {
+// movableClients returns the clients that can be redirected. If includeAgents is true, that includes agents.
+func (s *simServer) movableClients(includeAgents bool) []drain.Client {
 	var l []drain.Client
 	for _, c := range s.sessions {
-		if k := (clientLink{c, s.instance}); (everyone || !c.isAgent) && !k.Leaving() {
+		if k := (clientLink{c, s.instance}); (includeAgents || !c.isAgent) && !k.Leaving() {
 			l = append(l, drain.Client{Connection: k, Class: &clientClass, ID: c.sessionKey().Client})
 		}
 	}
@@ -79,7 +79,7 @@ func (c *simClient) sessionKey() record.SessionKey {
 // sessionLease is how long the client may be silent.
 func (c *simClient) sessionLease() session.Lease { return session.Lease{Offline: c.cfg.leaseDuration} }
 
-// targetIndex returns the number of a server, or -1 for an empty target.
+// targetIndex returns the index of the target's server, or -1 for an empty target.
 func (cl *simCluster) targetIndex(t record.MoveTarget) int {
 	if t.Server == "" {
 		return -1

@@ -20,20 +20,20 @@ const (
 	leaseKeepAliveInterval = 1700 * time.Millisecond
 )
 
-// simEtcd applies writes in the order of their arrival, and shows every change to all controllers.
+// simEtcd applies writes in the order of their arrival, and delivers every change to all controllers.
 type simEtcd struct {
 	*fake.Etcd
 	cluster       *simCluster
 	unavailable   bool
 	blockedWrites []func() // writes that wait until etcd is available again
 
-	// These have an element for each server.
+	// leases and serverRecords are indexed by server.
 	leases        []serverLease
 	serverRecords []record.Server
 
-	reportVersions []reportVersion // the newest report of each agent
+	reportVersions []reportVersion // version of each agent's newest report
 
-	leader int // number of the controller that leads. -1: none
+	leader int // index of the leading controller. -1: none
 	term   int
 }
 
@@ -41,10 +41,10 @@ type simEtcd struct {
 type serverLease struct {
 	expiresAt time.Duration
 	live      bool
-	instance  int // of the server that registered
+	instance  int // the server instance that holds the lease
 }
 
-// reportVersion orders the reports of an agent: by its starts, and then by number.
+// reportVersion orders the reports of an agent: by the agent's boot count, and then by sequence number.
 type reportVersion struct{ boot, seq int }
 
 func (s reportVersion) isNewerThan(o reportVersion) bool {
@@ -85,7 +85,7 @@ func (e *simEtcd) beginOutage() {
 	e.cluster.checkStoreReachable()
 }
 
-// endOutage makes etcd available again. Its new leader starts all leases from the beginning.
+// endOutage makes etcd available again. etcd's new leader resets every lease to its full TTL.
 func (e *simEtcd) endOutage() {
 	e.unavailable = false
 	for i := range e.leases {

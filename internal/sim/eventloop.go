@@ -95,8 +95,8 @@ func (s *simServer) processNextPacket() {
 	})
 }
 
-// sendAfter calls f after a time, or later if the event loop doesn't run then. If the server ends before that,
-// f is never called.
+// sendAfter calls f after a delay, or later if the event loop isn't running then. If the server ends before
+// that, f is never called.
 func (s *simServer) sendAfter(after time.Duration, f func()) {
 	if after == 0 {
 		f()

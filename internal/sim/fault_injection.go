@@ -37,7 +37,8 @@ func (cl *simCluster) injectStop(s *FaultStep, subjectIDs []int) {
 	})
 }
 
-// injectHang blocks the goroutines that answer clients. The others keep the server's record in etcd alive.
+// injectHang blocks the goroutines that answer clients. The server's other goroutines keep its record in etcd
+// alive.
 func (cl *simCluster) injectHang(s *FaultStep, subjectIDs []int) {
 	cl.injectServerFault(s, subjectIDs, func(sv *simServer) { sv.hung = true }, func(sv *simServer) {
 		sv.resumedAt = cl.now
@@ -51,7 +52,7 @@ func (cl *simCluster) injectSlowAnswers(s *FaultStep, subjectIDs []int) {
 	cl.injectServerFault(s, subjectIDs, func(sv *simServer) { sv.answerDelay = by }, func(sv *simServer) { sv.answerDelay = 0 })
 }
 
-// injectLoad multiplies the CPU time that packets cost. This doesn't end when the server restarts.
+// injectLoad multiplies the CPU time that packets cost. The load continues when the server restarts.
 func (cl *simCluster) injectLoad(s *FaultStep, subjectIDs []int) {
 	for _, i := range subjectIDs {
 		sv := cl.servers[i]
@@ -94,8 +95,8 @@ func (cl *simCluster) injectRollout(s *FaultStep, subjectIDs []int) {
 	}
 }
 
-// replacePod deletes a server's pod, and creates another one after a while. Unlike a server that crashes,
-// this one removes its record from etcd, and sends its clients the list of the other servers.
+// replacePod deletes a server's pod, and creates another one after the time down. Unlike in a crash, the
+// server removes its record from etcd, and sends its clients the list of the other servers.
 func (cl *simCluster) replacePod(i int, down time.Duration) {
 	sv := cl.servers[i]
 	if sv.dead {
@@ -110,7 +111,7 @@ func (cl *simCluster) replacePod(i int, down time.Duration) {
 		}
 	})
 	cl.scheduleAfter(50*time.Millisecond, func() {
-		if !sv.dead { // it may have crashed in the meantime
+		if !sv.dead { // the server may have crashed in the meantime
 			for _, c := range sv.sessions {
 				c.hints = cl.hints.list(cl)
 			}
@@ -156,7 +157,8 @@ func (cl *simCluster) injectCPUStarvation(s *FaultStep, subjectIDs []int) {
 	}
 }
 
-// processesToStarve returns the processes that a subject of "starve" stands for.
+// processesToStarve returns the processes that a "starve" step affects: server i, agent i, or all processes
+// on node i.
 func (cl *simCluster) processesToStarve(s *FaultStep, i int) []*simProcess {
 	switch {
 	case strings.HasPrefix(s.Subject, "server"):
@@ -183,8 +185,8 @@ func (cl *simCluster) processesOnNode(node int) []*simProcess {
 	return l
 }
 
-// injectCPUBursts takes the CPU time from everything on a node, at random times and for random durations. "every"
-// is the mean time between them, and "last" the longest duration.
+// injectCPUBursts pauses all processes on a node, at random times and for random durations. The argument
+// "every" is the mean time between two bursts, and "last" the longest duration.
 func (cl *simCluster) injectCPUBursts(s *FaultStep, subjectIDs []int) {
 	every, last := float64(s.durationArg("every", 0)), int64(s.durationArg("last", 0))
 	end := cl.now + s.faultDuration()
@@ -297,7 +299,7 @@ func (cl *simCluster) injectClockJump(s *FaultStep, subjectIDs []int) {
 		switch kind, _, _ := strings.Cut(s.Subject, "-"); strings.TrimSuffix(kind, "s") {
 		case "server":
 			cl.servers[i].clockSkew += by
-			cl.servers[i].resumedAt = cl.now // to the server, it looks like a suspension
+			cl.servers[i].resumedAt = cl.now // to the server, a clock jump looks like a suspension
 		case "agent":
 			cl.agents[i].clockSkew += by
 		case "controller":

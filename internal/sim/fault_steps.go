@@ -18,7 +18,7 @@ import (
 //   - "each" is the time between two subjects. By default, all fail together.
 //   - "expect=no" means that Rollcall may detect the fault, but doesn't have to.
 type faultVerb struct {
-	subjectKinds string // the possible kinds of subject. Empty: the verb has no subject.
+	subjectKinds string // what the fault can affect, such as "server". Empty: the verb has no subject.
 	extraArgs    []string
 	inject       func(cl *simCluster, s *FaultStep, subjectIDs []int)
 }
@@ -105,11 +105,11 @@ func (s *FaultStep) validate(cfg *ClusterConfig) error {
 	return err
 }
 
-// joinKeys returns the keys of a map as a list for people.
+// joinKeys returns the sorted keys of a map, separated by commas.
 func joinKeys[V any](m map[string]V) string { return strings.Join(slices.Sorted(maps.Keys(m)), ", ") }
 
-// parseSubjects returns the numbers of the subjects in a list like "server-3,server-4", "servers" or "zone-1".
-// A zone stands for everything in the zone that has the first kind in kinds.
+// parseSubjects returns the indexes of the subjects in a list like "server-3,server-4", "servers" or
+// "zone-1". A zone stands for everything in the zone that has the first kind in kinds.
 func parseSubjects(list, kinds string, cfg *ClusterConfig) ([]int, error) {
 	var subjectIDs []int
 	for name := range strings.SplitSeq(list, ",") {
@@ -204,7 +204,7 @@ func (s *FaultStep) faultDuration() time.Duration { return s.durationArg("for", 
 // mustBeDetected reports whether Rollcall should detect the fault.
 func (s *FaultStep) mustBeDetected() bool { return s.Args["expect"] != "no" }
 
-// scheduleSteps adds the steps to the queue.
+// scheduleSteps adds the scenario's fault steps to the event queue.
 func (cl *simCluster) scheduleSteps(steps []FaultStep) {
 	for i := range steps {
 		s := &steps[i]

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// MissedLimit is a figure that isn't within its limit.
+// MissedLimit is a measured figure that violates its limit in the scenario.
 type MissedLimit struct {
 	Limit FigureLimit
 	// Actual describes the value, for example "it is 3".
@@ -19,8 +19,8 @@ type MissedLimit struct {
 	Details []string
 }
 
-// MissedLimits returns the figures that aren't within their limits. If nothing was measured, only
-// the limit "= 0" holds.
+// MissedLimits returns the figures that violate their limits. A figure that wasn't measured satisfies only
+// the limit "= 0".
 func (r *Result) MissedLimits() []MissedLimit {
 	var l []MissedLimit
 	for _, b := range r.Scenario.Limits {

@@ -13,11 +13,11 @@ type memberlistModel struct {
 	cluster      *simCluster
 	kind         subjectKind
 	members      []*simProcess
-	healthScores []int // by member
+	healthScores []int // indexed by member
 	suspicions   []memberSuspicion
 }
 
-// memberSuspicion is the state of one member, as the others see it.
+// memberSuspicion is the state of one member, as the other members see it.
 type memberSuspicion struct {
 	suspected   bool
 	dead        bool
@@ -26,14 +26,14 @@ type memberSuspicion struct {
 	version     int64 // changes with the other fields, so that earlier deadlines can be ignored
 }
 
-// These are the events of a member. Its number is in the low 32 bits of the argument.
+// These are the events of a member. The member's index is in the low 32 bits of the argument.
 const (
 	eventMemberProbe    = iota
 	eventMemberDeadline // the high bits of the argument are memberSuspicion.version
 	eventMemberRefute
 )
 
-// memberlistDetector is one memberlist of the servers and one of the nodes.
+// memberlistDetector runs two memberlist clusters: one of the servers and one of the nodes.
 type memberlistDetector []*memberlistModel
 
 func newMemberlistDetector(cl *simCluster) memberlistDetector {
@@ -90,7 +90,7 @@ func (m *memberlistModel) handle(kind int, arg int64) {
 func (m *memberlistModel) raiseScore(i, by int) { m.healthScores[i] = min(7, m.healthScores[i]+by) }
 func (m *memberlistModel) lowerScore(i int)     { m.healthScores[i] = max(0, m.healthScores[i]-1) }
 
-// reachesAnyMember reports whether a member can talk to any of a few others.
+// reachesAnyMember reports whether member i can reach at least one of a few other members.
 func (m *memberlistModel) reachesAnyMember(i int) bool {
 	for range 6 {
 		if o := m.cluster.rnd.IntN(len(m.members)); o != i && m.canReach(o, i) {
@@ -162,7 +162,7 @@ func (m *memberlistModel) probe(i int) {
 	cl.scheduleAfter(interval, func() { m.suspect(to, i) })
 }
 
-// suspect notes that one more member got no answer from i.
+// suspect records that the member by got no answer from the member i.
 func (m *memberlistModel) suspect(i, by int) {
 	x := &m.suspicions[i]
 	if x.dead {

@@ -83,7 +83,7 @@ func (cl *simCluster) packetArrives(from, to int) bool {
 	}
 }
 
-// isPartitioned reports whether all packets are lost.
+// isPartitioned reports whether all packets between two locations are lost.
 func (cl *simCluster) isPartitioned(from, to int) bool {
 	return !cl.net.isLossless() && cl.net.lossRate(from, to) == 1
 }

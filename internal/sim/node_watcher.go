@@ -34,10 +34,10 @@ const (
 	eventWatcherWake = iota
 	eventPingAnswered
 	eventPingTimeout
-	eventDialResult // the suspicion.DialResult is added to this kind
+	eventDialResult // the event's kind is eventDialResult plus the suspicion.DialResult
 )
 
-// handle follows the loop of package peers. arg is when a ping or connection began.
+// handle imitates one iteration of the loop in package peers. arg is when the ping or the dial began.
 func (s *nodeWatcher) handle(kind int, arg int64) {
 	if kind == eventWatcherWake && arg != s.wakeupVersion || !s.agent.runOrDefer(s, kind, arg) {
 		return

@@ -22,7 +22,7 @@ func ParseScenario(r io.Reader) (*Scenario, error) {
 	sc := &Scenario{Cluster: DefaultClusterConfig(), RunCount: 1, Duration: time.Minute}
 	lines := bufio.NewScanner(r)
 	empty := true
-	var at []int // the line of each step
+	var at []int // the line number of each step
 	for n := 1; lines.Scan(); n++ {
 		text := strings.TrimSpace(lines.Text())
 		if comment, ok := strings.CutPrefix(text, "#"); ok && sc.Title == "" {
@@ -131,7 +131,7 @@ func parseFloat(s string) (float64, error) {
 	return v, nil
 }
 
-// setField sets one field by its name in scenarios.
+// setField sets the field that scenario files call key.
 func (s *ClusterConfig) setField(key, value string) (err error) {
 	fields := map[string]any{
 		"servers": &s.Servers, "nodes": &s.Nodes, "zones": &s.Zones, "clients": &s.Clients, "controllers": &s.Controllers,

@@ -21,7 +21,7 @@ type phiHistory struct {
 	process           *simProcess
 	lastArrivalAt     time.Duration
 	intervals         []float64
-	oldestIndex       int // in intervals
+	oldestIndex       int // index of the oldest element of intervals
 	intervalSum       float64
 	intervalSquareSum float64
 	alarmVersion      int64 // changes with each heartbeat, so that earlier alarms can be ignored
@@ -36,7 +36,7 @@ const (
 	phiThresholdStdDevs = 5.612
 )
 
-// These are the events of a process. Its number is in the low 32 bits of the argument.
+// These are the events of a process. The process's index is in the low 32 bits of the argument.
 const (
 	eventPhiSend = iota
 	eventPhiArrive

@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// Plot is the course of one run.
+// Plot holds the samples and events of one run, for drawing.
 type Plot struct {
 	cluster  *simCluster
 	title    string
 	duration time.Duration
-	// These are samples, each with the number of clients by server.
+	// clientCounts has the number of clients of each server at each of the sampleTimes.
 	sampleInterval time.Duration
 	sampleTimes    []time.Duration
 	clientCounts   [][]int
 
 	notes             []plotNote
 	failureSpans      []timeSpan // when any server or node was detected as failed
-	lastBlockedReason string     // why the controller last did nothing
+	lastBlockedReason string     // why the controller last couldn't start a failover
 }
 
 // plotNote is an event of a run. label is short enough for the picture. Without a label, the event is only in
@@ -72,7 +72,8 @@ func (p *Plot) trackDetection(failed bool) {
 	}
 }
 
-// noteBlocked notes why the controller does nothing. The reason is empty if it does something.
+// noteBlocked adds a note with the reason why the controller can't act, unless the reason is empty or
+// unchanged.
 func (p *Plot) noteBlocked(stopped bool, reason string) {
 	if p == nil || reason == "" || reason == p.lastBlockedReason {
 		return

@@ -13,7 +13,7 @@ type probeConn struct {
 	id                 int
 	prober             *serverProber
 	server             *simServer
-	serverInstance     int // when the prober connected
+	serverInstance     int // the server's instance when the prober connected
 	toServer, toProber tcpFlow
 	closed             bool
 	lastSentAt         time.Duration // when the prober last sent something
@@ -23,8 +23,8 @@ type probeConn struct {
 type probeMessage struct {
 	kind       probe.RequestKind
 	id         uint16
-	endOffset  uint64        // position of its last byte in the flow
-	queueDelay time.Duration // of the server, in the answer to a heartbeat
+	endOffset  uint64        // position of the message's last byte in the flow
+	queueDelay time.Duration // the server's queue delay; set in the answer to a heartbeat
 }
 
 // tcpFlow is one direction of a connection.
@@ -35,12 +35,12 @@ type tcpFlow struct {
 	// inFlight are the messages on their way, in the order of their arrival. awaitingRetransmit are those
 	// that must be sent again, or that wait for such a message.
 	inFlight, awaitingRetransmit []probeMessage
-	rto                          time.Duration // until the next attempt to send them
+	rto                          time.Duration // retransmission timeout for awaitingRetransmit
 	// bytesDelivered is how many bytes have arrived, and bytesAcked how many of them the sender knows of.
 	bytesDelivered, bytesAcked uint64
 	pendingAcks                []tcpAck      // acknowledgements on their way, or not counted yet
 	ackRetryQueued             bool          // an event to repeat a lost acknowledgement is queued
-	ackRetryDelay              time.Duration // time until that event
+	ackRetryDelay              time.Duration // delay before a lost acknowledgement is repeated
 	retransmits                uint64
 	outOfOrderPackets          uint64 // number of packets that arrived twice or in the wrong order
 }

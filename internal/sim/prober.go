@@ -18,11 +18,11 @@ type serverProber struct {
 	sessions       *probe.SessionManager
 	evidence       *probe.Evidence
 	judgement      probe.Judgement
-	serverInstance int           // when the server last answered a CONNECT
+	serverInstance int           // the server's instance when it last answered a CONNECT
 	queueDelay     time.Duration // queue delay that the server last reported
 	conns          []*probeConn
 
-	wakeupAt      time.Time // time of the event that runs step. Zero: there is none
+	wakeupAt      time.Time // time of the event that calls runLoopStep. Zero: there is none
 	wakeupVersion int64     // changes with wakeupAt, so that outdated events can be ignored
 }
 
@@ -55,7 +55,7 @@ func (p *serverProber) handle(_ int, version int64) {
 	p.runLoopStep(nil)
 }
 
-// stepWhenRunnable calls step with f as soon as the agent can run.
+// stepWhenRunnable calls runLoopStep with f as soon as the agent can run.
 func (p *serverProber) stepWhenRunnable(f func(now time.Time)) {
 	instance := p.agent.instance
 	again := func() {
@@ -68,7 +68,8 @@ func (p *serverProber) stepWhenRunnable(f func(now time.Time)) {
 	}
 }
 
-// runLoopStep does what the agent's loop does each time that it wakes up. f is what woke it up, or nil.
+// runLoopStep runs one iteration of the agent's probe loop. f handles the event that woke the loop, and may
+// be nil.
 func (p *serverProber) runLoopStep(f func(now time.Time)) {
 	now := p.agent.clock()
 	if p.agent.pauseDetector.CheckForPause(p.sessions.NextWakeup(), now) {
@@ -100,7 +101,7 @@ func (p *serverProber) scheduleWakeup() {
 	p.agent.cluster.scheduleAt(p.agent.cluster.now+due.Sub(p.agent.clock()), p, 0, p.wakeupVersion)
 }
 
-// connByID returns the open connection with a number, or nil.
+// connByID returns the open connection with this ID, or nil.
 func (p *serverProber) connByID(id int) *probeConn {
 	for _, c := range p.conns {
 		if c.id == id {

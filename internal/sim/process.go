@@ -6,7 +6,7 @@ import "time"
 // can't run, its events wait, as packets wait in the kernel's buffers.
 type simProcess struct {
 	cluster  *simCluster
-	location int // see simNetwork
+	location int // where the process is in the network. See simNetwork
 	// instance changes at each start, so that events for an earlier run can be ignored.
 	instance int
 	dead     bool
@@ -18,7 +18,7 @@ type simProcess struct {
 	wakeupQueued   bool          // the queue has an event for the end of the pause
 	deferredEvents []queuedEvent // events that wait until the process can run
 
-	clockSkew time.Duration // how far its clock is ahead
+	clockSkew time.Duration // how far the process's clock is ahead
 }
 
 // isRunning reports whether the process can run now.

@@ -10,10 +10,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// Property is a promise that Rollcall must keep, whatever fails.
+// Property is a guarantee that Rollcall must keep under any fault.
 type Property string
 
-// These are checked all the time.
+// These properties are checked during the whole run.
 const (
 	PropertyTwoSources      Property = "a server is taken out of service only if two independent observers agree"
 	PropertyBrakeHolds      Property = "nothing happens while failover is stopped"
@@ -24,7 +24,7 @@ const (
 	PropertyNoFalseOffline  Property = "no running client is marked offline"
 )
 
-// These are checked once all faults have been over for a while.
+// These properties are checked once all faults have been over for a while.
 const (
 	PropertyFailoversEnd Property = "every Failover ends"
 	PropertyAllOnline    Property = "every client is online again"
@@ -50,7 +50,7 @@ func (o *runChecker) checkFinalState() {
 			total++
 		}
 	}
-	// The controller doesn't move clients for a smaller difference.
+	// The controller doesn't rebalance small differences in load, so they are tolerated here.
 	mean := float64(total) / float64(len(loads))
 	if over := float64(slices.Max(loads)) - max(plan.MaxLoadRatioAfterFailure*mean, mean+plan.MinRebalanceExcess); over > 0 {
 		o.noteViolation(PropertyLoadEven, fmt.Sprintf("one has %.0f clients too many", over))

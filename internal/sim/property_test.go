@@ -89,8 +89,8 @@ func drawScenario(t *rapid.T) *Scenario {
 	return sc
 }
 
-// TestProperties checks all Properties in random scenarios. By default, these are the same 3 × 50 each time.
-// `make sim` checks 3 × 1,000 new ones.
+// TestProperties checks all Properties in random scenarios. By default, each of three subtests runs the same
+// 50 scenarios each time. With `make sim`, each runs 1,000 new ones.
 func TestProperties(t *testing.T) {
 	useFixedSeed(t)
 	for n := range 3 {
@@ -146,7 +146,7 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		cl.runUntil(5 * time.Second)
 		return cl, cl.controllers[0]
 	}
-	// move returns a Failover that violates nothing.
+	// move returns a Failover that violates no Property.
 	move := func(cl *simCluster, c *simController) (*judge.MemberGroup, *v1alpha1.Failover) {
 		cl.checker.beginFault(kindServer, 0, true)
 		by, pop := cl.observers[0], c.lastResult.Group(installation.Namespace, serversPresence)

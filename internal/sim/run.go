@@ -36,7 +36,7 @@ type BaselineResult struct {
 	Restarts int
 }
 
-// figureNames are the figures for which a scenario can have limits. Times are in seconds.
+// figureNames are the measured values (figures) for which a scenario can have limits. Times are in seconds.
 var figureNames = []string{
 	"verdict.p50", "verdict.p99", "verdict.max", // how long it took to detect that a server has failed
 	"node.p50", "node.p99", "node.max", // how long it took to detect that a node has failed
@@ -60,7 +60,7 @@ var figureNames = []string{
 // resultAccumulator adds up the results of runs.
 type resultAccumulator struct {
 	*Result
-	detectionTimes map[string][]float64 // by figure or baseline
+	detectionTimes map[string][]float64 // by the name of a figure or of a baseline detector
 }
 
 // Run runs a scenario RunCount times. If withBaselines is true, it also runs it for other detectors.
@@ -100,7 +100,7 @@ func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
 	return s.Result
 }
 
-// Record runs a scenario once, and records what its first controller takes and decides.
+// Record runs a scenario once, and records the inputs and decisions of its first controller.
 func Record(sc *Scenario, seed uint64, to io.Writer) error {
 	cl := newRecordedSimCluster(sc.Cluster, seed, true, to)
 	cl.scheduleSteps(sc.Steps)
@@ -216,8 +216,8 @@ func (s *resultAccumulator) addBaselineRun(cl *simCluster) {
 	s.EventCount += cl.handledEvents
 }
 
-// quantile returns the smallest value that a share of all values doesn't exceed.
-func quantile(l []float64, share float64) float64 {
-	l = slices.Sorted(slices.Values(l))
-	return l[min(len(l)-1, int(math.Ceil(share*float64(len(l))))-1)]
+// quantile returns the smallest value that the given share of all values doesn't exceed.
+func quantile(values []float64, share float64) float64 {
+	values = slices.Sorted(slices.Values(values))
+	return values[min(len(values)-1, int(math.Ceil(share*float64(len(values))))-1)]
 }

@@ -11,13 +11,13 @@ import (
 
 // simServer is a heartbeat server. One event loop answers all packets.
 type simServer struct {
-	simProcess // instance is an index of simCluster.serverOfInstance here, and 0 while the server is dead
+	simProcess // simProcess.instance indexes simCluster.serverOfInstance, and is 0 while the server is dead
 	id         int
 	name       string // "namespace/pod"
 
 	// The event loop.
 	hung             bool          // the event loop is blocked, but the rest of the process works
-	blockedCalls     []func()      // what has arrived since the event loop was blocked
+	blockedCalls     []func()      // work that has arrived since the event loop was blocked
 	answerDelay      time.Duration // every answer is sent this much later
 	costFactor       float64       // packets cost this many times their normal CPU time
 	busyUntil        time.Duration // when the event loop has finished its current work
@@ -27,21 +27,21 @@ type simServer struct {
 	// Sessions.
 	sessions       []*simClient
 	sessionCount   int // number of sessions, as far as the server knows
-	endedSessions  int // number of clients that it has declared offline
+	endedSessions  int // number of clients that the server has declared offline
 	connectLimiter tokenBucket
 	takeovers      map[string]record.TakeoverCounts
-	resumedAt      time.Duration // when it last resumed after a suspension. No session expires within a lease after that.
+	resumedAt      time.Duration // when the server last resumed after a suspension. No session expires for one lease duration after that.
 
-	// The record in etcd.
+	// The server's record in etcd.
 	answerTimes     vitals.ResponseTimes
 	delayBucket     vitals.LatencyBucket // rounds the queue delay for the record
 	lastRecord      record.Server
 	lastWriteAt     time.Duration
-	writeSeq        int  // number of writes of the record
-	appliedWriteSeq int  // number of the last write that has reached etcd
+	writeSeq        int  // sequence number of the last write of the record
+	appliedWriteSeq int  // sequence number of the last write that has reached etcd
 	writeQueued     bool // an event to write the record is queued
 
-	// The directive.
+	// The controller's directive to move clients away.
 	drain          *drain.Drain
 	redirectQueued bool // an event to redirect the next clients is queued
 }
@@ -50,7 +50,7 @@ type simServer struct {
 const (
 	eventServerKeepAlive = iota
 	eventServerWriteRecord
-	eventServerExpireSession // the argument has the number of the client and its connectCount
+	eventServerExpireSession // the event's argument has the client's index and its connectCount
 	eventServerDrain
 	eventServerProcessPacket
 )
@@ -62,7 +62,7 @@ func (cl *simCluster) newServer(i int) *simServer {
 	return s
 }
 
-// startServer starts the process with an empty state. Only the load from outside continues. See injectLoad.
+// startServer starts the server's process with an empty state. Only the load from injectLoad continues.
 func (s *simServer) startServer() {
 	s.markStarted()
 	s.instance = s.cluster.newInstance(s.id)

@@ -8,7 +8,7 @@ import (
 // serverHint is an entry in the list of servers that clients get when they connect.
 type serverHint struct {
 	server      int32
-	loadPercent int // of its capacity
+	loadPercent int // load as a percentage of the server's capacity
 }
 
 // maxHints is how many servers a client's list has at most, as in package server.
@@ -35,7 +35,7 @@ func (d *hintCache) list(cl *simCluster) []serverHint {
 		all = append(all, serverHint{int32(i), min(100, 100*r.TotalSessions()/cl.cfg.Capacity)})
 	}
 	slices.SortStableFunc(all, func(a, b serverHint) int { return a.loadPercent - b.loadPercent })
-	// The list has one more server, because it may contain the client's own.
+	// Keep one extra entry, because the list may contain the client's own server.
 	d.hints, d.stale, d.builtAt = all[:min(len(all), maxHints+1)], false, cl.now
 	return d.hints
 }
@@ -62,8 +62,8 @@ func (c *simClient) backoffFor(server int32) serverBackoff {
 	return serverBackoff{}
 }
 
-// nextServer returns the server to try now, by the rules of the Go SDK. First come servers that the last server
-// has named, then those in its list, then all others.
+// nextServer returns the server to try now, by the rules of the Go SDK: first the redirect targets, then the
+// servers in the client's hints, then all others.
 func (c *simClient) nextServer() (int32, bool) {
 	now := c.cluster.now
 	for len(c.redirectTargets) > 0 {
@@ -115,7 +115,7 @@ func (c *simClient) nextServer() (int32, bool) {
 	return 0, false
 }
 
-// pickOfTwo picks two servers at random. Of these, the one with more free capacity is more likely.
+// pickOfTwo draws two servers at random and returns one. The server with more free capacity is more likely.
 func (c *simClient) pickOfTwo(from []serverHint) int32 {
 	n := len(from)
 	if n == 1 {
@@ -132,7 +132,7 @@ func (c *simClient) pickOfTwo(from []serverHint) int32 {
 	return from[j].server
 }
 
-// nextRoundAt returns when the next round may begin at the earliest.
+// nextRoundAt returns when the next round of connection attempts may begin at the earliest.
 func (c *simClient) nextRoundAt() time.Duration {
 	now := c.cluster.now
 	if !slices.ContainsFunc(c.serverBackoffs, func(m serverBackoff) bool {

@@ -35,7 +35,7 @@ func (b *tokenBucket) take(now time.Duration) (wait time.Duration, ok bool) {
 type connack struct {
 	refused    bool
 	retryAfter time.Duration // when to try again. 0: use another server
-	redirectTo int           // the other server. -1: any
+	redirectTo int           // the server to use instead. -1: any
 }
 
 // handleConnect receives a CONNECT.
@@ -130,11 +130,12 @@ func (s *simServer) onSessionRecorded(c *simClient, connectCount int32, instance
 	}
 }
 
-// onSessionTakenOver is called when another server has taken over a session. The watch of etcd shows that to this server.
+// onSessionTakenOver is called when another server has taken over a session. This server learns of it through
+// its etcd watch.
 func (s *simServer) onSessionTakenOver(c *simClient) {
 	instance := s.instance
 	s.cluster.scheduleAfter(time.Millisecond, func() {
-		if s.instance != instance || c.sessionInstance == instance || !s.runOrDefer(funcHandler(func() { s.onSessionTakenOver(c) }), 0, 0) { // the client may be back
+		if s.instance != instance || c.sessionInstance == instance || !s.runOrDefer(funcHandler(func() { s.onSessionTakenOver(c) }), 0, 0) { // the client may have returned to this server
 			return
 		}
 		s.uncountSession(c)

@@ -134,11 +134,11 @@ func (p *Plot) labelledNotes() []plotNote {
 	return l
 }
 
-// yAxisStep returns a round distance between the lines of a scale up to most.
-func yAxisStep(most int) int {
+// yAxisStep returns a round distance between the grid lines of an axis that goes up to maxValue.
+func yAxisStep(maxValue int) int {
 	for unit := 1; ; unit *= 10 {
 		for _, n := range []int{1, 2, 5} {
-			if most <= 6*n*unit {
+			if maxValue <= 6*n*unit {
 				return n * unit
 			}
 		}

@@ -16,7 +16,7 @@ type maxAgeBalancer struct {
 }
 
 // connRef identifies one connection of a client, by the time at which it was opened. If the client has a
-// newer connection by the time it is due, nothing is closed.
+// newer connection at the scheduled closing time, nothing is closed.
 type connRef struct {
 	client   int
 	openedAt time.Duration
@@ -25,7 +25,7 @@ type connRef struct {
 func newMaxAgeBalancer(age time.Duration) func(*simService) connBalancer {
 	return func(s *simService) connBalancer {
 		a := &maxAgeBalancer{maxAge: age, closesByTime: map[time.Duration][]connRef{}, knownOpenedAt: make([]time.Duration, len(s.clients))}
-		for i := range s.clients { // these connections were opened at different times
+		for i := range s.clients { // the initial connections have random ages
 			a.scheduleClose(i, 0, time.Duration(s.random.Int64N(int64(age))))
 		}
 		return a

@@ -48,7 +48,8 @@ type rollcallBalancer struct {
 	severers        map[string]*simSeverer // by Failover
 }
 
-// newRollcallBalancer installs Rollcall with servers.rebalance at a pace.
+// newRollcallBalancer installs Rollcall with servers.rebalance, which moves at most clientsPerSecond clients
+// per second.
 func newRollcallBalancer(clientsPerSecond int32) func(*simService) connBalancer {
 	return func(s *simService) connBalancer {
 		r := &rollcallBalancer{
@@ -121,7 +122,7 @@ func (r *rollcallBalancer) tick(s *simService) {
 	if s.now%countReportInterval == 0 {
 		r.reportObservations()
 	}
-	for _, name := range slices.Sorted(maps.Keys(r.failovers)) { // in the same order in each run
+	for _, name := range slices.Sorted(maps.Keys(r.failovers)) { // sorted, so that runs are repeatable
 		r.runSeverer(r.failovers[name])
 	}
 	if !r.core.NextDecisionAt().After(r.clock()) {
@@ -135,7 +136,7 @@ func (r *rollcallBalancer) decide() {
 	}
 }
 
-// syncPods shows changes of the pods to the controller.
+// syncPods delivers changes of the pods to the controller.
 func (r *rollcallBalancer) syncPods() {
 	present := map[string]bool{}
 	for _, p := range r.sim.pods {
@@ -188,7 +189,7 @@ func (r *rollcallBalancer) applyEffect(e effect.Effect) {
 	result := effect.Result{Request: effect.Envelope{Effect: e}, Confirmed: true}
 	switch e := e.(type) {
 	case effect.Event, effect.StateChanged:
-		return // these effects only inform people
+		return // these effects are only information for users, so the simulation skips them
 	case effect.CreateFailover:
 		fo := e.Failover.DeepCopy()
 		fo.UID, fo.CreationTimestamp = types.UID(fo.Name), metav1.NewTime(r.clock())
@@ -198,7 +199,7 @@ func (r *rollcallBalancer) applyEffect(e effect.Effect) {
 		result.Failover = e.Failover.DeepCopy()
 		result.Failover.ResourceVersion = strconv.Itoa(r.resourceVersion + 1)
 		fo := e.Failover.DeepCopy()
-		if was := r.failovers[fo.Name]; was != nil { // what the severer has written stays
+		if was := r.failovers[fo.Name]; was != nil { // keep the status fields that the severer has written
 			fo.Status.Severed = was.Status.Severed
 			if c := meta.FindStatusCondition(was.Status.Conditions, v1alpha1.ConditionSevering); c != nil {
 				meta.SetStatusCondition(&fo.Status.Conditions, *c)
@@ -226,7 +227,7 @@ func (r *rollcallBalancer) applyEffect(e effect.Effect) {
 	r.deliverInputs(core.EffectDone{Result: result})
 }
 
-// saveFailover saves a Failover, and shows it to the controller.
+// saveFailover saves a Failover, and delivers the change to the controller.
 func (r *rollcallBalancer) saveFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	r.resourceVersion++
 	fo.ResourceVersion = strconv.Itoa(r.resourceVersion)

@@ -39,7 +39,7 @@ type Scenario struct {
 	changePods  func(*simService)
 }
 
-// Strategies are the ways to even connections.
+// Strategies are the ways to balance connections that are compared.
 var Strategies = []Strategy{
 	{"nothing", func(*simService) connBalancer { return noopBalancer{} }},
 	{"Rollcall, 50 per second", newRollcallBalancer(50)},
@@ -47,7 +47,7 @@ var Strategies = []Strategy{
 	{"gRPC, age 30 min", newMaxAgeBalancer(30 * time.Minute)},
 }
 
-// Strategy is one way to even connections.
+// Strategy is one way to balance connections over the pods.
 type Strategy struct {
 	Name        string
 	newBalancer func(*simService) connBalancer
@@ -58,7 +58,7 @@ func Run(sc Scenario, strategy Strategy, seed uint64) Outcome {
 	return sc.run(newSimService(sc.initialPods, clientCount, seed, strategy.newBalancer), observationTime)
 }
 
-// run changes the pods, and continues for a time.
+// run changes the pods, and then simulates for the given duration.
 func (sc *Scenario) run(s *simService, duration time.Duration) Outcome {
 	s.runUntil(warmupTime)
 	sc.changePods(s)

@@ -50,17 +50,17 @@ type simPod struct {
 
 // simClient is a long-lived connection, and the client that opens it again.
 type simClient struct {
-	pod          *simPod // nil while it reconnects
+	pod          *simPod // nil while the client reconnects
 	lastPod      *simPod
 	indexInPod   int
 	openedAt     time.Duration
-	lastClosedAt time.Duration // when a balancer last closed its connection
-	closeCount   int           // how often balancers have closed its connection
+	lastClosedAt time.Duration // when a balancer last closed the client's connection
+	closeCount   int           // how often balancers have closed the client's connection
 }
 
-// connBalancer closes connections to even them.
+// connBalancer closes connections to spread them evenly over the pods.
 type connBalancer interface {
-	// tick is called in each step.
+	// tick is called once per timeStep.
 	tick(s *simService)
 }
 
@@ -69,8 +69,8 @@ type Outcome struct {
 	// TimeToEven is the time from the last change of the pods until no pod had more than 1.1 times the mean. Below
 	// 0: some pod always had more.
 	TimeToEven time.Duration
-	// ClosedConnections is how many connections were closed to even them. MaxClosesPerClient is the highest
-	// number of them for one client.
+	// ClosedConnections is how many connections the balancer closed. MaxClosesPerClient is the highest number
+	// of them for one client.
 	ClosedConnections, MaxClosesPerClient int
 	// RepeatedCloses is how many connections were closed less than ten minutes after the client's previous one was
 	// closed.
@@ -153,7 +153,7 @@ func (s *simService) closeConnection(i int) {
 	s.disconnect(i)
 }
 
-// runUntil continues until the given time.
+// runUntil runs the simulation until the given time.
 func (s *simService) runUntil(until time.Duration) {
 	for ; s.now < until; s.now += timeStep {
 		for _, i := range s.reconnectsByTime[s.now] {
@@ -172,7 +172,7 @@ func (s *simService) isEven() bool {
 	for _, p := range s.pods {
 		connected += len(p.clients)
 	}
-	if connected*100 < len(s.clients)*99 { // the others are about to reconnect
+	if connected*100 < len(s.clients)*99 { // too many clients are still reconnecting
 		return false
 	}
 	most := maxEvenRatio * float64(len(s.clients)) / float64(len(s.pods))

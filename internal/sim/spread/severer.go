@@ -21,7 +21,7 @@ type simSeverer struct {
 	lastReportAt  time.Duration
 }
 
-// runSeverer does what a Failover asks its severer for.
+// runSeverer closes the connections that a Failover asks its severer to close.
 func (r *rollcallBalancer) runSeverer(fo *v1alpha1.Failover) {
 	s, order := r.sim, fo.Status.Sever
 	var target *simPod

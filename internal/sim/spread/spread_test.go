@@ -26,7 +26,7 @@ func TestRollcallEvensConnectionsAndMovesNoClientTwice(t *testing.T) {
 	}
 }
 
-// The next leader only knows what is in etcd and in the Kubernetes API.
+// A new leading controller knows only what is in etcd and in the Kubernetes API.
 func TestNextLeaderContinuesRebalancing(t *testing.T) {
 	s := newSimService(3, clientCount, 1, newRollcallBalancer(50))
 	r := s.balancer.(*rollcallBalancer)
