@@ -15,7 +15,7 @@ const (
 	minModuleCacheBytes = 1 << 30
 )
 
-// checkDiskSpace checks the disks before a build that takes minutes.
+// checkDiskSpace checks for enough free disk space before a build that takes minutes.
 func checkDiskSpace(ctx context.Context) error {
 	out, err := exec.CommandContext(ctx, "go", "env", "GOCACHE", "GOMODCACHE").Output()
 	if err != nil {

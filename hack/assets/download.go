@@ -17,7 +17,7 @@ import (
 const (
 	// connectTimeout is how long to wait for the download server.
 	connectTimeout = 20 * time.Second
-	// downloadTimeout ends a download that takes longer than a build.
+	// downloadTimeout cancels a download that would take longer than building the programs.
 	downloadTimeout = 4 * time.Minute
 	// releasesURL is the download server that setup-envtest uses.
 	releasesURL = "https://github.com/kubernetes-sigs/controller-tools/releases"

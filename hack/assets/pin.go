@@ -2,5 +2,5 @@
 
 package main
 
-// This keeps etcd's server in go.mod, at the version of the client.
+// This import keeps etcd's server in go.mod, at the same version as etcd's client.
 import _ "go.etcd.io/etcd/server/v3/etcdmain"

@@ -15,7 +15,7 @@ type strategyStats struct {
 	heartbeatsPerDay                         float64 // after the search has ended
 	lostPerSearch                            float64 // connections lost during a search
 	stableLostPerWeek                        float64 // connections lost after the search has ended
-	needlessReconnectsPerWeek                float64 // including the search
+	needlessReconnectsPerWeek                float64 // includes the reconnects during a search
 	totalLostConnections                     int
 	meanDistanceToTimeout                    float64
 }
@@ -56,7 +56,7 @@ func (r groupResult) statsFor(strategy int) strategyStats {
 	return f
 }
 
-// requiredSpeedup is how many times faster than mars bisect must be.
+// requiredSpeedup is how many times faster the strategy bisect must search than the strategy mars.
 const requiredSpeedup = 3
 
 // missedGoals returns the goals that bisect misses in a group, by the mean values.

@@ -31,10 +31,10 @@ type benchConfig struct {
 	maxPendingConnects int           // CONNECTs that wait for their answer at the same time
 	eventLoops         int
 	gcPercent          int
-	httpSessions       int         // if set, only the cost of so many sessions for etcd is measured
-	migratingClients   int         // if set, only the migration of so many clients is measured
+	httpSessions       int         // if set, measure only what this number of sessions costs etcd
+	migratingClients   int         // if set, measure only the migration of this number of clients
 	clusterSize        clusterSize // if set, only an installation of this size is measured
-	rollcallBinary     string      // runs the controller
+	rollcallBinary     string      // path of the program that runs the controller
 	serverName         string
 	certDir            string // directory with tls.crt and tls.key
 	mochiBinary        string
@@ -167,7 +167,7 @@ func (p benchConfig) measureServer(ctx context.Context, s serverUnderTest) (f se
 		return f, err
 	}
 	f.bytesPerConnection = float64(after-before) / float64(p.connections)
-	if _, err := l.ping(p.pingRate, time.Second); err != nil { // to warm up
+	if _, err := l.ping(p.pingRate, time.Second); err != nil { // a warm-up, which isn't measured
 		return f, err
 	}
 	cpu = processCPUTime(server.pid)

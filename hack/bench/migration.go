@@ -15,8 +15,8 @@ import (
 
 // migrationResult is the cost of moving many clients from one server to another at once.
 type migrationResult struct {
-	duration, cpuPerClient time.Duration // until the last client was served; CPU time of the second server
-	residentP99            time.Duration // latency of the resident clients' pings meanwhile
+	duration, cpuPerClient time.Duration // time until the last client was served, and CPU time of the destination server
+	residentP99            time.Duration // ping latency of the clients that were already on the destination server
 }
 
 // measureMigration moves clients from one server to another at once, with and without resuming their TLS
@@ -56,7 +56,8 @@ func (p benchConfig) measureMigration(ctx context.Context) error {
 	return section.Write(p.outputPage, "bench-change", b.String())
 }
 
-// measureMigrationOnce measures one migration. The first server keeps its connections, as a hung server does.
+// measureMigrationOnce measures one migration. The source server keeps its connections open, as a hung server
+// does.
 func (p benchConfig) measureMigrationOnce(ctx context.Context, resume bool) (c migrationResult, err error) {
 	s, err := startServerDependencies(ctx)
 	if err != nil {
@@ -105,7 +106,7 @@ func (p benchConfig) measureMigrationOnce(ctx context.Context, resume bool) (c m
 	if err = errors.Join(err, pingErr); err != nil {
 		return c, err
 	}
-	// A client forgets its ticket if an attempt fails, so not all of them have to resume.
+	// A client discards its TLS session ticket if an attempt fails, so not all clients have to resume.
 	if n := after.countResumed(); resume && n < p.migratingClients/2 {
 		return c, fmt.Errorf("only %d of %d clients have resumed their TLS session", n, p.migratingClients)
 	}

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// residentClients is how many clients are already on the second server. They ping all the time.
+	// residentClients is how many clients are already on the destination server of a migration. They ping all
+	// the time.
 	residentClients  = 1000
 	residentPingRate = 1000 // pings per second
 	// firstResidentID keeps the IDs of resident clients apart from those of migrating clients.

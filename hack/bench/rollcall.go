@@ -31,14 +31,14 @@ func (singlePresenceLookup) Lookup(namespace, name string) (presences.Presence, 
 // serveRollcall runs a heartbeat server without a Kubernetes API. transport selects plain TCP, TLS ("-tls"),
 // TLS with datagrams ("-udp"), or HTTP ("-http").
 func serveRollcall(ctx context.Context, p benchConfig, transport, listen, etcd string) error {
-	runtime.MemProfileRate = 0 // as `rollcall` does
+	runtime.MemProfileRate = 0 // switch off memory profiling, as `rollcall` does
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	registry := prometheus.NewRegistry()
 	s, err := store.Open(ctx, store.Config{Endpoints: []string{etcd}, Logger: log, Registerer: registry})
 	if err != nil {
 		return err
 	}
-	defer func() { _ = s.Close() }() // when the bench ends
+	defer func() { _ = s.Close() }() // the error doesn't matter when the benchmark ends
 	authenticator, err := auth.ReadTokens("", true)
 	if err != nil {
 		return err
@@ -67,6 +67,6 @@ func serveRollcall(ctx context.Context, p benchConfig, transport, listen, etcd s
 	if err != nil {
 		return err
 	}
-	go func() { _ = memtrim.Run(ctx, memtrim.Config{GCPercent: p.gcPercent}) }() // as `rollcall server` does
+	go func() { _ = memtrim.Run(ctx, memtrim.Config{GCPercent: p.gcPercent}) }() // return unused memory, as `rollcall server` does
 	return srv.Run(ctx)
 }

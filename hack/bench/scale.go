@@ -183,7 +183,7 @@ type usageSample struct {
 	at                     time.Time
 	controllerCPU, etcdCPU time.Duration
 	judgementCount         float64
-	judgementSeconds       float64 // total of all judgements
+	judgementSeconds       float64 // total duration of all judgements
 	etcdMetrics
 }
 

@@ -42,7 +42,7 @@ type fakeFleet struct {
 	clusterSize
 	servers       []*fakeServer
 	targets       []probeTarget // the heartbeat servers and the pods of the Service
-	agents        []*fakeAgent  // those of all nodes, followed by the severers
+	agents        []*fakeAgent  // the agents of all nodes, followed by the severers
 	hasZoneFailed *atomic.Bool
 }
 
@@ -186,9 +186,11 @@ func (a *fakeAgent) updateReport(ctx context.Context, change func(*wire.AgentRep
 const (
 	// agentHeartbeatInterval is how often agents send heartbeats. A server ends a session agentSessionTimeout after the last one.
 	agentHeartbeatInterval, agentSessionTimeout = 500 * time.Millisecond, 2 * time.Second
-	// agentReconnectDelay is when an agent leaves a silent server: after two heartbeats without an answer.
+	// agentReconnectDelay is how long an agent waits before it leaves a silent server: two heartbeats without
+	// an answer.
 	agentReconnectDelay = 2 * agentHeartbeatInterval
-	// minNodeDeadDelay is when an agent reports a silent node as dead, at the earliest. See suspicion.PingInterval.
+	// minNodeDeadDelay is the shortest time until an agent reports a silent node as dead. See
+	// suspicion.PingInterval.
 	minNodeDeadDelay = 1600 * time.Millisecond
 )
 
@@ -198,9 +200,9 @@ type scheduledEvent struct {
 	run   func(context.Context) error
 }
 
-// failZone simulates a power failure in one zone: its servers and agents go silent. The others notice when
-// real ones would, and write what real ones would write. After duration, failZone returns the number of
-// changes that etcd hasn't confirmed yet.
+// failZone simulates a power failure in one zone: its servers and agents go silent. The surviving fakes react
+// when real servers and agents would, and write the same records. After duration, failZone returns the number
+// of changes that etcd hasn't confirmed yet.
 func (f *fakeFleet) failZone(ctx context.Context, duration time.Duration) (unwritten int, err error) {
 	events, began := f.zoneFailureEvents(), time.Now()
 	f.hasZoneFailed.Store(true)

@@ -54,7 +54,7 @@ type podTemplate struct {
 	namespace, name string
 	labels          map[string]string
 	port            corev1.ContainerPort
-	subnetOctet     int // the second byte of the addresses
+	subnetOctet     int // the second byte of the pods' IP addresses
 }
 
 func (k podTemplate) podIP(nodeIndex int) string {

@@ -23,7 +23,8 @@ import (
 )
 
 const (
-	// burstSessions is how many sessions begin or end at once, as in the other measurements.
+	// burstSessions is how many sessions begin or end at once. The other benchmarks use the same number of
+	// clients.
 	burstSessions = 18_000
 	// churnPerMinute is the share of sessions that begin or end in a minute.
 	churnPerMinute            = 0.05
@@ -156,7 +157,7 @@ func (m *sessionBench) measureFill(ctx context.Context, n int) error {
 
 func (m *sessionBench) measureIdle(ctx context.Context, _ int) error {
 	const duration = 30 * time.Second
-	if err := sleep(ctx, 2*m.settleTime); err != nil { // until then, etcd still counts the last requests
+	if err := sleep(ctx, 2*m.settleTime); err != nil { // wait until etcd's metrics no longer reflect the last requests
 		return err
 	}
 	before, err := scrapeEtcdMetrics(ctx, m.etcd)

@@ -29,7 +29,7 @@ type tcpLoad struct {
 	serverAddr      unix.SockaddrInet4
 	epollFD         int
 	clients         []tcpClient
-	clientIndexByFD []int32 // index + 1 in clients
+	clientIndexByFD []int32 // the client's index in clients, plus 1
 	events          []unix.EpollEvent
 	buf             []byte
 }
@@ -106,8 +106,8 @@ func (l *tcpLoad) dial() error {
 	i := len(l.clients)
 	l.clients = append(l.clients, tcpClient{fd: fd, receivedBytes: -1})
 	l.clientIndexByFD[fd] = int32(i) + 1
-	// A thousand clients share an address. With more, most of its ports would be in use, and
-	// the kernel would search long for a free one.
+	// A thousand clients share a source address. With more, most of its ports would be in use, and the kernel
+	// would need long to find a free one.
 	from := unix.SockaddrInet4{Addr: [4]byte{127, 0, 1, byte(1 + i/1000)}}
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1),

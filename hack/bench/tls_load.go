@@ -31,7 +31,7 @@ type tlsLoad struct {
 	pingSentNanos []atomic.Int64
 	startedAt     time.Time
 	latencies     chan time.Duration
-	readErr       chan error // has room for the first error
+	readErr       chan error // buffered; receives the first read error
 }
 
 func newTLSLoad(address string) (loadGenerator, error) {
@@ -44,7 +44,7 @@ func (l *tlsLoad) close() {
 			continue
 		}
 		if t, ok := c.NetConn().(*net.TCPConn); ok {
-			_ = t.SetLinger(0) // a reset, so that the connection doesn't stay in TIME_WAIT
+			_ = t.SetLinger(0) // close with a reset, so that the connection doesn't stay in TIME_WAIT
 			_ = t.Close()
 		}
 	}

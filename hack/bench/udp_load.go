@@ -32,7 +32,7 @@ type udpClient struct {
 	serverTime uint64 // the server's time at grantedAt
 	grantedAt  time.Time
 	counter    uint32
-	sentOffset time.Duration // since the start, plus 1 ns; 0: no answer is expected
+	sentOffset time.Duration // when the heartbeat was sent, since the start, plus 1 ns; 0: no answer is expected
 }
 
 // newUDPLoad connects n clients, inFlight of them at a time, and closes their connections. It returns how
@@ -72,7 +72,7 @@ func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad,
 	if p.fd, err = unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0); err != nil {
 		return nil, 0, err
 	}
-	_ = unix.SetsockoptInt(p.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, 4<<20) // as far as the system allows it
+	_ = unix.SetsockoptInt(p.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, 4<<20) // the kernel caps the size at the system's limit
 	return p, took, unix.Connect(p.fd, &unix.SockaddrInet4{Port: to.Port, Addr: to.AddrPort().Addr().As4()})
 }
 
@@ -213,8 +213,8 @@ func (p benchConfig) measureUDP(ctx context.Context, server *serverProcess) (f s
 	if err != nil {
 		return f, err
 	}
-	f.bytesPerConnection = float64(after-before) / float64(max(p.connections-p.warmupClients, 1)) // the clients of the warm-up are counted again
-	if _, err := l.sendHeartbeats(p.pingRate, time.Second); err != nil {                          // to warm up
+	f.bytesPerConnection = float64(after-before) / float64(max(p.connections-p.warmupClients, 1)) // the warm-up clients already had sessions when before was read
+	if _, err := l.sendHeartbeats(p.pingRate, time.Second); err != nil {                          // a warm-up, which isn't measured
 		return f, err
 	}
 	cpu = processCPUTime(server.pid)

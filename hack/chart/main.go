@@ -92,7 +92,7 @@ func (t *generatedFiles) checkUpToDate() error {
 	return nil
 }
 
-// copyCRDsAndRoles copies files into the chart, because Helm reads no others.
+// copyCRDsAndRoles copies the CRDs and roles into the chart, because Helm can't read files outside it.
 func copyCRDsAndRoles(_ context.Context, t *generatedFiles) error {
 	crds, err := filepath.Glob(filepath.Join(t.root, "config", "crd", "bases", "*.yaml"))
 	if err != nil {

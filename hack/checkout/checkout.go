@@ -108,7 +108,7 @@ func (c Checkout) Build(ctx context.Context, program, platform, out string) erro
 	return gobuild.Run(ctx, gobuild.Build{
 		Description: program + " for " + platform, Dir: c.Root, OutputPath: out, Packages: []string{"./cmd/" + program},
 		LDFlags: "-s -w -X github.com/rollcall-dev/rollcall/internal/version.number=v" + c.Version,
-		// These variables would change the result.
+		// Set these variables, because the user's values would change the binary.
 		Env: []string{"GOOS=" + goos, "GOARCH=" + arch, "GOFLAGS=-trimpath -buildvcs=auto", "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT="},
 	})
 }

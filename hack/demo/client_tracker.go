@@ -18,7 +18,7 @@ type clientTracker struct {
 	mu                  sync.Mutex
 	serverByClient      map[string]string // servers are "namespace/name"
 	clientsByServer     map[string]int
-	peakClientsByServer map[string]int // since the fault
+	peakClientsByServer map[string]int // each server's highest number of clients since the fault
 	victimServer        string
 	faultAt             time.Time
 	clientsOnVictim     map[string]struct{}

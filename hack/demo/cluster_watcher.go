@@ -27,7 +27,7 @@ type clusterWatcher struct {
 	firstVerdictAt time.Time // when the status of the Presence first showed the fault
 	repairedAt     time.Time
 	offlineClients map[string]struct{} // clients that were ever marked Offline
-	victimWrites   []sessionWrite      // written after the victim's repair
+	victimWrites   []sessionWrite      // session records that the victim wrote after its repair
 }
 
 // sessionWrite is a session record that the victim has written.

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// This runs the demo with a race detector in all processes. It checks the results but not the times, because the machine
-// may be slow.
+// The test runs the demo with the race detector in all processes. It checks the results but not the times,
+// because the machine may be slow.
 func TestDemoRunsAtSmallScale(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a real API server, two etcd and eleven processes")

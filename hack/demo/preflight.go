@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// What the demo needs, with a reserve.
+// The resources that the demo needs, with a safety margin.
 const (
 	minOpenFiles   = 8192    // open files, for 6000 clients in one process
 	minMemoryBytes = 2 << 30 // bytes available: kube-apiserver 0.4 GB, the rest 0.6 GB

@@ -37,7 +37,7 @@ const (
 	maxFirstMovedSeconds     = 3.0
 	maxAllMovedSeconds       = 8.0
 	maxReceiverLoadRatio     = 1.25
-	minMovedByDirectiveRatio = 0.9 // share of a slow server's clients
+	minMovedByDirectiveRatio = 0.9 // share of a slow server's clients that a directive must move
 )
 
 // missedLimits lists the results that exceed their limits.

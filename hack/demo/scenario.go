@@ -68,7 +68,7 @@ func runScenario(ctx context.Context, w *demoCluster, o options) error {
 			return err
 		}
 	}
-	// By now, the repaired server would have written any old records.
+	// By now, the repaired server would have written any stale session records.
 	w.printKubectlTables(ctx, "After", 1)
 	w.results.OfflineClients = watcher.countOfflineClients()
 	w.results.StaleWrites = watcher.countStaleWrites(w.clients)

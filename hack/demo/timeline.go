@@ -11,7 +11,7 @@ import (
 type timeline struct {
 	mu     sync.Mutex
 	origin time.Time
-	sign   string // "+" after the fault
+	sign   string // prefix of the printed times: "+" after the fault
 }
 
 func newTimeline() *timeline { return &timeline{origin: time.Now()} }

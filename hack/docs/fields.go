@@ -80,7 +80,7 @@ func (s crdSchema) fieldRows(path string, required bool, exclusions []string) (r
 	if s.Items != nil {
 		element, path = *s.Items, path+"[]"
 	}
-	if len(element.Properties) == 0 || element.MapType == "atomic" || path == "conditions[]" { // Kubernetes's own types
+	if len(element.Properties) == 0 || element.MapType == "atomic" || path == "conditions[]" { // one row for a leaf field, or for one of Kubernetes's own types
 		defaultValue := ""
 		if required {
 			defaultValue = "required"

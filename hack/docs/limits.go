@@ -67,7 +67,7 @@ func limitsTable(root string, args []string) (string, error) {
 			return true
 		})
 	}
-	config := types.Config{Importer: timeOnlyImporter{set}, IgnoreFuncBodies: true, Error: func(error) {}} // other imports are missing
+	config := types.Config{Importer: timeOnlyImporter{set}, IgnoreFuncBodies: true, Error: func(error) {}} // ignore errors, because only package time can be imported
 	pkg, _ := config.Check(args[0], set, files, nil)
 	var rows [][]string
 	for _, name := range args[1:] {

@@ -84,8 +84,8 @@ func conditionsTable(root string, args []string) (string, error) {
 // reasonCommentPattern matches the beginning of a reason's comment: the condition and its status, or "status.reason".
 var reasonCommentPattern = regexp.MustCompile(`^\((status\.reason|(?:\w+=\w+(?: on a \w+)?(?:, )?)+)\): (.*)$`)
 
-// reasonsTable lists the reasons of the named conditions. After "amiss", it lists only those that need attention.
-// "-NAME" leaves out a reason.
+// reasonsTable lists the reasons of the named conditions. If the first argument is "amiss", it lists only the
+// reasons that need attention. "-NAME" leaves out a reason.
 func reasonsTable(root string, args []string) (string, error) {
 	conditionNames, onlyAbnormal := args, len(args) > 0 && args[0] == "amiss"
 	if onlyAbnormal {

@@ -37,8 +37,8 @@ func Run(ctx context.Context, b Build) error {
 	tempPath := b.OutputPath
 	if !strings.HasSuffix(b.OutputPath, "/") {
 		tempPath += ".new"
-		// Start with a link to the present program. If that is up to date, Go doesn't link it again.
-		// Otherwise Go replaces the link, and the present program stays unchanged.
+		// Start with a link to the existing binary. If the binary is up to date, Go skips the linker.
+		// Otherwise Go replaces the link, and the existing binary stays unchanged.
 		_ = os.Remove(tempPath)
 		_ = os.Link(b.OutputPath, tempPath)
 		defer func() { _ = os.Remove(tempPath) }()

@@ -18,7 +18,7 @@ type progressPrinter struct {
 	done        chan struct{}
 	wg          sync.WaitGroup
 
-	mu                sync.Mutex // guards the rest
+	mu                sync.Mutex // guards the fields below
 	compiledPackages  int
 	downloadedModules int
 	lastPackage       string

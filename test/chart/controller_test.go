@@ -64,7 +64,7 @@ func TestControllerCanPatchOnlyAcceptingLabelOfPods(t *testing.T) {
 	}
 	tries := 0
 	harness.Eventually(t, "the API server applies the policy", func() bool {
-		tries++ // the policy accepts a patch that changes nothing
+		tries++ // use a new value each time, because the policy accepts a patch that changes nothing
 		return refused(fmt.Sprintf(`{"metadata": {"annotations": {"tries": "%d"}}}`, tries))
 	})
 	for _, tt := range []struct {

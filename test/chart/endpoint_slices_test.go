@@ -300,7 +300,7 @@ func TestEndpointsComeBack(t *testing.T) {
 		}
 		binding := d.objects.mustFind(t, "RoleBinding", "rollcall-installation")
 		if got := lettersAfterRewrite(func(string) {
-			d.deleteObject(t, binding) // as the deletion of the installation's namespace does
+			d.deleteObject(t, binding) // deleting the installation's namespace would delete the RoleBinding too
 			harness.Eventually(t, "admission ends with the installation", func() bool { return d.dryRunAnnotate(t, probe) == "RR" })
 		}, "RR"); got != "RR" {
 			t.Errorf("without the installation, the endpoints are %s", got)

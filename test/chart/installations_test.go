@@ -64,7 +64,7 @@ func installChecker(t *testing.T, namespace string, baseArgs ...string) func(arg
 func TestSecondDefaultInstallationIsRefused(t *testing.T) {
 	c := newTestCluster(t)
 	claim := renderChart(t).mustFind(t, "ClusterRole", "rollcall-default-installation")
-	claim.SetAnnotations(map[string]string{"meta.helm.sh/release-name": "rollcall", "meta.helm.sh/release-namespace": releaseNamespace}) // as Helm does
+	claim.SetAnnotations(map[string]string{"meta.helm.sh/release-name": "rollcall", "meta.helm.sh/release-namespace": releaseNamespace}) // the ownership annotations that Helm sets
 	if err := c.apply(t, claim); err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func TestSecondDefaultInstallationIsRefused(t *testing.T) {
 	}
 }
 
-// If the number of members changed, the new members would wait for members that don't know
+// If an upgrade changed the number of etcd members, the new members would wait for members that don't know
 // them.
 func TestUpgradeCantChangeNumberOfEtcdMembers(t *testing.T) {
 	c := newTestCluster(t)
@@ -95,7 +95,7 @@ func TestUpgradeCantChangeNumberOfEtcdMembers(t *testing.T) {
 		t.Fatal(err)
 	}
 	etcd := parseManifests(t, out).mustFind(t, "StatefulSet", "rollcall-etcd")
-	etcd.SetAnnotations(map[string]string{"meta.helm.sh/release-name": "rollcall", "meta.helm.sh/release-namespace": "rollcall-members"}) // as Helm does
+	etcd.SetAnnotations(map[string]string{"meta.helm.sh/release-name": "rollcall", "meta.helm.sh/release-namespace": "rollcall-members"}) // the ownership annotations that Helm sets
 	if err := c.apply(t, etcd); err != nil {
 		t.Fatal(err)
 	}

@@ -16,9 +16,9 @@ import (
 // these operators.
 var operatorAPIArgs = []string{"--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1"}
 
-// others are Helm values that set each value of the released charts at least once to something other than its
-// default. Never remove a value, because users have it in their values files.
-var others = map[string]string{
+// nonDefaultValueSets are Helm values that set each value of the released charts at least once to something
+// other than its default. Never remove a value, because users have it in their values files.
+var nonDefaultValueSets = map[string]string{
 	"inside the cluster": `
 nameOverride: rc
 clusterDomain: k8s.example
@@ -208,7 +208,7 @@ func TestReuseValuesAddsNewDefaults(t *testing.T) {
 
 func TestEveryReleasedValueStillWorks(t *testing.T) {
 	changed := map[string]any{} // values, by path, that differ from a default
-	for name, text := range others {
+	for name, text := range nonDefaultValueSets {
 		var values map[string]any
 		if err := yaml.UnmarshalStrict([]byte(text), &values); err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -221,7 +221,7 @@ func TestEveryReleasedValueStillWorks(t *testing.T) {
 				continue
 			}
 			for path, value := range flattenValues("", values) {
-				// The name of the profile is in no object.
+				// The name of the profile appears in no rendered object.
 				if s, ok := value.(string); ok && path != "profile" && !strings.Contains(out, s) {
 					t.Errorf("%s, %s: %s=%s changes nothing", chart, name, path, s)
 				}

@@ -316,7 +316,7 @@ func TestCertificateJobCanUpdateCertManagerSecrets(t *testing.T) {
 	}
 }
 
-// config/default is for kustomize.
+// config/default is the rendered chart, for users of kustomize.
 func TestConfigDefaultMatchesChart(t *testing.T) {
 	raw, err := os.ReadFile("../../config/default/rollcall.yaml")
 	if err != nil {

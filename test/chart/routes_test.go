@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// The examples must also route to ports of the Service.
+// Besides being valid, the examples must route to ports that the Service has.
 func TestIngressAndGatewayExamplesAreValid(t *testing.T) {
 	c := newTestCluster(t)
 	c.createRestrictedNamespace(t, releaseNamespace)

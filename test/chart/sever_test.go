@@ -200,7 +200,7 @@ func TestSevererCanWriteOnlyItsFailoverStatus(t *testing.T) {
 	const refusalMessage = "the severer may write"
 	moved := int64(0)
 	harness.Eventually(t, "the API server applies the policy", func() bool {
-		moved++ // the policy accepts a status that changes nothing
+		moved++ // use a new value each time, because the policy accepts a status that changes nothing
 		err := applyStatus(severer, "another", map[string]any{"moved": moved})
 		return err != nil && strings.Contains(err.Error(), refusalMessage)
 	})

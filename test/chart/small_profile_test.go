@@ -245,7 +245,7 @@ func TestUpgradeToFullProfileKeepsProtection(t *testing.T) {
 		want bool
 	}{
 		{full, true},
-		{full, true}, // the next upgrade
+		{full, true}, // a second upgrade with the same values
 		{full + ",agent.sever.enabled=false,controller.readinessGates=false", false},
 		{full, false},
 	} {

@@ -115,7 +115,8 @@ func TestUpgradeKeepsTheCABundle(t *testing.T) {
 	helm("uninstall", "rollcall")
 }
 
-// With other rules or another address, a webhook could change every object of the cluster.
+// If the Job could change a webhook's rules or address, that webhook could change every object of the
+// cluster.
 func TestCertificateJobCanChangeOnlyTheCABundle(t *testing.T) {
 	c := newTestCluster(t)
 	c.applyNamedObjects(t, renderChart(t), sliceAdmissionName, "rollcall-certificates."+releaseNamespace)

@@ -151,7 +151,7 @@ func (env *testEnv) testHangDuringDeletion(t *testing.T) {
 	defer env.lockFaults(t)()
 	victim, clientIDs := s.chooseVictim(t)
 	hungAt := time.Now()
-	s.signalPod(t, victim, "STOP") // Otherwise the deleted pod would end at once.
+	s.signalPod(t, victim, "STOP") // Suspend the pod first, or its deletion would end it at once.
 	t.Cleanup(func() { s.signalPod(t, victim, "CONT") })
 	if err := env.kube.CoreV1().Pods(s.Namespace).Delete(t.Context(), victim.Name, metav1.DeleteOptions{GracePeriodSeconds: new(int64(3600))}); err != nil {
 		t.Fatal(err)

@@ -40,7 +40,7 @@ type deadNodesSuite struct {
 // outagePair is what both stacks experienced during the same fault.
 type outagePair struct{ protected, baseline *outageResult }
 
-// nodeAction makes or repairs the fault of a node.
+// nodeAction injects or repairs the fault of a node.
 type nodeAction func(ctx context.Context, node string) error
 
 // TestDeadNodes tests that the clients of real libraries are served by other pods soon after a node has failed.

@@ -59,7 +59,7 @@ func TestDocs(t *testing.T) {
 	for _, p := range docs.CommandPages {
 		t.Run(strings.TrimSuffix(strings.TrimPrefix(p.Path, "docs/"), ".md"), func(t *testing.T) {
 			for _, commands := range p.Commands(blocks) {
-				if !ran[commands] { // some are on several pages
+				if !ran[commands] { // some commands are on several pages
 					ran[commands] = true
 					env.runDocCommands(t, "kubectl rollout status -n rollcall-system statefulset/rollcall-etcd --timeout 3m >/dev/null\n"+prelude, commands)
 				}
@@ -92,7 +92,7 @@ func (env *testEnv) runDocCommands(t *testing.T, prelude, commands string) {
 		cmd := exec.CommandContext(ctx, "bash", "-c", "set -e\n"+prelude+script)
 		cmd.Dir, cmd.Env = env.repoRoot, append(os.Environ(), "TOKEN=secret", path)
 		out, err = cmd.CombinedOutput()
-		// etcd keeps its members until all of them have been connected for 5 s.
+		// Retry, because etcd refuses membership changes until all members have been connected for 5 s.
 		if err == nil || !strings.Contains(string(out), "etcdserver: unhealthy cluster") {
 			break
 		}

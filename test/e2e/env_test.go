@@ -91,7 +91,7 @@ func newTestEnv(ctx context.Context) (*testEnv, error) {
 			return nil, err
 		}
 	}
-	// Assign only a Lab that isn't nil. Otherwise env.faults == nil would be false.
+	// Assign only a Lab that isn't nil. An interface that holds a nil *Lab isn't equal to nil.
 	if lab, err := fault.FindLab(ctx, env.repoRoot, kubeconfig); err != nil {
 		env.noFaultsReason = err
 	} else {

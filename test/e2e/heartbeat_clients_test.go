@@ -146,7 +146,7 @@ wait`
 type clientPod struct {
 	Count               int
 	Name, Image, Script string
-	Args                string // a JSON list; empty with a Script
+	Args                string // the container's arguments as a JSON list; empty if Script is set
 }
 
 // serversServiceAddress is the address of the Service that clients connect to first.
@@ -159,7 +159,7 @@ func sdkPod(name, image string, count int) clientPod {
 		fmt.Sprintf("--interval=%ds", sdkIntervalSeconds), "--start-rate=200",
 	})
 	if err != nil {
-		panic(err) // can't happen with strings
+		panic(err) // encoding strings as JSON can't fail
 	}
 	return clientPod{Count: count, Name: name, Image: image, Args: string(args)}
 }

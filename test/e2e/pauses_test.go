@@ -14,8 +14,8 @@ import (
 const (
 	pausesNamespace   = "pauses"
 	pausesClientFlags = "-kept-alive 60 -fresh 15"
-	// hangDuration is longer than the test. hangWatchDuration is how long the test watches a hang. A liveness
-	// probe needs 31 s.
+	// hangDuration makes a hang last longer than the test. hangWatchDuration is how long the test watches a
+	// hang. A liveness probe needs 31 s to react.
 	hangDuration, hangWatchDuration = time.Hour, 45 * time.Second
 	// postPauseWatchDuration is how long the test goes on watching after a pause has ended.
 	postPauseWatchDuration = 4 * time.Second

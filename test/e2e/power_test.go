@@ -27,7 +27,7 @@ type powerOffResult struct {
 	node               string
 	leadersOnNode      string        // which leaders ran on the node, in words; empty if none
 	kubeletPortBlocked bool          // whether the kubelets' port was blocked between nodes
-	detectedAfter      time.Duration // until the node's state was Dead
+	detectedAfter      time.Duration // time from the power-off until the node's state was Dead
 }
 
 // deadNodesEvent is a status of the Presence "nodes" that contains dead nodes.

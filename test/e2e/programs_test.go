@@ -55,10 +55,10 @@ func (p hostPrograms) filePath(name string) string { return shellQuote(filepath.
 
 func shellQuote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
 
-// nodeJSCommand returns the command for a Node.js server. Each request occupies its event loop for the time
-// cost.
-func (p hostPrograms) nodeJSCommand(impact time.Duration) string {
-	return fmt.Sprintf("exec %s %s 8080 8081 %d", p.executablePath("node"), p.filePath("server.js"), impact.Milliseconds())
+// nodeJSCommand returns the command for a Node.js server. Each request occupies its event loop for
+// requestCost.
+func (p hostPrograms) nodeJSCommand(requestCost time.Duration) string {
+	return fmt.Sprintf("exec %s %s 8080 8081 %d", p.executablePath("node"), p.filePath("server.js"), requestCost.Milliseconds())
 }
 
 func (p hostPrograms) gunicornCommand() string {
@@ -97,7 +97,7 @@ func (env *testEnv) installWithTimeline(t *testing.T, ns string) {
 	env.installChart(t, "--set", "profile=small")
 	watchCtx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	env.timeline = startTimeline(watchCtx, env)
-	t.Cleanup(func() { // This runs before Rollcall is uninstalled, which is quicker without the load.
+	t.Cleanup(func() { // This cleanup removes the load before Rollcall is uninstalled, which makes the uninstall quicker.
 		stop()
 		ctx, cancel := cleanupContext(t)
 		defer cancel()

@@ -140,7 +140,7 @@ func (env *testEnv) checkClientsBalanced(ctx context.Context) error {
 	mean := float64(env.heartbeatClients.wantOnline) / float64(len(pods))
 	least := mean / 2
 	if env.heartbeatClients.ignoreRedirects {
-		least = mean / 5 // About a third of the clients return.
+		least = mean / 5 // Only about a third of the clients that ignore redirects return to a recovered server.
 	}
 	for i := range pods {
 		if n := env.sessions.onlineCount(pods[i].Name); float64(n) < least || float64(n) > 1.5*mean {

@@ -67,7 +67,7 @@ spec:
 		}
 	}
 	began := time.Now()
-	s.waitUntilClientsStable(t, rebalanceClients, 5*time.Second) // the last old pod may still end
+	s.waitUntilClientsStable(t, rebalanceClients, 5*time.Second) // the last old pod may still be terminating
 	settled, before := time.Now(), s.disconnectsPerClient(t)
 	balancedAfter := time.Duration(0)
 	if err := poll(t.Context(), "the connections to be even", rebalanceTimeout, func() (bool, error) {

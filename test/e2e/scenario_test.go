@@ -35,7 +35,7 @@ type faultScenario struct {
 	offlineCountsBefore map[string]float64
 }
 
-// runScenario runs the test of one fault. f makes the fault and repairs it. Everything must be Ready before
+// runScenario runs the test of one fault. f injects the fault and repairs it. Everything must be Ready before
 // and afterwards, and no client may be marked offline.
 func (env *testEnv) runScenario(t *testing.T, name string, f func(t *testing.T, s *faultScenario)) {
 	t.Run(strings.ReplaceAll(name, " ", "-"), func(t *testing.T) {

@@ -127,7 +127,7 @@ func (s *testService) watchMinReadyEndpoints(t *testing.T) (minEndpoints func() 
 	}()
 	return func() int {
 		stop()
-		return max(0, <-result) // It is -1 if the Service never had an EndpointSlice.
+		return max(0, <-result) // The result is -1 if the Service never had an EndpointSlice.
 	}
 }
 

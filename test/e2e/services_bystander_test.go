@@ -18,7 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
-// The bystander's pods take turns with the bursts and pauses.
+// Settings of the bystander, a healthy service. The CPU bursts and GC pauses go to its pods in turn.
 const (
 	bystanderName, bystanderClients    = "bystander", 30
 	bystanderCPULimit                  = "300m"

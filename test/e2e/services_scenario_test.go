@@ -31,8 +31,8 @@ type serviceScenario struct {
 	result         serviceResult
 }
 
-// runServiceScenario runs the test of one fault with new clients. f makes the fault and repairs it. Everything must be
-// healthy before and afterwards. Other tests make no faults during this time.
+// runServiceScenario runs the test of one fault with new clients. f injects the fault and repairs it.
+// Everything must be healthy before and afterwards. Other tests inject no faults during this time.
 func (s *testService) runServiceScenario(t *testing.T, r *servicesReport, name string, f func(*serviceScenario)) {
 	t.Run(strings.ReplaceAll(name, " ", "-"), func(t *testing.T) {
 		sc := &serviceScenario{
@@ -64,7 +64,7 @@ func (s *serviceScenario) prepareClientsAndVictim() (unlock func()) {
 	s.must(s.svc.waitUntilHealthy(s.t.Context()))
 	unlock = s.lockFaults(s.t)
 	s.replaceClients(s.t, serviceClients, 0, s.svc)
-	unlock() // Other tests may make faults during the pause.
+	unlock() // Other tests may inject faults while this one waits for stable clients.
 	s.must(sleep(s.t.Context(), stableBeforeFault))
 	s.svc.waitUntilClientsStable(s.t, serviceClients, stableBeforeFault)
 	unlock = s.lockFaults(s.t)

@@ -58,12 +58,12 @@ func TestServices(t *testing.T) {
 	others.Go(func() { t.Run("adopt", env.testAdoptUnderLoad) })
 	t.Run("bystander", func(t *testing.T) { env.testBystander(t, others.Wait) })
 	others.Wait()
-	// These 12 pods come last, so that they take no CPU time from the others.
+	// The 12 baseline pods run last, so that they take no CPU time from the other tests.
 	t.Run("kubernetes", func(t *testing.T) { env.testKubernetesBaseline(t, r) })
 	r.publish(t)
 }
 
-// testProtectedService makes all faults in one service that Rollcall protects.
+// testProtectedService injects all faults into one service that Rollcall protects.
 func (env *testEnv) testProtectedService(t *testing.T, r *servicesReport, protocol service.Protocol) {
 	s := env.deployProtectedService(t, protocol, v1alpha1.DivertEndpointSlice)
 	for _, c := range serviceFaults {

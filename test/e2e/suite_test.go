@@ -65,7 +65,7 @@ func (env *testEnv) startClientsAndWatchers(t *testing.T) {
 	if env.sessions, err = env.watchSessions(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(env.sessions.close) // Close it before the clients stop, because then they go offline.
+	t.Cleanup(env.sessions.close) // Close the session watcher before the clients stop, because then they go offline.
 	pods := []clientPod{sdkPod(sdkPodName, env.installedImage(t), sdkClientCount), mosquittoPod(mosquittoPodName, mosquittoClientCount, mosquittoKeepAliveSeconds)}
 	if *serviceImage != "" {
 		pods = append(pods, idlePod())

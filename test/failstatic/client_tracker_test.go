@@ -183,7 +183,7 @@ func (p *clientTracker) clientsOnServer(server string) int {
 	return n
 }
 
-// checkUndisturbed checks the time since its last call: no permanent client may have been marked as
+// checkUndisturbed checks what has happened since its last call: no permanent client may have been marked as
 // offline, or have moved, except from and to the given servers.
 func (p *clientTracker) checkUndisturbed(caseName string, servers ...string) {
 	p.mu.Lock()

@@ -141,7 +141,7 @@ func TestClientsStayOnlineIfAComponentIsDown(t *testing.T) {
 	if !t.Failed() {
 		env.waitFor("all clients that disconnected to be recorded as offline", env.clients.areTransientOffline)
 	}
-	cancel() // disconnects the other clients
+	cancel() // disconnects the permanent clients
 	env.clients.wg.Wait()
 	if t.Failed() {
 		t.Logf("Logs:\n%s", env.LogTails())
@@ -282,7 +282,7 @@ func (t *testEnv) pendingWrites() float64 {
 	sum := 0.0
 	for i := range serverCount {
 		n, err := t.ServerMetric(t.ctx, i, "rollcall_recorder_waiting")
-		if err == nil { // otherwise the server is down
+		if err == nil { // an error means that the server is down
 			sum += n
 		}
 	}

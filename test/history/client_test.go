@@ -68,10 +68,10 @@ func (m *roamingClient) runSession(ctx context.Context, heartbeats int) {
 	}
 	switch m.rand.IntN(4) {
 	case 0:
-		_ = c.send(m.name, []byte{0xe0, 0}) // DISCONNECT
+		_ = c.send(m.name, []byte{0xe0, 0}) // an MQTT DISCONNECT packet
 		m.closeConn(&m.conn)
 	case 1:
-		_ = c.send(m.name, pingPacket) // without waiting for the answer
+		_ = c.send(m.name, pingPacket) // a last ping, without waiting for the answer
 		m.closeConn(&m.conn)
 	case 2:
 		m.closeConn(&m.conn)

@@ -66,7 +66,8 @@ func SessionModel() porcupine.Model {
 				s.lastHeardRecord[op.Server] = s.recordNumber + 1
 			case RestoreOp:
 				s.recordNumber, s.ownerServer, s.isOffline = op.To, op.Server, op.Offline
-				// A server that read a packet after the restored record was written may still use it.
+				// A server that read a packet after the restored record was written may still replace that
+				// record.
 				for i, h := range s.lastHeardRecord {
 					s.lastHeardRecord[i] = min(h, op.To+1)
 				}

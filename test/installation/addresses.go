@@ -10,7 +10,7 @@ import (
 // in it, as in a cluster.
 type loopbackNetwork struct {
 	secondOctet        int
-	mqttPort, httpPort int // the same on all addresses
+	mqttPort, httpPort int // all addresses use the same ports
 	gossipPort         int
 }
 

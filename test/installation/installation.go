@@ -81,7 +81,7 @@ type Installation struct {
 	processes         map[string]*process.Process
 	logFiles          []string
 	allTokensFile     string            // the file with all credentials, for the servers
-	kubeconfigsByRole map[string]string // paths
+	kubeconfigsByRole map[string]string // the values are paths of files
 }
 
 // Start starts all parts, and returns when the controller reports every server as alive.

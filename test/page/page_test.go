@@ -144,8 +144,8 @@ func TestAPersonDrainsAServer(t *testing.T) {
 	p.waitForText("kubectl presence ui has ended")
 }
 
-// createForeignPresence creates a Presence of another installation. No controller manages it, so its status keeps the
-// text for the page.
+// createForeignPresence creates a Presence of another installation, with text in its status. No controller
+// manages the Presence, so the text stays there for the page to show.
 func createForeignPresence(t *testing.T, api client.Client, text string) {
 	t.Helper()
 	one, now := int32(1), metav1.Now()

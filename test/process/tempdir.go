@@ -38,7 +38,7 @@ func NewTempDir(parent, pattern string) (*TempDir, error) {
 		`read -r _; for _ in 1 2 3 4 5; do rm -rf "$1" && exit 0; sleep 1; done; exit 1`, "reaper", path)
 	reaper.Dir = "/"
 	reaper.Stdin = reader
-	reaper.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that Ctrl-C doesn't end it
+	reaper.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // a process group of its own, so that Ctrl-C doesn't end the reaper
 	if err := reaper.Start(); err != nil {
 		writer.Close()
 		return nil, errors.Join(fmt.Errorf("starting the directory's reaper: %w", err), os.RemoveAll(path))
@@ -46,7 +46,7 @@ func NewTempDir(parent, pattern string) (*TempDir, error) {
 	return &TempDir{path: path, reaper: reaper, reaperStdin: writer}, nil
 }
 
-// Path is the absolute path.
+// Path returns the absolute path of the directory.
 func (d *TempDir) Path() string { return d.path }
 
 // Remove removes the directory with its contents. End the processes that write there first.

@@ -98,7 +98,7 @@ func TestNoTestSleeps(t *testing.T) {
 }
 
 func TestPackagesHaveCommentAndSpecificName(t *testing.T) {
-	commented := map[string]bool{} // by directory; those with only tests or generated code are missing
+	commented := map[string]bool{} // by directory; directories with only tests or generated code are left out
 	for _, f := range listGoFiles(t) {
 		if f.isTest() || f.isGenerated {
 			continue

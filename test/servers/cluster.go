@@ -40,10 +40,10 @@ func Incarnation(name string) string { return "uid-" + name + ".1" }
 type Config struct {
 	// Servers is the number of servers.
 	Servers int
-	// Hosts are the addresses that the servers listen on. Missing ones: 127.0.0.1.
+	// Hosts are the addresses that the servers listen on. Servers without an entry use 127.0.0.1.
 	Hosts []string
-	// ConnectRates limit how many clients can connect to each server per second. Missing ones: the
-	// server's default.
+	// ConnectRates limit how many clients can connect to each server per second. Servers without an entry use
+	// the default.
 	ConnectRates []float64
 	// Capacity is the number of clients for each server. Zero: 1000.
 	Capacity int
@@ -124,7 +124,7 @@ func startServerProcess(t testing.TB, cfg processConfig) *Server {
 	t.Cleanup(func() {
 		s.Resume() // a suspended process doesn't notice that its input ends
 		_ = s.stdin.Close()
-		_ = s.cmd.Wait() // an error means that it was killed
+		_ = s.cmd.Wait() // an error means that the process was killed
 	})
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {

@@ -44,7 +44,7 @@ func main() {
 
 // run stays online and prints when friends come and go, until ctx ends.
 func run(ctx context.Context, cfg client.Config, friends []string, out io.Writer) error {
-	heartbeat, err := adaptive.NewBisect(adaptive.BisectSettings{}) // saves battery on phones
+	heartbeat, err := adaptive.NewBisect(adaptive.BisectSettings{}) // an adaptive heartbeat interval saves battery on phones
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func run(ctx context.Context, cfg client.Config, friends []string, out io.Writer
 		return err
 	}
 	lines := make(chan string)
-	group, ctx := errgroup.WithContext(ctx) // ends if one of the friends can't be watched
+	group, ctx := errgroup.WithContext(ctx) // the group ends if one of the friends can't be watched
 	for _, friend := range friends {
 		group.Go(func() error { return watchFriend(ctx, c, cfg.Presence, friend, lines) })
 	}

@@ -66,7 +66,7 @@ func (s *scaler) scaleUp(ctx context.Context, namespace, presence, cause string)
 		if err != nil {
 			return err
 		}
-		last, _ := time.Parse(time.RFC3339, set.Annotations[scaledAtAnnotation]) // without the annotation this is the year 1
+		last, _ := time.Parse(time.RFC3339, set.Annotations[scaledAtAnnotation]) // without the annotation, last is the zero time
 		if wait = time.Until(last.Add(s.cooldown)); wait > 0 {
 			s.log.Debug("A replica was added recently", "statefulSet", set.Name, "because", cause)
 			return nil

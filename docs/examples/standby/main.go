@@ -64,7 +64,7 @@ const (
 	watchRetryDelay = time.Second
 )
 
-// run runs a member until ctx ends. Only this goroutine uses the role.
+// run runs a member until ctx ends. Only this goroutine uses m.role.
 func (m *pairMember) run(ctx context.Context) error {
 	offline := make(chan struct{}, 1)
 	m.config.OnEvent = func(_ *client.Client, e client.Event) {
@@ -88,7 +88,7 @@ func (m *pairMember) run(ctx context.Context) error {
 		changes := m.watch(watchCtx, c)
 		for m.handleNextEvent(ctx, changes, offline, tick.C) {
 		}
-		stopWatch() // then start a new watch
+		stopWatch() // the next iteration starts a new watch
 		for range changes {
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 // Freeze implements Injector.
 func (l *Lab) Freeze(_ context.Context, node string) error {
-	// A process can start a child between the first search and its signal.
+	// Signal twice, because a process can start a child between the first search and its signal.
 	return errors.Join(l.signalNode(node, stopProcess), l.signalNode(node, stopProcess))
 }
 
@@ -60,10 +60,10 @@ func (l *Lab) nodeInitPID(node string) (int, error) {
 	return pid, nil
 }
 
-// childrenByParent lists the processes of this machine.
+// childrenByParent returns the IDs of this machine's processes, by the ID of their parent.
 func childrenByParent() map[int][]int {
 	children := map[int][]int{}
-	files, _ := filepath.Glob("/proc/[0-9]*/status") // The pattern is valid.
+	files, _ := filepath.Glob("/proc/[0-9]*/status") // Glob fails only for an invalid pattern.
 	for _, file := range files {
 		status, _ := os.ReadFile(file) // The process may have ended.
 		_, rest, _ := strings.Cut(string(status), "\nPid:")

@@ -30,7 +30,7 @@ type inferenceEngine struct {
 
 	mu                                          sync.Mutex
 	queue, running                              []*inferenceRequest
-	waitingGauge, runningGauge, generatedTokens int // the metrics
+	waitingGauge, runningGauge, generatedTokens int // the values of the metrics
 }
 
 type inferenceRequest struct {

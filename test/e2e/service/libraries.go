@@ -77,7 +77,7 @@ func newHTTPRequestFunc(address string, id int) (requestFunc, error) {
 		}
 		response, err := client.Do(request)
 		if err != nil {
-			return "", errors.Unwrap(err) // without the URL
+			return "", errors.Unwrap(err) // drop the URL from the error
 		}
 		defer response.Body.Close()
 		body, err := io.ReadAll(response.Body)
@@ -151,7 +151,7 @@ func newLookupFunc(socket func() (net.Conn, error)) requestFunc {
 	return func(ctx context.Context) (string, error) {
 		records, err := resolver.LookupTXT(ctx, podTXTRecord)
 		if failure, ok := errors.AsType[*net.DNSError](err); ok {
-			err = errors.New(failure.Err) // The whole error names a server that wasn't asked.
+			err = errors.New(failure.Err) // The full error would name this machine's name server, which wasn't asked.
 		}
 		if err != nil {
 			return "", err
