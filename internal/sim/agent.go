@@ -15,12 +15,12 @@ import (
 const (
 	// gossipInterval is the time between two probes of memberlist, by the agent's default.
 	gossipInterval = 400 * time.Millisecond
-	// healthCheckInterval is how often an agent checks its own network, and maxHealthyScore the highest
-	// memberlist health score that counts as healthy, both as in package agent. maxHealthScore is
-	// memberlist's worst score.
-	healthCheckInterval = 200 * time.Millisecond
-	maxHealthyScore     = 1
-	maxHealthScore      = 7
+	// healthCheckInterval is how often an agent checks its own network, and maxHealthyGossipScore the highest
+	// memberlist health score that counts as healthy, both as in package agent. worstGossipScore is
+	// memberlist's highest possible score.
+	healthCheckInterval   = 200 * time.Millisecond
+	maxHealthyGossipScore = 1
+	worstGossipScore      = 7
 )
 
 // simAgent observes some servers and nodes, and reports on them through two heartbeat servers. It gossips to
@@ -161,9 +161,9 @@ func (a *simAgent) gossipOnce() {
 	case ok:
 		a.healthScore = max(0, a.healthScore-1)
 	case asked > 0:
-		a.healthScore = min(maxHealthScore, a.healthScore+asked-answered)
+		a.healthScore = min(worstGossipScore, a.healthScore+asked-answered)
 	default:
-		a.healthScore = min(maxHealthScore, a.healthScore+1)
+		a.healthScore = min(worstGossipScore, a.healthScore+1)
 	}
 	a.checkHealth()
 }
@@ -178,7 +178,7 @@ func (a *simAgent) onPauseDetected() {
 
 func (a *simAgent) checkHealth() {
 	cl := a.cluster
-	if isolated := len(cl.agents) > 2 && cl.now-a.lastGossipAt > 5*time.Second; a.healthScore > maxHealthyScore || isolated {
+	if isolated := len(cl.agents) > 2 && cl.now-a.lastGossipAt > 5*time.Second; a.healthScore > maxHealthyGossipScore || isolated {
 		a.lastUnhealthyAt = cl.now
 	}
 	networkPenalty := 0

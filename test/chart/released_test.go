@@ -16,9 +16,9 @@ import (
 // these operators.
 var operatorAPIArgs = []string{"--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1"}
 
-// nonDefaultValueSets are Helm values that set each value of the released charts at least once to something
+// others are Helm values that set each value of the released charts at least once to something
 // other than its default. Never remove a value, because users have it in their values files.
-var nonDefaultValueSets = map[string]string{
+var others = map[string]string{
 	"inside the cluster": `
 nameOverride: rc
 clusterDomain: k8s.example
@@ -208,7 +208,7 @@ func TestReuseValuesAddsNewDefaults(t *testing.T) {
 
 func TestEveryReleasedValueStillWorks(t *testing.T) {
 	changed := map[string]any{} // values, by path, that differ from a default
-	for name, text := range nonDefaultValueSets {
+	for name, text := range others {
 		var values map[string]any
 		if err := yaml.UnmarshalStrict([]byte(text), &values); err != nil {
 			t.Fatalf("%s: %v", name, err)
