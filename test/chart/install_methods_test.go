@@ -11,7 +11,6 @@ import (
 // helmHooks lists the objects that are Helm hooks. The chart works with `helm install` and Flux, and also if
 // you apply the output of `helm template` with kubectl or Argo CD. kubectl ignores Helm's hooks, and Argo CD
 // runs them at other times.
-
 func helmHooks(r renderedObjects) (names []string) {
 	for _, o := range r {
 		if hook := o.GetAnnotations()["helm.sh/hook"]; hook != "" {
