@@ -29,23 +29,23 @@ func runWithCgroups(t *testing.T, lines string, each func(at time.Duration, k ve
 
 func TestThrottledServerThatAnswersInTimeIsHealthy(t *testing.T) {
 	for _, tt := range []struct {
-		name, lines   string
-		wantThrottled bool // the severer reports the server as throttled
+		name, lines string
+		throttled   bool // the severer reports the server as throttled
 	}{
 		{"a tenth of a CPU", "10s starve server-0 run=10ms period=100ms for=30s", true},
 		{"pauses of 400 ms", "10s starve server-0 run=1600ms period=2s for=40s", false},
 		{"nothing", "", false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			wantThrottled := false
+			throttled := false
 			cl := runWithCgroups(t, tt.lines, func(at time.Duration, k verdict.KernelObservation, v verdict.Verdict) {
-				wantThrottled = wantThrottled || k.Pressure != ""
+				throttled = throttled || k.Pressure != ""
 				if v.State == verdict.Overloaded {
 					t.Fatalf("after %v, the server is %s: %s", at, v.State, v.Message)
 				}
 			})
-			if wantThrottled != tt.wantThrottled {
-				t.Errorf("reported as throttled: %v", wantThrottled)
+			if throttled != tt.throttled {
+				t.Errorf("reported as throttled: %v", throttled)
 			}
 			if len(cl.failovers) > 0 {
 				t.Errorf("got %d Failovers", len(cl.failovers))
