@@ -32,7 +32,7 @@ func checkHeartbeatGaps(t *testing.T, s *fakeServer) time.Duration {
 	slices.SortFunc(at, time.Time.Compare)
 	for i := 1; i < len(at); i++ {
 		longest := time.Duration(0)
-		for _, d := range s.declaredIntervals { // the last interval that was declared before the end of the gap counts
+		for _, d := range s.declaredIntervals { // compare with the last interval that was declared before the gap ended
 			if d.at.Before(at[i]) {
 				longest = time.Duration(d.seconds) * time.Second
 			}

@@ -75,7 +75,7 @@ func (c *Client) attemptConnect(ctx context.Context, action dialAction) (*sessio
 			parseRoutingHints(ack.Properties.User, ack.Properties.ServerReference))
 	}
 	if !isConnError(err) && !errors.Is(err, ErrProtocol) {
-		err = fmt.Errorf("%w: %w", ErrProtocol, err) // the answer was read, but is invalid
+		err = fmt.Errorf("%w: %w", ErrProtocol, err) // the CONNACK arrived, but is invalid
 	}
 	return fail(s.conn.failureCause(err), routingHints{})
 }
@@ -201,7 +201,7 @@ func isDialError(err error) bool {
 	return errors.As(err, &network) && network.Op == "dial"
 }
 
-// noPinger stops paho from sending pings, because the loop sends them.
+// noPinger stops paho from sending pings, because the eventLoop sends them.
 type noPinger struct{}
 
 func (noPinger) Run(context.Context, net.Conn, uint16) error { return nil }

@@ -7,12 +7,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// chooseServer returns the index of one of candidates, of which there must be at least one. It draws two
-// at random, and prefers the one with more free capacity.
+// chooseServer returns the index of one of candidates, which must not be empty. It draws two at random, and
+// picks one of them with a probability in proportion to its free capacity.
 //
-// It doesn't always take the server with more capacity. The loads can be hours old, and all
-// clients of a hung server have nearly the same list. They would all move to the same server (see
-// TestChooseDoesNotHerd).
+// Always taking the emptier server would be worse. The loads can be hours old, and all clients of a hung
+// server have nearly the same list, so they would all move to the same server (see TestChooseDoesNotHerd).
 func chooseServer(rnd *rand.Rand, candidates []wire.ServerHint) int {
 	n := len(candidates)
 	if n == 1 {

@@ -10,10 +10,9 @@ import (
 	"github.com/rollcall-dev/rollcall/client/adaptive"
 )
 
-// Client is a connection to Rollcall that moves between servers. Its methods allow concurrent
-// calls.
+// Client is a connection to Rollcall that moves between servers. It is safe for concurrent use.
 type Client struct {
-	cfg           Config // with defaults
+	cfg           Config // with defaults applied
 	events        eventDispatcher
 	metrics       clientMetrics
 	tcpUsers      atomic.Int64 // callers that need the TCP connection in UDP mode
@@ -31,7 +30,7 @@ type Client struct {
 	lastConnectErr error         // nil while connected
 	stateChanged   chan struct{} // closed and replaced by setConnState
 	closeErr       error         // what Close returns if it is called now
-	// finalHeartbeatState is the state of Config.Heartbeat when the loop ended.
+	// finalHeartbeatState is the state of the strategy Config.Heartbeat when the eventLoop ended.
 	finalHeartbeatState adaptive.State
 	// attributes are sent to every new server. attributesVersion starts at 1 and grows with each change.
 	attributes        map[string]string

@@ -19,7 +19,7 @@ const (
 	addrC = "c:1883"
 )
 
-// Otherwise the new server may not record the client, and disconnect it.
+// Without an early second heartbeat, the new server may not record the client, and would disconnect it.
 func TestMovedClientPingsAgainSoon(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		one, two := newFakeServer(addrA, serverHint(addrB, 0)), newFakeServer(addrB)
@@ -98,7 +98,7 @@ func TestClientLeavesHungServerAfterConfiguredMisses(t *testing.T) {
 	}
 }
 
-// If all servers are late, leaving them makes it worse.
+// If all servers are late, moving between them only adds load.
 func TestAllowedMissesGrowWithEachLateServer(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		one, two := newFakeServer(addrA, serverHint(addrB, 10)), newFakeServer(addrB, serverHint(addrA, 10))
@@ -126,7 +126,7 @@ func TestAllowedMissesGrowWithEachLateServer(t *testing.T) {
 		}
 		recoverServers := func() {
 			mute(false)
-			one.closeConns() // the answers that were held back never come
+			one.closeConns() // the delayed answers are never sent
 			two.closeConns()
 			for over := time.After(5 * time.Minute); ; {
 				select {

@@ -52,32 +52,34 @@ type Config struct {
 	// BackgroundInterval replaces Interval after a call of Client.Background, until Foreground is
 	// called. Zero: Interval.
 	BackgroundInterval time.Duration
-	// Jitter is the share of the interval by which a heartbeat can be early, at random. The second
-	// heartbeat of a connection comes at any time in the interval. Both spread the heartbeats of
-	// clients that connected together. It must be below 1. Zero: DefaultJitter, or none with a
-	// Heartbeat. Negative: none.
+	// Jitter is the fraction of the interval by which a heartbeat can be early, at random. The second
+	// heartbeat of a connection comes at any time in the interval. Both spread the heartbeats of clients that
+	// connected together. It must be below 1. Zero: DefaultJitter, or no jitter if Heartbeat is set.
+	// Negative: no jitter.
 	Jitter float64
-	// Heartbeat finds the longest interval that the network allows, for clients on batteries and
-	// behind NATs: adaptive.NewBisect or adaptive.NewMars. Nil: Interval and BackgroundInterval.
+	// Heartbeat is a strategy that finds the longest interval that the network allows, for clients on
+	// batteries and behind NATs: adaptive.NewBisect or adaptive.NewMars. Nil: the client uses Interval and
+	// BackgroundInterval.
 	Heartbeat adaptive.Strategy
 	// HeartbeatState is what Client.Heartbeat returned in an earlier process, so that Heartbeat
 	// doesn't have to learn again. Zero: it starts from the beginning.
 	HeartbeatState adaptive.State
-	// Network names the first network, for Heartbeat. Report later ones with
-	// Client.NetworkChanged. Empty: unknown, and Heartbeat remembers nothing about it.
+	// Network names the network that the client starts on, so that the Heartbeat strategy can remember what
+	// it learns there. Report later networks with Client.NetworkChanged. Empty: unknown, and the strategy
+	// remembers nothing about it.
 	Network string
 
-	// Place is where the client is. The interval can depend on it (clients.interval.overrides of the
-	// Presence). Report changes with Client.SetPlace. A client that sets Place.Network also reports
-	// which intervals its connections survived. Empty: the client sends no place.
+	// Place is the client's kind of network and its region. The interval can depend on it
+	// (clients.interval.overrides of the Presence). Report changes with Client.SetPlace. A client that sets
+	// Place.Network also reports which intervals its connections survived. Empty: the client sends no place.
 	Place Place
 
-	// AckTimeout is the longest time that a heartbeat may stay unanswered. The client measures
-	// answers and adapts the limit between MinAckTimeout and this, as TCP does (RFC 6298). On
-	// phones, set 8 s. Zero: DefaultAckTimeout.
+	// AckTimeout is the longest time that a heartbeat may stay unanswered. The client measures round trips,
+	// and adapts its timeout between MinAckTimeout and AckTimeout, as TCP does (RFC 6298). On phones, set 8
+	// s. Zero: DefaultAckTimeout.
 	AckTimeout time.Duration
-	// MinAckTimeout is the lowest limit. Set it to AckTimeout for a fixed limit. Zero:
-	// DefaultMinAckTimeout, or AckTimeout if that is less.
+	// MinAckTimeout is the lower bound of the adaptive answer timeout. Set it to AckTimeout for a fixed
+	// timeout. Zero: DefaultMinAckTimeout, or AckTimeout if that is less.
 	MinAckTimeout time.Duration
 	// Misses is how many late answers in a row make the client leave the server. After each of
 	// them, except the last, the client sends another heartbeat at once. It therefore leaves a
@@ -105,10 +107,10 @@ type Config struct {
 	// Will is sent to watchers if the client goes offline without Close. At most 256 bytes.
 	// Nil: none.
 	Will []byte
-	// Resend is for data of Beat and Report that a server acknowledged, but may not have used before
-	// it failed. After a lost connection, the client repeats to the next server what was acknowledged
-	// up to this long before the loss: at most 64 messages, together at most 64 KiB. Receivers can see
-	// duplicates. The maximum is MaxResend. Zero: the client repeats only what wasn't acknowledged.
+	// Resend protects data of Beat and Report that a server acknowledged, but may not have used before it
+	// failed. After a lost connection, the client sends the next server what was acknowledged in the last
+	// Resend before the loss: at most 64 messages, together at most 64 KiB. Receivers can see duplicates. The
+	// maximum is MaxResend. Zero: the client repeats only what wasn't acknowledged.
 	Resend time.Duration
 
 	// Exclude returns true for addresses that the client must never use. It must not block.

@@ -25,7 +25,7 @@ const (
 // because paho panics on some others. It also reports each packet, and limits the time of a write.
 type validatingConn struct {
 	net.Conn
-	sync.Locker // packets.ControlPacket.WriteTo locks it, so that packets don't mix
+	sync.Locker // locked by paho's ControlPacket.WriteTo, so that packets don't interleave
 
 	reader       *bufio.Reader
 	validator    packetValidator
@@ -107,8 +107,8 @@ func (c *validatingConn) sendPing() {
 type packetValidator struct {
 	packetType     byte
 	hasReadConnack bool
-	position       int // 0: type, 1 to 4: length, 5: content
-	remainingBytes int // of the content
+	position       int // part of the packet that comes next: 0 type, 1 to 4 length, 5 content
+	remainingBytes int // unread bytes of the packet's content
 }
 
 // consumeByte takes the next byte. done is true for the last byte of a packet, and kind is the packet's

@@ -43,7 +43,7 @@ func (c *Client) postEvent(event any) {
 	}
 }
 
-// Heartbeat returns what Config.Heartbeat has learned. Store it, and set it as
+// Heartbeat returns what the strategy Config.Heartbeat has learned. Store it, and set it as
 // Config.HeartbeatState in the next process. You can call it after Close.
 func (c *Client) Heartbeat() adaptive.State {
 	answer := make(chan adaptive.State, 1)
@@ -94,7 +94,7 @@ func checkAttributes(attributes map[string]string) error {
 
 // encodeAttributes returns the payload of a heartbeat with attributes.
 func encodeAttributes(attributes map[string]string) []byte {
-	payload, _ := json.Marshal(struct { // a map of strings always has a JSON form
+	payload, _ := json.Marshal(struct { // encoding a map of strings can't fail
 		Attributes map[string]string `json:"attributes"`
 	}{attributes})
 	return payload

@@ -62,8 +62,9 @@ func TestClientMakesThreeConnectAttemptsAtOnce(t *testing.T) {
 	})
 }
 
-// More attempts would keep a busy server busy. They do no harm if no connection is established, because
-// a firewall drops the packets or the server's node is off.
+// The client lengthens its timeout for a server that accepts connections but does not answer, because more
+// attempts would keep that server busy. The timeout stays the same if no connection is established, because a
+// firewall drops the packets or the node is off.
 func TestClientIsOnlyPatientWithServersThatAcceptConnections(t *testing.T) {
 	for _, c := range []struct {
 		name string

@@ -46,7 +46,7 @@ func (e *AttemptError) Unwrap() error { return e.Err }
 
 // Refusal is an MQTT answer in which a server refuses something.
 type Refusal struct {
-	// Packet is the kind of answer: CONNACK, PUBACK, SUBACK, DISCONNECT or datagram.
+	// Packet is the type of the refusing packet: CONNACK, PUBACK, SUBACK, DISCONNECT or datagram.
 	Packet string
 	// Code is the MQTT 5 reason code.
 	Code byte

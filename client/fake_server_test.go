@@ -75,8 +75,8 @@ type fakeServer struct {
 	rawConnack         []byte            // answer to CONNECT with these bytes
 	ignoreConnect      bool              // don't answer CONNECT
 	ignorePackets      bool              // don't answer anything else
-	answerDelay        time.Duration     // of every answer after CONNACK
-	nextAnswerDelays   []time.Duration   // of the next answers; replaces answerDelay
+	answerDelay        time.Duration     // delay of every answer after CONNACK
+	nextAnswerDelays   []time.Duration   // delays of the next answers; they override answerDelay
 	pubackCode         byte
 	subackCode         byte   // reason code; 0x80 and more refuse each filter
 	serverKeepAlive    uint16 // Server Keep Alive; 0: none

@@ -134,7 +134,7 @@ func (p *clientFleet) waitUntilMovedOff(startedAt time.Time, reasons string) {
 	late := map[string]time.Time{}
 	for _, l := range p.events {
 		if l.At.Before(startedAt) {
-			continue // while the servers started, the machine was busy
+			continue // this event is from the startup, when the machine was busy
 		}
 		switch l.Kind {
 		case client.Offline:

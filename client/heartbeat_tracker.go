@@ -22,9 +22,8 @@ type heartbeatTracker struct {
 	answerDeadline time.Time
 	// consecutiveMisses counts late answers since the last answer in time.
 	consecutiveMisses int
-	// hasExcusedPause is set if a deadline passed while this process was suspended. The client doesn't count
-	// that as a miss, but only once until the next answer in time. Otherwise a slow process would never
-	// leave.
+	// hasExcusedPause is set if a deadline passed while this process was suspended. The client excuses only
+	// one such miss until the next timely answer. Otherwise a slow process would never leave a server.
 	hasExcusedPause bool
 	// lastSentAt is when the client last sent a packet. The server measures the client's silence from then
 	// on.
@@ -108,9 +107,9 @@ func (t *heartbeatTracker) dropSentBefore(at time.Time) bool {
 	return len(t.unanswered) > 0 && t.unanswered[0].sentAt.Equal(at)
 }
 
-// recordReceive records a packet from the server. A PINGRESP answers the oldest PINGREQ. If it is late, the
-// misses stay, because the client must leave a server that is always late. Any other packet answers
-// all heartbeats.
+// recordReceive records a packet from the server. A PINGRESP answers the oldest PINGREQ. A late one doesn't
+// reset consecutiveMisses, because the client must leave a server that is always late. Any other packet
+// answers all heartbeats.
 func (t *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *rand.Rand) {
 	timely, wasWaiting := true, len(t.unanswered) > 0
 	var answered sentHeartbeat
@@ -140,8 +139,8 @@ func (t *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *ra
 		if answered.isPing {
 			t.intervals.onAnswered(now, answered.idleBefore)
 		}
-		// Count the next silence from the answer. Its acknowledgement was the last packet that a
-		// NAT saw, so the silence is as long as the strategy decided.
+		// Schedule the next heartbeat from the time of the answer. The answer's TCP ACK was the last packet
+		// that a NAT saw, so the silence is then exactly as long as the strategy decided.
 		t.nextSendAt = t.intervals.nextHeartbeatAt(now, rnd)
 	}
 }

@@ -18,7 +18,7 @@ type intervalPolicy struct {
 	strategy         adaptive.Strategy // nil: the interval is fixed
 	strategyState    adaptive.State
 	network          string
-	strategyInterval time.Duration // its latest decision
+	strategyInterval time.Duration // the strategy's latest decision
 
 	// serverMinInterval and serverMaxInterval are zero if the server has no such limit. The maximum also
 	// applies to later servers, until one allows more.
@@ -50,7 +50,7 @@ func (p *intervalPolicy) currentInterval() time.Duration {
 	d := p.foregroundInterval
 	switch {
 	case p.isAdaptive():
-		return p.strategyInterval // the strategy knows the server's limit
+		return p.strategyInterval // the strategy has already applied the server's limit
 	case p.isBackground:
 		d = p.backgroundInterval
 	}
@@ -84,8 +84,8 @@ func (p *intervalPolicy) requestKeepAlive() uint16 {
 	return p.requestedSeconds
 }
 
-// onConnected records the interval that the server imposes, in seconds. 0 means that it accepts the requested
-// one.
+// onConnected records the interval that the server imposes, in seconds. 0 means that the server accepts the
+// requested interval.
 func (p *intervalPolicy) onConnected(now time.Time, imposed uint16) {
 	p.declaredSeconds = p.requestedSeconds
 	p.serverMinInterval = 0

@@ -76,7 +76,7 @@ func (l *eventLoop) handleNext() bool {
 		}
 		t := tickEvent{}
 		if l.activeSession != nil && l.machine.isAnswerOverdue(l.cfg.Clock.Now()) {
-			t.ackState = ackPending // datagrams have no acknowledgement
+			t.ackState = ackPending // UDP has no ACKs, so the network may be at fault
 			if !l.activeSession.isUDPOnly() {
 				t.ackState = l.activeSession.socket.ackState()
 			}
@@ -178,7 +178,7 @@ func (l *eventLoop) perform(action any) {
 			l.wg.Go(func() { s.sendHeartbeat(now) })
 		}
 	case idleReportAction:
-		if s := l.activeSession; !s.isUDPOnly() { // a report isn't worth a new connection
+		if s := l.activeSession; !s.isUDPOnly() { // an idle report isn't worth reopening the TCP connection
 			l.wg.Go(func() { l.sendIdleReport(s, a) })
 		}
 	case declareIntervalAction:
@@ -205,8 +205,8 @@ func (l *eventLoop) perform(action any) {
 	}
 }
 
-// tcpUserTimeout returns the time after which the client has certainly left a server that acknowledges
-// nothing.
+// tcpUserTimeout returns the value for TCP_USER_TIMEOUT: the time after which the client has certainly left a
+// server that acknowledges nothing.
 func (l *eventLoop) tcpUserTimeout() time.Duration {
 	tries := l.cfg.Misses
 	if l.cfg.Heartbeat != nil {
@@ -222,7 +222,7 @@ func (l *eventLoop) cancelAttempts() {
 	}
 }
 
-// runAttempt makes one attempt, and passes the result to the loop.
+// runAttempt makes one attempt to connect, and passes the result to the eventLoop.
 func (c *Client) runAttempt(ctx context.Context, action dialAction) {
 	s, event := c.attemptConnect(ctx, action)
 	select {
@@ -234,7 +234,7 @@ func (c *Client) runAttempt(ctx context.Context, action dialAction) {
 	}
 }
 
-// postSessionEvent passes an event of a connection to the loop.
+// postSessionEvent passes an event of a session to the eventLoop.
 func (c *Client) postSessionEvent(s *session, event any) {
 	select {
 	case <-s.adopted:

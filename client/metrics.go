@@ -11,7 +11,7 @@ import (
 // Outcomes of an attempt to connect.
 const (
 	outcomeAccepted = "accepted"
-	outcomeRefused  = "refused"  // by an MQTT answer
+	outcomeRefused  = "refused"  // the server refused with an MQTT reason code
 	outcomeTimeout  = "timeout"  // no answer in time
 	outcomeProtocol = "protocol" // not MQTT 5
 	outcomeFailed   = "failed"   // no connection or no credential
@@ -61,8 +61,8 @@ func newMetrics(r prometheus.Registerer) (clientMetrics, error) {
 	)
 }
 
-// registerOrReuse registers a collector. If another client has already registered one, *collector is replaced
-// with that.
+// registerOrReuse registers a collector. If another client has already registered the same metric, *collector
+// is set to the existing collector.
 func registerOrReuse[T prometheus.Collector](r prometheus.Registerer, collector *T) error {
 	err := r.Register(*collector)
 	var duplicate prometheus.AlreadyRegisteredError

@@ -18,8 +18,8 @@ const (
 	NetworkWired = wire.NetworkWired
 )
 
-// Place is where a client is. The overrides in the Presence (clients.interval.overrides) can set
-// another interval for it. Servers see it, unlike Config.Network.
+// Place is a client's kind of network and its region. The Presence can set a different interval for each
+// place (clients.interval.overrides). Unlike Config.Network, the place is sent to servers.
 type Place struct {
 	// Network is the kind of network. Region is a name that the author of the Presence chose. Each has at
 	// most 32 characters of A-Z a-z 0-9 . _ - and can be empty.
@@ -67,12 +67,12 @@ const (
 	minIdleReportInterval = time.Minute
 )
 
-// idleStats counts how long connections were idle, and whether they survived. Package advice groups the idle
-// periods into steps, and the shortest aren't counted. The server uses the reported counts to suggest an
-// interval for each kind of network.
+// idleStats counts how long connections were idle, and whether they survived. The idle periods are rounded to
+// the interval steps of package advice, and the shortest aren't counted. The server uses the reported counts
+// to suggest an interval for each kind of network.
 type idleStats struct {
 	isEnabled    bool
-	outcomes     []wire.IdleOutcomes // one per step
+	outcomes     []wire.IdleOutcomes // one entry for each interval step
 	total        int
 	hasLostConn  bool
 	lastReportAt time.Time
@@ -108,9 +108,9 @@ func (s *idleStats) takeOutcomes(now time.Time) []wire.IdleOutcomes {
 	return all
 }
 
-// sendIdleReport sends the counts to the server. A lost report isn't repeated.
+// sendIdleReport sends the server the counts of survived and lost idle periods. A lost report isn't repeated.
 func (l *eventLoop) sendIdleReport(s *session, r idleReportAction) {
-	payload, _ := json.Marshal(struct { // this always has a JSON form
+	payload, _ := json.Marshal(struct { // encoding this struct can't fail
 		Outcomes []wire.IdleOutcomes `json:"outcomes"`
 	}{r.outcomes})
 	if err := s.publish(s.ctx, wire.TopicHeartbeat, payload); err != nil {

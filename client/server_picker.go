@@ -19,7 +19,7 @@ const (
 
 // routingHints are a server's instructions on where to connect next.
 type routingHints struct {
-	// hasServerList is true if the server sent a list of servers. It replaces the last list.
+	// hasServerList is true if the server sent a list of servers, which replaces the previous list.
 	hasServerList bool
 	servers       []wire.ServerHint
 	references    []string      // MQTT's Server Reference: try these first, in order
@@ -28,10 +28,10 @@ type routingHints struct {
 
 // addressState is what the client knows about an address. A time that has passed has no effect.
 type addressState struct {
-	avoidUntil         time.Time // the client left this server
-	failedAt           time.Time // the last attempt to connect failed
+	avoidUntil         time.Time // set when the client leaves this server
+	failedAt           time.Time // when the last attempt to connect failed
 	deprioritizedUntil time.Time
-	retryNotBefore     time.Time // the server asked the client to wait
+	retryNotBefore     time.Time // set when the server asks the client to wait
 }
 
 // serverPicker tracks all known servers and chooses the next one to dial. In a round it chooses each address
@@ -40,7 +40,7 @@ type serverPicker struct {
 	avoidFor           time.Duration
 	exclude            func(string) bool
 	bootstrapAddresses []string
-	knownServers       []wire.ServerHint // the latest list, and the last server
+	knownServers       []wire.ServerHint // the latest list from a server, plus servers that the client left
 	preferredAddresses []string          // Server References, tried first
 	stateByAddress     map[string]addressState
 	triedThisRound     map[string]bool
@@ -84,8 +84,8 @@ func (p *serverPicker) applyHints(now time.Time, address string, hints routingHi
 	}
 }
 
-// stopAvoiding makes addresses usable again that another server recommends. That server knows that they have
-// recovered.
+// stopAvoiding makes avoided addresses usable again because another server recommends them, which shows that
+// they have recovered.
 func (p *serverPicker) stopAvoiding(addresses []string) {
 	for _, a := range addresses {
 		if rec, ok := p.stateByAddress[a]; ok {
@@ -97,8 +97,8 @@ func (p *serverPicker) stopAvoiding(addresses []string) {
 }
 
 // shouldAvoid reports whether the client left this server recently and knows the address of another one. The
-// client then closes the connection. If address belongs to a Service, the next connection may reach another
-// server.
+// client then closes the new connection. If address belongs to a Service, the next connection may reach
+// another server.
 func (p *serverPicker) shouldAvoid(now time.Time, address, name string) bool {
 	return name != "" && p.avoidUntilByName[name].After(now) &&
 		slices.ContainsFunc(p.knownServers, func(h wire.ServerHint) bool { return h.Address != address && !p.isExcluded(h.Address) })
@@ -107,7 +107,8 @@ func (p *serverPicker) shouldAvoid(now time.Time, address, name string) bool {
 // allowRetry allows another attempt at an address in this round.
 func (p *serverPicker) allowRetry(address string) { delete(p.triedThisRound, address) }
 
-// clearFailures forgets failed attempts, because the network was at fault.
+// clearFailures forgets failed attempts to connect. It is for failures that the network caused, not the
+// servers.
 func (p *serverPicker) clearFailures() {
 	for a, rec := range p.stateByAddress {
 		rec.deprioritizedUntil = time.Time{}
@@ -135,8 +136,8 @@ func (p *serverPicker) markConnected(now time.Time, address, name string) {
 	p.namesByAddress[address] = name
 }
 
-// markLeft records that the client has left a server. It adds the server to the list, because the list
-// that a server sends has only the other servers.
+// markLeft records that the client has left a server. It adds the server to knownServers, because a server's
+// own list names only the other servers.
 func (p *serverPicker) markLeft(now time.Time, address, name string) {
 	until := now.Add(p.avoidFor)
 	if name != "" {
@@ -167,10 +168,10 @@ func (p *serverPicker) markBusy(now time.Time, address string) {
 
 func (p *serverPicker) startRound() { clear(p.triedThisRound) }
 
-// pickNext returns the next address to try, in this order: references, the list of servers,
-// Config.Servers, and addresses that failed recently, the oldest failure first. It returns servers
-// that the client has left only if all others have failed, and none of them asked the client to
-// wait. False: the round is over.
+// pickNext returns the next address to try, in this order: preferredAddresses, knownServers, Config.Servers,
+// and addresses that failed recently, the oldest failure first. It returns servers that the client has left
+// only if all others have failed, and none of them asked the client to wait. It returns false when the round
+// is over.
 func (p *serverPicker) pickNext(now time.Time, rnd *rand.Rand) (string, bool) {
 	for len(p.preferredAddresses) > 0 {
 		a := p.preferredAddresses[0]

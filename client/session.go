@@ -11,16 +11,16 @@ import (
 	"github.com/eclipse/paho.golang/paho"
 )
 
-// session is one connection to one server. Its events reach the loop only while it is the current
-// one.
+// session is one connection to one server. The eventLoop handles its events only while it is the active
+// session.
 type session struct {
 	address, server string
 	conn            *validatingConn
 	socket          tcpSocket
-	maxPacketBytes  int // that the server accepts; 0: no limit
+	maxPacketBytes  int // the server's packet size limit; 0: no limit
 	paho            *paho.Client
 
-	adopted chan struct{} // closed when the loop has adopted the session
+	adopted chan struct{} // closed when the eventLoop has made this the active session
 	// ctx ends when the eventLoop has given up the session.
 	ctx       context.Context
 	cancel    context.CancelFunc
@@ -45,8 +45,8 @@ type session struct {
 }
 
 // waitForPreviousMessage is called for each packet. If the previous packet was a message, it waits until the
-// watchRegistry has handled that. paho passes messages to another goroutine. Without the wait, a message from
-// before an UNSUBACK could count for the next subscription with the same filter.
+// watchRegistry has handled that message, which paho passes to another goroutine. Without the wait, a message
+// from before an UNSUBACK could be attributed to the next subscription with the same filter.
 func (s *session) waitForPreviousMessage(kind byte) {
 	if s.hasUnhandledMessage {
 		select {

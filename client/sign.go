@@ -25,7 +25,7 @@ type heartbeatSigner struct {
 	// sendLock guards the fields below.
 
 	mac           hash.Hash
-	lastTimestamp int64 // of the last signature, in Unix milliseconds
+	lastTimestamp int64 // time of the last signature, in Unix milliseconds
 	headerBuf     []byte
 }
 
@@ -55,8 +55,8 @@ func (s *heartbeatSigner) sign(now time.Time, topic string, payload []byte) stri
 	return stamp + " " + base64.RawURLEncoding.EncodeToString(s.mac.Sum(nil))
 }
 
-// sendHeartbeat sends a PINGREQ. If the server wants signatures, it first sends a signed message, unless
-// another one is just being sent.
+// sendHeartbeat sends a PINGREQ. If the server requires signatures, it first sends a signed message, unless
+// another goroutine is already sending one.
 func (s *session) sendHeartbeat(now time.Time) {
 	if s.signer == nil {
 		s.conn.sendPing()

@@ -37,7 +37,7 @@ const (
 // stateMachine makes all decisions of the client, without I/O. step takes an event and returns the actions,
 // in order. nextWakeup returns when step must be called with a tickEvent.
 type stateMachine struct {
-	cfg        Config // with defaults
+	cfg        Config // with defaults applied
 	rnd        *rand.Rand
 	phase      connPhase
 	picker     serverPicker
@@ -45,27 +45,28 @@ type stateMachine struct {
 	heartbeats heartbeatTracker
 	idleStats  idleStats
 
-	attemptAddresses map[int]string // running attempts, by ID
+	attemptAddresses map[int]string // addresses of the running attempts, by attempt ID
 	lastAttemptID    int
-	nextAttemptAt    time.Time // zero: only after an attempt has failed
-	redials          int       // in this round
+	nextAttemptAt    time.Time // zero: start the next attempt only when one fails
+	redials          int       // redials in this round; see maxRedials
 	ownTakeoverUntil time.Time // end of the ownTakeoverWindow
 
 	failedRounds int // rounds without a lasting connection
 	// timedOutRounds counts the failed rounds in which a server accepted a TCP connection, but then didn't
 	// answer in time.
 	timedOutRounds  int
-	roundHadTimeout bool      // the same happened in the current round
+	roundHadTimeout bool      // the current round had such a timeout; see timedOutRounds
 	retryAt         time.Time // when the next round starts
 
-	// The current server. While the client isn't connected, the last one.
+	// address and server (the name) identify the current server, or the last one while the client isn't
+	// connected.
 	address, server string
 	connectedAt     time.Time
 	keepAlive       time.Duration
 	// consecutiveLateServers counts servers in a row that were late soon after they had accepted the client.
-	// The network, the client itself or all servers are then probably slow, and leaving again makes it worse.
-	// Each of these servers therefore doubles the misses that the next one gets, until a server has kept the
-	// client for AvoidFor.
+	// The network, the client itself or all servers are then probably slow, and moving again makes things
+	// worse. Each such server therefore doubles the misses that the client allows the next one, until a
+	// connection has lasted for AvoidFor.
 	consecutiveLateServers int
 
 	// leaveReason and leaveCause explain why the client left the last server. The client sends the reason to
@@ -73,7 +74,7 @@ type stateMachine struct {
 	leaveReason        string
 	leaveCause         error
 	lastErr            error     // the latest error since the client left
-	reportOfflineAt    time.Time // zero: reported already, or never connected
+	reportOfflineAt    time.Time // when to report Offline; zero: already reported, or never connected
 	hasReportedOffline bool
 }
 
@@ -200,7 +201,7 @@ func (m *stateMachine) isAnswerOverdue(now time.Time) bool {
 
 func (m *stateMachine) tick(now time.Time, ackState tcpAckState) []any {
 	if m.phase == phaseOnline {
-		if now.Sub(m.connectedAt) >= m.cfg.AvoidFor { // the server was fast for long enough: if it is late now, it is at fault
+		if now.Sub(m.connectedAt) >= m.cfg.AvoidFor { // the connection has lasted, so restore the normal limit of misses
 			m.consecutiveLateServers, m.heartbeats.maxMisses = 0, m.cfg.Misses
 		}
 		switch m.heartbeats.tick(now, m.rnd, ackState) {
@@ -218,8 +219,8 @@ func (m *stateMachine) tick(now time.Time, ackState tcpAckState) []any {
 				m.consecutiveLateServers = min(m.consecutiveLateServers+1, maxSlowdownDoublings)
 			}
 			if ackState == ackPending {
-				// The network or the client may be at fault. The next server must not report
-				// that this one was late.
+				// The network or the client may be at fault, so the reason is "broken". With "late", the next
+				// server would report evidence against this one.
 				return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonBroken, fmt.Errorf("%w, and its kernel hasn't acknowledged the heartbeats", ErrLate))...)
 			}
 			return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonLate, ErrLate)...)
@@ -260,8 +261,8 @@ func (m *stateMachine) dialNextServer(now time.Time) []any {
 		return m.endRound(now)
 	}
 	stagger := min(attemptStagger, max(2*m.cfg.AckTimeout, time.Second))
-	// If servers accept connections but don't answer in time, or the last ones were late, all of them are
-	// probably busy. More parallel attempts would keep them busy.
+	// If servers accept connections but don't answer in time, or recent servers were late, all of them are
+	// probably busy. More parallel attempts would keep them busy, so wait longer between attempts.
 	stagger <<= min(max(m.timedOutRounds, m.consecutiveLateServers), maxSlowdownDoublings)
 	m.phase = phaseDialing
 	m.lastAttemptID++
@@ -315,7 +316,7 @@ func (m *stateMachine) handleAccepted(now time.Time, e acceptedEvent) []any {
 	}
 	delete(m.attemptAddresses, e.attemptID)
 	if m.redials < maxRedials && m.picker.shouldAvoid(now, e.address, e.server) {
-		// The shared address has led back to the server that the client has left.
+		// The address belongs to a Service, which has routed the client back to the server that it left.
 		m.redials++
 		m.picker.applyHints(now, e.address, e.hints)
 		m.picker.allowRetry(e.address)

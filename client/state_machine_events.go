@@ -16,7 +16,7 @@ type (
 	acceptedEvent struct {
 		attemptID       int
 		address, server string
-		keepAlive       uint16 // in seconds, if the server imposes another one; otherwise 0
+		keepAlive       uint16 // the interval that the server imposes, in seconds; 0: none
 		hints           routingHints
 	}
 	// connectFailedEvent: an attempt to connect has failed.
@@ -24,7 +24,7 @@ type (
 		attemptID    int
 		address      string
 		err          error
-		isLocalError bool // for example, the token can't be read
+		isLocalError bool // the client is at fault, for example if it can't read its token
 		// connackTimedOut: the server accepted the TCP connection, but didn't answer in time.
 		connackTimedOut bool
 		hints           routingHints
@@ -68,7 +68,7 @@ type (
 	dialAction struct {
 		attemptID  int
 		address    string
-		timeout    time.Duration // for the whole attempt, until CONNACK
+		timeout    time.Duration // limits the whole attempt, until CONNACK
 		leftServer string        // the value of wire.PropLeftServer, or empty
 		keepAlive  uint16        // the interval to ask for, in seconds
 	}

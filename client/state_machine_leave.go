@@ -45,12 +45,12 @@ const takeoverBackoffRounds = 5
 func (m *stateMachine) leaveServer(now time.Time, reason string, err error) []any {
 	m.recordServerLeft(now, reason, err)
 	out := []any{closeConnAction{}}
-	// Only a server that kept the client for some time resets the backoff.
+	// Reset the backoff only if the connection has lasted for some time.
 	if now.Sub(m.connectedAt) >= m.cfg.MaxBackoff {
 		m.failedRounds, m.timedOutRounds = 0, 0
 	}
-	// Another client has the same ID, or the credentials aren't valid any more. To return at once
-	// would only continue the conflict.
+	// Another client has the same ID, or the credentials aren't valid any more. Reconnecting at once wouldn't
+	// help, so back off.
 	var refusal *Refusal
 	if errors.As(err, &refusal) && (refusal.Code == packets.DisconnectSessionTakenOver || refusal.appliesToAllServers()) {
 		m.failedRounds = max(m.failedRounds, takeoverBackoffRounds)

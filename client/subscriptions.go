@@ -20,7 +20,7 @@ type subscription struct {
 	filter   string
 	watchers map[*watcher]struct{}
 	cache    *watchCache
-	session  *session // last subscribed on; messages from other sessions are ignored
+	session  *session // the session that last subscribed; messages from others are ignored
 }
 
 // watchRegistry tracks all running calls of Watch.
@@ -49,7 +49,7 @@ func (w *watchRegistry) addWatcher(filter string) (*watcher, error) {
 	caller := &watcher{subscription: sub, refusalErr: make(chan error, 1), hasChanges: make(chan struct{}, 1), queueIndex: map[string]int{}}
 	sub.watchers[caller] = struct{}{}
 	if sub.session != nil && sub.session.ctx.Err() != nil {
-		sub.cache.listRevision = 0 // not connected: the list may be incomplete now
+		sub.cache.listRevision = 0 // not connected, so the cached list of clients may be incomplete
 	}
 	caller.enqueue(sub.cache.initialChanges(!strings.HasSuffix(filter, "/+")))
 	return caller, nil
@@ -103,7 +103,7 @@ func (w *watchRegistry) beginList(sub *subscription, s *session) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if s.ctx.Err() != nil {
-		return // a newer session may have subscribed since
+		return // s has ended, and a newer session may have subscribed already
 	}
 	sub.session = s
 	sub.cache.beginList()
@@ -124,7 +124,7 @@ func (w *watchRegistry) handleMessage(s *session, p *paho.Publish) {
 	namespace, presence, client, ok := wire.ParsePresenceTopic(p.Topic)
 	var state wire.PresenceState
 	if !ok || client == allClientsWildcard || p.Properties != nil && p.Properties.User.Get(wire.PropWill) != "" || json.Unmarshal(p.Payload, &state) != nil {
-		return // a will, for example: the message about the client's state contains it, too
+		return // not a state message. A will can be skipped: the state message repeats it
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -177,7 +177,7 @@ func (c *Client) syncSubscriptions(s *session) {
 				}
 			case refused, errors.Is(err, paho.ErrInvalidArguments):
 				c.watchRegistry.failSubscription(sub, err)
-			default: // accepted, or the connection is lost and the next server gets asked
+			default: // accepted, or the connection is lost and the next session subscribes
 				subscribed[filter], busyRetries = sub, 0
 			}
 		}

@@ -55,7 +55,7 @@ func TestTLSSessionResumesOnAnotherServer(t *testing.T) {
 	if <-resumed {
 		t.Error("the first connection can't resume anything")
 	}
-	if err := c.Beat(ctx, nil); err != nil { // its answer comes after the ticket
+	if err := c.Beat(ctx, nil); err != nil { // the session ticket arrives before the answer to this heartbeat
 		t.Fatal(err)
 	}
 	if c.Move(); !<-resumed {

@@ -23,7 +23,7 @@ import (
 const maxUDPTrials = 3
 
 // udpChannel sends and receives datagrams for a session. Each session starts with a TCP connection. The
-// client closes that after the first answer to a datagram, unless a caller needs it.
+// client closes the TCP connection after the first answer to a datagram, unless a caller needs it.
 type udpChannel struct {
 	conn         net.Conn
 	now          func() time.Time
@@ -32,15 +32,15 @@ type udpChannel struct {
 	mu             sync.Mutex
 	sendCodec      *datagram.ClientCipher
 	counter        uint32
-	unanswered     []sentDatagram // the latest ones, oldest first
-	intervalMillis uint32         // sent to the server; 0: as in CONNECT
+	unanswered     []sentDatagram // the latest unanswered datagrams, oldest first
+	intervalMillis uint32         // the interval that datagrams declare; 0: the one from CONNECT
 	// serverTimeMillis is the latest known reading of the server's clock.
 	serverTimeMillis     uint64
 	serverTimeReceivedAt time.Time
 
 	readerDone chan struct{} // closed when readReplies has returned
 
-	// Only the loop uses the fields below.
+	// Only the eventLoop uses the fields below.
 
 	trialsSent  int
 	hasAnswered bool
@@ -151,7 +151,7 @@ func (u *udpChannel) readReplies(postEvent func(any)) {
 		}
 		if m, err := u.receiveCodec.Open(b[:n]); err == nil {
 			postEvent(u.recordReply(m))
-		} // otherwise it isn't from the server
+		} // a datagram that can't be decrypted isn't from the server
 	}
 }
 
@@ -175,7 +175,7 @@ func (u *udpChannel) sendLeave(timeout time.Duration) error {
 			m, err := u.receiveCodec.Open(b[:n])
 			if err == nil && m.Kind == datagram.KindClockSkew {
 				u.recordReply(m)
-				break // repeat it with the server's time
+				break // send the leave datagram again, with the server's time
 			}
 			if err == nil && (m.Kind == datagram.KindSessionGone || m.Kind == datagram.KindOK && m.Counter >= first) {
 				return nil
@@ -210,8 +210,8 @@ func (l *eventLoop) handleDatagramReply(s *session, r datagramReplyEvent) {
 		l.step(sessionLostEvent{})
 		return
 	case k == datagram.KindSessionGone:
-		return // the server also ends the connection
-	case k == datagram.KindClockSkew: // the clocks differ: send it again with the server's time
+		return // the server will also close the TCP connection
+	case k == datagram.KindClockSkew: // resend the heartbeat with the server's time
 		s.udp.send(datagram.KindHeartbeat, r.sentAt)
 		return
 	case !s.udp.hasAnswered:
@@ -227,7 +227,7 @@ func (l *eventLoop) handleDatagramReply(s *session, r datagramReplyEvent) {
 	switch serverInterval := r.message.IntervalMillis; {
 	case r.message.Kind == datagram.KindDraining:
 		l.step(disconnectEvent{refusal: &Refusal{"datagram", packets.DisconnectUseAnotherServer, "clients are moved away from here"}})
-	case serverInterval < r.sentIntervalMillis && r.sentIntervalMillis == 1000*uint32(l.machine.intervals.declaredSeconds): // the server refuses an interval that is this long
+	case serverInterval < r.sentIntervalMillis && r.sentIntervalMillis == 1000*uint32(l.machine.intervals.declaredSeconds): // the server has refused the declared interval as too long
 		l.step(intervalRefusedEvent{uint16(serverInterval / 1000)})
 	}
 }
@@ -246,7 +246,8 @@ func (l *eventLoop) maybeSwitchToUDP(s *session) {
 	l.step(packetEvent{}) // the datagram has proved that the server works; answers over TCP won't come any more
 }
 
-// holdTCP keeps an open TCP connection until release is called. The loop must not call it.
+// holdTCP keeps the TCP connection from being closed in UDP mode until release is called. The eventLoop must
+// not call it.
 func (c *Client) holdTCP() (release func()) {
 	c.tcpUsers.Add(1)
 	return func() {

@@ -53,7 +53,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// validate checks a Config that has its defaults.
+// validate checks a Config whose defaults have been applied.
 func (c Config) validate() error {
 	var errs []error
 	check := func(field string, err error) {

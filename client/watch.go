@@ -101,7 +101,8 @@ type watcher struct {
 
 func (w *watcher) enqueue(changes []Change) {
 	for _, change := range changes {
-		// The Change without a Client keeps its place after the clients that it follows.
+		// Never replace the end-of-list Change (empty Client) in place: it must come after the clients of its
+		// list.
 		if at, ok := w.queueIndex[change.Client]; ok && change.Client != "" {
 			w.queue[at] = change
 			continue

@@ -33,8 +33,8 @@ type Change struct {
 	Will []byte
 }
 
-// watchCache remembers the clients that a Watch has reported. It reports each change once, although
-// servers repeat themselves.
+// watchCache remembers the clients that a Watch has reported, so that each change is reported only once,
+// although servers can send it several times.
 type watchCache struct {
 	lastChanges  map[string]Change // by client ID
 	offlineCount int               // offline clients in lastChanges
@@ -65,17 +65,18 @@ func (w *watchCache) initialChanges(isSingleClient bool) []Change {
 	return out
 }
 
-// apply records a message about a client and returns what is new. A retained message is part of a
-// list. Its revision can be lower than the known one if the store was restored from a backup.
+// apply records a message about a client, and returns the changes that weren't reported yet. A retained
+// message is part of the server's list of online clients. Its revision can be lower than the known one if the
+// store was restored from a backup.
 func (w *watchCache) apply(client string, s wire.PresenceState, retained bool) []Change {
 	if s.State == wire.StateCurrent {
 		return w.finishList(s)
 	}
 	if s.State != wire.StateOnline && s.State != wire.StateOffline {
-		return nil // from a newer version of Rollcall
+		return nil // an unknown state, from a newer version of Rollcall
 	}
 	if retained {
-		if w.listedClients == nil { // servers also repeat the list after they missed something, and for another watcher
+		if w.listedClients == nil { // servers resend the list after missed updates, and for a new watcher
 			w.listedClients = map[string]bool{}
 		}
 		w.listedClients[client] = true
@@ -94,7 +95,8 @@ func (w *watchCache) apply(client string, s wire.PresenceState, retained bool) [
 	return []Change{c}
 }
 
-// finishList ends a list. Known clients that weren't in the list have gone offline.
+// finishList handles the end of the server's list of online clients. Known clients that weren't in the list
+// have gone offline.
 func (w *watchCache) finishList(s wire.PresenceState) []Change {
 	var out []Change
 	for client, k := range w.lastChanges {

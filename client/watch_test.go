@@ -125,7 +125,7 @@ func TestSecondWatchGetsClientsAlreadyKnown(t *testing.T) {
 		}
 		one.publishState("ann", wire.PresenceState{State: wire.StateOnline, Revision: 5}, true)
 		next(first, "ann", true, 5)
-		second := s.startWatch(ctx, "im/android", "") // while the first one gets the list
+		second := s.startWatch(ctx, "im/android", "") // starts while the first watcher is still receiving the list
 		next(second, "ann", true, 5)
 		one.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
 		one.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)

@@ -23,7 +23,7 @@ func TestWebSocketPingsAreAnswered(t *testing.T) {
 			return
 		}
 		served := make(chan struct{})
-		go func() { // reading makes the dialer answer
+		go func() { // the WebSocket library answers pings only while it reads
 			defer close(served)
 			one.serve(websocket.NetConn(context.Background(), ws, websocket.MessageBinary))
 		}()

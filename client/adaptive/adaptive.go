@@ -31,15 +31,16 @@ type Strategy interface {
 	Next(s State, e Event, now time.Time) (State, Decision)
 }
 
-// Decision is what to do now.
+// Decision is what a Strategy asks the client to do after an event.
 type Decision struct {
 	// Interval is how long the connection may be silent before the next heartbeat. It is between
 	// the strategy's Min and Max, but never longer than the server allows.
 	Interval Millis `json:"intervalMs"`
-	// Probe asks for another heartbeat at once, on the same connection. An answer shows that only a
-	// packet was lost.
+	// Probe asks the client to send another heartbeat at once, on the same connection. If that one is
+	// answered, only a packet was lost, and the connection still works.
 	Probe bool `json:"probe,omitempty"`
-	// Leave asks for a new connection. Interval and Probe then have no meaning.
+	// Leave asks the client to close the connection and open a new one. Interval and Probe then have no
+	// meaning.
 	Leave bool `json:"leave,omitempty"`
 }
 

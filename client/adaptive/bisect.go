@@ -90,13 +90,13 @@ func (b Bisect) Next(s State, e Event, now time.Time) (State, Decision) {
 	return s, d
 }
 
-// effectiveMin and effectiveMax limit the interval. The server's limit takes precedence.
+// effectiveMin and effectiveMax return the bounds of the interval, capped by the server's limit.
 func (b Bisect) effectiveMin(s *State) Millis { return capToServerLimit(b.minInterval, s.Limit) }
 func (b Bisect) effectiveMax(s *State) Millis { return capToServerLimit(b.maxInterval, s.Limit) }
 
 func (b Bisect) marginAt(silence Millis) Millis { return min(b.safetyMargin, silence/10) }
 
-// resolution returns how close Low and High must be for the search to end.
+// resolution returns how close Network.Low and Network.High must be for the search to end.
 func (b Bisect) resolution(low Millis) Millis { return max(min(b.precision, low/10), 1000) }
 
 func (b Bisect) nextInterval(s *State) Millis {
@@ -150,8 +150,8 @@ func (b Bisect) nextTestInterval(s *State, n *Network) (Millis, bool) {
 	return min(t, maxInterval), true
 }
 
-// stepSize returns how much longer the next silence to test is than low. If a step was chosen before,
-// it is that one. Otherwise it is a third of the gap, and at most Step.
+// stepSize returns how much longer than low the next tested silence is. A step that was chosen earlier stays.
+// A new step is a third of the gap, capped by maxStep, but never below the resolution.
 func (b Bisect) stepSize(low, gap, chosen Millis) Millis {
 	if chosen > 0 {
 		return chosen
@@ -166,7 +166,7 @@ func (b Bisect) recordSurvival(s *State, silence Millis, now time.Time) {
 		return
 	}
 	if n.High > 0 && silence >= n.High {
-		// The limit is higher than before: search as in a new network.
+		// The NAT's timeout has grown: search again, as in a new network.
 		n.High, n.Retest, n.Backoff = 0, false, 0
 		n.Stable, n.Budget, n.Step, n.Changed = false, b.lossBudget, 0, now.UnixMilli()
 	}
@@ -178,7 +178,7 @@ func (b Bisect) recordSurvival(s *State, silence Millis, now time.Time) {
 	}
 	settled := b.safeInterval(s, n)
 	if silence < settled-1000 {
-		return // other packets were sent in the meantime
+		return // other packets cut the silence short, so the interval wasn't tested
 	}
 	incrementCapped(&n.Successes)
 	switch {
@@ -214,8 +214,8 @@ func (b Bisect) recordConnLoss(s *State, silence Millis, now time.Time) {
 		}
 		n.Changed = now.UnixMilli()
 	case silence > max(n.Low, settled+b.marginAt(settled)):
-		// The heartbeat was late. Its silence is longer than the interval, so the loss doesn't show
-		// that the interval is too long. But it shows that the limit is lower.
+		// The heartbeat was sent late, so the silence was longer than the interval. The loss doesn't show
+		// that the interval is too long, only that the NAT's timeout is below this silence.
 		n.High = lowerUpperBound(n.High, silence)
 	default:
 		incrementCapped(&n.Failures)

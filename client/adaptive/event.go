@@ -5,7 +5,7 @@ import "time"
 // Kind is the kind of an Event.
 type Kind string
 
-// The kinds of events. The functions below explain them.
+// The kinds of events. Each is documented at its constructor, such as Connected.
 const (
 	KindConnected      Kind = "connected"
 	KindAnswered       Kind = "answered"
@@ -21,12 +21,12 @@ const (
 // a Tick.
 type Event struct {
 	Kind Kind `json:"kind"`
-	// Network is the name of the network, for Connected.
+	// Network is the name of the network. Only Connected sets it.
 	Network string `json:"network,omitempty"`
-	// Limit is the longest interval that the server allows, for Connected. Zero: no limit.
+	// Limit is the longest interval that the server allows. Only Connected sets it. Zero: no limit.
 	Limit Millis `json:"limitMs,omitempty"`
-	// Silence is how long the connection was silent before the heartbeat, for Answered, Failed and
-	// Lost.
+	// Silence is how long the connection was silent before the heartbeat. Only Answered, Failed and Lost set
+	// it.
 	Silence Millis `json:"silenceMs,omitempty"`
 }
 
@@ -56,19 +56,20 @@ func Lost(silence time.Duration) Event {
 	return Event{Kind: KindLost, Silence: toMillis(silence)}
 }
 
-// Foreground reports that the program is in use. The interval is Min until Background.
+// Foreground reports that the program is in use. The strategy uses its shortest interval until the next
+// Background event.
 func Foreground() Event { return Event{Kind: KindForeground} }
 
 // Background reports that the program isn't in use any more. Programs start in the background.
 func Background() Event { return Event{Kind: KindBackground} }
 
-// NetworkChanged reports that the network is gone. The decision is always to leave.
+// NetworkChanged reports that the device has left its network. The decision is always to reconnect.
 func NetworkChanged() Event { return Event{Kind: KindNetworkChanged} }
 
 // Tick reports that time has passed.
 func Tick() Event { return Event{Kind: KindTick} }
 
-// clamped returns e with values that fit into a State.
+// clamped returns e with its values limited to the ranges that a State can store.
 func (e Event) clamped() Event {
 	e.Limit = min(max(e.Limit, 0), maxMillis)
 	e.Silence = min(max(e.Silence, 0), maxMillis)

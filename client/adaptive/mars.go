@@ -74,7 +74,7 @@ func (m Mars) Next(s State, e Event, now time.Time) (State, Decision) {
 	return s, Decision{Interval: s.Interval, Leave: leave}
 }
 
-// effectiveMin and effectiveMax limit the interval. The server's limit takes precedence.
+// effectiveMin and effectiveMax return the bounds of the interval, capped by the server's limit.
 func (m Mars) effectiveMin(s State) Millis { return capToServerLimit(m.minInterval, s.Limit) }
 func (m Mars) effectiveMax(s State) Millis {
 	return capToServerLimit(m.maxInterval-m.safetyMargin, s.Limit)
@@ -88,7 +88,7 @@ func capToServerLimit(d, limit Millis) Millis {
 	return d
 }
 
-// chooseInterval sets the interval that has begun with the last heartbeat.
+// chooseInterval sets s.Interval, the wait between the last heartbeat and the next one.
 func (m Mars) chooseInterval(s *State) {
 	n := s.currentNetwork()
 	if s.Foreground || n == nil || s.Answers < m.warmupHeartbeats {

@@ -16,7 +16,7 @@ func TestMarsIntervals(t *testing.T) {
 	}{
 		{"three beats at Min begin each connection", func(l *simClient) {
 			l.connect("home").expectInterval(210).answerHeartbeats(2).expectInterval(210)
-			// The interval after the 4th heartbeat is the first one that counts.
+			// Mars starts to count successes with the interval after the 4th heartbeat.
 			l.answerHeartbeats(1).expectInterval(210)
 		}},
 		{"five successes raise the level, from the second one at it", func(l *simClient) {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// MaxInterval is the longest interval in MQTT.
+// MaxInterval is the longest keepalive interval that MQTT can express.
 const MaxInterval = math.MaxUint16 * time.Second
 
 // MarsSettings configure Mars. The defaults are those of the original (mars/stn/config.h).
@@ -16,26 +16,26 @@ const MaxInterval = math.MaxUint16 * time.Second
 type MarsSettings struct {
 	// Min and Max limit the interval. The longest interval is Max - Margin. Zero: 210 s and 600 s.
 	Min, Max time.Duration
-	// Step is how much the interval grows. Zero: 60 s.
+	// Step is how much the interval grows after enough successes. Zero: 60 s.
 	Step time.Duration
-	// Margin is subtracted from the longest interval that worked. It is added to start a new
-	// search. Zero: 20 s.
+	// Margin is subtracted from the longest interval that worked, to get the final interval. Mars adds it
+	// back when it starts a new search. Zero: 20 s.
 	Margin time.Duration
 	// Successes is how many answers in a row make the interval grow. The first answer at an
 	// interval doesn't count. Zero: 5.
 	Successes int
-	// Failures is how many failures end the search. Zero: 2.
+	// Failures is how many unanswered heartbeats end the search for a longer interval. Zero: 2.
 	Failures int
 	// Restart is how many failures at the final interval start a new search from Min. Zero: 2.
 	Restart int
 	// Warmup is how many heartbeats at the start of a connection use Min. Zero: 3.
 	Warmup int
-	// Again is how long the final interval stays before Mars tries longer ones. Zero: 7 days.
+	// Again is how long Mars keeps the final interval before it tries longer ones again. Zero: 7 days.
 	Again time.Duration
 }
 
-// WeChat returns the settings in an article by WeChat's developers. They differ from those in the
-// source of Mars.
+// WeChat returns the settings that WeChat's developers published in an article. They differ from the defaults
+// in the source code of Mars.
 func WeChat() MarsSettings {
 	return MarsSettings{Step: time.Minute, Margin: 10 * time.Second, Failures: 5, Restart: 5, Again: 7 * day}
 }
@@ -44,7 +44,7 @@ func WeChat() MarsSettings {
 // client.Config.AckTimeout.
 const MarsAnswerTimeout = 8 * time.Second
 
-// Validate returns an error that lists everything that is wrong.
+// Validate returns an error that lists all invalid settings, or nil.
 func (c MarsSettings) Validate() error { return c.withDefaults().validate() }
 
 func (c MarsSettings) withDefaults() MarsSettings {
@@ -78,14 +78,14 @@ func (c MarsSettings) validate() error {
 type BisectSettings struct {
 	// Min and Max limit the interval. Zero: 210 s and 580 s, the longest interval of Mars.
 	Min, Max time.Duration
-	// Margin is subtracted from the longest silence that was answered, but at most a tenth of it.
-	// An interval of Max has no margin. Zero: 10 s, as in WeChat.
+	// Margin is subtracted from the longest silence that was answered, to get the final interval. It is
+	// capped at a tenth of that silence. An interval of Max has no margin. Zero: 10 s, as in WeChat.
 	Margin time.Duration
-	// Precision is how close Low and High must be to end the search. It is at most a tenth of Low.
-	// Zero: 10 s.
+	// Precision is how close the bounds Network.Low and Network.High must be to end the search. It is capped
+	// at a tenth of Low. Zero: 10 s.
 	Precision time.Duration
-	// Step is the most by which the interval grows while the search may lose only one more
-	// connection. Zero: 60 s.
+	// Step is the largest increase of the interval once the search may lose only one more connection. Zero:
+	// 60 s.
 	Step time.Duration
 	// Losses is how many connections a search may lose. Higher values make it faster. Zero: 2, as
 	// many as Mars loses.
@@ -99,12 +99,12 @@ type BisectSettings struct {
 	Repeats, Forgive int
 	// Confirm is how many answers at the final interval end the search. Zero: 1.
 	Confirm int
-	// Again is how long the final interval stays before Bisect tests the limit again, which costs
+	// Again is how long Bisect keeps the final interval before it tests the NAT's timeout again, which costs
 	// at most one connection. Each failed test doubles this time, up to 4 × Again. Zero: 7 days.
 	Again time.Duration
 }
 
-// Validate returns an error that lists everything that is wrong.
+// Validate returns an error that lists all invalid settings, or nil.
 func (c BisectSettings) Validate() error { return c.withDefaults().validate() }
 
 func (c BisectSettings) withDefaults() BisectSettings {

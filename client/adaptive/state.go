@@ -22,7 +22,7 @@ const (
 	maxCount  = 1 << 30
 )
 
-// State is what a Strategy knows. Its size is limited.
+// State is what a Strategy has learned, as plain data that a program can store. Its size is bounded.
 type State struct {
 	// Strategy is the name of the strategy that wrote the state.
 	Strategy string `json:"strategy"`
@@ -32,15 +32,16 @@ type State struct {
 	Limit Millis `json:"limitMs,omitempty"`
 	// Foreground is true between the events Foreground and Background.
 	Foreground bool `json:"foreground,omitempty"`
-	// Interval is the latest decision.
+	// Interval is the heartbeat interval in the latest Decision.
 	Interval Millis `json:"intervalMs"`
-	// Previous is the interval at the previous answer (Mars).
+	// Previous is the interval that was in use at the previous answer. Only Mars uses it.
 	Previous Millis `json:"previousMs,omitempty"`
-	// Answers counts the answered heartbeats on this connection (Mars).
+	// Answers counts the answered heartbeats on this connection. Only Mars uses it.
 	Answers int `json:"answers,omitempty"`
-	// Unanswered counts the unanswered heartbeats in a row (Bisect).
+	// Unanswered counts the unanswered heartbeats in a row. Only Bisect uses it.
 	Unanswered int `json:"unanswered,omitempty"`
-	// Silence is how long the connection was silent before the first unanswered heartbeat (Bisect).
+	// Silence is how long the connection was silent before the first unanswered heartbeat. Only Bisect uses
+	// it.
 	Silence Millis `json:"silenceMs,omitempty"`
 	// Networks are the known networks. The current one comes first.
 	Networks []Network `json:"networks,omitempty"`
@@ -49,37 +50,35 @@ type State struct {
 // Network is what a Strategy knows about one network.
 type Network struct {
 	Name string `json:"name"`
-	// Interval is the interval in use, which Mars may still be testing, or the result of the search
-	// (Bisect).
+	// Interval is the heartbeat interval for this network. For Mars, it is the interval in use, which may
+	// still be under test. For Bisect, it is the result of the search.
 	Interval Millis `json:"intervalMs,omitempty"`
 	// Stable is true when the search has ended.
 	Stable bool `json:"stable,omitempty"`
-	// Changed is when the network last gave a new result, in Unix milliseconds.
+	// Changed is when the strategy last learned something about this network, in Unix milliseconds.
 	Changed int64 `json:"changedUnixMs"`
 	// Successes counts the answers in a row at Interval.
 	Successes int `json:"successes,omitempty"`
 	// Failures counts the failures at Interval.
 	Failures int `json:"failures,omitempty"`
 
-	// Low is the longest silence that the network allowed. Zero: none above Min (Bisect).
+	// Low is the longest silence that a connection survived. Zero: none longer than Min. Only Bisect uses it.
 	Low Millis `json:"lowMs,omitempty"`
-	// High is the shortest silence that ended a connection. Zero: none. If both are set, Low < High
-	// (Bisect).
+	// High is the shortest silence that ended a connection. Zero: none. If both are set, Low < High. Only
+	// Bisect uses it.
 	High Millis `json:"highMs,omitempty"`
-	// Budget is how many more connections the search may lose (Bisect).
+	// Budget is how many more connections the search may lose. Only Bisect uses it.
 	Budget int `json:"budget,omitempty"`
-	// Step is how much the interval grows with each test while the search may lose only one more
-	// connection. Zero: not chosen yet (Bisect).
+	// Step is how much the interval grows with each test once the search may lose only one more connection.
+	// Zero: not chosen yet. Only Bisect uses it.
 	Step Millis `json:"stepMs,omitempty"`
-	// Retest is true while High is tested again, because the network may have changed (Bisect).
+	// Retest is true while Bisect tests a silence of High again, because the network may have changed.
 	Retest bool `json:"retest,omitempty"`
-	// Backoff counts the tests of High that failed. Each doubles the time until the next one
-	// (Bisect).
+	// Backoff counts Bisect's failed retests of High. Each doubles the time until the next retest.
 	Backoff int `json:"backoff,omitempty"`
 }
 
-// Settled returns the interval for the current network. It returns false while the search
-// continues.
+// Settled returns the final interval for the current network. It returns false while the search continues.
 func (s State) Settled() (interval time.Duration, ok bool) {
 	for _, n := range s.Networks {
 		if n.Name == s.Network && n.Stable {
@@ -169,8 +168,8 @@ func (s *State) currentNetwork() *Network {
 	return nil
 }
 
-// switchNetwork makes name the current network. If the network is new, it starts with n. If there are too
-// many networks, enter removes the least recently used one.
+// switchNetwork makes name the current network. A new network gets n as its initial state. If there are too
+// many networks, the least recently used one is removed.
 func (s *State) switchNetwork(name string, n Network, now time.Time) {
 	if len(name) > MaxNetworkName {
 		name = ""

@@ -23,7 +23,7 @@ const (
 var Begin = nat.Begin
 
 type (
-	// World is what to simulate.
+	// World describes the networks and the duration of a simulation.
 	World = nat.World
 	// Network is a network behind a NAT.
 	Network = nat.Network
