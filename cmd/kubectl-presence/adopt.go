@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// adoptOptions are the flags of adopt.
+// adoptOptions are the flags of kubectl presence adopt.
 type adoptOptions struct {
 	adoption.Options
 	skipConfirm, dryRun bool

@@ -47,8 +47,8 @@ func (p *plugin) applyStep(ctx context.Context, c *adoptionReader, name string, 
 	return nil
 }
 
-// applyChange patches one object, unless it already has the change. A deleted pod needs no change, even if
-// another pod has its name now. It returns the generation of the object.
+// applyChange patches one object, unless it already has the change, and returns the object's generation. It
+// skips a deleted pod, even if a new pod has the same name.
 func (p *plugin) applyChange(ctx context.Context, c *clusterClient, change adoption.ObjectChange) (generation int64, err error) {
 	patched := false
 	err = retry.RetryOnConflict(retry.DefaultRetry, func() error {

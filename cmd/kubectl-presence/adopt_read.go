@@ -68,7 +68,7 @@ func (a *adoptionReader) readState(ctx context.Context, name string) (adoption.S
 	var presences v1alpha1.PresenceList
 	err = a.List(ctx, &presences, client.InNamespace(a.namespace))
 	if apierrors.IsNotFound(err) && !isObjectNotFound(err) {
-		return s, nil // Rollcall may be installed later
+		return s, nil // the Presence CRD is missing: Rollcall may be installed later
 	}
 	s.Presences = serverPresences(&presences)
 	return s, a.wrapAPIError("listing the Presences in namespace "+a.namespace, err)
@@ -122,8 +122,8 @@ func isOwnedByRollout(rs appsv1.ReplicaSet) bool {
 	return owner != nil && owner.Kind == adoption.RolloutKind.Kind && strings.HasPrefix(owner.APIVersion, adoption.RolloutKind.Group+"/")
 }
 
-// readDependents reads other objects that can select the label: workloads of other kinds, and
-// policies. Users who may not read these can still adopt a Service.
+// readDependents reads other objects that can select the label rollcall.dev/accepting: workloads of other
+// kinds, and policies. A user without permission to read them can still adopt a Service.
 func (a *adoptionReader) readDependents(ctx context.Context, s *adoption.State) error {
 	s.OtherWorkloads = map[types.UID]adoption.WorkloadSelector{}
 	for i := range s.Pods {

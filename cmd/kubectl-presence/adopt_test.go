@@ -65,8 +65,8 @@ func (w *adoptEnv) createOwnedPod(name string, labels map[string]string, owner *
 	return p
 }
 
-// startFakeControllers stands in for the Deployment and ReplicaSet controllers: it sets
-// status.observedGeneration after each change. Before that it calls onChange, if not nil.
+// startFakeControllers simulates the Deployment and ReplicaSet controllers: it sets status.observedGeneration
+// after each change. Before that it calls onChange, if not nil.
 func (w *adoptEnv) startFakeControllers(onChange func(client.Object)) (stop func()) {
 	w.t.Helper()
 	var watches []watch.Interface

@@ -34,7 +34,7 @@ type clusterClient struct {
 	podsGetter  typedcorev1.PodsGetter
 	restConfig  *rest.Config
 	host        string
-	displayName string // the context of the kubeconfig, or else host
+	displayName string // the name of the kubeconfig's context, or else the API server's host
 	namespace   string
 }
 

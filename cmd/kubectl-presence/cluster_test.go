@@ -260,7 +260,7 @@ func TestControllerIsQueriedThroughAPIServer(t *testing.T) {
 			c := w.createPod(w.systemNamespace, "controller-0", labels, corev1.ContainerPort{Name: tt.port, ContainerPort: int32(port)})
 			c.Status = corev1.PodStatus{Phase: corev1.PodRunning, PodIP: address, PodIPs: []corev1.PodIP{{IP: address}}}
 			w.updateStatus(c)
-			// Another controller doesn't answer. This must not matter.
+			// A second controller doesn't answer. The command must still succeed.
 			unreachable := w.createPod(w.systemNamespace, "controller-1", labels, corev1.ContainerPort{Name: tt.port, ContainerPort: 1})
 			unreachable.Status = c.Status
 			w.updateStatus(unreachable)

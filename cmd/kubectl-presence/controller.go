@@ -168,7 +168,8 @@ func queryDirectly(ctx context.Context, base, path string, query url.Values) (js
 	return raw, nil
 }
 
-// refusalReason returns the reason if a controller's response is a refusal, and otherwise "".
+// refusalReason returns the message of a controller's error response (explain.Refusal), or "" for any other
+// response.
 func refusalReason(raw []byte) string {
 	var r explain.Refusal
 	if json.Unmarshal(raw, &r) != nil {

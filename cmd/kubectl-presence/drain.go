@@ -61,7 +61,7 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 		Spec:       v1alpha1.FailoverSpec{Presence: owner.Name, Server: key.Name, Reason: v1alpha1.FailoverDrain},
 	}
 	if name := v1alpha1.InstallationOf(owner); name != "" {
-		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // the label still names the installation after the Presence is deleted
+		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // this label identifies the installation even after the Presence is deleted
 	}
 	if err := c.Create(ctx, fo); err != nil {
 		return c.wrapAPIError("creating a Failover in namespace "+key.Namespace, err)

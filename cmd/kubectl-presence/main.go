@@ -1,7 +1,6 @@
-// Command kubectl-presence is a kubectl plugin for operators of Rollcall. It explains the state of
-// servers, finds clients, drains servers, prepares Services for failover and pauses Rollcall for
-// single servers. It uses the Kubernetes API. If that is down, "rollcall pause" still stops
-// everything.
+// Command kubectl-presence is a kubectl plugin for operators of Rollcall. It explains the state of servers,
+// finds clients, drains servers, prepares Services for failover and pauses Rollcall for single servers. It
+// uses the Kubernetes API. If the API is down, "rollcall pause" can still stop all failovers.
 package main
 
 import (

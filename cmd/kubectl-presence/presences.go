@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// serverPresences returns the Presences of servers, the oldest first.
+// serverPresences returns the Presences that have spec.servers, the oldest first.
 func serverPresences(all *v1alpha1.PresenceList) []v1alpha1.Presence {
 	servers := slices.DeleteFunc(all.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil })
 	slices.SortFunc(servers, func(a, b v1alpha1.Presence) int {
@@ -64,7 +64,7 @@ func blockingDivertCondition(presence *v1alpha1.Presence, pod *corev1.Pod) *meta
 	return c
 }
 
-// trimDivertPrefix returns only the reason from a message of the condition Diverted.
+// trimDivertPrefix strips the fixed prefix from a message of the condition Diverted, which leaves the cause.
 func trimDivertPrefix(message string) string {
 	return strings.TrimPrefix(message, "Not moving clients: ")
 }

@@ -30,14 +30,14 @@ import (
 )
 
 // replicaHintThreshold is how much longer another controller's recording must be before the output suggests
-// it. Controllers discard old data in smaller steps than this.
+// downloading that one. Smaller differences are normal, because controllers discard old data in steps.
 const replicaHintThreshold = 15 * time.Minute
 
 // downloadOptions select the recording to download.
 type downloadOptions struct {
 	// since is how far back the download reaches. 0: the whole recording.
 	since time.Duration
-	// replica is the pod of the controller. Empty: the leader.
+	// replica is the name of the controller pod to download from. Empty: the leader.
 	replica string
 }
 
@@ -176,7 +176,7 @@ func (c *clusterClient) streamViaProxy(ctx context.Context, namespace, name stri
 		return nil, errors.New("its pod is gone")
 	}
 	config := rest.CopyConfig(c.restConfig)
-	config.Timeout = 0 // a recording can take longer than other answers
+	config.Timeout = 0 // no time limit, because downloading a recording can take long
 	api, err := typedcorev1.NewForConfig(config)
 	if err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
-// uiOptions are the flags of ui.
+// uiOptions are the flags of kubectl presence ui.
 type uiOptions struct {
 	port      int
 	noBrowser bool
@@ -81,7 +81,7 @@ Over SSH, the command prints how to reach the page from your computer.`,
 func inheritedFlags(cmd *cobra.Command) []string {
 	var flags []string
 	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
-		if !f.Changed || f.Name == "namespace" { // each command has its own namespace
+		if !f.Changed || f.Name == "namespace" { // the page passes a namespace with each command
 			return
 		}
 		values := []string{f.Value.String()}

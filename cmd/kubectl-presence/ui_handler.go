@@ -121,7 +121,7 @@ type clusterSnapshot struct {
 	Failovers     []v1alpha1.Failover `json:"failovers"`
 	// Issues are the problems that the page shows first.
 	Issues []presenceIssue `json:"concerns"`
-	// Overviews are the answers of the controllers, one for each installation.
+	// Overviews are the controllers' responses to /overview, one for each installation.
 	Overviews []explain.Overview `json:"overviews"`
 	// Warnings name the data that couldn't be read or may be out of date, for example because of a missing
 	// permission.

@@ -118,7 +118,8 @@ func missingPermissionReason(reason string) string {
 
 const checkControllerHint = "Check that a controller runs: kubectl get pods -A -l " + rollcallSelector
 
-// nextStepByReason has the next step for conditions whose message contains no instruction.
+// nextStepByReason maps the reason of a condition to advice for the user. It is for conditions whose message
+// contains no instruction.
 var nextStepByReason = map[string]string{
 	v1alpha1.ReasonTooManyLost:   "Look for a common cause, such as a zone, a switch or a rollout.",
 	v1alpha1.ReasonTooFewHealthy: "Look for overload, or for something that all servers need.",
@@ -127,22 +128,22 @@ var nextStepByReason = map[string]string{
 	v1alpha1.ReasonWarmingUp:     "Wait a few seconds.",
 }
 
-// runningNodeNextSteps has the next step for nodes that run, although Rollcall doesn't count them as alive.
-// The keys are reasons of the condition Healthy.
+// runningNodeNextSteps holds advice for the user about nodes that are running, but that Rollcall doesn't
+// count as alive. The keys are reasons of the condition Healthy.
 var runningNodeNextSteps = map[string]string{
 	v1alpha1.ReasonAgentDown: "Look at the agent's pod: kubectl get pods -A -o wide -l " + rollcallSelector + "," + componentLabel + "=agent",
 	v1alpha1.ReasonIsolated:  "Open port 7946 between the nodes, for UDP and TCP.",
 	v1alpha1.ReasonSilent:    "Check the pod network on the node.",
 }
 
-// instruction matches the part of a condition's message that tells the user what to do. A condition has only
-// one text, so an instruction is recognized by its first word. TestInstructionsInMessagesAreRecognized finds
-// first words that are missing here.
-var instruction = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Recreate|Remove|Run|Set|To)\b.*)$`)
+// instructionPattern matches the part of a condition's message that tells the user what to do. A condition has no
+// separate field for this, so an instruction is recognized by its first word.
+// TestInstructionsInMessagesAreRecognized finds first words that are missing here.
+var instructionPattern = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Recreate|Remove|Run|Set|To)\b.*)$`)
 
 // splitMessage splits a condition's message into the problem and the instruction for the user.
 func splitMessage(message string) (problem, nextStep string) {
-	m := instruction.FindStringSubmatchIndex(message)
+	m := instructionPattern.FindStringSubmatchIndex(message)
 	if m == nil {
 		return message, ""
 	}

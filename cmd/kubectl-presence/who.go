@@ -71,7 +71,7 @@ func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explai
 		query.Set("presence", presence)
 		var object v1alpha1.Presence
 		namespace, name, _ := strings.Cut(presence, "/")
-		if p.controllerURL == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &object) == nil { // if this fails, the controllers of the default installation give a better error
+		if p.controllerURL == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &object) == nil { // if Get fails, ask the default installation, whose error is more helpful
 			p.useInstallationOf(&object)
 		}
 	}

@@ -57,7 +57,8 @@ type serverReport struct {
 	Server   string `json:"server"`
 	Presence string `json:"presence,omitempty"`
 	Mode     string `json:"mode,omitempty"`
-	// Status is the state in the status of the Presence. Nil: it couldn't be read.
+	// Status is the server's state according to the status of its Presence. It is nil if that couldn't be
+	// read.
 	Status *statusVerdict `json:"status,omitempty"`
 	// Frozen is the reason why failover is stopped. If it is nil and FrozenKnown is true, failover isn't
 	// stopped.
@@ -76,7 +77,7 @@ type serverReport struct {
 	// Judgement is a controller's response. If it is nil, ControllerError has the reason.
 	Judgement         *explain.Judgement `json:"judgement,omitempty"`
 	ControllerError   string             `json:"unasked,omitempty"`
-	hasControllerFlag bool               // with --controller, the response needn't come from the leader
+	hasControllerFlag bool               // --controller is set, so the response may not be the leader's
 	// NoController is true if no controller pod exists.
 	NoController bool `json:"unled,omitempty"`
 	// APIError is the reason why the Kubernetes API couldn't be read. It is empty on success.
@@ -165,7 +166,7 @@ func (r *serverReport) fillFromObjects(s *serverObjects) *v1alpha1.Presence {
 			r.Pod.DrainFailover = fo.Name
 		}
 	}
-	for i := range s.presences { // the status can still list a pod that is gone
+	for i := range s.presences { // the status of a Presence can still list a deleted pod
 		if presence == nil && findNotAliveMember(&s.presences[i], s.Name) != nil {
 			presence = &s.presences[i]
 		}

@@ -17,7 +17,7 @@ type authOptions struct {
 	allowServiceAccounts bool
 	audience             string
 	jwtIssuer            access.Issuer
-	jwtIssuerNames       []string // all names of jwtIssuer
+	jwtIssuerNames       []string // the values of --jwt-issuer: the issuer's name, then its aliases
 	allowIDSuffixes      bool
 
 	tokenWarnings []string // possible mistakes in the tokens file, logged once there is a logger

@@ -104,7 +104,7 @@ func (r *backupRestorer) run(ctx context.Context) error {
 	paused := "The backup has no pause."
 	for n := 1; ; n++ {
 		var line backupLine
-		r.watchdog.stop() // reading the input may take any time
+		r.watchdog.stop() // waiting for input doesn't count toward the etcd timeout
 		err := r.decoder.Decode(&line)
 		done := r.clientsRead - len(r.batch)
 		r.watchdog.reset(fmt.Sprintf("Processed %d clients. Run the command again to restore the others.", done))

@@ -53,7 +53,7 @@ func (o *commonOptions) validate(c *flagValidator) {
 // newLogger creates the logger, and makes controller-runtime and klog use it too.
 func (o *commonOptions) newLogger() *slog.Logger {
 	var level slog.LevelVar
-	_ = level.UnmarshalText([]byte(o.logLevel)) // validate has reported any error
+	_ = level.UnmarshalText([]byte(o.logLevel)) // validate has already rejected an invalid level
 	options := &slog.HandlerOptions{Level: &level}
 	var handler slog.Handler = slog.NewJSONHandler(os.Stderr, options)
 	if o.logFormat == "text" {

@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// etcdStartupTimeout is how long a starting controller waits for etcd. After that, it makes new pods ready
-// without etcd.
+// etcdStartupTimeout is how long a starting controller waits for etcd. After that, it sets the readiness
+// gates of new pods without etcd, so that they can become ready.
 const etcdStartupTimeout = 5 * time.Second
 
 func controllerCommand() *cobra.Command {
@@ -55,8 +55,8 @@ func controllerCommand() *cobra.Command {
 				log, metrics := o.newLogger(), newMetricsRegistry()
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				group.Go(func() error { return o.serveWebhook(ctx, o.namespace, log) })
-				// Handle uninstallation before connecting to etcd, because Rollcall may be uninstalled while
-				// etcd is down.
+				// Watch for uninstallation before connecting to etcd, because Rollcall may be uninstalled
+				// while etcd is down.
 				return uninstall.Around(ctx, uninstall.Config{RestConfig: config, Installation: o.installation(), Logger: log}, func(ctx context.Context) error {
 					startupCtx, endStartup := context.WithCancel(ctx)
 					defer endStartup()

@@ -74,8 +74,8 @@ func rotationStateFromSecret(s *corev1.Secret) (keyRotationState, error) {
 			r.keys, err = gossip.ParseKeys(string(text))
 		}
 		if err != nil {
-			// With a new key, agents couldn't talk to each other until all have it. An administrator must
-			// make that decision.
+			// If the keys were replaced, agents couldn't talk to each other until all had the new key. An
+			// administrator must make that decision.
 			return r, fmt.Errorf("its field %s doesn't contain valid keys, one per line. Correct it, or delete the Secret and restart the agents: %w", gossipKeysDataKey, err)
 		}
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// The test needs a real API server.
 func TestPresencesOfOtherInstallationsAreForeign(t *testing.T) {
 	cp := controlplane.ForTest(t)
 	namespace := cp.CreateNamespace(t, "im")

@@ -78,8 +78,8 @@ func rootCommand(environ []string) *cobra.Command {
 		&cobra.Group{ID: testGroup, Title: "For tests and demonstrations:"},
 	)
 	components := []*cobra.Command{add(componentGroup, serverCommand()), add(componentGroup, agentCommand()), add(componentGroup, severCommand()), add(componentGroup, controllerCommand())}
-	// Administrators run these commands in the pods of the components, whose environment has the component's
-	// settings.
+	// Administrators run these commands inside Rollcall's pods, where the environment also has the settings
+	// of the pod's own command.
 	for _, c := range []*cobra.Command{pauseCommand(), resumeCommand(), backupCommand(), restoreCommand()} {
 		add(adminGroup, c, components...)
 	}

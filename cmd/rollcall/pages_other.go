@@ -7,5 +7,5 @@ import (
 	"log/slog"
 )
 
-// releasePages does nothing here.
+// releasePages does nothing on systems other than Linux.
 func releasePages(context.Context, *slog.Logger) error { return nil }

@@ -28,6 +28,6 @@ func (o *recordingOptions) validate(c *flagValidator) {
 }
 
 func (o *recordingOptions) maxMemoryBytes() int64 {
-	q, _ := resource.ParseQuantity(o.maxMemory) // validate has reported any error
+	q, _ := resource.ParseQuantity(o.maxMemory) // validate has already rejected an invalid quantity
 	return q.Value()
 }

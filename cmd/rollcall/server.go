@@ -208,7 +208,7 @@ func newIncarnationID(podUID string) string {
 	return fmt.Sprintf("%s.%d", podUID, time.Now().UnixNano())
 }
 
-// registerFaultRoutes adds the route that delays the server's answers.
+// registerFaultRoutes adds the debug route that injects a delay into the server's answers.
 func registerFaultRoutes(mux *http.ServeMux, faults *transport.Faults) {
 	mux.HandleFunc("PUT /debug/answer-delay", func(w http.ResponseWriter, r *http.Request) {
 		delay, err := time.ParseDuration(r.FormValue("delay"))

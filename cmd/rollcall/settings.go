@@ -89,7 +89,7 @@ func yamlToFlagValue(v any) string {
 			parts[i] = yamlToFlagValue(e)
 		}
 		return strings.Join(parts, ",")
-	case float64: // all YAML numbers; %v would print 100000 as 1e+05
+	case float64: // YAML decodes all numbers as float64; %v would print 100000 as 1e+05
 		return strconv.FormatFloat(v, 'f', -1, 64)
 	default:
 		return fmt.Sprint(v)
@@ -133,7 +133,7 @@ func (c *flagValidator) validateAddress(flag, value string, isListenAddress bool
 func normalizeHostPort(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
-		return address // validate has reported the error
+		return address // validate has already reported the invalid address
 	}
 	return net.JoinHostPort(host, port)
 }

@@ -70,7 +70,8 @@ type tlsServerOptions struct {
 	tlsAddress                      string
 	certFile, keyFile, clientCAFile string
 	requireClientCert               bool
-	// publicKeyPair and rsaKeyPair are the files of optional additional certificates.
+	// publicKeyPair is an optional certificate that clients get instead of certFile. rsaKeyPair is an
+	// optional RSA certificate for clients that don't support ECDSA.
 	publicKeyPair, rsaKeyPair struct{ certFile, keyFile string }
 	internalServerName        string // the SNI name that agents and other servers send to get --tls-cert
 }

@@ -47,14 +47,14 @@ func (o *webhookOptions) serveWebhook(ctx context.Context, installation string, 
 		return fmt.Errorf("--webhook-cert, --webhook-key: %w", err)
 	}
 	var config net.ListenConfig
-	config.SetMultipathTCP(false) // plain TCP, like the heartbeat server's listeners
+	config.SetMultipathTCP(false) // no Multipath TCP, as on the heartbeat server's listeners
 	listener, err := config.Listen(ctx, "tcp", o.webhookAddress)
 	if err != nil {
 		return wrapListenError("webhook-listen", o.webhookAddress, err)
 	}
 	server := &http.Server{
 		Handler: webhook.Handler(installation), ReadTimeout: 5 * time.Second, WriteTimeout: 10 * time.Second,
-		IdleTimeout: 2 * time.Minute, // longer than the API server's 90 s, so it never sends on a closing connection
+		IdleTimeout: 2 * time.Minute, // above the API server's 90 s, so that it never reuses a closing connection
 		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
 	done := context.AfterFunc(ctx, func() { _ = server.Close() })

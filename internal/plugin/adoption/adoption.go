@@ -38,8 +38,8 @@ type State struct {
 	Services []corev1.Service
 	// Pods must include all pods that BaseSelector selects.
 	Pods []corev1.Pod
-	// The workloads must include those of the Pods, all ReplicaSets of their Deployments and
-	// Rollouts, and the Deployments that Rollouts refer to.
+	// Deployments and the other workload lists must include the owners of the Pods, all ReplicaSets of their
+	// Deployments and Rollouts, and the Deployments that Rollouts refer to.
 	Deployments  []appsv1.Deployment
 	ReplicaSets  []appsv1.ReplicaSet
 	StatefulSets []appsv1.StatefulSet
@@ -49,7 +49,7 @@ type State struct {
 	// OtherWorkloads are the selectors of the Pods' workloads of any other kind, by UID.
 	OtherWorkloads map[types.UID]WorkloadSelector
 	// DisruptionBudgets and NetworkPolicies are all objects of these kinds in the namespace. Their selectors
-	// can use the label, too.
+	// can use the accepting label, too.
 	DisruptionBudgets []policyv1.PodDisruptionBudget
 	NetworkPolicies   []networkingv1.NetworkPolicy
 	// Presences are all Presences of the namespace, the oldest first. They determine how Rollcall takes pods
@@ -59,20 +59,20 @@ type State struct {
 
 // Options are the flags of kubectl presence adopt.
 type Options struct {
-	// Undo removes the label.
+	// Undo reverses an adoption: it removes the accepting label.
 	Undo bool
 	// AllowRestart allows changes that make Kubernetes restart the pods.
 	AllowRestart bool
-	// DropPodNames allows a headless Service to select the label although it gives its pods DNS
+	// DropPodNames allows a headless Service to select the accepting label although it gives its pods DNS
 	// names. The name of a pod doesn't resolve while the pod is out of service.
 	DropPodNames bool
-	// ReplaceLivenessProbe lets Rollcall restart hung pods in place of their liveness probe. This
-	// restarts all pods once. Undo restores the probe. If both options are set, Undo leaves the label
+	// ReplaceLivenessProbe removes the pods' liveness probe, and lets Rollcall restart hung pods instead. The
+	// change restarts all pods once. Together with Undo, it restores the probe and leaves the accepting label
 	// in place.
 	ReplaceLivenessProbe bool
 }
 
-// Plan contains the steps in their order. It is empty if there is nothing to do.
+// Plan is the ordered list of steps of an adoption. It has no steps if there is nothing to do.
 type Plan struct {
 	Steps []Step
 	// Notes are messages for the user.
@@ -87,7 +87,7 @@ type Step struct {
 	// WaitFor is the condition that the caller must wait for before the next step.
 	WaitFor WaitCondition
 	// NeedsRecheck marks a step that does harm if the steps before it had no effect. For example, the Service
-	// would lose the endpoints that lack the label. Make a new plan before this step, and call
+	// would lose the endpoints that lack the accepting label. Make a new plan before this step, and call
 	// CheckPrerequisites on it.
 	NeedsRecheck bool
 }
@@ -104,7 +104,7 @@ func NewPlan(s State, o Options) (Plan, error) {
 	return p.result, nil
 }
 
-// BaseSelector returns the selector of a Service without the label.
+// BaseSelector returns the selector of a Service without the accepting label.
 func BaseSelector(s *corev1.Service) map[string]string {
 	selector := maps.Clone(s.Spec.Selector)
 	delete(selector, labelKey)
@@ -114,9 +114,9 @@ func BaseSelector(s *corev1.Service) map[string]string {
 type planner struct {
 	State
 	Options
-	// wantValue is the value that the label must get. Empty: the label must be removed.
+	// wantValue is the value that the accepting label must get. Empty: the label must be removed.
 	wantValue string
-	// livePods are the running pods that the Service selects, with or without the label.
+	// livePods are the running pods that the Service selects, with or without the accepting label.
 	livePods       []*corev1.Pod
 	workloadsByUID map[types.UID]workload
 	result         Plan
@@ -154,7 +154,7 @@ func (p *planner) collectObjects() {
 	}
 }
 
-// validateService returns an error if the Service can't select the label.
+// validateService returns an error if the Service can't select the accepting label.
 func (p *planner) validateService() error {
 	s := &p.Service
 	value, has := s.Spec.Selector[labelKey]
@@ -210,8 +210,8 @@ func (p *planner) planAdoption() error {
 		if !p.serviceSelectsLabel() || len(podChanges) == 0 {
 			return err
 		}
-		// Pods without the label get no clients now, so label them even though their template can't be
-		// changed.
+		// The Service already selects the accepting label, so pods without it get no clients. Label them even
+		// though their template can't be changed.
 		p.addNote("Only the running pods are changed. Pods created later lack the label, and the Service won't route to them: %s", err)
 	}
 	if !p.serviceSelectsLabel() {
@@ -354,7 +354,7 @@ func (p Plan) CheckPrerequisites() error {
 	return errors.New(strings.Join(names, ", ") + " started or changed in the meantime, and lacks the label")
 }
 
-// ChangesLabel reports whether a plan adds or removes the label.
+// ChangesLabel reports whether a plan adds or removes the accepting label.
 func (p Plan) ChangesLabel() bool {
 	for _, s := range p.Steps {
 		for _, c := range s.Changes {

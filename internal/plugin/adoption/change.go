@@ -36,8 +36,8 @@ type ObjectChange struct {
 	Edits  []FieldEdit
 }
 
-// FieldEdit changes one field. From and To are its values as in JSON, or nil if the field doesn't exist. In a list,
-// such as the containers of a pod, Path has the name of the element.
+// FieldEdit changes one field. From and To are its old and new JSON values, or nil if the field doesn't
+// exist. Path selects an element of a list, such as a container of a pod, by the element's name.
 type FieldEdit struct {
 	Path     []string
 	From, To any

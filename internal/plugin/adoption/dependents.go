@@ -29,8 +29,8 @@ func (p *planner) checkPodDNSNames() error {
 		p.Service.Name, name)
 }
 
-// otherServices returns the other Services that route to any of the pods, or would do so if the pods had
-// the label.
+// otherServices returns the other Services that route to any of the pods, or would do so if the pods had the
+// accepting label.
 func (p *planner) otherServices() []*corev1.Service {
 	var services []*corev1.Service
 	for i := range p.Services {
@@ -60,7 +60,7 @@ func (p *planner) noteOtherServices() {
 	}
 }
 
-// noteDependents adds notes about other objects that select the label. A pod that is out of service
+// noteDependents adds notes about other objects that select the accepting label. A pod that is out of service
 // doesn't match them any more.
 func (p *planner) noteDependents() {
 	usesLabel := func(s *metav1.LabelSelector) bool {

@@ -12,9 +12,9 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// divertsWithoutLabel reports whether Rollcall takes the pods out of service by their readiness or in their
-// EndpointSlices, so that the Service doesn't need the label. It returns an error if pods lack the readiness gate. The plan
-// doesn't add the gate, because that would restart all pods.
+// divertsWithoutLabel reports whether Rollcall takes the pods out of service by their readiness gate or in
+// their EndpointSlices, so that the Service doesn't need the accepting label. It returns an error if pods
+// lack the readiness gate. The plan doesn't add the gate, because that would restart all pods.
 func (p *planner) divertsWithoutLabel() (bool, error) {
 	presence := p.findPresence()
 	if presence == nil || p.serviceSelectsLabel() && slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return pod.Labels[labelKey] == "" }) {

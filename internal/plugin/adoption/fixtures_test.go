@@ -91,13 +91,13 @@ func rolloutState(t *testing.T, useWorkloadRef bool) State {
 		delete(rs.Spec.Template.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
 		hash := fakeArgoHash(&rs.Spec.Template)
 		rs.Labels, rs.Spec.Template.Labels[rolloutHashLabel] = map[string]string{rolloutHashLabel: hash}, hash
-		r.Object["status"] = map[string]any{"stableRS": hash, "currentPodHash": hash} // of the latest template
+		r.Object["status"] = map[string]any{"stableRS": hash, "currentPodHash": hash} // hash is that of the latest pod template
 	}
 	s.Rollouts = []unstructured.Unstructured{r}
 	return s
 }
 
-// fakeArgoHash stands in for Argo's hash of a pod template.
+// fakeArgoHash imitates Argo's hash of a pod template.
 func fakeArgoHash(t *corev1.PodTemplateSpec) string {
 	return fmt.Sprint(t.Labels, t.Spec.Containers[0].Image)
 }

@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// ProbeAnnotation of a pod template contains the liveness probe that Rollcall replaces. A rollback
-	// restores the probe, too, because both are in the template.
+	// ProbeAnnotation is the annotation of a pod template that saves the liveness probe that Rollcall
+	// replaces. Because it is in the template, a rollback restores the annotation and the probe together.
 	ProbeAnnotation = "rollcall.dev/liveness-probe"
-	// RestartAnnotation of a Presence contains the value of failover.restart.after that this command has
-	// set. Undo removes the setting only if it still has this value.
+	// RestartAnnotation is the annotation of a Presence that records the value to which adopt has set
+	// failover.restart.after. Undo removes the setting only if it still has this value.
 	RestartAnnotation = "rollcall.dev/replaces-liveness-probe"
 )
 
@@ -39,8 +39,8 @@ type probedWorkload struct {
 	rollout *unstructured.Unstructured
 }
 
-// rawLivenessProbe returns the liveness probe of a container as it is in the object. Kubernetes fills in the defaults
-// of the other workloads, but not those of a Rollout.
+// rawLivenessProbe returns the liveness probe of a container exactly as it is stored. A Rollout is read as
+// unstructured data, because Kubernetes doesn't fill in its defaults as it does for other workloads.
 func (w probedWorkload) rawLivenessProbe(c *corev1.Container) any {
 	if w.rollout == nil {
 		return probeToUnstructured(c.LivenessProbe)
@@ -48,8 +48,8 @@ func (w probedWorkload) rawLivenessProbe(c *corev1.Container) any {
 	return nestedField(w.rollout.Object, "spec", "template", "spec", "containers", c.Name, "livenessProbe")
 }
 
-// probedWorkloads returns the workloads of the Service's pods. The template is nil if this command can't change its
-// probes.
+// probedWorkloads returns the workloads of the Service's pods. The field template is nil for a workload whose
+// probes this command can't change.
 func (p *planner) probedWorkloads() (all []probedWorkload) {
 	for _, pod := range p.livePods {
 		object, _ := p.templateSource(pod)
@@ -64,7 +64,7 @@ func (p *planner) probedWorkloads() (all []probedWorkload) {
 		case *appsv1.DaemonSet:
 			all = append(all, probedWorkload{ObjectRef: object, template: &w.Spec.Template})
 		case *unstructured.Unstructured:
-			_, template, _ := p.rolloutTemplate(w, object) // nil if it can't be read
+			_, template, _ := p.rolloutTemplate(w, object) // the template is nil if it can't be read
 			all = append(all, probedWorkload{object, template, w})
 		default:
 			all = append(all, probedWorkload{ObjectRef: object})
@@ -167,7 +167,7 @@ func restartDelay(probe *corev1.Probe) time.Duration {
 	return max(10*time.Second, time.Duration(cmp.Or(probe.FailureThreshold, 3)*cmp.Or(probe.PeriodSeconds, 10))*time.Second)
 }
 
-// planProbeRestore restores the liveness probes exactly, and then the Presence.
+// planProbeRestore restores the saved liveness probes first, and then undoes the change of the Presence.
 func (p *planner) planProbeRestore() error {
 	var changes []ObjectChange
 	for _, w := range p.probedWorkloads() {
@@ -213,7 +213,7 @@ func (p *planner) planProbeRestore() error {
 func probeToUnstructured(probe *corev1.Probe) map[string]any {
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(probe)
 	if err != nil {
-		panic(err) // every probe can be written as JSON
+		panic(err) // encoding a probe as JSON can't fail
 	}
 	return fields
 }
@@ -249,7 +249,7 @@ func (p *planner) addProbePatches(patches []ManifestPatch) ([]ManifestPatch, err
 			continue
 		}
 		restartAfter = max(restartAfter, restartDelay(saved.Probe))
-		if w.rollout != nil { // a patch would replace the whole list of containers
+		if w.rollout != nil { // a patch of a Rollout would replace its whole list of containers
 			p.addNote("Change the liveness probe of container %s in the manifest of %s yourself.", saved.Container, w)
 			continue
 		}

@@ -69,7 +69,7 @@ func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []strin
 	if err := setNestedField(service.Patch, value, "spec", "selector", labelKey); err != nil {
 		return nil, nil, err
 	}
-	if o.Undo { // the Service comes first, as in a plan
+	if o.Undo { // an undo changes the Service first, as in a Plan
 		return append([]ManifestPatch{service}, patches...), p.result.Notes, nil
 	}
 	return append(patches, service), p.result.Notes, nil

@@ -129,7 +129,8 @@ func (p *planner) ownerChain(pod *corev1.Pod) []podOwner {
 	}
 }
 
-// ownerSelectingLabel returns the workload of a pod that would lose the pod if the label changed, or nil.
+// ownerSelectingLabel returns the workload that would lose the pod if the pod's accepting label changed, or
+// nil.
 func (p *planner) ownerSelectingLabel(pod *corev1.Pod) *podOwner {
 	var found *podOwner
 	for _, o := range p.ownerChain(pod) {
@@ -160,8 +161,8 @@ func (p *planner) checkOwnerSelectors() error {
 	return nil
 }
 
-// fixHint returns instructions for removing the label from the selector. Most workloads have an immutable
-// selector.
+// fixHint returns instructions for removing the accepting label from the workload's selector. Most workloads
+// must be recreated, because their selector is immutable.
 func (o *podOwner) fixHint(namespace string) string {
 	const recreate = "Remove the label from spec.selector in the manifest, run kubectl delete %s -n %s --cascade=orphan, which keeps the pods, and apply the manifest"
 	switch {
@@ -169,7 +170,7 @@ func (o *podOwner) fixHint(namespace string) string {
 		return fmt.Sprintf("Remove the label from spec.selector: kubectl edit %s -n %s", o.name, namespace)
 	case o.kind == "Deployment":
 		return fmt.Sprintf(recreate+". Then run kubectl rollout restart %s -n %s", o.name, namespace, o.name, namespace)
-	case o.deployment != "": // the Deployment has another selector by now
+	case o.deployment != "": // only the ReplicaSet selects the label; its Deployment no longer does
 		return fmt.Sprintf("Replace the ReplicaSet: kubectl rollout restart %s -n %s", o.deployment, namespace)
 	default:
 		return fmt.Sprintf(recreate, o.name, namespace)

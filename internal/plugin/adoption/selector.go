@@ -5,9 +5,9 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// DependsOnLabel reports whether a selector depends on the value of the label. A workload with such a
-// selector loses a pod when the label changes, and creates another one. When the label changes
-// back, it deletes one.
+// DependsOnLabel reports whether a selector depends on the value of the accepting label. A workload with such
+// a selector loses a pod when the label changes, and creates another one. When the label changes back, it
+// deletes one.
 func DependsOnLabel(s labels.Selector) bool {
 	requirements, selectable := s.Requirements()
 	if !selectable {
@@ -22,7 +22,8 @@ func DependsOnLabel(s labels.Selector) bool {
 	return false
 }
 
-// excludesLabel reports whether a selector doesn't match pods that have the label, whatever its value.
+// excludesLabel reports whether a selector rejects all pods that have the accepting label, whatever its
+// value.
 func excludesLabel(s labels.Selector) bool {
 	requirements, _ := s.Requirements()
 	for i := range requirements {
@@ -33,7 +34,7 @@ func excludesLabel(s labels.Selector) bool {
 	return false
 }
 
-// WorkloadSelector is the selector of a workload whose kind has no list in State.
+// WorkloadSelector is the selector of a workload in State.OtherWorkloads.
 type WorkloadSelector struct {
 	// Selector is nil if the workload has no selector.
 	Selector labels.Selector
@@ -47,7 +48,7 @@ func parseSelector(s *metav1.LabelSelector) labels.Selector {
 	}
 	selector, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {
-		return nil // the API server doesn't accept invalid selectors
+		return nil // can't happen: the API server rejects invalid selectors
 	}
 	return selector
 }

@@ -50,8 +50,8 @@ func (p *planner) planWorkload(pod *corev1.Pod, owner *metav1.OwnerReference) (c
 	return false, p.handleUnsupportedWorkload(pod, owner.Kind, owner.Name)
 }
 
-// handleUnsupportedWorkload adds a note, or returns an error if the pod lacks the label, for a workload whose
-// pod template this command can't change.
+// handleUnsupportedWorkload handles a workload whose pod template this command can't change. It returns an
+// error if the pod lacks the accepting label, and otherwise adds a note.
 func (p *planner) handleUnsupportedWorkload(pod *corev1.Pod, kind, name string) error {
 	switch _, has := pod.Labels[labelKey]; {
 	case p.Undo:
@@ -151,8 +151,8 @@ func (p *planner) planRestartingChange(object ObjectRef, uid types.UID, change O
 	return nil
 }
 
-// readyPodCount returns how many ready pods of the Service a workload has. If other workloads have
-// ready pods too, it returns math.MaxInt.
+// readyPodCount returns how many of the Service's ready pods belong to a workload. It returns math.MaxInt if
+// other workloads have ready pods too, because restarts can't then leave the Service without endpoints.
 func (p *planner) readyPodCount(ownerUID types.UID) int {
 	n := 0
 	for _, pod := range p.livePods {
