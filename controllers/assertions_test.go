@@ -142,5 +142,5 @@ func (env *testEnv) blockElection() (release func()) {
 	return release
 }
 
-// deleteNow deletes a pod at once. Without it, the API server would wait for a kubelet.
+// deleteNow deletes a pod at once. With a grace period, the API server would wait for a kubelet.
 const deleteNow = client.GracePeriodSeconds(0)

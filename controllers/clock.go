@@ -5,10 +5,9 @@ import (
 	"time"
 )
 
-// monotonicClock gives the core its time. Go reads the wall clock and the monotonic clock one after the
-// other, so the two disagree by some nanoseconds about the time between two readings. A recording contains
-// only the wall time. monotonicClock derives the wall time from the monotonic clock, so a replay decides
-// exactly as the controller did.
+// monotonicClock is the core's clock. It derives the wall time from the monotonic clock, so that a replay
+// decides exactly as the controller did. With time.Now, the two clocks disagree by some nanoseconds about the
+// time between two readings, and a recording contains only the wall time.
 type monotonicClock struct {
 	mu       sync.Mutex
 	baseTime time.Time
@@ -23,7 +22,7 @@ func (c *monotonicClock) now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var now time.Time
-	for range 3 { // another reading shows whether this process was only suspended
+	for range 3 { // retry, because a suspension inside time.Now also causes skew
 		now = time.Now()
 		if monotonic := c.baseTime.Add(now.Sub(c.baseTime)); !c.baseTime.IsZero() && now.Round(0).Sub(monotonic.Round(0)).Abs() <= maxWallClockSkew {
 			return monotonic

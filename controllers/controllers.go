@@ -72,21 +72,21 @@ type Config struct {
 	// GatesNewPods is true if an admission policy adds the readiness gate AcceptingGate to new pods of
 	// Presences that use the gate.
 	GatesNewPods bool
-	// DivertsInSlices is true if admission keeps pods out of service while an annotation of their
-	// EndpointSlices lists them: see v1alpha1.OutOfServiceAnnotation.
+	// DivertsInSlices is true if an admission policy or webhook marks endpoints as not ready while an
+	// annotation of their EndpointSlice lists their pods: see v1alpha1.OutOfServiceAnnotation.
 	DivertsInSlices bool
-	// NodeFailover makes the default Presence of nodes move the clients of failed nodes. It doesn't change a
-	// Presence that exists.
+	// NodeFailover makes a newly created default Presence of nodes move the clients of failed nodes. It
+	// doesn't change an existing Presence.
 	NodeFailover bool
 	// ID names this replica in the election, such as its pod's name.
 	ID     string
 	Logger *slog.Logger
 	// Witness is the fallback observer. It probes servers while this replica leads and too few agents can
-	// observe them. Its name must be record.ControllerObserver of ID. It is nil if this replica observes no
+	// observe them. Its name must be record.ControllerObserver(ID). It is nil if this replica observes no
 	// servers.
 	Witness *fallbackprober.Observer
-	// Registerer registers the metrics. MetricsAddress serves those that are in the registry of
-	// controller-runtime (sigs.k8s.io/controller-runtime/pkg/metrics.Registry).
+	// Registerer registers the metrics. MetricsAddress serves only the metrics in controller-runtime's
+	// registry (sigs.k8s.io/controller-runtime/pkg/metrics.Registry).
 	Registerer prometheus.Registerer
 	// MetricsAddress serves /metrics, and HealthAddress /healthz and /readyz. An empty address or "0" turns them
 	// off.
@@ -284,11 +284,11 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 	if err := g.Wait(); ctx.Err() == nil {
 		return err
 	}
-	return nil // ending with the context is no failure
+	return nil // errors after ctx has ended are part of a normal shutdown
 }
 
-// kindsToWatch returns the kinds that the core needs. Roles of older installations may lack the permission
-// for EndpointSlices and Namespaces.
+// kindsToWatch returns the kinds that the core needs. It includes EndpointSlices and Namespaces only with
+// DivertsInSlices, because the roles of older installations may not allow watching them.
 func (c *Controllers) kindsToWatch() []client.Object {
 	all := []client.Object{&v1alpha1.Presence{}, &corev1.Pod{}, &corev1.Node{}, &corev1.Service{}, &v1alpha1.Failover{}}
 	if c.cfg.DivertsInSlices {
@@ -357,7 +357,7 @@ func (c *Controllers) Changed(t *lead.Term) {
 // Leading reports whether this replica is the leader.
 func (c *Controllers) Leading() bool { return c.elector.CurrentTerm() != nil }
 
-// Ready returns why this replica can't judge yet, and nil if it can.
+// Ready returns nil once this replica can make decisions, and otherwise the reason why it can't yet.
 func (c *Controllers) Ready() error {
 	r := c.loop.lastResult()
 	switch {

@@ -307,7 +307,7 @@ func (env *testEnv) startControllerAs(id string, config *rest.Config) (c *Contro
 	}
 	c, err := New(Config{
 		Store: env.openStore(), RestConfig: config, Namespace: env.namespace, ID: id, DivertsInSlices: env.divertsInSlices,
-		RecordingTime: 30 * time.Second, RecordingMemory: 1 << 30, // so a segment takes 5 s
+		RecordingTime: 30 * time.Second, RecordingMemory: 1 << 30, // with a RecordingTime of 30 s, a segment lasts 5 s
 		Logger:     slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("replica", id),
 		Registerer: prometheus.NewRegistry(),
 	})

@@ -17,8 +17,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// controlLoop connects the core with etcd and the Kubernetes API. Each change there becomes an input of the core. The
-// core decides what to do, and the executor does it.
+// controlLoop connects the core with etcd and the Kubernetes API. Each change in either becomes an input of
+// the core. The core decides what to do, and the executor carries it out.
 type controlLoop struct {
 	clock           monotonicClock
 	core            *core.Core
@@ -60,7 +60,7 @@ func (l *controlLoop) Enqueue(in core.Input) {
 	timing.Wake(l.wake)
 }
 
-// lastResult returns the newest judgement, or nil before the first.
+// lastResult returns the core's latest verdicts and plans, or nil before its first decision.
 func (l *controlLoop) lastResult() *judge.Result { return l.latestResult.Load() }
 
 // run asks the core for a decision whenever one is due: soon after an input, or when time alone may change a

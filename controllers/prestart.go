@@ -10,8 +10,9 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
 )
 
-// StartPods makes new pods with the readiness gate ready while etcd is down. Without etcd, New can't be
-// called, so no other code does this. StartPods begins after delay and ends with the context.
+// StartPods sets the readiness gate of new pods, so that they become ready while etcd is down. The
+// controllers normally do this, but New can't be called without etcd. StartPods begins after delay and runs
+// until ctx ends.
 func StartPods(ctx context.Context, delay time.Duration, config *rest.Config, log *slog.Logger) error {
 	t := time.NewTimer(delay)
 	defer t.Stop()

@@ -66,7 +66,8 @@ func (c *Controllers) Paused() *record.FailoverPause {
 	return nil
 }
 
-// Forgotten reports whether a pod is out of service and nothing will put it back: see readiness.Forgotten.
+// Forgotten reports whether a pod is out of service although no directive exists that would put it back: see
+// readiness.Forgotten.
 func (c *Controllers) Forgotten(server string) bool {
 	r := c.loop.lastResult()
 	if r == nil {

@@ -28,7 +28,7 @@ import (
 type failableNode struct {
 	env             *testEnv
 	name            string
-	sessionRevision int64 // of the agent's session in etcd
+	sessionRevision int64 // revision of the agent's session in etcd
 }
 
 func (env *testEnv) addFailableNode() *failableNode {

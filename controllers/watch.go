@@ -145,7 +145,7 @@ type leaseReader interface {
 	List(ctx context.Context, options metav1.ListOptions) (*coordinationv1.LeaseList, error)
 }
 
-// watchLeases reads the Leases of the kubelets of all nodes that aren't Alive, until the context ends.
+// watchLeases polls the kubelet Leases of all nodes that aren't Alive, until the context ends.
 func watchLeases(ctx context.Context, leases leaseReader, l *controlLoop, log *slog.Logger) error {
 	warned := false
 	for {

@@ -12,8 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// helmValueByResource maps a resource to the Helm value that grants the permission for it. If another
-// permission is missing, there is no warning.
+// helmValueByResource maps a resource to the Helm value that grants the permission for it. The controller
+// warns about a missing permission only for these resources.
 var helmValueByResource = map[string]string{
 	"pods/status":   "controller.readinessGates=true",
 	"pods/eviction": "controller.evictServers=true",
@@ -35,7 +35,7 @@ func (x *Executor) checkPermission(ctx context.Context, e effect.CheckPermission
 	return review.Status.Allowed, nil
 }
 
-// readWorkload reads whether the selector of a workload requires the label AcceptingLabel.
+// readWorkload reads a workload's selector, and reports whether it requires the label AcceptingLabel.
 func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkloadSelector) (r effect.Result, err error) {
 	owner := metav1.OwnerReference{APIVersion: e.APIVersion, Kind: e.Kind, Name: e.Name, UID: e.UID}
 	selector, immutable, err := x.cfg.Workloads.Selector(ctx, e.Namespace, owner)

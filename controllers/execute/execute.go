@@ -54,7 +54,7 @@ type Executor struct {
 
 	wg          sync.WaitGroup
 	mu          sync.Mutex
-	cancelByKey map[string]context.CancelFunc // effects in progress
+	cancelByKey map[string]context.CancelFunc // cancels the effects in progress
 }
 
 // New returns an Executor.

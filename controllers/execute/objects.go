@@ -27,7 +27,7 @@ func parseObjectKey(s string) types.NamespacedName {
 	return types.NamespacedName{Namespace: namespace, Name: name}
 }
 
-// createFailover creates a Failover. If it exists already, an earlier attempt has created it, but its
+// createFailover creates a Failover. If the Failover already exists, an earlier attempt created it and the
 // response was lost.
 func (x *Executor) createFailover(ctx context.Context, e effect.CreateFailover) (r effect.Result, err error) {
 	created := e.Failover.DeepCopy()
@@ -56,7 +56,7 @@ func (x *Executor) deleteFailover(ctx context.Context, e effect.DeleteFailover) 
 
 // applyFailoverStatus writes a status by server-side apply.
 func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailoverStatus) (r effect.Result, err error) {
-	fo, s := e.Failover, e.Failover.Status.DeepCopy() // Apply writes into what its argument points to
+	fo, s := e.Failover, e.Failover.Status.DeepCopy() // copy, because Apply decodes the response into the same memory
 	status := ac.FailoverStatus().
 		WithObservedGeneration(s.ObservedGeneration).
 		WithReceivers(s.Receivers).WithMoved(s.Moved).WithPending(s.Pending).WithLost(s.Lost).
@@ -91,8 +91,8 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 	if config.ResourceVersion != nil {
 		updated.ResourceVersion = *config.ResourceVersion
 	}
-	// The outcome Advised raises a critical alert. It isn't counted for nodes, because they get only advice
-	// by default, and their failures are routine.
+	// The outcome Advised raises a critical alert, so the metric leaves it out for nodes: their failures are
+	// routine, and their default mode only advises.
 	if outcome := failover.StateReason(updated); failover.IsFinished(updated) && !e.AlreadyEnded && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
 		x.metrics.failoversFinished.WithLabelValues(outcome).Inc()
 	}
@@ -127,7 +127,7 @@ func (x *Executor) applyPresenceStatus(ctx context.Context, e effect.WritePresen
 
 // WritePresence writes a status by server-side apply. It returns the new resource version of the object.
 func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenceStatus) (version string, err error) {
-	s := e.Status.DeepCopy() // Apply writes into what its argument points to
+	s := e.Status.DeepCopy() // copy, because Apply decodes the response into the same memory
 	counts := ac.PresenceCounts().
 		WithMembers(s.Counts.Members).WithAlive(s.Counts.Alive).WithSuspect(s.Counts.Suspect).WithDead(s.Counts.Dead)
 	counts.Overloaded, counts.Connections = s.Counts.Overloaded, s.Counts.Connections
@@ -199,7 +199,7 @@ func (x *Executor) tryEmitNotification(e effect.Effect) bool {
 
 func (x *Executor) recordEvent(e effect.Event) {
 	regarding := eventObject(e.Regarding)
-	if e.Related.Name == "" { // an interface with a nil pointer in it isn't nil
+	if e.Related.Name == "" { // pass an untyped nil, because an interface holding a nil pointer isn't nil
 		x.cfg.Recorder.Eventf(regarding, nil, e.Type, e.Reason, e.Action, "%s", e.Note)
 		return
 	}

@@ -8,7 +8,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// changeFormatter describes changes in sentences.
+// changeFormatter describes, in sentences for the user, which changes of the evidence would change a server's
+// state.
 type changeFormatter struct{ explanation Explanation }
 
 // describeAnyOf describes changes that are each enough to reach the state.
@@ -36,7 +37,8 @@ func (f changeFormatter) describeStateAfterRecovery(at time.Time, state verdict.
 	return fmt.Sprintf("It will be %s in %v if the reports of its observers stay the same.", state, at.Sub(f.explanation.World.Now).Round(100*time.Millisecond))
 }
 
-// describeFixedLimits describes limits that no new report can change.
+// describeFixedLimits describes circumstances that restrict the server's state or Rollcall's actions,
+// whatever the observers report.
 func (f changeFormatter) describeFixedLimits() []string {
 	var sentences []string
 	v, e := f.explanation.Verdict, f.explanation.Evidence
@@ -55,7 +57,8 @@ func (f changeFormatter) describeFixedLimits() []string {
 	return sentences
 }
 
-// formatChanges returns one phrase for each kind of change. It names all observers of that kind.
+// formatChanges returns one phrase for each kind of change. Each phrase names all observers with a change of
+// that kind.
 func (f changeFormatter) formatChanges(changes []evidenceChange, separator string) []string {
 	var phrases []string
 	for _, k := range []changeKind{observerReportsHung, observerReportsRefused, observerReportsOK, queueDelayTooLong, clientsLeaveServer, serverRecordExpires, serverRecordRenewed, queueDelayOK, clientsStopLeaving, podBecomesReady, podExemptionRemoved} {

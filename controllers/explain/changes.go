@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// evidenceChange is one possible change of the evidence, for example that an observer gets answers again.
+// evidenceChange is one hypothetical change of the evidence, for example that an observer gets answers again.
 type evidenceChange struct {
 	kind changeKind
 	// observer is the name of the observer whose report changes. It is empty for other evidence.
@@ -142,7 +142,7 @@ func (x Explanation) observerReportChange(observer verdict.Observer, kind change
 				continue
 			}
 			if o := &e.Observations[i]; ignoreReason(o, e) == "" && o.Result == string(result) {
-				return // The observer already reports this result. Keep the old report, because its time counts.
+				return // The observer already reports this result. Keep the old report, because the verdict depends on its age.
 			}
 			observation.HasAnswered = observation.HasAnswered || e.Observations[i].HasAnswered
 			e.Observations[i] = observation

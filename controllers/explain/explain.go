@@ -48,9 +48,10 @@ type Explanation struct {
 
 // Explainer returns the latest decisions of this controller.
 type Explainer interface {
-	// Explain returns false if this controller doesn't watch the server.
+	// Explain returns the latest decision about a server ("namespace/pod"), or false if this controller
+	// doesn't watch the server.
 	Explain(server string) (Explanation, bool)
-	// Overview returns false if this controller hasn't decided anything yet.
+	// Overview summarizes all nodes and servers. It returns false before this controller's first decision.
 	Overview() (Overview, bool)
 	// Leading reports whether this controller is the leader.
 	Leading() bool

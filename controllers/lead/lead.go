@@ -139,8 +139,8 @@ func (e *Elector) runTerm(ctx context.Context, leadership *store.Leadership) {
 		e.resignTerm(context.WithoutCancel(ctx), leadership, shutdownResignTimeout)
 		return
 	}
-	// No other controller can lead until this term has ended in etcd. After a change of etcd's own leader, the term could
-	// take three more seconds to expire. So this controller ends it.
+	// No other controller can lead until this term has ended in etcd. After etcd elects a new leader of its
+	// own, the term could take three more seconds to expire, so resign instead of waiting.
 	e.resignWG.Go(func() { e.resignTerm(ctx, leadership, lostTermResignTimeout) })
 }
 

@@ -138,7 +138,8 @@ func (r *Reader) discoverResource(gv schema.GroupVersion, kind string) (workload
 	return found, nil
 }
 
-// parseSpecSelector reads spec.selector. Most kinds have a LabelSelector there, and some plain labels.
+// parseSpecSelector reads spec.selector. In most kinds it is a LabelSelector, and in some a plain map of
+// labels.
 func parseSpecSelector(o *unstructured.Unstructured) (labels.Selector, error) {
 	value, found, err := unstructured.NestedFieldNoCopy(o.Object, "spec", "selector")
 	if err != nil || !found || value == nil {

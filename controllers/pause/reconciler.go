@@ -43,8 +43,8 @@ const (
 
 // Checkpoint is the copy of the pause in the annotation.
 type Checkpoint struct {
-	// Data identifies the etcd data that the pause was copied from. Etcd stores the same ID next to the
-	// pause.
+	// Data is a random ID that etcd also stores, next to the pause. If the two IDs differ, etcd's data was
+	// lost or replaced by a backup.
 	Data string `json:"data"`
 	// Changed is when the annotation was written, in whole seconds like record.FailoverPause.Since.
 	Changed time.Time `json:"changed"`
@@ -72,7 +72,7 @@ type Reconciler struct {
 	state          syncState
 }
 
-// Switch returns the pause that this process currently applies, or nil.
+// Switch provides the pause that this process currently applies. Paused returns nil if there is none.
 type Switch interface{ Paused() *record.FailoverPause }
 
 // syncState records whether this leader has compared the pause in etcd with the annotation.
@@ -136,8 +136,8 @@ func (r *Reconciler) restorePause(ctx context.Context, l *store.Leadership, chec
 		if wanted := choosePause(previous, checkpoint); !equalPauses(previous, wanted) {
 			s.Pause = wanted
 			if wanted != nil {
-				// This process may still have the same pause from before the loss. A new random ID
-				// distinguishes the two.
+				// This process may still have the same pause cached from before etcd lost its data. A random
+				// RestoreID distinguishes the restored pause from the cached one.
 				restored := *wanted
 				restored.RestoreID = rand.Text()
 				s.Pause = &restored
@@ -210,9 +210,9 @@ func (r *Reconciler) CopyIfChanged(t *lead.Term, paused *record.FailoverPause) {
 // Wait waits for a running copy to finish.
 func (r *Reconciler) Wait() { r.wg.Wait() }
 
-// copyToConfigMap writes the pause from etcd into the annotation. It reads etcd again, because the pause that
-// this process has may be from before etcd's data was lost. Then it stores the annotation's new random ID in
-// etcd, too. A backup from before this change has another ID.
+// copyToConfigMap writes the pause from etcd into the annotation. It rereads etcd, because the cached pause
+// may be from before etcd lost its data. Then it stores the annotation's new random ID in etcd, so that a
+// restored older backup can be recognized by its different ID.
 func (r *Reconciler) copyToConfigMap(ctx context.Context, l *store.Leadership) error {
 	found, err := l.UpdatePauseState(ctx, leaveUnchanged)
 	if err != nil {

@@ -21,8 +21,9 @@ import (
 
 // +kubebuilder:rbac:groups=discovery.k8s.io,resources=endpointslices,verbs=get;list;watch;patch
 
-// Slices takes pods out of service in EndpointSlices. It changes only their metadata: admission marks the
-// endpoints, and Kubernetes' EndpointSlice controller restores them. Both fields are required.
+// Slices takes pods out of service in EndpointSlices. It changes only the slices' metadata. An admission
+// policy or webhook then marks the endpoints as not ready, and Kubernetes' EndpointSlice controller later
+// restores them. Both fields are required.
 type Slices struct {
 	API client.Client
 	// Installation is the namespace of this installation.
@@ -30,14 +31,14 @@ type Slices struct {
 }
 
 // SetOutOfService lists pods in the out-of-service annotation of an EndpointSlice. Without pods, it removes
-// the annotation. Set resync if a pod returns to service.
+// the annotation. Set resync if a pod returns to service: it makes Kubernetes rewrite the slice's endpoints.
 func (s Slices) SetOutOfService(ctx context.Context, slice types.NamespacedName, pods []types.UID, resync bool) error {
 	_, err := s.patchAnnotation(ctx, slice, pods, resync)
 	return client.IgnoreNotFound(err)
 }
 
-// TestAdmission reports whether the annotation would take a pod out of service. It sends a dry run, and
-// changes nothing.
+// TestAdmission reports whether the out-of-service annotation would really take a pod out of service. It
+// sends a dry run, and changes nothing.
 func (s Slices) TestAdmission(ctx context.Context, slice types.NamespacedName, pod types.UID) (works bool, err error) {
 	admitted, err := s.patchAnnotation(ctx, slice, []types.UID{pod}, false, client.DryRunAll)
 	return err == nil && !slices.Contains(cluster.ReadyPods(admitted), pod), err
@@ -64,7 +65,8 @@ func (s Slices) patchAnnotation(ctx context.Context, key types.NamespacedName, p
 	return slice, s.API.Patch(ctx, slice, client.RawPatch(types.MergePatchType, patch), append(options, client.FieldOwner(effect.FieldManager))...)
 }
 
-// Annotated finds the slices in which this installation takes pods out of service, in all namespaces.
+// Annotated returns the EndpointSlices in all namespaces that have this installation's out-of-service
+// annotation.
 func (s Slices) Annotated(ctx context.Context) (found []types.NamespacedName, err error) {
 	all := &metav1.PartialObjectMetadataList{}
 	all.SetGroupVersionKind(discoveryv1.SchemeGroupVersion.WithKind("EndpointSliceList"))

@@ -38,8 +38,8 @@ const (
 type Starter struct {
 	Pods   Pods
 	Logger *slog.Logger
-	// Forgotten finds pods that nothing else puts back in service. It is nil if this can't be known,
-	// because etcd is down.
+	// Forgotten identifies pods that are out of service without a directive, so that the Starter puts them
+	// back. It is nil while etcd is down, because directives are then unknown.
 	Forgotten Forgotten
 
 	hasLoggedForbidden atomic.Bool

@@ -1,6 +1,6 @@
-// Package readiness changes whether pods accept new clients. It annotates their EndpointSlices, and sets
-// the label AcceptingLabel, which Services select, and the condition AcceptingGate. A pod with this readiness
-// gate isn't ready until the condition is True.
+// Package readiness takes pods out of service and puts them back, in three ways: by an annotation on their
+// EndpointSlices, by the label AcceptingLabel, which Services select, and by the readiness gate
+// AcceptingGate. A pod with this gate isn't ready until the gate's condition is True.
 package readiness
 
 import (
@@ -41,7 +41,8 @@ func parsePodKey(server string) types.NamespacedName {
 	return types.NamespacedName{Namespace: namespace, Name: name}
 }
 
-// SetLabel sets the label AcceptingLabel of a pod. The UID protects a newer pod with the same name.
+// SetLabel sets the label AcceptingLabel of a pod. The UID keeps it from changing a newer pod with the same
+// name.
 func (p Pods) SetLabel(ctx context.Context, server string, uid types.UID, value string) error {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": uid, "labels": map[string]string{v1alpha1.AcceptingLabel: value},

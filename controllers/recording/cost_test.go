@@ -230,8 +230,8 @@ func BenchmarkRecording(b *testing.B) {
 	}
 }
 
-// BenchmarkSnapshot shows how long a snapshot holds up the controller's loop, and how long it takes to write it in another
-// goroutine, in a cluster of that size.
+// BenchmarkSnapshot shows how long a snapshot blocks the controller's loop, and how long it takes to write it
+// in another goroutine, in a cluster with 1,000 servers and 5,000 nodes.
 func BenchmarkSnapshot(b *testing.B) {
 	l := newLargeClusterLoop(Config{})
 	l.simulateIdleSecond()

@@ -9,9 +9,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Excerpt is the newest part of a recording. It doesn't change when the recording goes on.
+// Excerpt is the newest part of a recording. It doesn't change while recording continues.
 type Excerpt struct {
-	// From and Until are the times of its first and of its last line.
+	// From and Until are the times of the excerpt's first and last line.
 	From, Until time.Time
 	zstdFrames  [][]byte
 }
@@ -44,7 +44,7 @@ func (r *Recording) Since(at time.Time) (x Excerpt, err error) {
 	}
 	x = Excerpt{From: r.segments[first].startedAt, Until: newest.lastEntryAt, zstdFrames: [][]byte{r.segments[first].snapshot}}
 	for _, s := range r.segments[first:] {
-		x.zstdFrames = append(x.zstdFrames, s.lines.Bytes()) // a segment only grows, which doesn't change these bytes
+		x.zstdFrames = append(x.zstdFrames, s.lines.Bytes()) // no copy needed, because segments are append-only
 	}
 	return x, nil
 }

@@ -1,8 +1,8 @@
-// Package recording keeps the latest inputs and decisions of a controller, so that people can replay an incident. The
-// recording is compressed, and only in memory.
+// Package recording keeps the latest inputs and decisions of a controller, so that users can replay an
+// incident. The recording is compressed, and only in memory.
 //
-// A recording consists of segments. Each begins with a snapshot of the core, so the others can still be replayed after
-// the oldest one is dropped. Package core describes the lines.
+// A recording consists of segments. Each begins with a snapshot of the core, so the remaining segments can
+// still be replayed after the oldest one is dropped. Package core defines the format of the lines.
 package recording
 
 import (
@@ -92,7 +92,7 @@ func (r *Recording) Begin(now time.Time, snapshot core.Snapshot) {
 	r.enqueueEntry(e)
 }
 
-// Input records an input that the core takes.
+// Input records an input that is passed to the core.
 func (r *Recording) Input(now time.Time, in core.Input) {
 	r.enqueueEntry(pendingEntry{at: now, input: in})
 }
@@ -159,10 +159,10 @@ func (r *Recording) writeEntry(e pendingEntry) error {
 		if err != nil {
 			return err
 		}
-		if n := int64(len(s.snapshot)); n > r.cfg.Memory/4 { // otherwise only the newest segment might fit, which may be empty
+		if n := int64(len(s.snapshot)); n > r.cfg.Memory/4 { // with larger snapshots, only the newest segment might fit, and it may be empty
 			return fmt.Errorf("a snapshot of this cluster takes %d MiB: raise --recording-memory (Helm value controller.recording.memory) to at least ten times as much", n>>20+1)
 		}
-		if e.followsDroppedEntries { // without the dropped entries, a replay of the earlier segments can't lead to this one
+		if e.followsDroppedEntries { // entries are missing, so earlier segments can't be replayed up to this one
 			r.cfg.Logger.Warn("The recording for kubectl presence record starts again without its earlier part, because the controller was too busy")
 			r.segments = nil
 		}

@@ -130,11 +130,11 @@ func TestRecordingStaysWithinMemoryLimit(t *testing.T) {
 func TestRecordingRestartsWhenQueueIsFull(t *testing.T) {
 	l := newFakeLoop(Config{Time: time.Hour, Memory: 64 << 20}, testStartTime)
 	l.advanceTime(time.Minute)
-	if _, err := l.Since(time.Time{}); err != nil { // Since writes the entries that wait
+	if _, err := l.Since(time.Time{}); err != nil { // Since flushes the pending entries
 		t.Fatal(err)
 	}
 	for range 3 * maxPendingEntries {
-		l.Input(l.now, core.StoreDataLost{}) // the core doesn't take these, so a replay with some of them would differ
+		l.Input(l.now, core.StoreDataLost{}) // the core never gets these inputs, so a replay that contains any would differ
 	}
 	if n := len(l.pendingEntries); n > maxPendingEntries {
 		t.Errorf("%d entries wait to be written, want at most maxWaiting", n)

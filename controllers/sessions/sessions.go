@@ -20,7 +20,7 @@ type Finder struct {
 	Known Known
 }
 
-// Known is what the controller knows without asking etcd.
+// Known provides what the controller has cached, so that the Finder needn't read it from etcd.
 type Known interface {
 	// Clients returns the Presences for clients, as "namespace/name". Find returns the sessions in the same order.
 	Clients() []string
@@ -28,7 +28,7 @@ type Known interface {
 	Duplicates() []record.DuplicateClientID
 }
 
-// Find returns the sessions of one client. It reads through etcd's quorum, so they are current.
+// Find returns the sessions of one client. It uses a quorum read from etcd, so they are current.
 func (f Finder) Find(ctx context.Context, client string, presences []string) ([]explain.Session, error) {
 	if len(presences) == 0 {
 		presences = f.Known.Clients()

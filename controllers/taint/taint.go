@@ -30,8 +30,8 @@ type Nodes struct {
 	Installation string
 }
 
-// Do changes the taint of a node, or the annotation that belongs to it. changed is false if there was
-// nothing to do.
+// Do adds or removes the taint of a node, or removes the annotation that records which installation set the
+// taint. changed is false if there was nothing to do.
 func (n Nodes) Do(ctx context.Context, op effect.TaintOp, name string) (changed bool, err error) {
 	err = clientretry.RetryOnConflict(clientretry.DefaultBackoff, func() error {
 		changed, err = n.tryPatchTaint(ctx, op, name)

@@ -82,8 +82,8 @@ func Around(ctx context.Context, cfg Config, run func(context.Context) error) er
 	cfg.Logger.Info("Rollcall is being uninstalled. Undoing its changes in the cluster")
 	cleanupErr := undoClusterChanges(cleanupCtx, api, cfg)
 	err = <-runDone
-	// The controllers may have changed something until they stopped, so clean up again. If this
-	// fails, the permissions are probably gone, and the result of the first cleanup counts.
+	// The controllers may have made more changes before they stopped, so clean up again. If this fails, the
+	// permissions are probably gone, and the result of the first cleanup is kept.
 	if secondErr := undoClusterChanges(cleanupCtx, api, cfg); secondErr == nil || cleanupErr != nil {
 		cleanupErr = secondErr
 	}

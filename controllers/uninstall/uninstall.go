@@ -74,7 +74,7 @@ func newClient(cfg Config) (client.Client, error) {
 		return nil, err
 	}
 	rc := rest.CopyConfig(cfg.RestConfig)
-	rc.QPS = -1 // no limit in the client, because the time for the cleanup is short
+	rc.QPS = -1 // no client-side rate limit, because the cleanup has little time
 	// A fixed list avoids discovery requests, which would take longer than the cleanup itself.
 	mapper := meta.NewDefaultRESTMapper(nil)
 	mapper.Add(corev1.SchemeGroupVersion.WithKind("Pod"), meta.RESTScopeNamespace)
@@ -191,7 +191,7 @@ func removeNodeTaints(ctx context.Context, api client.Client, cfg Config) error 
 		if changed {
 			cfg.Logger.Info("Taint removed", "node", n.Name)
 		}
-		if apierrors.IsForbidden(err) { // The Helm value controller.taintNodes was turned off.
+		if apierrors.IsForbidden(err) { // The controller may not change nodes, because the Helm value controller.taintNodes was turned off.
 			cfg.Logger.Warn("A node stays tainted, because the controller isn't allowed to patch nodes", "node", n.Name, "taint", v1alpha1.UnreachableTaint, "error", err)
 			return nil
 		}

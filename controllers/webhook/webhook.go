@@ -21,7 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// Path is where the API server sends updates of EndpointSlices.
+// Path is the HTTP path to which the API server sends admission requests for EndpointSlices.
 const Path = "/endpointslices"
 
 // Handler returns the webhook of the installation in a namespace. It allows every request, because a
@@ -47,8 +47,8 @@ func reviewEndpointSlice(request admission.Request, installation string) admissi
 	if err := json.Unmarshal(request.Object.Raw, &slice); err != nil {
 		return allowWithWarning(err)
 	}
-	// The patch is the difference between two encodings made here. A patch against the request's own JSON
-	// would also remove the fields that a newer Kubernetes has added.
+	// Compute the patch from this program's own encodings of the slice before and after the change. A patch
+	// against the request's JSON would also remove the fields that a newer Kubernetes has added.
 	before, err := json.Marshal(&slice)
 	if err != nil {
 		return allowWithWarning(err)
@@ -68,11 +68,11 @@ func allowWithWarning(cause any) admission.Response {
 	return admission.Allowed("").WithWarnings(fmt.Sprint("Rollcall can't keep pods out of service in this EndpointSlice: ", cause))
 }
 
-// MarkOutOfService returns a copy of the slice in which the pods that the installation's annotation
-// names are terminating and not ready, like pods in a rolling update. The condition Serving stays.
+// MarkOutOfService returns a copy of the slice in which the pods listed in the installation's annotation are
+// terminating and not ready, like pods in a rolling update. The condition Serving is unchanged.
 //
-// It marks none unless another endpoint of the slice is ready. So a Service keeps its last endpoint,
-// even if no controller removes the annotation.
+// It marks no pod unless another endpoint of the slice is ready. So a Service keeps its last endpoint, even
+// if no controller removes the annotation.
 func MarkOutOfService(slice *discoveryv1.EndpointSlice, installation string) *discoveryv1.EndpointSlice {
 	uids := map[types.UID]bool{}
 	for uid := range strings.SplitSeq(slice.Annotations[v1alpha1.OutOfServiceAnnotation(installation)], ",") {
