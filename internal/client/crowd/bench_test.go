@@ -27,8 +27,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// serveUntilEOF is a separate process, so that its costs don't count for the crowd. It prints its
-// port, and answers every CONNECT and PINGREQ until its standard input ends.
+// serveUntilEOF runs in a separate process, so that its CPU and memory aren't measured with the clients. It
+// prints its port, and answers every CONNECT and PINGREQ until its standard input ends.
 func serveUntilEOF() {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

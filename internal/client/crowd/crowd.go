@@ -45,14 +45,14 @@ type Config struct {
 	// Prefix starts the client IDs: "<prefix>-0", "<prefix>-1" and so on. Empty: DefaultPrefix.
 	Prefix string
 
-	// The clients get these settings. See client.Config.
+	// These settings are passed to each client. See client.Config.
 	Servers  []string
 	Presence string
 	Token    func(context.Context) (string, error)
 	Password string
 	Jitter   float64
 	Dialer   func(ctx context.Context, network, address string) (net.Conn, error)
-	// The clients get these settings, too. The defaults differ from those of client.Config.
+	// These settings are passed to each client, too, but their defaults differ from those of client.Config.
 	Interval, AckTimeout, MinAckTimeout time.Duration
 	Misses                              int
 
@@ -89,7 +89,7 @@ type Snapshot struct {
 	// Connected is the number of connected clients for each server, by its name or else its
 	// address.
 	Connected map[string]int
-	// Moves is how often clients have moved to another server. MovesBy has the same by reason.
+	// Moves is how often clients have moved to another server. MovesBy counts the same moves by reason.
 	Moves   int
 	MovesBy map[string]int
 	// Late is how many answers were late. Offline is how often clients went offline, or couldn't
@@ -190,7 +190,7 @@ func (c *Crowd) closeClients() {
 	var g errgroup.Group
 	g.SetLimit(maxParallelCloses)
 	for _, cl := range clients {
-		// If this fails, the server is gone.
+		// Ignore errors of Close: they only mean that the server is gone.
 		g.Go(func() error { _ = cl.Close(); return nil })
 	}
 	_ = g.Wait()

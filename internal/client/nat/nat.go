@@ -14,7 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/client/adaptive"
 )
 
-// World is what to simulate.
+// World describes the networks, the packet loss and the duration of a simulation.
 type World struct {
 	// Networks are the networks that the client uses.
 	Networks []Network
@@ -22,8 +22,8 @@ type World struct {
 	Stays []Stay
 	// Loss is the share of heartbeats that aren't answered although the connection works.
 	Loss float64
-	// Longest is the longest interval that the strategy may use. Zero: no limit. It only affects
-	// the Outcome.
+	// Longest is the longest interval that the strategy may use. Zero: no limit. It is only used to compute
+	// the best possible interval for the Outcome.
 	Longest time.Duration
 	// Length is how much time to simulate.
 	Length time.Duration
@@ -36,7 +36,7 @@ type Network struct {
 	Timeouts []Timeout
 }
 
-// Timeout is the longest silence that a NAT allows from a certain time on.
+// Timeout is a NAT's idle timeout: from the time From on, the NAT allows a silence of at most Longest.
 type Timeout struct {
 	From, Longest time.Duration
 }
@@ -58,14 +58,14 @@ const (
 	RoundTrip = 100 * time.Millisecond
 	// Reconnect is how long the client needs to connect again.
 	Reconnect = 2 * time.Second
-	// Late is how late a heartbeat can be. The delay is random.
+	// MaxHeartbeatDelay is the upper bound of the random delay with which a heartbeat is sent.
 	Late = time.Second
 )
 
 // Begin is the start of every simulation.
 var Begin = time.Date(2024, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// Step is one call of the strategy.
+// Step records one call of the strategy, with its input and its results.
 type Step struct {
 	Now      time.Time
 	Event    adaptive.Event
@@ -102,7 +102,7 @@ type simClient struct {
 	stats    *outcomeRecorder
 
 	now           time.Duration // since Begin
-	stays         []Stay        // the first one is the current one
+	stays         []Stay        // the remaining stays, the current one first
 	state         adaptive.State
 	decision      adaptive.Decision
 	hasNATMapping bool

@@ -9,30 +9,32 @@ import (
 
 // Outcome is the result of a simulation.
 //
-// A search starts when the client comes to a network for the first time, and when the NAT's timeout
-// falls to the interval in use or below. It ends when the strategy reports a stable interval below
-// the timeout. An interval is useful from two thirds of the best possible one, which is the timeout
-// or World.Longest. Only the time on that network counts.
+// A search starts when the client joins a network for the first time, and when the NAT's timeout falls to the
+// interval in use or below. It ends when the strategy reports a stable interval below the timeout. An
+// interval is useful if it is at least two thirds of the best possible one, which is the timeout or
+// World.Longest. Durations include only the time spent on that network.
 type Outcome struct {
-	// Searches is how long each search took. Useful is how long it took to find a useful interval.
-	// Both include searches that didn't end, with their time until the end.
+	// Searches is how long each search took. Useful is how long each took to find a useful interval. Both
+	// include unfinished searches, with the time that they ran.
 	Searches, Useful []time.Duration
 	// Unfinished and Useless count the searches that didn't end, and those that found no useful
 	// interval.
 	Unfinished, Useless int
-	// Stable is the time without a search. StableBeats is how many heartbeats were sent in it.
+	// Stable is the total time in which no search was running. StableBeats is how many heartbeats were sent
+	// in that time.
 	Stable      time.Duration
 	StableBeats int
-	// Lost is how many connections were lost. StableLost is how many of them were lost while no
-	// search was running. Needless is how many of them the NAT hadn't forgotten.
+	// Lost is how many connections were lost. StableLost is how many of them were lost while no search was
+	// running. Needless is how many of them the client gave up although the NAT still had their mapping.
 	Lost, StableLost, Needless int
-	// Distance is the mean of (best - interval) / best over the stable time.
+	// Distance is how far the interval was below the best possible one: the mean of (best - interval) / best
+	// while no search was running.
 	Distance float64
-	// Settled is the interval at the end. Zero: none.
+	// Settled is the strategy's stable interval at the end of the simulation. Zero: none.
 	Settled time.Duration
 }
 
-// BeatsPerDay returns the heartbeats per day in the stable time, or NaN if there was none.
+// BeatsPerDay returns the heartbeats per day while no search was running, or NaN if there was no such time.
 func (o Outcome) BeatsPerDay() float64 {
 	return float64(o.StableBeats) / (o.Stable.Hours() / 24)
 }
@@ -43,7 +45,7 @@ type outcomeRecorder struct {
 	world         World
 	searches      []networkSearch // by network
 	current       *networkSearch
-	natTimeout    time.Duration // of the current network
+	natTimeout    time.Duration // the timeout of the current network's NAT
 	stableSeconds float64       // the denominator of Distance
 }
 
