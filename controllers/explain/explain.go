@@ -38,6 +38,7 @@ type Explanation struct {
 	// Presence is the "namespace/name" of the server's Presence, and Mode its failover mode.
 	Presence, Mode string
 
+	// World is the state of the controller itself and of etcd at the time of the decision.
 	World    verdict.ControllerState
 	Policy   verdict.ServerPolicy
 	Evidence verdict.ServerEvidence

@@ -23,6 +23,8 @@ type Judgement struct {
 	Controller string    `json:"controller"`
 	Leading    bool      `json:"leading"`
 
+	// State is the server's state, such as Alive, Suspect, Overloaded or Dead, and Since is when it began.
+	// Reason is a keyword for its cause, and Message explains the cause to the user.
 	State   string    `json:"state"`
 	Since   time.Time `json:"since"`
 	Reason  string    `json:"reason"`
@@ -31,50 +33,54 @@ type Judgement struct {
 	Detected time.Time `json:"detected,omitzero"`
 	// Recovering is when a failed server began to answer again.
 	Recovering time.Time `json:"recovering,omitzero"`
-	// Proven is true if the current evidence alone is enough for a bad state.
+	// Proven is true if the current evidence is enough for the state Overloaded or Dead. It is false for a
+	// server that is in one of these states only because it hasn't recovered yet.
 	Proven bool `json:"proven,omitempty"`
-	// Witnesses are the observers and other sources that support this state.
+	// Witnesses names the observers and other sources whose evidence supports State.
 	Witnesses []string `json:"witnesses,omitempty"`
 	// Exempt is Starting, Terminating or Paused if Rollcall currently takes no action for
 	// this server. Otherwise it is empty.
 	Exempt string `json:"exempt,omitempty"`
-	// Frozen is set while failover is stopped.
+	// Frozen is set while failover is stopped for the server's whole Presence, and gives the reason.
 	Frozen *Frozen `json:"frozen,omitempty"`
 
 	Evidence Evidence `json:"evidence"`
-	// Changes are sentences that describe what would change the state.
+	// Changes are sentences for the user about which new evidence would change State, such as "It would
+	// be Dead if ...".
 	Changes []string `json:"changes,omitempty"`
 }
 
-// Frozen describes why and since when failover is stopped.
+// Frozen describes why and since when failover is stopped for a Presence, for example because too many
+// servers failed at once. Reason is a reason of the Presence's condition Frozen.
 type Frozen struct {
 	Reason  string    `json:"reason"`
 	Message string    `json:"message"`
 	Since   time.Time `json:"since,omitzero"`
 }
 
-// Evidence is everything that the decision was based on.
+// Evidence is everything that the controller used to decide a server's state.
 type Evidence struct {
-	// Observers are the observers assigned to the server.
+	// Observers are the agents and fallback observers that are assigned to probe the server.
 	Observers []Observer `json:"observers"`
 	// Incarnation identifies the server's process. It changes when the process restarts.
 	Incarnation string `json:"incarnation,omitempty"`
-	// Record is the state of the server's record in etcd: live (the server renews it), gone or unknown.
+	// Record is the state of the server's lease in etcd: live (the server renews it), gone or unknown.
 	Record string `json:"record"`
-	// Node is the name of the server's node, and NodeState the state that Rollcall gives it.
+	// Node is the name of the server's node, and NodeState is Rollcall's verdict on that node.
 	Node      string `json:"node,omitempty"`
 	NodeState string `json:"nodeState,omitempty"`
 	Zone      string `json:"zone,omitempty"`
 	// QueueDelay is how long work waits in the server's queue, as the server itself reports.
 	// It is zero if the server doesn't report it.
 	QueueDelay metav1.Duration `json:"queueDelay"`
-	// LeftLate is the number of clients that moved to another server in the last seconds
-	// because this one answered late. It is evidence once it reaches LeftLateLimit.
+	// LeftLate is the number of clients that recently left this server because it answered late.
+	// LeftLateLimit is the number from which they count as evidence against the server.
 	LeftLate      int `json:"leftLate"`
 	LeftLateLimit int `json:"leftLateLimit"`
-	// Sessions is the number of sessions when the server was last healthy, or 0 if unknown.
+	// Sessions is how many client sessions the server had when it was last healthy, or 0 if unknown.
 	Sessions int `json:"sessions"`
-	// AnswerTime and Recovery are settings of the Presence, or their defaults.
+	// AnswerTime is the longest time in which a healthy server answers. Recovery is how long a failed server
+	// must answer in time to count as recovered. Both are settings of the Presence, or their defaults.
 	AnswerTime metav1.Duration `json:"answerTime"`
 	Recovery   metav1.Duration `json:"recovery"`
 }
@@ -83,18 +89,19 @@ type Evidence struct {
 type Observer struct {
 	Name string `json:"name"`
 	Zone string `json:"zone,omitempty"`
-	// Says is the observer's probe result: ok, slow, hung, lossy, refused, unreachable or unasked. It is
-	// empty if the observer hasn't reported anything.
+	// Says is the observer's probe result: ok, slow, hung, lossy (the network loses packets), refused,
+	// unreachable or unasked (the probe is misconfigured). It is empty if the observer hasn't reported
+	// anything. Since is when the controller first saw this result.
 	Says  string    `json:"says,omitempty"`
 	Since time.Time `json:"since,omitzero"`
-	// Ignored is the reason why the report doesn't count. It is empty if the report counts.
+	// Ignored is the reason why the controller ignores this report. It is empty if the report is used.
 	Ignored string `json:"ignored,omitempty"`
-	// Answer is the median time in which the server answers this observer, or zero if unknown.
+	// Answer is the server's median response time to this observer's probes, or zero if unknown.
 	Answer metav1.Duration `json:"answer"`
 	Detail string          `json:"detail,omitempty"`
 }
 
-// Sessions lists the sessions of one client.
+// Sessions is the response of /sessions: the sessions of one client, and the controller that looked them up.
 type Sessions struct {
 	Client     string    `json:"client"`
 	Controller string    `json:"controller"`
@@ -111,9 +118,9 @@ type Session struct {
 	// ServerState is the state of the server, or empty if no Presence selects the server. A
 	// client is Orphaned while it is Online on a server that is Overloaded or Dead.
 	ServerState string `json:"serverState,omitempty"`
-	// Since is when the client went online on this server, or offline.
+	// Since is when the client came online on this server or, if it is offline, when it went offline.
 	Since time.Time `json:"since"`
-	// LastSeen is set only while the client is offline.
+	// LastSeen is the time of the client's last heartbeat. It is set only while the client is offline.
 	LastSeen time.Time `json:"lastSeen,omitzero"`
 	// Interval is the heartbeat interval that the client asked for.
 	Interval metav1.Duration `json:"interval"`
@@ -178,8 +185,7 @@ func findObservation(name string, e *verdict.ServerEvidence) *verdict.Observatio
 	return nil
 }
 
-// ignoreReason returns why internal/controller/verdict ignores an observer's report, or "" for a report that
-// counts.
+// ignoreReason returns why package verdict ignores an observer's report, or "" if the report is used.
 func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	switch {
 	case o == nil:

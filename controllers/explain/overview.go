@@ -24,15 +24,16 @@ type Overview struct {
 	// Zones are all zones with their nodes, sorted by name.
 	Zones   []Zone   `json:"zones"`
 	Servers []Server `json:"servers"`
-	Moves   []Move   `json:"moves"`
+	// Moves has one entry for each Failover that currently has a directive.
+	Moves []Move `json:"moves"`
 }
 
-// Zone counts the nodes of a zone.
+// Zone summarizes the nodes of one topology zone: how many there are, and which aren't Alive.
 type Zone struct {
 	// Name is empty for nodes without a zone.
 	Name  string `json:"name"`
 	Nodes int    `json:"nodes"`
-	// NotAlive are the nodes that aren't alive.
+	// NotAlive are the zone's nodes in any state other than Alive, sorted by name.
 	NotAlive []Member `json:"notAlive,omitempty"`
 }
 
@@ -45,7 +46,7 @@ type Member struct {
 	Message string `json:"message,omitempty"`
 }
 
-// Server is a server with its load.
+// Server is a server's entry in an Overview, with its state and its load.
 type Server struct {
 	Member          // Name is "namespace/pod"
 	Presence string `json:"presence"`
@@ -54,29 +55,30 @@ type Server struct {
 	// Clients is the server's number of clients. Capacity is its maximum, or 0 if unknown.
 	Clients  int `json:"clients"`
 	Capacity int `json:"capacity,omitempty"`
-	// Answer is the median time in which the server answers its observers, or 0 if unknown.
+	// Answer is the server's median response time to its observers' probes, or 0 if unknown.
 	Answer metav1.Duration `json:"answer"`
-	// Out reports whether Rollcall has taken the server out of service. Exempt is as in Judgement.
+	// Out reports whether Rollcall has taken the server out of service. Exempt is Starting, Terminating or
+	// Paused if Rollcall currently takes no action for this server, and otherwise empty.
 	Out    bool   `json:"out,omitempty"`
 	Exempt string `json:"exempt,omitempty"`
 }
 
 // Move is the current directive of a Failover: where its server's clients go, and how fast.
 type Move struct {
-	// Failover is "namespace/name".
+	// Failover is the "namespace/name" of the Failover object.
 	Failover string `json:"failover"`
 	// Rate is how many clients should move per second. It is 0 while the Failover is paused.
 	Rate      float64    `json:"rate"`
 	Receivers []Receiver `json:"receivers"`
 }
 
-// Receiver is a server that gets clients, in proportion to its weight.
+// Receiver is a target server of a Move. It gets a share of the clients in proportion to its weight.
 type Receiver struct {
 	Server string `json:"server"`
 	Weight int    `json:"weight"`
 }
 
-// OverviewOf summarizes a judgement.
+// OverviewOf converts the controller's latest decision into the response of /overview.
 func OverviewOf(r *judge.Result) Overview {
 	o := Overview{At: r.Controller.Now, Zones: summarizeZones(r), Servers: []Server{}, Moves: []Move{}}
 	for key, group := range r.Groups {
