@@ -22,7 +22,8 @@ const (
 	admissionFailureThreshold = 3
 )
 
-// admissionTester finds out before an incident whether an annotation takes endpoints out of service.
+// admissionTester checks, before any incident, that annotating an EndpointSlice really takes endpoints out of
+// service.
 type admissionTester struct {
 	nextTestAt          time.Time `snapshot:"due"`
 	consecutiveFailures int       `snapshot:"failures"`
@@ -54,7 +55,7 @@ func (a *admissionTester) testEffects(now time.Time, inventory *cluster.Inventor
 	}
 	test := testOnFirstSlice(endpoints.All)
 	if test == nil {
-		a.nextTestAt = now.Add(admissionRetryInterval) // don't go through all slices in every decision
+		a.nextTestAt = now.Add(admissionRetryInterval) // avoid scanning all slices in every decision
 	}
 	return test
 }
@@ -78,8 +79,8 @@ func testOnFirstSlice(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect 
 	return []effect.Effect{first}
 }
 
-// handleResult applies the result of a test. A test that didn't reach the API server doesn't count as a
-// failure.
+// handleResult applies the result of an admission test. A test that didn't reach the API server isn't counted
+// as a failure.
 func (a *admissionTester) handleResult(now time.Time, r effect.Result) {
 	switch {
 	case r.Confirmed:
@@ -91,7 +92,7 @@ func (a *admissionTester) handleResult(now time.Time, r effect.Result) {
 	}
 }
 
-// problem explains why endpoints can't be taken out of service. It is empty if they can, or if that isn't known.
+// problem explains why endpoints can't be taken out of service. It is empty if no problem is known.
 func (a *admissionTester) problem() string {
 	switch {
 	case a.consecutiveFailures < admissionFailureThreshold:

@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
-// These are permissions that not every installation gives to the controller.
+// Optional permissions: not every installation grants them to the controller.
 var (
 	evictPodsPermission  = effect.CheckPermission{Verb: "create", Resource: "pods", Subresource: "eviction"}
 	podStatusPermission  = effect.CheckPermission{Verb: "patch", Resource: "pods", Subresource: "status"}
@@ -51,8 +51,8 @@ func (c permissionCache) handleResult(now time.Time, q effect.CheckPermission, a
 }
 
 // invalidateIfForbidden makes the controller ask for a permission again after the API server has refused a change.
-func (c permissionCache) invalidateIfForbidden(q effect.CheckPermission, a effect.Result) {
-	if entry, known := c[q]; known && a.Forbidden {
+func (c permissionCache) invalidateIfForbidden(q effect.CheckPermission, result effect.Result) {
+	if entry, known := c[q]; known && result.Forbidden {
 		c[q] = permissionEntry{allowed: entry.allowed}
 	}
 }
@@ -64,7 +64,8 @@ const (
 	selectorRetryInterval = 15 * time.Second
 )
 
-// selectorCache records which workloads would lose a pod whose label AcceptingLabel changes.
+// selectorCache records, for each workload, whether its selector requires AcceptingLabel. Such a workload
+// would lose a pod when the pod's label changes.
 type selectorCache map[types.UID]selectorEntry
 
 type selectorEntry struct {
@@ -83,18 +84,18 @@ func (c selectorCache) refreshEffects(now time.Time, inventory *cluster.Inventor
 	return wanted
 }
 
-// handleResult caches the selector of a workload. If the selector can't be read, the controller assumes that
-// the workload loses no pods. Only few custom workloads could lose one, because their operators choose the
-// selectors.
-func (c selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSelector, a effect.Result) {
+// handleResult caches whether the selector of a workload requires AcceptingLabel. If the selector can't be
+// read, the controller assumes that it doesn't. Only a few custom workloads could require the label, because
+// their operators choose the selectors.
+func (c selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSelector, result effect.Result) {
 	switch {
-	case a.Permanent:
+	case result.Permanent:
 		c[request.UID] = selectorEntry{requiresLabel: c[request.UID].requiresLabel, expiresAt: now.Add(selectorRetryInterval)}
-	case a.Failed():
-	case a.SelectorImmutable:
-		c[request.UID] = selectorEntry{requiresLabel: a.Confirmed}
+	case result.Failed():
+	case result.SelectorImmutable:
+		c[request.UID] = selectorEntry{requiresLabel: result.Confirmed}
 	default:
-		c[request.UID] = selectorEntry{requiresLabel: a.Confirmed, expiresAt: now.Add(selectorTTL)}
+		c[request.UID] = selectorEntry{requiresLabel: result.Confirmed, expiresAt: now.Add(selectorTTL)}
 	}
 }
 

@@ -45,9 +45,11 @@ const (
 	// standbyDecisionGap is the shortest time between two decisions of a standby. A standby only acts if the
 	// leader's node dies.
 	standbyDecisionGap = 100 * time.Millisecond
-	// maxDecisionInterval is the longest time between two decisions. No watch shows that etcd is down.
+	// maxDecisionInterval is the longest time between two decisions. Periodic decisions are needed because no
+	// watch event signals that etcd is down.
 	maxDecisionInterval = time.Second
-	// preemptWindow is how long after the death of a node a standby ends the term of a leader on it.
+	// preemptWindow is how long after a node's death a standby may revoke the leadership of a controller on
+	// that node.
 	preemptWindow = 10 * time.Second
 )
 
@@ -76,7 +78,7 @@ type Core struct {
 	evidence    *evidence.Cache         `snapshot:"book"`
 	objects     *cluster.ObjectCache    `snapshot:"objects"`
 	endpoints   *cluster.EndpointSlices `snapshot:"endpoints"`
-	inventory   *cluster.Inventory      `snapshot:"roster"` // nil after objects have changed
+	inventory   *cluster.Inventory      `snapshot:"roster"` // nil if it must be rebuilt, because objects have changed
 	failovers   *failover.Tracker       `snapshot:"failovers"`
 	judge       *judge.Judge            `snapshot:"judge"`
 	serving     serving.Reconciler      `snapshot:"serving"`
@@ -86,7 +88,7 @@ type Core struct {
 	orphans     orphans.Reconciler      `snapshot:"orphans"`
 	presence    presence.Reconciler     `snapshot:"presence"`
 
-	term            int64               `snapshot:"term"`    // zero: this controller doesn't lead
+	term            int64               `snapshot:"term"`    // the leadership term; zero while this controller isn't the leader
 	dataLostAt      time.Time           `snapshot:"rewound"` // when etcd last turned out to have lost data
 	lastResult      *judge.Result       `snapshot:"last"`
 	permissions     permissionCache     `snapshot:"rights"`
@@ -94,7 +96,7 @@ type Core struct {
 	selectors       selectorCache       `snapshot:"workloads"`
 	duplicateEvents duplicateEventTimes `snapshot:"duplicates"`
 	effects         effectTracker       `snapshot:"agenda"`
-	pendingEvents   []effect.Effect     `snapshot:"events"` // caused by results, and not sent yet
+	pendingEvents   []effect.Effect     `snapshot:"events"` // Events from the results of effects, not sent yet
 }
 
 // New returns the Core of a controller that starts now.
@@ -118,7 +120,7 @@ func (c *Core) HasSynced() bool { return !c.evidence.SyncedAt().IsZero() }
 type Decision struct {
 	// Result is the judgement that the decision is based on.
 	Result *judge.Result
-	// Start are the effects to begin. Those in progress are not among them.
+	// Start are the effects to begin. Effects that are already in progress aren't listed.
 	Start []effect.Effect
 	// Stop are the keys of effects in progress that aren't wanted any more.
 	Stop []string
@@ -155,7 +157,8 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 	return Decision{Result: r, Start: start, Stop: stop}
 }
 
-// desiredEffects collects everything that should be done now. If two effects have the same key, the first counts.
+// desiredEffects collects everything that should be done now. If two effects have the same key, only the
+// first is used.
 func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	now := r.Controller.Now
 	statuses := presence.Input{Result: r, Term: c.term, Objects: c.objects, Nodes: &c.nodes, EvictionDenied: c.permissions.isDenied(evictPodsPermission)}
@@ -198,7 +201,7 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 	add(c.selectors.refreshEffects(now, r.Inventory), time.Time{})
 	add(c.presence.Decide(statuses))
 	for i, e := range wanted {
-		if w, ok := e.(effect.DeleteDirective); ok { // if a Presence selects the pod, package serving puts it back
+		if w, ok := e.(effect.DeleteDirective); ok { // package serving only restores the pods that a Presence selects
 			_, selected := r.Pod(w.Server)
 			w.RestorePod = !selected
 			wanted[i] = w

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// duplicateEventInterval is how often an Event names the same client ID. The API server keeps Events for
-	// an hour.
+	// duplicateEventInterval is the shortest time between two Events about the same client ID. The API server
+	// keeps Events for an hour.
 	duplicateEventInterval = 30 * time.Minute
 	// maxDuplicateEvents limits how many client IDs of one Presence get an Event within
 	// duplicateEventInterval.
@@ -39,7 +39,7 @@ func (d duplicateEventTimes) dueEvents(r *judge.Result) (events []effect.Effect)
 	if len(r.DuplicateClients) == 0 {
 		return nil
 	}
-	recentEvents := map[string]int{} // by Presence
+	recentEvents := map[string]int{} // the number of recent Events, by Presence
 	for k := range d {
 		recentEvents[k.presence]++
 	}

@@ -40,25 +40,25 @@ func (t effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effe
 			continue
 		}
 		wantedKeys[k] = true
-		j := t[k]
+		tracked := t[k]
 		switch {
-		case j == nil, !j.repeatAfter.IsZero() && (!now.Before(j.repeatAfter) || !reflect.DeepEqual(j.effect, e)):
+		case tracked == nil, !tracked.repeatAfter.IsZero() && (!now.Before(tracked.repeatAfter) || !reflect.DeepEqual(tracked.effect, e)):
 			t[k] = &trackedEffect{effect: e}
 			start = append(start, e)
-		case !j.repeatAfter.IsZero():
-			nextRepeatAt = timing.Earliest(nextRepeatAt, j.repeatAfter)
-		case !j.stopped && !reflect.DeepEqual(j.effect, e) && !isStatusWrite(e): // the new effect begins when the old one has ended
-			j.stopped = true
+		case !tracked.repeatAfter.IsZero():
+			nextRepeatAt = timing.Earliest(nextRepeatAt, tracked.repeatAfter)
+		case !tracked.stopped && !reflect.DeepEqual(tracked.effect, e) && !isStatusWrite(e): // stop the old effect; the new one begins when the old one has ended
+			tracked.stopped = true
 			stop = append(stop, k)
 		}
 	}
-	for k, j := range t {
+	for k, tracked := range t {
 		switch {
 		case wantedKeys[k]:
-		case j.repeatAfter.IsZero() && !j.stopped:
-			j.stopped = true
+		case tracked.repeatAfter.IsZero() && !tracked.stopped:
+			tracked.stopped = true
 			stop = append(stop, k)
-		case !j.repeatAfter.IsZero() && !now.Before(j.repeatAfter):
+		case !tracked.repeatAfter.IsZero() && !now.Before(tracked.repeatAfter):
 			delete(t, k)
 		}
 	}
@@ -83,8 +83,8 @@ func (t effectTracker) handleResult(now time.Time, r effect.Result) {
 }
 
 // isStatusWrite reports whether an effect writes a status. Such an effect isn't stopped if the status changes
-// again in the meantime. While a zone fails, a status changes faster than the API server answers, so the
-// condition Frozen would only be written after the last change.
+// again in the meantime. While a zone fails, a status changes faster than the API server answers. If each
+// change stopped the write, the condition Frozen would only be written after the last change.
 func isStatusWrite(e effect.Effect) bool {
 	switch e.(type) {
 	case effect.WritePresenceStatus, effect.WriteFailoverStatus:
@@ -116,8 +116,8 @@ func isNotification(e effect.Effect) bool {
 	return false
 }
 
-// hasCompleteResult reports whether the result of an effect contains everything that the controller needs. After
-// other effects, it waits until a watch shows the change.
+// hasCompleteResult reports whether the result of an effect contains everything that the controller needs.
+// After any other effect, the controller waits until a watch shows the change.
 func hasCompleteResult(e effect.Effect) bool {
 	switch e.(type) {
 	case effect.CreateFailover, effect.WriteFailoverStatus, effect.WritePresenceStatus, effect.CountSessions, effect.ListServerInstances, effect.ExpireOrphans,

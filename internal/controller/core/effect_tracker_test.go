@@ -37,7 +37,7 @@ func TestStatusIsWrittenWhileItGoesOnChanging(t *testing.T) {
 	a, now := effectTracker{}, benchStart
 	var writing effect.Effect
 	written := 0
-	for i := range 100 { // each write takes as long as ten changes
+	for i := range 100 { // one status write lasts as long as ten changes of the status
 		start, stop, _ := a.diff(now, []effect.Effect{statusWriteWithDead(int32(i))})
 		if len(stop) > 0 {
 			t.Fatalf("change %d stops the write before it", i)

@@ -64,7 +64,8 @@ type (
 // StoreDataLost signals that etcd has lost data.
 type StoreDataLost struct{}
 
-// ObjectUpdate is a Kubernetes object that was created, changed or deleted. One of the pointers is set.
+// ObjectUpdate is a Kubernetes object that was created, changed or deleted. Exactly one of its pointer fields
+// is set.
 type ObjectUpdate struct {
 	Presence  *v1alpha1.Presence `json:"Presence,omitempty"`
 	Failover  *v1alpha1.Failover `json:"Failover,omitempty"`

@@ -122,8 +122,8 @@ type sessionJSON struct {
 	Session record.Session    `json:"session"`
 }
 
-// marshalInput encodes an input. It keeps only the fields of a session that the core reads, so the
-// attributes stay private.
+// marshalInput encodes an input. It keeps only the fields of a session that the core reads, so that the
+// attributes of sessions stay out of recordings.
 func marshalInput(input Input) ([]byte, error) {
 	in, hasSessions := input.(AgentSessionUpdate)
 	if !hasSessions {

@@ -13,8 +13,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// RenameClients copies a recording and gives all clients other IDs. A replay then decides the same about the new IDs.
-// rename must always return the same new ID for a client. The sessions of agents keep their IDs, which name nodes.
+// RenameClients copies a recording and replaces all client IDs. A replay of the copy makes the same
+// decisions, with the new IDs. rename must always return the same new ID for a client. The sessions of agents
+// keep their IDs, which name nodes.
 func RenameClients(from io.Reader, to io.Writer, rename func(client string) string) error {
 	r, err := NewRecordingReader(from)
 	if err != nil {
@@ -42,7 +43,7 @@ func RenameClients(from io.Reader, to io.Writer, rename func(client string) stri
 
 type clientRenamer struct {
 	rename    func(string) string
-	quotedIDs map[string]string // the new IDs by the old ones, both as Events quote them
+	quotedIDs map[string]string // maps old client IDs to new ones, both quoted as in Events
 }
 
 func (x *clientRenamer) renameClient(id string) string {
@@ -87,7 +88,7 @@ func (x *clientRenamer) renameInput(in Input) Input {
 	return in
 }
 
-// copyDecision copies a decision. Only Events name clients.
+// copyDecision copies a decision, with new client IDs in its Events. No other effect contains a client ID.
 func (x *clientRenamer) copyDecision(to *Recorder, e RecordingEntry) error {
 	if !strings.Contains(string(e.DecisionJSON), duplicateEventReason) {
 		return to.encoder.Encode(recordingLine{At: e.At, Decision: e.DecisionJSON})
@@ -104,6 +105,6 @@ func (x *clientRenamer) copyDecision(to *Recorder, e RecordingEntry) error {
 			d.Start[i].Effect = event
 		}
 	}
-	slices.SortStableFunc(d.Start, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // as effectTracker.diff does
+	slices.SortStableFunc(d.Start, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // sort by key, as effectTracker.diff does
 	return to.encodeDecision(e.At, &d)
 }

@@ -71,7 +71,7 @@ func NewRecordingReader(from io.Reader) (*RecordingReader, error) {
 		return nil, fmt.Errorf("the recording has format %d, and this program reads format %d. Use the version of Rollcall that recorded it", l.Version, RecordingVersion)
 	}
 	r.StartedAt = l.At
-	if l.Snapshot == nil { // the Core was new
+	if l.Snapshot == nil { // without a snapshot, the recording began with a new Core
 		r.Core = New(*l.Config, l.At)
 		return r, nil
 	}
@@ -79,7 +79,8 @@ func NewRecordingReader(from io.Reader) (*RecordingReader, error) {
 	return r, err
 }
 
-// Entries returns the lines after the first one. If one can't be read, its error is the last element.
+// Entries iterates over the lines after the header. If a line can't be read, the iteration ends with its
+// error.
 func (r *RecordingReader) Entries() iter.Seq2[RecordingEntry, error] {
 	return func(yield func(RecordingEntry, error) bool) {
 		for {

@@ -4,8 +4,8 @@ import (
 	"maps"
 )
 
-// StateAsInputs returns everything that effects can change, as inputs. A simulation that carries out the
-// effects from now on begins with this state.
+// StateAsInputs returns the part of the Core's state that effects can change, as inputs. A simulation that
+// carries out the effects from now on begins with this state.
 func (c *Core) StateAsInputs() (all []Input) {
 	for p := range c.objects.Presences {
 		all = append(all, ObjectUpdate{Presence: p})

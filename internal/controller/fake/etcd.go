@@ -69,8 +69,8 @@ func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
 	return changes
 }
 
-// withdrawDirective deletes the directive of a Failover. If it took the server out of service, the server should get
-// clients back now.
+// withdrawDirective deletes the directive of a Failover. If the directive took the server out of service,
+// withdrawDirective records that the server should get clients back.
 func (e *Etcd) withdrawDirective(now time.Time, eff effect.DeleteDirective) []core.Input {
 	d, known := e.Directives[eff.Server]
 	if !known || d.Failover != eff.Failover {

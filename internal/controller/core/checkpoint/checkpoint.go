@@ -20,7 +20,7 @@ const fallbackDelay = 5 * time.Second
 
 // Reconciler keeps the checkpoint records in etcd up to date. It remembers how long agents have been missing.
 type Reconciler struct {
-	underobservedSince map[string]time.Time `snapshot:"few"` // by server
+	underobservedSince map[string]time.Time `snapshot:"few"` // since when each server has had too few agents
 	term               int64                `snapshot:"term"`
 }
 

@@ -10,7 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// maxPodProblemBytes limits how much a message quotes of the reason why a pod doesn't run.
+// maxPodProblemBytes limits the length of the reason why a pod doesn't run, when a message quotes that
+// reason.
 const maxPodProblemBytes = 300
 
 // notRunningReason returns why a pod doesn't run, according to the kubelet or the scheduler. It returns "" if

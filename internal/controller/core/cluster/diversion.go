@@ -40,9 +40,9 @@ type Diversion struct {
 	// to it.
 	DivertableServices   []string `snapshot:"Following"`
 	UndivertableServices []string `snapshot:"Straying"`
-	// HeadlessServices are headless Services that keep routing to such a server, too. Their clients find the
-	// pods by DNS, and reconnect to a failed pod as long as it exists. Rollcall still moves the clients of
-	// other Services.
+	// HeadlessServices are headless Services that keep routing to a server that is out of service. Their
+	// clients find the pods by DNS, and reconnect to a failed pod as long as it exists. Rollcall still moves
+	// the clients of other Services.
 	HeadlessServices []string `snapshot:"Headless"`
 	// StickyServices send each client back to the same pod (sessionAffinity).
 	StickyServices []string `snapshot:"Affine"`
@@ -146,8 +146,8 @@ type AdmissionFeatures struct {
 	GatesNewPods bool
 }
 
-// chooseDiversion returns the Diversion of a Presence. If failover.divert isn't set, it chooses the mode. Services
-// that select the label keep using it. So do pods with the readiness gate, while all of them have it.
+// chooseDiversion returns the Diversion of a Presence. If failover.divert isn't set, it chooses the mode. It
+// keeps the mode Label if Services select the label, and the mode ReadinessGate while all pods have the gate.
 func chooseDiversion(s *v1alpha1.ServersSpec, a AdmissionFeatures, servers []*corev1.Pod, services []*corev1.Service) Diversion {
 	mode := s.Failover.Divert
 	forMode := func(m v1alpha1.DivertMode) Diversion {
@@ -171,8 +171,8 @@ func chooseDiversion(s *v1alpha1.ServersSpec, a AdmissionFeatures, servers []*co
 	return d
 }
 
-// diversionForMode returns the Diversion for one mode. Services that don't route to the port count only for
-// EmptyServices and PodsByService.
+// diversionForMode returns the Diversion for one mode. Services that don't route to the servers' port appear
+// only in EmptyServices and PodsByService.
 func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString) Diversion {
 	d := Diversion{Mode: mode, PodsByService: map[string][]string{}, workloads: map[types.UID]*workloadPods{}}
 	divertable, undivertable, headless := map[string]bool{}, map[string]bool{}, map[string]bool{}
@@ -196,7 +196,7 @@ func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services 
 				switch pod.Labels[v1alpha1.AcceptingLabel] {
 				case "true":
 					routed[s.Name] = true
-				case "false": // out of service
+				case "false": // the pod is out of service on purpose
 				default:
 					lacking[s.Name] = true
 				}

@@ -85,7 +85,7 @@ func (d Diversion) labelInSelectorCondition() (reason, message string) {
 // useGatesAdvice is the advice for clusters in which the mode EndpointSlice doesn't work.
 const useGatesAdvice = "Set failover.divert to ReadinessGate, and restart the pods."
 
-// endpointSliceCondition is Condition for the mode EndpointSlice.
+// endpointSliceCondition returns the condition Diverted for the mode EndpointSlice.
 func (d Diversion) endpointSliceCondition() (canDivert bool, reason, message string) {
 	switch {
 	case d.ModeUnavailable:
@@ -112,7 +112,7 @@ func (d Diversion) endpointSliceCondition() (canDivert bool, reason, message str
 	return canDivert, reason, message
 }
 
-// readinessGateCondition is Condition for the mode ReadinessGate.
+// readinessGateCondition returns the condition Diverted for the mode ReadinessGate.
 func (d Diversion) readinessGateCondition() (canDivert bool, reason, message string) {
 	if d.ModeUnavailable {
 		return false, v1alpha1.ReasonMayNotSetGates, fmt.Sprintf(
@@ -121,8 +121,9 @@ func (d Diversion) readinessGateCondition() (canDivert bool, reason, message str
 	return d.commonReadinessCondition("the pod isn't ready")
 }
 
-// commonReadinessCondition handles the cases that the modes EndpointSlice and ReadinessGate share. The
-// parameter because explains why Services don't route to a pod that is out of service.
+// commonReadinessCondition returns the condition Diverted in the cases that the modes EndpointSlice and
+// ReadinessGate share. The argument "because" explains why Services don't route to a pod that is out of
+// service.
 func (d Diversion) commonReadinessCondition(because string) (canDivert bool, reason, message string) {
 	switch {
 	case len(d.UndivertableServices) > 0:
@@ -211,7 +212,7 @@ func (d Diversion) formatCommands(command string, names []string) string {
 }
 
 func (d Diversion) namespaceFlag() string {
-	if d.Namespace == "" { // there is no pod
+	if d.Namespace == "" { // without pods, the namespace isn't known
 		return " -n NAMESPACE"
 	}
 	return " -n " + d.Namespace

@@ -30,7 +30,7 @@ type Inventory struct {
 	// of all installations select to their Presence.
 	SelectedPods  map[string]bool   `snapshot:"Selected"`
 	PresenceByPod map[string]string `snapshot:"Taken"`
-	// Workloads own the pods whose label AcceptingLabel Rollcall may change, by UID.
+	// Workloads are the owners of the pods whose AcceptingLabel Rollcall may change, by UID.
 	Workloads map[types.UID]Workload `snapshot:"Workloads"`
 	// AgentProblems explains why the agent of a node doesn't work, by node.
 	AgentProblems map[string]string `snapshot:"Ailing"`
@@ -49,7 +49,8 @@ type PresenceSelection struct {
 	Diversion     Diversion `snapshot:"Diversion"`
 }
 
-// SubjectOf returns what a Presence is about, as status.subject names it.
+// SubjectOf returns the kind of members of a Presence (servers, nodes or clients), as status.subject names
+// it.
 func SubjectOf(p *v1alpha1.Presence) string {
 	switch {
 	case p.Spec.Nodes != nil:
@@ -105,7 +106,7 @@ func compareByAge(a, b *v1alpha1.Presence) int {
 		strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 }
 
-// selectMembers finds the members of a Presence. r.PresenceByPod already contains the pods of older
+// selectMembers finds the members of a Presence. inv.PresenceByPod already contains the pods of older
 // Presences.
 func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, installation v1alpha1.Installation, admission AdmissionFeatures) PresenceSelection {
 	s := PresenceSelection{Presence: p, Subject: SubjectOf(p)}

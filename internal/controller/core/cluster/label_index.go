@@ -116,8 +116,7 @@ func (idx *labelIndex) candidateServices(namespace string, pods []*corev1.Pod) [
 	return candidates
 }
 
-// indexServices puts each Service under that label of its selector which the fewest Services
-// select.
+// indexServices indexes each Service by one label of its selector: the label that the fewest Services select.
 func indexServices(services map[string]*corev1.Service) map[labelPair][]*corev1.Service {
 	usage := map[labelPair]int{}
 	for _, s := range services {

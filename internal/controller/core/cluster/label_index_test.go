@@ -49,7 +49,8 @@ func sortedPodNames(pods []*corev1.Pod) []string {
 	return names
 }
 
-// A labelIndex uses its index only after a few lookups. The test makes enough to check both paths.
+// A labelIndex uses its index only after a few lookups. The test makes enough lookups to check both the scan
+// and the index.
 func TestLabelIndexFindsSameObjectsAsFullSearch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		objects := NewObjectCache()
@@ -79,7 +80,7 @@ func TestLabelIndexFindsSameObjectsAsFullSearch(t *testing.T) {
 			selector := labels.SelectorFromSet(drawLabels(t, "selector", false))
 			switch rapid.IntRange(0, 4).Draw(t, "kind") {
 			case 0:
-				selector = labels.Nothing() // like that of a Presence with an invalid selector
+				selector = labels.Nothing() // a Presence with an invalid selector gets this one
 			case 1:
 				selector = selector.Add(newRequirement(t, "app", selection.In, "a", "b"))
 			case 2:

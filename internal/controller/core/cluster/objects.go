@@ -23,7 +23,7 @@ type ObjectCache struct {
 	nodes              map[string]*corev1.Node                     `snapshot:"nodes"`
 	pods               map[string]map[string]*corev1.Pod           `snapshot:"pods"` // by namespace and name
 	services           map[string]map[string]*corev1.Service       `snapshot:"services"`
-	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // by the label that opts out of node failover
+	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // namespaces with the label that opts out of node failover
 }
 
 // NewObjectCache returns an empty collection.
@@ -128,7 +128,7 @@ func (o *ObjectCache) Pods(yield func(*corev1.Pod) bool) {
 	}
 }
 
-// PodNamesOnNode returns the names of a namespace's pods on a node, in order.
+// PodNamesOnNode returns the sorted names of a namespace's pods on a node.
 func (o *ObjectCache) PodNamesOnNode(namespace, node string) []string {
 	var names []string
 	for name, p := range o.pods[namespace] {

@@ -22,8 +22,8 @@ type Pod struct {
 	Name string    `snapshot:"Name"` // "namespace/pod"
 	UID  types.UID `snapshot:"UID"`
 	Node string    `snapshot:"Node"`
-	// IP is its address, and Address the host:port that Rollcall probes. Either is empty if it
-	// isn't known, or can't be reached.
+	// IP is the pod's address, and Address is the host:port that Rollcall probes. Each is empty if it isn't
+	// known, or can't be reached.
 	IP      string `snapshot:"IP"`
 	Address string `snapshot:"Address"`
 	// AcceptingValue is the value of AcceptingLabel, and HasAcceptingLabel reports whether the pod has the label.

@@ -130,7 +130,7 @@ func slimPod(p *corev1.Pod) *corev1.Pod {
 	}
 	agent := pods.IsAgent(p)
 	if agent {
-		slim.Spec.Affinity = p.Spec.Affinity // names the node of a pod that isn't scheduled yet
+		slim.Spec.Affinity = p.Spec.Affinity // a DaemonSet pod that isn't scheduled yet names its node here
 	}
 	slim.Spec.HostNetwork = p.Spec.HostNetwork
 	slim.Status.Phase, slim.Status.PodIP, slim.Status.PodIPs = p.Status.Phase, p.Status.PodIP, p.Status.PodIPs

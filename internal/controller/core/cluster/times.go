@@ -11,7 +11,7 @@ import (
 // The zone matters in a replay, because a recording may have times of another zone.
 func APITime(t time.Time) metav1.Time { return metav1.NewTime(t.Truncate(time.Second).Local()) }
 
-// APIMicroTime is a time with microseconds, as the API server stores it.
+// APIMicroTime returns a time with the precision of microseconds, as the API server stores it.
 func APIMicroTime(t time.Time) metav1.MicroTime {
 	return metav1.NewMicroTime(t.Truncate(time.Microsecond).Local())
 }

@@ -24,7 +24,7 @@ func TestTimesSurviveRoundTripThroughAPI(t *testing.T) {
 	if err := json.Unmarshal(stored, &read); err != nil {
 		t.Fatal(err)
 	}
-	if !reflect.DeepEqual(read, written) { // the controller compares effects in this way, so the time zone must be equal, too
+	if !reflect.DeepEqual(read, written) { // the controller compares effects with DeepEqual, so the time zone must match, too
 		t.Errorf("wrote %v, but read %v", written, read)
 	}
 }

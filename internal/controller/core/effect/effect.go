@@ -63,7 +63,8 @@ type Result struct {
 // Failed reports whether the effect failed.
 func (r Result) Failed() bool { return r.Error != "" }
 
-// CreateFailover records a decision, before anything else is done about it.
+// CreateFailover creates the Failover object that records a decision. It precedes every other effect of that
+// decision.
 type CreateFailover struct {
 	Failover *v1alpha1.Failover `json:"Failover"`
 }
@@ -71,7 +72,7 @@ type CreateFailover struct {
 // WriteFailoverStatus writes the status of a Failover.
 type WriteFailoverStatus struct {
 	Failover *v1alpha1.Failover `json:"Failover"`
-	// Urgent is true if more than counts have changed.
+	// Urgent is true if the status has changed in more than its counts.
 	Urgent bool `json:"News,omitempty"`
 	// AlreadyEnded is true if an earlier write has ended the Failover.
 	AlreadyEnded bool `json:"Ended,omitempty"`
@@ -95,8 +96,8 @@ type PutDirective struct {
 // DeleteDirective deletes the directive of a server.
 type DeleteDirective struct {
 	Server   string `json:"Server"`
-	Failover string `json:"Failover"` // as named in the directive
-	// Reason is for the log.
+	Failover string `json:"Failover"` // the Failover that the directive names
+	// Reason is why the directive is deleted. It is only logged.
 	Reason string `json:"Because"`
 	// RestorePod puts the pod back in service first, because no Presence selects it any more.
 	RestorePod bool `json:"Restore,omitempty"`
@@ -158,7 +159,7 @@ type SetReadinessGate struct {
 // SetOutOfService names the pods that are out of service in the annotation of an EndpointSlice.
 type SetOutOfService struct {
 	Slice types.NamespacedName `json:"Slice"`
-	// Pods is empty if the annotation should be removed.
+	// Pods are the pods that are out of service. If there are none, the annotation is removed.
 	Pods []types.UID `json:"Pods,omitempty"`
 	// Resync is true if a pod returns to service, so Kubernetes must write the slice again.
 	Resync bool `json:"Resync,omitempty"`

@@ -18,13 +18,13 @@ const NodesPresence = "nodes"
 // connected to another server by then.
 const lostServerGrace = 2 * time.Second
 
-// IsAgentSession reports whether a session belongs to an agent of the installation in the given namespace. Agents
-// are not clients: they end with their node, and find another server by themselves.
+// IsAgentSession reports whether a session belongs to an agent of the installation in the given namespace.
+// Agents aren't treated as clients: they stop with their node, and find another server by themselves.
 func IsAgentSession(namespace string, key record.SessionKey) bool {
 	return key.Namespace == namespace && key.Presence == NodesPresence
 }
 
-// agentSession is one of an agent's two sessions.
+// agentSession is one of the two sessions that an agent has on heartbeat servers.
 type agentSession struct {
 	online          bool      `snapshot:"online"`
 	timedOut        bool      `snapshot:"silent"` // the server has ended the session because the agent was silent
@@ -118,8 +118,8 @@ func (c *Cache) AgentSessions(now time.Time, node string, stateOf func(server st
 	return all
 }
 
-// serverRunsOn reports whether a server runs on a node. If both fail together, etcd shows the agent's session on
-// the server as online until the server's record expires.
+// serverRunsOn reports whether a server runs on a node. If a server fails together with its node, etcd shows
+// the session of that node's agent on the server as online until the server's record expires.
 func (c *Cache) serverRunsOn(server, node string) bool {
 	holder := c.servers[server]
 	return holder != nil && holder.record.Node == node

@@ -15,8 +15,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// sourceMask has one bit for each of etcd's key ranges. Each must have delivered a first snapshot before the
-// controller can judge.
+// sourceMask has one bit for each source, a watched key range in etcd. Each source must have delivered its
+// first snapshot before the controller can judge.
 type sourceMask uint16
 
 const (
@@ -47,7 +47,7 @@ type Cache struct {
 	observerProcesses map[string]observerProcess                  `snapshot:"authors"`  // by observer
 	kubeletLeases     map[string]leaseHistory                     `snapshot:"kubelets"` // by node
 
-	directives       map[string]record.Directive          `snapshot:"directives"` // this and the next three by server
+	directives       map[string]record.Directive          `snapshot:"directives"` // this map and the next three are keyed by server
 	assignments      map[string]record.FallbackAssignment `snapshot:"assignments"`
 	pendingFailbacks map[string]record.PendingFailback    `snapshot:"due"`
 	penalties        map[string]record.FlapPenalty        `snapshot:"penalties"`
@@ -222,7 +222,7 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 }
 
 // neverFailing is the ServerFailingFunc for severers. A severer can be the only observer that reports a
-// failure of the server that has its session, so this session must count.
+// failure of the server that has its session, so that session must still count as online.
 func neverFailing(string, string) bool { return false }
 
 // cachedNodeReport is what one agent reports about another node.
@@ -264,8 +264,8 @@ func (c *Cache) NodeReports(now time.Time, node string, reporters []verdict.Obse
 	return all
 }
 
-// SweepReport returns what the severer on one node reports about the connections to another, or about itself. It
-// returns false if the severer isn't online or has sent no such report.
+// SweepReport returns what the severer on severerNode reports about the connections to subjectNode, or about
+// its own node. It returns false if the severer isn't online or has sent no such report.
 func (c *Cache) SweepReport(now time.Time, subjectNode, severerNode string) (wire.SweepReport, bool) {
 	severer := wire.KernelObserver(severerNode)
 	report, ok := c.nodeReports[record.SuspicionKey{Node: subjectNode, Reporter: severer}]

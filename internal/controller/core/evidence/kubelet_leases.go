@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// maxLeaseReadAge is how long a Lease counts after it was last read.
+	// maxLeaseReadAge is how long after its last read a kubelet's Lease is still used as evidence.
 	maxLeaseReadAge = 15 * time.Second
 	// defaultLeaseDuration applies to a Lease without spec.leaseDurationSeconds.
 	defaultLeaseDuration = 40 * time.Second
@@ -75,8 +75,8 @@ func (c *Cache) KubeletReport(now time.Time, node string) (verdict.NodeReport, b
 	return w, true
 }
 
-// KubeletRenewal returns a time after which a node's kubelet has renewed its Lease, and for how long reads have
-// shown no renewal since. Both are zero if that isn't known.
+// KubeletRenewal returns a lower bound for the time at which a node's kubelet last renewed its Lease, and how
+// long reads have shown no renewal since. Both are zero if that isn't known.
 func (c *Cache) KubeletRenewal(now time.Time, node string) (renewedAfter time.Time, silentFor time.Duration) {
 	k, known := c.kubeletLeases[node]
 	if !known || now.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {

@@ -34,7 +34,8 @@ func (c *Cache) UpdatePendingFailbacks(now time.Time, u record.WatchUpdate[strin
 	c.markSynced(now, sourcePendingFailbacks, u.Reset)
 }
 
-// UpdatePenalties applies changes of the servers' penalties. It corrects times in the future, too.
+// UpdatePenalties applies changes of the servers' penalties. Like UpdatePendingFailbacks, it corrects times
+// that are in the future.
 func (c *Cache) UpdatePenalties(now time.Time, u record.WatchUpdate[string, record.FlapPenalty]) {
 	applyUpdate(c.penalties, u, func(_ string, _ record.FlapPenalty, _ bool, p record.FlapPenalty) record.FlapPenalty {
 		if ahead := p.FailedAt.Sub(now); ahead > 0 {
@@ -86,7 +87,7 @@ func (c *Cache) isObserverOnline(now time.Time, observer verdict.Observer, serve
 		}
 		name, isServer := record.ParseServerObserver(s.Name)
 		if !isServer {
-			return true // a controller: package judge checks whether it leads
+			return true // the observer is a controller; package judge checks that it is the leader
 		}
 		observing := c.servers[name]
 		return observing != nil && observing.live && observing.record.ObserverBootTime == bootTime

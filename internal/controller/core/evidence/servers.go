@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// baselineLag is how long ago a client must have left a healthy server to be ignored by a later Failover.
-	// It is longer than it takes to detect a failure. So clients that leave on their own just before the
-	// failure is detected count as moved by the Failover that follows.
+	// baselineLag is how long before a Failover a client must have left the healthy server for the Failover
+	// to ignore it. It is longer than it takes to detect a failure. So clients that leave on their own just
+	// before the failure is detected count as moved by the Failover that follows.
 	baselineLag = 5 * time.Second
-	// DepartureWindow is how long a client's reason for leaving a server counts.
+	// DepartureWindow is how long a client's reason for leaving a server is used as evidence.
 	DepartureWindow = 5 * time.Second
 	// takeoverRetention is how long clients that left an incarnation are remembered after the last
 	// record that mentions it.
@@ -29,7 +29,8 @@ type cachedServer struct {
 	// live is true while etcd has the record.
 	live          bool      `snapshot:"live"`
 	liveChangedAt time.Time `snapshot:"changed"`
-	// registeredAt is when this incarnation appeared. It is zero for the first snapshot.
+	// registeredAt is when this incarnation appeared. It is zero if the incarnation was in the first snapshot
+	// from etcd.
 	registeredAt     time.Time `snapshot:"registered"`
 	writtenAt        time.Time `snapshot:"written"`
 	writeCount       int       `snapshot:"writes"`
@@ -57,7 +58,7 @@ type takeoverSample struct {
 	total record.TakeoverCounts `snapshot:"total"`
 }
 
-// totalAt returns the total at an earlier time.
+// totalAt returns how many clients had been taken over at an earlier time.
 func (h *takeoverHistory) totalAt(at time.Time) record.TakeoverCounts {
 	total := record.TakeoverCounts{}
 	if h == nil {
@@ -72,7 +73,7 @@ func (h *takeoverHistory) totalAt(at time.Time) record.TakeoverCounts {
 	return total
 }
 
-// add counts more clients. at is zero if it isn't known when they moved.
+// add records more clients that were taken over. at is when they moved, and zero if that isn't known.
 func (h *takeoverHistory) add(added record.TakeoverCounts, at, now time.Time) {
 	h.total = h.total.Plus(added)
 	h.samples = append(h.samples, takeoverSample{at: at, total: h.total})
@@ -92,7 +93,7 @@ func (c *Cache) UpdateServers(now time.Time, u record.WatchUpdate[string, record
 		}
 	}
 	isInitialSync := c.syncedSources&sourceServers == 0
-	for name, latest := range u.Put { // first, because storeServer needs the counts from all records
+	for name, latest := range u.Put { // count takeovers first, because storeServer needs the counts from all records
 		c.countTakeovers(name, latest, now, isInitialSync)
 	}
 	for name, latest := range u.Put {
@@ -113,8 +114,8 @@ func (s *cachedServer) markGone(now time.Time) {
 	}
 }
 
-// countTakeovers adds the clients that a server has taken over from others since its last record. They
-// stay counted when the server restarts.
+// countTakeovers adds the clients that a server has taken over from other servers since its last record. The
+// counts survive a restart of the server.
 func (c *Cache) countTakeovers(name string, latest record.Server, now time.Time, isInitialSync bool) {
 	var before map[string]record.TakeoverCounts
 	if s := c.servers[name]; s != nil && s.record.Incarnation == latest.Incarnation {
@@ -150,7 +151,7 @@ func (c *Cache) storeServer(name string, latest record.Server, now time.Time, is
 	s.record, s.writtenAt = latest, now
 	s.writeCount++
 	taken := c.Takeovers(latest.Incarnation)
-	if isNewIncarnation || !latest.CatchingUp { // a server that is catching up still counts clients that left while it was stopped
+	if isNewIncarnation || !latest.CatchingUp { // while a server catches up, its record still includes clients that left during its pause
 		s.takenOverAtWrite = taken.Total()
 	}
 	if !isNewIncarnation {
@@ -176,8 +177,8 @@ type ServerInfo struct {
 	// Known is true if a record was ever seen, and Live if etcd still has it.
 	Known bool `snapshot:"Known"`
 	Live  bool `snapshot:"Live"`
-	// RegisteredAt is when its incarnation appeared. It is zero if that was before this
-	// controller started.
+	// RegisteredAt is when the server's incarnation appeared. It is zero if that was before this controller
+	// started.
 	RegisteredAt time.Time `snapshot:"Registered"`
 	// LiveChangedAt is when Live last changed, and WrittenAt when the record was last written.
 	LiveChangedAt time.Time `snapshot:"Changed"`
@@ -189,8 +190,9 @@ type ServerInfo struct {
 	// TakenOverSinceWrite is how many clients in the record other servers have taken over since the record
 	// was written.
 	TakenOverSinceWrite int `snapshot:"Left"`
-	// RecentlyMoved is how many of its clients other servers have taken over within DepartureWindow. The next
-	// two fields count those among them that reported late answers, and a broken connection.
+	// RecentlyMoved is how many of the server's clients other servers have taken over within DepartureWindow.
+	// Of these clients, LeftAfterLateAnswer reported late answers, and LeftAfterDisconnect a broken
+	// connection.
 	RecentlyMoved       int `snapshot:"Moved"`
 	LeftAfterLateAnswer int `snapshot:"LeftLate"`
 	LeftAfterDisconnect int `snapshot:"LeftBroken"`

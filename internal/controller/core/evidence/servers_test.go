@@ -148,7 +148,7 @@ func TestObserverIsOfflineIfOnlyFailingServersHaveItsSession(t *testing.T) {
 		got := b.NodeReports(c.now, "n2", []verdict.Observer{{Name: "n1"}}, func(server, agent string) bool {
 			return server == "im/a" && agent == "n1" && tc.fails
 		})
-		if online := len(got) == 0; online != tc.wantOnline { // an offline observer has an empty report
+		if online := len(got) == 0; online != tc.wantOnline { // only an offline observer gets an empty report
 			t.Errorf("%s: got online %v", tc.what, online)
 		}
 	}

@@ -14,8 +14,8 @@ const (
 	// noConnectionsPeriod is how long a server must have had no connections before its Failover ends.
 	// Until its Services stop routing to it, clients can come back.
 	noConnectionsPeriod = 5 * time.Second
-	// maxInitialCountAge is how old the counts of the other servers may be when the Failover begins.
-	// From then on, severers count more often.
+	// maxInitialCountAge is how old the connection counts of the other servers may be when a Failover begins.
+	// During the Failover, severers count more often.
 	maxInitialCountAge = 3 * time.Second
 	// firstCountTimeout is how long a user's drain waits for the first count of connections.
 	firstCountTimeout = 10 * time.Second
@@ -34,12 +34,12 @@ type ConnectionProgress struct {
 	// Initialized reports whether the other fields are set.
 	Initialized bool `snapshot:"Known"`
 	// InitialOnOthers is how many connections the other servers had before the Failover. MinOnServer is the
-	// lowest number that the server itself has had.
+	// lowest number of connections that the Failover's server has had.
 	InitialOnOthers int `snapshot:"Elsewhere"`
 	MinOnServer     int `snapshot:"Least"`
-	// EmptySince is when the server lost its last connection, and zero while it has some. LastProgressAt is
-	// when MinOnServer last fell. It is the current time while the Failover is paused, the severer gets no
-	// orders, or Rollcall leaves connections open on purpose.
+	// EmptySince is when the server lost its last connection, and zero while it has connections.
+	// LastProgressAt is when MinOnServer last decreased. LastProgressAt is the current time while the
+	// Failover is paused, the severer gets no orders, or Rollcall leaves connections open on purpose.
 	EmptySince     time.Time `snapshot:"Emptied"`
 	LastProgressAt time.Time `snapshot:"Progress"`
 }
@@ -69,7 +69,7 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && in.NodeSweep.Failover == "" {
 		return s.handleUncounted(fo, in)
 	}
-	// Clients may have come since the connections were last counted.
+	// More clients may have connected since the connections were last counted.
 	clients := max(s.Progress.ClientsToMove, left+in.severedConnections())
 	hasNewClients := clients > s.Progress.ClientsToMove
 	s.Progress.ClientsToMove = clients
@@ -77,7 +77,7 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	if !c.Initialized || justStarted {
 		c.InitialOnOthers = in.Connections.OnOtherServers - int(s.Status.Moved)
 	}
-	// A connection that opens and closes, like that of a probe, is no progress.
+	// Only a new minimum is progress, so that short connections, such as probes, don't look like progress.
 	if fewer := left >= 0 && (left < c.MinOnServer || c.MinOnServer < 0); !c.Initialized || fewer || hasNewClients {
 		c.MinOnServer, c.LastProgressAt = left, in.Now
 	}
@@ -130,7 +130,7 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
 	case !in.Now.Before(deadline) && left < 0:
 		reason := v1alpha1.ReasonTimedOut
-		if in.ServerState == verdict.Dead { // pending is only the difference of two estimates
+		if in.ServerState == verdict.Dead { // no timeout is proven: pending is only the difference of two estimates
 			reason = v1alpha1.ReasonNotCounted
 		}
 		return s.finish(fo, in, reason, fmt.Sprintf(
@@ -142,8 +142,8 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.adjustPace(fo, in).updateSeverOrder(fo, in)
 }
 
-// followNodeSweep ends the Failover when the sweep of the server's failed node ends. The server's own severer
-// can't count anything.
+// followNodeSweep ends the Failover when the sweep of the server's failed node ends. The severer on that node
+// can't count the connections.
 func (s Step) followNodeSweep(fo *v1alpha1.Failover, in StepInput) Step {
 	const failed = "The server's node has failed. "
 	sweep := in.NodeSweep

@@ -32,7 +32,7 @@ const (
 type pendingCreation struct {
 	object     *v1alpha1.Failover  `snapshot:"object"`
 	receivers  ReceiverChoice      `snapshot:"choice"`
-	move       plan.ActiveFailover `snapshot:"active"` // for package plan
+	move       plan.ActiveFailover `snapshot:"active"` // the decision as package plan sees it
 	expiresAt  time.Time           `snapshot:"until"`
 	failed     bool                `snapshot:"failed"`
 	adviseOnly bool                `snapshot:"advise"`
@@ -128,7 +128,7 @@ func newFailover(now time.Time, presence *v1alpha1.Presence, server string) *v1a
 		}}
 	}
 	if name := v1alpha1.InstallationOf(presence); name != "" {
-		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // in case the Presence is deleted
+		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // the label identifies the installation even if the Presence is deleted
 	}
 	return fo
 }

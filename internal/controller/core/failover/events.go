@@ -32,7 +32,7 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly
 		verb, object = "closes", fmt.Sprintf("up to %d connections", *fo.Spec.Count)
 	} else if fo.Spec.Count != nil {
 		object = fmt.Sprintf("%d clients", *fo.Spec.Count)
-	} else if fo.Spec.Clients > 0 { // zero until the severer has counted them
+	} else if fo.Spec.Clients > 0 { // Clients is zero until the severer has counted the connections
 		object = fmt.Sprintf("%d clients", fo.Spec.Clients)
 	}
 	e.Note = fmt.Sprintf("%s: Failover %s %s %s of %s", fo.Spec.Reason, fo.Name, verb, object, fo.Spec.Server)

@@ -30,23 +30,24 @@ type NodeStepInput struct {
 	AdviseOnlyPods int
 	// EndpointsRemoved counts the endpoints of Pods that are out of service now.
 	EndpointsRemoved int
-	// StuckServices still route to the pods, or have no other pod. An example is "Service shop/db". If the
-	// Services aren't known, the list names the pods. Connections to ExemptClusterIPs stay open. Both lists
-	// are sorted.
+	// StuckServices are the Services that still route to the pods, or have no other pod, such as "Service
+	// shop/db". If the Services aren't known, the list names the pods. Connections to ExemptClusterIPs stay
+	// open. Both lists are sorted.
 	StuckServices, ExemptClusterIPs []string
-	// SevererReports are the reports of the other nodes about this one.
+	// SevererReports are what the severers on the other nodes report about the failed node.
 	SevererReports []SevererReport
 }
 
 // NodePod is a pod on a failed node.
 type NodePod struct {
 	UID types.UID
-	// Addresses are as in a v1alpha1.SweepOrder. They are empty if the pod's connections stay open.
+	// Addresses are the pod's addresses, in the format of a v1alpha1.SweepOrder. The list is empty if the
+	// pod's connections stay open.
 	Addresses []string
 	// SeverAfter is how long the node must be silent before connections are closed.
 	SeverAfter time.Duration
 	// Stuck is true if all clients of the pod would reconnect to the same pod, or to no pod. PartlyStuck is
-	// true if the clients of at least one Service would.
+	// true if that applies to the clients of at least one Service.
 	Stuck, PartlyStuck bool
 }
 

@@ -23,7 +23,7 @@ func (s Step) adjustPace(fo *v1alpha1.Failover, in StepInput) Step {
 		PendingClients: int(s.Status.Pending), Targets: last.Targets, Pace: last,
 	}
 	adjusted := plan.AdjustPace(in.Now, in.Plan.Policy, in.Plan.Brake, move, in.Plan.Servers, in.Plan.ActiveFailovers)
-	if last.PauseReason != "" && in.serverFollowsDirective(fo) { // if the server ignores the directive, its clients leave on their own during a pause, too
+	if last.PauseReason != "" && in.serverFollowsDirective(fo) { // a pause extends the timeout only if the server follows the directive
 		s.Progress.PausedFor += adjusted.AdjustedAt.Sub(last.AdjustedAt)
 	}
 	s.Progress.Pace = adjusted

@@ -31,13 +31,13 @@ const (
 type runState struct {
 	term     int64         `snapshot:"term"` // the leader's term; zero until this controller takes a step
 	progress Progress      `snapshot:"memory"`
-	sweep    sweepProgress `snapshot:"sweep"` // replaces progress in the Failover of a node
+	sweep    sweepProgress `snapshot:"sweep"` // used instead of progress in the Failover of a node
 	// status is the newest status, writtenStatus is the one that the API server has, and inflightStatus is
 	// the one that is being written.
 	status         v1alpha1.FailoverStatus  `snapshot:"status"`
 	writtenStatus  v1alpha1.FailoverStatus  `snapshot:"written"`
 	inflightStatus *v1alpha1.FailoverStatus `snapshot:"writing"`
-	inflightUrgent bool                     `snapshot:"news"`  // inflightStatus changes more than counts
+	inflightUrgent bool                     `snapshot:"news"`  // inflightStatus changes more than the counts
 	lastWriteAt    time.Time                `snapshot:"wrote"` // when the last write began
 	// receivers are the servers that were chosen to receive the clients. It is nil if another leader or a
 	// user created the Failover.
@@ -93,7 +93,7 @@ func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 // commitStep makes a step the current state of the Failover.
 func (run *runState) commitStep(s Step) {
 	run.progress, run.status = s.Progress, s.Status
-	run.receivers, run.pendingStep = nil, nil // by now the receivers are in etcd, or out of date
+	run.receivers, run.pendingStep = nil, nil // by now the receivers are stored in the directive, or out of date
 }
 
 // directiveEffect returns the effect that writes or deletes the directive.
@@ -108,8 +108,8 @@ func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
 	return d
 }
 
-// HandleDirectiveResult applies the result of PutDirective or DeleteDirective. The pending step counts only
-// if the effect succeeded.
+// HandleDirectiveResult applies the result of PutDirective or DeleteDirective. The pending step is committed
+// only if the effect succeeded.
 func (t *Tracker) HandleDirectiveResult(server, failover string, r effect.Result) {
 	namespace, name, _ := strings.Cut(failover, "/")
 	e := t.entries[types.NamespacedName{Namespace: namespace, Name: name}]
@@ -211,13 +211,13 @@ func compareStatus(old, updated v1alpha1.FailoverStatus) (same, urgent bool) {
 		return false, true
 	}
 	if old.Sever != nil && updated.Sever.ClientsPerSecond < old.Sever.ClientsPerSecond {
-		return false, true // the receivers need the lower rate now
+		return false, true // urgent: the receivers need the lower rate now
 	}
 	if old.Sever != nil && old.Sever.ClientsPerSecond == 0 && updated.Sever.ClientsPerSecond > 0 {
-		return false, true // clients wait for the severer to begin
+		return false, true // urgent: clients wait for the severer to begin
 	}
 	if updated.Node != nil && (old.Node == nil || !equality.Semantic.DeepEqual(old.Node.Sweep, updated.Node.Sweep) || old.Node.ReturnedAt == nil && updated.Node.ReturnedAt != nil) {
-		return false, true // severers only sweep when their order changes
+		return false, true // urgent: severers only sweep when their order changes
 	}
 	for _, c := range updated.Conditions {
 		oldCondition := meta.FindStatusCondition(old.Conditions, c.Type)

@@ -50,8 +50,8 @@ type SeverInput struct {
 	// is since when it has answered no probe, and zero while it answers.
 	SeverAfter   time.Duration
 	StalledSince time.Time
-	// StalledByMetrics is true if the server's own metrics show no progress. They take precedence over its
-	// kernel.
+	// StalledByMetrics is true if the server's own metrics show no progress. The metrics take precedence over
+	// what the kernel shows.
 	StalledByMetrics bool
 	// MakesProgress is true if the severer sees the server finish requests.
 	MakesProgress bool
@@ -73,9 +73,9 @@ func (s SeverInput) slowServerGrace() time.Duration {
 	return slowServerFactor * max(s.SeverAfter, time.Second)
 }
 
-// severAllAt returns from when the severer may close all connections, and for how long the kernel must have
-// shown no progress then. A server that answers probes late or with errors gets more time. Its handlers
-// may still be stuck.
+// severAllAt returns the time from which the severer may close all connections, and how long the kernel must
+// have shown no progress by then. A server that answers probes late or with errors gets more time. Its
+// request handlers may still be stuck.
 func (s Step) severAllAt(in StepInput) (at time.Time, noProgressFor time.Duration) {
 	if in.Sever.StalledSince.IsZero() {
 		return s.Progress.StartedAt.Add(in.Sever.slowServerGrace()), in.Sever.slowServerGrace()

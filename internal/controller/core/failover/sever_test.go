@@ -44,7 +44,7 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*v1alpha1.Failover, *Progress, *StepInput)
-		rate   int32 // of the order to the severer; 0: there is no order
+		rate   int32 // the rate in the order to the severer; 0: there is no order
 	}{
 		{"a hung server", func(*v1alpha1.Failover, *Progress, *StepInput) {}, 400},
 		{"a dead server", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.ServerState = verdict.Dead }, 400},

@@ -42,7 +42,7 @@ type StepInput struct {
 	CancelReason     string
 	Mode             v1alpha1.FailoverMode
 	ClientsPerSecond float64 // from the Presence
-	// StateProven is true if the current evidence is enough for ServerState.
+	// StateProven is true if the current evidence proves ServerState.
 	ServerState verdict.State
 	StateProven bool
 	Server      evidence.ServerInfo
@@ -58,8 +58,8 @@ type StepInput struct {
 	Surplus SurplusProgress
 	// Sever is what the severer on the server's node may do.
 	Sever SeverInput
-	// SevererReport is the severer's last report, or nil. It is newer than Connections.OnServer. The status
-	// that a step gets is the leader's own copy, which lacks these reports.
+	// SevererReport is the severer's last report, or nil. It is newer than Connections.OnServer. It is a
+	// separate field, because a step gets the leader's own copy of the status, which lacks these reports.
 	SevererReport *v1alpha1.Severed
 	// NodeSweep is set if the server's node has failed, and the severers of other nodes close its connections.
 	NodeSweep NodeSweepStatus
@@ -183,8 +183,8 @@ func (in StepInput) hasDirectiveOf(fo *v1alpha1.Failover) bool {
 	return in.Directive != nil && in.Directive.Failover == fo.Namespace+"/"+fo.Name
 }
 
-// adoptDirective goes on with a directive that the status doesn't mention yet. The leader that wrote it
-// ended before it could write the status, or the API server was down.
+// adoptDirective continues a Failover whose directive is in etcd, although its status doesn't show that yet.
+// The leader that wrote the directive stopped before it could write the status, or the API server was down.
 func (s Step) adoptDirective(fo *v1alpha1.Failover, in StepInput) Step {
 	s.Progress.DirectiveWrittenAt, s.Progress.StartedAt = in.Now, in.Now
 	s.Progress.trackSlowestRate(in.Directive.Rate)
@@ -256,7 +256,7 @@ func (in StepInput) isBlockedByBrake(fo *v1alpha1.Failover) bool {
 	return isAutomatic(fo) && in.Plan.Brake.Frozen
 }
 
-// continueMove waits until all clients have reached another server, or can't any more.
+// continueMove waits until all clients have reached another server, or no more clients can be expected.
 func (s Step) continueMove(fo *v1alpha1.Failover, in StepInput) Step {
 	hasDirective := in.hasDirectiveOf(fo)
 	switch {
@@ -287,7 +287,7 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.trackConnections(fo, in)
 	}
 	takeovers := in.TakeoversOf(s.Progress.Incarnation).Since(s.Progress.InitialTakeovers)
-	moved := max(takeovers.Total(), int(s.Status.Moved)) // a server whose record was lost may count less
+	moved := max(takeovers.Total(), int(s.Status.Moved)) // never decrease: a receiver whose record was lost may report fewer
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
 			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
@@ -330,7 +330,7 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	if s.Progress.SlowestRate > 0 {
 		rate = min(rate, s.Progress.SlowestRate)
 	}
-	// Clients that ended together with their server never arrive.
+	// A deadline is needed, because clients that ended together with their server never arrive.
 	deadline := timing.Earliest(s.Progress.StartedAt.Add(MoveTimeout(s.Progress.ClientsToMove, rate)), timing.Latest(s.Progress.StartedAt, s.Progress.LastMovedAt).Add(MoveTimeout(pending, rate))).Add(s.Progress.PausedFor)
 	if !in.Now.Before(deadline) {
 		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Clients that haven't reached another server in time: %d.", pending))

@@ -27,7 +27,7 @@ type stepTestCase struct {
 	count         int32
 	notStarted    bool
 	initialStatus v1alpha1.FailoverStatus
-	// change changes the rest of the situation.
+	// change modifies any other input of the step.
 	change func(*StepInput, *Progress)
 
 	wantReason                         string
@@ -348,11 +348,11 @@ func TestMovedClientsCountAsSeveredOnlyIfSevererClosedThem(t *testing.T) {
 	for closed, want := range map[int32]v1alpha1.MovedBy{
 		0:  {Directive: 30, OwnTimeout: 30},
 		15: {Directive: 30, OwnTimeout: 15, Severed: 15},
-		90: {Directive: 30, OwnTimeout: 10, Severed: 20}, // the others were probes, or reconnected to the same server
+		90: {Directive: 30, OwnTimeout: 10, Severed: 20}, // the other closed connections were probes, or reconnected to the same server
 	} {
 		fo, m, f := ignoredFailover()
 		if closed > 0 {
-			f.SevererReport = &v1alpha1.Severed{Connections: closed - 5, Remaining: 5} // its last report hasn't come yet
+			f.SevererReport = &v1alpha1.Severed{Connections: closed - 5, Remaining: 5} // the severer's final report hasn't arrived yet
 		}
 		f.TakeoversOf = func(string) record.TakeoverCounts {
 			return record.TakeoverCounts{Directed: 30, Late: 8, Broken: 2, Severed: 20}

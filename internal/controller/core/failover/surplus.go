@@ -33,7 +33,7 @@ type SurplusProgress struct {
 	AllSelected bool
 	// HasSurplus is true if a server may still have surplus connections.
 	HasSurplus bool
-	// ClosedConnections is the total of all severers.
+	// ClosedConnections is how many connections all severers together have closed.
 	ClosedConnections int
 	// ClientsSticky is true if the clients reconnect to the same servers.
 	ClientsSticky bool
@@ -44,7 +44,7 @@ type SurplusProgress struct {
 // by pod.
 func SurplusProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool, connections map[string]int) SurplusProgress {
 	s := SurplusProgress{AllSelected: !creating}
-	var sample *v1alpha1.Failover // any of them, because all have the same targets
+	var sample *v1alpha1.Failover // any of the Failovers will do, because all have the same targets
 	firstClosedAt := now
 	for _, fo := range all {
 		if !fo.Trims() || IsFinished(fo) {

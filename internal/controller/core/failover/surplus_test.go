@@ -76,7 +76,7 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 		surplus        SurplusProgress
 		pauseReason    string
 
-		rate           int32 // of the order; -1: there is none
+		rate           int32 // the rate in the order to the severer; -1: there is no order
 		moved, pending int32
 		outcome        string
 		message        string

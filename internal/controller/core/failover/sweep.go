@@ -20,10 +20,11 @@ import (
 const (
 	// sweepInterval is how often the order is renewed, and so how often the severers sweep.
 	sweepInterval = time.Second
-	// A round lasts for sweepQuietPeriod after a severer last found a new flow, because a proxy may still
-	// route clients to the pods. It also waits for all severers, but no longer than maxSweepDuration.
+	// A round of sweeps continues for sweepQuietPeriod after a severer last found a new flow, because a proxy
+	// may still route clients to the pods. A round also waits for all severers, but no longer than
+	// maxSweepDuration.
 	sweepQuietPeriod, maxSweepDuration = 4 * time.Second, 30 * time.Second
-	// maxSweepAddresses is the API's limit for the lists of an order.
+	// maxSweepAddresses is the API's limit for the length of each address list in a sweep order.
 	maxSweepAddresses = 4096
 )
 
@@ -47,7 +48,8 @@ type sweepProgress struct {
 	Done             bool      `snapshot:"Done"`
 	// GapsMessage describes which connections the last finished round may have missed.
 	GapsMessage string `snapshot:"Gaps"`
-	// SweptPods has the pods whose connections are to be closed. The value is true once a round has done that.
+	// SweptPods has the pods whose connections are to be closed. The value is true once a round of sweeps has
+	// closed them.
 	SweptPods map[types.UID]bool `snapshot:"Swept"`
 	// SeveredByNode has the highest counts that each severer has reported, by node.
 	SeveredByNode map[string]v1alpha1.NodeSevered `snapshot:"Severed"`
@@ -100,7 +102,7 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 	return true
 }
 
-// lastRound returns the highest round so far, also of earlier leaders.
+// lastRound returns the highest round number so far, including the rounds of earlier leaders.
 func (s *nodeStep) lastRound() int32 {
 	round := s.sweep.Round
 	for _, r := range s.SevererReports {
@@ -132,7 +134,7 @@ func containsAll(list, wanted []string) bool {
 }
 
 // describeGaps describes which connections the current round may have missed. final is false if waiting could
-// help.
+// close the gaps.
 func (s *nodeStep) describeGaps() (text string, final bool) {
 	var silent, unable, answered []string
 	var detail string

@@ -114,8 +114,8 @@ func compareByName(a, b *v1alpha1.Failover) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
-// owns reports whether a Failover belongs to this installation. Its Presence decides, or the
-// Failover's own label if the Presence is gone.
+// owns reports whether a Failover belongs to this installation: whether its Presence does or, if the Presence
+// is gone, whether the Failover's own label names the installation.
 func (t *Tracker) owns(fo *v1alpha1.Failover) bool {
 	if p := t.objects.Presence(types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}); p != nil {
 		return t.installation.Owns(p)
@@ -144,7 +144,7 @@ func (t *Tracker) PendingCreations() []plan.ActiveFailover {
 }
 
 // Prune returns effects that delete the oldest finished Failovers of each Presence. Failovers that still keep
-// pods out of service stay, because they show the reason.
+// pods out of service aren't deleted, because they show users why the pods are out.
 func (t *Tracker) Prune(owned []*v1alpha1.Failover, keepsPodsOut func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
 	finished := map[types.NamespacedName][]*v1alpha1.Failover{}
 	for _, fo := range owned {

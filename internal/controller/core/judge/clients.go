@@ -27,10 +27,10 @@ func advisedIntervals(r *Result, presence string) map[string]time.Duration {
 	return all
 }
 
-// countClients adds up the clients of a Presence. Clients of a failed server are Orphaned until
-// another server takes them over. The failed server can't remove them from its record. The other
-// servers' records don't say to which Presence such a client belongs. So all Presences of the
-// failed server shrink in proportion.
+// countClients adds up the clients of a Presence. Clients of a failed server are Orphaned until another
+// server takes them over. The failed server can't remove them from its record, and the other servers' records
+// don't show which Presence such a client belongs to. So the failed server's counts for all Presences are
+// reduced in proportion.
 func countClients(r *Result, presence string) ClientCounts {
 	var c ClientCounts
 	for name, s := range r.Servers {

@@ -33,10 +33,10 @@ func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 		return ObserverCoverage{}
 	}
 	spec := g.Presence.Spec.Servers
-	w := ObserverCoverage{WantedObservers: int(spec.Overload.Observers), NodeCount: len(r.Inventory.Nodes), FilledByFallback: true}
-	possible := w.NodeCount - 1
-	if !spec.Probe.Heartbeats() { // without two other agents, the agent on the server's own node observes it, too
-		possible = max(possible, min(w.NodeCount, minEvidenceSources))
+	coverage := ObserverCoverage{WantedObservers: int(spec.Overload.Observers), NodeCount: len(r.Inventory.Nodes), FilledByFallback: true}
+	possible := coverage.NodeCount - 1
+	if !spec.Probe.Heartbeats() { // with fewer than two other agents, the agent on the server's own node observes it, too
+		possible = max(possible, min(coverage.NodeCount, minEvidenceSources))
 	}
 	agentCounts := map[string]int{}
 	for _, server := range g.Judgement.UnderObserved {
@@ -48,26 +48,26 @@ func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 			}
 		}
 		agentCounts[server] = agents
-		w.FilledByFallback = w.FilledByFallback && len(e.AssignedObservers) >= w.WantedObservers
+		coverage.FilledByFallback = coverage.FilledByFallback && len(e.AssignedObservers) >= coverage.WantedObservers
 		sources := len(e.AssignedObservers)
-		if spec.Probe.Heartbeats() || hasKernelReport(e.Kernel) { // the second source is its record in etcd, or its severer
+		if spec.Probe.Heartbeats() || hasKernelReport(e.Kernel) { // the server's record in etcd, or its severer, is one more source
 			sources++
 		}
 		switch {
 		case sources < minEvidenceSources:
-			w.UndecidableServers = append(w.UndecidableServers, server)
-		case agents >= possible && (agents >= w.WantedObservers-1 || w.NodeCount <= minEvidenceSources):
-			w.LimitedByClusterSize = true
+			coverage.UndecidableServers = append(coverage.UndecidableServers, server)
+		case agents >= possible && (agents >= coverage.WantedObservers-1 || coverage.NodeCount <= minEvidenceSources):
+			coverage.LimitedByClusterSize = true
 		default:
-			w.UnderobservedServers = append(w.UnderobservedServers, server)
+			coverage.UnderobservedServers = append(coverage.UnderobservedServers, server)
 		}
 	}
-	for _, servers := range [][]string{w.UnderobservedServers, w.UndecidableServers} {
+	for _, servers := range [][]string{coverage.UnderobservedServers, coverage.UndecidableServers} {
 		if len(servers) > 0 {
-			w.ExampleAgentCount = agentCounts[servers[0]]
+			coverage.ExampleAgentCount = agentCounts[servers[0]]
 		}
 	}
-	return w
+	return coverage
 }
 
 // hasKernelReport reports whether the severer is online and can read the server's sockets.

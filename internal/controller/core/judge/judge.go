@@ -45,14 +45,14 @@ type Judge struct {
 	inventory        *cluster.Inventory                                  `snapshot:"roster"`
 	observers        observerAssigner                                    `snapshot:"observers"`
 	nodeJudgement    verdict.Judgement                                   `snapshot:"nodes"`
-	serverJudgements map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this and the next three by Presence
+	serverJudgements map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this map and the next three are keyed by Presence
 	calibrations     map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
 	planHistories    map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
 	expectedPauses   map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
 	lastResult       *Result                                             `snapshot:"last"`
 
-	startedPods       map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record at least once
-	lastAliveAt       map[string]time.Time `snapshot:"alive"` // by server
+	startedPods       map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record in etcd at least once
+	lastAliveAt       map[string]time.Time `snapshot:"alive"` // when each server was last Alive
 	restartsWhenAlive map[string]int32     `snapshot:"runs"`  // cluster.Pod.Restarts at lastAliveAt
 	// storeUnavailable is true if etcd didn't answer at the last judgement. storeRecoveredAt is when it last
 	// began to answer again.
@@ -207,7 +207,8 @@ func (j *Judge) lastState(server string) verdict.State {
 	return j.lastResult.ServerState(server)
 }
 
-// isServerFailing is an evidence.ServerFailingFunc. It uses the last judgement.
+// isServerFailing reports whether a server was failing in the last judgement, and the agent wasn't among the
+// observers that reported the failure. It is an evidence.ServerFailingFunc.
 func (j *Judge) isServerFailing(server, agent string) bool {
 	state := j.lastState(server)
 	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.lastResult.verdicts[server].EvidenceSources, agent)
@@ -218,7 +219,8 @@ func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
 	if j.startedPods[p.UID] {
 		return true
 	}
-	// Rollcall only takes started pods out of service. Such a pod may not be ready any more.
+	// A pod that is out of service has started, even if it isn't ready any more: Rollcall only takes started
+	// pods out of service.
 	if p.WasReady || p.GateStatus == corev1.ConditionFalse || p.AcceptingValue == "false" || s.Known && !p.IsForeignIncarnation(s.Record.Incarnation) {
 		j.startedPods[p.UID] = true
 	}

@@ -8,8 +8,8 @@ import (
 )
 
 // loadPercent returns how busy a server is, in percent. Zero means that its load is low, or not known. It is
-// the higher of two estimates, because each misses some servers: the kernel those without a CPU limit,
-// and the observers those with many workers.
+// the higher of two estimates, because each misses some servers. The kernel's estimate misses servers without
+// a CPU limit, and the observers' estimate misses servers with many workers.
 func loadPercent(e *verdict.ServerEvidence) int {
 	percent := observedLoad(e.Observations)
 	if k := &e.Kernel; k.Online && k.Healthy {

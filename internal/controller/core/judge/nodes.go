@@ -16,15 +16,15 @@ import (
 const reportersPerNode = 3
 
 // judgeNodes judges all nodes. It judges a deleted node one last time.
-func (j *Judge) judgeNodes(w verdict.ControllerState) verdict.Judgement {
-	cache, servers := j.cfg.Evidence, j.observationsByNode(w.Now)
+func (j *Judge) judgeNodes(controller verdict.ControllerState) verdict.Judgement {
+	cache, servers := j.cfg.Evidence, j.observationsByNode(controller.Now)
 	all := make([]verdict.NodeEvidence, 0, len(j.inventory.Nodes))
 	add := func(n cluster.Node, deleted bool) {
 		reporters := j.observers.forNode(n.Name)
 		all = append(all, verdict.NodeEvidence{
 			Name: n.Name, Zone: n.Zone, Deleted: deleted, Reporters: reporters,
-			AgentSessions: cache.AgentSessions(w.Now, n.Name, j.lastState),
-			Reports:       append(cache.NodeReports(w.Now, n.Name, reporters, j.isServerFailing), j.indirectNodeReports(w.Now, n.Name, servers[n.Name])...),
+			AgentSessions: cache.AgentSessions(controller.Now, n.Name, j.lastState),
+			Reports:       append(cache.NodeReports(controller.Now, n.Name, reporters, j.isServerFailing), j.indirectNodeReports(controller.Now, n.Name, servers[n.Name])...),
 		})
 	}
 	for _, n := range j.inventory.Nodes {
@@ -36,7 +36,7 @@ func (j *Judge) judgeNodes(w verdict.ControllerState) verdict.Judgement {
 		}
 	}
 	slices.SortFunc(all, func(a, b verdict.NodeEvidence) int { return cmp.Compare(a.Name, b.Name) })
-	return verdict.JudgeNodes(w, all, j.nodeJudgement.Verdicts, j.nodeJudgement.Brake)
+	return verdict.JudgeNodes(controller, all, j.nodeJudgement.Verdicts, j.nodeJudgement.Brake)
 }
 
 // indirectNodeReports returns the reports about a node that don't come from other agents. They are derived
@@ -54,8 +54,8 @@ func (j *Judge) indirectNodeReports(now time.Time, node string, servers []verdic
 	} else if !offline.IsZero() {
 		add(verdict.SevererSource, verdict.SignalGone).FirstSeenAt = offline
 	}
-	// The last report of an observer may be from before the node failed. So two must report that
-	// a server on it answers, and none that one is unreachable.
+	// The last report of an observer may be from before the node failed. So the node counts as alive only if
+	// two reports show an answer from a server on it, and no report shows an unreachable server.
 	answered, unreachable := 0, time.Time{}
 	for _, o := range servers {
 		switch wire.ProbeResult(o.Result) {

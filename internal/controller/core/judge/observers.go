@@ -12,8 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// observerAssigner assigns agents to servers and nodes. It remembers the assignments, because one takes
-// 40 µs in a large cluster, and each judgement needs one for every server and node.
+// observerAssigner assigns agents to servers and nodes. It caches the assignments, because computing one
+// takes 40 µs in a large cluster, and each judgement needs one for every server and node.
 type observerAssigner struct {
 	pool *verdict.ObserverPool `snapshot:"voters"`
 	// inventory and agentsGeneration are the inputs from which pool was built.
@@ -149,8 +149,8 @@ func (j *Judge) withFallbackObservers(server string, agents []verdict.Observer, 
 	return all
 }
 
-// discountFallbackObservers marks the reports of unreliable fallback observers, so that they don't count:
-// controllers that don't lead, and servers that have failed themselves.
+// discountFallbackObservers marks the reports of unreliable fallback observers, so that the judgement ignores
+// them. These are controllers that aren't the leader, and servers that have failed themselves.
 func (j *Judge) discountFallbackObservers(all []verdict.Observation, leading bool) []verdict.Observation {
 	for i := range all {
 		o := &all[i]

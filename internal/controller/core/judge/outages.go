@@ -16,7 +16,7 @@ const severerStartupGrace = 10 * time.Second
 func (j *Judge) judgeOutages(r *Result) {
 	now, before := r.Controller.Now, j.previousOutages(r)
 	r.Outages = map[string]verdict.Outage{}
-	var servers map[string][]verdict.Verdict // by node; most judgements don't need it
+	var servers map[string][]verdict.Verdict // by node; built only when needed
 	for name, v := range r.Nodes.Verdicts {
 		last, known := before[name]
 		if _, exists := r.Inventory.Nodes[name]; !exists || v.State == verdict.Alive && !known {
@@ -100,7 +100,8 @@ func (j *Judge) HasSeverers(r *Result) bool {
 }
 
 // impairedSeverers returns the severers that would be unable to close all connections to a dead node. It
-// leaves out nodes that aren't Alive, which have a greater problem, and nodes that have just returned.
+// leaves out the severers on nodes that aren't Alive, where the node itself is the problem, and on nodes that
+// have just returned.
 func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 	return slices.DeleteFunc(j.SevererReports(r, ""), func(s failover.SevererReport) bool {
 		node := r.Nodes.Verdicts[s.Node]
@@ -109,16 +110,16 @@ func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 	})
 }
 
-// severerSession reports whether a node's severer is connected to a healthy server. If it isn't, ended is
-// when its last session ended, and zero if no healthy server knows that.
+// severerSession reports whether a node's severer is connected to a healthy server. If it isn't connected,
+// ended is when its last session ended, or zero if no healthy server has recorded that.
 func (j *Judge) severerSession(now time.Time, node string) (online bool, ended time.Time) {
-	for _, b := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserver(node), j.lastState) {
+	for _, session := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserver(node), j.lastState) {
 		switch {
-		case b.Abandoned || b.ServerState != verdict.Alive: // the server's record isn't reliable
-		case b.Online:
+		case session.Abandoned || session.ServerState != verdict.Alive: // ignore the session: its server's record isn't reliable
+		case session.Online:
 			online = true
-		case b.FirstSeenAt.After(ended):
-			ended = b.FirstSeenAt
+		case session.FirstSeenAt.After(ended):
+			ended = session.FirstSeenAt
 		}
 	}
 	return online, ended

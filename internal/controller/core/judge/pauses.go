@@ -35,8 +35,8 @@ func (j *Judge) otherStallsOnNode(node string, own *v1alpha1.Presence) (all []ti
 	return all
 }
 
-// learnPauses updates how long the servers of a Presence may pause. before are the verdicts of the last
-// judgement. The status of the Presence has what earlier controllers have learned.
+// learnPauses updates how long the servers of a Presence are expected to pause. before are the verdicts of
+// the last judgement. The pause that earlier controllers have learned comes from the status of the Presence.
 func (j *Judge) learnPauses(now time.Time, group *MemberGroup, before map[string]verdict.Verdict) {
 	spec := group.Presence.Spec.Servers
 	if spec.Probe.Heartbeats() || spec.Failover.Sever.After != nil {

@@ -129,9 +129,9 @@ func isManualDrain(failovers []*v1alpha1.Failover, name string) bool {
 	})
 }
 
-// needsFailback reports whether a server should still get clients back. It shouldn't if a Failover has sent
-// it some since it was put back in service. A finished Failover that existed before this controller started
-// may be from an earlier failure, so it doesn't count.
+// needsFailback reports whether a server should still get clients back. It returns false if a Failover has
+// sent clients to the server since it was put back in service. A finished Failover that existed before this
+// controller started is ignored, because it may be from an earlier failure.
 func (j *Judge) needsFailback(failovers []*v1alpha1.Failover, server string, readmittedAt, now time.Time) bool {
 	if now.Sub(readmittedAt) > failbackWindow {
 		return false

@@ -55,7 +55,7 @@ type MemberGroup struct {
 	Judgement verdict.Judgement `snapshot:"Judgement"`
 
 	// Evidence, Controller and Policy are the input of the servers' judgement. Calibration is how long the
-	// servers usually take to answer, and Decision what to do about them.
+	// servers usually take to answer. Decision is what package plan has decided for them.
 	Evidence    map[string]verdict.ServerEvidence `snapshot:"Evidence"`
 	Controller  verdict.ControllerState           `snapshot:"World"`
 	Policy      verdict.ServerPolicy              `snapshot:"Policy"`
@@ -70,8 +70,8 @@ type MemberGroup struct {
 	PlanServers     []plan.ServerState    `snapshot:"Fleet"`
 	ActiveFailovers []plan.ActiveFailover `snapshot:"Active"`
 
-	// ImpairedSeverers would be unable to close the connections to a failed node. It is set for Presences of
-	// nodes.
+	// ImpairedSeverers are the severers that would be unable to close the connections to a failed node. It is
+	// only set for Presences of nodes.
 	ImpairedSeverers []failover.SevererReport `snapshot:"UnableSeverers"`
 
 	// ClientCounts is set for Presences of clients.
@@ -86,8 +86,8 @@ type ClientCounts struct {
 	Online   int `snapshot:"Online"`
 	Late     int `snapshot:"Late"`
 	Orphaned int `snapshot:"Orphaned"`
-	// RecentlyMoved is how many clients of all Presences have changed servers in the last seconds. Two
-	// servers may still count such a client.
+	// RecentlyMoved is how many clients of all Presences have changed servers in the last seconds. Both the
+	// old and the new server may still count such a client.
 	RecentlyMoved int `snapshot:"Moved"`
 }
 
@@ -145,8 +145,8 @@ func (r *Result) ClientPresences() (all []string) {
 	return all
 }
 
-// Brake returns the brake that applies to the members of a Presence. Failed servers and failed nodes can both
-// engage it.
+// Brake returns the brake that applies to the members of a Presence. Too many failed servers, or too many
+// failed nodes, can stop failover.
 func (g *MemberGroup) Brake(r *Result) verdict.Brake {
 	if g.Subject == v1alpha1.SubjectNodes {
 		return r.OutageBrake
@@ -166,8 +166,8 @@ func (g *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
 	return all
 }
 
-// ProbeRefusals returns why observers can't judge a server by its answers, for example because it refuses the
-// probe. For each server, it has the first observer's reason.
+// ProbeRefusals returns, by server, why observers can't judge the server by its answers, for example because
+// it refuses the probe. The reason is that of the first observer.
 func (g *MemberGroup) ProbeRefusals() map[string]string {
 	return g.firstReasonByServer(func(o *verdict.Observation) string {
 		if o.Result != string(wire.ProbeMisconfigured) {
@@ -177,8 +177,8 @@ func (g *MemberGroup) ProbeRefusals() map[string]string {
 	})
 }
 
-// ProgressProblems returns why the metrics of a server don't show whether it makes progress. For each server,
-// it has the first observer's reason.
+// ProgressProblems returns, by server, why the server's metrics don't show whether it makes progress. The
+// reason is that of the first observer.
 func (g *MemberGroup) ProgressProblems() map[string]string {
 	return g.firstReasonByServer(func(o *verdict.Observation) string { return o.Progress.Detail })
 }

@@ -107,7 +107,7 @@ func serverFromConnections(presence string, p cluster.Pod, k verdict.KernelObser
 		Record: record.Server{Incarnation: string(p.UID), Address: p.Address, Node: p.Node},
 	}
 	if s.Record.Address == "" {
-		s.Record.Address = p.Name // clients use the Service, but package plan needs an address of each receiver
+		s.Record.Address = p.Name // a placeholder: clients use the Service, but package plan needs an address for each receiver
 	}
 	if k.Connections > 0 {
 		s.Record.Sessions = map[string]int{presence: k.Connections}

@@ -28,8 +28,8 @@ func TestServerBehindEtcdGetsNoClients(t *testing.T) {
 	}
 }
 
-// If an agent's own failure report invalidated its session, the report wouldn't count, and the server would
-// be Alive. Then the report would count again.
+// If an agent's own report of a failure invalidated its session, the verdict would oscillate: the report
+// would be ignored, the server would become Alive, and the report would be used again.
 func TestServerFailsAccordingToOthersThanTheAgent(t *testing.T) {
 	for _, c := range []struct {
 		name        string

@@ -103,7 +103,7 @@ func earlierDrainName(all []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
 }
 
 // chooseReceivers returns the servers that receive the clients of a Failover now. These are the targets in
-// its spec or, if none of them can receive any, the servers that the plan finds.
+// its spec or, if none of those can receive clients, the servers that package plan chooses.
 func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failover.ReceiverChoice {
 	server := fo.Namespace + "/" + fo.Spec.Server
 	clients := int(fo.Spec.Clients)
@@ -136,7 +136,7 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 	return failover.ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWaveSize: m.FirstWaveSize, BlockedReason: blocked}
 }
 
-// connectionCounts counts the connections of a server and of the others of its Presence.
+// connectionCounts counts the connections of a server, and those of the other servers of its Presence.
 func (g *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts {
 	s := &failover.ConnectionCounts{OnServer: -1}
 	for name, e := range g.Evidence {

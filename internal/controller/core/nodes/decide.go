@@ -78,7 +78,7 @@ func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintD
 		default:
 			tainted++
 			d.AddTaint = append(d.AddTaint, n.Name)
-			continue // the new taint makes the annotation right
+			continue // the annotation is correct once the taint is added
 		}
 		if n.AnnotatedByUs && !n.TaintedByUs && !n.Exempt {
 			d.RemoveAnnotation = append(d.RemoveAnnotation, n.Name)

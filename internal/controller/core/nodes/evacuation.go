@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// evictionPeriod is how long after the taint more pods may still be evicted.
+	// evictionPeriod is how long after a node was tainted more of its pods may still be evicted.
 	evictionPeriod = 2 * time.Second
 	// maxListedPods is how many pods a message names.
 	maxListedPods = 3
@@ -110,8 +110,8 @@ func (e *Evacuation) EvictedCount() int { return len(e.evictedPods) }
 // ReplacedCount returns how many evicted pods have been replaced.
 func (e *Evacuation) ReplacedCount() int { return e.replacedCount }
 
-// Duration returns how long it took until all pods ran elsewhere. It returns false while some don't, or while
-// more may be evicted.
+// Duration returns how long it took until all evicted pods ran elsewhere. It returns false while some pods
+// aren't replaced yet, or while more may be evicted.
 func (e *Evacuation) Duration(now time.Time) (time.Duration, bool) {
 	if len(e.evictedPods) == 0 || e.replacedCount < len(e.evictedPods) || now.Sub(e.TaintedAt) < evictionPeriod {
 		return 0, false
@@ -119,7 +119,7 @@ func (e *Evacuation) Duration(now time.Time) (time.Duration, bool) {
 	return e.lastReplacedAt.Sub(e.TaintedAt), true
 }
 
-// Message names the pods that don't run elsewhere yet. It is empty if all do.
+// Message names the evicted pods that don't run elsewhere yet. It is empty if all are replaced.
 func (e *Evacuation) Message() string {
 	if len(e.unreplacedPods) == 0 {
 		return ""

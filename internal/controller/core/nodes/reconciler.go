@@ -21,7 +21,7 @@ import (
 
 const (
 	// activeCountInterval is how often pods are counted while some pods of a tainted node aren't replaced
-	// yet. idleCountInterval applies after that.
+	// yet. idleCountInterval applies once all are replaced.
 	activeCountInterval = 200 * time.Millisecond
 	idleCountInterval   = 10 * time.Second
 	// maxEvidenceBytes is how much of a verdict's message a status or an Event quotes, in bytes.
@@ -139,8 +139,8 @@ func (rec *Reconciler) NeedsConditionUpdates(r *judge.Result) bool {
 }
 
 // syncDeadConditions sets the condition v1alpha1.NodeDead, which other tools read to turn a node off. The
-// rules are those of the taint, but without a delay: such tools have their own. A node has the condition from
-// its first death on. It is False once the node is back.
+// same rules apply as for the taint, but without a delay, because such tools have their own delay. A node
+// gets the condition when it first dies, and the condition becomes False once the node is back.
 func (rec *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Effect) {
 	watched := presenceByNode(r, isEnabledMode)
 	nodes := make([]TaintInput, 0, len(r.Inventory.Nodes))
@@ -217,7 +217,7 @@ func (rec *Reconciler) countReplacedPods(in Input, wanted map[string]*v1alpha1.P
 			continue
 		}
 		e.eventSent = true
-		if !first { // otherwise an earlier leader has sent the Event
+		if !first { // if the first count finds all pods replaced, an earlier leader has sent the Event
 			events = append(events, podsElsewhereEvent(e.presence, e.Node, e.EvictedCount(), took))
 		}
 	}

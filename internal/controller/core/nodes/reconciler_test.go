@@ -124,7 +124,7 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 		t.Errorf("between two counts: pods were counted %d times, next after %v", counted, next)
 	}
 	all, _, _ := k.EvacuationStatus(start, types.NamespacedName{Namespace: installation, Name: string(v1alpha1.OnDeadTaint)})
-	if len(all) != 1 || all[0].Pods != 1 || all[0].Message == "" || len(all[0].Message) > 1024 { // the API's limit
+	if len(all) != 1 || all[0].Pods != 1 || all[0].Message == "" || len(all[0].Message) > 1024 { // the API limits the message to 1024 characters
 		t.Errorf("got evacuations %+v, want one of 1 pod, with a message of at most 1024 bytes", all)
 	}
 	pods = append(pods, pod("db-0", "b", true, false))

@@ -23,8 +23,8 @@ import (
 const (
 	// CheckInterval is how often the controller looks for lost servers.
 	CheckInterval = time.Second
-	// resyncInterval is the longest time between two checks of a server's clients. It is also the time
-	// between two requests to etcd for the servers that have clients on record.
+	// resyncInterval is the longest time between two checks of a server's clients. It is also how often the
+	// controller lists the server instances that have sessions in etcd.
 	resyncInterval = 30 * time.Second
 	// AgentGrace is ClientPolicy.GracePeriod for agents. They reconnect faster than clients.
 	AgentGrace = 500 * time.Millisecond
@@ -47,8 +47,8 @@ type Input struct {
 type Reconciler struct {
 	instances   map[record.ServerInstance]*instanceState `snapshot:"lives"`
 	lastCheckAt time.Time                                `snapshot:"looked"`
-	// lastListAt is when the instances were last listed from etcd. The Reconciler starts again in a new term,
-	// and after etcd has lost data.
+	// lastListAt is when the instances were last listed from etcd. The Reconciler resets its state in a new
+	// term, and after etcd has lost data.
 	lastListAt time.Time `snapshot:"read"`
 	term       int64     `snapshot:"term"`
 	dataLostAt time.Time `snapshot:"rewound"`
@@ -61,7 +61,7 @@ type Reconciler struct {
 type instanceState struct {
 	firstSeenAt time.Time `snapshot:"noticed"`
 	lostAt      time.Time `snapshot:"lost"` // zero while the instance isn't lost
-	nextCheckAt time.Time `snapshot:"next"` // when to check its clients; zero means never
+	nextCheckAt time.Time `snapshot:"next"` // when to check the instance's clients; zero means never
 	// wasFrozen is true if failover was stopped when the controller last checked the instance's clients.
 	wasFrozen bool `snapshot:"frozen"`
 }
@@ -164,11 +164,11 @@ func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.S
 	}
 	switch {
 	case latest && s.Live:
-		return time.Time{}, false // the instance has its clients, or a Failover moves them
+		return time.Time{}, false // not lost: the instance still has its clients, or a Failover moves them
 	case s.Known && !latest, pod == nil, pod.IsForeignIncarnation(l.Incarnation):
 		return since, false
 	case !pod.Ready && !s.Known && v.State != verdict.Alive, !pod.Ready && pod.Terminating && v.State == verdict.Unknown:
-		return since, false // neither etcd, nor the kubelet, nor an observer reports that it runs
+		return since, false // lost: neither etcd, the kubelet nor an observer reports that the server runs
 	case !pod.Terminating && v.MayHaveClients():
 		return time.Time{}, true
 	case v.State.IsFailed(), pod.Terminating && v.ExemptedState == verdict.Dead:
@@ -211,8 +211,8 @@ func failoverActivity(failovers []*v1alpha1.Failover, server string) (moving boo
 	return moving, ended
 }
 
-// brakeOf returns the brake that applies to a server. If no Presence selects the server, the brake of any
-// Presence counts.
+// brakeOf returns the brake that applies to a server. If no Presence selects the server, the brakes of all
+// Presences apply.
 func brakeOf(r *judge.Result, server string) verdict.Brake {
 	brake := r.Nodes.Brake
 	for _, p := range r.Groups {

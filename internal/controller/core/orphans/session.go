@@ -26,7 +26,7 @@ func DecideSession(now time.Time, request effect.ExpireOrphans, installation str
 		return true, policy.Retention, time.Time{}
 	}
 	switch {
-	case request.FailoverActive && !request.Brake.Frozen: // the Failover can end at any time
+	case request.FailoverActive && !request.Brake.Frozen: // check often, because the Failover can end at any time
 		next = now.Add(CheckInterval)
 	case next.IsZero() || next.After(now.Add(resyncInterval)):
 		next = now.Add(resyncInterval)

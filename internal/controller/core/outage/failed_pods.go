@@ -19,7 +19,7 @@ type failedNodePods struct {
 	// deleted Node.
 	presence *v1alpha1.Presence       `snapshot:"presence"`
 	pods     map[types.UID]*failedPod `snapshot:"pods"`
-	// reusedIPs are the addresses of these pods that a pod on another node has now.
+	// reusedIPs are the addresses of the failed node's pods that now belong to a pod on another node.
 	reusedIPs map[string]bool `snapshot:"reused"`
 }
 

@@ -45,11 +45,11 @@ func (w *testCluster) updateNodesPresence(change func(*v1alpha1.Presence)) {
 
 func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *testing.T) {
 	w := newShopCluster(t, v1alpha1.ModeAutomatic)
-	w.createPod("shop", "job", 0, failingNode) // no Service selects it
+	w.createPod("shop", "job", 0, failingNode) // no Service selects this pod
 	w.powerOff()
 	w.runFor(5 * tickInterval)
 	w.wantOutOfService("web/web-2")
-	w.runFor(2500 * time.Millisecond) // real proof comes 1.5 s after the failure, or later
+	w.runFor(2500 * time.Millisecond) // in a real cluster, the failure is proven after 1.5 s at the earliest
 	w.wantSwept()
 	w.runFor(10 * tickInterval)
 	w.wantSwept("job-0", "web-2")
@@ -80,7 +80,7 @@ func TestABlipClosesNothing(t *testing.T) {
 	w.deployApp("web", nodeNames...)
 	w.runFor(settleTime)
 	w.powerOff()
-	w.runFor(2700 * time.Millisecond) // a blip of 4.2 s, because real proof comes 1.5 s after the failure, or later
+	w.runFor(2700 * time.Millisecond) // an outage of 4.2 s, because a real failure is proven after 1.5 s at the earliest
 	w.wantOutOfService("web/web-2")
 	w.powerOn()
 	w.runFor(7 * second)
@@ -106,7 +106,7 @@ func TestANodeThatFailsAgainIsSweptAgain(t *testing.T) {
 	w := newShopCluster(t, v1alpha1.ModeAutomatic)
 	w.powerOff()
 	w.runFor(settleTime)
-	w.restartController() // a new controller alone is no reason
+	w.restartController() // a restart of the controller alone must not start another sweep
 	w.runFor(settleTime)
 	w.wantStates("Moved")
 	w.wantSwept("web-2")

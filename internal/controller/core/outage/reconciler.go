@@ -105,7 +105,7 @@ func (d *Decision) canOpenFailover(in Input, node string) bool {
 	return in.Result.Outages[node].Proven && !brake.Frozen
 }
 
-// openFailover opens a Failover for a node, unless one of the existing ones is enough.
+// openFailover opens a Failover for a node, unless an existing Failover already covers the outage.
 func openFailover(in Input, survey nodeSurvey, existing []*v1alpha1.Failover) {
 	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool { return fo.Namespace == in.Installation && coversOutage(fo, survey) }) {
 		return
@@ -115,8 +115,8 @@ func openFailover(in Input, survey nodeSurvey, existing []*v1alpha1.Failover) {
 	}
 }
 
-// coversOutage reports whether an existing Failover is enough for a node. A finished Failover isn't if the
-// node has failed again, or if more pods are to be moved now.
+// coversOutage reports whether an existing Failover makes a new one unnecessary. A finished Failover doesn't
+// cover the outage if the node has failed again, or if the clients of more pods must move now.
 func coversOutage(fo *v1alpha1.Failover, survey nodeSurvey) bool {
 	status := fo.Status
 	if !failover.IsFinished(fo) || status.Node == nil || status.CompletedAt == nil {
@@ -125,8 +125,9 @@ func coversOutage(fo *v1alpha1.Failover, survey nodeSurvey) bool {
 	return len(survey.Pods) <= int(status.Node.Pods) && !survey.Outage.Since.After(status.CompletedAt.Time)
 }
 
-// nodePresence returns the Presence that selects a node. Of several, it prefers mode Automatic, and then the oldest.
-// Without one, only the pods of other Presences are moved, and the result has mode Off.
+// nodePresence returns the Presence that selects a node. If several do, it prefers mode Automatic, and then
+// the oldest. If none does, the result has mode Off, so only the pods that a Presence of servers selects are
+// moved.
 func nodePresence(in Input, node string) *v1alpha1.Presence {
 	var best *v1alpha1.Presence
 	for i := range in.Result.Inventory.Presences {

@@ -34,7 +34,8 @@ type podRouting struct {
 	canMove, isStuck bool
 }
 
-// surveyNode chooses the pods of a node, and looks at their Services. Without an outage, there are no pods.
+// surveyNode chooses the pods of a node whose clients should move, and examines their Services. If the node
+// has no outage, the survey has no pods.
 func (rec *Reconciler) surveyNode(in Input, node string) nodeSurvey {
 	r, all := in.Result, rec.podsByNode[node]
 	survey := nodeSurvey{node: node, NodeStepInput: failover.NodeStepInput{Now: r.Controller.Now, Outage: r.Outages[node], Brake: r.OutageBrake}}
@@ -96,7 +97,8 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 	case isPaused(entry.pod):
 		return v1alpha1.ModeOff
 	case entry.hasAutomaticPresence() && (!entry.presence.Spec.Servers.Probe.Heartbeats() || in.Judge.HasSeverers(in.Result)):
-		// Without severers, the Failover of a heartbeat server does all that can be done.
+		// A heartbeat server is only included if there are severers. Without them, its own Failover does all
+		// that can be done.
 		return v1alpha1.ModeAutomatic
 	case !in.DivertsInSlices || in.Objects.IsOptedOut(entry.pod.Namespace):
 		return v1alpha1.ModeOff
@@ -104,9 +106,9 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 	return presence.Spec.Nodes.FailoverMode()
 }
 
-// addService notes the endpoints that a Service has among the chosen pods. If the Service still routes to one of
-// them, or has no other pod, its clients would gain nothing from a new connection. They keep their old one, which
-// works again if the node returns.
+// addService records the endpoints that a Service has among the chosen pods. If the Service still routes to
+// one of these pods, or has no other pod, its clients would gain nothing from a new connection. They keep
+// their old connection, which works again if the node returns.
 func (n *nodeSurvey) addService(in Input, service *corev1.Service, chosen map[types.UID]*failedPod, routed map[types.UID]podRouting) {
 	var members []types.UID
 	stillRoutes, hasOthers, headless := false, false, service.Spec.ClusterIP == corev1.ClusterIPNone

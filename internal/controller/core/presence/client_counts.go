@@ -7,13 +7,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// countDebounce is how long counts of clients must differ from the written ones before they are written.
-// While a client moves, two servers may count it, but not for that long.
+// countDebounce is how long the client counts must differ from those in the status before they are written.
+// While a client moves, two servers may both count it, but only for a shorter time.
 const countDebounce = 500 * time.Millisecond
 
 // subtractDoubleCounted corrects the counts while clients move, because the new server counts a client a
-// moment before the old one stops. before is the number of clients before the move. It subtracts the clients
-// beyond that number, but no more than have moved recently.
+// moment before the old server stops counting it. before is the number of clients before the move. The
+// function subtracts the clients beyond that number, but no more than have moved recently.
 func subtractDoubleCounted(c v1alpha1.PresenceCounts, before int32, moved int) v1alpha1.PresenceCounts {
 	doubleCounted := max(0, min(c.Members-before, clampInt32(moved), c.Alive))
 	c.Members, c.Alive = c.Members-doubleCounted, c.Alive-doubleCounted
@@ -24,7 +24,8 @@ func subtractDoubleCounted(c v1alpha1.PresenceCounts, before int32, moved int) v
 type clientCountState struct {
 	// settledCount is how many clients there were when none had moved recently.
 	settledCount int32 `snapshot:"settled"`
-	// differsSince is since when the counts differ from the written ones. It is zero if they don't.
+	// differsSince is when the counts began to differ from those in the written status. It is zero while they
+	// are equal.
 	differsSince time.Time `snapshot:"differs"`
 }
 

@@ -24,8 +24,8 @@ func TestKernelAskedConditionNamesServersWithProblem(t *testing.T) {
 		all         map[string]verdict.KernelObservation
 		status      metav1.ConditionStatus // empty: there is no condition
 		reason      string
-		message     string // part of it
-		connections int    // below 0: absent
+		message     string // a substring of the message
+		connections int    // negative: the status has no count
 	}{
 		{"heartbeat servers", nil, "", "", "", -1},
 		{"all severers report", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbeOK, 3), "s/b": kernelReport(wire.ProbeInputUnread, 4)}, "True", v1alpha1.ReasonKernelAsked, "every server's", 7},

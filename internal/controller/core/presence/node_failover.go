@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// movesNodeClients reports whether a Presence of nodes has the clients of failed nodes moved.
+// movesNodeClients reports whether a Presence of nodes makes Rollcall move the clients of failed nodes.
 func movesNodeClients(p *v1alpha1.Presence) bool {
 	return p.Spec.Nodes != nil && p.Spec.Nodes.FailoverMode() == v1alpha1.ModeAutomatic
 }
@@ -49,7 +49,7 @@ func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, grou
 		first := impaired[reporting]
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, problemReason(first.Problem),
 			truncateMessage(fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.", len(impaired), nodes, consequence, first.Node, first.Detail)))
-	case !movesNodeClients(group.Presence): // the severer is optional
+	case !movesNodeClients(group.Presence): // without failover of nodes, the severer is optional
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
 	case len(impaired) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer,
@@ -59,8 +59,8 @@ func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, grou
 	}
 }
 
-// problemReason returns a severer's problem if it is a known reason. The API server would refuse the status with
-// an invalid one.
+// problemReason returns a severer's problem as the reason of a condition, if it is a known reason. The API
+// server would reject a status with an invalid reason.
 func problemReason(problem string) string {
 	if problem == v1alpha1.ReasonNoConntrack || problem == v1alpha1.ReasonCannotClose {
 		return problem

@@ -19,7 +19,7 @@ const maxListedReasons = 3
 // is the number of servers.
 func setProbeCondition(s *v1alpha1.PresenceStatus, refusals, unmeasured map[string]string, members int, set conditionSetter) {
 	switch {
-	case !meta.IsStatusConditionTrue(s.Conditions, v1alpha1.ConditionReady): // keep the last known
+	case !meta.IsStatusConditionTrue(s.Conditions, v1alpha1.ConditionReady): // keep the last known condition
 	case len(refusals) > 0:
 		set(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeRefused, truncateMessage(fmt.Sprintf(
 			"%d of %d servers refuse the probe, so Rollcall only acts if they stop answering at all. %s", len(refusals), members, formatExamples(refusals))))

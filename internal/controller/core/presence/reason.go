@@ -11,8 +11,8 @@ import (
 )
 
 // SummaryReason returns the column REASON of kubectl get presence: the first problem that a user should
-// solve, or else why Rollcall wouldn't act. Other columns count the failed members. So a problem that keeps
-// Rollcall from moving their clients comes before their state.
+// solve, or else why Rollcall wouldn't act. Other columns already show how many members have failed. So a
+// problem that keeps Rollcall from moving clients takes precedence over the state of the members.
 func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	find := func(kind string) *metav1.Condition { return meta.FindStatusCondition(conditions, kind) }
 	for _, kind := range []string{v1alpha1.ConditionAccepted, v1alpha1.ConditionReady} {
@@ -47,7 +47,7 @@ func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	}
 	if c := find(v1alpha1.ConditionKernelAsked); c != nil && c.Status != metav1.ConditionTrue && isEnabled(p) &&
 		(movesNodeClients(p) || p.Spec.Servers != nil && p.Spec.Servers.Failover.Sever.Severs()) {
-		return c.Reason // the severer should close connections, and can't
+		return c.Reason // the severer is supposed to close connections, but can't
 	}
 	if c := find(v1alpha1.ConditionBalanced); c != nil && needsUserAction(c.Reason) {
 		return c.Reason
@@ -92,43 +92,43 @@ func isAutomatic(p *v1alpha1.Presence) bool {
 const checkAgentsAdvice = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
 
 // setObserversCondition sets the condition FewObservers.
-func setObserversCondition(group *judge.MemberGroup, w judge.ObserverCoverage, set conditionSetter) {
+func setObserversCondition(group *judge.MemberGroup, coverage judge.ObserverCoverage, set conditionSetter) {
 	if group.Subject != v1alpha1.SubjectServers {
 		return
 	}
 	switch {
-	case len(w.UndecidableServers) > 0 && w.ExampleAgentCount == 0:
+	case len(coverage.UndecidableServers) > 0 && coverage.ExampleAgentCount == 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
-			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(w.UndecidableServers), len(group.Members), w.UndecidableServers[0], checkAgentsAdvice))
-	case len(w.UndecidableServers) > 0:
+			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(coverage.UndecidableServers), len(group.Members), coverage.UndecidableServers[0], checkAgentsAdvice))
+	case len(coverage.UndecidableServers) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
 			"Only one agent observes %d of %d servers, for example %s. Rollcall needs a second source of evidence before it moves clients. Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes.",
-			len(w.UndecidableServers), len(group.Members), w.UndecidableServers[0]))
-	case len(w.UnderobservedServers) > 0 && w.WantedObservers > w.NodeCount && w.ExampleAgentCount >= w.NodeCount-1:
+			len(coverage.UndecidableServers), len(group.Members), coverage.UndecidableServers[0]))
+	case len(coverage.UnderobservedServers) > 0 && coverage.WantedObservers > coverage.NodeCount && coverage.ExampleAgentCount >= coverage.NodeCount-1:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
 			"%d of %d wanted agents can observe %s: the cluster has %d nodes. That is enough for failover. Set servers.overload.observers to %d, or add nodes.",
-			w.ExampleAgentCount, w.WantedObservers, w.UnderobservedServers[0], w.NodeCount, w.NodeCount))
-	case len(w.UnderobservedServers) > 0:
+			coverage.ExampleAgentCount, coverage.WantedObservers, coverage.UnderobservedServers[0], coverage.NodeCount, coverage.NodeCount))
+	case len(coverage.UnderobservedServers) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
 			"%d of %d wanted agents can observe %s, though the cluster has %d nodes. This affects %d of %d servers. %s",
-			w.ExampleAgentCount, w.WantedObservers, w.UnderobservedServers[0], w.NodeCount, len(w.UnderobservedServers), len(group.Members), checkAgentsAdvice))
-	case w.LimitedByClusterSize && w.NodeCount == 1 && group.Presence.Spec.Servers.Probe.Heartbeats():
+			coverage.ExampleAgentCount, coverage.WantedObservers, coverage.UnderobservedServers[0], coverage.NodeCount, len(coverage.UnderobservedServers), len(group.Members), checkAgentsAdvice))
+	case coverage.LimitedByClusterSize && coverage.NodeCount == 1 && group.Presence.Spec.Servers.Probe.Heartbeats():
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The cluster has one node, so the heartbeat servers and the controller observe each server. With its record in etcd, that is enough for failover.")
-	case w.LimitedByClusterSize && w.NodeCount == 1:
+	case coverage.LimitedByClusterSize && coverage.NodeCount == 1:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The cluster has one node, so its agent and its severer observe each server. That is enough for failover.")
-	case w.LimitedByClusterSize && w.NodeCount == 2 && !group.Presence.Spec.Servers.Probe.Heartbeats():
+	case coverage.LimitedByClusterSize && coverage.NodeCount == 2 && !group.Presence.Spec.Servers.Probe.Heartbeats():
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The agents on both nodes observe each server. That is enough for failover.")
-	case w.LimitedByClusterSize && w.FilledByFallback:
+	case coverage.LimitedByClusterSize && coverage.FilledByFallback:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf(
-			"Agents on all other nodes observe each server, and heartbeat servers or the controller fill the places up to %d. With more than %d nodes, agents could fill them all.", w.WantedObservers, w.WantedObservers))
-	case w.LimitedByClusterSize:
+			"Agents on all other nodes observe each server, and heartbeat servers or the controller fill the places up to %d. With more than %d nodes, agents could fill them all.", coverage.WantedObservers, coverage.WantedObservers))
+	case coverage.LimitedByClusterSize:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf(
-			"Agents on all other nodes observe each server. That is enough for failover. With more than %d nodes, each server would have %d observers, and failover would also work while an agent is down.", w.WantedObservers, w.WantedObservers))
+			"Agents on all other nodes observe each server. That is enough for failover. With more than %d nodes, each server would have %d observers, and failover would also work while an agent is down.", coverage.WantedObservers, coverage.WantedObservers))
 	default:
-		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf("%d agents observe each server.", w.WantedObservers))
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf("%d agents observe each server.", coverage.WantedObservers))
 	}
 }
 

@@ -24,7 +24,7 @@ import (
 // Input is what a decision depends on.
 type Input struct {
 	Result  *judge.Result
-	Term    int64 // zero: this controller doesn't lead
+	Term    int64 // the leadership term; zero while this controller isn't the leader
 	Objects *cluster.ObjectCache
 	Nodes   *nodes.Reconciler
 	// EvictionDenied is true if the controller isn't allowed to evict pods.
@@ -129,7 +129,7 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 	}
 	if known {
 		if sw.clientsMoving && group.ClientCounts.RecentlyMoved == 0 {
-			after = min(after, fastWriteInterval) // now the counts are exact
+			after = min(after, fastWriteInterval) // no client moves any more, so the counts are exact
 		}
 		wait := after - now.Sub(sw.writtenAt)
 		if after > 0 && !sw.differsSince.IsZero() {
@@ -174,19 +174,19 @@ func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v
 
 // HandleWriteResult applies the result of WritePresenceStatus.
 func (rec *Reconciler) HandleWriteResult(request effect.WritePresenceStatus, r effect.Result) {
-	g := rec.writers[request.Presence]
-	if g == nil || g.inflightStatus == nil {
+	writer := rec.writers[request.Presence]
+	if writer == nil || writer.inflightStatus == nil {
 		return
 	}
-	if sameStatus(*g.inflightStatus, request.Status) {
-		g.inflightStatus, g.overwrittenBy = nil, ""
+	if sameStatus(*writer.inflightStatus, request.Status) {
+		writer.inflightStatus, writer.overwrittenBy = nil, ""
 	}
 	switch {
 	case r.Failed():
-	case request.Status.Reason == v1alpha1.ReasonStoreAway: // the next leader writes the whole status
+	case request.Status.Reason == v1alpha1.ReasonStoreAway: // forget this write, so that the next leader writes the whole status
 		delete(rec.writers, request.Presence)
 	default:
-		g.uid, g.term, g.status, g.resourceVersion = request.UID, g.inflightTerm, request.Status, r.ResourceVersion
+		writer.uid, writer.term, writer.status, writer.resourceVersion = request.UID, writer.inflightTerm, request.Status, r.ResourceVersion
 	}
 }
 

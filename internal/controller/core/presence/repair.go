@@ -84,7 +84,7 @@ func containsStatus(actual, written v1alpha1.PresenceStatus) bool {
 		!slices.ContainsFunc(written.NotAlive, func(m v1alpha1.MemberStatus) bool {
 			return !slices.ContainsFunc(actual.NotAlive, func(n v1alpha1.MemberStatus) bool {
 				return n.Name == m.Name && n.State == m.State && n.Message == m.Message &&
-					n.Since.UnixMicro() == m.Since.UnixMicro() // the API's precision
+					n.Since.UnixMicro() == m.Since.UnixMicro() // the API stores only microseconds
 			})
 		})
 }

@@ -44,7 +44,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 		set(v1alpha1.ConditionAccepted, metav1.ConditionFalse, group.RejectReason, group.RejectMessage)
 		set(v1alpha1.ConditionReady, metav1.ConditionFalse, group.RejectReason, group.RejectMessage)
 		s.Conditions = slices.DeleteFunc(s.Conditions, func(c metav1.Condition) bool {
-			return c.Type != v1alpha1.ConditionAccepted && c.Type != v1alpha1.ConditionReady // the others aren't known
+			return c.Type != v1alpha1.ConditionAccepted && c.Type != v1alpha1.ConditionReady // the other conditions aren't known for a rejected Presence
 		})
 		s.Reason = group.RejectReason
 		return s
@@ -87,7 +87,8 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 	return s
 }
 
-// severStatus shows how long servers may pause. It is nil if Rollcall doesn't wait for them.
+// severStatus returns status.sever, which shows how long servers may pause. It is nil if Rollcall doesn't
+// wait for pauses to end.
 func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
 	if spec := group.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
 		return nil
@@ -101,7 +102,8 @@ func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
 
 type conditionSetter = func(kind string, status metav1.ConditionStatus, reason, message string)
 
-// notFrozenMessage is the message of Frozen while failover isn't stopped. The mode may still forbid it.
+// notFrozenMessage returns the message of the condition Frozen while failover isn't stopped. The mode may
+// still forbid failover.
 func notFrozenMessage(group *judge.MemberGroup) string {
 	switch {
 	case !isEnabled(group.Presence):
@@ -213,7 +215,7 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set c
 		overloaded := int32(countByState[verdict.Overloaded])
 		s.Counts.Overloaded = &overloaded
 	}
-	// The worst come first, because the list may be too long.
+	// List the members with the worst states first, because the list may be truncated.
 	slices.SortStableFunc(s.NotAlive, func(a, b v1alpha1.MemberStatus) int {
 		return slices.Index(statesBySeverity, verdict.State(a.State)) - slices.Index(statesBySeverity, verdict.State(b.State))
 	})

@@ -19,8 +19,8 @@ var now = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 
 func warmWorld() verdict.ControllerState { return verdict.ControllerState{Now: now, WarmedUp: true} }
 
-func resultIn(w verdict.ControllerState) *judge.Result {
-	return &judge.Result{Controller: w, Inventory: &cluster.Inventory{}}
+func resultIn(controller verdict.ControllerState) *judge.Result {
+	return &judge.Result{Controller: controller, Inventory: &cluster.Inventory{}}
 }
 
 // serverGroup returns a member group of servers in the given states.

@@ -12,15 +12,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// writeStoreUnavailable lets the last leader write that no state is known, because etcd is down and no
-// controller can lead. If only this controller can't reach etcd, another one leads by now, and corrects the
-// status.
-func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *v1alpha1.Presence, w verdict.ControllerState, group *judge.MemberGroup) []effect.Effect {
-	if w.StoreUnavailableFor < verdict.StoreOutageLimit {
+// writeStoreUnavailable lets the last leader write into the status that no state is known, because etcd is
+// down and no controller can lead. If only this controller can't reach etcd, another controller is the leader
+// by now, and corrects the status.
+func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *v1alpha1.Presence, controller verdict.ControllerState, group *judge.MemberGroup) []effect.Effect {
+	if controller.StoreUnavailableFor < verdict.StoreOutageLimit {
 		return nil
 	}
 	if sw.inflightStatus == nil || sw.inflightStatus.Reason != v1alpha1.ReasonStoreAway {
-		status, changed := storeUnavailableStatus(object.Status, w, group)
+		status, changed := storeUnavailableStatus(object.Status, controller, group)
 		if !changed {
 			sw.term = 0
 			return nil
@@ -32,9 +32,9 @@ func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *
 
 // storeUnavailableStatus returns the last known status, changed to show that etcd is down. changed is false
 // if the status shows that already, or if Rollcall doesn't apply the Presence.
-func storeUnavailableStatus(last v1alpha1.PresenceStatus, w verdict.ControllerState, group *judge.MemberGroup) (s v1alpha1.PresenceStatus, changed bool) {
+func storeUnavailableStatus(last v1alpha1.PresenceStatus, controller verdict.ControllerState, group *judge.MemberGroup) (s v1alpha1.PresenceStatus, changed bool) {
 	ready := meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionReady)
-	if w.StoreUnavailableFor < verdict.StoreOutageLimit || group.RejectReason != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
+	if controller.StoreUnavailableFor < verdict.StoreOutageLimit || group.RejectReason != "" || ready == nil || ready.Reason == v1alpha1.ReasonStoreAway {
 		return v1alpha1.PresenceStatus{}, false
 	}
 	s = *last.DeepCopy()
@@ -42,7 +42,7 @@ func storeUnavailableStatus(last v1alpha1.PresenceStatus, w verdict.ControllerSt
 	set := func(kind string, status metav1.ConditionStatus) {
 		meta.SetStatusCondition(&s.Conditions, metav1.Condition{
 			Type: kind, Status: status, Reason: v1alpha1.ReasonStoreAway, Message: "Rollcall's etcd doesn't answer, so Rollcall moves no clients. The rest of this status is the last known.",
-			ObservedGeneration: group.Presence.Generation, LastTransitionTime: cluster.APITime(w.Now),
+			ObservedGeneration: group.Presence.Generation, LastTransitionTime: cluster.APITime(controller.Now),
 		})
 	}
 	set(v1alpha1.ConditionReady, metav1.ConditionFalse)

@@ -10,8 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 )
 
-// UninstalledStatus returns the status of a Presence whose installation is gone. The counts are the last
-// known. A later installation overwrites it.
+// UninstalledStatus returns the status of a Presence whose installation is gone. It keeps the last known
+// counts. A later installation overwrites the status.
 func UninstalledStatus(p *v1alpha1.Presence, now time.Time) v1alpha1.PresenceStatus {
 	s := *p.Status.DeepCopy()
 	s.Reason = v1alpha1.ReasonNotRunning

@@ -9,7 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 )
 
-// fakeSelectors are workloads, each with whether its selector requires the label.
+// fakeSelectors maps each workload to whether its selector requires the label.
 type fakeSelectors map[types.UID]bool
 
 func (k fakeSelectors) RequiresLabel(uid types.UID) (requiresLabel, isKnown bool) {

@@ -1,6 +1,6 @@
 // Package serving takes servers out of service and puts them back. It decides on the annotations of
 // EndpointSlices, on the label that Services select, on the readiness gate, and on directives that are no
-// longer needed. All of it follows from what is in etcd and from the Failovers, so any leader can go on.
+// longer needed. All decisions follow from etcd and from the Failovers, so any leader can continue.
 package serving
 
 import (
@@ -253,9 +253,9 @@ func (in Input) divertsInSlices(fo *v1alpha1.Failover) bool {
 	return group != nil && group.Diversion.Mode == v1alpha1.DivertEndpointSlice
 }
 
-// syncLoadShedding makes overloaded servers refuse new clients while no other server has room for the clients
-// that they have. No client is moved, so there is no Failover. Meanwhile, the condition Frozen has the reason
-// NoHeadroom.
+// syncLoadShedding makes overloaded servers refuse new clients while no other server has room for their
+// existing clients. No client is moved, so there is no Failover. Meanwhile, the condition Frozen has the
+// reason NoHeadroom.
 func (in Input) syncLoadShedding() (effects []effect.Effect) {
 	wanted := map[string]bool{}
 	for _, group := range in.Result.Groups {

@@ -110,9 +110,9 @@ func TestOnlyPodsOutOfServiceMayBeEvicted(t *testing.T) {
 type gateSimulation struct {
 	services        map[string][]string
 	pods            []cluster.Pod
-	containersReady []bool // their containers are ready
+	containersReady []bool // by pod: whether its containers are ready
 	outOfService    map[string]bool
-	pendingChanges  []effect.SetReadinessGate // in progress
+	pendingChanges  []effect.SetReadinessGate // changes that haven't taken effect yet
 }
 
 // decide replaces the changes in progress by those that are wanted now, as the controller does.

@@ -25,7 +25,7 @@ func (x *deepCopier) isShareable(t reflect.Type) bool {
 	if known {
 		return shareable
 	}
-	x.shareable[t] = false // in case it refers to itself
+	x.shareable[t] = false // ends the recursion if the type refers to itself
 	switch t.Kind() {
 	case reflect.Pointer:
 		shareable = slices.Contains(x.ImmutableTypes, t.Elem())

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// Read reads what Write has written into what v points to. Fields that the text leaves out stay as they are.
+// Read decodes the output of Write into the value that v points to. Fields that the text leaves out stay as
+// they are.
 func Read[T any](c Codec, text []byte, v *T) error {
 	r := &reader{Codec: c, decoder: json.NewDecoder(bytes.NewReader(text)), valuesByRefID: map[int]reflect.Value{}, fieldIndexes: map[reflect.Type]map[string]int{}}
 	r.decoder.UseNumber()
@@ -130,7 +131,7 @@ func (r *reader) readStruct(v reflect.Value) error {
 		if err != nil {
 			return err
 		}
-		i, known := fields[strings.ToLower(name.(string))] // the decoder accepts no other key
+		i, known := fields[strings.ToLower(name.(string))] // the decoder only returns strings as keys
 		if !known {
 			return fmt.Errorf("%s has no field %s", v.Type(), name)
 		}
@@ -210,7 +211,7 @@ func (r *reader) readMapEntries(into reflect.Value) error {
 	return r.readClosingDelim()
 }
 
-// readSlice reads a slice. Nothing refers to a slice from inside it.
+// readSlice reads a slice. It assumes that no element refers to the slice itself.
 func (r *reader) readSlice(v reflect.Value, refID int) error {
 	if err := r.readListStart(); err != nil {
 		return err

@@ -54,8 +54,8 @@ func FieldName(owner reflect.Type, f reflect.StructField) string {
 
 var timeType = reflect.TypeFor[time.Time]()
 
-// localTimeLayout is the format of times in the local zone. They never end in Z, so they are local again when they are read,
-// also on a machine in another zone.
+// localTimeLayout is the format of times in the local zone. Such times never end in Z, so they are read back
+// as local times, even on a machine in another zone.
 const localTimeLayout = "2006-01-02T15:04:05.999999999-07:00"
 
 // makeAccessible allows reading and setting an unexported field by reflection. The struct must be

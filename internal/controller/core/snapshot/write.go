@@ -55,7 +55,7 @@ func (w *writer) structFields(t reflect.Type) ([]structField, error) {
 	return all, nil
 }
 
-func (w *writer) writeRaw(s string) { _, _ = w.out.WriteString(s) } // Flush returns the first error
+func (w *writer) writeRaw(s string) { _, _ = w.out.WriteString(s) } // the error is ignored here, because Flush returns it
 
 func (w *writer) writeValue(v reflect.Value) error {
 	w.buffer = w.buffer[:0]
@@ -100,7 +100,7 @@ func (w *writer) writeValue(v reflect.Value) error {
 func appendJSONString(to []byte, s string) []byte {
 	for i := range len(s) {
 		if c := s[i]; c < ' ' || c == '"' || c == '\\' || c >= utf8.RuneSelf {
-			quoted, _ := json.Marshal(s) // a string has no errors
+			quoted, _ := json.Marshal(s) // encoding a string can't fail
 			return append(to, quoted...)
 		}
 	}
