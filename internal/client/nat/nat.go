@@ -58,7 +58,7 @@ const (
 	RoundTrip = 100 * time.Millisecond
 	// Reconnect is how long the client needs to connect again.
 	Reconnect = 2 * time.Second
-	// MaxHeartbeatDelay is the upper bound of the random delay with which a heartbeat is sent.
+	// Late is the upper bound of the random delay with which a heartbeat is sent.
 	Late = time.Second
 )
 
