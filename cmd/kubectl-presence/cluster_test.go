@@ -135,7 +135,7 @@ func (o fakeController) Explain(server string) (explain.Explanation, bool) {
 	}
 	return explain.Explanation{
 		Presence: o.env.namespace + "/servers", Mode: "Automatic",
-		World: verdict.ControllerState{Now: now, LeaderSince: now.Add(-time.Hour), WarmedUp: true},
+		World: verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true},
 		Evidence: verdict.ServerEvidence{
 			Name: server, Incarnation: "u.1", Node: "node-2", NodeState: verdict.Alive, Lease: verdict.LeaseLive, LastHealthySessions: 100,
 			AssignedObservers: []verdict.Observer{a, b}, Observations: []verdict.Observation{hungObservation(a), hungObservation(b)},

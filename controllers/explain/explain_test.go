@@ -45,7 +45,7 @@ func explainAfterReports(change func(*verdict.ServerEvidence), results ...string
 	}
 	x := Explanation{
 		Presence: "im/servers", Mode: "Automatic", Evidence: e,
-		World:  verdict.ControllerState{Now: testNow, LeaderSince: testNow.Add(-time.Hour), WarmedUp: true},
+		World:  verdict.ControllerState{Now: testNow, StartedAt: testNow.Add(-time.Hour), WarmedUp: true},
 		Policy: verdict.ServerPolicy{AnswerTime: 500 * time.Millisecond, RecoveryPeriod: 5 * time.Second, Observers: 3},
 	}
 	before := x.World

@@ -20,11 +20,12 @@ const (
 	ReasonDrain      = "Drain"
 )
 
-// Limits, and the default of Policy.Rate.
+// Limits of moves, and the default of Policy.Rate.
 const (
 	// DefaultMoveRate is the default of Policy.Rate, in clients per second.
 	DefaultMoveRate = 500
-	// FirstWavePercent is how many clients move at once, in percent, to see how the receivers cope.
+	// FirstWavePercent is how many of a server's clients move at once at the start, in percent, to see how
+	// the receivers cope.
 	FirstWavePercent = 5
 	// MaxLoadRatio is the highest load of a receiver after a move, relative to the mean.
 	MaxLoadRatio = 1.25
@@ -150,17 +151,17 @@ func DrainMove(p Policy, server string, servers []ServerState, active []ActiveFa
 	}, ""
 }
 
-// fleetState is all servers, with the effects of the Failovers in progress.
+// fleetState is the state of all servers of a Presence, including the effects of the Failovers in progress.
 type fleetState struct {
 	slowThreshold      time.Duration   // a server with this answer time is too slow to receive clients
-	servers            []*ServerState  // sorted by name. Never changed.
+	servers            []*ServerState  // sorted by name; read-only
 	beingRemoved       map[string]bool // the servers that a Failover takes out of service
 	keptForLoad        []*ServerState  // the Overloaded servers that stay in service because of Policy.MaxLoad
-	outOfServiceCount  int             // including servers that soon will be
+	outOfServiceCount  int             // includes servers that will soon be out of service
 	countedFailedNodes map[string]bool // the failed nodes that outOfServiceCount includes
 	incomingClients    map[string]int  // by target: the clients that haven't arrived yet
 	activeFailovers    int
-	closesSurplus      bool // see Policy.closesSurplus
+	closesSurplus      bool // Rollcall closes surplus connections, or advises it
 }
 
 func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fleetState {
@@ -173,8 +174,8 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 	for _, a := range active {
 		if movesAllClients(a.Reason) {
 			f.beingRemoved[a.Server] = true
-			// A drain that waits doesn't count as out of service. Other Failovers that wait do, because
-			// they all start at once when failover resumes.
+			// A waiting drain doesn't count as out of service. Other waiting Failovers do count, because they
+			// all start at once when failover resumes.
 			waitingDrains[a.Server] = a.Waiting && a.Reason == ReasonDrain
 		}
 		weights := 0
@@ -196,7 +197,8 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 	return f
 }
 
-// countOutOfService counts a server as out of service, unless another server of the same failed node is.
+// countOutOfService adds a server to outOfServiceCount, unless another server of the same failed node is
+// already counted.
 func (f *fleetState) countOutOfService(s *ServerState) {
 	if !f.countedFailedNodes[s.FailedNode] {
 		f.outOfServiceCount++
@@ -222,8 +224,8 @@ func (f *fleetState) failedServers(m Mode) []*ServerState {
 	return l
 }
 
-// movesAllClients reports whether a move with this reason takes all clients from a server, and the server out
-// of service. Other moves only take some clients, to even the load.
+// movesAllClients reports whether a move with this reason moves all clients of a server and takes the server
+// out of service. Other moves only take some clients, to even the load.
 func movesAllClients(reason string) bool {
 	return reason != ReasonReturned && reason != ReasonRebalance
 }
@@ -249,9 +251,9 @@ func (f *fleetState) recoveredServers(m Mode) (stable []string, flapping []*Serv
 // isFlapping reports whether a server fails too often.
 func isFlapping(s *ServerState) bool { return !s.Verdict.SuppressedUntil.IsZero() }
 
-// readmitFlapping puts one server back in service although it fails too often, if it is needed. It is needed
+// readmitFlapping puts one flapping server (a server that fails too often) back in service if it is needed:
 // if no other server is in service, or if stuck is true because clients of a failed server can't move. It
-// chooses the flapping server that would be back first anyway.
+// chooses the server whose suppression ends first.
 func (d *Decision) readmitFlapping(f *fleetState, flapping []*ServerState, stuck bool) {
 	if len(flapping) == 0 {
 		return
@@ -381,6 +383,6 @@ func firstWaveSize(clients int) int {
 	return min(clients, max(1, clients*FirstWavePercent/100))
 }
 
-// floorRate rounds a pace down, but not below one client per second. Otherwise the move would never
+// floorRate rounds a rate down, but not below one client per second. At a rate of zero, the move would never
 // end.
 func floorRate(rate float64) float64 { return max(1, math.Floor(rate)) }

@@ -11,8 +11,8 @@ import (
 const (
 	// DefaultMaxLoad is the default of Policy.MaxLoad, in percent.
 	DefaultMaxLoad = 90
-	// loadReportLag is how long it takes until ServerState.Load includes the work that comes from a failed
-	// server.
+	// loadReportLag is how long it takes until ServerState.Load includes the work that a server takes over
+	// from a failed one.
 	loadReportLag = 30 * time.Second
 )
 
@@ -28,9 +28,9 @@ type FleetLoad struct {
 // the Service divides it evenly among them.
 type loadForecast struct {
 	FleetLoad
-	// unmeasuredServers is how many failed servers pass on work that TotalPercent doesn't include yet.
+	// unmeasuredServers is the number of failed servers whose work isn't included in TotalPercent yet.
 	unmeasuredServers int
-	// nextChangeAt is when unmeasuredServers next falls. Zero: never.
+	// nextChangeAt is when unmeasuredServers next decreases. Zero: never.
 	nextChangeAt time.Time
 }
 
@@ -56,9 +56,9 @@ func (f *fleetState) forecastLoad(now time.Time, m Mode) loadForecast {
 	return l
 }
 
-// raisedTo returns the forecast with at least an earlier load of the same number of servers, until
-// loadReportLag after a failure. Clients that wait for a hung server send no more requests, so the other
-// servers soon look idle.
+// raisedTo raises the forecast to an earlier load, if that was higher and measured on the same number of
+// servers. It does so only until loadReportLag after the failure. Clients that wait for a hung server send no
+// more requests, so the other servers soon look idle.
 func (l loadForecast) raisedTo(earlier FleetLoad, failedAt, now time.Time) loadForecast {
 	if until := failedAt.Add(loadReportLag); now.Before(until) && earlier.Servers == l.Servers && earlier.TotalPercent > l.TotalPercent {
 		l.TotalPercent, l.nextChangeAt = earlier.TotalPercent, timing.Earliest(l.nextChangeAt, until)
@@ -80,8 +80,9 @@ func (l loadForecast) overloadMessage(maxLoad int) string {
 		"Add pods, or raise servers.failover.maxLoad", l.TotalPercent/l.Servers, after, maxLoad)
 }
 
-// reliefServers returns the servers that must get clients again because a forecast was too low. If all
-// servers in service have failed, those that are out of service and answer, even if late, have to help.
+// reliefServers returns the servers that must get clients again because the load forecast was too low. If all
+// servers in service have failed, the servers that are out of service but still answer, even late, have to
+// share the load.
 func (f *fleetState) reliefServers() (names []string) {
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {

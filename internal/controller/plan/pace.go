@@ -14,12 +14,13 @@ import (
 const (
 	// PaceAdjustInterval is the shortest time between two changes of a move's pace.
 	PaceAdjustInterval = time.Second
-	// PaceStepPercent is how much the pace grows each time, in percent, while all receivers answer
+	// PaceStepPercent is how much the pace grows with each adjustment, in percent, while all receivers answer
 	// fast.
 	PaceStepPercent = 10
 	// MaxPaceFactor is the highest pace, as a multiple of Policy.Rate.
 	MaxPaceFactor = 4
-	// MinPaceChangePercent is the smallest change of the pace that is worth a write, in percent.
+	// MinPaceChangePercent is the smallest change of the pace, in percent, for which the directive is written
+	// again.
 	MinPaceChangePercent = 10
 )
 
@@ -34,11 +35,13 @@ type MovePace struct {
 	// NextAdjustAt is when to call AdjustPace again.
 	NextAdjustAt time.Time `snapshot:"Next"`
 
-	// The next call of AdjustPace needs the following fields unchanged.
+	// The following fields carry state to the next call of AdjustPace, so the caller must pass them back
+	// unchanged.
 
 	// DesiredRate is the rate without a pause. After a pause, the move continues with it.
 	DesiredRate float64 `snapshot:"Want"`
-	// AdjustedAt is when the pace was last adjusted. ReceiverWasSlow refers to that time.
+	// AdjustedAt is when the pace was last adjusted. ReceiverWasSlow is true if a receiver was slow at that
+	// time.
 	AdjustedAt      time.Time `snapshot:"At"`
 	ReceiverWasSlow bool      `snapshot:"Slow"`
 }
@@ -106,7 +109,7 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 	case known && worst < f.slowThreshold/2 && last.PauseReason == "":
 		next.DesiredRate += base * PaceStepPercent / 100
 	}
-	next.DesiredRate = max(1, min(next.DesiredRate, maxRate, float64(room)/MinFillTime.Seconds())) // not rounded, because steps may be small
+	next.DesiredRate = max(1, min(next.DesiredRate, maxRate, float64(room)/MinFillTime.Seconds())) // not rounded, because a step may be less than one client per second
 	rate := floorRate(next.DesiredRate)
 	switch change := math.Abs(rate - last.Rate); {
 	case next.PauseReason != "":
@@ -118,7 +121,7 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 	return next
 }
 
-// rateRange returns the first rate of a move and the highest one, if it is the only move.
+// rateRange returns the initial and the highest rate of a move, assuming that it is the only move.
 func rateRange(p Policy, reason string) (initial, limit float64) {
 	switch reason {
 	case ReasonReturned:
@@ -139,7 +142,8 @@ func (p Policy) InitialRate(reason string) float64 {
 	return floorRate(base)
 }
 
-// targetsAvailable reports whether clients may still move to all targets. It ignores whether they are slow.
+// targetsAvailable reports whether clients may still move to all targets. It ignores whether the targets are
+// slow.
 func (f *fleetState) targetsAvailable(targets []MoveTarget) bool {
 	return len(targets) > 0 && !slices.ContainsFunc(targets, func(t MoveTarget) bool {
 		s := f.serverByName(t.Server)
@@ -156,8 +160,9 @@ func (f *fleetState) replacementTargets(m ActiveFailover) (targets []MoveTarget,
 	return targets, pauseReason
 }
 
-// targetStats returns the answer time of the slowest target, whether the answer times of all targets are known,
-// and how many more clients they can have. If the capacity of one isn't known, there is no limit.
+// targetStats returns the answer time of the slowest target, whether the answer times of all targets are
+// known, and how many more clients the targets can take. If the capacity of any target isn't known, room is
+// unlimited.
 func (f *fleetState) targetStats(targets []MoveTarget) (worst time.Duration, known bool, room int) {
 	known = true
 	for _, t := range targets {
@@ -175,7 +180,7 @@ func (f *fleetState) targetStats(targets []MoveTarget) (worst time.Duration, kno
 	return worst, known, room
 }
 
-// serverByName returns nil for an unknown name.
+// serverByName returns the server with the given name, or nil if there is none.
 func (f *fleetState) serverByName(name string) *ServerState {
 	for _, s := range f.servers {
 		if s.Name == name {

@@ -42,14 +42,14 @@ const (
 // Policy has the settings for moves.
 type Policy struct {
 	Mode Mode `snapshot:"Mode"`
-	// MaxOutOfService returns how many of all servers may be out of service at once, without those that
-	// failed long ago. One server may always be out of service. Nil: 10 %.
+	// MaxOutOfService returns how many of all servers may be out of service at once, not counting servers
+	// that failed long ago. One server may always be out of service. Nil: 10 %.
 	MaxOutOfService func(total int) int
 	// Rate is how many clients move per second at the beginning, in all moves together. Zero:
 	// DefaultMoveRate.
 	Rate float64 `snapshot:"Rate"`
-	// AnswerTime is the longest time in which a healthy server answers. Zero:
-	// verdict.DefaultAnswerTime. A receiver that needs half of it is slow.
+	// AnswerTime is the longest time in which a healthy server answers. Zero: verdict.DefaultAnswerTime. A
+	// receiver that takes half of this time counts as slow.
 	AnswerTime time.Duration `snapshot:"AnswerTime"`
 	// CannotRedirect is true if healthy servers can't ask their clients to move. Then clients only leave
 	// failed servers: none move to a server that is back in service, or to even the load.
@@ -66,7 +66,7 @@ type Policy struct {
 	History DecisionHistory `snapshot:"Memory"`
 }
 
-// DecisionHistory is what the next decision needs from the ones before.
+// DecisionHistory is the state that one decision passes on to the next.
 type DecisionHistory struct {
 	// UnevenSince and EvenSince are when the load became uneven or even. At most one of them is set. Both are
 	// zero if a server has failed. LastRebalanceAt is when clients last moved to even the load. With
@@ -75,7 +75,7 @@ type DecisionHistory struct {
 	EvenSince       time.Time `snapshot:"Even"`
 	LastRebalanceAt time.Time `snapshot:"Rebalanced"`
 	// RebalanceAttempts is how often surplus connections were closed without much effect. LastImbalance is
-	// how far above the mean the busiest server was when they were last closed, relative to the mean.
+	// how far the busiest server was above the mean at the last attempt, as a fraction of the mean.
 	RebalanceAttempts int     `snapshot:"Attempts"`
 	LastImbalance     float64 `snapshot:"Over"`
 	// LastFailbackAt is when clients last moved to a server that was back in service. Zero: never.
@@ -86,7 +86,8 @@ type DecisionHistory struct {
 	// ReturnTimes has the servers that were out of service and haven't got their share of clients since. The
 	// value is when a server came back. Zero: it is still out. Each decision makes a new map.
 	ReturnTimes map[string]time.Time `snapshot:"Came"`
-	// LastBlockingLoad is the load that last kept a failed server in service.
+	// LastBlockingLoad is the load of the working servers when that load last forced a failed server to stay
+	// in service.
 	LastBlockingLoad FleetLoad `snapshot:"Busy"`
 }
 
@@ -110,13 +111,13 @@ func (p Policy) withDefaults() Policy {
 type ServerState struct {
 	Name        string          `snapshot:"Name"` // "namespace/pod"
 	Incarnation string          `snapshot:"Incarnation"`
-	Address     string          `snapshot:"Address"`  // where clients reach it. Empty: not known, so it can't receive clients.
-	Sessions    int             `snapshot:"Sessions"` // how many clients it has
-	Capacity    int             `snapshot:"Capacity"` // how many clients it can have. Zero: not known.
-	Load        int             `snapshot:"Load"`     // how busy it is, in percent. Zero: low, or not known.
+	Address     string          `snapshot:"Address"`  // where clients connect. Empty: not known, so the server can't receive clients.
+	Sessions    int             `snapshot:"Sessions"` // the number of clients
+	Capacity    int             `snapshot:"Capacity"` // the highest number of clients. Zero: not known.
+	Load        int             `snapshot:"Load"`     // how busy the server is, in percent. Zero: low, or not known.
 	Verdict     verdict.Verdict `snapshot:"Verdict"`
-	// FailedNode is its node, if that is dead, cut off or frozen. All its servers count as one for
-	// Policy.MaxOutOfService.
+	// FailedNode is the name of the server's node, if the node is dead, cut off or frozen. All servers on
+	// that node count as one for Policy.MaxOutOfService.
 	FailedNode string `snapshot:"FailedNode"`
 	// Exempt is true if the server is starting, terminating, or exempt by annotation. No clients move
 	// from or to it.
@@ -177,12 +178,12 @@ type ClientMove struct {
 	Server       string `snapshot:"Server"`
 	Incarnation  string `snapshot:"Incarnation"`
 	Reason       string `snapshot:"Reason"`   // a FailoverReason of the API
-	Evidence     string `snapshot:"Evidence"` // why, in words
+	Evidence     string `snapshot:"Evidence"` // why the clients move, as a message for users
 	TotalClients int    `snapshot:"Clients"`  // how many clients the server has
 	// MoveCount is how many clients move. Zero: all of them, and the server goes out of service.
 	MoveCount int `snapshot:"Count"`
-	// KeepConnections is how many connections the server keeps, if the severer closes the surplus. Then
-	// MoveCount is the most that the severer may close. Zero: the server asks its clients to move.
+	// KeepConnections is how many connections the server keeps if the severer closes the surplus. MoveCount
+	// is then the most that the severer may close. Zero: the server itself asks its clients to move.
 	KeepConnections int          `snapshot:"Keep"`
 	Targets         []MoveTarget `snapshot:"Targets"`
 	// Rate is how many clients move per second, and FirstWaveSize how many move at once at the beginning.
@@ -203,16 +204,17 @@ type Decision struct {
 	// RestartServer is the server whose process should be restarted. It is out of service, or stays in service
 	// because of Policy.MaxLoad. Empty: none.
 	RestartServer string `snapshot:"Restart"`
-	// BlockedMessage explains what isn't done now, and why. Empty: everything is done.
+	// BlockedMessage explains which action is blocked now, and why. Empty: nothing is blocked.
 	BlockedMessage string `snapshot:"Blocked"`
 	// NoHeadroom is true if clients of a failed server stay there, because the receivers don't have
 	// enough free capacity, or would be busier than Policy.MaxLoad.
 	NoHeadroom bool `snapshot:"NoHeadroom"`
 	// ShedOrders are the servers that should refuse new clients now. All others should accept them.
 	ShedOrders []ShedOrder `snapshot:"Shed"`
-	// Balance is for the condition Balanced. It is empty without Policy.SurplusClosing.
+	// Balance is the reason and the message of the condition Balanced. It is empty without
+	// Policy.SurplusClosing.
 	Balance BalanceStatus `snapshot:"Balance"`
-	// History is for Policy.History of the next decision.
+	// History must be passed to the next decision as Policy.History.
 	History DecisionHistory `snapshot:"Memory"`
 	// NextDecisionAt is when to decide again if nothing changes before. Zero: never.
 	NextDecisionAt time.Time `snapshot:"Next"`
@@ -223,7 +225,7 @@ type ShedOrder struct {
 	Server      string `snapshot:"Server"`
 	Incarnation string `snapshot:"Incarnation"`
 	// RetryAfter is the shortest time after which a refused client may connect again. Each client gets a
-	// random time of up to twice that, so that they don't come all at once.
+	// random time of up to twice that, so that the clients don't all reconnect at once.
 	RetryAfter time.Duration `snapshot:"RetryAfter"`
 	Reason     string        `snapshot:"Why"`
 }

@@ -116,7 +116,7 @@ func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 		for i := range idle {
 			idle[i].Verdict, idle[i].Capacity = drawVerdict(t, epoch), 0
 			idle[i].Verdict.Since = epoch
-			idle[i].Shedding = false // a server that already refuses clients continues while it keeps its own
+			idle[i].Shedding = false // a server that already refuses new clients would keep refusing while its clients stay
 		}
 		fleet, working, total := slices.Clone(idle), 0.0, 0.0
 		for i := range fleet {
@@ -216,7 +216,7 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 	mean := float64(held+moved) / float64(receivers)
 	for name, n := range coming {
 		if n == 0 {
-			continue // these targets are only for new clients
+			continue // a target that gets none of the moved clients is only for new clients
 		}
 		s := findServer(fleet, name)
 		// Because of rounding, each move can add one more client.

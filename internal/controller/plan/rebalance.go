@@ -14,7 +14,7 @@ import (
 // nextHistory returns the history for the next decision. It leaves EvenSince and UnevenSince to
 // planRebalance.
 func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict.Brake, active []ActiveFailover) DecisionHistory {
-	failbackStartedAt := map[string]time.Time{} // by server: when the last move started that gives it its share of clients
+	failbackStartedAt := map[string]time.Time{} // by server: when the last move began that gives the server its share of clients
 	lastFailbackAt := m.LastFailbackAt
 	for _, a := range active {
 		if a.Reason != ReasonReturned {
@@ -60,7 +60,7 @@ func (f *fleetState) isFailedOrRemoved(s *ServerState) bool {
 // clients come from all servers above the mean load.
 func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
 	available, mean := f.availableServers()
-	var cooldownEnd time.Time // when the clients of the last such move may move again
+	var cooldownEnd time.Time // when the clients that moved in the last failback may move again
 	if !d.History.LastFailbackAt.IsZero() {
 		cooldownEnd = d.History.LastFailbackAt.Add(MinFailbackInterval)
 	}
@@ -133,7 +133,8 @@ func (d *Decision) planRebalance(now time.Time, p Policy, f *fleetState) {
 }
 
 // trackImbalance records that the load is uneven. readyAt is when clients may move to even it: after
-// RebalanceDelay, and at least minInterval after the last time. isReady is true if this time has come.
+// RebalanceDelay, and at least minInterval after the last rebalancing. isReady is true if readyAt has been
+// reached.
 func (d *Decision) trackImbalance(now time.Time, p Policy, minInterval time.Duration) (readyAt time.Time, isReady bool) {
 	d.History.UnevenSince = timeOrNow(p.History.UnevenSince, now)
 	readyAt = d.History.UnevenSince.Add(RebalanceDelay)
@@ -148,7 +149,7 @@ func (d *Decision) trackImbalance(now time.Time, p Policy, minInterval time.Dura
 }
 
 // divideRate divides a rate among the moves. Each move gets at least one client per second. If there are more
-// than maxMoves, the smallest ones are removed, and have to wait.
+// than maxMoves moves, the smallest are removed from this decision, and have to wait.
 func (d *Decision) divideRate(rate float64, maxMoves int) {
 	if len(d.Moves) > maxMoves {
 		slices.SortStableFunc(d.Moves, func(a, b ClientMove) int { return b.MoveCount - a.MoveCount })

@@ -14,7 +14,7 @@ type receiverList []receiver
 
 type receiver struct {
 	*ServerState
-	projectedClients int // its clients, and those on their way to it
+	projectedClients int // its current clients, plus those that are moving to it
 }
 
 // receivers returns the servers that can take clients. They are Alive, in service and not slow. Suspect
@@ -111,7 +111,8 @@ func (r receiverList) byRevision() (newest, others receiverList) {
 	return newest, others
 }
 
-// withMostRoom returns the MaxTargets receivers that can take the most clients up to a load, sorted by name.
+// withMostRoom returns the MaxTargets receivers that can take the most clients before their load reaches
+// level, sorted by name.
 func (r receiverList) withMostRoom(level float64) receiverList {
 	if len(r) <= MaxTargets {
 		return r
@@ -121,18 +122,18 @@ func (r receiverList) withMostRoom(level float64) receiverList {
 		rooms[i] = s.roomUpTo(level)
 	}
 	slices.Sort(rooms)
-	least := rooms[len(rooms)-MaxTargets]
-	// Several receivers can have exactly the room "least". The result has space for only some of them.
-	above, _ := slices.BinarySearch(rooms, least+1)
-	last := MaxTargets - (len(rooms) - above)
+	minRoom := rooms[len(rooms)-MaxTargets]
+	// Several receivers can be tied at exactly minRoom. Only tiedSlots of them fit into the result.
+	above, _ := slices.BinarySearch(rooms, minRoom+1)
+	tiedSlots := MaxTargets - (len(rooms) - above)
 	var chosen receiverList
 	for _, s := range r {
 		switch room := s.roomUpTo(level); {
-		case room > least:
+		case room > minRoom:
 			chosen = append(chosen, s)
-		case room == least && last > 0:
+		case room == minRoom && tiedSlots > 0:
 			chosen = append(chosen, s)
-			last--
+			tiedSlots--
 		}
 	}
 	return chosen

@@ -217,7 +217,7 @@ func (b *scenarioJudge) applyPolicyArg(a scenario.Arg) (err error) {
 	return err
 }
 
-// parseBlocker is the Balance for a reason. "none" removes it.
+// parseBlocker returns the BalanceStatus for a reason. The reason "none" returns an empty one.
 func parseBlocker(reason string) plan.BalanceStatus {
 	if reason == "none" {
 		return plan.BalanceStatus{}

@@ -51,15 +51,16 @@ const (
 	// SurplusKeepRatio is how many times the mean load a server keeps when Rollcall closes its surplus
 	// connections.
 	SurplusKeepRatio = 1.07
-	// SurplusStdDevs is how many standard deviations above the mean a server's connections may be,
-	// because a Service picks servers at random. With 100 connections, that is 30.
+	// SurplusStdDevs is how many standard deviations above the mean a server's connections may be, because a
+	// Service picks servers at random. With a mean of 100 connections, that allows 30 more.
 	SurplusStdDevs = 3
 	// MaxSurplusServers is how many servers lose surplus connections at the same time, at most.
 	MaxSurplusServers = 100
-	// MaxRemainingImbalance is the part of an imbalance that may be left after an attempt. If more is left, the
-	// attempt didn't help.
+	// MaxRemainingImbalance is the fraction of an imbalance that may be left after surplus connections were
+	// closed. If more is left, the attempt didn't help.
 	MaxRemainingImbalance = 0.8
-	// MaxBackoffDoublings is how often the time between two attempts can double, if the last ones didn't help.
+	// MaxBackoffDoublings is how often the time between two attempts to rebalance can double while the
+	// attempts don't help.
 	MaxBackoffDoublings = 7
 )
 
@@ -142,7 +143,8 @@ func allowedExcess(mean float64) float64 {
 	return max(MinRebalanceExcess, (MaxLoadRatioAfterFailure-1)*mean, SurplusStdDevs*math.Sqrt(mean))
 }
 
-// closingBlocker returns why no connections may be closed now. It is empty if they may.
+// closingBlocker returns why no surplus connections may be closed now. The result is empty if nothing blocks
+// closing.
 func (f *fleetState) closingBlocker(p Policy, brake verdict.Brake) BalanceStatus {
 	if brake.Frozen {
 		return BalanceStatus{ReasonFailoverStopped, "failover is stopped (" + brake.Reason + ")"}

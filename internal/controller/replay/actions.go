@@ -20,7 +20,8 @@ func failoverSubject(fo *v1alpha1.Failover) string {
 	return fo.Namespace + "/" + fo.Spec.Server
 }
 
-// describeEffect returns false for effects that don't matter to users, such as a query or a status update.
+// describeEffect returns an effect as an action for the timeline. It returns false for effects that don't
+// matter to users, such as a query or a status update.
 func describeEffect(e effect.Effect) (ControllerAction, bool) {
 	switch e := e.(type) {
 	case effect.CreateFailover:

@@ -16,7 +16,7 @@ const clientMoveInterval = 250 * time.Millisecond
 // recording, clients moved at other times, and the recorded server records count them. So a client that moves
 // in this run, and later in the recording, must count only once.
 type clientModel struct {
-	serverRecords map[string]record.Server // from the recording, by server
+	serverRecords map[string]record.Server // the recorded records, by server
 	// takeovers counts the clients that receivers have taken over in this run, by receiver and by the
 	// incarnation that they came from. It has no incarnations from which this run moves no clients.
 	takeovers map[string]map[string]record.TakeoverCounts
@@ -31,7 +31,7 @@ type clientModel struct {
 // directiveProgress is a directive that a server is carrying out.
 type directiveProgress struct {
 	record.Directive
-	toMove, moved int // how many clients should move, and how many have
+	toMove, moved int // how many clients should move, and how many have moved
 	updatedAt     time.Time
 	moveBudget    float64 // how many clients may have moved by updatedAt
 }
@@ -42,7 +42,7 @@ func newClientModel() *clientModel {
 	}
 }
 
-// adaptRecorded adapts recorded changes to this run.
+// adaptRecorded adapts a recorded update of server records to the clients that have moved in this run.
 func (c *clientModel) adaptRecorded(u core.ServerUpdate) core.ServerUpdate {
 	put := make(map[string]record.Server, len(u.Put))
 	for name, current := range u.Put {
@@ -68,8 +68,8 @@ func (c *clientModel) adaptRecorded(u core.ServerUpdate) core.ServerUpdate {
 	return u
 }
 
-// countRecordedMoves notes that n clients have moved in the recording. Some of them may have moved in this
-// run before, and these don't count again. old are the clients that moved earlier.
+// countRecordedMoves notes that n clients have moved in the recording. Clients that have already moved in
+// this run aren't counted again. old are the receiver's recorded takeovers before these n.
 func (c *clientModel) countRecordedMoves(to, from string, old record.TakeoverCounts, n int) {
 	early, moved := c.movedEarly[from]
 	if !moved {
@@ -120,8 +120,8 @@ func (c *clientModel) adaptedRecord(name string) record.Server {
 	return r
 }
 
-// addTakeovers adds clients that a server has taken over in this run. old are those that it had taken over before
-// this run moved any.
+// addTakeovers adds clients that a server has taken over in this run. old are the server's takeovers before
+// this run moved any clients.
 func (c *clientModel) addTakeovers(server, from string, old, added record.TakeoverCounts) {
 	if c.takeovers[server] == nil {
 		c.takeovers[server] = map[string]record.TakeoverCounts{}
@@ -156,7 +156,7 @@ func (c *clientModel) applyDirective(now time.Time, e effect.PutDirective, last 
 	m := &directiveProgress{Directive: d, toMove: d.MoveCount, updatedAt: now, moveBudget: float64(d.FirstWaveSize)}
 	if d.Drain {
 		m.toMove = c.clientCount(e.Server, d.Incarnation)
-		if !last.ServerVerdict(e.Server).MayHaveClients() { // its record still counts clients that have left
+		if !last.ServerVerdict(e.Server).MayHaveClients() { // the record of a failed server still includes clients that have left
 			m.toMove -= max(c.leftSinceRecord[d.Incarnation], last.Servers[e.Server].TakenOverSinceWrite)
 		}
 	}
@@ -189,7 +189,7 @@ func (c *clientModel) moveClients(now time.Time, last *judge.Result) []core.Inpu
 			c.addTakeovers(to, m.Incarnation, c.serverRecords[to].Takeovers[m.Incarnation], record.TakeoverCounts{Directed: count})
 			put[to] = c.adaptedRecord(to)
 		})
-		if last.ServerVerdict(server).MayHaveClients() { // otherwise it can't write its record
+		if last.ServerVerdict(server).MayHaveClients() { // a server that is down can't update its record
 			put[server] = c.adaptedRecord(server)
 		}
 	}

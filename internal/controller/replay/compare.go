@@ -16,7 +16,7 @@ type Comparison struct {
 	// settings.
 	Recorded FaultSummary `json:"recorded"`
 	Changed  FaultSummary `json:"changed"`
-	// Faults has each failure that was found with either settings.
+	// Faults has each failure that was detected with the recorded settings, the changed settings, or both.
 	Faults []FaultPair `json:"faults"`
 	// Timeline is what would have happened with the other settings.
 	Timeline *Timeline `json:"story"`

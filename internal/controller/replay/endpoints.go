@@ -53,7 +53,7 @@ func (e endpointSliceModel) applyEffect(eff effect.SetOutOfService) []core.Input
 	return []core.Input{e.afterAdmission(eff.Slice)}
 }
 
-// afterAdmission returns a slice as admission leaves it in this run.
+// afterAdmission returns a slice as the admission policy would change it in this run.
 func (e endpointSliceModel) afterAdmission(key types.NamespacedName) core.EndpointSliceUpdate {
 	slice, out := e.baseSlices[key], e.outOfServicePods[key]
 	if len(out) == 0 {
@@ -72,7 +72,7 @@ func (e endpointSliceModel) afterAdmission(key types.NamespacedName) core.Endpoi
 	return core.EndpointSliceUpdate{Slice: slice}
 }
 
-// withReady returns a copy of a slice in which the endpoints of some pods are ready or not.
+// withReady returns a copy of a slice in which the endpoints of the given pods have the given readiness.
 func withReady(slice *discoveryv1.EndpointSlice, pods []types.UID, ready bool) *discoveryv1.EndpointSlice {
 	slice = slice.DeepCopy()
 	for i := range slice.Endpoints {
@@ -83,8 +83,8 @@ func withReady(slice *discoveryv1.EndpointSlice, pods []types.UID, ready bool) *
 	return slice
 }
 
-// addEndpointActions adds an action for each pod that leaves its Services or returns. It follows one slice of
-// each pod.
+// addEndpointActions adds an action for each pod that leaves its Services or returns. To add each action
+// once, it tracks only one EndpointSlice per pod.
 func (t *timelineBuilder) addEndpointActions(r *judge.Result, e effect.SetOutOfService) {
 	for i := range r.Inventory.Presences {
 		for _, pod := range r.Inventory.Presences[i].Pods {

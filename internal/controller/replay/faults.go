@@ -21,8 +21,8 @@ type faultSubject struct {
 	isNode bool
 }
 
-// faultTracker collects all detected failures. Both maps hold indexes into faults: of the failures that
-// haven't ended, and of the failure that each Failover belongs to.
+// faultTracker collects all detected failures. Both maps hold indexes into faults: one for the failures that
+// haven't ended, and the other for the failure that each Failover belongs to.
 type faultTracker struct {
 	faults          []Fault
 	openBySubject   map[faultSubject]int
@@ -34,7 +34,7 @@ func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v verdic
 	i, open := f.openBySubject[subj]
 	switch {
 	case v.State.IsFailed() && !open:
-		if v.DetectedAt.IsZero() { // a node may have none
+		if v.DetectedAt.IsZero() { // the verdict on a node may lack DetectedAt
 			v.DetectedAt = v.Since
 		}
 		f.openBySubject[subj] = len(f.faults)
@@ -50,8 +50,8 @@ func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v verdic
 	}
 }
 
-// checkFalseAlarm is called when a server answers again. If it does so soon, by itself, the alarm was false.
-// A server that was only slow may answer in time because clients have left it.
+// checkFalseAlarm marks the fault as a false alarm if the server has answered again soon, by itself. A slow
+// server that clients have left is no false alarm, because their leaving may be why it recovered.
 func (f *Fault) checkFalseAlarm(v verdict.Verdict) {
 	took := v.RecoveringSince.Sub(f.DetectedAt)
 	if took < falseAlarmWindow && v.Incarnation == f.incarnation && (f.Reason != verdict.ReasonAnswersLate || !f.clientsLeft) {

@@ -25,7 +25,7 @@ type objectModel struct {
 	statusWrites int
 }
 
-// podOverride is what controllers change in a pod.
+// podOverride holds the values that the controller sets on a pod.
 type podOverride struct {
 	acceptingLabel string
 	readinessGate  corev1.ConditionStatus

@@ -31,10 +31,10 @@ type timedObservation struct {
 	record.Observation
 }
 
-// rejudgeObservations returns what observers would have reported about the servers with other limits, oldest first. unsure are
-// the servers whose answer times were recorded too roughly to decide.
+// rejudgeObservations returns what observers would have reported about the servers with other limits, oldest
+// first. unsure are the servers whose recorded answer times are too coarse to decide.
 func (r *Recording) rejudgeObservations(limitsByServer map[string]limitChange) (all []timedObservation, unsure map[string]bool) {
-	last := map[record.ObservationKey]int{} // the last report of each observer, in all
+	last := map[record.ObservationKey]int{} // the index in all of each observer's last report
 	unsure = map[string]bool{}
 	for _, e := range r.entries {
 		in, ok := e.Input.(core.ObservationUpdate)
@@ -51,7 +51,7 @@ func (r *Recording) rejudgeObservations(limitsByServer map[string]limitChange) (
 				unsure[key.Server] = true
 			}
 			if i, known := last[key]; known && !all[i].receivedAt.Before(rejudged.receivedAt) {
-				all[i].receivedAt = time.Time{} // the server changed again before the observer would have reported this
+				all[i].receivedAt = time.Time{} // drop the earlier report: the server changed again before it would have been sent
 			}
 			last[key] = len(all)
 			all = append(all, rejudged)
@@ -78,8 +78,8 @@ func (r *timedObservation) applyLimits(l limitChange) (unsure bool) {
 	case r.Result == wire.ProbeSlow:
 		r.Result, r.Detail = wire.ProbeOK, ""
 	case r.Result == wire.ProbeOK && took > late:
-		// This median rose after half of the recorded window. With other limits, observers report the server
-		// after the whole new window.
+		// The recorded median rose after half of the recorded window. With the new limits, observers report
+		// the server as slow after the whole new window.
 		r.receivedAt = r.receivedAt.Add(l.changed.Window - l.recorded.Window/2)
 		r.Result, r.Detail = wire.ProbeSlow, fmt.Sprintf("answers took %v, which is longer than %v", took.Round(time.Millisecond), late)
 	case r.Result == wire.ProbeOK:

@@ -15,7 +15,7 @@ import (
 // changedSettings has the settings of a what-if run, and caveats about what the recording can't show.
 type changedSettings struct {
 	changeFunc   func(*v1alpha1.Presence) error
-	limitChanges map[string]limitChange // by server, if they differ from the recorded ones
+	limitChanges map[string]limitChange // by server; only limits that differ from the recorded ones
 	caveats      []string
 }
 
@@ -53,7 +53,8 @@ func (r *Recording) prepareSettings(change func(*v1alpha1.Presence) error) (*cha
 	return s, nil
 }
 
-// applyTo changes a Presence, except for settings that only work if servers are really probed that way.
+// applyTo applies the changed settings to a Presence. It keeps the recorded selector, port and probe, and
+// adds no observers, because the recording lacks what other probes would have seen.
 func (s *changedSettings) applyTo(p *v1alpha1.Presence) error {
 	original := p.Spec.DeepCopy()
 	if err := s.changeFunc(p); err != nil || original.Servers == nil {

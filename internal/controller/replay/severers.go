@@ -20,8 +20,9 @@ import (
 // severerModel counts the connections of servers that aren't heartbeat servers, and closes them as Failovers
 // order. The clients reconnect to the other servers at once.
 type severerModel struct {
-	lastReports map[string]connectionReport // the newest in the recording, by server
-	// connectionDelta is how many more connections a server has in this run than in the recording. It is below 0 for fewer.
+	lastReports map[string]connectionReport // the newest recorded report, by server
+	// connectionDelta is how many more connections each server has in this run than in the recording. It is
+	// negative if the server has fewer.
 	connectionDelta map[string]int
 	orders          map[types.UID]*severProgress // by Failover
 	nextCloseAt     time.Time                    // when to close connections. Zero: there are no orders
@@ -54,7 +55,7 @@ func (s *severerModel) adaptRecorded(put map[record.ObservationKey]record.Observ
 		}
 		old, delta := s.lastReports[key.Server], 0
 		if old.Connections != nil && old.Incarnation == o.Incarnation {
-			// A client that moves in this run and in the recording counts once.
+			// A client that moves both in this run and in the recording must be counted only once.
 			grown := *o.Connections - *old.Connections
 			delta = s.connectionDelta[key.Server]
 			switch {

@@ -23,7 +23,7 @@ import (
 
 const (
 	podCount          = 3   // pods of the Service shop/web
-	connectionsPerPod = 100 // connectionsPerPod of each pod
+	connectionsPerPod = 100 // the connections of each pod
 )
 
 // recordHungService records a Service in the mode Advise. The second of its pods hangs for a while.

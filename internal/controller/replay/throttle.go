@@ -24,7 +24,7 @@ const (
 type decisionThrottle struct {
 	lastDecisionAt        time.Time
 	lastEventAt           time.Time
-	nextStateChangeAt     time.Time // when a state changes even if nothing happens. Zero: none does
+	nextStateChangeAt     time.Time // when time alone next changes a state. Zero: never
 	unhealthyObservations map[record.ObservationKey]bool
 }
 
@@ -32,7 +32,8 @@ func newDecisionThrottle(began time.Time) *decisionThrottle {
 	return &decisionThrottle{lastEventAt: began, unhealthyObservations: map[record.ObservationKey]bool{}}
 }
 
-// nextDecisionAt returns when to make a decision that is due at the given time. While nothing happens, that is later.
+// nextDecisionAt returns when to make a decision that is due at the given time. While nothing happens, it
+// postpones the decision.
 func (p *decisionThrottle) nextDecisionAt(due time.Time) time.Time {
 	if due.Sub(p.lastEventAt) <= activeWindow {
 		return due
@@ -40,8 +41,8 @@ func (p *decisionThrottle) nextDecisionAt(due time.Time) time.Time {
 	return timing.Latest(due, timing.Earliest(p.lastDecisionAt.Add(idleDecisionInterval), p.nextStateChangeAt))
 }
 
-// noteInput returns true if the core must decide before it takes the input, because the input ends an idle
-// period. So the core knows how many clients each server had just before.
+// noteInput returns true if the core must decide before it applies the input, because the input ends an idle
+// period. That decision records how many clients each server had just before.
 func (p *decisionThrottle) noteInput(now time.Time, in core.Input) (decideFirst bool) {
 	if !p.canChangeState(in) {
 		return false

@@ -6,8 +6,8 @@ import "time"
 type Timeline struct {
 	StartedAt time.Time `json:"began"`
 	EndedAt   time.Time `json:"ended"`
-	// TruncationNote names in a sentence the part of the recording that can't be replayed. It is empty if all
-	// can.
+	// TruncationNote is a sentence that names the part of the recording that can't be replayed. It is empty
+	// if the whole recording can be replayed.
 	TruncationNote string `json:"missing,omitempty"`
 	// Caveats are sentences about what the recording can't show for other settings.
 	Caveats []string `json:"unsure,omitempty"`
@@ -33,9 +33,9 @@ type TimelineEntry struct {
 type PresenceState struct {
 	Name string `json:"name"` // "namespace/name"
 	Mode string `json:"mode"`
-	// StoppedMessage explains why failover is stopped. It is empty if it isn't.
+	// StoppedMessage explains why failover is stopped. It is empty while failover isn't stopped.
 	StoppedMessage string `json:"stopped,omitempty"`
-	// BlockedMessage explains what isn't done now, and why. It is empty if everything is done.
+	// BlockedMessage explains which action is blocked now, and why. It is empty if nothing is blocked.
 	BlockedMessage string `json:"blocked,omitempty"`
 }
 
@@ -48,7 +48,8 @@ type ServerState struct {
 	State    string `json:"state"`
 	Reason   string `json:"reason,omitempty"`
 	Message  string `json:"message,omitempty"`
-	// Clients is how many clients the server has. A small change alone isn't shown.
+	// Clients is how many clients the server has. A small change of this number alone adds no entry to the
+	// timeline.
 	Clients int `json:"clients"`
 	// Deleted is true if its pod is gone, or if no Presence selects it any more.
 	Deleted bool `json:"gone,omitempty"`
@@ -126,11 +127,11 @@ type Fault struct {
 	// Clients is how many clients Failovers moved because of this fault, or would have moved in the mode
 	// Advise.
 	Clients int `json:"clients"`
-	// MovedClients is how many of them have reached another server.
+	// MovedClients is how many of Clients have reached another server.
 	MovedClients int `json:"moved"`
-	// FalseAlarmReason is empty for a real fault.
+	// FalseAlarmReason explains why the fault was a false alarm. It is empty for a real fault.
 	FalseAlarmReason string `json:"falseAlarm,omitempty"`
 
 	incarnation string
-	clientsLeft bool // a Failover has made clients leave it
+	clientsLeft bool // a Failover has moved clients off the server
 }

@@ -21,7 +21,7 @@ import (
 type timelineBuilder struct {
 	timeline           Timeline
 	current            TimelineEntry
-	serverStateChanges int // how many servers have another state since the last decision
+	serverStateChanges int // how many servers have changed state since the last decision
 	faults             faultTracker
 
 	presences       map[types.NamespacedName]PresenceState
@@ -73,7 +73,7 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 			continue
 		}
 		key := e.Key() + string(changedPodUID(e))
-		if action, ok := describeEffect(e); ok && t.lastActions[key] != action.Description { // otherwise it is only tried again, or has another pace
+		if action, ok := describeEffect(e); ok && t.lastActions[key] != action.Description { // skip retries, and changes of the pace only
 			t.lastActions[key] = action.Description
 			t.current.Actions = append(t.current.Actions, action)
 		}
@@ -250,7 +250,7 @@ func (t *timelineBuilder) addFailoverChanges(r *judge.Result) {
 	})
 }
 
-// sameProgress compares what can change in a Failover.
+// sameProgress reports whether two versions of a Failover agree in the fields that can change.
 func sameProgress(a, b FailoverProgress) bool {
 	return a.State == b.State && a.Message == b.Message && a.LeftClients == b.LeftClients && a.ArrivedClients == b.ArrivedClients && a.LostClients == b.LostClients && a.Finished == b.Finished
 }

@@ -17,19 +17,20 @@ import (
 const (
 	// effectLatency is how long etcd and the Kubernetes API take to carry out an effect.
 	effectLatency = 10 * time.Millisecond
-	// minDecisionInterval is longer than that of a real controller, because hundreds of failures at once
-	// would take long to replay.
+	// minDecisionInterval is the shortest time between two decisions. It is longer than in a real controller,
+	// because hundreds of failures at once would take long to replay.
 	minDecisionInterval = 50 * time.Millisecond
 	// clockJumpThreshold is the shortest gap in the recording that means that the controller's clock was set.
 	// Controllers decide at least every second.
 	clockJumpThreshold = time.Hour
-	// defaultTerm is the term of a recorded controller that didn't lead at the beginning.
+	// defaultTerm is the leadership term to use if the recorded controller wasn't the leader at the
+	// beginning.
 	defaultTerm = 1
 )
 
 // whatIfRun runs a controller with other settings. This controller decides differently from the recorded one,
-// so the recorded results don't fit. The run takes only the evidence from the recording, and fakes carry out
-// the effects.
+// so the recorded results of effects don't apply. The run takes only the evidence from the recording, and
+// fakes carry out the effects.
 type whatIfRun struct {
 	core           *core.Core
 	timeline       *timelineBuilder
@@ -50,7 +51,7 @@ type whatIfRun struct {
 	lastResult           *judge.Result
 	recordingHasDecided  bool
 	storeOutage          storeOutage
-	pendingEffects       []*pendingEffect // in progress, in the order in which they end
+	pendingEffects       []*pendingEffect // effects in progress, in the order in which they end
 }
 
 // pendingEffect is an effect that hasn't ended yet.
@@ -89,11 +90,11 @@ func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline
 		if err != nil {
 			return nil, err
 		}
-		if o, ok := in.(core.ObjectUpdate); ok && o.Presence != nil { // the core knows everything else
+		if o, ok := in.(core.ObjectUpdate); ok && o.Presence != nil { // only Presences differ from what the core already has
 			decider.Apply(x.now, in)
 		}
 	}
-	if !decider.IsLeader() { // with other settings, it leads all the time
+	if !decider.IsLeader() { // the controller of a what-if run is always the leader
 		decider.Apply(x.now, core.LeadershipChange{Term: defaultTerm})
 	}
 	for _, e := range r.entries {
@@ -149,7 +150,7 @@ func (x *whatIfRun) advanceTo(end time.Time) {
 		if len(x.pendingObservations) > 0 {
 			next = timing.Earliest(next, x.pendingObservations[0].receivedAt)
 		}
-		next = timing.Latest(next, x.now) // next is earlier if the clock was set
+		next = timing.Latest(next, x.now) // next is in the past if the recorded clock jumped
 		if !next.Before(end) {
 			return
 		}
@@ -197,7 +198,7 @@ func (x *whatIfRun) decide() {
 	for _, eff := range d.Start {
 		switch eff.(type) {
 		case effect.Event, effect.StateChanged:
-			continue // these effects only inform people
+			continue // log lines and Events change nothing
 		}
 		x.pendingEffects = append(x.pendingEffects, &pendingEffect{effect: eff, completesAt: x.now.Add(effectLatency)})
 	}
@@ -302,7 +303,8 @@ func (x *whatIfRun) adaptInput(in core.Input) (core.Input, error) {
 	return in, nil
 }
 
-// adaptFailover takes over the Failovers that existed at the beginning, and those that people create and delete.
+// adaptFailover keeps, of the recorded Failovers, those that existed at the beginning and those that users
+// create and delete.
 func (x *whatIfRun) adaptFailover(input core.ObjectUpdate) core.Input {
 	fo, known := input.Failover, x.api.Failovers[input.Failover.UID] != nil
 	switch {

@@ -30,7 +30,7 @@ func replayWith(t testing.TB, recording []byte, change func(*v1alpha1.ServersSpe
 	return s
 }
 
-// failoversOf are the last versions of the Failovers of a server.
+// failoversOf returns the last version of each Failover of a server.
 func failoversOf(s *Timeline, server string) (all []FailoverProgress) {
 	for _, m := range s.Entries {
 		for _, f := range m.Failovers {

@@ -3,7 +3,8 @@ package verdict
 import "time"
 
 const (
-	// CalibrationPeriod is how long the answer time must stay similar to become the usual one.
+	// CalibrationPeriod is how long the measured answer time must stay similar before it becomes the
+	// UsualAnswerTime.
 	CalibrationPeriod = 30 * time.Second
 	// Two answer times are similar if they differ by at most similarAnswerFactor. Times up to
 	// similarAnswerFloor are always similar.

@@ -10,7 +10,7 @@ type ObserverPool struct {
 type hashedCandidate struct {
 	*ObserverCandidate `snapshot:"Candidate"`
 	nameHash           uint64 `snapshot:"hash"`
-	zoneIndex          int    `snapshot:"zone"` // from 0
+	zoneIndex          int    `snapshot:"zone"` // numbers the zones, from 0
 }
 
 // NewObserverPool returns an ObserverPool with these candidates. The caller must not change them
@@ -56,7 +56,7 @@ func (p *ObserverPool) Assign(subject, subjectNode string, k int) []Observer {
 	}
 	seed := finalizeHash(hashString(subject))
 	bestByZone := make([]scoredCandidate, p.zoneCount)
-	top := make([]scoredCandidate, 0, 2*k) // the best 2k of all, best first
+	top := make([]scoredCandidate, 0, 2*k) // the 2k candidates with the highest scores, best first
 	for i := range p.candidates {
 		s := scoredCandidate{score: finalizeHash(seed ^ p.candidates[i].nameHash), hashedCandidate: &p.candidates[i]}
 		best := &bestByZone[s.zoneIndex]
@@ -78,8 +78,8 @@ func (p *ObserverPool) Assign(subject, subjectNode string, k int) []Observer {
 			best = insertTopN(best, z, k)
 		}
 	}
-	// If k zones have candidates, best is full already. Otherwise top has enough others to fill it,
-	// because at most k of its 2k candidates are in best.
+	// If at least k zones have candidates, the list best is already full. Otherwise fill it from the list
+	// top, which has enough other candidates: at most k of its 2k are in best.
 	for _, s := range top {
 		if len(best) < k && !containsCandidate(best, s.hashedCandidate) {
 			best = append(best, s)
@@ -92,9 +92,9 @@ func (p *ObserverPool) Assign(subject, subjectNode string, k int) []Observer {
 	return chosen
 }
 
-// AssignService is like Assign, for a service. If it finds fewer than two agents on other nodes, it
-// adds the agent on the service's own node at the end. So a cluster of one node has an observer,
-// too.
+// AssignService chooses the observers of an application's server, as Assign does. If it finds fewer than two
+// agents on other nodes, it appends the agent on the server's own node. So a cluster of one node has an
+// observer, too.
 func (p *ObserverPool) AssignService(subject, subjectNode string, k int) []Observer {
 	chosen := p.Assign(subject, subjectNode, k)
 	if len(chosen) >= min(k, minAgreeingObservers) || subjectNode == "" {

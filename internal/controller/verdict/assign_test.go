@@ -60,7 +60,7 @@ func TestAssign(t *testing.T) {
 			t.Fatalf("another order of the candidates changes the result:\n%s", d)
 		}
 
-		// If a candidate is removed, only this one is replaced.
+		// Removing a candidate must not replace any other chosen candidate.
 		for _, gone := range eligible {
 			rest := slices.DeleteFunc(slices.Clone(all), func(c verdict.ObserverCandidate) bool { return c.Name == gone.Name })
 			after := verdict.AssignObservers(subject, own, rest, k)

@@ -22,18 +22,18 @@ func (b Brake) Combine(other Brake) Brake {
 
 // isStoreTrusted reports whether a missing record in etcd means that its owner is gone. It returns false
 // while etcd is down, and until every running server has had time to renew its record.
-func (w ControllerState) isStoreTrusted() bool {
-	return w.StoreUnavailableFor < StoreOutageLimit && (w.StoreRecoveredAt.IsZero() || !w.Now.Before(w.StoreRecoveredAt.Add(StoreOutageLimit)))
+func (s ControllerState) isStoreTrusted() bool {
+	return s.StoreUnavailableFor < StoreOutageLimit && (s.StoreRecoveredAt.IsZero() || !s.Now.Before(s.StoreRecoveredAt.Add(StoreOutageLimit)))
 }
 
 // nextStoreTrustChange returns when the result of isStoreTrusted will change if etcd stays as it is. Zero:
 // never.
-func (w ControllerState) nextStoreTrustChange() time.Time {
+func (s ControllerState) nextStoreTrustChange() time.Time {
 	switch {
-	case w.StoreUnavailableFor > 0 && w.StoreUnavailableFor < StoreOutageLimit:
-		return w.Now.Add(StoreOutageLimit - w.StoreUnavailableFor)
-	case w.StoreUnavailableFor == 0 && !w.isStoreTrusted():
-		return w.StoreRecoveredAt.Add(StoreOutageLimit)
+	case s.StoreUnavailableFor > 0 && s.StoreUnavailableFor < StoreOutageLimit:
+		return s.Now.Add(StoreOutageLimit - s.StoreUnavailableFor)
+	case s.StoreUnavailableFor == 0 && !s.isStoreTrusted():
+		return s.StoreRecoveredAt.Add(StoreOutageLimit)
 	}
 	return time.Time{}
 }
@@ -42,9 +42,9 @@ func (w ControllerState) nextStoreTrustChange() time.Time {
 type memberCounts struct {
 	memberKind     string // "servers" or "nodes"
 	total, healthy int
-	failed         []memberFailure // without old failures (Verdict.IsOldFailure)
-	maxFailed      int             // how many may fail at once
-	minHealthy     int             // how many must be healthy
+	failed         []memberFailure // excludes old failures (Verdict.IsOldFailure)
+	maxFailed      int             // how many members may fail at once
+	minHealthy     int             // how many members must be healthy
 }
 
 // brakeReason returns the reason and the message if these counts stop failover. Otherwise both are empty.
@@ -71,41 +71,41 @@ func (c *memberCounts) brakeReason() (reason, message string) {
 // nextBrake decides whether failover is stopped. It also returns when to decide again if nothing changes
 // before. While the controller starts or etcd is down, it ignores the counts, because healthy members can
 // then seem to have failed.
-func (w ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Time) {
+func (s ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Time) {
 	b := Brake{LatchedReason: prev.LatchedReason, CauseClearedAt: prev.CauseClearedAt, StartupDone: prev.StartupDone, ChangedAt: prev.ChangedAt}
 	var latchedMessage string
-	if w.WarmedUp && w.isStoreTrusted() {
-		latchedMessage = b.updateLatch(w.Now, c)
+	if s.WarmedUp && s.isStoreTrusted() {
+		latchedMessage = b.updateLatch(s.Now, c)
 	}
 	switch {
-	case w.Paused:
+	case s.Paused:
 		b.Reason, b.Message = BrakePaused, "Rollcall is paused. Run rollcall resume, or remove the annotation rollcall.dev/paused."
-	case w.StoreUnavailableFor >= StoreOutageLimit:
+	case s.StoreUnavailableFor >= StoreOutageLimit:
 		b.Reason, b.Message = BrakeStoreUnavailable, fmt.Sprintf("Rollcall's etcd hasn't answered for %v.", StoreOutageLimit)
-	case !w.isStoreTrusted():
+	case !s.isStoreTrusted():
 		b.Reason, b.Message = BrakeStoreUnavailable, fmt.Sprintf("Rollcall's etcd has been back for less than %v.", StoreOutageLimit)
-	case !w.WarmedUp:
+	case !s.WarmedUp:
 		b.Reason, b.Message = BrakeWarmingUp, "The controller has just started."
 	case b.LatchedReason != "":
 		b.Reason, b.Message = b.LatchedReason, latchedMessage
 	}
 	b.Frozen = b.Reason != ""
 	if b.Frozen != prev.Frozen {
-		b.ChangedAt = w.Now
+		b.ChangedAt = s.Now
 	}
-	next := w.nextStoreTrustChange()
-	if resumeAt := b.CauseClearedAt.Add(b.resumeDelay()); !b.CauseClearedAt.IsZero() && resumeAt.After(w.Now) {
+	next := s.nextStoreTrustChange()
+	if resumeAt := b.CauseClearedAt.Add(b.resumeDelay()); !b.CauseClearedAt.IsZero() && resumeAt.After(s.Now) {
 		next = timing.Earliest(next, resumeAt)
 	}
 	return b, next
 }
 
-// resumeDelay returns how long the cause must be gone before failover continues.
+// resumeDelay returns how long failover stays stopped after the cause of the stop is gone.
 //
-// After too many failures, that is BrakeReleaseDelay. If too few servers are healthy, the cause is often a
-// single server that answers late for a moment, while many clients connect to it. Clients of a hung
-// server shouldn't wait ten seconds because of that. So failover then continues after as long as it
-// was stopped, but not before MinBrakeReleaseDelay and not later than BrakeReleaseDelay.
+// After too many failures, the delay is BrakeReleaseDelay. If too few servers are healthy, the cause is often
+// a single server that answers late for a moment, while many clients connect to it. Clients of a hung server
+// shouldn't wait ten seconds because of that. So the delay is then as long as failover was stopped, but at
+// least MinBrakeReleaseDelay and at most BrakeReleaseDelay.
 func (b *Brake) resumeDelay() time.Duration {
 	if b.LatchedReason == BrakeTooFewHealthy {
 		return min(max(b.CauseClearedAt.Sub(b.ChangedAt), MinBrakeReleaseDelay), BrakeReleaseDelay)

@@ -64,7 +64,7 @@ func TestFailoverWaitsWhileOtherServersAreSuspect(t *testing.T) {
 	for _, c := range []struct {
 		name      string
 		suspected []time.Time
-		failed    []memberFailure // the latest first
+		failed    []memberFailure // the latest failure first
 		maxLost   int
 		want      time.Time
 	}{

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// These sources, too, show whether a node works. Their reports are in NodeEvidence.Reports, like those of the
-// agents, with one of these constants as the name of the Reporter. The colon makes sure that no node has the
-// same name.
+// Besides the agents, these sources show whether a node works. Their reports are in NodeEvidence.Reports too,
+// with one of these constants as the name of the Reporter. The colon ensures that no node has the same name.
 const (
 	// KubeletSource reports SignalAlive while the kubelet renews its Lease. FirstSeenAt is then the last
 	// renewal. It reports SignalGone once the Lease has expired.
@@ -21,7 +20,7 @@ const (
 	AgentPodSource = "agent:"
 )
 
-// The values of NodeReport.State in the reports of these sources.
+// The values of NodeReport.State in reports from sources other than agents, such as KubeletSource.
 const (
 	SignalAlive = "lives"
 	SignalGone  = "gone"
@@ -96,8 +95,8 @@ func (s nodeSignals) signOfLife(since, now time.Time) (description string, incon
 	return "", false, recheckAt
 }
 
-// sourcesReportingGone returns the sources that report SignalGone. It ignores reports that are older than the
-// failure at the time since, because they have another cause.
+// sourcesReportingGone returns the sources that report SignalGone. since is when the failure began. Older
+// reports are ignored, because they have another cause.
 func (s nodeSignals) sourcesReportingGone(since time.Time) (names []string) {
 	for _, w := range []*NodeReport{s.kubelet, s.severer, s.servers} {
 		if reportsState(w, SignalGone) && w.FirstSeenAt.After(since.Add(-maxSignalLead)) {

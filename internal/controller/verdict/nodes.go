@@ -11,10 +11,10 @@ import (
 
 // JudgeNodes judges all nodes. prev and prevBrake are the results of the last judgement. For the first
 // one, pass nil and the zero value.
-func JudgeNodes(w ControllerState, ev []NodeEvidence, prev map[string]Verdict, prevBrake Brake) Judgement {
+func JudgeNodes(controller ControllerState, ev []NodeEvidence, prev map[string]Verdict, prevBrake Brake) Judgement {
 	j := Judgement{Verdicts: make(map[string]Verdict, len(ev))}
 	c, failures, missingSince := memberCounts{memberKind: "nodes"}, []memberFailure(nil), []time.Time(nil)
-	judge := nodeJudge{world: w}
+	judge := nodeJudge{controller: controller}
 	for i := range ev {
 		e := &ev[i]
 		last, known := prev[e.Name]
@@ -35,19 +35,20 @@ func JudgeNodes(w ControllerState, ev []NodeEvidence, prev map[string]Verdict, p
 		}
 	}
 	c.maxFailed = defaultMaxFailed(c.total)
-	j.updateBrake(w, prevBrake, &c, failures)
+	j.updateBrake(controller, prevBrake, &c, failures)
 	j.Brake.HoldUntil = c.holdUntil(missingSince, c.failed, NodeHoldTime)
 	return j
 }
 
-// nodeJudge judges one node after the other. The fields after world describe the current node.
+// nodeJudge judges one node after the other. All fields except controller describe the node that is being
+// judged.
 type nodeJudge struct {
-	world    ControllerState
-	sessions agentSessionCounts
+	controller ControllerState
+	sessions   agentSessionCounts
 	// Usable reports, grouped by their wire.NodeState.
 	aliveVotes, suspectVotes, deadVotes, agentDownVotes, leftVotes, silentVotes, noUDPVotes []vote
 	signals                                                                                 nodeSignals
-	blockedPort                                                                             string // from the Detail of a report in noUDPVotes
+	blockedPort                                                                             string // taken from the Detail of a report in noUDPVotes
 	// multiZone is true if running reporters are in at least two zones. Then reporters from two zones
 	// must agree.
 	multiZone     bool
@@ -90,13 +91,14 @@ func (j *nodeJudge) judge(e *NodeEvidence, last Verdict, known bool) Verdict {
 	v := j.verdictFromEvidence(e, last)
 	switch {
 	case last.State != Dead || v.State == Dead || v.State == Left || v.State == AgentDown || v.Reason == ReasonCutOff:
-		// The present evidence decides. AgentDown and ReasonCutOff prove that the machine runs.
+		// Keep the verdict from the current evidence. AgentDown and ReasonCutOff prove that the machine runs,
+		// so they need no recovery period.
 	case v.State == Alive || v.State == Isolated || v.State == Silent && len(j.aliveVotes) > 0:
 		since := last.RecoveringSince
 		if since.IsZero() {
-			since = j.world.Now
+			since = j.controller.Now
 		}
-		if j.world.Now.Before(since.Add(NodeRecoveryPeriod)) {
+		if j.controller.Now.Before(since.Add(NodeRecoveryPeriod)) {
 			v = Verdict{State: Dead, RecoveringSince: since, Reason: ReasonRecovering,
 				Message: fmt.Sprintf("It answers again (%s). It is Alive once it has done so for %v", v.Message, NodeRecoveryPeriod)}
 		}
@@ -111,11 +113,12 @@ func (j *nodeJudge) judge(e *NodeEvidence, last Verdict, known bool) Verdict {
 	if v.State == Dead {
 		v.FailedAt = last.FailedAt
 		if v.FailedAt.IsZero() {
-			v.FailedAt = j.world.Now
+			v.FailedAt = j.controller.Now
 		}
 	}
-	v.Since = j.world.Now
-	// If the node answered in between, it has failed again, and Since must be new.
+	v.Since = j.controller.Now
+	// If a Dead node was recovering and has stopped answering again, that is a new failure, so Since must be
+	// reset.
 	relapse := v.State == Dead && !last.RecoveringSince.IsZero() && v.RecoveringSince.IsZero()
 	if known && v.State == last.State && !relapse {
 		v.Since = last.Since
@@ -162,7 +165,7 @@ func (j *nodeJudge) tally(e *NodeEvidence) {
 		if report == nil || !report.Healthy {
 			continue
 		}
-		if isWarmingUp(j.world.Now, report.ReporterStartedAt) {
+		if isWarmingUp(j.controller.Now, report.ReporterStartedAt) {
 			j.recheckAt = timing.Earliest(j.recheckAt, report.ReporterStartedAt.Add(ObserverWarmup))
 			continue
 		}
@@ -195,8 +198,8 @@ func findNodeReport(name string, e *NodeEvidence) *NodeReport {
 	return nil
 }
 
-// verdictFromEvidence returns the verdict that follows from the current evidence. It uses last only to find
-// out how long the node has had no agent.
+// verdictFromEvidence returns the verdict that follows from the current evidence. It uses the previous
+// verdict, last, only to find out how long the node has had no agent.
 func (j *nodeJudge) verdictFromEvidence(e *NodeEvidence, last Verdict) Verdict {
 	heartbeating, stopped := j.sessions.isHeartbeating(), j.sessions.hasStopped()
 	reportedDown := len(j.deadVotes)+len(j.agentDownVotes)+len(j.silentVotes) > 0
@@ -240,7 +243,7 @@ func (j *nodeJudge) judgeMachine(last Verdict) Verdict {
 	since := earliestVoteTime(j.deadVotes, j.silentVotes)
 	sign, inconclusive, recheckAt := "", false, time.Time{}
 	if !since.IsZero() {
-		sign, inconclusive, recheckAt = j.signals.signOfLife(since, j.world.Now)
+		sign, inconclusive, recheckAt = j.signals.signOfLife(since, j.controller.Now)
 	}
 	j.recheckAt = timing.Earliest(j.recheckAt, recheckAt)
 	switch {
@@ -293,7 +296,7 @@ func (j *nodeJudge) runsWithoutAgent(state State, last Verdict) bool {
 	if !j.signals.kubeletRenewedAfter(last.Since) {
 		return false
 	}
-	if j.world.Now.Before(graceEnd) {
+	if j.controller.Now.Before(graceEnd) {
 		j.recheckAt = timing.Earliest(j.recheckAt, graceEnd)
 		return false
 	}
@@ -319,7 +322,7 @@ func (j *nodeJudge) udpBlockedMessage() string {
 // failedNetworkMessage returns the part of a message that names the failed network and the working one. It is
 // empty unless ControllerState.GossipOnHostNetwork is true.
 func (j *nodeJudge) failedNetworkMessage(network, other string) string {
-	if !j.world.GossipOnHostNetwork {
+	if !j.controller.GossipOnHostNetwork {
 		return ""
 	}
 	return fmt.Sprintf(": the %s network has failed there, and the %s has not", network, other)
@@ -383,7 +386,7 @@ func (j *nodeJudge) detectionTime(s State, last Verdict) time.Time {
 		seen = timing.Earliest(seen, j.sessions.firstEndedAt)
 	}
 	if seen.IsZero() {
-		return j.world.Now
+		return j.controller.Now
 	}
 	return seen
 }

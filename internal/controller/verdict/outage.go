@@ -11,12 +11,13 @@ const (
 	// kubeletRenewTimeout is how long a kubelet must not have renewed its Lease before it counts as stopped.
 	// Kubelets renew it every 10 s.
 	kubeletRenewTimeout = 12 * time.Second
-	// freezeCorrelationWindow is the longest time between the signs of one freeze.
+	// freezeCorrelationWindow is the longest time between two symptoms that are attributed to the same freeze
+	// of a node.
 	freezeCorrelationWindow = 5 * time.Second
 	// A node has been silent for at least minSilenceAtDetection when the first evidence arrives, and for
-	// minSilenceAtProof when the evidence is enough. An agent needs 700 ms for eight unanswered pings, and
-	// 1.5 s for fifteen. PauseTolerance is kept in reserve. Both are used, because reports can be late while
-	// etcd elects a leader.
+	// minSilenceAtProof when the failure is proven. An agent needs 700 ms for eight unanswered pings, and 1.5
+	// s for fifteen. PauseTolerance is subtracted as a safety margin. Both limits are used, because reports
+	// can be late while etcd elects a leader.
 	minSilenceAtDetection, minSilenceAtProof = 700*time.Millisecond - PauseTolerance, 1500*time.Millisecond - PauseTolerance
 	// maxOutageEvidenceAge is how long before its proof an outage may have begun. Older evidence is about
 	// another failure of the node, such as that of its agent.
@@ -39,9 +40,10 @@ const (
 // for NodeRecoveryPeriod.
 type Outage struct {
 	Cause OutageCause `snapshot:"Cause"`
-	// Since is when the node last fell silent, at the latest.
+	// Since is when the node last stopped answering. The real time may be earlier.
 	Since time.Time `snapshot:"Since"`
-	// Proven is true if the present evidence is enough. ProvenAt is when it last was.
+	// Proven is true if the current evidence proves the outage. ProvenAt is the last time at which Proven was
+	// true.
 	Proven   bool      `snapshot:"Proven"`
 	ProvenAt time.Time `snapshot:"ProvenAt"`
 	// HasAnswered is true if the node has given a sign of life since ProvenAt.
@@ -60,8 +62,8 @@ type OutageEvidence struct {
 	SevererEndedAt time.Time
 	// AgentProblemKnown is true if Kubernetes shows why no agent runs on the node.
 	AgentProblemKnown bool
-	// KubeletRenewedAt is a time after which the kubelet has renewed its Lease. Zero: no renewal was seen.
-	// KubeletSilentFor is for how long reads of the Lease have shown none.
+	// KubeletRenewedAt is a lower bound for the time at which the kubelet last renewed its Lease. Zero: no
+	// renewal was seen. KubeletSilentFor is how long reads of the Lease have shown no renewal.
 	KubeletRenewedAt time.Time
 	KubeletSilentFor time.Duration
 }
@@ -93,8 +95,9 @@ func JudgeOutage(now time.Time, e OutageEvidence, last Outage) (Outage, bool) {
 	return o, true
 }
 
-// freezeEvidence returns the evidence that a node whose agent is down has frozen. Empty: there isn't enough. Its severer
-// must have stopped together with the agent, and so must its servers or its kubelet.
+// freezeEvidence describes the evidence that a node whose agent is down has frozen. It returns "" if there
+// isn't enough. The node's severer must have stopped together with the agent, and so must its servers or its
+// kubelet.
 func (e OutageEvidence) freezeEvidence() string {
 	began := e.Node.DetectedAt
 	if e.Node.State != AgentDown || e.Node.Reason != ReasonMachineAnswers || e.AgentProblemKnown || e.KubeletRenewedAt.After(began) {
@@ -121,8 +124,8 @@ func (e OutageEvidence) freezeEvidence() string {
 	return ""
 }
 
-// hasRecovered reports whether a node works again. Without an agent, that takes longer, and the kubelet must
-// have renewed its Lease.
+// hasRecovered reports whether a node works again. A node without an agent takes longer to count as
+// recovered, and its kubelet must have renewed its Lease.
 func (e OutageEvidence) hasRecovered(now, provenAt time.Time) bool {
 	switch sinceProof := now.Sub(provenAt); e.Node.State {
 	case Alive, Isolated, Silent:
@@ -132,8 +135,9 @@ func (e OutageEvidence) hasRecovered(now, provenAt time.Time) bool {
 	}
 }
 
-// OutageBrake returns the brake for the failover of whole nodes. nodes is the brake of all total nodes, which
-// only counts dead ones. Here, frozen and cut-off nodes count too.
+// OutageBrake returns the brake for the failover of whole nodes. total is the number of nodes. nodes is the
+// brake from the judgement of all nodes, which counts only dead nodes. OutageBrake also counts frozen and
+// cut-off nodes.
 func OutageBrake(now time.Time, nodes Brake, outages map[string]Outage, total int) Brake {
 	c, since := memberCounts{memberKind: "nodes", total: total, maxFailed: defaultMaxFailed(total)}, time.Time{}
 	for name, o := range outages {

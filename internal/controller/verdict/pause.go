@@ -31,8 +31,8 @@ type ExpectedPause struct {
 	LearnedAt time.Time `snapshot:"LearnedAt"`
 }
 
-// Learn returns what to expect after a server has recovered from a pause by itself. The next pause may be
-// a quarter longer.
+// Learn returns the expected pause after a server has recovered from a pause by itself. It assumes that the
+// next pause may be a quarter longer.
 func (p ExpectedPause) Learn(now time.Time, pause time.Duration) ExpectedPause {
 	if pause <= DefaultExpectedPause+PauseTolerance || pause > MaxExpectedPause {
 		return p
@@ -40,7 +40,8 @@ func (p ExpectedPause) Learn(now time.Time, pause time.Duration) ExpectedPause {
 	return p.Merge(now, ExpectedPause{min((pause + pause/4).Round(time.Second), MaxExpectedPause), now.Truncate(time.Second)})
 }
 
-// Merge returns the longer of two expectations. It ignores those that are too old.
+// Merge returns the longer of two expected pauses. It ignores a pause that was learned too long ago
+// (LearnedPauseTTL).
 func (p ExpectedPause) Merge(now time.Time, other ExpectedPause) (longest ExpectedPause) {
 	for _, e := range [...]ExpectedPause{p, other} {
 		e.Length = min(e.Length, MaxExpectedPause)
@@ -69,11 +70,11 @@ func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	}
 	v.StalledSince = j.stalledSince(last.StalledSince)
 	if v.State != Overloaded {
-		return // the process has ended, so this was no pause
+		return // the process has ended, so the stall was not a pause
 	}
 	v.LongestPause = last.LongestPause
 	if last.State == Overloaded && !last.StalledSince.IsZero() && !v.StalledSince.Equal(last.StalledSince) {
-		v.LongestPause = max(v.LongestPause, j.world.Now.Sub(last.StalledSince))
+		v.LongestPause = max(v.LongestPause, j.controller.Now.Sub(last.StalledSince))
 	}
 	v.StalledWithNode = last.StalledWithNode || e.IsService && !v.StalledSince.IsZero() &&
 		slices.ContainsFunc(e.NodeStallTimes, func(at time.Time) bool { return at.Sub(v.StalledSince).Abs() <= stallCorrelationWindow })
@@ -82,12 +83,12 @@ func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	}
 }
 
-// stalledSince returns when the server stopped answering, at the latest. last is the previous result. It
-// returns zero unless more observers are without an answer than with one.
+// stalledSince returns the time by which the server had stopped answering. last is the previous result. The
+// result is zero unless the observers without an answer outnumber those with an answer.
 func (j *serverJudge) stalledSince(last time.Time) time.Time {
 	var silent []time.Time
 	for _, v := range slices.Concat(j.hung, j.unreachable) {
-		silent = append(silent, v.firstSeenAt.Add(-max(HungAfter, j.policy.AnswerTime))) // observers report only after this time
+		silent = append(silent, v.firstSeenAt.Add(-max(HungAfter, j.policy.AnswerTime))) // subtract the time that observers wait before they report
 	}
 	for _, v := range j.refused {
 		silent = append(silent, v.firstSeenAt)
@@ -102,7 +103,7 @@ func (j *serverJudge) stalledSince(last time.Time) time.Time {
 		slices.SortFunc(silent, time.Time.Compare)
 		last = silent[len(silent)/2] // the median, because one observer's probe may be stuck for another reason
 	}
-	for _, v := range answered { // an observer that has begun to get answers shows progress
+	for _, v := range answered { // an observer that began to get answers shows progress, so the stall starts no earlier
 		last = timing.Latest(last, v.firstSeenAt)
 	}
 	return last

@@ -39,9 +39,9 @@ const (
 //
 // An Overloaded service may only pause, which costs its clients little. Its penalty is added once the failure
 // has lasted for MaxExpectedPause, and never if its node is the cause.
-func (v *Verdict) updateFlapPenalty(w ControllerState, prevState State, last Verdict, e *ServerEvidence) {
-	now, stored := w.Now, e.StoredPenalty
-	if !w.WarmedUp && !stored.PenaltyAt.IsZero() {
+func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State, last Verdict, e *ServerEvidence) {
+	now, stored := controller.Now, e.StoredPenalty
+	if !controller.WarmedUp && !stored.PenaltyAt.IsZero() {
 		last.Incarnation, last.Penalty, last.PenaltyAt, last.SuppressedUntil = stored.Incarnation, stored.Penalty, stored.PenaltyAt, stored.SuppressedUntil
 		prevState = v.State
 	}
@@ -74,8 +74,8 @@ func (v *Verdict) updateFlapPenalty(w ControllerState, prevState State, last Ver
 		v.SuppressedUntil.UTC().Format("15:04:05 MST"))
 }
 
-// penaltyDeferredUntil returns when the present failure stops counting as a short pause. Zero: there is no such
-// time after now.
+// penaltyDeferredUntil returns when the current failure stops counting as a short pause. It returns zero if
+// that time isn't in the future.
 func (v *Verdict) penaltyDeferredUntil(now time.Time) time.Time {
 	if until := v.PenaltyAt.Add(MaxExpectedPause); v.PenaltyDeferred && until.After(now) {
 		return until

@@ -47,7 +47,7 @@ func TestPenaltiesUnderRandomFailures(t *testing.T) {
 			case suppressed && (left > time.Hour || math.Abs(sum*math.Pow(0.5, left.Minutes()/15)-750) > 1):
 				t.Fatalf("suppressed for %v with a penalty of %v, want until the penalty is 750, at most an hour", left, sum)
 			}
-			judge("refused") // this continues the same failure
+			judge("refused") // a second failed result continues the same failure
 			now = now.Add(time.Second)
 			judge("ok")
 			now = now.Add(verdict.DefaultRecoveryPeriod)

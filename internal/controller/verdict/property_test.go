@@ -152,7 +152,7 @@ func checkRecheckTime(t *rapid.T, now, next time.Time, judge func(time.Time) ver
 	}
 }
 
-func checkServers(t *rapid.T, w verdict.ControllerState, ev []verdict.ServerEvidence, last, j verdict.Judgement) {
+func checkServers(t *rapid.T, controller verdict.ControllerState, ev []verdict.ServerEvidence, last, j verdict.Judgement) {
 	lost, total, healthy := 0, 0, 0
 	for _, e := range ev {
 		v, was := j.Verdicts[e.Name], last.Verdicts[e.Name]
@@ -165,16 +165,16 @@ func checkServers(t *rapid.T, w verdict.ControllerState, ev []verdict.ServerEvid
 		case v.State.IsFailed() && !v.Proven && !was.State.IsFailed() && !was.ExemptedState.IsFailed():
 			t.Fatalf("%s became %s without a proof", e.Name, v.State)
 		case v.Proven:
-			checkTwoSources(t, w, e, v, ev)
-		case (was.State.IsFailed() || !was.FailedAt.IsZero()) && v.State == verdict.Alive && countReports(w.Now, e, "ok", "unasked") < len(e.AssignedObservers)/2+1:
+			checkTwoSources(t, controller, e, v, ev)
+		case (was.State.IsFailed() || !was.FailedAt.IsZero()) && v.State == verdict.Alive && countReports(controller.Now, e, "ok", "unasked") < len(e.AssignedObservers)/2+1:
 			t.Fatalf("%s recovered without a majority", e.Name)
 		}
 		if v.State.IsFailed() || v.State == verdict.Suspect {
-			if v.DetectedAt.IsZero() || v.DetectedAt.After(w.Now) {
+			if v.DetectedAt.IsZero() || v.DetectedAt.After(controller.Now) {
 				t.Fatalf("%s is %s, detected at %v", e.Name, v.State, v.DetectedAt)
 			}
 		}
-		if v.Message == "" || v.Reason == "" || v.Since.IsZero() || v.Since.After(w.Now) {
+		if v.Message == "" || v.Reason == "" || v.Since.IsZero() || v.Since.After(controller.Now) {
 			t.Fatalf("%s: incomplete verdict %+v", e.Name, v)
 		}
 		if e.Starting || e.Terminating && !v.State.IsFailed() {
@@ -185,12 +185,12 @@ func checkServers(t *rapid.T, w verdict.ControllerState, ev []verdict.ServerEvid
 			lost++
 		}
 		if v.State == verdict.Alive || v.State == verdict.Suspect && v.ExemptedState == "" || v.Reason == verdict.ReasonCannotProbe {
-			healthy++ // an upper limit, because some of these aren't healthy
+			healthy++ // an upper bound, because some of these servers aren't healthy
 		}
 	}
-	sure := w.WarmedUp && !w.Paused && w.StoreUnavailableFor < verdict.StoreOutageLimit
+	sure := controller.WarmedUp && !controller.Paused && controller.StoreUnavailableFor < verdict.StoreOutageLimit
 	if !sure && !j.Brake.Frozen {
-		t.Fatalf("failover isn't stopped while the controller is starting, paused or without etcd: %+v", w)
+		t.Fatalf("failover isn't stopped while the controller is starting, paused or without etcd: %+v", controller)
 	}
 	if lost > 1 && float64(lost) > 0.15*float64(total) && !j.Brake.Frozen {
 		t.Fatalf("failover isn't stopped with %d of %d servers failed", lost, total)
@@ -221,8 +221,8 @@ func observersReporting(now time.Time, e verdict.ServerEvidence, results ...stri
 // checkTwoSources checks that a proven failure has enough evidence: a majority of observers in two failure
 // domains, or one observer and another kind of evidence. It is a simple version of the rules in
 // tryProveFailure.
-func checkTwoSources(t *rapid.T, w verdict.ControllerState, e verdict.ServerEvidence, v verdict.Verdict, all []verdict.ServerEvidence) {
-	now := w.Now
+func checkTwoSources(t *rapid.T, controller verdict.ControllerState, e verdict.ServerEvidence, v verdict.Verdict, all []verdict.ServerEvidence) {
+	now := controller.Now
 	reporters := observersReporting(now, e, "refused", "unreachable")
 	if v.State == verdict.Overloaded {
 		reporters = observersReporting(now, e, "slow", "hung")
@@ -243,7 +243,7 @@ func checkTwoSources(t *rapid.T, w verdict.ControllerState, e verdict.ServerEvid
 		}
 	}
 	majority := 2*len(reporters) > len(e.AssignedObservers)
-	storeTrusted := w.StoreUnavailableFor < verdict.StoreOutageLimit && (w.StoreRecoveredAt.IsZero() || w.Now.Sub(w.StoreRecoveredAt) >= verdict.StoreOutageLimit)
+	storeTrusted := controller.StoreUnavailableFor < verdict.StoreOutageLimit && (controller.StoreRecoveredAt.IsZero() || controller.Now.Sub(controller.StoreRecoveredAt) >= verdict.StoreOutageLimit)
 	leaseGone := e.Lease == verdict.LeaseGone && storeTrusted
 	other := leaseGone || e.NodeState == verdict.Dead
 	if v.Reason == verdict.ReasonRefused {
@@ -375,23 +375,23 @@ func checkNodeProof(t *rapid.T, now time.Time, e verdict.NodeEvidence, v verdict
 			t.Fatalf("%s is Dead, though %s reports %s", e.Name, w.Reporter.Name, w.State)
 		}
 	}
-	offline, doubted := 0, 0
+	offline, probablyOffline := 0, 0
 	for _, b := range e.AgentSessions {
 		switch {
 		case b.Abandoned:
-			doubted++
+			probablyOffline++
 		case b.ServerState == verdict.Alive && b.Online:
 			t.Fatalf("%s is Dead, though it sends heartbeats", e.Name)
 		case b.ServerState == verdict.Alive:
 			offline++
 		case b.ServerState == verdict.Suspect && b.Online:
-			doubted = -9 // a Suspect server still has the session
+			probablyOffline = -9 // a Suspect server still has the session, so no such session is evidence
 		case b.ServerState == verdict.Suspect:
-			doubted++
+			probablyOffline++
 		}
 	}
-	offline += max(doubted, 0)
-	if gone { // some reporters can't tell whether the machine runs. Another kind of evidence confirms them.
+	offline += max(probablyOffline, 0)
+	if gone { // other evidence confirms the reporters that don't know whether the machine runs
 		maps.Copy(dead, silent)
 	}
 	if len(dead) < 2 || offline == 0 || len(v.EvidenceSources) < 3 {

@@ -4,7 +4,7 @@ import "time"
 
 // Reasons of verdicts.
 const (
-	// Servers.
+	// Reasons of verdicts on servers.
 
 	// ReasonAnswering means that observers get answers in time, and there is no evidence of a failure.
 	ReasonAnswering = "Answering"
@@ -49,7 +49,7 @@ const (
 	ReasonTerminating = "Terminating"
 	ReasonExempt      = "Paused"
 
-	// Nodes.
+	// Reasons of verdicts on nodes.
 
 	// ReasonHeartbeating means that the heartbeats of the agent arrive.
 	ReasonHeartbeating = "Beating"
@@ -69,7 +69,7 @@ const (
 	// ReasonGracefulDisconnect means that the agent or the client disconnected on purpose.
 	ReasonGracefulDisconnect = "Goodbye"
 
-	// Clients. They also use ReasonGracefulDisconnect and ReasonHeartbeating.
+	// Reasons of verdicts on clients. Clients also use ReasonGracefulDisconnect and ReasonHeartbeating.
 
 	// ReasonHeartbeatMissed means that a heartbeat is late.
 	ReasonHeartbeatMissed = "Missed"
@@ -93,7 +93,7 @@ const (
 	// HungAfter is how long a request must be unanswered before an observer reports that the server
 	// hangs. It is the time of seven pings.
 	HungAfter = 1400 * time.Millisecond
-	// These are the defaults of the API, too.
+	// The defaults of ServerPolicy. The API has the same defaults.
 	DefaultAnswerTime     = 500 * time.Millisecond
 	DefaultRecoveryPeriod = 5 * time.Second
 	DefaultObservers      = 3
@@ -115,8 +115,8 @@ const (
 	// SuspectHoldTime is how long failover waits if too many servers become Suspect together. It is the
 	// longest time between the first report about a hung server and the verdict.
 	SuspectHoldTime = time.Second
-	// UnreachableHoldTime is like SuspectHoldTime, for servers that can't be reached. Such a server is Dead
-	// once its lease has expired, or its node is Dead.
+	// UnreachableHoldTime is how long failover waits if too many servers become unreachable together. Such a
+	// server is Dead once its lease has expired, or its node is Dead.
 	UnreachableHoldTime = StoreOutageLimit + time.Second
 	// NodeHoldTime is how long taints and node conditions wait if too many nodes seem to fail together. It
 	// can take seconds until etcd has delivered all reports about them.
@@ -127,11 +127,12 @@ const (
 	// MinBrakeReleaseDelay is the shortest time for which enough servers must be healthy again before failover
 	// continues.
 	MinBrakeReleaseDelay = time.Second
-	// ObserverWarmup is how long an agent must run before its reports count. It is the longest time that
+	// ObserverWarmup is how long an agent must run before its reports are used. It is the longest period that
 	// a report covers.
 	ObserverWarmup = 3 * time.Second
 	// MinLeavingClients is how many clients must leave a server before that counts as evidence.
 	MinLeavingClients = 3
-	// MinLeavingPercent is like MinLeavingClients, in percent of the server's clients. The higher number counts.
+	// MinLeavingPercent is how many of a server's clients must leave it, in percent, before that counts as
+	// evidence. MinLeavingClients applies if it is the higher number.
 	MinLeavingPercent = 1
 )

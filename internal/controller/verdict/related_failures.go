@@ -16,29 +16,29 @@ type memberFailure struct {
 	unreachable  bool
 }
 
-// relatedFailures returns the failures that may have a common cause. The limits on failures at once count only
-// these. The others are old. until is when the next failure becomes old if nothing else happens. Zero:
-// never.
+// relatedFailures returns the failures that may have a common cause. The limits on simultaneous failures
+// count only these, and all other failures are "old". until is when the next failure becomes old if nothing
+// else happens. Zero: never.
 //
-// If servers have a common cause to fail, they fail soon after each other. The clients that moved from the
-// first server can also be the cause. So if clients have moved and no other server fails within
-// RelatedFailureWindow, the other servers can handle these clients. If the clients couldn't move, Rollcall can't
-// know this, and a failure only becomes old after FailureTTL.
+// Servers with a common cause of failure fail soon after each other. The clients that moved from the first
+// server can also be the cause. So if clients have moved and no other server fails within
+// RelatedFailureWindow, the other servers can handle these clients. If the clients couldn't move, Rollcall
+// can't know this, and a failure only becomes old after FailureTTL.
 func relatedFailures(now time.Time, failures []memberFailure) (related []memberFailure, until time.Time) {
 	slices.SortFunc(failures, func(a, b memberFailure) int {
 		return cmp.Or(b.failedAt.Compare(a.failedAt), cmp.Compare(a.name, b.name))
 	})
-	for _, l := range failures {
-		end := l.failedAt.Add(FailureTTL)
-		if l.clientsMoved {
-			end = l.failedAt.Add(RelatedFailureWindow)
+	for _, failure := range failures {
+		end := failure.failedAt.Add(FailureTTL)
+		if failure.clientsMoved {
+			end = failure.failedAt.Add(RelatedFailureWindow)
 		}
-		if l.clientsMoved && len(related) > 0 {
-			if next := related[len(related)-1]; next.failedAt.Before(end) {
-				related = append(related, l) // l is related for as long as next is
+		if failure.clientsMoved && len(related) > 0 {
+			if later := related[len(related)-1]; later.failedAt.Before(end) {
+				related = append(related, failure) // this failure stays related as long as the later one does
 			}
 		} else if now.Before(end) {
-			related, until = append(related, l), timing.Earliest(until, end)
+			related, until = append(related, failure), timing.Earliest(until, end)
 		}
 	}
 	return related, until
@@ -48,7 +48,7 @@ func relatedFailures(now time.Time, failures []memberFailure) (related []memberF
 //
 // Failover waits if more members are Suspect than may still fail, because the brake may be about to stop it.
 // suspectedAt has the times at which the members became Suspect. related has the failures that can have the
-// same cause. After the latest of these, failover waits for limit at most.
+// same cause. Failover waits at most for the duration limit after the latest of these times.
 func (c *memberCounts) holdUntil(suspectedAt []time.Time, related []memberFailure, limit time.Duration) time.Time {
 	mayFail := max(0, max(1, c.maxFailed)-len(c.failed))
 	if len(related) == 0 || len(suspectedAt) <= mayFail {
@@ -63,19 +63,19 @@ func (c *memberCounts) unreachableFailures() []memberFailure {
 }
 
 // updateBrake computes the brake from the counts and the failures, and sets Verdict.IsOldFailure.
-func (j *Judgement) updateBrake(w ControllerState, last Brake, c *memberCounts, failures []memberFailure) {
-	related, until := relatedFailures(w.Now, failures)
+func (j *Judgement) updateBrake(controller ControllerState, last Brake, c *memberCounts, failures []memberFailure) {
+	related, until := relatedFailures(controller.Now, failures)
 	c.failed = related
-	for _, l := range failures { // related has the same order
-		if len(related) > 0 && related[0] == l {
+	for _, failure := range failures { // related is a subsequence of failures
+		if len(related) > 0 && related[0] == failure {
 			related = related[1:]
 			continue
 		}
-		v := j.Verdicts[l.name]
+		v := j.Verdicts[failure.name]
 		v.IsOldFailure = true
-		j.Verdicts[l.name] = v
+		j.Verdicts[failure.name] = v
 	}
-	brake, next := w.nextBrake(last, c)
+	brake, next := controller.nextBrake(last, c)
 	j.Brake, j.RecheckAt = brake, timing.Earliest(timing.Earliest(j.RecheckAt, next), until)
 }
 

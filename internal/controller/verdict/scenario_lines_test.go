@@ -14,14 +14,14 @@ import (
 func (b *scenarioJudge) applyWorld(now time.Time, what string) error {
 	switch what {
 	case "cold", "warm":
-		b.world.WarmedUp = what == "warm"
+		b.controller.WarmedUp = what == "warm"
 	case "paused", "resumed":
-		b.world.Paused = what == "paused"
+		b.controller.Paused = what == "paused"
 	case "storeAway":
 		b.storeDownSince = now
 	case "storeBack":
 		if now.Sub(b.storeDownSince) >= verdict.StoreOutageLimit {
-			b.world.StoreRecoveredAt = now
+			b.controller.StoreRecoveredAt = now
 		}
 		b.storeDownSince = time.Time{}
 	default:

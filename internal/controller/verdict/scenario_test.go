@@ -37,7 +37,7 @@ func TestScenarios(t *testing.T) {
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 type scenarioJudge struct {
-	world              verdict.ControllerState
+	controller         verdict.ControllerState
 	storeDownSince     time.Time
 	policy             verdict.ServerPolicy
 	clientPolicy       verdict.ClientPolicy
@@ -54,7 +54,7 @@ type scenarioJudge struct {
 
 func newScenarioJudge() *scenarioJudge {
 	return &scenarioJudge{
-		world: verdict.ControllerState{WarmedUp: true}, observerStatus: map[string]*[2]bool{}, startedAt: map[string]time.Time{}, servers: map[string]*verdict.ServerEvidence{},
+		controller: verdict.ControllerState{WarmedUp: true}, observerStatus: map[string]*[2]bool{}, startedAt: map[string]time.Time{}, servers: map[string]*verdict.ServerEvidence{},
 		nodes: map[string]*verdict.NodeEvidence{}, sessions: map[string]*verdict.ClientEvidence{},
 		lastJudgements: map[string]verdict.Judgement{}, lastClientVerdicts: map[string]verdict.Verdict{}, lastPrinted: map[string]string{}, lastPrintedHolds: map[string]time.Time{},
 	}
@@ -62,7 +62,7 @@ func newScenarioJudge() *scenarioJudge {
 
 func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Duration) {
 	now := epoch.Add(at)
-	w := b.world
+	w := b.controller
 	w.Now = now
 	if !b.storeDownSince.IsZero() {
 		w.StoreUnavailableFor = max(1, now.Sub(b.storeDownSince))

@@ -16,7 +16,7 @@ import (
 // Each verdict depends on the server's own evidence, its last verdict, and whether most servers are under
 // resource pressure (see KernelObservation.Pressure). The brake depends on all servers. If the time and the
 // evidence are the same, a second judgement has the same result.
-func JudgeServers(w ControllerState, p ServerPolicy, ev []ServerEvidence, prev map[string]Verdict, prevBrake Brake) Judgement {
+func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidence, prev map[string]Verdict, prevBrake Brake) Judgement {
 	if p.AnswerTime <= 0 {
 		p.AnswerTime = DefaultAnswerTime
 	}
@@ -37,7 +37,7 @@ func JudgeServers(w ControllerState, p ServerPolicy, ev []ServerEvidence, prev m
 	c, failures := memberCounts{memberKind: "servers"}, []memberFailure(nil)
 	var suspectedSince, unreachableSince []time.Time
 	failedNodes := map[string]bool{} // failed nodes that have been counted already
-	judge := serverJudge{world: w, policy: p, trustLeases: w.isStoreTrusted(), widespreadPressure: mostUnderPressure(w.Now, ev)}
+	judge := serverJudge{controller: controller, policy: p, trustLeases: controller.isStoreTrusted(), widespreadPressure: mostUnderPressure(controller.Now, ev)}
 	for i := range ev {
 		e := &ev[i]
 		last, known := prev[e.Name]
@@ -49,7 +49,7 @@ func JudgeServers(w ControllerState, p ServerPolicy, ev []ServerEvidence, prev m
 		if until := v.RecoveringSince.Add(p.RecoveryPeriod); !v.RecoveringSince.IsZero() {
 			j.RecheckAt = timing.Earliest(j.RecheckAt, until)
 		}
-		j.RecheckAt = timing.Earliest(j.RecheckAt, v.SuppressedUntil, judge.recheckAt, v.penaltyDeferredUntil(w.Now))
+		j.RecheckAt = timing.Earliest(j.RecheckAt, v.SuppressedUntil, judge.recheckAt, v.penaltyDeferredUntil(controller.Now))
 		if e.Starting || e.Terminating && !v.State.IsFailed() {
 			continue
 		}
@@ -76,7 +76,7 @@ func JudgeServers(w ControllerState, p ServerPolicy, ev []ServerEvidence, prev m
 	slices.Sort(j.UnderObserved)
 
 	c.maxFailed, c.minHealthy = p.MaxFailed(c.total), p.MinHealthy(c.total)
-	j.updateBrake(w, prevBrake, &c, failures)
+	j.updateBrake(controller, prevBrake, &c, failures)
 	// If a zone fails, some servers are proven to be Dead seconds before others.
 	j.Brake.HoldUntil = timing.Latest(c.holdUntil(suspectedSince, c.failed, SuspectHoldTime), c.holdUntil(unreachableSince, c.unreachableFailures(), UnreachableHoldTime))
 	return j
@@ -94,25 +94,25 @@ func mostUnderPressure(now time.Time, ev []ServerEvidence) bool {
 	return underPressure > 1 && 2*underPressure > len(ev)
 }
 
-// serverJudge judges one server after the other. voteTally describes the current server.
+// serverJudge judges one server after the other. Its voteTally describes the server that is being judged.
 type serverJudge struct {
-	world              ControllerState
+	controller         ControllerState
 	policy             ServerPolicy
 	trustLeases        bool // a missing lease means that its server is gone
-	widespreadPressure bool // see mostUnderPressure
+	widespreadPressure bool // most servers are under resource pressure
 	voteTally
 }
 
 func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict {
-	j.tally(j.world.Now, e)
-	if k := e.Kernel; k.Online && k.Healthy && isWarmingUp(j.world.Now, k.ObserverStartedAt) {
+	j.tally(j.controller.Now, e)
+	if k := e.Kernel; k.Online && k.Healthy && isWarmingUp(j.controller.Now, k.ObserverStartedAt) {
 		j.recheckAt = timing.Earliest(j.recheckAt, k.ObserverStartedAt.Add(ObserverWarmup))
 	}
 	v := Verdict{Incarnation: e.Incarnation}
 	if v.Incarnation == "" {
 		v.Incarnation = last.Incarnation
 	}
-	if v.Incarnation == "" && !j.world.WarmedUp {
+	if v.Incarnation == "" && !j.controller.WarmedUp {
 		v.Incarnation = e.StoredPenalty.Incarnation
 	}
 	v.HasAnswered = len(j.ok) > 0 || j.hasAnsweredBefore(e, v.Incarnation, last, known)
@@ -128,7 +128,7 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 	}
 	j.applyExemption(&v, e, prevState, last.State)
 	j.trackStall(&v, e, last)
-	v.updateFlapPenalty(j.world, prevState, last, e)
+	v.updateFlapPenalty(j.controller, prevState, last, e)
 
 	v.DetectedAt = j.detectionTime(&v, last)
 	switch {
@@ -139,18 +139,18 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 		// The server only stops because its pod is being deleted. That isn't a failure, so the next pod
 		// needn't recover.
 	case v.State.IsFailed():
-		v.FailedAt = v.PenaltyAt // the previous leader may have stored this time
+		v.FailedAt = v.PenaltyAt // PenaltyAt is the start of the failure, possibly from the previous leader
 	default:
-		v.FailedAt = j.world.Now
+		v.FailedAt = j.controller.Now
 	}
-	v.Since = j.world.Now
+	v.Since = j.controller.Now
 	if known && v.State == last.State {
 		v.Since = last.Since
 	}
 	return v
 }
 
-// hasAnsweredBefore reports whether this incarnation has answered an observer before.
+// hasAnsweredBefore reports whether this incarnation has ever answered an observer.
 //
 // A controller that has just started can't know this, so it assumes that heartbeat servers have answered.
 // Servers and incarnations that it finds later must answer first.
@@ -159,7 +159,7 @@ func (j *serverJudge) hasAnsweredBefore(e *ServerEvidence, incarnation string, l
 		return true
 	}
 	if !known {
-		return !j.world.WarmedUp && !e.Starting && !e.IsService
+		return !j.controller.WarmedUp && !e.Starting && !e.IsService
 	}
 	same := last.Incarnation == "" || last.Incarnation == incarnation
 	return same && last.HasAnswered
@@ -177,7 +177,7 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 			v.EvidenceSources = append(v.EvidenceSources, secondSource)
 			v.Message += "; " + j.describeSource(secondSource, e)
 		}
-		if state == Overloaded && secondSource != sourcePressure && e.Kernel.showsPressure(j.world.Now) {
+		if state == Overloaded && secondSource != sourcePressure && e.Kernel.showsPressure(j.controller.Now) {
 			v.Message += "; " + j.describeSource(sourcePressure, e) // the resource pressure may be the cause
 		}
 		return true
@@ -202,14 +202,14 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 		if enoughClientsLeft(e.DisconnectedClients, e) {
 			return conclude(Dead, ReasonRefused, sourceBrokenConnections, j.refused)
 		}
-		if j.onlyLocalAgent && e.Kernel.showsResult(j.world.Now, wire.ProbePortClosed) {
+		if j.onlyLocalAgent && e.Kernel.showsResult(j.controller.Now, wire.ProbePortClosed) {
 			return conclude(Dead, ReasonRefused, sourceKernel, j.refused)
 		}
 	}
 
 	// The kernel's report confirms observers, unless most of them get answers. If the server's queue
 	// of new connections is full, observers that can't connect are evidence of overload, too.
-	kernelConfirms := e.Kernel.showsHang(j.world.Now) && len(j.ok) < j.quorum()
+	kernelConfirms := e.Kernel.showsHang(j.controller.Now) && len(j.ok) < j.quorum()
 	if kernelConfirms && e.Kernel.Result == string(wire.ProbeAcceptQueueFull) && len(j.unreachable) > 0 && v.HasAnswered {
 		return conclude(Overloaded, ReasonNotAnswering, sourceKernel, j.hung, j.slow, j.unreachable)
 	}
@@ -228,11 +228,11 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 			return conclude(Overloaded, reason, "", j.hung, j.slow)
 		}
 		switch {
-		case kernelConfirms, j.onlyLocalAgent && e.Kernel.showsResult(j.world.Now, wire.ProbeUnanswered):
+		case kernelConfirms, j.onlyLocalAgent && e.Kernel.showsResult(j.controller.Now, wire.ProbeUnanswered):
 			return conclude(Overloaded, reason, sourceKernel, j.hung, j.slow)
-		case j.onlyLocalAgent && j.reportsNoProgress() && e.Kernel.isUsable(j.world.Now):
+		case j.onlyLocalAgent && j.reportsNoProgress() && e.Kernel.isUsable(j.controller.Now):
 			return conclude(Overloaded, reason, sourceMetrics, j.hung, j.slow)
-		case !j.widespreadPressure && e.Kernel.showsPressure(j.world.Now) && j.fastCount(j.policy.AnswerTime) < j.quorum():
+		case !j.widespreadPressure && e.Kernel.showsPressure(j.controller.Now) && j.fastCount(j.policy.AnswerTime) < j.quorum():
 			// A throttled server runs for a moment and then stops for a while. So some observers still
 			// get answers in time, but they need longer than usual.
 			return conclude(Overloaded, reason, sourcePressure, j.hung, j.slow)
@@ -305,10 +305,10 @@ func (j *serverJudge) trackRecovery(v *Verdict, e *ServerEvidence, prevState Sta
 	case len(healthy) >= j.quorum():
 		v.RecoveringSince = last.RecoveringSince
 		if v.RecoveringSince.IsZero() {
-			v.RecoveringSince = j.world.Now
+			v.RecoveringSince = j.controller.Now
 		}
 		v.RecoveringSince = timing.Latest(v.RecoveringSince, j.nthVoteTime(healthy, j.quorum()))
-		if !j.world.Now.Before(v.RecoveringSince.Add(j.policy.RecoveryPeriod)) {
+		if !j.controller.Now.Before(v.RecoveringSince.Add(j.policy.RecoveryPeriod)) {
 			v.RecoveringSince = time.Time{}
 			return true
 		}
@@ -329,7 +329,7 @@ func (j *serverJudge) trackRecovery(v *Verdict, e *ServerEvidence, prevState Sta
 	return false
 }
 
-// nthVoteTime returns when the number of these votes reached n.
+// nthVoteTime returns when the nth of the given votes was first seen.
 func (j *serverJudge) nthVoteTime(g []vote, n int) time.Time {
 	seen := make([]time.Time, len(g))
 	for i := range g {
@@ -347,10 +347,10 @@ func (j *serverJudge) setUnprovenState(v *Verdict, e *ServerEvidence) {
 	}
 	// If most observers get answers, the server reads new connections, and only old ones have unread
 	// input. That isn't evidence of a failure.
-	if readsNewConns := len(j.ok) >= j.quorum() && j.failureCount() == 0 && e.Kernel.Result == string(wire.ProbeInputUnread); e.Kernel.showsHang(j.world.Now) && !readsNewConns {
+	if readsNewConns := len(j.ok) >= j.quorum() && j.failureCount() == 0 && e.Kernel.Result == string(wire.ProbeInputUnread); e.Kernel.showsHang(j.controller.Now) && !readsNewConns {
 		sources = append(sources, sourceKernel)
 	}
-	if j.failureCount() > 0 && e.Kernel.showsPressure(j.world.Now) {
+	if j.failureCount() > 0 && e.Kernel.showsPressure(j.controller.Now) {
 		sources = append(sources, sourcePressure)
 	}
 	if j.queueDelay > j.policy.AnswerTime {
@@ -450,7 +450,7 @@ func (j *serverJudge) detectionTime(v *Verdict, last Verdict) time.Time {
 	}
 	seen := earliestVoteTime(j.hung, j.slow, j.refused, j.unreachable)
 	if seen.IsZero() {
-		seen = j.world.Now
+		seen = j.controller.Now
 	}
 	if !last.DetectedAt.IsZero() {
 		seen = timing.Earliest(seen, last.DetectedAt)

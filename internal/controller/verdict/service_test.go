@@ -22,7 +22,7 @@ func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 				Observer: o, Result: string(result), FirstSeenAt: now, Healthy: true, Online: true, HasAnswered: answered,
 			})
 		}
-		cold := verdict.ControllerState{Now: now, LeaderSince: now}
+		cold := verdict.ControllerState{Now: now, StartedAt: now}
 		return verdict.JudgeServers(cold, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 	}
 	for _, tt := range []struct {
@@ -58,7 +58,7 @@ func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 				Detail: "Secret im/web-probe does not exist",
 			})
 		}
-		warm := verdict.ControllerState{Now: now, LeaderSince: now.Add(-time.Hour), WarmedUp: true}
+		warm := verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true}
 		return verdict.JudgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 	}
 	for _, tt := range []struct {
@@ -86,7 +86,7 @@ func judgeService(kernel verdict.KernelObservation, observations ...verdict.Obse
 		o.Observer, o.FirstSeenAt, o.Healthy, o.Online = verdict.Observer{Name: "node-" + zone, Zone: zone}, now, true, true
 		e.AssignedObservers, e.Observations = append(e.AssignedObservers, o.Observer), append(e.Observations, o)
 	}
-	warm := verdict.ControllerState{Now: now, LeaderSince: now.Add(-time.Hour), WarmedUp: true}
+	warm := verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true}
 	return verdict.JudgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 }
 

@@ -108,7 +108,7 @@ type Verdict struct {
 	// no new action. In other states it is always false.
 	Proven bool `json:"Proven"`
 
-	// The next judgement needs the following fields unchanged.
+	// The following fields carry state to the next judgement, so the caller must pass them back unchanged.
 
 	// Incarnation is the server's incarnation. HasAnswered is true if this incarnation has answered an
 	// observer before.
@@ -120,8 +120,8 @@ type Verdict struct {
 	// FailedAt is when a server or node failed. Zero: it hasn't failed, or it has recovered. It is also
 	// zero, although ExemptedState is set, if a server only stops because its pod is being deleted.
 	FailedAt time.Time `json:"Failed"`
-	// IsOldFailure is true if the failure is too old to have a common cause with new ones. Limits on
-	// simultaneous failures don't count it. See relatedFailures.
+	// IsOldFailure is true if the failure is too old to have a common cause with new failures. The limits on
+	// simultaneous failures ignore an old failure. See relatedFailures.
 	IsOldFailure bool `json:"Old"`
 	// Penalty is the sum of penalties for a server's failures. It was computed at PenaltyAt, the
 	// start of the last failure, and decays from then on. See penalty.go.
@@ -143,8 +143,8 @@ type Verdict struct {
 // IsFailed reports whether the controller moves clients or Pods away in this state.
 func (s State) IsFailed() bool { return s == Overloaded || s == Dead }
 
-// MayHaveClients reports whether a server can still have clients: observers get answers from it, and nothing
-// worse is proven than late answers or errors.
+// MayHaveClients reports whether a server can still have clients: observers get answers from it, and any
+// proven failure is only late answers or errors.
 func (v Verdict) MayHaveClients() bool {
 	return v.Reason == ReasonAnswersLate || v.Reason == ReasonAnswersErrors || v.Reason == ReasonRecovering || (v.State == Alive || v.State == Suspect) && !v.ExemptedState.IsFailed()
 }
@@ -154,13 +154,13 @@ type LeaseState string
 
 // The values of LeaseState.
 const (
-	LeaseUnknown LeaseState = "" // never seen, or etcd is down
+	LeaseUnknown LeaseState = "" // the lease was never seen, or etcd is down
 	LeaseLive    LeaseState = "live"
 	LeaseGone    LeaseState = "gone"
 )
 
-// Observer is an agent that probes a server, or a reporter of a node. If too few agents can probe a
-// server, other servers and the controller are observers, too.
+// Observer is an agent that probes a server or reports on a node. If too few agents can probe a server, other
+// servers and the controller are observers, too.
 type Observer struct {
 	// Name is the name of the agent's node, of the server, or of the controller.
 	Name string `snapshot:"Name"`
@@ -209,9 +209,10 @@ type Observation struct {
 	AnswerTime time.Duration `snapshot:"Answer"`
 	QueueDelay time.Duration `snapshot:"QueueDelay"`
 	Detail     string        `snapshot:"Detail"`
-	// Progress is the result of the progress probe. Result takes it into account.
+	// Progress is what the observer has read from the server's metrics about work getting done. Result
+	// already takes Progress into account.
 	Progress wire.WorkProgress `snapshot:"Progress"`
-	// Load is how busy the server is, in percent, judged by the probes that had to wait. Zero: the load
+	// Load is how busy the server is, in percent, estimated from the probes that had to wait. Zero: the load
 	// is low, or not known.
 	Load int `snapshot:"Load"`
 }
@@ -219,9 +220,10 @@ type Observation struct {
 // KernelObservation is what the severer on a server's node reads from the kernel about this server. The zero
 // value means that no severer reports.
 type KernelObservation struct {
-	// Result is one of the values of wire.ProbeResult for kernels.
+	// Result is the state of the server's sockets, as one of the wire.ProbeResult values that severers
+	// report.
 	Result string `snapshot:"Band"`
-	// These fields are about the severer. See Observation.
+	// The next four fields mean the same as in Observation, with the severer as the observer.
 	FirstSeenAt       time.Time `snapshot:"Seen"`
 	ObserverStartedAt time.Time `snapshot:"Booted"`
 	Healthy           bool      `snapshot:"Healthy"`
@@ -243,7 +245,8 @@ func (k KernelObservation) isUsable(now time.Time) bool {
 	return k.Online && k.Healthy && !isWarmingUp(now, k.ObserverStartedAt)
 }
 
-// showsHang reports whether the process doesn't accept connections or read data.
+// showsHang reports whether the kernel shows that the server's process doesn't accept connections or read
+// data.
 func (k KernelObservation) showsHang(now time.Time) bool {
 	return k.isUsable(now) && (k.Result == string(wire.ProbeAcceptQueueFull) || k.Result == string(wire.ProbeInputUnread))
 }
@@ -269,8 +272,8 @@ type ServerEvidence struct {
 	Name        string `snapshot:"Name"` // "namespace/pod"
 	Incarnation string `snapshot:"Incarnation"`
 	// RegisteredAt is when the controller first heard of this incarnation. Zero: before the controller
-	// started. An older observation may be about the incarnation before. If it doesn't name an
-	// incarnation, it counts from ObserverWarmup after RegisteredAt.
+	// started. An older observation may be about the previous incarnation. If such an observation names no
+	// incarnation, it is ignored until ObserverWarmup after RegisteredAt.
 	RegisteredAt time.Time `snapshot:"Registered"`
 	Zone         string    `snapshot:"Zone"`
 	Node         string    `snapshot:"Node"`
@@ -293,7 +296,8 @@ type ServerEvidence struct {
 	Lease             LeaseState    `snapshot:"Lease"`
 	// NodeState is the verdict on the server's node.
 	NodeState State `snapshot:"NodeState"`
-	// NodeFailed is true if that node is dead, cut off or frozen. Its servers then count as one failure.
+	// NodeFailed is true if the server's node is dead, cut off or frozen. All servers on that node then count
+	// as one failure.
 	NodeFailed bool `snapshot:"NodeFailed"`
 	// TimedOutClients counts the clients that recently left because of this server's late answers, as
 	// reported to their new server.
@@ -302,7 +306,8 @@ type ServerEvidence struct {
 	// also be the client's own network.
 	DisconnectedClients int `snapshot:"LeftBroken"`
 	// LastHealthySessions is the number of clients when the server was last healthy. Zero: not known.
-	// TimedOutClients and DisconnectedClients count only if they are at least MinLeavingPercent of it.
+	// TimedOutClients and DisconnectedClients are evidence only if they are at least MinLeavingPercent of
+	// this number.
 	LastHealthySessions int `snapshot:"Sessions"`
 	// QueueDelay is how long the server's work queue delays requests, according to the server's
 	// record in etcd. Zero: not known. If an Observation has a higher value, that one is used.
@@ -312,7 +317,8 @@ type ServerEvidence struct {
 	ClientsMoved bool `snapshot:"Moved"`
 	// NodeStallTimes are the Verdict.StalledSince of Overloaded servers of other Presences on the same node.
 	NodeStallTimes []time.Time `snapshot:"NodeStalls"`
-	// StoredPenalty is zero if the previous leader stored none.
+	// StoredPenalty is the penalty for repeated failures that the previous leader stored in etcd, or the zero
+	// value.
 	StoredPenalty PenaltyCheckpoint `snapshot:"Past"`
 }
 
@@ -320,7 +326,7 @@ type ServerEvidence struct {
 // ControllerState.WarmedUp is true.
 type PenaltyCheckpoint struct {
 	Incarnation string `snapshot:"Incarnation"`
-	// These fields are copies from the server's Verdict.
+	// Penalty, PenaltyAt and SuppressedUntil are copied from the server's Verdict.
 	Penalty         float64   `snapshot:"Penalty"`
 	PenaltyAt       time.Time `snapshot:"At"`
 	SuppressedUntil time.Time `snapshot:"Suppressed"`
@@ -363,8 +369,8 @@ type AgentSession struct {
 	Online bool
 	// FirstSeenAt is when the controller first saw the present value of Online.
 	FirstSeenAt time.Time
-	// ServerState is the verdict on the heartbeat server. It decides whether the session counts: see
-	// agentSessionCounts.
+	// ServerState is the state of the heartbeat server. It determines whether the session is evidence about
+	// the agent: see agentSessionCounts.
 	ServerState State
 	// Abandoned is true if the server no longer reports whether heartbeats arrive, and a working agent would
 	// have another session by now.
@@ -376,7 +382,7 @@ type NodeReport struct {
 	Reporter Observer
 	// State is a wire.NodeState, or SignalAlive or SignalGone.
 	State string
-	// The other fields are like those of an Observation.
+	// The remaining fields mean the same as in Observation, with the reporter as the observer.
 	FirstSeenAt, ReporterStartedAt time.Time
 	Healthy, Online                bool
 	Detail                         string
@@ -385,8 +391,8 @@ type NodeReport struct {
 // ControllerState is what the controller knows about itself and about etcd.
 type ControllerState struct {
 	Now time.Time `snapshot:"Now"`
-	// LeaderSince is when this controller became the leader. It is only displayed, and no decision uses it.
-	LeaderSince time.Time `snapshot:"Started"`
+	// StartedAt is when this controller started. No decision uses it.
+	StartedAt time.Time `snapshot:"Started"`
 	// WarmedUp is false until the controller's caches have synced and all observers have had time to report.
 	WarmedUp bool `snapshot:"Warm"`
 	// StoreUnavailableFor is how long etcd hasn't answered. StoreRecoveredAt is when etcd last came back after more
@@ -413,7 +419,7 @@ type Brake struct {
 	// condition should change before it.
 	HoldUntil time.Time `json:"Doubt"`
 
-	// The next judgement needs the following fields unchanged.
+	// The following fields carry state to the next judgement, so the caller must pass them back unchanged.
 
 	// LatchedReason is BrakeTooManyLost or BrakeTooFewHealthy while one of them stops failover. Failover
 	// stays stopped for a while after the cause is gone. CauseClearedAt is when the cause went away. Zero: it

@@ -11,7 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// vote is a usable report, of an observer on a server or of a reporter on a node.
+// vote is a usable report: either of an observer about a server, or of a reporter about a node.
 type vote struct {
 	Observer
 	firstSeenAt   time.Time
@@ -34,8 +34,8 @@ type voteTally struct {
 	// progressingCount is how many observers in ok get late answers. They count as ok, because the server's
 	// metrics show that it gets work done.
 	progressingCount int
-	// neverAnswered are the observers that wait for an answer of a service that has never answered them. They
-	// don't count, because their probe may be wrong.
+	// neverAnswered are the observers that wait for an answer from a service that has never answered them.
+	// Their reports aren't evidence, because their probe may be wrong.
 	neverAnswered []vote
 	// queuedCount is how many observers wait while all workers of the server are busy with clients.
 	queuedCount int
@@ -49,8 +49,8 @@ type voteTally struct {
 
 	queueDelay time.Duration // the longest delay that the server has reported about its work queue
 
-	// recheckAt is when the next report becomes usable, if some reports are too early to count now. Zero:
-	// there are none.
+	// recheckAt is when the next report becomes usable, if some reports are still too recent to be used.
+	// Zero: there is no such report.
 	recheckAt time.Time
 }
 
@@ -74,7 +74,7 @@ func (v *voteTally) tally(now time.Time, e *ServerEvidence) {
 			o = nil
 		}
 		if e.isLocalAgent(observer) && !v.onlyLocalAgent && (o == nil || e.NodeState == Dead) {
-			v.assignedCount-- // this agent fails together with the server, so it must not prevent a majority
+			v.assignedCount-- // the agent on the server's node fails together with it, so it must not prevent a majority
 			continue
 		}
 		if o == nil {
@@ -208,7 +208,7 @@ func spansFailureDomains(multiZone bool, groups ...[]vote) bool {
 	return false
 }
 
-// earliestVoteTime returns zero if there are no votes.
+// earliestVoteTime returns when the first of the votes was seen, and zero if there are no votes.
 func earliestVoteTime(groups ...[]vote) time.Time {
 	var t time.Time
 	for _, g := range groups {
@@ -273,7 +273,7 @@ func (v *voteTally) answersWithErrors() bool {
 	return len(v.hung) == 0 && len(v.slow) > 0 && !slices.ContainsFunc(v.slow, func(s vote) bool { return s.answeredError == "" })
 }
 
-// describeFailures describes everything that observers report against the server.
+// describeFailures describes all failures of the server that observers report.
 func (v *voteTally) describeFailures(limit time.Duration) string {
 	var l []string
 	add := func(g []vote, one, many string) {

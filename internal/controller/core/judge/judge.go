@@ -188,7 +188,7 @@ func (j *Judge) controllerState(in Input) verdict.ControllerState {
 	}
 	syncedAt := j.cfg.Evidence.SyncedAt()
 	return verdict.ControllerState{
-		Now: in.Now, LeaderSince: j.startedAt,
+		Now: in.Now, StartedAt: j.startedAt,
 		WarmedUp:            !syncedAt.IsZero() && !in.Now.Before(timing.Latest(syncedAt, j.startedAt).Add(Warmup)),
 		StoreUnavailableFor: in.StoreUnavailableFor, StoreRecoveredAt: j.storeRecoveredAt,
 		Paused: j.cfg.Evidence.Paused() != nil, GossipOnHostNetwork: j.cfg.GossipOnHostNetwork,
