@@ -136,14 +136,14 @@ var runningNodeNextSteps = map[string]string{
 	v1alpha1.ReasonSilent:    "Check the pod network on the node.",
 }
 
-// instructionPattern matches the part of a condition's message that tells the user what to do. A condition has no
+// instruction matches the part of a condition's message that tells the user what to do. A condition has no
 // separate field for this, so an instruction is recognized by its first word.
 // TestInstructionsInMessagesAreRecognized finds first words that are missing here.
-var instructionPattern = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Recreate|Remove|Run|Set|To)\b.*)$`)
+var instruction = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Recreate|Remove|Run|Set|To)\b.*)$`)
 
 // splitMessage splits a condition's message into the problem and the instruction for the user.
 func splitMessage(message string) (problem, nextStep string) {
-	m := instructionPattern.FindStringSubmatchIndex(message)
+	m := instruction.FindStringSubmatchIndex(message)
 	if m == nil {
 		return message, ""
 	}

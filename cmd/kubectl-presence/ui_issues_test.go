@@ -153,7 +153,7 @@ func TestInstructionsInMessagesAreRecognized(t *testing.T) {
 			}
 			for _, m := range sentence.FindAllStringSubmatchIndex(message, -1) {
 				switch first := message[m[2]:m[3]]; {
-				case instructionPattern.MatchString(first):
+				case instruction.MatchString(first):
 					instructions++
 				case !slices.Contains(facts, first):
 					t.Errorf("%s: if %q says what to do, add %s to instruction, and otherwise to facts", positions.Position(text.Pos()), message[m[2]:], first)
