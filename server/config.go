@@ -18,8 +18,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-// DefaultRevalidateEvery is how often the rights of connected clients are checked. With the
-// delay of a watch, a client without the right is disconnected within 60 s.
+// DefaultRevalidateEvery is how often the rights of connected clients are checked. Including the delay of the
+// RBAC watch, a client whose right was revoked is disconnected within 60 s.
 const DefaultRevalidateEvery = 30 * time.Second
 
 // MinWebSocketPing is the smallest allowed value of Config.WebSocketPing, other than 0.
@@ -63,8 +63,8 @@ type Config struct {
 	AdvertiseWebSocket, AdvertiseBeats, AdvertiseUDP string
 
 	// AllowedOrigins are the origins whose web pages may use WebSocket and HTTP, such as
-	// https://app.example.com, or "*" for all. If it is empty, only the server's own origin is
-	// allowed. If it is nil, the same applies to HTTP, and all may use WebSocket.
+	// https://app.example.com, or "*" for all. An empty list allows only the server's own origin. nil allows
+	// only the server's own origin for HTTP, and all origins for WebSocket.
 	AllowedOrigins []string
 	// WebSocketPing is the time between two pings of a WebSocket client, which is disconnected
 	// if it doesn't answer. The answers aren't heartbeats, because a browser sends them even if
@@ -80,8 +80,8 @@ type Config struct {
 	MaxConnections int
 	// SessionsPerPresence limits the sessions of one Presence on this server; 0: no limit.
 	SessionsPerPresence int
-	// Loops is the number of event loops for MQTT over TCP, and as many for TLS, on Linux; 0:
-	// one for every two processors. If it is negative, each connection has a goroutine.
+	// Loops is the number of event loops for each MQTT listener (plain TCP and TLS), on Linux; 0: one for
+	// every two processors. If it is negative, each connection has a goroutine.
 	Loops int
 	// Capacity is how many sessions the server is meant to have. Beyond 1.25 times as many it
 	// refuses new clients.

@@ -63,7 +63,7 @@ func (p *clientPeer) authenticateAsync(c mqtt.Connect, m transport.ReadInfo) {
 		if p.isClosing.Load() {
 			return
 		}
-		ownsBuffer := p.outBuffer == nil // otherwise Feed is still running, and sends the answers
+		ownsBuffer := p.outBuffer == nil // if a buffer exists, Feed is still running and flushes it
 		if ownsBuffer {
 			p.outBuffer = outBufferPool.Get().(*[]byte)
 		}
@@ -173,7 +173,7 @@ func (p *clientPeer) validateWill(c mqtt.Connect) *refusal {
 	return nil
 }
 
-// describeInstallation describes the installation that serves a foreign Presence.
+// describeInstallation names, for an error message, the other Rollcall installation that serves a Presence.
 func describeInstallation(p presences.Presence) string {
 	if p.Installation == "" {
 		return "the cluster's default installation of Rollcall"
@@ -259,12 +259,12 @@ func (p *clientPeer) finishConnect(c mqtt.Connect, m transport.ReadInfo, r *refu
 	}
 	p.flushConnack()
 	if p.server.isDisconnectingAll.Load() {
-		p.sendAndClose(nil) // disconnectAll ran before this session began
+		p.sendAndClose(nil) // the server is shutting down, and disconnectAll has missed this session
 	}
 }
 
-// checkNotDraining refuses a client if the server is shutting down or is being drained. It admits a stranded
-// client during a drain.
+// checkNotDraining refuses a client if the server is shutting down or is being drained. During a drain, it
+// admits a client that no other server has accepted.
 func (s *Server) checkNotDraining(p *clientPeer, requested time.Duration) *refusal {
 	if r := s.checkNotShuttingDown(); r != nil {
 		return r
@@ -369,7 +369,7 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal
 		KeepAlive: uint16(interval / time.Second), HasKeepAlive: interval != requested,
 		NoSessionExpiry: c.SessionExpiry > 0, MaximumPacketSize: uint32(p.maxIncomingBytes()), ReceiveMaximum: receiveMaximum,
 	}
-	if p.version == mqtt.V5 { // older versions have no user properties
+	if p.version == mqtt.V5 { // versions before MQTT 5 have no user properties
 		connack.UserProperties = append([]mqtt.UserProperty{
 			{Name: wire.PropServer, Value: s.name}, {Name: wire.PropIncarnation, Value: s.cfg.Incarnation},
 		}, refusal{serverHints: p.reachableServers(s.directory.hints())}.userProperties()...)

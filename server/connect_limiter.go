@@ -8,7 +8,7 @@ import (
 const (
 	// maxRetryAfter limits how long a refused client is asked to wait.
 	maxRetryAfter = 30 * time.Second
-	// Agents' probes have a rate of their own, so that they can connect to a busy server.
+	// Agents' probes have a separate connect rate limit, so that they can connect to a busy server.
 	probeConnectRate, probeConnectBurst = 100, 200
 )
 

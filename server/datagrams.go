@@ -21,8 +21,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/vitals"
 )
 
-// maxDatagramSkew is the largest allowed error of the timestamp in a datagram. A client's error is normally
-// smaller, because it counts from the time in the server's last answer.
+// maxDatagramSkew is how far the timestamp in a datagram may differ from the server's time. The difference is
+// normally smaller, because a client derives its timestamp from the time in the server's last response.
 const maxDatagramSkew = 30 * time.Second
 
 // datagramHandler handles heartbeats over UDP: it decrypts a datagram, finds its session, and answers.
@@ -32,7 +32,8 @@ type datagramHandler struct {
 	advertisedAddress string
 	sealer            *datagram.ServerCipher
 	forgeries         forgeryLimiter
-	// intervalChanges limits how often intervals change, because each change is written to the store.
+	// intervalChanges limits how often clients may change their heartbeat interval, because each change is
+	// written to the store.
 	intervalChanges tokenBucket
 }
 
@@ -122,7 +123,7 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 	case outcome == session.Replayed:
 		return d.drop(from, refusals.DatagramReplayed)
 	case outcome == session.Accepted && answer.Kind == datagram.KindClockSkew:
-		d.drop(from, refusals.DatagramSkew) // the answer has the right time, and the client tries again
+		d.drop(from, refusals.DatagramSkew) // the response carries the server's time, with which the client tries again
 	case outcome == session.Ended:
 		answer = datagram.Message{Kind: datagram.KindSessionGone, Session: request.Session, Counter: request.Counter}
 	}
@@ -158,7 +159,7 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 		if s.sessions.MarkMoveRequestSent(place, request.Session.Arrival) {
 			s.drain.MarkRedirected(time.Now(), sessionKeyOf(h.Class, h.Client))
 		}
-	} else if h.Told != 0 { // the directive was withdrawn
+	} else if h.Told != 0 { // the directive that moved this client was withdrawn, so cancel the move
 		s.sessions.RequestMove(h.Class, h.Client, request.Session.Arrival, 0)
 	}
 	return answer, uint32(h.Interval / time.Millisecond), o

@@ -21,7 +21,8 @@ const (
 	// each other again and again, because common libraries reconnect within 30 s.
 	duplicateTakeoverThreshold = 6
 	maxTakeoverGap             = 30 * time.Second
-	// duplicateRefreshInterval is how often the addresses in the server's record are updated.
+	// duplicateRefreshInterval is how often the addresses of a duplicate client ID are updated in the
+	// server's record.
 	duplicateRefreshInterval = time.Minute
 	// maxTrackedClientIDs limits the client IDs whose takeovers are tracked. maxReportedDuplicates limits the
 	// duplicates in the server's record.
@@ -39,7 +40,7 @@ type duplicateIDDetector struct {
 type takeoverSeries struct {
 	count           int
 	firstAt, lastAt time.Time
-	addresses       []string // of both connections in the last takeover
+	addresses       []string // the client addresses of both connections in the last takeover
 	reported        record.DuplicateClientID
 	reportedAt      time.Time // zero: the ID doesn't count as a duplicate
 }
@@ -89,7 +90,7 @@ func (d *duplicateIDDetector) noteTakeover(key record.SessionKey, oldAddress, ne
 	return first
 }
 
-// prune removes the series without a recent takeover, at most once a second. The caller holds mu.
+// prune forgets the client IDs without a recent takeover, at most once a second. The caller holds mu.
 func (d *duplicateIDDetector) prune(now time.Time) {
 	if now.Sub(d.lastPrunedAt) < time.Second {
 		return

@@ -128,7 +128,7 @@ func (p *httpPeer) startHTTPSession(class *session.Class, attributes map[string]
 		return &refusal{cause: refusals.Starting, reasonCode: mqtt.ServerUnavailable, detail: "this server was suspended, and the request may be from before: send it again", retryAfter: time.Second}
 	}
 	if s.sessions.Has(class, key.Client) {
-		if refused := p.checkConnectRate(false); refused != nil { // a change causes a write to the store, so it counts as a connect
+		if refused := p.checkConnectRate(false); refused != nil { // starting or changing a session causes a write to the store, so the connect rate limit applies
 			return refused
 		}
 	}

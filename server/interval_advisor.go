@@ -16,7 +16,8 @@ const (
 	// maxTrackedNetworks limits the networks for which the server keeps statistics, over all Presences. It
 	// counts further networks together, and advises no interval for them.
 	maxTrackedNetworks = 256
-	// minOutcomeReportInterval is the shortest time between two reports of outcomes from one client.
+	// minOutcomeReportInterval is the shortest time between two reports of one client about which idle
+	// periods its connections have survived.
 	minOutcomeReportInterval = 10 * time.Second
 )
 
@@ -26,7 +27,7 @@ type intervalAdvisor struct {
 	reportedSilences *prometheus.CounterVec
 	seed             maphash.Seed // random, so that clients can't choose IDs with the same hash
 
-	mu             sync.Mutex // guards what follows
+	mu             sync.Mutex // guards the fields below
 	statsByNetwork map[networkKey]*networkStats
 	// advisedIntervals are in milliseconds, by Presence and network. The server's record refers to this map,
 	// so a change replaces the whole map.
@@ -52,7 +53,8 @@ func newIntervalAdvisor(reg prometheus.Registerer) *intervalAdvisor {
 	return o
 }
 
-// addReport counts the outcomes that a client has reported, and updates the advice.
+// addReport counts a client's report of the idle periods that its connections did or didn't survive, and
+// updates the advised interval.
 func (o *intervalAdvisor) addReport(key networkKey, client string, reported []wire.IdleOutcomes) {
 	clientHash := maphash.String(o.seed, client)
 	o.mu.Lock()
@@ -83,7 +85,7 @@ func (o *intervalAdvisor) addReport(key networkKey, client string, reported []wi
 	}
 }
 
-// rebuildAdvice replaces advisedIntervals. The caller holds mu.
+// rebuildAdvice replaces advisedIntervals by a new map with the current advice. The caller holds mu.
 func (o *intervalAdvisor) rebuildAdvice() {
 	o.advisedIntervals = map[string]map[string]int64{}
 	for key, t := range o.statsByNetwork {

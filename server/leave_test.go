@@ -36,7 +36,7 @@ func TestClientLeavingDuringMoveGoesOffline(t *testing.T) {
 				stay, leave := context.WithTimeout(ctx, time.Duration(rand.IntN(600))*time.Millisecond)
 				<-stay.Done()
 				leave()
-				_ = c.Close() // the server may have disconnected it already
+				_ = c.Close() // the server may have disconnected the client already
 			}
 		})
 	}

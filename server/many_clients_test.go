@@ -130,7 +130,7 @@ func TestSlowAuthenticatorDoesntBlockOtherClients(t *testing.T) {
 	waiting.send(append(connect311Packet(4, "slow", "im/phone", "alice"), pingreqPacket...))
 	other.send(connect311Packet(4, "quick", "im/phone", "alice"))
 	expectBytes(t, other.conn, connack311Packet, "the other client")
-	for range 5 { // all of them must fit into the time that the server gives the authenticator
+	for range 5 { // few enough to finish before the slow client's authentication times out
 		other.send(pingreqPacket)
 		expectBytes(t, other.conn, pingrespPacket, "the other client")
 	}

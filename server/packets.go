@@ -45,7 +45,7 @@ func (p *clientPeer) handlePacket(frame []byte, m transport.ReadInfo) {
 		err = p.handleUnsubscribe(frame, m)
 	case mqtt.PUBACK:
 		err = p.handlePuback(frame, m)
-	case mqtt.PUBREL: // the second half of QoS 2: the message was handled with the PUBLISH
+	case mqtt.PUBREL: // the last step of QoS 2; the message itself was handled when its PUBLISH arrived
 		var id uint16
 		if id, err = mqtt.ParseAck(frame, p.version); err == nil {
 			p.countHeartbeat(m, false)
@@ -58,7 +58,7 @@ func (p *clientPeer) handlePacket(frame []byte, m transport.ReadInfo) {
 		}
 	case mqtt.CONNECT:
 		err = &mqtt.PacketError{Reason: mqtt.ProtocolError, Detail: "a second CONNECT"} // [MQTT-3.1.0-2]
-	default: // the server has sent nothing that the other packet types could answer
+	default: // the remaining packet types are responses to packets that this server never sends
 		err = &mqtt.PacketError{Reason: mqtt.ProtocolError, Detail: t.String() + " from a client, unasked"}
 	}
 	if err != nil {
@@ -139,8 +139,8 @@ func (p *clientPeer) answerPublish(pub mqtt.Publish, r *refusal) {
 	}
 }
 
-// mustReachClient reports whether a client must learn that its message was refused: none of its
-// heartbeats count, or an agent must send a report again.
+// mustReachClient reports whether the client must be informed of this refusal, even by a disconnect. That is
+// the case if its heartbeats are rejected (bad signature or clock), or if an agent must resend a report.
 func (r *refusal) mustReachClient() bool {
 	switch r.cause {
 	case refusals.Signature, refusals.Skew, refusals.Replay, refusals.Busy:

@@ -50,18 +50,18 @@ type clientPeer struct {
 	// isClosing reports whether the connection is about to be closed. Further packets are then ignored.
 	isClosing atomic.Bool
 
-	// CONNECT sets these fields, too.
+	// CONNECT also sets the fields below.
 
 	maxOutgoingBytes uint32 // the longest packet that the client accepts; 0: no limit
 	version          mqtt.Version
 	rights           auth.Rights
-	isProbeOrViewer  bool // such a client isn't a member of the Presence
+	isProbeOrViewer  bool // probes and viewers aren't members of the Presence
 	isViewer         bool // the client only subscribes (viewer.go)
 	omitProblemInfo  bool // the client wants no reason strings and user properties in PUBACK
 
 	isAuthenticating bool // authenticateAsync hasn't finished yet
-	// isUnproven reports whether the client may have sent CONNECT before the last pause of this process, and
-	// has sent nothing since.
+	// isUnproven reports whether the CONNECT may be stale: it may have been sent before the last pause of
+	// this process, and the client has sent nothing since.
 	isUnproven    bool
 	isWriteClosed bool // guarded by writeMu
 }
@@ -83,13 +83,15 @@ type pendingConnect struct {
 // peerExtras has the fields that few clients need, or that a client needs only while it connects.
 type peerExtras struct {
 	connecting pendingConnect
-	// tcpKeepAlive is set if the client may be silent for longer than its interval.
+	// tcpKeepAlive is set if the client may ping less often than required, so that TCP keepalive renews its
+	// lease.
 	tcpKeepAlive *tcpKeepAliveTracker
 	// verifier is set if heartbeats must be signed.
 	verifier *signatureVerifier
 	// relocatedRules has the rules for the client's new network and region; nil: unchanged since CONNECT.
 	relocatedRules *presences.Presence
-	// outcomesReportedAt is when the client last reported outcomes; 0: never.
+	// outcomesReportedAt is when the client last reported which idle periods its connections have survived;
+	// 0: never.
 	outcomesReportedAt session.Tick
 	reports            reportQueue
 	// subscriptions is nil until the client subscribes. receiveMaximum is how many unacknowledged messages
@@ -162,7 +164,7 @@ func (p *clientPeer) Gone() {
 // Feed implements transport.Peer.
 func (p *clientPeer) Feed(b []byte, m transport.ReadInfo) (used int, ok bool) {
 	if p.session != nil && mqtt.IsPingReq(b) && !p.isClosing.Load() && (p.extras == nil || p.extras.oversized == nil) {
-		p.countHeartbeat(m, true) // the hot path
+		p.countHeartbeat(m, true) // fast path for a single PINGREQ
 		p.write(mqtt.PingResp, false)
 		return len(b), true
 	}

@@ -134,8 +134,8 @@ func (s *Server) canRedirect(v session.View[clientPeer]) bool {
 	return (!v.Class.Probe || v.Class.Viewer) && !v.Link.isClosing.Load()
 }
 
-// isRedirectActive reports whether the directive with this number still applies, so that the clients that it
-// has redirected must leave.
+// isRedirectActive reports whether the directive with this number still applies. Only then must the clients
+// that it has redirected leave.
 func (s *Server) isRedirectActive(directiveNumber uint16) bool {
 	return directiveNumber == drain.ServerEnds && s.isShuttingDown.Load() || s.drain.IsDirectiveActive(directiveNumber)
 }

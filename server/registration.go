@@ -39,9 +39,10 @@ func (s *Server) maintainRegistration(ctx context.Context, registered chan<- str
 			s.unregister(r)
 			return nil
 		}
-		s.clock.ForceGap() // without the record, other servers may have taken over sessions
+		s.clock.ForceGap() // while the registration was lost, other servers may have taken over sessions
 		s.log.Warn("The server's registration in etcd has expired")
-		// If etcd was restored from a backup, the other process may be an earlier one, which has ended.
+		// After a restore of etcd, the record may name an earlier process that has ended, so it isn't a
+		// replacement.
 		if other := s.registeredIncarnation(ctx); other != "" && other != s.cfg.Incarnation && s.cfg.Store.Rewinds() == restoreCount {
 			return fmt.Errorf("server: %s: %w: %s", s.name, ErrReplaced, other)
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// connectRemedies has a fix for each refusal of a connecting client that lasts until its cause is removed.
-// Only these refusals are logged at the default level.
+// connectRemedies maps each persistent reason for refusing a client to advice on how to fix it. Only these
+// refusals are logged at the default level.
 var connectRemedies = map[refusals.Reason]string{
 	refusals.Address:      "raise --connections-per-address (Helm value server.limits.connectionsPerAddress) if many clients share this address",
 	refusals.ClientID:     "change the client ID in the client's configuration",
@@ -26,7 +26,7 @@ var connectRemedies = map[refusals.Reason]string{
 	refusals.Will:         "correct the client's will: see docs/reference/mqtt.md",
 }
 
-// messageRemedies has fixes for the causes of dropped messages.
+// messageRemedies maps each reason for dropping a message to advice on how to fix it.
 var messageRemedies = map[refusals.Reason]string{
 	refusals.Topic: "Rollcall passes no messages on: let the client publish to your MQTT broker",
 	refusals.Filter: "Rollcall passes no messages on: let the client subscribe at your MQTT broker, or to " +

@@ -44,7 +44,7 @@ func (s *Server) revalidateSessions(r auth.Revalidator) {
 			if !v.Datagrams {
 				return true
 			}
-			granted &= auth.Connect | auth.Impersonate // datagrams need no other rights
+			granted &= auth.Connect | auth.Impersonate // a client that only sends datagrams needs no other rights
 		}
 		h := principalKey{v.Class, v.Principal}
 		rights, cached := currentRights[h]

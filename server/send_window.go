@@ -17,9 +17,9 @@ const maxInFlightMessages = 128
 // identifiers.
 type sendWindow struct {
 	size      int
-	slotFreed chan struct{} // contains a value if an identifier was released
+	slotFreed chan struct{} // signals that a packet identifier was released
 
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex // guards the fields below
 	lastPacketID uint16
 	inFlight     map[uint16]struct{}
 }
@@ -52,7 +52,7 @@ func (w *sendWindow) acquire(ctx context.Context) (uint16, error) {
 	for {
 		if id, ok := w.tryAcquire(); ok {
 			if w.hasRoom() {
-				w.wakeWaiter() // another subscription of the client may wait as well
+				w.wakeWaiter() // pass the signal on, because another subscription of the client may be waiting
 			}
 			return id, nil
 		}

@@ -118,7 +118,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.recorder, err = recorder.New(recorder.Config{
 		Server: s.name, Incarnation: cfg.Incarnation, Store: cfg.Store,
-		Gaps:   func() uint32 { return s.clock.Stamp().Gaps }, // Stamp also notices a new gap
+		Gaps:   func() uint32 { return s.clock.Stamp().Gaps }, // unlike Clock.Gaps, Stamp also detects a pause that has only just ended
 		Attend: s.setPacketForwarding, Lost: s.dropLostSession, Limit: 2 * cfg.Capacity,
 		Retention: func(k record.SessionKey) time.Duration {
 			p, _ := cfg.Presences.Lookup(k.Namespace, k.Presence)
@@ -355,7 +355,7 @@ func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, loss rec
 	s.noteRemoteTakeover(key, v.Link, loss)
 	switch loss {
 	case recorder.Unproven:
-		v.Link.sendAndClose(nil) // like a broken connection, so that the client reconnects at once
+		v.Link.sendAndClose(nil) // close without DISCONNECT, so that the client reconnects at once
 	case recorder.Foreign:
 		s.refusals.Count(refusals.Principal)
 		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: otherPrincipalRefusal.detail})

@@ -19,7 +19,7 @@ func TestSheddingRefusesOnlyNewClients(t *testing.T) {
 	shed := record.Directive{RefuseNewClients: true, RetryAfter: 4000}
 	putDirective(t, l, a, shed)
 	var new *mqtt5Client
-	came := 0 // a client that connected before the directive arrived isn't new
+	came := 0 // each attempt uses a new ID, because a client that has a session isn't refused
 	eventually(t, "new clients are refused", func() bool {
 		came++
 		new = connectMQTT5(t, a.addr(), withClientID("new-"+strconv.Itoa(came)))

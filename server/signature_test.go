@@ -113,7 +113,7 @@ func TestSignatureTimesMustIncrease(t *testing.T) {
 }
 
 func TestPublishedSignatureExamplesAreValid(t *testing.T) {
-	text, err := os.ReadFile("../client/testdata/signed.json") // docs/reference/mqtt.md links to it
+	text, err := os.ReadFile("../client/testdata/signed.json") // docs/reference/mqtt.md links to this file
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -53,7 +53,7 @@ func (p *clientPeer) handleSubscribe(frame []byte, m transport.ReadInfo) error {
 		text = ""
 	}
 	*p.outBuffer = mqtt.AppendSuback(*p.outBuffer, p.version, sub.PacketID, reasons, text, p.maxOutgoingBytes)
-	p.flush() // messages come after SUBACK
+	p.flush() // send SUBACK before the subscriptions send any message
 	for _, start := range starts {
 		start()
 	}
@@ -83,7 +83,7 @@ func (p *clientPeer) addSubscription(f mqtt.TopicFilter, subscriptionID int) (re
 	}
 	topic := f.Topic
 	if parent, ok := strings.CutSuffix(topic, "/#"); ok {
-		topic = parent + "/+" // there are no levels below a client
+		topic = parent + "/+" // "#" equals "+" here, because the client ID is the last topic level
 	}
 	namespace, presence, client, ok := wire.ParsePresenceTopic(topic)
 	if !ok || client == wire.EndOfClientList {
@@ -99,7 +99,7 @@ func (p *clientPeer) addSubscription(f mqtt.TopicFilter, subscriptionID int) (re
 		if f.RetainHandling != mqtt.RetainSend {
 			return granted, "", nil
 		}
-		existing.end() // a new subscription sends the current state again
+		existing.end() // replace the subscription, so that the current state is sent again
 		delete(subs.byFilter, f.Topic)
 	}
 	if len(subs.byFilter) >= wire.MaxSubscriptions {

@@ -194,10 +194,10 @@ func TestOfflineClientCanBeWatched(t *testing.T) {
 		if _, err := w.Subscribe(t.Context(), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: topic, RetainHandling: c.handling}}}); err != nil {
 			t.Fatal(err)
 		}
-		if c.extraMessages > 0 { // before the change, which would otherwise be part of the current state
+		if c.extraMessages > 0 { // wait before the next change, which would otherwise be merged into the current state
 			eventually(t, "the current state is sent again", func() bool { return len(l.messagesAbout("late")) == before+c.extraMessages })
 		}
-		mustConnect(t, a.addr(), withClientID("late"), withUserName("im/quick"), withKeepAlive(uint16(3+c.handling))) // its interval changes
+		mustConnect(t, a.addr(), withClientID("late"), withUserName("im/quick"), withKeepAlive(uint16(3+c.handling))) // changes the client's interval, which is published
 		eventually(t, "the change is published", func() bool {
 			got := l.messagesAbout("late")
 			return got[len(got)-1].Interval == int64(3+c.handling)*1000
@@ -255,7 +255,7 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 	a, b := startServer(t, etcd.Endpoints(), "a", withWatchAuthenticator), startServer(t, etcd.Endpoints(), "b", withWatchAuthenticator)
 	child := startChild(t, etcd.Endpoints()[0])
 	subscribers := make([]*messageCollector, 2)
-	for i, at := range []*testServer{a, b} { // only the second one acknowledges messages
+	for i, at := range []*testServer{a, b} { // only the second subscriber acknowledges messages
 		w := mustConnect(t, at.addr(), withClientID(fmt.Sprint("w", i)), withToken("eve"), withUserName("im/phone"))
 		subscribers[i] = subscribe(t, w, allClientsFilter(byte(i)))
 		subscribers[i].awaitState(wire.EndOfClientList, wire.StateCurrent, "")

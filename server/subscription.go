@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// writeBatchBytes is how many bytes of messages are written at once. It is less than
-	// transport.MaxUnsent, so that answers have room.
+	// writeBatchBytes is how many bytes of messages are written at once. It is less than transport.MaxUnsent,
+	// so that the send buffer has room for responses such as PINGRESP.
 	writeBatchBytes = 8 << 10
 	// slowSubscriberTimeout is how long a subscriber may leave its messages unread.
 	slowSubscriberTimeout = 10 * time.Second
@@ -35,7 +35,7 @@ type subscription struct {
 	principal, subscriberID string
 	watchesOwnPresence      bool
 
-	mu                sync.Mutex // guards what follows
+	mu                sync.Mutex // guards the fields below
 	qos               byte
 	retainAsPublished bool
 	subscriptionID    int // the MQTT subscription identifier; 0: none
@@ -43,7 +43,7 @@ type subscription struct {
 	// Only the goroutine that sends uses the fields below.
 
 	buf               []byte   // encoded messages that aren't written yet
-	bufferedPacketIDs []uint16 // of the messages in buf
+	bufferedPacketIDs []uint16 // the packet identifiers of the messages in buf
 }
 
 func (s *subscription) setOptions(f mqtt.TopicFilter, subscriptionID int) {

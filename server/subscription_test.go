@@ -34,7 +34,7 @@ func TestEndedSubscriptionFreesItsWindow(t *testing.T) {
 		}
 	}
 	s.end()
-	l.unsentBytes = 0 // this is too late for the subscription
+	l.unsentBytes = 0 // the link has room again, but the subscription has ended
 	err := s.Flush(ctx)
 	if !errors.Is(err, context.Canceled) || l.writtenBytes > 0 {
 		t.Errorf("after its end, the subscription wrote %d bytes with error %v, want none and context.Canceled", l.writtenBytes, err)

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// tcpKeepAliveCheckInterval is the time between two passes over the trackers.
+	// tcpKeepAliveCheckInterval is how often the server checks the clients that rely on TCP keepalive.
 	tcpKeepAliveCheckInterval = 500 * time.Millisecond
 	// minTCPKeepAliveInterval is the shortest interval for a client that relies on TCP keepalive, because the
 	// kernel probes a connection once a second at most.
@@ -42,7 +42,7 @@ type tcpKeepAliveTracker struct {
 	pingingSince, lastPingAt session.Tick
 
 	mu        sync.Mutex // held while the session is extended
-	isStopped bool       // the session may belong to another client now; guarded by mu
+	isStopped bool       // once true, the session's memory may be reused for another client; guarded by mu
 
 	// Only runTCPKeepAliveChecks uses the fields below.
 
@@ -57,7 +57,7 @@ func (p *clientPeer) negotiateLease(requested time.Duration, now session.Tick) (
 		return requested, viewerLease(requested), nil
 	}
 	interval := p.presenceRules.Interval(requested, p.isProbeOrViewer)
-	if p.version != mqtt.V5 { // older versions have no way to shorten the client's keep-alive
+	if p.version != mqtt.V5 { // before MQTT 5, a server can't shorten the client's keep-alive
 		interval = max(interval, requested)
 	}
 	lease := p.presenceRules.Lease(interval)
@@ -152,9 +152,9 @@ func (s *Server) runTCPKeepAliveChecks(ctx context.Context) error {
 	}
 }
 
-// mayExtendLease reports whether the kernel's answers still count for a client that was silent for
-// this long. They stop counting early enough for the lease to end 1.5 times the client's
-// keep-alive after its last packet.
+// mayExtendLease reports whether TCP keepalive may still extend the lease of a client that has sent no MQTT
+// packet for silentFor. Extensions stop in time for the lease to end 1.5 keep-alive periods after the
+// client's last packet.
 func (t *tcpKeepAliveTracker) mayExtendLease(silentFor session.Tick) bool {
 	return t.clientKeepAlive == 0 || silentFor+t.grantedTicks*3/2 <= t.clientKeepAlive*3/2
 }

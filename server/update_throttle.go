@@ -30,7 +30,7 @@ type throttledUpdate struct {
 type sessionUpdate struct {
 	principal       string
 	attributes      map[string]string // nil: unchanged
-	intervalChanged bool              // the new interval is in the table of sessions
+	intervalChanged bool              // if true, the value to write is read from the session table
 }
 
 func (s sessionUpdate) isEmpty() bool { return s.attributes == nil && !s.intervalChanged }

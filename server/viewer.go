@@ -35,7 +35,7 @@ func (p *clientPeer) checkClientID(c mqtt.Connect) *refusal {
 		return bad(fmt.Sprintf("the client ID has %d bytes, and %d are allowed: choose a shorter one", n, wire.MaxClientIDBytes))
 	case wire.ValidClientID(c.ClientID):
 		return nil
-	case n > 0: // only by HTTP: the MQTT parser refuses such an ID
+	case n > 0: // the ID is invalid, which is possible only by HTTP: the MQTT parser has refused it earlier
 		return bad("the client ID is not UTF-8, or contains U+0000: percent-encode its UTF-8 bytes in the path")
 	case c.Version == mqtt.V311 && !c.CleanStart: // [3.1.1: MQTT-3.1.3-8]
 		return bad("the client ID is empty: set one, or set clean session")
@@ -47,8 +47,8 @@ func (p *clientPeer) checkClientID(c mqtt.Connect) *refusal {
 // randomIDSuffix makes the IDs of viewers differ, so that they don't take over each other's session.
 func randomIDSuffix() string { return strings.ToLower(rand.Text()[:13]) }
 
-// tryBecomeViewer makes an authenticated client a viewer if it has no ID of its own, or may only watch. It
-// reports whether it did so, or returns a refusal.
+// tryBecomeViewer makes an authenticated client a viewer (a client that only subscribes) if it has no ID of
+// its own, or has only the right to watch. It reports whether it did so, or returns a refusal.
 func (p *clientPeer) tryBecomeViewer(c mqtt.Connect) (bool, *refusal) {
 	e := &p.extras.connecting
 	hasOwnID := c.ClientID != "" && !strings.HasPrefix(c.ClientID, assignedIDPrefix)
@@ -87,7 +87,7 @@ func (s *Server) checkViewerAdmission(p *clientPeer, requested time.Duration) *r
 	return s.checkSessionLimit(n)
 }
 
-// viewerLease returns 1.5 times the keep-alive [MQTT-3.1.2-22].
+// viewerLease returns the lease of a subscribe-only client: 1.5 times its keep-alive [MQTT-3.1.2-22].
 func viewerLease(requested time.Duration) session.Lease {
 	duration := defaultViewerLease
 	if requested > 0 {

@@ -6,7 +6,7 @@ import "bytes"
 type Connect struct {
 	Version  Version
 	ClientID string
-	// KeepAlive is in seconds; 0: there is none.
+	// KeepAlive is the client's keep-alive interval in seconds; 0: no keep-alive.
 	KeepAlive   uint16
 	CleanStart  bool
 	HasUserName bool
@@ -15,7 +15,7 @@ type Connect struct {
 	Password    []byte
 	Will        *Will
 
-	// The other fields exist in version 5 only.
+	// The fields below exist only in MQTT 5.
 
 	// NoProblemInfo means that the client wants reason strings and user properties only in CONNACK,
 	// DISCONNECT and PUBLISH (section 3.1.2.11.7).
@@ -37,8 +37,8 @@ type Will struct {
 	Payload []byte
 	QoS     byte
 	Retain  bool
-	// HasMessageProperties reports that the will has version 5 properties that the server would have to
-	// publish with it. The will delay doesn't count.
+	// HasMessageProperties reports that the will has MQTT 5 properties, other than the will delay, that the
+	// server would have to publish with the will message.
 	HasMessageProperties bool
 }
 
@@ -94,7 +94,7 @@ func ParseConnect(frame []byte) (Connect, error) {
 	c.ClientID = r.readString("client identifier")
 	c.Will = r.readWill(flags, c.Version)
 	c.HasUserName, c.HasPassword = flags&0x80 != 0, flags&0x40 != 0
-	if c.Version == V31 && len(r.rest) == 0 { // the flags may be set although both are missing
+	if c.Version == V31 && len(r.rest) == 0 { // MQTT 3.1 allows the flags for user name and password without these fields
 		c.HasUserName, c.HasPassword = false, false
 	}
 	if c.HasPassword && !c.HasUserName && c.Version != V5 {

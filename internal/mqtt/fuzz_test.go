@@ -21,7 +21,7 @@ func addSeedCorpus(f *testing.F) {
 
 const fuzzLimit = 4096
 
-// However the bytes are split, the packets are the same. None is longer than the limit.
+// PacketLength must find the same packets however the input is split, and none may exceed the limit.
 func FuzzPacketLength(f *testing.F) {
 	addSeedCorpus(f)
 	f.Fuzz(func(t *testing.T, b []byte, _ bool) {

@@ -60,7 +60,7 @@ func reasonOf(err error) ReasonCode {
 	return e.Reason
 }
 
-// mochiCase returns a test case of another implementation.
+// mochiCase returns a test packet of mochi, another MQTT implementation.
 func mochiCase(kind, which byte) []byte { return mochi.TPacketData[kind].Get(which).RawBytes }
 
 func TestParseConnectReadsPacketsOfMochi(t *testing.T) {

@@ -64,7 +64,7 @@ type TopicFilter struct {
 	// QoS is the maximum QoS that the client requests.
 	QoS byte
 
-	// The other fields exist in version 5 (section 3.8.3.1), and only for SUBSCRIBE.
+	// The fields below exist only in MQTT 5 (section 3.8.3.1), and only for SUBSCRIBE.
 
 	// RetainAsPublished means that messages keep the RETAIN flag with which they were published.
 	RetainAsPublished bool

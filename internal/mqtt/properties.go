@@ -73,8 +73,8 @@ var allowedPacketsByProperty = map[int]packetTypeSet{
 type parsedProperties struct {
 	sessionExpiry        uint32
 	noProblemInfo        bool
-	receiveMaximum       uint16 // 0: there is none
-	maximumPacketSize    uint32 // 0: there is none
+	receiveMaximum       uint16 // 0: the property is absent
+	maximumPacketSize    uint32 // 0: the property is absent
 	topicAlias           uint16
 	hasTopicAlias        bool
 	subscriptionID       int

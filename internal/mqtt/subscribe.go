@@ -7,7 +7,7 @@ func AppendSuback(b []byte, v Version, packetID uint16, reasons []ReasonCode, re
 	for i, r := range reasons {
 		codes[i] = byte(r)
 		if v != V5 && r.IsError() {
-			codes[i] = 0x80 // version 3.1.1 has no other error [3.1.1: 3.9.3-2]
+			codes[i] = 0x80 // the only failure code of MQTT 3.1.1 [3.1.1: 3.9.3-2]
 		}
 	}
 	if v != V5 {
@@ -18,7 +18,7 @@ func AppendSuback(b []byte, v Version, packetID uint16, reasons []ReasonCode, re
 
 // AppendUnsuback appends an UNSUBACK. For each filter it has Success or NoSubscriptionExisted.
 func AppendUnsuback(b []byte, v Version, packetID uint16, reasons []ReasonCode) []byte {
-	if v != V5 { // version 3.1.1 has no reasons here
+	if v != V5 { // before MQTT 5, UNSUBACK has no reason codes
 		return appendFrame(b, UNSUBACK, encodePacketID(packetID), nil)
 	}
 	codes := make([]byte, len(reasons))
@@ -38,7 +38,7 @@ type ServerPublish struct {
 	// PacketID is 0 for QoS 0.
 	PacketID uint16
 
-	// The other fields exist in version 5.
+	// The fields below exist only in MQTT 5.
 
 	// SubscriptionID is the client's identifier for its subscription; 0: there is none.
 	SubscriptionID int

@@ -7,7 +7,7 @@ type Connack struct {
 	Version Version
 	Reason  ReasonCode
 
-	// The other fields exist in version 5.
+	// The fields below exist only in MQTT 5.
 
 	// KeepAlive replaces the client's keep-alive, in seconds, if HasKeepAlive is set.
 	KeepAlive    uint16
@@ -17,7 +17,7 @@ type Connack struct {
 	NoSessionExpiry bool
 	// MaximumPacketSize is the longest packet that the server accepts, in bytes; 0: it isn't sent.
 	MaximumPacketSize uint32
-	// AssignedClientID is the ID of a client that has sent none.
+	// AssignedClientID is the ID that the server has chosen for a client that sent an empty one.
 	AssignedClientID string
 	// ReceiveMaximum limits the client's unacknowledged PUBLISH packets; 0: it isn't sent.
 	ReceiveMaximum uint16
@@ -89,7 +89,7 @@ func (d ServerDisconnect) Append(b []byte, limit uint32) []byte {
 type Puback struct {
 	PacketID uint16
 
-	// The other fields exist in version 5.
+	// The fields below exist only in MQTT 5.
 
 	Reason         ReasonCode
 	ReasonString   string
@@ -129,7 +129,7 @@ func (p *propertyWriter) addString(id byte, s string) {
 // appendPacket appends a packet that consists of head, the properties and tail. It includes the reason string
 // and the user properties only as far as limit allows.
 func (p *propertyWriter) appendPacket(b []byte, t PacketType, head, tail []byte, limit uint32) []byte {
-	size := func(n int) int { return 1 + 4 + len(head) + 4 + n + len(tail) } // an upper bound
+	size := func(n int) int { return 1 + 4 + len(head) + 4 + n + len(tail) } // an upper bound of the packet's size
 	fits := func(n int) bool { return limit == 0 || size(len(p.encoded)+n) <= int(limit) }
 	if p.reasonString != "" && fits(3+len(p.reasonString)) {
 		p.addString(propReasonString, p.reasonString)

@@ -23,7 +23,7 @@ func TestTenThousandSessionsAreWrittenAndFound(t *testing.T) {
 			batch := writes[:min(MaxBatchSize, len(writes))]
 			results, err := s.WriteSessions(s.ctx, batch)
 			if errors.Is(err, ErrUnknownOutcome) {
-				continue // the machine is busy, and the next attempt finds the write
+				continue // a timeout on a busy machine; the next attempt shows whether the write was made
 			}
 			if err != nil {
 				t.Fatal(err)

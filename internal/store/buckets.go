@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// MaxSessionsPerBucket is how many sessions a bucket can hold. etcd removes all records of a lease in
-	// one step and handles no other request during it.
+	// MaxSessionsPerBucket is how many sessions can share one etcd lease (a bucket). The limit exists because
+	// etcd removes all records of an expired lease in one step, and handles no other request meanwhile.
 	MaxSessionsPerBucket = 4096
 	// bucketRenewInterval allows at least three renewal attempts within a bucket's TTL.
 	bucketRenewInterval = record.SessionLeaseTTL / 4
@@ -138,7 +138,7 @@ func (s *Store) listBucketKeys(ctx context.Context, id BucketID) ([]record.Sessi
 	for _, k := range got.Keys {
 		rest, ok := strings.CutPrefix(string(k), sessionsPrefix)
 		if !ok {
-			continue // the bucket's own record
+			continue // skip the bucketRecord, which isn't a session
 		}
 		if key, ok := parseSessionKey(rest); ok {
 			keys = append(keys, key)
@@ -147,7 +147,8 @@ func (s *Store) listBucketKeys(ctx context.Context, id BucketID) ([]record.Sessi
 	return keys, nil
 }
 
-// ListServerInstances returns all server instances that have buckets, and so may have sessions.
+// ListServerInstances returns all server instances that have session leases (buckets), and so may have
+// sessions.
 func (s *Store) ListServerInstances(ctx context.Context) (map[record.ServerInstance]bool, error) {
 	got, err := s.getWithRetry(ctx, opList, bucketsPrefix, clientv3.WithPrefix())
 	if err != nil {
@@ -183,7 +184,7 @@ func (b *bucketSet) add(id BucketID) {
 	b.active[id] = true
 }
 
-// remove forgets a bucket, and reports whether this Store renewed it.
+// remove stops renewing a bucket, and reports whether the set contained it.
 func (b *bucketSet) remove(id BucketID) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -17,17 +17,17 @@ func (l *Leadership) PutFallbackAssignment(ctx context.Context, server string, a
 	return l.putServerRecord(ctx, assignmentsPrefix, server, a)
 }
 
-// DeleteFallbackAssignment deletes the assignment, so that only agents observe the server.
+// DeleteFallbackAssignment removes a server's fallback observers, so that only agents observe the server.
 func (l *Leadership) DeleteFallbackAssignment(ctx context.Context, server string) error {
 	return l.deleteServerRecord(ctx, assignmentsPrefix, server)
 }
 
-// PutFlapPenalty stores the penalty of a server.
+// PutFlapPenalty stores the penalty that a server has accumulated by flapping.
 func (l *Leadership) PutFlapPenalty(ctx context.Context, server string, p record.FlapPenalty) error {
 	return l.putServerRecord(ctx, penaltiesPrefix, server, p)
 }
 
-// DeleteFlapPenalty deletes the penalty of a server.
+// DeleteFlapPenalty deletes the flap penalty of a server.
 func (l *Leadership) DeleteFlapPenalty(ctx context.Context, server string) error {
 	return l.deleteServerRecord(ctx, penaltiesPrefix, server)
 }

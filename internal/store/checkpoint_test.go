@@ -36,7 +36,7 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 		t.Errorf("got penalty %+v, want %+v", got, want)
 	}
 
-	// After a server was drained, it gets clients back later. After a move of some clients, it doesn't.
+	// Only a full drain leaves a pending failback. A directive that moves some of the clients doesn't.
 	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/some", Incarnation: "u.1", MoveCount: 3}))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/some"))
 	if n := countKeys(t, etcd.Client(), pendingFailbacksPrefix); n != 0 {

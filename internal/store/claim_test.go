@@ -12,7 +12,7 @@ func TestEtcdBelongsToOneInstallation(t *testing.T) {
 	t.Parallel()
 	endpoints := storetest.Start(t).Endpoints()
 	first, second := openStore(t, endpoints), openStore(t, endpoints)
-	for range 2 { // every start claims it again
+	for range 2 { // an installation repeats its claim at every start
 		if err := first.ClaimForInstallation(first.ctx, "rollcall-a"); err != nil {
 			t.Fatal(err)
 		}

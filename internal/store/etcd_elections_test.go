@@ -7,7 +7,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 )
 
-// A request from before an election of etcd's leader may be lost. A later one isn't.
+// A request sent before an etcd leader election may be lost, and must be canceled. A request sent after the
+// election must not be.
 func TestEtcdElectionCancelsOnlyEarlierRequests(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, storetest.StartEtcd(t))

@@ -26,8 +26,9 @@ const (
 	// expiryDelayPerLease is the delay after each lease that the leader revokes or examines. A lease may have
 	// MaxSessionsPerBucket records, and etcd handles no other request while it removes them.
 	expiryDelayPerLease = time.Second
-	// maxLeasesAdoptedPerRound limits how many unknown leases are examined in one round. Other programs may have
-	// many, and overdue leases must not wait for them.
+	// maxLeasesAdoptedPerRound limits how many leases without a stored expiry time are examined in one round.
+	// Other programs that share etcd may have many leases, which must not delay the revocation of overdue
+	// ones.
 	maxLeasesAdoptedPerRound = 60
 )
 

@@ -24,11 +24,12 @@ const (
 	watchProgressInterval = 30 * time.Second
 )
 
-// contactTracker records when etcd last answered. A response counts from the time of its request, on the
-// monotonic clock. So a response that waited in a buffer while the process was suspended counts as old.
+// contactTracker records when etcd last answered. It stores the time at which the request was sent, on the
+// monotonic clock. So a response that waited in a buffer while the process was suspended doesn't make etcd
+// look available.
 type contactTracker struct {
 	epoch       time.Time
-	lastContact atomic.Int64 // in nanoseconds since epoch
+	lastContact atomic.Int64 // in nanoseconds since contactTracker.epoch
 }
 
 func (p *contactTracker) recordContact(requestedAt time.Time) {
@@ -58,7 +59,7 @@ func (s *Store) Away(now time.Time) time.Duration {
 // reads the key after a new connection, because lease renewals alone don't show that etcd was restored from a
 // backup.
 func (s *Store) runHealthChecks() {
-	var unavailableSince time.Time // zero unless the warning was logged
+	var unavailableSince time.Time // zero unless the current outage was logged
 	lastProgressAt := s.clock()
 	var timeout growingTimeout
 	for s.ctx.Err() == nil {

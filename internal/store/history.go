@@ -80,8 +80,8 @@ func (s *Store) handleDataLoss(knownRev, rev int64, cluster uint64, historyID ui
 	if h.id.Load() != historyID {
 		return
 	}
-	// The handlers are called twice, because a reader may compare its own revision with Revision between the
-	// calls. The second call shows the reader that its comparison is invalid.
+	// The handlers are called both before and after the revision is lowered. A reader may compare its own
+	// revision with Revision between the calls, and the second call invalidates that comparison.
 	h.callDataLossHandlers()
 	h.id.Add(1)
 	h.highestRevision.Store(rev)

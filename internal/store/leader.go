@@ -10,7 +10,8 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// LeaderTTL is the TTL of the leader's lease. A leader that has disappeared stays the leader for this long.
+// LeaderTTL is the TTL of the leader's lease. After the leader has died, the next one can take over only
+// after this time.
 const LeaderTTL = 2 * time.Second
 
 // Leadership is one term of the leading controller. Its writes are fenced: etcd applies them only while the
@@ -22,8 +23,8 @@ type Leadership struct {
 	term        int64
 }
 
-// Campaign blocks until this process leads, or ctx ends. The leadership outlives ctx. The ID is
-// visible in etcd.
+// Campaign blocks until this process is elected leader, or ctx ends. The leadership outlives ctx. id
+// identifies this candidate in etcd.
 func (s *Store) Campaign(ctx context.Context, id string) (*Leadership, error) {
 	ctx, cancel := s.withStoreContext(ctx)
 	defer cancel()
@@ -78,7 +79,7 @@ func (s *Store) withdrawCandidacy(ctx context.Context, lease clientv3.LeaseID) {
 		return
 	}
 	s.startGoroutine(func() {
-		ctx, cancel := context.WithTimeout(s.ctx, 4*LeaderTTL) // By then the lease has expired.
+		ctx, cancel := context.WithTimeout(s.ctx, 4*LeaderTTL) // Give up after 4*LeaderTTL, because the lease has then expired anyway.
 		defer cancel()
 		var timeout growingTimeout
 		_ = s.retryRequest(ctx, opLease, func(ctx context.Context) error {

@@ -162,7 +162,7 @@ func (l *heldLease) runRenewals(ttl time.Duration) {
 		case errors.Is(err, ErrLeaseLost):
 			l.recordLoss("Expired or revoked")
 			return
-		case l.remainingTTL(l.store.clock()) <= 0: // an answer that was read too late doesn't count
+		case l.remainingTTL(l.store.clock()) <= 0: // the renewal's response came after the lease's deadline
 			l.recordLoss("Could not be renewed in time")
 			return
 		case err != nil:
@@ -182,8 +182,8 @@ func (l *heldLease) recordLoss(reason string) {
 	l.store.log.Warn("A lease was lost", "kind", l.kind, "lease", int64(l.id), "reason", reason)
 }
 
-// renewInterval returns a fifth of the TTL, minus a random part of up to a tenth, so that
-// processes don't renew at the same moment.
+// renewInterval returns a fifth of the TTL, shortened by up to a tenth at random, so that processes don't
+// renew their leases at the same moment.
 func renewInterval(ttl time.Duration) time.Duration {
 	return ttl/5 - rand.N(max(ttl/50, 1))
 }

@@ -62,8 +62,8 @@ func (s *Store) fetchMemberStatuses(ctx context.Context) []memberStatus {
 // grpcErrorContextKey is the context key of an *error, in which interceptRequest stores gRPC's own error.
 type grpcErrorContextKey struct{}
 
-// unreachableError returns why an endpoint doesn't answer. The etcd client only reports a timeout, while
-// gRPC knows whether the connection was refused, or a name or certificate is wrong.
+// unreachableError returns why an endpoint doesn't answer. It prefers gRPC's error (cause), which shows a
+// refused connection or a wrong name or certificate. The etcd client's error is only a timeout.
 func unreachableError(endpoint string, err, cause error) error {
 	if cause == nil {
 		return fmt.Errorf("%s: %w", endpoint, err)
@@ -90,8 +90,8 @@ func checkSingleCluster(members []memberStatus) error {
 	return nil
 }
 
-// votingEndpoints returns all endpoints without the learners'. If only learners have answered, it returns
-// all endpoints.
+// votingEndpoints returns the endpoints that don't belong to learners, and the number of learners. If only
+// learners have answered, it returns all endpoints.
 func votingEndpoints(members []memberStatus) (endpoints []string, learners int) {
 	for _, m := range members {
 		if m.isLearner {
@@ -142,7 +142,7 @@ func (s *Store) runLearnerChecks() {
 			return
 		}
 		learners = s.useVotingEndpoints(all)
-		if timing.Sleep(s.ctx, memberStatusTimeout) != nil { // rate limit
+		if timing.Sleep(s.ctx, memberStatusTimeout) != nil { // limits how often the members are queried
 			return
 		}
 	}

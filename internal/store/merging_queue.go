@@ -38,7 +38,7 @@ func (m *mergingQueue[T]) take() T {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	select {
-	case <-m.notEmpty: // put was called since run woke up, and its value is taken now as well
+	case <-m.notEmpty: // discard the signal of a later put, whose value is included in this take
 	default:
 	}
 	return m.pending.take()

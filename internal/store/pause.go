@@ -34,7 +34,7 @@ func (s *Store) ClearPause(ctx context.Context) error {
 	})
 }
 
-// PauseState is the pause, together with the ID of the etcd data that it belongs to.
+// PauseState is the failover pause as stored in etcd, with an ID that reveals whether etcd has lost it.
 type PauseState struct {
 	// DataID is a random ID for the data in etcd. The leader changes it with every pause, and keeps a copy in
 	// Kubernetes. If the two differ, etcd was wiped or restored from a backup.

@@ -65,7 +65,7 @@ func (s *Store) runWatcher(ctx context.Context, w prefixWatcher) {
 			s.log.Debug("A watch was interrupted; continuing", "kind", w.kind, "revision", next, "error", err)
 		}
 		if next > startRevision {
-			wait = retryBackoff{} // there was progress
+			wait = retryBackoff{} // the watch has delivered something, so reset the backoff
 		}
 		_ = wait.sleep(ctx)
 	}
@@ -89,8 +89,8 @@ func (s *Store) watchOnce(ctx context.Context, w prefixWatcher, dataLost <-chan 
 			return errors.New("the watch was closed")
 		}
 		if err := resp.Err(); err != nil {
-			// The etcd client resumes a broken watch after its last event. That revision may be
-			// compacted although a progress notification has covered everything up to now.
+			// The etcd client resumes a broken watch from its last event, and ignores progress notifications.
+			// So ErrCompacted is a real gap only if the next revision that we need was compacted.
 			if errors.Is(err, rpctypes.ErrCompacted) && *next < resp.CompactRevision {
 				return errWatchGap
 			}

@@ -13,7 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// runReportWriter writes the entries of agents' reports until the store ends.
+// runReportWriter writes the observations and suspicions from agents' reports to etcd, until the store is
+// closed.
 func (s *Store) runReportWriter() {
 	r := &s.reports
 	select {
@@ -92,9 +93,9 @@ func (s *Store) writeEntryChanges(changes []entryChange) error {
 	return nil
 }
 
-// reportLease returns the lease for agents' entries. It is a bucket, so the entries disappear
-// some time after this process has ended. If the agent is still running by then, another server
-// writes them again.
+// reportLease returns the etcd lease for agents' observations and suspicions. The lease is a bucket of this
+// process, so the entries disappear some time after the process has ended. If the agent is still running by
+// then, another server writes them again.
 func (s *Store) reportLease() (BucketID, error) {
 	r := &s.reports
 	r.mu.Lock()
@@ -118,7 +119,8 @@ func (s *Store) reportLease() (BucketID, error) {
 	return id, nil
 }
 
-// runEntryCache keeps one half of the cache up to date: all observations, or all suspicions.
+// runEntryCache watches one prefix, observations or suspicions, and keeps its entries in the report cache up
+// to date.
 func (s *Store) runEntryCache(prefix string) {
 	r := &s.reports
 	kind := kindObservation

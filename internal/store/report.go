@@ -18,7 +18,8 @@ const (
 	// silent for longest is forgotten.
 	maxTrackedAgents = 1 << 14
 
-	// maxBootClockSkew is how far an agent's clock may be ahead of this process's clock.
+	// maxBootClockSkew is how far the Boot timestamp of an agent's report may be ahead of this process's
+	// clock.
 	maxBootClockSkew = time.Hour
 )
 
@@ -76,7 +77,7 @@ type lastAgentReport struct {
 	boot, seq  int64
 	receivedAt time.Time
 	entries    map[string]reportEntry // by key in etcd
-	waiters    []chan struct{}        // closed when etcd has the entries
+	waiters    []chan struct{}        // closed when the report's entries are written to etcd
 }
 
 // cachedEntry is an entry as it is in etcd.

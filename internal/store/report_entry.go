@@ -9,10 +9,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// reportEntry is one observation or suspicion from an agent's report. The store writes it to etcd only if one
-// of the fields after encoded has changed.
+// reportEntry is one observation or suspicion from an agent's report. The store rewrites it in etcd only if a
+// field other than boot, seq and encoded has changed.
 type reportEntry struct {
-	boot, seq int64  // order an agent's reports; a change doesn't cause a write
+	boot, seq int64  // the report's position among the agent's reports; a change doesn't cause a write
 	encoded   string // the full record as JSON; a change doesn't cause a write
 
 	state                            string // the probe result of a server, or the reported state of a node
@@ -21,7 +21,7 @@ type reportEntry struct {
 	address, incarnation             string
 	observerUnhealthy                bool // if true, the entry doesn't count as evidence
 	responseMicros, queueDelayMicros int64
-	connections                      int // -1: unknown
+	connections                      int // -1: the number is unknown
 	load                             int
 	resourcePressure                 string
 	progress                         wire.WorkProgress

@@ -71,7 +71,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			restarted.BootTime = 2
 			put(t, b, restarted)
 			expect(t, node, wire.ProbeOK, 1)
-			put(t, a, newReport(node, 10, wire.ProbeHung)) // from before the restart
+			put(t, a, newReport(node, 10, wire.ProbeHung)) // a late report from before the agent's restart
 			expect(t, node, wire.ProbeOK, 1)
 		}},
 		{"a report after an agent's restart is newer, even if the node's clock was set back", func(t *testing.T, node string) {

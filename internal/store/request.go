@@ -18,7 +18,8 @@ import (
 const (
 	// requestTimeout limits one attempt. If an etcd member hangs, the next attempt asks another.
 	requestTimeout = 3 * time.Second
-	// reportWriteTimeout is shorter than requestTimeout, because the death of a node must be detected soon.
+	// reportWriteTimeout limits one attempt to write agents' reports. It is shorter than requestTimeout,
+	// because a dead node must be detected quickly.
 	reportWriteTimeout = time.Second
 
 	// The delay before a retry is random, below a limit that doubles from minRetryBackoff to maxRetryBackoff
@@ -27,8 +28,8 @@ const (
 	maxRetryBackoff = 2 * time.Second
 )
 
-// requestOnce makes a request once and counts it. The error is ErrUnknownOutcome if etcd may have
-// made a write without answering.
+// requestOnce makes one attempt of a request, and records it in the metrics. The error is ErrUnknownOutcome
+// if etcd may have made a write without answering.
 func (s *Store) requestOnce(ctx context.Context, op string, f func(context.Context) error) error {
 	timeout := requestTimeout
 	if op == opWriteReport {

@@ -16,8 +16,8 @@ import (
 // than before. The store remembers the most recently written record that it has seen. After each new
 // connection it reads that key at that revision. A restored etcd returns a different record, or none.
 type restoreDetector struct {
-	// connections counts the connections to etcd so far. checkedConnections is how many of them the last
-	// check covers.
+	// connections counts the connections that were opened to etcd. checkedConnections is the value of
+	// connections at the last restore check.
 	connections, checkedConnections atomic.Uint32
 	checkMu                         sync.Mutex // held during a check
 

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// DefaultTombstoneRetention is how long tombstones are kept.
+	// DefaultTombstoneRetention is how long the records of offline clients (tombstones) are kept by default.
 	DefaultTombstoneRetention = 24 * time.Hour
 	// leasesPerRetention sets how long new tombstones share one lease: for 1/24 of their retention. The
 	// lease's TTL exceeds the retention by that time.

@@ -39,14 +39,15 @@ import (
 const (
 	// dialKeepAlive is the interval of gRPC's keepalive pings, and the shortest that gRPC allows.
 	dialKeepAlive = 10 * time.Second
-	// dialKeepAliveTimeout is also the connection's TCP_USER_TIMEOUT: it ends if the other
-	// kernel doesn't acknowledge data for so long. If the machine of an etcd member loses its
-	// power, the reports about that machine must reach another member within 2 s.
+	// dialKeepAliveTimeout is how long gRPC waits for the answer to a keepalive ping. It is also the
+	// TCP_USER_TIMEOUT: the connection ends if sent data stays unacknowledged for so long. It is short
+	// because, if the machine of an etcd member loses power, the reports about that machine must reach
+	// another member within 2 s.
 	dialKeepAliveTimeout = time.Second
 )
 
-// dialBackoff replaces gRPC's default. With a maximum of 120 s, Rollcall would notice two
-// minutes late that etcd is back.
+// dialBackoff replaces gRPC's default reconnect backoff. With gRPC's maximum of 120 s, Rollcall could notice
+// two minutes late that etcd is back.
 var dialBackoff = grpcbackoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.5, MaxDelay: 2 * time.Second}
 
 // Config holds the settings of a Store.
@@ -85,7 +86,7 @@ type Store struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 
-	closeMu sync.Mutex // Close sets closed before it waits, so that spawn adds nothing to wg after that
+	closeMu sync.Mutex // guards closed, so that startGoroutine adds nothing to wg once Close waits
 	closed  bool
 	wg      sync.WaitGroup
 
@@ -144,7 +145,7 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 	}
 	s.client = client
 	if err := s.connect(ctx); err != nil {
-		_ = s.Close() // the first error matters more
+		_ = s.Close() // return the connection error, not the error of Close
 		return nil, err
 	}
 	if cfg.Registerer != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// updateMerger merges updates for a slow reader.
+// updateMerger merges consecutive watch updates into one, for a reader that is slower than the watch.
 type updateMerger[K comparable, V any] struct {
 	isReset  bool
 	revision int64
@@ -39,7 +39,7 @@ func (g *updateMerger[K, V]) set(k K, v V) {
 func (g *updateMerger[K, V]) remove(k K) {
 	delete(g.put, k)
 	if g.isReset {
-		return // the reader already drops every key that isn't in Put
+		return // after a Reset, the reader drops every key that isn't in Put anyway
 	}
 	if g.deleted == nil {
 		g.deleted = make(map[K]struct{})

@@ -206,7 +206,7 @@ func (a *Access) Revalidate(namespace, presence, principal string) auth.Rights {
 	case hasReservedPrefix(principal):
 		return 0 // the cache entry expired while this process was paused, so the client must authenticate again
 	}
-	return auth.AllRights // the principal is from Config.Others
+	return auth.AllRights // the principal comes from the fallback authenticator (Config.Others), not from RBAC
 }
 
 // MayWatch implements auth.Watchers.

@@ -31,7 +31,7 @@ type additionalIssuers struct {
 	reviewToken      func(ctx context.Context, token string) (bool, error)
 	now              func() time.Time
 	log              *slog.Logger
-	reviewLimiter    *rate.Limiter  // needed because a client may send the same old token again and again
+	reviewLimiter    *rate.Limiter  // limits TokenReviews, because a client may send the same old token again and again
 	forbiddenWarning rate.Sometimes // limits the warnings about a missing permission for TokenReviews
 
 	mu                 sync.Mutex
@@ -70,7 +70,7 @@ func (f *additionalIssuers) checkIssuer(ctx context.Context, issuer, token strin
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !accepted { // the API server refuses either the issuer or only this token; the next token shows which
+	if !accepted { // the refusal may concern only this token, so the issuer's next token is reviewed again
 		delete(f.acceptedAtByIssuer, issuer)
 		return errUnknownIssuer
 	}

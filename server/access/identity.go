@@ -129,7 +129,7 @@ func (i clientIdentity) rightsForClientID(c auth.Credentials, granted auth.Right
 	switch {
 	case i.provesClientID(c.ClientID):
 	case granted.Has(auth.Impersonate):
-		rights |= auth.Impersonate // the session depends on this right
+		rights |= auth.Impersonate // the client ID isn't proved, so the session must end if this right is revoked
 	default:
 		rights &^= auth.Connect
 	}

@@ -83,7 +83,7 @@ func TestIssuerAliasesAreAccepted(t *testing.T) {
 	var site *httptest.Server
 	site = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
-		case "/tenant/.well-known/openid-configuration": // it publishes its name with a slash at the end
+		case "/tenant/.well-known/openid-configuration": // this issuer publishes its name with a trailing slash
 			_ = json.NewEncoder(w).Encode(map[string]string{"issuer": site.URL + "/tenant/", "jwks_uri": site.URL + "/keys"})
 		case "/keys":
 			_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{s.publicKey()}})

@@ -112,8 +112,7 @@ func (k *keyCache) hasKeys() bool {
 	return k.keySet != nil
 }
 
-// errKeysUnavailable is a temporary error: the package can't check at the moment whether a key belongs to the
-// issuer.
+// errKeysUnavailable is a temporary error: a token can't be verified because the issuer can't be reached.
 var errKeysUnavailable = errors.New("the issuer's keys cannot be fetched now")
 
 // issuerName returns the name that the issuer publishes.

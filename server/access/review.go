@@ -61,7 +61,8 @@ type reviewResult struct {
 	// same time. reviewedAt is that time; zero: there is no answer yet.
 	localRights, apiRights auth.Rights
 	reviewedAt             time.Time
-	// needsRecheck reports whether the two sides have differed once, so that the review is repeated.
+	// needsRecheck reports whether localRights and apiRights have differed once, so that the review is
+	// repeated.
 	needsRecheck bool
 	lastUsedAt   time.Time
 	isQueued     bool
@@ -149,8 +150,8 @@ func (r *accessReviewer) review(ctx context.Context, q rightsQuery) {
 	}
 }
 
-// recordResult stores the API server's answer. It returns false if the review must be repeated: the two sides
-// differ for the first time, or the RBAC rules have changed meanwhile.
+// recordResult stores the API server's answer. It returns false if the review must be repeated: the answer
+// differs from the local rights for the first time, or the RBAC rules have changed meanwhile.
 func (r *accessReviewer) recordResult(q rightsQuery, local, remote auth.Rights) bool {
 	localNow := r.localRights(q)
 	r.mu.Lock()

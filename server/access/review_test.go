@@ -89,7 +89,7 @@ func TestAPIServerOverridesLocalPolicy(t *testing.T) {
 		count(reviewSame, 2)
 		count(reviewDifferent, 0)
 
-		w.update(func() { w.apiRights = auth.Connect }) // another authorizer than RBAC grants it
+		w.update(func() { w.apiRights = auth.Connect }) // an authorizer other than RBAC grants the right
 		time.Sleep(reviewTTL)
 		check("before the next review", 0)
 		time.Sleep(reviewRecheckDelay + time.Second)

@@ -127,7 +127,7 @@ func TestTokensAreVerified(t *testing.T) {
 	}
 	none := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none","kid":"k1"}`)) + "." + parts[1] + "."
 	flipped := []byte(good)
-	if at := len(flipped) - 10; flipped[at] == 'A' { // it must still be base64
+	if at := len(flipped) - 10; flipped[at] == 'A' { // the altered token must remain valid base64
 		flipped[at] = 'B'
 	} else {
 		flipped[at] = 'A'

@@ -15,7 +15,8 @@ import (
 
 // Tokens is an Authenticator that knows static tokens from a file.
 type Tokens struct {
-	// tokens holds hashes, so that every comparison takes the same time.
+	// tokens holds the hashes of the tokens, which have equal length, so that every comparison takes the same
+	// time.
 	tokens         []staticToken
 	allowAnonymous bool // clients without a password may connect
 }
@@ -136,7 +137,8 @@ func (t *Tokens) Authenticate(_ context.Context, c Credentials) (Principal, erro
 // maxInstantTokens is how many tokens Authenticate can compare in about a microsecond.
 const maxInstantTokens = 64
 
-// Instant implements the interface Instant.
+// Instant reports whether there are so few tokens that Authenticate may run on an event loop. It implements
+// [Instant].
 func (t *Tokens) Instant() bool { return len(t.tokens) <= maxInstantTokens }
 
 // MayWatch implements Watchers. Tokens with the right to watch apply to all Presences.

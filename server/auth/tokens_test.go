@@ -69,7 +69,7 @@ func TestTokenSetsPrincipalAndRights(t *testing.T) {
 		name     string
 		a        *Tokens
 		password string
-		want     Principal // without a name: it is refused
+		want     Principal // zero: authentication must fail
 	}{
 		{"a valid token", closed, "t0p", Principal{Name: "agent", Rights: Connect | Report}},
 		{"another valid token", closed, "secret", Principal{Name: "app", Rights: Connect}},

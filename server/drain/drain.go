@@ -19,8 +19,8 @@ const (
 	MoveEvery = 50 * time.Millisecond
 	// SearchEvery is how often a drain looks for clients that it has missed.
 	SearchEvery = time.Second
-	// Every directive gets a number from 1 to maxDirectiveNumber. ServerEnds is the number that marks the
-	// redirects of a server that shuts down.
+	// Directives are numbered from 1 to maxDirectiveNumber. ServerEnds is a reserved number for redirects
+	// that are caused by the server's shutdown, not by a directive.
 	maxDirectiveNumber = 1<<16 - 2
 	ServerEnds         = maxDirectiveNumber + 1
 )
@@ -63,7 +63,7 @@ type Drain struct {
 	// hold mu.
 	activeNumber atomic.Uint32
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// highestTerm is the highest leader term seen so far. Directives of earlier leaders are ignored.
 	highestTerm  int64
 	directive    *record.Directive
@@ -191,7 +191,7 @@ func (d *Drain) Next(now time.Time, search func(includeAll bool) []Client) []Mov
 		if c.Connection != nil && c.Connection.Leaving() || d.isStranded(now, c) {
 			continue
 		}
-		if d.directive.Drain && c.Connection != nil { // MarkRedirected tracks clients without a connection
+		if d.directive.Drain && c.Connection != nil { // a client without a connection is tracked later, by MarkRedirected
 			d.trackRedirect(now, c.key())
 		}
 		moves = append(moves, Move{c, d.targetPicker.next(d.directive.Targets), d.directive.Targets, d.lastNumber})
@@ -220,7 +220,7 @@ func (d *Drain) refillPendingClients(now time.Time, search func(includeAll bool)
 	found := search(includeAll)
 	d.mu.Lock()
 	if d.directive == nil || d.lastNumber != number {
-		return // the directive has changed
+		return // the directive has changed during the search
 	}
 	d.pendingClients, d.lastSearchAt = slices.DeleteFunc(found, func(c Client) bool { return d.isStranded(now, c) }), now
 	if len(d.pendingClients) == 0 {

@@ -6,8 +6,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// movePacer limits the rate of redirects: a first wave, and then a number per second. Unused credit lasts for
-// a second.
+// movePacer is a token bucket for redirects: it allows an initial burst, and then a steady rate per second.
+// Unused tokens last for a second.
 type movePacer struct {
 	credit    float64
 	updatedAt time.Time

@@ -11,10 +11,11 @@ const (
 	// maxRedirectedClients limits how many redirected clients a Drain tracks. An evicted client is treated
 	// like a new client.
 	maxRedirectedClients = 1 << 16
-	// strandedStayDuration is how long a stranded client may stay before it is redirected again.
+	// strandedStayDuration is how long a client that no other server has accepted (a stranded client) may
+	// stay before it is redirected again.
 	strandedStayDuration = time.Minute
-	// A returning client is redirected for a quarter of its lease, within these limits, and is admitted again
-	// after that. So the client has time to try other servers and to return before it counts as offline.
+	// A redirected client that keeps returning is admitted again after a quarter of its lease, clamped to
+	// these limits. So the client has time to try other servers, and to return before it counts as offline.
 	minReadmissionDelay, maxReadmissionDelay = 500 * time.Millisecond, 5 * time.Second
 )
 
@@ -49,7 +50,7 @@ func readmissionDelay(l session.Lease) time.Duration {
 func (d *Drain) trackRedirect(now time.Time, key record.SessionKey) *redirectedClient {
 	if a := d.redirected[key]; a != nil {
 		if a.mayStayUntil.Before(now) && !a.mayStayUntil.IsZero() || now.Sub(a.lastSeenAt) > strandedStayDuration {
-			*a = redirectedClient{firstRedirectedAt: now} // start again
+			*a = redirectedClient{firstRedirectedAt: now} // forget the client's earlier redirects
 		}
 		a.lastSeenAt = now
 		return a

@@ -61,7 +61,7 @@ func TestStrandedClientIsReadmitted(t *testing.T) {
 	if !d.Stranded(later.Add(3*time.Second), c.key(), wait) {
 		t.Error("after it was sent away again, the client wasn't admitted when no server took it")
 	}
-	// A client that was elsewhere for an hour is sent away again.
+	// A client that returns after an hour isn't stranded, and is redirected again.
 	if d.Stranded(later.Add(time.Hour), c.key(), wait) {
 		t.Error("an hour later, the client was admitted at its first attempt")
 	}

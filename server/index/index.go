@@ -1,6 +1,6 @@
-// Package index finds records by the hash of their key. The records themselves are elsewhere,
-// and the index has only their positions. It takes about 8 bytes for each record, while a map
-// would need a second copy of the key.
+// Package index is a compact hash index over records that the caller stores in a slice or an array. It maps
+// the hash of a key to the record's position. It takes about 8 bytes for each record, while a map would need
+// a second copy of the key.
 package index
 
 // Index is a hash table of positions with linear probing. Positions are greater than 0. The
@@ -54,7 +54,7 @@ func (x *Index) Remove(position uint32, hash uint64, hashOf func(position uint32
 		i = x.nextSlot(i)
 	}
 	x.count--
-	// Close the gap, because Find stops at an empty slot.
+	// Shift later entries back into the freed slot, because Find stops at an empty slot.
 	for j := x.nextSlot(i); x.slots[j] != 0; j = x.nextSlot(j) {
 		home := x.homeSlot(hashOf(x.slots[j]))
 		if mask := uint64(len(x.slots) - 1); (j-home)&mask >= (j-i)&mask {

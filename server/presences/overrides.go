@@ -65,7 +65,7 @@ func (p Presence) networkLabel(network string) string {
 	return NetworkOther
 }
 
-// Anywhere returns the Presence with limits that fit every network and region.
+// Anywhere returns a copy of p whose interval limits are valid in every network and region.
 func (p Presence) Anywhere() Presence {
 	o := p.Overrides
 	if o == nil {

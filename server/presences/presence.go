@@ -36,12 +36,12 @@ type Presence struct {
 	// MaxSkew is the largest allowed error of a client's clock in signed heartbeats; 0: heartbeats needn't be
 	// signed.
 	MaxSkew time.Duration
-	// Grace is added to every lease.
+	// Grace is extra time that is added to every lease before a silent client counts as offline.
 	Grace time.Duration
 	// Retention is how long the record of an offline client is kept; 0: store.DefaultTombstoneRetention.
 	Retention time.Duration
-	// MissesUntilLate is how many heartbeats may be missing before a client counts as late.
-	// MissesUntilOffline is how many times 1.5 intervals may pass before it is offline; 0: 1.
+	// MissesUntilLate is how many heartbeats may be missing before a client counts as late. A client is
+	// offline after a silence of MissesUntilOffline × 1.5 intervals; 0 means 1.
 	MissesUntilLate, MissesUntilOffline int
 	// Foreign reports whether another installation serves this Presence. Installation is the namespace of
 	// that installation; empty: the cluster's default installation.

@@ -16,7 +16,7 @@ func (s *Shared) Of(p Presence) *Presence {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.interned[p] == nil {
-		if s.interned == nil || len(s.interned) >= maxInternedPresences { // old copies live as long as their clients
+		if s.interned == nil || len(s.interned) >= maxInternedPresences { // clients keep their pointers when the map is cleared
 			s.interned = map[Presence]*Presence{}
 		}
 		shared := p // taking the address of p would allocate in every call

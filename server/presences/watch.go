@@ -98,7 +98,7 @@ func (w *Watched) put(o any) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if rules := presenceFromSpec(p.Spec); rules.Kind != "" { // otherwise a newer version of the API has a kind that this server doesn't know
+	if rules := presenceFromSpec(p.Spec); rules.Kind != "" { // skip a kind from a newer API version that this server doesn't know
 		if !w.installation.Owns(p) {
 			rules.Foreign = true
 			rules.Installation = v1alpha1.InstallationOf(p)

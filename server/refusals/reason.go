@@ -59,7 +59,8 @@ const (
 	Will          Reason = "will"
 )
 
-// The reasons to refuse a datagram. The server answers only in the case of DatagramSkew.
+// The reasons to refuse a datagram. The server drops such a datagram without a response, except for
+// DatagramSkew.
 const (
 	Datagram         Reason = "datagram"          // the datagram is malformed
 	DatagramFlood    Reason = "datagram-flood"    // too many forged datagrams came from the same address
@@ -68,7 +69,7 @@ const (
 	DatagramSkew     Reason = "datagram-skew"     // the datagram's time is too far from the server's
 )
 
-// allReasons are the reasons whose counters exist from the start.
+// allReasons lists the reasons whose metrics are initialized to 0 at startup.
 var allReasons = []Reason{
 	Address, Connections, Listener, NotConnect, Origin, Pong, Proxy, Strangers, Subprotocol, Timeout, TLS, Untrusted,
 	Absent, Busy, ClientID, Connected, Credentials, Draining, Full, Presence, PresenceFull, Principal, Shedding, Starting, Unauthorized, UserName, Version,

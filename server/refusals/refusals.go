@@ -1,5 +1,5 @@
-// Package refusals counts what a heartbeat server refuses. It logs refusals that last until an
-// administrator or a user fixes the cause.
+// Package refusals counts the clients, connections and messages that a heartbeat server refuses. It also logs
+// those refusals that will recur until an administrator or a user fixes their cause.
 package refusals
 
 import (

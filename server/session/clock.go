@@ -6,14 +6,15 @@ import (
 	"time"
 )
 
-// Tick is a time of a server's own monotonic clock, in units of TickLength. It starts shortly
-// before the process does, and lasts for 6 years, which is half of its range.
+// Tick is a time on the server's monotonic clock, in units of TickLength. Tick 0 is shortly before the start
+// of the process. Ticks can be compared for 6 years, which is half of the type's range.
 type Tick uint32
 
 // TickLength is the resolution of heartbeats and deadlines.
 const TickLength = 100 * time.Millisecond
 
-// GapAfter is how long this process may be paused before the pause counts as a gap.
+// GapAfter is the longest pause of this process that is tolerated. A longer pause is a gap, after which
+// earlier packets no longer prove that their clients are connected.
 const GapAfter = time.Second
 
 // Ticks returns how many ticks d takes, rounded up.
@@ -54,7 +55,8 @@ func NewClock(now func() time.Duration) *Clock {
 	return c
 }
 
-// SetGapThreshold replaces the default, GapAfter. Call it before the clock is in use.
+// SetGapThreshold sets how long a pause must be to count as a gap. The default is GapAfter. Call it before
+// the clock is in use.
 func (c *Clock) SetGapThreshold(gap time.Duration) { c.gapThreshold = gap }
 
 // Stamp returns the current time. Call it before a read, not after it, so that the data can't be older than
@@ -77,8 +79,8 @@ func (c *Clock) Advance() Stamp {
 	return s
 }
 
-// ForceGap records a gap although the process wasn't paused. Use it when the process's knowledge may be stale
-// for another reason.
+// ForceGap makes the clock behave as if the process had been paused. Use it when the process's state may be
+// stale for another reason, such as a lost etcd lease.
 func (c *Clock) ForceGap() { c.recordGap(c.now(), true) }
 
 func (c *Clock) recordGap(now time.Duration, force bool) {

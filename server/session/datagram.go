@@ -2,8 +2,9 @@ package session
 
 import "time"
 
-// A client that sends datagrams may have no connection. Each datagram contains the session's slot in the
-// table and the number of its arrival. So a datagram can't be attributed to a later session in the same slot.
+// A client that sends UDP heartbeats may have no connection. So each datagram identifies its session by the
+// slot in the table and by the arrival number, which increases each time a client connects. The number keeps
+// a datagram from being attributed to a later session in the same slot.
 
 // Slot is a session's position in its table. It is never 0.
 type Slot uint32
@@ -45,7 +46,8 @@ type DatagramHeartbeat struct {
 	Class    *Class
 	Client   string
 	Interval time.Duration
-	// Attend reports that the recorder waits for a packet of this client. See Table.Attend.
+	// Attend reports that the caller must pass this heartbeat to the recorder, which needs proof that the
+	// client is connected. See Table.Attend.
 	Attend bool
 	// Told is the number of the directive that moves the client to another server, or 0. See
 	// Table.RequestMove.
@@ -113,7 +115,8 @@ func (t *Table[L]) LeaveByDatagram(p Slot, arrival uint64, counter uint32) (View
 	return t.endSession(sh, s), Accepted
 }
 
-// RenewAt is Renew for the session in a slot. It returns false if there is no such session.
+// RenewAt is like Renew, but finds the session by its slot and arrival number. It returns false if there is
+// no such session.
 func (t *Table[L]) RenewAt(p Slot, arrival uint64, l Lease) bool {
 	sh := t.shardOfSlot(p)
 	sh.mu.Lock()

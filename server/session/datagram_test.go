@@ -69,7 +69,7 @@ func TestInvalidDatagramsAreRefused(t *testing.T) {
 			t.Errorf("%s: the client could leave with a number that was already used", c.name)
 		}
 	}
-	again, err := table.Attach(a) // on another connection
+	again, err := table.Attach(a) // the same client reconnects
 	if err != nil || again.Session != s.Session || again.Place != s.Place {
 		t.Fatalf("got %+v with error %v, want the same session", again, err)
 	}
@@ -182,7 +182,7 @@ func TestSpentCounterDoesntRenewLease(t *testing.T) {
 	}
 }
 
-// A session ends if only its CONNECT has shown that the client was there, and goes on after a
+// Abandon ends a session whose client has sent only CONNECT, but keeps a session whose client has also sent a
 // datagram.
 func TestOnlyUnprovenSessionsAreAbandoned(t *testing.T) {
 	for _, c := range []struct {
@@ -235,7 +235,7 @@ func TestRenewChangesLeaseAndInterval(t *testing.T) {
 	}
 }
 
-// Every client has a session, whether it sends datagrams or not.
+// The size of a Session matters because every client has one, whether it sends datagrams or not.
 func TestSessionUsesLittleMemory(t *testing.T) {
 	if size := unsafe.Sizeof(Session[fakeLink]{}); size > 80 {
 		t.Errorf("a session has %d bytes, want at most 80", size)

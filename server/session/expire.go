@@ -1,10 +1,10 @@
 package session
 
 const (
-	// lateRecheckTicks is how soon a late session is checked again, so that it stops counting as late soon
-	// after its next heartbeat.
+	// lateRecheckTicks is how often a session that has missed a heartbeat is checked, so that it stops
+	// counting as late soon after its next heartbeat.
 	lateRecheckTicks = 10
-	// maxScanDelayTicks is the longest time between two scans of a chunk: an hour.
+	// maxScanDelayTicks is the longest time between two expiry scans of a chunk of sessions: one hour.
 	maxScanDelayTicks = 36_000
 )
 

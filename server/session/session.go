@@ -12,8 +12,9 @@ import (
 	"time"
 )
 
-// Class is what the sessions of one Presence have in common. The probes and the viewers of a Presence each
-// have their own Class. Table.Class and Table.Viewers always return the same pointer for the same arguments.
+// Class groups the sessions of one Presence, and holds their counts. The probes and the viewers of a Presence
+// each have their own Class. Table.Class and Table.Viewers always return the same pointer for the same
+// arguments.
 type Class struct {
 	Namespace, Presence string
 	// Probe reports that the sessions are agents' probes, and not members of the Presence.
@@ -27,8 +28,8 @@ type Class struct {
 	cachedOwner atomic.Pointer[sessionOwner] // the last result of ownerFor
 }
 
-// sessionOwner is shared by the sessions of a Class that have the same principal, to save memory. If
-// principals alternate, one principal may have several.
+// sessionOwner is shared by the sessions of a Class that have the same principal, to save memory. Only the
+// last sessionOwner is cached, so one principal may have several.
 type sessionOwner struct {
 	class     *Class
 	principal string
@@ -78,7 +79,7 @@ type Session[L any] struct {
 	indexInShard uint32 // index + 1 of the session in its shard
 
 	intervalMillis uint32
-	refCount       uint32 // links that haven't called Release
+	refCount       uint32 // connections that have attached and haven't called Release yet
 	// lastCounter is the counter of the last accepted datagram.
 	lastCounter uint32
 
@@ -92,21 +93,22 @@ type Session[L any] struct {
 // heartbeatState is the part of a session that ExpireSilent reads. The states of a chunk are next to each
 // other in memory.
 type heartbeatState struct {
-	lastBeat                atomic.Uint32 // a Tick
+	lastBeat                atomic.Uint32 // the Tick of the last heartbeat
 	lateAfter, offlineAfter Tick          // how long the client may be silent
 	isLive                  bool
 	isLate                  bool
 }
 
-// The flags of a session. All but flagNotifyRecorder are reset at each arrival, under the shard's lock.
+// The flags of a session. All but flagNotifyRecorder are reset each time the client connects, under the
+// shard's lock.
 const (
 	flagNotifyRecorder = 1 << iota
 	flagDatagramsAllowed
-	flagMoveRequestSent // a datagram has asked the client to use another server
-	flagPresenceProven  // a datagram has proved that the client is there
+	flagMoveRequestSent // the response to a datagram has redirected the client to another server
+	flagPresenceProven  // a recent datagram has proved that the client is alive
 
 	rightsShift        = 8  // 8 bits: View.Rights
-	moveDirectiveShift = 16 // 16 bits: View.Told
+	moveDirectiveShift = 16 // 16 bits: the number of the directive that moves the client (View.Told)
 )
 
 // Beat records a heartbeat that was read at t or later. It reports whether the recorder wants to be notified
@@ -116,8 +118,8 @@ func (s *Session[L]) Beat(t Tick) (attend bool) {
 	return s.flags.Load()&flagNotifyRecorder != 0
 }
 
-// Extend is Beat for any other sign that the client was there at t. It does nothing if a later heartbeat was
-// recorded.
+// Extend renews the session like Beat, for a sign of life other than a heartbeat at time t. It does nothing
+// if a later heartbeat was recorded.
 func (s *Session[L]) Extend(t Tick) {
 	for {
 		last := s.lastBeat.Load()
@@ -152,10 +154,10 @@ type View[L any] struct {
 	Began int64
 	// LastBeat is when the last heartbeat came.
 	LastBeat Tick
-	// Arrival is the number of the client's last arrival.
+	// Arrival is the number of the client's latest connect. It increases each time the client connects.
 	Arrival uint64
 	Link    *L
-	// Rights is the value of Arrival.Rights at the client's last arrival.
+	// Rights is the value of Arrival.Rights from the client's latest connect.
 	Rights uint8
 	// Datagrams reports that the client may send datagrams, and ByDatagram that it has sent one. Told is the
 	// number of the directive that moves the client to another server, or 0. Heard reports that this move

@@ -54,7 +54,7 @@ func NewTable[L any]() *Table[L] {
 	var b [8]byte
 	for i := range t.shards {
 		_, _ = rand.Read(b[:])                                          // never fails
-		t.shards[i].lastArrival = binary.NativeEndian.Uint64(b[:]) >> 1 // so that the numbers can't overflow
+		t.shards[i].lastArrival = binary.NativeEndian.Uint64(b[:]) >> 1 // halved, so that the arrival numbers can't overflow
 	}
 	return t
 }
@@ -141,7 +141,8 @@ type Arrival[L any] struct {
 	// Now is when the client's packet was read. WallClock is the same time in Unix milliseconds.
 	Now       Tick
 	WallClock int64
-	// Datagrams allows the client to send datagrams. Datagrams of earlier arrivals aren't accepted any more.
+	// Datagrams allows the client to send UDP heartbeats. Keys from the client's earlier connections aren't
+	// accepted any more.
 	Datagrams bool
 	// Rights is an opaque value that the table stores for the caller.
 	Rights uint8
@@ -150,9 +151,10 @@ type Arrival[L any] struct {
 // Attached is the result of Table.Attach.
 type Attached[L any] struct {
 	Session *Session[L]
-	// Arrival is higher than the number of any earlier arrival of this client.
+	// Arrival identifies this connect. It is higher than the number of any earlier connect of this client.
 	Arrival uint64
-	// Began is when the session began, in Unix milliseconds. New reports that it began with this arrival.
+	// Began is when the session began, in Unix milliseconds. New reports that this call of Attach has begun
+	// it.
 	Began int64
 	New   bool
 	// Before is the session's previous connection, which the caller must close; nil: there was none.
@@ -232,8 +234,8 @@ func (t *Table[L]) Interval(s *Session[L]) time.Duration {
 	return time.Duration(s.intervalMillis) * time.Millisecond
 }
 
-// Release ends a link's use of a session. The session lasts until its lease ends, so that the
-// client can reconnect.
+// Release detaches a connection from its session. The session lasts until its lease ends, so that the client
+// can reconnect.
 func (t *Table[L]) Release(s *Session[L], link *L) {
 	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
@@ -249,8 +251,8 @@ func (t *Table[L]) Release(s *Session[L], link *L) {
 // if the session has another link by now.
 func (t *Table[L]) Leave(s *Session[L], link *L) (View[L], bool) { return t.leaveUnless(s, link, 0) }
 
-// Abandon is Leave for a client whose connection ended before anything proved that the client was there. If a
-// datagram has proved it, the session continues.
+// Abandon is like Leave, for a client whose connection ended before any packet proved that the client was
+// still alive. If a datagram has proved that, the session continues.
 func (t *Table[L]) Abandon(s *Session[L], link *L) (View[L], bool) {
 	return t.leaveUnless(s, link, flagPresenceProven)
 }
@@ -265,7 +267,7 @@ func (t *Table[L]) leaveUnless(s *Session[L], link *L, keepFlags uint32) (View[L
 	return t.endSession(sh, s), true
 }
 
-// Drop ends a client's session, unless the client has connected again since that arrival.
+// Drop ends a client's session, unless the client has reconnected and so has a newer arrival number.
 func (t *Table[L]) Drop(c *Class, client string, arrival uint64) (View[L], bool) {
 	k := sessionKey{c.id, client}
 	sh, hash := t.shardOfKey(k)
@@ -278,7 +280,8 @@ func (t *Table[L]) Drop(c *Class, client string, arrival uint64) (View[L], bool)
 	return t.endSession(sh, s), true
 }
 
-// Holds reports whether a session is still live, and its client hasn't connected again since that arrival.
+// Holds reports whether a session is still live and still has this arrival number, which means that its
+// client hasn't reconnected.
 func (t *Table[L]) Holds(s *Session[L], arrival uint64) bool {
 	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
@@ -295,7 +298,8 @@ func (t *Table[L]) Has(c *Class, client string) bool {
 	return sh.find(k, hash) != nil
 }
 
-// Attend is Session.Attend for a client's session. It returns false if there is no session.
+// Attend sets whether the recorder wants to be notified of a client's packets (see Session.Attend). It
+// returns false if the client has no session.
 func (t *Table[L]) Attend(c *Class, client string, on bool) bool {
 	k := sessionKey{c.id, client}
 	sh, hash := t.shardOfKey(k)
@@ -332,7 +336,7 @@ func (t *Table[L]) Each(f func(View[L]) bool) {
 	}
 }
 
-// nextArrival returns the number for a new arrival.
+// nextArrival returns the arrival number for a client that is connecting.
 func (sh *tableShard[L]) nextArrival() uint64 {
 	sh.lastArrival++
 	return sh.lastArrival

@@ -2,7 +2,7 @@ package session
 
 import "time"
 
-// Position is where a Walk continues. It is 0 for the beginning and for the end.
+// Position is a cursor for Walk. The value 0 starts a walk, and Walk returns 0 at the end.
 type Position uint64
 
 // Walk calls f for at most n sessions from a position on, until f returns false. It returns the

@@ -10,8 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// admission is the state with which a listener enforces its Options and the limit per address for one
-// connection. Without such limits, the connection's admission is nil, which is valid and takes no memory.
+// admission holds the per-connection state for connection limits and the PROXY protocol. It is nil if the
+// listener uses neither. A nil admission is valid and takes no memory.
 //
 // Only proxiedAddr is safe for concurrent use.
 type admission struct {
@@ -28,7 +28,8 @@ type admission struct {
 	// countedAddr is the client address whose connection count includes this connection. It is the zero Addr
 	// until the connection is counted.
 	countedAddr netip.Addr
-	// exceededLimit is a limit that this connection exceeds by at most a quarter.
+	// exceededLimit names a connection limit that this connection exceeds by at most a quarter. Such a
+	// connection is served only to send its client an error. Empty: no limit is exceeded.
 	exceededLimit refusals.Reason
 	released      atomic.Bool
 }
@@ -145,7 +146,7 @@ func (e *admission) parseProxyHeader(b []byte, remote string) (n int, err error)
 		return 0, e.headerErr
 	}
 	e.awaitsProxyHeader = false
-	if client.IsValid() { // otherwise the load balancer itself connects, to check the server
+	if client.IsValid() { // a header without a client address is the load balancer's own health check
 		e.clientAddr.Store(&client)
 		if !e.requiredClientAddr.IsValid() && !e.countForAddress(client) {
 			e.headerErr = errRefused

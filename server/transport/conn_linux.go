@@ -23,11 +23,11 @@ type loopConn struct {
 	// Only the loop's goroutine uses the fields from generation to discardedReads.
 
 	generation uint32
-	// drainedEpoch is 1 + the clock's gap count when the socket was last read empty; 0: it never was. If a
-	// gap came later, the next bytes may be stale.
+	// drainedEpoch is 1 + the number of process pauses (gaps) at the time when the socket was last read
+	// empty; 0: it never was. If the process was paused since, the next bytes may be stale.
 	drainedEpoch   uint32
 	isClosed       bool
-	readsSuspended bool // while Link.Aside checks the first packet
+	readsSuspended bool // true while Link.Aside checks the first packet in the background
 	hasSession     bool
 	discardedReads uint8 // counts the reads since the Peer refused more data
 

@@ -11,8 +11,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Faults delay what a server sends, for demonstrations and tests. Without Faults, no
-// connection passes through this file.
+// Faults injects a delay into everything that a server sends, for demonstrations and tests. If Config.Faults
+// is nil, none of the code in this file runs.
 type Faults struct{ delay atomic.Int64 }
 
 // NewFaults returns Faults without a delay.
@@ -84,7 +84,7 @@ func (d *delayQueue) run(ctx context.Context) {
 		}
 		if n > 0 {
 			d.mu.Lock()
-			d.pending = slices.Delete(d.pending, 0, n) // only after sending, so that no later send overtakes these
+			d.pending = slices.Delete(d.pending, 0, n) // removed only after sending, so that a new send can't overtake the queued ones
 			d.mu.Unlock()
 			continue
 		}

@@ -27,7 +27,7 @@ func TestDelayedAnswersKeepTheirOrder(t *testing.T) {
 			send(i, time.Second)
 		}
 		faults.SetAnswerDelay(0)
-		send(6, time.Second) // it doesn't overtake the others
+		send(6, time.Second) // must not overtake the delayed messages
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		for i, got := range sent {

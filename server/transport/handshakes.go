@@ -63,7 +63,7 @@ func (h *handshakeState) releaseSlot() {
 
 // markDone records that the handshake needs no more slots. It is called for every write.
 func (h *handshakeState) markDone() {
-	if !h.done { // write only once: afterwards other goroutines read done concurrently
+	if !h.done { // set done only once, because other goroutines read it afterwards without a lock
 		h.done = true
 	}
 }

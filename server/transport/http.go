@@ -56,7 +56,7 @@ func (l *tcpListener) serveHTTP(ctx context.Context, config *tls.Config, blockin
 			handler.ServeHTTP(w, r)
 		}
 	})
-	srv.ErrorLog = log.New(io.Discard, "", 0) // failed handshakes and the like are counted
+	srv.ErrorLog = log.New(io.Discard, "", 0) // discard net/http's log: failed handshakes and similar errors are counted in metrics
 	srv.ConnContext, srv.ConnState = contextWithConn, onConnState
 	srv.DisableGeneralOptionsHandler = true
 	var ln net.Listener = &httpListener{l, ctx, config != nil, blockingWrites}
@@ -75,7 +75,7 @@ func (l *tcpListener) serveHTTP(ctx context.Context, config *tls.Config, blockin
 // listener is closed, because net/http would stop serving after most errors.
 type httpListener struct {
 	*tcpListener
-	ctx            context.Context // because Accept has none
+	ctx            context.Context // stored here because Accept takes no context
 	usesTLS        bool
 	blockingWrites bool
 }

@@ -79,7 +79,7 @@ func TestHTTPListenerSurvivesAcceptErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	if err := l.socket.SetDeadline(time.Unix(1, 0)); err != nil { // it fails from now on
+	if err := l.socket.SetDeadline(time.Unix(1, 0)); err != nil { // makes Accept fail until the deadline is cleared
 		t.Fatal(err)
 	}
 	recovery := time.AfterFunc(50*time.Millisecond, func() { _ = l.socket.SetDeadline(time.Time{}) })

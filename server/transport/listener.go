@@ -16,7 +16,7 @@ import (
 
 const (
 	// keepAliveIdle is how long a connection is idle before the kernel sends TCP keepalive probes. The probes
-	// find the connections of vanished clients that heartbeats don't find.
+	// detect dead connections that no heartbeat timeout would close.
 	keepAliveIdle     = 2 * time.Minute
 	keepAliveInterval = 15 * time.Second
 	keepAliveCount    = 4

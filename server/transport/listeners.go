@@ -17,8 +17,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// Listener names one of the addresses that a server listens on. It is the name of the
-// address's flag.
+// Listener names one of the addresses that a server listens on. The value is the name of the command-line
+// flag that sets the address.
 type Listener string
 
 // The listeners of a heartbeat server.
@@ -162,7 +162,7 @@ func (l *Listeners) addListener(name Listener, address string, o Options, newTra
 	}
 	c, err := newTransport(listener)
 	if err != nil {
-		_ = listener.Close() // it may be closed already
+		_ = listener.Close() // the listener may be closed already
 		return err
 	}
 	l.transportsByName[name] = c

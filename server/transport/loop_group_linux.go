@@ -159,7 +159,7 @@ type workerPool struct {
 func (w *workerPool) submit(task func()) {
 	w.tasks <- task
 	if w.workerCount.Add(1) > maxWorkers {
-		w.workerCount.Add(-1) // each running worker looks for tasks before it ends
+		w.workerCount.Add(-1) // the pool is full; a running worker takes the task before it exits
 		return
 	}
 	w.running.Go(w.runWorker)
@@ -174,7 +174,7 @@ func (w *workerPool) runWorker() {
 		default:
 		}
 		w.workerCount.Add(-1)
-		// A task may have been added since the select, and submit may have counted on this worker.
+		// Check the queue again: submit may have added a task since the select, without starting a worker.
 		if len(w.tasks) == 0 {
 			return
 		}

@@ -21,7 +21,7 @@ const (
 	deadlineCheckInterval = session.TickLength
 )
 
-// Slots of events that don't belong to a connection.
+// Reserved slot numbers, for epoll events that don't belong to a client connection.
 const (
 	slotListener int32 = -1
 	slotWake     int32 = -2
@@ -33,7 +33,7 @@ type eventLoop struct {
 	*eventLoopGroup
 
 	epollFD, wakeFD int
-	connsBySlot     []*loopConn // nil: free
+	connsBySlot     []*loopConn // a nil element is a free slot
 	freeSlots       []int32
 	// generation distinguishes the events of a connection from those of an earlier connection in the same
 	// slot.
@@ -46,11 +46,11 @@ type eventLoop struct {
 	// its deadline in closeDeadlines. Both lists are sorted by time.
 	connectDeadlines, closeDeadlines []connDeadline
 	nextDeadlineCheck                time.Time
-	isListening                      bool      // the listening socket is registered
+	isListening                      bool      // the listening socket is registered with epoll
 	acceptSuspended                  bool      // there are no free descriptors, so nothing is accepted until the next deadline check
 	shutdownDeadline                 time.Time // zero: the loop isn't shutting down
 
-	readInfo ReadInfo // of the current batch
+	readInfo ReadInfo // describes the reads of the current batch of events
 
 	connCount atomic.Int32 // safe for concurrent use
 	// batchStartNanos is when the current batch began, relative to eventLoopGroup.startedAt; 0: the loop is
@@ -153,7 +153,8 @@ func (l *eventLoop) run() error {
 	}
 }
 
-// beginBatch takes the batch's ReadInfo before the reads, so that the data can't be older than the ReadInfo.
+// beginBatch records the time and the store's revision for a batch of events. It does so before the reads, so
+// that the data can't be older than its ReadInfo.
 func (l *eventLoop) beginBatch() {
 	l.readInfo = ReadInfo{Stamp: l.cfg.Clock.Stamp(), Revision: l.cfg.Revision(), Read: time.Now()}
 	l.batchStartNanos.Store(int64(l.readInfo.Read.Sub(l.startedAt)))
@@ -198,7 +199,7 @@ func (l *eventLoop) handleEvent(ev *unix.EpollEvent) {
 		l.readInfo.Last = false
 	}
 	if ended {
-		l.readAgain = append(l.readAgain, c) // there is no second event for the end of a connection
+		l.readAgain = append(l.readAgain, c) // read until EOF, because epoll reports a hangup only once
 	}
 }
 
@@ -233,7 +234,7 @@ func (l *eventLoop) checkDeadlines(now time.Time) (done bool) {
 	if now.Before(l.nextDeadlineCheck) {
 		return !l.shutdownDeadline.IsZero() && l.connCount.Load() == 0
 	}
-	l.cfg.Observe(now.Sub(l.nextDeadlineCheck)) // events have waited as long as this check is late
+	l.cfg.Observe(now.Sub(l.nextDeadlineCheck)) // the lateness of this check shows how long events have waited
 	l.nextDeadlineCheck = now.Add(deadlineCheckInterval)
 	l.connectDeadlines = l.expireDeadlines(l.connectDeadlines, now, l.closeIfNotConnected)
 	l.closeDeadlines = l.expireDeadlines(l.closeDeadlines, now, l.closeConn)

@@ -10,18 +10,18 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// maxPendingConns limits the connections whose client hasn't connected yet.
+// maxPendingConns limits the open connections whose client has no session yet.
 const maxPendingConns = 8192
 
-// pendingConns tracks the connections whose client hasn't connected yet. A connection is silent until its
-// first packet arrives. When there are too many, a new connection evicts the oldest silent connection of the
-// address that has the most. So neither one address nor connections that never send anything can keep clients
-// out.
+// pendingConns tracks the connections whose client has no session yet. A connection is silent until its first
+// packet arrives. When there are too many, a new connection evicts the oldest silent connection of the
+// address with the most silent connections. So neither one address nor connections that never send anything
+// can keep clients out.
 type pendingConns struct {
 	refusals *refusals.Log
 
 	mu     sync.Mutex
-	closed bool // nothing is added any more
+	closed bool // set by closeAll; no connection is added afterwards
 	conns  map[closableConn]*pendingConn
 	// silentGroups has the silent connections by address, the largest group first.
 	silentGroups    silentGroupHeap
@@ -115,7 +115,8 @@ func (p *pendingConns) add(c closableConn, from netip.AddrPort) bool {
 	return true
 }
 
-// remove is called once a client has connected or was refused, and when its connection ends.
+// remove stops tracking a connection. It is called once the client has a session or was refused, and when the
+// connection ends.
 func (p *pendingConns) remove(c closableConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -124,7 +125,8 @@ func (p *pendingConns) remove(c closableConn) {
 	}
 }
 
-// protectFromEviction is called when a connection's first packet has arrived.
+// protectFromEviction keeps a connection from being evicted. It is called when the connection's first packet
+// has arrived.
 func (p *pendingConns) protectFromEviction(c closableConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -59,8 +59,8 @@ func peerAddr(fd int) netip.AddrPort {
 	return parseSockaddr(&from)
 }
 
-// parseSockaddr reads an address as the kernel writes it. package unix would ask for the socket's
-// protocol each time, which is another system call.
+// parseSockaddr converts a raw socket address from the kernel. The conversion in package unix would query the
+// socket's protocol each time, which is another system call.
 func parseSockaddr(a *unix.RawSockaddrAny) netip.AddrPort {
 	port := func(p *uint16) uint16 { return binary.BigEndian.Uint16((*[2]byte)(unsafe.Pointer(p))[:]) }
 	switch a.Addr.Family {

@@ -12,7 +12,8 @@ type sendBuffer struct {
 	// unsent has the bytes that the kernel hasn't taken; nil: none. It changes only while mu is held.
 	unsent atomic.Pointer[[]byte]
 	fd     int32 // only set for a connection of an event loop
-	// writeClosed means that nothing more may be written. Both fields are guarded by mu.
+	// writeClosed means that nothing more may be written, and fdClosed that fd is closed. Both are guarded by
+	// mu.
 	writeClosed, fdClosed bool
 }
 
@@ -76,7 +77,7 @@ func (o *sendBuffer) flushLocked(to socketWriter) (done bool) {
 		*rest = (*rest)[n:]
 		return false
 	}
-	o.unsent.Store(nil) // after an error the connection is broken, which its reader finds out
+	o.unsent.Store(nil) // after an error, drop the data: the next read reports the broken connection
 	if o.writeClosed {
 		_ = to.closeWrite()
 	}

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// maxAcceptsPerBatch is how many connections are accepted before others are read again.
+	// maxAcceptsPerBatch is how many new connections a loop accepts before it reads its existing connections
+	// again.
 	maxAcceptsPerBatch = 64
 	// maxDiscardedReads is how many reads are discarded before the connection of a client that keeps sending
 	// is reset.
@@ -87,7 +88,7 @@ func (l *eventLoop) registerConn(c *loopConn, connectDeadline time.Time) {
 		return
 	}
 	d, i := c.deadlineAt(connectDeadline), len(l.connectDeadlines)
-	for i > 0 && l.connectDeadlines[i-1].expiresAt > d.expiresAt { // its TLS handshake took long
+	for i > 0 && l.connectDeadlines[i-1].expiresAt > d.expiresAt { // keep the list sorted: after a slow TLS handshake, the deadline may be earlier than others
 		i--
 	}
 	l.connectDeadlines = slices.Insert(l.connectDeadlines, i, d)
@@ -114,7 +115,7 @@ func (l *eventLoop) readConn(c *loopConn) {
 	}
 	l.readInfo.Trusted = c.drainedEpoch == l.readInfo.Stamp.Gaps+1
 	if n < len(buf) {
-		c.drainedEpoch = l.readInfo.Stamp.Gaps + 1 // later data causes another event
+		c.drainedEpoch = l.readInfo.Stamp.Gaps + 1 // the socket is empty now, and later data causes another epoll event
 	} else {
 		l.readInfo.Last = false
 		l.readAgain = append(l.readAgain, c)
@@ -219,7 +220,7 @@ func (l *eventLoop) resumeAfterAside(c *loopConn, m ReadInfo, done func()) {
 	}
 	l.readInfo = batchInfo
 	l.cfg.Observe(time.Since(m.Read))
-	l.readAgain = append(l.readAgain, c) // events that came meanwhile were ignored
+	l.readAgain = append(l.readAgain, c) // read again, because epoll events during Aside were ignored
 }
 
 // closeConn closes a connection, and frees its slot.

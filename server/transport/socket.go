@@ -16,8 +16,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// distrustAfterGap is how long after a pause of this process a newly accepted connection may still have
-// waited in the kernel since before the pause.
+// distrustAfterGap is how long after a pause of this process new connections are treated as possibly stale,
+// because they may have waited in the kernel's accept queue during the pause.
 const distrustAfterGap = 5 * time.Second
 
 // tcpSocket is a TCP connection that a goroutine reads. It is also the Link of a client that
@@ -36,8 +36,8 @@ type tcpSocket struct {
 
 	// readLimit is how many more bytes may be read.
 	readLimit atomic.Int64
-	// drainedAtGap is the clock's gap count when the socket was last read empty; -1: it never was. If a gap
-	// came later, the next bytes may be stale.
+	// drainedAtGap is the number of process pauses (gaps) at the time when the socket was last read empty;
+	// -1: it never was. If the process was paused since, the next bytes may be stale.
 	drainedAtGap       int64
 	partialProxyHeader []byte
 	tryReadFunc        func(fd uintptr) bool
@@ -49,7 +49,7 @@ type tcpSocket struct {
 
 func newTCPSocket(listener *tcpListener, c *net.TCPConn, raw syscall.RawConn, e *admission) *tcpSocket {
 	s := &tcpSocket{listener: listener, conn: c, raw: raw, admission: e, drainedAtGap: -1}
-	s.tryReadFunc = s.tryRead // one closure for the life of the connection
+	s.tryReadFunc = s.tryRead // allocate the method value once, not for every read
 	s.readLimit.Store(math.MaxInt64)
 	if now := listener.cfg.Clock.Stamp(); isAcceptTrusted(now, listener.cfg.Clock) {
 		s.drainedAtGap = int64(now.Gaps)
@@ -57,13 +57,13 @@ func newTCPSocket(listener *tcpListener, c *net.TCPConn, raw syscall.RawConn, e 
 	return s
 }
 
-// isAcceptTrusted reports whether a connection that is accepted now can't have waited since before the last
-// pause of this process.
+// isAcceptTrusted reports whether the last pause of this process is so long ago that a connection accepted
+// now must have been opened after it.
 func isAcceptTrusted(now session.Stamp, clock *session.Clock) bool {
 	return now.Gaps == 0 || now.Tick-clock.LastGapEnd() > session.Ticks(distrustAfterGap)
 }
 
-// read waits for bytes from the client. A PROXY protocol header isn't among them.
+// read waits for bytes from the client. It consumes a PROXY protocol header first, and doesn't return it.
 func (s *tcpSocket) read(b []byte) (int, ReadInfo, error) {
 	if e := s.admission; e != nil && (e.awaitsProxyHeader || e.headerErr != nil) {
 		if err := s.readProxyHeader(e); err != nil {
@@ -129,7 +129,7 @@ func (s *tcpSocket) tryRead(fd uintptr) bool {
 func (s *tcpSocket) Write(b []byte) error {
 	wait, err := s.sendBuffer.write(s, b)
 	if wait {
-		go func() { // it ends at the latest when the connection is closed
+		go func() { // the goroutine ends at the latest when the connection is closed
 			_ = s.raw.Write(func(uintptr) bool { return s.sendBuffer.flush(s) })
 		}()
 	}

@@ -85,7 +85,7 @@ func serveStream(s *tcpSocket, reader streamReader, link Link, accept acceptFunc
 			connected = true
 			s.listener.limits.pending.remove(s)
 			_ = s.conn.SetReadDeadline(time.Time{})
-			if s.finishing.Load() { // Finish was called meanwhile, and its deadline was just removed
+			if s.finishing.Load() { // Finish was called concurrently, and the read deadline that it set was just cleared
 				_ = s.conn.SetReadDeadline(time.Now().Add(FinishWithin))
 			}
 		}

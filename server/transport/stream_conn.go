@@ -14,7 +14,7 @@ const maxHandshakeBytes = 16 << 10
 // streamConn adapts a socket to the net.Conn that crypto/tls and net/http use. It records when the bytes that
 // they have read arrived.
 type streamConn struct {
-	net.Conn  // the socket's
+	net.Conn  // the socket's underlying connection
 	socket    *tcpSocket
 	handshake handshakeState
 	usesTLS   bool
@@ -23,10 +23,10 @@ type streamConn struct {
 
 	mu sync.Mutex // guards the fields below
 	// firstRead describes the first read since beginMessage was called, or the last read if there was none
-	// since. A message can't be newer than its first byte.
+	// since. A message is dated by the read of its first byte.
 	firstRead       ReadInfo
 	awaitsFirstRead bool
-	readErr         error // of the last read
+	readErr         error // the error of the last read from the socket
 }
 
 func newStreamConn(s *tcpSocket, secure, blockingWrites bool) *streamConn {
@@ -35,15 +35,15 @@ func newStreamConn(s *tcpSocket, secure, blockingWrites bool) *streamConn {
 	return c
 }
 
-// markEstablished is called after the TLS handshake, or when an HTTP request has begun. From now
-// on the caller limits what is read.
+// markEstablished lifts the read limit for handshakes. It is called after the TLS handshake, or when an HTTP
+// request has begun. From then on the caller limits what is read.
 func (c *streamConn) markEstablished() {
 	c.socket.readLimit.Store(math.MaxInt64)
 	c.handshake.finish()
 	c.socket.listener.limits.pending.markNewest(c.socket)
 }
 
-// beginMessage is called before a new message is read.
+// beginMessage makes the next read count as the first read of a new message (see firstRead).
 func (c *streamConn) beginMessage() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

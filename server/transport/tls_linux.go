@@ -113,7 +113,7 @@ func (l *eventLoop) readTLS(c *loopConn) {
 	for range maxTLSRecordsPerRead {
 		n, err := x.tls.Read(l.readBufferFor(c))
 		if n > 0 {
-			l.readInfo = x.underlying.lastRead // of the read that brought these bytes
+			l.readInfo = x.underlying.lastRead // use the ReadInfo of the socket read that brought these bytes
 			l.feedPeer(c, l.buf[:n])
 			l.readInfo = batchInfo
 		}
@@ -151,7 +151,7 @@ func (l *eventLoop) readTLSUntilEOF(c *loopConn) {
 // and the non-blocking loopConn afterwards.
 type underlyingConn struct {
 	net.Conn           // nil once a loop has the connection
-	loopConn *loopConn // nil until then
+	loopConn *loopConn // nil until an event loop has the connection
 	// drained reports that the socket was read empty since readTLS began.
 	drained bool
 	// lastRead describes the last read from the socket, which completed all the records that crypto/tls still

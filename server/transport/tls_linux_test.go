@@ -86,7 +86,7 @@ func acceptTestSocket(t testing.TB, l *Listeners) (*tcpSocket, net.Conn) {
 	return s, dialled
 }
 
-// Without a limit, crypto/tls would read and keep up to 256 KiB.
+// Without a limit on the handshake's size, crypto/tls would read and keep up to 256 KiB for each connection.
 func TestTLSHandshakeSizeIsLimited(t *testing.T) {
 	s, client := acceptTestSocket(t, New(testConfig(session.NewClock(nil))))
 	h := newStreamConn(s, true, false)
@@ -128,7 +128,7 @@ func TestRemainingTLSRecordsAreHandledLater(t *testing.T) {
 	tcp := client.NetConn().(*bufferingConn)
 	tcp.holdWrites = true
 	sendPings(t, client, maxTLSRecordsPerRead+2)
-	if _, err := tcp.Conn.Write(tcp.held); err != nil { // they have arrived when Write returns
+	if _, err := tcp.Conn.Write(tcp.held); err != nil { // on loopback, the records have arrived when Write returns
 		t.Fatal(err)
 	}
 	l.readConn(c)
@@ -237,7 +237,7 @@ func BenchmarkPingOverTLS(b *testing.B) {
 	}
 }
 
-// Without a limit, many new clients would delay the responses to others.
+// Without a limit on concurrent handshakes, many new clients would delay the responses to connected clients.
 func TestConcurrentTLSHandshakesAreLimited(t *testing.T) {
 	for name, blockingWrites := range map[string]bool{"MQTT": false, "HTTP": true} {
 		t.Run(name, func(t *testing.T) { testHandshakeWaitsForSlot(t, blockingWrites) })
@@ -301,7 +301,7 @@ func TestNoKeysAreMadeForClientsThatHaveHungUp(t *testing.T) {
 			if err := hangUp(client.(*net.TCPConn)); err != nil {
 				t.Fatal(err)
 			}
-			for !hasHungUp(socketFD(t, s)) { // the kernel hasn't delivered it yet
+			for !hasHungUp(socketFD(t, s)) { // wait until the kernel has delivered the hangup
 				runtime.Gosched()
 			}
 			if _, err := newStreamConn(s, true, false).Read(make([]byte, 5)); err == nil {
@@ -341,7 +341,7 @@ func TestPeerGetsEverythingFromClientThatHungUp(t *testing.T) {
 			l, c := prepare(t)
 			p := c.peer.(*pingPeer)
 			c.hasSession, p.notConnected = false, true
-			for !hasHungUp(c.fd) { // the kernel hasn't delivered it yet
+			for !hasHungUp(c.fd) { // wait until the kernel has delivered the hangup
 				runtime.Gosched()
 			}
 			l.handleEvent(&unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLRDHUP, Fd: c.slot, Pad: int32(c.generation)})

@@ -49,7 +49,7 @@ type Peer interface {
 	Feed(b []byte, m ReadInfo) (used int, ok bool)
 	// Connected reports whether the client has a session.
 	Connected() bool
-	// Gone is the last call: the connection is closed.
+	// Gone is called once the connection is closed. No other call follows.
 	Gone()
 }
 
@@ -76,8 +76,8 @@ type Link interface {
 	TLS() *tls.ConnectionState
 	// WebSocket reports whether the client uses a WebSocket.
 	WebSocket() bool
-	// Exceeded returns a limit that the connection exceeds by so little that its client gets an error instead
-	// of a reset. It is usually empty.
+	// Exceeded names the connection limit that this connection slightly exceeds, or is empty. The Peer must
+	// then refuse the client with an error. Connections far beyond a limit are reset instead.
 	Exceeded() refusals.Reason
 	// Control calls f with the socket's descriptor. It returns false if that is closed.
 	Control(f func(fd int)) bool
@@ -85,7 +85,7 @@ type Link interface {
 
 // ReadInfo records when bytes were read, and whether they prove that the client is still there.
 type ReadInfo struct {
-	// Stamp and Revision, the highest known revision of the store, are from before the read.
+	// Stamp is the time and Revision the highest known revision of the store, both taken before the read.
 	Stamp    session.Stamp
 	Revision int64
 	// Trusted reports that the bytes arrived after this process last resumed from a pause. Bytes that waited
@@ -98,7 +98,8 @@ type ReadInfo struct {
 	Read time.Time
 }
 
-// Proof returns the revision of the store at which the client was certainly there, or 0.
+// Proof returns a revision of the store at which the client was certainly still connected, or 0 if the bytes
+// may be stale.
 func (m ReadInfo) Proof() int64 {
 	if !m.Trusted {
 		return 0

@@ -35,7 +35,7 @@ func (l *Listeners) ListenUDP(address string) (*UDP, error) {
 		return nil, fmt.Errorf("server: ListenUDP: %w", err)
 	}
 	u := &UDP{cfg: &l.cfg, socket: conn.(*net.UDPConn)}
-	_ = u.socket.SetReadBuffer(udpSocketBufferSize) // as far as the system allows it
+	_ = u.socket.SetReadBuffer(udpSocketBufferSize) // best effort: the system may cap the size
 	u.addr = u.socket.LocalAddr().(*net.UDPAddr).AddrPort()
 	return u, nil
 }

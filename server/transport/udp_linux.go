@@ -32,14 +32,14 @@ type mmsghdr struct {
 // mmsgBatch receives many datagrams with one recvmmsg call, and replies with one sendmmsg call. Its headers
 // point into the struct itself, so it must not be copied.
 type mmsgBatch struct {
-	pollFDs        [1]unix.PollFd // the socket
+	pollFDs        [1]unix.PollFd // contains only the UDP socket
 	nextReadAt     time.Time      // the earliest time to read again
 	pendingReplies int            // replies that wait for flush
 	schedulerYielder
 
 	received, replies   [udpBatchSize]mmsghdr
 	inIovecs, outIovecs [udpBatchSize]unix.Iovec
-	addrs               [udpBatchSize]unix.RawSockaddrInet6 // an IPv4 address is shorter
+	addrs               [udpBatchSize]unix.RawSockaddrInet6 // large enough for IPv4 and IPv6 addresses
 	bufs                [udpBatchSize][udpReadSize]byte
 }
 
@@ -83,7 +83,7 @@ func (l *mmsgBatch) read(newReadInfo func() ReadInfo) (int, ReadInfo, error) {
 	}
 	if wait := time.Until(l.nextReadAt); wait > 0 {
 		ts := unix.NsecToTimespec(int64(wait))
-		_ = unix.Nanosleep(&ts, nil) // it may end early, which does no harm
+		_ = unix.Nanosleep(&ts, nil) // a signal may end the sleep early, which does no harm
 	}
 	m := newReadInfo()
 	n, err := l.recvmmsg()
@@ -148,7 +148,7 @@ func (l *mmsgBatch) flush() {
 		case syscall.EINTR:
 		case syscall.EAGAIN, syscall.ENOBUFS:
 			sent = l.pendingReplies
-		default: // the first answer, or an earlier one, can't be delivered
+		default: // the error concerns the first remaining reply or an earlier one; skip one reply
 			sent++
 		}
 	}

@@ -36,7 +36,7 @@ func (w *webSocketTransport) Run(ctx context.Context, accept acceptFunc) error {
 		ReadHeaderTimeout: ConnectWithin, IdleTimeout: ConnectWithin, MaxHeaderBytes: maxHTTPHeaderBytes,
 		Handler: http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) { w.serve(rw, r, accept) }),
 	}
-	srv.SetKeepAlivesEnabled(false) // other requests are answered once
+	srv.SetKeepAlivesEnabled(false) // close the connection after a request that isn't a WebSocket upgrade
 	return w.serveHTTP(ctx, w.tlsConfig, false, srv)
 }
 
@@ -47,7 +47,7 @@ func (w *webSocketTransport) serve(rw http.ResponseWriter, r *http.Request, acce
 	}
 	conn, err := websocket.Accept(rw, r, &websocket.AcceptOptions{Subprotocols: []string{subprotocol, subprotocol31}, InsecureSkipVerify: true})
 	if err != nil {
-		return // the request was answered
+		return // an error response was already written
 	}
 	defer func() { _ = conn.CloseNow() }()
 	conn.SetReadLimit(-1) // a frame may contain many packets, and is read in pieces
@@ -75,7 +75,7 @@ func (w *webSocketTransport) serve(rw http.ResponseWriter, r *http.Request, acce
 type webSocketReader struct {
 	conn       *websocket.Conn
 	underlying *streamConn
-	frame      io.Reader // the current one; nil: there is none
+	frame      io.Reader // the frame that is being read; nil: there is none
 }
 
 var errTextFrame = errors.New("MQTT needs binary frames") // [MQTT-6.0.0-1]

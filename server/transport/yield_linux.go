@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// yieldInterval is well below the 10 ms after which the Go runtime preempts a goroutine.
+// yieldInterval is how often a schedulerYielder yields. It is well below the 10 ms after which the Go runtime
+// preempts a goroutine.
 const yieldInterval = 7 * time.Millisecond
 
 // schedulerYielder lets a goroutine that only waits in system calls pass through Go's scheduler now and then.

@@ -82,7 +82,7 @@ func TestLatencyBucketDoesNotFlap(t *testing.T) {
 	if got := step(300 * time.Millisecond); got != 256 {
 		t.Errorf("band %d, want 256", got)
 	}
-	for ticks := 1; ; ticks++ { // the last second counts, and the bucket falls two seconds later
+	for ticks := 1; ; ticks++ { // the delay stays in the window for a second, and the bucket falls two seconds after that
 		got := step(0)
 		if got == 0 && ticks >= 20 && ticks <= 32 {
 			break

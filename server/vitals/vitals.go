@@ -49,9 +49,9 @@ func (a *ResponseTimes) Worst() time.Duration {
 }
 
 const (
-	// minReportedLatency is more than garbage collection or other processes usually cause. LatencyBucket
-	// reports lower latencies as 0, so that an idle server writes nothing. With the default limit for
-	// responses (500 ms), the controller doesn't act on latencies below 125 ms.
+	// minReportedLatency is the lowest latency that LatencyBucket reports. It reports lower latencies as 0,
+	// so that garbage collection or other processes don't make an idle server rewrite its record. With the
+	// default limit for responses (500 ms), the controller doesn't act on latencies below 125 ms.
 	minReportedLatency = 64 * time.Millisecond
 	// decreaseDelay is how long the latency must stay lower before LatencyBucket reports the lower value.
 	decreaseDelay = 2 * time.Second

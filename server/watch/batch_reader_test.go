@@ -47,7 +47,7 @@ func TestSubscriberSleepsThroughChangesOfOtherClients(t *testing.T) {
 		f, s := newFakeStore(), &fakeSink{}
 		subscribe(t, newHub(t, f, func(c *watch.Config) { c.MaxBufferedChanges = 8 }), "a", false, s)
 		before := s.flushes
-		for range 100 { // more than the log keeps
+		for range 100 { // more changes than the change log keeps
 			f.putSession("b", record.Session{}, true)
 		}
 		s.expectMessages(t)

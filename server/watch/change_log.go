@@ -14,7 +14,7 @@ type changeLog struct {
 	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
 
-	// The two counts are guarded by Hub.mu.
+	// The two subscriber counts below are guarded by Hub.mu.
 
 	subscribers, wildcardSubscribers int
 
@@ -35,7 +35,7 @@ type changeLog struct {
 // changeSignal wakes the subscribers of one topic at the topic's next change, or at a gap.
 type changeSignal struct {
 	fired     chan struct{}
-	changeSeq uint64 // the sequence number of that change; set before fired is closed
+	changeSeq uint64 // the sequence number of the change that fired the signal; set before fired is closed
 	waiters   int    // guarded by changeLog.mu
 }
 

@@ -32,7 +32,7 @@ type Config struct {
 	// falls further behind gets ErrSubscriberTooSlow; 0: 16384.
 	MaxBufferedChanges int
 	// MaxSubscribers limits the subscriptions to one Presence; 0: 1024. MaxWildcardSubscribers limits the
-	// subscriptions to all of its clients; 0: 64.
+	// subscriptions that cover all clients of a Presence; 0: 64.
 	MaxSubscribers, MaxWildcardSubscribers int
 	// RestoreDelay is how long the Hub waits after a restore of the store before it sends the
 	// current state again. In the meantime, the servers write their sessions; 0: 30 s.

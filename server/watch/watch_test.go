@@ -259,7 +259,7 @@ func TestChangesDuringInitialListAreSentOnce(t *testing.T) {
 		f, s := newFakeStore(), &fakeSink{blocked: make(chan struct{})}
 		f.putSession("a", record.Session{}, true)
 		h := newHub(t, f)
-		subscribe(t, h, "", true, s) // it sends the current state, and waits for the sink
+		subscribe(t, h, "", true, s) // the subscription blocks while it sends the current state to the sink
 		f.putSession("a", record.Session{Offline: true}, true)
 		f.putSession("b", record.Session{}, true)
 		close(s.blocked)

@@ -21,12 +21,12 @@ const (
 	// maxSamplesPerGroup is how many samples of one client group count in a bucket. Beyond it, the counts are
 	// scaled down, so that old reports lose weight.
 	maxSamplesPerGroup = 32
-	// minSamples is how many samples a bucket needs, not counting the group that sumWithoutOutlier leaves
-	// out. So at least eight clients must report. If 1 % of the connections are lost, two of these samples
-	// are losses.
+	// minSamples is how many samples a bucket needs before it is evaluated, without the outlier group (see
+	// sumWithoutOutlier). With maxSamplesPerGroup, that takes at least eight clients. A loss rate of 1 % then
+	// shows as two lost connections.
 	minSamples = 200
-	// An idle time is safe if at most one in 100 connections was lost. If it was safe before, one in 50 is
-	// enough, so that the advice doesn't change by chance.
+	// An idle time becomes safe if at most one in 100 connections was lost. It stays safe while at most one
+	// in 50 is lost. This hysteresis keeps the advised interval from changing by chance.
 	samplesPerLossToRaise, samplesPerLossToKeep = 100, 50
 )
 
@@ -36,7 +36,8 @@ type IdleStats struct {
 	counts [len(idleBuckets)][clientGroups]survivalCount
 }
 
-// survivalCount counts connections. It has fractions, because counts are scaled down.
+// survivalCount counts the connections that survived an idle time, and those that were lost. The counts are
+// floats because they are scaled down over time.
 type survivalCount struct{ survived, lost float32 }
 
 func (c survivalCount) total() float32 { return c.survived + c.lost }

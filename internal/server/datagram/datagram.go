@@ -64,8 +64,8 @@ const (
 	// KindHeartbeat and KindLeave are requests. A client sends KindLeave when it leaves on purpose.
 	KindHeartbeat Kind = 1 + iota
 	KindLeave
-	// KindOK answers either request. KindDraining answers a heartbeat if the client must use another server.
-	// Both carry the server's time.
+	// KindOK is the normal response to a heartbeat or a leave request. KindDraining answers a heartbeat if
+	// the client must use another server. Both carry the server's time.
 	KindOK
 	KindDraining
 	// KindSessionGone is the response if the session has ended. Its time and interval are zero, so that
@@ -81,8 +81,8 @@ func (k Kind) IsRequest() bool { return k == KindHeartbeat || k == KindLeave }
 
 func (k Kind) isKnown() bool { return k >= KindHeartbeat && k <= KindClockSkew }
 
-// SessionID identifies a session of one server process, by its slot in the session table and the number of
-// the client's arrival.
+// SessionID identifies a session of one server process: by its slot in the session table, and by its arrival
+// number, which increases each time the client connects.
 type SessionID struct {
 	Slot    uint32
 	Arrival uint64
@@ -129,7 +129,7 @@ func (s *ServerCipher) SessionKey(id SessionID) (key [KeySize]byte) {
 	b.setNonceSession(id)
 	derived, err := chacha20.HChaCha20(s.masterKey[:], b.nonce[:16])
 	if err != nil {
-		panic(err) // the lengths are constant
+		panic(err) // unreachable: only a wrong key or nonce length fails, and both are constant
 	}
 	copy(key[:], derived)
 	return key

@@ -63,7 +63,8 @@ func TestServerAndClientDecryptEachOther(t *testing.T) {
 	}
 }
 
-// Implementations in other languages and other versions depend on these bytes.
+// The encoded bytes must never change, because clients in other languages and other Rollcall versions depend
+// on them.
 func TestWireFormatNeverChanges(t *testing.T) {
 	s, c := newCipherPair(t, testSession)
 	key := s.SessionKey(testSession)

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Grant is what a client needs to send datagrams.
+// Grant is the address, session ID and key that a server gives a client for UDP heartbeats.
 type Grant struct {
 	// Address is where the session's server receives datagrams, as host:port.
 	Address string

@@ -36,8 +36,8 @@ func (c *Config) validate() error {
 }
 
 const (
-	// checkInterval is how often Run checks. If the process has allocated less than 1/idleAllocDivisor of
-	// its live heap since the last check, it counts as idle.
+	// checkInterval is how often Run reads the heap statistics. If the process has allocated less than
+	// 1/idleAllocDivisor of its live heap since the last check, it counts as idle.
 	checkInterval    = time.Second
 	idleAllocDivisor = 16
 	// minTrimInterval is the shortest time between two trims, because each costs a garbage collection.

@@ -21,7 +21,7 @@ func TestFreedMemoryIsReturnedToSystem(t *testing.T) {
 			garbage[i][j] = 1
 		}
 	}
-	runtime.KeepAlive(garbage) // it can be freed from here on
+	runtime.KeepAlive(garbage) // the garbage can be collected after this line
 	held := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"}}
 	deadline := time.NewTimer(time.Minute)
 	defer deadline.Stop()

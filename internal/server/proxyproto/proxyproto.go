@@ -35,9 +35,9 @@ var (
 	errVersion1     = errors.New("a PROXY protocol v1 header: let the load balancer send version 2")
 )
 
-// Parse reads a header at the beginning of b. client isn't valid if the load balancer connects
-// for itself, for example to check the server's health. n is the length of the header in bytes,
-// or 0 if b is too short. Parse fails at the first wrong byte.
+// Parse reads a PROXY protocol header at the beginning of b. client is the zero AddrPort if the load balancer
+// connects on its own behalf, for example for a health check. n is the length of the header in bytes, or 0 if
+// b is too short. Parse fails at the first wrong byte.
 func Parse(b []byte) (client netip.AddrPort, n int, err error) {
 	if known := min(len(b), len(signature)); string(b[:known]) != signature[:known] {
 		if len(b) >= 5 && string(b[:5]) == "PROXY" {

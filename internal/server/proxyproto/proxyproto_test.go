@@ -29,7 +29,7 @@ func TestParseReadsClientAddress(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		header  []byte
-		client  string // empty: the header names none
+		client  string // empty: the header has no client address
 		wantErr string // empty: the header is valid
 	}{
 		{"IPv4", buildHeader(0x21, 0x11, addresses4), "203.0.113.7:54321", ""},

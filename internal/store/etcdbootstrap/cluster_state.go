@@ -71,7 +71,8 @@ func (r ClusterState) canHaveQuorum(pods map[string]string) bool {
 	return len(r.podsWithData(pods)) > len(r.Members)/2
 }
 
-// relevantPodNames returns the pods that a decision of the named pod depends on.
+// relevantPodNames returns the names of the pods that must be looked up before the named pod can decide its
+// next step.
 func (r ClusterState) relevantPodNames(name string) []string {
 	names := append(sortedKeys(r.Members), name)
 	if r.JoiningPod != "" {

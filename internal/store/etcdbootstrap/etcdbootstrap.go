@@ -96,7 +96,7 @@ func Prepare(ctx context.Context, cfg Config) error {
 	s := cfg.Settings
 	if s.hasData() {
 		cfg.Logger.Info("This pod has the member's data, so etcd continues with it", "member", s.Name)
-		return s.writeConfigFile(cfg.OutputPath, "existing", "rollcall", s.PeerURLs) // etcd ignores these three if it has data
+		return s.writeConfigFile(cfg.OutputPath, "existing", "rollcall", s.PeerURLs) // etcd ignores the cluster state, token and peers if it has data
 	}
 	diskID, err := s.ensureDiskID(cfg.RandomName)
 	if err != nil {
@@ -235,7 +235,7 @@ func (m *bootstrapper) joinCluster(ctx context.Context, state ClusterState, pods
 			i := slices.IndexFunc(members, func(e Member) bool { return e.PeerURL == url })
 			switch {
 			case i >= 0 && !hasRunBefore:
-				return members, nil // this pod or its predecessor was added and never started, so it hasn't voted
+				return members, nil // a member with this pod's URL was added but never started, so it hasn't voted and can be reused
 			case !needQuorum:
 				continue
 			case len(members) == 1 && state.JoiningPod != name:

@@ -43,7 +43,7 @@ type fakeMember struct {
 type fakePod struct {
 	sim             *simulation
 	name, uid       string
-	dir             string // its disk
+	dir             string // the directory that simulates the pod's disk
 	isPartitioned   bool   // the pod can reach the API, but no other pod
 	cancel          context.CancelFunc
 	resume          chan struct{}

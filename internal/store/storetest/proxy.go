@@ -20,7 +20,7 @@ type Proxy struct {
 	conns          map[net.Conn]bool
 }
 
-// NewProxy creates another proxy for this etcd server. It ends with the test.
+// NewProxy creates another proxy for this etcd server. The proxy is closed when the test ends.
 func (s *Server) NewProxy() *Proxy {
 	s.t.Helper()
 	p := NewProxyTo(s.t, s.clientURL.Host)

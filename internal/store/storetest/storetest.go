@@ -29,7 +29,7 @@ type Server struct {
 	// existingMembers lists the members of the cluster that this server joins, as "name=URL". Empty: it has its own
 	// cluster.
 	existingMembers string
-	proxies         []*Proxy // the first one is for Endpoints
+	proxies         []*Proxy // Endpoints returns the address of the first proxy
 }
 
 // StartEtcd starts an etcd server and returns its endpoints. It stops with the test.
@@ -102,7 +102,7 @@ func (s *Server) Restart() {
 	}
 }
 
-// Stop stops the server and keeps its data. It can be called again.
+// Stop stops the server and keeps its data. It is idempotent.
 func (s *Server) Stop() {
 	if s.etcd == nil {
 		return

@@ -77,7 +77,8 @@ func (c *limitedHandshakeConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write implements net.Conn. A handshake has little to compute between its writes and the next read.
+// Write implements net.Conn. It releases the limiter slot, because a handshake has little to compute between
+// a write and the next read.
 func (c *limitedHandshakeConn) Write(b []byte) (int, error) {
 	if c.handshakeCtx != nil {
 		c.releaseSlot()

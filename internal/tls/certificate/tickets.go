@@ -25,7 +25,7 @@ const ticketKeyRotation = 24 * time.Hour
 //   - Only TLS 1.3 uses them. There, a recorded connection can't be decrypted with the key of its ticket.
 //   - They never contain a client's certificate. Clients with certificates resume on the same server only.
 type sessionTicketKeys struct {
-	local tls.Config // its keys are random, and crypto/tls replaces them daily
+	local tls.Config // encrypts tickets that aren't shared, with random keys that crypto/tls replaces daily
 
 	mu           sync.Mutex
 	shared       tls.Config
@@ -43,7 +43,7 @@ func (t *sessionTicketKeys) sharedConfig(cert *tls.Certificate, now time.Time) *
 	}
 	secret, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
 	if err != nil {
-		return &t.local // a key of this kind can't be shared
+		return &t.local // no shared ticket keys can be derived from this type of private key
 	}
 	// The first key encrypts. The others decrypt yesterday's tickets, and those of servers whose clocks are
 	// already on the next day.
