@@ -97,7 +97,7 @@ func (l *controlLoop) flushInputs() {
 
 // decideAndExecute asks the core for a decision, and starts its effects.
 func (l *controlLoop) decideAndExecute(ctx context.Context, now time.Time) {
-	storeUnavailableFor := l.store.Away(now)
+	storeUnavailableFor := l.store.UnavailableFor(now)
 	d := l.core.Decide(now, storeUnavailableFor)
 	l.recording.Decision(now, storeUnavailableFor, d)
 	if l.recording.NeedsNewSegment(now) {

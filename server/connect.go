@@ -303,7 +303,7 @@ func (s *Server) checkCapacity(p *clientPeer) *refusal {
 			}
 		}
 	}
-	if s.recorder.Full() {
+	if s.recorder.IsQueueFull() {
 		return &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerBusy, detail: "the server is behind with writing to etcd: try another one", retryAfter: time.Second, serverHints: s.directory.hints()}
 	}
 	return s.checkSessionLimit(s.sessions.Live())
@@ -353,8 +353,8 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal
 		attached.Before.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.SessionTakenOver})
 	}
 	if !p.isProbeOrViewer {
-		s.recorder.Online(recorder.Arrival{
-			Key: e.key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps, Left: leaveReason(c.UserProperties), Witness: p.rights.Has(auth.Report),
+		s.recorder.RecordOnline(recorder.ConnectEvent{
+			Key: e.key, ArrivalNumber: attached.Arrival, ProvenRevision: m.Proof(), GapCount: m.Stamp.Gaps, LeaveReason: leaveReason(c.UserProperties), IsAgent: p.rights.Has(auth.Report),
 			Session: record.Session{Principal: e.principal.Name, Since: attached.Began, Interval: interval.Milliseconds(), Will: e.will},
 		})
 		s.recordOfflineIfEnded(e.key, attached, now)
@@ -392,7 +392,7 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal
 // recordOfflineIfEnded records a client as offline if its session ended before it was recorded as online.
 func (s *Server) recordOfflineIfEnded(key record.SessionKey, a session.Attached[clientPeer], now time.Time) {
 	if !s.sessions.Holds(a.Session, a.Arrival) {
-		s.recorder.Offline(key, a.Arrival, now, now)
+		s.recorder.RecordOffline(key, a.Arrival, now, now)
 	}
 }
 

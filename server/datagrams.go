@@ -148,7 +148,7 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 	}
 	s.metrics.heartbeats.Inc()
 	if h.Attend && m.Trusted {
-		s.recorder.Packet(sessionKeyOf(h.Class, h.Client), m.Revision, m.Stamp.Gaps)
+		s.recorder.ObservePacket(sessionKeyOf(h.Class, h.Client), m.Revision, m.Stamp.Gaps)
 	}
 	if requested := time.Duration(request.IntervalMillis) * time.Millisecond; request.IntervalMillis != 0 && requested != h.Interval {
 		h.Interval = d.changeInterval(request, h, requested)
@@ -174,7 +174,7 @@ func (d *datagramHandler) changeInterval(request datagram.Message, h session.Dat
 		!d.server.sessions.RenewAt(session.Slot(request.Session.Slot), request.Session.Arrival, presence.Lease(interval)) {
 		return h.Interval
 	}
-	d.server.recorder.Renew(sessionKeyOf(h.Class, h.Client), request.Session.Arrival, interval)
+	d.server.recorder.RecordInterval(sessionKeyOf(h.Class, h.Client), request.Session.Arrival, interval)
 	return interval
 }
 
@@ -186,7 +186,7 @@ func (d *datagramHandler) handleLeave(request datagram.Message) session.Outcome 
 	}
 	key := sessionKeyOf(v.Class, v.Client)
 	d.server.recordUpdates(d.server.updateThrottle.takeForClient(key))
-	d.server.recorder.Left(key, v.Arrival, time.Now())
+	d.server.recorder.RecordLeave(key, v.Arrival, time.Now())
 	d.server.endedSessions.Add(1)
 	if v.Link != nil {
 		v.Link.sendAndClose(nil)

@@ -124,8 +124,8 @@ func (s *Server) noteLocalTakeover(oldPeer, newPeer *clientPeer) {
 }
 
 // noteRemoteTakeover notes that another server took the session of an open connection.
-func (s *Server) noteRemoteTakeover(key record.SessionKey, oldPeer *clientPeer, loss recorder.Loss) {
-	if loss == recorder.Taken {
+func (s *Server) noteRemoteTakeover(key record.SessionKey, oldPeer *clientPeer, loss recorder.LossReason) {
+	if loss == recorder.LossTakenOver {
 		s.noteTakeover(key, oldPeer.link.Remote(), "")
 	}
 }

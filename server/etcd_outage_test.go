@@ -28,7 +28,7 @@ func TestClientsStayOnlineDuringEtcdOutage(t *testing.T) {
 	expectBytes(t, stays.conn, pingrespPacket, "the client that stays")
 	etcd.Stop()
 	away := time.Now()
-	eventually(t, "the store is away", func() bool { return a.store.Away(time.Now()) > 6*time.Second })
+	eventually(t, "the store is away", func() bool { return a.store.UnavailableFor(time.Now()) > 6*time.Second })
 
 	stays.send([]byte{0xc0, 0})
 	if p := stays.readPacket(); p.Type != packets.PINGRESP {

@@ -112,7 +112,7 @@ func (p *httpPeer) handleHeartbeat(r *http.Request) *refusal {
 	if recorderNeedsPacket, ok := s.sessions.BeatWithoutConn(class, key.Client, principal, p.interval, s.clock.Stamp().Tick); ok {
 		s.metrics.heartbeats.Inc()
 		if recorderNeedsPacket && m.Trusted {
-			s.recorder.Packet(key, m.Revision, m.Stamp.Gaps)
+			s.recorder.ObservePacket(key, m.Revision, m.Stamp.Gaps)
 		}
 		s.recordUpdateThrottled(key, sessionUpdate{principal: principal, attributes: h.Attributes}, m.Stamp.Tick)
 		return nil
@@ -148,8 +148,8 @@ func (p *httpPeer) startHTTPSession(class *session.Class, attributes map[string]
 	if attached.Before != nil {
 		attached.Before.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.SessionTakenOver})
 	}
-	s.recorder.Online(recorder.Arrival{
-		Key: key, Number: attached.Arrival, Proof: m.Proof(), Gaps: m.Stamp.Gaps,
+	s.recorder.RecordOnline(recorder.ConnectEvent{
+		Key: key, ArrivalNumber: attached.Arrival, ProvenRevision: m.Proof(), GapCount: m.Stamp.Gaps,
 		Session: record.Session{Principal: principal.Name, Since: attached.Began, Interval: p.interval.Milliseconds(), Attributes: attributes},
 	})
 	s.recordOfflineIfEnded(key, attached, now)
@@ -176,7 +176,7 @@ func (p *httpPeer) endSession() *refusal {
 	if found, ok = s.sessions.Drop(class, key.Client, found.Arrival); !ok {
 		return noSessionRefusal
 	}
-	s.recorder.Left(key, found.Arrival, time.Now())
+	s.recorder.RecordLeave(key, found.Arrival, time.Now())
 	if p.presenceRules.Kind == presences.Clients {
 		s.endedSessions.Add(1)
 	}

@@ -20,8 +20,8 @@ type acceptingStore struct {
 	revision       int64
 }
 
-func (*acceptingStore) Rewinds() uint32              { return 0 }
-func (*acceptingStore) Away(time.Time) time.Duration { return 0 }
+func (*acceptingStore) DataLossCount() uint32                  { return 0 }
+func (*acceptingStore) UnavailableFor(time.Time) time.Duration { return 0 }
 func (s *acceptingStore) NewBucket(context.Context, string, string) (store.Bucket, error) {
 	s.revision++
 	return store.Bucket{ID: store.BucketID(s.revision)}, nil
@@ -57,24 +57,24 @@ func BenchmarkMemory(b *testing.B) {
 		sessions := liveHeapBytes()
 		var err error
 		s.recorder, err = recorder.New(recorder.Config{
-			Server: "im/server-0", Incarnation: "server-0.1", Store: &acceptingStore{}, Gaps: func() uint32 { return 0 },
-			Attend: s.setPacketForwarding, Lost: s.dropLostSession, Logger: slog.New(slog.DiscardHandler),
+			Server: "im/server-0", Incarnation: "server-0.1", Store: &acceptingStore{}, GapCount: func() uint32 { return 0 },
+			SetPacketForwarding: s.setPacketForwarding, OnSessionLost: s.dropLostSession, Logger: slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			b.Fatal(err)
 		}
 		s.sessions.Each(func(v session.View[clientPeer]) bool {
-			s.recorder.Online(recorder.Arrival{
-				Key: sessionKeyOf(v.Class, v.Client), Number: v.Arrival, Proof: 1,
+			s.recorder.RecordOnline(recorder.ConnectEvent{
+				Key: sessionKeyOf(v.Class, v.Client), ArrivalNumber: v.Arrival, ProvenRevision: 1,
 				Session: record.Session{Principal: v.Principal, Since: v.Began, Interval: v.Interval.Milliseconds()},
 			})
-			if s.recorder.Waiting() == store.MaxBatchSize {
+			if s.recorder.PendingWrites() == store.MaxBatchSize {
 				err = s.recorder.Flush(b.Context())
 			}
 			return err == nil
 		})
-		if err := s.recorder.Flush(b.Context()); err != nil || s.recorder.Waiting() > 0 {
-			b.Fatal(err, s.recorder.Waiting())
+		if err := s.recorder.Flush(b.Context()); err != nil || s.recorder.PendingWrites() > 0 {
+			b.Fatal(err, s.recorder.PendingWrites())
 		}
 		all := liveHeapBytes()
 		b.ReportMetric(float64(sessions-empty)/n, "B/session")

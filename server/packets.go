@@ -73,9 +73,9 @@ func (p *clientPeer) handleDisconnect(m transport.ReadInfo, reasonCode mqtt.Reas
 	if v, ok := p.server.sessions.Leave(p.session, p); ok && !p.isProbeOrViewer {
 		p.server.recordUpdates(p.server.updateThrottle.takeForClient(p.sessionKey()))
 		if reasonCode == mqtt.Success {
-			p.server.recorder.Left(p.sessionKey(), v.Arrival, m.Read)
+			p.server.recorder.RecordLeave(p.sessionKey(), v.Arrival, m.Read)
 		} else {
-			p.server.recorder.Offline(p.sessionKey(), v.Arrival, m.Read, m.Read)
+			p.server.recorder.RecordOffline(p.sessionKey(), v.Arrival, m.Read, m.Read)
 		}
 		if p.presenceRules.Kind == presences.Clients {
 			p.server.endedSessions.Add(1)
@@ -291,7 +291,7 @@ func (p *clientPeer) updateSession(attributes map[string]string, interval time.D
 	if renewed && interval > before {
 		// Other servers must know the interval at once: if this server fails, they wait that
 		// long for the client.
-		p.server.recorder.Renew(p.sessionKey(), p.arrivalNumber, interval)
+		p.server.recorder.RecordInterval(p.sessionKey(), p.arrivalNumber, interval)
 		renewed = false
 	}
 	p.server.recordUpdateThrottled(p.sessionKey(), sessionUpdate{p.session.Principal(), attributes, renewed}, m.Stamp.Tick)

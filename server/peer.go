@@ -155,7 +155,7 @@ func (p *clientPeer) Gone() {
 	}
 	if p.isUnproven && closedByClient { // the client had given up before its CONNECT was read
 		if v, ok := p.server.sessions.Abandon(p.session, p); ok && !p.isProbeOrViewer {
-			p.server.recorder.Left(p.sessionKey(), v.Arrival, time.Now())
+			p.server.recorder.RecordLeave(p.sessionKey(), v.Arrival, time.Now())
 		}
 	}
 	p.server.sessions.Release(p.session, p)
@@ -282,7 +282,7 @@ func (p *clientPeer) renewLease(m transport.ReadInfo) {
 	}
 	p.isUnproven = false
 	if recorderNeedsPacket && !p.isProbeOrViewer {
-		p.server.recorder.Packet(p.sessionKey(), m.Revision, m.Stamp.Gaps)
+		p.server.recorder.ObservePacket(p.sessionKey(), m.Revision, m.Stamp.Gaps)
 	}
 }
 

@@ -16,9 +16,9 @@ import (
 // watchDirectives follows the directives for all servers. The directives for other servers
 // show where clients must not be sent.
 func (s *Server) watchDirectives(ctx context.Context) error {
-	restoreCount := s.cfg.Store.Rewinds()
+	restoreCount := s.cfg.Store.DataLossCount()
 	for u := range s.cfg.Store.WatchDirectives(ctx) {
-		if now := s.cfg.Store.Rewinds(); u.Reset && now != restoreCount {
+		if now := s.cfg.Store.DataLossCount(); u.Reset && now != restoreCount {
 			restoreCount = now
 			s.drain.ResetTerm()
 		}

@@ -25,7 +25,7 @@ var ErrReplaced = errors.New("another process has registered under this name")
 // It closes registered when the record exists.
 func (s *Server) maintainRegistration(ctx context.Context, registered chan<- struct{}) error {
 	for first := true; ; first = false {
-		written, restoreCount := s.currentRecord(), s.cfg.Store.Rewinds()
+		written, restoreCount := s.currentRecord(), s.cfg.Store.DataLossCount()
 		r, err := s.cfg.Store.RegisterServer(ctx, s.name, written)
 		if err != nil {
 			return err
@@ -43,7 +43,7 @@ func (s *Server) maintainRegistration(ctx context.Context, registered chan<- str
 		s.log.Warn("The server's registration in etcd has expired")
 		// After a restore of etcd, the record may name an earlier process that has ended, so it isn't a
 		// replacement.
-		if other := s.registeredIncarnation(ctx); other != "" && other != s.cfg.Incarnation && s.cfg.Store.Rewinds() == restoreCount {
+		if other := s.registeredIncarnation(ctx); other != "" && other != s.cfg.Incarnation && s.cfg.Store.DataLossCount() == restoreCount {
 			return fmt.Errorf("server: %s: %w: %s", s.name, ErrReplaced, other)
 		}
 	}
@@ -90,7 +90,7 @@ func (s *Server) currentRecord() record.Server {
 	r := record.Server{
 		Incarnation: s.cfg.Incarnation, Address: s.cfg.Advertise, Zone: s.cfg.Zone, Node: s.cfg.Node, Capacity: s.cfg.Capacity,
 		QueueDelay: s.queueDelayBucket.Update(s.queueDelay(), tick),
-		Takeovers:  s.recorder.Takeovers(), Drain: s.drain.Progress(), ShuttingDown: s.isShuttingDown.Load(), CatchingUp: s.recorder.Behind(),
+		Takeovers:  s.recorder.TakeoverCounts(), Drain: s.drain.Progress(), ShuttingDown: s.isShuttingDown.Load(), CatchingUp: s.recorder.IsCatchingUp(),
 		EndedSessions: int(s.endedSessions.Load()), ObserverBootTime: s.cfg.Observes, AdvisedIntervals: s.intervalAdvisor.currentAdvice(), Duplicates: s.duplicateIDs.currentDuplicates(time.Now()),
 	}
 	if r.Address == "" {

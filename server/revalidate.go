@@ -69,7 +69,7 @@ func (s *Server) revokeSession(view session.View[clientPeer]) {
 	s.log.Debug("Session was ended, because a right was revoked", "presence", v.Class.Name(), "client", v.Client)
 	if !v.Class.Probe {
 		now := time.Now()
-		s.recorder.Offline(sessionKeyOf(v.Class, v.Client), v.Arrival, now, now)
+		s.recorder.RecordOffline(sessionKeyOf(v.Class, v.Client), v.Arrival, now, now)
 	}
 	if v.Link != nil {
 		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: "the right to connect was revoked"})

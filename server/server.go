@@ -118,8 +118,8 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.recorder, err = recorder.New(recorder.Config{
 		Server: s.name, Incarnation: cfg.Incarnation, Store: cfg.Store,
-		Gaps:   func() uint32 { return s.clock.Stamp().Gaps }, // unlike Clock.Gaps, Stamp also detects a pause that has only just ended
-		Attend: s.setPacketForwarding, Lost: s.dropLostSession, Limit: 2 * cfg.Capacity,
+		GapCount:            func() uint32 { return s.clock.Stamp().Gaps }, // unlike Clock.Gaps, Stamp also detects a pause that has only just ended
+		SetPacketForwarding: s.setPacketForwarding, OnSessionLost: s.dropLostSession, MaxPendingWrites: 2 * cfg.Capacity,
 		Retention: func(k record.SessionKey) time.Duration {
 			p, _ := cfg.Presences.Lookup(k.Namespace, k.Presence)
 			return p.Retention
@@ -273,7 +273,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // serve accepts clients once the server is registered.
 func (s *Server) serve(ctx context.Context, registered <-chan struct{}) error {
-	for _, ready := range []<-chan struct{}{s.recorder.Started(), registered} {
+	for _, ready := range []<-chan struct{}{s.recorder.WatchStarted(), registered} {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -302,7 +302,7 @@ func (s *Server) disconnectAndFlush() {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownWriteTimeout)
 	defer cancel()
 	if err := s.recorder.Flush(ctx); err != nil {
-		s.log.Warn("Some sessions weren't written before the end", "error", err, "waiting", s.recorder.Waiting())
+		s.log.Warn("Some sessions weren't written before the end", "error", err, "waiting", s.recorder.PendingWrites())
 	}
 }
 
@@ -346,7 +346,7 @@ func (s *Server) sessionClassOf(key record.SessionKey) *session.Class {
 }
 
 // dropLostSession ends a session that the recorder has reported as lost, and disconnects its client.
-func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, loss recorder.Loss) {
+func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, loss recorder.LossReason) {
 	v, ok := s.sessions.Drop(s.sessionClassOf(key), key.Client, arrival)
 	if !ok || v.Link == nil {
 		return
@@ -354,9 +354,9 @@ func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, loss rec
 	v.Link.logDebugForClient(v.Client, "Session was lost", "why", loss.String())
 	s.noteRemoteTakeover(key, v.Link, loss)
 	switch loss {
-	case recorder.Unproven:
+	case recorder.LossUnproven:
 		v.Link.sendAndClose(nil) // close without DISCONNECT, so that the client reconnects at once
-	case recorder.Foreign:
+	case recorder.LossOtherPrincipal:
 		s.refusals.Count(refusals.Principal)
 		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: otherPrincipalRefusal.detail})
 	default:
@@ -403,7 +403,7 @@ func (s *Server) expireSession(v session.View[clientPeer], now time.Time, tick s
 	if !v.Class.Probe {
 		key := sessionKeyOf(v.Class, v.Client)
 		s.recordUpdates(s.updateThrottle.takeForClient(key))
-		s.recorder.Offline(key, v.Arrival, now, now.Add(-time.Duration(tick-v.LastBeat)*session.TickLength))
+		s.recorder.RecordOffline(key, v.Arrival, now, now.Add(-time.Duration(tick-v.LastBeat)*session.TickLength))
 		if found, known := s.cfg.Presences.Lookup(v.Class.Namespace, v.Class.Presence); known && found.Kind == presences.Clients {
 			s.endedSessions.Add(1)
 			if found.MaxSkew > 0 {

@@ -111,7 +111,7 @@ func (p *clientPeer) updateTCPKeepAlive(now session.Tick, isPing bool) {
 	tracker.stop()
 	p.extras.tcpKeepAlive = nil
 	if p.server.sessions.Interval(p.session) == tracker.recordedInterval && p.server.sessions.Renew(p.session, p.presenceRules.Lease(tracker.grantedInterval)) {
-		p.server.recorder.Renew(p.sessionKey(), p.arrivalNumber, tracker.grantedInterval)
+		p.server.recorder.RecordInterval(p.sessionKey(), p.arrivalNumber, tracker.grantedInterval)
 	}
 }
 
@@ -180,7 +180,7 @@ func (s *Server) extendLease(tracker *tcpKeepAliveTracker, now session.Tick) boo
 		lease := tracker.peer.presenceRules.Lease(time.Duration(tracker.grantedTicks) * session.TickLength)
 		lease.Interval = clientInterval
 		if s.sessions.Renew(tracker.peer.session, lease) {
-			s.recorder.Renew(tracker.peer.sessionKey(), tracker.peer.arrivalNumber, clientInterval)
+			s.recorder.RecordInterval(tracker.peer.sessionKey(), tracker.peer.arrivalNumber, clientInterval)
 		}
 	}
 	if ago, ok := transport.LastAnswer(tracker.peer.link); ok && ago < time.Duration(tracker.grantedTicks)*session.TickLength {

@@ -112,13 +112,13 @@ func (s *Server) recordUpdateThrottled(key record.SessionKey, update sessionUpda
 func (s *Server) recordUpdates(all []throttledUpdate) {
 	for _, x := range all {
 		if x.attributes != nil {
-			s.recorder.Describe(x.key, x.principal, x.attributes)
+			s.recorder.RecordAttributes(x.key, x.principal, x.attributes)
 		}
 		if !x.intervalChanged {
 			continue
 		}
 		if v, ok := s.sessions.Find(s.sessionClassOf(x.key), x.key.Client); ok {
-			s.recorder.Renew(x.key, v.Arrival, v.Interval)
+			s.recorder.RecordInterval(x.key, v.Arrival, v.Interval)
 		}
 	}
 }

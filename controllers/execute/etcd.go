@@ -94,7 +94,7 @@ func (x *Executor) failoverExists(ctx context.Context, failover string) (bool, e
 // countSessions returns how many clients have a session on a server, according to etcd. It ignores agents,
 // because an agent may have ended together with the server.
 func (x *Executor) countSessions(ctx context.Context, e effect.CountSessions) (n int, err error) {
-	for s, err := range x.cfg.Store.SessionsOf(ctx, e.Server, e.Incarnation) {
+	for s, err := range x.cfg.Store.ListServerSessions(ctx, e.Server, e.Incarnation) {
 		if err != nil {
 			return 0, err
 		}
@@ -109,7 +109,7 @@ func (x *Executor) countSessions(ctx context.Context, e effect.CountSessions) (n
 func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.ExpireOrphans) (nextCheckAt time.Time, err error) {
 	now := time.Now()
 	var batch []store.SessionWrite
-	for s, err := range x.cfg.Store.SessionsOf(ctx, e.Server, e.Incarnation) {
+	for s, err := range x.cfg.Store.ListServerSessions(ctx, e.Server, e.Incarnation) {
 		if err != nil {
 			return nextCheckAt, err
 		}

@@ -233,7 +233,7 @@ func (f *fakeFleet) failZone(ctx context.Context, duration time.Duration) (unwri
 	writing.Wait()
 	unwritten = int(late.Load())
 	for _, s := range survivors {
-		unwritten += s.recorder.Waiting()
+		unwritten += s.recorder.PendingWrites()
 	}
 	f.servers = survivors
 	return unwritten, errors.Join(ctx.Err(), closing.Wait())
@@ -274,7 +274,7 @@ func (f *fakeFleet) zoneFailureEvents() (all []scheduledEvent) {
 			case inFailedZone(a.nodeIndex) && !serverFailed:
 				all = append(all, scheduledEvent{agentSessionTimeout - rand.N(agentHeartbeatInterval), func(context.Context) error {
 					now := time.Now()
-					h.server.recorder.Offline(h.key, h.connectionNumber, now, now.Add(-agentSessionTimeout))
+					h.server.recorder.RecordOffline(h.key, h.connectionNumber, now, now.Add(-agentSessionTimeout))
 					return nil
 				}})
 			case !inFailedZone(a.nodeIndex) && serverFailed:

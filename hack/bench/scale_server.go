@@ -38,8 +38,8 @@ func newFakeServer(ctx context.Context, etcd *controlplane.Etcd, t probeTarget) 
 		return nil, err
 	}
 	s.recorder, err = recorder.New(recorder.Config{
-		Server: t.name, Incarnation: t.incarnation, Store: s.store, Gaps: func() uint32 { return 0 },
-		Attend: s.setAwaitingPacket, Lost: func(record.SessionKey, uint64, recorder.Loss) {}, Logger: slog.New(slog.DiscardHandler),
+		Server: t.name, Incarnation: t.incarnation, Store: s.store, GapCount: func() uint32 { return 0 },
+		SetPacketForwarding: s.setAwaitingPacket, OnSessionLost: func(record.SessionKey, uint64, recorder.LossReason) {}, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err == nil {
 		_, err = s.store.RegisterServer(ctx, t.name, record.Server{
@@ -53,7 +53,7 @@ func newFakeServer(ctx context.Context, etcd *controlplane.Etcd, t probeTarget) 
 	go s.runClientHeartbeats(ctx)
 	go func() { s.recorderDone <- s.recorder.Run(ctx) }()
 	select {
-	case <-s.recorder.Started():
+	case <-s.recorder.WatchStarted():
 		return s, nil
 	case err := <-s.recorderDone:
 		return nil, errors.Join(fmt.Errorf("%s: %w", t.name, err), s.store.Close())
@@ -87,15 +87,15 @@ func (s *fakeServer) runClientHeartbeats(ctx context.Context) {
 		}
 		s.mu.Unlock()
 		for _, key := range keys {
-			s.recorder.Packet(key, s.store.Revision(), 0)
+			s.recorder.ObservePacket(key, s.store.Revision(), 0)
 		}
 	}
 }
 
 // recordOnline records that an agent has connected.
 func (s *fakeServer) recordOnline(key record.SessionKey, arrival uint64) {
-	s.recorder.Online(recorder.Arrival{
-		Key: key, Number: arrival, Proof: s.store.Revision(), Witness: true,
+	s.recorder.RecordOnline(recorder.ConnectEvent{
+		Key: key, ArrivalNumber: arrival, ProvenRevision: s.store.Revision(), IsAgent: true,
 		Session: record.Session{Principal: key.Client, Since: time.Now().UnixMilli(), Interval: agentHeartbeatInterval.Milliseconds()},
 	})
 }

@@ -39,7 +39,7 @@ func TestTenThousandSessionsAreWrittenAndFound(t *testing.T) {
 	t.Logf("wrote %d sessions in %v", n, time.Since(startedAt))
 	startedAt = time.Now()
 	found := 0
-	for k, err := range s.SessionsOf(s.ctx, serverA, serverA+".1") {
+	for k, err := range s.ListServerSessions(s.ctx, serverA, serverA+".1") {
 		if err != nil {
 			t.Fatal(err)
 		}

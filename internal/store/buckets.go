@@ -68,10 +68,10 @@ func (s *Store) NewBucket(ctx context.Context, server, incarnation string) (Buck
 	return Bucket{ID: id, Server: server, Incarnation: incarnation}, nil
 }
 
-// SessionsOf returns the sessions that are online on a server. If incarnation is "", it returns
+// ListServerSessions returns the sessions that are online on a server. If incarnation is "", it returns
 // the sessions of all incarnations. It stops at the first error. The result isn't a snapshot:
-// sessions may begin and end while SessionsOf reads them.
-func (s *Store) SessionsOf(ctx context.Context, server, incarnation string) iter.Seq2[KeyedSession, error] {
+// sessions may begin and end while ListServerSessions reads them.
+func (s *Store) ListServerSessions(ctx context.Context, server, incarnation string) iter.Seq2[KeyedSession, error] {
 	return func(yield func(KeyedSession, error) bool) {
 		ids, err := s.listBuckets(ctx, server, incarnation)
 		if err != nil {

@@ -14,7 +14,7 @@ import (
 func clientsOnServer(t *testing.T, s *testStore, server, incarnation string) []string {
 	t.Helper()
 	var names []string
-	for k, err := range s.SessionsOf(s.ctx, server, incarnation) {
+	for k, err := range s.ListServerSessions(s.ctx, server, incarnation) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,7 +78,7 @@ func TestSessionsOfFindsClientsOfLostServer(t *testing.T) {
 		})
 	}
 	t.Run("an invalid name is an error", func(t *testing.T) {
-		for _, err := range reader.SessionsOf(reader.ctx, "server-a", "") {
+		for _, err := range reader.ListServerSessions(reader.ctx, "server-a", "") {
 			if err == nil {
 				t.Error("got no error")
 			}

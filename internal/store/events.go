@@ -25,7 +25,7 @@ type SessionEvents struct {
 	Changes  []KeyedSession
 	// HasGap reports that changes up to Revision may be missing.
 	HasGap bool
-	// HistoryID is the value of Store.Rewinds for these revisions. If it has changed, HasGap is set, and
+	// HistoryID is the value of Store.DataLossCount for these revisions. If it has changed, HasGap is set, and
 	// earlier revisions can't be compared with later ones.
 	HistoryID uint32
 }
@@ -40,7 +40,7 @@ type SessionEvents struct {
 // store ends.
 func (s *Store) WatchSessions(ctx context.Context, from int64) (<-chan SessionEvents, error) {
 	if from == 0 {
-		now, err := s.Sync(ctx)
+		now, err := s.FetchRevision(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -62,14 +62,14 @@ func (s *Store) FollowPresence(ctx context.Context, namespace, presence string, 
 }
 
 func (s *Store) newSessionWatcher(prefix string, send func(SessionEvents)) prefixWatcher {
-	historyID := s.Rewinds()
+	historyID := s.DataLossCount()
 	var last record.Session
 	return prefixWatcher{
 		kind:   kindSession,
 		prefix: prefix,
 		resync: func(ctx context.Context) (int64, error) {
-			historyID = s.Rewinds()
-			now, err := s.Sync(ctx)
+			historyID = s.DataLossCount()
+			now, err := s.FetchRevision(ctx)
 			if err == nil {
 				send(SessionEvents{Revision: now, HasGap: true, HistoryID: historyID})
 			}

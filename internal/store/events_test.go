@@ -58,7 +58,7 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	if err := other.SetPause(s.ctx, record.FailoverPause{PausedBy: "me"}); err != nil {
 		t.Fatal(err)
 	}
-	now := must(s.Sync(s.ctx))(t)
+	now := must(s.FetchRevision(s.ctx))(t)
 	if err := s.RequestProgress(s.ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +86,7 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	put("c", put("c", 0))
 	etcd.Compact()
 	proxy.Heal()
-	now = must(s.Sync(s.ctx))(t)
+	now = must(s.FetchRevision(s.ctx))(t)
 	if _, gap := receiveUntilRevision(t, events, now); !gap {
 		t.Error("got no gap after a compaction with a missed change")
 	}

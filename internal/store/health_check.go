@@ -46,9 +46,9 @@ func (p *contactTracker) sinceLastContact(now time.Time) time.Duration {
 	return now.Sub(p.epoch) - time.Duration(p.lastContact.Load())
 }
 
-// Away returns for how long etcd has been unavailable, which is the time since its quorum last answered this
+// UnavailableFor returns for how long etcd has been unavailable, which is the time since its quorum last answered this
 // process. It returns 0 for the first 1.5 s without a response.
-func (s *Store) Away(now time.Time) time.Duration {
+func (s *Store) UnavailableFor(now time.Time) time.Duration {
 	if d := s.contact.sinceLastContact(now); d > unavailableAfter {
 		return d
 	}

@@ -21,13 +21,13 @@ type revisionHistory struct {
 	dataLossHandlers []func()
 }
 
-// Rewinds returns how often etcd has lost data because it was wiped or restored. The count is also the ID of
+// DataLossCount returns how often etcd has lost data because it was wiped or restored. The count is also the ID of
 // the current revision history: only revisions with the same ID can be compared.
-func (s *Store) Rewinds() uint32 { return s.history.id.Load() }
+func (s *Store) DataLossCount() uint32 { return s.history.id.Load() }
 
 // OnDataLoss registers f to be called whenever etcd turns out to have lost revisions. f is called twice: just
 // before and just after Revision goes down. Both calls happen before the request that revealed the loss
-// returns. f must not block, and may call only the Store's Revision and Rewinds.
+// returns. f must not block, and may call only the Store's Revision and DataLossCount.
 func (s *Store) OnDataLoss(f func()) {
 	s.history.mu.Lock()
 	defer s.history.mu.Unlock()

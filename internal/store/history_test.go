@@ -27,11 +27,11 @@ func TestWatchReportsGapBeforeRestoredData(t *testing.T) {
 			writeNumberedSessions(t, s, s.mustCreateBucket(t, serverA, "1"), 300)
 			high := s.Revision()
 
-			var historyIDs []uint32 // the value of Rewinds at each call
+			var historyIDs []uint32 // the value of DataLossCount at each call
 			var revisions []int64
 			calledTwice := make(chan struct{})
 			s.OnDataLoss(func() {
-				if historyIDs, revisions = append(historyIDs, s.Rewinds()), append(revisions, s.Revision()); len(historyIDs) == 2 {
+				if historyIDs, revisions = append(historyIDs, s.DataLossCount()), append(revisions, s.Revision()); len(historyIDs) == 2 {
 					close(calledTwice)
 				}
 			})
@@ -46,7 +46,7 @@ func TestWatchReportsGapBeforeRestoredData(t *testing.T) {
 
 			gap := false
 			waitUntil(t, "the watch has caught up with the new history", func() bool {
-				target := must(s.Sync(s.ctx))(t)
+				target := must(s.FetchRevision(s.ctx))(t)
 				if err := s.RequestProgress(s.ctx); err != nil {
 					t.Fatal(err)
 				}

@@ -18,7 +18,7 @@ import (
 func (s *Store) interceptRequest(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 ) error {
-	historyID := s.Rewinds() // read before knownRev: if etcd loses revisions in between, the response is ignored
+	historyID := s.DataLossCount() // read before knownRev: if etcd loses revisions in between, the response is ignored
 	knownRev, requestedAt := s.Revision(), s.clock()
 	var p peer.Peer
 	opts = append(opts, grpc.Peer(&p))
@@ -56,7 +56,7 @@ func (s *Store) interceptRequest(ctx context.Context, method string, req, reply 
 func (s *Store) interceptStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string,
 	open grpc.Streamer, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	historyID := s.Rewinds()
+	historyID := s.DataLossCount()
 	stream, err := open(ctx, desc, cc, method, opts...)
 	if err != nil {
 		return nil, err

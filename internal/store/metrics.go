@@ -86,7 +86,7 @@ func newMetrics(s *Store) *metrics {
 		}, func() float64 { return float64(s.Revision()) }),
 		unavailableSeconds: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "rollcall_store_away_seconds", Help: "How long etcd hasn't answered. 0: it answers.",
-		}, func() float64 { return s.Away(s.clock()).Seconds() }),
+		}, func() float64 { return s.UnavailableFor(s.clock()).Seconds() }),
 	}
 	for _, op := range []string{
 		opSync, opHealthCheck, opList, opRead, opWriteSessions, opMarkOffline, opLease, opRenewLease, opWriteServer, opWriteDirective, opWritePause, opClaim, opWriteCheckpoint, opWriteReport, opCampaign,

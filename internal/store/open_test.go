@@ -36,7 +36,7 @@ func TestOpenWaitsForEtcd(t *testing.T) {
 	}
 	etcd.Restart()
 	s := receive(t, opened)
-	waitUntil(t, "etcd is there", func() bool { return s.Away(time.Now()) == 0 })
+	waitUntil(t, "etcd is there", func() bool { return s.UnavailableFor(time.Now()) == 0 })
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
@@ -87,12 +87,12 @@ func TestAwayIncludesTimeWhileProcessWasStopped(t *testing.T) {
 	t.Parallel()
 	proxy := storetest.Start(t).NewProxy()
 	s := openStore(t, proxy.Endpoints())
-	waitUntil(t, "etcd answers", func() bool { return s.Away(s.clock()) == 0 })
+	waitUntil(t, "etcd answers", func() bool { return s.UnavailableFor(s.clock()) == 0 })
 	proxy.Disconnect() // so that etcd can't answer before the check
 	s.clockOffset.Store(int64(10 * time.Second))
-	if away := s.Away(s.clock()); away < 8*time.Second {
+	if away := s.UnavailableFor(s.clock()); away < 8*time.Second {
 		t.Errorf("etcd is away for %v after this process was suspended for 10 s, want at least 8 s", away)
 	}
 	proxy.Heal()
-	waitUntil(t, "etcd has answered", func() bool { return s.Away(s.clock()) == 0 })
+	waitUntil(t, "etcd has answered", func() bool { return s.UnavailableFor(s.clock()) == 0 })
 }

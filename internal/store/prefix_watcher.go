@@ -75,7 +75,7 @@ func (s *Store) runWatcher(ctx context.Context, w prefixWatcher) {
 func (s *Store) watchOnce(ctx context.Context, w prefixWatcher, dataLost <-chan struct{}, next *int64) error {
 	ctx, cancel := context.WithCancel(s.watchContext(ctx))
 	defer cancel()
-	historyID := s.Rewinds()
+	historyID := s.DataLossCount()
 	responses := s.client.Watch(ctx, w.prefix, clientv3.WithPrefix(), clientv3.WithRev(*next), clientv3.WithProgressNotify())
 	for {
 		var resp clientv3.WatchResponse
@@ -135,7 +135,7 @@ func (s *Store) RequestProgress(ctx context.Context) error {
 // for all watches with the same metadata. Each history gets its own stream, so that late responses from a
 // lost history aren't mistaken for new ones.
 func (s *Store) watchContext(ctx context.Context) context.Context {
-	historyID := strconv.FormatUint(uint64(s.Rewinds()), 10)
+	historyID := strconv.FormatUint(uint64(s.DataLossCount()), 10)
 	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "rollcall-history", historyID)
 }
 
@@ -143,7 +143,7 @@ func (s *Store) watchContext(ctx context.Context) context.Context {
 // error of fn.
 func (s *Store) listPrefix(ctx context.Context, prefix string, fn func(*mvccpb.KeyValue) error) (int64, error) {
 	var rev int64
-	historyID := s.Rewinds()
+	historyID := s.DataLossCount()
 	end := clientv3.GetPrefixRangeEnd(prefix)
 	for from := prefix; ; {
 		got, err := s.getWithRetry(ctx, opList, from, clientv3.WithRange(end), clientv3.WithLimit(listPageSize), clientv3.WithRev(rev))

@@ -102,7 +102,7 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 	r := must(s.RegisterServer(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 	stopped := time.Now()
 	etcd.Stop()
-	waitUntil(t, "etcd is detected as away", func() bool { return s.Away(time.Now()) > 0 })
+	waitUntil(t, "etcd is detected as away", func() bool { return s.UnavailableFor(time.Now()) > 0 })
 	waitForClose(t, "the lease is lost", r.Lost())
 	// The last renewal may have been up to a second before the stop, or more on a busy machine.
 	after := time.Since(stopped)
@@ -111,7 +111,7 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 		t.Errorf("the lease was lost after only %v", after)
 	}
 	etcd.Restart()
-	waitUntil(t, "etcd answers", func() bool { return s.Away(time.Now()) == 0 })
+	waitUntil(t, "etcd answers", func() bool { return s.UnavailableFor(time.Now()) == 0 })
 	must(s.RegisterServer(s.ctx, serverA, record.Server{Incarnation: "1"}))(t)
 }
 
@@ -156,7 +156,7 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	rest := must(s.Sync(s.ctx))(t)
+	rest := must(s.FetchRevision(s.ctx))(t)
 	renewals := s.requestCount(opRenewLease, outcomeOK)
 	waitUntil(t, "leases are renewed a few times", func() bool { return s.requestCount(opRenewLease, outcomeOK) >= renewals+8 })
 	for seq := range int64(5) {
@@ -174,7 +174,7 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 	if err := s.ClearPause(s.ctx); err != nil {
 		t.Fatal(err)
 	}
-	if now := must(s.Sync(s.ctx))(t); now != rest {
+	if now := must(s.FetchRevision(s.ctx))(t); now != rest {
 		t.Errorf("something was written at rest: etcd went from revision %d to %d", rest, now)
 	}
 	keys := must(etcd.Client().Get(s.ctx, rootPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly()))(t).Count

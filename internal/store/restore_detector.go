@@ -94,7 +94,7 @@ func (s *Store) checkForRestore(ctx context.Context) {
 	}
 	c.checkMu.Lock()
 	defer c.checkMu.Unlock()
-	connections, historyID := c.connections.Load(), s.Rewinds()
+	connections, historyID := c.connections.Load(), s.DataLossCount()
 	if connections == c.checkedConnections.Load() {
 		return
 	}

@@ -78,7 +78,7 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 			putServers(t, etcd.Client(), "ns/a")
 			waitUntil(t, "the last change is known", func() bool {
 				verified, _ := s.restoreDetector.recordsToCheck(0)
-				return verified.key == serversPrefix+"ns/a" && s.Revision() == must(s.Sync(s.ctx))(t)
+				return verified.key == serversPrefix+"ns/a" && s.Revision() == must(s.FetchRevision(s.ctx))(t)
 			})
 			after := etcd.TakeBackup()
 			proxy.Disconnect()
@@ -88,7 +88,7 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 			waitUntil(t, "the store has checked etcd after a new connection", func() bool {
 				return s.restoreDetector.connections.Load() > connections && s.restoreDetector.checkedConnections.Load() == s.restoreDetector.connections.Load()
 			})
-			if got := s.Rewinds(); got != c.wantDataLosses {
+			if got := s.DataLossCount(); got != c.wantDataLosses {
 				t.Errorf("detected %d restored backups, want %d", got, c.wantDataLosses)
 			}
 		})
@@ -116,7 +116,7 @@ func TestRecordSeenBeforeCheckShowsLaterRestore(t *testing.T) {
 	})
 	etcd.Restore(before)
 	putServers(t, etcd.Client(), "ns/p", "ns/q")
-	waitUntil(t, "the restored backup is detected", func() bool { return s.Rewinds() == 1 })
+	waitUntil(t, "the restored backup is detected", func() bool { return s.DataLossCount() == 1 })
 }
 
 // If a server's clients don't change, it only renews leases. The backup contains these leases, so a renewal
@@ -127,7 +127,7 @@ func TestRestoreIsDetectedIfOnlyLeasesAreRenewed(t *testing.T) {
 	s := openStore(t, etcd.Endpoints())
 	before := etcd.TakeBackup()
 	putServers(t, etcd.Client(), "ns/a", "ns/b")
-	must(s.Sync(s.ctx))(t)
+	must(s.FetchRevision(s.ctx))(t)
 	busy, idle := context.WithCancel(s.ctx)
 	defer idle()
 	go func() { // like lease renewals, but so frequent that the health check makes no request
@@ -137,5 +137,5 @@ func TestRestoreIsDetectedIfOnlyLeasesAreRenewed(t *testing.T) {
 	}()
 	waitUntil(t, "the connection is checked", func() bool { return s.restoreDetector.allConnectionsChecked() })
 	etcd.Restore(before)
-	waitUntil(t, "the restored backup is detected", func() bool { return s.Rewinds() == 1 })
+	waitUntil(t, "the restored backup is detected", func() bool { return s.DataLossCount() == 1 })
 }

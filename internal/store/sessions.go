@@ -181,7 +181,7 @@ func (s *Store) fillWriteBatch(ctx context.Context, batch *writeBatch, writes []
 
 // commitSessions makes the changes whose records still have the expected revision.
 func (s *Store) commitSessions(ctx context.Context, changes []conditionalWrite, guards []clientv3.Cmp) ([]SessionResult, error) {
-	historyID := s.Rewinds()
+	historyID := s.DataLossCount()
 	// Usually no record has changed. Then an all-or-nothing transaction is enough, and costs half as much as
 	// a transaction with a separate condition for each write.
 	if len(guards) == 0 && s.lastBatchConflictFree.Load() {

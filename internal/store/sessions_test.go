@@ -220,6 +220,6 @@ func TestUnsentWriteHasKnownOutcome(t *testing.T) {
 		return err != nil && !errors.Is(err, ErrUnknownOutcome)
 	})
 	proxy.Heal()
-	waitUntil(t, "etcd answers", func() bool { return s.Away(time.Now()) == 0 })
+	waitUntil(t, "etcd answers", func() bool { return s.UnavailableFor(time.Now()) == 0 })
 	expectWritten(t, s.mustWrite(t, SessionWrite{Key: clientKey("a"), Session: onlineSession(serverA), Bucket: bucket}), true)
 }

@@ -195,9 +195,9 @@ func (s *Store) withStoreContext(ctx context.Context) (context.Context, context.
 // Revision returns the highest etcd revision that this process has seen in an answer.
 func (s *Store) Revision() int64 { return s.history.highestRevision.Load() }
 
-// Sync returns etcd's current revision, confirmed by its quorum. Every write that was
+// FetchRevision returns etcd's current revision, confirmed by its quorum. Every write that was
 // acknowledged before the call has this revision or a lower one.
-func (s *Store) Sync(ctx context.Context) (int64, error) {
+func (s *Store) FetchRevision(ctx context.Context) (int64, error) {
 	got, err := s.getWithRetry(ctx, opSync, healthCheckKey, clientv3.WithCountOnly())
 	if err != nil {
 		return 0, err

@@ -46,8 +46,8 @@ type presenceRef struct {
 	lastOwner       *sessionOwner // caches the last result of ownerFor
 }
 
-// sessionOwner is shared by the clients of a Presence that have the same principal. If principals alternate,
-// one principal may have several sessionOwners.
+// sessionOwner is shared by the clients of a Presence that have the same principal, to save memory. Only the
+// last sessionOwner is cached, so one principal may have several.
 type sessionOwner struct {
 	presence  *presenceRef
 	principal string

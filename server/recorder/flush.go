@@ -18,9 +18,8 @@ const (
 	// storeTimeout limits the time for a batch. It is short, so that a paused process doesn't send an old
 	// batch when it resumes.
 	storeTimeout = 3 * time.Second
-	// batchLinger is how long the first entry of a batch waits for others. On common disks etcd
-	// takes 1 to 10 ms to commit a batch of any size, so few large batches cost less than many
-	// small ones.
+	// batchLinger is how long the first entry of a batch waits for more entries. On common disks etcd takes 1
+	// to 10 ms to commit a batch of any size, so few large batches cost less than many small ones.
 	batchLinger = 20 * time.Millisecond
 	// If clients keep coming, as in a failover, only the first smallBatchBurst batches are sent after
 	// batchLinger. Later batches are sent once per smallBatchInterval, unless they are urgent.
@@ -40,7 +39,7 @@ func (r *Recorder) runWriter(ctx context.Context) error {
 			sent, err := r.flushBatch(ctx, &b)
 			if err != nil {
 				r.noteBatchFailure(time.Now())
-				r.cfg.Logger.Warn("Can't write sessions, trying again", "error", err, "waiting", r.Waiting())
+				r.cfg.Logger.Warn("Can't write sessions, trying again", "error", err, "waiting", r.PendingWrites())
 				_ = timing.Sleep(ctx, timing.Jitter(backoff, 0.5))
 				backoff = min(backoff*2, time.Second)
 				r.wakeWriterIfQueued()
@@ -48,7 +47,7 @@ func (r *Recorder) runWriter(ctx context.Context) error {
 			}
 			backoff = 100 * time.Millisecond
 			full := sent >= store.MaxBatchSize
-			if hasFullBatch = full && r.Waiting() >= store.MaxBatchSize; full && !hasFullBatch {
+			if hasFullBatch = full && r.PendingWrites() >= store.MaxBatchSize; full && !hasFullBatch {
 				r.wakeWriterIfQueued() // the remaining entries wait for the next batch to fill
 			}
 		}
@@ -58,8 +57,8 @@ func (r *Recorder) runWriter(ctx context.Context) error {
 // awaitBatch waits for an entry, and then for more entries to join its batch. Only one writer waits at a
 // time, so the later entries wake no goroutine.
 func (r *Recorder) awaitBatch(ctx context.Context) error {
-	r.batchTurn <- struct{}{}
-	defer func() { <-r.batchTurn }()
+	r.lingerSemaphore <- struct{}{}
+	defer func() { <-r.lingerSemaphore }()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
@@ -83,8 +82,8 @@ func (r *Recorder) hasUrgentBatch() bool {
 	return r.queuedCount >= store.MaxBatchSize || len(r.priorityQueue) > 0
 }
 
-// Waiting returns how many clients wait to be written.
-func (r *Recorder) Waiting() int {
+// PendingWrites returns how many clients wait to be written.
+func (r *Recorder) PendingWrites() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.queuedCount
@@ -103,7 +102,7 @@ func (r *Recorder) Flush(ctx context.Context) error {
 // flushBatch sends one batch of writes and reads, and returns the number of entries in it. It reuses the
 // memory of b.
 func (r *Recorder) flushBatch(ctx context.Context, b *storeBatch) (int, error) {
-	if r.Waiting() == 0 {
+	if r.PendingWrites() == 0 {
 		return 0, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
@@ -157,8 +156,8 @@ func (b *storeBatch) readKeys() []record.SessionKey {
 	return keys
 }
 
-// fillBatch moves entries from the queues into b. After a gap, it leaves b empty until the watch has caught
-// up.
+// fillBatch moves entries from the queues into b. After a gap (such as a pause of this process), it leaves b
+// empty until the watch has caught up.
 func (r *Recorder) fillBatch(b *storeBatch, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -191,7 +190,7 @@ func (r *Recorder) fillBatch(b *storeBatch, now time.Time) {
 		case actionWrite:
 			w, ok := r.buildWrite(e)
 			if !ok {
-				r.enqueue(e) // another batch has taken the last free slot in the buckets
+				r.enqueue(e) // the other writer has taken the last free slot in the shared leases
 				return
 			}
 			b.writes, b.writeEntries, b.snapshots = append(b.writes, w), append(b.writeEntries, e), append(b.snapshots, e.beginRequest())
@@ -222,14 +221,14 @@ func (r *Recorder) buildWrite(e *clientEntry) (store.SessionWrite, bool) {
 // handleWriteResults passes the outcome of each write to its entry's state machine, and forgets expired
 // buckets.
 func (r *Recorder) handleWriteResults(b *storeBatch, results []store.SessionResult, err error) {
-	var gone *store.BucketExpiredError
-	errors.As(err, &gone)
+	var expired *store.BucketExpiredError
+	errors.As(err, &expired)
 	r.updateEntries(b.writeEntries, func(i int, e *clientEntry) {
 		switch {
 		case b.restoreCount != r.restoreCount: // the store was restored from a backup while the batch was in flight
 			e.onRequestFailed()
-		case gone != nil:
-			if slices.Contains(gone.Buckets, e.bucket) {
+		case expired != nil:
+			if slices.Contains(expired.Buckets, e.bucket) {
 				e.bucket = 0
 			}
 			e.onRequestFailed()
@@ -244,8 +243,8 @@ func (r *Recorder) handleWriteResults(b *storeBatch, results []store.SessionResu
 			r.applyStoredRecord(e, results[i])
 		}
 	})
-	if gone != nil {
-		r.forgetBuckets(gone.Buckets)
+	if expired != nil {
+		r.forgetBuckets(expired.Buckets)
 	}
 }
 
@@ -264,45 +263,45 @@ func (r *Recorder) requeueReads(b *storeBatch) {
 	r.updateEntries(b.readEntries, func(_ int, e *clientEntry) { e.onRequestFailed() })
 }
 
-// applyStoredRecord updates an entry with the record that a read or a failed compare has returned.
+// applyStoredRecord updates an entry with the stored record that a read or a conflicting write has returned.
 func (r *Recorder) applyStoredRecord(e *clientEntry, result store.SessionResult) {
 	e.stateMachine.onRecordRead(r.observeRecord(e, result.AsOfRevision, result.Revision, result.Current))
 }
 
-// updateEntries calls f for every entry and reconciles it. Then it reports the lost sessions to Config.Lost.
+// updateEntries calls f for every entry and reconciles it. Then it reports the lost sessions to Config.OnSessionLost.
 func (r *Recorder) updateEntries(entries []*clientEntry, f func(int, *clientEntry)) {
 	type lostSession struct {
 		key     record.SessionKey
 		arrival uint64
-		why     Loss
+		reason  LossReason
 	}
 	var lost []lostSession
 	r.mu.Lock()
 	for i, e := range entries {
 		f(i, e)
-		if why := r.reconcileEntry(e); why != Kept {
-			lost = append(lost, lostSession{e.key(), e.arrivalNumber, why})
+		if reason := r.reconcileEntry(e); reason != NotLost {
+			lost = append(lost, lostSession{e.key(), e.arrivalNumber, reason})
 		}
 	}
 	r.mu.Unlock()
 	for _, l := range lost {
-		r.cfg.Lost(l.key, l.arrival, l.why)
+		r.cfg.OnSessionLost(l.key, l.arrival, l.reason)
 	}
 }
 
 // forgetBuckets handles buckets whose leases have expired. etcd has deleted the records in them, or soon
 // will.
-func (r *Recorder) forgetBuckets(gone []store.BucketID) {
-	r.buckets.forget(gone)
+func (r *Recorder) forgetBuckets(expired []store.BucketID) {
+	r.buckets.forget(expired)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for c := range r.entries.compacted.all() {
-		if slices.Contains(gone, c.bucket) {
+		if slices.Contains(expired, c.bucket) {
 			c.bucket = 0
 		}
 	}
 	for e := range r.entries.all() {
-		if slices.Contains(gone, e.bucket) {
+		if slices.Contains(expired, e.bucket) {
 			e.bucket = 0
 		}
 	}
@@ -367,10 +366,10 @@ func (b *bucketPool) releaseSlot(id store.BucketID) {
 	}
 }
 
-func (b *bucketPool) forget(gone []store.BucketID) {
+func (b *bucketPool) forget(expired []store.BucketID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, id := range gone {
+	for _, id := range expired {
 		delete(b.recordCounts, id)
 	}
 }

@@ -10,7 +10,7 @@ import (
 type metrics struct {
 	queuedClients prometheus.Gauge
 	writes        *prometheus.CounterVec // by outcome
-	lostSessions  *prometheus.CounterVec // by Loss
+	lostSessions  *prometheus.CounterVec // by LossReason
 	takeovers     *prometheus.CounterVec // by the client's reason for leaving its last server
 	gaps          prometheus.Counter
 }
@@ -36,7 +36,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	for _, o := range []string{"won", "refused", "failed"} {
 		m.writes.WithLabelValues(o)
 	}
-	for _, l := range []Loss{Taken, Foreign, Unproven} {
+	for _, l := range []LossReason{LossTakenOver, LossOtherPrincipal, LossUnproven} {
 		m.lostSessions.WithLabelValues(l.String())
 	}
 	for _, c := range []string{"directive", "late", "broken", "severed"} {
@@ -48,7 +48,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-// maxTakeoverOrigins limits the server processes in the result of Takeovers.
+// maxTakeoverOrigins limits the server processes in the result of TakeoverCounts.
 const maxTakeoverOrigins = 64
 
 // countTakeover counts a client that was taken over from another server. Agents don't count, because no

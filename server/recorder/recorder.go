@@ -53,50 +53,51 @@ import (
 // Store is the subset of store.Store that the Recorder uses.
 type Store interface {
 	Revision() int64
-	Rewinds() uint32
-	Sync(ctx context.Context) (int64, error)
-	Away(now time.Time) time.Duration
+	DataLossCount() uint32
+	FetchRevision(ctx context.Context) (int64, error)
+	UnavailableFor(now time.Time) time.Duration
 	RequestProgress(ctx context.Context) error
 	NewBucket(ctx context.Context, server, incarnation string) (store.Bucket, error)
 	WriteSessions(ctx context.Context, writes []store.SessionWrite) ([]store.SessionResult, error)
 	ReadSessions(ctx context.Context, keys []record.SessionKey) ([]store.SessionResult, error)
 	WatchSessions(ctx context.Context, from int64) (<-chan store.SessionEvents, error)
-	SessionsOf(ctx context.Context, server, incarnation string) iter.Seq2[store.KeyedSession, error]
+	ListServerSessions(ctx context.Context, server, incarnation string) iter.Seq2[store.KeyedSession, error]
 }
 
-// Config configures a Recorder. Retention, Limit and Registerer are optional.
+// Config configures a Recorder. Retention, MaxPendingWrites and Registerer are optional.
 type Config struct {
 	// Server is "namespace/name". Incarnation identifies this process.
 	Server, Incarnation string
 	Store               Store
-	// Gaps returns the number of gaps so far. A gap invalidates the proof of all earlier packets: this
-	// process was paused, it lost its lease, or the store was restored from a backup.
-	Gaps func() uint32
-	// Attend asks the server to start or stop calling Packet for a client's packets. It must not call the
-	// Recorder.
-	Attend func(key record.SessionKey, on bool)
-	// Lost ends a session, unless the client has connected again since that arrival. It may
-	// call the Recorder.
-	Lost func(key record.SessionKey, arrival uint64, reason Loss)
+	// GapCount returns the number of gaps so far. A gap is an event after which earlier packets no longer
+	// prove that their clients are connected: this process was paused, it lost its lease, or the store was
+	// restored from a backup.
+	GapCount func() uint32
+	// SetPacketForwarding asks the server to start or stop calling ObservePacket for a client's packets. It
+	// must not call the Recorder.
+	SetPacketForwarding func(key record.SessionKey, on bool)
+	// OnSessionLost must end the client's session, unless the client has reconnected and so has a newer
+	// arrival number. It may call the Recorder.
+	OnSessionLost func(key record.SessionKey, arrival uint64, reason LossReason)
 	// Retention returns how long the record of an offline client is kept. If it is nil or
 	// returns 0, that is store.DefaultTombstoneRetention. It must not call the Recorder.
 	Retention func(key record.SessionKey) time.Duration
-	// Limit is how many clients may wait to be written before Full returns true; 0: 65536.
-	Limit      int
-	Logger     *slog.Logger
-	Registerer prometheus.Registerer
+	// MaxPendingWrites is how many clients may wait to be written before IsQueueFull returns true; 0: 65536.
+	MaxPendingWrites int
+	Logger           *slog.Logger
+	Registerer       prometheus.Registerer
 }
 
 func (c *Config) validate() error {
 	switch {
 	case c.Server == "", c.Incarnation == "":
 		return errors.New("record: Server and Incarnation are needed")
-	case c.Store == nil, c.Gaps == nil, c.Attend == nil, c.Lost == nil, c.Logger == nil:
+	case c.Store == nil, c.GapCount == nil, c.SetPacketForwarding == nil, c.OnSessionLost == nil, c.Logger == nil:
 		return errors.New("record: Store, Gaps, Attend, Lost and Logger are needed")
-	case c.Limit < 0:
+	case c.MaxPendingWrites < 0:
 		return errors.New("record: Limit is negative")
 	}
-	c.Limit = cmp.Or(c.Limit, 65536)
+	c.MaxPendingWrites = cmp.Or(c.MaxPendingWrites, 65536)
 	return nil
 }
 
@@ -120,10 +121,10 @@ type Recorder struct {
 	// unprovenSince has the clients that must send a packet before they can be recorded, with the time since
 	// which they have waited.
 	unprovenSince map[*clientEntry]time.Time
-	// batchTurn is a semaphore that a writer holds while it waits for a batch to fill.
-	batchTurn chan struct{}
-	// handledGaps is the last value of Config.Gaps that was handled. writesPaused is true from a gap until
-	// the watch has caught up.
+	// lingerSemaphore is a semaphore that a writer holds while it waits for a batch to fill.
+	lingerSemaphore chan struct{}
+	// handledGaps is the last value of Config.GapCount that was handled. writesPaused is true from a gap
+	// (such as a pause of this process) until the watch has caught up.
 	handledGaps  uint32
 	writesPaused bool
 	// isStoreUnavailable is true while the store doesn't respond.
@@ -131,7 +132,7 @@ type Recorder struct {
 	storeRecoveredAt   time.Time
 	lastBatchFailedAt  time.Time
 	watchRevision      int64  // the revision that the watch has reached
-	restoreCount       uint32 // restores of the store; watchRevision and the entries' revisions are valid only for this count
+	restoreCount       uint32 // how often the store was restored; revisions are comparable only while this count is unchanged
 	watchStarted       chan struct{}
 	watchStartOnce     sync.Once
 	takeovers          map[string]record.TakeoverCounts
@@ -146,8 +147,8 @@ func New(cfg Config) (*Recorder, error) {
 	r := &Recorder{
 		cfg: cfg, metrics: newMetrics(cfg.Registerer), buckets: &bucketPool{cfg: &cfg},
 		entries: newEntryTable(), unprovenSince: map[*clientEntry]time.Time{}, smallBatchLimiter: rate.NewLimiter(rate.Every(smallBatchInterval), smallBatchBurst),
-		wakeWriter: make(chan struct{}, 1), batchTurn: make(chan struct{}, 1), watchStarted: make(chan struct{}),
-		handledGaps: cfg.Gaps(), restoreCount: cfg.Store.Rewinds(), takeovers: map[string]record.TakeoverCounts{},
+		wakeWriter: make(chan struct{}, 1), lingerSemaphore: make(chan struct{}, 1), watchStarted: make(chan struct{}),
+		handledGaps: cfg.GapCount(), restoreCount: cfg.Store.DataLossCount(), takeovers: map[string]record.TakeoverCounts{},
 	}
 	return r, nil
 }
@@ -163,58 +164,59 @@ func (r *Recorder) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Started returns a channel that is closed when the watch has begun. Clients must not connect before that.
-func (r *Recorder) Started() <-chan struct{} { return r.watchStarted }
+// WatchStarted returns a channel that is closed when the watch has begun. Clients must not connect before that.
+func (r *Recorder) WatchStarted() <-chan struct{} { return r.watchStarted }
 
-// Arrival is a client that has connected, or reconnected.
-type Arrival struct {
+// ConnectEvent describes a client that has connected or reconnected.
+type ConnectEvent struct {
 	Key record.SessionKey
-	// Number increases each time a client connects, and so identifies one connection.
-	Number uint64
+	// ArrivalNumber increases each time a client connects, and so identifies one connection.
+	ArrivalNumber uint64
 	// Session is the record to write. The Recorder fills in Server and Incarnation.
 	Session record.Session
-	// Proof is the highest revision of the store that was known before the client's packet was
-	// read, and Gaps the number of gaps at that time. Proof is 0 if the packet proves nothing.
-	Proof int64
-	Gaps  uint32
-	// Left is the client's reason for leaving its last server (a wire.Left… constant), if it has sent one.
-	Left string
-	// Witness reports whether the client is an agent. The controller never treats an agent as offline only
+	// ProvenRevision is the highest revision of the store that was known before the client's packet was read,
+	// or 0 if the packet may be stale. GapCount is the value of Config.GapCount at that time.
+	ProvenRevision int64
+	GapCount       uint32
+	// LeaveReason is the client's reason for leaving its last server (a wire.LeaveReason… constant), if it
+	// has sent one.
+	LeaveReason string
+	// IsAgent reports whether the client is an agent. The controller never treats an agent as offline only
 	// because it is silent.
-	Witness bool
+	IsAgent bool
 }
 
-// Online records that a client has connected.
-func (r *Recorder) Online(a Arrival) {
+// RecordOnline records that a client has connected.
+func (r *Recorder) RecordOnline(a ConnectEvent) {
 	a.Session.Server, a.Session.Incarnation, a.Session.Offline = r.cfg.Server, r.cfg.Incarnation, false
 	r.updateEntry(a.Key, func() *clientEntry {
 		e := r.entries.get(a.Key)
 		if e == nil {
 			e = r.entries.add(a.Key)
-		} else if e.arrivalNumber > a.Number {
+		} else if e.arrivalNumber > a.ArrivalNumber {
 			return e
 		}
 		if len(a.Session.Attributes) == 0 {
 			a.Session.Attributes = r.desiredRecord(e).Attributes // attributes are kept until the session ends
 		}
-		e.onConnect(r.validProof(a.Proof, a.Gaps), !recordsEqual(r.desiredRecord(e), a.Session))
-		e.arrivalNumber, e.isAgent = a.Number, a.Witness
+		e.onConnect(r.validProof(a.ProvenRevision, a.GapCount), !recordsEqual(r.desiredRecord(e), a.Session))
+		e.arrivalNumber, e.isAgent = a.ArrivalNumber, a.IsAgent
 		e.setRecord(a.Session)
-		e.setTakeover(takeoverInfo{e.takeoverOrZero().fromIncarnation, a.Left})
+		e.setTakeover(takeoverInfo{e.takeoverOrZero().fromIncarnation, a.LeaveReason})
 		return e
 	})
 }
 
-// Renew records a client's new interval.
-func (r *Recorder) Renew(key record.SessionKey, arrival uint64, interval time.Duration) {
+// RecordInterval records a client's new heartbeat interval.
+func (r *Recorder) RecordInterval(key record.SessionKey, arrival uint64, interval time.Duration) {
 	r.updateOnlineRecord(key, func(e *clientEntry, s *record.Session) bool {
 		s.Interval = interval.Milliseconds()
 		return e.arrivalNumber == arrival
 	})
 }
 
-// Describe records new attributes of a client.
-func (r *Recorder) Describe(key record.SessionKey, principal string, attributes map[string]string) {
+// RecordAttributes records new attributes of a client.
+func (r *Recorder) RecordAttributes(key record.SessionKey, principal string, attributes map[string]string) {
 	r.updateOnlineRecord(key, func(e *clientEntry, s *record.Session) bool {
 		s.Attributes = attributes
 		return e.principal == principal
@@ -236,9 +238,9 @@ func (r *Recorder) updateOnlineRecord(key record.SessionKey, f func(*clientEntry
 	})
 }
 
-// Packet takes a packet as proof that its client is online. proof is the highest revision that
-// was known before the packet was read, gaps the number of gaps at that time.
-func (r *Recorder) Packet(key record.SessionKey, proof int64, gaps uint32) {
+// ObservePacket takes a packet as proof that its client is online. proof is the highest store revision that
+// was known before the packet was read, and gaps is the value of Config.GapCount at that time.
+func (r *Recorder) ObservePacket(key record.SessionKey, proof int64, gaps uint32) {
 	r.updateEntry(key, func() *clientEntry {
 		e := r.entries.get(key)
 		if e != nil {
@@ -248,7 +250,8 @@ func (r *Recorder) Packet(key record.SessionKey, proof int64, gaps uint32) {
 	})
 }
 
-// validProof returns proof, or 0 if there was a gap since the packet was read. The caller holds r.mu.
+// validProof returns the proven revision of a packet, or 0 if a gap (such as a pause of this process) has
+// made the packet stale since it was read. The caller holds r.mu.
 func (r *Recorder) validProof(proof int64, gaps uint32) int64 {
 	if gaps != r.handledGaps {
 		return 0
@@ -256,14 +259,14 @@ func (r *Recorder) validProof(proof int64, gaps uint32) int64 {
 	return proof
 }
 
-// Offline records that the session of an arrival has ended, and that the client was last seen at the given
-// time.
-func (r *Recorder) Offline(key record.SessionKey, arrival uint64, now, lastSeen time.Time) {
+// RecordOffline records that a client's session has ended, and when the client was last seen. It does nothing
+// if the client has reconnected and so has a newer arrival number.
+func (r *Recorder) RecordOffline(key record.SessionKey, arrival uint64, now, lastSeen time.Time) {
 	r.markOffline(key, arrival, now, lastSeen, false)
 }
 
-// Left records that a client has left on purpose. Its will isn't published.
-func (r *Recorder) Left(key record.SessionKey, arrival uint64, now time.Time) {
+// RecordLeave records that a client has left on purpose. Its will isn't published.
+func (r *Recorder) RecordLeave(key record.SessionKey, arrival uint64, now time.Time) {
 	r.markOffline(key, arrival, now, now, true)
 }
 
@@ -283,27 +286,27 @@ func (r *Recorder) markOffline(key record.SessionKey, arrival uint64, now, lastS
 }
 
 // updateEntry calls f with r.mu held, and reconciles the entry that f returns. If the session is lost, it
-// calls Config.Lost.
+// calls Config.OnSessionLost.
 func (r *Recorder) updateEntry(key record.SessionKey, f func() *clientEntry) {
 	r.mu.Lock()
 	r.handleGaps()
 	e := f()
-	var reason Loss
+	var reason LossReason
 	var arrival uint64
 	if e != nil {
 		reason, arrival = r.reconcileEntry(e), e.arrivalNumber
 	}
 	r.mu.Unlock()
-	if reason != Kept {
-		r.cfg.Lost(key, arrival, reason)
+	if reason != NotLost {
+		r.cfg.OnSessionLost(key, arrival, reason)
 	}
 }
 
-// reconcileEntry carries out the next action of an entry's state machine. If it returns another value than
-// Kept, the caller must call Config.Lost after it has released r.mu. The caller holds r.mu.
-func (r *Recorder) reconcileEntry(e *clientEntry) Loss {
+// reconcileEntry carries out the next action of an entry's state machine. Unless it returns NotLost, the
+// caller must call Config.OnSessionLost after it has released r.mu. The caller holds r.mu.
+func (r *Recorder) reconcileEntry(e *clientEntry) LossReason {
 	if !r.entries.contains(e) {
-		return Kept // the entry was removed while r.mu wasn't held
+		return NotLost // the entry was removed while r.mu wasn't held
 	}
 	if e.ownsRecord && e.takeoverOrZero().fromIncarnation != "" {
 		r.countTakeover(e)
@@ -316,14 +319,14 @@ func (r *Recorder) reconcileEntry(e *clientEntry) Loss {
 	switch a := e.nextAction(); a {
 	case actionNone:
 		if !e.inFlight {
-			r.cfg.Attend(e.key(), false)
+			r.cfg.SetPacketForwarding(e.key(), false)
 			r.entries.compact(e)
 		}
 	case actionAwaitPacket:
-		r.cfg.Attend(e.key(), true)
+		r.cfg.SetPacketForwarding(e.key(), true)
 	case actionWrite, actionRead:
 		if e.isOnline {
-			r.cfg.Attend(e.key(), true)
+			r.cfg.SetPacketForwarding(e.key(), true)
 		}
 		r.enqueue(e)
 	case actionDropSession, actionForget:
@@ -334,7 +337,7 @@ func (r *Recorder) reconcileEntry(e *clientEntry) Loss {
 			return e.lossReason
 		}
 	}
-	return Kept
+	return NotLost
 }
 
 func (r *Recorder) enqueue(e *clientEntry) {
@@ -371,21 +374,21 @@ func (r *Recorder) addQueuedCount(delta int) {
 	r.metrics.queuedClients.Set(float64(r.queuedCount))
 }
 
-// Full reports whether more clients than Config.MemoryLimit wait to be written.
-func (r *Recorder) Full() bool {
+// IsQueueFull reports whether more than Config.MaxPendingWrites clients wait to be written.
+func (r *Recorder) IsQueueFull() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.queuedCount > r.cfg.Limit
+	return r.queuedCount > r.cfg.MaxPendingWrites
 }
 
-// Takeovers returns how many clients came from each other server process, for the newest 64 processes.
-func (r *Recorder) Takeovers() map[string]record.TakeoverCounts {
+// TakeoverCounts returns how many clients came from each other server process, for the newest 64 processes.
+func (r *Recorder) TakeoverCounts() map[string]record.TakeoverCounts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.takeovers)
 }
 
-func (l Loss) String() string {
+func (l LossReason) String() string {
 	return [...]string{"kept", "taken", "foreign", "unproven"}[l]
 }
 

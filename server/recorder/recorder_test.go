@@ -82,15 +82,15 @@ func newSimulation(t *rapid.T) *simulation {
 	for i := range rapid.IntRange(2, 3).Draw(t, "hosts") {
 		h := &simServer{sim: w, name: fmt.Sprint("server-", i), knownRevision: w.rev, sessions: map[string]*simSession{}, proofByClient: map[string]int64{}}
 		r, err := New(Config{
-			Server: "ns/" + h.name, Incarnation: h.name + ".1", Store: h, Gaps: func() uint32 { return h.gaps },
-			Attend: func(k record.SessionKey, on bool) {
+			Server: "ns/" + h.name, Incarnation: h.name + ".1", Store: h, GapCount: func() uint32 { return h.gaps },
+			SetPacketForwarding: func(k record.SessionKey, on bool) {
 				if s := h.sessions[k.Client]; s != nil {
 					s.forwardsPackets = on
 				}
 			},
-			Lost: func(k record.SessionKey, arrival uint64, reason Loss) {
+			OnSessionLost: func(k record.SessionKey, arrival uint64, reason LossReason) {
 				if s := h.sessions[k.Client]; s != nil && s.arrival == arrival {
-					if latest := w.records[k.Client].rev; reason != Unproven && latest > 0 && s.proof >= latest {
+					if latest := w.records[k.Client].rev; reason != LossUnproven && latest > 0 && s.proof >= latest {
 						t.Fatalf("%s gave up %s, whose proof is for revision %d, though the latest is %d", h.name, k.Client, s.proof, latest)
 					}
 					delete(h.sessions, k.Client)
@@ -200,15 +200,15 @@ func (h *simServer) ReadSessions(_ context.Context, keys []record.SessionKey) ([
 	return results, nil
 }
 
-func (h *simServer) Revision() int64                       { return h.knownRevision }
-func (h *simServer) Rewinds() uint32                       { return 0 }
-func (h *simServer) Sync(context.Context) (int64, error)   { return h.sim.rev, nil }
-func (h *simServer) Away(time.Time) time.Duration          { return 0 }
-func (h *simServer) RequestProgress(context.Context) error { return nil }
+func (h *simServer) Revision() int64                              { return h.knownRevision }
+func (h *simServer) DataLossCount() uint32                        { return 0 }
+func (h *simServer) FetchRevision(context.Context) (int64, error) { return h.sim.rev, nil }
+func (h *simServer) UnavailableFor(time.Time) time.Duration       { return 0 }
+func (h *simServer) RequestProgress(context.Context) error        { return nil }
 func (h *simServer) NewBucket(context.Context, string, string) (store.Bucket, error) {
 	return store.Bucket{ID: 1}, nil
 }
-func (h *simServer) SessionsOf(_ context.Context, _, incarnation string) iter.Seq2[store.KeyedSession, error] {
+func (h *simServer) ListServerSessions(_ context.Context, _, incarnation string) iter.Seq2[store.KeyedSession, error] {
 	return func(yield func(store.KeyedSession, error) bool) {
 		for _, c := range h.sim.clients {
 			r, ok := h.sim.records[c.name]
@@ -338,16 +338,16 @@ func (h *simServer) handlePacket(c *simConn, what string) {
 		h.arrivalCount++
 		c.arrival = h.arrivalCount
 		h.sessions[name] = &simSession{arrival: c.arrival, proof: proof, conn: c}
-		h.recorder.Online(Arrival{
-			Key: sessionKey(name), Number: c.arrival, Proof: proof, Gaps: h.gaps,
+		h.recorder.RecordOnline(ConnectEvent{
+			Key: sessionKey(name), ArrivalNumber: c.arrival, ProvenRevision: proof, GapCount: h.gaps,
 			Session: record.Session{Principal: "p", Interval: int64(10_000 * (1 + c.arrival%2))},
 		})
 	case s == nil || s.conn != c: // the session has ended, or has another connection
 	case what == "leave":
 		delete(h.sessions, name)
-		h.recorder.Offline(sessionKey(name), s.arrival, time.Now(), time.Now())
+		h.recorder.RecordOffline(sessionKey(name), s.arrival, time.Now(), time.Now())
 	case s.forwardsPackets:
-		h.recorder.Packet(sessionKey(name), proof, h.gaps)
+		h.recorder.ObservePacket(sessionKey(name), proof, h.gaps)
 	}
 }
 
@@ -359,7 +359,7 @@ func (h *simServer) expireSessions() {
 	for _, c := range h.sim.clients {
 		if s := h.sessions[c.name]; s != nil && (s.conn == nil || s.conn != c.conn) {
 			delete(h.sessions, c.name)
-			h.recorder.Offline(sessionKey(c.name), s.arrival, time.Now(), time.Now())
+			h.recorder.RecordOffline(sessionKey(c.name), s.arrival, time.Now(), time.Now())
 		}
 	}
 }

@@ -11,7 +11,7 @@ package recorder
 //   - A client is recorded as online only after such a packet since the last gap.
 //   - A client is recorded as offline only if its record is from this process.
 type stateMachine struct {
-	// knownRevision is the highest revision at which the client's record was known.
+	// knownRevision is the latest store revision for which the state of the client's record is known.
 	knownRevision int64
 	// baseRevision is the revision that the next write compares with; 0: there is no record.
 	baseRevision int64
@@ -36,25 +36,25 @@ type stateMachine struct {
 	// needsRead reports whether the watch may have missed changes of the record. isResponseStale reports
 	// whether that happened while a request was in flight, so that its response may predate such a change.
 	needsRead, isResponseStale bool
-	lossReason                 Loss
+	lossReason                 LossReason
 }
 
-// Loss is the reason why this server must end a session.
-type Loss uint8
+// LossReason is the reason why this server must end a session.
+type LossReason uint8
 
 const (
-	// Kept means that the session isn't lost, and continues.
-	Kept Loss = iota
-	// Taken means that another server has recorded the client since.
-	Taken
-	// Foreign means that the client is online at another server with another credential.
-	Foreign
-	// Unproven means that no packet since the last gap proves that the client is still connected, and its
-	// next heartbeat is far away. The client must reconnect.
-	Unproven
+	// NotLost means that the session isn't lost, and continues.
+	NotLost LossReason = iota
+	// LossTakenOver means that another server has written the client's record since this server did.
+	LossTakenOver
+	// LossOtherPrincipal means that the client is online at another server with another credential.
+	LossOtherPrincipal
+	// LossUnproven means that the client has sent no packet since this process was paused or lost its lease,
+	// and that its next heartbeat is far away. The client must reconnect to prove that it is still there.
+	LossUnproven
 )
 
-// observedRecord is the state of a stored record, as a failed compare, a read or the watch has returned it.
+// observedRecord is the state of a stored record, as returned by a conflicting write, a read or the watch.
 type observedRecord struct {
 	// modRevision is the revision at which the record was written; 0: there is no record.
 	modRevision int64
@@ -80,7 +80,7 @@ const (
 	actionNone entryAction = iota
 	actionAwaitPacket
 	actionWrite
-	actionRead        // the record may have changed
+	actionRead        // read the record, because it may have changed
 	actionDropSession // end the session, because lossReason is set
 	actionForget      // remove the client's entry
 )
@@ -89,7 +89,7 @@ func (m *stateMachine) nextAction() entryAction {
 	switch {
 	case m.inFlight:
 		return actionNone
-	case m.lossReason != Kept:
+	case m.lossReason != NotLost:
 		return actionDropSession
 	case m.needsRead:
 		return actionRead
@@ -139,7 +139,8 @@ func (m *stateMachine) isUnproven() bool {
 	return m.hasNewConnection && !m.ownsRecord && m.nextAction() == actionAwaitPacket
 }
 
-// onGap discards the client's proof, so that changes that aren't written yet need a new packet.
+// onGap is called after this process was paused or lost its lease. Earlier packets may be stale then, so
+// unwritten changes need a new packet from the client.
 func (m *stateMachine) onGap() { m.provenRevision = 0 }
 
 // requireRead makes the record be read again, because the watch may have missed changes of it.
@@ -159,8 +160,8 @@ func (m *stateMachine) beginRequest() writeSnapshot {
 	return writeSnapshot{m.isOnline, m.contentGeneration, m.connectCount}
 }
 
-// onWriteSucceeded takes over the revision of a successful write. The record is in sync unless the client's
-// state has changed since the snapshot t.
+// onWriteSucceeded stores the revision of a successful write. The record is in sync unless the client's state
+// has changed since the snapshot t.
 func (m *stateMachine) onWriteSucceeded(t writeSnapshot, revision int64) {
 	m.inFlight = false
 	m.knownRevision, m.baseRevision = max(m.knownRevision, revision), revision
@@ -221,9 +222,9 @@ func (m *stateMachine) applyObserved(f observedRecord) {
 		m.isSynced = m.isOnline && f.matchesDesired
 	case !m.isOnline:
 	case f.hasOtherPrincipal:
-		m.lossReason = Foreign
+		m.lossReason = LossOtherPrincipal
 	case ownedRecord && !m.hasNewConnection && !f.isAbsent && !f.isOurs:
-		m.lossReason = Taken
+		m.lossReason = LossTakenOver
 	case f.isAbsent:
 		m.requiredRevision = f.asOfRevision
 	default:

@@ -19,7 +19,7 @@ type flakyStore struct {
 	Store // other methods aren't called
 
 	mu                 sync.Mutex
-	gaps               uint32 // the result of Config.Gaps
+	gaps               uint32 // the result of Config.GapCount
 	failsWrites        bool
 	lastFailedAt       time.Time
 	rev                int64
@@ -28,8 +28,8 @@ type flakyStore struct {
 	lastOfflineWriteAt time.Time
 }
 
-func (s *flakyStore) Rewinds() uint32              { return 0 }
-func (s *flakyStore) Away(time.Time) time.Duration { return 0 }
+func (s *flakyStore) DataLossCount() uint32                  { return 0 }
+func (s *flakyStore) UnavailableFor(time.Time) time.Duration { return 0 }
 func (s *flakyStore) NewBucket(context.Context, string, string) (store.Bucket, error) {
 	return store.Bucket{ID: 1}, nil
 }
@@ -55,7 +55,7 @@ func (s *flakyStore) WriteSessions(_ context.Context, writes []store.SessionWrit
 	return results, nil
 }
 
-func (s *flakyStore) Sync(context.Context) (int64, error) { return 0, nil }
+func (s *flakyStore) FetchRevision(context.Context) (int64, error) { return 0, nil }
 
 func (s *flakyStore) ReadSessions(_ context.Context, keys []record.SessionKey) ([]store.SessionResult, error) {
 	return make([]store.SessionResult, len(keys)), nil
@@ -68,11 +68,11 @@ func (s *flakyStore) gapCount() uint32 {
 }
 
 // newIdleRecorder returns a Recorder that writes only when the test calls it.
-func newIdleRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, uint64, Loss)) *Recorder {
+func newIdleRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, uint64, LossReason)) *Recorder {
 	t.Helper()
 	r, err := New(Config{
-		Server: "ns/server-0", Incarnation: "server-0.1", Store: s, Gaps: s.gapCount,
-		Attend: func(record.SessionKey, bool) {}, Lost: lost, Logger: slog.New(slog.DiscardHandler),
+		Server: "ns/server-0", Incarnation: "server-0.1", Store: s, GapCount: s.gapCount,
+		SetPacketForwarding: func(record.SessionKey, bool) {}, OnSessionLost: lost, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -81,7 +81,7 @@ func newIdleRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, u
 }
 
 // startRecorder returns a Recorder that writes until the test ends.
-func startRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, uint64, Loss)) *Recorder {
+func startRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, uint64, LossReason)) *Recorder {
 	t.Helper()
 	r := newIdleRecorder(t, s, lost)
 	for range writerCount {
@@ -91,7 +91,7 @@ func startRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, uin
 	return r
 }
 
-func ignoreLoss(record.SessionKey, uint64, Loss) {}
+func ignoreLoss(record.SessionKey, uint64, LossReason) {}
 
 // If a server is paused between a client's CONNECT and the write of its record, the server no longer knows
 // whether the client is connected.
@@ -112,12 +112,12 @@ func TestUnprovenClientWithLongIntervalMustReconnect(t *testing.T) {
 				var began time.Time
 				var mu sync.Mutex
 				given := ""
-				r := startRecorder(t, s, func(key record.SessionKey, arrival uint64, reason Loss) {
+				r := startRecorder(t, s, func(key record.SessionKey, arrival uint64, reason LossReason) {
 					mu.Lock()
 					defer mu.Unlock()
 					given += fmt.Sprintf("%s %s after %v", key.Client, reason, time.Since(began).Round(time.Second))
 				})
-				r.Online(Arrival{Key: sessionKey("c"), Number: 1, Proof: 10, Session: record.Session{Interval: c.interval.Milliseconds()}})
+				r.RecordOnline(ConnectEvent{Key: sessionKey("c"), ArrivalNumber: 1, ProvenRevision: 10, Session: record.Session{Interval: c.interval.Milliseconds()}})
 				began = time.Now()
 				if c.gap {
 					s.mu.Lock()
@@ -143,20 +143,20 @@ func TestResumedServerIsBehindUntilNextWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &flakyStore{rev: 10}
 		r := startRecorder(t, s, ignoreLoss)
-		if r.Behind() {
+		if r.IsCatchingUp() {
 			t.Error("the recorder is behind at the start")
 		}
 		s.mu.Lock()
 		s.gaps++
 		s.mu.Unlock()
-		if !r.Behind() {
+		if !r.IsCatchingUp() {
 			t.Error("the recorder isn't behind after a gap in the watch")
 		}
-		r.Online(Arrival{Key: sessionKey("c"), Number: 1, Proof: 10, Gaps: 1})
+		r.RecordOnline(ConnectEvent{Key: sessionKey("c"), ArrivalNumber: 1, ProvenRevision: 10, GapCount: 1})
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if r.Behind() || s.lastOnlineWriteAt.IsZero() {
-			t.Errorf("a second later: behind %v, client written %v; want false and true", r.Behind(), !s.lastOnlineWriteAt.IsZero())
+		if r.IsCatchingUp() || s.lastOnlineWriteAt.IsZero() {
+			t.Errorf("a second later: behind %v, client written %v; want false and true", r.IsCatchingUp(), !s.lastOnlineWriteAt.IsZero())
 		}
 	})
 }
@@ -166,7 +166,7 @@ func TestBurstOfNewClientsIsWrittenInBatches(t *testing.T) {
 		s := &flakyStore{rev: 10}
 		r := startRecorder(t, s, ignoreLoss)
 		connect := func(client string) {
-			r.Online(Arrival{Key: sessionKey(client), Number: 1, Proof: 10})
+			r.RecordOnline(ConnectEvent{Key: sessionKey(client), ArrivalNumber: 1, ProvenRevision: 10})
 		}
 		const clients = 500
 		for i := range clients {
@@ -190,10 +190,10 @@ func TestBurstOfNewClientsIsWrittenInBatches(t *testing.T) {
 
 func TestUrgentBatchesDoNotWaitForThePace(t *testing.T) {
 	for name, happen := range map[string]func(*Recorder){
-		"an agent is offline": func(r *Recorder) { r.Offline(sessionKey("agent"), 1, time.Now(), time.Now().Add(-time.Second)) },
+		"an agent is offline": func(r *Recorder) { r.RecordOffline(sessionKey("agent"), 1, time.Now(), time.Now().Add(-time.Second)) },
 		"the batch is full": func(r *Recorder) {
 			for i := range store.MaxBatchSize - 1 {
-				r.Online(Arrival{Key: sessionKey(fmt.Sprint("c", i)), Number: 1, Proof: 10})
+				r.RecordOnline(ConnectEvent{Key: sessionKey(fmt.Sprint("c", i)), ArrivalNumber: 1, ProvenRevision: 10})
 			}
 		},
 	} {
@@ -203,14 +203,14 @@ func TestUrgentBatchesDoNotWaitForThePace(t *testing.T) {
 				waitingSoon := func() int {
 					time.Sleep(batchLinger)
 					synctest.Wait()
-					return r.Waiting()
+					return r.PendingWrites()
 				}
-				r.Online(Arrival{Key: sessionKey("agent"), Number: 1, Proof: 10, Witness: true})
+				r.RecordOnline(ConnectEvent{Key: sessionKey("agent"), ArrivalNumber: 1, ProvenRevision: 10, IsAgent: true})
 				for i := 0; waitingSoon() == 0; i++ {
 					if i > 2*smallBatchBurst {
 						t.Fatal("small batches never wait")
 					}
-					r.Online(Arrival{Key: sessionKey(fmt.Sprint("early", i)), Number: 1, Proof: 10})
+					r.RecordOnline(ConnectEvent{Key: sessionKey(fmt.Sprint("early", i)), ArrivalNumber: 1, ProvenRevision: 10})
 				}
 				happen(r)
 				if n := waitingSoon(); n != 0 {
@@ -226,14 +226,14 @@ func TestUrgentBatchesDoNotWaitForThePace(t *testing.T) {
 func TestOfflineAgentIsWrittenBeforeNewClients(t *testing.T) {
 	r := newIdleRecorder(t, &flakyStore{rev: 10}, ignoreLoss)
 	now := time.Now()
-	r.Online(Arrival{Key: sessionKey("agent"), Number: 1, Proof: 10, Witness: true})
+	r.RecordOnline(ConnectEvent{Key: sessionKey("agent"), ArrivalNumber: 1, ProvenRevision: 10, IsAgent: true})
 	if err := r.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 2 * store.MaxBatchSize {
-		r.Online(Arrival{Key: sessionKey(fmt.Sprint("c", i)), Number: uint64(i + 2), Proof: 100})
+		r.RecordOnline(ConnectEvent{Key: sessionKey(fmt.Sprint("c", i)), ArrivalNumber: uint64(i + 2), ProvenRevision: 100})
 	}
-	r.Offline(sessionKey("agent"), 1, now, now.Add(-time.Second))
+	r.RecordOffline(sessionKey("agent"), 1, now, now.Add(-time.Second))
 	var b storeBatch
 	if r.fillBatch(&b, now); len(b.writes) != store.MaxBatchSize || b.writes[0].Key != sessionKey("agent") || !b.writes[0].Session.Offline {
 		t.Errorf("the first batch has %d writes and starts with %+v, want a full batch with the offline agent first", len(b.writes), b.writes[0])
@@ -263,7 +263,7 @@ func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
 				s := &flakyStore{rev: 10}
 				r := startRecorder(t, s, ignoreLoss)
 				connect := func(client string) {
-					r.Online(Arrival{Key: sessionKey(client), Number: 1, Proof: 10, Session: record.Session{Interval: interval.Milliseconds()}, Witness: c.agent})
+					r.RecordOnline(ConnectEvent{Key: sessionKey(client), ArrivalNumber: 1, ProvenRevision: 10, Session: record.Session{Interval: interval.Milliseconds()}, IsAgent: c.agent})
 					time.Sleep(time.Second)
 				}
 				connect("goes")
@@ -278,7 +278,7 @@ func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
 				if c.silent {
 					seen = seen.Add(-5 * time.Second)
 				}
-				r.Offline(sessionKey("goes"), 1, now, seen)
+				r.RecordOffline(sessionKey("goes"), 1, now, seen)
 				time.Sleep(time.Minute)
 				s.mu.Lock()
 				defer s.mu.Unlock()

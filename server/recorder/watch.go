@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// monitorInterval is the time between two checks for gaps and for failures of the store.
+	// monitorInterval is the time between two checks for pauses of this process (gaps) and for failures of
+	// the store.
 	monitorInterval = 100 * time.Millisecond
 	// storeUnavailableAfter is how long the store may fail to respond before it counts as unavailable.
 	storeUnavailableAfter = 5 * time.Second
@@ -18,8 +19,9 @@ const (
 	offlineDelayAfterOutage = 3 * time.Second
 	// heartbeatSlack is added to 1.5 intervals when the Recorder waits for a client's next heartbeat.
 	heartbeatSlack = 5 * time.Second
-	// proofTimeout is how long an unproven client has to send a packet. A client with a longer interval must
-	// reconnect. Otherwise its record would name its last server for a minute or two.
+	// proofTimeout is how long a client has to send the packet that proves that it is connected here. If its
+	// heartbeat interval is longer, it is forced to reconnect. Otherwise its record would name its previous
+	// server for a minute or two.
 	proofTimeout = 5 * time.Second
 	// maxReconnectsPerTick limits how many clients are forced to reconnect in each monitorInterval, because a
 	// reconnect takes more CPU time than a heartbeat.
@@ -35,7 +37,7 @@ func (r *Recorder) watchSessions(ctx context.Context) error {
 		var events <-chan store.SessionEvents
 		if from == 0 { // start at the current revision, so that the watch misses no later change
 			var now int64
-			if now, err = r.cfg.Store.Sync(ctx); err == nil {
+			if now, err = r.cfg.Store.FetchRevision(ctx); err == nil {
 				from = now + 1
 			}
 		}
@@ -94,7 +96,7 @@ func (r *Recorder) resync(ctx context.Context, restoreCount uint32) {
 	dataLost := restoreCount != r.restoreCount
 	r.restoreCount, r.watchRevision = restoreCount, 0
 	if dataLost {
-		r.storeRecoveredAt = time.Now() // other servers haven't written everything yet
+		r.storeRecoveredAt = time.Now() // delays offline records until the other servers have rewritten their sessions
 	}
 	r.cfg.Logger.Info("The watch may have missed changes, reading all sessions of this server again",
 		"sessions", r.entries.len(), "historyLost", dataLost)
@@ -120,7 +122,7 @@ func (r *Recorder) resync(ctx context.Context, restoreCount uint32) {
 // relistOwnRecords lists the records that show a client as online at this process, and handles each like a
 // watch event.
 func (r *Recorder) relistOwnRecords(ctx context.Context) error {
-	for c, err := range r.cfg.Store.SessionsOf(ctx, r.cfg.Server, r.cfg.Incarnation) {
+	for c, err := range r.cfg.Store.ListServerSessions(ctx, r.cfg.Server, r.cfg.Incarnation) {
 		if err != nil {
 			return err
 		}
@@ -129,7 +131,7 @@ func (r *Recorder) relistOwnRecords(ctx context.Context) error {
 	return nil
 }
 
-// runMonitor checks for gaps and for failures of the store until the context ends.
+// runMonitor checks for pauses of this process (gaps) and for failures of the store until the context ends.
 func (r *Recorder) runMonitor(ctx context.Context) error {
 	tick := time.NewTicker(monitorInterval)
 	defer tick.Stop()
@@ -152,7 +154,8 @@ func (r *Recorder) runMonitor(ctx context.Context) error {
 	}
 }
 
-// dropUnprovenSessions forces clients to reconnect if they have been unproven for longer than proofTimeout.
+// dropUnprovenSessions forces clients to reconnect if they have sent no packet within proofTimeout that
+// proves that they are still connected.
 func (r *Recorder) dropUnprovenSessions(now time.Time) {
 	var timedOut []*clientEntry
 	r.mu.Lock()
@@ -167,18 +170,18 @@ func (r *Recorder) dropUnprovenSessions(now time.Time) {
 	r.mu.Unlock()
 	r.updateEntries(timedOut, func(_ int, e *clientEntry) {
 		if e.stateMachine.isUnproven() {
-			e.lossReason = Unproven
+			e.lossReason = LossUnproven
 		}
 	})
 }
 
 // updateStoreAvailability updates isStoreUnavailable, and logs when it changes. The caller holds r.mu.
 func (r *Recorder) updateStoreAvailability(now time.Time) {
-	switch silent := r.cfg.Store.Away(now); {
-	case silent > storeUnavailableAfter && !r.isStoreUnavailable:
+	switch unavailableFor := r.cfg.Store.UnavailableFor(now); {
+	case unavailableFor > storeUnavailableAfter && !r.isStoreUnavailable:
 		r.isStoreUnavailable = true
 		r.cfg.Logger.Warn("Rollcall's etcd doesn't answer. Clients stay connected, and their changes are written when it is back")
-	case silent == 0 && r.isStoreUnavailable:
+	case unavailableFor == 0 && r.isStoreUnavailable:
 		r.isStoreUnavailable, r.storeRecoveredAt = false, now
 		r.cfg.Logger.Info("Rollcall's etcd is back", "waiting", r.queuedCount)
 	}
@@ -211,10 +214,10 @@ func (r *Recorder) mustDelayOffline(e *clientEntry, now time.Time) bool {
 	return now.Before(since.Add(wait))
 }
 
-// handleGaps pauses writes if there was a new gap. Entries that aren't written yet then need a new packet.
-// The caller holds r.mu.
+// handleGaps suspends writes if Config.GapCount has increased, for example after a pause of this process.
+// Entries that aren't written yet then need a new packet from their client. The caller holds r.mu.
 func (r *Recorder) handleGaps() {
-	gaps := r.cfg.Gaps()
+	gaps := r.cfg.GapCount()
 	if gaps == r.handledGaps {
 		return
 	}
@@ -230,11 +233,12 @@ func (r *Recorder) handleGaps() {
 	}
 }
 
-// Behind reports whether writes are paused because the watch hasn't caught up since the last gap.
-func (r *Recorder) Behind() bool {
+// IsCatchingUp reports whether writes are suspended until the watch has caught up, for example after a pause
+// of this process.
+func (r *Recorder) IsCatchingUp() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.writesPaused || r.handledGaps != r.cfg.Gaps()
+	return r.writesPaused || r.handledGaps != r.cfg.GapCount()
 }
 
 // awaitWatchCatchUp waits until the watch has reached the store's current revision. It returns false after an
@@ -242,9 +246,9 @@ func (r *Recorder) Behind() bool {
 func (r *Recorder) awaitWatchCatchUp(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	restoreCount := r.cfg.Store.Rewinds()
-	target, err := r.cfg.Store.Sync(ctx)
-	if err != nil || r.cfg.Store.Rewinds() != restoreCount {
+	restoreCount := r.cfg.Store.DataLossCount()
+	target, err := r.cfg.Store.FetchRevision(ctx)
+	if err != nil || r.cfg.Store.DataLossCount() != restoreCount {
 		return false
 	}
 	for ctx.Err() == nil {
@@ -262,7 +266,7 @@ func (r *Recorder) awaitWatchCatchUp(ctx context.Context) bool {
 	return false
 }
 
-// resumeWrites allows writes again, unless there was another gap.
+// resumeWrites allows writes again, unless Config.GapCount has increased beyond gaps in the meantime.
 func (r *Recorder) resumeWrites(gaps uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
