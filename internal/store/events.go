@@ -30,14 +30,12 @@ type SessionEvents struct {
 	HistoryID uint32
 }
 
-// WatchSessions sends the changes of all sessions, beginning with the revision in from. If from
-// is 0, it begins with the next change. The first value has no changes, only the revision before
-// from. When other records in etcd change, WatchSessions also sends values without changes. So a
-// caller can wait until it has seen everything up to the revision that Sync returned
-// (RequestProgress speeds this up).
+// WatchSessions sends the changes of all sessions, beginning with the revision in from. If from is 0, it
+// begins with the next change. The first value has no changes, only the revision before from. When other
+// records in etcd change, WatchSessions also sends values without changes. So a caller can wait until it has
+// seen everything up to the revision that FetchRevision returned (RequestProgress speeds this up).
 //
-// A slow reader gets only the latest change of each client. The channel is closed when ctx or the
-// store ends.
+// A slow reader gets only the latest change of each client. The channel is closed when ctx or the store ends.
 func (s *Store) WatchSessions(ctx context.Context, from int64) (<-chan SessionEvents, error) {
 	if from == 0 {
 		now, err := s.FetchRevision(ctx)
