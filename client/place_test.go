@@ -126,7 +126,7 @@ func TestIntervalThatLostConnectionIsReported(t *testing.T) {
 	}
 	stats.record(time.Minute, false)
 	if stats.isReportDue(epoch.Add(minIdleReportInterval - 1)) {
-		t.Error("a second report is due before reportEvery has passed")
+		t.Error("a second report is due before minIdleReportInterval has passed")
 	}
 	for range 10_000 {
 		stats.record(time.Minute, true)

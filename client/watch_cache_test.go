@@ -106,6 +106,6 @@ func TestWatchCacheForgetsOldOfflineClients(t *testing.T) {
 		r.apply(name, presenceState(wire.StateOffline, int64(2*i+1)), false)
 	}
 	if len(r.lastChanges) > maxOfflineEntries || r.offlineCount != len(r.lastChanges) {
-		t.Errorf("%d clients are remembered, and %d are counted as offline; want the same number, at most maxGone", len(r.lastChanges), r.offlineCount)
+		t.Errorf("%d clients are remembered, and %d are counted as offline; want the same number, at most maxOfflineEntries", len(r.lastChanges), r.offlineCount)
 	}
 }

@@ -26,7 +26,7 @@ func TestAdvisedIntervalNeedsSeveralClients(t *testing.T) {
 		t.Errorf("got advice %v, want 300000 ms for cell", advice)
 	}
 	o.addReport(networkKey{"im/phone", "cell"}, "c", []wire.IdleOutcomes{{Interval: 300_000, Survived: 1}})
-	if now := o.currentAdvice(); len(now) != 1 || &now == &advice || now["im/phone"]["cell"] != 300_000 {
+	if now := o.currentAdvice(); len(now) != 1 || now["im/phone"]["cell"] != 300_000 {
 		t.Errorf("after another report: got advice %v, want 300000 ms for cell", now)
 	}
 	for i := range 2 * maxTrackedNetworks {

@@ -128,8 +128,8 @@ var facts = strings.Fields("Agents All At But Clients Enough Every Everything Fa
 func TestInstructionsInMessagesAreRecognized(t *testing.T) {
 	sentence := regexp.MustCompile(`(?:^|\. )([A-Z][a-z]+) `)
 	files := []string{"../../internal/controller/verdict/brake.go"}
-	for _, dir := range []string{"control/cluster", "control/judge", "control/presence", "plan"} {
-		all, err := filepath.Glob("../../internal/" + dir + "/*.go")
+	for _, dir := range []string{"core/cluster", "core/judge", "core/presence", "plan"} {
+		all, err := filepath.Glob("../../internal/controller/" + dir + "/*.go")
 		if err != nil || len(all) == 0 {
 			t.Fatalf("%s: %v", dir, err)
 		}

@@ -137,7 +137,7 @@ func TestRecordingRestartsWhenQueueIsFull(t *testing.T) {
 		l.Input(l.now, core.StoreDataLost{}) // the core never gets these inputs, so a replay that contains any would differ
 	}
 	if n := len(l.pendingEntries); n > maxPendingEntries {
-		t.Errorf("%d entries wait to be written, want at most maxWaiting", n)
+		t.Errorf("%d entries wait to be written, want at most maxPendingEntries", n)
 	}
 	if x, err := l.Since(time.Time{}); err != nil || replayExcerpt(t, x) != 6 {
 		t.Errorf("earlier entries were lost: %v", err)

@@ -77,7 +77,7 @@ func (l *tlsLoad) connect(n, inFlight int) (time.Duration, error) {
 
 // dial connects a client and waits for CONNACK.
 func (l *tlsLoad) dial(ctx context.Context, i int) (*tls.Conn, error) {
-	config := &tls.Config{InsecureSkipVerify: true, ServerName: "bench", MinVersion: tls.VersionTLS13} //nolint:gosec // it is our own child, on loopback
+	config := &tls.Config{InsecureSkipVerify: true, ServerName: "bench", MinVersion: tls.VersionTLS13} //nolint:gosec // the benchmark has started this server on loopback
 	if l.sessionCaches != nil {
 		config.ClientSessionCache = l.sessionCaches[i]
 	}

@@ -80,7 +80,7 @@ func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad,
 // datagrams.
 func requestDatagramGrant(ctx context.Context, address string, i int) (datagram.Grant, error) {
 	var g datagram.Grant
-	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // it is our own child, on loopback
+	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // the benchmark has started this server on loopback
 	c, err := d.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return g, err

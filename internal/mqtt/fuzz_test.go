@@ -27,7 +27,7 @@ func FuzzPacketLength(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte, _ bool) {
 		n, err := PacketLength(b, fuzzLimit)
 		if n < 0 || n > len(b) || n > fuzzLimit || err != nil && n != 0 {
-			t.Fatalf("Frame of %d bytes = %d, %v", len(b), n, err)
+			t.Fatalf("PacketLength of %d bytes = %d, %v", len(b), n, err)
 		}
 		for cut := range b {
 			m, e := PacketLength(b[:cut], fuzzLimit)

@@ -20,11 +20,11 @@ func TestPacketLengthWaitsForWholePacket(t *testing.T) {
 	for _, w := range whole {
 		for n := range w {
 			if got, err := PacketLength(w[:n], 1000); got != 0 || err != nil {
-				t.Errorf("Frame(% x) = %d, %v, want more bytes", w[:n], got, err)
+				t.Errorf("PacketLength(% x) = %d, %v, want more bytes", w[:n], got, err)
 			}
 		}
 		if got, err := PacketLength(append(w, 0xff), 1000); got != len(w) || err != nil {
-			t.Errorf("Frame(% x…) = %d, %v, want %d", w[:2], got, err, len(w))
+			t.Errorf("PacketLength(% x…) = %d, %v, want %d", w[:2], got, err, len(w))
 		}
 	}
 }

@@ -20,7 +20,7 @@ func TestEtcdBelongsToOneInstallation(t *testing.T) {
 	err := second.ClaimForInstallation(second.ctx, "rollcall-b")
 	var owned *AlreadyClaimedError
 	if !errors.As(err, &owned) || owned.Owner != "rollcall-a" || !strings.Contains(err.Error(), "Give the one in namespace rollcall-b its own etcd") {
-		t.Fatalf("a second installation got %v, want an OwnedError that names the first", err)
+		t.Fatalf("a second installation got %v, want an AlreadyClaimedError that names the first", err)
 	}
 	if err := second.ClaimForInstallation(second.ctx, "rollcall-a"); err != nil {
 		t.Errorf("another component of the first installation got %v", err)

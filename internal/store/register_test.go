@@ -36,7 +36,7 @@ func TestRegistrationLastsAsLongAsItsLease(t *testing.T) {
 				t.Error("the record still exists, or the registration is still valid")
 			}
 			if err := r.Update(s.ctx, record); !errors.Is(err, ErrLeaseLost) {
-				t.Errorf("update after Close: got error %v, want ErrLost", err)
+				t.Errorf("update after Close: got error %v, want ErrLeaseLost", err)
 			}
 		}},
 		{"a lease that is revoked is lost within a second or so", func(t *testing.T, s *testStore) {

@@ -91,11 +91,11 @@ type Config struct {
 func (c *Config) validate() error {
 	switch {
 	case c.Server == "", c.Incarnation == "":
-		return errors.New("record: Server and Incarnation are needed")
+		return errors.New("recorder: Server and Incarnation are needed")
 	case c.Store == nil, c.GapCount == nil, c.SetPacketForwarding == nil, c.OnSessionLost == nil, c.Logger == nil:
-		return errors.New("record: Store, Gaps, Attend, Lost and Logger are needed")
+		return errors.New("recorder: Store, GapCount, SetPacketForwarding, OnSessionLost and Logger are needed")
 	case c.MaxPendingWrites < 0:
-		return errors.New("record: Limit is negative")
+		return errors.New("recorder: MaxPendingWrites is negative")
 	}
 	c.MaxPendingWrites = cmp.Or(c.MaxPendingWrites, 65536)
 	return nil

@@ -95,7 +95,7 @@ func TestTLSHandshakeSizeIsLimited(t *testing.T) {
 	}
 	client.Close()
 	if n, err := io.Copy(io.Discard, h); n != maxHandshakeBytes || !errors.Is(err, errReadLimitExceeded) {
-		t.Errorf("read %d bytes of the handshake, want %d, then errTooMuch; got error %v", n, maxHandshakeBytes, err)
+		t.Errorf("read %d bytes of the handshake, want %d, then errReadLimitExceeded; got error %v", n, maxHandshakeBytes, err)
 	}
 }
 

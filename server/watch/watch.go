@@ -45,7 +45,7 @@ func (c *Config) validate() error {
 	case c.Store == nil, c.Logger == nil:
 		return errors.New("watch: Store and Logger are needed")
 	case c.MaxBufferedChanges < 0, c.MaxSubscribers < 0, c.MaxWildcardSubscribers < 0, c.RestoreDelay < 0:
-		return errors.New("watch: Log, Subscribers, Listeners and Settle must not be negative")
+		return errors.New("watch: MaxBufferedChanges, MaxSubscribers, MaxWildcardSubscribers and RestoreDelay must not be negative")
 	}
 	c.MaxBufferedChanges = cmp.Or(c.MaxBufferedChanges, 1<<14)
 	c.MaxSubscribers, c.MaxWildcardSubscribers = cmp.Or(c.MaxSubscribers, 1024), cmp.Or(c.MaxWildcardSubscribers, 64)

@@ -315,7 +315,7 @@ func TestSlowSubscriberGetsErrSubscriberTooSlow(t *testing.T) {
 		close(s.blocked)
 		synctest.Wait()
 		if err := <-ended; !errors.Is(err, watch.ErrSubscriberTooSlow) {
-			t.Errorf("the subscription ended with %v, want ErrBehind", err)
+			t.Errorf("the subscription ended with %v, want ErrSubscriberTooSlow", err)
 		}
 	})
 }

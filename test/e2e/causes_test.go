@@ -41,12 +41,12 @@ func TestCauses(t *testing.T) {
 func (env *testEnv) testSharedDependency(t *testing.T) {
 	const ns = "shop-shared"
 	env.createNamespace(t, ns)
-	store := env.deployService(t, workload{Namespace: ns, Name: "store", Pods: 1, Speech: service.HTTP})
+	store := env.deployService(t, workload{Namespace: ns, Name: "store", Pods: 1, Protocol: service.HTTP})
 	store.waitForPodsReady(t)
 	services := map[string]*testService{}
 	for _, name := range []string{"rollcall", "kubernetes"} {
 		services[name] = env.deployService(t, workload{
-			Namespace: ns, Name: name, Pods: 6, Speech: service.HTTP, Needs: "store:8080", Accepting: true,
+			Namespace: ns, Name: name, Pods: 6, Protocol: service.HTTP, DependencyAddress: "store:8080", Accepting: true,
 			Probes: "livenessProbe: {httpGet: {path: /healthz, port: app}}",
 		})
 	}
@@ -145,7 +145,7 @@ func (env *testEnv) waitUntilServing(t *testing.T, from time.Time, services ...*
 // answers from other pods.
 func (env *testEnv) testHangDuringDeletion(t *testing.T) {
 	env.createNamespace(t, "shop-deleted")
-	s := env.deployService(t, workload{Namespace: "shop-deleted", Name: "web", Speech: service.WebSocket, Probes: fastReadinessProbe})
+	s := env.deployService(t, workload{Namespace: "shop-deleted", Name: "web", Protocol: service.WebSocket, Probes: fastReadinessProbe})
 	s.createPresence(t)
 	env.replaceClients(t, serviceClients, 0, s)
 	defer env.lockFaults(t)()
@@ -163,7 +163,7 @@ func (env *testEnv) testHangDuringDeletion(t *testing.T) {
 // of both must get answers from other pods.
 func (env *testEnv) testUnrelatedFailures(t *testing.T) {
 	env.createNamespace(t, "shop-unrelated")
-	s := env.deployService(t, workload{Namespace: "shop-unrelated", Name: "web", Pods: 5, Speech: service.WebSocket, Probes: fastReadinessProbe})
+	s := env.deployService(t, workload{Namespace: "shop-unrelated", Name: "web", Pods: 5, Protocol: service.WebSocket, Probes: fastReadinessProbe})
 	s.createPresence(t)
 	env.replaceClients(t, serviceClients, 0, s)
 	text := ""

@@ -89,7 +89,7 @@ func TestReadme(t *testing.T) {
 	var both []*testService
 	for _, ns := range []string{"shop", "shop-guide"} {
 		env.createNamespace(t, ns)
-		both = append(both, env.deployService(t, workload{Namespace: ns, Name: "web", Speech: service.WebSocket, Probes: fastReadinessProbe}))
+		both = append(both, env.deployService(t, workload{Namespace: ns, Name: "web", Protocol: service.WebSocket, Probes: fastReadinessProbe}))
 	}
 	t.Cleanup(func() {
 		if !*keepOnFailure || !t.Failed() {

@@ -44,7 +44,7 @@ func TestRebalance(t *testing.T) {
 func (env *testEnv) measureRebalance(t *testing.T, namespace string, change ...string) string {
 	const name = "chat"
 	env.createNamespace(t, namespace)
-	s := env.deployService(t, workload{Namespace: namespace, Name: name, Speech: service.WebSocket, Probes: fastReadinessProbe, Every: rebalanceRequestInterval})
+	s := env.deployService(t, workload{Namespace: namespace, Name: name, Protocol: service.WebSocket, Probes: fastReadinessProbe, RequestInterval: rebalanceRequestInterval})
 	if err := env.applyManifest(t.Context(), fmt.Sprintf(`
 apiVersion: rollcall.dev/v1alpha1
 kind: Presence

@@ -26,7 +26,7 @@ const postAdoptWatchDuration = 5 * time.Second
 func (env *testEnv) testAdoptUnderLoad(t *testing.T) {
 	const name = "adopt"
 	env.createNamespace(t, "shop-"+name)
-	s := env.deployService(t, workload{Namespace: "shop-" + name, Name: name, Speech: service.HTTP, Probes: fastReadinessProbe})
+	s := env.deployService(t, workload{Namespace: "shop-" + name, Name: name, Protocol: service.HTTP, Probes: fastReadinessProbe})
 	s.waitForPodsReady(t)
 	unlock := env.lockFaults(t)
 	env.replaceClients(t, baselineClients, 0, s)
@@ -151,7 +151,7 @@ func TestAdopt(t *testing.T) {
 		t.Fatal(err)
 	}
 	env.createNamespace(t, "shop")
-	api := workload{Namespace: "shop", Name: "web", Speech: service.HTTP, Probes: fastReadinessProbe}
+	api := workload{Namespace: "shop", Name: "web", Protocol: service.HTTP, Probes: fastReadinessProbe}
 	s := &testService{testEnv: env, workload: api}
 	deploy := func(flags ...string) {
 		t.Helper()

@@ -41,7 +41,7 @@ type bystanderService struct {
 func (env *testEnv) testBystander(t *testing.T, runOtherTests func()) {
 	env.createNamespace(t, "shop-"+bystanderName)
 	b := &bystanderService{testService: env.deployService(t, workload{
-		Namespace: "shop-" + bystanderName, Name: bystanderName, Speech: service.HTTP, CPU: bystanderCPULimit, Probes: fastReadinessProbe,
+		Namespace: "shop-" + bystanderName, Name: bystanderName, Protocol: service.HTTP, CPU: bystanderCPULimit, Probes: fastReadinessProbe,
 	})}
 	b.createPresence(t)
 	env.replaceClients(t, bystanderClients, 0, b.testService)

@@ -53,7 +53,7 @@ func (env *testEnv) createNamespace(t *testing.T, name string) {
 // deployProtectedService creates a service in a new namespace, and its Presence. divert is how Rollcall takes its pods out of service.
 func (env *testEnv) deployProtectedService(t *testing.T, protocol service.Protocol, divert v1alpha1.DivertMode) *testService {
 	t.Helper()
-	wl := workload{Name: string(protocol), Speech: protocol, Probes: fastReadinessProbe}
+	wl := workload{Name: string(protocol), Protocol: protocol, Probes: fastReadinessProbe}
 	switch divert {
 	case v1alpha1.DivertLabel:
 		wl.Name, wl.Accepting = wl.Name+"-labelled", true

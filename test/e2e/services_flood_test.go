@@ -92,7 +92,7 @@ func (s *serviceScenario) testFlood(r *servicesReport) {
 func (env *testEnv) testBaselineFlood(t *testing.T, r *servicesReport) {
 	kind := probeKinds[len(probeKinds)-1]
 	unlock := env.lockFaults(t)
-	s := env.deployService(t, workload{Namespace: baselineNamespace, Name: "flooded", Speech: service.HTTP, CPU: floodCPULimit, Probes: kind.yaml})
+	s := env.deployService(t, workload{Namespace: baselineNamespace, Name: "flooded", Protocol: service.HTTP, CPU: floodCPULimit, Probes: kind.yaml})
 	s.waitForPodsReady(t)
 	env.replaceClients(t, serviceClients, 0, s)
 	unlock()

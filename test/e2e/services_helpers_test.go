@@ -138,9 +138,9 @@ func TestOnlyReadyEndpointsCount(t *testing.T) {
 }
 
 func TestServiceManifestsMatchWorkloadSettings(t *testing.T) {
-	adopted := workload{Namespace: "shop-grpc", Name: "grpc", Speech: service.GRPC, Accepting: true, Probes: fastReadinessProbe}
-	gated := workload{Namespace: "shop-web", Name: "web", Speech: service.HTTP, Gated: true}
-	plain := workload{Namespace: "shop", Name: "web", Speech: service.HTTP, CPU: "200m", Probes: probeKinds[3].yaml}
+	adopted := workload{Namespace: "shop-grpc", Name: "grpc", Protocol: service.GRPC, Accepting: true, Probes: fastReadinessProbe}
+	gated := workload{Namespace: "shop-web", Name: "web", Protocol: service.HTTP, Gated: true}
+	plain := workload{Namespace: "shop", Name: "web", Protocol: service.HTTP, CPU: "200m", Probes: probeKinds[3].yaml}
 	program := workload{Namespace: "harm", Name: "nginx", Node: "node1", Program: `exec '/a b' -g "pid $HOSTNAME;"`, Probes: listeningStartupProbe}
 	for _, c := range []struct {
 		name    string

@@ -46,7 +46,7 @@ func (env *testEnv) testKubernetesBaseline(t *testing.T, r *servicesReport) {
 	env.timeline.addPodNamespace(baselineNamespace)
 	var all []*baselineService
 	for _, k := range probeKinds {
-		all = append(all, &baselineService{testService: env.deployService(t, workload{Namespace: baselineNamespace, Name: k.name, Speech: service.HTTP, Probes: k.yaml}), probe: k})
+		all = append(all, &baselineService{testService: env.deployService(t, workload{Namespace: baselineNamespace, Name: k.name, Protocol: service.HTTP, Probes: k.yaml}), probe: k})
 	}
 	for _, f := range serviceFaults {
 		t.Run(strings.ReplaceAll(f.name, " ", "-"), func(t *testing.T) { env.runBaselineRound(t, r, all, f.name, f.injector) })

@@ -15,8 +15,8 @@ import (
 type workload struct {
 	Namespace, Name string
 	// Pods is the number of pods. The default is 3.
-	Pods   int
-	Speech service.Protocol
+	Pods     int
+	Protocol service.Protocol
 	// Program is a shell command that the pods run on their node's file system, instead of the test's own server.
 	Program string
 	// Node is the name of the node for all pods. If it is empty, they spread over all nodes.
@@ -28,14 +28,14 @@ type workload struct {
 	Port string
 	// Gated is true if the pods have Rollcall's readiness gate.
 	Gated bool
-	// Needs is the address of a service that must answer before the pods can.
-	Needs string
+	// DependencyAddress is the address of a service that must answer before the pods can.
+	DependencyAddress string
 	// CPU is the CPU limit of a pod, such as "200m". If it is empty, there is no limit.
 	CPU string
 	// Probes is a line of YAML with the probes of the container.
 	Probes string
-	// Every is the time between two requests of a client. The default is 1 s.
-	Every time.Duration
+	// RequestInterval is the time between two requests of a client. The default is 1 s.
+	RequestInterval time.Duration
 }
 
 // fastReadinessProbe is a readiness probe with a shorter period than the default.
@@ -76,7 +76,7 @@ spec:
           volumeMounts: [{name: host, mountPath: /host}]
           {{- else}}
           image: {{.Image}}
-          args: [serve, -speech, {{.Speech}}{{with .Needs}}, -needs, "{{.}}"{{end}}]
+          args: [serve, -speech, {{.Protocol}}{{with .DependencyAddress}}, -needs, "{{.}}"{{end}}]
           {{- end}}
           ports: [{name: {{or .Port "app"}}, containerPort: 8080}]
           {{- with .CPU}}
@@ -112,7 +112,7 @@ spec:
   servers:
     selector: {matchLabels: {app: {{.Name}}}}
     port: app
-    probe: {{if eq .Speech "grpc"}}{grpc: {}}{{else}}{http: {path: /healthz}}{{end}}
+    probe: {{if eq .Protocol "grpc"}}{grpc: {}}{{else}}{http: {path: /healthz}}{{end}}
     failover: {mode: Automatic, clientsPerSecond: 100, sever: {after: {{.SeverAfter}}}{{if .Gated}}, divert: ReadinessGate{{end}}}
 `))
 
@@ -133,8 +133,8 @@ func (wl workload) presenceManifest() (string, error) {
 // clientsPodManifest returns the manifest of a pod with count clients. units is the work that the server does for
 // each answer. 0 is the default.
 func (s *testService) clientsPodManifest(name string, count, units int) string {
-	return s.podManifest(name, "use", "-speech", string(s.Speech), "-address", s.Name+":8080", "-count", fmt.Sprint(count), "-units", fmt.Sprint(units),
-		"-every", cmp.Or(s.Every, time.Second).String())
+	return s.podManifest(name, "use", "-speech", string(s.Protocol), "-address", s.Name+":8080", "-count", fmt.Sprint(count), "-units", fmt.Sprint(units),
+		"-every", cmp.Or(s.RequestInterval, time.Second).String())
 }
 
 // podManifest returns the manifest of a pod on the clients' node. args are for the program of test/e2e/service/cmd.

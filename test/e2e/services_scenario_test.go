@@ -36,9 +36,9 @@ type serviceScenario struct {
 func (s *testService) runServiceScenario(t *testing.T, r *servicesReport, name string, f func(*serviceScenario)) {
 	t.Run(strings.ReplaceAll(name, " ", "-"), func(t *testing.T) {
 		sc := &serviceScenario{
-			faultScenario: &faultScenario{testEnv: s.testEnv, t: t, name: string(s.Speech) + " " + name, faultStartedAt: time.Now()},
+			faultScenario: &faultScenario{testEnv: s.testEnv, t: t, name: string(s.Protocol) + " " + name, faultStartedAt: time.Now()},
 			svc:           s,
-			result:        serviceResult{Service: string(s.Speech), Fault: name},
+			result:        serviceResult{Service: string(s.Protocol), Fault: name},
 		}
 		started := time.Now()
 		defer func() { sc.saveServiceResults(r) }()

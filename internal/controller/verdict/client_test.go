@@ -48,18 +48,18 @@ func TestClientIsOfflineOnlyAfterFullLease(t *testing.T) {
 		}
 		if next.IsZero() {
 			if later, _ := verdict.JudgeClient(now.Add(24*time.Hour), p, s, brake); later.State != v.State {
-				t.Fatalf("%s becomes %s within a day, but Next is zero", v.State, later.State)
+				t.Fatalf("%s becomes %s within a day, but RecheckAt is zero", v.State, later.State)
 			}
 			return
 		}
 		if !next.After(now) {
-			t.Fatalf("Next is %v, want later than now, %v", next, now)
+			t.Fatalf("RecheckAt is %v, want later than now, %v", next, now)
 		}
 		if before, _ := verdict.JudgeClient(next.Add(-1), p, s, brake); before.State != v.State {
-			t.Fatalf("%s becomes %s before Next", v.State, before.State)
+			t.Fatalf("%s becomes %s before RecheckAt", v.State, before.State)
 		}
 		if after, _ := verdict.JudgeClient(next, p, s, brake); after.State == v.State {
-			t.Fatalf("the state is still %s at Next", v.State)
+			t.Fatalf("the state is still %s at RecheckAt", v.State)
 		}
 	})
 }

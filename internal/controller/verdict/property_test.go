@@ -138,17 +138,17 @@ func TestServersUnderRandomEvidence(t *testing.T) {
 // checkRecheckTime checks that time alone doesn't change the judgement before RecheckAt.
 func checkRecheckTime(t *rapid.T, now, next time.Time, judge func(time.Time) verdict.Judgement, j verdict.Judgement) {
 	if !next.IsZero() && !next.After(now) {
-		t.Fatalf("Next is %v, want later than now, %v", next, now)
+		t.Fatalf("RecheckAt is %v, want later than now, %v", next, now)
 	}
 	before := now.Add(time.Hour)
 	if !next.IsZero() {
 		before = next.Add(-1)
 	}
 	if d := cmp.Diff(j, judge(before)); d != "" {
-		t.Fatalf("time alone changes the judgement before Next (%v):\n%s", next, d)
+		t.Fatalf("time alone changes the judgement before RecheckAt (%v):\n%s", next, d)
 	}
 	if !next.IsZero() && cmp.Equal(j, judge(next)) {
-		t.Fatalf("nothing changes at Next (%v)", next)
+		t.Fatalf("nothing changes at RecheckAt (%v)", next)
 	}
 }
 

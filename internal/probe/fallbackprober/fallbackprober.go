@@ -56,16 +56,16 @@ type Config struct {
 func (c *Config) validate() error {
 	switch {
 	case c.Name == "" || c.Node == "":
-		return errors.New("witness: Name and Node are needed")
+		return errors.New("fallback prober: Name and Node are needed")
 	case c.BootTime == 0:
-		return errors.New("witness: Boot is needed")
+		return errors.New("fallback prober: BootTime is needed")
 	case c.Token == nil, c.Store == nil, c.Logger == nil, c.Registerer == nil:
-		return errors.New("witness: Token, Store, Logger and Registerer are needed")
+		return errors.New("fallback prober: Token, Store, Logger and Registerer are needed")
 	case !wire.ValidClientID(c.probeClientID(0)):
-		return fmt.Errorf("witness: node name %q is too long or invalid for the client ID %q", c.Node, c.probeClientID(0))
+		return fmt.Errorf("fallback prober: node name %q is too long or invalid for the client ID %q", c.Node, c.probeClientID(0))
 	}
 	if _, _, err := wire.ParseUserName(c.Presence); err != nil {
-		return fmt.Errorf("witness: Presence: %w", err)
+		return fmt.Errorf("fallback prober: Presence: %w", err)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func New(cfg Config) (*Observer, error) {
 	}
 	metrics, err := prober.NewMetrics(cfg.Registerer)
 	if err != nil {
-		return nil, fmt.Errorf("witness: %w", err)
+		return nil, fmt.Errorf("fallback prober: %w", err)
 	}
 	return &Observer{cfg: cfg, collector: report.NewCollector(), metrics: metrics, probePhase: rand.N(probe.Interval)}, nil
 }

@@ -23,11 +23,11 @@ func TestDetectorNoticesLateTimers(t *testing.T) {
 		t.Fatal("a timer late by a second goes unnoticed")
 	}
 	if got := detector.LastPauseEnd(); !got.Equal(after(time.Second)) {
-		t.Errorf("Last() = %v, want the moment it was noticed", got)
+		t.Errorf("LastPauseEnd() = %v, want the moment it was noticed", got)
 	}
 	// Another loop may have read the clock slightly earlier. It must not move the time back.
 	if !detector.CheckForPause(at, after(900*time.Millisecond)) || !detector.LastPauseEnd().Equal(after(time.Second)) {
-		t.Errorf("Last() went back to %v", detector.LastPauseEnd())
+		t.Errorf("LastPauseEnd() went back to %v", detector.LastPauseEnd())
 	}
 	for d, want := range map[time.Duration]int{
 		time.Second:                              1,
@@ -36,7 +36,7 @@ func TestDetectorNoticesLateTimers(t *testing.T) {
 		time.Second + DistrustPeriod + time.Hour: 0,
 	} {
 		if got := detector.HealthPenalty(after(d)); got != want {
-			t.Errorf("Health(%v) = %d, want %d", d, got, want)
+			t.Errorf("HealthPenalty(%v) = %d, want %d", d, got, want)
 		}
 	}
 }

@@ -66,7 +66,7 @@ type Credentials interface {
 }
 
 // errRetryLater means that this attempt doesn't count, and a usable request follows soon.
-var errRetryLater = errors.New("the credentials for the question are being read")
+var errRetryLater = errors.New("the probe will be repeated")
 
 type tlsConn struct {
 	*tls.Conn

@@ -30,7 +30,7 @@ type Config struct {
 
 func (c *Config) validate() error {
 	if c.GCPercent < 0 || c.MemoryLimit < 0 {
-		return errors.New("heap: Percent or Limit is negative")
+		return errors.New("memtrim: GCPercent or MemoryLimit is negative")
 	}
 	return nil
 }

@@ -142,7 +142,7 @@ func TestRealCgroupFilesAreParsed(t *testing.T) {
 		into(&c, b)
 		read++
 		if c.CPUUsed <= 0 {
-			t.Errorf("%s says that nothing was Used:\n%s", name, b)
+			t.Errorf("%s says that nothing was CPUUsed:\n%s", name, b)
 		}
 	}
 	if read == 0 {

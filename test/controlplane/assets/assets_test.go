@@ -26,7 +26,7 @@ func TestFindReturnsNewestCompleteAssets(t *testing.T) {
 
 	t.Setenv(DirEnvVar, "")
 	if _, err := Find(root); !errors.Is(err, ErrNotInstalled) {
-		t.Errorf("with nothing installed: got %v, want ErrNone", err)
+		t.Errorf("with nothing installed: got %v, want ErrNotInstalled", err)
 	}
 
 	installFakePrograms(t, versionDir("1.35.0"), ProgramNames()...)

@@ -105,7 +105,7 @@ const webSocketOpenTimeout = 10 * time.Second
 func (c *webSocketClient) openSession(ctx context.Context) (clientSession, error) {
 	dialCtx, cancel := context.WithTimeout(ctx, webSocketOpenTimeout)
 	defer cancel()
-	conn, _, err := websocket.Dial(dialCtx, c.url, &websocket.DialOptions{HTTPClient: &c.client}) //nolint:bodyclose // The connection closes it.
+	conn, _, err := websocket.Dial(dialCtx, c.url, &websocket.DialOptions{HTTPClient: &c.client}) //nolint:bodyclose // closing the connection closes the body
 	if err != nil {
 		return nil, err
 	}

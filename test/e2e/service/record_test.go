@@ -75,7 +75,7 @@ func TestAnsweredWithinReturnsSlowestTimeInShare(t *testing.T) {
 		}
 	}
 	if _, ok := TimeToAnswer(nil, 0.9, fault, now); ok {
-		t.Error("AnsweredWithin returns true without clients")
+		t.Error("TimeToAnswer returns true without clients")
 	}
 }
 

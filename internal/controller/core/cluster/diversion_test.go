@@ -215,7 +215,7 @@ func TestPodsLeaveServiceByLabelOrReadinessGate(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if canDivertFrom, outOfService, routable := c.d.CanDivertFrom(c.pod), c.d.IsOutOfService(c.pod, NewEndpointSlices()), c.d.IsRoutable(c.pod); canDivertFrom != c.canDivertFrom || outOfService != c.outOfService || routable != c.routable {
-				t.Errorf("got From %v, Past %v, To %v", canDivertFrom, outOfService, routable)
+				t.Errorf("got CanDivertFrom %v, IsOutOfService %v, IsRoutable %v", canDivertFrom, outOfService, routable)
 			}
 		})
 	}

@@ -65,7 +65,7 @@ func TestPodCountsAsStartedIfItWasReady(t *testing.T) {
 			ContainerStatuses: c.containers,
 		}})
 		if p.WasReady != c.want {
-			t.Errorf("%s: got Begun %v", c.name, p.WasReady)
+			t.Errorf("%s: got WasReady %v", c.name, p.WasReady)
 		}
 	}
 }

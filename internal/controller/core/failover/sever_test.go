@@ -117,7 +117,7 @@ func TestSeverOrderIsRenewedInTime(t *testing.T) {
 			t.Fatalf("the order is %v old, want it renewed", age)
 		}
 		if next := f.Now.Add(s.RequeueAfter).Sub(order.RenewedAt.Time); next > severOrderRenewInterval || s.RequeueAfter <= 0 {
-			t.Fatalf("the next step is when the order is %v old, want at most renewSever", next)
+			t.Fatalf("the next step is when the order is %v old, want at most severOrderRenewInterval", next)
 		}
 		fo.Status, m = s.Status, s.Progress
 		f.Now = f.Now.Add(min(s.RequeueAfter, 300*time.Millisecond))
