@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// decodeSessionFast decodes a record that appendSessionJSON has written. It returns false for a record that
+// decodeSessionFast decodes a record as json.Marshal writes it. It returns false for a record that
 // needs encoding/json, for example because the record contains escapes or attributes. Otherwise the result is
 // the same, in a fraction of the time. Speed matters because each server reads the records of all servers.
 //

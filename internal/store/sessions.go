@@ -20,9 +20,6 @@ import (
 // (max-txn-ops), and the transaction itself counts as one.
 const MaxBatchSize = 127
 
-// typicalSessionBytes is the buffer size per session. The JSON of most sessions fits.
-const typicalSessionBytes = 256
-
 const (
 	resultWritten  = "won"
 	resultConflict = "lost"
@@ -135,7 +132,6 @@ func (s *Store) writeSessions(ctx context.Context, op string, writes []SessionWr
 // writeBatch is a batch of session writes, encoded for etcd. Its memory is reused through writeBatchPool.
 type writeBatch struct {
 	writes   []conditionalWrite
-	values   []byte // backing array for the values of all writes
 	seenKeys map[string]bool
 	// leases has the leases that the writes use. The value is false for a bucket and true for a tombstone
 	// lease.
@@ -143,14 +139,14 @@ type writeBatch struct {
 }
 
 var writeBatchPool = sync.Pool{New: func() any {
-	return &writeBatch{seenKeys: map[string]bool{}, leases: map[clientv3.LeaseID]bool{}, values: make([]byte, 0, MaxBatchSize*typicalSessionBytes)}
+	return &writeBatch{seenKeys: map[string]bool{}, leases: map[clientv3.LeaseID]bool{}}
 }}
 
 // fillWriteBatch validates the writes and encodes them into batch.
 func (s *Store) fillWriteBatch(ctx context.Context, batch *writeBatch, writes []SessionWrite) error {
 	clear(batch.seenKeys)
 	clear(batch.leases)
-	batch.writes, batch.values = batch.writes[:0], batch.values[:0]
+	batch.writes = batch.writes[:0]
 	for i := range writes {
 		w := &writes[i]
 		if err := w.validate(); err != nil {
@@ -162,12 +158,13 @@ func (s *Store) fillWriteBatch(ctx context.Context, batch *writeBatch, writes []
 		}
 		batch.seenKeys[e.key] = true
 		if !w.Delete {
-			begin := len(batch.values)
-			batch.values = appendSessionJSON(batch.values, &w.Session)
-			e.value, e.lease = batch.values[begin:len(batch.values):len(batch.values)], clientv3.LeaseID(w.Bucket)
+			value, err := json.Marshal(&w.Session)
+			if err != nil {
+				return fmt.Errorf("store: encode session %q: %w", w.Key, err)
+			}
+			e.value, e.lease = value, clientv3.LeaseID(w.Bucket)
 			tombstone := e.lease == 0
 			if tombstone {
-				var err error
 				if e.lease, err = s.tombstoneLeases.acquire(ctx, s, w.Retention); err != nil {
 					return err
 				}
