@@ -384,7 +384,7 @@ spec:
           metadata:
             type: object
           spec:
-            description: FailoverSpec says whose clients to move, and where to. It can't
+            description: FailoverSpec says which clients to move, and where to. It can't
               be changed.
             properties:
               clients:
@@ -407,7 +407,7 @@ spec:
                 type: string
               incarnation:
                 description: |-
-                  The run of the server's process whose clients are moved. Absent: the one that runs when the
+                  The run of the server's process to move clients from. Absent: the one that runs when the
                   controller first sees the Failover.
                 maxLength: 253
                 type: string
@@ -430,7 +430,7 @@ spec:
                 default: Drain
                 description: |-
                   Why clients are moved: Overloaded, Dead, Returned (another server gets its share),
-                  Rebalance or Drain (somebody asked for it).
+                  Rebalance or Drain (a user asked for it).
                 enum:
                 - Overloaded
                 - Dead
@@ -446,8 +446,8 @@ spec:
                 - Node
                 type: string
               server:
-                description: 'The pod whose clients are moved, in the same namespace.
-                  With scope Node: the node.'
+                description: 'The pod to move clients from, in the same namespace. With
+                  scope Node: the node.'
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
@@ -834,7 +834,7 @@ spec:
                     maxLength: 253
                     type: string
                   port:
-                    description: The port whose connections were closed.
+                    description: The port on which connections were closed.
                     format: int32
                     minimum: 0
                     type: integer
@@ -931,7 +931,7 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          Presence is a group of nodes, servers or clients whose liveness Rollcall tracks. It sets how they
+          Presence is a group of nodes, servers or clients that Rollcall watches. It sets how they
           are observed and what Rollcall does about failures.
         properties:
           apiVersion:
@@ -1110,8 +1110,8 @@ spec:
                   namespace.
                 properties:
                   failover:
-                    description: What to do for the clients of pods whose node is dead,
-                      frozen or cut off.
+                    description: What to do for the clients of pods on a dead, frozen
+                      or cut-off node.
                     properties:
                       mode:
                         description: |-
@@ -1498,8 +1498,8 @@ spec:
                                     rule: self.matches('^[-A-Za-z0-9_]+$') && !(self.lowerAscii()
                                       in ['host', 'connection', 'content-length', 'transfer-encoding'])
                                 value:
-                                  description: The header's value. Everybody who can
-                                    read the Presence can read it.
+                                  description: The header's value. All readers of the
+                                    Presence can see it.
                                   maxLength: 4096
                                   x-kubernetes-int-or-string: true
                                   x-kubernetes-validations:

@@ -16,9 +16,9 @@ import (
 // these operators.
 var operatorAPIArgs = []string{"--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1"}
 
-// others are Helm values that set each value of the released charts at least once to something
+// nonDefaultValues are Helm values that set each value of the released charts at least once to something
 // other than its default. Never remove a value, because users have it in their values files.
-var others = map[string]string{
+var nonDefaultValues = map[string]string{
 	"inside the cluster": `
 nameOverride: rc
 clusterDomain: k8s.example
@@ -208,7 +208,7 @@ func TestReuseValuesAddsNewDefaults(t *testing.T) {
 
 func TestEveryReleasedValueStillWorks(t *testing.T) {
 	changed := map[string]any{} // values, by path, that differ from a default
-	for name, text := range others {
+	for name, text := range nonDefaultValues {
 		var values map[string]any
 		if err := yaml.UnmarshalStrict([]byte(text), &values); err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -234,7 +234,7 @@ func TestEveryReleasedValueStillWorks(t *testing.T) {
 				return (p == path || strings.HasPrefix(p, path+".")) && fmt.Sprint(changed[p]) != fmt.Sprint(value)
 			})
 			if !isCovered {
-				t.Errorf("%s has the new value %s: add it to others, with another value than its default", chart, path)
+				t.Errorf("%s has the new value %s: add it to nonDefaultValues, with another value than its default", chart, path)
 			}
 		}
 	}

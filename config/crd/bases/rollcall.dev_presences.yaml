@@ -65,7 +65,7 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          Presence is a group of nodes, servers or clients whose liveness Rollcall tracks. It sets how they
+          Presence is a group of nodes, servers or clients that Rollcall watches. It sets how they
           are observed and what Rollcall does about failures.
         properties:
           apiVersion:
@@ -244,8 +244,8 @@ spec:
                   namespace.
                 properties:
                   failover:
-                    description: What to do for the clients of pods whose node is
-                      dead, frozen or cut off.
+                    description: What to do for the clients of pods on a dead, frozen
+                      or cut-off node.
                     properties:
                       mode:
                         description: |-
@@ -637,8 +637,8 @@ spec:
                                       in ['host', 'connection', 'content-length',
                                       'transfer-encoding'])
                                 value:
-                                  description: The header's value. Everybody who can
-                                    read the Presence can read it.
+                                  description: The header's value. All readers of
+                                    the Presence can see it.
                                   maxLength: 4096
                                   x-kubernetes-int-or-string: true
                                   x-kubernetes-validations:

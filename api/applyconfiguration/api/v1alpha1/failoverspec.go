@@ -10,19 +10,19 @@ import (
 // FailoverSpecApplyConfiguration represents a declarative configuration of the FailoverSpec type for use
 // with apply.
 //
-// FailoverSpec says whose clients to move, and where to. It can't be changed.
+// FailoverSpec says which clients to move, and where to. It can't be changed.
 type FailoverSpecApplyConfiguration struct {
 	// The Presence that the server belongs to, in the same namespace.
 	Presence *string `json:"presence,omitempty"`
-	// The pod whose clients are moved, in the same namespace. With scope Node: the node.
+	// The pod to move clients from, in the same namespace. With scope Node: the node.
 	Server *string `json:"server,omitempty"`
 	// Node: the clients of all pods of a failed node are moved. Absent: Pod.
 	Scope *apiv1alpha1.FailoverScope `json:"scope,omitempty"`
-	// The run of the server's process whose clients are moved. Absent: the one that runs when the
+	// The run of the server's process to move clients from. Absent: the one that runs when the
 	// controller first sees the Failover.
 	Incarnation *string `json:"incarnation,omitempty"`
 	// Why clients are moved: Overloaded, Dead, Returned (another server gets its share),
-	// Rebalance or Drain (somebody asked for it).
+	// Rebalance or Drain (a user asked for it).
 	Reason *apiv1alpha1.FailoverReason `json:"reason,omitempty"`
 	// The state of the server in words, at the time of the decision.
 	Evidence *string `json:"evidence,omitempty"`

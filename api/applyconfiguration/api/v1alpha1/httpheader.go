@@ -9,7 +9,7 @@ package v1alpha1
 type HTTPHeaderApplyConfiguration struct {
 	// The header's name.
 	Name *string `json:"name,omitempty"`
-	// The header's value. Everybody who can read the Presence can read it.
+	// The header's value. All readers of the Presence can see it.
 	Value *string `json:"value,omitempty"`
 }
 

@@ -15,7 +15,7 @@ type NodesSpecApplyConfiguration struct {
 	Selector *v1.LabelSelectorApplyConfiguration `json:"selector,omitempty"`
 	// What to do about dead nodes.
 	OnDead *OnDeadPolicyApplyConfiguration `json:"onDead,omitempty"`
-	// What to do for the clients of pods whose node is dead, frozen or cut off.
+	// What to do for the clients of pods on a dead, frozen or cut-off node.
 	Failover *NodeFailoverPolicyApplyConfiguration `json:"failover,omitempty"`
 }
 

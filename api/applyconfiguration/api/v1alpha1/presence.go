@@ -14,7 +14,7 @@ import (
 // PresenceApplyConfiguration represents a declarative configuration of the Presence type for use
 // with apply.
 //
-// Presence is a group of nodes, servers or clients whose liveness Rollcall tracks. It sets how they
+// Presence is a group of nodes, servers or clients that Rollcall watches. It sets how they
 // are observed and what Rollcall does about failures.
 type PresenceApplyConfiguration struct {
 	v1.TypeMetaApplyConfiguration    `json:""`

@@ -13,7 +13,7 @@ import (
 type SeveredApplyConfiguration struct {
 	// The severer's node.
 	Node *string `json:"node,omitempty"`
-	// The port whose connections were closed.
+	// The port on which connections were closed.
 	Port *int32 `json:"port,omitempty"`
 	// How many connections the severer has closed.
 	Connections *int32 `json:"connections,omitempty"`

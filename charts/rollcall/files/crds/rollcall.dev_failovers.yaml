@@ -72,7 +72,7 @@ spec:
           metadata:
             type: object
           spec:
-            description: FailoverSpec says whose clients to move, and where to. It
+            description: FailoverSpec says which clients to move, and where to. It
               can't be changed.
             properties:
               clients:
@@ -96,7 +96,7 @@ spec:
                 type: string
               incarnation:
                 description: |-
-                  The run of the server's process whose clients are moved. Absent: the one that runs when the
+                  The run of the server's process to move clients from. Absent: the one that runs when the
                   controller first sees the Failover.
                 maxLength: 253
                 type: string
@@ -120,7 +120,7 @@ spec:
                 default: Drain
                 description: |-
                   Why clients are moved: Overloaded, Dead, Returned (another server gets its share),
-                  Rebalance or Drain (somebody asked for it).
+                  Rebalance or Drain (a user asked for it).
                 enum:
                 - Overloaded
                 - Dead
@@ -136,7 +136,7 @@ spec:
                 - Node
                 type: string
               server:
-                description: 'The pod whose clients are moved, in the same namespace.
+                description: 'The pod to move clients from, in the same namespace.
                   With scope Node: the node.'
                 maxLength: 253
                 type: string
@@ -527,7 +527,7 @@ spec:
                     maxLength: 253
                     type: string
                   port:
-                    description: The port whose connections were closed.
+                    description: The port on which connections were closed.
                     format: int32
                     minimum: 0
                     type: integer
