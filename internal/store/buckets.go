@@ -163,7 +163,7 @@ func (s *Store) ListServerInstances(ctx context.Context) (map[record.ServerInsta
 			continue
 		}
 		if rec, ok := decodeRecord[bucketRecord](s, kindBucket, kv); ok {
-			instances[record.ServerInstance{server, rec.Incarnation}] = true
+			instances[record.ServerInstance{Server: server, Incarnation: rec.Incarnation}] = true
 		}
 	}
 	return instances, nil

@@ -55,7 +55,7 @@ func TestSessionsOfFindsClientsOfLostServer(t *testing.T) {
 	if err := lost.Close(); err != nil {
 		t.Fatal(err)
 	}
-	want := map[record.ServerInstance]bool{{serverA, serverA + ".1"}: true, {serverA, serverA + ".2"}: true, {serverB, serverB + ".1"}: true}
+	want := map[record.ServerInstance]bool{{Server: serverA, Incarnation: serverA + ".1"}: true, {Server: serverA, Incarnation: serverA + ".2"}: true, {Server: serverB, Incarnation: serverB + ".1"}: true}
 	if got := must(reader.ListServerInstances(reader.ctx))(t); !maps.Equal(got, want) {
 		t.Errorf("got the incarnations %v, want %v", got, want)
 	}

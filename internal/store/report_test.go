@@ -24,7 +24,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	path := func(server, node string) string { return observationEtcdKey(record.ObservationKey{server, node}) }
+	path := func(server, node string) string { return observationEtcdKey(record.ObservationKey{Server: server, Observer: node}) }
 	stored := func(t *testing.T, key string) (record.Observation, int64) {
 		t.Helper()
 		kvs := must(raw.Get(a.ctx, key))(t).Kvs
@@ -97,7 +97,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			exists := func(key string) bool { return len(must(raw.Get(a.ctx, key))(t).Kvs) > 0 }
 			// The other server learns of the old observations through its watch.
 			waitUntil(t, "the agent's missing observations are deleted", func() bool {
-				return !exists(path(serverB, node)) && !exists(suspicionEtcdKey(record.SuspicionKey{"n9", node}))
+				return !exists(path(serverB, node)) && !exists(suspicionEtcdKey(record.SuspicionKey{Node: "n9", Reporter: node}))
 			})
 			if !exists(path(serverA, node)) || !exists(path(serverA, node+"-other")) {
 				t.Error("other observations were deleted too")
@@ -171,10 +171,10 @@ func TestReportAboutNodeCountsAfterStall(t *testing.T) {
 		r.Observations = map[string]wire.Observation{serverA: {Result: wire.ProbeHung}}
 		r.Suspicions = map[string]wire.Suspicion{"m": {State: wire.NodeDead}}
 		entries := must(reportEntriesByKey(r))(t)
-		if !entries[observationEtcdKey(record.ObservationKey{serverA, "n"})].observerUnhealthy {
+		if !entries[observationEtcdKey(record.ObservationKey{Server: serverA, Observer: "n"})].observerUnhealthy {
 			t.Errorf("%s: an observation of the agent counts, want it to be ignored", what)
 		}
-		if got, want := entries[suspicionEtcdKey(record.SuspicionKey{"m", "n"})].observerUnhealthy, r.GossipHealthPenalty > 0; got != want {
+		if got, want := entries[suspicionEtcdKey(record.SuspicionKey{Node: "m", Reporter: "n"})].observerUnhealthy, r.GossipHealthPenalty > 0; got != want {
 			t.Errorf("%s: the agent's report about a node is ignored: %v, want %v", what, got, want)
 		}
 	}
@@ -207,7 +207,7 @@ func TestOnlyRelevantChangesOfReportAreWritten(t *testing.T) {
 			changed, o := base, base.Observations[serverA]
 			c.change(&changed, &o)
 			changed.Observations = map[string]wire.Observation{serverA: o}
-			key := observationEtcdKey(record.ObservationKey{serverA, "n"})
+			key := observationEtcdKey(record.ObservationKey{Server: serverA, Observer: "n"})
 			before, after := must(reportEntriesByKey(base))(t)[key], must(reportEntriesByKey(changed))(t)[key]
 			if got := after.differsFrom(before); got != c.want {
 				t.Errorf("worth writing: %v, want %v", got, c.want)

@@ -48,7 +48,7 @@ func (c *Core) Apply(now time.Time, in Input) {
 // StoreUpdate is a change of one kind of records in etcd.
 type StoreUpdate[K comparable, V any] record.WatchUpdate[K, V]
 
-// The kinds of StoreUpdate that the core reads.
+// These are the kinds of StoreUpdate that the core reads.
 type (
 	ServerUpdate          = StoreUpdate[string, record.Server]
 	ObservationUpdate     = StoreUpdate[record.ObservationKey, record.Observation]
