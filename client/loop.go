@@ -98,7 +98,7 @@ func (l *eventLoop) handleMessage(msg loopMessage) {
 		return
 	case udpFailedEvent:
 		if msg.session != l.activeSession || !msg.session.isUDPOnly() {
-			msg.session.udp.trialsSent = maxUDPTrials
+			msg.session.udp.hasAnswered, msg.session.udp.trialsSent = false, maxUDPTrials // the session stays on TCP
 			return
 		}
 		msg.event = connFailedEvent(e)
