@@ -279,6 +279,24 @@ func TestLastAttributesAreRecordedOnDisconnect(t *testing.T) {
 	})
 }
 
+func TestLastAttributesAreRecordedOnHTTPDelete(t *testing.T) {
+	t.Parallel()
+	a := startServer(t, storetest.StartEtcd(t), "a", withHTTPListener)
+	alice := httpClientFor(t, a, "alice")
+	for _, room := range []string{"one", "two", "three"} { // the server delays the write of the last one
+		alice.sendHeartbeat("c", `{"interval":60000,"attributes":{"room":"`+room+`"}}`)
+		awaitOnline(t, a, "phone", "c")
+	}
+	alice.request("DELETE", "/v1/beats/im/phone/c", "")
+	eventually(t, "the client is recorded offline", func() bool {
+		got, _ := readSession(t, a.store, "phone", "c")
+		return got.Offline
+	})
+	if got, _ := readSession(t, a.store, "phone", "c"); got.Attributes["room"] != "three" {
+		t.Errorf("the offline record has the attributes %v, want room three", got.Attributes)
+	}
+}
+
 func TestSDKSignsHeartbeatsIfRequired(t *testing.T) {
 	t.Parallel()
 	a := startServer(t, storetest.StartEtcd(t), "a")

@@ -176,6 +176,7 @@ func (p *httpPeer) endSession() *refusal {
 	if found, ok = s.sessions.Drop(class, key.Client, found.Arrival); !ok {
 		return noSessionRefusal
 	}
+	s.recordUpdates(s.updateThrottle.takeForClient(key))
 	s.recorder.RecordLeave(key, found.Arrival, time.Now())
 	if p.presenceRules.Kind == presences.Clients {
 		s.endedSessions.Add(1)

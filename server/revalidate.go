@@ -68,8 +68,9 @@ func (s *Server) revokeSession(view session.View[clientPeer]) {
 	s.metrics.revokedSessions.Inc()
 	s.log.Debug("Session was ended, because a right was revoked", "presence", v.Class.Name(), "client", v.Client)
 	if !v.Class.Probe {
-		now := time.Now()
-		s.recorder.RecordOffline(sessionKeyOf(v.Class, v.Client), v.Arrival, now, now)
+		key, now := sessionKeyOf(v.Class, v.Client), time.Now()
+		s.recordUpdates(s.updateThrottle.takeForClient(key))
+		s.recorder.RecordOffline(key, v.Arrival, now, now)
 	}
 	if v.Link != nil {
 		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: "the right to connect was revoked"})
