@@ -57,8 +57,7 @@ func (s *Store) WatchPause(ctx context.Context) <-chan record.WatchUpdate[string
 // WatchPresence watches the sessions of one Presence, including tombstones.
 func (s *Store) WatchPresence(ctx context.Context, namespace, presence string) <-chan record.WatchUpdate[record.SessionKey, record.Session] {
 	return watchRecords(ctx, s, recordType[record.SessionKey, record.Session]{kindSession, presencePrefix(namespace, presence), func(client string) (record.SessionKey, bool) {
-		k := record.SessionKey{Namespace: namespace, Presence: presence, Client: client}
-		return k, validateSessionKey(k) == nil
+		return parseSessionKey(namespace + "/" + presence + "/" + client)
 	}})
 }
 

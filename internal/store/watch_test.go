@@ -159,6 +159,16 @@ func TestAWatchListsMoreThanOnePageAtOneRevision(t *testing.T) {
 	}
 }
 
+func TestWatchPresenceUnescapesClientIDs(t *testing.T) {
+	t.Parallel()
+	s := openStore(t, storetest.StartEtcd(t))
+	key := record.SessionKey{Namespace: "im", Presence: "android", Client: "a/b ü%"}
+	s.mustWrite(t, SessionWrite{Key: key, Session: onlineSession(serverA), Bucket: s.mustCreateBucket(t, serverA, "1")})
+	if got := receive(t, s.WatchPresence(s.ctx, "im", "android")); got.Put[key].Server != serverA {
+		t.Errorf("got %v, want the session of %q", got.Put, key.Client)
+	}
+}
+
 func TestPauseIsSetSeenAndCleared(t *testing.T) {
 	t.Parallel()
 	s := openStore(t, storetest.StartEtcd(t))
