@@ -94,7 +94,7 @@ func (env *testEnv) waitForOutcome(pod string, reason v1alpha1.FailoverReason, s
 	var fo *v1alpha1.Failover
 	env.eventually(pod+"'s Failover is "+state, func() bool {
 		fo = env.findFailover(pod, reason)
-		return fo != nil && failover.StateReason(fo) == state
+		return fo != nil && failover.ProcessingReason(fo) == state
 	})
 	return fo
 }

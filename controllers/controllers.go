@@ -151,7 +151,7 @@ func (c *Controllers) initComponents() (err error) {
 	}
 	coreConfig := core.Config{
 		Installation:        v1alpha1.Installation{Namespace: cfg.Namespace, LabelledOnly: cfg.LabelledOnly},
-		GossipOnHostNetwork: cfg.GossipOnNodes, GatesNewPods: cfg.GatesNewPods, DivertsInSlices: cfg.DivertsInSlices,
+		GossipOnHostNetwork: cfg.GossipOnNodes, InjectsReadinessGate: cfg.GatesNewPods, HasEndpointSliceAdmission: cfg.DivertsInSlices,
 	}
 	if cfg.Witness != nil {
 		self := cfg.Witness.Identity()

@@ -42,7 +42,7 @@ type testEnv struct {
 	reportSeq     int64
 	reportsByNode map[string]wire.AgentReport
 	serversByPod  map[string]*fakeServer
-	// divertsInSlices is Config.DivertsInSlices of the controllers.
+	// divertsInSlices is Config.HasEndpointSliceAdmission of the controllers.
 	divertsInSlices bool
 
 	mu                sync.Mutex

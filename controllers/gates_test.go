@@ -397,6 +397,6 @@ func TestNoClientsAreMovedWithDivertNone(t *testing.T) {
 	env.create(&v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "by-hand"}, Spec: v1alpha1.FailoverSpec{Presence: "web", Server: "web-1"}})
 	env.eventually("a Failover that a user creates is cancelled, too", func() bool {
 		all := env.listFailovers()
-		return len(all) == 1 && failover.StateReason(&all[0]) == v1alpha1.ReasonCancelled
+		return len(all) == 1 && failover.ProcessingReason(&all[0]) == v1alpha1.ReasonCancelled
 	})
 }

@@ -108,14 +108,14 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	env.create(drain)
 	env.eventually("the second installation cancels its Failover, because it has no such server", func() bool {
 		var now v1alpha1.Failover
-		return env.api.Get(t.Context(), client.ObjectKeyFromObject(drain), &now) == nil && failover.StateReason(&now) == v1alpha1.ReasonCancelled
+		return env.api.Get(t.Context(), client.ObjectKeyFromObject(drain), &now) == nil && failover.ProcessingReason(&now) == v1alpha1.ReasonCancelled
 	})
 	if env.acceptingLabel("server-0") != "true" || env.currentDirective("server-0") != nil {
 		t.Error("a Failover of the second installation moves clients of the first")
 	}
 	env.consistently("the first installation continues its Failover", 500*time.Millisecond, func() bool {
 		var now v1alpha1.Failover
-		return env.api.Get(t.Context(), client.ObjectKeyFromObject(fo), &now) == nil && failover.StateReason(&now) == v1alpha1.ReasonMoving
+		return env.api.Get(t.Context(), client.ObjectKeyFromObject(fo), &now) == nil && failover.ProcessingReason(&now) == v1alpha1.ReasonMoving
 	})
 
 	// If a Presence is reassigned to the second installation, the first one undoes its changes.

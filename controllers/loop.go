@@ -103,11 +103,11 @@ func (l *controlLoop) decideAndExecute(ctx context.Context, now time.Time) {
 	if l.recording.NeedsNewSegment(now) {
 		l.recording.Begin(now, l.core.Snapshot())
 	}
-	l.metrics.observeJudgement(d.Result, time.Since(now))
-	l.latestResult.Store(d.Result)
+	l.metrics.observeJudgement(d.JudgeResult, time.Since(now))
+	l.latestResult.Store(d.JudgeResult)
 	t := l.elector.CurrentTerm()
-	l.executor.Dispatch(ctx, t, d.Start, d.Stop)
+	l.executor.Dispatch(ctx, t, d.EffectsToStart, d.EffectKeysToStop)
 	if t != nil {
-		l.pauseReconciler.CopyIfChanged(t, d.Result.Pause)
+		l.pauseReconciler.CopyIfChanged(t, d.JudgeResult.FailoverPause)
 	}
 }

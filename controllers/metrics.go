@@ -54,8 +54,8 @@ func (m *metrics) observeJudgement(r *judge.Result, took time.Duration) {
 	m.judgementDuration.Observe(took.Seconds())
 	frozen, unbalanced := map[string]int{}, map[string]int{}
 	for _, p := range r.Groups {
-		unbalanced[p.Decision.Balance.Reason]++
-		if b := p.Brake(r); p.Subject != v1alpha1.SubjectClients && p.RejectReason == "" && b.Frozen {
+		unbalanced[p.PlanDecision.Balance.Reason]++
+		if b := p.FailoverBrake(r); p.MemberKind != v1alpha1.SubjectClients && p.RejectReason == "" && b.Frozen {
 			frozen[b.Reason]++
 		}
 	}

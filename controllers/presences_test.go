@@ -166,7 +166,7 @@ func TestOldFailoversAreDeleted(t *testing.T) {
 	env.createServersPresence(v1alpha1.ModeAutomatic)
 	c, _ := env.startController("one")
 	env.waitUntilReady(c)
-	for i := range failover.HistoryLimit + 3 {
+	for i := range failover.FinishedFailoverLimit + 3 {
 		env.create(&v1alpha1.Failover{
 			ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: fmt.Sprintf("nobody-%d", i)},
 			Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "nobody"},
@@ -175,11 +175,11 @@ func TestOldFailoversAreDeleted(t *testing.T) {
 	env.eventually("only the newest Failovers remain", func() bool {
 		all := env.listFailovers()
 		for _, fo := range all {
-			if failover.StateReason(&fo) != v1alpha1.ReasonCancelled {
+			if failover.ProcessingReason(&fo) != v1alpha1.ReasonCancelled {
 				return false
 			}
 		}
-		return len(all) == failover.HistoryLimit
+		return len(all) == failover.FinishedFailoverLimit
 	})
 }
 

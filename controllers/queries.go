@@ -25,8 +25,8 @@ func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
 		if e, ok := p.Evidence[server]; ok {
 			return explain.Explanation{
 				Presence: key.String(), Mode: string(p.Presence.Spec.Servers.Failover.Mode),
-				World: p.Controller, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[server],
-				Brake: p.Brake(r),
+				World: p.ControllerState, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[server],
+				Brake: p.FailoverBrake(r),
 			}, true
 		}
 	}
@@ -61,7 +61,7 @@ func (c *Controllers) Duplicates() []record.DuplicateClientID {
 // Paused returns the pause that this replica applies, or nil if Rollcall isn't paused.
 func (c *Controllers) Paused() *record.FailoverPause {
 	if r := c.loop.lastResult(); r != nil {
-		return r.Pause
+		return r.FailoverPause
 	}
 	return nil
 }

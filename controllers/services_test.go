@@ -263,7 +263,7 @@ func TestAServerThatStaysOverloadedIsEvicted(t *testing.T) {
 	env.reportFromZones(pods[1], wire.ProbeHung, "a", "b")
 	env.eventually("the pod is out of service and has no connections", func() bool {
 		all := env.listFailovers()
-		return len(all) == 1 && failover.StateReason(&all[0]) == v1alpha1.ReasonMoved
+		return len(all) == 1 && failover.ProcessingReason(&all[0]) == v1alpha1.ReasonMoved
 	})
 	evicted := func(i int) bool {
 		var pod corev1.Pod

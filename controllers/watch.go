@@ -39,7 +39,7 @@ func watchStore(ctx context.Context, s *store.Store, namespace string, l *contro
 	forwardUpdates(ctx, &wg, l, s.WatchServers(ctx))
 	forwardUpdates(ctx, &wg, l, s.WatchObservations(ctx))
 	forwardUpdates(ctx, &wg, l, s.WatchSuspicions(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchPresence(ctx, namespace, evidence.NodesPresence))
+	forwardUpdates(ctx, &wg, l, s.WatchPresence(ctx, namespace, evidence.NodesPresenceName))
 	forwardUpdates(ctx, &wg, l, s.WatchDirectives(ctx))
 	forwardUpdates(ctx, &wg, l, s.WatchPause(ctx))
 	forwardUpdates(ctx, &wg, l, s.WatchFallbackAssignments(ctx))
@@ -149,7 +149,7 @@ type leaseReader interface {
 func watchLeases(ctx context.Context, leases leaseReader, l *controlLoop, log *slog.Logger) error {
 	warned := false
 	for {
-		nodes, wait := l.lastResult().NodesNotAlive(), core.LeasePollInterval
+		nodes, wait := l.lastResult().NodesNotAlive(), core.KubeletLeasePollInterval
 		if len(nodes) > maxSingleLeaseReads {
 			wait = leaseListInterval
 		}

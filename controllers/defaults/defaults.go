@@ -24,7 +24,7 @@ import (
 // Names of the default Presences.
 const (
 	Servers = "servers"
-	Nodes   = evidence.NodesPresence
+	Nodes   = evidence.NodesPresenceName
 )
 
 // Ensure creates the default Presences that don't exist yet. If the API server doesn't answer, it

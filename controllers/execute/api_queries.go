@@ -49,7 +49,7 @@ func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkloadSelect
 		x.cfg.Logger.Warn("The controller isn't allowed to read by which labels a workload selects its pods. If rollcall.dev/accepting is among them, the workload loses each pod that is taken out of service. Allow the controller's ServiceAccount to get this kind of workload",
 			"kind", e.Kind, "workload", e.Namespace+"/"+e.Name, "error", err)
 	}
-	return effect.Result{Permanent: true}, nil
+	return effect.Result{IsPermanentError: true}, nil
 }
 
 // isFirstWarning reports whether the warning with this key hasn't been logged yet, and marks it as logged.

@@ -24,7 +24,7 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 	switch e := e.(type) {
 	case effect.PutDirective:
 		if err = t.PutDirective(ctx, e.Server, e.Directive); err == nil {
-			x.metrics.observeDirectiveLatency(e.DetectedAt)
+			x.metrics.observeDirectiveLatency(e.FailureDetectedAt)
 			d := e.Directive
 			log.Info("Directive written", "server", e.Server, "failover", d.Failover, "drain", d.Drain, "count", d.MoveCount,
 				"rate", d.Rate, "firstWave", d.FirstWaveSize, "targets", len(d.Targets), "refuse", d.RefuseNewClients)
@@ -32,15 +32,15 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 	case effect.DeleteDirective:
 		return r, x.withdrawDirective(ctx, t, e)
 	case effect.PutCheckpoint:
-		if e.Assignment != nil {
-			return r, t.PutFallbackAssignment(ctx, e.Server, *e.Assignment)
+		if e.FallbackAssignment != nil {
+			return r, t.PutFallbackAssignment(ctx, e.Server, *e.FallbackAssignment)
 		}
-		return r, t.PutFlapPenalty(ctx, e.Server, *e.Penalty)
+		return r, t.PutFlapPenalty(ctx, e.Server, *e.FlapPenalty)
 	case effect.DeleteCheckpoint:
 		switch e.Kind {
-		case effect.CheckpointAssignment:
+		case effect.CheckpointFallbackAssignment:
 			err = t.DeleteFallbackAssignment(ctx, e.Server)
-		case effect.CheckpointPenalty:
+		case effect.CheckpointFlapPenalty:
 			err = t.DeleteFlapPenalty(ctx, e.Server)
 		case effect.CheckpointPendingFailback:
 			err = t.DeletePendingFailback(ctx, e.Server)
@@ -54,7 +54,7 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 		}
 		return r, err
 	case effect.ExpireOrphans:
-		r.NextExpiryCheck, err = x.expireOrphans(ctx, t, e)
+		r.NextOrphanCheckAt, err = x.expireOrphans(ctx, t, e)
 	default:
 		return r, fmt.Errorf("%T can't be carried out", e)
 	}
@@ -65,11 +65,11 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 // the directive is deleted, no controller knows that the pod is out of service.
 func (x *Executor) withdrawDirective(ctx context.Context, t *lead.Term, e effect.DeleteDirective) error {
 	if e.VerifyFailoverGone {
-		if exists, err := x.failoverExists(ctx, e.Failover); err != nil || exists {
+		if exists, err := x.failoverExists(ctx, e.FailoverName); err != nil || exists {
 			return err
 		}
 	}
-	if e.RestorePod {
+	if e.ReturnPodToService {
 		err := x.pods.Restore(ctx, e.Server)
 		if apierrors.IsForbidden(err) { // another attempt would be forbidden, too
 			x.cfg.Logger.Warn("A pod that no Presence selects stays out of service, because the controller isn't allowed to change it", "server", e.Server, "error", err)
@@ -77,10 +77,10 @@ func (x *Executor) withdrawDirective(ctx context.Context, t *lead.Term, e effect
 			return fmt.Errorf("putting %s back in service: %w", e.Server, err)
 		}
 	}
-	if err := t.DeleteDirective(ctx, e.Server, e.Failover); err != nil {
+	if err := t.DeleteDirective(ctx, e.Server, e.FailoverName); err != nil {
 		return err
 	}
-	x.cfg.Logger.Info("Directive withdrawn", "server", e.Server, "failover", e.Failover, "because", e.Reason)
+	x.cfg.Logger.Info("Directive withdrawn", "server", e.Server, "failover", e.FailoverName, "because", e.Reason)
 	return nil
 }
 
@@ -113,7 +113,7 @@ func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.Exp
 		if err != nil {
 			return nextCheckAt, err
 		}
-		offline, retention, recheckAt := orphans.DecideSession(now, e, x.cfg.Installation.Namespace, s.Key, time.Duration(s.Session.Interval)*time.Millisecond)
+		offline, retention, recheckAt := orphans.DecideSessionExpiry(now, e, x.cfg.Installation.Namespace, s.Key, time.Duration(s.Session.Interval)*time.Millisecond)
 		if !offline {
 			if nextCheckAt.IsZero() || recheckAt.Before(nextCheckAt) {
 				nextCheckAt = recheckAt

@@ -88,7 +88,7 @@ func (x *Executor) Dispatch(ctx context.Context, t *lead.Term, start []effect.Ef
 		if x.tryEmitNotification(e) {
 			continue
 		}
-		effectCtx, cancel := context.WithTimeout(ctx, effect.Timeout)
+		effectCtx, cancel := context.WithTimeout(ctx, effect.ExecutionTimeout)
 		x.cancelByKey[e.Key()] = cancel
 		x.wg.Go(func() { x.runWithRetries(effectCtx, t, e) })
 	}
@@ -106,7 +106,7 @@ func (x *Executor) runWithRetries(ctx context.Context, t *lead.Term, e effect.Ef
 	})
 	result.Request = effect.Envelope{Effect: e}
 	if err != nil {
-		result.Error, result.Forbidden, result.Permanent = err.Error(), apierrors.IsForbidden(err), retry.Final(err)
+		result.Error, result.IsForbiddenError, result.IsPermanentError = err.Error(), apierrors.IsForbidden(err), retry.Final(err)
 		if !errors.Is(err, context.Canceled) {
 			x.cfg.Logger.Warn("A change failed. The controller tries again if it is still needed", "change", e.Key(), "error", err)
 		}
@@ -139,7 +139,7 @@ func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect)
 			log.Info("Readiness gate changed", "server", e.Server, "accepting", string(e.Status))
 		}
 	case effect.SetOutOfService:
-		if err = x.endpointSlices.SetOutOfService(ctx, e.Slice, e.Pods, e.Resync); err == nil {
+		if err = x.endpointSlices.SetOutOfService(ctx, e.Slice, e.Pods, e.ForceSliceResync); err == nil {
 			log.Info("EndpointSlice changed", "endpointSlice", e.Slice.String(), "outOfService", e.Pods)
 		}
 	case effect.TestAdmission:

@@ -93,11 +93,11 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 	}
 	// The outcome Advised raises a critical alert, so the metric leaves it out for nodes: their failures are
 	// routine, and their default mode only advises.
-	if outcome := failover.StateReason(updated); failover.IsFinished(updated) && !e.AlreadyEnded && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
+	if outcome := failover.ProcessingReason(updated); failover.IsFinished(updated) && !e.FailoverAlreadyEnded && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
 		x.metrics.failoversFinished.WithLabelValues(outcome).Inc()
 	}
-	if e.Urgent {
-		x.cfg.Logger.Info("Failover changed", "failover", fo.Namespace+"/"+fo.Name, "state", failover.StateReason(updated),
+	if e.IsUrgentChange {
+		x.cfg.Logger.Info("Failover changed", "failover", fo.Namespace+"/"+fo.Name, "state", failover.ProcessingReason(updated),
 			"moved", s.Moved, "pending", s.Pending, "lost", s.Lost)
 	}
 	return effect.Result{Failover: updated}, nil
@@ -117,9 +117,9 @@ func nodeStatusApplyConfig(s *v1alpha1.NodeFailoverStatus) *ac.NodeFailoverStatu
 }
 
 func (x *Executor) applyPresenceStatus(ctx context.Context, e effect.WritePresenceStatus) (r effect.Result, err error) {
-	if e.OverwrittenBy != "" {
+	if e.OverwrittenByManager != "" {
 		x.cfg.Retrier.Count("presenceRepair")
-		x.cfg.Logger.Warn("Another program has overwritten the status of a Presence. The controller writes it again", "presence", e.Presence.String(), "program", e.OverwrittenBy)
+		x.cfg.Logger.Warn("Another program has overwritten the status of a Presence. The controller writes it again", "presence", e.Presence.String(), "program", e.OverwrittenByManager)
 	}
 	r.ResourceVersion, err = WritePresence(ctx, x.cfg.Client, e)
 	return r, err
@@ -185,7 +185,7 @@ func conditionApplyConfigs(list []metav1.Condition) []*acmeta.ConditionApplyConf
 func (x *Executor) tryEmitNotification(e effect.Effect) bool {
 	switch e := e.(type) {
 	case effect.StateChanged:
-		x.cfg.Logger.Info("State changed", "presence", e.Presence, "server", e.Server, "from", e.From, "to", e.To, "reason", e.Reason, "evidence", e.Evidence)
+		x.cfg.Logger.Info("State changed", "presence", e.Presence, "server", e.Server, "from", e.OldState, "to", e.NewState, "reason", e.Reason, "evidence", e.Evidence)
 		if e.Event != nil {
 			x.recordEvent(*e.Event)
 		}

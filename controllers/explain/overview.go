@@ -82,7 +82,7 @@ type Receiver struct {
 func OverviewOf(r *judge.Result) Overview {
 	o := Overview{At: r.Controller.Now, Zones: summarizeZones(r), Servers: []Server{}, Moves: []Move{}}
 	for key, group := range r.Groups {
-		for _, s := range group.PlanServers {
+		for _, s := range group.PlanServerStates {
 			o.Servers = append(o.Servers, summarizeServer(key.String(), s, group.Evidence[s.Name]))
 		}
 	}
@@ -105,7 +105,7 @@ func summarizeZones(r *judge.Result) []Zone {
 			all[n.Zone] = z
 		}
 		z.Nodes++
-		if v := r.Nodes.Verdicts[name]; v.State != verdict.Alive {
+		if v := r.NodeJudgement.Verdicts[name]; v.State != verdict.Alive {
 			z.NotAlive = append(z.NotAlive, summarizeMember(name, v))
 		}
 	}

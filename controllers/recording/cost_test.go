@@ -105,10 +105,10 @@ func newLargeClusterLoop(cfg Config) *fakeLoop {
 		core.SuspicionUpdate{Reset: true},
 		core.AgentSessionUpdate{Reset: true, Put: agentSessions},
 		core.DirectiveUpdate{Reset: true},
-		core.PauseUpdate{Reset: true},
-		core.AssignmentUpdate{Reset: true},
+		core.FailoverPauseUpdate{Reset: true},
+		core.FallbackAssignmentUpdate{Reset: true},
 		core.PendingFailbackUpdate{Reset: true},
-		core.PenaltyUpdate{Reset: true},
+		core.FlapPenaltyUpdate{Reset: true},
 		core.LeadershipChange{Term: 1},
 	} {
 		take(in)

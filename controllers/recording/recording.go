@@ -99,7 +99,7 @@ func (r *Recording) Input(now time.Time, in core.Input) {
 
 // Decision records what the core has decided.
 func (r *Recording) Decision(now time.Time, storeUnavailableFor time.Duration, d core.Decision) {
-	d.Result = nil // a replay recomputes the result from the inputs
+	d.JudgeResult = nil // a replay recomputes the result from the inputs
 	r.enqueueEntry(pendingEntry{at: now, decision: d, storeUnavailableFor: storeUnavailableFor})
 }
 

@@ -50,7 +50,7 @@ func (n Nodes) tryPatchTaint(ctx context.Context, op effect.TaintOp, name string
 	taints := slices.Clone(node.Spec.Taints)
 	var taintedBy any // null removes the annotation
 	switch {
-	case op == effect.TaintAdd && !marks.HasTaint:
+	case op == effect.TaintAdd && !marks.HasDeadNodeTaint:
 		taintedBy = n.Installation
 		taints = append(taints, corev1.Taint{
 			Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute, TimeAdded: new(metav1.NewTime(time.Now())),
@@ -122,7 +122,7 @@ func (n Nodes) Unmark(ctx context.Context) error {
 	}
 	for i := range nodes.Items {
 		for _, c := range nodes.Items[i].Status.Conditions {
-			if c.Type != v1alpha1.NodeDead || !strings.HasPrefix(c.Message, cluster.ConditionMessagePrefix(n.Installation)) {
+			if c.Type != v1alpha1.NodeDead || !strings.HasPrefix(c.Message, cluster.NodeDeadMessagePrefix(n.Installation)) {
 				continue
 			}
 			err := n.patchCondition(ctx, nodes.Items[i].Name, map[string]any{"$patch": "delete", "type": c.Type})

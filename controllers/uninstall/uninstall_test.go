@@ -196,7 +196,7 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 		tainted bool
 	}{{"a node that this installation tainted", ours, false}, {"a node that another installation tainted", notOurs, true}} {
 		markers := cluster.NodeMarkersOf(n.node)
-		if markers.HasTaint != n.tainted || (markers.TaintedBy != "") != n.tainted {
+		if markers.HasDeadNodeTaint != n.tainted || (markers.TaintedBy != "") != n.tainted {
 			t.Errorf("%s: %+v, want tainted %t", n.what, markers, n.tainted)
 		}
 		if !slices.ContainsFunc(n.node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == "someone.example/else" }) {

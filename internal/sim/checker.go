@@ -260,11 +260,11 @@ func (o *runChecker) noteDecision(r *judge.Result) {
 		take(subjectKey{kindServer, i}, v, v.State.IsFailed())
 	}
 	for i, a := range o.cluster.agents {
-		v := r.Nodes.Verdicts[a.name]
+		v := r.NodeJudgement.Verdicts[a.name]
 		take(subjectKey{kindNode, i}, v, v.State == verdict.Dead)
 	}
 	o.plot.trackDetection(len(o.statsByDetector[rollcallDetector].reportedFailed) > 0)
-	d, stopped := &pop.Decision, pop.Brake(r).Frozen
+	d, stopped := &pop.PlanDecision, pop.FailoverBrake(r).Frozen
 	o.plot.noteBlocked(stopped, d.BlockedMessage)
 	if stopped {
 		o.frozenDecisions++
@@ -287,7 +287,7 @@ func (o *runChecker) noteBackInService(server int) {
 
 // noteFailoverEnded is called when a Failover has ended.
 func (o *runChecker) noteFailoverEnded(f *trackedFailover) {
-	outcome, label := failover.StateReason(f.object), ""
+	outcome, label := failover.ProcessingReason(f.object), ""
 	if outcome == v1alpha1.ReasonMoved {
 		label = "all moved"
 	}

@@ -90,7 +90,7 @@ func newRecordedSimCluster(cfg ClusterConfig, seed uint64, rollcall bool, record
 	cl.clientConfig.computeLease(cfg.Grace)
 	cl.agentConfig = cl.clientConfig
 	cl.agentConfig.interval, cl.agentConfig.ackTimeout, cl.agentConfig.maxMisses = 500*time.Millisecond, 500*time.Millisecond, 2
-	cl.agentConfig.computeLease(orphans.AgentGrace)
+	cl.agentConfig.computeLease(orphans.AgentReconnectGrace)
 
 	for i := range cfg.Servers {
 		cl.servers = append(cl.servers, cl.newServer(i))

@@ -139,16 +139,16 @@ func (c *simController) decide() {
 	}
 	d := c.core.Decide(c.clock(), unavailableFor)
 	c.cluster.noteRecordingError(c.recorder.WriteDecision(c.clock(), unavailableFor, d))
-	c.lastResult = d.Result
+	c.lastResult = d.JudgeResult
 	if c.isLeader() {
 		c.cluster.checker.noteDecision(c.lastResult)
 	}
-	for _, key := range d.Stop {
+	for _, key := range d.EffectKeysToStop {
 		if x := c.runningEffects[key]; x != nil {
 			c.completeEffect(x, effect.Result{Error: "it isn't needed any more"})
 		}
 	}
-	for _, e := range d.Start {
+	for _, e := range d.EffectsToStart {
 		c.startEffect(e)
 	}
 	c.readLeases()
@@ -158,7 +158,7 @@ func (c *simController) decide() {
 // readLeases reads the Leases of the kubelets on nodes that may be dead.
 func (c *simController) readLeases() {
 	doubted := c.lastResult.NodesNotAlive()
-	if len(doubted) == 0 || c.cluster.now-c.leasesReadAt < core.LeasePollInterval {
+	if len(doubted) == 0 || c.cluster.now-c.leasesReadAt < core.KubeletLeasePollInterval {
 		return
 	}
 	c.leasesReadAt = c.cluster.now
@@ -261,7 +261,7 @@ func (c *simController) startEffect(e effect.Effect) {
 			r := do()
 			cl.sendTCP(cl.net.storeLocation(), c.location, func() bool { return c.instance == instance }, func() { c.completeEffect(x, r) })
 		})
-		cl.scheduleAfter(effect.Timeout, func() {
+		cl.scheduleAfter(effect.ExecutionTimeout, func() {
 			if c.instance == instance && !c.dead {
 				c.completeEffect(x, effect.Result{Error: "etcd doesn't answer"})
 			}
@@ -294,7 +294,7 @@ func (c *simController) startEffect(e effect.Effect) {
 	case effect.ListServerInstances:
 		callEtcd(func() effect.Result { return effect.Result{ServerInstances: cl.etcd.serverInstances()} })
 	case effect.ExpireOrphans:
-		callEtcd(func() effect.Result { return effect.Result{NextExpiryCheck: c.expireOrphans(e)} })
+		callEtcd(func() effect.Result { return effect.Result{NextOrphanCheckAt: c.expireOrphans(e)} })
 	case effect.RevokeLeadership:
 		cl.etcd.write(c.location, func() bool { return !x.finished && c.instance == instance }, func() {
 			if l := cl.etcd.leader; l >= 0 && nodeName(cl.controllers[l].location) == e.Node {
@@ -322,7 +322,7 @@ func (c *simController) expireOrphans(e effect.ExpireOrphans) (next time.Time) {
 		if x.isAgent {
 			key = agentSessionKey(int(x.node), int(x.sessionIndex))
 		}
-		offline, _, again := orphans.DecideSession(now, e, installation.Namespace, key, x.cfg.interval)
+		offline, _, again := orphans.DecideSessionExpiry(now, e, installation.Namespace, key, x.cfg.interval)
 		switch {
 		case offline:
 			x.declareOffline()

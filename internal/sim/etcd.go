@@ -227,7 +227,7 @@ func (e *simEtcd) snapshot() []core.Input {
 
 // agentSessionKey is the key of one of the two sessions of an agent.
 func agentSessionKey(node, sessionIndex int) record.SessionKey {
-	return record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: nodeName(node) + ":" + strconv.Itoa(sessionIndex)}
+	return record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresenceName, Client: nodeName(node) + ":" + strconv.Itoa(sessionIndex)}
 }
 
 // agentSessionRecord is the record of an agent's session with a server.

@@ -63,7 +63,7 @@ func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
 	label := map[v1alpha1.FailoverReason]string{v1alpha1.FailoverReturned: "clients return", v1alpha1.FailoverRebalance: "load balanced"}[fo.Spec.Reason]
 	o.plot.addNote(label, "Failover of %s begins: %s", serverName(server), fo.Spec.Reason)
 	pop := r.Group(installation.Namespace, serversPresence)
-	if pop.Brake(r).Frozen {
+	if pop.FailoverBrake(r).Frozen {
 		o.noteViolation(PropertyBrakeHolds, "the controller creates a Failover")
 	}
 	if label != "" { // this Failover only balances the load, and the server stays in service
@@ -76,7 +76,7 @@ func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
 		o.noteViolation(PropertyTwoSources, fmt.Sprintf("only %v do", v.EvidenceSources))
 	}
 	out, old := 1, 0 // out includes the server of this Failover
-	for i, x := range pop.PlanServers {
+	for i, x := range pop.PlanServerStates {
 		switch {
 		case x.OutOfService && x.Verdict.IsOldFailure:
 			old++
@@ -110,8 +110,8 @@ func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failov
 		}
 	}
 	byName := map[string]*plan.ServerState{}
-	for i := range pop.PlanServers {
-		byName[pop.PlanServers[i].Name] = &pop.PlanServers[i]
+	for i := range pop.PlanServerStates {
+		byName[pop.PlanServerStates[i].Name] = &pop.PlanServerStates[i]
 	}
 	clients := float64(byName[fo.Namespace+"/"+fo.Spec.Server].Sessions) // clients that haven't left yet
 	total, receivers := clients, 0.0

@@ -171,13 +171,13 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		},
 		PropertyFewOutOfService: func(cl *simCluster, c *simController) {
 			pop, fo := move(cl, c)
-			pop.PlanServers[1].OutOfService, pop.PlanServers[2].OutOfService = true, true
+			pop.PlanServerStates[1].OutOfService, pop.PlanServerStates[2].OutOfService = true, true
 			fo.Spec.Targets = nil
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
 		PropertyHalfInService: func(cl *simCluster, c *simController) {
 			pop, fo := move(cl, c)
-			pop.PlanServers[1].OutOfService, pop.PlanServers[1].Verdict.IsOldFailure = true, true
+			pop.PlanServerStates[1].OutOfService, pop.PlanServerStates[1].Verdict.IsOldFailure = true, true
 			fo.Spec.Targets = fo.Spec.Targets[1:]
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},

@@ -53,6 +53,6 @@ func (e *simEtcd) putPressureReport(s *simServer, pressure cgroup.Pressure) {
 	e.cluster.publishToControllers(putUpdate(record.ObservationKey{Server: s.name, Observer: by}, o))
 	// The severer reports through another server.
 	through := e.cluster.servers[(s.id+1)%len(e.cluster.servers)].instance
-	key := record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: by + ":0"}
+	key := record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresenceName, Client: by + ":0"}
 	e.cluster.publishToControllers(putUpdate(key, e.cluster.agentSessionRecord(through, false)))
 }

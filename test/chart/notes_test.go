@@ -58,7 +58,7 @@ func TestUpgradeNotesRemoveMarksOfNodes(t *testing.T) {
 		t.Cleanup(func() { _ = nodes.Delete(context.WithoutCancel(t.Context()), name, metav1.DeleteOptions{}) })
 		node.Status.Conditions = []corev1.NodeCondition{
 			{Type: corev1.NodeReady, Status: corev1.ConditionTrue},
-			{Type: v1alpha1.NodeDead, Status: corev1.ConditionTrue, Message: control.ConditionMessagePrefix(installation) + "15 pings weren't answered"},
+			{Type: v1alpha1.NodeDead, Status: corev1.ConditionTrue, Message: control.NodeDeadMessagePrefix(installation) + "15 pings weren't answered"},
 		}
 		if _, err := nodes.UpdateStatus(t.Context(), node, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)

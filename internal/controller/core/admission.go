@@ -30,9 +30,9 @@ type admissionTester struct {
 	lastError           string    `snapshot:"err"` // the API server's last refusal; empty if it accepted the annotation
 }
 
-// testEffects returns the effect that tests admission, if a test is due and a slice has more than one ready
+// dueTestEffects returns the effect that tests admission, if a test is due and a slice has more than one ready
 // pod.
-func (a *admissionTester) testEffects(now time.Time, inventory *cluster.Inventory, endpoints *cluster.EndpointSlices) []effect.Effect {
+func (a *admissionTester) dueTestEffects(now time.Time, inventory *cluster.Inventory, endpoints *cluster.EndpointSlices) []effect.Effect {
 	if now.Before(a.nextTestAt) {
 		return nil
 	}
@@ -41,11 +41,11 @@ func (a *admissionTester) testEffects(now time.Time, inventory *cluster.Inventor
 		p := &inventory.Presences[i]
 		d, nodes := &p.Diversion, p.Presence.Spec.Nodes
 		allServices = allServices || nodes != nil && p.RejectReason == "" && nodes.FailoverMode() == v1alpha1.ModeAutomatic
-		if d.Mode != v1alpha1.DivertEndpointSlice || d.ModeUnavailable {
+		if d.DivertMode != v1alpha1.DivertEndpointSlice || d.ModeUnavailable {
 			continue
 		}
 		for _, service := range d.DivertableServices {
-			if test := testOnFirstSlice(slices.Values(endpoints.ForService(d.Namespace, service))); test != nil {
+			if test := admissionTestOnFirstSlice(slices.Values(endpoints.ForService(d.Namespace, service))); test != nil {
 				return test
 			}
 		}
@@ -53,16 +53,16 @@ func (a *admissionTester) testEffects(now time.Time, inventory *cluster.Inventor
 	if !allServices {
 		return nil
 	}
-	test := testOnFirstSlice(endpoints.All)
+	test := admissionTestOnFirstSlice(endpoints.All)
 	if test == nil {
 		a.nextTestAt = now.Add(admissionRetryInterval) // avoid scanning all slices in every decision
 	}
 	return test
 }
 
-// testOnFirstSlice returns an admission test on the first slice, by name, that has more than one ready pod.
+// admissionTestOnFirstSlice returns an admission test on the first slice, by name, that has more than one ready pod.
 // It returns nil if no slice has.
-func testOnFirstSlice(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
+func admissionTestOnFirstSlice(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
 	var first effect.TestAdmission
 	for slice := range all {
 		key := cluster.KeyOf(slice)
@@ -85,15 +85,15 @@ func (a *admissionTester) handleResult(now time.Time, r effect.Result) {
 	switch {
 	case r.Confirmed:
 		*a = admissionTester{nextTestAt: now.Add(admissionTestInterval)}
-	case r.Forbidden || !r.Failed():
+	case r.IsForbiddenError || !r.Failed():
 		*a = admissionTester{nextTestAt: now.Add(admissionRetryInterval), consecutiveFailures: a.consecutiveFailures + 1, lastError: r.Error}
 	default:
 		a.nextTestAt = now.Add(admissionRetryInterval)
 	}
 }
 
-// problem explains why endpoints can't be taken out of service. It is empty if no problem is known.
-func (a *admissionTester) problem() string {
+// failureMessage explains why endpoints can't be taken out of service. It is empty if no problem is known.
+func (a *admissionTester) failureMessage() string {
 	switch {
 	case a.consecutiveFailures < admissionFailureThreshold:
 		return ""

@@ -52,16 +52,16 @@ func (c permissionCache) handleResult(now time.Time, q effect.CheckPermission, a
 
 // invalidateIfForbidden makes the controller ask for a permission again after the API server has refused a change.
 func (c permissionCache) invalidateIfForbidden(q effect.CheckPermission, result effect.Result) {
-	if entry, known := c[q]; known && result.Forbidden {
+	if entry, known := c[q]; known && result.IsForbiddenError {
 		c[q] = permissionEntry{allowed: entry.allowed}
 	}
 }
 
 const (
-	// selectorTTL is how long a mutable selector of a workload is cached. selectorRetryInterval is the time
+	// selectorCacheTTL is how long a mutable selector of a workload is cached. selectorReadRetryInterval is the time
 	// until another attempt if the controller isn't allowed to read the workload.
-	selectorTTL           = 5 * time.Minute
-	selectorRetryInterval = 15 * time.Second
+	selectorCacheTTL          = 5 * time.Minute
+	selectorReadRetryInterval = 15 * time.Second
 )
 
 // selectorCache records, for each workload, whether its selector requires AcceptingLabel. Such a workload
@@ -69,8 +69,8 @@ const (
 type selectorCache map[types.UID]selectorEntry
 
 type selectorEntry struct {
-	requiresLabel bool      `snapshot:"binds"`
-	expiresAt     time.Time `snapshot:"until"` // zero means never
+	requiresAcceptingLabel bool      `snapshot:"binds"`
+	expiresAt              time.Time `snapshot:"until"` // zero means never
 }
 
 // refreshEffects returns the effects that read the selectors of workloads.
@@ -89,13 +89,13 @@ func (c selectorCache) refreshEffects(now time.Time, inventory *cluster.Inventor
 // their operators choose the selectors.
 func (c selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSelector, result effect.Result) {
 	switch {
-	case result.Permanent:
-		c[request.UID] = selectorEntry{requiresLabel: c[request.UID].requiresLabel, expiresAt: now.Add(selectorRetryInterval)}
+	case result.IsPermanentError:
+		c[request.UID] = selectorEntry{requiresAcceptingLabel: c[request.UID].requiresAcceptingLabel, expiresAt: now.Add(selectorReadRetryInterval)}
 	case result.Failed():
 	case result.SelectorImmutable:
-		c[request.UID] = selectorEntry{requiresLabel: result.Confirmed}
+		c[request.UID] = selectorEntry{requiresAcceptingLabel: result.Confirmed}
 	default:
-		c[request.UID] = selectorEntry{requiresLabel: result.Confirmed, expiresAt: now.Add(selectorTTL)}
+		c[request.UID] = selectorEntry{requiresAcceptingLabel: result.Confirmed, expiresAt: now.Add(selectorCacheTTL)}
 	}
 }
 
@@ -103,14 +103,14 @@ func (c selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSe
 // selector has been read.
 func (c selectorCache) RequiresLabel(uid types.UID) (requiresLabel, isKnown bool) {
 	entry, known := c[uid]
-	return entry.requiresLabel, known
+	return entry.requiresAcceptingLabel, known
 }
 
 // workloadsRequiringLabel returns the workloads that would lose a pod whose label changes.
 func (c selectorCache) workloadsRequiringLabel() map[types.UID]bool {
 	var all map[types.UID]bool
 	for uid, entry := range c {
-		if entry.requiresLabel {
+		if entry.requiresAcceptingLabel {
 			if all == nil {
 				all = map[types.UID]bool{}
 			}

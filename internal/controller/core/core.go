@@ -38,19 +38,19 @@ import (
 )
 
 const (
-	// leaderDecisionGap is the shortest time between two decisions of the leader. After a quiet time, the
+	// minLeaderDecisionInterval is the shortest time between two decisions of the leader. After a quiet time, the
 	// first change leads to a decision at once. The changes within the gap after it share the next
 	// decision.
-	leaderDecisionGap = 20 * time.Millisecond
-	// standbyDecisionGap is the shortest time between two decisions of a standby. A standby only acts if the
+	minLeaderDecisionInterval = 20 * time.Millisecond
+	// minStandbyDecisionInterval is the shortest time between two decisions of a standby. A standby only acts if the
 	// leader's node dies.
-	standbyDecisionGap = 100 * time.Millisecond
+	minStandbyDecisionInterval = 100 * time.Millisecond
 	// maxDecisionInterval is the longest time between two decisions. Periodic decisions are needed because no
 	// watch event signals that etcd is down.
 	maxDecisionInterval = time.Second
-	// preemptWindow is how long after a node's death a standby may revoke the leadership of a controller on
+	// leaderPreemptionWindow is how long after a node's death a standby may revoke the leadership of a controller on
 	// that node.
-	preemptWindow = 10 * time.Second
+	leaderPreemptionWindow = 10 * time.Second
 )
 
 // Config configures a Core. Only Installation is required.
@@ -59,11 +59,11 @@ type Config struct {
 	// GossipOnHostNetwork is true if agents gossip over the host network and send heartbeats over the pod
 	// network. Then a message about a node can name the network that has failed.
 	GossipOnHostNetwork bool `json:"Apart"`
-	// GatesNewPods is true if an admission policy adds the readiness gate to new pods.
-	GatesNewPods bool `json:"GatesNewPods"`
-	// DivertsInSlices is true if admission keeps the pods out of service that the annotation of an
+	// InjectsReadinessGate is true if an admission policy adds the readiness gate to new pods.
+	InjectsReadinessGate bool `json:"GatesNewPods"`
+	// HasEndpointSliceAdmission is true if admission keeps the pods out of service that the annotation of an
 	// EndpointSlice names.
-	DivertsInSlices bool `json:"DivertsInSlices,omitempty"`
+	HasEndpointSliceAdmission bool `json:"DivertsInSlices,omitempty"`
 	// FallbackObserver is this controller as an observer of servers. It is nil if it can't observe any.
 	FallbackObserver *record.FallbackObserver `json:"StandIn"`
 }
@@ -75,28 +75,28 @@ type Core struct {
 	lastDecisionAt time.Time `snapshot:"decided"`
 	nextDecisionAt time.Time `snapshot:"due"`
 
-	evidence    *evidence.Cache         `snapshot:"book"`
-	objects     *cluster.ObjectCache    `snapshot:"objects"`
-	endpoints   *cluster.EndpointSlices `snapshot:"endpoints"`
-	inventory   *cluster.Inventory      `snapshot:"roster"` // nil if it must be rebuilt, because objects have changed
-	failovers   *failover.Tracker       `snapshot:"failovers"`
-	judge       *judge.Judge            `snapshot:"judge"`
-	serving     serving.Reconciler      `snapshot:"serving"`
-	nodes       nodes.Reconciler        `snapshot:"nodes"`
-	outages     outage.Reconciler       `snapshot:"outages"`
-	checkpoints checkpoint.Reconciler   `snapshot:"kept"`
-	orphans     orphans.Reconciler      `snapshot:"orphans"`
-	presence    presence.Reconciler     `snapshot:"presence"`
+	evidence          *evidence.Cache         `snapshot:"book"`
+	objects           *cluster.ObjectCache    `snapshot:"objects"`
+	endpoints         *cluster.EndpointSlices `snapshot:"endpoints"`
+	inventory         *cluster.Inventory      `snapshot:"roster"` // nil if it must be rebuilt, because objects have changed
+	failovers         *failover.Tracker       `snapshot:"failovers"`
+	judge             *judge.Judge            `snapshot:"judge"`
+	servingReconciler serving.Reconciler      `snapshot:"serving"`
+	nodes             nodes.Reconciler        `snapshot:"nodes"`
+	outages           outage.Reconciler       `snapshot:"outages"`
+	checkpoints       checkpoint.Reconciler   `snapshot:"kept"`
+	orphans           orphans.Reconciler      `snapshot:"orphans"`
+	presence          presence.Reconciler     `snapshot:"presence"`
 
-	term            int64               `snapshot:"term"`    // the leadership term; zero while this controller isn't the leader
-	dataLostAt      time.Time           `snapshot:"rewound"` // when etcd last turned out to have lost data
-	lastResult      *judge.Result       `snapshot:"last"`
-	permissions     permissionCache     `snapshot:"rights"`
-	admission       admissionTester     `snapshot:"admission"`
-	selectors       selectorCache       `snapshot:"workloads"`
-	duplicateEvents duplicateEventTimes `snapshot:"duplicates"`
-	effects         effectTracker       `snapshot:"agenda"`
-	pendingEvents   []effect.Effect     `snapshot:"events"` // Events from the results of effects, not sent yet
+	leaderTerm        int64                 `snapshot:"term"`    // the leadership term; zero while this controller isn't the leader
+	storeDataLostAt   time.Time             `snapshot:"rewound"` // when etcd last turned out to have lost data
+	lastJudgeResult   *judge.Result         `snapshot:"last"`
+	permissions       permissionCache       `snapshot:"rights"`
+	admission         admissionTester       `snapshot:"admission"`
+	workloadSelectors selectorCache         `snapshot:"workloads"`
+	duplicateIDEvents duplicateIDEventTimes `snapshot:"duplicates"`
+	inflightEffects   effectTracker         `snapshot:"agenda"`
+	pendingEvents     []effect.Effect       `snapshot:"events"` // Events from the results of effects, not sent yet
 }
 
 // New returns the Core of a controller that starts now.
@@ -108,8 +108,8 @@ func New(cfg Config, now time.Time) *Core {
 		judge: judge.New(judge.Config{
 			Evidence: cache, Endpoints: endpoints, Failovers: failovers, Installation: cfg.Installation, GossipOnHostNetwork: cfg.GossipOnHostNetwork, FallbackObserver: cfg.FallbackObserver,
 		}, now),
-		nodes:       nodes.Reconciler{Installation: cfg.Installation.Namespace},
-		permissions: permissionCache{}, selectors: selectorCache{}, duplicateEvents: duplicateEventTimes{}, effects: effectTracker{},
+		nodes:       nodes.Reconciler{InstallationNamespace: cfg.Installation.Namespace},
+		permissions: permissionCache{}, workloadSelectors: selectorCache{}, duplicateIDEvents: duplicateIDEventTimes{}, inflightEffects: effectTracker{},
 	}
 }
 
@@ -118,55 +118,55 @@ func (c *Core) HasSynced() bool { return !c.evidence.SyncedAt().IsZero() }
 
 // Decision lists the effects to start and to stop now.
 type Decision struct {
-	// Result is the judgement that the decision is based on.
-	Result *judge.Result
-	// Start are the effects to begin. Effects that are already in progress aren't listed.
-	Start []effect.Effect
-	// Stop are the keys of effects in progress that aren't wanted any more.
-	Stop []string
+	// JudgeResult is the judgement that the decision is based on.
+	JudgeResult *judge.Result
+	// EffectsToStart are the effects to begin. Effects that are already in progress aren't listed.
+	EffectsToStart []effect.Effect
+	// EffectKeysToStop are the keys of effects in progress that aren't wanted any more.
+	EffectKeysToStop []string
 }
 
 // NextDecisionAt returns when to call Decide next. Inputs can bring the time forward.
 func (c *Core) NextDecisionAt() time.Time { return c.nextDecisionAt }
 
-func (c *Core) minDecisionGap() time.Duration {
-	if c.term != 0 {
-		return leaderDecisionGap
+func (c *Core) minDecisionInterval() time.Duration {
+	if c.leaderTerm != 0 {
+		return minLeaderDecisionInterval
 	}
-	return standbyDecisionGap
+	return minStandbyDecisionInterval
 }
 
 // Decide judges all nodes and servers, and returns what to do. storeUnavailableFor is how long etcd hasn't
 // answered.
 func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision {
 	if c.inventory == nil {
-		c.inventory = cluster.BuildInventory(c.objects, c.cfg.Installation, cluster.AdmissionFeatures{DivertsInSlices: c.cfg.DivertsInSlices, GatesNewPods: c.cfg.GatesNewPods})
+		c.inventory = cluster.BuildInventory(c.objects, c.cfg.Installation, cluster.AdmissionFeatures{HasEndpointSliceAdmission: c.cfg.HasEndpointSliceAdmission, InjectsReadinessGate: c.cfg.InjectsReadinessGate})
 	}
 	r := c.judge.Evaluate(judge.Input{
-		Now: now, IsLeader: c.term != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory,
-		GatesForbidden: c.permissions.isDenied(podStatusPermission), AdmissionProblem: c.admission.problem(), SelectorRequiresLabel: c.selectors.workloadsRequiringLabel(),
+		Now: now, IsLeader: c.leaderTerm != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory,
+		PodStatusWriteForbidden: c.permissions.isDenied(podStatusPermission), AdmissionProblem: c.admission.failureMessage(), WorkloadsRequiringLabel: c.workloadSelectors.workloadsRequiringLabel(),
 	})
-	c.lastResult = r
+	c.lastJudgeResult = r
 	wanted, next := c.desiredEffects(r)
-	start, stop, nextRepeatAt := c.effects.diff(now, wanted)
+	start, stop, nextRepeatAt := c.inflightEffects.diff(now, wanted)
 	next = timing.Earliest(next, r.RequeueAt(), nextRepeatAt, now.Add(maxDecisionInterval))
 	if syncedAt := c.evidence.SyncedAt(); !r.Controller.WarmedUp && !syncedAt.IsZero() {
-		next = timing.Earliest(next, syncedAt.Add(judge.Warmup))
+		next = timing.Earliest(next, syncedAt.Add(judge.WarmupPeriod))
 	}
-	c.lastDecisionAt, c.nextDecisionAt = now, timing.Latest(next, now.Add(c.minDecisionGap()))
-	return Decision{Result: r, Start: start, Stop: stop}
+	c.lastDecisionAt, c.nextDecisionAt = now, timing.Latest(next, now.Add(c.minDecisionInterval()))
+	return Decision{JudgeResult: r, EffectsToStart: start, EffectKeysToStop: stop}
 }
 
 // desiredEffects collects everything that should be done now. If two effects have the same key, only the
 // first is used.
 func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	now := r.Controller.Now
-	statuses := presence.Input{Result: r, Term: c.term, Objects: c.objects, Nodes: &c.nodes, EvictionDenied: c.permissions.isDenied(evictPodsPermission)}
+	statuses := presence.Input{Result: r, LeaderTerm: c.leaderTerm, Objects: c.objects, Nodes: &c.nodes, EvictionPermissionDenied: c.permissions.isDenied(evictPodsPermission)}
 	failedNodes := outage.Input{
-		Result: r, Judge: c.judge, Term: c.term, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
-		Installation: c.cfg.Installation.Namespace, DivertsInSlices: c.cfg.DivertsInSlices,
+		Result: r, Judge: c.judge, LeaderTerm: c.leaderTerm, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
+		InstallationNamespace: c.cfg.Installation.Namespace, HasEndpointSliceAdmission: c.cfg.HasEndpointSliceAdmission,
 	}
-	if c.term == 0 {
+	if c.leaderTerm == 0 {
 		c.outages.TrackPods(failedNodes)
 		wanted, next = c.presence.Decide(statuses)
 		return append(wanted, c.preemptDeadLeader(r)...), next
@@ -176,8 +176,8 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 		wanted, next = append(wanted, effects...), timing.Earliest(next, requeueAt)
 	}
 	for _, group := range r.Groups {
-		for _, m := range group.Decision.Moves {
-			c.failovers.QueueCreation(now, group.Presence, m, moveBaseline(r, m))
+		for _, m := range group.PlanDecision.Moves {
+			c.failovers.QueueCreation(now, group.Presence, m, clientCountsAtMoveStart(r, m))
 		}
 	}
 	var outages outage.Decision
@@ -185,25 +185,25 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 		outages = c.outages.Decide(failedNodes)
 		add(outages.Effects, outages.RequeueAt)
 	}
-	add(c.failovers.CreateEffects(now), time.Time{})
+	add(c.failovers.PendingCreationEffects(now), time.Time{})
 	for _, fo := range r.Failovers {
 		if failover.IsFinished(fo) {
 			continue
 		}
 		if input, known := c.judge.StepInput(r, fo); known {
-			add(c.failovers.Step(fo, c.term, input))
+			add(c.failovers.Step(fo, c.leaderTerm, input))
 		}
 	}
 	if r.Controller.WarmedUp {
 		add(c.effectsAfterWarmup(r, outages))
 	}
-	add(c.duplicateEvents.dueEvents(r), time.Time{})
-	add(c.selectors.refreshEffects(now, r.Inventory), time.Time{})
+	add(c.duplicateIDEvents.dueEvents(r), time.Time{})
+	add(c.workloadSelectors.refreshEffects(now, r.Inventory), time.Time{})
 	add(c.presence.Decide(statuses))
 	for i, e := range wanted {
 		if w, ok := e.(effect.DeleteDirective); ok { // package serving only restores the pods that a Presence selects
 			_, selected := r.Pod(w.Server)
-			w.RestorePod = !selected
+			w.ReturnPodToService = !selected
 			wanted[i] = w
 		}
 	}
@@ -217,52 +217,52 @@ func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wan
 		c.permissions.checkAllowed(now, evictPodsPermission, &wanted)
 	}
 	canSetGates := false
-	if serving.NeedsGates(r) {
+	if serving.NeedsReadinessGates(r) {
 		canSetGates = c.permissions.checkAllowed(now, podStatusPermission, &wanted)
 	}
-	wanted = append(wanted, c.serving.Decide(serving.Input{
-		Result: r, Directives: c.evidence.Directives(), PendingDrains: c.failovers.PendingDrains(), PendingCreations: c.failovers.PendingCreations(),
-		Workloads: c.selectors, CanSetGates: canSetGates, FailoverExists: c.failovers.Exists,
-		Endpoints: c.endpoints, PodsOnFailedNodes: outages.OutOfService, Installation: c.cfg.Installation.Namespace,
+	wanted = append(wanted, c.servingReconciler.Decide(serving.Input{
+		Result: r, Directives: c.evidence.Directives(), PendingDrains: c.failovers.PendingDrains(), PendingFailovers: c.failovers.PendingCreations(),
+		Workloads: c.workloadSelectors, CanSetReadinessGates: canSetGates, FailoverExists: c.failovers.Exists,
+		Endpoints: c.endpoints, PodsOnFailedNodes: outages.OutOfServicePodsBySlice, InstallationNamespace: c.cfg.Installation.Namespace,
 	})...)
-	wanted = append(wanted, c.admission.testEffects(now, r.Inventory, c.endpoints)...)
-	wanted = append(wanted, c.checkpoints.Decide(r, c.term, c.evidence)...)
+	wanted = append(wanted, c.admission.dueTestEffects(now, r.Inventory, c.endpoints)...)
+	wanted = append(wanted, c.checkpoints.Decide(r, c.leaderTerm, c.evidence)...)
 	wanted = append(wanted, c.failovers.Prune(r.Failovers, func(fo *v1alpha1.Failover) bool {
 		return c.evidence.Directives()[fo.Namespace+"/"+fo.Spec.Server].Failover == fo.Namespace+"/"+fo.Name
 	})...)
 	wanted = append(wanted, c.failovers.Prune(r.NodeFailovers, func(fo *v1alpha1.Failover) bool { return !failover.IsNodeBackInService(fo) })...)
-	s := nodes.Input{Result: r, Term: c.term, Pods: c.objects.Pods}
+	s := nodes.Input{Result: r, LeaderTerm: c.leaderTerm, Pods: c.objects.Pods}
 	if nodes.WantsTaints(r) {
 		s.CanTaint = c.permissions.checkAllowed(now, patchNodesPermission, &wanted)
-		s.TaintDenied = c.permissions.isDenied(patchNodesPermission)
+		s.TaintPermissionDenied = c.permissions.isDenied(patchNodesPermission)
 	}
 	if c.nodes.NeedsConditionUpdates(r) {
 		s.CanSetCondition = c.permissions.checkAllowed(now, nodeStatusPermission, &wanted)
 	}
 	effects, next := c.nodes.Decide(s)
-	orphanEffects, requeueAt := c.orphans.Decide(orphans.Input{Result: r, Term: c.term, DataLostAt: c.dataLostAt, LookupPod: c.lookupPod})
+	orphanEffects, requeueAt := c.orphans.Decide(orphans.Input{Result: r, LeaderTerm: c.leaderTerm, StoreDataLostAt: c.storeDataLostAt, LookupPod: c.lookupPod})
 	return slices.Concat(wanted, effects, orphanEffects), timing.Earliest(next, requeueAt)
 }
 
 // wantsEvictions reports whether any Presence wants pods to be evicted.
 func wantsEvictions(r *judge.Result) bool {
 	for _, group := range r.Groups {
-		if group.Subject == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil {
+		if group.MemberKind == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil {
 			return true
 		}
 	}
 	return false
 }
 
-// moveBaseline returns the client counts of a server at the start of a move. If all its clients move, because
+// clientCountsAtMoveStart returns the client counts of a server at the start of a move. If all its clients move, because
 // the server has failed, these are the counts from when it was last healthy. Otherwise they are the current
 // counts.
-func moveBaseline(r *judge.Result, m plan.ClientMove) evidence.Baseline {
+func clientCountsAtMoveStart(r *judge.Result, m plan.ClientMove) evidence.ClientBaseline {
 	s := r.Servers[m.Server]
 	if m.MoveCount == 0 {
-		return s.LastHealthy
+		return s.ClientsWhenLastHealthy
 	}
-	return evidence.Baseline{Clients: s.Record.TotalSessions(), TakenOver: s.TakenOver}
+	return evidence.ClientBaseline{ClientCount: s.Record.TotalSessions(), TakenOverClients: s.TakenOverClients}
 }
 
 // lookupPod finds the pod of a server, whether or not a Presence selects it. It is nil if the pod is gone.
@@ -281,11 +281,11 @@ func (c *Core) lookupPod(server string) *cluster.Pod {
 // the leader would. While failover is stopped, the judgement may be wrong, so the standby waits
 // until the leader's lease expires.
 func (c *Core) preemptDeadLeader(r *judge.Result) (wanted []effect.Effect) {
-	if !r.Controller.WarmedUp || r.Nodes.Brake.Frozen {
+	if !r.Controller.WarmedUp || r.NodeJudgement.Brake.Frozen {
 		return nil
 	}
-	for name, v := range r.Nodes.Verdicts {
-		if v.State != verdict.Dead || !v.Proven || r.Controller.Now.Sub(v.Since) > preemptWindow {
+	for name, v := range r.NodeJudgement.Verdicts {
+		if v.State != verdict.Dead || !v.Proven || r.Controller.Now.Sub(v.Since) > leaderPreemptionWindow {
 			continue
 		}
 		if pods := c.objects.PodNamesOnNode(c.cfg.Installation.Namespace, name); len(pods) > 0 {
@@ -297,7 +297,7 @@ func (c *Core) preemptDeadLeader(r *judge.Result) (wanted []effect.Effect) {
 
 // handleEffectResult applies the result of an effect, and returns how soon to decide again.
 func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgency {
-	c.effects.handleResult(now, r)
+	c.inflightEffects.handleResult(now, r)
 	switch request := r.Request.Effect.(type) {
 	case effect.CreateFailover:
 		c.pendingEvents = append(c.pendingEvents, c.failovers.HandleCreateResult(now, r, request)...)
@@ -306,11 +306,11 @@ func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgenc
 		c.failovers.HandleDirectiveResult(request.Server, request.Directive.Failover, r)
 		return decideNow
 	case effect.DeleteDirective:
-		c.failovers.HandleDirectiveResult(request.Server, request.Failover, r)
+		c.failovers.HandleDirectiveResult(request.Server, request.FailoverName, r)
 	case effect.WriteFailoverStatus:
 		c.pendingEvents = append(c.pendingEvents, c.failovers.HandleStatusResult(r, request)...)
 	case effect.CountSessions:
-		c.failovers.HandleCountResult(request, r)
+		c.failovers.HandleSessionCountResult(request, r)
 	case effect.WritePresenceStatus:
 		c.presence.HandleWriteResult(request, r)
 		return decideLater
@@ -325,7 +325,7 @@ func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgenc
 	case effect.TestAdmission:
 		c.admission.handleResult(now, r)
 	case effect.ReadWorkloadSelector:
-		c.selectors.handleResult(now, request, r)
+		c.workloadSelectors.handleResult(now, request, r)
 	case effect.SetReadinessGate:
 		c.permissions.invalidateIfForbidden(podStatusPermission, r)
 	case effect.SetNodeCondition:

@@ -83,10 +83,10 @@ func newCoreWithPresences(presences int) *Core {
 		SuspicionUpdate{Reset: true},
 		AgentSessionUpdate{Reset: true, Put: sessions},
 		DirectiveUpdate{Reset: true},
-		PauseUpdate{Reset: true},
-		AssignmentUpdate{Reset: true},
+		FailoverPauseUpdate{Reset: true},
+		FallbackAssignmentUpdate{Reset: true},
 		PendingFailbackUpdate{Reset: true},
-		PenaltyUpdate{Reset: true},
+		FlapPenaltyUpdate{Reset: true},
 	)
 	return c
 }
@@ -96,7 +96,7 @@ var benchStart = time.Unix(1_800_000_000, 0)
 
 // decideAndCheck makes one decision, in which all servers are healthy.
 func decideAndCheck(b *testing.B, c *Core, presences int) {
-	r := c.Decide(benchStart, 0).Result
+	r := c.Decide(benchStart, 0).JudgeResult
 	if len(r.Groups) != presences {
 		b.Fatalf("got %d Presences, want all", len(r.Groups))
 	}

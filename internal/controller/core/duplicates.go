@@ -14,28 +14,28 @@ import (
 )
 
 const (
-	// duplicateEventInterval is the shortest time between two Events about the same client ID. The API server
+	// duplicateIDEventInterval is the shortest time between two Events about the same client ID. The API server
 	// keeps Events for an hour.
-	duplicateEventInterval = 30 * time.Minute
-	// maxDuplicateEvents limits how many client IDs of one Presence get an Event within
-	// duplicateEventInterval.
-	maxDuplicateEvents     = 5
-	duplicateEventReason   = "DuplicateClientID"
+	duplicateIDEventInterval = 30 * time.Minute
+	// maxDuplicateIDEvents limits how many client IDs of one Presence get an Event within
+	// duplicateIDEventInterval.
+	maxDuplicateIDEvents   = 5
+	duplicateIDEventReason = "DuplicateClientID"
 	maxQuotedClientIDBytes = 600
 )
 
-// duplicateEventTimes has the time of the last Event about each client ID that several devices use.
-type duplicateEventTimes map[duplicateKey]time.Time
+// duplicateIDEventTimes has the time of the last Event about each client ID that several devices use.
+type duplicateIDEventTimes map[duplicateClientKey]time.Time
 
-type duplicateKey struct {
+type duplicateClientKey struct {
 	presence string `snapshot:"presence"`
 	client   string `snapshot:"client"`
 }
 
 // dueEvents returns the Events to send now.
-func (d duplicateEventTimes) dueEvents(r *judge.Result) (events []effect.Effect) {
+func (d duplicateIDEventTimes) dueEvents(r *judge.Result) (events []effect.Effect) {
 	now := r.Controller.Now
-	maps.DeleteFunc(d, func(_ duplicateKey, at time.Time) bool { return now.Sub(at) >= duplicateEventInterval })
+	maps.DeleteFunc(d, func(_ duplicateClientKey, at time.Time) bool { return now.Sub(at) >= duplicateIDEventInterval })
 	if len(r.DuplicateClients) == 0 {
 		return nil
 	}
@@ -44,8 +44,8 @@ func (d duplicateEventTimes) dueEvents(r *judge.Result) (events []effect.Effect)
 		recentEvents[k.presence]++
 	}
 	for _, dup := range r.DuplicateClients {
-		k := duplicateKey{dup.Presence, dup.Client}
-		if _, sent := d[k]; sent || recentEvents[dup.Presence] >= maxDuplicateEvents {
+		k := duplicateClientKey{dup.Presence, dup.Client}
+		if _, sent := d[k]; sent || recentEvents[dup.Presence] >= maxDuplicateIDEvents {
 			continue
 		}
 		d[k] = now
@@ -60,7 +60,7 @@ func (d duplicateEventTimes) dueEvents(r *judge.Result) (events []effect.Effect)
 // duplicateClientEvent returns the Event about devices that share a client ID and so disconnect each other.
 func duplicateClientEvent(presence effect.ObjectRef, d record.DuplicateClientID) effect.Event {
 	return effect.Event{
-		Regarding: presence, Type: corev1.EventTypeWarning, Reason: duplicateEventReason, Action: "Connect",
+		Regarding: presence, Type: corev1.EventTypeWarning, Reason: duplicateIDEventReason, Action: "Connect",
 		Note: fmt.Sprintf("Several devices use the client ID %s and disconnect each other. They connect from %s. Give each device an ID of its own.",
 			quoteClientID(d.Client), strings.Join(d.Addresses[:min(len(d.Addresses), 4)], " and ")),
 	}

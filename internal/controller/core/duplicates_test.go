@@ -16,7 +16,7 @@ import (
 )
 
 func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
-	d := duplicateEventTimes{}
+	d := duplicateIDEventTimes{}
 	result := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{
 		{Namespace: "im", Name: "phone"}: {PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}}},
 	}}
@@ -33,7 +33,7 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	if got := eventNotes(dup); len(got) != 1 || !strings.Contains(got[0], `Several devices use the client ID "phone\n1"`) || !strings.Contains(got[0], "10.0.0.1:1 and 10.0.0.2:2") {
 		t.Errorf("the first time: got Events %q, want one with the client ID and both addresses", got)
 	}
-	now = now.Add(duplicateEventInterval - time.Second)
+	now = now.Add(duplicateIDEventInterval - time.Second)
 	if got := eventNotes(dup); len(got) != 0 {
 		t.Errorf("before duplicateEventInterval has passed: got Events %q, want none", got)
 	}
@@ -45,8 +45,8 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	for i := range 50 {
 		many = append(many, record.DuplicateClientID{Presence: "im/phone", Client: fmt.Sprint(i)})
 	}
-	if got := eventNotes(many...); len(got) != maxDuplicateEvents-1 {
-		t.Errorf("many duplicates: got %d Events, want %d", len(got), maxDuplicateEvents-1)
+	if got := eventNotes(many...); len(got) != maxDuplicateIDEvents-1 {
+		t.Errorf("many duplicates: got %d Events, want %d", len(got), maxDuplicateIDEvents-1)
 	}
 	if long := duplicateClientEvent(effect.ObjectRef{}, record.DuplicateClientID{Client: strings.Repeat("ö", 512)}).Note; len(long) > 900 {
 		t.Errorf("an Event with a long client ID has %d bytes", len(long))

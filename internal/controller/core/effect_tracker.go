@@ -20,9 +20,9 @@ type effectTracker map[string]*trackedEffect
 
 type trackedEffect struct {
 	effect effect.Effect `snapshot:"of"`
-	// repeatAfter is when the same effect may begin again. It is zero while the effect is in progress.
-	repeatAfter time.Time `snapshot:"until"`
-	stopped     bool      `snapshot:"stopped"`
+	// earliestRepeatAt is when the same effect may begin again. It is zero while the effect is in progress.
+	earliestRepeatAt time.Time `snapshot:"until"`
+	stopRequested    bool      `snapshot:"stopped"`
 }
 
 // diff compares the wanted effects with those in progress. It returns the effects to start, and the keys of
@@ -42,23 +42,23 @@ func (t effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effe
 		wantedKeys[k] = true
 		tracked := t[k]
 		switch {
-		case tracked == nil, !tracked.repeatAfter.IsZero() && (!now.Before(tracked.repeatAfter) || !reflect.DeepEqual(tracked.effect, e)):
+		case tracked == nil, !tracked.earliestRepeatAt.IsZero() && (!now.Before(tracked.earliestRepeatAt) || !reflect.DeepEqual(tracked.effect, e)):
 			t[k] = &trackedEffect{effect: e}
 			start = append(start, e)
-		case !tracked.repeatAfter.IsZero():
-			nextRepeatAt = timing.Earliest(nextRepeatAt, tracked.repeatAfter)
-		case !tracked.stopped && !reflect.DeepEqual(tracked.effect, e) && !isStatusWrite(e): // stop the old effect; the new one begins when the old one has ended
-			tracked.stopped = true
+		case !tracked.earliestRepeatAt.IsZero():
+			nextRepeatAt = timing.Earliest(nextRepeatAt, tracked.earliestRepeatAt)
+		case !tracked.stopRequested && !reflect.DeepEqual(tracked.effect, e) && !isStatusWrite(e): // stop the old effect; the new one begins when the old one has ended
+			tracked.stopRequested = true
 			stop = append(stop, k)
 		}
 	}
 	for k, tracked := range t {
 		switch {
 		case wantedKeys[k]:
-		case tracked.repeatAfter.IsZero() && !tracked.stopped:
-			tracked.stopped = true
+		case tracked.earliestRepeatAt.IsZero() && !tracked.stopRequested:
+			tracked.stopRequested = true
 			stop = append(stop, k)
-		case !tracked.repeatAfter.IsZero() && !now.Before(tracked.repeatAfter):
+		case !tracked.earliestRepeatAt.IsZero() && !now.Before(tracked.earliestRepeatAt):
 			delete(t, k)
 		}
 	}
@@ -75,11 +75,11 @@ func (t effectTracker) handleResult(now time.Time, r effect.Result) {
 	if j == nil {
 		return
 	}
-	if j.stopped || !r.Failed() && hasCompleteResult(r.Request.Effect) {
+	if j.stopRequested || !r.Failed() && needsNoWatchConfirmation(r.Request.Effect) {
 		delete(t, r.Request.Key())
 		return
 	}
-	j.repeatAfter = now.Add(effectRepeatDelay)
+	j.earliestRepeatAt = now.Add(effectRepeatDelay)
 }
 
 // isStatusWrite reports whether an effect writes a status. Such an effect isn't stopped if the status changes
@@ -116,9 +116,9 @@ func isNotification(e effect.Effect) bool {
 	return false
 }
 
-// hasCompleteResult reports whether the result of an effect contains everything that the controller needs.
+// needsNoWatchConfirmation reports whether the result of an effect contains everything that the controller needs.
 // After any other effect, the controller waits until a watch shows the change.
-func hasCompleteResult(e effect.Effect) bool {
+func needsNoWatchConfirmation(e effect.Effect) bool {
 	switch e.(type) {
 	case effect.CreateFailover, effect.WriteFailoverStatus, effect.WritePresenceStatus, effect.CountSessions, effect.ListServerInstances, effect.ExpireOrphans,
 		effect.CheckPermission, effect.ReadWorkloadSelector, effect.TestAdmission:

@@ -20,7 +20,7 @@ func statusWriteWithDead(n int32) effect.Effect {
 
 func TestStatusOfPresenceWaitsOnlyForFailovers(t *testing.T) {
 	start, _, _ := effectTracker{}.diff(benchStart, []effect.Effect{
-		effect.PutCheckpoint{Server: "im/a", Penalty: &record.FlapPenalty{}}, effect.SetNodeCondition{Node: "node-1"}, statusWriteWithDead(1),
+		effect.PutCheckpoint{Server: "im/a", FlapPenalty: &record.FlapPenalty{}}, effect.SetNodeCondition{Node: "node-1"}, statusWriteWithDead(1),
 		effect.StateChanged{Server: "im/a"}, effect.SetAcceptingLabel{Server: "im/a"}, effect.PutDirective{Server: "im/a"},
 	})
 	var got []string

@@ -40,7 +40,7 @@ func (c *Core) Apply(now time.Time, in Input) {
 	case decideNow:
 		c.nextDecisionAt = now
 	case decideSoon:
-		c.nextDecisionAt = timing.Earliest(c.nextDecisionAt, c.lastDecisionAt.Add(c.minDecisionGap()))
+		c.nextDecisionAt = timing.Earliest(c.nextDecisionAt, c.lastDecisionAt.Add(c.minDecisionInterval()))
 	case decideLater:
 	}
 }
@@ -50,15 +50,15 @@ type StoreUpdate[K comparable, V any] record.WatchUpdate[K, V]
 
 // These are the kinds of StoreUpdate that the core reads.
 type (
-	ServerUpdate          = StoreUpdate[string, record.Server]
-	ObservationUpdate     = StoreUpdate[record.ObservationKey, record.Observation]
-	SuspicionUpdate       = StoreUpdate[record.SuspicionKey, record.Suspicion]
-	AgentSessionUpdate    = StoreUpdate[record.SessionKey, record.Session]
-	DirectiveUpdate       = StoreUpdate[string, record.Directive]
-	PauseUpdate           = StoreUpdate[string, record.FailoverPause]
-	AssignmentUpdate      = StoreUpdate[string, record.FallbackAssignment]
-	PendingFailbackUpdate = StoreUpdate[string, record.PendingFailback]
-	PenaltyUpdate         = StoreUpdate[string, record.FlapPenalty]
+	ServerUpdate             = StoreUpdate[string, record.Server]
+	ObservationUpdate        = StoreUpdate[record.ObservationKey, record.Observation]
+	SuspicionUpdate          = StoreUpdate[record.SuspicionKey, record.Suspicion]
+	AgentSessionUpdate       = StoreUpdate[record.SessionKey, record.Session]
+	DirectiveUpdate          = StoreUpdate[string, record.Directive]
+	FailoverPauseUpdate      = StoreUpdate[string, record.FailoverPause]
+	FallbackAssignmentUpdate = StoreUpdate[string, record.FallbackAssignment]
+	PendingFailbackUpdate    = StoreUpdate[string, record.PendingFailback]
+	FlapPenaltyUpdate        = StoreUpdate[string, record.FlapPenalty]
 )
 
 // StoreDataLost signals that etcd has lost data.
@@ -85,8 +85,8 @@ type EndpointSliceUpdate struct {
 // LeaseUpdate is the Lease of a node's kubelet.
 type LeaseUpdate struct{ evidence.KubeletLease }
 
-// LeasePollInterval is how often the Leases of nodes that may be dead must be read.
-const LeasePollInterval = 2 * time.Second
+// KubeletLeasePollInterval is how often the Leases of nodes that may be dead must be read.
+const KubeletLeasePollInterval = 2 * time.Second
 
 // LeadershipChange carries the term in which this controller leads from now on. Term 0 means that it doesn't
 // lead.
@@ -103,19 +103,19 @@ func (in StoreUpdate[K, V]) apply(c *Core, now time.Time) decisionUrgency {
 }
 
 func (StoreDataLost) apply(c *Core, now time.Time) decisionUrgency {
-	c.dataLostAt = now
+	c.storeDataLostAt = now
 	return decideSoon
 }
 
 func (in LeaseUpdate) apply(c *Core, _ time.Time) decisionUrgency {
-	if c.evidence.UpdateLease(in.KubeletLease) {
+	if c.evidence.UpdateKubeletLease(in.KubeletLease) {
 		return decideSoon
 	}
 	return decideLater
 }
 
 func (in LeadershipChange) apply(c *Core, _ time.Time) decisionUrgency {
-	c.term = in.Term
+	c.leaderTerm = in.Term
 	return decideNow
 }
 
@@ -129,7 +129,7 @@ func (in EndpointSliceUpdate) apply(c *Core, _ time.Time) decisionUrgency {
 	} else {
 		c.endpoints.Put(in.Slice)
 	}
-	if len(c.evidence.Directives()) == 0 && len(c.endpoints.Annotated()) == 0 { // all pods are in service
+	if len(c.evidence.Directives()) == 0 && len(c.endpoints.WithOutOfServicePods()) == 0 { // all pods are in service
 		return decideLater
 	}
 	return decideSoon
@@ -141,7 +141,7 @@ func (in ObjectUpdate) apply(c *Core, now time.Time) decisionUrgency {
 			c.failovers.Delete(in.Failover)
 			return decideSoon
 		}
-		if c.lastResult == nil { // the Failover existed before this controller started
+		if c.lastJudgeResult == nil { // the Failover existed before this controller started
 			now = c.startedAt
 		}
 		c.failovers.Put(now, in.Failover)

@@ -23,17 +23,17 @@ type recordingLine struct {
 	Version  int             `json:"version,omitempty"`
 	Config   *Config         `json:"config,omitempty"`
 	Snapshot json.RawMessage `json:"snapshot,omitempty"`
-	// Kind names the type of an input, and Input is its value.
-	Kind     string          `json:"kind,omitempty"`
-	Input    json.RawMessage `json:"input,omitempty"`
-	Decision json.RawMessage `json:"decision,omitempty"`
+	// InputKind names the type of an input, and Input is its value.
+	InputKind string          `json:"kind,omitempty"`
+	Input     json.RawMessage `json:"input,omitempty"`
+	Decision  json.RawMessage `json:"decision,omitempty"`
 }
 
 // recordedDecision is a Decision in a recording.
 type recordedDecision struct {
 	StoreUnavailableFor time.Duration     `json:"storeAway,omitempty"`
-	Start               []effect.Envelope `json:"start,omitempty"`
-	Stop                []string          `json:"stop,omitempty"`
+	EffectsToStart      []effect.Envelope `json:"start,omitempty"`
+	EffectKeysToStop    []string          `json:"stop,omitempty"`
 }
 
 // Recorder writes all inputs and decisions of a Core as JSON lines. A nil Recorder writes nothing.
@@ -50,10 +50,10 @@ func (r *Recorder) WriteHeader(now time.Time, state Snapshot) error {
 	if r == nil {
 		return nil
 	}
-	return r.writeHeaderWith(now, state, snapshotCodec)
+	return r.writeHeaderWithCodec(now, state, snapshotCodec)
 }
 
-func (r *Recorder) writeHeaderWith(now time.Time, state Snapshot, codec snapshot.Codec) error {
+func (r *Recorder) writeHeaderWithCodec(now time.Time, state Snapshot, codec snapshot.Codec) error {
 	head, err := json.Marshal(recordingLine{At: now, Version: RecordingVersion, Config: &state.core.cfg})
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (r *Recorder) WriteInput(now time.Time, in Input) error {
 	if err != nil {
 		return err
 	}
-	return r.encoder.Encode(recordingLine{At: now, Kind: kind, Input: value})
+	return r.encoder.Encode(recordingLine{At: now, InputKind: kind, Input: value})
 }
 
 // WriteDecision writes what the Core has decided.
@@ -101,9 +101,9 @@ func (r *Recorder) encodeDecision(now time.Time, d *recordedDecision) error {
 }
 
 func toRecordedDecision(storeUnavailableFor time.Duration, d Decision) *recordedDecision {
-	r := &recordedDecision{StoreUnavailableFor: storeUnavailableFor, Stop: d.Stop}
-	for _, e := range d.Start {
-		r.Start = append(r.Start, effect.Envelope{Effect: e})
+	r := &recordedDecision{StoreUnavailableFor: storeUnavailableFor, EffectKeysToStop: d.EffectKeysToStop}
+	for _, e := range d.EffectsToStart {
+		r.EffectsToStart = append(r.EffectsToStart, effect.Envelope{Effect: e})
 	}
 	return r
 }

@@ -21,9 +21,9 @@ func RenameClients(from io.Reader, to io.Writer, rename func(client string) stri
 	if err != nil {
 		return err
 	}
-	x := clientRenamer{rename: rename, quotedIDs: map[string]string{}}
+	x := clientRenamer{rename: rename, newQuotedIDByOld: map[string]string{}}
 	recorder := NewRecorder(to)
-	if err := recorder.writeHeaderWith(r.StartedAt, Snapshot{r.Core}, x.codec()); err != nil {
+	if err := recorder.writeHeaderWithCodec(r.StartedAt, Snapshot{r.Core}, x.codec()); err != nil {
 		return err
 	}
 	for e, err := range r.Entries() {
@@ -42,13 +42,13 @@ func RenameClients(from io.Reader, to io.Writer, rename func(client string) stri
 }
 
 type clientRenamer struct {
-	rename    func(string) string
-	quotedIDs map[string]string // maps old client IDs to new ones, both quoted as in Events
+	rename           func(string) string
+	newQuotedIDByOld map[string]string // maps old client IDs to new ones, both quoted as in Events
 }
 
 func (x *clientRenamer) renameClient(id string) string {
 	renamed := x.rename(id)
-	x.quotedIDs[quoteClientID(id)] = quoteClientID(renamed)
+	x.newQuotedIDByOld[quoteClientID(id)] = quoteClientID(renamed)
 	return renamed
 }
 
@@ -62,9 +62,9 @@ func (x *clientRenamer) codec() snapshot.Codec {
 	c := snapshotCodec
 	c.WriteTransforms = map[reflect.Type]func(any) any{
 		reflect.TypeFor[record.DuplicateClientID](): func(v any) any { return x.renameDuplicate(v.(record.DuplicateClientID)) },
-		reflect.TypeFor[duplicateKey](): func(v any) any {
-			d := v.(duplicateKey)
-			return duplicateKey{presence: d.presence, client: x.renameClient(d.client)}
+		reflect.TypeFor[duplicateClientKey](): func(v any) any {
+			d := v.(duplicateClientKey)
+			return duplicateClientKey{presence: d.presence, client: x.renameClient(d.client)}
 		},
 	}
 	return c
@@ -90,21 +90,21 @@ func (x *clientRenamer) renameInput(in Input) Input {
 
 // copyDecision copies a decision, with new client IDs in its Events. No other effect contains a client ID.
 func (x *clientRenamer) copyDecision(to *Recorder, e RecordingEntry) error {
-	if !strings.Contains(string(e.DecisionJSON), duplicateEventReason) {
+	if !strings.Contains(string(e.DecisionJSON), duplicateIDEventReason) {
 		return to.encoder.Encode(recordingLine{At: e.At, Decision: e.DecisionJSON})
 	}
 	var d recordedDecision
 	if err := json.Unmarshal(e.DecisionJSON, &d); err != nil {
 		return err
 	}
-	for i, n := range d.Start {
-		if event, ok := n.Effect.(effect.Event); ok && event.Reason == duplicateEventReason {
-			for old, renamed := range x.quotedIDs {
+	for i, n := range d.EffectsToStart {
+		if event, ok := n.Effect.(effect.Event); ok && event.Reason == duplicateIDEventReason {
+			for old, renamed := range x.newQuotedIDByOld {
 				event.Note = strings.Replace(event.Note, "client ID "+old+" and", "client ID "+renamed+" and", 1)
 			}
-			d.Start[i].Effect = event
+			d.EffectsToStart[i].Effect = event
 		}
 	}
-	slices.SortStableFunc(d.Start, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // sort by key, as effectTracker.diff does
+	slices.SortStableFunc(d.EffectsToStart, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // sort by key, as effectTracker.diff does
 	return to.encodeDecision(e.At, &d)
 }

@@ -82,7 +82,7 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(named) != maxDuplicateEvents {
-		t.Errorf("Events name %d clients, want %d", len(named), maxDuplicateEvents)
+	if len(named) != maxDuplicateIDEvents {
+		t.Errorf("Events name %d clients, want %d", len(named), maxDuplicateIDEvents)
 	}
 }

@@ -21,10 +21,10 @@ var inputTypesByName = snapshot.TypeRegistry{
 	"Suspicions":   reflect.TypeFor[SuspicionUpdate](),
 	"Beats":        reflect.TypeFor[AgentSessionUpdate](),
 	"Directives":   reflect.TypeFor[DirectiveUpdate](),
-	"Pause":        reflect.TypeFor[PauseUpdate](),
-	"Assignments":  reflect.TypeFor[AssignmentUpdate](),
+	"Pause":        reflect.TypeFor[FailoverPauseUpdate](),
+	"Assignments":  reflect.TypeFor[FallbackAssignmentUpdate](),
 	"Due":          reflect.TypeFor[PendingFailbackUpdate](),
-	"Penalties":    reflect.TypeFor[PenaltyUpdate](),
+	"Penalties":    reflect.TypeFor[FlapPenaltyUpdate](),
 	"Rewound":      reflect.TypeFor[StoreDataLost](),
 	"Object":       reflect.TypeFor[ObjectUpdate](),
 	"Slice":        reflect.TypeFor[EndpointSliceUpdate](),
@@ -108,9 +108,9 @@ func (r *RecordingReader) nextEntry() (RecordingEntry, error) {
 		e.StoreUnavailableFor = recorded.StoreUnavailableFor
 		return e, nil
 	}
-	kind, known := inputTypesByName[l.Kind]
+	kind, known := inputTypesByName[l.InputKind]
 	if !known {
-		return RecordingEntry{}, fmt.Errorf("line %d: unknown input %q", r.lineNumber, l.Kind)
+		return RecordingEntry{}, fmt.Errorf("line %d: unknown input %q", r.lineNumber, l.InputKind)
 	}
 	if e.Input, err = unmarshalInput(kind, l.Input); err != nil {
 		return RecordingEntry{}, fmt.Errorf("line %d: %w", r.lineNumber, err)

@@ -25,7 +25,7 @@ func TestCoreRestoresSnapshotOfOlderVersion(t *testing.T) {
 	} {
 		core.Apply(now, in)
 	}
-	if d := core.Decide(now, 0); len(d.Result.Nodes.Verdicts) != 1 {
-		t.Errorf("the restored core has %d nodes, want 1", len(d.Result.Nodes.Verdicts))
+	if d := core.Decide(now, 0); len(d.JudgeResult.NodeJudgement.Verdicts) != 1 {
+		t.Errorf("the restored core has %d nodes, want 1", len(d.JudgeResult.NodeJudgement.Verdicts))
 	}
 }

@@ -20,24 +20,24 @@ func (c *Core) StateAsInputs() (all []Input) {
 		all = append(all, ObjectUpdate{Failover: fo})
 	}
 	return append(all,
-		fullUpdate(c.evidence.ServerRecords()),
-		fullUpdate(c.evidence.Directives()),
-		fullUpdate(c.evidence.Assignments()),
-		fullUpdate(c.evidence.PendingFailbacks()),
-		fullUpdate(c.evidence.Penalties()),
+		resetUpdateFrom(c.evidence.ServerRecords()),
+		resetUpdateFrom(c.evidence.Directives()),
+		resetUpdateFrom(c.evidence.FallbackAssignments()),
+		resetUpdateFrom(c.evidence.PendingFailbacks()),
+		resetUpdateFrom(c.evidence.FlapPenalties()),
 		ObservationUpdate{Reset: true, Put: c.evidence.AllObservations()},
 	)
 }
 
-func fullUpdate[V any](records map[string]V) StoreUpdate[string, V] {
+func resetUpdateFrom[V any](records map[string]V) StoreUpdate[string, V] {
 	return StoreUpdate[string, V]{Reset: true, Put: maps.Clone(records)}
 }
 
-// Installation returns the namespace of this installation.
-func (c *Core) Installation() string { return c.cfg.Installation.Namespace }
+// InstallationNamespace returns the namespace of this installation.
+func (c *Core) InstallationNamespace() string { return c.cfg.Installation.Namespace }
 
 // IsLeader reports whether this controller leads.
-func (c *Core) IsLeader() bool { return c.term != 0 }
+func (c *Core) IsLeader() bool { return c.leaderTerm != 0 }
 
-// ForgetEffects forgets the effects in progress. Those that are still needed begin again.
-func (c *Core) ForgetEffects() { c.effects = effectTracker{} }
+// ResetInflightEffects forgets the effects in progress. Those that are still needed begin again.
+func (c *Core) ResetInflightEffects() { c.inflightEffects = effectTracker{} }

@@ -35,9 +35,9 @@ func (e *Etcd) AddExisting(in core.Input) {
 		maps.Copy(e.Directives, in.Put)
 	case core.PendingFailbackUpdate:
 		maps.Copy(e.PendingFailbacks, in.Put)
-	case core.PenaltyUpdate:
+	case core.FlapPenaltyUpdate:
 		maps.Copy(e.Penalties, in.Put)
-	case core.AssignmentUpdate:
+	case core.FallbackAssignmentUpdate:
 		maps.Copy(e.Assignments, in.Put)
 	}
 }
@@ -50,19 +50,19 @@ func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
 	case effect.DeleteDirective:
 		return e.withdrawDirective(now, eff)
 	case effect.PutCheckpoint:
-		if eff.Penalty != nil {
-			changes = append(changes, putRecord(e.Penalties, eff.Server, *eff.Penalty))
+		if eff.FlapPenalty != nil {
+			changes = append(changes, putRecord(e.Penalties, eff.Server, *eff.FlapPenalty))
 		}
-		if eff.Assignment != nil {
-			changes = append(changes, putRecord(e.Assignments, eff.Server, *eff.Assignment))
+		if eff.FallbackAssignment != nil {
+			changes = append(changes, putRecord(e.Assignments, eff.Server, *eff.FallbackAssignment))
 		}
 	case effect.DeleteCheckpoint:
 		switch eff.Kind {
 		case effect.CheckpointPendingFailback:
 			return []core.Input{deleteRecord(e.PendingFailbacks, eff.Server)}
-		case effect.CheckpointPenalty:
+		case effect.CheckpointFlapPenalty:
 			return []core.Input{deleteRecord(e.Penalties, eff.Server)}
-		case effect.CheckpointAssignment:
+		case effect.CheckpointFallbackAssignment:
 			return []core.Input{deleteRecord(e.Assignments, eff.Server)}
 		}
 	}
@@ -73,12 +73,12 @@ func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
 // withdrawDirective records that the server should get clients back.
 func (e *Etcd) withdrawDirective(now time.Time, eff effect.DeleteDirective) []core.Input {
 	d, known := e.Directives[eff.Server]
-	if !known || d.Failover != eff.Failover {
+	if !known || d.Failover != eff.FailoverName {
 		return nil
 	}
 	changes := []core.Input{deleteRecord(e.Directives, eff.Server)}
 	if d.Drain {
-		changes = append(changes, putRecord(e.PendingFailbacks, eff.Server, record.PendingFailback{Failover: eff.Failover, RecoveredAt: now}))
+		changes = append(changes, putRecord(e.PendingFailbacks, eff.Server, record.PendingFailback{Failover: eff.FailoverName, RecoveredAt: now}))
 	}
 	return changes
 }

@@ -157,7 +157,7 @@ func (c *clientModel) applyDirective(now time.Time, e effect.PutDirective, last 
 	if d.Drain {
 		m.toMove = c.clientCount(e.Server, d.Incarnation)
 		if !last.ServerVerdict(e.Server).MayHaveClients() { // the record of a failed server still includes clients that have left
-			m.toMove -= max(c.leftSinceRecord[d.Incarnation], last.Servers[e.Server].TakenOverSinceWrite)
+			m.toMove -= max(c.leftSinceRecord[d.Incarnation], last.Servers[e.Server].TakeoversSinceRecordWrite)
 		}
 	}
 	if _, known := c.movedEarly[d.Incarnation]; !known {

@@ -147,7 +147,7 @@ func TestTimelineShowsEachActionOncePerPod(t *testing.T) {
 		effect.PutDirective{Server: "shop/web-0", Directive: move}, effect.PutDirective{Server: "shop/web-0", Directive: faster},
 	} {
 		d := decider.Decide(now, 0)
-		d.Start = []effect.Effect{e}
+		d.EffectsToStart = []effect.Effect{e}
 		builder.addDecision(d)
 	}
 	if n := len(builder.finish(now, "").Entries); n != 3 {

@@ -33,7 +33,7 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	var b bytes.Buffer
 	to := core.NewRecorder(&b)
-	if err := to.WriteHeader(now, core.New(core.Config{Installation: installation, DivertsInSlices: true}, now).Snapshot()); err != nil {
+	if err := to.WriteHeader(now, core.New(core.Config{Installation: installation, HasEndpointSliceAdmission: true}, now).Snapshot()); err != nil {
 		t.Fatal(err)
 	}
 	take := func(all ...core.Input) {
@@ -68,7 +68,7 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 		node, pod := fmt.Sprint("node-", n), fmt.Sprint("web-", n)
 		take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
 		for _, client := range []string{node, wire.KernelObserver(node)} {
-			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: "rollcall-system/server-0", Incarnation: "1"}
+			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresenceName, Client: client + ":0"}] = record.Session{Server: "rollcall-system/server-0", Incarnation: "1"}
 		}
 		if n < podCount {
 			take(core.ObjectUpdate{Pod: &corev1.Pod{
@@ -100,10 +100,10 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 		core.AgentSessionUpdate{Reset: true, Put: sessions},
 		core.SuspicionUpdate{Reset: true},
 		core.DirectiveUpdate{Reset: true},
-		core.PauseUpdate{Reset: true},
-		core.AssignmentUpdate{Reset: true},
+		core.FailoverPauseUpdate{Reset: true},
+		core.FallbackAssignmentUpdate{Reset: true},
 		core.PendingFailbackUpdate{Reset: true},
-		core.PenaltyUpdate{Reset: true},
+		core.FlapPenaltyUpdate{Reset: true},
 		core.LeadershipChange{Term: 1},
 	)
 	now = now.Add(20 * time.Second)

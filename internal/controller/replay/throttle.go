@@ -77,8 +77,8 @@ func (p *decisionThrottle) canChangeState(in core.Input) bool {
 
 // noteDecision records a decision, and whether it changed anything in the timeline.
 func (p *decisionThrottle) noteDecision(now time.Time, d core.Decision, changed bool) {
-	p.lastDecisionAt, p.nextStateChangeAt = now, d.Result.RequeueAt()
-	if changed || slices.ContainsFunc(d.Result.Failovers, func(fo *v1alpha1.Failover) bool { return !failover.IsFinished(fo) }) {
+	p.lastDecisionAt, p.nextStateChangeAt = now, d.JudgeResult.RequeueAt()
+	if changed || slices.ContainsFunc(d.JudgeResult.Failovers, func(fo *v1alpha1.Failover) bool { return !failover.IsFinished(fo) }) {
 		p.lastEventAt = now
 	}
 }

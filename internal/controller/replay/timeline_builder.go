@@ -47,16 +47,16 @@ func newTimelineBuilder(began time.Time) *timelineBuilder {
 // addDecision adds what has changed since the last decision. It returns false if nothing has changed, or only
 // the numbers of clients.
 func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
-	r := d.Result
+	r := d.JudgeResult
 	t.serverStateChanges = 0
 	t.current.At = r.Controller.Now
 	t.addNodeChanges(r)
 	for key, pop := range r.Groups {
-		if pop.RejectReason != "" || pop.Subject == v1alpha1.SubjectClients {
+		if pop.RejectReason != "" || pop.MemberKind == v1alpha1.SubjectClients {
 			continue
 		}
 		t.addPresenceChange(r, key, pop)
-		if pop.Subject == v1alpha1.SubjectServers {
+		if pop.MemberKind == v1alpha1.SubjectServers {
 			t.addServerChanges(r, key, pop)
 		}
 	}
@@ -67,7 +67,7 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 		t.faults.endFault(faultSubject{s.Name, false}, r.Controller.Now)
 	})
 	t.addFailoverChanges(r)
-	for _, e := range d.Start {
+	for _, e := range d.EffectsToStart {
 		if e, ok := e.(effect.SetOutOfService); ok {
 			t.addEndpointActions(r, e)
 			continue
@@ -78,7 +78,7 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 			t.current.Actions = append(t.current.Actions, action)
 		}
 	}
-	for _, key := range d.Stop {
+	for _, key := range d.EffectKeysToStop {
 		t.canceledEffects[key] = true
 	}
 	changed = t.serverStateChanges+len(t.current.Presences)+len(t.current.Nodes)+len(t.current.Failovers)+len(t.current.Actions) > 0
@@ -121,13 +121,13 @@ func (t *timelineBuilder) finish(at time.Time, truncationNote string) *Timeline 
 }
 
 func (t *timelineBuilder) addPresenceChange(r *judge.Result, key types.NamespacedName, pop *judge.MemberGroup) {
-	p := PresenceState{Name: key.String(), BlockedMessage: pop.Decision.BlockedMessage}
-	if pop.Subject == v1alpha1.SubjectNodes {
+	p := PresenceState{Name: key.String(), BlockedMessage: pop.PlanDecision.BlockedMessage}
+	if pop.MemberKind == v1alpha1.SubjectNodes {
 		p.Mode = string(pop.Presence.Spec.Nodes.OnDead.Mode)
 	} else {
 		p.Mode = string(pop.Presence.Spec.Servers.Failover.Mode)
 	}
-	if brake := pop.Brake(r); brake.Frozen {
+	if brake := pop.FailoverBrake(r); brake.Frozen {
 		p.StoppedMessage = brake.Message
 	}
 	if t.presences[key] != p {
@@ -137,7 +137,7 @@ func (t *timelineBuilder) addPresenceChange(r *judge.Result, key types.Namespace
 }
 
 func (t *timelineBuilder) addNodeChanges(r *judge.Result) {
-	for name, v := range r.Nodes.Verdicts {
+	for name, v := range r.NodeJudgement.Verdicts {
 		n := NodeState{Name: name, Zone: r.Inventory.Nodes[name].Zone, State: string(v.State), Reason: v.Reason, Message: v.Message}
 		if t.nodes[name] != n {
 			t.nodes[name] = n
@@ -145,7 +145,7 @@ func (t *timelineBuilder) addNodeChanges(r *judge.Result) {
 			t.faults.observeVerdict(faultSubject{name, true}, r.Controller.Now, v)
 		}
 	}
-	pruneMissing(t.nodes, func(name string, _ NodeState) bool { _, ok := r.Nodes.Verdicts[name]; return ok }, func(n NodeState) {
+	pruneMissing(t.nodes, func(name string, _ NodeState) bool { _, ok := r.NodeJudgement.Verdicts[name]; return ok }, func(n NodeState) {
 		t.current.Nodes = append(t.current.Nodes, NodeState{Name: n.Name, Deleted: true})
 		t.faults.endFault(faultSubject{n.Name, true}, r.Controller.Now)
 	})

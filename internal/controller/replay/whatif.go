@@ -78,9 +78,9 @@ func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline
 	x := &whatIfRun{
 		core: decider, timeline: newTimelineBuilder(r.startedAt), throttle: newDecisionThrottle(r.startedAt), changeSettings: s.applyTo, now: r.startedAt, pendingObservations: reports, limitChanges: s.limitChanges,
 		etcd: fake.NewEtcd(), api: fake.NewAPIServer(), objects: newObjectModel(), clients: newClientModel(), severers: newSevererModel(), recordedQueryResults: r.queryResults(),
-		endpointSlices: newEndpointSliceModel(decider.Installation()), sweeps: r.lastSweepReports(),
+		endpointSlices: newEndpointSliceModel(decider.InstallationNamespace()), sweeps: r.lastSweepReports(),
 	}
-	decider.ForgetEffects()
+	decider.ResetInflightEffects()
 	for _, in := range decider.StateAsInputs() {
 		if o, ok := in.(core.ObservationUpdate); ok {
 			x.severers.adaptRecorded(o.Put)
@@ -188,14 +188,14 @@ func (x *whatIfRun) deliverInputs(all []core.Input) {
 
 func (x *whatIfRun) decide() {
 	d := x.core.Decide(x.now, x.storeOutage.durationAt(x.now))
-	x.lastResult = d.Result
+	x.lastResult = d.JudgeResult
 	x.throttle.noteDecision(x.now, d, x.timeline.addDecision(d))
-	if len(d.Stop) > 0 {
+	if len(d.EffectKeysToStop) > 0 {
 		for _, e := range x.pendingEffects {
-			e.canceled = e.canceled || slices.Contains(d.Stop, e.effect.Key())
+			e.canceled = e.canceled || slices.Contains(d.EffectKeysToStop, e.effect.Key())
 		}
 	}
-	for _, eff := range d.Start {
+	for _, eff := range d.EffectsToStart {
 		switch eff.(type) {
 		case effect.Event, effect.StateChanged:
 			continue // log lines and Events change nothing
@@ -223,7 +223,7 @@ func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
 	case effect.WriteFailoverStatus:
 		before := x.api.Failovers[eff.Failover.UID]
 		if r.Failover = x.api.Update(eff.Failover); r.Failover == nil {
-			return effect.Result{Error: "the Failover doesn't exist", Permanent: true}
+			return effect.Result{Error: "the Failover doesn't exist", IsPermanentError: true}
 		}
 		if x.isService(r.Failover.Namespace + "/" + r.Failover.Spec.Server) {
 			x.severers.applyOrder(x.now, r.Failover, before)
@@ -258,7 +258,9 @@ func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
 }
 
 // isService reports whether a server isn't a heartbeat server, so that only severers can move its clients.
-func (x *whatIfRun) isService(server string) bool { return x.lastResult.Servers[server].IsService }
+func (x *whatIfRun) isService(server string) bool {
+	return x.lastResult.Servers[server].IsServiceBackend
+}
 
 // adaptInput returns an input from the recording as the core should see it. It returns nil for what is different in this
 // run, such as the results of effects.
@@ -280,7 +282,7 @@ func (x *whatIfRun) adaptInput(in core.Input) (core.Input, error) {
 		return withoutSweeps(input), nil
 	case core.ServerUpdate:
 		return x.clients.adaptRecorded(input), nil
-	case core.DirectiveUpdate, core.PendingFailbackUpdate, core.PenaltyUpdate, core.AssignmentUpdate:
+	case core.DirectiveUpdate, core.PendingFailbackUpdate, core.FlapPenaltyUpdate, core.FallbackAssignmentUpdate:
 		if x.recordingHasDecided {
 			return nil, nil
 		}

@@ -98,7 +98,7 @@ func (r *rollcallBalancer) seedStore() {
 		name := nodeName(i)
 		r.deliverInputs(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: name}}}})
 		for _, client := range []string{name, wire.KernelObserver(name)} {
-			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresence, Client: client + ":0"}] = record.Session{Server: server, Incarnation: "1"}
+			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresenceName, Client: client + ":0"}] = record.Session{Server: server, Incarnation: "1"}
 		}
 	}
 	r.deliverInputs(
@@ -107,10 +107,10 @@ func (r *rollcallBalancer) seedStore() {
 		core.ObservationUpdate{Reset: true},
 		core.SuspicionUpdate{Reset: true},
 		core.DirectiveUpdate{Reset: true},
-		core.PauseUpdate{Reset: true},
-		core.AssignmentUpdate{Reset: true},
+		core.FailoverPauseUpdate{Reset: true},
+		core.FallbackAssignmentUpdate{Reset: true},
 		core.PendingFailbackUpdate{Reset: true},
-		core.PenaltyUpdate{Reset: true},
+		core.FlapPenaltyUpdate{Reset: true},
 	)
 }
 
@@ -131,7 +131,7 @@ func (r *rollcallBalancer) tick(s *simService) {
 }
 
 func (r *rollcallBalancer) decide() {
-	for _, e := range r.core.Decide(r.clock(), 0).Start {
+	for _, e := range r.core.Decide(r.clock(), 0).EffectsToStart {
 		r.applyEffect(e)
 	}
 }

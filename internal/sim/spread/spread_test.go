@@ -15,8 +15,8 @@ func TestRollcallEvensConnectionsAndMovesNoClientTwice(t *testing.T) {
 			s := newSimService(sc.initialPods, clientCount, seed, newRollcallBalancer(50))
 			out := sc.run(s, 6*time.Minute)
 			for name, fo := range s.balancer.(*rollcallBalancer).failovers {
-				if took := fo.Status.CompletedAt.Sub(fo.CreationTimestamp.Time); failover.StateReason(fo) != v1alpha1.ReasonMoved || took > time.Minute {
-					t.Errorf("%s, seed %d: Failover %s is %s after %v: %+v", sc.Name, seed, name, failover.StateReason(fo), took, fo.Status.Conditions)
+				if took := fo.Status.CompletedAt.Sub(fo.CreationTimestamp.Time); failover.ProcessingReason(fo) != v1alpha1.ReasonMoved || took > time.Minute {
+					t.Errorf("%s, seed %d: Failover %s is %s after %v: %+v", sc.Name, seed, name, failover.ProcessingReason(fo), took, fo.Status.Conditions)
 				}
 			}
 			if out.TimeToEven < 0 || out.TimeToEven > 5*time.Minute || out.MaxClosesPerClient != 1 {

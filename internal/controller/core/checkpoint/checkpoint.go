@@ -14,45 +14,45 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// fallbackDelay is how long agents may be missing before fallback observers replace them. After an
+// missingAgentGracePeriod is how long agents may be missing before fallback observers replace them. After an
 // installation or a restart of a node, the agents usually start soon.
-const fallbackDelay = 5 * time.Second
+const missingAgentGracePeriod = 5 * time.Second
 
 // Reconciler keeps the checkpoint records in etcd up to date. It remembers how long agents have been missing.
 type Reconciler struct {
-	underobservedSince map[string]time.Time `snapshot:"few"` // since when each server has had too few agents
-	term               int64                `snapshot:"term"`
+	tooFewObserversSince map[string]time.Time `snapshot:"few"` // since when each server has had too few agents
+	leaderTerm           int64                `snapshot:"term"`
 }
 
 // Decide returns what to change in etcd now.
 func (rec *Reconciler) Decide(r *judge.Result, term int64, cache *evidence.Cache) []effect.Effect {
-	if rec.underobservedSince == nil || rec.term != term {
-		rec.underobservedSince, rec.term = map[string]time.Time{}, term
+	if rec.tooFewObserversSince == nil || rec.leaderTerm != term {
+		rec.tooFewObserversSince, rec.leaderTerm = map[string]time.Time{}, term
 	}
-	return slices.Concat(rec.syncAssignments(r, cache.Assignments()), clearFailbacks(r, cache.PendingFailbacks()), syncPenalties(r, cache.Penalties()))
+	return slices.Concat(rec.syncFallbackAssignments(r, cache.FallbackAssignments()), deleteFinishedFailbacks(r, cache.PendingFailbacks()), syncFlapPenalties(r, cache.FlapPenalties()))
 }
 
-// syncAssignments assigns fallback observers to the servers that too few agents can observe.
-func (rec *Reconciler) syncAssignments(r *judge.Result, stored map[string]record.FallbackAssignment) (effects []effect.Effect) {
-	maps.DeleteFunc(rec.underobservedSince, func(server string, _ time.Time) bool {
-		_, underobserved := r.Assignments[server]
+// syncFallbackAssignments assigns fallback observers to the servers that too few agents can observe.
+func (rec *Reconciler) syncFallbackAssignments(r *judge.Result, stored map[string]record.FallbackAssignment) (effects []effect.Effect) {
+	maps.DeleteFunc(rec.tooFewObserversSince, func(server string, _ time.Time) bool {
+		_, underobserved := r.FallbackAssignments[server]
 		return !underobserved
 	})
-	for server, wanted := range r.Assignments {
-		if _, tracked := rec.underobservedSince[server]; !tracked {
-			rec.underobservedSince[server] = r.Controller.Now
+	for server, wanted := range r.FallbackAssignments {
+		if _, tracked := rec.tooFewObserversSince[server]; !tracked {
+			rec.tooFewObserversSince[server] = r.Controller.Now
 		}
 		current, exists := stored[server]
 		switch {
-		case exists && current.Term == rec.term && equalAssignments(current, wanted):
-		case !exists && (len(wanted.Observers) == 0 || r.Controller.Now.Sub(rec.underobservedSince[server]) < fallbackDelay):
+		case exists && current.Term == rec.leaderTerm && equalAssignments(current, wanted):
+		case !exists && (len(wanted.Observers) == 0 || r.Controller.Now.Sub(rec.tooFewObserversSince[server]) < missingAgentGracePeriod):
 		default:
-			effects = append(effects, effect.PutCheckpoint{Server: server, Assignment: &wanted})
+			effects = append(effects, effect.PutCheckpoint{Server: server, FallbackAssignment: &wanted})
 		}
 	}
 	for server := range stored {
-		if _, underobserved := r.Assignments[server]; !underobserved {
-			effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointAssignment})
+		if _, underobserved := r.FallbackAssignments[server]; !underobserved {
+			effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointFallbackAssignment})
 		}
 	}
 	return effects
@@ -62,11 +62,11 @@ func equalAssignments(a, b record.FallbackAssignment) bool {
 	return a.Address == b.Address && a.AnswerTime == b.AnswerTime && a.Window == b.Window && slices.Equal(a.Observers, b.Observers)
 }
 
-// clearFailbacks deletes the records of servers that have got their clients back, or won't get any.
-func clearFailbacks(r *judge.Result, stored map[string]record.PendingFailback) (effects []effect.Effect) {
+// deleteFinishedFailbacks deletes the records of servers that have got their clients back, or won't get any.
+func deleteFinishedFailbacks(r *judge.Result, stored map[string]record.PendingFailback) (effects []effect.Effect) {
 	cleared := map[string]bool{}
 	for _, p := range r.Groups {
-		for _, server := range p.FailbackCleared {
+		for _, server := range p.ServersDoneWithFailback {
 			cleared[server] = true
 		}
 	}
@@ -78,12 +78,12 @@ func clearFailbacks(r *judge.Result, stored map[string]record.PendingFailback) (
 	return effects
 }
 
-// syncPenalties stores how often servers have failed. It deletes a penalty when it has expired, or
+// syncFlapPenalties stores how often servers have failed. It deletes a penalty when it has expired, or
 // when no Presence selects the server.
-func syncPenalties(r *judge.Result, stored map[string]record.FlapPenalty) (effects []effect.Effect) {
+func syncFlapPenalties(r *judge.Result, stored map[string]record.FlapPenalty) (effects []effect.Effect) {
 	expired := maps.Clone(stored)
 	for _, p := range r.Groups {
-		if p.Subject != v1alpha1.SubjectServers {
+		if p.MemberKind != v1alpha1.SubjectServers {
 			continue
 		}
 		for server, v := range p.Judgement.Verdicts {
@@ -94,13 +94,13 @@ func syncPenalties(r *judge.Result, stored map[string]record.FlapPenalty) (effec
 			if current, exists := stored[server]; exists && current.Value == v.Penalty && current.FailedAt.Equal(v.PenaltyAt) && current.SuppressedUntil.Equal(v.SuppressedUntil) {
 				continue
 			}
-			effects = append(effects, effect.PutCheckpoint{Server: server, Penalty: &record.FlapPenalty{
+			effects = append(effects, effect.PutCheckpoint{Server: server, FlapPenalty: &record.FlapPenalty{
 				Incarnation: v.Incarnation, Value: v.Penalty, FailedAt: v.PenaltyAt, SuppressedUntil: v.SuppressedUntil,
 			}})
 		}
 	}
 	for server := range expired {
-		effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointPenalty})
+		effects = append(effects, effect.DeleteCheckpoint{Server: server, Kind: effect.CheckpointFlapPenalty})
 	}
 	return effects
 }

@@ -21,21 +21,21 @@ import (
 // namespace.
 type Diversion struct {
 	Namespace string `snapshot:"Namespace"`
-	// Mode is failover.divert of the Presence. If that isn't set, chooseDiversion picks the mode. Empty means
+	// DivertMode is failover.divert of the Presence. If that isn't set, chooseDiversion picks the mode. Empty means
 	// Label.
-	Mode v1alpha1.DivertMode `snapshot:"Mode"`
-	// GatesNewPods is true if new pods of the Presence get the readiness gate from an admission
+	DivertMode v1alpha1.DivertMode `snapshot:"Mode"`
+	// InjectsReadinessGate is true if new pods of the Presence get the readiness gate from an admission
 	// policy.
-	GatesNewPods bool `snapshot:"Gating"`
-	// PodCount is the number of pods. UnpreparedPods are the names of those without AcceptingLabel or, with
+	InjectsReadinessGate bool `snapshot:"Gating"`
+	// PodCount is the number of pods. PodsMissingLabelOrGate are the names of those without AcceptingLabel or, with
 	// the mode ReadinessGate, without AcceptingGate.
-	PodCount       int      `snapshot:"Pods"`
-	UnpreparedPods []string `snapshot:"Lacking"`
+	PodCount               int      `snapshot:"Pods"`
+	PodsMissingLabelOrGate []string `snapshot:"Lacking"`
 	// UnknownPortName is the port name in servers.port if no pod has a port with this name.
 	UnknownPortName string `snapshot:"Portless"`
-	// EmptyServices are the Services that have no endpoints among the pods, only because they select
+	// ServicesWithoutEndpoints are the Services that have no endpoints among the pods, only because they select
 	// AcceptingLabel and the pods don't have it.
-	EmptyServices []string `snapshot:"Emptied"`
+	ServicesWithoutEndpoints []string `snapshot:"Emptied"`
 	// DivertableServices stop routing to a server that is out of service. UndivertableServices keep routing
 	// to it.
 	DivertableServices   []string `snapshot:"Following"`
@@ -44,8 +44,8 @@ type Diversion struct {
 	// clients find the pods by DNS, and reconnect to a failed pod as long as it exists. Rollcall still moves
 	// the clients of other Services.
 	HeadlessServices []string `snapshot:"Headless"`
-	// StickyServices send each client back to the same pod (sessionAffinity).
-	StickyServices []string `snapshot:"Affine"`
+	// SessionAffinityServices send each client back to the same pod (sessionAffinity).
+	SessionAffinityServices []string `snapshot:"Affine"`
 	// NodeLocalServices are the UndivertableServices that send clients only to pods on their own node.
 	// UsesIstioAmbient is true if the pods are in Istio's ambient mode, and UsesAWSLoadBalancer if they are
 	// targets of an AWS load balancer. These three are only set with the mode EndpointSlice.
@@ -62,9 +62,9 @@ type Diversion struct {
 	// AdmissionProblem explains why the last tests of admission for EndpointSlices have failed. Rollcall
 	// still tries to take pods out of service.
 	AdmissionProblem string `snapshot:"AdmissionProblem"`
-	// LabelPinnedPods are the pods ("namespace/pod") whose label must not change, because the selector of
+	// PodsWithPinnedLabel are the pods ("namespace/pod") whose label must not change, because the selector of
 	// their workload requires it. The value is the name of the workload, such as "Deployment web".
-	LabelPinnedPods map[string]string `snapshot:"Held"`
+	PodsWithPinnedLabel map[string]string `snapshot:"Held"`
 
 	workloads map[types.UID]*workloadPods `snapshot:"workloads"`
 }
@@ -80,70 +80,72 @@ type workloadPods struct {
 // CanDivert reports whether clients can be moved, as far as this depends on the Services. CanDivertFrom also
 // checks the pod.
 func (d Diversion) CanDivert() bool {
-	return d.Mode != v1alpha1.DivertNone && !d.ModeUnavailable && !d.UsesIstioAmbient && len(d.DivertableServices) > 0 && len(d.UndivertableServices) == 0
+	return d.DivertMode != v1alpha1.DivertNone && !d.ModeUnavailable && !d.UsesIstioAmbient && len(d.DivertableServices) > 0 && len(d.UndivertableServices) == 0
 }
 
 // CanDivertFrom reports whether clients can be moved off a pod.
 func (d Diversion) CanDivertFrom(p Pod) bool {
-	switch d.Mode {
+	switch d.DivertMode {
 	case v1alpha1.DivertEndpointSlice:
 		return d.CanDivert()
 	case v1alpha1.DivertReadinessGate:
-		return d.CanDivert() && p.HasGate
+		return d.CanDivert() && p.HasReadinessGate
 	}
-	_, pinned := d.LabelPinnedPods[p.Name]
+	_, pinned := d.PodsWithPinnedLabel[p.Name]
 	return d.CanDivert() && p.HasAcceptingLabel && !pinned
 }
 
 // IsOutOfService reports whether a pod is out of service, so that no Service routes to it, or none will in
 // a moment.
 func (d Diversion) IsOutOfService(p Pod, endpoints *EndpointSlices) bool {
-	switch d.Mode {
+	switch d.DivertMode {
 	case v1alpha1.DivertEndpointSlice:
 		return d.CanDivertFrom(p) && !slices.ContainsFunc(d.DivertableServices, func(service string) bool { return endpoints.routesToPod(d.Namespace, service, p.UID) })
 	case v1alpha1.DivertReadinessGate:
-		return d.CanDivertFrom(p) && p.GateStatus == corev1.ConditionFalse
+		return d.CanDivertFrom(p) && p.ReadinessGateStatus == corev1.ConditionFalse
 	}
-	return d.CanDivertFrom(p) && p.AcceptingValue == "false"
+	return d.CanDivertFrom(p) && p.AcceptingLabelValue == "false"
 }
 
 // IsRoutable reports whether new clients reach a pod while it is in service. If no Service selects the label, the
 // pod doesn't need it.
 func (d Diversion) IsRoutable(p Pod) bool {
-	return p.HasAcceptingLabel || len(d.DivertableServices) == 0 || !d.UsesLabel()
+	return p.HasAcceptingLabel || len(d.DivertableServices) == 0 || !d.UsesAcceptingLabel()
 }
 
-// UsesLabel reports whether the label AcceptingLabel takes pods out of service.
-func (d Diversion) UsesLabel() bool { return d.Mode == "" || d.Mode == v1alpha1.DivertLabel }
+// UsesAcceptingLabel reports whether the label AcceptingLabel takes pods out of service.
+func (d Diversion) UsesAcceptingLabel() bool {
+	return d.DivertMode == "" || d.DivertMode == v1alpha1.DivertLabel
+}
 
-// SetLabelPinnedPods fills LabelPinnedPods. requiresLabel contains the workloads whose selector requires the
+// SetPodsWithPinnedLabel fills PodsWithPinnedLabel. requiresLabel contains the workloads whose selector requires the
 // label, by UID. It lacks workloads whose selector isn't known yet. Package serving waits for the selector
 // before it changes a label.
-func (d *Diversion) SetLabelPinnedPods(requiresLabel map[types.UID]bool) {
-	d.LabelPinnedPods = nil
-	if !d.UsesLabel() {
+func (d *Diversion) SetPodsWithPinnedLabel(requiresLabel map[types.UID]bool) {
+	d.PodsWithPinnedLabel = nil
+	if !d.UsesAcceptingLabel() {
 		return
 	}
 	for uid, w := range d.workloads {
 		if !requiresLabel[uid] {
 			continue
 		}
-		if d.LabelPinnedPods == nil {
-			d.LabelPinnedPods = map[string]string{}
+		if d.PodsWithPinnedLabel == nil {
+			d.PodsWithPinnedLabel = map[string]string{}
 		}
 		for _, pod := range w.pods {
-			d.LabelPinnedPods[pod] = w.kind + " " + w.name
+			d.PodsWithPinnedLabel[pod] = w.kind + " " + w.name
 		}
 	}
 }
 
 // AdmissionFeatures describes what the installation's admission policies or webhook do.
 type AdmissionFeatures struct {
-	// DivertsInSlices is true if the annotation of an EndpointSlice takes endpoints out of service.
-	DivertsInSlices bool
-	// GatesNewPods is true if new pods get the readiness gate when their Presence asks for it. Without
-	// DivertsInSlices, they also get it if failover.divert isn't set.
-	GatesNewPods bool
+	// HasEndpointSliceAdmission is true if the annotation of an EndpointSlice takes endpoints out of service.
+	HasEndpointSliceAdmission bool
+	// InjectsReadinessGate is true if new pods get the readiness gate when their Presence asks for it. Without
+	// HasEndpointSliceAdmission, they also get it if failover.divert isn't set.
+	InjectsReadinessGate bool
 }
 
 // chooseDiversion returns the Diversion of a Presence. If failover.divert isn't set, it chooses the mode. It
@@ -152,8 +154,8 @@ func chooseDiversion(s *v1alpha1.ServersSpec, a AdmissionFeatures, servers []*co
 	mode := s.Failover.Divert
 	forMode := func(m v1alpha1.DivertMode) Diversion {
 		d := diversionForMode(m, servers, services, s.Port)
-		d.GatesNewPods = a.GatesNewPods && (mode != "" || !a.DivertsInSlices)
-		d.ModeUnavailable = m == v1alpha1.DivertEndpointSlice && !a.DivertsInSlices
+		d.InjectsReadinessGate = a.InjectsReadinessGate && (mode != "" || !a.HasEndpointSliceAdmission)
+		d.ModeUnavailable = m == v1alpha1.DivertEndpointSlice && !a.HasEndpointSliceAdmission
 		return d
 	}
 	d := forMode(cmp.Or(mode, v1alpha1.DivertLabel))
@@ -163,18 +165,18 @@ func chooseDiversion(s *v1alpha1.ServersSpec, a AdmissionFeatures, servers []*co
 	someGated := slices.ContainsFunc(servers, v1alpha1.Gated)
 	allGated := someGated && !slices.ContainsFunc(servers, func(p *corev1.Pod) bool { return !v1alpha1.Gated(p) })
 	switch {
-	case a.DivertsInSlices && !allGated:
+	case a.HasEndpointSliceAdmission && !allGated:
 		return forMode(v1alpha1.DivertEndpointSlice)
-	case a.GatesNewPods || someGated:
+	case a.InjectsReadinessGate || someGated:
 		return forMode(v1alpha1.DivertReadinessGate)
 	}
 	return d
 }
 
 // diversionForMode returns the Diversion for one mode. Services that don't route to the servers' port appear
-// only in EmptyServices and PodsByService.
+// only in ServicesWithoutEndpoints and PodsByService.
 func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString) Diversion {
-	d := Diversion{Mode: mode, PodsByService: map[string][]string{}, workloads: map[types.UID]*workloadPods{}}
+	d := Diversion{DivertMode: mode, PodsByService: map[string][]string{}, workloads: map[types.UID]*workloadPods{}}
 	divertable, undivertable, headless := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	routed, lacking := map[string]bool{}, map[string]bool{}
 	podsWithPort := 0
@@ -187,8 +189,8 @@ func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services 
 		if _, ok := pods.PortOf(pod, port); ok {
 			podsWithPort++
 		}
-		if mode != v1alpha1.DivertNone && !d.isPodPrepared(pod) {
-			d.UnpreparedPods = append(d.UnpreparedPods, pod.Name)
+		if mode != v1alpha1.DivertNone && !d.hasRequiredLabelOrGate(pod) {
+			d.PodsMissingLabelOrGate = append(d.PodsMissingLabelOrGate, pod.Name)
 		}
 		d.recordWorkload(pod)
 		for _, s := range services {
@@ -201,15 +203,15 @@ func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services 
 					lacking[s.Name] = true
 				}
 			}
-			if s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP && !slices.Contains(d.StickyServices, s.Name) &&
+			if s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP && !slices.Contains(d.SessionAffinityServices, s.Name) &&
 				selectorMatches(s.Spec.Selector, pod.Labels, true) && pods.ServiceRoutesTo(s, pod, port) {
-				d.StickyServices = append(d.StickyServices, s.Name)
+				d.SessionAffinityServices = append(d.SessionAffinityServices, s.Name)
 			}
-			if mode == v1alpha1.DivertNone || !selectorMatches(s.Spec.Selector, pod.Labels, d.UsesLabel()) {
+			if mode == v1alpha1.DivertNone || !selectorMatches(s.Spec.Selector, pod.Labels, d.UsesAcceptingLabel()) {
 				continue
 			}
 			canDivert := d.canDivertService(s, pod)
-			if canDivert && !d.UsesLabel() {
+			if canDivert && !d.UsesAcceptingLabel() {
 				d.PodsByService[s.Name] = append(d.PodsByService[s.Name], pod.Namespace+"/"+pod.Name)
 			}
 			if !pods.ServiceRoutesTo(s, pod, port) {
@@ -229,12 +231,12 @@ func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services 
 	if d.PodCount > 0 && podsWithPort == 0 {
 		d.UnknownPortName = port.String()
 	}
-	slices.Sort(d.UnpreparedPods)
+	slices.Sort(d.PodsMissingLabelOrGate)
 	d.DivertableServices, d.UndivertableServices, d.HeadlessServices = slices.Sorted(maps.Keys(divertable)), slices.Sorted(maps.Keys(undivertable)), slices.Sorted(maps.Keys(headless))
-	slices.Sort(d.StickyServices)
+	slices.Sort(d.SessionAffinityServices)
 	slices.Sort(d.NodeLocalServices)
 	maps.DeleteFunc(lacking, func(name string, _ bool) bool { return routed[name] })
-	d.EmptyServices = slices.Sorted(maps.Keys(lacking))
+	d.ServicesWithoutEndpoints = slices.Sorted(maps.Keys(lacking))
 	return d
 }
 
@@ -265,10 +267,10 @@ func (d *Diversion) recordWorkload(pod *corev1.Pod) {
 	w.pods = append(w.pods, pod.Namespace+"/"+pod.Name)
 }
 
-// isPodPrepared reports whether a pod has the label or the readiness gate that the mode needs to take it out
+// hasRequiredLabelOrGate reports whether a pod has the label or the readiness gate that the mode needs to take it out
 // of service.
-func (d Diversion) isPodPrepared(pod *corev1.Pod) bool {
-	switch d.Mode {
+func (d Diversion) hasRequiredLabelOrGate(pod *corev1.Pod) bool {
+	switch d.DivertMode {
 	case v1alpha1.DivertEndpointSlice:
 		return true
 	case v1alpha1.DivertReadinessGate:
@@ -282,7 +284,7 @@ func (d Diversion) isPodPrepared(pod *corev1.Pod) bool {
 // change EndpointSlices through which peers find the pod by DNS. A node-local Service falls back to a
 // terminating endpoint.
 func (d Diversion) canDivertService(s *corev1.Service, pod *corev1.Pod) bool {
-	switch d.Mode {
+	switch d.DivertMode {
 	case v1alpha1.DivertEndpointSlice:
 		return !s.Spec.PublishNotReadyAddresses && !pods.ServiceGivesDNSName(s, pod) && !isNodeLocal(s)
 	case v1alpha1.DivertReadinessGate:

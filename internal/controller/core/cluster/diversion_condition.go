@@ -17,39 +17,39 @@ const maxListedNames = 3
 // NoEndpointsCondition returns a reason and a message about the Services that have no endpoints because the
 // pods lack the label. The message includes the fix. Both results are empty if there is no such Service.
 func (d Diversion) NoEndpointsCondition() (reason, message string) {
-	if len(d.EmptyServices) == 0 {
+	if len(d.ServicesWithoutEndpoints) == 0 {
 		return "", ""
 	}
 	return v1alpha1.ReasonNoEndpoints, fmt.Sprintf(
 		"%s among these %d pods: %s the label %s, and the pods don't have it. Clients can't connect. %s",
-		d.describeServices(d.EmptyServices, "has no endpoints", "have no endpoints"), d.PodCount, pluralize(d.EmptyServices, "it selects", "they select"), acceptingLabel, d.adoptAdvice(d.EmptyServices))
+		d.describeServices(d.ServicesWithoutEndpoints, "has no endpoints", "have no endpoints"), d.PodCount, pluralize(d.ServicesWithoutEndpoints, "it selects", "they select"), acceptingLabel, d.adoptCommandHint(d.ServicesWithoutEndpoints))
 }
 
-// Condition returns the status, the reason and the message of the condition Diverted. If clients can't be
+// DivertedCondition returns the status, the reason and the message of the condition Diverted. If clients can't be
 // moved, the message includes the fix.
-func (d Diversion) Condition() (canDivert bool, reason, message string) {
+func (d Diversion) DivertedCondition() (canDivert bool, reason, message string) {
 	if reason, message = d.NoEndpointsCondition(); reason != "" {
 		return false, reason, message
 	}
 	switch {
-	case d.Mode == v1alpha1.DivertNone:
+	case d.DivertMode == v1alpha1.DivertNone:
 		return false, v1alpha1.ReasonNotAsked,
 			"Not moving clients: failover.divert is None. Remove this setting."
 	case d.UnknownPortName != "":
 		return false, v1alpha1.ReasonNoPort, fmt.Sprintf(
 			"Not probing these servers, and not moving clients: no container has a port named %q. Set servers.port to the port's name or number.", d.UnknownPortName)
-	case d.Mode == v1alpha1.DivertEndpointSlice:
-		return d.endpointSliceCondition()
-	case d.Mode == v1alpha1.DivertReadinessGate:
-		return d.readinessGateCondition()
+	case d.DivertMode == v1alpha1.DivertEndpointSlice:
+		return d.conditionForSliceMode()
+	case d.DivertMode == v1alpha1.DivertReadinessGate:
+		return d.conditionForGateMode()
 	case len(d.UndivertableServices) > 0:
 		return false, v1alpha1.ReasonNotFollowing, fmt.Sprintf(
 			"Not moving clients: %s %s, so clients would reconnect to the failed pod. %s",
-			d.describeServices(d.UndivertableServices, "doesn't select", "don't select"), acceptingLabel, d.adoptAdvice(d.UndivertableServices))
+			d.describeServices(d.UndivertableServices, "doesn't select", "don't select"), acceptingLabel, d.adoptCommandHint(d.UndivertableServices))
 	case len(d.DivertableServices) == 0 && len(d.HeadlessServices) > 0:
 		return false, v1alpha1.ReasonNoService, fmt.Sprintf(
 			"Not moving clients: headless %s %s, so clients would reconnect to the failed pod. %s",
-			d.describeServices(d.HeadlessServices, "doesn't select", "don't select"), acceptingLabel, d.adoptAdvice(d.HeadlessServices))
+			d.describeServices(d.HeadlessServices, "doesn't select", "don't select"), acceptingLabel, d.adoptCommandHint(d.HeadlessServices))
 	case len(d.DivertableServices) == 0:
 		return false, v1alpha1.ReasonNoService, fmt.Sprintf(
 			"Not moving clients: no Service that selects %s routes to servers.port of these pods. Run for the Service that clients use: kubectl presence adopt SERVICE%s", acceptingLabel, d.namespaceFlag())
@@ -58,14 +58,14 @@ func (d Diversion) Condition() (canDivert bool, reason, message string) {
 		return false, reason, message
 	}
 	switch {
-	case len(d.UnpreparedPods) > 0:
+	case len(d.PodsMissingLabelOrGate) > 0:
 		return false, v1alpha1.ReasonNotLabelled, fmt.Sprintf(
 			"%d of %d pods don't have the label %s, for example %s. No client reaches them, and none are moved off them. %s",
-			len(d.UnpreparedPods), d.PodCount, acceptingLabel, abbreviateList(d.UnpreparedPods), d.adoptAdvice(d.DivertableServices[:1]))
+			len(d.PodsMissingLabelOrGate), d.PodCount, acceptingLabel, abbreviateList(d.PodsMissingLabelOrGate), d.adoptCommandHint(d.DivertableServices[:1]))
 	case len(d.HeadlessServices) > 0:
 		return true, v1alpha1.ReasonHeadlessService, fmt.Sprintf(
 			"Moving clients of %s. But headless %s %s, so its clients reconnect to a failed pod, and wait longer. %s",
-			d.describeServices(d.DivertableServices, "", ""), d.describeServices(d.HeadlessServices, "doesn't select", "don't select"), acceptingLabel, d.adoptAdvice(d.HeadlessServices))
+			d.describeServices(d.DivertableServices, "", ""), d.describeServices(d.HeadlessServices, "doesn't select", "don't select"), acceptingLabel, d.adoptCommandHint(d.HeadlessServices))
 	default:
 		return true, v1alpha1.ReasonDiverted, fmt.Sprintf("%s to a pod that is out of service.", d.describeServices(d.DivertableServices, "doesn't route", "don't route"))
 	}
@@ -73,20 +73,20 @@ func (d Diversion) Condition() (canDivert bool, reason, message string) {
 
 // labelInSelectorCondition returns the reason and the message if there are pods whose label must not change.
 func (d Diversion) labelInSelectorCondition() (reason, message string) {
-	if len(d.LabelPinnedPods) == 0 {
+	if len(d.PodsWithPinnedLabel) == 0 {
 		return "", ""
 	}
 	return v1alpha1.ReasonLabelInSelector, fmt.Sprintf(
 		"Not moving clients off pods of %s: the label %s is in its spec.selector, so it would lose a pod whose label changes, and start another. "+
 			"Remove the label from spec.selector, or set failover.divert to ReadinessGate. The steps: kubectl presence adopt %s%s",
-		abbreviateList(slices.Compact(slices.Sorted(maps.Values(d.LabelPinnedPods)))), acceptingLabel, d.DivertableServices[0], d.namespaceFlag())
+		abbreviateList(slices.Compact(slices.Sorted(maps.Values(d.PodsWithPinnedLabel)))), acceptingLabel, d.DivertableServices[0], d.namespaceFlag())
 }
 
-// useGatesAdvice is the advice for clusters in which the mode EndpointSlice doesn't work.
-const useGatesAdvice = "Set failover.divert to ReadinessGate, and restart the pods."
+// useReadinessGateHint is the advice for clusters in which the mode EndpointSlice doesn't work.
+const useReadinessGateHint = "Set failover.divert to ReadinessGate, and restart the pods."
 
-// endpointSliceCondition returns the condition Diverted for the mode EndpointSlice.
-func (d Diversion) endpointSliceCondition() (canDivert bool, reason, message string) {
+// conditionForSliceMode returns the condition Diverted for the mode EndpointSlice.
+func (d Diversion) conditionForSliceMode() (canDivert bool, reason, message string) {
 	switch {
 	case d.ModeUnavailable:
 		return false, v1alpha1.ReasonNoAdmission,
@@ -96,7 +96,7 @@ func (d Diversion) endpointSliceCondition() (canDivert bool, reason, message str
 			". Check the Helm value endpointSlices.admission. With a webhook, the API server must reach the controller's pods."
 	case d.UsesIstioAmbient:
 		return false, v1alpha1.ReasonNotFollowing,
-			"Not moving clients: Istio's ambient mode ignores EndpointSlices, so clients would reconnect to the failed pod. " + useGatesAdvice
+			"Not moving clients: Istio's ambient mode ignores EndpointSlices, so clients would reconnect to the failed pod. " + useReadinessGateHint
 	case len(d.NodeLocalServices) > 0:
 		return false, v1alpha1.ReasonNotFollowing, fmt.Sprintf(
 			"Not moving clients: %s internalTrafficPolicy Local, so clients may reconnect to the failed pod. %s",
@@ -105,46 +105,46 @@ func (d Diversion) endpointSliceCondition() (canDivert bool, reason, message str
 		return false, v1alpha1.ReasonNoService,
 			"Not moving clients: no Service routes to servers.port of these pods. Clients must connect through a Service. A headless Service that gives the pods their DNS names doesn't count."
 	}
-	canDivert, reason, message = d.commonReadinessCondition("its endpoints aren't ready")
+	canDivert, reason, message = d.conditionForReadinessModes("its endpoints aren't ready")
 	if canDivert && d.UsesAWSLoadBalancer {
-		message += " The AWS Load Balancer Controller follows this from v2.14, or with --enable-endpoint-slices. Otherwise it still routes to the pod. " + useGatesAdvice
+		message += " The AWS Load Balancer Controller follows this from v2.14, or with --enable-endpoint-slices. Otherwise it still routes to the pod. " + useReadinessGateHint
 	}
 	return canDivert, reason, message
 }
 
-// readinessGateCondition returns the condition Diverted for the mode ReadinessGate.
-func (d Diversion) readinessGateCondition() (canDivert bool, reason, message string) {
+// conditionForGateMode returns the condition Diverted for the mode ReadinessGate.
+func (d Diversion) conditionForGateMode() (canDivert bool, reason, message string) {
 	if d.ModeUnavailable {
 		return false, v1alpha1.ReasonMayNotSetGates, fmt.Sprintf(
 			"Not moving clients: the controller isn't allowed to write the status of pods. New pods with the readiness gate %s never become ready. Set the Helm value controller.readinessGates=true.", acceptingGate)
 	}
-	return d.commonReadinessCondition("the pod isn't ready")
+	return d.conditionForReadinessModes("the pod isn't ready")
 }
 
-// commonReadinessCondition returns the condition Diverted in the cases that the modes EndpointSlice and
+// conditionForReadinessModes returns the condition Diverted in the cases that the modes EndpointSlice and
 // ReadinessGate share. The argument "because" explains why Services don't route to a pod that is out of
 // service.
-func (d Diversion) commonReadinessCondition(because string) (canDivert bool, reason, message string) {
+func (d Diversion) conditionForReadinessModes(because string) (canDivert bool, reason, message string) {
 	switch {
 	case len(d.UndivertableServices) > 0:
 		return false, v1alpha1.ReasonNotFollowing, fmt.Sprintf(
 			"Not moving clients: %s also to pods that aren't ready, so clients would reconnect to the failed pod. %s",
-			d.describeServices(d.UndivertableServices, "routes", "route"), d.patchAdvice(d.UndivertableServices))
+			d.describeServices(d.UndivertableServices, "routes", "route"), d.patchServiceHint(d.UndivertableServices))
 	case len(d.DivertableServices) == 0:
 		return false, v1alpha1.ReasonNoService,
 			"Not moving clients: no Service routes to servers.port of these pods. Clients must connect through a Service."
-	case len(d.UnpreparedPods) > 0 && d.GatesNewPods:
+	case len(d.PodsMissingLabelOrGate) > 0 && d.InjectsReadinessGate:
 		return false, v1alpha1.ReasonNotGated, fmt.Sprintf(
 			"%d of %d pods don't have the readiness gate %s, for example %s. No clients are moved off them. Pods get the gate when they are created. %s",
-			len(d.UnpreparedPods), d.PodCount, acceptingGate, abbreviateList(d.UnpreparedPods), d.restartAdvice())
-	case len(d.UnpreparedPods) > 0:
+			len(d.PodsMissingLabelOrGate), d.PodCount, acceptingGate, abbreviateList(d.PodsMissingLabelOrGate), d.restartPodsHint())
+	case len(d.PodsMissingLabelOrGate) > 0:
 		return false, v1alpha1.ReasonNotGated, fmt.Sprintf(
 			"Not moving clients off %d of %d pods, for example %s: they don't have the readiness gate %s. Add conditionType %s to spec.readinessGates in the pod template, which restarts the pods. Or set failover.divert to Label.",
-			len(d.UnpreparedPods), d.PodCount, abbreviateList(d.UnpreparedPods), acceptingGate, acceptingGate)
+			len(d.PodsMissingLabelOrGate), d.PodCount, abbreviateList(d.PodsMissingLabelOrGate), acceptingGate, acceptingGate)
 	case len(d.HeadlessServices) > 0:
 		return true, v1alpha1.ReasonHeadlessService, fmt.Sprintf(
 			"Moving clients of %s. But headless %s also to pods that aren't ready, so its clients reconnect to a failed pod, and wait longer. %s",
-			d.describeServices(d.DivertableServices, "", ""), d.describeServices(d.HeadlessServices, "routes", "route"), d.patchAdvice(d.HeadlessServices))
+			d.describeServices(d.DivertableServices, "", ""), d.describeServices(d.HeadlessServices, "routes", "route"), d.patchServiceHint(d.HeadlessServices))
 	default:
 		return true, v1alpha1.ReasonDiverted, fmt.Sprintf(
 			"%s to a pod that is out of service, because %s then.", d.describeServices(d.DivertableServices, "doesn't route", "don't route"), because)
@@ -172,16 +172,16 @@ func pluralize(names []string, singular, plural string) string {
 	return plural
 }
 
-// adoptAdvice returns the commands that make Services select the label, for at most maxListedNames Services.
-func (d Diversion) adoptAdvice(names []string) string {
+// adoptCommandHint returns the commands that make Services select the label, for at most maxListedNames Services.
+func (d Diversion) adoptCommandHint(names []string) string {
 	return d.formatCommands("kubectl presence adopt %s", names)
 }
 
-// restartAdvice returns the commands that recreate the pods without the readiness gate.
-func (d Diversion) restartAdvice() string {
+// restartPodsHint returns the commands that recreate the pods without the readiness gate.
+func (d Diversion) restartPodsHint() string {
 	var commands []string
 	for _, w := range d.workloads {
-		if !slices.ContainsFunc(d.UnpreparedPods, func(pod string) bool { return slices.Contains(w.pods, d.Namespace+"/"+pod) }) {
+		if !slices.ContainsFunc(d.PodsMissingLabelOrGate, func(pod string) bool { return slices.Contains(w.pods, d.Namespace+"/"+pod) }) {
 			continue
 		}
 		switch w.kind {
@@ -198,8 +198,8 @@ func (d Diversion) restartAdvice() string {
 	return d.formatCommands("%s", commands)
 }
 
-// patchAdvice returns the commands that keep Services from routing to pods that aren't ready.
-func (d Diversion) patchAdvice(names []string) string {
+// patchServiceHint returns the commands that keep Services from routing to pods that aren't ready.
+func (d Diversion) patchServiceHint(names []string) string {
 	return d.formatCommands(`kubectl patch service %s --type merge -p '{"spec":{"publishNotReadyAddresses":false}}'`, names)
 }
 

@@ -60,11 +60,11 @@ func TestClientsStayIfWorkloadSelectsAcceptingLabel(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := diversionForMode(c.mode, pointersTo(workloadWithTwoPods("StatefulSet")), pointersTo([]corev1.Service{newService("web", true)}), intstr.FromInt32(80))
-			d.SetLabelPinnedPods(map[types.UID]bool{"1": c.requiresLabel})
-			if moved := d.CanDivertFrom(Pod{Name: "shop/web-0", HasAcceptingLabel: true, HasGate: true}); moved != c.moved {
+			d.SetPodsWithPinnedLabel(map[types.UID]bool{"1": c.requiresLabel})
+			if moved := d.CanDivertFrom(Pod{Name: "shop/web-0", HasAcceptingLabel: true, HasReadinessGate: true}); moved != c.moved {
 				t.Errorf("clients can be moved off the pod: got %v", moved)
 			}
-			if _, reason, message := d.Condition(); reason != c.reason {
+			if _, reason, message := d.DivertedCondition(); reason != c.reason {
 				t.Errorf("%s: %s", reason, message)
 			}
 		})
@@ -77,8 +77,8 @@ func TestMessageNamesDeploymentOfReplicaSet(t *testing.T) {
 		pods[i].Labels["pod-template-hash"], pods[i].OwnerReferences[0].Name = "6c9bdf9978", "web-6c9bdf9978"
 	}
 	d := diversionForMode("", pointersTo(pods), pointersTo([]corev1.Service{newService("web", true)}), intstr.FromInt32(80))
-	d.SetLabelPinnedPods(map[types.UID]bool{"1": true})
-	if _, _, message := d.Condition(); !strings.HasPrefix(message, "Not moving clients off pods of Deployment web: ") || !strings.HasSuffix(message, "kubectl presence adopt web -n shop") {
+	d.SetPodsWithPinnedLabel(map[types.UID]bool{"1": true})
+	if _, _, message := d.DivertedCondition(); !strings.HasPrefix(message, "Not moving clients off pods of Deployment web: ") || !strings.HasSuffix(message, "kubectl presence adopt web -n shop") {
 		t.Error(message)
 	}
 }
@@ -110,7 +110,7 @@ func TestMessageNamesServiceProblemAndCommand(t *testing.T) {
 		{named, []corev1.Service{newService("web", true), headless}, "Service shop/web doesn't route to a pod that is out of service."},
 		{workloadWithTwoPods(""), nil, "Not moving clients: no Service that selects rollcall.dev/accepting routes to servers.port of these pods. Run for the Service that clients use: kubectl presence adopt SERVICE -n shop"},
 	} {
-		_, reason, message := diversionForMode("", pointersTo(c.pods), pointersTo(c.services), intstr.FromInt32(80)).Condition()
+		_, reason, message := diversionForMode("", pointersTo(c.pods), pointersTo(c.services), intstr.FromInt32(80)).DivertedCondition()
 		if message != c.wantMessage {
 			t.Errorf("%s:\n%s\nwant:\n%s", reason, message, c.wantMessage)
 		}
@@ -139,12 +139,12 @@ func TestMessageHasCommandThatAddsReadinessGate(t *testing.T) {
 				pods[i].Labels[c.label] = "6c9bdf9978"
 			}
 		}
-		_, reason, message := chooseDiversion(spec, AdmissionFeatures{GatesNewPods: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})).Condition()
+		_, reason, message := chooseDiversion(spec, AdmissionFeatures{InjectsReadinessGate: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})).DivertedCondition()
 		if reason != v1alpha1.ReasonNotGated || !strings.HasSuffix(message, c.wantMessage) {
 			t.Errorf("got %s: %s, want it to end with %s", reason, message, c.wantMessage)
 		}
 		pods[0].Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}}
-		if d := chooseDiversion(spec, AdmissionFeatures{GatesNewPods: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})); !d.CanDivertFrom(Pod{HasGate: true}) || d.CanDivertFrom(Pod{}) {
+		if d := chooseDiversion(spec, AdmissionFeatures{InjectsReadinessGate: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})); !d.CanDivertFrom(Pod{HasReadinessGate: true}) || d.CanDivertFrom(Pod{}) {
 			t.Error("during a rollout, want clients moved off pods with the gate, and not off others")
 		}
 	}
@@ -171,8 +171,8 @@ func TestDefaultDivertModeDependsOnServicesAndGates(t *testing.T) {
 		{"the Presence sets the mode", v1alpha1.DivertLabel, true, gated, []corev1.Service{newService("web", false)}, v1alpha1.DivertLabel},
 	} {
 		spec := &v1alpha1.ServersSpec{Port: intstr.FromInt32(80), Failover: v1alpha1.FailoverPolicy{Divert: c.mode}}
-		if d := chooseDiversion(spec, AdmissionFeatures{GatesNewPods: c.gatesNewPods}, pointersTo(c.pods), pointersTo(c.services)); d.Mode != c.want {
-			t.Errorf("%s: got mode %s, want %s", c.name, d.Mode, c.want)
+		if d := chooseDiversion(spec, AdmissionFeatures{InjectsReadinessGate: c.gatesNewPods}, pointersTo(c.pods), pointersTo(c.services)); d.DivertMode != c.want {
+			t.Errorf("%s: got mode %s, want %s", c.name, d.DivertMode, c.want)
 		}
 	}
 }

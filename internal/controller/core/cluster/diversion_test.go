@@ -71,11 +71,11 @@ func TestLabelModeNeedsServicesThatSelectLabel(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := diversionForMode(v1alpha1.DivertLabel, pointersTo(c.pods), pointersTo(c.services), web)
-			if _, reason, message := d.Condition(); d.CanDivert() != c.canDivert || reason != c.reason || message == "" {
+			if _, reason, message := d.DivertedCondition(); d.CanDivert() != c.canDivert || reason != c.reason || message == "" {
 				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.canDivert, c.reason)
 			}
-			if c.reason == v1alpha1.ReasonNotLabelled && !slices.Equal(d.UnpreparedPods, []string{"web-1"}) {
-				t.Errorf("got pods without the label %v, want web-1", d.UnpreparedPods)
+			if c.reason == v1alpha1.ReasonNotLabelled && !slices.Equal(d.PodsMissingLabelOrGate, []string{"web-1"}) {
+				t.Errorf("got pods without the label %v, want web-1", d.PodsMissingLabelOrGate)
 			}
 		})
 	}
@@ -94,8 +94,8 @@ func TestServicesWithSessionAffinityAreFound(t *testing.T) {
 		all = append(all, s)
 	}
 	for _, mode := range []v1alpha1.DivertMode{v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate, v1alpha1.DivertNone} {
-		if d := diversionForMode(mode, []*corev1.Pod{&pod}, pointersTo(all), intstr.FromInt32(8080)); !slices.Equal(d.StickyServices, []string{"web"}) {
-			t.Errorf("%s: %v", mode, d.StickyServices)
+		if d := diversionForMode(mode, []*corev1.Pod{&pod}, pointersTo(all), intstr.FromInt32(8080)); !slices.Equal(d.SessionAffinityServices, []string{"web"}) {
+			t.Errorf("%s: %v", mode, d.SessionAffinityServices)
 		}
 	}
 }
@@ -155,12 +155,12 @@ func TestReadinessGateModeNeedsGatesAndServices(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			d := diversionForMode(c.mode, pointersTo(c.pods), pointersTo(c.services), intstr.FromString("web"))
 			d.ModeUnavailable = c.forbidden
-			diverted, reason, message := d.Condition()
+			diverted, reason, message := d.DivertedCondition()
 			if d.CanDivert() != c.canDivert || reason != c.reason || message == "" || diverted != (reason == v1alpha1.ReasonDiverted || reason == v1alpha1.ReasonHeadlessService) {
 				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.canDivert, c.reason)
 			}
-			if c.reason == v1alpha1.ReasonNotGated && !slices.Equal(d.UnpreparedPods, []string{"web-1"}) {
-				t.Errorf("got pods without the gate %v, want web-1", d.UnpreparedPods)
+			if c.reason == v1alpha1.ReasonNotGated && !slices.Equal(d.PodsMissingLabelOrGate, []string{"web-1"}) {
+				t.Errorf("got pods without the gate %v, want web-1", d.PodsMissingLabelOrGate)
 			}
 		})
 	}
@@ -176,7 +176,7 @@ func TestMessageNamesPortThatNoPodHas(t *testing.T) {
 	named := corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 80}}}}}}
 	for _, mode := range []v1alpha1.DivertMode{"", v1alpha1.DivertLabel, v1alpha1.DivertReadinessGate} {
 		for port, wantNamed := range map[string]bool{"web": false, "wbe": true} {
-			_, reason, message := diversionForMode(mode, []*corev1.Pod{&named, {}}, nil, intstr.FromString(port)).Condition()
+			_, reason, message := diversionForMode(mode, []*corev1.Pod{&named, {}}, nil, intstr.FromString(port)).DivertedCondition()
 			if (reason == v1alpha1.ReasonNoPort) != wantNamed || strings.Contains(message, strconv.Quote(port)) != wantNamed {
 				t.Errorf("mode %s, port %s: got %s: %s", mode, port, reason, message)
 			}
@@ -185,15 +185,15 @@ func TestMessageNamesPortThatNoPodHas(t *testing.T) {
 }
 
 func TestPodsLeaveServiceByLabelOrReadinessGate(t *testing.T) {
-	label := Diversion{Mode: v1alpha1.DivertLabel, DivertableServices: []string{"web"}}
+	label := Diversion{DivertMode: v1alpha1.DivertLabel, DivertableServices: []string{"web"}}
 	gate, none, unset := label, label, label
-	gate.Mode, none.Mode, unset.Mode = v1alpha1.DivertReadinessGate, v1alpha1.DivertNone, ""
+	gate.DivertMode, none.DivertMode, unset.DivertMode = v1alpha1.DivertReadinessGate, v1alpha1.DivertNone, ""
 	forbidden := gate
 	forbidden.ModeUnavailable = true
-	in := Pod{HasAcceptingLabel: true, AcceptingValue: "true", HasGate: true, GateStatus: corev1.ConditionTrue}
+	in := Pod{HasAcceptingLabel: true, AcceptingLabelValue: "true", HasReadinessGate: true, ReadinessGateStatus: corev1.ConditionTrue}
 	byLabel, byGate, neither := in, in, in
-	byLabel.AcceptingValue, byGate.GateStatus = "false", corev1.ConditionFalse
-	neither.HasAcceptingLabel, neither.AcceptingValue, neither.HasGate, neither.GateStatus = false, "", false, ""
+	byLabel.AcceptingLabelValue, byGate.ReadinessGateStatus = "false", corev1.ConditionFalse
+	neither.HasAcceptingLabel, neither.AcceptingLabelValue, neither.HasReadinessGate, neither.ReadinessGateStatus = false, "", false, ""
 	for _, c := range []struct {
 		name                                  string
 		d                                     Diversion

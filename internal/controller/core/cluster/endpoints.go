@@ -20,15 +20,15 @@ const endpointSliceManager = "endpointslice-controller.k8s.io"
 // they must not be changed.
 type EndpointSlices struct {
 	byService map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice `snapshot:"byService"`
-	// annotated are the slices in which any installation takes pods out of service.
-	annotated map[types.NamespacedName]*discoveryv1.EndpointSlice `snapshot:"annotated"`
+	// withOutOfServicePods are the slices in which any installation takes pods out of service.
+	withOutOfServicePods map[types.NamespacedName]*discoveryv1.EndpointSlice `snapshot:"annotated"`
 }
 
 // NewEndpointSlices returns an empty collection.
 func NewEndpointSlices() *EndpointSlices {
 	return &EndpointSlices{
-		byService: map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice{},
-		annotated: map[types.NamespacedName]*discoveryv1.EndpointSlice{},
+		byService:            map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice{},
+		withOutOfServicePods: map[types.NamespacedName]*discoveryv1.EndpointSlice{},
 	}
 }
 
@@ -45,7 +45,7 @@ func (e *EndpointSlices) Put(s *discoveryv1.EndpointSlice) {
 	e.byService[service][s.Name] = s
 	for key := range s.Annotations {
 		if strings.HasPrefix(key, v1alpha1.OutOfServicePrefix) {
-			e.annotated[KeyOf(s)] = s
+			e.withOutOfServicePods[KeyOf(s)] = s
 		}
 	}
 }
@@ -56,7 +56,7 @@ func (e *EndpointSlices) Delete(s *discoveryv1.EndpointSlice) {
 	if delete(e.byService[service], s.Name); len(e.byService[service]) == 0 {
 		delete(e.byService, service)
 	}
-	delete(e.annotated, KeyOf(s))
+	delete(e.withOutOfServicePods, KeyOf(s))
 }
 
 func serviceOf(s *discoveryv1.EndpointSlice) types.NamespacedName {
@@ -80,10 +80,10 @@ func (e *EndpointSlices) All(yield func(*discoveryv1.EndpointSlice) bool) {
 	}
 }
 
-// Annotated returns the slices in which any installation takes pods out of service. Callers must not
+// WithOutOfServicePods returns the slices in which any installation takes pods out of service. Callers must not
 // change the map.
-func (e *EndpointSlices) Annotated() map[types.NamespacedName]*discoveryv1.EndpointSlice {
-	return e.annotated
+func (e *EndpointSlices) WithOutOfServicePods() map[types.NamespacedName]*discoveryv1.EndpointSlice {
+	return e.withOutOfServicePods
 }
 
 // OutOfServicePods returns the pods that an installation has named in the annotation of a slice.
@@ -101,13 +101,15 @@ func HasEndpoint(s *discoveryv1.EndpointSlice, pod types.UID) bool {
 	return slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.TargetRef != nil && e.TargetRef.UID == pod })
 }
 
-// IsReady reports whether an endpoint is ready. A missing condition counts as ready.
-func IsReady(e *discoveryv1.Endpoint) bool { return e.Conditions.Ready == nil || *e.Conditions.Ready }
+// IsEndpointReady reports whether an endpoint is ready. A missing condition counts as ready.
+func IsEndpointReady(e *discoveryv1.Endpoint) bool {
+	return e.Conditions.Ready == nil || *e.Conditions.Ready
+}
 
 // ReadyPods returns the pods with a ready endpoint in a slice.
 func ReadyPods(s *discoveryv1.EndpointSlice) (pods []types.UID) {
 	for i := range s.Endpoints {
-		if e := &s.Endpoints[i]; e.TargetRef != nil && IsReady(e) {
+		if e := &s.Endpoints[i]; e.TargetRef != nil && IsEndpointReady(e) {
 			pods = append(pods, e.TargetRef.UID)
 		}
 	}

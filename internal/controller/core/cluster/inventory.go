@@ -32,14 +32,14 @@ type Inventory struct {
 	PresenceByPod map[string]string `snapshot:"Taken"`
 	// Workloads are the owners of the pods whose AcceptingLabel Rollcall may change, by UID.
 	Workloads map[types.UID]Workload `snapshot:"Workloads"`
-	// AgentProblems explains why the agent of a node doesn't work, by node.
-	AgentProblems map[string]string `snapshot:"Ailing"`
+	// AgentProblemByNode explains why the agent of a node doesn't work, by node.
+	AgentProblemByNode map[string]string `snapshot:"Ailing"`
 }
 
 // PresenceSelection is a Presence and its members.
 type PresenceSelection struct {
-	Presence *v1alpha1.Presence `snapshot:"Presence"`
-	Subject  string             `snapshot:"Subject"` // the value of status.subject
+	Presence   *v1alpha1.Presence `snapshot:"Presence"`
+	MemberKind string             `snapshot:"Subject"` // the value of status.subject
 	// RejectReason and RejectMessage are the reason and the message of Accepted=False. Both are empty if
 	// Rollcall applies the Presence.
 	RejectReason  string    `snapshot:"Refused"`
@@ -49,9 +49,9 @@ type PresenceSelection struct {
 	Diversion     Diversion `snapshot:"Diversion"`
 }
 
-// SubjectOf returns the kind of members of a Presence (servers, nodes or clients), as status.subject names
+// MemberKindOf returns the kind of members of a Presence (servers, nodes or clients), as status.subject names
 // it.
-func SubjectOf(p *v1alpha1.Presence) string {
+func MemberKindOf(p *v1alpha1.Presence) string {
 	switch {
 	case p.Spec.Nodes != nil:
 		return v1alpha1.SubjectNodes
@@ -74,7 +74,7 @@ func BuildInventory(o *ObjectCache, installation v1alpha1.Installation, admissio
 		r.ObserverCandidates = append(r.ObserverCandidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: n.Name, Zone: zone}})
 	}
 	slices.SortFunc(r.ObserverCandidates, func(a, b verdict.ObserverCandidate) int { return cmp.Compare(a.Name, b.Name) })
-	r.AgentProblems = agentProblems(r.Nodes, installation.Namespace, o.pods[installation.Namespace])
+	r.AgentProblemByNode = agentProblems(r.Nodes, installation.Namespace, o.pods[installation.Namespace])
 
 	all := make([]*v1alpha1.Presence, 0, len(o.presences))
 	for _, p := range o.presences {
@@ -92,7 +92,7 @@ func BuildInventory(o *ObjectCache, installation v1alpha1.Installation, admissio
 			}
 		}
 		if isOwned {
-			r.addLabelledWorkloads(&s)
+			r.addLabelModeWorkloads(&s)
 			r.Presences = append(r.Presences, s)
 		}
 	}
@@ -109,8 +109,8 @@ func compareByAge(a, b *v1alpha1.Presence) int {
 // selectMembers finds the members of a Presence. inv.PresenceByPod already contains the pods of older
 // Presences.
 func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, installation v1alpha1.Installation, admission AdmissionFeatures) PresenceSelection {
-	s := PresenceSelection{Presence: p, Subject: SubjectOf(p)}
-	switch s.Subject {
+	s := PresenceSelection{Presence: p, MemberKind: MemberKindOf(p)}
+	switch s.MemberKind {
 	case v1alpha1.SubjectNodes:
 		if p.Namespace != installation.Namespace {
 			s.RejectReason = v1alpha1.ReasonForeign
@@ -124,14 +124,14 @@ func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, ins
 			}
 		}
 		slices.Sort(s.Nodes)
-		s.Diversion.ModeUnavailable = !admission.DivertsInSlices
+		s.Diversion.ModeUnavailable = !admission.HasEndpointSliceAdmission
 	case v1alpha1.SubjectServers:
 		found := index.matchingPods(p.Namespace, s.parseSelector(&p.Spec.Servers.Selector))
 		slices.SortFunc(found, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
 		found = slices.DeleteFunc(found, pods.IsFinished)
 		for _, pod := range found {
 			server := PodOf(pod)
-			server.Address, _ = pods.AddressOf(pod, p.Spec.Servers.Port)
+			server.ProbeAddress, _ = pods.AddressOf(pod, p.Spec.Servers.Port)
 			s.Pods = append(s.Pods, server)
 		}
 		for _, pod := range s.Pods {

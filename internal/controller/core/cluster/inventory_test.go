@@ -29,7 +29,7 @@ func TestNodesThatCannotHaveAnAgentAreNotWatched(t *testing.T) {
 	if got := r.Presences[0].Nodes; !slices.Equal(got, want) {
 		t.Errorf("the Presence has the nodes %v, want %v", got, want)
 	}
-	if got := slices.Sorted(maps.Keys(r.AgentProblems)); !slices.Equal(got, want) {
+	if got := slices.Sorted(maps.Keys(r.AgentProblemByNode)); !slices.Equal(got, want) {
 		t.Errorf("agents are missing on %v, want %v", got, want)
 	}
 	if len(r.ObserverCandidates) != len(want) {
@@ -64,8 +64,8 @@ func TestPodCountsAsStartedIfItWasReady(t *testing.T) {
 			Conditions:        []corev1.PodCondition{{Type: corev1.PodReady, Status: c.ready, LastTransitionTime: at(c.transitionTime)}},
 			ContainerStatuses: c.containers,
 		}})
-		if p.WasReady != c.want {
-			t.Errorf("%s: got WasReady %v", c.name, p.WasReady)
+		if p.WasEverReady != c.want {
+			t.Errorf("%s: got WasReady %v", c.name, p.WasEverReady)
 		}
 	}
 }

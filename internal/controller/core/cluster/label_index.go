@@ -21,8 +21,8 @@ type labelIndex struct {
 
 // namespaceIndex contains the pods and the Services of one namespace, by label.
 type namespaceIndex struct {
-	podLookups int
-	// podsByLabel contains each pod under each of its labels. It is nil until podLookups exceeds
+	podLookupCount int
+	// podsByLabel contains each pod under each of its labels. It is nil until podLookupCount exceeds
 	// maxUnindexedLookups.
 	podsByLabel map[labelPair][]*corev1.Pod
 	// servicesByLabel contains each Service under one label of its selector. Services that select only
@@ -49,7 +49,7 @@ func (idx *labelIndex) forNamespace(namespace string) *namespaceIndex {
 func (idx *labelIndex) matchingPods(namespace string, selector labels.Selector) []*corev1.Pod {
 	n := idx.forNamespace(namespace)
 	var selected []*corev1.Pod
-	if n.podLookups++; n.podLookups > maxUnindexedLookups {
+	if n.podLookupCount++; n.podLookupCount > maxUnindexedLookups {
 		if n.podsByLabel == nil {
 			n.podsByLabel = indexPods(idx.objects.pods[namespace])
 		}

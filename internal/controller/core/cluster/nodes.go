@@ -21,40 +21,40 @@ type Node struct {
 
 // NodeMarkers are the taint, the condition and the annotations that users and Rollcall have set on a Node.
 type NodeMarkers struct {
-	// HasTaint is true if the node has the taint for dead nodes. TaintedAt is when the taint was added, and
+	// HasDeadNodeTaint is true if the node has the taint for dead nodes. TaintedAt is when the taint was added, and
 	// zero if that isn't known. TaintedBy is the installation in TaintedByAnnotation.
-	HasTaint  bool      `snapshot:"HasTaint"`
-	TaintedAt time.Time `snapshot:"Tainted"`
-	TaintedBy string    `snapshot:"TaintedBy"`
+	HasDeadNodeTaint bool      `snapshot:"HasTaint"`
+	TaintedAt        time.Time `snapshot:"Tainted"`
+	TaintedBy        string    `snapshot:"TaintedBy"`
 	// MarkedDeadBy is the installation that has set the condition v1alpha1.NodeDead to True. It is
 	// empty if none has.
 	MarkedDeadBy string `snapshot:"DeadBy"`
-	// Paused is true if a user's annotation excludes the node from all actions.
-	Paused bool `snapshot:"Paused"`
+	// HasPausedAnnotation is true if a user's annotation excludes the node from all actions.
+	HasPausedAnnotation bool `snapshot:"Paused"`
 }
 
 // IsTaintedBy reports whether an installation has added the taint. The annotation alone doesn't prove it: a
 // user may have removed the taint by hand, left the annotation, and added another taint later. Rollcall
 // always sets the time of a taint. Other tools don't.
 func (m NodeMarkers) IsTaintedBy(installation string) bool {
-	return m.HasTaint && !m.TaintedAt.IsZero() && m.TaintedBy == installation
+	return m.HasDeadNodeTaint && !m.TaintedAt.IsZero() && m.TaintedBy == installation
 }
 
-// ConditionMessagePrefix returns the beginning of the message of the condition v1alpha1.NodeDead. It names the
+// NodeDeadMessagePrefix returns the beginning of the message of the condition v1alpha1.NodeDead. It names the
 // installation that wrote the condition, because a condition has no other field for that.
-func ConditionMessagePrefix(installation string) string {
-	return installationPrefix + installation + ": "
+func NodeDeadMessagePrefix(installation string) string {
+	return installationMessagePrefix + installation + ": "
 }
 
-const installationPrefix = "Rollcall in namespace "
+const installationMessagePrefix = "Rollcall in namespace "
 
 // NodeMarkersOf reads the markers of a node.
 func NodeMarkersOf(n *corev1.Node) NodeMarkers {
 	m := NodeMarkers{TaintedBy: n.Annotations[v1alpha1.TaintedByAnnotation]}
-	_, m.Paused = n.Annotations[v1alpha1.PausedAnnotation]
+	_, m.HasPausedAnnotation = n.Annotations[v1alpha1.PausedAnnotation]
 	for _, t := range n.Spec.Taints {
 		if t.Key == v1alpha1.UnreachableTaint && t.Effect == corev1.TaintEffectNoExecute {
-			m.HasTaint = true
+			m.HasDeadNodeTaint = true
 			if t.TimeAdded != nil {
 				m.TaintedAt = t.TimeAdded.Time
 			}
@@ -62,7 +62,7 @@ func NodeMarkersOf(n *corev1.Node) NodeMarkers {
 	}
 	for _, c := range n.Status.Conditions {
 		if c.Type == v1alpha1.NodeDead && c.Status == corev1.ConditionTrue {
-			m.MarkedDeadBy, _, _ = strings.Cut(strings.TrimPrefix(c.Message, installationPrefix), ": ")
+			m.MarkedDeadBy, _, _ = strings.Cut(strings.TrimPrefix(c.Message, installationMessagePrefix), ": ")
 		}
 	}
 	return m

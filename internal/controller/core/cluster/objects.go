@@ -94,8 +94,10 @@ func setEntry[V any](all map[string]V, key string, value V) map[string]V {
 	return all
 }
 
-// IsOptedOut reports whether a namespace has opted out of the failover of nodes.
-func (o *ObjectCache) IsOptedOut(namespace string) bool { return o.optedOutNamespaces[namespace] }
+// IsNamespaceOptedOut reports whether a namespace has opted out of the failover of nodes.
+func (o *ObjectCache) IsNamespaceOptedOut(namespace string) bool {
+	return o.optedOutNamespaces[namespace]
+}
 
 // Services iterates over the Services of a namespace, in no order.
 func (o *ObjectCache) Services(namespace string) iter.Seq[*corev1.Service] {

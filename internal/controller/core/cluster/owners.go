@@ -6,10 +6,10 @@ type Workload struct {
 	OwnerRef  `snapshot:"Owner"`
 }
 
-// addLabelledWorkloads adds the workloads of the pods whose label AcceptingLabel Rollcall may change. If the
+// addLabelModeWorkloads adds the workloads of the pods whose label AcceptingLabel Rollcall may change. If the
 // selector of such a workload requires the label, the workload would lose the pod.
-func (inv *Inventory) addLabelledWorkloads(s *PresenceSelection) {
-	if !s.Diversion.UsesLabel() {
+func (inv *Inventory) addLabelModeWorkloads(s *PresenceSelection) {
+	if !s.Diversion.UsesAcceptingLabel() {
 		return
 	}
 	for _, p := range s.Pods {

@@ -13,41 +13,41 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// longGracePeriod is the longest termination grace period that Rollcall lets the clients of a hung,
+// longGracePeriodThreshold is the longest termination grace period that Rollcall lets the clients of a hung,
 // terminating pod wait for. With a longer grace period, Rollcall moves them.
-const longGracePeriod = time.Minute
+const longGracePeriodThreshold = time.Minute
 
 // Pod is a server, as Kubernetes knows it.
 type Pod struct {
 	Name string    `snapshot:"Name"` // "namespace/pod"
 	UID  types.UID `snapshot:"UID"`
 	Node string    `snapshot:"Node"`
-	// IP is the pod's address, and Address is the host:port that Rollcall probes. Each is empty if it isn't
+	// IP is the pod's address, and ProbeAddress is the host:port that Rollcall probes. Each is empty if it isn't
 	// known, or can't be reached.
-	IP      string `snapshot:"IP"`
-	Address string `snapshot:"Address"`
-	// AcceptingValue is the value of AcceptingLabel, and HasAcceptingLabel reports whether the pod has the label.
-	AcceptingValue    string `snapshot:"Accepting"`
-	HasAcceptingLabel bool   `snapshot:"Labelled"`
-	// GateStatus is the status of the condition AcceptingGate, and empty if the condition isn't set. HasGate
+	IP           string `snapshot:"IP"`
+	ProbeAddress string `snapshot:"Address"`
+	// AcceptingLabelValue is the value of AcceptingLabel, and HasAcceptingLabel reports whether the pod has the label.
+	AcceptingLabelValue string `snapshot:"Accepting"`
+	HasAcceptingLabel   bool   `snapshot:"Labelled"`
+	// ReadinessGateStatus is the status of the condition AcceptingGate, and empty if the condition isn't set. HasReadinessGate
 	// is true if the pod has the readiness gate.
-	GateStatus corev1.ConditionStatus `snapshot:"Gate"`
-	HasGate    bool                   `snapshot:"Gated"`
-	Ready      bool                   `snapshot:"Ready"`
-	// WasReady reports whether the pod was ready at least once since its containers started.
-	WasReady bool `snapshot:"Begun"`
+	ReadinessGateStatus corev1.ConditionStatus `snapshot:"Gate"`
+	HasReadinessGate    bool                   `snapshot:"Gated"`
+	Ready               bool                   `snapshot:"Ready"`
+	// WasEverReady reports whether the pod was ready at least once since its containers started.
+	WasEverReady bool `snapshot:"Begun"`
 	// Running reports whether all containers run. Restarts is how often they were restarted.
-	Running     bool  `snapshot:"Running"`
-	Restarts    int32 `snapshot:"Restarts"`
-	Terminating bool  `snapshot:"Terminating"`
-	Paused      bool  `snapshot:"Paused"`
+	Running             bool  `snapshot:"Running"`
+	Restarts            int32 `snapshot:"Restarts"`
+	Terminating         bool  `snapshot:"Terminating"`
+	HasPausedAnnotation bool  `snapshot:"Paused"`
 	// HasLongGracePeriod is true if the pod is terminating and can keep its clients for longer than
-	// longGracePeriod.
+	// longGracePeriodThreshold.
 	HasLongGracePeriod bool `snapshot:"Lingers"`
-	// Revision is the revision of the pod template. CreatedUnix is in Unix seconds by the API
+	// TemplateRevision is the revision of the pod template. CreatedUnix is in Unix seconds by the API
 	// server's clock, and only compared with other pods.
-	Revision    string `snapshot:"Revision"`
-	CreatedUnix int64  `snapshot:"Created"`
+	TemplateRevision string `snapshot:"Revision"`
+	CreatedUnix      int64  `snapshot:"Created"`
 	// Owner is the workload that controls the pod. Its UID is empty if there is none.
 	Owner OwnerRef `snapshot:"Owner"`
 }
@@ -67,20 +67,20 @@ func PodOf(p *corev1.Pod) Pod {
 		Terminating: p.DeletionTimestamp != nil, CreatedUnix: p.CreationTimestamp.Unix(),
 	}
 	if grace := p.DeletionGracePeriodSeconds; s.Terminating && grace != nil {
-		s.HasLongGracePeriod = time.Duration(*grace)*time.Second > longGracePeriod
+		s.HasLongGracePeriod = time.Duration(*grace)*time.Second > longGracePeriodThreshold
 	}
-	s.AcceptingValue, s.HasAcceptingLabel = p.Labels[v1alpha1.AcceptingLabel]
-	s.GateStatus, s.HasGate = v1alpha1.GateOf(p), v1alpha1.Gated(p)
+	s.AcceptingLabelValue, s.HasAcceptingLabel = p.Labels[v1alpha1.AcceptingLabel]
+	s.ReadinessGateStatus, s.HasReadinessGate = v1alpha1.GateOf(p), v1alpha1.Gated(p)
 	for _, label := range []string{appsv1.ControllerRevisionHashLabelKey, appsv1.DefaultDeploymentUniqueLabelKey, rolloutHashLabel} {
 		if r, ok := p.Labels[label]; ok {
-			s.Revision = r
+			s.TemplateRevision = r
 		}
 	}
-	_, s.Paused = p.Annotations[v1alpha1.PausedAnnotation]
+	_, s.HasPausedAnnotation = p.Annotations[v1alpha1.PausedAnnotation]
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodReady {
 			s.Ready = c.Status == corev1.ConditionTrue
-			s.WasReady = s.Ready || containersRunningBefore(p, c.LastTransitionTime)
+			s.WasEverReady = s.Ready || containersRunningBefore(p, c.LastTransitionTime)
 		}
 	}
 	s.Running = len(p.Status.ContainerStatuses) > 0
@@ -109,15 +109,15 @@ func containersRunningBefore(p *corev1.Pod, at metav1.Time) bool {
 // WorkloadName returns the kind and the name of a pod's workload. It leaves out the revision in the
 // name of a ReplicaSet, so all ReplicaSets of a Deployment get the same name.
 func (p Pod) WorkloadName() string {
-	return p.Owner.Kind + " " + strings.TrimSuffix(p.Owner.Name, "-"+p.Revision)
+	return p.Owner.Kind + " " + strings.TrimSuffix(p.Owner.Name, "-"+p.TemplateRevision)
 }
 
 // IsPodFinished reports whether all containers of a pod have ended for good.
 func IsPodFinished(p *corev1.Pod) bool { return pods.IsFinished(p) }
 
-// IsForeignIncarnation reports whether an incarnation belongs to another pod with the same name. A heartbeat
+// IsOtherPodsIncarnation reports whether an incarnation belongs to another pod with the same name. A heartbeat
 // server's incarnation begins with the UID of its pod.
-func (p Pod) IsForeignIncarnation(incarnation string) bool {
+func (p Pod) IsOtherPodsIncarnation(incarnation string) bool {
 	uid, _, _ := strings.Cut(incarnation, ".")
 	return len(uid) == len(p.UID) && uid != string(p.UID)
 }

@@ -12,27 +12,27 @@ import (
 // Nearly all proxies and load balancers follow the conditions in EndpointSlices. These annotations and
 // readiness gates identify the exceptions.
 const (
-	// ambientAnnotation is "enabled" on pods in Istio's ambient mode, which reads the readiness of pods.
-	ambientAnnotation = "ambient.istio.io/redirection"
-	// awsGatePrefix begins the readiness gates of the AWS Load Balancer Controller. Before v2.14, that
+	// istioAmbientAnnotation is "enabled" on pods in Istio's ambient mode, which reads the readiness of pods.
+	istioAmbientAnnotation = "ambient.istio.io/redirection"
+	// awsReadinessGatePrefix begins the readiness gates of the AWS Load Balancer Controller. Before v2.14, that
 	// controller reads Endpoints by default. It registers a Service's pods if nlbTargetTypeAnnotation or albTargetTypeAnnotation is "ip".
-	awsGatePrefix           = "target-health."
+	awsReadinessGatePrefix  = "target-health."
 	nlbTargetTypeAnnotation = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
 	albTargetTypeAnnotation = "alb.ingress.kubernetes.io/target-type"
 )
 
-func isAWSGate(g corev1.PodReadinessGate) bool {
-	return strings.HasPrefix(string(g.ConditionType), awsGatePrefix)
+func isAWSReadinessGate(g corev1.PodReadinessGate) bool {
+	return strings.HasPrefix(string(g.ConditionType), awsReadinessGatePrefix)
 }
 
 // detectBypassingProxies records the proxies and load balancers that may route the clients of a Service to a
 // pod although its endpoint isn't ready.
 func (d *Diversion) detectBypassingProxies(s *corev1.Service, pod *corev1.Pod) {
-	if d.Mode != v1alpha1.DivertEndpointSlice {
+	if d.DivertMode != v1alpha1.DivertEndpointSlice {
 		return
 	}
-	d.UsesIstioAmbient = d.UsesIstioAmbient || pod.Annotations[ambientAnnotation] == "enabled"
-	d.UsesAWSLoadBalancer = d.UsesAWSLoadBalancer || s.Annotations[nlbTargetTypeAnnotation] == "ip" || s.Annotations[albTargetTypeAnnotation] == "ip" || slices.ContainsFunc(pod.Spec.ReadinessGates, isAWSGate)
+	d.UsesIstioAmbient = d.UsesIstioAmbient || pod.Annotations[istioAmbientAnnotation] == "enabled"
+	d.UsesAWSLoadBalancer = d.UsesAWSLoadBalancer || s.Annotations[nlbTargetTypeAnnotation] == "ip" || s.Annotations[albTargetTypeAnnotation] == "ip" || slices.ContainsFunc(pod.Spec.ReadinessGates, isAWSReadinessGate)
 	if isNodeLocal(s) && !slices.Contains(d.NodeLocalServices, s.Name) {
 		d.NodeLocalServices = append(d.NodeLocalServices, s.Name)
 	}

@@ -20,7 +20,7 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 		p.Spec.ReadinessGates = append(p.Spec.ReadinessGates, corev1.PodReadinessGate{ConditionType: "target-health.elbv2.k8s.aws/web"})
 	}
 	ambient := func(p *corev1.Pod, _ *corev1.Service) {
-		p.Annotations = map[string]string{ambientAnnotation: "enabled"}
+		p.Annotations = map[string]string{istioAmbientAnnotation: "enabled"}
 	}
 	headless := func(_ *corev1.Pod, s *corev1.Service) { s.Spec.ClusterIP = corev1.ClusterIPNone }
 	for _, c := range []struct {
@@ -57,10 +57,10 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 				}
 				pods = append(pods, slimPod(pod))
 			}
-			d := chooseDiversion(&v1alpha1.ServersSpec{Port: intstr.FromInt32(80)}, AdmissionFeatures{DivertsInSlices: true, GatesNewPods: true}, pods, []*corev1.Service{slimService(&service)})
-			canDivert, reason, message := d.Condition()
-			if d.Mode != c.mode || reason != c.reason || !strings.Contains(message, c.wantMessage) || canDivert != d.CanDivert() {
-				t.Errorf("got %s, %s, %t: %s; want %s, %s, and %q", d.Mode, reason, canDivert, message, c.mode, c.reason, c.wantMessage)
+			d := chooseDiversion(&v1alpha1.ServersSpec{Port: intstr.FromInt32(80)}, AdmissionFeatures{HasEndpointSliceAdmission: true, InjectsReadinessGate: true}, pods, []*corev1.Service{slimService(&service)})
+			canDivert, reason, message := d.DivertedCondition()
+			if d.DivertMode != c.mode || reason != c.reason || !strings.Contains(message, c.wantMessage) || canDivert != d.CanDivert() {
+				t.Errorf("got %s, %s, %t: %s; want %s, %s, and %q", d.DivertMode, reason, canDivert, message, c.mode, c.reason, c.wantMessage)
 			}
 		})
 	}
@@ -69,7 +69,7 @@ func TestEndpointSlicesAreTheDefaultWhereTheyWork(t *testing.T) {
 func TestEndpointSlicesNeedAdmission(t *testing.T) {
 	spec := &v1alpha1.ServersSpec{Port: intstr.FromInt32(80), Failover: v1alpha1.FailoverPolicy{Divert: v1alpha1.DivertEndpointSlice}}
 	d := chooseDiversion(spec, AdmissionFeatures{}, pointersTo(workloadWithTwoPods("")), pointersTo([]corev1.Service{newService("web", false)}))
-	if _, reason, message := d.Condition(); d.CanDivert() || reason != v1alpha1.ReasonNoAdmission || !strings.Contains(message, "endpointSlices.admission") {
+	if _, reason, message := d.DivertedCondition(); d.CanDivert() || reason != v1alpha1.ReasonNoAdmission || !strings.Contains(message, "endpointSlices.admission") {
 		t.Errorf("got %s: %s", reason, message)
 	}
 }

@@ -27,7 +27,7 @@ func StripUnusedFields(o any) (any, error) {
 		meta := metav1.ObjectMeta{Name: o.Name, ResourceVersion: o.ResourceVersion, Labels: pickKeys(o.Labels, v1alpha1.FailoverLabel)}
 		return &corev1.Namespace{TypeMeta: o.TypeMeta, ObjectMeta: meta}, nil
 	case *discoveryv1.EndpointSlice:
-		return slimSlice(o), nil
+		return slimEndpointSlice(o), nil
 	case *v1alpha1.Presence:
 		slim := *o
 		slim.Annotations, slim.ManagedFields = pickKeys(o.Annotations, v1alpha1.PausedAnnotation), slimManagedFields(o.ManagedFields)
@@ -85,7 +85,7 @@ func slimService(s *corev1.Service) *corev1.Service {
 	return slim
 }
 
-func slimSlice(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
+func slimEndpointSlice(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice {
 	slim := &discoveryv1.EndpointSlice{TypeMeta: s.TypeMeta, ObjectMeta: metav1.ObjectMeta{
 		Namespace: s.Namespace, Name: s.Name, ResourceVersion: s.ResourceVersion,
 		Labels: pickKeys(s.Labels, discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy),
@@ -120,11 +120,11 @@ func slimNode(n *corev1.Node) *corev1.Node {
 
 func slimPod(p *corev1.Pod) *corev1.Pod {
 	slim := &corev1.Pod{TypeMeta: p.TypeMeta, ObjectMeta: p.ObjectMeta}
-	slim.ManagedFields, slim.Annotations = nil, pickKeys(p.Annotations, v1alpha1.PausedAnnotation, ambientAnnotation)
+	slim.ManagedFields, slim.Annotations = nil, pickKeys(p.Annotations, v1alpha1.PausedAnnotation, istioAmbientAnnotation)
 	slim.Spec.NodeName, slim.Spec.Hostname, slim.Spec.Subdomain = p.Spec.NodeName, p.Spec.Hostname, p.Spec.Subdomain
 	slim.Spec.Containers, slim.Spec.InitContainers = containersWithPorts(p.Spec.Containers), containersWithPorts(p.Spec.InitContainers)
 	for _, g := range p.Spec.ReadinessGates {
-		if g.ConditionType == v1alpha1.AcceptingGate || isAWSGate(g) {
+		if g.ConditionType == v1alpha1.AcceptingGate || isAWSReadinessGate(g) {
 			slim.Spec.ReadinessGates = append(slim.Spec.ReadinessGates, g)
 		}
 	}

@@ -35,7 +35,7 @@ func TestCacheKeepsPodFieldsThatControllerReads(t *testing.T) {
 			ContainerStatuses: []corev1.ContainerStatus{{RestartCount: 2, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: started}}}},
 		},
 	}
-	if got, want := PodOf(slimPod(pod)), PodOf(pod); got != want || !want.WasReady {
+	if got, want := PodOf(slimPod(pod)), PodOf(pod); got != want || !want.WasEverReady {
 		t.Errorf("got from the cache\n%+v, want\n%+v", got, want)
 	}
 }

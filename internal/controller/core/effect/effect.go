@@ -15,9 +15,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// Timeout is how long an effect may take, with all attempts. If it is still needed after that, package
+// ExecutionTimeout is how long an effect may take, with all attempts. If it is still needed after that, package
 // core asks for it again.
-const Timeout = 10 * time.Second
+const ExecutionTimeout = 10 * time.Second
 
 // FieldManager owns everything that the controllers write to the API server.
 const FieldManager = "rollcall-controller"
@@ -33,12 +33,12 @@ type Effect interface {
 type Result struct {
 	// Request is the effect that has ended.
 	Request Envelope `json:"Of"`
-	// Error is why the effect failed, and empty if it succeeded. Forbidden is true if the controller lacks a
+	// Error is why the effect failed, and empty if it succeeded. IsForbiddenError is true if the controller lacks a
 	// permission.
-	Error     string `json:"Error,omitempty"`
-	Forbidden bool   `json:"Forbidden,omitempty"`
-	// Permanent is true if a retry wouldn't help.
-	Permanent bool `json:"Final,omitempty"`
+	Error            string `json:"Error,omitempty"`
+	IsForbiddenError bool   `json:"Forbidden,omitempty"`
+	// IsPermanentError is true if a retry wouldn't help.
+	IsPermanentError bool `json:"Final,omitempty"`
 	// Failover is the object after CreateFailover and WriteFailoverStatus.
 	Failover *v1alpha1.Failover `json:"Failover,omitempty"`
 	// ResourceVersion is the resource version of the Presence after WritePresenceStatus.
@@ -47,8 +47,8 @@ type Result struct {
 	SessionCount int `json:"Count,omitempty"`
 	// ServerInstances is the result of ListServerInstances.
 	ServerInstances []record.ServerInstance `json:"Lives,omitempty"`
-	// NextExpiryCheck is when to repeat ExpireOrphans. It is zero if no client is left.
-	NextExpiryCheck time.Time `json:"Next,omitzero"`
+	// NextOrphanCheckAt is when to repeat ExpireOrphans. It is zero if no client is left.
+	NextOrphanCheckAt time.Time `json:"Next,omitzero"`
 	// Confirmed is the result of the effects that have a yes-or-no outcome. They share one field,
 	// because recordings have only one. It is true after:
 	//   - CheckPermission, if the action is allowed.
@@ -72,10 +72,10 @@ type CreateFailover struct {
 // WriteFailoverStatus writes the status of a Failover.
 type WriteFailoverStatus struct {
 	Failover *v1alpha1.Failover `json:"Failover"`
-	// Urgent is true if the status has changed in more than its counts.
-	Urgent bool `json:"News,omitempty"`
-	// AlreadyEnded is true if an earlier write has ended the Failover.
-	AlreadyEnded bool `json:"Ended,omitempty"`
+	// IsUrgentChange is true if the status has changed in more than its counts.
+	IsUrgentChange bool `json:"News,omitempty"`
+	// FailoverAlreadyEnded is true if an earlier write has ended the Failover.
+	FailoverAlreadyEnded bool `json:"Ended,omitempty"`
 }
 
 // DeleteFailover deletes an old Failover.
@@ -88,19 +88,19 @@ type DeleteFailover struct {
 type PutDirective struct {
 	Server    string           `json:"Server"`
 	Directive record.Directive `json:"Directive"`
-	// DetectedAt is when the first evidence of the fault was seen. It is zero if the directive
+	// FailureDetectedAt is when the first evidence of the fault was seen. It is zero if the directive
 	// doesn't begin a Failover.
-	DetectedAt time.Time `json:"Detected,omitzero"`
+	FailureDetectedAt time.Time `json:"Detected,omitzero"`
 }
 
 // DeleteDirective deletes the directive of a server.
 type DeleteDirective struct {
-	Server   string `json:"Server"`
-	Failover string `json:"Failover"` // the Failover that the directive names
+	Server       string `json:"Server"`
+	FailoverName string `json:"Failover"` // the Failover that the directive names
 	// Reason is why the directive is deleted. It is only logged.
 	Reason string `json:"Because"`
-	// RestorePod puts the pod back in service first, because no Presence selects it any more.
-	RestorePod bool `json:"Restore,omitempty"`
+	// ReturnPodToService puts the pod back in service first, because no Presence selects it any more.
+	ReturnPodToService bool `json:"Restore,omitempty"`
 	// VerifyFailoverGone makes the executor check first that the API server has no such Failover, because the
 	// cache may be out of date.
 	VerifyFailoverGone bool `json:"Confirm,omitempty"`
@@ -111,9 +111,9 @@ type CountSessions struct {
 	Failover    types.NamespacedName `json:"Failover"`
 	Server      string               `json:"Server"`
 	Incarnation string               `json:"Incarnation"`
-	// LastMovedAt is when a client last moved. The count is ignored if another client has moved in the
+	// LastClientMovedAt is when a client last moved. The count is ignored if another client has moved in the
 	// meantime.
-	LastMovedAt time.Time `json:"Since"`
+	LastClientMovedAt time.Time `json:"Since"`
 }
 
 // ListServerInstances reads from etcd which server instances have client sessions.
@@ -123,23 +123,23 @@ type ListServerInstances struct{}
 type ExpireOrphans struct {
 	Server      string `json:"Server"`
 	Incarnation string `json:"Incarnation"`
-	// ServerLostAt is when the server was lost. GraceStart is when the clients' time to reconnect begins.
-	ServerLostAt time.Time `json:"Lost"`
-	GraceStart   time.Time `json:"From"`
+	// ServerLostAt is when the server was lost. ReconnectGraceStart is when the clients' time to reconnect begins.
+	ServerLostAt        time.Time `json:"Lost"`
+	ReconnectGraceStart time.Time `json:"From"`
 	// FailoverActive is true while a Failover moves the clients. FailoverEndedAt is when the last such
 	// Failover ended.
 	FailoverActive  bool          `json:"Moving"`
 	FailoverEndedAt time.Time     `json:"Moved,omitzero"`
-	Brake           verdict.Brake `json:"Brake"`
-	// Policies are the policies of the Presences for clients, by "namespace/name".
-	Policies map[string]ClientPolicy `json:"Policies"`
+	FailoverBrake   verdict.Brake `json:"Brake"`
+	// PoliciesByPresence are the policies of the Presences for clients, by "namespace/name".
+	PoliciesByPresence map[string]ClientPolicy `json:"Policies"`
 }
 
 // ClientPolicy defines when a client of a Presence counts as offline.
 type ClientPolicy struct {
 	verdict.ClientPolicy `snapshot:"ClientPolicy"`
-	// Retention is how long etcd keeps the record of an offline client.
-	Retention time.Duration `json:"Retention"`
+	// OfflineRetention is how long etcd keeps the record of an offline client.
+	OfflineRetention time.Duration `json:"Retention"`
 }
 
 // SetAcceptingLabel sets the label AcceptingLabel of a pod, which Services select.
@@ -161,8 +161,8 @@ type SetOutOfService struct {
 	Slice types.NamespacedName `json:"Slice"`
 	// Pods are the pods that are out of service. If there are none, the annotation is removed.
 	Pods []types.UID `json:"Pods,omitempty"`
-	// Resync is true if a pod returns to service, so Kubernetes must write the slice again.
-	Resync bool `json:"Resync,omitempty"`
+	// ForceSliceResync is true if a pod returns to service, so Kubernetes must write the slice again.
+	ForceSliceResync bool `json:"Resync,omitempty"`
 }
 
 // TestAdmission finds out with a dry run whether the annotation would take a pod out of service.
@@ -213,16 +213,16 @@ type WritePresenceStatus struct {
 	Presence types.NamespacedName    `json:"Presence"`
 	UID      types.UID               `json:"UID"`
 	Status   v1alpha1.PresenceStatus `json:"Status"`
-	// OverwrittenBy names the program that has overwritten the status. It is empty if none has.
-	OverwrittenBy string `json:"Overwritten,omitempty"`
+	// OverwrittenByManager names the program that has overwritten the status. It is empty if none has.
+	OverwrittenByManager string `json:"Overwritten,omitempty"`
 }
 
-// PutCheckpoint writes into etcd what the next leader must know about a server. Either Assignment or Penalty
+// PutCheckpoint writes into etcd what the next leader must know about a server. Either FallbackAssignment or FlapPenalty
 // is set.
 type PutCheckpoint struct {
-	Server     string                     `json:"Server"`
-	Assignment *record.FallbackAssignment `json:"Assignment,omitempty"`
-	Penalty    *record.FlapPenalty        `json:"Penalty,omitempty"`
+	Server             string                     `json:"Server"`
+	FallbackAssignment *record.FallbackAssignment `json:"Assignment,omitempty"`
+	FlapPenalty        *record.FlapPenalty        `json:"Penalty,omitempty"`
 }
 
 // DeleteCheckpoint deletes a checkpoint record about a server from etcd.
@@ -235,10 +235,10 @@ type DeleteCheckpoint struct {
 type CheckpointKind string
 
 const (
-	// CheckpointAssignment lists the fallback observers of a server.
-	CheckpointAssignment CheckpointKind = "assignment"
-	// CheckpointPenalty records how often a server has failed.
-	CheckpointPenalty CheckpointKind = "penalty"
+	// CheckpointFallbackAssignment lists the fallback observers of a server.
+	CheckpointFallbackAssignment CheckpointKind = "assignment"
+	// CheckpointFlapPenalty records how often a server has failed.
+	CheckpointFlapPenalty CheckpointKind = "penalty"
 	// CheckpointPendingFailback records that a server should get clients back.
 	CheckpointPendingFailback CheckpointKind = "due"
 )
@@ -268,8 +268,8 @@ type ReadWorkloadSelector struct {
 type StateChanged struct {
 	Presence string `json:"Presence"`
 	Server   string `json:"Server"`
-	From     string `json:"From"`
-	To       string `json:"To"`
+	OldState string `json:"From"`
+	NewState string `json:"To"`
 	Reason   string `json:"Reason"`
 	Evidence string `json:"Evidence"`
 	// Event announces the change. It is nil if users needn't know about the change.
@@ -353,7 +353,7 @@ func (e WritePresenceStatus) Key() string { return "presenceStatus " + e.Presenc
 
 // Key implements Effect.
 func (e PutCheckpoint) Key() string {
-	if e.Assignment != nil {
+	if e.FallbackAssignment != nil {
 		return "keep assignment " + e.Server
 	}
 	return "keep penalty " + e.Server
@@ -374,7 +374,7 @@ func (e CheckPermission) Key() string {
 func (e ReadWorkloadSelector) Key() string { return "workload " + string(e.UID) }
 
 // Key implements Effect.
-func (e StateChanged) Key() string { return "state " + e.Server + " " + e.To }
+func (e StateChanged) Key() string { return "state " + e.Server + " " + e.NewState }
 
 // Key implements Effect.
 func (e Event) Key() string {

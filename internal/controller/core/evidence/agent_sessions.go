@@ -11,17 +11,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// NodesPresence is the Presence of the agents' own sessions, in the installation's namespace.
-const NodesPresence = "nodes"
+// NodesPresenceName is the Presence of the agents' own sessions, in the installation's namespace.
+const NodesPresenceName = "nodes"
 
-// lostServerGrace is how long a session counts as online after its server was lost. A running agent has
+// agentReconnectGrace is how long a session counts as online after its server was lost. A running agent has
 // connected to another server by then.
-const lostServerGrace = 2 * time.Second
+const agentReconnectGrace = 2 * time.Second
 
 // IsAgentSession reports whether a session belongs to an agent of the installation in the given namespace.
 // Agents aren't treated as clients: they stop with their node, and find another server by themselves.
 func IsAgentSession(namespace string, key record.SessionKey) bool {
-	return key.Namespace == namespace && key.Presence == NodesPresence
+	return key.Namespace == namespace && key.Presence == NodesPresenceName
 }
 
 // agentSession is one of the two sessions that an agent has on heartbeat servers.
@@ -29,11 +29,11 @@ type agentSession struct {
 	online          bool      `snapshot:"online"`
 	timedOut        bool      `snapshot:"silent"` // the server has ended the session because the agent was silent
 	onlineChangedAt time.Time `snapshot:"seen"`
-	// server ("namespace/name") and incarnation identify the server instance that has the session. acquiredAt
+	// server ("namespace/name") and incarnation identify the server instance that has the session. acquiredByServerAt
 	// is when that instance got the session.
-	server      string    `snapshot:"server"`
-	incarnation string    `snapshot:"incarnation"`
-	acquiredAt  time.Time `snapshot:"held"`
+	server             string    `snapshot:"server"`
+	incarnation        string    `snapshot:"incarnation"`
+	acquiredByServerAt time.Time `snapshot:"held"`
 }
 
 // agentSessions are the sessions of one agent, by client ID. The map is copied on write, so a snapshot
@@ -70,17 +70,17 @@ func (c *Cache) UpdateAgentSessions(now time.Time, u record.WatchUpdate[record.S
 	for k, s := range u.Put {
 		node := nodeOfClientID(k.Client)
 		old, known := c.sessionsByNode[node][k.Client]
-		session := agentSession{online: !s.Offline, timedOut: s.Offline && s.LastSeen < s.Since, onlineChangedAt: now, server: s.Server, incarnation: s.Incarnation, acquiredAt: now}
+		session := agentSession{online: !s.Offline, timedOut: s.Offline && s.LastSeen < s.Since, onlineChangedAt: now, server: s.Server, incarnation: s.Incarnation, acquiredByServerAt: now}
 		if known && old.online == session.online {
 			session.onlineChangedAt = old.onlineChangedAt
 		}
 		if known && old.incarnation == session.incarnation {
-			session.acquiredAt = old.acquiredAt
+			session.acquiredByServerAt = old.acquiredByServerAt
 		}
 		sessions := maps.Clone(c.sessionsByNode[node])
 		if sessions == nil {
 			sessions = agentSessions{}
-			c.agentsGeneration++
+			c.agentSetGeneration++
 		}
 		sessions[k.Client] = session
 		c.sessionsByNode[node] = sessions
@@ -88,7 +88,7 @@ func (c *Cache) UpdateAgentSessions(now time.Time, u record.WatchUpdate[record.S
 	for _, k := range u.Deleted {
 		c.removeAgentSession(nodeOfClientID(k.Client), k.Client)
 	}
-	c.markSynced(now, sourceAgentSessions, u.Reset)
+	c.markSynced(now, watchAgentSessions, u.Reset)
 }
 
 func (c *Cache) removeAgentSession(node, client string) {
@@ -97,7 +97,7 @@ func (c *Cache) removeAgentSession(node, client string) {
 	}
 	if len(c.sessionsByNode[node]) == 1 {
 		delete(c.sessionsByNode, node)
-		c.agentsGeneration++
+		c.agentSetGeneration++
 		return
 	}
 	c.sessionsByNode[node] = maps.Clone(c.sessionsByNode[node])
@@ -110,7 +110,7 @@ func (c *Cache) AgentSessions(now time.Time, node string, stateOf func(server st
 	for _, s := range c.sessionsByNode[node] {
 		session := verdict.AgentSession{Online: s.online, FirstSeenAt: s.onlineChangedAt, ServerState: stateOf(s.server)}
 		lostAt := c.serverLostAt(s)
-		gone := !lostAt.IsZero() && now.Sub(lostAt) >= lostServerGrace
+		gone := !lostAt.IsZero() && now.Sub(lostAt) >= agentReconnectGrace
 		serverFailing := session.ServerState == verdict.Suspect || session.ServerState.IsFailed()
 		session.Abandoned = gone && (s.online || session.ServerState != verdict.Alive) || serverFailing && c.serverRunsOn(s.server, node)
 		all = append(all, session)
@@ -125,8 +125,8 @@ func (c *Cache) serverRunsOn(server, node string) bool {
 	return holder != nil && holder.record.Node == node
 }
 
-// AgentsGeneration is a number that changes whenever HasAgent changes for a node.
-func (c *Cache) AgentsGeneration() int { return c.agentsGeneration }
+// AgentSetGeneration is a number that changes whenever HasAgent changes for a node.
+func (c *Cache) AgentSetGeneration() int { return c.agentSetGeneration }
 
 // HasAgent reports whether etcd has a session of a node's agent, online or not.
 func (c *Cache) HasAgent(node string) bool { return c.sessionsByNode[node] != nil }
@@ -148,7 +148,7 @@ func (c *Cache) isAgentOnline(now time.Time, node string, isFailing ServerFailin
 	}
 	for _, s := range c.sessionsByNode[node] {
 		lostAt := c.serverLostAt(s)
-		if s.online && (lostAt.IsZero() || now.Sub(lostAt) < lostServerGrace) && (!timedOut || !isFailing(s.server, node)) {
+		if s.online && (lostAt.IsZero() || now.Sub(lostAt) < agentReconnectGrace) && (!timedOut || !isFailing(s.server, node)) {
 			return true
 		}
 	}
@@ -160,11 +160,11 @@ func (c *Cache) serverLostAt(s agentSession) time.Time {
 	holder := c.servers[s.server]
 	switch {
 	case holder == nil: // the server's record is about to arrive, or the server ended before this controller started
-		return s.acquiredAt
+		return s.acquiredByServerAt
 	case holder.record.Incarnation != s.incarnation:
-		return timing.Latest(s.acquiredAt, holder.registeredAt)
-	case holder.live:
+		return timing.Latest(s.acquiredByServerAt, holder.registeredAt)
+	case holder.hasLiveRecord:
 		return time.Time{}
 	}
-	return holder.liveChangedAt
+	return holder.livenessChangedAt
 }

@@ -15,59 +15,59 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// sourceMask has one bit for each source, a watched key range in etcd. Each source must have delivered its
+// watchMask has one bit for each source, a watched key range in etcd. Each source must have delivered its
 // first snapshot before the controller can judge.
-type sourceMask uint16
+type watchMask uint16
 
 const (
-	sourceServers sourceMask = 1 << iota
-	sourceObservations
-	sourceSuspicions
-	sourceAgentSessions
-	sourceDirectives
-	sourcePause
-	sourceAssignments
-	sourcePendingFailbacks
-	sourcePenalties
-	allSources = 1<<iota - 1
+	watchServers watchMask = 1 << iota
+	watchObservations
+	watchSuspicions
+	watchAgentSessions
+	watchDirectives
+	watchFailoverPause
+	watchFallbackAssignments
+	watchPendingFailbacks
+	watchFlapPenalties
+	allWatches = 1<<iota - 1
 )
 
 // Cache holds the evidence. It isn't safe for concurrent use. Callers must not change the maps that it
 // returns.
 type Cache struct {
-	syncedSources sourceMask `snapshot:"filled"`
-	syncedAt      time.Time  `snapshot:"filledAt"` // when the last source delivered its first snapshot; zero until then
+	syncedWatches watchMask `snapshot:"filled"`
+	syncedAt      time.Time `snapshot:"filledAt"` // when the last source delivered its first snapshot; zero until then
 
-	servers           map[string]*cachedServer                    `snapshot:"servers"` // by "namespace/pod"
-	takeoverHistories map[string]*takeoverHistory                 `snapshot:"origins"` // by incarnation
-	observations      map[record.ObservationKey]cachedObservation `snapshot:"observations"`
-	nodeReports       map[record.SuspicionKey]cachedNodeReport    `snapshot:"words"`
-	sessionsByNode    map[string]agentSessions                    `snapshot:"beats"`
-	agentsGeneration  int                                         `snapshot:"crew"`     // changes whenever a node is added to sessionsByNode or removed
-	observerProcesses map[string]observerProcess                  `snapshot:"authors"`  // by observer
-	kubeletLeases     map[string]leaseHistory                     `snapshot:"kubelets"` // by node
+	servers            map[string]*cachedServer                    `snapshot:"servers"` // by "namespace/pod"
+	takeoverHistories  map[string]*takeoverHistory                 `snapshot:"origins"` // by incarnation
+	observations       map[record.ObservationKey]cachedObservation `snapshot:"observations"`
+	nodeReports        map[record.SuspicionKey]cachedNodeReport    `snapshot:"words"`
+	sessionsByNode     map[string]agentSessions                    `snapshot:"beats"`
+	agentSetGeneration int                                         `snapshot:"crew"`     // changes whenever a node is added to sessionsByNode or removed
+	observerProcesses  map[string]observerProcess                  `snapshot:"authors"`  // by observer
+	kubeletLeases      map[string]leaseHistory                     `snapshot:"kubelets"` // by node
 
-	directives       map[string]record.Directive          `snapshot:"directives"` // this map and the next three are keyed by server
-	assignments      map[string]record.FallbackAssignment `snapshot:"assignments"`
-	pendingFailbacks map[string]record.PendingFailback    `snapshot:"due"`
-	penalties        map[string]record.FlapPenalty        `snapshot:"penalties"`
-	pause            *record.FailoverPause                `snapshot:"pause"`
+	directives          map[string]record.Directive          `snapshot:"directives"` // this map and the next three are keyed by server
+	fallbackAssignments map[string]record.FallbackAssignment `snapshot:"assignments"`
+	pendingFailbacks    map[string]record.PendingFailback    `snapshot:"due"`
+	flapPenalties       map[string]record.FlapPenalty        `snapshot:"penalties"`
+	failoverPause       *record.FailoverPause                `snapshot:"pause"`
 }
 
 // New returns an empty Cache.
 func New() *Cache {
 	return &Cache{
-		servers:           map[string]*cachedServer{},
-		takeoverHistories: map[string]*takeoverHistory{},
-		observations:      map[record.ObservationKey]cachedObservation{},
-		nodeReports:       map[record.SuspicionKey]cachedNodeReport{},
-		sessionsByNode:    map[string]agentSessions{},
-		observerProcesses: map[string]observerProcess{},
-		kubeletLeases:     map[string]leaseHistory{},
-		directives:        map[string]record.Directive{},
-		assignments:       map[string]record.FallbackAssignment{},
-		pendingFailbacks:  map[string]record.PendingFailback{},
-		penalties:         map[string]record.FlapPenalty{},
+		servers:             map[string]*cachedServer{},
+		takeoverHistories:   map[string]*takeoverHistory{},
+		observations:        map[record.ObservationKey]cachedObservation{},
+		nodeReports:         map[record.SuspicionKey]cachedNodeReport{},
+		sessionsByNode:      map[string]agentSessions{},
+		observerProcesses:   map[string]observerProcess{},
+		kubeletLeases:       map[string]leaseHistory{},
+		directives:          map[string]record.Directive{},
+		fallbackAssignments: map[string]record.FallbackAssignment{},
+		pendingFailbacks:    map[string]record.PendingFailback{},
+		flapPenalties:       map[string]record.FlapPenalty{},
 	}
 }
 
@@ -76,12 +76,12 @@ func New() *Cache {
 func (c *Cache) SyncedAt() time.Time { return c.syncedAt }
 
 // markSynced records that a source has delivered its first snapshot.
-func (c *Cache) markSynced(now time.Time, s sourceMask, reset bool) {
-	if !reset || c.syncedSources&s != 0 {
+func (c *Cache) markSynced(now time.Time, s watchMask, reset bool) {
+	if !reset || c.syncedWatches&s != 0 {
 		return
 	}
-	c.syncedSources |= s
-	if c.syncedSources == allSources {
+	c.syncedWatches |= s
+	if c.syncedWatches == allWatches {
 		c.syncedAt = now
 	}
 }
@@ -143,19 +143,19 @@ func (c *Cache) Apply(now time.Time, update any) {
 	case record.WatchUpdate[string, record.Directive]:
 		c.UpdateDirectives(now, u)
 	case record.WatchUpdate[string, record.FailoverPause]:
-		c.UpdatePause(now, u)
+		c.UpdateFailoverPause(now, u)
 	case record.WatchUpdate[string, record.FallbackAssignment]:
-		c.UpdateAssignments(now, u)
+		c.UpdateFallbackAssignments(now, u)
 	case record.WatchUpdate[string, record.PendingFailback]:
 		c.UpdatePendingFailbacks(now, u)
 	case record.WatchUpdate[string, record.FlapPenalty]:
-		c.UpdatePenalties(now, u)
+		c.UpdateFlapPenalties(now, u)
 	}
 }
 
 // UpdateObservations applies what observers report about servers.
 func (c *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.ObservationKey, record.Observation]) {
-	isInitialSync := u.Reset && c.syncedSources&sourceObservations == 0
+	isInitialSync := u.Reset && c.syncedWatches&watchObservations == 0
 	applyUpdate(c.observations, u, func(k record.ObservationKey, old cachedObservation, known bool, o record.Observation) cachedObservation {
 		c.trackObserverProcess(k.Observer, o.BootTime, now, isInitialSync)
 		if known && old.Result == o.Result && old.Incarnation == o.Incarnation {
@@ -163,7 +163,7 @@ func (c *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.Ob
 		}
 		return cachedObservation{o, now}
 	})
-	c.markSynced(now, sourceObservations, u.Reset)
+	c.markSynced(now, watchObservations, u.Reset)
 }
 
 // AllObservations returns the newest reports about all servers, in a new map.
@@ -211,7 +211,7 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 		return verdict.KernelObservation{Connections: -1}
 	}
 	k := verdict.KernelObservation{
-		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: c.observerProcesses[severer].firstReportAt, Healthy: report.HealthPenalty == 0, Online: c.isAgentOnline(now, severer, neverFailing),
+		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: c.observerProcesses[severer].firstReportAt, Healthy: report.HealthPenalty == 0, Online: c.isAgentOnline(now, severer, assumeServerNotFailing),
 		Connections: -1, Detail: report.Detail, Pressure: report.Pressure.Kind, PressureDetail: report.Pressure.Detail,
 		CannotClose: report.CannotClose, Load: report.Load,
 	}
@@ -221,9 +221,9 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 	return k
 }
 
-// neverFailing is the ServerFailingFunc for severers. A severer can be the only observer that reports a
+// assumeServerNotFailing is the ServerFailingFunc for severers. A severer can be the only observer that reports a
 // failure of the server that has its session, so that session must still count as online.
-func neverFailing(string, string) bool { return false }
+func assumeServerNotFailing(string, string) bool { return false }
 
 // cachedNodeReport is what one agent reports about another node.
 type cachedNodeReport struct {
@@ -233,7 +233,7 @@ type cachedNodeReport struct {
 
 // UpdateSuspicions applies what agents report about other nodes.
 func (c *Cache) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.SuspicionKey, record.Suspicion]) {
-	isInitialSync := u.Reset && c.syncedSources&sourceSuspicions == 0
+	isInitialSync := u.Reset && c.syncedWatches&watchSuspicions == 0
 	applyUpdate(c.nodeReports, u, func(k record.SuspicionKey, old cachedNodeReport, known bool, s record.Suspicion) cachedNodeReport {
 		c.trackObserverProcess(k.Reporter, s.BootTime, now, isInitialSync)
 		if known && old.State == s.State {
@@ -241,7 +241,7 @@ func (c *Cache) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.Susp
 		}
 		return cachedNodeReport{s, now}
 	})
-	c.markSynced(now, sourceSuspicions, u.Reset)
+	c.markSynced(now, watchSuspicions, u.Reset)
 }
 
 // NodeReports returns the reports of the given agents about a node. An agent that is offline and has reported
@@ -269,5 +269,5 @@ func (c *Cache) NodeReports(now time.Time, node string, reporters []verdict.Obse
 func (c *Cache) SweepReport(now time.Time, subjectNode, severerNode string) (wire.SweepReport, bool) {
 	severer := wire.KernelObserver(severerNode)
 	report, ok := c.nodeReports[record.SuspicionKey{Node: subjectNode, Reporter: severer}]
-	return report.Sweep, ok && c.isAgentOnline(now, severer, neverFailing)
+	return report.Sweep, ok && c.isAgentOnline(now, severer, assumeServerNotFailing)
 }

@@ -13,7 +13,7 @@ import (
 func (c *Cache) DuplicateClients() []record.DuplicateClientID {
 	var all []record.DuplicateClientID
 	for _, s := range c.servers {
-		if !s.live {
+		if !s.hasLiveRecord {
 			continue
 		}
 		for _, d := range s.record.Duplicates {

@@ -31,21 +31,21 @@ type leaseHistory struct {
 	lastRead KubeletLease `snapshot:"last"`
 	// watchedSince is when the controller began to read the Lease without a long break.
 	watchedSince time.Time `snapshot:"since"`
-	// The kubelet's last renewal happened after renewedAfter. renewalNoticedAt is the start of the read that
+	// The kubelet's last renewal happened after renewalLowerBound. renewalNoticedAt is the start of the read that
 	// showed the renewal. Both are zero if no renewal was seen.
-	renewedAfter     time.Time `snapshot:"renewed"`
-	renewalNoticedAt time.Time `snapshot:"noticed"`
+	renewalLowerBound time.Time `snapshot:"renewed"`
+	renewalNoticedAt  time.Time `snapshot:"noticed"`
 }
 
-// UpdateLease applies a read of a Lease. It reports whether the kubelet has renewed the Lease
+// UpdateKubeletLease applies a read of a Lease. It reports whether the kubelet has renewed the Lease
 // since the read before.
-func (c *Cache) UpdateLease(l KubeletLease) (renewed bool) {
+func (c *Cache) UpdateKubeletLease(l KubeletLease) (renewed bool) {
 	k, known := c.kubeletLeases[l.Node]
 	if !known || l.ReadStartedAt.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
 		k = leaseHistory{lastRead: l, watchedSince: l.ReadStartedAt}
 	}
 	if renewed = !k.lastRead.RenewTime.Equal(l.RenewTime); renewed {
-		k.renewedAfter, k.renewalNoticedAt = k.lastRead.ReadStartedAt, l.ReadStartedAt
+		k.renewalLowerBound, k.renewalNoticedAt = k.lastRead.ReadStartedAt, l.ReadStartedAt
 	}
 	k.lastRead = l
 	c.kubeletLeases[l.Node] = k
@@ -67,20 +67,20 @@ func (c *Cache) KubeletReport(now time.Time, node string) (verdict.NodeReport, b
 	switch last := timing.Latest(k.watchedSince, k.renewalNoticedAt); {
 	case now.Sub(last) >= duration:
 		w.State, w.FirstSeenAt = verdict.SignalGone, last.Add(duration)
-	case !k.renewedAfter.IsZero():
-		w.State, w.FirstSeenAt = verdict.SignalAlive, k.renewedAfter
+	case !k.renewalLowerBound.IsZero():
+		w.State, w.FirstSeenAt = verdict.SignalAlive, k.renewalLowerBound
 	default:
 		return w, false
 	}
 	return w, true
 }
 
-// KubeletRenewal returns a lower bound for the time at which a node's kubelet last renewed its Lease, and how
+// LastKubeletLeaseRenewal returns a lower bound for the time at which a node's kubelet last renewed its Lease, and how
 // long reads have shown no renewal since. Both are zero if that isn't known.
-func (c *Cache) KubeletRenewal(now time.Time, node string) (renewedAfter time.Time, silentFor time.Duration) {
+func (c *Cache) LastKubeletLeaseRenewal(now time.Time, node string) (renewedAfter time.Time, silentFor time.Duration) {
 	k, known := c.kubeletLeases[node]
 	if !known || now.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
 		return time.Time{}, 0
 	}
-	return k.renewedAfter, k.lastRead.ReadStartedAt.Sub(timing.Latest(k.watchedSince, k.renewalNoticedAt))
+	return k.renewalLowerBound, k.lastRead.ReadStartedAt.Sub(timing.Latest(k.watchedSince, k.renewalNoticedAt))
 }

@@ -14,7 +14,7 @@ func TestLeaseRenewalShowsIfNodeIsAlive(t *testing.T) {
 	b := New()
 	pollLease := func(node string, from, to, stopsAt int) {
 		for s := from; s <= to; s += 2 {
-			b.UpdateLease(KubeletLease{Node: node, RenewTime: at(min(s, stopsAt) / 10 * 10).Add(-time.Hour), Duration: 40 * time.Second, ReadStartedAt: at(s)})
+			b.UpdateKubeletLease(KubeletLease{Node: node, RenewTime: at(min(s, stopsAt) / 10 * 10).Add(-time.Hour), Duration: 40 * time.Second, ReadStartedAt: at(s)})
 		}
 	}
 	reportedState := func(node string, s int) string { w, _ := b.KubeletReport(at(s), node); return w.State }

@@ -7,19 +7,19 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// storeUnchanged is the convert function of applyUpdate for records that need no conversion.
-func storeUnchanged[V any](_ string, _ V, _ bool, v V) V { return v }
+// identityConvert is the convert function of applyUpdate for records that need no conversion.
+func identityConvert[V any](_ string, _ V, _ bool, v V) V { return v }
 
 // UpdateDirectives applies changes of the directives to servers.
 func (c *Cache) UpdateDirectives(now time.Time, u record.WatchUpdate[string, record.Directive]) {
-	applyUpdate(c.directives, u, storeUnchanged)
-	c.markSynced(now, sourceDirectives, u.Reset)
+	applyUpdate(c.directives, u, identityConvert)
+	c.markSynced(now, watchDirectives, u.Reset)
 }
 
-// UpdateAssignments applies changes of the fallback observers, which replace missing agents.
-func (c *Cache) UpdateAssignments(now time.Time, u record.WatchUpdate[string, record.FallbackAssignment]) {
-	applyUpdate(c.assignments, u, storeUnchanged)
-	c.markSynced(now, sourceAssignments, u.Reset)
+// UpdateFallbackAssignments applies changes of the fallback observers, which replace missing agents.
+func (c *Cache) UpdateFallbackAssignments(now time.Time, u record.WatchUpdate[string, record.FallbackAssignment]) {
+	applyUpdate(c.fallbackAssignments, u, identityConvert)
+	c.markSynced(now, watchFallbackAssignments, u.Reset)
 }
 
 // UpdatePendingFailbacks applies changes of the records about servers that should get clients back. The clock
@@ -31,13 +31,13 @@ func (c *Cache) UpdatePendingFailbacks(now time.Time, u record.WatchUpdate[strin
 		}
 		return d
 	})
-	c.markSynced(now, sourcePendingFailbacks, u.Reset)
+	c.markSynced(now, watchPendingFailbacks, u.Reset)
 }
 
-// UpdatePenalties applies changes of the servers' penalties. Like UpdatePendingFailbacks, it corrects times
+// UpdateFlapPenalties applies changes of the servers' penalties. Like UpdatePendingFailbacks, it corrects times
 // that are in the future.
-func (c *Cache) UpdatePenalties(now time.Time, u record.WatchUpdate[string, record.FlapPenalty]) {
-	applyUpdate(c.penalties, u, func(_ string, _ record.FlapPenalty, _ bool, p record.FlapPenalty) record.FlapPenalty {
+func (c *Cache) UpdateFlapPenalties(now time.Time, u record.WatchUpdate[string, record.FlapPenalty]) {
+	applyUpdate(c.flapPenalties, u, func(_ string, _ record.FlapPenalty, _ bool, p record.FlapPenalty) record.FlapPenalty {
 		if ahead := p.FailedAt.Sub(now); ahead > 0 {
 			p.FailedAt = now
 			if !p.SuppressedUntil.IsZero() {
@@ -46,34 +46,36 @@ func (c *Cache) UpdatePenalties(now time.Time, u record.WatchUpdate[string, reco
 		}
 		return p
 	})
-	c.markSynced(now, sourcePenalties, u.Reset)
+	c.markSynced(now, watchFlapPenalties, u.Reset)
 }
 
-// UpdatePause applies a change of the pause that `rollcall pause` sets.
-func (c *Cache) UpdatePause(now time.Time, u record.WatchUpdate[string, record.FailoverPause]) {
+// UpdateFailoverPause applies a change of the pause that `rollcall pause` sets.
+func (c *Cache) UpdateFailoverPause(now time.Time, u record.WatchUpdate[string, record.FailoverPause]) {
 	if u.Reset || len(u.Deleted) > 0 {
-		c.pause = nil
+		c.failoverPause = nil
 	}
 	for _, p := range u.Put {
-		c.pause = &p
+		c.failoverPause = &p
 	}
-	c.markSynced(now, sourcePause, u.Reset)
+	c.markSynced(now, watchFailoverPause, u.Reset)
 }
 
 // Paused returns the record with which a user has stopped all actions, or nil.
-func (c *Cache) Paused() *record.FailoverPause { return c.pause }
+func (c *Cache) Paused() *record.FailoverPause { return c.failoverPause }
 
 // Directives returns the directives in etcd, by server.
 func (c *Cache) Directives() map[string]record.Directive { return c.directives }
 
-// Assignments returns the fallback observers, by server.
-func (c *Cache) Assignments() map[string]record.FallbackAssignment { return c.assignments }
+// FallbackAssignments returns the fallback observers, by server.
+func (c *Cache) FallbackAssignments() map[string]record.FallbackAssignment {
+	return c.fallbackAssignments
+}
 
 // PendingFailbacks returns the servers that should get clients back.
 func (c *Cache) PendingFailbacks() map[string]record.PendingFailback { return c.pendingFailbacks }
 
-// Penalties returns the servers' penalties for frequent failures, by server.
-func (c *Cache) Penalties() map[string]record.FlapPenalty { return c.penalties }
+// FlapPenalties returns the servers' penalties for frequent failures, by server.
+func (c *Cache) FlapPenalties() map[string]record.FlapPenalty { return c.flapPenalties }
 
 // isObserverOnline reports whether the observer that sent a report about a server still runs. An agent must be
 // online. Any other observer must be assigned to the server, with the process that sent the report.
@@ -81,7 +83,7 @@ func (c *Cache) isObserverOnline(now time.Time, observer verdict.Observer, serve
 	if observer.IsAgent() {
 		return c.isAgentOnline(now, observer.Name, isFailing)
 	}
-	for _, s := range c.assignments[server].Observers {
+	for _, s := range c.fallbackAssignments[server].Observers {
 		if s.Name != observer.Name || s.BootTime != bootTime {
 			continue
 		}
@@ -90,7 +92,7 @@ func (c *Cache) isObserverOnline(now time.Time, observer verdict.Observer, serve
 			return true // the observer is a controller; package judge checks that it is the leader
 		}
 		observing := c.servers[name]
-		return observing != nil && observing.live && observing.record.ObserverBootTime == bootTime
+		return observing != nil && observing.hasLiveRecord && observing.record.ObserverBootTime == bootTime
 	}
 	return false
 }

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// baselineLag is how long before a Failover a client must have left the healthy server for the Failover
+	// minTakeoverAgeForBaseline is how long before a Failover a client must have left the healthy server for the Failover
 	// to ignore it. It is longer than it takes to detect a failure. So clients that leave on their own just
 	// before the failure is detected count as moved by the Failover that follows.
-	baselineLag = 5 * time.Second
-	// DepartureWindow is how long a client's reason for leaving a server is used as evidence.
-	DepartureWindow = 5 * time.Second
+	minTakeoverAgeForBaseline = 5 * time.Second
+	// RecentTakeoverWindow is how long a client's reason for leaving a server is used as evidence.
+	RecentTakeoverWindow = 5 * time.Second
 	// takeoverRetention is how long clients that left an incarnation are remembered after the last
 	// record that mentions it.
 	takeoverRetention = time.Hour
@@ -26,31 +26,31 @@ const (
 // cachedServer is the last known record of a server.
 type cachedServer struct {
 	record record.Server `snapshot:"record"`
-	// live is true while etcd has the record.
-	live          bool      `snapshot:"live"`
-	liveChangedAt time.Time `snapshot:"changed"`
+	// hasLiveRecord is true while etcd has the record.
+	hasLiveRecord     bool      `snapshot:"live"`
+	livenessChangedAt time.Time `snapshot:"changed"`
 	// registeredAt is when this incarnation appeared. It is zero if the incarnation was in the first snapshot
 	// from etcd.
-	registeredAt     time.Time `snapshot:"registered"`
-	writtenAt        time.Time `snapshot:"written"`
-	writeCount       int       `snapshot:"writes"`
-	takenOverAtWrite int       `snapshot:"takenOver"` // how many clients other servers had taken over when the record was written
-	lastHealthy      Baseline  `snapshot:"well"`
-	lastHealthyWrite int       `snapshot:"wellFrom"` // writeCount when lastHealthy.Clients was set
+	registeredAt           time.Time      `snapshot:"registered"`
+	recordWrittenAt        time.Time      `snapshot:"written"`
+	recordWriteCount       int            `snapshot:"writes"`
+	takeoversAtRecordWrite int            `snapshot:"takenOver"` // how many clients other servers had taken over when the record was written
+	clientsWhenLastHealthy ClientBaseline `snapshot:"well"`
+	writeCountWhenHealthy  int            `snapshot:"wellFrom"` // recordWriteCount when clientsWhenLastHealthy.Clients was set
 }
 
-// Baseline holds the client counts of a server at the time when it was last healthy.
-type Baseline struct {
-	Clients int `snapshot:"Clients"`
-	// TakenOver counts the clients that other servers had taken over from the server by then.
-	TakenOver record.TakeoverCounts `snapshot:"TakenOver"`
+// ClientBaseline holds the client counts of a server at the time when it was last healthy.
+type ClientBaseline struct {
+	ClientCount int `snapshot:"Clients"`
+	// TakenOverClients counts the clients that other servers had taken over from the server by then.
+	TakenOverClients record.TakeoverCounts `snapshot:"TakenOver"`
 }
 
 // takeoverHistory counts the clients that other servers have taken over from one incarnation.
 type takeoverHistory struct {
-	total           record.TakeoverCounts `snapshot:"total"`
-	samples         []takeoverSample      `snapshot:"growth"` // the totals after each recent change, oldest first
-	lastMentionedAt time.Time             `snapshot:"last"`
+	total          record.TakeoverCounts `snapshot:"total"`
+	samples        []takeoverSample      `snapshot:"growth"` // the totals after each recent change, oldest first
+	lastReportedAt time.Time             `snapshot:"last"`
 }
 
 type takeoverSample struct {
@@ -77,7 +77,7 @@ func (h *takeoverHistory) totalAt(at time.Time) record.TakeoverCounts {
 func (h *takeoverHistory) add(added record.TakeoverCounts, at, now time.Time) {
 	h.total = h.total.Plus(added)
 	h.samples = append(h.samples, takeoverSample{at: at, total: h.total})
-	cutoff := now.Add(-max(baselineLag, DepartureWindow) - time.Second)
+	cutoff := now.Add(-max(minTakeoverAgeForBaseline, RecentTakeoverWindow) - time.Second)
 	for len(h.samples) > 1 && h.samples[1].at.Before(cutoff) {
 		h.samples = h.samples[1:]
 	}
@@ -92,7 +92,7 @@ func (c *Cache) UpdateServers(now time.Time, u record.WatchUpdate[string, record
 			}
 		}
 	}
-	isInitialSync := c.syncedSources&sourceServers == 0
+	isInitialSync := c.syncedWatches&watchServers == 0
 	for name, latest := range u.Put { // count takeovers first, because storeServer needs the counts from all records
 		c.countTakeovers(name, latest, now, isInitialSync)
 	}
@@ -104,13 +104,13 @@ func (c *Cache) UpdateServers(now time.Time, u record.WatchUpdate[string, record
 			s.markGone(now)
 		}
 	}
-	maps.DeleteFunc(c.takeoverHistories, func(_ string, o *takeoverHistory) bool { return now.Sub(o.lastMentionedAt) > takeoverRetention })
-	c.markSynced(now, sourceServers, u.Reset)
+	maps.DeleteFunc(c.takeoverHistories, func(_ string, o *takeoverHistory) bool { return now.Sub(o.lastReportedAt) > takeoverRetention })
+	c.markSynced(now, watchServers, u.Reset)
 }
 
 func (s *cachedServer) markGone(now time.Time) {
-	if s.live {
-		s.live, s.liveChangedAt = false, now
+	if s.hasLiveRecord {
+		s.hasLiveRecord, s.livenessChangedAt = false, now
 	}
 }
 
@@ -131,7 +131,7 @@ func (c *Cache) countTakeovers(name string, latest record.Server, now time.Time,
 			o = &takeoverHistory{}
 			c.takeoverHistories[from] = o
 		}
-		o.lastMentionedAt = now
+		o.lastReportedAt = now
 		if grown := t.Since(before[from]); grown.Total() > 0 {
 			o.add(grown, at, now)
 		}
@@ -144,20 +144,20 @@ func (c *Cache) storeServer(name string, latest record.Server, now time.Time, is
 		s = &cachedServer{}
 		c.servers[name] = s
 	}
-	if !s.live {
-		s.live, s.liveChangedAt = true, now
+	if !s.hasLiveRecord {
+		s.hasLiveRecord, s.livenessChangedAt = true, now
 	}
 	isNewIncarnation := s.record.Incarnation != latest.Incarnation
-	s.record, s.writtenAt = latest, now
-	s.writeCount++
+	s.record, s.recordWrittenAt = latest, now
+	s.recordWriteCount++
 	taken := c.Takeovers(latest.Incarnation)
 	if isNewIncarnation || !latest.CatchingUp { // while a server catches up, its record still includes clients that left during its pause
-		s.takenOverAtWrite = taken.Total()
+		s.takeoversAtRecordWrite = taken.Total()
 	}
 	if !isNewIncarnation {
 		return
 	}
-	s.lastHealthy, s.lastHealthyWrite = Baseline{Clients: latest.TotalSessions(), TakenOver: taken}, s.writeCount
+	s.clientsWhenLastHealthy, s.writeCountWhenHealthy = ClientBaseline{ClientCount: latest.TotalSessions(), TakenOverClients: taken}, s.recordWriteCount
 	if s.registeredAt = now; isInitialSync {
 		s.registeredAt = time.Time{}
 	}
@@ -174,39 +174,39 @@ func (c *Cache) Takeovers(incarnation string) record.TakeoverCounts {
 // ServerInfo is what is known about one server.
 type ServerInfo struct {
 	Record record.Server `snapshot:"Record"`
-	// Known is true if a record was ever seen, and Live if etcd still has it.
-	Known bool `snapshot:"Known"`
-	Live  bool `snapshot:"Live"`
+	// RecordEverSeen is true if a record was ever seen, and HasLiveRecord if etcd still has it.
+	RecordEverSeen bool `snapshot:"Known"`
+	HasLiveRecord  bool `snapshot:"Live"`
 	// RegisteredAt is when the server's incarnation appeared. It is zero if that was before this controller
 	// started.
 	RegisteredAt time.Time `snapshot:"Registered"`
-	// LiveChangedAt is when Live last changed, and WrittenAt when the record was last written.
-	LiveChangedAt time.Time `snapshot:"Changed"`
-	WrittenAt     time.Time `snapshot:"Written"`
-	// LastHealthy has the server's client counts at the time when it was last healthy.
-	LastHealthy Baseline `snapshot:"Well"`
-	// TakenOver counts the clients that other servers have taken over from its incarnation.
-	TakenOver record.TakeoverCounts `snapshot:"TakenOver"`
-	// TakenOverSinceWrite is how many clients in the record other servers have taken over since the record
+	// LivenessChangedAt is when HasLiveRecord last changed, and RecordWrittenAt when the record was last written.
+	LivenessChangedAt time.Time `snapshot:"Changed"`
+	RecordWrittenAt   time.Time `snapshot:"Written"`
+	// ClientsWhenLastHealthy has the server's client counts at the time when it was last healthy.
+	ClientsWhenLastHealthy ClientBaseline `snapshot:"Well"`
+	// TakenOverClients counts the clients that other servers have taken over from its incarnation.
+	TakenOverClients record.TakeoverCounts `snapshot:"TakenOver"`
+	// TakeoversSinceRecordWrite is how many clients in the record other servers have taken over since the record
 	// was written.
-	TakenOverSinceWrite int `snapshot:"Left"`
-	// RecentlyMoved is how many of the server's clients other servers have taken over within DepartureWindow.
-	// Of these clients, LeftAfterLateAnswer reported late answers, and LeftAfterDisconnect a broken
+	TakeoversSinceRecordWrite int `snapshot:"Left"`
+	// RecentlyMovedClients is how many of the server's clients other servers have taken over within RecentTakeoverWindow.
+	// Of these clients, ClientsLeftOnTimeout reported late answers, and ClientsLeftOnDisconnect a broken
 	// connection.
-	RecentlyMoved       int `snapshot:"Moved"`
-	LeftAfterLateAnswer int `snapshot:"LeftLate"`
-	LeftAfterDisconnect int `snapshot:"LeftBroken"`
-	// IsService is true for a server that isn't a heartbeat server. Such a server has no record in etcd, so
+	RecentlyMovedClients    int `snapshot:"Moved"`
+	ClientsLeftOnTimeout    int `snapshot:"LeftLate"`
+	ClientsLeftOnDisconnect int `snapshot:"LeftBroken"`
+	// IsServiceBackend is true for a server that isn't a heartbeat server. Such a server has no record in etcd, so
 	// package judge builds one from its pod and its connections.
-	IsService bool `snapshot:"Service"`
+	IsServiceBackend bool `snapshot:"Service"`
 }
 
 // LeaseState returns whether etcd has the server's record, had it, or never had it.
 func (s ServerInfo) LeaseState() verdict.LeaseState {
 	switch {
-	case !s.Known:
+	case !s.RecordEverSeen:
 		return verdict.LeaseUnknown
-	case s.Live:
+	case s.HasLiveRecord:
 		return verdict.LeaseLive
 	default:
 		return verdict.LeaseGone
@@ -214,7 +214,7 @@ func (s ServerInfo) LeaseState() verdict.LeaseState {
 }
 
 // AcceptsClients reports whether the server itself is ready for more clients.
-func (s ServerInfo) AcceptsClients() bool { return s.Live && !s.Record.CatchingUp }
+func (s ServerInfo) AcceptsClients() bool { return s.HasLiveRecord && !s.Record.CatchingUp }
 
 // Server returns what is known about a server now.
 func (c *Cache) Server(now time.Time, name string) ServerInfo {
@@ -223,15 +223,15 @@ func (c *Cache) Server(now time.Time, name string) ServerInfo {
 		return ServerInfo{}
 	}
 	total := c.Takeovers(s.record.Incarnation)
-	recent := total.Since(c.takeoverHistories[s.record.Incarnation].totalAt(now.Add(-DepartureWindow)))
+	recent := total.Since(c.takeoverHistories[s.record.Incarnation].totalAt(now.Add(-RecentTakeoverWindow)))
 	return ServerInfo{
-		Record: s.record, Known: true, Live: s.live, LiveChangedAt: s.liveChangedAt, WrittenAt: s.writtenAt,
-		RegisteredAt:        s.registeredAt,
-		LastHealthy:         s.lastHealthy,
-		TakenOver:           total,
-		TakenOverSinceWrite: max(0, total.Total()-s.takenOverAtWrite),
-		RecentlyMoved:       recent.Total(),
-		LeftAfterLateAnswer: recent.Late, LeftAfterDisconnect: recent.Broken,
+		Record: s.record, RecordEverSeen: true, HasLiveRecord: s.hasLiveRecord, LivenessChangedAt: s.livenessChangedAt, RecordWrittenAt: s.recordWrittenAt,
+		RegisteredAt:              s.registeredAt,
+		ClientsWhenLastHealthy:    s.clientsWhenLastHealthy,
+		TakenOverClients:          total,
+		TakeoversSinceRecordWrite: max(0, total.Total()-s.takeoversAtRecordWrite),
+		RecentlyMovedClients:      recent.Total(),
+		ClientsLeftOnTimeout:      recent.Late, ClientsLeftOnDisconnect: recent.Broken,
 	}
 }
 
@@ -239,7 +239,7 @@ func (c *Cache) Server(now time.Time, name string) ServerInfo {
 func (c *Cache) ServerRecords() map[string]record.Server {
 	all := make(map[string]record.Server, len(c.servers))
 	for name, s := range c.servers {
-		if s.live {
+		if s.hasLiveRecord {
 			all[name] = s.record
 		}
 	}
@@ -255,27 +255,27 @@ func (c *Cache) Servers(now time.Time) map[string]ServerInfo {
 	return all
 }
 
-// UpdateBaseline updates the baseline of a healthy server. If the server has written its record since the
-// last call, the baseline is the record. Otherwise only TakenOver changes: it then includes the clients that
-// left at least baselineLag ago.
-func (c *Cache) UpdateBaseline(now time.Time, name string) {
+// UpdateClientBaseline updates the baseline of a healthy server. If the server has written its record since the
+// last call, the baseline is the record. Otherwise only TakenOverClients changes: it then includes the clients that
+// left at least minTakeoverAgeForBaseline ago.
+func (c *Cache) UpdateClientBaseline(now time.Time, name string) {
 	s := c.servers[name]
-	if s == nil || !s.live {
+	if s == nil || !s.hasLiveRecord {
 		return
 	}
 	inc := s.record.Incarnation
-	if s.lastHealthyWrite != s.writeCount {
-		s.lastHealthy, s.lastHealthyWrite = Baseline{Clients: s.record.TotalSessions(), TakenOver: c.Takeovers(inc)}, s.writeCount
+	if s.writeCountWhenHealthy != s.recordWriteCount {
+		s.clientsWhenLastHealthy, s.writeCountWhenHealthy = ClientBaseline{ClientCount: s.record.TotalSessions(), TakenOverClients: c.Takeovers(inc)}, s.recordWriteCount
 		return
 	}
-	if old := c.takeoverHistories[inc].totalAt(now.Add(-baselineLag)); old.Total() > s.lastHealthy.TakenOver.Total() {
-		s.lastHealthy.TakenOver = old
+	if old := c.takeoverHistories[inc].totalAt(now.Add(-minTakeoverAgeForBaseline)); old.Total() > s.clientsWhenLastHealthy.TakenOverClients.Total() {
+		s.clientsWhenLastHealthy.TakenOverClients = old
 	}
 }
 
 // ClearSessions records that a lost incarnation has no sessions left.
 func (c *Cache) ClearSessions(name, incarnation string) {
-	if s := c.servers[name]; s != nil && !s.live && s.record.Incarnation == incarnation {
+	if s := c.servers[name]; s != nil && !s.hasLiveRecord && s.record.Incarnation == incarnation {
 		s.record.Sessions, s.record.LateSessions = nil, nil
 	}
 }
@@ -284,10 +284,10 @@ func (c *Cache) ClearSessions(name, incarnation string) {
 // gone.
 func (c *Cache) Prune(now time.Time, hasPod func(server string) bool) {
 	maps.DeleteFunc(c.servers, func(name string, s *cachedServer) bool {
-		return !s.live && !hasPod(name) && now.Sub(s.liveChangedAt) > lostServerRetention
+		return !s.hasLiveRecord && !hasPod(name) && now.Sub(s.livenessChangedAt) > lostServerRetention
 	})
 	fallbackObservers := map[string]bool{}
-	for _, a := range c.assignments {
+	for _, a := range c.fallbackAssignments {
 		for _, s := range a.Observers {
 			fallbackObservers[s.Name] = true
 		}

@@ -35,26 +35,26 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	check := func(name string, clients, taken, left int) {
 		t.Helper()
 		s := b.Server(c.now, "im/a")
-		if s.LastHealthy.Clients != clients || s.LastHealthy.TakenOver.Total() != taken || s.TakenOverSinceWrite != left {
+		if s.ClientsWhenLastHealthy.ClientCount != clients || s.ClientsWhenLastHealthy.TakenOverClients.Total() != taken || s.TakeoversSinceRecordWrite != left {
 			t.Errorf("%s: got %d clients, %d taken over and %d left, want %d, %d and %d", name,
-				s.LastHealthy.Clients, s.LastHealthy.TakenOver.Total(), s.TakenOverSinceWrite, clients, taken, left)
+				s.ClientsWhenLastHealthy.ClientCount, s.ClientsWhenLastHealthy.TakenOverClients.Total(), s.TakeoversSinceRecordWrite, clients, taken, left)
 		}
 	}
-	b.UpdateBaseline(c.now, "im/a")
+	b.UpdateClientBaseline(c.now, "im/a")
 	check("changes before the first snapshot don't count", 100, 4, 0)
 
 	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 3}})})
-	b.UpdateBaseline(c.now, "im/a")
+	b.UpdateClientBaseline(c.now, "im/a")
 	check("a client that left counts until the server's record is written again", 100, 4, 3)
-	c.advance(baselineLag)
-	b.UpdateBaseline(c.now, "im/a")
+	c.advance(minTakeoverAgeForBaseline)
+	b.UpdateClientBaseline(c.now, "im/a")
 	check("a client that left no longer counts if no others follow", 100, 7, 3)
 
 	updateServers(b, c, map[string]record.Server{"im/a": serverRecord("a1", 97, nil)})
-	b.UpdateBaseline(c.now, "im/a")
+	b.UpdateClientBaseline(c.now, "im/a")
 	check("clients that left no longer count after the server has written its record", 97, 7, 0)
 
-	// From here on, the server isn't healthy, so the test doesn't call UpdateBaseline.
+	// From here on, the server isn't healthy, so the test doesn't call UpdateClientBaseline.
 	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 10}})})
 	c.advance(time.Minute)
 	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.TakeoverCounts{"a1": {Late: 1}})}, "im/a")
@@ -71,19 +71,19 @@ func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 	}})
 	wantLeftLate := func(want int) {
 		t.Helper()
-		if got := b.Server(c.now, "im/a").LeftAfterLateAnswer; got != want {
+		if got := b.Server(c.now, "im/a").ClientsLeftOnTimeout; got != want {
 			t.Errorf("%d clients left because of late answers, want %d", got, want)
 		}
 	}
 	wantLeftLate(0)
 	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.TakeoverCounts{"a1": {Late: 11, Directed: 5}})})
 	wantLeftLate(2)
-	c.advance(DepartureWindow / 2)
+	c.advance(RecentTakeoverWindow / 2)
 	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.TakeoverCounts{"a1": {Late: 12, Directed: 5}})})
 	wantLeftLate(3)
-	c.advance(DepartureWindow/2 + time.Millisecond)
+	c.advance(RecentTakeoverWindow/2 + time.Millisecond)
 	wantLeftLate(1)
-	c.advance(DepartureWindow)
+	c.advance(RecentTakeoverWindow)
 	wantLeftLate(0)
 }
 
@@ -100,7 +100,7 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	}})
 	wantOnline := func(name string, want bool) {
 		t.Helper()
-		if o := b.Observations(c.now, "im/c", []verdict.Observer{{Name: "n1"}}, neverFailing); o[0].Online != want {
+		if o := b.Observations(c.now, "im/c", []verdict.Observer{{Name: "n1"}}, assumeServerNotFailing); o[0].Online != want {
 			t.Errorf("%s: got online %v", name, o[0].Online)
 		}
 	}
@@ -110,7 +110,7 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	wantOnline("one of the agent's servers is live", true)
 	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b2", 0, nil)})
 	wantOnline("the other server has just restarted", true)
-	c.advance(lostServerGrace)
+	c.advance(agentReconnectGrace)
 	wantOnline("the agent hasn't reconnected after that", false)
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:1"}: {Server: "im/b", Incarnation: "b2"},
@@ -120,7 +120,7 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 		{Client: "n1:1"}: {Server: "im/d", Incarnation: "d1"},
 	}})
 	wantOnline("the agent is on a server whose record may arrive soon", true)
-	c.advance(lostServerGrace)
+	c.advance(agentReconnectGrace)
 	wantOnline("the record of this server never arrived", false)
 }
 
@@ -177,7 +177,7 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 	states["im/a"] = verdict.Dead
 	updateServers(b, c, nil, "im/a")
 	expect("the server's record has just expired", true, false)
-	c.advance(lostServerGrace)
+	c.advance(agentReconnectGrace)
 	expect("the agents had time to connect to another server", true, true)
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{
 		{Client: "n1:0"}: {Server: "im/a", Incarnation: "1", Offline: true}, {Client: "n3:0"}: {Server: "im/b", Incarnation: "1"},
@@ -218,7 +218,7 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 			t.Errorf("another server, node or pod, %v: got %+v, want no report", other, k)
 		}
 	}
-	if all := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n1"}}, neverFailing); len(all) != 0 {
+	if all := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n1"}}, assumeServerNotFailing); len(all) != 0 {
 		t.Errorf("a severer's report counts as an observation: %+v", all)
 	}
 }
@@ -229,7 +229,7 @@ func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
 		{Server: "shop/web-0", Observer: "n2"}:                      {Observation: wire.Observation{Result: wire.ProbeOK, Load: 60}},
 		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40}},
 	}})
-	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, neverFailing), b.KernelReport(c.now, "shop/web-0", "n1", "u")
+	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, assumeServerNotFailing), b.KernelReport(c.now, "shop/web-0", "n1", "u")
 	if len(all) != 1 || all[0].Load != 60 || k.Load != 40 {
 		t.Errorf("got %+v and %+v, want loads of 60 and 40", all, k)
 	}
@@ -246,7 +246,7 @@ func TestSeenIsTimeOfLastProbeResultChange(t *testing.T) {
 	}
 	report := func() verdict.Observation {
 		t.Helper()
-		all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}, {Name: "n2"}}, neverFailing)
+		all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}, {Name: "n2"}}, assumeServerNotFailing)
 		if len(all) != 1 {
 			t.Fatalf("got %d observations, want only that of the agent that has reported", len(all))
 		}
@@ -274,7 +274,7 @@ func TestSeenIsTimeOfLastProbeResultChange(t *testing.T) {
 		t.Errorf("an agent that was restarted at %v: got %+v", restarted, o)
 	}
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Reset: true})
-	if all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}}, neverFailing); len(all) != 0 {
+	if all := b.Observations(c.now, "im/a", []verdict.Observer{{Name: "n1"}}, assumeServerNotFailing); len(all) != 0 {
 		t.Errorf("after an empty snapshot: got observations %v, want none", all)
 	}
 }

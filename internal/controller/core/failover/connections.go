@@ -11,37 +11,37 @@ import (
 )
 
 const (
-	// noConnectionsPeriod is how long a server must have had no connections before its Failover ends.
+	// minTimeWithoutConnections is how long a server must have had no connections before its Failover ends.
 	// Until its Services stop routing to it, clients can come back.
-	noConnectionsPeriod = 5 * time.Second
-	// maxInitialCountAge is how old the connection counts of the other servers may be when a Failover begins.
+	minTimeWithoutConnections = 5 * time.Second
+	// maxInitialConnCountAge is how old the connection counts of the other servers may be when a Failover begins.
 	// During the Failover, severers count more often.
-	maxInitialCountAge = 3 * time.Second
-	// firstCountTimeout is how long a user's drain waits for the first count of connections.
-	firstCountTimeout = 10 * time.Second
+	maxInitialConnCountAge = 3 * time.Second
+	// firstConnectionCountTimeout is how long a user's drain waits for the first count of connections.
+	firstConnectionCountTimeout = 10 * time.Second
 )
 
 // ConnectionCounts has the connections of servers that aren't heartbeat servers, as the severers on their
 // nodes report them. Such a server can't ask its clients to reconnect, and the clients don't report their
 // previous server.
 type ConnectionCounts struct {
-	// OnServer is how many connections the Failover's server has. It is negative if that isn't known.
-	OnServer, OnOtherServers int
+	// OnSourceServer is how many connections the Failover's server has. It is negative if that isn't known.
+	OnSourceServer, OnOtherServers int
 }
 
 // ConnectionProgress is what the leader remembers of the connection counts between two steps.
 type ConnectionProgress struct {
 	// Initialized reports whether the other fields are set.
 	Initialized bool `snapshot:"Known"`
-	// InitialOnOthers is how many connections the other servers had before the Failover. MinOnServer is the
+	// InitialCountOnOtherServers is how many connections the other servers had before the Failover. LowestCountOnSource is the
 	// lowest number of connections that the Failover's server has had.
-	InitialOnOthers int `snapshot:"Elsewhere"`
-	MinOnServer     int `snapshot:"Least"`
-	// EmptySince is when the server lost its last connection, and zero while it has connections.
-	// LastProgressAt is when MinOnServer last decreased. LastProgressAt is the current time while the
+	InitialCountOnOtherServers int `snapshot:"Elsewhere"`
+	LowestCountOnSource        int `snapshot:"Least"`
+	// NoConnectionsSince is when the server lost its last connection, and zero while it has connections.
+	// LastProgressAt is when LowestCountOnSource last decreased. LastProgressAt is the current time while the
 	// Failover is paused, the severer gets no orders, or Rollcall leaves connections open on purpose.
-	EmptySince     time.Time `snapshot:"Emptied"`
-	LastProgressAt time.Time `snapshot:"Progress"`
+	NoConnectionsSince time.Time `snapshot:"Emptied"`
+	LastProgressAt     time.Time `snapshot:"Progress"`
 }
 
 func (in StepInput) severedConnections() int {
@@ -54,58 +54,58 @@ func (in StepInput) severedConnections() int {
 // remainingConnections returns how many connections the server has, or a negative number if that isn't known.
 func (s Step) remainingConnections(in StepInput) int {
 	switch d := in.SevererReport; {
-	case !in.Server.Known || in.Server.Record.Incarnation != s.Progress.Incarnation:
+	case !in.Server.RecordEverSeen || in.Server.Record.Incarnation != s.Progress.Incarnation:
 		return 0 // the connections ended with their pod
 	case s.Status.Sever != nil && d != nil && d.Port != 0 && in.ServerState != verdict.Dead:
 		return int(d.Remaining)
 	}
-	return in.Connections.OnServer
+	return in.Connections.OnSourceServer
 }
 
 // trackConnections counts the server's connections until none is left. New connections of the other
 // servers count as moved, up to the number that this server has lost.
 func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	c, left := &s.Progress.Connections, s.remainingConnections(in)
-	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && in.NodeSweep.Failover == "" {
-		return s.handleUncounted(fo, in)
+	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && in.NodeSweep.NodeFailoverName == "" {
+		return s.handleUnknownConnCount(fo, in)
 	}
 	// More clients may have connected since the connections were last counted.
 	clients := max(s.Progress.ClientsToMove, left+in.severedConnections())
 	hasNewClients := clients > s.Progress.ClientsToMove
 	s.Progress.ClientsToMove = clients
-	justStarted := in.Now.Sub(s.Progress.StartedAt) < maxInitialCountAge && in.severedConnections() == 0 && s.Status.Moved == 0
+	justStarted := in.Now.Sub(s.Progress.StartedAt) < maxInitialConnCountAge && in.severedConnections() == 0 && s.Status.Moved == 0
 	if !c.Initialized || justStarted {
-		c.InitialOnOthers = in.Connections.OnOtherServers - int(s.Status.Moved)
+		c.InitialCountOnOtherServers = in.Connections.OnOtherServers - int(s.Status.Moved)
 	}
 	// Only a new minimum is progress, so that short connections, such as probes, don't look like progress.
-	if fewer := left >= 0 && (left < c.MinOnServer || c.MinOnServer < 0); !c.Initialized || fewer || hasNewClients {
-		c.MinOnServer, c.LastProgressAt = left, in.Now
+	if fewer := left >= 0 && (left < c.LowestCountOnSource || c.LowestCountOnSource < 0); !c.Initialized || fewer || hasNewClients {
+		c.LowestCountOnSource, c.LastProgressAt = left, in.Now
 	}
 	// While the API server is down, the severer gets no orders.
 	orderExpired := s.Status.Sever != nil && in.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
-	if orderExpired || s.Progress.Pace.PauseReason != "" || s.isSparingConnections(in) {
+	if orderExpired || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) {
 		c.LastProgressAt = in.Now
 	}
 	c.Initialized = true
 	if left != 0 {
-		c.EmptySince = time.Time{}
-	} else if c.EmptySince.IsZero() {
-		c.EmptySince = in.Now
+		c.NoConnectionsSince = time.Time{}
+	} else if c.NoConnectionsSince.IsZero() {
+		c.NoConnectionsSince = in.Now
 	}
 
 	gone := 0
 	switch {
 	case left >= 0:
 		gone = max(0, clients-left)
-	case in.ServerState == verdict.Dead || in.NodeSweep.Failover != "":
+	case in.ServerState == verdict.Dead || in.NodeSweep.NodeFailoverName != "":
 		gone = clients
 	}
-	moved := max(int(s.Status.Moved), min(gone, in.Connections.OnOtherServers-c.InitialOnOthers))
+	moved := max(int(s.Status.Moved), min(gone, in.Connections.OnOtherServers-c.InitialCountOnOtherServers))
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
 			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
 		}
-		s.Progress.LastMovedAt = in.Now
+		s.Progress.LastClientMovedAt = in.Now
 	}
 	pending := left
 	if left < 0 {
@@ -115,12 +115,12 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	s.Status.Moved, s.Status.Pending = int32(moved), int32(pending)
 	s.Status.MovedBy = v1alpha1.MovedBy{Severed: int32(severed), OwnTimeout: int32(moved - severed)}
 
-	if in.NodeSweep.Failover != "" && in.ServerState != verdict.Alive {
+	if in.NodeSweep.NodeFailoverName != "" && in.ServerState != verdict.Alive {
 		return s.followNodeSweep(fo, in)
 	}
 
 	deadline := c.LastProgressAt.Add(MinMoveTimeout)
-	switch isSettled := in.Now.Sub(timing.Latest(c.EmptySince, s.Progress.LastMovedAt, s.Progress.StartedAt)) >= noConnectionsPeriod; {
+	switch isSettled := in.Now.Sub(timing.Latest(c.NoConnectionsSince, s.Progress.LastClientMovedAt, s.Progress.StartedAt)) >= minTimeWithoutConnections; {
 	case left == 0 && isSettled:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf(
 			"The server has no connections left. It had %d: the severer closed %d, and the other servers gained %d.", clients, in.severedConnections(), moved))
@@ -138,8 +138,8 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	case !in.Now.Before(deadline):
 		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Connections left: %d. None closed in the last %v%s.", pending, MinMoveTimeout, in.notSeveringReason()))
 	}
-	s.RequeueAfter = min(recheckInterval, deadline.Sub(in.Now))
-	return s.adjustPace(fo, in).updateSeverOrder(fo, in)
+	s.RequeueAfter = min(failoverRecheckInterval, deadline.Sub(in.Now))
+	return s.adjustMoveRate(fo, in).updateSeverOrder(fo, in)
 }
 
 // followNodeSweep ends the Failover when the sweep of the server's failed node ends. The severer on that node
@@ -149,20 +149,20 @@ func (s Step) followNodeSweep(fo *v1alpha1.Failover, in StepInput) Step {
 	sweep := in.NodeSweep
 	switch {
 	case !sweep.Done:
-		s.Progress.Connections.LastProgressAt, s.Status.Sever, s.RequeueAfter = in.Now, nil, recheckInterval
-		s.setState(fo, in, v1alpha1.ReasonMoving, failed+"Failover "+sweep.Failover+" closes the connections to all its pods.")
+		s.Progress.Connections.LastProgressAt, s.Status.Sever, s.RequeueAfter = in.Now, nil, failoverRecheckInterval
+		s.setState(fo, in, v1alpha1.ReasonMoving, failed+"Failover "+sweep.NodeFailoverName+" closes the connections to all its pods.")
 		return s
-	case sweep.GapsMessage != "":
-		return s.finish(fo, in, v1alpha1.ReasonNotCounted, failed+"Failover "+sweep.Failover+" may have missed connections. "+sweep.GapsMessage)
+	case sweep.MissedConnectionsMessage != "":
+		return s.finish(fo, in, v1alpha1.ReasonNotCounted, failed+"Failover "+sweep.NodeFailoverName+" may have missed connections. "+sweep.MissedConnectionsMessage)
 	}
 	s.Status.Pending, s.Status.MovedBy = 0, v1alpha1.MovedBy{Severed: s.Status.Moved}
-	return s.finish(fo, in, v1alpha1.ReasonMoved, failed+"Failover "+sweep.Failover+" has closed the connections to all its pods, and counts them.")
+	return s.finish(fo, in, v1alpha1.ReasonMoved, failed+"Failover "+sweep.NodeFailoverName+" has closed the connections to all its pods, and counts them.")
 }
 
-// handleUncounted handles a server whose connections were never counted. A user's drain ends soon, because
+// handleUnknownConnCount handles a server whose connections were never counted. A user's drain ends soon, because
 // waiting doesn't help. After a failure, the server may still recover, or a severer may start.
-func (s Step) handleUncounted(fo *v1alpha1.Failover, in StepInput) Step {
-	wait := firstCountTimeout
+func (s Step) handleUnknownConnCount(fo *v1alpha1.Failover, in StepInput) Step {
+	wait := firstConnectionCountTimeout
 	if isForFailedServer(fo) {
 		wait = MinMoveTimeout
 	}
@@ -170,11 +170,11 @@ func (s Step) handleUncounted(fo *v1alpha1.Failover, in StepInput) Step {
 	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The server answers again and keeps its clients.")
 	case left > 0:
-		s.RequeueAfter = min(recheckInterval, left)
-		return s.adjustPace(fo, in).updateSeverOrder(fo, in)
+		s.RequeueAfter = min(failoverRecheckInterval, left)
+		return s.adjustMoveRate(fo, in).updateSeverOrder(fo, in)
 	}
 	message := "The server gets no new connections."
-	if !in.Sever.OutOfService {
+	if !in.Sever.PodOutOfService {
 		message = "Services still route new connections to the server."
 	}
 	unknown := " How many it still has is unknown, because no severer reports from its node (Helm value agent.sever.enabled)."
@@ -194,11 +194,11 @@ func (in StepInput) notSeveringReason() string {
 		return ": its pod is being deleted"
 	case !in.Sever.Policy.Severs():
 		return ". To have them closed, set servers.failover.sever.mode to " + string(v1alpha1.SeverPaced)
-	case !in.Sever.OutOfService:
+	case !in.Sever.PodOutOfService:
 		return ": Services still route new connections to the server"
 	case in.SevererReport == nil:
 		return ": no severer has acted on its node (Helm value agent.sever.enabled)"
-	case in.Sever.MakesProgress:
+	case in.Sever.ServerFinishesRequests:
 		return ": the server is slow, but finishes their requests"
 	}
 	return ""

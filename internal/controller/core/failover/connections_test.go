@@ -27,7 +27,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		message             string
 	}
 	withoutReport := func(l countStep) countStep { l.remaining = -1; return l }
-	recovered := func(f *StepInput) { f.ServerState, f.StateProven = verdict.Alive, false }
+	recovered := func(f *StepInput) { f.ServerState, f.ServerStateProven = verdict.Alive, false }
 	for _, c := range []struct {
 		name  string
 		looks []countStep
@@ -37,19 +37,19 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			{after: time.Second, onServer: 100, onOthers: 205, closed: 20, remaining: 80, outcome: v1alpha1.ReasonMoving, moved: 5, pending: 80, severed: 5},
 			{after: time.Second, onServer: 100, onOthers: 290, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 90, severed: 90},
 			{after: time.Second, onServer: 0, onOthers: 300, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
-			{after: noConnectionsPeriod, onServer: 0, onOthers: 300, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
+			{after: minTimeWithoutConnections, onServer: 0, onOthers: 300, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
 				message: "The server has no connections left. It had 100: the severer closed 100, and the other servers gained 100."},
 		}},
 		{"some clients don't reconnect", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			{after: time.Second, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
-			{after: noConnectionsPeriod - 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
+			{after: minTimeWithoutConnections - 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
 			{after: 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoved, moved: 30, severed: 30},
 		}},
 		{"some clients reconnect to the same server before its Services have changed", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			{after: time.Second, onOthers: 290, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 90, severed: 90},
-			{after: noConnectionsPeriod - 1, onOthers: 290, closed: 100, remaining: 3, outcome: v1alpha1.ReasonMoving, moved: 90, pending: 3, severed: 90},
+			{after: minTimeWithoutConnections - 1, onOthers: 290, closed: 100, remaining: 3, outcome: v1alpha1.ReasonMoving, moved: 90, pending: 3, severed: 90},
 			{after: 1, onOthers: 293, closed: 103, outcome: v1alpha1.ReasonMoving, moved: 93, severed: 93},
 		}},
 		{"many clients connected after the last count", []countStep{
@@ -68,11 +68,11 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		}},
 		{"new clients of other servers don't count as moved", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			withoutReport(countStep{after: maxInitialCountAge, onServer: 97, onOthers: 290, outcome: v1alpha1.ReasonMoving, moved: 3, pending: 97, ownTimeout: 3}),
+			withoutReport(countStep{after: maxInitialConnCountAge, onServer: 97, onOthers: 290, outcome: v1alpha1.ReasonMoving, moved: 3, pending: 97, ownTimeout: 3}),
 		}},
 		{"the number of moved clients never decreases", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			withoutReport(countStep{after: maxInitialCountAge, onServer: 50, onOthers: 250, outcome: v1alpha1.ReasonMoving, moved: 50, pending: 50, ownTimeout: 50}),
+			withoutReport(countStep{after: maxInitialConnCountAge, onServer: 50, onOthers: 250, outcome: v1alpha1.ReasonMoving, moved: 50, pending: 50, ownTimeout: 50}),
 			withoutReport(countStep{after: time.Second, onServer: 50, onOthers: 210, outcome: v1alpha1.ReasonMoving, moved: 50, pending: 50, ownTimeout: 50}),
 		}},
 		{"a server that answers again keeps its other clients", []countStep{
@@ -82,29 +82,29 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		}},
 		{"the pod is deleted", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			withoutReport(countStep{after: maxInitialCountAge, onServer: -1, onOthers: 300, change: func(f *StepInput) { f.Server.Known = false }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
-			withoutReport(countStep{after: noConnectionsPeriod, onServer: -1, onOthers: 300, outcome: v1alpha1.ReasonMoved, moved: 100, ownTimeout: 100}),
+			withoutReport(countStep{after: maxInitialConnCountAge, onServer: -1, onOthers: 300, change: func(f *StepInput) { f.Server.RecordEverSeen = false }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
+			withoutReport(countStep{after: minTimeWithoutConnections, onServer: -1, onOthers: 300, outcome: v1alpha1.ReasonMoved, moved: 100, ownTimeout: 100}),
 		}},
 		{"another pod with the same name doesn't answer yet", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			withoutReport(countStep{after: maxInitialCountAge, onServer: 7, onOthers: 300, change: func(f *StepInput) { f.Server.Record.Incarnation = "later" }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
+			withoutReport(countStep{after: maxInitialConnCountAge, onServer: 7, onOthers: 300, change: func(f *StepInput) { f.Server.Record.Incarnation = "later" }, outcome: v1alpha1.ReasonMoving, moved: 100, ownTimeout: 100}),
 		}},
 		{"the node fails, and with it the severer", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			{after: time.Second, onServer: 100, onOthers: 210, closed: 10, remaining: 90, outcome: v1alpha1.ReasonMoving, moved: 10, pending: 90, severed: 10},
 			{after: time.Second, onServer: -1, onOthers: 280, closed: 10, remaining: 90, change: func(f *StepInput) { f.ServerState = verdict.Dead }, outcome: v1alpha1.ReasonMoving, moved: 80, pending: 20, severed: 10, ownTimeout: 70},
 			{after: time.Second, onServer: -1, onOthers: 310, closed: 10, remaining: 90, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 10, ownTimeout: 90},
-			{after: noConnectionsPeriod, onServer: -1, onOthers: 310, closed: 10, remaining: 90, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 10, ownTimeout: 90},
+			{after: minTimeWithoutConnections, onServer: -1, onOthers: 310, closed: 10, remaining: 90, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 10, ownTimeout: 90},
 		}},
 		{"the estimates for a dead server differ", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			withoutReport(countStep{after: maxInitialCountAge, onServer: -1, onOthers: 280, change: func(f *StepInput) { f.ServerState, f.Sever.NodeFailed = verdict.Dead, true },
+			withoutReport(countStep{after: maxInitialConnCountAge, onServer: -1, onOthers: 280, change: func(f *StepInput) { f.ServerState, f.Sever.NodeFailed = verdict.Dead, true },
 				outcome: v1alpha1.ReasonMoving, moved: 80, pending: 20, ownTimeout: 80}),
 			withoutReport(countStep{after: MinMoveTimeout, onServer: -1, onOthers: 280, outcome: v1alpha1.ReasonNotCounted, moved: 80, pending: 20, ownTimeout: 80}),
 		}},
 		{"the severer of a hung server stops reporting for a while", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			withoutReport(countStep{after: maxInitialCountAge, onServer: -1, onOthers: 900, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			withoutReport(countStep{after: maxInitialConnCountAge, onServer: -1, onOthers: 900, outcome: v1alpha1.ReasonMoving, pending: 100}),
 		}},
 		{"severing is off, and the connections stay", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, change: func(f *StepInput) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, outcome: v1alpha1.ReasonMoving, pending: 100}),
@@ -127,7 +127,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			withoutReport(countStep{after: v1alpha1.SeverOrderGood, onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 		}},
 		{"Services still route to the server", []countStep{
-			withoutReport(countStep{onServer: 100, onOthers: 200, change: func(f *StepInput) { f.Sever.OutOfService = false }, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			withoutReport(countStep{onServer: 100, onOthers: 200, change: func(f *StepInput) { f.Sever.PodOutOfService = false }, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			withoutReport(countStep{after: MinMoveTimeout, onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonTimedOut, pending: 100,
 				message: "Connections left: 100. None closed in the last 1m0s: Services still route new connections to the server"}),
 		}},
@@ -144,7 +144,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 			progress.StartedAt = input.Now
 			for i, l := range c.looks {
 				input.Now = input.Now.Add(l.after)
-				input.Connections = &ConnectionCounts{OnServer: l.onServer, OnOtherServers: l.onOthers}
+				input.Connections = &ConnectionCounts{OnSourceServer: l.onServer, OnOtherServers: l.onOthers}
 				if l.remaining >= 0 {
 					input.SevererReport = &v1alpha1.Severed{Port: 8080, Connections: int32(l.closed), Remaining: int32(l.remaining)}
 				}
@@ -156,9 +156,9 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 				}
 				step := NextStep(fo, progress, input)
 				progress, fo.Status = step.Progress, step.Status
-				if StateReason(fo) != l.outcome || fo.Status.Moved != l.moved || fo.Status.Pending != l.pending || step.NeedsSessionCount ||
+				if ProcessingReason(fo) != l.outcome || fo.Status.Moved != l.moved || fo.Status.Pending != l.pending || step.NeedsSessionCount ||
 					fo.Status.MovedBy != (v1alpha1.MovedBy{Severed: l.severed, OwnTimeout: l.ownTimeout}) {
-					t.Fatalf("step %d: got %s, moved %d, pending %d, moved by %+v; want %s, %d, %d", i, StateReason(fo), fo.Status.Moved, fo.Status.Pending, fo.Status.MovedBy, l.outcome, l.moved, l.pending)
+					t.Fatalf("step %d: got %s, moved %d, pending %d, moved by %+v; want %s, %d, %d", i, ProcessingReason(fo), fo.Status.Moved, fo.Status.Pending, fo.Status.MovedBy, l.outcome, l.moved, l.pending)
 				}
 				if message := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message; !strings.Contains(message, l.message) {
 					t.Errorf("step %d: got message %q, want %q", i, message, l.message)
@@ -179,11 +179,11 @@ func TestUncountedConnectionsAreReportedAsUnknown(t *testing.T) {
 		outcome     string
 		wantPhrases []string
 	}{
-		{"a drain waits for a severer", v1alpha1.FailoverDrain, verdict.Alive, firstCountTimeout - 1, v1alpha1.ReasonMoving, nil},
-		{"a drain ends, and its message says how to put the server back in service", v1alpha1.FailoverDrain, verdict.Alive, firstCountTimeout, v1alpha1.ReasonNotCounted,
+		{"a drain waits for a severer", v1alpha1.FailoverDrain, verdict.Alive, firstConnectionCountTimeout - 1, v1alpha1.ReasonMoving, nil},
+		{"a drain ends, and its message says how to put the server back in service", v1alpha1.FailoverDrain, verdict.Alive, firstConnectionCountTimeout, v1alpha1.ReasonNotCounted,
 			[]string{"gets no new connections", "is unknown", "agent.sever.enabled", "stays out of service", "kubectl delete failover drain-1 -n im"}},
 		{"a failover waits for a hung server to recover", v1alpha1.FailoverOverloaded, verdict.Overloaded, MinMoveTimeout - 1, v1alpha1.ReasonMoving, nil},
-		{"the hung server has recovered", v1alpha1.FailoverOverloaded, verdict.Alive, firstCountTimeout, v1alpha1.ReasonRecovered, nil},
+		{"the hung server has recovered", v1alpha1.FailoverOverloaded, verdict.Alive, firstConnectionCountTimeout, v1alpha1.ReasonRecovered, nil},
 		{"the hung server hasn't recovered", v1alpha1.FailoverOverloaded, verdict.Overloaded, MinMoveTimeout, v1alpha1.ReasonNotCounted, []string{"is unknown"}},
 		{"the machine is off", v1alpha1.FailoverDead, verdict.Dead, MinMoveTimeout, v1alpha1.ReasonNotCounted, []string{"their own timeout"}},
 	} {
@@ -193,12 +193,12 @@ func TestUncountedConnectionsAreReportedAsUnknown(t *testing.T) {
 			input.Directive.Failover = "im/drain-1"
 			progress.ClientsToMove, progress.StartedAt = 0, input.Now
 			input.Now, input.ServerState = input.Now.Add(c.after), c.state
-			input.Connections = &ConnectionCounts{OnServer: -1}
+			input.Connections = &ConnectionCounts{OnSourceServer: -1}
 			step := NextStep(fo, progress, input)
 			fo.Status = step.Status
 			message := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message
-			if StateReason(fo) != c.outcome || step.DeleteDirective {
-				t.Errorf("got %s, withdrawn %t: %s", StateReason(fo), step.DeleteDirective, message)
+			if ProcessingReason(fo) != c.outcome || step.DeleteDirective {
+				t.Errorf("got %s, withdrawn %t: %s", ProcessingReason(fo), step.DeleteDirective, message)
 			}
 			for _, s := range c.wantPhrases {
 				if !strings.Contains(message, s) {
@@ -212,7 +212,7 @@ func TestUncountedConnectionsAreReportedAsUnknown(t *testing.T) {
 func TestNewPodWithSameNameIsNotSevered(t *testing.T) {
 	for incarnation, want := range map[string]bool{"now": true, "later": false} {
 		fo, progress, input := ignoredFailover()
-		input.Connections = &ConnectionCounts{OnServer: 100, OnOtherServers: 200}
+		input.Connections = &ConnectionCounts{OnSourceServer: 100, OnOtherServers: 200}
 		input.Server.Record.Incarnation = incarnation
 		if step := NextStep(fo, progress, input); (step.Status.Sever != nil) != want {
 			t.Errorf("incarnation %s: got the order %+v for the severer", incarnation, step.Status.Sever)
@@ -224,10 +224,10 @@ func TestNewLeaderContinuesConnectionCount(t *testing.T) {
 	fo, _, input := ignoredFailover()
 	fo.Spec.Incarnation, fo.Spec.Clients, fo.Status.Moved = "now", 100, 30
 	input.Directive.Incarnation = "now"
-	input.Connections = &ConnectionCounts{OnServer: 70, OnOtherServers: 230}
+	input.Connections = &ConnectionCounts{OnSourceServer: 70, OnOtherServers: 230}
 	progress := RestoreProgress(fo, input)
 	for _, elsewhere := range []int{230, 240} {
-		input.Connections.OnOtherServers, input.Connections.OnServer = elsewhere, 300-elsewhere
+		input.Connections.OnOtherServers, input.Connections.OnSourceServer = elsewhere, 300-elsewhere
 		step := NextStep(fo, progress, input)
 		if progress, fo.Status = step.Progress, step.Status; int(step.Status.Moved) != elsewhere-200 {
 			t.Errorf("with %d connections to other servers, %d clients are moved, want the growth since 200", elsewhere, step.Status.Moved)

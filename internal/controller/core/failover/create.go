@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// decisionTTL is how long a decision is valid. If it isn't recorded by then, the controller
+	// pendingCreationTTL is how long a decision is valid. If it isn't recorded by then, the controller
 	// decides again on newer evidence.
-	decisionTTL = 10 * time.Second
+	pendingCreationTTL = 10 * time.Second
 	// createRetryDelay is how long the controller waits after it couldn't create a Failover, before it
 	// decides about the server again.
 	createRetryDelay = 5 * time.Second
@@ -30,36 +30,36 @@ const (
 
 // pendingCreation is a decision whose Failover object doesn't exist yet.
 type pendingCreation struct {
-	object     *v1alpha1.Failover  `snapshot:"object"`
-	receivers  ReceiverChoice      `snapshot:"choice"`
-	move       plan.ActiveFailover `snapshot:"active"` // the decision as package plan sees it
-	expiresAt  time.Time           `snapshot:"until"`
-	failed     bool                `snapshot:"failed"`
-	adviseOnly bool                `snapshot:"advise"`
+	object       *v1alpha1.Failover  `snapshot:"object"`
+	receivers    ReceiverChoice      `snapshot:"choice"`
+	move         plan.ActiveFailover `snapshot:"active"` // the decision as package plan sees it
+	expiresAt    time.Time           `snapshot:"until"`
+	createFailed bool                `snapshot:"failed"`
+	adviseOnly   bool                `snapshot:"advise"`
 }
 
 // QueueCreation records a decision to move clients of a server. base has the server's client counts at the
 // time of the decision. If the Failover of an earlier decision about the server is still being created,
 // QueueCreation does nothing.
-func (t *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.Baseline) {
+func (t *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.ClientBaseline) {
 	if c := t.pendingCreations[m.Server]; c != nil && now.Before(c.expiresAt) {
 		return
 	}
 	t.pendingCreations[m.Server] = &pendingCreation{
 		object:    failoverForMove(now, presence, m, base),
-		receivers: ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWaveSize: m.FirstWaveSize},
+		receivers: ReceiverChoice{Targets: m.Targets, ClientsPerSecond: m.Rate, FirstWaveSize: m.FirstWaveSize},
 		move:      plan.ActiveFailover{Server: m.Server, Reason: m.Reason, StartedAt: now, PendingClients: m.TotalClients, Targets: m.Targets},
-		expiresAt: now.Add(decisionTTL), adviseOnly: m.AdviseOnly,
+		expiresAt: now.Add(pendingCreationTTL), adviseOnly: m.AdviseOnly,
 	}
 }
 
-// CreateEffects returns the effects that create the Failover objects of all queued decisions.
-func (t *Tracker) CreateEffects(now time.Time) (effects []effect.Effect) {
+// PendingCreationEffects returns the effects that create the Failover objects of all queued decisions.
+func (t *Tracker) PendingCreationEffects(now time.Time) (effects []effect.Effect) {
 	for server, c := range t.pendingCreations {
 		switch {
 		case !now.Before(c.expiresAt):
 			delete(t.pendingCreations, server)
-		case !c.failed:
+		case !c.createFailed:
 			effects = append(effects, effect.CreateFailover{Failover: c.object})
 		}
 	}
@@ -72,7 +72,7 @@ func (t *Tracker) HandleCreateResult(now time.Time, r effect.Result, request eff
 	c := t.pendingCreations[server]
 	if r.Failed() {
 		if c != nil && c.object.Name == request.Failover.Name {
-			c.failed, c.expiresAt = true, now.Add(createRetryDelay)
+			c.createFailed, c.expiresAt = true, now.Add(createRetryDelay)
 		}
 		return nil
 	}
@@ -84,7 +84,7 @@ func (t *Tracker) HandleCreateResult(now time.Time, r effect.Result, request eff
 		return nil
 	}
 	delete(t.pendingCreations, server)
-	t.entries[key].run.receivers = &c.receivers
+	t.entries[key].runState.receivers = &c.receivers
 	if p := t.objects.Presence(types.NamespacedName{Namespace: key.Namespace, Name: r.Failover.Spec.Presence}); p != nil {
 		return []effect.Effect{createdEvent(p, r.Failover, c.adviseOnly)}
 	}
@@ -92,11 +92,11 @@ func (t *Tracker) HandleCreateResult(now time.Time, r effect.Result, request eff
 }
 
 // failoverForMove makes the object for a decision.
-func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.Baseline) *v1alpha1.Failover {
+func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.ClientBaseline) *v1alpha1.Failover {
 	_, pod, _ := strings.Cut(m.Server, "/")
 	fo := newFailover(now, presence, pod)
 	fo.Spec.Incarnation, fo.Spec.Reason, fo.Spec.Evidence = m.Incarnation, v1alpha1.FailoverReason(m.Reason), truncate(m.Evidence, maxEvidenceLength)
-	fo.Spec.Clients, fo.Spec.TakenOver = int32(base.Clients), int32(base.TakenOver.Total())
+	fo.Spec.Clients, fo.Spec.TakenOver = int32(base.ClientCount), int32(base.TakenOverClients.Total())
 	if m.MoveCount > 0 {
 		count := int32(m.MoveCount)
 		fo.Spec.Count = &count

@@ -43,7 +43,7 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly
 // because the Event about its creation is enough.
 func endedEvents(fo *v1alpha1.Failover) []effect.Effect {
 	e := effect.Event{Regarding: effect.RefOf("Failover", fo), Action: "Failover"}
-	switch StateReason(fo) {
+	switch ProcessingReason(fo) {
 	case v1alpha1.ReasonAdvised:
 		return nil
 	case v1alpha1.ReasonMoved, v1alpha1.ReasonRecovered:

@@ -24,16 +24,16 @@ type NodeStepInput struct {
 	// Outage has no Cause if the node works again, or if it was deleted and the Failover has ended.
 	Outage verdict.Outage
 	Brake  verdict.Brake
-	// Pods are the node's pods whose clients Rollcall moves, sorted by UID. AdviseOnlyPods is how many more
+	// Pods are the node's pods whose clients Rollcall moves, sorted by UID. AdviseModePodCount is how many more
 	// it would move in mode Automatic.
-	Pods           []NodePod
-	AdviseOnlyPods int
+	Pods               []NodePod
+	AdviseModePodCount int
 	// EndpointsRemoved counts the endpoints of Pods that are out of service now.
 	EndpointsRemoved int
-	// StuckServices are the Services that still route to the pods, or have no other pod, such as "Service
+	// ServicesUnableToReroute are the Services that still route to the pods, or have no other pod, such as "Service
 	// shop/db". If the Services aren't known, the list names the pods. Connections to ExemptClusterIPs stay
 	// open. Both lists are sorted.
-	StuckServices, ExemptClusterIPs []string
+	ServicesUnableToReroute, ExemptClusterIPs []string
 	// SevererReports are what the severers on the other nodes report about the failed node.
 	SevererReports []SevererReport
 }
@@ -46,9 +46,9 @@ type NodePod struct {
 	Addresses []string
 	// SeverAfter is how long the node must be silent before connections are closed.
 	SeverAfter time.Duration
-	// Stuck is true if all clients of the pod would reconnect to the same pod, or to no pod. PartlyStuck is
+	// NoClientCanMove is true if all clients of the pod would reconnect to the same pod, or to no pod. SomeClientsCannotMove is
 	// true if that applies to the clients of at least one Service.
-	Stuck, PartlyStuck bool
+	NoClientCanMove, SomeClientsCannotMove bool
 }
 
 // IsNodeBackInService reports whether the pods of a node's Failover are no longer kept out of service.
@@ -68,15 +68,15 @@ func (t *Tracker) QueueNodeCreation(now time.Time, presence *v1alpha1.Presence, 
 	if outage.Cause == verdict.OutageFrozen {
 		fo.Spec.Reason = v1alpha1.FailoverOverloaded
 	}
-	t.pendingCreations[key] = &pendingCreation{object: fo, expiresAt: now.Add(decisionTTL), adviseOnly: adviseOnly}
+	t.pendingCreations[key] = &pendingCreation{object: fo, expiresAt: now.Add(pendingCreationTTL), adviseOnly: adviseOnly}
 }
 
 // StepNode takes the next step of a node's Failover. outOfService is true if the node's pods must be out of
 // service. next is when to take another step, even if nothing changes.
 func (t *Tracker) StepNode(fo *v1alpha1.Failover, term int64, input NodeStepInput) (effects []effect.Effect, outOfService bool, next time.Time) {
-	run := &t.entries[cluster.KeyOf(fo)].run
-	if run.term != term {
-		*run = runState{term: term, status: fo.Status, writtenStatus: fo.Status}
+	run := &t.entries[cluster.KeyOf(fo)].runState
+	if run.leaderTerm != term {
+		*run = failoverRunState{leaderTerm: term, status: fo.Status, writtenStatus: fo.Status}
 	}
 	s := nodeStep{NodeStepInput: input, failover: fo.DeepCopy(), sweep: &run.sweep}
 	s.failover.Status = *run.status.DeepCopy()
@@ -99,7 +99,7 @@ type nodeStep struct {
 
 // keepsPodsOutOfService reports whether the Failover has begun, and the node isn't back yet.
 func (s *nodeStep) keepsPodsOutOfService() bool {
-	return !IsNodeBackInService(s.failover) && slices.Contains([]string{v1alpha1.ReasonMoving, v1alpha1.ReasonMoved, v1alpha1.ReasonNotCounted}, StateReason(s.failover))
+	return !IsNodeBackInService(s.failover) && slices.Contains([]string{v1alpha1.ReasonMoving, v1alpha1.ReasonMoved, v1alpha1.ReasonNotCounted}, ProcessingReason(s.failover))
 }
 
 func (s *nodeStep) advance() {
@@ -110,10 +110,10 @@ func (s *nodeStep) advance() {
 	if s.keepsPodsOutOfService() {
 		status.Node.EndpointsRemoved = max(status.Node.EndpointsRemoved, int32(s.EndpointsRemoved))
 	}
-	if IsMoving(s.failover) {
+	if IsMovingClients(s.failover) {
 		s.updateSeveredCounts()
 	}
-	if IsMoving(s.failover) && len(s.Pods) == 0 && s.Outage.Cause != "" {
+	if IsMovingClients(s.failover) && len(s.Pods) == 0 && s.Outage.Cause != "" {
 		s.CancelReason = cmp.Or(s.CancelReason, "The node's pods are no longer to be moved: a mode or a label has changed.")
 	}
 	switch {
@@ -122,9 +122,9 @@ func (s *nodeStep) advance() {
 		s.finish(v1alpha1.ReasonCancelled, s.CancelReason)
 	case s.Outage.Cause == "":
 		s.finish(v1alpha1.ReasonRecovered, "The node works again, and its pods are back in service. "+s.summary())
-	case !IsMoving(s.failover) && len(s.Pods) == 0:
-		s.finish(v1alpha1.ReasonAdvised, fmt.Sprintf("The node is %s. Rollcall would move the clients of %s. %s", s.Outage.Cause, formatCount(s.AdviseOnlyPods, "pod"), enableAutomaticAdvice))
-	case !IsMoving(s.failover) && s.Brake.Frozen:
+	case !IsMovingClients(s.failover) && len(s.Pods) == 0:
+		s.finish(v1alpha1.ReasonAdvised, fmt.Sprintf("The node is %s. Rollcall would move the clients of %s. %s", s.Outage.Cause, formatCount(s.AdviseModePodCount, "pod"), enableAutomaticModeHint))
+	case !IsMovingClients(s.failover) && s.Brake.Frozen:
 		s.setState(v1alpha1.ReasonPending, "Failover is stopped ("+s.Brake.Reason+"): "+s.Brake.Message)
 	default:
 		s.moveClients()
@@ -134,7 +134,7 @@ func (s *nodeStep) advance() {
 	}
 }
 
-const enableAutomaticAdvice = "To have them moved, set nodes.failover.mode of the Presence to Automatic."
+const enableAutomaticModeHint = "To have them moved, set nodes.failover.mode of the Presence to Automatic."
 
 // moveClients keeps the pods out of service, and orders the severers to close the connections of pods whose
 // SeverAfter has passed.
@@ -152,12 +152,12 @@ func (s *nodeStep) moveClients() {
 		s.setState(v1alpha1.ReasonMoving, "The severers close the connections to the node's pods.")
 	case wait > 0:
 		s.suspendSweep(fmt.Sprintf("The node's pods leave their Services. Rollcall closes their connections if the node stays silent for %v.", wait))
-	case len(s.StuckServices) > 0:
-		s.suspendSweep(fmt.Sprintf("%s Connections to %s stay open until another pod takes over.", s.summary(), abbreviateList(s.StuckServices)))
+	case len(s.ServicesUnableToReroute) > 0:
+		s.suspendSweep(fmt.Sprintf("%s Connections to %s stay open until another pod takes over.", s.summary(), abbreviateList(s.ServicesUnableToReroute)))
 	case len(s.sweep.SweptPods) == 0:
 		s.finish(v1alpha1.ReasonNotCounted, s.summary()+" Clients may still wait, because the connections of these pods are to stay open.")
-	case s.sweep.GapsMessage != "":
-		s.finish(v1alpha1.ReasonNotCounted, s.summary()+" Clients may still wait. "+s.sweep.GapsMessage)
+	case s.sweep.MissedConnectionsMessage != "":
+		s.finish(v1alpha1.ReasonNotCounted, s.summary()+" Clients may still wait. "+s.sweep.MissedConnectionsMessage)
 	default:
 		s.finish(v1alpha1.ReasonMoved, s.summary())
 	}
@@ -171,7 +171,7 @@ func (s *nodeStep) severablePods() (severable []NodePod, wait time.Duration) {
 		case len(p.Addresses) == 0:
 		case s.Now.Before(at):
 			s.requeueAt, wait = timing.Earliest(s.requeueAt, at), min(cmp.Or(wait, p.SeverAfter), p.SeverAfter)
-		case !p.Stuck:
+		case !p.NoClientCanMove:
 			severable = append(severable, p)
 		}
 	}
@@ -183,8 +183,8 @@ func (s *nodeStep) summary() string {
 	node := s.failover.Status.Node
 	text := fmt.Sprintf("Rollcall removed %s of %s from Services, and closed %s.",
 		formatCount(int(node.EndpointsRemoved), "endpoint"), formatCount(int(node.Pods), "pod"), formatCount(int(s.failover.Status.Moved), "connection"))
-	if s.AdviseOnlyPods > 0 && s.Outage.Cause != "" {
-		text += fmt.Sprintf(" The clients of %s stay. %s", formatCount(s.AdviseOnlyPods, "other pod"), enableAutomaticAdvice)
+	if s.AdviseModePodCount > 0 && s.Outage.Cause != "" {
+		text += fmt.Sprintf(" The clients of %s stay. %s", formatCount(s.AdviseModePodCount, "other pod"), enableAutomaticModeHint)
 	}
 	return text
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// adjustPace adapts the rate and the receivers of a Failover in progress.
-func (s Step) adjustPace(fo *v1alpha1.Failover, in StepInput) Step {
+// adjustMoveRate adapts the rate and the receivers of a Failover in progress.
+func (s Step) adjustMoveRate(fo *v1alpha1.Failover, in StepInput) Step {
 	if s.PutDirective != nil || !in.hasDirectiveOf(fo) || len(in.Plan.Servers) == 0 {
 		return s
 	}
@@ -24,7 +24,7 @@ func (s Step) adjustPace(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 	adjusted := plan.AdjustPace(in.Now, in.Plan.Policy, in.Plan.Brake, move, in.Plan.Servers, in.Plan.ActiveFailovers)
 	if last.PauseReason != "" && in.serverFollowsDirective(fo) { // a pause extends the timeout only if the server follows the directive
-		s.Progress.PausedFor += adjusted.AdjustedAt.Sub(last.AdjustedAt)
+		s.Progress.TotalPausedTime += adjusted.AdjustedAt.Sub(last.AdjustedAt)
 	}
 	s.Progress.Pace = adjusted
 	s.Progress.trackSlowestRate(adjusted.Rate)
@@ -44,7 +44,7 @@ func (s Step) adjustPace(fo *v1alpha1.Failover, in StepInput) Step {
 	for _, t := range adjusted.Targets {
 		put.Targets = append(put.Targets, record.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
-	s.PutDirective, s.PaceChangeOnly = &put, true
+	s.PutDirective, s.OnlyRateOrTargetsChanged = &put, true
 	s.Status.Receivers = int32(len(put.Targets))
 	return s
 }

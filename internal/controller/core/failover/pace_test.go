@@ -24,12 +24,12 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	}
 	servers := []plan.ServerState{{Name: "im/a", Sessions: 1000, OutOfService: true, Verdict: verdict.Verdict{State: verdict.Overloaded}}, receiver("im/b"), receiver("im/c")}
 	f := StepInput{
-		Now: start, Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 400, ServerState: verdict.Overloaded,
-		Server: evidence.ServerInfo{Known: true, Live: true, Record: record.Server{
+		Now: start, FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 400, ServerState: verdict.Overloaded,
+		Server: evidence.ServerInfo{RecordEverSeen: true, HasLiveRecord: true, Record: record.Server{
 			Incarnation: "now", Sessions: map[string]int{"im/apps": 1000}, Drain: &record.DrainProgress{Failover: "im/fo"},
 		}},
-		TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
-		Receivers: ReceiverChoice{Rate: 400, FirstWaveSize: 50, Targets: []plan.MoveTarget{
+		TakeoversFromIncarnation: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
+		Receivers: ReceiverChoice{ClientsPerSecond: 400, FirstWaveSize: 50, Targets: []plan.MoveTarget{
 			{Server: "im/b", Address: "im/b:1", Weight: 500}, {Server: "im/c", Address: "im/c:1", Weight: 500},
 		}},
 		Plan: PlanInput{Policy: plan.Policy{Rate: 400}, Servers: servers, ActiveFailovers: []plan.ActiveFailover{{Server: "im/a", Reason: plan.ReasonOverloaded}}},
@@ -44,7 +44,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 			f.Directive = s.PutDirective
 		}
 		if IsFinished(fo) {
-			t.Fatalf("the failover has ended: %s", StateReason(fo))
+			t.Fatalf("the failover has ended: %s", ProcessingReason(fo))
 		}
 		return s
 	}
@@ -52,14 +52,14 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		return meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message
 	}
 
-	if s := step(0); s.PutDirective == nil || s.PaceChangeOnly || s.PutDirective.Rate != 400 {
+	if s := step(0); s.PutDirective == nil || s.OnlyRateOrTargetsChanged || s.PutDirective.Rate != 400 {
 		t.Fatalf("the first directive is %+v, want 400 clients a second", s.PutDirective)
 	}
 	if s := step(900 * time.Millisecond); s.PutDirective != nil || s.RequeueAfter > 100*time.Millisecond {
 		t.Errorf("within the first second: got directive %+v and the next step after %v, want none and the rest of the second", s.PutDirective, s.RequeueAfter)
 	}
 	step(100 * time.Millisecond)
-	if s := step(time.Second); s.PutDirective == nil || !s.PaceChangeOnly || s.PutDirective.Rate != 480 || s.PutDirective.Failover != "im/fo" || !s.PutDirective.Drain || s.PutDirective.FirstWaveSize != 50 {
+	if s := step(time.Second); s.PutDirective == nil || !s.OnlyRateOrTargetsChanged || s.PutDirective.Rate != 480 || s.PutDirective.Failover != "im/fo" || !s.PutDirective.Drain || s.PutDirective.FirstWaveSize != 50 {
 		t.Errorf("fast receivers: got directive %+v, want 480 clients a second", s.PutDirective)
 	}
 	servers[1].QueueDelay = 512 * time.Millisecond

@@ -14,15 +14,15 @@ func RestoreProgress(fo *v1alpha1.Failover, in StepInput) Progress {
 		progress.Incarnation = in.Server.Record.Incarnation
 		// Before the Failover has begun, the directive may belong to an earlier Failover with the
 		// same name.
-		if hasDirective && (IsMoving(fo) || !in.Server.Known) {
+		if hasDirective && (IsMovingClients(fo) || !in.Server.RecordEverSeen) {
 			progress.Incarnation = in.Directive.Incarnation
 		}
 	}
-	status, taken := fo.Status, in.TakeoversOf(progress.Incarnation)
+	status, taken := fo.Status, in.TakeoversFromIncarnation(progress.Incarnation)
 	switch {
-	case isAutomatic(fo) || fo.Spec.Clients > 0:
+	case isCreatedByController(fo) || fo.Spec.Clients > 0:
 		progress.InitialTakeovers = scaleTakeovers(taken, int(fo.Spec.TakenOver))
-	case IsMoving(fo):
+	case IsMovingClients(fo):
 		// The spec of a user's Failover has no client count, so derive the count from the status.
 		progress.ClientsToMove = int(status.Moved + status.Pending + status.Lost)
 		progress.InitialTakeovers = scaleTakeovers(taken, max(0, taken.Total()-int(status.Moved)))
@@ -33,10 +33,10 @@ func RestoreProgress(fo *v1alpha1.Failover, in StepInput) Progress {
 	if fo.Spec.Count != nil && (progress.ClientsToMove == 0 || int(*fo.Spec.Count) < progress.ClientsToMove) {
 		progress.ClientsToMove = int(*fo.Spec.Count)
 	}
-	progress.InitialOffline = -1
+	progress.InitialOfflineSessions = -1
 	progress.initOfflineBaseline(in)
-	progress.InitialLost = int(status.Lost)
-	if IsMoving(fo) {
+	progress.InitialLostClients = int(status.Lost)
+	if IsMovingClients(fo) {
 		progress.DirectiveWrittenAt, progress.StartedAt = in.Now, in.Now
 		if hasDirective {
 			progress.trackSlowestRate(in.Directive.Rate)
@@ -45,11 +45,11 @@ func RestoreProgress(fo *v1alpha1.Failover, in StepInput) Progress {
 	return progress
 }
 
-// initOfflineBaseline sets InitialOffline to the number of clients that the server has declared offline so
+// initOfflineBaseline sets InitialOfflineSessions to the number of clients that the server has declared offline so
 // far, as soon as its record is known.
 func (p *Progress) initOfflineBaseline(in StepInput) {
-	if p.InitialOffline < 0 && in.Server.Known && in.Server.Record.Incarnation == p.Incarnation {
-		p.InitialOffline = in.Server.Record.EndedSessions
+	if p.InitialOfflineSessions < 0 && in.Server.RecordEverSeen && in.Server.Record.Incarnation == p.Incarnation {
+		p.InitialOfflineSessions = in.Server.Record.EndedSessions
 	}
 }
 

@@ -19,47 +19,47 @@ const (
 	// statusWriteInterval is the shortest time between two writes of a status in which only counts change.
 	// Each write costs the API server tens of milliseconds, and every severer receives it.
 	statusWriteInterval = time.Second
-	// surplusWriteInterval replaces statusWriteInterval for Failovers that close surplus connections. There
+	// rebalanceStatusInterval replaces statusWriteInterval for Failovers that close surplus connections. There
 	// can be one for each server.
-	surplusWriteInterval = 2 * time.Second
+	rebalanceStatusInterval = 2 * time.Second
 	// directiveWriteTimeout is how long etcd may take to accept a directive. After that, the controller decides
 	// on the step again.
 	directiveWriteTimeout = 5 * time.Second
 )
 
-// runState is the leader's in-memory state of a Failover that it carries out.
-type runState struct {
-	term     int64         `snapshot:"term"` // the leader's term; zero until this controller takes a step
-	progress Progress      `snapshot:"memory"`
-	sweep    sweepProgress `snapshot:"sweep"` // used instead of progress in the Failover of a node
+// failoverRunState is the leader's in-memory state of a Failover that it carries out.
+type failoverRunState struct {
+	leaderTerm int64         `snapshot:"term"` // the leader's term; zero until this controller takes a step
+	progress   Progress      `snapshot:"memory"`
+	sweep      sweepProgress `snapshot:"sweep"` // used instead of progress in the Failover of a node
 	// status is the newest status, writtenStatus is the one that the API server has, and inflightStatus is
 	// the one that is being written.
-	status         v1alpha1.FailoverStatus  `snapshot:"status"`
-	writtenStatus  v1alpha1.FailoverStatus  `snapshot:"written"`
-	inflightStatus *v1alpha1.FailoverStatus `snapshot:"writing"`
-	inflightUrgent bool                     `snapshot:"news"`  // inflightStatus changes more than the counts
-	lastWriteAt    time.Time                `snapshot:"wrote"` // when the last write began
+	status                 v1alpha1.FailoverStatus  `snapshot:"status"`
+	writtenStatus          v1alpha1.FailoverStatus  `snapshot:"written"`
+	inflightStatus         *v1alpha1.FailoverStatus `snapshot:"writing"`
+	inflightStatusIsUrgent bool                     `snapshot:"news"`  // inflightStatus changes more than the counts
+	lastStatusWriteAt      time.Time                `snapshot:"wrote"` // when the last write began
 	// receivers are the servers that were chosen to receive the clients. It is nil if another leader or a
 	// user created the Failover.
 	receivers *ReceiverChoice `snapshot:"choice"`
 	// pendingStep is a step whose directive isn't in etcd yet.
-	pendingStep  *Step     `snapshot:"pending"`
-	pendingSince time.Time `snapshot:"since"`
+	pendingStep      *Step     `snapshot:"pending"`
+	stepPendingSince time.Time `snapshot:"since"`
 }
 
 // Step takes the next step of a Failover and returns its effects. next is when to take another
 // one, even if nothing changes.
 func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effects []effect.Effect, next time.Time) {
 	e := t.entries[cluster.KeyOf(fo)]
-	run := &e.run
-	if run.term != term {
-		*run = runState{
-			term: term, receivers: run.receivers,
+	run := &e.runState
+	if run.leaderTerm != term {
+		*run = failoverRunState{
+			leaderTerm: term, receivers: run.receivers,
 			status: fo.Status, writtenStatus: fo.Status, progress: RestoreProgress(fo, input),
 		}
 	}
-	if run.pendingStep != nil && input.Now.Sub(run.pendingSince) < directiveWriteTimeout {
-		return []effect.Effect{run.pendingStep.directiveEffect(fo)}, run.pendingSince.Add(directiveWriteTimeout)
+	if run.pendingStep != nil && input.Now.Sub(run.stepPendingSince) < directiveWriteTimeout {
+		return []effect.Effect{run.pendingStep.directiveEffect(fo)}, run.stepPendingSince.Add(directiveWriteTimeout)
 	}
 	current := fo.DeepCopy()
 	current.Status = *run.status.DeepCopy()
@@ -68,7 +68,7 @@ func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 	}
 	step := NextStep(current, run.progress, input)
 	if step.PutDirective != nil || step.DeleteDirective {
-		run.pendingStep, run.pendingSince = &step, input.Now
+		run.pendingStep, run.stepPendingSince = &step, input.Now
 		return []effect.Effect{step.directiveEffect(fo)}, input.Now.Add(directiveWriteTimeout)
 	}
 	run.commitStep(step)
@@ -77,7 +77,7 @@ func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 	}
 	if step.NeedsSessionCount {
 		effects = append(effects, effect.CountSessions{
-			Failover: cluster.KeyOf(fo), Server: serverOf(fo), Incarnation: run.progress.Incarnation, LastMovedAt: run.progress.LastMovedAt,
+			Failover: cluster.KeyOf(fo), Server: serverOf(fo), Incarnation: run.progress.Incarnation, LastClientMovedAt: run.progress.LastClientMovedAt,
 		})
 	}
 	write, writeAt := run.statusWriteEffect(fo, input.Now)
@@ -91,7 +91,7 @@ func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 }
 
 // commitStep makes a step the current state of the Failover.
-func (run *runState) commitStep(s Step) {
+func (run *failoverRunState) commitStep(s Step) {
 	run.progress, run.status = s.Progress, s.Status
 	run.receivers, run.pendingStep = nil, nil // by now the receivers are stored in the directive, or out of date
 }
@@ -99,11 +99,11 @@ func (run *runState) commitStep(s Step) {
 // directiveEffect returns the effect that writes or deletes the directive.
 func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
 	if s.DeleteDirective {
-		return effect.DeleteDirective{Server: serverOf(fo), Failover: fo.Namespace + "/" + fo.Name, Reason: "the Failover has ended"}
+		return effect.DeleteDirective{Server: serverOf(fo), FailoverName: fo.Namespace + "/" + fo.Name, Reason: "the Failover has ended"}
 	}
 	d := effect.PutDirective{Server: serverOf(fo), Directive: *s.PutDirective}
-	if fo.Spec.DetectedAt != nil && !s.PaceChangeOnly {
-		d.DetectedAt = fo.Spec.DetectedAt.Time
+	if fo.Spec.DetectedAt != nil && !s.OnlyRateOrTargetsChanged {
+		d.FailureDetectedAt = fo.Spec.DetectedAt.Time
 	}
 	return d
 }
@@ -113,79 +113,79 @@ func (s *Step) directiveEffect(fo *v1alpha1.Failover) effect.Effect {
 func (t *Tracker) HandleDirectiveResult(server, failover string, r effect.Result) {
 	namespace, name, _ := strings.Cut(failover, "/")
 	e := t.entries[types.NamespacedName{Namespace: namespace, Name: name}]
-	if e == nil || e.run.pendingStep == nil || serverOf(e.object) != server {
+	if e == nil || e.runState.pendingStep == nil || serverOf(e.object) != server {
 		return
 	}
 	if r.Failed() {
-		e.run.pendingStep = nil
+		e.runState.pendingStep = nil
 		return
 	}
-	e.run.commitStep(*e.run.pendingStep)
+	e.runState.commitStep(*e.runState.pendingStep)
 }
 
 // PendingDrains returns the directives that drain a server and are being written to etcd, by server.
 func (t *Tracker) PendingDrains() map[string]record.Directive {
 	all := map[string]record.Directive{}
 	for _, e := range t.entries {
-		if s := e.run.pendingStep; s != nil && s.PutDirective != nil && s.PutDirective.Drain {
+		if s := e.runState.pendingStep; s != nil && s.PutDirective != nil && s.PutDirective.Drain {
 			all[serverOf(e.object)] = *s.PutDirective
 		}
 	}
 	return all
 }
 
-// HandleCountResult applies the result of CountSessions. It ignores the result if a client has moved since.
-func (t *Tracker) HandleCountResult(request effect.CountSessions, r effect.Result) {
+// HandleSessionCountResult applies the result of CountSessions. It ignores the result if a client has moved since.
+func (t *Tracker) HandleSessionCountResult(request effect.CountSessions, r effect.Result) {
 	e := t.entries[request.Failover]
-	if e != nil && !r.Failed() && e.run.progress.Incarnation == request.Incarnation && e.run.progress.LastMovedAt.Equal(request.LastMovedAt) {
-		e.run.progress.RemainingSessions = r.SessionCount
+	if e != nil && !r.Failed() && e.runState.progress.Incarnation == request.Incarnation && e.runState.progress.LastClientMovedAt.Equal(request.LastClientMovedAt) {
+		e.runState.progress.RemainingSessions = r.SessionCount
 	}
 }
 
 // statusWriteEffect returns the effect that writes the status. If the write has to wait, it returns the time
 // of the write instead.
-func (run *runState) statusWriteEffect(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailoverStatus, writeAt time.Time) {
+func (run *failoverRunState) statusWriteEffect(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailoverStatus, writeAt time.Time) {
 	previous := run.writtenStatus
 	if run.inflightStatus != nil {
 		previous = *run.inflightStatus
 	}
 	interval := statusWriteInterval
 	if fo.Trims() {
-		interval = surplusWriteInterval
+		interval = rebalanceStatusInterval
 	}
 	same, urgent := compareStatus(previous, run.status)
 	switch {
 	case same, run.inflightStatus != nil && !urgent:
-	case !urgent && now.Sub(run.lastWriteAt) < interval:
-		return nil, run.lastWriteAt.Add(interval)
+	case !urgent && now.Sub(run.lastStatusWriteAt) < interval:
+		return nil, run.lastStatusWriteAt.Add(interval)
 	default:
 		status := run.status
-		run.inflightStatus, run.inflightUrgent, run.lastWriteAt = &status, urgent, now
+		run.inflightStatus, run.inflightStatusIsUrgent, run.lastStatusWriteAt = &status, urgent, now
 	}
 	if run.inflightStatus == nil {
 		return nil, time.Time{}
 	}
 	object := fo.DeepCopy()
 	object.Status = *run.inflightStatus.DeepCopy()
-	return &effect.WriteFailoverStatus{Failover: object, Urgent: run.inflightUrgent, AlreadyEnded: meta.IsStatusConditionFalse(run.writtenStatus.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
+	return &effect.WriteFailoverStatus{Failover: object, IsUrgentChange: run.inflightStatusIsUrgent, FailoverAlreadyEnded: meta.IsStatusConditionFalse(run.writtenStatus.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
 }
 
 // HandleStatusResult applies the result of WriteFailoverStatus. If the write has ended the Failover, it
 // returns the Event that announces the end.
 func (t *Tracker) HandleStatusResult(r effect.Result, request effect.WriteFailoverStatus) []effect.Effect {
 	e := t.entries[cluster.KeyOf(request.Failover)]
-	if e == nil || e.object.UID != request.Failover.UID || e.run.inflightStatus == nil {
+	if e == nil || e.object.UID != request.Failover.UID || e.runState.inflightStatus == nil {
 		return nil
 	}
 	if r.Failed() {
-		e.run.inflightStatus = nil
+		e.runState.inflightStatus = nil
 		return nil
 	}
-	if equality.Semantic.DeepEqual(*e.run.inflightStatus, request.Failover.Status) {
-		e.run.inflightStatus = nil
+	if equality.Semantic.DeepEqual(*e.runState.inflightStatus, request.Failover.Status) {
+		e.runState.inflightStatus = nil
 	}
-	before := e.run.writtenStatus
-	e.run.writtenStatus = request.Failover.Status
+	before := e.runState.writtenStatus
+	e.runState.writtenStatus = request.Failover.Status
 	if resourceVersion(r.Failover) > resourceVersion(e.object) {
 		updated := *r.Failover
 		// The severer writes status.severed and the condition Severing, so keep the latest known values.

@@ -23,7 +23,7 @@ func TestOnlyUrgentChangesOfStatusAreWrittenAtOnce(t *testing.T) {
 		{"the severer must stop", v1alpha1.FailoverStatus{Moved: 10}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			l := runState{writtenStatus: severing(10, 500), lastWriteAt: lastWriteAt, status: c.status}
+			l := failoverRunState{writtenStatus: severing(10, 500), lastStatusWriteAt: lastWriteAt, status: c.status}
 			write, writeAt := l.statusWriteEffect(&v1alpha1.Failover{}, lastWriteAt.Add(time.Millisecond))
 			if atOnce := write != nil; atOnce != c.atOnce {
 				t.Fatalf("written at once: %t, want %t", atOnce, c.atOnce)

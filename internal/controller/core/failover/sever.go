@@ -18,76 +18,76 @@ import (
 
 const (
 	// directiveGracePeriod is how long a server may ignore its directive before the severer closes its
-	// connections. At a low rate, the period grows to the time in which directiveGraceClients would move.
-	directiveGracePeriod  = 500 * time.Millisecond
-	directiveGraceClients = 3
-	// proxyUpdateDelay is the time for proxies to stop routing to a server. It replaces directiveGracePeriod
+	// connections. At a low rate, the period grows to the time in which directiveGraceClientCount would move.
+	directiveGracePeriod      = 500 * time.Millisecond
+	directiveGraceClientCount = 3
+	// proxyPropagationDelay is the time for proxies to stop routing to a server. It replaces directiveGracePeriod
 	// for the servers of a Service, which don't read directives.
-	proxyUpdateDelay = 250 * time.Millisecond
+	proxyPropagationDelay = 250 * time.Millisecond
 	// severOrderRenewInterval is how often the order to the severer is renewed. An order expires after
 	// v1alpha1.SeverOrderGood.
 	severOrderRenewInterval = v1alpha1.SeverOrderGood / 3
 	// A server that makes progress keeps all connections until it has been out of service for
-	// slowServerFactor times sever.after. Then it loses its long-lived connections, at a rate that would
-	// close all in gentleSeverDuration.
-	slowServerFactor, gentleSeverDuration = 3, 10 * time.Second
+	// slowServerGraceFactor times sever.after. Then it loses its long-lived connections, at a rate that would
+	// close all in gradualDisconnectDuration.
+	slowServerGraceFactor, gradualDisconnectDuration = 3, 10 * time.Second
 )
 
 // SeverInput is what an order to the severer depends on. If it is empty, the severer gets no order.
 type SeverInput struct {
 	Policy v1alpha1.SeverPolicy
-	// Installation is the namespace of this installation.
-	Installation string
+	// InstallationNamespace is the namespace of this installation.
+	InstallationNamespace string
 	// Port is the port that clients use. Node and PodUID are those of the server's pod.
 	Port   intstr.IntOrString
 	Node   string
 	PodUID types.UID
-	// Divert is how the pod is taken out of service. Empty means by its label.
-	Divert v1alpha1.DivertMode
-	// OutOfService is true if no Service routes to the pod, or none will in a moment.
-	OutOfService bool
+	// DivertMode is how the pod is taken out of service. Empty means by its label.
+	DivertMode v1alpha1.DivertMode
+	// PodOutOfService is true if no Service routes to the pod, or none will in a moment.
+	PodOutOfService bool
 	// SeverAfter is how long the server may make no progress before its connections are closed. StalledSince
 	// is since when it has answered no probe, and zero while it answers.
 	SeverAfter   time.Duration
 	StalledSince time.Time
-	// StalledByMetrics is true if the server's own metrics show no progress. The metrics take precedence over
+	// MetricsShowStall is true if the server's own metrics show no progress. The metrics take precedence over
 	// what the kernel shows.
-	StalledByMetrics bool
-	// MakesProgress is true if the severer sees the server finish requests.
-	MakesProgress bool
+	MetricsShowStall bool
+	// ServerFinishesRequests is true if the severer sees the server finish requests.
+	ServerFinishesRequests bool
 	// NodeFailed is true if the server's node has failed. If the node returns, its severer must find no
 	// order.
 	NodeFailed bool
-	// RestartEnabled is true if a server that stays Overloaded is evicted after its Failover has ended.
-	RestartEnabled bool
+	// PodRestartEnabled is true if a server that stays Overloaded is evicted after its Failover has ended.
+	PodRestartEnabled bool
 }
 
-// ServerMakesProgress reports whether the severer sees the server of a Failover finish requests.
-func ServerMakesProgress(fo *v1alpha1.Failover) bool {
+// ServerFinishesRequests reports whether the severer sees the server of a Failover finish requests.
+func ServerFinishesRequests(fo *v1alpha1.Failover) bool {
 	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering)
 	return c != nil && c.Reason == v1alpha1.ReasonServerProgresses
 }
 
-// slowServerGrace returns how long a slow server that still responds keeps all its connections.
-func (s SeverInput) slowServerGrace() time.Duration {
-	return slowServerFactor * max(s.SeverAfter, time.Second)
+// slowServerGracePeriod returns how long a slow server that still responds keeps all its connections.
+func (s SeverInput) slowServerGracePeriod() time.Duration {
+	return slowServerGraceFactor * max(s.SeverAfter, time.Second)
 }
 
-// severAllAt returns the time from which the severer may close all connections, and how long the kernel must
+// closeAllConnectionsAt returns the time from which the severer may close all connections, and how long the kernel must
 // have shown no progress by then. A server that answers probes late or with errors gets more time. Its
 // request handlers may still be stuck.
-func (s Step) severAllAt(in StepInput) (at time.Time, noProgressFor time.Duration) {
+func (s Step) closeAllConnectionsAt(in StepInput) (at time.Time, noProgressFor time.Duration) {
 	if in.Sever.StalledSince.IsZero() {
-		return s.Progress.StartedAt.Add(in.Sever.slowServerGrace()), in.Sever.slowServerGrace()
+		return s.Progress.StartedAt.Add(in.Sever.slowServerGracePeriod()), in.Sever.slowServerGracePeriod()
 	}
 	return in.Sever.StalledSince.Add(in.Sever.SeverAfter + verdict.PauseTolerance), in.Sever.SeverAfter
 }
 
-// isSparingConnections reports whether Rollcall leaves connections open on purpose, so that the Failover must
+// keepsConnectionsOpen reports whether Rollcall leaves connections open on purpose, so that the Failover must
 // not time out. If a slow server is to be restarted, the usual timeout applies.
-func (s Step) isSparingConnections(in StepInput) bool {
-	severAt, _ := s.severAllAt(in)
-	return s.Status.Sever != nil && (in.Now.Before(severAt) || in.Sever.MakesProgress && !in.Sever.RestartEnabled)
+func (s Step) keepsConnectionsOpen(in StepInput) bool {
+	severAt, _ := s.closeAllConnectionsAt(in)
+	return s.Status.Sever != nil && (in.Now.Before(severAt) || in.Sever.ServerFinishesRequests && !in.Sever.PodRestartEnabled)
 }
 
 // updateSeverOrder gives the severer an order while all of this is true:
@@ -107,16 +107,16 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 	if s.Progress.Pace.AdjustedAt.IsZero() && hasDirective {
 		rate = in.Directive.Rate // another leader wrote the directive
 	}
-	canSever := in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && in.Sever.OutOfService && !in.Sever.NodeFailed &&
-		DrainsServer(fo) && in.StateProven && in.ServerState.IsFailed() && hasDirective && rate > 0 &&
+	canSever := in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && in.Sever.PodOutOfService && !in.Sever.NodeFailed &&
+		DrainsServer(fo) && in.ServerStateProven && in.ServerState.IsFailed() && hasDirective && rate > 0 &&
 		(in.Connections == nil || in.Server.Record.Incarnation == s.Progress.Incarnation)
 	if !canSever {
 		s.Status.Sever = nil
 		return s
 	}
-	severFrom := s.Progress.DirectiveWrittenAt.Add(proxyUpdateDelay)
+	severFrom := s.Progress.DirectiveWrittenAt.Add(proxyPropagationDelay)
 	if in.Connections == nil {
-		grace := max(directiveGracePeriod, time.Duration(directiveGraceClients/rate*float64(time.Second)))
+		grace := max(directiveGracePeriod, time.Duration(directiveGraceClientCount/rate*float64(time.Second)))
 		severFrom = timing.Latest(timing.Latest(s.Progress.DirectiveWrittenAt, s.Progress.LastDisconnectAt).Add(grace), s.Progress.StartedAt.Add(in.Sever.SeverAfter))
 	}
 	if wait := severFrom.Sub(in.Now); wait > 0 {
@@ -135,23 +135,23 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 }
 
 // limitSeverOrder limits an order, because closing a connection destroys its requests. All connections are
-// closed only after severAllAt, and while the severer sees no progress either. A server that stays slow loses
+// closed only after closeAllConnectionsAt, and while the severer sees no progress either. A server that stays slow loses
 // its long-lived connections at a low rate.
 func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha1.SeverOrder) Step {
-	severAt, noProgressFor := s.severAllAt(in)
-	if !in.Sever.StalledByMetrics {
+	severAt, noProgressFor := s.closeAllConnectionsAt(in)
+	if !in.Sever.MetricsShowStall {
 		order.After = &metav1.Duration{Duration: noProgressFor}
 	}
-	if !in.Now.Before(s.Progress.StartedAt.Add(in.Sever.slowServerGrace())) {
-		order.GentlePerSecond = min(order.ClientsPerSecond, int32(max(1, float64(s.Progress.ClientsToMove)/gentleSeverDuration.Seconds())))
+	if !in.Now.Before(s.Progress.StartedAt.Add(in.Sever.slowServerGracePeriod())) {
+		order.GentlePerSecond = min(order.ClientsPerSecond, int32(max(1, float64(s.Progress.ClientsToMove)/gradualDisconnectDuration.Seconds())))
 	}
 	message := movingMessage
 	if wait := severAt.Sub(in.Now); wait > 0 {
 		order.ClientsPerSecond, order.FirstWave, s.RequeueAfter = 0, 0, min(s.RequeueAfter, wait)
 		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it makes no progress for %v.", noProgressFor)
 	}
-	if in.Sever.MakesProgress {
-		message = fmt.Sprintf("The server is out of service, but finishes requests. Rollcall moves its long-lived connections if it stays slow for %v.", in.Sever.slowServerGrace())
+	if in.Sever.ServerFinishesRequests {
+		message = fmt.Sprintf("The server is out of service, but finishes requests. Rollcall moves its long-lived connections if it stays slow for %v.", in.Sever.slowServerGracePeriod())
 	}
 	s.setState(fo, in, v1alpha1.ReasonMoving, message)
 	return s.setSeverOrder(in, order)
@@ -160,8 +160,8 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 // setSeverOrder completes an order to the severer, renews it if needed, and puts it into the status. The
 // caller sets its rate.
 func (s Step) setSeverOrder(in StepInput, order v1alpha1.SeverOrder) Step {
-	order.Installation, order.Node, order.PodUID = in.Sever.Installation, in.Sever.Node, in.Sever.PodUID
-	order.Port, order.Divert = in.Sever.Port, in.Sever.Divert
+	order.Installation, order.Node, order.PodUID = in.Sever.InstallationNamespace, in.Sever.Node, in.Sever.PodUID
+	order.Port, order.Divert = in.Sever.Port, in.Sever.DivertMode
 	if last := s.Status.Sever; last != nil && in.Now.Sub(last.RenewedAt.Time) < severOrderRenewInterval && !last.RenewedAt.After(in.Now) {
 		order.RenewedAt = last.RenewedAt
 	} else {

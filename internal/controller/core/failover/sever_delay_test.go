@@ -13,7 +13,7 @@ import (
 func stalledServiceFailover() (*v1alpha1.Failover, Progress, StepInput) {
 	fo, m, f := ignoredFailover()
 	m.StartedAt, m.DirectiveWrittenAt = f.Now.Add(-time.Second), f.Now.Add(-time.Second)
-	f.Connections, f.SevererReport = &ConnectionCounts{OnServer: 100, OnOtherServers: 200}, &v1alpha1.Severed{Port: 8080, Remaining: 100}
+	f.Connections, f.SevererReport = &ConnectionCounts{OnSourceServer: 100, OnOtherServers: 200}, &v1alpha1.Severed{Port: 8080, Remaining: 100}
 	f.Sever.SeverAfter, f.Sever.StalledSince = 4*time.Second, f.Now.Add(-3*time.Second)
 	return fo, m, f
 }
@@ -33,7 +33,7 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 		{"a learned time counts", 5 * time.Second, func(s *SeverInput) { s.SeverAfter = 10 * time.Second }, 0, 0, 0, true},
 		{"a server that answers late keeps all connections at first", 10 * time.Second, func(s *SeverInput) { s.StalledSince = time.Time{} }, 0, 0, 0, true},
 		{"then it loses a tenth of them per second, or all if its kernel shows no progress", 11 * time.Second, func(s *SeverInput) { s.StalledSince = time.Time{} }, 400, 20, 10, true},
-		{"the kernel can't overrule the server's metrics", 2 * time.Second, func(s *SeverInput) { s.StalledByMetrics = true }, 400, 20, 0, false},
+		{"the kernel can't overrule the server's metrics", 2 * time.Second, func(s *SeverInput) { s.MetricsShowStall = true }, 400, 20, 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fo, m, f := stalledServiceFailover()
@@ -76,8 +76,8 @@ func TestAFailoverDoesNotTimeOutWhileConnectionsAreSpared(t *testing.T) {
 		outcome string
 	}{
 		{"a long wait for a stalled server", func(s *SeverInput) { s.SeverAfter = 5 * time.Minute }, v1alpha1.ReasonMoving},
-		{"a server that the severer sees finish requests", func(s *SeverInput) { s.MakesProgress = true }, v1alpha1.ReasonMoving},
-		{"a slow server that is to be restarted", func(s *SeverInput) { s.MakesProgress, s.RestartEnabled = true, true }, v1alpha1.ReasonTimedOut},
+		{"a server that the severer sees finish requests", func(s *SeverInput) { s.ServerFinishesRequests = true }, v1alpha1.ReasonMoving},
+		{"a slow server that is to be restarted", func(s *SeverInput) { s.ServerFinishesRequests, s.PodRestartEnabled = true, true }, v1alpha1.ReasonTimedOut},
 		{"a hung server whose connections can't be closed", func(*SeverInput) {}, v1alpha1.ReasonTimedOut},
 	} {
 		fo, m, f := stalledServiceFailover()
@@ -86,8 +86,8 @@ func TestAFailoverDoesNotTimeOutWhileConnectionsAreSpared(t *testing.T) {
 			s := NextStep(fo, m, f)
 			fo.Status, m, f.Now = s.Status, s.Progress, f.Now.Add(time.Second)
 		}
-		if StateReason(fo) != c.outcome {
-			t.Errorf("%s: got %s, want %s", c.name, StateReason(fo), c.outcome)
+		if ProcessingReason(fo) != c.outcome {
+			t.Errorf("%s: got %s, want %s", c.name, ProcessingReason(fo), c.outcome)
 		}
 	}
 }

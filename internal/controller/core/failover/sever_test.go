@@ -26,13 +26,13 @@ func ignoredFailover() (*v1alpha1.Failover, Progress, StepInput) {
 	})
 	m := Progress{Incarnation: "now", ClientsToMove: 100, RemainingSessions: -1, DirectiveWrittenAt: start, StartedAt: start}
 	f := StepInput{
-		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Overloaded, StateProven: true,
-		Server:      evidence.ServerInfo{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
-		TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
-		Directive:   &record.Directive{Failover: "im/fo", Drain: true, Rate: 400, FirstWaveSize: 20},
+		Now: start.Add(10 * time.Second), FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Overloaded, ServerStateProven: true,
+		Server:                   evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
+		TakeoversFromIncarnation: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
+		Directive:                &record.Directive{Failover: "im/fo", Drain: true, Rate: 400, FirstWaveSize: 20},
 		Sever: SeverInput{
-			Policy: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverPaced}, Installation: "rollcall",
-			Port: intstr.FromString("mqtt"), Node: "node-1", PodUID: "pod-1", OutOfService: true,
+			Policy: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverPaced}, InstallationNamespace: "rollcall",
+			Port: intstr.FromString("mqtt"), Node: "node-1", PodUID: "pod-1", PodOutOfService: true,
 		},
 	}
 	return fo, m, f
@@ -57,13 +57,13 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 		}, 0},
 		{"not with mode Off", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever.Policy.Mode = v1alpha1.SeverOff }, 0},
 		{"not without a severing policy", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever = SeverInput{} }, 0},
-		{"not while Services route to the server", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever.OutOfService = false }, 0},
-		{"not after the server answers again", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.StateProven = false }, 0},
+		{"not while Services route to the server", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.Sever.PodOutOfService = false }, 0},
+		{"not after the server answers again", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.ServerStateProven = false }, 0},
 		{"not if the server is only Suspect", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) {
-			f.ServerState, f.StateProven = verdict.Suspect, false
+			f.ServerState, f.ServerStateProven = verdict.Suspect, false
 		}, 0},
 		{"not during a user's drain of a healthy server", func(fo *v1alpha1.Failover, _ *Progress, f *StepInput) {
-			fo.Spec.Reason, f.ServerState, f.StateProven = v1alpha1.FailoverDrain, verdict.Alive, false
+			fo.Spec.Reason, f.ServerState, f.ServerStateProven = v1alpha1.FailoverDrain, verdict.Alive, false
 		}, 0},
 		{"during a user's drain of a hung server", func(fo *v1alpha1.Failover, _ *Progress, _ *StepInput) { fo.Spec.Reason = v1alpha1.FailoverDrain }, 400},
 		{"not if only some clients are moved", func(fo *v1alpha1.Failover, _ *Progress, f *StepInput) {
@@ -86,7 +86,7 @@ func TestSeverOrderNeedsAllConditions(t *testing.T) {
 		}, 1},
 		{"not while Rollcall is paused", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) { f.CancelReason = "Paused." }, 0},
 		{"not if all clients have moved", func(_ *v1alpha1.Failover, _ *Progress, f *StepInput) {
-			f.TakeoversOf = func(string) record.TakeoverCounts { return record.TakeoverCounts{Severed: 100} }
+			f.TakeoversFromIncarnation = func(string) record.TakeoverCounts { return record.TakeoverCounts{Severed: 100} }
 		}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -23,11 +23,11 @@ const (
 	// last arrival.
 	MinMoveTimeout    = 60 * time.Second
 	moveTimeoutFactor = 3
-	// quietPeriod is how long nothing must have changed before the controller trusts a server that reports no
+	// clientCountSettleTime is how long nothing must have changed before the controller trusts a server that reports no
 	// clients. Other servers report new clients at most every 100 ms.
-	quietPeriod = time.Second
-	// recheckInterval is how often the controller checks a Failover while nothing changes.
-	recheckInterval = time.Second
+	clientCountSettleTime = time.Second
+	// failoverRecheckInterval is how often the controller checks a Failover while nothing changes.
+	failoverRecheckInterval = time.Second
 	// maxWatchDelay is how long the watch may take to show a directive that was written.
 	maxWatchDelay = 2 * time.Second
 )
@@ -40,22 +40,22 @@ type StepInput struct {
 	// CancelReason is why the Failover must not go on: its Presence is gone, a user has paused it, or an
 	// older Failover moves the same clients. It is empty if the Failover may go on.
 	CancelReason     string
-	Mode             v1alpha1.FailoverMode
+	FailoverMode     v1alpha1.FailoverMode
 	ClientsPerSecond float64 // from the Presence
-	// StateProven is true if the current evidence proves ServerState.
-	ServerState verdict.State
-	StateProven bool
-	Server      evidence.ServerInfo
-	// TakeoversOf counts the clients that other servers have taken over from an incarnation.
-	TakeoversOf func(incarnation string) record.TakeoverCounts
+	// ServerStateProven is true if the current evidence proves ServerState.
+	ServerState       verdict.State
+	ServerStateProven bool
+	Server            evidence.ServerInfo
+	// TakeoversFromIncarnation counts the clients that other servers have taken over from an incarnation.
+	TakeoversFromIncarnation func(incarnation string) record.TakeoverCounts
 	// Directive is the server's directive in etcd, or nil.
 	Directive *record.Directive
 	// Plan is what the rate of a Failover in progress depends on.
 	Plan PlanInput
 	// Connections is nil for heartbeat servers, which count their clients themselves.
 	Connections *ConnectionCounts
-	// Surplus is only set if the Failover closes surplus connections.
-	Surplus SurplusProgress
+	// SurplusConnections is only set if the Failover closes surplus connections.
+	SurplusConnections RebalanceProgress
 	// Sever is what the severer on the server's node may do.
 	Sever SeverInput
 	// SevererReport is the severer's last report, or nil. It is newer than Connections.OnServer. It is a
@@ -77,9 +77,9 @@ type PlanInput struct {
 
 // ReceiverChoice lists the servers that receive the clients, and the rate of the move.
 type ReceiverChoice struct {
-	Targets       []plan.MoveTarget `snapshot:"Targets"`
-	Rate          float64           `snapshot:"Rate"`
-	FirstWaveSize int               `snapshot:"FirstWave"`
+	Targets          []plan.MoveTarget `snapshot:"Targets"`
+	ClientsPerSecond float64           `snapshot:"Rate"`
+	FirstWaveSize    int               `snapshot:"FirstWave"`
 	// BlockedReason explains why no server can receive clients. It is empty if there are Targets.
 	BlockedReason string `snapshot:"Blocked"`
 }
@@ -92,20 +92,20 @@ type Progress struct {
 	ClientsToMove int    `snapshot:"Clients"`
 	// InitialTakeovers is how many clients had left that incarnation before the Failover began.
 	InitialTakeovers record.TakeoverCounts `snapshot:"Base"`
-	// LastMovedAt is when a client last arrived at another server. DirectiveWrittenAt is when the directive
+	// LastClientMovedAt is when a client last arrived at another server. DirectiveWrittenAt is when the directive
 	// was last written. StartedAt is when it was first written, or when this leader took over.
-	LastMovedAt        time.Time `snapshot:"Grown"`
+	LastClientMovedAt  time.Time `snapshot:"Grown"`
 	DirectiveWrittenAt time.Time `snapshot:"Put"`
 	StartedAt          time.Time `snapshot:"Began"`
-	// Pace is the last rate and its receivers. SlowestRate is the lowest rate so far, in clients per second,
-	// and 0 before the first. PausedFor is how long the Failover was paused in total.
-	Pace        plan.MovePace `snapshot:"Pace"`
-	SlowestRate float64       `snapshot:"Slowest"`
-	PausedFor   time.Duration `snapshot:"Stood"`
-	// InitialOffline is how many sessions the server had declared offline when this leader began, and -1
-	// until the server's record shows it. InitialLost is status.lost at that time.
-	InitialOffline int `snapshot:"Ended"`
-	InitialLost    int `snapshot:"Lost"`
+	// Pace is the last rate and its receivers. SlowestMoveRate is the lowest rate so far, in clients per second,
+	// and 0 before the first. TotalPausedTime is how long the Failover was paused in total.
+	Pace            plan.MovePace `snapshot:"Pace"`
+	SlowestMoveRate float64       `snapshot:"Slowest"`
+	TotalPausedTime time.Duration `snapshot:"Stood"`
+	// InitialOfflineSessions is how many sessions the server had declared offline when this leader began, and -1
+	// until the server's record shows it. InitialLostClients is status.lost at that time.
+	InitialOfflineSessions int `snapshot:"Ended"`
+	InitialLostClients     int `snapshot:"Lost"`
 	// DisconnectedClients is how many clients the server has asked to reconnect, or how many surplus
 	// connections the severers of all servers have closed. LastDisconnectAt is when that number last grew.
 	DisconnectedClients int       `snapshot:"Told"`
@@ -121,10 +121,10 @@ type Progress struct {
 type Step struct {
 	Status   v1alpha1.FailoverStatus `snapshot:"Status"`
 	Progress Progress                `snapshot:"Memory"`
-	// PutDirective is a directive to write, or nil. PaceChangeOnly is true if it only changes the rate or the
+	// PutDirective is a directive to write, or nil. OnlyRateOrTargetsChanged is true if it only changes the rate or the
 	// receivers of an existing directive.
-	PutDirective   *record.Directive `snapshot:"Put"`
-	PaceChangeOnly bool              `snapshot:"Paced"`
+	PutDirective             *record.Directive `snapshot:"Put"`
+	OnlyRateOrTargetsChanged bool              `snapshot:"Paced"`
 	// DeleteDirective deletes the directive. The server then accepts clients again.
 	DeleteDirective bool `snapshot:"Withdraw"`
 	// NeedsSessionCount is true if no client has arrived for a while. The controller then counts the
@@ -142,20 +142,24 @@ func IsFinished(fo *v1alpha1.Failover) bool {
 	return meta.IsStatusConditionFalse(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 }
 
-// StateReason returns the reason of the condition Processing, which is the column STATE. It is empty before
+// ProcessingReason returns the reason of the condition Processing, which is the column STATE. It is empty before
 // the first step.
-func StateReason(fo *v1alpha1.Failover) string {
+func ProcessingReason(fo *v1alpha1.Failover) string {
 	if c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); c != nil {
 		return c.Reason
 	}
 	return ""
 }
 
-// IsMoving reports whether a Failover is moving clients.
-func IsMoving(fo *v1alpha1.Failover) bool { return StateReason(fo) == v1alpha1.ReasonMoving }
+// IsMovingClients reports whether a Failover is moving clients.
+func IsMovingClients(fo *v1alpha1.Failover) bool {
+	return ProcessingReason(fo) == v1alpha1.ReasonMoving
+}
 
-// isAutomatic reports whether the controller, and not a user, has created a Failover.
-func isAutomatic(fo *v1alpha1.Failover) bool { return fo.Spec.Reason != v1alpha1.FailoverDrain }
+// isCreatedByController reports whether the controller, and not a user, has created a Failover.
+func isCreatedByController(fo *v1alpha1.Failover) bool {
+	return fo.Spec.Reason != v1alpha1.FailoverDrain
+}
 
 // NextStep decides the next step of a Failover. It is pure.
 func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
@@ -169,10 +173,10 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 		s.Status.DecidedAt = new(cluster.APIMicroTime(in.Now))
 	}
 	switch {
-	case IsMoving(fo):
+	case IsMovingClients(fo):
 		return s.continueMove(fo, in)
 	case in.hasDirectiveOf(fo) && in.Directive.Incarnation == s.Progress.Incarnation:
-		return s.adoptDirective(fo, in)
+		return s.resumeFromDirective(fo, in)
 	}
 	return s.startMove(fo, in)
 }
@@ -183,9 +187,9 @@ func (in StepInput) hasDirectiveOf(fo *v1alpha1.Failover) bool {
 	return in.Directive != nil && in.Directive.Failover == fo.Namespace+"/"+fo.Name
 }
 
-// adoptDirective continues a Failover whose directive is in etcd, although its status doesn't show that yet.
+// resumeFromDirective continues a Failover whose directive is in etcd, although its status doesn't show that yet.
 // The leader that wrote the directive stopped before it could write the status, or the API server was down.
-func (s Step) adoptDirective(fo *v1alpha1.Failover, in StepInput) Step {
+func (s Step) resumeFromDirective(fo *v1alpha1.Failover, in StepInput) Step {
 	s.Progress.DirectiveWrittenAt, s.Progress.StartedAt = in.Now, in.Now
 	s.Progress.trackSlowestRate(in.Directive.Rate)
 	s.Status.Receivers = int32(len(in.Directive.Targets))
@@ -198,11 +202,11 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	switch {
 	case in.CancelReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, in.CancelReason)
-	case isAutomatic(fo) && in.Mode == v1alpha1.ModeAdvise:
+	case isCreatedByController(fo) && in.FailoverMode == v1alpha1.ModeAdvise:
 		return s.finish(fo, in, v1alpha1.ReasonAdvised, "The mode of the Presence is Advise, so Rollcall moved no clients. To have them moved, set servers.failover.mode to Automatic.")
-	case isAutomatic(fo) && in.Mode == v1alpha1.ModeOff:
+	case isCreatedByController(fo) && in.FailoverMode == v1alpha1.ModeOff:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The mode of the Presence is Off, so Rollcall moves no clients.")
-	case !in.Server.Known:
+	case !in.Server.RecordEverSeen:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "No heartbeat server with this name is registered. Check spec.server and that the server runs.")
 	case s.Progress.Incarnation != in.Server.Record.Incarnation && in.ServerState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server restarted and answers again.")
@@ -219,7 +223,7 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 	s.PutDirective = &record.Directive{
 		Failover: fo.Namespace + "/" + fo.Name, Incarnation: s.Progress.Incarnation,
-		Drain: DrainsServer(fo), Rate: in.Receivers.Rate, FirstWaveSize: in.Receivers.FirstWaveSize,
+		Drain: DrainsServer(fo), Rate: in.Receivers.ClientsPerSecond, FirstWaveSize: in.Receivers.FirstWaveSize,
 	}
 	if fo.Spec.Count != nil {
 		s.PutDirective.MoveCount = int(*fo.Spec.Count)
@@ -240,20 +244,20 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 // waitToStart sets the state of a Failover that can't start yet, and schedules the next check.
 func (s Step) waitToStart(fo *v1alpha1.Failover, in StepInput, reason, message string) Step {
 	s.setState(fo, in, reason, message)
-	s.RequeueAfter = recheckInterval
+	s.RequeueAfter = failoverRecheckInterval
 	return s
 }
 
 // serverFollowsDirective reports whether the server's record shows that it follows the Failover's directive.
 func (in StepInput) serverFollowsDirective(fo *v1alpha1.Failover) bool {
 	d := in.Server.Record.Drain
-	return in.Server.Live && d != nil && d.Failover == fo.Namespace+"/"+fo.Name
+	return in.Server.HasLiveRecord && d != nil && d.Failover == fo.Namespace+"/"+fo.Name
 }
 
 // isBlockedByBrake reports whether a Failover must wait because failover is stopped. Failovers that users
 // create go on.
 func (in StepInput) isBlockedByBrake(fo *v1alpha1.Failover) bool {
-	return isAutomatic(fo) && in.Plan.Brake.Frozen
+	return isCreatedByController(fo) && in.Plan.Brake.Frozen
 }
 
 // continueMove waits until all clients have reached another server, or no more clients can be expected.
@@ -262,7 +266,7 @@ func (s Step) continueMove(fo *v1alpha1.Failover, in StepInput) Step {
 	switch {
 	case in.CancelReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, in.CancelReason)
-	case isAutomatic(fo) && in.Mode != v1alpha1.ModeAutomatic:
+	case isCreatedByController(fo) && in.FailoverMode != v1alpha1.ModeAutomatic:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The mode of the Presence is no longer Automatic.")
 	case !DrainsServer(fo) && in.ServerState.IsFailed():
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server has become "+string(in.ServerState)+". Another Failover moves all its clients.")
@@ -282,20 +286,20 @@ func (s Step) continueMove(fo *v1alpha1.Failover, in StepInput) Step {
 func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	switch {
 	case in.Connections != nil && fo.Trims():
-		return s.trackSurplus(fo, in)
+		return s.trackSurplusConnections(fo, in)
 	case in.Connections != nil:
 		return s.trackConnections(fo, in)
 	}
-	takeovers := in.TakeoversOf(s.Progress.Incarnation).Since(s.Progress.InitialTakeovers)
+	takeovers := in.TakeoversFromIncarnation(s.Progress.Incarnation).Since(s.Progress.InitialTakeovers)
 	moved := max(takeovers.Total(), int(s.Status.Moved)) // never decrease: a receiver whose record was lost may report fewer
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
 			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
 		}
-		s.Progress.LastMovedAt, s.Progress.RemainingSessions = in.Now, -1
+		s.Progress.LastClientMovedAt, s.Progress.RemainingSessions = in.Now, -1
 	}
 	if takeovers.Total() == moved {
-		s.Status.MovedBy = movedBy(takeovers, in.SevererReport)
+		s.Status.MovedBy = movedClientsByCause(takeovers, in.SevererReport)
 	}
 	s.Status.Moved = int32(moved)
 	s.Progress.initOfflineBaseline(in)
@@ -309,16 +313,16 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 	s.Status.Pending = int32(pending)
 
-	idle := in.Now.Sub(timing.Latest(s.Progress.LastMovedAt, s.Progress.DirectiveWrittenAt, in.Server.WrittenAt))
-	isSameInstance := in.Server.Live && in.Server.Record.Incarnation == s.Progress.Incarnation
+	idle := in.Now.Sub(timing.Latest(s.Progress.LastClientMovedAt, s.Progress.DirectiveWrittenAt, in.Server.RecordWrittenAt))
+	isSameInstance := in.Server.HasLiveRecord && in.Server.Record.Incarnation == s.Progress.Incarnation
 	directiveDone := isSameInstance && in.serverFollowsDirective(fo) && in.Server.Record.Drain.Done
 	switch {
 	case pending == 0:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The server has no clients left. Moved: %d. Offline: %d.", moved, s.Status.Lost))
-	case DrainsServer(fo) && isSameInstance && in.Server.Record.TotalSessions() == 0 && idle >= quietPeriod:
+	case DrainsServer(fo) && isSameInstance && in.Server.Record.TotalSessions() == 0 && idle >= clientCountSettleTime:
 		s.Status.Pending = 0
 		return s.finish(fo, in, v1alpha1.ReasonMoved, "The server has no clients left.")
-	case !DrainsServer(fo) && directiveDone && idle >= quietPeriod:
+	case !DrainsServer(fo) && directiveDone && idle >= clientCountSettleTime:
 		s.Status.Pending = 0
 		return s.finish(fo, in, v1alpha1.ReasonMoved, "The server has sent away as many clients as it could.")
 	case isForFailedServer(fo) && in.ServerState == verdict.Alive && in.Server.Record.Incarnation != s.Progress.Incarnation:
@@ -327,23 +331,23 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Clients left: %d.", pending))
 	}
 	rate := in.ClientsPerSecond
-	if s.Progress.SlowestRate > 0 {
-		rate = min(rate, s.Progress.SlowestRate)
+	if s.Progress.SlowestMoveRate > 0 {
+		rate = min(rate, s.Progress.SlowestMoveRate)
 	}
 	// A deadline is needed, because clients that ended together with their server never arrive.
-	deadline := timing.Earliest(s.Progress.StartedAt.Add(MoveTimeout(s.Progress.ClientsToMove, rate)), timing.Latest(s.Progress.StartedAt, s.Progress.LastMovedAt).Add(MoveTimeout(pending, rate))).Add(s.Progress.PausedFor)
+	deadline := timing.Earliest(s.Progress.StartedAt.Add(MoveTimeout(s.Progress.ClientsToMove, rate)), timing.Latest(s.Progress.StartedAt, s.Progress.LastClientMovedAt).Add(MoveTimeout(pending, rate))).Add(s.Progress.TotalPausedTime)
 	if !in.Now.Before(deadline) {
 		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Clients that haven't reached another server in time: %d.", pending))
 	}
-	s.NeedsSessionCount = s.Progress.RemainingSessions < 0 && in.Now.Sub(timing.Latest(s.Progress.LastMovedAt, s.Progress.DirectiveWrittenAt)) >= 3*quietPeriod
-	s.RequeueAfter = min(recheckInterval, deadline.Sub(in.Now))
-	return s.adjustPace(fo, in).updateSeverOrder(fo, in)
+	s.NeedsSessionCount = s.Progress.RemainingSessions < 0 && in.Now.Sub(timing.Latest(s.Progress.LastClientMovedAt, s.Progress.DirectiveWrittenAt)) >= 3*clientCountSettleTime
+	s.RequeueAfter = min(failoverRecheckInterval, deadline.Sub(in.Now))
+	return s.adjustMoveRate(fo, in).updateSeverOrder(fo, in)
 }
 
-// movedBy attributes the moved clients to causes. Clients without the SDK give no reason: either the severer
+// movedClientsByCause attributes the moved clients to causes. Clients without the SDK give no reason: either the severer
 // closed their connection, or they noticed the failure themselves. Clients arrive sooner than the severer's
 // next report, so the connections that it was about to close count, too.
-func movedBy(t record.TakeoverCounts, report *v1alpha1.Severed) v1alpha1.MovedBy {
+func movedClientsByCause(t record.TakeoverCounts, report *v1alpha1.Severed) v1alpha1.MovedBy {
 	severed := 0
 	if report != nil {
 		severed = min(t.Severed, int(report.Connections+report.Remaining))
@@ -357,12 +361,12 @@ func (s Step) offlineClients(fo *v1alpha1.Failover, in StepInput) int {
 	if !DrainsServer(fo) || in.Server.Record.Incarnation != s.Progress.Incarnation {
 		return int(s.Status.Lost)
 	}
-	return s.Progress.InitialLost + max(0, in.Server.Record.EndedSessions-s.Progress.InitialOffline)
+	return s.Progress.InitialLostClients + max(0, in.Server.Record.EndedSessions-s.Progress.InitialOfflineSessions)
 }
 
 func (p *Progress) trackSlowestRate(rate float64) {
-	if rate > 0 && (p.SlowestRate == 0 || rate < p.SlowestRate) {
-		p.SlowestRate = rate
+	if rate > 0 && (p.SlowestMoveRate == 0 || rate < p.SlowestMoveRate) {
+		p.SlowestMoveRate = rate
 	}
 }
 

@@ -39,21 +39,21 @@ type stepTestCase struct {
 
 func TestNextStepSetsFailoverOutcome(t *testing.T) {
 	setLive := func(f *StepInput, sessions int) {
-		f.Server.Live = true
+		f.Server.HasLiveRecord = true
 		f.Server.Record.Sessions = map[string]int{"im/apps": sessions}
 	}
 	setTakeovers := func(f *StepInput, t record.TakeoverCounts) {
-		f.TakeoversOf = func(string) record.TakeoverCounts { return t }
+		f.TakeoversFromIncarnation = func(string) record.TakeoverCounts { return t }
 	}
 	for _, s := range []stepTestCase{
 		{name: "a new failover writes a directive", notStarted: true, wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
 		{name: "clients that left before the failover count as moved", notStarted: true,
 			change:     func(f *StepInput, _ *Progress) { setTakeovers(f, record.TakeoverCounts{Late: 7}) },
 			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantMoved: 7, wantPending: 93, wantFirstMovedAt: true},
-		{name: "mode Advise moves no clients", notStarted: true, change: func(f *StepInput, _ *Progress) { f.Mode = v1alpha1.ModeAdvise },
+		{name: "mode Advise moves no clients", notStarted: true, change: func(f *StepInput, _ *Progress) { f.FailoverMode = v1alpha1.ModeAdvise },
 			wantReason: v1alpha1.ReasonAdvised},
 		{name: "a user's drain moves clients in every mode", notStarted: true, reason: v1alpha1.FailoverDrain,
-			change:     func(f *StepInput, _ *Progress) { f.Mode = v1alpha1.ModeOff; f.ServerState = verdict.Alive },
+			change:     func(f *StepInput, _ *Progress) { f.FailoverMode = v1alpha1.ModeOff; f.ServerState = verdict.Alive },
 			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
 		{name: "a new failover is cancelled while Rollcall is paused", notStarted: true, change: func(f *StepInput, _ *Progress) { f.CancelReason = "Paused." },
 			wantReason: v1alpha1.ReasonCancelled},
@@ -103,7 +103,7 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 		{name: "clients that went offline on the server count as lost", change: func(f *StepInput, m *Progress) {
 			setLive(f, 0)
 			setTakeovers(f, record.TakeoverCounts{Directed: 90})
-			f.Server.Record.EndedSessions, m.InitialOffline = 47, 40
+			f.Server.Record.EndedSessions, m.InitialOfflineSessions = 47, 40
 		}, initialStatus: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, wantReason: v1alpha1.ReasonMoved, wantMoved: 90, wantLost: 7},
 		{name: "no client counts as both lost and moved", change: func(f *StepInput, _ *Progress) {
 			setTakeovers(f, record.TakeoverCounts{Directed: 98})
@@ -113,9 +113,9 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 			f.Server.Record.Incarnation, f.Server.Record.EndedSessions = "later", 5
 		},
 			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
-		{name: "the failover doesn't end while the server's empty record is new", change: func(f *StepInput, _ *Progress) { setLive(f, 0); f.Server.WrittenAt = f.Now },
+		{name: "the failover doesn't end while the server's empty record is new", change: func(f *StepInput, _ *Progress) { setLive(f, 0); f.Server.RecordWrittenAt = f.Now },
 			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
-		{name: "the last record of a dead server doesn't end the failover", change: func(f *StepInput, _ *Progress) { setLive(f, 0); f.Server.Live = false },
+		{name: "the last record of a dead server doesn't end the failover", change: func(f *StepInput, _ *Progress) { setLive(f, 0); f.Server.HasLiveRecord = false },
 			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
 		{name: "clients without a session on the server or in etcd aren't pending", change: func(_ *StepInput, m *Progress) { m.RemainingSessions = 4 },
 			wantReason: v1alpha1.ReasonMoving, wantPending: 4},
@@ -131,28 +131,30 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 			change:     func(f *StepInput, m *Progress) { f.Now = start.Add(MinMoveTimeout); m.ClientsToMove = 20000 },
 			wantReason: v1alpha1.ReasonMoving, wantPending: 20000, wantSessionCount: true},
 		{name: "a failover that was held has a later deadline",
-			change:     func(f *StepInput, m *Progress) { f.Now, m.PausedFor = start.Add(2*MinMoveTimeout-1), MinMoveTimeout },
+			change: func(f *StepInput, m *Progress) {
+				f.Now, m.TotalPausedTime = start.Add(2*MinMoveTimeout-1), MinMoveTimeout
+			},
 			wantReason: v1alpha1.ReasonMoving, wantPending: 100, wantSessionCount: true},
 		{name: "a failover at a low rate has a later deadline", reason: v1alpha1.FailoverReturned, count: 10000,
 			change: func(f *StepInput, m *Progress) {
-				f.Now, f.ServerState, m.SlowestRate = start.Add(3000*time.Second-1), verdict.Alive, 10
+				f.Now, f.ServerState, m.SlowestMoveRate = start.Add(3000*time.Second-1), verdict.Alive, 10
 			},
 			wantReason: v1alpha1.ReasonMoving, wantPending: 10000, wantSessionCount: true},
 		{name: "a failover at a low rate ends at its deadline", reason: v1alpha1.FailoverReturned, count: 10000,
 			change: func(f *StepInput, m *Progress) {
-				f.Now, f.ServerState, m.SlowestRate = start.Add(3000*time.Second), verdict.Alive, 10
+				f.Now, f.ServerState, m.SlowestMoveRate = start.Add(3000*time.Second), verdict.Alive, 10
 			},
 			wantReason: v1alpha1.ReasonTimedOut, wantPending: 10000, wantDelete: true},
 		{name: "the last clients get a minute after the last progress", initialStatus: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			change: func(f *StepInput, m *Progress) {
-				m.ClientsToMove, m.SlowestRate, m.LastMovedAt = 16000, 10, start.Add(time.Minute)
-				f.Now = m.LastMovedAt.Add(MinMoveTimeout - 1)
+				m.ClientsToMove, m.SlowestMoveRate, m.LastClientMovedAt = 16000, 10, start.Add(time.Minute)
+				f.Now = m.LastClientMovedAt.Add(MinMoveTimeout - 1)
 			},
 			wantReason: v1alpha1.ReasonMoving, wantMoved: 15990, wantPending: 10, wantSessionCount: true},
 		{name: "a failover ends a minute after the last progress", initialStatus: v1alpha1.FailoverStatus{Moved: 15990, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			change: func(f *StepInput, m *Progress) {
-				m.ClientsToMove, m.SlowestRate, m.LastMovedAt = 16000, 10, start.Add(time.Minute)
-				f.Now = m.LastMovedAt.Add(MinMoveTimeout)
+				m.ClientsToMove, m.SlowestMoveRate, m.LastClientMovedAt = 16000, 10, start.Add(time.Minute)
+				f.Now = m.LastClientMovedAt.Add(MinMoveTimeout)
 			},
 			wantReason: v1alpha1.ReasonTimedOut, wantMoved: 15990, wantPending: 10},
 		{name: "a pause withdraws the directive", change: func(f *StepInput, _ *Progress) { f.CancelReason = "Paused." },
@@ -214,10 +216,10 @@ func (s stepTestCase) run(t *testing.T) {
 		progress.ClientsToMove = int(s.count)
 	}
 	f := StepInput{
-		Now: start.Add(10 * time.Second), Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Overloaded,
-		Server:      evidence.ServerInfo{Known: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
-		TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
-		Receivers:   ReceiverChoice{Targets: []plan.MoveTarget{{Server: "im/server-0", Address: "a:1", Weight: 1}}, Rate: 400},
+		Now: start.Add(10 * time.Second), FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Overloaded,
+		Server:                   evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "now", Sessions: map[string]int{"im/apps": 100}}},
+		TakeoversFromIncarnation: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
+		Receivers:                ReceiverChoice{Targets: []plan.MoveTarget{{Server: "im/server-0", Address: "a:1", Weight: 1}}, ClientsPerSecond: 400},
 	}
 	if !s.notStarted {
 		meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{
@@ -234,8 +236,8 @@ func (s stepTestCase) run(t *testing.T) {
 	got := NextStep(fo, progress, f)
 	after := fo.DeepCopy()
 	after.Status = got.Status
-	if StateReason(after) != s.wantReason {
-		t.Fatalf("got %s, want %s", StateReason(after), s.wantReason)
+	if ProcessingReason(after) != s.wantReason {
+		t.Fatalf("got %s, want %s", ProcessingReason(after), s.wantReason)
 	}
 	if got.Status.Moved != s.wantMoved || got.Status.Pending != s.wantPending || got.Status.Lost != s.wantLost {
 		t.Errorf("got moved %d, pending %d, lost %d, want %d, %d, %d",
@@ -263,9 +265,9 @@ func TestRecoveredMessageSaysIfServerRestarted(t *testing.T) {
 		"later": "The server restarted and answers again. Clients that haven't reconnected to any server: 100.",
 	} {
 		got := NextStep(fo, Progress{Incarnation: "now", ClientsToMove: 100, RemainingSessions: -1}, StepInput{
-			Now: start, Mode: v1alpha1.ModeAutomatic, ServerState: verdict.Alive,
-			Server:      evidence.ServerInfo{Known: true, Live: true, Record: record.Server{Incarnation: process, Sessions: map[string]int{"im/apps": 100}}},
-			TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
+			Now: start, FailoverMode: v1alpha1.ModeAutomatic, ServerState: verdict.Alive,
+			Server:                   evidence.ServerInfo{RecordEverSeen: true, HasLiveRecord: true, Record: record.Server{Incarnation: process, Sessions: map[string]int{"im/apps": 100}}},
+			TakeoversFromIncarnation: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
 		})
 		if c := meta.FindStatusCondition(got.Status.Conditions, v1alpha1.ConditionSucceeded); c.Reason != v1alpha1.ReasonRecovered || c.Message != want {
 			t.Errorf("got %s: %q, want Recovered: %q", c.Reason, c.Message, want)
@@ -275,10 +277,10 @@ func TestRecoveredMessageSaysIfServerRestarted(t *testing.T) {
 
 func TestNewLeaderRestoresProgressOfFailover(t *testing.T) {
 	input := StepInput{
-		Now:         start,
-		Server:      evidence.ServerInfo{Known: true, Record: record.Server{Incarnation: "later", Sessions: map[string]int{"im/apps": 3}}},
-		TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{Directed: 60, Late: 30, Severed: 10} },
-		Directive:   &record.Directive{Failover: "im/fo", Incarnation: "now"},
+		Now:                      start,
+		Server:                   evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "later", Sessions: map[string]int{"im/apps": 3}}},
+		TakeoversFromIncarnation: func(string) record.TakeoverCounts { return record.TakeoverCounts{Directed: 60, Late: 30, Severed: 10} },
+		Directive:                &record.Directive{Failover: "im/fo", Incarnation: "now"},
 	}
 	begun := metav1.Condition{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving}
 	for _, c := range []struct {
@@ -288,13 +290,13 @@ func TestNewLeaderRestoresProgressOfFailover(t *testing.T) {
 	}{
 		{"a failover of the controller, from its spec",
 			v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverDead, Incarnation: "now", Clients: 200, TakenOver: 50}},
-			Progress{Incarnation: "now", ClientsToMove: 200, InitialTakeovers: record.TakeoverCounts{Directed: 30, Late: 15, Severed: 5}, RemainingSessions: -1, InitialOffline: -1}},
+			Progress{Incarnation: "now", ClientsToMove: 200, InitialTakeovers: record.TakeoverCounts{Directed: 30, Late: 15, Severed: 5}, RemainingSessions: -1, InitialOfflineSessions: -1}},
 		{"a user's failover, from its status and its directive",
 			v1alpha1.Failover{
 				Spec:   v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverDrain},
 				Status: v1alpha1.FailoverStatus{Moved: 90, Pending: 8, Lost: 2, Conditions: []metav1.Condition{begun}},
 			},
-			Progress{Incarnation: "now", ClientsToMove: 100, InitialTakeovers: record.TakeoverCounts{Directed: 6, Late: 3, Severed: 1}, RemainingSessions: -1, DirectiveWrittenAt: start, StartedAt: start, InitialLost: 2, InitialOffline: -1}},
+			Progress{Incarnation: "now", ClientsToMove: 100, InitialTakeovers: record.TakeoverCounts{Directed: 6, Late: 3, Severed: 1}, RemainingSessions: -1, DirectiveWrittenAt: start, StartedAt: start, InitialLostClients: 2, InitialOfflineSessions: -1}},
 		{"a user's failover that hasn't begun, with an old directive of the same name",
 			v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverDrain}},
 			Progress{Incarnation: "later", ClientsToMove: 3, InitialTakeovers: record.TakeoverCounts{Directed: 60, Late: 30, Severed: 10}, RemainingSessions: -1}},
@@ -317,9 +319,9 @@ func TestNewLeaderCountsLostClientsOnceRecordIsBack(t *testing.T) {
 		}},
 	}
 	input := StepInput{
-		Now: start, Mode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Dead,
-		TakeoversOf: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
-		Directive:   &record.Directive{Failover: "im/fo", Incarnation: "now"},
+		Now: start, FailoverMode: v1alpha1.ModeAutomatic, ClientsPerSecond: 500, ServerState: verdict.Dead,
+		TakeoversFromIncarnation: func(string) record.TakeoverCounts { return record.TakeoverCounts{} },
+		Directive:                &record.Directive{Failover: "im/fo", Incarnation: "now"},
 	}
 	step := Step{Status: fo.Status, Progress: RestoreProgress(fo, input)}
 	for _, c := range []struct {
@@ -332,13 +334,13 @@ func TestNewLeaderCountsLostClientsOnceRecordIsBack(t *testing.T) {
 		{name: "the process has counted 5000 offline clients since its start", process: "now", ended: 5000, lost: 3},
 		{name: "the process counts two more offline clients", process: "now", ended: 5002, lost: 5},
 	} {
-		input.Server = evidence.ServerInfo{Known: c.process != "", Record: record.Server{
+		input.Server = evidence.ServerInfo{RecordEverSeen: c.process != "", Record: record.Server{
 			Incarnation: c.process, EndedSessions: c.ended, Sessions: map[string]int{"im/apps": 90},
 		}}
 		fo.Status = step.Status
 		step = NextStep(fo, step.Progress, input)
 		if fo.Status = step.Status; step.Status.Lost != c.lost || IsFinished(fo) {
-			t.Fatalf("%s: got %d lost clients and %s, want %d and Moving", c.name, step.Status.Lost, StateReason(fo), c.lost)
+			t.Fatalf("%s: got %d lost clients and %s, want %d and Moving", c.name, step.Status.Lost, ProcessingReason(fo), c.lost)
 		}
 	}
 }
@@ -354,7 +356,7 @@ func TestMovedClientsCountAsSeveredOnlyIfSevererClosedThem(t *testing.T) {
 		if closed > 0 {
 			f.SevererReport = &v1alpha1.Severed{Connections: closed - 5, Remaining: 5} // the severer's final report hasn't arrived yet
 		}
-		f.TakeoversOf = func(string) record.TakeoverCounts {
+		f.TakeoversFromIncarnation = func(string) record.TakeoverCounts {
 			return record.TakeoverCounts{Directed: 30, Late: 8, Broken: 2, Severed: 20}
 		}
 		if got := NextStep(fo, m, f).Status; got.Moved != 60 || got.MovedBy != want {

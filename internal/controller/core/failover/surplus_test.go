@@ -31,16 +31,16 @@ func TestRebalancingWaitsForAllSeverers(t *testing.T) {
 		name     string
 		all      []*v1alpha1.Failover
 		creating bool
-		want     SurplusProgress
+		want     RebalanceProgress
 	}{
-		{"all severers have counted", []*v1alpha1.Failover{waiting, waiting}, false, SurplusProgress{AllSelected: true, HasSurplus: true}},
-		{"one severer hasn't counted", []*v1alpha1.Failover{waiting, surplusFailover("", 0, 0)}, false, SurplusProgress{HasSurplus: true}},
-		{"another Failover is being created", []*v1alpha1.Failover{waiting}, true, SurplusProgress{HasSurplus: true}},
-		{"no server has a surplus", []*v1alpha1.Failover{done, done}, false, SurplusProgress{AllSelected: true, ClosedConnections: 600}},
-		{"one server has a surplus", []*v1alpha1.Failover{done, waiting}, false, SurplusProgress{AllSelected: true, HasSurplus: true, ClosedConnections: 300}},
-		{"another kind of Failover doesn't count", []*v1alpha1.Failover{done, {}}, false, SurplusProgress{AllSelected: true, ClosedConnections: 300}},
+		{"all severers have counted", []*v1alpha1.Failover{waiting, waiting}, false, RebalanceProgress{AllSeverersReady: true, HasSurplusConnections: true}},
+		{"one severer hasn't counted", []*v1alpha1.Failover{waiting, surplusFailover("", 0, 0)}, false, RebalanceProgress{HasSurplusConnections: true}},
+		{"another Failover is being created", []*v1alpha1.Failover{waiting}, true, RebalanceProgress{HasSurplusConnections: true}},
+		{"no server has a surplus", []*v1alpha1.Failover{done, done}, false, RebalanceProgress{AllSeverersReady: true, ClosedConnections: 600}},
+		{"one server has a surplus", []*v1alpha1.Failover{done, waiting}, false, RebalanceProgress{AllSeverersReady: true, HasSurplusConnections: true, ClosedConnections: 300}},
+		{"another kind of Failover doesn't count", []*v1alpha1.Failover{done, {}}, false, RebalanceProgress{AllSeverersReady: true, ClosedConnections: 300}},
 	} {
-		if got := SurplusProgressOf(start, c.all, c.creating, nil); got != c.want {
+		if got := RebalanceProgressOf(start, c.all, c.creating, nil); got != c.want {
 			t.Errorf("%s: %+v, want %+v", c.name, got, c.want)
 		}
 	}
@@ -54,15 +54,15 @@ func TestClientsThatComeBackAreNotDisconnectedForever(t *testing.T) {
 		newServerConnections int
 		want                 bool
 	}{
-		{"the new server gets no clients", stickyCheckDelay, 0, true},
-		{"the new server gets clients", stickyCheckDelay, 60, false},
-		{"the clients had no time to reconnect yet", stickyCheckDelay - 1, 0, false},
+		{"the new server gets no clients", affinityCheckDelay, 0, true},
+		{"the new server gets clients", affinityCheckDelay, 60, false},
+		{"the clients had no time to reconnect yet", affinityCheckDelay - 1, 0, false},
 	} {
 		fo := surplusFailover(v1alpha1.ReasonSevering, 200, 667)
 		fo.Spec.Targets = []v1alpha1.FailoverTarget{{Server: "web-4", Weight: 525}}
 		fo.Status.Severed.FirstAt = new(metav1.NewMicroTime(start))
-		got := SurplusProgressOf(start.Add(c.after), []*v1alpha1.Failover{fo}, false, map[string]int{"web-1": 667, "web-2": 667, "web-3": 667, "web-4": c.newServerConnections})
-		if got.ClientsSticky != c.want {
+		got := RebalanceProgressOf(start.Add(c.after), []*v1alpha1.Failover{fo}, false, map[string]int{"web-1": 667, "web-2": 667, "web-3": 667, "web-4": c.newServerConnections})
+		if got.ClientsReturnToSameServer != c.want {
 			t.Errorf("%s: %+v", c.name, got)
 		}
 	}
@@ -73,7 +73,7 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 		after          time.Duration
 		severingReason string
 		closed, left   int32
-		surplus        SurplusProgress
+		surplus        RebalanceProgress
 		pauseReason    string
 
 		rate           int32 // the rate in the order to the severer; -1: there is no order
@@ -82,15 +82,15 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 		message        string
 	}
 	const moving = v1alpha1.ReasonMoving
-	allSelected, withSurplus := SurplusProgress{AllSelected: true}, SurplusProgress{AllSelected: true, HasSurplus: true}
+	allSelected, withSurplus := RebalanceProgress{AllSeverersReady: true}, RebalanceProgress{AllSeverersReady: true, HasSurplusConnections: true}
 	for name, steps := range map[string][]surplusStep{
 		"until no server has a surplus": {
 			{rate: 0, pending: 142, outcome: moving},
-			{after: time.Second, severingReason: v1alpha1.ReasonWaiting, left: 667, surplus: SurplusProgress{HasSurplus: true}, rate: 0, pending: 142, outcome: moving},
+			{after: time.Second, severingReason: v1alpha1.ReasonWaiting, left: 667, surplus: RebalanceProgress{HasSurplusConnections: true}, rate: 0, pending: 142, outcome: moving},
 			{after: time.Second, severingReason: v1alpha1.ReasonWaiting, left: 667, surplus: withSurplus, rate: 16, pending: 142, outcome: moving},
 			{after: 10 * time.Second, severingReason: v1alpha1.ReasonSevering, closed: 160, left: 547, surplus: withSurplus, rate: 16, moved: 120, pending: 22, outcome: moving},
 			{after: time.Second, severingReason: v1alpha1.ReasonNoSurplus, closed: 500, left: 525, surplus: allSelected, rate: 16, moved: 142, outcome: moving},
-			{after: noSurplusPeriod, severingReason: v1alpha1.ReasonNoSurplus, closed: 500, left: 525, surplus: allSelected, rate: -1, moved: 142, outcome: v1alpha1.ReasonMoved,
+			{after: minTimeWithoutSurplus, severingReason: v1alpha1.ReasonNoSurplus, closed: 500, left: 525, surplus: allSelected, rate: -1, moved: 142, outcome: v1alpha1.ReasonMoved,
 				message: "closed 500 connections, and the server has 525 left"},
 		},
 		"a held move closes no connections, and is cancelled in the end": {
@@ -113,11 +113,11 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 			fo := surplusFailover("", 0, 0)
 			fo.Status = begun.Status
 			fo.Namespace, fo.Name = "im", "trim-1"
-			input.Directive.Failover, input.ServerState, input.StateProven, input.ClientsPerSecond = "im/trim-1", verdict.Alive, false, 50
+			input.Directive.Failover, input.ServerState, input.ServerStateProven, input.ClientsPerSecond = "im/trim-1", verdict.Alive, false, 50
 			progress.Pace.Rate, progress.Pace.AdjustedAt = 16, input.Now
 			for i, l := range steps {
-				input.Now, input.Surplus, progress.Pace.PauseReason = input.Now.Add(l.after), l.surplus, l.pauseReason
-				input.Surplus.ClosedConnections = int(l.closed)
+				input.Now, input.SurplusConnections, progress.Pace.PauseReason = input.Now.Add(l.after), l.surplus, l.pauseReason
+				input.SurplusConnections.ClosedConnections = int(l.closed)
 				input.Connections, input.SevererReport = &ConnectionCounts{}, surplusFailover(l.severingReason, l.closed, l.left).Status.Severed
 				step := NextStep(fo, progress, input)
 				progress, fo.Status = step.Progress, step.Status
@@ -125,8 +125,8 @@ func TestSurplusConnectionsAreClosedStepByStep(t *testing.T) {
 				if o := step.Status.Sever; o != nil {
 					rate = o.ClientsPerSecond
 				}
-				if rate != l.rate || step.Status.Moved != l.moved || step.Status.Pending != l.pending || StateReason(fo) != l.outcome {
-					t.Errorf("step %d: got rate %d, moved %d, pending %d, outcome %s; want %+v", i, rate, step.Status.Moved, step.Status.Pending, StateReason(fo), l)
+				if rate != l.rate || step.Status.Moved != l.moved || step.Status.Pending != l.pending || ProcessingReason(fo) != l.outcome {
+					t.Errorf("step %d: got rate %d, moved %d, pending %d, outcome %s; want %+v", i, rate, step.Status.Moved, step.Status.Pending, ProcessingReason(fo), l)
 				}
 				if message := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message; !strings.Contains(message, l.message) {
 					t.Errorf("step %d: got message %q, want %q", i, message, l.message)

@@ -38,16 +38,16 @@ type SevererReport struct {
 
 // sweepProgress is what a leader remembers of the sweeps of a node's Failover. The next leader begins another round.
 type sweepProgress struct {
-	// Round is the number of the last round of sweeps. The fields up to Done describe that round.
+	// Round is the number of the last round of sweeps. The fields up to RoundDone describe that round.
 	// LastFlowFoundAt is when a severer last found a flow.
 	Round            int32     `snapshot:"Round"`
-	Addresses        []string  `snapshot:"Addresses"`
+	PodAddresses     []string  `snapshot:"Addresses"`
 	ExemptClusterIPs []string  `snapshot:"Except"`
 	StartedAt        time.Time `snapshot:"Began"`
 	LastFlowFoundAt  time.Time `snapshot:"Found"`
-	Done             bool      `snapshot:"Done"`
-	// GapsMessage describes which connections the last finished round may have missed.
-	GapsMessage string `snapshot:"Gaps"`
+	RoundDone        bool      `snapshot:"Done"`
+	// MissedConnectionsMessage describes which connections the last finished round may have missed.
+	MissedConnectionsMessage string `snapshot:"Gaps"`
 	// SweptPods has the pods whose connections are to be closed. The value is true once a round of sweeps has
 	// closed them.
 	SweptPods map[types.UID]bool `snapshot:"Swept"`
@@ -72,22 +72,22 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 	m, status := s.sweep, s.failover.Status.Node
 	addresses, after := addressesOf(pods)
 	except := s.ExemptClusterIPs[:min(len(s.ExemptClusterIPs), maxSweepAddresses)]
-	scopeGrew := !containsAll(m.Addresses, addresses) || !containsAll(except, m.ExemptClusterIPs)
+	scopeGrew := !containsAll(m.PodAddresses, addresses) || !containsAll(except, m.ExemptClusterIPs)
 	switch {
 	case len(addresses) == 0:
 		return false
-	case scopeGrew || !m.Done && status.Sweep == nil:
-		m.Round = s.lastRound() + 1
-		m.Addresses, m.ExemptClusterIPs, m.StartedAt, m.LastFlowFoundAt, m.Done = addresses, except, s.Now, s.Now, false
+	case scopeGrew || !m.RoundDone && status.Sweep == nil:
+		m.Round = s.lastSweepRound() + 1
+		m.PodAddresses, m.ExemptClusterIPs, m.StartedAt, m.LastFlowFoundAt, m.RoundDone = addresses, except, s.Now, s.Now, false
 		status.Sweep = nil
-	case !m.Done:
-		gaps, final := s.describeGaps()
-		m.Done = final && s.Now.Sub(m.LastFlowFoundAt) >= sweepQuietPeriod || s.Now.Sub(m.StartedAt) >= maxSweepDuration
-		m.GapsMessage = gaps
+	case !m.RoundDone:
+		gaps, final := s.describeMissedConnections()
+		m.RoundDone = final && s.Now.Sub(m.LastFlowFoundAt) >= sweepQuietPeriod || s.Now.Sub(m.StartedAt) >= maxSweepDuration
+		m.MissedConnectionsMessage = gaps
 	}
-	if m.Done {
+	if m.RoundDone {
 		for _, p := range pods {
-			m.SweptPods[p.UID] = !p.PartlyStuck
+			m.SweptPods[p.UID] = !p.SomeClientsCannotMove
 		}
 		return false
 	}
@@ -102,8 +102,8 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 	return true
 }
 
-// lastRound returns the highest round number so far, including the rounds of earlier leaders.
-func (s *nodeStep) lastRound() int32 {
+// lastSweepRound returns the highest round number so far, including the rounds of earlier leaders.
+func (s *nodeStep) lastSweepRound() int32 {
 	round := s.sweep.Round
 	for _, r := range s.SevererReports {
 		if r.FailoverUID == string(s.failover.UID) {
@@ -133,9 +133,9 @@ func containsAll(list, wanted []string) bool {
 	})
 }
 
-// describeGaps describes which connections the current round may have missed. final is false if waiting could
+// describeMissedConnections describes which connections the current round may have missed. final is false if waiting could
 // close the gaps.
-func (s *nodeStep) describeGaps() (text string, final bool) {
+func (s *nodeStep) describeMissedConnections() (text string, final bool) {
 	var silent, unable, answered []string
 	var detail string
 	for _, r := range s.SevererReports {
@@ -197,21 +197,21 @@ func (s *nodeStep) updateSeveredCounts() {
 
 // NodeSweepStatus describes what the Failover of a pod's node does about the pod's connections.
 type NodeSweepStatus struct {
-	// Failover is the node's Failover, as "namespace/name". It is empty if no such Failover closes the pod's
+	// NodeFailoverName is the node's Failover, as "namespace/name". It is empty if no such Failover closes the pod's
 	// connections.
-	Failover string
-	// Done is true once the severers have finished. GapsMessage describes which connections they may have
+	NodeFailoverName string
+	// Done is true once the severers have finished. MissedConnectionsMessage describes which connections they may have
 	// missed.
-	Done        bool
-	GapsMessage string
+	Done                     bool
+	MissedConnectionsMessage string
 }
 
 // NodeSweepFor returns what this leader knows about the sweep that closes the connections of a pod.
 func (t *Tracker) NodeSweepFor(nodeFailovers []*v1alpha1.Failover, pod types.UID) (s NodeSweepStatus) {
 	for _, fo := range nodeFailovers {
-		m := &t.entries[cluster.KeyOf(fo)].run.sweep
+		m := &t.entries[cluster.KeyOf(fo)].runState.sweep
 		if done, covered := m.SweptPods[pod]; covered && !IsNodeBackInService(fo) && !s.Done {
-			s = NodeSweepStatus{Failover: cluster.KeyOf(fo).String(), Done: done, GapsMessage: m.GapsMessage}
+			s = NodeSweepStatus{NodeFailoverName: cluster.KeyOf(fo).String(), Done: done, MissedConnectionsMessage: m.MissedConnectionsMessage}
 		}
 	}
 	return s

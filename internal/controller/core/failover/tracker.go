@@ -27,8 +27,8 @@ const (
 	// cacheSyncTimeout is how long an object that this controller has created may be missing in its cache.
 	// After that, the object counts as deleted.
 	cacheSyncTimeout = 10 * time.Second
-	// HistoryLimit is how many finished Failovers of each Presence are kept.
-	HistoryLimit = 20
+	// FinishedFailoverLimit is how many finished Failovers of each Presence are kept.
+	FinishedFailoverLimit = 20
 )
 
 // Tracker holds all Failovers that this controller knows, and their progress.
@@ -47,8 +47,8 @@ type trackedFailover struct {
 	// createdAt is when this controller created the object. It is zero once the cache has shown it.
 	createdAt time.Time `snapshot:"made"`
 	// firstSeenAt is when this controller first knew of the Failover.
-	firstSeenAt time.Time `snapshot:"seen"`
-	run         runState  `snapshot:"life"`
+	firstSeenAt time.Time        `snapshot:"seen"`
+	runState    failoverRunState `snapshot:"life"`
 }
 
 // New returns an empty Tracker for an installation. The Presences in objects determine which Failovers belong
@@ -95,8 +95,8 @@ func (t *Tracker) All(yield func(*v1alpha1.Failover) bool) {
 // Exists reports whether there is a Failover, of this installation or another.
 func (t *Tracker) Exists(key types.NamespacedName) bool { return t.entries[key] != nil }
 
-// Owned returns the Failovers of this installation, sorted by name.
-func (t *Tracker) Owned(now time.Time) []*v1alpha1.Failover {
+// OwnedFailovers returns the Failovers of this installation, sorted by name.
+func (t *Tracker) OwnedFailovers(now time.Time) []*v1alpha1.Failover {
 	maps.DeleteFunc(t.entries, func(_ types.NamespacedName, e *trackedFailover) bool {
 		return !e.createdAt.IsZero() && now.Sub(e.createdAt) > cacheSyncTimeout
 	})
@@ -154,11 +154,11 @@ func (t *Tracker) Prune(owned []*v1alpha1.Failover, keepsPodsOut func(fo *v1alph
 		}
 	}
 	for _, group := range finished {
-		if len(group) <= HistoryLimit {
+		if len(group) <= FinishedFailoverLimit {
 			continue
 		}
 		slices.SortStableFunc(group, func(a, b *v1alpha1.Failover) int { return b.Status.CompletedAt.Compare(a.Status.CompletedAt.Time) })
-		for _, fo := range group[HistoryLimit:] {
+		for _, fo := range group[FinishedFailoverLimit:] {
 			if !keepsPodsOut(fo) {
 				effects = append(effects, effect.DeleteFailover{Failover: cluster.KeyOf(fo), UID: fo.UID})
 			}

@@ -11,14 +11,14 @@ import (
 
 func TestShortestIntervalOfLiveServersIsAdvised(t *testing.T) {
 	advisingServer := func(live bool, presence string, networks map[string]int64) evidence.ServerInfo {
-		return evidence.ServerInfo{Live: live, Record: record.Server{AdvisedIntervals: map[string]map[string]int64{presence: networks}}}
+		return evidence.ServerInfo{HasLiveRecord: live, Record: record.Server{AdvisedIntervals: map[string]map[string]int64{presence: networks}}}
 	}
 	for _, c := range []struct {
 		name    string
 		servers map[string]evidence.ServerInfo
 		want    map[string]time.Duration
 	}{
-		{"no server advises", map[string]evidence.ServerInfo{"a": {Live: true}}, nil},
+		{"no server advises", map[string]evidence.ServerInfo{"a": {HasLiveRecord: true}}, nil},
 		{"the shortest interval counts", map[string]evidence.ServerInfo{
 			"a": advisingServer(true, "im/phone", map[string]int64{"cell": 300_000, "wifi": 600_000}),
 			"b": advisingServer(true, "im/phone", map[string]int64{"cell": 270_000}),
@@ -30,7 +30,7 @@ func TestShortestIntervalOfLiveServersIsAdvised(t *testing.T) {
 		}, map[string]time.Duration{"cell": 5 * time.Minute}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := advisedIntervals(&Result{Servers: c.servers}, "im/phone"); !maps.Equal(got, c.want) {
+			if got := advisedHeartbeatIntervals(&Result{Servers: c.servers}, "im/phone"); !maps.Equal(got, c.want) {
 				t.Errorf("got advice %v, want %v", got, c.want)
 			}
 		})

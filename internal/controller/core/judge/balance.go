@@ -14,39 +14,39 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// surplusPolicy returns how the plan may balance the connections of a Presence. It is empty for heartbeat
+// rebalancePolicy returns how the plan may balance the connections of a Presence. It is empty for heartbeat
 // servers, and without servers.rebalance.
-func (g *MemberGroup) surplusPolicy() plan.SurplusPolicy {
+func (g *MemberGroup) rebalancePolicy() plan.SurplusPolicy {
 	spec := g.Presence.Spec.Servers
 	if spec.Rebalance == nil || spec.Probe.Heartbeats() || spec.Rebalance.Mode == v1alpha1.ModeOff {
 		return plan.SurplusPolicy{}
 	}
-	s := plan.SurplusPolicy{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rolloutBlocker(g.Pods)}
+	s := plan.SurplusPolicy{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rebalanceBlockedByRollout(g.Pods)}
 	switch {
-	case len(g.Diversion.StickyServices) > 0:
+	case len(g.Diversion.SessionAffinityServices) > 0:
 		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
 			"Service %s has sessionAffinity, so clients would reconnect to the same pod. To have their connections rebalanced, remove it from the Service.",
-			g.Presence.Namespace+"/"+g.Diversion.StickyServices[0])}
+			g.Presence.Namespace+"/"+g.Diversion.SessionAffinityServices[0])}
 	case s.TemporaryBlocker.Reason == "": // a severer takes a moment to count the connections of a new pod
-		s.PermanentBlocker = g.uncountedBlocker()
+		s.PermanentBlocker = g.rebalanceBlockedBySeverer()
 	}
 	return s
 }
 
-// rolloutBlocker returns the reason not to rebalance while a rollout is in progress. It ignores terminating
+// rebalanceBlockedByRollout returns the reason not to rebalance while a rollout is in progress. It ignores terminating
 // pods, because termination can take hours.
-func rolloutBlocker(pods []cluster.Pod) plan.BalanceStatus {
+func rebalanceBlockedByRollout(pods []cluster.Pod) plan.BalanceStatus {
 	podByWorkload := map[string]cluster.Pod{}
 	for _, p := range pods {
 		if p.Terminating {
 			continue
 		}
-		if !p.Ready && p.GateStatus != corev1.ConditionFalse {
+		if !p.Ready && p.ReadinessGateStatus != corev1.ConditionFalse {
 			return plan.BalanceStatus{Reason: v1alpha1.ReasonRolloutInProgress, Message: p.Name + " isn't ready"}
 		}
 		workload := p.WorkloadName()
 		other, seen := podByWorkload[workload]
-		if seen && other.Revision != p.Revision {
+		if seen && other.TemplateRevision != p.TemplateRevision {
 			return plan.BalanceStatus{Reason: v1alpha1.ReasonRolloutInProgress, Message: fmt.Sprintf("%s and %s have different revisions", other.Name, p.Name)}
 		}
 		podByWorkload[workload] = p
@@ -54,9 +54,9 @@ func rolloutBlocker(pods []cluster.Pod) plan.BalanceStatus {
 	return plan.BalanceStatus{}
 }
 
-// uncountedBlocker returns the reason not to rebalance if the connections of a server can't be counted or
+// rebalanceBlockedBySeverer returns the reason not to rebalance if the connections of a server can't be counted or
 // closed. Otherwise the result is empty.
-func (g *MemberGroup) uncountedBlocker() plan.BalanceStatus {
+func (g *MemberGroup) rebalanceBlockedBySeverer() plan.BalanceStatus {
 	for _, pod := range g.Pods {
 		k := g.Evidence[pod.Name].Kernel
 		why := ""
@@ -76,8 +76,8 @@ func (g *MemberGroup) uncountedBlocker() plan.BalanceStatus {
 	return plan.BalanceStatus{}
 }
 
-// surplusProgress returns the progress of all Failovers that close surplus connections of the Presence.
-func (g *MemberGroup) surplusProgress(r *Result, creating []plan.ActiveFailover) failover.SurplusProgress {
+// rebalanceProgress returns the progress of all Failovers that close surplus connections of the Presence.
+func (g *MemberGroup) rebalanceProgress(r *Result, creating []plan.ActiveFailover) failover.RebalanceProgress {
 	var failovers []*v1alpha1.Failover
 	for _, fo := range r.Failovers {
 		if fo.Namespace == g.Presence.Namespace && fo.Spec.Presence == g.Presence.Name {
@@ -91,7 +91,7 @@ func (g *MemberGroup) surplusProgress(r *Result, creating []plan.ActiveFailover)
 			connections[short] = max(0, e.Kernel.Connections)
 		}
 	}
-	return failover.SurplusProgressOf(r.Controller.Now, failovers, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
+	return failover.RebalanceProgressOf(r.Controller.Now, failovers, slices.ContainsFunc(creating, func(a plan.ActiveFailover) bool {
 		return a.Reason == plan.ReasonRebalance && slices.Contains(g.Members, a.Server)
 	}), connections)
 }

@@ -6,12 +6,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// advisedIntervals returns the shortest heartbeat interval that any server recommends to the clients of a
+// advisedHeartbeatIntervals returns the shortest heartbeat interval that any server recommends to the clients of a
 // Presence, by kind of network. An interval that is too long loses connections.
-func advisedIntervals(r *Result, presence string) map[string]time.Duration {
+func advisedHeartbeatIntervals(r *Result, presence string) map[string]time.Duration {
 	var all map[string]time.Duration
 	for _, s := range r.Servers {
-		if !s.Live {
+		if !s.HasLiveRecord {
 			continue
 		}
 		for network, ms := range s.Record.AdvisedIntervals[presence] {
@@ -34,12 +34,12 @@ func advisedIntervals(r *Result, presence string) map[string]time.Duration {
 func countClients(r *Result, presence string) ClientCounts {
 	var c ClientCounts
 	for name, s := range r.Servers {
-		c.RecentlyMoved += s.RecentlyMoved
+		c.RecentlyMoved += s.RecentlyMovedClients
 		n, state := s.Record.Sessions[presence], r.ServerState(name)
-		lost := !s.Live || state.IsFailed()
+		lost := !s.HasLiveRecord || state.IsFailed()
 		if n > 0 && (lost || state == verdict.Suspect) {
 			total := s.Record.TotalSessions()
-			n = n * max(0, total-s.TakenOverSinceWrite) / total
+			n = n * max(0, total-s.TakeoversSinceRecordWrite) / total
 		}
 		if lost {
 			c.Orphaned += n

@@ -24,7 +24,7 @@ func TestAClientIsCountedOnceWhileItMoves(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := &Result{
-				Servers: map[string]evidence.ServerInfo{"im/a": {Known: true, Live: c.live, TakenOverSinceWrite: 20, Record: record.Server{
+				Servers: map[string]evidence.ServerInfo{"im/a": {RecordEverSeen: true, HasLiveRecord: c.live, TakeoversSinceRecordWrite: 20, Record: record.Server{
 					Sessions: map[string]int{"im/phone": 40, "im/other": 40}, LateSessions: map[string]int{"im/phone": 10},
 				}}},
 				verdicts: map[string]verdict.Verdict{"im/a": {State: c.state}},

@@ -13,27 +13,27 @@ const minEvidenceSources = 2
 type ObserverCoverage struct {
 	// WantedObservers is servers.overload.observers. NodeCount is how many nodes can have an agent.
 	WantedObservers, NodeCount int
-	// UndecidableServers have fewer than two sources of evidence, so Rollcall can't act on them.
-	UndecidableServers []string
-	// UnderobservedServers have enough evidence, but more agents should observe them.
-	UnderobservedServers []string
-	// ExampleAgentCount is how many agents observe the first of UndecidableServers, or else the first of
-	// UnderobservedServers.
-	ExampleAgentCount int
+	// ServersLackingEvidence have fewer than two sources of evidence, so Rollcall can't act on them.
+	ServersLackingEvidence []string
+	// ServersWithTooFewAgents have enough evidence, but more agents should observe them.
+	ServersWithTooFewAgents []string
+	// AgentsOnExampleServer is how many agents observe the first of ServersLackingEvidence, or else the first of
+	// ServersWithTooFewAgents.
+	AgentsOnExampleServer int
 	// LimitedByClusterSize is true if some servers have fewer agents than wanted only because the cluster has no
 	// more nodes. Rollcall can act on them.
 	LimitedByClusterSize bool
-	// FilledByFallback is true if heartbeat servers and the controller observe in place of missing agents.
-	FilledByFallback bool
+	// FallbacksReplaceAllMissing is true if heartbeat servers and the controller observe in place of missing agents.
+	FallbacksReplaceAllMissing bool
 }
 
 // ObserverCoverage counts the agents that observe the servers of a Presence.
 func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
-	if g.Subject != v1alpha1.SubjectServers {
+	if g.MemberKind != v1alpha1.SubjectServers {
 		return ObserverCoverage{}
 	}
 	spec := g.Presence.Spec.Servers
-	coverage := ObserverCoverage{WantedObservers: int(spec.Overload.Observers), NodeCount: len(r.Inventory.Nodes), FilledByFallback: true}
+	coverage := ObserverCoverage{WantedObservers: int(spec.Overload.Observers), NodeCount: len(r.Inventory.Nodes), FallbacksReplaceAllMissing: true}
 	possible := coverage.NodeCount - 1
 	if !spec.Probe.Heartbeats() { // with fewer than two other agents, the agent on the server's own node observes it, too
 		possible = max(possible, min(coverage.NodeCount, minEvidenceSources))
@@ -48,23 +48,23 @@ func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 			}
 		}
 		agentCounts[server] = agents
-		coverage.FilledByFallback = coverage.FilledByFallback && len(e.AssignedObservers) >= coverage.WantedObservers
+		coverage.FallbacksReplaceAllMissing = coverage.FallbacksReplaceAllMissing && len(e.AssignedObservers) >= coverage.WantedObservers
 		sources := len(e.AssignedObservers)
 		if spec.Probe.Heartbeats() || hasKernelReport(e.Kernel) { // the server's record in etcd, or its severer, is one more source
 			sources++
 		}
 		switch {
 		case sources < minEvidenceSources:
-			coverage.UndecidableServers = append(coverage.UndecidableServers, server)
+			coverage.ServersLackingEvidence = append(coverage.ServersLackingEvidence, server)
 		case agents >= possible && (agents >= coverage.WantedObservers-1 || coverage.NodeCount <= minEvidenceSources):
 			coverage.LimitedByClusterSize = true
 		default:
-			coverage.UnderobservedServers = append(coverage.UnderobservedServers, server)
+			coverage.ServersWithTooFewAgents = append(coverage.ServersWithTooFewAgents, server)
 		}
 	}
-	for _, servers := range [][]string{coverage.UnderobservedServers, coverage.UndecidableServers} {
+	for _, servers := range [][]string{coverage.ServersWithTooFewAgents, coverage.ServersLackingEvidence} {
 		if len(servers) > 0 {
-			coverage.ExampleAgentCount = agentCounts[servers[0]]
+			coverage.AgentsOnExampleServer = agentCounts[servers[0]]
 		}
 	}
 	return coverage

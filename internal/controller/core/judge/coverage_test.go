@@ -38,8 +38,8 @@ func TestCoverageListsServersWithTooFewObservers(t *testing.T) {
 			}
 			p := &MemberGroup{
 				PresenceSelection: cluster.PresenceSelection{
-					Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: int32(c.wanted)}}}},
-					Subject:  v1alpha1.SubjectServers,
+					Presence:   &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: int32(c.wanted)}}}},
+					MemberKind: v1alpha1.SubjectServers,
 				},
 				Evidence: map[string]verdict.ServerEvidence{},
 			}
@@ -51,7 +51,7 @@ func TestCoverageListsServersWithTooFewObservers(t *testing.T) {
 					p.Judgement.UnderObserved = append(p.Judgement.UnderObserved, name)
 				}
 			}
-			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || !slices.Equal(w.UnderobservedServers, c.wantUnderobserved) {
+			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || !slices.Equal(w.ServersWithTooFewAgents, c.wantUnderobserved) {
 				t.Errorf("got %+v, want small %t and short %v", w, c.wantLimited, c.wantUnderobserved)
 			}
 		})
@@ -88,13 +88,13 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 				e.AssignedObservers = append(e.AssignedObservers, verdict.Observer{Name: a})
 			}
 			p := &MemberGroup{
-				PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+				PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 					Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Overload: v1alpha1.OverloadSpec{Observers: 3},
 				}}}},
 				Evidence: map[string]verdict.ServerEvidence{server: e},
 			}
 			p.Judgement.UnderObserved = []string{server}
-			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || len(w.UndecidableServers) == 1 != c.wantUndecidable || len(w.UnderobservedServers) == 1 == (c.wantLimited || c.wantUndecidable) {
+			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || len(w.ServersLackingEvidence) == 1 != c.wantUndecidable || len(w.ServersWithTooFewAgents) == 1 == (c.wantLimited || c.wantUndecidable) {
 				t.Errorf("got %+v, want small %t and blocked %t", w, c.wantLimited, c.wantUndecidable)
 			}
 		})

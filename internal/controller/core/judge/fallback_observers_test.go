@@ -13,7 +13,7 @@ import (
 
 func TestOnlyHealthyServersAreFallbackObservers(t *testing.T) {
 	server := func(change func(*evidence.ServerInfo)) evidence.ServerInfo {
-		s := evidence.ServerInfo{Known: true, Live: true, Record: record.Server{ObserverBootTime: 7}}
+		s := evidence.ServerInfo{RecordEverSeen: true, HasLiveRecord: true, Record: record.Server{ObserverBootTime: 7}}
 		if change != nil {
 			change(&s)
 		}
@@ -23,7 +23,7 @@ func TestOnlyHealthyServersAreFallbackObservers(t *testing.T) {
 		"im/subject": server(nil),
 		"im/well":    server(nil),
 		"im/unknown": server(nil),
-		"im/gone":    server(func(s *evidence.ServerInfo) { s.Live = false }),
+		"im/gone":    server(func(s *evidence.ServerInfo) { s.HasLiveRecord = false }),
 		"im/cannot":  server(func(s *evidence.ServerInfo) { s.Record.ObserverBootTime = 0 }),
 		"im/leaving": server(func(s *evidence.ServerInfo) { s.Record.ShuttingDown = true }),
 		"im/hung":    server(nil),

@@ -20,9 +20,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Warmup is how long the evidence cache must have been synced before the controller acts. Only then can the
+// WarmupPeriod is how long the evidence cache must have been synced before the controller acts. Only then can the
 // controller distinguish a silent server from a server whose reports haven't arrived yet.
-const Warmup = 2 * time.Second
+const WarmupPeriod = 2 * time.Second
 
 // Config configures a Judge. Evidence, Endpoints, Failovers and Installation are required.
 type Config struct {
@@ -42,18 +42,18 @@ type Judge struct {
 	cfg       Config    `snapshot:"cfg"`
 	startedAt time.Time `snapshot:"started"`
 
-	inventory        *cluster.Inventory                                  `snapshot:"roster"`
-	observers        observerAssigner                                    `snapshot:"observers"`
-	nodeJudgement    verdict.Judgement                                   `snapshot:"nodes"`
-	serverJudgements map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this map and the next three are keyed by Presence
-	calibrations     map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
-	planHistories    map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
-	expectedPauses   map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
-	lastResult       *Result                                             `snapshot:"last"`
+	inventory            *cluster.Inventory                                  `snapshot:"roster"`
+	observers            observerAssigner                                    `snapshot:"observers"`
+	nodeJudgement        verdict.Judgement                                   `snapshot:"nodes"`
+	serverJudgements     map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this map and the next three are keyed by Presence
+	answerTimeBaselines  map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
+	planHistories        map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
+	expectedServerPauses map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
+	lastResult           *Result                                             `snapshot:"last"`
 
-	startedPods       map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record in etcd at least once
-	lastAliveAt       map[string]time.Time `snapshot:"alive"` // when each server was last Alive
-	restartsWhenAlive map[string]int32     `snapshot:"runs"`  // cluster.Pod.Restarts at lastAliveAt
+	startedPods               map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record in etcd at least once
+	lastAliveAt               map[string]time.Time `snapshot:"alive"` // when each server was last Alive
+	restartCountWhenLastAlive map[string]int32     `snapshot:"runs"`  // cluster.Pod.Restarts at lastAliveAt
 	// storeUnavailable is true if etcd didn't answer at the last judgement. storeRecoveredAt is when it last
 	// began to answer again.
 	storeUnavailable bool      `snapshot:"away"`
@@ -64,13 +64,13 @@ type Judge struct {
 func New(cfg Config, now time.Time) *Judge {
 	return &Judge{
 		cfg: cfg, startedAt: now,
-		serverJudgements:  map[types.NamespacedName]verdict.Judgement{},
-		planHistories:     map[types.NamespacedName]plan.DecisionHistory{},
-		calibrations:      map[types.NamespacedName]verdict.AnswerTimeBaseline{},
-		expectedPauses:    map[types.NamespacedName]verdict.ExpectedPause{},
-		startedPods:       map[types.UID]bool{},
-		lastAliveAt:       map[string]time.Time{},
-		restartsWhenAlive: map[string]int32{},
+		serverJudgements:          map[types.NamespacedName]verdict.Judgement{},
+		planHistories:             map[types.NamespacedName]plan.DecisionHistory{},
+		answerTimeBaselines:       map[types.NamespacedName]verdict.AnswerTimeBaseline{},
+		expectedServerPauses:      map[types.NamespacedName]verdict.ExpectedPause{},
+		startedPods:               map[types.UID]bool{},
+		lastAliveAt:               map[string]time.Time{},
+		restartCountWhenLastAlive: map[string]int32{},
 	}
 }
 
@@ -81,13 +81,13 @@ type Input struct {
 	// StoreUnavailableFor is how long etcd hasn't answered.
 	StoreUnavailableFor time.Duration
 	Inventory           *cluster.Inventory
-	// GatesForbidden is true if the controller may not write the status of pods.
-	GatesForbidden bool
+	// PodStatusWriteForbidden is true if the controller may not write the status of pods.
+	PodStatusWriteForbidden bool
 	// AdmissionProblem explains why EndpointSlices can't take pods out of service. It is empty if no problem
 	// is known.
 	AdmissionProblem string
-	// SelectorRequiresLabel has the workloads whose selector requires the label AcceptingLabel, by UID.
-	SelectorRequiresLabel map[types.UID]bool
+	// WorkloadsRequiringLabel has the workloads whose selector requires the label AcceptingLabel, by UID.
+	WorkloadsRequiringLabel map[types.UID]bool
 }
 
 // Evaluate judges all nodes and servers once, and plans which clients to move.
@@ -97,22 +97,22 @@ func (j *Judge) Evaluate(in Input) *Result {
 		j.cfg.Evidence.Prune(in.Now, func(server string) bool { return in.Inventory.SelectedPods[server] })
 	}
 	r := &Result{
-		Controller:       j.controllerState(in),
-		Inventory:        in.Inventory,
-		Groups:           make(map[types.NamespacedName]*MemberGroup, len(in.Inventory.Presences)),
-		Servers:          j.cfg.Evidence.Servers(in.Now),
-		Assignments:      map[string]record.FallbackAssignment{},
-		Pause:            j.cfg.Evidence.Paused(),
-		DuplicateClients: j.cfg.Evidence.DuplicateClients(),
-		Directives:       maps.Clone(j.cfg.Evidence.Directives()),
-		pods:             map[string]cluster.Pod{},
-		verdicts:         map[string]verdict.Verdict{},
-		stalledByNode:    map[string][]stalledServer{},
+		Controller:           j.controllerState(in),
+		Inventory:            in.Inventory,
+		Groups:               make(map[types.NamespacedName]*MemberGroup, len(in.Inventory.Presences)),
+		Servers:              j.cfg.Evidence.Servers(in.Now),
+		FallbackAssignments:  map[string]record.FallbackAssignment{},
+		FailoverPause:        j.cfg.Evidence.Paused(),
+		DuplicateClients:     j.cfg.Evidence.DuplicateClients(),
+		Directives:           maps.Clone(j.cfg.Evidence.Directives()),
+		pods:                 map[string]cluster.Pod{},
+		verdicts:             map[string]verdict.Verdict{},
+		stalledServersByNode: map[string][]stalledServer{},
 	}
 	j.observers.refreshPool(in.Inventory, j.cfg.Evidence)
 	j.nodeJudgement = j.judgeNodes(r.Controller)
-	r.Nodes = j.nodeJudgement
-	for _, fo := range j.cfg.Failovers.Owned(in.Now) {
+	r.NodeJudgement = j.nodeJudgement
+	for _, fo := range j.cfg.Failovers.OwnedFailovers(in.Now) {
 		if fo.OfNode() {
 			r.NodeFailovers = append(r.NodeFailovers, fo)
 		} else {
@@ -128,18 +128,18 @@ func (j *Judge) Evaluate(in Input) *Result {
 		if group.RejectReason != "" {
 			continue
 		}
-		switch group.Subject {
+		switch group.MemberKind {
 		case v1alpha1.SubjectNodes:
 			group.Members = group.Nodes
-			group.Judgement = filterJudgement(r.Nodes, group.Nodes)
+			group.Judgement = filterJudgement(r.NodeJudgement, group.Nodes)
 			group.Diversion.AdmissionProblem = in.AdmissionProblem
-			r.appendTaintNotices(group)
+			r.appendTimeUntilTaint(group)
 		case v1alpha1.SubjectServers:
-			if group.Diversion.Mode == v1alpha1.DivertReadinessGate {
-				group.Diversion.ModeUnavailable = in.GatesForbidden
+			if group.Diversion.DivertMode == v1alpha1.DivertReadinessGate {
+				group.Diversion.ModeUnavailable = in.PodStatusWriteForbidden
 			}
 			group.Diversion.AdmissionProblem = in.AdmissionProblem
-			group.Diversion.SetLabelPinnedPods(in.SelectorRequiresLabel)
+			group.Diversion.SetPodsWithPinnedLabel(in.WorkloadsRequiringLabel)
 			for _, pod := range group.Pods {
 				group.Members = append(group.Members, pod.Name)
 				r.pods[pod.Name] = pod
@@ -151,9 +151,9 @@ func (j *Judge) Evaluate(in Input) *Result {
 	}
 	j.judgeOutages(r)
 	for key, group := range r.Groups {
-		switch group.Subject {
+		switch group.MemberKind {
 		case v1alpha1.SubjectClients:
-			group.ClientCounts, group.AdvisedIntervals = countClients(r, key.String()), advisedIntervals(r, key.String())
+			group.ClientCounts, group.AdvisedHeartbeatIntervals = countClients(r, key.String()), advisedHeartbeatIntervals(r, key.String())
 		case v1alpha1.SubjectNodes:
 			group.ImpairedSeverers = j.impairedSeverers(r)
 		}
@@ -171,11 +171,11 @@ func (j *Judge) pruneDeleted(r *Result) {
 	}
 	maps.DeleteFunc(j.startedPods, func(uid types.UID, _ bool) bool { return !present[uid] })
 	maps.DeleteFunc(j.lastAliveAt, func(server string, _ time.Time) bool { _, ok := r.pods[server]; return !ok })
-	maps.DeleteFunc(j.restartsWhenAlive, func(server string, _ int32) bool { _, ok := r.pods[server]; return !ok })
+	maps.DeleteFunc(j.restartCountWhenLastAlive, func(server string, _ int32) bool { _, ok := r.pods[server]; return !ok })
 	maps.DeleteFunc(j.serverJudgements, func(key types.NamespacedName, _ verdict.Judgement) bool { return r.Groups[key] == nil })
-	maps.DeleteFunc(j.calibrations, func(key types.NamespacedName, _ verdict.AnswerTimeBaseline) bool { return r.Groups[key] == nil })
+	maps.DeleteFunc(j.answerTimeBaselines, func(key types.NamespacedName, _ verdict.AnswerTimeBaseline) bool { return r.Groups[key] == nil })
 	maps.DeleteFunc(j.planHistories, func(key types.NamespacedName, _ plan.DecisionHistory) bool { return r.Groups[key] == nil })
-	maps.DeleteFunc(j.expectedPauses, func(key types.NamespacedName, _ verdict.ExpectedPause) bool { return r.Groups[key] == nil })
+	maps.DeleteFunc(j.expectedServerPauses, func(key types.NamespacedName, _ verdict.ExpectedPause) bool { return r.Groups[key] == nil })
 }
 
 // controllerState returns the controller's own situation, for example whether etcd answers.
@@ -189,15 +189,15 @@ func (j *Judge) controllerState(in Input) verdict.ControllerState {
 	syncedAt := j.cfg.Evidence.SyncedAt()
 	return verdict.ControllerState{
 		Now: in.Now, StartedAt: j.startedAt,
-		WarmedUp:            !syncedAt.IsZero() && !in.Now.Before(timing.Latest(syncedAt, j.startedAt).Add(Warmup)),
+		WarmedUp:            !syncedAt.IsZero() && !in.Now.Before(timing.Latest(syncedAt, j.startedAt).Add(WarmupPeriod)),
 		StoreUnavailableFor: in.StoreUnavailableFor, StoreRecoveredAt: j.storeRecoveredAt,
 		Paused: j.cfg.Evidence.Paused() != nil, GossipOnHostNetwork: j.cfg.GossipOnHostNetwork,
 	}
 }
 
-// lastState returns the state of a server in the last judgement. If the server has failed, but Rollcall takes
-// no action for it, lastState returns the failed state from Verdict.ExemptedState.
-func (j *Judge) lastState(server string) verdict.State {
+// lastServerState returns the state of a server in the last judgement. If the server has failed, but Rollcall takes
+// no action for it, lastServerState returns the failed state from Verdict.ExemptedState.
+func (j *Judge) lastServerState(server string) verdict.State {
 	if j.lastResult == nil {
 		return verdict.Unknown
 	}
@@ -210,7 +210,7 @@ func (j *Judge) lastState(server string) verdict.State {
 // isServerFailing reports whether a server was failing in the last judgement, and the agent wasn't among the
 // observers that reported the failure. It is an evidence.ServerFailingFunc.
 func (j *Judge) isServerFailing(server, agent string) bool {
-	state := j.lastState(server)
+	state := j.lastServerState(server)
 	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.lastResult.verdicts[server].EvidenceSources, agent)
 }
 
@@ -221,7 +221,7 @@ func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
 	}
 	// A pod that is out of service has started, even if it isn't ready any more: Rollcall only takes started
 	// pods out of service.
-	if p.WasReady || p.GateStatus == corev1.ConditionFalse || p.AcceptingValue == "false" || s.Known && !p.IsForeignIncarnation(s.Record.Incarnation) {
+	if p.WasEverReady || p.ReadinessGateStatus == corev1.ConditionFalse || p.AcceptingLabelValue == "false" || s.RecordEverSeen && !p.IsOtherPodsIncarnation(s.Record.Incarnation) {
 		j.startedPods[p.UID] = true
 	}
 	return j.startedPods[p.UID]

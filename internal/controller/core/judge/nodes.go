@@ -23,7 +23,7 @@ func (j *Judge) judgeNodes(controller verdict.ControllerState) verdict.Judgement
 		reporters := j.observers.forNode(n.Name)
 		all = append(all, verdict.NodeEvidence{
 			Name: n.Name, Zone: n.Zone, Deleted: deleted, Reporters: reporters,
-			AgentSessions: cache.AgentSessions(controller.Now, n.Name, j.lastState),
+			AgentSessions: cache.AgentSessions(controller.Now, n.Name, j.lastServerState),
 			Reports:       append(cache.NodeReports(controller.Now, n.Name, reporters, j.isServerFailing), j.indirectNodeReports(controller.Now, n.Name, servers[n.Name])...),
 		})
 	}
@@ -49,7 +49,7 @@ func (j *Judge) indirectNodeReports(now time.Time, node string, servers []verdic
 		all = append(all, verdict.NodeReport{Reporter: verdict.Observer{Name: reporter}, State: state, Online: true, Healthy: true})
 		return &all[len(all)-1]
 	}
-	if online, offline := j.severerSession(now, node); online {
+	if online, offline := j.severerSessionState(now, node); online {
 		add(verdict.SevererSource, verdict.SignalAlive)
 	} else if !offline.IsZero() {
 		add(verdict.SevererSource, verdict.SignalGone).FirstSeenAt = offline
@@ -70,7 +70,7 @@ func (j *Judge) indirectNodeReports(now time.Time, node string, servers []verdic
 	} else if answered == 0 && !unreachable.IsZero() {
 		add(verdict.ServersSource, verdict.SignalGone).FirstSeenAt = unreachable
 	}
-	if why := j.inventory.AgentProblems[node]; why != "" {
+	if why := j.inventory.AgentProblemByNode[node]; why != "" {
 		add(verdict.AgentPodSource, verdict.SignalGone).Detail = why
 	}
 	return all
@@ -104,7 +104,7 @@ func (r *Result) NodesNotAlive() (names []string) {
 	if r == nil {
 		return nil
 	}
-	for name, v := range r.Nodes.Verdicts {
+	for name, v := range r.NodeJudgement.Verdicts {
 		if _, exists := r.Inventory.Nodes[name]; exists && v.State != verdict.Alive {
 			names = append(names, name)
 		}
@@ -116,22 +116,22 @@ func (r *Result) NodesNotAlive() (names []string) {
 // NodeDeadFor returns how long a node has been Dead without a break, and zero if it isn't Dead. The time in
 // which etcd didn't answer doesn't count.
 func (r *Result) NodeDeadFor(node string) time.Duration {
-	v := r.Nodes.Verdicts[node]
+	v := r.NodeJudgement.Verdicts[node]
 	if v.State != verdict.Dead || !v.RecoveringSince.IsZero() {
 		return 0
 	}
 	return max(0, r.Controller.Now.Sub(timing.Latest(v.Since, r.Controller.StoreRecoveredAt)))
 }
 
-// appendTaintNotices extends the message of each dead node by the time until Rollcall taints it.
-func (r *Result) appendTaintNotices(group *MemberGroup) {
+// appendTimeUntilTaint extends the message of each dead node by the time until Rollcall taints it.
+func (r *Result) appendTimeUntilTaint(group *MemberGroup) {
 	policy := group.Presence.Spec.Nodes.OnDead
 	if _, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; paused || policy.Mode != v1alpha1.OnDeadTaint {
 		return
 	}
 	for _, name := range group.Members {
 		v, n := group.Judgement.Verdicts[name], r.Inventory.Nodes[name]
-		if v.State != verdict.Dead || n.HasTaint || n.Paused {
+		if v.State != verdict.Dead || n.HasDeadNodeTaint || n.HasPausedAnnotation {
 			continue
 		}
 		remaining := policy.TaintAfter() - r.NodeDeadFor(name)

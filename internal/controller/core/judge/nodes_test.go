@@ -29,14 +29,14 @@ func TestMessageTellsWhenDeadNodeWillBeTainted(t *testing.T) {
 				c.mode = v1alpha1.OnDeadTaint
 			}
 			v := map[string]verdict.Verdict{"n1": {State: verdict.Dead, Since: now.Add(-c.deadFor)}}
-			r := &Result{Controller: verdict.ControllerState{Now: now}, Nodes: verdict.Judgement{Verdicts: v}, Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"n1": {}}}}
+			r := &Result{Controller: verdict.ControllerState{Now: now}, NodeJudgement: verdict.Judgement{Verdicts: v}, Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"n1": {}}}}
 			if c.storeUpFor > 0 {
 				r.Controller.StoreRecoveredAt = now.Add(-c.storeUpFor)
 			}
-			p := &MemberGroup{Members: []string{"n1"}, Judgement: filterJudgement(r.Nodes, []string{"n1"}), PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{
+			p := &MemberGroup{Members: []string{"n1"}, Judgement: filterJudgement(r.NodeJudgement, []string{"n1"}), PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{
 				Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{OnDead: v1alpha1.OnDeadPolicy{Mode: c.mode}}},
 			}}}
-			r.appendTaintNotices(p)
+			r.appendTimeUntilTaint(p)
 			if got := p.Judgement.Verdicts["n1"].Message; !strings.Contains(got, c.want) || (c.want == "") != (got == "") {
 				t.Errorf("got message %q, want %q", got, c.want)
 			}

@@ -16,22 +16,22 @@ import (
 // takes 40 µs in a large cluster, and each judgement needs one for every server and node.
 type observerAssigner struct {
 	pool *verdict.ObserverPool `snapshot:"voters"`
-	// inventory and agentsGeneration are the inputs from which pool was built.
-	inventory        *cluster.Inventory                   `snapshot:"from"`
-	agentsGeneration int                                  `snapshot:"crew"`
-	assignments      map[assignmentKey][]verdict.Observer `snapshot:"assigned"`
-	// answeredByServer contains the observers that each server of a Service has answered. poolGeneration
+	// inventory and agentSetGeneration are the inputs from which pool was built.
+	inventory          *cluster.Inventory                   `snapshot:"from"`
+	agentSetGeneration int                                  `snapshot:"crew"`
+	assignments        map[assignmentKey][]verdict.Observer `snapshot:"assigned"`
+	// answeredObserversByServer contains the observers that each server of a Service has answered. poolGeneration
 	// counts how often pool was built. An entry that hasn't been used for more than two generations is
 	// removed.
-	answeredByServer map[string]*answeredObservers `snapshot:"answered"`
-	poolGeneration   int                           `snapshot:"round"`
+	answeredObserversByServer map[string]*answeredObservers `snapshot:"answered"`
+	poolGeneration            int                           `snapshot:"round"`
 }
 
 type assignmentKey struct {
-	name          string `snapshot:"name"`
-	node          string `snapshot:"node"`
-	observerCount int    `snapshot:"observers"`
-	isService     bool   `snapshot:"service"`
+	observedName     string `snapshot:"name"`
+	node             string `snapshot:"node"`
+	observerCount    int    `snapshot:"observers"`
+	isServiceBackend bool   `snapshot:"service"`
 }
 
 // answeredObservers are the observers whose probes one server instance has answered.
@@ -43,7 +43,7 @@ type answeredObservers struct {
 
 // refreshPool rebuilds the pool and drops all assignments if nodes or agents have come or gone.
 func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evidence.Cache) {
-	if o.pool != nil && o.inventory == inventory && o.agentsGeneration == cache.AgentsGeneration() {
+	if o.pool != nil && o.inventory == inventory && o.agentSetGeneration == cache.AgentSetGeneration() {
 		return
 	}
 	var all []verdict.ObserverCandidate
@@ -52,9 +52,9 @@ func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evid
 			all = append(all, c)
 		}
 	}
-	o.pool, o.inventory, o.agentsGeneration, o.assignments = verdict.NewObserverPool(all), inventory, cache.AgentsGeneration(), map[assignmentKey][]verdict.Observer{}
+	o.pool, o.inventory, o.agentSetGeneration, o.assignments = verdict.NewObserverPool(all), inventory, cache.AgentSetGeneration(), map[assignmentKey][]verdict.Observer{}
 	o.poolGeneration++
-	maps.DeleteFunc(o.answeredByServer, func(_ string, a *answeredObservers) bool { return a.lastUsedGeneration < o.poolGeneration-2 })
+	maps.DeleteFunc(o.answeredObserversByServer, func(_ string, a *answeredObservers) bool { return a.lastUsedGeneration < o.poolGeneration-2 })
 }
 
 // forNode returns the agents that report on a node.
@@ -81,13 +81,13 @@ func (o *observerAssigner) forServer(name, node string, count int, service bool)
 // forgets this when it restarts. Without the mark, its report that the server doesn't answer
 // wouldn't count.
 func (o *observerAssigner) markAnswered(server, incarnation string, all []verdict.Observation) []verdict.Observation {
-	a := o.answeredByServer[server]
+	a := o.answeredObserversByServer[server]
 	if a == nil || a.incarnation != incarnation {
-		if o.answeredByServer == nil {
-			o.answeredByServer = map[string]*answeredObservers{}
+		if o.answeredObserversByServer == nil {
+			o.answeredObserversByServer = map[string]*answeredObservers{}
 		}
 		a = &answeredObservers{incarnation: incarnation, observers: map[string]bool{}}
-		o.answeredByServer[server] = a
+		o.answeredObserversByServer[server] = a
 	}
 	a.lastUsedGeneration = o.poolGeneration
 	for i := range all {
@@ -117,7 +117,7 @@ func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.Servers)) {
 		s := r.Servers[name]
-		if s.Live && s.Record.ObserverBootTime != 0 && name != p.Name && !s.Record.ShuttingDown && !j.lastState(name).IsFailed() {
+		if s.HasLiveRecord && s.Record.ObserverBootTime != 0 && name != p.Name && !s.Record.ShuttingDown && !j.lastServerState(name).IsFailed() {
 			add(record.ServerObserver(name), s.Record.Node, s.Record.Zone, s.Record.ObserverBootTime)
 		}
 	}
@@ -125,7 +125,7 @@ func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1
 		add(self.Name, self.Node, self.Zone, self.BootTime)
 	}
 	a := record.FallbackAssignment{
-		Address:    p.Address,
+		Address:    p.ProbeAddress,
 		AnswerTime: spec.Overload.AnswerTime.Milliseconds(), Window: spec.Overload.Window.Milliseconds(),
 	}
 	if a.Address == "" {
@@ -141,7 +141,7 @@ func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1
 // fallback observers from etcd. All controllers read the same list.
 func (j *Judge) withFallbackObservers(server string, agents []verdict.Observer, count int) []verdict.Observer {
 	all := slices.Clone(agents)
-	for _, s := range j.cfg.Evidence.Assignments()[server].Observers {
+	for _, s := range j.cfg.Evidence.FallbackAssignments()[server].Observers {
 		if len(all) < count {
 			all = append(all, verdict.Observer{Name: s.Name, Zone: s.Zone, Node: s.Node})
 		}
@@ -149,16 +149,16 @@ func (j *Judge) withFallbackObservers(server string, agents []verdict.Observer, 
 	return all
 }
 
-// discountFallbackObservers marks the reports of unreliable fallback observers, so that the judgement ignores
+// markUnreliableFallbacks marks the reports of unreliable fallback observers, so that the judgement ignores
 // them. These are controllers that aren't the leader, and servers that have failed themselves.
-func (j *Judge) discountFallbackObservers(all []verdict.Observation, leading bool) []verdict.Observation {
+func (j *Judge) markUnreliableFallbacks(all []verdict.Observation, leading bool) []verdict.Observation {
 	for i := range all {
 		o := &all[i]
 		if o.Observer.IsAgent() {
 			continue
 		}
 		if server, ok := record.ParseServerObserver(o.Observer.Name); ok {
-			o.Healthy = o.Healthy && !j.lastState(server).IsFailed()
+			o.Healthy = o.Healthy && !j.lastServerState(server).IsFailed()
 			continue
 		}
 		isSelf := j.cfg.FallbackObserver != nil && j.cfg.FallbackObserver.Name == o.Observer.Name

@@ -15,9 +15,9 @@ const severerStartupGrace = 10 * time.Second
 // judgeOutages finds the nodes whose pods don't serve their clients. It needs the verdicts on nodes and servers.
 func (j *Judge) judgeOutages(r *Result) {
 	now, before := r.Controller.Now, j.previousOutages(r)
-	r.Outages = map[string]verdict.Outage{}
+	r.OutagesByNode = map[string]verdict.Outage{}
 	var servers map[string][]verdict.Verdict // by node; built only when needed
-	for name, v := range r.Nodes.Verdicts {
+	for name, v := range r.NodeJudgement.Verdicts {
 		last, known := before[name]
 		if _, exists := r.Inventory.Nodes[name]; !exists || v.State == verdict.Alive && !known {
 			continue
@@ -25,22 +25,22 @@ func (j *Judge) judgeOutages(r *Result) {
 		if servers == nil {
 			servers = r.verdictsByNode()
 		}
-		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentProblemKnown: r.Inventory.AgentProblems[name] != ""}
-		online, ended := j.severerSession(now, name)
+		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentProblemKnown: r.Inventory.AgentProblemByNode[name] != ""}
+		online, ended := j.severerSessionState(now, name)
 		e.SevererSilent, e.SevererEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
-		e.KubeletRenewedAt, e.KubeletSilentFor = j.cfg.Evidence.KubeletRenewal(now, name)
+		e.KubeletRenewedAt, e.KubeletSilentFor = j.cfg.Evidence.LastKubeletLeaseRenewal(now, name)
 		if o, failed := verdict.JudgeOutage(now, e, last); failed {
-			r.Outages[name] = o
+			r.OutagesByNode[name] = o
 		}
 	}
-	r.OutageBrake = verdict.OutageBrake(now, r.Nodes.Brake, r.Outages, len(r.Inventory.Nodes))
+	r.NodeFailoverBrake = verdict.OutageBrake(now, r.NodeJudgement.Brake, r.OutagesByNode, len(r.Inventory.Nodes))
 	// Cloud providers soon delete the Node of a dead machine, while its clients still wait. Kubernetes itself
 	// drops the endpoints of pods without a Node, so the outage can end with the Failover.
 	for _, fo := range r.NodeFailovers {
 		o, known := before[fo.Spec.Server]
 		if _, exists := r.Inventory.Nodes[fo.Spec.Server]; known && !exists && !failover.IsFinished(fo) {
 			o.Cause, o.Proven = verdict.OutageDead, true
-			r.Outages[fo.Spec.Server] = o
+			r.OutagesByNode[fo.Spec.Server] = o
 		}
 	}
 }
@@ -49,7 +49,7 @@ func (j *Judge) judgeOutages(r *Result) {
 // Failovers, so that pods stay out of service until it sees their node work.
 func (j *Judge) previousOutages(r *Result) map[string]verdict.Outage {
 	if r.Controller.WarmedUp && j.lastResult != nil {
-		return j.lastResult.Outages
+		return j.lastResult.OutagesByNode
 	}
 	known := map[string]verdict.Outage{}
 	for _, fo := range r.NodeFailovers {
@@ -70,7 +70,7 @@ func (r *Result) verdictsByNode() map[string][]verdict.Verdict {
 
 // hasNodeFailed reports whether a node is dead, cut off or frozen. Only the last judgement knows frozen nodes.
 func (j *Judge) hasNodeFailed(r *Result, node string) bool {
-	return r.Nodes.Verdicts[node].StateForClients() == verdict.Dead || j.lastResult != nil && j.lastResult.Outages[node].Cause != ""
+	return r.NodeJudgement.Verdicts[node].StateForClients() == verdict.Dead || j.lastResult != nil && j.lastResult.OutagesByNode[node].Cause != ""
 }
 
 // SevererReports returns what the severers on all nodes without an outage report about subjectNode, sorted by
@@ -78,7 +78,7 @@ func (j *Judge) hasNodeFailed(r *Result, node string) bool {
 func (j *Judge) SevererReports(r *Result, subjectNode string) []failover.SevererReport {
 	all := make([]failover.SevererReport, 0, len(r.Inventory.ObserverCandidates))
 	for _, c := range r.Inventory.ObserverCandidates {
-		if _, failed := r.Outages[c.Name]; failed {
+		if _, failed := r.OutagesByNode[c.Name]; failed {
 			continue
 		}
 		s, node := failover.SevererReport{Node: c.Name}, subjectNode
@@ -104,16 +104,16 @@ func (j *Judge) HasSeverers(r *Result) bool {
 // have just returned.
 func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 	return slices.DeleteFunc(j.SevererReports(r, ""), func(s failover.SevererReport) bool {
-		node := r.Nodes.Verdicts[s.Node]
+		node := r.NodeJudgement.Verdicts[s.Node]
 		starting := !s.IsReporting && r.Controller.Now.Sub(node.Since) < severerStartupGrace
 		return s.IsReporting && s.Problem == "" || node.State != verdict.Alive || starting
 	})
 }
 
-// severerSession reports whether a node's severer is connected to a healthy server. If it isn't connected,
+// severerSessionState reports whether a node's severer is connected to a healthy server. If it isn't connected,
 // ended is when its last session ended, or zero if no healthy server has recorded that.
-func (j *Judge) severerSession(now time.Time, node string) (online bool, ended time.Time) {
-	for _, session := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserver(node), j.lastState) {
+func (j *Judge) severerSessionState(now time.Time, node string) (online bool, ended time.Time) {
+	for _, session := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserver(node), j.lastServerState) {
 		switch {
 		case session.Abandoned || session.ServerState != verdict.Alive: // ignore the session: its server's record isn't reliable
 		case session.Online:

@@ -20,8 +20,8 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 	newest := newestRevision(group.Pods)
 	for i, p := range group.Pods {
 		server := j.toPlanServer(r, group, p, all[i], failovers)
-		server.IsNewestRevision = p.Revision == newest
-		group.PlanServers = append(group.PlanServers, server)
+		server.IsNewestRevision = p.TemplateRevision == newest
+		group.PlanServerStates = append(group.PlanServerStates, server)
 	}
 	for _, a := range j.cfg.Failovers.PendingCreations() {
 		if slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.Name == a.Server }) {
@@ -29,7 +29,7 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 		}
 	}
 	group.planPolicy = policyOf(group.Presence.Spec.Servers)
-	group.planPolicy.SurplusClosing, group.planPolicy.History = group.surplusPolicy(), j.planHistories[group.Key()]
+	group.planPolicy.SurplusClosing, group.planPolicy.History = group.rebalancePolicy(), j.planHistories[group.Key()]
 	for _, fo := range failovers {
 		seen := j.cfg.Failovers.FirstSeenAt(fo)
 		if !failover.IsFinished(fo) {
@@ -39,8 +39,8 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 			group.planPolicy.History.LastRebalanceAt = seen
 		}
 	}
-	group.Decision = plan.Decide(r.Controller.Now, group.planPolicy, group.Brake(r), group.PlanServers, group.ActiveFailovers)
-	j.planHistories[group.Key()] = group.Decision.History
+	group.PlanDecision = plan.Decide(r.Controller.Now, group.planPolicy, group.FailoverBrake(r), group.PlanServerStates, group.ActiveFailovers)
+	j.planHistories[group.Key()] = group.PlanDecision.History
 }
 
 // hasSeveredConnections reports whether a Failover has closed connections.
@@ -72,7 +72,7 @@ func newestRevision(pods []cluster.Pod) string {
 			newest = p
 		}
 	}
-	return newest.Revision
+	return newest.TemplateRevision
 }
 
 // toPlanServer describes one server for package plan.
@@ -91,12 +91,12 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	if s.AcceptsClients() && (!e.IsService || group.Diversion.IsRoutable(p)) {
 		server.Address = s.Record.Address
 	}
-	if !s.Live || v.State.IsFailed() {
-		server.Sessions = max(0, server.Sessions-s.TakenOverSinceWrite)
+	if !s.HasLiveRecord || v.State.IsFailed() {
+		server.Sessions = max(0, server.Sessions-s.TakeoversSinceRecordWrite)
 	}
 	d := j.cfg.Evidence.Directives()[p.Name]
 	server.Shedding = d.RefuseNewClients
-	before, known := j.restartsWhenAlive[p.Name]
+	before, known := j.restartCountWhenLastAlive[p.Name]
 	server.SameProcessRunning = p.Running && known && p.Restarts == before
 	if d.Drain {
 		server.OutOfService = true
@@ -104,10 +104,10 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	}
 	if failback, ok := j.cfg.Evidence.PendingFailbacks()[p.Name]; ok {
 		if server.FailbackPending = !e.IsService && j.needsFailback(failovers, p.Name, failback.RecoveredAt, r.Controller.Now); !server.FailbackPending {
-			group.FailbackCleared = append(group.FailbackCleared, p.Name)
+			group.ServersDoneWithFailback = append(group.ServersDoneWithFailback, p.Name)
 		}
 	}
-	server.AlreadyAdvised = j.wasOnlyAdvised(failovers, p.Name, s.Record.Incarnation)
+	server.AlreadyAdvised = j.lastFailoverOnlyAdvised(failovers, p.Name, s.Record.Incarnation)
 	return server
 }
 
@@ -115,7 +115,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 // of service and has ended. In mode Advise, a Failover that only advises is enough.
 func (j *Judge) wereClientsMoved(failovers []*v1alpha1.Failover, server, incarnation string) bool {
 	if !j.cfg.Evidence.Directives()[server].Drain {
-		return j.wasOnlyAdvised(failovers, server, incarnation)
+		return j.lastFailoverOnlyAdvised(failovers, server, incarnation)
 	}
 	return !slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
 		return fo.Namespace+"/"+fo.Spec.Server == server && !failover.IsFinished(fo)
@@ -147,9 +147,9 @@ func (j *Judge) needsFailback(failovers []*v1alpha1.Failover, server string, rea
 	})
 }
 
-// wasOnlyAdvised reports whether the last Failover of a server only advised, and the server hasn't been Alive
+// lastFailoverOnlyAdvised reports whether the last Failover of a server only advised, and the server hasn't been Alive
 // since.
-func (j *Judge) wasOnlyAdvised(failovers []*v1alpha1.Failover, server, incarnation string) bool {
+func (j *Judge) lastFailoverOnlyAdvised(failovers []*v1alpha1.Failover, server, incarnation string) bool {
 	var newest *v1alpha1.Failover
 	for _, fo := range failovers {
 		if fo.Spec.Incarnation == incarnation && fo.Namespace+"/"+fo.Spec.Server == server &&
@@ -157,7 +157,7 @@ func (j *Judge) wasOnlyAdvised(failovers []*v1alpha1.Failover, server, incarnati
 			newest = fo
 		}
 	}
-	return newest != nil && failover.StateReason(newest) == v1alpha1.ReasonAdvised && j.cfg.Failovers.FirstSeenAt(newest).After(j.lastAliveAt[server])
+	return newest != nil && failover.ProcessingReason(newest) == v1alpha1.ReasonAdvised && j.cfg.Failovers.FirstSeenAt(newest).After(j.lastAliveAt[server])
 }
 
 // toActiveFailover describes a Failover for package plan.
@@ -167,7 +167,7 @@ func toActiveFailover(r *Result, fo *v1alpha1.Failover, firstSeenAt time.Time) p
 		Reason: string(fo.Spec.Reason), StartedAt: firstSeenAt,
 		PendingClients: int(fo.Status.Pending),
 	}
-	switch failover.StateReason(fo) {
+	switch failover.ProcessingReason(fo) {
 	case "":
 		a.PendingClients = int(fo.Spec.Clients)
 	case v1alpha1.ReasonPending, v1alpha1.ReasonNoHeadroom:

@@ -22,29 +22,29 @@ import (
 type Result struct {
 	Controller verdict.ControllerState `snapshot:"World"`
 	Inventory  *cluster.Inventory      `snapshot:"Roster"`
-	// Nodes is the judgement of all nodes, whether or not a Presence selects them.
-	Nodes   verdict.Judgement                     `snapshot:"Nodes"`
-	Groups  map[types.NamespacedName]*MemberGroup `snapshot:"Populations"` // by Presence
-	Servers map[string]evidence.ServerInfo        `snapshot:"Servers"`
-	// Outages are the nodes whose pods don't serve their clients, by name. OutageBrake determines whether
+	// NodeJudgement is the judgement of all nodes, whether or not a Presence selects them.
+	NodeJudgement verdict.Judgement                     `snapshot:"Nodes"`
+	Groups        map[types.NamespacedName]*MemberGroup `snapshot:"Populations"` // by Presence
+	Servers       map[string]evidence.ServerInfo        `snapshot:"Servers"`
+	// OutagesByNode are the nodes whose pods don't serve their clients, by name. NodeFailoverBrake determines whether
 	// their clients may be moved.
-	Outages     map[string]verdict.Outage `snapshot:"Outages"`
-	OutageBrake verdict.Brake             `snapshot:"OutageBrake"`
+	OutagesByNode     map[string]verdict.Outage `snapshot:"Outages"`
+	NodeFailoverBrake verdict.Brake             `snapshot:"OutageBrake"`
 	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
 	Failovers     []*v1alpha1.Failover `snapshot:"Failovers"`
 	NodeFailovers []*v1alpha1.Failover `snapshot:"NodeFailovers"`
-	// Assignments are the fallback observers that should replace missing agents, by server.
-	Assignments map[string]record.FallbackAssignment `snapshot:"Assignments"`
-	// Pause is set while a user has stopped all actions.
-	Pause *record.FailoverPause `snapshot:"Pause"`
+	// FallbackAssignments are the fallback observers that should replace missing agents, by server.
+	FallbackAssignments map[string]record.FallbackAssignment `snapshot:"Assignments"`
+	// FailoverPause is set while a user has stopped all actions.
+	FailoverPause *record.FailoverPause `snapshot:"Pause"`
 	// Directives are the directives in etcd, by server.
 	Directives map[string]record.Directive `snapshot:"Directives"`
 	// DuplicateClients are the client IDs that several devices use.
 	DuplicateClients []record.DuplicateClientID `snapshot:"Duplicates"`
 
-	pods          map[string]cluster.Pod     `snapshot:"pods"` // the servers of all accepted Presences
-	verdicts      map[string]verdict.Verdict `snapshot:"verdicts"`
-	stalledByNode map[string][]stalledServer `snapshot:"stalls"`
+	pods                 map[string]cluster.Pod     `snapshot:"pods"` // the servers of all accepted Presences
+	verdicts             map[string]verdict.Verdict `snapshot:"verdicts"`
+	stalledServersByNode map[string][]stalledServer `snapshot:"stalls"`
 }
 
 // MemberGroup is a Presence, its members and their states.
@@ -54,21 +54,21 @@ type MemberGroup struct {
 	Members   []string          `snapshot:"Members"`
 	Judgement verdict.Judgement `snapshot:"Judgement"`
 
-	// Evidence, Controller and Policy are the input of the servers' judgement. Calibration is how long the
-	// servers usually take to answer. Decision is what package plan has decided for them.
-	Evidence    map[string]verdict.ServerEvidence `snapshot:"Evidence"`
-	Controller  verdict.ControllerState           `snapshot:"World"`
-	Policy      verdict.ServerPolicy              `snapshot:"Policy"`
-	Calibration verdict.AnswerTimeBaseline        `snapshot:"Calibration"`
-	Decision    plan.Decision                     `snapshot:"Decision"`
-	// ExpectedPause is what Rollcall has learned about the pauses of the servers.
-	ExpectedPause verdict.ExpectedPause `snapshot:"ExpectedPause"`
-	// FailbackCleared are the servers whose pending failback is done or has expired.
-	FailbackCleared []string `snapshot:"Paid"`
-	// planPolicy, PlanServers and ActiveFailovers are the input of the plan.
-	planPolicy      plan.Policy           `snapshot:"plans"`
-	PlanServers     []plan.ServerState    `snapshot:"Fleet"`
-	ActiveFailovers []plan.ActiveFailover `snapshot:"Active"`
+	// Evidence, ControllerState and Policy are the input of the servers' judgement. AnswerTimeBaseline is how long the
+	// servers usually take to answer. PlanDecision is what package plan has decided for them.
+	Evidence           map[string]verdict.ServerEvidence `snapshot:"Evidence"`
+	ControllerState    verdict.ControllerState           `snapshot:"World"`
+	Policy             verdict.ServerPolicy              `snapshot:"Policy"`
+	AnswerTimeBaseline verdict.AnswerTimeBaseline        `snapshot:"Calibration"`
+	PlanDecision       plan.Decision                     `snapshot:"Decision"`
+	// ExpectedServerPause is what Rollcall has learned about the pauses of the servers.
+	ExpectedServerPause verdict.ExpectedPause `snapshot:"ExpectedPause"`
+	// ServersDoneWithFailback are the servers whose pending failback is done or has expired.
+	ServersDoneWithFailback []string `snapshot:"Paid"`
+	// planPolicy, PlanServerStates and ActiveFailovers are the input of the plan.
+	planPolicy       plan.Policy           `snapshot:"plans"`
+	PlanServerStates []plan.ServerState    `snapshot:"Fleet"`
+	ActiveFailovers  []plan.ActiveFailover `snapshot:"Active"`
 
 	// ImpairedSeverers are the severers that would be unable to close the connections to a failed node. It is
 	// only set for Presences of nodes.
@@ -76,9 +76,9 @@ type MemberGroup struct {
 
 	// ClientCounts is set for Presences of clients.
 	ClientCounts ClientCounts `snapshot:"Counts"`
-	// AdvisedIntervals are the longest heartbeat intervals that the clients' connections survive, by kind
+	// AdvisedHeartbeatIntervals are the longest heartbeat intervals that the clients' connections survive, by kind
 	// of network, as the clients have reported.
-	AdvisedIntervals map[string]time.Duration `snapshot:"Advised"`
+	AdvisedHeartbeatIntervals map[string]time.Duration `snapshot:"Advised"`
 }
 
 // ClientCounts are the clients of one Presence by state.
@@ -93,9 +93,9 @@ type ClientCounts struct {
 
 // RequeueAt returns when to judge again, even if nothing changes. It returns zero if there is no need to.
 func (r *Result) RequeueAt() time.Time {
-	next := r.Nodes.RecheckAt
+	next := r.NodeJudgement.RecheckAt
 	for _, p := range r.Groups {
-		next = timing.Earliest(timing.Earliest(next, p.Judgement.RecheckAt), p.Decision.NextDecisionAt)
+		next = timing.Earliest(timing.Earliest(next, p.Judgement.RecheckAt), p.PlanDecision.NextDecisionAt)
 	}
 	return next
 }
@@ -137,7 +137,7 @@ func (r *Result) ServerVerdict(server string) verdict.Verdict {
 // ClientPresences returns the Presences for clients, as "namespace/name", sorted.
 func (r *Result) ClientPresences() (all []string) {
 	for key, p := range r.Groups {
-		if p.Subject == v1alpha1.SubjectClients {
+		if p.MemberKind == v1alpha1.SubjectClients {
 			all = append(all, key.String())
 		}
 	}
@@ -145,18 +145,18 @@ func (r *Result) ClientPresences() (all []string) {
 	return all
 }
 
-// Brake returns the brake that applies to the members of a Presence. Too many failed servers, or too many
+// FailoverBrake returns the brake that applies to the members of a Presence. Too many failed servers, or too many
 // failed nodes, can stop failover.
-func (g *MemberGroup) Brake(r *Result) verdict.Brake {
-	if g.Subject == v1alpha1.SubjectNodes {
-		return r.OutageBrake
+func (g *MemberGroup) FailoverBrake(r *Result) verdict.Brake {
+	if g.MemberKind == v1alpha1.SubjectNodes {
+		return r.NodeFailoverBrake
 	}
-	return g.Judgement.Brake.Combine(r.Nodes.Brake)
+	return g.Judgement.Brake.Combine(r.NodeJudgement.Brake)
 }
 
 // KernelReports returns the severers' reports by server. It returns nil for heartbeat servers.
 func (g *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
-	if g.Subject != v1alpha1.SubjectServers || g.Presence.Spec.Servers.Probe.Heartbeats() {
+	if g.MemberKind != v1alpha1.SubjectServers || g.Presence.Spec.Servers.Probe.Heartbeats() {
 		return nil
 	}
 	all := make(map[string]verdict.KernelObservation, len(g.Evidence))
@@ -177,9 +177,9 @@ func (g *MemberGroup) ProbeRefusals() map[string]string {
 	})
 }
 
-// ProgressProblems returns, by server, why the server's metrics don't show whether it makes progress. The
+// ProgressMetricErrors returns, by server, why the server's metrics don't show whether it makes progress. The
 // reason is that of the first observer.
-func (g *MemberGroup) ProgressProblems() map[string]string {
+func (g *MemberGroup) ProgressMetricErrors() map[string]string {
 	return g.firstReasonByServer(func(o *verdict.Observation) string { return o.Progress.Detail })
 }
 

@@ -26,10 +26,10 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		all = append(all, j.gatherEvidence(r, in, spec, p))
 		e := &all[len(all)-1]
 		if e.IsService {
-			r.Servers[p.Name] = serverFromConnections(group.Key().String(), p, e.Kernel)
+			r.Servers[p.Name] = serverInfoFromConnections(group.Key().String(), p, e.Kernel)
 		}
 		e.ClientsMoved = j.wereClientsMoved(failovers, p.Name, e.Incarnation)
-		e.NodeStallTimes = j.otherStallsOnNode(e.Node, group.Presence)
+		e.NodeStallTimes = j.otherServerStallTimes(e.Node, group.Presence)
 	}
 	last := j.serverJudgements[group.Key()]
 	policy := verdict.ServerPolicy{
@@ -42,21 +42,21 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		policy.MaxFailed = func(total int) int { return scaleIntOrPercent(maxFailed, total, false) }
 	}
 	group.Judgement = verdict.JudgeServers(w, policy, all, last.Verdicts, last.Brake)
-	group.Controller, group.Policy, group.Evidence = w, policy, make(map[string]verdict.ServerEvidence, len(all))
+	group.ControllerState, group.Policy, group.Evidence = w, policy, make(map[string]verdict.ServerEvidence, len(all))
 	for _, e := range all {
 		group.Evidence[e.Name] = e
 	}
 	r.recordStalledServers(group)
-	j.learnPauses(w.Now, group, last.Verdicts)
+	j.updateExpectedServerPause(w.Now, group, last.Verdicts)
 	for name, v := range group.Judgement.Verdicts {
 		if v.State == verdict.Alive {
-			j.lastAliveAt[name], j.restartsWhenAlive[name] = w.Now, r.pods[name].Restarts
+			j.lastAliveAt[name], j.restartCountWhenLastAlive[name] = w.Now, r.pods[name].Restarts
 			if v.DetectedAt.IsZero() {
-				j.cfg.Evidence.UpdateBaseline(w.Now, name)
+				j.cfg.Evidence.UpdateClientBaseline(w.Now, name)
 			}
 		}
 	}
-	j.calibrate(group, all, w.Now)
+	j.updateAnswerTimeBaseline(group, all, w.Now)
 	j.planMoves(r, group, all, failovers)
 }
 
@@ -73,17 +73,17 @@ func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, 
 	}
 	assigned := j.observers.forServer(p.Name, node, wanted, service)
 	if len(assigned) < wanted {
-		r.Assignments[p.Name] = j.chooseFallbackObservers(r, p, spec, assigned)
+		r.FallbackAssignments[p.Name] = j.chooseFallbackObservers(r, p, spec, assigned)
 		assigned = j.withFallbackObservers(p.Name, assigned, wanted)
 	}
 	e := verdict.ServerEvidence{
 		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.RegisteredAt, Zone: zone, Node: node,
 		IsService: service,
-		Starting:  !j.hasPodStarted(p, server), Terminating: p.Terminating, LongGracePeriod: p.HasLongGracePeriod, Exempt: p.Paused,
-		AssignedObservers: assigned, Observations: j.discountFallbackObservers(cache.Observations(r.Controller.Now, p.Name, assigned, j.isServerFailing), in.IsLeader),
-		Lease: server.LeaseState(), NodeState: r.Nodes.Verdicts[node].StateForClients(), NodeFailed: j.hasNodeFailed(r, node),
-		TimedOutClients: server.LeftAfterLateAnswer, DisconnectedClients: server.LeftAfterDisconnect, LastHealthySessions: server.LastHealthy.Clients,
-		QueueDelay: queueDelay(server), StoredPenalty: j.storedPenalty(p.Name),
+		Starting:  !j.hasPodStarted(p, server), Terminating: p.Terminating, LongGracePeriod: p.HasLongGracePeriod, Exempt: p.HasPausedAnnotation,
+		AssignedObservers: assigned, Observations: j.markUnreliableFallbacks(cache.Observations(r.Controller.Now, p.Name, assigned, j.isServerFailing), in.IsLeader),
+		Lease: server.LeaseState(), NodeState: r.NodeJudgement.Verdicts[node].StateForClients(), NodeFailed: j.hasNodeFailed(r, node),
+		TimedOutClients: server.ClientsLeftOnTimeout, DisconnectedClients: server.ClientsLeftOnDisconnect, LastHealthySessions: server.ClientsWhenLastHealthy.ClientCount,
+		QueueDelay: queueDelay(server), StoredPenalty: j.storedFlapPenalty(p.Name),
 		Kernel: cache.KernelReport(r.Controller.Now, p.Name, node, string(p.UID)),
 	}
 	if service {
@@ -93,39 +93,39 @@ func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, 
 	return e
 }
 
-// storedPenalty returns what etcd has recorded about earlier failures of a server.
-func (j *Judge) storedPenalty(server string) verdict.PenaltyCheckpoint {
-	p := j.cfg.Evidence.Penalties()[server]
+// storedFlapPenalty returns what etcd has recorded about earlier failures of a server.
+func (j *Judge) storedFlapPenalty(server string) verdict.PenaltyCheckpoint {
+	p := j.cfg.Evidence.FlapPenalties()[server]
 	return verdict.PenaltyCheckpoint{Incarnation: p.Incarnation, Penalty: p.Value, PenaltyAt: p.FailedAt, SuppressedUntil: p.SuppressedUntil}
 }
 
-// serverFromConnections builds a record for a server that has none in etcd. The UID of its pod is the
+// serverInfoFromConnections builds a record for a server that has none in etcd. The UID of its pod is the
 // incarnation, and its connections are the clients.
-func serverFromConnections(presence string, p cluster.Pod, k verdict.KernelObservation) evidence.ServerInfo {
+func serverInfoFromConnections(presence string, p cluster.Pod, k verdict.KernelObservation) evidence.ServerInfo {
 	s := evidence.ServerInfo{
-		IsService: true, Known: true, Live: true,
-		Record: record.Server{Incarnation: string(p.UID), Address: p.Address, Node: p.Node},
+		IsServiceBackend: true, RecordEverSeen: true, HasLiveRecord: true,
+		Record: record.Server{Incarnation: string(p.UID), Address: p.ProbeAddress, Node: p.Node},
 	}
 	if s.Record.Address == "" {
 		s.Record.Address = p.Name // a placeholder: clients use the Service, but package plan needs an address for each receiver
 	}
 	if k.Connections > 0 {
 		s.Record.Sessions = map[string]int{presence: k.Connections}
-		s.LastHealthy.Clients = k.Connections
+		s.ClientsWhenLastHealthy.ClientCount = k.Connections
 	}
 	return s
 }
 
-// calibrate measures how long healthy servers take to answer.
-func (j *Judge) calibrate(group *MemberGroup, all []verdict.ServerEvidence, now time.Time) {
+// updateAnswerTimeBaseline measures how long healthy servers take to answer.
+func (j *Judge) updateAnswerTimeBaseline(group *MemberGroup, all []verdict.ServerEvidence, now time.Time) {
 	var slowest time.Duration
 	for _, e := range all {
 		if group.Judgement.Verdicts[e.Name].State == verdict.Alive {
 			slowest = max(slowest, medianAnswerTime(e.Observations))
 		}
 	}
-	c, next := j.calibrations[group.Key()].Observe(now, slowest)
-	j.calibrations[group.Key()], group.Calibration = c, c
+	c, next := j.answerTimeBaselines[group.Key()].Observe(now, slowest)
+	j.answerTimeBaselines[group.Key()], group.AnswerTimeBaseline = c, c
 	group.Judgement.RecheckAt = timing.Earliest(group.Judgement.RecheckAt, next)
 }
 

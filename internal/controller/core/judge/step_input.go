@@ -21,50 +21,50 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server
 	in = failover.StepInput{
-		Now: r.Controller.Now, Server: r.Servers[server], TakeoversOf: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
+		Now: r.Controller.Now, Server: r.Servers[server], TakeoversFromIncarnation: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
 	}
 	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
 		in.Directive = &d
 	}
 	group := r.Group(fo.Namespace, fo.Spec.Presence)
-	if group == nil || group.Subject != v1alpha1.SubjectServers || group.RejectReason != "" {
+	if group == nil || group.MemberKind != v1alpha1.SubjectServers || group.RejectReason != "" {
 		in.CancelReason = fmt.Sprintf("Namespace %s has no Presence %q for servers, or Rollcall doesn't apply it.", fo.Namespace, fo.Spec.Presence)
 		return in, true
 	}
 	policy := group.Presence.Spec.Servers.Failover
-	in.Mode, in.ClientsPerSecond = policy.Mode, float64(policy.ClientsPerSecond)
+	in.FailoverMode, in.ClientsPerSecond = policy.Mode, float64(policy.ClientsPerSecond)
 	v := group.Judgement.Verdicts[server]
-	in.ServerState, in.StateProven = v.State, v.Proven
+	in.ServerState, in.ServerStateProven = v.State, v.Proven
 	rebalance := group.Presence.Spec.Servers.Rebalance
 	if fo.Trims() {
-		in.Mode, in.Surplus = v1alpha1.ModeAutomatic, group.surplusProgress(r, j.cfg.Failovers.PendingCreations())
+		in.FailoverMode, in.SurplusConnections = v1alpha1.ModeAutomatic, group.rebalanceProgress(r, j.cfg.Failovers.PendingCreations())
 		if rebalance != nil {
 			in.ClientsPerSecond = float64(rebalance.ClientsPerSecond)
 		}
 	}
-	in.Plan = failover.PlanInput{Policy: group.planPolicy, Brake: group.Brake(r), Servers: group.PlanServers, ActiveFailovers: group.ActiveFailovers}
+	in.Plan = failover.PlanInput{Policy: group.planPolicy, Brake: group.FailoverBrake(r), Servers: group.PlanServerStates, ActiveFailovers: group.ActiveFailovers}
 	pod, exists := r.Pod(server)
-	canDivert, outOfService := true, pod.AcceptingValue == "false"
+	canDivert, outOfService := true, pod.AcceptingLabelValue == "false"
 	if !group.Presence.Spec.Servers.Probe.Heartbeats() {
 		in.Connections, in.NodeSweep = group.connectionCounts(server), j.cfg.Failovers.NodeSweepFor(r.NodeFailovers, types.UID(fo.Spec.Incarnation))
 		canDivert, outOfService = group.Diversion.CanDivertFrom(pod), group.Diversion.IsOutOfService(pod, j.cfg.Endpoints)
 	}
 	if exists && (!pod.Terminating || pod.HasLongGracePeriod) {
 		in.Sever = failover.SeverInput{
-			Policy: policy.Sever, Installation: j.cfg.Installation.Namespace, Port: group.Presence.Spec.Servers.Port,
-			Node: pod.Node, PodUID: pod.UID, Divert: group.Diversion.Mode, OutOfService: outOfService,
-			SeverAfter: group.SeverAfter(v), StalledSince: v.StalledSince, StalledByMetrics: v.Reason == verdict.ReasonStalled, RestartEnabled: policy.Restart != nil,
-			MakesProgress: failover.ServerMakesProgress(fo), NodeFailed: r.Outages[pod.Node].Cause != "",
+			Policy: policy.Sever, InstallationNamespace: j.cfg.Installation.Namespace, Port: group.Presence.Spec.Servers.Port,
+			Node: pod.Node, PodUID: pod.UID, DivertMode: group.Diversion.DivertMode, PodOutOfService: outOfService,
+			SeverAfter: group.SeverAfter(v), StalledSince: v.StalledSince, MetricsShowStall: v.Reason == verdict.ReasonStalled, PodRestartEnabled: policy.Restart != nil,
+			ServerFinishesRequests: failover.ServerFinishesRequests(fo), NodeFailed: r.OutagesByNode[pod.Node].Cause != "",
 		}
 	}
 	_, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]
-	isMoving := failover.IsMoving(fo)
+	isMoving := failover.IsMovingClients(fo)
 	switch {
-	case r.Pause != nil:
-		in.CancelReason = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.Pause.PausedBy, r.Pause.Reason), ": ") + "."
+	case r.FailoverPause != nil:
+		in.CancelReason = strings.TrimSuffix(fmt.Sprintf("Rollcall is paused by %s: %s", r.FailoverPause.PausedBy, r.FailoverPause.Reason), ": ") + "."
 	case paused:
 		in.CancelReason = "The Presence is paused. To end this, run: kubectl presence resume " + group.Presence.Name + " -n " + group.Presence.Namespace
-	case exists && pod.Paused:
+	case exists && pod.HasPausedAnnotation:
 		in.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
 	case !exists && !isMoving:
 		in.CancelReason = "The Presence selects no pod of this name."
@@ -73,7 +73,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):
 		in.CancelReason = "The Presence no longer has servers.rebalance.mode Automatic."
 	case !canDivert && !isMoving && !fo.Trims():
-		_, _, in.CancelReason = group.Diversion.Condition()
+		_, _, in.CancelReason = group.Diversion.DivertedCondition()
 	case failover.DrainsServer(fo) && !isMoving:
 		if o := earlierDrainName(r.Failovers, fo); o != "" {
 			in.CancelReason = "Failover " + o + " is moving the clients of this server already."
@@ -95,7 +95,7 @@ func earlierDrainName(all []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
 			continue
 		}
 		before := o.CreationTimestamp.Compare(fo.CreationTimestamp.Time)
-		if failover.IsMoving(o) || before < 0 || before == 0 && o.Name < fo.Name {
+		if failover.IsMovingClients(o) || before < 0 || before == 0 && o.Name < fo.Name {
 			return o.Name
 		}
 	}
@@ -114,8 +114,8 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 		clients = int(*fo.Spec.Count)
 	}
 	fromSpec := failover.ReceiverChoice{
-		Rate:          group.planPolicy.InitialRate(string(fo.Spec.Reason)),
-		FirstWaveSize: max(1, clients*plan.FirstWavePercent/100),
+		ClientsPerSecond: group.planPolicy.InitialRate(string(fo.Spec.Reason)),
+		FirstWaveSize:    max(1, clients*plan.FirstWavePercent/100),
 	}
 	for _, t := range fo.Spec.Targets {
 		name := fo.Namespace + "/" + t.Server
@@ -126,23 +126,23 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 	if len(fromSpec.Targets) > 0 {
 		return fromSpec
 	}
-	servers := slices.Clone(group.PlanServers)
+	servers := slices.Clone(group.PlanServerStates)
 	for i := range servers {
 		if servers[i].Name == server {
 			servers[i].Sessions = clients
 		}
 	}
 	m, blocked := plan.DrainMove(group.planPolicy, server, servers, group.ActiveFailovers)
-	return failover.ReceiverChoice{Targets: m.Targets, Rate: m.Rate, FirstWaveSize: m.FirstWaveSize, BlockedReason: blocked}
+	return failover.ReceiverChoice{Targets: m.Targets, ClientsPerSecond: m.Rate, FirstWaveSize: m.FirstWaveSize, BlockedReason: blocked}
 }
 
 // connectionCounts counts the connections of a server, and those of the other servers of its Presence.
 func (g *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts {
-	s := &failover.ConnectionCounts{OnServer: -1}
+	s := &failover.ConnectionCounts{OnSourceServer: -1}
 	for name, e := range g.Evidence {
 		switch {
 		case name == server && e.Kernel.Online:
-			s.OnServer = e.Kernel.Connections
+			s.OnSourceServer = e.Kernel.Connections
 		case name != server && e.Kernel.Connections > 0:
 			s.OnOtherServers += e.Kernel.Connections
 		}

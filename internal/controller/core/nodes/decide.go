@@ -30,8 +30,8 @@ type TaintInput struct {
 	// is how long it has been Dead without a break.
 	TaintEnabled        bool
 	TaintAfter, DeadFor time.Duration
-	// Exempt is true if a user's annotation excludes the node.
-	Exempt bool
+	// ExemptFromTainting is true if a user's annotation excludes the node.
+	ExemptFromTainting bool
 	// Tainted is true if the node has the taint, and TaintedByUs if this installation has added it.
 	// AnnotatedByUs is true if the node's annotation names this installation, whether or not there is a
 	// taint.
@@ -40,12 +40,12 @@ type TaintInput struct {
 
 // TaintDecision lists the nodes to change now.
 type TaintDecision struct {
-	AddTaint, RemoveTaint []string
-	// RemoveAnnotation are the nodes whose annotation wrongly names this installation. If it stayed, the next
+	NodesToTaint, NodesToUntaint []string
+	// NodesWithStaleAnnotation are the nodes whose annotation wrongly names this installation. If it stayed, the next
 	// taint that a user or another tool adds would count as ours.
-	RemoveAnnotation []string
-	// OverLimit are dead nodes that aren't tainted, because too many nodes are tainted already.
-	OverLimit []string
+	NodesWithStaleAnnotation []string
+	// NodesOverTaintLimit are dead nodes that aren't tainted, because too many nodes are tainted already.
+	NodesOverTaintLimit []string
 }
 
 // MaxTaintedNodes is how many nodes of a cluster may be tainted at once: as many as may fail before failover
@@ -64,24 +64,24 @@ func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintD
 	for _, n := range nodes {
 		switch {
 		case !n.Tainted:
-		case n.TaintedByUs && !n.Exempt && (!n.TaintEnabled || isRunningOrLeft(n.Verdict.State)):
-			d.RemoveTaint = append(d.RemoveTaint, n.Name)
+		case n.TaintedByUs && !n.ExemptFromTainting && (!n.TaintEnabled || isRunningOrLeft(n.Verdict.State)):
+			d.NodesToUntaint = append(d.NodesToUntaint, n.Name)
 		default:
 			tainted++
 		}
 	}
 	for _, n := range nodes {
 		switch {
-		case n.Tainted || n.Exempt || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.Proven || n.DeadFor < n.TaintAfter:
+		case n.Tainted || n.ExemptFromTainting || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.Proven || n.DeadFor < n.TaintAfter:
 		case tainted >= MaxTaintedNodes(len(nodes)):
-			d.OverLimit = append(d.OverLimit, n.Name)
+			d.NodesOverTaintLimit = append(d.NodesOverTaintLimit, n.Name)
 		default:
 			tainted++
-			d.AddTaint = append(d.AddTaint, n.Name)
+			d.NodesToTaint = append(d.NodesToTaint, n.Name)
 			continue // the annotation is correct once the taint is added
 		}
-		if n.AnnotatedByUs && !n.TaintedByUs && !n.Exempt {
-			d.RemoveAnnotation = append(d.RemoveAnnotation, n.Name)
+		if n.AnnotatedByUs && !n.TaintedByUs && !n.ExemptFromTainting {
+			d.NodesWithStaleAnnotation = append(d.NodesWithStaleAnnotation, n.Name)
 		}
 	}
 	return d

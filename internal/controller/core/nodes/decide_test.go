@@ -38,7 +38,7 @@ func TestDecideAddsAndRemovesTaints(t *testing.T) {
 		{name: "no taint before the delay has passed", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintAfter, n.DeadFor = 5*time.Minute, 5*time.Minute-1 })}},
 		{name: "a taint after the delay has passed", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintAfter, n.DeadFor = 5*time.Minute, 5*time.Minute })}, put: "a"},
 		{name: "a node that isn't due yet doesn't delay others", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintAfter = time.Minute }), deadNode("b")}, put: "b"},
-		{name: "no taint on an exempt node", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Exempt = true })}},
+		{name: "no taint on an exempt node", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.ExemptFromTainting = true })}},
 		{name: "no second taint", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Tainted, n.TaintedByUs = true, true })}},
 		{name: "no taint on a node that a user has tainted", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Tainted = true })}},
 		{name: "no changes while many other nodes are suspected", nodes: []TaintInput{deadNode("a"), taintedNode("b", verdict.Alive)}, brake: verdict.Brake{HoldUntil: start.Add(1)}},
@@ -63,21 +63,21 @@ func TestDecideAddsAndRemovesTaints(t *testing.T) {
 			nodes: []TaintInput{modified(taintedNode("a", verdict.Dead), func(n *TaintInput) { n.TaintedByUs, n.AnnotatedByUs = false, true })}, disown: "a"},
 		{name: "the annotation stays with Rollcall's taint", nodes: []TaintInput{modified(taintedNode("a", verdict.Dead), func(n *TaintInput) { n.AnnotatedByUs = true })}},
 		{name: "the annotation stays on a node that gets the taint now", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.AnnotatedByUs = true })}, put: "a"},
-		{name: "the annotation stays on an exempt node", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.AnnotatedByUs, n.Exempt = true, true })}},
-		{name: "the taint stays on an exempt node", nodes: []TaintInput{modified(taintedNode("a", verdict.Alive), func(n *TaintInput) { n.Exempt = true })}},
+		{name: "the annotation stays on an exempt node", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.AnnotatedByUs, n.ExemptFromTainting = true, true })}},
+		{name: "the taint stays on an exempt node", nodes: []TaintInput{modified(taintedNode("a", verdict.Alive), func(n *TaintInput) { n.ExemptFromTainting = true })}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := DecideTaints(start, c.nodes, c.brake)
-			if got := strings.Join(d.AddTaint, " "); got != c.put {
+			if got := strings.Join(d.NodesToTaint, " "); got != c.put {
 				t.Errorf("got new taints on %q, want %q", got, c.put)
 			}
-			if got := strings.Join(d.RemoveTaint, " "); got != c.take {
+			if got := strings.Join(d.NodesToUntaint, " "); got != c.take {
 				t.Errorf("got taints removed from %q, want %q", got, c.take)
 			}
-			if got := strings.Join(d.RemoveAnnotation, " "); got != c.disown {
+			if got := strings.Join(d.NodesWithStaleAnnotation, " "); got != c.disown {
 				t.Errorf("got annotations removed from %q, want %q", got, c.disown)
 			}
-			if got := strings.Join(d.OverLimit, " "); got != c.overLimit {
+			if got := strings.Join(d.NodesOverTaintLimit, " "); got != c.overLimit {
 				t.Errorf("got nodes over the limit %q, want %q", got, c.overLimit)
 			}
 		})
@@ -99,7 +99,7 @@ func TestTaintedNodesNeverExceedLimit(t *testing.T) {
 			n.Verdict.State = rapid.SampledFrom(states).Draw(t, "state")
 			n.Verdict.Proven = n.Verdict.State == verdict.Dead && rapid.Bool().Draw(t, "proven")
 			n.TaintEnabled = rapid.IntRange(0, 9).Draw(t, "wanted") > 0
-			n.Exempt = rapid.IntRange(0, 4).Draw(t, "exempt") == 0
+			n.ExemptFromTainting = rapid.IntRange(0, 4).Draw(t, "exempt") == 0
 			if rapid.IntRange(0, 4).Draw(t, "by hand") == 0 { // a user adds or removes the taint, and leaves the annotation
 				n.Tainted, n.TaintedByUs = !n.Tainted, false
 			}
@@ -110,7 +110,7 @@ func TestTaintedNodesNeverExceedLimit(t *testing.T) {
 			if n := &nodes[i]; n.Tainted && !n.TaintedByUs {
 				foreignTaints = append(foreignTaints, n.Name)
 			}
-			nodes[i].Verdict, nodes[i].Exempt = verdict.Verdict{State: verdict.Alive}, false
+			nodes[i].Verdict, nodes[i].ExemptFromTainting = verdict.Verdict{State: verdict.Alive}, false
 		}
 		applyDecision(t, nodes, verdict.Brake{})
 		for _, n := range nodes {
@@ -124,16 +124,16 @@ func TestTaintedNodesNeverExceedLimit(t *testing.T) {
 // applyDecision applies a decision, and checks that each change was allowed.
 func applyDecision(t *rapid.T, nodes []TaintInput, brake verdict.Brake) {
 	d := DecideTaints(start, nodes, brake)
-	if brake.Frozen && len(d.AddTaint)+len(d.RemoveTaint)+len(d.RemoveAnnotation) > 0 {
+	if brake.Frozen && len(d.NodesToTaint)+len(d.NodesToUntaint)+len(d.NodesWithStaleAnnotation) > 0 {
 		t.Fatalf("got changes while failover is stopped: %+v", d)
 	}
 	tainted := 0
 	for i := range nodes {
 		n := &nodes[i]
-		add, remove, unannotate := slices.Contains(d.AddTaint, n.Name), slices.Contains(d.RemoveTaint, n.Name), slices.Contains(d.RemoveAnnotation, n.Name)
+		add, remove, unannotate := slices.Contains(d.NodesToTaint, n.Name), slices.Contains(d.NodesToUntaint, n.Name), slices.Contains(d.NodesWithStaleAnnotation, n.Name)
 		switch {
-		case add && (n.Tainted || n.Exempt || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.Proven),
-			remove && (!n.TaintedByUs || n.Exempt), unannotate && (n.TaintedByUs || n.Exempt || !n.AnnotatedByUs), add && remove, add && unannotate, remove && unannotate:
+		case add && (n.Tainted || n.ExemptFromTainting || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.Proven),
+			remove && (!n.TaintedByUs || n.ExemptFromTainting), unannotate && (n.TaintedByUs || n.ExemptFromTainting || !n.AnnotatedByUs), add && remove, add && unannotate, remove && unannotate:
 			t.Fatalf("wrong change (put %v, take %v, disown %v) of node %+v", add, remove, unannotate, *n)
 		case add:
 			n.Tainted, n.TaintedByUs, n.AnnotatedByUs = true, true, true
@@ -146,7 +146,7 @@ func applyDecision(t *rapid.T, nodes []TaintInput, brake verdict.Brake) {
 			tainted++
 		}
 	}
-	if len(d.AddTaint) > 0 && tainted > MaxTaintedNodes(len(nodes)) {
+	if len(d.NodesToTaint) > 0 && tainted > MaxTaintedNodes(len(nodes)) {
 		t.Fatalf("%d of %d nodes are tainted, which is over the limit", tainted, len(nodes))
 	}
 }
@@ -172,7 +172,7 @@ func TestEvacuationMeasuresTimeUntilPodsAreReplaced(t *testing.T) {
 	if e.EvictedCount() != 2 || e.ReplacedCount() != 0 {
 		t.Fatalf("%d of %d pods run elsewhere, want 0 of 2", e.ReplacedCount(), e.EvictedCount())
 	}
-	if m := e.Message(); m != "Not running elsewhere yet: im/a (ReplicaSet), im/b (ReplicaSet)." {
+	if m := e.UnreplacedPodsMessage(); m != "Not running elsewhere yet: im/a (ReplicaSet), im/b (ReplicaSet)." {
 		t.Error(m)
 	}
 	observe(3, append(gone, web("c", "n2", at(1), true, false), web("d", "n3", at(1), false, false))...)
@@ -181,14 +181,14 @@ func TestEvacuationMeasuresTimeUntilPodsAreReplaced(t *testing.T) {
 	}
 	observe(4.5, web("b", "n1", old, true, true), web("c", "n2", at(1), true, false), web("d", "n3", at(1), true, false)) // pod a is deleted
 	observe(9, web("c", "n2", at(1), true, false), web("d", "n3", at(1), true, false))
-	if took, all := e.Duration(at(9)); !all || took != 4500*time.Millisecond || e.Message() != "" {
-		t.Errorf("got %v, all %v, message %q; want 4.5s, true and none", took, all, e.Message())
+	if took, all := e.Duration(at(9)); !all || took != 4500*time.Millisecond || e.UnreplacedPodsMessage() != "" {
+		t.Errorf("got %v, all %v, message %q; want 4.5s, true and none", took, all, e.UnreplacedPodsMessage())
 	}
 
 	db := ManagedPod{UID: "db", Name: "im/db-0", OwnerUID: "sts", OwnerKind: "StatefulSet", Node: "n1", Terminating: true}
 	observe(10, db, web("c", "n2", at(1), true, false), web("d", "n3", at(1), true, false))
-	if _, all := e.Duration(at(10)); all || !strings.Contains(e.Message(), "im/db-0 (StatefulSet)") || !strings.Contains(e.Message(), "out-of-service") {
-		t.Errorf("got message %q, want that the pod of the StatefulSet isn't running elsewhere", e.Message())
+	if _, all := e.Duration(at(10)); all || !strings.Contains(e.UnreplacedPodsMessage(), "im/db-0 (StatefulSet)") || !strings.Contains(e.UnreplacedPodsMessage(), "out-of-service") {
+		t.Errorf("got message %q, want that the pod of the StatefulSet isn't running elsewhere", e.UnreplacedPodsMessage())
 	}
 }
 
@@ -210,8 +210,8 @@ func TestNewPodReplacesOnlyOneEvacuatedPod(t *testing.T) {
 	c, d, e := web("c", "n3", 2, true), web("d", "n4", 3, true), web("e", "n4", 9, true)
 	observe(1, "two nodes are tainted", 0, 0, a, b)
 	observe(3, "one new pod runs", 1, 0, a, b, c)
-	if _, all := two.Duration(at(3)); all || two.Message() != "Not running elsewhere yet: im/b (ReplicaSet)." {
-		t.Errorf("got message %q for the second node, want that im/b isn't running elsewhere", two.Message())
+	if _, all := two.Duration(at(3)); all || two.UnreplacedPodsMessage() != "Not running elsewhere yet: im/b (ReplicaSet)." {
+		t.Errorf("got message %q for the second node, want that im/b isn't running elsewhere", two.UnreplacedPodsMessage())
 	}
 	observe(4, "a second new pod runs", 1, 1, a, b, c, d)
 

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// evictionPeriod is how long after a node was tainted more of its pods may still be evicted.
-	evictionPeriod = 2 * time.Second
+	// evictionWindowAfterTaint is how long after a node was tainted more of its pods may still be evicted.
+	evictionWindowAfterTaint = 2 * time.Second
 	// maxListedPods is how many pods a message names.
 	maxListedPods = 3
 )
@@ -113,14 +113,14 @@ func (e *Evacuation) ReplacedCount() int { return e.replacedCount }
 // Duration returns how long it took until all evicted pods ran elsewhere. It returns false while some pods
 // aren't replaced yet, or while more may be evicted.
 func (e *Evacuation) Duration(now time.Time) (time.Duration, bool) {
-	if len(e.evictedPods) == 0 || e.replacedCount < len(e.evictedPods) || now.Sub(e.TaintedAt) < evictionPeriod {
+	if len(e.evictedPods) == 0 || e.replacedCount < len(e.evictedPods) || now.Sub(e.TaintedAt) < evictionWindowAfterTaint {
 		return 0, false
 	}
 	return e.lastReplacedAt.Sub(e.TaintedAt), true
 }
 
-// Message names the evicted pods that don't run elsewhere yet. It is empty if all are replaced.
-func (e *Evacuation) Message() string {
+// UnreplacedPodsMessage names the evicted pods that don't run elsewhere yet. It is empty if all are replaced.
+func (e *Evacuation) UnreplacedPodsMessage() string {
 	if len(e.unreplacedPods) == 0 {
 		return ""
 	}

@@ -29,8 +29,8 @@ func TaintEvents(e effect.UpdateTaint) []effect.Effect {
 	return []effect.Effect{event}
 }
 
-// podsElsewhereEvent announces that all pods of a tainted node run elsewhere.
-func podsElsewhereEvent(presence effect.ObjectRef, node string, pods int, took time.Duration) effect.Event {
+// podsReplacedEvent announces that all pods of a tainted node run elsewhere.
+func podsReplacedEvent(presence effect.ObjectRef, node string, pods int, took time.Duration) effect.Event {
 	text := fmt.Sprintf("%d pods", pods)
 	if pods == 1 {
 		text = "1 pod"

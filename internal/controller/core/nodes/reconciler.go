@@ -20,43 +20,43 @@ import (
 )
 
 const (
-	// activeCountInterval is how often pods are counted while some pods of a tainted node aren't replaced
-	// yet. idleCountInterval applies once all are replaced.
-	activeCountInterval = 200 * time.Millisecond
-	idleCountInterval   = 10 * time.Second
+	// activePodCountInterval is how often pods are counted while some pods of a tainted node aren't replaced
+	// yet. idlePodCountInterval applies once all are replaced.
+	activePodCountInterval = 200 * time.Millisecond
+	idlePodCountInterval   = 10 * time.Second
 	// maxEvidenceBytes is how much of a verdict's message a status or an Event quotes, in bytes.
 	maxEvidenceBytes = 800
 )
 
 // Input is what a decision depends on.
 type Input struct {
-	Result *judge.Result
-	Term   int64
-	Pods   iter.Seq[*corev1.Pod]
+	Result     *judge.Result
+	LeaderTerm int64
+	Pods       iter.Seq[*corev1.Pod]
 	// CanTaint and CanSetCondition are true if the controller has the permission to change nodes and their
-	// status. TaintDenied is true if it is known to lack the permission to taint.
-	CanTaint, CanSetCondition, TaintDenied bool
+	// status. TaintPermissionDenied is true if it is known to lack the permission to taint.
+	CanTaint, CanSetCondition, TaintPermissionDenied bool
 }
 
 // Reconciler taints dead nodes and sets their condition. It remembers the pods of tainted nodes.
 type Reconciler struct {
-	// Installation is the namespace of this installation.
-	Installation string `snapshot:"Installation"`
+	// InstallationNamespace is the namespace of this installation.
+	InstallationNamespace string `snapshot:"Installation"`
 
-	term           int64                         `snapshot:"term"`
-	evacuations    map[string]*trackedEvacuation `snapshot:"evacuations"` // by node
-	lastCountAt    time.Time                     `snapshot:"counted"`
-	nodesOverLimit []string                      `snapshot:"held"`
-	taintDenied    bool                          `snapshot:"refused"`
-	taintEnabled   map[types.NamespacedName]bool `snapshot:"wants"` // by Presence
+	leaderTerm            int64                         `snapshot:"term"`
+	evacuations           map[string]*trackedEvacuation `snapshot:"evacuations"` // by node
+	lastPodCountAt        time.Time                     `snapshot:"counted"`
+	nodesOverTaintLimit   []string                      `snapshot:"held"`
+	taintPermissionDenied bool                          `snapshot:"refused"`
+	taintEnabled          map[types.NamespacedName]bool `snapshot:"wants"` // by Presence
 }
 
 // trackedEvacuation is the Evacuation of one node, with its Presence and the state of its Event.
 type trackedEvacuation struct {
-	*Evacuation `snapshot:"Evacuation"`
-	presence    effect.ObjectRef `snapshot:"presence"`
-	wasCounted  bool             `snapshot:"counted"`
-	eventSent   bool             `snapshot:"told"` // the Event about the duration was sent
+	*Evacuation         `snapshot:"Evacuation"`
+	presence            effect.ObjectRef `snapshot:"presence"`
+	podsCountedOnce     bool             `snapshot:"counted"`
+	completionEventSent bool             `snapshot:"told"` // the Event about the duration was sent
 }
 
 // WantsTaints reports whether a Presence wants dead nodes tainted.
@@ -70,7 +70,7 @@ func isEnabledMode(m v1alpha1.OnDeadMode) bool { return m != v1alpha1.OnDeadOff 
 func presenceByNode(r *judge.Result, acceptMode func(v1alpha1.OnDeadMode) bool) map[string]*v1alpha1.Presence {
 	all := map[string]*v1alpha1.Presence{}
 	for _, group := range r.Groups {
-		if group.Subject != v1alpha1.SubjectNodes || group.RejectReason != "" || !acceptMode(group.Presence.Spec.Nodes.OnDead.Mode) {
+		if group.MemberKind != v1alpha1.SubjectNodes || group.RejectReason != "" || !acceptMode(group.Presence.Spec.Nodes.OnDead.Mode) {
 			continue
 		}
 		for _, n := range group.Members {
@@ -88,30 +88,30 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 	wanted := presenceByNode(r, isTaintMode)
 	rec.taintEnabled = map[types.NamespacedName]bool{}
 	for key, group := range r.Groups {
-		rec.taintEnabled[key] = group.Subject == v1alpha1.SubjectNodes && group.RejectReason == "" && isTaintMode(group.Presence.Spec.Nodes.OnDead.Mode)
+		rec.taintEnabled[key] = group.MemberKind == v1alpha1.SubjectNodes && group.RejectReason == "" && isTaintMode(group.Presence.Spec.Nodes.OnDead.Mode)
 	}
 	nodes := make([]TaintInput, 0, len(r.Inventory.Nodes))
 	for name, n := range r.Inventory.Nodes {
 		input := TaintInput{
-			Name: name, Verdict: r.Nodes.Verdicts[name], DeadFor: r.NodeDeadFor(name), Exempt: n.Paused,
-			Tainted: n.HasTaint, TaintedByUs: n.IsTaintedBy(rec.Installation), AnnotatedByUs: n.TaintedBy == rec.Installation,
+			Name: name, Verdict: r.NodeJudgement.Verdicts[name], DeadFor: r.NodeDeadFor(name), ExemptFromTainting: n.HasPausedAnnotation,
+			Tainted: n.HasDeadNodeTaint, TaintedByUs: n.IsTaintedBy(rec.InstallationNamespace), AnnotatedByUs: n.TaintedBy == rec.InstallationNamespace,
 		}
 		if p := wanted[name]; p != nil {
-			input.TaintEnabled, input.TaintAfter, input.Exempt = true, p.Spec.Nodes.OnDead.TaintAfter(), n.Paused || isPaused(p)
+			input.TaintEnabled, input.TaintAfter, input.ExemptFromTainting = true, p.Spec.Nodes.OnDead.TaintAfter(), n.HasPausedAnnotation || isPaused(p)
 		}
 		nodes = append(nodes, input)
 	}
-	d := DecideTaints(r.Controller.Now, nodes, r.Nodes.Brake)
+	d := DecideTaints(r.Controller.Now, nodes, r.NodeJudgement.Brake)
 	if len(wanted) > 0 && !in.CanTaint {
 		d = TaintDecision{}
 	}
-	rec.nodesOverLimit, rec.taintDenied = d.OverLimit, in.TaintDenied
+	rec.nodesOverTaintLimit, rec.taintPermissionDenied = d.NodesOverTaintLimit, in.TaintPermissionDenied
 	for _, change := range []struct {
 		op    effect.TaintOp
 		nodes []string
-	}{{effect.TaintAdd, d.AddTaint}, {effect.TaintRemove, d.RemoveTaint}, {effect.TaintRemoveAnnotation, d.RemoveAnnotation}} {
+	}{{effect.TaintAdd, d.NodesToTaint}, {effect.TaintRemove, d.NodesToUntaint}, {effect.TaintRemoveAnnotation, d.NodesWithStaleAnnotation}} {
 		for _, n := range change.nodes {
-			e := effect.UpdateTaint{Node: n, Op: change.op, Verdict: r.Nodes.Verdicts[n]}
+			e := effect.UpdateTaint{Node: n, Op: change.op, Verdict: r.NodeJudgement.Verdicts[n]}
 			if p := wanted[n]; p != nil {
 				e.Presence = effect.RefOf("Presence", p)
 			}
@@ -122,7 +122,7 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		effects = append(effects, rec.syncDeadConditions(r)...)
 	}
 	events, next := rec.countReplacedPods(in, wanted)
-	if holdUntil := r.Nodes.Brake.HoldUntil; r.Controller.Now.Before(holdUntil) {
+	if holdUntil := r.NodeJudgement.Brake.HoldUntil; r.Controller.Now.Before(holdUntil) {
 		next = timing.Earliest(next, holdUntil)
 	}
 	return append(effects, events...), next
@@ -147,35 +147,35 @@ func (rec *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Eff
 	for name, n := range r.Inventory.Nodes {
 		p := watched[name]
 		nodes = append(nodes, TaintInput{
-			Name: name, Verdict: r.Nodes.Verdicts[name], TaintEnabled: p != nil,
-			Exempt:  n.Paused || p != nil && isPaused(p),
-			Tainted: n.MarkedDeadBy != "", TaintedByUs: n.MarkedDeadBy == rec.Installation,
+			Name: name, Verdict: r.NodeJudgement.Verdicts[name], TaintEnabled: p != nil,
+			ExemptFromTainting: n.HasPausedAnnotation || p != nil && isPaused(p),
+			Tainted:            n.MarkedDeadBy != "", TaintedByUs: n.MarkedDeadBy == rec.InstallationNamespace,
 		})
 	}
-	d := DecideTaints(r.Controller.Now, nodes, r.Nodes.Brake)
-	for _, n := range d.AddTaint {
-		v := r.Nodes.Verdicts[n]
-		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(rec.Installation) + v.Message})
+	d := DecideTaints(r.Controller.Now, nodes, r.NodeJudgement.Brake)
+	for _, n := range d.NodesToTaint {
+		v := r.NodeJudgement.Verdicts[n]
+		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.NodeDeadMessagePrefix(rec.InstallationNamespace) + v.Message})
 	}
-	for _, n := range d.RemoveTaint {
-		v, message := r.Nodes.Verdicts[n], "The node answers again."
+	for _, n := range d.NodesToUntaint {
+		v, message := r.NodeJudgement.Verdicts[n], "The node answers again."
 		if v.State == verdict.Dead {
 			message = "No Presence selects the node any more."
 		}
-		effects = append(effects, effect.SetNodeCondition{Node: n, Reason: v.Reason, Message: cluster.ConditionMessagePrefix(rec.Installation) + message})
+		effects = append(effects, effect.SetNodeCondition{Node: n, Reason: v.Reason, Message: cluster.NodeDeadMessagePrefix(rec.InstallationNamespace) + message})
 	}
 	return effects
 }
 
 // countReplacedPods counts the pods of tainted nodes that run elsewhere.
 func (rec *Reconciler) countReplacedPods(in Input, wanted map[string]*v1alpha1.Presence) (events []effect.Effect, next time.Time) {
-	if rec.term != in.Term || rec.evacuations == nil {
-		rec.term, rec.evacuations = in.Term, map[string]*trackedEvacuation{}
+	if rec.leaderTerm != in.LeaderTerm || rec.evacuations == nil {
+		rec.leaderTerm, rec.evacuations = in.LeaderTerm, map[string]*trackedEvacuation{}
 	}
 	for name, n := range in.Result.Inventory.Nodes {
 		e, p := rec.evacuations[name], wanted[name]
 		switch {
-		case !n.IsTaintedBy(rec.Installation):
+		case !n.IsTaintedBy(rec.InstallationNamespace):
 			delete(rec.evacuations, name)
 			continue
 		case e == nil && p == nil:
@@ -196,29 +196,29 @@ func (rec *Reconciler) countReplacedPods(in Input, wanted map[string]*v1alpha1.P
 	if len(rec.evacuations) == 0 {
 		return nil, time.Time{}
 	}
-	now, interval := in.Result.Controller.Now, idleCountInterval
+	now, interval := in.Result.Controller.Now, idlePodCountInterval
 	all := make([]*Evacuation, 0, len(rec.evacuations))
 	for _, e := range rec.evacuations {
 		all = append(all, e.Evacuation)
-		if !e.eventSent {
-			interval = activeCountInterval
+		if !e.completionEventSent {
+			interval = activePodCountInterval
 		}
 	}
-	if now.Sub(rec.lastCountAt) < interval {
-		return nil, rec.lastCountAt.Add(interval)
+	if now.Sub(rec.lastPodCountAt) < interval {
+		return nil, rec.lastPodCountAt.Add(interval)
 	}
-	rec.lastCountAt = now
+	rec.lastPodCountAt = now
 	UpdateEvacuations(now, all, managedPods(in.Pods))
 	for _, e := range rec.evacuations {
-		first := !e.wasCounted
-		e.wasCounted = true
+		first := !e.podsCountedOnce
+		e.podsCountedOnce = true
 		took, done := e.Duration(now)
-		if !done || e.eventSent {
+		if !done || e.completionEventSent {
 			continue
 		}
-		e.eventSent = true
+		e.completionEventSent = true
 		if !first { // if the first count finds all pods replaced, an earlier leader has sent the Event
-			events = append(events, podsElsewhereEvent(e.presence, e.Node, e.EvictedCount(), took))
+			events = append(events, podsReplacedEvent(e.presence, e.Node, e.EvictedCount(), took))
 		}
 	}
 	return events, now.Add(interval)
@@ -249,7 +249,7 @@ func (rec *Reconciler) EvacuationStatus(now time.Time, presence types.Namespaced
 			continue
 		}
 		status := v1alpha1.Evacuation{
-			Node: e.Node, TaintedAt: cluster.APIMicroTime(e.TaintedAt), Pods: int32(e.EvictedCount()), Elsewhere: int32(e.ReplacedCount()), Message: truncate(e.Message()),
+			Node: e.Node, TaintedAt: cluster.APIMicroTime(e.TaintedAt), Pods: int32(e.EvictedCount()), Elsewhere: int32(e.ReplacedCount()), Message: truncate(e.UnreplacedPodsMessage()),
 		}
 		if took, done := e.Duration(now); done {
 			status.Took = &metav1.Duration{Duration: took.Round(time.Millisecond)}
@@ -260,10 +260,10 @@ func (rec *Reconciler) EvacuationStatus(now time.Time, presence types.Namespaced
 	switch {
 	case !rec.taintEnabled[presence]:
 		return all, "", ""
-	case rec.taintDenied:
+	case rec.taintPermissionDenied:
 		return all, v1alpha1.ReasonMayNotTaint, "Dead nodes aren't tainted, because the controller isn't allowed to patch nodes. Set the Helm value controller.taintNodes=true."
-	case len(rec.nodesOverLimit) > 0:
-		return all, verdict.BrakeTooManyLost, fmt.Sprintf("%s isn't tainted, because too many nodes are tainted already.", strings.Join(rec.nodesOverLimit[:min(len(rec.nodesOverLimit), 5)], ", "))
+	case len(rec.nodesOverTaintLimit) > 0:
+		return all, verdict.BrakeTooManyLost, fmt.Sprintf("%s isn't tainted, because too many nodes are tainted already.", strings.Join(rec.nodesOverTaintLimit[:min(len(rec.nodesOverTaintLimit), 5)], ", "))
 	}
 	return all, "", ""
 }

@@ -25,13 +25,13 @@ var start = time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 // mode, with the mode as its name.
 func resultWithNodes(now time.Time, state verdict.State, nodes map[string]cluster.Node, modes ...v1alpha1.OnDeadMode) *judge.Result {
 	r := &judge.Result{
-		Controller: verdict.ControllerState{Now: now, WarmedUp: true}, Nodes: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
+		Controller: verdict.ControllerState{Now: now, WarmedUp: true}, NodeJudgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{}},
 		Inventory: &cluster.Inventory{Nodes: nodes}, Groups: map[types.NamespacedName]*judge.MemberGroup{},
 	}
-	group := judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectNodes}}
+	group := judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectNodes}}
 	for name := range nodes {
 		group.Members = append(group.Members, name)
-		r.Nodes.Verdicts[name] = verdict.Verdict{State: state, Proven: true}
+		r.NodeJudgement.Verdicts[name] = verdict.Verdict{State: state, Proven: true}
 	}
 	for _, mode := range modes {
 		presenceGroup := group
@@ -55,7 +55,7 @@ func taintOpsOf(effects []effect.Effect) (all []effect.TaintOp) {
 
 func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 	const taint, advise = v1alpha1.OnDeadTaint, v1alpha1.OnDeadAdvise
-	k := Reconciler{Installation: installation}
+	k := Reconciler{InstallationNamespace: installation}
 	two := map[string]cluster.Node{"a": {}, "b": {}}
 	for _, c := range []struct {
 		what    string
@@ -72,7 +72,7 @@ func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 		{"no Presence has the mode Taint any more", true, verdict.Dead, []v1alpha1.OnDeadMode{advise}, nil, false},
 	} {
 		r := resultWithNodes(start, c.state, two, c.modes...)
-		effects, _ := k.Decide(Input{Result: r, Term: 1, Pods: func(func(*corev1.Pod) bool) {}, CanTaint: !c.denied, TaintDenied: c.denied})
+		effects, _ := k.Decide(Input{Result: r, LeaderTerm: 1, Pods: func(func(*corev1.Pod) bool) {}, CanTaint: !c.denied, TaintPermissionDenied: c.denied})
 		if got := taintOpsOf(effects); !slices.Equal(got, c.wantOps) {
 			t.Errorf("%s: got taint changes %v, want %v", c.what, got, c.wantOps)
 		}
@@ -86,8 +86,8 @@ func TestBlockedTaintIsReportedOnlyInTaintMode(t *testing.T) {
 
 // Pods of a tainted node are counted often while some don't run elsewhere.
 func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
-	k := Reconciler{Installation: installation}
-	a := map[string]cluster.Node{"a": {NodeMarkers: cluster.NodeMarkers{HasTaint: true, TaintedAt: start, TaintedBy: installation}}}
+	k := Reconciler{InstallationNamespace: installation}
+	a := map[string]cluster.Node{"a": {NodeMarkers: cluster.NodeMarkers{HasDeadNodeTaint: true, TaintedAt: start, TaintedBy: installation}}}
 	pod := func(name, node string, ready, terminating bool) *corev1.Pod {
 		p := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{
@@ -107,7 +107,7 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 	counted := 0
 	pods := []*corev1.Pod{pod(strings.Repeat("b", 253), "a", false, true)}
 	decide := func(after time.Duration) (events []effect.Effect, next time.Duration) {
-		effects, at := k.Decide(Input{Result: resultWithNodes(start.Add(after), verdict.Dead, a, v1alpha1.OnDeadTaint), Term: 1, CanTaint: true, Pods: func(yield func(*corev1.Pod) bool) {
+		effects, at := k.Decide(Input{Result: resultWithNodes(start.Add(after), verdict.Dead, a, v1alpha1.OnDeadTaint), LeaderTerm: 1, CanTaint: true, Pods: func(yield func(*corev1.Pod) bool) {
 			counted++
 			for _, p := range pods {
 				if !yield(p) {
@@ -117,10 +117,10 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 		}})
 		return effects, at.Sub(start)
 	}
-	if _, next := decide(time.Second); next != time.Second+activeCountInterval || counted != 1 {
+	if _, next := decide(time.Second); next != time.Second+activePodCountInterval || counted != 1 {
 		t.Errorf("the first time: pods were counted %d times, next after %v", counted, next)
 	}
-	if _, next := decide(time.Second + activeCountInterval/2); next != time.Second+activeCountInterval || counted != 1 {
+	if _, next := decide(time.Second + activePodCountInterval/2); next != time.Second+activePodCountInterval || counted != 1 {
 		t.Errorf("between two counts: pods were counted %d times, next after %v", counted, next)
 	}
 	all, _, _ := k.EvacuationStatus(start, types.NamespacedName{Namespace: installation, Name: string(v1alpha1.OnDeadTaint)})
@@ -132,7 +132,7 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 	if len(events) != 1 || events[0].(effect.Event).Reason != "PodsElsewhere" {
 		t.Errorf("all pods run elsewhere: got %v, want the Event PodsElsewhere", events)
 	}
-	if _, next = decide(next); next < idleCountInterval {
+	if _, next = decide(next); next < idlePodCountInterval {
 		t.Errorf("after all pods run elsewhere, they are counted again after %v, want at least idleCountInterval", next)
 	}
 }

@@ -21,23 +21,23 @@ import (
 )
 
 const (
-	// CheckInterval is how often the controller looks for lost servers.
-	CheckInterval = time.Second
+	// LostServerCheckInterval is how often the controller looks for lost servers.
+	LostServerCheckInterval = time.Second
 	// resyncInterval is the longest time between two checks of a server's clients. It is also how often the
 	// controller lists the server instances that have sessions in etcd.
 	resyncInterval = 30 * time.Second
-	// AgentGrace is ClientPolicy.GracePeriod for agents. They reconnect faster than clients.
-	AgentGrace = 500 * time.Millisecond
-	// defaultGrace is ClientPolicy.GracePeriod for clients whose Presence is gone.
-	defaultGrace = 5 * time.Second
+	// AgentReconnectGrace is ClientPolicy.GracePeriod for agents. They reconnect faster than clients.
+	AgentReconnectGrace = 500 * time.Millisecond
+	// defaultReconnectGrace is ClientPolicy.GracePeriod for clients whose Presence is gone.
+	defaultReconnectGrace = 5 * time.Second
 )
 
 // Input is what a decision depends on.
 type Input struct {
-	Result *judge.Result
-	Term   int64
-	// DataLostAt is when etcd last turned out to have lost data. It is zero if it never has.
-	DataLostAt time.Time
+	Result     *judge.Result
+	LeaderTerm int64
+	// StoreDataLostAt is when etcd last turned out to have lost data. It is zero if it never has.
+	StoreDataLostAt time.Time
 	// LookupPod finds a server's pod, whether or not a Presence selects it. It is nil if the pod is gone.
 	LookupPod func(server string) *cluster.Pod
 }
@@ -45,16 +45,16 @@ type Input struct {
 // Reconciler decides when to expire the clients of lost servers. It remembers the server instances that may
 // still have client sessions in etcd.
 type Reconciler struct {
-	instances   map[record.ServerInstance]*instanceState `snapshot:"lives"`
-	lastCheckAt time.Time                                `snapshot:"looked"`
-	// lastListAt is when the instances were last listed from etcd. The Reconciler resets its state in a new
+	serverInstances map[record.ServerInstance]*instanceState `snapshot:"lives"`
+	lastCheckAt     time.Time                                `snapshot:"looked"`
+	// instancesListedAt is when the instances were last listed from etcd. The Reconciler resets its state in a new
 	// term, and after etcd has lost data.
-	lastListAt time.Time `snapshot:"read"`
-	term       int64     `snapshot:"term"`
-	dataLostAt time.Time `snapshot:"rewound"`
-	// lastUnregisteredAt is the last time at which a server without a record may still have served clients.
-	lastUnregisteredAt time.Time       `snapshot:"mute"`
-	effects            []effect.Effect `snapshot:"effects"`
+	instancesListedAt time.Time `snapshot:"read"`
+	leaderTerm        int64     `snapshot:"term"`
+	storeDataLostAt   time.Time `snapshot:"rewound"`
+	// unregisteredServerSeenAt is the last time at which a server without a record may still have served clients.
+	unregisteredServerSeenAt time.Time       `snapshot:"mute"`
+	effects                  []effect.Effect `snapshot:"effects"`
 }
 
 // instanceState is what is known of one server instance.
@@ -62,32 +62,32 @@ type instanceState struct {
 	firstSeenAt time.Time `snapshot:"noticed"`
 	lostAt      time.Time `snapshot:"lost"` // zero while the instance isn't lost
 	nextCheckAt time.Time `snapshot:"next"` // when to check the instance's clients; zero means never
-	// wasFrozen is true if failover was stopped when the controller last checked the instance's clients.
-	wasFrozen bool `snapshot:"frozen"`
+	// failoverWasStopped is true if failover was stopped when the controller last checked the instance's clients.
+	failoverWasStopped bool `snapshot:"frozen"`
 }
 
 // Decide returns what to do, and when to decide again.
 func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 	now := in.Result.Controller.Now
-	if rec.instances == nil || rec.term != in.Term || !rec.dataLostAt.Equal(in.DataLostAt) {
-		*rec = Reconciler{instances: map[record.ServerInstance]*instanceState{}, term: in.Term, dataLostAt: in.DataLostAt}
+	if rec.serverInstances == nil || rec.leaderTerm != in.LeaderTerm || !rec.storeDataLostAt.Equal(in.StoreDataLostAt) {
+		*rec = Reconciler{serverInstances: map[record.ServerInstance]*instanceState{}, leaderTerm: in.LeaderTerm, storeDataLostAt: in.StoreDataLostAt}
 	}
-	if now.Sub(rec.lastCheckAt) < CheckInterval {
-		return rec.effects, rec.lastCheckAt.Add(CheckInterval)
+	if now.Sub(rec.lastCheckAt) < LostServerCheckInterval {
+		return rec.effects, rec.lastCheckAt.Add(LostServerCheckInterval)
 	}
 	rec.lastCheckAt, rec.effects = now, nil
-	if now.Sub(rec.lastListAt) >= resyncInterval {
+	if now.Sub(rec.instancesListedAt) >= resyncInterval {
 		rec.effects = append(rec.effects, effect.ListServerInstances{})
 	}
 	for name, server := range in.Result.Servers {
-		if server.Known && !server.IsService {
+		if server.RecordEverSeen && !server.IsServiceBackend {
 			rec.trackInstance(record.ServerInstance{Server: name, Incarnation: server.Record.Incarnation}, now)
 		}
 	}
-	for l, f := range rec.instances {
+	for l, f := range rec.serverInstances {
 		since, unregistered := instanceLostAt(l, f.firstSeenAt, in.Result.Servers[l.Server], in.LookupPod(l.Server), in.Result.ServerVerdict(l.Server))
 		if unregistered {
-			rec.lastUnregisteredAt = now
+			rec.unregisteredServerSeenAt = now
 		}
 		if since.IsZero() != f.lostAt.IsZero() {
 			f.lostAt, f.nextCheckAt = since, since
@@ -95,14 +95,14 @@ func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 	}
 	// A client may have reached another server that couldn't write to etcd yet: while etcd was down, after it
 	// lost data, or while that server had no connection to it. Give the client more time.
-	graceStart := timing.Latest(timing.Latest(in.Result.Controller.StoreRecoveredAt, rec.dataLostAt), rec.lastUnregisteredAt)
+	graceStart := timing.Latest(timing.Latest(in.Result.Controller.StoreRecoveredAt, rec.storeDataLostAt), rec.unregisteredServerSeenAt)
 	var policies map[string]effect.ClientPolicy
-	for l, f := range rec.instances {
+	for l, f := range rec.serverInstances {
 		if f.nextCheckAt.IsZero() {
 			continue
 		}
-		brake := brakeOf(in.Result, l.Server)
-		if resumed := f.wasFrozen && !brake.Frozen; now.Before(f.nextCheckAt) && !resumed {
+		brake := failoverBrakeOf(in.Result, l.Server)
+		if resumed := f.failoverWasStopped && !brake.Frozen; now.Before(f.nextCheckAt) && !resumed {
 			continue
 		}
 		if policies == nil {
@@ -110,31 +110,31 @@ func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 		}
 		moving, failoverEndedAt := failoverActivity(in.Result.Failovers, l.Server)
 		rec.effects = append(rec.effects, effect.ExpireOrphans{
-			Server: l.Server, Incarnation: l.Incarnation, ServerLostAt: f.lostAt, GraceStart: timing.Latest(f.lostAt, graceStart),
-			FailoverActive: moving, FailoverEndedAt: failoverEndedAt, Brake: brake, Policies: policies,
+			Server: l.Server, Incarnation: l.Incarnation, ServerLostAt: f.lostAt, ReconnectGraceStart: timing.Latest(f.lostAt, graceStart),
+			FailoverActive: moving, FailoverEndedAt: failoverEndedAt, FailoverBrake: brake, PoliciesByPresence: policies,
 		})
 	}
-	return rec.effects, now.Add(CheckInterval)
+	return rec.effects, now.Add(LostServerCheckInterval)
 }
 
 func (rec *Reconciler) trackInstance(l record.ServerInstance, now time.Time) {
-	if rec.instances[l] == nil {
-		rec.instances[l] = &instanceState{firstSeenAt: now}
+	if rec.serverInstances[l] == nil {
+		rec.serverInstances[l] = &instanceState{firstSeenAt: now}
 	}
 }
 
 // HandleListResult applies the result of ListServerInstances.
 func (rec *Reconciler) HandleListResult(now time.Time, r effect.Result, servers func(name string) evidence.ServerInfo) {
-	if r.Failed() || rec.instances == nil {
+	if r.Failed() || rec.serverInstances == nil {
 		return
 	}
-	rec.lastListAt, rec.lastCheckAt = now, time.Time{}
+	rec.instancesListedAt, rec.lastCheckAt = now, time.Time{}
 	found := map[record.ServerInstance]bool{}
 	for _, l := range r.ServerInstances {
 		found[l] = true
 		rec.trackInstance(l, now)
 	}
-	maps.DeleteFunc(rec.instances, func(l record.ServerInstance, _ *instanceState) bool {
+	maps.DeleteFunc(rec.serverInstances, func(l record.ServerInstance, _ *instanceState) bool {
 		return !found[l] && servers(l.Server).Record.Incarnation != l.Incarnation
 	})
 }
@@ -144,12 +144,12 @@ func (rec *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOr
 	// Remove the effect, or the next decision would repeat it at once. Decide has returned the old slice, so
 	// that must stay unchanged.
 	rec.effects = slices.DeleteFunc(slices.Clone(rec.effects), func(e effect.Effect) bool { return e.Key() == request.Key() })
-	f := rec.instances[record.ServerInstance{Server: request.Server, Incarnation: request.Incarnation}]
+	f := rec.serverInstances[record.ServerInstance{Server: request.Server, Incarnation: request.Incarnation}]
 	if f == nil {
 		return false
 	}
-	if f.nextCheckAt, f.wasFrozen = r.NextExpiryCheck, request.Brake.Frozen; r.Failed() {
-		f.nextCheckAt = now.Add(CheckInterval)
+	if f.nextCheckAt, f.failoverWasStopped = r.NextOrphanCheckAt, request.FailoverBrake.Frozen; r.Failed() {
+		f.nextCheckAt = now.Add(LostServerCheckInterval)
 	}
 	return f.nextCheckAt.IsZero()
 }
@@ -159,15 +159,15 @@ func (rec *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOr
 // seems to serve without a record.
 func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) (since time.Time, unregistered bool) {
 	latest := s.Record.Incarnation == l.Incarnation
-	if since = s.LiveChangedAt; !latest {
+	if since = s.LivenessChangedAt; !latest {
 		since = timing.Latest(firstSeenAt, s.RegisteredAt)
 	}
 	switch {
-	case latest && s.Live:
+	case latest && s.HasLiveRecord:
 		return time.Time{}, false // not lost: the instance still has its clients, or a Failover moves them
-	case s.Known && !latest, pod == nil, pod.IsForeignIncarnation(l.Incarnation):
+	case s.RecordEverSeen && !latest, pod == nil, pod.IsOtherPodsIncarnation(l.Incarnation):
 		return since, false
-	case !pod.Ready && !s.Known && v.State != verdict.Alive, !pod.Ready && pod.Terminating && v.State == verdict.Unknown:
+	case !pod.Ready && !s.RecordEverSeen && v.State != verdict.Alive, !pod.Ready && pod.Terminating && v.State == verdict.Unknown:
 		return since, false // lost: neither etcd, the kubelet nor an observer reports that the server runs
 	case !pod.Terminating && v.MayHaveClients():
 		return time.Time{}, true
@@ -185,8 +185,8 @@ func clientPolicies(r *judge.Result) map[string]effect.ClientPolicy {
 		if spec == nil {
 			continue
 		}
-		policy := effect.ClientPolicy{Retention: spec.Retention.Duration, ClientPolicy: verdict.ClientPolicy{
-			MissesUntilLate: int(spec.MissesUntilLate), MissesUntilOffline: int(spec.MissesUntilOffline), GracePeriod: defaultGrace,
+		policy := effect.ClientPolicy{OfflineRetention: spec.Retention.Duration, ClientPolicy: verdict.ClientPolicy{
+			MissesUntilLate: int(spec.MissesUntilLate), MissesUntilOffline: int(spec.MissesUntilOffline), GracePeriod: defaultReconnectGrace,
 		}}
 		if spec.Grace != nil {
 			policy.GracePeriod = spec.Grace.Duration
@@ -211,18 +211,18 @@ func failoverActivity(failovers []*v1alpha1.Failover, server string) (moving boo
 	return moving, ended
 }
 
-// brakeOf returns the brake that applies to a server. If no Presence selects the server, the brakes of all
+// failoverBrakeOf returns the brake that applies to a server. If no Presence selects the server, the brakes of all
 // Presences apply.
-func brakeOf(r *judge.Result, server string) verdict.Brake {
-	brake := r.Nodes.Brake
+func failoverBrakeOf(r *judge.Result, server string) verdict.Brake {
+	brake := r.NodeJudgement.Brake
 	for _, p := range r.Groups {
-		if p.Subject != v1alpha1.SubjectServers || p.RejectReason != "" {
+		if p.MemberKind != v1alpha1.SubjectServers || p.RejectReason != "" {
 			continue
 		}
 		if _, ok := p.Judgement.Verdicts[server]; ok {
-			return p.Brake(r)
+			return p.FailoverBrake(r)
 		}
-		brake = brake.Combine(p.Brake(r))
+		brake = brake.Combine(p.FailoverBrake(r))
 	}
 	return brake
 }

@@ -20,7 +20,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 12, minute, 0, 0, time.UTC) }
 	noticed, ended, registered, judged := at(1), at(2), at(3), at(4)
 	serverInfo := func(incarnation string, live bool) evidence.ServerInfo {
-		return evidence.ServerInfo{Known: true, Live: live, LiveChangedAt: ended, RegisteredAt: registered, Record: record.Server{Incarnation: incarnation}}
+		return evidence.ServerInfo{RecordEverSeen: true, HasLiveRecord: live, LivenessChangedAt: ended, RegisteredAt: registered, Record: record.Server{Incarnation: incarnation}}
 	}
 	pod := func(uid types.UID, terminating bool) *cluster.Pod {
 		return &cluster.Pod{Name: "im/a", UID: uid, Terminating: terminating}
@@ -65,11 +65,11 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 
 func TestClientsAreNotDeclaredOfflineWhileNodesAreFrozen(t *testing.T) {
 	r := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{Name: "servers"}: {
-		PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers}, Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/a": {}}},
+		PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers}, Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/a": {}}},
 	}}}
-	r.Nodes.Brake.Frozen = true
+	r.NodeJudgement.Brake.Frozen = true
 	for _, server := range []string{"im/a", "im/unselected"} {
-		if !brakeOf(r, server).Frozen {
+		if !failoverBrakeOf(r, server).Frozen {
 			t.Errorf("clients of %s were set offline", server)
 		}
 	}
@@ -78,9 +78,9 @@ func TestClientsAreNotDeclaredOfflineWhileNodesAreFrozen(t *testing.T) {
 func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	const server, incarnation = "im/a", "uid-1.1"
 	start := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	r := &judge.Result{Servers: map[string]evidence.ServerInfo{server: {Known: true, LiveChangedAt: start, Record: record.Server{Incarnation: incarnation}}}}
-	r.Nodes.Brake.Frozen = true
-	s := Input{Result: r, Term: 1, LookupPod: func(string) *cluster.Pod { return nil }}
+	r := &judge.Result{Servers: map[string]evidence.ServerInfo{server: {RecordEverSeen: true, LivenessChangedAt: start, Record: record.Server{Incarnation: incarnation}}}}
+	r.NodeJudgement.Brake.Frozen = true
+	s := Input{Result: r, LeaderTerm: 1, LookupPod: func(string) *cluster.Pod { return nil }}
 	var k Reconciler
 	// countExpiries makes decisions for a while, as often as a controller may, and returns the number of
 	// ExpireOrphans effects. Each ends at once, and one client is left.
@@ -93,11 +93,11 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 					continue
 				}
 				n++
-				offline, _, next := DecideSession(r.Controller.Now, request, "rollcall-system", record.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
+				offline, _, next := DecideSessionExpiry(r.Controller.Now, request, "rollcall-system", record.SessionKey{Namespace: "im", Presence: "phones", Client: "1"}, time.Hour)
 				if offline {
 					t.Fatalf("the client is offline at %v", r.Controller.Now)
 				}
-				k.HandleExpireResult(r.Controller.Now, request, effect.Result{NextExpiryCheck: next})
+				k.HandleExpireResult(r.Controller.Now, request, effect.Result{NextOrphanCheckAt: next})
 			}
 		}
 		return n
@@ -106,7 +106,7 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	if n := countExpiries(time.Minute); n != 2 {
 		t.Errorf("its clients were read %d times in a minute, want 2", n)
 	}
-	r.Nodes.Brake = verdict.Brake{ChangedAt: r.Controller.Now}
+	r.NodeJudgement.Brake = verdict.Brake{ChangedAt: r.Controller.Now}
 	if n := countExpiries(2 * time.Second); n != 1 {
 		t.Errorf("its clients were read %d times within 2 s after failover has resumed, want 1", n)
 	}

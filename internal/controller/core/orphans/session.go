@@ -9,25 +9,25 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// DecideSession decides whether one client of a lost server is offline. If it isn't yet, next is when to
+// DecideSessionExpiry decides whether one client of a lost server is offline. If it isn't yet, next is when to
 // check it again. installation is the namespace of this installation.
-func DecideSession(now time.Time, request effect.ExpireOrphans, installation string, key record.SessionKey, interval time.Duration) (offline bool, retention time.Duration, next time.Time) {
-	policy, known := request.Policies[key.Namespace+"/"+key.Presence]
+func DecideSessionExpiry(now time.Time, request effect.ExpireOrphans, installation string, key record.SessionKey, interval time.Duration) (offline bool, retention time.Duration, next time.Time) {
+	policy, known := request.PoliciesByPresence[key.Namespace+"/"+key.Presence]
 	switch {
 	case evidence.IsAgentSession(installation, key):
-		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: AgentGrace}}
+		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: AgentReconnectGrace}}
 	case !known:
-		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: defaultGrace}}
+		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: defaultReconnectGrace}}
 	}
 	v, next := verdict.JudgeClient(now, policy.ClientPolicy, verdict.ClientEvidence{
-		Interval: interval, ServerFailedAt: request.GraceStart, InFailover: request.FailoverActive, FailoverEndedAt: request.FailoverEndedAt,
-	}, request.Brake)
+		Interval: interval, ServerFailedAt: request.ReconnectGraceStart, InFailover: request.FailoverActive, FailoverEndedAt: request.FailoverEndedAt,
+	}, request.FailoverBrake)
 	if v.State == verdict.Offline {
-		return true, policy.Retention, time.Time{}
+		return true, policy.OfflineRetention, time.Time{}
 	}
 	switch {
-	case request.FailoverActive && !request.Brake.Frozen: // check often, because the Failover can end at any time
-		next = now.Add(CheckInterval)
+	case request.FailoverActive && !request.FailoverBrake.Frozen: // check often, because the Failover can end at any time
+		next = now.Add(LostServerCheckInterval)
 	case next.IsZero() || next.After(now.Add(resyncInterval)):
 		next = now.Add(resyncInterval)
 	}

@@ -79,10 +79,10 @@ func newTestCluster(t *testing.T, mode v1alpha1.FailoverMode) *testCluster {
 		core.ObservationUpdate{Reset: true},
 		core.SuspicionUpdate{Reset: true},
 		core.DirectiveUpdate{Reset: true},
-		core.PauseUpdate{Reset: true},
-		core.AssignmentUpdate{Reset: true},
+		core.FailoverPauseUpdate{Reset: true},
+		core.FallbackAssignmentUpdate{Reset: true},
 		core.PendingFailbackUpdate{Reset: true},
-		core.PenaltyUpdate{Reset: true},
+		core.FlapPenaltyUpdate{Reset: true},
 	}
 	w.restartController()
 	w.nodesPresence = &v1alpha1.Presence{ObjectMeta: objectMeta(systemNamespace, "nodes"), Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{
@@ -109,7 +109,7 @@ func objectMeta(namespace, name string) metav1.ObjectMeta {
 
 // restartController replaces the controller by a new one, which leads.
 func (w *testCluster) restartController() {
-	w.core = core.New(core.Config{Installation: v1alpha1.Installation{Namespace: systemNamespace}, DivertsInSlices: true}, w.now)
+	w.core = core.New(core.Config{Installation: v1alpha1.Installation{Namespace: systemNamespace}, HasEndpointSliceAdmission: true}, w.now)
 	w.term++
 	for _, in := range append(slices.Clone(w.inputs), core.LeadershipChange{Term: w.term}) {
 		w.core.Apply(w.now, in)
@@ -145,7 +145,7 @@ func (w *testCluster) setNodeState(node string, online bool, state wire.NodeStat
 }
 
 func (w *testCluster) setSession(client string, online bool) {
-	key := record.SessionKey{Namespace: systemNamespace, Presence: evidence.NodesPresence, Client: client + ":0"}
+	key := record.SessionKey{Namespace: systemNamespace, Presence: evidence.NodesPresenceName, Client: client + ":0"}
 	w.apply(core.AgentSessionUpdate{
 		Put: map[record.SessionKey]record.Session{key: {Server: heartbeatServer, Incarnation: "1", Offline: !online}},
 	})
@@ -271,14 +271,14 @@ func (w *testCluster) syncSlices() {
 // runFor lets time pass. The core is then replaced by a copy, as a recording would restore it.
 func (w *testCluster) runFor(d time.Duration) {
 	for end := w.now.Add(d); w.now.Before(end); w.now = w.now.Add(tickInterval) {
-		if w.now.UnixNano()%int64(core.LeasePollInterval) == 0 {
+		if w.now.UnixNano()%int64(core.KubeletLeasePollInterval) == 0 {
 			if w.kubeletRenews {
 				w.leaseRenewedAt = w.now.Truncate(10 * time.Second)
 			}
 			w.core.Apply(w.now, core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: failingNode, RenewTime: w.leaseRenewedAt, ReadStartedAt: w.now}})
 		}
 		if !w.core.NextDecisionAt().After(w.now) {
-			for _, e := range w.core.Decide(w.now, 0).Start {
+			for _, e := range w.core.Decide(w.now, 0).EffectsToStart {
 				w.execute(e)
 			}
 		}
@@ -367,7 +367,7 @@ func (w *testCluster) wantOutOfService(want ...string) {
 	var got []string
 	for name, slice := range w.slices {
 		for i := range slice.Endpoints {
-			if e := &slice.Endpoints[i]; !cluster.IsReady(e) {
+			if e := &slice.Endpoints[i]; !cluster.IsEndpointReady(e) {
 				got = append(got, name+"/"+string(e.TargetRef.UID))
 			}
 		}

@@ -29,17 +29,17 @@ type failedPod struct {
 	deleted bool        `snapshot:"gone"`
 	// presence is the last Presence of servers that selected the pod, or nil.
 	presence *v1alpha1.Presence `snapshot:"presence"`
-	// optedOut is true if one of the pod's Services had the opt-out label when the pod last existed.
-	optedOut bool `snapshot:"optedOut"`
+	// serviceOptedOut is true if one of the pod's Services had the opt-out label when the pod last existed.
+	serviceOptedOut bool `snapshot:"optedOut"`
 }
 
 // TrackPods records the pods of failed nodes. A standby calls it too, so that it knows deleted pods when it
 // takes over. It goes through all pods of the cluster, but only during an outage and after pods have changed.
 func (rec *Reconciler) TrackPods(in Input) {
 	r := in.Result
-	maps.DeleteFunc(rec.podsByNode, func(node string, _ *failedNodePods) bool { return r.Outages[node].Cause == "" })
+	maps.DeleteFunc(rec.podsByNode, func(node string, _ *failedNodePods) bool { return r.OutagesByNode[node].Cause == "" })
 	stale := false
-	for node := range r.Outages {
+	for node := range r.OutagesByNode {
 		if rec.podsByNode == nil {
 			rec.podsByNode = map[string]*failedNodePods{}
 		}

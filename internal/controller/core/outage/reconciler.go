@@ -24,24 +24,24 @@ import (
 
 // Input is what a decision depends on.
 type Input struct {
-	Result    *judge.Result
-	Judge     *judge.Judge
-	Term      int64
-	Objects   *cluster.ObjectCache
-	Endpoints *cluster.EndpointSlices
-	Failovers *failover.Tracker
-	// Installation is the namespace of this installation.
-	Installation string
-	// DivertsInSlices is true if the controller watches EndpointSlices and Namespaces, and admission takes
+	Result     *judge.Result
+	Judge      *judge.Judge
+	LeaderTerm int64
+	Objects    *cluster.ObjectCache
+	Endpoints  *cluster.EndpointSlices
+	Failovers  *failover.Tracker
+	// InstallationNamespace is the namespace of this installation.
+	InstallationNamespace string
+	// HasEndpointSliceAdmission is true if the controller watches EndpointSlices and Namespaces, and admission takes
 	// endpoints out of service.
-	DivertsInSlices bool
+	HasEndpointSliceAdmission bool
 }
 
 // Decision is what to do now.
 type Decision struct {
 	Effects []effect.Effect
-	// OutOfService are the pods that the annotation of each EndpointSlice must name.
-	OutOfService map[*discoveryv1.EndpointSlice][]types.UID
+	// OutOfServicePodsBySlice are the pods that the annotation of each EndpointSlice must name.
+	OutOfServicePodsBySlice map[*discoveryv1.EndpointSlice][]types.UID
 	// RequeueAt is when to decide again, even if nothing changes.
 	RequeueAt time.Time
 }
@@ -55,9 +55,9 @@ type Reconciler struct {
 func (rec *Reconciler) Decide(in Input) Decision {
 	r := in.Result
 	rec.TrackPods(in)
-	d := Decision{OutOfService: map[*discoveryv1.EndpointSlice][]types.UID{}}
+	d := Decision{OutOfServicePodsBySlice: map[*discoveryv1.EndpointSlice][]types.UID{}}
 	open := map[string][]*v1alpha1.Failover{} // by node
-	for node := range r.Outages {
+	for node := range r.OutagesByNode {
 		open[node] = nil
 	}
 	for _, fo := range r.NodeFailovers {
@@ -70,54 +70,56 @@ func (rec *Reconciler) Decide(in Input) Decision {
 		for _, fo := range failovers {
 			d.stepFailover(in, fo, survey)
 		}
-		if d.canOpenFailover(in, node) {
-			openFailover(in, survey, failovers)
+		if d.canCreateFailover(in, node) {
+			queueNodeFailover(in, survey, failovers)
 		}
 	}
 	return d
 }
 
 // stepFailover takes the next step of one Failover.
-func (d *Decision) stepFailover(in Input, fo *v1alpha1.Failover, survey nodeSurvey) {
+func (d *Decision) stepFailover(in Input, fo *v1alpha1.Failover, survey failedNodeSurvey) {
 	input := survey.NodeStepInput
 	switch {
-	case fo.Namespace != in.Installation:
-		input.CancelReason = "spec.scope Node works only in Rollcall's own namespace, " + in.Installation + "."
+	case fo.Namespace != in.InstallationNamespace:
+		input.CancelReason = "spec.scope Node works only in Rollcall's own namespace, " + in.InstallationNamespace + "."
 	case !failover.IsFinished(fo):
 		input.SevererReports = in.Judge.SevererReports(in.Result, fo.Spec.Server)
 	}
-	effects, out, next := in.Failovers.StepNode(fo, in.Term, input)
+	effects, out, next := in.Failovers.StepNode(fo, in.LeaderTerm, input)
 	d.Effects, d.RequeueAt = append(d.Effects, effects...), timing.Earliest(d.RequeueAt, next)
 	if out {
 		for slice, pods := range survey.podsBySlice {
-			d.OutOfService[slice] = append(d.OutOfService[slice], pods...)
+			d.OutOfServicePodsBySlice[slice] = append(d.OutOfServicePodsBySlice[slice], pods...)
 		}
 	}
 }
 
-// canOpenFailover reports whether the evidence and the brake allow a new Failover for a node.
-func (d *Decision) canOpenFailover(in Input, node string) bool {
-	brake := in.Result.OutageBrake
+// canCreateFailover reports whether the evidence and the brake allow a new Failover for a node.
+func (d *Decision) canCreateFailover(in Input, node string) bool {
+	brake := in.Result.NodeFailoverBrake
 	if in.Result.Controller.Now.Before(brake.HoldUntil) {
 		d.RequeueAt = timing.Earliest(d.RequeueAt, brake.HoldUntil)
 		return false
 	}
-	return in.Result.Outages[node].Proven && !brake.Frozen
+	return in.Result.OutagesByNode[node].Proven && !brake.Frozen
 }
 
-// openFailover opens a Failover for a node, unless an existing Failover already covers the outage.
-func openFailover(in Input, survey nodeSurvey, existing []*v1alpha1.Failover) {
-	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool { return fo.Namespace == in.Installation && coversOutage(fo, survey) }) {
+// queueNodeFailover opens a Failover for a node, unless an existing Failover already covers the outage.
+func queueNodeFailover(in Input, survey failedNodeSurvey, existing []*v1alpha1.Failover) {
+	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool {
+		return fo.Namespace == in.InstallationNamespace && coversOutage(fo, survey)
+	}) {
 		return
 	}
-	if survey.CancelReason == "" && len(survey.Pods)+survey.AdviseOnlyPods > 0 {
+	if survey.CancelReason == "" && len(survey.Pods)+survey.AdviseModePodCount > 0 {
 		in.Failovers.QueueNodeCreation(survey.Now, survey.presence, survey.node, survey.Outage, len(survey.Pods) == 0)
 	}
 }
 
 // coversOutage reports whether an existing Failover makes a new one unnecessary. A finished Failover doesn't
 // cover the outage if the node has failed again, or if the clients of more pods must move now.
-func coversOutage(fo *v1alpha1.Failover, survey nodeSurvey) bool {
+func coversOutage(fo *v1alpha1.Failover, survey failedNodeSurvey) bool {
 	status := fo.Status
 	if !failover.IsFinished(fo) || status.Node == nil || status.CompletedAt == nil {
 		return true
@@ -132,7 +134,7 @@ func nodePresence(in Input, node string) *v1alpha1.Presence {
 	var best *v1alpha1.Presence
 	for i := range in.Result.Inventory.Presences {
 		p := &in.Result.Inventory.Presences[i]
-		if p.SelectsNode(node) && (best == nil || !isAutomatic(best) && isAutomatic(p.Presence)) {
+		if p.SelectsNode(node) && (best == nil || !isAutomaticMode(best) && isAutomaticMode(p.Presence)) {
 			best = p.Presence
 		}
 	}
@@ -141,12 +143,12 @@ func nodePresence(in Input, node string) *v1alpha1.Presence {
 	}
 	return &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: in.Installation, Name: evidence.NodesPresence, Labels: map[string]string{v1alpha1.InstallationLabel: in.Installation},
+			Namespace: in.InstallationNamespace, Name: evidence.NodesPresenceName, Labels: map[string]string{v1alpha1.InstallationLabel: in.InstallationNamespace},
 		},
 		Spec: v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{Failover: v1alpha1.NodeFailoverPolicy{Mode: v1alpha1.ModeOff}}},
 	}
 }
 
-func isAutomatic(p *v1alpha1.Presence) bool {
+func isAutomaticMode(p *v1alpha1.Presence) bool {
 	return p.Spec.Nodes.FailoverMode() == v1alpha1.ModeAutomatic
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// nodeSurvey is the state of a failed node's pods and their Services.
-type nodeSurvey struct {
+// failedNodeSurvey is the state of a failed node's pods and their Services.
+type failedNodeSurvey struct {
 	failover.NodeStepInput
 	node     string
 	presence *v1alpha1.Presence
@@ -30,25 +30,25 @@ type nodeSurvey struct {
 
 // podRouting describes what the Services of one pod would do with its clients.
 type podRouting struct {
-	// canMove is true if a Service sends the clients to other pods, and isStuck if a Service can't.
-	canMove, isStuck bool
+	// someServiceCanReroute is true if a Service sends the clients to other pods, and someServiceCannotReroute if a Service can't.
+	someServiceCanReroute, someServiceCannotReroute bool
 }
 
 // surveyNode chooses the pods of a node whose clients should move, and examines their Services. If the node
 // has no outage, the survey has no pods.
-func (rec *Reconciler) surveyNode(in Input, node string) nodeSurvey {
+func (rec *Reconciler) surveyNode(in Input, node string) failedNodeSurvey {
 	r, all := in.Result, rec.podsByNode[node]
-	survey := nodeSurvey{node: node, NodeStepInput: failover.NodeStepInput{Now: r.Controller.Now, Outage: r.Outages[node], Brake: r.OutageBrake}}
+	survey := failedNodeSurvey{node: node, NodeStepInput: failover.NodeStepInput{Now: r.Controller.Now, Outage: r.OutagesByNode[node], Brake: r.NodeFailoverBrake}}
 	if all == nil {
 		return survey
 	}
 	survey.presence, survey.podsBySlice = all.presence, map[*discoveryv1.EndpointSlice][]types.UID{}
 	switch {
-	case r.Pause != nil:
-		survey.CancelReason = "Rollcall is paused by " + r.Pause.PausedBy + "."
+	case r.FailoverPause != nil:
+		survey.CancelReason = "Rollcall is paused by " + r.FailoverPause.PausedBy + "."
 	case isPaused(all.presence):
 		survey.CancelReason = "The Presence is paused. To end this, run: kubectl presence resume " + all.presence.Name + " -n " + all.presence.Namespace
-	case r.Inventory.Nodes[node].Paused:
+	case r.Inventory.Nodes[node].HasPausedAnnotation:
 		survey.CancelReason = "The node is paused. To end this, run: kubectl annotate node " + node + " " + v1alpha1.PausedAnnotation + "-"
 	}
 	chosen, namespaces := map[types.UID]*failedPod{}, map[string]bool{}
@@ -56,9 +56,9 @@ func (rec *Reconciler) surveyNode(in Input, node string) nodeSurvey {
 		switch failoverModeOf(in, entry, all.presence) {
 		case v1alpha1.ModeAutomatic:
 			chosen[uid], namespaces[entry.pod.Namespace] = entry, true
-			entry.optedOut = entry.optedOut && entry.deleted
+			entry.serviceOptedOut = entry.serviceOptedOut && entry.deleted
 		case v1alpha1.ModeAdvise:
-			survey.AdviseOnlyPods++
+			survey.AdviseModePodCount++
 		}
 	}
 	routed := map[types.UID]podRouting{}
@@ -70,7 +70,7 @@ func (rec *Reconciler) surveyNode(in Input, node string) nodeSurvey {
 	for _, uid := range slices.Sorted(maps.Keys(chosen)) {
 		survey.addPod(in, chosen[uid], routed[uid], all.reusedIPs)
 	}
-	slices.Sort(survey.StuckServices)
+	slices.Sort(survey.ServicesUnableToReroute)
 	slices.Sort(survey.ExemptClusterIPs)
 	return survey
 }
@@ -80,8 +80,8 @@ func isPaused(o metav1.Object) bool {
 	return paused
 }
 
-// hasAutomaticPresence reports whether a Presence in mode Automatic selects a pod. Labels can't opt such a pod out.
-func (p *failedPod) hasAutomaticPresence() bool {
+// hasAutomaticFailover reports whether a Presence in mode Automatic selects a pod. Labels can't opt such a pod out.
+func (p *failedPod) hasAutomaticFailover() bool {
 	return p.presence != nil && p.presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic
 }
 
@@ -96,11 +96,11 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 	switch {
 	case isPaused(entry.pod):
 		return v1alpha1.ModeOff
-	case entry.hasAutomaticPresence() && (!entry.presence.Spec.Servers.Probe.Heartbeats() || in.Judge.HasSeverers(in.Result)):
+	case entry.hasAutomaticFailover() && (!entry.presence.Spec.Servers.Probe.Heartbeats() || in.Judge.HasSeverers(in.Result)):
 		// A heartbeat server is only included if there are severers. Without them, its own Failover does all
 		// that can be done.
 		return v1alpha1.ModeAutomatic
-	case !in.DivertsInSlices || in.Objects.IsOptedOut(entry.pod.Namespace):
+	case !in.HasEndpointSliceAdmission || in.Objects.IsNamespaceOptedOut(entry.pod.Namespace):
 		return v1alpha1.ModeOff
 	}
 	return presence.Spec.Nodes.FailoverMode()
@@ -109,7 +109,7 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 // addService records the endpoints that a Service has among the chosen pods. If the Service still routes to
 // one of these pods, or has no other pod, its clients would gain nothing from a new connection. They keep
 // their old connection, which works again if the node returns.
-func (n *nodeSurvey) addService(in Input, service *corev1.Service, chosen map[types.UID]*failedPod, routed map[types.UID]podRouting) {
+func (n *failedNodeSurvey) addService(in Input, service *corev1.Service, chosen map[types.UID]*failedPod, routed map[types.UID]podRouting) {
 	var members []types.UID
 	stillRoutes, hasOthers, headless := false, false, service.Spec.ClusterIP == corev1.ClusterIPNone
 	for _, slice := range in.Endpoints.ForService(service.Namespace, service.Name) {
@@ -118,12 +118,12 @@ func (n *nodeSurvey) addService(in Input, service *corev1.Service, chosen map[ty
 			if e.TargetRef == nil {
 				continue
 			}
-			uid, ready := e.TargetRef.UID, cluster.IsReady(e)
+			uid, ready := e.TargetRef.UID, cluster.IsEndpointReady(e)
 			switch entry := chosen[uid]; {
 			case entry == nil:
 				hasOthers = hasOthers || ready
-			case v1alpha1.OptsOut(service.Labels) && !entry.hasAutomaticPresence():
-				entry.optedOut = true
+			case v1alpha1.OptsOut(service.Labels) && !entry.hasAutomaticFailover():
+				entry.serviceOptedOut = true
 			case service.Spec.PublishNotReadyAddresses && headless: // peers find each other through this Service
 			case service.Spec.PublishNotReadyAddresses: // Kubernetes never removes these endpoints either
 				members = append(members, uid)
@@ -135,19 +135,19 @@ func (n *nodeSurvey) addService(in Input, service *corev1.Service, chosen map[ty
 	}
 	stuck := stillRoutes || len(members) > 0 && !hasOthers
 	for _, uid := range members {
-		routed[uid] = podRouting{canMove: routed[uid].canMove || !stuck, isStuck: routed[uid].isStuck || stuck}
+		routed[uid] = podRouting{someServiceCanReroute: routed[uid].someServiceCanReroute || !stuck, someServiceCannotReroute: routed[uid].someServiceCannotReroute || stuck}
 	}
 	if stuck && !headless {
 		n.ExemptClusterIPs = append(n.ExemptClusterIPs, service.Spec.ClusterIPs...)
 	}
 	if stuck {
-		n.StuckServices = append(n.StuckServices, "Service "+service.Namespace+"/"+service.Name)
+		n.ServicesUnableToReroute = append(n.ServicesUnableToReroute, "Service "+service.Namespace+"/"+service.Name)
 	}
 }
 
 // addEndpoint takes an endpoint out of service, unless it isn't ready for another reason.
-func (n *nodeSurvey) addEndpoint(in Input, slice *discoveryv1.EndpointSlice, pod types.UID, ready bool) {
-	annotated := slices.Contains(cluster.OutOfServicePods(slice, in.Installation), pod)
+func (n *failedNodeSurvey) addEndpoint(in Input, slice *discoveryv1.EndpointSlice, pod types.UID, ready bool) {
+	annotated := slices.Contains(cluster.OutOfServicePods(slice, in.InstallationNamespace), pod)
 	if ready || annotated {
 		n.podsBySlice[slice] = append(n.podsBySlice[slice], pod)
 	}
@@ -156,20 +156,20 @@ func (n *nodeSurvey) addEndpoint(in Input, slice *discoveryv1.EndpointSlice, pod
 	}
 }
 
-func (n *nodeSurvey) addPod(in Input, entry *failedPod, routed podRouting, reused map[string]bool) {
-	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(entry), Stuck: routed.isStuck && !routed.canMove, PartlyStuck: routed.isStuck}
-	if pod := cluster.PodOf(entry.pod); !in.DivertsInSlices && !entry.deleted && pod.Ready && pod.AcceptingValue != "false" {
-		p.Stuck = true // without EndpointSlices, only the pod shows whether Services route to it
-		n.StuckServices = append(n.StuckServices, "pod "+pod.Name)
+func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting, reused map[string]bool) {
+	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(entry), NoClientCanMove: routed.someServiceCannotReroute && !routed.someServiceCanReroute, SomeClientsCannotMove: routed.someServiceCannotReroute}
+	if pod := cluster.PodOf(entry.pod); !in.HasEndpointSliceAdmission && !entry.deleted && pod.Ready && pod.AcceptingLabelValue != "false" {
+		p.NoClientCanMove = true // without EndpointSlices, only the pod shows whether Services route to it
+		n.ServicesUnableToReroute = append(n.ServicesUnableToReroute, "pod "+pod.Name)
 	}
-	if !entry.optedOut && (entry.presence == nil || entry.presence.Spec.Servers.Failover.Sever.Severs()) {
+	if !entry.serviceOptedOut && (entry.presence == nil || entry.presence.Spec.Servers.Failover.Sever.Severs()) {
 		p.Addresses = sweepAddresses(entry.pod, reused)
 	}
 	n.Pods = append(n.Pods, p)
 }
 
 // severAfter returns how long the node must be silent before the connections of a pod are closed.
-func (n *nodeSurvey) severAfter(entry *failedPod) time.Duration {
+func (n *failedNodeSurvey) severAfter(entry *failedPod) time.Duration {
 	after := verdict.ExpectedPause{}.StallTimeout(verdict.Verdict{StalledWithNode: n.Outage.Cause == verdict.OutageFrozen})
 	if set := n.presence.Spec.Nodes.Failover.SeverAfter; set != nil {
 		after = set.Duration

@@ -12,7 +12,7 @@ import (
 )
 
 func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
-	p := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Subject: v1alpha1.SubjectClients}, AdvisedIntervals: map[string]time.Duration{
+	p := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, MemberKind: v1alpha1.SubjectClients}, AdvisedHeartbeatIntervals: map[string]time.Duration{
 		"wifi": 10 * time.Minute, "cell": 270 * time.Second,
 	}}
 	s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
@@ -24,13 +24,13 @@ func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
 	}
 	storeDown := warmWorld()
 	storeDown.StoreUnavailableFor = verdict.StoreOutageLimit
-	p.AdvisedIntervals = nil
+	p.AdvisedHeartbeatIntervals = nil
 	if status := BuildStatus(s, resultIn(storeDown), p); len(status.AdvisedIntervals) != 2 {
 		t.Errorf("while etcd is away: got advised intervals %v, want the last ones", status.AdvisedIntervals)
 	}
-	p.AdvisedIntervals = map[string]time.Duration{}
+	p.AdvisedHeartbeatIntervals = map[string]time.Duration{}
 	for i := range 2 * v1alpha1.MaxAdvised {
-		p.AdvisedIntervals[fmt.Sprintf("n%03d", i)] = time.Minute
+		p.AdvisedHeartbeatIntervals[fmt.Sprintf("n%03d", i)] = time.Minute
 	}
 	if s := BuildStatus(s, resultIn(warmWorld()), p); len(s.AdvisedIntervals) != v1alpha1.MaxAdvised {
 		t.Errorf("got %d advised intervals, want MaxAdvised", len(s.AdvisedIntervals))
@@ -40,8 +40,8 @@ func TestStatusSortsAdvisedIntervalsByNetwork(t *testing.T) {
 func TestChangedAdviceIsWrittenWithDelay(t *testing.T) {
 	old := v1alpha1.PresenceStatus{Subject: v1alpha1.SubjectClients}
 	now := old
-	now.AdvisedIntervals = advisedIntervals(map[string]time.Duration{"cell": time.Minute})
-	if after, unchanged := writeDelay(old, now); unchanged || after != slowWriteInterval {
+	now.AdvisedIntervals = heartbeatIntervalsForStatus(map[string]time.Duration{"cell": time.Minute})
+	if after, unchanged := writeDelay(old, now); unchanged || after != slowStatusWriteInterval {
 		t.Errorf("got due after %v, never %v; want lazily", after, unchanged)
 	}
 	if _, unchanged := writeDelay(now, now); !unchanged {

@@ -10,7 +10,7 @@ import (
 
 // setBalancedCondition sets the condition Balanced. Without servers.rebalance, there is none.
 func setBalancedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
-	switch b := group.Decision.Balance; b.Reason {
+	switch b := group.PlanDecision.Balance; b.Reason {
 	case "":
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionBalanced)
 	case v1alpha1.ReasonBalanced:

@@ -30,13 +30,13 @@ func TestBalancedConditionHasReasonOfPlan(t *testing.T) {
 		v1alpha1.ReasonConnectionsUnknown: {v1alpha1.ReasonConnectionsUnknown, "False", v1alpha1.ReasonConnectionsUnknown},
 	} {
 		p := serverGroup(verdict.Alive, verdict.Alive)
-		p.Decision.Balance = plan.BalanceStatus{Reason: reason, Message: "why"}
+		p.PlanDecision.Balance = plan.BalanceStatus{Reason: reason, Message: "why"}
 		s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
 		c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionBalanced)
 		if c == nil || c.Reason != want.api || string(c.Status) != want.status || c.Message != "why" || s.Reason != want.column {
 			t.Errorf("%s: got condition %+v and reason %s", reason, c, s.Reason)
 		}
-		p.Decision.Balance = plan.BalanceStatus{}
+		p.PlanDecision.Balance = plan.BalanceStatus{}
 		if s = BuildStatus(s, resultIn(warmWorld()), p); meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionBalanced) != nil {
 			t.Error("the condition Balanced stays after rebalancing was turned off")
 		}

@@ -7,9 +7,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// countDebounce is how long the client counts must differ from those in the status before they are written.
+// clientCountDebounce is how long the client counts must differ from those in the status before they are written.
 // While a client moves, two servers may both count it, but only for a shorter time.
-const countDebounce = 500 * time.Millisecond
+const clientCountDebounce = 500 * time.Millisecond
 
 // subtractDoubleCounted corrects the counts while clients move, because the new server counts a client a
 // moment before the old server stops counting it. before is the number of clients before the move. The
@@ -22,25 +22,25 @@ func subtractDoubleCounted(c v1alpha1.PresenceCounts, before int32, moved int) v
 
 // clientCountState is what is remembered of the client counts of one Presence.
 type clientCountState struct {
-	// settledCount is how many clients there were when none had moved recently.
-	settledCount int32 `snapshot:"settled"`
-	// differsSince is when the counts began to differ from those in the written status. It is zero while they
+	// lastStableClientCount is how many clients there were when none had moved recently.
+	lastStableClientCount int32 `snapshot:"settled"`
+	// statusOutdatedSince is when the counts began to differ from those in the written status. It is zero while they
 	// are equal.
-	differsSince time.Time `snapshot:"differs"`
+	statusOutdatedSince time.Time `snapshot:"differs"`
 }
 
 // observeCounts records the counts of a Presence. differ is true if they differ from the written ones.
 func (c *clientCountState) observeCounts(now time.Time, group *judge.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
-	if group.Subject != v1alpha1.SubjectClients {
+	if group.MemberKind != v1alpha1.SubjectClients {
 		return
 	}
 	if group.ClientCounts.RecentlyMoved == 0 {
-		c.settledCount = counts.Members
+		c.lastStableClientCount = counts.Members
 	}
 	switch {
 	case !differ:
-		c.differsSince = time.Time{}
-	case c.differsSince.IsZero():
-		c.differsSince = now
+		c.statusOutdatedSince = time.Time{}
+	case c.statusOutdatedSince.IsZero():
+		c.statusOutdatedSince = now
 	}
 }

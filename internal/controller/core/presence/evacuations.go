@@ -22,7 +22,7 @@ func mergeEvacuations(s *v1alpha1.PresenceStatus, last, current []v1alpha1.Evacu
 		switch {
 		case i < 0:
 			m := r.Inventory.Nodes[previous.Node]
-			if stillTainted := m.HasTaint && m.TaintedAt.Unix() == previous.TaintedAt.Unix(); previous.UntaintedAt == nil && !stillTainted {
+			if stillTainted := m.HasDeadNodeTaint && m.TaintedAt.Unix() == previous.TaintedAt.Unix(); previous.UntaintedAt == nil && !stillTainted {
 				previous.UntaintedAt = new(cluster.APIMicroTime(r.Controller.Now))
 				previous.Message = ""
 			}

@@ -14,7 +14,7 @@ import (
 func TestStatusListsEvacuationsOfTaintedNodes(t *testing.T) {
 	at := func(s int) metav1.MicroTime { return metav1.NewMicroTime(now.Add(time.Duration(s) * time.Second)) }
 	took := &metav1.Duration{Duration: 4 * time.Second}
-	tainted := &judge.Result{Controller: warmWorld(), Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"a": {NodeMarkers: cluster.NodeMarkers{HasTaint: true, TaintedAt: at(0).Time}}}}}
+	tainted := &judge.Result{Controller: warmWorld(), Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"a": {NodeMarkers: cluster.NodeMarkers{HasDeadNodeTaint: true, TaintedAt: at(0).Time}}}}}
 	untainted := &judge.Result{Controller: warmWorld(), Inventory: &cluster.Inventory{Nodes: map[string]cluster.Node{"a": {}}}}
 	measured := v1alpha1.Evacuation{Node: "a", TaintedAt: at(0), Pods: 2, Elsewhere: 2, Took: took}
 	var s v1alpha1.PresenceStatus

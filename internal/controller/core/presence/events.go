@@ -17,7 +17,7 @@ const maxEvidenceBytes = 900
 
 // stateChanges returns an effect for each server of a Presence whose state has changed since the last result.
 func stateChanges(last, current *judge.Result, group *judge.MemberGroup) (effects []effect.Effect) {
-	if group.Subject != v1alpha1.SubjectServers {
+	if group.MemberKind != v1alpha1.SubjectServers {
 		return nil
 	}
 	before := last.Groups[group.Key()]
@@ -29,7 +29,7 @@ func stateChanges(last, current *judge.Result, group *judge.MemberGroup) (effect
 		if !known || previous.State == v.State {
 			continue
 		}
-		e := effect.StateChanged{Presence: group.Key().String(), Server: name, From: string(previous.State), To: string(v.State), Reason: v.Reason, Evidence: v.Message}
+		e := effect.StateChanged{Presence: group.Key().String(), Server: name, OldState: string(previous.State), NewState: string(v.State), Reason: v.Reason, Evidence: v.Message}
 		if pod, ok := current.Pod(name); ok {
 			_, short, _ := strings.Cut(name, "/")
 			e.Event = stateChangeEvent(group.Presence, effect.ObjectRef{Kind: "Pod", Namespace: group.Presence.Namespace, Name: short, UID: pod.UID}, previous, v)

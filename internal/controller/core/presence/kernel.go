@@ -14,9 +14,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// setKernelCondition sets the condition KernelAsked and the number of connections. Heartbeat servers have
+// setKernelAskedCondition sets the condition KernelAsked and the number of connections. Heartbeat servers have
 // neither.
-func setKernelCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.KernelObservation, set conditionSetter) {
+func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.KernelObservation, set conditionSetter) {
 	if len(all) == 0 {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
 		return
@@ -67,13 +67,13 @@ func setKernelCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.Kerne
 
 // setDivertedCondition sets the conditions Diverted and ProbeAccepted. Heartbeat servers have neither.
 func setDivertedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
-	if group.Subject != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() {
+	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionProbeAccepted)
 		return
 	}
-	setProbeCondition(s, group.ProbeRefusals(), group.ProgressProblems(), len(group.Members), set)
-	canDivert, reason, message := group.Diversion.Condition()
+	setProbeCondition(s, group.ProbeRefusals(), group.ProgressMetricErrors(), len(group.Members), set)
+	canDivert, reason, message := group.Diversion.DivertedCondition()
 	status := metav1.ConditionFalse
 	if canDivert {
 		status = metav1.ConditionTrue

@@ -12,15 +12,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// movesNodeClients reports whether a Presence of nodes makes Rollcall move the clients of failed nodes.
-func movesNodeClients(p *v1alpha1.Presence) bool {
+// hasAutomaticNodeFailover reports whether a Presence of nodes makes Rollcall move the clients of failed nodes.
+func hasAutomaticNodeFailover(p *v1alpha1.Presence) bool {
 	return p.Spec.Nodes != nil && p.Spec.Nodes.FailoverMode() == v1alpha1.ModeAutomatic
 }
 
-// nodesMode returns the column MODE of a Presence of nodes: the mode of the strongest action that Rollcall
+// nodesModeColumn returns the column MODE of a Presence of nodes: the mode of the strongest action that Rollcall
 // takes.
-func nodesMode(p *v1alpha1.Presence) string {
-	if movesNodeClients(p) && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadTaint {
+func nodesModeColumn(p *v1alpha1.Presence) string {
+	if hasAutomaticNodeFailover(p) && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadTaint {
 		return string(v1alpha1.ModeAutomatic)
 	}
 	return string(p.Spec.Nodes.OnDead.Mode)
@@ -30,7 +30,7 @@ func nodesMode(p *v1alpha1.Presence) string {
 // before an incident whether the clients of a failed node could be moved.
 func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, group *judge.MemberGroup, set conditionSetter) {
 	switch {
-	case !movesNodeClients(group.Presence):
+	case !hasAutomaticNodeFailover(group.Presence):
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
 	case group.Diversion.ModeUnavailable:
 		set(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNoAdmission,
@@ -47,9 +47,9 @@ func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, grou
 	switch reporting := slices.IndexFunc(impaired, func(s failover.SevererReport) bool { return s.IsReporting }); {
 	case reporting >= 0:
 		first := impaired[reporting]
-		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, problemReason(first.Problem),
+		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, reasonForSevererProblem(first.Problem),
 			truncateMessage(fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.", len(impaired), nodes, consequence, first.Node, first.Detail)))
-	case !movesNodeClients(group.Presence): // without failover of nodes, the severer is optional
+	case !hasAutomaticNodeFailover(group.Presence): // without failover of nodes, the severer is optional
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
 	case len(impaired) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer,
@@ -59,9 +59,9 @@ func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, grou
 	}
 }
 
-// problemReason returns a severer's problem as the reason of a condition, if it is a known reason. The API
+// reasonForSevererProblem returns a severer's problem as the reason of a condition, if it is a known reason. The API
 // server would reject a status with an invalid reason.
-func problemReason(problem string) string {
+func reasonForSevererProblem(problem string) string {
 	if problem == v1alpha1.ReasonNoConntrack || problem == v1alpha1.ReasonCannotClose {
 		return problem
 	}

@@ -22,31 +22,31 @@ func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	}
 	diverted := find(v1alpha1.ConditionDiverted)
 	stuck := diverted != nil && diverted.Status != metav1.ConditionTrue
-	if stuck && isAutomatic(p) && !affectsSomeServers(diverted.Reason) {
+	if stuck && isAutomaticMode(p) && !affectsSomeServers(diverted.Reason) {
 		return diverted.Reason
 	}
-	if c := find(v1alpha1.ConditionFewObservers); c != nil && c.Reason == v1alpha1.ReasonOneSource && isEnabled(p) {
+	if c := find(v1alpha1.ConditionFewObservers); c != nil && c.Reason == v1alpha1.ReasonOneSource && isModeEnabled(p) {
 		return c.Reason
 	}
 	healthy, probe := find(v1alpha1.ConditionHealthy), find(v1alpha1.ConditionProbeAccepted)
 	if healthy != nil && healthy.Status == metav1.ConditionFalse {
 		return healthy.Reason
 	}
-	if probe != nil && probe.Status != metav1.ConditionTrue && isEnabled(p) {
+	if probe != nil && probe.Status != metav1.ConditionTrue && isModeEnabled(p) {
 		return probe.Reason // a refused probe may be why the servers' state isn't known
 	}
 	if healthy != nil && healthy.Status != metav1.ConditionTrue {
 		return healthy.Reason
 	}
-	if c := find(v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && isEnabled(p) {
+	if c := find(v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && isModeEnabled(p) {
 		return c.Reason
 	}
 	// In mode Advise, show what would go wrong in mode Automatic.
-	if stuck && isEnabled(p) && diverted.Reason != v1alpha1.ReasonNotAsked {
+	if stuck && isModeEnabled(p) && diverted.Reason != v1alpha1.ReasonNotAsked {
 		return diverted.Reason
 	}
-	if c := find(v1alpha1.ConditionKernelAsked); c != nil && c.Status != metav1.ConditionTrue && isEnabled(p) &&
-		(movesNodeClients(p) || p.Spec.Servers != nil && p.Spec.Servers.Failover.Sever.Severs()) {
+	if c := find(v1alpha1.ConditionKernelAsked); c != nil && c.Status != metav1.ConditionTrue && isModeEnabled(p) &&
+		(hasAutomaticNodeFailover(p) || p.Spec.Servers != nil && p.Spec.Servers.Failover.Sever.Severs()) {
 		return c.Reason // the severer is supposed to close connections, but can't
 	}
 	if c := find(v1alpha1.ConditionBalanced); c != nil && needsUserAction(c.Reason) {
@@ -60,9 +60,9 @@ func inactiveModeReason(p *v1alpha1.Presence) string {
 	switch {
 	case p.Spec.Clients != nil:
 		return ""
-	case !isEnabled(p):
+	case !isModeEnabled(p):
 		return v1alpha1.ReasonModeOff
-	case isAutomatic(p), p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
+	case isAutomaticMode(p), p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		return ""
 	}
 	return v1alpha1.ReasonModeAdvise
@@ -77,41 +77,41 @@ func affectsSomeServers(reason string) bool {
 	return false
 }
 
-// isEnabled reports whether the mode isn't Off.
-func isEnabled(p *v1alpha1.Presence) bool {
+// isModeEnabled reports whether the mode isn't Off.
+func isModeEnabled(p *v1alpha1.Presence) bool {
 	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeOff ||
-		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff || movesNodeClients(p)
+		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff || hasAutomaticNodeFailover(p)
 }
 
-// isAutomatic reports whether Rollcall moves clients.
-func isAutomatic(p *v1alpha1.Presence) bool {
-	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic || movesNodeClients(p)
+// isAutomaticMode reports whether Rollcall moves clients.
+func isAutomaticMode(p *v1alpha1.Presence) bool {
+	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic || hasAutomaticNodeFailover(p)
 }
 
-// checkAgentsAdvice ends the messages about missing agents.
-const checkAgentsAdvice = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
+// checkAgentsHint ends the messages about missing agents.
+const checkAgentsHint = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
 
 // setObserversCondition sets the condition FewObservers.
 func setObserversCondition(group *judge.MemberGroup, coverage judge.ObserverCoverage, set conditionSetter) {
-	if group.Subject != v1alpha1.SubjectServers {
+	if group.MemberKind != v1alpha1.SubjectServers {
 		return
 	}
 	switch {
-	case len(coverage.UndecidableServers) > 0 && coverage.ExampleAgentCount == 0:
+	case len(coverage.ServersLackingEvidence) > 0 && coverage.AgentsOnExampleServer == 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
-			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(coverage.UndecidableServers), len(group.Members), coverage.UndecidableServers[0], checkAgentsAdvice))
-	case len(coverage.UndecidableServers) > 0:
+			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(coverage.ServersLackingEvidence), len(group.Members), coverage.ServersLackingEvidence[0], checkAgentsHint))
+	case len(coverage.ServersLackingEvidence) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
 			"Only one agent observes %d of %d servers, for example %s. Rollcall needs a second source of evidence before it moves clients. Run the severer (Helm value agent.sever.enabled=true), or agents on more nodes.",
-			len(coverage.UndecidableServers), len(group.Members), coverage.UndecidableServers[0]))
-	case len(coverage.UnderobservedServers) > 0 && coverage.WantedObservers > coverage.NodeCount && coverage.ExampleAgentCount >= coverage.NodeCount-1:
+			len(coverage.ServersLackingEvidence), len(group.Members), coverage.ServersLackingEvidence[0]))
+	case len(coverage.ServersWithTooFewAgents) > 0 && coverage.WantedObservers > coverage.NodeCount && coverage.AgentsOnExampleServer >= coverage.NodeCount-1:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
 			"%d of %d wanted agents can observe %s: the cluster has %d nodes. That is enough for failover. Set servers.overload.observers to %d, or add nodes.",
-			coverage.ExampleAgentCount, coverage.WantedObservers, coverage.UnderobservedServers[0], coverage.NodeCount, coverage.NodeCount))
-	case len(coverage.UnderobservedServers) > 0:
+			coverage.AgentsOnExampleServer, coverage.WantedObservers, coverage.ServersWithTooFewAgents[0], coverage.NodeCount, coverage.NodeCount))
+	case len(coverage.ServersWithTooFewAgents) > 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonFewNodes, fmt.Sprintf(
 			"%d of %d wanted agents can observe %s, though the cluster has %d nodes. This affects %d of %d servers. %s",
-			coverage.ExampleAgentCount, coverage.WantedObservers, coverage.UnderobservedServers[0], coverage.NodeCount, len(coverage.UnderobservedServers), len(group.Members), checkAgentsAdvice))
+			coverage.AgentsOnExampleServer, coverage.WantedObservers, coverage.ServersWithTooFewAgents[0], coverage.NodeCount, len(coverage.ServersWithTooFewAgents), len(group.Members), checkAgentsHint))
 	case coverage.LimitedByClusterSize && coverage.NodeCount == 1 && group.Presence.Spec.Servers.Probe.Heartbeats():
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The cluster has one node, so the heartbeat servers and the controller observe each server. With its record in etcd, that is enough for failover.")
@@ -121,7 +121,7 @@ func setObserversCondition(group *judge.MemberGroup, coverage judge.ObserverCove
 	case coverage.LimitedByClusterSize && coverage.NodeCount == 2 && !group.Presence.Spec.Servers.Probe.Heartbeats():
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough,
 			"The agents on both nodes observe each server. That is enough for failover.")
-	case coverage.LimitedByClusterSize && coverage.FilledByFallback:
+	case coverage.LimitedByClusterSize && coverage.FallbacksReplaceAllMissing:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, fmt.Sprintf(
 			"Agents on all other nodes observe each server, and heartbeat servers or the controller fill the places up to %d. With more than %d nodes, agents could fill them all.", coverage.WantedObservers, coverage.WantedObservers))
 	case coverage.LimitedByClusterSize:
@@ -134,7 +134,7 @@ func setObserversCondition(group *judge.MemberGroup, coverage judge.ObserverCove
 
 // noMembersMessage explains why a Presence has no members.
 func noMembersMessage(group *judge.MemberGroup) string {
-	if group.Subject == v1alpha1.SubjectNodes {
+	if group.MemberKind == v1alpha1.SubjectNodes {
 		return "No node has the labels of nodes.selector, so Rollcall watches none. List the labels: kubectl get nodes --show-labels"
 	}
 	return fmt.Sprintf("No pod in namespace %s has the labels of servers.selector, so Rollcall watches none. List the labels: kubectl get pods -n %s --show-labels",

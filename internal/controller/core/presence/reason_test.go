@@ -70,12 +70,12 @@ func TestFewObserversConditionAllowsSmallClusters(t *testing.T) {
 	}{
 		{"every server has all observers", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 9}, metav1.ConditionFalse},
 		{"three nodes, with two observers per server", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 3, LimitedByClusterSize: true}, metav1.ConditionFalse},
-		{"an agent is missing", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 5, UnderobservedServers: []string{"im/server-1"}, ExampleAgentCount: 2}, metav1.ConditionTrue},
-		{"more observers are set than there are nodes", judge.ObserverCoverage{WantedObservers: 9, NodeCount: 4, UnderobservedServers: []string{"im/server-1"}, ExampleAgentCount: 3}, metav1.ConditionTrue},
-		{"two nodes, with a stand-in", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 2, LimitedByClusterSize: true, FilledByFallback: true}, metav1.ConditionFalse},
+		{"an agent is missing", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 5, ServersWithTooFewAgents: []string{"im/server-1"}, AgentsOnExampleServer: 2}, metav1.ConditionTrue},
+		{"more observers are set than there are nodes", judge.ObserverCoverage{WantedObservers: 9, NodeCount: 4, ServersWithTooFewAgents: []string{"im/server-1"}, AgentsOnExampleServer: 3}, metav1.ConditionTrue},
+		{"two nodes, with a stand-in", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 2, LimitedByClusterSize: true, FallbacksReplaceAllMissing: true}, metav1.ConditionFalse},
 		{"one node, with a second source", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, LimitedByClusterSize: true}, metav1.ConditionFalse},
-		{"one node, with one source", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, UndecidableServers: []string{"im/server-1"}, ExampleAgentCount: 1}, metav1.ConditionTrue},
-		{"one node without an agent", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, UndecidableServers: []string{"im/server-1"}}, metav1.ConditionTrue},
+		{"one node, with one source", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, ServersLackingEvidence: []string{"im/server-1"}, AgentsOnExampleServer: 1}, metav1.ConditionTrue},
+		{"one node without an agent", judge.ObserverCoverage{WantedObservers: 3, NodeCount: 1, ServersLackingEvidence: []string{"im/server-1"}}, metav1.ConditionTrue},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			setObserversCondition(serverGroup(), c.coverage, func(kind string, status metav1.ConditionStatus, _, message string) {

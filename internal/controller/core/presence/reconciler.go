@@ -23,44 +23,44 @@ import (
 
 // Input is what a decision depends on.
 type Input struct {
-	Result  *judge.Result
-	Term    int64 // the leadership term; zero while this controller isn't the leader
-	Objects *cluster.ObjectCache
-	Nodes   *nodes.Reconciler
-	// EvictionDenied is true if the controller isn't allowed to evict pods.
-	EvictionDenied bool
+	Result     *judge.Result
+	LeaderTerm int64 // the leadership term; zero while this controller isn't the leader
+	Objects    *cluster.ObjectCache
+	Nodes      *nodes.Reconciler
+	// EvictionPermissionDenied is true if the controller isn't allowed to evict pods.
+	EvictionPermissionDenied bool
 }
 
 // Reconciler keeps the statuses of Presences up to date. It remembers the statuses that this controller has
 // written.
 type Reconciler struct {
-	writers       map[types.NamespacedName]*statusWriter `snapshot:"all"`
-	lastAnnounced *judge.Result                          `snapshot:"told"` // the last result that Events were made from
+	writers             map[types.NamespacedName]*statusWriter `snapshot:"all"`
+	lastResultForEvents *judge.Result                          `snapshot:"told"` // the last result that Events were made from
 }
 
 // statusWriter decides when to write the status of one Presence.
 type statusWriter struct {
-	lastWrite        `snapshot:"written"`
+	lastStatusWrite  `snapshot:"written"`
 	clientCountState `snapshot:"crowd"`
-	// inflightStatus is the status that is being written, and inflightTerm the term in which the write began.
-	// overwrittenBy is the program that has overwritten the last status.
-	inflightStatus *v1alpha1.PresenceStatus `snapshot:"writing"`
-	inflightTerm   int64                    `snapshot:"leading"`
-	overwrittenBy  string                   `snapshot:"by"`
+	// inflightStatus is the status that is being written, and inflightLeaderTerm the term in which the write began.
+	// overwrittenByManager is the program that has overwritten the last status.
+	inflightStatus       *v1alpha1.PresenceStatus `snapshot:"writing"`
+	inflightLeaderTerm   int64                    `snapshot:"leading"`
+	overwrittenByManager string                   `snapshot:"by"`
 }
 
-// lastWrite is the status that this controller wrote last, in one term.
-type lastWrite struct {
-	uid       types.UID               `snapshot:"uid"`
-	term      int64                   `snapshot:"term"` // zero before the first write
-	status    v1alpha1.PresenceStatus `snapshot:"status"`
-	writtenAt time.Time               `snapshot:"at"`
+// lastStatusWrite is the status that this controller wrote last, in one term.
+type lastStatusWrite struct {
+	uid        types.UID               `snapshot:"uid"`
+	leaderTerm int64                   `snapshot:"term"` // zero before the first write
+	status     v1alpha1.PresenceStatus `snapshot:"status"`
+	writtenAt  time.Time               `snapshot:"at"`
 	// resourceVersion is the resource version of the object after the write. It is empty if that isn't
 	// known.
-	resourceVersion string        `snapshot:"version"`
-	repairs         repairBackoff `snapshot:"repairs"`
-	// clientsMoving is true if clients were changing servers, so that the counts weren't exact.
-	clientsMoving bool `snapshot:"moving"`
+	resourceVersion string              `snapshot:"version"`
+	repairs         statusRepairBackoff `snapshot:"repairs"`
+	// clientsWereMoving is true if clients were changing servers, so that the counts weren't exact.
+	clientsWereMoving bool `snapshot:"moving"`
 }
 
 // Decide returns the statuses to write and the Events to send, and when to decide again.
@@ -79,8 +79,8 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 			continue
 		}
 		g := rec.writers[key]
-		if in.Term == 0 {
-			if g != nil && g.term != 0 {
+		if in.LeaderTerm == 0 {
+			if g != nil && g.leaderTerm != 0 {
 				effects = append(effects, g.writeStoreUnavailable(key, object, in.Result.Controller, group)...)
 			}
 			continue
@@ -91,25 +91,25 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		}
 		write, writeAt := g.decideWrite(in, key, object, group)
 		if write {
-			effects = append(effects, effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.inflightStatus, OverwrittenBy: g.overwrittenBy})
+			effects = append(effects, effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.inflightStatus, OverwrittenByManager: g.overwrittenByManager})
 		}
 		next = timing.Earliest(next, writeAt)
-		if rec.lastAnnounced != nil && in.Result.Controller.WarmedUp {
-			effects = append(effects, stateChanges(rec.lastAnnounced, in.Result, group)...)
+		if rec.lastResultForEvents != nil && in.Result.Controller.WarmedUp {
+			effects = append(effects, stateChanges(rec.lastResultForEvents, in.Result, group)...)
 		}
 	}
-	rec.lastAnnounced = nil
-	if in.Term != 0 {
-		rec.lastAnnounced = in.Result
+	rec.lastResultForEvents = nil
+	if in.LeaderTerm != 0 {
+		rec.lastResultForEvents = in.Result
 	}
 	return effects, next
 }
 
 // decideWrite reports whether to write inflightStatus now. Otherwise it returns when to decide again.
 func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *v1alpha1.Presence, group *judge.MemberGroup) (write bool, next time.Time) {
-	now, known := in.Result.Controller.Now, sw.uid == object.UID && sw.term == in.Term
+	now, known := in.Result.Controller.Now, sw.uid == object.UID && sw.leaderTerm == in.LeaderTerm
 	if !known {
-		sw.lastWrite = lastWrite{}
+		sw.lastStatusWrite = lastStatusWrite{}
 	}
 	last := sw.status
 	switch {
@@ -128,12 +128,12 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 		return true, time.Time{}
 	}
 	if known {
-		if sw.clientsMoving && group.ClientCounts.RecentlyMoved == 0 {
-			after = min(after, fastWriteInterval) // no client moves any more, so the counts are exact
+		if sw.clientsWereMoving && group.ClientCounts.RecentlyMoved == 0 {
+			after = min(after, fastStatusWriteInterval) // no client moves any more, so the counts are exact
 		}
 		wait := after - now.Sub(sw.writtenAt)
-		if after > 0 && !sw.differsSince.IsZero() {
-			wait = max(wait, countDebounce-now.Sub(sw.differsSince))
+		if after > 0 && !sw.statusOutdatedSince.IsZero() {
+			wait = max(wait, clientCountDebounce-now.Sub(sw.statusOutdatedSince))
 		}
 		manager, overwritten := sw.wasOverwritten(object)
 		switch backoff := sw.repairs.remainingDelay(now); {
@@ -141,7 +141,7 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 			return false, time.Time{}
 		case overwritten && backoff <= 0:
 			sw.repairs, wait = sw.repairs.afterRepair(now), 0
-			sw.overwrittenBy = manager
+			sw.overwrittenByManager = manager
 		case overwritten && (unchanged || backoff < wait):
 			wait = backoff
 		}
@@ -149,25 +149,25 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 			return false, now.Add(wait)
 		}
 	}
-	sw.inflightStatus, sw.inflightTerm, sw.writtenAt, sw.clientsMoving = &status, in.Term, now, group.ClientCounts.RecentlyMoved > 0
+	sw.inflightStatus, sw.inflightLeaderTerm, sw.writtenAt, sw.clientsWereMoving = &status, in.LeaderTerm, now, group.ClientCounts.RecentlyMoved > 0
 	return true, time.Time{}
 }
 
 // desiredStatus returns the new status. last is the previous one.
 func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *judge.MemberGroup) v1alpha1.PresenceStatus {
 	status := BuildStatus(last, in.Result, group)
-	if group.Subject == v1alpha1.SubjectNodes && group.RejectReason == "" {
+	if group.MemberKind == v1alpha1.SubjectNodes && group.RejectReason == "" {
 		all, reason, blocked := in.Nodes.EvacuationStatus(in.Result.Controller.Now, key)
 		mergeEvacuations(&status, last.Evacuations, all, blocked, in.Result)
 		if reason != "" && meta.IsStatusConditionTrue(status.Conditions, v1alpha1.ConditionReady) {
 			status.Reason = reason
 		}
 	}
-	if group.Subject == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil && in.EvictionDenied && status.Reason == "" {
+	if group.MemberKind == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Restart != nil && in.EvictionPermissionDenied && status.Reason == "" {
 		status.Reason = v1alpha1.ReasonMayNotEvict
 	}
-	if group.Subject == v1alpha1.SubjectClients && sw.settledCount > 0 {
-		status.Counts = subtractDoubleCounted(status.Counts, sw.settledCount, group.ClientCounts.RecentlyMoved)
+	if group.MemberKind == v1alpha1.SubjectClients && sw.lastStableClientCount > 0 {
+		status.Counts = subtractDoubleCounted(status.Counts, sw.lastStableClientCount, group.ClientCounts.RecentlyMoved)
 	}
 	return status
 }
@@ -179,14 +179,14 @@ func (rec *Reconciler) HandleWriteResult(request effect.WritePresenceStatus, r e
 		return
 	}
 	if sameStatus(*writer.inflightStatus, request.Status) {
-		writer.inflightStatus, writer.overwrittenBy = nil, ""
+		writer.inflightStatus, writer.overwrittenByManager = nil, ""
 	}
 	switch {
 	case r.Failed():
 	case request.Status.Reason == v1alpha1.ReasonStoreAway: // forget this write, so that the next leader writes the whole status
 		delete(rec.writers, request.Presence)
 	default:
-		writer.uid, writer.term, writer.status, writer.resourceVersion = request.UID, writer.inflightTerm, request.Status, r.ResourceVersion
+		writer.uid, writer.leaderTerm, writer.status, writer.resourceVersion = request.UID, writer.inflightLeaderTerm, request.Status, r.ResourceVersion
 	}
 }
 

@@ -18,39 +18,39 @@ const (
 	// minRepairBackoff to maxRepairBackoff. Otherwise the two programs would keep each other busy.
 	minRepairBackoff = time.Second
 	maxRepairBackoff = 5 * time.Minute
-	// repairBackoffReset is the time without a repair after which the next repair is made at once again.
-	repairBackoffReset = 2 * maxRepairBackoff
+	// repairBackoffResetAfter is the time without a repair after which the next repair is made at once again.
+	repairBackoffResetAfter = 2 * maxRepairBackoff
 )
 
-// repairBackoff delays repeated repairs of one overwritten status.
-type repairBackoff struct {
-	count        int       `snapshot:"times"`
+// statusRepairBackoff delays repeated repairs of one overwritten status.
+type statusRepairBackoff struct {
+	repairCount  int       `snapshot:"times"`
 	lastRepairAt time.Time `snapshot:"last"`
 }
 
 // remainingDelay returns how long the next repair has to wait. The repair is due if the result is 0 or less.
-func (r repairBackoff) remainingDelay(now time.Time) time.Duration {
-	if r.count == 0 || now.Sub(r.lastRepairAt) >= repairBackoffReset {
+func (r statusRepairBackoff) remainingDelay(now time.Time) time.Duration {
+	if r.repairCount == 0 || now.Sub(r.lastRepairAt) >= repairBackoffResetAfter {
 		return 0
 	}
 	backoff := maxRepairBackoff
-	if shift := r.count - 1; shift < 9 { // 1 s doubled nine times is more than maxRepairBackoff
+	if shift := r.repairCount - 1; shift < 9 { // 1 s doubled nine times is more than maxRepairBackoff
 		backoff = min(minRepairBackoff<<shift, maxRepairBackoff)
 	}
 	return r.lastRepairAt.Add(backoff).Sub(now)
 }
 
 // afterRepair returns the backoff after a repair at the time now.
-func (r repairBackoff) afterRepair(now time.Time) repairBackoff {
-	if now.Sub(r.lastRepairAt) >= repairBackoffReset {
-		r.count = 0
+func (r statusRepairBackoff) afterRepair(now time.Time) statusRepairBackoff {
+	if now.Sub(r.lastRepairAt) >= repairBackoffResetAfter {
+		r.repairCount = 0
 	}
-	return repairBackoff{count: r.count + 1, lastRepairAt: now}
+	return statusRepairBackoff{repairCount: r.repairCount + 1, lastRepairAt: now}
 }
 
 // wasOverwritten reports whether another program has overwritten the status. manager is that program,
 // according to the managed fields.
-func (w lastWrite) wasOverwritten(p *v1alpha1.Presence) (manager string, overwritten bool) {
+func (w lastStatusWrite) wasOverwritten(p *v1alpha1.Presence) (manager string, overwritten bool) {
 	if p.UID != w.uid || w.resourceVersion == "" {
 		return "", false
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 func TestStatusRepairsSlowDownIfOverwrittenRepeatedly(t *testing.T) {
-	var r repairBackoff
+	var r statusRepairBackoff
 	at, repairs := now, 0
 	for at.Before(now.Add(time.Hour)) { // another program overwrites every repair at once
 		if wait := r.remainingDelay(at); wait > 0 {
@@ -26,10 +26,10 @@ func TestStatusRepairsSlowDownIfOverwrittenRepeatedly(t *testing.T) {
 	if repairs < 10 || repairs > 30 {
 		t.Errorf("got %d repairs in an hour, want 10 to 30", repairs)
 	}
-	if r.remainingDelay(at.Add(repairBackoffReset)) > 0 || (repairBackoff{}).remainingDelay(now) > 0 {
+	if r.remainingDelay(at.Add(repairBackoffResetAfter)) > 0 || (statusRepairBackoff{}).remainingDelay(now) > 0 {
 		t.Error("after a time without conflicts, the first repair must wait")
 	}
-	if r = r.afterRepair(at.Add(repairBackoffReset)); r.count != 1 {
+	if r = r.afterRepair(at.Add(repairBackoffResetAfter)); r.repairCount != 1 {
 		t.Errorf("after a time without conflicts: got %+v, want the number of repairs to start at 1", r)
 	}
 }
@@ -37,7 +37,7 @@ func TestStatusRepairsSlowDownIfOverwrittenRepeatedly(t *testing.T) {
 func TestOverwrittenStatusIsDetected(t *testing.T) {
 	written := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), serverGroup(verdict.Alive, verdict.Overloaded))
 	written.NotAlive[0].Since = metav1.NewMicroTime(now.Add(123456789)) // finer than the API's times
-	w := lastWrite{uid: "u", resourceVersion: "100", status: written}
+	w := lastStatusWrite{uid: "u", resourceVersion: "100", status: written}
 	for _, c := range []struct {
 		name            string
 		version         string

@@ -25,7 +25,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 	w := r.Controller
 	s := v1alpha1.PresenceStatus{
 		ObservedGeneration: group.Presence.Generation,
-		Subject:            group.Subject,
+		Subject:            group.MemberKind,
 		Conditions:         slices.Clone(last.Conditions),
 	}
 	set := func(kind string, status metav1.ConditionStatus, reason, message string) {
@@ -34,11 +34,11 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 			ObservedGeneration: group.Presence.Generation, LastTransitionTime: cluster.APITime(w.Now),
 		})
 	}
-	switch group.Subject {
+	switch group.MemberKind {
 	case v1alpha1.SubjectServers:
 		s.Mode = string(group.Presence.Spec.Servers.Failover.Mode)
 	case v1alpha1.SubjectNodes:
-		s.Mode = nodesMode(group.Presence)
+		s.Mode = nodesModeColumn(group.Presence)
 	}
 	if group.RejectReason != "" {
 		set(v1alpha1.ConditionAccepted, metav1.ConditionFalse, group.RejectReason, group.RejectMessage)
@@ -61,10 +61,10 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 	default:
 		set(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "The controller receives reports and detects failures.")
 	}
-	setFrozenCondition(group, group.Brake(r), set)
+	setFrozenCondition(group, group.FailoverBrake(r), set)
 	setObserversCondition(group, group.ObserverCoverage(r), set)
 	setCalibratingCondition(&s, group, set)
-	if group.Subject != v1alpha1.SubjectNodes {
+	if group.MemberKind != v1alpha1.SubjectNodes {
 		setDivertedCondition(&s, group, set)
 	}
 	s.Sever = severStatus(group)
@@ -73,10 +73,10 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 		s.Counts, s.NotAlive, s.AdvisedIntervals = last.Counts, last.NotAlive, last.AdvisedIntervals
 	} else {
 		setHealthStatus(&s, group, set)
-		if group.Subject == v1alpha1.SubjectNodes {
+		if group.MemberKind == v1alpha1.SubjectNodes {
 			setNodeFailoverConditions(&s, r, group, set)
 		} else {
-			setKernelCondition(&s, group.KernelReports(), set)
+			setKernelAskedCondition(&s, group.KernelReports(), set)
 		}
 		setBalancedCondition(&s, group, set)
 	}
@@ -94,7 +94,7 @@ func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
 		return nil
 	}
 	s := &v1alpha1.SeverStatus{After: metav1.Duration{Duration: group.SeverAfter(verdict.Verdict{})}}
-	if at := group.ExpectedPause.LearnedAt; !at.IsZero() {
+	if at := group.ExpectedServerPause.LearnedAt; !at.IsZero() {
 		s.LearnedAt = new(cluster.APITime(at))
 	}
 	return s
@@ -106,13 +106,13 @@ type conditionSetter = func(kind string, status metav1.ConditionStatus, reason, 
 // still forbid failover.
 func notFrozenMessage(group *judge.MemberGroup) string {
 	switch {
-	case !isEnabled(group.Presence):
+	case !isModeEnabled(group.Presence):
 		return "Failover isn't stopped, but the mode is Off: Rollcall takes no action."
-	case group.Subject == v1alpha1.SubjectNodes && group.Presence.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
+	case group.MemberKind == v1alpha1.SubjectNodes && group.Presence.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		return "Nothing stops Rollcall from tainting a dead node."
-	case movesNodeClients(group.Presence):
+	case hasAutomaticNodeFailover(group.Presence):
 		return "Nothing stops Rollcall from moving the clients of a failed node."
-	case group.Subject == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic:
+	case group.MemberKind == v1alpha1.SubjectServers && group.Presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic:
 		if !group.Presence.Spec.Servers.Probe.Heartbeats() && !group.Diversion.CanDivert() {
 			return "Failover isn't stopped, but the condition Diverted says why clients can't be moved."
 		}
@@ -124,16 +124,16 @@ func notFrozenMessage(group *judge.MemberGroup) string {
 // setFrozenCondition sets the condition Frozen.
 func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set conditionSetter) {
 	switch {
-	case group.Subject == v1alpha1.SubjectClients:
+	case group.MemberKind == v1alpha1.SubjectClients:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
 	case brake.Frozen:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, brake.Reason, "Failover is stopped. "+brake.Message)
-	case group.Decision.NoHeadroom:
-		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, group.Decision.BlockedMessage)
+	case group.PlanDecision.NoHeadroom:
+		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, group.PlanDecision.BlockedMessage)
 	default:
 		message := notFrozenMessage(group)
-		if group.Decision.BlockedMessage != "" {
-			message += " Not now: " + group.Decision.BlockedMessage
+		if group.PlanDecision.BlockedMessage != "" {
+			message += " Not now: " + group.PlanDecision.BlockedMessage
 		}
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, message)
 	}
@@ -141,11 +141,11 @@ func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set condi
 
 // setCalibratingCondition sets the condition Calibrating. Servers without a health check don't have it.
 func setCalibratingCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
-	if group.Subject != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.OnlyProgress() {
+	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.OnlyProgress() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionCalibrating)
 		return
 	}
-	c, limit := group.Calibration, group.Presence.Spec.Servers.Overload.AnswerTime.Duration
+	c, limit := group.AnswerTimeBaseline, group.Presence.Spec.Servers.Overload.AnswerTime.Duration
 	usual := c.UsualAnswerTime.Round(100 * time.Microsecond)
 	switch {
 	case c.UsualAnswerTime == 0:
@@ -169,9 +169,9 @@ var statesBySeverity = []verdict.State{
 
 // setHealthStatus sets the counts, the list NotAlive and the condition Healthy.
 func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
-	if group.Subject == v1alpha1.SubjectClients {
+	if group.MemberKind == v1alpha1.SubjectClients {
 		c := group.ClientCounts
-		s.AdvisedIntervals = advisedIntervals(group.AdvisedIntervals)
+		s.AdvisedIntervals = heartbeatIntervalsForStatus(group.AdvisedHeartbeatIntervals)
 		s.Counts = v1alpha1.PresenceCounts{
 			Members: clampInt32(c.Online + c.Late + c.Orphaned), Alive: clampInt32(c.Online), Suspect: clampInt32(c.Late + c.Orphaned),
 		}
@@ -211,7 +211,7 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set c
 			Name: name, State: string(v.State), Since: cluster.APIMicroTime(v.Since), Message: truncateMessage(v.Message),
 		})
 	}
-	if group.Subject == v1alpha1.SubjectServers {
+	if group.MemberKind == v1alpha1.SubjectServers {
 		overloaded := int32(countByState[verdict.Overloaded])
 		s.Counts.Overloaded = &overloaded
 	}
@@ -233,14 +233,14 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set c
 			status = metav1.ConditionUnknown
 		}
 		set(v1alpha1.ConditionHealthy, status, string(state),
-			fmt.Sprintf("%d of %d %s are %s, for example %s. status.notAlive says why.", countByState[state], s.Counts.Members, strings.ToLower(group.Subject), state, s.NotAlive[0].Name))
+			fmt.Sprintf("%d of %d %s are %s, for example %s. status.notAlive says why.", countByState[state], s.Counts.Members, strings.ToLower(group.MemberKind), state, s.NotAlive[0].Name))
 		return
 	}
-	set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "All "+strings.ToLower(group.Subject)+" are alive.")
+	set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "All "+strings.ToLower(group.MemberKind)+" are alive.")
 }
 
-// advisedIntervals converts the intervals for the status, sorted by network.
-func advisedIntervals(advised map[string]time.Duration) []v1alpha1.AdvisedInterval {
+// heartbeatIntervalsForStatus converts the intervals for the status, sorted by network.
+func heartbeatIntervalsForStatus(advised map[string]time.Duration) []v1alpha1.AdvisedInterval {
 	var all []v1alpha1.AdvisedInterval
 	for _, network := range slices.Sorted(maps.Keys(advised)) {
 		if len(all) < v1alpha1.MaxAdvised {

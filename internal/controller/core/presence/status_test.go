@@ -26,7 +26,7 @@ func resultIn(controller verdict.ControllerState) *judge.Result {
 // serverGroup returns a member group of servers in the given states.
 func serverGroup(states ...verdict.State) *judge.MemberGroup {
 	p := &judge.MemberGroup{
-		PresenceSelection: cluster.PresenceSelection{Subject: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
+		PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers, Presence: &v1alpha1.Presence{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "servers", Generation: 3},
 			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
 		}},
@@ -65,7 +65,7 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 			summaryReason: v1alpha1.ReasonNoMembers},
 		{name: "failover is stopped without free capacity", group: serverGroup(verdict.Overloaded),
 			change: func(p *judge.MemberGroup, _ *verdict.ControllerState) {
-				p.Decision = plan.Decision{NoHeadroom: true, BlockedMessage: "full"}
+				p.PlanDecision = plan.Decision{NoHeadroom: true, BlockedMessage: "full"}
 			},
 			healthy: "False", reason: v1alpha1.ReasonOverloaded, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNoHeadroom,
 			summaryReason: v1alpha1.ReasonOverloaded, overloaded: 1},
@@ -107,7 +107,7 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 
 func TestServersAreFrozenIfNodesAreFrozen(t *testing.T) {
 	r := resultIn(warmWorld())
-	r.Nodes.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonTooManyLost}
+	r.NodeJudgement.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonTooManyLost}
 	s := BuildStatus(v1alpha1.PresenceStatus{}, r, serverGroup(verdict.Alive, verdict.Dead))
 	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c.Reason != v1alpha1.ReasonTooManyLost {
 		t.Errorf("got condition Frozen %+v, want the reason TooManyLost", c)
@@ -153,9 +153,9 @@ func TestStatusWriteDelayDependsOnChange(t *testing.T) {
 		{"at once, if a condition differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Status = metav1.ConditionFalse }, 0, false},
 		{"at once, if a member's state differs",
 			func(s *v1alpha1.PresenceStatus) { s.NotAlive = []v1alpha1.MemberStatus{{Name: "a"}} }, 0, false},
-		{"promptly, if a count differs by 1 % or more", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 990 }, fastWriteInterval, false},
-		{"lazily, if a count differs by less than 1 %", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 991 }, slowWriteInterval, false},
-		{"lazily, if only a message differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Message = "other" }, slowWriteInterval, false},
+		{"promptly, if a count differs by 1 % or more", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 990 }, fastStatusWriteInterval, false},
+		{"lazily, if a count differs by less than 1 %", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 991 }, slowStatusWriteInterval, false},
+		{"lazily, if only a message differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Message = "other" }, slowStatusWriteInterval, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := base()
@@ -178,7 +178,7 @@ func TestCalibratingConditionComparesAnswerTime(t *testing.T) {
 	} {
 		p := serverGroup(verdict.Alive)
 		p.Presence.Spec.Servers.Overload.AnswerTime.Duration = 500 * time.Millisecond
-		p.Calibration.UsualAnswerTime = c.usual
+		p.AnswerTimeBaseline.UsualAnswerTime = c.usual
 		s := BuildStatus(v1alpha1.PresenceStatus{}, resultIn(warmWorld()), p)
 		got := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionCalibrating)
 		if got == nil || string(got.Status) != c.status || got.Reason != c.reason {

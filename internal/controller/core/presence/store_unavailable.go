@@ -22,7 +22,7 @@ func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *
 	if sw.inflightStatus == nil || sw.inflightStatus.Reason != v1alpha1.ReasonStoreAway {
 		status, changed := storeUnavailableStatus(object.Status, controller, group)
 		if !changed {
-			sw.term = 0
+			sw.leaderTerm = 0
 			return nil
 		}
 		sw.inflightStatus = &status
@@ -46,7 +46,7 @@ func storeUnavailableStatus(last v1alpha1.PresenceStatus, controller verdict.Con
 		})
 	}
 	set(v1alpha1.ConditionReady, metav1.ConditionFalse)
-	if group.Subject != v1alpha1.SubjectClients { // Rollcall never acts on clients
+	if group.MemberKind != v1alpha1.SubjectClients { // Rollcall never acts on clients
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue)
 	}
 	return s, true

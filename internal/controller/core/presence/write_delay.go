@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// slowWriteInterval is how often a status is written if only messages or a few counts have changed.
-	slowWriteInterval = 30 * time.Second
-	// fastWriteInterval is how often a status is written if counts have changed by at least
+	// slowStatusWriteInterval is how often a status is written if only messages or a few counts have changed.
+	slowStatusWriteInterval = 30 * time.Second
+	// fastStatusWriteInterval is how often a status is written if counts have changed by at least
 	// 1/significantChangeDivisor of the members.
-	fastWriteInterval        = time.Second
+	fastStatusWriteInterval  = time.Second
 	significantChangeDivisor = 100
 )
 
@@ -29,9 +29,9 @@ func writeDelay(old, updated v1alpha1.PresenceStatus) (after time.Duration, unch
 	case changedSignificantly(old.Counts.Members, updated.Counts.Members, updated.Counts.Members) ||
 		changedSignificantly(old.Counts.Alive, updated.Counts.Alive, updated.Counts.Members) ||
 		changedSignificantly(old.Counts.Suspect, updated.Counts.Suspect, updated.Counts.Members):
-		return fastWriteInterval, false
+		return fastStatusWriteInterval, false
 	default:
-		return slowWriteInterval, false
+		return slowStatusWriteInterval, false
 	}
 }
 

@@ -25,14 +25,14 @@ func (in Input) syncEndpointSlices(drained, aboutToDrain map[string]bool) (effec
 	for key, a := range in.desiredAnnotations(drained, aboutToDrain) {
 		slices.Sort(a.pods)
 		a.pods = slices.Compact(a.pods)
-		annotated := cluster.OutOfServicePods(a.slice, in.Installation)
+		annotated := cluster.OutOfServicePods(a.slice, in.InstallationNamespace)
 		ready := cluster.ReadyPods(a.slice)
 		inService := slices.DeleteFunc(slices.Clone(a.pods), func(pod types.UID) bool { return !slices.Contains(ready, pod) })
 		hasOtherReady := slices.ContainsFunc(ready, func(pod types.UID) bool { return !slices.Contains(a.pods, pod) })
 		// If the webhook was down when Kubernetes wrote the slice, the same annotation must be written again.
 		if !slices.Equal(annotated, a.pods) || hasOtherReady && len(inService) > 0 {
 			podReturns := slices.ContainsFunc(annotated, func(pod types.UID) bool { return !slices.Contains(a.pods, pod) })
-			effects = append(effects, effect.SetOutOfService{Slice: key, Pods: a.pods, Resync: podReturns})
+			effects = append(effects, effect.SetOutOfService{Slice: key, Pods: a.pods, ForceSliceResync: podReturns})
 		}
 		for _, pod := range inService {
 			lastEndpoints[pod] = lastEndpoints[pod] || !hasOtherReady
@@ -44,14 +44,14 @@ func (in Input) syncEndpointSlices(drained, aboutToDrain map[string]bool) (effec
 // desiredAnnotations returns the wanted annotation of each slice that has one or needs one.
 func (in Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[types.NamespacedName]sliceAnnotation {
 	all := map[types.NamespacedName]sliceAnnotation{}
-	for key, slice := range in.Endpoints.Annotated() {
+	for key, slice := range in.Endpoints.WithOutOfServicePods() {
 		all[key] = sliceAnnotation{slice: slice}
 	}
 	for slice, pods := range in.PodsOnFailedNodes {
 		all[cluster.KeyOf(slice)] = sliceAnnotation{slice, pods}
 	}
 	for _, group := range in.Result.Groups {
-		if d := &group.Diversion; d.Mode == v1alpha1.DivertEndpointSlice && !d.ModeUnavailable {
+		if d := &group.Diversion; d.DivertMode == v1alpha1.DivertEndpointSlice && !d.ModeUnavailable {
 			for _, pod := range group.Pods {
 				if drained[pod.Name] || aboutToDrain[pod.Name] {
 					in.addPodToAnnotations(all, d, pod)
@@ -69,10 +69,10 @@ func (in Input) addPodToAnnotations(all map[types.NamespacedName]sliceAnnotation
 	if !writing {
 		directive = in.Directives[pod.Name]
 	}
-	drained := directive.Drain && !pod.IsForeignIncarnation(directive.Incarnation) // a new pod with the same name hasn't failed
+	drained := directive.Drain && !pod.IsOtherPodsIncarnation(directive.Incarnation) // a new pod with the same name hasn't failed
 	for service := range d.PodsByService {
 		for _, slice := range in.Endpoints.ForService(d.Namespace, service) {
-			annotated := slices.Contains(cluster.OutOfServicePods(slice, in.Installation), pod.UID)
+			annotated := slices.Contains(cluster.OutOfServicePods(slice, in.InstallationNamespace), pod.UID)
 			if cluster.HasEndpoint(slice, pod.UID) && (drained || annotated) {
 				key := cluster.KeyOf(slice)
 				all[key] = sliceAnnotation{slice, append(all[key].pods, pod.UID)}

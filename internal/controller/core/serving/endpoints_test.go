@@ -64,12 +64,12 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			group := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
-				Namespace: "shop", Mode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
+				Namespace: "shop", DivertMode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
 			}}}
-			group.Decision.ReliefServers = c.relief
+			group.PlanDecision.ReliefServers = c.relief
 			s := Input{
 				Result:    &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{}: group}},
-				Endpoints: cluster.NewEndpointSlices(), Installation: "rc", PendingDrains: map[string]record.Directive{},
+				Endpoints: cluster.NewEndpointSlices(), InstallationNamespace: "rc", PendingDrains: map[string]record.Directive{},
 			}
 			for _, name := range []string{"a", "b", "c"} {
 				group.Pods = append(group.Pods, cluster.Pod{Name: name, UID: types.UID(name)})
@@ -84,7 +84,7 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 			for _, e := range new(Reconciler).Decide(s) {
 				switch e := e.(type) {
 				case effect.SetOutOfService:
-					got = append(got, fmt.Sprint(e.Slice.Name, " ", e.Pods)+map[bool]string{true: " resync"}[e.Resync])
+					got = append(got, fmt.Sprint(e.Slice.Name, " ", e.Pods)+map[bool]string{true: " resync"}[e.ForceSliceResync])
 				case effect.Event:
 					events = append(events, e.Reason)
 				}

@@ -19,7 +19,7 @@ func (k fakeSelectors) RequiresLabel(uid types.UID) (requiresLabel, isKnown bool
 
 func TestLabelStaysTrueIfWorkloadSelectsIt(t *testing.T) {
 	podOwnedBy := func(uid types.UID) cluster.Pod {
-		return cluster.Pod{Name: "shop/web", HasAcceptingLabel: true, AcceptingValue: "true", Owner: cluster.OwnerRef{UID: uid}}
+		return cluster.Pod{Name: "shop/web", HasAcceptingLabel: true, AcceptingLabelValue: "true", Owner: cluster.OwnerRef{UID: uid}}
 	}
 	workloads := fakeSelectors{"other labels": false, "the label": true}
 	got := map[string]bool{}

@@ -31,16 +31,16 @@ type Input struct {
 	Result *judge.Result
 	// Directives are the directives in etcd. PendingDrains are those that are being written there.
 	Directives, PendingDrains map[string]record.Directive
-	PendingCreations          []plan.ActiveFailover
+	PendingFailovers          []plan.ActiveFailover
 	Workloads                 WorkloadSelectors
 	Endpoints                 *cluster.EndpointSlices
 	// PodsOnFailedNodes are further pods that the annotation of each slice must name, whether or not a
 	// Presence selects them.
 	PodsOnFailedNodes map[*discoveryv1.EndpointSlice][]types.UID
-	// Installation is the namespace of this installation.
-	Installation string
-	// CanSetGates is true if the controller may write the status of pods.
-	CanSetGates bool
+	// InstallationNamespace is the namespace of this installation.
+	InstallationNamespace string
+	// CanSetReadinessGates is true if the controller may write the status of pods.
+	CanSetReadinessGates bool
 	// FailoverExists reports whether there is a Failover, of this installation or another.
 	FailoverExists func(types.NamespacedName) bool
 }
@@ -48,14 +48,14 @@ type Input struct {
 // Reconciler takes servers out of service and puts them back. It remembers which failed pods stay in service
 // because their Service has no others.
 type Reconciler struct {
-	retainedPods map[types.NamespacedName][]string `snapshot:"stay"` // by Presence
+	failedPodsKeptInService map[types.NamespacedName][]string `snapshot:"stay"` // by Presence
 }
 
-// NeedsGates reports whether any Presence uses readiness gates. Pods can have the gate before failover.divert
+// NeedsReadinessGates reports whether any Presence uses readiness gates. Pods can have the gate before failover.divert
 // is set to ReadinessGate, and keep it afterwards.
-func NeedsGates(r *judge.Result) bool {
+func NeedsReadinessGates(r *judge.Result) bool {
 	for _, group := range r.Groups {
-		if group.Diversion.Mode == v1alpha1.DivertReadinessGate || slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.HasGate }) {
+		if group.Diversion.DivertMode == v1alpha1.DivertReadinessGate || slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.HasReadinessGate }) {
 			return true
 		}
 	}
@@ -67,7 +67,7 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 	r := in.Result
 	drained, aboutToDrain := in.drainedServers(), in.serversAboutToDrain()
 	for _, group := range r.Groups {
-		for _, server := range group.Decision.ReliefServers {
+		for _, server := range group.PlanDecision.ReliefServers {
 			delete(drained, server)
 			delete(aboutToDrain, server)
 		}
@@ -75,10 +75,10 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 	retainedByPresence := map[types.NamespacedName][]string{}
 	effects, lastEndpoints := in.syncEndpointSlices(drained, aboutToDrain)
 	for key, group := range r.Groups {
-		effects = append(effects, syncLabels(group, drained, aboutToDrain, in.Workloads)...)
+		effects = append(effects, syncAcceptingLabels(group, drained, aboutToDrain, in.Workloads)...)
 		var changes []effect.Effect
 		var retained []string
-		if in.CanSetGates {
+		if in.CanSetReadinessGates {
 			changes, retained = syncReadinessGates(group.Diversion, group.Pods, drained, aboutToDrain)
 		}
 		effects = append(effects, changes...)
@@ -88,20 +88,20 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 			}
 		}
 		if len(retained) > 0 {
-			if retainedByPresence[key] = retained; !slices.Equal(retained, rec.retainedPods[key]) {
-				effects = append(effects, serverStaysEvent(group.Presence, retained))
+			if retainedByPresence[key] = retained; !slices.Equal(retained, rec.failedPodsKeptInService[key]) {
+				effects = append(effects, keptInServiceEvent(group.Presence, retained))
 			}
 		}
-		for _, server := range group.Decision.ReadmitServers {
+		for _, server := range group.PlanDecision.ReadmitServers {
 			if d, ok := in.Directives[server]; ok {
-				effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "the server may serve again"})
+				effects = append(effects, effect.DeleteDirective{Server: server, FailoverName: d.Failover, Reason: "the server may serve again"})
 			}
 		}
-		if pod, ok := r.Pod(group.Decision.RestartServer); ok && in.canEvict(group.Diversion, pod, drained[pod.Name]) {
+		if pod, ok := r.Pod(group.PlanDecision.RestartServer); ok && in.canEvict(group.Diversion, pod, drained[pod.Name]) {
 			effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence)})
 		}
 	}
-	rec.retainedPods = retainedByPresence
+	rec.failedPodsKeptInService = retainedByPresence
 	effects = append(effects, in.deleteStaleDirectives()...)
 	return append(effects, in.syncLoadShedding()...)
 }
@@ -128,22 +128,22 @@ func (in Input) serversAboutToDrain() map[string]bool {
 			aboutToDrain[fo.Namespace+"/"+fo.Spec.Server] = true
 		}
 	}
-	for _, a := range in.PendingCreations {
+	for _, a := range in.PendingFailovers {
 		aboutToDrain[a.Server] = true
 	}
 	return aboutToDrain
 }
 
-// syncLabels sets the label of each pod to "false" while the pod is out of service, and otherwise to
+// syncAcceptingLabels sets the label of each pod to "false" while the pod is out of service, and otherwise to
 // "true". A pod that was created without the label never gets it.
-func syncLabels(group *judge.MemberGroup, drained, aboutToDrain map[string]bool, workloads WorkloadSelectors) (effects []effect.Effect) {
-	byLabel := group.Diversion.UsesLabel()
+func syncAcceptingLabels(group *judge.MemberGroup, drained, aboutToDrain map[string]bool, workloads WorkloadSelectors) (effects []effect.Effect) {
+	byLabel := group.Diversion.UsesAcceptingLabel()
 	for _, pod := range group.Pods {
 		switch {
 		case !pod.HasAcceptingLabel || pod.Terminating && !pod.HasLongGracePeriod:
-		case drained[pod.Name] && pod.AcceptingValue != "false" && byLabel && canChangeLabel(pod, workloads):
+		case drained[pod.Name] && pod.AcceptingLabelValue != "false" && byLabel && canChangeLabel(pod, workloads):
 			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "false"})
-		case !drained[pod.Name] && !aboutToDrain[pod.Name] && pod.AcceptingValue == "false":
+		case !drained[pod.Name] && !aboutToDrain[pod.Name] && pod.AcceptingLabelValue == "false":
 			effects = append(effects, effect.SetAcceptingLabel{Server: pod.Name, UID: pod.UID, Value: "true"})
 		}
 	}
@@ -166,20 +166,20 @@ func canChangeLabel(pod cluster.Pod, workloads WorkloadSelectors) bool {
 func syncReadinessGates(d cluster.Diversion, pods []cluster.Pod, drained, aboutToDrain map[string]bool) (effects []effect.Effect, retained []string) {
 	inService := map[string]bool{}
 	for _, p := range pods {
-		if p.Ready && !p.Terminating && p.GateStatus != corev1.ConditionFalse && !drained[p.Name] {
+		if p.Ready && !p.Terminating && p.ReadinessGateStatus != corev1.ConditionFalse && !drained[p.Name] {
 			inService[p.Name] = true
 		}
 	}
 	for _, p := range pods {
 		switch {
-		case !p.HasGate || p.Terminating && !p.HasLongGracePeriod:
-		case drained[p.Name] && d.Mode == v1alpha1.DivertReadinessGate && p.GateStatus != corev1.ConditionFalse:
+		case !p.HasReadinessGate || p.Terminating && !p.HasLongGracePeriod:
+		case drained[p.Name] && d.DivertMode == v1alpha1.DivertReadinessGate && p.ReadinessGateStatus != corev1.ConditionFalse:
 			if !hasOtherEndpoints(d.PodsByService, p.Name, inService) {
 				retained = append(retained, p.Name)
 				continue
 			}
 			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionFalse})
-		case !drained[p.Name] && !aboutToDrain[p.Name] && p.GateStatus == corev1.ConditionFalse:
+		case !drained[p.Name] && !aboutToDrain[p.Name] && p.ReadinessGateStatus == corev1.ConditionFalse:
 			effects = append(effects, effect.SetReadinessGate{Server: p.Name, UID: p.UID, Status: corev1.ConditionTrue})
 		}
 	}
@@ -196,8 +196,8 @@ func hasOtherEndpoints(services map[string][]string, pod string, inService map[s
 	return true
 }
 
-// serverStaysEvent returns the Event that announces that failed pods stay in service.
-func serverStaysEvent(presence *v1alpha1.Presence, retained []string) effect.Event {
+// keptInServiceEvent returns the Event that announces that failed pods stay in service.
+func keptInServiceEvent(presence *v1alpha1.Presence, retained []string) effect.Event {
 	return effect.Event{
 		Regarding: effect.RefOf("Presence", presence), Type: corev1.EventTypeWarning, Reason: "ServerStays", Action: "Divert",
 		Note: "Failed, but still in service, because one of their Services or EndpointSlices has no other ready pod: " + strings.Join(retained[:min(len(retained), 5)], ", "),
@@ -210,10 +210,10 @@ func (in Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) boo
 	switch {
 	case pod.Terminating:
 		return false
-	case drained && d.Mode == v1alpha1.DivertEndpointSlice:
+	case drained && d.DivertMode == v1alpha1.DivertEndpointSlice:
 		return d.IsOutOfService(pod, in.Endpoints)
-	case drained && d.Mode == v1alpha1.DivertReadinessGate:
-		return pod.GateStatus == corev1.ConditionFalse
+	case drained && d.DivertMode == v1alpha1.DivertReadinessGate:
+		return pod.ReadinessGateStatus == corev1.ConditionFalse
 	}
 	return true
 }
@@ -235,22 +235,22 @@ func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
 		case fo == nil:
 			namespace, name, _ := strings.Cut(d.Failover, "/")
 			effects = append(effects, effect.DeleteDirective{
-				Server: server, Failover: d.Failover, Reason: "its Failover was deleted",
+				Server: server, FailoverName: d.Failover, Reason: "its Failover was deleted",
 				VerifyFailoverGone: !in.FailoverExists(types.NamespacedName{Namespace: namespace, Name: name}),
 			})
-		case failover.IsFinished(fo) && (!selected || pod.IsForeignIncarnation(d.Incarnation) && (pod.HasGate || in.divertsInSlices(fo))):
+		case failover.IsFinished(fo) && (!selected || pod.IsOtherPodsIncarnation(d.Incarnation) && (pod.HasReadinessGate || in.usesEndpointSliceMode(fo))):
 			// A new pod with the readiness gate can't become ready before the directive is gone. In
 			// EndpointSlices, a new pod is in service from the start.
-			effects = append(effects, effect.DeleteDirective{Server: server, Failover: d.Failover, Reason: "its pod is gone"})
+			effects = append(effects, effect.DeleteDirective{Server: server, FailoverName: d.Failover, Reason: "its pod is gone"})
 		}
 	}
 	return effects
 }
 
-// divertsInSlices reports whether the server of a Failover is taken out of service in its EndpointSlices.
-func (in Input) divertsInSlices(fo *v1alpha1.Failover) bool {
+// usesEndpointSliceMode reports whether the server of a Failover is taken out of service in its EndpointSlices.
+func (in Input) usesEndpointSliceMode(fo *v1alpha1.Failover) bool {
 	group := in.Result.Group(fo.Namespace, fo.Spec.Presence)
-	return group != nil && group.Diversion.Mode == v1alpha1.DivertEndpointSlice
+	return group != nil && group.Diversion.DivertMode == v1alpha1.DivertEndpointSlice
 }
 
 // syncLoadShedding makes overloaded servers refuse new clients while no other server has room for their
@@ -259,7 +259,7 @@ func (in Input) divertsInSlices(fo *v1alpha1.Failover) bool {
 func (in Input) syncLoadShedding() (effects []effect.Effect) {
 	wanted := map[string]bool{}
 	for _, group := range in.Result.Groups {
-		for _, shed := range group.Decision.ShedOrders {
+		for _, shed := range group.PlanDecision.ShedOrders {
 			wanted[shed.Server] = true
 			d, exists := in.Directives[shed.Server]
 			want := record.Directive{Incarnation: shed.Incarnation, RefuseNewClients: true, RetryAfter: int(shed.RetryAfter.Milliseconds())}

@@ -16,7 +16,7 @@ import (
 )
 
 func gatedPod(name string, status corev1.ConditionStatus) cluster.Pod {
-	return cluster.Pod{Name: name, UID: types.UID("uid of " + name), HasGate: true, GateStatus: status, Ready: status == corev1.ConditionTrue}
+	return cluster.Pod{Name: name, UID: types.UID("uid of " + name), HasReadinessGate: true, ReadinessGateStatus: status, Ready: status == corev1.ConditionTrue}
 }
 
 // describeEffects returns effects as text, to compare them with a table.
@@ -51,7 +51,7 @@ func TestReadinessGatesTakePodsInAndOutOfService(t *testing.T) {
 		{"a pod stays out of service until its Failover has ended", v1alpha1.DivertReadinessGate, web, []cluster.Pod{gatedPod("a", no), gatedPod("b", yes)}, nil, []string{"a"}, nil, nil},
 		{"a new pod isn't changed here", v1alpha1.DivertReadinessGate, web, []cluster.Pod{gatedPod("a", ""), gatedPod("b", yes)}, nil, nil, nil, nil},
 		{"a new pod is taken out of service", v1alpha1.DivertReadinessGate, web, []cluster.Pod{gatedPod("a", ""), gatedPod("b", yes)}, []string{"a"}, nil, []string{"a False"}, nil},
-		{"a pod without the gate isn't changed", v1alpha1.DivertReadinessGate, web, []cluster.Pod{modified(gatedPod("a", ""), func(p *cluster.Pod) { p.HasGate = false }), gatedPod("b", yes)}, []string{"a"}, nil, nil, nil},
+		{"a pod without the gate isn't changed", v1alpha1.DivertReadinessGate, web, []cluster.Pod{modified(gatedPod("a", ""), func(p *cluster.Pod) { p.HasReadinessGate = false }), gatedPod("b", yes)}, []string{"a"}, nil, nil, nil},
 		{"a pod that is being deleted isn't changed", v1alpha1.DivertReadinessGate, web, []cluster.Pod{modified(gatedPod("a", yes), func(p *cluster.Pod) { p.Terminating = true }), gatedPod("b", yes)}, []string{"a"}, nil, nil, nil},
 		{"a pod that is being deleted for hours is taken out of service", v1alpha1.DivertReadinessGate, web, []cluster.Pod{modified(gatedPod("a", yes), func(p *cluster.Pod) { p.Terminating, p.HasLongGracePeriod = true, true }), gatedPod("b", yes)}, []string{"a"}, nil, []string{"a False"}, nil},
 		{"in mode Label, the gate isn't changed", v1alpha1.DivertLabel, nil, []cluster.Pod{gatedPod("a", yes), gatedPod("b", yes)}, []string{"a"}, nil, nil, nil},
@@ -74,7 +74,7 @@ func TestReadinessGatesTakePodsInAndOutOfService(t *testing.T) {
 			for _, p := range c.leaving {
 				leaving[p] = true
 			}
-			all, wantRetained := syncReadinessGates(cluster.Diversion{Mode: c.mode, PodsByService: c.services}, c.pods, out, leaving)
+			all, wantRetained := syncReadinessGates(cluster.Diversion{DivertMode: c.mode, PodsByService: c.services}, c.pods, out, leaving)
 			if d := cmp.Diff(c.wantChanges, describeEffects(all)); d != "" {
 				t.Errorf("wrong changes of gates: %s", d)
 			}
@@ -100,7 +100,7 @@ func TestOnlyPodsOutOfServiceMayBeEvicted(t *testing.T) {
 		{"a pod kept in service", v1alpha1.DivertReadinessGate, gatedPod("a", corev1.ConditionTrue), false},
 		{"a pod that is being deleted", v1alpha1.DivertReadinessGate, terminating, false},
 	} {
-		if canEvict := (Input{}).canEvict(cluster.Diversion{Mode: c.mode}, c.pod, true); canEvict != c.canEvict {
+		if canEvict := (Input{}).canEvict(cluster.Diversion{DivertMode: c.mode}, c.pod, true); canEvict != c.canEvict {
 			t.Errorf("%s: got %v, want %v", c.name, canEvict, c.canEvict)
 		}
 	}
@@ -117,7 +117,7 @@ type gateSimulation struct {
 
 // decide replaces the changes in progress by those that are wanted now, as the controller does.
 func (c *gateSimulation) decide() {
-	all, _ := syncReadinessGates(cluster.Diversion{Mode: v1alpha1.DivertReadinessGate, PodsByService: c.services}, c.pods, c.outOfService, nil)
+	all, _ := syncReadinessGates(cluster.Diversion{DivertMode: v1alpha1.DivertReadinessGate, PodsByService: c.services}, c.pods, c.outOfService, nil)
 	var wanted []effect.SetReadinessGate
 	for _, e := range all {
 		wanted = append(wanted, e.(effect.SetReadinessGate))
@@ -129,7 +129,7 @@ func (c *gateSimulation) decide() {
 func (c *gateSimulation) applyChange(w effect.SetReadinessGate) {
 	for i := range c.pods {
 		if p := &c.pods[i]; p.Name == w.Server {
-			p.GateStatus, p.Ready = w.Status, c.containersReady[i] && w.Status == corev1.ConditionTrue
+			p.ReadinessGateStatus, p.Ready = w.Status, c.containersReady[i] && w.Status == corev1.ConditionTrue
 		}
 	}
 }
@@ -170,7 +170,7 @@ func TestServicesAlwaysKeepAnEndpoint(t *testing.T) {
 					c.containersReady[i], p.Ready = false, false
 				}
 			case "heal":
-				c.containersReady[i], p.Ready = true, p.GateStatus == corev1.ConditionTrue
+				c.containersReady[i], p.Ready = true, p.ReadinessGateStatus == corev1.ConditionTrue
 			case "decide":
 				c.decide()
 			case "land":

@@ -7,48 +7,48 @@ import (
 
 // Copy returns a copy of what v points to. It is fast, because it copies only what can change.
 func Copy[T any](c Codec, v *T) *T {
-	x := deepCopier{Codec: c, shareable: map[reflect.Type]bool{}, copies: map[referenceKey]reflect.Value{}}
+	x := deepCopier{Codec: c, isImmutableByType: map[reflect.Type]bool{}, copies: map[referenceKey]reflect.Value{}}
 	for _, t := range c.ImmutableTypes {
-		x.shareable[t] = true
+		x.isImmutableByType[t] = true
 	}
 	return x.copyValue(reflect.ValueOf(v)).Interface().(*T)
 }
 
 type deepCopier struct {
 	Codec
-	shareable map[reflect.Type]bool // types that refer to nothing mutable
-	copies    map[referenceKey]reflect.Value
+	isImmutableByType map[reflect.Type]bool // types that refer to nothing mutable
+	copies            map[referenceKey]reflect.Value
 }
 
-func (x *deepCopier) isShareable(t reflect.Type) bool {
-	shareable, known := x.shareable[t]
+func (x *deepCopier) isImmutable(t reflect.Type) bool {
+	shareable, known := x.isImmutableByType[t]
 	if known {
 		return shareable
 	}
-	x.shareable[t] = false // ends the recursion if the type refers to itself
+	x.isImmutableByType[t] = false // ends the recursion if the type refers to itself
 	switch t.Kind() {
 	case reflect.Pointer:
 		shareable = slices.Contains(x.ImmutableTypes, t.Elem())
 	case reflect.Map, reflect.Slice, reflect.Interface:
 	case reflect.Array:
-		shareable = x.isShareable(t.Elem())
+		shareable = x.isImmutable(t.Elem())
 	case reflect.Struct:
 		shareable = t == timeType
 		if !shareable {
 			shareable = true
 			for i := range t.NumField() {
-				shareable = shareable && x.isShareable(t.Field(i).Type)
+				shareable = shareable && x.isImmutable(t.Field(i).Type)
 			}
 		}
 	default:
 		shareable = true
 	}
-	x.shareable[t] = shareable
+	x.isImmutableByType[t] = shareable
 	return shareable
 }
 
 func (x *deepCopier) copyValue(v reflect.Value) reflect.Value {
-	if x.isShareable(v.Type()) {
+	if x.isImmutable(v.Type()) {
 		return v
 	}
 	switch v.Kind() {
@@ -102,7 +102,7 @@ func (x *deepCopier) copyValue(v reflect.Value) reflect.Value {
 // copyMapEntries copies the entries of a map. Keys never refer to anything that can change.
 func (x *deepCopier) copyMapEntries(into, from reflect.Value) {
 	key, value := reflect.New(from.Type().Key()).Elem(), reflect.New(from.Type().Elem()).Elem()
-	shareable := x.isShareable(value.Type())
+	shareable := x.isImmutable(value.Type())
 	for iter := from.MapRange(); iter.Next(); {
 		key.SetIterKey(iter)
 		value.SetIterValue(iter)
@@ -116,10 +116,10 @@ func (x *deepCopier) copyMapEntries(into, from reflect.Value) {
 // copyInPlace replaces everything mutable in v by copies.
 func (x *deepCopier) copyInPlace(v reflect.Value) {
 	switch {
-	case x.isShareable(v.Type()):
+	case x.isImmutable(v.Type()):
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
-			if field := v.Field(i); !x.isShareable(field.Type()) {
+			if field := v.Field(i); !x.isImmutable(field.Type()) {
 				x.copyInPlace(makeAccessible(field))
 			}
 		}
