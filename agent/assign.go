@@ -65,7 +65,7 @@ func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip f
 		}
 		assign := pool.Assign
 		if s.ProbeSpec != "" {
-			assign = pool.AssignService
+			assign = pool.AssignWithLocalFallback
 		}
 		observers := assign(s.Server, s.Node, s.ObserverCount)
 		n := ownIndex(observers)

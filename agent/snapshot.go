@@ -80,10 +80,10 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 			Server: pods.NamespacedName(pod), Address: address, ProbeSpec: encodeProbeSpec(p.Spec.Servers.Probe),
 			MetricsAddress: metricsAddress(p.Spec.Servers, pod),
 			Limits: probe.Limits{
-				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultAnswerTime),
+				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
 				Window:     cmp.Or(o.Window.Duration, kube.DefaultWindow),
 			},
-			ObserverCount: cmp.Or(int(o.Observers), verdict.DefaultObservers),
+			ObserverCount: cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
 		},
 		Node: pod.Spec.NodeName, Presence: p.Namespace + "/" + p.Name,
 	}, true

@@ -57,7 +57,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 		}
 		return p.Judgement.Verdicts[back.name()]
 	}
-	env.eventually("the new controller knows the server's penalty", func() bool { v := judged(); return v.Penalty == 5500 && v.PenaltyAt.Equal(failed) })
+	env.eventually("the new controller knows the server's penalty", func() bool { v := judged(); return v.FlapPenalty == 5500 && v.PenaltyUpdatedAt.Equal(failed) })
 	env.eventually("the server gets clients back", func() bool {
 		for _, fo := range env.listFailovers() {
 			if fo.Spec.Reason == v1alpha1.FailoverReturned && fo.Spec.Targets[0].Server == "server-2" {
@@ -72,7 +72,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	env.reportFromZones(back, wire.ProbeHung, "a", "b", "c")
 	env.eventually("the server is kept out of service because of its penalty", func() bool {
 		p := firstWatchSnapshot(t, env.store.WatchFlapPenalties)[back.name()]
-		return p.Value > 6000 && p.Value < 6500 && p.SuppressedUntil.After(p.FailedAt) && !judged().SuppressedUntil.IsZero()
+		return p.Value > 6000 && p.Value < 6500 && p.SuppressedUntil.After(p.FailedAt) && !judged().FlapSuppressedUntil.IsZero()
 	})
 }
 

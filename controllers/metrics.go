@@ -55,7 +55,7 @@ func (m *metrics) observeJudgement(r *judge.Result, took time.Duration) {
 	frozen, unbalanced := map[string]int{}, map[string]int{}
 	for _, p := range r.Groups {
 		unbalanced[p.PlanDecision.Balance.Reason]++
-		if b := p.FailoverBrake(r); p.MemberKind != v1alpha1.SubjectClients && p.RejectReason == "" && b.Frozen {
+		if b := p.FailoverBrake(r); p.MemberKind != v1alpha1.SubjectClients && p.RejectReason == "" && b.FailoverStopped {
 			frozen[b.Reason]++
 		}
 	}

@@ -20,7 +20,7 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	newGroup := func(subject, reason string) *judge.MemberGroup {
-		return &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: subject}, Judgement: verdict.Judgement{Brake: verdict.Brake{Frozen: reason != "", Reason: reason}}}
+		return &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: subject}, Judgement: verdict.Judgement{Brake: verdict.Brake{FailoverStopped: reason != "", Reason: reason}}}
 	}
 	expectGauges := func(want map[string]float64) {
 		t.Helper()

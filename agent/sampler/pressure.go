@@ -24,7 +24,7 @@ type cgroupState struct {
 	nextOpenAt         time.Time
 	hasLoggedOpenError bool
 	pressure           cgroup.Pressure
-	loadPercent        int // for wire.Observation.Load
+	loadPercent        int // for wire.Observation.LoadPercent
 }
 
 // readCgroups reads the server's cgroups, and returns the wait until the next reading. It returns waitForever

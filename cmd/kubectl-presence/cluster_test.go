@@ -131,18 +131,18 @@ func (o fakeController) Explain(server string) (explain.Explanation, bool) {
 	a, b := verdict.Observer{Name: "node-4", Zone: "a"}, verdict.Observer{Name: "node-5", Zone: "b"}
 	now := o.env.fixedNow
 	hungObservation := func(by verdict.Observer) verdict.Observation {
-		return verdict.Observation{Observer: by, Result: "hung", FirstSeenAt: now.Add(-3 * time.Second), Healthy: true, Online: true}
+		return verdict.Observation{Observer: by, Result: "hung", FirstSeenAt: now.Add(-3 * time.Second), ObserverHealthy: true, ObserverOnline: true}
 	}
 	return explain.Explanation{
 		Presence: o.env.namespace + "/servers", Mode: "Automatic",
 		World: verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true},
 		Evidence: verdict.ServerEvidence{
-			Name: server, Incarnation: "u.1", Node: "node-2", NodeState: verdict.Alive, Lease: verdict.LeaseLive, LastHealthySessions: 100,
+			Name: server, Incarnation: "u.1", Node: "node-2", NodeState: verdict.Alive, Lease: verdict.LeaseLive, SessionsWhenLastHealthy: 100,
 			AssignedObservers: []verdict.Observer{a, b}, Observations: []verdict.Observation{hungObservation(a), hungObservation(b)},
 		},
 		Verdict: verdict.Verdict{
-			State: verdict.Overloaded, Since: now.Add(-2 * time.Second), Reason: verdict.ReasonNotAnswering, Proven: true,
-			Message: "Two wait for an answer", Incarnation: "u.1", HasAnswered: true,
+			State: verdict.Overloaded, Since: now.Add(-2 * time.Second), Reason: verdict.ReasonNotAnswering, FailureProven: true,
+			Message: "Two wait for an answer", Incarnation: "u.1", HasAnsweredProbe: true,
 		},
 	}, true
 }

@@ -49,7 +49,7 @@ func (f changeFormatter) describeFixedLimits() []string {
 		sentences = append(sentences, "It can't be Overloaded until this process has answered at least one observer.")
 	}
 	switch {
-	case e.Terminating && e.LongGracePeriod:
+	case e.Terminating && e.HasLongTerminationGrace:
 		sentences = append(sentences, "Its pod is being deleted, so Rollcall takes action only if it hangs.")
 	case e.Terminating:
 		sentences = append(sentences, "Rollcall takes no action for it, because its pod is being deleted.")
@@ -97,7 +97,7 @@ func (f changeFormatter) formatChange(k changeKind, observers []string, separato
 		}
 		return names + " get answers in time"
 	case queueDelayTooLong:
-		return fmt.Sprintf("requests waited longer than %v in its queue", f.explanation.Policy.AnswerTime)
+		return fmt.Sprintf("requests waited longer than %v in its queue", f.explanation.Policy.MaxAnswerTime)
 	case clientsLeaveServer:
 		return fmt.Sprintf("%d clients left it within seconds because of late answers", leftLateThreshold(&f.explanation.Evidence))
 	case serverRecordExpires:
@@ -105,7 +105,7 @@ func (f changeFormatter) formatChange(k changeKind, observers []string, separato
 	case serverRecordRenewed:
 		return "its record in etcd is renewed"
 	case queueDelayOK:
-		return fmt.Sprintf("requests wait at most %v in its queue", f.explanation.Policy.AnswerTime)
+		return fmt.Sprintf("requests wait at most %v in its queue", f.explanation.Policy.MaxAnswerTime)
 	case clientsStopLeaving:
 		return "clients no longer leave it because of late answers"
 	case podBecomesReady:

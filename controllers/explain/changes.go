@@ -103,7 +103,7 @@ func (x Explanation) worseningChanges(target verdict.State) []evidenceChange {
 	}
 	if target == verdict.Overloaded {
 		changes = append(changes,
-			evidenceChange{kind: queueDelayTooLong, apply: func(e *verdict.ServerEvidence) { e.QueueDelay = x.Policy.AnswerTime + time.Millisecond }},
+			evidenceChange{kind: queueDelayTooLong, apply: func(e *verdict.ServerEvidence) { e.QueueDelay = x.Policy.MaxAnswerTime + time.Millisecond }},
 			evidenceChange{kind: clientsLeaveServer, apply: func(e *verdict.ServerEvidence) { e.TimedOutClients = leftLateThreshold(e) }},
 		)
 	}
@@ -122,7 +122,7 @@ func (x Explanation) improvingChanges() []evidenceChange {
 		}},
 		{kind: clientsStopLeaving, apply: func(e *verdict.ServerEvidence) { e.TimedOutClients = 0 }},
 		{kind: podBecomesReady, apply: func(e *verdict.ServerEvidence) { e.Starting = false }},
-		{kind: podExemptionRemoved, apply: func(e *verdict.ServerEvidence) { e.Exempt = false }},
+		{kind: podExemptionRemoved, apply: func(e *verdict.ServerEvidence) { e.ExemptFromFailover = false }},
 	}
 	for _, o := range x.Evidence.AssignedObservers {
 		changes = append(changes, x.observerReportChange(o, observerReportsOK, wire.ProbeOK))
@@ -134,8 +134,8 @@ func (x Explanation) improvingChanges() []evidenceChange {
 func (x Explanation) observerReportChange(observer verdict.Observer, kind changeKind, result wire.ProbeResult) evidenceChange {
 	return evidenceChange{kind: kind, observer: observer.Name, apply: func(e *verdict.ServerEvidence) {
 		observation := verdict.Observation{
-			Observer: observer, Result: string(result), FirstSeenAt: x.World.Now, Incarnation: e.Incarnation, Healthy: true, Online: true,
-			HasAnswered: result == wire.ProbeOK,
+			Observer: observer, Result: string(result), FirstSeenAt: x.World.Now, Incarnation: e.Incarnation, ObserverHealthy: true, ObserverOnline: true,
+			ServerHasAnswered: result == wire.ProbeOK,
 		}
 		for i := range e.Observations {
 			if e.Observations[i].Observer.Name != observer.Name {
@@ -144,7 +144,7 @@ func (x Explanation) observerReportChange(observer verdict.Observer, kind change
 			if o := &e.Observations[i]; ignoreReason(o, e) == "" && o.Result == string(result) {
 				return // The observer already reports this result. Keep the old report, because the verdict depends on its age.
 			}
-			observation.HasAnswered = observation.HasAnswered || e.Observations[i].HasAnswered
+			observation.ServerHasAnswered = observation.ServerHasAnswered || e.Observations[i].ServerHasAnswered
 			e.Observations[i] = observation
 			return
 		}

@@ -27,17 +27,17 @@ var testObservers = []verdict.Observer{{Name: "node-4", Zone: "a"}, {Name: "node
 func explainAfterReports(change func(*verdict.ServerEvidence), results ...string) Explanation {
 	e := verdict.ServerEvidence{
 		Name: "im/server-2", Incarnation: "u.1", Node: "node-2", Zone: "a", AssignedObservers: testObservers,
-		Lease: verdict.LeaseLive, NodeState: verdict.Alive, LastHealthySessions: 1000,
+		Lease: verdict.LeaseLive, NodeState: verdict.Alive, SessionsWhenLastHealthy: 1000,
 	}
 	healthy := e
 	for _, o := range testObservers {
 		healthy.Observations = append(healthy.Observations, verdict.Observation{
-			Observer: o, Result: "ok", FirstSeenAt: testNow.Add(-time.Hour), Healthy: true, Online: true, AnswerTime: 3 * time.Millisecond,
+			Observer: o, Result: "ok", FirstSeenAt: testNow.Add(-time.Hour), ObserverHealthy: true, ObserverOnline: true, AnswerTime: 3 * time.Millisecond,
 		})
 	}
 	for i, result := range results {
 		e.Observations = append(e.Observations, verdict.Observation{
-			Observer: testObservers[i], Result: result, FirstSeenAt: testNow.Add(-2 * time.Second), Healthy: true, Online: true,
+			Observer: testObservers[i], Result: result, FirstSeenAt: testNow.Add(-2 * time.Second), ObserverHealthy: true, ObserverOnline: true,
 		})
 	}
 	if change != nil {
@@ -46,7 +46,7 @@ func explainAfterReports(change func(*verdict.ServerEvidence), results ...string
 	x := Explanation{
 		Presence: "im/servers", Mode: "Automatic", Evidence: e,
 		World:  verdict.ControllerState{Now: testNow, StartedAt: testNow.Add(-time.Hour), WarmedUp: true},
-		Policy: verdict.ServerPolicy{AnswerTime: 500 * time.Millisecond, RecoveryPeriod: 5 * time.Second, Observers: 3},
+		Policy: verdict.ServerPolicy{MaxAnswerTime: 500 * time.Millisecond, RecoveryPeriod: 5 * time.Second, ObserversPerServer: 3},
 	}
 	before := x.World
 	before.Now, before.WarmedUp = testNow.Add(-10*time.Second), false // so the first decision accepts the evidence at once
@@ -113,7 +113,7 @@ func TestExplanationListsPossibleStateChanges(t *testing.T) {
 		},
 		{
 			name:  "exempt by annotation",
-			x:     explainAfterReports(func(e *verdict.ServerEvidence) { e.Exempt = true }, "hung", "hung", "ok"),
+			x:     explainAfterReports(func(e *verdict.ServerEvidence) { e.ExemptFromFailover = true }, "hung", "hung", "ok"),
 			state: verdict.Suspect,
 			wantChanges: []string{
 				"It will be Alive once node-4 and node-5 get answers in time, for 5s without a break.",
@@ -158,12 +158,12 @@ func TestARecoveringServerShowsWhenItWillBeAlive(t *testing.T) {
 
 func TestIgnoredReportsSayWhy(t *testing.T) {
 	x := explainAfterReports(func(e *verdict.ServerEvidence) {
-		e.Observations[0].Healthy = false
+		e.Observations[0].ObserverHealthy = false
 		e.Observations[1].Incarnation = "u.0"
 	}, "hung", "hung", "lossy")
 	x.Evidence.AssignedObservers = append(slices.Clone(testObservers), verdict.Observer{Name: "node-7"}, verdict.Observer{Name: "node-8"})
 	x.Evidence.Observations = append(x.Evidence.Observations, verdict.Observation{
-		Observer: verdict.Observer{Name: "node-8"}, Result: "unasked", Healthy: true, Online: true, Detail: "Secret im/web does not exist",
+		Observer: verdict.Observer{Name: "node-8"}, Result: "unasked", ObserverHealthy: true, ObserverOnline: true, Detail: "Secret im/web does not exist",
 	})
 	var got []string
 	for _, o := range Of(x).Evidence.Observers {
@@ -194,8 +194,8 @@ func TestReportsExplainUnknownProgress(t *testing.T) {
 // it while all its workers are busy, or if it has never answered this observer.
 func TestReportsExplainWhyObserversWait(t *testing.T) {
 	x := explainAfterReports(func(e *verdict.ServerEvidence) {
-		e.IsService = true
-		e.Observations[0].HasAnswered = true
+		e.IsApplicationServer = true
+		e.Observations[0].ServerHasAnswered = true
 	}, "hung", "hung", "ok")
 	ignoreReasons := func() string {
 		o := Of(x).Evidence.Observers
@@ -204,7 +204,7 @@ func TestReportsExplainWhyObserversWait(t *testing.T) {
 	if got, want := ignoreReasons(), "|the server has never answered this observer in time|"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	x.Evidence.Kernel = verdict.KernelObservation{Result: "busy", Online: true, Healthy: true}
+	x.Evidence.Kernel = verdict.KernelObservation{Result: "busy", ObserverOnline: true, ObserverHealthy: true}
 	const waits = "the server's workers are all busy, so it has to wait"
 	if got, want := ignoreReasons(), waits+"|"+waits+"|"; got != want {
 		t.Errorf("%q, want %q", got, want)

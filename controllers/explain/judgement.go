@@ -136,18 +136,18 @@ func Of(x Explanation) Judgement {
 	j := Judgement{
 		Server: e.Name, Presence: x.Presence, Mode: x.Mode, At: x.World.Now,
 		State: string(v.State), Since: v.Since, Reason: v.Reason, Message: v.Message,
-		Detected: v.DetectedAt, Recovering: v.RecoveringSince, Proven: v.Proven, Witnesses: v.EvidenceSources,
+		Detected: v.DetectedAt, Recovering: v.RecoveringSince, Proven: v.FailureProven, Witnesses: v.EvidenceSources,
 		Exempt: exemptionReason(&e, v.State),
 		Evidence: Evidence{
 			Observers: make([]Observer, 0, len(e.AssignedObservers)), Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
 			QueueDelay: metav1.Duration{Duration: maxQueueDelay(&e)},
-			LeftLate:   e.TimedOutClients, LeftLateLimit: leftLateThreshold(&e), Sessions: e.LastHealthySessions,
-			AnswerTime: metav1.Duration{Duration: x.Policy.AnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.RecoveryPeriod},
+			LeftLate:   e.TimedOutClients, LeftLateLimit: leftLateThreshold(&e), Sessions: e.SessionsWhenLastHealthy,
+			AnswerTime: metav1.Duration{Duration: x.Policy.MaxAnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.RecoveryPeriod},
 		},
 		Changes: describeStateChanges(x),
 	}
-	if x.Brake.Frozen {
+	if x.Brake.FailoverStopped {
 		j.Frozen = &Frozen{Reason: x.Brake.Reason, Message: x.Brake.Message, Since: x.Brake.ChangedAt}
 	}
 	for _, a := range e.AssignedObservers {
@@ -166,8 +166,8 @@ func Of(x Explanation) Judgement {
 }
 
 func withDefaults(x Explanation) Explanation {
-	if x.Policy.AnswerTime <= 0 {
-		x.Policy.AnswerTime = verdict.DefaultAnswerTime
+	if x.Policy.MaxAnswerTime <= 0 {
+		x.Policy.MaxAnswerTime = verdict.DefaultMaxAnswerTime
 	}
 	if x.Policy.RecoveryPeriod <= 0 {
 		x.Policy.RecoveryPeriod = verdict.DefaultRecoveryPeriod
@@ -190,9 +190,9 @@ func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	switch {
 	case o == nil:
 		return "it hasn't reported anything"
-	case !o.Online:
+	case !o.ObserverOnline:
 		return "the observer is offline"
-	case !o.Healthy:
+	case !o.ObserverHealthy:
 		return "the observer itself is unhealthy"
 	case o.Incarnation != "" && e.Incarnation != "" && o.Incarnation != e.Incarnation:
 		return "it observed another process of this server"
@@ -200,9 +200,9 @@ func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	result := wire.ProbeResult(o.Result)
 	isWaiting := (result == wire.ProbeHung || result == wire.ProbeSlow) && wire.AnsweredError(result, o.Detail) == ""
 	switch {
-	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && e.Kernel.Online && e.Kernel.Healthy && e.Kernel.Result == string(wire.ProbeWorkersBusy):
+	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && e.Kernel.ObserverOnline && e.Kernel.ObserverHealthy && e.Kernel.Result == string(wire.ProbeWorkersBusy):
 		return "the server's workers are all busy, so it has to wait"
-	case isWaiting && e.IsService && !o.HasAnswered:
+	case isWaiting && e.IsApplicationServer && !o.ServerHasAnswered:
 		return "the server has never answered this observer in time"
 	}
 	switch result {
@@ -220,7 +220,7 @@ func exemptionReason(e *verdict.ServerEvidence, state verdict.State) string {
 	switch {
 	case e.Starting:
 		return verdict.ReasonStarting
-	case e.Exempt:
+	case e.ExemptFromFailover:
 		return verdict.ReasonExempt
 	case e.Terminating && !state.IsFailed():
 		return verdict.ReasonTerminating
@@ -249,5 +249,5 @@ func maxQueueDelay(e *verdict.ServerEvidence) time.Duration {
 // leftLateThreshold returns how many clients must leave because of late answers before this counts as
 // evidence.
 func leftLateThreshold(e *verdict.ServerEvidence) int {
-	return max(verdict.MinLeavingClients, (e.LastHealthySessions*verdict.MinLeavingPercent+99)/100)
+	return max(verdict.MinLeavingClients, (e.SessionsWhenLastHealthy*verdict.MinLeavingPercent+99)/100)
 }

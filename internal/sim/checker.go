@@ -264,7 +264,7 @@ func (o *runChecker) noteDecision(r *judge.Result) {
 		take(subjectKey{kindNode, i}, v, v.State == verdict.Dead)
 	}
 	o.plot.trackDetection(len(o.statsByDetector[rollcallDetector].reportedFailed) > 0)
-	d, stopped := &pop.PlanDecision, pop.FailoverBrake(r).Frozen
+	d, stopped := &pop.PlanDecision, pop.FailoverBrake(r).FailoverStopped
 	o.plot.noteBlocked(stopped, d.BlockedMessage)
 	if stopped {
 		o.frozenDecisions++

@@ -142,7 +142,7 @@ func (cl *simCluster) installRollcall() {
 	pool := verdict.NewObserverPool(candidates)
 	limits := probe.Limits{AnswerTime: cfg.AnswerTime, Window: time.Second}
 	for _, s := range cl.servers {
-		observers := pool.Assign(s.name, nodeName(s.location), verdict.DefaultObservers)
+		observers := pool.Assign(s.name, nodeName(s.location), verdict.DefaultObserverCount)
 		for _, o := range observers {
 			a := byNode[o.Name]
 			a.probers = append(a.probers, &serverProber{agent: a, server: s, limits: limits})

@@ -63,7 +63,7 @@ func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
 	label := map[v1alpha1.FailoverReason]string{v1alpha1.FailoverReturned: "clients return", v1alpha1.FailoverRebalance: "load balanced"}[fo.Spec.Reason]
 	o.plot.addNote(label, "Failover of %s begins: %s", serverName(server), fo.Spec.Reason)
 	pop := r.Group(installation.Namespace, serversPresence)
-	if pop.FailoverBrake(r).Frozen {
+	if pop.FailoverBrake(r).FailoverStopped {
 		o.noteViolation(PropertyBrakeHolds, "the controller creates a Failover")
 	}
 	if label != "" { // this Failover only balances the load, and the server stays in service

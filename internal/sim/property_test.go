@@ -150,7 +150,7 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 	move := func(cl *simCluster, c *simController) (*judge.MemberGroup, *v1alpha1.Failover) {
 		cl.checker.beginFault(kindServer, 0, true)
 		by, pop := cl.observers[0], c.lastResult.Group(installation.Namespace, serversPresence)
-		pop.Judgement.Verdicts[serverName(0)] = verdict.Verdict{State: verdict.Overloaded, Proven: true, EvidenceSources: []string{by[0].Name, by[1].Name}}
+		pop.Judgement.Verdicts[serverName(0)] = verdict.Verdict{State: verdict.Overloaded, FailureProven: true, EvidenceSources: []string{by[0].Name, by[1].Name}}
 		return pop, &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: installation.Namespace}, Spec: v1alpha1.FailoverSpec{
 			Server: "server-0", Reason: v1alpha1.FailoverOverloaded, Clients: 20,
 			Targets: []v1alpha1.FailoverTarget{{Server: "server-1", Weight: 10}, {Server: "server-2", Weight: 10}},
@@ -166,7 +166,7 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		},
 		PropertyBrakeHolds: func(cl *simCluster, c *simController) {
 			pop, fo := move(cl, c)
-			pop.Judgement.Brake.Frozen = true
+			pop.Judgement.Brake.FailoverStopped = true
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
 		PropertyFewOutOfService: func(cl *simCluster, c *simController) {

@@ -39,7 +39,7 @@ func TestThrottledServerThatAnswersInTimeIsHealthy(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			throttled := false
 			cl := runWithCgroups(t, tt.lines, func(at time.Duration, k verdict.KernelObservation, v verdict.Verdict) {
-				throttled = throttled || k.Pressure != ""
+				throttled = throttled || k.PressureKind != ""
 				if v.State == verdict.Overloaded {
 					t.Fatalf("after %v, the server is %s: %s", at, v.State, v.Message)
 				}
@@ -59,7 +59,7 @@ func TestThrottledServerThatAnswersInTimeIsHealthy(t *testing.T) {
 func TestThrottledServerThatAnswersLateIsOverloaded(t *testing.T) {
 	var found verdict.Verdict
 	runWithCgroups(t, "10s starve server-0 run=50ms period=2500ms for=20s", func(at time.Duration, _ verdict.KernelObservation, v verdict.Verdict) {
-		if v.Proven && strings.Contains(v.Message, "throttled") && found.State == "" {
+		if v.FailureProven && strings.Contains(v.Message, "throttled") && found.State == "" {
 			found = v
 		}
 		if v.State == verdict.Overloaded && at < 11*time.Second {

@@ -193,7 +193,7 @@ func BenchmarkDecision(b *testing.B) {
 	cl := newSimCluster(cfg, 1, true)
 	cl.runUntil(4 * time.Second)
 	c := cl.controllers[0]
-	if !c.isLeader() || c.lastResult.NodeJudgement.Brake.Frozen {
+	if !c.isLeader() || c.lastResult.NodeJudgement.Brake.FailoverStopped {
 		b.Fatal("the controller is not ready")
 	}
 	b.ReportAllocs()

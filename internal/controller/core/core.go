@@ -281,11 +281,11 @@ func (c *Core) lookupPod(server string) *cluster.Pod {
 // the leader would. While failover is stopped, the judgement may be wrong, so the standby waits
 // until the leader's lease expires.
 func (c *Core) preemptDeadLeader(r *judge.Result) (wanted []effect.Effect) {
-	if !r.Controller.WarmedUp || r.NodeJudgement.Brake.Frozen {
+	if !r.Controller.WarmedUp || r.NodeJudgement.Brake.FailoverStopped {
 		return nil
 	}
 	for name, v := range r.NodeJudgement.Verdicts {
-		if v.State != verdict.Dead || !v.Proven || r.Controller.Now.Sub(v.Since) > leaderPreemptionWindow {
+		if v.State != verdict.Dead || !v.FailureProven || r.Controller.Now.Sub(v.Since) > leaderPreemptionWindow {
 			continue
 		}
 		if pods := c.objects.PodNamesOnNode(c.cfg.Installation.Namespace, name); len(pods) > 0 {

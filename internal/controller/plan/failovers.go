@@ -80,7 +80,7 @@ const (
 //     doesn't apply to a Dead server, because its clients go to the others anyway.
 //
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
-// a moment (verdict.Brake.HoldUntil).
+// a moment (verdict.Brake.DelayFailoverUntil).
 //
 // While failover is stopped, Decide does nothing, with one exception. With Policy.CannotRedirect, a healthy
 // server comes back in service if too many servers have failed. The servers in service can't refuse
@@ -98,7 +98,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 		d.ReliefServers = f.reliefServers()
 	}
 
-	if brake.Frozen {
+	if brake.FailoverStopped {
 		if n := len(failed) + len(readmit); n > 0 {
 			d.BlockedMessage = fmt.Sprintf("failover is stopped (%s): %s", brake.Reason, brake.Message)
 		}
@@ -111,8 +111,8 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	}
 	d.ReadmitServers = readmit
 	stuck := false
-	if len(failed) > 0 && now.Before(brake.HoldUntil) {
-		d.recheckAt(brake.HoldUntil)
+	if len(failed) > 0 && now.Before(brake.DelayFailoverUntil) {
+		d.recheckAt(brake.DelayFailoverUntil)
 	} else {
 		stuck = d.planFailovers(now, p, f, failed)
 	}
@@ -216,7 +216,7 @@ func (f *fleetState) failedServers(m Mode) []*ServerState {
 	var l []*ServerState
 	for _, s := range f.servers {
 		v := &s.Verdict
-		if v.State.IsFailed() && v.Proven && !s.Exempt && !s.ServiceIgnoresLabel && !s.OutOfService && !f.beingRemoved[s.Name] && (m != ModeAdvise || !s.AlreadyAdvised) {
+		if v.State.IsFailed() && v.FailureProven && !s.Exempt && !s.ServiceIgnoresLabel && !s.OutOfService && !f.beingRemoved[s.Name] && (m != ModeAdvise || !s.AlreadyAdvised) {
 			l = append(l, s)
 		}
 	}
@@ -249,7 +249,7 @@ func (f *fleetState) recoveredServers(m Mode) (stable []string, flapping []*Serv
 }
 
 // isFlapping reports whether a server fails too often.
-func isFlapping(s *ServerState) bool { return !s.Verdict.SuppressedUntil.IsZero() }
+func isFlapping(s *ServerState) bool { return !s.Verdict.FlapSuppressedUntil.IsZero() }
 
 // readmitFlapping puts one flapping server (a server that fails too often) back in service if it is needed:
 // if no other server is in service, or if stuck is true because clients of a failed server can't move. It
@@ -258,14 +258,16 @@ func (d *Decision) readmitFlapping(f *fleetState, flapping []*ServerState, stuck
 	if len(flapping) == 0 {
 		return
 	}
-	slices.SortStableFunc(flapping, func(a, b *ServerState) int { return a.Verdict.SuppressedUntil.Compare(b.Verdict.SuppressedUntil) })
+	slices.SortStableFunc(flapping, func(a, b *ServerState) int {
+		return a.Verdict.FlapSuppressedUntil.Compare(b.Verdict.FlapSuppressedUntil)
+	})
 	if stuck || len(d.ReadmitServers) == 0 && !f.hasHealthyServer() {
 		d.ReadmitServers = append(d.ReadmitServers, flapping[0].Name)
 		slices.Sort(d.ReadmitServers)
 		flapping = flapping[1:]
 	}
 	for _, s := range flapping {
-		d.addBlockedReason("%s stays out of service until %s, because it fails too often", s.Name, s.Verdict.SuppressedUntil.UTC().Format("15:04:05 MST"))
+		d.addBlockedReason("%s stays out of service until %s, because it fails too often", s.Name, s.Verdict.FlapSuppressedUntil.UTC().Format("15:04:05 MST"))
 	}
 }
 
@@ -338,7 +340,7 @@ func (d *Decision) planRestart(now time.Time, p Policy, f *fleetState) {
 		// A server that is only slow still serves its clients.
 		needed := slices.Contains(f.keptForLoad, s) && !s.Verdict.StalledSince.IsZero()
 		out := s.OutOfService && !slices.Contains(d.ReliefServers, s.Name)
-		if !out && !needed || s.Exempt || s.Drained || f.beingRemoved[s.Name] || !hangs || !s.Verdict.Proven {
+		if !out && !needed || s.Exempt || s.Drained || f.beingRemoved[s.Name] || !hangs || !s.Verdict.FailureProven {
 			continue
 		}
 		if at := s.Verdict.Since.Add(p.RestartAfter); now.Before(at) {

@@ -92,7 +92,7 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 		blocker = f.closingBlocker(p, brake)
 	}
 	switch {
-	case brake.Frozen && m.Reason != ReasonDrain:
+	case brake.FailoverStopped && m.Reason != ReasonDrain:
 		next.PauseReason = "failover is stopped: " + brake.Reason
 	case blocker.Reason != "":
 		next.PauseReason = blocker.Message

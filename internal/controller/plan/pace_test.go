@@ -40,7 +40,7 @@ func TestPaceUnderRandomLoad(t *testing.T) {
 			if drawRareBool(t, "another") {
 				active = append(active, plan.ActiveFailover{Server: "s11", Reason: plan.ReasonDead})
 			}
-			brake := verdict.Brake{Frozen: drawRareBool(t, "frozen"), Reason: "why"}
+			brake := verdict.Brake{FailoverStopped: drawRareBool(t, "frozen"), Reason: "why"}
 			m.Pace = last
 			pace := plan.AdjustPace(now, p, brake, m, fleet, active)
 
@@ -69,7 +69,7 @@ func TestPaceUnderRandomLoad(t *testing.T) {
 						t.Fatalf("sends clients to %+v", s)
 					}
 				}
-				if brake.Frozen && m.Reason != plan.ReasonDrain {
+				if brake.FailoverStopped && m.Reason != plan.ReasonDrain {
 					t.Fatal("clients are moved while failover is stopped")
 				}
 			}

@@ -12,7 +12,7 @@
 //   - While clients move, AdjustPace adapts the pace to the receivers. The move pauses while failover is
 //     stopped and while a receiver is slow. A move that only evens the load also pauses while clients
 //     leave a failed server.
-//   - A server that fails too often (verdict.Verdict.SuppressedUntil) stays out of service after it has
+//   - A server that fails too often (verdict.Verdict.FlapSuppressedUntil) stays out of service after it has
 //     recovered, and receives no clients. It comes back earlier if no other server is in service, or if
 //     clients of another server can't move without it.
 //   - A server that is new or back in service gets its share of the clients, whatever the reason was
@@ -48,7 +48,7 @@ type Policy struct {
 	// Rate is how many clients move per second at the beginning, in all moves together. Zero:
 	// DefaultMoveRate.
 	Rate float64 `snapshot:"Rate"`
-	// AnswerTime is the longest time in which a healthy server answers. Zero: verdict.DefaultAnswerTime. A
+	// AnswerTime is the longest time in which a healthy server answers. Zero: verdict.DefaultMaxAnswerTime. A
 	// receiver that takes half of this time counts as slow.
 	AnswerTime time.Duration `snapshot:"AnswerTime"`
 	// CannotRedirect is true if healthy servers can't ask their clients to move. Then clients only leave
@@ -96,7 +96,7 @@ func (p Policy) withDefaults() Policy {
 		p.Rate = DefaultMoveRate
 	}
 	if p.AnswerTime <= 0 {
-		p.AnswerTime = verdict.DefaultAnswerTime
+		p.AnswerTime = verdict.DefaultMaxAnswerTime
 	}
 	if p.MaxLoad <= 0 {
 		p.MaxLoad = DefaultMaxLoad

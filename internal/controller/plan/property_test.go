@@ -40,10 +40,10 @@ func drawVerdict(t *rapid.T, now time.Time) verdict.Verdict {
 		verdict.Alive, verdict.Alive, verdict.Alive, verdict.Alive, verdict.Suspect, verdict.Unknown, verdict.Overloaded, verdict.Dead,
 	}).Draw(t, "state")}
 	if drawRareBool(t, "suppressed") {
-		v.SuppressedUntil = now.Add(time.Hour)
+		v.FlapSuppressedUntil = now.Add(time.Hour)
 	}
 	if v.State.IsFailed() {
-		v.DetectedAt, v.Proven = now.Add(-time.Duration(rapid.IntRange(0, 5).Draw(t, "detected"))*time.Second), !drawRareBool(t, "unproven")
+		v.DetectedAt, v.FailureProven = now.Add(-time.Duration(rapid.IntRange(0, 5).Draw(t, "detected"))*time.Second), !drawRareBool(t, "unproven")
 	}
 	return v
 }
@@ -68,7 +68,7 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 					fleet[i].Verdict = drawVerdict(t, now)
 				}
 			}
-			brake := verdict.Brake{Frozen: drawRareBool(t, "frozen"), Reason: "why"}
+			brake := verdict.Brake{FailoverStopped: drawRareBool(t, "frozen"), Reason: "why"}
 			before := slices.Clone(fleet)
 			d := plan.Decide(now, p, brake, fleet, nil)
 
@@ -80,7 +80,7 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 				t.Fatalf("the order of the servers matters:\n%s", dd)
 			}
 			slices.Reverse(fleet)
-			if brake.Frozen && (len(d.Moves) > 0 || len(d.ReadmitServers) > 0) {
+			if brake.FailoverStopped && (len(d.Moves) > 0 || len(d.ReadmitServers) > 0) {
 				t.Fatalf("failover is stopped, but the plan is %+v", d)
 			}
 			checkDecision(t, p, fleet, missed, d)
@@ -175,7 +175,7 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 			t.Fatalf("a move in mode %s: %+v", p.Mode, m)
 		case s.Exempt || s.OutOfService:
 			t.Fatalf("got a move from a server that is exempt or out of service: %+v", s)
-		case m.MoveCount == 0 && (!s.Verdict.State.IsFailed() || !s.Verdict.Proven || m.TotalClients != s.Sessions):
+		case m.MoveCount == 0 && (!s.Verdict.State.IsFailed() || !s.Verdict.FailureProven || m.TotalClients != s.Sessions):
 			t.Fatalf("a move without a proof: %+v of %+v", m, s)
 		case len(m.Targets) == 0 || len(m.Targets) > plan.MaxTargets:
 			t.Fatalf("%d targets", len(m.Targets))
@@ -204,11 +204,11 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 	receivers, held, flapping := 0, 0, false
 	for _, m := range d.Moves {
 		for name := range clientsPerTarget(m) {
-			flapping = flapping || !findServer(fleet, name).Verdict.SuppressedUntil.IsZero()
+			flapping = flapping || !findServer(fleet, name).Verdict.FlapSuppressedUntil.IsZero()
 		}
 	}
 	for _, s := range fleet {
-		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && s.Address != "" && s.QueueDelay == 0 && s.Verdict.SuppressedUntil.IsZero() != flapping {
+		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && s.Address != "" && s.QueueDelay == 0 && s.Verdict.FlapSuppressedUntil.IsZero() != flapping {
 			receivers++
 			held += s.Sessions
 		}
@@ -257,7 +257,7 @@ func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []pla
 		if m.Reason == plan.ReasonRebalance {
 			rate += m.Rate
 			since := now.Sub(p.History.LastRebalanceAt)
-			if p.Mode != plan.ModeAutomatic || brake.Frozen || p.History.UnevenSince.IsZero() || now.Sub(p.History.UnevenSince) < time.Minute || since < 10*time.Minute {
+			if p.Mode != plan.ModeAutomatic || brake.FailoverStopped || p.History.UnevenSince.IsZero() || now.Sub(p.History.UnevenSince) < time.Minute || since < 10*time.Minute {
 				t.Fatalf("the load is evened %v after the last time, uneven since %v: %+v", since, p.History.UnevenSince, m)
 			}
 		}
@@ -268,18 +268,18 @@ func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []pla
 	for _, s := range fleet {
 		moves := slices.ContainsFunc(d.Moves, func(m plan.ClientMove) bool { return m.Server == s.Name })
 		sheds := slices.ContainsFunc(d.ShedOrders, func(shed plan.ShedOrder) bool { return shed.Server == s.Name })
-		stuck = stuck || s.Verdict.State.IsFailed() && s.Verdict.Proven && !s.Exempt && !s.OutOfService && !moves
-		serving = serving || s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService || slices.Contains(d.ReadmitServers, s.Name) && s.Verdict.SuppressedUntil.IsZero()
-		if sheds && (p.Mode != plan.ModeAutomatic || s.Verdict.State != verdict.Overloaded || s.Exempt || s.OutOfService || moves || brake.Frozen && !s.Shedding) {
+		stuck = stuck || s.Verdict.State.IsFailed() && s.Verdict.FailureProven && !s.Exempt && !s.OutOfService && !moves
+		serving = serving || s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService || slices.Contains(d.ReadmitServers, s.Name) && s.Verdict.FlapSuppressedUntil.IsZero()
+		if sheds && (p.Mode != plan.ModeAutomatic || s.Verdict.State != verdict.Overloaded || s.Exempt || s.OutOfService || moves || brake.FailoverStopped && !s.Shedding) {
 			t.Fatalf("%+v refuses new clients", s)
 		}
 	}
 	for _, name := range d.ReadmitServers {
-		if s := findServer(fleet, name); p.Mode == plan.ModeAutomatic && !s.Verdict.SuppressedUntil.IsZero() && !stuck && serving {
+		if s := findServer(fleet, name); p.Mode == plan.ModeAutomatic && !s.Verdict.FlapSuppressedUntil.IsZero() && !stuck && serving {
 			t.Fatalf("%s is suppressed, but put back in service without need", name)
 		}
 	}
-	if p.Mode == plan.ModeAutomatic && !brake.Frozen && !serving && len(d.ReadmitServers) == 0 {
+	if p.Mode == plan.ModeAutomatic && !brake.FailoverStopped && !serving && len(d.ReadmitServers) == 0 {
 		for _, s := range fleet {
 			if s.OutOfService && s.Verdict.State == verdict.Alive && !s.Exempt && !s.Drained {
 				t.Fatalf("no server is in service, but %s isn't put back", s.Name)
@@ -316,7 +316,7 @@ func BenchmarkFailovers(b *testing.B) {
 	for i := range 1000 {
 		s := plan.ServerState{Name: fmt.Sprint("im/server-", i), Address: "10.0.0.1:1883", Sessions: 1900 + i%200, Capacity: 10000, Verdict: verdict.Verdict{State: verdict.Alive}}
 		if i%100 == 0 {
-			s.Verdict = verdict.Verdict{State: verdict.Overloaded, Proven: true}
+			s.Verdict = verdict.Verdict{State: verdict.Overloaded, FailureProven: true}
 		}
 		fleet = append(fleet, s)
 	}

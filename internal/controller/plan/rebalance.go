@@ -28,7 +28,7 @@ func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict
 		}
 	}
 	returnTimes := map[string]time.Time{}
-	afterFailure := m.UnevenAfterFailure || brake.Frozen
+	afterFailure := m.UnevenAfterFailure || brake.FailoverStopped
 	for _, s := range f.servers {
 		at, known := m.ReturnTimes[s.Name]
 		switch {

@@ -140,14 +140,14 @@ func (b *scenarioJudge) Apply(l scenario.EvidenceLine) error {
 	now := epoch.Add(l.At)
 	switch l.Verb {
 	case "frozen":
-		b.brake = verdict.Brake{Frozen: true, Reason: l.Subject, Message: "the judge's words"}
+		b.brake = verdict.Brake{FailoverStopped: true, Reason: l.Subject, Message: "the judge's words"}
 		return nil
 	case "thawed":
 		b.brake = verdict.Brake{}
 		return nil
 	case "doubt":
 		d, err := time.ParseDuration(l.Subject)
-		b.brake.HoldUntil = now.Add(d)
+		b.brake.DelayFailoverUntil = now.Add(d)
 		return err
 	case "drain":
 		b.serverToDrain = l.Subject
@@ -231,14 +231,14 @@ func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err err
 	case "state":
 		s.Verdict = verdict.Verdict{State: verdict.State(a.Value), Since: now, Message: "it is " + a.Value}
 		if s.Verdict.State.IsFailed() {
-			s.Verdict.Proven, s.Verdict.DetectedAt = true, now
+			s.Verdict.FailureProven, s.Verdict.DetectedAt = true, now
 		}
 	case "reason":
 		s.Verdict.Reason = a.Value
 	case "stalled":
 		s.Verdict.StalledSince = now
 	case "unproven":
-		s.Verdict.Proven = false
+		s.Verdict.FailureProven = false
 	case "old":
 		s.Verdict.IsOldFailure = on
 	case "sessions":
@@ -254,9 +254,9 @@ func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err err
 	case "suppressed":
 		var d time.Duration
 		if d, err = time.ParseDuration(a.Value); d > 0 {
-			s.Verdict.SuppressedUntil = now.Add(d)
+			s.Verdict.FlapSuppressedUntil = now.Add(d)
 		} else {
-			s.Verdict.SuppressedUntil = time.Time{}
+			s.Verdict.FlapSuppressedUntil = time.Time{}
 		}
 	case "shedding":
 		s.Shedding = on

@@ -146,7 +146,7 @@ func allowedExcess(mean float64) float64 {
 // closingBlocker returns why no surplus connections may be closed now. The result is empty if nothing blocks
 // closing.
 func (f *fleetState) closingBlocker(p Policy, brake verdict.Brake) BalanceStatus {
-	if brake.Frozen {
+	if brake.FailoverStopped {
 		return BalanceStatus{ReasonFailoverStopped, "failover is stopped (" + brake.Reason + ")"}
 	}
 	for _, s := range f.servers {

@@ -127,7 +127,7 @@ func (t *timelineBuilder) addPresenceChange(r *judge.Result, key types.Namespace
 	} else {
 		p.Mode = string(pop.Presence.Spec.Servers.Failover.Mode)
 	}
-	if brake := pop.FailoverBrake(r); brake.Frozen {
+	if brake := pop.FailoverBrake(r); brake.FailoverStopped {
 		p.StoppedMessage = brake.Message
 	}
 	if t.presences[key] != p {
@@ -198,12 +198,12 @@ func (t *timelineBuilder) addReportChanges(server string, e *verdict.ServerEvide
 	for j := range e.Observations {
 		o := &e.Observations[j]
 		report := ObserverReport{Server: server, Observer: o.Observer.Name, Result: o.Result, Detail: o.Detail, AnswerMillis: float64(o.AnswerTime.Microseconds()) / 1000}
-		if !o.Online {
+		if !o.ObserverOnline {
 			report.Result, report.Detail = "offline", ""
 		}
 		add(report)
 	}
-	if k := e.Kernel; k.Online {
+	if k := e.Kernel; k.ObserverOnline {
 		add(ObserverReport{Server: server, Observer: "kernel", Result: k.Result, Detail: k.Detail})
 	}
 	t.reports[server] = old[:i]

@@ -31,7 +31,7 @@ func TestCalibrationLearnsUsualAnswerTime(t *testing.T) {
 	observe(50, 100*ms, 3*ms, 80) // a busy moment
 	observe(60, 5*ms, 3*ms, 0)    // the busy moment is over
 	observe(70, 300*ms, 3*ms, 100)
-	observe(80, 0, 3*ms, 0) // without a measurement, CalibrationPeriod starts again
+	observe(80, 0, 3*ms, 0) // without a measurement, AnswerTimeSettlePeriod starts again
 	observe(90, 300*ms, 3*ms, 120)
 	observe(120, 310*ms, 300*ms, 0)
 	observe(130, 20*ms, 300*ms, 160)

@@ -10,7 +10,7 @@ type ObserverPool struct {
 type hashedCandidate struct {
 	*ObserverCandidate `snapshot:"Candidate"`
 	nameHash           uint64 `snapshot:"hash"`
-	zoneIndex          int    `snapshot:"zone"` // numbers the zones, from 0
+	zoneIndex          int    `snapshot:"zone"` // index of the candidate's zone, starting at 0
 }
 
 // NewObserverPool returns an ObserverPool with these candidates. The caller must not change them
@@ -35,7 +35,8 @@ func NewObserverPool(candidates []ObserverCandidate) *ObserverPool {
 	return pool
 }
 
-// AssignObservers is like ObserverPool.Assign, for a single call.
+// AssignObservers builds a temporary ObserverPool from the candidates and returns the result of its Assign
+// method.
 func AssignObservers(subject, subjectNode string, candidates []ObserverCandidate, k int) []Observer {
 	return NewObserverPool(candidates).Assign(subject, subjectNode, k)
 }
@@ -78,8 +79,8 @@ func (p *ObserverPool) Assign(subject, subjectNode string, k int) []Observer {
 			best = insertTopN(best, z, k)
 		}
 	}
-	// If at least k zones have candidates, the list best is already full. Otherwise fill it from the list
-	// top, which has enough other candidates: at most k of its 2k are in best.
+	// If fewer than k zones have candidates, fill the remaining places with the highest-scoring other
+	// candidates. top has enough of them, because at most k of its 2k entries are already chosen.
 	for _, s := range top {
 		if len(best) < k && !containsCandidate(best, s.hashedCandidate) {
 			best = append(best, s)
@@ -92,10 +93,10 @@ func (p *ObserverPool) Assign(subject, subjectNode string, k int) []Observer {
 	return chosen
 }
 
-// AssignService chooses the observers of an application's server, as Assign does. If it finds fewer than two
+// AssignWithLocalFallback chooses the observers of an application's server, as Assign does. If it finds fewer than two
 // agents on other nodes, it appends the agent on the server's own node. So a cluster of one node has an
 // observer, too.
-func (p *ObserverPool) AssignService(subject, subjectNode string, k int) []Observer {
+func (p *ObserverPool) AssignWithLocalFallback(subject, subjectNode string, k int) []Observer {
 	chosen := p.Assign(subject, subjectNode, k)
 	if len(chosen) >= min(k, minAgreeingObservers) || subjectNode == "" {
 		return chosen
@@ -108,7 +109,8 @@ func (p *ObserverPool) AssignService(subject, subjectNode string, k int) []Obser
 	return chosen
 }
 
-// minAgreeingObservers is how many observers must agree if there is no other evidence.
+// minAgreeingObservers is the number of observers that must report a server's failure if no other evidence
+// confirms it.
 const minAgreeingObservers = 2
 
 type scoredCandidate struct {

@@ -123,7 +123,7 @@ func TestAssignServiceUsesAgentOnSameNodeLast(t *testing.T) {
 		{"the pod has no node yet", "", 1, 3, 1, 0},
 		{"no node has an agent", "node-0", 0, 3, 0, 0},
 	} {
-		got := verdict.NewObserverPool(newCandidates(c.candidates, 3)).AssignService("shop/web-0", c.own, c.k)
+		got := verdict.NewObserverPool(newCandidates(c.candidates, 3)).AssignWithLocalFallback("shop/web-0", c.own, c.k)
 		own := 0
 		for i, o := range got {
 			if o.Name == c.own {

@@ -16,14 +16,14 @@ func BenchmarkJudgement(b *testing.B) {
 	nodes := newCandidates(5000, 3)
 	var servers []verdict.ServerEvidence
 	for i := range 1000 {
-		e := verdict.ServerEvidence{Name: fmt.Sprint("im/server-", i), Incarnation: "1", Lease: verdict.LeaseLive, LastHealthySessions: 2000}
+		e := verdict.ServerEvidence{Name: fmt.Sprint("im/server-", i), Incarnation: "1", Lease: verdict.LeaseLive, SessionsWhenLastHealthy: 2000}
 		e.AssignedObservers = verdict.AssignObservers(e.Name, "", nodes[:50], 3)
 		for _, o := range e.AssignedObservers {
 			result := "ok"
 			if i%100 == 0 {
 				result = "hung"
 			}
-			e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: result, Incarnation: "1", FirstSeenAt: epoch, Healthy: true, Online: true})
+			e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: result, Incarnation: "1", FirstSeenAt: epoch, ObserverHealthy: true, ObserverOnline: true})
 		}
 		servers = append(servers, e)
 	}
@@ -37,7 +37,7 @@ func BenchmarkJudgement(b *testing.B) {
 			if dead {
 				state = "dead"
 			}
-			e.Reports = append(e.Reports, verdict.NodeReport{Reporter: r, State: state, FirstSeenAt: epoch, Healthy: true, Online: true})
+			e.Reports = append(e.Reports, verdict.NodeReport{Reporter: r, State: state, FirstSeenAt: epoch, ReporterHealthy: true, ReporterOnline: true})
 		}
 		machines = append(machines, e)
 	}

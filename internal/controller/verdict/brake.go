@@ -9,36 +9,37 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Combine merges the brake of the servers with that of the nodes. Failover is stopped if either of them is
-// Frozen.
+// Combine merges the servers' brake b with the nodes' brake, other. The result stops failover if either of
+// the two does.
 func (b Brake) Combine(other Brake) Brake {
-	if b.Frozen || !other.Frozen {
+	if b.FailoverStopped || !other.FailoverStopped {
 		b.ChangedAt = timing.Latest(b.ChangedAt, other.ChangedAt)
 		return b
 	}
-	other.HoldUntil = b.HoldUntil // clients of a failed server don't wait for verdicts on nodes
+	other.DelayFailoverUntil = b.DelayFailoverUntil // failover of servers isn't delayed by pending verdicts on nodes
 	return other
 }
 
-// isStoreTrusted reports whether a missing record in etcd means that its owner is gone. It returns false
+// areStoreRecordsReliable reports whether a missing record in etcd means that its owner is gone. It returns false
 // while etcd is down, and until every running server has had time to renew its record.
-func (s ControllerState) isStoreTrusted() bool {
+func (s ControllerState) areStoreRecordsReliable() bool {
 	return s.StoreUnavailableFor < StoreOutageLimit && (s.StoreRecoveredAt.IsZero() || !s.Now.Before(s.StoreRecoveredAt.Add(StoreOutageLimit)))
 }
 
-// nextStoreTrustChange returns when the result of isStoreTrusted will change if etcd stays as it is. Zero:
-// never.
-func (s ControllerState) nextStoreTrustChange() time.Time {
+// storeReliabilityChangesAt returns when the result of areStoreRecordsReliable will change, assuming that
+// etcd stays up or stays down. It returns zero if the result won't change.
+func (s ControllerState) storeReliabilityChangesAt() time.Time {
 	switch {
 	case s.StoreUnavailableFor > 0 && s.StoreUnavailableFor < StoreOutageLimit:
 		return s.Now.Add(StoreOutageLimit - s.StoreUnavailableFor)
-	case s.StoreUnavailableFor == 0 && !s.isStoreTrusted():
+	case s.StoreUnavailableFor == 0 && !s.areStoreRecordsReliable():
 		return s.StoreRecoveredAt.Add(StoreOutageLimit)
 	}
 	return time.Time{}
 }
 
-// memberCounts is the input of the brake. It counts the servers of a Presence, or all nodes.
+// memberCounts counts the healthy and failed members of a group, to decide whether failover must stop. The
+// group is either the servers of a Presence, or all nodes.
 type memberCounts struct {
 	memberKind     string // "servers" or "nodes"
 	total, healthy int
@@ -47,7 +48,8 @@ type memberCounts struct {
 	minHealthy     int             // how many members must be healthy
 }
 
-// brakeReason returns the reason and the message if these counts stop failover. Otherwise both are empty.
+// brakeReason returns a reason and a message if too many members have failed or too few are healthy, so that
+// failover must stop. Otherwise it returns empty strings.
 func (c *memberCounts) brakeReason() (reason, message string) {
 	switch {
 	case len(c.failed) > max(1, c.maxFailed):
@@ -72,28 +74,28 @@ func (c *memberCounts) brakeReason() (reason, message string) {
 // before. While the controller starts or etcd is down, it ignores the counts, because healthy members can
 // then seem to have failed.
 func (s ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Time) {
-	b := Brake{LatchedReason: prev.LatchedReason, CauseClearedAt: prev.CauseClearedAt, StartupDone: prev.StartupDone, ChangedAt: prev.ChangedAt}
+	b := Brake{ThresholdStopReason: prev.ThresholdStopReason, CauseClearedAt: prev.CauseClearedAt, MembersStarted: prev.MembersStarted, ChangedAt: prev.ChangedAt}
 	var latchedMessage string
-	if s.WarmedUp && s.isStoreTrusted() {
-		latchedMessage = b.updateLatch(s.Now, c)
+	if s.WarmedUp && s.areStoreRecordsReliable() {
+		latchedMessage = b.updateThresholdStop(s.Now, c)
 	}
 	switch {
-	case s.Paused:
+	case s.FailoverPaused:
 		b.Reason, b.Message = BrakePaused, "Rollcall is paused. Run rollcall resume, or remove the annotation rollcall.dev/paused."
 	case s.StoreUnavailableFor >= StoreOutageLimit:
 		b.Reason, b.Message = BrakeStoreUnavailable, fmt.Sprintf("Rollcall's etcd hasn't answered for %v.", StoreOutageLimit)
-	case !s.isStoreTrusted():
+	case !s.areStoreRecordsReliable():
 		b.Reason, b.Message = BrakeStoreUnavailable, fmt.Sprintf("Rollcall's etcd has been back for less than %v.", StoreOutageLimit)
 	case !s.WarmedUp:
 		b.Reason, b.Message = BrakeWarmingUp, "The controller has just started."
-	case b.LatchedReason != "":
-		b.Reason, b.Message = b.LatchedReason, latchedMessage
+	case b.ThresholdStopReason != "":
+		b.Reason, b.Message = b.ThresholdStopReason, latchedMessage
 	}
-	b.Frozen = b.Reason != ""
-	if b.Frozen != prev.Frozen {
+	b.FailoverStopped = b.Reason != ""
+	if b.FailoverStopped != prev.FailoverStopped {
 		b.ChangedAt = s.Now
 	}
-	next := s.nextStoreTrustChange()
+	next := s.storeReliabilityChangesAt()
 	if resumeAt := b.CauseClearedAt.Add(b.resumeDelay()); !b.CauseClearedAt.IsZero() && resumeAt.After(s.Now) {
 		next = timing.Earliest(next, resumeAt)
 	}
@@ -107,35 +109,35 @@ func (s ControllerState) nextBrake(prev Brake, c *memberCounts) (Brake, time.Tim
 // shouldn't wait ten seconds because of that. So the delay is then as long as failover was stopped, but at
 // least MinBrakeReleaseDelay and at most BrakeReleaseDelay.
 func (b *Brake) resumeDelay() time.Duration {
-	if b.LatchedReason == BrakeTooFewHealthy {
+	if b.ThresholdStopReason == BrakeTooFewHealthy {
 		return min(max(b.CauseClearedAt.Sub(b.ChangedAt), MinBrakeReleaseDelay), BrakeReleaseDelay)
 	}
 	return BrakeReleaseDelay
 }
 
-// updateLatch updates LatchedReason, CauseClearedAt and StartupDone from the counts. It returns the message
-// for LatchedReason.
-func (b *Brake) updateLatch(now time.Time, c *memberCounts) string {
+// updateThresholdStop starts or ends the stop of failover that is caused by too many failed or too few
+// healthy members. It returns the message that explains ThresholdStopReason.
+func (b *Brake) updateThresholdStop(now time.Time, c *memberCounts) string {
 	reason, message := c.brakeReason()
-	wasStarting := !b.StartupDone // members were only starting, so failover can continue at once
-	b.StartupDone = b.StartupDone || reason == "" || len(c.failed) > 0
+	wasStarting := !b.MembersStarted // members that were still starting haven't failed, so failover can resume without a delay
+	b.MembersStarted = b.MembersStarted || reason == "" || len(c.failed) > 0
 	switch {
 	case reason != "":
-		b.LatchedReason, b.CauseClearedAt = reason, time.Time{}
+		b.ThresholdStopReason, b.CauseClearedAt = reason, time.Time{}
 		return message
-	case b.LatchedReason == "":
+	case b.ThresholdStopReason == "":
 		return ""
-	case wasStarting && b.LatchedReason == BrakeTooFewHealthy:
-		b.LatchedReason = ""
+	case wasStarting && b.ThresholdStopReason == BrakeTooFewHealthy:
+		b.ThresholdStopReason = ""
 		return ""
 	case b.CauseClearedAt.IsZero():
 		b.CauseClearedAt = now
 	case !now.Before(b.CauseClearedAt.Add(b.resumeDelay())):
-		b.LatchedReason, b.CauseClearedAt = "", time.Time{}
+		b.ThresholdStopReason, b.CauseClearedAt = "", time.Time{}
 		return ""
 	}
 	recoveredMessage := "Enough " + c.memberKind + " are healthy again."
-	if b.LatchedReason == BrakeTooManyLost {
+	if b.ThresholdStopReason == BrakeTooManyLost {
 		recoveredMessage = "The number of failed " + c.memberKind + " is within the limit again."
 	}
 	return fmt.Sprintf("%s Failover resumes once that has lasted %v.", recoveredMessage, b.resumeDelay().Round(time.Second))

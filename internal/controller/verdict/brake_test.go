@@ -10,11 +10,11 @@ func TestFailoverResumesWithDelayAfterFailures(t *testing.T) {
 	few, enough := memberCounts{memberKind: "servers", total: 3, minHealthy: 2}, memberCounts{memberKind: "servers", total: 3, healthy: 3, minHealthy: 2}
 	lost := memberCounts{memberKind: "servers", total: 3, healthy: 1, failed: []memberFailure{{name: "a"}, {name: "b"}}, minHealthy: 2}
 	b, _ := w.nextBrake(Brake{}, &few)
-	if !b.Frozen || b.Reason != BrakeTooFewHealthy {
+	if !b.FailoverStopped || b.Reason != BrakeTooFewHealthy {
 		t.Fatalf("no server is known to be healthy: got %+v, want failover stopped", b)
 	}
 	w.Now = w.Now.Add(3 * time.Second)
-	if b, _ = w.nextBrake(b, &enough); b.Frozen {
+	if b, _ = w.nextBrake(b, &enough); b.FailoverStopped {
 		t.Fatalf("enough servers are healthy for the first time: got %+v, want failover allowed", b)
 	}
 	for _, c := range []struct {
@@ -33,15 +33,15 @@ func TestFailoverResumesWithDelayAfterFailures(t *testing.T) {
 			b, _ = w.nextBrake(b, &c.c)
 			w.Now = w.Now.Add(c.lasted)
 			b, next := w.nextBrake(b, &enough)
-			if want := w.Now.Add(c.wantDelay); !b.Frozen || !next.Equal(want) {
+			if want := w.Now.Add(c.wantDelay); !b.FailoverStopped || !next.Equal(want) {
 				t.Fatalf("after recovery: got %+v until %v, want failover stopped until %v", b, next, want)
 			}
 			w.Now = next.Add(-1)
-			if b, _ = w.nextBrake(b, &enough); !b.Frozen {
+			if b, _ = w.nextBrake(b, &enough); !b.FailoverStopped {
 				t.Fatalf("just before the end of the delay: got %+v, want failover stopped", b)
 			}
 			w.Now = next
-			if b, _ = w.nextBrake(b, &enough); b.Frozen {
+			if b, _ = w.nextBrake(b, &enough); b.FailoverStopped {
 				t.Fatalf("%v after recovery: got %+v, want failover allowed", c.wantDelay, b)
 			}
 		})
@@ -78,7 +78,7 @@ func TestFailoverWaitsWhileOtherServersAreSuspect(t *testing.T) {
 		{"another server is suspected later than the failure", at(20), failed(9), 1, time.Unix(10, 0)},
 	} {
 		all := memberCounts{failed: c.failed, maxFailed: c.maxLost}
-		if got := all.holdUntil(c.suspected, c.failed, SuspectHoldTime); !got.Equal(c.want) {
+		if got := all.failoverDelayedUntil(c.suspected, c.failed, MassSuspectFailoverDelay); !got.Equal(c.want) {
 			t.Errorf("%s: wait until %v, want %v", c.name, got, c.want)
 		}
 	}

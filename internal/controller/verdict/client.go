@@ -12,8 +12,8 @@ type ClientPolicy struct {
 	// MissesUntilLate is the number of intervals without a heartbeat after which a client is Late.
 	// At least 1.
 	MissesUntilLate int `json:"MissesUntilLate"`
-	// MissesUntilOffline and GracePeriod set when a client is Offline: after MissesUntilOffline times 1.5
-	// intervals, plus GracePeriod, without a heartbeat. MissesUntilOffline is at least 1.
+	// A client becomes Offline if it sends no heartbeat for MissesUntilOffline × 1.5 heartbeat intervals,
+	// plus GracePeriod. MissesUntilOffline is at least 1.
 	MissesUntilOffline int           `json:"MissesUntilOffline"`
 	GracePeriod        time.Duration `json:"Grace"`
 }
@@ -33,9 +33,9 @@ func (p ClientPolicy) ReconnectTimeout(interval time.Duration) time.Duration {
 // ClientEvidence is everything that is known about one client.
 type ClientEvidence struct {
 	LastHeartbeatAt time.Time
-	// Interval is the heartbeat interval that the client announced. Zero: none. Then missing
-	// heartbeats never make it Late or Offline.
-	Interval time.Duration
+	// HeartbeatInterval is the interval that the client announced. If it is zero, the client announced none,
+	// and missing heartbeats never make the client Late or Offline.
+	HeartbeatInterval time.Duration
 	// ClosedGracefully is true if the client disconnected on purpose.
 	ClosedGracefully bool
 	// ServerFailedAt is zero while the client's server works.
@@ -61,20 +61,20 @@ func JudgeClient(now time.Time, p ClientPolicy, s ClientEvidence, brake Brake) (
 		return Verdict{State: Offline, Since: s.LastHeartbeatAt, Reason: ReasonGracefulDisconnect, Message: "It disconnected on purpose"}, time.Time{}
 	case !s.ServerFailedAt.IsZero():
 		return judgeOrphan(now, p, s, brake)
-	case s.Interval <= 0:
+	case s.HeartbeatInterval <= 0:
 		return Verdict{State: Online, Reason: ReasonHeartbeating, Message: "It is connected, and announced no heartbeat interval"}, time.Time{}
 	}
 
 	misses := max(p.MissesUntilLate, 1)
-	lateAt := s.LastHeartbeatAt.Add(time.Duration(misses) * s.Interval)
-	offlineAt := s.LastHeartbeatAt.Add(p.LeaseDuration(s.Interval))
+	lateAt := s.LastHeartbeatAt.Add(time.Duration(misses) * s.HeartbeatInterval)
+	offlineAt := s.LastHeartbeatAt.Add(p.LeaseDuration(s.HeartbeatInterval))
 	switch {
 	case !now.Before(offlineAt):
-		return Verdict{State: Offline, Since: offlineAt, DetectedAt: lateAt, Reason: ReasonLeaseEnded, Proven: true,
-			Message: fmt.Sprintf("No heartbeat for %v (interval %v)", p.LeaseDuration(s.Interval), s.Interval)}, time.Time{}
+		return Verdict{State: Offline, Since: offlineAt, DetectedAt: lateAt, Reason: ReasonLeaseEnded, FailureProven: true,
+			Message: fmt.Sprintf("No heartbeat for %v (interval %v)", p.LeaseDuration(s.HeartbeatInterval), s.HeartbeatInterval)}, time.Time{}
 	case !now.Before(lateAt):
 		return Verdict{State: Late, Since: lateAt, DetectedAt: lateAt, Reason: ReasonHeartbeatMissed,
-			Message: fmt.Sprintf("No heartbeat for %v (interval %v)", time.Duration(misses)*s.Interval, s.Interval)}, offlineAt
+			Message: fmt.Sprintf("No heartbeat for %v (interval %v)", time.Duration(misses)*s.HeartbeatInterval, s.HeartbeatInterval)}, offlineAt
 	}
 	return Verdict{State: Online, Reason: ReasonHeartbeating, Message: "Its heartbeats arrive"}, timing.Earliest(lateAt, offlineAt)
 }
@@ -83,22 +83,22 @@ func JudgeClient(now time.Time, p ClientPolicy, s ClientEvidence, brake Brake) (
 func judgeOrphan(now time.Time, p ClientPolicy, s ClientEvidence, brake Brake) (Verdict, time.Time) {
 	v := Verdict{State: Orphaned, Since: s.ServerFailedAt, DetectedAt: s.ServerFailedAt, Reason: ReasonServerLost}
 	switch {
-	case brake.Frozen:
+	case brake.FailoverStopped:
 		v.Message = "Its server has failed. No client becomes Offline while failover is stopped: " + brake.Reason
 		return v, time.Time{}
 	case s.InFailover:
 		v.Message = "Its server has failed, and Rollcall is moving the clients"
 		return v, time.Time{}
-	case s.Interval <= 0:
+	case s.HeartbeatInterval <= 0:
 		v.Message = "Its server has failed. It announced no heartbeat interval, so it never becomes Offline"
 		return v, time.Time{}
 	}
-	offlineAt := timing.Latest(s.ServerFailedAt, s.FailoverEndedAt, brake.ChangedAt).Add(p.ReconnectTimeout(s.Interval))
+	offlineAt := timing.Latest(s.ServerFailedAt, s.FailoverEndedAt, brake.ChangedAt).Add(p.ReconnectTimeout(s.HeartbeatInterval))
 	if now.Before(offlineAt) {
-		v.Message = fmt.Sprintf("Its server has failed. It has %v to connect to another server (interval %v)", p.ReconnectTimeout(s.Interval), s.Interval)
+		v.Message = fmt.Sprintf("Its server has failed. It has %v to connect to another server (interval %v)", p.ReconnectTimeout(s.HeartbeatInterval), s.HeartbeatInterval)
 		return v, offlineAt
 	}
-	v.State, v.Since, v.Proven = Offline, offlineAt, true
-	v.Message = fmt.Sprintf("Its server has failed, and it didn't connect to another one within %v", p.ReconnectTimeout(s.Interval))
+	v.State, v.Since, v.FailureProven = Offline, offlineAt, true
+	v.Message = fmt.Sprintf("Its server has failed, and it didn't connect to another one within %v", p.ReconnectTimeout(s.HeartbeatInterval))
 	return v, time.Time{}
 }

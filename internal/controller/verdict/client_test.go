@@ -24,11 +24,11 @@ func TestClientIsOfflineOnlyAfterFullLease(t *testing.T) {
 			GracePeriod: time.Duration(rapid.IntRange(0, 10).Draw(t, "grace")) * time.Second,
 		}
 		s := verdict.ClientEvidence{
-			LastHeartbeatAt:  epoch.Add(-time.Duration(rapid.IntRange(0, 60).Draw(t, "beat")) * time.Second),
-			Interval:         time.Duration(rapid.IntRange(0, 20).Draw(t, "interval")) * time.Second,
-			ClosedGracefully: drawRareBool(t, "goodbye"), ServerFailedAt: at("lost"), InFailover: drawRareBool(t, "failover"), FailoverEndedAt: at("ended"),
+			LastHeartbeatAt:   epoch.Add(-time.Duration(rapid.IntRange(0, 60).Draw(t, "beat")) * time.Second),
+			HeartbeatInterval: time.Duration(rapid.IntRange(0, 20).Draw(t, "interval")) * time.Second,
+			ClosedGracefully:  drawRareBool(t, "goodbye"), ServerFailedAt: at("lost"), InFailover: drawRareBool(t, "failover"), FailoverEndedAt: at("ended"),
 		}
-		brake := verdict.Brake{Frozen: drawRareBool(t, "frozen"), ChangedAt: at("thawed")}
+		brake := verdict.Brake{FailoverStopped: drawRareBool(t, "frozen"), ChangedAt: at("thawed")}
 		now := epoch
 		v, next := verdict.JudgeClient(now, p, s, brake)
 
@@ -36,13 +36,13 @@ func TestClientIsOfflineOnlyAfterFullLease(t *testing.T) {
 			fair := []time.Time{s.LastHeartbeatAt}
 			if !s.ServerFailedAt.IsZero() {
 				fair = []time.Time{s.ServerFailedAt, s.FailoverEndedAt, brake.ChangedAt}
-				if brake.Frozen || s.InFailover {
+				if brake.FailoverStopped || s.InFailover {
 					t.Fatalf("got Offline while failover is stopped, or the client is moving: %+v", v)
 				}
 			}
 			for _, f := range fair {
-				if now.Sub(f) < p.LeaseDuration(s.Interval) {
-					t.Fatalf("got Offline %v after %v, want at least the lease of %v", now.Sub(f), f, p.LeaseDuration(s.Interval))
+				if now.Sub(f) < p.LeaseDuration(s.HeartbeatInterval) {
+					t.Fatalf("got Offline %v after %v, want at least the lease of %v", now.Sub(f), f, p.LeaseDuration(s.HeartbeatInterval))
 				}
 			}
 		}

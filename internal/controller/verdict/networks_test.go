@@ -15,7 +15,7 @@ func TestMessageNamesFailedPodOrNodeNetwork(t *testing.T) {
 		for i, r := range []string{"n2", "n3"} {
 			o := Observer{Name: r, Zone: string(rune('a' + i))}
 			e.Reporters = append(e.Reporters, o)
-			e.Reports = append(e.Reports, NodeReport{Reporter: o, State: string(state), FirstSeenAt: now, Healthy: true, Online: true})
+			e.Reports = append(e.Reports, NodeReport{Reporter: o, State: string(state), FirstSeenAt: now, ReporterHealthy: true, ReporterOnline: true})
 		}
 		return e
 	}

@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// Besides the agents, these sources show whether a node works. Their reports are in NodeEvidence.Reports too,
-// with one of these constants as the name of the Reporter. The colon ensures that no node has the same name.
+// These constants name the sources other than agents that show whether a node works. They are used as the
+// Reporter name in NodeEvidence.Reports. The colon keeps them from clashing with the name of a node.
 const (
 	// KubeletSource reports SignalAlive while the kubelet renews its Lease. FirstSeenAt is then the last
 	// renewal. It reports SignalGone once the Lease has expired.
 	KubeletSource = "kubelet:"
-	// SevererSource reports whether the node's severer is connected to a heartbeat server.
+	// SevererSource is the source that reports whether the node's severer (the daemon that closes TCP
+	// connections) is connected to a heartbeat server.
 	SevererSource = "severer:"
-	// ServersSource reports whether observers reach any heartbeat server on the node.
-	ServersSource = "servers:"
+	// HeartbeatServersSource reports whether observers reach any heartbeat server on the node.
+	HeartbeatServersSource = "servers:"
 	// AgentPodSource reports SignalGone if the API server shows why no agent works on the node. Detail then
 	// has the reason and the fix.
 	AgentPodSource = "agent:"
@@ -26,7 +27,7 @@ const (
 	SignalGone  = "gone"
 )
 
-// More reasons for verdicts on nodes. The others are in reasons.go.
+// Reasons for verdicts on nodes whose machine is still running. The other reasons are in reasons.go.
 const (
 	// ReasonCutOff means that the machine runs, but no other node reaches it.
 	ReasonCutOff = "CutOff"
@@ -39,11 +40,12 @@ const (
 	// time for updates and restarts of the agent. If the node was shut down, the Lease of its kubelet
 	// expires in this time.
 	noAgentGracePeriod = time.Minute
-	// staleSignalWindow is how long a severer's session, and reports that servers answer, can still exist after
-	// the machine has failed.
-	staleSignalWindow = 3 * time.Second
-	// maxSignalLead is how much earlier than the agents another source can notice a failure.
-	maxSignalLead = 5 * time.Second
+	// maxSignalLagAfterFailure is how long the severer and the heartbeat servers of a node can still appear
+	// to be alive after the machine has failed.
+	maxSignalLagAfterFailure = 3 * time.Second
+	// maxSignalLeadOverAgents is how much earlier than the agents another source, such as the kubelet's
+	// Lease, can show the same node failure.
+	maxSignalLeadOverAgents = 5 * time.Second
 )
 
 // nodeSignals are the reports on a node from sources other than agents. Nil: there is no report.
@@ -57,7 +59,7 @@ func collectSignals(e *NodeEvidence) (s nodeSignals) {
 			s.kubelet = w
 		case SevererSource:
 			s.severer = w
-		case ServersSource:
+		case HeartbeatServersSource:
 			s.servers = w
 		case AgentPodSource:
 			s.agentPod = w
@@ -72,14 +74,14 @@ func (s nodeSignals) kubeletRenewedAfter(after time.Time) bool {
 	return reportsState(s.kubelet, SignalAlive) && s.kubelet.FirstSeenAt.After(after)
 }
 
-// signOfLife looks for a sign that a machine runs although reporters have had no answer since the given time.
-// The description is empty if there is none.
+// signOfLife describes any evidence that a machine is running although other agents haven't reached it since
+// the given time. The description is empty if there is no such evidence.
 //
-// After a power failure, the sessions of the severer and of servers only end after staleSignalWindow. Until
-// then, these signals aren't reliable, and recheckAt is when they will be. inconclusive is true if the
-// severer still has a session in this window. Then the node must not be Dead yet.
+// After a power failure, the severer and the servers on the node still appear to be alive for
+// maxSignalLagAfterFailure, so they are ignored until recheckAt. inconclusive is true if the severer still
+// has a session during that time. The node must not be declared Dead while inconclusive is true.
 func (s nodeSignals) signOfLife(since, now time.Time) (description string, inconclusive bool, recheckAt time.Time) {
-	reliableAt := since.Add(staleSignalWindow)
+	reliableAt := since.Add(maxSignalLagAfterFailure)
 	switch {
 	case s.kubeletRenewedAfter(since):
 		return "its kubelet renews its Lease", false, recheckAt
@@ -99,15 +101,15 @@ func (s nodeSignals) signOfLife(since, now time.Time) (description string, incon
 // reports are ignored, because they have another cause.
 func (s nodeSignals) sourcesReportingGone(since time.Time) (names []string) {
 	for _, w := range []*NodeReport{s.kubelet, s.severer, s.servers} {
-		if reportsState(w, SignalGone) && w.FirstSeenAt.After(since.Add(-maxSignalLead)) {
+		if reportsState(w, SignalGone) && w.FirstSeenAt.After(since.Add(-maxSignalLeadOverAgents)) {
 			names = append(names, strings.TrimSuffix(w.Reporter.Name, ":"))
 		}
 	}
 	return names
 }
 
-// withAgentProblem appends to a message why no agent works on the node, if the API server shows a reason.
-func (s nodeSignals) withAgentProblem(message string) string {
+// appendAgentDownCause appends to a message why no agent works on the node, if the API server shows a reason.
+func (s nodeSignals) appendAgentDownCause(message string) string {
 	if reportsState(s.agentPod, SignalGone) && s.agentPod.Detail != "" {
 		return message + ". " + s.agentPod.Detail
 	}

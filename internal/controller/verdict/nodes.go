@@ -30,25 +30,25 @@ func JudgeNodes(controller ControllerState, ev []NodeEvidence, prev map[string]V
 		c.total++
 		if v.State == Dead {
 			failures = append(failures, memberFailure{name: e.Name, failedAt: v.FailedAt})
-		} else if v.State == Suspect && judge.isMissing() {
+		} else if v.State == Suspect && judge.twoSourcesReportNodeGone() {
 			missingSince = append(missingSince, v.DetectedAt)
 		}
 	}
 	c.maxFailed = defaultMaxFailed(c.total)
 	j.updateBrake(controller, prevBrake, &c, failures)
-	j.Brake.HoldUntil = c.holdUntil(missingSince, c.failed, NodeHoldTime)
+	j.Brake.DelayFailoverUntil = c.failoverDelayedUntil(missingSince, c.failed, NodeMassFailureDelay)
 	return j
 }
 
-// nodeJudge judges one node after the other. All fields except controller describe the node that is being
-// judged.
+// nodeJudge computes the verdicts on nodes, one node at a time. All fields except controller describe the
+// current node.
 type nodeJudge struct {
 	controller ControllerState
 	sessions   agentSessionCounts
 	// Usable reports, grouped by their wire.NodeState.
-	aliveVotes, suspectVotes, deadVotes, agentDownVotes, leftVotes, silentVotes, noUDPVotes []vote
-	signals                                                                                 nodeSignals
-	blockedPort                                                                             string // taken from the Detail of a report in noUDPVotes
+	aliveVotes, suspectVotes, deadVotes, agentDownVotes, agentShutdownVotes, silentVotes, udpBlockedVotes []vote
+	nonAgentReports                                                                                       nodeSignals
+	blockedPort                                                                                           string // the blocked gossip port, as named by a report in udpBlockedVotes
 	// multiZone is true if running reporters are in at least two zones. Then reporters from two zones
 	// must agree.
 	multiZone     bool
@@ -68,31 +68,31 @@ type nodeJudge struct {
 // If a node fails together with all servers that have a session of its agent, no server reports that the
 // heartbeats stopped. But a working agent would have connected to another server.
 type agentSessionCounts struct {
-	online, offline                   int // sessions on servers that are Alive
-	onlineOnSuspect, offlineOnSuspect int
-	abandoned                         int  // see AgentSession.Abandoned
-	hasSessions                       bool // at least one server knows a session of this agent
-	firstEndedAt                      time.Time
+	online, offline                                 int // sessions on servers that are Alive
+	onlineOnSuspectServers, offlineOnSuspectServers int
+	presumedEnded                                   int  // sessions with AgentSession.PresumedEnded set
+	hasSessions                                     bool // at least one server knows a session of this agent
+	firstEndedAt                                    time.Time
 }
 
 func (b agentSessionCounts) isHeartbeating() bool { return b.online > 0 }
 
-// hasStopped reports whether the heartbeats have stopped, according to Alive servers.
-func (b agentSessionCounts) hasStopped() bool { return b.online == 0 && b.offline > 0 }
+// heartbeatsStopped reports whether the heartbeats have stopped, according to Alive servers.
+func (b agentSessionCounts) heartbeatsStopped() bool { return b.online == 0 && b.offline > 0 }
 
-// hasProbablyStopped is like hasStopped, but also accepts the reports of Suspect servers, and abandoned
+// heartbeatsProbablyStopped is like heartbeatsStopped, but also accepts the reports of Suspect servers, and abandoned
 // sessions.
-func (b agentSessionCounts) hasProbablyStopped() bool {
-	return b.hasStopped() || b.online+b.onlineOnSuspect == 0 && b.offlineOnSuspect+b.abandoned > 0
+func (b agentSessionCounts) heartbeatsProbablyStopped() bool {
+	return b.heartbeatsStopped() || b.online+b.onlineOnSuspectServers == 0 && b.offlineOnSuspectServers+b.presumedEnded > 0
 }
 
 func (j *nodeJudge) judge(e *NodeEvidence, last Verdict, known bool) Verdict {
-	j.tally(e)
+	j.tallyEvidence(e)
 	v := j.verdictFromEvidence(e, last)
 	switch {
 	case last.State != Dead || v.State == Dead || v.State == Left || v.State == AgentDown || v.Reason == ReasonCutOff:
-		// Keep the verdict from the current evidence. AgentDown and ReasonCutOff prove that the machine runs,
-		// so they need no recovery period.
+		// Keep the verdict that the current evidence gave. Only a Dead node that seems to work again needs a
+		// recovery period. AgentDown and ReasonCutOff prove that the machine runs, so they need none.
 	case v.State == Alive || v.State == Isolated || v.State == Silent && len(j.aliveVotes) > 0:
 		since := last.RecoveringSince
 		if since.IsZero() {
@@ -126,35 +126,35 @@ func (j *nodeJudge) judge(e *NodeEvidence, last Verdict, known bool) Verdict {
 	return v
 }
 
-// tally sorts the evidence about a node into the fields of j.
-func (j *nodeJudge) tally(e *NodeEvidence) {
+// tallyEvidence counts the sessions of the node's agent, and groups the reports on the node by their state.
+func (j *nodeJudge) tallyEvidence(e *NodeEvidence) {
 	j.sessions = agentSessionCounts{hasSessions: len(e.AgentSessions) > 0}
 	for _, b := range e.AgentSessions {
 		switch {
-		case b.Abandoned:
-			j.sessions.abandoned++
+		case b.PresumedEnded:
+			j.sessions.presumedEnded++
 		case b.ServerState == Alive && b.Online:
 			j.sessions.online++
 		case b.ServerState == Alive:
 			j.sessions.offline++
 			j.sessions.firstEndedAt = timing.Earliest(j.sessions.firstEndedAt, b.FirstSeenAt)
 		case b.ServerState == Suspect && b.Online:
-			j.sessions.onlineOnSuspect++
+			j.sessions.onlineOnSuspectServers++
 		case b.ServerState == Suspect:
-			j.sessions.offlineOnSuspect++
+			j.sessions.offlineOnSuspectServers++
 			j.sessions.firstEndedAt = timing.Earliest(j.sessions.firstEndedAt, b.FirstSeenAt)
 		}
 	}
 
-	j.aliveVotes, j.suspectVotes, j.deadVotes, j.agentDownVotes, j.leftVotes = j.aliveVotes[:0], j.suspectVotes[:0], j.deadVotes[:0], j.agentDownVotes[:0], j.leftVotes[:0]
-	j.silentVotes, j.noUDPVotes, j.signals = j.silentVotes[:0], j.noUDPVotes[:0], collectSignals(e)
+	j.aliveVotes, j.suspectVotes, j.deadVotes, j.agentDownVotes, j.agentShutdownVotes = j.aliveVotes[:0], j.suspectVotes[:0], j.deadVotes[:0], j.agentDownVotes[:0], j.agentShutdownVotes[:0]
+	j.silentVotes, j.udpBlockedVotes, j.nonAgentReports = j.silentVotes[:0], j.udpBlockedVotes[:0], collectSignals(e)
 	j.reporterCount = len(e.Reporters)
 	j.multiZone, j.recheckAt = false, time.Time{}
 	var firstOnline *Observer
 	for i := range e.Reporters {
 		r := &e.Reporters[i]
 		report := findNodeReport(r.Name, e)
-		if report != nil && !report.Online {
+		if report != nil && !report.ReporterOnline {
 			continue
 		}
 		if firstOnline == nil {
@@ -162,7 +162,7 @@ func (j *nodeJudge) tally(e *NodeEvidence) {
 		} else if r.Zone != firstOnline.Zone {
 			j.multiZone = true
 		}
-		if report == nil || !report.Healthy {
+		if report == nil || !report.ReporterHealthy {
 			continue
 		}
 		if isWarmingUp(j.controller.Now, report.ReporterStartedAt) {
@@ -180,11 +180,11 @@ func (j *nodeJudge) tally(e *NodeEvidence) {
 		case wire.NodeAgentDown:
 			j.agentDownVotes = append(j.agentDownVotes, cast)
 		case wire.NodeLeft:
-			j.leftVotes = append(j.leftVotes, cast)
+			j.agentShutdownVotes = append(j.agentShutdownVotes, cast)
 		case wire.NodeSilent:
 			j.silentVotes = append(j.silentVotes, cast)
 		case wire.NodeNoUDP:
-			j.noUDPVotes, j.blockedPort = append(j.noUDPVotes, cast), report.Detail
+			j.udpBlockedVotes, j.blockedPort = append(j.udpBlockedVotes, cast), report.Detail
 		}
 	}
 }
@@ -201,7 +201,7 @@ func findNodeReport(name string, e *NodeEvidence) *NodeReport {
 // verdictFromEvidence returns the verdict that follows from the current evidence. It uses the previous
 // verdict, last, only to find out how long the node has had no agent.
 func (j *nodeJudge) verdictFromEvidence(e *NodeEvidence, last Verdict) Verdict {
-	heartbeating, stopped := j.sessions.isHeartbeating(), j.sessions.hasStopped()
+	heartbeating, stopped := j.sessions.isHeartbeating(), j.sessions.heartbeatsStopped()
 	reportedDown := len(j.deadVotes)+len(j.agentDownVotes)+len(j.silentVotes) > 0
 	reportedAlive := len(j.aliveVotes) > 0
 	newVerdict := func(s State, reason, message string) Verdict {
@@ -211,13 +211,13 @@ func (j *nodeJudge) verdictFromEvidence(e *NodeEvidence, last Verdict) Verdict {
 	switch {
 	case e.Deleted:
 		return newVerdict(Left, ReasonDeleted, "Its Node object is gone")
-	case !heartbeating && (e.AgentShutDown || len(j.leftVotes) > 0 && !reportedAlive && !reportedDown):
+	case !heartbeating && (e.AgentShutDown || len(j.agentShutdownVotes) > 0 && !reportedAlive && !reportedDown):
 		if j.runsWithoutAgent(Left, last) {
 			return j.noAgentVerdict()
 		}
 		return newVerdict(Left, ReasonGracefulDisconnect, "Its agent was shut down")
 
-	case heartbeating && !reportedAlive && len(j.noUDPVotes) > 0 && spansFailureDomains(j.multiZone, j.noUDPVotes, j.deadVotes, j.agentDownVotes, j.silentVotes):
+	case heartbeating && !reportedAlive && len(j.udpBlockedVotes) > 0 && spansFailureDomains(j.multiZone, j.udpBlockedVotes, j.deadVotes, j.agentDownVotes, j.silentVotes):
 		return newVerdict(Isolated, ReasonGossipLost, j.udpBlockedMessage())
 	case heartbeating && reportedDown && !reportedAlive && spansFailureDomains(j.multiZone, j.deadVotes, j.agentDownVotes, j.silentVotes):
 		return newVerdict(Isolated, ReasonGossipLost, j.describeEvidence()+j.failedNetworkMessage("nodes'", "pods'")+
@@ -227,73 +227,73 @@ func (j *nodeJudge) verdictFromEvidence(e *NodeEvidence, last Verdict) Verdict {
 	case heartbeating:
 		return newVerdict(Alive, ReasonHeartbeating, "Its heartbeats arrive")
 
-	case (reportedAlive || len(j.noUDPVotes) > 0) && reportedDown:
+	case (reportedAlive || len(j.udpBlockedVotes) > 0) && reportedDown:
 		return j.suspectVerdict()
 	case reportedAlive && !stopped:
 		return newVerdict(Alive, ReasonGossiping, j.describeEvidence())
-	case reportedAlive || len(j.noUDPVotes) > 0:
+	case reportedAlive || len(j.udpBlockedVotes) > 0:
 		return newVerdict(Silent, ReasonHeartbeatsLost, j.describeEvidence()+j.failedNetworkMessage("pods'", "nodes'"))
 	}
-	return j.judgeMachine(last)
+	return j.judgeWithoutAgentContact(last)
 }
 
-// judgeMachine judges a node whose agent neither sends heartbeats nor answers gossip.
-func (j *nodeJudge) judgeMachine(last Verdict) Verdict {
+// judgeWithoutAgentContact judges a node whose agent neither sends heartbeats nor answers gossip.
+func (j *nodeJudge) judgeWithoutAgentContact(last Verdict) Verdict {
 	v := Verdict{Message: j.describeEvidence()}
 	since := earliestVoteTime(j.deadVotes, j.silentVotes)
 	sign, inconclusive, recheckAt := "", false, time.Time{}
 	if !since.IsZero() {
-		sign, inconclusive, recheckAt = j.signals.signOfLife(since, j.controller.Now)
+		sign, inconclusive, recheckAt = j.nonAgentReports.signOfLife(since, j.controller.Now)
 	}
 	j.recheckAt = timing.Earliest(j.recheckAt, recheckAt)
 	switch {
-	// A machine that answers TCP isn't dead, whatever the other reports are.
+	// A machine that answers TCP connections is running, even if other agents report it as dead.
 	case len(j.agentDownVotes) > 0:
-		v.State, v.Reason, v.Message = AgentDown, ReasonMachineAnswers, j.signals.withAgentProblem(v.Message)
+		v.State, v.Reason, v.Message = AgentDown, ReasonMachineAnswers, j.nonAgentReports.appendAgentDownCause(v.Message)
 	case sign != "" && spansFailureDomains(j.multiZone, j.deadVotes):
 		v.State, v.Reason = Isolated, ReasonCutOff
 		v.Message += "; but " + sign + ": the machine lives, and other nodes can't reach it. Check the network between nodes"
 	case sign != "":
-		v.State, v.Reason, v.Message = AgentDown, ReasonMachineAnswers, j.signals.withAgentProblem(v.Message+"; but "+sign)
+		v.State, v.Reason, v.Message = AgentDown, ReasonMachineAnswers, j.nonAgentReports.appendAgentDownCause(v.Message+"; but "+sign)
 	case inconclusive:
 		return j.suspectVerdict()
-	case j.sessions.hasProbablyStopped() && spansFailureDomains(j.multiZone, j.deadVotes):
-		v.State, v.Reason, v.Proven = Dead, ReasonNothingAnswers, true
+	case j.sessions.heartbeatsProbablyStopped() && spansFailureDomains(j.multiZone, j.deadVotes):
+		v.State, v.Reason, v.FailureProven = Dead, ReasonNothingAnswers, true
 		v.EvidenceSources = append([]string{"beats"}, voterNames(j.deadVotes)...)
-	case j.sessions.hasProbablyStopped() && spansFailureDomains(j.multiZone, j.deadVotes, j.silentVotes) && len(j.signals.sourcesReportingGone(since)) > 0:
-		gone := j.signals.sourcesReportingGone(since)
-		v.State, v.Reason, v.Proven = Dead, ReasonNothingAnswers, true
+	case j.sessions.heartbeatsProbablyStopped() && spansFailureDomains(j.multiZone, j.deadVotes, j.silentVotes) && len(j.nonAgentReports.sourcesReportingGone(since)) > 0:
+		gone := j.nonAgentReports.sourcesReportingGone(since)
+		v.State, v.Reason, v.FailureProven = Dead, ReasonNothingAnswers, true
 		v.EvidenceSources = append(append([]string{"beats"}, gone...), voterNames(j.deadVotes, j.silentVotes)...)
 		v.Message += "; no sign of life from: " + strings.Join(gone, ", ")
 	case len(j.deadVotes)+len(j.silentVotes)+len(j.suspectVotes) > 0:
 		return j.suspectVerdict()
-	case j.sessions.hasStopped():
+	case j.sessions.heartbeatsStopped():
 		v.State, v.Reason = Silent, ReasonHeartbeatsLost
 	case !j.sessions.hasSessions && j.runsWithoutAgent(Unknown, last):
 		return j.noAgentVerdict()
 	default:
-		v.State, v.Reason, v.Message = Unknown, ReasonNoUsableReports, j.signals.withAgentProblem(v.Message)
+		v.State, v.Reason, v.Message = Unknown, ReasonNoUsableReports, j.nonAgentReports.appendAgentDownCause(v.Message)
 	}
 	return v
 }
 
-// isMissing reports whether two sources show that the node is gone: its heartbeats and a reporter, or
-// reporters from two failure domains.
-func (j *nodeJudge) isMissing() bool {
-	return j.sessions.hasProbablyStopped() && len(j.deadVotes)+len(j.silentVotes) > 0 || spansFailureDomains(j.multiZone, j.deadVotes, j.silentVotes)
+// twoSourcesReportNodeGone reports whether two independent sources show that the node is gone. These are
+// either its stopped heartbeats and one other agent, or agents in two failure domains.
+func (j *nodeJudge) twoSourcesReportNodeGone() bool {
+	return j.sessions.heartbeatsProbablyStopped() && len(j.deadVotes)+len(j.silentVotes) > 0 || spansFailureDomains(j.multiZone, j.deadVotes, j.silentVotes)
 }
 
 // runsWithoutAgent reports whether the machine runs and has had no agent for longer than noAgentGracePeriod.
-// state is the state of such a node during the grace period.
+// The parameter state is the state that the node keeps until that period is over.
 func (j *nodeJudge) runsWithoutAgent(state State, last Verdict) bool {
 	if last.State == AgentDown && last.Reason == ReasonNoAgent {
-		return !reportsState(j.signals.kubelet, SignalGone)
+		return !reportsState(j.nonAgentReports.kubelet, SignalGone)
 	}
 	if last.State != state {
 		return false
 	}
 	graceEnd := last.Since.Add(noAgentGracePeriod)
-	if !j.signals.kubeletRenewedAfter(last.Since) {
+	if !j.nonAgentReports.kubeletRenewedAfter(last.Since) {
 		return false
 	}
 	if j.controller.Now.Before(graceEnd) {
@@ -306,7 +306,7 @@ func (j *nodeJudge) runsWithoutAgent(state State, last Verdict) bool {
 // noAgentVerdict returns the verdict on a node whose machine runs without an agent.
 func (j *nodeJudge) noAgentVerdict() Verdict {
 	return Verdict{State: AgentDown, Reason: ReasonNoAgent,
-		Message: j.signals.withAgentProblem("No agent works on this node, so Rollcall can't tell when it fails. Its kubelet is alive")}
+		Message: j.nonAgentReports.appendAgentDownCause("No agent works on this node, so Rollcall can't tell when it fails. Its kubelet is alive")}
 }
 
 // udpBlockedMessage returns the message for gossip that only gets through over TCP.
@@ -316,7 +316,7 @@ func (j *nodeJudge) udpBlockedMessage() string {
 		port = "UDP port 7946"
 	}
 	return fmt.Sprintf("%s is blocked between nodes: the agent works, and %s. Open %s, and TCP on the same port, between all nodes",
-		port, describeVoters(j.noUDPVotes, j.reporterCount, "agents", "reaches it over TCP only", "reach it over TCP only"), port)
+		port, describeVoters(j.udpBlockedVotes, j.reporterCount, "agents", "reaches it over TCP only", "reach it over TCP only"), port)
 }
 
 // failedNetworkMessage returns the part of a message that names the failed network and the working one. It is
@@ -331,7 +331,7 @@ func (j *nodeJudge) failedNetworkMessage(network, other string) string {
 // suspectVerdict returns the verdict on a node if there is some evidence of a failure, but not enough.
 func (j *nodeJudge) suspectVerdict() Verdict {
 	return Verdict{State: Suspect, Reason: ReasonInsufficientEvidence, EvidenceSources: voterNames(j.deadVotes, j.agentDownVotes, j.silentVotes, j.suspectVotes),
-		Message: j.signals.withAgentProblem(j.describeEvidence() + "; that is not enough to call it dead")}
+		Message: j.nonAgentReports.appendAgentDownCause(j.describeEvidence() + "; that is not enough to call it dead")}
 }
 
 // describeEvidence summarizes the node's heartbeats and gossip for a message.
@@ -340,11 +340,11 @@ func (j *nodeJudge) describeEvidence() string {
 	switch {
 	case j.sessions.isHeartbeating():
 		b = "Its heartbeats arrive"
-	case j.sessions.hasStopped():
+	case j.sessions.heartbeatsStopped():
 		b = "Its heartbeats stopped"
-	case j.sessions.hasProbablyStopped() && j.sessions.offlineOnSuspect > 0:
+	case j.sessions.heartbeatsProbablyStopped() && j.sessions.offlineOnSuspectServers > 0:
 		b = "Its heartbeats stopped, but only Suspect heartbeat servers say so"
-	case j.sessions.hasProbablyStopped():
+	case j.sessions.heartbeatsProbablyStopped():
 		b = "The heartbeat servers that heard its agent don't answer either, and no other server hears it"
 	}
 	return b + "; " + j.describeGossip()
@@ -361,8 +361,8 @@ func (j *nodeJudge) describeGossip() string {
 	add(j.deadVotes, "gets no answer there, not even from ports that were open", "get no answer there, not even from ports that were open")
 	add(j.agentDownVotes, "reaches the machine, but not its agent", "reach the machine, but not its agent")
 	add(j.silentVotes, "gets no answer from its agent, and can't tell whether the machine lives", "get no answer from its agent, and can't tell whether the machine lives")
-	add(j.noUDPVotes, "reaches its agent over TCP only", "reach its agent over TCP only")
-	add(j.leftVotes, "saw its agent shut down", "saw its agent shut down")
+	add(j.udpBlockedVotes, "reaches its agent over TCP only", "reach its agent over TCP only")
+	add(j.agentShutdownVotes, "saw its agent shut down", "saw its agent shut down")
 	add(j.suspectVotes, "suspects it", "suspect it")
 	if len(j.aliveVotes) > 0 {
 		l = append(l, fmt.Sprintf("%d of %d agents reach its agent", len(j.aliveVotes), j.reporterCount))
@@ -382,7 +382,7 @@ func (j *nodeJudge) detectionTime(s State, last Verdict) time.Time {
 		return last.DetectedAt
 	}
 	seen := earliestVoteTime(j.deadVotes, j.agentDownVotes, j.silentVotes, j.suspectVotes)
-	if j.sessions.hasProbablyStopped() {
+	if j.sessions.heartbeatsProbablyStopped() {
 		seen = timing.Earliest(seen, j.sessions.firstEndedAt)
 	}
 	if seen.IsZero() {

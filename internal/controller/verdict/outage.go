@@ -8,24 +8,25 @@ import (
 )
 
 const (
-	// kubeletRenewTimeout is how long a kubelet must not have renewed its Lease before it counts as stopped.
-	// Kubelets renew it every 10 s.
+	// kubeletRenewTimeout is the time without a Lease renewal after which a kubelet counts as stopped.
+	// Kubelets renew their Lease every 10 s.
 	kubeletRenewTimeout = 12 * time.Second
 	// freezeCorrelationWindow is the longest time between two symptoms that are attributed to the same freeze
 	// of a node.
 	freezeCorrelationWindow = 5 * time.Second
-	// A node has been silent for at least minSilenceAtDetection when the first evidence arrives, and for
-	// minSilenceAtProof when the failure is proven. An agent needs 700 ms for eight unanswered pings, and 1.5
-	// s for fifteen. PauseTolerance is subtracted as a safety margin. Both limits are used, because reports
-	// can be late while etcd elects a leader.
-	minSilenceAtDetection, minSilenceAtProof = 700*time.Millisecond - PauseTolerance, 1500*time.Millisecond - PauseTolerance
-	// maxOutageEvidenceAge is how long before its proof an outage may have begun. Older evidence is about
-	// another failure of the node, such as that of its agent.
+	// These constants are used to estimate when a node stopped answering. The node has been silent for at
+	// least minSilenceAtDetection when the first evidence arrives (eight unanswered pings take 700 ms), and
+	// for at least minSilenceAtProof when the failure is proven (fifteen take 1.5 s). PauseMeasurementError
+	// is subtracted as a safety margin. Both are needed, because reports can be late while etcd elects a
+	// leader.
+	minSilenceAtDetection, minSilenceAtProof = 700*time.Millisecond - PauseMeasurementError, 1500*time.Millisecond - PauseMeasurementError
+	// maxOutageEvidenceAge is the maximum age of evidence that is used to date the start of a node outage.
+	// Older evidence belongs to an earlier problem on the node, such as a failed agent.
 	maxOutageEvidenceAge = 10 * time.Second
 )
 
-// OutageCause is the reason why the pods of a node don't serve their clients. The values complete the
-// sentence "The node is".
+// OutageCause is the reason why the pods of a node don't serve their clients. Messages use the values as
+// text, as in "The node is frozen".
 type OutageCause string
 
 // The values of OutageCause.
@@ -46,24 +47,25 @@ type Outage struct {
 	// true.
 	Proven   bool      `snapshot:"Proven"`
 	ProvenAt time.Time `snapshot:"ProvenAt"`
-	// HasAnswered is true if the node has given a sign of life since ProvenAt.
-	HasAnswered bool   `snapshot:"Answered"`
-	Message     string `snapshot:"Message"`
+	// AnsweredSinceProof is true if the node has given a sign of life since ProvenAt.
+	AnsweredSinceProof bool   `snapshot:"Answered"`
+	Message            string `snapshot:"Message"`
 }
 
-// OutageEvidence distinguishes a frozen node from a node whose agent has failed.
+// OutageEvidence is the input of JudgeOutage. It has the facts needed to tell a frozen node from a working
+// node whose agent has failed.
 type OutageEvidence struct {
 	Node Verdict
 	// Servers are the verdicts on the servers that run on the node.
 	Servers []Verdict
-	// SevererSilent is true if the node has a severer, and it doesn't report any more. SevererEndedAt is when its
+	// SevererSilent is true if the node has a severer, and it doesn't report any more. SevererSessionEndedAt is when its
 	// last session ended. Zero: not known.
-	SevererSilent  bool
-	SevererEndedAt time.Time
-	// AgentProblemKnown is true if Kubernetes shows why no agent runs on the node.
-	AgentProblemKnown bool
-	// KubeletRenewedAt is a lower bound for the time at which the kubelet last renewed its Lease. Zero: no
-	// renewal was seen. KubeletSilentFor is how long reads of the Lease have shown no renewal.
+	SevererSilent         bool
+	SevererSessionEndedAt time.Time
+	// AgentDownCauseKnown is true if Kubernetes shows why no agent runs on the node.
+	AgentDownCauseKnown bool
+	// KubeletRenewedAt is a lower bound for the time of the kubelet's last Lease renewal, or zero if no
+	// renewal was seen. KubeletSilentFor is how long the controller has seen the Lease unchanged.
 	KubeletRenewedAt time.Time
 	KubeletSilentFor time.Duration
 }
@@ -72,8 +74,8 @@ type OutageEvidence struct {
 // zero value.
 func JudgeOutage(now time.Time, e OutageEvidence, last Outage) (Outage, bool) {
 	o := Outage{Proven: true, ProvenAt: now, Message: e.Node.Message}
-	switch frozen := e.freezeEvidence(); {
-	case e.Node.State == Dead && e.Node.Proven:
+	switch frozen := e.describeNodeFreeze(); {
+	case e.Node.State == Dead && e.Node.FailureProven:
 		o.Cause = OutageDead
 	case e.Node.Reason == ReasonCutOff:
 		o.Cause = OutageCutOff
@@ -81,29 +83,29 @@ func JudgeOutage(now time.Time, e OutageEvidence, last Outage) (Outage, bool) {
 		o.Cause, o.Message = OutageFrozen, o.Message+"; "+frozen
 	default:
 		last.Proven = false
-		last.HasAnswered = last.HasAnswered || !e.Node.RecoveringSince.IsZero() || e.Node.State == Alive
+		last.AnsweredSinceProof = last.AnsweredSinceProof || !e.Node.RecoveringSince.IsZero() || e.Node.State == Alive
 		return last, last.Cause != "" && !e.hasRecovered(now, last.ProvenAt)
 	}
 	switch recent := now.Sub(e.Node.DetectedAt) <= maxOutageEvidenceAge; {
 	case last.Cause == "" && (recent || o.Cause == OutageFrozen):
 		o.Since = timing.Earliest(e.Node.DetectedAt.Add(-minSilenceAtDetection), now.Add(-minSilenceAtProof))
-	case last.Cause == "" || last.HasAnswered || o.Cause == OutageDead && last.Cause != OutageDead:
-		o.Since = now.Add(-minSilenceAtProof) // the node has failed again, or in a worse way
+	case last.Cause == "" || last.AnsweredSinceProof || o.Cause == OutageDead && last.Cause != OutageDead:
+		o.Since = now.Add(-minSilenceAtProof) // the node has failed again, or was frozen or cut off and is now dead
 	default:
 		o.Since = last.Since
 	}
 	return o, true
 }
 
-// freezeEvidence describes the evidence that a node whose agent is down has frozen. It returns "" if there
+// describeNodeFreeze describes the evidence that a node whose agent is down has frozen. It returns "" if there
 // isn't enough. The node's severer must have stopped together with the agent, and so must its servers or its
 // kubelet.
-func (e OutageEvidence) freezeEvidence() string {
+func (e OutageEvidence) describeNodeFreeze() string {
 	began := e.Node.DetectedAt
-	if e.Node.State != AgentDown || e.Node.Reason != ReasonMachineAnswers || e.AgentProblemKnown || e.KubeletRenewedAt.After(began) {
+	if e.Node.State != AgentDown || e.Node.Reason != ReasonMachineAnswers || e.AgentDownCauseKnown || e.KubeletRenewedAt.After(began) {
 		return ""
 	}
-	if !e.SevererSilent || !e.SevererEndedAt.IsZero() && e.SevererEndedAt.Sub(began).Abs() > freezeCorrelationWindow {
+	if !e.SevererSilent || !e.SevererSessionEndedAt.IsZero() && e.SevererSessionEndedAt.Sub(began).Abs() > freezeCorrelationWindow {
 		return ""
 	}
 	stalled := 0
@@ -135,9 +137,9 @@ func (e OutageEvidence) hasRecovered(now, provenAt time.Time) bool {
 	}
 }
 
-// OutageBrake returns the brake for the failover of whole nodes. total is the number of nodes. nodes is the
-// brake from the judgement of all nodes, which counts only dead nodes. OutageBrake also counts frozen and
-// cut-off nodes.
+// OutageBrake decides whether the failover of whole nodes must stop because too many nodes have an outage. It
+// extends the Brake nodes, which counts only dead nodes, by also counting frozen and cut-off nodes. total is
+// the number of nodes.
 func OutageBrake(now time.Time, nodes Brake, outages map[string]Outage, total int) Brake {
 	c, since := memberCounts{memberKind: "nodes", total: total, maxFailed: defaultMaxFailed(total)}, time.Time{}
 	for name, o := range outages {
@@ -145,8 +147,8 @@ func OutageBrake(now time.Time, nodes Brake, outages map[string]Outage, total in
 			c.failed, since = append(c.failed, memberFailure{name: name}), timing.Latest(since, o.Since)
 		}
 	}
-	if reason, message := c.brakeReason(); reason != "" && !nodes.Frozen {
-		nodes.Frozen, nodes.Reason, nodes.Message, nodes.ChangedAt = true, reason, message, since
+	if reason, message := c.brakeReason(); reason != "" && !nodes.FailoverStopped {
+		nodes.FailoverStopped, nodes.Reason, nodes.Message, nodes.ChangedAt = true, reason, message, since
 	}
 	return nodes
 }

@@ -15,26 +15,27 @@ const (
 	// MaxExpectedPause is the longest pause that Rollcall learns to expect. A longer stall is a hang, even if
 	// it ends.
 	MaxExpectedPause = 15 * time.Second
-	// PauseTolerance covers the error in the measured length of a pause.
-	PauseTolerance = 400 * time.Millisecond
-	// LearnedPauseTTL is how long Rollcall expects a long pause to come again.
+	// PauseMeasurementError is the margin allowed for errors in the measured length of a server's pause.
+	PauseMeasurementError = 400 * time.Millisecond
+	// LearnedPauseTTL is how long Rollcall remembers a long pause of a server, and keeps allowing for pauses
+	// of that length.
 	LearnedPauseTTL = 7 * 24 * time.Hour
 	// stallCorrelationWindow is the longest time between the stalls of two servers that have a common cause.
 	stallCorrelationWindow = time.Second
 )
 
-// ExpectedPause is what Rollcall has learned about the pauses of a Presence's servers. The zero value
-// means that it has seen none longer than DefaultExpectedPause.
+// ExpectedPause is the longest pause, such as for garbage collection, that Rollcall expects from a Presence's
+// servers, based on earlier pauses. The zero value means that no pause was longer than DefaultExpectedPause.
 type ExpectedPause struct {
 	Length time.Duration `snapshot:"Length"`
-	// LearnedAt is when a server last recovered from a pause of nearly this length.
-	LearnedAt time.Time `snapshot:"LearnedAt"`
+	// LastObservedAt is when a server last recovered from a pause of nearly this length.
+	LastObservedAt time.Time `snapshot:"LearnedAt"`
 }
 
 // Learn returns the expected pause after a server has recovered from a pause by itself. It assumes that the
 // next pause may be a quarter longer.
 func (p ExpectedPause) Learn(now time.Time, pause time.Duration) ExpectedPause {
-	if pause <= DefaultExpectedPause+PauseTolerance || pause > MaxExpectedPause {
+	if pause <= DefaultExpectedPause+PauseMeasurementError || pause > MaxExpectedPause {
 		return p
 	}
 	return p.Merge(now, ExpectedPause{min((pause + pause/4).Round(time.Second), MaxExpectedPause), now.Truncate(time.Second)})
@@ -45,25 +46,25 @@ func (p ExpectedPause) Learn(now time.Time, pause time.Duration) ExpectedPause {
 func (p ExpectedPause) Merge(now time.Time, other ExpectedPause) (longest ExpectedPause) {
 	for _, e := range [...]ExpectedPause{p, other} {
 		e.Length = min(e.Length, MaxExpectedPause)
-		longer := e.Length > longest.Length || e.Length == longest.Length && e.LearnedAt.After(longest.LearnedAt)
-		if longer && e.Length > DefaultExpectedPause && now.Sub(e.LearnedAt) < LearnedPauseTTL {
+		longer := e.Length > longest.Length || e.Length == longest.Length && e.LastObservedAt.After(longest.LastObservedAt)
+		if longer && e.Length > DefaultExpectedPause && now.Sub(e.LastObservedAt) < LearnedPauseTTL {
 			longest = e
 		}
 	}
 	return longest
 }
 
-// StallTimeout returns how long a server may stall before its connections are closed. If the node is the
-// cause, the timeout is longer: the service's earlier pauses predict little, and the clients of several
-// services are at stake.
+// StallTimeout returns how long a server may stall before its connections are closed. The timeout is longer
+// if the node caused the stall, because the server's earlier pauses then predict little, and the clients of
+// several services are affected.
 func (p ExpectedPause) StallTimeout(v Verdict) time.Duration {
-	if v.StalledWithNode {
+	if v.StallCausedByNode {
 		return max(p.Length, 2*DefaultExpectedPause)
 	}
 	return max(p.Length, DefaultExpectedPause)
 }
 
-// trackStall sets StalledSince, LongestPause and StalledWithNode of a failed server.
+// trackStall sets StalledSince, LongestPause and StallCausedByNode of a failed server.
 func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	if !v.State.IsFailed() {
 		return
@@ -76,34 +77,34 @@ func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	if last.State == Overloaded && !last.StalledSince.IsZero() && !v.StalledSince.Equal(last.StalledSince) {
 		v.LongestPause = max(v.LongestPause, j.controller.Now.Sub(last.StalledSince))
 	}
-	v.StalledWithNode = last.StalledWithNode || e.IsService && !v.StalledSince.IsZero() &&
-		slices.ContainsFunc(e.NodeStallTimes, func(at time.Time) bool { return at.Sub(v.StalledSince).Abs() <= stallCorrelationWindow })
-	if v.StalledWithNode {
+	v.StallCausedByNode = last.StallCausedByNode || e.IsApplicationServer && !v.StalledSince.IsZero() &&
+		slices.ContainsFunc(e.NeighborStallTimes, func(at time.Time) bool { return at.Sub(v.StalledSince).Abs() <= stallCorrelationWindow })
+	if v.StallCausedByNode {
 		v.Message += ". Pods of other Presences on " + e.Node + " stalled at the same time, so the cause is probably the node"
 	}
 }
 
-// stalledSince returns the time by which the server had stopped answering. last is the previous result. The
-// result is zero unless the observers without an answer outnumber those with an answer.
+// stalledSince returns the time by which the server had stopped answering. It returns zero unless more
+// observers get no answer than get one. last is the result of the previous call.
 func (j *serverJudge) stalledSince(last time.Time) time.Time {
 	var silent []time.Time
 	for _, v := range slices.Concat(j.hung, j.unreachable) {
-		silent = append(silent, v.firstSeenAt.Add(-max(HungAfter, j.policy.AnswerTime))) // subtract the time that observers wait before they report
+		silent = append(silent, v.firstSeenAt.Add(-max(HungAfter, j.policy.MaxAnswerTime))) // subtract the time that observers wait before they report
 	}
 	for _, v := range j.refused {
 		silent = append(silent, v.firstSeenAt)
 	}
 	answered := slices.Concat(j.ok, j.slow)
 	switch {
-	case len(silent) == 0 && len(answered) == 0 && len(j.cannotProbe) == 0 && j.queuedCount == 0:
+	case len(silent) == 0 && len(answered) == 0 && len(j.cannotProbeVotes) == 0 && j.waitingForWorkerCount == 0:
 		return last // no observer has a usable report
 	case len(silent) <= len(answered):
 		return time.Time{}
 	case last.IsZero():
 		slices.SortFunc(silent, time.Time.Compare)
-		last = silent[len(silent)/2] // the median, because one observer's probe may be stuck for another reason
+		last = silent[len(silent)/2] // use the median, because a single observer's probe may be stuck for an unrelated reason
 	}
-	for _, v := range answered { // an observer that began to get answers shows progress, so the stall starts no earlier
+	for _, v := range answered { // the stall can't have begun before an observer started to get answers
 		last = timing.Latest(last, v.firstSeenAt)
 	}
 	return last

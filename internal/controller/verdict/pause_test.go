@@ -17,11 +17,11 @@ type watchedService struct {
 }
 
 func newWatchedService() *watchedService {
-	s := &watchedService{now: epoch, evidence: verdict.ServerEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", IsService: true}}
+	s := &watchedService{now: epoch, evidence: verdict.ServerEvidence{Name: "shop/web-0", Incarnation: "uid", Node: "node-0", IsApplicationServer: true}}
 	for _, zone := range []string{"a", "b", "c"} {
 		o := verdict.Observer{Name: "node-" + zone, Zone: zone}
 		s.evidence.AssignedObservers = append(s.evidence.AssignedObservers, o)
-		s.evidence.Observations = append(s.evidence.Observations, verdict.Observation{Observer: o, Healthy: true, Online: true, HasAnswered: true})
+		s.evidence.Observations = append(s.evidence.Observations, verdict.Observation{Observer: o, ObserverHealthy: true, ObserverOnline: true, ServerHasAnswered: true})
 	}
 	s.setResults(wire.ProbeOK, wire.ProbeOK, wire.ProbeOK)
 	return s
@@ -103,15 +103,15 @@ func TestOnlyLongFailuresOfAServiceKeepItOutOfService(t *testing.T) {
 		s := newWatchedService()
 		for range 20 {
 			if s.advance(time.Minute - c.stall); c.withNode {
-				s.evidence.NodeStallTimes = []time.Time{s.now}
+				s.evidence.NeighborStallTimes = []time.Time{s.now}
 			}
 			s.stallFor(c.stall)
 			if s.advance(time.Second); strings.Contains(s.Message, "the cause is probably the node") != c.withNode {
 				t.Fatalf("%s: the message is %q", c.name, s.Message)
 			}
 		}
-		if suppressed := !s.SuppressedUntil.IsZero(); suppressed != c.suppressed {
-			t.Errorf("%s, once a minute: suppressed is %t, with the penalty %.0f", c.name, suppressed, s.Penalty)
+		if suppressed := !s.FlapSuppressedUntil.IsZero(); suppressed != c.suppressed {
+			t.Errorf("%s, once a minute: suppressed is %t, with the penalty %.0f", c.name, suppressed, s.FlapPenalty)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func TestTheExpectedPauseIsLearnedWithinABound(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", step.name, got, step.want)
 		}
 	}
-	if got := (verdict.ExpectedPause{}).StallTimeout(verdict.Verdict{StalledWithNode: true}); got != 8*second {
+	if got := (verdict.ExpectedPause{}).StallTimeout(verdict.Verdict{StallCausedByNode: true}); got != 8*second {
 		t.Errorf("together with its node: got %v, want 8s", got)
 	}
 }

@@ -20,16 +20,18 @@ const (
 	FlapPenalty = 1000
 	// FlapSuppressThreshold is the penalty from which a server stays out of service although it answers.
 	FlapSuppressThreshold = 6000
-	// FlapReuseThreshold is the penalty at which a suppressed server can be back in service.
+	// FlapReuseThreshold is the value to which the penalty of a flapping server must decay before the server
+	// can return to service.
 	FlapReuseThreshold = 750
 	// FlapHalfLife is the time in which a server's penalty halves.
 	FlapHalfLife = 15 * time.Minute
-	// MaxFlapPenalty decays to FlapReuseThreshold in an hour, so no server stays out of service longer.
+	// MaxFlapPenalty is the upper limit of a server's penalty. It decays to FlapReuseThreshold in one hour,
+	// so flapping keeps a server out of service for an hour at most.
 	MaxFlapPenalty = FlapReuseThreshold << 4
 )
 
 // updateFlapPenalty updates the penalty of a server, and explains it in the message. prevState is the State
-// in the last judgement, or its ExemptedState if that is set.
+// in the last judgement, or its StateWithoutExemption if that is set.
 //
 // Penalties belong to a pod. They stay when its process restarts, because a process that crashes again and
 // again fails too often as well. A new pod starts without penalties, because it may be fixed.
@@ -41,43 +43,43 @@ const (
 // has lasted for MaxExpectedPause, and never if its node is the cause.
 func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State, last Verdict, e *ServerEvidence) {
 	now, stored := controller.Now, e.StoredPenalty
-	if !controller.WarmedUp && !stored.PenaltyAt.IsZero() {
-		last.Incarnation, last.Penalty, last.PenaltyAt, last.SuppressedUntil = stored.Incarnation, stored.Penalty, stored.PenaltyAt, stored.SuppressedUntil
+	if !controller.WarmedUp && !stored.PenaltyUpdatedAt.IsZero() {
+		last.Incarnation, last.FlapPenalty, last.PenaltyUpdatedAt, last.FlapSuppressedUntil = stored.Incarnation, stored.Penalty, stored.PenaltyUpdatedAt, stored.SuppressedUntil
 		prevState = v.State
 	}
 	if podUID(v.Incarnation) == podUID(last.Incarnation) || last.Incarnation == "" {
-		v.Penalty, v.PenaltyAt, v.SuppressedUntil = last.Penalty, last.PenaltyAt, last.SuppressedUntil
+		v.FlapPenalty, v.PenaltyUpdatedAt, v.FlapSuppressedUntil = last.FlapPenalty, last.PenaltyUpdatedAt, last.FlapSuppressedUntil
 	}
 	penaltyPending := v.State.IsFailed() && last.PenaltyDeferred
 	if v.State.IsFailed() && !prevState.IsFailed() {
-		v.Penalty, v.PenaltyAt, penaltyPending = decayedPenalty(v.Penalty, now.Sub(v.PenaltyAt)), now, true
+		v.FlapPenalty, v.PenaltyUpdatedAt, penaltyPending = decayedPenalty(v.FlapPenalty, now.Sub(v.PenaltyUpdatedAt)), now, true
 	}
-	v.PenaltyDeferred = penaltyPending && e.IsService && v.State == Overloaded &&
-		(now.Sub(v.PenaltyAt) < MaxExpectedPause || v.Reason == ReasonRecovering || v.StalledWithNode)
+	v.PenaltyDeferred = penaltyPending && e.IsApplicationServer && v.State == Overloaded &&
+		(now.Sub(v.PenaltyUpdatedAt) < MaxExpectedPause || v.Reason == ReasonRecovering || v.StallCausedByNode)
 	if penaltyPending && !v.PenaltyDeferred {
-		v.Penalty = min(v.Penalty+FlapPenalty, MaxFlapPenalty)
-		if v.Penalty >= FlapSuppressThreshold || !v.SuppressedUntil.IsZero() {
-			v.SuppressedUntil = now.Add(timeUntilReuse(v.Penalty))
+		v.FlapPenalty = min(v.FlapPenalty+FlapPenalty, MaxFlapPenalty)
+		if v.FlapPenalty >= FlapSuppressThreshold || !v.FlapSuppressedUntil.IsZero() {
+			v.FlapSuppressedUntil = now.Add(timeUntilSuppressionEnds(v.FlapPenalty))
 		}
 	}
-	if v.SuppressedUntil.IsZero() {
+	if v.FlapSuppressedUntil.IsZero() {
 		return
 	}
-	if !now.Before(v.SuppressedUntil) {
-		v.SuppressedUntil = time.Time{}
+	if !now.Before(v.FlapSuppressedUntil) {
+		v.FlapSuppressedUntil = time.Time{}
 		return
 	}
 	if v.State == Alive {
 		v.Reason = ReasonFlapping
 	}
 	v.Message += fmt.Sprintf(". It fails too often. If it is out of service, it stays out until %s, unless it is needed. A new pod in its place can serve at once",
-		v.SuppressedUntil.UTC().Format("15:04:05 MST"))
+		v.FlapSuppressedUntil.UTC().Format("15:04:05 MST"))
 }
 
-// penaltyDeferredUntil returns when the current failure stops counting as a short pause. It returns zero if
-// that time isn't in the future.
+// penaltyDeferredUntil returns when the server's current failure will have lasted too long for a harmless
+// pause, so that it earns a flap penalty. It returns zero if no such time lies in the future.
 func (v *Verdict) penaltyDeferredUntil(now time.Time) time.Time {
-	if until := v.PenaltyAt.Add(MaxExpectedPause); v.PenaltyDeferred && until.After(now) {
+	if until := v.PenaltyUpdatedAt.Add(MaxExpectedPause); v.PenaltyDeferred && until.After(now) {
 		return until
 	}
 	return time.Time{}
@@ -85,7 +87,7 @@ func (v *Verdict) penaltyDeferredUntil(now time.Time) time.Time {
 
 // PenaltyExpired reports whether the penalty has decayed so far that the controller can forget it.
 func (v Verdict) PenaltyExpired(now time.Time) bool {
-	return decayedPenalty(v.Penalty, now.Sub(v.PenaltyAt)) < FlapPenalty/10
+	return decayedPenalty(v.FlapPenalty, now.Sub(v.PenaltyUpdatedAt)) < FlapPenalty/10
 }
 
 // decayedPenalty returns what is left of a penalty after some time.
@@ -96,8 +98,8 @@ func decayedPenalty(penalty float64, after time.Duration) float64 {
 	return penalty * math.Exp2(-float64(max(after, 0))/float64(FlapHalfLife))
 }
 
-// timeUntilReuse returns how long a penalty takes to decay to FlapReuseThreshold.
-func timeUntilReuse(penalty float64) time.Duration {
+// timeUntilSuppressionEnds returns how long a penalty takes to decay to FlapReuseThreshold.
+func timeUntilSuppressionEnds(penalty float64) time.Duration {
 	return time.Duration(math.Log2(penalty/FlapReuseThreshold) * float64(FlapHalfLife)).Round(time.Second)
 }
 

@@ -25,7 +25,7 @@ func TestPenaltiesUnderRandomFailures(t *testing.T) {
 			}
 			e.Observations = nil
 			for _, o := range observers {
-				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: result, FirstSeenAt: seen, Online: true, Healthy: true})
+				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: result, FirstSeenAt: seen, ObserverOnline: true, ObserverHealthy: true})
 			}
 			last = verdict.JudgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
 			return last.Verdicts["s"]
@@ -34,16 +34,16 @@ func TestPenaltiesUnderRandomFailures(t *testing.T) {
 		sum, at := 0.0, now
 		for range rapid.IntRange(1, 30).Draw(t, "failures") {
 			now = now.Add(time.Duration(rapid.IntRange(1, 600).Draw(t, "well")) * time.Second)
-			before := last.Verdicts["s"].SuppressedUntil
+			before := last.Verdicts["s"].FlapSuppressedUntil
 			v := judge(rapid.SampledFrom([]string{"hung", "refused"}).Draw(t, "band"))
 			sum = min(12000, sum*math.Pow(0.5, now.Sub(at).Minutes()/15)+1000)
 			at = now
-			left := v.SuppressedUntil.Sub(now)
-			switch suppressed := !v.SuppressedUntil.IsZero(); {
-			case math.Abs(v.Penalty-sum) > 1e-6*sum || !v.PenaltyAt.Equal(now):
-				t.Fatalf("got a penalty of %v at %v, want %v at %v", v.Penalty, v.PenaltyAt, sum, now)
+			left := v.FlapSuppressedUntil.Sub(now)
+			switch suppressed := !v.FlapSuppressedUntil.IsZero(); {
+			case math.Abs(v.FlapPenalty-sum) > 1e-6*sum || !v.PenaltyUpdatedAt.Equal(now):
+				t.Fatalf("got a penalty of %v at %v, want %v at %v", v.FlapPenalty, v.PenaltyUpdatedAt, sum, now)
 			case suppressed != (sum >= 6000 || before.After(now)):
-				t.Fatalf("suppressed until %v with a penalty of %v, after it was suppressed until %v", v.SuppressedUntil, sum, before)
+				t.Fatalf("suppressed until %v with a penalty of %v, after it was suppressed until %v", v.FlapSuppressedUntil, sum, before)
 			case suppressed && (left > time.Hour || math.Abs(sum*math.Pow(0.5, left.Minutes()/15)-750) > 1):
 				t.Fatalf("suppressed for %v with a penalty of %v, want until the penalty is 750, at most an hour", left, sum)
 			}
@@ -51,25 +51,25 @@ func TestPenaltiesUnderRandomFailures(t *testing.T) {
 			now = now.Add(time.Second)
 			judge("ok")
 			now = now.Add(verdict.DefaultRecoveryPeriod)
-			if v := judge("ok"); v.State != verdict.Alive || v.Penalty != last.Verdicts["s"].Penalty || v.PenaltyAt != at {
+			if v := judge("ok"); v.State != verdict.Alive || v.FlapPenalty != last.Verdicts["s"].FlapPenalty || v.PenaltyUpdatedAt != at {
 				t.Fatalf("after recovery: got %+v, want Alive with the same penalty", v)
 			}
 			now = now.Add(time.Second)
 		}
 		now = now.Add(time.Hour)
-		if v := judge("ok"); !v.SuppressedUntil.IsZero() {
-			t.Fatalf("still suppressed until %v an hour after the last failure", v.SuppressedUntil)
+		if v := judge("ok"); !v.FlapSuppressedUntil.IsZero() {
+			t.Fatalf("still suppressed until %v an hour after the last failure", v.FlapSuppressedUntil)
 		}
 		e.Incarnation = "another.1"
 		judge("ok")
-		if v := judge("refused"); v.Penalty != 1000 {
-			t.Fatalf("a replaced pod has a penalty of %v after its first failure, want 1000", v.Penalty)
+		if v := judge("refused"); v.FlapPenalty != 1000 {
+			t.Fatalf("a replaced pod has a penalty of %v after its first failure, want 1000", v.FlapPenalty)
 		}
 	})
 }
 
 func TestNewLeaderUsesStoredPenalties(t *testing.T) {
-	checkpoint := verdict.PenaltyCheckpoint{Incarnation: "uid.1", Penalty: 6500, PenaltyAt: epoch.Add(-10 * time.Minute), SuppressedUntil: epoch.Add(35 * time.Minute)}
+	checkpoint := verdict.PenaltyCheckpoint{Incarnation: "uid.1", Penalty: 6500, PenaltyUpdatedAt: epoch.Add(-10 * time.Minute), SuppressedUntil: epoch.Add(35 * time.Minute)}
 	for _, c := range []struct {
 		name, incarnation, band string
 		stored                  verdict.PenaltyCheckpoint
@@ -87,7 +87,7 @@ func TestNewLeaderUsesStoredPenalties(t *testing.T) {
 			for i, zone := range []string{"z1", "z2", "z3"} {
 				o := verdict.Observer{Name: string(rune('a' + i)), Zone: zone}
 				e.AssignedObservers = append(e.AssignedObservers, o)
-				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: c.band, Online: true, Healthy: true})
+				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: c.band, ObserverOnline: true, ObserverHealthy: true})
 			}
 			var last verdict.Judgement
 			judge := func(w verdict.ControllerState) verdict.Verdict {
@@ -95,21 +95,21 @@ func TestNewLeaderUsesStoredPenalties(t *testing.T) {
 				return last.Verdicts["s"]
 			}
 			for _, w := range []verdict.ControllerState{{Now: epoch}, {Now: epoch.Add(time.Second)}, {Now: epoch.Add(3 * time.Second), WarmedUp: true}} {
-				if v := judge(w); v.Penalty != c.want || v.SuppressedUntil.IsZero() == c.suppressed {
-					t.Fatalf("at %v: got a penalty of %v, suppressed until %v", w.Now, v.Penalty, v.SuppressedUntil)
+				if v := judge(w); v.FlapPenalty != c.want || v.FlapSuppressedUntil.IsZero() == c.suppressed {
+					t.Fatalf("at %v: got a penalty of %v, suppressed until %v", w.Now, v.FlapPenalty, v.FlapSuppressedUntil)
 				}
 			}
 			// A controller that has warmed up ignores the checkpoint of another one.
-			e.StoredPenalty = verdict.PenaltyCheckpoint{Incarnation: "uid.1", Penalty: 11000, PenaltyAt: epoch.Add(4 * time.Second)}
-			if v := judge(verdict.ControllerState{Now: epoch.Add(5 * time.Second), WarmedUp: true}); v.Penalty != c.want {
-				t.Errorf("the stored penalty changed that of a warm controller to %v, want %v", v.Penalty, c.want)
+			e.StoredPenalty = verdict.PenaltyCheckpoint{Incarnation: "uid.1", Penalty: 11000, PenaltyUpdatedAt: epoch.Add(4 * time.Second)}
+			if v := judge(verdict.ControllerState{Now: epoch.Add(5 * time.Second), WarmedUp: true}); v.FlapPenalty != c.want {
+				t.Errorf("the stored penalty changed that of a warm controller to %v, want %v", v.FlapPenalty, c.want)
 			}
 		})
 	}
 }
 
 func TestPenaltyOfOneFailureIsSpentWithinAnHour(t *testing.T) {
-	v := verdict.Verdict{Penalty: 1000, PenaltyAt: epoch}
+	v := verdict.Verdict{FlapPenalty: 1000, PenaltyUpdatedAt: epoch}
 	if v.PenaltyExpired(epoch.Add(45*time.Minute)) || !v.PenaltyExpired(epoch.Add(55*time.Minute)) || !(verdict.Verdict{}).PenaltyExpired(epoch) {
 		t.Error("want the penalty of one failure to be spent after 55 minutes, and not after 45")
 	}

@@ -17,7 +17,7 @@ var (
 	probeResults       = []string{"ok", "ok", "slow", "hung", "lossy", "unasked", "refused", "unreachable", "tomorrow's"}
 	verdictStates      = []verdict.State{"", verdict.Alive, verdict.Suspect, verdict.Overloaded, verdict.Dead, verdict.Unknown}
 	reportedNodeStates = []string{"", "alive", "suspect", "dead", "dead", "silent", "noUDP", "agentDown", "left"}
-	signalSources      = []string{verdict.KubeletSource, verdict.SevererSource, verdict.ServersSource, verdict.AgentPodSource}
+	signalSources      = []string{verdict.KubeletSource, verdict.SevererSource, verdict.HeartbeatServersSource, verdict.AgentPodSource}
 )
 
 func drawObservers(t *rapid.T, label string) []verdict.Observer {
@@ -36,25 +36,25 @@ func drawObservers(t *rapid.T, label string) []verdict.Observer {
 func drawServer(t *rapid.T, name string, now time.Time) verdict.ServerEvidence {
 	e := verdict.ServerEvidence{
 		Name: name, Incarnation: rapid.SampledFrom([]string{"", "1", "1", "1", "2"}).Draw(t, "incarnation"),
-		Starting: drawRareBool(t, "starting"), Terminating: drawRareBool(t, "terminating"), LongGracePeriod: rapid.Bool().Draw(t, "lingers"), Exempt: drawRareBool(t, "paused"),
-		Lease:               rapid.SampledFrom([]verdict.LeaseState{"", verdict.LeaseLive, verdict.LeaseLive, verdict.LeaseGone}).Draw(t, "lease"),
-		NodeState:           rapid.SampledFrom(verdictStates).Draw(t, "node"),
-		TimedOutClients:     rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "left"),
-		DisconnectedClients: rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "broken"),
-		LastHealthySessions: rapid.SampledFrom([]int{0, 100, 2000}).Draw(t, "sessions"),
-		QueueDelay:          rapid.SampledFrom([]time.Duration{0, 0, 0, 100 * time.Millisecond, time.Second}).Draw(t, "queue"),
-		AssignedObservers:   drawObservers(t, "observers"),
+		Starting: drawRareBool(t, "starting"), Terminating: drawRareBool(t, "terminating"), HasLongTerminationGrace: rapid.Bool().Draw(t, "lingers"), ExemptFromFailover: drawRareBool(t, "paused"),
+		Lease:                   rapid.SampledFrom([]verdict.LeaseState{"", verdict.LeaseLive, verdict.LeaseLive, verdict.LeaseGone}).Draw(t, "lease"),
+		NodeState:               rapid.SampledFrom(verdictStates).Draw(t, "node"),
+		TimedOutClients:         rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "left"),
+		DisconnectedClients:     rapid.SampledFrom([]int{0, 0, 0, 2, 3, 40}).Draw(t, "broken"),
+		SessionsWhenLastHealthy: rapid.SampledFrom([]int{0, 100, 2000}).Draw(t, "sessions"),
+		QueueDelay:              rapid.SampledFrom([]time.Duration{0, 0, 0, 100 * time.Millisecond, time.Second}).Draw(t, "queue"),
+		AssignedObservers:       drawObservers(t, "observers"),
 	}
 	if drawRareBool(t, "past") {
 		e.StoredPenalty = verdict.PenaltyCheckpoint{
-			Incarnation: "1", Penalty: 7000, PenaltyAt: now.Add(-time.Minute),
+			Incarnation: "1", Penalty: 7000, PenaltyUpdatedAt: now.Add(-time.Minute),
 			SuppressedUntil: now.Add(time.Duration(rapid.IntRange(-10, 10).Draw(t, "suppressed")) * time.Minute),
 		}
 	}
 	e.Kernel = verdict.KernelObservation{
-		Result:   rapid.SampledFrom([]string{"", "ok", "ok", "queueFull", "unread", "closed", "blind", "busy"}).Draw(t, "kernel"),
-		Pressure: rapid.SampledFrom([]string{"", "", "", "throttled", "memory"}).Draw(t, "strain"),
-		Online:   !drawRareBool(t, "severerOffline"), Healthy: !drawRareBool(t, "severerUnwell"), ObserverStartedAt: drawStartTime(t, now),
+		Result:         rapid.SampledFrom([]string{"", "ok", "ok", "queueFull", "unread", "closed", "blind", "busy"}).Draw(t, "kernel"),
+		PressureKind:   rapid.SampledFrom([]string{"", "", "", "throttled", "memory"}).Draw(t, "strain"),
+		ObserverOnline: !drawRareBool(t, "severerOffline"), ObserverHealthy: !drawRareBool(t, "severerUnwell"), ObserverStartedAt: drawStartTime(t, now),
 	}
 	for _, o := range append(slices.Clone(e.AssignedObservers), verdict.Observer{Name: "stranger", Zone: "z9"}) {
 		if drawRareBool(t, "mute") {
@@ -62,9 +62,9 @@ func drawServer(t *rapid.T, name string, now time.Time) verdict.ServerEvidence {
 		}
 		e.Observations = append(e.Observations, verdict.Observation{
 			Observer: o, Result: rapid.SampledFrom(probeResults).Draw(t, "band"),
-			FirstSeenAt: now.Add(-time.Duration(rapid.IntRange(0, 8000).Draw(t, "ago")) * time.Millisecond),
-			Incarnation: rapid.SampledFrom([]string{"", "1", "1", "1", "2"}).Draw(t, "spokenTo"),
-			Healthy:     !drawRareBool(t, "unwell"), Online: !drawRareBool(t, "offline"), ObserverStartedAt: drawStartTime(t, now),
+			FirstSeenAt:     now.Add(-time.Duration(rapid.IntRange(0, 8000).Draw(t, "ago")) * time.Millisecond),
+			Incarnation:     rapid.SampledFrom([]string{"", "1", "1", "1", "2"}).Draw(t, "spokenTo"),
+			ObserverHealthy: !drawRareBool(t, "unwell"), ObserverOnline: !drawRareBool(t, "offline"), ObserverStartedAt: drawStartTime(t, now),
 			AnswerTime: rapid.SampledFrom([]time.Duration{0, 0, time.Millisecond, 300 * time.Millisecond, time.Second}).Draw(t, "answer"),
 		})
 	}
@@ -84,7 +84,7 @@ func isWarmedUp(now, booted time.Time) bool {
 }
 
 func drawControllerState(t *rapid.T, now time.Time) verdict.ControllerState {
-	w := verdict.ControllerState{Now: now, WarmedUp: !drawRareBool(t, "cold"), Paused: drawRareBool(t, "stop")}
+	w := verdict.ControllerState{Now: now, WarmedUp: !drawRareBool(t, "cold"), FailoverPaused: drawRareBool(t, "stop")}
 	switch rapid.IntRange(0, 9).Draw(t, "store") {
 	case 0:
 		w.StoreUnavailableFor = time.Duration(rapid.IntRange(1, 20000).Draw(t, "away")) * time.Millisecond
@@ -156,15 +156,15 @@ func checkServers(t *rapid.T, controller verdict.ControllerState, ev []verdict.S
 	lost, total, healthy := 0, 0, 0
 	for _, e := range ev {
 		v, was := j.Verdicts[e.Name], last.Verdicts[e.Name]
-		exempt := e.Starting || e.Terminating && !e.LongGracePeriod || e.Exempt
+		exempt := e.Starting || e.Terminating && !e.HasLongTerminationGrace || e.ExemptFromFailover
 		switch {
-		case v.Proven && !v.State.IsFailed():
+		case v.FailureProven && !v.State.IsFailed():
 			t.Fatalf("%s is %s, but Proven, which only a failed server can be", e.Name, v.State)
 		case v.State.IsFailed() && exempt:
 			t.Fatalf("%s is %s, though it is starting, terminating or paused", e.Name, v.State)
-		case v.State.IsFailed() && !v.Proven && !was.State.IsFailed() && !was.ExemptedState.IsFailed():
+		case v.State.IsFailed() && !v.FailureProven && !was.State.IsFailed() && !was.StateWithoutExemption.IsFailed():
 			t.Fatalf("%s became %s without a proof", e.Name, v.State)
-		case v.Proven:
+		case v.FailureProven:
 			checkTwoSources(t, controller, e, v, ev)
 		case (was.State.IsFailed() || !was.FailedAt.IsZero()) && v.State == verdict.Alive && countReports(controller.Now, e, "ok", "unasked") < len(e.AssignedObservers)/2+1:
 			t.Fatalf("%s recovered without a majority", e.Name)
@@ -181,24 +181,24 @@ func checkServers(t *rapid.T, controller verdict.ControllerState, ev []verdict.S
 			continue
 		}
 		total++
-		if v.State.IsFailed() || v.ExemptedState.IsFailed() {
+		if v.State.IsFailed() || v.StateWithoutExemption.IsFailed() {
 			lost++
 		}
-		if v.State == verdict.Alive || v.State == verdict.Suspect && v.ExemptedState == "" || v.Reason == verdict.ReasonCannotProbe {
+		if v.State == verdict.Alive || v.State == verdict.Suspect && v.StateWithoutExemption == "" || v.Reason == verdict.ReasonCannotProbe {
 			healthy++ // an upper bound, because some of these servers aren't healthy
 		}
 	}
-	sure := controller.WarmedUp && !controller.Paused && controller.StoreUnavailableFor < verdict.StoreOutageLimit
-	if !sure && !j.Brake.Frozen {
+	sure := controller.WarmedUp && !controller.FailoverPaused && controller.StoreUnavailableFor < verdict.StoreOutageLimit
+	if !sure && !j.Brake.FailoverStopped {
 		t.Fatalf("failover isn't stopped while the controller is starting, paused or without etcd: %+v", controller)
 	}
-	if lost > 1 && float64(lost) > 0.15*float64(total) && !j.Brake.Frozen {
+	if lost > 1 && float64(lost) > 0.15*float64(total) && !j.Brake.FailoverStopped {
 		t.Fatalf("failover isn't stopped with %d of %d servers failed", lost, total)
 	}
-	if 2*healthy < total && !j.Brake.Frozen {
+	if 2*healthy < total && !j.Brake.FailoverStopped {
 		t.Fatalf("failover isn't stopped with at most %d of %d servers healthy", healthy, total)
 	}
-	if j.Brake.Frozen == (j.Brake.Reason == "" || j.Brake.Message == "") {
+	if j.Brake.FailoverStopped == (j.Brake.Reason == "" || j.Brake.Message == "") {
 		t.Fatalf("want a reason and a message exactly while failover is stopped, got %+v", j.Brake)
 	}
 }
@@ -211,7 +211,7 @@ func countReports(now time.Time, e verdict.ServerEvidence, results ...string) in
 func observersReporting(now time.Time, e verdict.ServerEvidence, results ...string) (l []verdict.Observer) {
 	for _, o := range e.Observations {
 		current := o.Incarnation == "" || e.Incarnation == "" || o.Incarnation == e.Incarnation
-		if o.Online && o.Healthy && isWarmedUp(now, o.ObserverStartedAt) && current && slices.Contains(results, o.Result) && slices.Contains(e.AssignedObservers, o.Observer) {
+		if o.ObserverOnline && o.ObserverHealthy && isWarmedUp(now, o.ObserverStartedAt) && current && slices.Contains(results, o.Result) && slices.Contains(e.AssignedObservers, o.Observer) {
 			l = append(l, o.Observer)
 		}
 	}
@@ -250,7 +250,7 @@ func checkTwoSources(t *rapid.T, controller verdict.ControllerState, e verdict.S
 		other = other || e.DisconnectedClients >= 3
 	}
 	if v.State == verdict.Overloaded {
-		other = leaseGone || e.QueueDelay > verdict.DefaultAnswerTime || e.TimedOutClients >= 3 || kernelConfirms(now, e, all)
+		other = leaseGone || e.QueueDelay > verdict.DefaultMaxAnswerTime || e.TimedOutClients >= 3 || kernelConfirms(now, e, all)
 	}
 	two := majority && len(zones) >= 2 || len(reporters) >= 1 && other
 	if v.State == verdict.Overloaded && e.Kernel.Result == "queueFull" && kernelConfirms(now, e, all) {
@@ -264,18 +264,18 @@ func checkTwoSources(t *rapid.T, controller verdict.ControllerState, e verdict.S
 // kernelConfirms reports whether the report of a server's kernel confirms a single observer.
 func kernelConfirms(now time.Time, e verdict.ServerEvidence, all []verdict.ServerEvidence) bool {
 	counts := func(k verdict.KernelObservation) bool {
-		return k.Online && k.Healthy && isWarmedUp(now, k.ObserverStartedAt)
+		return k.ObserverOnline && k.ObserverHealthy && isWarmedUp(now, k.ObserverStartedAt)
 	}
 	underPressure := 0
 	for _, o := range all {
-		if counts(o.Kernel) && o.Kernel.Pressure != "" {
+		if counts(o.Kernel) && o.Kernel.PressureKind != "" {
 			underPressure++
 		}
 	}
 	widespread := underPressure >= 2 && underPressure > len(all)-underPressure
-	hangs, throttled := slices.Contains([]string{"queueFull", "unread"}, e.Kernel.Result), e.Kernel.Pressure != "" && !widespread
+	hangs, throttled := slices.Contains([]string{"queueFull", "unread"}, e.Kernel.Result), e.Kernel.PressureKind != "" && !widespread
 	prompt := e
-	prompt.Observations = slices.DeleteFunc(slices.Clone(e.Observations), func(o verdict.Observation) bool { return o.AnswerTime >= verdict.DefaultAnswerTime/2 })
+	prompt.Observations = slices.DeleteFunc(slices.Clone(e.Observations), func(o verdict.Observation) bool { return o.AnswerTime >= verdict.DefaultMaxAnswerTime/2 })
 	half := len(e.AssignedObservers) / 2
 	return counts(e.Kernel) && (hangs && countReports(now, e, "ok") <= half || throttled && countReports(now, prompt, "ok") <= half)
 }
@@ -299,14 +299,14 @@ func TestNodesUnderRandomEvidence(t *testing.T) {
 				if v.State == verdict.Dead {
 					lost++
 				}
-				if v.State == verdict.Dead && !v.Proven && last.Verdicts[e.Name].State != verdict.Dead {
+				if v.State == verdict.Dead && !v.FailureProven && last.Verdicts[e.Name].State != verdict.Dead {
 					t.Fatalf("%s became Dead without a proof", e.Name)
 				}
-				if v.Proven {
+				if v.FailureProven {
 					checkNodeProof(t, now, e, v)
 				}
 			}
-			if lost > 1 && float64(lost) > 0.15*float64(len(ev)) && !j.Brake.Frozen {
+			if lost > 1 && float64(lost) > 0.15*float64(len(ev)) && !j.Brake.FailoverStopped {
 				t.Fatalf("failover isn't stopped with %d of %d nodes failed", lost, len(ev))
 			}
 			if d := cmp.Diff(j, verdict.JudgeNodes(w, ev, j.Verdicts, j.Brake)); d != "" {
@@ -333,19 +333,19 @@ func drawNode(t *rapid.T, name string, now time.Time) verdict.NodeEvidence {
 	for range rapid.IntRange(0, 2).Draw(t, "sessions") {
 		e.AgentSessions = append(e.AgentSessions, verdict.AgentSession{
 			Online: rapid.IntRange(0, 3).Draw(t, "online") == 0, FirstSeenAt: ago(),
-			ServerState: rapid.SampledFrom([]verdict.State{verdict.Alive, verdict.Alive, verdict.Suspect, verdict.Dead}).Draw(t, "server"),
-			Abandoned:   drawRareBool(t, "deserted"),
+			ServerState:   rapid.SampledFrom([]verdict.State{verdict.Alive, verdict.Alive, verdict.Suspect, verdict.Dead}).Draw(t, "server"),
+			PresumedEnded: drawRareBool(t, "deserted"),
 		})
 	}
 	for _, r := range e.Reporters {
 		if !drawRareBool(t, "mute") {
 			e.Reports = append(e.Reports, verdict.NodeReport{Reporter: r, State: rapid.SampledFrom(reportedNodeStates).Draw(t, "says"), FirstSeenAt: ago(),
-				Healthy: !drawRareBool(t, "unwell"), Online: !drawRareBool(t, "offline"), ReporterStartedAt: drawStartTime(t, now)})
+				ReporterHealthy: !drawRareBool(t, "unwell"), ReporterOnline: !drawRareBool(t, "offline"), ReporterStartedAt: drawStartTime(t, now)})
 		}
 	}
 	for _, name := range signalSources {
 		if drawRareBool(t, name) {
-			e.Reports = append(e.Reports, verdict.NodeReport{Reporter: verdict.Observer{Name: name}, Healthy: true, Online: true, FirstSeenAt: ago(),
+			e.Reports = append(e.Reports, verdict.NodeReport{Reporter: verdict.Observer{Name: name}, ReporterHealthy: true, ReporterOnline: true, FirstSeenAt: ago(),
 				State: rapid.SampledFrom([]string{verdict.SignalAlive, verdict.SignalGone}).Draw(t, "witness says")})
 		}
 	}
@@ -357,7 +357,7 @@ func drawNode(t *rapid.T, name string, now time.Time) verdict.NodeEvidence {
 func checkNodeProof(t *rapid.T, now time.Time, e verdict.NodeEvidence, v verdict.Verdict) {
 	dead, silent, gone := map[string]bool{}, map[string]bool{}, false
 	for _, w := range e.Reports {
-		if !w.Online || !w.Healthy || !isWarmedUp(now, w.ReporterStartedAt) {
+		if !w.ReporterOnline || !w.ReporterHealthy || !isWarmedUp(now, w.ReporterStartedAt) {
 			continue
 		}
 		switch w.State {
@@ -378,7 +378,7 @@ func checkNodeProof(t *rapid.T, now time.Time, e verdict.NodeEvidence, v verdict
 	offline, probablyOffline := 0, 0
 	for _, b := range e.AgentSessions {
 		switch {
-		case b.Abandoned:
+		case b.PresumedEnded:
 			probablyOffline++
 		case b.ServerState == verdict.Alive && b.Online:
 			t.Fatalf("%s is Dead, though it sends heartbeats", e.Name)

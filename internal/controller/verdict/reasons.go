@@ -14,10 +14,10 @@ const (
 	// ReasonNotAnswering means that the server's kernel acknowledges requests, but the process doesn't
 	// answer them.
 	ReasonNotAnswering = "NotAnswering"
-	// ReasonStalled means that requests wait, and that the server's metrics show no work done, regardless of
-	// its health check.
+	// ReasonStalled means that the server's metrics show waiting requests and no completed work, even if its
+	// health check passes.
 	ReasonStalled = "Stalled"
-	// ReasonAnswersLate means that answers take longer than ServerPolicy.AnswerTime.
+	// ReasonAnswersLate means that answers take longer than ServerPolicy.MaxAnswerTime.
 	ReasonAnswersLate = "AnswersLate"
 	// ReasonAnswersErrors means that the server answers in time, but with errors.
 	ReasonAnswersErrors = "AnswersErrors"
@@ -28,16 +28,16 @@ const (
 	ReasonUnreachable = "Unreachable"
 	// ReasonInsufficientEvidence means that there is evidence of a failure, but not enough.
 	ReasonInsufficientEvidence = "FewWitnesses"
-	// ReasonNeverAnswered means that the server hasn't answered since it started. So missing answers
-	// don't count as overload.
+	// ReasonNeverAnswered means that the server hasn't answered any probe since it started, so its missing
+	// answers don't count as overload.
 	ReasonNeverAnswered = "NeverAnswered"
-	// ReasonNoUsableReports means that there is no usable report at the moment.
+	// ReasonNoUsableReports means that no online, healthy observer currently reports on the server or node.
 	ReasonNoUsableReports = "NobodyWatches"
 	// ReasonPathLossy means that observers lose packets on the way to the server, so they can't judge
 	// it.
 	ReasonPathLossy = "PathLossy"
-	// ReasonCannotProbe means that observers can't judge the server, because something that the probe needs
-	// is missing, or because the server rejects the probe.
+	// ReasonCannotProbe means that observers can't judge the server, because they lack something needed for
+	// the probe, or because the server rejects the probe.
 	ReasonCannotProbe = "Unasked"
 	// ReasonRecovering means that the server or node answers again, but not for long enough yet.
 	ReasonRecovering = "Recovering"
@@ -79,7 +79,8 @@ const (
 	ReasonLeaseEnded = "LeaseEnded"
 )
 
-// Reasons of a Brake. The condition Frozen in the API uses the same ones.
+// The values of Brake.Reason, which say why failover is stopped. The API's condition Frozen uses the same
+// values.
 const (
 	BrakePaused           = "Paused"
 	BrakeStoreUnavailable = "StoreAway"
@@ -88,15 +89,15 @@ const (
 	BrakeTooFewHealthy    = "TooFewHealthy"
 )
 
-// Limits, and the defaults of ServerPolicy.
+// Thresholds and delays for verdicts, and the defaults of ServerPolicy.
 const (
 	// HungAfter is how long a request must be unanswered before an observer reports that the server
 	// hangs. It is the time of seven pings.
 	HungAfter = 1400 * time.Millisecond
 	// The defaults of ServerPolicy. The API has the same defaults.
-	DefaultAnswerTime     = 500 * time.Millisecond
+	DefaultMaxAnswerTime  = 500 * time.Millisecond
 	DefaultRecoveryPeriod = 5 * time.Second
-	DefaultObservers      = 3
+	DefaultObserverCount  = 3
 	// NodeRecoveryPeriod is how long a Dead node must show signs of life before it is Alive.
 	NodeRecoveryPeriod = 5 * time.Second
 	// StoreOutageLimit is how long etcd may be down before failover stops, and how long failover
@@ -112,27 +113,27 @@ const (
 	// FailureTTL is how long a failed server counts for MaxFailedPercent if its clients haven't moved. Failed
 	// nodes also count that long.
 	FailureTTL = 10 * time.Minute
-	// SuspectHoldTime is how long failover waits if too many servers become Suspect together. It is the
-	// longest time between the first report about a hung server and the verdict.
-	SuspectHoldTime = time.Second
-	// UnreachableHoldTime is how long failover waits if too many servers become unreachable together. Such a
+	// MassSuspectFailoverDelay is how long failover waits if too many servers become Suspect at the same
+	// time. It equals the longest time that a hung server stays Suspect before it is judged to have failed.
+	MassSuspectFailoverDelay = time.Second
+	// MassUnreachableDelay is how long failover waits if too many servers become unreachable together. Such a
 	// server is Dead once its lease has expired, or its node is Dead.
-	UnreachableHoldTime = StoreOutageLimit + time.Second
-	// NodeHoldTime is how long taints and node conditions wait if too many nodes seem to fail together. It
-	// can take seconds until etcd has delivered all reports about them.
-	NodeHoldTime = 5 * time.Second
+	MassUnreachableDelay = StoreOutageLimit + time.Second
+	// NodeMassFailureDelay is how long changes to taints and node conditions are delayed if too many nodes
+	// seem to fail at the same time. etcd can take seconds to deliver all reports about those nodes.
+	NodeMassFailureDelay = 5 * time.Second
 	// BrakeReleaseDelay is how long failover stays stopped after the number of failed members is back below
 	// MaxFailedPercent.
 	BrakeReleaseDelay = 10 * time.Second
 	// MinBrakeReleaseDelay is the shortest time for which enough servers must be healthy again before failover
 	// continues.
 	MinBrakeReleaseDelay = time.Second
-	// ObserverWarmup is how long an agent must run before its reports are used. It is the longest period that
-	// a report covers.
+	// ObserverWarmup is how long an agent must run before its reports are used. A report summarizes the
+	// probes of at most this much time.
 	ObserverWarmup = 3 * time.Second
 	// MinLeavingClients is how many clients must leave a server before that counts as evidence.
 	MinLeavingClients = 3
-	// MinLeavingPercent is how many of a server's clients must leave it, in percent, before that counts as
-	// evidence. MinLeavingClients applies if it is the higher number.
+	// MinLeavingPercent is the percentage of a server's clients that must leave before their leaving counts
+	// as evidence of a failure. At least MinLeavingClients must leave in any case.
 	MinLeavingPercent = 1
 )

@@ -16,14 +16,14 @@ type memberFailure struct {
 	unreachable  bool
 }
 
-// relatedFailures returns the failures that may have a common cause. The limits on simultaneous failures
-// count only these, and all other failures are "old". until is when the next failure becomes old if nothing
-// else happens. Zero: never.
+// relatedFailures returns the failures that may have a common cause. Only these count toward the limits on
+// simultaneous failures. until is when the next of them stops counting if nothing else happens, or zero if
+// none will.
 //
-// Servers with a common cause of failure fail soon after each other. The clients that moved from the first
-// server can also be the cause. So if clients have moved and no other server fails within
-// RelatedFailureWindow, the other servers can handle these clients. If the clients couldn't move, Rollcall
-// can't know this, and a failure only becomes old after FailureTTL.
+// Failures with a common cause follow each other closely. The cause can also be the clients that moved away
+// from the first server. If those clients have moved and no other server fails within RelatedFailureWindow,
+// the remaining servers can evidently handle them, so the failure stops counting. If the clients couldn't
+// move, the failure counts until FailureTTL has passed.
 func relatedFailures(now time.Time, failures []memberFailure) (related []memberFailure, until time.Time) {
 	slices.SortFunc(failures, func(a, b memberFailure) int {
 		return cmp.Or(b.failedAt.Compare(a.failedAt), cmp.Compare(a.name, b.name))
@@ -35,7 +35,7 @@ func relatedFailures(now time.Time, failures []memberFailure) (related []memberF
 		}
 		if failure.clientsMoved && len(related) > 0 {
 			if later := related[len(related)-1]; later.failedAt.Before(end) {
-				related = append(related, failure) // this failure stays related as long as the later one does
+				related = append(related, failure) // this failure counts for as long as the failure that followed it does
 			}
 		} else if now.Before(end) {
 			related, until = append(related, failure), timing.Earliest(until, end)
@@ -44,12 +44,13 @@ func relatedFailures(now time.Time, failures []memberFailure) (related []memberF
 	return related, until
 }
 
-// holdUntil returns the time before which no new failover should begin. Zero: failover can begin now.
+// failoverDelayedUntil returns the time before which no new failover should begin, or zero if there is no
+// need to wait.
 //
-// Failover waits if more members are Suspect than may still fail, because the brake may be about to stop it.
-// suspectedAt has the times at which the members became Suspect. related has the failures that can have the
-// same cause. Failover waits at most for the duration limit after the latest of these times.
-func (c *memberCounts) holdUntil(suspectedAt []time.Time, related []memberFailure, limit time.Duration) time.Time {
+// Failover is delayed if the failure of all Suspect members would exceed maxFailed, because failover would
+// then be stopped. suspectedAt holds the times at which members became Suspect, and related holds the
+// failures that may have the same cause. The delay ends at most limit after the latest of these times.
+func (c *memberCounts) failoverDelayedUntil(suspectedAt []time.Time, related []memberFailure, limit time.Duration) time.Time {
 	mayFail := max(0, max(1, c.maxFailed)-len(c.failed))
 	if len(related) == 0 || len(suspectedAt) <= mayFail {
 		return time.Time{}

@@ -21,7 +21,7 @@ func hangServersInTurn(servers int, gaps []time.Duration) (moved []int) {
 	report := func(i int, result string, now time.Time) {
 		ev[i].Observations = nil
 		for _, o := range observers {
-			ev[i].Observations = append(ev[i].Observations, verdict.Observation{Observer: o, Result: result, FirstSeenAt: now, Healthy: true, Online: true})
+			ev[i].Observations = append(ev[i].Observations, verdict.Observation{Observer: o, Result: result, FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true})
 		}
 	}
 	for i := range ev {
@@ -31,10 +31,10 @@ func hangServersInTurn(servers int, gaps []time.Duration) (moved []int) {
 	n, now, last := 0, epoch, verdict.Judgement{}
 	judge := func() {
 		for moves := true; moves; {
-			last = verdict.JudgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{Observers: 2}, ev, last.Verdicts, last.Brake)
+			last = verdict.JudgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{ObserversPerServer: 2}, ev, last.Verdicts, last.Brake)
 			moves = false
 			for s := range ev {
-				if !ev[s].ClientsMoved && !last.Brake.Frozen && last.Verdicts[ev[s].Name].Proven {
+				if !ev[s].ClientsMoved && !last.Brake.FailoverStopped && last.Verdicts[ev[s].Name].FailureProven {
 					ev[s].ClientsMoved, moves = true, true
 					n++
 				}

@@ -16,7 +16,7 @@ func (b *scenarioJudge) applyWorld(now time.Time, what string) error {
 	case "cold", "warm":
 		b.controller.WarmedUp = what == "warm"
 	case "paused", "resumed":
-		b.controller.Paused = what == "paused"
+		b.controller.FailoverPaused = what == "paused"
 	case "storeAway":
 		b.storeDownSince = now
 	case "storeBack":
@@ -76,9 +76,9 @@ func (b *scenarioJudge) applyServer(l scenario.EvidenceLine, now time.Time) erro
 		case "terminating":
 			e.Terminating = a.Value == "true"
 		case "lingers":
-			e.LongGracePeriod = a.Value == "true"
+			e.HasLongTerminationGrace = a.Value == "true"
 		case "paused":
-			e.Exempt = a.Value == "true"
+			e.ExemptFromFailover = a.Value == "true"
 		case "moved":
 			e.ClientsMoved = a.Value == "true"
 		case "leftLate":
@@ -86,20 +86,20 @@ func (b *scenarioJudge) applyServer(l scenario.EvidenceLine, now time.Time) erro
 		case "leftBroken":
 			e.DisconnectedClients, err = strconv.Atoi(a.Value)
 		case "sessions":
-			e.LastHealthySessions, err = strconv.Atoi(a.Value)
+			e.SessionsWhenLastHealthy, err = strconv.Atoi(a.Value)
 		case "queueDelay":
 			e.QueueDelay, err = time.ParseDuration(a.Value)
 		case "kernel":
 			result, detail, _ := strings.Cut(a.Value, ":")
-			e.Kernel = verdict.KernelObservation{Result: result, FirstSeenAt: now, Healthy: true, Online: true, Detail: strings.ReplaceAll(detail, "_", " ")}
+			e.Kernel = verdict.KernelObservation{Result: result, FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, Detail: strings.ReplaceAll(detail, "_", " ")}
 		case "strain":
 			kind, detail, _ := strings.Cut(a.Value, ":")
-			e.Kernel.Healthy, e.Kernel.Online = true, true
-			e.Kernel.Pressure, e.Kernel.PressureDetail = kind, strings.ReplaceAll(detail, "_", " ")
+			e.Kernel.ObserverHealthy, e.Kernel.ObserverOnline = true, true
+			e.Kernel.PressureKind, e.Kernel.PressureDetail = kind, strings.ReplaceAll(detail, "_", " ")
 		case "kernelOffline":
-			e.Kernel.Online = a.Value != "true"
+			e.Kernel.ObserverOnline = a.Value != "true"
 		case "kernelHealthy":
-			e.Kernel.Healthy = a.Value == "true"
+			e.Kernel.ObserverHealthy = a.Value == "true"
 		case "kernelBooted":
 			e.Kernel.ObserverStartedAt = now
 		case "deleted":
@@ -145,7 +145,7 @@ func (b *scenarioJudge) applyAgentSessions(l scenario.EvidenceLine, now time.Tim
 		if status != "online" && status != "offline" && status != "deserted" {
 			return errUnknownKey
 		}
-		e.AgentSessions = append(e.AgentSessions, verdict.AgentSession{Online: status != "offline", Abandoned: status == "deserted", FirstSeenAt: now, ServerState: verdict.State(state)})
+		e.AgentSessions = append(e.AgentSessions, verdict.AgentSession{Online: status != "offline", PresumedEnded: status == "deserted", FirstSeenAt: now, ServerState: verdict.State(state)})
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func (b *scenarioJudge) applyClient(l scenario.EvidenceLine, now time.Time) erro
 	return applyArgs(l, func(a scenario.Arg) (err error) {
 		switch a.Key {
 		case "interval":
-			s.Interval, err = time.ParseDuration(a.Value)
+			s.HeartbeatInterval, err = time.ParseDuration(a.Value)
 		case "beat":
 			s.LastHeartbeatAt, s.ServerFailedAt = now, time.Time{}
 		case "goodbye":

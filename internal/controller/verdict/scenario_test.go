@@ -74,7 +74,7 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 		c.Observations = slices.Clone(e.Observations)
 		for i := range c.Observations {
 			o := &c.Observations[i]
-			o.Online, o.Healthy = b.statusOf(o.Observer.Name)
+			o.ObserverOnline, o.ObserverHealthy = b.statusOf(o.Observer.Name)
 			o.ObserverStartedAt = b.startedAt[o.Observer.Name]
 		}
 		ev = append(ev, c)
@@ -89,13 +89,13 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 		c := *e
 		c.Reports = slices.Clone(e.Reports)
 		for i := range c.Reports {
-			c.Reports[i].Online, c.Reports[i].Healthy = b.statusOf(c.Reports[i].Reporter.Name)
+			c.Reports[i].ReporterOnline, c.Reports[i].ReporterHealthy = b.statusOf(c.Reports[i].Reporter.Name)
 			c.Reports[i].ReporterStartedAt = b.startedAt[c.Reports[i].Reporter.Name]
 		}
 		for _, r := range c.Reporters { // reporters without a report
 			online, healthy := b.statusOf(r.Name)
 			if !slices.ContainsFunc(c.Reports, func(w verdict.NodeReport) bool { return w.Reporter.Name == r.Name }) {
-				c.Reports = append(c.Reports, verdict.NodeReport{Reporter: r, Online: online, Healthy: healthy})
+				c.Reports = append(c.Reports, verdict.NodeReport{Reporter: r, ReporterOnline: online, ReporterHealthy: healthy})
 			}
 		}
 		nodes = append(nodes, c)
@@ -129,19 +129,19 @@ func (b *scenarioJudge) changedLines(now time.Time, kind string, j verdict.Judge
 	}
 	b.lastJudgements[kind] = j
 	brake := kind + "s thawed"
-	if j.Brake.Frozen {
+	if j.Brake.FailoverStopped {
 		brake = fmt.Sprintf("%ss frozen, %s: %s", kind, j.Brake.Reason, j.Brake.Message)
 	}
-	if was := b.lastPrinted[kind]; was != brake && (was != "" || j.Brake.Frozen) {
+	if was := b.lastPrinted[kind]; was != brake && (was != "" || j.Brake.FailoverStopped) {
 		lines = append(lines, brake)
 	}
 	b.lastPrinted[kind] = brake
-	if wait := j.Brake.HoldUntil; !j.Brake.Frozen && now.Before(wait) && !wait.Equal(b.lastPrintedHolds[kind]) {
+	if wait := j.Brake.DelayFailoverUntil; !j.Brake.FailoverStopped && now.Before(wait) && !wait.Equal(b.lastPrintedHolds[kind]) {
 		lines = append(lines, fmt.Sprintf("%ss in doubt until %v", kind, wait.Sub(epoch)))
 		b.lastPrintedHolds[kind] = wait
 	}
-	few := "few observers: " + strings.Join(j.UnderObserved, " ")
-	if kind == "server" && few != b.lastPrinted["few"] && (b.lastPrinted["few"] != "" || len(j.UnderObserved) > 0) {
+	few := "few observers: " + strings.Join(j.ServersLackingObservers, " ")
+	if kind == "server" && few != b.lastPrinted["few"] && (b.lastPrinted["few"] != "" || len(j.ServersLackingObservers) > 0) {
 		lines = append(lines, few)
 		b.lastPrinted["few"] = few
 	}
@@ -150,7 +150,7 @@ func (b *scenarioJudge) changedLines(now time.Time, kind string, j verdict.Judge
 
 func formatVerdict(kind, name string, v verdict.Verdict) string {
 	proven := ""
-	if v.Proven {
+	if v.FailureProven {
 		proven = ", proven"
 	}
 	return fmt.Sprintf("%s %s %s (%s%s): %s", kind, name, v.State, v.Reason, proven, v.Message)
@@ -174,11 +174,11 @@ func (b *scenarioJudge) Apply(l scenario.EvidenceLine) error {
 		return applyArgs(l, func(a scenario.Arg) (err error) {
 			switch a.Key {
 			case "answer":
-				b.policy.AnswerTime, err = time.ParseDuration(a.Value)
+				b.policy.MaxAnswerTime, err = time.ParseDuration(a.Value)
 			case "recovery":
 				b.policy.RecoveryPeriod, err = time.ParseDuration(a.Value)
 			case "observers":
-				b.policy.Observers, err = strconv.Atoi(a.Value)
+				b.policy.ObserversPerServer, err = strconv.Atoi(a.Value)
 			case "maxLost":
 				var n int
 				n, err = strconv.Atoi(a.Value)

@@ -14,17 +14,17 @@ import (
 // For the first one, pass nil and the zero value.
 //
 // Each verdict depends on the server's own evidence, its last verdict, and whether most servers are under
-// resource pressure (see KernelObservation.Pressure). The brake depends on all servers. If the time and the
+// resource pressure (see KernelObservation.PressureKind). The brake depends on all servers. If the time and the
 // evidence are the same, a second judgement has the same result.
 func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidence, prev map[string]Verdict, prevBrake Brake) Judgement {
-	if p.AnswerTime <= 0 {
-		p.AnswerTime = DefaultAnswerTime
+	if p.MaxAnswerTime <= 0 {
+		p.MaxAnswerTime = DefaultMaxAnswerTime
 	}
 	if p.RecoveryPeriod <= 0 {
 		p.RecoveryPeriod = DefaultRecoveryPeriod
 	}
-	if p.Observers <= 0 {
-		p.Observers = DefaultObservers
+	if p.ObserversPerServer <= 0 {
+		p.ObserversPerServer = DefaultObserverCount
 	}
 	if p.MaxFailed == nil {
 		p.MaxFailed = defaultMaxFailed
@@ -37,19 +37,19 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 	c, failures := memberCounts{memberKind: "servers"}, []memberFailure(nil)
 	var suspectedSince, unreachableSince []time.Time
 	failedNodes := map[string]bool{} // failed nodes that have been counted already
-	judge := serverJudge{controller: controller, policy: p, trustLeases: controller.isStoreTrusted(), widespreadPressure: mostUnderPressure(controller.Now, ev)}
+	judge := serverJudge{controller: controller, policy: p, leasesAreReliable: controller.areStoreRecordsReliable(), mostUnderResourcePressure: mostServersUnderPressure(controller.Now, ev)}
 	for i := range ev {
 		e := &ev[i]
 		last, known := prev[e.Name]
 		v := judge.judge(e, last, known)
 		j.Verdicts[e.Name] = v
-		if countAgents(e.AssignedObservers) < p.Observers {
-			j.UnderObserved = append(j.UnderObserved, e.Name)
+		if countAgents(e.AssignedObservers) < p.ObserversPerServer {
+			j.ServersLackingObservers = append(j.ServersLackingObservers, e.Name)
 		}
 		if until := v.RecoveringSince.Add(p.RecoveryPeriod); !v.RecoveringSince.IsZero() {
 			j.RecheckAt = timing.Earliest(j.RecheckAt, until)
 		}
-		j.RecheckAt = timing.Earliest(j.RecheckAt, v.SuppressedUntil, judge.recheckAt, v.penaltyDeferredUntil(controller.Now))
+		j.RecheckAt = timing.Earliest(j.RecheckAt, v.FlapSuppressedUntil, judge.recheckAt, v.penaltyDeferredUntil(controller.Now))
 		if e.Starting || e.Terminating && !v.State.IsFailed() {
 			continue
 		}
@@ -69,43 +69,46 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 		if !v.FailedAt.IsZero() {
 			failures = append(failures, memberFailure{name: e.Name, failedAt: v.FailedAt, clientsMoved: e.ClientsMoved, unreachable: v.Reason == ReasonUnreachable})
 		} else if v.State == Alive || v.State == Suspect && len(judge.ok) >= judge.quorum() || v.Reason == ReasonCannotProbe {
-			// ReasonCannotProbe means that the probe has a problem. So the server counts as healthy.
+			// A server that observers can't probe (ReasonCannotProbe) counts as healthy, because the problem
+			// lies with the probe.
 			c.healthy++
 		}
 	}
-	slices.Sort(j.UnderObserved)
+	slices.Sort(j.ServersLackingObservers)
 
 	c.maxFailed, c.minHealthy = p.MaxFailed(c.total), p.MinHealthy(c.total)
 	j.updateBrake(controller, prevBrake, &c, failures)
-	// If a zone fails, some servers are proven to be Dead seconds before others.
-	j.Brake.HoldUntil = timing.Latest(c.holdUntil(suspectedSince, c.failed, SuspectHoldTime), c.holdUntil(unreachableSince, c.unreachableFailures(), UnreachableHoldTime))
+	// Delay failover while many servers are Suspect. If a whole zone fails, some of its servers are proven
+	// Dead seconds before the others.
+	j.Brake.DelayFailoverUntil = timing.Latest(c.failoverDelayedUntil(suspectedSince, c.failed, MassSuspectFailoverDelay), c.failoverDelayedUntil(unreachableSince, c.unreachableFailures(), MassUnreachableDelay))
 	return j
 }
 
-// mostUnderPressure reports whether the pods of most servers are under resource pressure. Then high load is
-// the cause.
-func mostUnderPressure(now time.Time, ev []ServerEvidence) bool {
+// mostServersUnderPressure reports whether the pods of most servers are short of CPU or memory. In that case
+// the cause is high overall load, and not a fault of one server.
+func mostServersUnderPressure(now time.Time, ev []ServerEvidence) bool {
 	underPressure := 0
 	for i := range ev {
-		if ev[i].Kernel.showsPressure(now) {
+		if ev[i].Kernel.showsResourcePressure(now) {
 			underPressure++
 		}
 	}
 	return underPressure > 1 && 2*underPressure > len(ev)
 }
 
-// serverJudge judges one server after the other. Its voteTally describes the server that is being judged.
+// serverJudge computes the verdicts on servers, one server at a time. The embedded voteTally holds the
+// reports on the current server.
 type serverJudge struct {
-	controller         ControllerState
-	policy             ServerPolicy
-	trustLeases        bool // a missing lease means that its server is gone
-	widespreadPressure bool // most servers are under resource pressure
+	controller                ControllerState
+	policy                    ServerPolicy
+	leasesAreReliable         bool // a missing lease means that its server is gone
+	mostUnderResourcePressure bool // most servers are under resource pressure
 	voteTally
 }
 
 func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict {
-	j.tally(j.controller.Now, e)
-	if k := e.Kernel; k.Online && k.Healthy && isWarmingUp(j.controller.Now, k.ObserverStartedAt) {
+	j.tallyEvidence(j.controller.Now, e)
+	if k := e.Kernel; k.ObserverOnline && k.ObserverHealthy && isWarmingUp(j.controller.Now, k.ObserverStartedAt) {
 		j.recheckAt = timing.Earliest(j.recheckAt, k.ObserverStartedAt.Add(ObserverWarmup))
 	}
 	v := Verdict{Incarnation: e.Incarnation}
@@ -115,15 +118,15 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 	if v.Incarnation == "" && !j.controller.WarmedUp {
 		v.Incarnation = e.StoredPenalty.Incarnation
 	}
-	v.HasAnswered = len(j.ok) > 0 || j.hasAnsweredBefore(e, v.Incarnation, last, known)
+	v.HasAnsweredProbe = len(j.ok) > 0 || j.hasAnsweredBefore(e, v.Incarnation, last, known)
 
 	prevState := last.State // the last state, or what it would have been without an exemption
-	if last.ExemptedState != "" && (e.Terminating || !last.FailedAt.IsZero()) {
-		prevState = last.ExemptedState
+	if last.StateWithoutExemption != "" && (e.Terminating || !last.FailedAt.IsZero()) {
+		prevState = last.StateWithoutExemption
 	}
 	if !j.tryProveFailure(&v, e) {
 		if !prevState.IsFailed() || j.trackRecovery(&v, e, prevState, last) {
-			j.setUnprovenState(&v, e)
+			j.setNonFailedState(&v, e)
 		}
 	}
 	j.applyExemption(&v, e, prevState, last.State)
@@ -132,14 +135,14 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 
 	v.DetectedAt = j.detectionTime(&v, last)
 	switch {
-	case !v.State.IsFailed() && !v.ExemptedState.IsFailed():
+	case !v.State.IsFailed() && !v.StateWithoutExemption.IsFailed():
 	case !last.FailedAt.IsZero():
 		v.FailedAt = last.FailedAt
 	case e.Terminating && !v.State.IsFailed():
-		// The server only stops because its pod is being deleted. That isn't a failure, so the next pod
-		// needn't recover.
+		// The server is stopping only because its pod is being deleted. Leave FailedAt unset, so that the
+		// replacement pod needs no recovery period.
 	case v.State.IsFailed():
-		v.FailedAt = v.PenaltyAt // PenaltyAt is the start of the failure, possibly from the previous leader
+		v.FailedAt = v.PenaltyUpdatedAt // the penalty was updated when the failure began, possibly by the previous leader
 	default:
 		v.FailedAt = j.controller.Now
 	}
@@ -155,29 +158,29 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 // A controller that has just started can't know this, so it assumes that heartbeat servers have answered.
 // Servers and incarnations that it finds later must answer first.
 func (j *serverJudge) hasAnsweredBefore(e *ServerEvidence, incarnation string, last Verdict, known bool) bool {
-	if e.IsService && slices.ContainsFunc(e.Observations, func(o Observation) bool { return o.HasAnswered }) {
+	if e.IsApplicationServer && slices.ContainsFunc(e.Observations, func(o Observation) bool { return o.ServerHasAnswered }) {
 		return true
 	}
 	if !known {
-		return !j.controller.WarmedUp && !e.Starting && !e.IsService
+		return !j.controller.WarmedUp && !e.Starting && !e.IsApplicationServer
 	}
 	same := last.Incarnation == "" || last.Incarnation == incarnation
-	return same && last.HasAnswered
+	return same && last.HasAnsweredProbe
 }
 
 // tryProveFailure sets v to Overloaded or Dead if the current evidence is enough. Otherwise it returns false.
 func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
-	leaseGone := j.trustLeases && e.Lease == LeaseGone
+	leaseGone := j.leasesAreReliable && e.Lease == LeaseGone
 	gone := leaseGone || e.NodeState == Dead
 	conclude := func(state State, reason string, secondSource string, groups ...[]vote) bool {
-		v.State, v.Reason, v.Proven = state, reason, true
+		v.State, v.Reason, v.FailureProven = state, reason, true
 		v.EvidenceSources = voterNames(groups...)
-		v.Message = j.describeFailures(j.policy.AnswerTime)
+		v.Message = j.describeFailures(j.policy.MaxAnswerTime)
 		if secondSource != "" {
 			v.EvidenceSources = append(v.EvidenceSources, secondSource)
 			v.Message += "; " + j.describeSource(secondSource, e)
 		}
-		if state == Overloaded && secondSource != sourcePressure && e.Kernel.showsPressure(j.controller.Now) {
+		if state == Overloaded && secondSource != sourcePressure && e.Kernel.showsResourcePressure(j.controller.Now) {
 			v.Message += "; " + j.describeSource(sourcePressure, e) // the resource pressure may be the cause
 		}
 		return true
@@ -192,29 +195,30 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 	// If connections are refused, the process is gone. But a service that has never answered may
 	// listen on another port. If all refused observers are in one failure domain, another kind of
 	// evidence must confirm it.
-	if len(j.refused) >= j.quorum() && (v.HasAnswered || !e.IsService) {
+	if len(j.refused) >= j.quorum() && (v.HasAnsweredProbe || !e.IsApplicationServer) {
 		if spansFailureDomains(j.multiZone, j.refused) {
 			return conclude(Dead, ReasonRefused, "", j.refused)
 		}
 		if gone {
 			return conclude(Dead, ReasonRefused, secondSource(), j.refused)
 		}
-		if enoughClientsLeft(e.DisconnectedClients, e) {
+		if isSignificantClientLoss(e.DisconnectedClients, e) {
 			return conclude(Dead, ReasonRefused, sourceBrokenConnections, j.refused)
 		}
-		if j.onlyLocalAgent && e.Kernel.showsResult(j.controller.Now, wire.ProbePortClosed) {
+		if j.localAgentIsOnlyObserver && e.Kernel.showsResult(j.controller.Now, wire.ProbePortClosed) {
 			return conclude(Dead, ReasonRefused, sourceKernel, j.refused)
 		}
 	}
 
-	// The kernel's report confirms observers, unless most of them get answers. If the server's queue
-	// of new connections is full, observers that can't connect are evidence of overload, too.
+	// A hang that the kernel reports confirms the observers' failure reports, as long as no majority of
+	// observers gets answers. If the server's accept queue is full, observers that can't connect also count
+	// as evidence of overload.
 	kernelConfirms := e.Kernel.showsHang(j.controller.Now) && len(j.ok) < j.quorum()
-	if kernelConfirms && e.Kernel.Result == string(wire.ProbeAcceptQueueFull) && len(j.unreachable) > 0 && v.HasAnswered {
+	if kernelConfirms && e.Kernel.Result == string(wire.ProbeAcceptQueueFull) && len(j.unreachable) > 0 && v.HasAnsweredProbe {
 		return conclude(Overloaded, ReasonNotAnswering, sourceKernel, j.hung, j.slow, j.unreachable)
 	}
 
-	if late := j.lateCount(); late > 0 && v.HasAnswered {
+	if late := j.slowOrHungCount(); late > 0 && v.HasAnsweredProbe {
 		reason := ReasonAnswersLate
 		switch {
 		case j.reportsNoProgress():
@@ -228,21 +232,21 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 			return conclude(Overloaded, reason, "", j.hung, j.slow)
 		}
 		switch {
-		case kernelConfirms, j.onlyLocalAgent && e.Kernel.showsResult(j.controller.Now, wire.ProbeUnanswered):
+		case kernelConfirms, j.localAgentIsOnlyObserver && e.Kernel.showsResult(j.controller.Now, wire.ProbeUnanswered):
 			return conclude(Overloaded, reason, sourceKernel, j.hung, j.slow)
-		case j.onlyLocalAgent && j.reportsNoProgress() && e.Kernel.isUsable(j.controller.Now):
+		case j.localAgentIsOnlyObserver && j.reportsNoProgress() && e.Kernel.isUsable(j.controller.Now):
 			return conclude(Overloaded, reason, sourceMetrics, j.hung, j.slow)
-		case !j.widespreadPressure && e.Kernel.showsPressure(j.controller.Now) && j.fastCount(j.policy.AnswerTime) < j.quorum():
+		case !j.mostUnderResourcePressure && e.Kernel.showsResourcePressure(j.controller.Now) && j.fastAnswerCount(j.policy.MaxAnswerTime) < j.quorum():
 			// A throttled server runs for a moment and then stops for a while. So some observers still
 			// get answers in time, but they need longer than usual.
 			return conclude(Overloaded, reason, sourcePressure, j.hung, j.slow)
-		case j.queueDelay > j.policy.AnswerTime:
+		case j.queueDelay > j.policy.MaxAnswerTime:
 			return conclude(Overloaded, reason, sourceQueueDelay, j.hung, j.slow)
-		case enoughClientsLeft(e.TimedOutClients, e):
+		case isSignificantClientLoss(e.TimedOutClients, e):
 			return conclude(Overloaded, reason, sourceClientTimeouts, j.hung, j.slow)
 		case leaseGone && len(j.ok) < j.quorum():
-			// The lease also expires if the server just can't reach etcd. Then most observers still get
-			// answers.
+			// An expired lease counts only if no majority of observers gets answers, because the lease also
+			// expires when a healthy server can't reach etcd.
 			return conclude(Overloaded, reason, sourceLease, j.hung, j.slow)
 		}
 	}
@@ -255,7 +259,8 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 	return false
 }
 
-// Sources of evidence that confirm observers. Verdict.EvidenceSources contains these names.
+// Names of the evidence sources that can confirm a failure reported by observers. They appear in
+// Verdict.EvidenceSources.
 const (
 	sourceKernel            = "kernel"
 	sourcePressure          = "cgroup"
@@ -277,7 +282,7 @@ func (j *serverJudge) describeSource(source string, e *ServerEvidence) string {
 	case sourceMetrics:
 		return "its own metrics say so"
 	case sourceQueueDelay:
-		return fmt.Sprintf("its own work queue delays requests by more than %v", j.policy.AnswerTime)
+		return fmt.Sprintf("its own work queue delays requests by more than %v", j.policy.MaxAnswerTime)
 	case sourceClientTimeouts:
 		return "clients leave it because its answers are late"
 	case sourceBrokenConnections:
@@ -288,9 +293,9 @@ func (j *serverJudge) describeSource(source string, e *ServerEvidence) string {
 	return "its node " + e.Node + " is dead or cut off"
 }
 
-// enoughClientsLeft reports whether so many clients have left a server that this counts as evidence.
-func enoughClientsLeft(clients int, e *ServerEvidence) bool {
-	return clients >= max(MinLeavingClients, (e.LastHealthySessions*MinLeavingPercent+99)/100)
+// isSignificantClientLoss reports whether so many clients have left a server that this counts as evidence.
+func isSignificantClientLoss(clients int, e *ServerEvidence) bool {
+	return clients >= max(MinLeavingClients, (e.SessionsWhenLastHealthy*MinLeavingPercent+99)/100)
 }
 
 // trackRecovery reports whether a server that was Overloaded or Dead has recovered: most observers have had
@@ -298,8 +303,8 @@ func enoughClientsLeft(clients int, e *ServerEvidence) bool {
 func (j *serverJudge) trackRecovery(v *Verdict, e *ServerEvidence, prevState State, last Verdict) bool {
 	v.State = prevState
 	healthy := j.ok
-	if e.IsService && j.failureCount() == 0 {
-		healthy = slices.Concat(j.ok, j.cannotProbe) // otherwise a service that rejects the probe never recovers
+	if e.IsApplicationServer && j.failureCount() == 0 {
+		healthy = slices.Concat(j.ok, j.cannotProbeVotes) // count observers that can't probe as healthy, or a server that rejects the probe would never recover
 	}
 	switch {
 	case len(healthy) >= j.quorum():
@@ -314,22 +319,23 @@ func (j *serverJudge) trackRecovery(v *Verdict, e *ServerEvidence, prevState Sta
 		}
 		v.Reason = ReasonRecovering
 		v.Message = fmt.Sprintf("%d of %d observers get answers in time again. It has recovered once they have done so for %v",
-			len(healthy), j.assignedCount, j.policy.RecoveryPeriod)
-	case j.usableCount() == 0:
+			len(healthy), j.assignedObserverCount, j.policy.RecoveryPeriod)
+	case j.usableVoteCount() == 0:
 		v.Reason = ReasonNoUsableReports
 		v.Message = fmt.Sprintf("It was %s when last seen. No observer can tell now, so Rollcall takes no new action", prevState)
 	default:
 		v.Reason = ReasonNotRecovered
 		v.Message = fmt.Sprintf("It was %s and has not recovered: %d of %d observers get answers in time. At least %d must, for %v",
-			prevState, len(j.ok), j.assignedCount, j.quorum(), j.policy.RecoveryPeriod)
-		if failures := j.describeFailures(j.policy.AnswerTime); failures != "" {
+			prevState, len(j.ok), j.assignedObserverCount, j.quorum(), j.policy.RecoveryPeriod)
+		if failures := j.describeFailures(j.policy.MaxAnswerTime); failures != "" {
 			v.Message += "; " + failures
 		}
 	}
 	return false
 }
 
-// nthVoteTime returns when the nth of the given votes was first seen.
+// nthVoteTime sorts the votes by the time at which they were first seen, and returns the nth time, counting
+// from 1.
 func (j *serverJudge) nthVoteTime(g []vote, n int) time.Time {
 	seen := make([]time.Time, len(g))
 	for i := range g {
@@ -339,85 +345,85 @@ func (j *serverJudge) nthVoteTime(g []vote, n int) time.Time {
 	return seen[n-1]
 }
 
-// setUnprovenState sets v to Alive, Suspect or Unknown.
-func (j *serverJudge) setUnprovenState(v *Verdict, e *ServerEvidence) {
+// setNonFailedState sets v to Alive, Suspect or Unknown.
+func (j *serverJudge) setNonFailedState(v *Verdict, e *ServerEvidence) {
 	var sources []string
-	if j.trustLeases && e.Lease == LeaseGone {
+	if j.leasesAreReliable && e.Lease == LeaseGone {
 		sources = append(sources, sourceLease)
 	}
-	// If most observers get answers, the server reads new connections, and only old ones have unread
-	// input. That isn't evidence of a failure.
+	// Ignore unread input while most observers get answers. The server then reads new connections and only
+	// neglects old ones, which isn't evidence of a failure.
 	if readsNewConns := len(j.ok) >= j.quorum() && j.failureCount() == 0 && e.Kernel.Result == string(wire.ProbeInputUnread); e.Kernel.showsHang(j.controller.Now) && !readsNewConns {
 		sources = append(sources, sourceKernel)
 	}
-	if j.failureCount() > 0 && e.Kernel.showsPressure(j.controller.Now) {
+	if j.failureCount() > 0 && e.Kernel.showsResourcePressure(j.controller.Now) {
 		sources = append(sources, sourcePressure)
 	}
-	if j.queueDelay > j.policy.AnswerTime {
+	if j.queueDelay > j.policy.MaxAnswerTime {
 		sources = append(sources, sourceQueueDelay)
 	}
-	if enoughClientsLeft(e.TimedOutClients, e) {
+	if isSignificantClientLoss(e.TimedOutClients, e) {
 		sources = append(sources, sourceClientTimeouts)
 	}
 
 	switch {
-	case j.usableCount() == 0 && j.queuedCount > 0 && len(sources) == 0:
+	case j.usableVoteCount() == 0 && j.waitingForWorkerCount > 0 && len(sources) == 0:
 		v.State, v.Reason = Alive, ReasonAnswering
-		v.Message = fmt.Sprintf("%d of %d observers wait until a worker is free. Its kernel says that %s", j.queuedCount, j.assignedCount, e.Kernel.Detail)
-	case j.usableCount() == 0 && len(j.neverAnswered) > 0:
+		v.Message = fmt.Sprintf("%d of %d observers wait until a worker is free. Its kernel says that %s", j.waitingForWorkerCount, j.assignedObserverCount, e.Kernel.Detail)
+	case j.usableVoteCount() == 0 && len(j.neverAnsweredVotes) > 0:
 		v.State, v.Reason = Suspect, ReasonNeverAnswered
-		v.EvidenceSources = append(voterNames(j.neverAnswered), sources...)
+		v.EvidenceSources = append(voterNames(j.neverAnsweredVotes), sources...)
 		v.Message = fmt.Sprintf("It has never answered the probe of %s in time. This doesn't count as overload: check servers.port and servers.probe, or raise servers.overload.answerTime",
-			strings.TrimSpace(describeVoters(j.neverAnswered, j.assignedCount, "observers", "", "")))
-	case j.usableCount() == 0 && j.lossyCount > 0:
+			strings.TrimSpace(describeVoters(j.neverAnsweredVotes, j.assignedObserverCount, "observers", "", "")))
+	case j.usableVoteCount() == 0 && j.packetLossVoteCount > 0:
 		v.State, v.Reason = Unknown, ReasonPathLossy
-		v.Message = fmt.Sprintf("%d of %d observers lose packets on the way to it, so they can't judge it", j.lossyCount, j.assignedCount)
-	case j.usableCount() == 0 && len(j.cannotProbe) > 0:
+		v.Message = fmt.Sprintf("%d of %d observers lose packets on the way to it, so they can't judge it", j.packetLossVoteCount, j.assignedObserverCount)
+	case j.usableVoteCount() == 0 && len(j.cannotProbeVotes) > 0:
 		v.State, v.Reason = Unknown, ReasonCannotProbe
-		v.Message = fmt.Sprintf("%d of %d observers can't judge it: %s", len(j.cannotProbe), j.assignedCount, j.cannotProbeDetail)
-	case j.usableCount() == 0:
+		v.Message = fmt.Sprintf("%d of %d observers can't judge it: %s", len(j.cannotProbeVotes), j.assignedObserverCount, j.cannotProbeDetail)
+	case j.usableVoteCount() == 0:
 		v.State, v.Reason = Unknown, ReasonNoUsableReports
-		v.Message = fmt.Sprintf("None of its %d observers has sent a usable report", j.assignedCount)
+		v.Message = fmt.Sprintf("None of its %d observers has sent a usable report", j.assignedObserverCount)
 	case j.failureCount() == 0 && len(sources) == 0:
 		v.State, v.Reason = Alive, ReasonAnswering
-		v.Message = fmt.Sprintf("%d of %d observers get answers in time", len(j.ok)-j.progressingCount, j.assignedCount)
-		if j.progressingCount > 0 {
-			v.Message += fmt.Sprintf(". The others (%d) get late answers, but its metrics show that it gets work done", j.progressingCount)
+		v.Message = fmt.Sprintf("%d of %d observers get answers in time", len(j.ok)-j.slowButWorkingVoteCount, j.assignedObserverCount)
+		if j.slowButWorkingVoteCount > 0 {
+			v.Message += fmt.Sprintf(". The others (%d) get late answers, but its metrics show that it gets work done", j.slowButWorkingVoteCount)
 		}
 	default:
 		v.State, v.Reason = Suspect, ReasonInsufficientEvidence
 		v.EvidenceSources = append(voterNames(j.hung, j.slow, j.refused, j.unreachable), sources...)
 		parts := make([]string, 0, len(sources)+2)
 		if j.failureCount() > 0 {
-			parts = append(parts, j.describeFailures(j.policy.AnswerTime))
+			parts = append(parts, j.describeFailures(j.policy.MaxAnswerTime))
 		}
 		for _, s := range sources {
 			parts = append(parts, j.describeSource(s, e))
 		}
 		switch {
-		case j.lateCount() > 0 && !v.HasAnswered:
+		case j.slowOrHungCount() > 0 && !v.HasAnsweredProbe:
 			v.Reason = ReasonNeverAnswered
 			parts = append(parts, "but no observer has had a good answer since it started, so this doesn't count as overload")
-		case len(j.refused) > 0 && !v.HasAnswered && e.IsService:
+		case len(j.refused) > 0 && !v.HasAnsweredProbe && e.IsApplicationServer:
 			v.Reason = ReasonNeverAnswered
 			parts = append(parts, "but it has not answered since it started. Check that it listens on servers.port")
-		case j.onlyLocalAgent && !e.Kernel.Online:
+		case j.localAgentIsOnlyObserver && !e.Kernel.ObserverOnline:
 			parts = append(parts, "that is one source, and Rollcall needs two. Run the severer on its node (Helm value agent.sever.enabled=true)")
 		default:
-			parts = append(parts, fmt.Sprintf("that is not enough to act (%d of %d get answers in time)", len(j.ok), j.assignedCount))
+			parts = append(parts, fmt.Sprintf("that is not enough to act (%d of %d get answers in time)", len(j.ok), j.assignedObserverCount))
 		}
 		v.Message = strings.Join(parts, "; ")
 	}
 }
 
 // applyExemption changes the state of a failed server to Suspect if the server is exempt from failover. It
-// keeps the real state in ExemptedState, so that the server must recover later.
+// keeps the real state in StateWithoutExemption, so that the server must recover later.
 //
-// A starting pod refuses connections until it listens. That isn't a failure, so it only gets an ExemptedState
+// A starting pod refuses connections until it listens. That isn't a failure, so it only gets an StateWithoutExemption
 // if the previous pod with the same name had failed.
 //
 // A pod that is being deleted may refuse connections and answer with errors, so it is exempt, unless it hangs
-// and has a ServerEvidence.LongGracePeriod.
+// and has a ServerEvidence.HasLongTerminationGrace.
 func (j *serverJudge) applyExemption(v *Verdict, e *ServerEvidence, prevState, last State) {
 	if !v.State.IsFailed() {
 		return
@@ -426,17 +432,17 @@ func (j *serverJudge) applyExemption(v *Verdict, e *ServerEvidence, prevState, l
 	switch {
 	case e.Starting:
 		v.Reason, why = ReasonStarting, "Its pod has never been ready"
-	case e.Exempt:
+	case e.ExemptFromFailover:
 		v.Reason, why = ReasonExempt, "It is exempt by annotation"
-	case e.Terminating && (!e.LongGracePeriod || v.Reason != ReasonNotAnswering && !last.IsFailed()):
+	case e.Terminating && (!e.HasLongTerminationGrace || v.Reason != ReasonNotAnswering && !last.IsFailed()):
 		v.Reason, why = ReasonTerminating, "Its pod is being deleted"
 	default:
 		return
 	}
 	if !e.Starting || prevState.IsFailed() {
-		v.ExemptedState = v.State
+		v.StateWithoutExemption = v.State
 	}
-	v.State, v.Proven = Suspect, false
+	v.State, v.FailureProven = Suspect, false
 	v.Message = why + ", so Rollcall takes no action: " + v.Message
 }
 
@@ -445,7 +451,7 @@ func (j *serverJudge) detectionTime(v *Verdict, last Verdict) time.Time {
 	if v.State != Suspect && !v.State.IsFailed() {
 		return time.Time{}
 	}
-	if !last.DetectedAt.IsZero() && (v.State == last.State || !v.Proven) {
+	if !last.DetectedAt.IsZero() && (v.State == last.State || !v.FailureProven) {
 		return last.DetectedAt
 	}
 	seen := earliestVoteTime(j.hung, j.slow, j.refused, j.unreachable)

@@ -14,12 +14,12 @@ import (
 func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 	now := time.Now()
 	judge := func(service, answered bool, result wire.ProbeResult) verdict.Verdict {
-		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsService: service}
+		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsApplicationServer: service}
 		for _, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
 			e.AssignedObservers = append(e.AssignedObservers, o)
 			e.Observations = append(e.Observations, verdict.Observation{
-				Observer: o, Result: string(result), FirstSeenAt: now, Healthy: true, Online: true, HasAnswered: answered,
+				Observer: o, Result: string(result), FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, ServerHasAnswered: answered,
 			})
 		}
 		cold := verdict.ControllerState{Now: now, StartedAt: now}
@@ -49,12 +49,12 @@ func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 	now := time.Now()
 	judge := func(bands ...wire.ProbeResult) verdict.Verdict {
-		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsService: true}
+		e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsApplicationServer: true}
 		for i, zone := range []string{"a", "b", "c"} {
 			o := verdict.Observer{Name: "node-" + zone, Zone: zone}
 			e.AssignedObservers = append(e.AssignedObservers, o)
 			e.Observations = append(e.Observations, verdict.Observation{
-				Observer: o, Result: string(bands[i]), FirstSeenAt: now, Healthy: true, Online: true, HasAnswered: true,
+				Observer: o, Result: string(bands[i]), FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, ServerHasAnswered: true,
 				Detail: "Secret im/web-probe does not exist",
 			})
 		}
@@ -80,10 +80,10 @@ func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 // judgeService judges a service by the reports of three observers and its kernel.
 func judgeService(kernel verdict.KernelObservation, observations ...verdict.Observation) verdict.Verdict {
 	now := time.Now()
-	e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsService: true, Kernel: kernel}
+	e := verdict.ServerEvidence{Name: "im/web-0", Incarnation: "uid", Node: "node-0", IsApplicationServer: true, Kernel: kernel}
 	for i, zone := range []string{"a", "b", "c"} {
 		o := observations[i]
-		o.Observer, o.FirstSeenAt, o.Healthy, o.Online = verdict.Observer{Name: "node-" + zone, Zone: zone}, now, true, true
+		o.Observer, o.FirstSeenAt, o.ObserverHealthy, o.ObserverOnline = verdict.Observer{Name: "node-" + zone, Zone: zone}, now, true, true
 		e.AssignedObservers, e.Observations = append(e.AssignedObservers, o.Observer), append(e.Observations, o)
 	}
 	warm := verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true}
@@ -92,13 +92,13 @@ func judgeService(kernel verdict.KernelObservation, observations ...verdict.Obse
 
 func TestServiceStateFollowsItsAnswers(t *testing.T) {
 	said := func(result wire.ProbeResult, detail string) verdict.Observation {
-		return verdict.Observation{Result: string(result), Detail: detail, HasAnswered: true}
+		return verdict.Observation{Result: string(result), Detail: detail, ServerHasAnswered: true}
 	}
 	ok, hung, refuses := said(wire.ProbeOK, ""), said(wire.ProbeHung, "no answer"), said(wire.ProbeMisconfigured, "it answers 401")
 	fails, late := said(wire.ProbeSlow, wire.ErrorAnswerPrefix+"503"), said(wire.ProbeSlow, "every answer took longer than 500ms")
 	neverAnswered, broken := hung, fails
-	neverAnswered.HasAnswered, broken.HasAnswered = false, false
-	busy := verdict.KernelObservation{Result: string(wire.ProbeWorkersBusy), Online: true, Healthy: true, Detail: "it answers the 1 connection"}
+	neverAnswered.ServerHasAnswered, broken.ServerHasAnswered = false, false
+	busy := verdict.KernelObservation{Result: string(wire.ProbeWorkersBusy), ObserverOnline: true, ObserverHealthy: true, Detail: "it answers the 1 connection"}
 	for _, tt := range []struct {
 		name    string
 		kernel  verdict.KernelObservation
@@ -128,10 +128,10 @@ func TestServiceStateFollowsItsAnswers(t *testing.T) {
 func TestAServiceThatRefusesTheProbeRecovers(t *testing.T) {
 	now := time.Now()
 	who := verdict.Observer{Name: "node-a", Zone: "a"}
-	e := verdict.ServerEvidence{Name: "im/web-0", IsService: true, AssignedObservers: []verdict.Observer{who}, Observations: []verdict.Observation{{
-		Observer: who, Result: string(wire.ProbeMisconfigured), Detail: "it answers 401", FirstSeenAt: now, Healthy: true, Online: true, HasAnswered: true,
+	e := verdict.ServerEvidence{Name: "im/web-0", IsApplicationServer: true, AssignedObservers: []verdict.Observer{who}, Observations: []verdict.Observation{{
+		Observer: who, Result: string(wire.ProbeMisconfigured), Detail: "it answers 401", FirstSeenAt: now, ObserverHealthy: true, ObserverOnline: true, ServerHasAnswered: true,
 	}}}
-	prev := map[string]verdict.Verdict{e.Name: {State: verdict.Overloaded, HasAnswered: true, Since: now.Add(-time.Minute), DetectedAt: now.Add(-time.Minute)}}
+	prev := map[string]verdict.Verdict{e.Name: {State: verdict.Overloaded, HasAnsweredProbe: true, Since: now.Add(-time.Minute), DetectedAt: now.Add(-time.Minute)}}
 	for _, after := range []time.Duration{0, verdict.DefaultRecoveryPeriod} {
 		w := verdict.ControllerState{Now: now.Add(after), WarmedUp: true}
 		prev = verdict.JudgeServers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, prev, verdict.Brake{}).Verdicts

@@ -9,7 +9,7 @@
 // Rules for servers:
 //
 //   - An Overloaded or Dead server keeps this state until it has recovered. The controller acts on
-//     the state only while the present evidence proves it (Verdict.Proven).
+//     the state only while the present evidence proves it (Verdict.FailureProven).
 //   - Observers confirm each other only if they are in different failure domains. Zones are the
 //     failure domains. If all observers of a server are in one zone, the failure domains are their
 //     machines.
@@ -103,50 +103,53 @@ type Verdict struct {
 	RecoveringSince time.Time `json:"Recovering"`
 	// EvidenceSources names the observers, reporters and other sources of the evidence.
 	EvidenceSources []string `json:"Witnesses"`
-	// Proven is true if the present evidence is enough for the state Overloaded or Dead. It is false
+	// FailureProven is true if the present evidence is enough for the state Overloaded or Dead. It is false
 	// if the member was in this state before and just hasn't recovered yet. Then the controller takes
 	// no new action. In other states it is always false.
-	Proven bool `json:"Proven"`
+	FailureProven bool `json:"Proven"`
 
-	// The following fields carry state to the next judgement, so the caller must pass them back unchanged.
+	// The remaining fields of Verdict are inputs of the next judgement, so the caller must pass them back
+	// unchanged.
 
-	// Incarnation is the server's incarnation. HasAnswered is true if this incarnation has answered an
+	// Incarnation is the server's incarnation. HasAnsweredProbe is true if this incarnation has answered an
 	// observer before.
-	Incarnation string `json:"Incarnation"`
-	HasAnswered bool   `json:"Answered"`
-	// ExemptedState is Overloaded or Dead for a server that failed but is exempt from failover. Its State is
-	// then Suspect.
-	ExemptedState State `json:"Held"`
-	// FailedAt is when a server or node failed. Zero: it hasn't failed, or it has recovered. It is also
-	// zero, although ExemptedState is set, if a server only stops because its pod is being deleted.
+	Incarnation      string `json:"Incarnation"`
+	HasAnsweredProbe bool   `json:"Answered"`
+	// StateWithoutExemption is the real state, Overloaded or Dead, of a failed server that is exempt from
+	// failover. The State of such a server is Suspect.
+	StateWithoutExemption State `json:"Held"`
+	// FailedAt is when the server or node failed. It is zero if there is no current failure, and for a server
+	// that is stopping only because its pod is being deleted.
 	FailedAt time.Time `json:"Failed"`
 	// IsOldFailure is true if the failure is too old to have a common cause with new failures. The limits on
 	// simultaneous failures ignore an old failure. See relatedFailures.
 	IsOldFailure bool `json:"Old"`
-	// Penalty is the sum of penalties for a server's failures. It was computed at PenaltyAt, the
+	// FlapPenalty is the sum of penalties for a server's failures. It was computed at PenaltyUpdatedAt, the
 	// start of the last failure, and decays from then on. See penalty.go.
-	Penalty   float64   `json:"Penalty"`
-	PenaltyAt time.Time `json:"PenaltyAt"`
-	// SuppressedUntil is set for a server that fails too often. If it is taken out of service, it stays
+	FlapPenalty      float64   `json:"Penalty"`
+	PenaltyUpdatedAt time.Time `json:"PenaltyAt"`
+	// FlapSuppressedUntil is set for a server that fails too often. If it is taken out of service, it stays
 	// out until this time, even if it answers.
-	SuppressedUntil time.Time `json:"Suppressed"`
+	FlapSuppressedUntil time.Time `json:"Suppressed"`
 	// PenaltyDeferred is true while the present failure has added no penalty, because it may be a short pause.
 	PenaltyDeferred bool `json:"Excused"`
-	// StalledSince is when a failed server stopped answering, at the latest. Zero: observers get answers, even
-	// if they are late or wrong. LongestPause is the longest stall of this failure that has ended.
+	// StalledSince is the time by which a failed server had stopped answering. It is zero if observers get
+	// answers, even late or wrong ones. LongestPause is the length of the longest completed stall during the
+	// current failure.
 	StalledSince time.Time     `json:"Stalled"`
 	LongestPause time.Duration `json:"LongestPause"`
-	// StalledWithNode is true if servers of other Presences on the same node stalled at the same time.
-	StalledWithNode bool `json:"StalledWithNode"`
+	// StallCausedByNode is true if servers of other Presences on the same node stalled at the same time.
+	StallCausedByNode bool `json:"StalledWithNode"`
 }
 
-// IsFailed reports whether the controller moves clients or Pods away in this state.
+// IsFailed reports whether the state is Overloaded or Dead, the states in which the controller moves clients
+// or pods away.
 func (s State) IsFailed() bool { return s == Overloaded || s == Dead }
 
-// MayHaveClients reports whether a server can still have clients: observers get answers from it, and any
-// proven failure is only late answers or errors.
+// MayHaveClients reports whether clients may still be connected to the server. That is the case if it is
+// healthy or recovering, or if it still answers, although late or with errors.
 func (v Verdict) MayHaveClients() bool {
-	return v.Reason == ReasonAnswersLate || v.Reason == ReasonAnswersErrors || v.Reason == ReasonRecovering || (v.State == Alive || v.State == Suspect) && !v.ExemptedState.IsFailed()
+	return v.Reason == ReasonAnswersLate || v.Reason == ReasonAnswersErrors || v.Reason == ReasonRecovering || (v.State == Alive || v.State == Suspect) && !v.StateWithoutExemption.IsFailed()
 }
 
 // LeaseState is the state of a server's lease in etcd.
@@ -197,52 +200,54 @@ type Observation struct {
 	ObserverStartedAt time.Time `snapshot:"Booted"`
 	// Incarnation is the server's incarnation that last answered the observer. Empty: none has.
 	Incarnation string `snapshot:"Incarnation"`
-	// HasAnswered is true if the server has answered this observer in time before. It is only set if
-	// ServerEvidence.IsService is true.
-	HasAnswered bool `snapshot:"Answered"`
-	// The observation is ignored unless the observer is Online and Healthy. Healthy refers to the observer's
-	// own process and network.
-	Healthy bool `snapshot:"Healthy"`
-	Online  bool `snapshot:"Online"`
+	// ServerHasAnswered is true if the server has answered this observer in time before. It is only set if
+	// ServerEvidence.IsApplicationServer is true.
+	ServerHasAnswered bool `snapshot:"Answered"`
+	// The observation is ignored unless ObserverOnline and ObserverHealthy are both true. An observer is
+	// healthy if its own process and network work.
+	ObserverHealthy bool `snapshot:"Healthy"`
+	ObserverOnline  bool `snapshot:"Online"`
 	// AnswerTime is the median answer time. QueueDelay is how long the server's work queue delays
 	// requests, according to the server. Zero: not known.
 	AnswerTime time.Duration `snapshot:"Answer"`
 	QueueDelay time.Duration `snapshot:"QueueDelay"`
 	Detail     string        `snapshot:"Detail"`
-	// Progress is what the observer has read from the server's metrics about work getting done. Result
-	// already takes Progress into account.
+	// Progress shows whether the server completes requests, according to its metrics. Result already takes
+	// Progress into account.
 	Progress wire.WorkProgress `snapshot:"Progress"`
-	// Load is how busy the server is, in percent, estimated from the probes that had to wait. Zero: the load
+	// LoadPercent is how busy the server is, in percent, estimated from the probes that had to wait. Zero: the load
 	// is low, or not known.
-	Load int `snapshot:"Load"`
+	LoadPercent int `snapshot:"Load"`
 }
 
-// KernelObservation is what the severer on a server's node reads from the kernel about this server. The zero
-// value means that no severer reports.
+// KernelObservation is what the kernel of a server's node shows about the server's sockets and resources. The
+// severer, a daemon on that node, reports it. The zero value means that there is no report.
 type KernelObservation struct {
 	// Result is the state of the server's sockets, as one of the wire.ProbeResult values that severers
 	// report.
 	Result string `snapshot:"Band"`
-	// The next four fields mean the same as in Observation, with the severer as the observer.
+	// FirstSeenAt, ObserverStartedAt, ObserverHealthy and ObserverOnline have the same meaning as in
+	// Observation. The observer is the severer on the server's node.
 	FirstSeenAt       time.Time `snapshot:"Seen"`
 	ObserverStartedAt time.Time `snapshot:"Booted"`
-	Healthy           bool      `snapshot:"Healthy"`
-	Online            bool      `snapshot:"Online"`
+	ObserverHealthy   bool      `snapshot:"Healthy"`
+	ObserverOnline    bool      `snapshot:"Online"`
 	// Connections is the number of client connections. Negative: not counted.
 	Connections int    `snapshot:"Connections"`
 	Detail      string `snapshot:"Detail"`
-	// Pressure is the Kind of the wire.ResourcePressure that keeps the pod from running. Empty: none, or not
-	// known. PressureDetail describes it, and completes the sentence "its pod was".
-	Pressure       string `snapshot:"Strain"`
+	// PressureKind is the kind of resource shortage that keeps the pod from running (wire.ResourcePressure),
+	// or empty if none is known. PressureDetail describes the shortage, and follows the words "its pod was"
+	// in messages.
+	PressureKind   string `snapshot:"Strain"`
 	PressureDetail string `snapshot:"StrainDetail"`
-	// CannotClose is true if the severer can't close connections on this node.
-	CannotClose bool `snapshot:"CannotClose"`
-	// Load is how much of its CPU limit the pod uses, in percent. Zero: little, or not known.
-	Load int `snapshot:"Load"`
+	// CannotCloseConnections is true if the severer can't close connections on this node.
+	CannotCloseConnections bool `snapshot:"CannotClose"`
+	// CPULoadPercent is how much of its CPU limit the pod uses, in percent. Zero: little, or not known.
+	CPULoadPercent int `snapshot:"Load"`
 }
 
 func (k KernelObservation) isUsable(now time.Time) bool {
-	return k.Online && k.Healthy && !isWarmingUp(now, k.ObserverStartedAt)
+	return k.ObserverOnline && k.ObserverHealthy && !isWarmingUp(now, k.ObserverStartedAt)
 }
 
 // showsHang reports whether the kernel shows that the server's process doesn't accept connections or read
@@ -256,15 +261,14 @@ func (k KernelObservation) showsBusyWorkers(now time.Time) bool {
 	return k.isUsable(now) && k.Result == string(wire.ProbeWorkersBusy)
 }
 
-// showsResult reports whether the severer's report is usable and has this result. Such a report confirms the
-// agent on the same node.
+// showsResult reports whether the kernel observation is usable and has the given result.
 func (k KernelObservation) showsResult(now time.Time, result wire.ProbeResult) bool {
 	return k.isUsable(now) && k.Result == string(result)
 }
 
-// showsPressure reports whether the server's pod is kept from running, for example by CPU throttling.
-func (k KernelObservation) showsPressure(now time.Time) bool {
-	return k.isUsable(now) && k.Pressure != ""
+// showsResourcePressure reports whether the server's pod is kept from running, for example by CPU throttling.
+func (k KernelObservation) showsResourcePressure(now time.Time) bool {
+	return k.isUsable(now) && k.PressureKind != ""
 }
 
 // ServerEvidence is everything that the controller knows about one server.
@@ -278,18 +282,19 @@ type ServerEvidence struct {
 	Zone         string    `snapshot:"Zone"`
 	Node         string    `snapshot:"Node"`
 	// Starting is true for a pod that has never been Ready, Terminating for a pod that is being deleted, and
-	// Exempt for a pod whose annotation exempts it from failover. The controller never moves clients away
-	// from these servers, unless LongGracePeriod is true.
-	Starting    bool `snapshot:"Starting"`
-	Terminating bool `snapshot:"Terminating"`
-	Exempt      bool `snapshot:"Paused"`
-	// LongGracePeriod is true for a pod that is being deleted with a long grace period. If it hangs, the
-	// controller moves its clients. Until then, it may refuse connections and answer with errors.
-	LongGracePeriod bool `snapshot:"Lingers"`
-	// IsService is true for an application's server, and false for a heartbeat server of Rollcall. A
-	// service has no lease. Its probe may be wrong, so missing answers only count for an observer that
-	// has had an answer before.
-	IsService bool `snapshot:"Service"`
+	// ExemptFromFailover for a pod whose annotation exempts it from failover. The controller never moves clients away
+	// from these servers, unless HasLongTerminationGrace is true.
+	Starting           bool `snapshot:"Starting"`
+	Terminating        bool `snapshot:"Terminating"`
+	ExemptFromFailover bool `snapshot:"Paused"`
+	// HasLongTerminationGrace is true for a pod that is being deleted with a long grace period. The
+	// controller moves the clients of such a pod if it hangs, but not if it only refuses connections or
+	// answers with errors.
+	HasLongTerminationGrace bool `snapshot:"Lingers"`
+	// IsApplicationServer is true for a server of a user's application, and false for one of Rollcall's
+	// heartbeat servers. An application server has no lease in etcd. Because its probe may be misconfigured,
+	// missing answers count only if the observer has had an answer before.
+	IsApplicationServer bool `snapshot:"Service"`
 	// AssignedObservers are the observers that should probe the server.
 	AssignedObservers []Observer    `snapshot:"Assigned"`
 	Observations      []Observation `snapshot:"Observations"`
@@ -299,24 +304,25 @@ type ServerEvidence struct {
 	// NodeFailed is true if the server's node is dead, cut off or frozen. All servers on that node then count
 	// as one failure.
 	NodeFailed bool `snapshot:"NodeFailed"`
-	// TimedOutClients counts the clients that recently left because of this server's late answers, as
-	// reported to their new server.
+	// TimedOutClients is the number of clients that recently left this server because it answered late. Each
+	// client reports that reason to its new server.
 	TimedOutClients int `snapshot:"LeftLate"`
 	// DisconnectedClients counts the clients that recently left because their connection broke. The cause can
 	// also be the client's own network.
 	DisconnectedClients int `snapshot:"LeftBroken"`
-	// LastHealthySessions is the number of clients when the server was last healthy. Zero: not known.
+	// SessionsWhenLastHealthy is the number of clients when the server was last healthy. Zero: not known.
 	// TimedOutClients and DisconnectedClients are evidence only if they are at least MinLeavingPercent of
 	// this number.
-	LastHealthySessions int `snapshot:"Sessions"`
+	SessionsWhenLastHealthy int `snapshot:"Sessions"`
 	// QueueDelay is how long the server's work queue delays requests, according to the server's
 	// record in etcd. Zero: not known. If an Observation has a higher value, that one is used.
 	QueueDelay time.Duration     `snapshot:"QueueDelay"`
 	Kernel     KernelObservation `snapshot:"Kernel"`
 	// ClientsMoved is true if a Failover has taken the server out of service and has ended.
 	ClientsMoved bool `snapshot:"Moved"`
-	// NodeStallTimes are the Verdict.StalledSince of Overloaded servers of other Presences on the same node.
-	NodeStallTimes []time.Time `snapshot:"NodeStalls"`
+	// NeighborStallTimes holds the times at which the Overloaded servers of other Presences on the same node
+	// stopped answering.
+	NeighborStallTimes []time.Time `snapshot:"NodeStalls"`
 	// StoredPenalty is the penalty for repeated failures that the previous leader stored in etcd, or the zero
 	// value.
 	StoredPenalty PenaltyCheckpoint `snapshot:"Past"`
@@ -326,21 +332,21 @@ type ServerEvidence struct {
 // ControllerState.WarmedUp is true.
 type PenaltyCheckpoint struct {
 	Incarnation string `snapshot:"Incarnation"`
-	// Penalty, PenaltyAt and SuppressedUntil are copied from the server's Verdict.
-	Penalty         float64   `snapshot:"Penalty"`
-	PenaltyAt       time.Time `snapshot:"At"`
-	SuppressedUntil time.Time `snapshot:"Suppressed"`
+	// Penalty, PenaltyUpdatedAt and SuppressedUntil are copied from the server's Verdict.
+	Penalty          float64   `snapshot:"Penalty"`
+	PenaltyUpdatedAt time.Time `snapshot:"At"`
+	SuppressedUntil  time.Time `snapshot:"Suppressed"`
 }
 
 // ServerPolicy has the settings for the verdicts on servers.
 type ServerPolicy struct {
-	// AnswerTime is the longest time in which a healthy server answers. Zero: DefaultAnswerTime.
-	AnswerTime time.Duration `snapshot:"AnswerTime"`
+	// MaxAnswerTime is the longest time in which a healthy server answers. Zero: DefaultMaxAnswerTime.
+	MaxAnswerTime time.Duration `snapshot:"AnswerTime"`
 	// RecoveryPeriod is how long a server that failed must answer in time until it counts as recovered.
 	// Zero: DefaultRecoveryPeriod.
 	RecoveryPeriod time.Duration `snapshot:"Recovery"`
-	// Observers is how many agents should observe each server. Zero: DefaultObservers.
-	Observers int `snapshot:"Observers"`
+	// ObserversPerServer is how many agents should observe each server. Zero: DefaultObserverCount.
+	ObserversPerServer int `snapshot:"Observers"`
 	// MaxFailed returns how many of all servers may fail at once. If more fail, failover stops. One
 	// server may always fail. Nil: MaxFailedPercent.
 	MaxFailed func(total int) int
@@ -369,12 +375,12 @@ type AgentSession struct {
 	Online bool
 	// FirstSeenAt is when the controller first saw the present value of Online.
 	FirstSeenAt time.Time
-	// ServerState is the state of the heartbeat server. It determines whether the session is evidence about
-	// the agent: see agentSessionCounts.
+	// ServerState is the state of the heartbeat server that holds the session. A session on a failed server
+	// is no evidence about the agent (see agentSessionCounts).
 	ServerState State
-	// Abandoned is true if the server no longer reports whether heartbeats arrive, and a working agent would
-	// have another session by now.
-	Abandoned bool
+	// PresumedEnded is true if the heartbeat server has stopped reporting on this session, and a working
+	// agent would have connected to another server by now.
+	PresumedEnded bool
 }
 
 // NodeReport is one report on a node.
@@ -382,10 +388,11 @@ type NodeReport struct {
 	Reporter Observer
 	// State is a wire.NodeState, or SignalAlive or SignalGone.
 	State string
-	// The remaining fields mean the same as in Observation, with the reporter as the observer.
-	FirstSeenAt, ReporterStartedAt time.Time
-	Healthy, Online                bool
-	Detail                         string
+	// These fields have the same meaning as their counterparts in Observation. The reporter takes the place
+	// of the observer.
+	FirstSeenAt, ReporterStartedAt  time.Time
+	ReporterHealthy, ReporterOnline bool
+	Detail                          string
 }
 
 // ControllerState is what the controller knows about itself and about etcd.
@@ -399,44 +406,46 @@ type ControllerState struct {
 	// than StoreOutageLimit.
 	StoreUnavailableFor time.Duration `snapshot:"StoreAway"`
 	StoreRecoveredAt    time.Time     `snapshot:"StoreBack"`
-	// Paused is true if a person has stopped failover.
-	Paused bool `snapshot:"Paused"`
+	// FailoverPaused is true if a person has stopped failover.
+	FailoverPaused bool `snapshot:"Paused"`
 	// GossipOnHostNetwork is true if gossip uses the network of the nodes, and heartbeats that of the pods. If only
 	// one of them fails, messages can then name the network that failed.
 	GossipOnHostNetwork bool `snapshot:"Apart"`
 }
 
-// Brake is the state of the check that stops all failovers.
+// Brake is a circuit breaker that stops all failovers, for example when too many servers fail at once.
 type Brake struct {
-	// Frozen is true while failover is stopped.
-	Frozen  bool   `json:"Frozen"`
-	Reason  string `json:"Reason"` // a reason of the condition Frozen in the API
-	Message string `json:"Message"`
+	// FailoverStopped is true while failover is stopped.
+	FailoverStopped bool   `json:"Frozen"`
+	Reason          string `json:"Reason"` // a reason of the condition Frozen in the API
+	Message         string `json:"Message"`
 	// ChangedAt is when Frozen last changed. Zero: never.
 	ChangedAt time.Time `json:"Since"`
-	// HoldUntil is set if so many members have just become Suspect that they may have a common cause.
-	// Failover isn't stopped, but no new failover should begin before this time. For nodes, no taint or
-	// condition should change before it.
-	HoldUntil time.Time `json:"Doubt"`
+	// DelayFailoverUntil is the time before which no new failover should begin, and no taint or condition of
+	// a node should change. It is set if so many members have just become Suspect that they may have a common
+	// cause. It doesn't set FailoverStopped.
+	DelayFailoverUntil time.Time `json:"Doubt"`
 
-	// The following fields carry state to the next judgement, so the caller must pass them back unchanged.
+	// The remaining fields of Brake are inputs of the next judgement, so the caller must pass them back
+	// unchanged.
 
-	// LatchedReason is BrakeTooManyLost or BrakeTooFewHealthy while one of them stops failover. Failover
-	// stays stopped for a while after the cause is gone. CauseClearedAt is when the cause went away. Zero: it
-	// still exists.
-	LatchedReason  string    `json:"Lasting"`
-	CauseClearedAt time.Time `json:"Clear"`
-	// StartupDone is true once there were enough healthy members, or once a member was lost. Before that,
-	// members are only starting, and failover resumes as soon as enough of them are healthy.
-	StartupDone bool `json:"Settled"`
+	// ThresholdStopReason is BrakeTooManyLost or BrakeTooFewHealthy while failover is stopped for that
+	// reason. The stop outlasts its cause for a while. CauseClearedAt is when the cause went away, or zero
+	// while it persists.
+	ThresholdStopReason string    `json:"Lasting"`
+	CauseClearedAt      time.Time `json:"Clear"`
+	// MembersStarted becomes true once enough members have been healthy, or once a member has failed. Until
+	// then, members are assumed to be starting, and failover resumes without delay when enough of them are
+	// healthy.
+	MembersStarted bool `json:"Settled"`
 }
 
-// Judgement is the result for all servers of a Presence, or for all nodes.
+// Judgement holds the verdicts on all servers of a Presence, or on all nodes, and the resulting Brake.
 type Judgement struct {
 	Verdicts map[string]Verdict `snapshot:"Verdicts"`
 	Brake    Brake              `snapshot:"Brake"`
-	// UnderObserved names the servers with fewer agents as observers than the policy requires.
-	UnderObserved []string `snapshot:"FewObservers"`
+	// ServersLackingObservers names the servers with fewer agents as observers than the policy requires.
+	ServersLackingObservers []string `snapshot:"FewObservers"`
 	// RecheckAt is when to judge again if the evidence doesn't change before. Zero: never.
 	RecheckAt time.Time `snapshot:"Next"`
 }

@@ -11,40 +11,39 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// vote is a usable report: either of an observer about a server, or of a reporter about a node.
+// vote is one observer's report on a server or a node that counts toward the verdict.
 type vote struct {
 	Observer
-	firstSeenAt   time.Time
-	answerTime    time.Duration // the median answer time. Zero: not known.
-	answeredError string        // the error that the server answers with, such as "503". Empty: none.
-	noProgress    bool          // the server's metrics show that it gets no work done
+	firstSeenAt      time.Time
+	answerTime       time.Duration // the median answer time. Zero: not known.
+	errorResponse    string        // the error that the server answers with, such as "503". Empty: none.
+	metricsShowStall bool          // the server's metrics show that it gets no work done
 }
 
 // voteTally groups the reports on one server by their result. A majority means a majority of the assigned
 // observers, even if some of them have no usable report.
 type voteTally struct {
-	assignedCount int
-	// onlyLocalAgent is true if the agent on the server's own node is the only observer.
-	onlyLocalAgent bool
+	assignedObserverCount int
+	// localAgentIsOnlyObserver is true if the agent on the server's own node is the only observer.
+	localAgentIsOnlyObserver bool
 	// multiZone is true if the observers are in more than one zone. Then the zones are the failure
 	// domains. Otherwise the nodes are.
 	multiZone bool
 
 	ok, slow, hung, refused, unreachable []vote
-	// progressingCount is how many observers in ok get late answers. They count as ok, because the server's
-	// metrics show that it gets work done.
-	progressingCount int
-	// neverAnswered are the observers that wait for an answer from a service that has never answered them.
+	// slowButWorkingVoteCount is the number of observers that get late answers while the server's metrics
+	// show that it completes work. Their votes are counted as ok.
+	slowButWorkingVoteCount int
+	// neverAnsweredVotes are the observers that wait for an answer from a service that has never answered them.
 	// Their reports aren't evidence, because their probe may be wrong.
-	neverAnswered []vote
-	// queuedCount is how many observers wait while all workers of the server are busy with clients.
-	queuedCount int
-	// lossyCount is how many observers lose packets on the way to the server.
-	lossyCount int
-	// cannotProbe are the observers that can't judge the server, because something that the probe needs is
-	// missing, or because the server rejects the probe. cannotProbeDetail is the reason that the first of
-	// them reports.
-	cannotProbe       []vote
+	neverAnsweredVotes []vote
+	// waitingForWorkerCount is how many observers wait while all workers of the server are busy with clients.
+	waitingForWorkerCount int
+	// packetLossVoteCount is how many observers lose packets on the way to the server.
+	packetLossVoteCount int
+	// cannotProbeVotes are from observers that lack something needed for the probe, or whose probe the server
+	// rejects. cannotProbeDetail is the explanation from the first of these observers.
+	cannotProbeVotes  []vote
 	cannotProbeDetail string
 
 	queueDelay time.Duration // the longest delay that the server has reported about its work queue
@@ -54,15 +53,15 @@ type voteTally struct {
 	recheckAt time.Time
 }
 
-// tally sorts the evidence about a server into the fields of v.
-func (v *voteTally) tally(now time.Time, e *ServerEvidence) {
+// tallyEvidence resets v, and groups the observers' reports on a server by their result.
+func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence) {
 	*v = voteTally{
-		assignedCount: len(e.AssignedObservers), multiZone: spansZones(e.AssignedObservers), queueDelay: e.QueueDelay,
+		assignedObserverCount: len(e.AssignedObservers), multiZone: spansZones(e.AssignedObservers), queueDelay: e.QueueDelay,
 		ok: v.ok[:0], slow: v.slow[:0], hung: v.hung[:0], refused: v.refused[:0], unreachable: v.unreachable[:0],
-		neverAnswered: v.neverAnswered[:0], cannotProbe: v.cannotProbe[:0],
+		neverAnsweredVotes: v.neverAnsweredVotes[:0], cannotProbeVotes: v.cannotProbeVotes[:0],
 	}
 	busy := e.Kernel.showsBusyWorkers(now)
-	v.onlyLocalAgent = len(e.AssignedObservers) == 1 && e.isLocalAgent(e.AssignedObservers[0])
+	v.localAgentIsOnlyObserver = len(e.AssignedObservers) == 1 && e.isLocalAgent(e.AssignedObservers[0])
 	for _, observer := range e.AssignedObservers {
 		o := usableObservation(observer.Name, e)
 		if o != nil && isWarmingUp(now, o.ObserverStartedAt) {
@@ -73,8 +72,8 @@ func (v *voteTally) tally(now time.Time, e *ServerEvidence) {
 			v.recheckAt = timing.Earliest(v.recheckAt, e.RegisteredAt.Add(ObserverWarmup))
 			o = nil
 		}
-		if e.isLocalAgent(observer) && !v.onlyLocalAgent && (o == nil || e.NodeState == Dead) {
-			v.assignedCount-- // the agent on the server's node fails together with it, so it must not prevent a majority
+		if e.isLocalAgent(observer) && !v.localAgentIsOnlyObserver && (o == nil || e.NodeState == Dead) {
+			v.assignedObserverCount-- // leave out the agent on the server's own node: it fails with the node, and could then prevent a majority
 			continue
 		}
 		if o == nil {
@@ -83,21 +82,21 @@ func (v *voteTally) tally(now time.Time, e *ServerEvidence) {
 		v.queueDelay = max(v.queueDelay, o.QueueDelay)
 		result := wire.ProbeResult(o.Result)
 		cast := vote{observer, o.FirstSeenAt, o.AnswerTime, wire.AnsweredError(result, o.Detail), result == wire.ProbeHung && o.Progress.State == wire.ProgressStalled}
-		// An error that comes in time is an answer, so this observer doesn't wait for one.
-		waits := cast.answeredError == "" && (result == wire.ProbeSlow || result == wire.ProbeHung)
-		if busy && !cast.noProgress && (waits || result == wire.ProbeUnreachable) {
-			v.queuedCount++
+		// An observer that gets a prompt error response doesn't count as waiting for an answer.
+		waits := cast.errorResponse == "" && (result == wire.ProbeSlow || result == wire.ProbeHung)
+		if busy && !cast.metricsShowStall && (waits || result == wire.ProbeUnreachable) {
+			v.waitingForWorkerCount++
 			continue
 		}
-		if waits && e.IsService && !o.HasAnswered {
-			v.neverAnswered = append(v.neverAnswered, cast)
+		if waits && e.IsApplicationServer && !o.ServerHasAnswered {
+			v.neverAnsweredVotes = append(v.neverAnsweredVotes, cast)
 			continue
 		}
 		switch result {
 		case wire.ProbeOK:
 			v.ok = append(v.ok, cast)
 			if o.Progress.State == wire.ProgressBusy {
-				v.progressingCount++
+				v.slowButWorkingVoteCount++
 			}
 		case wire.ProbeSlow:
 			v.slow = append(v.slow, cast)
@@ -108,9 +107,9 @@ func (v *voteTally) tally(now time.Time, e *ServerEvidence) {
 		case wire.ProbeUnreachable:
 			v.unreachable = append(v.unreachable, cast)
 		case wire.ProbeLossy:
-			v.lossyCount++
+			v.packetLossVoteCount++
 		case wire.ProbeMisconfigured:
-			if v.cannotProbe = append(v.cannotProbe, cast); len(v.cannotProbe) == 1 {
+			if v.cannotProbeVotes = append(v.cannotProbeVotes, cast); len(v.cannotProbeVotes) == 1 {
 				v.cannotProbeDetail = o.Detail
 			}
 		}
@@ -130,7 +129,7 @@ func usableObservation(name string, e *ServerEvidence) *Observation {
 		if o.Observer.Name != name {
 			continue
 		}
-		if !o.Online || !o.Healthy {
+		if !o.ObserverOnline || !o.ObserverHealthy {
 			return nil
 		}
 		if o.Incarnation != "" && e.Incarnation != "" && o.Incarnation != e.Incarnation {
@@ -141,8 +140,8 @@ func usableObservation(name string, e *ServerEvidence) *Observation {
 	return nil
 }
 
-// mayPredateIncarnation reports whether an observation may be about the time before this incarnation
-// listened. A new pod refuses connections until then.
+// mayPredateIncarnation reports whether an observation may date from before the server's current process
+// began to listen. Until then, a new pod refuses connections although it hasn't failed.
 func mayPredateIncarnation(now time.Time, o *Observation, e *ServerEvidence) bool {
 	return o.Incarnation == "" && o.FirstSeenAt.Before(e.RegisteredAt) && now.Before(e.RegisteredAt.Add(ObserverWarmup))
 }
@@ -162,23 +161,25 @@ func spansZones(all []Observer) bool {
 }
 
 // quorum returns how many observers are a majority.
-func (v *voteTally) quorum() int { return v.assignedCount/2 + 1 }
+func (v *voteTally) quorum() int { return v.assignedObserverCount/2 + 1 }
 
-// lateCount counts the observers that get late answers, errors or no answers, although the server's kernel
+// slowOrHungCount counts the observers that get late answers, errors or no answers, although the server's kernel
 // acknowledges their requests.
-func (v *voteTally) lateCount() int { return len(v.slow) + len(v.hung) }
+func (v *voteTally) slowOrHungCount() int { return len(v.slow) + len(v.hung) }
 
 // failureCount counts the observers that report a failure.
-func (v *voteTally) failureCount() int { return v.lateCount() + len(v.refused) + len(v.unreachable) }
+func (v *voteTally) failureCount() int {
+	return v.slowOrHungCount() + len(v.refused) + len(v.unreachable)
+}
 
 // isUnreachable reports whether most observers can't reach the server, and none gets any answer.
 func (v *voteTally) isUnreachable() bool {
-	return len(v.unreachable)+len(v.refused) >= v.quorum() && len(v.unreachable) > 0 && len(v.ok) == 0 && v.lateCount() == 0
+	return len(v.unreachable)+len(v.refused) >= v.quorum() && len(v.unreachable) > 0 && len(v.ok) == 0 && v.slowOrHungCount() == 0
 }
 
-// fastCount counts the observers that get answers in less than half of the time limit. It includes
-// observers that report no answer time, because they would report a longer one.
-func (v *voteTally) fastCount(limit time.Duration) int {
+// fastAnswerCount returns the number of observers that get answers in less than half of limit. Observers that
+// report no answer time are included, because only very short times go unreported.
+func (v *voteTally) fastAnswerCount(limit time.Duration) int {
 	n := 0
 	for i := range v.ok {
 		if v.ok[i].answerTime < limit/2 {
@@ -188,8 +189,8 @@ func (v *voteTally) fastCount(limit time.Duration) int {
 	return n
 }
 
-// usableCount counts the observers that can judge the server.
-func (v *voteTally) usableCount() int { return len(v.ok) + v.failureCount() }
+// usableVoteCount counts the observers that can judge the server.
+func (v *voteTally) usableVoteCount() int { return len(v.ok) + v.failureCount() }
 
 // spansFailureDomains reports whether the votes come from at least two zones or, without multiZone, two
 // nodes.
@@ -229,7 +230,8 @@ func voterNames(groups ...[]vote) []string {
 	return l
 }
 
-// describeVoters returns text such as "2 of 3 observers (node-4 in zone-1, controller on node-5) wait".
+// describeVoters formats a group of votes for a message, for example "2 of 3 observers (node-4 in zone-1,
+// controller on node-5) wait".
 func describeVoters(g []vote, total int, noun, singularVerb, pluralVerb string) string {
 	var b strings.Builder
 	b.WriteString(strconv.Itoa(len(g)))
@@ -265,12 +267,13 @@ func describeVoters(g []vote, total int, noun, singularVerb, pluralVerb string) 
 // reportsNoProgress reports whether an observer reads in the server's metrics that the server gets no work
 // done.
 func (v *voteTally) reportsNoProgress() bool {
-	return slices.ContainsFunc(v.hung, func(h vote) bool { return h.noProgress })
+	return slices.ContainsFunc(v.hung, func(h vote) bool { return h.metricsShowStall })
 }
 
-// answersWithErrors reports whether all observers in lateCount get errors in time, and none a late answer.
+// answersWithErrors reports whether all slow or hung votes are caused by error responses, and none by a late
+// or missing answer.
 func (v *voteTally) answersWithErrors() bool {
-	return len(v.hung) == 0 && len(v.slow) > 0 && !slices.ContainsFunc(v.slow, func(s vote) bool { return s.answeredError == "" })
+	return len(v.hung) == 0 && len(v.slow) > 0 && !slices.ContainsFunc(v.slow, func(s vote) bool { return s.errorResponse == "" })
 }
 
 // describeFailures describes all failures of the server that observers report.
@@ -278,12 +281,12 @@ func (v *voteTally) describeFailures(limit time.Duration) string {
 	var l []string
 	add := func(g []vote, one, many string) {
 		if len(g) > 0 {
-			l = append(l, describeVoters(g, v.assignedCount, "observers", one, many))
+			l = append(l, describeVoters(g, v.assignedObserverCount, "observers", one, many))
 		}
 	}
 	var stalled, waiting []vote
 	for _, h := range v.hung {
-		if h.noProgress {
+		if h.metricsShowStall {
 			stalled = append(stalled, h)
 		} else {
 			waiting = append(waiting, h)
@@ -293,14 +296,14 @@ func (v *voteTally) describeFailures(limit time.Duration) string {
 	add(stalled, "reads"+idle, "read"+idle)
 	hung := max(HungAfter, limit).String() + " for an answer, although the kernel has the request"
 	add(waiting, "waits "+hung, "wait "+hung)
-	slow := map[string][]vote{} // by the error; empty for late answers
+	slow := map[string][]vote{} // keyed by the error response; the key "" holds late answers
 	for _, s := range v.slow {
-		slow[s.answeredError] = append(slow[s.answeredError], s)
+		slow[s.errorResponse] = append(slow[s.errorResponse], s)
 	}
 	add(slow[""], "gets its answers later than "+limit.String(), "get their answers later than "+limit.String())
 	delete(slow, "")
 	for _, what := range slices.Sorted(maps.Keys(slow)) {
-		l = append(l, wire.ErrorAnswerPrefix+what+" to "+strings.TrimSpace(describeVoters(slow[what], v.assignedCount, "observers", "", "")))
+		l = append(l, wire.ErrorAnswerPrefix+what+" to "+strings.TrimSpace(describeVoters(slow[what], v.assignedObserverCount, "observers", "", "")))
 	}
 	add(v.refused, "is refused a connection", "are refused a connection")
 	add(v.unreachable, "gets nothing back, not even from the kernel", "get nothing back, not even from the kernel")

@@ -91,11 +91,11 @@ func syncFlapPenalties(r *judge.Result, stored map[string]record.FlapPenalty) (e
 				continue
 			}
 			delete(expired, server)
-			if current, exists := stored[server]; exists && current.Value == v.Penalty && current.FailedAt.Equal(v.PenaltyAt) && current.SuppressedUntil.Equal(v.SuppressedUntil) {
+			if current, exists := stored[server]; exists && current.Value == v.FlapPenalty && current.FailedAt.Equal(v.PenaltyUpdatedAt) && current.SuppressedUntil.Equal(v.FlapSuppressedUntil) {
 				continue
 			}
 			effects = append(effects, effect.PutCheckpoint{Server: server, FlapPenalty: &record.FlapPenalty{
-				Incarnation: v.Incarnation, Value: v.Penalty, FailedAt: v.PenaltyAt, SuppressedUntil: v.SuppressedUntil,
+				Incarnation: v.Incarnation, Value: v.FlapPenalty, FailedAt: v.PenaltyUpdatedAt, SuppressedUntil: v.FlapSuppressedUntil,
 			}})
 		}
 	}

@@ -112,7 +112,7 @@ func (c *Cache) AgentSessions(now time.Time, node string, stateOf func(server st
 		lostAt := c.serverLostAt(s)
 		gone := !lostAt.IsZero() && now.Sub(lostAt) >= agentReconnectGrace
 		serverFailing := session.ServerState == verdict.Suspect || session.ServerState.IsFailed()
-		session.Abandoned = gone && (s.online || session.ServerState != verdict.Alive) || serverFailing && c.serverRunsOn(s.server, node)
+		session.PresumedEnded = gone && (s.online || session.ServerState != verdict.Alive) || serverFailing && c.serverRunsOn(s.server, node)
 		all = append(all, session)
 	}
 	return all

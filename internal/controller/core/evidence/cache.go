@@ -189,14 +189,14 @@ func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 			FirstSeenAt:       report.firstSeenAt,
 			ObserverStartedAt: c.observerProcesses[o.Name].firstReportAt,
 			Incarnation:       report.Incarnation,
-			HasAnswered:       report.HasAnswered,
-			Healthy:           report.HealthPenalty == 0,
-			Online:            c.isObserverOnline(now, o, server, report.BootTime, isFailing),
+			ServerHasAnswered: report.HasAnswered,
+			ObserverHealthy:   report.HealthPenalty == 0,
+			ObserverOnline:    c.isObserverOnline(now, o, server, report.BootTime, isFailing),
 			AnswerTime:        time.Duration(report.AnswerMicros) * time.Microsecond,
 			QueueDelay:        time.Duration(report.QueueDelay) * time.Microsecond,
 			Detail:            report.Detail,
 			Progress:          report.Progress,
-			Load:              report.Load,
+			LoadPercent:       report.Load,
 		})
 	}
 	return all
@@ -211,9 +211,9 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 		return verdict.KernelObservation{Connections: -1}
 	}
 	k := verdict.KernelObservation{
-		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: c.observerProcesses[severer].firstReportAt, Healthy: report.HealthPenalty == 0, Online: c.isAgentOnline(now, severer, assumeServerNotFailing),
-		Connections: -1, Detail: report.Detail, Pressure: report.Pressure.Kind, PressureDetail: report.Pressure.Detail,
-		CannotClose: report.CannotClose, Load: report.Load,
+		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: c.observerProcesses[severer].firstReportAt, ObserverHealthy: report.HealthPenalty == 0, ObserverOnline: c.isAgentOnline(now, severer, assumeServerNotFailing),
+		Connections: -1, Detail: report.Detail, PressureKind: report.Pressure.Kind, PressureDetail: report.Pressure.Detail,
+		CannotCloseConnections: report.CannotClose, CPULoadPercent: report.Load,
 	}
 	if report.Connections != nil {
 		k.Connections = *report.Connections
@@ -255,7 +255,7 @@ func (c *Cache) NodeReports(now time.Time, node string, reporters []verdict.Obse
 		case ok:
 			all = append(all, verdict.NodeReport{
 				Reporter: r, State: string(report.State), FirstSeenAt: report.firstSeenAt, ReporterStartedAt: c.observerProcesses[r.Name].firstReportAt,
-				Healthy: report.HealthPenalty == 0, Online: online, Detail: report.Detail,
+				ReporterHealthy: report.HealthPenalty == 0, ReporterOnline: online, Detail: report.Detail,
 			})
 		case !online:
 			all = append(all, verdict.NodeReport{Reporter: r})

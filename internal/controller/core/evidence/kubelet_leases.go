@@ -59,7 +59,7 @@ func (c *Cache) KubeletReport(now time.Time, node string) (verdict.NodeReport, b
 	if !known || now.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
 		return verdict.NodeReport{}, false
 	}
-	w := verdict.NodeReport{Reporter: verdict.Observer{Name: verdict.KubeletSource}, Online: true, Healthy: true}
+	w := verdict.NodeReport{Reporter: verdict.Observer{Name: verdict.KubeletSource}, ReporterOnline: true, ReporterHealthy: true}
 	duration := k.lastRead.Duration
 	if duration <= 0 {
 		duration = defaultLeaseDuration

@@ -100,8 +100,8 @@ func TestObserverIsOfflineIfAllItsServersAreLost(t *testing.T) {
 	}})
 	wantOnline := func(name string, want bool) {
 		t.Helper()
-		if o := b.Observations(c.now, "im/c", []verdict.Observer{{Name: "n1"}}, assumeServerNotFailing); o[0].Online != want {
-			t.Errorf("%s: got online %v", name, o[0].Online)
+		if o := b.Observations(c.now, "im/c", []verdict.Observer{{Name: "n1"}}, assumeServerNotFailing); o[0].ObserverOnline != want {
+			t.Errorf("%s: got online %v", name, o[0].ObserverOnline)
 		}
 	}
 	wantOnline("both of the agent's servers are live", true)
@@ -166,7 +166,7 @@ func TestSessionIsDesertedIfItsServerIsGone(t *testing.T) {
 		t.Helper()
 		for node, want := range map[string]bool{"n1": wantSameNode, "n3": wantOtherNode} {
 			got := b.AgentSessions(c.now, node, func(server string) verdict.State { return states[server] })
-			if len(got) != 1 || got[0].Abandoned != want {
+			if len(got) != 1 || got[0].PresumedEnded != want {
 				t.Errorf("%s: the session of %s is %+v, want deserted: %v", name, node, got, want)
 			}
 		}
@@ -202,7 +202,7 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	}
 	putReport("n1", "u", wire.ProbeInputUnread, &three)
 	seen := c.now
-	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); k.Result != string(wire.ProbeInputUnread) || k.Connections != 3 || k.Online || k.Detail != "why" || !k.ObserverStartedAt.Equal(seen) {
+	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); k.Result != string(wire.ProbeInputUnread) || k.Connections != 3 || k.ObserverOnline || k.Detail != "why" || !k.ObserverStartedAt.Equal(seen) {
 		t.Errorf("from a severer without a session: got %+v, want the report, offline", k)
 	}
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Reset: true, Put: map[record.SessionKey]record.Session{
@@ -210,7 +210,7 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	}})
 	c.advance(time.Second)
 	putReport("n1", "u", wire.ProbeInputUnread, nil)
-	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); !k.Online || !k.FirstSeenAt.Equal(seen) || k.Connections >= 0 {
+	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); !k.ObserverOnline || !k.FirstSeenAt.Equal(seen) || k.Connections >= 0 {
 		t.Errorf("from a severer with a session, without a number of connections: got %+v, want it online", k)
 	}
 	for _, other := range [][3]string{{"shop/web-1", "n1", "u"}, {"shop/web-0", "n2", "u"}, {"shop/web-0", "n1", "v"}} {
@@ -230,7 +230,7 @@ func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
 		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40}},
 	}})
 	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, assumeServerNotFailing), b.KernelReport(c.now, "shop/web-0", "n1", "u")
-	if len(all) != 1 || all[0].Load != 60 || k.Load != 40 {
+	if len(all) != 1 || all[0].LoadPercent != 60 || k.CPULoadPercent != 40 {
 		t.Errorf("got %+v and %+v, want loads of 60 and 40", all, k)
 	}
 }
@@ -256,12 +256,12 @@ func TestSeenIsTimeOfLastProbeResultChange(t *testing.T) {
 	isInitialSync := c.now
 	c.advance(time.Second)
 	putReport(wire.ProbeOK, 0)
-	if o := report(); !o.FirstSeenAt.Equal(isInitialSync) || !o.Healthy || o.Online {
+	if o := report(); !o.FirstSeenAt.Equal(isInitialSync) || !o.ObserverHealthy || o.ObserverOnline {
 		t.Errorf("the same band again: got %+v, want the first time", o)
 	}
 	putReport(wire.ProbeHung, 2)
 	b.UpdateAgentSessions(c.now, record.WatchUpdate[record.SessionKey, record.Session]{Put: map[record.SessionKey]record.Session{{Client: "n1:1"}: {}}})
-	if o := report(); !o.FirstSeenAt.Equal(c.now) || o.Healthy || !o.Online {
+	if o := report(); !o.FirstSeenAt.Equal(c.now) || o.ObserverHealthy || !o.ObserverOnline {
 		t.Errorf("another band from an unhealthy agent that is online: got %+v", o)
 	}
 	bootTime = 2

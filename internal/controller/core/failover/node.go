@@ -124,7 +124,7 @@ func (s *nodeStep) advance() {
 		s.finish(v1alpha1.ReasonRecovered, "The node works again, and its pods are back in service. "+s.summary())
 	case !IsMovingClients(s.failover) && len(s.Pods) == 0:
 		s.finish(v1alpha1.ReasonAdvised, fmt.Sprintf("The node is %s. Rollcall would move the clients of %s. %s", s.Outage.Cause, formatCount(s.AdviseModePodCount, "pod"), enableAutomaticModeHint))
-	case !IsMovingClients(s.failover) && s.Brake.Frozen:
+	case !IsMovingClients(s.failover) && s.Brake.FailoverStopped:
 		s.setState(v1alpha1.ReasonPending, "Failover is stopped ("+s.Brake.Reason+"): "+s.Brake.Message)
 	default:
 		s.moveClients()
@@ -144,7 +144,7 @@ func (s *nodeStep) moveClients() {
 	severable, wait := s.severablePods()
 	s.sweep.setPods(s.Pods)
 	switch {
-	case s.Brake.Frozen:
+	case s.Brake.FailoverStopped:
 		s.suspendSweep("Rollcall closes no connections while failover is stopped (" + s.Brake.Reason + "): " + s.Brake.Message)
 	case !s.Outage.Proven:
 		s.suspendSweep("Rollcall closes no connections, because the node may be back.")

@@ -80,7 +80,7 @@ func (s Step) closeAllConnectionsAt(in StepInput) (at time.Time, noProgressFor t
 	if in.Sever.StalledSince.IsZero() {
 		return s.Progress.StartedAt.Add(in.Sever.slowServerGracePeriod()), in.Sever.slowServerGracePeriod()
 	}
-	return in.Sever.StalledSince.Add(in.Sever.SeverAfter + verdict.PauseTolerance), in.Sever.SeverAfter
+	return in.Sever.StalledSince.Add(in.Sever.SeverAfter + verdict.PauseMeasurementError), in.Sever.SeverAfter
 }
 
 // keepsConnectionsOpen reports whether Rollcall leaves connections open on purpose, so that the Failover must

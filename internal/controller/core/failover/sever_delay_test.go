@@ -28,7 +28,7 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 	}{
 		{"after 3 s, the severer only watches", 0, nil, 0, 0, 0, true},
 		{"after 4 s, too", time.Second, nil, 0, 0, 0, true},
-		{"a moment later, it closes all connections", time.Second + verdict.PauseTolerance, nil, 400, 20, 0, true},
+		{"a moment later, it closes all connections", time.Second + verdict.PauseMeasurementError, nil, 400, 20, 0, true},
 		{"with after 0s, it does so at once", 0, func(s *SeverInput) { s.SeverAfter = 0 }, 400, 20, 0, true},
 		{"a learned time counts", 5 * time.Second, func(s *SeverInput) { s.SeverAfter = 10 * time.Second }, 0, 0, 0, true},
 		{"a server that answers late keeps all connections at first", 10 * time.Second, func(s *SeverInput) { s.StalledSince = time.Time{} }, 0, 0, 0, true},
@@ -60,8 +60,8 @@ func TestTheOrderToCloseIsWrittenWhenTheWaitEnds(t *testing.T) {
 	fo, m, f := stalledServiceFailover()
 	f.Now = f.Now.Add(time.Second)
 	waiting := NextStep(fo, m, f)
-	if waiting.RequeueAfter != verdict.PauseTolerance {
-		t.Fatalf("the next step is after %v, want %v", waiting.RequeueAfter, verdict.PauseTolerance)
+	if waiting.RequeueAfter != verdict.PauseMeasurementError {
+		t.Fatalf("the next step is after %v, want %v", waiting.RequeueAfter, verdict.PauseMeasurementError)
 	}
 	fo.Status, f.Now = waiting.Status, f.Now.Add(waiting.RequeueAfter)
 	if _, urgent := compareStatus(waiting.Status, NextStep(fo, waiting.Progress, f).Status); !urgent {

@@ -257,7 +257,7 @@ func (in StepInput) serverFollowsDirective(fo *v1alpha1.Failover) bool {
 // isBlockedByBrake reports whether a Failover must wait because failover is stopped. Failovers that users
 // create go on.
 func (in StepInput) isBlockedByBrake(fo *v1alpha1.Failover) bool {
-	return isCreatedByController(fo) && in.Plan.Brake.Frozen
+	return isCreatedByController(fo) && in.Plan.Brake.FailoverStopped
 }
 
 // continueMove waits until all clients have reached another server, or no more clients can be expected.

@@ -62,11 +62,11 @@ func (g *MemberGroup) rebalanceBlockedBySeverer() plan.BalanceStatus {
 		why := ""
 		switch {
 		case pod.Terminating:
-		case !k.Online || k.Result == "":
+		case !k.ObserverOnline || k.Result == "":
 			why = "No severer reports the connections of %s, so Rollcall can't rebalance them. Run the severer on its node (Helm value agent.sever.enabled=true)."
 		case k.Result == string(wire.ProbeSocketsUnreadable):
 			why = "The severer can't read the connections of %s, so Rollcall can't rebalance them. The condition KernelAsked says why."
-		case k.CannotClose:
+		case k.CannotCloseConnections:
 			why = "The kernel of the node of %s can't close connections, so Rollcall can't rebalance them."
 		}
 		if why != "" {

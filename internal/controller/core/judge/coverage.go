@@ -39,7 +39,7 @@ func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 		possible = max(possible, min(coverage.NodeCount, minEvidenceSources))
 	}
 	agentCounts := map[string]int{}
-	for _, server := range g.Judgement.UnderObserved {
+	for _, server := range g.Judgement.ServersLackingObservers {
 		e := g.Evidence[server]
 		agents := 0
 		for _, o := range e.AssignedObservers {
@@ -72,5 +72,5 @@ func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 
 // hasKernelReport reports whether the severer is online and can read the server's sockets.
 func hasKernelReport(k verdict.KernelObservation) bool {
-	return k.Online && k.Result != "" && k.Result != string(wire.ProbeSocketsUnreadable)
+	return k.ObserverOnline && k.Result != "" && k.Result != string(wire.ProbeSocketsUnreadable)
 }

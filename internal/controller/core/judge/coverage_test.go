@@ -48,7 +48,7 @@ func TestCoverageListsServersWithTooFewObservers(t *testing.T) {
 				assigned := verdict.AssignObservers(name, node, candidates, c.wanted)
 				p.Evidence[name] = verdict.ServerEvidence{Name: name, AssignedObservers: assigned}
 				if len(assigned) < c.wanted {
-					p.Judgement.UnderObserved = append(p.Judgement.UnderObserved, name)
+					p.Judgement.ServersLackingObservers = append(p.Judgement.ServersLackingObservers, name)
 				}
 			}
 			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || !slices.Equal(w.ServersWithTooFewAgents, c.wantUnderobserved) {
@@ -61,7 +61,7 @@ func TestCoverageListsServersWithTooFewObservers(t *testing.T) {
 // In a small cluster, few agents can observe a pod. The pod of this test runs on node-0.
 func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 	const server = "shop/web-0"
-	severer := verdict.KernelObservation{Online: true, Result: "ok", Connections: 3}
+	severer := verdict.KernelObservation{ObserverOnline: true, Result: "ok", Connections: 3}
 	for _, c := range []struct {
 		name            string
 		nodes           int
@@ -72,7 +72,7 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 	}{
 		{"one node", 1, []string{"node-0"}, verdict.KernelObservation{}, false, true},
 		{"one node, with the severer", 1, []string{"node-0"}, severer, true, false},
-		{"one node, whose severer can't see the pod", 1, []string{"node-0"}, verdict.KernelObservation{Online: true, Result: "blind"}, false, true},
+		{"one node, whose severer can't see the pod", 1, []string{"node-0"}, verdict.KernelObservation{ObserverOnline: true, Result: "blind"}, false, true},
 		{"two nodes", 2, []string{"node-0", "node-1"}, verdict.KernelObservation{}, true, false},
 		{"two nodes, the other without an agent", 2, []string{"node-0"}, verdict.KernelObservation{}, false, true},
 		{"two nodes, the server's own without an agent", 2, []string{"node-1"}, verdict.KernelObservation{}, false, true},
@@ -83,7 +83,7 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 			for i := range c.nodes {
 				r.Inventory.Nodes[fmt.Sprintf("node-%d", i)] = cluster.Node{}
 			}
-			e := verdict.ServerEvidence{Name: server, Kernel: c.kernel, IsService: true}
+			e := verdict.ServerEvidence{Name: server, Kernel: c.kernel, IsApplicationServer: true}
 			for _, a := range c.agents {
 				e.AssignedObservers = append(e.AssignedObservers, verdict.Observer{Name: a})
 			}
@@ -93,7 +93,7 @@ func TestFailoverOfServiceNeedsTwoSources(t *testing.T) {
 				}}}},
 				Evidence: map[string]verdict.ServerEvidence{server: e},
 			}
-			p.Judgement.UnderObserved = []string{server}
+			p.Judgement.ServersLackingObservers = []string{server}
 			if w := p.ObserverCoverage(r); w.LimitedByClusterSize != c.wantLimited || len(w.ServersLackingEvidence) == 1 != c.wantUndecidable || len(w.ServersWithTooFewAgents) == 1 == (c.wantLimited || c.wantUndecidable) {
 				t.Errorf("got %+v, want small %t and blocked %t", w, c.wantLimited, c.wantUndecidable)
 			}

@@ -191,18 +191,18 @@ func (j *Judge) controllerState(in Input) verdict.ControllerState {
 		Now: in.Now, StartedAt: j.startedAt,
 		WarmedUp:            !syncedAt.IsZero() && !in.Now.Before(timing.Latest(syncedAt, j.startedAt).Add(WarmupPeriod)),
 		StoreUnavailableFor: in.StoreUnavailableFor, StoreRecoveredAt: j.storeRecoveredAt,
-		Paused: j.cfg.Evidence.Paused() != nil, GossipOnHostNetwork: j.cfg.GossipOnHostNetwork,
+		FailoverPaused: j.cfg.Evidence.Paused() != nil, GossipOnHostNetwork: j.cfg.GossipOnHostNetwork,
 	}
 }
 
 // lastServerState returns the state of a server in the last judgement. If the server has failed, but Rollcall takes
-// no action for it, lastServerState returns the failed state from Verdict.ExemptedState.
+// no action for it, lastServerState returns the failed state from Verdict.StateWithoutExemption.
 func (j *Judge) lastServerState(server string) verdict.State {
 	if j.lastResult == nil {
 		return verdict.Unknown
 	}
-	if v := j.lastResult.verdicts[server]; v.ExemptedState.IsFailed() {
-		return v.ExemptedState
+	if v := j.lastResult.verdicts[server]; v.StateWithoutExemption.IsFailed() {
+		return v.StateWithoutExemption
 	}
 	return j.lastResult.ServerState(server)
 }

@@ -12,8 +12,8 @@ import (
 // a CPU limit, and the observers' estimate misses servers with many workers.
 func loadPercent(e *verdict.ServerEvidence) int {
 	percent := observedLoad(e.Observations)
-	if k := &e.Kernel; k.Online && k.Healthy {
-		percent = max(percent, k.Load)
+	if k := &e.Kernel; k.ObserverOnline && k.ObserverHealthy {
+		percent = max(percent, k.CPULoadPercent)
 	}
 	return percent
 }
@@ -24,8 +24,8 @@ func observedLoad(all []verdict.Observation) int {
 	var buffer [8]int
 	loads := buffer[:0]
 	for i := range all {
-		if o := &all[i]; o.Online && o.Healthy && o.Result == string(wire.ProbeOK) {
-			loads = append(loads, o.Load)
+		if o := &all[i]; o.ObserverOnline && o.ObserverHealthy && o.Result == string(wire.ProbeOK) {
+			loads = append(loads, o.LoadPercent)
 		}
 	}
 	if len(loads) == 0 {

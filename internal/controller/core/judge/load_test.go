@@ -10,12 +10,12 @@ import (
 func TestLoadIsTheHigherOfKernelAndObservers(t *testing.T) {
 	observers := func(loads ...int) (all []verdict.Observation) {
 		for _, l := range loads {
-			all = append(all, verdict.Observation{Result: string(wire.ProbeOK), Online: true, Healthy: true, Load: l})
+			all = append(all, verdict.Observation{Result: string(wire.ProbeOK), ObserverOnline: true, ObserverHealthy: true, LoadPercent: l})
 		}
 		return all
 	}
 	kernel := func(load int) verdict.KernelObservation {
-		return verdict.KernelObservation{Online: true, Healthy: true, Load: load}
+		return verdict.KernelObservation{ObserverOnline: true, ObserverHealthy: true, CPULoadPercent: load}
 	}
 	for _, tt := range []struct {
 		name      string
@@ -31,12 +31,12 @@ func TestLoadIsTheHigherOfKernelAndObservers(t *testing.T) {
 		{name: "one of two observers isn't enough", observers: observers(0, 90)},
 		{name: "the kernel reports more", observers: observers(40), kernel: kernel(70), want: 70},
 		{name: "the observers report more", observers: observers(70), kernel: kernel(40), want: 70},
-		{name: "the severer is offline", kernel: verdict.KernelObservation{Healthy: true, Load: 70}},
-		{name: "the severer was held up", kernel: verdict.KernelObservation{Online: true, Load: 70}},
+		{name: "the severer is offline", kernel: verdict.KernelObservation{ObserverHealthy: true, CPULoadPercent: 70}},
+		{name: "the severer was held up", kernel: verdict.KernelObservation{ObserverOnline: true, CPULoadPercent: 70}},
 		{name: "observers that are offline, held up or lose packets don't count", observers: []verdict.Observation{
-			{Result: string(wire.ProbeOK), Healthy: true, Load: 70},
-			{Result: string(wire.ProbeOK), Online: true, Load: 70},
-			{Result: string(wire.ProbeLossy), Online: true, Healthy: true, Load: 70},
+			{Result: string(wire.ProbeOK), ObserverHealthy: true, LoadPercent: 70},
+			{Result: string(wire.ProbeOK), ObserverOnline: true, LoadPercent: 70},
+			{Result: string(wire.ProbeLossy), ObserverOnline: true, ObserverHealthy: true, LoadPercent: 70},
 		}},
 	} {
 		if got := loadPercent(&verdict.ServerEvidence{Observations: tt.observers, Kernel: tt.kernel}); got != tt.want {

@@ -46,7 +46,7 @@ func (j *Judge) indirectNodeReports(now time.Time, node string, servers []verdic
 		all = append(all, w)
 	}
 	add := func(reporter, state string) *verdict.NodeReport {
-		all = append(all, verdict.NodeReport{Reporter: verdict.Observer{Name: reporter}, State: state, Online: true, Healthy: true})
+		all = append(all, verdict.NodeReport{Reporter: verdict.Observer{Name: reporter}, State: state, ReporterOnline: true, ReporterHealthy: true})
 		return &all[len(all)-1]
 	}
 	if online, offline := j.severerSessionState(now, node); online {
@@ -66,9 +66,9 @@ func (j *Judge) indirectNodeReports(now time.Time, node string, servers []verdic
 		}
 	}
 	if unreachable.IsZero() && answered >= 2 {
-		add(verdict.ServersSource, verdict.SignalAlive)
+		add(verdict.HeartbeatServersSource, verdict.SignalAlive)
 	} else if answered == 0 && !unreachable.IsZero() {
-		add(verdict.ServersSource, verdict.SignalGone).FirstSeenAt = unreachable
+		add(verdict.HeartbeatServersSource, verdict.SignalGone).FirstSeenAt = unreachable
 	}
 	if why := j.inventory.AgentProblemByNode[node]; why != "" {
 		add(verdict.AgentPodSource, verdict.SignalGone).Detail = why
@@ -90,7 +90,7 @@ func (j *Judge) observationsByNode(now time.Time) map[string][]verdict.Observati
 			}
 			observers := j.observers.forServer(pod.Name, pod.Node, int(p.Presence.Spec.Servers.Overload.Observers), false)
 			for _, o := range j.cfg.Evidence.Observations(now, pod.Name, observers, j.isServerFailing) {
-				if o.Online && o.Healthy {
+				if o.ObserverOnline && o.ObserverHealthy {
 					byNode[pod.Node] = append(byNode[pod.Node], o)
 				}
 			}

@@ -69,7 +69,7 @@ func (o *observerAssigner) forServer(name, node string, count int, service bool)
 	if !known {
 		assign := o.pool.Assign
 		if service {
-			assign = o.pool.AssignService
+			assign = o.pool.AssignWithLocalFallback
 		}
 		assigned = assign(name, node, count)
 		o.assignments[s] = assigned
@@ -92,10 +92,10 @@ func (o *observerAssigner) markAnswered(server, incarnation string, all []verdic
 	a.lastUsedGeneration = o.poolGeneration
 	for i := range all {
 		report := &all[i]
-		if report.HasAnswered || report.Result == string(wire.ProbeOK) && report.Progress.State != wire.ProgressBusy {
+		if report.ServerHasAnswered || report.Result == string(wire.ProbeOK) && report.Progress.State != wire.ProgressBusy {
 			a.observers[report.Observer.Name] = true
 		}
-		report.HasAnswered = a.observers[report.Observer.Name]
+		report.ServerHasAnswered = a.observers[report.Observer.Name]
 	}
 	return all
 }
@@ -158,11 +158,11 @@ func (j *Judge) markUnreliableFallbacks(all []verdict.Observation, leading bool)
 			continue
 		}
 		if server, ok := record.ParseServerObserver(o.Observer.Name); ok {
-			o.Healthy = o.Healthy && !j.lastServerState(server).IsFailed()
+			o.ObserverHealthy = o.ObserverHealthy && !j.lastServerState(server).IsFailed()
 			continue
 		}
 		isSelf := j.cfg.FallbackObserver != nil && j.cfg.FallbackObserver.Name == o.Observer.Name
-		o.Online = o.Online && isSelf == leading
+		o.ObserverOnline = o.ObserverOnline && isSelf == leading
 	}
 	return all
 }

@@ -11,7 +11,7 @@ func TestRestartedObserverKeepsAnsweredState(t *testing.T) {
 	var e observerAssigner
 	isAnswered := func(incarnation string, result wire.ProbeResult) bool {
 		o := verdict.Observation{Observer: verdict.Observer{Name: "node-1"}, Result: string(result)}
-		return e.markAnswered("shop/web-0", incarnation, []verdict.Observation{o})[0].HasAnswered
+		return e.markAnswered("shop/web-0", incarnation, []verdict.Observation{o})[0].ServerHasAnswered
 	}
 	for _, c := range []struct {
 		name, incarnation string

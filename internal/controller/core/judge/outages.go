@@ -25,9 +25,9 @@ func (j *Judge) judgeOutages(r *Result) {
 		if servers == nil {
 			servers = r.verdictsByNode()
 		}
-		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentProblemKnown: r.Inventory.AgentProblemByNode[name] != ""}
+		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentDownCauseKnown: r.Inventory.AgentProblemByNode[name] != ""}
 		online, ended := j.severerSessionState(now, name)
-		e.SevererSilent, e.SevererEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
+		e.SevererSilent, e.SevererSessionEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
 		e.KubeletRenewedAt, e.KubeletSilentFor = j.cfg.Evidence.LastKubeletLeaseRenewal(now, name)
 		if o, failed := verdict.JudgeOutage(now, e, last); failed {
 			r.OutagesByNode[name] = o
@@ -115,7 +115,7 @@ func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 func (j *Judge) severerSessionState(now time.Time, node string) (online bool, ended time.Time) {
 	for _, session := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserver(node), j.lastServerState) {
 		switch {
-		case session.Abandoned || session.ServerState != verdict.Alive: // ignore the session: its server's record isn't reliable
+		case session.PresumedEnded || session.ServerState != verdict.Alive: // ignore the session: its server's record isn't reliable
 		case session.Online:
 			online = true
 		case session.FirstSeenAt.After(ended):

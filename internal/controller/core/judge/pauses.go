@@ -45,14 +45,14 @@ func (j *Judge) updateExpectedServerPause(now time.Time, group *MemberGroup, bef
 	}
 	var stored verdict.ExpectedPause
 	if s := group.Presence.Status.Sever; s != nil && s.LearnedAt != nil {
-		stored = verdict.ExpectedPause{Length: s.After.Duration, LearnedAt: s.LearnedAt.Time}
+		stored = verdict.ExpectedPause{Length: s.After.Duration, LastObservedAt: s.LearnedAt.Time}
 	}
 	expected := j.expectedServerPauses[group.Key()].Merge(now, stored)
 	for _, pod := range group.Pods {
 		previous, current := before[pod.Name], group.Judgement.Verdicts[pod.Name]
 		restarts, known := j.restartCountWhenLastAlive[pod.Name]
 		notRestarted := current.Incarnation == previous.Incarnation && known && restarts == pod.Restarts
-		if previous.State == verdict.Overloaded && !current.State.IsFailed() && !current.ExemptedState.IsFailed() && notRestarted && !previous.StalledWithNode {
+		if previous.State == verdict.Overloaded && !current.State.IsFailed() && !current.StateWithoutExemption.IsFailed() && notRestarted && !previous.StallCausedByNode {
 			expected = expected.Learn(now, previous.LongestPause)
 		}
 	}

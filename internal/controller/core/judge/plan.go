@@ -81,14 +81,14 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	server := plan.ServerState{
 		Name: p.Name, Incarnation: s.Record.Incarnation,
 		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity,
-		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.IsFailed() || e.Exempt, BeingReplaced: e.Starting || e.Terminating && !e.LongGracePeriod,
-		ServiceIgnoresLabel: e.IsService && !group.Diversion.CanDivertFrom(p),
+		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.IsFailed() || e.ExemptFromFailover, BeingReplaced: e.Starting || e.Terminating && !e.HasLongTerminationGrace,
+		ServiceIgnoresLabel: e.IsApplicationServer && !group.Diversion.CanDivertFrom(p),
 		QueueDelay:          queueDelay(s), AnswerTime: medianAnswerTime(e.Observations), Load: loadPercent(&e),
 	}
 	if e.NodeFailed {
 		server.FailedNode = e.Node
 	}
-	if s.AcceptsClients() && (!e.IsService || group.Diversion.IsRoutable(p)) {
+	if s.AcceptsClients() && (!e.IsApplicationServer || group.Diversion.IsRoutable(p)) {
 		server.Address = s.Record.Address
 	}
 	if !s.HasLiveRecord || v.State.IsFailed() {
@@ -103,7 +103,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 		server.Drained = d.Incarnation == s.Record.Incarnation && isManualDrain(failovers, d.Failover)
 	}
 	if failback, ok := j.cfg.Evidence.PendingFailbacks()[p.Name]; ok {
-		if server.FailbackPending = !e.IsService && j.needsFailback(failovers, p.Name, failback.RecoveredAt, r.Controller.Now); !server.FailbackPending {
+		if server.FailbackPending = !e.IsApplicationServer && j.needsFailback(failovers, p.Name, failback.RecoveredAt, r.Controller.Now); !server.FailbackPending {
 			group.ServersDoneWithFailback = append(group.ServersDoneWithFailback, p.Name)
 		}
 	}

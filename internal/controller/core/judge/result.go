@@ -190,7 +190,7 @@ func (g *MemberGroup) firstReasonByServer(reasonOf func(*verdict.Observation) st
 	for name, e := range g.Evidence {
 		for i := range e.Observations {
 			o := &e.Observations[i]
-			if why := reasonOf(o); why != "" && o.Online && (!e.Starting || o.Progress.Detail == "") {
+			if why := reasonOf(o); why != "" && o.ObserverOnline && (!e.Starting || o.Progress.Detail == "") {
 				all[name] = why
 				break
 			}

@@ -19,24 +19,24 @@ import (
 func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers []*v1alpha1.Failover) {
 	w, spec := r.Controller, group.Presence.Spec.Servers
 	if _, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; paused {
-		w.Paused = true
+		w.FailoverPaused = true
 	}
 	all := make([]verdict.ServerEvidence, 0, len(group.Pods))
 	for _, p := range group.Pods {
 		all = append(all, j.gatherEvidence(r, in, spec, p))
 		e := &all[len(all)-1]
-		if e.IsService {
+		if e.IsApplicationServer {
 			r.Servers[p.Name] = serverInfoFromConnections(group.Key().String(), p, e.Kernel)
 		}
 		e.ClientsMoved = j.wereClientsMoved(failovers, p.Name, e.Incarnation)
-		e.NodeStallTimes = j.otherServerStallTimes(e.Node, group.Presence)
+		e.NeighborStallTimes = j.otherServerStallTimes(e.Node, group.Presence)
 	}
 	last := j.serverJudgements[group.Key()]
 	policy := verdict.ServerPolicy{
-		AnswerTime:     spec.Overload.AnswerTime.Duration,
-		RecoveryPeriod: spec.Overload.Recovery.Duration,
-		Observers:      int(spec.Overload.Observers),
-		MinHealthy:     func(total int) int { return scaleIntOrPercent(spec.Failover.MinHealthy, total, true) },
+		MaxAnswerTime:      spec.Overload.AnswerTime.Duration,
+		RecoveryPeriod:     spec.Overload.Recovery.Duration,
+		ObserversPerServer: int(spec.Overload.Observers),
+		MinHealthy:         func(total int) int { return scaleIntOrPercent(spec.Failover.MinHealthy, total, true) },
 	}
 	if maxFailed := spec.Failover.MaxFailed; maxFailed != (intstr.IntOrString{}) {
 		policy.MaxFailed = func(total int) int { return scaleIntOrPercent(maxFailed, total, false) }
@@ -78,11 +78,11 @@ func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, 
 	}
 	e := verdict.ServerEvidence{
 		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.RegisteredAt, Zone: zone, Node: node,
-		IsService: service,
-		Starting:  !j.hasPodStarted(p, server), Terminating: p.Terminating, LongGracePeriod: p.HasLongGracePeriod, Exempt: p.HasPausedAnnotation,
+		IsApplicationServer: service,
+		Starting:            !j.hasPodStarted(p, server), Terminating: p.Terminating, HasLongTerminationGrace: p.HasLongGracePeriod, ExemptFromFailover: p.HasPausedAnnotation,
 		AssignedObservers: assigned, Observations: j.markUnreliableFallbacks(cache.Observations(r.Controller.Now, p.Name, assigned, j.isServerFailing), in.IsLeader),
 		Lease: server.LeaseState(), NodeState: r.NodeJudgement.Verdicts[node].StateForClients(), NodeFailed: j.hasNodeFailed(r, node),
-		TimedOutClients: server.ClientsLeftOnTimeout, DisconnectedClients: server.ClientsLeftOnDisconnect, LastHealthySessions: server.ClientsWhenLastHealthy.ClientCount,
+		TimedOutClients: server.ClientsLeftOnTimeout, DisconnectedClients: server.ClientsLeftOnDisconnect, SessionsWhenLastHealthy: server.ClientsWhenLastHealthy.ClientCount,
 		QueueDelay: queueDelay(server), StoredPenalty: j.storedFlapPenalty(p.Name),
 		Kernel: cache.KernelReport(r.Controller.Now, p.Name, node, string(p.UID)),
 	}
@@ -96,7 +96,7 @@ func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, 
 // storedFlapPenalty returns what etcd has recorded about earlier failures of a server.
 func (j *Judge) storedFlapPenalty(server string) verdict.PenaltyCheckpoint {
 	p := j.cfg.Evidence.FlapPenalties()[server]
-	return verdict.PenaltyCheckpoint{Incarnation: p.Incarnation, Penalty: p.Value, PenaltyAt: p.FailedAt, SuppressedUntil: p.SuppressedUntil}
+	return verdict.PenaltyCheckpoint{Incarnation: p.Incarnation, Penalty: p.Value, PenaltyUpdatedAt: p.FailedAt, SuppressedUntil: p.SuppressedUntil}
 }
 
 // serverInfoFromConnections builds a record for a server that has none in etcd. The UID of its pod is the
@@ -133,7 +133,7 @@ func (j *Judge) updateAnswerTimeBaseline(group *MemberGroup, all []verdict.Serve
 func medianAnswerTime(all []verdict.Observation) time.Duration {
 	var times []time.Duration
 	for _, o := range all {
-		if o.Online && o.Healthy && o.AnswerTime > 0 {
+		if o.ObserverOnline && o.ObserverHealthy && o.AnswerTime > 0 {
 			times = append(times, o.AnswerTime)
 		}
 	}

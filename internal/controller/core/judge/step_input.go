@@ -34,7 +34,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 	policy := group.Presence.Spec.Servers.Failover
 	in.FailoverMode, in.ClientsPerSecond = policy.Mode, float64(policy.ClientsPerSecond)
 	v := group.Judgement.Verdicts[server]
-	in.ServerState, in.ServerStateProven = v.State, v.Proven
+	in.ServerState, in.ServerStateProven = v.State, v.FailureProven
 	rebalance := group.Presence.Spec.Servers.Rebalance
 	if fo.Trims() {
 		in.FailoverMode, in.SurplusConnections = v1alpha1.ModeAutomatic, group.rebalanceProgress(r, j.cfg.Failovers.PendingCreations())
@@ -141,7 +141,7 @@ func (g *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts
 	s := &failover.ConnectionCounts{OnSourceServer: -1}
 	for name, e := range g.Evidence {
 		switch {
-		case name == server && e.Kernel.Online:
+		case name == server && e.Kernel.ObserverOnline:
 			s.OnSourceServer = e.Kernel.Connections
 		case name != server && e.Kernel.Connections > 0:
 			s.OnOtherServers += e.Kernel.Connections

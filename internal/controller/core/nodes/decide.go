@@ -4,7 +4,7 @@
 //
 // If in doubt, it does less:
 //
-//   - While failover is stopped or in doubt (verdict.Brake.HoldUntil), no taint is added or removed.
+//   - While failover is stopped or in doubt (verdict.Brake.DelayFailoverUntil), no taint is added or removed.
 //   - Only current evidence adds a taint. A node that merely was Dead keeps the taint that it has.
 //   - A node is tainted after it was Dead without a break for the time set in the Presence. Most
 //     nodes are back before that.
@@ -55,7 +55,7 @@ func MaxTaintedNodes(nodes int) int { return max(1, verdict.MaxFailedPercent*nod
 // DecideTaints decides which nodes of the cluster get or lose the taint.
 func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintDecision {
 	var d TaintDecision
-	if brake.Frozen || now.Before(brake.HoldUntil) {
+	if brake.FailoverStopped || now.Before(brake.DelayFailoverUntil) {
 		return d
 	}
 	nodes = slices.Clone(nodes)
@@ -72,7 +72,7 @@ func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintD
 	}
 	for _, n := range nodes {
 		switch {
-		case n.Tainted || n.ExemptFromTainting || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.Proven || n.DeadFor < n.TaintAfter:
+		case n.Tainted || n.ExemptFromTainting || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.FailureProven || n.DeadFor < n.TaintAfter:
 		case tainted >= MaxTaintedNodes(len(nodes)):
 			d.NodesOverTaintLimit = append(d.NodesOverTaintLimit, n.Name)
 		default:

@@ -13,7 +13,7 @@ import (
 )
 
 func deadNode(name string) TaintInput {
-	return TaintInput{Name: name, TaintEnabled: true, Verdict: verdict.Verdict{State: verdict.Dead, Proven: true}}
+	return TaintInput{Name: name, TaintEnabled: true, Verdict: verdict.Verdict{State: verdict.Dead, FailureProven: true}}
 }
 
 func taintedNode(name string, s verdict.State) TaintInput {
@@ -24,7 +24,7 @@ func taintedNode(name string, s verdict.State) TaintInput {
 func modified(n TaintInput, change func(*TaintInput)) TaintInput { change(&n); return n }
 
 func TestDecideAddsAndRemovesTaints(t *testing.T) {
-	frozen := verdict.Brake{Frozen: true, Reason: verdict.BrakeTooManyLost}
+	frozen := verdict.Brake{FailoverStopped: true, Reason: verdict.BrakeTooManyLost}
 	for _, c := range []struct {
 		name                 string
 		nodes                []TaintInput
@@ -34,15 +34,15 @@ func TestDecideAddsAndRemovesTaints(t *testing.T) {
 	}{
 		{name: "a dead one", nodes: []TaintInput{deadNode("a"), {Name: "b", TaintEnabled: true, Verdict: verdict.Verdict{State: verdict.Alive}}}, put: "a"},
 		{name: "no taint without a policy", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintEnabled = false })}},
-		{name: "no taint if the node was Dead earlier without new evidence", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Verdict.Proven = false })}},
+		{name: "no taint if the node was Dead earlier without new evidence", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Verdict.FailureProven = false })}},
 		{name: "no taint before the delay has passed", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintAfter, n.DeadFor = 5*time.Minute, 5*time.Minute-1 })}},
 		{name: "a taint after the delay has passed", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintAfter, n.DeadFor = 5*time.Minute, 5*time.Minute })}, put: "a"},
 		{name: "a node that isn't due yet doesn't delay others", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.TaintAfter = time.Minute }), deadNode("b")}, put: "b"},
 		{name: "no taint on an exempt node", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.ExemptFromTainting = true })}},
 		{name: "no second taint", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Tainted, n.TaintedByUs = true, true })}},
 		{name: "no taint on a node that a user has tainted", nodes: []TaintInput{modified(deadNode("a"), func(n *TaintInput) { n.Tainted = true })}},
-		{name: "no changes while many other nodes are suspected", nodes: []TaintInput{deadNode("a"), taintedNode("b", verdict.Alive)}, brake: verdict.Brake{HoldUntil: start.Add(1)}},
-		{name: "a taint once they have been suspected for long enough", nodes: []TaintInput{deadNode("a")}, brake: verdict.Brake{HoldUntil: start}, put: "a"},
+		{name: "no changes while many other nodes are suspected", nodes: []TaintInput{deadNode("a"), taintedNode("b", verdict.Alive)}, brake: verdict.Brake{DelayFailoverUntil: start.Add(1)}},
+		{name: "a taint once they have been suspected for long enough", nodes: []TaintInput{deadNode("a")}, brake: verdict.Brake{DelayFailoverUntil: start}, put: "a"},
 		{name: "no changes while failover is stopped", nodes: []TaintInput{deadNode("a"), taintedNode("b", verdict.Alive)}, brake: frozen},
 		{name: "no more taints than nodes may fail", nodes: []TaintInput{deadNode("a"), deadNode("b"), deadNode("c")}, put: "a", overLimit: "b c"},
 		{name: "nodes with a taint count towards the limit", nodes: []TaintInput{taintedNode("a", verdict.Dead), deadNode("b")}, overLimit: "b"},
@@ -97,13 +97,13 @@ func TestTaintedNodesNeverExceedLimit(t *testing.T) {
 		for range rapid.IntRange(1, 30).Draw(t, "steps") {
 			n := &nodes[rapid.IntRange(0, len(nodes)-1).Draw(t, "node")]
 			n.Verdict.State = rapid.SampledFrom(states).Draw(t, "state")
-			n.Verdict.Proven = n.Verdict.State == verdict.Dead && rapid.Bool().Draw(t, "proven")
+			n.Verdict.FailureProven = n.Verdict.State == verdict.Dead && rapid.Bool().Draw(t, "proven")
 			n.TaintEnabled = rapid.IntRange(0, 9).Draw(t, "wanted") > 0
 			n.ExemptFromTainting = rapid.IntRange(0, 4).Draw(t, "exempt") == 0
 			if rapid.IntRange(0, 4).Draw(t, "by hand") == 0 { // a user adds or removes the taint, and leaves the annotation
 				n.Tainted, n.TaintedByUs = !n.Tainted, false
 			}
-			applyDecision(t, nodes, verdict.Brake{Frozen: rapid.IntRange(0, 3).Draw(t, "frozen") == 0})
+			applyDecision(t, nodes, verdict.Brake{FailoverStopped: rapid.IntRange(0, 3).Draw(t, "frozen") == 0})
 		}
 		var foreignTaints []string
 		for i := range nodes {
@@ -124,7 +124,7 @@ func TestTaintedNodesNeverExceedLimit(t *testing.T) {
 // applyDecision applies a decision, and checks that each change was allowed.
 func applyDecision(t *rapid.T, nodes []TaintInput, brake verdict.Brake) {
 	d := DecideTaints(start, nodes, brake)
-	if brake.Frozen && len(d.NodesToTaint)+len(d.NodesToUntaint)+len(d.NodesWithStaleAnnotation) > 0 {
+	if brake.FailoverStopped && len(d.NodesToTaint)+len(d.NodesToUntaint)+len(d.NodesWithStaleAnnotation) > 0 {
 		t.Fatalf("got changes while failover is stopped: %+v", d)
 	}
 	tainted := 0
@@ -132,7 +132,7 @@ func applyDecision(t *rapid.T, nodes []TaintInput, brake verdict.Brake) {
 		n := &nodes[i]
 		add, remove, unannotate := slices.Contains(d.NodesToTaint, n.Name), slices.Contains(d.NodesToUntaint, n.Name), slices.Contains(d.NodesWithStaleAnnotation, n.Name)
 		switch {
-		case add && (n.Tainted || n.ExemptFromTainting || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.Proven),
+		case add && (n.Tainted || n.ExemptFromTainting || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.FailureProven),
 			remove && (!n.TaintedByUs || n.ExemptFromTainting), unannotate && (n.TaintedByUs || n.ExemptFromTainting || !n.AnnotatedByUs), add && remove, add && unannotate, remove && unannotate:
 			t.Fatalf("wrong change (put %v, take %v, disown %v) of node %+v", add, remove, unannotate, *n)
 		case add:

@@ -122,7 +122,7 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		effects = append(effects, rec.syncDeadConditions(r)...)
 	}
 	events, next := rec.countReplacedPods(in, wanted)
-	if holdUntil := r.NodeJudgement.Brake.HoldUntil; r.Controller.Now.Before(holdUntil) {
+	if holdUntil := r.NodeJudgement.Brake.DelayFailoverUntil; r.Controller.Now.Before(holdUntil) {
 		next = timing.Earliest(next, holdUntil)
 	}
 	return append(effects, events...), next

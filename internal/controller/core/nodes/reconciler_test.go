@@ -31,7 +31,7 @@ func resultWithNodes(now time.Time, state verdict.State, nodes map[string]cluste
 	group := judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectNodes}}
 	for name := range nodes {
 		group.Members = append(group.Members, name)
-		r.NodeJudgement.Verdicts[name] = verdict.Verdict{State: state, Proven: true}
+		r.NodeJudgement.Verdicts[name] = verdict.Verdict{State: state, FailureProven: true}
 	}
 	for _, mode := range modes {
 		presenceGroup := group

@@ -102,7 +102,7 @@ func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 			continue
 		}
 		brake := failoverBrakeOf(in.Result, l.Server)
-		if resumed := f.failoverWasStopped && !brake.Frozen; now.Before(f.nextCheckAt) && !resumed {
+		if resumed := f.failoverWasStopped && !brake.FailoverStopped; now.Before(f.nextCheckAt) && !resumed {
 			continue
 		}
 		if policies == nil {
@@ -148,7 +148,7 @@ func (rec *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOr
 	if f == nil {
 		return false
 	}
-	if f.nextCheckAt, f.failoverWasStopped = r.NextOrphanCheckAt, request.FailoverBrake.Frozen; r.Failed() {
+	if f.nextCheckAt, f.failoverWasStopped = r.NextOrphanCheckAt, request.FailoverBrake.FailoverStopped; r.Failed() {
 		f.nextCheckAt = now.Add(LostServerCheckInterval)
 	}
 	return f.nextCheckAt.IsZero()
@@ -171,7 +171,7 @@ func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.S
 		return since, false // lost: neither etcd, the kubelet nor an observer reports that the server runs
 	case !pod.Terminating && v.MayHaveClients():
 		return time.Time{}, true
-	case v.State.IsFailed(), pod.Terminating && v.ExemptedState == verdict.Dead:
+	case v.State.IsFailed(), pod.Terminating && v.StateWithoutExemption == verdict.Dead:
 		return timing.Latest(since, v.Since), false
 	}
 	return time.Time{}, false

@@ -28,7 +28,7 @@ func TestServerIsLostIfItsProcessIsGone(t *testing.T) {
 	newVerdict := func(state verdict.State, reason string) verdict.Verdict {
 		return verdict.Verdict{State: state, Reason: reason, Since: judged}
 	}
-	held := verdict.Verdict{State: verdict.Suspect, Reason: verdict.ReasonTerminating, ExemptedState: verdict.Dead, Since: judged}
+	held := verdict.Verdict{State: verdict.Suspect, Reason: verdict.ReasonTerminating, StateWithoutExemption: verdict.Dead, Since: judged}
 	unknownServer := evidence.ServerInfo{}
 	for _, c := range []struct {
 		name             string
@@ -67,9 +67,9 @@ func TestClientsAreNotDeclaredOfflineWhileNodesAreFrozen(t *testing.T) {
 	r := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{Name: "servers"}: {
 		PresenceSelection: cluster.PresenceSelection{MemberKind: v1alpha1.SubjectServers}, Judgement: verdict.Judgement{Verdicts: map[string]verdict.Verdict{"im/a": {}}},
 	}}}
-	r.NodeJudgement.Brake.Frozen = true
+	r.NodeJudgement.Brake.FailoverStopped = true
 	for _, server := range []string{"im/a", "im/unselected"} {
-		if !failoverBrakeOf(r, server).Frozen {
+		if !failoverBrakeOf(r, server).FailoverStopped {
 			t.Errorf("clients of %s were set offline", server)
 		}
 	}
@@ -79,7 +79,7 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	const server, incarnation = "im/a", "uid-1.1"
 	start := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	r := &judge.Result{Servers: map[string]evidence.ServerInfo{server: {RecordEverSeen: true, LivenessChangedAt: start, Record: record.Server{Incarnation: incarnation}}}}
-	r.NodeJudgement.Brake.Frozen = true
+	r.NodeJudgement.Brake.FailoverStopped = true
 	s := Input{Result: r, LeaderTerm: 1, LookupPod: func(string) *cluster.Pod { return nil }}
 	var k Reconciler
 	// countExpiries makes decisions for a while, as often as a controller may, and returns the number of

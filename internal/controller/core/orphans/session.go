@@ -20,13 +20,13 @@ func DecideSessionExpiry(now time.Time, request effect.ExpireOrphans, installati
 		policy = effect.ClientPolicy{ClientPolicy: verdict.ClientPolicy{GracePeriod: defaultReconnectGrace}}
 	}
 	v, next := verdict.JudgeClient(now, policy.ClientPolicy, verdict.ClientEvidence{
-		Interval: interval, ServerFailedAt: request.ReconnectGraceStart, InFailover: request.FailoverActive, FailoverEndedAt: request.FailoverEndedAt,
+		HeartbeatInterval: interval, ServerFailedAt: request.ReconnectGraceStart, InFailover: request.FailoverActive, FailoverEndedAt: request.FailoverEndedAt,
 	}, request.FailoverBrake)
 	if v.State == verdict.Offline {
 		return true, policy.OfflineRetention, time.Time{}
 	}
 	switch {
-	case request.FailoverActive && !request.FailoverBrake.Frozen: // check often, because the Failover can end at any time
+	case request.FailoverActive && !request.FailoverBrake.FailoverStopped: // check often, because the Failover can end at any time
 		next = now.Add(LostServerCheckInterval)
 	case next.IsZero() || next.After(now.Add(resyncInterval)):
 		next = now.Add(resyncInterval)

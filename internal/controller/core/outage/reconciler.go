@@ -98,11 +98,11 @@ func (d *Decision) stepFailover(in Input, fo *v1alpha1.Failover, survey failedNo
 // canCreateFailover reports whether the evidence and the brake allow a new Failover for a node.
 func (d *Decision) canCreateFailover(in Input, node string) bool {
 	brake := in.Result.NodeFailoverBrake
-	if in.Result.Controller.Now.Before(brake.HoldUntil) {
-		d.RequeueAt = timing.Earliest(d.RequeueAt, brake.HoldUntil)
+	if in.Result.Controller.Now.Before(brake.DelayFailoverUntil) {
+		d.RequeueAt = timing.Earliest(d.RequeueAt, brake.DelayFailoverUntil)
 		return false
 	}
-	return in.Result.OutagesByNode[node].Proven && !brake.Frozen
+	return in.Result.OutagesByNode[node].Proven && !brake.FailoverStopped
 }
 
 // queueNodeFailover opens a Failover for a node, unless an existing Failover already covers the outage.

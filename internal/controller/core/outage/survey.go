@@ -170,7 +170,7 @@ func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting,
 
 // severAfter returns how long the node must be silent before the connections of a pod are closed.
 func (n *failedNodeSurvey) severAfter(entry *failedPod) time.Duration {
-	after := verdict.ExpectedPause{}.StallTimeout(verdict.Verdict{StalledWithNode: n.Outage.Cause == verdict.OutageFrozen})
+	after := verdict.ExpectedPause{}.StallTimeout(verdict.Verdict{StallCausedByNode: n.Outage.Cause == verdict.OutageFrozen})
 	if set := n.presence.Spec.Nodes.Failover.SeverAfter; set != nil {
 		after = set.Duration
 	}

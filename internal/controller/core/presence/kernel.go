@@ -26,7 +26,7 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		k := all[name]
 		switch {
-		case !k.Online || k.Result == "":
+		case !k.ObserverOnline || k.Result == "":
 			unreported = append(unreported, name)
 			continue
 		case k.Result == string(wire.ProbeSocketsUnreadable):
@@ -34,7 +34,7 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 		case k.Result == string(wire.ProbePortClosed):
 			portClosed = append(portClosed, name)
 		}
-		if k.CannotClose {
+		if k.CannotCloseConnections {
 			cannotClose = append(cannotClose, name)
 		}
 		if k.Connections >= 0 {

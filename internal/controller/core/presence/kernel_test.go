@@ -13,12 +13,12 @@ import (
 
 func TestKernelAskedConditionNamesServersWithProblem(t *testing.T) {
 	kernelReport := func(result wire.ProbeResult, connections int) verdict.KernelObservation {
-		return verdict.KernelObservation{Result: string(result), Online: true, Connections: connections, Detail: "why it is so"}
+		return verdict.KernelObservation{Result: string(result), ObserverOnline: true, Connections: connections, Detail: "why it is so"}
 	}
 	offline := kernelReport(wire.ProbeOK, 40)
-	offline.Online = false
+	offline.ObserverOnline = false
 	unable := kernelReport(wire.ProbeOK, 5)
-	unable.CannotClose = true
+	unable.CannotCloseConnections = true
 	for _, tt := range []struct {
 		name        string
 		all         map[string]verdict.KernelObservation

@@ -94,7 +94,7 @@ func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
 		return nil
 	}
 	s := &v1alpha1.SeverStatus{After: metav1.Duration{Duration: group.SeverAfter(verdict.Verdict{})}}
-	if at := group.ExpectedServerPause.LearnedAt; !at.IsZero() {
+	if at := group.ExpectedServerPause.LastObservedAt; !at.IsZero() {
 		s.LearnedAt = new(cluster.APITime(at))
 	}
 	return s
@@ -126,7 +126,7 @@ func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set condi
 	switch {
 	case group.MemberKind == v1alpha1.SubjectClients:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
-	case brake.Frozen:
+	case brake.FailoverStopped:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, brake.Reason, "Failover is stopped. "+brake.Message)
 	case group.PlanDecision.NoHeadroom:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, group.PlanDecision.BlockedMessage)
@@ -150,7 +150,7 @@ func setCalibratingCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGrou
 	switch {
 	case c.UsualAnswerTime == 0:
 		set(v1alpha1.ConditionCalibrating, metav1.ConditionTrue, v1alpha1.ReasonMeasuring,
-			fmt.Sprintf("Measuring how long healthy servers take to answer. This needs %v of steady answers. Failover works meanwhile.", verdict.CalibrationPeriod))
+			fmt.Sprintf("Measuring how long healthy servers take to answer. This needs %v of steady answers. Failover works meanwhile.", verdict.AnswerTimeSettlePeriod))
 	case !c.FitsLimit(limit):
 		set(v1alpha1.ConditionCalibrating, metav1.ConditionTrue, v1alpha1.ReasonAnswerTimeTooShort,
 			fmt.Sprintf("Healthy servers take up to %v to answer. That is close to the limit of %v, so a busy server may count as overloaded. Set servers.overload.answerTime to %v.", usual, limit, c.SuggestedLimit()))

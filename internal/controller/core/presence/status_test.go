@@ -72,7 +72,7 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 		{name: "etcd is away", group: serverGroup(verdict.Alive),
 			change: func(p *judge.MemberGroup, w *verdict.ControllerState) {
 				w.StoreUnavailableFor = verdict.StoreOutageLimit
-				p.Judgement.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonStoreAway}
+				p.Judgement.Brake = verdict.Brake{FailoverStopped: true, Reason: v1alpha1.ReasonStoreAway}
 			},
 			healthy: "True", reason: v1alpha1.ReasonAllAlive, ready: v1alpha1.ReasonStoreAway, frozen: v1alpha1.ReasonStoreAway,
 			summaryReason: v1alpha1.ReasonStoreAway},
@@ -107,7 +107,7 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 
 func TestServersAreFrozenIfNodesAreFrozen(t *testing.T) {
 	r := resultIn(warmWorld())
-	r.NodeJudgement.Brake = verdict.Brake{Frozen: true, Reason: v1alpha1.ReasonTooManyLost}
+	r.NodeJudgement.Brake = verdict.Brake{FailoverStopped: true, Reason: v1alpha1.ReasonTooManyLost}
 	s := BuildStatus(v1alpha1.PresenceStatus{}, r, serverGroup(verdict.Alive, verdict.Dead))
 	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c.Reason != v1alpha1.ReasonTooManyLost {
 		t.Errorf("got condition Frozen %+v, want the reason TooManyLost", c)

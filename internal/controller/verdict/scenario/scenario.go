@@ -36,14 +36,15 @@ type EvidenceLine struct {
 	Args          []Arg
 }
 
-// Arg is "key=value", or "key" with the value "true".
+// Arg is one argument of an EvidenceLine, written as "key=value". A bare "key" has the value "true".
 type Arg struct{ Key, Value string }
 
-// Judge is the code under test. Each file gets a new one.
+// Judge is the interface of the code under test. Each scenario file is run with a new Judge.
 type Judge interface {
 	// Apply adds one line of evidence.
 	Apply(EvidenceLine) error
-	// Judge returns the results that are new, one per line, and when to call it again. Zero: never.
+	// Judge evaluates the evidence at the given time. It returns one line for each new result, and the time
+	// at which it must be called again, or zero if no call is needed.
 	Judge(at time.Duration) (results []string, next time.Duration)
 }
 
@@ -91,7 +92,8 @@ func runFile(t *testing.T, file string, j Judge) {
 	}
 }
 
-// replayFile returns the file with the present results instead of the expected ones.
+// replayFile runs a scenario, and returns the text of its file with the expected results replaced by the
+// actual ones.
 func replayFile(file []byte, j Judge) ([]byte, error) {
 	var out bytes.Buffer
 	var at, next time.Duration
