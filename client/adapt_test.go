@@ -120,26 +120,26 @@ func TestHungServerDoesNotChangeAdaptiveInterval(t *testing.T) {
 		r := newIntervalPolicy(Config{Heartbeat: newBisect(t, 30*time.Second, 10*time.Minute), Network: "home"})
 		rnd, now := seededRand(1), epoch
 		r.onConnected(now, 0)
-		b := &heartbeatTracker{intervals: &r, rtt: rttEstimator{minTimeout: time.Second, maxTimeout: time.Second}, maxMisses: 2}
+		b := &heartbeatTracker{intervalPolicy: &r, rtt: rttEstimator{minTimeout: time.Second, maxTimeout: time.Second}, maxMisses: 2}
 		b.start(now, rnd)
 		for range 3 { // after 60, 120 and 240 s
 			b.recordReceive(now, true, rnd)
 			now = b.nextWakeup()
-			if v := b.tick(now, rnd, ackUnknown); v != decisionPing {
+			if v := b.tick(now, rnd, tcpAckUnknown); v != decisionSendPing {
 				t.Fatalf("got verdict %d, want another beat", v)
 			}
 		}
 		for tries := 1; ; tries++ {
 			now = b.nextWakeup()
-			if b.tick(now, rnd, p) == decisionLeave {
+			if b.tick(now, rnd, p) == decisionLeaveServer {
 				return r.strategyState, tries
 			}
 		}
 	}
-	if s, tries := learned(ackComplete); tries != 2 || s.Networks[0].High != 0 {
+	if s, tries := learned(tcpAckComplete); tries != 2 || s.Networks[0].High != 0 {
 		t.Errorf("left after %d unanswered beats and learned %+v, want 2 beats (Misses) and no limit for the network", tries, s.Networks[0])
 	}
-	if s, tries := learned(ackPending); tries != 4 || s.Networks[0].High == 0 {
+	if s, tries := learned(tcpAckPending); tries != 4 || s.Networks[0].High == 0 {
 		t.Errorf("left after %d unanswered beats and learned %+v, want 4 beats and a limit for the network", tries, s.Networks[0])
 	}
 }

@@ -18,13 +18,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// receiveMaximum is how many messages the server can send before it waits for a PUBACK. paho
+// mqttReceiveMaximum is how many messages the server can send before it waits for a PUBACK. paho
 // reserves memory for that many on each connection: 512 KiB with MQTT's default.
-const receiveMaximum = 16
+const mqttReceiveMaximum = 16
 
-// attemptConnect connects to one server: it reads the token, dials and waits for the CONNACK. It returns a
-// session and an acceptedEvent, or nil and a connectFailedEvent.
-func (c *Client) attemptConnect(ctx context.Context, action dialAction) (*session, any) {
+// connectToServer connects to one server: it reads the token, dials and waits for the CONNACK. It returns a
+// session and an connectAcceptedEvent, or nil and a connectFailedEvent.
+func (c *Client) connectToServer(ctx context.Context, action dialAction) (*session, any) {
 	ctx, cancel := context.WithTimeoutCause(ctx, action.timeout, ErrTimeout)
 	defer cancel()
 	password := c.cfg.Password
@@ -53,16 +53,16 @@ func (c *Client) attemptConnect(ctx context.Context, action dialAction) (*sessio
 	}
 	s := c.newSession(nc, action)
 	stop := context.AfterFunc(ctx, func() { _ = s.conn.Close() })
-	ack, err := s.paho.Connect(ctx, c.connectPacket(password, action))
+	ack, err := s.mqttClient.Connect(ctx, c.connectPacket(password, action))
 	inTime := stop()
 	if err == nil {
 		if !inTime {
 			err = ErrTimeout
 		} else if err = s.applyConnack(ack.Properties); err == nil {
 			s.udp = c.openUDPChannel(ctx, ack.Properties.User)
-			a := acceptedEvent{attemptID: action.attemptID, address: action.address, server: s.server, hints: parseRoutingHints(ack.Properties.User, "")}
+			a := connectAcceptedEvent{attemptID: action.attemptID, address: action.address, serverName: s.serverName, hints: parseRoutingHints(ack.Properties.User, "")}
 			if k := ack.Properties.ServerKeepAlive; k != nil {
-				a.keepAlive = *k
+				a.serverKeepAliveSeconds = *k
 			}
 			return s, a
 		}
@@ -75,25 +75,26 @@ func (c *Client) attemptConnect(ctx context.Context, action dialAction) (*sessio
 			parseRoutingHints(ack.Properties.User, ack.Properties.ServerReference))
 	}
 	if !isConnError(err) && !errors.Is(err, ErrProtocol) {
-		err = fmt.Errorf("%w: %w", ErrProtocol, err) // the CONNACK arrived, but is invalid
+		err = fmt.Errorf("%w: %w", ErrProtocol, err) // The CONNACK arrived, but it is invalid.
 	}
 	return fail(s.conn.failureCause(err), routingHints{})
 }
 
 // newSession returns a session on a new connection.
 func (c *Client) newSession(nc net.Conn, action dialAction) *session {
-	s := &session{socket: unwrapTCPSocket(nc), address: action.address, adopted: make(chan struct{}), postEvent: c.postSessionEvent, clockNow: c.cfg.Clock.Now, messageHandled: make(chan struct{}, 1)}
+	s := &session{socket: unwrapTCPSocket(nc), address: action.address, activated: make(chan struct{}), postEvent: c.postSessionEvent, clockNow: c.cfg.Clock.Now, messageHandled: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.socket.setTimeouts(time.Duration(action.keepAlive)*time.Second, action.timeout)
+	s.socket.setTimeouts(time.Duration(action.keepAliveSeconds)*time.Second, action.timeout)
 	s.conn = newValidatingConn(nc, c.cfg.AckTimeout, func(kind byte) {
 		s.waitForPreviousMessage(kind)
-		s.postEvent(s, packetEvent{isPingResp: kind == packets.PINGRESP})
+		s.postEvent(s, packetReceivedEvent{isPingResp: kind == packets.PINGRESP})
 	})
-	s.paho = paho.NewClient(paho.ClientConfig{
+	s.mqttClient = paho.NewClient(paho.ClientConfig{
 		Conn:        s.conn,
-		PingHandler: noPinger{},
-		AuthHandler: noAuth{},
-		// This timeout is meant to never expire: attempts and messages have their own time limits.
+		PingHandler: noopPinger{},
+		AuthHandler: noopAuthHandler{},
+		// Set paho's timeout so high that it never expires, because connection attempts and messages have
+		// their own time limits.
 		PacketTimeout: 24 * time.Hour,
 		OnPublishReceived: []func(paho.PublishReceived) (bool, error){func(p paho.PublishReceived) (bool, error) {
 			c.watchRegistry.handleMessage(s, p.Packet)
@@ -104,12 +105,12 @@ func (c *Client) newSession(nc net.Conn, action dialAction) *session {
 			return true, nil
 		}},
 		OnClientError: func(err error) {
-			if !s.closedOnPurpose.Load() {
+			if !s.tcpClosedForUDP.Load() {
 				s.postEvent(s, connFailedEvent{s.conn.failureCause(err)})
 			}
 		},
 		OnServerDisconnect: func(p *paho.Disconnect) {
-			if s.closedOnPurpose.Load() {
+			if s.tcpClosedForUDP.Load() {
 				return
 			}
 			g := parseRoutingHints(p.Properties.User, p.Properties.ServerReference)
@@ -120,12 +121,12 @@ func (c *Client) newSession(nc net.Conn, action dialAction) *session {
 }
 
 func (c *Client) connectPacket(password string, action dialAction) *paho.Connect {
-	maxInFlight, size := uint16(receiveMaximum), uint32(maxPacketBytes)
+	maxInFlight, size := uint16(mqttReceiveMaximum), uint32(maxPacketBytes)
 	p := &paho.Connect{
 		ClientID:     c.cfg.ClientID,
 		Username:     c.cfg.Presence,
 		UsernameFlag: true,
-		KeepAlive:    action.keepAlive,
+		KeepAlive:    action.keepAliveSeconds,
 		CleanStart:   true,
 		Properties: &paho.ConnectProperties{
 			ReceiveMaximum:     &maxInFlight,
@@ -139,8 +140,8 @@ func (c *Client) connectPacket(password string, action dialAction) *paho.Connect
 	if c.cfg.UDP {
 		p.Properties.User.Add(wire.PropUDP, "1")
 	}
-	if action.leftServer != "" {
-		p.Properties.User.Add(wire.PropLeftServer, action.leftServer)
+	if action.previousServerAndReason != "" {
+		p.Properties.User.Add(wire.PropLeftServer, action.previousServerAndReason)
 	}
 	for _, prop := range c.currentPlace().userProperties() {
 		p.Properties.User.Add(prop.Name, prop.Value)
@@ -155,7 +156,7 @@ func (c *Client) connectPacket(password string, action dialAction) *paho.Connect
 
 // applyConnack stores the server's name, packet size limit and signing key from a CONNACK.
 func (s *session) applyConnack(p *paho.ConnackProperties) (err error) {
-	s.server, _ = userProperty(p.User, wire.PropServer)
+	s.serverName, _ = userProperty(p.User, wire.PropServer)
 	if p.MaximumPacketSize != nil {
 		s.maxPacketBytes = int(*p.MaximumPacketSize)
 	}
@@ -172,7 +173,7 @@ func parseRoutingHints(user paho.UserProperties, reference string) routingHints 
 	if hasList {
 		hints.hasServerList, hints.servers = true, wire.ParseServers(list)
 	}
-	hints.references = strings.Fields(reference)
+	hints.redirectAddresses = strings.Fields(reference)
 	retryAfter, _ := userProperty(user, wire.PropRetryAfter)
 	if ms, err := strconv.ParseUint(retryAfter, 10, 32); err == nil {
 		hints.retryAfter = time.Duration(ms) * time.Millisecond
@@ -201,17 +202,18 @@ func isDialError(err error) bool {
 	return errors.As(err, &network) && network.Op == "dial"
 }
 
-// noPinger stops paho from sending pings, because the eventLoop sends them.
-type noPinger struct{}
+// noopPinger stops paho from sending pings, because the eventLoop sends them.
+type noopPinger struct{}
 
-func (noPinger) Run(context.Context, net.Conn, uint16) error { return nil }
-func (noPinger) PacketSent()                                 {}
-func (noPinger) PacketReceived()                             {}
-func (noPinger) PingResp()                                   {}
-func (noPinger) SetDebug(log.Logger)                         {}
+func (noopPinger) Run(context.Context, net.Conn, uint16) error { return nil }
+func (noopPinger) PacketSent()                                 {}
+func (noopPinger) PacketReceived()                             {}
+func (noopPinger) PingResp()                                   {}
+func (noopPinger) SetDebug(log.Logger)                         {}
 
-// noAuth handles an authentication method in a CONNACK. Without a handler, paho panics.
-type noAuth struct{}
+// noopAuthHandler is an MQTT authentication handler that does nothing. Without a handler, the paho library
+// panics if a CONNACK names an authentication method.
+type noopAuthHandler struct{}
 
-func (noAuth) Authenticate(*paho.Auth) *paho.Auth { return &paho.Auth{} }
-func (noAuth) Authenticated()                     {}
+func (noopAuthHandler) Authenticate(*paho.Auth) *paho.Auth { return &paho.Auth{} }
+func (noopAuthHandler) Authenticated()                     {}

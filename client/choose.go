@@ -7,12 +7,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// chooseServer returns the index of one of candidates, which must not be empty. It draws two at random, and
+// pickByFreeCapacity returns the index of one of candidates, which must not be empty. It draws two at random, and
 // picks one of them with a probability in proportion to its free capacity.
 //
 // Always taking the emptier server would be worse. The loads can be hours old, and all clients of a hung
 // server have nearly the same list, so they would all move to the same server (see TestChooseDoesNotHerd).
-func chooseServer(rnd *rand.Rand, candidates []wire.ServerHint) int {
+func pickByFreeCapacity(rnd *rand.Rand, candidates []wire.ServerHint) int {
 	n := len(candidates)
 	if n == 1 {
 		return 0
@@ -21,20 +21,20 @@ func chooseServer(rnd *rand.Rand, candidates []wire.ServerHint) int {
 	if j >= i {
 		j++
 	}
-	a, b := freeCapacity(candidates[i]), freeCapacity(candidates[j])
+	a, b := freeCapacityPercent(candidates[i]), freeCapacityPercent(candidates[j])
 	if rnd.IntN(a+b) < a {
 		return i
 	}
 	return j
 }
 
-// freeCapacity returns the free capacity of a server in percent. It is at least 1, so that a full server
+// freeCapacityPercent returns the free capacity of a server in percent. It is at least 1, so that a full server
 // can still be chosen.
-func freeCapacity(h wire.ServerHint) int { return 101 - min(max(h.Load, 0), 100) }
+func freeCapacityPercent(h wire.ServerHint) int { return 101 - min(max(h.Load, 0), 100) }
 
-// jitteredBackoff returns the wait before round n, which counts from 0. The wait is random, and below both
-// minimum × 2^n and maximum. This is "full jitter" (AWS Architecture Blog, 2015), which spreads clients
-// better than other forms.
+// jitteredBackoff returns how long to wait before retry number n, which counts from 0. The wait is random,
+// and below both minimum × 2^n and maximum. This is "full jitter" (AWS Architecture Blog, 2015), which
+// spreads clients better than other forms of jitter.
 func jitteredBackoff(rnd *rand.Rand, minimum, maximum time.Duration, n int) time.Duration {
 	ceiling := maximum
 	if n < 62 && minimum <= maximum>>n {

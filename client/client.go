@@ -12,25 +12,26 @@ import (
 
 // Client is a connection to Rollcall that moves between servers. It is safe for concurrent use.
 type Client struct {
-	cfg           Config // with defaults applied
-	events        eventDispatcher
-	metrics       clientMetrics
-	tcpUsers      atomic.Int64 // callers that need the TCP connection in UDP mode
-	inbox         chan loopMessage
-	watchRegistry watchRegistry
-	resendBuffer  resendBuffer
+	cfg             Config // with defaults applied
+	eventDispatcher eventDispatcher
+	metrics         clientMetrics
+	tcpHoldCount    atomic.Int64 // number of callers that need the TCP connection to stay open in UDP mode
+	loopInbox       chan loopMessage
+	watchRegistry   watchRegistry
+	resendBuffer    resendBuffer
 
 	ctx      context.Context // ends when Close is called
 	cancel   context.CancelFunc
-	wg       sync.WaitGroup // all goroutines of the client
+	wg       sync.WaitGroup // tracks all goroutines of the client
 	loopDone chan struct{}
 
 	mu             sync.Mutex
-	currentSession *session      // nil: not connected
+	currentSession *session      // nil while the client isn't connected
 	lastConnectErr error         // nil while connected
 	stateChanged   chan struct{} // closed and replaced by setConnState
-	closeErr       error         // what Close returns if it is called now
-	// finalHeartbeatState is the state of the strategy Config.Heartbeat when the eventLoop ended.
+	closeErr       error         // the error that Close will return
+	// finalHeartbeatState is the last state of the adaptive heartbeat strategy, saved when the eventLoop
+	// ends.
 	finalHeartbeatState adaptive.State
 	// attributes are sent to every new server. attributesVersion starts at 1 and grows with each change.
 	attributes        map[string]string
@@ -49,12 +50,12 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client config: Registerer: %w", err)
 	}
-	c := &Client{cfg: cfg, metrics: m, inbox: make(chan loopMessage), watchRegistry: newWatchRegistry(), loopDone: make(chan struct{}), stateChanged: make(chan struct{}), attributes: cfg.Attributes, attributesVersion: 1, place: cfg.Place}
+	c := &Client{cfg: cfg, metrics: m, loopInbox: make(chan loopMessage), watchRegistry: newWatchRegistry(), loopDone: make(chan struct{}), stateChanged: make(chan struct{}), attributes: cfg.Attributes, attributesVersion: 1, place: cfg.Place}
 	c.resendBuffer.retention = cfg.Resend
 	if cfg.OnEvent != nil {
-		c.events.handler = func(e Event) { cfg.OnEvent(c, e) }
+		c.eventDispatcher.handler = func(e Event) { cfg.OnEvent(c, e) }
 	}
-	c.events.wg = &c.wg
+	c.eventDispatcher.wg = &c.wg
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.wg.Go(c.runLoop)
 	return c, nil
@@ -92,7 +93,7 @@ func (c *Client) Server() (address, server string) {
 	if s == nil {
 		return "", ""
 	}
-	return s.address, s.server
+	return s.address, s.serverName
 }
 
 // Close takes the client offline at once. It returns when all goroutines of the client have ended,

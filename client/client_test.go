@@ -30,7 +30,7 @@ func TestMovedClientPingsAgainSoon(t *testing.T) {
 		s.expectNoEventFor(8 * time.Second)
 		s.mustClose()
 		_, pings, _ := two.receivedPackets()
-		if len(pings) != 3 || pings[1].Sub(moved) != confirmHeartbeatDelay || pings[2].Sub(moved) != confirmHeartbeatDelay+5*time.Second {
+		if len(pings) != 3 || pings[1].Sub(moved) != earlyHeartbeatDelay || pings[2].Sub(moved) != earlyHeartbeatDelay+5*time.Second {
 			t.Errorf("pings at %v after a move at %v, want them after 0 s, 2 s and 7 s", pings, moved)
 		}
 	})

@@ -52,17 +52,18 @@ type Config struct {
 	// BackgroundInterval replaces Interval after a call of Client.Background, until Foreground is
 	// called. Zero: Interval.
 	BackgroundInterval time.Duration
-	// Jitter is the fraction of the interval by which a heartbeat can be early, at random. The second
-	// heartbeat of a connection comes at any time in the interval. Both spread the heartbeats of clients that
-	// connected together. It must be below 1. Zero: DefaultJitter, or no jitter if Heartbeat is set.
-	// Negative: no jitter.
+	// Jitter is the largest fraction of the interval by which a heartbeat is sent early, at random. In
+	// addition, the second heartbeat of a connection is sent at a random time within the interval. This
+	// spreads out the heartbeats of clients that connected together. Jitter must be below 1. Zero means
+	// DefaultJitter, or no jitter if Heartbeat is set. A negative value turns jitter off.
 	Jitter float64
 	// Heartbeat is a strategy that finds the longest interval that the network allows, for clients on
 	// batteries and behind NATs: adaptive.NewBisect or adaptive.NewMars. Nil: the client uses Interval and
 	// BackgroundInterval.
 	Heartbeat adaptive.Strategy
-	// HeartbeatState is what Client.Heartbeat returned in an earlier process, so that Heartbeat
-	// doesn't have to learn again. Zero: it starts from the beginning.
+	// HeartbeatState restores what the adaptive heartbeat strategy learned in an earlier process. Set it to
+	// the value that Client.Heartbeat returned there. With the zero value, the strategy starts from the
+	// beginning.
 	HeartbeatState adaptive.State
 	// Network names the network that the client starts on, so that the Heartbeat strategy can remember what
 	// it learns there. Report later networks with Client.NetworkChanged. Empty: unknown, and the strategy
@@ -81,36 +82,39 @@ type Config struct {
 	// MinAckTimeout is the lower bound of the adaptive answer timeout. Set it to AckTimeout for a fixed
 	// timeout. Zero: DefaultMinAckTimeout, or AckTimeout if that is less.
 	MinAckTimeout time.Duration
-	// Misses is how many late answers in a row make the client leave the server. After each of
-	// them, except the last, the client sends another heartbeat at once. It therefore leaves a
-	// hung server Misses × AckTimeout after the first unanswered heartbeat.
+	// Misses is the number of consecutive late heartbeat answers after which the client leaves the server.
+	// After each late answer except the last, the client sends another heartbeat at once. It therefore leaves
+	// a hung server Misses × AckTimeout after the first unanswered heartbeat.
 	//
-	// With a Heartbeat, a late answer counts only if the server's kernel has acknowledged the
-	// heartbeat. Otherwise a NAT may have dropped the connection, and Heartbeat decides.
+	// If Heartbeat is set, a late answer counts only if the server's kernel has acknowledged the heartbeat.
+	// Otherwise a NAT may have dropped the connection, and the Heartbeat strategy decides whether to
+	// reconnect.
 	//
-	// If a server is late within AvoidFor after it accepted the client, the network or the client is
-	// probably slow. The next server therefore gets twice as many misses, up to four times Misses.
-	// Zero: DefaultMisses.
+	// If a server answers late within AvoidFor after it accepted the client, the network or the client is
+	// probably slow. The client therefore allows the next server twice as many late answers, up to four times
+	// Misses. Zero: DefaultMisses.
 	Misses int
-	// AvoidFor is how long the client avoids a server that it has left. It still connects there if
-	// no other server is available, or if another server sends it there. The client knows a server
-	// by its name, too, so this works behind a Service. Zero: DefaultAvoidFor.
+	// AvoidFor is how long the client avoids a server that it has left. The client still connects to that
+	// server if no other is available, or if another server redirects it there. Servers are also recognized
+	// by name, so this works behind a Service. Zero: DefaultAvoidFor.
 	AvoidFor time.Duration
-	// MinBackoff and MaxBackoff limit the wait after all servers were tried once. The wait is
-	// random, and at most MinBackoff × 2^round and MaxBackoff. A Watch waits as long if a server
-	// has no capacity for it. Zero: DefaultMinBackoff and DefaultMaxBackoff.
+	// MinBackoff and MaxBackoff limit how long the client waits after it has tried every server without
+	// success. The wait is random. Its upper bound starts at MinBackoff and doubles with each retry, up to
+	// MaxBackoff. Watch uses the same backoff if a server has no capacity for another watcher. Zero:
+	// DefaultMinBackoff and DefaultMaxBackoff.
 	MinBackoff, MaxBackoff time.Duration
 
 	// Attributes describe the client to its watchers: at most 16, together at most 1 KiB, and 3 KiB
 	// as JSON. See Client.SetAttributes.
 	Attributes map[string]string
-	// Will is sent to watchers if the client goes offline without Close. At most 256 bytes.
-	// Nil: none.
+	// Will is a message that watchers receive if the client goes offline without calling Close (MQTT's last
+	// will). It can have at most 256 bytes. Nil: none.
 	Will []byte
-	// Resend protects data of Beat and Report that a server acknowledged, but may not have used before it
-	// failed. After a lost connection, the client sends the next server what was acknowledged in the last
-	// Resend before the loss: at most 64 messages, together at most 64 KiB. Receivers can see duplicates. The
-	// maximum is MaxResend. Zero: the client repeats only what wasn't acknowledged.
+	// Resend guards against a server that acknowledges a message from Beat or Report, and then fails before
+	// it has processed the message. After a lost connection, the client sends the next server all messages
+	// that were acknowledged within this duration before the loss: at most 64 messages, together at most 64
+	// KiB. Receivers can therefore see duplicates. The maximum is MaxResend. With zero, the client repeats
+	// only unacknowledged messages.
 	Resend time.Duration
 
 	// Exclude returns true for addresses that the client must never use. It must not block.

@@ -16,9 +16,9 @@ const (
 	// The client sends this limit in CONNECT and checks it, because paho would otherwise reserve up
 	// to 256 MiB for the length in a header.
 	maxPacketBytes = 64 << 10
-	// readGraceAfterWriteError is how long the client still reads after a write has failed. The server may have
+	// readTimeoutAfterWriteError is how long the client still reads after a write has failed. The server may have
 	// sent a DISCONNECT that names another server.
-	readGraceAfterWriteError = 100 * time.Millisecond
+	readTimeoutAfterWriteError = 100 * time.Millisecond
 )
 
 // validatingConn is the connection that paho uses. It accepts only packets that a heartbeat server can send,
@@ -30,10 +30,10 @@ type validatingConn struct {
 	reader       *bufio.Reader
 	validator    packetValidator
 	writeTimeout time.Duration
-	onPacket     func(kind byte) // called by the reading goroutine for each packet after CONNACK; can block
+	onPacket     func(kind byte) // called by the reading goroutine for each packet after the CONNACK; may block
 
 	mu       sync.Mutex
-	writeErr error // the first error
+	writeErr error // the first error of a write
 }
 
 func newValidatingConn(c net.Conn, writeTimeout time.Duration, onPacket func(byte)) *validatingConn {
@@ -46,7 +46,8 @@ func newValidatingConn(c net.Conn, writeTimeout time.Duration, onPacket func(byt
 	}
 }
 
-// Read checks the packets that it reads. Only one goroutine may call it at a time.
+// Read reads from the connection, and fails if it receives a packet that isn't allowed. Only one goroutine
+// may call it at a time.
 func (c *validatingConn) Read(p []byte) (int, error) {
 	n, err := c.reader.Read(p)
 	for i := range p[:n] {
@@ -62,7 +63,7 @@ func (c *validatingConn) Read(p []byte) (int, error) {
 }
 
 // Write fails after the write timeout. After an error, Read fails too, at the latest after
-// readGraceAfterWriteError.
+// readTimeoutAfterWriteError.
 func (c *validatingConn) Write(p []byte) (int, error) {
 	_ = c.SetWriteDeadline(time.Now().Add(c.writeTimeout))
 	n, err := c.Conn.Write(p)
@@ -75,9 +76,9 @@ func (c *validatingConn) Write(p []byte) (int, error) {
 	}
 	c.mu.Unlock()
 	if os.IsTimeout(err) {
-		_ = c.Close() // the server may have got half a packet
+		_ = c.Close() // Close the connection, because the server may have received half a packet.
 	} else {
-		_ = c.SetReadDeadline(time.Now().Add(readGraceAfterWriteError))
+		_ = c.SetReadDeadline(time.Now().Add(readTimeoutAfterWriteError))
 	}
 	return n, err
 }
@@ -107,29 +108,29 @@ func (c *validatingConn) sendPing() {
 type packetValidator struct {
 	packetType     byte
 	hasReadConnack bool
-	position       int // part of the packet that comes next: 0 type, 1 to 4 length, 5 content
+	parseState     int // part of the packet that comes next: 0 type, 1 to 4 length, 5 content
 	remainingBytes int // unread bytes of the packet's content
 }
 
-// consumeByte takes the next byte. done is true for the last byte of a packet, and kind is the packet's
-// type.
+// consumeByte validates the next byte of the stream. If the byte completes a packet, done is true and kind is
+// the packet's type.
 func (v *packetValidator) consumeByte(b byte) (kind byte, done bool, err error) {
-	switch v.position {
+	switch v.parseState {
 	case 0:
 		if !v.isAllowedHeader(b) {
 			return 0, false, fmt.Errorf("%w: a packet begins with 0x%02X", ErrProtocol, b)
 		}
-		v.packetType, v.position, v.remainingBytes = b>>4, 1, 0
+		v.packetType, v.parseState, v.remainingBytes = b>>4, 1, 0
 		return 0, false, nil
 	case 5:
 		v.remainingBytes--
 	default:
-		v.remainingBytes |= int(b&0x7F) << (7 * (v.position - 1))
+		v.remainingBytes |= int(b&0x7F) << (7 * (v.parseState - 1))
 		if b&0x80 != 0 {
-			if v.position == 4 {
+			if v.parseState == 4 {
 				return 0, false, fmt.Errorf("%w: the length of a packet has more than 4 bytes", ErrProtocol)
 			}
-			v.position++
+			v.parseState++
 			return 0, false, nil
 		}
 		if v.remainingBytes > maxPacketBytes {
@@ -138,12 +139,12 @@ func (v *packetValidator) consumeByte(b byte) (kind byte, done bool, err error) 
 		if !v.hasReadConnack && v.remainingBytes < 3 {
 			return 0, false, fmt.Errorf("%w: the CONNACK is from an older MQTT version", ErrProtocol)
 		}
-		v.position = 5
+		v.parseState = 5
 	}
 	if v.remainingBytes > 0 {
 		return 0, false, nil
 	}
-	v.position, v.hasReadConnack = 0, true
+	v.parseState, v.hasReadConnack = 0, true
 	return v.packetType, true, nil
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// NetworkChanged reports that the device is on another network. The client drops its connection,
-// because it can't work any more, and connects again, to the same server first. Config.Heartbeat
-// remembers what it learned under the network's name. Empty: the name is unknown.
+// NetworkChanged reports that the device has switched to another network. The client drops its connection,
+// which can no longer work, and reconnects, trying the same server first. network is the name of the new
+// network, or empty if it is unknown. The strategy in Config.Heartbeat stores what it learns under that name.
 func (c *Client) NetworkChanged(network string) {
 	if len(network) > adaptive.MaxNetworkName {
 		network = ""
@@ -31,14 +31,14 @@ func (c *Client) Background() { c.postEvent(foregroundEvent{false}) }
 
 // Wake reports that the device slept, or that its screen was turned on. The client sends a
 // heartbeat, or connects at once. Answers that were due in the meantime don't count as late.
-func (c *Client) Wake() { c.postEvent(wakeEvent{}) }
+func (c *Client) Wake() { c.postEvent(deviceWakeEvent{}) }
 
 // Move makes the client connect to another server, and avoid the current one for Config.AvoidFor.
-func (c *Client) Move() { c.postEvent(moveRequestedEvent{}) }
+func (c *Client) Move() { c.postEvent(serverSwitchRequestedEvent{}) }
 
 func (c *Client) postEvent(event any) {
 	select {
-	case c.inbox <- loopMessage{nil, event}:
+	case c.loopInbox <- loopMessage{nil, event}:
 	case <-c.ctx.Done():
 	}
 }
@@ -48,11 +48,11 @@ func (c *Client) postEvent(event any) {
 func (c *Client) Heartbeat() adaptive.State {
 	answer := make(chan adaptive.State, 1)
 	select {
-	case c.inbox <- loopMessage{nil, heartbeatStateRequest(answer)}:
+	case c.loopInbox <- loopMessage{nil, strategyStateRequest(answer)}:
 		return <-answer
 	case <-c.ctx.Done():
 	}
-	<-c.loopDone // doesn't wait for OnEvent, which may call this method
+	<-c.loopDone // Wait only for the loop, not for OnEvent, because OnEvent may be the caller.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.finalHeartbeatState
@@ -73,7 +73,7 @@ func (c *Client) SetAttributes(ctx context.Context, attributes map[string]string
 	c.attributes = attributes
 	c.attributesVersion++
 	c.mu.Unlock()
-	// Config.Resend must not repeat attributes: newer ones may have been set since.
+	// Bypass the resend buffer, because resending these attributes later could overwrite newer ones.
 	return c.publish(ctx, wire.TopicHeartbeat, encodeAttributes(attributes))
 }
 
@@ -100,8 +100,8 @@ func encodeAttributes(attributes map[string]string) []byte {
 	return payload
 }
 
-// restoreSessionState sends the client's subscriptions and attributes to a new server, and repeats the data
-// of Config.Resend.
+// restoreSessionState sends the client's subscriptions and attributes to a new server, and resends the
+// messages in the resend buffer.
 func (l *eventLoop) restoreSessionState(s *session) {
 	if l.watchRegistry.hasSubscriptions() {
 		l.startSubscriptionSync(s)
@@ -110,7 +110,7 @@ func (l *eventLoop) restoreSessionState(s *session) {
 	if attributes, _ := l.currentAttributes(); attributes == nil && len(toResend) == 0 {
 		return
 	}
-	release := l.holdTCP()
+	release := l.keepTCPOpen()
 	l.wg.Go(func() {
 		defer release()
 		l.sendAttributes(s)
@@ -146,8 +146,8 @@ func (c *Client) currentAttributes() (attributes map[string]string, version uint
 	return c.attributes, c.attributesVersion
 }
 
-// sendInterval declares a new heartbeat interval to the server.
-func (l *eventLoop) sendInterval(s *session, d declareIntervalAction) {
+// sendInterval tells the server the client's new heartbeat interval.
+func (l *eventLoop) sendInterval(s *session, d sendIntervalAction) {
 	l.metrics.intervalChanges.Inc()
 	err := s.publish(s.ctx, wire.TopicKeepAlive, fmt.Appendf(nil, "%d", d.seconds))
 	// The client keeps a shorter interval even if the server refuses it, for example because the

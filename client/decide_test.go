@@ -20,7 +20,7 @@ func TestChoosePrefersServersWithFreeCapacity(t *testing.T) {
 	candidates := []wire.ServerHint{serverHint(addrA, 100), serverHint(addrB, 50), serverHint(addrC, 0)}
 	const n = 30000
 	for range n {
-		counts[chooseServer(rnd, candidates)]++
+		counts[pickByFreeCapacity(rnd, candidates)]++
 	}
 	// The chances are in proportion to the free capacity: 1, 51 and 101.
 	for i, want := range []float64{(1./52 + 1./102) / 3, (51./52 + 51./152) / 3, (101./102 + 101./152) / 3} {
@@ -58,7 +58,7 @@ func TestChooseDoesNotHerd(t *testing.T) {
 		return float64(slices.Max(held)) / mean
 	}
 	for _, loads := range [][]int{{33, 34}, {30, 36}, {33, 33, 34, 34}} {
-		ours, theirs := worst(chooseServer, loads...), worst(lessLoaded, loads...)
+		ours, theirs := worst(pickByFreeCapacity, loads...), worst(lessLoaded, loads...)
 		t.Logf("loads %v: the fullest receiver holds %.2f × the mean; %.2f if always the less loaded of two were taken", loads, ours, theirs)
 		if ours > 1.1 {
 			t.Errorf("loads %v: the fullest server holds %.2f × the mean, want at most 1.1", loads, ours)
@@ -128,10 +128,10 @@ func TestRoutesSkipTriedExcludedAndBusyServers(t *testing.T) {
 				for _, x := range rapid.SliceOfDistinct(address, rapid.ID[string]).Draw(t, "list") {
 					g.servers = append(g.servers, serverHint(x, rapid.IntRange(0, 100).Draw(t, "load")))
 				}
-				g.references = rapid.SliceOfN(address, 0, 2).Draw(t, "references")
+				g.redirectAddresses = rapid.SliceOfN(address, 0, 2).Draw(t, "references")
 				r.applyHints(now, address.Draw(t, "from"), g)
 			},
-			"a new round": func(*rapid.T) { r.startRound(); clear(tried) },
+			"a new round": func(*rapid.T) { r.resetTriedAddresses(); clear(tried) },
 			"try": func(t *rapid.T) {
 				x, ok := r.pickNext(now, rnd)
 				if !ok {
@@ -140,7 +140,7 @@ func TestRoutesSkipTriedExcludedAndBusyServers(t *testing.T) {
 							t.Fatalf("%s was not tried in this round", k)
 						}
 					}
-					if at := r.nextRoundAt(now); at.Before(now) {
+					if at := r.nextDialRoundAt(now); at.Before(now) {
 						t.Fatalf("the next attempt is in the past")
 					}
 					return
@@ -169,9 +169,9 @@ func TestRoutesSkipTriedExcludedAndBusyServers(t *testing.T) {
 					delete(left, x)
 					delete(busy, x)
 					now = now.Add(time.Second)
-					r.markLeft(now, x, "")
+					r.markServerLeft(now, x, "")
 					left[x] = now.Add(30 * time.Second)
-					r.startRound()
+					r.resetTriedAddresses()
 					clear(tried)
 				}
 			},
@@ -186,7 +186,7 @@ func newDefaultTracker(misses int) *heartbeatTracker {
 // newTestTracker returns a heartbeatTracker with a fixed answer timeout of 1 s.
 func newTestTracker(interval time.Duration, jitter float64, misses int) *heartbeatTracker {
 	r := newIntervalPolicy(Config{Interval: interval, BackgroundInterval: interval, Jitter: jitter})
-	return &heartbeatTracker{intervals: &r, rtt: rttEstimator{minTimeout: time.Second, maxTimeout: time.Second}, maxMisses: misses}
+	return &heartbeatTracker{intervalPolicy: &r, rtt: rttEstimator{minTimeout: time.Second, maxTimeout: time.Second}, maxMisses: misses}
 }
 
 func TestSuspendedClientForgivesServerOnce(t *testing.T) {
@@ -194,11 +194,11 @@ func TestSuspendedClientForgivesServerOnce(t *testing.T) {
 	b := newDefaultTracker(1)
 	b.start(now, rnd)
 	now = now.Add(10 * time.Second) // this process was suspended
-	if v := b.tick(now, rnd, ackUnknown); v != decisionPing {
+	if v := b.tick(now, rnd, tcpAckUnknown); v != decisionSendPing {
 		t.Fatalf("verdict %d, want another beat", v)
 	}
 	now = now.Add(10 * time.Second) // it was suspended again, before the server answered
-	if v := b.tick(now, rnd, ackUnknown); v != decisionLeave {
+	if v := b.tick(now, rnd, tcpAckUnknown); v != decisionLeaveServer {
 		t.Fatalf("verdict %d, want to leave", v)
 	}
 }
@@ -207,11 +207,11 @@ func TestAnyPacketResetsMissedHeartbeats(t *testing.T) {
 	rnd, now := seededRand(1), epoch
 	b := newDefaultTracker(2)
 	b.start(now, rnd)
-	if v := b.tick(now.Add(time.Second), rnd, ackUnknown); v != decisionLate {
+	if v := b.tick(now.Add(time.Second), rnd, tcpAckUnknown); v != decisionReportLateAnswer {
 		t.Fatalf("verdict %d, want late", v)
 	}
 	b.recordReceive(now.Add(1500*time.Millisecond), false, rnd)
-	if v := b.tick(now.Add(2500*time.Millisecond), rnd, ackUnknown); v != decisionWait || b.consecutiveMisses != 0 {
+	if v := b.tick(now.Add(2500*time.Millisecond), rnd, tcpAckUnknown); v != decisionWait || b.consecutiveMisses != 0 {
 		t.Fatalf("verdict %d after %d missed answers, want to wait after 0", v, b.consecutiveMisses)
 	}
 }
@@ -247,19 +247,19 @@ func TestHeartbeatTimeoutsMatchModel(t *testing.T) {
 				continue
 			}
 			now = b.nextWakeup()
-			v := b.tick(now, rnd, ackUnknown)
+			v := b.tick(now, rnd, tcpAckUnknown)
 			switch v {
-			case decisionLeave:
+			case decisionLeaveServer:
 				if b.consecutiveMisses != misses || longest <= time.Second {
 					t.Fatalf("left after %d late answers, the longest of them %v; want %d, and one of more than 1 s", b.consecutiveMisses, longest, misses)
 				}
 				return
-			case decisionLate:
+			case decisionReportLateAnswer:
 				if longest <= time.Second {
 					t.Fatalf("got late, but no answer took more than %v", longest)
 				}
 				fallthrough
-			case decisionPing:
+			case decisionSendPing:
 				send(n)
 				n++
 			}
@@ -303,12 +303,12 @@ func TestKeepAliveIsNeverShorterThanTheInterval(t *testing.T) {
 
 func TestEventsBeforeStartAreIgnored(t *testing.T) {
 	c := newStateMachine(Config{Servers: []string{addrA}, Presence: "x/y", ClientID: "z"}.withDefaults(), seededRand(1))
-	for _, e := range []any{packetEvent{}, connFailedEvent{}, connectFailedEvent{}, disconnectEvent{refusal: &Refusal{}}, heartbeatPublishedEvent{}, intervalRefusedEvent{}, wakeEvent{}, moveRequestedEvent{}, networkChangedEvent{}, foregroundEvent{}} {
-		if out := c.step(epoch, e); out != nil || c.phase != phaseNotStarted {
+	for _, e := range []any{packetReceivedEvent{}, connFailedEvent{}, connectFailedEvent{}, disconnectEvent{refusal: &Refusal{}}, heartbeatPublishedEvent{}, intervalRefusedEvent{}, deviceWakeEvent{}, serverSwitchRequestedEvent{}, networkChangedEvent{}, foregroundEvent{}} {
+		if out := c.handleEvent(epoch, e); out != nil || c.phase != phaseNotStarted {
 			t.Errorf("%T before the start: got actions %v, want none", e, out)
 		}
 	}
-	if out := c.step(epoch, acceptedEvent{attemptID: 7}); len(out) != 1 || out[0] != any(discardSessionAction{}) {
+	if out := c.handleEvent(epoch, connectAcceptedEvent{attemptID: 7}); len(out) != 1 || out[0] != any(discardSessionAction{}) {
 		t.Errorf("a connection that wasn't requested: got actions %v, want to discard it", out)
 	}
 }

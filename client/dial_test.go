@@ -35,8 +35,8 @@ func TestClientMakesThreeConnectAttemptsAtOnce(t *testing.T) {
 		for _, at := range w.dialAttempts()[1:] {
 			after = append(after, at.at.Sub(startedAt))
 		}
-		if len(after) != 3 || after[0] != 0 || after[1] != attemptStagger || after[2] != 2*attemptStagger {
-			t.Errorf("attempts after %v, want at once and every %v", after, attemptStagger)
+		if len(after) != 3 || after[0] != 0 || after[1] != parallelDialDelay || after[2] != 2*parallelDialDelay {
+			t.Errorf("attempts after %v, want at once and every %v", after, parallelDialDelay)
 		}
 		s.expectEvent(Offline, "")
 		s.expectNoEventFor(2 * time.Second) // the first attempt has timed out, so the fourth has started

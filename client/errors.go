@@ -18,11 +18,12 @@ var (
 	ErrProtocol = errors.New("not MQTT 5")
 	// ErrTimeout: a server didn't accept the client in time.
 	ErrTimeout = errors.New("no answer in time")
-	// ErrLate: the server answered too many heartbeats in a row late, or not at all.
+	// ErrLate means that too many consecutive heartbeats were answered late or not at all.
 	ErrLate = errors.New("answers are late")
 	// ErrNetworkChanged: the program called Client.NetworkChanged.
 	ErrNetworkChanged = errors.New("the network has changed")
-	// ErrForgotten: the server has no session of the client any more. Only for heartbeats by UDP.
+	// ErrForgotten means that the server no longer has a session for the client. It occurs only when
+	// heartbeats are sent over UDP.
 	ErrForgotten = errors.New("the server has no session of the client")
 	// ErrMoved: the program called Client.Move.
 	ErrMoved = errors.New("the program asked for another server")
@@ -30,7 +31,8 @@ var (
 	ErrTooLarge = errors.New("too large for the server")
 )
 
-// errNotConnected is what Close returns if no server could be informed.
+// errNotConnected is returned by Close if the client had no connection on which to announce that it is going
+// offline.
 var errNotConnected = errors.New("no server is connected")
 
 // AttemptError is the error of an attempt to connect to one address.
@@ -73,8 +75,8 @@ func (r *Refusal) Is(target error) bool {
 	return false
 }
 
-// isClientSpecific reports whether the server works and refuses only this client: because of its
-// credentials, the clock in its signatures (0x83), or because no valid heartbeat arrived (0x8D).
+// isClientSpecific reports whether the server is healthy and refuses only this client. The causes are invalid
+// credentials, a wrong timestamp in a signature (0x83), and missing heartbeats (0x8D).
 func (r *Refusal) isClientSpecific() bool {
 	switch r.Code {
 	case packets.DisconnectImplementationSpecificError, packets.DisconnectKeepAliveTimeout:
@@ -93,7 +95,8 @@ func (r *Refusal) appliesToAllServers() bool {
 	return r.Is(ErrCredentials)
 }
 
-// isServerBusy reports whether the server may accept the client later.
+// isServerBusy reports whether the server refused only because it is overloaded or a quota is used up, so
+// that a later attempt may succeed.
 func (r *Refusal) isServerBusy() bool {
 	switch r.Code {
 	case packets.ConnackServerBusy, packets.ConnackQuotaExceeded, packets.ConnackConnectionRateExceeded:

@@ -10,24 +10,26 @@ type Kind string
 
 // The kinds of an Event.
 const (
-	// Connected: a server has accepted the client for the first time, or the last server has
-	// accepted it again.
+	// Connected means that the client has connected for the first time, or has reconnected to the same
+	// server.
 	Connected Kind = "Connected"
-	// Late: the answer to a heartbeat is overdue. The client leaves after Config.Misses of them.
+	// Late means that the answer to a heartbeat is overdue. The client leaves the server after Config.Misses
+	// consecutive late answers.
 	Late Kind = "Late"
-	// Moved: another server has accepted the client.
+	// Moved means that the client has connected to a different server than before.
 	Moved Kind = "Moved"
-	// Offline: the client isn't connected, and others may now see it offline, because 1.5 intervals
-	// have passed since its last heartbeat. Or the first attempts to connect have failed. The
-	// client keeps trying, and reports Connected or Moved when it succeeds. Close causes no event.
+	// Offline means that the client has been disconnected for so long that watchers may see it as offline:
+	// 1.5 intervals have passed since its last heartbeat. Offline is also reported if the first attempts to
+	// connect fail. The client keeps trying, and reports Connected or Moved when it succeeds. Close causes no
+	// event.
 	Offline Kind = "Offline"
 )
 
 // ReasonNetwork is the Reason of an Event after a call of Client.NetworkChanged.
 const ReasonNetwork = "network"
 
-// ReasonNeeded is the Reason of an Event when a client with Config.UDP connected again to publish
-// or to watch.
+// ReasonNeeded is the Reason of an Event when a client that sends its heartbeats over UDP has reopened a TCP
+// connection in order to publish or to watch.
 const ReasonNeeded = "needed"
 
 // ReasonRefused is the Reason of an Event when a working server ended the session, because of the
@@ -62,9 +64,9 @@ type eventDispatcher struct {
 	handler func(Event)
 	wg      *sync.WaitGroup
 
-	mu         sync.Mutex
-	queue      []Event
-	isDraining bool
+	mu           sync.Mutex
+	queue        []Event
+	isDelivering bool
 }
 
 func (e *eventDispatcher) emit(ev Event) {
@@ -74,17 +76,17 @@ func (e *eventDispatcher) emit(ev Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.queue = append(e.queue, ev)
-	if !e.isDraining {
-		e.isDraining = true
-		e.wg.Go(e.drain)
+	if !e.isDelivering {
+		e.isDelivering = true
+		e.wg.Go(e.deliverQueued)
 	}
 }
 
-func (e *eventDispatcher) drain() {
+func (e *eventDispatcher) deliverQueued() {
 	for {
 		e.mu.Lock()
 		if len(e.queue) == 0 {
-			e.queue, e.isDraining = nil, false
+			e.queue, e.isDelivering = nil, false
 			e.mu.Unlock()
 			return
 		}

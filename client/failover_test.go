@@ -100,8 +100,8 @@ func TestClientMovesAfterFirstWriteError(t *testing.T) {
 		conn.failWrites = true
 		conn.mu.Unlock()
 		e := s.expectEvent(Moved, addrB)
-		if late := e.At.Sub(first.At) - 5*time.Second; late < 0 || late > readGraceAfterWriteError {
-			t.Errorf("moved %v after the failed write, want between 0 and %v", late, readGraceAfterWriteError)
+		if late := e.At.Sub(first.At) - 5*time.Second; late < 0 || late > readTimeoutAfterWriteError {
+			t.Errorf("moved %v after the failed write, want between 0 and %v", late, readTimeoutAfterWriteError)
 		}
 		if e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, syscall.EPIPE) || two.leftServerReport() != addrA+" broken" {
 			t.Errorf("got event %+v, and the next server got the report %q; want broken in both", e, two.leftServerReport())

@@ -12,31 +12,33 @@ import (
 // or an adaptive strategy chooses it.
 type intervalPolicy struct {
 	foregroundInterval, backgroundInterval time.Duration
-	jitter                                 float64 // Config.Jitter
+	jitterFraction                         float64 // from Config.Jitter
 	isBackground                           bool
 
 	strategy         adaptive.Strategy // nil: the interval is fixed
 	strategyState    adaptive.State
-	network          string
-	strategyInterval time.Duration // the strategy's latest decision
+	networkName      string
+	strategyInterval time.Duration // the interval that the strategy chose last
 
-	// serverMinInterval and serverMaxInterval are zero if the server has no such limit. The maximum also
-	// applies to later servers, until one allows more.
+	// serverMinInterval and serverMaxInterval are the server's limits for the heartbeat interval, or zero if
+	// it has none. The client keeps the maximum when it switches servers, until a server allows a longer
+	// interval.
 	serverMinInterval, serverMaxInterval time.Duration
-	// requestedSeconds is the interval in CONNECT. declaredSeconds is the interval that the server knows now.
-	requestedSeconds, declaredSeconds uint16
+	// connectKeepAliveSeconds is the heartbeat interval that the client requested in CONNECT.
+	// secondsKnownToServer is the interval that the server currently expects.
+	connectKeepAliveSeconds, secondsKnownToServer uint16
 }
 
 func newIntervalPolicy(c Config) intervalPolicy {
 	r := intervalPolicy{
-		foregroundInterval: c.Interval, backgroundInterval: c.BackgroundInterval, jitter: c.Jitter,
-		strategy: c.Heartbeat, strategyState: c.HeartbeatState, network: c.Network,
+		foregroundInterval: c.Interval, backgroundInterval: c.BackgroundInterval, jitterFraction: c.Jitter,
+		strategy: c.Heartbeat, strategyState: c.HeartbeatState, networkName: c.Network,
 	}
-	// Strategies start in the background.
+	// An adaptive strategy assumes at first that the program is in the background.
 	if r.isAdaptive() {
 		r.isBackground = true
 		r.strategyState.Foreground = false
-		if r.strategyState.Strategy == r.strategy.Name() && r.strategyState.Network == r.network {
+		if r.strategyState.Strategy == r.strategy.Name() && r.strategyState.Network == r.networkName {
 			r.strategyInterval = r.strategyState.Interval.Duration()
 		}
 	}
@@ -62,7 +64,7 @@ func (p *intervalPolicy) currentInterval() time.Duration {
 
 // secondHeartbeatAt returns when to send the second heartbeat of a connection.
 func (p *intervalPolicy) secondHeartbeatAt(now time.Time, rnd *rand.Rand) time.Time {
-	if p.isAdaptive() || p.jitter == 0 {
+	if p.isAdaptive() || p.jitterFraction == 0 {
 		return p.nextHeartbeatAt(now, rnd)
 	}
 	return now.Add(time.Duration((1 - rnd.Float64()) * float64(p.currentInterval())))
@@ -70,59 +72,61 @@ func (p *intervalPolicy) secondHeartbeatAt(now time.Time, rnd *rand.Rand) time.T
 
 // nextHeartbeatAt returns when to send the next heartbeat, with jitter.
 func (p *intervalPolicy) nextHeartbeatAt(lastSentAt time.Time, rnd *rand.Rand) time.Time {
-	return lastSentAt.Add(time.Duration((1 - p.jitter*rnd.Float64()) * float64(p.currentInterval())))
+	return lastSentAt.Add(time.Duration((1 - p.jitterFraction*rnd.Float64()) * float64(p.currentInterval())))
 }
 
-// requestKeepAlive chooses and records the interval for CONNECT, in seconds. While a strategy still learns,
-// it requests the maximum, because the server then answers with its limit.
-func (p *intervalPolicy) requestKeepAlive() uint16 {
+// chooseConnectKeepAlive returns and records the keepalive to request in CONNECT, in seconds. While the
+// adaptive strategy is still searching for an interval, it requests the largest possible value, so that the
+// server replies with its own limit.
+func (p *intervalPolicy) chooseConnectKeepAlive() uint16 {
 	if _, settled := p.strategyState.Settled(); p.isAdaptive() && (!settled || p.strategyInterval == 0) {
-		p.requestedSeconds = math.MaxUint16
+		p.connectKeepAliveSeconds = math.MaxUint16
 	} else {
-		p.requestedSeconds = keepAliveSeconds(p.currentInterval())
+		p.connectKeepAliveSeconds = keepAliveSeconds(p.currentInterval())
 	}
-	return p.requestedSeconds
+	return p.connectKeepAliveSeconds
 }
 
 // onConnected records the interval that the server imposes, in seconds. 0 means that the server accepts the
 // requested interval.
 func (p *intervalPolicy) onConnected(now time.Time, imposed uint16) {
-	p.declaredSeconds = p.requestedSeconds
+	p.secondsKnownToServer = p.connectKeepAliveSeconds
 	p.serverMinInterval = 0
 	switch k := time.Duration(imposed) * time.Second; {
-	case imposed == 0 || imposed == p.requestedSeconds:
-		if requested := time.Duration(p.requestedSeconds) * time.Second; p.requestedSeconds == math.MaxUint16 || p.serverMaxInterval < requested {
+	case imposed == 0 || imposed == p.connectKeepAliveSeconds:
+		if requested := time.Duration(p.connectKeepAliveSeconds) * time.Second; p.connectKeepAliveSeconds == math.MaxUint16 || p.serverMaxInterval < requested {
 			p.serverMaxInterval = 0
 		}
-	case imposed < p.requestedSeconds:
-		p.serverMaxInterval, p.declaredSeconds = k, imposed
+	case imposed < p.connectKeepAliveSeconds:
+		p.serverMaxInterval, p.secondsKnownToServer = k, imposed
 	default:
-		p.serverMinInterval, p.declaredSeconds = k, imposed
+		p.serverMinInterval, p.secondsKnownToServer = k, imposed
 		p.serverMaxInterval = 0
 	}
-	p.notifyStrategy(now, adaptive.Connected(p.network, p.serverMaxInterval))
+	p.notifyStrategy(now, adaptive.Connected(p.networkName, p.serverMaxInterval))
 }
 
-// onIntervalRefused records that the server has refused a longer interval. The server stays at keptSeconds,
+// onIntervalRefused records that the server has refused a longer interval. The server stays at serverIntervalSeconds,
 // which is therefore its maximum.
 func (p *intervalPolicy) onIntervalRefused(now time.Time, keptSeconds uint16) {
-	p.declaredSeconds = keptSeconds
+	p.secondsKnownToServer = keptSeconds
 	p.serverMaxInterval = time.Duration(keptSeconds) * time.Second
-	p.notifyStrategy(now, adaptive.Connected(p.network, p.serverMaxInterval))
+	p.notifyStrategy(now, adaptive.Connected(p.networkName, p.serverMaxInterval))
 }
 
-// intervalToDeclare returns the interval in seconds, and whether it differs from the declared one.
-func (p *intervalPolicy) intervalToDeclare() (uint16, bool) {
+// intervalToSendToServer returns the current heartbeat interval in seconds, and whether it differs from the
+// interval that the server expects.
+func (p *intervalPolicy) intervalToSendToServer() (uint16, bool) {
 	s := keepAliveSeconds(max(p.currentInterval(), p.serverMinInterval))
-	return s, s != p.declaredSeconds
+	return s, s != p.secondsKnownToServer
 }
 
-func (p *intervalPolicy) onAnswered(now time.Time, silence time.Duration) {
+func (p *intervalPolicy) onHeartbeatAnswered(now time.Time, silence time.Duration) {
 	p.notifyStrategy(now, adaptive.Answered(silence))
 }
 
-// onUnanswered reports an unanswered heartbeat to the strategy. It returns whether to leave the server.
-func (p *intervalPolicy) onUnanswered(now time.Time, silence time.Duration) (leave bool) {
+// onHeartbeatUnanswered reports an unanswered heartbeat to the strategy. It returns whether to leave the server.
+func (p *intervalPolicy) onHeartbeatUnanswered(now time.Time, silence time.Duration) (leave bool) {
 	return p.notifyStrategy(now, adaptive.Failed(silence)).Leave
 }
 
@@ -131,7 +135,7 @@ func (p *intervalPolicy) onConnLost(now time.Time, silence time.Duration) {
 }
 
 func (p *intervalPolicy) onNetworkChanged(now time.Time, network string) {
-	p.network = network
+	p.networkName = network
 	p.notifyStrategy(now, adaptive.NetworkChanged())
 }
 

@@ -11,50 +11,50 @@ import (
 // loopMessage carries an event to the eventLoop.
 type loopMessage struct {
 	session *session // nil if the event is about the client itself
-	event   any      // for the stateMachine
+	event   any      // the event to pass to the stateMachine
 }
 
 // tcpReleasedEvent: a caller no longer needs the TCP connection.
 type tcpReleasedEvent struct{}
 
-// heartbeatStateRequest asks the eventLoop for the state of Config.Heartbeat.
-type heartbeatStateRequest chan<- adaptive.State
+// strategyStateRequest asks the eventLoop for the state of Config.Heartbeat.
+type strategyStateRequest chan<- adaptive.State
 
 // eventLoop runs in one goroutine for the lifetime of the client. It owns the stateMachine, the active
 // session and the timer.
 type eventLoop struct {
 	*Client
-	machine        *stateMachine
-	activeSession  *session // nil: not connected
-	pendingSession *session // accepted, but not adopted or discarded yet
-	attemptCancels map[int]context.CancelFunc
-	connLostAt     time.Time
-	lastStepAt     time.Time
+	stateMachine      *stateMachine
+	activeSession     *session // nil: not connected
+	pendingSession    *session // accepted by a server, but not yet activated or discarded
+	cancelByAttemptID map[int]context.CancelFunc
+	connLostAt        time.Time
+	lastEventAt       time.Time
 }
 
 func (c *Client) runLoop() {
 	l := &eventLoop{
-		Client: c, attemptCancels: map[int]context.CancelFunc{},
-		machine: newStateMachine(c.cfg, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))),
+		Client: c, cancelByAttemptID: map[int]context.CancelFunc{},
+		stateMachine: newStateMachine(c.cfg, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))),
 	}
-	l.step(startEvent{})
-	for l.handleNext() {
+	l.processEvent(startEvent{})
+	for l.handleNextEvent() {
 	}
 	c.mu.Lock()
-	c.finalHeartbeatState = l.machine.intervals.strategyState
+	c.finalHeartbeatState = l.stateMachine.intervalPolicy.strategyState
 	c.mu.Unlock()
 	close(c.loopDone)
-	l.cancelAttempts()
+	l.cancelConnectAttempts()
 	if l.activeSession != nil {
 		c.disconnect(l.activeSession)
 		c.metrics.connectedClients.Dec()
 	}
 }
 
-// handleNext handles the next event. It returns false when the client is closed.
-func (l *eventLoop) handleNext() bool {
+// handleNextEvent handles the next event. It returns false when the client is closed.
+func (l *eventLoop) handleNextEvent() bool {
 	var timer <-chan time.Time
-	if at := l.machine.nextWakeup(); !at.IsZero() {
+	if at := l.stateMachine.nextWakeup(); !at.IsZero() {
 		c, stop := l.cfg.Clock.After(at.Sub(l.cfg.Clock.Now()))
 		defer stop()
 		timer = c
@@ -62,34 +62,35 @@ func (l *eventLoop) handleNext() bool {
 	select {
 	case <-l.ctx.Done():
 		return false
-	case n := <-l.inbox:
+	case n := <-l.loopInbox:
 		l.handleMessage(n)
 	case <-timer:
-		// Handle waiting events before the timer. An answer that has arrived isn't late.
+		// Handle queued events before the timeout, so that an answer that has already arrived doesn't count
+		// as late.
 		for hasMore := true; hasMore; {
 			select {
-			case n := <-l.inbox:
+			case n := <-l.loopInbox:
 				l.handleMessage(n)
 			default:
 				hasMore = false
 			}
 		}
 		t := tickEvent{}
-		if l.activeSession != nil && l.machine.isAnswerOverdue(l.cfg.Clock.Now()) {
-			t.ackState = ackPending // UDP has no ACKs, so the network may be at fault
+		if l.activeSession != nil && l.stateMachine.isAnswerOverdue(l.cfg.Clock.Now()) {
+			t.ackState = tcpAckPending // UDP has no ACKs, so the network may be at fault
 			if !l.activeSession.isUDPOnly() {
 				t.ackState = l.activeSession.socket.ackState()
 			}
 		}
-		l.step(t)
+		l.processEvent(t)
 	}
 	return true
 }
 
 func (l *eventLoop) handleMessage(msg loopMessage) {
 	switch e := msg.event.(type) {
-	case heartbeatStateRequest:
-		e <- l.machine.intervals.strategyState
+	case strategyStateRequest:
+		e <- l.stateMachine.intervalPolicy.strategyState
 		return
 	case datagramReplyEvent:
 		if msg.session == l.activeSession {
@@ -98,7 +99,7 @@ func (l *eventLoop) handleMessage(msg loopMessage) {
 		return
 	case udpFailedEvent:
 		if msg.session != l.activeSession || !msg.session.isUDPOnly() {
-			msg.session.udp.hasAnswered, msg.session.udp.trialsSent = false, maxUDPTrials // the session stays on TCP
+			msg.session.udp.hasServerAnswered, msg.session.udp.testHeartbeatsSent = false, maxUDPTestHeartbeats // Stop testing UDP, so that the session stays on TCP.
 			return
 		}
 		msg.event = connFailedEvent(e)
@@ -111,54 +112,54 @@ func (l *eventLoop) handleMessage(msg loopMessage) {
 		return
 	case watchStartedEvent:
 		if s := l.activeSession; s != nil && s.isUDPOnly() {
-			l.step(tcpNeededEvent{}) // the client connects again, and then subscribes to all watches
+			l.processEvent(tcpNeededEvent{}) // Reconnect over TCP. The new session then subscribes for all watches.
 		} else if s != nil {
 			l.startSubscriptionSync(s)
 		}
 		return
-	case acceptedEvent:
-		delete(l.attemptCancels, e.attemptID)
+	case connectAcceptedEvent:
+		delete(l.cancelByAttemptID, e.attemptID)
 		l.pendingSession = msg.session
 		l.metrics.connectAttempts.WithLabelValues(outcomeAccepted).Inc()
 	case connectFailedEvent:
-		delete(l.attemptCancels, e.attemptID)
-		if l.machine.attemptAddresses[e.attemptID] != "" {
+		delete(l.cancelByAttemptID, e.attemptID)
+		if l.stateMachine.addressByAttemptID[e.attemptID] != "" {
 			l.cfg.Logger.Debug("Could not connect", "address", e.address, "error", e.err)
-			l.metrics.connectAttempts.WithLabelValues(attemptOutcome(e.err)).Inc()
+			l.metrics.connectAttempts.WithLabelValues(connectOutcomeLabel(e.err)).Inc()
 			l.setConnState(nil, e.err)
 		}
-	case packetEvent:
+	case packetReceivedEvent:
 		if msg.session != l.activeSession {
 			return
 		}
-		if b := &l.machine.heartbeats; e.isPingResp && len(b.unanswered) > 0 {
-			l.metrics.answerSeconds.Observe(l.cfg.Clock.Now().Sub(b.unanswered[0].sentAt).Seconds())
+		if b := &l.stateMachine.heartbeats; e.isPingResp && len(b.unansweredHeartbeats) > 0 {
+			l.metrics.heartbeatRTTSeconds.Observe(l.cfg.Clock.Now().Sub(b.unansweredHeartbeats[0].sentAt).Seconds())
 		}
 	case connFailedEvent, disconnectEvent, heartbeatPublishedEvent, intervalRefusedEvent:
 		if msg.session != l.activeSession {
 			return
 		}
 	}
-	l.step(msg.event)
+	l.processEvent(msg.event)
 }
 
-func (l *eventLoop) step(event any) {
-	l.lastStepAt = l.cfg.Clock.Now()
-	for _, action := range l.machine.step(l.lastStepAt, event) {
-		l.perform(action)
+func (l *eventLoop) processEvent(event any) {
+	l.lastEventAt = l.cfg.Clock.Now()
+	for _, action := range l.stateMachine.handleEvent(l.lastEventAt, event) {
+		l.performAction(action)
 	}
 }
 
-// perform carries out one action.
-func (l *eventLoop) perform(action any) {
+// performAction carries out one action that the stateMachine returned.
+func (l *eventLoop) performAction(action any) {
 	switch a := action.(type) {
 	case dialAction:
 		ctx, cancel := context.WithCancel(l.ctx)
-		l.attemptCancels[a.attemptID] = cancel
-		l.wg.Go(func() { defer cancel(); l.runAttempt(ctx, a) })
-	case cancelAttemptsAction:
-		l.cancelAttempts()
-	case adoptSessionAction:
+		l.cancelByAttemptID[a.attemptID] = cancel
+		l.wg.Go(func() { defer cancel(); l.runConnectAttempt(ctx, a) })
+	case cancelDialsAction:
+		l.cancelConnectAttempts()
+	case activateSessionAction:
 		l.activeSession, l.pendingSession = l.pendingSession, nil
 		l.metrics.connectedClients.Inc()
 		l.setConnState(l.activeSession, nil)
@@ -167,7 +168,7 @@ func (l *eventLoop) perform(action any) {
 			l.wg.Go(func() { s.udp.readReplies(func(e any) { s.postEvent(s, e) }) })
 		}
 		l.restoreSessionState(l.activeSession)
-		close(l.activeSession.adopted)
+		close(l.activeSession.activated)
 	case discardSessionAction:
 		l.wg.Go(l.pendingSession.close)
 		l.pendingSession = nil
@@ -177,11 +178,11 @@ func (l *eventLoop) perform(action any) {
 		if !l.sendUDPHeartbeat(s) {
 			l.wg.Go(func() { s.sendHeartbeat(now) })
 		}
-	case idleReportAction:
-		if s := l.activeSession; !s.isUDPOnly() { // an idle report isn't worth reopening the TCP connection
-			l.wg.Go(func() { l.sendIdleReport(s, a) })
+	case sendIdleStatsAction:
+		if s := l.activeSession; !s.isUDPOnly() { // In UDP mode, these statistics aren't worth reopening the TCP connection.
+			l.wg.Go(func() { l.sendIdleStats(s, a) })
 		}
-	case declareIntervalAction:
+	case sendIntervalAction:
 		if s := l.activeSession; s.isUDPOnly() {
 			l.metrics.intervalChanges.Inc()
 			s.udp.setInterval(time.Duration(a.seconds) * time.Second)
@@ -198,15 +199,15 @@ func (l *eventLoop) perform(action any) {
 		l.metrics.connectedClients.Dec()
 		l.wg.Go(l.activeSession.close)
 		l.activeSession = nil
-	case notifyAction:
+	case emitEventAction:
 		l.logEvent(a.event)
-		l.metrics.events.WithLabelValues(string(a.event.Kind)).Inc()
-		l.events.emit(a.event)
+		l.metrics.eventsByKind.WithLabelValues(string(a.event.Kind)).Inc()
+		l.eventDispatcher.emit(a.event)
 	}
 }
 
-// tcpUserTimeout returns the value for TCP_USER_TIMEOUT: the time after which the client has certainly left a
-// server that acknowledges nothing.
+// tcpUserTimeout returns the value for the socket option TCP_USER_TIMEOUT. It is long enough that the
+// client's own heartbeat timeouts expire first if the server stops acknowledging packets.
 func (l *eventLoop) tcpUserTimeout() time.Duration {
 	tries := l.cfg.Misses
 	if l.cfg.Heartbeat != nil {
@@ -215,18 +216,18 @@ func (l *eventLoop) tcpUserTimeout() time.Duration {
 	return time.Duration(tries+1) * l.cfg.AckTimeout
 }
 
-func (l *eventLoop) cancelAttempts() {
-	for id, cancel := range l.attemptCancels {
+func (l *eventLoop) cancelConnectAttempts() {
+	for id, cancel := range l.cancelByAttemptID {
 		cancel()
-		delete(l.attemptCancels, id)
+		delete(l.cancelByAttemptID, id)
 	}
 }
 
-// runAttempt makes one attempt to connect, and passes the result to the eventLoop.
-func (c *Client) runAttempt(ctx context.Context, action dialAction) {
-	s, event := c.attemptConnect(ctx, action)
+// runConnectAttempt makes one attempt to connect, and passes the result to the eventLoop.
+func (c *Client) runConnectAttempt(ctx context.Context, action dialAction) {
+	s, event := c.connectToServer(ctx, action)
 	select {
-	case c.inbox <- loopMessage{s, event}:
+	case c.loopInbox <- loopMessage{s, event}:
 	case <-c.ctx.Done():
 		if s != nil {
 			c.disconnect(s)
@@ -237,12 +238,12 @@ func (c *Client) runAttempt(ctx context.Context, action dialAction) {
 // postSessionEvent passes an event of a session to the eventLoop.
 func (c *Client) postSessionEvent(s *session, event any) {
 	select {
-	case <-s.adopted:
+	case <-s.activated:
 	case <-s.ctx.Done():
 		return
 	}
 	select {
-	case c.inbox <- loopMessage{s, event}:
+	case c.loopInbox <- loopMessage{s, event}:
 	case <-s.ctx.Done():
 	}
 }

@@ -7,10 +7,10 @@ import (
 
 // After an error, nothing reads the answers to datagrams. A client that closed TCP would leave a healthy server.
 func TestClientKeepsTCPAfterUDPSocketHasFailed(t *testing.T) {
-	s := &session{udp: &udpChannel{hasAnswered: true}}
+	s := &session{udp: &udpChannel{hasServerAnswered: true}}
 	l := &eventLoop{Client: &Client{}, activeSession: s}
 	l.handleMessage(loopMessage{s, udpFailedEvent{errors.New("connection refused")}})
-	if l.sendUDPHeartbeat(s) || s.udp.hasAnswered {
+	if l.sendUDPHeartbeat(s) || s.udp.hasServerAnswered {
 		t.Fatal("the session still counts on UDP")
 	}
 	l.handleMessage(loopMessage{event: tcpReleasedEvent{}})

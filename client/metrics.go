@@ -10,35 +10,35 @@ import (
 
 // Outcomes of an attempt to connect.
 const (
-	outcomeAccepted = "accepted"
-	outcomeRefused  = "refused"  // the server refused with an MQTT reason code
-	outcomeTimeout  = "timeout"  // no answer in time
-	outcomeProtocol = "protocol" // not MQTT 5
-	outcomeFailed   = "failed"   // no connection or no credential
+	outcomeAccepted      = "accepted"
+	outcomeRefused       = "refused"  // the server refused with an MQTT reason code
+	outcomeTimeout       = "timeout"  // no answer in time
+	outcomeProtocolError = "protocol" // not MQTT 5
+	outcomeFailed        = "failed"   // the dial failed, or the token couldn't be read
 )
 
 // clientMetrics are shared by all clients with the same Registerer.
 type clientMetrics struct {
-	connectedClients prometheus.Gauge
-	events           *prometheus.CounterVec
-	connectAttempts  *prometheus.CounterVec
-	heartbeatsSent   prometheus.Counter
-	answerSeconds    prometheus.Histogram
-	intervalChanges  prometheus.Counter
-	messagesResent   prometheus.Counter
+	connectedClients    prometheus.Gauge
+	eventsByKind        *prometheus.CounterVec
+	connectAttempts     *prometheus.CounterVec
+	heartbeatsSent      prometheus.Counter
+	heartbeatRTTSeconds prometheus.Histogram
+	intervalChanges     prometheus.Counter
+	messagesResent      prometheus.Counter
 }
 
 func newMetrics(r prometheus.Registerer) (clientMetrics, error) {
 	m := clientMetrics{
 		connectedClients: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "rollcall_client_connected", Help: "Clients connected to a server."}),
-		events: prometheus.NewCounterVec(prometheus.CounterOpts{
+		eventsByKind: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_client_events_total", Help: "Events, by kind."}, []string{"kind"}),
 		connectAttempts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_client_attempts_total", Help: "Attempts to connect, by outcome."}, []string{"outcome"}),
 		heartbeatsSent: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_client_beats_total", Help: "Heartbeats sent."}),
-		answerSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
+		heartbeatRTTSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "rollcall_client_answer_seconds", Help: "Time until a heartbeat was answered.",
 			Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15)}),
 		intervalChanges: prometheus.NewCounter(prometheus.CounterOpts{
@@ -47,17 +47,17 @@ func newMetrics(r prometheus.Registerer) (clientMetrics, error) {
 			Name: "rollcall_client_resent_total", Help: "Messages sent again because their server failed after it acknowledged them."}),
 	}
 	for _, k := range []Kind{Connected, Late, Moved, Offline} {
-		m.events.WithLabelValues(string(k))
+		m.eventsByKind.WithLabelValues(string(k))
 	}
-	for _, o := range []string{outcomeAccepted, outcomeRefused, outcomeTimeout, outcomeProtocol, outcomeFailed} {
+	for _, o := range []string{outcomeAccepted, outcomeRefused, outcomeTimeout, outcomeProtocolError, outcomeFailed} {
 		m.connectAttempts.WithLabelValues(o)
 	}
 	if r == nil {
 		return m, nil
 	}
 	return m, errors.Join(
-		registerOrReuse(r, &m.connectedClients), registerOrReuse(r, &m.events), registerOrReuse(r, &m.connectAttempts), registerOrReuse(r, &m.heartbeatsSent),
-		registerOrReuse(r, &m.answerSeconds), registerOrReuse(r, &m.intervalChanges), registerOrReuse(r, &m.messagesResent),
+		registerOrReuse(r, &m.connectedClients), registerOrReuse(r, &m.eventsByKind), registerOrReuse(r, &m.connectAttempts), registerOrReuse(r, &m.heartbeatsSent),
+		registerOrReuse(r, &m.heartbeatRTTSeconds), registerOrReuse(r, &m.intervalChanges), registerOrReuse(r, &m.messagesResent),
 	)
 }
 
@@ -78,14 +78,14 @@ func registerOrReuse[T prometheus.Collector](r prometheus.Registerer, collector 
 	return nil
 }
 
-// attemptOutcome returns the outcome of a failed attempt.
-func attemptOutcome(err error) string {
+// connectOutcomeLabel returns the value of the metric label "outcome" for a failed attempt to connect.
+func connectOutcomeLabel(err error) string {
 	var refusal *Refusal
 	switch {
 	case errors.As(err, &refusal):
 		return outcomeRefused
 	case errors.Is(err, ErrProtocol):
-		return outcomeProtocol
+		return outcomeProtocolError
 	case errors.Is(err, ErrTimeout), errors.Is(err, context.DeadlineExceeded):
 		return outcomeTimeout
 	}

@@ -99,13 +99,13 @@ type simClient struct {
 }
 
 func (v *simClient) step(event any) {
-	for _, action := range v.machine.step(v.now, event) {
+	for _, action := range v.machine.handleEvent(v.now, event) {
 		v.perform(action)
 	}
 	if at := v.machine.nextWakeup(); !at.IsZero() {
 		v.scheduleAt(at, func() {
 			if v.machine.nextWakeup().Equal(at) {
-				v.step(tickEvent{ackComplete})
+				v.step(tickEvent{tcpAckComplete})
 			}
 		})
 	}
@@ -114,7 +114,7 @@ func (v *simClient) step(event any) {
 func (v *simClient) perform(action any) {
 	switch act := action.(type) {
 	case dialAction:
-		waits := func() bool { return v.machine.attemptAddresses[act.attemptID] != "" }
+		waits := func() bool { return v.machine.addressByAttemptID[act.attemptID] != "" }
 		v.scheduleAt(v.now.Add(act.timeout), func() {
 			if waits() {
 				v.step(connectFailedEvent{attemptID: act.attemptID, address: act.address, err: ErrTimeout, connackTimedOut: true})
@@ -123,19 +123,19 @@ func (v *simClient) perform(action any) {
 		v.enqueueWork(connectCost, func() {
 			if waits() {
 				all := []wire.ServerHint{serverHint(addrA, 50), serverHint(addrB, 50), serverHint(addrC, 50)}
-				v.step(acceptedEvent{attemptID: act.attemptID, address: act.address, server: act.address, hints: routingHints{hasServerList: true, servers: all}})
+				v.step(connectAcceptedEvent{attemptID: act.attemptID, address: act.address, serverName: act.address, hints: routingHints{hasServerList: true, servers: all}})
 			}
 		})
-	case adoptSessionAction, closeConnAction:
+	case activateSessionAction, closeConnAction:
 		v.connGeneration++
 	case pingAction:
 		on := v.connGeneration
 		v.enqueueWork(pingCost, func() {
 			if v.connGeneration == on {
-				v.step(packetEvent{isPingResp: true})
+				v.step(packetReceivedEvent{isPingResp: true})
 			}
 		})
-	case notifyAction:
+	case emitEventAction:
 		if act.event.Kind == Moved {
 			v.moves++
 		}

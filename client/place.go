@@ -61,26 +61,27 @@ func (c *Client) currentPlace() Place {
 }
 
 const (
-	// idleReportBatchSize is how many idle periods the client collects for one report. If an idle period
-	// ended the connection, the client doesn't wait for more, and reports with the next heartbeat.
-	idleReportBatchSize   = 64
+	// idlePeriodsPerReport is the number of idle periods of the connection that the client records before it
+	// sends its statistics to the server. If the connection was lost during an idle period, the client sends
+	// them with the next heartbeat instead.
+	idlePeriodsPerReport  = 64
 	minIdleReportInterval = time.Minute
 )
 
-// idleStats counts how long connections were idle, and whether they survived. The idle periods are rounded to
-// the interval steps of package advice, and the shortest aren't counted. The server uses the reported counts
-// to suggest an interval for each kind of network.
-type idleStats struct {
-	isEnabled    bool
-	outcomes     []wire.IdleOutcomes // one entry for each interval step
-	total        int
-	hasLostConn  bool
-	lastReportAt time.Time
+// idlePeriodStats counts how often a connection survived an idle period and how often it was lost, grouped by
+// the length of the period (see advice.IdleBucket). Very short periods aren't counted. The server uses these
+// counts to suggest a heartbeat interval for each kind of network.
+type idlePeriodStats struct {
+	isEnabled       bool
+	outcomes        []wire.IdleOutcomes // one entry for each bucket of idle time
+	idlePeriodCount int
+	hasLostConn     bool
+	lastReportAt    time.Time
 }
 
-func (s *idleStats) record(silence time.Duration, answered bool) {
+func (s *idlePeriodStats) recordIdlePeriod(silence time.Duration, answered bool) {
 	step := advice.IdleBucket(silence).Milliseconds()
-	if s == nil || !s.isEnabled || step == 0 || s.total >= wire.MaxReportedIdlePeriods {
+	if s == nil || !s.isEnabled || step == 0 || s.idlePeriodCount >= wire.MaxReportedIdlePeriods {
 		return
 	}
 	i := slices.IndexFunc(s.outcomes, func(o wire.IdleOutcomes) bool { return o.Interval == step })
@@ -88,7 +89,7 @@ func (s *idleStats) record(silence time.Duration, answered bool) {
 		i = len(s.outcomes)
 		s.outcomes = append(s.outcomes, wire.IdleOutcomes{Interval: step})
 	}
-	s.total++
+	s.idlePeriodCount++
 	if answered {
 		s.outcomes[i].Survived++
 	} else {
@@ -97,19 +98,20 @@ func (s *idleStats) record(silence time.Duration, answered bool) {
 	}
 }
 
-func (s *idleStats) isReportDue(now time.Time) bool {
-	return (s.hasLostConn || s.total >= idleReportBatchSize) && now.Sub(s.lastReportAt) >= minIdleReportInterval
+func (s *idlePeriodStats) isReportDue(now time.Time) bool {
+	return (s.hasLostConn || s.idlePeriodCount >= idlePeriodsPerReport) && now.Sub(s.lastReportAt) >= minIdleReportInterval
 }
 
 // takeOutcomes returns the counts to report, and starts again from zero.
-func (s *idleStats) takeOutcomes(now time.Time) []wire.IdleOutcomes {
+func (s *idlePeriodStats) takeOutcomes(now time.Time) []wire.IdleOutcomes {
 	all := s.outcomes
-	s.outcomes, s.total, s.hasLostConn, s.lastReportAt = nil, 0, false, now
+	s.outcomes, s.idlePeriodCount, s.hasLostConn, s.lastReportAt = nil, 0, false, now
 	return all
 }
 
-// sendIdleReport sends the server the counts of survived and lost idle periods. A lost report isn't repeated.
-func (l *eventLoop) sendIdleReport(s *session, r idleReportAction) {
+// sendIdleStats tells the server how many idle periods the connection survived, and in how many it was lost.
+// A failed send isn't retried.
+func (l *eventLoop) sendIdleStats(s *session, r sendIdleStatsAction) {
 	payload, _ := json.Marshal(struct { // encoding this struct can't fail
 		Outcomes []wire.IdleOutcomes `json:"outcomes"`
 	}{r.outcomes})

@@ -85,7 +85,7 @@ func TestSurvivedIntervalsAreReported(t *testing.T) {
 		s.expectEvent(Connected, addrA)
 		s.expectNoEventFor(140 * time.Minute)
 		all, reports := one.reportedOutcomes()
-		if reports != 2 || all[60_000][0] < 2*idleReportBatchSize || all[60_000][1] != 0 {
+		if reports != 2 || all[60_000][0] < 2*idlePeriodsPerReport || all[60_000][1] != 0 {
 			t.Errorf("got %d reports, want 2: %v", reports, all)
 		}
 		s.mustClose()
@@ -106,30 +106,30 @@ func TestIntervalsAreNotReportedWithoutNetwork(t *testing.T) {
 }
 
 func TestIntervalThatLostConnectionIsReported(t *testing.T) {
-	var stats idleStats
-	stats.record(time.Minute, false)
+	var stats idlePeriodStats
+	stats.recordIdlePeriod(time.Minute, false)
 	if stats.isReportDue(epoch) {
 		t.Error("a report is due before the network is known")
 	}
 	stats.isEnabled = true
-	stats.record(10*time.Second, false)
+	stats.recordIdlePeriod(10*time.Second, false)
 	if stats.isReportDue(epoch) {
 		t.Error("a report is due for an interval that is too short to lose a connection")
 	}
-	stats.record(295*time.Second, false)
-	stats.record(295*time.Second, true)
+	stats.recordIdlePeriod(295*time.Second, false)
+	stats.recordIdlePeriod(295*time.Second, true)
 	if !stats.isReportDue(epoch) {
 		t.Fatal("no report is due after a lost connection")
 	}
 	if got := stats.takeOutcomes(epoch); len(got) != 1 || got[0] != (wire.IdleOutcomes{Interval: 270_000, Survived: 1, Lost: 1}) {
 		t.Errorf("reported %+v", got)
 	}
-	stats.record(time.Minute, false)
+	stats.recordIdlePeriod(time.Minute, false)
 	if stats.isReportDue(epoch.Add(minIdleReportInterval - 1)) {
 		t.Error("a second report is due before minIdleReportInterval has passed")
 	}
 	for range 10_000 {
-		stats.record(time.Minute, true)
+		stats.recordIdlePeriod(time.Minute, true)
 	}
 	if err := wire.CheckIdleOutcomes(stats.takeOutcomes(epoch)); err != nil {
 		t.Error(err)

@@ -23,18 +23,18 @@ func (c *Client) Beat(ctx context.Context, data []byte) error {
 	if err := checkHeartbeatData(data); err != nil {
 		return fmt.Errorf("heartbeat: %w", err)
 	}
-	return c.publishAndBuffer(ctx, wire.TopicHeartbeat, data)
+	return c.publishAndSaveForResend(ctx, wire.TopicHeartbeat, data)
 }
 
-// Report sends observations. Only Rollcall's own agents use it, and they need the permission to
-// report.
+// Report sends an agent's report of its probe results to the server. Only Rollcall's own agents use it, and
+// they need the permission to report.
 func (c *Client) Report(ctx context.Context, report []byte) error {
-	return c.publishAndBuffer(ctx, wire.TopicReport, report)
+	return c.publishAndSaveForResend(ctx, wire.TopicReport, report)
 }
 
-// reservedDataKeys are the keys in a heartbeat that change the session. Programs set them through methods and
-// Config, so that the client knows their values too.
-var reservedDataKeys = []string{"interval", "attributes", "network", "region", "outcomes"}
+// reservedHeartbeatKeys are the JSON keys in a heartbeat that change the settings of the session. Programs
+// must set them through Config or the Client's methods instead, so that the client knows their values too.
+var reservedHeartbeatKeys = []string{"interval", "attributes", "network", "region", "outcomes"}
 
 func checkHeartbeatData(data []byte) error {
 	if len(data) == 0 {
@@ -45,15 +45,16 @@ func checkHeartbeatData(data []byte) error {
 		return fmt.Errorf("data is not a JSON object: %w", err)
 	}
 	for name := range object {
-		if slices.ContainsFunc(reservedDataKeys, func(s string) bool { return strings.EqualFold(s, name) }) {
+		if slices.ContainsFunc(reservedHeartbeatKeys, func(s string) bool { return strings.EqualFold(s, name) }) {
 			return fmt.Errorf("data: %q is reserved: use Config, SetAttributes or SetPlace instead", name)
 		}
 	}
 	return nil
 }
 
-// publishAndBuffer publishes data, and remembers it for Config.Resend.
-func (c *Client) publishAndBuffer(ctx context.Context, topic string, payload []byte) error {
+// publishAndSaveForResend publishes a message, and keeps it in the resend buffer once the server has
+// acknowledged it.
+func (c *Client) publishAndSaveForResend(ctx context.Context, topic string, payload []byte) error {
 	err := c.publish(ctx, topic, payload)
 	if err == nil {
 		c.resendBuffer.add(c.cfg.Clock.Now(), topic, payload)
@@ -63,10 +64,10 @@ func (c *Client) publishAndBuffer(ctx context.Context, topic string, payload []b
 
 func (c *Client) publish(ctx context.Context, topic string, payload []byte) error {
 	fail := func(err error) error { return fmt.Errorf("publish to %s: %w", topic, err) }
-	defer c.requireTCP()()
+	defer c.ensureTCPOpen()()
 	for {
 		s, changed, _ := c.connState()
-		if s != nil && !s.closedOnPurpose.Load() {
+		if s != nil && !s.tcpClosedForUDP.Load() {
 			err := s.publishWithHook(ctx, topic, payload, func() {
 				if topic == wire.TopicHeartbeat {
 					c.postSessionEvent(s, heartbeatPublishedEvent{})

@@ -5,13 +5,14 @@ import (
 	"time"
 )
 
-// Limits of the data that Config.Resend keeps.
+// Limits on the size of the resendBuffer.
 const (
 	maxResendMessages = 64
 	maxResendBytes    = 64 << 10
 )
 
-// resendBuffer holds data that servers acknowledged recently, for Config.Resend.
+// resendBuffer holds recently acknowledged messages, so that the client can send them again if their server
+// fails (see Config.Resend).
 type resendBuffer struct {
 	retention time.Duration // Config.Resend; zero: keep nothing
 

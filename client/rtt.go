@@ -5,10 +5,10 @@ import "time"
 // rttGranularity is the minimum margin above the smoothed round trip. RFC 6298 calls it G.
 const rttGranularity = 10 * time.Millisecond
 
-// rttEstimator estimates how long an answer may take, as TCP does (RFC 6298), with two differences.
-// All answers count, because the client knows which heartbeat they belong to (TCP needs Karn's
-// algorithm). And the timeout doesn't double after a late answer, because the client must leave a
-// hung server in a known time.
+// rttEstimator computes the timeout for heartbeat answers from measured round-trip times, as TCP does (RFC
+// 6298). There are two differences from TCP. First, every answer is measured, because the client knows which
+// heartbeat it belongs to (TCP needs Karn's algorithm). Second, the timeout doesn't double after a late
+// answer, because the client must leave a hung server within a known time.
 type rttEstimator struct {
 	minTimeout, maxTimeout time.Duration
 	// smoothedRTT and rttVariation are SRTT and RTTVAR in the RFC. smoothedRTT is zero before the first

@@ -9,39 +9,42 @@ import (
 )
 
 const (
-	// maxServerHints is the maximum size of a list of servers. Servers send at most 16.
+	// maxServerHints is the maximum number of server addresses that the client keeps from a list. Servers
+	// send at most 16.
 	maxServerHints = 64
 	// maxRetryAfter is the longest wait that a server can ask for.
 	maxRetryAfter = 5 * time.Minute
-	// defaultRetryAfter is the wait if a busy server doesn't specify one.
+	// defaultRetryAfter is how long the client waits before it retries a busy server that didn't specify a
+	// delay.
 	defaultRetryAfter = time.Second
 )
 
 // routingHints are a server's instructions on where to connect next.
 type routingHints struct {
 	// hasServerList is true if the server sent a list of servers, which replaces the previous list.
-	hasServerList bool
-	servers       []wire.ServerHint
-	references    []string      // MQTT's Server Reference: try these first, in order
-	retryAfter    time.Duration // how long not to return to this server; zero: no limit
+	hasServerList     bool
+	servers           []wire.ServerHint
+	redirectAddresses []string      // MQTT's Server Reference: try these first, in order
+	retryAfter        time.Duration // how long to wait before reconnecting to this server; zero: no wait
 }
 
-// addressState is what the client knows about an address. A time that has passed has no effect.
+// addressState records why and until when the client should not prefer a server address. Deadlines in the
+// past have no effect.
 type addressState struct {
-	avoidUntil         time.Time // set when the client leaves this server
-	failedAt           time.Time // when the last attempt to connect failed
-	deprioritizedUntil time.Time
-	retryNotBefore     time.Time // set when the server asks the client to wait
+	avoidUntil          time.Time // set when the client leaves this server
+	lastConnectFailedAt time.Time // when the last attempt to connect failed
+	deprioritizedUntil  time.Time
+	retryNotBefore      time.Time // set when the server asks the client to wait
 }
 
-// serverPicker tracks all known servers and chooses the next one to dial. In a round it chooses each address
-// at most once.
+// serverPicker tracks all known servers and chooses the next one to dial. Dialing proceeds in rounds, and
+// each round tries every address at most once.
 type serverPicker struct {
-	avoidFor           time.Duration
-	exclude            func(string) bool
+	avoidDuration      time.Duration
+	excludeAddress     func(string) bool
 	bootstrapAddresses []string
-	knownServers       []wire.ServerHint // the latest list from a server, plus servers that the client left
-	preferredAddresses []string          // Server References, tried first
+	knownServers       []wire.ServerHint // the latest list received from a server, plus the servers that the client has left
+	preferredAddresses []string          // addresses from a redirect, which are tried first
 	stateByAddress     map[string]addressState
 	triedThisRound     map[string]bool
 	// Servers are also avoided by name, because an address can belong to a Service, and so to several
@@ -52,8 +55,8 @@ type serverPicker struct {
 
 func newServerPicker(bootstrap []string, avoidFor time.Duration, exclude func(string) bool) serverPicker {
 	return serverPicker{
-		avoidFor:           avoidFor,
-		exclude:            exclude,
+		avoidDuration:      avoidFor,
+		excludeAddress:     exclude,
 		bootstrapAddresses: slices.Compact(slices.Sorted(slices.Values(bootstrap))),
 		stateByAddress:     map[string]addressState{},
 		triedThisRound:     map[string]bool{},
@@ -72,7 +75,7 @@ func (p *serverPicker) applyHints(now time.Time, address string, hints routingHi
 			}
 		}
 	}
-	for _, a := range hints.references {
+	for _, a := range hints.redirectAddresses {
 		if len(p.preferredAddresses) < maxServerHints && checkAddress(a) == nil {
 			p.preferredAddresses = append(p.preferredAddresses, a)
 		}
@@ -84,8 +87,8 @@ func (p *serverPicker) applyHints(now time.Time, address string, hints routingHi
 	}
 }
 
-// stopAvoiding makes avoided addresses usable again because another server recommends them, which shows that
-// they have recovered.
+// stopAvoiding lets the client connect to the given addresses again. It is called when another server
+// redirects the client to them, which shows that they have recovered.
 func (p *serverPicker) stopAvoiding(addresses []string) {
 	for _, a := range addresses {
 		if rec, ok := p.stateByAddress[a]; ok {
@@ -104,7 +107,8 @@ func (p *serverPicker) shouldAvoid(now time.Time, address, name string) bool {
 		slices.ContainsFunc(p.knownServers, func(h wire.ServerHint) bool { return h.Address != address && !p.isExcluded(h.Address) })
 }
 
-// allowRetry allows another attempt at an address in this round.
+// allowRetry lets the client dial an address again although it has already tried it in the current round of
+// dials.
 func (p *serverPicker) allowRetry(address string) { delete(p.triedThisRound, address) }
 
 // clearFailures forgets failed attempts to connect. It is for failures that the network caused, not the
@@ -136,10 +140,10 @@ func (p *serverPicker) markConnected(now time.Time, address, name string) {
 	p.namesByAddress[address] = name
 }
 
-// markLeft records that the client has left a server. It adds the server to knownServers, because a server's
+// markServerLeft records that the client has left a server. It adds the server to knownServers, because a server's
 // own list names only the other servers.
-func (p *serverPicker) markLeft(now time.Time, address, name string) {
-	until := now.Add(p.avoidFor)
+func (p *serverPicker) markServerLeft(now time.Time, address, name string) {
+	until := now.Add(p.avoidDuration)
 	if name != "" {
 		p.avoidUntilByName[name] = until
 	}
@@ -153,7 +157,7 @@ func (p *serverPicker) markLeft(now time.Time, address, name string) {
 
 func (p *serverPicker) markFailed(now time.Time, address string) {
 	rec := p.stateByAddress[address]
-	rec.failedAt, rec.deprioritizedUntil = now, now.Add(p.avoidFor)
+	rec.lastConnectFailedAt, rec.deprioritizedUntil = now, now.Add(p.avoidDuration)
 	p.stateByAddress[address] = rec
 }
 
@@ -166,7 +170,7 @@ func (p *serverPicker) markBusy(now time.Time, address string) {
 	p.stateByAddress[address] = rec
 }
 
-func (p *serverPicker) startRound() { clear(p.triedThisRound) }
+func (p *serverPicker) resetTriedAddresses() { clear(p.triedThisRound) }
 
 // pickNext returns the next address to try, in this order: preferredAddresses, knownServers, Config.Servers,
 // and addresses that failed recently, the oldest failure first. It returns servers that the client has left
@@ -210,12 +214,12 @@ func (p *serverPicker) pickNext(now time.Time, rnd *rand.Rand) (string, bool) {
 	}
 	switch {
 	case len(listed) > 0:
-		return p.markTried(listed[chooseServer(rnd, listed)].Address), true
+		return p.markTried(listed[pickByFreeCapacity(rnd, listed)].Address), true
 	case len(bootstrap) > 0:
-		return p.markTried(bootstrap[chooseServer(rnd, bootstrap)].Address), true
+		return p.markTried(bootstrap[pickByFreeCapacity(rnd, bootstrap)].Address), true
 	case len(failed) > 0:
 		return p.markTried(slices.MinFunc(failed, func(a, b string) int {
-			return p.stateByAddress[a].failedAt.Compare(p.stateByAddress[b].failedAt)
+			return p.stateByAddress[a].lastConnectFailedAt.Compare(p.stateByAddress[b].lastConnectFailedAt)
 		})), true
 	case len(avoided) > 0 && !hasBusyServer:
 		return p.markTried(slices.MinFunc(avoided, func(a, b string) int {
@@ -225,9 +229,9 @@ func (p *serverPicker) pickNext(now time.Time, rnd *rand.Rand) (string, bool) {
 	return "", false
 }
 
-// nextRoundAt returns when the next round can start. That is now, unless all servers have asked the
-// client to wait, or are avoided.
-func (p *serverPicker) nextRoundAt(now time.Time) time.Time {
+// nextDialRoundAt returns the earliest time at which the client may go through the servers again. The result
+// is now, unless every server has asked the client to wait or is being avoided.
+func (p *serverPicker) nextDialRoundAt(now time.Time) time.Time {
 	var at time.Time
 	isAvailable := func(a string) (open bool) {
 		rec := p.stateByAddress[a]
@@ -271,5 +275,7 @@ func (p *serverPicker) markTried(a string) string {
 	return a
 }
 
-func (p *serverPicker) canTry(a string) bool     { return !p.triedThisRound[a] && !p.isExcluded(a) }
-func (p *serverPicker) isExcluded(a string) bool { return p.exclude != nil && p.exclude(a) }
+func (p *serverPicker) canTry(a string) bool { return !p.triedThisRound[a] && !p.isExcluded(a) }
+func (p *serverPicker) isExcluded(a string) bool {
+	return p.excludeAddress != nil && p.excludeAddress(a)
+}

@@ -14,22 +14,22 @@ import (
 // session is one connection to one server. The eventLoop handles its events only while it is the active
 // session.
 type session struct {
-	address, server string
-	conn            *validatingConn
-	socket          tcpSocket
-	maxPacketBytes  int // the server's packet size limit; 0: no limit
-	paho            *paho.Client
+	address, serverName string
+	conn                *validatingConn
+	socket              tcpSocket
+	maxPacketBytes      int // the server's packet size limit; 0: no limit
+	mqttClient          *paho.Client
 
-	adopted chan struct{} // closed when the eventLoop has made this the active session
+	activated chan struct{} // closed when the eventLoop has made this the active session
 	// ctx ends when the eventLoop has given up the session.
 	ctx       context.Context
 	cancel    context.CancelFunc
 	postEvent func(*session, any)
 
-	// udp is nil if the server or the client doesn't use UDP. closedOnPurpose is set when the client closes
-	// the TCP connection because it has switched to UDP. Errors of the connection are then ignored.
+	// udp is nil if the server or the client doesn't use UDP. tcpClosedForUDP is set when the client closes
+	// the TCP connection after it has switched to UDP. Errors of the TCP connection are ignored from then on.
 	udp             *udpChannel
-	closedOnPurpose atomic.Bool
+	tcpClosedForUDP atomic.Bool
 
 	// signer signs heartbeats. Nil: the server doesn't ask for signatures.
 	signer   *heartbeatSigner
@@ -37,11 +37,11 @@ type session struct {
 
 	// isSyncingSubscriptions is set after the first Watch. Only the eventLoop uses it.
 	isSyncingSubscriptions bool
-	// hasUnhandledMessage is set if the last packet was a message that the watchRegistry may not have handled
-	// yet. Only the reading goroutine uses it. messageHandled receives a value when the message has been
-	// handled.
+	// hasUnhandledMessage is true if the last packet was a PUBLISH that the watchRegistry may still be
+	// processing. Only the reading goroutine uses it. messageHandled is signalled when the watchRegistry has
+	// finished with the message.
 	hasUnhandledMessage bool
-	messageHandled      chan struct{} // capacity 1
+	messageHandled      chan struct{} // has a buffer of 1
 }
 
 // waitForPreviousMessage is called for each packet. If the previous packet was a message, it waits until the
@@ -57,15 +57,15 @@ func (s *session) waitForPreviousMessage(kind byte) {
 	s.hasUnhandledMessage = kind == packets.PUBLISH
 }
 
-// publish sends with QoS 1 and waits for the PUBACK. After a *Refusal the server doesn't have the
-// message. After any other error it may have it.
+// publish sends a message with QoS 1 and waits for the PUBACK. If the error is a *Refusal, the server didn't
+// accept the message. After any other error, the message may or may not have arrived.
 func (s *session) publish(ctx context.Context, topic string, payload []byte) error {
 	return s.publishWithHook(ctx, topic, payload, func() {})
 }
 
 // publishWithHook is like publish, but calls beforeSend just before it sends the message.
 func (s *session) publishWithHook(ctx context.Context, topic string, payload []byte, beforeSend func()) error {
-	// paho would wait for the PUBACK even after the connection has ended.
+	// Cancel the publish when the session ends, because paho would keep waiting for the PUBACK.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
@@ -79,7 +79,7 @@ func (s *session) publishWithHook(ctx context.Context, topic string, payload []b
 		return fmt.Errorf("%w: the packet has %d bytes, and the maximum is %d", ErrTooLarge, n, s.maxPacketBytes)
 	}
 	beforeSend()
-	r, err := s.paho.Publish(ctx, p)
+	r, err := s.mqttClient.Publish(ctx, p)
 	if r != nil && r.ReasonCode >= 0x80 {
 		refusal := &Refusal{Packet: "PUBACK", Code: r.ReasonCode}
 		if r.Properties != nil {
@@ -98,7 +98,7 @@ func packetSize(p *paho.Publish) int {
 
 // subscribe subscribes to a filter. It returns a *Refusal if the server refuses.
 func (s *session) subscribe(ctx context.Context, filter string) error {
-	r, err := s.paho.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: filter, QoS: 1}}})
+	r, err := s.mqttClient.Subscribe(ctx, &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: filter, QoS: 1}}})
 	if r != nil && len(r.Reasons) > 0 && r.Reasons[0] >= 0x80 {
 		refusal := &Refusal{Packet: "SUBACK", Code: r.Reasons[0]}
 		if r.Properties != nil {
@@ -113,7 +113,7 @@ func (s *session) subscribe(ctx context.Context, filter string) error {
 func (s *session) close() {
 	s.cancel()
 	_ = s.conn.Close()
-	<-s.paho.Done()
+	<-s.mqttClient.Done()
 	if s.udp != nil {
 		_ = s.udp.conn.Close()
 	}
@@ -126,15 +126,15 @@ func (s *session) disconnect(timeout time.Duration) error {
 		defer func() { _ = s.udp.conn.Close() }()
 	}
 	if s.isUDPOnly() {
-		err := s.udp.sendLeave(timeout)
-		<-s.paho.Done()
+		err := s.udp.sendDisconnect(timeout)
+		<-s.mqttClient.Done()
 		return err
 	}
-	err := s.paho.Disconnect(&paho.Disconnect{Properties: &paho.DisconnectProperties{}})
-	<-s.paho.Done()
+	err := s.mqttClient.Disconnect(&paho.Disconnect{Properties: &paho.DisconnectProperties{}})
+	<-s.mqttClient.Done()
 	return err
 }
 
 func (s *session) unsubscribe(filter string) {
-	_, _ = s.paho.Unsubscribe(s.ctx, &paho.Unsubscribe{Topics: []string{filter}}) // an error means that the session has ended
+	_, _ = s.mqttClient.Unsubscribe(s.ctx, &paho.Unsubscribe{Topics: []string{filter}}) // An error only means that the session has already ended.
 }

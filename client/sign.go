@@ -24,9 +24,9 @@ type heartbeatSigner struct {
 
 	// sendLock guards the fields below.
 
-	mac           hash.Hash
-	lastTimestamp int64 // time of the last signature, in Unix milliseconds
-	headerBuf     []byte
+	mac                hash.Hash
+	lastSignedAtMillis int64 // time of the last signature, in Unix milliseconds
+	headerBuf          []byte
 }
 
 // newHeartbeatSigner returns a signer with the key from a CONNACK.
@@ -43,11 +43,11 @@ func needsSignature(topic string) bool {
 	return topic == wire.TopicHeartbeat || topic == wire.TopicKeepAlive
 }
 
-// sign returns the value of wire.PropSignature. Its time is always later than in the last signature,
-// even if the clock was set back.
+// sign returns the signature of a message, for the property wire.PropSignature. The timestamp in a signature
+// is always later than that in the previous one, even if the clock was set back.
 func (s *heartbeatSigner) sign(now time.Time, topic string, payload []byte) string {
-	s.lastTimestamp = max(now.UnixMilli(), s.lastTimestamp+1)
-	stamp := strconv.FormatInt(s.lastTimestamp, 10)
+	s.lastSignedAtMillis = max(now.UnixMilli(), s.lastSignedAtMillis+1)
+	stamp := strconv.FormatInt(s.lastSignedAtMillis, 10)
 	s.headerBuf = wire.AppendSignedHeader(s.headerBuf[:0], topic, stamp)
 	s.mac.Reset()
 	s.mac.Write(s.headerBuf)

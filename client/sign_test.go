@@ -85,8 +85,8 @@ func TestHeartbeatsAreSignedIfServerSendsKey(t *testing.T) {
 		for i, p := range one.published {
 			stamp, _, _ := strings.Cut(one.signatures[i], " ")
 			at, err := strconv.ParseInt(stamp, 10, 64)
-			if err != nil || at <= check.lastTimestamp {
-				t.Fatalf("%s has the signature %q, want a time stamp after %d", p.topic, one.signatures[i], check.lastTimestamp)
+			if err != nil || at <= check.lastSignedAtMillis {
+				t.Fatalf("%s has the signature %q, want a time stamp after %d", p.topic, one.signatures[i], check.lastSignedAtMillis)
 			}
 			if want := check.sign(time.UnixMilli(at), p.topic, p.payload); one.signatures[i] != want {
 				t.Errorf("%s %q has the signature %q, want %q", p.topic, p.payload, one.signatures[i], want)

@@ -13,67 +13,70 @@ type connPhase int
 
 const (
 	phaseNotStarted connPhase = iota
-	phaseBackoff              // waiting for the next round, until retryAt
+	phaseBackoff              // waiting until nextDialRoundAt before dialing again
 	phaseDialing
 	phaseOnline
 )
 
 const (
-	// maxParallelAttempts is how many attempts to connect run at the same time. The next one starts after
-	// attemptStagger. Both values are those of Tencent's Mars.
-	maxParallelAttempts = 3
-	attemptStagger      = 2500 * time.Millisecond
-	// maxRedials is how often per round the client dials again if the address of a Service leads back to the
-	// server that it has just left. After that, the client stays on that server.
-	maxRedials = 3
-	// ownTakeoverWindow starts when one of several parallel attempts succeeds. If the server reports a
-	// session takeover within it, the cause was probably a late attempt of this client.
-	ownTakeoverWindow = 10 * time.Second
-	// maxSlowdownDoublings limits how often slow servers double the allowed misses and the time between
-	// attempts.
-	maxSlowdownDoublings = 2
+	// maxParallelDials is the maximum number of concurrent attempts to connect. While an attempt is pending,
+	// the client starts another one after parallelDialDelay. Both values are taken from Tencent's Mars
+	// library.
+	maxParallelDials  = 3
+	parallelDialDelay = 2500 * time.Millisecond
+	// maxSameServerRedials limits how often the client dials a Service again because the Service routed it
+	// back to the server that it has just left. The limit applies per round of dials. When it is reached, the
+	// client stays on that server.
+	maxSameServerRedials = 3
+	// duplicateConnectWindow is how long after a successful connection one of the client's cancelled parallel
+	// attempts may still reach the server. If the server reports a session takeover within this time, the
+	// client assumes that its own attempt caused it.
+	duplicateConnectWindow = 10 * time.Second
+	// maxTimeoutDoublings limits how far the client backs off when servers are slow. The number of late
+	// answers that it tolerates and the delay between attempts to connect each double at most this many
+	// times.
+	maxTimeoutDoublings = 2
 )
 
-// stateMachine makes all decisions of the client, without I/O. step takes an event and returns the actions,
-// in order. nextWakeup returns when step must be called with a tickEvent.
+// stateMachine makes all decisions of the client, and does no I/O. handleEvent takes an event and returns the
+// actions to perform, in order. nextWakeup returns when handleEvent must be called with a tickEvent.
 type stateMachine struct {
-	cfg        Config // with defaults applied
-	rnd        *rand.Rand
-	phase      connPhase
-	picker     serverPicker
-	intervals  intervalPolicy
-	heartbeats heartbeatTracker
-	idleStats  idleStats
+	cfg            Config // with defaults applied
+	rnd            *rand.Rand
+	phase          connPhase
+	picker         serverPicker
+	intervalPolicy intervalPolicy
+	heartbeats     heartbeatTracker
+	idleStats      idlePeriodStats
 
-	attemptAddresses map[int]string // addresses of the running attempts, by attempt ID
-	lastAttemptID    int
-	nextAttemptAt    time.Time // zero: start the next attempt only when one fails
-	redials          int       // redials in this round; see maxRedials
-	ownTakeoverUntil time.Time // end of the ownTakeoverWindow
+	addressByAttemptID        map[int]string // the attempts to connect that are still running
+	lastAttemptID             int
+	nextAttemptAt             time.Time // zero: start the next attempt only when one fails
+	sameServerRedials         int       // counted per round of dials, up to maxSameServerRedials
+	duplicateConnectWindowEnd time.Time
 
-	failedRounds int // rounds without a lasting connection
-	// timedOutRounds counts the failed rounds in which a server accepted a TCP connection, but then didn't
-	// answer in time.
-	timedOutRounds  int
-	roundHadTimeout bool      // the current round had such a timeout; see timedOutRounds
-	retryAt         time.Time // when the next round starts
+	failedDialRounds int // passes through all servers that gave no lasting connection
+	// timedOutDialRounds counts the failed passes through all servers in which some server accepted the TCP
+	// connection, but didn't send a CONNACK in time.
+	timedOutDialRounds int
+	dialRoundTimedOut  bool // a server in the current round of dials didn't send a CONNACK in time
+	nextDialRoundAt    time.Time
 
-	// address and server (the name) identify the current server, or the last one while the client isn't
-	// connected.
-	address, server string
-	connectedAt     time.Time
-	keepAlive       time.Duration
-	// consecutiveLateServers counts servers in a row that were late soon after they had accepted the client.
-	// The network, the client itself or all servers are then probably slow, and moving again makes things
-	// worse. Each such server therefore doubles the misses that the client allows the next one, until a
-	// connection has lasted for AvoidFor.
-	consecutiveLateServers int
+	// address and serverName identify the current server, or the last one while the client isn't connected.
+	address, serverName string
+	connectedAt         time.Time
+	keepAliveInterval   time.Duration
+	// consecutiveSlowServers counts the consecutive servers that answered late soon after they had accepted
+	// the client. If that keeps happening, the network, the client or all servers are probably slow, and
+	// switching again makes things worse. So each such server doubles the number of late answers that the
+	// client tolerates, until a connection has lasted for Config.AvoidFor.
+	consecutiveSlowServers int
 
-	// leaveReason and leaveCause explain why the client left the last server. The client sends the reason to
+	// disconnectReason and disconnectErr explain why the client left the last server. The client sends the reason to
 	// the next server. Both are empty while connected, and before the first connection.
-	leaveReason        string
-	leaveCause         error
-	lastErr            error     // the latest error since the client left
+	disconnectReason   string
+	disconnectErr      error
+	lastErr            error     // the latest error since the connection ended
 	reportOfflineAt    time.Time // when to report Offline; zero: already reported, or never connected
 	hasReportedOffline bool
 }
@@ -81,12 +84,13 @@ type stateMachine struct {
 func newStateMachine(cfg Config, rnd *rand.Rand) *stateMachine {
 	return &stateMachine{
 		cfg: cfg, rnd: rnd, picker: newServerPicker(cfg.Servers, cfg.AvoidFor, cfg.Exclude),
-		intervals: newIntervalPolicy(cfg), idleStats: idleStats{isEnabled: cfg.Place.Network != ""}, attemptAddresses: map[int]string{},
+		intervalPolicy: newIntervalPolicy(cfg), idleStats: idlePeriodStats{isEnabled: cfg.Place.Network != ""}, addressByAttemptID: map[int]string{},
 	}
 }
 
-// step handles an event. It ignores events that come too late for the current phase.
-func (m *stateMachine) step(now time.Time, event any) []any {
+// handleEvent updates the state for an event, and returns the actions to perform. It ignores events that no
+// longer apply in the current phase.
+func (m *stateMachine) handleEvent(now time.Time, event any) []any {
 	switch e := event.(type) {
 	case startEvent:
 		if m.phase == phaseNotStarted {
@@ -94,52 +98,52 @@ func (m *stateMachine) step(now time.Time, event any) []any {
 		}
 	case tickEvent:
 		return m.tick(now, e.ackState)
-	case acceptedEvent:
-		return m.handleAccepted(now, e)
+	case connectAcceptedEvent:
+		return m.handleConnectAccepted(now, e)
 	case connectFailedEvent:
 		return m.handleConnectFailed(now, e)
 	case networkChangedEvent:
 		return m.handleNetworkChange(now, e.network)
 	case placeChangedEvent:
-		m.idleStats = idleStats{isEnabled: e.Network != ""}
+		m.idleStats = idlePeriodStats{isEnabled: e.Network != ""}
 	}
 	if m.phase == phaseOnline {
-		return m.stepOnline(now, event)
+		return m.handleEventWhileOnline(now, event)
 	}
 	switch e := event.(type) {
 	case foregroundEvent:
-		m.intervals.setForeground(now, e.isForeground)
-	case wakeEvent:
+		m.intervalPolicy.setForeground(now, e.isForeground)
+	case deviceWakeEvent:
 		if m.phase == phaseBackoff {
-			m.resetRound()
+			m.resetDialRound()
 			return m.dialNextServer(now)
 		}
 	}
 	return nil
 }
 
-// stepOnline handles an event while the client is connected.
-func (m *stateMachine) stepOnline(now time.Time, event any) []any {
+// handleEventWhileOnline handles an event while the client is connected.
+func (m *stateMachine) handleEventWhileOnline(now time.Time, event any) []any {
 	switch e := event.(type) {
-	case packetEvent:
-		if !e.heartbeatSentAt.IsZero() && !m.heartbeats.dropSentBefore(e.heartbeatSentAt) {
+	case packetReceivedEvent:
+		if !e.heartbeatSentAt.IsZero() && !m.heartbeats.dropHeartbeatsSentBefore(e.heartbeatSentAt) {
 			return nil
 		}
 		m.heartbeats.recordReceive(now, e.isPingResp, m.rnd)
-		return m.declareIntervalIfChanged(now)
+		return m.sendIntervalIfChanged(now)
 	case heartbeatPublishedEvent:
 		m.heartbeats.recordSend(now, m.rnd, false)
 	case intervalRefusedEvent:
-		m.intervals.onIntervalRefused(now, e.keptSeconds)
-		m.heartbeats.reschedule(m.rnd)
-		return m.declareIntervalIfChanged(now)
+		m.intervalPolicy.onIntervalRefused(now, e.serverIntervalSeconds)
+		m.heartbeats.rescheduleNextHeartbeat(m.rnd)
+		return m.sendIntervalIfChanged(now)
 	case connFailedEvent:
 		m.heartbeats.recordConnEnd(now, false)
 		return m.leaveServer(now, wire.LeaveReasonBroken, e.err)
 	case disconnectEvent:
 		m.heartbeats.recordConnEnd(now, true)
 		return m.handleDisconnect(now, e)
-	case moveRequestedEvent:
+	case serverSwitchRequestedEvent:
 		m.heartbeats.recordConnEnd(now, true)
 		return m.leaveServer(now, wire.LeaveReasonBroken, ErrMoved)
 	case sessionLostEvent:
@@ -148,42 +152,43 @@ func (m *stateMachine) stepOnline(now time.Time, event any) []any {
 	case tcpNeededEvent:
 		m.heartbeats.recordConnEnd(now, true)
 		return m.reconnectToSameServer(now, ReasonNeeded, nil)
-	case wakeEvent:
-		m.heartbeats.restartWithPing(now, m.rnd)
+	case deviceWakeEvent:
+		m.heartbeats.resetDeadlineAndRecordPing(now, m.rnd)
 		return []any{pingAction{}}
 	case foregroundEvent:
-		m.intervals.setForeground(now, e.isForeground)
+		m.intervalPolicy.setForeground(now, e.isForeground)
 		if e.isForeground {
-			m.heartbeats.restartWithPing(now, m.rnd)
-			return append([]any{pingAction{}}, m.declareIntervalIfChanged(now)...)
+			m.heartbeats.resetDeadlineAndRecordPing(now, m.rnd)
+			return append([]any{pingAction{}}, m.sendIntervalIfChanged(now)...)
 		}
-		m.heartbeats.reschedule(m.rnd)
-		return m.declareIntervalIfChanged(now)
+		m.heartbeats.rescheduleNextHeartbeat(m.rnd)
+		return m.sendIntervalIfChanged(now)
 	}
 	return nil
 }
 
-// declareIntervalIfChanged returns the actions that send a changed interval to the server.
-func (m *stateMachine) declareIntervalIfChanged(now time.Time) []any {
-	s, ok := m.intervals.intervalToDeclare()
+// sendIntervalIfChanged returns the actions that send a changed interval to the server.
+func (m *stateMachine) sendIntervalIfChanged(now time.Time) []any {
+	s, ok := m.intervalPolicy.intervalToSendToServer()
 	if !ok {
 		return nil
 	}
-	previous := m.intervals.declaredSeconds
-	m.intervals.declaredSeconds = s
-	m.keepAlive = time.Duration(s) * time.Second
+	previous := m.intervalPolicy.secondsKnownToServer
+	m.intervalPolicy.secondsKnownToServer = s
+	m.keepAliveInterval = time.Duration(s) * time.Second
 	m.heartbeats.recordSend(now, m.rnd, false)
-	return []any{declareIntervalAction{s, previous}, setTCPTimeoutsAction{m.keepAlive}}
+	return []any{sendIntervalAction{s, previous}, setTCPTimeoutsAction{m.keepAliveInterval}}
 }
 
-// nextWakeup returns when step must be called next. Zero: only after another event.
+// nextWakeup returns when handleEvent must next be called with a tickEvent, or the zero time if no timer is
+// needed.
 func (m *stateMachine) nextWakeup() time.Time {
 	var at time.Time
 	switch m.phase {
 	case phaseOnline:
 		return m.heartbeats.nextWakeup()
 	case phaseBackoff:
-		at = m.retryAt
+		at = m.nextDialRoundAt
 	case phaseDialing:
 		at = m.nextAttemptAt
 	}
@@ -193,34 +198,34 @@ func (m *stateMachine) nextWakeup() time.Time {
 	return at
 }
 
-// isAnswerOverdue reports whether the answer deadline has passed. The next tickEvent then needs the
-// tcpAckState.
+// isAnswerOverdue reports whether the deadline for the answer to a heartbeat has passed. If so, the caller
+// must fill in the ackState of the next tickEvent.
 func (m *stateMachine) isAnswerOverdue(now time.Time) bool {
 	return m.phase == phaseOnline && !m.heartbeats.answerDeadline.IsZero() && !now.Before(m.heartbeats.answerDeadline)
 }
 
 func (m *stateMachine) tick(now time.Time, ackState tcpAckState) []any {
 	if m.phase == phaseOnline {
-		if now.Sub(m.connectedAt) >= m.cfg.AvoidFor { // the connection has lasted, so restore the normal limit of misses
-			m.consecutiveLateServers, m.heartbeats.maxMisses = 0, m.cfg.Misses
+		if now.Sub(m.connectedAt) >= m.cfg.AvoidFor { // The connection has been stable, so restore the normal limit of late answers.
+			m.consecutiveSlowServers, m.heartbeats.maxMisses = 0, m.cfg.Misses
 		}
 		switch m.heartbeats.tick(now, m.rnd, ackState) {
-		case decisionPing:
+		case decisionSendPing:
 			out := []any{pingAction{}}
 			if m.idleStats.isReportDue(now) {
-				out = append(out, idleReportAction{m.idleStats.takeOutcomes(now)})
+				out = append(out, sendIdleStatsAction{m.idleStats.takeOutcomes(now)})
 			}
 			return out
-		case decisionLate:
-			return []any{m.newNotifyAction(now, Late, wire.LeaveReasonLate, ErrLate), pingAction{}}
-		case decisionLeave:
-			notify := m.newNotifyAction(now, Late, wire.LeaveReasonLate, ErrLate)
+		case decisionReportLateAnswer:
+			return []any{m.newEmitEventAction(now, Late, wire.LeaveReasonLate, ErrLate), pingAction{}}
+		case decisionLeaveServer:
+			notify := m.newEmitEventAction(now, Late, wire.LeaveReasonLate, ErrLate)
 			if now.Sub(m.connectedAt) < m.cfg.AvoidFor {
-				m.consecutiveLateServers = min(m.consecutiveLateServers+1, maxSlowdownDoublings)
+				m.consecutiveSlowServers = min(m.consecutiveSlowServers+1, maxTimeoutDoublings)
 			}
-			if ackState == ackPending {
-				// The network or the client may be at fault, so the reason is "broken". With "late", the next
-				// server would report evidence against this one.
+			if ackState == tcpAckPending {
+				// Give "broken" as the reason for leaving, because the network or the client may be at fault.
+				// The reason "late" would make the next server report the old server as unhealthy.
 				return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonBroken, fmt.Errorf("%w, and its kernel hasn't acknowledged the heartbeats", ErrLate))...)
 			}
 			return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonLate, ErrLate)...)
@@ -232,8 +237,8 @@ func (m *stateMachine) tick(now time.Time, ackState tcpAckState) []any {
 		out = m.reportOffline(now)
 	}
 	switch {
-	case m.phase == phaseBackoff && !now.Before(m.retryAt):
-		m.resetRound()
+	case m.phase == phaseBackoff && !now.Before(m.nextDialRoundAt):
+		m.resetDialRound()
 		out = append(out, m.dialNextServer(now)...)
 	case m.phase == phaseDialing && !m.nextAttemptAt.IsZero() && !now.Before(m.nextAttemptAt):
 		out = append(out, m.dialNextServer(now)...)
@@ -241,137 +246,136 @@ func (m *stateMachine) tick(now time.Time, ackState tcpAckState) []any {
 	return out
 }
 
-func (m *stateMachine) resetRound() {
-	m.picker.startRound()
-	m.redials, m.roundHadTimeout = 0, false
+func (m *stateMachine) resetDialRound() {
+	m.picker.resetTriedAddresses()
+	m.sameServerRedials, m.dialRoundTimedOut = 0, false
 }
 
-// dialNextServer starts an attempt to connect to the next address of this round. If there is none and no
-// attempt is running, the round is over.
+// dialNextServer starts an attempt to connect to the next untried address. If all addresses have been tried
+// and no attempt is running, it schedules a retry after a backoff.
 func (m *stateMachine) dialNextServer(now time.Time) []any {
 	m.nextAttemptAt = time.Time{}
-	if len(m.attemptAddresses) >= maxParallelAttempts {
+	if len(m.addressByAttemptID) >= maxParallelDials {
 		return nil
 	}
 	address, ok := m.picker.pickNext(now, m.rnd)
 	if !ok {
-		if len(m.attemptAddresses) > 0 {
+		if len(m.addressByAttemptID) > 0 {
 			return nil
 		}
-		return m.endRound(now)
+		return m.handleAllDialsFailed(now)
 	}
-	stagger := min(attemptStagger, max(2*m.cfg.AckTimeout, time.Second))
+	stagger := min(parallelDialDelay, max(2*m.cfg.AckTimeout, time.Second))
 	// If servers accept connections but don't answer in time, or recent servers were late, all of them are
 	// probably busy. More parallel attempts would keep them busy, so wait longer between attempts.
-	stagger <<= min(max(m.timedOutRounds, m.consecutiveLateServers), maxSlowdownDoublings)
+	stagger <<= min(max(m.timedOutDialRounds, m.consecutiveSlowServers), maxTimeoutDoublings)
 	m.phase = phaseDialing
 	m.lastAttemptID++
-	m.attemptAddresses[m.lastAttemptID] = address
-	if len(m.attemptAddresses) < maxParallelAttempts {
+	m.addressByAttemptID[m.lastAttemptID] = address
+	if len(m.addressByAttemptID) < maxParallelDials {
 		m.nextAttemptAt = now.Add(stagger)
 	}
-	d := dialAction{attemptID: m.lastAttemptID, address: address, timeout: maxParallelAttempts * stagger, keepAlive: m.intervals.requestKeepAlive()}
-	if shouldReportLeaveReason(m.leaveReason) {
-		d.leftServer = m.address + " " + m.leaveReason
+	d := dialAction{attemptID: m.lastAttemptID, address: address, timeout: maxParallelDials * stagger, keepAliveSeconds: m.intervalPolicy.chooseConnectKeepAlive()}
+	if shouldSendLeaveReason(m.disconnectReason) {
+		d.previousServerAndReason = m.address + " " + m.disconnectReason
 	}
 	return []any{d}
 }
 
-// shouldReportLeaveReason reports whether the next server must learn why the client left the last one.
-func shouldReportLeaveReason(reason string) bool {
+// shouldSendLeaveReason reports whether the next server must learn why the client left the last one.
+func shouldSendLeaveReason(reason string) bool {
 	return reason != "" && reason != ReasonNetwork && reason != ReasonNeeded && reason != ReasonRefused
 }
 
-func (m *stateMachine) endRound(now time.Time) []any {
-	m.scheduleNextRound(now, jitteredBackoff(m.rnd, m.cfg.MinBackoff, m.cfg.MaxBackoff, m.failedRounds))
+func (m *stateMachine) handleAllDialsFailed(now time.Time) []any {
+	m.scheduleNextDialRound(now, jitteredBackoff(m.rnd, m.cfg.MinBackoff, m.cfg.MaxBackoff, m.failedDialRounds))
 	if m.address == "" {
 		return m.reportOffline(now)
 	}
 	return nil
 }
 
-// scheduleNextRound counts the current round as failed. The next one starts d after a server becomes
-// available.
-func (m *stateMachine) scheduleNextRound(now time.Time, d time.Duration) {
-	m.failedRounds++
-	if m.roundHadTimeout {
-		m.timedOutRounds++
+// scheduleNextDialRound counts the current pass through all servers as failed. It schedules the next pass for
+// the delay d after the first server may be dialed again.
+func (m *stateMachine) scheduleNextDialRound(now time.Time, d time.Duration) {
+	m.failedDialRounds++
+	if m.dialRoundTimedOut {
+		m.timedOutDialRounds++
 	}
 	m.phase = phaseBackoff
-	m.retryAt = m.picker.nextRoundAt(now).Add(d)
+	m.nextDialRoundAt = m.picker.nextDialRoundAt(now).Add(d)
 }
 
-// cancelAttempts cancels all running attempts.
-func (m *stateMachine) cancelAttempts() []any {
-	if len(m.attemptAddresses) == 0 {
+func (m *stateMachine) cancelConnectAttempts() []any {
+	if len(m.addressByAttemptID) == 0 {
 		return nil
 	}
-	clear(m.attemptAddresses)
-	return []any{cancelAttemptsAction{}}
+	clear(m.addressByAttemptID)
+	return []any{cancelDialsAction{}}
 }
 
-func (m *stateMachine) handleAccepted(now time.Time, e acceptedEvent) []any {
-	if _, ok := m.attemptAddresses[e.attemptID]; !ok {
+func (m *stateMachine) handleConnectAccepted(now time.Time, e connectAcceptedEvent) []any {
+	if _, ok := m.addressByAttemptID[e.attemptID]; !ok {
 		return []any{discardSessionAction{}}
 	}
-	delete(m.attemptAddresses, e.attemptID)
-	if m.redials < maxRedials && m.picker.shouldAvoid(now, e.address, e.server) {
+	delete(m.addressByAttemptID, e.attemptID)
+	if m.sameServerRedials < maxSameServerRedials && m.picker.shouldAvoid(now, e.address, e.serverName) {
 		// The address belongs to a Service, which has routed the client back to the server that it left.
-		m.redials++
+		m.sameServerRedials++
 		m.picker.applyHints(now, e.address, e.hints)
 		m.picker.allowRetry(e.address)
 		return append([]any{discardSessionAction{}}, m.dialNextServer(now)...)
 	}
-	out := []any{adoptSessionAction{}}
-	if cancelled := m.cancelAttempts(); cancelled != nil {
-		m.ownTakeoverUntil = now.Add(ownTakeoverWindow)
+	out := []any{activateSessionAction{}}
+	if cancelled := m.cancelConnectAttempts(); cancelled != nil {
+		m.duplicateConnectWindowEnd = now.Add(duplicateConnectWindow)
 		out = append(out, cancelled...)
 	}
 
-	kind, previous, reason, cause := Connected, m.serverNameOrAddress(), m.leaveReason, m.leaveCause
+	kind, previous, reason, cause := Connected, m.serverNameOrAddress(), m.disconnectReason, m.disconnectErr
 	if m.address != "" && !m.isSameServer(e) {
 		kind = Moved
 	}
-	m.phase, m.address, m.server, m.connectedAt = phaseOnline, e.address, e.server, now
-	m.leaveReason, m.leaveCause, m.lastErr, m.reportOfflineAt, m.hasReportedOffline = "", nil, nil, time.Time{}, false
-	m.picker.markConnected(now, e.address, e.server)
+	m.phase, m.address, m.serverName, m.connectedAt = phaseOnline, e.address, e.serverName, now
+	m.disconnectReason, m.disconnectErr, m.lastErr, m.reportOfflineAt, m.hasReportedOffline = "", nil, nil, time.Time{}, false
+	m.picker.markConnected(now, e.address, e.serverName)
 	m.picker.applyHints(now, e.address, e.hints)
 
-	m.intervals.onConnected(now, e.keepAlive)
+	m.intervalPolicy.onConnected(now, e.serverKeepAliveSeconds)
 	m.heartbeats = heartbeatTracker{
-		intervals: &m.intervals, idleStats: &m.idleStats, maxMisses: m.cfg.Misses << m.consecutiveLateServers,
+		intervalPolicy: &m.intervalPolicy, idleStats: &m.idleStats, maxMisses: m.cfg.Misses << m.consecutiveSlowServers,
 		rtt: rttEstimator{minTimeout: m.cfg.MinAckTimeout, maxTimeout: m.cfg.AckTimeout},
 	}
 	m.heartbeats.start(now, m.rnd)
 	if previous != "" {
-		m.heartbeats.scheduleConfirmation(now)
+		m.heartbeats.scheduleEarlyHeartbeat(now)
 	}
-	m.keepAlive = time.Duration(m.intervals.declaredSeconds) * time.Second
+	m.keepAliveInterval = time.Duration(m.intervalPolicy.secondsKnownToServer) * time.Second
 
-	notify := m.newNotifyAction(now, kind, reason, cause)
+	notify := m.newEmitEventAction(now, kind, reason, cause)
 	notify.event.Previous = previous
-	out = append(out, notify, pingAction{}, setTCPTimeoutsAction{m.keepAlive})
-	return append(out, m.declareIntervalIfChanged(now)...)
+	out = append(out, notify, pingAction{}, setTCPTimeoutsAction{m.keepAliveInterval})
+	return append(out, m.sendIntervalIfChanged(now)...)
 }
 
 // isSameServer reports whether e is from the previous server. It compares names if both are known, and
 // addresses otherwise.
-func (m *stateMachine) isSameServer(e acceptedEvent) bool {
-	if m.server != "" && e.server != "" {
-		return m.server == e.server
+func (m *stateMachine) isSameServer(e connectAcceptedEvent) bool {
+	if m.serverName != "" && e.serverName != "" {
+		return m.serverName == e.serverName
 	}
 	return m.address == e.address
 }
 
 func (m *stateMachine) handleConnectFailed(now time.Time, e connectFailedEvent) []any {
-	if _, ok := m.attemptAddresses[e.attemptID]; !ok {
+	if _, ok := m.addressByAttemptID[e.attemptID]; !ok {
 		return nil
 	}
-	delete(m.attemptAddresses, e.attemptID)
+	delete(m.addressByAttemptID, e.attemptID)
 	m.lastErr = e.err
-	m.roundHadTimeout = m.roundHadTimeout || e.connackTimedOut
+	m.dialRoundTimedOut = m.dialRoundTimedOut || e.connackTimedOut
 	if e.isLocalError {
-		return append(m.cancelAttempts(), m.endRound(now)...)
+		return append(m.cancelConnectAttempts(), m.handleAllDialsFailed(now)...)
 	}
 	m.picker.applyHints(now, e.address, e.hints)
 	var refusal *Refusal
@@ -379,8 +383,8 @@ func (m *stateMachine) handleConnectFailed(now time.Time, e connectFailedEvent) 
 	case isRefusal && refusal.appliesToAllServers():
 		// Wait for about MaxBackoff, at random, so that not all clients return at once.
 		m.picker.markFailed(now, e.address)
-		out := m.cancelAttempts()
-		m.scheduleNextRound(now, m.cfg.MaxBackoff-jitteredBackoff(m.rnd, m.cfg.MaxBackoff/2, m.cfg.MaxBackoff/2, 0))
+		out := m.cancelConnectAttempts()
+		m.scheduleNextDialRound(now, m.cfg.MaxBackoff-jitteredBackoff(m.rnd, m.cfg.MaxBackoff/2, m.cfg.MaxBackoff/2, 0))
 		if m.address == "" {
 			out = append(out, m.reportOffline(now)...)
 		}
@@ -393,15 +397,15 @@ func (m *stateMachine) handleConnectFailed(now time.Time, e connectFailedEvent) 
 	return m.dialNextServer(now)
 }
 
-// newNotifyAction returns the action that reports an Event about the current or last server.
-func (m *stateMachine) newNotifyAction(now time.Time, k Kind, reason string, err error) notifyAction {
-	return notifyAction{Event{Kind: k, At: now, Address: m.address, Server: m.server, Reason: reason, Err: err}}
+// newEmitEventAction returns the action that reports an Event about the current or last server.
+func (m *stateMachine) newEmitEventAction(now time.Time, k Kind, reason string, err error) emitEventAction {
+	return emitEventAction{Event{Kind: k, At: now, Address: m.address, Server: m.serverName, Reason: reason, Err: err}}
 }
 
 // serverNameOrAddress identifies the current or last server.
 func (m *stateMachine) serverNameOrAddress() string {
-	if m.server != "" {
-		return m.server
+	if m.serverName != "" {
+		return m.serverName
 	}
 	return m.address
 }

@@ -6,18 +6,19 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Events that stateMachine.step handles.
+// Events that stateMachine.handleEvent handles.
 type (
 	// startEvent: the client starts to look for a server.
 	startEvent struct{}
-	// tickEvent: time has passed. ackState matters only while an answer is overdue.
+	// tickEvent signals that the timer has fired. Its ackState is only used while the answer to a heartbeat
+	// is overdue.
 	tickEvent struct{ ackState tcpAckState }
-	// acceptedEvent: the server has accepted the client.
-	acceptedEvent struct {
-		attemptID       int
-		address, server string
-		keepAlive       uint16 // the interval that the server imposes, in seconds; 0: none
-		hints           routingHints
+	// connectAcceptedEvent: the server has accepted the client.
+	connectAcceptedEvent struct {
+		attemptID              int
+		address, serverName    string
+		serverKeepAliveSeconds uint16 // the interval that the server imposes, in seconds; 0: none
+		hints                  routingHints
 	}
 	// connectFailedEvent: an attempt to connect has failed.
 	connectFailedEvent struct {
@@ -29,18 +30,20 @@ type (
 		connackTimedOut bool
 		hints           routingHints
 	}
-	// packetEvent: a packet has come from the server. heartbeatSentAt identifies the heartbeat that it
-	// answers. If that is zero, the packet answers the oldest one.
-	packetEvent struct {
+	// packetReceivedEvent signals that a packet has arrived from the server. heartbeatSentAt is the send time
+	// of the heartbeat that the packet answers. If it is zero, the packet answers the oldest pending
+	// heartbeat.
+	packetReceivedEvent struct {
 		isPingResp      bool
 		heartbeatSentAt time.Time
 	}
-	// sessionLostEvent: the server has no session of the client any more.
+	// sessionLostEvent signals that the server no longer has a session for the client.
 	sessionLostEvent struct{}
 	// heartbeatPublishedEvent: the client has published something that counts as a heartbeat.
 	heartbeatPublishedEvent struct{}
-	// intervalRefusedEvent: the server has refused a longer interval, and stays at keptSeconds.
-	intervalRefusedEvent struct{ keptSeconds uint16 }
+	// intervalRefusedEvent signals that the server has refused a longer heartbeat interval, and still expects
+	// serverIntervalSeconds.
+	intervalRefusedEvent struct{ serverIntervalSeconds uint16 }
 	// connFailedEvent: the connection has failed.
 	connFailedEvent struct{ err error }
 	// disconnectEvent: the server has sent a DISCONNECT.
@@ -52,43 +55,45 @@ type (
 	networkChangedEvent struct{ network string }
 	// foregroundEvent: the program has called Foreground or Background.
 	foregroundEvent struct{ isForeground bool }
-	// wakeEvent: the program has called Wake.
-	wakeEvent struct{}
+	// deviceWakeEvent: the program has called Wake.
+	deviceWakeEvent struct{}
 	// placeChangedEvent: the program has called SetPlace.
 	placeChangedEvent struct{ Place }
-	// moveRequestedEvent: the program has called Move.
-	moveRequestedEvent struct{}
-	// tcpNeededEvent: a caller needs the TCP connection of a client that uses only UDP.
+	// serverSwitchRequestedEvent: the program has called Move.
+	serverSwitchRequestedEvent struct{}
+	// tcpNeededEvent signals that a caller wants to publish or watch while the client uses only UDP, so the
+	// client must reconnect over TCP.
 	tcpNeededEvent struct{}
 )
 
-// Actions that stateMachine.step returns. The eventLoop carries them out.
+// Actions that stateMachine.handleEvent returns. The eventLoop carries them out.
 type (
-	// dialAction: connect to address. The result is an acceptedEvent or a connectFailedEvent.
+	// dialAction: connect to address. The result is an connectAcceptedEvent or a connectFailedEvent.
 	dialAction struct {
-		attemptID  int
-		address    string
-		timeout    time.Duration // limits the whole attempt, until CONNACK
-		leftServer string        // the value of wire.PropLeftServer, or empty
-		keepAlive  uint16        // the interval to ask for, in seconds
+		attemptID               int
+		address                 string
+		timeout                 time.Duration // limits the whole attempt, until CONNACK
+		previousServerAndReason string        // sent in CONNECT as wire.PropLeftServer, unless empty
+		keepAliveSeconds        uint16        // the interval to ask for, in seconds
 	}
-	// adoptSessionAction: keep the connection that was accepted last. discardSessionAction: close it without
-	// a DISCONNECT.
-	adoptSessionAction   struct{}
-	discardSessionAction struct{}
-	// cancelAttemptsAction: cancel all attempts to connect.
-	cancelAttemptsAction struct{}
+	// activateSessionAction makes the newly accepted connection the active one. discardSessionAction closes
+	// that connection instead, without sending a DISCONNECT.
+	activateSessionAction struct{}
+	discardSessionAction  struct{}
+	// cancelDialsAction: cancel all attempts to connect.
+	cancelDialsAction struct{}
 	// pingAction: send a PINGREQ.
 	pingAction struct{}
-	// idleReportAction: report to the server which idle periods the connection survived.
-	idleReportAction struct{ outcomes []wire.IdleOutcomes }
-	// declareIntervalAction: send a new interval to the server. The result can be an intervalRefusedEvent.
-	declareIntervalAction struct{ seconds, previousSeconds uint16 }
-	// setTCPTimeoutsAction: set the TCP keepalive for a connection that can be silent for interval.
+	// sendIdleStatsAction: report to the server which idle periods the connection survived.
+	sendIdleStatsAction struct{ outcomes []wire.IdleOutcomes }
+	// sendIntervalAction: send a new interval to the server. The result can be an intervalRefusedEvent.
+	sendIntervalAction struct{ seconds, previousSeconds uint16 }
+	// setTCPTimeoutsAction adjusts the TCP keepalive and user timeout of the connection to the given
+	// heartbeat interval.
 	setTCPTimeoutsAction struct{ interval time.Duration }
 	// closeConnAction: close the connection without a DISCONNECT. The old server must not report the client
 	// offline, because the client is only moving.
 	closeConnAction struct{}
-	// notifyAction: report an event to the program.
-	notifyAction struct{ event Event }
+	// emitEventAction: report an event to the program.
+	emitEventAction struct{ event Event }
 )

@@ -12,13 +12,14 @@ import (
 // This file holds the stateMachine's decisions about leaving a server.
 
 func (m *stateMachine) handleDisconnect(now time.Time, e disconnectEvent) []any {
-	if e.refusal.Code == packets.DisconnectSessionTakenOver && now.Before(m.ownTakeoverUntil) {
-		return m.reconnectToSameServer(now, wire.LeaveReasonBroken, e.refusal) // a late attempt of this client took over the session
+	if e.refusal.Code == packets.DisconnectSessionTakenOver && now.Before(m.duplicateConnectWindowEnd) {
+		return m.reconnectToSameServer(now, wire.LeaveReasonBroken, e.refusal) // One of this client's own parallel attempts probably took over the session.
 	}
 	m.picker.preferredAddresses = nil
 	moveDelay := time.Duration(0)
 	if e.refusal.isRedirect() {
-		// In a redirect, retryAfter is when to move, not when to return.
+		// In a redirect, retryAfter is the delay before the client connects to the new server. It doesn't
+		// limit when the client may return to the old one.
 		moveDelay, e.hints.retryAfter = min(e.hints.retryAfter, maxRetryAfter), 0
 	}
 	m.picker.applyHints(now, m.address, e.hints)
@@ -28,51 +29,51 @@ func (m *stateMachine) handleDisconnect(now time.Time, e disconnectEvent) []any 
 	case !e.refusal.isRedirect():
 		return m.leaveServer(now, wire.LeaveReasonBroken, e.refusal)
 	}
-	m.picker.stopAvoiding(e.hints.references)
+	m.picker.stopAvoiding(e.hints.redirectAddresses)
 	if moveDelay > 0 {
 		m.recordServerLeft(now, wire.LeaveReasonDirected, e.refusal)
-		m.phase, m.retryAt = phaseBackoff, now.Add(moveDelay)
+		m.phase, m.nextDialRoundAt = phaseBackoff, now.Add(moveDelay)
 		return []any{closeConnAction{}}
 	}
 	return m.leaveServer(now, wire.LeaveReasonDirected, e.refusal)
 }
 
-// takeoverBackoffRounds is how many failed rounds the client assumes after another client took over its
-// session, so that it waits longer. The wait is then up to MinBackoff × 2^5 (1.6 s by default), and longer
-// if it happens again soon.
-const takeoverBackoffRounds = 5
+// duplicateIDBackoffExponent is the minimum exponent of the reconnect backoff after another client with the
+// same ID took over the session. The client then waits up to MinBackoff × 2^5 (1.6 s by default), and longer
+// if that happens again soon.
+const duplicateIDBackoffExponent = 5
 
 func (m *stateMachine) leaveServer(now time.Time, reason string, err error) []any {
 	m.recordServerLeft(now, reason, err)
 	out := []any{closeConnAction{}}
 	// Reset the backoff only if the connection has lasted for some time.
 	if now.Sub(m.connectedAt) >= m.cfg.MaxBackoff {
-		m.failedRounds, m.timedOutRounds = 0, 0
+		m.failedDialRounds, m.timedOutDialRounds = 0, 0
 	}
 	// Another client has the same ID, or the credentials aren't valid any more. Reconnecting at once wouldn't
 	// help, so back off.
 	var refusal *Refusal
 	if errors.As(err, &refusal) && (refusal.Code == packets.DisconnectSessionTakenOver || refusal.appliesToAllServers()) {
-		m.failedRounds = max(m.failedRounds, takeoverBackoffRounds)
+		m.failedDialRounds = max(m.failedDialRounds, duplicateIDBackoffExponent)
 	}
-	if m.failedRounds == 0 {
-		m.failedRounds = 1
+	if m.failedDialRounds == 0 {
+		m.failedDialRounds = 1
 		return append(out, m.dialNextServer(now)...)
 	}
-	m.scheduleNextRound(now, jitteredBackoff(m.rnd, m.cfg.MinBackoff, m.cfg.MaxBackoff, m.failedRounds))
+	m.scheduleNextDialRound(now, jitteredBackoff(m.rnd, m.cfg.MinBackoff, m.cfg.MaxBackoff, m.failedDialRounds))
 	return out
 }
 
 func (m *stateMachine) recordDisconnected(now time.Time, reason string, err error) {
-	m.leaveReason, m.leaveCause, m.lastErr = reason, err, err
-	m.reportOfflineAt = m.heartbeats.lastSentAt.Add(m.keepAlive + m.keepAlive/2)
-	m.resetRound()
+	m.disconnectReason, m.disconnectErr, m.lastErr = reason, err, err
+	m.reportOfflineAt = m.heartbeats.lastSentAt.Add(m.keepAliveInterval + m.keepAliveInterval/2)
+	m.resetDialRound()
 }
 
 // recordServerLeft records the disconnect, and makes the client avoid the server.
 func (m *stateMachine) recordServerLeft(now time.Time, reason string, err error) {
 	m.recordDisconnected(now, reason, err)
-	m.picker.markLeft(now, m.address, m.server)
+	m.picker.markServerLeft(now, m.address, m.serverName)
 }
 
 // reconnectToSameServer connects again, and tries the current server first.
@@ -82,29 +83,29 @@ func (m *stateMachine) reconnectToSameServer(now time.Time, reason string, err e
 	return append([]any{closeConnAction{}}, m.dialNextServer(now)...)
 }
 
-// handleSessionLost handles a server that has no session of the client any more: it has expired, or another
-// client has taken it over. The client returns at once if the session lasted for some time.
-// Otherwise two clients may share an ID, so it waits.
+// handleSessionLost reconnects after the server has reported that it no longer has the client's session,
+// because the session expired or another client took it over. If the session had lasted for some time, the
+// client reconnects immediately. Otherwise two clients may share an ID, so it backs off first.
 func (m *stateMachine) handleSessionLost(now time.Time) []any {
 	if now.Sub(m.connectedAt) >= m.cfg.MaxBackoff {
 		return m.reconnectToSameServer(now, wire.LeaveReasonBroken, ErrForgotten)
 	}
-	m.failedRounds = max(m.failedRounds, takeoverBackoffRounds)
+	m.failedDialRounds = max(m.failedDialRounds, duplicateIDBackoffExponent)
 	return m.leaveServer(now, wire.LeaveReasonBroken, ErrForgotten)
 }
 
 // handleNetworkChange reconnects on a new network. The old connection is lost, and servers that failed may
 // work now.
 func (m *stateMachine) handleNetworkChange(now time.Time, network string) []any {
-	m.intervals.onNetworkChanged(now, network)
+	m.intervalPolicy.onNetworkChanged(now, network)
 	switch m.phase {
 	case phaseOnline:
 		return m.reconnectToSameServer(now, ReasonNetwork, ErrNetworkChanged)
 	case phaseDialing, phaseBackoff:
-		out := m.cancelAttempts()
+		out := m.cancelConnectAttempts()
 		m.picker.clearFailures()
-		m.resetRound()
-		m.failedRounds, m.timedOutRounds = 0, 0
+		m.resetDialRound()
+		m.failedDialRounds, m.timedOutDialRounds = 0, 0
 		return append(out, m.dialNextServer(now)...)
 	}
 	return nil
@@ -116,7 +117,7 @@ func (m *stateMachine) reportOffline(now time.Time) []any {
 		return nil
 	}
 	m.hasReportedOffline = true
-	notify := m.newNotifyAction(now, Offline, m.leaveReason, m.lastErr)
+	notify := m.newEmitEventAction(now, Offline, m.disconnectReason, m.lastErr)
 	notify.event.Address, notify.event.Server, notify.event.Previous = "", "", m.serverNameOrAddress()
 	return []any{notify}
 }

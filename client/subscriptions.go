@@ -20,7 +20,7 @@ type subscription struct {
 	filter   string
 	watchers map[*watcher]struct{}
 	cache    *watchCache
-	session  *session // the session that last subscribed; messages from others are ignored
+	session  *session // the session that subscribed last; messages from other sessions are ignored
 }
 
 // watchRegistry tracks all running calls of Watch.
@@ -46,7 +46,7 @@ func (w *watchRegistry) addWatcher(filter string) (*watcher, error) {
 		w.subscriptions[filter] = sub
 		w.notifyChanged()
 	}
-	caller := &watcher{subscription: sub, refusalErr: make(chan error, 1), hasChanges: make(chan struct{}, 1), queueIndex: map[string]int{}}
+	caller := &watcher{subscription: sub, subscribeErr: make(chan error, 1), hasChanges: make(chan struct{}, 1), queueIndexByClient: map[string]int{}}
 	sub.watchers[caller] = struct{}{}
 	if sub.session != nil && sub.session.ctx.Err() != nil {
 		sub.cache.listRevision = 0 // not connected, so the cached list of clients may be incomplete
@@ -76,12 +76,12 @@ func (w *watchRegistry) notifyChanged() {
 	w.changed = make(chan struct{})
 }
 
-func (w *watchRegistry) takeUnread(caller *watcher) []Change {
+func (w *watchRegistry) takeQueuedChanges(caller *watcher) []Change {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	q := caller.queue
 	caller.queue = nil
-	clear(caller.queueIndex)
+	clear(caller.queueIndexByClient)
 	return q
 }
 
@@ -103,7 +103,7 @@ func (w *watchRegistry) beginList(sub *subscription, s *session) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if s.ctx.Err() != nil {
-		return // s has ended, and a newer session may have subscribed already
+		return // The session has ended, and a newer session may have subscribed already.
 	}
 	sub.session = s
 	sub.cache.beginList()
@@ -115,7 +115,7 @@ func (w *watchRegistry) failSubscription(sub *subscription, err error) {
 	defer w.mu.Unlock()
 	w.dropSubscription(sub)
 	for caller := range sub.watchers {
-		caller.refusalErr <- err
+		caller.subscribeErr <- err
 	}
 }
 
@@ -124,7 +124,7 @@ func (w *watchRegistry) handleMessage(s *session, p *paho.Publish) {
 	namespace, presence, client, ok := wire.ParsePresenceTopic(p.Topic)
 	var state wire.PresenceState
 	if !ok || client == allClientsWildcard || p.Properties != nil && p.Properties.User.Get(wire.PropWill) != "" || json.Unmarshal(p.Payload, &state) != nil {
-		return // not a state message. A will can be skipped: the state message repeats it
+		return // Ignore anything but a state message. That includes MQTT will messages, whose content the state message repeats.
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -146,9 +146,9 @@ func (l *eventLoop) startSubscriptionSync(s *session) {
 	}
 }
 
-// syncSubscriptions keeps the subscriptions on a server equal to the running watches until the connection
-// ends. Only this goroutine subscribes and unsubscribes. If the server has no capacity for another
-// watcher, it asks again later.
+// syncSubscriptions subscribes and unsubscribes on the server as calls of Watch start and stop, until the
+// connection ends. No other goroutine changes the subscriptions. If the server has no capacity for another
+// watcher, syncSubscriptions retries later.
 func (c *Client) syncSubscriptions(s *session) {
 	subscribed := map[string]*subscription{}
 	rnd := rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
@@ -170,21 +170,21 @@ func (c *Client) syncSubscriptions(s *session) {
 			err := s.subscribe(s.ctx, filter)
 			switch refusal, refused := errors.AsType[*Refusal](err); {
 			case refused && refusal.isServerBusy():
-				c.cfg.Logger.Warn("The server has no capacity for another watcher, will ask again", "server", s.server, "filter", filter)
+				c.cfg.Logger.Warn("The server has no capacity for another watcher, will ask again", "server", s.serverName, "filter", filter)
 				if retry == nil {
 					retry, stop = c.cfg.Clock.After(jitteredBackoff(rnd, c.cfg.MinBackoff, c.cfg.MaxBackoff, busyRetries))
 					busyRetries++
 				}
 			case refused, errors.Is(err, paho.ErrInvalidArguments):
 				c.watchRegistry.failSubscription(sub, err)
-			default: // accepted, or the connection is lost and the next session subscribes
+			default: // Either the server accepted the subscription, or the connection is lost and the next session will subscribe.
 				subscribed[filter], busyRetries = sub, 0
 			}
 		}
 		select {
 		case <-changed:
 		case <-retry:
-		case <-s.paho.Done():
+		case <-s.mqttClient.Done():
 			stop()
 			return
 		}

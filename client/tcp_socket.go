@@ -14,7 +14,7 @@ type tcpSocket struct {
 
 // unwrapTCPSocket finds the TCP connection below c, for example below TLS.
 func unwrapTCPSocket(c net.Conn) tcpSocket {
-	for range 8 { // at most 8 layers
+	for range 8 { // Unwrap at most 8 layers of connections.
 		switch layer := c.(type) {
 		case *net.TCPConn:
 			raw, err := layer.SyscallConn()

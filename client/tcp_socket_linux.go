@@ -9,19 +9,19 @@ import (
 // ackState reports whether the server's kernel has acknowledged everything (TCP_INFO).
 func (s tcpSocket) ackState() tcpAckState {
 	if s.raw == nil {
-		return ackUnknown
+		return tcpAckUnknown
 	}
 	var info *unix.TCPInfo
 	var err error
 	if e := s.raw.Control(func(fd uintptr) {
 		info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 	}); e != nil || err != nil {
-		return ackUnknown
+		return tcpAckUnknown
 	}
 	if info.Unacked > 0 || info.Notsent_bytes > 0 {
-		return ackPending
+		return tcpAckPending
 	}
-	return ackComplete
+	return tcpAckComplete
 }
 
 // setUserTimeout sets how long data can stay unacknowledged (TCP_USER_TIMEOUT, RFC 5482).

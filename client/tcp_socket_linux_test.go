@@ -30,7 +30,7 @@ func TestKernelReportsAcksAndSetsTCPTimeouts(t *testing.T) {
 	}
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(time.Minute); k.ackState() != ackComplete; <-tick.C {
+	for end := time.Now().Add(time.Minute); k.ackState() != tcpAckComplete; <-tick.C {
 		if time.Now().After(end) {
 			t.Fatal("two bytes over the loopback are not acknowledged within a minute")
 		}
@@ -51,10 +51,10 @@ func TestKernelReportsAcksAndSetsTCPTimeouts(t *testing.T) {
 		}
 	}
 	_ = conn.Close()
-	if p := k.ackState(); p != ackUnknown {
+	if p := k.ackState(); p != tcpAckUnknown {
 		t.Errorf("a closed connection: got state %d, want unknown", p)
 	}
-	if p := unwrapTCPSocket(wrappedConn{nil}).ackState(); p != ackUnknown {
+	if p := unwrapTCPSocket(wrappedConn{nil}).ackState(); p != tcpAckUnknown {
 		t.Errorf("no connection: got state %d, want unknown", p)
 	}
 	tcpSocket{}.setTimeouts(time.Second, time.Second) // without a connection this does nothing

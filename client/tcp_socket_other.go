@@ -4,7 +4,7 @@ package client
 
 import "time"
 
-// ackState returns ackUnknown, because only Linux reports acknowledgements.
-func (tcpSocket) ackState() tcpAckState { return ackUnknown }
+// ackState returns tcpAckUnknown, because only Linux reports acknowledgements.
+func (tcpSocket) ackState() tcpAckState { return tcpAckUnknown }
 
 func (tcpSocket) setUserTimeout(time.Duration) {}

@@ -5,17 +5,17 @@ import (
 	"sync/atomic"
 )
 
-// singleSessionCache is a tls.ClientSessionCache that holds only the client's last TLS session. It ignores
+// lastTLSSessionCache is a tls.ClientSessionCache that holds only the client's last TLS session. It ignores
 // the server name, because all servers of an installation can resume the session.
-type singleSessionCache struct {
+type lastTLSSessionCache struct {
 	atomic.Pointer[tls.ClientSessionState]
 }
 
 // Get implements tls.ClientSessionCache.
-func (c *singleSessionCache) Get(string) (*tls.ClientSessionState, bool) {
+func (c *lastTLSSessionCache) Get(string) (*tls.ClientSessionState, bool) {
 	s := c.Load()
 	return s, s != nil
 }
 
 // Put implements tls.ClientSessionCache.
-func (c *singleSessionCache) Put(_ string, s *tls.ClientSessionState) { c.Store(s) }
+func (c *lastTLSSessionCache) Put(_ string, s *tls.ClientSessionState) { c.Store(s) }

@@ -31,7 +31,7 @@ func TestDatagramIsResentWithServerTimeAfterClockStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := time.Unix(1000, 0)
-	l := &udpChannel{conn: conn, now: func() time.Time { return now }, sendCodec: codec, serverTimeMillis: 5000, serverTimeReceivedAt: now}
+	l := &udpChannel{conn: conn, now: func() time.Time { return now }, sendCipher: codec, serverTimeMillis: 5000, serverTimeReceivedAt: now}
 	readDatagram := func() datagram.Message {
 		t.Helper()
 		if err := socket.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
@@ -59,14 +59,14 @@ func TestDatagramIsResentWithServerTimeAfterClockStop(t *testing.T) {
 	new(eventLoop).handleDatagramReply(&session{udp: l}, r)
 	now = now.Add(time.Hour)
 	new(eventLoop).handleDatagramReply(&session{udp: l}, l.recordReply(skewed)) // the network has repeated the answer
-	if m := readDatagram(); m.Counter != 2 || m.TimeMillis != 66_000 || !r.sentAt.Equal(decided) {
-		t.Errorf("the repeated datagram is %+v, decided at %v; want counter 2, time 66000, decided at %v", m, r.sentAt, decided)
+	if m := readDatagram(); m.Counter != 2 || m.TimeMillis != 66_000 || !r.requestSentAt.Equal(decided) {
+		t.Errorf("the repeated datagram is %+v, decided at %v; want counter 2, time 66000, decided at %v", m, r.requestSentAt, decided)
 	}
 	l.send(datagram.KindHeartbeat, now)
 	if m := readDatagram(); m.Counter != 3 || m.TimeMillis != 66_000+uint64(time.Hour.Milliseconds()) {
 		t.Errorf("the next datagram is %+v, want counter 3, and a time one hour later", m)
 	}
-	if r := l.recordReply(datagram.Message{Kind: datagram.KindOK, Counter: 2, TimeMillis: 66_100}); !r.sentAt.Equal(decided) {
-		t.Errorf("the repeated heartbeat has the time %v, want the time of the first attempt", r.sentAt)
+	if r := l.recordReply(datagram.Message{Kind: datagram.KindOK, Counter: 2, TimeMillis: 66_100}); !r.requestSentAt.Equal(decided) {
+		t.Errorf("the repeated heartbeat has the time %v, want the time of the first attempt", r.requestSentAt)
 	}
 }

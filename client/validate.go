@@ -39,7 +39,7 @@ func (c Config) withDefaults() Config {
 	}
 	if c.TLS != nil && c.TLS.ClientSessionCache == nil {
 		c.TLS = c.TLS.Clone()
-		c.TLS.ClientSessionCache = new(singleSessionCache)
+		c.TLS.ClientSessionCache = new(lastTLSSessionCache)
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -78,7 +78,7 @@ func (c Config) validate() error {
 	require("Interval", c.Interval > 0 && c.Interval <= maxInterval, "%v is not between 0 and %v", c.Interval, maxInterval)
 	require("BackgroundInterval", c.BackgroundInterval > 0 && c.BackgroundInterval <= maxInterval, "%v is not between 0 and %v", c.BackgroundInterval, maxInterval)
 	require("Jitter", c.Jitter < 1, "%v is not below 1", c.Jitter)
-	check("HeartbeatState", checkState(c.Heartbeat, c.HeartbeatState))
+	check("HeartbeatState", validateStrategyState(c.Heartbeat, c.HeartbeatState))
 	require("Network", len(c.Network) <= adaptive.MaxNetworkName, "longer than %d bytes", adaptive.MaxNetworkName)
 	check("Place", c.Place.validate())
 	require("AckTimeout", c.AckTimeout >= 0, "%v is negative", c.AckTimeout)
@@ -94,8 +94,8 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// checkState returns an error if s can't be a stored state of a strategy.
-func checkState(strategy adaptive.Strategy, s adaptive.State) error {
+// validateStrategyState returns an error if s can't be a stored state of a strategy.
+func validateStrategyState(strategy adaptive.Strategy, s adaptive.State) error {
 	if s.Strategy == "" {
 		return nil
 	}

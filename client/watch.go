@@ -27,7 +27,7 @@ import (
 func (c *Client) Watch(ctx context.Context, presence, client string) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		fail := func(err error) { yield(Change{}, fmt.Errorf("watch %s: %w", presence, err)) }
-		filter, err := watchFilter(presence, client)
+		filter, err := watchTopicFilter(presence, client)
 		if err != nil {
 			fail(err)
 			return
@@ -42,12 +42,12 @@ func (c *Client) Watch(ctx context.Context, presence, client string) iter.Seq2[C
 		for {
 			select {
 			case <-w.hasChanges:
-				for _, change := range c.watchRegistry.takeUnread(w) {
+				for _, change := range c.watchRegistry.takeQueuedChanges(w) {
 					if !yield(change, nil) {
 						return
 					}
 				}
-			case err := <-w.refusalErr:
+			case err := <-w.subscribeErr:
 				fail(err)
 				return
 			case <-ctx.Done():
@@ -62,8 +62,8 @@ func (c *Client) Watch(ctx context.Context, presence, client string) iter.Seq2[C
 
 const allClientsWildcard = wire.AllClients
 
-// watchFilter returns the MQTT filter to subscribe to.
-func watchFilter(presence, client string) (string, error) {
+// watchTopicFilter returns the MQTT filter to subscribe to.
+func watchTopicFilter(presence, client string) (string, error) {
 	namespace, name, err := wire.ParseUserName(presence)
 	switch {
 	case err != nil:
@@ -89,25 +89,26 @@ func (c *Client) stopWatcher(w *watcher) {
 // watcher is one running call of Watch.
 type watcher struct {
 	subscription *subscription
-	refusalErr   chan error    // capacity 1
-	hasChanges   chan struct{} // capacity 1
+	subscribeErr chan error    // has a buffer of 1
+	hasChanges   chan struct{} // has a buffer of 1
 
 	// watchRegistry.mu guards the fields below.
 
-	// queue holds the changes that the caller hasn't read: the latest one of each client.
-	queue      []Change
-	queueIndex map[string]int // by client ID
+	// queue holds the changes that the caller of Watch hasn't read yet. It keeps only the latest change for
+	// each client.
+	queue              []Change
+	queueIndexByClient map[string]int
 }
 
 func (w *watcher) enqueue(changes []Change) {
 	for _, change := range changes {
-		// Never replace the end-of-list Change (empty Client) in place: it must come after the clients of its
-		// list.
-		if at, ok := w.queueIndex[change.Client]; ok && change.Client != "" {
+		// A Change with an empty Client marks the end of a list. Always append it, so that it stays behind
+		// the clients of its list.
+		if at, ok := w.queueIndexByClient[change.Client]; ok && change.Client != "" {
 			w.queue[at] = change
 			continue
 		}
-		w.queueIndex[change.Client] = len(w.queue)
+		w.queueIndexByClient[change.Client] = len(w.queue)
 		w.queue = append(w.queue, change)
 	}
 	if len(w.queue) > 0 {

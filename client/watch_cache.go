@@ -6,15 +6,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// maxOfflineEntries is how many offline clients a watchCache remembers, to recognize repeated changes.
-const maxOfflineEntries = 4096
+// maxCachedOfflineClients is how many offline clients a watchCache remembers, to recognize repeated changes.
+const maxCachedOfflineClients = 4096
 
 // Change is the new state of one client, reported by Watch.
 type Change struct {
-	// Client is the ID of the client. A Change with an empty Client marks the end of the list of
-	// all online clients. After a connection to another server, Watch reports only what has
-	// changed, and then such a Change again. A Watch of a single client has no such Change: its
-	// first Change has the state.
+	// Client is the ID of the client. It is empty in a special Change that marks the end of the initial list
+	// of online clients. After a switch to another server, Watch reports what has changed in the meantime,
+	// followed by another such marker. A Watch of a single client gets no marker: its first Change is the
+	// client's current state.
 	Client string
 	// Online is true if the client is online.
 	Online bool
@@ -36,25 +36,25 @@ type Change struct {
 // watchCache remembers the clients that a Watch has reported, so that each change is reported only once,
 // although servers can send it several times.
 type watchCache struct {
-	lastChanges  map[string]Change // by client ID
-	offlineCount int               // offline clients in lastChanges
-	// listedClients are the clients in the list that the server is sending now. It is nil between lists.
-	listedClients map[string]bool
+	lastChangeByClient map[string]Change
+	offlineCount       int // number of offline clients in lastChangeByClient
+	// clientsInCurrentList are the clients in the list that the server is sending now. It is nil between lists.
+	clientsInCurrentList map[string]bool
 	// listRevision is the revision of the server's last complete list, or 0 if there is none yet.
 	listRevision int64
 }
 
-func newWatchCache() *watchCache { return &watchCache{lastChanges: map[string]Change{}} }
+func newWatchCache() *watchCache { return &watchCache{lastChangeByClient: map[string]Change{}} }
 
-// beginList prepares for a new list from a server.
-func (w *watchCache) beginList() { w.listedClients, w.listRevision = map[string]bool{}, 0 }
+// beginList prepares the cache to receive a new list of all online clients from a server.
+func (w *watchCache) beginList() { w.clientsInCurrentList, w.listRevision = map[string]bool{}, 0 }
 
-// initialChanges returns the Changes for a new watcher: one for each online client, and one without a Client
-// if the list is complete. For a single client it returns the client's state, even if that is
-// offline.
+// initialChanges returns what a new watcher receives first: a Change for each online client, followed by the
+// end-of-list marker if the list is complete. For a watch of a single client, it returns that client's state
+// even if the client is offline.
 func (w *watchCache) initialChanges(isSingleClient bool) []Change {
 	var out []Change
-	for _, k := range w.lastChanges {
+	for _, k := range w.lastChangeByClient {
 		if k.Online || isSingleClient {
 			out = append(out, k)
 		}
@@ -76,13 +76,13 @@ func (w *watchCache) apply(client string, s wire.PresenceState, retained bool) [
 		return nil // an unknown state, from a newer version of Rollcall
 	}
 	if retained {
-		if w.listedClients == nil { // servers resend the list after missed updates, and for a new watcher
-			w.listedClients = map[string]bool{}
+		if w.clientsInCurrentList == nil { // servers resend the list after missed updates, and for a new watcher
+			w.clientsInCurrentList = map[string]bool{}
 		}
-		w.listedClients[client] = true
+		w.clientsInCurrentList[client] = true
 	}
 	c := newChange(client, s)
-	if k, ok := w.lastChanges[client]; ok {
+	if k, ok := w.lastChangeByClient[client]; ok {
 		same := c.Online == k.Online && (c.Revision == k.Revision || !c.Online && retained)
 		if same || !retained && c.Revision <= k.Revision {
 			return nil
@@ -99,32 +99,32 @@ func (w *watchCache) apply(client string, s wire.PresenceState, retained bool) [
 // have gone offline.
 func (w *watchCache) finishList(s wire.PresenceState) []Change {
 	var out []Change
-	for client, k := range w.lastChanges {
-		if k.Online && !w.listedClients[client] {
+	for client, k := range w.lastChangeByClient {
+		if k.Online && !w.clientsInCurrentList[client] {
 			gone := Change{Client: client, Revision: s.Revision}
 			out = append(out, gone)
 			w.store(gone)
 		}
 	}
-	w.listedClients, w.listRevision = nil, s.Revision
+	w.clientsInCurrentList, w.listRevision = nil, s.Revision
 	return append(out, Change{Revision: s.Revision})
 }
 
 func (w *watchCache) store(c Change) {
-	if previous, ok := w.lastChanges[c.Client]; ok && !previous.Online {
+	if previous, ok := w.lastChangeByClient[c.Client]; ok && !previous.Online {
 		w.offlineCount--
 	}
 	if !c.Online {
-		if w.offlineCount++; w.offlineCount > maxOfflineEntries {
-			for client, other := range w.lastChanges {
+		if w.offlineCount++; w.offlineCount > maxCachedOfflineClients {
+			for client, other := range w.lastChangeByClient {
 				if !other.Online {
-					delete(w.lastChanges, client)
+					delete(w.lastChangeByClient, client)
 				}
 			}
 			w.offlineCount = 1
 		}
 	}
-	w.lastChanges[c.Client] = c
+	w.lastChangeByClient[c.Client] = c
 }
 
 func newChange(client string, s wire.PresenceState) Change {

@@ -100,12 +100,12 @@ func TestWatchCacheMatchesStoreWithoutDuplicateChanges(t *testing.T) {
 
 func TestWatchCacheForgetsOldOfflineClients(t *testing.T) {
 	r := newWatchCache()
-	for i := range 3 * maxOfflineEntries {
+	for i := range 3 * maxCachedOfflineClients {
 		name := fmt.Sprint("c", i)
 		r.apply(name, presenceState(wire.StateOnline, int64(2*i)), false)
 		r.apply(name, presenceState(wire.StateOffline, int64(2*i+1)), false)
 	}
-	if len(r.lastChanges) > maxOfflineEntries || r.offlineCount != len(r.lastChanges) {
-		t.Errorf("%d clients are remembered, and %d are counted as offline; want the same number, at most maxOfflineEntries", len(r.lastChanges), r.offlineCount)
+	if len(r.lastChangeByClient) > maxCachedOfflineClients || r.offlineCount != len(r.lastChangeByClient) {
+		t.Errorf("%d clients are remembered, and %d are counted as offline; want the same number, at most maxOfflineEntries", len(r.lastChangeByClient), r.offlineCount)
 	}
 }

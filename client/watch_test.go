@@ -157,7 +157,7 @@ func TestEndOfListComesAfterItsClients(t *testing.T) {
 	one, _ := w.addWatcher("x")
 	one.enqueue([]Change{{Client: "ann", Online: true, Revision: 5}, {Revision: 6}}) // the caller reads nothing, and the client moves to another server
 	one.enqueue([]Change{{Client: "bob", Online: true, Revision: 7}, {Revision: 8}})
-	if q := w.takeUnread(one); len(q) == 0 || q[len(q)-1].Revision != 8 {
+	if q := w.takeQueuedChanges(one); len(q) == 0 || q[len(q)-1].Revision != 8 {
 		t.Errorf("got changes %+v, want the end of the second list last", q)
 	}
 }

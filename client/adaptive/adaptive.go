@@ -44,7 +44,8 @@ type Decision struct {
 	Leave bool `json:"leave,omitempty"`
 }
 
-// Millis is a duration in milliseconds. All languages can read it from JSON.
+// Millis is a duration in milliseconds. It is encoded in JSON as a plain number, so that programs in other
+// languages can read it.
 type Millis int64
 
 // Duration returns m as a time.Duration.

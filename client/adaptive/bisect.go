@@ -20,8 +20,8 @@ import (
 //   - Every week, Bisect risks one connection to find the limit more precisely, or to test whether
 //     High has changed.
 type Bisect struct {
-	minInterval, maxInterval, safetyMargin, precision, maxStep, retestAfter                                    Millis
-	lossBudget, verifyHeartbeats, lossesToRestart, answersToCancelLoss, answersToStabilize, maxRetestDoublings int
+	minInterval, maxInterval, safetyMargin, searchPrecision, maxIntervalStep, natTimeoutRetestDelay                                            Millis
+	maxLostConnsPerSearch, maxHeartbeatRetries, lostConnsToRestartSearch, answersToOffsetLostConn, answersToEndSearch, maxRetestDelayDoublings int
 }
 
 // NewBisect returns a Bisect. Its error lists everything that is wrong in the settings.
@@ -31,10 +31,10 @@ func NewBisect(c BisectSettings) (Bisect, error) {
 		return Bisect{}, fmt.Errorf("settings of bisect: %w", err)
 	}
 	return Bisect{
-		minInterval: toMillis(c.Min), maxInterval: toMillis(c.Max), safetyMargin: toMillis(c.Margin), precision: toMillis(c.Precision),
-		maxStep: toMillis(c.Step), retestAfter: toMillis(c.Again),
-		lossBudget: c.Losses, verifyHeartbeats: c.Verify, lossesToRestart: c.Repeats, answersToCancelLoss: c.Forgive, answersToStabilize: c.Confirm,
-		maxRetestDoublings: 2, // the time between two tests of High doubles at most twice: 1, 2 and 4 weeks
+		minInterval: toMillis(c.Min), maxInterval: toMillis(c.Max), safetyMargin: toMillis(c.Margin), searchPrecision: toMillis(c.Precision),
+		maxIntervalStep: toMillis(c.Step), natTimeoutRetestDelay: toMillis(c.Again),
+		maxLostConnsPerSearch: c.Losses, maxHeartbeatRetries: c.Verify, lostConnsToRestartSearch: c.Repeats, answersToOffsetLostConn: c.Forgive, answersToEndSearch: c.Confirm,
+		maxRetestDelayDoublings: 2, // the time between two tests of High doubles at most twice: 1, 2 and 4 weeks
 	}, nil
 }
 
@@ -44,26 +44,26 @@ func (b Bisect) Name() string { return "bisect" }
 // Next implements Strategy.
 func (b Bisect) Next(s State, e Event, now time.Time) (State, Decision) {
 	e = e.clamped()
-	s = s.cloneFor(b.Name(), b.minInterval)
+	s = s.cloneForStrategy(b.Name(), b.minInterval)
 	var d Decision
 	switch e.Kind {
 	case KindConnected:
 		s.Limit = e.Limit
 		s.Unanswered, s.Silence = 0, 0
-		s.switchNetwork(e.Network, Network{Budget: b.lossBudget, Changed: now.UnixMilli()}, now)
+		s.switchNetwork(e.Network, Network{Budget: b.maxLostConnsPerSearch, Changed: now.UnixMilli()}, now)
 	case KindAnswered:
 		silence := e.Silence
 		if s.Unanswered > 0 {
 			silence = s.Silence
 		}
 		s.Unanswered, s.Silence = 0, 0
-		b.recordSurvival(&s, silence, now)
+		b.recordSurvivedIdleTime(&s, silence, now)
 	case KindFailed:
 		if s.Unanswered == 0 {
 			s.Silence = e.Silence
 		}
 		incrementCapped(&s.Unanswered)
-		if s.Unanswered <= b.verifyHeartbeats {
+		if s.Unanswered <= b.maxHeartbeatRetries {
 			d.Probe = true
 			break
 		}
@@ -90,19 +90,26 @@ func (b Bisect) Next(s State, e Event, now time.Time) (State, Decision) {
 	return s, d
 }
 
-// effectiveMin and effectiveMax return the bounds of the interval, capped by the server's limit.
-func (b Bisect) effectiveMin(s *State) Millis { return capToServerLimit(b.minInterval, s.Limit) }
-func (b Bisect) effectiveMax(s *State) Millis { return capToServerLimit(b.maxInterval, s.Limit) }
+// effectiveMinInterval and effectiveMaxInterval return the bounds of the interval, capped by the server's limit.
+func (b Bisect) effectiveMinInterval(s *State) Millis {
+	return capToServerLimit(b.minInterval, s.Limit)
+}
+func (b Bisect) effectiveMaxInterval(s *State) Millis {
+	return capToServerLimit(b.maxInterval, s.Limit)
+}
 
-func (b Bisect) marginAt(silence Millis) Millis { return min(b.safetyMargin, silence/10) }
+func (b Bisect) safetyMarginFor(silence Millis) Millis { return min(b.safetyMargin, silence/10) }
 
-// resolution returns how close Network.Low and Network.High must be for the search to end.
-func (b Bisect) resolution(low Millis) Millis { return max(min(b.precision, low/10), 1000) }
+// searchPrecisionFor returns how close the lower and upper bound of the NAT timeout must be for the search to
+// end.
+func (b Bisect) searchPrecisionFor(low Millis) Millis {
+	return max(min(b.searchPrecision, low/10), 1000)
+}
 
 func (b Bisect) nextInterval(s *State) Millis {
 	n := s.currentNetwork()
 	if n == nil || s.Foreground {
-		return b.effectiveMin(s)
+		return b.effectiveMinInterval(s)
 	}
 	n.Interval = b.safeInterval(s, n)
 	if test, ok := b.nextTestInterval(s, n); ok {
@@ -111,21 +118,23 @@ func (b Bisect) nextInterval(s *State) Millis {
 	return n.Interval
 }
 
-// safeInterval returns the interval to use while no longer one is being tested.
+// safeInterval returns the heartbeat interval that is known to work on a network. Bisect uses it whenever it
+// isn't testing a longer interval.
 func (b Bisect) safeInterval(s *State, n *Network) Millis {
-	low, maxInterval := max(n.Low, b.effectiveMin(s)), b.effectiveMax(s)
-	if low >= maxInterval && (n.High == 0 || n.High-b.marginAt(n.High) >= maxInterval) {
+	low, maxInterval := max(n.Low, b.effectiveMinInterval(s)), b.effectiveMaxInterval(s)
+	if low >= maxInterval && (n.High == 0 || n.High-b.safetyMarginFor(n.High) >= maxInterval) {
 		return maxInterval
 	}
-	return min(max(low-b.marginAt(low), b.effectiveMin(s)), maxInterval)
+	return min(max(low-b.safetyMarginFor(low), b.effectiveMinInterval(s)), maxInterval)
 }
 
-// nextTestInterval returns the next silence to test, or false if the search has ended. It can also set n.Step.
+// nextTestInterval returns the next heartbeat interval to try in the search for the NAT timeout, or false if
+// the search has ended. It may set n.Step.
 func (b Bisect) nextTestInterval(s *State, n *Network) (Millis, bool) {
 	if n.Stable {
 		return 0, false
 	}
-	low, maxInterval := max(n.Low, b.effectiveMin(s)), b.effectiveMax(s)
+	low, maxInterval := max(n.Low, b.effectiveMinInterval(s)), b.effectiveMaxInterval(s)
 	gap := n.High - low
 	var t Millis
 	switch {
@@ -137,7 +146,7 @@ func (b Bisect) nextTestInterval(s *State, n *Network) (Millis, bool) {
 		return 0, false
 	case n.Retest:
 		t = max(n.High, low+1000)
-	case gap <= max(b.resolution(low), n.Step):
+	case gap <= max(b.searchPrecisionFor(low), n.Step):
 		return 0, false
 	case 3*low < n.High:
 		t = 2 * low
@@ -150,17 +159,18 @@ func (b Bisect) nextTestInterval(s *State, n *Network) (Millis, bool) {
 	return min(t, maxInterval), true
 }
 
-// stepSize returns how much longer than low the next tested silence is. A step that was chosen earlier stays.
-// A new step is a third of the gap, capped by maxStep, but never below the resolution.
+// stepSize returns by how much the next tested interval exceeds low. If a step size was already chosen, it is
+// reused. Otherwise the step is a third of the gap between the search bounds, capped by maxIntervalStep, but
+// never below the search precision.
 func (b Bisect) stepSize(low, gap, chosen Millis) Millis {
 	if chosen > 0 {
 		return chosen
 	}
-	return max(min(gap/3, b.maxStep), b.resolution(low))
+	return max(min(gap/3, b.maxIntervalStep), b.searchPrecisionFor(low))
 }
 
-// recordSurvival records that the NAT has allowed a silence.
-func (b Bisect) recordSurvival(s *State, silence Millis, now time.Time) {
+// recordSurvivedIdleTime records that a connection still worked after it had been idle for the given time.
+func (b Bisect) recordSurvivedIdleTime(s *State, silence Millis, now time.Time) {
 	n := s.currentNetwork()
 	if n == nil {
 		return
@@ -168,7 +178,7 @@ func (b Bisect) recordSurvival(s *State, silence Millis, now time.Time) {
 	if n.High > 0 && silence >= n.High {
 		// The NAT's timeout has grown: search again, as in a new network.
 		n.High, n.Retest, n.Backoff = 0, false, 0
-		n.Stable, n.Budget, n.Step, n.Changed = false, b.lossBudget, 0, now.UnixMilli()
+		n.Stable, n.Budget, n.Step, n.Changed = false, b.maxLostConnsPerSearch, 0, now.UnixMilli()
 	}
 	if silence > max(n.Low, b.minInterval) {
 		n.Low = min(silence, b.maxInterval)
@@ -178,27 +188,27 @@ func (b Bisect) recordSurvival(s *State, silence Millis, now time.Time) {
 	}
 	settled := b.safeInterval(s, n)
 	if silence < settled-1000 {
-		return // other packets cut the silence short, so the interval wasn't tested
+		return // Other traffic shortened the idle time, so this answer says nothing about the interval.
 	}
 	incrementCapped(&n.Successes)
 	switch {
-	case !n.Stable && n.Successes >= b.answersToStabilize:
+	case !n.Stable && n.Successes >= b.answersToEndSearch:
 		n.Stable, n.Successes, n.Step, n.Changed = true, 0, 0, now.UnixMilli()
-	case n.Successes >= b.answersToCancelLoss && n.Failures > 0:
+	case n.Successes >= b.answersToOffsetLostConn && n.Failures > 0:
 		n.Successes = 0
 		n.Failures--
 	}
-	if n.Stable && n.High > 0 && now.UnixMilli()-n.Changed >= int64(b.retestAfter)<<min(n.Backoff, b.maxRetestDoublings) {
+	if n.Stable && n.High > 0 && now.UnixMilli()-n.Changed >= int64(b.natTimeoutRetestDelay)<<min(n.Backoff, b.maxRetestDelayDoublings) {
 		n.Stable, n.Budget, n.Successes, n.Changed = false, 1, 0, now.UnixMilli()
-		low := max(n.Low, b.effectiveMin(s))
-		n.Retest = n.High-low <= b.resolution(low)
+		low := max(n.Low, b.effectiveMinInterval(s))
+		n.Retest = n.High-low <= b.searchPrecisionFor(low)
 	}
 }
 
-// recordConnLoss records that a connection didn't survive a silence.
+// recordConnLoss records that a connection was lost after it had been idle for the given time.
 func (b Bisect) recordConnLoss(s *State, silence Millis, now time.Time) {
 	n := s.currentNetwork()
-	if n == nil || s.Interval <= b.effectiveMin(s) {
+	if n == nil || s.Interval <= b.effectiveMinInterval(s) {
 		return // the interval can't get shorter
 	}
 	n.Successes = 0
@@ -206,31 +216,31 @@ func (b Bisect) recordConnLoss(s *State, silence Millis, now time.Time) {
 	settled := b.safeInterval(s, n)
 	switch {
 	case testing && silence > n.Low:
-		n.High = lowerUpperBound(n.High, silence)
+		n.High = tightenUpperBound(n.High, silence)
 		n.Budget = max(n.Budget-1, 0)
 		if n.Retest {
 			n.Retest = false
-			n.Backoff = min(n.Backoff+1, b.maxRetestDoublings)
+			n.Backoff = min(n.Backoff+1, b.maxRetestDelayDoublings)
 		}
 		n.Changed = now.UnixMilli()
-	case silence > max(n.Low, settled+b.marginAt(settled)):
+	case silence > max(n.Low, settled+b.safetyMarginFor(settled)):
 		// The heartbeat was sent late, so the silence was longer than the interval. The loss doesn't show
 		// that the interval is too long, only that the NAT's timeout is below this silence.
-		n.High = lowerUpperBound(n.High, silence)
+		n.High = tightenUpperBound(n.High, silence)
 	default:
 		incrementCapped(&n.Failures)
-		if n.Failures < b.lossesToRestart {
+		if n.Failures < b.lostConnsToRestartSearch {
 			return
 		}
-		n.Low, n.High, n.Step, n.Failures = 0, max(silence, b.effectiveMin(s)), 0, 0
-		n.Stable, n.Retest, n.Backoff, n.Budget = false, false, 0, b.lossBudget
+		n.Low, n.High, n.Step, n.Failures = 0, max(silence, b.effectiveMinInterval(s)), 0, 0
+		n.Stable, n.Retest, n.Backoff, n.Budget = false, false, 0, b.maxLostConnsPerSearch
 		n.Changed = now.UnixMilli()
 	}
 }
 
-// lowerUpperBound returns the new value of Network.High after a lost connection: the shorter of known and
+// tightenUpperBound returns the new value of Network.High after a lost connection: the shorter of known and
 // silence. known is zero if there is no bound yet.
-func lowerUpperBound(known, silence Millis) Millis {
+func tightenUpperBound(known, silence Millis) Millis {
 	if known == 0 {
 		return silence
 	}

@@ -5,21 +5,21 @@ import (
 	"time"
 )
 
-// Mars is the smart heartbeat of Tencent's Mars (github.com/Tencent/mars,
-// mars/stn/src/smart_heartbeat.cc and longlink.cc). The interval grows by a step after some
-// successes. After some failures, it gets shorter and stays.
+// Mars is a Strategy that implements the smart heartbeat of Tencent's Mars library (github.com/Tencent/mars,
+// mars/stn/src/smart_heartbeat.cc and longlink.cc). It lengthens the interval by one step after several
+// answered heartbeats. After several failures, it shortens the interval and ends the search.
 //
-// This implementation keeps two properties of the original. First, the original chooses the next
-// interval when it sends a heartbeat, not when it gets the answer. The answer therefore counts for
-// the new interval, and the first one doesn't count at all. Second, it closes the connection after
-// one unanswered heartbeat.
+// This implementation keeps two quirks of the original. First, it chooses the next interval when it sends a
+// heartbeat, not when it gets the answer. An answer is therefore attributed to the new interval, and the
+// first answer at each interval isn't counted. Second, it closes the connection after one unanswered
+// heartbeat.
 //
-// Two properties are left out. On some phones, the original aligns heartbeats to alarms every five
-// minutes. It also has room for 21 networks, not 20.
+// It differs in two ways. On some phones, the original aligns heartbeats to alarms every five minutes. The
+// original also remembers 21 networks, not 20.
 type Mars struct {
-	minInterval, maxInterval, intervalStep, safetyMargin, retestAfter Millis
-	successesToGrow, failuresToStabilize, failuresToRestart           int
-	warmupHeartbeats                                                  int
+	minInterval, maxInterval, intervalStep, safetyMargin, natTimeoutRetestDelay Millis
+	successesToGrowInterval, failuresToEndSearch, failuresToRestartSearch       int
+	warmupHeartbeats                                                            int
 }
 
 // NewMars returns a Mars. Its error lists everything that is wrong in the settings.
@@ -29,8 +29,8 @@ func NewMars(c MarsSettings) (Mars, error) {
 		return Mars{}, fmt.Errorf("settings of mars: %w", err)
 	}
 	return Mars{
-		minInterval: toMillis(c.Min), maxInterval: toMillis(c.Max), intervalStep: toMillis(c.Step), safetyMargin: toMillis(c.Margin), retestAfter: toMillis(c.Again),
-		successesToGrow: c.Successes, failuresToStabilize: c.Failures, failuresToRestart: c.Restart, warmupHeartbeats: c.Warmup,
+		minInterval: toMillis(c.Min), maxInterval: toMillis(c.Max), intervalStep: toMillis(c.Step), safetyMargin: toMillis(c.Margin), natTimeoutRetestDelay: toMillis(c.Again),
+		successesToGrowInterval: c.Successes, failuresToEndSearch: c.Failures, failuresToRestartSearch: c.Restart, warmupHeartbeats: c.Warmup,
 	}, nil
 }
 
@@ -40,14 +40,14 @@ func (m Mars) Name() string { return "mars" }
 // Next implements Strategy.
 func (m Mars) Next(s State, e Event, now time.Time) (State, Decision) {
 	e = e.clamped()
-	s = s.cloneFor(m.Name(), m.minInterval)
+	s = s.cloneForStrategy(m.Name(), m.minInterval)
 	leave := false
 	switch e.Kind {
 	case KindConnected:
 		s.Limit = e.Limit
 		s.switchNetwork(e.Network, Network{Interval: m.minInterval, Changed: now.UnixMilli()}, now)
 		s.Answers = 0
-		s.Interval = m.effectiveMin(s)
+		s.Interval = m.effectiveMinInterval(s)
 		s.Previous = s.Interval
 	case KindAnswered:
 		m.chooseInterval(&s)
@@ -65,18 +65,18 @@ func (m Mars) Next(s State, e Event, now time.Time) (State, Decision) {
 	case KindForeground, KindBackground:
 		s.Foreground = e.Kind == KindForeground
 		if s.Foreground {
-			s.Interval = m.effectiveMin(s)
+			s.Interval = m.effectiveMinInterval(s)
 		}
 	case KindNetworkChanged:
 		leave = true
 	}
-	s.Interval = min(max(s.Interval, m.effectiveMin(s)), m.effectiveMax(s))
+	s.Interval = min(max(s.Interval, m.effectiveMinInterval(s)), m.effectiveMaxInterval(s))
 	return s, Decision{Interval: s.Interval, Leave: leave}
 }
 
-// effectiveMin and effectiveMax return the bounds of the interval, capped by the server's limit.
-func (m Mars) effectiveMin(s State) Millis { return capToServerLimit(m.minInterval, s.Limit) }
-func (m Mars) effectiveMax(s State) Millis {
+// effectiveMinInterval and effectiveMaxInterval return the bounds of the interval, capped by the server's limit.
+func (m Mars) effectiveMinInterval(s State) Millis { return capToServerLimit(m.minInterval, s.Limit) }
+func (m Mars) effectiveMaxInterval(s State) Millis {
 	return capToServerLimit(m.maxInterval-m.safetyMargin, s.Limit)
 }
 
@@ -92,10 +92,10 @@ func capToServerLimit(d, limit Millis) Millis {
 func (m Mars) chooseInterval(s *State) {
 	n := s.currentNetwork()
 	if s.Foreground || n == nil || s.Answers < m.warmupHeartbeats {
-		s.Interval = m.effectiveMin(*s)
+		s.Interval = m.effectiveMinInterval(*s)
 		return
 	}
-	n.Interval = min(max(n.Interval, m.effectiveMin(*s)), m.effectiveMax(*s))
+	n.Interval = min(max(n.Interval, m.effectiveMinInterval(*s)), m.effectiveMaxInterval(*s))
 	s.Interval = n.Interval
 }
 
@@ -109,21 +109,21 @@ func (m Mars) recordAnswer(s *State, now time.Time) {
 		incrementCapped(&n.Successes)
 		n.Failures = 0
 	}
-	isAtMax := n.Interval >= m.effectiveMax(*s)
+	isAtMax := n.Interval >= m.effectiveMaxInterval(*s)
 	if n.Stable {
-		if !isAtMax && now.UnixMilli()-n.Changed >= int64(m.retestAfter) {
-			n.Interval = min(n.Interval+m.safetyMargin, m.effectiveMax(*s))
+		if !isAtMax && now.UnixMilli()-n.Changed >= int64(m.natTimeoutRetestDelay) {
+			n.Interval = min(n.Interval+m.safetyMargin, m.effectiveMaxInterval(*s))
 			n.Stable, n.Successes, n.Failures = false, 0, 0
 			n.Changed = now.UnixMilli()
 		}
 		return
 	}
-	if n.Successes >= m.successesToGrow {
+	if n.Successes >= m.successesToGrowInterval {
 		n.Successes = 0
 		if isAtMax {
 			n.Stable = true
 		} else {
-			n.Interval = min(n.Interval+m.intervalStep, m.effectiveMax(*s))
+			n.Interval = min(n.Interval+m.intervalStep, m.effectiveMaxInterval(*s))
 		}
 	}
 	n.Changed = now.UnixMilli()
@@ -132,16 +132,16 @@ func (m Mars) recordAnswer(s *State, now time.Time) {
 func (m Mars) recordFailure(s *State, now time.Time) {
 	n := s.currentNetwork()
 	// At the shortest interval, a failure changes nothing.
-	if n == nil || s.Answers <= m.warmupHeartbeats || s.Interval != n.Interval || s.Interval == m.effectiveMin(*s) {
+	if n == nil || s.Answers <= m.warmupHeartbeats || s.Interval != n.Interval || s.Interval == m.effectiveMinInterval(*s) {
 		return
 	}
 	incrementCapped(&n.Failures)
 	n.Changed = now.UnixMilli()
 	switch {
-	case n.Stable && n.Failures >= m.failuresToRestart:
-		n.Interval, n.Stable, n.Failures = m.effectiveMin(*s), false, 0
-	case !n.Stable && n.Failures >= m.failuresToStabilize:
-		n.Interval = max(n.Interval-m.intervalStep-m.safetyMargin, m.effectiveMin(*s))
+	case n.Stable && n.Failures >= m.failuresToRestartSearch:
+		n.Interval, n.Stable, n.Failures = m.effectiveMinInterval(*s), false, 0
+	case !n.Stable && n.Failures >= m.failuresToEndSearch:
+		n.Interval = max(n.Interval-m.intervalStep-m.safetyMargin, m.effectiveMinInterval(*s))
 		n.Stable, n.Failures = true, 0
 	}
 }

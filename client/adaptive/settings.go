@@ -18,19 +18,22 @@ type MarsSettings struct {
 	Min, Max time.Duration
 	// Step is how much the interval grows after enough successes. Zero: 60 s.
 	Step time.Duration
-	// Margin is subtracted from the longest interval that worked, to get the final interval. Mars adds it
-	// back when it starts a new search. Zero: 20 s.
+	// Margin is a safety margin that is subtracted from the longest interval that worked. The result is the
+	// interval that Mars keeps after its search. Mars adds the margin back when it starts a new search. Zero:
+	// 20 s.
 	Margin time.Duration
 	// Successes is how many answers in a row make the interval grow. The first answer at an
 	// interval doesn't count. Zero: 5.
 	Successes int
 	// Failures is how many unanswered heartbeats end the search for a longer interval. Zero: 2.
 	Failures int
-	// Restart is how many failures at the final interval start a new search from Min. Zero: 2.
+	// Restart is the number of unanswered heartbeats after which Mars discards the interval that it found,
+	// and searches again from Min. Zero: 2.
 	Restart int
 	// Warmup is how many heartbeats at the start of a connection use Min. Zero: 3.
 	Warmup int
-	// Again is how long Mars keeps the final interval before it tries longer ones again. Zero: 7 days.
+	// Again is how long Mars keeps the interval that it found before it tries longer intervals again. Zero: 7
+	// days.
 	Again time.Duration
 }
 
@@ -76,31 +79,35 @@ func (c MarsSettings) validate() error {
 
 // BisectSettings configure Bisect. Durations must be whole milliseconds.
 type BisectSettings struct {
-	// Min and Max limit the interval. Zero: 210 s and 580 s, the longest interval of Mars.
+	// Min and Max limit the heartbeat interval. The defaults are 210 s and 580 s, the shortest and the
+	// longest interval that Mars uses.
 	Min, Max time.Duration
-	// Margin is subtracted from the longest silence that was answered, to get the final interval. It is
-	// capped at a tenth of that silence. An interval of Max has no margin. Zero: 10 s, as in WeChat.
+	// Margin is a safety margin that is subtracted from the longest idle time that a connection survived. The
+	// result is the interval that Bisect keeps after its search. The margin is capped at a tenth of that idle
+	// time, and isn't applied to an interval of Max. Zero: 10 s, as in WeChat.
 	Margin time.Duration
 	// Precision is how close the bounds Network.Low and Network.High must be to end the search. It is capped
 	// at a tenth of Low. Zero: 10 s.
 	Precision time.Duration
-	// Step is the largest increase of the interval once the search may lose only one more connection. Zero:
-	// 60 s.
+	// Step is the largest amount by which Bisect lengthens the interval between two tests. It applies only
+	// when the search is allowed just one more lost connection (see Losses). Zero: 60 s.
 	Step time.Duration
-	// Losses is how many connections a search may lose. Higher values make it faster. Zero: 2, as
-	// many as Mars loses.
+	// Losses is the number of connections that Bisect may lose by testing intervals that are too long, per
+	// search. Higher values make the search faster. Zero: 2, the same number as Mars loses.
 	Losses int
 	// Verify is how many more heartbeats to send after one that isn't answered, before Bisect gives
 	// up the connection. If packets are lost with probability p, it gives up a working connection
 	// with probability p^(1+Verify). Zero: 3.
 	Verify int
-	// Repeats is how many connections the final interval may lose before a new search starts.
-	// Forgive is how many answers in a row cancel one loss. Zero: 2 and 20.
+	// Repeats is the number of lost connections after which Bisect discards the interval that it found, and
+	// starts a new search. Forgive is the number of consecutive answered heartbeats that reduce the count of
+	// lost connections by one. Zero: 2 and 20.
 	Repeats, Forgive int
-	// Confirm is how many answers at the final interval end the search. Zero: 1.
+	// Confirm is the number of heartbeats that must be answered at the chosen interval before Bisect
+	// considers that interval stable and ends its search. Zero: 1.
 	Confirm int
-	// Again is how long Bisect keeps the final interval before it tests the NAT's timeout again, which costs
-	// at most one connection. Each failed test doubles this time, up to 4 × Again. Zero: 7 days.
+	// Again is how long Bisect keeps the interval that it found before it tests the NAT's timeout again. A
+	// test loses at most one connection. Each failed test doubles this time, up to 4 × Again. Zero: 7 days.
 	Again time.Duration
 }
 
@@ -157,8 +164,8 @@ func (f *fieldErrors) checkDuration(field string, value, least, most time.Durati
 }
 
 func (f *fieldErrors) checkPositive(field string, value int) {
-	if value < 1 || value > maxCount {
-		f.add(field, "%d is not between 1 and %d", value, maxCount)
+	if value < 1 || value > maxCounterValue {
+		f.add(field, "%d is not between 1 and %d", value, maxCounterValue)
 	}
 }
 
@@ -169,8 +176,8 @@ func (f *fieldErrors) checkMillis(field string, value Millis) {
 }
 
 func (f *fieldErrors) checkCount(field string, value int) {
-	if value < 0 || value > maxCount {
-		f.add(field, "%d is not between 0 and %d", value, maxCount)
+	if value < 0 || value > maxCounterValue {
+		f.add(field, "%d is not between 0 and %d", value, maxCounterValue)
 	}
 }
 

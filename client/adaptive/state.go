@@ -18,8 +18,8 @@ const (
 	// names aren't remembered.
 	MaxNetworkName = 256
 
-	maxMillis = Millis(1 << 40) // 34 years, so that the sum of two doesn't overflow
-	maxCount  = 1 << 30
+	maxMillis       = Millis(1 << 40) // 34 years, so that the sum of two doesn't overflow
+	maxCounterValue = 1 << 30
 )
 
 // State is what a Strategy has learned, as plain data that a program can store. Its size is bounded.
@@ -53,32 +53,36 @@ type Network struct {
 	// Interval is the heartbeat interval for this network. For Mars, it is the interval in use, which may
 	// still be under test. For Bisect, it is the result of the search.
 	Interval Millis `json:"intervalMs,omitempty"`
-	// Stable is true when the search has ended.
+	// Stable is true when the search for this network's heartbeat interval has ended.
 	Stable bool `json:"stable,omitempty"`
 	// Changed is when the strategy last learned something about this network, in Unix milliseconds.
 	Changed int64 `json:"changedUnixMs"`
-	// Successes counts the answers in a row at Interval.
+	// Successes counts the consecutive heartbeats that were answered at the current Interval.
 	Successes int `json:"successes,omitempty"`
-	// Failures counts the failures at Interval.
+	// Failures counts the heartbeats or connections that failed at the current Interval.
 	Failures int `json:"failures,omitempty"`
 
-	// Low is the longest silence that a connection survived. Zero: none longer than Min. Only Bisect uses it.
+	// Low is the lower bound of the NAT timeout: the longest idle time that a connection survived. It is zero
+	// if no idle time above the minimum interval has been survived. Only Bisect uses it.
 	Low Millis `json:"lowMs,omitempty"`
-	// High is the shortest silence that ended a connection. Zero: none. If both are set, Low < High. Only
-	// Bisect uses it.
+	// High is the upper bound of the NAT timeout: the shortest idle time after which a connection was lost,
+	// or zero if none was lost. If both bounds are set, Low < High. Only Bisect uses it.
 	High Millis `json:"highMs,omitempty"`
-	// Budget is how many more connections the search may lose. Only Bisect uses it.
+	// Budget is the number of further connections that Bisect may lose while it tests longer intervals.
 	Budget int `json:"budget,omitempty"`
-	// Step is how much the interval grows with each test once the search may lose only one more connection.
-	// Zero: not chosen yet. Only Bisect uses it.
+	// Step is the amount by which Bisect lengthens the interval for each test when Budget allows only one
+	// more lost connection. It is zero until Bisect has chosen it.
 	Step Millis `json:"stepMs,omitempty"`
-	// Retest is true while Bisect tests a silence of High again, because the network may have changed.
+	// Retest is true while Bisect checks whether an idle time of High still breaks the connection, because
+	// the NAT's timeout may have changed.
 	Retest bool `json:"retest,omitempty"`
-	// Backoff counts Bisect's failed retests of High. Each doubles the time until the next retest.
+	// Backoff counts how often Bisect has retested the NAT timeout and lost the connection again. Each such
+	// failure doubles the time until the next retest.
 	Backoff int `json:"backoff,omitempty"`
 }
 
-// Settled returns the final interval for the current network. It returns false while the search continues.
+// Settled returns the heartbeat interval that the strategy has found for the current network. It returns
+// false while the strategy is still searching.
 func (s State) Settled() (interval time.Duration, ok bool) {
 	for _, n := range s.Networks {
 		if n.Name == s.Network && n.Stable {
@@ -88,7 +92,7 @@ func (s State) Settled() (interval time.Duration, ok bool) {
 	return 0, false
 }
 
-// Decode reads a State from JSON. Its error lists all values that a Strategy can't have written.
+// Decode parses a State from JSON and validates it. The error lists all invalid values.
 func Decode(data []byte) (State, error) {
 	var s State
 	d := json.NewDecoder(bytes.NewReader(data))
@@ -146,8 +150,8 @@ func (s State) validate() error {
 	return f.join()
 }
 
-// cloneFor returns a copy of s for a strategy. If another strategy wrote s, it returns a new State.
-func (s State) cloneFor(strategy string, minInterval Millis) State {
+// cloneForStrategy returns a copy of s for a strategy. If another strategy wrote s, it returns a new State.
+func (s State) cloneForStrategy(strategy string, minInterval Millis) State {
 	if s.Strategy != strategy {
 		return State{Strategy: strategy, Interval: minInterval, Foreground: s.Foreground}
 	}
@@ -190,4 +194,4 @@ func (s *State) switchNetwork(name string, n Network, now time.Time) {
 }
 
 // incrementCapped adds one, up to the maximum that Decode accepts.
-func incrementCapped(n *int) { *n = min(*n+1, maxCount) }
+func incrementCapped(n *int) { *n = min(*n+1, maxCounterValue) }

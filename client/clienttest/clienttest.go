@@ -32,7 +32,7 @@ func Main() { servers.ServeIfChildProcess() }
 // Start runs servers until the test ends.
 func Start(t testing.TB, c Config) *Site { t.Helper(); return servers.Start(t, c) }
 
-// Incarnation returns the incarnation of a server.
+// Incarnation returns the ID that identifies the running process of the named test server.
 func Incarnation(name string) string { return servers.Incarnation(name) }
 
 // Eventually waits until ok returns true.

@@ -21,7 +21,7 @@ type (
 	Line = crowd.Line
 	// Snapshot is the state of a Crowd.
 	Snapshot = crowd.Snapshot
-	// Crowd is many clients.
+	// Crowd is a group of simulated clients in one process.
 	Crowd = crowd.Crowd
 )
 

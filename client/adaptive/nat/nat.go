@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/client/nat"
 )
 
-// Times in the simulation.
+// Fixed delays and timeouts of the simulated client.
 const (
 	Answer    = nat.Answer
 	Again     = nat.Again
@@ -29,9 +29,9 @@ type (
 	Network = nat.Network
 	// Timeout is the longest silence that a NAT allows.
 	Timeout = nat.Timeout
-	// Stay is a time that the client spends on a network.
+	// Stay is a period in which the simulated client is on one network.
 	Stay = nat.Stay
-	// Step is one call of the strategy.
+	// Step records one call of the heartbeat strategy during a simulation.
 	Step = nat.Step
 	// Outcome is the result of a simulation.
 	Outcome = nat.Outcome
@@ -50,7 +50,7 @@ func Still(timeout time.Duration, loss float64, length time.Duration) World {
 // Fixed returns a Network that never changes.
 func Fixed(name string, timeout time.Duration) Network { return nat.Fixed(name, timeout) }
 
-// Timeouts returns random timeouts.
+// Timeouts returns n random NAT timeouts between least and most.
 func Timeouts(n int, least, most time.Duration, seed uint64) []time.Duration {
 	return nat.Timeouts(n, least, most, seed)
 }

@@ -42,7 +42,8 @@ const (
 type Config struct {
 	// Count is the number of clients. Each needs an open file.
 	Count int
-	// Prefix starts the client IDs: "<prefix>-0", "<prefix>-1" and so on. Empty: DefaultPrefix.
+	// Prefix is the prefix of the client IDs, which are "<prefix>-0", "<prefix>-1" and so on. Empty:
+	// DefaultPrefix.
 	Prefix string
 
 	// These settings are passed to each client. See client.Config.
@@ -52,13 +53,13 @@ type Config struct {
 	Password string
 	Jitter   float64
 	Dialer   func(ctx context.Context, network, address string) (net.Conn, error)
-	// These settings are passed to each client, too, but their defaults differ from those of client.Config.
+	// The following settings are passed to each client. Their defaults differ from those of client.Config.
 	Interval, AckTimeout, MinAckTimeout time.Duration
 	Misses                              int
 
 	// StartRate is how many clients start per second. Zero: DefaultStartRate.
 	StartRate float64
-	// Events gets each event as a Line in JSON. Nil: none.
+	// Events receives each client event as one line of JSON (see Line). It may be nil.
 	Events io.Writer
 	// OnLine is called for each event, one at a time. Nil: none.
 	OnLine func(Line)
@@ -68,13 +69,13 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Line is one event of one client.
+// Line is one entry of the event log. It describes a connection event of one simulated client.
 type Line struct {
 	At     time.Time   `json:"at"`
 	Client string      `json:"client"`
 	Kind   client.Kind `json:"kind"`
-	// From is the previous server, and To the new one, by name or else by address. For Late, To is
-	// the late server. For Offline, there is no To.
+	// From is the previous server, and To the new one. Each is a name, or an address if the name is unknown.
+	// In a Late event, To is the server that answered late. In an Offline event, To is empty.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 	// Reason is why the client left the previous server: late, broken or directed.
@@ -101,9 +102,9 @@ type Snapshot struct {
 type Crowd struct {
 	cfg Config
 
-	mu      sync.Mutex
-	clients []*client.Client
-	counts  Snapshot
+	mu          sync.Mutex
+	clients     []*client.Client
+	eventCounts Snapshot
 
 	outputMu sync.Mutex // held while a line is written and OnLine runs
 	writeErr error      // the error that stopped writing to Events
@@ -123,7 +124,7 @@ func New(cfg Config) (*Crowd, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("crowd config: %w", err)
 	}
-	return &Crowd{cfg: cfg, counts: Snapshot{Count: cfg.Count, MovesBy: map[string]int{}}}, nil
+	return &Crowd{cfg: cfg, eventCounts: Snapshot{Count: cfg.Count, MovesBy: map[string]int{}}}, nil
 }
 
 func (c Config) validate() error {
@@ -222,19 +223,19 @@ func (c *Crowd) countEvent(e client.Event) {
 	defer c.mu.Unlock()
 	switch e.Kind {
 	case client.Moved:
-		c.counts.Moves++
-		c.counts.MovesBy[e.Reason]++
+		c.eventCounts.Moves++
+		c.eventCounts.MovesBy[e.Reason]++
 	case client.Late:
-		c.counts.Late++
+		c.eventCounts.Late++
 	case client.Offline:
-		c.counts.Offline++
+		c.eventCounts.Offline++
 	}
 }
 
 // Snapshot returns the state of the crowd.
 func (c *Crowd) Snapshot() Snapshot {
 	c.mu.Lock()
-	s, clients := c.counts, c.clients
+	s, clients := c.eventCounts, c.clients
 	s.MovesBy = maps.Clone(s.MovesBy)
 	c.mu.Unlock()
 	s.Started, s.Connected = len(clients), map[string]int{}

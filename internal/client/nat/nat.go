@@ -18,7 +18,8 @@ import (
 type World struct {
 	// Networks are the networks that the client uses.
 	Networks []Network
-	// Stays list when the client is on which network, in order of time. Empty: always on the first.
+	// Stays lists when the client moves to which network, in chronological order. If it is empty, the client
+	// is always on the first network.
 	Stays []Stay
 	// Loss is the share of heartbeats that aren't answered although the connection works.
 	Loss float64
@@ -32,7 +33,8 @@ type World struct {
 // Network is a network behind a NAT.
 type Network struct {
 	Name string
-	// Timeouts are in order of time. The first one applies from the start.
+	// Timeouts lists how the NAT's idle timeout changes over time, in chronological order. The first entry
+	// applies from the start.
 	Timeouts []Timeout
 }
 
@@ -41,7 +43,7 @@ type Timeout struct {
 	From, Longest time.Duration
 }
 
-// Stay is the arrival of the client on a network, at the time From. Network is an index of World.Networks.
+// Stay means that the client moves to a network at the time From. Network is an index into World.Networks.
 type Stay struct {
 	From    time.Duration
 	Network int
@@ -51,8 +53,8 @@ type Stay struct {
 const (
 	// Answer is how long a client waits for an answer.
 	Answer = adaptive.MarsAnswerTimeout
-	// Again is how long the client waits for the answer to a heartbeat that Decision.Probe asked
-	// for.
+	// RetryAnswerTimeout is how long the client waits for an answer when it repeats an unanswered heartbeat
+	// (see adaptive.Decision.Probe).
 	Again = 2 * time.Second
 	// RoundTrip is how long an answer takes.
 	RoundTrip = 100 * time.Millisecond
@@ -77,13 +79,13 @@ type Step struct {
 // heartbeats are. Run calls observe, unless it is nil, after every call of the strategy.
 func Run(s adaptive.Strategy, w World, seed uint64, observe func(Step)) Outcome {
 	c := &simClient{
-		strategy: s, world: w, observe: observe,
-		rnd:   rand.New(rand.NewPCG(seed, 0)),
-		stays: w.Stays,
-		stats: newOutcomeRecorder(w),
+		strategy: s, world: w, onStep: observe,
+		rnd:             rand.New(rand.NewPCG(seed, 0)),
+		networkSchedule: w.Stays,
+		stats:           newOutcomeRecorder(w),
 	}
-	if len(c.stays) == 0 {
-		c.stays = []Stay{{}}
+	if len(c.networkSchedule) == 0 {
+		c.networkSchedule = []Stay{{}}
 	}
 	for c.now < w.Length {
 		c.connect()
@@ -97,32 +99,32 @@ func Run(s adaptive.Strategy, w World, seed uint64, observe func(Step)) Outcome 
 type simClient struct {
 	strategy adaptive.Strategy
 	world    World
-	observe  func(Step)
+	onStep   func(Step)
 	rnd      *rand.Rand
 	stats    *outcomeRecorder
 
-	now           time.Duration // since Begin
-	stays         []Stay        // the remaining stays, the current one first
-	state         adaptive.State
-	decision      adaptive.Decision
-	hasNATMapping bool
-	lastSentAt    time.Duration
-	isNewConn     bool // nothing was sent on this connection yet
+	now             time.Duration // since Begin
+	networkSchedule []Stay        // the current network, followed by the future ones
+	state           adaptive.State
+	decision        adaptive.Decision
+	hasNATMapping   bool
+	lastSentAt      time.Duration
+	isNewConn       bool // nothing was sent on this connection yet
 }
 
 func (c *simClient) notifyStrategy(e adaptive.Event) {
 	now := Begin.Add(c.now)
 	c.state, c.decision = c.strategy.Next(c.state, e, now)
 	c.stats.recordDecision(c.state)
-	if c.observe != nil {
-		c.observe(Step{Now: now, Event: e, Decision: c.decision, State: c.state})
+	if c.onStep != nil {
+		c.onStep(Step{Now: now, Event: e, Decision: c.decision, State: c.state})
 	}
 }
 
-func (c *simClient) currentNetwork() *Network { return &c.world.Networks[c.stays[0].Network] }
+func (c *simClient) currentNetwork() *Network { return &c.world.Networks[c.networkSchedule[0].Network] }
 
 func (c *simClient) connect() {
-	c.advance(Reconnect)
+	c.advanceClock(Reconnect)
 	c.hasNATMapping, c.isNewConn, c.lastSentAt = true, true, c.now
 	c.notifyStrategy(adaptive.Connected(c.currentNetwork().Name, 0))
 }
@@ -135,13 +137,13 @@ func (c *simClient) runHeartbeat() bool {
 	}
 	if !c.isNewConn && !c.decision.Probe {
 		sendAt := c.lastSentAt + c.decision.Interval.Duration() + time.Duration(c.rnd.Int64N(int64(Late))).Truncate(time.Millisecond)
-		if len(c.stays) > 1 && sendAt >= c.stays[1].From {
-			c.advance(max(c.stays[1].From-c.now, 0))
-			c.stays = c.stays[1:]
+		if len(c.networkSchedule) > 1 && sendAt >= c.networkSchedule[1].From {
+			c.advanceClock(max(c.networkSchedule[1].From-c.now, 0))
+			c.networkSchedule = c.networkSchedule[1:]
 			c.notifyStrategy(adaptive.NetworkChanged())
 			return false
 		}
-		c.advance(sendAt - c.now)
+		c.advanceClock(sendAt - c.now)
 	}
 	answerTimeout := Answer
 	if c.decision.Probe {
@@ -152,12 +154,12 @@ func (c *simClient) runHeartbeat() bool {
 	c.lastSentAt, c.isNewConn = c.now, false
 	c.stats.recordHeartbeats(1)
 	if c.hasNATMapping && c.rnd.Float64() >= c.world.Loss {
-		c.advance(RoundTrip)
+		c.advanceClock(RoundTrip)
 		c.notifyStrategy(adaptive.Answered(silence))
 		return true
 	}
-	c.advance(answerTimeout)
-	searching := c.stats.current.isSearching
+	c.advanceClock(answerTimeout)
+	searching := c.stats.currentSearch.isSearching
 	c.notifyStrategy(adaptive.Failed(silence))
 	if c.decision.Leave {
 		c.stats.recordLostConn(c.hasNATMapping, searching)
@@ -165,8 +167,8 @@ func (c *simClient) runHeartbeat() bool {
 	return !c.decision.Leave
 }
 
-func (c *simClient) advance(d time.Duration) {
-	c.stats.recordElapsed(c.now, d, c.stays[0].Network)
+func (c *simClient) advanceClock(d time.Duration) {
+	c.stats.recordElapsed(c.now, d, c.networkSchedule[0].Network)
 	c.now += d
 }
 

@@ -14,11 +14,12 @@ import (
 // interval is useful if it is at least two thirds of the best possible one, which is the timeout or
 // World.Longest. Durations include only the time spent on that network.
 type Outcome struct {
-	// Searches is how long each search took. Useful is how long each took to find a useful interval. Both
-	// include unfinished searches, with the time that they ran.
+	// Searches holds the duration of each search for a heartbeat interval. Useful holds the time that each
+	// search took to reach two thirds of the best possible interval. Both include unfinished searches, with
+	// the time that they ran.
 	Searches, Useful []time.Duration
-	// Unfinished and Useless count the searches that didn't end, and those that found no useful
-	// interval.
+	// Unfinished counts the searches for a heartbeat interval that didn't end. Useless counts the searches
+	// that never reached two thirds of the best possible interval.
 	Unfinished, Useless int
 	// Stable is the total time in which no search was running. StableBeats is how many heartbeats were sent
 	// in that time.
@@ -42,48 +43,48 @@ func (o Outcome) BeatsPerDay() float64 {
 // outcomeRecorder computes an Outcome.
 type outcomeRecorder struct {
 	Outcome
-	world         World
-	searches      []networkSearch // by network
-	current       *networkSearch
-	natTimeout    time.Duration // the timeout of the current network's NAT
-	stableSeconds float64       // the denominator of Distance
+	world                     World
+	searches                  []intervalSearch // by network
+	currentSearch             *intervalSearch
+	natTimeout                time.Duration // the timeout of the current network's NAT
+	secondsWithStableInterval float64       // the total weight of the samples in Outcome.Distance
 }
 
-// networkSearch is the state of the search on one network.
-type networkSearch struct {
-	wasVisited          bool
-	isSearching         bool // there is no stable interval below the timeout yet
-	lacksUsefulInterval bool
-	elapsed             time.Duration // since the search started
-	settledInterval     time.Duration
+// intervalSearch tracks the strategy's search for a heartbeat interval on one network.
+type intervalSearch struct {
+	wasNetworkVisited     bool
+	isSearching           bool // there is no stable interval below the timeout yet
+	isFarFromBestInterval bool
+	elapsed               time.Duration // since the search started
+	settledInterval       time.Duration
 }
 
 func newOutcomeRecorder(w World) *outcomeRecorder {
-	c := &outcomeRecorder{world: w, searches: make([]networkSearch, len(w.Networks))}
-	c.current = &c.searches[0]
+	c := &outcomeRecorder{world: w, searches: make([]intervalSearch, len(w.Networks))}
+	c.currentSearch = &c.searches[0]
 	return c
 }
 
 // recordElapsed records time that was spent on a network.
 func (r *outcomeRecorder) recordElapsed(now, d time.Duration, network int) {
-	r.current = &r.searches[network]
+	r.currentSearch = &r.searches[network]
 	r.natTimeout = r.world.Networks[network].timeoutAt(now + d)
-	if !r.current.wasVisited {
-		r.current.wasVisited, r.current.isSearching, r.current.lacksUsefulInterval = true, true, true
+	if !r.currentSearch.wasNetworkVisited {
+		r.currentSearch.wasNetworkVisited, r.currentSearch.isSearching, r.currentSearch.isFarFromBestInterval = true, true, true
 	}
-	if !r.current.isSearching && r.current.settledInterval >= r.natTimeout {
-		if r.current.lacksUsefulInterval { // the last search didn't find a useful interval in time
-			r.recordUselessSearch(r.current)
+	if !r.currentSearch.isSearching && r.currentSearch.settledInterval >= r.natTimeout {
+		if r.currentSearch.isFarFromBestInterval { // The previous search never got close to the best interval.
+			r.recordUnsuccessfulSearch(r.currentSearch)
 		}
-		r.current.isSearching, r.current.lacksUsefulInterval, r.current.elapsed = true, true, 0
+		r.currentSearch.isSearching, r.currentSearch.isFarFromBestInterval, r.currentSearch.elapsed = true, true, 0
 	}
-	r.current.elapsed += d
-	if r.current.isSearching {
+	r.currentSearch.elapsed += d
+	if r.currentSearch.isSearching {
 		return
 	}
 	r.Stable += d
-	r.Distance += d.Seconds() * float64(r.bestInterval()-r.current.settledInterval) / float64(r.bestInterval())
-	r.stableSeconds += d.Seconds()
+	r.Distance += d.Seconds() * float64(r.bestInterval()-r.currentSearch.settledInterval) / float64(r.bestInterval())
+	r.secondsWithStableInterval += d.Seconds()
 }
 
 // recordDecision records a decision of the strategy.
@@ -92,14 +93,14 @@ func (r *outcomeRecorder) recordDecision(s adaptive.State) {
 	if !ok {
 		return
 	}
-	r.current.settledInterval = settled
-	if r.current.isSearching && settled < r.natTimeout {
-		r.Searches = append(r.Searches, r.current.elapsed)
-		r.current.isSearching = false
+	r.currentSearch.settledInterval = settled
+	if r.currentSearch.isSearching && settled < r.natTimeout {
+		r.Searches = append(r.Searches, r.currentSearch.elapsed)
+		r.currentSearch.isSearching = false
 	}
-	if r.current.lacksUsefulInterval && settled < r.natTimeout && 3*settled >= 2*r.bestInterval() {
-		r.Useful = append(r.Useful, r.current.elapsed)
-		r.current.lacksUsefulInterval = false
+	if r.currentSearch.isFarFromBestInterval && settled < r.natTimeout && 3*settled >= 2*r.bestInterval() {
+		r.Useful = append(r.Useful, r.currentSearch.elapsed)
+		r.currentSearch.isFarFromBestInterval = false
 	}
 }
 
@@ -111,13 +112,13 @@ func (r *outcomeRecorder) bestInterval() time.Duration {
 	return r.natTimeout
 }
 
-func (r *outcomeRecorder) recordUselessSearch(p *networkSearch) {
+func (r *outcomeRecorder) recordUnsuccessfulSearch(p *intervalSearch) {
 	r.Useful = append(r.Useful, p.elapsed)
 	r.Useless++
 }
 
 func (r *outcomeRecorder) recordHeartbeats(n int) {
-	if !r.current.isSearching {
+	if !r.currentSearch.isSearching {
 		r.StableBeats += n
 	}
 }
@@ -141,18 +142,18 @@ func (r *outcomeRecorder) finish(s adaptive.State) Outcome {
 			r.Searches = append(r.Searches, p.elapsed)
 			r.Unfinished++
 		}
-		if p.lacksUsefulInterval {
-			r.recordUselessSearch(p)
+		if p.isFarFromBestInterval {
+			r.recordUnsuccessfulSearch(p)
 		}
 	}
 	o := r.Outcome
-	o.Distance /= r.stableSeconds
+	o.Distance /= r.secondsWithStableInterval
 	o.Settled, _ = s.Settled()
 	return o
 }
 
-// logInterpolate returns a time between least (share 0) and most (share 1). The logarithm of the time
-// grows evenly with the share.
+// logInterpolate interpolates between least and most on a logarithmic scale. It returns least if share is 0,
+// and most if share is 1.
 func logInterpolate(least, most time.Duration, share float64) time.Duration {
 	return time.Duration(float64(least) * math.Pow(float64(most)/float64(least), share)).Truncate(time.Millisecond)
 }
