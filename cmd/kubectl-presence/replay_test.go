@@ -28,7 +28,7 @@ func recordScenario(t *testing.T, scenario string) string {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	if err := sim.Record(sc, 7, file); err != nil {
+	if err := sim.RecordScenario(sc, 7, file); err != nil {
 		t.Fatal(err)
 	}
 	return name

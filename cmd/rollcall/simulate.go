@@ -39,8 +39,8 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 			// Exit on a signal: the simulation takes no context, and has nothing to clean up.
 			defer context.AfterFunc(cmd.Context(), func() { os.Exit(exitInterrupted) })()
 			out := cmd.OutOrStdout()
-			trace := sim.TraceScenario(sc, o.seed)
-			for _, n := range trace.Notes() {
+			trace := sim.PlotScenario(sc, o.seed)
+			for _, n := range trace.EventLogLines() {
 				fmt.Fprintln(out, n)
 			}
 			if o.plotFile != "" {
@@ -50,9 +50,9 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 			}
 			result := sim.Run(sc, o.seed, false)
 			fmt.Fprintln(out)
-			result.WriteFigures(out)
-			for _, m := range result.MissedLimits() {
-				if m.KnownReason == "" {
+			result.WriteMetrics(out)
+			for _, m := range result.ViolatedLimits() {
+				if m.KnownIssueReason == "" {
 					return commandError{fmt.Errorf("%s has exceeded a limit", args[0])}
 				}
 			}

@@ -56,19 +56,19 @@ func run(seed uint64, only, docs string, withAlternatives bool) error {
 		events += r.EventCount
 	}
 	fmt.Println()
-	sim.WriteTable(os.Stdout, names, results)
+	sim.WriteResultsTable(os.Stdout, names, results)
 	if withAlternatives {
 		fmt.Println()
 		sim.WriteBaselineTable(os.Stdout, names, results)
 	}
 	fmt.Println()
-	sim.WriteDemoTable(os.Stdout, names, results)
+	sim.WriteDemoComparisonTable(os.Stdout, names, results)
 	fmt.Printf("\n%d scenarios, %.0f million events in %s.\n", len(names), float64(events)/1e6, time.Since(began).Round(time.Second))
 	unexpectedMisses := 0
 	for i, r := range results {
-		for _, m := range r.MissedLimits() {
+		for _, m := range r.ViolatedLimits() {
 			fmt.Printf("MISSED %s: %s\n", names[i], m)
-			if m.KnownReason == "" {
+			if m.KnownIssueReason == "" {
 				unexpectedMisses++
 			}
 		}
@@ -150,9 +150,9 @@ func updateDocs(dir string, names []string, results []*sim.Result, seed uint64) 
 	sim.WriteBaselineTable(&b, docNames, docResults)
 	wrongDecisions, missed := 0.0, []string{"none"}
 	for i, r := range results {
-		wrongDecisions += r.Figures["false.verdicts"] + r.Figures["false.nodes"] + r.Figures["false.failovers"] + r.Figures["false.offline"]
-		for _, m := range r.MissedLimits() {
-			missed = append(missed, names[i]+": "+m.Limit.Text)
+		wrongDecisions += r.Metrics["false.verdicts"] + r.Metrics["false.nodes"] + r.Metrics["false.failovers"] + r.Metrics["false.offline"]
+		for _, m := range r.ViolatedLimits() {
+			missed = append(missed, names[i]+": "+m.Limit.SourceText)
 		}
 	}
 	if len(missed) > 1 {
@@ -170,5 +170,5 @@ func updateDocs(dir string, names []string, results []*sim.Result, seed uint64) 
 	if err != nil {
 		return err
 	}
-	return errors.Join(sim.TraceScenario(sc, seed).WriteSVG(f), f.Close())
+	return errors.Join(sim.PlotScenario(sc, seed).WriteSVG(f), f.Close())
 }

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// gossipInterval is the time between two probes of memberlist, by the agent's default.
+	// gossipInterval is the time between two memberlist probes. It equals the default of the real agent.
 	gossipInterval = 400 * time.Millisecond
 	// healthCheckInterval is how often an agent checks its own network, and maxHealthyGossipScore the highest
 	// memberlist health score that counts as healthy, both as in package agent. worstGossipScore is
@@ -23,27 +23,27 @@ const (
 	worstGossipScore      = 7
 )
 
-// simAgent observes some servers and nodes, and reports on them through two heartbeat servers. It gossips to
-// find out whether its own network works.
+// simAgent is a simulated node agent. It probes some servers and nodes, and sends its reports through two
+// heartbeat servers. It gossips with other agents to find out whether its own network works.
 type simAgent struct {
 	simProcess
-	name          string
-	pauseDetector *pausedetector.Detector
-	collector     *report.Collector
-	probers       []*serverProber
-	nodeWatchers  []*nodeWatcher
-	sessions      [2]*simClient
+	name            string
+	pauseDetector   *pausedetector.Detector
+	reportCollector *report.Collector
+	probers         []*serverProber
+	nodeWatchers    []*nodeWatcher
+	sessions        [2]*simClient
 
-	healthScore       int           // memberlist's health score. 0 is healthy
+	gossipHealthScore int           // memberlist's health score. 0 is healthy
 	lastGossipAt      time.Duration // when gossip last reached another agent
-	lastUnhealthyAt   time.Duration // when the network of the agent was last bad
+	lastUnhealthyAt   time.Duration // when the agent last considered its own network unhealthy
 	healthCheckQueued bool
 
-	bootCount    int
-	reportSeq    int // sequence number of the last report
-	reportQueued bool
-	latestReport *agentReport
-	ackedSeq     int // sequence number of the newest report that a server has acknowledged
+	bootCount          int
+	reportSeq          int // sequence number of the last report
+	reportQueued       bool
+	latestReport       *agentReport
+	lastAckedReportSeq int // sequence number of the newest report that a server has acknowledged
 }
 
 // agentReport is a report about everything that an agent observes.
@@ -65,7 +65,7 @@ const (
 
 func (cl *simCluster) newAgent(i int) *simAgent {
 	a := &simAgent{name: nodeName(i)}
-	a.simProcess = simProcess{cluster: cl, location: i}
+	a.simProcess = simProcess{cluster: cl, networkLocation: i}
 	return a
 }
 
@@ -76,28 +76,28 @@ func (a *simAgent) startAgent() {
 	a.markStarted()
 	a.bootCount++
 	a.pauseDetector = &pausedetector.Detector{}
-	a.collector = report.NewCollector()
-	a.healthScore, a.lastGossipAt, a.lastUnhealthyAt, a.healthCheckQueued = 0, a.cluster.now, -time.Hour, false
-	a.reportSeq, a.reportQueued, a.latestReport, a.ackedSeq = 0, false, nil, 0
+	a.reportCollector = report.NewCollector()
+	a.gossipHealthScore, a.lastGossipAt, a.lastUnhealthyAt, a.healthCheckQueued = 0, a.cluster.now, -time.Hour, false
+	a.reportSeq, a.reportQueued, a.latestReport, a.lastAckedReportSeq = 0, false, nil, 0
 	for _, p := range a.probers {
 		p.start()
 	}
 	for _, s := range a.nodeWatchers {
 		s.start()
 	}
-	a.cluster.scheduleAt(a.cluster.now+time.Duration(a.cluster.rnd.Int64N(int64(gossipInterval))), a, eventAgentGossip, int64(a.instance))
+	a.cluster.scheduleAt(a.cluster.now+time.Duration(a.cluster.rnd.Int64N(int64(gossipInterval))), a, eventAgentGossip, int64(a.instanceID))
 }
 
 func (a *simAgent) stopAgent() {
 	a.markDead()
-	a.instance++ // makes the agent ignore events that were queued before it stopped
+	a.instanceID++ // makes the agent ignore events that were queued before it stopped
 	for _, p := range a.probers {
-		p.closeAll()
+		p.closeAllConns()
 	}
 }
 
 func (a *simAgent) handle(kind int, arg int64) {
-	if int(arg) != a.instance || !a.runOrDefer(a, kind, arg) {
+	if int(arg) != a.instanceID || !a.canRunElseDefer(a, kind, arg) {
 		return
 	}
 	switch kind {
@@ -106,14 +106,14 @@ func (a *simAgent) handle(kind int, arg int64) {
 		a.cluster.scheduleAt(a.cluster.now+gossipInterval, a, eventAgentGossip, arg)
 	case eventAgentHealthCheck:
 		a.healthCheckQueued = false
-		a.checkHealth()
+		a.updateOwnHealth()
 	case eventAgentReport:
 		a.buildAndSendReport()
 	}
 }
 
-// gossipOnce probes another agent as memberlist does: directly, through three others, and by TCP. Failures
-// raise the health score, because the agent's own network may be the reason.
+// gossipOnce probes another agent as memberlist does: directly, then through three other agents, then by TCP.
+// A failed probe worsens this agent's own health score, because its own network may be the cause.
 func (a *simAgent) gossipOnce() {
 	cl := a.cluster
 	n := len(cl.agents)
@@ -122,21 +122,21 @@ func (a *simAgent) gossipOnce() {
 	}
 	other := func() *simAgent {
 		i := cl.rnd.IntN(n - 1)
-		if i >= a.location {
+		if i >= a.networkLocation {
 			i++
 		}
 		return cl.agents[i]
 	}
 	reaches := func(from, to *simAgent) bool {
-		return to.isRunning() && cl.packetArrives(from.location, to.location) && cl.packetArrives(to.location, from.location)
+		return to.isRunning() && cl.packetArrives(from.networkLocation, to.networkLocation) && cl.packetArrives(to.networkLocation, from.networkLocation)
 	}
 	target := other()
 	if target.dead && cl.now-target.diedAt > 3*time.Second {
 		return // memberlist doesn't probe members that it knows to be dead
 	}
 	if reaches(a, target) {
-		a.healthScore, a.lastGossipAt = max(0, a.healthScore-1), cl.now
-		a.checkHealth()
+		a.gossipHealthScore, a.lastGossipAt = max(0, a.gossipHealthScore-1), cl.now
+		a.updateOwnHealth()
 		return
 	}
 	asked, answered, ok := 0, 0, false
@@ -159,47 +159,47 @@ func (a *simAgent) gossipOnce() {
 	ok = ok || reaches(a, target) // memberlist also tries TCP
 	switch {
 	case ok:
-		a.healthScore = max(0, a.healthScore-1)
+		a.gossipHealthScore = max(0, a.gossipHealthScore-1)
 	case asked > 0:
-		a.healthScore = min(worstGossipScore, a.healthScore+asked-answered)
+		a.gossipHealthScore = min(worstGossipScore, a.gossipHealthScore+asked-answered)
 	default:
-		a.healthScore = min(worstGossipScore, a.healthScore+1)
+		a.gossipHealthScore = min(worstGossipScore, a.gossipHealthScore+1)
 	}
-	a.checkHealth()
+	a.updateOwnHealth()
 }
 
 // onPauseDetected is called when the agent notices that it had no CPU time.
 func (a *simAgent) onPauseDetected() {
 	if !a.healthCheckQueued {
 		a.healthCheckQueued = true
-		a.cluster.scheduleAt(a.cluster.now+time.Duration(a.cluster.rnd.Int64N(int64(healthCheckInterval))), a, eventAgentHealthCheck, int64(a.instance))
+		a.cluster.scheduleAt(a.cluster.now+time.Duration(a.cluster.rnd.Int64N(int64(healthCheckInterval))), a, eventAgentHealthCheck, int64(a.instanceID))
 	}
 }
 
-func (a *simAgent) checkHealth() {
+func (a *simAgent) updateOwnHealth() {
 	cl := a.cluster
-	if isolated := len(cl.agents) > 2 && cl.now-a.lastGossipAt > 5*time.Second; a.healthScore > maxHealthyGossipScore || isolated {
+	if isolated := len(cl.agents) > 2 && cl.now-a.lastGossipAt > 5*time.Second; a.gossipHealthScore > maxHealthyGossipScore || isolated {
 		a.lastUnhealthyAt = cl.now
 	}
 	networkPenalty := 0
 	if cl.now-a.lastUnhealthyAt < pausedetector.DistrustPeriod {
 		networkPenalty = 1
 	}
-	a.collector.SetHealth(max(networkPenalty, a.pauseDetector.HealthPenalty(a.clock())))
-	a.collector.SetGossipHealth(networkPenalty)
+	a.reportCollector.SetHealth(max(networkPenalty, a.pauseDetector.HealthPenalty(a.clock())))
+	a.reportCollector.SetGossipHealth(networkPenalty)
 	a.scheduleReport()
 }
 
-// scheduleReport makes a new report soon if the collector has changes.
+// scheduleReport schedules a new report if the agent's observations have changed since the last report.
 func (a *simAgent) scheduleReport() {
 	select {
-	case <-a.collector.Changed():
+	case <-a.reportCollector.Changed():
 	default:
 		return
 	}
 	if !a.reportQueued {
 		a.reportQueued = true
-		a.cluster.scheduleAt(a.cluster.now+report.CoalesceDelay, a, eventAgentReport, int64(a.instance))
+		a.cluster.scheduleAt(a.cluster.now+report.CoalesceDelay, a, eventAgentReport, int64(a.instanceID))
 	}
 }
 
@@ -207,12 +207,12 @@ func (a *simAgent) buildAndSendReport() {
 	a.reportQueued = false
 	a.reportSeq++
 	var all wire.AgentReport
-	changedServers, _ := a.collector.TakeReport(&all)
+	changedServers, _ := a.reportCollector.TakeReport(&all)
 	r := &agentReport{
-		node: a.location, version: reportVersion{a.bootCount, a.reportSeq}, createdAt: a.cluster.now, changedServers: changedServers,
+		node: a.networkLocation, version: reportVersion{a.bootCount, a.reportSeq}, createdAt: a.cluster.now, changedServers: changedServers,
 		observations: map[record.ObservationKey]record.Observation{}, suspicions: map[record.SuspicionKey]record.Suspicion{},
 	}
-	zone, boot, seq := zoneName(a.cluster.net.zoneOf(a.location)), int64(a.bootCount), int64(a.reportSeq)
+	zone, boot, seq := zoneName(a.cluster.net.zoneOf(a.networkLocation)), int64(a.bootCount), int64(a.reportSeq)
 	for server, o := range all.Observations {
 		r.observations[record.ObservationKey{Server: server, Observer: a.name}] = record.Observation{
 			Observation: o, Node: a.name, Zone: zone, BootTime: boot, Seq: seq, HealthPenalty: all.HealthPenalty,
@@ -223,7 +223,7 @@ func (a *simAgent) buildAndSendReport() {
 			Suspicion: s, Zone: zone, BootTime: boot, Seq: seq, HealthPenalty: all.GossipHealthPenalty,
 		}
 	}
-	if a.latestReport != nil && a.ackedSeq < a.latestReport.version.seq {
+	if a.latestReport != nil && a.lastAckedReportSeq < a.latestReport.version.seq {
 		maps.Copy(r.changedServers, a.latestReport.changedServers)
 	}
 	a.latestReport = r
@@ -232,32 +232,34 @@ func (a *simAgent) buildAndSendReport() {
 	}
 }
 
-// onSessionConnected is called when a session has a new server. It sends the latest report again.
+// onSessionConnected resends the agent's latest report after one of its two sessions has connected to a new
+// server.
 func (a *simAgent) onSessionConnected(sessionIndex int) {
 	if a.latestReport != nil {
 		a.sendReport(sessionIndex, a.latestReport, true)
 	}
 }
 
-// sendReport sends a report through one session, until a server has acknowledged it or a newer one. With
-// resend, it sends the report even if another server has acknowledged it.
+// sendReport sends a report through one of the agent's sessions, and retries until a server acknowledges that
+// report or a newer one. If resend is true, the report is sent even if another server has already
+// acknowledged it.
 func (a *simAgent) sendReport(sessionIndex int, r *agentReport, resend bool) {
 	c, other := a.sessions[sessionIndex], a.sessions[1-sessionIndex]
-	instance := a.instance
+	instance := a.instanceID
 	stale := func() bool {
-		return a.instance != instance || a.latestReport != r || a.ackedSeq >= r.version.seq && !resend
+		return a.instanceID != instance || a.latestReport != r || a.lastAckedReportSeq >= r.version.seq && !resend
 	}
 	if c.state != clientOnline || stale() {
 		return // onSessionConnected sends the report later
 	}
-	if wait := report.SameServerDelay - (a.cluster.now - r.createdAt); wait > 0 && !resend && r.changedServers[serverName(int(c.server))] && other.state == clientOnline && other.server != c.server {
+	if wait := report.SameServerDelay - (a.cluster.now - r.createdAt); wait > 0 && !resend && r.changedServers[serverName(int(c.serverIndex))] && other.state == clientOnline && other.serverIndex != c.serverIndex {
 		a.cluster.scheduleAfter(wait, func() { a.sendReport(sessionIndex, r, false) })
 		return
 	}
-	s, version := a.cluster.servers[c.server], c.stateVersion
+	s, version := a.cluster.servers[c.serverIndex], c.stateVersion
 	acked := false
-	a.cluster.sendTCP(a.location, s.location, func() bool { return c.stateVersion == version }, func() {
-		s.handleReport(r, c, version, func() { acked, a.ackedSeq = true, max(a.ackedSeq, r.version.seq) })
+	a.cluster.sendTCP(a.networkLocation, s.networkLocation, func() bool { return c.stateVersion == version }, func() {
+		s.handleReport(r, c, version, func() { acked, a.lastAckedReportSeq = true, max(a.lastAckedReportSeq, r.version.seq) })
 	})
 	a.cluster.scheduleAfter(report.SendTimeout+time.Duration(a.cluster.rnd.Int64N(int64(report.MaxRetryBackoff))), func() {
 		if !acked && c.stateVersion == version && !stale() {
@@ -268,7 +270,7 @@ func (a *simAgent) sendReport(sessionIndex int, r *agentReport, resend bool) {
 
 // handleReport receives an agent's report. The server writes it to etcd, and then acknowledges it.
 func (s *simServer) handleReport(r *agentReport, c *simClient, version uint32, acked func()) {
-	if c.stateVersion != version || s.instance != c.connectedInstance {
+	if c.stateVersion != version || s.instanceID != c.connectedServerInstance {
 		return
 	}
 	if !s.isResponsive() {
@@ -276,15 +278,15 @@ func (s *simServer) handleReport(r *agentReport, c *simClient, version uint32, a
 		return
 	}
 	c.lastHeartbeatAt = s.cluster.now
-	instance := s.instance
-	s.processPacket(costPing, func() bool { return c.stateVersion == version }, func() {
-		s.cluster.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
-			if e := s.cluster.etcd; r.version.isNewerThan(e.reportVersions[r.node]) {
-				e.reportVersions[r.node] = r.version
+	instance := s.instanceID
+	s.processPacket(pingCPUTime, func() bool { return c.stateVersion == version }, func() {
+		s.cluster.etcd.write(s.networkLocation, func() bool { return s.instanceID == instance }, func() {
+			if e := s.cluster.etcd; r.version.isNewerThan(e.reportVersionsByAgent[r.node]) {
+				e.reportVersionsByAgent[r.node] = r.version
 				s.cluster.publishToControllers(core.ObservationUpdate{Put: r.observations})
 				s.cluster.publishToControllers(core.SuspicionUpdate{Put: r.suspicions})
 			}
-			s.cluster.sendTCP(s.location, c.location, func() bool { return c.stateVersion == version }, acked)
+			s.cluster.sendTCP(s.networkLocation, c.networkLocation, func() bool { return c.stateVersion == version }, acked)
 		})
 	})
 }
@@ -293,9 +295,9 @@ func (s *simServer) handleReport(r *agentReport, c *simClient, version uint32, a
 func (a *simAgent) rankServer(server, sessionIndex int) int {
 	s, other := a.cluster.servers[server], ""
 	if o := a.sessions[1-sessionIndex]; o.state == clientOnline {
-		other = serverName(int(o.server))
+		other = serverName(int(o.serverIndex))
 	} else if o.state == clientDialling && len(o.triedServers) > 0 {
 		other = serverName(int(o.lastDialedServer()))
 	}
-	return report.RankEndpoint(report.ServerEndpoint{Server: s.name, IsOnLocalNode: s.location == a.location}, other, a.collector.IsUnhealthy)
+	return report.RankEndpoint(report.ServerEndpoint{Server: s.name, IsOnLocalNode: s.networkLocation == a.networkLocation}, other, a.reportCollector.IsUnhealthy)
 }

@@ -23,52 +23,52 @@ import (
 var installation = v1alpha1.Installation{Namespace: "ns"}
 
 // These are the names of the Presences that select the heartbeat servers and their clients.
-const serversPresence, clientsPresence = "servers", "clients"
+const serversPresenceName, clientsPresenceName = "servers", "clients"
 
 // simAPIServer is the Kubernetes API server, with the objects that controllers watch.
 type simAPIServer struct {
 	*fake.APIServer
-	cluster        *simCluster
-	presences      []*v1alpha1.Presence
-	nodes          []*corev1.Node
-	otherPods      []*corev1.Pod // pods of agents and controllers
-	serverPods     []*corev1.Pod // indexed by server
-	podCounts      []int         // number of pods that each server has had
-	leaseRenewedAt map[string]time.Duration
+	cluster                *simCluster
+	presences              []*v1alpha1.Presence
+	nodes                  []*corev1.Node
+	agentAndControllerPods []*corev1.Pod // pods of agents and controllers
+	serverPods             []*corev1.Pod // indexed by server
+	podsCreatedByServer    []int         // number of pods that each server has had
+	leaseRenewedAt         map[string]time.Duration
 }
 
 func newSimAPIServer(cl *simCluster) *simAPIServer {
-	a := &simAPIServer{APIServer: fake.NewAPIServer(), cluster: cl, podCounts: make([]int, cl.cfg.Servers), serverPods: make([]*corev1.Pod, cl.cfg.Servers), leaseRenewedAt: map[string]time.Duration{}}
+	a := &simAPIServer{APIServer: fake.NewAPIServer(), cluster: cl, podsCreatedByServer: make([]int, cl.cfg.Servers), serverPods: make([]*corev1.Pod, cl.cfg.Servers), leaseRenewedAt: map[string]time.Duration{}}
 	created := metav1.NewTime(epoch)
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: installation.Namespace, Name: name, UID: types.UID(name), CreationTimestamp: created}
 	}
-	// Settings that the scenario doesn't contain are the defaults of the API.
+	// Settings that the scenario doesn't specify get the API's default values.
 	a.presences = []*v1alpha1.Presence{
-		{ObjectMeta: meta(serversPresence), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+		{ObjectMeta: meta(serversPresenceName), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{pods.ComponentLabel: "server"}},
 			Port:     intstr.FromInt32(1883), Probe: v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}},
 			Overload: v1alpha1.OverloadSpec{
-				AnswerTime: metav1.Duration{Duration: cl.cfg.AnswerTime}, Window: metav1.Duration{Duration: time.Second},
+				AnswerTime: metav1.Duration{Duration: cl.cfg.OverloadAnswerTime}, Window: metav1.Duration{Duration: time.Second},
 				Recovery: metav1.Duration{Duration: 5 * time.Second}, Observers: 3,
 			},
 			Failover: v1alpha1.FailoverPolicy{
-				Mode: v1alpha1.FailoverMode(cl.cfg.Mode), ClientsPerSecond: int32(max(1, cl.cfg.MoveRate)),
+				Mode: v1alpha1.FailoverMode(cl.cfg.FailoverMode), ClientsPerSecond: int32(max(1, cl.cfg.ClientMovesPerSecond)),
 				MaxServers: intstr.FromString("10%"), MaxFailed: intstr.FromString("15%"), MinHealthy: intstr.FromString("50%"),
 			},
 		}}},
-		{ObjectMeta: meta(clientsPresence), Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{
-			MissesUntilLate: 1, MissesUntilOffline: 1, Grace: &metav1.Duration{Duration: cl.cfg.Grace}, Retention: metav1.Duration{Duration: 24 * time.Hour},
+		{ObjectMeta: meta(clientsPresenceName), Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{
+			MissesUntilLate: 1, MissesUntilOffline: 1, Grace: &metav1.Duration{Duration: cl.cfg.ClientOfflineGrace}, Retention: metav1.Duration{Duration: 24 * time.Hour},
 		}}},
 	}
 	for i := range cl.cfg.Nodes {
 		n := &corev1.Node{ObjectMeta: meta(nodeName(i))}
 		n.Namespace, n.Labels = "", map[string]string{corev1.LabelTopologyZone: zoneName(cl.net.zoneOf(i))}
 		a.nodes = append(a.nodes, n)
-		a.otherPods = append(a.otherPods, a.newPod("agent-"+strconv.Itoa(i), pods.AgentComponent, i, true))
+		a.agentAndControllerPods = append(a.agentAndControllerPods, a.newPod("agent-"+strconv.Itoa(i), pods.AgentComponent, i, true))
 	}
 	for i := range cl.cfg.Controllers {
-		a.otherPods = append(a.otherPods, a.newPod("controller-"+strconv.Itoa(i), "controller", i%cl.cfg.Nodes, true))
+		a.agentAndControllerPods = append(a.agentAndControllerPods, a.newPod("controller-"+strconv.Itoa(i), "controller", i%cl.cfg.Nodes, true))
 	}
 	for i := range cl.cfg.Servers {
 		a.serverPods[i] = a.newServerPod(i, true)
@@ -95,9 +95,9 @@ func (a *simAPIServer) newPod(name, component string, node int, ready bool) *cor
 
 // newServerPod returns a new pod for a server.
 func (a *simAPIServer) newServerPod(i int, ready bool) *corev1.Pod {
-	a.podCounts[i]++
+	a.podsCreatedByServer[i]++
 	p := a.newPod("server-"+strconv.Itoa(i), "server", i%a.cluster.cfg.Nodes, ready)
-	p.UID = types.UID(fmt.Sprintf("pod-%04d-%06d", i, a.podCounts[i]))
+	p.UID = types.UID(fmt.Sprintf("pod-%04d-%06d", i, a.podsCreatedByServer[i]))
 	p.Labels[v1alpha1.AcceptingLabel] = "true"
 	return p
 }
@@ -110,7 +110,7 @@ func (a *simAPIServer) snapshot() (all []core.Input) {
 	for _, n := range a.nodes {
 		all = append(all, core.ObjectUpdate{Node: n})
 	}
-	for _, p := range slices.Concat(a.otherPods, a.serverPods) {
+	for _, p := range slices.Concat(a.agentAndControllerPods, a.serverPods) {
 		all = append(all, core.ObjectUpdate{Pod: p})
 	}
 	for _, f := range a.cluster.failovers {
@@ -151,7 +151,7 @@ func (a *simAPIServer) markPodReady(i int) {
 type trackedFailover struct {
 	object  *v1alpha1.Failover
 	server  int
-	deleted bool // the object is deleted, but the results still count it
+	deleted bool // true if the Failover was deleted from the API; it still counts in the results
 }
 
 func (f *trackedFailover) drainsServer() bool { return failover.DrainsServer(f.object) }
@@ -160,7 +160,7 @@ func (f *trackedFailover) isFinished() bool   { return failover.IsFinished(f.obj
 func (a *simAPIServer) createFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	created := a.Create(epoch.Add(a.cluster.now), fo)
 	if !created.OfNode() {
-		a.cluster.failovers = append(a.cluster.failovers, &trackedFailover{object: created, server: a.cluster.serverIndex[created.Namespace+"/"+created.Spec.Server]})
+		a.cluster.failovers = append(a.cluster.failovers, &trackedFailover{object: created, server: a.cluster.serverIndexByName[created.Namespace+"/"+created.Spec.Server]})
 	}
 	a.cluster.publishToControllers(core.ObjectUpdate{Failover: created})
 	return created
@@ -200,7 +200,7 @@ func (a *simAPIServer) deleteFailover(uid types.UID) {
 func (a *simAPIServer) readKubeletLease(node string, began time.Time) core.Input {
 	var n int
 	_, _ = fmt.Sscanf(node, "node-%d", &n)
-	if cl := a.cluster; !cl.net.nodeOff[n] && !cl.isPartitioned(n, cl.net.storeLocation()) {
+	if cl := a.cluster; !cl.net.isNodePoweredOff[n] && !cl.isPartitioned(n, cl.net.etcdLocation()) {
 		a.leaseRenewedAt[node] = cl.now.Truncate(leaseRenewInterval)
 	}
 	return core.LeaseUpdate{KubeletLease: evidence.KubeletLease{Node: node, RenewTime: epoch.Add(a.leaseRenewedAt[node]), ReadStartedAt: began}}

@@ -10,49 +10,50 @@ type baselineDetector interface {
 
 // These are the names of the detectors in tables. The liveness probes also restart servers.
 const (
-	baselineTCP           = "tcpSocket"
-	baselineHTTP          = "httpGet readiness"
-	baselineLiveness      = "liveness"
-	baselineTunedLiveness = "liveness, tuned"
-	baselineMemberlist    = "memberlist"
-	baselinePhi           = "phi-accrual 8"
-	baselineNodeLease     = "node lease"
+	baselineTCPProbe           = "tcpSocket"
+	baselineHTTPProbe          = "httpGet readiness"
+	baselineLivenessProbe      = "liveness"
+	baselineTunedLivenessProbe = "liveness, tuned"
+	baselineMemberlist         = "memberlist"
+	baselinePhiAccrual         = "phi-accrual 8"
+	baselineNodeLease          = "node lease"
 )
 
 // BaselineNames are the detectors that Rollcall is compared with, in the order of the table.
-var BaselineNames = []string{baselineTCP, baselineHTTP, baselineLiveness, baselineTunedLiveness, baselineMemberlist, baselinePhi, baselineNodeLease}
+var BaselineNames = []string{baselineTCPProbe, baselineHTTPProbe, baselineLivenessProbe, baselineTunedLivenessProbe, baselineMemberlist, baselinePhiAccrual, baselineNodeLease}
 
-// baselineGroups create the detectors to compare with. The detectors of a group share one simulation run. A
-// detector that restarts servers needs a run of its own.
-var baselineGroups = []func(cl *simCluster) []baselineDetector{
+// baselineDetectorFactories create the detectors that Rollcall is compared with. The detectors from one
+// factory share a simulation run. A detector that restarts servers needs a run of its own.
+var baselineDetectorFactories = []func(cl *simCluster) []baselineDetector{
 	func(cl *simCluster) []baselineDetector {
 		return []baselineDetector{
-			&kubeletProber{cluster: cl, detectorName: baselineTCP, period: 10 * time.Second, failureThreshold: 3},
-			&kubeletProber{cluster: cl, detectorName: baselineHTTP, period: 10 * time.Second, failureThreshold: 3, isHTTP: true},
+			&kubeletProber{cluster: cl, detectorName: baselineTCPProbe, period: 10 * time.Second, failureThreshold: 3},
+			&kubeletProber{cluster: cl, detectorName: baselineHTTPProbe, period: 10 * time.Second, failureThreshold: 3, isHTTP: true},
 			newMemberlistDetector(cl), &phiDetector{cluster: cl}, &nodeLeaseDetector{cluster: cl},
 		}
 	},
 	func(cl *simCluster) []baselineDetector {
-		return []baselineDetector{&kubeletProber{cluster: cl, detectorName: baselineLiveness, period: 10 * time.Second, failureThreshold: 3, isHTTP: true, isLiveness: true, gracePeriod: 30 * time.Second}}
+		return []baselineDetector{&kubeletProber{cluster: cl, detectorName: baselineLivenessProbe, period: 10 * time.Second, failureThreshold: 3, isHTTP: true, isLiveness: true, gracePeriod: 30 * time.Second}}
 	},
 	func(cl *simCluster) []baselineDetector {
-		return []baselineDetector{&kubeletProber{cluster: cl, detectorName: baselineTunedLiveness, period: time.Second, failureThreshold: 2, isHTTP: true, isLiveness: true}}
+		return []baselineDetector{&kubeletProber{cluster: cl, detectorName: baselineTunedLivenessProbe, period: time.Second, failureThreshold: 2, isHTTP: true, isLiveness: true}}
 	},
 }
 
-// shouldDetect reports whether a detector should find a fault. A kubelet can't report that its own node is off.
+// shouldDetect reports whether the named baseline detector is expected to detect the fault. For example, a
+// kubelet's probe can't detect that the kubelet's own node is powered off.
 func shouldDetect(name string, f *injectedFault) bool {
 	switch name {
-	case baselineTCP, baselineHTTP, baselineLiveness, baselineTunedLiveness:
-		return f.kind == kindServer && !f.nodeOff
+	case baselineTCPProbe, baselineHTTPProbe, baselineLivenessProbe, baselineTunedLivenessProbe:
+		return f.targetKind == kindServer && !f.isNodePoweredOff
 	case baselineNodeLease:
-		return f.kind == kindNode
+		return f.targetKind == kindNode
 	}
 	return true
 }
 
-// kubeletProber probes the servers on all nodes, with timeoutSeconds: 1 and successThreshold: 1. The HTTP handler
-// is assumed to answer only if the server can answer its clients.
+// kubeletProber simulates the kubelets' probes of all servers, with timeoutSeconds: 1 and successThreshold:
+// 1. It assumes that a server's HTTP handler answers only if the server can also answer its clients.
 type kubeletProber struct {
 	cluster             *simCluster
 	detectorName        string
@@ -62,14 +63,14 @@ type kubeletProber struct {
 	isLiveness          bool          // a liveness probe restarts the server
 	gracePeriod         time.Duration // the pod's terminationGracePeriodSeconds
 	consecutiveFailures []int         // indexed by server
-	restarts            []int
+	restartsByServer    []int
 	restarting          []bool
 }
 
 func (k *kubeletProber) name() string { return k.detectorName }
 
 func (k *kubeletProber) start() {
-	k.consecutiveFailures, k.restarts, k.restarting = make([]int, len(k.cluster.servers)), make([]int, len(k.cluster.servers)), make([]bool, len(k.cluster.servers))
+	k.consecutiveFailures, k.restartsByServer, k.restarting = make([]int, len(k.cluster.servers)), make([]int, len(k.cluster.servers)), make([]bool, len(k.cluster.servers))
 	for i := range k.cluster.servers {
 		k.cluster.scheduleAt(time.Duration(k.cluster.rnd.Int64N(int64(k.period))), k, 0, int64(i))
 	}
@@ -81,13 +82,13 @@ func (k *kubeletProber) handle(_ int, server int64) {
 	s := cl.servers[i]
 	cl.scheduleAt(cl.now+k.period, k, 0, server)
 	switch {
-	case cl.net.nodeOff[s.location] || k.restarting[i]:
+	case cl.net.isNodePoweredOff[s.networkLocation] || k.restarting[i]:
 	case s.dead:
 		k.noteProbeResult(i, false)
 	case !k.isHTTP:
 		k.noteProbeResult(i, true)
 	default:
-		done, instance := false, s.instance
+		done, instance := false, s.instanceID
 		end := func(ok bool) {
 			if !done {
 				done = true
@@ -97,11 +98,11 @@ func (k *kubeletProber) handle(_ int, server int64) {
 		var ask func()
 		ask = func() {
 			switch {
-			case s.instance != instance || done:
+			case s.instanceID != instance || done:
 			case !s.isResponsive():
 				s.deferUntilResponsive(ask)
 			default:
-				s.processPacket(costPing, func() bool { return !done }, func() { end(true) })
+				s.processPacket(pingCPUTime, func() bool { return !done }, func() { end(true) })
 			}
 		}
 		ask()
@@ -109,7 +110,8 @@ func (k *kubeletProber) handle(_ int, server int64) {
 	}
 }
 
-// noteProbeResult counts the result of a probe.
+// noteProbeResult records the result of a probe of server i, and reports the server as failed after
+// failureThreshold failures in a row.
 func (k *kubeletProber) noteProbeResult(i int, ok bool) {
 	if ok {
 		k.consecutiveFailures[i] = 0
@@ -140,12 +142,12 @@ func (k *kubeletProber) restartContainer(i int) {
 		if s.dead {
 			return
 		}
-		cl.checker.statsByDetector[k.detectorName].restarts++
+		cl.checker.statsByDetector[k.detectorName].serverRestarts++
 		backoff := time.Second
-		if n := k.restarts[i]; n > 0 {
+		if n := k.restartsByServer[i]; n > 0 {
 			backoff = min(10*time.Second<<min(n-1, 6), 5*time.Minute)
 		}
-		k.restarts[i]++
+		k.restartsByServer[i]++
 		s.crash()
 		cl.scheduleAfter(backoff, func() {
 			s.restartIfDead()
@@ -187,7 +189,7 @@ func (l *nodeLeaseDetector) handle(kind int, arg int64) {
 	cl := l.cluster
 	if kind == eventLeaseRenew {
 		if a := cl.agents[arg]; !a.dead {
-			cl.sendTCP(a.location, cl.net.storeLocation(), func() bool { return !a.dead }, func() {
+			cl.sendTCP(a.networkLocation, cl.net.etcdLocation(), func() bool { return !a.dead }, func() {
 				if !cl.etcd.unavailable {
 					l.renewedAt[arg] = cl.now
 				}

@@ -11,37 +11,40 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-type subjectKind uint8
+type faultTargetKind uint8
 
 const (
-	kindServer subjectKind = iota
+	kindServer faultTargetKind = iota
 	kindNode
 )
 
-// detectionLag is how long a fault may still be detected after it has ended, because reports take time.
-const detectionLag = 3 * time.Second
+// maxDetectionLag is how long after the end of a fault a failure report still counts as correct. Reports take
+// time to arrive.
+const maxDetectionLag = 3 * time.Second
 
-// rollcallDetector is Rollcall's name among the detectors.
-const rollcallDetector = "Rollcall"
+// rollcallDetectorName identifies Rollcall when its results are compared with those of other failure
+// detectors.
+const rollcallDetectorName = "Rollcall"
 
 // injectedFault is a real fault of a server or a node, whether or not it is detected.
 type injectedFault struct {
-	kind             subjectKind
-	subject          int
-	beganAt, endedAt time.Duration // endedAt is -1 until the fault has ended
-	mustBeDetected   bool
-	nodeOff          bool                     // the server's node is off
-	detectedAt       map[string]time.Duration // when each detector first reported the fault, by the detector's name
+	targetKind           faultTargetKind
+	targetIndex          int
+	beganAt, endedAt     time.Duration // endedAt is -1 until the fault has ended
+	mustBeDetected       bool
+	isNodePoweredOff     bool                     // the server's node is off
+	detectedAtByDetector map[string]time.Duration // when each detector first reported the fault, by the detector's name
 
-	// affectedClients is how many clients the server had when the fault began, and departedClients how many
-	// of them have left.
-	affectedClients, departedClients  int
-	firstDepartureAt, lastDepartureAt time.Duration // when the first and the last client left. -1: not yet
+	// affectedClients is the number of clients that the server had when the fault began. movedClients is how
+	// many of those have moved to another server.
+	affectedClients, movedClients         int
+	firstClientMovedAt, lastClientMovedAt time.Duration // both are -1 until the event has happened
 }
 
-// matches reports whether this fault explains a report, made at now, that the subject has failed.
-func (f *injectedFault) matches(now time.Duration, kind subjectKind, subject int) bool {
-	return f.kind == kind && f.subject == subject && (f.endedAt < 0 || now <= f.endedAt+detectionLag)
+// explainsFailureReport reports whether this fault justifies a detector's claim, at the time now, that the
+// given server or node has failed.
+func (f *injectedFault) explainsFailureReport(now time.Duration, kind faultTargetKind, subject int) bool {
+	return f.targetKind == kind && f.targetIndex == subject && (f.endedAt < 0 || now <= f.endedAt+maxDetectionLag)
 }
 
 func (f *injectedFault) String() string {
@@ -49,33 +52,33 @@ func (f *injectedFault) String() string {
 	if f.endedAt >= 0 {
 		until = fmt.Sprintf("%.3fs", f.endedAt.Seconds())
 	}
-	return fmt.Sprintf("%s from %.3fs to %s", subjectKey{f.kind, f.subject}, f.beganAt.Seconds(), until)
+	return fmt.Sprintf("%s from %.3fs to %s", faultTarget{f.targetKind, f.targetIndex}, f.beganAt.Seconds(), until)
 }
 
-// subjectKey names a server or a node.
-type subjectKey struct {
-	kind    subjectKind
-	subject int
+// faultTarget identifies a server or a node.
+type faultTarget struct {
+	kind  faultTargetKind
+	index int
 }
 
-func (k subjectKey) String() string {
+func (k faultTarget) String() string {
 	if k.kind == kindNode {
-		return nodeName(k.subject)
+		return nodeName(k.index)
 	}
-	return serverName(k.subject)
+	return serverName(k.index)
 }
 
 // detectorStats counts the false positives of one detector.
 type detectorStats struct {
-	reportedFailed     map[subjectKey]bool
-	falsePositiveSince map[subjectKey]time.Duration // healthy subjects in reportedFailed, and since when the detector has reported them
+	reportedFailed     map[faultTarget]bool
+	falsePositiveSince map[faultTarget]time.Duration // for each healthy server or node that is currently reported as failed, when that report began
 	falsePositives     int
 	falsePositiveTime  time.Duration // total duration of the false positives that have ended
-	restarts           int           // number of processes that the detector restarted
+	serverRestarts     int           // number of processes that the detector restarted
 }
 
 func newDetectorStats() *detectorStats {
-	return &detectorStats{reportedFailed: map[subjectKey]bool{}, falsePositiveSince: map[subjectKey]time.Duration{}}
+	return &detectorStats{reportedFailed: map[faultTarget]bool{}, falsePositiveSince: map[faultTarget]time.Duration{}}
 }
 
 // totalFalsePositiveTime returns how long all false positives have lasted until now.
@@ -87,48 +90,49 @@ func (t *detectorStats) totalFalsePositiveTime(now time.Duration) time.Duration 
 	return sum
 }
 
-// runChecker compares what detectors report with the real faults, and checks the Properties.
+// runChecker compares the reports of the failure detectors with the faults that were injected, and checks the
+// Invariants.
 type runChecker struct {
 	cluster           *simCluster
 	faults            []*injectedFault
 	statsByDetector   map[string]*detectorStats
 	lastFaultChangeAt time.Duration // when a fault last began or ended
 
-	falseNodeVerdicts, falseFailovers   int
-	offlineClients, falseOfflineClients int // clients marked offline, and those of them that could reach a server
-	clientMoves, clientsMovedTwice      int
-	peakLoadRatio                       float64
-	frozenDecisions                     int
+	falseNodeFailures, unnecessaryFailovers int
+	offlineClients, falseOfflineClients     int // clients that were marked offline: justifiably, and although they could reach a server
+	clientMoves, clientsMovedTwice          int
+	peakLoadRatio                           float64
+	decisionsWhileFrozen                    int
 
-	outOfService   []bool        // the servers that Rollcall has taken out of service
-	healthyServers int           // number of healthy servers that are in service
-	lastUnservedAt time.Duration // when there last was no healthy server in service
+	isServerOutOfService []bool        // for each server, whether Rollcall has taken it out of service
+	healthyServers       int           // number of healthy servers that are in service
+	lastTotalOutageAt    time.Duration // the last time at which no healthy server was in service
 
-	violations []string
-	violated   map[Property]bool
-	plot       *Plot // nil: nothing is drawn
+	violations         []string
+	violatedInvariants map[Invariant]bool
+	plot               *Plot // nil if the run isn't plotted
 }
 
 func newRunChecker(cl *simCluster) *runChecker {
 	return &runChecker{
-		cluster: cl, statsByDetector: map[string]*detectorStats{rollcallDetector: newDetectorStats()}, healthyServers: cl.cfg.Servers, outOfService: make([]bool, cl.cfg.Servers), lastFaultChangeAt: -time.Hour, lastUnservedAt: -time.Hour,
-		violated: map[Property]bool{},
+		cluster: cl, statsByDetector: map[string]*detectorStats{rollcallDetectorName: newDetectorStats()}, healthyServers: cl.cfg.Servers, isServerOutOfService: make([]bool, cl.cfg.Servers), lastFaultChangeAt: -time.Hour, lastTotalOutageAt: -time.Hour,
+		violatedInvariants: map[Invariant]bool{},
 	}
 }
 
 // beginFault notes that a fault begins.
-func (o *runChecker) beginFault(kind subjectKind, subject int, required bool) *injectedFault {
-	f := &injectedFault{kind: kind, subject: subject, beganAt: o.cluster.now, endedAt: -1, mustBeDetected: required, detectedAt: map[string]time.Duration{}, firstDepartureAt: -1, lastDepartureAt: -1}
+func (o *runChecker) beginFault(kind faultTargetKind, subject int, required bool) *injectedFault {
+	f := &injectedFault{targetKind: kind, targetIndex: subject, beganAt: o.cluster.now, endedAt: -1, mustBeDetected: required, detectedAtByDetector: map[string]time.Duration{}, firstClientMovedAt: -1, lastClientMovedAt: -1}
 	o.faults = append(o.faults, f)
 	o.lastFaultChangeAt = o.cluster.now
 	if kind == kindServer {
 		for _, c := range o.cluster.clients {
-			if !c.isAgent && c.server == int32(subject) && c.state == clientOnline {
+			if !c.isAgent && c.serverIndex == int32(subject) && c.state == clientOnline {
 				c.wasOnFailedServer = true
 				f.affectedClients++
 			}
 		}
-		o.countHealthyServers()
+		o.updateHealthyServerCount()
 	}
 	return f
 }
@@ -136,36 +140,36 @@ func (o *runChecker) beginFault(kind subjectKind, subject int, required bool) *i
 // endFault notes that a fault has ended.
 func (o *runChecker) endFault(f *injectedFault) {
 	f.endedAt, o.lastFaultChangeAt = o.cluster.now, o.cluster.now
-	if f.kind == kindServer {
+	if f.targetKind == kindServer {
 		for _, c := range o.cluster.clients {
-			if c.server == int32(f.subject) {
+			if c.serverIndex == int32(f.targetIndex) {
 				c.wasOnFailedServer = false
 			}
 		}
-		o.countHealthyServers()
+		o.updateHealthyServerCount()
 	}
 }
 
 // hasRecentFault reports whether a server or node has a fault, or had one a moment ago.
-func (o *runChecker) hasRecentFault(kind subjectKind, subject int) bool {
-	return slices.ContainsFunc(o.faults, func(f *injectedFault) bool { return f.matches(o.cluster.now, kind, subject) })
+func (o *runChecker) hasRecentFault(kind faultTargetKind, subject int) bool {
+	return slices.ContainsFunc(o.faults, func(f *injectedFault) bool { return f.explainsFailureReport(o.cluster.now, kind, subject) })
 }
 
-func (o *runChecker) countHealthyServers() {
+func (o *runChecker) updateHealthyServerCount() {
 	if o.healthyServers == 0 {
-		o.lastUnservedAt = o.cluster.now
+		o.lastTotalOutageAt = o.cluster.now
 	}
 	o.healthyServers = 0
 	for i := range o.cluster.servers {
-		if !o.outOfService[i] && !slices.ContainsFunc(o.faults, func(f *injectedFault) bool { return f.kind == kindServer && f.subject == i && f.endedAt < 0 }) {
+		if !o.isServerOutOfService[i] && !slices.ContainsFunc(o.faults, func(f *injectedFault) bool { return f.targetKind == kindServer && f.targetIndex == i && f.endedAt < 0 }) {
 			o.healthyServers++
 		}
 	}
 }
 
-// unservedWithin reports whether there was a moment within the last d without a healthy server in service.
-func (o *runChecker) unservedWithin(d time.Duration) bool {
-	return o.healthyServers == 0 || o.cluster.now-o.lastUnservedAt < d
+// hadTotalOutageWithin reports whether, at any time during the last d, no healthy server was in service.
+func (o *runChecker) hadTotalOutageWithin(d time.Duration) bool {
+	return o.healthyServers == 0 || o.cluster.now-o.lastTotalOutageAt < d
 }
 
 // trackPeakLoad updates the highest ratio of a server's clients to the mean. It is called when a server has
@@ -176,7 +180,7 @@ func (o *runChecker) trackPeakLoad(s *simServer) {
 	}
 	mean := float64(o.cluster.cfg.Clients) / float64(o.healthyServers)
 	n := len(s.sessions)
-	if o.cluster.withRollcall {
+	if o.cluster.isRollcallInstalled {
 		n -= 2 * len(o.cluster.agents) / len(o.cluster.servers)
 	}
 	if mean >= 50 { // with fewer clients per server, random differences would dominate the ratio
@@ -192,8 +196,8 @@ func (o *runChecker) noteClientMoved(c *simClient, to *simServer) {
 	if c.moveCount == 2 {
 		o.clientsMovedTwice++
 	}
-	if c.moveCount > 1 && c.leaveReason == leftDirected && now-c.movedAt < 30*time.Second && o.lastFaultChangeAt < c.movedAt-detectionLag && !o.hasRecentFault(kindServer, int(c.server)) {
-		o.noteViolation(PropertyNotMovedTwice, fmt.Sprintf("a client had to leave %s within 30s, for %s", serverName(int(c.server)), to.name))
+	if c.moveCount > 1 && c.disconnectReason == disconnectRedirected && now-c.movedAt < 30*time.Second && o.lastFaultChangeAt < c.movedAt-maxDetectionLag && !o.hasRecentFault(kindServer, int(c.serverIndex)) {
+		o.noteViolation(InvariantNoClientMovedTwice, fmt.Sprintf("a client had to leave %s within 30s, for %s", serverName(int(c.serverIndex)), to.name))
 	}
 	c.movedAt = now
 	if !c.wasOnFailedServer {
@@ -201,12 +205,12 @@ func (o *runChecker) noteClientMoved(c *simClient, to *simServer) {
 	}
 	c.wasOnFailedServer = false
 	for _, f := range slices.Backward(o.faults) {
-		if f.kind == kindServer && f.subject == int(c.server) && f.departedClients < f.affectedClients {
-			if f.departedClients == 0 {
-				f.firstDepartureAt = now
+		if f.targetKind == kindServer && f.targetIndex == int(c.serverIndex) && f.movedClients < f.affectedClients {
+			if f.movedClients == 0 {
+				f.firstClientMovedAt = now
 			}
-			if f.departedClients++; f.departedClients == f.affectedClients {
-				f.lastDepartureAt = now
+			if f.movedClients++; f.movedClients == f.affectedClients {
+				f.lastClientMovedAt = now
 			}
 			return
 		}
@@ -214,8 +218,8 @@ func (o *runChecker) noteClientMoved(c *simClient, to *simServer) {
 }
 
 // noteVerdict notes what a detector reports about a server or node.
-func (o *runChecker) noteVerdict(detector string, kind subjectKind, subject int, failed bool) {
-	now, t, k := o.cluster.now, o.statsByDetector[detector], subjectKey{kind, subject}
+func (o *runChecker) noteVerdict(detector string, kind faultTargetKind, subject int, failed bool) {
+	now, t, k := o.cluster.now, o.statsByDetector[detector], faultTarget{kind, subject}
 	if failed == t.reportedFailed[k] {
 		return
 	}
@@ -231,58 +235,59 @@ func (o *runChecker) noteVerdict(detector string, kind subjectKind, subject int,
 	if !o.hasRecentFault(kind, subject) {
 		t.falsePositives++
 		t.falsePositiveSince[k] = now
-		if detector == rollcallDetector && kind == kindNode {
-			o.falseNodeVerdicts++
+		if detector == rollcallDetectorName && kind == kindNode {
+			o.falseNodeFailures++
 		}
 		return
 	}
 	for _, f := range o.faults {
-		if _, known := f.detectedAt[detector]; !known && f.matches(now, kind, subject) {
-			f.detectedAt[detector] = now
+		if _, known := f.detectedAtByDetector[detector]; !known && f.explainsFailureReport(now, kind, subject) {
+			f.detectedAtByDetector[detector] = now
 		}
 	}
 }
 
-// noteDecision records the verdicts in a decision of the controller that leads.
+// noteDecision records which servers and nodes the leading controller considers failed, and checks that it
+// moves no clients while failover is stopped.
 func (o *runChecker) noteDecision(r *judge.Result) {
-	pop := r.Group(installation.Namespace, serversPresence)
-	take := func(k subjectKey, v verdict.Verdict, failed bool) {
+	pop := r.Group(installation.Namespace, serversPresenceName)
+	take := func(k faultTarget, v verdict.Verdict, failed bool) {
 		if v.State == "" {
 			return
 		}
-		if failed && !o.statsByDetector[rollcallDetector].reportedFailed[k] {
+		if failed && !o.statsByDetector[rollcallDetectorName].reportedFailed[k] {
 			o.plot.addNote("detected", "%s is %s: %s", k, v.State, v.Message)
 		}
-		o.noteVerdict(rollcallDetector, k.kind, k.subject, failed)
+		o.noteVerdict(rollcallDetectorName, k.kind, k.index, failed)
 	}
 	for i, s := range o.cluster.servers {
 		v := pop.Judgement.Verdicts[s.name]
-		take(subjectKey{kindServer, i}, v, v.State.IsFailed())
+		take(faultTarget{kindServer, i}, v, v.State.IsFailed())
 	}
 	for i, a := range o.cluster.agents {
 		v := r.NodeJudgement.Verdicts[a.name]
-		take(subjectKey{kindNode, i}, v, v.State == verdict.Dead)
+		take(faultTarget{kindNode, i}, v, v.State == verdict.Dead)
 	}
-	o.plot.trackDetection(len(o.statsByDetector[rollcallDetector].reportedFailed) > 0)
+	o.plot.updateFailureSpans(len(o.statsByDetector[rollcallDetectorName].reportedFailed) > 0)
 	d, stopped := &pop.PlanDecision, pop.FailoverBrake(r).FailoverStopped
-	o.plot.noteBlocked(stopped, d.BlockedMessage)
+	o.plot.noteFailoverBlocked(stopped, d.BlockedMessage)
 	if stopped {
-		o.frozenDecisions++
+		o.decisionsWhileFrozen++
 		if len(d.Moves)+len(d.ReadmitServers) > 0 {
-			o.noteViolation(PropertyBrakeHolds, "the controller moves clients")
+			o.noteViolation(InvariantNoActionWhileFrozen, "the controller moves clients")
 		}
 	}
 }
 
 func (o *runChecker) noteOutOfService(server int) {
-	o.outOfService[server] = true
-	o.countHealthyServers()
+	o.isServerOutOfService[server] = true
+	o.updateHealthyServerCount()
 }
 
 func (o *runChecker) noteBackInService(server int) {
-	o.outOfService[server] = false
+	o.isServerOutOfService[server] = false
 	o.lastFaultChangeAt = o.cluster.now
-	o.countHealthyServers()
+	o.updateHealthyServerCount()
 }
 
 // noteFailoverEnded is called when a Failover has ended.
@@ -294,17 +299,17 @@ func (o *runChecker) noteFailoverEnded(f *trackedFailover) {
 	o.plot.addNote(label, "Failover of %s ended: %s, %d clients moved", serverName(f.server), outcome, f.object.Status.Moved)
 }
 
-// noteStep notes that a step of the scenario begins.
-func (o *runChecker) noteStep(s *FaultStep) {
+// noteFaultStep notes that a step of the scenario begins.
+func (o *runChecker) noteFaultStep(s *FaultStep) {
 	o.lastFaultChangeAt = o.cluster.now
-	label := s.Verb + " " + s.Subject
+	label := s.FaultName + " " + s.TargetName
 	o.plot.addNote(label, "%s", label)
 }
 
-// noteViolation records the first violation of a Property.
-func (o *runChecker) noteViolation(p Property, how string) {
-	if !o.violated[p] {
-		o.violated[p] = true
+// noteViolation records the first violation of a Invariant.
+func (o *runChecker) noteViolation(p Invariant, how string) {
+	if !o.violatedInvariants[p] {
+		o.violatedInvariants[p] = true
 		o.violations = append(o.violations, fmt.Sprintf("%.3fs: %s: %s", o.cluster.now.Seconds(), p, how))
 	}
 }

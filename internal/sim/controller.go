@@ -16,7 +16,8 @@ import (
 // apiCallLatency is how long a call of the Kubernetes API takes.
 const apiCallLatency = 10 * time.Millisecond
 
-// simController runs the real decision core. It gives the core inputs, and carries out its effects.
+// simController is a simulated controller that runs the real decision logic of package core. It feeds inputs
+// to the core, and performs the actions (effects) that the core requests.
 type simController struct {
 	simProcess
 	id   int
@@ -24,17 +25,17 @@ type simController struct {
 	// recorder is nil, except for the first controller of a run that is recorded.
 	recorder *core.Recorder
 
-	pendingInputs   []core.Input // changes that the watches haven't delivered yet
-	readQueued      bool         // an event to deliver pendingInputs is queued
-	nextDecisionAt  time.Duration
-	scheduleVersion int64 // changes with nextDecisionAt, so that outdated events can be ignored
-	lastResult      *judge.Result
-	runningEffects  map[string]*runningEffect // effects in progress, by key
+	pendingInputs           []core.Input // changes that the watches haven't delivered yet
+	isInputReadScheduled    bool         // an event to deliver pendingInputs is queued
+	nextDecisionAt          time.Duration
+	decisionTimerGeneration int64 // changes with nextDecisionAt, so that outdated events can be ignored
+	lastResult              *judge.Result
+	runningEffects          map[string]*runningEffect // effects in progress, by key
 
-	storeLostAt   time.Duration // when this controller lost its connection to etcd. -1: etcd is available
-	termRenewedAt time.Duration // when the controller last renewed its term as the leader
-	term          int           // the term that the core knows. 0: this controller doesn't lead
-	leasesReadAt  time.Duration // when the Leases of kubelets were last read
+	etcdUnreachableSince time.Duration // when this controller lost its connection to etcd, or -1 while etcd is reachable
+	leadershipRenewedAt  time.Duration // when the controller last renewed its term as the leader
+	leaderTerm           int           // the leadership term that was last passed to the core, or 0 if this controller isn't the leader
+	kubeletLeasesReadAt  time.Duration // when the Leases of kubelets were last read
 }
 
 type runningEffect struct {
@@ -44,14 +45,14 @@ type runningEffect struct {
 
 // These are the events of a controller.
 const (
-	eventControllerRead   = iota
-	eventControllerDecide // the event's argument is the scheduleVersion
-	eventControllerRenewTerm
+	eventControllerReadInputs = iota
+	eventControllerDecide     // the event's argument is the decisionTimerGeneration
+	eventControllerRenewLeadership
 )
 
 func (cl *simCluster) newController(i int) *simController {
 	c := &simController{id: i}
-	c.simProcess = simProcess{cluster: cl, location: i % cl.net.nodes}
+	c.simProcess = simProcess{cluster: cl, networkLocation: i % cl.net.nodes}
 	return c
 }
 
@@ -63,49 +64,50 @@ func (c *simController) startController() {
 	}
 	c.core = core.New(core.Config{Installation: installation}, c.clock())
 	c.cluster.noteRecordingError(c.recorder.WriteHeader(c.clock(), c.core.Snapshot()))
-	c.pendingInputs, c.readQueued, c.lastResult, c.runningEffects = nil, false, nil, map[string]*runningEffect{}
-	c.storeLostAt, c.term, c.leasesReadAt, c.nextDecisionAt = -1, 0, 0, 0
+	c.pendingInputs, c.isInputReadScheduled, c.lastResult, c.runningEffects = nil, false, nil, map[string]*runningEffect{}
+	c.etcdUnreachableSince, c.leaderTerm, c.kubeletLeasesReadAt, c.nextDecisionAt = -1, 0, 0, 0
 	for _, in := range slices.Concat(c.cluster.api.snapshot(), c.cluster.etcd.snapshot()) {
 		c.cluster.noteRecordingError(c.recorder.WriteInput(c.clock(), in))
 		c.core.Apply(c.clock(), in)
 	}
 	c.checkStoreReachable()
 	c.scheduleDecision()
-	c.handle(eventControllerRenewTerm, int64(c.instance))
+	c.handle(eventControllerRenewLeadership, int64(c.instanceID))
 }
 
 func (c *simController) handle(kind int, arg int64) {
-	if kind == eventControllerDecide && arg != c.scheduleVersion || kind != eventControllerDecide && int(arg) != c.instance || !c.runOrDefer(c, kind, arg) {
+	if kind == eventControllerDecide && arg != c.decisionTimerGeneration || kind != eventControllerDecide && int(arg) != c.instanceID || !c.canRunElseDefer(c, kind, arg) {
 		return
 	}
 	switch kind {
-	case eventControllerRead:
+	case eventControllerReadInputs:
 		c.readInputs()
 	case eventControllerDecide:
 		c.decide()
-	case eventControllerRenewTerm:
-		c.acquireOrRenewTerm()
+	case eventControllerRenewLeadership:
+		c.acquireOrRenewLeadership()
 	}
 }
 
-// enqueueInput receives a change in etcd or in the Kubernetes API.
+// enqueueInput queues a change in etcd or in the Kubernetes API. The controller sees the change after the
+// network latency.
 func (c *simController) enqueueInput(in core.Input) {
 	if c.dead {
 		return
 	}
 	c.pendingInputs = append(c.pendingInputs, in)
-	if !c.readQueued {
-		c.readQueued = true
-		c.cluster.scheduleAt(c.cluster.now+c.cluster.packetLatency(c.cluster.net.storeLocation(), c.location), c, eventControllerRead, int64(c.instance))
+	if !c.isInputReadScheduled {
+		c.isInputReadScheduled = true
+		c.cluster.scheduleAt(c.cluster.now+c.cluster.packetLatency(c.cluster.net.etcdLocation(), c.networkLocation), c, eventControllerReadInputs, int64(c.instanceID))
 	}
 }
 
 func (c *simController) readInputs() {
-	if !c.cluster.packetArrives(c.cluster.net.storeLocation(), c.location) {
-		c.cluster.scheduleAt(c.cluster.now+minRTO, c, eventControllerRead, int64(c.instance))
+	if !c.cluster.packetArrives(c.cluster.net.etcdLocation(), c.networkLocation) {
+		c.cluster.scheduleAt(c.cluster.now+minRTO, c, eventControllerReadInputs, int64(c.instanceID))
 		return
 	}
-	c.readQueued = false
+	c.isInputReadScheduled = false
 	inbox := c.pendingInputs
 	c.pendingInputs = nil
 	for _, in := range inbox {
@@ -126,16 +128,16 @@ func (c *simController) scheduleDecision() {
 	if c.nextDecisionAt <= at && c.nextDecisionAt > c.cluster.now {
 		return
 	}
-	c.scheduleVersion++
+	c.decisionTimerGeneration++
 	c.nextDecisionAt = at
-	c.cluster.scheduleAt(at, c, eventControllerDecide, c.scheduleVersion)
+	c.cluster.scheduleAt(at, c, eventControllerDecide, c.decisionTimerGeneration)
 }
 
 func (c *simController) decide() {
 	c.nextDecisionAt = 0
 	unavailableFor := time.Duration(0)
-	if c.storeLostAt >= 0 {
-		unavailableFor = c.cluster.now - c.storeLostAt
+	if c.etcdUnreachableSince >= 0 {
+		unavailableFor = c.cluster.now - c.etcdUnreachableSince
 	}
 	d := c.core.Decide(c.clock(), unavailableFor)
 	c.cluster.noteRecordingError(c.recorder.WriteDecision(c.clock(), unavailableFor, d))
@@ -151,21 +153,21 @@ func (c *simController) decide() {
 	for _, e := range d.EffectsToStart {
 		c.startEffect(e)
 	}
-	c.readLeases()
+	c.readKubeletLeases()
 	c.scheduleDecision()
 }
 
-// readLeases reads the Leases of the kubelets on nodes that may be dead.
-func (c *simController) readLeases() {
+// readKubeletLeases reads the Leases of the kubelets on nodes that may be dead.
+func (c *simController) readKubeletLeases() {
 	doubted := c.lastResult.NodesNotAlive()
-	if len(doubted) == 0 || c.cluster.now-c.leasesReadAt < core.KubeletLeasePollInterval {
+	if len(doubted) == 0 || c.cluster.now-c.kubeletLeasesReadAt < core.KubeletLeasePollInterval {
 		return
 	}
-	c.leasesReadAt = c.cluster.now
-	began, instance := c.clock(), c.instance
+	c.kubeletLeasesReadAt = c.cluster.now
+	began, instance := c.clock(), c.instanceID
 	c.cluster.scheduleAfter(apiCallLatency, func() {
 		for _, name := range doubted {
-			if c.instance == instance && !c.dead {
+			if c.instanceID == instance && !c.dead {
 				c.deliverInput(c.cluster.api.readKubeletLease(name, began))
 			}
 		}
@@ -174,46 +176,47 @@ func (c *simController) readLeases() {
 
 // checkStoreReachable notes whether the controller can reach etcd, and updates its term as the leader.
 func (c *simController) checkStoreReachable() {
-	unreachable := c.cluster.etcd.unavailable || c.cluster.isPartitioned(c.location, c.cluster.net.storeLocation()) || c.cluster.isPartitioned(c.cluster.net.storeLocation(), c.location)
+	unreachable := c.cluster.etcd.unavailable || c.cluster.isPartitioned(c.networkLocation, c.cluster.net.etcdLocation()) || c.cluster.isPartitioned(c.cluster.net.etcdLocation(), c.networkLocation)
 	switch {
 	case !unreachable:
-		c.storeLostAt = -1
-	case c.storeLostAt < 0:
-		c.storeLostAt = c.cluster.now
+		c.etcdUnreachableSince = -1
+	case c.etcdUnreachableSince < 0:
+		c.etcdUnreachableSince = c.cluster.now
 	}
-	c.syncTerm()
+	c.notifyCoreOfLeadership()
 }
 
-// acquireOrRenewTerm renews the term of this controller, or begins one if no other controller leads.
-func (c *simController) acquireOrRenewTerm() {
+// acquireOrRenewLeadership renews this controller's leadership, or makes it the leader if there is no other.
+func (c *simController) acquireOrRenewLeadership() {
 	e, cl := c.cluster.etcd, c.cluster
-	if c.storeLostAt < 0 {
+	if c.etcdUnreachableSince < 0 {
 		switch {
-		case e.leader == c.id:
-			c.termRenewedAt = cl.now
-		case e.leader < 0 || cl.now-cl.controllers[e.leader].termRenewedAt > store.LeaderTTL+store.LeaderTTL/4:
-			e.leader, c.termRenewedAt = c.id, cl.now
-			e.term++
+		case e.leaderControllerID == c.id:
+			c.leadershipRenewedAt = cl.now
+		case e.leaderControllerID < 0 || cl.now-cl.controllers[e.leaderControllerID].leadershipRenewedAt > store.LeaderTTL+store.LeaderTTL/4:
+			e.leaderControllerID, c.leadershipRenewedAt = c.id, cl.now
+			e.leaderTerm++
 		}
 	}
-	c.syncTerm()
-	c.cluster.scheduleAt(cl.now+store.LeaderTTL/8, c, eventControllerRenewTerm, int64(c.instance))
+	c.notifyCoreOfLeadership()
+	c.cluster.scheduleAt(cl.now+store.LeaderTTL/8, c, eventControllerRenewLeadership, int64(c.instanceID))
 }
 
 func (c *simController) isLeader() bool {
-	return c.cluster.etcd.leader == c.id && c.storeLostAt < 0 && c.cluster.now-c.termRenewedAt <= store.LeaderTTL
+	return c.cluster.etcd.leaderControllerID == c.id && c.etcdUnreachableSince < 0 && c.cluster.now-c.leadershipRenewedAt <= store.LeaderTTL
 }
 
-// syncTerm informs the core when a term has begun or ended. Effects in progress end with the term.
-func (c *simController) syncTerm() {
+// notifyCoreOfLeadership informs the decision core when this controller has gained or lost the leadership.
+// Any such change cancels the effects in progress.
+func (c *simController) notifyCoreOfLeadership() {
 	term := 0
 	if c.isLeader() {
-		term = c.cluster.etcd.term
+		term = c.cluster.etcd.leaderTerm
 	}
-	if term == c.term || c.dead {
+	if term == c.leaderTerm || c.dead {
 		return
 	}
-	c.term = term
+	c.leaderTerm = term
 	for _, key := range slices.Sorted(maps.Keys(c.runningEffects)) {
 		c.completeEffect(c.runningEffects[key], effect.Result{Error: "the term has ended"})
 	}
@@ -232,37 +235,39 @@ func (c *simController) completeEffect(x *runningEffect, r effect.Result) {
 }
 
 func (c *simController) startEffect(e effect.Effect) {
-	cl, x, instance := c.cluster, &runningEffect{effect: e}, c.instance
+	cl, x, instance := c.cluster, &runningEffect{effect: e}, c.instanceID
 	switch e.(type) {
 	case effect.Event, effect.StateChanged:
 		return // these effects are only information for users, so the simulation skips them
 	}
 	c.runningEffects[e.Key()] = x
-	// callAPI calls the Kubernetes API. It fails together with the network path to etcd.
+	// callAPI simulates a call of the Kubernetes API. The API server has the same network location as etcd,
+	// so both become unreachable together.
 	callAPI := func(do func() effect.Result) {
 		cl.scheduleAfter(apiCallLatency, func() {
-			if c.instance != instance || c.dead || x.finished {
+			if c.instanceID != instance || c.dead || x.finished {
 				return
 			}
-			if !cl.packetArrives(c.location, cl.net.storeLocation()) {
+			if !cl.packetArrives(c.networkLocation, cl.net.etcdLocation()) {
 				c.completeEffect(x, effect.Result{Error: "the API server doesn't answer"})
 				return
 			}
 			c.completeEffect(x, do())
 		})
 	}
-	// callEtcd writes to etcd, which refuses the write if the term has ended.
-	term := cl.etcd.term
+	// callEtcd simulates a write to etcd, which rejects the write if this controller has lost the leadership
+	// in the meantime.
+	term := cl.etcd.leaderTerm
 	callEtcd := func(do func() effect.Result) {
-		cl.etcd.write(c.location, func() bool { return c.runningEffects[e.Key()] == x && c.instance == instance }, func() {
-			if x.finished || cl.etcd.leader != c.id || cl.etcd.term != term {
+		cl.etcd.write(c.networkLocation, func() bool { return c.runningEffects[e.Key()] == x && c.instanceID == instance }, func() {
+			if x.finished || cl.etcd.leaderControllerID != c.id || cl.etcd.leaderTerm != term {
 				return
 			}
 			r := do()
-			cl.sendTCP(cl.net.storeLocation(), c.location, func() bool { return c.instance == instance }, func() { c.completeEffect(x, r) })
+			cl.sendTCP(cl.net.etcdLocation(), c.networkLocation, func() bool { return c.instanceID == instance }, func() { c.completeEffect(x, r) })
 		})
 		cl.scheduleAfter(effect.ExecutionTimeout, func() {
-			if c.instance == instance && !c.dead {
+			if c.instanceID == instance && !c.dead {
 				c.completeEffect(x, effect.Result{Error: "etcd doesn't answer"})
 			}
 		})
@@ -273,7 +278,7 @@ func (c *simController) startEffect(e effect.Effect) {
 	}
 	switch e := e.(type) {
 	case effect.CreateFailover:
-		if !e.Failover.OfNode() { // the simulated nodes have no severers
+		if !e.Failover.OfNode() { // skip Failovers of whole nodes, because the simulation has no severers to close their connections
 			cl.checker.checkNewFailover(c.lastResult, e.Failover)
 		}
 		callAPI(func() effect.Result { return effect.Result{Failover: cl.api.createFailover(e.Failover)} })
@@ -282,7 +287,7 @@ func (c *simController) startEffect(e effect.Effect) {
 	case effect.DeleteFailover:
 		callAPI(noResult(func() { cl.api.deleteFailover(e.UID) }))
 	case effect.SetAcceptingLabel:
-		callAPI(noResult(func() { cl.api.setAcceptingLabel(cl.serverIndex[e.Server], e.Value) }))
+		callAPI(noResult(func() { cl.api.setAcceptingLabel(cl.serverIndexByName[e.Server], e.Value) }))
 	case effect.CheckPermission:
 		callAPI(func() effect.Result { return effect.Result{Confirmed: true} })
 	case effect.PutDirective, effect.DeleteDirective, effect.PutCheckpoint, effect.DeleteCheckpoint:
@@ -296,9 +301,9 @@ func (c *simController) startEffect(e effect.Effect) {
 	case effect.ExpireOrphans:
 		callEtcd(func() effect.Result { return effect.Result{NextOrphanCheckAt: c.expireOrphans(e)} })
 	case effect.RevokeLeadership:
-		cl.etcd.write(c.location, func() bool { return !x.finished && c.instance == instance }, func() {
-			if l := cl.etcd.leader; l >= 0 && nodeName(cl.controllers[l].location) == e.Node {
-				cl.etcd.leader = -1
+		cl.etcd.write(c.networkLocation, func() bool { return !x.finished && c.instanceID == instance }, func() {
+			if l := cl.etcd.leaderControllerID; l >= 0 && nodeName(cl.controllers[l].networkLocation) == e.Node {
+				cl.etcd.leaderControllerID = -1
 			}
 			c.completeEffect(x, effect.Result{})
 		})
@@ -315,14 +320,14 @@ func (c *simController) expireOrphans(e effect.ExpireOrphans) (next time.Time) {
 	}
 	now := c.clock()
 	for _, x := range cl.clients {
-		if x.ownerInEtcd != instance || x.offline {
+		if x.serverInstanceInEtcd != instance || x.offline {
 			continue
 		}
-		key := record.SessionKey{Namespace: installation.Namespace, Presence: clientsPresence}
+		key := record.SessionKey{Namespace: installation.Namespace, Presence: clientsPresenceName}
 		if x.isAgent {
 			key = agentSessionKey(int(x.node), int(x.sessionIndex))
 		}
-		offline, _, again := orphans.DecideSessionExpiry(now, e, installation.Namespace, key, x.cfg.interval)
+		offline, _, again := orphans.DecideSessionExpiry(now, e, installation.Namespace, key, x.cfg.heartbeatInterval)
 		switch {
 		case offline:
 			x.declareOffline()

@@ -9,41 +9,43 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// clientClass is the session.Class of all clients.
-var clientClass = session.Class{Namespace: installation.Namespace, Presence: clientsPresence}
+// clientSessionClass is the session.Class of all clients.
+var clientSessionClass = session.Class{Namespace: installation.Namespace, Presence: clientsPresenceName}
 
-// applyDirective makes the server follow its directive in etcd.
+// applyDirective makes the server follow the instruction to move clients (the directive) that the controller
+// has stored for it in etcd.
 func (s *simServer) applyDirective(instance int) {
-	if s.instance != instance || !s.runOrDefer(funcHandler(func() { s.applyDirective(instance) }), 0, 0) {
+	if s.instanceID != instance || !s.canRunElseDefer(funcHandler(func() { s.applyDirective(instance) }), 0, 0) {
 		return
 	}
 	var d *record.Directive
-	if stored, exists := s.cluster.etcd.Directives[s.name]; exists && stored.Incarnation == s.cluster.incarnations[instance] {
+	if stored, exists := s.cluster.etcd.Directives[s.name]; exists && stored.Incarnation == s.cluster.incarnationsByInstance[instance] {
 		d = &stored
 	}
-	s.drain.Follow(s.cluster.trueTime(), d)
+	s.drain.Follow(s.cluster.unskewedTime(), d)
 	s.scheduleRecordWrite()
-	if !s.redirectQueued {
-		s.redirectQueued = true
-		s.cluster.scheduleAt(s.cluster.now, s, eventServerDrain, int64(s.instance))
+	if !s.isRedirectScheduled {
+		s.isRedirectScheduled = true
+		s.cluster.scheduleAt(s.cluster.now, s, eventServerDrain, int64(s.instanceID))
 	}
 }
 
-// redirectNextClients asks the next clients to use other servers.
+// redirectNextClients asks the next batch of clients to move to other servers while the server is being
+// drained.
 func (s *simServer) redirectNextClients() {
 	before := s.drain.Progress()
 	if before == nil {
-		s.redirectQueued = false
+		s.isRedirectScheduled = false
 		return
 	}
-	s.cluster.scheduleAt(s.cluster.now+drain.MoveEvery, s, eventServerDrain, int64(s.instance))
+	s.cluster.scheduleAt(s.cluster.now+drain.MoveEvery, s, eventServerDrain, int64(s.instanceID))
 	if s.hung {
 		return
 	}
-	for _, m := range s.drain.Next(s.cluster.trueTime(), s.movableClients) {
-		c := m.Connection.(clientLink).simClient
+	for _, m := range s.drain.Next(s.cluster.unskewedTime(), s.movableClients) {
+		c := m.Connection.(clientConn).simClient
 		c.redirected = true
-		c.redirect(s, s.cluster.targetIndex(m.Target))
+		c.redirect(s, s.cluster.serverIndexOfTarget(m.Target))
 	}
 	if *s.drain.Progress() != *before {
 		s.scheduleRecordWrite()
@@ -54,38 +56,38 @@ func (s *simServer) redirectNextClients() {
 func (s *simServer) movableClients(includeAgents bool) []drain.Client {
 	var l []drain.Client
 	for _, c := range s.sessions {
-		if k := (clientLink{c, s.instance}); (includeAgents || !c.isAgent) && !k.Leaving() {
-			l = append(l, drain.Client{Connection: k, Class: &clientClass, ID: c.sessionKey().Client})
+		if k := (clientConn{c, s.instanceID}); (includeAgents || !c.isAgent) && !k.Leaving() {
+			l = append(l, drain.Client{Connection: k, Class: &clientSessionClass, ID: c.sessionKey().Client})
 		}
 	}
 	return l
 }
 
-// clientLink is a client's connection to one server instance.
-type clientLink struct {
+// clientConn is a client's connection to one server instance.
+type clientConn struct {
 	*simClient
-	instance int
+	serverInstance int
 }
 
-func (l clientLink) Leaving() bool {
-	return l.redirected || l.sessionInstance != l.instance || l.state != clientOnline
+func (l clientConn) Leaving() bool {
+	return l.redirected || l.sessionServerInstance != l.serverInstance || l.state != clientOnline
 }
 
 // sessionKey is the client's key in etcd.
 func (c *simClient) sessionKey() record.SessionKey {
-	return record.SessionKey{Namespace: clientClass.Namespace, Presence: clientClass.Presence, Client: strconv.Itoa(int(c.id))}
+	return record.SessionKey{Namespace: clientSessionClass.Namespace, Presence: clientSessionClass.Presence, Client: strconv.Itoa(int(c.id))}
 }
 
-// sessionLease is how long the client may be silent.
+// sessionLease returns how long the client may be silent before it is declared offline.
 func (c *simClient) sessionLease() session.Lease { return session.Lease{Offline: c.cfg.leaseDuration} }
 
-// targetIndex returns the index of the target's server, or -1 for an empty target.
-func (cl *simCluster) targetIndex(t record.MoveTarget) int {
+// serverIndexOfTarget returns the index of the target's server, or -1 for an empty target.
+func (cl *simCluster) serverIndexOfTarget(t record.MoveTarget) int {
 	if t.Server == "" {
 		return -1
 	}
-	return cl.serverIndex[t.Server]
+	return cl.serverIndexByName[t.Server]
 }
 
-// trueTime returns the simulated time. The clocks of processes can differ from it.
-func (cl *simCluster) trueTime() time.Time { return epoch.Add(cl.now) }
+// unskewedTime returns the simulated time. The clocks of processes can differ from it.
+func (cl *simCluster) unskewedTime() time.Time { return epoch.Add(cl.now) }

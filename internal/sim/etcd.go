@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// commitLatency is how long etcd needs for a write, without the network.
-	commitLatency = 2 * time.Millisecond
+	// etcdCommitLatency is how long etcd needs for a write, without the network.
+	etcdCommitLatency = 2 * time.Millisecond
 	// leaseKeepAliveInterval is the time between two renewals of a server's lease.
 	leaseKeepAliveInterval = 1700 * time.Millisecond
 )
@@ -31,28 +31,27 @@ type simEtcd struct {
 	leases        []serverLease
 	serverRecords []record.Server
 
-	reportVersions []reportVersion // version of each agent's newest report
+	reportVersionsByAgent []reportVersion // version of each agent's newest report
 
-	leader int // index of the leading controller. -1: none
-	term   int
+	leaderControllerID int // index of the leading controller. -1: none
+	leaderTerm         int
 }
 
 // serverLease is the etcd lease of a server's record.
 type serverLease struct {
-	expiresAt time.Duration
-	live      bool
-	instance  int // the server instance that holds the lease
+	expiresAt      time.Duration
+	isActive       bool
+	holderInstance int // the server instance that holds the lease
 }
 
 // reportVersion orders the reports of an agent: by the agent's boot count, and then by sequence number.
-type reportVersion struct{ boot, seq int }
+type reportVersion struct{ bootCount, seq int }
 
 func (s reportVersion) isNewerThan(o reportVersion) bool {
-	return s.boot > o.boot || s.boot == o.boot && s.seq > o.seq
+	return s.bootCount > o.bootCount || s.bootCount == o.bootCount && s.seq > o.seq
 }
 
-// putUpdate returns the update that a watch shows for a new value. deleteUpdate returns the one for a deleted
-// key, and resetUpdate the one for the start of the watch.
+// putUpdate returns the watch event for a key that was set to value.
 func putUpdate[K comparable, V any](key K, value V) core.StoreUpdate[K, V] {
 	return core.StoreUpdate[K, V]{Put: map[K]V{key: value}}
 }
@@ -65,10 +64,10 @@ func resetUpdate[K comparable, V any](values map[K]V) core.StoreUpdate[K, V] {
 	return core.StoreUpdate[K, V]{Reset: true, Put: values}
 }
 
-// write sends a write from a location to etcd, which calls f to apply it. If a packet is lost, the writer
-// tries again while wanted returns true.
+// write sends a write from the network location from to etcd, which calls f to apply it. Lost packets are
+// retransmitted for as long as wanted returns true.
 func (e *simEtcd) write(from int, wanted func() bool, f func()) {
-	e.cluster.sendTCP(from, e.cluster.net.storeLocation(), wanted, func() { e.cluster.scheduleAfter(commitLatency, func() { e.commit(f) }) })
+	e.cluster.sendTCP(from, e.cluster.net.etcdLocation(), wanted, func() { e.cluster.scheduleAfter(etcdCommitLatency, func() { e.commit(f) }) })
 }
 
 func (e *simEtcd) commit(f func()) {
@@ -89,7 +88,7 @@ func (e *simEtcd) beginOutage() {
 func (e *simEtcd) endOutage() {
 	e.unavailable = false
 	for i := range e.leases {
-		if e.leases[i].live {
+		if e.leases[i].isActive {
 			e.leases[i].expiresAt = e.cluster.now + store.ServerTTL
 			e.cluster.scheduleAt(e.leases[i].expiresAt, e, 0, int64(i))
 		}
@@ -100,8 +99,8 @@ func (e *simEtcd) endOutage() {
 		f()
 	}
 	e.cluster.checkStoreReachable()
-	if e.leader >= 0 {
-		e.cluster.controllers[e.leader].termRenewedAt = e.cluster.now
+	if e.leaderControllerID >= 0 {
+		e.cluster.controllers[e.leaderControllerID].leadershipRenewedAt = e.cluster.now
 	}
 }
 
@@ -109,7 +108,7 @@ func (e *simEtcd) endOutage() {
 func (e *simEtcd) handle(_ int, server int64) {
 	l := &e.leases[server]
 	switch {
-	case e.unavailable || !l.live:
+	case e.unavailable || !l.isActive:
 	case l.expiresAt > e.cluster.now:
 		e.cluster.scheduleAt(l.expiresAt, e, 0, server)
 	default:
@@ -119,22 +118,23 @@ func (e *simEtcd) handle(_ int, server int64) {
 
 // expireLease removes a server's record.
 func (e *simEtcd) expireLease(server int) {
-	e.leases[server].live = false
+	e.leases[server].isActive = false
 	e.cluster.publishToControllers(deleteUpdate[record.Server](serverName(server)))
 }
 
-// renewLease renews a server's lease. If there is none, it registers the server.
+// renewLease renews a server's etcd lease. If the server has no lease, renewLease grants one and writes the
+// server's record.
 func (e *simEtcd) renewLease(s *simServer) {
 	if e.unavailable {
 		return
 	}
 	l := &e.leases[s.id]
-	registered := l.live && l.instance == s.instance
+	registered := l.isActive && l.holderInstance == s.instanceID
 	l.expiresAt = e.cluster.now + store.ServerTTL
 	if !registered {
-		l.live, l.instance = true, s.instance
+		l.isActive, l.holderInstance = true, s.instanceID
 		e.cluster.scheduleAt(l.expiresAt, e, 0, int64(s.id))
-		s.appliedWriteSeq = s.writeSeq
+		s.appliedRecordWriteSeq = s.recordWriteSeq
 		e.putServerRecord(s.id, s.buildRecord())
 	}
 }
@@ -142,11 +142,12 @@ func (e *simEtcd) renewLease(s *simServer) {
 // putServerRecord writes a server's record.
 func (e *simEtcd) putServerRecord(server int, r record.Server) {
 	e.serverRecords[server] = r
-	e.cluster.hints.stale = true
+	e.cluster.serverList.stale = true
 	e.cluster.publishToControllers(putUpdate(serverName(server), r))
 }
 
-// applyEffect carries out an effect of a controller.
+// applyEffect applies a write that a controller has requested, and notifies the controllers and servers that
+// watch the key.
 func (e *simEtcd) applyEffect(eff effect.Effect) {
 	for _, change := range e.Apply(epoch.Add(e.cluster.now), eff) {
 		e.cluster.publishToControllers(change)
@@ -154,34 +155,34 @@ func (e *simEtcd) applyEffect(eff effect.Effect) {
 		case core.DirectiveUpdate:
 			for name, d := range change.Put {
 				if d.Drain {
-					e.cluster.checker.noteOutOfService(e.cluster.serverIndex[name])
+					e.cluster.checker.noteOutOfService(e.cluster.serverIndexByName[name])
 				}
-				e.sendDirective(e.cluster.serverIndex[name])
+				e.sendDirective(e.cluster.serverIndexByName[name])
 			}
 			for _, name := range change.Deleted {
-				e.sendDirective(e.cluster.serverIndex[name])
+				e.sendDirective(e.cluster.serverIndexByName[name])
 			}
 		case core.PendingFailbackUpdate:
 			for name := range change.Put {
-				e.cluster.checker.noteBackInService(e.cluster.serverIndex[name])
+				e.cluster.checker.noteBackInService(e.cluster.serverIndexByName[name])
 			}
 		}
 	}
 }
 
-// sendDirective sends a server its directive.
+// sendDirective notifies a server that the controller's instruction to move its clients has changed.
 func (e *simEtcd) sendDirective(server int) {
-	e.cluster.hints.stale = true
+	e.cluster.serverList.stale = true
 	s := e.cluster.servers[server]
-	instance := s.instance
-	e.cluster.sendTCP(e.cluster.net.storeLocation(), s.location, func() bool { return s.instance == instance && !s.dead }, func() { s.applyDirective(instance) })
+	instance := s.instanceID
+	e.cluster.sendTCP(e.cluster.net.etcdLocation(), s.networkLocation, func() bool { return s.instanceID == instance && !s.dead }, func() { s.applyDirective(instance) })
 }
 
 // serverInstances returns the server processes that have clients according to etcd.
 func (e *simEtcd) serverInstances() (all []record.ServerInstance) {
 	for instance, server := range e.cluster.serverOfInstance {
 		if instance > 0 && e.cluster.clientsByInstance[instance] > 0 {
-			all = append(all, record.ServerInstance{Server: serverName(server), Incarnation: e.cluster.incarnations[instance]})
+			all = append(all, record.ServerInstance{Server: serverName(server), Incarnation: e.cluster.incarnationsByInstance[instance]})
 		}
 	}
 	return all
@@ -191,25 +192,25 @@ func (e *simEtcd) serverInstances() (all []record.ServerInstance) {
 func (e *simEtcd) snapshot() []core.Input {
 	servers := map[string]record.Server{}
 	for i, l := range e.leases {
-		if l.live {
+		if l.isActive {
 			servers[serverName(i)] = e.serverRecords[i]
 		}
 	}
 	observations, suspicions := map[record.ObservationKey]record.Observation{}, map[record.SuspicionKey]record.Suspicion{}
 	agentSessions := map[record.SessionKey]record.Session{}
 	for i, a := range e.cluster.agents {
-		if a.latestReport != nil && e.reportVersions[i] != (reportVersion{}) {
+		if a.latestReport != nil && e.reportVersionsByAgent[i] != (reportVersion{}) {
 			maps.Copy(observations, a.latestReport.observations)
 			maps.Copy(suspicions, a.latestReport.suspicions)
 		}
 		for sessionIndex, s := range a.sessions {
-			if s != nil && s.ownerInEtcd > 0 {
-				agentSessions[agentSessionKey(i, sessionIndex)] = e.cluster.agentSessionRecord(s.ownerInEtcd, s.offline)
+			if s != nil && s.serverInstanceInEtcd > 0 {
+				agentSessions[agentSessionKey(i, sessionIndex)] = e.cluster.agentSessionRecord(s.serverInstanceInEtcd, s.offline)
 			}
 		}
 	}
 	pause := map[string]record.FailoverPause{}
-	if e.cluster.paused {
+	if e.cluster.isFailoverPaused {
 		pause[record.PauseKey] = record.FailoverPause{PausedBy: "somebody"}
 	}
 	return []core.Input{
@@ -232,7 +233,7 @@ func agentSessionKey(node, sessionIndex int) record.SessionKey {
 
 // agentSessionRecord is the record of an agent's session with a server.
 func (cl *simCluster) agentSessionRecord(instance int, offline bool) record.Session {
-	return record.Session{Server: serverName(cl.serverOfInstance[instance]), Incarnation: cl.incarnations[instance], Offline: offline, Interval: 1000}
+	return record.Session{Server: serverName(cl.serverOfInstance[instance]), Incarnation: cl.incarnationsByInstance[instance], Offline: offline, Interval: 1000}
 }
 
 // putAgentSession writes the record of an agent's session.

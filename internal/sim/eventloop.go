@@ -3,17 +3,18 @@ package sim
 import "time"
 
 const (
-	// costPing and costConnect are the CPU time that a server needs for a PINGREQ and for a CONNECT with
-	// its credentials and session. `make bench-server` has measured them.
-	costPing    = 15 * time.Microsecond
-	costConnect = 76 * time.Microsecond
-	// costClosed is the CPU time for a packet of a connection that was closed in the meantime.
-	costClosed = 5 * time.Microsecond
+	// pingCPUTime and connectCPUTime are the CPU time that a server needs for a PINGREQ, and for a CONNECT
+	// including authentication and session setup. Both were measured with `make bench-server`.
+	pingCPUTime    = 15 * time.Microsecond
+	connectCPUTime = 76 * time.Microsecond
+	// closedConnPacketCPUTime is the CPU time that a server needs for a queued packet whose connection has
+	// been closed in the meantime.
+	closedConnPacketCPUTime = 5 * time.Microsecond
 )
 
 // queuedPacket is a packet that waits for the event loop.
 type queuedPacket struct {
-	cost       time.Duration
+	cpuTime    time.Duration
 	arrivedAt  time.Duration
 	isConnOpen func() bool
 	respond    func() // sends the answer
@@ -25,7 +26,7 @@ func (s *simServer) isResponsive() bool { return s.isRunning() && !s.hung }
 // deferUntilResponsive calls f when the event loop runs again.
 func (s *simServer) deferUntilResponsive(f func()) {
 	if s.isRunning() {
-		s.blockedCalls = append(s.blockedCalls, f)
+		s.callsBlockedByHang = append(s.callsBlockedByHang, f)
 		return
 	}
 	s.deferredEvents = append(s.deferredEvents, queuedEvent{handler: funcHandler(f)})
@@ -34,55 +35,55 @@ func (s *simServer) deferUntilResponsive(f func()) {
 // endHang lets the event loop run again.
 func (s *simServer) endHang() {
 	s.hung = false
-	held := s.blockedCalls
-	s.blockedCalls = nil
+	held := s.callsBlockedByHang
+	s.callsBlockedByHang = nil
 	for _, f := range held {
 		s.cluster.scheduleAt(s.cluster.now, funcHandler(f), 0, 0)
 	}
 }
 
-// tryFastPath accounts for a packet and returns true if it can be answered at once, without further events.
-// It returns false if the server is busy or slow.
-func (s *simServer) tryFastPath(cost time.Duration) bool {
-	if s.costFactor != 1 || s.answerDelay > 0 || len(s.packetQueue) > 0 || s.processingQueued || s.busyUntil > s.cluster.now+time.Millisecond {
+// tryProcessImmediately charges the CPU time for a packet and returns true if the server can answer the
+// packet at once, without scheduling an event. It returns false if the server is busy or slow.
+func (s *simServer) tryProcessImmediately(cost time.Duration) bool {
+	if s.cpuTimeMultiplier != 1 || s.answerDelay > 0 || len(s.packetQueue) > 0 || s.isPacketProcessingScheduled || s.busyUntil > s.cluster.now+time.Millisecond {
 		return false
 	}
 	s.busyUntil = max(s.busyUntil, s.cluster.now) + cost
 	return true
 }
 
-// processPacket calls f when the event loop has handled a packet. If wanted returns false by then, f is never
-// called.
+// processPacket queues a packet for the server's event loop, and calls f once the loop has handled it. The
+// packet is dropped if wanted returns false when its turn comes.
 func (s *simServer) processPacket(cost time.Duration, wanted func() bool, f func()) {
-	if s.tryFastPath(cost) {
+	if s.tryProcessImmediately(cost) {
 		f()
 		return
 	}
 	s.packetQueue = append(s.packetQueue, queuedPacket{cost, s.cluster.now, wanted, f})
-	if !s.processingQueued {
-		s.processingQueued = true
-		s.cluster.scheduleAt(max(s.busyUntil, s.cluster.now), s, eventServerProcessPacket, int64(s.instance))
+	if !s.isPacketProcessingScheduled {
+		s.isPacketProcessingScheduled = true
+		s.cluster.scheduleAt(max(s.busyUntil, s.cluster.now), s, eventServerProcessPacket, int64(s.instanceID))
 	}
 }
 
 // processNextPacket handles the next packet.
 func (s *simServer) processNextPacket() {
 	if s.hung {
-		s.blockedCalls = append(s.blockedCalls, s.processNextPacket)
+		s.callsBlockedByHang = append(s.callsBlockedByHang, s.processNextPacket)
 		return
 	}
 	if len(s.packetQueue) == 0 {
-		s.processingQueued = false
+		s.isPacketProcessingScheduled = false
 		return
 	}
 	j := s.packetQueue[0]
 	s.packetQueue = s.packetQueue[1:]
-	wanted, took := j.isConnOpen(), costClosed
+	wanted, took := j.isConnOpen(), closedConnPacketCPUTime
 	if wanted {
-		took = time.Duration(float64(j.cost) * s.costFactor)
+		took = time.Duration(float64(j.cpuTime) * s.cpuTimeMultiplier)
 	}
 	s.busyUntil = s.cluster.now + took
-	s.cluster.scheduleAt(s.busyUntil, s, eventServerProcessPacket, int64(s.instance))
+	s.cluster.scheduleAt(s.busyUntil, s, eventServerProcessPacket, int64(s.instanceID))
 	if !wanted {
 		return
 	}
@@ -102,11 +103,11 @@ func (s *simServer) sendAfter(after time.Duration, f func()) {
 		f()
 		return
 	}
-	instance := s.instance
+	instance := s.instanceID
 	var trySend func()
 	trySend = func() {
 		switch {
-		case s.instance != instance:
+		case s.instanceID != instance:
 		case s.isResponsive():
 			f()
 		default:

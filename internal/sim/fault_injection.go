@@ -8,29 +8,29 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// injectServerFault begins a fault in some servers, and ends it when the step is over. end isn't called for a
-// server that has restarted since.
-func (cl *simCluster) injectServerFault(s *FaultStep, subjectIDs []int, begin, end func(*simServer)) {
-	for _, i := range subjectIDs {
+// injectServerFault calls begin on each target server, and calls end when the fault's duration is over. It
+// doesn't call end for a server that has restarted in the meantime.
+func (cl *simCluster) injectServerFault(s *FaultStep, targetIDs []int, begin, end func(*simServer)) {
+	for _, i := range targetIDs {
 		sv := cl.servers[i]
 		if sv.dead {
 			continue
 		}
-		instance := sv.instance
+		instance := sv.instanceID
 		f := cl.checker.beginFault(kindServer, i, s.mustBeDetected())
 		begin(sv)
 		cl.scheduleAfter(s.faultDuration(), func() {
 			cl.checker.endFault(f)
-			if sv.instance == instance {
+			if sv.instanceID == instance {
 				end(sv)
 			}
 		})
 	}
 }
 
-// injectStop suspends the process, as SIGSTOP does. Its kernel still acknowledges packets.
-func (cl *simCluster) injectStop(s *FaultStep, subjectIDs []int) {
-	cl.injectServerFault(s, subjectIDs, func(sv *simServer) { sv.suspend() }, func(sv *simServer) {
+// injectSIGSTOP suspends the process, as SIGSTOP does. Its kernel still acknowledges packets.
+func (cl *simCluster) injectSIGSTOP(s *FaultStep, targetIDs []int) {
+	cl.injectServerFault(s, targetIDs, func(sv *simServer) { sv.suspend() }, func(sv *simServer) {
 		sv.resumedAt = cl.now
 		sv.resume()
 		sv.scheduleRecordWrite()
@@ -39,35 +39,36 @@ func (cl *simCluster) injectStop(s *FaultStep, subjectIDs []int) {
 
 // injectHang blocks the goroutines that answer clients. The server's other goroutines keep its record in etcd
 // alive.
-func (cl *simCluster) injectHang(s *FaultStep, subjectIDs []int) {
-	cl.injectServerFault(s, subjectIDs, func(sv *simServer) { sv.hung = true }, func(sv *simServer) {
+func (cl *simCluster) injectHang(s *FaultStep, targetIDs []int) {
+	cl.injectServerFault(s, targetIDs, func(sv *simServer) { sv.hung = true }, func(sv *simServer) {
 		sv.resumedAt = cl.now
 		sv.endHang()
 	})
 }
 
 // injectSlowAnswers delays every answer.
-func (cl *simCluster) injectSlowAnswers(s *FaultStep, subjectIDs []int) {
+func (cl *simCluster) injectSlowAnswers(s *FaultStep, targetIDs []int) {
 	by := s.durationArg("by", 0)
-	cl.injectServerFault(s, subjectIDs, func(sv *simServer) { sv.answerDelay = by }, func(sv *simServer) { sv.answerDelay = 0 })
+	cl.injectServerFault(s, targetIDs, func(sv *simServer) { sv.answerDelay = by }, func(sv *simServer) { sv.answerDelay = 0 })
 }
 
-// injectLoad multiplies the CPU time that packets cost. The load continues when the server restarts.
-func (cl *simCluster) injectLoad(s *FaultStep, subjectIDs []int) {
-	for _, i := range subjectIDs {
+// injectCPULoad multiplies the CPU time that the target servers need for each packet. The extra load survives
+// a restart of the server.
+func (cl *simCluster) injectCPULoad(s *FaultStep, targetIDs []int) {
+	for _, i := range targetIDs {
 		sv := cl.servers[i]
 		f := cl.checker.beginFault(kindServer, i, s.mustBeDetected())
-		sv.costFactor = s.floatArg("factor", 1)
+		sv.cpuTimeMultiplier = s.floatArg("factor", 1)
 		cl.scheduleAfter(s.faultDuration(), func() {
 			cl.checker.endFault(f)
-			sv.costFactor = 1
+			sv.cpuTimeMultiplier = 1
 		})
 	}
 }
 
 // injectCrash ends the process. The kubelet starts it again.
-func (cl *simCluster) injectCrash(s *FaultStep, subjectIDs []int) {
-	for _, i := range subjectIDs {
+func (cl *simCluster) injectCrash(s *FaultStep, targetIDs []int) {
+	for _, i := range targetIDs {
 		sv := cl.servers[i]
 		if sv.dead {
 			continue
@@ -82,21 +83,21 @@ func (cl *simCluster) injectCrash(s *FaultStep, subjectIDs []int) {
 }
 
 // injectPodRestart replaces pods, as a rollout does.
-func (cl *simCluster) injectPodRestart(s *FaultStep, subjectIDs []int) {
-	for _, i := range subjectIDs {
+func (cl *simCluster) injectPodRestart(s *FaultStep, targetIDs []int) {
+	for _, i := range targetIDs {
 		cl.replacePod(i, s.durationArg("down", 0))
 	}
 }
 
 // injectRollout replaces one pod after the other.
-func (cl *simCluster) injectRollout(s *FaultStep, subjectIDs []int) {
-	for n, i := range subjectIDs {
+func (cl *simCluster) injectRollout(s *FaultStep, targetIDs []int) {
+	for n, i := range targetIDs {
 		cl.scheduleAfter(time.Duration(n)*s.durationArg("every", 0), func() { cl.replacePod(i, s.durationArg("down", 0)) })
 	}
 }
 
-// replacePod deletes a server's pod, and creates another one after the time down. Unlike in a crash, the
-// server removes its record from etcd, and sends its clients the list of the other servers.
+// replacePod deletes the pod of server i, and creates a new pod after the downtime down. This is a graceful
+// shutdown: the server removes its record from etcd, and sends its clients the list of the other servers.
 func (cl *simCluster) replacePod(i int, down time.Duration) {
 	sv := cl.servers[i]
 	if sv.dead {
@@ -104,16 +105,16 @@ func (cl *simCluster) replacePod(i int, down time.Duration) {
 	}
 	f := cl.checker.beginFault(kindServer, i, false)
 	cl.api.terminatePod(i)
-	cl.etcd.write(sv.location, nil, func() {
-		if l := &cl.etcd.leases[i]; l.live {
-			cl.hints.stale = true
+	cl.etcd.write(sv.networkLocation, nil, func() {
+		if l := &cl.etcd.leases[i]; l.isActive {
+			cl.serverList.stale = true
 			cl.etcd.expireLease(i)
 		}
 	})
 	cl.scheduleAfter(50*time.Millisecond, func() {
 		if !sv.dead { // the server may have crashed in the meantime
 			for _, c := range sv.sessions {
-				c.hints = cl.hints.list(cl)
+				c.knownServers = cl.serverList.list(cl)
 			}
 			sv.crash()
 		}
@@ -126,13 +127,14 @@ func (cl *simCluster) replacePod(i int, down time.Duration) {
 	})
 }
 
-// injectCPUStarvation lets processes run only for a part of each period.
-func (cl *simCluster) injectCPUStarvation(s *FaultStep, subjectIDs []int) {
+// injectCPUStarvation simulates CPU throttling: in each period, the target processes run only for a short
+// time.
+func (cl *simCluster) injectCPUStarvation(s *FaultStep, targetIDs []int) {
 	run, period := s.durationArg("run", 0), s.durationArg("period", 0)
-	if period-run > time.Second/2 { // Rollcall may detect such long pauses as a fault, but doesn't have to
+	if period-run > time.Second/2 { // pauses this long count as an optional fault: Rollcall may report them, but doesn't have to
 		var servers []int
 		for _, sv := range cl.servers {
-			for _, i := range subjectIDs {
+			for _, i := range targetIDs {
 				if slices.Contains(cl.processesToStarve(s, i), &sv.simProcess) {
 					servers = append(servers, sv.id)
 				}
@@ -142,7 +144,7 @@ func (cl *simCluster) injectCPUStarvation(s *FaultStep, subjectIDs []int) {
 		cl.injectServerFault(&FaultStep{Args: map[string]string{"for": s.Args["for"], "expect": "no"}}, servers, nothing, nothing)
 	}
 	end := cl.now + s.faultDuration()
-	for _, i := range subjectIDs {
+	for _, i := range targetIDs {
 		var turn func()
 		turn = func() {
 			if cl.now >= end {
@@ -161,9 +163,9 @@ func (cl *simCluster) injectCPUStarvation(s *FaultStep, subjectIDs []int) {
 // on node i.
 func (cl *simCluster) processesToStarve(s *FaultStep, i int) []*simProcess {
 	switch {
-	case strings.HasPrefix(s.Subject, "server"):
+	case strings.HasPrefix(s.TargetName, "server"):
 		return []*simProcess{&cl.servers[i].simProcess}
-	case strings.HasPrefix(s.Subject, "agent"):
+	case strings.HasPrefix(s.TargetName, "agent"):
 		return []*simProcess{&cl.agents[i].simProcess}
 	}
 	return cl.processesOnNode(i)
@@ -172,13 +174,13 @@ func (cl *simCluster) processesToStarve(s *FaultStep, i int) []*simProcess {
 func (cl *simCluster) processesOnNode(node int) []*simProcess {
 	var l []*simProcess
 	for _, s := range cl.servers {
-		if s.location == node {
+		if s.networkLocation == node {
 			l = append(l, &s.simProcess)
 		}
 	}
 	l = append(l, &cl.agents[node].simProcess)
 	for _, c := range cl.controllers {
-		if c.location == node {
+		if c.networkLocation == node {
 			l = append(l, &c.simProcess)
 		}
 	}
@@ -187,10 +189,10 @@ func (cl *simCluster) processesOnNode(node int) []*simProcess {
 
 // injectCPUBursts pauses all processes on a node, at random times and for random durations. The argument
 // "every" is the mean time between two bursts, and "last" the longest duration.
-func (cl *simCluster) injectCPUBursts(s *FaultStep, subjectIDs []int) {
+func (cl *simCluster) injectCPUBursts(s *FaultStep, targetIDs []int) {
 	every, last := float64(s.durationArg("every", 0)), int64(s.durationArg("last", 0))
 	end := cl.now + s.faultDuration()
-	for _, i := range subjectIDs {
+	for _, i := range targetIDs {
 		var burst func()
 		burst = func() {
 			if cl.now >= end {
@@ -207,25 +209,25 @@ func (cl *simCluster) injectCPUBursts(s *FaultStep, subjectIDs []int) {
 }
 
 // injectAgentPause gives agents no CPU time.
-func (cl *simCluster) injectAgentPause(s *FaultStep, subjectIDs []int) {
-	for _, i := range subjectIDs {
+func (cl *simCluster) injectAgentPause(s *FaultStep, targetIDs []int) {
+	for _, i := range targetIDs {
 		cl.agents[i].pauseFor(s.durationArg("for", time.Second))
 	}
 }
 
 // injectNodePowerOff switches nodes off.
-func (cl *simCluster) injectNodePowerOff(s *FaultStep, subjectIDs []int) {
-	for _, i := range subjectIDs {
-		if cl.net.nodeOff[i] {
+func (cl *simCluster) injectNodePowerOff(s *FaultStep, targetIDs []int) {
+	for _, i := range targetIDs {
+		if cl.net.isNodePoweredOff[i] {
 			continue
 		}
 		faults := []*injectedFault{cl.checker.beginFault(kindNode, i, s.mustBeDetected())}
-		cl.net.nodeOff[i] = true
-		cl.net.nodesOffCount++
+		cl.net.isNodePoweredOff[i] = true
+		cl.net.poweredOffNodeCount++
 		for _, sv := range cl.servers {
-			if sv.location == i && !sv.dead {
+			if sv.networkLocation == i && !sv.dead {
 				f := cl.checker.beginFault(kindServer, sv.id, s.mustBeDetected())
-				f.nodeOff = true
+				f.isNodePoweredOff = true
 				faults = append(faults, f)
 				sv.stopServer()
 			}
@@ -238,7 +240,7 @@ func (cl *simCluster) injectNodePowerOff(s *FaultStep, subjectIDs []int) {
 			}
 		}
 		for _, c := range cl.controllers {
-			if c.location == i {
+			if c.networkLocation == i {
 				c.markDead()
 			}
 		}
@@ -247,56 +249,56 @@ func (cl *simCluster) injectNodePowerOff(s *FaultStep, subjectIDs []int) {
 }
 
 func (cl *simCluster) powerOn(node int, faults []*injectedFault) {
-	cl.net.nodeOff[node] = false
-	cl.net.nodesOffCount--
+	cl.net.isNodePoweredOff[node] = false
+	cl.net.poweredOffNodeCount--
 	for _, f := range faults {
 		cl.checker.endFault(f)
 	}
 	for _, sv := range cl.servers {
-		if sv.location == node && sv.dead {
+		if sv.networkLocation == node && sv.dead {
 			sv.startServer()
 		}
 	}
-	if a := cl.agents[node]; cl.withRollcall {
+	if a := cl.agents[node]; cl.isRollcallInstalled {
 		a.startAgent()
 		for _, c := range a.sessions {
 			c.disconnectedAt = cl.now
-			c.triedServers, c.failedRounds = c.triedServers[:0], 0
+			c.triedServers, c.failedDialRounds = c.triedServers[:0], 0
 			c.dialNextServer()
 		}
 	} else {
 		a.markStarted()
 	}
 	for _, c := range cl.controllers {
-		if c.location == node && c.dead {
+		if c.networkLocation == node && c.dead {
 			c.startController()
 		}
 	}
 }
 
-// injectPacketLoss drops packets between locations: all of them, or a share.
+// injectPacketLoss drops all packets, or a fraction of them, between two sets of network locations.
 func (cl *simCluster) injectPacketLoss(s *FaultStep, _ []int) {
 	from, _ := parseLocations(s.Args["from"], &cl.cfg) // FaultStep.validate has already reported errors
 	to, _ := parseLocations(s.Args["to"], &cl.cfg)
 	share := s.floatArg("share", 1)
-	rules := []*lossRule{{from, to, share}}
+	rules := []*packetLossRule{{from, to, share}}
 	if s.Args["oneway"] == "" && s.Args["from"] != s.Args["to"] {
-		rules = append(rules, &lossRule{to, from, share})
+		rules = append(rules, &packetLossRule{to, from, share})
 	}
 	cl.net.lossRules = append(cl.net.lossRules, rules...)
 	cl.checkStoreReachable()
 	cl.scheduleAfter(s.faultDuration(), func() {
-		cl.net.lossRules = slices.DeleteFunc(cl.net.lossRules, func(r *lossRule) bool { return slices.Contains(rules, r) })
+		cl.net.lossRules = slices.DeleteFunc(cl.net.lossRules, func(r *packetLossRule) bool { return slices.Contains(rules, r) })
 		cl.checker.lastFaultChangeAt, cl.networkHealedAt = cl.now, cl.now
 		cl.checkStoreReachable()
 	})
 }
 
 // injectClockJump sets clocks ahead.
-func (cl *simCluster) injectClockJump(s *FaultStep, subjectIDs []int) {
+func (cl *simCluster) injectClockJump(s *FaultStep, targetIDs []int) {
 	by := s.durationArg("by", 0)
-	for _, i := range subjectIDs {
-		switch kind, _, _ := strings.Cut(s.Subject, "-"); strings.TrimSuffix(kind, "s") {
+	for _, i := range targetIDs {
+		switch kind, _, _ := strings.Cut(s.TargetName, "-"); strings.TrimSuffix(kind, "s") {
 		case "server":
 			cl.servers[i].clockSkew += by
 			cl.servers[i].resumedAt = cl.now // to the server, a clock jump looks like a suspension
@@ -319,34 +321,34 @@ func (cl *simCluster) injectEtcdOutage(s *FaultStep, _ []int) {
 
 // injectLeaderCrash ends the controller that leads, and starts it again later.
 func (cl *simCluster) injectLeaderCrash(s *FaultStep, _ []int) {
-	if cl.etcd.leader < 0 || !cl.withRollcall {
+	if cl.etcd.leaderControllerID < 0 || !cl.isRollcallInstalled {
 		return
 	}
-	c := cl.controllers[cl.etcd.leader]
+	c := cl.controllers[cl.etcd.leaderControllerID]
 	c.markDead()
 	cl.scheduleAfter(s.faultDuration(), func() {
-		if c.dead && !cl.net.nodeOff[c.location] {
+		if c.dead && !cl.net.isNodePoweredOff[c.networkLocation] {
 			c.startController()
 		}
 	})
 }
 
-// injectMassReconnect breaks the connections of a share of all clients at the same time.
+// injectMassReconnect breaks the connections of a random fraction of the clients, all at the same time.
 func (cl *simCluster) injectMassReconnect(s *FaultStep, _ []int) {
 	share := s.floatArg("share", 1)
 	for _, c := range cl.clients {
 		if !c.isAgent && c.state == clientOnline && cl.rnd.Float64() < share {
-			c.handleConnBroken(c.server, c.stateVersion)
+			c.handleConnBroken(c.serverIndex, c.stateVersion)
 		}
 	}
 }
 
 // injectFailoverPause pauses failover, as `rollcall pause` does.
 func (cl *simCluster) injectFailoverPause(s *FaultStep, _ []int) {
-	cl.paused = true
+	cl.isFailoverPaused = true
 	cl.publishToControllers(putUpdate(record.PauseKey, record.FailoverPause{PausedBy: "somebody"}))
 	cl.scheduleAfter(s.faultDuration(), func() {
-		cl.paused = false
+		cl.isFailoverPaused = false
 		cl.publishToControllers(deleteUpdate[record.FailoverPause](record.PauseKey))
 	})
 }

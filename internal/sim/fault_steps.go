@@ -11,30 +11,31 @@ import (
 	"time"
 )
 
-// faultVerb is a kind of fault. All verbs have these arguments:
+// faultType is a kind of fault. All verbs have these arguments:
 //
 //   - "for" is how long the fault lasts. By default, it lasts until the end of the run.
 //   - "pick" is the number of subjects to choose at random.
 //   - "each" is the time between two subjects. By default, all fail together.
 //   - "expect=no" means that Rollcall may detect the fault, but doesn't have to.
-type faultVerb struct {
-	subjectKinds string // what the fault can affect, such as "server". Empty: the verb has no subject.
-	extraArgs    []string
-	inject       func(cl *simCluster, s *FaultStep, subjectIDs []int)
+type faultType struct {
+	targetKinds string // what the fault can affect, such as "server"; empty if the fault has no target
+	extraArgs   []string
+	inject      func(cl *simCluster, s *FaultStep, targetIDs []int)
 }
 
-// faultVerbs is filled by init, because the functions in it refer to faultVerbs themselves.
-var faultVerbs map[string]faultVerb
+// faultTypesByName maps the fault names in scenario files to their types. It is filled by init to avoid an
+// initialization cycle.
+var faultTypesByName map[string]faultType
 
 func init() {
-	faultVerbs = map[string]faultVerb{
-		"stop":    {"server", nil, (*simCluster).injectStop},
+	faultTypesByName = map[string]faultType{
+		"stop":    {"server", nil, (*simCluster).injectSIGSTOP},
 		"hang":    {"server", nil, (*simCluster).injectHang},
 		"crash":   {"server", []string{"restart"}, (*simCluster).injectCrash},
 		"restart": {"server", []string{"down"}, (*simCluster).injectPodRestart},
 		"roll":    {"server", []string{"down", "every"}, (*simCluster).injectRollout},
 		"slow":    {"server", []string{"by"}, (*simCluster).injectSlowAnswers},
-		"load":    {"server", []string{"factor"}, (*simCluster).injectLoad},
+		"load":    {"server", []string{"factor"}, (*simCluster).injectCPULoad},
 		"starve":  {"server node agent", []string{"run", "period"}, (*simCluster).injectCPUStarvation},
 		"bursts":  {"node", []string{"every", "last"}, (*simCluster).injectCPUBursts},
 		"stall":   {"agent", nil, (*simCluster).injectAgentPause},
@@ -51,9 +52,9 @@ func init() {
 
 // validate returns an error if the step can't happen in this cluster.
 func (s *FaultStep) validate(cfg *ClusterConfig) error {
-	v, ok := faultVerbs[s.Verb]
+	v, ok := faultTypesByName[s.FaultName]
 	if !ok {
-		return fmt.Errorf("unknown verb. There are %s", joinKeys(faultVerbs))
+		return fmt.Errorf("unknown verb. There are %s", joinKeys(faultTypesByName))
 	}
 	known := append([]string{"for", "pick", "each", "expect"}, v.extraArgs...)
 	for k, value := range s.Args {
@@ -78,7 +79,7 @@ func (s *FaultStep) validate(cfg *ClusterConfig) error {
 				err = fmt.Errorf("pick=%s is not a whole number above 0", value)
 			}
 		case "every", "last", "period":
-			if d, derr := parseDuration(value); derr != nil || d < 0 || d == 0 && s.Verb != "roll" { // with 0, the fault would repeat forever
+			if d, derr := parseDuration(value); derr != nil || d < 0 || d == 0 && s.FaultName != "roll" { // with an interval of 0, the fault would repeat endlessly
 				err = fmt.Errorf("%s=%s is not a duration above 0", k, value)
 			}
 		default:
@@ -95,23 +96,24 @@ func (s *FaultStep) validate(cfg *ClusterConfig) error {
 			return fmt.Errorf("the argument %s= is missing", k)
 		}
 	}
-	if v.subjectKinds == "" {
+	if v.targetKinds == "" {
 		return nil
 	}
-	if s.Subject == "" {
-		return errors.New("the subject is missing: a " + strings.ReplaceAll(v.subjectKinds, " ", " or ") + ", or several")
+	if s.TargetName == "" {
+		return errors.New("the subject is missing: a " + strings.ReplaceAll(v.targetKinds, " ", " or ") + ", or several")
 	}
-	_, err := parseSubjects(s.Subject, v.subjectKinds, cfg)
+	_, err := parseFaultTargets(s.TargetName, v.targetKinds, cfg)
 	return err
 }
 
 // joinKeys returns the sorted keys of a map, separated by commas.
 func joinKeys[V any](m map[string]V) string { return strings.Join(slices.Sorted(maps.Keys(m)), ", ") }
 
-// parseSubjects returns the indexes of the subjects in a list like "server-3,server-4", "servers" or
-// "zone-1". A zone stands for everything in the zone that has the first kind in kinds.
-func parseSubjects(list, kinds string, cfg *ClusterConfig) ([]int, error) {
-	var subjectIDs []int
+// parseFaultTargets returns the indexes of the targets in a list such as "server-3,server-4", "servers" or
+// "zone-1". kinds lists the allowed kinds of target, separated by spaces. A zone expands to all of its
+// targets of the first kind.
+func parseFaultTargets(list, kinds string, cfg *ClusterConfig) ([]int, error) {
+	var targetIDs []int
 	for name := range strings.SplitSeq(list, ",") {
 		kind, number, _ := strings.Cut(name, "-")
 		n, err := strconv.Atoi(number)
@@ -121,23 +123,23 @@ func parseSubjects(list, kinds string, cfg *ClusterConfig) ([]int, error) {
 		switch {
 		case kind != singular && strings.Contains(kinds, singular) && number == "":
 			for i := range count[singular] {
-				subjectIDs = append(subjectIDs, i)
+				targetIDs = append(targetIDs, i)
 			}
 		case err != nil || n < 0 || n >= count[kind]:
 			return nil, fmt.Errorf("there is no %q", name)
 		case kind == "zone":
 			for i := range count[first] {
 				if i%cfg.Nodes%cfg.Zones == n {
-					subjectIDs = append(subjectIDs, i)
+					targetIDs = append(targetIDs, i)
 				}
 			}
 		case strings.Contains(kinds, kind):
-			subjectIDs = append(subjectIDs, n)
+			targetIDs = append(targetIDs, n)
 		default:
 			return nil, fmt.Errorf("%q is not a %s", name, strings.ReplaceAll(kinds, " ", " or "))
 		}
 	}
-	return subjectIDs, nil
+	return targetIDs, nil
 }
 
 // parseLocations returns a function that reports whether a location is in a list. The list can contain "all",
@@ -208,32 +210,32 @@ func (s *FaultStep) mustBeDetected() bool { return s.Args["expect"] != "no" }
 func (cl *simCluster) scheduleSteps(steps []FaultStep) {
 	for i := range steps {
 		s := &steps[i]
-		at := s.At
-		if s.Jitter > 0 {
-			at += time.Duration(cl.rnd.Int64N(int64(s.Jitter)))
+		at := s.StartAt
+		if s.StartJitter > 0 {
+			at += time.Duration(cl.rnd.Int64N(int64(s.StartJitter)))
 		}
-		v := faultVerbs[s.Verb]
-		var subjectIDs []int
-		if v.subjectKinds != "" {
-			subjectIDs, _ = parseSubjects(s.Subject, v.subjectKinds, &cl.cfg) // FaultStep.validate has already reported errors
+		v := faultTypesByName[s.FaultName]
+		var targetIDs []int
+		if v.targetKinds != "" {
+			targetIDs, _ = parseFaultTargets(s.TargetName, v.targetKinds, &cl.cfg) // FaultStep.validate has already reported errors
 		}
 		if n, err := strconv.Atoi(s.Args["pick"]); err == nil {
-			cl.rnd.Shuffle(len(subjectIDs), func(i, j int) { subjectIDs[i], subjectIDs[j] = subjectIDs[j], subjectIDs[i] })
-			subjectIDs = subjectIDs[:min(n, len(subjectIDs))]
+			cl.rnd.Shuffle(len(targetIDs), func(i, j int) { targetIDs[i], targetIDs[j] = targetIDs[j], targetIDs[i] })
+			targetIDs = targetIDs[:min(n, len(targetIDs))]
 		}
-		do := func(at time.Duration, subjectIDs []int) {
+		do := func(at time.Duration, targetIDs []int) {
 			cl.scheduleAt(at, funcHandler(func() {
-				cl.checker.noteStep(s)
-				v.inject(cl, s, subjectIDs)
+				cl.checker.noteFaultStep(s)
+				v.inject(cl, s, targetIDs)
 			}), 0, 0)
 		}
 		each := s.durationArg("each", 0)
 		if each == 0 {
-			do(at, subjectIDs)
+			do(at, targetIDs)
 			continue
 		}
-		for n := range subjectIDs {
-			do(at+time.Duration(n)*each+time.Duration(cl.rnd.Int64N(int64(each)/4+1)), subjectIDs[n:n+1])
+		for n := range targetIDs {
+			do(at+time.Duration(n)*each+time.Duration(cl.rnd.Int64N(int64(each)/4+1)), targetIDs[n:n+1])
 		}
 	}
 }

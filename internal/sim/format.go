@@ -8,43 +8,44 @@ import (
 	"strings"
 )
 
-// MissedLimit is a measured figure that violates its limit in the scenario.
-type MissedLimit struct {
-	Limit FigureLimit
-	// Actual describes the value, for example "it is 3".
-	Actual string
-	// KnownReason is set if the scenario lists the miss as known.
-	KnownReason string
-	// Details are the violations or undetected faults that the figure counts.
+// ViolatedLimit describes a metric whose measured value violates a limit of the scenario.
+type ViolatedLimit struct {
+	Limit MetricLimit
+	// ActualValueText describes the measured value, for example "it is 3".
+	ActualValueText string
+	// KnownIssueReason is the scenario's explanation if it lists this violation as a known issue, and
+	// otherwise empty.
+	KnownIssueReason string
+	// Details lists the invariant violations or undetected faults that the metric counts.
 	Details []string
 }
 
-// MissedLimits returns the figures that violate their limits. A figure that wasn't measured satisfies only
-// the limit "= 0".
-func (r *Result) MissedLimits() []MissedLimit {
-	var l []MissedLimit
+// ViolatedLimits returns the scenario's limits that the measured metrics violate. A metric that wasn't
+// measured satisfies only the limit "= 0".
+func (r *Result) ViolatedLimits() []ViolatedLimit {
+	var l []ViolatedLimit
 	for _, b := range r.Scenario.Limits {
-		v, ok := r.Figures[b.Figure]
-		if ok && b.Holds(v) || !ok && b.Op == "=" && b.Holds(0) {
+		v, ok := r.Metrics[b.MetricName]
+		if ok && b.IsSatisfiedBy(v) || !ok && b.Operator == "=" && b.IsSatisfiedBy(0) {
 			continue
 		}
-		m := MissedLimit{Limit: b, Actual: "it is " + formatNumber(v), KnownReason: r.Scenario.KnownMisses[b.Figure]}
+		m := ViolatedLimit{Limit: b, ActualValueText: "it is " + formatNumber(v), KnownIssueReason: r.Scenario.KnownIssuesByMetric[b.MetricName]}
 		if !ok {
-			m.Actual = "there is no value"
+			m.ActualValueText = "there is no value"
 		}
-		switch b.Figure {
+		switch b.MetricName {
 		case "missed":
 			m.Details = r.UndetectedFaults
 		case "violations":
-			m.Details = r.Violations
+			m.Details = r.InvariantViolations
 		}
 		l = append(l, m)
 	}
 	return l
 }
 
-func (m MissedLimit) String() string {
-	s := fmt.Sprintf("expected %s, but %s", m.Limit.Text, m.Actual)
+func (m ViolatedLimit) String() string {
+	s := fmt.Sprintf("expected %s, but %s", m.Limit.SourceText, m.ActualValueText)
 	for i, x := range m.Details {
 		if i == 3 {
 			s += fmt.Sprintf(", and %d more", len(m.Details)-i)
@@ -52,8 +53,8 @@ func (m MissedLimit) String() string {
 		}
 		s += "; " + x
 	}
-	if m.KnownReason != "" {
-		s += " (known: " + m.KnownReason + ")"
+	if m.KnownIssueReason != "" {
+		s += " (known: " + m.KnownIssueReason + ")"
 	}
 	return s
 }
@@ -66,23 +67,23 @@ func formatNumber(v float64) string {
 	return strconv.FormatFloat(v, 'f', 2, 64)
 }
 
-// WriteFigures prints all figures, and then those that aren't within their limits.
-func (r *Result) WriteFigures(out io.Writer) {
-	for _, name := range figureNames {
-		if v, ok := r.Figures[name]; ok {
+// WriteMetrics prints all metrics, followed by the limits that they violate.
+func (r *Result) WriteMetrics(out io.Writer) {
+	for _, name := range metricNames {
+		if v, ok := r.Metrics[name]; ok {
 			fmt.Fprintf(out, "%-16s %s\n", name, formatNumber(v))
 		}
 	}
-	for _, m := range r.MissedLimits() {
+	for _, m := range r.ViolatedLimits() {
 		fmt.Fprintf(out, "MISSED %s\n", m)
 	}
 }
 
-// formatFigures formats one or more figures for a table.
-func (r *Result) formatFigures(names ...string) string {
+// formatMetrics formats the values of the named metrics for one table cell.
+func (r *Result) formatMetrics(names ...string) string {
 	var l []string
 	for _, name := range names {
-		v, ok := r.Figures[name]
+		v, ok := r.Metrics[name]
 		if !ok {
 			return "–"
 		}
@@ -91,25 +92,25 @@ func (r *Result) formatFigures(names ...string) string {
 	return strings.Join(l, " / ")
 }
 
-// WriteTable prints the results of Rollcall in each scenario as a Markdown table.
-func WriteTable(out io.Writer, names []string, results []*Result) {
+// WriteResultsTable prints the results of Rollcall in each scenario as a Markdown table.
+func WriteResultsTable(out io.Writer, names []string, results []*Result) {
 	rows := [][]string{{
 		"scenario", "server detected after (p50 / p99 / max)", "node detected after (p50 / p99 / max)", "not detected", "wrongly detected",
 		"false failovers", "first / last client moved", "peak load", "moved twice", "offline", "final load", "limits",
 	}}
 	for i, r := range results {
 		limits := "met"
-		if misses := r.MissedLimits(); len(misses) > 0 {
+		if misses := r.ViolatedLimits(); len(misses) > 0 {
 			var l []string
 			for _, m := range misses {
-				l = append(l, m.Limit.Figure)
+				l = append(l, m.Limit.MetricName)
 			}
 			limits = "MISSED: " + strings.Join(l, ", ")
 		}
 		rows = append(rows, []string{
-			names[i], r.formatFigures("verdict.p50", "verdict.p99", "verdict.max"), r.formatFigures("node.p50", "node.p99", "node.max"),
-			r.formatFigures("missed"), formatNumber(r.Figures["false.verdicts"] + r.Figures["false.nodes"]), r.formatFigures("false.failovers"),
-			r.formatFigures("first.moved", "all.moved"), r.formatFigures("peak"), r.formatFigures("twice"), r.formatFigures("offline"), r.formatFigures("unevenness"), limits,
+			names[i], r.formatMetrics("verdict.p50", "verdict.p99", "verdict.max"), r.formatMetrics("node.p50", "node.p99", "node.max"),
+			r.formatMetrics("missed"), formatNumber(r.Metrics["false.verdicts"] + r.Metrics["false.nodes"]), r.formatMetrics("false.failovers"),
+			r.formatMetrics("first.moved", "all.moved"), r.formatMetrics("peak"), r.formatMetrics("twice"), r.formatMetrics("offline"), r.formatMetrics("unevenness"), limits,
 		})
 	}
 	writeRows(out, rows)
@@ -117,17 +118,17 @@ func WriteTable(out io.Writer, names []string, results []*Result) {
 
 // WriteBaselineTable prints a Markdown table that compares Rollcall with other detectors.
 func WriteBaselineTable(out io.Writer, names []string, results []*Result) {
-	rows := [][]string{append([]string{"scenario", rollcallDetector}, BaselineNames...)}
+	rows := [][]string{append([]string{"scenario", rollcallDetectorName}, BaselineNames...)}
 	for i, r := range results {
 		if len(r.Baselines) == 0 {
 			continue
 		}
-		detected := r.formatFigures("verdict.p50", "verdict.p99")
+		detected := r.formatMetrics("verdict.p50", "verdict.p99")
 		if detected == "–" {
-			detected = r.formatFigures("node.p50", "node.p99")
+			detected = r.formatMetrics("node.p50", "node.p99")
 		}
-		if n := r.Figures["false.verdicts"] + r.Figures["false.nodes"]; n > 0 {
-			detected += fmt.Sprintf("; %s wrong for %.0f s", formatNumber(n), r.Figures["mistaken"])
+		if n := r.Metrics["false.verdicts"] + r.Metrics["false.nodes"]; n > 0 {
+			detected += fmt.Sprintf("; %s wrong for %.0f s", formatNumber(n), r.Metrics["mistaken"])
 		}
 		row := []string{names[i], detected}
 		for _, name := range BaselineNames {
@@ -142,19 +143,19 @@ func WriteBaselineTable(out io.Writer, names []string, results []*Result) {
 func (r BaselineResult) String() string {
 	var l []string
 	switch {
-	case r.Faults == 0:
-	case r.Detected == 0:
+	case r.InjectedFaults == 0:
+	case r.DetectedFaults == 0:
 		l = append(l, "never")
-	case r.Detected < r.Faults:
-		l = append(l, fmt.Sprintf("%.1f / %.1f (%d of %d)", r.P50, r.P99, r.Detected, r.Faults))
+	case r.DetectedFaults < r.InjectedFaults:
+		l = append(l, fmt.Sprintf("%.1f / %.1f (%d of %d)", r.DetectionP50Seconds, r.DetectionP99Seconds, r.DetectedFaults, r.InjectedFaults))
 	default:
-		l = append(l, fmt.Sprintf("%.1f / %.1f", r.P50, r.P99))
+		l = append(l, fmt.Sprintf("%.1f / %.1f", r.DetectionP50Seconds, r.DetectionP99Seconds))
 	}
 	if r.FalsePositives > 0 {
 		l = append(l, fmt.Sprintf("%d wrong for %.0f s", r.FalsePositives, r.FalsePositiveSeconds))
 	}
-	if r.Restarts > 0 {
-		l = append(l, fmt.Sprintf("%d killed", r.Restarts))
+	if r.ServerRestarts > 0 {
+		l = append(l, fmt.Sprintf("%d killed", r.ServerRestarts))
 	}
 	if len(l) == 0 {
 		return "–"
@@ -184,9 +185,9 @@ func writeRows(out io.Writer, rows [][]string) {
 	}
 }
 
-// WriteDemoTable prints a Markdown table that compares the scenarios of the demo with measurements. In these
-// scenarios, the value of a limit with "~" is a measured one.
-func WriteDemoTable(out io.Writer, names []string, results []*Result) {
+// WriteDemoComparisonTable prints a Markdown table that compares the simulated demo scenarios with
+// measurements of the real demo. The scenarios store each measurement as a limit with the operator "~".
+func WriteDemoComparisonTable(out io.Writer, names []string, results []*Result) {
 	rows := [][]string{{"fault", "figure", "simulated", "measured", "difference"}}
 	for i, r := range results {
 		fault, ok := strings.CutPrefix(names[i], "demo_")
@@ -194,16 +195,16 @@ func WriteDemoTable(out io.Writer, names []string, results []*Result) {
 			continue
 		}
 		for _, l := range r.Scenario.Limits {
-			if l.Op != "~" {
+			if l.Operator != "~" {
 				continue
 			}
-			v := r.Figures[l.Figure]
-			diff := math.Abs(v - l.Value)
-			difference := fmt.Sprintf("%.0f %%", 100*diff/l.Value)
+			v := r.Metrics[l.MetricName]
+			diff := math.Abs(v - l.Threshold)
+			difference := fmt.Sprintf("%.0f %%", 100*diff/l.Threshold)
 			if diff <= approxAbsTolerance {
 				difference = fmt.Sprintf("%.2f s", diff)
 			}
-			rows = append(rows, []string{fault, l.Figure, fmt.Sprintf("%.2f", v), fmt.Sprintf("%.2f", l.Value), difference})
+			rows = append(rows, []string{fault, l.MetricName, fmt.Sprintf("%.2f", v), fmt.Sprintf("%.2f", l.Threshold), difference})
 		}
 	}
 	if len(rows) > 1 {

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// memberlistModel models hashicorp/memberlist with its LAN defaults. Each member probes another one every
-// second: directly, then through three others and by TCP. A member that doesn't answer is suspected. It
-// counts as dead after 4 to 24 s, or longer in large clusters, unless it refutes that. The time is shorter if
-// several members suspect it. How news spreads is modelled only by the time that it takes.
+// memberlistModel models hashicorp/memberlist with its LAN defaults. Each member probes another member every
+// second: directly, then through three others, then by TCP. A member that doesn't answer is suspected. Unless
+// it refutes the suspicion, it is declared dead after 4 to 24 s, or later in large clusters. The timeout is
+// shorter if several members suspect it. Gossip messages are modelled only as a delay.
 type memberlistModel struct {
 	cluster      *simCluster
-	kind         subjectKind
+	memberKind   faultTargetKind
 	members      []*simProcess
 	healthScores []int // indexed by member
 	suspicions   []memberSuspicion
@@ -28,16 +28,16 @@ type memberSuspicion struct {
 
 // These are the events of a member. The member's index is in the low 32 bits of the argument.
 const (
-	eventMemberProbe    = iota
-	eventMemberDeadline // the high bits of the argument are memberSuspicion.version
-	eventMemberRefute
+	eventMemberProbe            = iota
+	eventMemberSuspicionTimeout // the high bits of the argument are memberSuspicion.version
+	eventMemberRefuteSuspicion
 )
 
 // memberlistDetector runs two memberlist clusters: one of the servers and one of the nodes.
 type memberlistDetector []*memberlistModel
 
 func newMemberlistDetector(cl *simCluster) memberlistDetector {
-	servers, nodes := &memberlistModel{cluster: cl, kind: kindServer}, &memberlistModel{cluster: cl, kind: kindNode}
+	servers, nodes := &memberlistModel{cluster: cl, memberKind: kindServer}, &memberlistModel{cluster: cl, memberKind: kindNode}
 	for _, s := range cl.servers {
 		servers.members = append(servers.members, &s.simProcess)
 	}
@@ -64,13 +64,13 @@ func (m *memberlistModel) handle(kind int, arg int64) {
 	switch kind {
 	case eventMemberProbe:
 		m.probe(i)
-	case eventMemberDeadline:
+	case eventMemberSuspicionTimeout:
 		if x.suspected && arg>>32 == x.version {
 			x.suspected, x.dead = false, true
-			m.cluster.checker.noteVerdict(baselineMemberlist, m.kind, i, true)
+			m.cluster.checker.noteVerdict(baselineMemberlist, m.memberKind, i, true)
 			m.scheduleRefutation(i)
 		}
-	case eventMemberRefute:
+	case eventMemberRefuteSuspicion:
 		if !x.suspected && !x.dead {
 			return
 		}
@@ -80,15 +80,17 @@ func (m *memberlistModel) handle(kind int, arg int64) {
 		}
 		x.suspected, x.dead = false, false
 		x.version++
-		m.cluster.checker.noteVerdict(baselineMemberlist, m.kind, i, false)
-		m.raiseScore(i, 1)
+		m.cluster.checker.noteVerdict(baselineMemberlist, m.memberKind, i, false)
+		m.worsenHealthScore(i, 1)
 	}
 }
 
-// raiseScore and lowerScore change the health score of a member. A member with a high score probes less
-// often.
-func (m *memberlistModel) raiseScore(i, by int) { m.healthScores[i] = min(7, m.healthScores[i]+by) }
-func (m *memberlistModel) lowerScore(i int)     { m.healthScores[i] = max(0, m.healthScores[i]-1) }
+// worsenHealthScore raises the memberlist health score of member i, where 0 is healthy. A member with a
+// higher score probes less often.
+func (m *memberlistModel) worsenHealthScore(i, by int) {
+	m.healthScores[i] = min(7, m.healthScores[i]+by)
+}
+func (m *memberlistModel) improveHealthScore(i int) { m.healthScores[i] = max(0, m.healthScores[i]-1) }
 
 // reachesAnyMember reports whether member i can reach at least one of a few other members.
 func (m *memberlistModel) reachesAnyMember(i int) bool {
@@ -102,7 +104,7 @@ func (m *memberlistModel) reachesAnyMember(i int) bool {
 
 func (m *memberlistModel) canReach(from, to int) bool {
 	a, b := m.members[from], m.members[to]
-	return a.isRunning() && b.isRunning() && m.cluster.packetArrives(a.location, b.location) && m.cluster.packetArrives(b.location, a.location)
+	return a.isRunning() && b.isRunning() && m.cluster.packetArrives(a.networkLocation, b.networkLocation) && m.cluster.packetArrives(b.networkLocation, a.networkLocation)
 }
 
 // gossipDelay returns how long a message takes to reach a member. Every 200 ms, each member sends it to three
@@ -114,7 +116,7 @@ func (m *memberlistModel) gossipDelay() time.Duration {
 
 // scheduleRefutation lets a member announce that it is alive, as soon as the suspicion has reached it.
 func (m *memberlistModel) scheduleRefutation(i int) {
-	m.cluster.scheduleAt(m.cluster.now+m.gossipDelay()+50*time.Millisecond, m, eventMemberRefute, int64(i))
+	m.cluster.scheduleAt(m.cluster.now+m.gossipDelay()+50*time.Millisecond, m, eventMemberRefuteSuspicion, int64(i))
 }
 
 func (m *memberlistModel) probe(i int) {
@@ -132,7 +134,7 @@ func (m *memberlistModel) probe(i int) {
 		return
 	}
 	if m.canReach(i, to) {
-		m.lowerScore(i)
+		m.improveHealthScore(i)
 		return
 	}
 	asked, answered := 0, 0
@@ -145,24 +147,25 @@ func (m *memberlistModel) probe(i int) {
 		if m.canReach(i, h) {
 			answered++
 			if m.canReach(h, to) {
-				m.lowerScore(i)
+				m.improveHealthScore(i)
 				return
 			}
 		}
 	}
 	if m.canReach(i, to) { // memberlist also tries TCP
-		m.lowerScore(i)
+		m.improveHealthScore(i)
 		return
 	}
 	if asked > 0 {
-		m.raiseScore(i, asked-answered)
+		m.worsenHealthScore(i, asked-answered)
 	} else {
-		m.raiseScore(i, 1)
+		m.worsenHealthScore(i, 1)
 	}
 	cl.scheduleAfter(interval, func() { m.suspect(to, i) })
 }
 
-// suspect records that the member by got no answer from the member i.
+// suspect records that member i didn't answer a probe, and starts or shortens the timeout for declaring i
+// dead. by is the index of the member that sent the probe.
 func (m *memberlistModel) suspect(i, by int) {
 	x := &m.suspicions[i]
 	if x.dead {
@@ -182,5 +185,5 @@ func (m *memberlistModel) suspect(i, by int) {
 		timeout = max(least, most-time.Duration(share*float64(most-least)))
 	}
 	x.version++
-	m.cluster.scheduleAt(x.startedAt+timeout, m, eventMemberDeadline, int64(i)|x.version<<32)
+	m.cluster.scheduleAt(x.startedAt+timeout, m, eventMemberSuspicionTimeout, int64(i)|x.version<<32)
 }

@@ -8,33 +8,34 @@ const (
 	crossZoneLatency = 600 * time.Microsecond
 	latencyJitter    = 200 * time.Microsecond
 
-	// TCP sends a lost segment again after minRTO. Then the time doubles up to maxRTO. These are
-	// Linux's TCP_RTO_MIN and TCP_RTO_MAX.
+	// TCP retransmits a lost segment after minRTO, and doubles the timeout after each further loss, up to
+	// maxRTO. The values are Linux's TCP_RTO_MIN and TCP_RTO_MAX.
 	minRTO = 200 * time.Millisecond
 	maxRTO = 120 * time.Second
-	// synRTO replaces minRTO for the first packet of a connection (RFC 6298).
+	// synRTO is the initial retransmission timeout of a SYN packet (RFC 6298).
 	synRTO = time.Second
 )
 
-// simNetwork decides which packets are lost. A location is a number: first the nodes, then etcd, then the
-// clients outside the cluster, by zone.
+// simNetwork decides which packets are lost. It identifies each network location by a number: the nodes come
+// first, then etcd, then one location per zone for the clients outside the cluster.
 type simNetwork struct {
-	nodes, zones  int
-	lossRules     []*lossRule
-	nodeOff       []bool // by node
-	nodesOffCount int
+	nodes, zones        int
+	lossRules           []*packetLossRule
+	isNodePoweredOff    []bool // indexed by node
+	poweredOffNodeCount int
 }
 
-// lossRule drops a share of the packets between some locations, in one direction.
-type lossRule struct {
-	from, to func(location int) bool
-	lossRate float64
+// packetLossRule drops a share of the packets between some locations, in one direction.
+type packetLossRule struct {
+	matchesSource, matchesDestination func(location int) bool
+	lossRate                          float64
 }
 
-func (n *simNetwork) storeLocation() int            { return n.nodes }
-func (n *simNetwork) externalLocation(zone int) int { return n.nodes + 1 + zone }
+func (n *simNetwork) etcdLocation() int                 { return n.nodes }
+func (n *simNetwork) clientLocationInZone(zone int) int { return n.nodes + 1 + zone }
 
-// zoneOf returns the zone of a location. Etcd isn't in one, because it keeps its majority when a zone fails.
+// zoneOf returns the zone of a network location. It returns -1 for etcd, which keeps its quorum when any one
+// zone fails.
 func (n *simNetwork) zoneOf(location int) int {
 	switch {
 	case location < n.nodes:
@@ -46,22 +47,22 @@ func (n *simNetwork) zoneOf(location int) int {
 }
 
 // isLossless reports whether no packet at all can be lost.
-func (n *simNetwork) isLossless() bool { return len(n.lossRules) == 0 && n.nodesOffCount == 0 }
+func (n *simNetwork) isLossless() bool { return len(n.lossRules) == 0 && n.poweredOffNodeCount == 0 }
 
 // lossRate returns the share of packets that are lost between two locations.
 func (n *simNetwork) lossRate(from, to int) float64 {
 	if from == to {
-		if from < n.nodes && n.nodeOff[from] {
+		if from < n.nodes && n.isNodePoweredOff[from] {
 			return 1
 		}
 		return 0
 	}
-	if n.nodesOffCount > 0 && (from < n.nodes && n.nodeOff[from] || to < n.nodes && n.nodeOff[to]) {
+	if n.poweredOffNodeCount > 0 && (from < n.nodes && n.isNodePoweredOff[from] || to < n.nodes && n.isNodePoweredOff[to]) {
 		return 1
 	}
 	pass := 1.0
 	for _, r := range n.lossRules {
-		if r.from(from) && r.to(to) {
+		if r.matchesSource(from) && r.matchesDestination(to) {
 			pass *= 1 - r.lossRate
 		}
 	}
@@ -99,24 +100,24 @@ func (cl *simCluster) packetLatency(from, to int) time.Duration {
 	return d + time.Duration(cl.rnd.Uint64()%uint64(latencyJitter))
 }
 
-// tcpTransfer is a message on an open TCP connection.
-type tcpTransfer struct {
-	cluster     *simCluster
-	from, to    int
-	rto         time.Duration
-	stillWanted func() bool
-	onArrival   func()
+// tcpMessage is a message on an open TCP connection.
+type tcpMessage struct {
+	cluster           *simCluster
+	from, to          int
+	rto               time.Duration
+	shouldKeepSending func() bool
+	onArrival         func()
 }
 
-// sendTCP sends a message by TCP, and calls arrived when it arrives. It sends the message again while
-// wanted returns true. A nil wanted means always.
+// sendTCP sends a message by TCP, and calls arrived on delivery. A lost message is retransmitted for as long
+// as wanted returns true, or indefinitely if wanted is nil.
 func (cl *simCluster) sendTCP(from, to int, wanted func() bool, arrived func()) {
-	t := &tcpTransfer{cluster: cl, from: from, to: to, rto: minRTO, stillWanted: wanted, onArrival: arrived}
+	t := &tcpMessage{cluster: cl, from: from, to: to, rto: minRTO, shouldKeepSending: wanted, onArrival: arrived}
 	t.handle(0, 0)
 }
 
-func (t *tcpTransfer) handle(int, int64) {
-	if t.stillWanted != nil && !t.stillWanted() {
+func (t *tcpMessage) handle(int, int64) {
+	if t.shouldKeepSending != nil && !t.shouldKeepSending() {
 		return
 	}
 	if t.cluster.packetArrives(t.from, t.to) {

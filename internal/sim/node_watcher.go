@@ -17,15 +17,15 @@ type nodeWatcher struct {
 	node  int
 	*suspicion.NodeTracker
 
-	nextWakeup    time.Time // when the agent should wake up for this node
-	queuedWakeup  time.Time // time of the event in the queue. Zero: there is none
-	wakeupVersion int64     // changes with queuedWakeup, so that outdated events can be ignored
+	nextWakeup        time.Time // when the agent should wake up for this node
+	scheduledWakeupAt time.Time // time of the wakeup event in the queue, or zero if there is none
+	timerGeneration   int64     // changes with scheduledWakeupAt, so that outdated events can be ignored
 }
 
 func (s *nodeWatcher) start() {
 	rnd := s.agent.cluster.rnd
 	first, jitter := time.Duration(rnd.Int64N(int64(suspicion.PingInterval))), time.Duration(rnd.Int64N(int64(suspicion.PortCheckInterval/4)))
-	s.NodeTracker, s.queuedWakeup = suspicion.NewNodeTracker(s.agent.clock().Add(first), jitter), time.Time{}
+	s.NodeTracker, s.scheduledWakeupAt = suspicion.NewNodeTracker(s.agent.clock().Add(first), jitter), time.Time{}
 	s.scheduleWakeup()
 }
 
@@ -34,12 +34,12 @@ const (
 	eventWatcherWake = iota
 	eventPingAnswered
 	eventPingTimeout
-	eventDialResult // the event's kind is eventDialResult plus the suspicion.DialResult
+	eventDialResult // first of several event kinds: the suspicion.DialResult is added to this value
 )
 
 // handle imitates one iteration of the loop in package peers. arg is when the ping or the dial began.
 func (s *nodeWatcher) handle(kind int, arg int64) {
-	if kind == eventWatcherWake && arg != s.wakeupVersion || !s.agent.runOrDefer(s, kind, arg) {
+	if kind == eventWatcherWake && arg != s.timerGeneration || !s.agent.canRunElseDefer(s, kind, arg) {
 		return
 	}
 	now := s.agent.clock()
@@ -52,11 +52,11 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 	sent := epoch.Add(time.Duration(arg))
 	switch kind {
 	case eventWatcherWake:
-		s.queuedWakeup = time.Time{}
+		s.scheduledWakeupAt = time.Time{}
 	case eventPingAnswered, eventPingTimeout:
 		s.RecordPingResult(kind == eventPingAnswered, sent, now)
 	default:
-		for v := range suspicion.NumPorts { // the network loses packets to all ports, or to none
+		for v := range suspicion.NumPorts { // the simulated network treats all ports alike, so one result applies to each of them
 			s.RecordDialResult(v, suspicion.DialResult(kind-eventDialResult), sent, now)
 		}
 	}
@@ -70,7 +70,7 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 		s.dial(now)
 	}
 	if v, ok := s.Suspicion(); ok {
-		s.agent.collector.SetSuspicion(nodeName(s.node), v)
+		s.agent.reportCollector.SetSuspicion(nodeName(s.node), v)
 		s.agent.scheduleReport()
 	}
 	s.scheduleWakeup()
@@ -79,19 +79,19 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 // scheduleWakeup adds an event for the next ping or connection.
 func (s *nodeWatcher) scheduleWakeup() {
 	s.nextWakeup = timing.Earliest(s.NextPingAndDial())
-	if s.nextWakeup.Equal(s.queuedWakeup) {
+	if s.nextWakeup.Equal(s.scheduledWakeupAt) {
 		return
 	}
-	s.wakeupVersion++
-	s.queuedWakeup = s.nextWakeup
-	s.agent.cluster.scheduleAt(s.agent.cluster.now+s.nextWakeup.Sub(s.agent.clock()), s, eventWatcherWake, s.wakeupVersion)
+	s.timerGeneration++
+	s.scheduledWakeupAt = s.nextWakeup
+	s.agent.cluster.scheduleAt(s.agent.cluster.now+s.nextWakeup.Sub(s.agent.clock()), s, eventWatcherWake, s.timerGeneration)
 }
 
 func (s *nodeWatcher) ping(now time.Time) {
 	cl, to := s.agent.cluster, s.agent.cluster.agents[s.node]
 	sent := int64(now.Sub(epoch))
-	if to.isRunning() && cl.packetArrives(s.agent.location, to.location) && cl.packetArrives(to.location, s.agent.location) {
-		cl.scheduleAt(cl.now+2*cl.packetLatency(s.agent.location, to.location), s, eventPingAnswered, sent)
+	if to.isRunning() && cl.packetArrives(s.agent.networkLocation, to.networkLocation) && cl.packetArrives(to.networkLocation, s.agent.networkLocation) {
+		cl.scheduleAt(cl.now+2*cl.packetLatency(s.agent.networkLocation, to.networkLocation), s, eventPingAnswered, sent)
 		return
 	}
 	cl.scheduleAt(cl.now+pingTimeout, s, eventPingTimeout, sent)
@@ -99,8 +99,8 @@ func (s *nodeWatcher) ping(now time.Time) {
 
 func (s *nodeWatcher) dial(now time.Time) {
 	cl, sent := s.agent.cluster, int64(now.Sub(epoch))
-	if cl.packetArrives(s.agent.location, s.node) && cl.packetArrives(s.node, s.agent.location) {
-		cl.scheduleAt(cl.now+2*cl.packetLatency(s.agent.location, s.node), s, eventDialResult+int(suspicion.DialAccepted), sent)
+	if cl.packetArrives(s.agent.networkLocation, s.node) && cl.packetArrives(s.node, s.agent.networkLocation) {
+		cl.scheduleAt(cl.now+2*cl.packetLatency(s.agent.networkLocation, s.node), s, eventDialResult+int(suspicion.DialAccepted), sent)
 		return
 	}
 	cl.scheduleAt(cl.now+suspicion.DialTimeout, s, eventDialResult+int(suspicion.DialNoAnswer), sent)

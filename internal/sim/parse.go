@@ -50,11 +50,11 @@ func ParseScenario(r io.Reader) (*Scenario, error) {
 	}
 	for i, s := range sc.Steps {
 		err := s.validate(&sc.Cluster)
-		if err == nil && s.At+s.Jitter > sc.Duration {
+		if err == nil && s.StartAt+s.StartJitter > sc.Duration {
 			err = fmt.Errorf("the scenario ends before that, at %v", sc.Duration)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("line %d: %v %s: %w", at[i], s.At, s.Verb, err)
+			return nil, fmt.Errorf("line %d: %v %s: %w", at[i], s.StartAt, s.FaultName, err)
 		}
 	}
 	return sc, nil
@@ -74,10 +74,10 @@ func (sc *Scenario) parseLine(f []string) (err error) {
 		if len(f) < 3 {
 			return errors.New("known needs a figure and a reason")
 		}
-		if sc.KnownMisses == nil {
-			sc.KnownMisses = map[string]string{}
+		if sc.KnownIssuesByMetric == nil {
+			sc.KnownIssuesByMetric = map[string]string{}
 		}
-		sc.KnownMisses[f[1]] = strings.Join(f[2:], " ")
+		sc.KnownIssuesByMetric[f[1]] = strings.Join(f[2:], " ")
 	case "alone":
 		sc.SkipBaselines = true
 	case "repeat", "end":
@@ -96,7 +96,7 @@ func (sc *Scenario) parseLine(f []string) (err error) {
 			err = fmt.Errorf("repeat %d is less than 1", sc.RunCount)
 		}
 	case "expect":
-		var l FigureLimit
+		var l MetricLimit
 		l, err = parseLimit(f[1:])
 		sc.Limits = append(sc.Limits, l)
 	default:
@@ -131,13 +131,13 @@ func parseFloat(s string) (float64, error) {
 	return v, nil
 }
 
-// setField sets the field that scenario files call key.
+// setField sets the field whose name in scenario files is key.
 func (s *ClusterConfig) setField(key, value string) (err error) {
 	fields := map[string]any{
 		"servers": &s.Servers, "nodes": &s.Nodes, "zones": &s.Zones, "clients": &s.Clients, "controllers": &s.Controllers,
-		"capacity": &s.Capacity, "processors": &s.Processors, "cgroups": &s.ReportThrottling,
-		"interval": &s.HeartbeatInterval, "ack": &s.AckTimeout, "misses": &s.MaxMisses, "grace": &s.Grace,
-		"answerTime": &s.AnswerTime, "mode": &s.Mode, "rate": &s.MoveRate,
+		"capacity": &s.MaxClientsPerServer, "processors": &s.SharedCPUCount, "cgroups": &s.ReportCPUThrottling,
+		"interval": &s.HeartbeatInterval, "ack": &s.AckTimeout, "misses": &s.MaxMissedAcks, "grace": &s.ClientOfflineGrace,
+		"answerTime": &s.OverloadAnswerTime, "mode": &s.FailoverMode, "rate": &s.ClientMovesPerSecond,
 	}
 	switch f := fields[key].(type) {
 	case *int:
@@ -163,25 +163,25 @@ func parseStep(f []string) (FaultStep, error) {
 	}
 	at, spread, random := strings.Cut(f[0], "~")
 	var err error
-	if s.At, err = parseDuration(at); err != nil {
+	if s.StartAt, err = parseDuration(at); err != nil {
 		return s, fmt.Errorf("a line begins with world, repeat, end, expect, known, alone, or a time: %w", err)
 	}
 	if random {
-		if s.Jitter, err = parseDuration(spread); err != nil {
+		if s.StartJitter, err = parseDuration(spread); err != nil {
 			return s, err
 		}
 	}
-	if s.At < 0 || s.Jitter < 0 {
+	if s.StartAt < 0 || s.StartJitter < 0 {
 		return s, fmt.Errorf("%s is negative", f[0])
 	}
-	s.Verb = f[1]
+	s.FaultName = f[1]
 	for i, a := range f[2:] {
 		key, value, ok := strings.Cut(a, "=")
 		switch {
 		case ok:
 			s.Args[key] = value
 		case i == 0:
-			s.Subject = a
+			s.TargetName = a
 		default:
 			return s, fmt.Errorf("%q is not KEY=VALUE", a)
 		}
@@ -189,20 +189,20 @@ func parseStep(f []string) (FaultStep, error) {
 	return s, nil
 }
 
-func parseLimit(f []string) (FigureLimit, error) {
-	l := FigureLimit{Text: strings.Join(f, " ")}
+func parseLimit(f []string) (MetricLimit, error) {
+	l := MetricLimit{SourceText: strings.Join(f, " ")}
 	if len(f) != 3 || !slices.Contains([]string{"<=", ">=", "=", "~"}, f[1]) {
-		return l, fmt.Errorf("%q is not FIGURE OPERATOR VALUE, with one of the operators <=, >=, = and ~", l.Text)
+		return l, fmt.Errorf("%q is not FIGURE OPERATOR VALUE, with one of the operators <=, >=, = and ~", l.SourceText)
 	}
-	l.Figure, l.Op = f[0], f[1]
-	if !slices.Contains(figureNames, l.Figure) {
-		return l, fmt.Errorf("unknown figure %q. There are %s", l.Figure, strings.Join(figureNames, ", "))
+	l.MetricName, l.Operator = f[0], f[1]
+	if !slices.Contains(metricNames, l.MetricName) {
+		return l, fmt.Errorf("unknown figure %q. There are %s", l.MetricName, strings.Join(metricNames, ", "))
 	}
 	if d, err := time.ParseDuration(f[2]); err == nil && strings.HasSuffix(f[2], "s") {
-		l.Value = d.Seconds()
+		l.Threshold = d.Seconds()
 		return l, nil
 	}
 	v, err := parseFloat(f[2])
-	l.Value = v
+	l.Threshold = v
 	return l, err
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// probeConn is the TCP connection of a probe. It models what the kernel at each end knows, because that shows
-// whether a server hangs or packets are lost. Connections of clients are simpler: see tcpTransfer.
+// probeConn is the TCP connection of a probe. It models the kernel's TCP state at each end, because agents
+// use that state to tell a hung server from packet loss. Client connections use the simpler tcpMessage.
 type probeConn struct {
 	cluster            *simCluster
 	id                 int
@@ -32,13 +32,14 @@ type tcpFlow struct {
 	conn         *probeConn
 	from, to     int
 	bytesWritten uint64
-	// inFlight are the messages on their way, in the order of their arrival. awaitingRetransmit are those
-	// that must be sent again, or that wait for such a message.
+	// inFlight holds the messages in transit, in the order of their arrival. awaitingRetransmit holds a lost
+	// message and the messages that are queued behind it.
 	inFlight, awaitingRetransmit []probeMessage
 	rto                          time.Duration // retransmission timeout for awaitingRetransmit
-	// bytesDelivered is how many bytes have arrived, and bytesAcked how many of them the sender knows of.
+	// bytesDelivered is the number of bytes that have arrived. bytesAcked is the number of bytes whose
+	// acknowledgement has reached the sender.
 	bytesDelivered, bytesAcked uint64
-	pendingAcks                []tcpAck      // acknowledgements on their way, or not counted yet
+	pendingAcks                []tcpAck      // acknowledgements that are in transit, or that processAcks hasn't added to bytesAcked yet
 	ackRetryQueued             bool          // an event to repeat a lost acknowledgement is queued
 	ackRetryDelay              time.Duration // delay before a lost acknowledgement is repeated
 	retransmits                uint64
@@ -59,9 +60,9 @@ const (
 )
 
 func newProbeConn(p *serverProber, id int, s *simServer) *probeConn {
-	c := &probeConn{cluster: p.agent.cluster, id: id, prober: p, server: s, serverInstance: s.instance}
-	c.toServer = tcpFlow{conn: c, from: p.agent.location, to: s.location, rto: minRTO}
-	c.toProber = tcpFlow{conn: c, from: s.location, to: p.agent.location, rto: minRTO}
+	c := &probeConn{cluster: p.agent.cluster, id: id, prober: p, server: s, serverInstance: s.instanceID}
+	c.toServer = tcpFlow{conn: c, from: p.agent.networkLocation, to: s.networkLocation, rto: minRTO}
+	c.toProber = tcpFlow{conn: c, from: s.networkLocation, to: p.agent.networkLocation, rto: minRTO}
 	return c
 }
 
@@ -182,7 +183,7 @@ func (c *probeConn) tcpStats() probe.TCPStats {
 // sendReset resets the connection, because the server's process has ended.
 func (c *probeConn) sendReset() {
 	if !c.closed {
-		c.cluster.sendTCP(c.server.location, c.prober.agent.location, func() bool { return !c.closed }, func() { c.prober.handleConnReset(c) })
+		c.cluster.sendTCP(c.server.networkLocation, c.prober.agent.networkLocation, func() bool { return !c.closed }, func() { c.prober.handleConnReset(c) })
 	}
 }
 
@@ -194,7 +195,7 @@ func (c *probeConn) sendKeepAlive() {
 		return
 	}
 	c.lastSentAt = cl.now
-	if s := c.server; cl.packetArrives(c.prober.agent.location, s.location) && s.instance != c.serverInstance {
+	if s := c.server; cl.packetArrives(c.prober.agent.networkLocation, s.networkLocation) && s.instanceID != c.serverInstance {
 		c.sendReset()
 	}
 }

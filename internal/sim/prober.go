@@ -9,38 +9,38 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// serverProber probes one server, by the agent's real rules. Only the connections are simulated.
+// serverProber probes one server with the real agent's logic. Only the connections are simulated.
 type serverProber struct {
 	agent  *simAgent
 	server *simServer
 	limits probe.Limits
 
 	sessions       *probe.SessionManager
-	evidence       *probe.Evidence
+	probeHistory   *probe.Evidence
 	judgement      probe.Judgement
 	serverInstance int           // the server's instance when it last answered a CONNECT
 	queueDelay     time.Duration // queue delay that the server last reported
 	conns          []*probeConn
 
-	wakeupAt      time.Time // time of the event that calls runLoopStep. Zero: there is none
-	wakeupVersion int64     // changes with wakeupAt, so that outdated events can be ignored
+	wakeupAt        time.Time // time of the next scheduled call of runLoopStep, or zero if there is none
+	timerGeneration int64     // changes with wakeupAt, so that outdated events can be ignored
 }
 
 func (p *serverProber) start() {
 	now, random := p.agent.clock(), p.agent.cluster.rnd
-	p.evidence, p.judgement = probe.NewEvidence(now), probe.Judgement{}
+	p.probeHistory, p.judgement = probe.NewEvidence(now), probe.Judgement{}
 	p.conns, p.serverInstance, p.queueDelay = nil, 0, 0
 	p.sessions = &probe.SessionManager{
-		Evidence: p.evidence, Limits: p.limits, Transport: p, SessionLifetime: probe.SessionLifetime, RandFloat: random.Float64,
+		Evidence: p.probeHistory, Limits: p.limits, Transport: p, SessionLifetime: probe.SessionLifetime, RandFloat: random.Float64,
 	}
 	p.sessions.Start(now, now.Add(time.Duration(random.Int64N(int64(probe.Interval)))))
 	p.wakeupAt = time.Time{}
 	p.runLoopStep(nil)
 }
 
-// closeAll closes all connections, because the agent has ended.
-func (p *serverProber) closeAll() {
-	p.wakeupVersion++
+// closeAllConns closes all connections, because the agent has ended.
+func (p *serverProber) closeAllConns() {
+	p.timerGeneration++
 	for _, c := range p.conns {
 		c.closed = true
 	}
@@ -48,22 +48,22 @@ func (p *serverProber) closeAll() {
 }
 
 func (p *serverProber) handle(_ int, version int64) {
-	if version != p.wakeupVersion || !p.agent.runOrDefer(p, 0, version) {
+	if version != p.timerGeneration || !p.agent.canRunElseDefer(p, 0, version) {
 		return
 	}
 	p.wakeupAt = time.Time{}
 	p.runLoopStep(nil)
 }
 
-// stepWhenRunnable calls runLoopStep with f as soon as the agent can run.
-func (p *serverProber) stepWhenRunnable(f func(now time.Time)) {
-	instance := p.agent.instance
+// runLoopStepWhenResumed calls runLoopStep with f as soon as the agent can run.
+func (p *serverProber) runLoopStepWhenResumed(f func(now time.Time)) {
+	instance := p.agent.instanceID
 	again := func() {
-		if p.agent.instance == instance {
-			p.stepWhenRunnable(f)
+		if p.agent.instanceID == instance {
+			p.runLoopStepWhenResumed(f)
 		}
 	}
-	if p.agent.runOrDefer(funcHandler(again), 0, 0) {
+	if p.agent.canRunElseDefer(funcHandler(again), 0, 0) {
 		p.runLoopStep(f)
 	}
 }
@@ -76,7 +76,7 @@ func (p *serverProber) runLoopStep(f func(now time.Time)) {
 		p.agent.onPauseDetected()
 	}
 	if last := p.agent.pauseDetector.LastPauseEnd(); !last.IsZero() {
-		p.evidence.RecordPause(last)
+		p.probeHistory.RecordPause(last)
 	}
 	if f != nil {
 		f(now)
@@ -90,15 +90,15 @@ func (p *serverProber) runLoopStep(f func(now time.Time)) {
 	p.scheduleWakeup()
 }
 
-// scheduleWakeup adds an event for the next step.
+// scheduleWakeup schedules the next iteration of the probe loop.
 func (p *serverProber) scheduleWakeup() {
 	due := timing.Earliest(p.sessions.NextWakeup(), p.judgement.RecheckAt)
 	if due.Equal(p.wakeupAt) {
 		return
 	}
-	p.wakeupVersion++
+	p.timerGeneration++
 	p.wakeupAt = due
-	p.agent.cluster.scheduleAt(p.agent.cluster.now+due.Sub(p.agent.clock()), p, 0, p.wakeupVersion)
+	p.agent.cluster.scheduleAt(p.agent.cluster.now+due.Sub(p.agent.clock()), p, 0, p.timerGeneration)
 }
 
 // connByID returns the open connection with this ID, or nil.
@@ -116,12 +116,12 @@ func (p *serverProber) SendRequest(id int, kind probe.RequestKind, packet uint16
 	c, size := p.connByID(id), map[probe.RequestKind]uint64{probe.KindConnect: 60, probe.KindPing: 2, probe.KindHeartbeat: 19}[kind]
 	c.lastSentAt = p.agent.cluster.now
 	c.toServer.send(probeMessage{kind: kind, id: packet}, size)
-	p.evidence.RecordBytesWritten(id, c.toServer.bytesWritten)
+	p.probeHistory.RecordBytesWritten(id, c.toServer.bytesWritten)
 }
 
 // SampleTCPStats implements probe.SessionTransport.
 func (p *serverProber) SampleTCPStats(id int, now time.Time) {
-	p.evidence.RecordTCPStats(id, p.connByID(id).tcpStats(), now)
+	p.probeHistory.RecordTCPStats(id, p.connByID(id).tcpStats(), now)
 }
 
 // Close implements probe.SessionTransport.
@@ -135,16 +135,16 @@ func (p *serverProber) Dial(id int, now time.Time) { p.sendSYN(id, now, p.agent.
 
 // sendSYN opens a TCP connection. If that fails, it tries again until probe.DialTimeout has passed.
 func (p *serverProber) sendSYN(id int, began time.Time, start, rto time.Duration) {
-	cl, s, instance := p.agent.cluster, p.server, p.agent.instance
+	cl, s, instance := p.agent.cluster, p.server, p.agent.instanceID
 	end := func(after time.Duration, r probe.DialResult) {
 		cl.scheduleAfter(after, func() {
-			if p.agent.instance == instance {
-				p.stepWhenRunnable(func(now time.Time) { p.handleDialResult(id, began, r, now) })
+			if p.agent.instanceID == instance {
+				p.runLoopStepWhenResumed(func(now time.Time) { p.handleDialResult(id, began, r, now) })
 			}
 		})
 	}
-	if cl.packetArrives(p.agent.location, s.location) && cl.packetArrives(s.location, p.agent.location) {
-		trip := 2 * cl.packetLatency(p.agent.location, s.location)
+	if cl.packetArrives(p.agent.networkLocation, s.networkLocation) && cl.packetArrives(s.networkLocation, p.agent.networkLocation) {
+		trip := 2 * cl.packetLatency(p.agent.networkLocation, s.networkLocation)
 		if s.dead {
 			end(trip, probe.DialRefused)
 		} else {
@@ -157,7 +157,7 @@ func (p *serverProber) sendSYN(id int, began time.Time, start, rto time.Duration
 		return
 	}
 	cl.scheduleAfter(rto, func() {
-		if p.agent.instance == instance {
+		if p.agent.instanceID == instance {
 			p.sendSYN(id, began, start, 2*rto)
 		}
 	})
@@ -175,7 +175,7 @@ func (p *serverProber) handleDialResult(id int, began time.Time, r probe.DialRes
 
 // handleAnswer receives the server's answer to a probe.
 func (p *serverProber) handleAnswer(c *probeConn, m probeMessage) {
-	p.stepWhenRunnable(func(now time.Time) {
+	p.runLoopStepWhenResumed(func(now time.Time) {
 		if c.closed {
 			return
 		}
@@ -189,8 +189,8 @@ func (p *serverProber) handleAnswer(c *probeConn, m probeMessage) {
 	})
 }
 
-// resetAll resets all connections, because the server has ended.
-func (p *serverProber) resetAll() {
+// resetAllConns resets all connections, because the server has ended.
+func (p *serverProber) resetAllConns() {
 	for _, c := range p.conns {
 		c.sendReset()
 	}
@@ -198,7 +198,7 @@ func (p *serverProber) resetAll() {
 
 // handleConnReset receives the reset of a connection.
 func (p *serverProber) handleConnReset(c *probeConn) {
-	p.stepWhenRunnable(func(now time.Time) {
+	p.runLoopStepWhenResumed(func(now time.Time) {
 		if !c.closed {
 			p.sessions.HandleConnLost(c.id, true, now)
 		}
@@ -207,14 +207,14 @@ func (p *serverProber) handleConnReset(c *probeConn) {
 
 // updateObservation updates what the agent reports about the server.
 func (p *serverProber) updateObservation(now time.Time) {
-	p.judgement = p.evidence.Judge(p.limits, p.judgement, now)
+	p.judgement = p.probeHistory.Judge(p.limits, p.judgement, now)
 	j := &p.judgement
 	if j.Result == "" {
 		return
 	}
-	p.agent.collector.SetObservation(p.server.name, p.limits.AnswerTime, wire.Observation{
-		Result: j.Result, Detail: j.Detail, Incarnation: p.agent.cluster.incarnations[p.serverInstance], QueueDelay: p.queueDelay.Microseconds(),
-		AnswerMicros: p.evidence.MedianLatency(max(p.limits.Window, time.Second), now).Microseconds(),
+	p.agent.reportCollector.SetObservation(p.server.name, p.limits.AnswerTime, wire.Observation{
+		Result: j.Result, Detail: j.Detail, Incarnation: p.agent.cluster.incarnationsByInstance[p.serverInstance], QueueDelay: p.queueDelay.Microseconds(),
+		AnswerMicros: p.probeHistory.MedianLatency(max(p.limits.Window, time.Second), now).Microseconds(),
 	})
 	p.agent.scheduleReport()
 }

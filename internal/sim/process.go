@@ -2,15 +2,15 @@ package sim
 
 import "time"
 
-// simProcess is a program on a node. It can be suspended, get no CPU time, end and start again. While it
-// can't run, its events wait, as packets wait in the kernel's buffers.
+// simProcess is a simulated process on a node. It can be suspended, starved of CPU time, killed and
+// restarted. While it can't run, its events are queued, like packets in the kernel's buffers.
 type simProcess struct {
-	cluster  *simCluster
-	location int // where the process is in the network. See simNetwork
-	// instance changes at each start, so that events for an earlier run can be ignored.
-	instance int
-	dead     bool
-	diedAt   time.Duration
+	cluster         *simCluster
+	networkLocation int // where the process is in the network. See simNetwork
+	// instanceID changes at each start, so that events for an earlier run can be ignored.
+	instanceID int
+	dead       bool
+	diedAt     time.Duration
 
 	suspended      bool          // suspended by SIGSTOP
 	pausedUntil    time.Duration // the process gets no CPU time until this time
@@ -26,9 +26,9 @@ func (p *simProcess) isRunning() bool {
 	return !p.dead && !p.suspended && p.pausedUntil <= p.cluster.now
 }
 
-// runOrDefer reports whether the process can handle an event now. If it is suspended, the event is deferred.
+// canRunElseDefer reports whether the process can handle an event now. If it is suspended, the event is deferred.
 // If it is dead, the event is lost.
-func (p *simProcess) runOrDefer(h eventHandler, kind int, arg int64) bool {
+func (p *simProcess) canRunElseDefer(h eventHandler, kind int, arg int64) bool {
 	switch {
 	case p.dead:
 		return false
@@ -49,7 +49,7 @@ func (p *simProcess) resume() {
 	p.replayDeferredEvents()
 }
 
-// pauseFor gives the process no CPU time for the time d.
+// pauseFor starves the process of CPU time for the duration d.
 func (p *simProcess) pauseFor(d time.Duration) {
 	if until := p.cluster.now + d; until > p.pausedUntil {
 		p.totalPauseTime += until - max(p.pausedUntil, p.cluster.now)
@@ -74,7 +74,8 @@ func (k *pauseEndHandler) handle(int, int64) {
 	p.replayDeferredEvents()
 }
 
-// replayDeferredEvents repeats the events that waited, in their order.
+// replayDeferredEvents reschedules, in their original order, the events that were deferred while the process
+// couldn't run.
 func (p *simProcess) replayDeferredEvents() {
 	if !p.isRunning() {
 		return
@@ -92,5 +93,5 @@ func (p *simProcess) markDead() {
 
 func (p *simProcess) markStarted() {
 	p.dead = false
-	p.instance++
+	p.instanceID++
 }

@@ -10,72 +10,72 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// Property is a guarantee that Rollcall must keep under any fault.
-type Property string
+// Invariant is a guarantee that Rollcall must keep under any fault.
+type Invariant string
 
-// These properties are checked during the whole run.
+// These invariants are checked during the whole run.
 const (
-	PropertyTwoSources      Property = "a server is taken out of service only if two independent observers agree"
-	PropertyBrakeHolds      Property = "nothing happens while failover is stopped"
-	PropertyFewOutOfService Property = "at most 10 % of the servers are out of service, without old failures"
-	PropertyHalfInService   Property = "no Failover begins once half of the servers are out of service"
-	PropertyBelowCapacity   Property = "no server gets more clients than it can take"
-	PropertyNotMovedTwice   Property = "no client has to move twice within 30s without another fault"
-	PropertyNoFalseOffline  Property = "no running client is marked offline"
+	InvariantTwoObserversAgree      Invariant = "a server is taken out of service only if two independent observers agree"
+	InvariantNoActionWhileFrozen    Invariant = "nothing happens while failover is stopped"
+	InvariantFewServersOutOfService Invariant = "at most 10 % of the servers are out of service, without old failures"
+	InvariantHalfOfServersInService Invariant = "no Failover begins once half of the servers are out of service"
+	InvariantServersBelowCapacity   Invariant = "no server gets more clients than it can take"
+	InvariantNoClientMovedTwice     Invariant = "no client has to move twice within 30s without another fault"
+	InvariantNoClientFalselyOffline Invariant = "no running client is marked offline"
 )
 
-// These properties are checked once all faults have been over for a while.
+// These invariants are checked once all faults have been over for a while.
 const (
-	PropertyFailoversEnd Property = "every Failover ends"
-	PropertyAllOnline    Property = "every client is online again"
-	PropertyLoadEven     Property = "every server has about the same number of clients"
+	InvariantFailoversFinish  Invariant = "every Failover ends"
+	InvariantAllClientsOnline Invariant = "every client is online again"
+	InvariantLoadBalanced     Invariant = "every server has about the same number of clients"
 )
 
-// Properties lists every Property.
-var Properties = []Property{PropertyTwoSources, PropertyBrakeHolds, PropertyFewOutOfService, PropertyHalfInService, PropertyBelowCapacity, PropertyNotMovedTwice, PropertyNoFalseOffline, PropertyFailoversEnd, PropertyAllOnline, PropertyLoadEven}
+// Invariants lists every Invariant.
+var Invariants = []Invariant{InvariantTwoObserversAgree, InvariantNoActionWhileFrozen, InvariantFewServersOutOfService, InvariantHalfOfServersInService, InvariantServersBelowCapacity, InvariantNoClientMovedTwice, InvariantNoClientFalselyOffline, InvariantFailoversFinish, InvariantAllClientsOnline, InvariantLoadBalanced}
 
 // checkFinalState checks what must hold once all faults have been over for a while.
 func (o *runChecker) checkFinalState() {
-	lost, unfinished, _ := o.cluster.finalCounts()
+	lost, unfinished, _ := o.cluster.endOfRunStats()
 	if unfinished > 0 {
-		o.noteViolation(PropertyFailoversEnd, fmt.Sprintf("%d haven't", unfinished))
+		o.noteViolation(InvariantFailoversFinish, fmt.Sprintf("%d haven't", unfinished))
 	}
 	if lost > 0 {
-		o.noteViolation(PropertyAllOnline, fmt.Sprintf("%d aren't", lost))
+		o.noteViolation(InvariantAllClientsOnline, fmt.Sprintf("%d aren't", lost))
 	}
 	loads, total := make([]int, len(o.cluster.servers)), 0
 	for _, c := range o.cluster.clients {
 		if c.state == clientOnline && !c.offline {
-			loads[c.server]++
+			loads[c.serverIndex]++
 			total++
 		}
 	}
 	// The controller doesn't rebalance small differences in load, so they are tolerated here.
 	mean := float64(total) / float64(len(loads))
 	if over := float64(slices.Max(loads)) - max(plan.MaxLoadRatioAfterFailure*mean, mean+plan.MinRebalanceExcess); over > 0 {
-		o.noteViolation(PropertyLoadEven, fmt.Sprintf("one has %.0f clients too many", over))
+		o.noteViolation(InvariantLoadBalanced, fmt.Sprintf("one has %.0f clients too many", over))
 	}
 }
 
 // checkNewFailover checks a Failover that the controller is about to create.
 func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
-	server := o.cluster.serverIndex[fo.Namespace+"/"+fo.Spec.Server]
+	server := o.cluster.serverIndexByName[fo.Namespace+"/"+fo.Spec.Server]
 	label := map[v1alpha1.FailoverReason]string{v1alpha1.FailoverReturned: "clients return", v1alpha1.FailoverRebalance: "load balanced"}[fo.Spec.Reason]
 	o.plot.addNote(label, "Failover of %s begins: %s", serverName(server), fo.Spec.Reason)
-	pop := r.Group(installation.Namespace, serversPresence)
+	pop := r.Group(installation.Namespace, serversPresenceName)
 	if pop.FailoverBrake(r).FailoverStopped {
-		o.noteViolation(PropertyBrakeHolds, "the controller creates a Failover")
+		o.noteViolation(InvariantNoActionWhileFrozen, "the controller creates a Failover")
 	}
 	if label != "" { // this Failover only balances the load, and the server stays in service
 		return
 	}
 	if !o.hasRecentFault(kindServer, server) {
-		o.falseFailovers++
+		o.unnecessaryFailovers++
 	}
-	if v := pop.Judgement.Verdicts[serverName(server)]; !o.cluster.hasTwoSources(server, &v) {
-		o.noteViolation(PropertyTwoSources, fmt.Sprintf("only %v do", v.EvidenceSources))
+	if v := pop.Judgement.Verdicts[serverName(server)]; !o.cluster.hasTwoEvidenceSources(server, &v) {
+		o.noteViolation(InvariantTwoObserversAgree, fmt.Sprintf("only %v do", v.EvidenceSources))
 	}
-	out, old := 1, 0 // out includes the server of this Failover
+	out, old := 1, 0 // out starts at 1 to count the server of the new Failover
 	for i, x := range pop.PlanServerStates {
 		switch {
 		case x.OutOfService && x.Verdict.IsOldFailure:
@@ -85,18 +85,19 @@ func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
 		}
 	}
 	if allowed := max(1, len(o.cluster.servers)/10); out > allowed {
-		o.noteViolation(PropertyFewOutOfService, fmt.Sprintf("%d are", out))
+		o.noteViolation(InvariantFewServersOutOfService, fmt.Sprintf("%d are", out))
 	}
 	if out+old > max(1, len(o.cluster.servers)/2) {
-		o.noteViolation(PropertyHalfInService, fmt.Sprintf("%d of %d would be", out+old, len(o.cluster.servers)))
+		o.noteViolation(InvariantHalfOfServersInService, fmt.Sprintf("%d of %d would be", out+old, len(o.cluster.servers)))
 	}
 	if !o.targetsHaveRoom(pop, fo) {
-		o.noteViolation(PropertyBelowCapacity, fmt.Sprintf("the Failover of %s moves too many", serverName(server)))
+		o.noteViolation(InvariantServersBelowCapacity, fmt.Sprintf("the Failover of %s moves too many", serverName(server)))
 	}
 }
 
-// targetsHaveRoom reports whether the targets of a Failover can take its clients, together with those of
-// Failovers in progress. They must stay below their capacity and below plan.MaxLoadRatio times the mean.
+// targetsHaveRoom reports whether the destination servers of a Failover can take its clients, in addition to
+// the clients from Failovers in progress. Each destination must stay below its capacity, and below
+// plan.MaxLoadRatio times the mean load.
 func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failover) bool {
 	incoming, leaving := map[string]float64{}, map[string]bool{fo.Namespace + "/" + fo.Spec.Server: true}
 	for _, a := range pop.ActiveFailovers {
@@ -116,7 +117,7 @@ func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failov
 	clients := float64(byName[fo.Namespace+"/"+fo.Spec.Server].Sessions) // clients that haven't left yet
 	total, receivers := clients, 0.0
 	for _, x := range byName {
-		if x.Verdict.State == verdict.Alive && !x.OutOfService && !x.Exempt && x.Address != "" && max(x.QueueDelay, x.AnswerTime) < o.cluster.cfg.AnswerTime/2 && !leaving[x.Name] {
+		if x.Verdict.State == verdict.Alive && !x.OutOfService && !x.Exempt && x.Address != "" && max(x.QueueDelay, x.AnswerTime) < o.cluster.cfg.OverloadAnswerTime/2 && !leaving[x.Name] {
 			total += float64(x.Sessions) + incoming[x.Name]
 			receivers++
 		}
@@ -129,19 +130,19 @@ func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failov
 		x := byName[fo.Namespace+"/"+t.Server]
 		share := clients * float64(t.Weight) / float64(weights)
 		after := float64(x.Sessions) + share + incoming[x.Name]
-		if receivers == 0 || after > plan.MaxLoadRatio*total/receivers+2 && share > 1 || after > float64(o.cluster.cfg.Capacity)+2 {
+		if receivers == 0 || after > plan.MaxLoadRatio*total/receivers+2 && share > 1 || after > float64(o.cluster.cfg.MaxClientsPerServer)+2 {
 			return false
 		}
 	}
 	return true
 }
 
-// hasTwoSources reports whether a verdict on a server has two independent sources of evidence. These are a
-// severer and an observer, or observers in two zones. If all observers of the server are in one zone, two
-// nodes are enough.
-func (cl *simCluster) hasTwoSources(server int, v *verdict.Verdict) bool {
+// hasTwoEvidenceSources reports whether the controller's verdict on a server rests on two independent
+// sources: either an agent and the severer on the server's node, or agents in two zones. If all agents that
+// observe the server are in one zone, two different nodes are enough.
+func (cl *simCluster) hasTwoEvidenceSources(server int, v *verdict.Verdict) bool {
 	assigned, zones, names := map[string]bool{}, map[int]bool{}, 0
-	for _, a := range cl.observers[server] {
+	for _, a := range cl.observersByServer[server] {
 		assigned[a.Zone] = true
 	}
 	for _, x := range v.EvidenceSources {

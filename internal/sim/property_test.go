@@ -41,28 +41,28 @@ func drawScenario(t *rapid.T) *Scenario {
 		verb := rapid.SampledFrom([]string{
 			"stop", "hang", "crash", "slow", "kill", "cut", "cut", "lose", "stall", "starve", "bursts", "away", "unseat", "jump", "herd", "restart", "pause", "load",
 		}).Draw(t, "verb")
-		s := FaultStep{At: at, Verb: verb, Args: map[string]string{"for": lasts.String()}}
+		s := FaultStep{StartAt: at, FaultName: verb, Args: map[string]string{"for": lasts.String()}}
 		switch verb {
 		case "stop", "hang":
-			s.Subject = one("server", cfg.Servers)
+			s.TargetName = one("server", cfg.Servers)
 		case "slow":
-			s.Subject, s.Args["by"] = one("server", cfg.Servers), fmt.Sprintf("%dms", rapid.IntRange(100, 3000).Draw(t, "by"))
+			s.TargetName, s.Args["by"] = one("server", cfg.Servers), fmt.Sprintf("%dms", rapid.IntRange(100, 3000).Draw(t, "by"))
 		case "load":
-			s.Subject, s.Args["factor"] = one("server", cfg.Servers), fmt.Sprint(rapid.IntRange(10, 20000).Draw(t, "factor"))
+			s.TargetName, s.Args["factor"] = one("server", cfg.Servers), fmt.Sprint(rapid.IntRange(10, 20000).Draw(t, "factor"))
 		case "crash":
-			s.Subject, s.Args = one("server", cfg.Servers), map[string]string{"restart": lasts.String()}
+			s.TargetName, s.Args = one("server", cfg.Servers), map[string]string{"restart": lasts.String()}
 		case "restart":
-			s.Subject, s.Args = one("server", cfg.Servers), map[string]string{"down": lasts.String()}
+			s.TargetName, s.Args = one("server", cfg.Servers), map[string]string{"down": lasts.String()}
 		case "kill":
-			s.Subject = one("node", nodes)
+			s.TargetName = one("node", nodes)
 		case "stall":
-			s.Subject = one("agent", nodes)
+			s.TargetName = one("agent", nodes)
 		case "starve":
-			s.Subject, s.Args["run"], s.Args["period"] = one("node", nodes), "100ms", fmt.Sprintf("%dms", rapid.IntRange(200, 3000).Draw(t, "period"))
+			s.TargetName, s.Args["run"], s.Args["period"] = one("node", nodes), "100ms", fmt.Sprintf("%dms", rapid.IntRange(200, 3000).Draw(t, "period"))
 		case "bursts":
-			s.Subject, s.Args["every"], s.Args["last"] = "nodes", "10s", "1s"
+			s.TargetName, s.Args["every"], s.Args["last"] = "nodes", "10s", "1s"
 		case "jump":
-			s.Subject, s.Args = rapid.SampledFrom([]string{one("agent", nodes), one("server", cfg.Servers)}).Draw(t, "whose"), map[string]string{"by": "20s"}
+			s.TargetName, s.Args = rapid.SampledFrom([]string{one("agent", nodes), one("server", cfg.Servers)}).Draw(t, "whose"), map[string]string{"by": "20s"}
 		case "herd":
 			s.Args = map[string]string{"share": "0.5"}
 		case "cut", "lose":
@@ -89,7 +89,7 @@ func drawScenario(t *rapid.T) *Scenario {
 	return sc
 }
 
-// TestProperties checks all Properties in random scenarios. By default, each of three subtests runs the same
+// TestProperties checks all Invariants in random scenarios. By default, each of three subtests runs the same
 // 50 scenarios each time. With `make sim`, each runs 1,000 new ones.
 func TestProperties(t *testing.T) {
 	useFixedSeed(t)
@@ -130,11 +130,11 @@ func checkProperties(t *rapid.T) {
 			steps = append(steps, s.String())
 		}
 		t.Fatalf("%s\nin %+v\n%s\nend %v\n%s", strings.Join(cl.checker.violations, "\n"), sc.Cluster, strings.Join(steps, "\n"), sc.Duration,
-			strings.Join(TraceScenario(sc, seed).Notes(), "\n")) // runs the same scenario again to print its events
+			strings.Join(PlotScenario(sc, seed).EventLogLines(), "\n")) // runs the same scenario again to print its events
 	}
 }
 
-// TestPropertyChecksDetectViolations violates each Property, to test the checks themselves.
+// TestPropertyChecksDetectViolations violates each Invariant, to test the checks themselves.
 func TestPropertyChecksDetectViolations(t *testing.T) {
 	cfg := DefaultClusterConfig()
 	cfg.Clients = 300
@@ -146,63 +146,63 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 		cl.runUntil(5 * time.Second)
 		return cl, cl.controllers[0]
 	}
-	// move returns a Failover that violates no Property.
+	// move returns a Failover that violates no Invariant.
 	move := func(cl *simCluster, c *simController) (*judge.MemberGroup, *v1alpha1.Failover) {
 		cl.checker.beginFault(kindServer, 0, true)
-		by, pop := cl.observers[0], c.lastResult.Group(installation.Namespace, serversPresence)
+		by, pop := cl.observersByServer[0], c.lastResult.Group(installation.Namespace, serversPresenceName)
 		pop.Judgement.Verdicts[serverName(0)] = verdict.Verdict{State: verdict.Overloaded, FailureProven: true, EvidenceSources: []string{by[0].Name, by[1].Name}}
 		return pop, &v1alpha1.Failover{ObjectMeta: metav1.ObjectMeta{Namespace: installation.Namespace}, Spec: v1alpha1.FailoverSpec{
 			Server: "server-0", Reason: v1alpha1.FailoverOverloaded, Clients: 20,
 			Targets: []v1alpha1.FailoverTarget{{Server: "server-1", Weight: 10}, {Server: "server-2", Weight: 10}},
 		}}
 	}
-	breaks := map[Property]func(cl *simCluster, c *simController){
-		PropertyTwoSources: func(cl *simCluster, c *simController) {
+	breaks := map[Invariant]func(cl *simCluster, c *simController){
+		InvariantTwoObserversAgree: func(cl *simCluster, c *simController) {
 			pop, fo := move(cl, c)
 			v := pop.Judgement.Verdicts[serverName(0)]
 			v.EvidenceSources = v.EvidenceSources[:1]
 			pop.Judgement.Verdicts[serverName(0)] = v
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyBrakeHolds: func(cl *simCluster, c *simController) {
+		InvariantNoActionWhileFrozen: func(cl *simCluster, c *simController) {
 			pop, fo := move(cl, c)
 			pop.Judgement.Brake.FailoverStopped = true
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyFewOutOfService: func(cl *simCluster, c *simController) {
+		InvariantFewServersOutOfService: func(cl *simCluster, c *simController) {
 			pop, fo := move(cl, c)
 			pop.PlanServerStates[1].OutOfService, pop.PlanServerStates[2].OutOfService = true, true
 			fo.Spec.Targets = nil
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyHalfInService: func(cl *simCluster, c *simController) {
+		InvariantHalfOfServersInService: func(cl *simCluster, c *simController) {
 			pop, fo := move(cl, c)
 			pop.PlanServerStates[1].OutOfService, pop.PlanServerStates[1].Verdict.IsOldFailure = true, true
 			fo.Spec.Targets = fo.Spec.Targets[1:]
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyBelowCapacity: func(cl *simCluster, c *simController) {
+		InvariantServersBelowCapacity: func(cl *simCluster, c *simController) {
 			_, fo := move(cl, c)
 			fo.Spec.Targets[0].Weight = 200
 			cl.checker.checkNewFailover(c.lastResult, fo)
 		},
-		PropertyNotMovedTwice: func(cl *simCluster, _ *simController) {
+		InvariantNoClientMovedTwice: func(cl *simCluster, _ *simController) {
 			x := cl.clients[0]
-			x.leaveReason, x.moveCount, x.movedAt = leftDirected, 1, cl.now-time.Second
+			x.disconnectReason, x.moveCount, x.movedAt = disconnectRedirected, 1, cl.now-time.Second
 			cl.checker.noteClientMoved(x, cl.servers[1])
 		},
-		PropertyNoFalseOffline: func(cl *simCluster, _ *simController) { cl.clients[0].declareOffline() },
-		PropertyFailoversEnd: func(cl *simCluster, _ *simController) {
+		InvariantNoClientFalselyOffline: func(cl *simCluster, _ *simController) { cl.clients[0].declareOffline() },
+		InvariantFailoversFinish: func(cl *simCluster, _ *simController) {
 			cl.failovers = append(cl.failovers, &trackedFailover{object: &v1alpha1.Failover{}})
 		},
-		PropertyAllOnline: func(cl *simCluster, _ *simController) { cl.clients[0].state = clientWaiting },
-		PropertyLoadEven: func(cl *simCluster, _ *simController) {
+		InvariantAllClientsOnline: func(cl *simCluster, _ *simController) { cl.clients[0].state = clientWaitingToReconnect },
+		InvariantLoadBalanced: func(cl *simCluster, _ *simController) {
 			for _, x := range cl.clients[:40] {
-				x.server = 0
+				x.serverIndex = 0
 			}
 		},
 	}
-	for _, p := range Properties {
+	for _, p := range Invariants {
 		t.Run(string(p), func(t *testing.T) {
 			cl, c := fresh()
 			cl.checker.checkFinalState()
@@ -214,7 +214,7 @@ func TestPropertyChecksDetectViolations(t *testing.T) {
 			cl, c = fresh()
 			breaks[p](cl, c)
 			cl.checker.checkFinalState()
-			if !cl.checker.violated[p] {
+			if !cl.checker.violatedInvariants[p] {
 				t.Errorf("the check found only %v", cl.checker.violations)
 			}
 		})

@@ -2,8 +2,8 @@ package sim
 
 import "time"
 
-// eventHandler reacts to events. kind and arg describe what has happened. Most events need nothing else, so
-// they cost no allocation.
+// eventHandler handles simulation events. kind and arg describe the event. These two integers are enough for
+// most events, which avoids allocating a closure for each.
 type eventHandler interface{ handle(kind int, arg int64) }
 
 // funcHandler is a handler that calls a function.
@@ -32,7 +32,7 @@ type eventQueue struct {
 	handledEvents uint64
 }
 
-// scheduleAt adds an event. If its time has passed, it happens now.
+// scheduleAt schedules an event for the simulated time at, or for the current time if at is in the past.
 func (q *eventQueue) scheduleAt(at time.Duration, h eventHandler, kind int, arg int64) {
 	e := queuedEvent{at: max(at, q.now), seq: q.nextSeq, kind: kind, arg: arg, handler: h}
 	q.nextSeq++

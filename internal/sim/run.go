@@ -9,10 +9,10 @@ import (
 // Result has the results of all runs of a scenario.
 type Result struct {
 	Scenario *Scenario
-	// Figures has the values that were measured, by the names in figureNames.
-	Figures map[string]float64
-	// Violations describe when a Property didn't hold.
-	Violations []string
+	// Metrics maps the names in metricNames to the measured values.
+	Metrics map[string]float64
+	// InvariantViolations describe when a Invariant didn't hold.
+	InvariantViolations []string
 	// UndetectedFaults are the faults that Rollcall should have detected and didn't.
 	UndetectedFaults []string
 	// Baselines are the results of other detectors, by name.
@@ -21,51 +21,51 @@ type Result struct {
 	EventCount uint64
 }
 
-// BaselineResult is the result of another detector.
+// BaselineResult is the result of a failure detector that Rollcall is compared with.
 type BaselineResult struct {
-	// Faults is the number of faults that the detector should have detected, and Detected the number that it
-	// has.
-	Faults, Detected int
-	// P50 and P99 are quantiles of the time until the detector found a fault, in seconds.
-	P50, P99 float64
+	// InjectedFaults is the number of faults that the detector was expected to detect. DetectedFaults is the
+	// number that it detected.
+	InjectedFaults, DetectedFaults int
+	// DetectionP50Seconds and DetectionP99Seconds are quantiles of the time until the detector found a fault, in seconds.
+	DetectionP50Seconds, DetectionP99Seconds float64
 	// FalsePositives is how often the detector reported something healthy as failed. FalsePositiveSeconds is
 	// how long these reports lasted in all.
 	FalsePositives       int
 	FalsePositiveSeconds float64
-	// Restarts is the number of processes that the detector restarted.
-	Restarts int
+	// ServerRestarts is the number of processes that the detector restarted.
+	ServerRestarts int
 }
 
-// figureNames are the measured values (figures) for which a scenario can have limits. Times are in seconds.
-var figureNames = []string{
+// metricNames lists the metrics for which a scenario can set limits. Times are in seconds.
+var metricNames = []string{
 	"verdict.p50", "verdict.p99", "verdict.max", // how long it took to detect that a server has failed
 	"node.p50", "node.p99", "node.max", // how long it took to detect that a node has failed
 	"missed",                        // faults that weren't detected
 	"false.verdicts", "false.nodes", // healthy servers and nodes that were detected as failed
 	"false.failovers",       // Failovers of healthy servers
-	"mistaken",              // how long healthy servers and nodes were detected as failed, in all
+	"mistaken",              // total time for which healthy servers and nodes were reported as failed
 	"failovers", "levelled", // Failovers that took a server out of service, and those that only balanced load
 	"unfinished",               // Failovers that hadn't ended at the end of the run
 	"offline", "false.offline", // clients that were marked offline, and those of them that could reach a server
-	"first.moved", "all.moved", // from a fault until the first and the last client had left the server
+	"first.moved", "all.moved", // time from a fault until the first and the last client had left the failed server
 	"left.behind",    // clients that were still on a failed server when its fault ended
 	"moves", "twice", // how often clients changed servers, and clients that did so more than once
 	"peak",       // highest load of a server after a fault, relative to the mean
 	"unevenness", // highest load of a server at the end of the run, relative to the mean
 	"lost",       // clients that weren't online at the end of the run
-	"frozen",     // decisions while failover was stopped
-	"violations", // how often a Property did not hold
+	"frozen",     // number of controller decisions that were made while failover was stopped
+	"violations", // how often a Invariant did not hold
 }
 
 // resultAccumulator adds up the results of runs.
 type resultAccumulator struct {
 	*Result
-	detectionTimes map[string][]float64 // by the name of a figure or of a baseline detector
+	detectionTimes map[string][]float64 // seconds until each fault was detected, keyed by "verdict", "node" or the name of a baseline detector
 }
 
 // Run runs a scenario RunCount times. If withBaselines is true, it also runs it for other detectors.
 func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
-	s := &resultAccumulator{&Result{Scenario: sc, Figures: map[string]float64{}, Baselines: map[string]BaselineResult{}}, map[string][]float64{}}
+	s := &resultAccumulator{&Result{Scenario: sc, Metrics: map[string]float64{}, Baselines: map[string]BaselineResult{}}, map[string][]float64{}}
 	for n := range sc.RunCount {
 		seed := seed + uint64(n)*0x9e3779b97f4a7c15
 		cl := newSimCluster(sc.Cluster, seed, true)
@@ -75,7 +75,7 @@ func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
 		if !withBaselines || sc.SkipBaselines {
 			continue
 		}
-		for _, group := range baselineGroups {
+		for _, group := range baselineDetectorFactories {
 			cl := newSimCluster(sc.Cluster, seed, false)
 			for _, d := range group(cl) {
 				cl.checker.statsByDetector[d.name()] = newDetectorStats()
@@ -88,20 +88,20 @@ func Run(sc *Scenario, seed uint64, withBaselines bool) *Result {
 	}
 	for _, figure := range []string{"verdict", "node"} {
 		if took := s.detectionTimes[figure]; len(took) > 0 {
-			s.Figures[figure+".p50"], s.Figures[figure+".p99"], s.Figures[figure+".max"] = quantile(took, 0.5), quantile(took, 0.99), slices.Max(took)
+			s.Metrics[figure+".p50"], s.Metrics[figure+".p99"], s.Metrics[figure+".max"] = quantile(took, 0.5), quantile(took, 0.99), slices.Max(took)
 		}
 	}
 	for name, r := range s.Baselines {
 		if took := s.detectionTimes[name]; len(took) > 0 {
-			r.Detected, r.P50, r.P99 = len(took), quantile(took, 0.5), quantile(took, 0.99)
+			r.DetectedFaults, r.DetectionP50Seconds, r.DetectionP99Seconds = len(took), quantile(took, 0.5), quantile(took, 0.99)
 			s.Baselines[name] = r
 		}
 	}
 	return s.Result
 }
 
-// Record runs a scenario once, and records the inputs and decisions of its first controller.
-func Record(sc *Scenario, seed uint64, to io.Writer) error {
+// RecordScenario runs a scenario once, and records the inputs and decisions of its first controller.
+func RecordScenario(sc *Scenario, seed uint64, to io.Writer) error {
 	cl := newRecordedSimCluster(sc.Cluster, seed, true, to)
 	cl.scheduleSteps(sc.Steps)
 	cl.runUntil(sc.Duration)
@@ -117,19 +117,19 @@ func (cl *simCluster) noteRecordingError(err error) {
 
 // addRollcallRun adds the results of a run with Rollcall.
 func (s *resultAccumulator) addRollcallRun(cl *simCluster) {
-	o, t := cl.checker, cl.checker.statsByDetector[rollcallDetector]
-	add := func(name string, n int) { s.Figures[name] += float64(n) }
-	most := func(name string, v float64) { s.Figures[name] = max(s.Figures[name], v) }
+	o, t := cl.checker, cl.checker.statsByDetector[rollcallDetectorName]
+	add := func(name string, n int) { s.Metrics[name] += float64(n) }
+	most := func(name string, v float64) { s.Metrics[name] = max(s.Metrics[name], v) }
 	for _, f := range o.faults {
 		if !f.mustBeDetected {
 			continue
 		}
-		if at, found := f.detectedAt[rollcallDetector]; !found {
+		if at, found := f.detectedAtByDetector[rollcallDetectorName]; !found {
 			add("missed", 1)
 			s.UndetectedFaults = append(s.UndetectedFaults, f.String())
 		} else {
 			figure := "verdict"
-			if f.kind == kindNode {
+			if f.targetKind == kindNode {
 				figure = "node"
 			}
 			s.detectionTimes[figure] = append(s.detectionTimes[figure], (at - f.beganAt).Seconds())
@@ -137,13 +137,13 @@ func (s *resultAccumulator) addRollcallRun(cl *simCluster) {
 		if f.affectedClients == 0 {
 			continue
 		}
-		if f.firstDepartureAt >= 0 {
-			most("first.moved", (f.firstDepartureAt - f.beganAt).Seconds())
+		if f.firstClientMovedAt >= 0 {
+			most("first.moved", (f.firstClientMovedAt - f.beganAt).Seconds())
 		}
-		if f.lastDepartureAt >= 0 {
-			most("all.moved", (f.lastDepartureAt - f.beganAt).Seconds())
+		if f.lastClientMovedAt >= 0 {
+			most("all.moved", (f.lastClientMovedAt - f.beganAt).Seconds())
 		} else {
-			add("left.behind", f.affectedClients-f.departedClients)
+			add("left.behind", f.affectedClients-f.movedClients)
 		}
 	}
 	drains := 0
@@ -152,25 +152,25 @@ func (s *resultAccumulator) addRollcallRun(cl *simCluster) {
 			drains++
 		}
 	}
-	lost, unfinished, uneven := cl.finalCounts()
+	lost, unfinished, uneven := cl.endOfRunStats()
 	for name, n := range map[string]int{
-		"false.verdicts": t.falsePositives - o.falseNodeVerdicts, "false.nodes": o.falseNodeVerdicts, "false.failovers": o.falseFailovers,
+		"false.verdicts": t.falsePositives - o.falseNodeFailures, "false.nodes": o.falseNodeFailures, "false.failovers": o.unnecessaryFailovers,
 		"failovers": drains, "levelled": len(cl.failovers) - drains, "unfinished": unfinished,
 		"offline": o.offlineClients + o.falseOfflineClients, "false.offline": o.falseOfflineClients, "lost": lost,
-		"moves": o.clientMoves, "twice": o.clientsMovedTwice, "frozen": o.frozenDecisions, "violations": len(o.violations),
+		"moves": o.clientMoves, "twice": o.clientsMovedTwice, "frozen": o.decisionsWhileFrozen, "violations": len(o.violations),
 	} {
 		add(name, n)
 	}
-	s.Figures["mistaken"] += t.totalFalsePositiveTime(cl.now).Seconds()
+	s.Metrics["mistaken"] += t.totalFalsePositiveTime(cl.now).Seconds()
 	most("peak", o.peakLoadRatio)
 	most("unevenness", uneven)
-	s.Violations = append(s.Violations, o.violations...)
+	s.InvariantViolations = append(s.InvariantViolations, o.violations...)
 	s.EventCount += cl.handledEvents
 }
 
-// finalCounts returns the number of clients that aren't online, the number of Failovers in progress, and the
+// endOfRunStats returns the number of clients that aren't online, the number of Failovers in progress, and the
 // highest load of a server relative to the mean.
-func (cl *simCluster) finalCounts() (lost, unfinished int, uneven float64) {
+func (cl *simCluster) endOfRunStats() (lost, unfinished int, uneven float64) {
 	loads := make([]int, len(cl.servers))
 	for _, c := range cl.clients {
 		switch {
@@ -178,7 +178,7 @@ func (cl *simCluster) finalCounts() (lost, unfinished int, uneven float64) {
 		case c.state != clientOnline || c.offline:
 			lost++
 		default:
-			loads[c.server]++
+			loads[c.serverIndex]++
 		}
 	}
 	for _, f := range cl.failovers {
@@ -195,7 +195,7 @@ func (cl *simCluster) finalCounts() (lost, unfinished int, uneven float64) {
 // addBaselineRun adds the results of a run with other detectors.
 func (s *resultAccumulator) addBaselineRun(cl *simCluster) {
 	for name, t := range cl.checker.statsByDetector {
-		if name == rollcallDetector {
+		if name == rollcallDetectorName {
 			continue
 		}
 		r := s.Baselines[name]
@@ -203,14 +203,14 @@ func (s *resultAccumulator) addBaselineRun(cl *simCluster) {
 			if !f.mustBeDetected || !shouldDetect(name, f) {
 				continue
 			}
-			r.Faults++
-			if at, found := f.detectedAt[name]; found {
+			r.InjectedFaults++
+			if at, found := f.detectedAtByDetector[name]; found {
 				s.detectionTimes[name] = append(s.detectionTimes[name], (at - f.beganAt).Seconds())
 			}
 		}
 		r.FalsePositives += t.falsePositives
 		r.FalsePositiveSeconds += t.totalFalsePositiveTime(cl.now).Seconds()
-		r.Restarts += t.restarts
+		r.ServerRestarts += t.serverRestarts
 		s.Baselines[name] = r
 	}
 	s.EventCount += cl.handledEvents

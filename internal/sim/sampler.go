@@ -18,8 +18,8 @@ const (
 	samplerReportLatency = 20 * time.Millisecond
 )
 
-// cgroupSampler looks at the cgroup of one server. While the server gets no CPU time, it counts as throttled by
-// its CPU limit.
+// cgroupSampler simulates the sampling of one server's cgroup. Any time in which the server gets no CPU
+// counts as throttling by its CPU limit.
 type cgroupSampler struct {
 	server       *simServer
 	meter        cgroup.PressureMeter
@@ -41,18 +41,19 @@ func (k *cgroupSampler) handle(int, int64) {
 	cl.scheduleAt(cl.now+wait, k, 0, 0)
 }
 
-// putPressureReport writes the severer's report about a server's cgroup.
+// putPressureReport publishes the resource pressure of a server's cgroup, as the severer on the server's node
+// would report it.
 func (e *simEtcd) putPressureReport(s *simServer, pressure cgroup.Pressure) {
-	by := wire.KernelObserver(nodeName(s.location))
-	o := record.Observation{Node: nodeName(s.location), BootTime: 1, Observation: wire.Observation{
+	by := wire.KernelObserver(nodeName(s.networkLocation))
+	o := record.Observation{Node: nodeName(s.networkLocation), BootTime: 1, Observation: wire.Observation{
 		Result: wire.ProbeOK, Incarnation: string(e.cluster.api.serverPods[s.id].UID), Pressure: wire.ResourcePressure{Kind: string(pressure.Kind)},
 	}}
 	if pressure.Kind != "" {
 		o.Pressure.Detail = pressure.String()
 	}
 	e.cluster.publishToControllers(putUpdate(record.ObservationKey{Server: s.name, Observer: by}, o))
-	// The severer reports through another server.
-	through := e.cluster.servers[(s.id+1)%len(e.cluster.servers)].instance
+	// Give the reporting severer a session on a heartbeat server other than the one that it reports on.
+	through := e.cluster.servers[(s.id+1)%len(e.cluster.servers)].instanceID
 	key := record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresenceName, Client: by + ":0"}
 	e.cluster.publishToControllers(putUpdate(key, e.cluster.agentSessionRecord(through, false)))
 }

@@ -21,7 +21,7 @@ func runWithCgroups(t *testing.T, lines string, each func(at time.Duration, k ve
 	for at := time.Duration(0); at <= sc.Duration; at += 100 * time.Millisecond {
 		cl.runUntil(at)
 		c := cl.controllers[0]
-		pop := c.lastResult.Group(installation.Namespace, serversPresence)
+		pop := c.lastResult.Group(installation.Namespace, serversPresenceName)
 		each(at, pop.Evidence[cl.servers[0].name].Kernel, pop.Judgement.Verdicts[cl.servers[0].name])
 	}
 	return cl

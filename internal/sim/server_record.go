@@ -9,16 +9,17 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// recordWriteInterval is how often a server writes its record at most, as in package server.
+// recordWriteInterval is the minimum time between two writes of a server's record to etcd. It equals the
+// value in package server.
 const recordWriteInterval = 100 * time.Millisecond
 
 // scheduleRecordWrite writes the server's record soon, because it may have changed.
 func (s *simServer) scheduleRecordWrite() {
-	if s.writeQueued || s.dead {
+	if s.isRecordWriteScheduled || s.dead {
 		return
 	}
-	s.writeQueued = true
-	s.cluster.scheduleAt(max(s.cluster.now, s.lastWriteAt+recordWriteInterval), s, eventServerWriteRecord, int64(s.instance))
+	s.isRecordWriteScheduled = true
+	s.cluster.scheduleAt(max(s.cluster.now, s.lastRecordWriteAt+recordWriteInterval), s, eventServerWriteRecord, int64(s.instanceID))
 }
 
 // writeRecord writes the record if it has changed.
@@ -30,12 +31,12 @@ func (s *simServer) writeRecord() {
 	if reflect.DeepEqual(r, s.lastRecord) {
 		return
 	}
-	s.lastRecord, s.lastWriteAt = r, s.cluster.now
-	s.writeSeq++
-	instance, write := s.instance, s.writeSeq
-	s.cluster.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
-		if l := s.cluster.etcd.leases[s.id]; l.live && l.instance == instance && write > s.appliedWriteSeq { // writes use one connection, so they arrive in order
-			s.appliedWriteSeq = write
+	s.lastRecord, s.lastRecordWriteAt = r, s.cluster.now
+	s.recordWriteSeq++
+	instance, write := s.instanceID, s.recordWriteSeq
+	s.cluster.etcd.write(s.networkLocation, func() bool { return s.instanceID == instance }, func() {
+		if l := s.cluster.etcd.leases[s.id]; l.isActive && l.holderInstance == instance && write > s.appliedRecordWriteSeq { // writes use one connection, so they arrive in order
+			s.appliedRecordWriteSeq = write
 			s.cluster.etcd.putServerRecord(s.id, r)
 		}
 	})
@@ -43,9 +44,9 @@ func (s *simServer) writeRecord() {
 
 func (s *simServer) buildRecord() record.Server {
 	r := record.Server{
-		Incarnation: s.cluster.incarnations[s.instance], Address: s.name, Node: nodeName(s.location), Zone: zoneName(s.cluster.net.zoneOf(s.location)),
-		Capacity: s.cluster.cfg.Capacity, Sessions: map[string]int{installation.Namespace + "/" + clientsPresence: max(0, s.sessionCount)},
-		QueueDelay: s.delayBucket.Update(s.queueDelay(), s.currentTick()), EndedSessions: s.endedSessions, Takeovers: maps.Clone(s.takeovers), Drain: s.drain.Progress(),
+		Incarnation: s.cluster.incarnationsByInstance[s.instanceID], Address: s.name, Node: nodeName(s.networkLocation), Zone: zoneName(s.cluster.net.zoneOf(s.networkLocation)),
+		Capacity: s.cluster.cfg.MaxClientsPerServer, Sessions: map[string]int{installation.Namespace + "/" + clientsPresenceName: max(0, s.sessionCount)},
+		QueueDelay: s.queueDelayBucket.Update(s.queueDelay(), s.currentTick()), EndedSessions: s.endedSessions, Takeovers: maps.Clone(s.takeoversByPreviousServer), Drain: s.drain.Progress(),
 	}
 	return r
 }

@@ -5,18 +5,20 @@ import (
 	"time"
 )
 
-// connectRate is how many clients can connect per second, and in one burst. It is the default of the flag
+// maxConnectsPerSecond is how many clients can connect per second, and in one burst. It is the default of the flag
 // --connect-rate.
-const connectRate = 2000
+const maxConnectsPerSecond = 2000
 
-// tokenBucket limits how many clients connect. It follows the rules of admission in package server.
+// tokenBucket limits the rate at which clients connect, in the same way as the real server's admission
+// control.
 type tokenBucket struct {
-	rate, burst, tokens float64
-	updatedAt           time.Duration // when tokens was last updated
-	lastRetrySlot       time.Duration // the latest time at which a refused client may come back
+	rate, burst, tokens   float64
+	updatedAt             time.Duration // when tokens was last updated
+	latestAssignedRetryAt time.Duration // the latest retry time that was given to a refused client
 }
 
-// take accepts a client, or returns how long the client must wait.
+// take consumes a token for a connecting client. If there is no token, it returns how long the client must
+// wait.
 func (b *tokenBucket) take(now time.Duration) (wait time.Duration, ok bool) {
 	b.tokens = min(b.burst, b.tokens+(now-b.updatedAt).Seconds()*b.rate)
 	b.updatedAt = now
@@ -24,58 +26,58 @@ func (b *tokenBucket) take(now time.Duration) (wait time.Duration, ok bool) {
 		b.tokens--
 		return 0, true
 	}
-	b.lastRetrySlot = max(b.lastRetrySlot, now) + time.Duration(float64(time.Second)/b.rate)
-	if b.lastRetrySlot > now+30*time.Second {
-		b.lastRetrySlot = now + 15*time.Second
+	b.latestAssignedRetryAt = max(b.latestAssignedRetryAt, now) + time.Duration(float64(time.Second)/b.rate)
+	if b.latestAssignedRetryAt > now+30*time.Second {
+		b.latestAssignedRetryAt = now + 15*time.Second
 	}
-	return b.lastRetrySlot - now, false
+	return b.latestAssignedRetryAt - now, false
 }
 
 // connack is the answer to a client that connects.
 type connack struct {
 	refused    bool
-	retryAfter time.Duration // when to try again. 0: use another server
-	redirectTo int           // the server to use instead. -1: any
+	retryAfter time.Duration // how long the client must wait before it retries, or 0 if it should use another server
+	redirectTo int           // index of the server to use instead, or -1 if the client may choose
 }
 
 // handleConnect receives a CONNECT.
 func (s *simServer) handleConnect(c *simClient, version uint32) {
 	if !s.isResponsive() {
-		instance := s.instance
+		instance := s.instanceID
 		s.deferUntilResponsive(func() {
-			if s.instance == instance {
+			if s.instanceID == instance {
 				s.handleConnect(c, version)
 			}
 		})
 		return
 	}
 	var a connack
-	if to, all := s.drain.RedirectTarget(); all && !s.drain.Stranded(s.cluster.trueTime(), c.sessionKey(), c.sessionLease()) {
-		a = connack{refused: true, redirectTo: s.cluster.targetIndex(to)}
+	if to, all := s.drain.RedirectTarget(); all && !s.drain.Stranded(s.cluster.unskewedTime(), c.sessionKey(), c.sessionLease()) {
+		a = connack{refused: true, redirectTo: s.cluster.serverIndexOfTarget(to)}
 	} else if wait := s.drain.RetryAfter(s.cluster.rnd.Float64()); wait > 0 {
 		a = connack{refused: true, retryAfter: wait}
 	} else if wait, ok := s.connectLimiter.take(s.cluster.now); !ok {
 		a = connack{refused: true, retryAfter: wait}
-	} else if s.sessionCount >= s.cluster.cfg.Capacity+s.cluster.cfg.Capacity/4 {
+	} else if s.sessionCount >= s.cluster.cfg.MaxClientsPerServer+s.cluster.cfg.MaxClientsPerServer/4 {
 		a = connack{refused: true, retryAfter: 5 * time.Second}
 	} else if c.stateVersion != version || c.state != clientDialling {
 		return // the client has given up
 	} else {
 		s.attachSession(c)
 	}
-	s.processPacket(costConnect, func() bool { return c.stateVersion == version }, func() { c.sendConnack(s, version, a) })
+	s.processPacket(connectCPUTime, func() bool { return c.stateVersion == version }, func() { c.sendConnack(s, version, a) })
 }
 
 // attachSession gives a client a session, and records that in etcd.
 func (s *simServer) attachSession(c *simClient) {
-	if c.sessionInstance == s.instance && c.sessionSlot >= 0 {
+	if c.sessionServerInstance == s.instanceID && c.indexInServerSessions >= 0 {
 		c.lastHeartbeatAt = s.cluster.now
 	} else {
 		c.detachSession()
-		c.sessionInstance, c.sessionSlot, c.lastHeartbeatAt = s.instance, int32(len(s.sessions)), s.cluster.now
+		c.sessionServerInstance, c.indexInServerSessions, c.lastHeartbeatAt = s.instanceID, int32(len(s.sessions)), s.cluster.now
 		s.sessions = append(s.sessions, c)
-		if !slices.Contains(c.countedByInstances, s.instance) {
-			c.countedByInstances = append(c.countedByInstances, s.instance)
+		if !slices.Contains(c.countedByServerInstances, s.instanceID) {
+			c.countedByServerInstances = append(c.countedByServerInstances, s.instanceID)
 			s.sessionCount++
 		}
 		s.scheduleRecordWrite()
@@ -84,44 +86,44 @@ func (s *simServer) attachSession(c *simClient) {
 		}
 	}
 	c.connectCount++
-	connectCount, instance, why := c.connectCount, s.instance, c.leaveReason
+	connectCount, instance, why := c.connectCount, s.instanceID, c.disconnectReason
 	s.scheduleExpiry(c.lastHeartbeatAt+c.cfg.leaseDuration, c)
-	s.cluster.etcd.write(s.location, func() bool { return s.instance == instance }, func() { s.onSessionRecorded(c, connectCount, instance, why) })
+	s.cluster.etcd.write(s.networkLocation, func() bool { return s.instanceID == instance }, func() { s.onSessionRecorded(c, connectCount, instance, why) })
 }
 
 // onSessionRecorded is called when etcd has the record of a session.
-func (s *simServer) onSessionRecorded(c *simClient, connectCount int32, instance int, why leaveReason) {
+func (s *simServer) onSessionRecorded(c *simClient, connectCount int32, instance int, why disconnectReason) {
 	if c.connectCount != connectCount { // the client has connected again since
-		if s.instance == instance { // a process that has ended counts no sessions
+		if s.instanceID == instance { // if the server has restarted, it no longer counts this session
 			s.onSessionTakenOver(c)
 		}
 		return
 	}
-	prevOwner := c.ownerInEtcd
-	c.ownerInEtcd = instance
+	prevOwner := c.serverInstanceInEtcd
+	c.serverInstanceInEtcd = instance
 	s.cluster.clientsByInstance[prevOwner]--
 	s.cluster.clientsByInstance[instance]++
 	if c.offline {
 		c.offline = false
 	} else if prevOwner != 0 && prevOwner != instance {
-		from := s.cluster.incarnations[prevOwner]
-		t := s.takeovers[from]
-		if c.isAgent && why == leftLate {
-			why = leftBroken // the agent has already reported the late answers as an observer
+		from := s.cluster.incarnationsByInstance[prevOwner]
+		t := s.takeoversByPreviousServer[from]
+		if c.isAgent && why == disconnectAckTimeout {
+			why = disconnectConnBroken // don't count the timeout twice: the agent has already reported the slow server through its probes
 		}
 		switch why {
-		case leftDirected:
+		case disconnectRedirected:
 			t.Directed++
-		case leftLate:
+		case disconnectAckTimeout:
 			t.Late++
-		case leftBroken:
+		case disconnectConnBroken:
 			t.Broken++
 		default:
 			t.Severed++
 		}
-		s.takeovers[from] = t
+		s.takeoversByPreviousServer[from] = t
 		s.scheduleRecordWrite()
-		if old := s.cluster.liveServerOf(prevOwner); old != nil {
+		if old := s.cluster.runningServerOfInstance(prevOwner); old != nil {
 			old.onSessionTakenOver(c)
 		}
 	}
@@ -133,19 +135,19 @@ func (s *simServer) onSessionRecorded(c *simClient, connectCount int32, instance
 // onSessionTakenOver is called when another server has taken over a session. This server learns of it through
 // its etcd watch.
 func (s *simServer) onSessionTakenOver(c *simClient) {
-	instance := s.instance
+	instance := s.instanceID
 	s.cluster.scheduleAfter(time.Millisecond, func() {
-		if s.instance != instance || c.sessionInstance == instance || !s.runOrDefer(funcHandler(func() { s.onSessionTakenOver(c) }), 0, 0) { // the client may have returned to this server
+		if s.instanceID != instance || c.sessionServerInstance == instance || !s.canRunElseDefer(funcHandler(func() { s.onSessionTakenOver(c) }), 0, 0) { // the client may have returned to this server
 			return
 		}
-		s.uncountSession(c)
+		s.removeFromSessionCount(c)
 	})
 }
 
-// uncountSession stops counting the session of a client.
-func (s *simServer) uncountSession(c *simClient) {
-	if i := slices.Index(c.countedByInstances, s.instance); i >= 0 {
-		c.countedByInstances = slices.Delete(c.countedByInstances, i, i+1)
+// removeFromSessionCount stops counting the session of a client.
+func (s *simServer) removeFromSessionCount(c *simClient) {
+	if i := slices.Index(c.countedByServerInstances, s.instanceID); i >= 0 {
+		c.countedByServerInstances = slices.Delete(c.countedByServerInstances, i, i+1)
 		s.sessionCount--
 		s.scheduleRecordWrite()
 	}
@@ -159,7 +161,7 @@ func (s *simServer) scheduleExpiry(at time.Duration, c *simClient) {
 // expireSession marks a client offline if it was silent for too long.
 func (s *simServer) expireSession(id, connectCount int32) {
 	c := s.cluster.clients[id]
-	if c.connectCount != connectCount || c.sessionInstance != s.instance || c.ownerInEtcd != s.instance {
+	if c.connectCount != connectCount || c.sessionServerInstance != s.instanceID || c.serverInstanceInEtcd != s.instanceID {
 		return
 	}
 	due := max(c.lastHeartbeatAt, s.resumedAt) + c.cfg.leaseDuration
@@ -168,18 +170,18 @@ func (s *simServer) expireSession(id, connectCount int32) {
 		s.scheduleExpiry(s.cluster.now+time.Second, c)
 	case due > s.cluster.now:
 		s.scheduleExpiry(due, c)
-	case s.cluster.etcd.unavailable || s.cluster.isPartitioned(s.location, s.cluster.net.storeLocation()):
+	case s.cluster.etcd.unavailable || s.cluster.isPartitioned(s.networkLocation, s.cluster.net.etcdLocation()):
 		s.scheduleExpiry(s.cluster.now+time.Second, c)
 	default:
-		instance := s.instance
-		s.cluster.etcd.write(s.location, func() bool { return s.instance == instance }, func() {
-			if c.connectCount != connectCount || c.ownerInEtcd != instance {
+		instance := s.instanceID
+		s.cluster.etcd.write(s.networkLocation, func() bool { return s.instanceID == instance }, func() {
+			if c.connectCount != connectCount || c.serverInstanceInEtcd != instance {
 				return
 			}
 			c.detachSession()
 			s.endedSessions++
 			s.scheduleRecordWrite()
-			s.uncountSession(c)
+			s.removeFromSessionCount(c)
 			c.declareOffline()
 		})
 	}

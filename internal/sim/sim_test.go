@@ -30,8 +30,8 @@ func TestLibraryScenariosStayWithinLimits(t *testing.T) {
 			t.Parallel()
 			sc := mustLoadScenario(t, name)
 			sc.RunCount = min(sc.RunCount, 3)
-			for _, m := range Run(sc, 7, false).MissedLimits() {
-				if m.KnownReason == "" {
+			for _, m := range Run(sc, 7, false).ViolatedLimits() {
+				if m.KnownIssueReason == "" {
 					t.Error(m)
 				}
 			}
@@ -62,8 +62,8 @@ func TestSameSeedGivesSameRun(t *testing.T) {
 	sc := mustLoadScenario(t, "demo_stop")
 	sc.RunCount = 1
 	a, b, c := Run(sc, 3, true), Run(sc, 3, true), Run(sc, 4, true)
-	if !maps.Equal(a.Figures, b.Figures) || !maps.Equal(a.Baselines, b.Baselines) || a.EventCount != b.EventCount {
-		t.Errorf("two runs of one seed:\n%v %v\n%v %v", a.Figures, a.Baselines, b.Figures, b.Baselines)
+	if !maps.Equal(a.Metrics, b.Metrics) || !maps.Equal(a.Baselines, b.Baselines) || a.EventCount != b.EventCount {
+		t.Errorf("two runs of one seed:\n%v %v\n%v %v", a.Metrics, a.Baselines, b.Metrics, b.Baselines)
 	}
 	if a.EventCount == c.EventCount {
 		t.Error("another seed leads to the same run")
@@ -84,17 +84,17 @@ end 280s
 	}
 	r := Run(sc, 1, true)
 	for name, want := range map[string][2]float64{
-		baselineHTTP:          {20, 31},
-		baselineTunedLiveness: {1, 3.1},
-		baselineMemberlist:    {4, 9},
-		baselinePhi:           {0.5, 2.7},
-		baselineNodeLease:     {40, 56},
+		baselineHTTPProbe:          {20, 31},
+		baselineTunedLivenessProbe: {1, 3.1},
+		baselineMemberlist:         {4, 9},
+		baselinePhiAccrual:         {0.5, 2.7},
+		baselineNodeLease:          {40, 56},
 	} {
-		if got := r.Baselines[name]; got.Detected != got.Faults || got.P50 < want[0] || got.P99 > want[1] {
+		if got := r.Baselines[name]; got.DetectedFaults != got.InjectedFaults || got.DetectionP50Seconds < want[0] || got.DetectionP99Seconds > want[1] {
 			t.Errorf("%s: %+v, want %v s", name, got, want)
 		}
 	}
-	if got := r.Baselines[baselineTCP]; got.Detected != 0 {
+	if got := r.Baselines[baselineTCPProbe]; got.DetectedFaults != 0 {
 		t.Errorf("a TCP probe has found a stopped server: %+v", got)
 	}
 }
@@ -142,7 +142,7 @@ func TestParseScenarioExplainsErrors(t *testing.T) {
 
 func TestPlotIsValidSVG(t *testing.T) {
 	var b bytes.Buffer
-	p := TraceScenario(mustLoadScenario(t, "demo_slow"), 1)
+	p := PlotScenario(mustLoadScenario(t, "demo_slow"), 1)
 	if err := p.WriteSVG(&b); err != nil {
 		t.Fatal(err)
 	}
@@ -162,8 +162,8 @@ func TestPlotIsValidSVG(t *testing.T) {
 	if lines != 3 {
 		t.Errorf("%d curves, want one for each server", lines)
 	}
-	if len(p.Notes()) < 5 {
-		t.Errorf("notes: %v", p.Notes())
+	if len(p.EventLogLines()) < 5 {
+		t.Errorf("notes: %v", p.EventLogLines())
 	}
 }
 

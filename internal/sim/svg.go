@@ -20,7 +20,7 @@ const (
 	colourGrid, colourFailure, colourGrey = "#d8dee4", "#cf222e", "#8c959f"
 )
 
-// curveColours can be told apart by colour-blind people (Okabe and Ito).
+// curveColours is the Okabe-Ito palette, whose colours are distinguishable for colour-blind people.
 var curveColours = []string{"#0072b2", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#d55e00", "#b8a800", "#000000"}
 
 // WriteSVG draws the number of clients of each server over time, with the most important events.
@@ -54,7 +54,7 @@ func (p *Plot) WriteSVG(out io.Writer) error {
 	}
 	text(plotMarginLeft+width/2, plotHeight-12, "middle", colourText, "clients of each server over simulated time")
 
-	for _, f := range p.failureSpans {
+	for _, f := range p.detectedFailureSpans {
 		if f.end < 0 {
 			f.end = p.duration
 		}
@@ -88,7 +88,7 @@ func (p *Plot) WriteSVG(out io.Writer) error {
 		legend(colourGrey, "the others")
 	}
 
-	// The events are above the curves, in up to three lines.
+	// Draw the event labels above the curves, in up to three rows.
 	var ends [3]float64 // where the last text in each line ends
 	for _, n := range p.labelledNotes() {
 		px := x(n.at)
@@ -107,8 +107,8 @@ func (p *Plot) WriteSVG(out io.Writer) error {
 	return buf.Flush()
 }
 
-// highlightedServers returns the servers whose curves get a colour of their own. If there are too many servers, these
-// are the ones that lost half of their clients.
+// highlightedServers returns the servers whose curves get a colour of their own. If there are more servers
+// than colours, it returns only servers that lost over half of their clients.
 func (p *Plot) highlightedServers() []int {
 	var all, fell []int
 	for s, before := range p.clientCounts[0] {
@@ -123,7 +123,7 @@ func (p *Plot) highlightedServers() []int {
 	return fell[:min(len(fell), len(curveColours))]
 }
 
-// labelledNotes returns the events to draw. The same label isn't repeated soon.
+// labelledNotes returns the events to draw. It omits an event if the same label was drawn shortly before.
 func (p *Plot) labelledNotes() []plotNote {
 	var l []plotNote
 	for _, n := range p.notes {

@@ -26,7 +26,7 @@ func recordScenario(t testing.TB, scenario string) []byte {
 		t.Fatal(err)
 	}
 	var b bytes.Buffer
-	if err := sim.Record(sc, 7, &b); err != nil {
+	if err := sim.RecordScenario(sc, 7, &b); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()

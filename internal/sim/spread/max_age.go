@@ -7,12 +7,13 @@ type noopBalancer struct{}
 
 func (noopBalancer) tick(*simService) {}
 
-// maxAgeBalancer is the keepalive parameter MaxConnectionAge of a gRPC server. The server closes each connection at this
-// age, give or take 10 %. A client that follows the protocol finishes its calls first.
+// maxAgeBalancer models the keepalive parameter MaxConnectionAge of a gRPC server. The server closes each
+// connection when it reaches maxAge, give or take 10 %. A client that follows the protocol finishes its calls
+// first.
 type maxAgeBalancer struct {
-	maxAge        time.Duration
-	closesByTime  map[time.Duration][]connRef // connections to close, by time
-	knownOpenedAt []time.Duration             // when each client's known connection was opened
+	maxAge               time.Duration
+	connsByCloseTime     map[time.Duration][]connRef // connections to close, by time
+	connOpenedAtByClient []time.Duration             // for each client, when the connection that is scheduled for closing was opened
 }
 
 // connRef identifies one connection of a client, by the time at which it was opened. If the client has a
@@ -24,7 +25,7 @@ type connRef struct {
 
 func newMaxAgeBalancer(age time.Duration) func(*simService) connBalancer {
 	return func(s *simService) connBalancer {
-		a := &maxAgeBalancer{maxAge: age, closesByTime: map[time.Duration][]connRef{}, knownOpenedAt: make([]time.Duration, len(s.clients))}
+		a := &maxAgeBalancer{maxAge: age, connsByCloseTime: map[time.Duration][]connRef{}, connOpenedAtByClient: make([]time.Duration, len(s.clients))}
 		for i := range s.clients { // the initial connections have random ages
 			a.scheduleClose(i, 0, time.Duration(s.random.Int64N(int64(age))))
 		}
@@ -34,19 +35,19 @@ func newMaxAgeBalancer(age time.Duration) func(*simService) connBalancer {
 
 func (a *maxAgeBalancer) scheduleClose(client int, opened, at time.Duration) {
 	at = at.Truncate(timeStep)
-	a.knownOpenedAt[client] = opened
-	a.closesByTime[at] = append(a.closesByTime[at], connRef{client, opened})
+	a.connOpenedAtByClient[client] = opened
+	a.connsByCloseTime[at] = append(a.connsByCloseTime[at], connRef{client, opened})
 }
 
 func (a *maxAgeBalancer) tick(s *simService) {
-	for _, e := range a.closesByTime[s.now] {
+	for _, e := range a.connsByCloseTime[s.now] {
 		if c := &s.clients[e.client]; c.pod != nil && c.openedAt == e.openedAt {
 			s.closeConnection(e.client)
 		}
 	}
-	delete(a.closesByTime, s.now)
+	delete(a.connsByCloseTime, s.now)
 	for i := range s.clients {
-		if c := &s.clients[i]; c.pod != nil && c.openedAt != a.knownOpenedAt[i] {
+		if c := &s.clients[i]; c.pod != nil && c.openedAt != a.connOpenedAtByClient[i] {
 			a.scheduleClose(i, c.openedAt, c.openedAt+time.Duration((0.9+0.2*s.random.Float64())*float64(a.maxAge)))
 		}
 	}

@@ -24,9 +24,9 @@ import (
 
 const (
 	nodeCount = 4
-	// countReportInterval is how often severers report the number of connections, as in package sampler while
-	// clients move.
-	countReportInterval = 2 * time.Second
+	// connCountReportInterval is how often each pod's number of connections is reported. Package sampler uses
+	// the same interval while clients move.
+	connCountReportInterval = 2 * time.Second
 )
 
 // epoch is the time on all clocks when a run begins.
@@ -35,7 +35,8 @@ var epoch = time.Unix(1_700_000_000, 0)
 // installation is the simulated installation of Rollcall.
 var installation = v1alpha1.Installation{Namespace: "rollcall-system"}
 
-// rollcallBalancer is a controller, its severers, and the objects that they exchange.
+// rollcallBalancer simulates Rollcall's rebalancing: a controller, the severers that close connections on the
+// nodes, and the API objects through which they communicate.
 type rollcallBalancer struct {
 	sim             *simService
 	core            *core.Core
@@ -45,7 +46,7 @@ type rollcallBalancer struct {
 	service         *corev1.Service
 	directives      map[string]record.Directive
 	failovers       map[string]*v1alpha1.Failover
-	severers        map[string]*simSeverer // by Failover
+	severers        map[string]*simSeverer // keyed by the name of the Failover
 }
 
 // newRollcallBalancer installs Rollcall with servers.rebalance, which moves at most clientsPerSecond clients
@@ -74,7 +75,7 @@ func newRollcallBalancer(clientsPerSecond int32) func(*simService) connBalancer 
 			},
 		}
 		r.deliverInputs(core.ObjectUpdate{Presence: r.presence}, core.ObjectUpdate{Service: r.service})
-		r.seedStore()
+		r.loadInitialEtcdState()
 		r.reportObservations()
 		r.deliverInputs(core.LeadershipChange{Term: 1})
 		return r
@@ -89,9 +90,9 @@ func (r *rollcallBalancer) deliverInputs(inputs ...core.Input) {
 	}
 }
 
-// seedStore gives a new controller the contents of etcd: each node has an agent and a severer, with sessions
+// loadInitialEtcdState gives a new controller the contents of etcd: each node has an agent and a severer, with sessions
 // on a heartbeat server.
-func (r *rollcallBalancer) seedStore() {
+func (r *rollcallBalancer) loadInitialEtcdState() {
 	const server = "rollcall-system/server-0"
 	sessions := map[record.SessionKey]record.Session{}
 	for i := range nodeCount {
@@ -119,7 +120,7 @@ func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 // tick lets the severers and the controller work.
 func (r *rollcallBalancer) tick(s *simService) {
 	r.syncPods()
-	if s.now%countReportInterval == 0 {
+	if s.now%connCountReportInterval == 0 {
 		r.reportObservations()
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.failovers)) { // sorted, so that runs are repeatable
@@ -195,7 +196,8 @@ func (r *rollcallBalancer) applyEffect(e effect.Effect) {
 		fo.UID, fo.CreationTimestamp = types.UID(fo.Name), metav1.NewTime(r.clock())
 		result.Failover = r.saveFailover(fo)
 	case effect.WriteFailoverStatus:
-		// The result has only what the controller writes. The watch shows the whole object a moment later.
+		// The result of the write contains only the fields that the controller owns. The watch delivers the
+		// whole object a moment later.
 		result.Failover = e.Failover.DeepCopy()
 		result.Failover.ResourceVersion = strconv.Itoa(r.resourceVersion + 1)
 		fo := e.Failover.DeepCopy()

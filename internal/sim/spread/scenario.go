@@ -10,12 +10,12 @@ import (
 const (
 	// clientCount is how many clients each scenario has.
 	clientCount = 2000
-	// warmupTime is how long nothing happens at the beginning. observationTime is how long a run continues
-	// after the change of the pods.
-	warmupTime, observationTime = 2 * time.Minute, time.Hour
+	// warmupTime is how long a run lasts before the pods change. durationAfterPodChange is how long it
+	// continues afterwards.
+	warmupTime, durationAfterPodChange = 2 * time.Minute, time.Hour
 )
 
-// Scenarios are changes of the pods that leave the connections uneven.
+// Scenarios lists scale-ups and rollouts that leave the connections unevenly spread over the pods.
 var Scenarios = []Scenario{
 	{"a fourth pod starts", 3, func(s *simService) { s.addPod(1) }},
 	{"three pods become six", 3, func(s *simService) {
@@ -55,14 +55,14 @@ type Strategy struct {
 
 // Run plays a scenario with a strategy. The same seed always gives the same outcome.
 func Run(sc Scenario, strategy Strategy, seed uint64) Outcome {
-	return sc.run(newSimService(sc.initialPods, clientCount, seed, strategy.newBalancer), observationTime)
+	return sc.run(newSimService(sc.initialPods, clientCount, seed, strategy.newBalancer), durationAfterPodChange)
 }
 
 // run changes the pods, and then simulates for the given duration.
 func (sc *Scenario) run(s *simService, duration time.Duration) Outcome {
 	s.runUntil(warmupTime)
 	sc.changePods(s)
-	s.outcome = Outcome{TimeToEven: -1}
+	s.outcome = Outcome{TimeToBalance: -1}
 	s.runUntil(s.now + duration)
 	return s.outcome
 }

@@ -21,21 +21,22 @@ const (
 	maxReconnectDelay = time.Second
 	// podStartupTime is how long a new pod takes to be ready.
 	podStartupTime = 5 * time.Second
-	// maxEvenRatio is the highest number of connections of a pod that still counts as even, relative to the mean.
-	maxEvenRatio = 1.1
+	// maxBalancedLoadRatio is the highest ratio of a pod's connections to the mean at which the load still
+	// counts as balanced.
+	maxBalancedLoadRatio = 1.1
 )
 
 // simService is the pods of a Service and their clients.
 type simService struct {
-	now              time.Duration
-	random           *rand.Rand
-	pods             []*simPod
-	podsCreated      int
-	clients          []simClient
-	reconnectsByTime map[time.Duration][]int // clients that reconnect, by time
-	hasAffinity      bool                    // something in front of the Service sends clients back to the same pod
-	balancer         connBalancer
-	outcome          Outcome
+	now                time.Duration
+	random             *rand.Rand
+	pods               []*simPod
+	podsCreated        int
+	clients            []simClient
+	reconnectsByTime   map[time.Duration][]int // clients that reconnect, by time
+	hasSessionAffinity bool                    // something in front of the Service sends clients back to the same pod
+	balancer           connBalancer
+	outcome            Outcome
 	// podsChangedAt is when a pod was last added or deleted.
 	podsChangedAt time.Duration
 }
@@ -48,7 +49,7 @@ type simPod struct {
 	clients  []int
 }
 
-// simClient is a long-lived connection, and the client that opens it again.
+// simClient is a client that keeps one long-lived connection, and reconnects when the connection closes.
 type simClient struct {
 	pod          *simPod // nil while the client reconnects
 	lastPod      *simPod
@@ -66,26 +67,26 @@ type connBalancer interface {
 
 // Outcome is the result of one run.
 type Outcome struct {
-	// TimeToEven is the time from the last change of the pods until no pod had more than 1.1 times the mean. Below
-	// 0: some pod always had more.
-	TimeToEven time.Duration
+	// TimeToBalance is the time from the last change of the pods until every pod had at most 1.1 times the
+	// mean number of connections. It is negative if that never happened.
+	TimeToBalance time.Duration
 	// ClosedConnections is how many connections the balancer closed. MaxClosesPerClient is the highest number
 	// of them for one client.
 	ClosedConnections, MaxClosesPerClient int
-	// RepeatedCloses is how many connections were closed less than ten minutes after the client's previous one was
-	// closed.
-	RepeatedCloses int
+	// ClosesWithinTenMinutes is the number of times that a client's connection was closed less than ten
+	// minutes after its previous connection was closed.
+	ClosesWithinTenMinutes int
 }
 
 func (o Outcome) String() string {
-	if o.TimeToEven < 0 {
+	if o.TimeToBalance < 0 {
 		return fmt.Sprintf("never, %d closed", o.ClosedConnections)
 	}
-	return fmt.Sprintf("%v, %d closed", o.TimeToEven.Round(time.Second), o.ClosedConnections)
+	return fmt.Sprintf("%v, %d closed", o.TimeToBalance.Round(time.Second), o.ClosedConnections)
 }
 
 func newSimService(pods, clients int, seed uint64, newBalancer func(*simService) connBalancer) *simService {
-	s := &simService{random: rand.New(rand.NewPCG(seed, 0)), reconnectsByTime: map[time.Duration][]int{}, clients: make([]simClient, clients), outcome: Outcome{TimeToEven: -1}}
+	s := &simService{random: rand.New(rand.NewPCG(seed, 0)), reconnectsByTime: map[time.Duration][]int{}, clients: make([]simClient, clients), outcome: Outcome{TimeToBalance: -1}}
 	for range pods {
 		s.addPod(1).readyAt = 0
 	}
@@ -122,7 +123,7 @@ func (s *simService) connect(i int) {
 		}
 	}
 	p, c := ready[s.random.IntN(len(ready))], &s.clients[i]
-	if s.hasAffinity && slices.Contains(ready, c.lastPod) {
+	if s.hasSessionAffinity && slices.Contains(ready, c.lastPod) {
 		p = c.lastPod
 	}
 	c.pod, c.lastPod, c.indexInPod, c.openedAt = p, p, len(p.clients), s.now
@@ -144,7 +145,7 @@ func (s *simService) disconnect(i int) {
 func (s *simService) closeConnection(i int) {
 	c := &s.clients[i]
 	if s.now-c.lastClosedAt < 10*time.Minute {
-		s.outcome.RepeatedCloses++
+		s.outcome.ClosesWithinTenMinutes++
 	}
 	c.lastClosedAt = s.now
 	c.closeCount++
@@ -161,13 +162,13 @@ func (s *simService) runUntil(until time.Duration) {
 		}
 		delete(s.reconnectsByTime, s.now)
 		s.balancer.tick(s)
-		if s.outcome.TimeToEven < 0 && s.isEven() {
-			s.outcome.TimeToEven = s.now - s.podsChangedAt
+		if s.outcome.TimeToBalance < 0 && s.isLoadBalanced() {
+			s.outcome.TimeToBalance = s.now - s.podsChangedAt
 		}
 	}
 }
 
-func (s *simService) isEven() bool {
+func (s *simService) isLoadBalanced() bool {
 	connected := 0
 	for _, p := range s.pods {
 		connected += len(p.clients)
@@ -175,6 +176,6 @@ func (s *simService) isEven() bool {
 	if connected*100 < len(s.clients)*99 { // too many clients are still reconnecting
 		return false
 	}
-	most := maxEvenRatio * float64(len(s.clients)) / float64(len(s.pods))
+	most := maxBalancedLoadRatio * float64(len(s.clients)) / float64(len(s.pods))
 	return !slices.ContainsFunc(s.pods, func(p *simPod) bool { return p.readyAt > s.now || float64(len(p.clients)) > most })
 }

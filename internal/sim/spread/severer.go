@@ -14,11 +14,11 @@ const statusReportInterval = 2 * time.Second
 
 // simSeverer closes surplus connections for one Failover, by the rules of package sever.
 type simSeverer struct {
-	connsToClose  []connRef
-	closedCount   int
-	firstClosedAt *metav1.MicroTime
-	closeBudget   float64
-	lastReportAt  time.Duration
+	connsToClose    []connRef
+	closedCount     int
+	firstClosedAt   *metav1.MicroTime
+	closeRateTokens float64
+	lastReportAt    time.Duration
 }
 
 // runSeverer closes the connections that a Failover asks its severer to close.
@@ -42,15 +42,15 @@ func (r *rollcallBalancer) runSeverer(fo *v1alpha1.Failover) {
 			k.connsToClose = append(k.connsToClose, connRef{client, s.clients[client].openedAt})
 		}
 	}
-	k.closeBudget = min(k.closeBudget+float64(order.ClientsPerSecond)*timeStep.Seconds(), max(1, float64(order.ClientsPerSecond)/2))
+	k.closeRateTokens = min(k.closeRateTokens+float64(order.ClientsPerSecond)*timeStep.Seconds(), max(1, float64(order.ClientsPerSecond)/2))
 	keep := int(*fo.Spec.Keep)
-	for len(target.clients) > keep && len(k.connsToClose) > 0 && k.closeBudget >= 1 {
+	for len(target.clients) > keep && len(k.connsToClose) > 0 && k.closeRateTokens >= 1 {
 		last := k.connsToClose[len(k.connsToClose)-1]
 		k.connsToClose = k.connsToClose[:len(k.connsToClose)-1]
 		if c := &s.clients[last.client]; c.pod == target && c.openedAt == last.openedAt {
 			s.closeConnection(last.client)
 			k.closedCount++
-			k.closeBudget--
+			k.closeRateTokens--
 			if k.firstClosedAt == nil {
 				k.firstClosedAt = new(metav1.NewMicroTime(r.clock()))
 			}

@@ -19,7 +19,7 @@ func TestRollcallEvensConnectionsAndMovesNoClientTwice(t *testing.T) {
 					t.Errorf("%s, seed %d: Failover %s is %s after %v: %+v", sc.Name, seed, name, failover.ProcessingReason(fo), took, fo.Status.Conditions)
 				}
 			}
-			if out.TimeToEven < 0 || out.TimeToEven > 5*time.Minute || out.MaxClosesPerClient != 1 {
+			if out.TimeToBalance < 0 || out.TimeToBalance > 5*time.Minute || out.MaxClosesPerClient != 1 {
 				t.Errorf("%s, seed %d: %+v", sc.Name, seed, out)
 			}
 		}
@@ -31,7 +31,7 @@ func TestNextLeaderContinuesRebalancing(t *testing.T) {
 	s := newSimService(3, clientCount, 1, newRollcallBalancer(50))
 	r := s.balancer.(*rollcallBalancer)
 	Scenarios[0].run(s, 80*time.Second)
-	if s.outcome.ClosedConnections == 0 || s.outcome.TimeToEven >= 0 {
+	if s.outcome.ClosedConnections == 0 || s.outcome.TimeToBalance >= 0 {
 		t.Fatalf("it should be in the middle: %+v", s.outcome)
 	}
 	r.core = core.New(core.Config{Installation: installation}, r.clock())
@@ -42,11 +42,11 @@ func TestNextLeaderContinuesRebalancing(t *testing.T) {
 	for _, fo := range r.failovers {
 		r.deliverInputs(core.ObjectUpdate{Failover: fo})
 	}
-	r.seedStore()
+	r.loadInitialEtcdState()
 	r.deliverInputs(core.DirectiveUpdate{Reset: true, Put: r.directives}, core.LeadershipChange{Term: 2})
 	r.reportObservations()
 	s.runUntil(s.now + 15*time.Minute)
-	if s.outcome.TimeToEven < 0 || s.outcome.MaxClosesPerClient != 1 || len(r.failovers) != 3 {
+	if s.outcome.TimeToBalance < 0 || s.outcome.MaxClosesPerClient != 1 || len(r.failovers) != 3 {
 		t.Errorf("%+v, with %d Failovers", s.outcome, len(r.failovers))
 	}
 }
@@ -54,7 +54,7 @@ func TestNextLeaderContinuesRebalancing(t *testing.T) {
 // A proxy with affinity is in front of the Service.
 func TestRebalancingStopsIfClientsReturn(t *testing.T) {
 	s := newSimService(3, clientCount, 1, newRollcallBalancer(50))
-	s.hasAffinity = true
+	s.hasSessionAffinity = true
 	out := Scenarios[0].run(s, 6*time.Minute)
 	for _, c := range s.balancer.(*rollcallBalancer).presence.Status.Conditions {
 		if c.Type == v1alpha1.ConditionBalanced && c.Reason != v1alpha1.ReasonClientsReturn {
