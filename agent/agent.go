@@ -36,8 +36,8 @@ import (
 // DefaultKubeletPort is the default port of the kubelet.
 const DefaultKubeletPort = 10250
 
-// Cluster is the state of the Kubernetes API. It keeps the last known state while the API is down.
-// Its methods don't block, and callers must not change what they return. See NewCluster.
+// Cluster provides the nodes, agents and servers that the Kubernetes API knows. It keeps the last known state
+// while the API is down. Its methods don't block, and callers must not modify the results. See NewCluster.
 type Cluster interface {
 	Nodes() []Node
 	Agents() []Peer
@@ -56,7 +56,7 @@ type Node struct {
 	Address string
 }
 
-// Peer is the agent of a node.
+// Peer describes the agent that runs on one node.
 type Peer struct {
 	Node string
 	// GossipAddress is "ip:port".
@@ -68,8 +68,8 @@ type Peer struct {
 // Target is a server that agents probe.
 type Target struct {
 	prober.Target
-	Node     string // the node on which the server runs
-	Presence string // "namespace/name"
+	Node     string // Node is the node on which the server runs.
+	Presence string // Presence is the "namespace/name" of the server's Presence.
 }
 
 // Config configures an Agent. It needs Node, Cluster, Presence, Logger and Registerer.
@@ -81,14 +81,15 @@ type Config struct {
 	// restarted agent from older ones. Its default is now.
 	Boot    int64
 	Cluster Cluster
-	// Servers are addresses of heartbeat servers to report to first, "host:port". Without them, the
-	// agent waits until Cluster knows servers.
+	// Servers are the "host:port" addresses of the heartbeat servers that the agent connects to first. If the
+	// list is empty, the agent waits until it learns of servers from Cluster.
 	Servers []string
-	// Presence ("namespace/name") is the Presence that tracks nodes, for which the agent sends heartbeats. It
-	// is in Rollcall's own namespace. The servers of all Presences in this namespace are heartbeat servers.
+	// Presence is the "namespace/name" of the Presence that tracks nodes. The agent sends its heartbeats for
+	// this Presence, which is in Rollcall's own namespace. The servers of all Presences in that namespace are
+	// heartbeat servers.
 	Presence string
-	// Token returns the agent's credential for each connection. It needs the permission to report.
-	// Without Token, the agent sends no credential.
+	// Token returns the credential that the agent presents on each connection. The credential must allow
+	// sending reports. If Token is nil, the agent sends no credential.
 	Token func(context.Context) (string, error)
 	// TLS returns the settings for each connection to a server, so that renewed certificates are
 	// used. Nil means plain TCP.
@@ -98,8 +99,8 @@ type Config struct {
 	// Secret reads a Secret that holds HTTP headers for probes. If it is nil, probes that need such headers
 	// don't work.
 	Secret GetSecret
-	// KubeletPort helps to distinguish a dead node from a dead agent, if agents can reach the port. Its
-	// default is DefaultKubeletPort.
+	// KubeletPort is the kubelet's TCP port. If agents can reach it, they dial it to distinguish a dead node
+	// from a dead agent. Its default is DefaultKubeletPort.
 	KubeletPort int
 
 	Logger     *slog.Logger
@@ -135,22 +136,22 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Agent is the agent of one node.
+// Agent runs on one node. It probes servers and other nodes, and reports the results.
 type Agent struct {
-	cfg           Config
-	pauseDetector pausedetector.Detector
-	collector     *report.Collector
-	gossip        *gossip.Gossip
-	nodeObserver  *peers.Reporter
-	reporter      *reporter.Reporter
+	cfg             Config
+	pauseDetector   pausedetector.Detector
+	reportCollector *report.Collector
+	gossip          *gossip.Gossip
+	nodeObserver    *peers.Reporter
+	reporter        *reporter.Reporter
 
-	// probePhase is the offset within each probe interval at which the agent probes servers and checks its
+	// probeTimeOffset is the offset within each probe interval at which the agent probes servers and checks its
 	// own health.
-	probePhase      time.Duration
-	reportEndpoints atomic.Pointer[[]report.ServerEndpoint]
-	scrapeSlots     atomic.Pointer[map[string]scrapeSlot] // by server
-	probers         *prober.Group                         // only used by applyAssignments
-	secrets         *secretCache
+	probeTimeOffset     time.Duration
+	reportEndpoints     atomic.Pointer[[]report.ServerEndpoint]
+	scrapeSlotsByServer atomic.Pointer[map[string]metricsScrapeTurn]
+	probers             *prober.Group // Only applyAssignments uses probers.
+	secretCache         *secretCache
 }
 
 // New validates cfg and returns an Agent. It opens no port or connection before Run.
@@ -158,36 +159,36 @@ func New(cfg Config) (*Agent, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	a := &Agent{cfg: cfg, collector: report.NewCollector(), probePhase: rand.N(probe.Interval)}
+	a := &Agent{cfg: cfg, reportCollector: report.NewCollector(), probeTimeOffset: rand.N(probe.Interval)}
 	a.reportEndpoints.Store(&[]report.ServerEndpoint{})
-	a.scrapeSlots.Store(&map[string]scrapeSlot{})
+	a.scrapeSlotsByServer.Store(&map[string]metricsScrapeTurn{})
 	metrics, err := prober.NewMetrics(cfg.Registerer)
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
-	if a.secrets, err = newSecretCache(cfg.Secret, cfg.Registerer, cfg.Logger); err != nil {
+	if a.secretCache, err = newSecretCache(cfg.Secret, cfg.Registerer, cfg.Logger); err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
 	a.probers = prober.NewGroup(prober.GroupConfig{
 		BaseConfig: prober.Config{
 			ClientID: func(index int) string { return probeClientID(cfg.Node, index) },
 			User:     cfg.Presence, Token: cfg.Token, TLS: cfg.TLS,
-			Phase: a.probePhase, PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
+			Phase: a.probeTimeOffset, PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
 		Observe: func(t prober.Target, o wire.Observation) {
-			a.collector.SetObservation(t.Server, t.Limits.AnswerTime, o)
+			a.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, o)
 		},
-		Forget:      a.collector.RemoveServer,
-		ProtocolFor: func(t prober.Target) prober.Protocol { return protocolFor(t, a.secrets) },
+		Forget:      a.reportCollector.RemoveServer,
+		ProtocolFor: func(t prober.Target) prober.Protocol { return probeProtocolFor(t, a.secretCache) },
 		PhaseFor: func(server string, interval time.Duration) time.Duration {
-			return probePhaseFor(cfg.Node, server, interval)
+			return probeTimeOffsetFor(cfg.Node, server, interval)
 		},
 		ScraperFor: func(t prober.Target, onProgress func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
-			return progressProbeFor(t, a.secrets, onProgress)
+			return progressProbeFor(t, a.secretCache, onProgress)
 		},
 		ObserverIndex: func(server string) (index, observerCount int) {
-			t := (*a.scrapeSlots.Load())[server]
-			return t.index, t.observerCount
+			t := (*a.scrapeSlotsByServer.Load())[server]
+			return t.observerIndex, t.observerCount
 		},
 	})
 	err = cfg.Registerer.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{
@@ -204,13 +205,13 @@ func New(cfg Config) (*Agent, error) {
 	}
 	a.nodeObserver = peers.New(peers.Config{
 		Gossip: a.gossip, Port: cfg.KubeletPort,
-		Observe: a.collector.SetSuspicion, Forget: a.collector.RemoveNode,
+		Observe: a.reportCollector.SetSuspicion, Forget: a.reportCollector.RemoveNode,
 		Stall: &a.pauseDetector, Logger: cfg.Logger,
 	})
 	a.reporter, err = reporter.New(reporter.Config{
 		Node: cfg.Node, Zone: a.zone, BootTime: cfg.Boot,
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
-		Collector: a.collector, Endpoints: func() []report.ServerEndpoint { return *a.reportEndpoints.Load() },
+		Collector: a.reportCollector, Endpoints: func() []report.ServerEndpoint { return *a.reportEndpoints.Load() },
 		Logger: cfg.Logger, Registerer: cfg.Registerer,
 	})
 	if err != nil {
@@ -225,9 +226,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	group.Go(func() error { return a.gossip.Run(ctx) })
 	group.Go(func() error { return a.nodeObserver.Run(ctx) })
 	group.Go(func() error { return a.reporter.Run(ctx) })
-	group.Go(func() error { return a.watchHealth(ctx) })
+	group.Go(func() error { return a.monitorOwnHealth(ctx) })
 	group.Go(func() error { return a.applyAssignments(ctx) })
-	group.Go(func() error { return a.secrets.run(ctx) })
+	group.Go(func() error { return a.secretCache.run(ctx) })
 	return group.Wait()
 }
 

@@ -266,10 +266,10 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	watchers := map[string]int{}
 	for i := range 5 {
 		a := computeAssignment(c.nodes[i].Name, "rc", c, func(string) bool { return false })
-		for _, s := range a.servers {
+		for _, s := range a.serversToProbe {
 			watchers[s.Server]++
 		}
-		for _, n := range a.nodes {
+		for _, n := range a.nodesToPing {
 			watchers[n.Node]++
 		}
 	}

@@ -19,19 +19,19 @@ const observersPerNode = 3
 // observerAssignment lists the servers and nodes that one agent observes, and the peers and servers that it
 // talks to.
 type observerAssignment struct {
-	servers         []Target
-	nodes           []peers.Target
-	reportEndpoints []report.ServerEndpoint
-	gossipPeers     []gossip.Peer
-	scrapeSlots     map[string]scrapeSlot // by server; when this agent reads the server's metrics
+	serversToProbe      []Target
+	nodesToPing         []peers.Target
+	reportEndpoints     []report.ServerEndpoint
+	gossipPeers         []gossip.Peer
+	scrapeSlotsByServer map[string]metricsScrapeTurn // scrapeSlotsByServer holds this agent's turn to scrape each server's metrics.
 }
 
-// computeAssignment returns the servers and nodes that the agent on localNode observes. It includes nodes
-// whose agent has recently gone, so that the restart of an agent doesn't change assignments. isKnownToGossip
-// reports whether gossip still remembers a node's agent. The controller computes the same assignments from
-// the agents' sessions, which it remembers for just as long.
+// computeAssignment returns the servers and nodes that the agent on localNode observes. Nodes whose agent
+// disappeared recently are included, so that an agent's restart doesn't change the assignments.
+// isKnownToGossip reports whether gossip still remembers a node's agent. The controller computes the same
+// assignments from the agents' sessions, and remembers a missing agent for as long as gossip does.
 func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip func(node string) bool) observerAssignment {
-	a := observerAssignment{scrapeSlots: map[string]scrapeSlot{}}
+	a := observerAssignment{scrapeSlotsByServer: map[string]metricsScrapeTurn{}}
 	agents := map[string]Peer{}
 	for _, p := range c.Agents() {
 		if _, other := agents[p.Node]; !other || !p.Ending {
@@ -53,7 +53,7 @@ func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip f
 	}
 	for _, n := range agentNodes {
 		if n.Name != localNode && ownIndex(pool.Assign(n.Name, n.Name, observersPerNode)) >= 0 {
-			a.nodes = append(a.nodes, peers.Target{
+			a.nodesToPing = append(a.nodesToPing, peers.Target{
 				Node: n.Name, Agent: agents[n.Name].GossipAddress, Ending: agents[n.Name].Ending, Address: n.Address,
 			})
 		}
@@ -73,9 +73,9 @@ func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip f
 			continue
 		}
 		s.InForeignNamespace = !isOwnInstallation
-		a.servers = append(a.servers, s)
+		a.serversToProbe = append(a.serversToProbe, s)
 		if s.MetricsAddress != "" {
-			a.scrapeSlots[s.Server] = scrapeSlot{n, len(observers)}
+			a.scrapeSlotsByServer[s.Server] = metricsScrapeTurn{n, len(observers)}
 		}
 	}
 	return a
@@ -95,11 +95,11 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 			return ok
 		})
 		a.reportEndpoints.Store(&current.reportEndpoints)
-		a.scrapeSlots.Store(&current.scrapeSlots)
+		a.scrapeSlotsByServer.Store(&current.scrapeSlotsByServer)
 		a.gossip.SetPeers(current.gossipPeers)
-		a.nodeObserver.SetTargets(current.nodes)
-		targets := make([]prober.Target, len(current.servers))
-		for i, s := range current.servers {
+		a.nodeObserver.SetTargets(current.nodesToPing)
+		targets := make([]prober.Target, len(current.serversToProbe))
+		for i, s := range current.serversToProbe {
 			targets[i] = s.Target
 		}
 		a.probers.SetTargets(ctx, targets)

@@ -42,7 +42,7 @@ func TestAssign(t *testing.T) {
 	zones := map[string]map[string]bool{}
 	for i, n := range c.nodes {
 		a := computeAssignment(n.Name, "rc", c, func(string) bool { return false })
-		for _, s := range a.servers {
+		for _, s := range a.serversToProbe {
 			if s.Node == n.Name {
 				t.Errorf("the agent of %s probes %s on its own node", n.Name, s.Server)
 			}
@@ -51,7 +51,7 @@ func TestAssign(t *testing.T) {
 			}
 			observers[s.Server] = append(observers[s.Server], n.Name)
 		}
-		for _, s := range a.nodes {
+		for _, s := range a.nodesToPing {
 			if s.Node == n.Name || s.Node == "n8" || s.Agent == "" || s.Address == "" {
 				t.Errorf("%s reports on %+v, want other nodes with an agent and an address", n.Name, s)
 			}
@@ -64,8 +64,8 @@ func TestAssign(t *testing.T) {
 		if len(a.gossipPeers) != 8 {
 			t.Errorf("%s has %d peers, want 8", n.Name, len(a.gossipPeers))
 		}
-		if i == 8 && len(a.servers)+len(a.nodes) > 0 {
-			t.Errorf("a node without an agent got the servers %v and the nodes %v to observe", a.servers, a.nodes)
+		if i == 8 && len(a.serversToProbe)+len(a.nodesToPing) > 0 {
+			t.Errorf("a node without an agent got the servers %v and the nodes %v to observe", a.serversToProbe, a.nodesToPing)
 		}
 		if len(a.reportEndpoints) != 4 {
 			t.Errorf("%s can report to %d servers, want the installation's 4", n.Name, len(a.reportEndpoints))
@@ -99,7 +99,7 @@ func TestAssignmentsOutliveTheRestartOfAnAgent(t *testing.T) {
 	known := func(node string) bool { _, ok := members[node]; return ok }
 	all := func() (s string) {
 		for _, n := range c.nodes[:4] {
-			for _, x := range computeAssignment(n.Name, "rc", c, known).nodes {
+			for _, x := range computeAssignment(n.Name, "rc", c, known).nodesToPing {
 				s += n.Name + ">" + x.Node + " "
 			}
 		}
@@ -122,7 +122,7 @@ func TestAssignOnASingleNode(t *testing.T) {
 		{Target: prober.Target{Server: "shop/web-0", Address: "10.2.0.2:80", ObserverCount: 3, ProbeSpec: "{}"}, Node: "n0", Presence: "shop/web"},
 	}
 	a := computeAssignment("n0", "rc", c, func(string) bool { return false })
-	if len(a.servers) != 1 || a.servers[0].Server != "shop/web-0" || len(a.nodes) != 0 {
-		t.Errorf("the only agent observes servers %+v and nodes %+v, want shop/web-0 and no node", a.servers, a.nodes)
+	if len(a.serversToProbe) != 1 || a.serversToProbe[0].Server != "shop/web-0" || len(a.nodesToPing) != 0 {
+		t.Errorf("the only agent observes servers %+v and nodes %+v, want shop/web-0 and no node", a.serversToProbe, a.nodesToPing)
 	}
 }

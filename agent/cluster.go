@@ -29,20 +29,20 @@ import (
 // GossipPort is the name of the container port on which agents gossip.
 const GossipPort = "gossip"
 
-// KubeCluster implements Cluster with the Kubernetes API. It watches nodes, Presences and the pods of agents.
-// For each Presence of servers, it watches only the pods that match its selector: every agent has these
-// watches, so they must not cover all pods.
+// KubeCluster implements Cluster with the Kubernetes API. It watches nodes, Presences and the agents' pods.
+// Of all other pods, it watches only those that a Presence selects as servers, because a watch of all pods
+// from every agent would be too expensive.
 type KubeCluster struct {
 	installation v1alpha1.Installation
 	log          *slog.Logger
 	api          *kube.API
 
-	baseCache    cache.Cache // caches all objects except the servers' pods
-	podCaches    map[podSelection]*podCache
-	cacheChanges kube.Changes // signals changes of any cache
+	clusterCache    cache.Cache // caches all objects except the servers' pods
+	serverPodCaches map[podSelection]*podCache
+	cacheChanges    kube.Changes // signals changes of any cache
 
 	currentSnapshot atomic.Pointer[clusterSnapshot]
-	changed         chan struct{} // buffered, with capacity 1
+	changed         chan struct{}
 }
 
 var _ Cluster = (*KubeCluster)(nil)
@@ -65,11 +65,11 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, log *sl
 		return nil, err
 	}
 	k := &KubeCluster{
-		installation: installation, log: log, api: api, podCaches: map[podSelection]*podCache{},
+		installation: installation, log: log, api: api, serverPodCaches: map[podSelection]*podCache{},
 		cacheChanges: make(kube.Changes, 1), changed: make(chan struct{}, 1),
 	}
 	k.currentSnapshot.Store(&clusterSnapshot{})
-	k.baseCache, err = api.Cache(map[client.Object]cache.ByObject{
+	k.clusterCache, err = api.Cache(map[client.Object]cache.ByObject{
 		&corev1.Node{}:       {Transform: stripNode},
 		&v1alpha1.Presence{}: {},
 		&corev1.Pod{}: {
@@ -108,18 +108,18 @@ func (k *KubeCluster) Secret(ctx context.Context, name types.NamespacedName) (ma
 func (k *KubeCluster) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if err := k.cacheChanges.Add(ctx, k.baseCache, nil, &corev1.Node{}, &v1alpha1.Presence{}, &corev1.Pod{}); err != nil {
+	if err := k.cacheChanges.Add(ctx, k.clusterCache, nil, &corev1.Node{}, &v1alpha1.Presence{}, &corev1.Pod{}); err != nil {
 		return err
 	}
 	done := make(chan error, 1)
-	go func() { done <- k.baseCache.Start(ctx) }()
+	go func() { done <- k.clusterCache.Start(ctx) }()
 	defer func() {
-		for _, p := range k.podCaches {
+		for _, p := range k.serverPodCaches {
 			p.stop()
 			<-p.done
 		}
 	}()
-	if k.baseCache.WaitForCacheSync(ctx) {
+	if k.clusterCache.WaitForCacheSync(ctx) {
 		k.log.Info("Read the state of the cluster")
 		if err := k.cacheChanges.Follow(ctx, k.refreshSnapshot); err != nil {
 			cancel()
@@ -153,12 +153,12 @@ func (k *KubeCluster) snapshotFromCaches(ctx context.Context) (*clusterSnapshot,
 	var agents corev1.PodList
 	var presences v1alpha1.PresenceList
 	for _, list := range []client.ObjectList{&nodes, &agents, &presences} {
-		if err := k.baseCache.List(ctx, list, client.UnsafeDisableDeepCopy); err != nil {
+		if err := k.clusterCache.List(ctx, list, client.UnsafeDisableDeepCopy); err != nil {
 			return nil, fmt.Errorf("list %T: %w", list, err)
 		}
 	}
 	slices.SortFunc(presences.Items, kube.Older)
-	var groups []serverGroup
+	var groups []presenceWithPods
 	wanted := map[podSelection]bool{}
 	for i := range presences.Items {
 		p := &presences.Items[i]
@@ -176,27 +176,28 @@ func (k *KubeCluster) snapshotFromCaches(ctx context.Context) (*clusterSnapshot,
 		if err != nil {
 			return nil, err
 		}
-		groups = append(groups, serverGroup{p, pods})
+		groups = append(groups, presenceWithPods{p, pods})
 	}
-	for s, p := range k.podCaches {
+	for s, p := range k.serverPodCaches {
 		if !wanted[s] {
 			p.stop()
 			<-p.done
-			delete(k.podCaches, s)
+			delete(k.serverPodCaches, s)
 		}
 	}
 	return buildSnapshot(nodes.Items, agents.Items, groups), nil
 }
 
-// listSelectedPods returns the pods of a selection. It returns none until their cache has synced.
+// listSelectedPods returns the cached pods that match a namespace and selector. The result is empty until the
+// cache has synced.
 func (k *KubeCluster) listSelectedPods(ctx context.Context, s podSelection, selector labels.Selector) ([]corev1.Pod, error) {
-	p, ok := k.podCaches[s]
+	p, ok := k.serverPodCaches[s]
 	if !ok {
 		var err error
 		if p, err = k.watchPods(ctx, s, selector); err != nil {
 			return nil, err
 		}
-		k.podCaches[s] = p
+		k.serverPodCaches[s] = p
 	}
 	if !p.hasSynced.Load() {
 		return nil, nil

@@ -253,7 +253,7 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 		BaseConfig:  prober.Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
 		Observe:     func(_ prober.Target, o wire.Observation) { observed <- o },
 		Forget:      func(string) {},
-		ProtocolFor: func(t prober.Target) prober.Protocol { return protocolFor(t, secrets) },
+		ProtocolFor: func(t prober.Target) prober.Protocol { return probeProtocolFor(t, secrets) },
 		PhaseFor:    func(string, time.Duration) time.Duration { return 0 },
 	})
 	t.Cleanup(group.Close)

@@ -17,11 +17,11 @@ const (
 	maxHealthyGossipScore = 1
 )
 
-// watchHealth keeps the health scores in this agent's reports up to date. The agent's observations don't
-// count while it is unhealthy, and for a short time after that.
-func (a *Agent) watchHealth(ctx context.Context) error {
+// monitorOwnHealth keeps the agent's own health scores up to date in its reports. The controller ignores the
+// agent's observations while the agent is unhealthy, and for a short time afterwards.
+func (a *Agent) monitorOwnHealth(ctx context.Context) error {
 	var network networkHealth
-	nextCheckAt := probe.NextTick(time.Now().Add(healthCheckInterval), a.probePhase)
+	nextCheckAt := probe.NextTick(time.Now().Add(healthCheckInterval), a.probeTimeOffset)
 	timer := time.NewTimer(time.Until(nextCheckAt))
 	defer timer.Stop()
 	isUnhealthy := false
@@ -33,24 +33,24 @@ func (a *Agent) watchHealth(ctx context.Context) error {
 		}
 		now := time.Now()
 		a.pauseDetector.CheckForPause(nextCheckAt, now)
-		nextCheckAt = probe.NextTick(now.Add(healthCheckInterval-probe.Interval/2), a.probePhase)
+		nextCheckAt = probe.NextTick(now.Add(healthCheckInterval-probe.Interval/2), a.probeTimeOffset)
 		timer.Reset(time.Until(nextCheckAt))
-		pauseScore, score, isolationScore := a.pauseDetector.HealthPenalty(now), a.gossip.Health(), a.isolationScore()
+		pauseScore, score, isolationScore := a.pauseDetector.HealthPenalty(now), a.gossip.Health(), a.gossipIsolationScore()
 		networkScore := network.recordScore(now, max(score-maxHealthyGossipScore, isolationScore))
 		health := max(networkScore, pauseScore)
 		if isUnhealthy != (health > 0) {
 			isUnhealthy = !isUnhealthy
 			a.cfg.Logger.Debug("Health of this agent changed", "healthy", !isUnhealthy, "stalled", pauseScore > 0, "gossipScore", score, "isolated", isolationScore > 0)
 		}
-		a.collector.SetHealth(health)
-		a.collector.SetGossipHealth(networkScore)
+		a.reportCollector.SetObserverHealthScore(health)
+		a.reportCollector.SetGossipHealthScore(networkScore)
 	}
 }
 
 // networkHealth remembers recent trouble with this agent's network.
 type networkHealth struct {
-	lastBadAt  time.Time
-	worstScore int // the highest score since the network was last good
+	lastBadScoreAt time.Time
+	worstScore     int // the highest score since the network was last good
 }
 
 // recordScore adds a measured score, and returns the worst score since the network was last good. The network
@@ -58,16 +58,16 @@ type networkHealth struct {
 func (h *networkHealth) recordScore(now time.Time, score int) int {
 	switch {
 	case score > 0:
-		h.lastBadAt, h.worstScore = now, max(h.worstScore, score)
-	case now.Sub(h.lastBadAt) >= pausedetector.DistrustPeriod:
+		h.lastBadScoreAt, h.worstScore = now, max(h.worstScore, score)
+	case now.Sub(h.lastBadScoreAt) >= pausedetector.DistrustPeriod:
 		h.worstScore = 0
 	}
 	return h.worstScore
 }
 
-// isolationScore returns 1 if gossip knows no other agent although there are some. Then this node's own
-// network is probably broken.
-func (a *Agent) isolationScore() int {
+// gossipIsolationScore returns 1 if other agents exist but gossip reaches none of them. In that case this
+// node's own network is probably broken.
+func (a *Agent) gossipIsolationScore() int {
 	others := 0
 	for _, p := range a.cfg.Cluster.Agents() {
 		if p.Node != a.cfg.Node {

@@ -17,9 +17,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 )
 
-// scrapeSlot is this agent's zero-based position among a server's observers, and the number of observers. The
+// metricsScrapeTurn is this agent's zero-based position among a server's observers, and the number of observers. The
 // observers take turns to scrape the server's metrics.
-type scrapeSlot struct{ index, observerCount int }
+type metricsScrapeTurn struct{ observerIndex, observerCount int }
 
 // metricsAddress returns the address of a pod's metrics. It is empty if there is no progress probe, or if
 // the pod has no such port.
@@ -44,12 +44,13 @@ func metricsAddress(spec *v1alpha1.ServersSpec, pod *corev1.Pod) string {
 func progressProbeFor(t prober.Target, secrets *secretCache, onProgress func(progress.WorkStatus)) (prober.Protocol, time.Duration) {
 	var spec v1alpha1.ProbeSpec
 	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil || spec.Progress == nil {
-		return nil, 0 // protocolFor reports the error
+		return nil, 0 // probeProtocolFor reports the invalid settings
 	}
 	stalledAfter := cmp.Or(spec.Progress.StalledAfter.Duration, progress.Presets[string(spec.Progress.Preset)].StalledAfter, progress.DefaultStalledAfter)
-	// With many observers, each one scrapes rarely, so it needs a longer timeout to see progress.
+	// The observers take turns to scrape the metrics. If there are many, each one scrapes rarely and needs a
+	// longer timeout to see progress.
 	stalledAfter = max(stalledAfter, 2*time.Second*time.Duration(t.ObserverCount)/prober.ScrapesPerSecond)
-	s, err := buildScrapeProbe(spec.Progress, t, secrets)
+	s, err := buildMetricsScraper(spec.Progress, t, secrets)
 	if err != nil {
 		return prober.InvalidProbe{Reason: err.Error()}, stalledAfter
 	}
@@ -57,7 +58,7 @@ func progressProbeFor(t prober.Target, secrets *secretCache, onProgress func(pro
 	return s, stalledAfter
 }
 
-func buildScrapeProbe(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secretCache) (*prober.MetricsScraper, error) {
+func buildMetricsScraper(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *secretCache) (*prober.MetricsScraper, error) {
 	const field = "servers.probe.progress"
 	if t.MetricsAddress == "" {
 		return nil, fmt.Errorf("no container of the pod has a port called %s: correct %s.port", spec.Port, field)
@@ -74,16 +75,16 @@ func buildScrapeProbe(spec *v1alpha1.ProgressProbe, t prober.Target, secrets *se
 	}
 	s := &prober.MetricsScraper{Address: t.MetricsAddress, Path: cmp.Or(spec.Path, preset.Path, "/metrics")}
 	for _, l := range []struct {
-		name      string
-		selectors []string
-		to        *[]progress.Selector
+		fieldName       string
+		selectors       []string
+		parsedSelectors *[]progress.Selector
 	}{{"waiting", preset.WaitingSelectors, &s.Query.WaitingGauges}, {"done", preset.DoneSelectors, &s.Query.DoneCounters}} {
 		for _, text := range l.selectors {
 			selector, err := progress.ParseSelector(text)
 			if err != nil {
-				return nil, fmt.Errorf("%s.%s: %w", field, l.name, err)
+				return nil, fmt.Errorf("%s.%s: %w", field, l.fieldName, err)
 			}
-			*l.to = append(*l.to, selector)
+			*l.parsedSelectors = append(*l.parsedSelectors, selector)
 		}
 	}
 	config, err := probeTLSConfig(spec.TLS)

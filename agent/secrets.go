@@ -44,13 +44,13 @@ const (
 // GetSecret reads the data of a Secret. Its errors are those of the Kubernetes API.
 type GetSecret func(ctx context.Context, name types.NamespacedName) (map[string][]byte, error)
 
-// secretCache caches the Secrets whose headers probes send. It reads only Secrets in use, and reads them
-// again about every minute.
+// secretCache caches the Secrets that hold HTTP headers for probes. It reads only the Secrets that are in
+// use, and refreshes them about once a minute.
 type secretCache struct {
 	getSecret  GetSecret
 	log        *slog.Logger
 	readsTotal *prometheus.CounterVec
-	wake       chan struct{} // makes run recompute which Secret to read next; capacity 1
+	wake       chan struct{} // wake makes the run loop recompute which Secret to read next.
 
 	mu      sync.Mutex
 	entries map[types.NamespacedName]*cachedSecret
@@ -59,7 +59,7 @@ type secretCache struct {
 // cachedSecret is the last known state of a Secret.
 type cachedSecret struct {
 	headers           http.Header              // nil if the Secret is unread or unusable
-	unavailableReason *probe.InconclusiveError // why there are no headers; nil before the first attempt
+	unavailableReason *probe.InconclusiveError // why headers is nil; nil before the first attempt to read the Secret
 	lastUsedAt        time.Time
 	nextReadAt        time.Time
 }
@@ -83,10 +83,10 @@ func (s *secretCache) credentialsFor(name types.NamespacedName) prober.Credentia
 	return &secretCredentials{s, name}
 }
 
-// secretCredentials lets a probe use one Secret.
+// secretCredentials gives a probe the HTTP headers from one Secret.
 type secretCredentials struct {
-	cache *secretCache
-	name  types.NamespacedName
+	cache      *secretCache
+	secretName types.NamespacedName
 }
 
 // Headers returns the headers to send, or why there are none. Both are nil before the first attempt
@@ -96,29 +96,30 @@ func (c *secretCredentials) Headers() (http.Header, *probe.InconclusiveError) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	entry, ok := s.entries[c.name]
+	entry, ok := s.entries[c.secretName]
 	if !ok {
 		entry = &cachedSecret{nextReadAt: now}
-		s.entries[c.name] = entry
+		s.entries[c.secretName] = entry
 		timing.Wake(s.wake)
 	}
 	entry.lastUsedAt = now
 	return entry.headers, entry.unavailableReason
 }
 
-// RecordRejection makes the agent read the Secret again soon, because a server refused its headers.
+// RecordRejection records that a server refused the headers from the Secret, and schedules an early refresh
+// of the Secret.
 func (c *secretCredentials) RecordRejection(code int) *probe.InconclusiveError {
 	s := c.cache
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if entry, ok := s.entries[c.name]; ok {
+	if entry, ok := s.entries[c.secretName]; ok {
 		// The Secret may have changed since it was last read.
 		if soon := time.Now().Add(secretRetryDelay); entry.nextReadAt.After(soon) {
 			entry.nextReadAt = soon
 			timing.Wake(s.wake)
 		}
 	}
-	return &probe.InconclusiveError{Reason: fmt.Sprintf("it answers %d to the headers of Secret %s: put a valid credential there", code, c.name)}
+	return &probe.InconclusiveError{Reason: fmt.Sprintf("it answers %d to the headers of Secret %s: put a valid credential there", code, c.secretName)}
 }
 
 // run reads Secrets until ctx ends.
@@ -126,7 +127,7 @@ func (s *secretCache) run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		name, at := s.nextToRead(time.Now())
+		name, at := s.nextSecretToRead(time.Now())
 		if at.IsZero() {
 			timer.Stop()
 		} else {
@@ -144,9 +145,9 @@ func (s *secretCache) run(ctx context.Context) error {
 	}
 }
 
-// nextToRead returns the Secret to read next, and when. It also evicts Secrets that no probe uses. If there
+// nextSecretToRead returns the Secret to read next, and when. It also evicts Secrets that no probe uses. If there
 // is nothing to read, at is zero.
-func (s *secretCache) nextToRead(now time.Time) (name types.NamespacedName, at time.Time) {
+func (s *secretCache) nextSecretToRead(now time.Time) (name types.NamespacedName, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for n, entry := range s.entries {

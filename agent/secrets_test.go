@@ -111,7 +111,7 @@ func TestSecretsAreReadOnUseAndEveryMinute(t *testing.T) {
 		if n := v.readCount(); n > 5 {
 			t.Errorf("the unused Secret was read %d times in an hour, want at most 5", n)
 		}
-		if _, at := s.nextToRead(time.Now()); !at.IsZero() {
+		if _, at := s.nextSecretToRead(time.Now()); !at.IsZero() {
 			t.Error("the unused Secret is still kept")
 		}
 	})
@@ -203,7 +203,7 @@ func TestSecretHeadersNeedTLSServerName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c := w.(*prober.HTTPProbe).Credentials.(*secretCredentials); c.name != probeSecretName {
-		t.Errorf("the probe uses the headers of Secret %s", c.name)
+	if c := w.(*prober.HTTPProbe).Credentials.(*secretCredentials); c.secretName != probeSecretName {
+		t.Errorf("the probe uses the headers of Secret %s", c.secretName)
 	}
 }

@@ -30,18 +30,18 @@ func encodeProbeSpec(spec v1alpha1.ProbeSpec) string {
 	return string(b)
 }
 
-// protocolFor returns the protocol with which to probe a server. If its Presence has invalid settings, the
-// probe reports why, and the server's status shows the reason. protocolFor returns nil if the server has no
+// probeProtocolFor returns the protocol with which to probe a server. If its Presence has invalid settings, the
+// probe reports why, and the server's status shows the reason. probeProtocolFor returns nil if the server has no
 // health check.
-func protocolFor(t prober.Target, secrets *secretCache) prober.Protocol {
-	w, err := buildProtocol(t, secrets)
+func probeProtocolFor(t prober.Target, secrets *secretCache) prober.Protocol {
+	w, err := buildProbeProtocol(t, secrets)
 	if err != nil {
 		return prober.InvalidProbe{Reason: err.Error()}
 	}
 	return w // nil if the server has only a progress probe
 }
 
-func buildProtocol(t prober.Target, secrets *secretCache) (prober.Protocol, error) {
+func buildProbeProtocol(t prober.Target, secrets *secretCache) (prober.Protocol, error) {
 	var spec v1alpha1.ProbeSpec
 	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil {
 		return nil, fmt.Errorf("servers.probe: %w", err)
@@ -141,9 +141,9 @@ func probeTLSConfig(spec *v1alpha1.ProbeTLS) (*tls.Config, error) {
 	return config, nil
 }
 
-// probePhaseFor returns the offset within each interval at which this agent probes a server. It depends on
+// probeTimeOffsetFor returns the offset within each interval at which this agent probes a server. It depends on
 // both names, so that the observers of a server probe at different times.
-func probePhaseFor(node, server string, interval time.Duration) time.Duration {
+func probeTimeOffsetFor(node, server string, interval time.Duration) time.Duration {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(node + " " + server)) // Write of a hash never fails
 	return time.Duration(h.Sum64() % uint64(interval))

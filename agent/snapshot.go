@@ -28,15 +28,15 @@ func (s *clusterSnapshot) equal(o *clusterSnapshot) bool {
 	return slices.Equal(s.nodes, o.nodes) && slices.Equal(s.agents, o.agents) && slices.Equal(s.servers, o.servers)
 }
 
-// serverGroup is a Presence of servers with the pods that it selects.
-type serverGroup struct {
+// presenceWithPods is a Presence together with the server pods that it selects.
+type presenceWithPods struct {
 	presence *v1alpha1.Presence
 	pods     []corev1.Pod
 }
 
-// buildSnapshot builds a clusterSnapshot. groups must be sorted by the age of their Presences. A Presence is
-// ignored if it selects a pod that an older one also selects.
-func buildSnapshot(nodes []corev1.Node, agents []corev1.Pod, groups []serverGroup) *clusterSnapshot {
+// buildSnapshot builds a clusterSnapshot. groups must be sorted by the age of their Presences. If two
+// Presences select the same pod, the newer Presence is ignored.
+func buildSnapshot(nodes []corev1.Node, agents []corev1.Pod, groups []presenceWithPods) *clusterSnapshot {
 	s := &clusterSnapshot{}
 	for i := range nodes {
 		s.nodes = append(s.nodes, Node{Name: nodes[i].Name, Zone: nodes[i].Labels[corev1.LabelTopologyZone], Address: nodeAddress(&nodes[i])})

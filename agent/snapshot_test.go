@@ -60,7 +60,7 @@ func TestSnapshotListsNodesAgentsAndServers(t *testing.T) {
 			testPod("rc", "agent-2", "n2", "10.1.0.2", gossip), testPod("rc", "agent-1", "n1", "fd00::1", gossip),
 			pending, testPod("rc", "agent-4", "n4", "", gossip), testPod("rc", "agent-5", "n5", "10.1.0.5"),
 		},
-		[]serverGroup{
+		[]presenceWithPods{
 			{serverPresence("rc", "servers", intstr.FromString("mqtt")), []corev1.Pod{
 				testPod("rc", "s-1", "n2", "10.2.0.1", mqtt), testPod("rc", "s-0", "n1", "10.2.0.0", mqtt),
 				testPod("rc", "s-2", "", "10.2.0.2", corev1.ContainerPort{Name: "other", ContainerPort: 1}), failed,
@@ -90,8 +90,8 @@ func TestSnapshotIsSameForStrippedObjects(t *testing.T) {
 	pod := testPod("rc", "s-0", "n1", "10.2.0.0", corev1.ContainerPort{Name: "mqtt", ContainerPort: 1883})
 	sidecar := testPod("rc", "s-1", "n1", "10.2.0.1")
 	sidecar.Spec.InitContainers = []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "mqtt", ContainerPort: 1884}}}}
-	groups := func(pods ...corev1.Pod) []serverGroup {
-		return []serverGroup{{serverPresence("rc", "servers", intstr.FromString("mqtt")), pods}}
+	groups := func(pods ...corev1.Pod) []presenceWithPods {
+		return []presenceWithPods{{serverPresence("rc", "servers", intstr.FromString("mqtt")), pods}}
 	}
 	want := buildSnapshot([]corev1.Node{node}, nil, groups(pod, sidecar))
 	if len(want.servers) != 2 {

@@ -26,14 +26,14 @@ const (
 	// DefaultPort is the usual port of memberlist.
 	DefaultPort = 7946
 	// DefaultInterval is the time between two of memberlist's own probes. Memberlist declares an
-	// agent dead after suspicionMult intervals without an answer, and later with more than 10
+	// agent dead after suspicionTimeoutMultiplier intervals without an answer, and later with more than 10
 	// members. In tests with 3 to 40 members this took 1.6 s in the median, and at most 2.5 s.
-	DefaultInterval = 400 * time.Millisecond
-	suspicionMult   = 2
-	// retransmitMult sets how often memberlist sends a message: retransmitMult × log10(number of members)
+	DefaultInterval            = 400 * time.Millisecond
+	suspicionTimeoutMultiplier = 2
+	// retransmitMultiplier sets how often memberlist sends a message: retransmitMultiplier × log10(number of members)
 	// times. Memberlist picks the receivers at random, even among members that just died. With its default of
 	// 4, one of five agents missed a leave message in 3 % of tests, and considered the leaving agent dead.
-	retransmitMult = 10
+	retransmitMultiplier = 10
 
 	// joinTimeout limits an attempt to join another agent. It therefore also limits how long Run takes to
 	// return.
@@ -42,11 +42,12 @@ const (
 	rejoinInterval = 5 * time.Second
 	// isolatedRejoinInterval replaces rejoinInterval while this agent knows no other live agent.
 	isolatedRejoinInterval = 500 * time.Millisecond
-	// maxJoinAttempts limits how many agents are contacted in one round of joining. One answer is enough,
+	// maxJoinAttemptsPerRound limits how many agents are contacted in one round of joining. One answer is enough,
 	// because it lists the other members.
-	maxJoinAttempts = 3
-	// leaveTimeout limits the wait until other agents know that this agent leaves.
-	leaveTimeout = time.Second
+	maxJoinAttemptsPerRound = 3
+	// gracefulLeaveTimeout is how long a stopping agent waits for its departure to be announced to the other
+	// agents.
+	gracefulLeaveTimeout = time.Second
 )
 
 // Config configures Gossip.
@@ -117,13 +118,14 @@ func (c *Config) allKeys() Keys {
 	return append(Keys{c.Key}, c.OlderKeys...)
 }
 
-// Peer is an agent that the Kubernetes API knows, and that should be a member.
+// Peer is another agent that is listed in the Kubernetes API, and so should be a member of the gossip
+// cluster.
 type Peer struct {
 	Node    string
 	Address string // "ip:port"
 }
 
-// Gossip is this agent's view of all agents.
+// Gossip is this agent's membership in the gossip cluster. It tracks which other agents are alive.
 type Gossip struct {
 	cfg        Config
 	members    *memberTable
@@ -133,7 +135,7 @@ type Gossip struct {
 
 	mu           sync.Mutex
 	peers        []Peer
-	peersChanged chan struct{} // buffered, with capacity 1
+	peersChanged chan struct{}
 
 	skipGracefulLeave bool // set by tests to simulate a crash
 }
@@ -194,8 +196,8 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	// ProbeTimeout before they send a nack. If the nack arrives after ProbeInterval, memberlist considers
 	// this agent unhealthy. So two ProbeTimeouts and the network latency must fit into ProbeInterval.
 	c.ProbeTimeout = g.cfg.Interval * 3 / 8
-	c.SuspicionMult = suspicionMult
-	c.RetransmitMult = retransmitMult
+	c.SuspicionMult = suspicionTimeoutMultiplier
+	c.RetransmitMult = retransmitMultiplier
 	c.TCPTimeout = joinTimeout
 	// By default, memberlist refuses an agent that returns with a new address.
 	c.DeadNodeReclaimTime = time.Second
@@ -205,7 +207,8 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	return c
 }
 
-// SetPeers sets the agents that should be members. Run joins those that aren't.
+// SetPeers sets the agents that should be members of the gossip cluster. Run keeps trying to contact the
+// missing ones.
 func (g *Gossip) SetPeers(peers []Peer) {
 	g.mu.Lock()
 	changed := !slices.Equal(g.peers, peers)
@@ -218,7 +221,7 @@ func (g *Gossip) SetPeers(peers []Peer) {
 	timing.Wake(g.peersChanged)
 }
 
-// joinMissingPeers tries to reach some of the agents that aren't members.
+// joinMissingPeers tries to contact some of the peers that are missing from the gossip cluster.
 func (g *Gossip) joinMissingPeers(ctx context.Context, list *memberlist.Memberlist) {
 	g.mu.Lock()
 	missing := slices.DeleteFunc(slices.Clone(g.peers), func(p Peer) bool {
@@ -227,7 +230,7 @@ func (g *Gossip) joinMissingPeers(ctx context.Context, list *memberlist.Memberli
 	})
 	g.mu.Unlock()
 	rand.Shuffle(len(missing), func(i, j int) { missing[i], missing[j] = missing[j], missing[i] })
-	for _, p := range missing[:min(len(missing), maxJoinAttempts)] {
+	for _, p := range missing[:min(len(missing), maxJoinAttemptsPerRound)] {
 		if ctx.Err() != nil {
 			return
 		}
@@ -241,14 +244,14 @@ func (g *Gossip) joinMissingPeers(ctx context.Context, list *memberlist.Memberli
 	}
 }
 
-// leaveAndShutdown announces in this agent's metadata that it leaves, and stops memberlist. It doesn't call
-// memberlist's Leave, because receivers can't distinguish a leave message from a death. If the leave message
-// arrived first, they would also ignore the new metadata.
+// leaveAndShutdown announces this agent's departure in its node metadata, and stops memberlist. It doesn't
+// call memberlist's Leave, because other agents can't distinguish that message from a crash, and would ignore
+// the new metadata if the message arrived first.
 func (g *Gossip) leaveAndShutdown(list *memberlist.Memberlist) {
 	g.memberlist.Store(nil)
 	if !g.skipGracefulLeave {
 		g.members.isLeaving.Store(true)
-		if err := list.UpdateNode(leaveTimeout); err != nil {
+		if err := list.UpdateNode(gracefulLeaveTimeout); err != nil {
 			g.cfg.Logger.Debug("Not all agents received the goodbye", "error", err)
 		}
 	}

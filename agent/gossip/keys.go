@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// maxKeys limits the number of keys, because memberlist tries all of them on each message.
-const maxKeys = 8
+// maxEncryptionKeys limits the number of keys, because memberlist tries all of them on each message.
+const maxEncryptionKeys = 8
 
 // Keys are the encryption keys for gossip. The first one encrypts, and all of them decrypt. To replace a key
 // without losing an agent, change all agents in three steps: add the new key at the end, move it to the
@@ -20,8 +20,8 @@ const maxKeys = 8
 type Keys [][]byte
 
 func (k Keys) validate() error {
-	if len(k) > maxKeys {
-		return fmt.Errorf("%d keys are too many: use at most %d", len(k), maxKeys)
+	if len(k) > maxEncryptionKeys {
+		return fmt.Errorf("%d keys are too many: use at most %d", len(k), maxEncryptionKeys)
 	}
 	for _, key := range k {
 		switch len(key) {

@@ -11,7 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// State is the state of a member.
+// State is whether a member of the gossip cluster is alive, lost or has left.
 type State string
 
 // The states of a member.
@@ -27,28 +27,28 @@ type Member struct {
 	Address string // "ip:port"
 	State   State
 	Since   time.Time
-	// Answered is when memberlist last sent a probe that the agent answered in time, or zero if never. A
-	// recent answer saves callers a ping of their own.
+	// Answered is the send time of the last memberlist probe that the agent answered in time, or zero if
+	// there was none. If it is recent, callers can skip their own ping.
 	Answered time.Time
 }
 
-// deadMemberTTL is how long the agent remembers a dead member that the Kubernetes API doesn't know.
+// deadMemberTTL is how long the agent remembers a dead member that is no longer listed in the Kubernetes API.
 const deadMemberTTL = 10 * time.Minute
 
 // The metadata of a member begins with one of these markers. Later versions may append more bytes.
 var (
-	metaRunning = []byte{1}
-	metaLeaving = []byte{2}
+	nodeMetadataRunning = []byte{1}
+	nodeMetadataLeaving = []byte{2}
 )
 
 // memberTable stores the member states that memberlist reports. Memberlist holds locks while it calls these
 // methods, so they must not block or call memberlist.
 type memberTable struct {
 	isLeaving atomic.Bool
-	changed   chan struct{} // buffered, with capacity 1
+	changed   chan struct{}
 
-	mu     sync.Mutex
-	byNode map[string]Member
+	mu            sync.Mutex
+	membersByNode map[string]Member
 }
 
 var (
@@ -58,13 +58,13 @@ var (
 )
 
 func newMemberTable() *memberTable {
-	return &memberTable{changed: make(chan struct{}, 1), byNode: map[string]Member{}}
+	return &memberTable{changed: make(chan struct{}, 1), membersByNode: map[string]Member{}}
 }
 
 func (m *memberTable) get(node string) (Member, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	member, ok := m.byNode[node]
+	member, ok := m.membersByNode[node]
 	return member, ok
 }
 
@@ -72,7 +72,7 @@ func (m *memberTable) countAlive(except string) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n := 0
-	for node, member := range m.byNode {
+	for node, member := range m.membersByNode {
 		if member.State == Alive && node != except {
 			n++
 		}
@@ -88,9 +88,9 @@ func (m *memberTable) pruneDeadMembers(peers []Peer) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for node, member := range m.byNode {
+	for node, member := range m.membersByNode {
 		if member.State != Alive && !wanted[node] && time.Since(member.Since) > deadMemberTTL {
-			delete(m.byNode, node)
+			delete(m.membersByNode, node)
 		}
 	}
 }
@@ -98,12 +98,12 @@ func (m *memberTable) pruneDeadMembers(peers []Peer) {
 func (m *memberTable) setState(n *memberlist.Node, s State) {
 	member := Member{Node: n.Name, Address: n.Address(), State: s, Since: time.Now()}
 	m.mu.Lock()
-	old, known := m.byNode[n.Name]
+	old, known := m.membersByNode[n.Name]
 	member.Answered = old.Answered
 	if known && old.State == Left && s == Lost {
 		member.State, member.Since = old.State, old.Since // the member left gracefully before it stopped answering
 	}
-	m.byNode[n.Name] = member
+	m.membersByNode[n.Name] = member
 	m.mu.Unlock()
 	if !known || old.State != member.State || old.Address != member.Address {
 		m.signalChange()
@@ -115,22 +115,22 @@ func (m *memberTable) signalChange() {
 }
 
 // NotifyJoin is called when a member is new or alive again.
-func (m *memberTable) NotifyJoin(n *memberlist.Node) { m.setState(n, stateFromMeta(n)) }
+func (m *memberTable) NotifyJoin(n *memberlist.Node) { m.setState(n, stateFromNodeMetadata(n)) }
 
 // NotifyUpdate is called when the metadata of a member has changed.
-func (m *memberTable) NotifyUpdate(n *memberlist.Node) { m.setState(n, stateFromMeta(n)) }
+func (m *memberTable) NotifyUpdate(n *memberlist.Node) { m.setState(n, stateFromNodeMetadata(n)) }
 
 // NotifyLeave is called when a member has left or died.
 func (m *memberTable) NotifyLeave(n *memberlist.Node) {
 	s := Lost
-	if stateFromMeta(n) == Left {
+	if stateFromNodeMetadata(n) == Left {
 		s = Left
 	}
 	m.setState(n, s)
 }
 
-func stateFromMeta(n *memberlist.Node) State {
-	if bytes.HasPrefix(n.Meta, metaLeaving) {
+func stateFromNodeMetadata(n *memberlist.Node) State {
+	if bytes.HasPrefix(n.Meta, nodeMetadataLeaving) {
 		return Left
 	}
 	return Alive
@@ -140,10 +140,10 @@ func stateFromMeta(n *memberlist.Node) State {
 func (m *memberTable) NotifyPingComplete(n *memberlist.Node, took time.Duration, _ []byte) {
 	sent := time.Now().Add(-took)
 	m.mu.Lock()
-	member, known := m.byNode[n.Name]
+	member, known := m.membersByNode[n.Name]
 	if known {
 		member.Answered = sent
-		m.byNode[n.Name] = member
+		m.membersByNode[n.Name] = member
 	}
 	m.mu.Unlock()
 	if known {
@@ -157,9 +157,9 @@ func (m *memberTable) AckPayload() []byte { return nil }
 // NodeMeta returns the metadata of this agent.
 func (m *memberTable) NodeMeta(int) []byte {
 	if m.isLeaving.Load() {
-		return metaLeaving
+		return nodeMetadataLeaving
 	}
-	return metaRunning
+	return nodeMetadataRunning
 }
 
 // NotifyMsg is never called, because agents send no messages of their own.

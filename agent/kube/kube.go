@@ -22,8 +22,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// debounceDelay is how long Changes.Follow collects changes before it reads the caches.
-const debounceDelay = 50 * time.Millisecond
+// changeDebounceDelay is how long Changes.Follow collects changes before it reads the caches.
+const changeDebounceDelay = 50 * time.Millisecond
 
 // API is a connection to one Kubernetes API.
 type API struct {
@@ -121,7 +121,7 @@ func (d Changes) Follow(ctx context.Context, read func(context.Context) error) e
 		select {
 		case <-ctx.Done():
 		case <-d:
-			_ = timing.Sleep(ctx, debounceDelay) // if ctx has ended, so does the loop
+			_ = timing.Sleep(ctx, changeDebounceDelay) // ignore the error, because the loop checks ctx itself
 		}
 	}
 	return nil

@@ -8,8 +8,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// DefaultWindow is the default of servers.overload.window, for Presences that were created
-// before the API had this field.
+// DefaultWindow is the default for a Presence's servers.overload.window. It applies to Presences that were
+// created before this field existed.
 const DefaultWindow = time.Second
 
 // Older compares Presences by age, for sorting the oldest first. If several Presences select a pod, the

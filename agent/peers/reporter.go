@@ -34,8 +34,8 @@ type Gossip interface {
 // Target is a node to observe.
 type Target struct {
 	Node string
-	// Agent is the address at which the node's agent gossips, "ip:port". If it is empty, gossip
-	// must know it.
+	// Agent is the gossip address of the node's agent, "ip:port". If it is empty, the address that gossip has
+	// learned is used.
 	Agent string
 	// Ending means that the agent's pod is being deleted. The agent may then be silent although the
 	// node is fine.
@@ -73,34 +73,34 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Reporter observes a set of nodes.
+// Reporter pings and dials a set of nodes, and reports changes of their state.
 type Reporter struct {
-	cfg     Config
-	results chan checkResult
-	done    chan struct{}
-	wg      sync.WaitGroup
+	cfg                Config
+	pingAndDialResults chan pingOrDialResult
+	done               chan struct{}
+	wg                 sync.WaitGroup
 
 	mu             sync.Mutex
 	targets        map[string]Target
-	targetsChanged chan struct{} // buffered, with capacity 1
+	targetsChanged chan struct{}
 
 	trackedNodes map[string]*trackedNode // by node name; only Run uses it
 }
 
 type trackedNode struct {
 	*suspicion.NodeTracker
-	target        Target
-	reportedState wire.NodeState
+	target            Target
+	lastReportedState wire.NodeState
 }
 
-// checkResult is the outcome of a ping or a TCP dial.
-type checkResult struct {
-	node        *trackedNode
-	isPing      bool
-	wasAnswered bool
-	port        suspicion.DialPort
-	dialResult  suspicion.DialResult
-	sentAt      time.Time
+// pingOrDialResult is the outcome of a ping or a TCP dial.
+type pingOrDialResult struct {
+	node            *trackedNode
+	isPing          bool
+	wasPingAnswered bool
+	port            suspicion.DialPort
+	dialResult      suspicion.DialResult
+	sentAt          time.Time
 }
 
 // New returns a Reporter without targets.
@@ -109,11 +109,11 @@ func New(cfg Config) *Reporter {
 		cfg.Dial = dialTCP
 	}
 	return &Reporter{
-		cfg:            cfg,
-		results:        make(chan checkResult, 16),
-		done:           make(chan struct{}),
-		targetsChanged: make(chan struct{}, 1),
-		trackedNodes:   map[string]*trackedNode{},
+		cfg:                cfg,
+		pingAndDialResults: make(chan pingOrDialResult, 16),
+		done:               make(chan struct{}),
+		targetsChanged:     make(chan struct{}, 1),
+		trackedNodes:       map[string]*trackedNode{},
 	}
 }
 
@@ -140,13 +140,13 @@ func (r *Reporter) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		wakeAt := r.nextActionAt()
+		wakeAt := r.nextPingOrDialAt()
 		if wakeAt.IsZero() {
 			timer.Stop()
 		} else {
 			timer.Reset(time.Until(wakeAt))
 		}
-		var ev *checkResult
+		var ev *pingOrDialResult
 		select {
 		case <-ctx.Done():
 			return nil
@@ -154,14 +154,14 @@ func (r *Reporter) Run(ctx context.Context) error {
 		case <-r.targetsChanged:
 			r.syncTargets(time.Now())
 		case <-r.cfg.Gossip.Changed():
-		case e := <-r.results:
+		case e := <-r.pingAndDialResults:
 			ev = &e
 		}
 		now := time.Now()
 		if r.cfg.Stall.CheckForPause(wakeAt, now) {
 			r.cfg.Logger.Debug("Reporter loop was stalled", "late", now.Sub(wakeAt))
 			for _, s := range r.trackedNodes {
-				s.RecordPause(now)
+				s.RecordProcessPause(now)
 			}
 		}
 		if ev != nil {
@@ -173,11 +173,11 @@ func (r *Reporter) Run(ctx context.Context) error {
 	}
 }
 
-// nextActionAt returns when Run must act next. Zero means that it only waits for events.
-func (r *Reporter) nextActionAt() time.Time {
+// nextPingOrDialAt returns when the next ping or dial is due, or zero if none is scheduled.
+func (r *Reporter) nextPingOrDialAt() time.Time {
 	var next time.Time
 	for _, s := range r.trackedNodes {
-		ping, dial := s.NextPingAndDial()
+		ping, dial := s.NextPingAndDialTimes()
 		next = timing.Earliest(next, ping, dial)
 	}
 	return next
@@ -191,7 +191,7 @@ func (r *Reporter) syncTargets(now time.Time) {
 	for node, s := range r.trackedNodes {
 		if _, ok := targets[node]; !ok {
 			delete(r.trackedNodes, node)
-			if s.reportedState != "" {
+			if s.lastReportedState != "" {
 				r.cfg.Forget(node)
 			}
 		}
@@ -211,12 +211,12 @@ func (r *Reporter) syncTargets(now time.Time) {
 	}
 }
 
-func (r *Reporter) recordResult(e checkResult, now time.Time) {
+func (r *Reporter) recordResult(e pingOrDialResult, now time.Time) {
 	if r.trackedNodes[e.node.target.Node] != e.node {
 		return // the node is no longer a target
 	}
 	if e.isPing {
-		e.node.RecordPingResult(e.wasAnswered, e.sentAt, now)
+		e.node.RecordPingResult(e.wasPingAnswered, e.sentAt, now)
 	} else {
 		e.node.RecordDialResult(e.port, e.dialResult, e.sentAt, now)
 	}
@@ -225,10 +225,10 @@ func (r *Reporter) recordResult(e checkResult, now time.Time) {
 // checkNode starts the ping and dials that are due for one node, and reports a change of its state.
 func (r *Reporter) checkNode(ctx context.Context, s *trackedNode, now time.Time) {
 	if m, ok := r.cfg.Gossip.Member(s.target.Node); ok {
-		s.RecordGossipAck(m.Answered, now) // must come first: the agent may have left gossip since it answered
+		s.RecordGossipAck(m.Answered, now) // Record the answer before the gossip state, because the agent may have left since it answered.
 		s.RecordGossipState(m.State == gossip.Lost, m.State == gossip.Left, now)
 	}
-	ping, dial := s.NextPingAndDial()
+	ping, dial := s.NextPingAndDialTimes()
 	if !ping.After(now) {
 		s.RecordPingSent(now)
 		r.startPing(s, now)
@@ -237,11 +237,11 @@ func (r *Reporter) checkNode(ctx context.Context, s *trackedNode, now time.Time)
 		s.RecordDialStarted(now)
 		r.startDials(ctx, s, now)
 	}
-	if current, ok := s.Suspicion(); ok && current.State != s.reportedState {
-		if s.reportedState != "" || current.State != wire.NodeAlive {
-			r.cfg.Logger.Info("State of a node changed", "node", s.target.Node, "from", s.reportedState, "to", current.State, "detail", current.Detail)
+	if current, ok := s.Suspicion(); ok && current.State != s.lastReportedState {
+		if s.lastReportedState != "" || current.State != wire.NodeAlive {
+			r.cfg.Logger.Info("State of a node changed", "node", s.target.Node, "from", s.lastReportedState, "to", current.State, "detail", current.Detail)
 		}
-		s.reportedState = current.State
+		s.lastReportedState = current.State
 		if _, port, err := net.SplitHostPort(s.target.Agent); current.State == wire.NodeNoUDP && err == nil {
 			current.Detail = "UDP port " + port
 		}
@@ -256,7 +256,7 @@ func (r *Reporter) startPing(s *trackedNode, now time.Time) {
 		if errors.Is(err, gossip.ErrNotRunning) {
 			return // no ping was sent
 		}
-		r.sendResult(checkResult{node: s, isPing: true, wasAnswered: err == nil, sentAt: now})
+		r.sendResult(pingOrDialResult{node: s, isPing: true, wasPingAnswered: err == nil, sentAt: now})
 	})
 }
 
@@ -274,14 +274,14 @@ func (r *Reporter) startDials(ctx context.Context, s *trackedNode, now time.Time
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return
 			}
-			r.sendResult(checkResult{node: s, port: port, dialResult: classifyDialError(err), sentAt: now})
+			r.sendResult(pingOrDialResult{node: s, port: port, dialResult: classifyDialError(err), sentAt: now})
 		})
 	}
 }
 
-func (r *Reporter) sendResult(e checkResult) {
+func (r *Reporter) sendResult(e pingOrDialResult) {
 	select {
-	case r.results <- e:
+	case r.pingAndDialResults <- e:
 	case <-r.done:
 	}
 }
@@ -307,5 +307,5 @@ func classifyDialError(err error) suspicion.DialResult {
 		errors.As(err, &ne) && ne.Timeout():
 		return suspicion.DialNoAnswer
 	}
-	return suspicion.DialUnknown
+	return suspicion.DialInconclusive
 }

@@ -199,8 +199,8 @@ func TestDialErrorsShowNodeContact(t *testing.T) {
 	for err, want := range map[error]suspicion.DialResult{
 		syscall.EHOSTUNREACH:     suspicion.DialNoAnswer,
 		context.DeadlineExceeded: suspicion.DialNoAnswer,
-		syscall.ENETUNREACH:      suspicion.DialUnknown,
-		syscall.EMFILE:           suspicion.DialUnknown,
+		syscall.ENETUNREACH:      suspicion.DialInconclusive,
+		syscall.EMFILE:           suspicion.DialInconclusive,
 	} {
 		if got := classifyDialError(fmt.Errorf("connect: %w", err)); got != want {
 			t.Errorf("%v: got %v, want %v", err, got, want)

@@ -34,7 +34,7 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 		target:            Target{Server: "shop/web-0", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
 		openNamespace:     func(ctx context.Context, a []netip.Addr) (podSockets, error) { return sever.Enter(ctx, dir, a) },
 		observerAddresses: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true} },
-		isMovingClients:   func() bool { return false }, isSuspect: func() bool { return false }, isEvidenceNeeded: func() bool { return false },
+		isMovingClients:   func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
 		publish: func(o wire.Observation) { reported <- o },
 		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 	}

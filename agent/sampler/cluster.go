@@ -34,17 +34,17 @@ import (
 type KubeCluster struct {
 	installation v1alpha1.Installation
 	node         string
-	// localCache holds Presences, Failovers and the pods of this node. observerCache holds the pods that
+	// nodeLocalCache holds Presences, Failovers and the pods of this node. observerPodCache holds the pods that
 	// probe servers.
-	localCache, observerCache cache.Cache
-	cacheChanges              kube.Changes
-	changed                   chan struct{} // buffered, with capacity 1
+	nodeLocalCache, observerPodCache cache.Cache
+	cacheChanges                     kube.Changes
+	changed                          chan struct{}
 
-	targets           atomic.Pointer[[]Target]
-	observerAddresses atomic.Pointer[map[netip.Addr]bool]
-	movingPresences   atomic.Pointer[map[types.NamespacedName]bool]
-	suspectServers    atomic.Pointer[map[string]bool]
-	isOnlyAgentNode   atomic.Bool // no other node has an agent
+	targets                atomic.Pointer[[]Target]
+	observerAddresses      atomic.Pointer[map[netip.Addr]bool]
+	presencesMovingClients atomic.Pointer[map[types.NamespacedName]bool]
+	suspectServers         atomic.Pointer[map[string]bool]
+	isOnlyAgentNode        atomic.Bool // no other node has an agent
 }
 
 var _ Cluster = (*KubeCluster)(nil)
@@ -54,7 +54,7 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, node st
 	k := &KubeCluster{installation: installation, node: node, cacheChanges: make(kube.Changes, 1), changed: make(chan struct{}, 1)}
 	k.targets.Store(&[]Target{})
 	k.observerAddresses.Store(&map[netip.Addr]bool{})
-	k.movingPresences.Store(&map[types.NamespacedName]bool{})
+	k.presencesMovingClients.Store(&map[types.NamespacedName]bool{})
 	k.suspectServers.Store(&map[string]bool{})
 	observers, err := labels.Parse(pods.ObserverSelector)
 	if err != nil {
@@ -64,7 +64,7 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, node st
 	if err != nil {
 		return nil, fmt.Errorf("sampler: %w", err)
 	}
-	k.localCache, err = api.Cache(map[client.Object]cache.ByObject{
+	k.nodeLocalCache, err = api.Cache(map[client.Object]cache.ByObject{
 		&v1alpha1.Presence{}: {},
 		&v1alpha1.Failover{}: {Transform: stripFailover},
 		&corev1.Pod{}:        {Field: fields.OneTermEqualSelector("spec.nodeName", node), Transform: pods.StripUnusedFields},
@@ -72,7 +72,7 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, node st
 	if err != nil {
 		return nil, err
 	}
-	k.observerCache, err = api.Cache(map[client.Object]cache.ByObject{
+	k.observerPodCache, err = api.Cache(map[client.Object]cache.ByObject{
 		&corev1.Pod{}: {Namespaces: map[string]cache.Config{installation.Namespace: {}}, Label: observers, Transform: pods.StripUnusedFields},
 	})
 	return k, err
@@ -86,13 +86,14 @@ func (k *KubeCluster) Observers() map[netip.Addr]bool { return *k.observerAddres
 
 // Moving reports whether clients of a Presence are being moved.
 func (k *KubeCluster) Moving(presence types.NamespacedName) bool {
-	return (*k.movingPresences.Load())[presence]
+	return (*k.presencesMovingClients.Load())[presence]
 }
 
 // Doubted reports whether the status of a server is Suspect or worse.
 func (k *KubeCluster) Doubted(server string) bool { return (*k.suspectServers.Load())[server] }
 
-// Awaited reports whether the controller needs this sampler to judge a server.
+// Awaited reports whether the controller needs this sampler's socket scans to decide a server's state,
+// because the server is suspect and no agent on another node can probe it.
 func (k *KubeCluster) Awaited(server string) bool {
 	return k.isOnlyAgentNode.Load() && k.Doubted(server)
 }
@@ -103,25 +104,25 @@ func (k *KubeCluster) Changed() <-chan struct{} { return k.changed }
 // Run watches the API until ctx ends.
 func (k *KubeCluster) Run(ctx context.Context) error {
 	err := errors.Join(
-		k.cacheChanges.Add(ctx, k.localCache, hasSameConditions, &v1alpha1.Presence{}, &v1alpha1.Failover{}, &corev1.Pod{}),
-		k.cacheChanges.Add(ctx, k.observerCache, nil, &corev1.Pod{}))
+		k.cacheChanges.Add(ctx, k.nodeLocalCache, hasSameConditions, &v1alpha1.Presence{}, &v1alpha1.Failover{}, &corev1.Pod{}),
+		k.cacheChanges.Add(ctx, k.observerPodCache, nil, &corev1.Pod{}))
 	if err != nil {
 		return fmt.Errorf("sampler: %w", err)
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return k.localCache.Start(ctx) })
-	group.Go(func() error { return k.observerCache.Start(ctx) })
-	group.Go(func() error { return k.followCaches(ctx) })
+	group.Go(func() error { return k.nodeLocalCache.Start(ctx) })
+	group.Go(func() error { return k.observerPodCache.Start(ctx) })
+	group.Go(func() error { return k.refreshOnCacheChanges(ctx) })
 	if err := group.Wait(); err != nil {
 		return fmt.Errorf("sampler: watch the Kubernetes API: %w", err)
 	}
 	return nil
 }
 
-// followCaches reads the caches after both have synced, and after each change. With an incomplete list of
-// observers, the sampler would count their connections as clients.
-func (k *KubeCluster) followCaches(ctx context.Context) error {
-	if !k.localCache.WaitForCacheSync(ctx) || !k.observerCache.WaitForCacheSync(ctx) {
+// refreshOnCacheChanges reads the caches once both have synced, and again after each change. It waits for the
+// sync because connections from observers that aren't cached yet would be counted as clients.
+func (k *KubeCluster) refreshOnCacheChanges(ctx context.Context) error {
+	if !k.nodeLocalCache.WaitForCacheSync(ctx) || !k.observerPodCache.WaitForCacheSync(ctx) {
 		return nil
 	}
 	return k.cacheChanges.Follow(ctx, k.refreshFromCaches)
@@ -134,13 +135,13 @@ func (k *KubeCluster) refreshFromCaches(ctx context.Context) error {
 	for _, read := range []struct {
 		from cache.Cache
 		list client.ObjectList
-	}{{k.localCache, &presences}, {k.localCache, &failovers}, {k.localCache, &localPods}, {k.observerCache, &observers}} {
+	}{{k.nodeLocalCache, &presences}, {k.nodeLocalCache, &failovers}, {k.nodeLocalCache, &localPods}, {k.observerPodCache, &observers}} {
 		if err := read.from.List(ctx, read.list, client.UnsafeDisableDeepCopy); err != nil {
 			return fmt.Errorf("list %T: %w", read.list, err)
 		}
 	}
-	moving := movingPresences(failovers.Items)
-	k.movingPresences.Store(&moving)
+	moving := presencesMovingClients(failovers.Items)
+	k.presencesMovingClients.Store(&moving)
 	suspects := suspectServers(presences.Items)
 	suspectsChanged := !maps.Equal(suspects, *k.suspectServers.Load())
 	k.suspectServers.Store(&suspects)
@@ -165,7 +166,8 @@ func (k *KubeCluster) refreshFromCaches(ctx context.Context) error {
 	return nil
 }
 
-// stripFailover keeps only which Presence a Failover is for, and whether it is moving clients.
+// stripFailover is the cache transform for Failovers. It keeps only the Failover's Presence and whether
+// clients are being moved.
 func stripFailover(o any) (any, error) {
 	fo, ok := o.(*v1alpha1.Failover)
 	if !ok {
@@ -179,8 +181,8 @@ func stripFailover(o any) (any, error) {
 	return stripped, nil
 }
 
-// hasSameConditions reports whether an update of a Failover can be ignored. The numbers in its status change
-// all the time, and don't matter here.
+// hasSameConditions reports whether two versions of a Failover have the same conditions, so that the update
+// can be ignored. The sampler doesn't use the counters in the status, which change constantly.
 func hasSameConditions(before, after any) bool {
 	a, ok := before.(*v1alpha1.Failover)
 	if !ok {

@@ -67,9 +67,9 @@ func (p *fakePodSockets) socket(remote string) sockets.Socket {
 	address := from.Addr().As16()
 	s := sockets.Socket{
 		State: sockets.Established, Local: netip.MustParseAddrPort("10.0.0.1:8080"), Remote: from,
-		Inode: 1, Cookie: uint64(binary.BigEndian.Uint32(address[12:]))<<16 | uint64(from.Port()), Info: new(p.info),
+		Inode: 1, Cookie: uint64(binary.BigEndian.Uint32(address[12:]))<<16 | uint64(from.Port()), TCPInfo: new(p.info),
 	}
-	s.Info.BytesReceived = p.bytesReceived
+	s.TCPInfo.BytesReceived = p.bytesReceived
 	s.ReadQueue = uint32(p.bytesReceived - p.bytesRead)
 	return s
 }
@@ -90,7 +90,7 @@ func newTestWatcher(p *fakePodSockets) (w *serverWatcher, reported *[]wire.Obser
 			return p, nil
 		},
 		observerAddresses: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.0.9.9"): true} },
-		isMovingClients:   func() bool { return false }, isSuspect: func() bool { return false }, isEvidenceNeeded: func() bool { return false },
+		isMovingClients:   func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
 		publish: func(o wire.Observation) { *reported = append(*reported, o) },
 		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 	}

@@ -21,10 +21,10 @@ type cgroupReader interface {
 // cgroupState has the open cgroups of a server and their last reading.
 type cgroupState struct {
 	reader             cgroupReader // nil if the cgroups aren't open
-	nextOpenAt         time.Time
+	nextOpenAttemptAt  time.Time
 	hasLoggedOpenError bool
 	pressure           cgroup.Pressure
-	loadPercent        int // for wire.Observation.LoadPercent
+	cpuLoadPercent     int
 }
 
 // readCgroups reads the server's cgroups, and returns the wait until the next reading. It returns waitForever
@@ -34,8 +34,8 @@ func (w *serverWatcher) readCgroups(now time.Time) time.Duration {
 	if w.openCgroups == nil {
 		return waitForever
 	}
-	if s.reader == nil && !now.Before(s.nextOpenAt) {
-		s.nextOpenAt = now.Add(reopenRetryDelay)
+	if s.reader == nil && !now.Before(s.nextOpenAttemptAt) {
+		s.nextOpenAttemptAt = now.Add(namespaceReopenDelay)
 		pod, err := w.openCgroups(w.target)
 		if err == nil {
 			s.reader, s.hasLoggedOpenError = pod, false
@@ -53,9 +53,9 @@ func (w *serverWatcher) readCgroups(now time.Time) time.Duration {
 		s.closeReader()
 		return waitForever
 	}
-	s.loadPercent = wire.LoadToReport(s.loadPercent, s.reader.CPULoadPercent())
+	s.cpuLoadPercent = wire.LoadToReport(s.cpuLoadPercent, s.reader.CPULoadPercent())
 	if s.pressure.NeedsRecheck {
-		return fastScanInterval
+		return backlogFullScanInterval
 	}
 	return quickScanInterval
 }
@@ -64,5 +64,5 @@ func (s *cgroupState) closeReader() {
 	if s.reader != nil {
 		s.reader.Close()
 	}
-	s.reader, s.pressure, s.loadPercent = nil, cgroup.Pressure{}, 0
+	s.reader, s.pressure, s.cpuLoadPercent = nil, cgroup.Pressure{}, 0
 }

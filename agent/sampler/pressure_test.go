@@ -35,7 +35,7 @@ func (p *fakeCgroupReader) Close() { p.closeCalls++ }
 
 var (
 	risingPressure    = cgroup.Pressure{NeedsRecheck: true}
-	throttledPressure = cgroup.Pressure{Kind: cgroup.CPUThrottled, StalledShare: 0.93, Window: 2 * time.Second, NeedsRecheck: true}
+	throttledPressure = cgroup.Pressure{Kind: cgroup.CPUThrottled, StalledTimeFraction: 0.93, Window: 2 * time.Second, NeedsRecheck: true}
 )
 
 // newTestWatcherWithCgroups returns a watcher whose cgroups and sockets can be read, and its reports.
@@ -57,10 +57,10 @@ func TestCPUThrottlingIsReported(t *testing.T) {
 		kind     string
 	}{
 		{cgroup.Pressure{}, quickScanInterval, ""},
-		{risingPressure, fastScanInterval, ""},
-		{throttledPressure, fastScanInterval, "throttled"},
-		{throttledPressure, fastScanInterval, "throttled"},
-		{cgroup.Pressure{}, quickScanInterval - fastScanInterval, ""}, // the wait ends at the next socket scan
+		{risingPressure, backlogFullScanInterval, ""},
+		{throttledPressure, backlogFullScanInterval, "throttled"},
+		{throttledPressure, backlogFullScanInterval, "throttled"},
+		{cgroup.Pressure{}, quickScanInterval - backlogFullScanInterval, ""}, // the wait ends at the next socket scan
 	} {
 		c.pressure = tt.pressure
 		wait := w.runDueScans(t.Context(), now)
@@ -89,7 +89,7 @@ func TestCPUThrottlingIsReported(t *testing.T) {
 	if *opened != 1 {
 		t.Error("the cgroup is opened again at once, want a pause")
 	}
-	w.runDueScans(t.Context(), now.Add(reopenRetryDelay))
+	w.runDueScans(t.Context(), now.Add(namespaceReopenDelay))
 	if o := last(); *opened != 2 || o.Pressure.Kind != "throttled" {
 		t.Errorf("the cgroup was opened %d times, and the report is %+v; want twice, and throttled", *opened, o)
 	}
@@ -158,7 +158,7 @@ func TestConnectionsOfSuspectServerAreCountedAtOnce(t *testing.T) {
 		}
 	}
 	simulate(10 * time.Minute)
-	for w.nextCountAt.Sub(now) < maxRecountInterval-5*time.Second { // advance to just after a full scan
+	for w.nextConnCountAt.Sub(now) < maxConnCountInterval-5*time.Second { // advance to just after a full scan
 		simulate(quickScanInterval)
 	}
 	for i := range 30 {
@@ -169,22 +169,22 @@ func TestConnectionsOfSuspectServerAreCountedAtOnce(t *testing.T) {
 		t.Fatalf("%d connections are reported too early, want 1", n)
 	}
 	c.pressure = risingPressure
-	simulate(quickScanInterval + minRecountInterval)
+	simulate(quickScanInterval + minConnCountInterval)
 	if n := *(*reported)[len(*reported)-1].Connections; n != 31 {
-		t.Errorf("%v after the strain began, %d connections are reported, want 31", quickScanInterval+minRecountInterval, n)
+		t.Errorf("%v after the strain began, %d connections are reported, want 31", quickScanInterval+minConnCountInterval, n)
 	}
 	// The same happens half a minute later, when the server becomes Suspect.
 	c.pressure = cgroup.Pressure{}
-	simulate(maxRecountInterval + shortRecountDelay)
-	for w.nextCountAt.Sub(now) < maxRecountInterval-5*time.Second {
+	simulate(maxConnCountInterval + shortConnRecountDelay)
+	for w.nextConnCountAt.Sub(now) < maxConnCountInterval-5*time.Second {
 		simulate(quickScanInterval)
 	}
 	p.clients = p.clients[:11]
 	simulate(2 * time.Second)
-	w.isSuspect = func() bool { return true }
-	simulate(quickScanInterval + minRecountInterval)
+	w.isServerSuspect = func() bool { return true }
+	simulate(quickScanInterval + minConnCountInterval)
 	if n := *(*reported)[len(*reported)-1].Connections; n != 11 {
-		t.Errorf("%v after the server became Suspect, %d connections are reported, want 11", quickScanInterval+minRecountInterval, n)
+		t.Errorf("%v after the server became Suspect, %d connections are reported, want 11", quickScanInterval+minConnCountInterval, n)
 	}
 }
 
@@ -196,7 +196,7 @@ func TestThrottlingIsReportedWithoutSocketAccess(t *testing.T) {
 	now := time.Unix(1, 0)
 	for range 3 {
 		wait := w.runDueScans(t.Context(), now)
-		if wait != fastScanInterval {
+		if wait != backlogFullScanInterval {
 			t.Errorf("the next check is in %v, want uneasy", wait)
 		}
 		now = now.Add(wait)

@@ -47,12 +47,12 @@ type Config struct {
 	Cgroups string
 	// CannotClose means that the kernel of this node can't close connections.
 	CannotClose bool
-	// Presence is the Presence of nodes for which the sampler reports, "namespace/name". Servers
-	// are addresses of heartbeat servers to connect to first, "host:port".
+	// Presence is the "namespace/name" of the Presence that tracks nodes. Servers are the "host:port"
+	// addresses of the heartbeat servers to connect to first.
 	Presence string
 	Servers  []string
-	// Token returns the credential for each connection. It must name Node, and needs the permission
-	// to report.
+	// Token returns the credential for each connection to a heartbeat server. The credential must be issued
+	// for Node, and must allow sending reports.
 	Token func(context.Context) (string, error)
 	// TLS returns the settings for each connection to a heartbeat server. Nil means plain TCP.
 	TLS func() *tls.Config
@@ -101,22 +101,22 @@ type Cluster interface {
 
 // Sampler observes the servers on one node.
 type Sampler struct {
-	cfg               Config
-	collector         *report.Collector
-	reporter          *reporter.Reporter
-	openNamespace     func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
-	cgroupFS          fs.FS // nil if the cgroups can't be read
-	pauseDetector     pausedetector.Detector
-	fullScansTotal    prometheus.Counter
-	serversByResult   *prometheus.GaugeVec
-	serversByPressure *prometheus.GaugeVec
+	cfg                  Config
+	collector            *report.Collector
+	reporter             *reporter.Reporter
+	openNamespace        func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
+	cgroupFS             fs.FS // nil if the cgroups can't be read
+	pauseDetector        pausedetector.Detector
+	fullScansTotal       prometheus.Counter
+	serversByProbeResult *prometheus.GaugeVec
+	serversByPressure    *prometheus.GaugeVec
 
 	mu               sync.Mutex
-	lastObservations map[string]wire.Observation // by server
+	lastObservations map[string]wire.Observation // keyed by server name
 }
 
-// metricResults are the values of the label "word" of the metric rollcall_kernel_servers.
-var metricResults = []wire.ProbeResult{wire.ProbeOK, wire.ProbeWorkersBusy, wire.ProbeAcceptQueueFull, wire.ProbeInputUnread, wire.ProbeUnanswered, wire.ProbePortClosed, wire.ProbeSocketsUnreadable}
+// probeResultLabelValues are the values of the label "word" of the metric rollcall_kernel_servers.
+var probeResultLabelValues = []wire.ProbeResult{wire.ProbeOK, wire.ProbeWorkersBusy, wire.ProbeAcceptQueueFull, wire.ProbeInputUnread, wire.ProbeUnanswered, wire.ProbePortClosed, wire.ProbeSocketsUnreadable}
 
 // New validates cfg and returns a Sampler. It starts nothing before Run.
 func New(cfg Config) (*Sampler, error) {
@@ -135,15 +135,15 @@ func New(cfg Config) (*Sampler, error) {
 		fullScansTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_kernel_looks_total", Help: "How often the severer has looked at the connections of servers on its node.",
 		}),
-		serversByResult: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		serversByProbeResult: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_kernel_servers", Help: "Servers on this node, by what the kernel reports.",
 		}, []string{"word"}),
 		serversByPressure: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_kernel_strained_servers", Help: "Servers on this node that are kept from running, by cause.",
 		}, []string{"kind"}),
 	}
-	for _, result := range metricResults {
-		s.serversByResult.WithLabelValues(string(result))
+	for _, result := range probeResultLabelValues {
+		s.serversByProbeResult.WithLabelValues(string(result))
 	}
 	for _, kind := range cgroup.PressureKinds {
 		s.serversByPressure.WithLabelValues(string(kind))
@@ -152,7 +152,7 @@ func New(cfg Config) (*Sampler, error) {
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
 	}, func() float64 { return float64(s.pauseDetector.PauseCount()) })
-	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByResult, s.serversByPressure, pausesTotal} {
+	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, pausesTotal} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("sampler: %w", err)
 		}
@@ -170,13 +170,13 @@ func New(cfg Config) (*Sampler, error) {
 	return s, nil
 }
 
-// ReportSweep reports the result of this severer's sweep for a failed node. If node is the severer's own
-// node, the report shows whether sweeps would work.
+// ReportSweep reports the result of a sweep, which closes local clients' connections to the pods of a failed
+// node. If node is the severer's own node, the report instead shows whether this node is able to sweep.
 func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {
 	s.collector.SetSuspicion(node, wire.Suspicion{State: wire.NodeSweep, Sweep: sweep})
 }
 
-// ForgetSweep withdraws the sweep report for a node.
+// ForgetSweep removes the result that ReportSweep recorded for a node from future reports.
 func (s *Sampler) ForgetSweep(node string) { s.collector.RemoveNode(node) }
 
 // Run observes and reports until ctx ends.
@@ -258,10 +258,10 @@ func (s *Sampler) syncWatchers(ctx context.Context) error {
 func (s *Sampler) newWatcher(t Target) *serverWatcher {
 	w := &serverWatcher{
 		target: t, openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
-		isMovingClients:  func() bool { return s.cfg.Cluster.Moving(t.Presence) },
-		isSuspect:        func() bool { return s.cfg.Cluster.Doubted(t.Server) },
-		isEvidenceNeeded: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
-		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.recordWakeup,
+		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
+		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
+		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
+		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause,
 		publish: func(o wire.Observation) { s.publishObservation(t.Server, o) },
 	}
 	if s.cgroupFS != nil {
@@ -276,14 +276,14 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 	return w
 }
 
-// recordWakeup checks for a pause of this process, and updates the health score in the reports. The
+// checkForProcessPause checks for a pause of this process, and updates the health score in the reports. The
 // controller ignores the reports for pausedetector.DistrustPeriod after a pause. Each watcher calls
-// recordWakeup before it scans, and often enough to notice the end of that period.
-func (s *Sampler) recordWakeup(due, now time.Time) {
+// checkForProcessPause before it scans, and often enough to notice the end of that period.
+func (s *Sampler) checkForProcessPause(due, now time.Time) {
 	s.mu.Lock() // otherwise an older health score could overwrite a newer one
 	defer s.mu.Unlock()
 	s.pauseDetector.CheckForPause(due, now)
-	s.collector.SetHealth(s.pauseDetector.HealthPenalty(now))
+	s.collector.SetObserverHealthScore(s.pauseDetector.HealthPenalty(now))
 }
 
 func (s *Sampler) publishObservation(server string, o wire.Observation) {
@@ -292,9 +292,9 @@ func (s *Sampler) publishObservation(server string, o wire.Observation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if previous, known := s.lastObservations[server]; known {
-		s.addToGauges(previous, -1)
+		s.addToServerGauges(previous, -1)
 	}
-	s.addToGauges(o, 1)
+	s.addToServerGauges(o, 1)
 	s.lastObservations[server] = o
 }
 
@@ -303,14 +303,14 @@ func (s *Sampler) removeServer(server string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if previous, known := s.lastObservations[server]; known {
-		s.addToGauges(previous, -1)
+		s.addToServerGauges(previous, -1)
 		delete(s.lastObservations, server)
 	}
 }
 
-// addToGauges adds delta to the gauges that count servers with this observation.
-func (s *Sampler) addToGauges(o wire.Observation, delta float64) {
-	s.serversByResult.WithLabelValues(string(o.Result)).Add(delta)
+// addToServerGauges adds delta to the gauges that count servers with this observation.
+func (s *Sampler) addToServerGauges(o wire.Observation, delta float64) {
+	s.serversByProbeResult.WithLabelValues(string(o.Result)).Add(delta)
 	if o.Pressure.Kind != "" {
 		s.serversByPressure.WithLabelValues(o.Pressure.Kind).Add(delta)
 	}

@@ -220,8 +220,8 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 			all = nil
 			q := sockets.Query{LocalPort: 8080, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 			if err := ns.List(t.Context(), q, func(s sockets.Socket) error {
-				o := toHealthSocket(s, true)
-				o.ID, o.SinceReceived = 0, 0
+				o := toSocketHealthInput(s, true)
+				o.ID, o.TimeSinceLastReceive = 0, 0
 				all = append(all, o)
 				return nil
 			}); err != nil {
@@ -278,7 +278,7 @@ func BenchmarkNode(b *testing.B) {
 		w := &serverWatcher{
 			target:            Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
 			openNamespace:     func(ctx context.Context, a []netip.Addr) (podSockets, error) { return sever.Enter(ctx, sub, a) },
-			observerAddresses: func() map[netip.Addr]bool { return nil }, isMovingClients: func() bool { return false }, isSuspect: func() bool { return false }, isEvidenceNeeded: func() bool { return false }, publish: func(wire.Observation) {},
+			observerAddresses: func() map[netip.Addr]bool { return nil }, isMovingClients: func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false }, publish: func(wire.Observation) {},
 			log: slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 		}
 		w.resetHealthTracker()
@@ -295,20 +295,20 @@ func BenchmarkNode(b *testing.B) {
 	now := time.Unix(1, 0)
 	scan := func() {
 		for _, w := range watches {
-			if wait := w.runDueScans(b.Context(), now); wait != quickScanInterval || *w.lastReported.Connections != connections {
-				b.Fatalf("the next check is in %v, and the report is %+v", wait, w.lastReported)
+			if wait := w.runDueScans(b.Context(), now); wait != quickScanInterval || *w.lastReportedObservation.Connections != connections {
+				b.Fatalf("the next check is in %v, and the report is %+v", wait, w.lastReportedObservation)
 			}
 		}
 		now = now.Add(quickScanInterval)
 	}
-	for watches[0].recountInterval < maxRecountInterval {
+	for watches[0].connCountInterval < maxConnCountInterval {
 		scan()
 	}
 	began := cpu()
 	for b.Loop() {
-		for range maxRecountInterval / quickScanInterval {
+		for range maxConnCountInterval / quickScanInterval {
 			scan()
 		}
 	}
-	b.ReportMetric(100*float64(cpu()-began)/float64(b.N)/float64(maxRecountInterval), "%-of-a-core")
+	b.ReportMetric(100*float64(cpu()-began)/float64(b.N)/float64(maxConnCountInterval), "%-of-a-core")
 }

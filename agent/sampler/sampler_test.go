@@ -35,7 +35,7 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		{"in time, after the late one no longer counts", pausedetector.DistrustPeriod - time.Second, 0, 0},
 	} {
 		now = now.Add(wakeup.after)
-		s.recordWakeup(now.Add(-wakeup.late), now)
+		s.checkForProcessPause(now.Add(-wakeup.late), now)
 		s.collector.TakeReport(&reported)
 		if reported.HealthPenalty != wakeup.want {
 			t.Errorf("woken %s: got health %d, want %d", wakeup.what, reported.HealthPenalty, wakeup.want)

@@ -23,8 +23,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 )
 
-// probeDelayMargin is how late a probe request of an observer may arrive.
-const probeDelayMargin = 200 * time.Millisecond
+// maxProbeArrivalDelay is how much later than scheduled an observer's probe request may reach the server.
+const maxProbeArrivalDelay = 200 * time.Millisecond
 
 // Target is a server on this node.
 type Target struct {
@@ -35,7 +35,7 @@ type Target struct {
 	Port      uint16
 	// Containers are the IDs of the running containers that serve Port.
 	Containers []string
-	// Window is the overload window of the Presence.
+	// Window is the Presence's servers.overload.window: the period over which overload is measured.
 	Window time.Duration
 	// Silence is how long an observer's probe request must stay unanswered before the sampler reports it.
 	Silence time.Duration
@@ -85,9 +85,9 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	t := Target{
 		Server: pods.NamespacedName(pod), Presence: client.ObjectKeyFromObject(p), UID: pod.UID, Addresses: pods.AddressesOf(pod),
 		Window: cmp.Or(p.Spec.Servers.Overload.Window.Duration, kube.DefaultWindow),
-		// Silence is at least as long as an observer waits for a response. It is also longer than the time
-		// between two probe requests on a connection that stays open.
-		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceInterval(int(p.Spec.Servers.Overload.Observers))+probeDelayMargin),
+		// Wait at least as long as an observer waits for a response, and longer than the time between two
+		// probe requests on a persistent connection.
+		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceInterval(int(p.Spec.Servers.Overload.Observers))+maxProbeArrivalDelay),
 	}
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
 		return t, false
@@ -104,8 +104,9 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	return t, true
 }
 
-// suspectServers returns the servers whose status is Suspect or worse. The status of a Presence may omit some
-// of them. For the omitted ones, the sampler starts frequent connection counts a little later.
+// suspectServers returns the servers whose status is Suspect or worse. A Presence's status may not list all
+// such servers. For an unlisted server, the sampler just starts to count connections frequently a little
+// later.
 func suspectServers(presences []v1alpha1.Presence) map[string]bool {
 	all := map[string]bool{}
 	for i := range presences {
@@ -122,9 +123,9 @@ func suspectServers(presences []v1alpha1.Presence) map[string]bool {
 	return all
 }
 
-// movingPresences returns the Presences whose clients are currently being moved. The sampler counts their
+// presencesMovingClients returns the Presences whose clients are currently being moved. The sampler counts their
 // connections more often.
-func movingPresences(failovers []v1alpha1.Failover) map[types.NamespacedName]bool {
+func presencesMovingClients(failovers []v1alpha1.Failover) map[types.NamespacedName]bool {
 	all := map[types.NamespacedName]bool{}
 	for i := range failovers {
 		c := meta.FindStatusCondition(failovers[i].Status.Conditions, v1alpha1.ConditionProcessing)

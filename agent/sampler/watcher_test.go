@@ -39,7 +39,7 @@ func TestEveryConnectionCountIsReportedDuringFailover(t *testing.T) {
 	w, reported := newTestWatcher(p)
 	w.isMovingClients = func() bool { return true }
 	for n := range 3 {
-		if wait := w.runDueScans(t.Context(), time.Unix(1, 0).Add(time.Duration(n)*minRecountInterval)); wait != quickScanInterval {
+		if wait := w.runDueScans(t.Context(), time.Unix(1, 0).Add(time.Duration(n)*minConnCountInterval)); wait != quickScanInterval {
 			t.Errorf("the next check is in %v", wait)
 		}
 		if o := (*reported)[len(*reported)-1]; len(*reported) != n+1 || *o.Connections != n+1 {
@@ -55,10 +55,10 @@ func TestFullQueueIsCheckedSooner(t *testing.T) {
 	now := time.Unix(1, 0)
 	for range 4 {
 		p.bytesReceived, p.bytesRead = p.bytesReceived+1, p.bytesRead+1
-		if wait := w.runDueScans(t.Context(), now); wait != fastScanInterval {
+		if wait := w.runDueScans(t.Context(), now); wait != backlogFullScanInterval {
 			t.Fatalf("the next check is in %v", wait)
 		}
-		now = now.Add(fastScanInterval)
+		now = now.Add(backlogFullScanInterval)
 	}
 	last := (*reported)[len(*reported)-1]
 	if (*reported)[0].Result != wire.ProbeOK || last.Result != wire.ProbeAcceptQueueFull || !last.Since.Equal(time.Unix(2, 0)) || last.Detail == "" {
@@ -74,18 +74,18 @@ func TestConnectionCloseIsNotCountedAsData(t *testing.T) {
 		socket sockets.Socket
 		want   sockethealth.Socket
 	}{
-		{"an established connection with unread bytes", sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: 3, Info: &sockets.TCPInfo{BytesReceived: 5, SinceReceived: time.Second}},
-			sockethealth.Socket{BytesReceived: 5, BytesUnread: 3, SinceReceived: time.Second, IsAccepted: true, IsFromClient: true}},
-		{"a connection that waits to be accepted", sockets.Socket{State: sockets.Established, Info: &sockets.TCPInfo{}}, sockethealth.Socket{IsFromClient: true}},
-		{"closed by the client, and only the end is unread", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 1, Info: &sockets.TCPInfo{BytesReceived: 6}},
+		{"an established connection with unread bytes", sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: 3, TCPInfo: &sockets.TCPInfo{BytesReceived: 5, TimeSinceLastReceive: time.Second}},
+			sockethealth.Socket{BytesReceived: 5, BytesUnread: 3, TimeSinceLastReceive: time.Second, IsAccepted: true, IsFromClient: true}},
+		{"a connection that waits to be accepted", sockets.Socket{State: sockets.Established, TCPInfo: &sockets.TCPInfo{}}, sockethealth.Socket{IsFromClient: true}},
+		{"closed by the client, and only the end is unread", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 1, TCPInfo: &sockets.TCPInfo{BytesReceived: 6}},
 			sockethealth.Socket{BytesReceived: 5, IsAccepted: true}},
-		{"closed by the client with unread bytes", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4, Info: &sockets.TCPInfo{BytesReceived: 6}},
+		{"closed by the client with unread bytes", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4, TCPInfo: &sockets.TCPInfo{BytesReceived: 6}},
 			sockethealth.Socket{BytesReceived: 5, BytesUnread: 3, IsAccepted: true}},
-		{"closed by the client, and everything was read", sockets.Socket{State: sockets.CloseWait, Inode: 1, Info: &sockets.TCPInfo{BytesReceived: 6}},
+		{"closed by the client, and everything was read", sockets.Socket{State: sockets.CloseWait, Inode: 1, TCPInfo: &sockets.TCPInfo{BytesReceived: 6}},
 			sockethealth.Socket{BytesReceived: 6, IsAccepted: true}},
 		{"without details from the kernel", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4}, sockethealth.Socket{IsAccepted: true}},
 	} {
-		if got := toHealthSocket(tt.socket, true); got != tt.want {
+		if got := toSocketHealthInput(tt.socket, true); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", tt.name, got, tt.want)
 		}
 	}
@@ -99,7 +99,7 @@ func TestFailedSocketReadIsReportedWithReason(t *testing.T) {
 		wantRetry time.Duration
 		want      string
 	}{
-		{"no namespace", fmt.Errorf("looking: %w", sockets.ErrNoNamespace), "", reopenRetryDelay, "looking: " + sockets.ErrNoNamespace.Error()},
+		{"no namespace", fmt.Errorf("looking: %w", sockets.ErrNoNamespace), "", namespaceReopenDelay, "looking: " + sockets.ErrNoNamespace.Error()},
 		{"no privilege", sockets.ErrNotPermitted, "", kernelRefusalRetryDelay, sockets.ErrNotPermitted.Error()},
 		{"a kernel that can't", sockets.ErrUnsupported, "", kernelRefusalRetryDelay, sockets.ErrUnsupported.Error()},
 		{"a pod that is refused", nil, "take hostNetwork off it", waitForever, "take hostNetwork off it"},
@@ -161,7 +161,7 @@ func TestSocketHistoryIsDroppedWithNetworkNamespace(t *testing.T) {
 	w.runDueScans(t.Context(), now)
 	p.bytesReceived = 1
 	for range 20 {
-		now = now.Add(fastScanInterval)
+		now = now.Add(backlogFullScanInterval)
 		w.runDueScans(t.Context(), now)
 		if o := (*reported)[len(*reported)-1]; o.Result != wire.ProbeOK {
 			t.Fatalf("got report %+v", o)
@@ -231,10 +231,10 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	for now.Sub(began) < 5*time.Second && (*reported)[len(*reported)-1].Result != wire.ProbeInputUnread {
 		simulate(1, func() { p.bytesReceived++ })
 	}
-	if took := now.Sub(began); took > quickScanInterval+quickRescanDelay+w.target.Window+sockethealth.ReadGracePeriod+2*fastScanInterval {
+	if took := now.Sub(began); took > quickScanInterval+unreadDataRescanDelay+w.target.Window+sockethealth.ReadGracePeriod+2*backlogFullScanInterval {
 		t.Errorf("unread bytes weren't reported within %v, the last report is %+v", took, (*reported)[len(*reported)-1])
 	}
-	if wait := simulate(1, func() { p.bytesReceived++ }); wait != fastScanInterval {
+	if wait := simulate(1, func() { p.bytesReceived++ }); wait != backlogFullScanInterval {
 		t.Errorf("the next check is in %v", wait)
 	}
 	simulate(3, readAll)
@@ -244,15 +244,15 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 }
 
 func TestQuickScanPrefersObserversAndRecentData(t *testing.T) {
-	var qs quickScan
+	var qs sampledSocketScanner
 	for n := range 20 {
-		qs.addCandidate(sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: uint32(n % 2), Info: &sockets.TCPInfo{SinceReceived: time.Duration(20-n) * time.Second}}, n == 4 || n == 5)
+		qs.considerForSample(sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: uint32(n % 2), TCPInfo: &sockets.TCPInfo{TimeSinceLastReceive: time.Duration(20-n) * time.Second}}, n == 4 || n == 5)
 	}
-	qs.addCandidate(sockets.Socket{State: sockets.Established, Info: &sockets.TCPInfo{}}, true)         // still in the accept queue
-	qs.addCandidate(sockets.Socket{State: sockets.CloseWait, Inode: 1, Info: &sockets.TCPInfo{}}, true) // the client has closed its side
+	qs.considerForSample(sockets.Socket{State: sockets.Established, TCPInfo: &sockets.TCPInfo{}}, true)         // still in the accept queue
+	qs.considerForSample(sockets.Socket{State: sockets.CloseWait, Inode: 1, TCPInfo: &sockets.TCPInfo{}}, true) // the client has closed its side
 	var got []int
-	for _, c := range qs.sampled {
-		got = append(got, 20-int(c.socket.Info.SinceReceived/time.Second))
+	for _, c := range qs.sampledConns {
+		got = append(got, 20-int(c.socket.TCPInfo.TimeSinceLastReceive/time.Second))
 	}
 	if fmt.Sprint(got) != "[4 18 16 14 12 10 8 6]" {
 		t.Errorf("chose %v, want the connections that were silent for longest", got)
@@ -271,7 +271,7 @@ func TestConnectionsAreRecountedAfterChangeOrSilence(t *testing.T) {
 		name   string
 		change func(*fakePodSockets)
 		quiet  bool // no more data arrives after that
-		// soon is the number of full scans in the next maxRecountInterval, and later in the maxCountAge after
+		// soon is the number of full scans in the next maxConnCountInterval, and later in the maxConnCountAge after
 		// that.
 		soon, later int
 	}{
@@ -301,14 +301,14 @@ func TestConnectionsAreRecountedAfterChangeOrSilence(t *testing.T) {
 			simulate(2 * time.Minute)
 			c.change(p)
 			quiet = c.quiet
-			if n := simulate(maxRecountInterval); n != c.soon {
+			if n := simulate(maxConnCountInterval); n != c.soon {
 				t.Errorf("soon after the change, all connections were listed %d times, want %d", n, c.soon)
 			}
-			if n := simulate(maxCountAge); n < c.later || n > c.later+1 {
+			if n := simulate(maxConnCountAge); n < c.later || n > c.later+1 {
 				t.Errorf("later, all connections were listed %d times, want %d", n, c.later)
 			}
-			if *w.lastReported.Connections != len(p.clients) {
-				t.Errorf("reported %d connections, want %d", *w.lastReported.Connections, len(p.clients))
+			if *w.lastReportedObservation.Connections != len(p.clients) {
+				t.Errorf("reported %d connections, want %d", *w.lastReportedObservation.Connections, len(p.clients))
 			}
 		})
 	}
@@ -326,20 +326,20 @@ func TestEndedSampleConnectionsAreReplacedSoon(t *testing.T) {
 		}
 	}
 	simulate(10 * time.Minute)
-	for w.nextCountAt.Sub(now) < maxRecountInterval-5*time.Second { // advance to just after a full scan
+	for w.nextConnCountAt.Sub(now) < maxConnCountInterval-5*time.Second { // advance to just after a full scan
 		simulate(quickScanInterval)
 	}
 	before := p.fullScanCount()
 	p.clients = []string{"10.0.0.7:2", "10.0.0.8:2"}
-	simulate(shortRecountDelay + 2*quickScanInterval)
-	if n := p.fullScanCount() - before; n != 1 || len(w.quickScan.sampled) != 2 {
-		t.Errorf("all connections were listed %d times, and %d are checked singly; want 1 and 2", n, len(w.quickScan.sampled))
+	simulate(shortConnRecountDelay + 2*quickScanInterval)
+	if n := p.fullScanCount() - before; n != 1 || len(w.quickScanner.sampledConns) != 2 {
+		t.Errorf("all connections were listed %d times, and %d are checked singly; want 1 and 2", n, len(w.quickScanner.sampledConns))
 	}
 	p.clients = nil
 	before = p.fullScanCount()
-	simulate(maxRecountInterval)
+	simulate(maxConnCountInterval)
 	if n := p.fullScanCount() - before; n > 2 {
-		t.Errorf("without new clients, all connections were listed %d times in %v, want at most 2", n, maxRecountInterval)
+		t.Errorf("without new clients, all connections were listed %d times in %v, want at most 2", n, maxConnCountInterval)
 	}
 }
 
@@ -350,16 +350,16 @@ func TestConnectionCountIsReportedAfterLargeChange(t *testing.T) {
 		want            bool
 	}{
 		{100, 100, time.Second, false},
-		{100, 110, largeChangeReportInterval, true},
-		{100, 90, largeChangeReportInterval, true},
-		{100, 200, largeChangeReportInterval - 1, false}, // too soon after the last report
-		{100, 109, largeChangeReportInterval, false},
-		{5, 9, largeChangeReportInterval, false}, // nearly twice as many, but still few
-		{1000, 1099, largeChangeReportInterval, false},
-		{1000, 1099, smallChangeReportInterval, true},
-		{0, 10, largeChangeReportInterval, true},
+		{100, 110, largeConnChangeReportInterval, true},
+		{100, 90, largeConnChangeReportInterval, true},
+		{100, 200, largeConnChangeReportInterval - 1, false}, // too soon after the last report
+		{100, 109, largeConnChangeReportInterval, false},
+		{5, 9, largeConnChangeReportInterval, false}, // nearly twice as many, but still few
+		{1000, 1099, largeConnChangeReportInterval, false},
+		{1000, 1099, smallConnChangeReportInterval, true},
+		{0, 10, largeConnChangeReportInterval, true},
 	} {
-		if got := shouldReportCount(tt.reported, tt.count, tt.since); got != tt.want {
+		if got := shouldReportConnCount(tt.reported, tt.count, tt.since); got != tt.want {
 			t.Errorf("%d connections after %d, %v later: got worth reporting %v", tt.count, tt.reported, tt.since, got)
 		}
 	}
@@ -401,18 +401,18 @@ func TestUnansweredAgentProbeIsReported(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := &fakePodSockets{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{tt.from}, bytesReceived: 10, bytesRead: 10}
-			p.info = sockets.TCPInfo{SinceReceived: tt.waited, SinceSent: tt.waited}
+			p.info = sockets.TCPInfo{TimeSinceLastReceive: tt.waited, TimeSinceLastSend: tt.waited}
 			if tt.sent >= 0 {
-				p.info.BytesAcked, p.info.SinceSent = 100, tt.sent
+				p.info.BytesAcked, p.info.TimeSinceLastSend = 100, tt.sent
 			}
 			w, reported := newTestWatcher(p)
 			w.target.Silence = 1400 * time.Millisecond
-			w.isEvidenceNeeded = func() bool { return tt.awaited }
+			w.doesControllerNeedScans = func() bool { return tt.awaited }
 			wait := w.runDueScans(t.Context(), time.Unix(1, 0))
 			if o := (*reported)[0]; o.Result != tt.want {
 				t.Errorf("got report %+v", o)
 			}
-			if tt.awaited && wait != fastScanInterval {
+			if tt.awaited && wait != backlogFullScanInterval {
 				t.Errorf("the next check is in %v", wait)
 			}
 		})

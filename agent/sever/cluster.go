@@ -109,7 +109,7 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 		if err := checkOutOfService(&pod, order); err != nil {
 			return t, err
 		}
-		if err := k.checkDiverted(ctx, &pod, order); err != nil {
+		if err := k.checkNoServiceRoutesToPod(ctx, &pod, order); err != nil {
 			return t, err
 		}
 	}
@@ -129,19 +129,19 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 func targetForPod(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node string) (severTarget, error) {
 	t := severTarget{observerAddresses: map[netip.Addr]bool{}}
 	if !exists || pod.UID != order.PodUID || pod.Spec.NodeName != node {
-		return t, refusalError{v1alpha1.ReasonNoSuchPod, "The pod is no longer on this node."}
+		return t, cannotSeverError{v1alpha1.ReasonNoSuchPod, "The pod is no longer on this node."}
 	}
 	if pod.Spec.HostNetwork {
-		return t, refusalError{v1alpha1.ReasonHostNetwork,
+		return t, cannotSeverError{v1alpha1.ReasonHostNetwork,
 			"The pod uses its node's network, so the severer can't tell its connections from others. Remove hostNetwork from the pod, or set failover.sever.mode to Off."}
 	}
 	port, ok := pods.PortOf(pod, order.Port)
 	if !ok {
-		return t, refusalError{v1alpha1.ReasonNoSuchPort, fmt.Sprintf("No container of the pod has a port called %q.", order.Port.String())}
+		return t, cannotSeverError{v1alpha1.ReasonNoSuchPort, fmt.Sprintf("No container of the pod has a port called %q.", order.Port.String())}
 	}
 	t.port, t.addresses = port, pods.AddressesOf(pod)
 	if len(t.addresses) == 0 {
-		return t, refusalError{v1alpha1.ReasonNoSuchPod, "The pod has no address."}
+		return t, cannotSeverError{v1alpha1.ReasonNoSuchPod, "The pod has no address."}
 	}
 	return t, nil
 }
@@ -152,19 +152,19 @@ func checkOutOfService(pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
 	case v1alpha1.DivertEndpointSlice: // this mode changes nothing in the pod, so there is nothing to check
 	case v1alpha1.DivertReadinessGate:
 		if v1alpha1.GateOf(pod) != corev1.ConditionFalse {
-			return refusalError{v1alpha1.ReasonNotDiverted, "The pod's condition " + v1alpha1.AcceptingGate + " isn't False yet, so clients would reconnect to the pod."}
+			return cannotSeverError{v1alpha1.ReasonNotDiverted, "The pod's condition " + v1alpha1.AcceptingGate + " isn't False yet, so clients would reconnect to the pod."}
 		}
 	default:
 		if pod.Labels[v1alpha1.AcceptingLabel] != "false" {
-			return refusalError{v1alpha1.ReasonNotDiverted, "The pod's label " + v1alpha1.AcceptingLabel + ` isn't "false" yet, so clients would reconnect to the pod.`}
+			return cannotSeverError{v1alpha1.ReasonNotDiverted, "The pod's label " + v1alpha1.AcceptingLabel + ` isn't "false" yet, so clients would reconnect to the pod.`}
 		}
 	}
 	return nil
 }
 
-// checkDiverted checks that clients would reconnect to other pods: at least one Service stops routing to
-// the pod while it is out of service, and no such Service routes to it now.
-func (k *kubeCluster) checkDiverted(ctx context.Context, pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
+// checkNoServiceRoutesToPod checks that disconnected clients would reconnect to other pods. At least one
+// Service must exclude the pod while it is out of service, and none of those Services may still route to it.
+func (k *kubeCluster) checkNoServiceRoutesToPod(ctx context.Context, pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
 	mode := order.Divert
 	var services corev1.ServiceList
 	if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
@@ -175,12 +175,12 @@ func (k *kubeCluster) checkDiverted(ctx context.Context, pod *corev1.Pod, order 
 			return !pods.ServiceRoutesTo(&s, pod, order.Port) || pods.ServiceGivesDNSName(&s, pod)
 		})
 	}
-	serviceNames := divertingServices(pod, services.Items, mode)
+	serviceNames := servicesThatExcludePod(pod, services.Items, mode)
 	if len(serviceNames) == 0 {
 		if usesReadyCondition(mode) {
-			return refusalError{v1alpha1.ReasonNotDiverted, "No Service stops routing to the pod while it isn't ready, so clients would reconnect to it."}
+			return cannotSeverError{v1alpha1.ReasonNotDiverted, "No Service stops routing to the pod while it isn't ready, so clients would reconnect to it."}
 		}
-		return refusalError{v1alpha1.ReasonNotDiverted, "No Service of the pod selects " + v1alpha1.AcceptingLabel +
+		return cannotSeverError{v1alpha1.ReasonNotDiverted, "No Service of the pod selects " + v1alpha1.AcceptingLabel +
 			", so clients would reconnect to the pod. Run for the Service that they use: kubectl presence adopt SERVICE -n " + pod.Namespace}
 	}
 	for _, name := range serviceNames {
@@ -190,21 +190,22 @@ func (k *kubeCluster) checkDiverted(ctx context.Context, pod *corev1.Pod, order 
 			return fmt.Errorf("list the endpoints of Service %s: %w", name, err)
 		}
 		if endpointsRouteTo(endpoints.Items, pod, mode) {
-			return refusalError{v1alpha1.ReasonNotDiverted, "Service " + pod.Namespace + "/" + name + " still routes to the pod."}
+			return cannotSeverError{v1alpha1.ReasonNotDiverted, "Service " + pod.Namespace + "/" + name + " still routes to the pod."}
 		}
 	}
 	return nil
 }
 
-// usesReadyCondition reports whether a divert mode keeps the pod in its EndpointSlices, and only marks it as
-// not ready.
+// usesReadyCondition reports whether mode takes a pod out of service by marking its endpoints as not ready,
+// instead of removing them from the EndpointSlices.
 func usesReadyCondition(mode v1alpha1.DivertMode) bool {
 	return mode == v1alpha1.DivertEndpointSlice || mode == v1alpha1.DivertReadinessGate
 }
 
-// divertingServices returns the Services that stop routing to a pod while it is out of service. Depending
-// on mode, they do so because of its label or its endpoints' conditions.
-func divertingServices(pod *corev1.Pod, services []corev1.Service, mode v1alpha1.DivertMode) []string {
+// servicesThatExcludePod returns the names of the Services that stop routing to a pod while it is out of
+// service. Depending on mode, a Service excludes the pod because of the pod's label, or because its endpoints
+// aren't ready.
+func servicesThatExcludePod(pod *corev1.Pod, services []corev1.Service, mode v1alpha1.DivertMode) []string {
 	diverts := func(s *corev1.Service) bool { return s.Spec.Selector[v1alpha1.AcceptingLabel] == "true" }
 	accepting := maps.Clone(pod.Labels)
 	if usesReadyCondition(mode) {

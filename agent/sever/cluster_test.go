@@ -70,7 +70,7 @@ func TestOnlyPodsOutOfServiceAreSevered(t *testing.T) {
 			if err == nil {
 				err = checkOutOfService(pod, order)
 			}
-			var r refusalError
+			var r cannotSeverError
 			if errors.As(err, &r); r.reason != c.reason || c.reason != "" && r.message == "" {
 				t.Fatalf("got the refusal %q (%v), want %q", r.reason, err, c.reason)
 			}

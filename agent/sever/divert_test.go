@@ -36,7 +36,7 @@ func TestFindsServicesThatMustStopRoutingToPod(t *testing.T) {
 	} {
 		pod := newTestPod()
 		pod.Labels = c.labels
-		if got := divertingServices(pod, all, c.mode); !slices.Equal(got, c.want) {
+		if got := servicesThatExcludePod(pod, all, c.mode); !slices.Equal(got, c.want) {
 			t.Errorf("mode %q, pod with labels %v: got Services %v, want %v", c.mode, c.labels, got, c.want)
 		}
 	}

@@ -104,7 +104,7 @@ func (p fakePodSockets) Destroy(_ context.Context, s sockets.Socket) error {
 			return nil
 		}
 	}
-	return sockets.ErrGone
+	return sockets.ErrSocketGone
 }
 
 func (p fakePodSockets) Close() error {

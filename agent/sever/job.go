@@ -19,39 +19,41 @@ import (
 )
 
 const (
-	// The severer closes connections in small batches. They are at least minBatchInterval apart, plus a
-	// jitter of up to maxBatchJitter.
-	minBatchInterval, maxBatchJitter = 50 * time.Millisecond, 100 * time.Millisecond
-	// minListInterval is the shortest time between two listings of the pod's connections. After maxListAge,
+	// The severer closes connections in small batches. They are at least minCloseBatchInterval apart, plus a
+	// jitter of up to maxCloseBatchJitter.
+	minCloseBatchInterval, maxCloseBatchJitter = 50 * time.Millisecond, 100 * time.Millisecond
+	// minConnListInterval is the shortest time between two listings of the pod's connections. After maxConnListAge,
 	// the connections are listed again, even if some from the last listing are still open.
-	minListInterval, maxListAge = 100 * time.Millisecond, time.Second
-	// If the order requests a check of the server's progress, the severer lists the connections before each
-	// batch. To limit its CPU use, it then sleeps listRestFactor times as long as the listing took. While it
-	// may not close active connections, it lists them every progressCheckInterval.
-	listRestFactor, progressCheckInterval = 2, 200 * time.Millisecond
-	// targetCheckInterval is how often the severer checks that the pod is still the right one, and that no
-	// Service routes to it. While a Service still does, divertCheckInterval applies.
-	targetCheckInterval, divertCheckInterval = time.Second, 200 * time.Millisecond
-	// targetCheckTTL is how long the result of a check stays valid while the API server doesn't answer. An
-	// order that isn't renewed stays valid for the same time.
-	targetCheckTTL = v1alpha1.SeverOrderGood
+	minConnListInterval, maxConnListAge = 100 * time.Millisecond, time.Second
+	// If the controller asks the severer to check the server's progress, the severer lists the connections
+	// before closing each batch. To limit CPU use, it then sleeps for sleepToListTimeRatio times the duration
+	// of the listing. While active connections must stay open, it lists them every progressCheckInterval.
+	sleepToListTimeRatio, progressCheckInterval = 2, 200 * time.Millisecond
+	// podCheckInterval is how often the severer verifies that the target pod hasn't been replaced, and that
+	// no Service routes to it. While a Service still routes to the pod, the check repeats every
+	// serviceRoutingCheckInterval.
+	podCheckInterval, serviceRoutingCheckInterval = time.Second, 200 * time.Millisecond
+	// podCheckResultTTL is how long a successful check of the target pod stays valid while the API server
+	// doesn't answer. It equals the lifetime of an order that the controller doesn't renew.
+	podCheckResultTTL = v1alpha1.SeverOrderGood
 	// kernelRefusalRetryDelay is the wait after the kernel has refused a request.
 	kernelRefusalRetryDelay = 10 * time.Second
 	// maxSampledConns limits how many connections are kept in memory from one listing to the next.
 	maxSampledConns = 20000
-	// firstCheckTimeout limits the first check of the target pod. Later checks time out after
-	// targetCheckInterval, because no connections are closed during a check.
-	firstCheckTimeout = 5 * time.Second
+	// firstPodCheckTimeout limits the first check of the target pod. Later checks time out after
+	// podCheckInterval, because no connections are closed during a check.
+	firstPodCheckTimeout = 5 * time.Second
 )
 
-// errFailoverEnded is the cause when a job ends because its Failover is over. If the severer itself stops,
-// the next severer continues the job.
+// errFailoverEnded is the cancellation cause of a job whose Failover is over. A job that is cancelled for any
+// other cause is continued by the next severer process.
 var errFailoverEnded = errors.New("the Failover is over")
 
-// refusalError explains why no connections may be closed. reason is a reason of the condition Severing.
-type refusalError struct{ reason, message string }
+// cannotSeverError explains why no connections may be closed. Its reason and message go into the Failover's
+// Severing condition.
+type cannotSeverError struct{ reason, message string }
 
-func (r refusalError) Error() string { return r.message }
+func (r cannotSeverError) Error() string { return r.message }
 
 // severCondition is the content of the condition Severing.
 type severCondition struct {
@@ -65,30 +67,30 @@ type severJob struct {
 	log         *slog.Logger
 	failoverUID types.UID
 	stop        func()
-	wake        chan struct{} // buffered, with capacity 1
+	wake        chan struct{}
 
-	mu       sync.Mutex
-	failover *v1alpha1.Failover
-	order    *v1alpha1.SeverOrder
-	lease    orderLease
+	mu         sync.Mutex
+	failover   *v1alpha1.Failover
+	order      *v1alpha1.SeverOrder
+	orderLease orderLease
 
-	// Only the goroutine of run uses the fields below.
+	// The fields below are used only by the goroutine that calls run.
 
-	hasReceivedOrder   bool // true even if the order arrived before this process started
-	limiter            tokenBucket
-	target             severTarget
-	targetCheckedAt    time.Time // last successful check
-	lastCheckAttemptAt time.Time
-	ns                 podSockets
-	clientSample       reservoirSample[sockets.Socket]
-	reconnectedConns   []sockets.Socket // clients that reconnected from an address in recentlyClosed; not in clientSample
-	recentlyClosed     closedAddressSet
-	listedAt           time.Time
-	surplus            surplusState
-	progress           progressTracker
-	gentleDrain        gentleDrain
-	retryAt            time.Time // do nothing before this time
-	reporter           statusReporter
+	hasReceivedOrder        bool // true even if the order arrived before this process started
+	closeRateLimiter        tokenBucket
+	target                  severTarget
+	lastPodCheckPassedAt    time.Time
+	lastPodCheckAttemptAt   time.Time
+	podSockets              podSockets
+	sampledClientConns      reservoirSample[sockets.Socket]
+	reconnectedConns        []sockets.Socket // new connections from recentlyClosedAddresses; they aren't in sampledClientConns
+	recentlyClosedAddresses closedAddressSet
+	connsListedAt           time.Time
+	surplus                 surplusConnState
+	serverProgress          progressTracker
+	slowServerDrain         slowServerDrain
+	retryAt                 time.Time // after an error, the job does nothing before this time
+	statusReporter          statusReporter
 }
 
 // newJob starts the job for a Failover. The caller holds s.mu.
@@ -96,13 +98,13 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 	ctx, cancel := context.WithCancelCause(s.ctx)
 	j := &severJob{
 		severer: s, failoverUID: fo.UID, stop: func() { cancel(errFailoverEnded) }, wake: make(chan struct{}, 1), failover: fo, hasReceivedOrder: s.hasUnfinishedSevering(fo),
-		log:      s.cfg.Logger.With("failover", fo.Namespace+"/"+fo.Name, "server", fo.Namespace+"/"+fo.Spec.Server),
-		reporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
+		log:            s.cfg.Logger.With("failover", fo.Namespace+"/"+fo.Name, "server", fo.Namespace+"/"+fo.Spec.Server),
+		statusReporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
-		j.reporter.desired.Severed = *d.DeepCopy()
-		j.limiter.hasStarted = d.Connections > 0 // a previous severer process has already used the initial burst
-		j.surplus.isSelectionFinal = d.Port != 0 // a previous severer process chose the connections to close, and its choice is lost
+		j.statusReporter.desiredStatus.Severed = *d.DeepCopy()
+		j.closeRateLimiter.hasGrantedInitialBurst = d.Connections > 0 // a previous severer process has already used the initial burst
+		j.surplus.isClosableListFinal = d.Port != 0                   // a previous severer process chose the connections to close, and its choice is lost
 	}
 	s.metrics.activeJobs.Inc()
 	s.wg.Go(func() {
@@ -118,9 +120,9 @@ func (j *severJob) setFailover(fo *v1alpha1.Failover, order *v1alpha1.SeverOrder
 	defer j.mu.Unlock()
 	j.failover, j.order = fo, order
 	if order == nil {
-		j.lease.observeRenewal(nil, now)
+		j.orderLease.observeRenewal(nil, now)
 	} else {
-		j.lease.observeRenewal(&order.RenewedAt, now)
+		j.orderLease.observeRenewal(&order.RenewedAt, now)
 	}
 	timing.Wake(j.wake)
 }
@@ -129,7 +131,7 @@ func (j *severJob) setFailover(fo *v1alpha1.Failover, order *v1alpha1.SeverOrder
 // status.
 func (j *severJob) run(ctx context.Context) {
 	var reports sync.WaitGroup
-	reports.Go(func() { j.reporter.run(ctx, j.log) })
+	reports.Go(func() { j.statusReporter.run(ctx, j.log) })
 	for ctx.Err() == nil {
 		timer := time.NewTimer(j.runStep(ctx, time.Now()))
 		select {
@@ -145,7 +147,7 @@ func (j *severJob) run(ctx context.Context) {
 	fo := j.failover
 	j.mu.Unlock()
 	isFailoverOver := errors.Is(context.Cause(ctx), errFailoverEnded)
-	if n := int(j.reporter.writeFinalStatus(context.WithoutCancel(ctx), j.hasReceivedOrder, isFailoverOver, j.log)); n > 0 && isFailoverOver {
+	if n := int(j.statusReporter.writeFinalStatus(context.WithoutCancel(ctx), j.hasReceivedOrder, isFailoverOver, j.log)); n > 0 && isFailoverOver {
 		j.log.Info("Finished closing connections", "connections", n)
 		j.severer.cluster.emitSeveredEvent(fo, n)
 	}
@@ -153,24 +155,24 @@ func (j *severJob) run(ctx context.Context) {
 
 // closeNamespace closes the pod's network namespace, so that the namespace can end with the pod.
 func (j *severJob) closeNamespace() {
-	if j.ns != nil {
-		_ = j.ns.Close() // the error doesn't matter, because nothing was written
+	if j.podSockets != nil {
+		_ = j.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
-	j.progress = progressTracker{lastProgressAt: j.progress.lastProgressAt}
-	j.ns, j.clientSample, j.targetCheckedAt, j.lastCheckAttemptAt, j.listedAt = nil, reservoirSample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
+	j.serverProgress = progressTracker{lastProgressAt: j.serverProgress.lastProgressAt}
+	j.podSockets, j.sampledClientConns, j.lastPodCheckPassedAt, j.lastPodCheckAttemptAt, j.connsListedAt = nil, reservoirSample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
 }
 
 // runStep does the work that is due, and returns the wait until the next step.
 func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 	j.mu.Lock()
-	fo, order, isOrderValid := j.failover, j.order, j.lease.isValid(now)
+	fo, order, isOrderValid := j.failover, j.order, j.orderLease.isValid(now)
 	j.mu.Unlock()
 	if order == nil || !isOrderValid {
 		if j.hasReceivedOrder {
-			j.reporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonSeveringEnded, "The controller no longer asks for it."})
+			j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonSeveringEnded, "The controller no longer asks for it."})
 		}
 		j.closeNamespace()
-		return targetCheckInterval
+		return podCheckInterval
 	}
 	if !j.hasReceivedOrder {
 		j.log.Info("Received an order to close connections", "pod", order.PodUID, "port", order.Port.String(),
@@ -183,22 +185,22 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 	switch checked, err := j.refreshTarget(ctx, fo, order, now); {
 	case err != nil:
 		return j.handleError(ctx, err, now)
-	case checked: // the check may have taken long, so first verify that the order is still valid
+	case checked: // checking the pod may have been slow, so start over and verify that the order is still valid
 		return 0
 	}
 	if fo.Trims() {
-		if err := j.closeSurplus(ctx, fo, order, now); err != nil {
+		if err := j.closeSurplusConns(ctx, fo, order, now); err != nil {
 			return j.handleError(ctx, err, now)
 		}
-		return minBatchInterval + rand.N(maxBatchJitter)
+		return minCloseBatchInterval + rand.N(maxCloseBatchJitter)
 	}
 	if err := j.listClients(ctx, order, now); err != nil {
 		return j.handleError(ctx, err, now)
 	}
-	rest := listRestFactor * time.Since(now)
-	closeConns, pause := j.closeWave, minBatchInterval
+	rest := sleepToListTimeRatio * time.Since(now)
+	closeConns, pause := j.closeConnectionBatch, minCloseBatchInterval
 	if !j.canCloseActiveConns(order, now) {
-		closeConns, pause = j.closeGently, progressCheckInterval
+		closeConns, pause = j.closeConnsBetweenRequests, progressCheckInterval
 	}
 	if err := closeConns(ctx, order, now); err != nil {
 		return j.handleError(ctx, err, now)
@@ -206,90 +208,90 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 	if order.After != nil {
 		pause = max(pause, rest)
 	}
-	return pause + rand.N(maxBatchJitter)
+	return pause + rand.N(maxCloseBatchJitter)
 }
 
 // refreshTarget checks the pod and opens its network namespace, unless the last check is recent. It reports
 // whether it ran a check.
 func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder, now time.Time) (bool, error) {
-	if !j.lastCheckAttemptAt.IsZero() && now.Sub(j.lastCheckAttemptAt) < targetCheckInterval {
+	if !j.lastPodCheckAttemptAt.IsZero() && now.Sub(j.lastPodCheckAttemptAt) < podCheckInterval {
 		return false, nil
 	}
-	timeout, hasValidResult := firstCheckTimeout, !j.targetCheckedAt.IsZero() && now.Sub(j.targetCheckedAt) < targetCheckTTL
+	timeout, hasValidResult := firstPodCheckTimeout, !j.lastPodCheckPassedAt.IsZero() && now.Sub(j.lastPodCheckPassedAt) < podCheckResultTTL
 	if hasValidResult {
-		timeout = targetCheckInterval
+		timeout = podCheckInterval
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	t, err := j.severer.cluster.resolveTarget(ctx, fo, order)
-	j.lastCheckAttemptAt = time.Now() // measure from the end of the check, or a slow check would be repeated at once
-	var r refusalError
+	j.lastPodCheckAttemptAt = time.Now() // measure from the end of the check, or a slow check would be repeated at once
+	var r cannotSeverError
 	switch {
 	case err != nil && hasValidResult && !errors.As(err, &r):
 		return true, nil // the previous check's result is still valid
 	case err != nil:
 		return false, err
 	}
-	if j.ns != nil && !slices.Equal(t.addresses, j.target.addresses) {
+	if j.podSockets != nil && !slices.Equal(t.addresses, j.target.addresses) {
 		j.closeNamespace() // the pod has a new network namespace
 	}
-	if j.ns == nil {
+	if j.podSockets == nil {
 		ns, err := j.severer.openNamespace(ctx, t.addresses)
 		if err != nil {
 			return false, err
 		}
-		j.ns = ns
+		j.podSockets = ns
 	}
-	j.target, j.targetCheckedAt = t, j.lastCheckAttemptAt
+	j.target, j.lastPodCheckPassedAt = t, j.lastPodCheckAttemptAt
 	return true, nil
 }
 
-// listClients lists the connections of clients. If the order requests no progress check, it keeps the
-// previous list until that is empty or old.
+// listClients lists the client connections of the pod. Unless the order asks for a check of the server's
+// progress, it reuses the previous list until that list is empty or too old.
 func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
 	checksProgress := order.After != nil
-	if age := now.Sub(j.listedAt); !checksProgress && !j.listedAt.IsZero() && (age < minListInterval || age < maxListAge && len(j.clientSample.items) > 0) {
+	if age := now.Sub(j.connsListedAt); !checksProgress && !j.connsListedAt.IsZero() && (age < minConnListInterval || age < maxConnListAge && len(j.sampledClientConns.items) > 0) {
 		return nil
 	}
 	size := int(order.ClientsPerSecond) + 1
-	if !j.limiter.hasStarted {
+	if !j.closeRateLimiter.hasGrantedInitialBurst {
 		size += int(order.FirstWave)
 	}
-	j.clientSample, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns)}, nil
-	j.progress.beginScan(now)
-	j.gentleDrain.beginScan(order, now)
+	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns)}, nil
+	j.serverProgress.beginScan(now)
+	j.slowServerDrain.beginScan(order, now)
 	observerConns := 0
-	err := j.ns.List(ctx, sockets.Query{LocalPort: j.target.port, WithTCPInfo: checksProgress}, func(s sockets.Socket) error {
+	err := j.podSockets.List(ctx, sockets.Query{LocalPort: j.target.port, WithTCPInfo: checksProgress}, func(s sockets.Socket) error {
 		if !j.target.isExternalClient(s) {
 			return nil
 		}
 		observer := j.target.observerAddresses[s.Remote.Addr().WithZone("")]
-		reused := j.progress.observe(s, !observer, now)
+		reused := j.serverProgress.observeConnection(s, !observer, now)
 		switch {
 		case observer:
 			observerConns++
-		case j.recentlyClosed.contains(s.Remote):
+		case j.recentlyClosedAddresses.contains(s.Remote):
 			j.reconnectedConns = append(j.reconnectedConns, s)
 		default:
-			j.clientSample.offer(s)
-			j.gentleDrain.addCandidate(s, reused, now)
+			j.sampledClientConns.offer(s)
+			j.slowServerDrain.addIfClosable(s, reused, now)
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	j.listedAt = now
+	j.connsListedAt = now
 	// The message is set only once, because the number of connected observers changes all the time.
-	if j.clientSample.offered == 0 && !j.reporter.hasReason(v1alpha1.ReasonNoneLeft) {
-		j.reporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, noClientsLeftMessage(j.target.port, observerConns)})
+	if j.sampledClientConns.offeredCount == 0 && !j.statusReporter.hasReason(v1alpha1.ReasonNoneLeft) {
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, noClientsLeftMessage(j.target.port, observerConns)})
 	}
 	return nil
 }
 
-// noClientsLeftMessage returns the condition's message for a pod without clients. It mentions connections
-// from observers' addresses, because a client that shares such an address, for example a node's, is never
-// disconnected.
+// noClientsLeftMessage returns the message of the Severing condition for a pod without clients. The message
+// mentions connections from observers' IP addresses, because a real client that shares such an address (for
+// example a node's address) is never disconnected.
 func noClientsLeftMessage(port uint16, observerConns int) string {
 	if observerConns == 0 {
 		return fmt.Sprintf("No clients are connected to port %d.", port)
@@ -312,31 +314,31 @@ func (t *severTarget) isExternalClient(s sockets.Socket) bool {
 	return true
 }
 
-// closeWave closes as many connections as the rate limit allows, and reports how many remain. Some
-// connections are very short, such as probes of the kubelet. If one ends by itself, it no longer counts as
-// remaining. Connections in reconnectedConns don't count against the rate limit.
-func (j *severJob) closeWave(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
+// closeConnectionBatch closes as many connections as the rate limit allows, and records in the status how
+// many remain. Connections that end by themselves, such as kubelet probes, don't count as remaining.
+// Connections in reconnectedConns are closed regardless of the rate limit.
+func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
 	closed, gone := 0, 0
 	for _, s := range j.reconnectedConns {
-		switch err := j.ns.Destroy(ctx, s); {
+		switch err := j.podSockets.Destroy(ctx, s); {
 		case err == nil:
 			closed++
-		case !errors.Is(err, sockets.ErrGone):
+		case !errors.Is(err, sockets.ErrSocketGone):
 			return err
 		}
 	}
 	reconnected := closed
 	j.reconnectedConns = nil
 	defer func() {
-		j.clientSample.offered -= closed - reconnected + gone
-		j.limiter.consume(closed - reconnected)
-		j.recordWave(closed, j.clientSample.offered, now)
+		j.sampledClientConns.offeredCount -= closed - reconnected + gone
+		j.closeRateLimiter.consume(closed - reconnected)
+		j.recordClosedBatch(closed, j.sampledClientConns.offeredCount, now)
 	}()
-	if len(j.clientSample.items) == 0 {
+	if len(j.sampledClientConns.items) == 0 {
 		return nil // save the initial burst until there are clients to close
 	}
-	allowed := j.limiter.refill(now, float64(order.ClientsPerSecond), int(order.FirstWave))
-	closedNow, gone, err := j.closeConnections(ctx, &j.clientSample.items, allowed, now)
+	allowed := j.closeRateLimiter.refill(now, float64(order.ClientsPerSecond), int(order.FirstWave))
+	closedNow, gone, err := j.closeConnections(ctx, &j.sampledClientConns.items, allowed, now)
 	closed += closedNow
 	return err
 }
@@ -348,12 +350,12 @@ func (j *severJob) closeConnections(ctx context.Context, list *[]sockets.Socket,
 		last := len(*list) - 1
 		s := (*list)[last]
 		*list = (*list)[:last]
-		err := j.ns.Destroy(ctx, s)
+		err := j.podSockets.Destroy(ctx, s)
 		switch {
 		case err == nil:
 			closed++
-			j.recentlyClosed.add(s.Remote, now)
-		case errors.Is(err, sockets.ErrGone):
+			j.recentlyClosedAddresses.add(s.Remote, now)
+		case errors.Is(err, sockets.ErrSocketGone):
 			gone++
 		default:
 			return closed, gone, err
@@ -362,21 +364,21 @@ func (j *severJob) closeConnections(ctx context.Context, list *[]sockets.Socket,
 	return closed, gone, nil
 }
 
-// recordWave records the counts of a batch in the metrics and the status. If connections were closed, it also
+// recordClosedBatch records the counts of a batch in the metrics and the status. If connections were closed, it also
 // sets the condition Severing to True.
-func (j *severJob) recordWave(closed, remaining int, now time.Time) {
-	j.recordCounts(closed, remaining, now)
+func (j *severJob) recordClosedBatch(closed, remaining int, now time.Time) {
+	j.recordConnectionCounts(closed, remaining, now)
 	if closed > 0 {
-		j.reporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering,
+		j.statusReporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering,
 			fmt.Sprintf("Closing client connections to port %d.", j.target.port)})
 	}
 }
 
-// recordCounts adds the closed connections to the metrics and the status, and sets how many remain.
-func (j *severJob) recordCounts(closed, remaining int, now time.Time) {
-	j.severer.metrics.closedTotal.Add(float64(closed))
+// recordConnectionCounts adds the closed connections to the metrics and the status, and sets how many remain.
+func (j *severJob) recordConnectionCounts(closed, remaining int, now time.Time) {
+	j.severer.metrics.closedConnsTotal.Add(float64(closed))
 	at := metav1.NewMicroTime(now)
-	j.reporter.updateCounts(func(d *v1alpha1.Severed) {
+	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
 		d.Port, d.Remaining = int32(j.target.port), int32(remaining)
 		if closed == 0 {
 			return
@@ -395,23 +397,23 @@ func (j *severJob) handleError(ctx context.Context, err error, now time.Time) ti
 	if ctx.Err() != nil {
 		return 0
 	}
-	var r refusalError
-	wait := targetCheckInterval
+	var r cannotSeverError
+	wait := podCheckInterval
 	switch {
 	case errors.As(err, &r):
 		if r.reason == v1alpha1.ReasonNotDiverted {
-			wait = divertCheckInterval
+			wait = serviceRoutingCheckInterval
 		}
 	case errors.Is(err, sockets.ErrNoNamespace), errors.Is(err, sockets.ErrAmbiguousNamespace):
-		r = refusalError{v1alpha1.ReasonNoNamespace, err.Error()}
+		r = cannotSeverError{v1alpha1.ReasonNoNamespace, err.Error()}
 	case errors.Is(err, sockets.ErrNotPermitted):
-		r, wait = refusalError{v1alpha1.ReasonNotPermitted, err.Error()}, kernelRefusalRetryDelay
+		r, wait = cannotSeverError{v1alpha1.ReasonNotPermitted, err.Error()}, kernelRefusalRetryDelay
 	case errors.Is(err, sockets.ErrUnsupported):
-		r, wait = refusalError{v1alpha1.ReasonNotSupported, err.Error()}, kernelRefusalRetryDelay
+		r, wait = cannotSeverError{v1alpha1.ReasonNotSupported, err.Error()}, kernelRefusalRetryDelay
 	default:
-		r = refusalError{v1alpha1.ReasonSeveringFailed, err.Error()}
+		r = cannotSeverError{v1alpha1.ReasonSeveringFailed, err.Error()}
 	}
-	if j.reporter.setCondition(severCondition{metav1.ConditionFalse, r.reason, r.message}) {
+	if j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, r.reason, r.message}) {
 		j.severer.metrics.countRefusal(r.reason)
 		j.log.Warn("Not closing connections", "reason", r.reason, "error", err)
 	}

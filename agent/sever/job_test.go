@@ -188,7 +188,7 @@ func TestSeveringStopsSoonAfterAPIServerFails(t *testing.T) {
 		s.targetErr = errors.New("no answer")
 		s.mu.Unlock()
 		s.renewOrderFor(100, 0, time.Minute)
-		maxAllowed := 100*int(targetCheckTTL.Seconds()) + 20
+		maxAllowed := 100*int(podCheckResultTTL.Seconds()) + 20
 		if n := s.closedCount() - before; n < maxAllowed/2 || n > maxAllowed {
 			t.Errorf("%d connections were closed after the API server failed, want at most %d", n, maxAllowed)
 		}
@@ -307,8 +307,8 @@ func TestOnlyClientsOfOrderedPortAreDisconnected(t *testing.T) {
 
 func TestFailedSeveringIsReportedAndRetried(t *testing.T) {
 	for reason, c := range map[string]struct{ targetErr, destroyErr error }{
-		v1alpha1.ReasonHostNetwork:    {targetErr: refusalError{v1alpha1.ReasonHostNetwork, "it shares its node's network"}},
-		v1alpha1.ReasonNotDiverted:    {targetErr: refusalError{v1alpha1.ReasonNotDiverted, "a Service still leads there"}},
+		v1alpha1.ReasonHostNetwork:    {targetErr: cannotSeverError{v1alpha1.ReasonHostNetwork, "it shares its node's network"}},
+		v1alpha1.ReasonNotDiverted:    {targetErr: cannotSeverError{v1alpha1.ReasonNotDiverted, "a Service still leads there"}},
 		v1alpha1.ReasonNoNamespace:    {targetErr: fmt.Errorf("looking: %w", sockets.ErrNoNamespace)},
 		v1alpha1.ReasonNotPermitted:   {destroyErr: fmt.Errorf("ending: %w", sockets.ErrNotPermitted)},
 		v1alpha1.ReasonNotSupported:   {destroyErr: sockets.ErrUnsupported},

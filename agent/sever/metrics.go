@@ -7,14 +7,14 @@ import (
 )
 
 type severMetrics struct {
-	closedTotal   prometheus.Counter
-	refusalsTotal *prometheus.CounterVec
-	activeJobs    prometheus.Gauge
+	closedConnsTotal prometheus.Counter
+	refusalsTotal    *prometheus.CounterVec
+	activeJobs       prometheus.Gauge
 }
 
 func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
 	m := &severMetrics{
-		closedTotal: prometheus.NewCounter(prometheus.CounterOpts{
+		closedConnsTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_sever_connections_total", Help: "Client connections that this severer has closed.",
 		}),
 		refusalsTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -30,7 +30,7 @@ func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
 	} {
 		m.refusalsTotal.WithLabelValues(reason)
 	}
-	for _, c := range []prometheus.Collector{m.closedTotal, m.refusalsTotal, m.activeJobs} {
+	for _, c := range []prometheus.Collector{m.closedConnsTotal, m.refusalsTotal, m.activeJobs} {
 		if err := r.Register(c); err != nil {
 			return nil, err
 		}

@@ -7,15 +7,16 @@ import (
 )
 
 const (
-	// maxControlFrameSize is the most bytes per TCP segment that a server's runtime sends while the
-	// application hangs. It covers a WebSocket ping, or an HTTP/2 window update and ping, in a TLS record.
+	// maxControlFrameSize is the largest TCP payload, in bytes, that a server's runtime may send while the
+	// application hangs. It is enough for a TLS record with a WebSocket ping, or with an HTTP/2 window update
+	// and ping.
 	maxControlFrameSize = 64
-	// minKeepaliveInterval is the shortest usual time between two keepalive pings of a client. Messages that
-	// follow each other sooner are requests.
+	// minKeepaliveInterval is the shortest interval at which clients usually send keepalive pings. Messages
+	// that arrive closer together are treated as requests.
 	minKeepaliveInterval = 5 * time.Second
-	// settleTime is how long data must be unread before it counts as waiting, and how long a connection
+	// minConnInactivity is how long data must be unread before it counts as waiting, and how long a connection
 	// must be quiet before it counts as idle.
-	settleTime = 200 * time.Millisecond
+	minConnInactivity = 200 * time.Millisecond
 )
 
 // progressTracker detects from a server's connections whether it finishes requests. The signs are:
@@ -30,84 +31,86 @@ const (
 type progressTracker struct {
 	// lastProgressAt is zero if the server hasn't made progress yet.
 	firstScanAt, lastProgressAt time.Time
-	// previousScan and currentScan hold the connections of the last two scans, by socket cookie. New
+	// previousConnsByCookie and currentConnsByCookie hold the connections of the last two scans, by socket cookie. New
 	// connections are left out while there are more than maxSampledConns.
-	previousScan, currentScan map[uint64]connectionState
+	previousConnsByCookie, currentConnsByCookie map[uint64]connectionState
 }
 
-// connectionState is what one scan has found on a connection.
+// connectionState holds the TCP counters and queue state of one connection at one scan.
 type connectionState struct {
-	unreadBytes     uint32
-	isInAcceptQueue bool
-	waitingSince    time.Time // since when the connection is queued or has unread data; zero if neither
-	isOverdue       bool      // the connection has been waiting for settleTime
-	bytesReceived   uint64
-	bytesWritten    uint64 // bytes that the server has written
-	segmentsSent    uint32 // counts only segments with data
-	hasClientSent   bool   // the client has sent data since the first scan
-	// segmentsReceived counts only segments with data. unansweredSegments is how many more were received than
-	// sent since the first scan. caughtUpAt is when a response last brought unansweredSegments down to zero.
-	segmentsReceived   uint32
-	unansweredSegments int32
-	caughtUpAt         time.Time
+	unreadBytes           uint32
+	isInAcceptQueue       bool
+	waitingForServerSince time.Time // when the connection began to wait in the accept queue or with unread data; zero if it isn't waiting
+	hasWaitedForServer    bool      // the connection has waited for at least minConnInactivity
+	bytesReceived         uint64
+	bytesWritten          uint64 // bytes that the server has written
+	segmentsSent          uint32 // counts only segments with data
+	hasClientSentData     bool   // the client has sent data since the first scan
+	// segmentsReceived counts only segments with data. unansweredSegments is the number of segments received
+	// minus the number sent since the first scan. allRequestsAnsweredAt is when a response last reduced
+	// unansweredSegments to zero.
+	segmentsReceived      uint32
+	unansweredSegments    int32
+	allRequestsAnsweredAt time.Time
 }
 
-// beginScan starts a scan. Afterwards, call observe for each connection.
+// beginScan starts a scan. Afterwards, call observeConnection for each connection.
 func (p *progressTracker) beginScan(now time.Time) {
 	if p.firstScanAt.IsZero() {
 		p.firstScanAt = now
 	}
-	p.previousScan, p.currentScan = p.currentScan, p.previousScan
-	if p.currentScan == nil {
-		p.currentScan = map[uint64]connectionState{}
+	p.previousConnsByCookie, p.currentConnsByCookie = p.currentConnsByCookie, p.previousConnsByCookie
+	if p.currentConnsByCookie == nil {
+		p.currentConnsByCookie = map[uint64]connectionState{}
 	}
-	clear(p.currentScan)
+	clear(p.currentConnsByCookie)
 }
 
-// observe compares a connection with the last scan. isClient is false for a probe, because answering a probe
-// isn't work for a client. reused is true if the connection carries one request after the other, and the
-// server has just answered on it.
-func (p *progressTracker) observe(s sockets.Socket, isClient bool, now time.Time) (reused bool) {
-	previous, known := p.previousScan[s.Cookie]
-	if s.Info == nil || !known && max(len(p.previousScan), len(p.currentScan)) >= maxSampledConns {
+// observeConnection compares a connection with its state at the last scan, and records any progress of the
+// server. isClient is false for an observer's probe, because answering a probe doesn't count as progress.
+// reused is true if the client sends successive requests on the connection, and the server has just answered
+// one.
+func (p *progressTracker) observeConnection(s sockets.Socket, isClient bool, now time.Time) (reused bool) {
+	previous, known := p.previousConnsByCookie[s.Cookie]
+	if s.TCPInfo == nil || !known && max(len(p.previousConnsByCookie), len(p.currentConnsByCookie)) >= maxSampledConns {
 		return false
 	}
 	current := connectionState{
-		unreadBytes: s.ReadQueue, isInAcceptQueue: s.Inode == 0, bytesReceived: s.Info.BytesReceived,
-		bytesWritten: s.Info.BytesAcked + uint64(s.WriteQueue), segmentsSent: s.Info.DataSegmentsSent, segmentsReceived: s.Info.DataSegmentsReceived,
+		unreadBytes: s.ReadQueue, isInAcceptQueue: s.Inode == 0, bytesReceived: s.TCPInfo.BytesReceived,
+		bytesWritten: s.TCPInfo.BytesAcked + uint64(s.WriteQueue), segmentsSent: s.TCPInfo.DataSegmentsSent, segmentsReceived: s.TCPInfo.DataSegmentsReceived,
 	}
 	// The kernel doesn't sample a socket's counters atomically. So only a shorter queue proves that the
 	// server has read.
 	consumed := known && (current.unreadBytes < previous.unreadBytes || previous.isInAcceptQueue && !current.isInAcceptQueue)
 	switch {
 	case current.unreadBytes == 0 && !current.isInAcceptQueue:
-	case known && !consumed && !previous.waitingSince.IsZero():
-		current.waitingSince = previous.waitingSince
+	case known && !consumed && !previous.waitingForServerSince.IsZero():
+		current.waitingForServerSince = previous.waitingForServerSince
 	default:
-		current.waitingSince = now.Add(-s.Info.SinceReceived)
+		current.waitingForServerSince = now.Add(-s.TCPInfo.TimeSinceLastReceive)
 	}
-	current.isOverdue = !current.waitingSince.IsZero() && now.Sub(current.waitingSince) >= settleTime
+	current.hasWaitedForServer = !current.waitingForServerSince.IsZero() && now.Sub(current.waitingForServerSince) >= minConnInactivity
 	if known {
 		wrote := current.bytesWritten > previous.bytesWritten+maxControlFrameSize*uint64(max(1, current.segmentsSent-previous.segmentsSent))
-		if isAnswering := current.trackExchanges(previous, now); consumed && previous.isOverdue || isClient && (wrote || isAnswering) {
+		if isAnswering := current.trackRequestsAndResponses(previous, now); consumed && previous.hasWaitedForServer || isClient && (wrote || isAnswering) {
 			p.lastProgressAt = now
 		}
-		current.hasClientSent = previous.hasClientSent || current.bytesReceived > previous.bytesReceived
+		current.hasClientSentData = previous.hasClientSentData || current.bytesReceived > previous.bytesReceived
 	}
-	p.currentScan[s.Cookie] = current
-	return current.hasClientSent && current.bytesWritten > previous.bytesWritten
+	p.currentConnsByCookie[s.Cookie] = current
+	return current.hasClientSentData && current.bytesWritten > previous.bytesWritten
 }
 
-// trackExchanges updates unansweredSegments and caughtUpAt. It reports whether the server has just answered a
-// second request within minKeepaliveInterval.
-func (c *connectionState) trackExchanges(previous connectionState, now time.Time) bool {
+// trackRequestsAndResponses updates unansweredSegments and allRequestsAnsweredAt. It reports whether the
+// server has just answered a request, less than minKeepaliveInterval after answering the previous one.
+func (c *connectionState) trackRequestsAndResponses(previous connectionState, now time.Time) bool {
 	requests, responses := int32(c.segmentsReceived-previous.segmentsReceived), int32(c.segmentsSent-previous.segmentsSent)
-	c.unansweredSegments, c.caughtUpAt = max(0, previous.unansweredSegments+requests-responses), previous.caughtUpAt
+	c.unansweredSegments, c.allRequestsAnsweredAt = max(0, previous.unansweredSegments+requests-responses), previous.allRequestsAnsweredAt
 	if responses == 0 || previous.unansweredSegments+requests == 0 || c.unansweredSegments > 0 {
 		return false
 	}
-	c.caughtUpAt = now
-	return now.Sub(previous.caughtUpAt) < minKeepaliveInterval
+	c.allRequestsAnsweredAt = now
+	return now.Sub(previous.allRequestsAnsweredAt) < minKeepaliveInterval
 }
 
 // hasProgressWithin reports whether the server has made progress in the last period.
@@ -115,9 +118,10 @@ func (p *progressTracker) hasProgressWithin(period time.Duration, now time.Time)
 	return !p.lastProgressAt.IsZero() && now.Sub(p.lastProgressAt) < period
 }
 
-// isIdle reports whether a connection is between two requests: the server has sent last, and nothing has
-// happened since. If both sides sent within the same tick of the kernel's clock, the order is unknown.
-func isIdle(s sockets.Socket) bool {
-	return s.Info != nil && s.ReadQueue == 0 && s.WriteQueue == 0 && s.Info.BytesAcked > 0 &&
-		s.Info.SinceSent >= settleTime && s.Info.SinceSent < s.Info.SinceReceived
+// isConnectionIdle reports whether a connection is between two requests: the last data came from the server,
+// and the connection has been quiet since. If both sides sent data within the same tick of the kernel's
+// clock, it returns false, because the order is unknown.
+func isConnectionIdle(s sockets.Socket) bool {
+	return s.TCPInfo != nil && s.ReadQueue == 0 && s.WriteQueue == 0 && s.TCPInfo.BytesAcked > 0 &&
+		s.TCPInfo.TimeSinceLastSend >= minConnInactivity && s.TCPInfo.TimeSinceLastSend < s.TCPInfo.TimeSinceLastReceive
 }

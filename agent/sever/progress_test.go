@@ -13,14 +13,14 @@ import (
 
 func TestProgressIsWorkThatGetsDone(t *testing.T) {
 	connection := func(unread uint32, age time.Duration, change func(*sockets.Socket)) sockets.Socket {
-		s := sockets.Socket{Cookie: 1, Inode: 7, ReadQueue: unread, Info: &sockets.TCPInfo{BytesReceived: 500, BytesAcked: 900, DataSegmentsSent: 9, SinceReceived: age}}
+		s := sockets.Socket{Cookie: 1, Inode: 7, ReadQueue: unread, TCPInfo: &sockets.TCPInfo{BytesReceived: 500, BytesAcked: 900, DataSegmentsSent: 9, TimeSinceLastReceive: age}}
 		if change != nil {
 			change(&s)
 		}
 		return s
 	}
 	wrote := func(bytes uint64, segments uint32) func(*sockets.Socket) {
-		return func(s *sockets.Socket) { s.Info.BytesAcked += bytes; s.Info.DataSegmentsSent += segments }
+		return func(s *sockets.Socket) { s.TCPInfo.BytesAcked += bytes; s.TCPInfo.DataSegmentsSent += segments }
 	}
 	quiet, waiting := connection(0, time.Second, nil), connection(80, time.Second, nil)
 	for _, c := range []struct {
@@ -29,8 +29,8 @@ func TestProgressIsWorkThatGetsDone(t *testing.T) {
 		probe, want   bool
 	}{
 		{name: "nothing happens", before: waiting, after: waiting},
-		{name: "more requests arrive", before: waiting, after: connection(160, 0, func(s *sockets.Socket) { s.Info.BytesReceived += 80 })},
-		{name: "a request arrives while the kernel reads its counters", before: waiting, after: connection(80, 0, func(s *sockets.Socket) { s.Info.BytesReceived += 80 })},
+		{name: "more requests arrive", before: waiting, after: connection(160, 0, func(s *sockets.Socket) { s.TCPInfo.BytesReceived += 80 })},
+		{name: "a request arrives while the kernel reads its counters", before: waiting, after: connection(80, 0, func(s *sockets.Socket) { s.TCPInfo.BytesReceived += 80 })},
 		{name: "a request that had to wait is read", before: waiting, after: quiet, want: true},
 		{name: "a probe that had to wait is read", before: waiting, after: quiet, probe: true, want: true},
 		{name: "a runtime reads a request at once", before: connection(80, time.Millisecond, nil), after: quiet},
@@ -46,7 +46,7 @@ func TestProgressIsWorkThatGetsDone(t *testing.T) {
 		for _, s := range []sockets.Socket{c.before, c.after} {
 			now = now.Add(100 * time.Millisecond)
 			p.beginScan(now)
-			p.observe(s, !c.probe, now)
+			p.observeConnection(s, !c.probe, now)
 		}
 		if got := p.hasProgressWithin(time.Second, now); got != c.want {
 			t.Errorf("%s: progress is %t, want %t", c.name, got, c.want)
@@ -77,7 +77,7 @@ func TestShortAnswersAreProgressAndControlFramesAreNot(t *testing.T) {
 			info.DataSegmentsSent, info.BytesAcked = info.DataSegmentsSent+e.out, info.BytesAcked+30*uint64(e.out)
 			now = now.Add(c.scanInterval)
 			p.beginScan(now)
-			p.observe(sockets.Socket{Cookie: 1, Inode: 7, Info: &info}, true, now)
+			p.observeConnection(sockets.Socket{Cookie: 1, Inode: 7, TCPInfo: &info}, true, now)
 		}
 		if got := p.hasProgressWithin(time.Minute, now); got != c.want {
 			t.Errorf("%s: progress is %t, want %t", c.name, got, c.want)
@@ -92,7 +92,7 @@ func newUnansweredFixture(t *testing.T, clients int) *severFixture {
 	s := newSeverFixture(t, clients)
 	s.updateConns(func(i int, c *sockets.Socket) {
 		c.Cookie, c.Inode = uint64(i+1), 1
-		c.Info = &sockets.TCPInfo{BytesReceived: 100, BytesAcked: 100, SinceSent: 2 * time.Second, SinceReceived: time.Second}
+		c.TCPInfo = &sockets.TCPInfo{BytesReceived: 100, BytesAcked: 100, TimeSinceLastSend: 2 * time.Second, TimeSinceLastReceive: time.Second}
 	})
 	s.deliverFailover()
 	return s
@@ -103,8 +103,8 @@ func (s *severFixture) updateConns(do func(i int, c *sockets.Socket)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range s.clients {
-		if c := &s.clients[i]; c.Info != nil {
-			c.Info = new(*c.Info)
+		if c := &s.clients[i]; c.TCPInfo != nil {
+			c.TCPInfo = new(*c.TCPInfo)
 		}
 		do(i, &s.clients[i])
 	}
@@ -126,7 +126,7 @@ func (s *severFixture) renewWatchingOrder(rate, gentle int32, seconds int, visit
 	synctest.Wait()
 }
 
-func answerRequest(_ int, c *sockets.Socket) { c.Info.BytesAcked += 300 }
+func answerRequest(_ int, c *sockets.Socket) { c.TCPInfo.BytesAcked += 300 }
 
 func TestWavesStopAsSoonAsTheServerWorksAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -168,12 +168,12 @@ func TestASlowServerLosesOnlyLongLivedConnections(t *testing.T) {
 		const visit = 10
 		s := newUnansweredFixture(t, 4*visit)
 		kinds := []func(*sockets.TCPInfo){
-			func(i *sockets.TCPInfo) { i.SinceSent, i.SinceReceived = time.Second, 2*time.Second }, // idle
-			func(i *sockets.TCPInfo) { i.BytesReceived += 100; i.BytesAcked += 300 },               // one request after the other
+			func(i *sockets.TCPInfo) { i.TimeSinceLastSend, i.TimeSinceLastReceive = time.Second, 2*time.Second }, // idle
+			func(i *sockets.TCPInfo) { i.BytesReceived += 100; i.BytesAcked += 300 },                              // one request after the other
 			func(*sockets.TCPInfo) {}, // one long request
-			func(i *sockets.TCPInfo) { i.BytesAcked, i.SinceSent = i.BytesAcked+5000, 0 }, // a download
+			func(i *sockets.TCPInfo) { i.BytesAcked, i.TimeSinceLastSend = i.BytesAcked+5000, 0 }, // a download
 		}
-		use := func(_ int, c *sockets.Socket) { kinds[(c.Cookie-1)/visit](c.Info) }
+		use := func(_ int, c *sockets.Socket) { kinds[(c.Cookie-1)/visit](c.TCPInfo) }
 		remaining := func() (n [4]int) {
 			s.updateConns(func(_ int, c *sockets.Socket) { n[(c.Cookie-1)/visit]++ })
 			return n

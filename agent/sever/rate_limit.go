@@ -14,23 +14,23 @@ import (
 // FirstWave, and then fills at the given rate. So after t seconds, at most FirstWave + rate × t connections
 // have been closed.
 type tokenBucket struct {
-	hasStarted bool
-	tokens     float64
-	refilledAt time.Time
+	hasGrantedInitialBurst bool
+	tokens                 float64
+	refilledAt             time.Time
 }
 
-// maxRefillGap limits the time that one refill covers. After a longer delay, the severer doesn't catch up on
-// all the connections that it has missed.
-const maxRefillGap = 500 * time.Millisecond
+// maxTokenRefillPeriod is the longest elapsed time for which one refill adds tokens. It keeps the severer
+// from closing a large burst of connections after a delay.
+const maxTokenRefillPeriod = 500 * time.Millisecond
 
 // refill adds the tokens for the elapsed time, and returns how many connections may be closed now. Call
 // consume with the number that were closed.
 func (p *tokenBucket) refill(now time.Time, rate float64, firstWave int) int {
-	if !p.hasStarted {
-		p.hasStarted, p.tokens = true, float64(firstWave)
+	if !p.hasGrantedInitialBurst {
+		p.hasGrantedInitialBurst, p.tokens = true, float64(firstWave)
 	} else {
-		elapsed := min(max(now.Sub(p.refilledAt), 0), maxRefillGap)
-		p.tokens = min(p.tokens+rate*elapsed.Seconds(), max(p.tokens, rate*maxRefillGap.Seconds(), 1))
+		elapsed := min(max(now.Sub(p.refilledAt), 0), maxTokenRefillPeriod)
+		p.tokens = min(p.tokens+rate*elapsed.Seconds(), max(p.tokens, rate*maxTokenRefillPeriod.Seconds(), 1))
 	}
 	p.refilledAt = now
 	return int(p.tokens)
@@ -43,38 +43,38 @@ func (p *tokenBucket) consume(n int) { p.tokens -= float64(n) }
 // Connection tracking on its node then routes it to this pod again, although the Service no longer
 // does.
 type closedAddressSet struct {
-	current, previous map[netip.AddrPort]bool
-	rotatedAt         time.Time
+	currentGeneration, previousGeneration map[netip.AddrPort]bool
+	generationStartedAt                   time.Time
 }
 
-// closedAddressTTL is how long an address is remembered at least. The kernel tracks a reset connection for
-// 10 s (nf_conntrack_tcp_timeout_close).
+// closedAddressTTL is the minimum time for which the client address of a closed connection is remembered. The
+// kernel tracks a reset connection for 10 s (nf_conntrack_tcp_timeout_close).
 const closedAddressTTL = 10 * time.Second
 
 func (s *closedAddressSet) add(remote netip.AddrPort, now time.Time) {
-	if s.current == nil || now.Sub(s.rotatedAt) >= closedAddressTTL {
-		s.current, s.previous, s.rotatedAt = map[netip.AddrPort]bool{}, s.current, now
+	if s.currentGeneration == nil || now.Sub(s.generationStartedAt) >= closedAddressTTL {
+		s.currentGeneration, s.previousGeneration, s.generationStartedAt = map[netip.AddrPort]bool{}, s.currentGeneration, now
 	}
-	s.current[remote] = true
+	s.currentGeneration[remote] = true
 }
 
 func (s *closedAddressSet) contains(remote netip.AddrPort) bool {
-	return s.current[remote] || s.previous[remote]
+	return s.currentGeneration[remote] || s.previousGeneration[remote]
 }
 
-// orderLease tracks whether an order is still valid. The controller renews an order by changing RenewedAt. A
-// renewal counts only if this process has seen the change, because an older order may have been abandoned.
-// The time of a renewal is taken from this process's clock.
+// orderLease tracks whether the controller's order to close connections is still valid. The controller renews
+// the order by changing its RenewedAt. Only a change that this process has seen counts as a renewal, because
+// an order that existed at startup may be stale. Renewals are timed by this process's clock.
 type orderLease struct {
-	isInitialized bool
-	lastRenewedAt *metav1.MicroTime
-	renewalSeenAt time.Time // when lastRenewedAt last changed; zero if it hasn't
+	hasObservedFailover bool
+	lastRenewedAt       *metav1.MicroTime
+	renewalSeenAt       time.Time // when lastRenewedAt last changed; zero if it hasn't
 }
 
 // observeRenewal records the order's current RenewedAt. Nil means that there is no order.
 func (l *orderLease) observeRenewal(renewed *metav1.MicroTime, now time.Time) {
-	changed := l.isInitialized && renewed != nil && (l.lastRenewedAt == nil || !l.lastRenewedAt.Equal(renewed))
-	l.isInitialized, l.lastRenewedAt = true, renewed
+	changed := l.hasObservedFailover && renewed != nil && (l.lastRenewedAt == nil || !l.lastRenewedAt.Equal(renewed))
+	l.hasObservedFailover, l.lastRenewedAt = true, renewed
 	if changed {
 		l.renewalSeenAt = now
 	}
@@ -84,21 +84,21 @@ func (l *orderLease) isValid(now time.Time) bool {
 	return l.lastRenewedAt != nil && !l.renewalSeenAt.IsZero() && now.Sub(l.renewalSeenAt) < v1alpha1.SeverOrderGood
 }
 
-// reservoirSample keeps a uniform random sample of the offered values, in random order. Its memory depends on
-// capacity, and not on the number of connections. offered counts all values.
+// reservoirSample keeps a uniform random sample of at most capacity values, in random order. offeredCount is
+// the number of all values that were passed to offer.
 type reservoirSample[T any] struct {
-	capacity, offered int
-	items             []T
+	capacity, offeredCount int
+	items                  []T
 }
 
 func (s *reservoirSample[T]) offer(v T) {
-	s.offered++
+	s.offeredCount++
 	if len(s.items) < s.capacity {
 		s.items = append(s.items, v)
 		i := rand.IntN(len(s.items))
 		last := len(s.items) - 1
 		s.items[i], s.items[last] = s.items[last], s.items[i]
-	} else if i := rand.IntN(s.offered); i < s.capacity {
+	} else if i := rand.IntN(s.offeredCount); i < s.capacity {
 		s.items[i] = v
 	}
 }

@@ -94,8 +94,8 @@ func TestSampleKeepsItemsWithEqualProbability(t *testing.T) {
 		for i := range offered {
 			s.offer(i)
 		}
-		if len(s.items) != size || s.offered != offered {
-			t.Fatalf("the sample keeps %d of %d items", len(s.items), s.offered)
+		if len(s.items) != size || s.offeredCount != offered {
+			t.Fatalf("the sample keeps %d of %d items", len(s.items), s.offeredCount)
 		}
 		for _, v := range s.items {
 			times[v]++

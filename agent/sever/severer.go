@@ -80,7 +80,7 @@ type podSockets interface {
 
 // clusterAPI is what the severer needs from Kubernetes.
 type clusterAPI interface {
-	// resolveTarget checks the current state of a pod. It returns a refusalError if no connections may be
+	// resolveTarget checks the current state of a pod. It returns a cannotSeverError if no connections may be
 	// closed.
 	resolveTarget(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder) (severTarget, error)
 	updateStatus(ctx context.Context, fo *v1alpha1.Failover, s v1alpha1.Severed, c severCondition) error
@@ -96,7 +96,7 @@ type severTarget struct {
 	observerAddresses map[netip.Addr]bool
 }
 
-// Severer closes client connections on one node, as the orders in Failovers request.
+// Severer closes client connections to the pods on one node, when the status of a Failover orders it to.
 type Severer struct {
 	cfg           Config
 	kube          *kubeCluster // nil in tests
@@ -213,8 +213,8 @@ func (s *Severer) onFailoverChanged(o any) {
 			delete(s.jobs, key)
 			return
 		}
-		// Start the job even if there is no order yet. The job then sees the order arrive, and knows that it
-		// isn't stale.
+		// Start the job even if the Failover has no order to close connections yet. If the job sees the order
+		// arrive, it knows that the order isn't stale.
 		j = s.newJob(fo)
 		s.jobs[key] = j
 	}

@@ -15,16 +15,17 @@ import (
 )
 
 const (
-	// statusUpdateInterval is the shortest time between two updates of a Failover's status. surplusUpdateInterval is the
-	// same for Failovers that close surplus connections: there can be one for each server.
-	statusUpdateInterval, surplusUpdateInterval = 500 * time.Millisecond, 2 * time.Second
+	// statusUpdateInterval is the shortest time between two updates of a Failover's status. Failovers that
+	// close a healthy server's surplus connections use the longer surplusStatusUpdateInterval, because every
+	// server may have such a Failover.
+	statusUpdateInterval, surplusStatusUpdateInterval = 500 * time.Millisecond, 2 * time.Second
 	// statusUpdateTimeout limits one update of a Failover's status.
 	statusUpdateTimeout = 5 * time.Second
 )
 
-// transientReasons are the reasons for the condition Severing=False that only apply while the Failover is in
+// inProgressConditionReasons are the reasons for the condition Severing=False that only apply while the Failover is in
 // progress.
-var transientReasons = []string{v1alpha1.ReasonNoneLeft, v1alpha1.ReasonWaiting, v1alpha1.ReasonServerProgresses}
+var inProgressConditionReasons = []string{v1alpha1.ReasonNoneLeft, v1alpha1.ReasonWaiting, v1alpha1.ReasonServerProgresses}
 
 // severStatus is the severer's part of a Failover's status.
 type severStatus struct {
@@ -35,23 +36,23 @@ type severStatus struct {
 // statusReporter updates the status of a Failover. It has its own goroutine, so that a slow API server
 // doesn't slow down the job.
 type statusReporter struct {
-	cluster     clusterAPI
-	failover    *v1alpha1.Failover
-	minInterval time.Duration // the shortest time between two updates
-	changed     chan struct{} // buffered, with capacity 1
+	cluster           clusterAPI
+	failover          *v1alpha1.Failover
+	minUpdateInterval time.Duration
+	changed           chan struct{}
 
-	mu      *sync.Mutex
-	desired severStatus
+	mu            *sync.Mutex
+	desiredStatus severStatus
 }
 
 func newStatusReporter(c clusterAPI, node string, fo *v1alpha1.Failover) statusReporter {
 	interval := statusUpdateInterval
 	if fo.Trims() {
-		interval = surplusUpdateInterval
+		interval = surplusStatusUpdateInterval
 	}
 	return statusReporter{
-		cluster: c, failover: fo, minInterval: interval, changed: make(chan struct{}, 1), mu: &sync.Mutex{},
-		desired: severStatus{Severed: v1alpha1.Severed{Node: node}},
+		cluster: c, failover: fo, minUpdateInterval: interval, changed: make(chan struct{}, 1), mu: &sync.Mutex{},
+		desiredStatus: severStatus{Severed: v1alpha1.Severed{Node: node}},
 	}
 }
 
@@ -59,9 +60,9 @@ func newStatusReporter(c clusterAPI, node string, fo *v1alpha1.Failover) statusR
 func (r *statusReporter) setCondition(s severCondition) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	isNewReason := r.desired.reason != s.reason
-	if r.desired.severCondition != s {
-		r.desired.severCondition = s
+	isNewReason := r.desiredStatus.reason != s.reason
+	if r.desiredStatus.severCondition != s {
+		r.desiredStatus.severCondition = s
 		r.markChanged()
 	}
 	return isNewReason
@@ -71,16 +72,16 @@ func (r *statusReporter) setCondition(s severCondition) bool {
 func (r *statusReporter) hasReason(reason string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.desired.reason == reason
+	return r.desiredStatus.reason == reason
 }
 
 // updateCounts applies a change to the connection counts in the status.
 func (r *statusReporter) updateCounts(change func(*v1alpha1.Severed)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	previous := r.desired.Severed
-	change(&r.desired.Severed)
-	if previous != r.desired.Severed {
+	previous := r.desiredStatus.Severed
+	change(&r.desiredStatus.Severed)
+	if previous != r.desiredStatus.Severed {
 		r.markChanged()
 	}
 }
@@ -101,7 +102,7 @@ func (r *statusReporter) run(ctx context.Context, log *slog.Logger) {
 			log.Warn("Can't update the status of a Failover, trying again", "error", err)
 			r.markChanged()
 		}
-		if timing.Sleep(ctx, r.minInterval) != nil {
+		if timing.Sleep(ctx, r.minUpdateInterval) != nil {
 			return
 		}
 	}
@@ -110,7 +111,7 @@ func (r *statusReporter) run(ctx context.Context, log *slog.Logger) {
 // writeStatus updates the status once. It does nothing if the Failover is gone.
 func (r *statusReporter) writeStatus(ctx context.Context) error {
 	r.mu.Lock()
-	desired := r.desired
+	desired := r.desiredStatus
 	r.mu.Unlock()
 	if desired.reason == "" {
 		return nil // there is no condition to write yet
@@ -128,10 +129,10 @@ func (r *statusReporter) writeStatus(ctx context.Context) error {
 // were closed in total. If the Failover isn't over, the next severer continues from this status.
 func (r *statusReporter) writeFinalStatus(ctx context.Context, hasReceivedOrder, isFailoverOver bool, log *slog.Logger) int32 {
 	r.mu.Lock()
-	if isFailoverOver && (r.desired.reason == "" || r.desired.status == metav1.ConditionTrue || slices.Contains(transientReasons, r.desired.reason)) {
-		r.desired.severCondition = severCondition{metav1.ConditionFalse, v1alpha1.ReasonSeveringEnded, "The controller no longer asks for it."}
+	if isFailoverOver && (r.desiredStatus.reason == "" || r.desiredStatus.status == metav1.ConditionTrue || slices.Contains(inProgressConditionReasons, r.desiredStatus.reason)) {
+		r.desiredStatus.severCondition = severCondition{metav1.ConditionFalse, v1alpha1.ReasonSeveringEnded, "The controller no longer asks for it."}
 	}
-	n := r.desired.Connections
+	n := r.desiredStatus.Connections
 	r.mu.Unlock()
 	if !hasReceivedOrder {
 		return 0

@@ -59,8 +59,8 @@ func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
 	return cmp.Or(err, nodeErr)
 }
 
-// withProblem returns the report with Problem and Detail set from err. A nil err changes nothing.
-func withProblem(s wire.SweepReport, err error) wire.SweepReport {
+// reportWithError returns the report with Problem and Detail set from err. A nil err changes nothing.
+func reportWithError(s wire.SweepReport, err error) wire.SweepReport {
 	switch {
 	case err == nil:
 		return s

@@ -27,9 +27,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// selfCheckInterval is how often the sweeper checks that it has the permissions and kernel features for a
+// prerequisiteCheckInterval is how often the sweeper checks that it has the permissions and kernel features for a
 // sweep.
-const selfCheckInterval = time.Minute
+const prerequisiteCheckInterval = time.Minute
 
 // Config configures a Sweeper. Node, Namespace, Namespaces, Logger and Registerer are needed.
 type Config struct {
@@ -73,23 +73,25 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Sweeper follows the orders in the Failovers of other nodes.
+// Sweeper closes the connections from clients on this node to the pods of a failed node, when that node's
+// Failover orders it to.
 type Sweeper struct {
 	cfg                                 Config
 	closedConnsTotal, deletedFlowsTotal prometheus.Counter
-	wake                                chan struct{} // buffered, with capacity 1
+	wake                                chan struct{}
 
 	mu   sync.Mutex
-	jobs map[types.UID]*sweepJob // by Failover
+	jobs map[types.UID]*sweepJob // keyed by the UID of the Failover
 }
 
 // sweepJob tracks the sweeps for the Failover of one node.
 type sweepJob struct {
 	failedNode string
-	// order is the latest order. isDue is true if no sweep has begun since it arrived.
-	order       *v1alpha1.SweepOrder
-	isDue       bool
-	totalReport wire.SweepReport
+	// order is the controller's latest order to close connections. needsSweep is true if no sweep has begun
+	// since the order arrived.
+	order            *v1alpha1.SweepOrder
+	needsSweep       bool
+	cumulativeReport wire.SweepReport
 }
 
 // New validates cfg and returns a Sweeper. It starts nothing before Run.
@@ -131,11 +133,11 @@ func (s *Sweeper) Follow(fo *v1alpha1.Failover) {
 	defer s.mu.Unlock()
 	switch j := s.jobs[fo.UID]; {
 	case j == nil:
-		s.jobs[fo.UID] = &sweepJob{failedNode: fo.Spec.Server, order: order, totalReport: wire.SweepReport{FailoverUID: string(fo.UID)}}
+		s.jobs[fo.UID] = &sweepJob{failedNode: fo.Spec.Server, order: order, cumulativeReport: wire.SweepReport{FailoverUID: string(fo.UID)}}
 	case order == nil:
-		j.order, j.isDue = nil, false
+		j.order, j.needsSweep = nil, false
 	case j.order == nil || !order.RenewedAt.Equal(&j.order.RenewedAt):
-		j.order, j.isDue = order, true
+		j.order, j.needsSweep = order, true
 		timing.Wake(s.wake)
 	}
 }
@@ -160,13 +162,13 @@ func (s *Sweeper) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-check.C:
-			current := withProblem(wire.SweepReport{}, s.checkPrerequisites(ctx))
+			current := reportWithError(wire.SweepReport{}, s.checkPrerequisites(ctx))
 			if current != last && current.Problem != "" {
 				s.cfg.Logger.Warn("If another node dies, the severer can't close all connections to its pods", "error", current.Detail)
 			}
 			last = current
 			s.cfg.Reporter.ReportSweep(s.cfg.Node, current)
-			check.Reset(selfCheckInterval)
+			check.Reset(prerequisiteCheckInterval)
 		case <-s.wake:
 			for uid, j := range s.takeDueJobs() {
 				s.runJob(ctx, uid, j)
@@ -181,8 +183,8 @@ func (s *Sweeper) takeDueJobs() map[types.UID]sweepJob {
 	defer s.mu.Unlock()
 	due := map[types.UID]sweepJob{}
 	for uid, j := range s.jobs {
-		if j.isDue {
-			due[uid], j.isDue = *j, false
+		if j.needsSweep {
+			due[uid], j.needsSweep = *j, false
 		}
 	}
 	return due
@@ -194,13 +196,13 @@ func (s *Sweeper) runJob(ctx context.Context, uid types.UID, j sweepJob) {
 	result, err := s.sweepOnce(ctx, newSweepTargets(j.order))
 	s.closedConnsTotal.Add(float64(result.ClosedConnections))
 	s.deletedFlowsTotal.Add(float64(result.DeletedFlows))
-	total := withProblem(wire.SweepReport{
-		FailoverUID: j.totalReport.FailoverUID, Round: j.order.Round, AnsweringAddresses: result.AnsweringAddresses,
-		ClosedConnections: j.totalReport.ClosedConnections + result.ClosedConnections, DeletedFlows: j.totalReport.DeletedFlows + result.DeletedFlows,
+	total := reportWithError(wire.SweepReport{
+		FailoverUID: j.cumulativeReport.FailoverUID, Round: j.order.Round, AnsweringAddresses: result.AnsweringAddresses,
+		ClosedConnections: j.cumulativeReport.ClosedConnections + result.ClosedConnections, DeletedFlows: j.cumulativeReport.DeletedFlows + result.DeletedFlows,
 	}, err)
 	log := s.cfg.Logger.With("node", j.failedNode, "connections", result.ClosedConnections, "flows", result.DeletedFlows, "answering", result.AnsweringAddresses, "took", time.Since(began))
 	switch {
-	case total == j.totalReport:
+	case total == j.cumulativeReport:
 	case err != nil:
 		log.Warn("Not all connections to the pods of a failed node could be closed", "error", err)
 	default:
@@ -209,7 +211,7 @@ func (s *Sweeper) runJob(ctx context.Context, uid types.UID, j sweepJob) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if current := s.jobs[uid]; current != nil {
-		current.totalReport = total
+		current.cumulativeReport = total
 		s.cfg.Reporter.ReportSweep(j.failedNode, total)
 	}
 }

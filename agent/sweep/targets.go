@@ -8,26 +8,28 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// firstResponseTimeout is how long a new connection to a frozen node may wait for its first data.
+// firstResponseTimeout is how long a new connection may wait for its first data from a frozen node, whose
+// kernel answers although its processes don't run.
 const firstResponseTimeout = time.Second
 
-// sweepTargets selects the flows and sockets that an order covers.
+// sweepTargets describes the pods of a failed node, and selects the conntrack entries and sockets that lead
+// to them.
 type sweepTargets struct {
 	// podAddresses are the addresses of the failed node's pods. Port 0 matches all ports. Only pods that use
 	// their node's address have a port.
 	podAddresses map[netip.AddrPort]bool
 	// Connections through exemptClusterIPs stay open.
 	exemptClusterIPs map[netip.Addr]bool
-	// minSilence is how long a pod must have given no sign of life.
-	minSilence   time.Duration
-	isNodeFrozen bool
+	// minPodSilence is how long a pod must have sent nothing before connections to it are closed.
+	minPodSilence time.Duration
+	isNodeFrozen  bool
 }
 
-// newSweepTargets reads an order. It ignores addresses that it can't parse.
+// newSweepTargets converts a SweepOrder to sweepTargets. It ignores addresses that it can't parse.
 func newSweepTargets(order *v1alpha1.SweepOrder) sweepTargets {
 	t := sweepTargets{
 		podAddresses: map[netip.AddrPort]bool{}, exemptClusterIPs: map[netip.Addr]bool{},
-		minSilence: order.SilentFor.Duration, isNodeFrozen: order.Frozen,
+		minPodSilence: order.SilentFor.Duration, isNodeFrozen: order.Frozen,
 	}
 	for _, text := range order.Addresses {
 		if a, err := netip.ParseAddr(text); err == nil {
@@ -54,34 +56,35 @@ func (t sweepTargets) isServiceFlowToTarget(f sockets.ConntrackEntry) bool {
 	return !f.IsClosed && f.Backend != f.Destination && f.Backend.Port() != 0 && t.contains(f.Backend) && !t.exemptClusterIPs[f.Destination.Addr()]
 }
 
-// peerState is what a client's socket shows about the pod at its other end.
-type peerState int
+// remotePodState is what a client's socket shows about the pod at its other end.
+type remotePodState int
 
 const (
-	// peerUnknown means that the socket's process has closed it, or that its first SYN is still in flight.
-	// Once its conntrack entry is deleted, the next SYN reaches another pod.
-	peerUnknown peerState = iota
-	// peerUndecided means that the connection is too new to judge. Its conntrack entry is kept for the next
+	// peerUnknown means that the socket shows nothing about the pod: either the client has closed the socket,
+	// or its first SYN is still in flight. Once the conntrack entry is deleted, a retransmitted SYN reaches
+	// another pod.
+	peerUnknown remotePodState = iota
+	// peerConnTooNew means that the connection is too new to judge. Its conntrack entry is kept for the next
 	// sweep.
-	peerUndecided
+	peerConnTooNew
 	peerSilent
 	peerAlive
 )
 
-func (t sweepTargets) peerStateOf(s sockets.Socket) peerState {
+func (t sweepTargets) remotePodStateOf(s sockets.Socket) remotePodState {
 	switch {
-	case s.Inode == 0 || s.Info == nil:
+	case s.Inode == 0 || s.TCPInfo == nil:
 		return peerUnknown
 	case s.State == sockets.SynSent && s.RetransmitTimeouts == 0:
 		return peerUnknown
 	case s.State == sockets.SynSent:
 		return peerSilent
-	case !t.isNodeFrozen && s.Info.SinceLastAck < t.minSilence:
+	case !t.isNodeFrozen && s.TCPInfo.TimeSinceLastAck < t.minPodSilence:
 		return peerAlive
-	case s.Info.BytesReceived > 0 && s.Info.SinceReceived < t.minSilence:
+	case s.TCPInfo.BytesReceived > 0 && s.TCPInfo.TimeSinceLastReceive < t.minPodSilence:
 		return peerAlive
-	case t.isNodeFrozen && s.Info.SinceReceived < firstResponseTimeout: // if no data has arrived, SinceReceived is the connection's age
-		return peerUndecided
+	case t.isNodeFrozen && s.TCPInfo.TimeSinceLastReceive < firstResponseTimeout: // if no data has arrived, SinceReceived is the connection's age
+		return peerConnTooNew
 	}
 	return peerSilent
 }

@@ -253,7 +253,7 @@ func (f *fakeFleet) zoneFailureEvents() (all []scheduledEvent) {
 			}})
 		}
 		dead := minNodeDeadDelay + rand.N(suspicion.PingInterval)
-		scheduleReport(dead-(suspicion.PingsUntilDecided-suspicion.PingsUntilSuspect)*suspicion.FastPingInterval, wire.NodeSuspect, "8 pings unanswered in 0.87s")
+		scheduleReport(dead-(suspicion.MissedPingsBeforeFailure-suspicion.MissedPingsBeforeSuspect)*suspicion.FastPingInterval, wire.NodeSuspect, "8 pings unanswered in 0.87s")
 		scheduleReport(dead, wire.NodeDead, "15 pings unanswered in 1.42s, and ports that were open don't answer")
 	}, func(a *fakeAgent, t probeTarget) {
 		if inFailedZone(a.nodeIndex) || !inFailedZone(t.nodeIndex) {

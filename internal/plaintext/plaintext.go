@@ -50,7 +50,8 @@ func Decode(raw []byte) ([]byte, error) {
 	return bytes.TrimPrefix(text, []byte(utf8BOM)), nil
 }
 
-// NewReader is Decode for a stream, without the checks for zero bytes and invalid UTF-16.
+// NewReader returns a reader that decodes r like Decode does, but without checking for zero bytes and invalid
+// UTF-16.
 func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, newBOMDecoder()) }
 
 func newBOMDecoder() transform.Transformer { return unicode.BOMOverride(transform.Nop) }

@@ -119,7 +119,8 @@ func stripContainerStatuses(statuses []corev1.ContainerStatus) []corev1.Containe
 	return stripped
 }
 
-// stripContainers keeps only the names and ports of the containers that declare any.
+// stripContainers drops the containers that declare no ports, and keeps only the name and ports of the
+// others.
 func stripContainers(containers []corev1.Container) []corev1.Container {
 	var stripped []corev1.Container
 	for _, c := range containers {

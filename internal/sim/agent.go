@@ -185,8 +185,8 @@ func (a *simAgent) updateOwnHealth() {
 	if cl.now-a.lastUnhealthyAt < pausedetector.DistrustPeriod {
 		networkPenalty = 1
 	}
-	a.reportCollector.SetHealth(max(networkPenalty, a.pauseDetector.HealthPenalty(a.clock())))
-	a.reportCollector.SetGossipHealth(networkPenalty)
+	a.reportCollector.SetObserverHealthScore(max(networkPenalty, a.pauseDetector.HealthPenalty(a.clock())))
+	a.reportCollector.SetGossipHealthScore(networkPenalty)
 	a.scheduleReport()
 }
 
@@ -199,7 +199,7 @@ func (a *simAgent) scheduleReport() {
 	}
 	if !a.reportQueued {
 		a.reportQueued = true
-		a.cluster.scheduleAt(a.cluster.now+report.CoalesceDelay, a, eventAgentReport, int64(a.instanceID))
+		a.cluster.scheduleAt(a.cluster.now+report.ChangeCoalesceDelay, a, eventAgentReport, int64(a.instanceID))
 	}
 }
 
@@ -252,7 +252,7 @@ func (a *simAgent) sendReport(sessionIndex int, r *agentReport, resend bool) {
 	if c.state != clientOnline || stale() {
 		return // onSessionConnected sends the report later
 	}
-	if wait := report.SameServerDelay - (a.cluster.now - r.createdAt); wait > 0 && !resend && r.changedServers[serverName(int(c.serverIndex))] && other.state == clientOnline && other.serverIndex != c.serverIndex {
+	if wait := report.ReportToAffectedServerDelay - (a.cluster.now - r.createdAt); wait > 0 && !resend && r.changedServers[serverName(int(c.serverIndex))] && other.state == clientOnline && other.serverIndex != c.serverIndex {
 		a.cluster.scheduleAfter(wait, func() { a.sendReport(sessionIndex, r, false) })
 		return
 	}
@@ -299,5 +299,5 @@ func (a *simAgent) rankServer(server, sessionIndex int) int {
 	} else if o.state == clientDialling && len(o.triedServers) > 0 {
 		other = serverName(int(o.lastDialedServer()))
 	}
-	return report.RankEndpoint(report.ServerEndpoint{Server: s.name, IsOnLocalNode: s.networkLocation == a.networkLocation}, other, a.reportCollector.IsUnhealthy)
+	return report.RankEndpoint(report.ServerEndpoint{Server: s.name, IsOnLocalNode: s.networkLocation == a.networkLocation}, other, a.reportCollector.IsServerUnhealthy)
 }

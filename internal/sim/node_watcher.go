@@ -45,7 +45,7 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 	now := s.agent.clock()
 	if s.agent.pauseDetector.CheckForPause(s.nextWakeup, now) {
 		for _, o := range s.agent.nodeWatchers {
-			o.RecordPause(now)
+			o.RecordProcessPause(now)
 		}
 		s.agent.onPauseDetected()
 	}
@@ -60,7 +60,7 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 			s.RecordDialResult(v, suspicion.DialResult(kind-eventDialResult), sent, now)
 		}
 	}
-	ping, dial := s.NextPingAndDial()
+	ping, dial := s.NextPingAndDialTimes()
 	if !ping.After(now) {
 		s.RecordPingSent(now)
 		s.ping(now)
@@ -78,7 +78,7 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 
 // scheduleWakeup adds an event for the next ping or connection.
 func (s *nodeWatcher) scheduleWakeup() {
-	s.nextWakeup = timing.Earliest(s.NextPingAndDial())
+	s.nextWakeup = timing.Earliest(s.NextPingAndDialTimes())
 	if s.nextWakeup.Equal(s.scheduledWakeupAt) {
 		return
 	}

@@ -22,9 +22,9 @@ import (
 )
 
 const (
-	// placementCheckInterval is the average time between checks whether a session should move to a better
+	// serverChoiceCheckInterval is the average time between checks whether a session should move to a better
 	// server.
-	placementCheckInterval = 5 * time.Second
+	serverChoiceCheckInterval = 5 * time.Second
 )
 
 // Config configures a Reporter.
@@ -33,8 +33,9 @@ type Config struct {
 	Node     string
 	Zone     func() string
 	BootTime int64
-	// Presence is the Presence of nodes, "namespace/name". Servers are addresses to connect to first. Without
-	// them, the first known Endpoints are used.
+	// Presence is the "namespace/name" of the Presence that tracks nodes. Servers are the addresses of the
+	// heartbeat servers to connect to first. If Servers is empty, the first addresses that Endpoints returns
+	// are used.
 	Presence string
 	Servers  []string
 	Token    func(context.Context) (string, error)
@@ -49,23 +50,23 @@ type Config struct {
 	Registerer prometheus.Registerer
 }
 
-// Reporter sends reports through two sessions.
+// Reporter sends an observer's reports to two different heartbeat servers, through one MQTT session each.
 type Reporter struct {
 	cfg          Config
 	reportsTotal *prometheus.CounterVec
 
-	mu           sync.Mutex
-	sessions     []*reportSession // both sessions, once Run has started them
-	latestReport encodedReport
-	ackedSeq     int64         // sequence number of the newest report that a server has acknowledged
-	stateChanged chan struct{} // closed and replaced when latestReport or ackedSeq changes
+	mu                 sync.Mutex
+	sessions           []*reportSession // both sessions, once Run has started them
+	latestReport       encodedReport
+	lastAckedReportSeq int64         // sequence number of the newest report that a server has acknowledged
+	stateChanged       chan struct{} // closed and replaced when latestReport or lastAckedReportSeq changes
 }
 
 // encodedReport is a report that is ready to send.
 type encodedReport struct {
-	seq       int64
-	encodedAt time.Time
-	payload   []byte
+	sequenceNumber int64
+	encodedAt      time.Time
+	payload        []byte
 	// changedServers are the servers whose observations changed in this report.
 	changedServers map[string]bool
 }
@@ -114,7 +115,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	defer r.closeSessions()
 	for n := range 2 {
-		s, err := newReportSession(r.cfg, n, func(address string) bool { return r.sessionShouldAvoid(n, address) })
+		s, err := newReportSession(r.cfg, n, func(address string) bool { return r.shouldSessionAvoidAddress(n, address) })
 		if err != nil {
 			return errors.Join(fmt.Errorf("report session: %w", err), group.Wait())
 		}
@@ -126,7 +127,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 			// The second session avoids the server of the first, so wait until the first has connected.
 			select {
 			case <-s.stateChanged:
-			case <-time.After(preferredServerTimeout):
+			case <-time.After(bestServerSearchTimeout):
 			case <-ctx.Done():
 			}
 			s.wakeSender()
@@ -146,7 +147,7 @@ func (r *Reporter) waitForServers(ctx context.Context) bool {
 		if len(r.cfg.Servers) > 0 {
 			break
 		}
-		if timing.Sleep(ctx, preferredServerTimeout/4) != nil {
+		if timing.Sleep(ctx, bestServerSearchTimeout/4) != nil {
 			return false
 		}
 	}
@@ -170,39 +171,39 @@ func (r *Reporter) closeSessions() {
 
 // encodeReports encodes a new report whenever the Collector's state changes.
 func (r *Reporter) encodeReports(ctx context.Context) error {
-	for r.awaitChange(ctx) {
+	for r.waitForObservationChange(ctx) {
 		next := wire.AgentReport{Node: r.cfg.Node, Zone: r.cfg.Zone(), BootTime: r.cfg.BootTime}
 		changedServers, ok := r.cfg.Collector.TakeReport(&next)
 		if !ok {
 			continue
 		}
 		r.mu.Lock()
-		next.Seq = r.latestReport.seq + 1
+		next.Seq = r.latestReport.sequenceNumber + 1
 		payload, err := json.Marshal(next)
 		if err != nil {
 			r.mu.Unlock()
 			return fmt.Errorf("encode report: %w", err)
 		}
-		if r.ackedSeq < r.latestReport.seq { // keep the changes that no server has received yet
+		if r.lastAckedReportSeq < r.latestReport.sequenceNumber { // keep the changes that no server has received yet
 			for server := range r.latestReport.changedServers {
 				changedServers[server] = true
 			}
 		}
-		r.latestReport = encodedReport{seq: next.Seq, encodedAt: time.Now(), payload: payload, changedServers: changedServers}
+		r.latestReport = encodedReport{sequenceNumber: next.Seq, encodedAt: time.Now(), payload: payload, changedServers: changedServers}
 		r.wakeSendersLocked()
 		r.mu.Unlock()
 	}
 	return nil
 }
 
-// awaitChange waits for a change, and then briefly for more changes that can go into the same report. It
+// waitForObservationChange waits for a change, and then briefly for more changes that can go into the same report. It
 // returns false if ctx ends first.
-func (r *Reporter) awaitChange(ctx context.Context) bool {
+func (r *Reporter) waitForObservationChange(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return false
 	case <-r.cfg.Collector.Changed():
-		return timing.Sleep(ctx, report.CoalesceDelay) == nil
+		return timing.Sleep(ctx, report.ChangeCoalesceDelay) == nil
 	}
 }
 
@@ -212,22 +213,23 @@ func (r *Reporter) wakeSendersLocked() {
 	r.stateChanged = make(chan struct{})
 }
 
-// runSender publishes reports through one session, unless a server has already acknowledged them. Both
-// sessions try at the same time. After a reconnect, the session sends the whole report again.
+// runSender publishes each report through one session, unless a server has already acknowledged the report.
+// The senders of both sessions run at the same time. After a reconnect, runSender sends the latest report
+// again.
 func (r *Reporter) runSender(ctx context.Context, s *reportSession) {
 	resend := false
 	for {
 		r.mu.Lock()
-		latest, acked, changed := r.latestReport, r.ackedSeq, r.stateChanged
+		latest, acked, changed := r.latestReport, r.lastAckedReportSeq, r.stateChanged
 		r.mu.Unlock()
-		resend = s.takeNeedsResend() || resend
-		if latest.seq == 0 {
+		resend = s.getAndClearNeedsResend() || resend
+		if latest.sequenceNumber == 0 {
 			resend = false // there is no report yet
 		}
-		needed := resend || latest.seq > acked
+		needed := resend || latest.sequenceNumber > acked
 		var wait <-chan time.Time
 		if needed {
-			if d := r.sendDelay(s, latest); d > 0 {
+			if d := r.reportSendDelay(s, latest); d > 0 {
 				needed, wait = false, time.After(d)
 			}
 		}
@@ -257,22 +259,22 @@ func (r *Reporter) publishReport(ctx context.Context, s *reportSession, encoded 
 	defer cancel()
 	if err := s.client.Report(ctx, encoded.payload); err != nil {
 		r.reportsTotal.WithLabelValues("failed").Inc()
-		r.cfg.Logger.Debug("Report was not acknowledged", "seq", encoded.seq, "error", err)
+		r.cfg.Logger.Debug("Report was not acknowledged", "seq", encoded.sequenceNumber, "error", err)
 		return false
 	}
 	r.reportsTotal.WithLabelValues("acknowledged").Inc()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ackedSeq < encoded.seq {
-		r.ackedSeq = encoded.seq
+	if r.lastAckedReportSeq < encoded.sequenceNumber {
+		r.lastAckedReportSeq = encoded.sequenceNumber
 		r.wakeSendersLocked()
 	}
 	return true
 }
 
-// sendDelay returns how long a session holds back a report about the server that it is connected to. The
-// other session sends that report at once.
-func (r *Reporter) sendDelay(s *reportSession, latest encodedReport) time.Duration {
+// reportSendDelay returns how long a session should wait before it sends a report. A report about the
+// session's own server is delayed, because the other session sends it at once.
+func (r *Reporter) reportSendDelay(s *reportSession, latest encodedReport) time.Duration {
 	_, ownServer := s.client.Server()
 	if !latest.changedServers[ownServer] {
 		return 0
@@ -284,7 +286,7 @@ func (r *Reporter) sendDelay(s *reportSession, latest encodedReport) time.Durati
 	if _, otherServer := other.client.Server(); otherServer == "" || otherServer == ownServer {
 		return 0
 	}
-	return report.SameServerDelay - time.Since(latest.encodedAt)
+	return report.ReportToAffectedServerDelay - time.Since(latest.encodedAt)
 }
 
 func (r *Reporter) otherSession(s *reportSession) *reportSession {
@@ -298,8 +300,8 @@ func (r *Reporter) otherSession(s *reportSession) *reportSession {
 	return nil
 }
 
-// sessionShouldAvoid reports whether session n should avoid an address.
-func (r *Reporter) sessionShouldAvoid(n int, address string) bool {
+// shouldSessionAvoidAddress reports whether session n should avoid an address.
+func (r *Reporter) shouldSessionAvoidAddress(n int, address string) bool {
 	endpoints := r.cfg.Endpoints()
 	r.mu.Lock()
 	var other *reportSession
@@ -311,15 +313,15 @@ func (r *Reporter) sessionShouldAvoid(n int, address string) bool {
 	if other != nil {
 		name = other.serverName(endpoints)
 	}
-	return shouldAvoidAddress(address, endpoints, name, r.cfg.Collector.IsUnhealthy)
+	return shouldAvoidAddress(address, endpoints, name, r.cfg.Collector.IsServerUnhealthy)
 }
 
 // rebalanceSessions moves a session to a better server if both sessions share a server, or if one uses a
 // server on this node. It moves one session at a time, and only while both are connected.
 func (r *Reporter) rebalanceSessions(ctx context.Context) {
-	misplacedChecks := 0 // checks in a row that found a session to move
-	for timing.Sleep(ctx, timing.Jitter(placementCheckInterval, 0.5)) == nil {
-		s := r.sessionToMove()
+	misplacedChecks := 0 // the number of consecutive checks that found a better server for a session
+	for timing.Sleep(ctx, timing.Jitter(serverChoiceCheckInterval, 0.5)) == nil {
+		s := r.sessionWithBetterServer()
 		if s == nil {
 			misplacedChecks = 0
 			continue
@@ -332,7 +334,7 @@ func (r *Reporter) rebalanceSessions(ctx context.Context) {
 	}
 }
 
-func (r *Reporter) sessionToMove() *reportSession {
+func (r *Reporter) sessionWithBetterServer() *reportSession {
 	endpoints := r.cfg.Endpoints()
 	r.mu.Lock()
 	sessions := r.sessions
@@ -343,7 +345,7 @@ func (r *Reporter) sessionToMove() *reportSession {
 	for n, s := range sessions {
 		_, server := s.client.Server()
 		_, other := sessions[1-n].client.Server()
-		if hasBetterEndpoint(server, endpoints, other, r.cfg.Collector.IsUnhealthy) {
+		if hasBetterEndpoint(server, endpoints, other, r.cfg.Collector.IsServerUnhealthy) {
 			return s
 		}
 	}

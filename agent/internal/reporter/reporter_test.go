@@ -74,7 +74,7 @@ func (f *reporterFixture) waitForSeparateSessions(a, b *agenttest.Server) {
 		defer f.mu.Unlock()
 		for _, s := range f.sessions {
 			s.mu.Lock()
-			fresh := s.needsResend || !s.searchingSince.IsZero()
+			fresh := s.needsReportResend || !s.serverSearchStartedAt.IsZero()
 			s.mu.Unlock()
 			if fresh {
 				return false
@@ -169,7 +169,7 @@ func TestReporterSendsFullReportOnlyAfterChanges(t *testing.T) {
 func (r *Reporter) lastAckedSeq() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.ackedSeq
+	return r.lastAckedReportSeq
 }
 
 func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
@@ -183,7 +183,7 @@ func TestReportAboutServerGoesThroughAnotherServer(t *testing.T) {
 		t.Errorf("report %+v", r)
 	}
 	harness.Eventually(t, "an acknowledgement", func() bool { return f.lastAckedSeq() == 1 })
-	if time.Since(begun) < report.SameServerDelay { // after that delay, the report about a may also be sent through a
+	if time.Since(begun) < report.ReportToAffectedServerDelay { // after that delay, the report about a may also be sent through a
 		expectNoReports(t, a)
 	}
 }

@@ -15,41 +15,41 @@ import (
 )
 
 const (
-	// These are the heartbeat settings of both sessions. Presences of nodes have a grace of half a second, so
-	// a server ends the session 2 s after the last heartbeat.
-	heartbeatInterval = 500 * time.Millisecond
-	ackTimeout        = 500 * time.Millisecond
-	maxMissedAcks     = 2
+	// These are the heartbeat settings of the reporter's MQTT sessions. A Presence that tracks nodes adds a
+	// grace period of half a second, so a server ends a session 2 s after its last heartbeat.
+	heartbeatInterval      = 500 * time.Millisecond
+	heartbeatAckTimeout    = 500 * time.Millisecond
+	maxMissedHeartbeatAcks = 2
 
-	// preferredServerTimeout is how long a disconnected session only accepts a best-ranked server (see
-	// report.RankEndpoint). After that, it accepts any server.
-	preferredServerTimeout = time.Second
+	// bestServerSearchTimeout is how long a disconnected session tries only the best-ranked servers (see
+	// report.RankEndpoint). After that, it connects to any server.
+	bestServerSearchTimeout = time.Second
 )
 
 // errServerAvoided ends an attempt to connect to a server that the session should avoid.
 var errServerAvoided = errors.New("another server is a better place")
 
-// reportSession is one of the two MQTT sessions.
+// reportSession is one of the two MQTT sessions through which a Reporter sends its reports.
 type reportSession struct {
 	client       *client.Client
-	stateChanged chan struct{} // buffered, with capacity 1
+	stateChanged chan struct{}
 
 	mu                sync.Mutex
 	lastDialedAddress string
 	// resolvedAddresses maps each dialed address to the "ip:port" that it last connected to. Dialed addresses
 	// are often DNS names, while Config.Endpoints has IP addresses.
 	resolvedAddresses map[string]string
-	// searchingSince is when the session began to look for a server. It is zero while the session is
+	// serverSearchStartedAt is when the session began to look for a server. It is zero while the session is
 	// connected.
-	searchingSince time.Time
-	// needsResend is true if a server has accepted the session, and no report was sent through the session
-	// since.
-	needsResend bool
+	serverSearchStartedAt time.Time
+	// needsReportResend is true from when the session connects to a server until it sends its first report
+	// there.
+	needsReportResend bool
 }
 
 // newReportSession creates session n and starts to connect it. exclude reports whether to avoid an address.
 func newReportSession(cfg Config, n int, exclude func(address string) bool) (*reportSession, error) {
-	s := &reportSession{stateChanged: make(chan struct{}, 1), searchingSince: time.Now(), resolvedAddresses: map[string]string{}}
+	s := &reportSession{stateChanged: make(chan struct{}, 1), serverSearchStartedAt: time.Now(), resolvedAddresses: map[string]string{}}
 	dialer := net.Dialer{}
 	avoid := func(address string) bool {
 		return !s.acceptsAnyServer(time.Now()) && exclude(s.resolvedAddress(address))
@@ -60,8 +60,8 @@ func newReportSession(cfg Config, n int, exclude func(address string) bool) (*re
 		ClientID:   fmt.Sprintf("%s:%d", cfg.Node, n),
 		Token:      cfg.Token,
 		Interval:   heartbeatInterval,
-		AckTimeout: ackTimeout,
-		Misses:     maxMissedAcks,
+		AckTimeout: heartbeatAckTimeout,
+		Misses:     maxMissedHeartbeatAcks,
 		Exclude:    avoid,
 		OnEvent:    s.handleEvent,
 		Dialer: func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -96,7 +96,7 @@ func (s *reportSession) handleEvent(_ *client.Client, e client.Event) {
 	s.mu.Lock()
 	switch e.Kind {
 	case client.Connected, client.Moved:
-		s.searchingSince, s.needsResend = time.Time{}, true
+		s.serverSearchStartedAt, s.needsReportResend = time.Time{}, true
 	}
 	s.mu.Unlock()
 	s.wakeSender()
@@ -117,19 +117,19 @@ func (s *reportSession) wakeSender() {
 	timing.Wake(s.stateChanged)
 }
 
-// acceptsAnyServer reports whether the session has searched for longer than preferredServerTimeout. It starts
-// that timer if no search is running.
+// acceptsAnyServer reports whether the session has been looking for a server for longer than
+// bestServerSearchTimeout. If no search has started yet, it starts one at now.
 func (s *reportSession) acceptsAnyServer(now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.searchingSince.IsZero() {
-		s.searchingSince = now
+	if s.serverSearchStartedAt.IsZero() {
+		s.serverSearchStartedAt = now
 	}
-	return now.Sub(s.searchingSince) >= preferredServerTimeout
+	return now.Sub(s.serverSearchStartedAt) >= bestServerSearchTimeout
 }
 
-// serverName returns the name of the session's server. While the session connects, this is the server
-// that it tries. The name is empty if it isn't known.
+// serverName returns the name of the server that the session is connected or connecting to, or "" if the name
+// isn't known.
 func (s *reportSession) serverName(endpoints []report.ServerEndpoint) string {
 	address, name := s.client.Server()
 	if name != "" {
@@ -149,12 +149,11 @@ func (s *reportSession) serverName(endpoints []report.ServerEndpoint) string {
 	return ""
 }
 
-// takeNeedsResend returns needsResend and clears it.
-func (s *reportSession) takeNeedsResend() bool {
+func (s *reportSession) getAndClearNeedsResend() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	needsResend := s.needsResend
-	s.needsResend = false
+	needsResend := s.needsReportResend
+	s.needsReportResend = false
 	return needsResend
 }
 

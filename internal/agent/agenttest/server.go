@@ -16,7 +16,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Server speaks as much MQTT 5 as agents need. Its methods may be called at any time.
+// Server is a fake heartbeat server that implements the part of MQTT 5 that agents use. Its methods may be
+// called at any time.
 type Server struct {
 	// Name is the name that the server reports, "namespace/pod".
 	Name string
@@ -92,7 +93,8 @@ func (s *Server) SetResponseDelay(d time.Duration) { s.updateState(func() { s.re
 // SetQueueDelay sets the queue delay that the server reports.
 func (s *Server) SetQueueDelay(d time.Duration) { s.updateState(func() { s.queueDelay = d }) }
 
-// RefuseClients makes the server refuse new clients with a reason. mqtt.Success accepts them again.
+// RefuseClients makes the server refuse new clients with the given reason code. Pass mqtt.Success to accept
+// clients again.
 func (s *Server) RefuseClients(r mqtt.ReasonCode) { s.updateState(func() { s.connackReason = r }) }
 
 // ResetConnections resets all connections. The server accepts new ones.
@@ -145,7 +147,8 @@ func (s *Server) ConnectPackets() []mqtt.Connect {
 // Reports returns a channel with the reports that clients have sent.
 func (s *Server) Reports() <-chan Report { return s.reports }
 
-// waitWhileHung blocks until the server doesn't hang. It returns the settings for the next response.
+// waitWhileHung blocks until the server is resumed, if it hangs. It returns the settings for the next
+// response.
 func (s *Server) waitWhileHung() (delay, queue time.Duration, refusal mqtt.ReasonCode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

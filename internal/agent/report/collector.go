@@ -14,14 +14,14 @@ import (
 // Collector holds an observer's current observations of servers and suspicions about nodes. Its methods don't
 // block and may be called concurrently.
 type Collector struct {
-	changed chan struct{} // buffered, with capacity 1
+	changed chan struct{}
 
-	mu                             sync.Mutex
-	healthScore, gossipHealthScore int
-	// observations holds each server's observation as of its last significant change. Reports contain these
+	mu                                     sync.Mutex
+	observerHealthScore, gossipHealthScore int
+	// observationsByServer holds each server's observation as of its last significant change. Reports contain these
 	// values, so that small changes don't cause writes to etcd.
-	observations map[string]wire.Observation
-	suspicions   map[string]wire.Suspicion
+	observationsByServer map[string]wire.Observation
+	suspicionsByNode     map[string]wire.Suspicion
 	// changedServers are the servers whose observations have changed since the last TakeReport.
 	changedServers map[string]bool
 	// hasChanges is true if anything has changed since the last TakeReport.
@@ -31,10 +31,10 @@ type Collector struct {
 // NewCollector returns an empty Collector.
 func NewCollector() *Collector {
 	return &Collector{
-		changed:        make(chan struct{}, 1),
-		observations:   map[string]wire.Observation{},
-		suspicions:     map[string]wire.Suspicion{},
-		changedServers: map[string]bool{},
+		changed:              make(chan struct{}, 1),
+		observationsByServer: map[string]wire.Observation{},
+		suspicionsByNode:     map[string]wire.Suspicion{},
+		changedServers:       map[string]bool{},
 	}
 }
 
@@ -43,10 +43,10 @@ func NewCollector() *Collector {
 func (c *Collector) SetObservation(server string, latencyLimit time.Duration, o wire.Observation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if old, known := c.observations[server]; known && !hasSignificantChange(old, o, latencyLimit) {
+	if old, known := c.observationsByServer[server]; known && !hasSignificantChange(old, o, latencyLimit) {
 		return
 	}
-	c.observations[server] = o
+	c.observationsByServer[server] = o
 	c.changedServers[server] = true
 	c.markChanged()
 }
@@ -55,8 +55,8 @@ func (c *Collector) SetObservation(server string, latencyLimit time.Duration, o 
 func (c *Collector) RemoveServer(server string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, known := c.observations[server]; known {
-		delete(c.observations, server)
+	if _, known := c.observationsByServer[server]; known {
+		delete(c.observationsByServer, server)
 		c.markChanged()
 	}
 }
@@ -65,8 +65,8 @@ func (c *Collector) RemoveServer(server string) {
 func (c *Collector) SetSuspicion(node string, s wire.Suspicion) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	old := c.suspicions[node]
-	c.suspicions[node] = s
+	old := c.suspicionsByNode[node]
+	c.suspicionsByNode[node] = s
 	if old.State != s.State || old.Sweep != s.Sweep {
 		c.markChanged()
 	}
@@ -76,20 +76,21 @@ func (c *Collector) SetSuspicion(node string, s wire.Suspicion) {
 func (c *Collector) RemoveNode(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, known := c.suspicions[node]; known {
-		delete(c.suspicions, node)
+	if _, known := c.suspicionsByNode[node]; known {
+		delete(c.suspicionsByNode, node)
 		c.markChanged()
 	}
 }
 
-// SetHealth sets the health score of the observer. 0 is healthy. Only a change between healthy and unhealthy
+// SetObserverHealthScore sets the health score of the observer. 0 is healthy. Only a change between healthy and unhealthy
 // causes a report.
-func (c *Collector) SetHealth(n int) { c.setHealth(&c.healthScore, n) }
+func (c *Collector) SetObserverHealthScore(n int) { c.setHealthScore(&c.observerHealthScore, n) }
 
-// SetGossipHealth sets the health score for observations of nodes.
-func (c *Collector) SetGossipHealth(n int) { c.setHealth(&c.gossipHealthScore, n) }
+// SetGossipHealthScore sets the health score of the observer's gossip connectivity, which applies to its
+// observations of nodes. 0 is healthy.
+func (c *Collector) SetGossipHealthScore(n int) { c.setHealthScore(&c.gossipHealthScore, n) }
 
-func (c *Collector) setHealth(score *int, n int) {
+func (c *Collector) setHealthScore(score *int, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	previous := *score
@@ -99,11 +100,11 @@ func (c *Collector) setHealth(score *int, n int) {
 	}
 }
 
-// IsUnhealthy reports whether a server fails its probes, so that the agent's sessions should avoid it.
-func (c *Collector) IsUnhealthy(server string) bool {
+// IsServerUnhealthy reports whether a server fails its probes, so that the agent's sessions should avoid it.
+func (c *Collector) IsServerUnhealthy(server string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch c.observations[server].Result {
+	switch c.observationsByServer[server].Result {
 	case wire.ProbeSlow, wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 		return true
 	}
@@ -126,17 +127,17 @@ func (c *Collector) TakeReport(r *wire.AgentReport) (changedServers map[string]b
 	if !c.hasChanges {
 		return nil, false
 	}
-	r.HealthPenalty, r.GossipHealthPenalty = c.healthScore, c.gossipHealthScore
-	r.Observations = maps.Clone(c.observations)
-	r.Suspicions = maps.Clone(c.suspicions)
+	r.HealthPenalty, r.GossipHealthPenalty = c.observerHealthScore, c.gossipHealthScore
+	r.Observations = maps.Clone(c.observationsByServer)
+	r.Suspicions = maps.Clone(c.suspicionsByNode)
 	changedServers, c.changedServers, c.hasChanges = c.changedServers, map[string]bool{}, false
 	return changedServers, true
 }
 
-// hasSignificantChange reports whether the change from a to b needs a new report. Response times and queue
-// delays are significant when they cross a limit: above half of latencyLimit, a server gets no new clients.
-// Long response times are also significant when they double, so that a replay can show what other limits
-// would have done. A changed Detail is significant only if users see it.
+// hasSignificantChange reports whether the change from a to b needs a new report. A change in response time
+// or queue delay is significant if it crosses a threshold, such as half of latencyLimit, above which a server
+// gets no new clients. The doubling of a long response time is also significant, so that a replay can
+// evaluate other limits. A change of Detail is significant only if the detail is shown to users.
 func hasSignificantChange(a, b wire.Observation, latencyLimit time.Duration) bool {
 	limitMicros := latencyLimit.Microseconds()
 	return a.Result != b.Result || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Pressure.Kind != b.Pressure.Kind || a.Progress != b.Progress || a.Load != b.Load ||

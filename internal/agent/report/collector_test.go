@@ -55,9 +55,9 @@ func TestCollectorReportsOnlyRelevantChanges(t *testing.T) {
 		"another report about a node":  {func(b *Collector) { b.SetSuspicion("n", wire.Suspicion{State: wire.NodeDead}) }, true},
 		"a node forgotten":             {func(b *Collector) { b.RemoveNode("n") }, true},
 		"an unknown node forgotten":    {func(b *Collector) { b.RemoveNode("m") }, false},
-		"health as it was":             {func(b *Collector) { b.SetHealth(0) }, false},
-		"illness":                      {func(b *Collector) { b.SetHealth(2) }, true},
-		"bad hearing":                  {func(b *Collector) { b.SetGossipHealth(2) }, true},
+		"health as it was":             {func(b *Collector) { b.SetObserverHealthScore(0) }, false},
+		"illness":                      {func(b *Collector) { b.SetObserverHealthScore(2) }, true},
+		"bad hearing":                  {func(b *Collector) { b.SetGossipHealthScore(2) }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := NewCollector()
@@ -108,7 +108,7 @@ func TestCollectorReportsQueueDelayThatIsShortAgain(t *testing.T) {
 	var reported []int64
 	for _, delay := range []int64{900, 745_000, 400_000, 300_000, 510_000, 249_000, 100, 499_000, 500_000} {
 		b.SetObservation("s", 500*time.Millisecond, wire.Observation{Result: wire.ProbeOK, QueueDelay: delay})
-		b.SetHealth(int(delay % 2)) // causes other reports in between
+		b.SetObserverHealthScore(int(delay % 2)) // causes other reports in between
 		var r wire.AgentReport
 		if _, ok := b.TakeReport(&r); ok {
 			reported = append(reported, r.Observations["s"].QueueDelay)
@@ -172,7 +172,7 @@ func TestCollectorReportsStartAndEndOfBadHealth(t *testing.T) {
 	b := NewCollector()
 	var got []int
 	for _, h := range []int{1, 2, 3, 0, 0, 1} {
-		b.SetHealth(h)
+		b.SetObserverHealthScore(h)
 		var r wire.AgentReport
 		if _, ok := b.TakeReport(&r); ok {
 			if r.GossipHealthPenalty != 0 {

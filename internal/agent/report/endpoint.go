@@ -9,8 +9,9 @@ type ServerEndpoint struct {
 	IsOnLocalNode bool
 }
 
-// RankEndpoint ranks a server for one of the agent's two sessions. Lower is better. A healthy server on
-// another node that the other session doesn't use is best. An unhealthy server is worst.
+// RankEndpoint ranks a heartbeat server as a destination for one of the agent's two sessions. Lower is
+// better. The best server is healthy, runs on another node, and isn't used by the other session. An unhealthy
+// server ranks worst.
 func RankEndpoint(endpoint ServerEndpoint, otherSessionServer string, isUnhealthy func(server string) bool) int {
 	switch {
 	case isUnhealthy(endpoint.Server):

@@ -9,8 +9,8 @@ import (
 // DialPort identifies a TCP port that agents dial to check whether a node is alive.
 type DialPort uint8
 
-// The ports that agents dial. A firewall may block either one. So a port's silence is only evidence if dials
-// from this node succeeded while the remote agent was healthy.
+// These are the ports that agents dial. A firewall may block either one, so an unanswered dial counts as
+// evidence only if the port accepted dials from this node while the remote agent was healthy.
 const (
 	// KubeletPort is the port of the kubelet. In many clusters only the control plane can reach it.
 	KubeletPort DialPort = iota
@@ -31,8 +31,8 @@ const (
 	DialNoAnswer DialResult = iota
 	// DialAccepted means that the connection was accepted.
 	DialAccepted
-	// DialUnknown means that the dial failed locally. It proves nothing about the remote node.
-	DialUnknown
+	// DialInconclusive means that the dial failed locally. It proves nothing about the remote node.
+	DialInconclusive
 	// DialRefused means that the connection was reset. Either no process listens there, or a
 	// firewall rejects connections.
 	DialRefused
@@ -43,76 +43,79 @@ const (
 	// failed check, the next one follows after PortRecheckInterval.
 	PortCheckInterval   = time.Minute
 	PortRecheckInterval = 5 * time.Second
-	// checksUntilClosed is how many checks in a row must fail before a port is considered closed. A single
+	// failedChecksBeforePortClosed is how many checks in a row must fail before a port is considered closed. A single
 	// check may fail because of lost packets, or because the node just died.
-	checksUntilClosed = 3
+	failedChecksBeforePortClosed = 3
 )
 
 // portState is the history of dials to one port of a node.
 type portState struct {
-	// baseline is the result of checks while the agent answered pings. It is DialUnknown before the first
-	// check.
-	baseline DialResult
-	// failedChecks counts the failed checks in a row.
-	failedChecks int
-	// These fields cover the time since the first unanswered ping. failedDials counts the failed dials in a
-	// row, and completedDials the dials with a meaningful result. lastAnswer is the last sign of life, or
-	// DialNoAnswer.
+	// resultWhileHealthy is the result of dialing the port while the remote agent answered pings. It is
+	// DialInconclusive before the first dial.
+	resultWhileHealthy DialResult
+	// failedRoutineChecks is the number of consecutive failed dials while the remote agent answered pings.
+	failedRoutineChecks int
+	// These fields cover the time since the first unanswered ping. failedDials is the number of consecutive
+	// failed dials. completedDials is the number of dials that weren't inconclusive. lastDialAnswer is the
+	// result of the last answered dial, or DialNoAnswer if there was none.
 	failedDials, completedDials int
-	lastAnswer                  DialResult
+	lastDialAnswer              DialResult
 	// isProcessHung is true if the port accepts connections but its process does nothing else. The kernel
 	// accepts connections until the queue is full. After that, silence proves nothing about the node.
 	isProcessHung bool
 }
 
-// recordCheck records the result of a routine dial, made while the agent answered pings.
-func (p *portState) recordCheck(result DialResult) {
+// recordRoutineCheck records the result of a routine dial, made while the agent answered pings.
+func (p *portState) recordRoutineCheck(result DialResult) {
 	switch result {
 	case DialAccepted, DialRefused:
-		p.baseline, p.failedChecks = result, 0
+		p.resultWhileHealthy, p.failedRoutineChecks = result, 0
 	case DialNoAnswer:
-		if p.failedChecks++; p.failedChecks >= checksUntilClosed {
-			p.baseline = DialNoAnswer
+		if p.failedRoutineChecks++; p.failedRoutineChecks >= failedChecksBeforePortClosed {
+			p.resultWhileHealthy = DialNoAnswer
 		}
 	}
 }
 
-// needsRecheck reports whether the next check should follow soon.
+// needsRecheck reports whether the port should be dialed again soon, because a routine check has failed but
+// the port doesn't count as closed yet.
 func (p *portState) needsRecheck() bool {
-	return p.failedChecks > 0 && p.failedChecks < checksUntilClosed
+	return p.failedRoutineChecks > 0 && p.failedRoutineChecks < failedChecksBeforePortClosed
 }
 
 // recordDial records the result of a dial after an unanswered ping.
 func (p *portState) recordDial(result DialResult) {
 	switch result {
-	case DialUnknown:
+	case DialInconclusive:
 		return
 	case DialNoAnswer:
 		p.failedDials++
 	case DialAccepted, DialRefused:
-		p.failedDials, p.lastAnswer = 0, result
-		p.isProcessHung = p.isProcessHung && result == DialAccepted // after a reset, the process is gone and doesn't hang
+		p.failedDials, p.lastDialAnswer = 0, result
+		p.isProcessHung = p.isProcessHung && result == DialAccepted // a refused dial shows that the process has exited, so it isn't hung
 	}
 	p.completedDials++
 }
 
 // isNormallyOpen reports whether connections were accepted while the agent answered.
-func (p *portState) isNormallyOpen() bool { return p.baseline == DialAccepted }
+func (p *portState) isNormallyOpen() bool { return p.resultWhileHealthy == DialAccepted }
 
-// isSilenceMeaningful reports whether silence on this port is evidence that the node is dead.
-func (p *portState) isSilenceMeaningful() bool { return p.isNormallyOpen() && !p.isProcessHung }
+// isExpectedToAnswer reports whether the port would answer a dial if the node were alive.
+func (p *portState) isExpectedToAnswer() bool { return p.isNormallyOpen() && !p.isProcessHung }
 
 // provesNodeAlive reports whether the node has answered since the first unanswered ping. A reset only counts
 // if the port was open before. Otherwise a firewall may have sent it.
 func (p *portState) provesNodeAlive() bool {
-	return p.failedDials < DialsUntilDead && (p.lastAnswer == DialAccepted || p.lastAnswer == DialRefused && p.isNormallyOpen())
+	return p.failedDials < FailedDialsBeforeDead && (p.lastDialAnswer == DialAccepted || p.lastDialAnswer == DialRefused && p.isNormallyOpen())
 }
 
-// isDead reports whether enough dials in a row have failed on a port that should answer.
-func (p *portState) isDead() bool { return p.isSilenceMeaningful() && p.failedDials >= DialsUntilDead }
+// hasStoppedAnswering reports whether enough dials in a row have failed on a port that should answer.
+func (p *portState) hasStoppedAnswering() bool {
+	return p.isExpectedToAnswer() && p.failedDials >= FailedDialsBeforeDead
+}
 
 func (p *portState) resetDials() {
-	p.failedDials, p.completedDials, p.lastAnswer, p.isProcessHung = 0, 0, DialNoAnswer, false
+	p.failedDials, p.completedDials, p.lastDialAnswer, p.isProcessHung = 0, 0, DialNoAnswer, false
 }
 
 // nodeStateFromPorts returns the state of a node whose agent doesn't answer pings. It returns "" if the dials
@@ -124,13 +127,13 @@ func nodeStateFromPorts(ports *[NumPorts]portState) wire.NodeState {
 		if p.provesNodeAlive() {
 			return wire.NodeAgentDown
 		}
-		if p.isSilenceMeaningful() {
+		if p.isExpectedToAnswer() {
 			meaningful++
 		}
-		if p.isDead() {
+		if p.hasStoppedAnswering() {
 			dead++
 		}
-		hasEnoughDials = hasEnoughDials || p.completedDials >= DialsUntilDead
+		hasEnoughDials = hasEnoughDials || p.completedDials >= FailedDialsBeforeDead
 	}
 	switch {
 	case meaningful > 0 && dead == meaningful:

@@ -17,44 +17,46 @@ const (
 	// pings, so a shorter interval costs noticeably more.
 	PingInterval     = 800 * time.Millisecond
 	FastPingInterval = 80 * time.Millisecond
-	// PingsUntilSuspect is how many pings in a row must stay unanswered before the node is suspect. If 30 %
+	// MissedPingsBeforeSuspect is how many pings in a row must stay unanswered before the node is suspect. If 30 %
 	// of packets are lost, half of the pings fail, and 8 in a row fail by chance once in 250 times.
-	PingsUntilSuspect = 8
-	// PingsUntilDecided is how many pings in a row must stay unanswered before the node can be called
-	// dead, or its agent down.
-	PingsUntilDecided = 15
-	// After PingsUntilDial unanswered pings, the agent also dials the node over TCP. It dials each port once
+	MissedPingsBeforeSuspect = 8
+	// MissedPingsBeforeFailure is the number of consecutive unanswered pings after which the node can be
+	// reported as dead, or its agent as down.
+	MissedPingsBeforeFailure = 15
+	// After MissedPingsBeforeDial unanswered pings, the agent also dials the node over TCP. It dials each port once
 	// per DialInterval.
-	PingsUntilDial = 4
-	DialInterval   = 250 * time.Millisecond
+	MissedPingsBeforeDial = 4
+	DialInterval          = 250 * time.Millisecond
 	// DialTimeout limits one TCP dial to a node.
 	DialTimeout = 500 * time.Millisecond
-	// DialsUntilDead is how many dials in a row must fail before the node counts as dead. The limit applies
+	// FailedDialsBeforeDead is how many dials in a row must fail before the node counts as dead. The limit applies
 	// to each port that was open before.
-	DialsUntilDead = 3
-	// decidedInterval is the time between pings, and between dials, once the kind of failure is known, such
+	FailedDialsBeforeDead = 3
+	// knownFailureCheckInterval is the time between pings, and between dials, once the kind of failure is known, such
 	// as a dead node or a stopped agent.
-	decidedInterval = time.Second
-	// During the first recoveryWindow of a failure, a node is pinged every recoveryPingInterval, even if the
+	knownFailureCheckInterval = time.Second
+	// During the first earlyFailurePeriod of a failure, a node is pinged every earlyFailurePingInterval, even if the
 	// kind of failure is already known. If the node returns in this time, the connections to its pods must
 	// not be closed.
-	recoveryPingInterval, recoveryWindow = 200 * time.Millisecond, 10 * time.Second
-	// gossipFailureTimeout is the longest time until memberlist declares an agent dead that answers neither
-	// UDP nor TCP. If memberlist still counts a silent agent as alive after that, only UDP is blocked.
+	earlyFailurePingInterval, earlyFailurePeriod = 200 * time.Millisecond, 10 * time.Second
+	// gossipFailureTimeout is the longest time that memberlist needs to declare an unreachable agent dead. If
+	// an agent hasn't answered pings for this long and memberlist still considers it alive, then TCP works
+	// and only UDP is blocked.
 	gossipFailureTimeout = 10 * time.Second
 )
 
-// NodeTracker tracks the liveness of one node as one agent sees it. The Record methods take events. Suspicion
-// returns the resulting state, and NextPingAndDial the next actions.
+// NodeTracker tracks whether one node is alive, as one agent sees it. Callers pass in ping and dial results
+// through the Record methods. Suspicion returns the node's state, and NextPingAndDialTimes returns when to
+// check the node again.
 type NodeTracker struct {
-	state      wire.NodeState
-	stateSince time.Time
-	detail     string
+	state       wire.NodeState
+	stateSince  time.Time
+	stateDetail string
 
-	// unansweredPings counts the unanswered pings in a row. The first of them was sent at unansweredSince.
-	unansweredPings int
-	unansweredSince time.Time
-	ports           [NumPorts]portState
+	// unansweredPings counts the unanswered pings in a row. The first of them was sent at pingsUnansweredSince.
+	unansweredPings      int
+	pingsUnansweredSince time.Time
+	ports                [NumPorts]portState
 	// portCheckJitter is added to PortCheckInterval.
 	portCheckJitter time.Duration
 
@@ -63,9 +65,9 @@ type NodeTracker struct {
 	lastPingAt      time.Time
 	hasLeftGossip   bool // the agent left the gossip cluster gracefully
 	isAliveInGossip bool
-	// pauseEndedAt is the end of the last pause of this process. Earlier pings may be unanswered only because
+	// processPauseEndedAt is the end of the last pause of this process. Earlier pings may be unanswered only because
 	// of the pause.
-	pauseEndedAt time.Time
+	processPauseEndedAt time.Time
 }
 
 // NewNodeTracker returns a NodeTracker that has no state for the node yet. Give each tracker a different
@@ -73,29 +75,31 @@ type NodeTracker struct {
 func NewNodeTracker(now time.Time, jitter time.Duration) *NodeTracker {
 	s := &NodeTracker{nextPingAt: now, portCheckJitter: jitter}
 	for port := range s.ports {
-		s.ports[port].baseline = DialUnknown
+		s.ports[port].resultWhileHealthy = DialInconclusive
 	}
 	return s
 }
 
 // Suspicion returns the state of the node. ok is false while the state is unknown.
 func (s *NodeTracker) Suspicion() (suspicion wire.Suspicion, ok bool) {
-	return wire.Suspicion{State: s.state, Since: s.stateSince, Detail: s.detail}, s.state != ""
+	return wire.Suspicion{State: s.state, Since: s.stateSince, Detail: s.stateDetail}, s.state != ""
 }
 
-// NextPingAndDial returns when to ping the node, and when to dial it. A zero dial time means that no dial is
+// NextPingAndDialTimes returns when to ping the node, and when to dial it. A zero dial time means that no dial is
 // scheduled.
-func (s *NodeTracker) NextPingAndDial() (ping, dial time.Time) { return s.nextPingAt, s.nextDialAt }
+func (s *NodeTracker) NextPingAndDialTimes() (ping, dial time.Time) {
+	return s.nextPingAt, s.nextDialAt
+}
 
 // RecordPingSent records that a ping is sent now.
 func (s *NodeTracker) RecordPingSent(now time.Time) {
 	s.lastPingAt = now
 	s.nextPingAt = now.Add(PingInterval)
 	switch {
-	case s.isDecided() && s.unansweredPings > 0 && now.Sub(s.unansweredSince) < recoveryWindow:
-		s.nextPingAt = now.Add(recoveryPingInterval)
-	case s.isDecided():
-		s.nextPingAt = now.Add(decidedInterval)
+	case s.isFailureKindKnown() && s.unansweredPings > 0 && now.Sub(s.pingsUnansweredSince) < earlyFailurePeriod:
+		s.nextPingAt = now.Add(earlyFailurePingInterval)
+	case s.isFailureKindKnown():
+		s.nextPingAt = now.Add(knownFailureCheckInterval)
 	case s.unansweredPings > 0:
 		s.nextPingAt = now.Add(FastPingInterval)
 	}
@@ -104,20 +108,20 @@ func (s *NodeTracker) RecordPingSent(now time.Time) {
 // RecordDialStarted records that one dial to each port starts now.
 func (s *NodeTracker) RecordDialStarted(now time.Time) {
 	switch {
-	case s.unansweredPings < PingsUntilDial:
+	case s.unansweredPings < MissedPingsBeforeDial:
 		s.nextDialAt = now.Add(PortCheckInterval + s.portCheckJitter)
-	case s.isDecided() && !s.hasFailingPort():
-		s.nextDialAt = now.Add(decidedInterval)
+	case s.isFailureKindKnown() && !s.hasFailingPort():
+		s.nextDialAt = now.Add(knownFailureCheckInterval)
 	default:
 		s.nextDialAt = now.Add(DialInterval)
 	}
 }
 
-// hasFailingPort reports whether a port that was open has stopped answering, but not yet for DialsUntilDead
+// hasFailingPort reports whether a port that was open has stopped answering, but not yet for FailedDialsBeforeDead
 // dials.
 func (s *NodeTracker) hasFailingPort() bool {
 	for port := range s.ports {
-		if state := &s.ports[port]; state.isSilenceMeaningful() && state.failedDials > 0 && !state.isDead() {
+		if state := &s.ports[port]; state.isExpectedToAnswer() && state.failedDials > 0 && !state.hasStoppedAnswering() {
 			return true
 		}
 	}
@@ -126,7 +130,7 @@ func (s *NodeTracker) hasFailingPort() bool {
 
 // ResetPort drops the history of a port. Call it when the port's address has changed.
 func (s *NodeTracker) ResetPort(port DialPort) {
-	s.ports[port] = portState{baseline: DialUnknown}
+	s.ports[port] = portState{resultWhileHealthy: DialInconclusive}
 	if s.unansweredPings == 0 && s.state == wire.NodeAlive {
 		s.nextDialAt = s.nextPingAt
 	}
@@ -141,29 +145,29 @@ func (s *NodeTracker) RecordPingResult(answered bool, sent, now time.Time) {
 		s.setState(wire.NodeAlive, "", now)
 		return
 	}
-	if sent.Before(s.pauseEndedAt) {
+	if sent.Before(s.processPauseEndedAt) {
 		s.nextPingAt = now
 		return
 	}
 	if s.unansweredPings++; s.unansweredPings == 1 {
-		s.unansweredSince = sent
+		s.pingsUnansweredSince = sent
 	}
-	if s.unansweredPings == 1 && !s.isDecided() {
+	if s.unansweredPings == 1 && !s.isFailureKindKnown() {
 		s.nextPingAt = now
 	}
-	if s.unansweredPings == PingsUntilDial && !s.hasLeftGossip {
+	if s.unansweredPings == MissedPingsBeforeDial && !s.hasLeftGossip {
 		s.nextDialAt = now
 	}
 	s.updateState(now)
 }
 
-// RecordGossipAck records that the agent answered a memberlist probe that was sent at sent. The answer counts
-// like an answered ping. It is ignored if the probe is older than the last ping, or than the first unanswered
-// ping.
+// RecordGossipAck records that the remote agent answered a memberlist probe, which counts as an answered
+// ping. sent is the probe's send time. The answer is ignored if the probe is older than the last ping or,
+// while pings are failing, older than the first unanswered ping.
 func (s *NodeTracker) RecordGossipAck(sent, now time.Time) {
 	cutoff := s.lastPingAt
 	if s.unansweredPings > 0 {
-		cutoff = s.unansweredSince
+		cutoff = s.pingsUnansweredSince
 	}
 	if !sent.After(cutoff) {
 		return
@@ -178,19 +182,19 @@ func (s *NodeTracker) RecordGossipAck(sent, now time.Time) {
 // RecordDialResult records the outcome of a dial that began at sent.
 func (s *NodeTracker) RecordDialResult(port DialPort, result DialResult, sent, now time.Time) {
 	state := &s.ports[port]
-	if s.unansweredPings < PingsUntilDial {
-		if result == DialNoAnswer && (s.unansweredPings > 0 || sent.Before(s.pauseEndedAt)) {
-			return // the node may have died, or this process was paused
+	if s.unansweredPings < MissedPingsBeforeDial {
+		if result == DialNoAnswer && (s.unansweredPings > 0 || sent.Before(s.processPauseEndedAt)) {
+			return // ignore the failed dial: the node may have just died, or this process was paused
 		}
-		if state.recordCheck(result); state.needsRecheck() {
+		if state.recordRoutineCheck(result); state.needsRecheck() {
 			s.nextDialAt = timing.Earliest(s.nextDialAt, now.Add(PortRecheckInterval))
 		}
 		return
 	}
-	if sent.Before(s.unansweredSince) {
+	if sent.Before(s.pingsUnansweredSince) {
 		return // this check began before the first unanswered ping
 	}
-	if result == DialNoAnswer && sent.Before(s.pauseEndedAt) {
+	if result == DialNoAnswer && sent.Before(s.processPauseEndedAt) {
 		s.nextDialAt = now
 		return
 	}
@@ -212,12 +216,12 @@ func (s *NodeTracker) RecordGossipState(lost, left bool, now time.Time) {
 	}
 }
 
-// RecordPause records a pause of this process that ended at now. Earlier pings and dials that got no answer
+// RecordProcessPause records a pause of this process that ended at now. Earlier pings and dials that got no answer
 // don't count, and are repeated at once.
-func (s *NodeTracker) RecordPause(now time.Time) { s.pauseEndedAt = now }
+func (s *NodeTracker) RecordProcessPause(now time.Time) { s.processPauseEndedAt = now }
 
 func (s *NodeTracker) resetFailures(now time.Time) {
-	if s.unansweredPings >= PingsUntilDial || s.state != wire.NodeAlive {
+	if s.unansweredPings >= MissedPingsBeforeDial || s.state != wire.NodeAlive {
 		s.nextDialAt = now // check the ports again, because they may have opened or closed
 	}
 	s.unansweredPings = 0
@@ -229,7 +233,7 @@ func (s *NodeTracker) resetFailures(now time.Time) {
 	}
 }
 
-func (s *NodeTracker) isDecided() bool {
+func (s *NodeTracker) isFailureKindKnown() bool {
 	switch s.state {
 	case wire.NodeDead, wire.NodeAgentDown, wire.NodeLeft, wire.NodeSilent, wire.NodeNoUDP:
 		return true
@@ -243,8 +247,8 @@ func (s *NodeTracker) updateState(now time.Time) {
 	if s.hasLeftGossip {
 		return
 	}
-	detail := fmt.Sprintf("%d pings unanswered in %.2fs", s.unansweredPings, now.Sub(s.unansweredSince).Seconds())
-	if s.unansweredPings >= PingsUntilDecided {
+	detail := fmt.Sprintf("%d pings unanswered in %.2fs", s.unansweredPings, now.Sub(s.pingsUnansweredSince).Seconds())
+	if s.unansweredPings >= MissedPingsBeforeFailure {
 		switch nodeStateFromPorts(&s.ports) {
 		case wire.NodeDead:
 			s.setState(wire.NodeDead, detail+", and ports that were open don't answer", now)
@@ -253,24 +257,24 @@ func (s *NodeTracker) updateState(now time.Time) {
 			s.setState(wire.NodeSilent, detail+", and no port there can tell whether the machine lives", now)
 			return
 		case wire.NodeAgentDown:
-			s.markAgentDownOrNoUDP(detail, now)
+			s.markAgentDownOrUDPBlocked(detail, now)
 			return
 		}
 	}
-	if s.unansweredPings >= PingsUntilSuspect && !s.isDecided() {
+	if s.unansweredPings >= MissedPingsBeforeSuspect && !s.isFailureKindKnown() {
 		s.setState(wire.NodeSuspect, detail, now)
 	}
 }
 
-// markAgentDownOrNoUDP sets the state of a live node whose agent doesn't answer pings: either the agent is
+// markAgentDownOrUDPBlocked sets the state of a live node whose agent doesn't answer pings: either the agent is
 // down, or UDP is blocked.
-func (s *NodeTracker) markAgentDownOrNoUDP(detail string, now time.Time) {
+func (s *NodeTracker) markAgentDownOrUDPBlocked(detail string, now time.Time) {
 	port := &s.ports[GossipPort]
-	accepts := port.lastAnswer == DialAccepted && port.failedDials == 0
+	accepts := port.lastDialAnswer == DialAccepted && port.failedDials == 0
 	switch {
-	case accepts && s.isAliveInGossip && now.Sub(s.unansweredSince) >= gossipFailureTimeout:
+	case accepts && s.isAliveInGossip && now.Sub(s.pingsUnansweredSince) >= gossipFailureTimeout:
 		for i := range s.ports { // the agent works, so these results show which ports are usually open
-			s.ports[i].recordCheck(s.ports[i].lastAnswer)
+			s.ports[i].recordRoutineCheck(s.ports[i].lastDialAnswer)
 		}
 		s.setState(wire.NodeNoUDP, detail+", but it answers gossip over TCP", now)
 		return
@@ -286,5 +290,5 @@ func (s *NodeTracker) setState(state wire.NodeState, detail string, now time.Tim
 	if s.state == state {
 		return
 	}
-	s.state, s.stateSince, s.detail = state, now, detail
+	s.state, s.stateSince, s.stateDetail = state, now, detail
 }

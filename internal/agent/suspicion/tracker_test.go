@@ -46,7 +46,7 @@ func simulate(s *NodeTracker, start, from time.Time, duration time.Duration, ans
 			}
 		}
 		pending = rest
-		ping, dial := s.NextPingAndDial()
+		ping, dial := s.NextPingAndDialTimes()
 		if !ping.After(now) {
 			s.RecordPingSent(now)
 			took := pingTime
@@ -79,7 +79,7 @@ func TestNodeStateFollowsPingsAndConnections(t *testing.T) {
 		paused       bool
 		podReplaced  bool // the agent has a new pod
 	}
-	const none, accepted, refused, unknown = DialNoAnswer, DialAccepted, DialRefused, DialUnknown
+	const none, accepted, refused, unknown = DialNoAnswer, DialAccepted, DialRefused, DialInconclusive
 	sec := time.Second
 	ok := phase{duration: 4 * sec, answersPings: true, ports: dialResults{accepted, accepted}}
 	blocked := phase{duration: 30 * sec, answersPings: true, ports: dialResults{none, accepted}} // only the kubelet's port is blocked
@@ -145,7 +145,7 @@ func TestNodeStateFollowsPingsAndConnections(t *testing.T) {
 			for _, p := range c.phases {
 				s.RecordGossipState(p.lost, p.left, now)
 				if p.paused {
-					s.RecordPause(now)
+					s.RecordProcessPause(now)
 				}
 				if p.podReplaced {
 					s.ResetPort(GossipPort)
@@ -183,7 +183,7 @@ func TestMemberlistProbeReplacesPing(t *testing.T) {
 				s.RecordPingResult(false, at(c.unansweredAt), at(200))
 			}
 			s.RecordGossipAck(at(c.sent), at(790))
-			if next, _ := s.NextPingAndDial(); !next.Equal(at(c.wantNext)) {
+			if next, _ := s.NextPingAndDialTimes(); !next.Equal(at(c.wantNext)) {
 				t.Errorf("the next ping is due after %v, want %d ms", next.Sub(start), c.wantNext)
 			}
 			if s.unansweredPings != c.wantUnanswered {
@@ -201,15 +201,15 @@ func TestPingsFromBeforeStallDoNotCount(t *testing.T) {
 	s.RecordPingResult(true, start, start)
 	s.RecordDialResult(KubeletPort, DialAccepted, start, start)
 	now := start.Add(300 * time.Millisecond)
-	s.RecordPause(now)
+	s.RecordProcessPause(now)
 	s.RecordPingResult(false, start, now)
-	if next, _ := s.NextPingAndDial(); s.unansweredPings != 0 || !next.Equal(now) {
+	if next, _ := s.NextPingAndDialTimes(); s.unansweredPings != 0 || !next.Equal(now) {
 		t.Errorf("%d pings count as unanswered, and the next is due after %v", s.unansweredPings, next.Sub(now))
 	}
-	for range PingsUntilDecided {
+	for range MissedPingsBeforeFailure {
 		s.RecordPingResult(false, now, now)
 	}
-	for range DialsUntilDead {
+	for range FailedDialsBeforeDead {
 		s.RecordDialResult(KubeletPort, DialNoAnswer, start, now)
 	}
 	if w, _ := s.Suspicion(); w.State != wire.NodeSuspect {
@@ -246,13 +246,13 @@ func TestNodeTrackerProperties(t *testing.T) {
 				}
 			case "none":
 				sent := before()
-				if s.RecordDialResult(port, DialNoAnswer, sent, now); unanswered >= PingsUntilDial && !sent.Before(pauseEndedAt) {
+				if s.RecordDialResult(port, DialNoAnswer, sent, now); unanswered >= MissedPingsBeforeDial && !sent.Before(pauseEndedAt) {
 					silent[port]++
 				}
 			case "made":
 				s.RecordDialResult(port, DialAccepted, now, now)
 				open[port], silent[port] = true, 0
-				if s.state == wire.NodeDead && unanswered >= PingsUntilDial {
+				if s.state == wire.NodeDead && unanswered >= MissedPingsBeforeDial {
 					t.Fatal("dead, although it has just accepted a connection")
 				}
 			case "refused":
@@ -261,21 +261,21 @@ func TestNodeTrackerProperties(t *testing.T) {
 					silent[port] = 0
 				}
 			case "unknown":
-				s.RecordDialResult(port, DialUnknown, before(), now)
+				s.RecordDialResult(port, DialInconclusive, before(), now)
 			case "lost":
 				s.RecordGossipState(true, false, now)
 			case "moved":
 				s.ResetPort(port)
 				open[port], silent[port] = false, 0
 			case "stalled":
-				s.RecordPause(now)
+				s.RecordProcessPause(now)
 				pauseEndedAt = now
 			case "others":
 				s.RecordGossipAck(before(), now)
 				if unanswered > 0 && s.unansweredPings == 0 {
 					unanswered, silent = 0, [NumPorts]int{}
 				}
-				if next, _ := s.NextPingAndDial(); next.After(now.Add(max(PingInterval, decidedInterval))) {
+				if next, _ := s.NextPingAndDialTimes(); next.After(now.Add(max(PingInterval, knownFailureCheckInterval))) {
 					t.Fatalf("the next ping is due only in %v", next.Sub(now))
 				}
 			case "ping":
@@ -290,17 +290,17 @@ func TestNodeTrackerProperties(t *testing.T) {
 			case wire.NodeDead:
 				proven := false
 				for w := range NumPorts {
-					proven = proven || open[w] && silent[w] >= DialsUntilDead
+					proven = proven || open[w] && silent[w] >= FailedDialsBeforeDead
 				}
-				if unanswered < PingsUntilDecided || !proven {
+				if unanswered < MissedPingsBeforeFailure || !proven {
 					t.Fatalf("dead after %d unanswered pings and %v attempts without a sign; ports that were open: %v", unanswered, silent, open)
 				}
 			case wire.NodeAgentDown, wire.NodeNoUDP, wire.NodeSilent:
-				if unanswered < PingsUntilDecided {
+				if unanswered < MissedPingsBeforeFailure {
 					t.Fatalf("%s after %d unanswered pings", s.state, unanswered)
 				}
 			case wire.NodeSuspect:
-				if unanswered < PingsUntilSuspect {
+				if unanswered < MissedPingsBeforeSuspect {
 					t.Fatalf("suspect after %d unanswered pings", unanswered)
 				}
 			}

@@ -180,7 +180,7 @@ func (f *Observer) watchForPauses(ctx context.Context) error {
 		}
 		now := time.Now()
 		f.pauseDetector.CheckForPause(scheduledAt, now)
-		f.collector.SetHealth(f.pauseDetector.HealthPenalty(now))
+		f.collector.SetObserverHealthScore(f.pauseDetector.HealthPenalty(now))
 		scheduledAt = now.Add(pauseCheckInterval)
 		tick.Reset(pauseCheckInterval)
 	}

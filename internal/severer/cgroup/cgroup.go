@@ -35,7 +35,7 @@ const maxFileSize = 4096
 
 // PodReader reads the cgroups of one pod. Only one goroutine may use it.
 type PodReader struct {
-	groups           []*cgroupReader
+	cgroups          []*cgroupReader
 	lastPressureKind PressureKind
 	// Each reading reuses these fields, to avoid allocations.
 	buffer   [maxFileSize]byte
@@ -46,13 +46,13 @@ type cgroupReader struct {
 	dir           string
 	files         []counterFile
 	pressureMeter PressureMeter
-	usage         usageMeter
+	cpuUsage      cpuUsageMeter
 }
 
 // counterFile is an open cgroup file and the parser for its content.
 type counterFile struct {
 	fs.File
-	readerAt io.ReaderAt // File as an io.ReaderAt
+	readerAt io.ReaderAt
 	parse    func(*Counters, []byte)
 }
 
@@ -68,16 +68,16 @@ func Open(fsys fs.FS, uid string, containers []string) (*PodReader, error) {
 	for _, dir := range paths.dirs {
 		g := &cgroupReader{dir: dir}
 		for _, f := range paths.files {
-			name := path.Join(f.root, dir, f.name)
+			name := path.Join(f.hierarchyRoot, dir, f.name)
 			if opened, err := openCounterFile(fsys, name, f.parse); err == nil {
 				g.files = append(g.files, opened)
 			}
 		}
 		if len(g.files) > 0 {
-			p.groups = append(p.groups, g)
+			p.cgroups = append(p.cgroups, g)
 		}
 	}
-	if len(p.groups) == 0 {
+	if len(p.cgroups) == 0 {
 		return nil, fmt.Errorf("%w: nothing can be read in %s", ErrNotFound, paths.dirs[0])
 	}
 	return p, nil
@@ -92,12 +92,12 @@ func openCounterFile(fsys fs.FS, name string, parse func(*Counters, []byte)) (co
 	}
 	at, ok := f.(io.ReaderAt)
 	if !ok {
-		_ = f.Close() // the file was only read
+		_ = f.Close() // ignore the error, because nothing was written to the file
 		return counterFile{}, fmt.Errorf("%s can't be read again", name)
 	}
 	var firstByte [1]byte
 	if _, err := at.ReadAt(firstByte[:], 0); err != nil {
-		_ = f.Close() // the file was only read
+		_ = f.Close() // ignore the error, because nothing was written to the file
 		return counterFile{}, fmt.Errorf("read %s: %w", name, err)
 	}
 	return counterFile{File: f, readerAt: at, parse: parse}, nil
@@ -108,15 +108,15 @@ func openCounterFile(fsys fs.FS, name string, parse func(*Counters, []byte)) (co
 func (p *PodReader) ReadPressure(now time.Time, window time.Duration) (Pressure, error) {
 	var worst Pressure
 	needsRecheck := false
-	for _, g := range p.groups {
+	for _, g := range p.cgroups {
 		c, err := p.readCounters(g)
 		if err != nil {
 			return Pressure{}, err
 		}
-		g.usage.addReading(now, c)
+		g.cpuUsage.addReading(now, c)
 		s := g.pressureMeter.Observe(now, c, window, p.lastPressureKind)
 		needsRecheck = needsRecheck || s.NeedsRecheck
-		if s.Kind != "" && (worst.Kind == "" || s.StalledShare > worst.StalledShare) {
+		if s.Kind != "" && (worst.Kind == "" || s.StalledTimeFraction > worst.StalledTimeFraction) {
 			worst = s
 		}
 	}
@@ -125,12 +125,13 @@ func (p *PodReader) ReadPressure(now time.Time, window time.Duration) (Pressure,
 	return worst, nil
 }
 
-// CPULoadPercent returns how much of its CPU limit the pod or one of its containers used in the 30 s before the
-// last ReadPressure, in percent. The highest value counts. It is zero without a limit, and for the first 10 s.
+// CPULoadPercent returns the percentage of the CPU limit that was used in the 30 s before the last call of
+// ReadPressure. It is the highest value among the pod and its containers. It is zero if there is no limit,
+// and during the first 10 s.
 func (p *PodReader) CPULoadPercent() int {
 	load := 0
-	for _, g := range p.groups {
-		load = max(load, g.usage.percentOfLimit)
+	for _, g := range p.cgroups {
+		load = max(load, g.cpuUsage.percentOfLimit)
 	}
 	return load
 }
@@ -151,10 +152,10 @@ func (p *PodReader) readCounters(g *cgroupReader) (Counters, error) {
 
 // Close closes the files of the cgroups.
 func (p *PodReader) Close() {
-	for _, g := range p.groups {
+	for _, g := range p.cgroups {
 		for _, f := range g.files {
-			_ = f.Close() // the file was only read
+			_ = f.Close() // ignore the error, because nothing was written to the file
 		}
 	}
-	p.groups = nil
+	p.cgroups = nil
 }

@@ -35,7 +35,7 @@ func TestCgroupsOfPodsAreFound(t *testing.T) {
 			}
 			defer p.Close()
 			files := 0
-			for _, g := range p.groups {
+			for _, g := range p.cgroups {
 				files += len(g.files)
 			}
 			if want := 8; files != want {
@@ -97,7 +97,7 @@ func TestPodThrottledByCPULimitIsReported(t *testing.T) {
 					t.Fatal(err)
 				}
 				now = now.Add(time.Second)
-				c.CPUUsed, c.CPUThrottled = c.CPUUsed+20*time.Millisecond, c.CPUThrottled+980*time.Millisecond
+				c.CPUTimeUsed, c.CPUThrottled = c.CPUTimeUsed+20*time.Millisecond, c.CPUThrottled+980*time.Millisecond
 				n.setCounters(l.pod+"/"+fmt.Sprintf(l.container, webContainerID), c)
 				n.setCounters(l.pod+"/"+fmt.Sprintf(l.container, sidecarContainerID), Counters{CPUThrottled: time.Duration(i) * time.Hour}) // a sidecar without the server's port
 				n.writeToDisk(t, dir)
@@ -141,7 +141,7 @@ func TestRealCgroupFilesAreParsed(t *testing.T) {
 		var c Counters
 		into(&c, b)
 		read++
-		if c.CPUUsed <= 0 {
+		if c.CPUTimeUsed <= 0 {
 			t.Errorf("%s says that nothing was CPUUsed:\n%s", name, b)
 		}
 	}
@@ -165,7 +165,7 @@ func TestReadPressureFailsIfCgroupFilesAreGone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range p.groups[0].files {
+	for _, f := range p.cgroups[0].files {
 		_ = f.Close()
 	}
 	if _, err := p.ReadPressure(time.Unix(1, 0), time.Second); err == nil {
@@ -180,7 +180,7 @@ func BenchmarkReadPressure(b *testing.B) {
 		read func(*Counters, []byte)
 	}{{"cpu/cpu.stat", parseCPUStat}, {"cpuacct/cpuacct.usage", parseCPUAcctUsage}, {"unified/cpu.stat", parseCPUStat}, {"unified/cpu.pressure", parseCPUPressure}, {"unified/memory.pressure", parseMemoryPressure}} {
 		if opened, err := openCounterFile(os.DirFS("/sys/fs/cgroup"), f.name, f.read); err == nil {
-			p.groups = append(p.groups, &cgroupReader{dir: f.name, files: []counterFile{opened}})
+			p.cgroups = append(p.cgroups, &cgroupReader{dir: f.name, files: []counterFile{opened}})
 		}
 	}
 	defer p.Close()
@@ -191,5 +191,5 @@ func BenchmarkReadPressure(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	b.ReportMetric(float64(len(p.groups)), "files")
+	b.ReportMetric(float64(len(p.cgroups)), "files")
 }

@@ -8,23 +8,23 @@ import (
 	"strings"
 )
 
-// podPaths lists the cgroup directories of a pod, and the files to read in each.
-type podPaths struct {
-	dirs  []string // relative to each fileSpec.root
-	files []fileSpec
+// podCgroupPaths lists the cgroup directories of a pod, and the files to read in each.
+type podCgroupPaths struct {
+	dirs  []string // relative to the root of each cgroup hierarchy
+	files []counterFileSpec
 }
 
-// fileSpec describes a file that exists in each cgroup below the root of a hierarchy.
-type fileSpec struct {
-	root, name string
-	parse      func(*Counters, []byte)
+// counterFileSpec describes a file with counters, such as cpu.stat, that every cgroup of a hierarchy has.
+type counterFileSpec struct {
+	hierarchyRoot, name string
+	parse               func(*Counters, []byte)
 }
 
 // These are the files to read for cgroups v2 and v1. In v1, each controller has its own hierarchy. Linux
 // distributions mount the hierarchies under these names, or link to them.
 var (
-	v2Files = []fileSpec{{".", "cpu.stat", parseCPUStat}, {".", "cpu.max", parseCPUMax}, {".", "cpu.pressure", parseCPUPressure}, {".", "memory.pressure", parseMemoryPressure}}
-	v1Files = []fileSpec{
+	v2Files = []counterFileSpec{{".", "cpu.stat", parseCPUStat}, {".", "cpu.max", parseCPUMax}, {".", "cpu.pressure", parseCPUPressure}, {".", "memory.pressure", parseMemoryPressure}}
+	v1Files = []counterFileSpec{
 		{"cpu", "cpu.stat", parseCPUStat}, {"cpuacct", "cpuacct.usage", parseCPUAcctUsage},
 		{"cpu", "cpu.cfs_quota_us", parseCPUQuota}, {"cpu", "cpu.cfs_period_us", parseCPUPeriod},
 	}
@@ -32,42 +32,42 @@ var (
 
 // CheckMounted returns an error if fsys contains no cgroups.
 func CheckMounted(fsys fs.FS) error {
-	_, err := filesForMountedVersion(fsys)
+	_, err := filesForCgroupVersion(fsys)
 	return err
 }
 
-// filesForMountedVersion returns the files to read for the cgroup version that the node uses.
-func filesForMountedVersion(fsys fs.FS) ([]fileSpec, error) {
+// filesForCgroupVersion returns the files to read for the cgroup version that the node uses.
+func filesForCgroupVersion(fsys fs.FS) ([]counterFileSpec, error) {
 	if _, err := fs.Stat(fsys, "cgroup.controllers"); err == nil {
 		return v2Files, nil
 	}
-	if _, err := fs.Stat(fsys, v1Files[0].root); err == nil {
+	if _, err := fs.Stat(fsys, v1Files[0].hierarchyRoot); err == nil {
 		return v1Files, nil
 	}
-	return nil, fmt.Errorf("%w: no cgroups are mounted: neither cgroup.controllers nor %s exists", ErrNotFound, v1Files[0].root)
+	return nil, fmt.Errorf("%w: no cgroups are mounted: neither cgroup.controllers nor %s exists", ErrNotFound, v1Files[0].hierarchyRoot)
 }
 
 // findPodPaths looks for the cgroups of a pod and its containers.
-func findPodPaths(fsys fs.FS, uid string, containers []string) (podPaths, error) {
-	files, err := filesForMountedVersion(fsys)
+func findPodPaths(fsys fs.FS, uid string, containers []string) (podCgroupPaths, error) {
+	files, err := filesForCgroupVersion(fsys)
 	if err != nil {
-		return podPaths{}, err
+		return podCgroupPaths{}, err
 	}
 	if uid == "" {
-		return podPaths{}, fmt.Errorf("%w: it has no UID", ErrNotFound)
+		return podCgroupPaths{}, fmt.Errorf("%w: it has no UID", ErrNotFound)
 	}
-	root := files[0].root
+	root := files[0].hierarchyRoot
 	pod, err := findPodDir(fsys, root, uid)
 	if err != nil {
-		return podPaths{}, err
+		return podCgroupPaths{}, err
 	}
-	p := podPaths{files: files, dirs: []string{relativePath(root, pod)}}
+	p := podCgroupPaths{files: files, dirs: []string{relativePath(root, pod)}}
 	if len(containers) == 0 {
 		return p, nil
 	}
 	entries, err := fs.ReadDir(fsys, pod)
 	if err != nil {
-		return podPaths{}, fmt.Errorf("look for the containers of %s: %w", pod, err)
+		return podCgroupPaths{}, fmt.Errorf("look for the containers of %s: %w", pod, err)
 	}
 	for _, e := range entries {
 		// A container's directory is named after its ID, alone or as in cri-containerd-ID.scope,
@@ -77,7 +77,7 @@ func findPodPaths(fsys fs.FS, uid string, containers []string) (podPaths, error)
 		}
 	}
 	if len(p.dirs) == 1 {
-		return podPaths{}, fmt.Errorf("%w: none of its containers has one in %s", ErrNotFound, pod)
+		return podCgroupPaths{}, fmt.Errorf("%w: none of its containers has one in %s", ErrNotFound, pod)
 	}
 	return p, nil
 }

@@ -22,22 +22,22 @@ const (
 var PressureKinds = []PressureKind{CPUThrottled, CPUContention, MemoryPressure}
 
 const (
-	// A pod comes under pressure when it is kept from running for at least pressureStartShare of the time.
-	// The pressure ends when the share falls below pressureEndShare. In a window of two seconds, a pause of
-	// one second isn't enough.
-	pressureStartShare, pressureEndShare = 0.75, 0.5
-	// maxReadings is the number of earlier readings that a PressureMeter keeps. They are at least an eighth
+	// A pod comes under pressure when the fraction of time in which it can't run reaches
+	// pressureStartThreshold. The pressure ends when the fraction falls below pressureEndThreshold. So a
+	// one-second pause in a two-second window doesn't count as pressure.
+	pressureStartThreshold, pressureEndThreshold = 0.75, 0.5
+	// maxStoredReadings is the number of earlier readings that a PressureMeter keeps. They are at least an eighth
 	// of the window apart, so they cover more than twice the window.
-	maxReadings = 20
+	maxStoredReadings = 20
 )
 
-// Pressure describes why and for how long a pod couldn't run. The zero value means that the pod could run, or
-// couldn't for a short time only.
+// Pressure describes why and for how long a pod couldn't run. The zero value means that the pod was stalled
+// only briefly, or not at all.
 type Pressure struct {
 	Kind PressureKind
-	// StalledShare is the part of Window in which the pod couldn't run, from 0 to 1.
-	StalledShare float64
-	Window       time.Duration
+	// StalledTimeFraction is the part of Window in which the pod couldn't run, from 0 to 1.
+	StalledTimeFraction float64
+	Window              time.Duration
 	// NeedsRecheck is true if the next reading should follow soon: the pod is under pressure, or was kept
 	// from running for half of the time since the last reading.
 	NeedsRecheck bool
@@ -45,7 +45,7 @@ type Pressure struct {
 
 // String describes the pressure as a phrase that completes "the pod was ...".
 func (s Pressure) String() string {
-	share := fmt.Sprintf("%d %% of the last %v", int(100*s.StalledShare+0.5), s.Window.Round(100*time.Millisecond))
+	share := fmt.Sprintf("%d %% of the last %v", int(100*s.StalledTimeFraction+0.5), s.Window.Round(100*time.Millisecond))
 	switch s.Kind {
 	case CPUThrottled:
 		return "throttled " + share + ", by its CPU limit"
@@ -59,23 +59,23 @@ func (s Pressure) String() string {
 
 // Counters are the values of one cgroup. Except for the limit, they only grow. Unknown values are zero.
 type Counters struct {
-	// CPUUsed and CPUThrottled are summed over all processors.
-	CPUUsed, CPUThrottled time.Duration
-	// CPUStalled and MemoryStalled are the time in which no process ran for lack of CPU or of memory.
-	CPUStalled, MemoryStalled time.Duration
+	// CPUTimeUsed and CPUThrottled are summed over all processors.
+	CPUTimeUsed, CPUThrottled time.Duration
+	// CPUStallTime and MemoryStallTime are the time in which no process ran for lack of CPU or of memory.
+	CPUStallTime, MemoryStallTime time.Duration
 	// CPUQuota is the CPU limit: how much processor time the cgroup may use in each CPUPeriod.
 	CPUQuota, CPUPeriod time.Duration
 }
 
-type stalledShares [3]float64 // shares of the elapsed time in which a cgroup couldn't run, in the order of PressureKinds
+type stalledTimeFractions [3]float64 // stalledTimeFractions holds the fraction of time in which a cgroup couldn't run, for each entry of PressureKinds.
 
-// stalledSharesSince returns the share of the elapsed time in which the cgroup was kept from running, for
+// stalledFractionsSince returns the share of the elapsed time in which the cgroup was kept from running, for
 // each PressureKind. It returns false if the counters were reset.
-func (c Counters) stalledSharesSince(before Counters, elapsed time.Duration) (stalledShares, bool) {
-	used, throttled := c.CPUUsed-before.CPUUsed, c.CPUThrottled-before.CPUThrottled
-	processors, memory := c.CPUStalled-before.CPUStalled, c.MemoryStalled-before.MemoryStalled
+func (c Counters) stalledFractionsSince(before Counters, elapsed time.Duration) (stalledTimeFractions, bool) {
+	used, throttled := c.CPUTimeUsed-before.CPUTimeUsed, c.CPUThrottled-before.CPUThrottled
+	processors, memory := c.CPUStallTime-before.CPUStallTime, c.MemoryStallTime-before.MemoryStallTime
 	if elapsed <= 0 || used < 0 || throttled < 0 || processors < 0 || memory < 0 {
-		return stalledShares{}, false
+		return stalledTimeFractions{}, false
 	}
 	ratio := func(part, whole time.Duration) float64 {
 		if part <= 0 {
@@ -83,7 +83,7 @@ func (c Counters) stalledSharesSince(before Counters, elapsed time.Duration) (st
 		}
 		return min(1, float64(part)/float64(whole))
 	}
-	return stalledShares{min(ratio(throttled, elapsed), ratio(throttled, throttled+used)), ratio(processors, elapsed), ratio(memory, elapsed)}, true
+	return stalledTimeFractions{min(ratio(throttled, elapsed), ratio(throttled, throttled+used)), ratio(processors, elapsed), ratio(memory, elapsed)}, true
 }
 
 type counterReading struct {
@@ -94,46 +94,47 @@ type counterReading struct {
 // PressureMeter detects resource pressure from the readings of one cgroup. The zero value is ready to use.
 // Only one goroutine may use it.
 type PressureMeter struct {
-	readings    [maxReadings]counterReading // oldest first
+	readings    [maxStoredReadings]counterReading // oldest first
 	numReadings int
-	lastReading counterReading // not in readings if it is too close to the previous reading
+	lastReading counterReading // lastReading is the newest reading. It is left out of readings if it is too close to the previous one.
 }
 
 // Observe adds a reading, and returns what kept the cgroup from running during the window. previousKind is
-// the previous result for the pod. Observe needs it because pressure ends at a lower share than it starts.
+// the pod's previous result. It is needed for hysteresis: the threshold that ends pressure is lower than the
+// one that starts it.
 func (m *PressureMeter) Observe(now time.Time, c Counters, window time.Duration, previousKind PressureKind) Pressure {
 	var s Pressure
-	step, ok := c.stalledSharesSince(m.lastReading.Counters, now.Sub(m.lastReading.at))
+	step, ok := c.stalledFractionsSince(m.lastReading.Counters, now.Sub(m.lastReading.at))
 	if m.lastReading.at.IsZero() || !ok || now.Sub(m.lastReading.at) > window {
 		// The last reading is too old, or from another cgroup.
 		m.numReadings = 0
 	} else {
 		for _, share := range step {
-			s.NeedsRecheck = s.NeedsRecheck || share >= pressureEndShare
+			s.NeedsRecheck = s.NeedsRecheck || share >= pressureEndThreshold
 		}
-		s.computeFrom(m, now, c, window, previousKind)
+		s.computeFromCounters(m, now, c, window, previousKind)
 	}
 	m.lastReading = counterReading{now, c}
 	m.storeLastReading(window)
 	return s
 }
 
-func (s *Pressure) computeFrom(m *PressureMeter, now time.Time, c Counters, window time.Duration, previousKind PressureKind) {
+func (s *Pressure) computeFromCounters(m *PressureMeter, now time.Time, c Counters, window time.Duration, previousKind PressureKind) {
 	base, ok := m.windowStartReading(now, window)
 	if !ok {
 		return
 	}
-	all, ok := c.stalledSharesSince(base.Counters, now.Sub(base.at))
+	all, ok := c.stalledFractionsSince(base.Counters, now.Sub(base.at))
 	if !ok {
 		return
 	}
 	for i, kind := range PressureKinds {
-		limit := pressureStartShare
+		limit := pressureStartThreshold
 		if previousKind == kind {
-			limit = pressureEndShare
+			limit = pressureEndThreshold
 		}
 		if all[i] >= limit {
-			s.Kind, s.StalledShare, s.Window, s.NeedsRecheck = kind, all[i], now.Sub(base.at), true
+			s.Kind, s.StalledTimeFraction, s.Window, s.NeedsRecheck = kind, all[i], now.Sub(base.at), true
 			return
 		}
 	}
@@ -159,7 +160,7 @@ func (m *PressureMeter) storeLastReading(window time.Duration) {
 	if m.numReadings > 0 && m.lastReading.at.Sub(m.readings[m.numReadings-1].at) < window/8 {
 		return
 	}
-	if m.numReadings == maxReadings {
+	if m.numReadings == maxStoredReadings {
 		copy(m.readings[:], m.readings[1:])
 		m.numReadings--
 	}

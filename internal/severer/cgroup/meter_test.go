@@ -32,8 +32,8 @@ func simulate(interval time.Duration, seconds ...secondUsage) (kinds []PressureK
 	next := interval
 	for n, l := range seconds {
 		for i := range 10 {
-			c.CPUUsed, c.CPUThrottled = c.CPUUsed+l.run/10, c.CPUThrottled+l.throttled/10
-			c.CPUStalled, c.MemoryStalled = c.CPUStalled+l.processors/10, c.MemoryStalled+l.memory/10
+			c.CPUTimeUsed, c.CPUThrottled = c.CPUTimeUsed+l.run/10, c.CPUThrottled+l.throttled/10
+			c.CPUStallTime, c.MemoryStallTime = c.CPUStallTime+l.processors/10, c.MemoryStallTime+l.memory/10
 			if after := time.Duration(n)*time.Second + time.Duration(i+1)*step; after >= next {
 				observe(after)
 				next = after + interval
@@ -106,13 +106,13 @@ func TestNeedsRecheckIsSetAfterThrottledInterval(t *testing.T) {
 	if s := see(0, Counters{CPUThrottled: time.Hour}); s.NeedsRecheck {
 		t.Error("the first reading reports strain, but there is nothing to compare")
 	}
-	if s := see(time.Second, Counters{CPUThrottled: time.Hour + 600*ms, CPUUsed: 10 * ms}); !s.NeedsRecheck || s.Kind != "" {
+	if s := see(time.Second, Counters{CPUThrottled: time.Hour + 600*ms, CPUTimeUsed: 10 * ms}); !s.NeedsRecheck || s.Kind != "" {
 		t.Errorf("throttled most of the time since the last reading: got %+v", s)
 	}
-	if s := see(time.Second, Counters{CPUThrottled: time.Hour + 600*ms, CPUUsed: 20 * ms}); s.NeedsRecheck {
+	if s := see(time.Second, Counters{CPUThrottled: time.Hour + 600*ms, CPUTimeUsed: 20 * ms}); s.NeedsRecheck {
 		t.Errorf("not throttled since the last reading: got %+v", s)
 	}
-	if s := see(time.Hour, Counters{CPUThrottled: 2 * time.Hour, CPUUsed: 30 * ms}); s != (Pressure{}) {
+	if s := see(time.Hour, Counters{CPUThrottled: 2 * time.Hour, CPUTimeUsed: 30 * ms}); s != (Pressure{}) {
 		t.Errorf("after an hour without a reading: got %+v", s)
 	}
 	if s := see(time.Second, Counters{}); s != (Pressure{}) {

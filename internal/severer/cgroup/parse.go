@@ -9,7 +9,7 @@ import (
 // These functions parse the kernel's files without allocations. They skip invalid content, and the counter
 // then stays zero.
 
-// parseCPUStat reads cpu.stat. In version 1, this file has no used time.
+// parseCPUStat parses cpu.stat. In cgroup v1, this file doesn't contain the CPU time used.
 func parseCPUStat(c *Counters, b []byte) {
 	for len(b) > 0 {
 		var line []byte
@@ -18,9 +18,9 @@ func parseCPUStat(c *Counters, b []byte) {
 		if !ok {
 			continue
 		}
-		switch string(key) { // string(key) is not copied here
+		switch string(key) { // the compiler doesn't allocate for string(key) in a switch
 		case "usage_usec":
-			parseDurationInto(&c.CPUUsed, value, time.Microsecond)
+			parseDurationInto(&c.CPUTimeUsed, value, time.Microsecond)
 		case "throttled_usec":
 			parseDurationInto(&c.CPUThrottled, value, time.Microsecond)
 		case "throttled_time":
@@ -32,7 +32,7 @@ func parseCPUStat(c *Counters, b []byte) {
 // parseCPUAcctUsage reads cpuacct.usage of version 1.
 func parseCPUAcctUsage(c *Counters, b []byte) {
 	line, _, _ := bytes.Cut(b, newline)
-	parseDurationInto(&c.CPUUsed, line, time.Nanosecond)
+	parseDurationInto(&c.CPUTimeUsed, line, time.Nanosecond)
 }
 
 // parseCPUMax reads cpu.max of version 2. Without a limit, the quota is "max".
@@ -52,20 +52,20 @@ func parseCPUPeriod(c *Counters, b []byte) {
 	parseDurationInto(&c.CPUPeriod, bytes.TrimSpace(b), time.Microsecond)
 }
 
-func parseCPUPressure(c *Counters, b []byte)    { parseFullPressure(&c.CPUStalled, b) }
-func parseMemoryPressure(c *Counters, b []byte) { parseFullPressure(&c.MemoryStalled, b) }
+func parseCPUPressure(c *Counters, b []byte)    { parseFullStallTime(&c.CPUStallTime, b) }
+func parseMemoryPressure(c *Counters, b []byte) { parseFullStallTime(&c.MemoryStallTime, b) }
 
-// parseFullPressure reads the total of the line "full", in microseconds. In cpu.pressure, this line
-// exists since Linux 5.13.
-func parseFullPressure(d *time.Duration, b []byte) {
+// parseFullStallTime parses a pressure file's line "full", whose total is the time in microseconds in which
+// all tasks were stalled. In cpu.pressure, this line exists since Linux 5.13.
+func parseFullStallTime(d *time.Duration, b []byte) {
 	for len(b) > 0 {
 		var line []byte
 		line, b, _ = bytes.Cut(b, newline)
-		rest, full := bytes.CutPrefix(line, fullPrefix)
+		rest, full := bytes.CutPrefix(line, pressureFullLinePrefix)
 		for full && len(rest) > 0 {
 			var field []byte
 			field, rest, _ = bytes.Cut(rest, space)
-			if value, ok := bytes.CutPrefix(field, totalPrefix); ok {
+			if value, ok := bytes.CutPrefix(field, pressureTotalFieldPrefix); ok {
 				parseDurationInto(d, value, time.Microsecond)
 				return
 			}
@@ -73,7 +73,7 @@ func parseFullPressure(d *time.Duration, b []byte) {
 	}
 }
 
-var newline, space, fullPrefix, totalPrefix = []byte("\n"), []byte(" "), []byte("full "), []byte("total=")
+var newline, space, pressureFullLinePrefix, pressureTotalFieldPrefix = []byte("\n"), []byte(" "), []byte("full "), []byte("total=")
 
 // parseDurationInto sets d to the number in digits, multiplied by unit. If digits isn't a number, or the
 // number is too large, d stays the same.

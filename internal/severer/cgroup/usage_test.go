@@ -35,10 +35,10 @@ func TestLoadIsTheUsedShareOfTheCPULimit(t *testing.T) {
 			{"the container was idle for half of the time", 15 * time.Second, 0, 0, 50 * ms, 30},
 			{"the container was idle all the time", 15 * time.Second, 0, 0, 50 * ms, 0},
 		} {
-			for range tt.duration / usageStep {
-				now, used = now.Add(usageStep), used+tt.perSecond*(usageStep/time.Second)
-				n.setCounters(pod, Counters{CPUUsed: used, CPUQuota: tt.podQuota})
-				n.setCounters(fmt.Sprint(pod, "/", webContainerID), Counters{CPUUsed: used, CPUQuota: tt.ownQuota})
+			for range tt.duration / cpuUsageSampleInterval {
+				now, used = now.Add(cpuUsageSampleInterval), used+tt.perSecond*(cpuUsageSampleInterval/time.Second)
+				n.setCounters(pod, Counters{CPUTimeUsed: used, CPUQuota: tt.podQuota})
+				n.setCounters(fmt.Sprint(pod, "/", webContainerID), Counters{CPUTimeUsed: used, CPUQuota: tt.ownQuota})
 				n.writeToDisk(t, dir)
 				if _, err := p.ReadPressure(now, 2*time.Second); err != nil {
 					t.Fatal(err)
@@ -56,15 +56,15 @@ func TestUsageStartsAgainAfterResetOrGap(t *testing.T) {
 		"the counter starts again": {time.Second, 0},
 		"the last reading is old":  {time.Minute, time.Minute},
 	} {
-		var u usageMeter
+		var u cpuUsageMeter
 		start := time.Unix(1, 0)
 		add := func(after, used time.Duration) {
-			u.addReading(start.Add(after), Counters{CPUUsed: used, CPUQuota: time.Second, CPUPeriod: time.Second})
+			u.addReading(start.Add(after), Counters{CPUTimeUsed: used, CPUQuota: time.Second, CPUPeriod: time.Second})
 		}
 		add(0, 0)
-		add(usageMinWindow, usageMinWindow/2)
+		add(minCPUUsageWindow, minCPUUsageWindow/2)
 		before := u.percentOfLimit
-		add(usageMinWindow+next.after, next.used)
+		add(minCPUUsageWindow+next.after, next.used)
 		if before != 50 || u.percentOfLimit != 0 {
 			t.Errorf("%s: got %d %% and then %d %%, want 50 %% and none", name, before, u.percentOfLimit)
 		}

@@ -23,7 +23,7 @@ func TestServerWithAllWorkersInUseIsBusy(t *testing.T) {
 			if n == taken || n == taken+3 {
 				queue(w, n)
 			}
-		}, taken + 1, Busy},
+		}, taken + 1, StateWorkersBusy},
 		{"whose queue is full", 1, func(n int, w *fakeServer) {
 			w.queueLimit = 1
 			w.conns[1].receiveBytes(10)
@@ -31,7 +31,7 @@ func TestServerWithAllWorkersInUseIsBusy(t *testing.T) {
 			if n == taken || n == taken+1 {
 				queue(w, n)
 			}
-		}, taken + 1, Busy},
+		}, taken + 1, StateWorkersBusy},
 		{"one worker that then hangs", 1, func(n int, w *fakeServer) {
 			w.conns[1].receiveBytes(10)
 			if n < 2*taken {
@@ -40,7 +40,7 @@ func TestServerWithAllWorkersInUseIsBusy(t *testing.T) {
 			if n == taken || n == taken+3 {
 				queue(w, n)
 			}
-		}, taken + 1, Reading},
+		}, taken + 1, StateReading},
 		{"one worker that hangs from the start", 1, func(n int, w *fakeServer) {
 			if n < taken {
 				w.conns[1].receiveBytes(10)
@@ -49,7 +49,7 @@ func TestServerWithAllWorkersInUseIsBusy(t *testing.T) {
 			if n == taken+2 || n == taken+3 {
 				queue(w, n)
 			}
-		}, -1, Unread},
+		}, -1, StateInputUnread},
 		{"a server that had more connections before, and accepts no new ones", 4, func(n int, w *fakeServer) {
 			if n == taken {
 				delete(w.conns, 4)
@@ -59,7 +59,7 @@ func TestServerWithAllWorkersInUseIsBusy(t *testing.T) {
 				w.conns[id+1].receiveBytes(10)
 				w.conns[id+1].readBytes(10)
 			}
-		}, -1, Reading},
+		}, -1, StateReading},
 		{"a server with many connections that accepts no new ones", MaxBusyWorkers + 1, func(n int, w *fakeServer) {
 			for id := range uint64(MaxBusyWorkers) {
 				w.conns[id+1].receiveBytes(10)
@@ -68,11 +68,11 @@ func TestServerWithAllWorkersInUseIsBusy(t *testing.T) {
 			if n == taken {
 				queue(w, n)
 			}
-		}, -1, Reading},
+		}, -1, StateReading},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			all := simulateScans(newFakeServer(tt.connections), scans, tt.change)
-			if n := firstScanWithState(all, Busy); n != tt.wantFirstBusy {
+			if n := firstScanWithState(all, StateWorkersBusy); n != tt.wantFirstBusy {
 				t.Errorf("detected as busy in check %d, want %d", n, tt.wantFirstBusy)
 			}
 			if wantLast := all[len(all)-1]; wantLast.State != tt.wantLast {

@@ -51,13 +51,13 @@ func TestHungDetectionWithRandomUnreadData(t *testing.T) {
 			f := scan.Finish()
 			// Reads from connections that have ended since the last scan can't be seen, so only the others
 			// count.
-			if f.State == Unread && (!read || !dead && now.Sub(readAt) < window) {
+			if f.State == StateInputUnread && (!read || !dead && now.Sub(readAt) < window) {
 				t.Fatalf("seed %d: got %+v, though the server read data %v ago", seed, f, now.Sub(readAt))
 			}
-			if f.State == Unread && dead && now.Sub(since) < ReadGracePeriod {
+			if f.State == StateInputUnread && dead && now.Sub(since) < ReadGracePeriod {
 				t.Fatalf("seed %d: got %+v %v after the server stopped", seed, f, now.Sub(since))
 			}
-			if f.State == QueueFull || f.State == Closed {
+			if f.State == StateAcceptQueueFull || f.State == StatePortClosed {
 				t.Fatalf("seed %d: got %+v for an empty queue", seed, f)
 			}
 			if len(s.connections) > maxTrackedConns || f.ClientConnections != len(w.conns) {
@@ -80,7 +80,7 @@ func TestHungServerIsFoundWithAnyNumberOfConnections(t *testing.T) {
 			}
 			scan := s.StartScan(now)
 			w.listSockets(scan.AddSocket)
-			if f := scan.Finish(); f.State == Unread {
+			if f := scan.Finish(); f.State == StateInputUnread {
 				found = now.Sub(time.Unix(1, 0).Add(9 * scanInterval)) // since the last read
 			} else if f.State.IsHung() || f.ClientConnections != connections {
 				t.Fatalf("%d connections: %+v", connections, f)

@@ -13,8 +13,8 @@ func TestReadsOnUntrackedConnectionsCount(t *testing.T) {
 		read bool // from a connection that isn't remembered
 		want State
 	}{
-		{"one connection is read", true, Reading},
-		{"none is", false, Unread},
+		{"one connection is read", true, StateReading},
+		{"none is", false, StateInputUnread},
 	} {
 		s, now, w := NewTracker(window), time.Unix(1, 0), newFakeServer(10*maxTrackedConns)
 		var stuck []*fakeConn
@@ -47,7 +47,7 @@ func TestReadsOnUntrackedConnectionsCount(t *testing.T) {
 			}
 			scan := s.StartScan(now)
 			w.listSockets(scan.AddSocket)
-			if f = scan.Finish(); f.State.IsHung() && tt.want == Reading {
+			if f = scan.Finish(); f.State.IsHung() && tt.want == StateReading {
 				t.Fatalf("%s: check %d: got %+v", tt.name, n, f)
 			}
 			now = now.Add(scanInterval)
@@ -75,7 +75,7 @@ func TestTrackedConnectionsInAcceptQueueAreLimited(t *testing.T) {
 		}
 		now = now.Add(scanInterval)
 	}
-	if f.State != QueueFull || len(s.queuedConnIDs) != maxTrackedConns {
+	if f.State != StateAcceptQueueFull || len(s.queuedConnIDs) != maxTrackedConns {
 		t.Errorf("got %+v and %d remembered connections", f, len(s.queuedConnIDs))
 	}
 }

@@ -34,11 +34,11 @@ func newFakeServer(connections int) *fakeServer {
 
 func (w *fakeServer) listSockets(visit func(Socket)) {
 	if !w.closed {
-		visit(Socket{IsListening: true, ID: w.listenerID, Local: netip.MustParseAddrPort("0.0.0.0:80"), AcceptQueueLength: w.queueLength, AcceptQueueLimit: w.queueLimit})
+		visit(Socket{IsListening: true, ID: w.listenerID, LocalAddress: netip.MustParseAddrPort("0.0.0.0:80"), AcceptQueueLength: w.queueLength, AcceptQueueLimit: w.queueLimit})
 	}
 	for id, c := range w.conns {
 		visit(Socket{
-			ID: id, BytesReceived: c.received, BytesUnread: uint32(c.received - c.read), SinceReceived: c.sinceReceived,
+			ID: id, BytesReceived: c.received, BytesUnread: uint32(c.received - c.read), TimeSinceLastReceive: c.sinceReceived,
 			IsAccepted: !c.queued, IsFromClient: true,
 		})
 		c.sinceReceived += scanInterval
@@ -97,14 +97,14 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 		wantByScan int
 		wantLast   State
 	}{
-		{"a server without requests is idle", 5, func(int, *fakeServer) {}, "", 0, Idle},
-		{"a server that reads all data", 5, func(_ int, w *fakeServer) { forEachConn(w, arrive); forEachConn(w, take) }, "", 0, Reading},
+		{"a server without requests is idle", 5, func(int, *fakeServer) {}, "", 0, StateIdle},
+		{"a server that reads all data", 5, func(_ int, w *fakeServer) { forEachConn(w, arrive); forEachConn(w, take) }, "", 0, StateReading},
 		{"a server that stops reading", 5, func(n int, w *fakeServer) {
 			forEachConn(w, arrive)
 			if n < hangsAt {
 				forEachConn(w, take)
 			}
-		}, Unread, hangsAt + 6, Unread},
+		}, StateInputUnread, hangsAt + 6, StateInputUnread},
 		{"a server that stops reading after its clients have stopped sending", 5, func(n int, w *fakeServer) {
 			if n <= hangsAt {
 				forEachConn(w, arrive)
@@ -112,29 +112,29 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 			if n < hangsAt {
 				forEachConn(w, take)
 			}
-		}, Unread, hangsAt + 6, Unread},
+		}, StateInputUnread, hangsAt + 6, StateInputUnread},
 		{"a server that stops reading for a while", 5, func(n int, w *fakeServer) {
 			forEachConn(w, arrive)
 			if n < hangsAt || n > 25 {
 				forEachConn(w, take)
 			}
-		}, Unread, hangsAt + 6, Reading},
+		}, StateInputUnread, hangsAt + 6, StateReading},
 		{"a pause of a second and a half", 5, func(n int, w *fakeServer) {
 			forEachConn(w, arrive)
 			if n%10 > 2 {
 				forEachConn(w, take)
 			}
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"a server that stops while it has no requests", 5, func(n int, w *fakeServer) {
 			if n < hangsAt {
 				forEachConn(w, arrive)
 				forEachConn(w, take)
 			}
-		}, "", 0, Idle},
+		}, "", 0, StateIdle},
 		{"a server that reads more and more slowly", 5, func(_ int, w *fakeServer) {
 			forEachConn(w, func(c *fakeConn) { c.receiveBytes(1000) })
 			w.conns[1].readBytes(1)
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"one connection of many is stuck", 50, func(n int, w *fakeServer) {
 			forEachConn(w, arrive)
 			forEachConn(w, take)
@@ -142,13 +142,13 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 				w.conns[1].receiveBytes(10)
 				w.conns[1].read = uint64(hangsAt * 10)
 			}
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"the only connection with new data is stuck", 50, func(n int, w *fakeServer) {
 			w.conns[1].receiveBytes(10)
 			if n < hangsAt {
 				forEachConn(w, take)
 			}
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"most connections pipeline, and their answers take long", 10, func(n int, w *fakeServer) {
 			for id, c := range w.conns {
 				switch {
@@ -162,7 +162,7 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 					c.readBytes(20)
 				}
 			}
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"some connections were never read, and there are no new requests", 5, func(n int, w *fakeServer) {
 			w.conns[1].receiveBytes(1)
 			w.conns[2].receiveBytes(1)
@@ -170,15 +170,15 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 				w.conns[3].receiveBytes(1)
 				w.conns[3].readBytes(1)
 			}
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"some connections were unread at the first check, and there is one new request", 5, func(n int, w *fakeServer) {
 			w.conns[1].received, w.conns[2].received = 9, 9
 			if n == 5 {
 				w.conns[3].receiveBytes(1)
 				w.conns[3].readBytes(1)
 			}
-		}, "", 0, Reading},
-		{"a server that doesn't read from the first check on", 5, func(_ int, w *fakeServer) { forEachConn(w, arrive) }, "", 0, Reading},
+		}, "", 0, StateReading},
+		{"a server that doesn't read from the first check on", 5, func(_ int, w *fakeServer) { forEachConn(w, arrive) }, "", 0, StateReading},
 		{"a queue that is full", 3, func(n int, w *fakeServer) {
 			if n < hangsAt {
 				serve(w)
@@ -186,13 +186,13 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 			}
 			w.queueLength = w.queueLimit + 1
 			w.conns[100] = &fakeConn{queued: true}
-		}, QueueFull, hangsAt + 2, QueueFull},
+		}, StateAcceptQueueFull, hangsAt + 2, StateAcceptQueueFull},
 		{"full while others are served", 3, func(n int, w *fakeServer) {
 			serve(w)
 			if n >= hangsAt {
 				w.queueLength = w.queueLimit + 1
 			}
-		}, QueueFull, hangsAt + 2, QueueFull},
+		}, StateAcceptQueueFull, hangsAt + 2, StateAcceptQueueFull},
 		{"full at every look, and accepting", 3, func(n int, w *fakeServer) {
 			serve(w)
 			w.queueLength = w.queueLimit + 1
@@ -200,13 +200,13 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 			if next := w.conns[uint64(99+n)]; next != nil {
 				next.queued = false
 			}
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"full at every check, and it accepts clients that have left", 3, func(n int, w *fakeServer) {
 			serve(w)
 			w.queueLength = w.queueLimit + 1
 			w.conns[uint64(100+n)] = &fakeConn{queued: true}
 			delete(w.conns, uint64(99+n))
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"full, and some waiting clients give up", 3, func(n int, w *fakeServer) {
 			serve(w)
 			if n >= hangsAt {
@@ -219,27 +219,27 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 			if n == hangsAt+1 {
 				delete(w.conns, 100)
 			}
-		}, QueueFull, hangsAt + 3, QueueFull},
+		}, StateAcceptQueueFull, hangsAt + 3, StateAcceptQueueFull},
 		{"a queue that is full now and then", 3, func(n int, w *fakeServer) {
 			serve(w)
 			w.queueLength = (w.queueLimit + 1) * uint32(n%2)
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"as many clients wait as the limit allows, so one more fits", 3, func(_ int, w *fakeServer) {
 			serve(w)
 			w.queueLength = w.queueLimit
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"an empty queue with the limit 0", 3, func(_ int, w *fakeServer) {
 			serve(w)
 			w.queueLimit = 0
-		}, "", 0, Reading},
-		{"a full queue of a server that has not been seen to read", 3, func(_ int, w *fakeServer) { w.queueLength = w.queueLimit + 1 }, "", 0, Idle},
+		}, "", 0, StateReading},
+		{"a full queue of a server that has not been seen to read", 3, func(_ int, w *fakeServer) { w.queueLength = w.queueLimit + 1 }, "", 0, StateIdle},
 		{"a queue that was full before the process restarted, and is full again", 3, func(n int, w *fakeServer) {
 			if w.closed = n == hangsAt; n < hangsAt {
 				serve(w)
 			} else {
 				w.queueLength = w.queueLimit + 1
 			}
-		}, "", 0, Idle},
+		}, "", 0, StateIdle},
 		{"a restarted process that hasn't read yet", 5, func(n int, w *fakeServer) {
 			if w.closed = n == hangsAt; w.closed {
 				clear(w.conns)
@@ -251,7 +251,7 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 			if n < hangsAt {
 				forEachConn(w, take)
 			}
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"a process that restarted between two checks and hasn't read yet", 5, func(n int, w *fakeServer) {
 			if n == hangsAt {
 				w.listenerID = 7
@@ -261,7 +261,7 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 			if n < hangsAt {
 				forEachConn(w, take)
 			}
-		}, "", 0, Reading},
+		}, "", 0, StateReading},
 		{"connections with data that wait to be accepted", 3, func(n int, w *fakeServer) {
 			if n < hangsAt {
 				forEachConn(w, arrive)
@@ -270,12 +270,12 @@ func TestHungServerIsDetectedFromSocketQueues(t *testing.T) {
 			}
 			w.queueLength++
 			w.conns[uint64(100+n)] = &fakeConn{received: 10, queued: true}
-		}, Unread, hangsAt + 7, Unread},
-		{"a port without a listening process", 0, func(_ int, w *fakeServer) { w.closed = true }, "", 0, Closed},
+		}, StateInputUnread, hangsAt + 7, StateInputUnread},
+		{"a port without a listening process", 0, func(_ int, w *fakeServer) { w.closed = true }, "", 0, StatePortClosed},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			all := simulateScans(newFakeServer(tt.connections), scans, tt.change)
-			for _, state := range []State{QueueFull, Unread} {
+			for _, state := range []State{StateAcceptQueueFull, StateInputUnread} {
 				n := firstScanWithState(all, state)
 				switch {
 				case state != tt.wantHung && n >= 0:
@@ -347,9 +347,9 @@ func TestHungServerIsDetectedAfterPauseBetweenScans(t *testing.T) {
 		before int // connections with unread data before the pause
 		want   State
 	}{
-		{"all unread connections are new", 0, Unread},
-		{"all unread connections are new except one", 1, Unread},
-		{"all unread connections but one are old", 4, Reading},
+		{"all unread connections are new", 0, StateInputUnread},
+		{"all unread connections are new except one", 1, StateInputUnread},
+		{"all unread connections but one are old", 4, StateReading},
 	} {
 		s, now, w := NewTracker(window), time.Unix(1, 0), newFakeServer(5)
 		runScan := func(pass time.Duration) ScanResult {
@@ -392,10 +392,10 @@ func TestAcceptQueuesOfSameAddressCountAsOne(t *testing.T) {
 		sockets []Socket
 		want    State
 	}{
-		{"one of two queues that share a port is full", []Socket{{Local: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}, {Local: v4, AcceptQueueLimit: 8}}, Reading},
-		{"both are", []Socket{{Local: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}, {Local: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}}, QueueFull},
-		{"the queue of one IP version is full", []Socket{{Local: v6, AcceptQueueLimit: 8}, {Local: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}}, QueueFull},
-		{"the queue of the first IP version is full", []Socket{{Local: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}, {Local: v6, AcceptQueueLimit: 8}}, QueueFull},
+		{"one of two queues that share a port is full", []Socket{{LocalAddress: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}, {LocalAddress: v4, AcceptQueueLimit: 8}}, StateReading},
+		{"both are", []Socket{{LocalAddress: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}, {LocalAddress: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}}, StateAcceptQueueFull},
+		{"the queue of one IP version is full", []Socket{{LocalAddress: v6, AcceptQueueLimit: 8}, {LocalAddress: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}}, StateAcceptQueueFull},
+		{"the queue of the first IP version is full", []Socket{{LocalAddress: v4, AcceptQueueLength: 9, AcceptQueueLimit: 8}, {LocalAddress: v6, AcceptQueueLimit: 8}}, StateAcceptQueueFull},
 	} {
 		s, now := NewTracker(window), time.Unix(1, 0)
 		var f ScanResult
@@ -435,4 +435,4 @@ func TestIncompleteScanIsIgnored(t *testing.T) {
 }
 
 // IsHung reports whether the state means that the server does nothing.
-func (w State) IsHung() bool { return w == QueueFull || w == Unread }
+func (w State) IsHung() bool { return w == StateAcceptQueueFull || w == StateInputUnread }

@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lookupBatchSize is how many sock_diag requests are sent before their responses are read. Until then, the
+// socketLookupBatchSize is how many sock_diag requests are sent before their responses are read. Until then, the
 // responses stay in the socket's buffer of 208 KiB. Each takes about 2 KiB.
-const lookupBatchSize = 32
+const socketLookupBatchSize = 32
 
-// DiagConn is a sock_diag netlink connection for one network namespace. Its methods work on every thread, and
-// may be called concurrently.
+// DiagConn is a sock_diag netlink connection for one network namespace. Its methods may be called
+// concurrently, from threads in any namespace.
 type DiagConn struct {
 	netlinkSocket
 	// sockstatFiles count the IPv4 and IPv6 sockets of the namespace in which the files were opened. Without
@@ -30,7 +30,7 @@ func Open(ns *os.File) (*DiagConn, error) {
 	c := &DiagConn{netlinkSocket: netlinkSocket{fd: -1}}
 	open := func() error {
 		if err := c.open(unix.NETLINK_SOCK_DIAG); err != nil {
-			return fmt.Errorf("open a sock_diag socket: %w", translateError(err))
+			return fmt.Errorf("open a sock_diag socket: %w", translateKernelError(err))
 		}
 		for _, name := range []string{"sockstat", "sockstat6"} {
 			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // without this file, CountInUse fails or counts only the other IP version
@@ -45,7 +45,7 @@ func Open(ns *os.File) (*DiagConn, error) {
 // Close closes the connection to the kernel.
 func (c *DiagConn) Close() error {
 	for _, f := range c.sockstatFiles {
-		_ = f.Close() // the file was only read
+		_ = f.Close() // ignore the error, because nothing was written to the file
 	}
 	return c.close()
 }
@@ -92,7 +92,7 @@ func (c *DiagConn) readSockstat(f *os.File) (int, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, fmt.Errorf("read how many sockets there are: %w", err)
 	}
-	return parseInUse(c.buf[:n])
+	return parseSockstatTCPCount(c.buf[:n])
 }
 
 // List calls visit for every socket that matches the query, in no particular order. If visit returns an
@@ -117,17 +117,17 @@ func (c *DiagConn) List(ctx context.Context, q Query, visit func(Socket) error) 
 	for _, family := range families {
 		err := c.sendRequest(diagRequest{
 			messageType: unix.SOCK_DIAG_BY_FAMILY, flags: unix.NLM_F_REQUEST | unix.NLM_F_DUMP,
-			id: wildcardID(uint8(family), q.LocalPort), stateMask: states, extensionMask: extensions,
+			id: wildcardSocketID(uint8(family), q.LocalPort), stateMask: states, extensionMask: extensions,
 		})
 		if err != nil {
-			return fmt.Errorf("ask for sockets: %w", translateError(err))
+			return fmt.Errorf("ask for sockets: %w", translateKernelError(err))
 		}
 		err = c.readListResponse(ctx, q, visit)
 		if errors.Is(err, unix.ENOENT) { // the kernel lacks the module for this kind of socket
 			err = ErrUnsupported
 		}
 		if err != nil {
-			return fmt.Errorf("list sockets: %w", translateError(err))
+			return fmt.Errorf("list sockets: %w", translateKernelError(err))
 		}
 	}
 	return nil
@@ -169,7 +169,7 @@ func (c *DiagConn) Refresh(ctx context.Context, connections []Socket, visit func
 	}
 	c.lock()
 	defer c.unlock()
-	for batch := range slices.Chunk(connections, lookupBatchSize) {
+	for batch := range slices.Chunk(connections, socketLookupBatchSize) {
 		if err := c.refreshBatch(batch, visit); err != nil {
 			return fmt.Errorf("look at connections: %w", err)
 		}
@@ -181,7 +181,7 @@ func (c *DiagConn) refreshBatch(connections []Socket, visit func(Socket)) error 
 	requests := c.buf[:0]
 	last := c.seq
 	for _, s := range connections {
-		if s.id.isValid() {
+		if s.id.hasValidCookie() {
 			c.seq++
 			r := diagRequest{messageType: unix.SOCK_DIAG_BY_FAMILY, flags: unix.NLM_F_REQUEST, id: s.id, stateMask: 1 << Established, extensionMask: 1 << (attrInetDiagInfo - 1)}
 			requests = r.appendTo(requests, c.seq)
@@ -198,7 +198,7 @@ func (c *DiagConn) refreshBatch(connections []Socket, visit func(Socket)) error 
 	for last != c.seq {
 		err := c.readDatagram(func(m netlinkMessage) error {
 			if m.seq-last-1 >= c.seq-last {
-				return nil // a late answer to an earlier request
+				return nil // skip a late response to an earlier request
 			}
 			last = m.seq
 			switch m.messageType {
@@ -225,7 +225,7 @@ func (c *DiagConn) refreshBatch(connections []Socket, visit func(Socket)) error 
 }
 
 // Destroy closes a connection. The other side gets a reset, and the socket's own process the error
-// ECONNABORTED. Destroy returns ErrGone if the connection has already ended.
+// ECONNABORTED. Destroy returns ErrSocketGone if the connection has already ended.
 func (c *DiagConn) Destroy(ctx context.Context, s Socket) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -234,8 +234,8 @@ func (c *DiagConn) Destroy(ctx context.Context, s Socket) error {
 		return fmt.Errorf("destroy the socket %v: %w", s.Local, ErrNotConnected)
 	}
 	// Without a socket cookie in the request, the kernel could close the listening socket instead.
-	if !s.id.isValid() {
-		return fmt.Errorf("destroy the connection of %v: %w", s.Remote, ErrGone)
+	if !s.id.hasValidCookie() {
+		return fmt.Errorf("destroy the connection of %v: %w", s.Remote, ErrSocketGone)
 	}
 	c.lock()
 	defer c.unlock()
@@ -253,11 +253,11 @@ func (c *DiagConn) destroy(id socketID) error {
 	}
 	switch {
 	case errors.Is(err, unix.ENOENT):
-		return ErrGone
+		return ErrSocketGone
 	case errors.Is(err, unix.EOPNOTSUPP):
 		return ErrDestroyUnsupported
 	}
-	return translateError(err)
+	return translateKernelError(err)
 }
 
 // CheckDestroySupport returns ErrDestroyUnsupported if this kernel can't close connections. To find out, it
@@ -265,16 +265,16 @@ func (c *DiagConn) destroy(id socketID) error {
 func (c *DiagConn) CheckDestroySupport() error {
 	c.lock()
 	defer c.unlock()
-	nonexistent := wildcardID(familyIPv4, 1)
+	nonexistent := wildcardSocketID(familyIPv4, 1)
 	nonexistent.raw[socketIDSize-1] = 1 // no socket has this cookie
-	if err := c.destroy(nonexistent); !errors.Is(err, ErrGone) {
+	if err := c.destroy(nonexistent); !errors.Is(err, ErrSocketGone) {
 		return err
 	}
 	return nil
 }
 
-// translateError maps kernel errors to the errors of this package.
-func translateError(err error) error {
+// translateKernelError maps kernel errors to the errors of this package.
+func translateKernelError(err error) error {
 	switch {
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EACCES):
 		return fmt.Errorf("%w (%w)", ErrNotPermitted, err)

@@ -20,7 +20,7 @@ func TestKernelErrorsAreClassified(t *testing.T) {
 		{"the kernel is built without it", unix.EOPNOTSUPP, ErrUnsupported},
 		{"anything else", unix.EIO, unix.EIO},
 	} {
-		if got := translateError(fmt.Errorf("doing it: %w", c.err)); !errors.Is(got, c.want) {
+		if got := translateKernelError(fmt.Errorf("doing it: %w", c.err)); !errors.Is(got, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}

@@ -42,9 +42,9 @@ type ConntrackEntry struct {
 
 	protocol uint8
 	id       [4]byte
-	// zone is the conntrack zone of both directions, and originalZone that of the client's direction only. At
-	// most one is set.
-	zone, originalZone [2]byte
+	// zone is the conntrack zone if it applies to both directions. originalDirectionZone is the zone if it
+	// applies only to packets from the client. At most one is set.
+	zone, originalDirectionZone [2]byte
 }
 
 // IsTCP reports whether the flow is a TCP connection.
@@ -125,7 +125,7 @@ func parseConntrackEntry(b []byte) (ConntrackEntry, error) {
 	if err != nil {
 		return ConntrackEntry{}, err
 	}
-	f := ConntrackEntry{Source: original.source, Destination: original.destination, Backend: reply.source, protocol: original.protocol, originalZone: original.zone}
+	f := ConntrackEntry{Source: original.source, Destination: original.destination, Backend: reply.source, protocol: original.protocol, originalDirectionZone: original.zone}
 	copy(f.id[:], all[attrFlowID])
 	copy(f.zone[:], all[attrFlowZone])
 	if info.parse(all[attrProtocolInfo]) == nil && info.parse(info[attrTCPInfo]) == nil && len(info[attrTCPState]) == 1 {
@@ -134,8 +134,8 @@ func parseConntrackEntry(b []byte) (ConntrackEntry, error) {
 	return f, nil
 }
 
-// appendKey appends the attributes that identify exactly this flow.
-func (f ConntrackEntry) appendKey(b []byte) []byte {
+// appendKeyAttributes appends the attributes that identify exactly this flow.
+func (f ConntrackEntry) appendKeyAttributes(b []byte) []byte {
 	source, destination := uint16(attrSourceIPv6), uint16(attrDestinationIPv6)
 	if f.family() == familyIPv4 {
 		source, destination = attrSourceIPv4, attrDestinationIPv4
@@ -153,8 +153,8 @@ func (f ConntrackEntry) appendKey(b []byte) []byte {
 	b = appendAttribute(b, attrSourcePort, byte(f.Source.Port()>>8), byte(f.Source.Port()))
 	b = appendAttribute(b, attrDestinationPort, byte(f.Destination.Port()>>8), byte(f.Destination.Port()))
 	b = endAttribute(b, inner)
-	if f.originalZone != [2]byte{} {
-		b = appendAttribute(b, attrTupleZone, f.originalZone[:]...)
+	if f.originalDirectionZone != [2]byte{} {
+		b = appendAttribute(b, attrTupleZone, f.originalDirectionZone[:]...)
 	}
 	b = endAttribute(b, original)
 	if f.zone != [2]byte{} { // a kernel without zones refuses the attribute

@@ -22,7 +22,7 @@ func OpenConntrack(ns *os.File) (*Conntrack, error) {
 	err := RunInNamespace(ns, func() error { return c.open(unix.NETLINK_NETFILTER) })
 	if err == nil {
 		if err = c.roundTrip(conntrackGetStats, unix.NLM_F_ACK, nil, discardMessage); err != nil {
-			_ = c.close() // nothing was changed
+			_ = c.close() // ignore the error, because nothing was written
 		}
 	}
 	switch {
@@ -31,7 +31,7 @@ func OpenConntrack(ns *os.File) (*Conntrack, error) {
 	case errors.Is(err, ErrNotPermitted):
 		return nil, err
 	case err != nil:
-		return nil, fmt.Errorf("open the conntrack table: %w", translateError(err))
+		return nil, fmt.Errorf("open the conntrack table: %w", translateKernelError(err))
 	}
 	return c, nil
 }
@@ -49,20 +49,20 @@ func (c *Conntrack) List(visit func(ConntrackEntry)) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("list the conntrack table: %w", translateError(err))
+		return fmt.Errorf("list the conntrack table: %w", translateKernelError(err))
 	}
 	return nil
 }
 
 // Delete removes an entry that List has returned. The flow's next packet is routed like the first packet of a
-// new flow. Delete returns ErrGone if the flow has ended, even if a new flow has the same addresses.
+// new flow. Delete returns ErrSocketGone if the flow has ended, even if a new flow has the same addresses.
 func (c *Conntrack) Delete(f ConntrackEntry) error {
 	err := c.roundTrip(conntrackDelete, unix.NLM_F_ACK, &f, discardMessage)
 	switch {
 	case errors.Is(err, unix.ENOENT):
-		return ErrGone
+		return ErrSocketGone
 	case err != nil:
-		return fmt.Errorf("delete the conntrack entry of %v: %w", f.Source, translateError(err))
+		return fmt.Errorf("delete the conntrack entry of %v: %w", f.Source, translateKernelError(err))
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func (c *Conntrack) roundTrip(kind, flags uint16, flow *ConntrackEntry, visit fu
 	b := append(appendHeader(c.buf[:0], 0, kind, unix.NLM_F_REQUEST|flags, c.seq), unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, 0)
 	if flow != nil {
 		b[netlinkHeaderSize] = flow.family()
-		b = flow.appendKey(b)
+		b = flow.appendKeyAttributes(b)
 	}
 	binary.NativeEndian.PutUint32(b, uint32(len(b)))
 	if err := c.send(b); err != nil {

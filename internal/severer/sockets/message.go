@@ -46,20 +46,21 @@ type socketID struct {
 	raw    [socketIDSize]byte
 }
 
-// cookie returns the unique number of the socket. 0 and all ones mean that there is none.
+// cookie returns the kernel's unique number for the socket. The values 0 and MaxUint64 mean that the socket
+// has no cookie.
 func (i socketID) cookie() uint64 { return binary.NativeEndian.Uint64(i.raw[socketIDSize-8:]) }
 
-func (i socketID) isValid() bool {
+func (i socketID) hasValidCookie() bool {
 	c := i.cookie()
 	return (i.family == familyIPv4 || i.family == familyIPv6) && c != 0 && c != ^uint64(0)
 }
 
-// diagRequest asks the kernel for sockets, or to destroy one.
+// diagRequest is a sock_diag request to list sockets, or to destroy one.
 type diagRequest struct {
 	messageType, flags uint16
 	id                 socketID
 	stateMask          uint32 // one bit per State
-	extensionMask      uint8  // one bit per attribute; bit 0 is for type 1
+	extensionMask      uint8  // a bit mask of the attributes to return; bit 0 requests attribute type 1
 }
 
 // appendTo appends the request as a netlink message.
@@ -79,8 +80,8 @@ func appendHeader(b []byte, size uint32, kind, flags uint16, seq uint32) []byte 
 	return binary.NativeEndian.AppendUint32(b, 0) // the sender's port ID, which the kernel fills in
 }
 
-// wildcardID returns the socketID that selects all sockets with a local port in a list request.
-func wildcardID(family uint8, port uint16) socketID {
+// wildcardSocketID returns the socketID that selects all sockets with a local port in a list request.
+func wildcardSocketID(family uint8, port uint16) socketID {
 	i := socketID{family: family}
 	binary.BigEndian.PutUint16(i.raw[:], port)
 	return i
@@ -142,7 +143,7 @@ func parseSocket(b []byte) (Socket, error) {
 			return Socket{}, err
 		}
 		if kind == attrInetDiagInfo && len(value) >= minTCPInfoSize {
-			s.Info = parseTCPInfo(value)
+			s.TCPInfo = parseTCPInfo(value)
 		}
 	}
 	return s, nil
@@ -180,9 +181,9 @@ func parseTCPInfo(b []byte) *TCPInfo {
 	u32 := func(at int) uint32 { return binary.NativeEndian.Uint32(b[at:]) }
 	info := &TCPInfo{
 		UnackedSegments:       u32(24),
-		SinceSent:             time.Duration(u32(44)) * time.Millisecond,
-		SinceReceived:         time.Duration(u32(52)) * time.Millisecond,
-		SinceLastAck:          time.Duration(u32(56)) * time.Millisecond,
+		TimeSinceLastSend:     time.Duration(u32(44)) * time.Millisecond,
+		TimeSinceLastReceive:  time.Duration(u32(52)) * time.Millisecond,
+		TimeSinceLastAck:      time.Duration(u32(56)) * time.Millisecond,
 		RTT:                   time.Duration(u32(68)) * time.Microsecond,
 		RetransmittedSegments: u32(100),
 		BytesAcked:            binary.NativeEndian.Uint64(b[120:]),
@@ -194,9 +195,9 @@ func parseTCPInfo(b []byte) *TCPInfo {
 	return info
 }
 
-// parseInUse reads the number of TCP sockets from /proc/net/sockstat ("TCP: inuse 21 orphan 0 …")
+// parseSockstatTCPCount reads the number of TCP sockets from /proc/net/sockstat ("TCP: inuse 21 orphan 0 …")
 // or sockstat6 ("TCP6: inuse 3").
-func parseInUse(b []byte) (int, error) {
+func parseSockstatTCPCount(b []byte) (int, error) {
 	for line := range bytes.Lines(b) {
 		name, rest, _ := strings.Cut(string(line), ": inuse ")
 		if name != "TCP" && name != "TCP6" {

@@ -61,11 +61,11 @@ func TestParseSocketReadsAddressesAndCounters(t *testing.T) {
 			if s.Remote.String() != c.want || s.Local.Port() != 1883 || s.State != Established {
 				t.Errorf("got socket %+v", s)
 			}
-			if s.ReadQueue != 18 || s.WriteQueue != 3 || s.Inode != 4711 || s.id.cookie() != 99 || !s.id.isValid() {
+			if s.ReadQueue != 18 || s.WriteQueue != 3 || s.Inode != 4711 || s.id.cookie() != 99 || !s.id.hasValidCookie() {
 				t.Errorf("got socket %+v", s)
 			}
-			if s.Info == nil || s.Info.SinceReceived != 1500*time.Millisecond || s.Info.BytesReceived != 1<<40 {
-				t.Errorf("got counters %+v", s.Info)
+			if s.TCPInfo == nil || s.TCPInfo.TimeSinceLastReceive != 1500*time.Millisecond || s.TCPInfo.BytesReceived != 1<<40 {
+				t.Errorf("got counters %+v", s.TCPInfo)
 			}
 			if again := (diagRequest{messageType: 1, flags: 2, id: s.id, stateMask: 4, extensionMask: 5}).appendTo(nil, 3); !bytes.Equal(again[netlinkHeaderSize+8:], raw[4:4+socketIDSize]) {
 				t.Error("the request to destroy a socket doesn't name the listed one")
@@ -110,19 +110,19 @@ func TestMalformedKernelMessagesAreRefused(t *testing.T) {
 
 func TestIncompleteSocketIdentityIsInvalid(t *testing.T) {
 	for name, i := range map[string]socketID{
-		"no cookie": wildcardID(familyIPv4, 1883),
+		"no cookie": wildcardSocketID(familyIPv4, 1883),
 		"any cookie": func() socketID {
-			i := wildcardID(familyIPv6, 1883)
+			i := wildcardSocketID(familyIPv6, 1883)
 			binary.NativeEndian.PutUint64(i.raw[socketIDSize-8:], ^uint64(0))
 			return i
 		}(),
 		"no family": func() socketID {
-			i := wildcardID(0, 1883)
+			i := wildcardSocketID(0, 1883)
 			binary.NativeEndian.PutUint64(i.raw[socketIDSize-8:], 1)
 			return i
 		}(),
 	} {
-		if i.isValid() {
+		if i.hasValidCookie() {
 			t.Errorf("%s: this counts as a socket", name)
 		}
 	}
@@ -141,7 +141,7 @@ func TestParseInUseReadsNumberOfSockets(t *testing.T) {
 		{"nothing", "", -1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, err := parseInUse([]byte(c.text))
+			got, err := parseSockstatTCPCount([]byte(c.text))
 			if c.want < 0 && !errors.Is(err, errMalformed) || c.want >= 0 && (err != nil || got != c.want) {
 				t.Errorf("%d: %v", got, err)
 			}
@@ -155,7 +155,7 @@ func FuzzMessages(f *testing.F) {
 	f.Add(append(encodeMessage(20, 1, socket), encodeMessage(messageTypeDone, 1, make([]byte, 4))...))
 	f.Add(encodeMessage(messageTypeError, 1, []byte{254, 255, 255, 255}))
 	f.Add(encodeMessage(20, 1, socket[:50]))
-	original := ConntrackEntry{Source: netip.MustParseAddrPort("10.0.0.1:2"), Destination: netip.MustParseAddrPort("10.0.0.2:80"), protocol: protocolTCP}.appendKey(nil)
+	original := ConntrackEntry{Source: netip.MustParseAddrPort("10.0.0.1:2"), Destination: netip.MustParseAddrPort("10.0.0.2:80"), protocol: protocolTCP}.appendKeyAttributes(nil)
 	reply := bytes.Clone(original)
 	binary.NativeEndian.PutUint16(reply[2:], attrReplyTuple)
 	f.Add(encodeMessage(conntrackGet, 1, slices.Concat(make([]byte, netfilterHeaderSize), original, reply)))

@@ -19,7 +19,7 @@ import (
 func OpenNamespace(path string) (*os.File, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("open the network namespace: %w", translateError(err))
+		return nil, fmt.Errorf("open the network namespace: %w", translateKernelError(err))
 	}
 	var fs unix.Statfs_t
 	err = unix.Fstatfs(int(f.Fd()), &fs)
@@ -31,7 +31,7 @@ func OpenNamespace(path string) (*os.File, error) {
 	default:
 		return f, nil
 	}
-	_ = f.Close() // the file was only read
+	_ = f.Close() // ignore the error, because nothing was written to the file
 	return nil, err
 }
 
@@ -40,7 +40,7 @@ func OpenNamespace(path string) (*os.File, error) {
 func ForEachNamespace(ctx context.Context, dir string, visit func(ns *os.File) error) error {
 	entries, firstErr := os.ReadDir(dir)
 	if firstErr != nil {
-		return fmt.Errorf("look for network namespaces: %w", translateError(firstErr))
+		return fmt.Errorf("look for network namespaces: %w", translateKernelError(firstErr))
 	}
 	for _, entry := range entries {
 		if err := ctx.Err(); err != nil {
@@ -52,7 +52,7 @@ func ForEachNamespace(ctx context.Context, dir string, visit func(ns *os.File) e
 			continue // the namespace is being created or removed
 		case err == nil:
 			err = visit(ns)
-			closeAll(ns)
+			closeFiles(ns)
 		}
 		firstErr = cmp.Or(firstErr, err)
 	}
@@ -79,7 +79,7 @@ func FindNamespace(ctx context.Context, dir string, addresses []netip.Addr) (ns 
 func findNamespaceOnThread(ctx context.Context, dir string, addresses []netip.Addr) (*os.File, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("look for network namespaces: %w", translateError(err))
+		return nil, fmt.Errorf("look for network namespaces: %w", translateKernelError(err))
 	}
 	own, err := os.Stat("/proc/thread-self/ns/net") // use the thread's namespace, because /proc/self may show another one: see runOnDisposableThread
 	if err != nil {
@@ -89,7 +89,7 @@ func findNamespaceOnThread(ctx context.Context, dir string, addresses []netip.Ad
 	var checkErr error // why a namespace couldn't be checked
 	for _, entry := range entries {
 		if err := ctx.Err(); err != nil {
-			closeAll(found)
+			closeFiles(found)
 			return nil, err
 		}
 		ns, err := OpenNamespace(filepath.Join(dir, entry.Name()))
@@ -106,20 +106,20 @@ func findNamespaceOnThread(ctx context.Context, dir string, addresses []netip.Ad
 		}
 		switch {
 		case !has:
-			closeAll(ns)
+			closeFiles(ns)
 		case found == nil:
 			found = ns
 		case isSameFile(found, ns):
-			closeAll(ns) // the same namespace, mounted twice
+			closeFiles(ns) // the same namespace, mounted twice
 		default:
 			err := fmt.Errorf("%w, %v: %s and %s", ErrAmbiguousNamespace, addresses, found.Name(), ns.Name())
-			closeAll(found, ns)
+			closeFiles(found, ns)
 			return nil, err
 		}
 	}
 	switch {
 	case checkErr != nil:
-		closeAll(found)
+		closeFiles(found)
 		return nil, checkErr
 	case found != nil:
 		return found, nil
@@ -127,8 +127,8 @@ func findNamespaceOnThread(ctx context.Context, dir string, addresses []netip.Ad
 	return nil, fmt.Errorf("%w %v among the %d of %s", ErrNoNamespace, addresses, len(entries), dir)
 }
 
-// namespaceHasAddresses reports whether ns has all of the addresses and differs from the namespace own. It
-// leaves the current thread in ns.
+// namespaceHasAddresses reports whether ns has all of the addresses. It returns false if ns is the caller's
+// own namespace, given as own. The current thread stays in ns afterwards.
 func namespaceHasAddresses(ns *os.File, own os.FileInfo, addresses []netip.Addr) (bool, error) {
 	if info, err := ns.Stat(); err != nil || os.SameFile(info, own) {
 		return false, err
@@ -155,10 +155,10 @@ func isSameFile(a, b *os.File) bool {
 	return err == nil && err2 == nil && os.SameFile(x, y)
 }
 
-func closeAll(files ...*os.File) {
+func closeFiles(files ...*os.File) {
 	for _, f := range files {
 		if f != nil {
-			_ = f.Close() // the file was only read
+			_ = f.Close() // ignore the error, because nothing was written to the file
 		}
 	}
 }

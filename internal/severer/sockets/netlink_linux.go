@@ -108,7 +108,8 @@ func (c *netlinkSocket) receiveAll(visit func(netlinkMessage) error) error {
 	}
 }
 
-// discardMessage ignores a message. It serves requests whose response is only success or failure.
+// discardMessage ignores a netlink message. It is the callback for requests whose response only indicates
+// success or failure.
 func discardMessage(netlinkMessage) error { return nil }
 
 // readDatagram reads one datagram, and calls visit for each message in it.

@@ -47,7 +47,7 @@ func ReachableAddresses(ns *os.File, addresses []netip.AddrPort, timeout time.Du
 				continue
 			}
 			pollFDs[i].Fd = -1
-			if result, err := unix.GetsockoptInt(fds[i], unix.SOL_SOCKET, unix.SO_ERROR); err == nil && isPeerResponse(unix.Errno(result)) {
+			if result, err := unix.GetsockoptInt(fds[i], unix.SOL_SOCKET, unix.SO_ERROR); err == nil && isResponseFromRemoteHost(unix.Errno(result)) {
 				reachable = append(reachable, addresses[i])
 			}
 		}
@@ -58,8 +58,8 @@ func ReachableAddresses(ns *os.File, addresses []netip.AddrPort, timeout time.Du
 	return reachable, nil
 }
 
-// isPeerResponse reports whether the result of a connect call comes from the remote host.
-func isPeerResponse(result unix.Errno) bool {
+// isResponseFromRemoteHost reports whether the result of a connect call comes from the remote host.
+func isResponseFromRemoteHost(result unix.Errno) bool {
 	return result == 0 || result == unix.ECONNREFUSED || result == unix.ECONNRESET || result == unix.EPIPE
 }
 

@@ -23,8 +23,8 @@ var (
 	ErrDestroyUnsupported error = destroyUnsupportedError{}
 	// ErrNotPermitted means that this process lacks a capability.
 	ErrNotPermitted = errors.New("not permitted: CAP_NET_ADMIN and CAP_SYS_ADMIN are needed, and SELinux or AppArmor must allow it")
-	// ErrGone means that the socket no longer exists.
-	ErrGone = errors.New("the socket is gone")
+	// ErrSocketGone means that the socket no longer exists.
+	ErrSocketGone = errors.New("the socket is gone")
 	// ErrNotConnected means that the socket isn't a connection.
 	ErrNotConnected = errors.New("not a connection")
 	// ErrNoConntrack means that the kernel doesn't offer its conntrack table.
@@ -115,19 +115,19 @@ type Socket struct {
 	Inode uint32
 	// RetransmitTimeouts is how often in a row the retransmission timer has expired.
 	RetransmitTimeouts uint8
-	// Info is nil if the query didn't request it, or the kernel doesn't provide it.
-	Info *TCPInfo
+	// TCPInfo is nil if the query didn't request it, or the kernel doesn't provide it.
+	TCPInfo *TCPInfo
 
 	id socketID
 }
 
 // TCPInfo has the counters of a connection.
 type TCPInfo struct {
-	// SinceReceived and SinceSent are the times since data last arrived and was last sent, in whole
+	// TimeSinceLastReceive and TimeSinceLastSend are the times since data last arrived and was last sent, in whole
 	// milliseconds.
-	SinceReceived, SinceSent time.Duration
-	// SinceLastAck is the time since any segment with an acknowledgement last arrived.
-	SinceLastAck time.Duration
+	TimeSinceLastReceive, TimeSinceLastSend time.Duration
+	// TimeSinceLastAck is the time since any segment with an acknowledgement last arrived.
+	TimeSinceLastAck time.Duration
 	// RTT is the kernel's estimate of the round-trip time.
 	RTT time.Duration
 	// BytesAcked is the number of sent bytes that the other side has acknowledged. BytesReceived is

@@ -145,10 +145,10 @@ func TestConnectionsOfAllKindsAreListedAndEnded(t *testing.T) {
 			if s.Remote.String() != client.LocalAddr().String() || s.Local.String() != c.to || s.State != sockets.Established || s.Inode == 0 {
 				t.Errorf("got %+v, want the connection of %v", s, client.LocalAddr())
 			}
-			if s.Info == nil || s.Info.BytesReceived != 6 {
-				t.Errorf("got counters %+v", s.Info)
+			if s.TCPInfo == nil || s.TCPInfo.BytesReceived != 6 {
+				t.Errorf("got counters %+v", s.TCPInfo)
 			}
-			if got := mustRefresh(t, conn, s); len(got) != 1 || got[0].Remote != s.Remote || got[0].Local != s.Local || got[0].ReadQueue != 6 || got[0].Info == nil || got[0].Info.BytesReceived != 6 {
+			if got := mustRefresh(t, conn, s); len(got) != 1 || got[0].Remote != s.Remote || got[0].Local != s.Local || got[0].ReadQueue != 6 || got[0].TCPInfo == nil || got[0].TCPInfo.BytesReceived != 6 {
 				t.Errorf("looked up alone: got %+v", got)
 			}
 			if err := conn.Destroy(t.Context(), s); err != nil {
@@ -158,7 +158,7 @@ func TestConnectionsOfAllKindsAreListedAndEnded(t *testing.T) {
 			if got := mustRefresh(t, conn, s); len(got) > 0 {
 				t.Errorf("after it was closed: got %+v", got)
 			}
-			if err := conn.Destroy(t.Context(), s); !errors.Is(err, sockets.ErrGone) {
+			if err := conn.Destroy(t.Context(), s); !errors.Is(err, sockets.ErrSocketGone) {
 				t.Errorf("ending it again: %v", err)
 			}
 			if left := mustList(t, conn, sockets.Query{LocalPort: 1883}); len(left) > 0 {
@@ -366,7 +366,7 @@ func openConnections(tb testing.TB, ns *os.File, n int) {
 
 func TestRefreshKeepsOrderAndOmitsClosedConnections(t *testing.T) {
 	ns := namespacetest.New(t, "10.9.0.1/32", "10.9.0.2/32")
-	const n = 100 // more than lookupBatchSize
+	const n = 100 // more than socketLookupBatchSize
 	openConnections(t, ns, n)
 	conn := mustOpen(t, ns)
 	all := mustList(t, conn, sockets.Query{LocalPort: 1883})

@@ -25,7 +25,7 @@ func RunInNamespace(ns *os.File, f func() error) error {
 // enterNamespace moves the current thread into a namespace. Call it only within runOnDisposableThread.
 func enterNamespace(ns *os.File) error {
 	if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
-		return fmt.Errorf("enter the network namespace %s: %w", ns.Name(), translateError(err))
+		return fmt.Errorf("enter the network namespace %s: %w", ns.Name(), translateKernelError(err))
 	}
 	return nil
 }
@@ -38,8 +38,9 @@ func runOnDisposableThread(f func() error) error {
 		// the wrong namespace.
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			// The first thread of a process never ends. It would stay in the namespace, and
-			// /proc/self would show that. So hold this thread while another one runs f.
+			// This is the process's main thread, which never exits. It would stay in the other namespace, and
+			// /proc/self would show that namespace. So keep the main thread locked while another thread runs
+			// f.
 			done <- runOnDisposableThread(f)
 			runtime.UnlockOSThread()
 			return

@@ -53,7 +53,8 @@ func RerunInIsolatedNetwork(t *testing.T) bool {
 // RerunInIsolatedNetwork has returned true.
 func DropPacketsTo(t *testing.T, address string) {
 	t.Helper()
-	// The rule for local addresses always comes first. Move it behind the one that drops packets.
+	// By default, the routing rule for local addresses has the highest priority. Move it behind the rule that
+	// drops packets.
 	local, first, blackhole := netlink.NewRule(), netlink.NewRule(), netlink.NewRule()
 	local.Priority, local.Table, local.Family = 100, unix.RT_TABLE_LOCAL, unix.AF_INET
 	first.Priority, first.Table, first.Family = 0, unix.RT_TABLE_LOCAL, unix.AF_INET

@@ -78,7 +78,7 @@ func New(t testing.TB, addresses ...string) *os.File {
 			if err != nil {
 				return err
 			}
-			address.Flags |= unix.IFA_F_NODAD // usable without a delay
+			address.Flags |= unix.IFA_F_NODAD // skip duplicate address detection, so that the address is usable at once
 			if err := netlink.AddrAdd(lo, address); err != nil {
 				return fmt.Errorf("add %s: %w", a, err)
 			}
@@ -134,7 +134,7 @@ func runOnDisposableThread(f func() error) error {
 			done <- f()
 			return
 		}
-		done <- runOnDisposableThread(f) // the first thread of a process never ends
+		done <- runOnDisposableThread(f) // the main thread never exits, so run f on another thread
 		runtime.UnlockOSThread()
 	}()
 	return <-done
