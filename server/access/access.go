@@ -27,29 +27,30 @@ import (
 	"github.com/rollcall-dev/rollcall/server/auth"
 )
 
-// DefaultAudience is the audience of ServiceAccount tokens.
+// DefaultAudience is the audience that ServiceAccount tokens must have if Config.Audience is empty.
 const DefaultAudience = "rollcall"
 
 // Config configures an Access. Kubernetes, Namespace, Logger and Registerer are required.
 type Config struct {
 	// Kubernetes is the configuration for requests to the cluster's API server.
 	Kubernetes *rest.Config
-	// Namespace is the namespace of the installation, which contains the Presence of the nodes.
+	// Namespace is the namespace in which Rollcall is installed. It contains the Presence that node agents
+	// connect to.
 	Namespace string
-	// ServiceAccounts enables ServiceAccount tokens. Audience is the audience that they must have; empty:
-	// DefaultAudience.
+	// ServiceAccounts enables authentication with ServiceAccount tokens. Audience is the audience that these
+	// tokens must have, and defaults to DefaultAudience.
 	ServiceAccounts bool
 	Audience        string
-	// Outside is an external issuer of tokens; nil: there is none.
+	// Outside configures an optional token issuer outside the cluster.
 	Outside *Issuer
-	// Suffixes lets a client with a certificate or an external token use its name plus a suffix as its client
-	// ID. A suffix begins with '-', '.' or ':' and consists of A-Z a-z 0-9 . _ : -. That is safe only if no
-	// user's name is another user's name plus such a suffix.
+	// Suffixes lets a client that authenticates with a certificate or an external token append a suffix to
+	// its name to form its client ID. A suffix begins with '-', '.' or ':' and consists of A-Z a-z 0-9 . _ :
+	// -. Enable this only if no user's name equals another user's name plus such a suffix.
 	Suffixes bool
-	// Others is the fallback authenticator for credentials that are neither a token of a known issuer nor a
-	// certificate; nil: such credentials are refused.
+	// Others is an optional fallback authenticator. It gets the credentials that are neither a certificate
+	// nor a token from a known issuer. If it is nil, such credentials are refused.
 	Others auth.Authenticator
-	// Now returns the current time. Tests replace it; nil: time.Now.
+	// Now returns the current time. It defaults to time.Now, and tests replace it.
 	Now func() time.Time
 
 	Logger     *slog.Logger
@@ -76,13 +77,13 @@ func (c *Config) validate() error {
 // Access authenticates clients and authorizes them with the cluster's RBAC rules. It implements
 // auth.Authenticator, auth.Revalidator and auth.Watchers.
 type Access struct {
-	cfg         Config
-	metrics     *metrics
-	issuers     []*tokenIssuer
-	policy      *rbacPolicy
-	rbacWatcher *rbacWatcher
-	reviewer    *accessReviewer
-	principals  principalCache
+	cfg            Config
+	metrics        *metrics
+	issuers        []*tokenIssuer
+	policy         *rbacPolicy
+	rbacWatcher    *rbacWatcher
+	accessReviewer *accessReviewer
+	principalCache principalCache
 }
 
 var (
@@ -115,7 +116,7 @@ func New(cfg Config) (*Access, error) {
 	if err != nil {
 		return nil, fmt.Errorf("access: %w", err)
 	}
-	a.reviewer = newAccessReviewer(checkAccess, a.policy.rights, a)
+	a.accessReviewer = newAccessReviewer(checkAccess, a.policy.cachedRights, a)
 	return a, nil
 }
 
@@ -126,16 +127,16 @@ func (a *Access) Run(ctx context.Context) error {
 		group.Go(func() error { return i.keys.run(ctx) })
 	}
 	group.Go(func() error { return a.rbacWatcher.run(ctx) })
-	group.Go(func() error { return a.reviewer.run(ctx) })
-	group.Go(func() error { return a.principals.run(ctx, a.cfg.Now) })
+	group.Go(func() error { return a.accessReviewer.run(ctx) })
+	group.Go(func() error { return a.principalCache.run(ctx, a.cfg.Now) })
 	return group.Wait()
 }
 
 // errRBACNotSynced means that the informers haven't listed the roles and bindings yet.
 var errRBACNotSynced = errors.New("roles and their bindings are not known yet: check the connection to the Kubernetes API")
 
-// Ready returns nil once clients can be authenticated, and otherwise the reason why not. It stays
-// nil if the Kubernetes API fails later.
+// Ready returns nil once the RBAC rules and the issuers' keys have been loaded, and otherwise an error that
+// says what is missing. A later outage of the Kubernetes API doesn't make Access unready.
 func (a *Access) Ready() error {
 	if !a.rbacWatcher.hasSynced() {
 		return errRBACNotSynced
@@ -150,7 +151,7 @@ func (a *Access) Ready() error {
 
 // Authenticate implements auth.Authenticator.
 func (a *Access) Authenticate(ctx context.Context, c auth.Credentials) (auth.Principal, error) {
-	id, err := a.identify(ctx, c)
+	id, err := a.identifyClient(ctx, c)
 	switch {
 	case errors.Is(err, errUnknownIssuer) && a.cfg.Others != nil:
 		return a.authenticateWithFallback(ctx, c)
@@ -160,14 +161,14 @@ func (a *Access) Authenticate(ctx context.Context, c auth.Credentials) (auth.Pri
 		return auth.Principal{}, errRBACNotSynced
 	}
 	granted := a.effectiveRights(rightsQuery{id.subject, c.Namespace, c.Presence})
-	id.requiresExactID = id.requiresExactID && (!a.cfg.Suffixes || wire.EscapeClientID(c.ClientID) != c.ClientID)
+	id.requiresExactClientID = id.requiresExactClientID && (!a.cfg.Suffixes || wire.EscapeClientID(c.ClientID) != c.ClientID)
 	rights := id.rightsForClientID(c, granted, a.cfg.Namespace)
 	if !rights.Has(auth.Connect) {
 		a.cfg.Logger.Debug("Client has no right to connect with this ID", "user", id.subject.Value().user,
 			"presence", c.Namespace+"/"+c.Presence, "client", c.ClientID, "connect", granted.Has(auth.Connect), "report", granted.Has(auth.Report))
 	}
 	if rights != 0 {
-		a.principals.add(id.subject, a.cfg.Now())
+		a.principalCache.add(id.subject, a.cfg.Now())
 	}
 	return auth.Principal{Name: id.subject.Value().user, Rights: rights}, nil
 }
@@ -199,19 +200,19 @@ func (a *Access) refuseCredential(c auth.Credentials, err error) error {
 
 // Revalidate implements auth.Revalidator.
 func (a *Access) Revalidate(namespace, presence, principal string) auth.Rights {
-	subject, ok := a.principals.lookUp(principal, a.cfg.Now())
+	subject, ok := a.principalCache.lookUp(principal, a.cfg.Now())
 	switch {
 	case ok:
 		return a.effectiveRights(rightsQuery{subject, namespace, presence})
 	case hasReservedPrefix(principal):
-		return 0 // the cache entry expired while this process was paused, so the client must authenticate again
+		return 0 // the principal's cache entry has expired, which happens if this process was paused; make the client authenticate again
 	}
 	return auth.AllRights // the principal comes from the fallback authenticator (Config.Others), not from RBAC
 }
 
 // MayWatch implements auth.Watchers.
 func (a *Access) MayWatch(namespace, presence, principal string) bool {
-	subject, ok := a.principals.lookUp(principal, a.cfg.Now())
+	subject, ok := a.principalCache.lookUp(principal, a.cfg.Now())
 	switch {
 	case ok:
 		return a.effectiveRights(rightsQuery{subject, namespace, presence}).Has(auth.Watch)
@@ -224,10 +225,10 @@ func (a *Access) MayWatch(namespace, presence, principal string) bool {
 
 // rightsQuery identifies a subject and the Presence on which its rights are looked up.
 type rightsQuery struct {
-	subject             subjectHandle
+	subject             internedSubject
 	namespace, presence string
 }
 
 func (a *Access) effectiveRights(q rightsQuery) auth.Rights {
-	return a.reviewer.effectiveRights(q, a.policy.rights(q))
+	return a.accessReviewer.effectiveRights(q, a.policy.cachedRights(q))
 }

@@ -19,48 +19,50 @@ import (
 
 // +kubebuilder:rbac:groups=authentication.k8s.io,resources=tokenreviews,verbs=create
 
-// issuerReviewTTL is how long an additional issuer stays accepted without another TokenReview.
-const issuerReviewTTL = 10 * time.Minute
+// acceptedIssuerTTL is how long the API server's acceptance of a token issuer is cached before another
+// TokenReview is sent.
+const acceptedIssuerTTL = 10 * time.Minute
 
-// additionalIssuers tracks the cluster's other issuers of ServiceAccount tokens. An API server accepts the
-// tokens of each --service-account-issuer, but publishes only the first issuer, which signs new tokens. So
-// this package sends a TokenReview to find out whether the API server accepts another issuer. It reviews only
-// tokens that the cluster's keys verify.
-type additionalIssuers struct {
+// additionalIssuerChecker finds out whether the cluster accepts ServiceAccount tokens from an issuer that it
+// doesn't publish. The API server accepts every --service-account-issuer, but publishes only the first one.
+// For any other issuer, the checker sends a TokenReview. It does so only for tokens that are signed with the
+// cluster's keys.
+type additionalIssuerChecker struct {
 	// reviewToken asks the API server whether it accepts a token.
-	reviewToken      func(ctx context.Context, token string) (bool, error)
-	now              func() time.Time
-	log              *slog.Logger
-	reviewLimiter    *rate.Limiter  // limits TokenReviews, because a client may send the same old token again and again
-	forbiddenWarning rate.Sometimes // limits the warnings about a missing permission for TokenReviews
+	reviewToken         func(ctx context.Context, token string) (bool, error)
+	now                 func() time.Time
+	log                 *slog.Logger
+	tokenReviewLimiter  *rate.Limiter  // limits TokenReviews, because a client may send the same old token again and again
+	forbiddenLogLimiter rate.Sometimes // limits the warnings about a missing permission for TokenReviews
 
 	mu                 sync.Mutex
-	acceptedAtByIssuer map[string]time.Time // when the API server last accepted a token
+	acceptedAtByIssuer map[string]time.Time // when the API server last accepted a token from each issuer
 }
 
-func newAdditionalIssuers(review func(ctx context.Context, token string) (bool, error), now func() time.Time, log *slog.Logger) *additionalIssuers {
-	return &additionalIssuers{reviewToken: review, now: now, log: log, reviewLimiter: rate.NewLimiter(1, 10), forbiddenWarning: rate.Sometimes{Interval: time.Minute}, acceptedAtByIssuer: map[string]time.Time{}}
+func newAdditionalIssuerChecker(review func(ctx context.Context, token string) (bool, error), now func() time.Time, log *slog.Logger) *additionalIssuerChecker {
+	return &additionalIssuerChecker{reviewToken: review, now: now, log: log, tokenReviewLimiter: rate.NewLimiter(1, 10), forbiddenLogLimiter: rate.Sometimes{Interval: time.Minute}, acceptedAtByIssuer: map[string]time.Time{}}
 }
 
-// checkIssuer returns nil if the cluster accepts tokens of an issuer. The cluster's keys must have verified
-// the token. While the API server is down, its last answer applies.
-func (f *additionalIssuers) checkIssuer(ctx context.Context, issuer, token string) error {
+// checkIssuer returns nil if the API server accepts tokens from an issuer. The caller must already have
+// verified the token's signature with the cluster's keys. While the API server is down, an issuer that was
+// accepted before stays accepted.
+func (f *additionalIssuerChecker) checkIssuer(ctx context.Context, issuer, token string) error {
 	now := f.now()
 	f.mu.Lock()
 	acceptedAt, wasAccepted := f.acceptedAtByIssuer[issuer]
 	f.mu.Unlock()
-	if wasAccepted && now.Sub(acceptedAt) < issuerReviewTTL {
+	if wasAccepted && now.Sub(acceptedAt) < acceptedIssuerTTL {
 		return nil
 	}
 	accepted, err := false, errKeysUnavailable
-	if f.reviewLimiter.AllowN(now, 1) {
+	if f.tokenReviewLimiter.AllowN(now, 1) {
 		accepted, err = f.reviewToken(ctx, token)
 	}
 	switch {
 	case err != nil && wasAccepted:
 		return nil
 	case apierrors.IsForbidden(err):
-		f.forbiddenWarning.Do(func() {
+		f.forbiddenLogLimiter.Do(func() {
 			f.log.Warn("Tokens of another service account issuer are refused: the server may not create tokenreviews. Grant it in ClusterRole rollcall-server",
 				"issuer", issuer, "error", err)
 		})
@@ -70,7 +72,7 @@ func (f *additionalIssuers) checkIssuer(ctx context.Context, issuer, token strin
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !accepted { // the refusal may concern only this token, so the issuer's next token is reviewed again
+	if !accepted { // don't cache the rejection, because it may apply only to this token and not to its issuer
 		delete(f.acceptedAtByIssuer, issuer)
 		return errUnknownIssuer
 	}
@@ -78,22 +80,22 @@ func (f *additionalIssuers) checkIssuer(ctx context.Context, issuer, token strin
 	return nil
 }
 
-// identifyByAdditionalIssuer identifies a service account by a token of an issuer that the
-// cluster doesn't publish.
+// identifyByAdditionalIssuer returns the identity in a ServiceAccount token whose issuer differs from the
+// issuer in the cluster's discovery document.
 func (a *Access) identifyByAdditionalIssuer(ctx context.Context, token *jwt.JSONWebToken, raw, issuer string) (clientIdentity, error) {
 	for _, i := range a.issuers {
-		if i.additionalIssuers == nil {
+		if i.additionalIssuerChecker == nil {
 			continue
 		}
 		id, err := i.verifyWithKeys(token, i.keys.cachedKeysByID(token.Headers[0].KeyID), issuer, a.cfg.Now())
 		var r *credentialError
 		switch {
 		case errors.As(err, &r) && r.reason == reasonBadSignature:
-			continue // the token isn't for this cluster
+			continue // the token isn't signed with this cluster's keys
 		case err != nil:
 			return clientIdentity{}, err
 		}
-		return id, i.additionalIssuers.checkIssuer(ctx, issuer, raw)
+		return id, i.additionalIssuerChecker.checkIssuer(ctx, issuer, raw)
 	}
 	return clientIdentity{}, errUnknownIssuer
 }

@@ -179,9 +179,9 @@ func TestServiceAccountAccessFollowsRBAC(t *testing.T) {
 	}
 
 	cluster.eventually("the API server has confirmed the rights", func() bool {
-		return testutil.ToFloat64(cluster.metrics.accessReviews.WithLabelValues(reviewSame)) >= 3
+		return testutil.ToFloat64(cluster.metrics.accessReviews.WithLabelValues(reviewOutcomeMatch)) >= 3
 	})
-	if n := testutil.ToFloat64(cluster.metrics.accessReviews.WithLabelValues(reviewDifferent)); n != 0 {
+	if n := testutil.ToFloat64(cluster.metrics.accessReviews.WithLabelValues(reviewOutcomeMismatch)); n != 0 {
 		t.Errorf("the API server disagrees about %v rights, want none", n)
 	}
 

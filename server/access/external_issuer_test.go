@@ -38,7 +38,7 @@ func TestClientIDMustMatchExternalToken(t *testing.T) {
 		Outside: &Issuer{Name: "https://idp.test", Audience: "rollcall", Keys: file},
 	})
 	cluster.mustSucceed(err)
-	cluster.bindRole("im", "rollcall-client", rbacv1.Subject{Kind: rbacv1.GroupKind, APIGroup: rbacv1.GroupName, Name: jwtGroup})
+	cluster.bindRole("im", "rollcall-client", rbacv1.Subject{Kind: rbacv1.GroupKind, APIGroup: rbacv1.GroupName, Name: jwtUsersGroup})
 
 	st, err := store.Open(t.Context(), store.Config{Endpoints: storetest.StartEtcd(t), Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()})
 	cluster.mustSucceed(err)

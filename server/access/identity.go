@@ -11,58 +11,59 @@ import (
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
 
-// These prefixes show where a user or a group comes from: a client certificate, a token from
-// outside the cluster, or a ServiceAccount.
+// These prefixes of RBAC user and group names show how a client has authenticated: with a certificate, an
+// external JWT, or a ServiceAccount token.
 const (
-	certificatePrefix    = "certificate:"
-	jwtPrefix            = "jwt:"
-	serviceAccountPrefix = "system:serviceaccount:"
-	// All clients with a certificate are in certificateGroup. All clients with an external token are in
-	// jwtGroup.
-	certificateGroup = "rollcall:certificates"
-	jwtGroup         = "rollcall:jwts"
+	certificateUserPrefix = "certificate:"
+	jwtUserPrefix         = "jwt:"
+	serviceAccountPrefix  = "system:serviceaccount:"
+	// All clients with a certificate are in certificateUsersGroup. All clients with an external token are in
+	// jwtUsersGroup.
+	certificateUsersGroup = "rollcall:certificates"
+	jwtUsersGroup         = "rollcall:jwts"
 )
 
 // hasReservedPrefix reports whether a user name begins with the prefix for certificates, external tokens or
 // ServiceAccounts.
 func hasReservedPrefix(name string) bool {
-	return strings.HasPrefix(name, certificatePrefix) || strings.HasPrefix(name, jwtPrefix) || strings.HasPrefix(name, serviceAccountPrefix)
+	return strings.HasPrefix(name, certificateUserPrefix) || strings.HasPrefix(name, jwtUserPrefix) || strings.HasPrefix(name, serviceAccountPrefix)
 }
 
 // rbacSubject is a user with its groups, for RBAC.
 type rbacSubject struct {
 	user string
-	// groups has the sorted group names, each followed by a newline. A string keeps the struct comparable.
-	groups string
+	// joinedGroups holds the sorted group names, each followed by a newline. It is a string rather than a
+	// slice, so that the struct is comparable.
+	joinedGroups string
 }
 
-// subjectHandle is an interned subject: equal subjects have equal handles and share their memory.
-type subjectHandle = unique.Handle[rbacSubject]
+// internedSubject is an interned subject: equal subjects have equal handles and share their memory.
+type internedSubject = unique.Handle[rbacSubject]
 
-func newSubject(user string, groups []string) subjectHandle {
+func newSubject(user string, groups []string) internedSubject {
 	groups = slices.Clone(groups)
 	groups = slices.DeleteFunc(groups, func(g string) bool { return strings.Contains(g, "\n") })
 	slices.Sort(groups)
 	s := rbacSubject{user: user}
 	for _, g := range slices.Compact(groups) {
-		s.groups += g + "\n"
+		s.joinedGroups += g + "\n"
 	}
 	return unique.Make(s)
 }
 
 func (s rbacSubject) groupList() []string {
-	return strings.Split(strings.TrimSuffix(s.groups, "\n"), "\n")
+	return strings.Split(strings.TrimSuffix(s.joinedGroups, "\n"), "\n")
 }
 
 // clientIdentity is the result of verifying a credential.
 type clientIdentity struct {
-	subject subjectHandle
-	// clientIDs are the client IDs that the credential allows.
-	clientIDs []string
-	// requiresExactID reports whether the client ID must equal one of clientIDs, without a suffix. Outside
-	// the cluster, one user's name may begin with another's: "alice.smith" isn't "alice".
-	requiresExactID bool
-	// nodeName is the node of the token's pod; empty: unknown.
+	subject internedSubject
+	// allowedClientIDs are the client IDs that the credential allows.
+	allowedClientIDs []string
+	// requiresExactClientID forbids adding a suffix to one of allowedClientIDs. It is needed for users
+	// outside the cluster, where "alice.smith" may be a different user from "alice".
+	requiresExactClientID bool
+	// nodeName is the node that runs the pod to which the token is bound. It is empty if the node is unknown.
 	nodeName string
 }
 
@@ -70,10 +71,10 @@ func serviceAccountIdentity(namespace, name, pod, node string) clientIdentity {
 	i := clientIdentity{
 		subject: newSubject(serviceAccountPrefix+namespace+":"+name,
 			[]string{"system:serviceaccounts", "system:serviceaccounts:" + namespace, "system:authenticated"}),
-		clientIDs: []string{name}, nodeName: node,
+		allowedClientIDs: []string{name}, nodeName: node,
 	}
 	if pod != "" {
-		i.clientIDs = append(i.clientIDs, pod)
+		i.allowedClientIDs = append(i.allowedClientIDs, pod)
 	}
 	return i
 }
@@ -84,18 +85,18 @@ func certificateIdentity(c *x509.Certificate) (clientIdentity, error) {
 	if name == "" {
 		return clientIdentity{}, &credentialError{reasonInvalidName}
 	}
-	groups := []string{certificateGroup}
+	groups := []string{certificateUsersGroup}
 	for _, o := range c.Subject.Organization {
-		groups = append(groups, certificatePrefix+o)
+		groups = append(groups, certificateUserPrefix+o)
 	}
-	return clientIdentity{subject: newSubject(certificatePrefix+name, groups), clientIDs: []string{name}, requiresExactID: true}, nil
+	return clientIdentity{subject: newSubject(certificateUserPrefix+name, groups), allowedClientIDs: []string{name}, requiresExactClientID: true}, nil
 }
 
-// provesClientID reports whether the credential allows a client ID. The ID must be one of clientIDs. Unless
-// requiresExactID is set, it may also have a suffix that begins with '-', '.' or ':'.
-func (i clientIdentity) provesClientID(client string) bool {
-	return slices.ContainsFunc(i.clientIDs, func(name string) bool {
-		return name != "" && (client == name || !i.requiresExactID && isNameWithSuffix(client, name))
+// allowsClientID reports whether the credential allows a client ID. The ID must be one of allowedClientIDs. Unless
+// requiresExactClientID is set, it may also have a suffix that begins with '-', '.' or ':'.
+func (i clientIdentity) allowsClientID(client string) bool {
+	return slices.ContainsFunc(i.allowedClientIDs, func(name string) bool {
+		return name != "" && (client == name || !i.requiresExactClientID && isNameWithSuffix(client, name))
 	})
 }
 
@@ -105,8 +106,9 @@ func isNameWithSuffix(client, name string) bool {
 	return ok && rest != "" && strings.IndexByte("-.:", rest[0]) >= 0
 }
 
-// isOwnNodeAgent reports whether a client ID belongs to the agent or the severer on the identity's node.
-func (i clientIdentity) isOwnNodeAgent(client string) bool {
+// isAgentOnOwnNode reports whether a client ID is one of the IDs that Rollcall's node agent and severer use
+// on the node that the credential is bound to.
+func (i clientIdentity) isAgentOnOwnNode(client string) bool {
 	if i.nodeName == "" {
 		return false
 	}
@@ -115,21 +117,22 @@ func (i clientIdentity) isOwnNodeAgent(client string) bool {
 		client == severerID+":0" || client == severerID+":1"
 }
 
-// rightsForClientID reduces the rights that RBAC has granted to those that apply to one client ID. Only
-// agents may report, and only about their own node, even if they may impersonate clients.
+// rightsForClientID narrows the rights granted by RBAC to those that the client has with its client ID. The
+// right to report is kept only for a node agent that uses an ID of its own node. The right to impersonate
+// doesn't lift this restriction.
 func (i clientIdentity) rightsForClientID(c auth.Credentials, granted auth.Rights, installNamespace string) auth.Rights {
 	if c.Kind == presences.Nodes {
 		const needed = auth.Connect | auth.Report
-		if c.Namespace == installNamespace && i.isOwnNodeAgent(c.ClientID) && granted.Has(needed) {
+		if c.Namespace == installNamespace && i.isAgentOnOwnNode(c.ClientID) && granted.Has(needed) {
 			return needed
 		}
 		return 0
 	}
 	rights := granted &^ (auth.Report | auth.Impersonate)
 	switch {
-	case i.provesClientID(c.ClientID):
+	case i.allowsClientID(c.ClientID):
 	case granted.Has(auth.Impersonate):
-		rights |= auth.Impersonate // the client ID isn't proved, so the session must end if this right is revoked
+		rights |= auth.Impersonate // the credential doesn't allow this client ID by itself, so the session must end if impersonation is revoked
 	default:
 		rights &^= auth.Connect
 	}

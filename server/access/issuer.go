@@ -50,8 +50,8 @@ func (a *Access) newClusterIssuer() (*tokenIssuer, error) {
 		return nil, err
 	}
 	return &tokenIssuer{
-		displayName: "the cluster", keys: a.newIssuerKeyCache("cluster", fetch), audience: a.cfg.Audience, identify: identifyServiceAccount,
-		additionalIssuers: newAdditionalIssuers(review, a.cfg.Now, a.cfg.Logger),
+		displayName: "the cluster", keys: a.newIssuerKeyCache("cluster", fetch), audience: a.cfg.Audience, identityFromClaims: identifyServiceAccount,
+		additionalIssuerChecker: newAdditionalIssuerChecker(review, a.cfg.Now, a.cfg.Logger),
 	}, nil
 }
 
@@ -73,7 +73,7 @@ func (a *Access) newIssuerKeyCache(label string, fetch func(context.Context) (is
 // the token is bound to.
 func identifyServiceAccount(p verifiedClaims) (clientIdentity, error) {
 	claimAt := func(path ...string) string {
-		value := p.raw["kubernetes.io"]
+		value := p.allClaims["kubernetes.io"]
 		for _, name := range path {
 			object, _ := value.(map[string]any)
 			value = object[name]
@@ -91,18 +91,20 @@ func identifyServiceAccount(p verifiedClaims) (clientIdentity, error) {
 // Issuer configures an external issuer of tokens (JWT), for clients outside the cluster. For RBAC, the user
 // of such a client is "jwt:NAME", and its group is "rollcall:jwts".
 type Issuer struct {
-	// Name is the issuer (iss) and Audience the audience (aud) of its tokens. A slash at the
-	// end of Name doesn't matter.
+	// Name is the issuer claim (iss) and Audience is the audience claim (aud) that tokens must have. A
+	// trailing slash in Name is ignored.
 	Name, Audience string
-	// Also lists aliases of Name. Tokens that name an alias as their issuer are signed with the same keys.
+	// Also lists other values of the issuer claim (iss) to accept. Tokens with these values are verified with
+	// the same keys.
 	Also []string
 	// Keys is the file or https URL of the issuer's public keys, as JWKS or PEM. If Keys is empty, the URL
 	// comes from the issuer's discovery document, and Name must be an https URL.
 	Keys string
-	// Claim is the claim that contains the client's name; empty: sub. Groups is the claim that contains its
-	// groups, which are "jwt:GROUP" for RBAC; empty: none. A dot separates the names of nested objects.
+	// Claim names the token claim that holds the user name, "sub" by default. Groups optionally names the
+	// claim that holds the user's groups, which appear in RBAC as "jwt:GROUP". In both fields, dots select
+	// nested claims.
 	Claim, Groups string
-	// HTTP is the client that fetches the keys. Tests replace it; nil: a new client.
+	// HTTP is the HTTP client that fetches the keys. It defaults to a new client, and tests replace it.
 	HTTP *http.Client
 }
 
@@ -133,7 +135,7 @@ func (a *Access) newExternalIssuer(config Issuer) *tokenIssuer {
 		return issuerKeySet{config.Name, keys}, nil
 	}
 	return &tokenIssuer{
-		displayName: config.Name, aliases: config.Also, keys: a.newIssuerKeyCache("outside", fetch), audience: config.Audience, identify: config.identify,
+		displayName: config.Name, aliases: config.Also, keys: a.newIssuerKeyCache("outside", fetch), audience: config.Audience, identityFromClaims: config.identityFromClaims,
 	}
 }
 
@@ -149,11 +151,11 @@ func (i *Issuer) readKeys(ctx context.Context) ([]byte, error) {
 		Issuer string `json:"issuer"`
 		Keys   string `json:"jwks_uri"`
 	}
-	_ = json.Unmarshal(raw, &discovery) // keys in PEM aren't JSON
+	_ = json.Unmarshal(raw, &discovery) // ignore the error, because the response may hold PEM keys instead of JSON
 	if discovery.Keys == "" {
 		return raw, nil
 	}
-	if aliases := (&tokenIssuer{aliases: i.Also}); !aliases.matchesName(discovery.Issuer, i.Name) {
+	if aliases := (&tokenIssuer{aliases: i.Also}); !aliases.matchesIssuerClaim(discovery.Issuer, i.Name) {
 		return nil, fmt.Errorf("the discovery document is that of issuer %q, not of %q: correct --jwt-issuer", discovery.Issuer, i.Name)
 	}
 	if !strings.HasPrefix(discovery.Keys, "https://") {
@@ -182,25 +184,25 @@ func (i *Issuer) httpGet(ctx context.Context, address string) ([]byte, error) {
 	return raw, err
 }
 
-func (i *Issuer) identify(p verifiedClaims) (clientIdentity, error) {
-	name, _ := lookUpClaim(p.raw, i.Claim).(string)
+func (i *Issuer) identityFromClaims(p verifiedClaims) (clientIdentity, error) {
+	name, _ := lookUpClaim(p.allClaims, i.Claim).(string)
 	if name == "" {
 		return clientIdentity{}, &credentialError{reasonInvalidName}
 	}
-	groups := []string{jwtGroup}
+	groups := []string{jwtUsersGroup}
 	if i.Groups != "" {
-		claim := lookUpClaim(p.raw, i.Groups)
+		claim := lookUpClaim(p.allClaims, i.Groups)
 		listed, _ := claim.([]any)
 		if one, ok := claim.(string); ok { // some issuers write a single group as a string, not as a list
 			listed = []any{one}
 		}
 		for _, g := range listed {
 			if s, ok := g.(string); ok {
-				groups = append(groups, jwtPrefix+s)
+				groups = append(groups, jwtUserPrefix+s)
 			}
 		}
 	}
-	return clientIdentity{subject: newSubject(jwtPrefix+name, groups), clientIDs: []string{name}, requiresExactID: true}, nil
+	return clientIdentity{subject: newSubject(jwtUserPrefix+name, groups), allowedClientIDs: []string{name}, requiresExactClientID: true}, nil
 }
 
 // lookUpClaim returns the claim with exactly this name, or else treats the name as a dot-separated path into

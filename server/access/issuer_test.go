@@ -67,7 +67,7 @@ func TestIssuerKeysAreReadInCommonFormats(t *testing.T) {
 					t.Fatal(err)
 				}
 				token := s.sign(t, claims{"iss": "https://login.example.org/", "aud": []string{"fleet", "other"}, "exp": testUnixTime + 60, "sub": "car-1"})
-				if _, err := a.identify(t.Context(), auth.Credentials{Password: []byte(token)}); err != nil {
+				if _, err := a.identifyClient(t.Context(), auth.Credentials{Password: []byte(token)}); err != nil {
 					t.Error(err)
 				}
 			})
@@ -119,7 +119,7 @@ func TestIssuerAliasesAreAccepted(t *testing.T) {
 			t.Fatal(err)
 		}
 		token := s.sign(t, claims{"iss": c.iss, "aud": "fleet", "exp": testUnixTime + 60, "sub": "car-1", "groups": "cars"})
-		id, err := a.identify(t.Context(), auth.Credentials{Password: []byte(token)})
+		id, err := a.identifyClient(t.Context(), auth.Credentials{Password: []byte(token)})
 		if (err == nil) != c.want {
 			t.Errorf("issuer %q, iss %q: %v, want %v", c.issuer, c.iss, err, c.want)
 		}

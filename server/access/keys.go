@@ -24,16 +24,16 @@ const (
 	// keyRefreshInterval is how often keys are fetched. A revoked key is accepted for at most that
 	// long.
 	keyRefreshInterval = 10 * time.Minute
-	// minKeyRefreshInterval is the shortest time between two fetches for unknown keys. Any client can
-	// name an unknown key in a token, and must not cause a fetch each time.
+	// minKeyRefreshInterval limits how often a token with an unknown key ID triggers a fetch of the issuer's
+	// keys. Without the limit, any client could cause a fetch with every token that it sends.
 	minKeyRefreshInterval = 10 * time.Second
-	// After a failed fetch, the next fetch comes after a random time between minFetchBackoff and
-	// maxFetchBackoff.
-	minFetchBackoff, maxFetchBackoff = time.Second, time.Minute
-	keyFetchTimeout                  = 10 * time.Second
-	// maxFetchWaiters limits how many clients wait for a fetch, so that they don't use up all workers that
-	// check credentials. Further clients get a temporary error and try again.
-	maxFetchWaiters = 32
+	// After a failed fetch, the next fetch comes after a random time between minKeyFetchBackoff and
+	// maxKeyFetchBackoff.
+	minKeyFetchBackoff, maxKeyFetchBackoff = time.Second, time.Minute
+	keyFetchTimeout                        = 10 * time.Second
+	// maxKeyFetchWaiters limits how many clients may wait for an issuer's keys to be fetched, so that waiting
+	// clients don't occupy all authentication workers. Additional clients get a temporary error and retry.
+	maxKeyFetchWaiters = 32
 )
 
 // issuerKeySet has the name and the keys that an issuer publishes.
@@ -45,23 +45,23 @@ type issuerKeySet struct {
 // keyCache holds the public keys of one issuer. While the issuer is unreachable, the last fetched keys stay
 // valid.
 type keyCache struct {
-	fetch      func(context.Context) (issuerKeySet, error)
-	now        func() time.Time
-	log        *slog.Logger
-	countFetch func(err error) // updates the metric
+	fetchKeys         func(context.Context) (issuerKeySet, error)
+	now               func() time.Time
+	log               *slog.Logger
+	recordFetchMetric func(err error)
 
-	refreshRequested chan struct{} // holds a value if a token has named an unknown key
+	refreshRequested chan struct{} // signaled when a token has an unknown key ID
 
-	mu              sync.Mutex
-	keySet          *issuerKeySet // nil until the first successful fetch
-	lastFetchAt     time.Time     // when the last fetch ended
-	lastFetchFailed bool
-	fetchDone       chan struct{} // closed and replaced when a fetch ends
-	fetchWaiters    int           // how many clients wait for fetchDone
+	mu               sync.Mutex
+	keySet           *issuerKeySet // nil until the first successful fetch
+	lastFetchAt      time.Time     // when the last fetch ended
+	lastFetchFailed  bool
+	fetchDone        chan struct{} // closed and replaced when a fetch ends
+	fetchWaiterCount int           // how many clients wait for fetchDone
 }
 
 func newKeyCache(fetch func(context.Context) (issuerKeySet, error), now func() time.Time, log *slog.Logger, countFetch func(error)) *keyCache {
-	return &keyCache{fetch: fetch, now: now, log: log, countFetch: countFetch, refreshRequested: make(chan struct{}, 1), fetchDone: make(chan struct{})}
+	return &keyCache{fetchKeys: fetch, now: now, log: log, recordFetchMetric: countFetch, refreshRequested: make(chan struct{}, 1), fetchDone: make(chan struct{})}
 }
 
 // run fetches keys until the context ends.
@@ -70,7 +70,7 @@ func (k *keyCache) run(ctx context.Context) error {
 		wait := keyRefreshInterval
 		if err := k.refresh(ctx); err != nil && ctx.Err() == nil {
 			k.log.Warn("Can't fetch the keys of a token issuer, using the last known ones", "error", err)
-			wait = rand.N(min(minFetchBackoff<<min(failures, 10), maxFetchBackoff)) + minFetchBackoff/2
+			wait = rand.N(min(minKeyFetchBackoff<<min(failures, 10), maxKeyFetchBackoff)) + minKeyFetchBackoff/2
 			failures++
 		} else {
 			failures = 0
@@ -89,8 +89,8 @@ func (k *keyCache) run(ctx context.Context) error {
 func (k *keyCache) refresh(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, keyFetchTimeout)
 	defer cancel()
-	p, err := k.fetch(ctx)
-	k.countFetch(err)
+	p, err := k.fetchKeys(ctx)
+	k.recordFetchMetric(err)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.lastFetchAt, k.lastFetchFailed = k.now(), err != nil
@@ -98,7 +98,7 @@ func (k *keyCache) refresh(ctx context.Context) error {
 		k.keySet = &p
 	}
 	select {
-	case <-k.refreshRequested: // this fetch satisfies the pending request
+	case <-k.refreshRequested: // discard a pending refresh request, because this fetch has just served it
 	default:
 	}
 	close(k.fetchDone)
@@ -117,7 +117,7 @@ var errKeysUnavailable = errors.New("the issuer's keys cannot be fetched now")
 
 // issuerName returns the name that the issuer publishes.
 func (k *keyCache) issuerName(ctx context.Context) (string, error) {
-	if _, err := k.findOrAwaitFetch(ctx, func(issuerKeySet) bool { return true }); err != nil {
+	if _, err := k.matchKeysOrRefetch(ctx, func(issuerKeySet) bool { return true }); err != nil {
 		return "", err
 	}
 	k.mu.Lock()
@@ -129,7 +129,7 @@ func (k *keyCache) issuerName(ctx context.Context) (string, error) {
 // is empty. If it finds none, it waits for another fetch.
 func (k *keyCache) keysByID(ctx context.Context, id string) ([]jose.JSONWebKey, error) {
 	var found []jose.JSONWebKey
-	_, err := k.findOrAwaitFetch(ctx, func(p issuerKeySet) bool {
+	_, err := k.matchKeysOrRefetch(ctx, func(p issuerKeySet) bool {
 		found = p.keysByID(id)
 		return len(found) > 0
 	})
@@ -153,7 +153,7 @@ func (k *keyCache) cachedKeysByID(id string) []jose.JSONWebKey {
 	return slices.DeleteFunc(slices.Clone(k.keySet.keys), func(key jose.JSONWebKey) bool { return key.KeyID != "" })
 }
 
-// keysByID returns the keys with an ID, or all keys if the ID is empty.
+// keysByID returns the keys that have the given key ID, or all keys if id is empty.
 func (p issuerKeySet) keysByID(id string) []jose.JSONWebKey {
 	var found []jose.JSONWebKey
 	for _, key := range p.keys {
@@ -164,17 +164,17 @@ func (p issuerKeySet) keysByID(id string) []jose.JSONWebKey {
 	return found
 }
 
-// findOrAwaitFetch reports whether match returns true for the issuer's key set. If match returns false and
-// another fetch may help, findOrAwaitFetch waits for that fetch and calls match again.
-func (k *keyCache) findOrAwaitFetch(ctx context.Context, match func(issuerKeySet) bool) (bool, error) {
+// matchKeysOrRefetch reports whether match returns true for the issuer's keys. If the cached keys don't match
+// and weren't fetched recently, it requests a new fetch, waits for it, and tries once more.
+func (k *keyCache) matchKeysOrRefetch(ctx context.Context, match func(issuerKeySet) bool) (bool, error) {
 	for hasWaited := false; ; hasWaited = true {
 		k.mu.Lock()
 		ok := k.keySet != nil && match(*k.keySet)
 		fetchedRecently := hasWaited || !k.lastFetchAt.IsZero() && k.now().Sub(k.lastFetchAt) < minKeyRefreshInterval
 		failed, fetchDone := k.lastFetchFailed || k.keySet == nil, k.fetchDone
-		tooManyWaiters := k.fetchWaiters >= maxFetchWaiters
+		tooManyWaiters := k.fetchWaiterCount >= maxKeyFetchWaiters
 		if !ok && !fetchedRecently && !tooManyWaiters {
-			k.fetchWaiters++
+			k.fetchWaiterCount++
 			timing.Wake(k.refreshRequested)
 		}
 		k.mu.Unlock()
@@ -194,7 +194,7 @@ func (k *keyCache) awaitFetch(ctx context.Context, fetchDone <-chan struct{}) bo
 	defer func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		k.fetchWaiters--
+		k.fetchWaiterCount--
 	}()
 	select {
 	case <-fetchDone:
@@ -214,15 +214,15 @@ func parseKeys(raw []byte) ([]jose.JSONWebKey, error) {
 	if bytes.Contains(raw, []byte("-----BEGIN ")) {
 		return parsePEM(raw)
 	}
-	// Parse each key separately, because one of an unknown type must not make the others fail.
+	// Parse each key separately, so that a key of an unknown type doesn't invalidate the whole set.
 	var set struct {
-		Keys []json.RawMessage `json:"keys"`
-		Kind string            `json:"kty"`
+		Keys    []json.RawMessage `json:"keys"`
+		KeyType string            `json:"kty"`
 	}
 	if err := json.Unmarshal(raw, &set); err != nil {
 		return nil, fmt.Errorf("neither a JWKS nor keys in PEM: %w", err)
 	}
-	if set.Kind != "" {
+	if set.KeyType != "" {
 		set.Keys = append(set.Keys, raw)
 	}
 	var usable []jose.JSONWebKey

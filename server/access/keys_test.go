@@ -50,7 +50,7 @@ func TestRotatedIssuerKeysAreFetched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeKeyEndpoint{keys: []jose.JSONWebKey{first.publicKey()}}
 		k := newKeyCache(p.fetch, time.Now, slog.New(slog.DiscardHandler), func(error) {})
-		a := newOfflineAccess(time.Now, &tokenIssuer{displayName: "test", keys: k, audience: "rollcall", identify: identifyServiceAccount})
+		a := newOfflineAccess(time.Now, &tokenIssuer{displayName: "test", keys: k, audience: "rollcall", identityFromClaims: identifyServiceAccount})
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- k.run(ctx) }()
@@ -59,7 +59,7 @@ func TestRotatedIssuerKeysAreFetched(t *testing.T) {
 			defer cancel()
 			now := time.Now().Unix()
 			token := s.sign(t, podClaims(claims{"exp": now + 3600, "nbf": now, "iat": now}))
-			_, err := a.identify(ctx, auth.Credentials{Password: []byte(token)})
+			_, err := a.identifyClient(ctx, auth.Credentials{Password: []byte(token)})
 			return err
 		}
 		check := func(what string, err error, want error) {
@@ -92,7 +92,7 @@ func TestRotatedIssuerKeysAreFetched(t *testing.T) {
 		check("a known key while the issuer is away", try(first), nil)
 		check("an unknown key while the issuer is away", try(third), errKeysUnavailable)
 		p.set(false, second.publicKey())
-		time.Sleep(2 * maxFetchBackoff)
+		time.Sleep(2 * maxKeyFetchBackoff)
 		check("a key that the issuer has removed", try(first), errRefused)
 		check("a key that the issuer has kept", try(second), nil)
 		cancel()
@@ -118,7 +118,7 @@ func TestHungIssuerDelaysFewLogins(t *testing.T) {
 			}
 			return issuerKeySet{testIssuer, []jose.JSONWebKey{known.publicKey()}}, nil
 		}, time.Now, slog.New(slog.DiscardHandler), func(error) {})
-		a := newOfflineAccess(time.Now, &tokenIssuer{displayName: "test", keys: k, audience: "rollcall", identify: identifyServiceAccount})
+		a := newOfflineAccess(time.Now, &tokenIssuer{displayName: "test", keys: k, audience: "rollcall", identityFromClaims: identifyServiceAccount})
 		go func() { _ = k.run(t.Context()) }()
 		time.Sleep(minKeyRefreshInterval)
 		hangs.Store(true)
@@ -126,11 +126,11 @@ func TestHungIssuerDelaysFewLogins(t *testing.T) {
 		show := func(s *tokenSigner) error {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
-			_, err := a.identify(ctx, auth.Credentials{Password: []byte(s.sign(t, podClaims(claims{"exp": now + 3600, "nbf": now, "iat": now})))})
+			_, err := a.identifyClient(ctx, auth.Credentials{Password: []byte(s.sign(t, podClaims(claims{"exp": now + 3600, "nbf": now, "iat": now})))})
 			return err
 		}
 		var waiting atomic.Int64
-		for range 4 * maxFetchWaiters {
+		for range 4 * maxKeyFetchWaiters {
 			waiting.Add(1)
 			go func() {
 				defer waiting.Add(-1)
@@ -140,16 +140,16 @@ func TestHungIssuerDelaysFewLogins(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		if n := waiting.Load(); n != maxFetchWaiters {
-			t.Errorf("%d clients wait for new keys, want %d", n, maxFetchWaiters)
+		if n := waiting.Load(); n != maxKeyFetchWaiters {
+			t.Errorf("%d clients wait for new keys, want %d", n, maxKeyFetchWaiters)
 		}
 		if err := show(known); err != nil {
 			t.Errorf("a known key: %v", err)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if k.fetchWaiters != 0 {
-			t.Errorf("%d clients are counted as waiting, want none", k.fetchWaiters)
+		if k.fetchWaiterCount != 0 {
+			t.Errorf("%d clients are counted as waiting, want none", k.fetchWaiterCount)
 		}
 	})
 }
@@ -159,11 +159,11 @@ func TestUnreachableIssuerIsTemporaryError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeKeyEndpoint{isDown: true}
 		k := newKeyCache(p.fetch, time.Now, slog.New(slog.DiscardHandler), func(error) {})
-		a := newOfflineAccess(time.Now, &tokenIssuer{displayName: "test", keys: k, audience: "rollcall", identify: identifyServiceAccount})
+		a := newOfflineAccess(time.Now, &tokenIssuer{displayName: "test", keys: k, audience: "rollcall", identityFromClaims: identifyServiceAccount})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go func() { _ = k.run(ctx) }()
-		_, err := a.identify(t.Context(), auth.Credentials{Password: []byte(s.sign(t, podClaims(nil)))})
+		_, err := a.identifyClient(t.Context(), auth.Credentials{Password: []byte(s.sign(t, podClaims(nil)))})
 		if !errors.Is(err, errKeysUnavailable) {
 			t.Errorf("got error %v, want %v", err, errKeysUnavailable)
 		}

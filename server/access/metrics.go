@@ -42,7 +42,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	for _, w := range []refusalReason{reasonUnknownIssuer, reasonMalformed, reasonBadSignature, reasonWrongAudience, reasonExpired, reasonNotYetValid, reasonInvalidName} {
 		m.refusals.WithLabelValues(string(w))
 	}
-	for _, o := range []string{reviewSame, reviewDifferent, reviewFailed} {
+	for _, o := range []string{reviewOutcomeMatch, reviewOutcomeMismatch, reviewOutcomeFailed} {
 		m.accessReviews.WithLabelValues(o)
 	}
 	reg.MustRegister(m.refusals, m.accessReviews, m.keyFetches)

@@ -30,7 +30,7 @@ func TestTokenAllowsItsSubjectAsClientID(t *testing.T) {
 	a.issuers = []*tokenIssuer{outside}
 	for _, sub := range realisticSubjects {
 		token := s.sign(t, claims{"iss": config.Name, "aud": "fleet", "exp": testUnixTime + 60, "sub": sub})
-		id, err := a.identify(t.Context(), auth.Credentials{Password: []byte(token)})
+		id, err := a.identifyClient(t.Context(), auth.Credentials{Password: []byte(token)})
 		if err != nil {
 			t.Errorf("%q: %v", sub, err)
 			continue
@@ -43,7 +43,7 @@ func TestTokenAllowsItsSubjectAsClientID(t *testing.T) {
 }
 
 func TestExternalCredentialAllowsOnlyItsOwnClientID(t *testing.T) {
-	token, err := (&Issuer{Claim: "sub"}).identify(verifiedClaims{raw: map[string]any{"sub": "alice"}})
+	token, err := (&Issuer{Claim: "sub"}).identityFromClaims(verifiedClaims{allClaims: map[string]any{"sub": "alice"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,16 +52,16 @@ func TestExternalCredentialAllowsOnlyItsOwnClientID(t *testing.T) {
 		t.Fatal(err)
 	}
 	for kind, id := range map[string]clientIdentity{"token": token, "certificate": shown} {
-		if !id.provesClientID("alice") {
+		if !id.allowsClientID("alice") {
 			t.Errorf("a %s doesn't prove its own name", kind)
 		}
 		for _, other := range []string{"alice.smith", "alice-1", "alice:phone", "Alice", "alice ", ""} {
-			if id.provesClientID(other) {
+			if id.allowsClientID(other) {
 				t.Errorf("the %s of alice proves the client ID %q", kind, other)
 			}
 		}
-		id.requiresExactID = false // as with --id-suffixes
-		if !id.provesClientID("alice:phone") || id.provesClientID("alicesmith") {
+		id.requiresExactClientID = false // as with --id-suffixes
+		if !id.allowsClientID("alice:phone") || id.allowsClientID("alicesmith") {
 			t.Errorf("with --id-suffixes, a %s must prove alice:phone, and not alicesmith", kind)
 		}
 	}

@@ -28,8 +28,8 @@ var rbacVerbs = []struct {
 // maxCachedRights limits the entries in rbacPolicy.rightsCache.
 const maxCachedRights = 1 << 16
 
-// rbacPolicy holds the cluster's RBAC rules for presences/clients. It evaluates them like kube-apiserver,
-// which a property test checks. It is safe for concurrent use.
+// rbacPolicy holds the cluster's RBAC rules for the resource presences/clients, and evaluates them in the
+// same way as kube-apiserver. A property test verifies that the results agree. It is safe for concurrent use.
 type rbacPolicy struct {
 	mu    sync.RWMutex
 	roles map[roleKey][]policyRule
@@ -44,7 +44,7 @@ type roleKey struct{ namespace, name string }
 
 type policyRule struct {
 	rights        auth.Rights
-	presenceNames []string // empty: all Presences
+	presenceNames []string // the rule's resourceNames; if empty, the rule applies to all Presences
 }
 
 type roleBinding struct {
@@ -94,7 +94,7 @@ func (p *rbacPolicy) putRole(key roleKey, rules []rbacv1.PolicyRule) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, had := p.roles[key]; !had && relevant == nil {
-		return // most roles are about other resources
+		return // keep the cache, because this role has no rules about Presences and had none before
 	}
 	if relevant == nil {
 		delete(p.roles, key)
@@ -131,8 +131,8 @@ func (p *rbacPolicy) removeBinding(namespace, name string) {
 	clear(p.rightsCache)
 }
 
-// rights returns the rights that the RBAC rules grant for a query, and caches the result.
-func (p *rbacPolicy) rights(q rightsQuery) auth.Rights {
+// cachedRights returns the rights that the RBAC rules grant for a query, and caches the result.
+func (p *rbacPolicy) cachedRights(q rightsQuery) auth.Rights {
 	p.mu.RLock()
 	r, ok := p.rightsCache[q]
 	p.mu.RUnlock()
@@ -168,8 +168,8 @@ func (p *rbacPolicy) evaluate(q rightsQuery) auth.Rights {
 	return rights
 }
 
-// subjectMatches reports whether a subject of a binding includes a user. namespace is that of the
-// binding.
+// subjectMatches reports whether a subject in a role binding matches the given user or one of its groups.
+// namespace is the namespace of the binding.
 func subjectMatches(s rbacv1.Subject, namespace, user string, groups []string) bool {
 	switch s.Kind {
 	case rbacv1.UserKind:

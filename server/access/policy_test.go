@@ -50,7 +50,7 @@ func randomSubjects(r *rand.Rand, namespaces []string) []rbacv1.Subject {
 				Name: pickOne(r, "certificate:car-1", "system:serviceaccount:"+pickOne(r, namespaces...)+":app", "app")}
 		case rbacv1.GroupKind:
 			l[i] = rbacv1.Subject{Kind: rbacv1.GroupKind, APIGroup: rbacv1.GroupName,
-				Name: pickOne(r, "system:serviceaccounts", "system:serviceaccounts:"+pickOne(r, namespaces...), certificateGroup, "system:authenticated")}
+				Name: pickOne(r, "system:serviceaccounts", "system:serviceaccounts:"+pickOne(r, namespaces...), certificateUsersGroup, "system:authenticated")}
 		default:
 			l[i] = rbacv1.Subject{Kind: rbacv1.ServiceAccountKind, Name: pickOne(r, "app", "other"), Namespace: pickOne(r, namespaces...)}
 		}
@@ -147,13 +147,13 @@ func TestPolicyMatchesAPIServer(t *testing.T) {
 	asked, allowed := 0, 0
 	for _, namespace := range append(namespaces, "elsewhere") {
 		for _, presence := range []string{"android", "ios", "web"} {
-			for _, s := range []subjectHandle{
+			for _, s := range []internedSubject{
 				serviceAccountIdentity(namespaces[0], "app", "", "").subject, serviceAccountIdentity(namespaces[1], "app", "", "").subject,
-				serviceAccountIdentity(namespaces[1], "other", "", "").subject, newSubject("certificate:car-1", []string{certificateGroup}),
+				serviceAccountIdentity(namespaces[1], "other", "", "").subject, newSubject("certificate:car-1", []string{certificateUsersGroup}),
 				newSubject("app", nil),
 			} {
 				q := rightsQuery{s, namespace, presence}
-				has := m.policy.rights(q)
+				has := m.policy.cachedRights(q)
 				for _, v := range rbacVerbs {
 					want, err := ask(t.Context(), q, v.name)
 					if err != nil {
@@ -187,7 +187,7 @@ func TestPolicyFollowsRBACChanges(t *testing.T) {
 	q := rightsQuery{serviceAccountIdentity("im", "app", "", "").subject, "im", "android"}
 	check := func(when string, want auth.Rights) {
 		t.Helper()
-		if got := p.rights(q); got != want {
+		if got := p.cachedRights(q); got != want {
 			t.Errorf("%s: %q, want %q", when, formatRights(got), formatRights(want))
 		}
 	}
@@ -201,7 +201,7 @@ func TestPolicyFollowsRBACChanges(t *testing.T) {
 	p.putObject(more)
 	check("after the role got another verb", auth.Connect|auth.Watch)
 	other := rightsQuery{q.subject, "im", "ios"}
-	if got := p.rights(other); got != 0 {
+	if got := p.cachedRights(other); got != 0 {
 		t.Errorf("on another Presence: got rights %q, want none", formatRights(got))
 	}
 	p.removeObject(binding)
@@ -217,6 +217,6 @@ func BenchmarkPolicyRights(b *testing.B) {
 	q := rightsQuery{serviceAccountIdentity("im", "app1", "", "").subject, "im", "android"}
 	b.ReportAllocs()
 	for b.Loop() {
-		p.rights(q)
+		p.cachedRights(q)
 	}
 }

@@ -7,24 +7,24 @@ import (
 	"time"
 )
 
-// principalTTL is how long a principal stays in the cache after its last lookup. While the principal has a
-// session, the server looks it up much more often.
-const principalTTL = 10 * time.Minute
+// principalCacheTTL is how long a principal stays cached after its last lookup. A principal with a session
+// doesn't expire, because the server rechecks its rights much more often than this.
+const principalCacheTTL = 10 * time.Minute
 
-// principalCache holds the groups of principals, so that the server needn't keep them for each session. It
-// leaves out ServiceAccounts, because their names imply their groups. If two credentials have the same name
-// and different groups, the last credential wins.
+// principalCache maps user names to their groups, so that the server doesn't have to store the groups in
+// every session. ServiceAccounts aren't cached, because their groups follow from their names. If two
+// credentials have the same user name but different groups, the most recently used credential wins.
 type principalCache struct {
 	mu     sync.Mutex
 	byName map[string]*cachedPrincipal
 }
 
 type cachedPrincipal struct {
-	subject    subjectHandle
+	subject    internedSubject
 	lastUsedAt time.Time
 }
 
-func (k *principalCache) add(s subjectHandle, now time.Time) {
+func (k *principalCache) add(s internedSubject, now time.Time) {
 	if strings.HasPrefix(s.Value().user, serviceAccountPrefix) {
 		return
 	}
@@ -36,7 +36,7 @@ func (k *principalCache) add(s subjectHandle, now time.Time) {
 	k.byName[s.Value().user] = &cachedPrincipal{s, now}
 }
 
-func (k *principalCache) lookUp(name string, now time.Time) (subjectHandle, bool) {
+func (k *principalCache) lookUp(name string, now time.Time) (internedSubject, bool) {
 	if account, ok := strings.CutPrefix(name, serviceAccountPrefix); ok {
 		namespace, account, _ := strings.Cut(account, ":")
 		return serviceAccountIdentity(namespace, account, "", "").subject, true
@@ -45,15 +45,15 @@ func (k *principalCache) lookUp(name string, now time.Time) (subjectHandle, bool
 	defer k.mu.Unlock()
 	r, ok := k.byName[name]
 	if !ok {
-		return subjectHandle{}, false
+		return internedSubject{}, false
 	}
 	r.lastUsedAt = now
 	return r.subject, true
 }
 
-// run evicts principals that weren't looked up for principalTTL, until the context ends.
+// run evicts principals that weren't looked up for principalCacheTTL, until the context ends.
 func (k *principalCache) run(ctx context.Context, now func() time.Time) error {
-	tick := time.NewTicker(principalTTL)
+	tick := time.NewTicker(principalCacheTTL)
 	defer tick.Stop()
 	for {
 		select {
@@ -69,7 +69,7 @@ func (k *principalCache) evictExpired(now time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name, r := range k.byName {
-		if now.Sub(r.lastUsedAt) >= principalTTL {
+		if now.Sub(r.lastUsedAt) >= principalCacheTTL {
 			delete(k.byName, name)
 		}
 	}

@@ -8,13 +8,13 @@ import (
 func TestUnusedPrincipalsAreForgotten(t *testing.T) {
 	now := time.Unix(testUnixTime, 0)
 	var k principalCache
-	kept, lost := newSubject("certificate:a", []string{certificateGroup}), newSubject("jwt:b", nil)
+	kept, lost := newSubject("certificate:a", []string{certificateUsersGroup}), newSubject("jwt:b", nil)
 	k.add(kept, now)
 	k.add(lost, now)
-	if _, ok := k.lookUp("certificate:a", now.Add(principalTTL/2)); !ok {
+	if _, ok := k.lookUp("certificate:a", now.Add(principalCacheTTL/2)); !ok {
 		t.Error("a principal is not found")
 	}
-	k.evictExpired(now.Add(principalTTL))
+	k.evictExpired(now.Add(principalCacheTTL))
 	if s, ok := k.lookUp("certificate:a", now); !ok || s != kept {
 		t.Error("a principal that was looked up is forgotten")
 	}

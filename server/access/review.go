@@ -19,24 +19,26 @@ import (
 // +kubebuilder:rbac:groups=authorization.k8s.io,resources=subjectaccessreviews,verbs=create
 
 const (
-	// reviewInterval is the time between two reviews. Each review sends one SubjectAccessReview for each
-	// right.
-	reviewInterval = 200 * time.Millisecond
-	// reviewTTL is how long the result of a review is used before the review is repeated.
-	reviewTTL = 10 * time.Minute
-	// reviewRecheckDelay is how long to wait before repeating a review whose result differs from the local
-	// rights. For a short time, the two may differ only because one side hasn't seen the last RBAC change.
-	reviewRecheckDelay = 2 * time.Second
-	// maxCachedReviews limits the cached review results. Further queries use only the locally evaluated RBAC
-	// rules.
+	// accessReviewInterval is the shortest time between two checks of a user's rights with the API server.
+	// Each check sends one SubjectAccessReview per right.
+	accessReviewInterval = 200 * time.Millisecond
+	// accessReviewTTL is how long the API server's answer about a user's rights is cached before the API
+	// server is asked again.
+	accessReviewTTL = 10 * time.Minute
+	// mismatchRecheckDelay is how long to wait before asking the API server again when its answer differs
+	// from the locally evaluated rights. The mismatch may be transient, because one side may not have seen
+	// the latest RBAC change yet.
+	mismatchRecheckDelay = 2 * time.Second
+	// maxCachedReviews limits the number of cached answers from the API server. When the cache is full, new
+	// queries are answered from the local RBAC evaluation alone.
 	maxCachedReviews = 1 << 14
 )
 
-// The values of the label "outcome" in the metric of reviews.
+// These constants are the values of the "outcome" label of rollcall_access_reviews_total.
 const (
-	reviewSame      = "same"
-	reviewDifferent = "different"
-	reviewFailed    = "failed"
+	reviewOutcomeMatch    = "same"
+	reviewOutcomeMismatch = "different"
+	reviewOutcomeFailed   = "failed"
 )
 
 // checkAccessFunc asks the API server whether a subject has a right.
@@ -45,24 +47,24 @@ type checkAccessFunc func(ctx context.Context, q rightsQuery, verb string) (bool
 // accessReviewer compares the locally evaluated rights with the API server's answer, in the background. The
 // two may differ because the API server has other authorizers than RBAC, or because of a bug in this package.
 type accessReviewer struct {
-	checkAccess checkAccessFunc
-	localRights func(rightsQuery) auth.Rights
-	now         func() time.Time
-	log         *slog.Logger
-	metrics     *metrics
-	queue       workqueue.TypedRateLimitingInterface[rightsQuery]
+	checkAccess         checkAccessFunc
+	evaluateLocalRights func(rightsQuery) auth.Rights
+	now                 func() time.Time
+	log                 *slog.Logger
+	metrics             *metrics
+	queue               workqueue.TypedRateLimitingInterface[rightsQuery]
 
 	mu      sync.Mutex
-	results map[rightsQuery]*reviewResult
+	results map[rightsQuery]*accessReviewResult
 }
 
-type reviewResult struct {
-	// apiRights is the API server's answer, and localRights is the result of the local RBAC evaluation at the
-	// same time. reviewedAt is that time; zero: there is no answer yet.
-	localRights, apiRights auth.Rights
-	reviewedAt             time.Time
-	// needsRecheck reports whether localRights and apiRights have differed once, so that the review is
-	// repeated.
+type accessReviewResult struct {
+	// apiServerRights is the API server's answer, and localRights is the result of the local RBAC evaluation.
+	// Both date from reviewedAt, which is zero until the API server has answered.
+	localRights, apiServerRights auth.Rights
+	reviewedAt                   time.Time
+	// needsRecheck is true after the first mismatch between localRights and apiServerRights, until a second
+	// review has finished.
 	needsRecheck bool
 	lastUsedAt   time.Time
 	isQueued     bool
@@ -70,9 +72,9 @@ type reviewResult struct {
 
 func newAccessReviewer(checkAccess checkAccessFunc, local func(rightsQuery) auth.Rights, a *Access) *accessReviewer {
 	return &accessReviewer{
-		checkAccess: checkAccess, localRights: local, now: a.cfg.Now, log: a.cfg.Logger, metrics: a.metrics,
+		checkAccess: checkAccess, evaluateLocalRights: local, now: a.cfg.Now, log: a.cfg.Logger, metrics: a.metrics,
 		queue:   workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[rightsQuery](time.Second, time.Minute)),
-		results: map[rightsQuery]*reviewResult{},
+		results: map[rightsQuery]*accessReviewResult{},
 	}
 }
 
@@ -84,14 +86,14 @@ func (r *accessReviewer) effectiveRights(q rightsQuery, local auth.Rights) auth.
 	now := r.now()
 	v := r.results[q]
 	if v == nil {
-		if len(r.results) >= maxCachedReviews && !r.prune(now) {
+		if len(r.results) >= maxCachedReviews && !r.pruneUnusedResults(now) {
 			return local
 		}
-		v = &reviewResult{}
+		v = &accessReviewResult{}
 		r.results[q] = v
 	}
 	v.lastUsedAt = now
-	if v.reviewedAt.IsZero() || v.localRights != local || now.Sub(v.reviewedAt) >= reviewTTL {
+	if v.reviewedAt.IsZero() || v.localRights != local || now.Sub(v.reviewedAt) >= accessReviewTTL {
 		if !v.isQueued {
 			v.isQueued = true
 			r.queue.Add(q)
@@ -100,13 +102,14 @@ func (r *accessReviewer) effectiveRights(q rightsQuery, local auth.Rights) auth.
 	if v.reviewedAt.IsZero() || v.localRights != local {
 		return local
 	}
-	return v.apiRights
+	return v.apiServerRights
 }
 
-// prune removes results that weren't used for reviewTTL. It reports whether there is room for another result.
-func (r *accessReviewer) prune(now time.Time) bool {
+// pruneUnusedResults removes the cached results that weren't used for accessReviewTTL, and reports whether
+// the cache now has room.
+func (r *accessReviewer) pruneUnusedResults(now time.Time) bool {
 	for q, v := range r.results {
-		if !v.isQueued && now.Sub(v.lastUsedAt) >= reviewTTL {
+		if !v.isQueued && now.Sub(v.lastUsedAt) >= accessReviewTTL {
 			delete(r.results, q)
 		}
 	}
@@ -117,7 +120,7 @@ func (r *accessReviewer) prune(now time.Time) bool {
 func (r *accessReviewer) run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, r.queue.ShutDown)
 	defer stop()
-	ticker := time.NewTicker(reviewInterval)
+	ticker := time.NewTicker(accessReviewInterval)
 	defer ticker.Stop()
 	for {
 		q, shutdown := r.queue.Get()
@@ -127,18 +130,18 @@ func (r *accessReviewer) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-ticker.C:
-			r.review(ctx, q)
+			r.reviewRights(ctx, q)
 		}
 		r.queue.Done(q)
 	}
 }
 
-func (r *accessReviewer) review(ctx context.Context, q rightsQuery) {
-	local := r.localRights(q)
-	remote, err := r.fetchRights(ctx, q)
+func (r *accessReviewer) reviewRights(ctx context.Context, q rightsQuery) {
+	local := r.evaluateLocalRights(q)
+	remote, err := r.fetchRightsFromAPIServer(ctx, q)
 	if err != nil {
 		if ctx.Err() == nil {
-			r.metrics.accessReviews.WithLabelValues(reviewFailed).Inc()
+			r.metrics.accessReviews.WithLabelValues(reviewOutcomeFailed).Inc()
 			r.log.Debug("Can't ask the Kubernetes API for rights, trying again", "user", q.subject.Value().user, "error", err)
 			r.queue.AddRateLimited(q)
 		}
@@ -146,39 +149,39 @@ func (r *accessReviewer) review(ctx context.Context, q rightsQuery) {
 	}
 	r.queue.Forget(q)
 	if !r.recordResult(q, local, remote) {
-		r.queue.AddAfter(q, reviewRecheckDelay)
+		r.queue.AddAfter(q, mismatchRecheckDelay)
 	}
 }
 
 // recordResult stores the API server's answer. It returns false if the review must be repeated: the answer
 // differs from the local rights for the first time, or the RBAC rules have changed meanwhile.
 func (r *accessReviewer) recordResult(q rightsQuery, local, remote auth.Rights) bool {
-	localNow := r.localRights(q)
+	localNow := r.evaluateLocalRights(q)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v := r.results[q]
 	if v == nil {
 		return true
 	}
-	isUnchanged := !v.reviewedAt.IsZero() && v.localRights == local && v.apiRights == remote
+	isUnchanged := !v.reviewedAt.IsZero() && v.localRights == local && v.apiServerRights == remote
 	if localNow != local || local != remote && !v.needsRecheck && !isUnchanged {
 		v.needsRecheck = true
 		return false
 	}
 	if local != remote {
-		r.metrics.accessReviews.WithLabelValues(reviewDifferent).Inc()
+		r.metrics.accessReviews.WithLabelValues(reviewOutcomeMismatch).Inc()
 		if !isUnchanged {
 			r.log.Warn("The Kubernetes API grants other rights than the RBAC rules say. Its answer counts",
 				"user", q.subject.Value().user, "presence", q.namespace+"/"+q.presence, "here", formatRights(local), "there", formatRights(remote))
 		}
 	} else {
-		r.metrics.accessReviews.WithLabelValues(reviewSame).Inc()
+		r.metrics.accessReviews.WithLabelValues(reviewOutcomeMatch).Inc()
 	}
-	v.localRights, v.apiRights, v.reviewedAt, v.needsRecheck, v.isQueued = local, remote, r.now(), false, false
+	v.localRights, v.apiServerRights, v.reviewedAt, v.needsRecheck, v.isQueued = local, remote, r.now(), false, false
 	return true
 }
 
-func (r *accessReviewer) fetchRights(ctx context.Context, q rightsQuery) (auth.Rights, error) {
+func (r *accessReviewer) fetchRightsFromAPIServer(ctx context.Context, q rightsQuery) (auth.Rights, error) {
 	var rights auth.Rights
 	for _, v := range rbacVerbs {
 		allowed, err := r.checkAccess(ctx, q, v.name)

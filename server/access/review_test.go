@@ -70,7 +70,7 @@ func TestAPIServerOverridesLocalPolicy(t *testing.T) {
 
 		check("before the first review", auth.Connect)
 		time.Sleep(time.Second)
-		count(reviewSame, 1)
+		count(reviewOutcomeMatch, 1)
 		for range 1000 {
 			check("when the API server agrees", auth.Connect)
 		}
@@ -83,21 +83,21 @@ func TestAPIServerOverridesLocalPolicy(t *testing.T) {
 		check("after a local change", 0)
 		time.Sleep(time.Second)
 		check("after the API server disagreed once", 0)
-		count(reviewDifferent, 0)
+		count(reviewOutcomeMismatch, 0)
 		w.update(func() { w.apiRights = 0 })
-		time.Sleep(reviewRecheckDelay + time.Second)
-		count(reviewSame, 2)
-		count(reviewDifferent, 0)
+		time.Sleep(mismatchRecheckDelay + time.Second)
+		count(reviewOutcomeMatch, 2)
+		count(reviewOutcomeMismatch, 0)
 
 		w.update(func() { w.apiRights = auth.Connect }) // an authorizer other than RBAC grants the right
-		time.Sleep(reviewTTL)
+		time.Sleep(accessReviewTTL)
 		check("before the next review", 0)
-		time.Sleep(reviewRecheckDelay + time.Second)
+		time.Sleep(mismatchRecheckDelay + time.Second)
 		check("after the API server disagreed twice", auth.Connect)
-		count(reviewDifferent, 1)
+		count(reviewOutcomeMismatch, 1)
 
 		w.update(func() { w.isDown = true })
-		time.Sleep(reviewTTL)
+		time.Sleep(accessReviewTTL)
 		check("while the API server is down", auth.Connect)
 		time.Sleep(time.Minute)
 		check("after the API server was down for a minute", auth.Connect)

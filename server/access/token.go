@@ -16,8 +16,7 @@ import (
 // clockSkewLeeway is how much the clocks of an issuer and this server may differ.
 const clockSkewLeeway = 30 * time.Second
 
-// allowedAlgorithms has the signature algorithms that tokens may use. None of them uses a shared
-// secret.
+// allowedAlgorithms lists the signature algorithms that tokens may use. All of them are asymmetric.
 var allowedAlgorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512,
 	jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
@@ -28,17 +27,17 @@ type tokenIssuer struct {
 	displayName string // for error messages
 	keys        *keyCache
 	audience    string
-	// identify returns the identity in the claims of a verified token.
-	identify func(verifiedClaims) (clientIdentity, error)
+	// identityFromClaims returns the identity in the claims of a verified token.
+	identityFromClaims func(verifiedClaims) (clientIdentity, error)
 	// aliases are other names (iss) of the same issuer.
 	aliases []string
-	// additionalIssuers is set only for the cluster's own issuer.
-	additionalIssuers *additionalIssuers
+	// additionalIssuerChecker is set only for the cluster's own issuer.
+	additionalIssuerChecker *additionalIssuerChecker
 }
 
-// matchesName reports whether iss, the issuer claim of a token, names this issuer. name is the name that the
-// issuer publishes. Some identity providers write a slash at the end in only one of these places.
-func (i *tokenIssuer) matchesName(iss, name string) bool {
+// matchesIssuerClaim reports whether a token's iss claim equals the issuer's published name or one of its
+// aliases. Trailing slashes are ignored, because some identity providers use them inconsistently.
+func (i *tokenIssuer) matchesIssuerClaim(iss, name string) bool {
 	same := func(name string) bool { return strings.TrimSuffix(name, "/") == strings.TrimSuffix(iss, "/") }
 	return iss != "" && (same(name) || slices.ContainsFunc(i.aliases, same))
 }
@@ -46,15 +45,15 @@ func (i *tokenIssuer) matchesName(iss, name string) bool {
 // verifiedClaims holds the registered claims of a verified token, and all its claims as a map.
 type verifiedClaims struct {
 	jwt.Claims
-	raw map[string]any
+	allClaims map[string]any
 }
 
 // errUnknownIssuer means that none of the configured issuers can have issued the credential.
 var errUnknownIssuer = &credentialError{reasonUnknownIssuer}
 
-// identify verifies a client's credential and returns its identity. If the client has both a password and a
+// identifyClient verifies a client's credential and returns its identity. If the client has both a password and a
 // certificate, the password is used, because the certificate may only be needed for TLS.
-func (a *Access) identify(ctx context.Context, c auth.Credentials) (clientIdentity, error) {
+func (a *Access) identifyClient(ctx context.Context, c auth.Credentials) (clientIdentity, error) {
 	if len(c.Password) == 0 {
 		if c.Certificate == nil {
 			return clientIdentity{}, errUnknownIssuer
@@ -79,7 +78,7 @@ func (a *Access) identify(ctx context.Context, c auth.Credentials) (clientIdenti
 			keysErr = err
 			continue
 		}
-		if i.matchesName(claimed.Issuer, name) {
+		if i.matchesIssuerClaim(claimed.Issuer, name) {
 			return i.verifyToken(ctx, token, claimed.Issuer, a.cfg.Now())
 		}
 	}
@@ -102,13 +101,13 @@ func (i *tokenIssuer) verifyToken(ctx context.Context, token *jwt.JSONWebToken, 
 func (i *tokenIssuer) verifyWithKeys(token *jwt.JSONWebToken, candidates []jose.JSONWebKey, name string, now time.Time) (clientIdentity, error) {
 	for _, key := range candidates {
 		var p verifiedClaims
-		if token.Claims(key.Key, &p.Claims, &p.raw) != nil {
+		if token.Claims(key.Key, &p.Claims, &p.allClaims) != nil {
 			continue
 		}
 		if err := i.validateClaims(p.Claims, name, now); err != nil {
 			return clientIdentity{}, err
 		}
-		return i.identify(p)
+		return i.identityFromClaims(p)
 	}
 	return clientIdentity{}, &credentialError{reasonBadSignature}
 }
@@ -118,7 +117,7 @@ func (i *tokenIssuer) validateClaims(c jwt.Claims, name string, now time.Time) e
 	switch {
 	case errors.Is(err, jwt.ErrInvalidAudience):
 		return &credentialError{reasonWrongAudience}
-	case errors.Is(err, jwt.ErrExpired), err == nil && c.Expiry == nil: // a token must expire
+	case errors.Is(err, jwt.ErrExpired), err == nil && c.Expiry == nil: // a token without an expiry time is refused too
 		return &credentialError{reasonExpired}
 	case errors.Is(err, jwt.ErrNotValidYet), errors.Is(err, jwt.ErrIssuedInTheFuture):
 		return &credentialError{reasonNotYetValid}

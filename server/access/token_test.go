@@ -166,8 +166,8 @@ func TestTokensAreVerified(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			a := newOfflineAccess(func() time.Time { return time.Unix(testUnixTime, 0) },
-				&tokenIssuer{displayName: "test", keys: staticKeyCache(t, testIssuer, s.publicKey()), audience: "rollcall", identify: identifyServiceAccount})
-			id, err := a.identify(t.Context(), auth.Credentials{Password: []byte(tt.token)})
+				&tokenIssuer{displayName: "test", keys: staticKeyCache(t, testIssuer, s.publicKey()), audience: "rollcall", identityFromClaims: identifyServiceAccount})
+			id, err := a.identifyClient(t.Context(), auth.Credentials{Password: []byte(tt.token)})
 			if tt.want != "" {
 				var r *credentialError
 				if !errors.As(err, &r) || r.reason != tt.want {
@@ -178,7 +178,7 @@ func TestTokensAreVerified(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if id.subject.Value().user != "system:serviceaccount:im:app" || id.nodeName != "n1" || !id.provesClientID("app-7d4f-x2x") {
+			if id.subject.Value().user != "system:serviceaccount:im:app" || id.nodeName != "n1" || !id.allowsClientID("app-7d4f-x2x") {
 				t.Errorf("got identity %+v, want ServiceAccount im/app in pod app-7d4f-x2x on node n1", id)
 			}
 		})
@@ -206,7 +206,7 @@ func TestExternalIssuerSetsPrincipalAndGroups(t *testing.T) {
 	if err := a.issuers[0].keys.refresh(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	id, err := a.identify(t.Context(), auth.Credentials{Password: []byte(s.sign(t, claims{
+	id, err := a.identifyClient(t.Context(), auth.Credentials{Password: []byte(s.sign(t, claims{
 		"iss": "https://login.example.org", "aud": "fleet", "exp": testUnixTime + 60,
 		"device": claims{"id": "car-1"}, "roles": []any{"cars", 7},
 	}))})
@@ -214,11 +214,11 @@ func TestExternalIssuerSetsPrincipalAndGroups(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := id.subject.Value()
-	if got.user != "jwt:car-1" || strings.Join(got.groupList(), " ") != "jwt:cars rollcall:jwts" || !id.provesClientID("car-1") {
+	if got.user != "jwt:car-1" || strings.Join(got.groupList(), " ") != "jwt:cars rollcall:jwts" || !id.allowsClientID("car-1") {
 		t.Errorf("got identity %+v, want jwt:car-1 in groups jwt:cars and rollcall:jwts", got)
 	}
 	nameless := s.sign(t, claims{"iss": "https://login.example.org", "aud": "fleet", "exp": testUnixTime + 60, "sub": "car-1"})
-	if _, err := a.identify(t.Context(), auth.Credentials{Password: []byte(nameless)}); err == nil {
+	if _, err := a.identifyClient(t.Context(), auth.Credentials{Password: []byte(nameless)}); err == nil {
 		t.Error("a token without the claim for the name is accepted")
 	}
 }
@@ -233,11 +233,11 @@ func BenchmarkTokenVerification(b *testing.B) {
 	if err := k.refresh(b.Context()); err != nil {
 		b.Fatal(err)
 	}
-	a.issuers = []*tokenIssuer{{displayName: "test", keys: k, audience: "rollcall", identify: identifyServiceAccount}}
+	a.issuers = []*tokenIssuer{{displayName: "test", keys: k, audience: "rollcall", identityFromClaims: identifyServiceAccount}}
 	c := auth.Credentials{Password: []byte(s.sign(b, podClaims(nil)))}
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := a.identify(b.Context(), c); err != nil {
+		if _, err := a.identifyClient(b.Context(), c); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -17,26 +17,27 @@ type Credentials struct {
 	// Kind is the kind of the Presence.
 	Kind     presences.Kind
 	Password []byte
-	// Remote returns the client's address, for logs. It costs a system call. Remote is nil if the address is
-	// unknown.
+	// Remote returns the client's address, for use in logs. It is a function because getting the address
+	// takes a system call. It is nil if the address is unknown.
 	Remote func() string
-	// Certificate is the client's verified certificate; nil: the client has no trusted certificate.
+	// Certificate is the client's verified TLS certificate, or nil if the client presented no trusted
+	// certificate.
 	Certificate *x509.Certificate
 }
 
 // Rights is a bit set of the actions that a principal may take.
 type Rights uint8
 
-// The rights of a principal.
+// These are the rights that a principal can have.
 const (
 	// Connect allows a client to have a session.
 	Connect Rights = 1 << iota
-	// Report allows a client to send observations and to probe servers. Agents have this right.
+	// Report allows a client to probe servers and to report the results. Node agents have this right.
 	Report
 	// Watch allows a client to subscribe to the online state of other clients.
 	Watch
-	// Impersonate allows client IDs that the credential doesn't prove. An Authenticator
-	// returns it only if the session needs it.
+	// Impersonate allows a client to use a client ID that doesn't match its credential. An Authenticator
+	// includes this right only for clients that use such an ID.
 	Impersonate
 )
 
@@ -46,14 +47,14 @@ const AllRights = Connect | Report | Watch | Impersonate
 // Has reports whether r contains all of these rights.
 func (r Rights) Has(rights Rights) bool { return r&rights == rights }
 
-// Principal is the owner of a credential, and of the sessions that begin with it.
+// Principal is an authenticated user and its rights. A session belongs to the principal that started it.
 type Principal struct {
 	Name   string
 	Rights Rights
 }
 
-// ErrCredentials means that credentials are wrong. After any other error of an
-// Authenticator, the client may try again.
+// ErrCredentials means that the credentials are invalid. Any other error from an Authenticator is temporary,
+// and the client may retry.
 var ErrCredentials = errors.New("bad credentials")
 
 // Authenticator verifies credentials.
@@ -67,8 +68,8 @@ type Instant interface {
 	Instant() bool
 }
 
-// Watchers is an optional interface of an Authenticator that lets clients watch other Presences than their
-// own. MayWatch must not block.
+// Watchers is an optional interface of an Authenticator. It decides whether a principal may watch a Presence
+// other than the one that it is connected to. MayWatch must not block.
 type Watchers interface {
 	MayWatch(namespace, presence, principal string) bool
 }

@@ -15,8 +15,8 @@ import (
 
 // Tokens is an Authenticator that knows static tokens from a file.
 type Tokens struct {
-	// tokens holds the hashes of the tokens, which have equal length, so that every comparison takes the same
-	// time.
+	// tokens stores hashes instead of the tokens themselves. All hashes have the same length, so every
+	// comparison takes the same time.
 	tokens         []staticToken
 	allowAnonymous bool // clients without a password may connect
 }
@@ -28,8 +28,8 @@ type staticToken struct {
 
 var anonymousPrincipal = Principal{Name: "anonymous", Rights: Connect}
 
-// ReadTokens reads a file of tokens, as ParseTokens describes it. Without a file,
-// allowAnonymous lets clients connect with any password.
+// ReadTokens reads a tokens file in the format that ParseTokens describes. If file is empty and
+// allowAnonymous is true, clients may connect with any password.
 func ReadTokens(file string, allowAnonymous bool) (*Tokens, error) {
 	if file == "" {
 		if !allowAnonymous {
@@ -45,12 +45,12 @@ func ReadTokens(file string, allowAnonymous bool) (*Tokens, error) {
 	return t, err
 }
 
-// ParseTokens reads the text of a tokens file, whose name is for messages. Each line is
-// "TOKEN PRINCIPAL RIGHTS": the rights are connect, report and watch, separated by commas.
-// "#" begins a comment. allowAnonymous also lets clients without a password connect.
+// ParseTokens parses the content of a tokens file. name is the file name to use in messages. Each line has
+// the form "TOKEN PRINCIPAL RIGHTS", where RIGHTS is a comma-separated list of connect, report and watch. "#"
+// begins a comment. If allowAnonymous is true, clients without a password may connect too.
 //
-// Warnings name lines that are valid, but probably not what their author meant. Neither they
-// nor errors contain a token.
+// The warnings describe lines that are valid but probably mistaken. Warnings and errors never contain a
+// token.
 func ParseTokens(name string, text []byte, allowAnonymous bool) (t *Tokens, warnings []string, err error) {
 	t = &Tokens{allowAnonymous: allowAnonymous}
 	lineByHash := map[[sha256.Size]byte]int{}
@@ -74,7 +74,7 @@ func ParseTokens(name string, text []byte, allowAnonymous bool) (t *Tokens, warn
 			warnings = append(warnings, fmt.Sprintf("%s:%d: line %d has the same token, and is ignored: remove one of them", name, n, earlierLine))
 		}
 		lineByHash[hash] = n
-		if problem := describeStrayCharacters(fields[0]); problem != "" {
+		if problem := describeSuspiciousCharacters(fields[0]); problem != "" {
 			warnings = append(warnings, fmt.Sprintf("%s:%d: the token %s: remove that unless clients send it too", name, n, problem))
 		}
 		t.tokens = append(t.tokens, staticToken{hash, Principal{Name: fields[1], Rights: rights}})
@@ -102,9 +102,9 @@ func parseRights(text string) (Rights, error) {
 	return r, nil
 }
 
-// describeStrayCharacters describes characters that an editor or a shell has probably added to a token. It
+// describeSuspiciousCharacters describes characters that an editor or a shell has probably added to a token. It
 // returns an empty string if there are none.
-func describeStrayCharacters(token string) string {
+func describeSuspiciousCharacters(token string) string {
 	for _, r := range token {
 		if r > unicode.MaxASCII || !unicode.IsPrint(r) {
 			return fmt.Sprintf("contains the character %U", r)
@@ -134,12 +134,12 @@ func (t *Tokens) Authenticate(_ context.Context, c Credentials) (Principal, erro
 	return Principal{}, ErrCredentials
 }
 
-// maxInstantTokens is how many tokens Authenticate can compare in about a microsecond.
-const maxInstantTokens = 64
+// maxTokensForNonBlockingAuth is how many tokens Authenticate can compare in about a microsecond.
+const maxTokensForNonBlockingAuth = 64
 
 // Instant reports whether there are so few tokens that Authenticate may run on an event loop. It implements
 // [Instant].
-func (t *Tokens) Instant() bool { return len(t.tokens) <= maxInstantTokens }
+func (t *Tokens) Instant() bool { return len(t.tokens) <= maxTokensForNonBlockingAuth }
 
 // MayWatch implements Watchers. Tokens with the right to watch apply to all Presences.
 func (t *Tokens) MayWatch(_, _, principal string) bool {

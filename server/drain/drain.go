@@ -17,7 +17,8 @@ import (
 const (
 	// MoveEvery is the time between two batches of redirects.
 	MoveEvery = 50 * time.Millisecond
-	// SearchEvery is how often a drain looks for clients that it has missed.
+	// SearchEvery is the shortest time between two scans of the server's sessions for clients that still need
+	// a redirect.
 	SearchEvery = time.Second
 	// Directives are numbered from 1 to maxDirectiveNumber. ServerEnds is a reserved number for redirects
 	// that are caused by the server's shutdown, not by a directive.
@@ -48,89 +49,95 @@ func (c Client) key() record.SessionKey {
 // Move is a Client that the server must now redirect to another server.
 type Move struct {
 	Client
-	// Target is the server to use. Targets are all servers that the directive allows.
+	// Target is the server that the client should move to. Targets lists all servers that the client may move
+	// to.
 	Target  record.MoveTarget
 	Targets []record.MoveTarget
 	// By is the number of the directive that causes the move.
 	By uint16
 }
 
-// Drain follows the directives for one server. It is safe for concurrent use.
+// Drain carries out the controller's directives to move clients away from one server. It is safe for
+// concurrent use.
 type Drain struct {
 	// Wake receives a value when there is a new directive.
 	Wake chan struct{}
-	// activeNumber is the number of the current directive if that directive moves clients; 0: none. Writers
-	// hold mu.
-	activeNumber atomic.Uint32
+	// activeDirectiveNumber is the number of the current directive, or 0 if there is no directive that moves
+	// clients. It is written with mu held, and may be read without mu.
+	activeDirectiveNumber atomic.Uint32
 
 	mu sync.Mutex // guards the fields below
-	// highestTerm is the highest leader term seen so far. Directives of earlier leaders are ignored.
-	highestTerm  int64
-	directive    *record.Directive
-	lastNumber   uint16 // the number of the last directive
-	pacer        movePacer
-	targetPicker weightedRoundRobin
-	movedClients int
-	isDone       bool
-	// pendingClients are the clients from the last search that weren't redirected yet.
-	pendingClients []Client
-	lastSearchAt   time.Time
-	// redirected tracks the clients that were redirected. It is used only during a full drain.
-	redirected map[record.SessionKey]*redirectedClient
+	// highestLeaderTerm is the highest leader election term seen in a directive. Directives with a lower term
+	// come from a former leader, and are ignored.
+	highestLeaderTerm   int64
+	directive           *record.Directive
+	lastDirectiveNumber uint16
+	redirectLimiter     redirectRateLimiter
+	targetPicker        weightedRoundRobin
+	redirectedCount     int
+	isDirectiveDone     bool
+	// clientsToRedirect holds the clients that the last scan found and that haven't been redirected yet.
+	clientsToRedirect []Client
+	lastClientScanAt  time.Time
+	// redirectedClients tracks the clients that were redirected, to recognize those that come back. It is
+	// used only while the server is being drained of all its clients.
+	redirectedClients map[record.SessionKey]*redirectedClient
 }
 
 // New returns a Drain without a directive.
 func New() *Drain { return &Drain{Wake: make(chan struct{}, 1)} }
 
-// Follow sets the current directive; nil: there is none.
+// Follow makes the Drain carry out a new directive from the controller. A nil directive stops the drain.
 func (d *Drain) Follow(now time.Time, directive *record.Directive) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
 	case directive == nil:
-		d.directive, d.pendingClients, d.redirected = nil, nil, nil
-		d.activeNumber.Store(0)
+		d.directive, d.clientsToRedirect, d.redirectedClients = nil, nil, nil
+		d.activeDirectiveNumber.Store(0)
 		return
-	case directive.Term < d.highestTerm:
+	case directive.Term < d.highestLeaderTerm:
 		return
 	}
-	d.highestTerm = directive.Term
+	d.highestLeaderTerm = directive.Term
 	if d.directive == nil || d.directive.Failover != directive.Failover {
-		d.pacer = movePacer{credit: float64(directive.FirstWaveSize), updatedAt: now}
-		d.movedClients, d.isDone, d.pendingClients, d.lastSearchAt = 0, false, nil, time.Time{}
+		d.redirectLimiter = redirectRateLimiter{tokens: float64(directive.FirstWaveSize), refilledAt: now}
+		d.redirectedCount, d.isDirectiveDone, d.clientsToRedirect, d.lastClientScanAt = 0, false, nil, time.Time{}
 		d.targetPicker = weightedRoundRobin{}
-		d.lastNumber = d.lastNumber%maxDirectiveNumber + 1
+		d.lastDirectiveNumber = d.lastDirectiveNumber%maxDirectiveNumber + 1
 	} else if directive.Drain != d.directive.Drain || directive.MoveCount > d.directive.MoveCount {
-		d.isDone = false
+		d.isDirectiveDone = false
 	}
 	d.directive = directive
 	if directive.RefuseNewClients {
-		d.activeNumber.Store(0)
+		d.activeDirectiveNumber.Store(0)
 	} else {
-		d.activeNumber.Store(uint32(d.lastNumber))
+		d.activeDirectiveNumber.Store(uint32(d.lastDirectiveNumber))
 	}
 	if !directive.Drain {
-		d.redirected = nil
+		d.redirectedClients = nil
 	}
 	timing.Wake(d.Wake)
 }
 
-// ResetTerm forgets the highest leader term. Call it after the store was restored from a backup: terms are
-// revisions of the store, so earlier terms are meaningless then.
+// ResetTerm forgets the highest leader election term that the Drain has seen. Call it after the store was
+// restored from a backup. Terms are store revisions, so terms from before the restore can't be compared with
+// later ones.
 func (d *Drain) ResetTerm() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.highestTerm = 0
+	d.highestLeaderTerm = 0
 }
 
 // IsDirectiveActive reports whether the directive with this number still applies. If it doesn't, the clients
 // that it has redirected may stay.
 func (d *Drain) IsDirectiveActive(number uint16) bool {
-	return number != 0 && uint32(number) == d.activeNumber.Load()
+	return number != 0 && uint32(number) == d.activeDirectiveNumber.Load()
 }
 
-// RedirectTarget returns the server to which a new client is redirected during a full drain. Without a full
-// drain, it returns false. The Target may be empty.
+// RedirectTarget returns the server to which a connecting client should be redirected while this server is
+// being drained of all its clients. It returns false at all other times. The target is empty if the directive
+// names no usable server.
 func (d *Drain) RedirectTarget() (record.MoveTarget, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -152,7 +159,7 @@ func (d *Drain) RetryAfter(random float64) time.Duration {
 	return after + time.Duration(random*float64(after))
 }
 
-// MarkRedirected records that a client without a connection has received its redirect.
+// MarkRedirected records that a client that uses only UDP has been sent its redirect.
 func (d *Drain) MarkRedirected(now time.Time, key record.SessionKey) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -161,14 +168,15 @@ func (d *Drain) MarkRedirected(now time.Time, key record.SessionKey) {
 	}
 }
 
-// Progress returns the drain's progress for the server's record; nil: there is no drain.
+// Progress returns how far the drain has got, for publication in the server's record. It returns nil if there
+// is no drain.
 func (d *Drain) Progress() *record.DrainProgress {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.directive == nil || d.directive.RefuseNewClients {
 		return nil
 	}
-	return &record.DrainProgress{Failover: d.directive.Failover, Redirected: d.movedClients, Done: d.isDone}
+	return &record.DrainProgress{Failover: d.directive.Failover, Redirected: d.redirectedCount, Done: d.isDirectiveDone}
 }
 
 // Next returns the clients that the server must redirect now. It calls search to find clients: all clients if
@@ -176,54 +184,54 @@ func (d *Drain) Progress() *record.DrainProgress {
 func (d *Drain) Next(now time.Time, search func(includeAll bool) []Client) []Move {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.refillPendingClients(now, search)
+	d.refillClientsToRedirect(now, search)
 	if !d.shouldMoveClients() {
 		return nil
 	}
-	allowed := d.pacer.allowedMoves(now, d.directive.Rate)
+	allowed := d.redirectLimiter.allowedRedirects(now, d.directive.Rate)
 	if !d.directive.Drain {
-		allowed = min(allowed, d.directive.MoveCount-d.movedClients)
+		allowed = min(allowed, d.directive.MoveCount-d.redirectedCount)
 	}
 	var moves []Move
-	for len(moves) < allowed && len(d.pendingClients) > 0 {
-		c := d.pendingClients[0]
-		d.pendingClients = d.pendingClients[1:]
-		if c.Connection != nil && c.Connection.Leaving() || d.isStranded(now, c) {
+	for len(moves) < allowed && len(d.clientsToRedirect) > 0 {
+		c := d.clientsToRedirect[0]
+		d.clientsToRedirect = d.clientsToRedirect[1:]
+		if c.Connection != nil && c.Connection.Leaving() || d.hasNoOtherServer(now, c) {
 			continue
 		}
 		if d.directive.Drain && c.Connection != nil { // a client without a connection is tracked later, by MarkRedirected
 			d.trackRedirect(now, c.key())
 		}
-		moves = append(moves, Move{c, d.targetPicker.next(d.directive.Targets), d.directive.Targets, d.lastNumber})
+		moves = append(moves, Move{c, d.targetPicker.next(d.directive.Targets), d.directive.Targets, d.lastDirectiveNumber})
 	}
-	d.movedClients += len(moves)
-	d.pacer.credit -= float64(len(moves))
-	if !d.directive.Drain && d.movedClients >= d.directive.MoveCount {
-		d.isDone = true
+	d.redirectedCount += len(moves)
+	d.redirectLimiter.tokens -= float64(len(moves))
+	if !d.directive.Drain && d.redirectedCount >= d.directive.MoveCount {
+		d.isDirectiveDone = true
 	}
 	return moves
 }
 
 // shouldMoveClients reports whether the directive still requires redirects. The caller holds mu.
 func (d *Drain) shouldMoveClients() bool {
-	return d.directive != nil && !d.directive.RefuseNewClients && (!d.isDone || d.directive.Drain)
+	return d.directive != nil && !d.directive.RefuseNewClients && (!d.isDirectiveDone || d.directive.Drain)
 }
 
-// refillPendingClients searches for clients if none are pending. The caller holds mu. The method releases mu
-// during the search, because event loops call RedirectTarget and must not wait.
-func (d *Drain) refillPendingClients(now time.Time, search func(includeAll bool) []Client) {
-	if !d.shouldMoveClients() || len(d.pendingClients) > 0 || !d.lastSearchAt.IsZero() && now.Sub(d.lastSearchAt) < SearchEvery {
+// refillClientsToRedirect scans for more clients if clientsToRedirect is empty. The caller must hold mu. The
+// lock is released during the scan, so that event loops don't block in RedirectTarget.
+func (d *Drain) refillClientsToRedirect(now time.Time, search func(includeAll bool) []Client) {
+	if !d.shouldMoveClients() || len(d.clientsToRedirect) > 0 || !d.lastClientScanAt.IsZero() && now.Sub(d.lastClientScanAt) < SearchEvery {
 		return
 	}
-	number, includeAll := d.lastNumber, d.directive.Drain
+	number, includeAll := d.lastDirectiveNumber, d.directive.Drain
 	d.mu.Unlock()
 	found := search(includeAll)
 	d.mu.Lock()
-	if d.directive == nil || d.lastNumber != number {
+	if d.directive == nil || d.lastDirectiveNumber != number {
 		return // the directive has changed during the search
 	}
-	d.pendingClients, d.lastSearchAt = slices.DeleteFunc(found, func(c Client) bool { return d.isStranded(now, c) }), now
-	if len(d.pendingClients) == 0 {
-		d.isDone = true // a full drain still redirects clients that connect later
+	d.clientsToRedirect, d.lastClientScanAt = slices.DeleteFunc(found, func(c Client) bool { return d.hasNoOtherServer(now, c) }), now
+	if len(d.clientsToRedirect) == 0 {
+		d.isDirectiveDone = true // if the server is being drained of all clients, scanning continues for clients that connect later
 	}
 }

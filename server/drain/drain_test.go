@@ -10,23 +10,23 @@ import (
 
 func TestDrainStartsWithFirstWaveThenKeepsRate(t *testing.T) {
 	now := time.Unix(1000, 0)
-	p := movePacer{credit: 25, updatedAt: now}
-	take := func(n int) { p.credit -= float64(n) }
-	if got := p.allowedMoves(now, 500); got != 25 {
+	p := redirectRateLimiter{tokens: 25, refilledAt: now}
+	take := func(n int) { p.tokens -= float64(n) }
+	if got := p.allowedRedirects(now, 500); got != 25 {
 		t.Fatalf("the first wave has %d clients, want 25", got)
 	}
 	take(25)
 	total := 0
 	for range 20 {
 		now = now.Add(50 * time.Millisecond)
-		n := p.allowedMoves(now, 500)
+		n := p.allowedRedirects(now, 500)
 		take(n)
 		total += n
 	}
 	if total != 500 {
 		t.Errorf("%d clients were due in a second, want 500", total)
 	}
-	if got := p.allowedMoves(now.Add(time.Minute), 500); got > 500 {
+	if got := p.allowedRedirects(now.Add(time.Minute), 500); got > 500 {
 		t.Errorf("%d clients are due after a minute's stop, want at most 500", got)
 	}
 }
@@ -69,7 +69,7 @@ func TestDirectiveOfEarlierLeaderIsIgnored(t *testing.T) {
 func TestEachDirectiveGetsNewNumber(t *testing.T) {
 	d := New()
 	now := time.Unix(1000, 0)
-	d.lastNumber = maxDirectiveNumber - 1
+	d.lastDirectiveNumber = maxDirectiveNumber - 1
 	for _, c := range []struct {
 		name string
 		next *record.Directive
@@ -83,8 +83,8 @@ func TestEachDirectiveGetsNewNumber(t *testing.T) {
 		{"a directive that moves no clients", &record.Directive{Term: 2, RefuseNewClients: true}, 0},
 		{"a directive of an earlier leader", &record.Directive{Failover: "h", Term: 1}, 0},
 	} {
-		if d.Follow(now, c.next); d.activeNumber.Load() != c.want {
-			t.Errorf("%s: the current directive has the number %d, want %d", c.name, d.activeNumber.Load(), c.want)
+		if d.Follow(now, c.next); d.activeDirectiveNumber.Load() != c.want {
+			t.Errorf("%s: the current directive has the number %d, want %d", c.name, d.activeDirectiveNumber.Load(), c.want)
 		}
 	}
 }

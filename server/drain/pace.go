@@ -6,18 +6,18 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// movePacer is a token bucket for redirects: it allows an initial burst, and then a steady rate per second.
-// Unused tokens last for a second.
-type movePacer struct {
-	credit    float64
-	updatedAt time.Time
+// redirectRateLimiter is a token bucket that allows an initial burst of redirects, followed by a steady rate.
+// It saves up at most one second's worth of new tokens.
+type redirectRateLimiter struct {
+	tokens     float64
+	refilledAt time.Time
 }
 
-func (p *movePacer) allowedMoves(now time.Time, rate float64) int {
-	elapsedSeconds := min(max(now.Sub(p.updatedAt).Seconds(), 0), 1)
-	p.updatedAt = now
-	p.credit = max(p.credit, min(p.credit+elapsedSeconds*rate, max(rate, 1)))
-	return int(p.credit)
+func (p *redirectRateLimiter) allowedRedirects(now time.Time, rate float64) int {
+	elapsedSeconds := min(max(now.Sub(p.refilledAt).Seconds(), 0), 1)
+	p.refilledAt = now
+	p.tokens = max(p.tokens, min(p.tokens+elapsedSeconds*rate, max(rate, 1)))
+	return int(p.tokens)
 }
 
 // weightedRoundRobin chooses targets in proportion to their weights, with the smooth weighted round robin of

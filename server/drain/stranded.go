@@ -8,14 +8,15 @@ import (
 )
 
 const (
-	// maxRedirectedClients limits how many redirected clients a Drain tracks. An evicted client is treated
-	// like a new client.
-	maxRedirectedClients = 1 << 16
-	// strandedStayDuration is how long a client that no other server has accepted (a stranded client) may
-	// stay before it is redirected again.
-	strandedStayDuration = time.Minute
-	// A redirected client that keeps returning is admitted again after a quarter of its lease, clamped to
-	// these limits. So the client has time to try other servers, and to return before it counts as offline.
+	// maxTrackedRedirects limits how many redirected clients a Drain remembers. A client that was forgotten
+	// is treated as new when it returns.
+	maxTrackedRedirects = 1 << 16
+	// readmittedStayDuration is how long a client may stay on a draining server after no other server has
+	// accepted it. The client is then redirected again.
+	readmittedStayDuration = time.Minute
+	// A draining server readmits a client that keeps coming back, after a delay of a quarter of the client's
+	// lease. These constants bound that delay. It gives the client time to try other servers, and still lets
+	// it return before it is marked offline.
 	minReadmissionDelay, maxReadmissionDelay = 500 * time.Millisecond, 5 * time.Second
 )
 
@@ -23,22 +24,22 @@ const (
 type redirectedClient struct {
 	firstRedirectedAt time.Time
 	lastSeenAt        time.Time // when the client was last redirected, or last returned
-	mayStayUntil      time.Time // set once the client counts as stranded
+	readmittedUntil   time.Time // set when the client is readmitted because no other server has accepted it
 }
 
-// Stranded reports whether a returning client must be admitted in spite of a full drain, because the other
-// servers refuse it or are unreachable. A drain must not make clients offline.
+// Stranded reports whether a draining server must readmit a redirected client that keeps coming back, because
+// the other servers refuse it or are unreachable. This prevents a drain from taking clients offline.
 func (d *Drain) Stranded(now time.Time, key record.SessionKey, l session.Lease) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	a := d.trackRedirect(now, key)
-	if now.Before(a.mayStayUntil) {
+	if now.Before(a.readmittedUntil) {
 		return true
 	}
 	if now.Sub(a.firstRedirectedAt) < readmissionDelay(l) {
 		return false
 	}
-	a.mayStayUntil = now.Add(strandedStayDuration)
+	a.readmittedUntil = now.Add(readmittedStayDuration)
 	return true
 }
 
@@ -48,32 +49,32 @@ func readmissionDelay(l session.Lease) time.Duration {
 
 // trackRedirect records that a client was redirected, or has returned. The caller holds mu.
 func (d *Drain) trackRedirect(now time.Time, key record.SessionKey) *redirectedClient {
-	if a := d.redirected[key]; a != nil {
-		if a.mayStayUntil.Before(now) && !a.mayStayUntil.IsZero() || now.Sub(a.lastSeenAt) > strandedStayDuration {
+	if a := d.redirectedClients[key]; a != nil {
+		if a.readmittedUntil.Before(now) && !a.readmittedUntil.IsZero() || now.Sub(a.lastSeenAt) > readmittedStayDuration {
 			*a = redirectedClient{firstRedirectedAt: now} // forget the client's earlier redirects
 		}
 		a.lastSeenAt = now
 		return a
 	}
-	if d.redirected == nil {
-		d.redirected = map[record.SessionKey]*redirectedClient{}
+	if d.redirectedClients == nil {
+		d.redirectedClients = map[record.SessionKey]*redirectedClient{}
 	}
-	for k := range d.redirected {
-		if len(d.redirected) < maxRedirectedClients {
+	for k := range d.redirectedClients {
+		if len(d.redirectedClients) < maxTrackedRedirects {
 			break
 		}
-		delete(d.redirected, k)
+		delete(d.redirectedClients, k)
 	}
 	a := &redirectedClient{firstRedirectedAt: now, lastSeenAt: now}
-	d.redirected[key] = a
+	d.redirectedClients[key] = a
 	return a
 }
 
-// isStranded reports whether a client may stay because no other server has accepted it. The caller holds mu.
-func (d *Drain) isStranded(now time.Time, c Client) bool {
-	if len(d.redirected) == 0 {
+// hasNoOtherServer reports whether a client may stay because no other server has accepted it. The caller holds mu.
+func (d *Drain) hasNoOtherServer(now time.Time, c Client) bool {
+	if len(d.redirectedClients) == 0 {
 		return false
 	}
-	a := d.redirected[c.key()]
-	return a != nil && now.Before(a.mayStayUntil)
+	a := d.redirectedClients[c.key()]
+	return a != nil && now.Before(a.readmittedUntil)
 }

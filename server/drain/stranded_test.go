@@ -51,7 +51,7 @@ func TestStrandedClientIsReadmitted(t *testing.T) {
 	if n := len(d.Next(now.Add(30*time.Second), search)); n != 0 || !d.Progress().Done {
 		t.Errorf("%d clients were sent away again, drain done %v; want none, and the drain done", n, d.Progress().Done)
 	}
-	later := now.Add(2100*time.Millisecond + strandedStayDuration + time.Second)
+	later := now.Add(2100*time.Millisecond + readmittedStayDuration + time.Second)
 	if n := len(d.Next(later, search)); n != 1 {
 		t.Errorf("%d clients were sent away again after the pause, want 1", n)
 	}
@@ -67,8 +67,8 @@ func TestStrandedClientIsReadmitted(t *testing.T) {
 	}
 	// The end of the directive clears the redirected clients.
 	d.Follow(later, nil)
-	if len(d.redirected) != 0 {
-		t.Errorf("%d clients are remembered after the drain, want none", len(d.redirected))
+	if len(d.redirectedClients) != 0 {
+		t.Errorf("%d clients are remembered after the drain, want none", len(d.redirectedClients))
 	}
 }
 
@@ -91,7 +91,7 @@ func TestReadmissionDelayStartsWhenClientIsNotified(t *testing.T) {
 		}
 	}
 	d.Follow(now, &record.Directive{Failover: "im/g", MoveCount: 1})
-	if d.MarkRedirected(now, c.key()); len(d.redirected) != 0 {
+	if d.MarkRedirected(now, c.key()); len(d.redirectedClients) != 0 {
 		t.Error("a client is remembered, though the server isn't drained")
 	}
 }
@@ -131,10 +131,10 @@ func TestClientSearchDoesntBlockNewConnections(t *testing.T) {
 func TestStrandedClientsUseBoundedMemory(t *testing.T) {
 	d := New()
 	now := time.Unix(1000, 0)
-	for i := range maxRedirectedClients + 100 {
+	for i := range maxTrackedRedirects + 100 {
 		d.Stranded(now, record.SessionKey{Client: fmt.Sprint(i)}, session.Lease{})
 	}
-	if len(d.redirected) > maxRedirectedClients {
-		t.Errorf("%d clients are remembered, want at most %d", len(d.redirected), maxRedirectedClients)
+	if len(d.redirectedClients) > maxTrackedRedirects {
+		t.Errorf("%d clients are remembered, want at most %d", len(d.redirectedClients), maxTrackedRedirects)
 	}
 }

@@ -10,10 +10,11 @@ type Index struct {
 	count int
 }
 
-// Len returns the number of positions.
+// Len returns the number of records in the Index.
 func (x *Index) Len() int { return x.count }
 
-// Find returns the position that has this hash and for which match returns true, or 0 if there is none.
+// Find returns the position of the record that has the given hash and for which match returns true. It
+// returns 0 if there is no such record.
 func (x *Index) Find(hash uint64, match func(position uint32) bool) uint32 {
 	if x.count == 0 {
 		return 0
@@ -26,7 +27,8 @@ func (x *Index) Find(hash uint64, match func(position uint32) bool) uint32 {
 	}
 }
 
-// Put adds a new position. hashOf returns the hash of a position that was added before.
+// Put adds a record's position under the given hash. hashOf must return the hash of the record at any
+// position already in the Index. It is called when the table grows.
 func (x *Index) Put(position uint32, hash uint64, hashOf func(position uint32) uint64) {
 	if 3*(x.count+1) > 2*len(x.slots) {
 		old := x.slots
@@ -41,7 +43,7 @@ func (x *Index) Put(position uint32, hash uint64, hashOf func(position uint32) u
 	x.count++
 }
 
-// Remove removes a position, if it is there.
+// Remove removes a record's position from the Index. It does nothing if the position isn't in the Index.
 func (x *Index) Remove(position uint32, hash uint64, hashOf func(position uint32) uint64) {
 	if x.count == 0 {
 		return
@@ -65,7 +67,8 @@ func (x *Index) Remove(position uint32, hash uint64, hashOf func(position uint32
 	x.slots[i] = 0
 }
 
-// Move moves a record to another position. The Index must contain its old position, from.
+// Move updates the Index after the caller has moved a record from one position to another. The Index must
+// contain the position from.
 func (x *Index) Move(from, to uint32, hash uint64) {
 	i := x.homeSlot(hash)
 	for x.slots[i] != from {

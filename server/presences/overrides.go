@@ -11,17 +11,18 @@ import (
 type Overrides struct {
 	// Min and Max apply to clients that match no Override.
 	Min, Max time.Duration
-	// All lists the overrides. The first match applies.
+	// All lists the overrides in order. The first one that matches a client's network and region applies.
 	All []Override
 }
 
-// Override limits the interval in one network, in one region, or in both together.
+// Override sets the bounds of the heartbeat interval for clients in one network, in one region, or in one
+// combination of both.
 type Override struct {
-	Network, Region string        // empty matches any
-	Min, Max        time.Duration // 0: use Min or Max of Overrides
+	Network, Region string        // an empty value matches every network or region
+	Min, Max        time.Duration // if zero, Overrides.Min or Overrides.Max applies
 }
 
-// The network names that the server assigns itself.
+// The server uses these network names when a client doesn't report a known network.
 const (
 	NetworkUnknown = "unknown" // for clients that report no network
 	NetworkOther   = "other"   // for clients that report a network that Rollcall doesn't know

@@ -18,33 +18,35 @@ const (
 	Clients Kind = "Clients"
 )
 
-// An agent's probe chooses its own interval within these bounds.
+// These constants bound the heartbeat interval that a node agent may choose for a connection with which it
+// probes a server.
 const minProbeInterval, maxProbeInterval = time.Second, time.Minute
 
-// Presence is what a heartbeat server needs to know of a Presence object. Equal values mean
-// equal rules.
+// Presence holds the settings of a Presence object that a heartbeat server needs. Values can be compared with
+// ==.
 type Presence struct {
 	Kind Kind
 	// MinInterval and MaxInterval limit the time between two heartbeats.
 	MinInterval, MaxInterval time.Duration
-	// Overrides are other limits for some networks and regions; nil: there are none. The pointer must stay
-	// the same as long as the overrides don't change, because Presence values are compared with ==.
+	// Overrides holds different interval limits for particular networks and regions, or is nil. The pointer
+	// must stay the same as long as the overrides don't change, because Presence values are compared with ==.
 	Overrides *Overrides
-	// Network is the network that At was called with. It is NetworkUnknown if that was empty, and
-	// NetworkOther if Rollcall doesn't know that network.
+	// Network is the client's network, as set by the method At. It is NetworkUnknown if the client reported
+	// no network, and NetworkOther if Rollcall doesn't know the reported one.
 	Network string
-	// MaxSkew is the largest allowed error of a client's clock in signed heartbeats; 0: heartbeats needn't be
-	// signed.
+	// MaxSkew is how far the timestamp of a signed heartbeat may differ from the server's clock. If it is 0,
+	// heartbeats don't have to be signed.
 	MaxSkew time.Duration
 	// Grace is extra time that is added to every lease before a silent client counts as offline.
 	Grace time.Duration
 	// Retention is how long the record of an offline client is kept; 0: store.DefaultTombstoneRetention.
 	Retention time.Duration
-	// MissesUntilLate is how many heartbeats may be missing before a client counts as late. A client is
-	// offline after a silence of MissesUntilOffline × 1.5 intervals; 0 means 1.
+	// MissesUntilLate is how many heartbeats a client may miss before it is marked late. A client is marked
+	// offline after it was silent for MissesUntilOffline × 1.5 heartbeat intervals, plus Grace. For both
+	// fields, 0 is treated as 1.
 	MissesUntilLate, MissesUntilOffline int
-	// Foreign reports whether another installation serves this Presence. Installation is the namespace of
-	// that installation; empty: the cluster's default installation.
+	// Foreign reports whether this Presence belongs to a different Rollcall installation. Installation is
+	// then the namespace of that installation, or empty for the cluster's default installation.
 	Foreign      bool
 	Installation string
 }
@@ -62,8 +64,9 @@ func (p Presence) Interval(requested time.Duration, isProbe bool) time.Duration 
 	return min(max(requested, lowest), highest)
 }
 
-// Lease returns how long a client may be silent. A heartbeat is missing when it is a quarter
-// of an interval late, because neither clients nor networks are exact.
+// Lease returns how long a client with this heartbeat interval may be silent before it is marked late or
+// offline. A heartbeat counts as missed only when it is a quarter of an interval overdue, to allow for
+// jitter.
 func (p Presence) Lease(interval time.Duration) session.Lease {
 	offline := time.Duration(max(p.MissesUntilOffline, 1))*interval*3/2 + p.Grace
 	late := time.Duration(max(p.MissesUntilLate, 1))*interval + interval/4

@@ -16,10 +16,10 @@ func (s *Shared) Of(p Presence) *Presence {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.interned[p] == nil {
-		if s.interned == nil || len(s.interned) >= maxInternedPresences { // clients keep their pointers when the map is cleared
+		if s.interned == nil || len(s.interned) >= maxInternedPresences { // resetting the map is safe, because pointers that were already returned stay valid
 			s.interned = map[Presence]*Presence{}
 		}
-		shared := p // taking the address of p would allocate in every call
+		shared := p // copy p here, because taking its address would make every call allocate
 		s.interned[p] = &shared
 	}
 	return s.interned[p]

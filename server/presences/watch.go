@@ -19,23 +19,24 @@ import (
 )
 
 const (
-	// Agents send two heartbeats a second. Their lease is 1.5 × 1 s + 0.5 s.
-	agentInterval = time.Second
-	agentGrace    = 500 * time.Millisecond
-	// The defaults of the API, for objects in which these fields are unset.
-	defaultMinInterval = time.Second
-	defaultMaxInterval = 10 * time.Minute
-	defaultGrace       = 5 * time.Second
-	defaultMaxSkew     = 30 * time.Second
+	// Node agents send two heartbeats a second. Their lease is 2 s: 1.5 times agentHeartbeatInterval, plus
+	// agentLeaseGracePeriod.
+	agentHeartbeatInterval = time.Second
+	agentLeaseGracePeriod  = 500 * time.Millisecond
+	// These defaults match those of the Presence API, and apply to objects that leave the fields unset.
+	defaultMinHeartbeatInterval = time.Second
+	defaultMaxHeartbeatInterval = 10 * time.Minute
+	defaultLeaseGracePeriod     = 5 * time.Second
+	defaultMaxClockSkew         = 30 * time.Second
 )
 
 // Watched caches the Presence objects of a cluster with an informer. While the Kubernetes API is down, it
 // serves their last state.
 type Watched struct {
-	installation v1alpha1.Installation
-	informer     cache.SharedInformer
-	registration cache.ResourceEventHandlerRegistration
-	log          *slog.Logger
+	installation        v1alpha1.Installation
+	informer            cache.SharedInformer
+	handlerRegistration cache.ResourceEventHandlerRegistration
+	log                 *slog.Logger
 
 	mu        sync.RWMutex
 	presences map[string]Presence // by "namespace/name"
@@ -63,10 +64,10 @@ func NewWatched(config *rest.Config, installation v1alpha1.Installation, log *sl
 	}); err != nil {
 		return nil, fmt.Errorf("presences: %w", err)
 	}
-	w.registration, err = w.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(o any) { w.put(o) },
-		UpdateFunc: func(_, o any) { w.put(o) },
-		DeleteFunc: w.remove,
+	w.handlerRegistration, err = w.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc:    func(o any) { w.storePresence(o) },
+		UpdateFunc: func(_, o any) { w.storePresence(o) },
+		DeleteFunc: w.removePresence,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("presences: %w", err)
@@ -81,9 +82,9 @@ func (w *Watched) Run(ctx context.Context) error {
 }
 
 // Synced reports whether the initial list of Presences has been processed.
-func (w *Watched) Synced() bool { return w.registration.HasSynced() }
+func (w *Watched) Synced() bool { return w.handlerRegistration.HasSynced() }
 
-// Lookup finds a Presence.
+// Lookup returns the rules of the named Presence, and reports whether that Presence exists.
 func (w *Watched) Lookup(namespace, name string) (Presence, bool) {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
@@ -91,7 +92,7 @@ func (w *Watched) Lookup(namespace, name string) (Presence, bool) {
 	return p, ok
 }
 
-func (w *Watched) put(o any) {
+func (w *Watched) storePresence(o any) {
 	p, ok := o.(*v1alpha1.Presence)
 	if !ok {
 		return
@@ -110,7 +111,7 @@ func (w *Watched) put(o any) {
 	}
 }
 
-func (w *Watched) remove(o any) {
+func (w *Watched) removePresence(o any) {
 	key, err := cache.DeletionHandlingMetaNamespaceKeyFunc(o)
 	if err != nil {
 		return
@@ -125,17 +126,17 @@ func presenceFromSpec(spec v1alpha1.PresenceSpec) Presence {
 	switch {
 	case spec.Nodes != nil:
 		return Presence{
-			Kind: Nodes, MinInterval: agentInterval, MaxInterval: agentInterval, Grace: agentGrace,
+			Kind: Nodes, MinInterval: agentHeartbeatInterval, MaxInterval: agentHeartbeatInterval, Grace: agentLeaseGracePeriod,
 			MissesUntilLate: 1, MissesUntilOffline: 1,
 		}
 	case spec.Servers != nil:
-		return Presence{Kind: Servers, MinInterval: defaultMinInterval, MaxInterval: defaultMaxInterval, Grace: defaultGrace}
+		return Presence{Kind: Servers, MinInterval: defaultMinHeartbeatInterval, MaxInterval: defaultMaxHeartbeatInterval, Grace: defaultLeaseGracePeriod}
 	case spec.Clients != nil:
 		c := spec.Clients
 		p := Presence{
 			Kind:        Clients,
-			MinInterval: cmp.Or(c.Interval.Min.Duration, defaultMinInterval), MaxInterval: cmp.Or(c.Interval.Max.Duration, defaultMaxInterval),
-			Grace: defaultGrace, MissesUntilLate: int(c.MissesUntilLate), MissesUntilOffline: int(c.MissesUntilOffline),
+			MinInterval: cmp.Or(c.Interval.Min.Duration, defaultMinHeartbeatInterval), MaxInterval: cmp.Or(c.Interval.Max.Duration, defaultMaxHeartbeatInterval),
+			Grace: defaultLeaseGracePeriod, MissesUntilLate: int(c.MissesUntilLate), MissesUntilOffline: int(c.MissesUntilOffline),
 			Retention: c.Retention.Duration,
 		}
 		if len(c.Interval.Overrides) > 0 {
@@ -145,7 +146,7 @@ func presenceFromSpec(spec v1alpha1.PresenceSpec) Presence {
 			}
 		}
 		if c.SignedBeats != nil {
-			p.MaxSkew = cmp.Or(c.SignedBeats.MaxSkew.Duration, defaultMaxSkew)
+			p.MaxSkew = cmp.Or(c.SignedBeats.MaxSkew.Duration, defaultMaxClockSkew)
 		}
 		if c.Grace != nil {
 			p.Grace = c.Grace.Duration

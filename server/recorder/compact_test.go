@@ -15,11 +15,11 @@ import (
 
 func TestSettledClientUsesLittleMemory(t *testing.T) {
 	t.Parallel()
-	if n := unsafe.Sizeof(compactEntry{}); n > 72 {
+	if n := unsafe.Sizeof(compactClientEntry{}); n > 72 {
 		t.Errorf("an entry has %d bytes, want at most 72, because every client has one", n)
 	}
 	// Objects with pointers have a header of 8 bytes, and 8192 is one of Go's size classes.
-	if n := unsafe.Sizeof([entriesPerChunk]compactEntry{}) + 8; n > 8192 || n+unsafe.Sizeof(compactEntry{}) <= 8192 {
+	if n := unsafe.Sizeof([entriesPerChunk]compactClientEntry{}) + 8; n > 8192 || n+unsafe.Sizeof(compactClientEntry{}) <= 8192 {
 		t.Errorf("a chunk has %d bytes, want nearly 8192", n)
 	}
 }
@@ -44,7 +44,7 @@ func TestSettledClientsKeepTheirEntries(t *testing.T) {
 			if e.key() != k || !entriesEqual(*e, w) {
 				t.Fatalf("%v has the entry %+v, want %+v", k, e, w)
 			}
-			es.compact(e)
+			es.compactEntry(e)
 		}
 		for range rapid.IntRange(1, 5).Draw(t, "rounds") {
 			n := rapid.IntRange(0, 3*entriesPerChunk).Draw(t, "n")
@@ -54,10 +54,10 @@ func TestSettledClientsKeepTheirEntries(t *testing.T) {
 					continue
 				}
 				e := es.add(k)
-				e.stateMachine = stateMachine{knownRevision: int64(i), baseRevision: int64(i), provenRevision: int64(i + 1), isOnline: true, ownsRecord: true, isSynced: true, hasNewConnection: i%3 == 0}
-				e.arrivalNumber, e.sinceMillis, e.principal, e.bucket, e.intervalMillis, e.isAgent = uint64(i), int64(i+2), fmt.Sprint(i%5), store.BucketID(i%7), uint32(i+3), i%11 == 0
+				e.clientStateMachine = clientStateMachine{lastObservedRevision: int64(i), expectedModRevision: int64(i), lastPacketRevision: int64(i + 1), isOnline: true, ownsRecord: true, isRecordSynced: true, connectedSinceWrite: i%3 == 0}
+				e.connectSequence, e.stateSinceMillis, e.principal, e.leaseBucket, e.intervalMillis, e.isAgent = uint64(i), int64(i+2), fmt.Sprint(i%5), store.BucketID(i%7), uint32(i+3), i%11 == 0
 				want[k] = *e
-				es.compact(e)
+				es.compactEntry(e)
 			}
 			check(key(rapid.IntRange(0, 3*entriesPerChunk).Draw(t, "one")))
 			gone := rapid.IntRange(0, 3*entriesPerChunk).Draw(t, "gone")
@@ -85,6 +85,6 @@ func TestSettledClientsKeepTheirEntries(t *testing.T) {
 }
 
 func entriesEqual(a, b clientEntry) bool {
-	return a.stateMachine == b.stateMachine && a.arrivalNumber == b.arrivalNumber && a.sinceMillis == b.sinceMillis && a.principal == b.principal &&
-		a.bucket == b.bucket && a.intervalMillis == b.intervalMillis && a.isAgent == b.isAgent
+	return a.clientStateMachine == b.clientStateMachine && a.connectSequence == b.connectSequence && a.stateSinceMillis == b.stateSinceMillis && a.principal == b.principal &&
+		a.leaseBucket == b.leaseBucket && a.intervalMillis == b.intervalMillis && a.isAgent == b.isAgent
 }

@@ -10,32 +10,33 @@ import (
 	"github.com/rollcall-dev/rollcall/server/index"
 )
 
-// clientEntry is the full state of a client whose record must be written or read, or that waits for a packet.
-// Most clients are in sync with the store, and have only a compactEntry.
+// clientEntry is the Recorder's full state for one client. It is used while the client's record in etcd needs
+// work. Clients whose records are up to date have a smaller compactClientEntry instead.
 type clientEntry struct {
-	stateMachine
-	presence      *presenceRef
-	client        string
-	arrivalNumber uint64
+	clientStateMachine
+	presence        *presenceRef
+	clientID        string
+	connectSequence uint64
 
 	// The fields below are the desired content of the client's record.
 
-	principal      string
-	sinceMillis    int64
-	extras         *recordExtras // nil: no attributes and no will
-	intervalMillis uint32
+	principal         string
+	stateSinceMillis  int64
+	attributesAndWill *attributesAndWill // nil if the client has neither attributes nor a will
+	intervalMillis    uint32
 
-	position       uint32 // index in entryTable.byPosition plus 1; 0: the entry was removed
-	lastSeenMillis int64
-	bucket         store.BucketID
-	takeover       *takeoverInfo // nil: the client didn't come from another server
-	hasExpired     bool          // the session has ended because the client was silent
-	isAgent        bool
-	isQueued       bool
+	tablePosition     uint32 // the index in entryTable.fullEntries plus 1, or 0 after the entry was removed
+	lastSeenMillis    int64
+	leaseBucket       store.BucketID
+	takeover          *takeoverInfo // nil unless the client came from another server
+	hasSessionExpired bool          // the session has ended because the client was silent
+	isAgent           bool
+	isQueued          bool
 }
 
-// recordExtras holds the parts of a record that few clients have.
-type recordExtras struct {
+// attributesAndWill holds the optional parts of a session record. It is allocated separately, because few
+// clients have them.
+type attributesAndWill struct {
 	attributes map[string]string
 	will       []byte
 }
@@ -43,11 +44,11 @@ type recordExtras struct {
 // presenceRef names a Presence. All clients of the Presence share one presenceRef.
 type presenceRef struct {
 	namespace, name string
-	lastOwner       *sessionOwner // caches the last result of ownerFor
+	cachedOwner     *sessionOwner // caches the last result of ownerFor
 }
 
-// sessionOwner is shared by the clients of a Presence that have the same principal, to save memory. Only the
-// last sessionOwner is cached, so one principal may have several.
+// sessionOwner is a pair of a Presence and a principal. Clients share one sessionOwner to save memory. Only
+// the most recent one is reused, so equal values may exist more than once.
 type sessionOwner struct {
 	presence  *presenceRef
 	principal string
@@ -60,18 +61,18 @@ func (p *presenceRef) matches(key record.SessionKey) bool {
 // ownerFor returns a sessionOwner for a principal. It reuses the last sessionOwner if the principal is the
 // same.
 func (p *presenceRef) ownerFor(principal string) *sessionOwner {
-	if p.lastOwner == nil || p.lastOwner.principal != principal {
-		p.lastOwner = &sessionOwner{p, principal}
+	if p.cachedOwner == nil || p.cachedOwner.principal != principal {
+		p.cachedOwner = &sessionOwner{p, principal}
 	}
-	return p.lastOwner
+	return p.cachedOwner
 }
 
-// takeoverInfo describes a client that came from another server: the server process that its record named,
-// and the client's reason for leaving. Either field may be empty.
-type takeoverInfo struct{ fromIncarnation, leaveReason string }
+// takeoverInfo describes a client that has moved here from another server. It holds the ID of the previous
+// server's process, and the client's reason for leaving that server. Either field may be empty.
+type takeoverInfo struct{ previousIncarnation, leaveReason string }
 
 func (e *clientEntry) key() record.SessionKey {
-	return record.SessionKey{Namespace: e.presence.namespace, Presence: e.presence.name, Client: e.client}
+	return record.SessionKey{Namespace: e.presence.namespace, Presence: e.presence.name, Client: e.clientID}
 }
 
 func (e *clientEntry) takeoverOrZero() takeoverInfo {
@@ -96,36 +97,37 @@ func (e *clientEntry) setTakeover(t takeoverInfo) {
 func (r *Recorder) desiredRecord(e *clientEntry) record.Session {
 	s := record.Session{
 		Server: r.cfg.Server, Incarnation: r.cfg.Incarnation, Principal: e.principal,
-		Since: e.sinceMillis, Interval: int64(e.intervalMillis),
+		Since: e.stateSinceMillis, Interval: int64(e.intervalMillis),
 	}
-	if e.extras != nil {
-		s.Attributes, s.Will = e.extras.attributes, e.extras.will
+	if e.attributesAndWill != nil {
+		s.Attributes, s.Will = e.attributesAndWill.attributes, e.attributesAndWill.will
 	}
 	return s
 }
 
 // setRecord copies the content of a record into the entry. It is the reverse of desiredRecord.
 func (e *clientEntry) setRecord(s record.Session) {
-	e.principal, e.sinceMillis, e.extras = s.Principal, s.Since, nil
+	e.principal, e.stateSinceMillis, e.attributesAndWill = s.Principal, s.Since, nil
 	if len(s.Attributes) > 0 || s.Will != nil {
-		e.extras = &recordExtras{s.Attributes, s.Will}
+		e.attributesAndWill = &attributesAndWill{s.Attributes, s.Will}
 	}
 	e.intervalMillis = uint32(max(0, min(s.Interval, int64(30*24*time.Hour/time.Millisecond))))
 }
 
-// entryTable finds all clients by their key, whether they have a clientEntry or a compactEntry. Recorder.mu
-// guards it.
+// entryTable holds the entries of all clients, both full and compact, and looks them up by session key. It is
+// guarded by Recorder.mu.
 type entryTable struct {
-	seed          maphash.Seed
-	index         index.Index
-	byPosition    []*clientEntry // the index is the position minus 1; nil: the position is free
-	freePositions []uint32
-	compacted     compactTable
-	presences     map[record.SessionKey]*presenceRef // keyed by namespace and Presence, with an empty client ID
+	seed           maphash.Seed
+	index          index.Index
+	fullEntries    []*clientEntry // indexed by clientEntry.tablePosition minus 1; free slots are nil
+	freePositions  []uint32
+	compactEntries compactEntryTable
+	presences      map[record.SessionKey]*presenceRef // keyed by namespace and Presence, with an empty client ID
 }
 
-// maxIdleFreePositions is the most free positions that the table keeps when it has no clientEntry.
-const maxIdleFreePositions = 1024
+// maxRetainedEmptySlots is the largest size at which entryTable.fullEntries stays allocated after its last
+// entry was removed.
+const maxRetainedEmptySlots = 1024
 
 func newEntryTable() *entryTable {
 	return &entryTable{seed: maphash.MakeSeed(), presences: map[record.SessionKey]*presenceRef{}}
@@ -134,27 +136,27 @@ func newEntryTable() *entryTable {
 func (es *entryTable) hash(client string) uint64 { return maphash.String(es.seed, client) }
 
 func (es *entryTable) hashAt(position uint32) uint64 {
-	return es.hash(es.byPosition[position-1].client)
+	return es.hash(es.fullEntries[position-1].clientID)
 }
 
-// get returns a client's entry, or nil. It expands a compactEntry, so the caller must call
-// Recorder.reconcileEntry afterwards.
+// get returns a client's full entry, or nil if the client is unknown. A compact entry is expanded first, so
+// the caller must call Recorder.reconcileEntry afterwards to compact it again.
 func (es *entryTable) get(key record.SessionKey) *clientEntry {
 	hash := es.hash(key.Client)
-	if p := es.index.Find(hash, func(p uint32) bool { return es.byPosition[p-1].key() == key }); p != 0 {
-		return es.byPosition[p-1]
+	if p := es.index.Find(hash, func(p uint32) bool { return es.fullEntries[p-1].key() == key }); p != 0 {
+		return es.fullEntries[p-1]
 	}
-	if p := es.compacted.find(key, hash); p != 0 {
-		return es.expand(es.compacted.removeAt(p, es.hash))
+	if p := es.compactEntries.find(key, hash); p != 0 {
+		return es.expandEntry(es.compactEntries.removeAt(p, es.hash))
 	}
 	return nil
 }
 
-// isCompactAtRevision reports whether a client has a compactEntry whose record is from this revision or a
-// later one.
-func (es *entryTable) isCompactAtRevision(key record.SessionKey, revision int64) bool {
-	p := es.compacted.find(key, es.hash(key.Client))
-	return p != 0 && es.compacted.at(p).recordRevision >= revision
+// hasCompactEntryAtRevision reports whether a client has a compact entry whose record was written at or after
+// the given revision.
+func (es *entryTable) hasCompactEntryAtRevision(key record.SessionKey, revision int64) bool {
+	p := es.compactEntries.find(key, es.hash(key.Client))
+	return p != 0 && es.compactEntries.at(p).recordRevision >= revision
 }
 
 // add makes an entry for a client that has none.
@@ -163,68 +165,68 @@ func (es *entryTable) add(key record.SessionKey) *clientEntry {
 	if es.presences[presenceKey] == nil {
 		es.presences[presenceKey] = &presenceRef{namespace: key.Namespace, name: key.Presence}
 	}
-	return es.put(&clientEntry{presence: es.presences[presenceKey], client: key.Client})
+	return es.put(&clientEntry{presence: es.presences[presenceKey], clientID: key.Client})
 }
 
 func (es *entryTable) put(e *clientEntry) *clientEntry {
 	if n := len(es.freePositions); n > 0 {
-		e.position = es.freePositions[n-1]
+		e.tablePosition = es.freePositions[n-1]
 		es.freePositions = es.freePositions[:n-1]
-		es.byPosition[e.position-1] = e
+		es.fullEntries[e.tablePosition-1] = e
 	} else {
-		es.byPosition = append(es.byPosition, e)
-		e.position = uint32(len(es.byPosition))
+		es.fullEntries = append(es.fullEntries, e)
+		e.tablePosition = uint32(len(es.fullEntries))
 	}
-	es.index.Put(e.position, es.hash(e.client), es.hashAt)
+	es.index.Put(e.tablePosition, es.hash(e.clientID), es.hashAt)
 	return e
 }
 
 // contains reports whether an entry is still in the table.
-func (es *entryTable) contains(e *clientEntry) bool { return e.position != 0 }
+func (es *entryTable) contains(e *clientEntry) bool { return e.tablePosition != 0 }
 
 func (es *entryTable) remove(e *clientEntry) {
 	if !es.contains(e) {
 		return
 	}
-	es.index.Remove(e.position, es.hash(e.client), es.hashAt)
-	es.byPosition[e.position-1] = nil
-	es.freePositions = append(es.freePositions, e.position)
-	e.position = 0
-	if es.index.Len() == 0 && len(es.byPosition) > maxIdleFreePositions { // free the memory after a burst of clients
-		es.index, es.byPosition, es.freePositions = index.Index{}, nil, nil
+	es.index.Remove(e.tablePosition, es.hash(e.clientID), es.hashAt)
+	es.fullEntries[e.tablePosition-1] = nil
+	es.freePositions = append(es.freePositions, e.tablePosition)
+	e.tablePosition = 0
+	if es.index.Len() == 0 && len(es.fullEntries) > maxRetainedEmptySlots { // free the memory after a burst of clients
+		es.index, es.fullEntries, es.freePositions = index.Index{}, nil, nil
 	}
 }
 
-// compact replaces the entry of an online client whose record is in sync by a compactEntry. It drops the
-// client's reason for leaving its last server, which has been counted. The few clients with attributes or a
-// will keep their full entries.
-func (es *entryTable) compact(e *clientEntry) {
-	if e.extras != nil {
+// compactClientEntry converts a full entry to a compact one. The client must be online, and its record must be up
+// to date. The client's reason for leaving its previous server is dropped, because it has already been
+// counted. Entries with attributes or a will are left as they are.
+func (es *entryTable) compactEntry(e *clientEntry) {
+	if e.attributesAndWill != nil {
 		return
 	}
 	es.remove(e)
-	es.compacted.put(compactEntry{
-		client: e.client, owner: e.presence.ownerFor(e.principal), arrivalNumber: e.arrivalNumber, sinceMillis: e.sinceMillis,
-		recordRevision: e.baseRevision, provenRevision: e.provenRevision, bucket: e.bucket, intervalMillis: e.intervalMillis, hasNewConnection: e.hasNewConnection, isAgent: e.isAgent,
+	es.compactEntries.put(compactClientEntry{
+		clientID: e.clientID, owner: e.presence.ownerFor(e.principal), connectSequence: e.connectSequence, onlineSinceMillis: e.stateSinceMillis,
+		recordRevision: e.expectedModRevision, lastPacketRevision: e.lastPacketRevision, leaseBucket: e.leaseBucket, intervalMillis: e.intervalMillis, connectedSinceWrite: e.connectedSinceWrite, isAgent: e.isAgent,
 	}, es.hash)
 }
 
-// expand restores the entry that a client had before compact. The fields that a compactEntry lacks have the
-// same values for all compacted clients.
-func (es *entryTable) expand(c compactEntry) *clientEntry {
+// expandEntry converts a compact entry back to a full entry. The fields that a compact entry omits have known
+// values, because only online clients with an up-to-date record are compacted.
+func (es *entryTable) expandEntry(c compactClientEntry) *clientEntry {
 	return es.put(&clientEntry{
-		stateMachine: stateMachine{knownRevision: c.recordRevision, baseRevision: c.recordRevision, provenRevision: c.provenRevision, isOnline: true, ownsRecord: true, isSynced: true, hasNewConnection: c.hasNewConnection},
-		presence:     c.owner.presence, client: c.client, principal: c.owner.principal, arrivalNumber: c.arrivalNumber, sinceMillis: c.sinceMillis,
-		bucket: c.bucket, intervalMillis: c.intervalMillis, isAgent: c.isAgent,
+		clientStateMachine: clientStateMachine{lastObservedRevision: c.recordRevision, expectedModRevision: c.recordRevision, lastPacketRevision: c.lastPacketRevision, isOnline: true, ownsRecord: true, isRecordSynced: true, connectedSinceWrite: c.connectedSinceWrite},
+		presence:           c.owner.presence, clientID: c.clientID, principal: c.owner.principal, connectSequence: c.connectSequence, stateSinceMillis: c.onlineSinceMillis,
+		leaseBucket: c.leaseBucket, intervalMillis: c.intervalMillis, isAgent: c.isAgent,
 	})
 }
 
-func (es *entryTable) len() int { return es.index.Len() + int(es.compacted.count) }
+func (es *entryTable) len() int { return es.index.Len() + int(es.compactEntries.count) }
 
 // all iterates over the full entries. The caller may remove entries during the iteration.
 func (es *entryTable) all() iter.Seq[*clientEntry] {
 	return func(yield func(*clientEntry) bool) {
-		for _, e := range es.byPosition {
+		for _, e := range es.fullEntries {
 			if e != nil && !yield(e) {
 				return
 			}
@@ -232,10 +234,10 @@ func (es *entryTable) all() iter.Seq[*clientEntry] {
 	}
 }
 
-// expandAll turns every compactEntry into a clientEntry.
+// expandAll turns every compactClientEntry into a clientEntry.
 func (es *entryTable) expandAll() {
-	for c := range es.compacted.all() {
-		es.expand(*c)
+	for c := range es.compactEntries.all() {
+		es.expandEntry(*c)
 	}
-	es.compacted = compactTable{}
+	es.compactEntries = compactEntryTable{}
 }

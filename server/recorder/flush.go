@@ -13,18 +13,19 @@ import (
 )
 
 const (
-	// writerCount is the number of writer goroutines, and so of batches in flight.
-	writerCount = 2
-	// storeTimeout limits the time for a batch. It is short, so that a paused process doesn't send an old
-	// batch when it resumes.
-	storeTimeout = 3 * time.Second
-	// batchLinger is how long the first entry of a batch waits for more entries. On common disks etcd takes 1
+	// writerGoroutines is the number of goroutines that write to the store. Each has at most one batch in
+	// flight.
+	writerGoroutines = 2
+	// storeRequestTimeout limits how long a batch of store requests may take. It is short, so that a process
+	// that was paused doesn't send an outdated batch when it resumes.
+	storeRequestTimeout = 3 * time.Second
+	// batchFillDelay is how long the first entry of a batch waits for more entries. On common disks etcd takes 1
 	// to 10 ms to commit a batch of any size, so few large batches cost less than many small ones.
-	batchLinger = 20 * time.Millisecond
-	// If clients keep coming, as in a failover, only the first smallBatchBurst batches are sent after
-	// batchLinger. Later batches are sent once per smallBatchInterval, unless they are urgent.
-	smallBatchBurst    = 5
-	smallBatchInterval = 100 * time.Millisecond
+	batchFillDelay = 20 * time.Millisecond
+	// When clients connect continuously, as in a failover, batches that aren't full are rate-limited to one
+	// per partialBatchInterval, with a burst of partialBatchBurst. Urgent batches are exempt.
+	partialBatchBurst    = 5
+	partialBatchInterval = 100 * time.Millisecond
 )
 
 // runWriter sends batches until the context ends.
@@ -48,41 +49,41 @@ func (r *Recorder) runWriter(ctx context.Context) error {
 			backoff = 100 * time.Millisecond
 			full := sent >= store.MaxBatchSize
 			if hasFullBatch = full && r.PendingWrites() >= store.MaxBatchSize; full && !hasFullBatch {
-				r.wakeWriterIfQueued() // the remaining entries wait for the next batch to fill
+				r.wakeWriterIfQueued() // too few entries remain for a full batch, so send them through awaitBatch
 			}
 		}
 	}
 }
 
-// awaitBatch waits for an entry, and then for more entries to join its batch. Only one writer waits at a
-// time, so the later entries wake no goroutine.
+// awaitBatch blocks until an entry is queued, and then waits briefly for more entries to fill the batch. Only
+// one writer waits at a time, so the additional entries don't wake another goroutine.
 func (r *Recorder) awaitBatch(ctx context.Context) error {
-	r.lingerSemaphore <- struct{}{}
-	defer func() { <-r.lingerSemaphore }()
+	r.batchWaitSemaphore <- struct{}{}
+	defer func() { <-r.batchWaitSemaphore }()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-r.wakeWriter:
 	}
-	err := timing.Sleep(ctx, batchLinger)
-	for err == nil && !r.hasUrgentBatch() && !r.smallBatchLimiter.Allow() {
-		err = timing.Sleep(ctx, batchLinger)
+	err := timing.Sleep(ctx, batchFillDelay)
+	for err == nil && !r.isNextBatchUrgent() && !r.partialBatchLimiter.Allow() {
+		err = timing.Sleep(ctx, batchFillDelay)
 	}
 	select {
-	case <-r.wakeWriter: // this batch includes the entries that came meanwhile
+	case <-r.wakeWriter: // discard the wake-up signal, because this batch includes the entries that were queued during the wait
 	default:
 	}
 	return err
 }
 
-// hasUrgentBatch reports whether the next batch is full, or contains an agent that went offline.
-func (r *Recorder) hasUrgentBatch() bool {
+// isNextBatchUrgent reports whether the next batch is full, or contains an agent that went offline.
+func (r *Recorder) isNextBatchUrgent() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.queuedCount >= store.MaxBatchSize || len(r.priorityQueue) > 0
+	return r.queuedCount >= store.MaxBatchSize || len(r.offlineAgentQueue) > 0
 }
 
-// PendingWrites returns how many clients wait to be written.
+// PendingWrites returns the number of clients whose records are queued for writing.
 func (r *Recorder) PendingWrites() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,9 +106,9 @@ func (r *Recorder) flushBatch(ctx context.Context, b *storeBatch) (int, error) {
 	if r.PendingWrites() == 0 {
 		return 0, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, storeRequestTimeout)
 	defer cancel()
-	if err := r.buckets.ensureCapacity(ctx); err != nil {
+	if err := r.leaseBuckets.ensureCapacity(ctx); err != nil {
 		return 0, err
 	}
 	r.fillBatch(b, time.Now())
@@ -129,15 +130,15 @@ func (r *Recorder) flushBatch(ctx context.Context, b *storeBatch) (int, error) {
 	return len(b.writes) + len(b.readEntries), nil
 }
 
-// storeBatch holds the writes and reads that are sent together. writeEntries[i] and snapshots[i] belong to
-// writes[i]. If the store is restored before the response comes, restoreCount differs from the Recorder's,
-// and the response is ignored.
+// storeBatch holds the writes and reads that are sent to the store together. The slices writes, writeEntries
+// and writeSnapshots are parallel. storeRestoreCount lets the Recorder ignore the response if the store was
+// restored from a backup while the batch was in flight.
 type storeBatch struct {
-	restoreCount uint32
-	writes       []store.SessionWrite
-	writeEntries []*clientEntry
-	snapshots    []writeSnapshot
-	readEntries  []*clientEntry
+	storeRestoreCount uint32
+	writes            []store.SessionWrite
+	writeEntries      []*clientEntry
+	writeSnapshots    []writeSnapshot
+	readEntries       []*clientEntry
 }
 
 // reset empties the batch and keeps its memory.
@@ -145,7 +146,7 @@ func (b *storeBatch) reset() {
 	clear(b.writes)
 	clear(b.writeEntries)
 	clear(b.readEntries)
-	b.writes, b.writeEntries, b.snapshots, b.readEntries = b.writes[:0], b.writeEntries[:0], b.snapshots[:0], b.readEntries[:0]
+	b.writes, b.writeEntries, b.writeSnapshots, b.readEntries = b.writes[:0], b.writeEntries[:0], b.writeSnapshots[:0], b.readEntries[:0]
 }
 
 func (b *storeBatch) readKeys() []record.SessionKey {
@@ -156,15 +157,15 @@ func (b *storeBatch) readKeys() []record.SessionKey {
 	return keys
 }
 
-// fillBatch moves entries from the queues into b. After a gap (such as a pause of this process), it leaves b
-// empty until the watch has caught up.
+// fillBatch moves queued entries into b. It leaves b empty while writes are suspended, for example after a
+// pause of this process.
 func (r *Recorder) fillBatch(b *storeBatch, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	b.reset()
-	b.restoreCount = r.restoreCount
+	b.storeRestoreCount = r.storeRestoreCount
 	r.updateStoreAvailability(now)
-	r.handleGaps()
+	r.pauseWritesAfterGap()
 	if r.writesPaused {
 		return
 	}
@@ -180,77 +181,77 @@ func (r *Recorder) fillBatch(b *storeBatch, now time.Time) {
 			break
 		}
 		a := e.nextAction()
-		if a == actionWrite && !e.isOnline && r.mustDelayOffline(e, now) {
+		if a == actionWriteRecord && !e.isOnline && r.mustDelayOfflineWrite(e, now) {
 			postponed = append(postponed, e)
 			continue
 		}
 		e.isQueued = false
-		r.addQueuedCount(-1)
+		r.adjustQueuedCount(-1)
 		switch a {
-		case actionWrite:
+		case actionWriteRecord:
 			w, ok := r.buildWrite(e)
 			if !ok {
-				r.enqueue(e) // the other writer has taken the last free slot in the shared leases
+				r.enqueue(e) // no etcd lease has room for the record, because another writer has taken the last slot
 				return
 			}
-			b.writes, b.writeEntries, b.snapshots = append(b.writes, w), append(b.writeEntries, e), append(b.snapshots, e.beginRequest())
-		case actionRead:
+			b.writes, b.writeEntries, b.writeSnapshots = append(b.writes, w), append(b.writeEntries, e), append(b.writeSnapshots, e.beginRequest())
+		case actionReadRecord:
 			e.beginRequest()
 			b.readEntries = append(b.readEntries, e)
-		default: // the entry is in sync by now, or waits for a packet
+		default: // the entry no longer needs a write or a read
 		}
 	}
 }
 
 func (r *Recorder) buildWrite(e *clientEntry) (store.SessionWrite, bool) {
-	w := store.SessionWrite{Key: e.key(), Session: r.desiredRecord(e), Revision: e.baseRevision}
+	w := store.SessionWrite{Key: e.key(), Session: r.desiredRecord(e), Revision: e.expectedModRevision}
 	if !e.isOnline {
 		w.Session.Offline, w.Session.LastSeen = true, e.lastSeenMillis
 		if r.cfg.Retention != nil {
 			w.Retention = r.cfg.Retention(w.Key)
 		}
-		return w, true // the record of an offline client has a lease of its own
+		return w, true // no shared lease is needed, because the record of an offline client gets its own etcd lease
 	}
-	if e.bucket == 0 {
-		e.bucket = r.buckets.acquireSlot()
+	if e.leaseBucket == 0 {
+		e.leaseBucket = r.leaseBuckets.acquireSlot()
 	}
-	w.Bucket = e.bucket
-	return w, e.bucket != 0
+	w.Bucket = e.leaseBucket
+	return w, e.leaseBucket != 0
 }
 
-// handleWriteResults passes the outcome of each write to its entry's state machine, and forgets expired
-// buckets.
+// handleWriteResults passes the result of each write to the state machine of its client. If the writes failed
+// because shared etcd leases have expired, it stops using those leases.
 func (r *Recorder) handleWriteResults(b *storeBatch, results []store.SessionResult, err error) {
 	var expired *store.BucketExpiredError
 	errors.As(err, &expired)
 	r.updateEntries(b.writeEntries, func(i int, e *clientEntry) {
 		switch {
-		case b.restoreCount != r.restoreCount: // the store was restored from a backup while the batch was in flight
+		case b.storeRestoreCount != r.storeRestoreCount: // the store was restored from a backup while the batch was in flight
 			e.onRequestFailed()
 		case expired != nil:
-			if slices.Contains(expired.Buckets, e.bucket) {
-				e.bucket = 0
+			if slices.Contains(expired.Buckets, e.leaseBucket) {
+				e.leaseBucket = 0
 			}
 			e.onRequestFailed()
 		case err != nil:
-			r.metrics.writes.WithLabelValues("failed").Inc()
+			r.metrics.recordWrites.WithLabelValues("failed").Inc()
 			e.onRequestFailed()
 		case results[i].Written:
-			r.metrics.writes.WithLabelValues("won").Inc()
-			e.onWriteSucceeded(b.snapshots[i], results[i].Revision)
+			r.metrics.recordWrites.WithLabelValues("won").Inc()
+			e.onWriteSucceeded(b.writeSnapshots[i], results[i].Revision)
 		default:
-			r.metrics.writes.WithLabelValues("refused").Inc()
+			r.metrics.recordWrites.WithLabelValues("refused").Inc()
 			r.applyStoredRecord(e, results[i])
 		}
 	})
 	if expired != nil {
-		r.forgetBuckets(expired.Buckets)
+		r.forgetExpiredBuckets(expired.Buckets)
 	}
 }
 
 func (r *Recorder) handleReadResults(b *storeBatch, results []store.SessionResult, err error) {
 	r.updateEntries(b.readEntries, func(i int, e *clientEntry) {
-		if err != nil || b.restoreCount != r.restoreCount {
+		if err != nil || b.storeRestoreCount != r.storeRestoreCount {
 			e.onRequestFailed()
 			return
 		}
@@ -263,12 +264,14 @@ func (r *Recorder) requeueReads(b *storeBatch) {
 	r.updateEntries(b.readEntries, func(_ int, e *clientEntry) { e.onRequestFailed() })
 }
 
-// applyStoredRecord updates an entry with the stored record that a read or a conflicting write has returned.
+// applyStoredRecord updates an entry from the record that is currently in the store. The record comes from a
+// read, or from a write that failed with a conflict.
 func (r *Recorder) applyStoredRecord(e *clientEntry, result store.SessionResult) {
-	e.stateMachine.onRecordRead(r.observeRecord(e, result.AsOfRevision, result.Revision, result.Current))
+	e.clientStateMachine.onRecordRead(r.compareStoredRecord(e, result.AsOfRevision, result.Revision, result.Current))
 }
 
-// updateEntries calls f for every entry and reconciles it. Then it reports the lost sessions to Config.OnSessionLost.
+// updateEntries calls f for each entry and then reconciles the entry. Afterwards it calls
+// Config.OnSessionLost for each session that this server has lost.
 func (r *Recorder) updateEntries(entries []*clientEntry, f func(int, *clientEntry)) {
 	type lostSession struct {
 		key     record.SessionKey
@@ -280,7 +283,7 @@ func (r *Recorder) updateEntries(entries []*clientEntry, f func(int, *clientEntr
 	for i, e := range entries {
 		f(i, e)
 		if reason := r.reconcileEntry(e); reason != NotLost {
-			lost = append(lost, lostSession{e.key(), e.arrivalNumber, reason})
+			lost = append(lost, lostSession{e.key(), e.connectSequence, reason})
 		}
 	}
 	r.mu.Unlock()
@@ -289,37 +292,38 @@ func (r *Recorder) updateEntries(entries []*clientEntry, f func(int, *clientEntr
 	}
 }
 
-// forgetBuckets handles buckets whose leases have expired. etcd has deleted the records in them, or soon
-// will.
-func (r *Recorder) forgetBuckets(expired []store.BucketID) {
-	r.buckets.forget(expired)
+// forgetExpiredBuckets stops using the buckets (shared etcd leases) that have expired. etcd has deleted the
+// records attached to these leases, or soon will.
+func (r *Recorder) forgetExpiredBuckets(expired []store.BucketID) {
+	r.leaseBuckets.removeExpired(expired)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for c := range r.entries.compacted.all() {
-		if slices.Contains(expired, c.bucket) {
-			c.bucket = 0
+	for c := range r.clientEntries.compactEntries.all() {
+		if slices.Contains(expired, c.leaseBucket) {
+			c.leaseBucket = 0
 		}
 	}
-	for e := range r.entries.all() {
-		if slices.Contains(expired, e.bucket) {
-			e.bucket = 0
+	for e := range r.clientEntries.all() {
+		if slices.Contains(expired, e.leaseBucket) {
+			e.leaseBucket = 0
 		}
 	}
 }
 
-// bucketPool assigns this server's records to buckets. A bucket is an etcd lease that many records share.
-type bucketPool struct {
-	cfg          *Config
-	createMu     sync.Mutex // held while a lease is created
-	mu           sync.Mutex
-	recordCounts map[store.BucketID]int
+// leaseBucketPool assigns this server's records to buckets. A bucket is an etcd lease that many records share.
+type leaseBucketPool struct {
+	cfg           *Config
+	createLeaseMu sync.Mutex // held while a lease is created
+	mu            sync.Mutex
+	recordCounts  map[store.BucketID]int
 }
 
-// ensureCapacity creates a bucket unless the existing buckets have room for all batches in flight.
-func (b *bucketPool) ensureCapacity(ctx context.Context) error {
-	b.createMu.Lock()
-	defer b.createMu.Unlock()
-	if b.freeSlots() >= writerCount*store.MaxBatchSize {
+// ensureCapacity creates another bucket (a shared etcd lease) if the existing buckets have too little room
+// for a full batch from every writer.
+func (b *leaseBucketPool) ensureCapacity(ctx context.Context) error {
+	b.createLeaseMu.Lock()
+	defer b.createLeaseMu.Unlock()
+	if b.freeSlots() >= writerGoroutines*store.MaxBatchSize {
 		return nil
 	}
 	created, err := b.cfg.Store.NewBucket(ctx, b.cfg.Server, b.cfg.Incarnation)
@@ -335,7 +339,7 @@ func (b *bucketPool) ensureCapacity(ctx context.Context) error {
 	return nil
 }
 
-func (b *bucketPool) freeSlots() int {
+func (b *leaseBucketPool) freeSlots() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := 0
@@ -346,7 +350,7 @@ func (b *bucketPool) freeSlots() int {
 }
 
 // acquireSlot reserves a slot in a bucket and returns the bucket, or 0 if all buckets are full.
-func (b *bucketPool) acquireSlot() store.BucketID {
+func (b *leaseBucketPool) acquireSlot() store.BucketID {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for id, members := range b.recordCounts {
@@ -358,7 +362,7 @@ func (b *bucketPool) acquireSlot() store.BucketID {
 	return 0
 }
 
-func (b *bucketPool) releaseSlot(id store.BucketID) {
+func (b *leaseBucketPool) releaseSlot(id store.BucketID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.recordCounts[id] > 0 {
@@ -366,7 +370,7 @@ func (b *bucketPool) releaseSlot(id store.BucketID) {
 	}
 }
 
-func (b *bucketPool) forget(expired []store.BucketID) {
+func (b *leaseBucketPool) removeExpired(expired []store.BucketID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, id := range expired {

@@ -8,11 +8,11 @@ import (
 )
 
 type metrics struct {
-	queuedClients prometheus.Gauge
-	writes        *prometheus.CounterVec // by outcome
-	lostSessions  *prometheus.CounterVec // by LossReason
-	takeovers     *prometheus.CounterVec // by the client's reason for leaving its last server
-	gaps          prometheus.Counter
+	queuedClients        prometheus.Gauge
+	recordWrites         *prometheus.CounterVec // labeled by the outcome of the write
+	lostSessions         *prometheus.CounterVec // labeled by LossReason
+	takeovers            *prometheus.CounterVec // labeled by the client's reason for leaving its previous server
+	pausesAndLeaseLosses prometheus.Counter
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -20,7 +20,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		queuedClients: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "rollcall_recorder_waiting", Help: "Clients with changes that wait to be written to etcd.",
 		}),
-		writes: prometheus.NewCounterVec(prometheus.CounterOpts{
+		recordWrites: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_recorder_writes_total", Help: "Writes of session records, by outcome: won, refused (somebody else had changed the record), failed (no answer).",
 		}, []string{"outcome"}),
 		lostSessions: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -29,12 +29,12 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		takeovers: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_recorder_takeovers_total", Help: "Clients that came from another server, by what made them leave it.",
 		}, []string{"cause"}),
-		gaps: prometheus.NewCounter(prometheus.CounterOpts{
+		pausesAndLeaseLosses: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_recorder_gaps_total", Help: "How often this process was suspended or lost its lease.",
 		}),
 	}
 	for _, o := range []string{"won", "refused", "failed"} {
-		m.writes.WithLabelValues(o)
+		m.recordWrites.WithLabelValues(o)
 	}
 	for _, l := range []LossReason{LossTakenOver, LossOtherPrincipal, LossUnproven} {
 		m.lostSessions.WithLabelValues(l.String())
@@ -43,23 +43,24 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		m.takeovers.WithLabelValues(c)
 	}
 	if reg != nil {
-		reg.MustRegister(m.queuedClients, m.writes, m.lostSessions, m.takeovers, m.gaps)
+		reg.MustRegister(m.queuedClients, m.recordWrites, m.lostSessions, m.takeovers, m.pausesAndLeaseLosses)
 	}
 	return m
 }
 
-// maxTakeoverOrigins limits the server processes in the result of TakeoverCounts.
-const maxTakeoverOrigins = 64
+// maxTrackedTakeoverSources limits the number of other server processes for which the Recorder counts the
+// clients that moved here.
+const maxTrackedTakeoverSources = 64
 
-// countTakeover counts a client that was taken over from another server. Agents don't count, because no
-// failover waits for them to move. The caller holds r.mu.
+// countTakeover counts a client that has moved here from another server. Node agents aren't counted, because
+// a failover doesn't wait for agents to move. The caller must hold r.mu.
 func (r *Recorder) countTakeover(e *clientEntry) {
 	from := e.takeoverOrZero()
 	e.setTakeover(takeoverInfo{leaveReason: from.leaveReason})
 	if e.isAgent {
 		return
 	}
-	t, known := r.takeovers[from.fromIncarnation]
+	t, known := r.takeoversByIncarnation[from.previousIncarnation]
 	cause := "severed"
 	switch from.leaveReason {
 	case wire.LeaveReasonDirected:
@@ -75,32 +76,33 @@ func (r *Recorder) countTakeover(e *clientEntry) {
 		t.Severed++
 	}
 	if !known {
-		r.takeoverOrigins = append(r.takeoverOrigins, from.fromIncarnation)
-		if len(r.takeoverOrigins) > maxTakeoverOrigins {
-			delete(r.takeovers, r.takeoverOrigins[0])
-			r.takeoverOrigins = r.takeoverOrigins[1:]
+		r.takeoverSourceOrder = append(r.takeoverSourceOrder, from.previousIncarnation)
+		if len(r.takeoverSourceOrder) > maxTrackedTakeoverSources {
+			delete(r.takeoversByIncarnation, r.takeoverSourceOrder[0])
+			r.takeoverSourceOrder = r.takeoverSourceOrder[1:]
 		}
 	}
-	r.takeovers[from.fromIncarnation] = t
+	r.takeoversByIncarnation[from.previousIncarnation] = t
 	r.metrics.takeovers.WithLabelValues(cause).Inc()
 }
 
-// observeRecord compares the stored record, as of a given revision, with an entry. It also notes in the entry
-// which server process the client came from.
-func (r *Recorder) observeRecord(e *clientEntry, asOf, revision int64, current *record.Session) observedRecord {
-	if asOf > e.knownRevision && (current == nil || current.Offline) {
+// compareStoredRecord compares a client's record in the store, as of the revision asOf, with the record that
+// the entry should have. If the record names another server process, it also saves that process in the entry
+// as the client's previous server.
+func (r *Recorder) compareStoredRecord(e *clientEntry, asOf, revision int64, current *record.Session) observedRecord {
+	if asOf > e.lastObservedRevision && (current == nil || current.Offline) {
 		e.setTakeover(takeoverInfo{leaveReason: e.takeoverOrZero().leaveReason})
 	}
 	if current == nil {
-		return observedRecord{asOfRevision: asOf, isAbsent: true}
+		return observedRecord{observedAtRevision: asOf, isAbsent: true}
 	}
 	f := observedRecord{
-		modRevision: revision, asOfRevision: asOf, isOurs: current.Incarnation == r.cfg.Incarnation, isOffline: current.Offline,
+		modRevision: revision, observedAtRevision: asOf, isWrittenByThisProcess: current.Incarnation == r.cfg.Incarnation, isOffline: current.Offline,
 		matchesDesired: recordsEqual(*current, r.desiredRecord(e)),
 	}
-	isOnlineElsewhere := !f.isOurs && !f.isOffline
+	isOnlineElsewhere := !f.isWrittenByThisProcess && !f.isOffline
 	f.hasOtherPrincipal = isOnlineElsewhere && current.Principal != e.principal
-	if isOnlineElsewhere && asOf > e.knownRevision {
+	if isOnlineElsewhere && asOf > e.lastObservedRevision {
 		e.setTakeover(takeoverInfo{current.Incarnation, e.takeoverOrZero().leaveReason})
 	}
 	return f

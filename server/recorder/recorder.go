@@ -66,7 +66,7 @@ type Store interface {
 
 // Config configures a Recorder. Retention, MaxPendingWrites and Registerer are optional.
 type Config struct {
-	// Server is "namespace/name". Incarnation identifies this process.
+	// Server is the server's "namespace/name". Incarnation is a unique ID of this run of the server process.
 	Server, Incarnation string
 	Store               Store
 	// GapCount returns the number of gaps so far. A gap is an event after which earlier packets no longer
@@ -76,8 +76,9 @@ type Config struct {
 	// SetPacketForwarding asks the server to start or stop calling ObservePacket for a client's packets. It
 	// must not call the Recorder.
 	SetPacketForwarding func(key record.SessionKey, on bool)
-	// OnSessionLost must end the client's session, unless the client has reconnected and so has a newer
-	// arrival number. It may call the Recorder.
+	// OnSessionLost is called when this server has lost a session, for example to another server. It must end
+	// the session, unless the client has reconnected since the connection that arrival identifies. It may
+	// call the Recorder.
 	OnSessionLost func(key record.SessionKey, arrival uint64, reason LossReason)
 	// Retention returns how long the record of an offline client is kept. If it is nil or
 	// returns 0, that is store.DefaultTombstoneRetention. It must not call the Recorder.
@@ -104,39 +105,40 @@ func (c *Config) validate() error {
 // Recorder writes sessions to the store. Its methods are safe for concurrent use and don't wait
 // for the store. Only Run and Flush do.
 type Recorder struct {
-	cfg               Config
-	metrics           *metrics
-	buckets           *bucketPool
-	smallBatchLimiter *rate.Limiter // for batches that aren't urgent
+	cfg                 Config
+	metrics             *metrics
+	leaseBuckets        *leaseBucketPool
+	partialBatchLimiter *rate.Limiter // limits the rate of batches that are neither full nor urgent
 
-	mu      sync.Mutex
-	entries *entryTable
-	// queue contains the entries that may need a write or a read. Agents that went offline are in
-	// priorityQueue, and are written first: the controller needs their records to detect that a node has
-	// failed.
-	priorityQueue, queue []*clientEntry
+	mu            sync.Mutex
+	clientEntries *entryTable
+	// queue holds the entries whose records may need a write or a read. offlineAgentQueue holds the entries
+	// of node agents that went offline. These are written first, because the controller needs them to detect
+	// a node failure.
+	offlineAgentQueue, queue []*clientEntry
 
-	queuedCount int // entries in priorityQueue and queue
+	queuedCount int // entries in offlineAgentQueue and queue
 	wakeWriter  chan struct{}
-	// unprovenSince has the clients that must send a packet before they can be recorded, with the time since
-	// which they have waited.
-	unprovenSince map[*clientEntry]time.Time
-	// lingerSemaphore is a semaphore that a writer holds while it waits for a batch to fill.
-	lingerSemaphore chan struct{}
-	// handledGaps is the last value of Config.GapCount that was handled. writesPaused is true from a gap
-	// (such as a pause of this process) until the watch has caught up.
-	handledGaps  uint32
-	writesPaused bool
+	// awaitingPacketSince holds the clients that can't be recorded as online until they send another packet.
+	// The value is the time at which the Recorder began to wait for that packet.
+	awaitingPacketSince map[*clientEntry]time.Time
+	// batchWaitSemaphore ensures that only one writer at a time waits for a batch to fill.
+	batchWaitSemaphore chan struct{}
+	// lastHandledGapCount is the value of Config.GapCount that the Recorder saw last. That count increases
+	// when this process is paused or loses its lease. writesPaused is then true until the etcd watch has
+	// caught up.
+	lastHandledGapCount uint32
+	writesPaused        bool
 	// isStoreUnavailable is true while the store doesn't respond.
-	isStoreUnavailable bool
-	storeRecoveredAt   time.Time
-	lastBatchFailedAt  time.Time
-	watchRevision      int64  // the revision that the watch has reached
-	restoreCount       uint32 // how often the store was restored; revisions are comparable only while this count is unchanged
-	watchStarted       chan struct{}
-	watchStartOnce     sync.Once
-	takeovers          map[string]record.TakeoverCounts
-	takeoverOrigins    []string // the keys of takeovers, the oldest first
+	isStoreUnavailable     bool
+	storeRecoveredAt       time.Time
+	lastBatchFailedAt      time.Time
+	watchRevision          int64  // the revision that the watch has reached
+	storeRestoreCount      uint32 // how often the store was restored from a backup; revisions from before and after a restore can't be compared
+	watchStarted           chan struct{}
+	watchStartOnce         sync.Once
+	takeoversByIncarnation map[string]record.TakeoverCounts
+	takeoverSourceOrder    []string // the keys of takeoversByIncarnation, oldest first
 }
 
 // New makes a Recorder. Run starts it.
@@ -145,10 +147,10 @@ func New(cfg Config) (*Recorder, error) {
 		return nil, err
 	}
 	r := &Recorder{
-		cfg: cfg, metrics: newMetrics(cfg.Registerer), buckets: &bucketPool{cfg: &cfg},
-		entries: newEntryTable(), unprovenSince: map[*clientEntry]time.Time{}, smallBatchLimiter: rate.NewLimiter(rate.Every(smallBatchInterval), smallBatchBurst),
-		wakeWriter: make(chan struct{}, 1), lingerSemaphore: make(chan struct{}, 1), watchStarted: make(chan struct{}),
-		handledGaps: cfg.GapCount(), restoreCount: cfg.Store.DataLossCount(), takeovers: map[string]record.TakeoverCounts{},
+		cfg: cfg, metrics: newMetrics(cfg.Registerer), leaseBuckets: &leaseBucketPool{cfg: &cfg},
+		clientEntries: newEntryTable(), awaitingPacketSince: map[*clientEntry]time.Time{}, partialBatchLimiter: rate.NewLimiter(rate.Every(partialBatchInterval), partialBatchBurst),
+		wakeWriter: make(chan struct{}, 1), batchWaitSemaphore: make(chan struct{}, 1), watchStarted: make(chan struct{}),
+		lastHandledGapCount: cfg.GapCount(), storeRestoreCount: cfg.Store.DataLossCount(), takeoversByIncarnation: map[string]record.TakeoverCounts{},
 	}
 	return r, nil
 }
@@ -157,8 +159,8 @@ func New(cfg Config) (*Recorder, error) {
 func (r *Recorder) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.watchSessions(ctx) })
-	group.Go(func() error { return r.runMonitor(ctx) })
-	for range writerCount {
+	group.Go(func() error { return r.monitorPausesAndStore(ctx) })
+	for range writerGoroutines {
 		group.Go(func() error { return r.runWriter(ctx) })
 	}
 	return group.Wait()
@@ -174,15 +176,16 @@ type ConnectEvent struct {
 	ArrivalNumber uint64
 	// Session is the record to write. The Recorder fills in Server and Incarnation.
 	Session record.Session
-	// ProvenRevision is the highest revision of the store that was known before the client's packet was read,
-	// or 0 if the packet may be stale. GapCount is the value of Config.GapCount at that time.
+	// ProvenRevision is the highest store revision that the server knew when it read the client's CONNECT. It
+	// shows that the client was connected here after that revision. It is 0 if the packet may be stale.
+	// GapCount is the value of Config.GapCount when the packet was read.
 	ProvenRevision int64
 	GapCount       uint32
 	// LeaveReason is the client's reason for leaving its last server (a wire.LeaveReason… constant), if it
 	// has sent one.
 	LeaveReason string
-	// IsAgent reports whether the client is an agent. The controller never treats an agent as offline only
-	// because it is silent.
+	// IsAgent reports whether the client is a node agent. The record of an agent that went offline is written
+	// before other records.
 	IsAgent bool
 }
 
@@ -190,19 +193,19 @@ type ConnectEvent struct {
 func (r *Recorder) RecordOnline(a ConnectEvent) {
 	a.Session.Server, a.Session.Incarnation, a.Session.Offline = r.cfg.Server, r.cfg.Incarnation, false
 	r.updateEntry(a.Key, func() *clientEntry {
-		e := r.entries.get(a.Key)
+		e := r.clientEntries.get(a.Key)
 		if e == nil {
-			e = r.entries.add(a.Key)
-		} else if e.arrivalNumber > a.ArrivalNumber {
+			e = r.clientEntries.add(a.Key)
+		} else if e.connectSequence > a.ArrivalNumber {
 			return e
 		}
 		if len(a.Session.Attributes) == 0 {
-			a.Session.Attributes = r.desiredRecord(e).Attributes // attributes are kept until the session ends
+			a.Session.Attributes = r.desiredRecord(e).Attributes // a client that reconnects without attributes keeps those of its session
 		}
-		e.onConnect(r.validProof(a.ProvenRevision, a.GapCount), !recordsEqual(r.desiredRecord(e), a.Session))
-		e.arrivalNumber, e.isAgent = a.ArrivalNumber, a.IsAgent
+		e.onConnect(r.provenRevisionUnlessStale(a.ProvenRevision, a.GapCount), !recordsEqual(r.desiredRecord(e), a.Session))
+		e.connectSequence, e.isAgent = a.ArrivalNumber, a.IsAgent
 		e.setRecord(a.Session)
-		e.setTakeover(takeoverInfo{e.takeoverOrZero().fromIncarnation, a.LeaveReason})
+		e.setTakeover(takeoverInfo{e.takeoverOrZero().previousIncarnation, a.LeaveReason})
 		return e
 	})
 }
@@ -211,7 +214,7 @@ func (r *Recorder) RecordOnline(a ConnectEvent) {
 func (r *Recorder) RecordInterval(key record.SessionKey, arrival uint64, interval time.Duration) {
 	r.updateOnlineRecord(key, func(e *clientEntry, s *record.Session) bool {
 		s.Interval = interval.Milliseconds()
-		return e.arrivalNumber == arrival
+		return e.connectSequence == arrival
 	})
 }
 
@@ -223,16 +226,17 @@ func (r *Recorder) RecordAttributes(key record.SessionKey, principal string, att
 	})
 }
 
-// updateOnlineRecord changes the desired record of an online client. f returns false to discard its change.
+// updateOnlineRecord calls f to modify the desired record of an online client. The modification is discarded
+// if f returns false.
 func (r *Recorder) updateOnlineRecord(key record.SessionKey, f func(*clientEntry, *record.Session) bool) {
 	r.updateEntry(key, func() *clientEntry {
-		e := r.entries.get(key)
+		e := r.clientEntries.get(key)
 		if e == nil || !e.isOnline {
 			return nil
 		}
 		if s := r.desiredRecord(e); f(e, &s) && !recordsEqual(s, r.desiredRecord(e)) {
 			e.setRecord(s)
-			e.stateMachine.markChanged()
+			e.clientStateMachine.markRecordOutdated()
 		}
 		return e
 	})
@@ -242,18 +246,19 @@ func (r *Recorder) updateOnlineRecord(key record.SessionKey, f func(*clientEntry
 // was known before the packet was read, and gaps is the value of Config.GapCount at that time.
 func (r *Recorder) ObservePacket(key record.SessionKey, proof int64, gaps uint32) {
 	r.updateEntry(key, func() *clientEntry {
-		e := r.entries.get(key)
+		e := r.clientEntries.get(key)
 		if e != nil {
-			e.onPacket(r.validProof(proof, gaps))
+			e.onPacket(r.provenRevisionUnlessStale(proof, gaps))
 		}
 		return e
 	})
 }
 
-// validProof returns the proven revision of a packet, or 0 if a gap (such as a pause of this process) has
-// made the packet stale since it was read. The caller holds r.mu.
-func (r *Recorder) validProof(proof int64, gaps uint32) int64 {
-	if gaps != r.handledGaps {
+// provenRevisionUnlessStale returns proof, the store revision that was known when a packet was read. It
+// returns 0 if this process has been paused or has lost its lease since then, because the packet no longer
+// shows that its client is connected. The caller must hold r.mu.
+func (r *Recorder) provenRevisionUnlessStale(proof int64, gaps uint32) int64 {
+	if gaps != r.lastHandledGapCount {
 		return 0
 	}
 	return proof
@@ -272,14 +277,14 @@ func (r *Recorder) RecordLeave(key record.SessionKey, arrival uint64, now time.T
 
 func (r *Recorder) markOffline(key record.SessionKey, arrival uint64, now, lastSeen time.Time, discardWill bool) {
 	r.updateEntry(key, func() *clientEntry {
-		e := r.entries.get(key)
-		if e == nil || e.arrivalNumber > arrival {
+		e := r.clientEntries.get(key)
+		if e == nil || e.connectSequence > arrival {
 			return e
 		}
 		e.onSessionEnd()
-		e.sinceMillis, e.lastSeenMillis, e.hasExpired = now.UnixMilli(), lastSeen.UnixMilli(), lastSeen.Before(now)
-		if discardWill && e.extras != nil {
-			e.extras = &recordExtras{attributes: e.extras.attributes}
+		e.stateSinceMillis, e.lastSeenMillis, e.hasSessionExpired = now.UnixMilli(), lastSeen.UnixMilli(), lastSeen.Before(now)
+		if discardWill && e.attributesAndWill != nil {
+			e.attributesAndWill = &attributesAndWill{attributes: e.attributesAndWill.attributes}
 		}
 		return e
 	})
@@ -289,12 +294,12 @@ func (r *Recorder) markOffline(key record.SessionKey, arrival uint64, now, lastS
 // calls Config.OnSessionLost.
 func (r *Recorder) updateEntry(key record.SessionKey, f func() *clientEntry) {
 	r.mu.Lock()
-	r.handleGaps()
+	r.pauseWritesAfterGap()
 	e := f()
 	var reason LossReason
 	var arrival uint64
 	if e != nil {
-		reason, arrival = r.reconcileEntry(e), e.arrivalNumber
+		reason, arrival = r.reconcileEntry(e), e.connectSequence
 	}
 	r.mu.Unlock()
 	if reason != NotLost {
@@ -302,36 +307,37 @@ func (r *Recorder) updateEntry(key record.SessionKey, f func() *clientEntry) {
 	}
 }
 
-// reconcileEntry carries out the next action of an entry's state machine. Unless it returns NotLost, the
-// caller must call Config.OnSessionLost after it has released r.mu. The caller holds r.mu.
+// reconcileEntry carries out the next action of an entry's state machine. If the session is lost, it returns
+// the reason, and the caller must call Config.OnSessionLost after releasing r.mu. Otherwise it returns
+// NotLost. The caller must hold r.mu.
 func (r *Recorder) reconcileEntry(e *clientEntry) LossReason {
-	if !r.entries.contains(e) {
+	if !r.clientEntries.contains(e) {
 		return NotLost // the entry was removed while r.mu wasn't held
 	}
-	if e.ownsRecord && e.takeoverOrZero().fromIncarnation != "" {
+	if e.ownsRecord && e.takeoverOrZero().previousIncarnation != "" {
 		r.countTakeover(e)
 	}
-	if !e.stateMachine.isUnproven() {
-		delete(r.unprovenSince, e)
-	} else if r.unprovenSince[e].IsZero() {
-		r.unprovenSince[e] = time.Now()
+	if !e.clientStateMachine.isAwaitingProofOfLife() {
+		delete(r.awaitingPacketSince, e)
+	} else if r.awaitingPacketSince[e].IsZero() {
+		r.awaitingPacketSince[e] = time.Now()
 	}
 	switch a := e.nextAction(); a {
 	case actionNone:
-		if !e.inFlight {
+		if !e.isRequestInFlight {
 			r.cfg.SetPacketForwarding(e.key(), false)
-			r.entries.compact(e)
+			r.clientEntries.compactEntry(e)
 		}
-	case actionAwaitPacket:
+	case actionAwaitClientPacket:
 		r.cfg.SetPacketForwarding(e.key(), true)
-	case actionWrite, actionRead:
+	case actionWriteRecord, actionReadRecord:
 		if e.isOnline {
 			r.cfg.SetPacketForwarding(e.key(), true)
 		}
 		r.enqueue(e)
-	case actionDropSession, actionForget:
-		r.entries.remove(e)
-		r.buckets.releaseSlot(e.bucket)
+	case actionDropSession, actionRemoveEntry:
+		r.clientEntries.remove(e)
+		r.leaseBuckets.releaseSlot(e.leaseBucket)
 		if a == actionDropSession {
 			r.metrics.lostSessions.WithLabelValues(e.lossReason.String()).Inc()
 			return e.lossReason
@@ -346,13 +352,13 @@ func (r *Recorder) enqueue(e *clientEntry) {
 	}
 	e.isQueued = true
 	r.pushEntry(e)
-	r.addQueuedCount(1)
+	r.adjustQueuedCount(1)
 	timing.Wake(r.wakeWriter)
 }
 
 func (r *Recorder) pushEntry(e *clientEntry) {
 	if e.isAgent && !e.isOnline {
-		r.priorityQueue = append(r.priorityQueue, e)
+		r.offlineAgentQueue = append(r.offlineAgentQueue, e)
 	} else {
 		r.queue = append(r.queue, e)
 	}
@@ -361,15 +367,15 @@ func (r *Recorder) pushEntry(e *clientEntry) {
 // popEntry removes and returns the next queued entry, or nil if both queues are empty.
 func (r *Recorder) popEntry() (e *clientEntry) {
 	switch {
-	case len(r.priorityQueue) > 0:
-		e, r.priorityQueue[0], r.priorityQueue = r.priorityQueue[0], nil, r.priorityQueue[1:]
+	case len(r.offlineAgentQueue) > 0:
+		e, r.offlineAgentQueue[0], r.offlineAgentQueue = r.offlineAgentQueue[0], nil, r.offlineAgentQueue[1:]
 	case len(r.queue) > 0:
 		e, r.queue[0], r.queue = r.queue[0], nil, r.queue[1:]
 	}
 	return e
 }
 
-func (r *Recorder) addQueuedCount(delta int) {
+func (r *Recorder) adjustQueuedCount(delta int) {
 	r.queuedCount += delta
 	r.metrics.queuedClients.Set(float64(r.queuedCount))
 }
@@ -381,11 +387,12 @@ func (r *Recorder) IsQueueFull() bool {
 	return r.queuedCount > r.cfg.MaxPendingWrites
 }
 
-// TakeoverCounts returns how many clients came from each other server process, for the newest 64 processes.
+// TakeoverCounts returns how many clients have moved here from each other server process, keyed by the ID of
+// that process (its incarnation). It covers the 64 most recent processes.
 func (r *Recorder) TakeoverCounts() map[string]record.TakeoverCounts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return maps.Clone(r.takeovers)
+	return maps.Clone(r.takeoversByIncarnation)
 }
 
 func (l LossReason) String() string {

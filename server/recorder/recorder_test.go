@@ -279,7 +279,7 @@ func (w *simulation) runEvent(what string) {
 		h.runRecorder()
 	case "dismiss":
 		if !h.isPaused {
-			h.recorder.dropUnprovenSessions(time.Now().Add(proofTimeout))
+			h.recorder.disconnectUnconfirmedClients(time.Now().Add(clientPacketTimeout))
 		}
 	case "vanish": // the lease of a bucket has ended
 		if _, ok := w.records[c.name]; ok {
@@ -390,8 +390,8 @@ func (h *simServer) runRecorder() {
 		return
 	}
 	h.recorder.mu.Lock()
-	h.recorder.handleGaps()
-	gaps, held := h.recorder.handledGaps, h.recorder.writesPaused
+	h.recorder.pauseWritesAfterGap()
+	gaps, held := h.recorder.lastHandledGapCount, h.recorder.writesPaused
 	h.recorder.mu.Unlock()
 	if held && h.deliveredEvents == len(h.sim.events) {
 		h.recorder.resumeWrites(gaps)
@@ -441,7 +441,7 @@ func (w *simulation) convergeAndCheck() {
 		}
 		for _, h := range w.servers {
 			at := c.conn != nil && c.conn.server == h
-			if e := h.recorder.entries.get(sessionKey(c.name)); (e != nil) != at || e != nil && e.nextAction() != actionNone {
+			if e := h.recorder.clientEntries.get(sessionKey(c.name)); (e != nil) != at || e != nil && e.nextAction() != actionNone {
 				w.Fatalf("%s holds the entry %+v of %s, which is connected there: %v", h.name, e, c.name, at)
 			}
 			if s := h.sessions[c.name]; s != nil && s.forwardsPackets {
@@ -476,5 +476,5 @@ func TestRecordNamesCurrentServerOfClient(t *testing.T) {
 
 // desiredRecordOf returns what a Recorder would write about a client.
 func desiredRecordOf(r *Recorder, name string) record.Session {
-	return r.desiredRecord(r.entries.get(sessionKey(name)))
+	return r.desiredRecord(r.clientEntries.get(sessionKey(name)))
 }

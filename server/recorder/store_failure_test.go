@@ -84,10 +84,10 @@ func newIdleRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, u
 func startRecorder(t *testing.T, s *flakyStore, lost func(record.SessionKey, uint64, LossReason)) *Recorder {
 	t.Helper()
 	r := newIdleRecorder(t, s, lost)
-	for range writerCount {
+	for range writerGoroutines {
 		go func() { _ = r.runWriter(t.Context()) }()
 	}
-	go func() { _ = r.runMonitor(t.Context()) }()
+	go func() { _ = r.monitorPausesAndStore(t.Context()) }()
 	return r
 }
 
@@ -103,7 +103,7 @@ func TestUnprovenClientWithLongIntervalMustReconnect(t *testing.T) {
 		want     string
 	}{
 		{"nothing happened", time.Minute, false, ""},
-		{"the next heartbeat is due soon", proofTimeout, true, ""},
+		{"the next heartbeat is due soon", clientPacketTimeout, true, ""},
 		{"the next heartbeat is due in a minute", time.Minute, true, "c unproven after 5s"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -201,20 +201,20 @@ func TestUrgentBatchesDoNotWaitForThePace(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := startRecorder(t, &flakyStore{rev: 10}, ignoreLoss)
 				waitingSoon := func() int {
-					time.Sleep(batchLinger)
+					time.Sleep(batchFillDelay)
 					synctest.Wait()
 					return r.PendingWrites()
 				}
 				r.RecordOnline(ConnectEvent{Key: sessionKey("agent"), ArrivalNumber: 1, ProvenRevision: 10, IsAgent: true})
 				for i := 0; waitingSoon() == 0; i++ {
-					if i > 2*smallBatchBurst {
+					if i > 2*partialBatchBurst {
 						t.Fatal("small batches never wait")
 					}
 					r.RecordOnline(ConnectEvent{Key: sessionKey(fmt.Sprint("early", i)), ArrivalNumber: 1, ProvenRevision: 10})
 				}
 				happen(r)
 				if n := waitingSoon(); n != 0 {
-					t.Errorf("%d clients still wait after %v, want none", n, batchLinger)
+					t.Errorf("%d clients still wait after %v, want none", n, batchFillDelay)
 				}
 			})
 		})
@@ -243,8 +243,8 @@ func TestOfflineAgentIsWrittenBeforeNewClients(t *testing.T) {
 // While batches fail, the server that a client has moved to can't record it either.
 func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
 	const interval = 2 * time.Second
-	// After a failed batch, a writer tries again within 1.5 s. The monitor wakes it every monitorInterval.
-	const longestPause = 1500*time.Millisecond + 2*monitorInterval
+	// After a failed batch, a writer tries again within 1.5 s. The monitor wakes it every pauseCheckInterval.
+	const longestPause = 1500*time.Millisecond + 2*pauseCheckInterval
 	for _, c := range []struct {
 		name   string
 		failed bool
@@ -253,7 +253,7 @@ func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
 		wait   time.Duration
 	}{
 		{"no batch has failed", false, true, false, 0},
-		{"a batch has failed, and the client was silent", true, true, false, offlineDelayAfterOutage + interval*3/2 + heartbeatSlack},
+		{"a batch has failed, and the client was silent", true, true, false, offlineDelayAfterOutage + interval*3/2 + heartbeatWaitMargin},
 		{"a batch has failed, and the client has left", true, false, false, offlineDelayAfterOutage},
 		{"a batch has failed, and an agent was silent", true, true, true, 0},
 		{"a batch has failed, and an agent has left", true, false, true, offlineDelayAfterOutage},

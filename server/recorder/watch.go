@@ -9,23 +9,25 @@ import (
 )
 
 const (
-	// monitorInterval is the time between two checks for pauses of this process (gaps) and for failures of
-	// the store.
-	monitorInterval = 100 * time.Millisecond
+	// pauseCheckInterval is how often the Recorder checks whether this process was paused, and whether the
+	// store is available.
+	pauseCheckInterval = 100 * time.Millisecond
 	// storeUnavailableAfter is how long the store may fail to respond before it counts as unavailable.
 	storeUnavailableAfter = 5 * time.Second
-	// offlineDelayAfterOutage is how long no client is recorded as offline after the store has recovered. The
-	// other servers need up to a second to write which clients they have.
+	// offlineDelayAfterOutage is how long the Recorder waits after a store outage before it records any
+	// client as offline. Such a client may have moved to another server, which needs up to a second to record
+	// that.
 	offlineDelayAfterOutage = 3 * time.Second
-	// heartbeatSlack is added to 1.5 intervals when the Recorder waits for a client's next heartbeat.
-	heartbeatSlack = 5 * time.Second
-	// proofTimeout is how long a client has to send the packet that proves that it is connected here. If its
-	// heartbeat interval is longer, it is forced to reconnect. Otherwise its record would name its previous
-	// server for a minute or two.
-	proofTimeout = 5 * time.Second
-	// maxReconnectsPerTick limits how many clients are forced to reconnect in each monitorInterval, because a
+	// heartbeatWaitMargin is extra time, on top of 1.5 heartbeat intervals, that a silent client gets after a
+	// store outage to send a heartbeat to another server.
+	heartbeatWaitMargin = 5 * time.Second
+	// clientPacketTimeout is how long the Recorder waits for the packet that it needs before it can record a
+	// client as online. After this time, a client with a longer heartbeat interval is forced to reconnect.
+	// Otherwise its record would keep naming its previous server for a minute or two.
+	clientPacketTimeout = 5 * time.Second
+	// maxForcedReconnectsPerTick limits how many clients are forced to reconnect in each pauseCheckInterval, because a
 	// reconnect takes more CPU time than a heartbeat.
-	maxReconnectsPerTick = 20
+	maxForcedReconnectsPerTick = 20
 )
 
 // watchSessions follows the records of all sessions until the context ends. If another process records
@@ -58,7 +60,7 @@ func (r *Recorder) watchSessions(ctx context.Context) error {
 				r.handleRecordChange(c)
 			}
 			r.mu.Lock()
-			r.watchRevision, r.restoreCount = e.Revision, e.HistoryID
+			r.watchRevision, r.storeRestoreCount = e.Revision, e.HistoryID
 			r.mu.Unlock()
 			from = e.Revision + 1
 		}
@@ -68,44 +70,44 @@ func (r *Recorder) watchSessions(ctx context.Context) error {
 
 func (r *Recorder) handleRecordChange(c store.KeyedSession) {
 	r.updateEntry(c.Key, func() *clientEntry {
-		if r.entries.isCompactAtRevision(c.Key, c.Revision) {
-			return nil // the event is this server's own write
+		if r.clientEntries.hasCompactEntryAtRevision(c.Key, c.Revision) {
+			return nil // the entry already reflects this event, which is usually this server's own write
 		}
-		e := r.entries.get(c.Key)
+		e := r.clientEntries.get(c.Key)
 		if e == nil {
 			if c.Session == nil || c.Session.Offline || c.Session.Incarnation != r.cfg.Incarnation {
 				return nil
 			}
-			// The record shows the client as online here, but it has no session. Either a write without a
-			// response has succeeded after all, or etcd was restored from a backup, and the client may be
-			// elsewhere.
-			e = r.entries.add(c.Key)
+			// The store shows the client as online at this server, but the server has no session for it.
+			// Either a write that got no response has succeeded after all, or etcd was restored from a
+			// backup. Create an entry, so that the record is corrected.
+			e = r.clientEntries.add(c.Key)
 			e.setRecord(*c.Session)
-			e.lastSeenMillis, e.hasExpired = c.Session.Since, true
+			e.lastSeenMillis, e.hasSessionExpired = c.Session.Since, true
 		}
-		e.onWatchEvent(r.observeRecord(e, c.Revision, c.Revision, c.Session))
+		e.onWatchEvent(r.compareStoredRecord(e, c.Revision, c.Revision, c.Session))
 		return e
 	})
 }
 
-// resync recovers from changes that the watch may have missed. It reads the records of all clients that are
-// connected here, and all records that name this process. If restoreCount has changed, it discards all known
-// revisions.
+// resync recovers from changes that the watch may have missed. It rereads the records of all connected
+// clients, and all records that name this process. If storeRestoreCount shows that the store was restored from a
+// backup, it also discards all known revisions.
 func (r *Recorder) resync(ctx context.Context, restoreCount uint32) {
 	r.mu.Lock()
-	dataLost := restoreCount != r.restoreCount
-	r.restoreCount, r.watchRevision = restoreCount, 0
+	dataLost := restoreCount != r.storeRestoreCount
+	r.storeRestoreCount, r.watchRevision = restoreCount, 0
 	if dataLost {
 		r.storeRecoveredAt = time.Now() // delays offline records until the other servers have rewritten their sessions
 	}
 	r.cfg.Logger.Info("The watch may have missed changes, reading all sessions of this server again",
-		"sessions", r.entries.len(), "historyLost", dataLost)
-	r.entries.expandAll()
-	for e := range r.entries.all() {
+		"sessions", r.clientEntries.len(), "historyLost", dataLost)
+	r.clientEntries.expandAll()
+	for e := range r.clientEntries.all() {
 		if dataLost {
 			e.onStoreRestored()
 		}
-		e.requireRead()
+		e.requestRecordRead()
 		r.reconcileEntry(e)
 	}
 	r.mu.Unlock()
@@ -131,9 +133,10 @@ func (r *Recorder) relistOwnRecords(ctx context.Context) error {
 	return nil
 }
 
-// runMonitor checks for pauses of this process (gaps) and for failures of the store until the context ends.
-func (r *Recorder) runMonitor(ctx context.Context) error {
-	tick := time.NewTicker(monitorInterval)
+// monitorPausesAndStore periodically checks whether this process was paused and whether the store is
+// available, until the context ends.
+func (r *Recorder) monitorPausesAndStore(ctx context.Context) error {
+	tick := time.NewTicker(pauseCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -143,33 +146,33 @@ func (r *Recorder) runMonitor(ctx context.Context) error {
 		}
 		r.mu.Lock()
 		r.updateStoreAvailability(time.Now())
-		r.handleGaps()
-		paused, gaps := r.writesPaused, r.handledGaps
+		r.pauseWritesAfterGap()
+		paused, gaps := r.writesPaused, r.lastHandledGapCount
 		r.mu.Unlock()
 		if paused && r.awaitWatchCatchUp(ctx) {
 			r.resumeWrites(gaps)
 		}
 		r.wakeWriterIfQueued()
-		r.dropUnprovenSessions(time.Now())
+		r.disconnectUnconfirmedClients(time.Now())
 	}
 }
 
-// dropUnprovenSessions forces clients to reconnect if they have sent no packet within proofTimeout that
-// proves that they are still connected.
-func (r *Recorder) dropUnprovenSessions(now time.Time) {
+// disconnectUnconfirmedClients forces a reconnect of clients that can't be recorded as online because they
+// have sent no packet for clientPacketTimeout.
+func (r *Recorder) disconnectUnconfirmedClients(now time.Time) {
 	var timedOut []*clientEntry
 	r.mu.Lock()
-	for e, since := range r.unprovenSince {
-		if len(timedOut) == maxReconnectsPerTick || r.writesPaused || r.isStoreUnavailable { // a client that reconnected now would be unproven again
+	for e, since := range r.awaitingPacketSince {
+		if len(timedOut) == maxForcedReconnectsPerTick || r.writesPaused || r.isStoreUnavailable { // a reconnect is useless while the Recorder can't write, because the client would have to send yet another packet
 			break
 		}
-		if now.Sub(since) >= proofTimeout && time.Duration(e.intervalMillis)*time.Millisecond > proofTimeout {
+		if now.Sub(since) >= clientPacketTimeout && time.Duration(e.intervalMillis)*time.Millisecond > clientPacketTimeout {
 			timedOut = append(timedOut, e)
 		}
 	}
 	r.mu.Unlock()
 	r.updateEntries(timedOut, func(_ int, e *clientEntry) {
-		if e.stateMachine.isUnproven() {
+		if e.clientStateMachine.isAwaitingProofOfLife() {
 			e.lossReason = LossUnproven
 		}
 	})
@@ -187,48 +190,48 @@ func (r *Recorder) updateStoreAvailability(now time.Time) {
 	}
 }
 
-// noteBatchFailure notes that a batch has failed. Then other servers may be unable to write as well,
-// even if the store answers other requests.
+// noteBatchFailure records the time of a failed batch. Other servers may be unable to write at that time too,
+// even if the store still answers other requests.
 func (r *Recorder) noteBatchFailure(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.lastBatchFailedAt = now
 }
 
-// mustDelayOffline reports whether an offline client must not be recorded yet. While the store is down, a
-// client may have moved to another server. The client needs time to send a heartbeat there, and that server
-// needs time to write it. Only a silent agent is recorded in spite of a failed batch: its node may have
-// failed together with a member of etcd, and the controller must find out.
-func (r *Recorder) mustDelayOffline(e *clientEntry, now time.Time) bool {
+// mustDelayOfflineWrite reports whether it is too soon after a store outage or a failed batch to record a
+// client as offline. During the outage, the client may have moved to another server, which needs time to get
+// a heartbeat and to record it. A failed batch alone doesn't delay the record of a silent node agent, because
+// the agent's node may have failed together with an etcd member, and the controller must learn of that.
+func (r *Recorder) mustDelayOfflineWrite(e *clientEntry, now time.Time) bool {
 	since := r.storeRecoveredAt
-	if r.lastBatchFailedAt.After(since) && (!e.isAgent || !e.hasExpired) {
+	if r.lastBatchFailedAt.After(since) && (!e.isAgent || !e.hasSessionExpired) {
 		since = r.lastBatchFailedAt
 	}
 	if r.isStoreUnavailable || since.IsZero() {
 		return r.isStoreUnavailable
 	}
 	wait := offlineDelayAfterOutage
-	if e.hasExpired {
-		wait += time.Duration(e.intervalMillis)*time.Millisecond*3/2 + heartbeatSlack
+	if e.hasSessionExpired {
+		wait += time.Duration(e.intervalMillis)*time.Millisecond*3/2 + heartbeatWaitMargin
 	}
 	return now.Before(since.Add(wait))
 }
 
-// handleGaps suspends writes if Config.GapCount has increased, for example after a pause of this process.
+// pauseWritesAfterGap suspends writes if Config.GapCount has increased, for example after a pause of this process.
 // Entries that aren't written yet then need a new packet from their client. The caller holds r.mu.
-func (r *Recorder) handleGaps() {
+func (r *Recorder) pauseWritesAfterGap() {
 	gaps := r.cfg.GapCount()
-	if gaps == r.handledGaps {
+	if gaps == r.lastHandledGapCount {
 		return
 	}
-	r.handledGaps, r.writesPaused = gaps, true
-	r.metrics.gaps.Inc()
+	r.lastHandledGapCount, r.writesPaused = gaps, true
+	r.metrics.pausesAndLeaseLosses.Inc()
 	r.cfg.Logger.Warn("This process was suspended, or cut off from etcd. It writes nothing until it has read what changed there")
-	for c := range r.entries.compacted.all() {
-		c.provenRevision = 0
+	for c := range r.clientEntries.compactEntries.all() {
+		c.lastPacketRevision = 0
 	}
-	for e := range r.entries.all() {
-		e.onGap()
+	for e := range r.clientEntries.all() {
+		e.onPauseOrLeaseLoss()
 		r.reconcileEntry(e)
 	}
 }
@@ -238,13 +241,13 @@ func (r *Recorder) handleGaps() {
 func (r *Recorder) IsCatchingUp() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.writesPaused || r.handledGaps != r.cfg.GapCount()
+	return r.writesPaused || r.lastHandledGapCount != r.cfg.GapCount()
 }
 
 // awaitWatchCatchUp waits until the watch has reached the store's current revision. It returns false after an
 // error or a timeout.
 func (r *Recorder) awaitWatchCatchUp(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, storeRequestTimeout)
 	defer cancel()
 	restoreCount := r.cfg.Store.DataLossCount()
 	target, err := r.cfg.Store.FetchRevision(ctx)
@@ -253,7 +256,7 @@ func (r *Recorder) awaitWatchCatchUp(ctx context.Context) bool {
 	}
 	for ctx.Err() == nil {
 		r.mu.Lock()
-		reached := r.restoreCount == restoreCount && r.watchRevision >= target
+		reached := r.storeRestoreCount == restoreCount && r.watchRevision >= target
 		r.mu.Unlock()
 		if reached {
 			return true
@@ -266,12 +269,13 @@ func (r *Recorder) awaitWatchCatchUp(ctx context.Context) bool {
 	return false
 }
 
-// resumeWrites allows writes again, unless Config.GapCount has increased beyond gaps in the meantime.
+// resumeWrites allows writes again. It does nothing if Config.GapCount no longer equals gaps, which means
+// that this process was paused or lost its lease again.
 func (r *Recorder) resumeWrites(gaps uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.handleGaps()
-	if r.handledGaps == gaps {
+	r.pauseWritesAfterGap()
+	if r.lastHandledGapCount == gaps {
 		r.writesPaused = false
 		r.cfg.Logger.Info("The watch has caught up, writing changes again", "waiting", r.queuedCount)
 	}

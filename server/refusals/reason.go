@@ -4,34 +4,34 @@ package refusals
 // rollcall_server_refusals_total, and part of HTTP responses.
 type Reason string
 
-// The reasons to close a connection.
+// These are the reasons for which the server closes a connection.
 const (
 	Address     Reason = "address"     // too many connections from one client address
-	Connections Reason = "connections" // too many connections in all
+	Connections Reason = "connections" // the server has reached its total limit of connections
 	Listener    Reason = "listener"    // too many connections to one listener
 	NotConnect  Reason = "not-connect" // the first packet isn't CONNECT
 	Origin      Reason = "origin"      // the web page's origin isn't allowed
 	Pong        Reason = "pong"        // no answer to a WebSocket ping
 	Proxy       Reason = "proxy"       // no valid PROXY protocol header
-	Strangers   Reason = "strangers"   // too many connections without a session
-	Subprotocol Reason = "subprotocol" // the WebSocket doesn't carry MQTT
-	Timeout     Reason = "timeout"     // no CONNECT in time
+	Strangers   Reason = "strangers"   // too many connections haven't started a session yet
+	Subprotocol Reason = "subprotocol" // the WebSocket client didn't request the MQTT subprotocol
+	Timeout     Reason = "timeout"     // the client didn't send CONNECT in time
 	TLS         Reason = "tls"         // the TLS handshake failed
 	Untrusted   Reason = "untrusted"   // the connection doesn't come from the load balancer
 )
 
-// The reasons to refuse a client.
+// These are the reasons for which the server refuses a client.
 const (
-	Absent       Reason = "absent" // the client wants to leave, but has no session
+	Absent       Reason = "absent" // the client asked to end its session, but has none
 	Busy         Reason = "busy"
 	ClientID     Reason = "client-id"
-	Connected    Reason = "connected" // the client wants to leave by HTTP, but is connected by MQTT
+	Connected    Reason = "connected" // the client asked over HTTP to end its session, but is connected over MQTT
 	Credentials  Reason = "credentials"
 	Draining     Reason = "draining"
 	Full         Reason = "full"
 	Presence     Reason = "presence"
 	PresenceFull Reason = "presence-full"
-	Principal    Reason = "principal" // the client ID has a session of another credential
+	Principal    Reason = "principal" // the client ID is already in use by a different principal
 	Shedding     Reason = "shedding"  // all servers are overloaded
 	Starting     Reason = "starting"
 	Unauthorized Reason = "unauthorized"
@@ -39,7 +39,7 @@ const (
 	Version      Reason = "version"
 )
 
-// The reasons to refuse a packet.
+// These are the reasons for which the server refuses a packet.
 const (
 	Alias         Reason = "alias"
 	Filter        Reason = "filter"
@@ -47,11 +47,11 @@ const (
 	Payload       Reason = "payload"
 	Protocol      Reason = "protocol"
 	QoS           Reason = "qos"
-	Replay        Reason = "replay" // the signature isn't newer than the last one
+	Replay        Reason = "replay" // the signature's timestamp isn't later than that of the previous signature
 	Retain        Reason = "retain"
 	Signature     Reason = "signature"
 	Skew          Reason = "skew" // the client's clock is wrong
-	Slow          Reason = "slow" // the client reads too slowly
+	Slow          Reason = "slow" // the subscriber reads its messages too slowly
 	Store         Reason = "store"
 	Subscriptions Reason = "subscriptions"
 	TooLarge      Reason = "too-large"
@@ -64,7 +64,7 @@ const (
 const (
 	Datagram         Reason = "datagram"          // the datagram is malformed
 	DatagramFlood    Reason = "datagram-flood"    // too many forged datagrams came from the same address
-	DatagramForged   Reason = "datagram-forged"   // sealed with a key that this process didn't issue
+	DatagramForged   Reason = "datagram-forged"   // the datagram wasn't encrypted with a key that this process has issued
 	DatagramReplayed Reason = "datagram-replayed" // the datagram's counter was used before
 	DatagramSkew     Reason = "datagram-skew"     // the datagram's time is too far from the server's
 )

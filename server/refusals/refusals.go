@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// warningPeriod is the shortest time after which the same warning is repeated.
-	warningPeriod = time.Minute
-	// maxWarningsPerPeriod limits the warnings for one Reason in a warningPeriod. Refused clients keep
-	// retrying, and any host can connect.
+	// warningRateLimitPeriod is the shortest time after which the same warning is repeated.
+	warningRateLimitPeriod = time.Minute
+	// maxWarningsPerPeriod limits how many warnings are logged for one Reason in each warningRateLimitPeriod.
+	// The limit is needed because refused clients keep retrying, and any host can connect.
 	maxWarningsPerPeriod = 10
 )
 
@@ -37,7 +37,7 @@ type warningKey struct {
 
 // warningCounts counts the warnings for one Reason: those logged in this period, and those omitted since the
 // last logged warning.
-type warningCounts struct{ logged, omitted int }
+type warningCounts struct{ logged, suppressed int }
 
 // New returns a Log whose counters are registered with reg, unless that is nil.
 func New(log *slog.Logger, reg prometheus.Registerer) *Log {
@@ -62,8 +62,9 @@ func (l *Log) Closed(r Reason, remote string, args ...any) {
 	l.log.Debug("Connection was refused", append([]any{"reason", r, "remote", remote}, args...)...)
 }
 
-// Warner returns a logger for a warning about subject, such as a client. It returns nil if
-// the same warning was logged in the last minute, or too many with the same Reason.
+// Warner returns a logger with which to warn about a subject, such as a client. It returns nil if the warning
+// must be suppressed: the same warning was already logged in the current minute, or too many warnings with
+// the same Reason were.
 func (l *Log) Warner(r Reason, subject string) *slog.Logger {
 	omitted, ok := l.allowWarning(time.Now(), warningKey{r, subject})
 	switch {
@@ -80,7 +81,7 @@ func (l *Log) Warner(r Reason, subject string) *slog.Logger {
 func (l *Log) allowWarning(now time.Time, w warningKey) (omitted int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now.Sub(l.periodStart) >= warningPeriod {
+	if now.Sub(l.periodStart) >= warningRateLimitPeriod {
 		l.periodStart, l.loggedInPeriod = now, map[warningKey]struct{}{}
 		for _, t := range l.countsByReason {
 			t.logged = 0
@@ -95,11 +96,11 @@ func (l *Log) allowWarning(now time.Time, w warningKey) (omitted int, ok bool) {
 		return 0, false
 	}
 	if t.logged >= maxWarningsPerPeriod {
-		t.omitted++
+		t.suppressed++
 		return 0, false
 	}
 	t.logged++
 	l.loggedInPeriod[w] = struct{}{}
-	omitted, t.omitted = t.omitted, 0
+	omitted, t.suppressed = t.suppressed, 0
 	return omitted, true
 }

@@ -21,7 +21,7 @@ func TestRefusalWarningsAreRateLimited(t *testing.T) {
 	if logged != maxWarningsPerPeriod {
 		t.Errorf("%d warnings were logged at once, want %d", logged, maxWarningsPerPeriod)
 	}
-	if omitted, ok := l.allowWarning(now.Add(warningPeriod), warningKey{Credentials, "0"}); !ok || omitted != 3*(100-maxWarningsPerPeriod) {
+	if omitted, ok := l.allowWarning(now.Add(warningRateLimitPeriod), warningKey{Credentials, "0"}); !ok || omitted != 3*(100-maxWarningsPerPeriod) {
 		t.Errorf("a minute later: logged %v with %d omitted warnings, want true with the others", ok, omitted)
 	}
 	if _, ok := l.allowWarning(now, warningKey{Presence, "0"}); !ok {
