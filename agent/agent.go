@@ -159,7 +159,7 @@ func New(cfg Config) (*Agent, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	a := &Agent{cfg: cfg, reportCollector: report.NewCollector(), probeTimeOffset: rand.N(probe.Interval)}
+	a := &Agent{cfg: cfg, reportCollector: report.NewCollector(), probeTimeOffset: rand.N(probe.RequestInterval)}
 	a.reportEndpoints.Store(&[]report.ServerEndpoint{})
 	a.scrapeSlotsByServer.Store(&map[string]metricsScrapeTurn{})
 	metrics, err := prober.NewMetrics(cfg.Registerer)
@@ -173,14 +173,14 @@ func New(cfg Config) (*Agent, error) {
 		BaseConfig: prober.Config{
 			ClientID: func(index int) string { return probeClientID(cfg.Node, index) },
 			User:     cfg.Presence, Token: cfg.Token, TLS: cfg.TLS,
-			Phase: a.probeTimeOffset, PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
+			IntervalOffset: a.probeTimeOffset, PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
-		Observe: func(t prober.Target, o wire.Observation) {
-			a.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, o)
+		OnObservation: func(t prober.Target, o wire.Observation) {
+			a.reportCollector.SetObservation(t.Server, t.Limits.MaxAnswerTime, o)
 		},
-		Forget:      a.reportCollector.RemoveServer,
-		ProtocolFor: func(t prober.Target) prober.Protocol { return probeProtocolFor(t, a.secretCache) },
-		PhaseFor: func(server string, interval time.Duration) time.Duration {
+		OnServerRemoved: a.reportCollector.RemoveServer,
+		ProtocolFor:     func(t prober.Target) prober.Protocol { return probeProtocolFor(t, a.secretCache) },
+		IntervalOffsetFor: func(server string, interval time.Duration) time.Duration {
 			return probeTimeOffsetFor(cfg.Node, server, interval)
 		},
 		ScraperFor: func(t prober.Target, onProgress func(progress.WorkStatus)) (prober.Protocol, time.Duration) {

@@ -205,7 +205,7 @@ func unresponsivePort(t *testing.T, ip [4]byte) (port int) {
 // two nodes that don't exist.
 func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	t.Parallel()
-	limits := probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}
+	limits := probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second}
 	etcd := storetest.StartEtcd(t)
 	rec := newStoreView(t, openStore(t, etcd))
 	c := &fakeCluster{}

@@ -72,7 +72,7 @@ func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip f
 		if n < 0 {
 			continue
 		}
-		s.InForeignNamespace = !isOwnInstallation
+		s.OutsideRollcallNamespace = !isOwnInstallation
 		a.serversToProbe = append(a.serversToProbe, s)
 		if s.MetricsAddress != "" {
 			a.scrapeSlotsByServer[s.Server] = metricsScrapeTurn{n, len(observers)}

@@ -46,8 +46,8 @@ func TestAssign(t *testing.T) {
 			if s.Node == n.Name {
 				t.Errorf("the agent of %s probes %s on its own node", n.Name, s.Server)
 			}
-			if s.InForeignNamespace != (s.Presence == "im/chat") {
-				t.Errorf("%s: got Foreign %v, want %v", s.Server, s.InForeignNamespace, !s.InForeignNamespace)
+			if s.OutsideRollcallNamespace != (s.Presence == "im/chat") {
+				t.Errorf("%s: got Foreign %v, want %v", s.Server, s.OutsideRollcallNamespace, !s.OutsideRollcallNamespace)
 			}
 			observers[s.Server] = append(observers[s.Server], n.Name)
 		}

@@ -125,7 +125,7 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	want := Target{
 		Target: prober.Target{
 			Server: namespace + "/s-0", Address: "10.2.0.0:1883", ObserverCount: 3,
-			Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
+			Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second},
 		},
 		Node: node.Name, Presence: namespace + "/servers",
 	}
@@ -250,16 +250,16 @@ func TestHTTPProbeSendsTokenFromSecret(t *testing.T) {
 	}
 	observed := make(chan wire.Observation, 100)
 	group := prober.NewGroup(prober.GroupConfig{
-		BaseConfig:  prober.Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
-		Observe:     func(_ prober.Target, o wire.Observation) { observed <- o },
-		Forget:      func(string) {},
-		ProtocolFor: func(t prober.Target) prober.Protocol { return probeProtocolFor(t, secrets) },
-		PhaseFor:    func(string, time.Duration) time.Duration { return 0 },
+		BaseConfig:        prober.Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		OnObservation:     func(_ prober.Target, o wire.Observation) { observed <- o },
+		OnServerRemoved:   func(string) {},
+		ProtocolFor:       func(t prober.Target) prober.Protocol { return probeProtocolFor(t, secrets) },
+		IntervalOffsetFor: func(string, time.Duration) time.Duration { return 0 },
 	})
 	t.Cleanup(group.Close)
 	group.SetTargets(t.Context(), []prober.Target{{
 		Server: g.secret.Namespace + "/web-0", Address: web.Listener.Addr().String(), ObserverCount: 1,
-		Limits: probe.Limits{AnswerTime: waitTimeout, Window: time.Second},
+		Limits: probe.Limits{MaxAnswerTime: waitTimeout, OverloadWindow: time.Second},
 		ProbeSpec: encodeProbeSpec(v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{
 			HeadersFrom: &v1alpha1.HTTPHeadersFrom{SecretRef: v1alpha1.HTTPSecretRef{Name: g.secret.Name}},
 			TLS: &v1alpha1.ProbeTLS{

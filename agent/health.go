@@ -11,7 +11,7 @@ import (
 const (
 	// healthCheckInterval is how often the agent checks its own health. It is a multiple of the probe
 	// interval, so the checks cause no extra wake-ups.
-	healthCheckInterval = 2 * probe.Interval
+	healthCheckInterval = 2 * probe.RequestInterval
 	// maxHealthyGossipScore is the highest memberlist health score that still counts as healthy. One lost
 	// packet can cause this score.
 	maxHealthyGossipScore = 1
@@ -21,7 +21,7 @@ const (
 // agent's observations while the agent is unhealthy, and for a short time afterwards.
 func (a *Agent) monitorOwnHealth(ctx context.Context) error {
 	var network networkHealth
-	nextCheckAt := probe.NextTick(time.Now().Add(healthCheckInterval), a.probeTimeOffset)
+	nextCheckAt := probe.NextRequestTime(time.Now().Add(healthCheckInterval), a.probeTimeOffset)
 	timer := time.NewTimer(time.Until(nextCheckAt))
 	defer timer.Stop()
 	isUnhealthy := false
@@ -33,9 +33,9 @@ func (a *Agent) monitorOwnHealth(ctx context.Context) error {
 		}
 		now := time.Now()
 		a.pauseDetector.CheckForPause(nextCheckAt, now)
-		nextCheckAt = probe.NextTick(now.Add(healthCheckInterval-probe.Interval/2), a.probeTimeOffset)
+		nextCheckAt = probe.NextRequestTime(now.Add(healthCheckInterval-probe.RequestInterval/2), a.probeTimeOffset)
 		timer.Reset(time.Until(nextCheckAt))
-		pauseScore, score, isolationScore := a.pauseDetector.HealthPenalty(now), a.gossip.Health(), a.gossipIsolationScore()
+		pauseScore, score, isolationScore := a.pauseDetector.RecentPausePenalty(now), a.gossip.Health(), a.gossipIsolationScore()
 		networkScore := network.recordScore(now, max(score-maxHealthyGossipScore, isolationScore))
 		health := max(networkScore, pauseScore)
 		if isUnhealthy != (health > 0) {
@@ -54,12 +54,12 @@ type networkHealth struct {
 }
 
 // recordScore adds a measured score, and returns the worst score since the network was last good. The network
-// is good again after pausedetector.DistrustPeriod without a bad score.
+// is good again after pausedetector.UnreliableAfterPause without a bad score.
 func (h *networkHealth) recordScore(now time.Time, score int) int {
 	switch {
 	case score > 0:
 		h.lastBadScoreAt, h.worstScore = now, max(h.worstScore, score)
-	case now.Sub(h.lastBadScoreAt) >= pausedetector.DistrustPeriod:
+	case now.Sub(h.lastBadScoreAt) >= pausedetector.UnreliableAfterPause:
 		h.worstScore = 0
 	}
 	return h.worstScore

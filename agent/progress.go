@@ -52,7 +52,7 @@ func progressProbeFor(t prober.Target, secrets *secretCache, onProgress func(pro
 	stalledAfter = max(stalledAfter, 2*time.Second*time.Duration(t.ObserverCount)/prober.ScrapesPerSecond)
 	s, err := buildMetricsScraper(spec.Progress, t, secrets)
 	if err != nil {
-		return prober.InvalidProbe{Reason: err.Error()}, stalledAfter
+		return prober.MisconfiguredProbe{Reason: err.Error()}, stalledAfter
 	}
 	s.OnWorkStatus, s.StallDetector.StalledAfter = onProgress, stalledAfter
 	return s, stalledAfter
@@ -68,17 +68,17 @@ func buildMetricsScraper(spec *v1alpha1.ProgressProbe, t prober.Target, secrets 
 		return nil, fmt.Errorf("this agent is older than the preset %q: update it, or set waiting and done in %s", spec.Preset, field)
 	}
 	if len(spec.Waiting) > 0 {
-		preset.WaitingSelectors = spec.Waiting
+		preset.WaitingWorkSelectors = spec.Waiting
 	}
 	if len(spec.Done) > 0 {
-		preset.DoneSelectors = spec.Done
+		preset.WorkDoneSelectors = spec.Done
 	}
 	s := &prober.MetricsScraper{Address: t.MetricsAddress, Path: cmp.Or(spec.Path, preset.Path, "/metrics")}
 	for _, l := range []struct {
 		fieldName       string
 		selectors       []string
 		parsedSelectors *[]progress.Selector
-	}{{"waiting", preset.WaitingSelectors, &s.Query.WaitingGauges}, {"done", preset.DoneSelectors, &s.Query.DoneCounters}} {
+	}{{"waiting", preset.WaitingWorkSelectors, &s.Query.WaitingGauges}, {"done", preset.WorkDoneSelectors, &s.Query.DoneCounters}} {
 		for _, text := range l.selectors {
 			selector, err := progress.ParseSelector(text)
 			if err != nil {

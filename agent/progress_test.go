@@ -55,7 +55,7 @@ func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
 			if w.Address+w.Path != c.wantAddress {
 				t.Errorf("%s: read at %s%s, want %s", name, w.Address, w.Path, c.wantAddress)
 			}
-		case prober.InvalidProbe:
+		case prober.MisconfiguredProbe:
 			if c.wantError == "" || !strings.Contains(w.Reason, c.wantError) {
 				t.Errorf("%s: got %q, want %q", name, w.Reason, c.wantError)
 			}

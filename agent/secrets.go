@@ -106,9 +106,9 @@ func (c *secretCredentials) Headers() (http.Header, *probe.InconclusiveError) {
 	return entry.headers, entry.unavailableReason
 }
 
-// RecordRejection records that a server refused the headers from the Secret, and schedules an early refresh
+// RecordAuthFailure records that a server refused the headers from the Secret, and schedules an early refresh
 // of the Secret.
-func (c *secretCredentials) RecordRejection(code int) *probe.InconclusiveError {
+func (c *secretCredentials) RecordAuthFailure(code int) *probe.InconclusiveError {
 	s := c.cache
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -155,7 +155,7 @@ func TestSecretIsReadAgainAfterServerRefusesIt(t *testing.T) {
 		synctest.Wait()
 		v.setResponse(map[string][]byte{"Authorization": []byte("Bearer two")}, nil)
 		for range 100 {
-			if why := c.RecordRejection(http.StatusForbidden).Reason; why != "it answers 403 to the headers of Secret im/web-probe: put a valid credential there" {
+			if why := c.RecordAuthFailure(http.StatusForbidden).Reason; why != "it answers 403 to the headers of Secret im/web-probe: put a valid credential there" {
 				t.Fatalf("got the reason %q", why)
 			}
 		}

@@ -36,7 +36,7 @@ func encodeProbeSpec(spec v1alpha1.ProbeSpec) string {
 func probeProtocolFor(t prober.Target, secrets *secretCache) prober.Protocol {
 	w, err := buildProbeProtocol(t, secrets)
 	if err != nil {
-		return prober.InvalidProbe{Reason: err.Error()}
+		return prober.MisconfiguredProbe{Reason: err.Error()}
 	}
 	return w // nil if the server has only a progress probe
 }

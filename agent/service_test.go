@@ -94,7 +94,7 @@ func TestInvalidProbeErrorNamesField(t *testing.T) {
 			t.Errorf("%+v: %v, want an error that names %s", spec, err, want)
 			continue
 		}
-		if observed := probeProtocolFor(prober.Target{ProbeSpec: encodeProbeSpec(spec)}, &secretCache{}); observed != (prober.InvalidProbe{Reason: err.Error()}) {
+		if observed := probeProtocolFor(prober.Target{ProbeSpec: encodeProbeSpec(spec)}, &secretCache{}); observed != (prober.MisconfiguredProbe{Reason: err.Error()}) {
 			t.Errorf("%+v: got %+v, want the reason %v", spec, observed, err)
 		}
 	}
@@ -104,7 +104,7 @@ func TestInvalidProbeErrorNamesField(t *testing.T) {
 }
 
 func TestObserversProbeServerAtDifferentTimes(t *testing.T) {
-	interval := prober.ServiceInterval(3)
+	interval := prober.ServiceProbeInterval(3)
 	seen := map[int64]bool{}
 	for _, node := range []string{"a", "b", "c"} {
 		phase := probeTimeOffsetFor(node, "im/web-0", interval)

@@ -80,8 +80,8 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 			Server: pods.NamespacedName(pod), Address: address, ProbeSpec: encodeProbeSpec(p.Spec.Servers.Probe),
 			MetricsAddress: metricsAddress(p.Spec.Servers, pod),
 			Limits: probe.Limits{
-				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
-				Window:     cmp.Or(o.Window.Duration, kube.DefaultWindow),
+				MaxAnswerTime:  cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
+				OverloadWindow: cmp.Or(o.Window.Duration, kube.DefaultWindow),
 			},
 			ObserverCount: cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
 		},

@@ -277,13 +277,13 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 }
 
 // checkForProcessPause checks for a pause of this process, and updates the health score in the reports. The
-// controller ignores the reports for pausedetector.DistrustPeriod after a pause. Each watcher calls
+// controller ignores the reports for pausedetector.UnreliableAfterPause after a pause. Each watcher calls
 // checkForProcessPause before it scans, and often enough to notice the end of that period.
 func (s *Sampler) checkForProcessPause(due, now time.Time) {
 	s.mu.Lock() // otherwise an older health score could overwrite a newer one
 	defer s.mu.Unlock()
 	s.pauseDetector.CheckForPause(due, now)
-	s.collector.SetObserverHealthScore(s.pauseDetector.HealthPenalty(now))
+	s.collector.SetObserverHealthScore(s.pauseDetector.RecentPausePenalty(now))
 }
 
 func (s *Sampler) publishObservation(server string, o wire.Observation) {

@@ -32,7 +32,7 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		{"as late as allowed", time.Second, pausedetector.MaxTimerDelay, 0},
 		{"later", time.Second, pausedetector.MaxTimerDelay + time.Millisecond, 1},
 		{"in time, soon after a late one", time.Second, 0, 1},
-		{"in time, after the late one no longer counts", pausedetector.DistrustPeriod - time.Second, 0, 0},
+		{"in time, after the late one no longer counts", pausedetector.UnreliableAfterPause - time.Second, 0, 0},
 	} {
 		now = now.Add(wakeup.after)
 		s.checkForProcessPause(now.Add(-wakeup.late), now)

@@ -87,7 +87,7 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 		Window: cmp.Or(p.Spec.Servers.Overload.Window.Duration, kube.DefaultWindow),
 		// Wait at least as long as an observer waits for a response, and longer than the time between two
 		// probe requests on a persistent connection.
-		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceInterval(int(p.Spec.Servers.Overload.Observers))+maxProbeArrivalDelay),
+		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceProbeInterval(int(p.Spec.Servers.Overload.Observers))+maxProbeArrivalDelay),
 	}
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
 		return t, false

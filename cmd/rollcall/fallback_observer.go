@@ -48,7 +48,7 @@ func (o *fallbackObserverOptions) newFallbackObserver(s *store.Store, name, name
 		return nil, fmt.Errorf("connecting to servers to observe them: %w", err)
 	}
 	return fallbackprober.New(fallbackprober.Config{
-		Name: name, Node: o.node, Zone: o.zone, BootTime: time.Now().UnixNano(), Presence: namespace + "/nodes",
+		Name: name, Node: o.node, Zone: o.zone, ProcessStartUnixNanos: time.Now().UnixNano(), Presence: namespace + "/nodes",
 		Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Store: s, Logger: log, Registerer: metrics,
 	})
 }

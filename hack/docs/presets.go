@@ -16,7 +16,7 @@ func presetsTable(string, []string) (string, error) {
 	for _, name := range slices.Sorted(maps.Keys(progress.Presets)) {
 		p := progress.Presets[name]
 		after := cmp.Or(p.StalledAfter, progress.DefaultStalledAfter).String()
-		rows = append(rows, []string{"`" + name + "`", p.DisplayName, code(p.WaitingSelectors), code(p.DoneSelectors), strings.Replace(after, "m0s", "m", 1)})
+		rows = append(rows, []string{"`" + name + "`", p.DisplayName, code(p.WaitingWorkSelectors), code(p.WorkDoneSelectors), strings.Replace(after, "m0s", "m", 1)})
 	}
 	return markdownTable([]string{"preset", "server", "waiting", "done", "stalledAfter"}, rows), nil
 }

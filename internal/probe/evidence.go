@@ -17,14 +17,14 @@ const (
 	// MinHangTimeout is how long a request must be unanswered before the server can count as hung. By then,
 	// seven requests in a row are unanswered. Limits.HangTimeout may be longer.
 	MinHangTimeout = 1400 * time.Millisecond
-	// PacketLossWindow is how long after a lost packet the probe blames the network, not the server, for
-	// missing answers.
+	// PacketLossWindow is the time after a lost packet during which missing answers are attributed to the
+	// network instead of the server.
 	PacketLossWindow = 3 * time.Second
 
 	// maxPendingRequests limits the unanswered requests per connection. More of them would only fill the
 	// server's receive buffer.
 	maxPendingRequests = 64
-	// maxAnswerSamples limits the answers that are kept for the median.
+	// maxAnswerSamples is the number of recent answers that are kept to compute the median latency.
 	maxAnswerSamples = 64
 )
 
@@ -33,19 +33,19 @@ type RequestKind uint8
 
 // The kinds of requests, with their answers.
 const (
-	KindConnect   RequestKind = iota // CONNECT, answered by CONNACK
-	KindPing                         // PINGREQ, answered by PINGRESP
-	KindHeartbeat                    // PUBLISH of a heartbeat with QoS 1, answered by PUBACK
-	KindService                      // a request to a server that isn't a heartbeat server
+	KindConnect        RequestKind = iota // CONNECT, answered by CONNACK
+	KindPing                              // PINGREQ, answered by PINGRESP
+	KindHeartbeat                         // PUBLISH of a heartbeat with QoS 1, answered by PUBACK
+	KindServiceRequest                    // a health check, such as HTTP or gRPC, of a server that isn't a heartbeat server
 )
 
 // TCPStats holds the kernel's counters for one TCP connection.
 type TCPStats struct {
 	// BytesAcked is the number of sent payload bytes that the peer's kernel has acknowledged.
 	BytesAcked uint64
-	// LossEvents counts signs of lost packets: retransmissions, duplicates and packets that arrived out of
+	// PacketLossEvents counts signs of lost packets: retransmissions, duplicates and packets that arrived out of
 	// order.
-	LossEvents uint64
+	PacketLossEvents uint64
 }
 
 // DialResult is the result of an attempt to connect.
@@ -54,16 +54,16 @@ type DialResult uint8
 // The results of an attempt to connect.
 const (
 	DialConnected  DialResult = iota
-	DialRefused               // reset: the machine is alive, but no process listens
+	DialRefused               // the connection was reset: the machine is up, but no process listens on the port
 	DialFailed                // no answer, or an error message from a router
-	DialLocalError            // a failure on this machine: no evidence about the server
+	DialLocalError            // the dial failed on the probing machine, which says nothing about the server
 )
 
 type pendingRequest struct {
-	kind      RequestKind
-	packetID  uint16 // only for KindHeartbeat
-	sentAt    time.Time
-	endOffset uint64 // payload bytes written on the connection, including this request
+	kind            RequestKind
+	packetID        uint16 // only for KindHeartbeat
+	sentAt          time.Time
+	streamEndOffset uint64 // payload bytes written on the connection, including this request
 }
 
 type answerSample struct {
@@ -73,56 +73,60 @@ type answerSample struct {
 
 // connState is the evidence about one connection.
 type connState struct {
-	id             int
-	hasFirstAnswer bool
-	pending        []pendingRequest // oldest first
-	bytesWritten   uint64
-	tcpStats       TCPStats
-	lastAckAt      time.Time // when TCPStats.BytesAcked last grew
+	id                int
+	hasServerAnswered bool
+	pendingRequests   []pendingRequest // oldest first
+	bytesWritten      uint64
+	tcpStats          TCPStats
+	lastAckAt         time.Time // when TCPStats.BytesAcked last grew
 }
 
-// Evidence records what the probes of one server have seen. Its size is limited. Only one goroutine
-// may use it.
+// Evidence records what the probes of one server have observed: dials, answers and TCP acknowledgements. Its
+// memory use is bounded. It isn't safe for concurrent use.
 type Evidence struct {
-	startedAt time.Time
-	// pauseEndedAt is the end of the last pause of this process. Earlier requests count as sent at that time,
-	// and the latency of their answers is ignored.
-	pauseEndedAt time.Time
+	probeStartedAt time.Time
+	// processPauseEndedAt is when this process last resumed after it had been paused. Requests from before
+	// that time are treated as if they were sent then, and their latency is ignored.
+	processPauseEndedAt time.Time
 
 	conns []*connState
-	// lastPacketLossAt is when TCPStats.LossEvents last grew on any connection, closed ones included. A new
-	// connection has no history yet that could distinguish a bad network from a hung server.
+	// lastPacketLossAt is when packet loss was last seen on any connection to the server. It is kept across
+	// connections, because a new connection has no history that could distinguish a bad network from a hung
+	// server.
 	lastPacketLossAt time.Time
 
 	lastTimelyAnswerAt, lastLateAnswerAt time.Time
 	consecutiveLateAnswers               int
 	recentAnswers                        []answerSample // the last maxAnswerSamples, oldest first
 
-	// lastContactAt is when the server's machine last reacted: with a handshake, an acknowledgement, an
-	// answer or a reset.
-	lastContactAt time.Time
-	// dialFailingSince is the start of the first dial that failed after lastContactAt. It is zero if none has
+	// lastHeardFromServerAt is when the server's machine last sent anything: a handshake, a TCP
+	// acknowledgement, an answer or a reset.
+	lastHeardFromServerAt time.Time
+	// dialFailingSince is the start of the first dial that failed after lastHeardFromServerAt. It is zero if none has
 	// failed.
 	dialFailingSince time.Time
-	// isRefusingConns reports whether the last dials were refused. consecutiveEarlyCloses counts the
-	// connections in a row that the server closed before it answered.
-	isRefusingConns        bool
-	consecutiveEarlyCloses int
+	// isRefusingConns reports whether the last dials were refused. consecutiveUnansweredCloses counts the
+	// consecutive connections that the server closed without answering.
+	isRefusingConns             bool
+	consecutiveUnansweredCloses int
 	// hasLocalDialError reports whether the last dial failed because of a problem on this machine.
 	hasLocalDialError bool
 	// consecutiveBlockedDials counts the dials in a row that failed while the server's kernel still
 	// acknowledged packets on an existing connection.
 	consecutiveBlockedDials int
-	// lastServerError is cleared by the next good answer.
+	// lastServerError is the last error that the server answered with, such as "503". The next successful
+	// answer in time clears it.
 	lastServerError string
-	abstention
+	inconclusiveState
 }
 
 // NewEvidence returns an empty Evidence. now is when the probe starts.
-func NewEvidence(now time.Time) *Evidence { return &Evidence{startedAt: now} }
+func NewEvidence(now time.Time) *Evidence { return &Evidence{probeStartedAt: now} }
 
-// RecordPause records a pause of this process that ended at now.
-func (e *Evidence) RecordPause(now time.Time) { e.pauseEndedAt = timing.Latest(e.pauseEndedAt, now) }
+// RecordProcessPause records a pause of this process that ended at now.
+func (e *Evidence) RecordProcessPause(now time.Time) {
+	e.processPauseEndedAt = timing.Latest(e.processPauseEndedAt, now)
+}
 
 // RecordDial records the result of an attempt to connect. With DialConnected, id identifies the new
 // connection, and stats are its counters before any data is sent.
@@ -134,7 +138,7 @@ func (e *Evidence) RecordDial(id int, startedAt, now time.Time, r DialResult, st
 		e.consecutiveBlockedDials = 0
 		e.recordContact(now)
 		conn := &connState{id: id, tcpStats: stats, lastAckAt: now}
-		if stats.LossEvents > 0 {
+		if stats.PacketLossEvents > 0 {
 			e.lastPacketLossAt = now
 		}
 		e.conns = append(e.conns, conn)
@@ -153,10 +157,10 @@ func (e *Evidence) RecordDial(id int, startedAt, now time.Time, r DialResult, st
 // unanswered. The caller must then not send the request.
 func (e *Evidence) RecordRequest(id int, kind RequestKind, packetID uint16, now time.Time) bool {
 	conn := e.connByID(id)
-	if conn == nil || len(conn.pending) >= maxPendingRequests {
+	if conn == nil || len(conn.pendingRequests) >= maxPendingRequests {
 		return false
 	}
-	conn.pending = append(conn.pending, pendingRequest{kind: kind, packetID: packetID, sentAt: now, endOffset: conn.bytesWritten})
+	conn.pendingRequests = append(conn.pendingRequests, pendingRequest{kind: kind, packetID: packetID, sentAt: now, streamEndOffset: conn.bytesWritten})
 	return true
 }
 
@@ -168,8 +172,8 @@ func (e *Evidence) RecordBytesWritten(id int, total uint64) {
 		return
 	}
 	conn.bytesWritten = total
-	if n := len(conn.pending); n > 0 {
-		conn.pending[n-1].endOffset = total
+	if n := len(conn.pendingRequests); n > 0 {
+		conn.pendingRequests[n-1].streamEndOffset = total
 	}
 }
 
@@ -180,26 +184,26 @@ func (e *Evidence) RecordAnswer(id int, kind RequestKind, packetID uint16, limit
 	if conn == nil {
 		return 0, false
 	}
-	i := slices.IndexFunc(conn.pending, func(req pendingRequest) bool { return req.kind == kind && req.packetID == packetID })
+	i := slices.IndexFunc(conn.pendingRequests, func(req pendingRequest) bool { return req.kind == kind && req.packetID == packetID })
 	if i < 0 {
 		return 0, false
 	}
-	e.maybeEndAbstention(now)
+	e.maybeClearInconclusive(now)
 	return e.completeRequest(conn, i, limit, now), true
 }
 
 // completeRequest records the answer to pending request i of a connection, and returns its latency.
 func (e *Evidence) completeRequest(conn *connState, i int, limit time.Duration, now time.Time) time.Duration {
-	req := conn.pending[i]
+	req := conn.pendingRequests[i]
 	kind := req.kind
-	conn.pending = slices.Delete(conn.pending, i, i+1)
-	e.consecutiveEarlyCloses = 0
+	conn.pendingRequests = slices.Delete(conn.pendingRequests, i, i+1)
+	e.consecutiveUnansweredCloses = 0
 	e.recordContact(now)
-	if kind == KindConnect || kind == KindService {
-		conn.hasFirstAnswer = true
+	if kind == KindConnect || kind == KindServiceRequest {
+		conn.hasServerAnswered = true
 	}
 	took := now.Sub(req.sentAt)
-	if req.sentAt.Before(e.pauseEndedAt) {
+	if req.sentAt.Before(e.processPauseEndedAt) {
 		return took
 	}
 	if took <= limit {
@@ -239,14 +243,14 @@ func (e *Evidence) RecordTCPStats(id int, stats TCPStats, now time.Time) {
 		conn.lastAckAt = now
 		e.recordContact(now)
 	}
-	if stats.LossEvents > conn.tcpStats.LossEvents {
+	if stats.PacketLossEvents > conn.tcpStats.PacketLossEvents {
 		e.lastPacketLossAt = now
 	}
 	conn.tcpStats = stats
 }
 
-// RecordClose forgets a connection. byPeer is true if the server closed it. A server that closes two
-// connections in a row before it answers counts as refusing connections.
+// RecordClose records that a connection has ended. byPeer is true if the server closed it. If the server
+// closes two consecutive connections without answering, it is treated as refusing connections.
 func (e *Evidence) RecordClose(id int, byPeer bool, now time.Time) {
 	conn := e.connByID(id)
 	if conn == nil {
@@ -257,35 +261,37 @@ func (e *Evidence) RecordClose(id int, byPeer bool, now time.Time) {
 		return
 	}
 	e.recordContact(now)
-	if !conn.hasFirstAnswer {
-		if e.consecutiveEarlyCloses++; e.consecutiveEarlyCloses >= 2 {
+	if !conn.hasServerAnswered {
+		if e.consecutiveUnansweredCloses++; e.consecutiveUnansweredCloses >= 2 {
 			e.isRefusingConns = true
 		}
 	}
 }
 
-// IsAckOverdue reports whether packets on a connection have been unacknowledged for timeout. The probe then
-// tries another connection.
-func (e *Evidence) IsAckOverdue(id int, timeout time.Duration, now time.Time) bool {
+// IsTCPAckOverdue reports whether the server's kernel has left data on a connection unacknowledged for at
+// least timeout.
+func (e *Evidence) IsTCPAckOverdue(id int, timeout time.Duration, now time.Time) bool {
 	conn := e.connByID(id)
 	if conn == nil {
 		return false
 	}
 	since := conn.unackedSince()
-	return !since.IsZero() && now.Sub(timing.Latest(since, conn.lastAckAt, e.pauseEndedAt)) >= timeout
+	return !since.IsZero() && now.Sub(timing.Latest(since, conn.lastAckAt, e.processPauseEndedAt)) >= timeout
 }
 
 // TimeSinceContact returns how long ago the server's machine last sent anything.
-func (e *Evidence) TimeSinceContact(now time.Time) time.Duration { return now.Sub(e.lastContactAt) }
+func (e *Evidence) TimeSinceContact(now time.Time) time.Duration {
+	return now.Sub(e.lastHeardFromServerAt)
+}
 
 // OldestRequestAge returns the age of the oldest unanswered request of a connection. It returns 0 if there
 // is none.
 func (e *Evidence) OldestRequestAge(id int, now time.Time) time.Duration {
 	conn := e.connByID(id)
-	if conn == nil || len(conn.pending) == 0 {
+	if conn == nil || len(conn.pendingRequests) == 0 {
 		return 0
 	}
-	return now.Sub(timing.Latest(conn.pending[0].sentAt, e.pauseEndedAt))
+	return now.Sub(timing.Latest(conn.pendingRequests[0].sentAt, e.processPauseEndedAt))
 }
 
 // MedianLatency returns the median answer time within the last window. It returns 0 if there were no
@@ -305,7 +311,7 @@ func (e *Evidence) MedianLatency(window time.Duration, now time.Time) time.Durat
 }
 
 func (e *Evidence) recordContact(now time.Time) {
-	e.lastContactAt = timing.Latest(e.lastContactAt, now)
+	e.lastHeardFromServerAt = timing.Latest(e.lastHeardFromServerAt, now)
 	e.dialFailingSince = time.Time{}
 }
 
@@ -321,8 +327,8 @@ func (e *Evidence) connByID(id int) *connState {
 // unackedSince returns the send time of the oldest request that the peer's kernel hasn't acknowledged. It
 // returns zero if all are acknowledged.
 func (c *connState) unackedSince() time.Time {
-	for _, req := range c.pending {
-		if req.endOffset > c.tcpStats.BytesAcked {
+	for _, req := range c.pendingRequests {
+		if req.streamEndOffset > c.tcpStats.BytesAcked {
 			return req.sentAt
 		}
 	}

@@ -10,33 +10,33 @@ import (
 
 // Limits define when a server is overloaded. They come from its Presence.
 type Limits struct {
-	// AnswerTime is the longest time in which a healthy server answers.
-	AnswerTime time.Duration
-	// Window is how long answers must be late before the server counts as slow. After that, answers
-	// must be in time for just as long before the server no longer counts as slow.
-	Window time.Duration
+	// MaxAnswerTime is the longest time that a healthy server takes to answer.
+	MaxAnswerTime time.Duration
+	// OverloadWindow is how long answers must be late before the server counts as slow. To recover, the
+	// server must answer in time for the same duration.
+	OverloadWindow time.Duration
 }
 
 // HangTimeout returns how long a request must be unanswered before the server counts as hung. The result is
-// never shorter than AnswerTime.
-func (l Limits) HangTimeout() time.Duration { return max(MinHangTimeout, l.AnswerTime) }
+// never shorter than MaxAnswerTime.
+func (l Limits) HangTimeout() time.Duration { return max(MinHangTimeout, l.MaxAnswerTime) }
 
 // Judgement is the state of the server, as the probe sees it.
 type Judgement struct {
 	Result wire.ProbeResult // empty before anything is known
 	// Since is when the result last changed.
 	Since time.Time
-	// Detail explains the result. The text is from when the result last changed.
+	// Detail explains the result to users. It is only updated when the result changes.
 	Detail string
 	// RecheckAt is when to call Judge again even if nothing happens. Zero means that no recheck is needed.
 	RecheckAt time.Time
 }
 
-// Judge returns the state of the server. prev is the last Judgement, or the zero value. The result stays the
-// same until answers show that the server has recovered.
+// Judge computes the probe result for the server from the recorded evidence. prev is the last Judgement, or
+// the zero value. A failing result stays until answers show that the server has recovered.
 //
-// The order of the cases matters. Certain evidence comes first. Network problems come next, because they can
-// look like a slow server.
+// The order of the checks matters. Unambiguous evidence of a failure is checked first. Network problems are
+// checked before slow answers, because a bad network can look like a slow server.
 func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	j := Judgement{}
 	withResult := func(result wire.ProbeResult, format string, a ...any) Judgement {
@@ -55,58 +55,59 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	}
 	unchanged := func() Judgement { return withResult(prev.Result, "") }
 
-	wait := e.longestUnanswered(l.HangTimeout(), now, recheckAt)
+	wait := e.longestUnansweredRequest(l.HangTimeout(), now, recheckAt)
 	suspectSince := e.unreachableSince()
-	isUnreachable := !suspectSince.IsZero() && now.Sub(timing.Latest(suspectSince, e.lastContactAt, e.pauseEndedAt)) >= MinHangTimeout
+	isUnreachable := !suspectSince.IsZero() && now.Sub(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processPauseEndedAt)) >= MinHangTimeout
 	if !suspectSince.IsZero() {
-		recheckAt(timing.Latest(suspectSince, e.lastContactAt, e.pauseEndedAt).Add(MinHangTimeout))
+		recheckAt(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processPauseEndedAt).Add(MinHangTimeout))
 	}
 	hasLoss := e.hasRecentPacketLoss(now)
 	recheckAt(e.lastPacketLossAt.Add(PacketLossWindow))
-	// Judge must run again when answers have been late for the whole window, and when the last late
-	// answer is older than the window.
-	recheckAt(timing.Latest(e.lastTimelyAnswerAt, e.startedAt, e.pauseEndedAt).Add(l.Window))
-	recheckAt(e.lastLateAnswerAt.Add(l.Window))
+	// Schedule a recheck for the two times at which the result can change without a new answer: when answers
+	// have been late for a whole OverloadWindow, and when the last late answer becomes older than that
+	// window.
+	recheckAt(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt).Add(l.OverloadWindow))
+	recheckAt(e.lastLateAnswerAt.Add(l.OverloadWindow))
 
 	switch {
-	case wait.hungFor > 0:
-		return withResult(wire.ProbeHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", wait.requestName, wait.hungFor.Seconds())
-	case e.consecutiveBlockedDials >= blockedDialThreshold && !hasLoss:
+	case wait.maxAgeWithoutPacketLoss > 0:
+		return withResult(wire.ProbeHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", wait.oldestRequestKind, wait.maxAgeWithoutPacketLoss.Seconds())
+	case e.consecutiveBlockedDials >= blockedDialsUntilUnreachable && !hasLoss:
 		// The server's accept queue may be full, or a new firewall rule may block connections. The kernel of
 		// the server's node knows which (see internal/severer/sockethealth).
 		return withResult(wire.ProbeUnreachable, "new connections get no answer, although an existing one still works")
 	case e.isRefusingConns && len(e.conns) == 0:
-		if e.consecutiveEarlyCloses >= 2 {
+		if e.consecutiveUnansweredCloses >= 2 {
 			return withResult(wire.ProbeRefused, "it closes connections before it answers")
 		}
 		return withResult(wire.ProbeRefused, "connection refused")
 	case isUnreachable:
-		return withResult(wire.ProbeUnreachable, "nothing has come from it for %.2fs", now.Sub(timing.Latest(suspectSince, e.lastContactAt)).Seconds())
-	case wait.lossyFor > 0:
-		return withResult(wire.ProbeLossy, "unanswered for %.2fs, but the network loses packets", wait.lossyFor.Seconds())
+		return withResult(wire.ProbeUnreachable, "nothing has come from it for %.2fs", now.Sub(timing.Latest(suspectSince, e.lastHeardFromServerAt)).Seconds())
+	case wait.maxAgeWithPacketLoss > 0:
+		return withResult(wire.ProbeLossy, "unanswered for %.2fs, but the network loses packets", wait.maxAgeWithPacketLoss.Seconds())
 	case e.hasLocalDialError:
 		return withResult(wire.ProbeLossy, "this node can't open connections")
 	}
 
-	lateFor := now.Sub(timing.Latest(e.lastTimelyAnswerAt, e.startedAt, e.pauseEndedAt))
-	wasLateRecently := !e.lastLateAnswerAt.IsZero() && now.Sub(e.lastLateAnswerAt) < l.Window
-	if e.consecutiveLateAnswers >= lateAnswerThreshold && wasLateRecently && lateFor >= l.Window {
+	lateFor := now.Sub(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt))
+	wasLateRecently := !e.lastLateAnswerAt.IsZero() && now.Sub(e.lastLateAnswerAt) < l.OverloadWindow
+	if e.consecutiveLateAnswers >= lateAnswersUntilSlow && wasLateRecently && lateFor >= l.OverloadWindow {
 		if hasLoss {
 			return withResult(wire.ProbeLossy, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
 		}
 		if e.lastServerError != "" {
 			if wire.AnsweredError(prev.Result, prev.Detail) == "" {
-				prev.Result = "" // forces a new Detail with the server's error, although the result stays the same
+				prev.Result = "" // Reset the previous result, so that Detail is updated with the server's error.
 			}
 			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
-		return withResult(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.AnswerTime)
+		return withResult(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.MaxAnswerTime)
 	}
-	if e.abstainReason != "" {
-		if prev.Detail != e.abstainReason {
-			prev.Result = "" // forces a new Detail with the new reason, although the result stays the same
+	if e.inconclusiveReason != "" {
+		if prev.Detail != e.inconclusiveReason {
+			prev.Result = "" // Reset the previous result, so that Detail is updated with the new reason.
 		}
-		return withResult(wire.ProbeMisconfigured, "%s", e.abstainReason)
+		return withResult(wire.ProbeMisconfigured, "%s", e.inconclusiveReason)
 	}
 
 	lastAnswerAt := timing.Latest(e.lastTimelyAnswerAt, e.lastLateAnswerAt)
@@ -119,7 +120,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
 		if wasLateRecently || e.consecutiveLateAnswers > 0 {
-			return withResult(wire.ProbeSlow, "answers come again, but take longer than %v", l.AnswerTime)
+			return withResult(wire.ProbeSlow, "answers come again, but take longer than %v", l.MaxAnswerTime)
 		}
 	case wire.ProbeLossy:
 		if hasLoss {
@@ -134,42 +135,43 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	return withResult(wire.ProbeOK, "")
 }
 
-// lateAnswerThreshold is how many late answers in a row make a server slow. Fewer could come from a short
-// problem of the network.
-const lateAnswerThreshold = 3
+// lateAnswersUntilSlow is the number of consecutive late answers that are needed before a server counts as
+// slow. Fewer late answers could be caused by a brief network problem.
+const lateAnswersUntilSlow = 3
 
-// blockedDialThreshold is how many attempts to connect must fail in a row before new connections count as
-// impossible. Each attempt sends two SYN packets.
-const blockedDialThreshold = 2
+// blockedDialsUntilUnreachable is the number of consecutive dials that must fail, while an existing
+// connection still works, before the server counts as unreachable. Each dial sends two SYN packets.
+const blockedDialsUntilUnreachable = 2
 
-// unansweredWait is the longest time that a request has been unanswered, over all connections. hungFor covers
-// requests that the server's kernel has acknowledged without packet loss, and lossyFor the others. Zero means
-// that no request has waited for longer than the limit.
-type unansweredWait struct {
-	hungFor, lossyFor time.Duration
-	requestName       string
+// unansweredRequestAges holds the ages of the oldest unanswered requests on all connections to a server.
+// maxAgeWithoutPacketLoss covers requests that the server's kernel has acknowledged while no packets were
+// lost, which indicates a hang. maxAgeWithPacketLoss covers all other requests. An age is zero if no such
+// request has exceeded the hang timeout.
+type unansweredRequestAges struct {
+	maxAgeWithoutPacketLoss, maxAgeWithPacketLoss time.Duration
+	oldestRequestKind                             string
 }
 
-func (e *Evidence) longestUnanswered(limit time.Duration, now time.Time, recheckAt func(time.Time)) unansweredWait {
-	var s unansweredWait
+func (e *Evidence) longestUnansweredRequest(limit time.Duration, now time.Time, recheckAt func(time.Time)) unansweredRequestAges {
+	var s unansweredRequestAges
 	for _, conn := range e.conns {
-		if len(conn.pending) == 0 {
+		if len(conn.pendingRequests) == 0 {
 			continue
 		}
-		req := conn.pending[0]
-		since := timing.Latest(req.sentAt, e.pauseEndedAt)
+		req := conn.pendingRequests[0]
+		since := timing.Latest(req.sentAt, e.processPauseEndedAt)
 		age := now.Sub(since)
 		recheckAt(since.Add(limit))
 		if age < limit {
 			continue
 		}
-		if req.endOffset <= conn.tcpStats.BytesAcked && !e.hasRecentPacketLoss(now) {
-			if age > s.hungFor {
-				s.hungFor, s.requestName = age, req.kind.String()
+		if req.streamEndOffset <= conn.tcpStats.BytesAcked && !e.hasRecentPacketLoss(now) {
+			if age > s.maxAgeWithoutPacketLoss {
+				s.maxAgeWithoutPacketLoss, s.oldestRequestKind = age, req.kind.String()
 			}
 			continue
 		}
-		s.lossyFor = max(s.lossyFor, age)
+		s.maxAgeWithPacketLoss = max(s.maxAgeWithPacketLoss, age)
 	}
 	return s
 }
@@ -195,7 +197,7 @@ func (k RequestKind) String() string {
 	switch k {
 	case KindConnect:
 		return "CONNECT"
-	case KindService:
+	case KindServiceRequest:
 		return "request"
 	}
 	return "ping"

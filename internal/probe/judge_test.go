@@ -19,7 +19,7 @@ const (
 	simStep = 10 * ms // of simulated time
 )
 
-var testLimits = Limits{AnswerTime: 500 * ms, Window: time.Second}
+var testLimits = Limits{MaxAnswerTime: 500 * ms, OverloadWindow: time.Second}
 
 // simPhase describes how the server and the network behave for a time.
 type simPhase struct {
@@ -36,7 +36,7 @@ type simPhase struct {
 	proberPaused bool
 }
 
-// probeSim simulates phases with one request every Interval.
+// probeSim simulates phases with one request every RequestInterval.
 type probeSim struct {
 	now          time.Time
 	evidence     *Evidence
@@ -93,7 +93,7 @@ func (s *probeSim) run(phases ...simPhase) {
 		for s.now.Before(end) {
 			if p.proberPaused {
 				s.now = end
-				s.evidence.RecordPause(s.now)
+				s.evidence.RecordProcessPause(s.now)
 			}
 			s.step(p)
 			s.now = s.now.Add(simStep)
@@ -116,7 +116,7 @@ func (s *probeSim) step(p simPhase) {
 		s.isServerDown = false
 		s.openConn()
 	}
-	tick := s.now.Sub(s.start)%Interval == 0
+	tick := s.now.Sub(s.start)%RequestInterval == 0
 	for _, id := range slices.Sorted(maps.Keys(s.conns)) {
 		l := s.conns[id]
 		if !p.networkCut {
@@ -126,7 +126,7 @@ func (s *probeSim) step(p simPhase) {
 				}
 			}
 			for len(l.pending) > 0 && !l.pending[0].answerAt.IsZero() && !l.pending[0].answerAt.After(s.now) {
-				s.evidence.RecordAnswer(id, l.pending[0].kind, 0, testLimits.AnswerTime, s.now)
+				s.evidence.RecordAnswer(id, l.pending[0].kind, 0, testLimits.MaxAnswerTime, s.now)
 				l.pending = l.pending[1:]
 			}
 			l.bytesAcked = l.bytesWritten
@@ -138,7 +138,7 @@ func (s *probeSim) step(p simPhase) {
 			s.sendRequest(id, KindPing)
 		}
 		if tick || !s.judgement.RecheckAt.IsZero() && !s.now.Before(s.judgement.RecheckAt) {
-			s.evidence.RecordTCPStats(id, TCPStats{BytesAcked: l.bytesAcked, LossEvents: l.lossEvents}, s.now)
+			s.evidence.RecordTCPStats(id, TCPStats{BytesAcked: l.bytesAcked, PacketLossEvents: l.lossEvents}, s.now)
 		}
 	}
 	previous := s.judgement
@@ -205,17 +205,17 @@ func TestResultForEachKindOfFailure(t *testing.T) {
 }
 
 func TestServerIsHungOnlyAfterItsAnswerTime(t *testing.T) {
-	longLimits := Limits{AnswerTime: 5 * time.Second, Window: 10 * time.Second}
+	longLimits := Limits{MaxAnswerTime: 5 * time.Second, OverloadWindow: 10 * time.Second}
 	sentAt := time.Unix(1_000_000, 0)
 	e := NewEvidence(sentAt)
 	e.RecordDial(1, sentAt, sentAt, DialConnected, TCPStats{})
-	e.RecordRequest(1, KindService, 0, sentAt)
+	e.RecordRequest(1, KindServiceRequest, 0, sentAt)
 	j := e.Judge(longLimits, Judgement{}, sentAt.Add(MinHangTimeout))
-	if limit := sentAt.Add(longLimits.AnswerTime); j.Result != "" || !j.RecheckAt.Equal(limit) {
+	if limit := sentAt.Add(longLimits.MaxAnswerTime); j.Result != "" || !j.RecheckAt.Equal(limit) {
 		t.Fatalf("after %v: %+v, want nothing said before %v", MinHangTimeout, j, limit)
 	}
-	if j = e.Judge(longLimits, j, sentAt.Add(longLimits.AnswerTime)); j.Result != wire.ProbeHung {
-		t.Fatalf("after %v: %+v, want %s", longLimits.AnswerTime, j, wire.ProbeHung)
+	if j = e.Judge(longLimits, j, sentAt.Add(longLimits.MaxAnswerTime)); j.Result != wire.ProbeHung {
+		t.Fatalf("after %v: %+v, want %s", longLimits.MaxAnswerTime, j, wire.ProbeHung)
 	}
 }
 
@@ -265,13 +265,13 @@ func TestEvidenceMemoryIsLimited(t *testing.T) {
 	e := NewEvidence(now)
 	e.RecordDial(1, now, now, DialConnected, TCPStats{})
 	for i := range 10_000 {
-		now = now.Add(Interval)
+		now = now.Add(RequestInterval)
 		e.RecordRequest(1, KindPing, 0, now)
 		if i%3 > 0 {
 			e.RecordAnswer(1, KindPing, 0, time.Second, now)
 		}
 	}
-	if n := len(e.conns[0].pending); n > maxPendingRequests {
+	if n := len(e.conns[0].pendingRequests); n > maxPendingRequests {
 		t.Errorf("%d questions are kept", n)
 	}
 	if n := len(e.recentAnswers); n > maxAnswerSamples {
@@ -339,11 +339,11 @@ func TestResultProperties(t *testing.T) {
 // referenceIsHung is a simple definition of a hung server, to compare Judge with.
 func referenceIsHung(s *probeSim) bool {
 	return slices.ContainsFunc(s.evidence.conns, func(l *connState) bool {
-		if len(l.pending) == 0 {
+		if len(l.pendingRequests) == 0 {
 			return false
 		}
-		old := s.now.Sub(l.pending[0].sentAt) >= MinHangTimeout && (s.evidence.pauseEndedAt.IsZero() || s.now.Sub(s.evidence.pauseEndedAt) >= MinHangTimeout)
-		acked := l.pending[0].endOffset <= l.tcpStats.BytesAcked
+		old := s.now.Sub(l.pendingRequests[0].sentAt) >= MinHangTimeout && (s.evidence.processPauseEndedAt.IsZero() || s.now.Sub(s.evidence.processPauseEndedAt) >= MinHangTimeout)
+		acked := l.pendingRequests[0].streamEndOffset <= l.tcpStats.BytesAcked
 		quiet := s.evidence.lastPacketLossAt.IsZero() || s.now.Sub(s.evidence.lastPacketLossAt) >= PacketLossWindow
 		return old && acked && quiet
 	})
@@ -376,11 +376,11 @@ func TestDetailChangesIfLateServerReturnsErrors(t *testing.T) {
 	e.RecordDial(1, now, now, DialConnected, TCPStats{})
 	var j Judgement
 	for i, want := range []string{"", "", "took longer than", "it answers 503", "it answers 503"} {
-		e.RecordRequest(1, KindService, 0, now)
-		if now = now.Add(testLimits.AnswerTime + 100*ms); i < 3 {
-			e.RecordAnswer(1, KindService, 0, testLimits.AnswerTime, now)
+		e.RecordRequest(1, KindServiceRequest, 0, now)
+		if now = now.Add(testLimits.MaxAnswerTime + 100*ms); i < 3 {
+			e.RecordAnswer(1, KindServiceRequest, 0, testLimits.MaxAnswerTime, now)
 		} else {
-			e.RecordServerError(1, KindService, fmt.Sprint(503-i%3), now) // a different error is not reported again
+			e.RecordServerError(1, KindServiceRequest, fmt.Sprint(503-i%3), now) // a different error is not reported again
 		}
 		if j = e.Judge(testLimits, j, now); !strings.Contains(j.Detail, want) {
 			t.Errorf("after answer %d it is %s: %s; want %q", i, j.Result, j.Detail, want)
@@ -400,8 +400,8 @@ func TestTLSBytesCountForNewestRequest(t *testing.T) {
 	e.RecordRequest(1, KindPing, 0, now)
 	e.RecordBytesWritten(1, 930)
 	l := e.connByID(1)
-	if l.pending[0].endOffset != 900 || l.pending[1].endOffset != 930 {
-		t.Errorf("questions end at %d and %d, want 900 and 930", l.pending[0].endOffset, l.pending[1].endOffset)
+	if l.pendingRequests[0].streamEndOffset != 900 || l.pendingRequests[1].streamEndOffset != 930 {
+		t.Errorf("questions end at %d and %d, want 900 and 930", l.pendingRequests[0].streamEndOffset, l.pendingRequests[1].streamEndOffset)
 	}
 	e.RecordBytesWritten(1, 100)
 	if l.bytesWritten != 930 {

@@ -9,28 +9,30 @@ import (
 )
 
 const (
-	// A load estimate needs minLoadSamples answers, of which minQueuedSamples must have clearly waited in a
-	// queue. A single pause of the server can't cause an estimate: it delays only one answer, because the
-	// probe sends no request meanwhile.
-	minLoadSamples, minQueuedSamples = 10, 4
-	// maxLoadSamples and maxSampleAge limit the answers that an estimate uses while the load is steady. Many
-	// are needed: with 30 answers, chance alone moves the estimate by 9 percentage points, and each change is
-	// written to etcd.
+	// A load estimate requires at least minLoadSamples answers. At least minDelayedAnswers of them must be
+	// slow enough to show that the request waited in the server's queue. A single pause of the server
+	// therefore doesn't look like load: it delays only one answer, because the probe sends no other request
+	// meanwhile.
+	minLoadSamples, minDelayedAnswers = 10, 4
+	// maxLoadSamples and maxSampleAge limit the number and the age of the answers that a load estimate is
+	// based on. The limits are high to keep the estimate stable: with only 30 answers it would vary by 9
+	// percentage points at random, and each change is written to etcd.
 	maxLoadSamples, maxSampleAge = 512, 20 * time.Minute
-	// handshakeNoiseSamples is how many recent TCP handshakes are used to estimate the delays of the network
+	// recentHandshakeSamples is how many recent TCP handshakes are used to estimate the delays of the network
 	// and the agent.
-	handshakeNoiseSamples = 32
-	// An answer has clearly waited in a queue if its latency exceeds the baseline by more than
-	// queueWaitFactor × baseline + queueWaitMargin. So a health check may vary from 3 to 15 ms without
-	// looking like load.
-	queueWaitFactor, queueWaitMargin = 3, 4 * time.Millisecond
-	// An extra delay only counts as queueing if it is handshakeNoiseFactor times as long as a slow TCP
-	// handshake.
-	handshakeNoiseFactor = 3
-	// fastClusterStdDevs is by how many standard deviations the fastest answers must outnumber the slightly
-	// slower ones before a first load estimate. changePointThreshold is the gain in log-likelihood that
-	// proves a change of the load. Both values come from the simulations in the tests.
-	fastClusterStdDevs, changePointThreshold = 1.5, 2.5
+	recentHandshakeSamples = 32
+	// A request counts as having waited in the server's queue if its latency exceeds the baseline latency by
+	// more than queuedLatencyFactor × baseline + queuedLatencyMargin. For example, the latency of a health
+	// check may vary between 3 and 15 ms without looking like load.
+	queuedLatencyFactor, queuedLatencyMargin = 3, 4 * time.Millisecond
+	// minWaitToHandshakeRatio keeps network delays from looking like load. Extra latency counts as waiting in
+	// the server's queue only if it is this many times as long as a slow TCP handshake.
+	minWaitToHandshakeRatio = 3
+	// These are the thresholds of two statistical tests, tuned with the simulations in the unit tests. Before
+	// any load is reported, the fastest answers must outnumber the slightly slower ones by
+	// fastAnswerExcessStdDevs standard deviations. A change of the load is detected if it improves the
+	// log-likelihood of the samples by loadChangeMinLogLikelihood plus a term for their number.
+	fastAnswerExcessStdDevs, loadChangeMinLogLikelihood = 1.5, 2.5
 )
 
 // LoadMeter estimates how busy a server is, from the share of probes that had to wait behind other work. If
@@ -43,7 +45,7 @@ const (
 //
 // The zero value is ready to use. Only one goroutine may use it.
 type LoadMeter struct {
-	samples     []loadSample // since the load last changed, oldest first
+	samples     []loadSample // answers since the load last changed, oldest first
 	loadPercent int
 }
 
@@ -52,12 +54,12 @@ type loadSample struct {
 	handshakeTime, answerTime time.Duration
 }
 
-// Load returns the estimate in percent, as wire.LoadToReport reports it.
-func (m *LoadMeter) Load() int { return m.loadPercent }
+// LoadPercent returns the estimated load of the server in percent, as smoothed by wire.LoadToReport.
+func (m *LoadMeter) LoadPercent() int { return m.loadPercent }
 
-// Add records a good answer on a new connection. handshake is the time to connect, and took is the answer's
-// latency after that.
-func (m *LoadMeter) Add(now time.Time, handshake, took time.Duration) {
+// AddSample records a successful answer on a new connection, and updates the load estimate. handshake is the
+// duration of the TCP handshake, and took is the latency of the answer after the handshake.
+func (m *LoadMeter) AddSample(now time.Time, handshake, took time.Duration) {
 	oldest := now.Add(-maxSampleAge).Unix()
 	m.dropOldest(max(len(m.samples)+1-maxLoadSamples, 0))
 	for len(m.samples) > 0 && m.samples[0].unixSeconds < oldest {
@@ -69,7 +71,7 @@ func (m *LoadMeter) Add(now time.Time, handshake, took time.Duration) {
 		return
 	}
 	fast, margin := m.baselineLatency()
-	if n := m.findChangePoint(fast + margin); n > 0 {
+	if n := m.findLoadChangeIndex(fast + margin); n > 0 {
 		m.dropOldest(n)
 		fast, margin = m.baselineLatency()
 	}
@@ -78,9 +80,10 @@ func (m *LoadMeter) Add(now time.Time, handshake, took time.Duration) {
 
 func (m *LoadMeter) dropOldest(n int) { m.samples = slices.Delete(m.samples, 0, n) }
 
-// baselineLatency returns how long an answer takes without a wait, and how much longer it takes if it has
-// clearly waited. The server's kernel completes a handshake without the server's process. So slow
-// handshakes show delays of the network or of this agent, and those must not count as waits.
+// baselineLatency returns the latency of a request that didn't wait in the server's queue (fast), and the
+// extra latency above which a request counts as having waited (margin). The margin grows if TCP handshakes
+// are slow. The server's kernel completes handshakes on its own, so slow ones show delays in the network or
+// in this agent, which must not count as load.
 func (m *LoadMeter) baselineLatency() (fast, margin time.Duration) {
 	var buffer [maxLoadSamples]time.Duration
 	times := buffer[:0]
@@ -91,20 +94,20 @@ func (m *LoadMeter) baselineLatency() (fast, margin time.Duration) {
 	fast = times[1+len(times)/16] // a low percentile, because the fastest answer may be an outlier
 
 	times = buffer[:0]
-	for _, s := range m.samples[max(0, len(m.samples)-handshakeNoiseSamples):] {
+	for _, s := range m.samples[max(0, len(m.samples)-recentHandshakeSamples):] {
 		times = append(times, s.handshakeTime)
 	}
 	slices.Sort(times)
 	noise := times[len(times)*7/8]
-	return fast, max(queueWaitFactor*fast+queueWaitMargin, handshakeNoiseFactor*noise)
+	return fast, max(queuedLatencyFactor*fast+queuedLatencyMargin, minWaitToHandshakeRatio*noise)
 }
 
-// findChangePoint returns how many samples are from before the load changed. It returns zero if the load
-// hasn't changed, or too few samples have come since.
+// findLoadChangeIndex returns the index of the first sample after a change of the server's load. It returns
+// zero if the load hasn't changed, or if there are too few samples since the change.
 //
-// It splits the samples where the shares of answers slower than limit differ most. A likelihood-ratio test
-// then checks that the difference isn't chance.
-func (m *LoadMeter) findChangePoint(limit time.Duration) int {
+// It looks for the index at which the share of answers slower than limit differs most between the earlier and
+// the later samples. A likelihood-ratio test then checks that the difference is significant.
+func (m *LoadMeter) findLoadChangeIndex(limit time.Duration) int {
 	n, totalWaits := len(m.samples), 0
 	for _, s := range m.samples {
 		if s.answerTime > limit {
@@ -125,14 +128,14 @@ func (m *LoadMeter) findChangePoint(limit time.Duration) int {
 		return 0
 	}
 	gain := logLikelihood(waitsBefore, point) + logLikelihood(totalWaits-waitsBefore, n-point) - logLikelihood(totalWaits, n)
-	if gain < math.Log(float64(n))+changePointThreshold { // the threshold grows with n, because more samples offer more splits that fit by chance
+	if gain < math.Log(float64(n))+loadChangeMinLogLikelihood { // The threshold grows with the number of samples, because more samples make a false match more likely.
 		return 0
 	}
 	return point
 }
 
-// logLikelihood returns the logarithm of the probability of a sequence with k waits in n answers, if
-// each waits with the probability k/n.
+// logLikelihood returns the log-likelihood of a sequence of n answers of which k were delayed, assuming that
+// each answer is delayed independently with probability k/n.
 func logLikelihood(k, n int) float64 {
 	if k == 0 || k == n {
 		return 0
@@ -141,7 +144,7 @@ func logLikelihood(k, n int) float64 {
 	return float64(k)*math.Log(p) + float64(n-k)*math.Log(1-p)
 }
 
-// estimateLoad returns the share of answers that have waited, in percent.
+// estimateLoad returns the percentage of probe requests that had to wait in the server's queue.
 func (m *LoadMeter) estimateLoad(fast, margin time.Duration) int {
 	var fastCount, nearFastCount, ambiguousCount, shortWaits, longWaits int
 	for _, s := range m.samples {
@@ -159,17 +162,17 @@ func (m *LoadMeter) estimateLoad(fast, margin time.Duration) int {
 			longWaits++
 		}
 	}
-	// A server that is sometimes idle answers those probes with nearly the same latency, so the fast answers
-	// form a cluster. Without such a cluster, the variation comes from the health check itself, and not from
-	// load. A first estimate needs an especially clear cluster.
+	// A server answers with nearly constant latency whenever it is idle, so the fastest answers should form a
+	// cluster. If they don't, the latency varies because of the health check itself and not because of load.
+	// Require a clearer cluster as long as the reported load is zero.
 	needed := float64(nearFastCount)
 	if m.loadPercent == 0 {
-		needed += fastClusterStdDevs * math.Sqrt(float64(fastCount+nearFastCount))
+		needed += fastAnswerExcessStdDevs * math.Sqrt(float64(fastCount+nearFastCount))
 	}
-	if shortWaits+longWaits < minQueuedSamples || float64(fastCount) <= needed {
+	if shortWaits+longWaits < minDelayedAnswers || float64(fastCount) <= needed {
 		return 0
 	}
-	// Waits below the margin can't be seen directly. Assume that they are about as frequent as those just
-	// above it.
+	// Waits that are shorter than the margin can't be told apart from noise. Assume that they are about as
+	// frequent as waits that are slightly longer than the margin.
 	return 100 * (min(nearFastCount+ambiguousCount, shortWaits) + shortWaits + longWaits) / len(m.samples)
 }

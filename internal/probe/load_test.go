@@ -43,8 +43,8 @@ func simulateLoadEstimates(seed, seconds int, times latencyModel) []int {
 	r, all := rand.New(rand.NewPCG(uint64(seed), 0)), make([]int, seconds)
 	for n := range all {
 		handshake, took := times(r, n)
-		m.Add(time.Unix(int64(n), 0), time.Duration(handshake*1e6), time.Duration(took*1e6))
-		all[n] = m.Load()
+		m.AddSample(time.Unix(int64(n), 0), time.Duration(handshake*1e6), time.Duration(took*1e6))
+		all[n] = m.LoadPercent()
 	}
 	return all
 }
@@ -120,18 +120,18 @@ func TestOldAnswersDontCountForTheLoad(t *testing.T) {
 	var m LoadMeter
 	now := time.Unix(1, 0)
 	for n := range 20 {
-		m.Add(now, 0, time.Duration(n%2)*time.Second)
+		m.AddSample(now, 0, time.Duration(n%2)*time.Second)
 	}
-	before := m.Load()
-	m.Add(now.Add(2*maxSampleAge), 0, time.Second)
-	if before != 50 || m.Load() != 0 {
-		t.Errorf("got %d %% and then %d %%, want 50 %% and none", before, m.Load())
+	before := m.LoadPercent()
+	m.AddSample(now.Add(2*maxSampleAge), 0, time.Second)
+	if before != 50 || m.LoadPercent() != 0 {
+		t.Errorf("got %d %% and then %d %%, want 50 %% and none", before, m.LoadPercent())
 	}
 }
 
 func TestFullLoadMeterDoesNotAllocate(t *testing.T) {
 	var m LoadMeter
-	add := func() { m.Add(time.Unix(1, 0), time.Millisecond, time.Millisecond) }
+	add := func() { m.AddSample(time.Unix(1, 0), time.Millisecond, time.Millisecond) }
 	for range maxLoadSamples {
 		add()
 	}

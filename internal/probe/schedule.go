@@ -3,8 +3,8 @@ package probe
 import "time"
 
 const (
-	// Interval is the time between two requests on one session.
-	Interval = 200 * time.Millisecond
+	// RequestInterval is the time between two requests on one session.
+	RequestInterval = 200 * time.Millisecond
 	// SessionLifetime is how long a session with a heartbeat server lasts before a new one replaces it.
 	SessionLifetime = 30 * time.Second
 	// DialTimeout limits an attempt to connect. The kernel repeats a SYN after 1 s (RFC 6298), so
@@ -15,13 +15,14 @@ const (
 	TCPKeepAliveIdle = 5 * time.Second
 )
 
-// NextTick returns the next time after now at which the probes with this phase send a request. Other periodic
-// work of the process uses the same times, so that the process wakes up less often.
-func NextTick(now time.Time, phase time.Duration) time.Time {
-	offset := time.Duration(now.UnixNano() % int64(Interval))
-	at := now.Add(phase - offset) // Truncate would lose the monotonic clock
+// NextRequestTime returns the next time after now at which probes send a request. phase is the offset of
+// these times within each RequestInterval. Other periodic work of the process uses the same times, so that
+// the process wakes up less often.
+func NextRequestTime(now time.Time, phase time.Duration) time.Time {
+	offset := time.Duration(now.UnixNano() % int64(RequestInterval))
+	at := now.Add(phase - offset) // Time.Truncate isn't used, because it would drop the monotonic clock reading.
 	if !at.After(now) {
-		at = at.Add(Interval)
+		at = at.Add(RequestInterval)
 	}
 	return at
 }

@@ -3,22 +3,23 @@ package probe
 import "time"
 
 const (
-	// AckTimeout is how long the kernel of the server's machine may leave a request unacknowledged. After
+	// TCPAckTimeout is how long the kernel of the server's machine may leave a request unacknowledged. After
 	// that, the probe opens a second connection to distinguish a bad connection from a bad network.
-	AckTimeout = 400 * time.Millisecond
-	// lifetimeJitter is how much the length of sessions varies, as a share of SessionLifetime.
-	lifetimeJitter = 0.2
-	// minRequestSpacing is the shortest time between an unanswered request and the next one. The server's
-	// kernel delays its acknowledgement, usually by 40 ms. If a second small packet is in flight, our kernel
-	// retransmits it after two round trips (a tail loss probe: RFC 8985, section 7.2). The retransmission
-	// would look like packet loss, and hide a hang that begins at that moment.
-	minRequestSpacing = Interval / 2
+	TCPAckTimeout = 400 * time.Millisecond
+	// sessionLifetimeJitter is how much the length of sessions varies, as a share of SessionLifetime.
+	sessionLifetimeJitter = 0.2
+	// minTimeBetweenRequests is the shortest time between an unanswered request and the next one. It avoids
+	// false signs of packet loss. The server's kernel delays its TCP acknowledgement, usually by 40 ms. If a
+	// second small packet is sent meanwhile, the local kernel retransmits it after two round trips (a tail
+	// loss probe: RFC 8985, section 7.2). That retransmission would look like packet loss, and hide a hang
+	// that begins at the same moment.
+	minTimeBetweenRequests = RequestInterval / 2
 	// minDialBackoff and maxDialBackoff limit the random wait between attempts to connect. After the loss of
 	// a session that worked, the first attempt follows at once.
 	minDialBackoff = 50 * time.Millisecond
 	maxDialBackoff = time.Second
-	// maxRefusedBackoff replaces maxDialBackoff after the server refused a session.
-	maxRefusedBackoff = 2 * time.Second
+	// maxBackoffAfterRefusal replaces maxDialBackoff after the server refused a session.
+	maxBackoffAfterRefusal = 2 * time.Second
 )
 
 // SessionTransport does the network I/O for a SessionManager.
@@ -29,9 +30,9 @@ type SessionTransport interface {
 	SendRequest(id int, kind RequestKind, packetID uint16, now time.Time)
 	// SampleTCPStats records the kernel's counters for a connection in the Evidence.
 	SampleTCPStats(id int, now time.Time)
-	// Close closes a connection. With sendDisconnect, it sends a DISCONNECT first. The SessionManager only
-	// sets that if the server has accepted the session: during a TLS handshake that hangs, the write would
-	// block.
+	// Close closes a connection. If sendDisconnect is true, it first sends an MQTT DISCONNECT. The
+	// SessionManager only asks for a DISCONNECT on sessions that the server has accepted, because the write
+	// would block during a hanging TLS handshake.
 	Close(id int, sendDisconnect bool)
 }
 
@@ -47,86 +48,88 @@ type SessionManager struct {
 	// RandFloat returns numbers in [0, 1).
 	RandFloat func() float64
 
-	// current is the session in use. replacement takes over as soon as the server has answered on it. Either
-	// may be nil. While both exist, both carry requests.
-	current, replacement *sessionState
-	isDialing            bool
-	dialCount            int
-	consecutiveFailures  int // attempts in a row without a working session
+	// currentSession is the session in use. replacementSession takes its place as soon as the server has
+	// answered on it. Either may be nil. While both exist, requests are sent on both.
+	currentSession, replacementSession *sessionState
+	isDialing                          bool
+	dialCount                          int
+	consecutiveConnectFailures         int // reset when the server answers on a new session
 
-	nextTickAt, retryAt, rotateAt time.Time
+	nextRequestAt, nextDialAt, replaceSessionAt time.Time
 }
 
 type sessionState struct {
-	id            int
-	isAccepted    bool
-	hasAnswered   bool // the server has answered a request after CONNECT
-	lastPacketID  uint16
-	requestCount  int
-	lastRequestAt time.Time
+	id                int
+	isAccepted        bool
+	hasServerAnswered bool // the server has answered a request after CONNECT
+	lastPacketID      uint16
+	requestCount      int
+	lastRequestAt     time.Time
 }
 
 // Start schedules the first dial for now, and the first request for tickAt.
 func (s *SessionManager) Start(now, tickAt time.Time) {
-	s.nextTickAt, s.retryAt = tickAt, now
-	s.scheduleRotation(now)
+	s.nextRequestAt, s.nextDialAt = tickAt, now
+	s.scheduleSessionReplacement(now)
 }
 
 // NextWakeup returns when to call Tick next.
 func (s *SessionManager) NextWakeup() time.Time {
-	if s.needsSession() && s.retryAt.Before(s.nextTickAt) {
-		return s.retryAt
+	if s.needsSession() && s.nextDialAt.Before(s.nextRequestAt) {
+		return s.nextDialAt
 	}
-	return s.nextTickAt
+	return s.nextRequestAt
 }
 
 // needsSession reports whether there is neither a session nor a dial in progress.
 func (s *SessionManager) needsSession() bool {
-	return s.current == nil && s.replacement == nil && !s.isDialing
+	return s.currentSession == nil && s.replacementSession == nil && !s.isDialing
 }
 
-// Tick sends the requests and starts the dials that are due. It reports whether a request was due. recheckAt
-// is when the Evidence must be judged again: from that time on, Tick samples the TCP statistics first.
+// Tick sends the requests and starts the dials that are due, and reports whether a request was due. recheckAt
+// is when the caller will next evaluate the Evidence. If that time has come, Tick refreshes the TCP
+// statistics even if no request is due.
 func (s *SessionManager) Tick(now, recheckAt time.Time) bool {
-	isRequestDue := !now.Before(s.nextTickAt)
+	isRequestDue := !now.Before(s.nextRequestAt)
 	if isRequestDue || !recheckAt.IsZero() && !now.Before(recheckAt) {
 		s.forEachSession(func(x *sessionState) { s.Transport.SampleTCPStats(x.id, now) })
 	}
 	if isRequestDue {
-		if s.nextTickAt = s.nextTickAt.Add(Interval); !s.nextTickAt.After(now) {
-			s.nextTickAt = now.Add(Interval)
+		if s.nextRequestAt = s.nextRequestAt.Add(RequestInterval); !s.nextRequestAt.After(now) {
+			s.nextRequestAt = now.Add(RequestInterval)
 		}
 		s.forEachSession(func(x *sessionState) {
-			if x.isAccepted && (now.Sub(x.lastRequestAt) >= minRequestSpacing || s.Evidence.OldestRequestAge(x.id, now) == 0) {
+			if x.isAccepted && (now.Sub(x.lastRequestAt) >= minTimeBetweenRequests || s.Evidence.OldestRequestAge(x.id, now) == 0) {
 				s.sendNextRequest(x, now)
 			}
 		})
 		s.maybeDialReplacement(now)
 	}
-	if s.needsSession() && !now.Before(s.retryAt) {
+	if s.needsSession() && !now.Before(s.nextDialAt) {
 		s.dial(now)
 	}
 	return isRequestDue
 }
 
 func (s *SessionManager) forEachSession(do func(*sessionState)) {
-	if s.current != nil {
-		do(s.current)
+	if s.currentSession != nil {
+		do(s.currentSession)
 	}
-	if s.replacement != nil {
-		do(s.replacement)
+	if s.replacementSession != nil {
+		do(s.replacementSession)
 	}
 }
 
 // maybeDialReplacement opens a second session if the current one has expired, or its packets aren't
 // acknowledged.
 func (s *SessionManager) maybeDialReplacement(now time.Time) {
-	if s.current == nil || s.replacement != nil || s.isDialing || now.Before(s.retryAt) {
+	if s.currentSession == nil || s.replacementSession != nil || s.isDialing || now.Before(s.nextDialAt) {
 		return
 	}
-	// An expired session with an unanswered request stays open, because that request is evidence of a hang.
-	isExpired := !now.Before(s.rotateAt) && s.Evidence.OldestRequestAge(s.current.id, now) <= Interval
-	if isExpired || s.Evidence.IsAckOverdue(s.current.id, AckTimeout, now) {
+	// Don't replace an expired session while it has an unanswered request, because that request is evidence
+	// of a hang.
+	isExpired := !now.Before(s.replaceSessionAt) && s.Evidence.OldestRequestAge(s.currentSession.id, now) <= RequestInterval
+	if isExpired || s.Evidence.IsTCPAckOverdue(s.currentSession.id, TCPAckTimeout, now) {
 		s.dial(now)
 	}
 }
@@ -163,15 +166,15 @@ func (s *SessionManager) HandleDial(id int, startedAt, endedAt, now time.Time, r
 	s.isDialing = false
 	if r != DialConnected {
 		s.Evidence.RecordDial(0, startedAt, now, r, TCPStats{})
-		s.scheduleRetry(maxDialBackoff, now)
+		s.scheduleRedial(maxDialBackoff, now)
 		return
 	}
 	s.Evidence.RecordDial(id, startedAt, endedAt, r, stats)
 	x := &sessionState{id: id}
-	if s.current == nil {
-		s.current = x
+	if s.currentSession == nil {
+		s.currentSession = x
 	} else {
-		s.replacement = x
+		s.replacementSession = x
 	}
 	s.sendRequest(x, KindConnect, 0, now)
 }
@@ -179,50 +182,51 @@ func (s *SessionManager) HandleDial(id int, startedAt, endedAt, now time.Time, r
 // HandleAnswer processes an answer, and returns its latency. If no pending request matches, it closes the
 // session and returns false.
 func (s *SessionManager) HandleAnswer(id int, kind RequestKind, packetID uint16, receivedAt, now time.Time) (time.Duration, bool) {
-	took, ok := s.Evidence.RecordAnswer(id, kind, packetID, s.Limits.AnswerTime, receivedAt)
+	took, ok := s.Evidence.RecordAnswer(id, kind, packetID, s.Limits.MaxAnswerTime, receivedAt)
 	x := s.sessionByID(id)
 	switch {
 	case !ok:
 		s.dropSession(id, false, now)
-		s.scheduleRetry(maxDialBackoff, now)
+		s.scheduleRedial(maxDialBackoff, now)
 	case kind == KindConnect:
 		x.isAccepted = true
 		s.sendNextRequest(x, now)
 	default:
-		s.confirmSession(x, now)
+		s.markSessionWorking(x, now)
 	}
 	return took, ok
 }
 
-// HandleRefusal processes a CONNACK that refuses the session. retryAfter is how long the server asks the
+// HandleConnectRefused processes a CONNACK that refuses the session. retryAfter is how long the server asks the
 // probe to wait. The refusal shows that the server works.
-func (s *SessionManager) HandleRefusal(id int, retryAfter time.Duration, at, now time.Time) {
-	s.Evidence.RecordAnswer(id, KindConnect, 0, s.Limits.AnswerTime, at)
+func (s *SessionManager) HandleConnectRefused(id int, retryAfter time.Duration, at, now time.Time) {
+	s.Evidence.RecordAnswer(id, KindConnect, 0, s.Limits.MaxAnswerTime, at)
 	s.dropSession(id, false, now)
-	s.consecutiveFailures = max(s.consecutiveFailures, 3)
-	s.scheduleRetry(maxRefusedBackoff, now)
-	if at := now.Add(min(retryAfter, time.Minute)); at.After(s.retryAt) {
-		s.retryAt = at
+	s.consecutiveConnectFailures = max(s.consecutiveConnectFailures, 3)
+	s.scheduleRedial(maxBackoffAfterRefusal, now)
+	if at := now.Add(min(retryAfter, time.Minute)); at.After(s.nextDialAt) {
+		s.nextDialAt = at
 	}
 }
 
-// confirmSession records that the server has answered on an accepted session. A confirmed replacement then
-// becomes the current session, unless the current one has an unanswered request, which is evidence of a hang.
-func (s *SessionManager) confirmSession(x *sessionState, now time.Time) {
-	if !x.hasAnswered {
-		x.hasAnswered, s.consecutiveFailures = true, 0
+// markSessionWorking records that the server has answered a request on a session. Once the replacement
+// session works, it becomes the current one. The switch is postponed while the current session has an
+// unanswered request, because that request is evidence of a hang.
+func (s *SessionManager) markSessionWorking(x *sessionState, now time.Time) {
+	if !x.hasServerAnswered {
+		x.hasServerAnswered, s.consecutiveConnectFailures = true, 0
 	}
-	old := s.current
-	if s.replacement == nil || !s.replacement.hasAnswered || old == nil {
+	old := s.currentSession
+	if s.replacementSession == nil || !s.replacementSession.hasServerAnswered || old == nil {
 		return
 	}
-	if s.Evidence.OldestRequestAge(old.id, now) > Interval && !s.Evidence.IsAckOverdue(old.id, AckTimeout, now) {
+	if s.Evidence.OldestRequestAge(old.id, now) > RequestInterval && !s.Evidence.IsTCPAckOverdue(old.id, TCPAckTimeout, now) {
 		return
 	}
 	s.Transport.Close(old.id, old.isAccepted)
 	s.Evidence.RecordClose(old.id, false, now)
-	s.current, s.replacement = s.replacement, nil
-	s.scheduleRotation(now)
+	s.currentSession, s.replacementSession = s.replacementSession, nil
+	s.scheduleSessionReplacement(now)
 }
 
 // HandleConnLost processes the end of a connection that the SessionManager didn't close. byPeer is true if
@@ -234,20 +238,20 @@ func (s *SessionManager) HandleConnLost(id int, byPeer bool, now time.Time) {
 	}
 	s.dropSession(id, byPeer, now)
 	switch {
-	case s.current != nil: // the other session goes on
-	case x.hasAnswered:
-		s.retryAt = now // redial at once: a refused connection would show that the process is gone
+	case s.currentSession != nil: // Another session is still open, so there is no need to dial.
+	case x.hasServerAnswered:
+		s.nextDialAt = now // Redial immediately, because a refused connection would show that the server process is gone.
 	default:
-		s.scheduleRetry(maxDialBackoff, now)
+		s.scheduleRedial(maxDialBackoff, now)
 	}
 }
 
 func (s *SessionManager) sessionByID(id int) *sessionState {
 	switch {
-	case s.current != nil && s.current.id == id:
-		return s.current
-	case s.replacement != nil && s.replacement.id == id:
-		return s.replacement
+	case s.currentSession != nil && s.currentSession.id == id:
+		return s.currentSession
+	case s.replacementSession != nil && s.replacementSession.id == id:
+		return s.replacementSession
 	}
 	return nil
 }
@@ -256,25 +260,25 @@ func (s *SessionManager) sessionByID(id int) *sessionState {
 func (s *SessionManager) dropSession(id int, byPeer bool, now time.Time) {
 	s.Transport.Close(id, false)
 	s.Evidence.RecordClose(id, byPeer, now)
-	if s.current != nil && s.current.id == id {
-		s.current = s.replacement
+	if s.currentSession != nil && s.currentSession.id == id {
+		s.currentSession = s.replacementSession
 	}
-	s.replacement = nil
+	s.replacementSession = nil
 }
 
 // CloseAll closes all sessions.
 func (s *SessionManager) CloseAll() {
 	s.forEachSession(func(x *sessionState) { s.Transport.Close(x.id, x.isAccepted) })
-	s.current, s.replacement = nil, nil
+	s.currentSession, s.replacementSession = nil, nil
 }
 
-// scheduleRetry sets the time of the next dial, using exponential backoff with full jitter.
-func (s *SessionManager) scheduleRetry(maxBackoff time.Duration, now time.Time) {
-	bound := min(minDialBackoff<<min(s.consecutiveFailures, 10), maxBackoff)
-	s.consecutiveFailures++
-	s.retryAt = now.Add(time.Duration(s.RandFloat()*float64(bound)) + 1)
+// scheduleRedial sets the time of the next dial, using exponential backoff with full jitter.
+func (s *SessionManager) scheduleRedial(maxBackoff time.Duration, now time.Time) {
+	bound := min(minDialBackoff<<min(s.consecutiveConnectFailures, 10), maxBackoff)
+	s.consecutiveConnectFailures++
+	s.nextDialAt = now.Add(time.Duration(s.RandFloat()*float64(bound)) + 1)
 }
 
-func (s *SessionManager) scheduleRotation(now time.Time) {
-	s.rotateAt = now.Add(time.Duration(float64(s.SessionLifetime) * (1 + lifetimeJitter*(2*s.RandFloat()-1))))
+func (s *SessionManager) scheduleSessionReplacement(now time.Time) {
+	s.replaceSessionAt = now.Add(time.Duration(float64(s.SessionLifetime) * (1 + sessionLifetimeJitter*(2*s.RandFloat()-1))))
 }

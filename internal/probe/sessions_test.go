@@ -27,8 +27,8 @@ func (a *fakeTransport) SendRequest(int, RequestKind, uint16, time.Time) { a.req
 func (a *fakeTransport) SampleTCPStats(int, time.Time)                   {}
 func (a *fakeTransport) Close(id int, sendDisconnect bool)               { a.sentDisconnect[id] = sendDisconnect }
 func (a *fakeTransport) tick(now time.Time, after time.Duration) {
-	a.nextTickAt = now.Add(after)
-	a.Tick(a.nextTickAt, time.Time{})
+	a.nextRequestAt = now.Add(after)
+	a.Tick(a.nextRequestAt, time.Time{})
 }
 
 // If two small packets are in flight, the kernel retransmits one before the delayed acknowledgement arrives.
@@ -40,7 +40,7 @@ func TestNextPingWaitsForAcknowledgement(t *testing.T) {
 	}{
 		"no second question right after the first": {false, 5 * ms, 0},
 		"a question right after an answer":         {true, 5 * ms, 1},
-		"a second question if the first one hangs": {false, Interval, 1},
+		"a second question if the first one hangs": {false, RequestInterval, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := time.Unix(1000, 0)
@@ -73,7 +73,7 @@ func TestDisconnectIsSentOnlyOnAcceptedSessions(t *testing.T) {
 				a.HandleAnswer(1, KindConnect, 0, now, now)
 			}
 			a.Evidence.RecordBytesWritten(1, 100) // the server's kernel acknowledges none of these bytes
-			now = now.Add(AckTimeout)
+			now = now.Add(TCPAckTimeout)
 			a.Tick(now, time.Time{}) // connects again
 			a.HandleAnswer(2, KindConnect, 0, now, now)
 			a.HandleAnswer(2, KindPing, 0, now, now)

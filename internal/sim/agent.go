@@ -182,10 +182,10 @@ func (a *simAgent) updateOwnHealth() {
 		a.lastUnhealthyAt = cl.now
 	}
 	networkPenalty := 0
-	if cl.now-a.lastUnhealthyAt < pausedetector.DistrustPeriod {
+	if cl.now-a.lastUnhealthyAt < pausedetector.UnreliableAfterPause {
 		networkPenalty = 1
 	}
-	a.reportCollector.SetObserverHealthScore(max(networkPenalty, a.pauseDetector.HealthPenalty(a.clock())))
+	a.reportCollector.SetObserverHealthScore(max(networkPenalty, a.pauseDetector.RecentPausePenalty(a.clock())))
 	a.reportCollector.SetGossipHealthScore(networkPenalty)
 	a.scheduleReport()
 }

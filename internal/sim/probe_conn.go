@@ -177,7 +177,7 @@ func (f *tcpFlow) processAcks() {
 // tcpStats returns what the prober's kernel knows about the connection.
 func (c *probeConn) tcpStats() probe.TCPStats {
 	c.toServer.processAcks()
-	return probe.TCPStats{BytesAcked: c.toServer.bytesAcked, LossEvents: c.toServer.retransmits + c.toProber.outOfOrderPackets}
+	return probe.TCPStats{BytesAcked: c.toServer.bytesAcked, PacketLossEvents: c.toServer.retransmits + c.toProber.outOfOrderPackets}
 }
 
 // sendReset resets the connection, because the server's process has ended.

@@ -33,7 +33,7 @@ func (p *serverProber) start() {
 	p.sessions = &probe.SessionManager{
 		Evidence: p.probeHistory, Limits: p.limits, Transport: p, SessionLifetime: probe.SessionLifetime, RandFloat: random.Float64,
 	}
-	p.sessions.Start(now, now.Add(time.Duration(random.Int64N(int64(probe.Interval)))))
+	p.sessions.Start(now, now.Add(time.Duration(random.Int64N(int64(probe.RequestInterval)))))
 	p.wakeupAt = time.Time{}
 	p.runLoopStep(nil)
 }
@@ -76,7 +76,7 @@ func (p *serverProber) runLoopStep(f func(now time.Time)) {
 		p.agent.onPauseDetected()
 	}
 	if last := p.agent.pauseDetector.LastPauseEnd(); !last.IsZero() {
-		p.probeHistory.RecordPause(last)
+		p.probeHistory.RecordProcessPause(last)
 	}
 	if f != nil {
 		f(now)
@@ -212,9 +212,9 @@ func (p *serverProber) updateObservation(now time.Time) {
 	if j.Result == "" {
 		return
 	}
-	p.agent.reportCollector.SetObservation(p.server.name, p.limits.AnswerTime, wire.Observation{
+	p.agent.reportCollector.SetObservation(p.server.name, p.limits.MaxAnswerTime, wire.Observation{
 		Result: j.Result, Detail: j.Detail, Incarnation: p.agent.cluster.incarnationsByInstance[p.serverInstance], QueueDelay: p.queueDelay.Microseconds(),
-		AnswerMicros: p.probeHistory.MedianLatency(max(p.limits.Window, time.Second), now).Microseconds(),
+		AnswerMicros: p.probeHistory.MedianLatency(max(p.limits.OverloadWindow, time.Second), now).Microseconds(),
 	})
 	p.agent.scheduleReport()
 }

@@ -131,7 +131,7 @@ func (s *testService) setAllServerModes(t *testing.T, m service.Mode) {
 func (s *testService) waitUntilEnginesBusy(t *testing.T) {
 	t.Helper()
 	var query progress.Query
-	for _, name := range progress.Presets["vllm"].WaitingSelectors {
+	for _, name := range progress.Presets["vllm"].WaitingWorkSelectors {
 		selector, err := progress.ParseSelector(name)
 		if err != nil {
 			t.Fatal(err)
@@ -164,7 +164,7 @@ func (s *testService) waitUntilEnginesBusy(t *testing.T) {
 			if err != nil {
 				return false, fmt.Errorf("read the metrics of %s: %w", name, err)
 			}
-			busy[name] = now.WaitingSum > 0
+			busy[name] = now.WaitingGaugesSum > 0
 		}
 		return len(busy) == engineCount && !slices.Contains(slices.Collect(maps.Values(busy)), false), fmt.Errorf("engines with waiting requests: %v", busy)
 	}); err != nil {

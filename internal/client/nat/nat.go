@@ -53,8 +53,8 @@ type Stay struct {
 const (
 	// Answer is how long a client waits for an answer.
 	Answer = adaptive.MarsAnswerTimeout
-	// RetryAnswerTimeout is how long the client waits for an answer when it repeats an unanswered heartbeat
-	// (see adaptive.Decision.Probe).
+	// Again is how long the client waits for an answer when it repeats an unanswered heartbeat (see
+	// adaptive.Decision.Probe).
 	Again = 2 * time.Second
 	// RoundTrip is how long an answer takes.
 	RoundTrip = 100 * time.Millisecond

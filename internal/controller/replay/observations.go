@@ -21,7 +21,7 @@ import (
 type limitChange struct{ recorded, changed probe.Limits }
 
 func probeLimits(o v1alpha1.OverloadSpec) probe.Limits {
-	return probe.Limits{AnswerTime: o.AnswerTime.Duration, Window: o.Window.Duration}
+	return probe.Limits{MaxAnswerTime: o.AnswerTime.Duration, OverloadWindow: o.Window.Duration}
 }
 
 // timedObservation is an observation, and when the controller gets it.
@@ -65,7 +65,7 @@ func (r *Recording) rejudgeObservations(limitsByServer map[string]limitChange) (
 // applyLimits changes an observation to what the observer would have reported with other limits. It returns
 // true if the recorded answer times are too coarse to decide.
 func (r *timedObservation) applyLimits(l limitChange) (unsure bool) {
-	took, late := time.Duration(r.AnswerMicros)*time.Microsecond, l.changed.AnswerTime
+	took, late := time.Duration(r.AnswerMicros)*time.Microsecond, l.changed.MaxAnswerTime
 	switch {
 	case r.Progress.State != "" || wire.AnsweredError(r.Result, r.Detail) != "":
 	case r.Result == wire.ProbeHung:
@@ -74,16 +74,16 @@ func (r *timedObservation) applyLimits(l limitChange) (unsure bool) {
 			r.Detail = fmt.Sprintf("the oldest question has been unanswered for %.2fs, although the kernel acknowledged it", l.changed.HangTimeout().Seconds())
 		}
 	case r.Result == wire.ProbeSlow && (took == 0 || took > late):
-		r.receivedAt = r.receivedAt.Add(l.changed.Window - l.recorded.Window)
+		r.receivedAt = r.receivedAt.Add(l.changed.OverloadWindow - l.recorded.OverloadWindow)
 	case r.Result == wire.ProbeSlow:
 		r.Result, r.Detail = wire.ProbeOK, ""
 	case r.Result == wire.ProbeOK && took > late:
 		// The recorded median rose after half of the recorded window. With the new limits, observers report
 		// the server as slow after the whole new window.
-		r.receivedAt = r.receivedAt.Add(l.changed.Window - l.recorded.Window/2)
+		r.receivedAt = r.receivedAt.Add(l.changed.OverloadWindow - l.recorded.OverloadWindow/2)
 		r.Result, r.Detail = wire.ProbeSlow, fmt.Sprintf("answers took %v, which is longer than %v", took.Round(time.Millisecond), late)
 	case r.Result == wire.ProbeOK:
-		return late < l.recorded.AnswerTime && late < max(2*took, wire.MinReportedAnswerTime)
+		return late < l.recorded.MaxAnswerTime && late < max(2*took, wire.MinReportedAnswerTime)
 	}
 	return false
 }

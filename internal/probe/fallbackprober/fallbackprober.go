@@ -27,8 +27,8 @@ import (
 
 const (
 	pauseCheckInterval = 500 * time.Millisecond
-	// writeTimeout limits how long an Observer waits for a report to be written.
-	writeTimeout = 2 * time.Second
+	// reportWriteTimeout limits how long an Observer waits for a report to be written.
+	reportWriteTimeout = 2 * time.Second
 )
 
 // Config configures an Observer. All fields are required except TLS and Zone.
@@ -37,10 +37,11 @@ type Config struct {
 	Name string
 	// Node is the node on which the process runs, and Zone its failure domain.
 	Node, Zone string
-	// BootTime is when the process started, in Unix nanoseconds. It distinguishes reports after a restart from
+	// ProcessStartUnixNanos is when the process started, in Unix nanoseconds. It distinguishes reports after a restart from
 	// older ones.
-	BootTime int64
-	// Presence is the Presence of nodes, "namespace/name". Probes log in with it.
+	ProcessStartUnixNanos int64
+	// Presence is the "namespace/name" of the Presence that tracks the cluster's nodes. Probes use it as
+	// their MQTT user name.
 	Presence string
 	// Token returns the credential for each connection. It must belong to a part of Rollcall that
 	// runs on Node and may send reports.
@@ -57,7 +58,7 @@ func (c *Config) validate() error {
 	switch {
 	case c.Name == "" || c.Node == "":
 		return errors.New("fallback prober: Name and Node are needed")
-	case c.BootTime == 0:
+	case c.ProcessStartUnixNanos == 0:
 		return errors.New("fallback prober: BootTime is needed")
 	case c.Token == nil, c.Store == nil, c.Logger == nil, c.Registerer == nil:
 		return errors.New("fallback prober: Token, Store, Logger and Registerer are needed")
@@ -70,25 +71,27 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// probeClientID returns the client ID of probe session n. It has the same prefix as the IDs of the node's
-// agent, because the credential only allows that prefix. The hash of the name keeps the IDs distinct.
+// probeClientID returns the MQTT client ID for probe session number n. The ID has the same prefix as the IDs
+// that the node's agent uses, because the credential allows only that prefix. A hash of the observer's name
+// keeps it distinct from the agent's IDs.
 func (c *Config) probeClientID(n int) string {
 	name := fnv.New32a()
 	_, _ = name.Write([]byte(c.Name)) // Write of a hash never fails
 	return fmt.Sprintf("probe:%s:%08x:%d", c.Node, name.Sum32(), n%10)
 }
 
-// Observer is the fallback observer of one process.
+// Observer probes the servers that the leader has assigned to this process when there are too few agents, and
+// writes the results to the store.
 type Observer struct {
-	cfg           Config
-	pauseDetector pausedetector.Detector
-	collector     *report.Collector
-	metrics       *prober.Metrics
-	probePhase    time.Duration
-	lastReportSeq int64
+	cfg                 Config
+	pauseDetector       pausedetector.Detector
+	reportCollector     *report.Collector
+	metrics             *prober.Metrics
+	probeIntervalOffset time.Duration
+	lastReportSeq       int64
 }
 
-// New checks cfg. It connects to nothing before Run.
+// New validates cfg and returns an Observer. The Observer doesn't connect until Run is called.
 func New(cfg Config) (*Observer, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -97,12 +100,12 @@ func New(cfg Config) (*Observer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("fallback prober: %w", err)
 	}
-	return &Observer{cfg: cfg, collector: report.NewCollector(), metrics: metrics, probePhase: rand.N(probe.Interval)}, nil
+	return &Observer{cfg: cfg, reportCollector: report.NewCollector(), metrics: metrics, probeIntervalOffset: rand.N(probe.RequestInterval)}, nil
 }
 
 // Identity returns the record that identifies this observer in a FallbackAssignment.
 func (f *Observer) Identity() record.FallbackObserver {
-	return record.FallbackObserver{Name: f.cfg.Name, Node: f.cfg.Node, Zone: f.cfg.Zone, BootTime: f.cfg.BootTime}
+	return record.FallbackObserver{Name: f.cfg.Name, Node: f.cfg.Node, Zone: f.cfg.Zone, BootTime: f.cfg.ProcessStartUnixNanos}
 }
 
 // Run probes the assigned servers until ctx ends. Then it withdraws its reports. It may be called
@@ -122,15 +125,15 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 	probers := prober.NewGroup(prober.GroupConfig{
 		BaseConfig: prober.Config{
 			ClientID: f.cfg.probeClientID, User: f.cfg.Presence, Token: f.cfg.Token, TLS: f.cfg.TLS,
-			Phase: f.probePhase, PauseDetector: &f.pauseDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
+			IntervalOffset: f.probeIntervalOffset, PauseDetector: &f.pauseDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
 		},
-		Observe: func(t prober.Target, o wire.Observation) {
-			f.collector.SetObservation(t.Server, t.Limits.AnswerTime, o)
+		OnObservation: func(t prober.Target, o wire.Observation) {
+			f.reportCollector.SetObservation(t.Server, t.Limits.MaxAnswerTime, o)
 		},
-		Forget: f.collector.RemoveServer,
+		OnServerRemoved: f.reportCollector.RemoveServer,
 	})
 	defer func() {
-		probers.SetTargets(ctx, nil) // withdraws the observations of all servers
+		probers.SetTargets(ctx, nil) // Remove all targets, so that the probe results of all servers are withdrawn.
 		probers.Close()
 	}()
 	targetsByServer := map[string]prober.Target{}
@@ -140,9 +143,9 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 		}
 		for server, a := range u.Put {
 			delete(targetsByServer, server)
-			if f.isAssigned(a) {
+			if f.isAssignedToSelf(a) {
 				targetsByServer[server] = prober.Target{Server: server, Address: a.Address, Limits: probe.Limits{
-					AnswerTime: time.Duration(a.AnswerTime) * time.Millisecond, Window: time.Duration(a.Window) * time.Millisecond,
+					MaxAnswerTime: time.Duration(a.AnswerTime) * time.Millisecond, OverloadWindow: time.Duration(a.Window) * time.Millisecond,
 				}}
 			}
 		}
@@ -158,7 +161,7 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 	return nil
 }
 
-func (f *Observer) isAssigned(a record.FallbackAssignment) bool {
+func (f *Observer) isAssignedToSelf(a record.FallbackAssignment) bool {
 	for _, s := range a.Observers {
 		if s.Name == f.cfg.Name {
 			return true
@@ -180,7 +183,7 @@ func (f *Observer) watchForPauses(ctx context.Context) error {
 		}
 		now := time.Now()
 		f.pauseDetector.CheckForPause(scheduledAt, now)
-		f.collector.SetObserverHealthScore(f.pauseDetector.HealthPenalty(now))
+		f.reportCollector.SetObserverHealthScore(f.pauseDetector.RecentPausePenalty(now))
 		scheduledAt = now.Add(pauseCheckInterval)
 		tick.Reset(pauseCheckInterval)
 	}
@@ -192,7 +195,7 @@ func (f *Observer) writeReportsOnChange(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-f.collector.Changed():
+		case <-f.reportCollector.Changed():
 		}
 		f.reportChanges(ctx)
 	}
@@ -200,8 +203,8 @@ func (f *Observer) writeReportsOnChange(ctx context.Context) error {
 
 // reportChanges writes the observations that have changed since the last report.
 func (f *Observer) reportChanges(ctx context.Context) {
-	r := wire.AgentReport{Node: f.cfg.Name, Zone: f.cfg.Zone, BootTime: f.cfg.BootTime}
-	if _, ok := f.collector.TakeReport(&r); !ok || len(r.Observations) == 0 && f.lastReportSeq == 0 {
+	r := wire.AgentReport{Node: f.cfg.Name, Zone: f.cfg.Zone, BootTime: f.cfg.ProcessStartUnixNanos}
+	if _, ok := f.reportCollector.TakeReport(&r); !ok || len(r.Observations) == 0 && f.lastReportSeq == 0 {
 		return
 	}
 	f.lastReportSeq++
@@ -209,10 +212,10 @@ func (f *Observer) reportChanges(ctx context.Context) {
 	f.putReport(ctx, r)
 }
 
-// putReport writes one report. If this takes too long, the store keeps trying until a newer report
-// replaces it.
+// putReport writes one report to the store. If the write times out, the store keeps retrying it in the
+// background until a newer report replaces it.
 func (f *Observer) putReport(ctx context.Context, r wire.AgentReport) {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, reportWriteTimeout)
 	defer cancel()
 	if err := f.cfg.Store.PutReport(ctx, r); err != nil {
 		f.cfg.Logger.Warn("Observations aren't in the store yet", "observer", f.cfg.Name, "error", err)

@@ -30,7 +30,7 @@ func openStore(t *testing.T, endpoints []string) *store.Store {
 
 func newTestConfig(s *store.Store) Config {
 	return Config{
-		Name: record.ServerObserver("im/b"), Node: "n1", Zone: "z1", BootTime: 7, Presence: "im/nodes",
+		Name: record.ServerObserver("im/b"), Node: "n1", Zone: "z1", ProcessStartUnixNanos: 7, Presence: "im/nodes",
 		Token: func(context.Context) (string, error) { return "", nil },
 		Store: s, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	}
@@ -132,7 +132,7 @@ func TestConfigIsChecked(t *testing.T) {
 	for what, invalidate := range map[string]func(*Config){
 		"without a name":     func(c *Config) { c.Name = "" },
 		"without a machine":  func(c *Config) { c.Node = "" },
-		"without a life":     func(c *Config) { c.BootTime = 0 },
+		"without a life":     func(c *Config) { c.ProcessStartUnixNanos = 0 },
 		"without a store":    func(c *Config) { c.Store = nil },
 		"of no Presence":     func(c *Config) { c.Presence = "nodes" },
 		"a machine too long": func(c *Config) { c.Node = strings.Repeat("n", 512) },

@@ -12,8 +12,9 @@ const (
 	// MaxTimerDelay is how late a timer may fire before that counts as a pause. It equals one probe interval:
 	// after a longer delay, an answer may already look late.
 	MaxTimerDelay = 200 * time.Millisecond
-	// DistrustPeriod is how long observations don't count after a pause.
-	DistrustPeriod = 3 * time.Second
+	// UnreliableAfterPause is how long after a pause of this process its probe results are considered
+	// unreliable.
+	UnreliableAfterPause = 3 * time.Second
 )
 
 // Detector remembers the last pause. All loops of a process share one, because a pause affects all of them.
@@ -23,9 +24,9 @@ type Detector struct {
 	pauseCount   atomic.Int64
 }
 
-// CheckForPause reports whether a loop that should have run at scheduledAt was paused, and records the pause.
-// Loops must call it first whenever they wake up: answers that arrived during the pause may be read before
-// the late timer fires.
+// CheckForPause reports whether the process was paused, judging by how long after scheduledAt the caller woke
+// up, and records the pause. A loop must call it first after every wake-up, not only after its timer: answers
+// that arrived during a pause may be read before the late timer fires.
 func (d *Detector) CheckForPause(scheduledAt, now time.Time) bool {
 	if scheduledAt.IsZero() || now.Sub(scheduledAt) <= MaxTimerDelay {
 		return false
@@ -53,9 +54,10 @@ func (d *Detector) LastPauseEnd() time.Time {
 // PauseCount returns the number of pauses. Each loop that notices a pause counts it once.
 func (d *Detector) PauseCount() int64 { return d.pauseCount.Load() }
 
-// HealthPenalty returns 1 if there was a pause within DistrustPeriod, and 0 otherwise.
-func (d *Detector) HealthPenalty(now time.Time) int {
-	if last := d.lastPauseEnd.Load(); last != nil && now.Sub(*last) < DistrustPeriod {
+// RecentPausePenalty returns 1 if this process was paused within the last UnreliableAfterPause, and 0
+// otherwise. Observers report the value to mark their probe results as unreliable.
+func (d *Detector) RecentPausePenalty(now time.Time) int {
+	if last := d.lastPauseEnd.Load(); last != nil && now.Sub(*last) < UnreliableAfterPause {
 		return 1
 	}
 	return 0

@@ -13,7 +13,7 @@ func TestDetectorNoticesLateTimers(t *testing.T) {
 	if detector.CheckForPause(time.Time{}, at) {
 		t.Error("a loop without a due time counts as stalled")
 	}
-	if detector.CheckForPause(at, after(MaxTimerDelay)) || detector.HealthPenalty(after(MaxTimerDelay)) != 0 {
+	if detector.CheckForPause(at, after(MaxTimerDelay)) || detector.RecentPausePenalty(after(MaxTimerDelay)) != 0 {
 		t.Error("a timer as late as the limit counts as a stall")
 	}
 	if !detector.LastPauseEnd().IsZero() {
@@ -30,12 +30,12 @@ func TestDetectorNoticesLateTimers(t *testing.T) {
 		t.Errorf("LastPauseEnd() went back to %v", detector.LastPauseEnd())
 	}
 	for d, want := range map[time.Duration]int{
-		time.Second:                              1,
-		time.Second + DistrustPeriod - 1:         1,
-		time.Second + DistrustPeriod:             0,
-		time.Second + DistrustPeriod + time.Hour: 0,
+		time.Second:                                    1,
+		time.Second + UnreliableAfterPause - 1:         1,
+		time.Second + UnreliableAfterPause:             0,
+		time.Second + UnreliableAfterPause + time.Hour: 0,
 	} {
-		if got := detector.HealthPenalty(after(d)); got != want {
+		if got := detector.RecentPausePenalty(after(d)); got != want {
 			t.Errorf("HealthPenalty(%v) = %d, want %d", d, got, want)
 		}
 	}

@@ -8,29 +8,30 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// countingConn is a TCP connection that counts the bytes written to it, TLS included. The probe compares the
+// byteCountingConn is a TCP connection that counts the bytes written to it, TLS included. The probe compares the
 // count with the bytes that the peer has acknowledged.
-type countingConn struct {
+type byteCountingConn struct {
 	net.Conn
 	bytesWritten atomic.Uint64
 	statsReader  tcpStatsReader
 	initialStats probe.TCPStats // TCP counters from before the first write
 }
 
-func newCountingConn(conn net.Conn) *countingConn {
-	c := &countingConn{Conn: conn}
+func newByteCountingConn(conn net.Conn) *byteCountingConn {
+	c := &byteCountingConn{Conn: conn}
 	c.statsReader, c.initialStats = newTCPStatsReader(conn)
 	return c
 }
 
-// Write counts before it writes, so that no byte is acknowledged before it is counted.
-func (c *countingConn) Write(b []byte) (int, error) {
+// Write adds to the byte count before it writes, so that the peer can never have acknowledged more bytes than
+// were counted.
+func (c *byteCountingConn) Write(b []byte) (int, error) {
 	c.bytesWritten.Add(uint64(len(b)))
 	return c.Conn.Write(b)
 }
 
 // recordStats records the connection's written bytes and TCP statistics in the Evidence.
-func (c *countingConn) recordStats(e *probe.Evidence, id int, now time.Time) {
+func (c *byteCountingConn) recordStats(e *probe.Evidence, id int, now time.Time) {
 	e.RecordBytesWritten(id, c.bytesWritten.Load())
 	if k, ok := c.statsReader.readStats(); ok {
 		e.RecordTCPStats(id, k, now)
@@ -38,8 +39,8 @@ func (c *countingConn) recordStats(e *probe.Evidence, id int, now time.Time) {
 }
 
 // closeWrite signals to the server that no more requests follow. The connection stays open for an answer.
-func (c *countingConn) closeWrite() {
+func (c *byteCountingConn) closeWrite() {
 	if halfCloser, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		_ = halfCloser.CloseWrite() // if it fails, the connection has ended, and its reader reports that
+		_ = halfCloser.CloseWrite() // A failure means that the connection has ended, which the reading goroutine reports.
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// databaseUser is the name that probes of databases log in with.
+// databaseUser is the user name with which the database probes log in.
 const databaseUser = "rollcall"
 
 // NewPostgreSQLProbe returns a probe that begins a login. The server then starts a backend, which reads
@@ -23,13 +23,13 @@ func NewPostgreSQLProbe(tlsConfig *tls.Config) *TCPProbe {
 		Send:   []byte("\x00\x00\x00\x17\x00\x03\x00\x00user\x00" + databaseUser + "\x00\x00"),
 		Expect: []byte("R\x00\x00\x00"),                                                // AuthenticationRequest
 		TLS:    tlsConfig, StartTLSRequest: []byte("\x00\x00\x00\x08\x04\xd2\x16\x2f"), // SSLRequest
-		ExplainRejection: postgreSQLRejection,
+		ExplainUnexpectedAnswer: errorFromPostgreSQLResponse,
 	}
 }
 
-// postgreSQLRejection returns an error that quotes the message in an ErrorResponse. Each field of the
+// errorFromPostgreSQLResponse returns an error that quotes the message in an ErrorResponse. Each field of the
 // response begins with a letter for its type, and ends with a zero byte.
-func postgreSQLRejection(answer []byte) error {
+func errorFromPostgreSQLResponse(answer []byte) error {
 	for field := range bytes.SplitSeq(answer, []byte{0}) {
 		message, ok := bytes.CutPrefix(field, []byte("M"))
 		switch {
@@ -47,7 +47,7 @@ func postgreSQLRejection(answer []byte) error {
 func NewRedisProbe(tlsConfig *tls.Config) *TCPProbe {
 	return &TCPProbe{
 		Send: []byte("QUIT\r\n"), Expect: []byte("+OK"), TLS: tlsConfig,
-		ExplainRejection: func(answer []byte) error { return unexpectedAnswerError(answer, "") },
+		ExplainUnexpectedAnswer: func(answer []byte) error { return unexpectedAnswerError(answer, "") },
 	}
 }
 
@@ -80,11 +80,11 @@ const (
 
 	// The first byte of a packet from the server.
 	mysqlOK           = 0x00
-	mysqlAuthMoreData = 0x01 // the result follows
-	mysqlAuthSwitch   = 0xfe // the user has another authentication plugin
+	mysqlAuthMoreData = 0x01 // more authentication data; the result of the login comes in the next packet
+	mysqlAuthSwitch   = 0xfe // the server asks to switch to another authentication plugin
 	mysqlError        = 0xff
 
-	// Capabilities of clients and servers.
+	// Capability flags that the client and the server exchange in the MySQL handshake.
 	mysqlCapabilityTLS = 1 << 11
 	mysqlCapabilities  = 1<<0 | 1<<9 | 1<<15 | 1<<19 // long passwords, protocol 4.1, secure authentication, plugins
 
@@ -136,11 +136,11 @@ func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
 			return nil
 		case mysqlAuthMoreData:
 		case mysqlAuthSwitch:
-			if err := s.writePacket(nil); err != nil { // an empty password again
+			if err := s.writePacket(nil); err != nil { // Send the empty password again, for the new plugin.
 				return err
 			}
 		case mysqlError:
-			return mysqlRejection(answer)
+			return errorFromMySQLPacket(answer)
 		default:
 			return errNotMySQL
 		}
@@ -155,10 +155,10 @@ var (
 // parseMySQLGreeting returns the capabilities of a server, and the plugin that checks passwords by default.
 func parseMySQLGreeting(greeting []byte) (capabilities uint16, plugin []byte, err error) {
 	if greeting[0] == mysqlError {
-		return 0, nil, mysqlRejection(greeting)
+		return 0, nil, errorFromMySQLPacket(greeting)
 	}
-	// The version is a zero-terminated string. The thread ID, 8 random bytes and a zero lie between it and
-	// the capabilities.
+	// Skip the server version, which is a zero-terminated string. It is followed by the thread ID, 8 random
+	// bytes, a zero byte and then the capability flags.
 	_, rest, ok := bytes.Cut(greeting, []byte{0})
 	if greeting[0] != 10 || !ok || len(rest) < 15 {
 		return 0, nil, errNotMySQL
@@ -167,8 +167,8 @@ func parseMySQLGreeting(greeting []byte) (capabilities uint16, plugin []byte, er
 	return binary.LittleEndian.Uint16(rest[13:]), plugin[bytes.LastIndexByte(plugin, 0)+1:], nil
 }
 
-// mysqlRejection returns an error that quotes the server's error packet, with advice on how to fix it.
-func mysqlRejection(packet []byte) error {
+// errorFromMySQLPacket returns an error that quotes the server's error packet, with advice on how to fix it.
+func errorFromMySQLPacket(packet []byte) error {
 	if len(packet) < 3 {
 		return errNotMySQL
 	}
@@ -178,7 +178,7 @@ func mysqlRejection(packet []byte) error {
 		advice = ": create the user " + databaseUser + " without a password and without rights"
 	case 1129: // blocked after too many failed logins
 		advice = ": unblock the address with FLUSH HOSTS"
-	case 3159: // require_secure_transport
+	case 3159: // the server requires TLS (require_secure_transport)
 		advice = ": set servers.probe.tcp.tls"
 	}
 	message := packet[3:]

@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// delayHandshakeAck makes the kernel send the last packet of the TCP handshake together with the first
-// request. So the server accepts the connection only when there is something to read, and no worker waits for
-// a slow probe. After 200 ms the kernel sends the packet alone.
+// delayHandshakeAck makes the kernel send the final ACK of the TCP handshake together with the first request.
+// The server then accepts the connection only when there is something to read, so none of its workers has to
+// wait for a slow probe. If no request is written within 200 ms, the kernel sends the ACK alone.
 func delayHandshakeAck(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 0) // if this fails, the kernel just sends the handshake's ACK at once

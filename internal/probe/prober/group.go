@@ -25,37 +25,37 @@ type Target struct {
 	MetricsAddress string
 	// ObserverCount is how many observers probe the server. It is only used if ProbeSpec is set.
 	ObserverCount int
-	// InForeignNamespace is true if the server's Presence isn't in Rollcall's own namespace. Such a server must not
-	// receive the password that Config.Token returns.
-	InForeignNamespace bool
+	// OutsideRollcallNamespace is true if the server's Presence isn't in Rollcall's own namespace. Such a
+	// server must not receive the password that Config.Token returns.
+	OutsideRollcallNamespace bool
 }
 
 // GroupConfig configures a Group.
 type GroupConfig struct {
-	// BaseConfig holds the settings that all probers share. The Group sets Server, Address, Limits, Observe,
-	// and the fields that depend on the kind of server.
+	// BaseConfig holds the settings that all probers share. The Group sets Server, Address, Limits,
+	// OnObservation, and the fields that depend on the kind of server.
 	BaseConfig Config
-	// Observe receives what the probers see, as Config.Observe does. Calls for different
-	// servers may come at the same time.
-	Observe func(Target, wire.Observation)
-	// Forget is called when a server is no longer probed.
-	Forget func(server string)
+	// OnObservation is called with each probe result of a server. It may be called concurrently for different
+	// servers.
+	OnObservation func(Target, wire.Observation)
+	// OnServerRemoved is called when a server is no longer probed.
+	OnServerRemoved func(server string)
 
 	// ProtocolFor returns the Protocol of a Target that has a ProbeSpec, or nil if only its metrics are read.
-	// PhaseFor returns the offset within each interval at which to probe. Both functions may be nil if there
+	// IntervalOffsetFor returns the offset within each interval at which to probe. Both functions may be nil if there
 	// are only heartbeat servers.
-	ProtocolFor func(Target) Protocol
-	PhaseFor    func(server string, interval time.Duration) time.Duration
-	// ScraperFor returns the Protocol that scrapes the metrics of a Target with a ProbeSpec, and how long the
-	// server may make no progress. The Protocol passes its results to onWork. It is nil if the metrics aren't
-	// read.
+	ProtocolFor       func(Target) Protocol
+	IntervalOffsetFor func(server string, interval time.Duration) time.Duration
+	// ScraperFor returns the Protocol that scrapes the metrics of a Target with a ProbeSpec, or nil if its
+	// metrics aren't scraped. It also returns how long the server may go without progress. The Protocol
+	// passes the result of each scrape to onWork.
 	ScraperFor func(t Target, onWork func(progress.WorkStatus)) (protocol Protocol, stalledAfter time.Duration)
-	// ObserverIndex returns this observer's zero-based position among the server's observers, and their
-	// number.
+	// ObserverIndex returns this observer's zero-based index among all observers of a server, and the total
+	// number of those observers.
 	ObserverIndex func(server string) (index, total int)
 }
 
-// Group runs one Prober per server. One goroutine may use it.
+// Group runs the Probers for a set of servers. It isn't safe for concurrent use.
 type Group struct {
 	cfg             GroupConfig
 	runningByServer map[string]*runningProbe
@@ -86,10 +86,11 @@ func (g *Group) SetTargets(ctx context.Context, targets []Target) {
 		r.cancel()
 		<-r.done
 		delete(g.runningByServer, name)
-		// If only the settings of the probe have changed, the last result of the old prober stays valid until
-		// the new one has an answer. Otherwise the server would briefly have no result.
+		// Remove the server's last probe result only if the server is gone or has a new address. If only the
+		// probe's settings have changed, keep the result until the new prober has one, so that there is no
+		// gap.
 		if wanted[name].Address != r.target.Address {
-			g.cfg.Forget(name)
+			g.cfg.OnServerRemoved(name)
 		}
 	}
 	for name, t := range wanted {
@@ -103,7 +104,7 @@ func (g *Group) startProbe(ctx context.Context, t Target) {
 	probers, err := g.newProbers(t)
 	if err != nil {
 		g.cfg.BaseConfig.Logger.Error("Can't probe a server", "server", t.Server, "error", err)
-		g.cfg.Forget(t.Server)
+		g.cfg.OnServerRemoved(t.Server)
 		return
 	}
 	ctx, stop := context.WithCancel(ctx)
@@ -127,9 +128,9 @@ func (g *Group) startProbe(ctx context.Context, t Target) {
 func (g *Group) newProbers(t Target) ([]*Prober, error) {
 	cfg := g.cfg.BaseConfig
 	cfg.Server, cfg.Address, cfg.Limits = t.Server, t.Address, t.Limits
-	cfg.Observe = func(o wire.Observation) { g.cfg.Observe(t, o) }
+	cfg.OnObservation = func(o wire.Observation) { g.cfg.OnObservation(t, o) }
 	if t.ProbeSpec == "" {
-		if t.InForeignNamespace {
+		if t.OutsideRollcallNamespace {
 			cfg.Token, cfg.TLS = func(context.Context) (string, error) { return "", nil }, nil
 		}
 		p, err := New(cfg)
@@ -138,16 +139,16 @@ func (g *Group) newProbers(t Target) ([]*Prober, error) {
 	if g.cfg.ProtocolFor == nil {
 		return nil, errors.New("this part only probes heartbeat servers")
 	}
-	cfg.Protocol, cfg.Interval = g.cfg.ProtocolFor(t), ServiceInterval(t.ObserverCount)
-	cfg.Phase = g.cfg.PhaseFor(t.Server, cfg.Interval)
-	m := &observationMerger{observe: cfg.Observe, log: cfg.Logger, server: t.Server, isMetricsOnly: cfg.Protocol == nil}
+	cfg.Protocol, cfg.Interval = g.cfg.ProtocolFor(t), ServiceProbeInterval(t.ObserverCount)
+	cfg.IntervalOffset = g.cfg.IntervalOffsetFor(t.Server, cfg.Interval)
+	m := &observationMerger{onObservation: cfg.OnObservation, log: cfg.Logger, server: t.Server, isMetricsOnly: cfg.Protocol == nil}
 	var probers []*Prober
 	if scraper, stalledAfter := g.newScraper(t, m.onWorkStatus); scraper != nil {
 		scrapeCfg := cfg
-		scrapeCfg.Protocol, scrapeCfg.Observe = scraper, m.onScrapeObservation
-		scrapeCfg.Address = cmp.Or(t.MetricsAddress, t.Address) // without a metrics port, the scraper only reports that error
+		scrapeCfg.Protocol, scrapeCfg.OnObservation = scraper, m.onScrapeObservation
+		scrapeCfg.Address = cmp.Or(t.MetricsAddress, t.Address) // If no metrics port is known, the scraper sends nothing and only reports the missing port.
 		// A scrape may take as long as the server may go without progress.
-		scrapeCfg.Limits = probe.Limits{AnswerTime: stalledAfter, Window: stalledAfter}
+		scrapeCfg.Limits = probe.Limits{MaxAnswerTime: stalledAfter, OverloadWindow: stalledAfter}
 		scrapeCfg.NextRequestAt = func(now time.Time) time.Time {
 			index, total := g.cfg.ObserverIndex(t.Server)
 			return NextScrapeAt(now, index, total, stalledAfter)
@@ -156,7 +157,7 @@ func (g *Group) newProbers(t Target) ([]*Prober, error) {
 		if err != nil {
 			return nil, err
 		}
-		probers, cfg.Observe = append(probers, p), m.onHealthObservation
+		probers, cfg.OnObservation = append(probers, p), m.onHealthObservation
 	}
 	if cfg.Protocol != nil {
 		p, err := New(cfg)
@@ -175,7 +176,7 @@ func (g *Group) newScraper(t Target, onWork func(progress.WorkStatus)) (Protocol
 	return g.cfg.ScraperFor(t, onWork)
 }
 
-// Close stops all probers. It doesn't call Forget.
+// Close stops all probers. It doesn't call OnServerRemoved.
 func (g *Group) Close() {
 	for _, r := range g.runningByServer {
 		r.cancel()

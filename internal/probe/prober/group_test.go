@@ -19,11 +19,11 @@ func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
 	}
 	forgotten := 0
 	g := NewGroup(GroupConfig{
-		BaseConfig:  Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
-		Observe:     func(Target, wire.Observation) {},
-		Forget:      func(string) { forgotten++ },
-		ProtocolFor: func(Target) Protocol { return InvalidProbe{Reason: "this test asks nothing"} },
-		PhaseFor:    func(string, time.Duration) time.Duration { return 0 },
+		BaseConfig:        Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		OnObservation:     func(Target, wire.Observation) {},
+		OnServerRemoved:   func(string) { forgotten++ },
+		ProtocolFor:       func(Target) Protocol { return MisconfiguredProbe{Reason: "this test asks nothing"} },
+		IntervalOffsetFor: func(string, time.Duration) time.Duration { return 0 },
 	})
 	defer g.Close()
 	target := Target{Server: "ns/web-0", Address: "127.0.0.1:1", Limits: testLimits, ProbeSpec: "{}", ObserverCount: 3}
@@ -32,7 +32,7 @@ func TestResultIsKeptWhenProbeSettingsChange(t *testing.T) {
 	moved := other
 	moved.Address = "127.0.0.2:1"
 	invalid := moved
-	invalid.Limits.Window = 0
+	invalid.Limits.OverloadWindow = 0
 	for _, step := range []struct {
 		what    string
 		targets []Target

@@ -36,7 +36,7 @@ func (g *GRPCProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 	}
 	//nolint:staticcheck // the replacement in net/http opens connections itself, but the probe must use conn
 	transport := &http2.Transport{AllowHTTP: true, DisableCompression: true, MaxHeaderListSize: 16 << 10}
-	cc, err := transport.NewClientConn(&coalescingConn{Conn: conn}) //nolint:staticcheck // for the same reason
+	cc, err := transport.NewClientConn(&frameCoalescingConn{Conn: conn}) //nolint:staticcheck // for the same reason
 	if err != nil {
 		return nil, classifyConnError(conn, fmt.Errorf("HTTP/2: %w", err))
 	}
@@ -60,7 +60,7 @@ func (g *GRPCProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 		resp, err := cc.RoundTrip(req)
 		if err != nil {
 			if s := cc.State(); hasAnswered && (s.Closing || s.Closed) {
-				err = io.EOF // many servers close connections of a certain age
+				err = io.EOF // Treat this as a normal close, because many servers close connections after a maximum age.
 			}
 			return classifyConnError(conn, err)
 		}
@@ -74,15 +74,15 @@ func (g *GRPCProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 	}, nil
 }
 
-// coalescingConn sends the HEADERS and the DATA frame of a request in one packet. The HTTP/2 transport writes
+// frameCoalescingConn sends the HEADERS and the DATA frame of a request in one packet. The HTTP/2 transport writes
 // them separately. If the server then hangs, two small packets in flight look like packet loss, which would
 // hide the hang (see minRequestSpacing in package probe). The transport makes one write at a time.
-type coalescingConn struct {
+type frameCoalescingConn struct {
 	net.Conn
 	pendingHeaders []byte // sent with the next write
 }
 
-func (c *coalescingConn) Write(b []byte) (int, error) {
+func (c *frameCoalescingConn) Write(b []byte) (int, error) {
 	const typeOffset, flagsOffset = 3, 4 // positions in an HTTP/2 frame
 	awaitsData := len(b) > flagsOffset && http2.FrameType(b[typeOffset]) == http2.FrameHeaders && !http2.Flags(b[flagsOffset]).Has(http2.FlagHeadersEndStream)
 	c.pendingHeaders = append(c.pendingHeaders, b...)
@@ -97,8 +97,8 @@ func (c *coalescingConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// classifyResponse interprets the gRPC status and the one message of a response. Without a message, the
-// status is in the header, otherwise in the trailer.
+// classifyResponse returns nil if a gRPC health response says SERVING, and otherwise a ServerError or an
+// InconclusiveError. The gRPC status is in the trailer, or in the header if the response has no message.
 func (g *GRPCProbe) classifyResponse(resp *http.Response, body []byte) error {
 	rejected := func(format string, a ...any) error {
 		return &probe.InconclusiveError{ServerAnswered: true, Reason: fmt.Sprintf(format, a...)}

@@ -14,38 +14,38 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe"
 )
 
-// writeTimeout closes a connection whose send buffer stays full.
+// writeTimeout is how long a write may block on a full send buffer before the probe closes the connection.
 const writeTimeout = 100 * time.Millisecond
 
 var heartbeatDialer = net.Dialer{Timeout: probe.DialTimeout, KeepAliveConfig: tcpKeepAlive}
 
-// heartbeatDriver probes a heartbeat server over MQTT sessions, as its clients use them. It does the I/O, and
+// mqttProbeDriver probes a heartbeat server over MQTT sessions, as its clients use them. It does the I/O, and
 // probe.SessionManager decides when to connect and to send.
-type heartbeatDriver struct {
+type mqttProbeDriver struct {
 	*Prober
 	sessions  probe.SessionManager
 	connsByID map[int]*mqttConn
 }
 
-func (h *heartbeatDriver) start(ctx context.Context, now time.Time) {
+func (h *mqttProbeDriver) start(ctx context.Context, now time.Time) {
 	h.sessions = probe.SessionManager{
 		Evidence: h.evidence, Limits: h.cfg.Limits, Transport: mqttTransport{ctx, h}, SessionLifetime: h.cfg.SessionLifetime, RandFloat: rand.Float64,
 	}
-	h.sessions.Start(now, probe.NextTick(now, h.cfg.Phase))
+	h.sessions.Start(now, probe.NextRequestTime(now, h.cfg.IntervalOffset))
 }
 
-func (h *heartbeatDriver) nextWakeup() time.Time { return h.sessions.NextWakeup() }
+func (h *mqttProbeDriver) nextWakeup() time.Time { return h.sessions.NextWakeup() }
 
-func (h *heartbeatDriver) tick(_ context.Context, now time.Time) bool {
+func (h *mqttProbeDriver) tick(_ context.Context, now time.Time) bool {
 	return h.sessions.Tick(now, h.judgement.RecheckAt)
 }
 
-func (h *heartbeatDriver) closeAll() { h.sessions.CloseAll() }
+func (h *mqttProbeDriver) closeAll() { h.sessions.CloseAll() }
 
 // mqttTransport implements probe.SessionTransport. ctx is the context of Run.
 type mqttTransport struct {
 	ctx context.Context
-	*heartbeatDriver
+	*mqttProbeDriver
 }
 
 // Dial implements probe.SessionTransport.
@@ -54,7 +54,7 @@ func (c mqttTransport) Dial(id int, now time.Time) {
 		a := dialAttempt{id: id, startedAt: now}
 		a.conn, a.result, a.err = c.connect(c.ctx, id)
 		a.endedAt = time.Now()
-		if !c.runInLoop(func(now time.Time) { c.handleDial(a, now) }) && a.conn != nil {
+		if !c.runInEventLoop(func(now time.Time) { c.handleDial(a, now) }) && a.conn != nil {
 			a.conn.tcpConn.Close()
 		}
 	})
@@ -81,7 +81,7 @@ func (c mqttTransport) SendRequest(id int, kind probe.RequestKind, packetID uint
 	case err == nil:
 		c.cfg.Metrics.requestsSent.Inc()
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		s.tcpConn.Close() // the send buffer is full. After other errors, the reader ends and reports it.
+		s.tcpConn.Close() // The send buffer is full. Other write errors are noticed and reported by the reading goroutine.
 	}
 }
 
@@ -102,7 +102,7 @@ func (c mqttTransport) Close(id int, sendDisconnect bool) {
 }
 
 // connect opens a connection with the current credentials.
-func (h *heartbeatDriver) connect(ctx context.Context, id int) (*mqttConn, probe.DialResult, error) {
+func (h *mqttProbeDriver) connect(ctx context.Context, id int) (*mqttConn, probe.DialResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, probe.DialTimeout)
 	defer cancel()
 	token, err := h.cfg.Token(ctx)
@@ -117,7 +117,7 @@ func (h *heartbeatDriver) connect(ctx context.Context, id int) (*mqttConn, probe
 	if err != nil {
 		return nil, classifyDialError(err), err
 	}
-	s := &mqttConn{id: id, tcpConn: newCountingConn(conn), connectPacket: connect}
+	s := &mqttConn{id: id, tcpConn: newByteCountingConn(conn), connectPacket: connect}
 	s.conn = s.tcpConn
 	if h.cfg.TLS != nil {
 		if err := s.enableTLS(h.cfg.Address, h.cfg.TLS()); err != nil {
@@ -143,7 +143,7 @@ func (c mqttTransport) handleDial(a dialAttempt, now time.Time) {
 		}
 		return
 	}
-	c.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(a.result)).Inc()
+	c.cfg.Metrics.connectAttempts.WithLabelValues(dialOutcomeLabel(a.result)).Inc()
 	if a.result == probe.DialLocalError {
 		c.cfg.Logger.Warn("Can't probe from this node", "server", c.cfg.Server, "error", a.err)
 	}
@@ -155,17 +155,17 @@ func (c mqttTransport) handleDial(a dialAttempt, now time.Time) {
 }
 
 // readAnswers passes the packets of a connection to the prober's loop, until the connection ends.
-func (h *heartbeatDriver) readAnswers(s *mqttConn) {
+func (h *mqttProbeDriver) readAnswers(s *mqttConn) {
 	err := s.connectAndRead(func(pkt *answerPacket) bool {
 		at := time.Now()
-		return h.runInLoop(func(now time.Time) {
+		return h.runInEventLoop(func(now time.Time) {
 			if h.connsByID[s.id] != nil {
 				h.handlePacket(s.id, pkt, at, now)
 			}
 		})
 	})
 	if err != nil {
-		h.runInLoop(func(now time.Time) {
+		h.runInEventLoop(func(now time.Time) {
 			if h.connsByID[s.id] != nil {
 				h.handleConnLost(s.id, err, now)
 			}
@@ -173,15 +173,15 @@ func (h *heartbeatDriver) readAnswers(s *mqttConn) {
 	}
 }
 
-func (h *heartbeatDriver) handlePacket(id int, pkt *answerPacket, receivedAt, now time.Time) {
+func (h *mqttProbeDriver) handlePacket(id int, pkt *answerPacket, receivedAt, now time.Time) {
 	switch {
 	case pkt.isDisconnect:
 		h.cfg.Logger.Info("Server ended a probe", "server", h.cfg.Server, "reason", pkt.reasonCode)
-		return // the end of the connection follows
+		return // The server closes the connection next, which handleConnLost handles.
 	case pkt.kind == probe.KindConnect && pkt.reasonCode != 0:
-		h.cfg.Metrics.sessionAttempts.WithLabelValues("notAdmitted").Inc()
+		h.cfg.Metrics.connectAttempts.WithLabelValues("notAdmitted").Inc()
 		h.cfg.Logger.Warn("Server refuses probes", "server", h.cfg.Server, "reason", pkt.reasonCode)
-		h.sessions.HandleRefusal(id, pkt.retryAfter, receivedAt, now)
+		h.sessions.HandleConnectRefused(id, pkt.retryAfter, receivedAt, now)
 		return
 	}
 	took, ok := h.sessions.HandleAnswer(id, pkt.kind, pkt.packetID, receivedAt, now)
@@ -190,16 +190,16 @@ func (h *heartbeatDriver) handlePacket(id int, pkt *answerPacket, receivedAt, no
 		return
 	}
 	h.cfg.Metrics.answerSeconds.Observe(took.Seconds())
-	if pkt.queueDelay >= 0 {
-		h.observation.QueueDelay, h.observationChanged = pkt.queueDelay.Microseconds(), true
+	if pkt.serverQueueDelay >= 0 {
+		h.observation.QueueDelay, h.observationChanged = pkt.serverQueueDelay.Microseconds(), true
 	}
-	if pkt.incarnation != "" {
-		h.observation.Incarnation, h.observationChanged = pkt.incarnation, true
+	if pkt.serverIncarnation != "" {
+		h.observation.Incarnation, h.observationChanged = pkt.serverIncarnation, true
 	}
 }
 
 // handleConnLost handles the end of a connection that the prober didn't close.
-func (h *heartbeatDriver) handleConnLost(id int, err error, now time.Time) {
+func (h *mqttProbeDriver) handleConnLost(id int, err error, now time.Time) {
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		h.cfg.Logger.Warn("Server has an invalid certificate", "server", h.cfg.Server, "error", err)
 	}

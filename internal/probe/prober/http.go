@@ -24,7 +24,7 @@ import (
 // HTTPProbe sends a GET request with HTTP/1.1 on a new connection. It switches to HEAD if the server
 // only accepts that, or if its answers are long.
 type HTTPProbe struct {
-	// Address is where to connect to. Host is the Host header, and Address its default.
+	// Address is the host:port to connect to. Host is the value of the Host header, and defaults to Address.
 	Address, Host, Path string
 	Headers             http.Header
 	// Credentials are additional headers. They replace Headers of the same name. Credentials may be
@@ -33,14 +33,14 @@ type HTTPProbe struct {
 	SuccessCodes StatusCodes
 	TLS          *tls.Config
 
-	methodChoice atomic.Int32
+	httpMethodMode atomic.Int32
 }
 
-// Values of HTTPProbe.methodChoice.
+// Values of HTTPProbe.httpMethodMode.
 const (
-	tryGET  int32 = iota // use GET until HEAD seems better
-	tryHEAD              // use HEAD until the server refuses it
-	alwaysGET
+	methodTryGET  int32 = iota // use GET until HEAD seems better
+	methodTryHEAD              // use HEAD until the server refuses it
+	methodAlwaysGET
 )
 
 // Multiplexes returns false: many servers use one thread per connection.
@@ -57,7 +57,7 @@ func (h *HTTPProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 		if err != nil {
 			return err
 		}
-		var request bytes.Buffer // one write sends the request in one packet
+		var request bytes.Buffer // Buffer the request, so that it is sent in a single packet.
 		if err := req.Write(&request); err != nil {
 			return err
 		}
@@ -77,7 +77,7 @@ func (h *HTTPProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 
 func (h *HTTPProbe) newRequest(ctx context.Context) (*http.Request, error) {
 	method := http.MethodGet
-	if h.methodChoice.Load() == tryHEAD {
+	if h.httpMethodMode.Load() == methodTryHEAD {
 		method = http.MethodHead
 	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+h.Address+h.Path, nil)
@@ -108,7 +108,7 @@ func addCredentials(req *http.Request, c Credentials) error {
 
 // readResponse reads a response up to a size limit, and classifies it.
 func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
-	limited := &io.LimitedReader{R: conn, N: 2 * maxAnswerBytes} // for the header and the body
+	limited := &io.LimitedReader{R: conn, N: 2 * maxAnswerBytes} // one maxAnswerBytes for the header, and one for the body
 	r := bufio.NewReaderSize(limited, 1<<10)
 	if first, err := r.Peek(1); err == nil && first[0] == tlsAlertRecordType && h.TLS == nil {
 		return &probe.InconclusiveError{ServerAnswered: true, Reason: "it speaks TLS: set servers.probe.http.tls"}
@@ -123,7 +123,7 @@ func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
 		case err != nil:
 			return err
 		}
-		// Other responses may come before the answer, such as 103 Early Hints.
+		// Skip informational (1xx) responses, such as 103 Early Hints, which come before the final response.
 		if resp.StatusCode >= 200 || resp.StatusCode == http.StatusSwitchingProtocols {
 			break
 		}
@@ -132,7 +132,7 @@ func (h *HTTPProbe) readResponse(conn net.Conn, req *http.Request) error {
 	if !isStreamingResponse(resp) {
 		_, err := io.CopyN(&bodyPrefix, resp.Body, maxAnswerBytes)
 		if err == nil || limited.N <= 0 {
-			h.methodChoice.CompareAndSwap(tryGET, tryHEAD) // a long body is expensive for the server, so try HEAD next
+			h.httpMethodMode.CompareAndSwap(methodTryGET, methodTryHEAD) // a long body is expensive for the server, so try HEAD next
 		} else if !errors.Is(err, io.EOF) && h.SuccessCodes.contains(resp.StatusCode) {
 			return err
 		}
@@ -158,21 +158,21 @@ func (h *HTTPProbe) classifyResponse(resp *http.Response, body []byte) error {
 		return nil
 	}
 	if resp.Request.Method == http.MethodHead {
-		h.methodChoice.Store(alwaysGET)
+		h.httpMethodMode.Store(methodAlwaysGET)
 		return errRetryLater
 	}
-	if allowed := resp.Header.Get("Allow"); code == http.StatusMethodNotAllowed && strings.Contains(allowed, http.MethodHead) && h.methodChoice.CompareAndSwap(tryGET, tryHEAD) {
+	if allowed := resp.Header.Get("Allow"); code == http.StatusMethodNotAllowed && strings.Contains(allowed, http.MethodHead) && h.httpMethodMode.CompareAndSwap(methodTryGET, methodTryHEAD) {
 		return errRetryLater
 	}
 	if code >= 500 {
 		return &ServerError{strconv.Itoa(code)}
 	}
 	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && h.Credentials != nil {
-		refused := *h.Credentials.RecordRejection(code)
+		refused := *h.Credentials.RecordAuthFailure(code)
 		refused.ServerAnswered = true
 		return &refused
 	}
-	return &probe.InconclusiveError{ServerAnswered: true, Reason: fmt.Sprintf("it answers %s: %s", statusLine(code), h.rejectionAdvice(resp, body))}
+	return &probe.InconclusiveError{ServerAnswered: true, Reason: fmt.Sprintf("it answers %s: %s", statusLine(code), h.adviceForStatusCode(resp, body))}
 }
 
 // statusLine returns a status code with its text, such as "404 Not Found".
@@ -180,8 +180,9 @@ func statusLine(code int) string {
 	return strings.TrimSpace(strconv.Itoa(code) + " " + http.StatusText(code))
 }
 
-// rejectionAdvice returns which setting of the probe to change when the server rejects the request.
-func (h *HTTPProbe) rejectionAdvice(resp *http.Response, body []byte) string {
+// adviceForStatusCode returns a message that tells the user which probe setting to change, given a response
+// with an unexpected status code.
+func (h *HTTPProbe) adviceForStatusCode(resp *http.Response, body []byte) string {
 	const field = "servers.probe.http."
 	switch code := resp.StatusCode; {
 	case code == http.StatusTooManyRequests:
@@ -200,8 +201,8 @@ func (h *HTTPProbe) rejectionAdvice(resp *http.Response, body []byte) string {
 	return "set " + field + "path to a path for health checks, or add the code to " + field + "codes"
 }
 
-// describeRedirect returns " to " and the location of a redirect, for a message. It leaves out the query,
-// which may differ each time.
+// describeRedirect returns the target of a redirect as " to URL", for use in an error message. It omits the
+// URL's query, which may differ with each request.
 func describeRedirect(resp *http.Response) string {
 	location, err := url.Parse(resp.Header.Get("Location"))
 	if err != nil || location.String() == "" {

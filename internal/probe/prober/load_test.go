@@ -11,19 +11,19 @@ func TestOnlyComparableAnswersCountForTheLoad(t *testing.T) {
 	start := time.Unix(1000, 0)
 	for _, tt := range []struct {
 		name   string
-		change func(*serviceDriver, *serviceConn)
+		change func(*serviceProbeDriver, *serviceConn)
 		want   int
 	}{
-		{"answers on new connections", func(*serviceDriver, *serviceConn) {}, 50},
-		{"answers on the connection that stays open", func(r *serviceDriver, l *serviceConn) { r.persistentConn = l }, 0},
-		{"pages of metrics", func(r *serviceDriver, _ *serviceConn) {
+		{"answers on new connections", func(*serviceProbeDriver, *serviceConn) {}, 50},
+		{"answers on the connection that stays open", func(r *serviceProbeDriver, l *serviceConn) { r.persistentConn = l }, 0},
+		{"pages of metrics", func(r *serviceProbeDriver, _ *serviceConn) {
 			r.cfg.NextRequestAt = func(now time.Time) time.Time { return now }
 		}, 0},
-		{"answers during a stall of the agent", func(r *serviceDriver, _ *serviceConn) {
+		{"answers during a stall of the agent", func(r *serviceProbeDriver, _ *serviceConn) {
 			r.cfg.PauseDetector.CheckForPause(start, start.Add(time.Second))
 		}, 0},
 	} {
-		r := &serviceDriver{Prober: &Prober{cfg: Config{PauseDetector: &pausedetector.Detector{}}}}
+		r := &serviceProbeDriver{Prober: &Prober{cfg: Config{PauseDetector: &pausedetector.Detector{}}}}
 		l := &serviceConn{dialedAt: start, lastRequestAt: start}
 		tt.change(r, l)
 		for n := range 20 {
@@ -37,13 +37,13 @@ func TestOnlyComparableAnswersCountForTheLoad(t *testing.T) {
 
 func TestJitterOfQuestionsDoesNotAddUp(t *testing.T) {
 	start := time.Unix(1000, 0)
-	r := &serviceDriver{Prober: &Prober{cfg: Config{Protocol: &HTTPProbe{}, Interval: ServiceInterval(3)}}, nextOneShotAt: start}
+	r := &serviceProbeDriver{Prober: &Prober{cfg: Config{Protocol: &HTTPProbe{}, Interval: ServiceProbeInterval(3)}}, nextNewConnAt: start}
 	delays := map[time.Duration]bool{}
 	for n := 1; n <= 100; n++ {
-		r.scheduleOneShot(r.nextOneShotAt)
-		delay := r.nextOneShotAt.Sub(start) - time.Duration(n)*r.dialInterval()
-		if delay < 0 || delay >= maxJitter {
-			t.Fatalf("question %d is delayed by %v, want less than %v", n, delay, maxJitter)
+		r.scheduleNewConn(r.nextNewConnAt)
+		delay := r.nextNewConnAt.Sub(start) - time.Duration(n)*r.dialInterval()
+		if delay < 0 || delay >= maxRequestJitter {
+			t.Fatalf("question %d is delayed by %v, want less than %v", n, delay, maxRequestJitter)
 		}
 		delays[delay] = true
 	}

@@ -9,10 +9,10 @@ import (
 
 // Metrics are shared by all probers of a process.
 type Metrics struct {
-	requestsSent    prometheus.Counter
-	answerSeconds   prometheus.Histogram
-	sessionAttempts *prometheus.CounterVec
-	resultChanges   *prometheus.CounterVec
+	requestsSent       prometheus.Counter
+	answerSeconds      prometheus.Histogram
+	connectAttempts    *prometheus.CounterVec
+	probeResultChanges *prometheus.CounterVec
 }
 
 // NewMetrics registers the metrics.
@@ -27,23 +27,23 @@ func NewMetrics(r prometheus.Registerer) (*Metrics, error) {
 			Help:    "How long servers took to answer probes.",
 			Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		}),
-		sessionAttempts: prometheus.NewCounterVec(prometheus.CounterOpts{
+		connectAttempts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_probe_sessions_total",
 			Help: "Attempts to start a probe's session, by outcome.",
 		}, []string{"outcome"}),
-		resultChanges: prometheus.NewCounterVec(prometheus.CounterOpts{
+		probeResultChanges: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_probe_bands_total",
 			Help: "Changes of what a probe reports of a server, by report.",
 		}, []string{"band"}),
 	}
 	for _, r := range []probe.DialResult{probe.DialConnected, probe.DialRefused, probe.DialFailed, probe.DialLocalError} {
-		m.sessionAttempts.WithLabelValues(dialOutcomeLabel(r))
+		m.connectAttempts.WithLabelValues(dialOutcomeLabel(r))
 	}
-	m.sessionAttempts.WithLabelValues("notAdmitted")
+	m.connectAttempts.WithLabelValues("notAdmitted")
 	for _, b := range []wire.ProbeResult{wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbeLossy, wire.ProbeRefused, wire.ProbeUnreachable, wire.ProbeMisconfigured} {
-		m.resultChanges.WithLabelValues(string(b))
+		m.probeResultChanges.WithLabelValues(string(b))
 	}
-	for _, c := range []prometheus.Collector{m.requestsSent, m.answerSeconds, m.sessionAttempts, m.resultChanges} {
+	for _, c := range []prometheus.Collector{m.requestsSent, m.answerSeconds, m.connectAttempts, m.probeResultChanges} {
 		if err := r.Register(c); err != nil {
 			return nil, err
 		}

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// mqttKeepaliveSeconds is how long a server keeps the session after the probe's node has died. The probe
-	// itself sends far more often.
+	// mqttKeepaliveSeconds is the MQTT keepalive of a probe session, which lets the server end the session
+	// after the probe's node has died. The probe sends requests far more often than this.
 	mqttKeepaliveSeconds = 5
 	// maxMQTTPacketBytes is the longest packet that a probe reads. The longest that servers send is a
 	// CONNACK with a list of servers.
@@ -31,21 +31,21 @@ const (
 
 // answerPacket holds the parts of a received packet that matter to a probe.
 type answerPacket struct {
-	kind         probe.RequestKind
-	packetID     uint16
-	reasonCode   byte
-	isDisconnect bool
-	incarnation  string        // in a CONNACK; may be empty
-	retryAfter   time.Duration // in a CONNACK that refuses the session
-	queueDelay   time.Duration // in a PUBACK; negative if there is none
+	kind              probe.RequestKind
+	packetID          uint16
+	reasonCode        byte
+	isDisconnect      bool
+	serverIncarnation string        // in a CONNACK; may be empty
+	retryAfter        time.Duration // in a CONNACK that refuses the session
+	serverQueueDelay  time.Duration // in a PUBACK; negative if there is none
 }
 
 // mqttConn is one MQTT connection. The prober's loop owns its fields.
 type mqttConn struct {
 	id            int
 	conn          net.Conn // carries MQTT: the TCP connection, or TLS on top of it
-	tcpConn       *countingConn
-	connectPacket []byte // sent first
+	tcpConn       *byteCountingConn
+	connectPacket []byte // the encoded MQTT CONNECT, which is the first packet to send
 }
 
 // enableTLS wraps the connection in a TLS client. The handshake happens later.
@@ -114,7 +114,7 @@ func parseAnswerPacket(b []byte) (*answerPacket, error) {
 		FixedHeader:     packets.FixedHeader{Type: b[0] >> 4, Remaining: len(b) - body},
 		ProtocolVersion: 5,
 	}
-	p := &answerPacket{queueDelay: -1}
+	p := &answerPacket{serverQueueDelay: -1}
 	var err error
 	switch pk.FixedHeader.Type {
 	case packets.Connack:
@@ -138,10 +138,10 @@ func parseAnswerPacket(b []byte) (*answerPacket, error) {
 	for _, u := range pk.Properties.User {
 		switch u.Key {
 		case wire.PropIncarnation:
-			p.incarnation = strings.Clone(u.Val) // u.Val shares memory with b
+			p.serverIncarnation = strings.Clone(u.Val) // Copy the value, because it points into the read buffer.
 		case wire.PropQueueDelay:
 			if us, err := strconv.ParseUint(u.Val, 10, 40); err == nil {
-				p.queueDelay = time.Duration(us) * time.Microsecond
+				p.serverQueueDelay = time.Duration(us) * time.Microsecond
 			}
 		case wire.PropRetryAfter:
 			if ms, err := strconv.ParseUint(u.Val, 10, 32); err == nil {

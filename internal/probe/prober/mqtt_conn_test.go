@@ -23,23 +23,23 @@ func TestParseReadsAnswersOfServer(t *testing.T) {
 	}{
 		"CONNACK": {
 			mqtt.Connack{Version: mqtt.V5, UserProperties: []mqtt.UserProperty{{Name: wire.PropIncarnation, Value: "uid.1"}}}.Append(nil, 0),
-			answerPacket{kind: probe.KindConnect, incarnation: "uid.1", queueDelay: -1},
+			answerPacket{kind: probe.KindConnect, serverIncarnation: "uid.1", serverQueueDelay: -1},
 		},
 		"CONNACK that refuses": {
 			mqtt.Connack{Version: mqtt.V5, Reason: mqtt.ServerBusy, UserProperties: []mqtt.UserProperty{{Name: wire.PropRetryAfter, Value: "1500"}}}.Append(nil, 0),
-			answerPacket{kind: probe.KindConnect, reasonCode: byte(mqtt.ServerBusy), retryAfter: 1500 * time.Millisecond, queueDelay: -1},
+			answerPacket{kind: probe.KindConnect, reasonCode: byte(mqtt.ServerBusy), retryAfter: 1500 * time.Millisecond, serverQueueDelay: -1},
 		},
-		"PINGRESP": {mqtt.PingResp, answerPacket{kind: probe.KindPing, queueDelay: -1}},
-		"PUBACK":   {mqtt.Puback{PacketID: 7}.Append(nil, mqtt.V5, 0), answerPacket{kind: probe.KindHeartbeat, packetID: 7, queueDelay: -1}},
+		"PINGRESP": {mqtt.PingResp, answerPacket{kind: probe.KindPing, serverQueueDelay: -1}},
+		"PUBACK":   {mqtt.Puback{PacketID: 7}.Append(nil, mqtt.V5, 0), answerPacket{kind: probe.KindHeartbeat, packetID: 7, serverQueueDelay: -1}},
 		"PUBACK with vitals": {
 			mqtt.Puback{PacketID: 8, UserProperties: []mqtt.UserProperty{{Name: wire.PropQueueDelay, Value: "2500"}}}.Append(nil, mqtt.V5, 0),
-			answerPacket{kind: probe.KindHeartbeat, packetID: 8, queueDelay: 2500 * time.Microsecond},
+			answerPacket{kind: probe.KindHeartbeat, packetID: 8, serverQueueDelay: 2500 * time.Microsecond},
 		},
 		"PUBACK with invalid vitals": {
 			mqtt.Puback{PacketID: 9, UserProperties: []mqtt.UserProperty{{Name: wire.PropQueueDelay, Value: "-1"}}}.Append(nil, mqtt.V5, 0),
-			answerPacket{kind: probe.KindHeartbeat, packetID: 9, queueDelay: -1},
+			answerPacket{kind: probe.KindHeartbeat, packetID: 9, serverQueueDelay: -1},
 		},
-		"DISCONNECT": {mqtt.ServerDisconnect{Reason: mqtt.ServerShuttingDown}.Append(nil, 0), answerPacket{isDisconnect: true, reasonCode: byte(mqtt.ServerShuttingDown), queueDelay: -1}},
+		"DISCONNECT": {mqtt.ServerDisconnect{Reason: mqtt.ServerShuttingDown}.Append(nil, 0), answerPacket{isDisconnect: true, reasonCode: byte(mqtt.ServerShuttingDown), serverQueueDelay: -1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := parseAnswerPacket(c.frame)

@@ -12,14 +12,14 @@ import (
 // observationMerger combines the observations of a server's two Probers: the health check and the metrics
 // scrape.
 type observationMerger struct {
-	observe       func(wire.Observation)
+	onObservation func(wire.Observation)
 	log           *slog.Logger
 	server        string
 	isMetricsOnly bool // there is no health check
 
 	mu                                   sync.Mutex
 	healthObservation, scrapeObservation wire.Observation
-	work                                 progress.WorkStatus
+	workStatus                           progress.WorkStatus
 	lastReported                         wire.Observation
 }
 
@@ -34,7 +34,7 @@ func (m *observationMerger) onScrapeObservation(o wire.Observation) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.scrapeObservation = o; m.isMetricsOnly {
-		m.healthObservation = progress.ObserveMetricsOnly(o)
+		m.healthObservation = progress.ObservationFromScrapes(o)
 	}
 	m.reportLocked()
 }
@@ -42,7 +42,7 @@ func (m *observationMerger) onScrapeObservation(o wire.Observation) {
 func (m *observationMerger) onWorkStatus(w progress.WorkStatus) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.work = w
+	m.workStatus = w
 	m.reportLocked()
 }
 
@@ -52,7 +52,7 @@ func (m *observationMerger) reportLocked() {
 		return // no answer has arrived yet
 	}
 	now := time.Now()
-	o := progress.Merge(m.healthObservation, m.scrapeObservation, m.work, now)
+	o := progress.Merge(m.healthObservation, m.scrapeObservation, m.workStatus, now)
 	if o.Result == "" {
 		return
 	}
@@ -65,5 +65,5 @@ func (m *observationMerger) reportLocked() {
 		m.log.Info("Progress of a server changed", "server", m.server, "from", m.lastReported.Progress.State, "to", o.Progress.State, "detail", o.Progress.Detail)
 	}
 	m.lastReported = o
-	m.observe(o)
+	m.onObservation(o)
 }

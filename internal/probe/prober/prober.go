@@ -17,9 +17,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// tcpKeepAlive makes TCP check idle connections. A probe stops sending when too many requests are unanswered.
-// If the server's machine then reboots, it forgets the connection. Without the check, the server would seem
-// to hang forever.
+// tcpKeepAlive enables TCP keepalives on probe connections. A probe stops sending when too many requests are
+// unanswered. Without keepalives it wouldn't notice that the server's machine has rebooted and lost the
+// connection, and the server would seem to hang forever.
 var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: probe.TCPKeepAliveIdle, Interval: probe.TCPKeepAliveIdle, Count: 3}
 
 // Config configures a Prober. The server is a heartbeat server unless Protocol is set.
@@ -30,7 +30,7 @@ type Config struct {
 	Limits probe.Limits
 
 	// Protocol is how to probe a server that isn't a heartbeat server. The prober sends such a server two
-	// requests per Interval: see ServiceInterval.
+	// requests per Interval: see ServiceProbeInterval.
 	Protocol Protocol
 	Interval time.Duration
 
@@ -46,17 +46,17 @@ type Config struct {
 	// SessionLifetime defaults to probe.SessionLifetime. Only tests set it.
 	SessionLifetime time.Duration
 
-	// Phase is the offset within each interval at which to send. All probers of heartbeat servers in a
-	// process share one, so that the process wakes up once for all of them. Observers of one server should
-	// use different phases.
-	Phase time.Duration
+	// IntervalOffset is the offset within each interval at which requests are sent. All probers of heartbeat
+	// servers in a process use the same offset, so that the process wakes up only once for all of them.
+	// Different observers of one server should use different offsets.
+	IntervalOffset time.Duration
 	// NextRequestAt returns when to send the next request, for observers that must take turns. If it is set,
-	// it overrides Interval and Phase.
+	// it overrides Interval and IntervalOffset.
 	NextRequestAt func(now time.Time) time.Time
 
-	// Observe receives the current observation at each request, and at once when something changes. All calls
-	// come from one goroutine. It must not block.
-	Observe func(wire.Observation)
+	// OnObservation is called with the current probe result whenever a request is due, and immediately when
+	// the result changes. All calls come from one goroutine. It must not block.
+	OnObservation func(wire.Observation)
 	// PauseDetector is shared by all loops of the process.
 	PauseDetector *pausedetector.Detector
 	Logger        *slog.Logger
@@ -71,15 +71,15 @@ func (c *Config) validate() error {
 		c.SessionLifetime = probe.SessionLifetime
 	}
 	if c.Protocol == nil {
-		c.Interval = probe.Interval
-	} else if c.Interval < ServiceInterval(1) {
+		c.Interval = probe.RequestInterval
+	} else if c.Interval < ServiceProbeInterval(1) {
 		return fmt.Errorf("%s: one question every %v is more than %d per second", c.Server, c.Interval, MaxRequestsPerSecond)
 	}
 	switch {
-	case c.Limits.AnswerTime <= 0 || c.Limits.Window <= 0:
-		return fmt.Errorf("limits of %s: answer time %v and window %v must be positive", c.Server, c.Limits.AnswerTime, c.Limits.Window)
-	case c.Phase < 0 || c.Phase >= c.Interval:
-		return fmt.Errorf("phase %v is not within %v", c.Phase, c.Interval)
+	case c.Limits.MaxAnswerTime <= 0 || c.Limits.OverloadWindow <= 0:
+		return fmt.Errorf("limits of %s: answer time %v and window %v must be positive", c.Server, c.Limits.MaxAnswerTime, c.Limits.OverloadWindow)
+	case c.IntervalOffset < 0 || c.IntervalOffset >= c.Interval:
+		return fmt.Errorf("phase %v is not within %v", c.IntervalOffset, c.Interval)
 	}
 	return nil
 }
@@ -91,13 +91,13 @@ type Prober struct {
 	loopDone      chan struct{}            // closed when the loop ends
 	wg            sync.WaitGroup
 
-	// The loop owns everything below.
+	// Only the goroutine of Run uses the fields below.
 
 	driver             requestDriver
 	evidence           *probe.Evidence
 	judgement          probe.Judgement
 	observation        wire.Observation
-	observationChanged bool // true if the observation has changed since Observe was last called
+	observationChanged bool // true if the observation has changed since OnObservation was last called
 }
 
 // requestDriver decides when to connect and to send requests. There is one implementation for heartbeat
@@ -112,16 +112,16 @@ type requestDriver interface {
 	closeAll()
 }
 
-// New checks cfg. It connects to nothing before Run.
+// New validates cfg and returns a Prober. The Prober doesn't connect until Run is called.
 func New(cfg Config) (*Prober, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	p := &Prober{cfg: cfg, loopCallbacks: make(chan func(time.Time), 16), loopDone: make(chan struct{})}
 	if cfg.Protocol == nil {
-		p.driver = &heartbeatDriver{Prober: p, connsByID: map[int]*mqttConn{}}
+		p.driver = &mqttProbeDriver{Prober: p, connsByID: map[int]*mqttConn{}}
 	} else {
-		p.driver = &serviceDriver{Prober: p}
+		p.driver = &serviceProbeDriver{Prober: p}
 	}
 	return p, nil
 }
@@ -137,7 +137,7 @@ func (p *Prober) Run(ctx context.Context) error {
 		p.driver.closeAll()
 		close(p.loopDone)
 		p.wg.Wait()
-		for len(p.loopCallbacks) > 0 { // closes connections whose dial ended after the loop
+		for len(p.loopCallbacks) > 0 { // Run the remaining callbacks, which close the connections whose dial finished after the loop had ended.
 			(<-p.loopCallbacks)(time.Now())
 		}
 	}()
@@ -157,7 +157,7 @@ func (p *Prober) Run(ctx context.Context) error {
 		if p.cfg.PauseDetector.CheckForPause(wakeAt, now) {
 			p.cfg.Logger.Debug("Probe loop was stalled", "server", p.cfg.Server, "late", now.Sub(wakeAt))
 		}
-		p.evidence.RecordPause(p.cfg.PauseDetector.LastPauseEnd())
+		p.evidence.RecordProcessPause(p.cfg.PauseDetector.LastPauseEnd())
 		if event != nil {
 			event(now)
 		}
@@ -165,8 +165,8 @@ func (p *Prober) Run(ctx context.Context) error {
 	}
 }
 
-// runInLoop runs event in the loop. It returns false if the loop has ended.
-func (p *Prober) runInLoop(event func(now time.Time)) bool {
+// runInEventLoop queues event to run on the goroutine of Run. It returns false if Run has ended.
+func (p *Prober) runInEventLoop(event func(now time.Time)) bool {
 	select {
 	case p.loopCallbacks <- event:
 		return true
@@ -181,7 +181,7 @@ func (p *Prober) judgeAndReport(now time.Time, wasRequestDue bool) {
 	p.judgement = p.evidence.Judge(p.cfg.Limits, p.judgement, now)
 	j := p.judgement
 	if j.Result != before.Result {
-		p.cfg.Metrics.resultChanges.WithLabelValues(string(j.Result)).Inc()
+		p.cfg.Metrics.probeResultChanges.WithLabelValues(string(j.Result)).Inc()
 		p.cfg.Logger.Info("Probe band changed", "server", p.cfg.Server, "from", before.Result, "to", j.Result, "detail", j.Detail)
 	}
 	if j.Result == "" || !wasRequestDue && !p.observationChanged && j.Result == before.Result && j.Detail == before.Detail {
@@ -190,6 +190,6 @@ func (p *Prober) judgeAndReport(now time.Time, wasRequestDue bool) {
 	p.observationChanged = false
 	p.observation.Result, p.observation.Since, p.observation.Detail, p.observation.Address = j.Result, j.Since, j.Detail, p.cfg.Address
 	p.observation.HasAnswered = p.cfg.Protocol != nil && p.evidence.HasAnsweredInTime()
-	p.observation.AnswerMicros = p.evidence.MedianLatency(max(p.cfg.Limits.Window, 2*p.cfg.Interval, time.Second), now).Microseconds()
-	p.cfg.Observe(p.observation)
+	p.observation.AnswerMicros = p.evidence.MedianLatency(max(p.cfg.Limits.OverloadWindow, 2*p.cfg.Interval, time.Second), now).Microseconds()
+	p.cfg.OnObservation(p.observation)
 }

@@ -30,7 +30,7 @@ import (
 
 const ms = time.Millisecond
 
-var testLimits = probe.Limits{AnswerTime: 500 * ms, Window: time.Second}
+var testLimits = probe.Limits{MaxAnswerTime: 500 * ms, OverloadWindow: time.Second}
 
 // serveEnv makes this test binary a server that prints its address. A test stops it with a signal.
 const serveEnv = "ROLLCALL_TEST_SERVE"
@@ -68,7 +68,7 @@ func startHeartbeatProber(t *testing.T, address string, change func(*Config)) *o
 		ClientID:      func(n int) string { return fmt.Sprintf("probe:node-1:%d", n%10) },
 		User:          "rollcall-system/nodes",
 		Token:         func(context.Context) (string, error) { return "secret", nil },
-		Observe:       w.observe,
+		OnObservation: w.observe,
 		PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	}
 	if change != nil {
@@ -162,7 +162,7 @@ func TestProbeOfAServerThatHangs(t *testing.T) {
 	t.Parallel()
 	for name, rotation := range map[string]time.Duration{
 		"is hung": time.Hour,
-		"is hung while sessions are re-made all the time": probe.Interval,
+		"is hung while sessions are re-made all the time": probe.RequestInterval,
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := agenttest.NewServer(t, "ns/server-0")
@@ -195,7 +195,7 @@ func TestProbeOfAServerThatIsSlow(t *testing.T) {
 	fault := time.Now()
 	s.SetResponseDelay(800 * ms)
 	o := w.waitForResult(wire.ProbeSlow)
-	assertNotTooEarly(t, o, fault, testLimits.Window)
+	assertNotTooEarly(t, o, fault, testLimits.OverloadWindow)
 	w.waitFor("its answer time", func(o wire.Observation) bool { return o.AnswerMicros >= 800_000 && o.AnswerMicros < 8_000_000 })
 	s.SetResponseDelay(0)
 	w.waitForResult(wire.ProbeOK)
@@ -239,7 +239,7 @@ func TestRefusedLoginCountsAsAnswer(t *testing.T) {
 func TestProbeSessionsAreReplacedRegularly(t *testing.T) {
 	t.Parallel()
 	s := agenttest.NewServer(t, "ns/server-0")
-	w := startHeartbeatProber(t, s.Address, func(c *Config) { c.SessionLifetime = probe.Interval })
+	w := startHeartbeatProber(t, s.Address, func(c *Config) { c.SessionLifetime = probe.RequestInterval })
 	w.waitFor("five sessions", func(wire.Observation) bool { return len(s.ConnectPackets()) >= 5 })
 	last := ""
 	for i, c := range s.ConnectPackets() {

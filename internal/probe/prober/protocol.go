@@ -27,9 +27,9 @@ type Protocol interface {
 	// Open prepares a new connection for requests. A TLS handshake, and anything else that Open sends, counts
 	// as part of the first request.
 	Open(ctx context.Context, conn net.Conn) (ProbeFunc, error)
-	// Multiplexes reports whether one connection can carry many requests at a time. An open
-	// connection then occupies no worker of the server, and the probe keeps one. Otherwise each
-	// request gets a new connection.
+	// Multiplexes reports whether one connection can carry many requests at a time. If so, an idle connection
+	// doesn't occupy a worker of the server, and the probe keeps a connection open. Otherwise the probe opens
+	// a new connection for each request.
 	Multiplexes() bool
 }
 
@@ -43,29 +43,30 @@ type ServerError struct{ Status string }
 
 func (e *ServerError) Error() string { return "it answers " + e.Status }
 
-// InvalidProbe is a Protocol that sends nothing. It reports why the settings of the probe don't work.
-type InvalidProbe struct{ Reason string }
+// MisconfiguredProbe is a Protocol that sends nothing. It reports why the settings of the probe don't work.
+type MisconfiguredProbe struct{ Reason string }
 
 // Multiplexes returns false.
-func (p InvalidProbe) Multiplexes() bool { return false }
+func (p MisconfiguredProbe) Multiplexes() bool { return false }
 
 // Open returns the reason as an InconclusiveError.
-func (p InvalidProbe) Open(context.Context, net.Conn) (ProbeFunc, error) {
+func (p MisconfiguredProbe) Open(context.Context, net.Conn) (ProbeFunc, error) {
 	return nil, &probe.InconclusiveError{Reason: p.Reason}
 }
 
-// Credentials are headers from a source that may change or be missing. The methods don't block and
-// may be called concurrently.
+// Credentials supplies the authentication headers of a probe, from a source that may change or be missing.
+// Its methods don't block and may be called concurrently.
 type Credentials interface {
-	// Headers returns the headers to send, which callers must not change, or why there are none.
-	// Both are nil while the headers are being read.
+	// Headers returns the headers to send, or an error that explains why they are unavailable. Both results
+	// are nil while the headers are still being loaded. Callers must not modify the headers.
 	Headers() (http.Header, *probe.InconclusiveError)
-	// RecordRejection records that a server rejected the headers, which may be out of date. It returns the
+	// RecordAuthFailure records that a server rejected the headers, which may be out of date. It returns the
 	// error to report.
-	RecordRejection(code int) *probe.InconclusiveError
+	RecordAuthFailure(code int) *probe.InconclusiveError
 }
 
-// errRetryLater means that this attempt doesn't count, and a usable request follows soon.
+// errRetryLater means that the outcome of this probe request must be ignored, and that a later request is
+// expected to work.
 var errRetryLater = errors.New("the probe will be repeated")
 
 type tlsConn struct {
@@ -81,7 +82,7 @@ func startTLS(ctx context.Context, conn net.Conn, config *tls.Config, protocols 
 	s := &tlsConn{}
 	config = config.Clone()
 	config.NextProtos = protocols
-	config.DynamicRecordSizingDisabled = true // keeps a long request in one packet
+	config.DynamicRecordSizingDisabled = true // Use large TLS records, so that a long request stays in one packet.
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		s.clientCertRequested.Store(true)
 		return &tls.Certificate{}, nil
@@ -106,8 +107,9 @@ func classifyConnError(conn net.Conn, err error) error {
 	_, isPlaintext := errors.AsType[tls.RecordHeaderError](err)
 	switch {
 	case untrusted:
-		// The server's clients may trust another certificate authority, so the server may be fine. Cut the
-		// current time from the message, or it would change with each request.
+		// An untrusted certificate is inconclusive, because the server's clients may trust another
+		// certificate authority. Remove the current time from the error message, so that the message is the
+		// same for each request.
 		reason, _, _ := strings.Cut(certErr.Err.Error(), ": current time")
 		return &probe.InconclusiveError{ServerAnswered: true, Reason: "its certificate is not trusted (" + reason + "): change caBundle or serverName in tls of servers.probe"}
 	case isTLS && s.clientCertRequested.Load() && (alert || isConnClosed(err)):
@@ -118,7 +120,7 @@ func classifyConnError(conn net.Conn, err error) error {
 	case isPlaintext:
 		return &probe.InconclusiveError{ServerAnswered: true, Reason: "it doesn't speak TLS on servers.port: remove tls from servers.probe"}
 	case !isConnClosed(err):
-		return &probe.InconclusiveError{ServerAnswered: true, ReasonKey: "nonsense", Reason: "its answer can't be understood (" + quotePrintable([]byte(err.Error())) + "): check servers.port and the kind of servers.probe"}
+		return &probe.InconclusiveError{ServerAnswered: true, DedupKey: "nonsense", Reason: "its answer can't be understood (" + quotePrintable([]byte(err.Error())) + "): check servers.port and the kind of servers.probe"}
 	case isTLS:
 		return &probe.InconclusiveError{ConnClosed: true, Reason: "it closes TLS connections without an answer: check tls of servers.probe, and whether a firewall or a service mesh lets the agents in"}
 	}
@@ -134,7 +136,8 @@ func isConnClosed(err error) bool {
 		errors.Is(err, context.Canceled) || errors.As(err, &ne) && ne.Timeout()
 }
 
-// quotePrintable quotes the printable text in what a server sent.
+// quotePrintable returns the printable characters of b as a quoted string, shortened for use in an error
+// message.
 func quotePrintable(b []byte) string {
 	const maxRunes = 160
 	text := strings.Join(strings.FieldsFunc(string(b), func(r rune) bool {
@@ -146,7 +149,8 @@ func quotePrintable(b []byte) string {
 	return strconv.Quote(text)
 }
 
-// Unescape reads the escapes in a probe's send and expect: \r, \n, \t, \\ and \xNN.
+// Unescape decodes the escape sequences \r,
+// , \t, \\ and \xNN in the fields "send" and "expect" of a TCP probe.
 func Unescape(s string) ([]byte, error) {
 	out := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {

@@ -30,7 +30,7 @@ type MetricsScraper struct {
 	// OnWorkStatus receives the result of each scrape. It must not block.
 	OnWorkStatus func(progress.WorkStatus)
 
-	mu            sync.Mutex // a second request may begin while the first is unanswered
+	mu            sync.Mutex // guards StallDetector, because two scrapes can overlap
 	StallDetector progress.StallDetector
 }
 
@@ -44,7 +44,7 @@ func (s *MetricsScraper) Multiplexes() bool { return false }
 func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) {
 	conn, err := startTLS(ctx, conn, s.TLS, "http/1.1")
 	if err != nil {
-		return nil, withScrapeSettingNames(err)
+		return nil, rewriteAdviceForScrape(err)
 	}
 	return func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.Address+s.Path, http.NoBody)
@@ -56,16 +56,16 @@ func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, er
 		if err := addCredentials(req, s.Credentials); err != nil {
 			return err
 		}
-		var request bytes.Buffer // one write sends the request in one packet
+		var request bytes.Buffer // Buffer the request, so that it is sent in a single packet.
 		if err := req.Write(&request); err != nil {
 			return err
 		}
 		startedAt := time.Now()
 		_, writeErr := conn.Write(request.Bytes())
-		page, err := s.readPage(conn, req)
+		page, err := s.readMetricsBody(conn, req)
 		if err == nil {
 			var work progress.WorkStatus
-			if work, err = s.judgePage(page, startedAt); err == nil {
+			if work, err = s.workStatusFromMetrics(page, startedAt); err == nil {
 				s.OnWorkStatus(work)
 				return nil
 			}
@@ -73,11 +73,11 @@ func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, er
 		if p, ok := errors.AsType[progress.MetricsError](err); ok {
 			return &probe.InconclusiveError{ServerAnswered: true, Reason: string(p)}
 		}
-		return withScrapeSettingNames(classifyConnError(conn, errors.Join(err, writeErr)))
+		return rewriteAdviceForScrape(classifyConnError(conn, errors.Join(err, writeErr)))
 	}, nil
 }
 
-func (s *MetricsScraper) judgePage(page io.Reader, startedAt time.Time) (progress.WorkStatus, error) {
+func (s *MetricsScraper) workStatusFromMetrics(page io.Reader, startedAt time.Time) (progress.WorkStatus, error) {
 	reading, err := s.Query.Read(page)
 	if err != nil {
 		return progress.WorkStatus{}, err
@@ -87,8 +87,8 @@ func (s *MetricsScraper) judgePage(page io.Reader, startedAt time.Time) (progres
 	return s.StallDetector.Judge(reading, startedAt, time.Now())
 }
 
-// readPage returns the decompressed body of the response.
-func (s *MetricsScraper) readPage(conn net.Conn, req *http.Request) (io.Reader, error) {
+// readMetricsBody returns the decompressed body of the response.
+func (s *MetricsScraper) readMetricsBody(conn net.Conn, req *http.Request) (io.Reader, error) {
 	r := bufio.NewReader(conn)
 	if first, err := r.Peek(1); err == nil && first[0] == tlsAlertRecordType && s.TLS == nil {
 		return nil, progress.MetricsError("its metrics are behind TLS: set servers.probe.progress.tls")
@@ -98,7 +98,7 @@ func (s *MetricsScraper) readPage(conn net.Conn, req *http.Request) (io.Reader, 
 		return nil, err
 	}
 	if resp.StatusCode != http.StatusOK {
-		return nil, s.rejectionError(resp)
+		return nil, s.errorForStatusCode(resp)
 	}
 	if resp.Header.Get("Content-Encoding") != "gzip" {
 		return resp.Body, nil
@@ -106,8 +106,8 @@ func (s *MetricsScraper) readPage(conn net.Conn, req *http.Request) (io.Reader, 
 	return gzip.NewReader(resp.Body)
 }
 
-// rejectionError returns an error that names the setting to change if the server sends no metrics.
-func (s *MetricsScraper) rejectionError(resp *http.Response) error {
+// errorForStatusCode returns an error that names the setting to change if the server sends no metrics.
+func (s *MetricsScraper) errorForStatusCode(resp *http.Response) error {
 	const field = "servers.probe.progress."
 	code := resp.StatusCode
 	bodyPrefix, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // the body is only used for the advice, so a read error doesn't matter
@@ -115,7 +115,7 @@ func (s *MetricsScraper) rejectionError(resp *http.Response) error {
 	switch {
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
 		if s.Credentials != nil {
-			refused := *s.Credentials.RecordRejection(code)
+			refused := *s.Credentials.RecordAuthFailure(code)
 			refused.ServerAnswered = true
 			return &refused
 		}
@@ -132,9 +132,9 @@ func (s *MetricsScraper) rejectionError(resp *http.Response) error {
 	return progress.MetricsError(fmt.Sprintf("it answers %s to the request for its metrics: %s", statusLine(code), advice))
 }
 
-// withScrapeSettingNames rewrites an error to name the settings under servers.probe.progress instead of those
+// rewriteAdviceForScrape rewrites an error to name the settings under servers.probe.progress instead of those
 // of the health check.
-func withScrapeSettingNames(err error) error {
+func rewriteAdviceForScrape(err error) error {
 	u, ok := errors.AsType[*probe.InconclusiveError](err)
 	if !ok {
 		return err
@@ -147,20 +147,21 @@ func withScrapeSettingNames(err error) error {
 // ScrapesPerSecond is how many times a second all observers together read a server's metrics.
 const ScrapesPerSecond = 1
 
-// NextScrapeAt returns when an observer next scrapes a server's metrics. index is its position among the
-// server's total observers, which take turns by wall-clock time. The scrape interval divides stalledAfter, so
-// an observer scrapes just when the server has been without progress for that long.
+// NextScrapeAt returns when an observer should next scrape a server's metrics. The server's observers take
+// turns by wall-clock time: total is their number, and index is the position of this one. stalledAfter is a
+// multiple of the scrape interval, so that a scrape happens exactly when the server has made no progress for
+// that long.
 func NextScrapeAt(now time.Time, index, total int, stalledAfter time.Duration) time.Time {
 	round := scrapeInterval(total, stalledAfter)
 	offset := time.Duration(now.UnixNano() % int64(round))
-	at := now.Add(round*time.Duration(index)/time.Duration(max(1, total)) - offset) // Truncate would lose the monotonic clock
+	at := now.Add(round*time.Duration(index)/time.Duration(max(1, total)) - offset) // Time.Truncate isn't used, because it would drop the monotonic clock reading.
 	if !at.After(now) {
 		at = at.Add(round)
 	}
 	return at
 }
 
-// scrapeInterval is the time in which each observer reads the metrics once.
+// scrapeInterval returns the time between two scrapes of a server by the same observer.
 func scrapeInterval(observers int, stalledAfter time.Duration) time.Duration {
 	shortest := time.Duration(max(1, observers)) * time.Second / ScrapesPerSecond
 	return max(shortest, stalledAfter/max(1, stalledAfter/shortest))

@@ -75,19 +75,19 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 	}
 	address := e.Listener.Addr().String()
 	g := NewGroup(GroupConfig{
-		BaseConfig: Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
-		Observe:    func(_ Target, o wire.Observation) { w.observe(o) },
-		Forget:     func(string) {},
+		BaseConfig:      Config{PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics},
+		OnObservation:   func(_ Target, o wire.Observation) { w.observe(o) },
+		OnServerRemoved: func(string) {},
 		ProtocolFor: func(Target) Protocol {
 			if !withHealthCheck {
 				return nil
 			}
 			return &HTTPProbe{Address: address, Path: "/health", SuccessCodes: StatusCodes{{200, 399}}}
 		},
-		PhaseFor: func(string, time.Duration) time.Duration { return 0 },
+		IntervalOffsetFor: func(string, time.Duration) time.Duration { return 0 },
 		ScraperFor: func(_ Target, onWork func(progress.WorkStatus)) (Protocol, time.Duration) {
 			if e.lacksMetricsPort {
-				return InvalidProbe{Reason: "there is no such port"}, stalledAfter
+				return MisconfiguredProbe{Reason: "there is no such port"}, stalledAfter
 			}
 			s := &MetricsScraper{Address: address, Path: "/metrics", OnWorkStatus: onWork, StallDetector: progress.StallDetector{StalledAfter: stalledAfter}}
 			for text, to := range map[string]*[]progress.Selector{`queue{model="a"}`: &s.Query.WaitingGauges, "served_total": &s.Query.DoneCounters} {
@@ -144,7 +144,7 @@ func TestLateAnswersOfWorkingServerAreIgnored(t *testing.T) {
 	e.waitingRequests.Store(3)
 	w := e.startProbers(t, true)
 	w.waitForResult(wire.ProbeOK)
-	e.healthDelay.Store(int64(4 * testLimits.AnswerTime))
+	e.healthDelay.Store(int64(4 * testLimits.MaxAnswerTime))
 	o := w.waitFor("its progress", func(o wire.Observation) bool {
 		return o.Progress.State == wire.ProgressBusy || o.Result != wire.ProbeOK
 	})

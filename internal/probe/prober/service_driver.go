@@ -16,78 +16,80 @@ const (
 	// MaxRequestsPerSecond limits the requests that all observers together send to one server that isn't a
 	// heartbeat server. It limits new connections too.
 	MaxRequestsPerSecond = 6
-	// halfCloseAfter is how long a request may be unanswered before the probe closes its sending side of the
-	// connection. A server that has lost the request, but still watches the connection, then closes its side
-	// too.
+	// halfCloseAfter is how long a request may be unanswered before the probe shuts down its sending side of
+	// the TCP connection. If the server has lost the request but still watches the connection, it then closes
+	// the connection, and the probe can try again.
 	halfCloseAfter = 5 * time.Second
-	// minRequestTimeout is how long a request may be unanswered before the probe sends another one in
-	// parallel. The timeout doubles each time, because an abandoned connection stays in the server's accept
-	// queue, where it takes the place of a client.
+	// minRequestTimeout is the initial time that a request may be unanswered before the probe sends another
+	// one in parallel. The timeout doubles each time that it expires, because every abandoned connection
+	// occupies a slot in the server's accept queue that a client could use.
 	minRequestTimeout = 30 * time.Second
-	// earlyCloseThreshold is how many connections in a row the server must close without an answer before the
-	// probe counts that as a rejection.
-	earlyCloseThreshold = 2
-	// maxJitter is the longest random delay of a request on a new connection. Without jitter, probes could
+	// unansweredCloseThreshold is the number of consecutive connections that the server must close without an
+	// answer before the probe reports that it is misconfigured.
+	unansweredCloseThreshold = 2
+	// maxRequestJitter is the longest random delay of a request on a new connection. Without jitter, probes could
 	// stay in phase with a periodic load, and find the server always busy or always idle.
-	maxJitter = 200 * time.Millisecond
+	maxRequestJitter = 200 * time.Millisecond
 )
 
-// ServiceInterval returns the time in which each observer sends two requests. It grows with the number of
-// observers.
-func ServiceInterval(observers int) time.Duration {
+// ServiceProbeInterval returns the period in which each observer sends two requests to a server that isn't a
+// heartbeat server. The period grows with the number of observers, so that together they stay within
+// MaxRequestsPerSecond.
+func ServiceProbeInterval(observers int) time.Duration {
 	return time.Duration(max(1, observers)) * time.Second * 2 / MaxRequestsPerSecond
 }
 
 var serviceDialer = net.Dialer{Timeout: probe.DialTimeout, KeepAliveConfig: tcpKeepAlive, Control: delayHandshakeAck}
 
-// serviceDriver probes a server as new clients use it: each request has a connection of its own, which ends
-// with the answer. In many servers, an open connection occupies a worker. So only a Protocol that multiplexes
-// also keeps a persistent connection, which carries half of the requests.
+// serviceProbeDriver probes a server that isn't a heartbeat server. Like a new client, it opens a connection
+// for each request and closes it after the answer, because in many servers an open connection occupies a
+// worker. If the Protocol multiplexes requests, the driver also keeps one persistent connection, which
+// carries half of the requests.
 //
-// While a request is unanswered, the probe sends no other. More connections would fill the server's accept
-// queue and keep clients out.
-type serviceDriver struct {
+// While a request is unanswered, the driver normally sends no other, because more connections would fill the
+// server's accept queue and keep clients out.
+type serviceProbeDriver struct {
 	*Prober
 
-	dialCount              int
-	persistentConn         *serviceConn   // may be nil
-	oneShotConns           []*serviceConn // oldest first: one, or two after a timeout
-	nextPersistentAt       time.Time
-	nextOneShotAt          time.Time
-	jitter                 time.Duration // the random part of nextOneShotAt
-	isOneShotOverdue       bool          // nextOneShotAt passed during a pending request
-	requestTimeout         time.Duration // wait before a second, parallel request
-	consecutiveEarlyCloses int           // connections closed without an answer
-	loadMeter              probe.LoadMeter
+	dialCount                   int
+	persistentConn              *serviceConn   // nil if there is no persistent connection
+	singleRequestConns          []*serviceConn // oldest first; normally at most one, but two after a request has timed out
+	nextPersistentRequestAt     time.Time
+	nextNewConnAt               time.Time
+	newConnJitter               time.Duration // the random part of nextNewConnAt
+	isNewConnPostponed          bool          // a new connection was due while a request was still unanswered
+	requestTimeout              time.Duration // how long to wait for an answer before a second request is sent in parallel
+	consecutiveUnansweredCloses int
+	loadMeter                   probe.LoadMeter
 }
 
-// serviceConn is one connection of a serviceDriver. Its I/O happens in runConn, on a goroutine of its own.
+// serviceConn is one connection of a serviceProbeDriver. Its I/O happens in runConn, on a goroutine of its own.
 type serviceConn struct {
-	id            int
-	dialedAt      time.Time
-	lastRequestAt time.Time
-	cancel        context.CancelFunc
-	sendNext      chan struct{} // each element triggers one more request
-	conn          *countingConn // nil until it is connected
-	isBusy        bool          // dialing, or waiting for an answer
-	hasAnswered   bool
-	isHalfClosed  bool
+	id                int
+	dialedAt          time.Time
+	lastRequestAt     time.Time
+	cancel            context.CancelFunc
+	sendRequestSignal chan struct{}     // each value makes runConn send one more request
+	conn              *byteCountingConn // nil until it is connected
+	isAwaitingServer  bool              // true while dialing or waiting for an answer
+	hasServerAnswered bool
+	isHalfClosed      bool
 }
 
-func (d *serviceDriver) start(_ context.Context, now time.Time) {
+func (d *serviceProbeDriver) start(_ context.Context, now time.Time) {
 	d.requestTimeout = d.baseRequestTimeout()
-	if d.nextOneShotAt = now.Add(d.cfg.Phase % d.dialInterval()); d.cfg.NextRequestAt != nil {
-		d.nextOneShotAt = d.cfg.NextRequestAt(now)
+	if d.nextNewConnAt = now.Add(d.cfg.IntervalOffset % d.dialInterval()); d.cfg.NextRequestAt != nil {
+		d.nextNewConnAt = d.cfg.NextRequestAt(now)
 	}
 	if d.cfg.Protocol.Multiplexes() {
-		d.nextPersistentAt = now.Add((d.cfg.Phase + d.cfg.Interval/2) % d.cfg.Interval)
+		d.nextPersistentRequestAt = now.Add((d.cfg.IntervalOffset + d.cfg.Interval/2) % d.cfg.Interval)
 	}
 }
 
-func (d *serviceDriver) closeAll() { d.persistentConn, d.oneShotConns = nil, nil } // the context closes the connections
+func (d *serviceProbeDriver) closeAll() { d.persistentConn, d.singleRequestConns = nil, nil } // Cancelling the context of Run closes the connections.
 
 // dialInterval returns the time between two new connections.
-func (d *serviceDriver) dialInterval() time.Duration {
+func (d *serviceProbeDriver) dialInterval() time.Duration {
 	if d.cfg.Protocol.Multiplexes() {
 		return d.cfg.Interval
 	}
@@ -95,38 +97,38 @@ func (d *serviceDriver) dialInterval() time.Duration {
 }
 
 // baseRequestTimeout returns the value of requestTimeout before any doubling.
-func (d *serviceDriver) baseRequestTimeout() time.Duration {
+func (d *serviceProbeDriver) baseRequestTimeout() time.Duration {
 	return max(minRequestTimeout, 2*d.cfg.Limits.HangTimeout())
 }
 
-func (d *serviceDriver) nextWakeup() time.Time {
-	return timing.Earliest(d.nextOneShotAt, d.nextPersistentAt)
+func (d *serviceProbeDriver) nextWakeup() time.Time {
+	return timing.Earliest(d.nextNewConnAt, d.nextPersistentRequestAt)
 }
 
-func (d *serviceDriver) tick(ctx context.Context, now time.Time) bool {
-	for _, sc := range d.allConns() { // Judge needs current TCP statistics
+func (d *serviceProbeDriver) tick(ctx context.Context, now time.Time) bool {
+	for _, sc := range d.allConns() { // Refresh the TCP statistics, which the probe result is computed from.
 		if sc.conn != nil {
 			sc.conn.recordStats(d.evidence, sc.id, now)
 		}
 	}
 	isRequestDue := false
-	if !d.nextPersistentAt.IsZero() && !now.Before(d.nextPersistentAt) {
-		isRequestDue, d.nextPersistentAt = true, nextTickAfter(d.nextPersistentAt, now, d.cfg.Interval)
+	if !d.nextPersistentRequestAt.IsZero() && !now.Before(d.nextPersistentRequestAt) {
+		isRequestDue, d.nextPersistentRequestAt = true, nextTickAfter(d.nextPersistentRequestAt, now, d.cfg.Interval)
 		switch {
 		case d.persistentConn == nil:
 			d.persistentConn = d.dial(ctx, now)
-		case !d.persistentConn.isBusy:
-			d.sendOnPersistent(d.persistentConn, now)
+		case !d.persistentConn.isAwaitingServer:
+			d.sendOnPersistentConn(d.persistentConn, now)
 		}
 	}
-	if !now.Before(d.nextOneShotAt) {
+	if !now.Before(d.nextNewConnAt) {
 		isRequestDue = true
-		d.scheduleOneShot(now)
-		if d.isOneShotOverdue = !d.makeRoomForOneShot(now); !d.isOneShotOverdue {
-			d.oneShotConns = append(d.oneShotConns, d.dial(ctx, now))
+		d.scheduleNewConn(now)
+		if d.isNewConnPostponed = !d.makeRoomForNewConn(now); !d.isNewConnPostponed {
+			d.singleRequestConns = append(d.singleRequestConns, d.dial(ctx, now))
 		}
 	}
-	for _, sc := range d.oneShotConns {
+	for _, sc := range d.singleRequestConns {
 		if sc.conn != nil && !sc.isHalfClosed && now.Sub(sc.dialedAt) >= max(halfCloseAfter, d.cfg.Limits.HangTimeout()) {
 			sc.isHalfClosed = true
 			sc.conn.closeWrite()
@@ -135,91 +137,93 @@ func (d *serviceDriver) tick(ctx context.Context, now time.Time) bool {
 	return isRequestDue
 }
 
-// scheduleOneShot sets the time of the next request on a new connection.
-func (d *serviceDriver) scheduleOneShot(now time.Time) {
+// scheduleNewConn sets the time of the next request on a new connection.
+func (d *serviceProbeDriver) scheduleNewConn(now time.Time) {
 	if d.cfg.NextRequestAt != nil {
-		d.nextOneShotAt = d.cfg.NextRequestAt(now)
+		d.nextNewConnAt = d.cfg.NextRequestAt(now)
 		return
 	}
-	tick := nextTickAfter(d.nextOneShotAt.Add(-d.jitter), now, d.dialInterval())
-	d.jitter = rand.N(maxJitter)
-	d.nextOneShotAt = tick.Add(d.jitter)
+	tick := nextTickAfter(d.nextNewConnAt.Add(-d.newConnJitter), now, d.dialInterval())
+	d.newConnJitter = rand.N(maxRequestJitter)
+	d.nextNewConnAt = tick.Add(d.newConnJitter)
 }
 
-// makeRoomForOneShot reports whether the probe may open another one-shot connection. If the newest pending
-// request has timed out, it doubles the timeout, and drops the older of two waiting connections.
-func (d *serviceDriver) makeRoomForOneShot(now time.Time) bool {
-	n := len(d.oneShotConns)
+// makeRoomForNewConn reports whether the probe may open another connection for a single request. That is
+// allowed if no such connection is open, or if the request on the newest one has timed out. After a timeout,
+// it doubles the timeout, and closes the oldest connection if two are open.
+func (d *serviceProbeDriver) makeRoomForNewConn(now time.Time) bool {
+	n := len(d.singleRequestConns)
 	if n == 0 {
 		return true
 	}
-	if now.Sub(d.oneShotConns[n-1].dialedAt) < d.requestTimeout {
+	if now.Sub(d.singleRequestConns[n-1].dialedAt) < d.requestTimeout {
 		return false
 	}
 	if d.requestTimeout *= 2; n > 1 {
-		d.dropConn(d.oneShotConns[0], now)
+		d.dropConn(d.singleRequestConns[0], now)
 	}
 	return true
 }
 
-func (d *serviceDriver) allConns() []*serviceConn {
+func (d *serviceProbeDriver) allConns() []*serviceConn {
 	if d.persistentConn == nil {
-		return d.oneShotConns
+		return d.singleRequestConns
 	}
-	return append(slices.Clone(d.oneShotConns), d.persistentConn)
+	return append(slices.Clone(d.singleRequestConns), d.persistentConn)
 }
 
-func (d *serviceDriver) sendOnPersistent(sc *serviceConn, now time.Time) {
+func (d *serviceProbeDriver) sendOnPersistentConn(sc *serviceConn, now time.Time) {
 	if d.recordRequest(sc, now) {
-		sc.sendNext <- struct{}{}
+		sc.sendRequestSignal <- struct{}{}
 	}
 }
 
 // recordRequest records a request that is about to be sent. It returns false if too many are unanswered.
-func (d *serviceDriver) recordRequest(sc *serviceConn, now time.Time) bool {
-	if !d.evidence.RecordRequest(sc.id, probe.KindService, 0, now) {
+func (d *serviceProbeDriver) recordRequest(sc *serviceConn, now time.Time) bool {
+	if !d.evidence.RecordRequest(sc.id, probe.KindServiceRequest, 0, now) {
 		return false
 	}
-	sc.isBusy, sc.lastRequestAt = true, now
+	sc.isAwaitingServer, sc.lastRequestAt = true, now
 	d.cfg.Metrics.requestsSent.Inc()
 	return true
 }
 
 // dial starts a goroutine that opens a connection and sends a request on it.
-func (d *serviceDriver) dial(ctx context.Context, now time.Time) *serviceConn {
+func (d *serviceProbeDriver) dial(ctx context.Context, now time.Time) *serviceConn {
 	d.dialCount++
 	ctx, stop := context.WithCancel(ctx)
-	sc := &serviceConn{id: d.dialCount, dialedAt: now, cancel: stop, sendNext: make(chan struct{}, 1), isBusy: true}
+	sc := &serviceConn{id: d.dialCount, dialedAt: now, cancel: stop, sendRequestSignal: make(chan struct{}, 1), isAwaitingServer: true}
 	d.wg.Go(func() { d.runConn(ctx, sc) })
 	return sc
 }
 
-// runConn connects and sends the first request at once, because the connection may already occupy a worker.
-// On the persistent connection, it sends another request for each signal on sc.sendNext.
-func (d *serviceDriver) runConn(ctx context.Context, sc *serviceConn) {
+// runConn dials a connection and sends the first request immediately, because an idle connection may already
+// occupy a worker of the server. On the persistent connection, it then sends another request for each value
+// on sc.sendRequestSignal.
+func (d *serviceProbeDriver) runConn(ctx context.Context, sc *serviceConn) {
 	conn, err := serviceDialer.DialContext(ctx, "tcp", d.cfg.Address)
 	if err != nil {
-		d.runInLoop(func(now time.Time) { d.handleDialError(sc, err, now) })
+		d.runInEventLoop(func(now time.Time) { d.handleDialError(sc, err, now) })
 		return
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	c, at := newCountingConn(conn), time.Now()
-	d.runInLoop(func(time.Time) { d.handleConnected(sc, c, at) }) // the channel is buffered, so this doesn't delay the request
+	c, at := newByteCountingConn(conn), time.Now()
+	d.runInEventLoop(func(time.Time) { d.handleConnected(sc, c, at) }) // the channel is buffered, so this doesn't delay the request
 	probeOnce, err := d.cfg.Protocol.Open(ctx, c)
 	for {
 		if err == nil {
 			err = probeOnce(ctx)
 		}
 		at, result := time.Now(), err
-		d.runInLoop(func(now time.Time) { d.handleResult(sc, result, at, now) })
+		d.runInEventLoop(func(now time.Time) { d.handleResult(sc, result, at, now) })
 		if _, isServerErr := errors.AsType[*ServerError](err); err != nil && !isServerErr || !d.cfg.Protocol.Multiplexes() {
 			return
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-sc.sendNext:
+		case <-sc.sendRequestSignal:
 			err = nil
 		}
 	}
@@ -227,26 +231,26 @@ func (d *serviceDriver) runConn(ctx context.Context, sc *serviceConn) {
 
 // isTracked reports whether the driver still uses a connection. Late events can come from connections that it
 // has dropped.
-func (d *serviceDriver) isTracked(sc *serviceConn) bool {
-	return sc == d.persistentConn || slices.Contains(d.oneShotConns, sc)
+func (d *serviceProbeDriver) isTracked(sc *serviceConn) bool {
+	return sc == d.persistentConn || slices.Contains(d.singleRequestConns, sc)
 }
 
-func (d *serviceDriver) handleConnected(sc *serviceConn, c *countingConn, at time.Time) {
+func (d *serviceProbeDriver) handleConnected(sc *serviceConn, c *byteCountingConn, at time.Time) {
 	if !d.isTracked(sc) {
 		return
 	}
 	sc.conn = c
 	d.evidence.RecordDial(sc.id, sc.dialedAt, at, probe.DialConnected, c.initialStats)
-	d.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(probe.DialConnected)).Inc()
+	d.cfg.Metrics.connectAttempts.WithLabelValues(dialOutcomeLabel(probe.DialConnected)).Inc()
 	d.recordRequest(sc, at)
 }
 
-func (d *serviceDriver) handleDialError(sc *serviceConn, err error, now time.Time) {
+func (d *serviceProbeDriver) handleDialError(sc *serviceConn, err error, now time.Time) {
 	if !d.isTracked(sc) {
 		return
 	}
 	result := classifyDialError(err)
-	d.cfg.Metrics.sessionAttempts.WithLabelValues(dialOutcomeLabel(result)).Inc()
+	d.cfg.Metrics.connectAttempts.WithLabelValues(dialOutcomeLabel(result)).Inc()
 	d.cfg.Logger.Debug("Probe can't connect", "server", d.cfg.Server, "error", err)
 	if result == probe.DialFailed && d.isPersistentConnAlive(now) {
 		d.evidence.RecordBlockedDial()
@@ -258,33 +262,33 @@ func (d *serviceDriver) handleDialError(sc *serviceConn, err error, now time.Tim
 
 // isPersistentConnAlive reports whether the server's kernel still acknowledges packets on the persistent
 // connection.
-func (d *serviceDriver) isPersistentConnAlive(now time.Time) bool {
-	return d.persistentConn != nil && d.persistentConn.conn != nil && !d.evidence.IsAckOverdue(d.persistentConn.id, probe.AckTimeout, now) &&
+func (d *serviceProbeDriver) isPersistentConnAlive(now time.Time) bool {
+	return d.persistentConn != nil && d.persistentConn.conn != nil && !d.evidence.IsTCPAckOverdue(d.persistentConn.id, probe.TCPAckTimeout, now) &&
 		d.evidence.TimeSinceContact(now) < d.cfg.Interval+probe.DialTimeout
 }
 
 // handleResult processes the outcome of a request. err is what the ProbeFunc returned.
-func (d *serviceDriver) handleResult(sc *serviceConn, err error, endedAt, now time.Time) {
+func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, now time.Time) {
 	if !d.isTracked(sc) {
 		return
 	}
-	sc.isBusy = false
+	sc.isAwaitingServer = false
 	serverErr, isServerErr := errors.AsType[*ServerError](err)
 	inconclusive, isInconclusive := errors.AsType[*probe.InconclusiveError](err)
 	serverAnswered := err == nil || isServerErr || isInconclusive && inconclusive.ServerAnswered
 	switch {
 	case err == nil:
-		if took, ok := d.evidence.RecordAnswer(sc.id, probe.KindService, 0, d.cfg.Limits.AnswerTime, endedAt); ok {
+		if took, ok := d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, d.cfg.Limits.MaxAnswerTime, endedAt); ok {
 			d.cfg.Metrics.answerSeconds.Observe(took.Seconds())
 			d.updateLoad(sc, took, endedAt)
 		}
 	case isServerErr:
-		d.evidence.RecordServerError(sc.id, probe.KindService, serverErr.Status, endedAt)
+		d.evidence.RecordServerError(sc.id, probe.KindServiceRequest, serverErr.Status, endedAt)
 	case isInconclusive && inconclusive.ConnClosed:
 		d.cfg.Logger.Debug("Server ended a probe's connection", "server", d.cfg.Server, "error", err)
 		d.handleUnansweredClose(sc, inconclusive, endedAt, now)
 	case isInconclusive && inconclusive.ServerAnswered:
-		d.evidence.RecordRejection(sc.id, inconclusive, d.cfg.Limits.AnswerTime, endedAt)
+		d.evidence.RecordRejectedRequest(sc.id, inconclusive, d.cfg.Limits.MaxAnswerTime, endedAt)
 	case isInconclusive:
 		d.evidence.RecordInconclusive(inconclusive, endedAt)
 	case errors.Is(err, errRetryLater):
@@ -292,68 +296,70 @@ func (d *serviceDriver) handleResult(sc *serviceConn, err error, endedAt, now ti
 		d.cfg.Logger.Debug("Probe failed", "server", d.cfg.Server, "error", err)
 	}
 	if serverAnswered {
-		sc.hasAnswered, d.consecutiveEarlyCloses = true, 0
+		sc.hasServerAnswered, d.consecutiveUnansweredCloses = true, 0
 	}
 	if sc != d.persistentConn || err != nil && !isServerErr {
 		d.dropConn(sc, now)
 	}
 	d.requestTimeout = d.baseRequestTimeout()
-	if d.isOneShotOverdue && len(d.oneShotConns) == 0 && d.cfg.NextRequestAt == nil {
-		d.isOneShotOverdue, d.nextOneShotAt, d.jitter = false, now, 0
+	if d.isNewConnPostponed && len(d.singleRequestConns) == 0 && d.cfg.NextRequestAt == nil {
+		d.isNewConnPostponed, d.nextNewConnAt, d.newConnJitter = false, now, 0
 	}
 	if !serverAnswered || sc == d.persistentConn {
 		return
 	}
 	// The server has answered a later request, so it must have lost the earlier ones. Drop their connections.
-	for _, old := range slices.Clone(d.oneShotConns) {
+	for _, old := range slices.Clone(d.singleRequestConns) {
 		if old.dialedAt.Before(sc.dialedAt) {
 			d.dropConn(old, now)
 		}
 	}
-	if persistent := d.persistentConn; persistent != nil && persistent.isBusy && persistent.lastRequestAt.Before(sc.lastRequestAt) && now.Sub(persistent.lastRequestAt) >= d.baseRequestTimeout() {
+	if persistent := d.persistentConn; persistent != nil && persistent.isAwaitingServer && persistent.lastRequestAt.Before(sc.lastRequestAt) && now.Sub(persistent.lastRequestAt) >= d.baseRequestTimeout() {
 		d.dropConn(persistent, now)
 	}
 }
 
-// updateLoad adds a good answer to the load estimate. Only similar requests can be compared, so those on the
-// persistent connection don't count. Neither do metrics scrapes, whose duration varies.
-func (d *serviceDriver) updateLoad(sc *serviceConn, took time.Duration, at time.Time) {
+// updateLoad adds the latency of a successful answer to the load estimate. It skips requests on the
+// persistent connection, whose latency isn't comparable to that on new connections, and metrics scrapes,
+// whose duration varies.
+func (d *serviceProbeDriver) updateLoad(sc *serviceConn, took time.Duration, at time.Time) {
 	if sc == d.persistentConn || d.cfg.NextRequestAt != nil || sc.dialedAt.Before(d.cfg.PauseDetector.LastPauseEnd()) {
 		return
 	}
-	d.loadMeter.Add(at, sc.lastRequestAt.Sub(sc.dialedAt), took)
-	d.observation.Load = d.loadMeter.Load()
+	d.loadMeter.AddSample(at, sc.lastRequestAt.Sub(sc.dialedAt), took)
+	d.observation.Load = d.loadMeter.LoadPercent()
 }
 
-// handleUnansweredClose handles the end of a connection with a pending request. A long silence before the
-// close counts against the server. An immediate close counts as a rejection.
-func (d *serviceDriver) handleUnansweredClose(sc *serviceConn, cause *probe.InconclusiveError, at, now time.Time) {
+// handleUnansweredClose handles a connection that was closed before the server answered. If the server was
+// silent for a long time first, it counts as slow or hung. Repeated immediate closes make the probe result
+// inconclusive.
+func (d *serviceProbeDriver) handleUnansweredClose(sc *serviceConn, cause *probe.InconclusiveError, at, now time.Time) {
 	took := now.Sub(sc.lastRequestAt)
 	switch limits := d.cfg.Limits; {
-	case sc.hasAnswered: // a persistent connection may end between two requests
-		d.nextPersistentAt = now
-	case took >= limits.HangTimeout(): // the server counts as hung until it answers
-	case took > limits.AnswerTime:
-		d.evidence.RecordAnswer(sc.id, probe.KindService, 0, limits.AnswerTime, at)
+	case sc.hasServerAnswered: // A persistent connection may be closed between two requests, so just reconnect.
+		d.nextPersistentRequestAt = now
+	case took >= limits.HangTimeout(): // Record nothing, so that the server counts as hung until it answers again.
+	case took > limits.MaxAnswerTime:
+		d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, limits.MaxAnswerTime, at)
 	default:
-		if d.consecutiveEarlyCloses++; d.consecutiveEarlyCloses >= earlyCloseThreshold {
+		if d.consecutiveUnansweredCloses++; d.consecutiveUnansweredCloses >= unansweredCloseThreshold {
 			d.evidence.RecordInconclusive(cause, now)
 		}
 	}
 }
 
 // dropConn closes a connection and forgets it.
-func (d *serviceDriver) dropConn(sc *serviceConn, now time.Time) {
+func (d *serviceProbeDriver) dropConn(sc *serviceConn, now time.Time) {
 	d.evidence.RecordClose(sc.id, false, now)
 	d.untrackConn(sc)
 }
 
-func (d *serviceDriver) untrackConn(sc *serviceConn) {
+func (d *serviceProbeDriver) untrackConn(sc *serviceConn) {
 	sc.cancel()
 	if sc == d.persistentConn {
 		d.persistentConn = nil
 	}
-	d.oneShotConns = slices.DeleteFunc(d.oneShotConns, func(x *serviceConn) bool { return x == sc })
+	d.singleRequestConns = slices.DeleteFunc(d.singleRequestConns, func(x *serviceConn) bool { return x == sc })
 }
 
 // nextTickAfter returns t plus interval. If that time has passed, it returns now plus interval.

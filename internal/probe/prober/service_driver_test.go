@@ -33,8 +33,8 @@ func startServiceProber(t *testing.T, address string, protocol Protocol, observe
 		t.Fatal(err)
 	}
 	p, err := New(Config{
-		Server: "ns/web-0", Address: address, Limits: testLimits, Protocol: protocol, Interval: ServiceInterval(observers),
-		Observe: w.observe, PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
+		Server: "ns/web-0", Address: address, Limits: testLimits, Protocol: protocol, Interval: ServiceProbeInterval(observers),
+		OnObservation: w.observe, PauseDetector: &pausedetector.Detector{}, Logger: slog.New(slog.DiscardHandler), Metrics: metrics,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -186,7 +186,7 @@ func (d *fakeCredentials) Headers() (http.Header, *probe.InconclusiveError) {
 	return nil, d.unavailable.Load()
 }
 
-func (d *fakeCredentials) RecordRejection(code int) *probe.InconclusiveError {
+func (d *fakeCredentials) RecordAuthFailure(code int) *probe.InconclusiveError {
 	d.rejections.Add(1)
 	return &probe.InconclusiveError{Reason: fmt.Sprintf("it answers %d to that", code)}
 }
@@ -387,17 +387,17 @@ func TestLostRequestIsDroppedAfterLaterAnswers(t *testing.T) {
 		{"once others have been answered for long", minRequestTimeout, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := &serviceDriver{Prober: &Prober{cfg: Config{Limits: testLimits, PauseDetector: &pausedetector.Detector{}, Metrics: metrics}, evidence: probe.NewEvidence(begun)}}
+			p := &serviceProbeDriver{Prober: &Prober{cfg: Config{Limits: testLimits, PauseDetector: &pausedetector.Detector{}, Metrics: metrics}, evidence: probe.NewEvidence(begun)}}
 			ask := func(id int, now time.Time) *serviceConn {
-				l := &serviceConn{id: id, dialedAt: now, cancel: func() {}, sendNext: make(chan struct{}, 1)}
+				l := &serviceConn{id: id, dialedAt: now, cancel: func() {}, sendRequestSignal: make(chan struct{}, 1)}
 				p.evidence.RecordDial(id, now, now, probe.DialConnected, probe.TCPStats{})
-				p.sendOnPersistent(l, now)
+				p.sendOnPersistentConn(l, now)
 				return l
 			}
 			p.persistentConn = ask(1, begun)
 			now := begun.Add(c.answeredAfter)
 			other := ask(2, now.Add(-ms))
-			p.oneShotConns = []*serviceConn{other}
+			p.singleRequestConns = []*serviceConn{other}
 			p.handleResult(other, nil, now, now)
 			if (p.persistentConn == nil) != c.wantDropped {
 				t.Fatalf("forgone: %v, want %v", p.persistentConn == nil, c.wantDropped)

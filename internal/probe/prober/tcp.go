@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// unexpectedAnswerTimeout is how long the server must be silent before an unexpected answer counts as complete.
-	// It is shorter than the time after which a server counts as hung.
-	unexpectedAnswerTimeout = time.Second
-	// knownPrefixBytes is how many leading bytes of an expected answer are remembered, to recognise the
+	// unexpectedAnswerReadTimeout is how long the probe waits for more bytes when what it has read so far
+	// isn't the expected answer. It is shorter than the time after which a server counts as hung.
+	unexpectedAnswerReadTimeout = time.Second
+	// goodAnswerPrefixBytes is how many leading bytes of an expected answer are remembered, to recognise the
 	// server's greeting.
-	knownPrefixBytes = 4
+	goodAnswerPrefixBytes = 4
 )
 
 // TCPProbe sends the bytes Send on a new connection, and waits for an answer that contains Expect.
@@ -30,13 +30,13 @@ type TCPProbe struct {
 	// StartTLSRequest is sent before the TLS handshake. A server that agrees answers "S". If it is empty, the
 	// handshake comes first.
 	StartTLSRequest []byte
-	// ExplainRejection turns an unexpected answer into an error. It is nil if the user has chosen Send and
-	// Expect.
-	ExplainRejection func(answer []byte) error
+	// ExplainUnexpectedAnswer turns an unexpected answer into an error with advice for the user. The built-in
+	// database probes set it. It is nil if the user has chosen Send and Expect.
+	ExplainUnexpectedAnswer func(answer []byte) error
 
-	// knownPrefix is the beginning of the last expected answer. Some servers send a greeting before any
-	// request, and may hang after it.
-	knownPrefix atomic.Pointer[[]byte]
+	// lastGoodAnswerPrefix holds the first bytes of the last answer that contained Expect. It lets the probe
+	// recognise a server that sends its usual greeting and then hangs.
+	lastGoodAnswerPrefix atomic.Pointer[[]byte]
 }
 
 // Multiplexes returns false: an open connection may occupy a worker of the server.
@@ -62,19 +62,19 @@ func (t *TCPProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) {
 			got = got[:len(got)+n]
 			switch {
 			case bytes.Contains(got, t.Expect):
-				prefix := bytes.Clone(got[:min(len(got), knownPrefixBytes)])
-				t.knownPrefix.Store(&prefix)
+				prefix := bytes.Clone(got[:min(len(got), goodAnswerPrefixBytes)])
+				t.lastGoodAnswerPrefix.Store(&prefix)
 				sendTLSCloseNotify(conn)
 				return nil
 			case len(got) >= maxAnswerBytes, err != nil && len(got) > 0 && !errors.Is(err, os.ErrDeadlineExceeded):
-				return t.rejectionError(got)
+				return t.errorForUnexpectedAnswer(got)
 			case errors.Is(err, os.ErrDeadlineExceeded):
-				if !t.hasKnownPrefix(got) {
-					return t.rejectionError(got)
+				if !t.startsLikeGoodAnswer(got) {
+					return t.errorForUnexpectedAnswer(got)
 				}
 				err = conn.SetReadDeadline(time.Time{}) // this was the usual greeting, so wait for the rest
-			case err == nil && !t.hasKnownPrefix(got):
-				err = conn.SetReadDeadline(time.Now().Add(unexpectedAnswerTimeout))
+			case err == nil && !t.startsLikeGoodAnswer(got):
+				err = conn.SetReadDeadline(time.Now().Add(unexpectedAnswerReadTimeout))
 			}
 			if err != nil {
 				return classifyConnError(conn, errors.Join(err, writeErr))
@@ -101,8 +101,8 @@ func (t *TCPProbe) negotiateTLS(conn net.Conn) error {
 	return nil
 }
 
-func (t *TCPProbe) hasKnownPrefix(got []byte) bool {
-	prefix := t.knownPrefix.Load()
+func (t *TCPProbe) startsLikeGoodAnswer(got []byte) bool {
+	prefix := t.lastGoodAnswerPrefix.Load()
 	return prefix != nil && bytes.HasPrefix(got, *prefix)
 }
 
@@ -117,18 +117,19 @@ func longestPrintableText(b []byte) []byte {
 	return longest
 }
 
-// rejectionError explains an unexpected answer.
-func (t *TCPProbe) rejectionError(answer []byte) error {
-	if t.ExplainRejection != nil {
-		return t.ExplainRejection(answer)
+// errorForUnexpectedAnswer explains an unexpected answer.
+func (t *TCPProbe) errorForUnexpectedAnswer(answer []byte) error {
+	if t.ExplainUnexpectedAnswer != nil {
+		return t.ExplainUnexpectedAnswer(answer)
 	}
 	return unexpectedAnswerError(answer, ", which doesn't contain expect of servers.probe.tcp: do what the answer says, or change send and expect")
 }
 
-// unexpectedAnswerError returns an InconclusiveError that quotes an answer. advice begins with a comma or a
-// colon, or is empty. The answer may contain a number that differs each time, so the error has a ReasonKey.
+// unexpectedAnswerError returns an InconclusiveError that quotes the server's answer, followed by advice.
+// advice must be empty, or begin with a comma or a colon. The error has a fixed DedupKey, because the answer
+// may contain a number that differs each time.
 func unexpectedAnswerError(answer []byte, advice string) error {
-	return &probe.InconclusiveError{ServerAnswered: true, ReasonKey: "unexpected", Reason: "it answers " + quotePrintable(longestPrintableText(answer)) + advice}
+	return &probe.InconclusiveError{ServerAnswered: true, DedupKey: "unexpected", Reason: "it answers " + quotePrintable(longestPrintableText(answer)) + advice}
 }
 
 // sendTLSCloseNotify ends a TLS connection properly. Otherwise, some servers log an error.

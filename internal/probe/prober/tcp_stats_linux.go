@@ -26,9 +26,9 @@ func newTCPStatsReader(c net.Conn) (tcpStatsReader, probe.TCPStats) {
 	return s, k
 }
 
-// readStats reads tcp_info, which exists since Linux 4.2. Duplicates are counted since 4.18, and
-// packets in the wrong order since 5.4. It returns false if the connection is closed, or isn't a
-// TCP connection of this kernel.
+// readStats reads the connection's counters from the socket option TCP_INFO. It needs Linux 4.2; duplicate
+// packets are counted since 4.18, and out-of-order packets since 5.4. It returns false if the connection is
+// closed, or isn't a TCP socket.
 func (s tcpStatsReader) readStats() (probe.TCPStats, bool) {
 	if s.raw == nil {
 		return probe.TCPStats{}, false
@@ -41,7 +41,7 @@ func (s tcpStatsReader) readStats() (probe.TCPStats, bool) {
 		return probe.TCPStats{}, false
 	}
 	return probe.TCPStats{
-		BytesAcked: info.Bytes_acked - s.initialBytesAcked,
-		LossEvents: uint64(info.Total_retrans) + uint64(info.Rcv_ooopack) + uint64(info.Dsack_dups),
+		BytesAcked:       info.Bytes_acked - s.initialBytesAcked,
+		PacketLossEvents: uint64(info.Total_retrans) + uint64(info.Rcv_ooopack) + uint64(info.Dsack_dups),
 	}, true
 }

@@ -34,7 +34,7 @@ func TestProbeOverTLSOfAServerThatHangs(t *testing.T) {
 	t.Parallel()
 	for name, rotation := range map[string]time.Duration{
 		"is hung": time.Hour,
-		"is hung while sessions are re-made all the time": probe.Interval,
+		"is hung while sessions are re-made all the time": probe.RequestInterval,
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := agenttest.NewServer(t, "ns/server-0")

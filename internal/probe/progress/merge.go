@@ -6,12 +6,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// ObserveMetricsOnly returns the observation of a server without a health check, based on how the server
-// answers metrics scrapes. If the server has never sent metrics, the settings are probably wrong.
-func ObserveMetricsOnly(metrics wire.Observation) wire.Observation {
+// ObservationFromScrapes returns the probe result for a server that has no health check, based on how it
+// answers metrics scrapes. A server that is down and has never answered a scrape is reported as
+// misconfigured, because the probe's settings are probably wrong.
+func ObservationFromScrapes(metrics wire.Observation) wire.Observation {
 	o := metrics
-	o.AnswerMicros = 0 // the latency of a scrape doesn't show the latency for clients
-	if isDown(o.Result) && !o.HasAnswered {
+	o.AnswerMicros = 0 // The latency of a scrape says nothing about the latency that clients see.
+	if isRefusedOrUnreachable(o.Result) && !o.HasAnswered {
 		o.Result, o.Detail = wire.ProbeMisconfigured, missingMetricsReason(metrics)
 	}
 	return o
@@ -30,9 +31,9 @@ func Merge(health, metrics wire.Observation, work WorkStatus, now time.Time) wir
 	o := health
 	late := o.Result == wire.ProbeHung || o.Result == wire.ProbeSlow && wire.AnsweredError(o.Result, o.Detail) == ""
 	switch {
-	case isDown(o.Result):
-		// The process has ended, or the machine is unreachable. Its last metrics are out of date.
-	case work.State == WorkStalled && !isDown(metrics.Result) && metrics.Result != wire.ProbeMisconfigured:
+	case isRefusedOrUnreachable(o.Result):
+		// Keep the result of the health check: the server is down, so its last metrics are out of date.
+	case work.State == WorkStalled && !isRefusedOrUnreachable(metrics.Result) && metrics.Result != wire.ProbeMisconfigured:
 		o.Result, o.Detail, o.HasAnswered = wire.ProbeHung, work.Detail, true
 		o.Progress.State = wire.ProgressStalled
 	case (late || o.Result == wire.ProbeOK) && (metrics.Result == "" || metrics.Result == wire.ProbeOK && work.State == WorkUnknown):
@@ -47,8 +48,8 @@ func Merge(health, metrics wire.Observation, work WorkStatus, now time.Time) wir
 	return o
 }
 
-// isDown reports whether a server accepts no connections.
-func isDown(result wire.ProbeResult) bool {
+// isRefusedOrUnreachable reports whether a server accepts no connections.
+func isRefusedOrUnreachable(result wire.ProbeResult) bool {
 	return result == wire.ProbeRefused || result == wire.ProbeUnreachable
 }
 

@@ -48,11 +48,11 @@ func TestMergeCombinesHealthCheckAndMetrics(t *testing.T) {
 
 func TestServerThatNeverHadMetricsIsNotJudged(t *testing.T) {
 	refused := wire.Observation{Result: wire.ProbeRefused, Address: "10.0.0.1:9090"}
-	if o := ObserveMetricsOnly(refused); o.Result != wire.ProbeMisconfigured || !strings.Contains(o.Detail, "set servers.probe.progress.port") {
+	if o := ObservationFromScrapes(refused); o.Result != wire.ProbeMisconfigured || !strings.Contains(o.Detail, "set servers.probe.progress.port") {
 		t.Errorf("never had metrics: %+v", o)
 	}
 	refused.HasAnswered = true
-	if o := ObserveMetricsOnly(refused); o.Result != wire.ProbeRefused {
+	if o := ObservationFromScrapes(refused); o.Result != wire.ProbeRefused {
 		t.Errorf("had metrics before: %+v", o)
 	}
 }

@@ -11,10 +11,10 @@ import (
 
 func TestPresetsAreValid(t *testing.T) {
 	for name, p := range Presets {
-		if len(p.WaitingSelectors) == 0 || len(p.DoneSelectors) == 0 || p.Path != "" && p.Path[0] != '/' {
+		if len(p.WaitingWorkSelectors) == 0 || len(p.WorkDoneSelectors) == 0 || p.Path != "" && p.Path[0] != '/' {
 			t.Errorf("preset %s is incomplete: %+v", name, p)
 		}
-		for _, text := range slices.Concat(p.WaitingSelectors, p.DoneSelectors) {
+		for _, text := range slices.Concat(p.WaitingWorkSelectors, p.WorkDoneSelectors) {
 			if _, err := ParseSelector(text); err != nil {
 				t.Errorf("preset %s: %v", name, err)
 			}

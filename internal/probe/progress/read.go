@@ -12,38 +12,41 @@ import (
 )
 
 const (
-	// MaxPageBytes limits how much of a page of metrics is read.
-	MaxPageBytes = 64 << 20
+	// MaxMetricsPageBytes limits how much of a page of metrics is read.
+	MaxMetricsPageBytes = 64 << 20
 	// maxLineBytes is the longest line that is read. Longer ones are skipped.
 	maxLineBytes = 64 << 10
 )
 
-// MetricsError explains why the metrics don't show whether a server makes progress, and how to fix that. The
-// text continues a sentence about the server, such as "its metrics have no …".
+// MetricsError explains why a server's metrics don't show whether it makes progress, and how to fix that. It
+// is shown to users after the name of the server, so it refers to the server as "it", as in "its metrics have
+// no …".
 type MetricsError string
 
 func (e MetricsError) Error() string { return string(e) }
 
-// Query selects the series to read.
+// Query selects the metrics that show a server's progress: gauges of waiting requests, and counters of
+// finished work.
 type Query struct{ WaitingGauges, DoneCounters []Selector }
 
 // MetricsReading summarises the selected series of one scrape.
 type MetricsReading struct {
-	// WaitingSum is the sum of the gauges. Gauges below 0 don't count.
-	WaitingSum float64
-	// DoneSum is the sum of the counters. DoneFingerprint changes if any counter does. Unlike a sum with
-	// rounding errors, the fingerprint doesn't depend on the order of the counters.
-	DoneSum         float64
-	DoneFingerprint uint64
+	// WaitingGaugesSum is the sum of the gauges of waiting requests. Negative gauges are ignored.
+	WaitingGaugesSum float64
+	// DoneCountersSum is the sum of the counters of finished work. DoneCountersHash changes whenever any of
+	// those counters changes. Unlike the floating-point sum, the hash doesn't depend on the order of the
+	// counters.
+	DoneCountersSum  float64
+	DoneCountersHash uint64
 }
 
 // Read parses a page of metrics in the Prometheus text format or in OpenMetrics. It holds one line at a time,
 // and parses only the lines of the selected metrics. The error is a MetricsError if the user must fix
 // something.
 func (q *Query) Read(page io.Reader) (MetricsReading, error) {
-	limited := &io.LimitedReader{R: page, N: MaxPageBytes}
+	limited := &io.LimitedReader{R: page, N: MaxMetricsPageBytes}
 	lines := bufio.NewReaderSize(limited, maxLineBytes)
-	s := pageScanner{metrics: make([]selectedMetric, 0, len(q.WaitingGauges)+len(q.DoneCounters))}
+	s := metricsPageParser{metrics: make([]selectedMetric, 0, len(q.WaitingGauges)+len(q.DoneCounters))}
 	for i := range q.WaitingGauges {
 		s.metrics = append(s.metrics, selectedMetric{Selector: &q.WaitingGauges[i], isGauge: true})
 	}
@@ -62,9 +65,9 @@ func (q *Query) Read(page io.Reader) (MetricsReading, error) {
 		case !errors.Is(err, io.EOF):
 			return MetricsReading{}, err
 		case limited.N <= 0:
-			return MetricsReading{}, MetricsError(fmt.Sprintf("its metrics are longer than %d MiB: set servers.probe.progress.path to a shorter page", MaxPageBytes>>20))
+			return MetricsReading{}, MetricsError(fmt.Sprintf("its metrics are longer than %d MiB: set servers.probe.progress.path to a shorter page", MaxMetricsPageBytes>>20))
 		default:
-			return s.MetricsReading, s.checkAllFound()
+			return s.MetricsReading, s.checkAllMetricsFound()
 		}
 	}
 }
@@ -76,19 +79,19 @@ type selectedMetric struct {
 	hasTypeLine, hasSeries, hasMatchingSeries bool
 }
 
-func (m *selectedMetric) specField() string {
+func (m *selectedMetric) specFieldPath() string {
 	if m.isGauge {
 		return "servers.probe.progress.waiting"
 	}
 	return "servers.probe.progress.done"
 }
 
-type pageScanner struct {
+type metricsPageParser struct {
 	MetricsReading
 	metrics []selectedMetric
 }
 
-func (s *pageScanner) parseLine(line []byte) error {
+func (s *metricsPageParser) parseLine(line []byte) error {
 	line = bytes.TrimLeft(line, " \t")
 	if len(line) == 0 {
 		return nil
@@ -97,10 +100,10 @@ func (s *pageScanner) parseLine(line []byte) error {
 	case '#':
 		return s.parseComment(line[1:])
 	case '{':
-		// {"my.metric",code="200"} 5
+		// The metric name is quoted inside the braces, as in {"my.metric",code="200"} 5.
 		if name, ok := quotedMetricName(line[1:]); ok {
 			for i := range s.metrics {
-				if f := &s.metrics[i]; f.name == string(name) {
+				if f := &s.metrics[i]; f.metricName == string(name) {
 					s.parseSample(f, line)
 				}
 			}
@@ -109,7 +112,7 @@ func (s *pageScanner) parseLine(line []byte) error {
 	}
 	for i := range s.metrics {
 		f := &s.metrics[i]
-		if n := len(f.name); len(line) > n && line[0] == f.name[0] && string(line[:n]) == f.name && (line[n] == '{' || isBlank(line[n])) {
+		if n := len(f.metricName); len(line) > n && line[0] == f.metricName[0] && string(line[:n]) == f.metricName && (line[n] == '{' || isBlank(line[n])) {
 			s.parseSample(f, bytes.TrimLeft(line[n:], " \t"))
 		}
 	}
@@ -117,7 +120,7 @@ func (s *pageScanner) parseLine(line []byte) error {
 }
 
 // parseSample reads the labels and the value of a series. It ignores lines that aren't valid.
-func (s *pageScanner) parseSample(f *selectedMetric, line []byte) {
+func (s *metricsPageParser) parseSample(f *selectedMetric, line []byte) {
 	f.hasSeries = true
 	value := line
 	if bytes.HasPrefix(line, []byte("{")) {
@@ -150,17 +153,17 @@ func (s *pageScanner) parseSample(f *selectedMetric, line []byte) {
 	switch {
 	case math.IsNaN(v):
 	case f.isGauge:
-		s.WaitingSum += max(0, v)
+		s.WaitingGaugesSum += max(0, v)
 	case v != 0: // a new counter with the value 0 doesn't mean that work was done
-		s.DoneSum += v
-		s.DoneFingerprint += mixHash(math.Float64bits(v))
+		s.DoneCountersSum += v
+		s.DoneCountersHash += mixHash(math.Float64bits(v))
 	}
 }
 
-// parseComment checks the declared type of a selected metric. A counter can't show that requests wait,
-// because it stays above 0 forever. A gauge is accepted in place of a counter, because many exporters declare
-// counters as gauges.
-func (s *pageScanner) parseComment(line []byte) error {
+// parseComment checks the "# TYPE" line of a selected metric. It returns an error if the metric for waiting
+// requests is a counter, because a counter never returns to 0. The metric for finished work may be a gauge,
+// because many exporters declare their counters as gauges.
+func (s *metricsPageParser) parseComment(line []byte) error {
 	line = bytes.TrimLeft(line, " \t")
 	if !bytes.HasPrefix(line, []byte("TYPE")) || len(line) < 5 || !isBlank(line[4]) {
 		return nil
@@ -173,29 +176,29 @@ func (s *pageScanner) parseComment(line []byte) error {
 	name, kind := bytes.Trim(bytes.TrimSpace(line[:end]), `"`), line[end+1:]
 	for i := range s.metrics {
 		f := &s.metrics[i]
-		// In OpenMetrics, the name of a counter lacks the suffix of its series.
-		if string(name) != f.name && string(name) != strings.TrimSuffix(f.name, "_total") {
+		// OpenMetrics omits the suffix "_total" from a counter's name in the TYPE line.
+		if string(name) != f.metricName && string(name) != strings.TrimSuffix(f.metricName, "_total") {
 			continue
 		}
 		f.hasTypeLine = true
 		if f.isGauge && string(kind) == "counter" {
-			return MetricsError(fmt.Sprintf("%s is a counter, and never falls: set %s to a gauge of the requests that wait", f.name, f.specField()))
+			return MetricsError(fmt.Sprintf("%s is a counter, and never falls: set %s to a gauge of the requests that wait", f.metricName, f.specFieldPath()))
 		}
 	}
 	return nil
 }
 
-// checkAllFound returns a MetricsError if a selected metric doesn't exist. Without the metric, a working
+// checkAllMetricsFound returns a MetricsError if a selected metric doesn't exist. Without the metric, a working
 // server could look stalled. A metric that is declared but has no series yet is accepted.
-func (s *pageScanner) checkAllFound() error {
+func (s *metricsPageParser) checkAllMetricsFound() error {
 	for i := range s.metrics {
 		f := &s.metrics[i]
 		switch {
 		case f.hasMatchingSeries, f.hasTypeLine && !f.hasSeries:
 		case f.hasSeries:
-			return MetricsError(fmt.Sprintf("no series of its metrics matches %s: correct the labels in %s", f.text, f.specField()))
+			return MetricsError(fmt.Sprintf("no series of its metrics matches %s: correct the labels in %s", f.sourceText, f.specFieldPath()))
 		default:
-			return MetricsError(fmt.Sprintf("its metrics have no %s: correct %s, or wait if the server creates it with the first request", f.name, f.specField()))
+			return MetricsError(fmt.Sprintf("its metrics have no %s: correct %s, or wait if the server creates it with the first request", f.metricName, f.specFieldPath()))
 		}
 	}
 	return nil
@@ -232,7 +235,7 @@ func labelValue(labels []byte, name string) []byte {
 	}
 }
 
-// skipLabels returns what follows the closing brace.
+// skipLabels skips the labels of a series, and returns the text after their closing brace.
 func skipLabels(labels []byte) (rest []byte, ok bool) {
 	for {
 		_, _, after, more := cutLabel(labels)
@@ -248,7 +251,7 @@ func skipLabels(labels []byte) (rest []byte, ok bool) {
 type labelToken struct {
 	text         []byte
 	hasEscapes   bool
-	isMetricName bool // a quoted name without a value
+	isMetricName bool // true for a quoted name that has no value
 }
 
 func (t labelToken) unescaped() []byte {
@@ -306,7 +309,7 @@ func cutLabel(text []byte) (name, value labelToken, rest []byte, ok bool) {
 	return name, value, rest, len(rest) > 0 && rest[0] == '}'
 }
 
-// cutQuoted returns the string at the beginning of text.
+// cutQuoted splits text into the quoted string at its beginning and the rest.
 func cutQuoted(text []byte) (t labelToken, rest []byte, ok bool) {
 	if len(text) == 0 || text[0] != '"' {
 		return t, text, false
@@ -324,7 +327,8 @@ func cutQuoted(text []byte) (t labelToken, rest []byte, ok bool) {
 	return t, text, false
 }
 
-// mixHash is the finaliser of MurmurHash3. A sum of its results changes if any input does.
+// mixHash scrambles the bits of h with the finaliser of MurmurHash3. The results can be added up to get a
+// hash that doesn't depend on their order.
 func mixHash(h uint64) uint64 {
 	h = (h ^ h>>33) * 0xff51afd7ed558ccd
 	h = (h ^ h>>33) * 0xc4ceb9fe1a85ec53

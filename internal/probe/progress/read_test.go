@@ -66,8 +66,8 @@ func TestReadParsesAllMetricsFormats(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := mustParseQuery(t, c.waiting, c.done).Read(iotest.OneByteReader(strings.NewReader(c.page)))
-			if err != nil || got.WaitingSum != c.want[0] || got.DoneSum != c.want[1] {
-				t.Errorf("got %v and %v (%v), want %v", got.WaitingSum, got.DoneSum, err, c.want)
+			if err != nil || got.WaitingGaugesSum != c.want[0] || got.DoneCountersSum != c.want[1] {
+				t.Errorf("got %v and %v (%v), want %v", got.WaitingGaugesSum, got.DoneCountersSum, err, c.want)
 			}
 		})
 	}
@@ -122,7 +122,7 @@ func TestFingerprintChangesWithValuesButNotWithOrder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return r.DoneFingerprint
+		return r.DoneCountersHash
 	}
 	if read("0.1", "1e15", "0.3") != read("0.3", "0.1", "1e15") {
 		t.Error("the order of the metrics changes the fingerprint")
@@ -152,7 +152,7 @@ func TestReadNeedsLittleMemoryForLargePage(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	r, err := q.Read(bytes.NewReader(page))
 	runtime.ReadMemStats(&after)
-	if err != nil || r.DoneSum != 17 {
+	if err != nil || r.DoneCountersSum != 17 {
 		t.Fatal(r, err)
 	}
 	if used := after.TotalAlloc - before.TotalAlloc; used > 2*maxLineBytes {
@@ -199,12 +199,12 @@ func FuzzRead(f *testing.F) {
 		if family := families["queue"]; family != nil && err == nil {
 			for _, m := range family.Metric {
 				if v := metricValue(m); v > 0 {
-					want.WaitingSum += v
+					want.WaitingGaugesSum += v
 				}
 			}
 		}
-		if err == nil && (got.WaitingSum != want.WaitingSum) {
-			t.Errorf("waiting is %v, want %v", got.WaitingSum, want.WaitingSum)
+		if err == nil && (got.WaitingGaugesSum != want.WaitingGaugesSum) {
+			t.Errorf("waiting is %v, want %v", got.WaitingGaugesSum, want.WaitingGaugesSum)
 		}
 		done := 0.0
 		if family := families["served_total"]; family != nil && err == nil {
@@ -220,8 +220,8 @@ func FuzzRead(f *testing.F) {
 				}
 			}
 		}
-		if err == nil && got.DoneSum != done && !(math.IsNaN(got.DoneSum) && math.IsNaN(done)) {
-			t.Errorf("done is %v, want %v", got.DoneSum, done)
+		if err == nil && got.DoneCountersSum != done && !(math.IsNaN(got.DoneCountersSum) && math.IsNaN(done)) {
+			t.Errorf("done is %v, want %v", got.DoneCountersSum, done)
 		}
 	})
 }

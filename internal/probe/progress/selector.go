@@ -11,8 +11,8 @@ import (
 // Selector selects series of a metric by its name and labels. It is written as in PromQL, such as
 // http_requests_total{code!~"5.."}.
 type Selector struct {
-	text, name string
-	matchers   []labelMatcher
+	sourceText, metricName string
+	matchers               []labelMatcher
 }
 
 // labelMatcher compares one label. A missing label has the value "".
@@ -23,31 +23,31 @@ type labelMatcher struct {
 }
 
 // String returns the text that the Selector was parsed from.
-func (s Selector) String() string { return s.text }
+func (s Selector) String() string { return s.sourceText }
 
 // ParseSelector reads a selector.
 func ParseSelector(text string) (Selector, error) {
-	s := Selector{text: text}
+	s := Selector{sourceText: text}
 	rest := strings.TrimSpace(text)
 	if i := strings.IndexByte(rest, '{'); i >= 0 {
-		s.name, rest = strings.TrimSpace(rest[:i]), rest[i:]
+		s.metricName, rest = strings.TrimSpace(rest[:i]), rest[i:]
 	} else {
-		s.name, rest = rest, ""
+		s.metricName, rest = rest, ""
 	}
 	if rest != "" {
 		if err := s.parseMatchers(rest[1:]); err != nil {
 			return Selector{}, fmt.Errorf("%q: %w", text, err)
 		}
-	} else if strings.ContainsAny(s.name, " \t\n\"'`=},") {
+	} else if strings.ContainsAny(s.metricName, " \t\n\"'`=},") {
 		return Selector{}, fmt.Errorf("%q is no name of a metric", text)
 	}
-	if s.name == "" {
+	if s.metricName == "" {
 		return Selector{}, fmt.Errorf("%q names no metric", text)
 	}
 	return s, nil
 }
 
-// parseMatchers reads what follows the opening brace.
+// parseMatchers parses the label matchers of a selector. rest is the text after the opening brace.
 func (s *Selector) parseMatchers(rest string) error {
 	for {
 		rest = strings.TrimLeft(rest, " \t\n")
@@ -73,8 +73,8 @@ func (s *Selector) parseMatchers(rest string) error {
 		rest = strings.TrimLeft(rest, " \t\n")
 		m := labelMatcher{label: label}
 		switch {
-		case s.name == "" && (rest == "" || rest[0] == ',' || rest[0] == '}'):
-			s.name = label // {"my.metric", code="200"}
+		case s.metricName == "" && (rest == "" || rest[0] == ',' || rest[0] == '}'):
+			s.metricName = label // This is a quoted metric name, as in {"my.metric", code="200"}.
 		case len(rest) < 2:
 			return fmt.Errorf("label %s needs a value", label)
 		default:
@@ -102,7 +102,7 @@ func (s *Selector) parseMatchers(rest string) error {
 	}
 }
 
-var placeholderPattern = regexp.MustCompile("")
+var emptyRegexp = regexp.MustCompile("")
 
 // parseOperator reads one of =, !=, =~ and !~, and returns what follows it.
 func (m *labelMatcher) parseOperator(operator, rest string) (string, error) {
@@ -113,7 +113,7 @@ func (m *labelMatcher) parseOperator(operator, rest string) (string, error) {
 	}
 	m.isNegated = operator[0] == '!'
 	if strings.HasSuffix(operator, "~") {
-		m.pattern = placeholderPattern
+		m.pattern = emptyRegexp
 	}
 	return strings.TrimLeft(rest[len(operator):], " \t\n"), nil
 }
@@ -154,7 +154,7 @@ func unquote(s string) (value, rest string, err error) {
 		return "", "", errors.New("the closing quote is missing")
 	}
 	text, rest := s[:end+1], s[end+1:]
-	if quote == '\'' { // Go allows single quotes only around one character
+	if quote == '\'' { // Convert to double quotes, because strconv.Unquote allows single quotes only around one character.
 		text = `"` + strings.NewReplacer(`\'`, `'`, `\\`, `\\`, `"`, `\"`).Replace(text[1:end]) + `"`
 	}
 	if value, err = strconv.Unquote(text); err != nil {

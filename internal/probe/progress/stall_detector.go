@@ -19,7 +19,7 @@ type WorkState uint8
 
 // The states of a server's work.
 const (
-	WorkUnknown WorkState = iota // requests have waited since the first reading, and nothing else is known yet
+	WorkUnknown WorkState = iota // requests have been waiting since the first scrape, but not yet long enough to call it a stall
 	WorkIdle                     // no request waits, so the metrics are inconclusive
 	WorkBusy                     // requests wait, and work gets done
 	WorkStalled                  // requests wait, and no work was done for StallDetector.StalledAfter
@@ -28,9 +28,9 @@ const (
 // WorkStatus is the result of a StallDetector.
 type WorkStatus struct {
 	State WorkState
-	// BusyUntil is when WorkBusy expires if no newer metrics arrive.
+	// BusyUntil is the time until which the state WorkBusy is valid if no newer metrics arrive.
 	BusyUntil time.Time
-	// Detail explains WorkStalled.
+	// Detail is a message for users. It is only set if State is WorkStalled.
 	Detail string
 }
 
@@ -39,13 +39,13 @@ const (
 	// counter decreases when its process restarts. Repeated decreases mean that several processes answer in
 	// turn.
 	maxCounterResets = 4
-	// Stall detection allows a timing error of StalledAfter / toleranceDivisor. Observers scrape just when
-	// StalledAfter is over. Without this tolerance, a scrape that is a few milliseconds early would delay the
-	// detection by a whole scrape interval.
-	toleranceDivisor = 20
-	// unrelatedResetGap is how many readings must lie between two counter resets for them to count as
-	// unrelated.
-	unrelatedResetGap = 3
+	// stallTimeToleranceDivisor lets a stall be detected slightly early, by up to StalledAfter divided by
+	// this value. Scrapes are scheduled for the moment at which StalledAfter elapses. Without the tolerance,
+	// a scrape that is a few milliseconds early would delay the detection by a whole scrape interval.
+	stallTimeToleranceDivisor = 20
+	// counterResetWindowReadings is the largest number of scrapes between two counter resets for which the
+	// resets are counted together. After a longer gap, the count of resets starts again.
+	counterResetWindowReadings = 3
 )
 
 // StallDetector derives a WorkStatus from a series of readings. Set StalledAfter before the first reading.
@@ -54,41 +54,41 @@ type StallDetector struct {
 	// stalled.
 	StalledAfter time.Duration
 
-	hasReading         bool
-	hasSeenHealthy     bool // there was a time without waiting requests, or with progress
-	lastReading        MetricsReading
-	noProgressSince    time.Time // since when requests have waited without progress, accurate to within the tolerance
-	counterResets      int
-	readingsSinceReset int
+	hasReading                bool
+	hasSeenIdleOrProgress     bool
+	lastReading               MetricsReading
+	noProgressSince           time.Time // start of the period in which requests have waited without progress (approximate)
+	counterResets             int
+	readingsSinceCounterReset int
 }
 
-// Judge processes the next reading. startedAt and endedAt are the start and the end of the scrape: the values
-// are from a moment in between. The error is a MetricsError.
+// Judge processes the metrics from the next scrape, and returns whether the server is idle, busy or stalled.
+// startedAt and endedAt are the start and the end of the scrape. Any error is a MetricsError.
 func (d *StallDetector) Judge(reading MetricsReading, startedAt, endedAt time.Time) (WorkStatus, error) {
 	last, first := d.lastReading, !d.hasReading
 	d.lastReading, d.hasReading = reading, true
-	if first || reading.DoneFingerprint != last.DoneFingerprint || last.WaitingSum == 0 {
-		d.noProgressSince = timing.Latest(startedAt, endedAt.Add(-d.StalledAfter/toleranceDivisor))
+	if first || reading.DoneCountersHash != last.DoneCountersHash || last.WaitingGaugesSum == 0 {
+		d.noProgressSince = timing.Latest(startedAt, endedAt.Add(-d.StalledAfter/stallTimeToleranceDivisor))
 	}
-	if d.readingsSinceReset++; !first && reading.DoneSum < last.DoneSum {
-		if d.readingsSinceReset > unrelatedResetGap {
+	if d.readingsSinceCounterReset++; !first && reading.DoneCountersSum < last.DoneCountersSum {
+		if d.readingsSinceCounterReset > counterResetWindowReadings {
 			d.counterResets = 0
 		}
 		d.counterResets++
-		d.readingsSinceReset = 0
+		d.readingsSinceCounterReset = 0
 	}
-	d.hasSeenHealthy = d.hasSeenHealthy || reading.WaitingSum == 0 || !first && reading.DoneFingerprint != last.DoneFingerprint
-	stalled := startedAt.Sub(d.noProgressSince) >= d.StalledAfter-d.StalledAfter/toleranceDivisor
+	d.hasSeenIdleOrProgress = d.hasSeenIdleOrProgress || reading.WaitingGaugesSum == 0 || !first && reading.DoneCountersHash != last.DoneCountersHash
+	stalled := startedAt.Sub(d.noProgressSince) >= d.StalledAfter-d.StalledAfter/stallTimeToleranceDivisor
 	switch {
-	case d.counterResets >= maxCounterResets && d.readingsSinceReset <= maxCounterResets*unrelatedResetGap:
+	case d.counterResets >= maxCounterResets && d.readingsSinceCounterReset <= maxCounterResets*counterResetWindowReadings:
 		return WorkStatus{}, MetricsError("the counters of servers.probe.progress.done rise and fall, as if several processes answered in turn: let the server combine their metrics, or set servers.probe.progress.port to that of one process")
-	case reading.WaitingSum == 0:
+	case reading.WaitingGaugesSum == 0:
 		return WorkStatus{State: WorkIdle}, nil
-	case !stalled && !d.hasSeenHealthy:
+	case !stalled && !d.hasSeenIdleOrProgress:
 		return WorkStatus{}, nil
 	case !stalled:
 		return WorkStatus{State: WorkBusy, BusyUntil: d.noProgressSince.Add(d.StalledAfter)}, nil
-	case reading.DoneSum == 0:
+	case reading.DoneCountersSum == 0:
 		// The counters have never moved, so they may be the wrong ones.
 		return WorkStatus{}, MetricsError("requests wait, but the counters of servers.probe.progress.done have always been 0: set it to counters that increase while the server works")
 	}

@@ -92,7 +92,7 @@ func TestDetectorAgreesWithSimpleRule(t *testing.T) {
 			want := WorkIdle
 			if waiting > 0 {
 				first := len(all) - 1
-				for first > 0 && all[first-1].WaitingSum > 0 && all[first-1].DoneSum == done {
+				for first > 0 && all[first-1].WaitingGaugesSum > 0 && all[first-1].DoneCountersSum == done {
 					first--
 				}
 				want = WorkBusy
