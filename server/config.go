@@ -25,16 +25,17 @@ const DefaultRevalidateEvery = 30 * time.Second
 // MinWebSocketPing is the smallest allowed value of Config.WebSocketPing, other than 0.
 const MinWebSocketPing = time.Second
 
-// connectionHeadroom is how many connections are allowed by default in addition to the sessions. They are for
-// clients that haven't sent CONNECT yet.
-const connectionHeadroom = 8192
+// extraConnectionsAllowed is added to the default connection limit, to leave room for clients that have
+// connected but haven't sent CONNECT yet.
+const extraConnectionsAllowed = 8192
 
 // Config configures a heartbeat server. All addresses are host:port.
 type Config struct {
-	// Name and Namespace identify the server's pod. Incarnation identifies this process, and
-	// has no slash.
+	// Name and Namespace identify the server's pod. Incarnation is a unique ID of this run of the server
+	// process. It must not contain a slash.
 	Name, Namespace, Incarnation string
-	// Zone and Node are where the server runs. They may be empty.
+	// Zone and Node are the availability zone and the Kubernetes node in which the server runs. Both are
+	// optional.
 	Zone, Node string
 
 	// Listen and ListenTLS are the addresses for MQTT over TCP, without and with TLS. At least
@@ -44,18 +45,18 @@ type Config struct {
 	ListenWebSocket, ListenWebSocketTLS string
 	// ListenBeats and ListenBeatsTLS are the addresses for heartbeats by HTTP.
 	ListenBeats, ListenBeatsTLS string
-	// ListenBalanced, ListenBalancedWebSocket and ListenBalancedBeats are further addresses for
-	// load balancers that send PROXY protocol headers. They use TLS if ListenTLS is set, and
-	// need Options.Proxied.
+	// ListenBalanced (MQTT), ListenBalancedWebSocket and ListenBalancedBeats (HTTP) are the listen addresses
+	// for traffic from load balancers that send PROXY protocol headers. These listeners use TLS if ListenTLS
+	// is set. Each requires Options.Proxied in its entry in Listeners.
 	ListenBalanced, ListenBalancedWebSocket, ListenBalancedBeats string
-	// ListenUDP is the address for heartbeats by datagrams. Clients get the key for them over
-	// TLS only.
+	// ListenUDP is the listen address for heartbeats over UDP. A client receives the key that encrypts its
+	// datagrams only if it connects over TLS.
 	ListenUDP string
 	// TLS is needed if a listener uses TLS.
 	TLS *tls.Config
 
-	// Advertise is the address at which clients reach exactly this server; empty: ListenTLS, or
-	// else Listen.
+	// Advertise is the MQTT address at which clients reach this particular server. It defaults to ListenTLS,
+	// or to Listen if ListenTLS is empty.
 	Advertise string
 	// AdvertiseWebSocket, AdvertiseBeats and AdvertiseUDP are like Advertise, for WebSocket, HTTP and
 	// datagrams. AdvertiseWebSocket defaults to Advertise. The other two default to the host of Advertise
@@ -66,9 +67,9 @@ type Config struct {
 	// https://app.example.com, or "*" for all. An empty list allows only the server's own origin. nil allows
 	// only the server's own origin for HTTP, and all origins for WebSocket.
 	AllowedOrigins []string
-	// WebSocketPing is the time between two pings of a WebSocket client, which is disconnected
-	// if it doesn't answer. The answers aren't heartbeats, because a browser sends them even if
-	// its page hangs; 0: no pings.
+	// WebSocketPing is how often the server pings each WebSocket client, or 0 to disable pings. A client that
+	// doesn't reply is disconnected. The replies don't count as heartbeats, because a browser sends them even
+	// if its page hangs.
 	WebSocketPing time.Duration
 
 	// Listeners holds the options of individual listeners.
@@ -76,42 +77,44 @@ type Config struct {
 	// ConnectionsPerAddress limits the connections of one client address, over all listeners;
 	// 0: no limit. For IPv6 it applies to a /64 network. Clients behind NAT share an address.
 	ConnectionsPerAddress int
-	// MaxConnections limits all connections; 0: 1.25 times Capacity, plus 8192.
+	// MaxConnections limits the total number of connections. It defaults to 1.25 times Capacity, plus 8192.
 	MaxConnections int
 	// SessionsPerPresence limits the sessions of one Presence on this server; 0: no limit.
 	SessionsPerPresence int
-	// Loops is the number of event loops for each MQTT listener (plain TCP and TLS), on Linux; 0: one for
-	// every two processors. If it is negative, each connection has a goroutine.
+	// Loops is the number of event loops for each MQTT listener (plain TCP and TLS) on Linux. It defaults to
+	// one loop for every two processors. If it is negative, each connection gets a goroutine instead.
 	Loops int
 	// Capacity is how many sessions the server is meant to have. Beyond 1.25 times as many it
 	// refuses new clients.
 	Capacity int
-	// ConnectRate is how many clients may connect per second; 0: 2000. ConnectBurst is how many may connect
-	// at once; 0: as many as in a second. Further clients are refused with a retry time.
+	// ConnectRate is how many clients may connect per second, 2000 by default. ConnectBurst is how many may
+	// connect at once, and defaults to ConnectRate. Clients over the limit are refused and told when to
+	// retry.
 	ConnectRate  float64
 	ConnectBurst int
 
 	// DrainFor is how long the server may take to send its clients to other servers when it
 	// shuts down; 0: it disconnects them at once.
 	DrainFor time.Duration
-	// DrainRate is how many clients per second the server redirects when it shuts down; 0: 500. The server
-	// raises the rate if DrainFor would be too short, and lowers it if the drain would take less than ten
-	// seconds.
+	// DrainRate is how many clients per second the server redirects when it shuts down, 500 by default. The
+	// server raises the rate if it could not finish within DrainFor, and lowers the rate if the drain would
+	// take less than ten seconds.
 	DrainRate float64
 
-	// Store, Presences and Authenticator are required. Authenticate may block.
+	// Store, Presences and Authenticator are required. The Authenticator is allowed to block.
 	Store         *store.Store
 	Presences     Presences
 	Authenticator auth.Authenticator
 	// RevalidateEvery is how often the rights of connected clients are checked, if
 	// Authenticator is a Revalidator; 0: DefaultRevalidateEvery.
 	RevalidateEvery time.Duration
-	// Observes is the boot ID (Boot) of the fallback observer that runs beside the server; 0: there is none.
+	// Observes is the boot ID of the fallback observer that runs beside this server and probes other servers,
+	// or 0 if there is none.
 	Observes int64
 
-	// GapAfter is how long this process may be paused before the pause counts as a gap, after which earlier
-	// packets no longer prove that their clients are connected; 0: session.GapAfter. Tests on a busy machine
-	// need more.
+	// GapAfter is the longest pause of this process that the server ignores. After a longer pause, packets
+	// that arrived earlier no longer prove that their clients are connected. It defaults to session.GapAfter.
+	// Tests on a busy machine need a higher value.
 	GapAfter time.Duration
 	// Faults injects delays, for demonstrations and tests; nil: none.
 	Faults *transport.Faults
@@ -169,7 +172,7 @@ func (c *Config) validate() error {
 	case c.Store == nil, c.Presences == nil, c.Authenticator == nil, c.Logger == nil:
 		return errors.New("server: Store, Presences, Authenticator and Logger are needed")
 	}
-	c.MaxConnections = cmp.Or(c.MaxConnections, c.Capacity+c.Capacity/4+connectionHeadroom)
+	c.MaxConnections = cmp.Or(c.MaxConnections, c.Capacity+c.Capacity/4+extraConnectionsAllowed)
 	c.RevalidateEvery = cmp.Or(c.RevalidateEvery, DefaultRevalidateEvery)
 	c.ConnectRate = cmp.Or(c.ConnectRate, 2000)
 	c.DrainRate = cmp.Or(c.DrainRate, 500)
@@ -177,7 +180,7 @@ func (c *Config) validate() error {
 	return transport.Validate(c.Listeners, c.listenAddress)
 }
 
-// listenAddress returns the configured address of a listener; empty: the listener is off.
+// listenAddress returns the configured address of a listener, or an empty string if the listener is disabled.
 func (c *Config) listenAddress(name transport.Listener) string {
 	return map[transport.Listener]string{
 		transport.Plain: c.Listen, transport.TLS: c.ListenTLS, transport.Balanced: c.ListenBalanced,

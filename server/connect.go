@@ -25,29 +25,30 @@ import (
 const (
 	// authenticationTimeout limits the time for checking a credential.
 	authenticationTimeout = 5 * time.Second
-	// receiveMaximum is how many PUBLISH packets of a client may wait for their PUBACK.
-	receiveMaximum = 8
+	// maxUnackedClientPublishes is how many PUBLISH packets a client may send before it must wait for a
+	// PUBACK. It is the server's MQTT Receive Maximum.
+	maxUnackedClientPublishes = 8
 )
 
 // handleConnect handles CONNECT, a client's first packet, in three steps:
 //
 //  1. precheckConnect runs the checks that need no I/O.
-//  2. authenticateOrRefund checks the credential, which may take a while.
+//  2. authenticateOrRefundRateLimit checks the credential, which may take a while.
 //  3. finishConnect checks whether the server has room, starts the session and answers.
 func (p *clientPeer) handleConnect(frame []byte, m transport.ReadInfo) {
 	c, err := mqtt.ParseConnect(frame)
-	p.version, p.maxOutgoingBytes, p.omitProblemInfo = c.Version, c.MaximumPacketSize, c.NoProblemInfo
+	p.mqttVersion, p.maxOutgoingPacketBytes, p.omitReasonStrings = c.Version, c.MaximumPacketSize, c.NoProblemInfo
 	if err != nil {
 		p.refuseInvalidConnect(err)
 		return
 	}
-	p.ensureExtras().connecting = pendingConnect{key: record.SessionKey{Client: c.ClientID}, canBeViewer: true}
+	p.ensureOptionalState().pendingConnect = pendingConnect{key: record.SessionKey{Client: c.ClientID}, canSubscribe: true}
 	if r := p.precheckConnect(c); r != nil {
 		p.refuse(*r)
 		return
 	}
-	if p.server.authenticatesInline {
-		p.finishConnect(c, m, p.authenticateOrRefund(c))
+	if p.server.isAuthNonBlocking {
+		p.finishConnect(c, m, p.authenticateOrRefundRateLimit(c))
 		return
 	}
 	p.authenticateAsync(c, m)
@@ -58,12 +59,12 @@ func (p *clientPeer) authenticateAsync(c mqtt.Connect, m transport.ReadInfo) {
 	c.Password = bytes.Clone(c.Password) // the read buffer is reused for the next read
 	p.isAuthenticating = true
 	var r *refusal
-	p.link.Aside(func() { r = p.authenticateOrRefund(c) }, func() {
+	p.link.Aside(func() { r = p.authenticateOrRefundRateLimit(c) }, func() {
 		p.isAuthenticating = false
 		if p.isClosing.Load() {
 			return
 		}
-		ownsBuffer := p.outBuffer == nil // if a buffer exists, Feed is still running and flushes it
+		ownsBuffer := p.outBuffer == nil // if outBuffer is already set, Feed is still running and will flush it
 		if ownsBuffer {
 			p.outBuffer = outBufferPool.Get().(*[]byte)
 		}
@@ -83,8 +84,8 @@ func (p *clientPeer) refuseInvalidConnect(err error) {
 	p.refuseInvalidPacket(nil, err)
 }
 
-// precheckConnect runs the checks that need no I/O. Their results don't reveal to an unauthenticated client
-// whether another client has a session.
+// precheckConnect runs the checks of a CONNECT packet that need no I/O. They run before authentication, so
+// they must not reveal whether another client has a session.
 func (p *clientPeer) precheckConnect(c mqtt.Connect) *refusal {
 	if r := p.checkConnectionLimit(); r != nil {
 		return r
@@ -92,8 +93,8 @@ func (p *clientPeer) precheckConnect(c mqtt.Connect) *refusal {
 	if r := p.validateConnect(c); r != nil {
 		return r
 	}
-	p.isProbeOrViewer = userProperty(c.UserProperties, wire.PropProbe) == "1"
-	return p.checkConnectRate(p.isProbeOrViewer)
+	p.isProbeOrSubscribeOnly = userProperty(c.UserProperties, wire.PropProbe) == "1"
+	return p.checkConnectRate(p.isProbeOrSubscribeOnly)
 }
 
 // checkConnectionLimit refuses a connection that exceeds the limit of its address or its listener.
@@ -106,7 +107,7 @@ func (p *clientPeer) checkConnectionLimit() *refusal {
 	if limit == refusals.Listener {
 		detail = "this listener has too many connections: try another server"
 	}
-	return &refusal{cause: limit, reasonCode: mqtt.QuotaExceeded, detail: detail, retryAfter: 5 * time.Second, serverHints: p.server.directory.hints()}
+	return &refusal{cause: limit, reasonCode: mqtt.QuotaExceeded, detail: detail, retryAfter: 5 * time.Second, serverHints: p.server.serverDirectory.mqttServerHints()}
 }
 
 // checkConnectRate refuses a client if too many connect at once.
@@ -115,7 +116,7 @@ func (p *clientPeer) checkConnectRate(probe bool) *refusal {
 	if ok {
 		return nil
 	}
-	return &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerBusy, detail: "too many clients connect at once: wait, and try again", retryAfter: wait, serverHints: p.server.directory.hints()}
+	return &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerBusy, detail: "too many clients connect at once: wait, and try again", retryAfter: wait, serverHints: p.server.serverDirectory.mqttServerHints()}
 }
 
 // validateConnect checks the client's ID, Presence, network, region and will.
@@ -130,7 +131,7 @@ func (p *clientPeer) validateConnect(c mqtt.Connect) *refusal {
 	if err != nil {
 		return &refusal{cause: refusals.UserName, reasonCode: mqtt.BadUserNameOrPassword, detail: err.Error()}
 	}
-	p.extras.connecting.key.Namespace, p.extras.connecting.key.Presence = namespace, presence
+	p.optionalState.pendingConnect.key.Namespace, p.optionalState.pendingConnect.key.Presence = namespace, presence
 	if !p.server.hasSyncedPresences() {
 		return &refusal{cause: refusals.Starting, reasonCode: mqtt.ServerUnavailable, detail: "the server has just started: try again in a second", retryAfter: time.Second}
 	}
@@ -147,29 +148,29 @@ func (p *clientPeer) validateConnect(c mqtt.Connect) *refusal {
 	if !wire.ValidLocation(network) || !wire.ValidLocation(region) {
 		return invalidLocationRefusal
 	}
-	p.presenceRules = p.server.internedRules.Of(found.At(network, region))
+	p.presenceRules = p.server.presenceRulesCache.Of(found.At(network, region))
 	if c.Will != nil && c.ClientID != "" {
 		return p.validateWill(c)
 	}
 	return nil
 }
 
-// validateWill checks a client's will. The server publishes a will on the client's own presence topic and
-// doesn't retain it. It drops a will for another topic.
+// validateWill checks a client's MQTT will message. The server publishes a will only on the client's own
+// presence topic, without retaining it. A will for any other topic is ignored.
 func (p *clientPeer) validateWill(c mqtt.Connect) *refusal {
-	e := &p.extras.connecting
+	e := &p.optionalState.pendingConnect
 	topic := wire.PresenceTopic(e.key.Namespace, e.key.Presence, e.key.Client)
 	unescapedTopic := wire.TopicPresence + e.key.Namespace + "/" + e.key.Presence + "/" + e.key.Client
 	switch {
 	case c.Will.Topic != topic && c.Will.Topic != unescapedTopic:
-		e.hasForeignWillTopic = true
+		e.hasUnsupportedWillTopic = true
 		return nil
 	case len(c.Will.Payload) > wire.MaxWillBytes:
 		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecific, detail: fmt.Sprintf("the will has %d bytes, and %d are allowed: shorten it", len(c.Will.Payload), wire.MaxWillBytes)}
 	case c.Will.HasMessageProperties:
 		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecific, detail: "the will has properties that the server can't publish: leave out all but the delay"}
 	}
-	e.will = append([]byte{}, c.Will.Payload...) // copied because the read buffer is reused; never nil, because nil means no will
+	e.willPayload = append([]byte{}, c.Will.Payload...) // copy the payload, because the read buffer is reused; the copy is non-nil even if empty, because nil means no will
 	return nil
 }
 
@@ -181,12 +182,12 @@ func describeInstallation(p presences.Presence) string {
 	return "the installation of Rollcall in namespace " + p.Installation
 }
 
-// authenticateOrRefund authenticates a client that the connectLimiter has counted. If the client's credential
-// or rights are refused, the client no longer counts toward the connect rate.
-func (p *clientPeer) authenticateOrRefund(c mqtt.Connect) *refusal {
+// authenticateOrRefundRateLimit authenticates a client. If the client is refused for its credential or its
+// rights, the token that it took from the connect rate limiter is given back.
+func (p *clientPeer) authenticateOrRefundRateLimit(c mqtt.Connect) *refusal {
 	r := p.authenticate(c)
 	if r != nil && r.cause != refusals.Starting {
-		p.server.connectLimiter.refundToken(p.isProbeOrViewer)
+		p.server.connectLimiter.refundToken(p.isProbeOrSubscribeOnly)
 	}
 	return r
 }
@@ -194,12 +195,12 @@ func (p *clientPeer) authenticateOrRefund(c mqtt.Connect) *refusal {
 // authenticate checks the client's credential and its right to connect.
 func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
 	ctx := p.server.serverContext()
-	if !p.server.authenticatesInline {
+	if !p.server.isAuthNonBlocking {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, authenticationTimeout)
 		defer cancel()
 	}
-	e := &p.extras.connecting
+	e := &p.optionalState.pendingConnect
 	principal, err := p.server.cfg.Authenticator.Authenticate(ctx, auth.Credentials{
 		Namespace: e.key.Namespace, Presence: e.key.Presence, ClientID: c.ClientID, Kind: p.presenceRules.Kind,
 		Password: c.Password, Remote: p.link.Remote, Certificate: certificate.VerifiedClientCert(p.server.cfg.TLS, p.link.TLS()),
@@ -212,21 +213,21 @@ func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
 		}
 		return &refusal{cause: refusals.Credentials, reasonCode: mqtt.BadUserNameOrPassword, detail: detail}
 	case err != nil:
-		if log := p.server.refusals.Warner(refusals.Starting, ""); log != nil {
+		if log := p.server.refusalLog.Warner(refusals.Starting, ""); log != nil {
 			log.Warn("Clients can't be authenticated now", "error", err)
 		}
 		return &refusal{cause: refusals.Starting, reasonCode: mqtt.ServerUnavailable, detail: "the server can't check credentials now: try again in a second", retryAfter: time.Second}
 	}
 	e.principal = principal
-	if p.presenceRules.Kind == presences.Servers && !p.isProbeOrViewer {
+	if p.presenceRules.Kind == presences.Servers && !p.isProbeOrSubscribeOnly {
 		return &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: fmt.Sprintf(
 			"the members of Presence %s are servers, which don't connect: use a Presence of clients", p.presenceName())}
 	}
-	if isViewer, r := p.tryBecomeViewer(c); isViewer || r != nil {
+	if isViewer, r := p.tryAdmitAsSubscribeOnly(c); isViewer || r != nil {
 		return r
 	}
 	needed := auth.Connect
-	if p.isProbeOrViewer {
+	if p.isProbeOrSubscribeOnly {
 		needed |= auth.Report
 	}
 	if !principal.Rights.Has(needed) {
@@ -243,9 +244,9 @@ func (p *clientPeer) authenticate(c mqtt.Connect) *refusal {
 // failed, and otherwise nil.
 func (p *clientPeer) finishConnect(c mqtt.Connect, m transport.ReadInfo, r *refusal) {
 	switch requested := time.Duration(c.KeepAlive) * time.Second; {
-	case r != nil || p.isProbeOrViewer:
-	case p.isViewer:
-		r = p.server.checkViewerAdmission(p, requested)
+	case r != nil || p.isProbeOrSubscribeOnly:
+	case p.isSubscribeOnly:
+		r = p.server.checkSubscriberAdmission(p, requested)
 	default:
 		if r = p.server.checkNotDraining(p, requested); r == nil {
 			r = p.server.checkCapacity(p)
@@ -259,12 +260,12 @@ func (p *clientPeer) finishConnect(c mqtt.Connect, m transport.ReadInfo, r *refu
 	}
 	p.flushConnack()
 	if p.server.isDisconnectingAll.Load() {
-		p.sendAndClose(nil) // the server is shutting down, and disconnectAll has missed this session
+		p.sendAndClose(nil) // the server is shutting down, and this session started too late for disconnectAll to close it
 	}
 }
 
-// checkNotDraining refuses a client if the server is shutting down or is being drained. During a drain, it
-// admits a client that no other server has accepted.
+// checkNotDraining refuses a client if the server is shutting down or is being drained. As an exception, a
+// draining server admits a redirected client that has come back because no other server accepted it.
 func (s *Server) checkNotDraining(p *clientPeer, requested time.Duration) *refusal {
 	if r := s.checkNotShuttingDown(); r != nil {
 		return r
@@ -273,25 +274,25 @@ func (s *Server) checkNotDraining(p *clientPeer, requested time.Duration) *refus
 	if !ok {
 		return nil
 	}
-	if s.drain.Stranded(time.Now(), p.extras.connecting.key, p.presenceRules.Lease(p.presenceRules.Interval(requested, false))) {
-		s.metrics.strandedClients.Inc()
+	if s.drain.Stranded(time.Now(), p.optionalState.pendingConnect.key, p.presenceRules.Lease(p.presenceRules.Interval(requested, false))) {
+		s.metrics.readmittedDuringDrain.Inc()
 		p.logDebug("Client is accepted during a drain, because no other server has accepted it")
 		return nil
 	}
-	r := &refusal{cause: refusals.Draining, reasonCode: mqtt.UseAnotherServer, detail: "this server is being drained: use another one", serverHints: s.directory.hints()}
+	r := &refusal{cause: refusals.Draining, reasonCode: mqtt.UseAnotherServer, detail: "this server is being drained: use another one", serverHints: s.serverDirectory.mqttServerHints()}
 	if t.Address != "" {
-		r.serverReference, r.serverHints = t.Address, withAddressFirst(t.Address, r.serverHints)
+		r.redirectAddress, r.serverHints = t.Address, moveAddressToFront(t.Address, r.serverHints)
 	} else if len(r.serverHints) > 0 {
-		r.serverReference = r.serverHints[0].Address
+		r.redirectAddress = r.serverHints[0].Address
 	}
 	return r
 }
 
 // checkCapacity refuses a client if the server has no room for it.
 func (s *Server) checkCapacity(p *clientPeer) *refusal {
-	key := p.extras.connecting.key
-	// Only new clients are limited here. Agents are exempt: there are few of them, and the controller needs
-	// them.
+	key := p.optionalState.pendingConnect.key
+	// These limits apply only to ordinary clients that have no session yet. Node agents are exempt, because
+	// there are few of them and the controller depends on them.
 	if p.presenceRules.Kind == presences.Clients && !s.sessions.Has(s.sessionClassOf(key), key.Client) {
 		if wait := s.drain.RetryAfter(rand.Float64()); wait > 0 {
 			return &refusal{cause: refusals.Shedding, reasonCode: mqtt.QuotaExceeded, detail: "all servers are overloaded: wait, and try again", retryAfter: wait}
@@ -299,12 +300,12 @@ func (s *Server) checkCapacity(p *clientPeer) *refusal {
 		if limit := s.cfg.SessionsPerPresence; limit > 0 && s.sessionClassOf(key).Live() >= limit {
 			return &refusal{
 				cause: refusals.PresenceFull, reasonCode: mqtt.QuotaExceeded, detail: "the Presence has reached its limit of sessions on this server: try another one",
-				retryAfter: 5 * time.Second, serverHints: s.directory.hints(),
+				retryAfter: 5 * time.Second, serverHints: s.serverDirectory.mqttServerHints(),
 			}
 		}
 	}
-	if s.recorder.IsQueueFull() {
-		return &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerBusy, detail: "the server is behind with writing to etcd: try another one", retryAfter: time.Second, serverHints: s.directory.hints()}
+	if s.sessionRecorder.IsQueueFull() {
+		return &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerBusy, detail: "the server is behind with writing to etcd: try another one", retryAfter: time.Second, serverHints: s.serverDirectory.mqttServerHints()}
 	}
 	return s.checkSessionLimit(s.sessions.Live())
 }
@@ -313,21 +314,22 @@ func (s *Server) checkSessionLimit(sessions int) *refusal {
 	if sessions < s.cfg.Capacity+s.cfg.Capacity/4 {
 		return nil
 	}
-	return &refusal{cause: refusals.Full, reasonCode: mqtt.QuotaExceeded, detail: "the server is full: try another one", retryAfter: 5 * time.Second, serverHints: s.directory.hints()}
+	return &refusal{cause: refusals.Full, reasonCode: mqtt.QuotaExceeded, detail: "the server is full: try another one", retryAfter: 5 * time.Second, serverHints: s.serverDirectory.mqttServerHints()}
 }
 
-// startSession starts the session, or continues it on this connection, and appends CONNACK to the output.
+// startSession starts the client's session, or moves its existing session to this connection, and appends
+// CONNACK to the output buffer.
 func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal {
-	s, e := p.server, p.extras.connecting
+	s, e := p.server, p.optionalState.pendingConnect
 	requested, tick, now := time.Duration(c.KeepAlive)*time.Second, s.clock.Stamp().Tick, time.Now()
 	interval, lease, tcpKeepAlive := p.negotiateLease(requested, tick)
-	class := s.sessions.Class(e.key.Namespace, e.key.Presence, p.isProbeOrViewer)
-	if p.isViewer {
-		p.isProbeOrViewer, class = true, s.sessions.Viewers(e.key.Namespace, e.key.Presence)
+	class := s.sessions.Class(e.key.Namespace, e.key.Presence, p.isProbeOrSubscribeOnly)
+	if p.isSubscribeOnly {
+		p.isProbeOrSubscribeOnly, class = true, s.sessions.Viewers(e.key.Namespace, e.key.Presence)
 	}
 	p.rights = e.principal.Rights
 	p.writeMu.Lock()
-	p.deferredSend = func() {}
+	p.sendAfterConnack = func() {}
 	p.writeMu.Unlock()
 	byDatagram := p.canUseDatagrams(c)
 	attached, err := s.sessions.Attach(session.Arrival[clientPeer]{
@@ -335,69 +337,70 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal
 		Link: p, Now: tick, WallClock: now.UnixMilli(), Datagrams: byDatagram,
 	})
 	if err != nil {
-		p.flushConnack() // no other goroutine knows this peer yet
-		return otherPrincipalRefusal
+		p.flushConnack() // nothing can be waiting for CONNACK, because no other goroutine has seen this peer yet
+		return clientIDInUseRefusal
 	}
-	p.isUnproven = attached.New && !m.Trusted
-	p.session, p.arrivalNumber = attached.Session, attached.Arrival
-	p.releaseExtras()
+	p.connectMayBeStale = attached.New && !m.Trusted
+	p.session, p.connectSequence = attached.Session, attached.Arrival
+	p.releaseOptionalState()
 	if n := c.ReceiveMaximum; n > 0 && n < maxInFlightMessages {
-		p.ensureExtras().receiveMaximum = n
+		p.ensureOptionalState().clientReceiveMaximum = n
 	}
 	if tcpKeepAlive != nil {
-		p.ensureExtras().tcpKeepAlive = tcpKeepAlive
+		p.ensureOptionalState().tcpKeepAlive = tcpKeepAlive
 		s.startTCPKeepAlive(tcpKeepAlive)
 	}
 	if attached.Before != nil {
-		s.noteLocalTakeover(attached.Before, p)
+		s.trackLocalTakeover(attached.Before, p)
 		attached.Before.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.SessionTakenOver})
 	}
-	if !p.isProbeOrViewer {
-		s.recorder.RecordOnline(recorder.ConnectEvent{
-			Key: e.key, ArrivalNumber: attached.Arrival, ProvenRevision: m.Proof(), GapCount: m.Stamp.Gaps, LeaveReason: leaveReason(c.UserProperties), IsAgent: p.rights.Has(auth.Report),
-			Session: record.Session{Principal: e.principal.Name, Since: attached.Began, Interval: interval.Milliseconds(), Will: e.will},
+	if !p.isProbeOrSubscribeOnly {
+		s.sessionRecorder.RecordOnline(recorder.ConnectEvent{
+			Key: e.key, ArrivalNumber: attached.Arrival, ProvenRevision: m.Proof(), GapCount: m.Stamp.Gaps, LeaveReason: leaveReasonFromProperties(c.UserProperties), IsAgent: p.rights.Has(auth.Report),
+			Session: record.Session{Principal: e.principal.Name, Since: attached.Began, Interval: interval.Milliseconds(), Will: e.willPayload},
 		})
 		s.recordOfflineIfEnded(e.key, attached, now)
 	}
-	p.logDebug("Client connected", "presence", class, "probe", p.isProbeOrViewer, "viewer", p.isViewer, "resumed", !attached.New)
-	if e.hasForeignWillTopic {
-		p.noteDroppedMessage(c.Will.Topic, refusal{cause: refusals.Will, detail: "a will is published on its client's own topic only, which is " +
+	p.logDebug("Client connected", "presence", class, "probe", p.isProbeOrSubscribeOnly, "viewer", p.isSubscribeOnly, "resumed", !attached.New)
+	if e.hasUnsupportedWillTopic {
+		p.logDroppedMessage(c.Will.Topic, refusal{cause: refusals.Will, detail: "a will is published on its client's own topic only, which is " +
 			wire.PresenceTopic(e.key.Namespace, e.key.Presence, e.key.Client)})
 	}
 	connack := mqtt.Connack{
-		Version: p.version, Reason: mqtt.Success,
+		Version: p.mqttVersion, Reason: mqtt.Success,
 		KeepAlive: uint16(interval / time.Second), HasKeepAlive: interval != requested,
-		NoSessionExpiry: c.SessionExpiry > 0, MaximumPacketSize: uint32(p.maxIncomingBytes()), ReceiveMaximum: receiveMaximum,
+		NoSessionExpiry: c.SessionExpiry > 0, MaximumPacketSize: uint32(p.maxIncomingPacketBytes()), ReceiveMaximum: maxUnackedClientPublishes,
 	}
-	if p.version == mqtt.V5 { // versions before MQTT 5 have no user properties
+	if p.mqttVersion == mqtt.V5 { // versions before MQTT 5 have no user properties
 		connack.UserProperties = append([]mqtt.UserProperty{
-			{Name: wire.PropServer, Value: s.name}, {Name: wire.PropIncarnation, Value: s.cfg.Incarnation},
-		}, refusal{serverHints: p.reachableServers(s.directory.hints())}.userProperties()...)
+			{Name: wire.PropServer, Value: s.namespacedName}, {Name: wire.PropIncarnation, Value: s.cfg.Incarnation},
+		}, refusal{serverHints: p.reachableServers(s.serverDirectory.mqttServerHints())}.userProperties()...)
 	}
 	if c.ClientID == "" {
 		connack.AssignedClientID = e.key.Client
 	}
-	if p.presenceRules.MaxSkew > 0 && p.presenceRules.Kind == presences.Clients && !p.isProbeOrViewer {
+	if p.presenceRules.MaxSkew > 0 && p.presenceRules.Kind == presences.Clients && !p.isProbeOrSubscribeOnly {
 		var secret string
-		p.ensureExtras().verifier, secret = newSignatureVerifier()
+		p.ensureOptionalState().signatureVerifier, secret = newSignatureVerifier()
 		connack.UserProperties = append(connack.UserProperties, mqtt.UserProperty{Name: wire.PropHeartbeatKey, Value: secret})
 	}
 	if byDatagram {
-		connack.UserProperties = append(connack.UserProperties, s.datagrams.keyGrantProperty(attached.Place, attached.Arrival, tick))
+		connack.UserProperties = append(connack.UserProperties, s.udpHandler.sessionKeyUserProperty(attached.Place, attached.Arrival, tick))
 	}
-	*p.outBuffer = connack.Append(*p.outBuffer, p.maxOutgoingBytes)
+	*p.outBuffer = connack.Append(*p.outBuffer, p.maxOutgoingPacketBytes)
 	return nil
 }
 
-// recordOfflineIfEnded records a client as offline if its session ended before it was recorded as online.
+// recordOfflineIfEnded records a client as offline if its new session has already ended. This covers the race
+// in which a session ends before the server has recorded it as online.
 func (s *Server) recordOfflineIfEnded(key record.SessionKey, a session.Attached[clientPeer], now time.Time) {
 	if !s.sessions.Holds(a.Session, a.Arrival) {
-		s.recorder.RecordOffline(key, a.Arrival, now, now)
+		s.sessionRecorder.RecordOffline(key, a.Arrival, now, now)
 	}
 }
 
-// otherPrincipalRefusal refuses a client whose ID has a session of another credential.
-var otherPrincipalRefusal = &refusal{
+// clientIDInUseRefusal refuses a client whose client ID is already in use by a different principal.
+var clientIDInUseRefusal = &refusal{
 	cause: refusals.Principal, reasonCode: mqtt.NotAuthorized, detail: "another credential is connected with this client ID: give each client its own ID",
 }
 
@@ -410,14 +413,16 @@ func userProperty(users []mqtt.UserProperty, name string) string {
 	return ""
 }
 
-// leaveReason returns the client's reason for leaving its last server, or an empty string.
-func leaveReason(users []mqtt.UserProperty) string {
+// leaveReasonFromProperties returns the reason why the client left its previous server, as given in the user
+// properties of CONNECT, or an empty string.
+func leaveReasonFromProperties(users []mqtt.UserProperty) string {
 	_, reason, _ := strings.Cut(userProperty(users, wire.PropLeftServer), " ")
 	return reason
 }
 
-// withAddressFirst returns the server list with an address moved or added to its front.
-func withAddressFirst(address string, l []wire.ServerHint) []wire.ServerHint {
+// moveAddressToFront returns a copy of the server list that begins with the given address. The address is
+// added if the list lacks it.
+func moveAddressToFront(address string, l []wire.ServerHint) []wire.ServerHint {
 	out := []wire.ServerHint{{Address: address}}
 	for _, h := range l {
 		if h.Address == address {

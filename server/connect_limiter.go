@@ -8,7 +8,8 @@ import (
 const (
 	// maxRetryAfter limits how long a refused client is asked to wait.
 	maxRetryAfter = 30 * time.Second
-	// Agents' probes have a separate connect rate limit, so that they can connect to a busy server.
+	// The connections with which node agents probe this server have their own connect rate limit, so that
+	// agents can still probe a server that is busy with clients.
 	probeConnectRate, probeConnectBurst = 100, 200
 )
 
@@ -17,8 +18,8 @@ const (
 type connectLimiter struct {
 	mu                        sync.Mutex
 	clientBucket, probeBucket tokenBucket
-	// lastRetrySlot is the latest retry time that was given to a refused client.
-	lastRetrySlot time.Time
+	// latestAssignedRetryAt is the latest retry time that was given to a refused client.
+	latestAssignedRetryAt time.Time
 }
 
 // tokenBucket gains rate tokens per second, and holds at most burst tokens.
@@ -65,19 +66,19 @@ func (a *connectLimiter) admit(now time.Time, probe bool) (wait time.Duration, o
 	if probe {
 		return time.Second, false
 	}
-	if a.lastRetrySlot.Before(now) {
-		a.lastRetrySlot = now
+	if a.latestAssignedRetryAt.Before(now) {
+		a.latestAssignedRetryAt = now
 	}
-	a.lastRetrySlot = a.lastRetrySlot.Add(time.Duration(float64(time.Second) / a.clientBucket.rate))
-	if a.lastRetrySlot.After(now.Add(maxRetryAfter)) {
-		a.lastRetrySlot = now.Add(maxRetryAfter / 2) // wrap around: later clients share retry times with earlier clients
+	a.latestAssignedRetryAt = a.latestAssignedRetryAt.Add(time.Duration(float64(time.Second) / a.clientBucket.rate))
+	if a.latestAssignedRetryAt.After(now.Add(maxRetryAfter)) {
+		a.latestAssignedRetryAt = now.Add(maxRetryAfter / 2) // the wait would exceed maxRetryAfter, so reuse retry times that earlier clients were given
 	}
-	return a.lastRetrySlot.Sub(now), false
+	return a.latestAssignedRetryAt.Sub(now), false
 }
 
-// refundToken returns the token that admit took for a client with wrong credentials. The server checks
-// credentials after admit, because that takes CPU time. But clients with wrong credentials must not keep
-// other clients out.
+// refundToken gives back the rate limit token of a client whose credentials were rejected, so that such
+// clients can't use up the limit and keep valid clients out. The token is taken before authentication,
+// because authentication costs CPU time.
 func (a *connectLimiter) refundToken(probe bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

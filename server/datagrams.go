@@ -21,20 +21,20 @@ import (
 	"github.com/rollcall-dev/rollcall/server/vitals"
 )
 
-// maxDatagramSkew is how far the timestamp in a datagram may differ from the server's time. The difference is
+// maxDatagramClockSkew is how far the timestamp in a datagram may differ from the server's time. The difference is
 // normally smaller, because a client derives its timestamp from the time in the server's last response.
-const maxDatagramSkew = 30 * time.Second
+const maxDatagramClockSkew = 30 * time.Second
 
 // datagramHandler handles heartbeats over UDP: it decrypts a datagram, finds its session, and answers.
 type datagramHandler struct {
 	server            *Server
 	socket            *transport.UDP
 	advertisedAddress string
-	sealer            *datagram.ServerCipher
-	forgeries         forgeryLimiter
-	// intervalChanges limits how often clients may change their heartbeat interval, because each change is
-	// written to the store.
-	intervalChanges tokenBucket
+	cipher            *datagram.ServerCipher
+	forgeryLimiter    forgedDatagramLimiter
+	// intervalChangeLimiter limits how often clients may change their heartbeat interval, because each change
+	// causes a write to the store.
+	intervalChangeLimiter tokenBucket
 }
 
 func newDatagramHandler(s *Server) (*datagramHandler, error) {
@@ -42,10 +42,10 @@ func newDatagramHandler(s *Server) (*datagramHandler, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &datagramHandler{server: s, socket: socket, forgeries: forgeryLimiter{seed: maphash.MakeSeed()}, intervalChanges: tokenBucket{rate: s.cfg.ConnectRate, burst: float64(s.cfg.ConnectBurst)}}
+	d := &datagramHandler{server: s, socket: socket, forgeryLimiter: forgedDatagramLimiter{seed: maphash.MakeSeed()}, intervalChangeLimiter: tokenBucket{rate: s.cfg.ConnectRate, burst: float64(s.cfg.ConnectBurst)}}
 	var key [datagram.KeySize]byte
 	_, _ = rand.Read(key[:]) // never fails
-	if d.sealer, err = datagram.NewServerCipher(key); err == nil {
+	if d.cipher, err = datagram.NewServerCipher(key); err == nil {
 		d.advertisedAddress, err = s.advertisedUDPAddress(socket.Addr())
 	}
 	if err != nil {
@@ -54,8 +54,8 @@ func newDatagramHandler(s *Server) (*datagramHandler, error) {
 	return d, nil
 }
 
-// advertisedUDPAddress returns the address to which clients send datagrams. By default, its host is the
-// one that is advertised for MQTT, or else the one that the server listens on.
+// advertisedUDPAddress returns the address to which clients should send UDP heartbeats. Unless
+// Config.AdvertiseUDP is set, it uses the host of Config.Advertise, or else the host of the UDP listener.
 func (s *Server) advertisedUDPAddress(listenAddr netip.AddrPort) (string, error) {
 	if s.cfg.AdvertiseUDP != "" {
 		return s.cfg.AdvertiseUDP, nil
@@ -69,18 +69,20 @@ func (s *Server) advertisedUDPAddress(listenAddr netip.AddrPort) (string, error)
 	return listenAddr.String(), nil
 }
 
-// canUseDatagrams reports whether a connecting client may send datagrams. The client must request that and
-// use TLS, which protects the key. If its Presence has a MaxSkew, that must be at least maxDatagramSkew.
+// canUseDatagrams reports whether a connecting client may send heartbeats over UDP. The client must ask for
+// UDP, and must use TLS, which protects the UDP key in CONNACK. If the client's Presence limits clock skew,
+// the limit must be at least maxDatagramClockSkew.
 func (p *clientPeer) canUseDatagrams(c mqtt.Connect) bool {
-	return p.server.datagrams != nil && p.link.TLS() != nil && !p.isProbeOrViewer && p.presenceRules.Kind == presences.Clients && p.version == mqtt.V5 &&
-		(p.presenceRules.MaxSkew == 0 || p.presenceRules.MaxSkew >= maxDatagramSkew) && userProperty(c.UserProperties, wire.PropUDP) == "1"
+	return p.server.udpHandler != nil && p.link.TLS() != nil && !p.isProbeOrSubscribeOnly && p.presenceRules.Kind == presences.Clients && p.mqttVersion == mqtt.V5 &&
+		(p.presenceRules.MaxSkew == 0 || p.presenceRules.MaxSkew >= maxDatagramClockSkew) && userProperty(c.UserProperties, wire.PropUDP) == "1"
 }
 
-// keyGrantProperty returns the user property of CONNACK with the key for datagrams.
-func (d *datagramHandler) keyGrantProperty(place session.Slot, arrival uint64, now session.Tick) mqtt.UserProperty {
+// sessionKeyUserProperty returns the CONNACK user property that gives a client the address and the encryption
+// key for its UDP heartbeats.
+func (d *datagramHandler) sessionKeyUserProperty(place session.Slot, arrival uint64, now session.Tick) mqtt.UserProperty {
 	sessionID := datagram.SessionID{Slot: uint32(place), Arrival: arrival}
 	return mqtt.UserProperty{Name: wire.PropUDP, Value: datagram.Grant{
-		Address: d.advertisedAddress, Session: sessionID, Key: d.sealer.SessionKey(sessionID), TimeMillis: tickToMillis(now),
+		Address: d.advertisedAddress, Session: sessionID, Key: d.cipher.SessionKey(sessionID), TimeMillis: tickToMillis(now),
 	}.Format()}
 }
 
@@ -89,28 +91,29 @@ func tickToMillis(t session.Tick) uint64 {
 	return uint64(t) * uint64(session.TickLength/time.Millisecond)
 }
 
-// handle handles one datagram and overwrites b with the answer. It returns false if there is no answer,
-// because the datagram was sealed without a valid key, or is a replay.
+// handle processes one datagram and overwrites b with the response. It returns false if no response must be
+// sent, for example because the datagram is forged or replayed.
 func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.ReadInfo) bool {
-	forged := d.forgeries.counterFor(sourceKey(from.Addr()), m.Stamp.Tick)
-	if *forged >= maxForgedPerSecond && !d.namesLiveSession(b) {
+	forged := d.forgeryLimiter.counterFor(sourceAddressKey(from.Addr()), m.Stamp.Tick)
+	if *forged >= maxForgedDatagramsPerSecond && !d.refersToLiveSession(b) {
 		return d.drop(from, refusals.DatagramFlood)
 	}
-	request, err := d.sealer.Open(b)
+	request, err := d.cipher.Open(b)
 	switch {
 	case errors.Is(err, datagram.ErrMalformed):
 		return d.drop(from, refusals.Datagram)
 	case err != nil:
-		*forged = min(*forged+1, maxForgedPerSecond)
+		*forged = min(*forged+1, maxForgedDatagramsPerSecond)
 		return d.drop(from, refusals.DatagramForged)
 	}
 	now := tickToMillis(m.Stamp.Tick)
-	// Trust a datagram only if the client sent it a moment ago, and after the last pause of this process.
+	// A datagram proves that its client is connected only if it was sent recently, and after the last pause
+	// of this process.
 	m.Trusted = request.TimeMillis > tickToMillis(d.server.clock.LastGapEnd()) && int64(now-request.TimeMillis) <= session.GapAfter.Milliseconds()
 	answer := datagram.Message{Session: request.Session, Counter: request.Counter, TimeMillis: now}
 	var outcome session.Outcome
 	switch skew := int64(now - request.TimeMillis); {
-	case skew > maxDatagramSkew.Milliseconds() || skew < -maxDatagramSkew.Milliseconds():
+	case skew > maxDatagramClockSkew.Milliseconds() || skew < -maxDatagramClockSkew.Milliseconds():
 		answer.Kind = datagram.KindClockSkew
 		outcome = d.server.sessions.ConsumeCounter(session.Slot(request.Session.Slot), request.Session.Arrival, request.Counter)
 	case request.Kind == datagram.KindLeave:
@@ -123,19 +126,20 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 	case outcome == session.Replayed:
 		return d.drop(from, refusals.DatagramReplayed)
 	case outcome == session.Accepted && answer.Kind == datagram.KindClockSkew:
-		d.drop(from, refusals.DatagramSkew) // the response carries the server's time, with which the client tries again
+		d.drop(from, refusals.DatagramSkew) // only count the refusal; the client still gets a response with the server's time, so that it can retry
 	case outcome == session.Ended:
 		answer = datagram.Message{Kind: datagram.KindSessionGone, Session: request.Session, Counter: request.Counter}
 	}
-	d.server.metrics.datagramsByAnswer[answer.Kind].Inc()
-	d.sealer.Seal(b, answer)
+	d.server.metrics.datagramsByResponseKind[answer.Kind].Inc()
+	d.cipher.Seal(b, answer)
 	return true
 }
 
-// namesLiveSession reports whether a datagram names an existing session and an unused counter. The server
-// decrypts such a datagram even if many forged datagrams came from its address. An attacker can forge any
-// address, but knows the session only after seeing the client's datagrams.
-func (d *datagramHandler) namesLiveSession(b []byte) bool {
+// refersToLiveSession reports whether a datagram's header has the ID of an existing session and an unused
+// counter. The server decrypts such a datagram even if its source address has sent too many forged ones. This
+// is safe because an attacker can spoof any address, but can't know a session ID without seeing the client's
+// traffic.
+func (d *datagramHandler) refersToLiveSession(b []byte) bool {
 	sessionID, counter, ok := datagram.PeekRequest(b)
 	return ok && d.server.sessions.Expects(session.Slot(sessionID.Slot), sessionID.Arrival, counter)
 }
@@ -148,10 +152,10 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 	}
 	s.metrics.heartbeats.Inc()
 	if h.Attend && m.Trusted {
-		s.recorder.ObservePacket(sessionKeyOf(h.Class, h.Client), m.Revision, m.Stamp.Gaps)
+		s.sessionRecorder.ObservePacket(sessionKeyOf(h.Class, h.Client), m.Revision, m.Stamp.Gaps)
 	}
 	if requested := time.Duration(request.IntervalMillis) * time.Millisecond; request.IntervalMillis != 0 && requested != h.Interval {
-		h.Interval = d.changeInterval(request, h, requested)
+		h.Interval = d.changeHeartbeatInterval(request, h, requested)
 	}
 	answer = datagram.KindOK
 	if s.isRedirectActive(h.Told) {
@@ -159,22 +163,23 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 		if s.sessions.MarkMoveRequestSent(place, request.Session.Arrival) {
 			s.drain.MarkRedirected(time.Now(), sessionKeyOf(h.Class, h.Client))
 		}
-	} else if h.Told != 0 { // the directive that moved this client was withdrawn, so cancel the move
+	} else if h.Told != 0 { // the controller has withdrawn the directive to redirect this client, so cancel the redirect
 		s.sessions.RequestMove(h.Class, h.Client, request.Session.Arrival, 0)
 	}
 	return answer, uint32(h.Interval / time.Millisecond), o
 }
 
-// changeInterval applies a client's request for another interval, and returns the interval that now applies.
-// A datagram has no network or region, so the new interval must be allowed in all of them.
-func (d *datagramHandler) changeInterval(request datagram.Message, h session.DatagramHeartbeat, requested time.Duration) time.Duration {
+// changeHeartbeatInterval handles a client's request for a new heartbeat interval, and returns the interval
+// that is now in effect. A datagram doesn't state the client's network or region, so the new interval must be
+// allowed in every network and region.
+func (d *datagramHandler) changeHeartbeatInterval(request datagram.Message, h session.DatagramHeartbeat, requested time.Duration) time.Duration {
 	presence, known := d.server.cfg.Presences.Lookup(h.Class.Namespace, h.Class.Presence)
 	interval := presence.Anywhere().Interval(requested, false)
-	if !known || requested > interval || interval == h.Interval || !d.intervalChanges.take(time.Now()) ||
+	if !known || requested > interval || interval == h.Interval || !d.intervalChangeLimiter.take(time.Now()) ||
 		!d.server.sessions.RenewAt(session.Slot(request.Session.Slot), request.Session.Arrival, presence.Lease(interval)) {
 		return h.Interval
 	}
-	d.server.recorder.RecordInterval(sessionKeyOf(h.Class, h.Client), request.Session.Arrival, interval)
+	d.server.sessionRecorder.RecordInterval(sessionKeyOf(h.Class, h.Client), request.Session.Arrival, interval)
 	return interval
 }
 
@@ -185,18 +190,19 @@ func (d *datagramHandler) handleLeave(request datagram.Message) session.Outcome 
 		return o
 	}
 	key := sessionKeyOf(v.Class, v.Client)
-	d.server.recordUpdates(d.server.updateThrottle.takeForClient(key))
-	d.server.recorder.RecordLeave(key, v.Arrival, time.Now())
-	d.server.endedSessions.Add(1)
+	d.server.recordSessionUpdates(d.server.sessionUpdateThrottle.takeForClient(key))
+	d.server.sessionRecorder.RecordLeave(key, v.Arrival, time.Now())
+	d.server.endedSessionCount.Add(1)
 	if v.Link != nil {
 		v.Link.sendAndClose(nil)
 	}
 	return o
 }
 
-// drop counts and logs a refused datagram. It always returns false, which handle returns for "no answer".
+// drop counts and logs a refused datagram. It always returns false, so that handle can return the result to
+// mean "send no response".
 func (d *datagramHandler) drop(from netip.AddrPort, cause refusals.Reason) bool {
-	d.server.refusals.Count(cause)
+	d.server.refusalLog.Count(cause)
 	if d.server.log.Enabled(d.server.serverContext(), slog.LevelDebug) {
 		d.server.log.Debug("Datagram was refused", "reason", cause, "remote", from.String())
 	}
@@ -204,33 +210,34 @@ func (d *datagramHandler) drop(from netip.AddrPort, cause refusals.Reason) bool 
 }
 
 const (
-	// maxForgedPerSecond is how many datagrams from one address may fail to decrypt in a second. After that,
-	// the server decrypts datagrams from this address only if they name a session. With forgeryCounterCount
-	// counters, forged datagrams take less than a fifth of a processor, at 0.5 µs each.
-	maxForgedPerSecond  = 256
-	forgeryCounterCount = 1024
+	// maxForgedDatagramsPerSecond is how many datagrams from one address may fail decryption per second.
+	// Above this limit, the server decrypts only the datagrams that carry the ID of an existing session. One
+	// decryption takes 0.5 µs, so forged datagrams in all forgeryHashBuckets together use less than a fifth
+	// of a CPU.
+	maxForgedDatagramsPerSecond = 256
+	forgeryHashBuckets          = 1024
 )
 
-// forgeryLimiter counts forged datagrams by source address. Addresses are hashed to a fixed number of
+// forgedDatagramLimiter counts forged datagrams by source address. Addresses are hashed to a fixed number of
 // counters, so that memory use is bounded.
-type forgeryLimiter struct {
-	seed         maphash.Seed
-	windowStart  session.Tick
-	forgedCounts [forgeryCounterCount]uint16
+type forgedDatagramLimiter struct {
+	seed                maphash.Seed
+	windowStart         session.Tick
+	countsByAddressHash [forgeryHashBuckets]uint16
 }
 
-// counterFor returns the counter of an address for the current second.
-func (g *forgeryLimiter) counterFor(source uint64, now session.Tick) *uint16 {
+// counterFor returns the counter of forged datagrams that a source address has sent in the current second.
+func (g *forgedDatagramLimiter) counterFor(source uint64, now session.Tick) *uint16 {
 	if now-g.windowStart >= vitals.Second {
 		g.windowStart = now
-		clear(g.forgedCounts[:])
+		clear(g.countsByAddressHash[:])
 	}
-	return &g.forgedCounts[maphash.Comparable(g.seed, source)%forgeryCounterCount]
+	return &g.countsByAddressHash[maphash.Comparable(g.seed, source)%forgeryHashBuckets]
 }
 
-// sourceKey identifies an IPv4 address, or an IPv6 /64 network, because one machine may use all addresses in
-// such a network.
-func sourceKey(a netip.Addr) uint64 {
+// sourceAddressKey returns the rate limiting key of an address. For IPv4 the key is the address. For IPv6 it
+// is the /64 prefix, because one machine may use all addresses with that prefix.
+func sourceAddressKey(a netip.Addr) uint64 {
 	if a = a.Unmap(); a.Is4() {
 		b := a.As4()
 		return uint64(binary.BigEndian.Uint32(b[:]))

@@ -10,18 +10,18 @@ import (
 
 // Many forged datagrams take little time, whether they come from one address or from many.
 func TestForgedDatagramsAreRateLimited(t *testing.T) {
-	g := forgeryLimiter{seed: maphash.MakeSeed()}
+	g := forgedDatagramLimiter{seed: maphash.MakeSeed()}
 	opened := 0
 	for i := range 2_000_000 {
-		if b := g.counterFor(uint64(i), 100); *b < maxForgedPerSecond {
+		if b := g.counterFor(uint64(i), 100); *b < maxForgedDatagramsPerSecond {
 			*b++
 			opened++
 		}
 	}
-	if opened > maxForgedPerSecond*forgeryCounterCount {
-		t.Errorf("%d forged datagrams were decrypted in a second, want at most %d", opened, maxForgedPerSecond*forgeryCounterCount)
+	if opened > maxForgedDatagramsPerSecond*forgeryHashBuckets {
+		t.Errorf("%d forged datagrams were decrypted in a second, want at most %d", opened, maxForgedDatagramsPerSecond*forgeryHashBuckets)
 	}
-	if b := g.counterFor(1, 100+vitals.Second-1); *b != maxForgedPerSecond {
+	if b := g.counterFor(1, 100+vitals.Second-1); *b != maxForgedDatagramsPerSecond {
 		t.Errorf("in the same second, %d forged datagrams are counted, want all", *b)
 	}
 	if b := g.counterFor(1, 100+vitals.Second); *b != 0 {
@@ -30,7 +30,7 @@ func TestForgedDatagramsAreRateLimited(t *testing.T) {
 }
 
 func TestIPv6NetworkCountsAsOneSource(t *testing.T) {
-	of := func(s string) uint64 { return sourceKey(netip.MustParseAddr(s)) }
+	of := func(s string) uint64 { return sourceAddressKey(netip.MustParseAddr(s)) }
 	if of("10.0.0.1") != of("::ffff:10.0.0.1") || of("10.0.0.1") == of("10.0.0.2") {
 		t.Error("each IPv4 address must be one source, also as an IPv4-mapped address")
 	}

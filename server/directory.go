@@ -12,42 +12,43 @@ import (
 // maxServerHints limits how many other servers are suggested to a client.
 const maxServerHints = 16
 
-// serverDirectory caches the records and directives of all servers, to suggest other servers to clients.
+// serverDirectory caches the records of all servers and the controller's directives for them. The server uses
+// it to suggest other servers to its clients.
 type serverDirectory struct {
-	ownName string
+	localServerName string
 
 	mu                   sync.Mutex
 	servers              map[string]record.Server
-	drainingIncarnations map[string]string // by server name; these incarnations accept no clients
+	drainingIncarnations map[string]string // maps a server's name to the ID of its process, if that process must not get new clients
 
-	// The fields below are caches. They are nil until they are needed.
+	// The fields below are computed on first use, and are reset to nil when the servers change.
 
-	mqttHints, httpHints []wire.ServerHint
-	webSocketAddresses   map[string]string // by MQTT address
+	cachedMQTTHints, cachedHTTPHints []wire.ServerHint
+	webSocketAddresses               map[string]string // maps a server's MQTT address to its WebSocket address
 }
 
 // updateServers applies a watch event about the servers' records.
 func (d *serverDirectory) updateServers(u record.WatchUpdate[string, record.Server]) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	applyUpdate(&d.servers, u, func(s record.Server) record.Server { return s })
-	d.mqttHints, d.httpHints, d.webSocketAddresses = nil, nil, nil
+	applyWatchUpdate(&d.servers, u, func(s record.Server) record.Server { return s })
+	d.cachedMQTTHints, d.cachedHTTPHints, d.webSocketAddresses = nil, nil, nil
 }
 
-// updateDirectives applies a watch event about the directives.
+// updateDirectives updates the set of draining servers from a watch event about the controller's directives.
 func (d *serverDirectory) updateDirectives(u record.WatchUpdate[string, record.Directive]) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	applyUpdate(&d.drainingIncarnations, u, func(x record.Directive) string {
+	applyWatchUpdate(&d.drainingIncarnations, u, func(x record.Directive) string {
 		if !x.Drain && !x.RefuseNewClients {
 			return ""
 		}
 		return x.Incarnation
 	})
-	d.mqttHints, d.httpHints = nil, nil
+	d.cachedMQTTHints, d.cachedHTTPHints = nil, nil
 }
 
-func applyUpdate[V, W any](m *map[string]W, u record.WatchUpdate[string, V], f func(V) W) {
+func applyWatchUpdate[V, W any](m *map[string]W, u record.WatchUpdate[string, V], f func(V) W) {
 	if u.Reset || *m == nil {
 		*m = map[string]W{}
 	}
@@ -59,22 +60,23 @@ func applyUpdate[V, W any](m *map[string]W, u record.WatchUpdate[string, V], f f
 	}
 }
 
-// hints returns the other servers that accept clients, the least loaded first. The caller must
-// not change them.
-func (d *serverDirectory) hints() []wire.ServerHint {
-	return d.cachedHints(&d.mqttHints, func(s record.Server) string { return s.Address })
+// mqttServerHints returns the other servers that accept clients, with the least loaded server first. The
+// caller must not modify the result.
+func (d *serverDirectory) mqttServerHints() []wire.ServerHint {
+	return d.getOrBuildHints(&d.cachedMQTTHints, func(s record.Server) string { return s.Address })
 }
 
-// hintsForHTTP is like hints, with the servers' addresses for heartbeats by HTTP.
-func (d *serverDirectory) hintsForHTTP() []wire.ServerHint {
-	return d.cachedHints(&d.httpHints, func(s record.Server) string { return s.HTTPAddress })
+// httpServerHints returns the HTTP addresses of the other servers that accept clients, with the least loaded
+// server first.
+func (d *serverDirectory) httpServerHints() []wire.ServerHint {
+	return d.getOrBuildHints(&d.cachedHTTPHints, func(s record.Server) string { return s.HTTPAddress })
 }
 
-func (d *serverDirectory) cachedHints(l *[]wire.ServerHint, address func(record.Server) string) []wire.ServerHint {
+func (d *serverDirectory) getOrBuildHints(l *[]wire.ServerHint, address func(record.Server) string) []wire.ServerHint {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if *l == nil {
-		*l = d.buildHints(address)
+		*l = d.buildServerHints(address)
 	}
 	return *l
 }
@@ -98,10 +100,10 @@ func (d *serverDirectory) toWebSocketHints(servers []wire.ServerHint) []wire.Ser
 	return l
 }
 
-func (d *serverDirectory) buildHints(address func(record.Server) string) []wire.ServerHint {
+func (d *serverDirectory) buildServerHints(address func(record.Server) string) []wire.ServerHint {
 	l := []wire.ServerHint{}
 	for name, s := range d.servers {
-		if name == d.ownName || d.drainingIncarnations[name] == s.Incarnation || s.ShuttingDown || s.CatchingUp || address(s) == "" {
+		if name == d.localServerName || d.drainingIncarnations[name] == s.Incarnation || s.ShuttingDown || s.CatchingUp || address(s) == "" {
 			continue
 		}
 		load := 100 * s.TotalSessions() / max(s.Capacity, 1)

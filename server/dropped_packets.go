@@ -15,28 +15,29 @@ import (
 // server drops such packets, acknowledges them, and logs what to change.
 
 const (
-	// maxDroppedPublishBytes is the size of the largest PUBLISH that the server reads to its end and drops.
+	// maxDroppedPublishBytes is the size of the largest PUBLISH that the server discards without
+	// disconnecting the client.
 	maxDroppedPublishBytes = 1 << 20
 	// maxSubscribeBytes limits SUBSCRIBE and UNSUBSCRIBE. It is large because some clients send all their
 	// filters in one packet.
 	maxSubscribeBytes = 64 << 10
-	// maxTopicAliases limits the topic aliases of one connection. maxKeptTopicBytes is how many bytes the
-	// server keeps of a topic whose messages it drops.
-	maxTopicAliases, maxKeptTopicBytes = 64, 64
+	// maxTopicAliases limits the topic aliases of one connection. maxTruncatedTopicBytes is the length to
+	// which a topic is truncated before it is logged or stored for an alias.
+	maxTopicAliases, maxTruncatedTopicBytes = 64, 64
 )
 
-// truncateTopic shortens a topic to maxKeptTopicBytes, and marks the cut with an ellipsis.
+// truncateTopic shortens a topic to maxTruncatedTopicBytes, and marks the cut with an ellipsis.
 func truncateTopic(topic string) string {
-	if len(topic) <= maxKeptTopicBytes {
+	if len(topic) <= maxTruncatedTopicBytes {
 		return topic
 	}
-	return strings.ToValidUTF8(topic[:maxKeptTopicBytes], "") + "…"
+	return strings.ToValidUTF8(topic[:maxTruncatedTopicBytes], "") + "…"
 }
 
 // resolveTopicAlias replaces a topic alias by its topic. CONNACK allows no aliases, but some clients
 // send them anyway.
 func (p *clientPeer) resolveTopicAlias(pub *mqtt.Publish) error {
-	x := p.ensureExtras()
+	x := p.ensureOptionalState()
 	topic, known := x.topicsByAlias[pub.TopicAlias]
 	switch {
 	case pub.TopicAlias == 0, pub.Topic == "" && !known, !known && len(x.topicsByAlias) >= maxTopicAliases:
@@ -55,15 +56,14 @@ func (p *clientPeer) resolveTopicAlias(pub *mqtt.Publish) error {
 // oversizedPublish is a PUBLISH that is too long to buffer. The server discards it as it arrives, and then
 // acknowledges it.
 type oversizedPublish struct {
-	pub            mqtt.Publish
+	header         mqtt.Publish
 	remainingBytes int
 }
 
-// discardOversizedPublish drops the beginning of b if it belongs to a PUBLISH that is too long, and returns
-// the number of dropped bytes. It returns false if b has another kind of packet, or a PUBLISH that is longer
-// than maxDroppedPublishBytes.
+// discardOversizedPublish skips the bytes at the start of b that belong to an oversized PUBLISH, and returns
+// their number. It returns false if the packet isn't a PUBLISH, or exceeds maxDroppedPublishBytes.
 func (p *clientPeer) discardOversizedPublish(b []byte, m transport.ReadInfo) (used int, ok bool) {
-	if p.extras == nil || p.extras.oversized == nil {
+	if p.optionalState == nil || p.optionalState.oversizedPublish == nil {
 		if p.session == nil || mqtt.TypeOf(b[0]) != mqtt.PUBLISH {
 			return 0, false
 		}
@@ -72,20 +72,20 @@ func (p *clientPeer) discardOversizedPublish(b []byte, m transport.ReadInfo) (us
 			return 0, false
 		}
 		if n == 0 {
-			return 0, true // the header is incomplete
+			return 0, true // wait for the rest of the PUBLISH header
 		}
-		p.ensureExtras().oversized = &oversizedPublish{pub, n}
+		p.ensureOptionalState().oversizedPublish = &oversizedPublish{pub, n}
 	}
-	x := p.extras.oversized
+	x := p.optionalState.oversizedPublish
 	used = min(x.remainingBytes, len(b))
 	x.remainingBytes -= used
-	p.countHeartbeat(m, false) // each part counts as a heartbeat, because the client can't ping in between
+	p.countHeartbeat(m, false) // each chunk of the PUBLISH counts as a heartbeat, because the client can't ping in the middle of a packet
 	if x.remainingBytes == 0 {
-		p.extras.oversized = nil
-		if isRollcallTopic(x.pub.Topic) {
-			p.answerPublish(x.pub, &refusal{cause: refusals.TooLarge, reasonCode: mqtt.QuotaExceeded, detail: fmt.Sprintf("the packet has more than %d bytes", p.maxIncomingBytes())})
+		p.optionalState.oversizedPublish = nil
+		if isRollcallTopic(x.header.Topic) {
+			p.acknowledgePublish(x.header, &refusal{cause: refusals.TooLarge, reasonCode: mqtt.QuotaExceeded, detail: fmt.Sprintf("the packet has more than %d bytes", p.maxIncomingPacketBytes())})
 		} else {
-			p.answerPublish(x.pub, unknownTopicRefusal)
+			p.acknowledgePublish(x.header, unknownTopicRefusal)
 		}
 	}
 	return used, true

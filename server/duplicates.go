@@ -15,38 +15,39 @@ import (
 )
 
 const (
-	// A client ID counts as a duplicate when its session was taken over from an open connection
-	// duplicateTakeoverThreshold times, each within maxTakeoverGap of the previous time. A device that
-	// changes its network takes over its own session once. Two devices with the same ID take the session from
-	// each other again and again, because common libraries reconnect within 30 s.
-	duplicateTakeoverThreshold = 6
-	maxTakeoverGap             = 30 * time.Second
-	// duplicateRefreshInterval is how often the addresses of a duplicate client ID are updated in the
+	// A client ID is considered a duplicate (shared by several devices) after minTakeoversForDuplicateID
+	// session takeovers in a row, at most maxTimeBetweenTakeovers apart. Only takeovers from a connection
+	// that is still open count. A single device that changes networks causes just one takeover. Two devices
+	// with the same ID keep taking the session from each other, because common MQTT libraries reconnect
+	// within 30 s.
+	minTakeoversForDuplicateID = 6
+	maxTimeBetweenTakeovers    = 30 * time.Second
+	// duplicateIDRefreshInterval is how often the addresses of a duplicate client ID are updated in the
 	// server's record.
-	duplicateRefreshInterval = time.Minute
-	// maxTrackedClientIDs limits the client IDs whose takeovers are tracked. maxReportedDuplicates limits the
+	duplicateIDRefreshInterval = time.Minute
+	// maxTrackedClientIDs limits the client IDs whose takeovers are tracked. maxReportedDuplicateIDs limits the
 	// duplicates in the server's record.
-	maxTrackedClientIDs, maxReportedDuplicates = 1024, 16
+	maxTrackedClientIDs, maxReportedDuplicateIDs = 1024, 16
 )
 
 // duplicateIDDetector finds client IDs that several devices share.
 type duplicateIDDetector struct {
-	mu           sync.Mutex
-	takeovers    map[record.SessionKey]*takeoverSeries
-	lastPrunedAt time.Time
+	mu                sync.Mutex
+	takeoversByClient map[record.SessionKey]*takeoverHistory
+	lastPrunedAt      time.Time
 }
 
-// takeoverSeries counts how often the session of one client ID was taken over from an open connection.
-type takeoverSeries struct {
-	count           int
-	firstAt, lastAt time.Time
-	addresses       []string // the client addresses of both connections in the last takeover
-	reported        record.DuplicateClientID
-	reportedAt      time.Time // zero: the ID doesn't count as a duplicate
+// takeoverHistory records how often a new connection has replaced an open connection with the same client ID.
+type takeoverHistory struct {
+	takeoverCount                   int
+	firstTakeoverAt, lastTakeoverAt time.Time
+	clientAddresses                 []string // the remote addresses of the old and the new connection in the last takeover
+	reportedDuplicate               record.DuplicateClientID
+	reportedAt                      time.Time // zero until the client ID is considered a duplicate
 }
 
 func newDuplicateIDDetector(r prometheus.Registerer) *duplicateIDDetector {
-	d := &duplicateIDDetector{takeovers: map[record.SessionKey]*takeoverSeries{}}
+	d := &duplicateIDDetector{takeoversByClient: map[record.SessionKey]*takeoverHistory{}}
 	if r == nil {
 		return d
 	}
@@ -57,35 +58,35 @@ func newDuplicateIDDetector(r prometheus.Registerer) *duplicateIDDetector {
 	return d
 }
 
-// noteTakeover counts that a new connection has taken over the session of an open connection. newAddress is
-// empty if the new connection is on another server. noteTakeover returns true when the client ID begins to
-// count as a duplicate.
+// noteTakeover records that a new connection has replaced an open connection with the same client ID.
+// newAddress is empty if the new connection is on another server. The result is true if this takeover is the
+// one that makes the client ID a duplicate.
 func (d *duplicateIDDetector) noteTakeover(key record.SessionKey, oldAddress, newAddress string, now time.Time) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.takeovers[key]
-	if c == nil && len(d.takeovers) >= maxTrackedClientIDs {
+	c := d.takeoversByClient[key]
+	if c == nil && len(d.takeoversByClient) >= maxTrackedClientIDs {
 		d.prune(now)
-		if len(d.takeovers) >= maxTrackedClientIDs {
+		if len(d.takeoversByClient) >= maxTrackedClientIDs {
 			return false
 		}
 	}
-	if c == nil || now.Sub(c.lastAt) > maxTakeoverGap {
-		c = &takeoverSeries{firstAt: now}
-		d.takeovers[key] = c
+	if c == nil || now.Sub(c.lastTakeoverAt) > maxTimeBetweenTakeovers {
+		c = &takeoverHistory{firstTakeoverAt: now}
+		d.takeoversByClient[key] = c
 	}
-	c.count++
-	c.lastAt = now
-	c.addresses = []string{oldAddress}
+	c.takeoverCount++
+	c.lastTakeoverAt = now
+	c.clientAddresses = []string{oldAddress}
 	if newAddress != "" {
-		c.addresses = append(c.addresses, newAddress)
+		c.clientAddresses = append(c.clientAddresses, newAddress)
 	}
-	slices.Sort(c.addresses)
-	if c.count < duplicateTakeoverThreshold || !c.reportedAt.IsZero() && now.Sub(c.reportedAt) < duplicateRefreshInterval {
+	slices.Sort(c.clientAddresses)
+	if c.takeoverCount < minTakeoversForDuplicateID || !c.reportedAt.IsZero() && now.Sub(c.reportedAt) < duplicateIDRefreshInterval {
 		return false
 	}
 	first := c.reportedAt.IsZero()
-	c.reported = record.DuplicateClientID{Presence: key.Namespace + "/" + key.Presence, Client: key.Client, Addresses: c.addresses, Since: c.firstAt.UTC().Truncate(time.Second)}
+	c.reportedDuplicate = record.DuplicateClientID{Presence: key.Namespace + "/" + key.Presence, Client: key.Client, Addresses: c.clientAddresses, Since: c.firstTakeoverAt.UTC().Truncate(time.Second)}
 	c.reportedAt = now
 	return first
 }
@@ -96,7 +97,9 @@ func (d *duplicateIDDetector) prune(now time.Time) {
 		return
 	}
 	d.lastPrunedAt = now
-	maps.DeleteFunc(d.takeovers, func(_ record.SessionKey, c *takeoverSeries) bool { return now.Sub(c.lastAt) > maxTakeoverGap })
+	maps.DeleteFunc(d.takeoversByClient, func(_ record.SessionKey, c *takeoverHistory) bool {
+		return now.Sub(c.lastTakeoverAt) > maxTimeBetweenTakeovers
+	})
 }
 
 // currentDuplicates returns the duplicate client IDs for the server's record, the oldest first.
@@ -105,37 +108,39 @@ func (d *duplicateIDDetector) currentDuplicates(now time.Time) []record.Duplicat
 	defer d.mu.Unlock()
 	d.prune(now)
 	var all []record.DuplicateClientID
-	for _, c := range d.takeovers {
-		if !c.reportedAt.IsZero() && now.Sub(c.lastAt) <= maxTakeoverGap {
-			all = append(all, c.reported)
+	for _, c := range d.takeoversByClient {
+		if !c.reportedAt.IsZero() && now.Sub(c.lastTakeoverAt) <= maxTimeBetweenTakeovers {
+			all = append(all, c.reportedDuplicate)
 		}
 	}
 	slices.SortFunc(all, func(a, b record.DuplicateClientID) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Presence, b.Presence), cmp.Compare(a.Client, b.Client))
 	})
-	return all[:min(len(all), maxReportedDuplicates)]
+	return all[:min(len(all), maxReportedDuplicateIDs)]
 }
 
-// noteLocalTakeover notes that one connection to this server took the session from another one.
-func (s *Server) noteLocalTakeover(oldPeer, newPeer *clientPeer) {
-	if !newPeer.isProbeOrViewer {
-		s.noteTakeover(newPeer.sessionKey(), oldPeer.link.Remote(), newPeer.link.Remote())
+// trackLocalTakeover tells the duplicate ID detector that a new connection to this server has replaced
+// another connection with the same client ID.
+func (s *Server) trackLocalTakeover(oldPeer, newPeer *clientPeer) {
+	if !newPeer.isProbeOrSubscribeOnly {
+		s.detectDuplicateClientID(newPeer.sessionKey(), oldPeer.link.Remote(), newPeer.link.Remote())
 	}
 }
 
-// noteRemoteTakeover notes that another server took the session of an open connection.
-func (s *Server) noteRemoteTakeover(key record.SessionKey, oldPeer *clientPeer, loss recorder.LossReason) {
+// trackRemoteTakeover tells the duplicate ID detector if a connected client has lost its session because the
+// same client ID connected to another server.
+func (s *Server) trackRemoteTakeover(key record.SessionKey, oldPeer *clientPeer, loss recorder.LossReason) {
 	if loss == recorder.LossTakenOver {
-		s.noteTakeover(key, oldPeer.link.Remote(), "")
+		s.detectDuplicateClientID(key, oldPeer.link.Remote(), "")
 	}
 }
 
-func (s *Server) noteTakeover(key record.SessionKey, oldAddress, newAddress string) {
-	if !s.duplicateIDs.noteTakeover(key, oldAddress, newAddress, time.Now()) {
+func (s *Server) detectDuplicateClientID(key record.SessionKey, oldAddress, newAddress string) {
+	if !s.duplicateIDDetector.noteTakeover(key, oldAddress, newAddress, time.Now()) {
 		return
 	}
 	presence := key.Namespace + "/" + key.Presence
-	if log := s.refusals.Warner(refusals.Principal, presence+"/"+key.Client); log != nil {
+	if log := s.refusalLog.Warner(refusals.Principal, presence+"/"+key.Client); log != nil {
 		log.Warn("Several devices use the same client ID and disconnect each other. Give each device an ID of its own",
 			"presence", presence, "client", key.Client, "remote", newAddress, "other", oldAddress)
 	}

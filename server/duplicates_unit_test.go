@@ -43,7 +43,7 @@ func TestRepeatedTakeoversCountAsDuplicateClientID(t *testing.T) {
 			if began != 1 || len(all) != 1 || all[0].Presence != "im/phone" || all[0].Client != "c" || !slices.Equal(all[0].Addresses, []string{"10.0.0.1:1", "10.0.0.2:2"}) {
 				t.Errorf("reported %d times: %+v, want client c once, with both addresses", began, all)
 			}
-			if all := d.currentDuplicates(now.Add(maxTakeoverGap + time.Second)); len(all) > 0 {
+			if all := d.currentDuplicates(now.Add(maxTimeBetweenTakeovers + time.Second)); len(all) > 0 {
 				t.Errorf("after the last takeover: got %v, want none", all)
 			}
 		})
@@ -53,11 +53,11 @@ func TestRepeatedTakeoversCountAsDuplicateClientID(t *testing.T) {
 func TestDuplicateClientIDsUseBoundedMemory(t *testing.T) {
 	d, now := newDuplicateIDDetector(prometheus.NewRegistry()), time.Unix(1000, 0)
 	for i := range 3 * maxTrackedClientIDs {
-		for range duplicateTakeoverThreshold {
+		for range minTakeoversForDuplicateID {
 			d.noteTakeover(record.SessionKey{Namespace: "im", Presence: "phone", Client: fmt.Sprint(i)}, "a", "b", now)
 		}
 	}
-	if n, told := len(d.takeovers), len(d.currentDuplicates(now)); n != maxTrackedClientIDs || told != maxReportedDuplicates {
-		t.Errorf("%d clients are remembered and %d are reported, want %d and %d", n, told, maxTrackedClientIDs, maxReportedDuplicates)
+	if n, told := len(d.takeoversByClient), len(d.currentDuplicates(now)); n != maxTrackedClientIDs || told != maxReportedDuplicateIDs {
+		t.Errorf("%d clients are remembered and %d are reported, want %d and %d", n, told, maxTrackedClientIDs, maxReportedDuplicateIDs)
 	}
 }

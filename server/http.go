@@ -24,12 +24,12 @@ const (
 type heartbeatResponse struct {
 	Server      string `json:"server"`
 	Incarnation string `json:"incarnation"`
-	// Interval is the time until the next heartbeat. Lease is how long the session lasts
-	// without one. Both are in milliseconds.
-	Interval int64 `json:"interval"`
-	Lease    int64 `json:"lease"`
-	// Servers are other servers, the least loaded first.
-	Servers []alternativeServer `json:"servers"`
+	// IntervalMillis is the time until the client must send its next heartbeat. LeaseMillis is how long the
+	// session lasts without a heartbeat.
+	IntervalMillis int64 `json:"interval"`
+	LeaseMillis    int64 `json:"lease"`
+	// AlternativeServers lists other servers that the client may use, with the least loaded server first.
+	AlternativeServers []alternativeServer `json:"servers"`
 	// Warning describes a part of the request that was ignored.
 	Warning string `json:"warning,omitempty"`
 }
@@ -38,21 +38,21 @@ type heartbeatResponse struct {
 type errorResponse struct {
 	Error  string          `json:"error"`
 	Reason refusals.Reason `json:"reason"`
-	// RetryAfter is when to try again, in milliseconds.
-	RetryAfter int64               `json:"retryAfter,omitempty"`
-	Servers    []alternativeServer `json:"servers,omitempty"`
+	// RetryAfterMillis is how long the client should wait before it retries.
+	RetryAfterMillis   int64               `json:"retryAfter,omitempty"`
+	AlternativeServers []alternativeServer `json:"servers,omitempty"`
 }
 
 type alternativeServer struct {
 	Address string `json:"address"`
-	Load    int    `json:"load"` // sessions in percent of the capacity
+	Load    int    `json:"load"` // the server's sessions as a percentage of its capacity
 }
 
-// heartbeatHandler handles heartbeats of programs without MQTT. Their sessions have no connection,
-// and last until the lease ends.
+// heartbeatHandler returns the HTTP handler for heartbeats from clients that don't use MQTT. The session of
+// such a client isn't tied to a connection, and lasts until its lease expires.
 func (s *Server) heartbeatHandler() http.Handler {
 	mux := http.NewServeMux()
-	for _, method := range []string{http.MethodPut, http.MethodPost} { // wget and busybox have no PUT
+	for _, method := range []string{http.MethodPut, http.MethodPost} { // POST is accepted too, because wget and busybox can't send PUT
 		mux.HandleFunc(method+" "+heartbeatPath, s.servePutHeartbeat)
 	}
 	mux.HandleFunc("DELETE "+heartbeatPath, s.serveDeleteSession)
@@ -89,8 +89,8 @@ func (s *Server) servePutHeartbeat(w http.ResponseWriter, r *http.Request) {
 	}
 	if refused == nil {
 		peer.request.Keep()
-		if peer.warning != "" {
-			peer.noteDroppedMessage(r.URL.Path, refusal{cause: refusals.Payload, detail: peer.warning})
+		if peer.responseWarning != "" {
+			peer.logDroppedMessage(r.URL.Path, refusal{cause: refusals.Payload, detail: peer.responseWarning})
 		}
 	} else {
 		w.Header().Set("Connection", "close")
@@ -98,7 +98,7 @@ func (s *Server) servePutHeartbeat(w http.ResponseWriter, r *http.Request) {
 	s.writeResponse(w, peer, refused)
 }
 
-// serveDeleteSession handles a client that leaves on purpose.
+// serveDeleteSession handles a DELETE request, with which a client ends its own session.
 func (s *Server) serveDeleteSession(w http.ResponseWriter, r *http.Request) {
 	peer, refused := s.newHTTPPeer(r)
 	if refused == nil {
@@ -116,16 +116,16 @@ func (s *Server) serveDeleteSession(w http.ResponseWriter, r *http.Request) {
 // request is refused.
 func (s *Server) writeResponse(w http.ResponseWriter, peer *httpPeer, refused *refusal) {
 	servers := []alternativeServer{}
-	for _, h := range s.directory.hintsForHTTP() {
+	for _, h := range s.serverDirectory.httpServerHints() {
 		servers = append(servers, alternativeServer(h))
 	}
 	if refused == nil {
 		writeJSON(w, http.StatusOK, heartbeatResponse{
-			Server: s.name, Incarnation: s.cfg.Incarnation, Interval: peer.interval.Milliseconds(), Lease: peer.lease.Offline.Milliseconds(), Servers: servers, Warning: peer.warning,
+			Server: s.namespacedName, Incarnation: s.cfg.Incarnation, IntervalMillis: peer.heartbeatInterval.Milliseconds(), LeaseMillis: peer.lease.Offline.Milliseconds(), AlternativeServers: servers, Warning: peer.responseWarning,
 		})
 		return
 	}
-	s.refusals.Count(refused.cause)
+	s.refusalLog.Count(refused.cause)
 	if peer != nil {
 		peer.logDebug("Request was refused", "reason", refused.cause, "code", refused.reasonCode.String(), "detail", refused.detail)
 		peer.warnRefusedConnect(*refused)
@@ -135,7 +135,7 @@ func (s *Server) writeResponse(w http.ResponseWriter, peer *httpPeer, refused *r
 	switch status {
 	case http.StatusServiceUnavailable:
 		wait := cmp.Or(refused.retryAfter, time.Second)
-		response.RetryAfter, response.Servers = wait.Milliseconds(), servers
+		response.RetryAfterMillis, response.AlternativeServers = wait.Milliseconds(), servers
 		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(wait.Seconds()))))
 	case http.StatusUnauthorized:
 		// wget and others send a password only if the server asks for it.
@@ -172,8 +172,9 @@ func httpStatusOf(r *refusal) int {
 	return http.StatusBadRequest
 }
 
-// requestToken returns the token of a request, or an empty string. Programs without bearer tokens send it as
-// the password of basic authentication, or as the user name without a password.
+// requestToken returns the bearer token of a request, or an empty string. Clients that can't send a bearer
+// token may use basic authentication instead, with the token as the password, or as the user name if the
+// password is empty.
 func requestToken(r *http.Request) string {
 	if user, password, ok := r.BasicAuth(); ok {
 		return cmp.Or(password, user)
@@ -187,10 +188,10 @@ func requestToken(r *http.Request) string {
 
 // heartbeatRequest is the body of a heartbeat by HTTP: a JSON object, or nothing. Unknown fields are ignored.
 type heartbeatRequest struct {
-	// Interval is the time until the next heartbeat; 0: the longest that is allowed.
+	// Interval is the requested time until the next heartbeat. Zero requests the longest allowed interval.
 	Interval wire.Milliseconds `json:"interval"`
-	// Attributes replace the session's attributes; nil: unchanged.
+	// Attributes replaces the session's attributes, unless it is nil.
 	Attributes wire.Attributes `json:"attributes"`
-	// warning is the reason why the attributes were ignored.
-	warning string
+	// attributesWarning explains why the request's attributes were ignored. It is empty if they are valid.
+	attributesWarning string
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-// httpPeer is a client without MQTT, for the duration of one HTTP request. The request passes the same checks
-// as a CONNECT.
+// httpPeer represents a client that sends heartbeats over HTTP, and exists for one request. The request must
+// pass the same checks as an MQTT CONNECT.
 type httpPeer struct {
 	*clientPeer
-	request       *transport.Request
-	connectPacket mqtt.Connect
-	interval      time.Duration
-	lease         session.Lease
-	warning       string
+	request           *transport.Request
+	connectPacket     mqtt.Connect
+	heartbeatInterval time.Duration
+	lease             session.Lease
+	responseWarning   string
 }
 
 // newHTTPPeer builds the httpPeer for a request, and runs the checks that need no I/O.
@@ -38,7 +38,7 @@ func (s *Server) newHTTPPeer(r *http.Request) (*httpPeer, *refusal) {
 			{Name: wire.PropNetwork, Value: r.URL.Query().Get("network")}, {Name: wire.PropRegion, Value: r.URL.Query().Get("region")},
 		},
 	}}
-	peer.ensureExtras().connecting = pendingConnect{key: record.SessionKey{Client: peer.connectPacket.ClientID}}
+	peer.ensureOptionalState().pendingConnect = pendingConnect{key: record.SessionKey{Client: peer.connectPacket.ClientID}}
 	if refused := peer.checkConnectionLimit(); refused != nil {
 		return peer, refused
 	}
@@ -48,8 +48,8 @@ func (s *Server) newHTTPPeer(r *http.Request) (*httpPeer, *refusal) {
 	return peer, peer.validateConnect(peer.connectPacket)
 }
 
-// parseHeartbeatRequest reads a request's body and query. Invalid attributes are ignored, because the
-// request still is a heartbeat.
+// parseHeartbeatRequest parses the body and the query of an HTTP heartbeat. Invalid attributes are ignored
+// rather than refused, so that the request still counts as a heartbeat.
 func parseHeartbeatRequest(r *http.Request) (heartbeatRequest, time.Duration, *refusal) {
 	bad := func(detail string) *refusal {
 		return &refusal{cause: refusals.Payload, reasonCode: mqtt.PayloadFormatInvalid, detail: detail}
@@ -61,8 +61,8 @@ func parseHeartbeatRequest(r *http.Request) (heartbeatRequest, time.Duration, *r
 	}
 	err = wire.DecodeHeartbeat(body, &h)
 	if invalid, ok := errors.AsType[*wire.HeartbeatError](err); ok && invalid.OnlyAttributes {
-		h = heartbeatRequest{warning: invalid.Error()}
-		err = wire.DecodeHeartbeat(body, &struct { // the interval may come after the attributes
+		h = heartbeatRequest{attributesWarning: invalid.Error()}
+		err = wire.DecodeHeartbeat(body, &struct { // decode the interval alone, because the first attempt may have stopped at the invalid attributes
 			Interval *wire.Milliseconds `json:"interval"`
 		}{&h.Interval})
 	}
@@ -79,7 +79,7 @@ func parseHeartbeatRequest(r *http.Request) (heartbeatRequest, time.Duration, *r
 		return h, 0, bad("the interval is negative or too long")
 	}
 	if err := wire.CheckAttributes(h.Attributes); err != nil {
-		h.Attributes, h.warning = nil, err.Error()
+		h.Attributes, h.attributesWarning = nil, err.Error()
 	}
 	return h, requested, nil
 }
@@ -90,17 +90,17 @@ func (p *httpPeer) handleHeartbeat(r *http.Request) *refusal {
 	if refused != nil {
 		return refused
 	}
-	p.warning = h.warning
-	s, key, m := p.server, p.extras.connecting.key, p.request.Moment()
+	p.responseWarning = h.attributesWarning
+	s, key, m := p.server, p.optionalState.pendingConnect.key, p.request.Moment()
 	class := s.sessionClassOf(key)
-	p.interval = p.presenceRules.Interval(requested, false)
-	p.lease = p.presenceRules.Lease(p.interval)
+	p.heartbeatInterval = p.presenceRules.Interval(requested, false)
+	p.lease = p.presenceRules.Lease(p.heartbeatInterval)
 	authenticate := p.authenticate
 	if !s.sessions.Has(class, key.Client) {
 		if refused := p.checkConnectRate(false); refused != nil {
 			return refused
 		}
-		authenticate = p.authenticateOrRefund
+		authenticate = p.authenticateOrRefundRateLimit
 	}
 	if refused := authenticate(p.connectPacket); refused != nil {
 		return refused
@@ -108,11 +108,11 @@ func (p *httpPeer) handleHeartbeat(r *http.Request) *refusal {
 	if refused := s.checkNotDraining(p.clientPeer, requested); refused != nil {
 		return refused
 	}
-	principal := p.extras.connecting.principal.Name
-	if recorderNeedsPacket, ok := s.sessions.BeatWithoutConn(class, key.Client, principal, p.interval, s.clock.Stamp().Tick); ok {
+	principal := p.optionalState.pendingConnect.principal.Name
+	if recorderNeedsPacket, ok := s.sessions.BeatWithoutConn(class, key.Client, principal, p.heartbeatInterval, s.clock.Stamp().Tick); ok {
 		s.metrics.heartbeats.Inc()
 		if recorderNeedsPacket && m.Trusted {
-			s.recorder.ObservePacket(key, m.Revision, m.Stamp.Gaps)
+			s.sessionRecorder.ObservePacket(key, m.Revision, m.Stamp.Gaps)
 		}
 		s.recordUpdateThrottled(key, sessionUpdate{principal: principal, attributes: h.Attributes}, m.Stamp.Tick)
 		return nil
@@ -120,10 +120,10 @@ func (p *httpPeer) handleHeartbeat(r *http.Request) *refusal {
 	return p.startHTTPSession(class, h.Attributes)
 }
 
-// startHTTPSession starts a session. It also continues a session if the client was connected by MQTT, or asks
-// for another interval.
+// startHTTPSession starts a session for an HTTP client. It also updates an existing session if the client has
+// switched from MQTT to HTTP, or requests a different heartbeat interval.
 func (p *httpPeer) startHTTPSession(class *session.Class, attributes map[string]string) *refusal {
-	s, key, m, principal := p.server, p.extras.connecting.key, p.request.Moment(), p.extras.connecting.principal
+	s, key, m, principal := p.server, p.optionalState.pendingConnect.key, p.request.Moment(), p.optionalState.pendingConnect.principal
 	if !m.Trusted {
 		return &refusal{cause: refusals.Starting, reasonCode: mqtt.ServerUnavailable, detail: "this server was suspended, and the request may be from before: send it again", retryAfter: time.Second}
 	}
@@ -141,45 +141,45 @@ func (p *httpPeer) startHTTPSession(class *session.Class, attributes map[string]
 		Now: s.clock.Stamp().Tick, WallClock: now.UnixMilli(), Rights: uint8(principal.Rights),
 	})
 	if err != nil {
-		return otherPrincipalRefusal
+		return clientIDInUseRefusal
 	}
 	defer s.sessions.Release(attached.Session, nil)
 	s.metrics.heartbeats.Inc()
 	if attached.Before != nil {
 		attached.Before.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.SessionTakenOver})
 	}
-	s.recorder.RecordOnline(recorder.ConnectEvent{
+	s.sessionRecorder.RecordOnline(recorder.ConnectEvent{
 		Key: key, ArrivalNumber: attached.Arrival, ProvenRevision: m.Proof(), GapCount: m.Stamp.Gaps,
-		Session: record.Session{Principal: principal.Name, Since: attached.Began, Interval: p.interval.Milliseconds(), Attributes: attributes},
+		Session: record.Session{Principal: principal.Name, Since: attached.Began, Interval: p.heartbeatInterval.Milliseconds(), Attributes: attributes},
 	})
 	s.recordOfflineIfEnded(key, attached, now)
 	p.logDebug("Client connected", "presence", class, "by", "HTTP", "resumed", !attached.New)
 	return nil
 }
 
-// endSession ends the client's session, unless it has a connection.
+// endSession ends the client's session. It refuses the request if the client is still connected over MQTT.
 func (p *httpPeer) endSession() *refusal {
 	if refused := p.authenticate(p.connectPacket); refused != nil {
 		return refused
 	}
-	s, key := p.server, p.extras.connecting.key
+	s, key := p.server, p.optionalState.pendingConnect.key
 	class := s.sessionClassOf(key)
 	found, ok := s.sessions.Find(class, key.Client)
 	switch {
 	case !ok:
 		return noSessionRefusal
-	case found.Principal != p.extras.connecting.principal.Name:
-		return otherPrincipalRefusal
+	case found.Principal != p.optionalState.pendingConnect.principal.Name:
+		return clientIDInUseRefusal
 	case found.Link != nil:
 		return &refusal{cause: refusals.Connected, detail: "the client is connected by MQTT: let it DISCONNECT"}
 	}
 	if found, ok = s.sessions.Drop(class, key.Client, found.Arrival); !ok {
 		return noSessionRefusal
 	}
-	s.recordUpdates(s.updateThrottle.takeForClient(key))
-	s.recorder.RecordLeave(key, found.Arrival, time.Now())
+	s.recordSessionUpdates(s.sessionUpdateThrottle.takeForClient(key))
+	s.sessionRecorder.RecordLeave(key, found.Arrival, time.Now())
 	if p.presenceRules.Kind == presences.Clients {
-		s.endedSessions.Add(1)
+		s.endedSessionCount.Add(1)
 	}
 	p.logDebug("Client left", "by", "HTTP")
 	return nil

@@ -13,49 +13,49 @@ import (
 )
 
 const (
-	// maxTrackedNetworks limits the networks for which the server keeps statistics, over all Presences. It
-	// counts further networks together, and advises no interval for them.
+	// maxTrackedNetworks limits the number of client networks, across all Presences, for which the server
+	// keeps statistics. Additional networks share one metric label and get no advised heartbeat interval.
 	maxTrackedNetworks = 256
-	// minOutcomeReportInterval is the shortest time between two reports of one client about which idle
-	// periods its connections have survived.
-	minOutcomeReportInterval = 10 * time.Second
+	// minIdleReportInterval limits how often a client may report how long its connections stayed open while
+	// idle.
+	minIdleReportInterval = 10 * time.Second
 )
 
-// intervalAdvisor counts which idle periods the connections of clients have survived. From these counts, it
-// computes the longest heartbeat interval that can be advised for a network.
+// intervalAdvisor collects reports from clients about how long their idle connections stayed open. From these
+// reports, it computes the longest safe heartbeat interval for each network.
 type intervalAdvisor struct {
-	reportedSilences *prometheus.CounterVec
-	seed             maphash.Seed // random, so that clients can't choose IDs with the same hash
+	idleOutcomesTotal *prometheus.CounterVec
+	seed              maphash.Seed // a random hash seed, so that clients can't choose IDs with colliding hashes
 
 	mu             sync.Mutex // guards the fields below
-	statsByNetwork map[networkKey]*networkStats
-	// advisedIntervals are in milliseconds, by Presence and network. The server's record refers to this map,
-	// so a change replaces the whole map.
-	advisedIntervals map[string]map[string]int64
+	statsByNetwork map[networkKey]*networkIdleStats
+	// advisedIntervalsMillis holds the advised heartbeat intervals by Presence and then by network. The map
+	// is shared with the server's record, so it is replaced and never modified.
+	advisedIntervalsMillis map[string]map[string]int64
 }
 
 // networkKey identifies a network, such as "cell", in one Presence ("namespace/name").
 type networkKey struct{ presence, network string }
 
-type networkStats struct {
+type networkIdleStats struct {
 	advice.IdleStats
 	advisedInterval time.Duration
 }
 
 func newIntervalAdvisor(reg prometheus.Registerer) *intervalAdvisor {
-	o := &intervalAdvisor{statsByNetwork: map[networkKey]*networkStats{}, seed: maphash.MakeSeed(), reportedSilences: prometheus.NewCounterVec(prometheus.CounterOpts{
+	o := &intervalAdvisor{statsByNetwork: map[networkKey]*networkIdleStats{}, seed: maphash.MakeSeed(), idleOutcomesTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "rollcall_server_reported_silences_total",
 		Help: "Silences that clients' connections survived or didn't survive, by Presence and network.",
 	}, []string{"presence", "network", "outcome"})}
 	if reg != nil {
-		reg.MustRegister(o.reportedSilences)
+		reg.MustRegister(o.idleOutcomesTotal)
 	}
 	return o
 }
 
-// addReport counts a client's report of the idle periods that its connections did or didn't survive, and
-// updates the advised interval.
-func (o *intervalAdvisor) addReport(key networkKey, client string, reported []wire.IdleOutcomes) {
+// addIdleOutcomes adds a client's report of how often its connections survived or broke during idle periods,
+// and updates the advised heartbeat interval for the client's network.
+func (o *intervalAdvisor) addIdleOutcomes(key networkKey, client string, reported []wire.IdleOutcomes) {
 	clientHash := maphash.String(o.seed, client)
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -64,11 +64,11 @@ func (o *intervalAdvisor) addReport(key networkKey, client string, reported []wi
 		if len(o.statsByNetwork) >= maxTrackedNetworks {
 			key = networkKey{presences.NetworkOther, presences.NetworkOther}
 		} else {
-			t = &networkStats{}
+			t = &networkIdleStats{}
 			o.statsByNetwork[key] = t
 		}
 	}
-	answered, lost := o.reportedSilences.WithLabelValues(key.presence, key.network, "answered"), o.reportedSilences.WithLabelValues(key.presence, key.network, "lost")
+	answered, lost := o.idleOutcomesTotal.WithLabelValues(key.presence, key.network, "answered"), o.idleOutcomesTotal.WithLabelValues(key.presence, key.network, "lost")
 	for _, r := range reported {
 		answered.Add(float64(r.Survived))
 		lost.Add(float64(r.Lost))
@@ -81,30 +81,31 @@ func (o *intervalAdvisor) addReport(key networkKey, client string, reported []wi
 	}
 	if best := t.MaxSafeInterval(t.advisedInterval); best != t.advisedInterval {
 		t.advisedInterval = best
-		o.rebuildAdvice()
+		o.rebuildAdvisedIntervals()
 	}
 }
 
-// rebuildAdvice replaces advisedIntervals by a new map with the current advice. The caller holds mu.
-func (o *intervalAdvisor) rebuildAdvice() {
-	o.advisedIntervals = map[string]map[string]int64{}
+// rebuildAdvisedIntervals recomputes advisedIntervalsMillis as a new map. The caller must hold mu.
+func (o *intervalAdvisor) rebuildAdvisedIntervals() {
+	o.advisedIntervalsMillis = map[string]map[string]int64{}
 	for key, t := range o.statsByNetwork {
 		if t.advisedInterval == 0 {
 			continue
 		}
-		if o.advisedIntervals[key.presence] == nil {
-			o.advisedIntervals[key.presence] = map[string]int64{}
+		if o.advisedIntervalsMillis[key.presence] == nil {
+			o.advisedIntervalsMillis[key.presence] = map[string]int64{}
 		}
-		o.advisedIntervals[key.presence][key.network] = t.advisedInterval.Milliseconds()
+		o.advisedIntervalsMillis[key.presence][key.network] = t.advisedInterval.Milliseconds()
 	}
 }
 
-// currentAdvice returns the advised intervals for the server's record. The caller must not change them.
-func (o *intervalAdvisor) currentAdvice() map[string]map[string]int64 {
+// advisedIntervalsMillis returns the advised heartbeat intervals, in milliseconds, by Presence and network. The
+// caller must not modify the result.
+func (o *intervalAdvisor) advisedIntervals() map[string]map[string]int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.advisedIntervals) == 0 {
+	if len(o.advisedIntervalsMillis) == 0 {
 		return nil
 	}
-	return o.advisedIntervals
+	return o.advisedIntervalsMillis
 }

@@ -56,25 +56,25 @@ func BenchmarkMemory(b *testing.B) {
 		}
 		sessions := liveHeapBytes()
 		var err error
-		s.recorder, err = recorder.New(recorder.Config{
+		s.sessionRecorder, err = recorder.New(recorder.Config{
 			Server: "im/server-0", Incarnation: "server-0.1", Store: &acceptingStore{}, GapCount: func() uint32 { return 0 },
-			SetPacketForwarding: s.setPacketForwarding, OnSessionLost: s.dropLostSession, Logger: slog.New(slog.DiscardHandler),
+			SetPacketForwarding: s.forwardPacketsToRecorder, OnSessionLost: s.dropLostSession, Logger: slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			b.Fatal(err)
 		}
 		s.sessions.Each(func(v session.View[clientPeer]) bool {
-			s.recorder.RecordOnline(recorder.ConnectEvent{
+			s.sessionRecorder.RecordOnline(recorder.ConnectEvent{
 				Key: sessionKeyOf(v.Class, v.Client), ArrivalNumber: v.Arrival, ProvenRevision: 1,
 				Session: record.Session{Principal: v.Principal, Since: v.Began, Interval: v.Interval.Milliseconds()},
 			})
-			if s.recorder.PendingWrites() == store.MaxBatchSize {
-				err = s.recorder.Flush(b.Context())
+			if s.sessionRecorder.PendingWrites() == store.MaxBatchSize {
+				err = s.sessionRecorder.Flush(b.Context())
 			}
 			return err == nil
 		})
-		if err := s.recorder.Flush(b.Context()); err != nil || s.recorder.PendingWrites() > 0 {
-			b.Fatal(err, s.recorder.PendingWrites())
+		if err := s.sessionRecorder.Flush(b.Context()); err != nil || s.sessionRecorder.PendingWrites() > 0 {
+			b.Fatal(err, s.sessionRecorder.PendingWrites())
 		}
 		all := liveHeapBytes()
 		b.ReportMetric(float64(sessions-empty)/n, "B/session")

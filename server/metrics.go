@@ -10,13 +10,13 @@ import (
 )
 
 type metrics struct {
-	heartbeats, expiredSessions, redirectedClients, revokedSessions, strandedClients prometheus.Counter
-	datagramsByAnswer                                                                map[datagram.Kind]prometheus.Counter
+	heartbeats, expiredSessions, redirectedClients, revokedSessions, readmittedDuringDrain prometheus.Counter
+	datagramsByResponseKind                                                                map[datagram.Kind]prometheus.Counter
 }
 
 func newMetrics(s *Server, reg prometheus.Registerer) *metrics {
 	if reg == nil {
-		reg = prometheus.NewRegistry() // the metrics are then registered, but never scraped
+		reg = prometheus.NewRegistry() // use a private registry, which is never scraped
 	}
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
@@ -24,17 +24,17 @@ func newMetrics(s *Server, reg prometheus.Registerer) *metrics {
 		return c
 	}
 	m := &metrics{
-		heartbeats:        counter("rollcall_server_beats_total", "Heartbeats: packets from clients with a session."),
-		expiredSessions:   counter("rollcall_server_expired_total", "Sessions that ended because the client was silent for too long."),
-		redirectedClients: counter("rollcall_server_told_total", "Clients that were told to use another server."),
-		revokedSessions:   counter("rollcall_server_revoked_total", "Sessions that ended because the client lost its permission."),
-		strandedClients:   counter("rollcall_server_stranded_total", "Clients accepted again during a drain, because no other server had accepted them."),
+		heartbeats:            counter("rollcall_server_beats_total", "Heartbeats: packets from clients with a session."),
+		expiredSessions:       counter("rollcall_server_expired_total", "Sessions that ended because the client was silent for too long."),
+		redirectedClients:     counter("rollcall_server_told_total", "Clients that were told to use another server."),
+		revokedSessions:       counter("rollcall_server_revoked_total", "Sessions that ended because the client lost its permission."),
+		readmittedDuringDrain: counter("rollcall_server_stranded_total", "Clients accepted again during a drain, because no other server had accepted them."),
 	}
 	answers := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "rollcall_server_datagrams_total", Help: "Answered datagrams, by answer.",
 	}, []string{"answer"})
 	reg.MustRegister(answers)
-	m.datagramsByAnswer = map[datagram.Kind]prometheus.Counter{
+	m.datagramsByResponseKind = map[datagram.Kind]prometheus.Counter{
 		datagram.KindOK: answers.WithLabelValues("ok"), datagram.KindDraining: answers.WithLabelValues("draining"),
 		datagram.KindSessionGone: answers.WithLabelValues("gone"), datagram.KindClockSkew: answers.WithLabelValues("skewed"),
 	}
@@ -70,5 +70,5 @@ func newMetrics(s *Server, reg prometheus.Registerer) *metrics {
 
 // queueDelay returns the longest time that a client has recently waited for an answer.
 func (s *Server) queueDelay() time.Duration {
-	return max(s.answerDelays.Worst(), s.listeners.Busy(time.Now()))
+	return max(s.responseTimes.Worst(), s.listeners.Busy(time.Now()))
 }

@@ -11,16 +11,16 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// originPolicy decides which web pages may use the server, by the Origin header of their browser. Other
-// programs send no such header and are always allowed.
+// originPolicy decides which web pages may use the server, based on the Origin header that browsers send.
+// Requests without this header are always allowed.
 type originPolicy struct {
-	isConfigured bool     // Config.AllowedOrigins isn't nil
-	allowsAll    bool     // the list contains "*"
-	allowed      []string // normalized by ParseOrigin
+	hasAllowList   bool     // true if Config.AllowedOrigins isn't nil
+	allowsAll      bool     // true if Config.AllowedOrigins contains "*"
+	allowedOrigins []string // normalized by ParseOrigin
 }
 
 func newOriginPolicy(allowed []string) (originPolicy, error) {
-	o := originPolicy{isConfigured: allowed != nil}
+	o := originPolicy{hasAllowList: allowed != nil}
 	for _, a := range allowed {
 		if a == "*" {
 			o.allowsAll = true
@@ -30,7 +30,7 @@ func newOriginPolicy(allowed []string) (originPolicy, error) {
 		if err != nil {
 			return o, fmt.Errorf("server: AllowedOrigins: %w", err)
 		}
-		o.allowed = append(o.allowed, origin)
+		o.allowedOrigins = append(o.allowedOrigins, origin)
 	}
 	return o, nil
 }
@@ -48,34 +48,35 @@ func ParseOrigin(text string) (string, error) {
 	return u.String(), nil
 }
 
-// refusalDetail returns why a web page may not send a request, or an empty string if it may. A browser sends
-// a client certificate for any page, so "*" doesn't allow pages to use a certificate.
-func (o *originPolicy) refusalDetail(r *http.Request, usesCertificate bool) string {
+// refusalMessage explains why the request's origin is refused, or returns an empty string if the origin is
+// allowed. The wildcard "*" doesn't cover requests with a client certificate, because a browser attaches the
+// certificate to requests from any page.
+func (o *originPolicy) refusalMessage(r *http.Request, usesCertificate bool) string {
 	origin := r.Header.Get("Origin")
 	page, err := url.Parse(origin)
 	switch {
-	case origin == "", slices.Contains(o.allowed, origin), err == nil && strings.EqualFold(page.Host, r.Host):
+	case origin == "", slices.Contains(o.allowedOrigins, origin), err == nil && strings.EqualFold(page.Host, r.Host):
 		return ""
 	case usesCertificate:
 		return fmt.Sprintf("web pages of %s may not use client certificates here: add this origin to --allowed-origins (Helm value server.allowedOrigins)", origin)
-	case o.allowsAll, !o.isConfigured:
+	case o.allowsAll, !o.hasAllowList:
 		return ""
 	}
-	return originNotAllowedDetail(origin)
+	return originNotAllowedMessage(origin)
 }
 
-func originNotAllowedDetail(origin string) string {
+func originNotAllowedMessage(origin string) string {
 	return fmt.Sprintf("web pages of %s may not use this server: add this origin to --allowed-origins (Helm value server.allowedOrigins)", origin)
 }
 
 // setCORSHeaders lets a page of another origin read the response. It returns false if the origin isn't
 // allowed.
 func (o *originPolicy) setCORSHeaders(h http.Header, origin string) bool {
-	if len(o.allowed) > 0 {
+	if len(o.allowedOrigins) > 0 {
 		h.Add("Vary", "Origin")
 	}
 	switch {
-	case slices.Contains(o.allowed, origin):
+	case slices.Contains(o.allowedOrigins, origin):
 		h.Set("Access-Control-Allow-Origin", origin)
 	case o.allowsAll:
 		h.Set("Access-Control-Allow-Origin", "*")
@@ -92,16 +93,16 @@ func (s *Server) allowWebSocketOrigin(w http.ResponseWriter, r *http.Request) bo
 }
 
 func (s *Server) checkOrigin(w http.ResponseWriter, r *http.Request, usesCertificate bool) bool {
-	detail := s.originPolicy.refusalDetail(r, usesCertificate)
+	detail := s.originPolicy.refusalMessage(r, usesCertificate)
 	if detail != "" {
 		s.refuseOrigin(w, r, detail)
 	}
 	return detail == ""
 }
 
-// handleCORS applies the CORS protocol (https://fetch.spec.whatwg.org/#http-cors-protocol). It
-// returns false if it has answered the request. Pages put credentials into the Authorization
-// header, so Access-Control-Allow-Credentials isn't needed.
+// handleCORS implements CORS (https://fetch.spec.whatwg.org/#http-cors-protocol). It returns false if it has
+// already responded to the request. It doesn't set Access-Control-Allow-Credentials, because web pages send
+// their token in the Authorization header.
 func (s *Server) handleCORS(w http.ResponseWriter, r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	isAllowed := s.originPolicy.setCORSHeaders(w.Header(), origin)
@@ -109,21 +110,21 @@ func (s *Server) handleCORS(w http.ResponseWriter, r *http.Request) bool {
 		return s.checkOrigin(w, r, r.Header.Get("Authorization") == "" && certificate.VerifiedClientCert(s.cfg.TLS, r.TLS) != nil)
 	}
 	if !isAllowed {
-		s.refuseOrigin(w, r, originNotAllowedDetail(origin))
+		s.refuseOrigin(w, r, originNotAllowedMessage(origin))
 		return false
 	}
 	h := w.Header()
 	h.Set("Access-Control-Allow-Methods", "GET, PUT, POST, DELETE")
 	h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type")
-	h.Set("Access-Control-Max-Age", "7200") // seconds, the most that browsers accept
+	h.Set("Access-Control-Max-Age", "7200") // in seconds; browsers accept no longer time
 	w.WriteHeader(http.StatusNoContent)
 	return false
 }
 
 // refuseOrigin counts and logs a request from an origin that isn't allowed, and responds with status 403.
 func (s *Server) refuseOrigin(w http.ResponseWriter, r *http.Request, detail string) {
-	s.refusals.Count(refusals.Origin)
-	if log := s.refusals.Warner(refusals.Origin, r.Header.Get("Origin")); log != nil {
+	s.refusalLog.Count(refusals.Origin)
+	if log := s.refusalLog.Warner(refusals.Origin, r.Header.Get("Origin")); log != nil {
 		log.Warn("Web page was refused", "origin", r.Header.Get("Origin"), "remote", r.RemoteAddr, "detail", detail)
 	}
 	w.Header().Set("Connection", "close")

@@ -19,8 +19,8 @@ import (
 
 // Limits for the packets that a client sends.
 const (
-	maxPacketBytes = 4 << 10
-	maxReportBytes = 256 << 10 // for agents: about 500 observations
+	maxPacketBytes      = 4 << 10
+	maxAgentReportBytes = 256 << 10 // enough for a node agent's report with about 500 observations
 )
 
 // clientPeer is the server's side of one client connection. After CONNECT (connect.go) it has a session, and
@@ -32,38 +32,42 @@ type clientPeer struct {
 	link   transport.Link
 
 	writeMu sync.Mutex // serialises writes to link
-	// deferredSend is set from the start of the session until CONNACK is sent, because no other packet may be
-	// sent first [MQTT-3.14.0-1]. It sends the packet that had to wait. Guarded by writeMu.
-	deferredSend func()
+	// sendAfterConnack is non-nil from the start of the session until CONNACK is sent. No other packet may be
+	// sent before CONNACK [MQTT-3.14.0-1], so a packet that comes up earlier is deferred to this function.
+	// Guarded by writeMu.
+	sendAfterConnack func()
 
-	// CONNECT sets these fields before other goroutines can see the peer. They don't change.
+	// The next three fields are set while CONNECT is handled, before other goroutines can see the peer. They
+	// never change afterwards.
 
-	session       *session.Session[clientPeer]
-	arrivalNumber uint64
-	presenceRules *presences.Presence // shared by all clients with the same rules
+	session         *session.Session[clientPeer]
+	connectSequence uint64
+	presenceRules   *presences.Presence // shared by all clients with the same rules
 
-	// outBuffer collects the answers while packets are being handled; nil otherwise.
+	// outBuffer collects the responses while incoming packets are being handled. It is nil at all other
+	// times.
 	outBuffer *[]byte
-	// extras has the fields that few clients need; nil: none of them is set.
-	extras *peerExtras
+	// optionalState holds the fields that few clients need, to keep clientPeer small. It is nil until one of
+	// those fields is set.
+	optionalState *optionalPeerState
 
 	// isClosing reports whether the connection is about to be closed. Further packets are then ignored.
 	isClosing atomic.Bool
 
-	// CONNECT also sets the fields below.
+	// The fields below are set while the CONNECT packet is handled.
 
-	maxOutgoingBytes uint32 // the longest packet that the client accepts; 0: no limit
-	version          mqtt.Version
-	rights           auth.Rights
-	isProbeOrViewer  bool // probes and viewers aren't members of the Presence
-	isViewer         bool // the client only subscribes (viewer.go)
-	omitProblemInfo  bool // the client wants no reason strings and user properties in PUBACK
+	maxOutgoingPacketBytes uint32 // the longest packet that the client accepts; 0: no limit
+	mqttVersion            mqtt.Version
+	rights                 auth.Rights
+	isProbeOrSubscribeOnly bool // true for an agent's probe and for a subscribe-only client; neither is a member of the Presence
+	isSubscribeOnly        bool // the client only subscribes to presence topics (see viewer.go)
+	omitReasonStrings      bool // the client has asked for PUBACKs without reason strings and user properties
 
 	isAuthenticating bool // authenticateAsync hasn't finished yet
-	// isUnproven reports whether the CONNECT may be stale: it may have been sent before the last pause of
+	// connectMayBeStale reports whether the CONNECT may be stale: it may have been sent before the last pause of
 	// this process, and the client has sent nothing since.
-	isUnproven    bool
-	isWriteClosed bool // guarded by writeMu
+	connectMayBeStale bool
+	isWriteClosed     bool // guarded by writeMu
 }
 
 // outBufferPool holds the buffers for clientPeer.outBuffer.
@@ -71,63 +75,65 @@ var outBufferPool = sync.Pool{New: func() any { b := make([]byte, 0, 512); retur
 
 // pendingConnect holds what the server knows about a client before it has a session.
 type pendingConnect struct {
-	key       record.SessionKey
-	principal auth.Principal
-	will      []byte // nil: the client has no will
-	// hasForeignWillTopic reports whether the will is for another topic than the client's own.
-	hasForeignWillTopic bool
-	// canBeViewer is true for MQTT clients. An HTTP client can't subscribe.
-	canBeViewer bool
+	key         record.SessionKey
+	principal   auth.Principal
+	willPayload []byte // nil: the client has no will
+	// hasUnsupportedWillTopic reports whether the will's topic differs from the client's own presence topic.
+	// Such a will is ignored.
+	hasUnsupportedWillTopic bool
+	// canSubscribe is true for MQTT clients and false for HTTP clients.
+	canSubscribe bool
 }
 
-// peerExtras has the fields that few clients need, or that a client needs only while it connects.
-type peerExtras struct {
-	connecting pendingConnect
-	// tcpKeepAlive is set if the client may ping less often than required, so that TCP keepalive renews its
-	// lease.
+// optionalPeerState has the fields that few clients need, or that a client needs only while it connects.
+type optionalPeerState struct {
+	pendingConnect pendingConnect
+	// tcpKeepAlive is set if the client's MQTT keep-alive is longer than its Presence allows. The server then
+	// uses TCP keepalive probes to renew the client's lease.
 	tcpKeepAlive *tcpKeepAliveTracker
-	// verifier is set if heartbeats must be signed.
-	verifier *signatureVerifier
-	// relocatedRules has the rules for the client's new network and region; nil: unchanged since CONNECT.
-	relocatedRules *presences.Presence
-	// outcomesReportedAt is when the client last reported which idle periods its connections have survived;
-	// 0: never.
-	outcomesReportedAt session.Tick
-	reports            reportQueue
-	// subscriptions is nil until the client subscribes. receiveMaximum is how many unacknowledged messages
-	// the client accepts; 0: any number.
-	subscriptions  *clientSubscriptions
-	receiveMaximum uint16
-	topicsByAlias  map[uint16]string
-	oversized      *oversizedPublish
+	// signatureVerifier is set if heartbeats must be signed.
+	signatureVerifier *signatureVerifier
+	// rulesForNewLocation holds the Presence's rules for the client's current network and region. It is nil
+	// if the client hasn't moved since it connected.
+	rulesForNewLocation *presences.Presence
+	// lastIdleReportAt is when the client last reported how long its idle connections stayed open, or 0 if it
+	// never did.
+	lastIdleReportAt session.Tick
+	agentReports     agentReportQueue
+	// subscriptions is nil until the client subscribes. clientReceiveMaximum is how many unacknowledged
+	// messages the client accepts, or 0 for no limit.
+	subscriptions        *clientSubscriptions
+	clientReceiveMaximum uint16
+	topicsByAlias        map[uint16]string
+	oversizedPublish     *oversizedPublish
 }
 
-// peerExtrasPool avoids an allocation for each CONNECT, because every client needs peerExtras while it
+// optionalPeerStatePool avoids an allocation for each CONNECT, because every client needs optionalPeerState while it
 // connects.
-var peerExtrasPool = sync.Pool{New: func() any { return &peerExtras{} }}
+var optionalPeerStatePool = sync.Pool{New: func() any { return &optionalPeerState{} }}
 
-// ensureExtras returns p.extras, which it takes from the pool if it is nil.
-func (p *clientPeer) ensureExtras() *peerExtras {
-	if p.extras == nil {
-		p.extras = peerExtrasPool.Get().(*peerExtras)
+// ensureOptionalState returns p.optionalState, and first takes a new value from the pool if the field is nil.
+func (p *clientPeer) ensureOptionalState() *optionalPeerState {
+	if p.optionalState == nil {
+		p.optionalState = optionalPeerStatePool.Get().(*optionalPeerState)
 	}
-	return p.extras
+	return p.optionalState
 }
 
-// releaseExtras returns p.extras to the pool. Nothing may refer to it afterwards.
-func (p *clientPeer) releaseExtras() {
-	*p.extras = peerExtras{}
-	peerExtrasPool.Put(p.extras)
-	p.extras = nil
+// releaseOptionalState returns p.optionalState to the pool. The caller must not keep a reference to it.
+func (p *clientPeer) releaseOptionalState() {
+	*p.optionalState = optionalPeerState{}
+	optionalPeerStatePool.Put(p.optionalState)
+	p.optionalState = nil
 }
 
-// sessionKey identifies the client. Parts that aren't known yet are empty.
+// sessionKey returns the client's namespace, Presence and client ID. Fields that aren't known yet are empty.
 func (p *clientPeer) sessionKey() record.SessionKey {
 	switch {
 	case p.session != nil:
 		return sessionKeyOf(p.session.Key())
-	case p.extras != nil:
-		return p.extras.connecting.key
+	case p.optionalState != nil:
+		return p.optionalState.pendingConnect.key
 	}
 	return record.SessionKey{}
 }
@@ -139,23 +145,23 @@ func sessionKeyOf(c *session.Class, client string) record.SessionKey {
 // Connected implements transport.Peer.
 func (p *clientPeer) Connected() bool { return p.session != nil }
 
-// Gone implements transport.Peer. The session lasts until its lease ends, so that the client
-// can reconnect.
+// Gone implements transport.Peer, and is called when the connection has closed. The session remains until its
+// lease expires, so that the client can reconnect.
 func (p *clientPeer) Gone() {
 	closedByClient := !p.isClosing.Swap(true)
 	p.endSubscriptions()
 	if p.session == nil {
 		return
 	}
-	if p.extras != nil {
-		p.extras.tcpKeepAlive.stop()
+	if p.optionalState != nil {
+		p.optionalState.tcpKeepAlive.stop()
 	}
-	if p.isViewer {
+	if p.isSubscribeOnly {
 		p.server.sessions.Leave(p.session, p)
 	}
-	if p.isUnproven && closedByClient { // the client had given up before its CONNECT was read
-		if v, ok := p.server.sessions.Abandon(p.session, p); ok && !p.isProbeOrViewer {
-			p.server.recorder.RecordLeave(p.sessionKey(), v.Arrival, time.Now())
+	if p.connectMayBeStale && closedByClient { // the client probably closed the connection before the server read its CONNECT
+		if v, ok := p.server.sessions.Abandon(p.session, p); ok && !p.isProbeOrSubscribeOnly {
+			p.server.sessionRecorder.RecordLeave(p.sessionKey(), v.Arrival, time.Now())
 		}
 	}
 	p.server.sessions.Release(p.session, p)
@@ -163,7 +169,7 @@ func (p *clientPeer) Gone() {
 
 // Feed implements transport.Peer.
 func (p *clientPeer) Feed(b []byte, m transport.ReadInfo) (used int, ok bool) {
-	if p.session != nil && mqtt.IsPingReq(b) && !p.isClosing.Load() && (p.extras == nil || p.extras.oversized == nil) {
+	if p.session != nil && mqtt.IsPingReq(b) && !p.isClosing.Load() && (p.optionalState == nil || p.optionalState.oversizedPublish == nil) {
 		p.countHeartbeat(m, true) // fast path for a single PINGREQ
 		p.write(mqtt.PingResp, false)
 		return len(b), true
@@ -187,11 +193,11 @@ func (p *clientPeer) handleNextPacket(b []byte, m transport.ReadInfo) int {
 		p.refuse(refusal{cause: refusals.NotConnect, reasonCode: mqtt.ProtocolError, detail: "the first packet is not CONNECT"})
 		return 0
 	}
-	if p.extras != nil && p.extras.oversized != nil {
+	if p.optionalState != nil && p.optionalState.oversizedPublish != nil {
 		n, _ := p.discardOversizedPublish(b, m)
 		return n
 	}
-	n, err := mqtt.PacketLength(b, p.maxIncomingBytesFor(b))
+	n, err := mqtt.PacketLength(b, p.sizeLimitForPacket(b))
 	if isTooLarge(err) {
 		if n, ok := p.discardOversizedPublish(b, m); ok {
 			return n
@@ -211,15 +217,15 @@ func (p *clientPeer) handleNextPacket(b []byte, m transport.ReadInfo) int {
 	return n
 }
 
-// dropStaleConnect ignores the CONNECT of a client that has hung up since. The client has probably connected
-// to another server, and would lose its session there.
+// dropStaleConnect ignores a CONNECT from a client that has already closed the connection. The client has
+// probably connected to another server by now, and starting a session here would end its session there.
 func (p *clientPeer) dropStaleConnect() {
 	p.isClosing.Store(true)
 	p.logDebug("Client hung up before it was served")
 	p.link.Abort()
 }
 
-// flushAndReleaseBuffer sends the collected answers and releases their buffer.
+// flushAndReleaseBuffer sends the buffered responses and returns the buffer to the pool.
 func (p *clientPeer) flushAndReleaseBuffer() {
 	p.flush()
 	if cap(*p.outBuffer) <= maxPacketBytes {
@@ -228,7 +234,7 @@ func (p *clientPeer) flushAndReleaseBuffer() {
 	p.outBuffer = nil
 }
 
-// flush sends the answers collected so far.
+// flush sends the responses in outBuffer to the client.
 func (p *clientPeer) flush() {
 	if p.outBuffer != nil && len(*p.outBuffer) > 0 {
 		p.write(*p.outBuffer, false)
@@ -236,53 +242,53 @@ func (p *clientPeer) flush() {
 	}
 }
 
-// maxIncomingBytes returns the size of the largest packet that the client may send.
-func (p *clientPeer) maxIncomingBytes() int {
+// maxIncomingPacketBytes returns the size of the largest packet that the client may send.
+func (p *clientPeer) maxIncomingPacketBytes() int {
 	switch {
 	case p.session == nil:
 		return transport.MaxFirstPacket
 	case p.rights.Has(auth.Report):
-		return maxReportBytes
+		return maxAgentReportBytes
 	}
 	return maxPacketBytes
 }
 
-// maxIncomingBytesFor returns the size limit for the packet that begins with b. SUBSCRIBE may exceed the
-// limit in CONNACK, because clients of version 3.1.1 don't learn that limit.
-func (p *clientPeer) maxIncomingBytesFor(b []byte) int {
+// sizeLimitForPacket returns the size limit for the packet at the start of b. SUBSCRIBE and UNSUBSCRIBE may
+// exceed the limit that CONNACK announces, because MQTT 3.1.1 clients are never told that limit.
+func (p *clientPeer) sizeLimitForPacket(b []byte) int {
 	if p.session != nil && len(b) > 0 {
 		if t := mqtt.TypeOf(b[0]); t == mqtt.SUBSCRIBE || t == mqtt.UNSUBSCRIBE {
-			return max(p.maxIncomingBytes(), maxSubscribeBytes)
+			return max(p.maxIncomingPacketBytes(), maxSubscribeBytes)
 		}
 	}
-	return p.maxIncomingBytes()
+	return p.maxIncomingPacketBytes()
 }
 
 // countHeartbeat counts a packet as a heartbeat, and renews the lease unless heartbeats must be signed.
 func (p *clientPeer) countHeartbeat(m transport.ReadInfo, isPing bool) {
 	p.server.metrics.heartbeats.Inc()
-	if p.extras != nil {
-		if p.extras.tcpKeepAlive != nil {
+	if p.optionalState != nil {
+		if p.optionalState.tcpKeepAlive != nil {
 			p.updateTCPKeepAlive(m.Stamp.Tick, isPing)
 		}
-		if p.extras.verifier != nil {
+		if p.optionalState.signatureVerifier != nil {
 			return
 		}
 	}
 	p.renewLease(m)
 }
 
-// renewLease renews the session's lease after a heartbeat. The first heartbeat after a pause of this process
-// doesn't prove that the client is still connected. But it renews the lease, because a client with a long
-// interval would otherwise count as offline.
+// renewLease renews the session's lease after a heartbeat. A heartbeat that is read right after a pause of
+// this process may be stale, so it isn't passed to the recorder as proof that the client is connected. It
+// still renews the lease, because a client with a long interval would otherwise be marked offline.
 func (p *clientPeer) renewLease(m transport.ReadInfo) {
 	recorderNeedsPacket := p.session.Beat(m.Stamp.Tick)
 	if !m.Trusted {
 		return
 	}
-	p.isUnproven = false
-	if recorderNeedsPacket && !p.isProbeOrViewer {
-		p.server.recorder.ObservePacket(p.sessionKey(), m.Revision, m.Stamp.Gaps)
+	p.connectMayBeStale = false
+	if recorderNeedsPacket && !p.isProbeOrSubscribeOnly {
+		p.server.sessionRecorder.ObservePacket(p.sessionKey(), m.Revision, m.Stamp.Gaps)
 	}
 }
 
@@ -300,8 +306,8 @@ func (p *clientPeer) refuseInvalidPacket(b []byte, err error) {
 			r.cause = refusals.Alias
 		}
 	}
-	if p.version == 0 {
-		p.version = mqtt.PeekVersion(b)
+	if p.mqttVersion == 0 {
+		p.mqttVersion = mqtt.PeekVersion(b)
 	}
 	p.refuse(r)
 }
@@ -313,16 +319,17 @@ func isTooLarge(err error) bool {
 
 // refusal describes why a client or one of its packets is refused.
 type refusal struct {
-	cause      refusals.Reason // the label of the metric
+	cause      refusals.Reason // the "reason" label in the metric of refusals
 	reasonCode mqtt.ReasonCode
 	detail     string
-	// serverReference and serverHints name other servers to use. retryAfter is when to try again. Zero values
-	// aren't sent.
-	serverReference string
+	// redirectAddress and serverHints name other servers that the client should use. retryAfter is how long
+	// the client should wait before it retries. Fields with a zero value aren't sent.
+	redirectAddress string
 	serverHints     []wire.ServerHint
 	retryAfter      time.Duration
-	// keepsConnection leaves the client connected, even if no acknowledgement can carry the refusal.
-	keepsConnection bool
+	// keepConnectionOpen prevents a disconnect, even if a disconnect is the only way to tell the client about
+	// the refusal.
+	keepConnectionOpen bool
 }
 
 func (r refusal) userProperties() []mqtt.UserProperty {
@@ -341,7 +348,7 @@ func (p *clientPeer) reachableServers(servers []wire.ServerHint) []wire.ServerHi
 	if !p.link.WebSocket() || p.server.cfg.AdvertiseWebSocket == "" {
 		return servers
 	}
-	return p.server.directory.toWebSocketHints(servers)
+	return p.server.serverDirectory.toWebSocketHints(servers)
 }
 
 // reachableAddress is like reachableServers for one address. It returns an empty string if the client can't
@@ -355,17 +362,17 @@ func (p *clientPeer) reachableAddress(address string) string {
 
 // refuse sends the client the reason for its refusal, as far as its MQTT version allows, and disconnects it.
 func (p *clientPeer) refuse(r refusal) {
-	r.serverHints, r.serverReference = p.reachableServers(r.serverHints), p.reachableAddress(r.serverReference)
+	r.serverHints, r.redirectAddress = p.reachableServers(r.serverHints), p.reachableAddress(r.redirectAddress)
 	p.flush()
-	p.server.refusals.Count(r.cause)
+	p.server.refusalLog.Count(r.cause)
 	p.logDebug("Client was refused", "reason", r.cause, "code", r.reasonCode.String(), "detail", r.detail)
 	p.warnRefusedConnect(r)
 	switch {
-	case p.session == nil && (p.version.IsSupported() || r.reasonCode == mqtt.UnsupportedVersion):
-		c := mqtt.Connack{Version: p.version, Reason: r.reasonCode, ServerReference: r.serverReference, ReasonString: r.detail, UserProperties: r.userProperties()}
-		p.sendAndClose(c.Append(nil, p.maxOutgoingBytes))
+	case p.session == nil && (p.mqttVersion.IsSupported() || r.reasonCode == mqtt.UnsupportedVersion):
+		c := mqtt.Connack{Version: p.mqttVersion, Reason: r.reasonCode, ServerReference: r.redirectAddress, ReasonString: r.detail, UserProperties: r.userProperties()}
+		p.sendAndClose(c.Append(nil, p.maxOutgoingPacketBytes))
 	case p.session != nil:
-		p.sendDisconnect(mqtt.ServerDisconnect{Reason: r.reasonCode, ServerReference: r.serverReference, ReasonString: r.detail, UserProperties: r.userProperties()})
+		p.sendDisconnect(mqtt.ServerDisconnect{Reason: r.reasonCode, ServerReference: r.redirectAddress, ReasonString: r.detail, UserProperties: r.userProperties()})
 	default:
 		p.sendAndClose(nil)
 	}
@@ -374,34 +381,33 @@ func (p *clientPeer) refuse(r refusal) {
 // sendDisconnect disconnects a client that has a session. Only MQTT 5 clients get the DISCONNECT packet with
 // the reason. It is safe for concurrent use.
 func (p *clientPeer) sendDisconnect(g mqtt.ServerDisconnect) {
-	if p.version != mqtt.V5 {
+	if p.mqttVersion != mqtt.V5 {
 		p.sendAndClose(nil)
 		return
 	}
-	p.sendAndClose(g.Append(nil, p.maxOutgoingBytes))
+	p.sendAndClose(g.Append(nil, p.maxOutgoingPacketBytes))
 }
 
-// sendAndClose sends a last packet after the other answers, and disconnects the client. It is safe for
-// concurrent use.
+// sendAndClose sends a final packet and closes the connection. It is safe for concurrent use.
 func (p *clientPeer) sendAndClose(lastPacket []byte) {
 	if p.isClosing.Swap(true) {
 		return
 	}
 	send := func() { p.write(lastPacket, true) }
 	p.writeMu.Lock()
-	if p.deferredSend != nil {
-		p.deferredSend, send = send, func() {}
+	if p.sendAfterConnack != nil {
+		p.sendAfterConnack, send = send, func() {}
 	}
 	p.writeMu.Unlock()
 	send()
 }
 
-// flushConnack sends CONNACK, and then the packet that had to wait for it, if there is one.
+// flushConnack sends CONNACK, followed by any packet that was deferred until after CONNACK.
 func (p *clientPeer) flushConnack() {
 	p.flush()
 	p.writeMu.Lock()
-	deferred := p.deferredSend
-	p.deferredSend = nil
+	deferred := p.sendAfterConnack
+	p.sendAfterConnack = nil
 	p.writeMu.Unlock()
 	if deferred != nil {
 		deferred()

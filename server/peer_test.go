@@ -25,7 +25,7 @@ func newConnectedPeer(t testing.TB) (*clientPeer, *countingLink) {
 	s := &Server{clock: session.NewClock(nil), sessions: session.NewTable[clientPeer]()}
 	s.metrics = newMetrics(s, nil)
 	l := &countingLink{}
-	p := &clientPeer{server: s, link: l, version: mqtt.V5}
+	p := &clientPeer{server: s, link: l, mqttVersion: mqtt.V5}
 	got, err := s.sessions.Attach(session.Arrival[clientPeer]{
 		Class: s.sessions.Class("im", "phone", false), Client: "c", Link: p, Now: s.clock.Stamp().Tick, Lease: session.Lease{Offline: time.Minute},
 	})
@@ -42,7 +42,7 @@ func TestPingNeedsNoAllocation(t *testing.T) { // AllocsPerRun doesn't allow t.P
 	if n := testing.AllocsPerRun(1000, func() { p.Feed(mqtt.PingReq, m) }); n != 0 {
 		t.Errorf("a ping needs %v allocations, want none", n)
 	}
-	if want := 1001 * len(mqtt.PingResp); l.writtenBytes != want || p.outBuffer != nil || p.extras != nil {
+	if want := 1001 * len(mqtt.PingResp); l.writtenBytes != want || p.outBuffer != nil || p.optionalState != nil {
 		t.Errorf("%d bytes were written, want %d; the idle peer is %+v", l.writtenBytes, want, p)
 	}
 }

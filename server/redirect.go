@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// watchDirectives follows the directives for all servers. The directives for other servers
-// show where clients must not be sent.
+// watchDirectives watches the controller's directives, such as to drain a server. This server follows its own
+// directive, and uses those of other servers to avoid sending clients to a draining server.
 func (s *Server) watchDirectives(ctx context.Context) error {
 	restoreCount := s.cfg.Store.DataLossCount()
 	for u := range s.cfg.Store.WatchDirectives(ctx) {
@@ -22,7 +22,7 @@ func (s *Server) watchDirectives(ctx context.Context) error {
 			restoreCount = now
 			s.drain.ResetTerm()
 		}
-		s.directory.updateDirectives(u)
+		s.serverDirectory.updateDirectives(u)
 		if err := s.applyOwnDirective(ctx, u); err != nil {
 			return err
 		}
@@ -30,18 +30,18 @@ func (s *Server) watchDirectives(ctx context.Context) error {
 	return nil
 }
 
-// applyOwnDirective passes the directive for this server to the drain. It reads the directive again, because
-// the watch may be behind, for example after a network partition. Otherwise the server might redirect all
-// clients because of a directive that was withdrawn long ago.
+// applyOwnDirective passes the controller's directive for this server to s.drain. It rereads the directive
+// from the store first, because the watch may lag, for example after a network partition. Otherwise the
+// server might redirect all its clients for a directive that was withdrawn long ago.
 func (s *Server) applyOwnDirective(ctx context.Context, u record.WatchUpdate[string, record.Directive]) error {
-	directive, ok := u.Put[s.name]
+	directive, ok := u.Put[s.namespacedName]
 	switch {
 	case ok && directive.Incarnation == s.cfg.Incarnation:
 		var err error
-		if directive, ok, err = s.cfg.Store.GetDirective(ctx, s.name); err != nil {
+		if directive, ok, err = s.cfg.Store.GetDirective(ctx, s.namespacedName); err != nil {
 			return err
 		}
-	case ok, u.Reset, slices.Contains(u.Deleted, s.name):
+	case ok, u.Reset, slices.Contains(u.Deleted, s.namespacedName):
 		ok = false
 	default:
 		return nil
@@ -70,8 +70,9 @@ func (s *Server) runDrain(ctx context.Context) error {
 	}
 }
 
-// redirectClients sends each connected client a DISCONNECT that names another server. It marks clients
-// without a connection, which get the redirect in the answer to their next datagram.
+// redirectClients tells clients to move to other servers. A connected client gets a DISCONNECT with the new
+// server's address. A client that uses only UDP is marked, and gets the redirect in the response to its next
+// datagram.
 func (s *Server) redirectClients(moves []drain.Move) {
 	for _, m := range moves {
 		p, connected := m.Connection.(*clientPeer)
@@ -83,16 +84,17 @@ func (s *Server) redirectClients(moves []drain.Move) {
 		}
 		p.sendDisconnect(mqtt.ServerDisconnect{
 			Reason: mqtt.UseAnotherServer, ServerReference: p.reachableAddress(m.Target.Address),
-			UserProperties: refusal{serverHints: p.reachableServers(s.targetHints(m))}.userProperties(),
+			UserProperties: refusal{serverHints: p.reachableServers(s.redirectServerHints(m))}.userProperties(),
 		})
 		s.metrics.redirectedClients.Inc()
 	}
 }
 
-// targetHints returns the servers that a client may use, the chosen one first.
-func (s *Server) targetHints(m drain.Move) []wire.ServerHint {
+// redirectServerHints returns the servers that a redirected client may use, beginning with the server that
+// was chosen for it.
+func (s *Server) redirectServerHints(m drain.Move) []wire.ServerHint {
 	loads := map[string]int{}
-	for _, h := range s.directory.hints() {
+	for _, h := range s.serverDirectory.mqttServerHints() {
 		loads[h.Address] = h.Load
 	}
 	var l []wire.ServerHint
@@ -102,11 +104,11 @@ func (s *Server) targetHints(m drain.Move) []wire.ServerHint {
 	if m.Target.Address == "" {
 		return l
 	}
-	return withAddressFirst(m.Target.Address, l)
+	return moveAddressToFront(m.Target.Address, l)
 }
 
-// movableClients returns the clients that can be redirected. If includeAll is true, the result includes
-// agents and viewers.
+// movableClients returns the clients that can be redirected. Node agents and subscribe-only clients are
+// included only if includeAll is true.
 func (s *Server) movableClients(includeAll bool) []drain.Client {
 	var l []drain.Client
 	s.sessions.Each(func(v session.View[clientPeer]) bool {
@@ -134,8 +136,8 @@ func (s *Server) canRedirect(v session.View[clientPeer]) bool {
 	return (!v.Class.Probe || v.Class.Viewer) && !v.Link.isClosing.Load()
 }
 
-// isRedirectActive reports whether the directive with this number still applies. Only then must the clients
-// that it has redirected leave.
+// isRedirectActive reports whether the controller's directive with this number is still in effect. If it
+// isn't, the clients that were redirected because of that directive may stay.
 func (s *Server) isRedirectActive(directiveNumber uint16) bool {
 	return directiveNumber == drain.ServerEnds && s.isShuttingDown.Load() || s.drain.IsDirectiveActive(directiveNumber)
 }

@@ -28,7 +28,7 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = leader.Resign(context.Background()) }()
-	s := &Server{name: "ns/a", log: slog.New(slog.DiscardHandler), drain: drain.New()}
+	s := &Server{namespacedName: "ns/a", log: slog.New(slog.DiscardHandler), drain: drain.New()}
 	s.cfg.Store, s.cfg.Incarnation = etcd, "a.1"
 	old := record.Directive{Failover: "im/old", Incarnation: "a.1", Term: leader.Term(), Drain: true, Rate: 100}
 	hear := func() (failover string) {

@@ -14,19 +14,19 @@ import (
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
 
-// recordUpdateInterval is the shortest time between two writes of the server's record. The record is written
+// serverRecordUpdateInterval is the shortest time between two writes of the server's record. The record is written
 // only when it changes.
-const recordUpdateInterval = 100 * time.Millisecond
+const serverRecordUpdateInterval = 100 * time.Millisecond
 
 // ErrReplaced means that another process has registered under the server's name.
 var ErrReplaced = errors.New("another process has registered under this name")
 
-// maintainRegistration keeps the server's record in the store until the context ends, and removes it then.
-// It closes registered when the record exists.
+// maintainRegistration keeps the server registered in the store until the context ends, and then removes the
+// server's record. It closes the channel registered after the first successful registration.
 func (s *Server) maintainRegistration(ctx context.Context, registered chan<- struct{}) error {
 	for first := true; ; first = false {
-		written, restoreCount := s.currentRecord(), s.cfg.Store.DataLossCount()
-		r, err := s.cfg.Store.RegisterServer(ctx, s.name, written)
+		written, restoreCount := s.buildServerRecord(), s.cfg.Store.DataLossCount()
+		r, err := s.cfg.Store.RegisterServer(ctx, s.namespacedName, written)
 		if err != nil {
 			return err
 		}
@@ -35,32 +35,32 @@ func (s *Server) maintainRegistration(ctx context.Context, registered chan<- str
 		} else {
 			s.log.Info("The server is registered again")
 		}
-		if !s.updateRecordUntilLost(ctx, r, written) {
+		if !s.updateRecordWhileRegistered(ctx, r, written) {
 			s.unregister(r)
 			return nil
 		}
 		s.clock.ForceGap() // while the registration was lost, other servers may have taken over sessions
 		s.log.Warn("The server's registration in etcd has expired")
-		// After a restore of etcd, the record may name an earlier process that has ended, so it isn't a
-		// replacement.
+		// Stop if another process has registered under this server's name. Skip the check after etcd was
+		// restored from a backup, because the restored record may name an old process that no longer runs.
 		if other := s.registeredIncarnation(ctx); other != "" && other != s.cfg.Incarnation && s.cfg.Store.DataLossCount() == restoreCount {
-			return fmt.Errorf("server: %s: %w: %s", s.name, ErrReplaced, other)
+			return fmt.Errorf("server: %s: %w: %s", s.namespacedName, ErrReplaced, other)
 		}
 	}
 }
 
-// registeredIncarnation returns the incarnation in the server's record, or an empty string. It reads the
-// store, because the watch of the serverDirectory may not have seen the last change yet.
+// registeredIncarnation returns the ID of the process that is registered under this server's name, or an
+// empty string. It reads from the store, because the cache in serverDirectory may be stale.
 func (s *Server) registeredIncarnation(ctx context.Context) string {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	return (<-s.cfg.Store.WatchServers(ctx)).Put[s.name].Incarnation
+	return (<-s.cfg.Store.WatchServers(ctx)).Put[s.namespacedName].Incarnation
 }
 
-// updateRecordUntilLost writes the server's record whenever it changes. It returns true when the registration
+// updateRecordWhileRegistered writes the server's record whenever it changes. It returns true when the registration
 // is lost, and false when the context ends.
-func (s *Server) updateRecordUntilLost(ctx context.Context, r *store.ServerRegistration, written record.Server) (lost bool) {
-	tick := time.NewTicker(recordUpdateInterval)
+func (s *Server) updateRecordWhileRegistered(ctx context.Context, r *store.ServerRegistration, written record.Server) (lost bool) {
+	tick := time.NewTicker(serverRecordUpdateInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -70,7 +70,7 @@ func (s *Server) updateRecordUntilLost(ctx context.Context, r *store.ServerRegis
 			return true
 		case <-tick.C:
 		}
-		if current := s.currentRecord(); !reflect.DeepEqual(current, written) && r.Update(ctx, current) == nil {
+		if current := s.buildServerRecord(); !reflect.DeepEqual(current, written) && r.Update(ctx, current) == nil {
 			written = current
 		}
 	}
@@ -84,14 +84,14 @@ func (s *Server) unregister(r *store.ServerRegistration) {
 	}
 }
 
-// currentRecord builds the record that describes this server in the store.
-func (s *Server) currentRecord() record.Server {
+// buildServerRecord builds the record that describes this server in the store.
+func (s *Server) buildServerRecord() record.Server {
 	tick := s.clock.Stamp().Tick
 	r := record.Server{
 		Incarnation: s.cfg.Incarnation, Address: s.cfg.Advertise, Zone: s.cfg.Zone, Node: s.cfg.Node, Capacity: s.cfg.Capacity,
-		QueueDelay: s.queueDelayBucket.Update(s.queueDelay(), tick),
-		Takeovers:  s.recorder.TakeoverCounts(), Drain: s.drain.Progress(), ShuttingDown: s.isShuttingDown.Load(), CatchingUp: s.recorder.IsCatchingUp(),
-		EndedSessions: int(s.endedSessions.Load()), ObserverBootTime: s.cfg.Observes, AdvisedIntervals: s.intervalAdvisor.currentAdvice(), Duplicates: s.duplicateIDs.currentDuplicates(time.Now()),
+		QueueDelay: s.queueDelayLatencyBucket.Update(s.queueDelay(), tick),
+		Takeovers:  s.sessionRecorder.TakeoverCounts(), Drain: s.drain.Progress(), ShuttingDown: s.isShuttingDown.Load(), CatchingUp: s.sessionRecorder.IsCatchingUp(),
+		EndedSessions: int(s.endedSessionCount.Load()), ObserverBootTime: s.cfg.Observes, AdvisedIntervals: s.intervalAdvisor.advisedIntervals(), Duplicates: s.duplicateIDDetector.currentDuplicates(time.Now()),
 	}
 	if r.Address == "" {
 		r.Address = s.AddrTLS().String()
@@ -107,8 +107,9 @@ func (s *Server) currentRecord() record.Server {
 	return r
 }
 
-// advertisedHTTPAddress returns the address at which clients reach exactly this server by HTTP. By default,
-// it has the host that is advertised for MQTT. It is empty if there is no such address.
+// advertisedHTTPAddress returns the address at which HTTP clients reach this particular server, or an empty
+// string if there is none. By default it combines the advertised MQTT host with the port of the HTTP
+// listener.
 func (s *Server) advertisedHTTPAddress(advertised string) string {
 	addr := s.AddrOf(transport.HTTPS)
 	if addr == nil {

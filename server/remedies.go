@@ -7,9 +7,9 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// connectRemedies maps each persistent reason for refusing a client to advice on how to fix it. Only these
+// fixHintsForRefusedConnect maps each persistent reason for refusing a client to advice on how to fix it. Only these
 // refusals are logged at the default level.
-var connectRemedies = map[refusals.Reason]string{
+var fixHintsForRefusedConnect = map[refusals.Reason]string{
 	refusals.Address:      "raise --connections-per-address (Helm value server.limits.connectionsPerAddress) if many clients share this address",
 	refusals.ClientID:     "change the client ID in the client's configuration",
 	refusals.Credentials:  "give the client a valid token, see docs/reference/access.md",
@@ -26,8 +26,8 @@ var connectRemedies = map[refusals.Reason]string{
 	refusals.Will:         "correct the client's will: see docs/reference/mqtt.md",
 }
 
-// messageRemedies maps each reason for dropping a message to advice on how to fix it.
-var messageRemedies = map[refusals.Reason]string{
+// fixHintsForDroppedMessage maps each reason for dropping a message to advice on how to fix it.
+var fixHintsForDroppedMessage = map[refusals.Reason]string{
 	refusals.Topic: "Rollcall passes no messages on: let the client publish to your MQTT broker",
 	refusals.Filter: "Rollcall passes no messages on: let the client subscribe at your MQTT broker, or to " +
 		wire.TopicPresence + "NAMESPACE/PRESENCE/+",
@@ -37,34 +37,35 @@ var messageRemedies = map[refusals.Reason]string{
 	refusals.Will:          "correct the topic of the will, or send the will to your MQTT broker",
 }
 
-// warnRefusedConnect logs why a client is refused, if connectRemedies has a fix.
+// warnRefusedConnect logs a warning about a refused CONNECT, together with a hint on how to fix the cause. It
+// logs nothing if there is no hint for the cause.
 func (p *clientPeer) warnRefusedConnect(r refusal) {
-	remedy := connectRemedies[r.cause]
+	remedy := fixHintsForRefusedConnect[r.cause]
 	if p.session != nil || remedy == "" {
 		return
 	}
-	if log := p.warningLogger(r); log != nil {
+	if log := p.refusalWarningLogger(r); log != nil {
 		log.Warn("Client was refused, and will be until the cause is removed", "remedy", remedy)
 	}
 }
 
-// noteDroppedMessage counts and logs a message that the server doesn't use. The client stays connected.
-func (p *clientPeer) noteDroppedMessage(topic string, r refusal) {
-	p.server.refusals.Count(r.cause)
-	log := p.warningLogger(r)
+// logDroppedMessage counts and logs a message that the server discards. The client stays connected.
+func (p *clientPeer) logDroppedMessage(topic string, r refusal) {
+	p.server.refusalLog.Count(r.cause)
+	log := p.refusalWarningLogger(r)
 	if log == nil {
 		return
 	}
-	if remedy := messageRemedies[r.cause]; remedy != "" {
+	if remedy := fixHintsForDroppedMessage[r.cause]; remedy != "" {
 		log = log.With("remedy", remedy)
 	}
 	log.Warn("Message was dropped, its client stays connected", "topic", truncateTopic(topic))
 }
 
-// warningLogger returns a logger with the details of a refusal, or nil if the warning is rate-limited.
-func (p *clientPeer) warningLogger(r refusal) *slog.Logger {
+// refusalWarningLogger returns a logger with the details of a refusal, or nil if the warning is rate-limited.
+func (p *clientPeer) refusalWarningLogger(r refusal) *slog.Logger {
 	key := p.sessionKey()
-	log := p.server.refusals.Warner(r.cause, key.Namespace+"/"+key.Presence+"/"+key.Client)
+	log := p.server.refusalLog.Warner(r.cause, key.Namespace+"/"+key.Presence+"/"+key.Client)
 	if log == nil {
 		return nil
 	}

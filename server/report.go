@@ -16,15 +16,16 @@ import (
 const (
 	// reportWriteTimeout limits the time for writing a report to the store.
 	reportWriteTimeout = 5 * time.Second
-	// maxReportWriters is how many agents may have reports written at the same time.
-	maxReportWriters = 256
+	// maxConcurrentReportWriters limits how many goroutines write agent reports to the store at once. Each
+	// agent uses at most one.
+	maxConcurrentReportWriters = 256
 )
 
-// reportQueue holds the reports of one agent that wait to be written, in order.
-type reportQueue struct {
-	mu        sync.Mutex
-	pending   []pendingReport
-	hasWriter bool
+// agentReportQueue holds one agent's reports, in order, until they are written to the store.
+type agentReportQueue struct {
+	mu              sync.Mutex
+	pending         []pendingReport
+	isWriterRunning bool
 }
 
 type pendingReport struct {
@@ -32,48 +33,49 @@ type pendingReport struct {
 	report  wire.AgentReport
 }
 
-// handleReport handles an agent's report. It is acknowledged once it is in the store.
-func (p *clientPeer) handleReport(pub mqtt.Publish) {
+// handleAgentReport queues a node agent's report for writing. The report is acknowledged after it has been
+// written to the store.
+func (p *clientPeer) handleAgentReport(pub mqtt.Publish) {
 	if !p.rights.Has(auth.Report) {
-		p.answerPublish(pub, &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: "no right to report"})
+		p.acknowledgePublish(pub, &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: "no right to report"})
 		return
 	}
 	var r wire.AgentReport
 	if err := json.Unmarshal(pub.Payload, &r); err != nil || r.Node == "" {
-		p.answerPublish(pub, &refusal{cause: refusals.Payload, reasonCode: mqtt.PayloadFormatInvalid, detail: "not a report"})
+		p.acknowledgePublish(pub, &refusal{cause: refusals.Payload, reasonCode: mqtt.PayloadFormatInvalid, detail: "not a report"})
 		return
 	}
 	if node := p.sessionKey().Client; node != r.Node && !strings.HasPrefix(node, r.Node+":") {
-		p.answerPublish(pub, &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: "a report on behalf of another node"})
+		p.acknowledgePublish(pub, &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: "a report on behalf of another node"})
 		return
 	}
 	pub.Payload = nil // the read buffer is reused for the next read
-	q := &p.ensureExtras().reports
+	q := &p.ensureOptionalState().agentReports
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	start := !q.hasWriter
-	if len(q.pending) >= receiveMaximum || start && p.server.reportWriters.Add(1) > maxReportWriters {
+	start := !q.isWriterRunning
+	if len(q.pending) >= maxUnackedClientPublishes || start && p.server.activeReportWriters.Add(1) > maxConcurrentReportWriters {
 		if start {
-			p.server.reportWriters.Add(-1)
+			p.server.activeReportWriters.Add(-1)
 		}
-		p.answerPublish(pub, &refusal{cause: refusals.Busy, reasonCode: mqtt.QuotaExceeded, detail: "too many reports are being written: send it again"})
+		p.acknowledgePublish(pub, &refusal{cause: refusals.Busy, reasonCode: mqtt.QuotaExceeded, detail: "too many reports are being written: send it again"})
 		return
 	}
 	q.pending = append(q.pending, pendingReport{pub, r})
 	if start {
-		q.hasWriter = true
-		p.server.backgroundTasks.Go(func() { p.writeReports(q) })
+		q.isWriterRunning = true
+		p.server.backgroundTasks.Go(func() { p.writeAgentReports(q) })
 	}
 }
 
-// writeReports writes an agent's queued reports to the store, until the queue is empty or the connection
+// writeAgentReports writes an agent's queued reports to the store, until the queue is empty or the connection
 // closes.
-func (p *clientPeer) writeReports(q *reportQueue) {
-	defer p.server.reportWriters.Add(-1)
+func (p *clientPeer) writeAgentReports(q *agentReportQueue) {
+	defer p.server.activeReportWriters.Add(-1)
 	for {
 		q.mu.Lock()
 		if len(q.pending) == 0 || p.isClosing.Load() {
-			q.hasWriter, q.pending = false, nil
+			q.isWriterRunning, q.pending = false, nil
 			q.mu.Unlock()
 			return
 		}
@@ -87,23 +89,24 @@ func (p *clientPeer) writeReports(q *reportQueue) {
 		if err != nil {
 			p.server.log.Warn("Report could not be written", "node", next.report.Node, "error", err)
 		}
-		p.acknowledgeReport(next.publish, err)
+		p.acknowledgeAgentReport(next.publish, err)
 	}
 }
 
-// acknowledgeReport acknowledges a report. If it couldn't be written, a client of version 3.1.1 is
-// disconnected instead, and sends it again after it has reconnected.
-func (p *clientPeer) acknowledgeReport(pub mqtt.Publish, err error) {
+// acknowledgeAgentReport sends the PUBACK for an agent's report. If the report couldn't be stored and the
+// agent uses MQTT 3.1.1, which has no error codes, the agent is disconnected instead. It then reconnects and
+// resends the report.
+func (p *clientPeer) acknowledgeAgentReport(pub mqtt.Publish, err error) {
 	a := mqtt.Puback{PacketID: pub.PacketID}
 	if err != nil {
-		p.server.refusals.Count(refusals.Store)
-		if p.version != mqtt.V5 {
+		p.server.refusalLog.Count(refusals.Store)
+		if p.mqttVersion != mqtt.V5 {
 			p.sendAndClose(nil)
 			return
 		}
 		a.Reason = mqtt.UnspecifiedError
 	}
 	if pub.QoS > 0 {
-		p.write(a.Append(nil, p.version, p.maxOutgoingBytes), false)
+		p.write(a.Append(nil, p.mqttVersion, p.maxOutgoingPacketBytes), false)
 	}
 }

@@ -29,9 +29,9 @@ func (s *Server) runRevalidation(ctx context.Context) error {
 	}
 }
 
-// revalidateSessions ends the sessions that have lost a right. It looks up each principal once for each
-// Presence. It skips most sessions without a connection, because their clients authenticate again when they
-// return. Clients that send datagrams don't, so it checks their sessions too.
+// revalidateSessions ends the sessions whose principal has lost a right. It looks up each principal once per
+// Presence. Sessions without a connection are skipped, because their clients authenticate again when they
+// reconnect. The exception is sessions that use UDP, whose clients never authenticate again.
 func (s *Server) revalidateSessions(r auth.Revalidator) {
 	type principalKey struct {
 		class     *session.Class
@@ -59,26 +59,26 @@ func (s *Server) revalidateSessions(r auth.Revalidator) {
 	})
 }
 
-// revokeSession ends a session. Its client is offline at once.
+// revokeSession ends a session and immediately records its client as offline.
 func (s *Server) revokeSession(view session.View[clientPeer]) {
 	v, ok := s.sessions.Drop(view.Class, view.Client, view.Arrival)
 	if !ok {
-		return // the session has ended, or continued on another connection
+		return // the session has already ended, or has moved to another connection
 	}
 	s.metrics.revokedSessions.Inc()
 	s.log.Debug("Session was ended, because a right was revoked", "presence", v.Class.Name(), "client", v.Client)
 	if !v.Class.Probe {
 		key, now := sessionKeyOf(v.Class, v.Client), time.Now()
-		s.recordUpdates(s.updateThrottle.takeForClient(key))
-		s.recorder.RecordOffline(key, v.Arrival, now, now)
+		s.recordSessionUpdates(s.sessionUpdateThrottle.takeForClient(key))
+		s.sessionRecorder.RecordOffline(key, v.Arrival, now, now)
 	}
 	if v.Link != nil {
 		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: "the right to connect was revoked"})
 	}
 }
 
-// revalidateSubscriptions disconnects clients that may no longer watch another Presence than their
-// own. revalidateSessions checks the right to watch their own Presence.
+// revalidateSubscriptions disconnects clients that have lost the right to watch a Presence to which they are
+// subscribed. It skips subscriptions to a client's own Presence, which revalidateSessions covers.
 func (s *Server) revalidateSubscriptions() {
 	w, ok := s.cfg.Authenticator.(auth.Watchers)
 	for _, sub := range s.subscriptions.list() {
@@ -86,7 +86,7 @@ func (s *Server) revalidateSubscriptions() {
 			continue
 		}
 		s.metrics.revokedSessions.Inc()
-		sub.peer.logDebugForClient(sub.subscriberID, "Subscriber was disconnected, because a right was revoked")
+		sub.peer.logDebugForClient(sub.clientID, "Subscriber was disconnected, because a right was revoked")
 		sub.peer.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: "the right to watch was revoked"})
 	}
 }

@@ -9,15 +9,15 @@ import (
 	"github.com/rollcall-dev/rollcall/server/watch"
 )
 
-// maxInFlightMessages is how many messages of QoS 1 may wait for their PUBACK. It is less if the client
-// accepts fewer.
+// maxInFlightMessages is how many QoS 1 messages the server sends to a client before it waits for a PUBACK. A
+// client may ask for a lower limit.
 const maxInFlightMessages = 128
 
 // sendWindow limits how many QoS 1 messages to a client may be unacknowledged. It also assigns their packet
 // identifiers.
 type sendWindow struct {
-	size      int
-	slotFreed chan struct{} // signals that a packet identifier was released
+	maxInFlight int
+	slotFreed   chan struct{} // signals that a packet identifier was released
 
 	mu           sync.Mutex // guards the fields below
 	lastPacketID uint16
@@ -25,14 +25,14 @@ type sendWindow struct {
 }
 
 func newSendWindow(size int) sendWindow {
-	return sendWindow{size: size, slotFreed: make(chan struct{}, 1), inFlight: map[uint16]struct{}{}}
+	return sendWindow{maxInFlight: size, slotFreed: make(chan struct{}, 1), inFlight: map[uint16]struct{}{}}
 }
 
-// tryAcquire returns a packet identifier if there is room.
+// tryAcquire reserves and returns an unused packet identifier. It returns false if the window is full.
 func (w *sendWindow) tryAcquire() (id uint16, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.inFlight) >= w.size {
+	if len(w.inFlight) >= w.maxInFlight {
 		return 0, false
 	}
 	for {
@@ -44,15 +44,15 @@ func (w *sendWindow) tryAcquire() (id uint16, ok bool) {
 	}
 }
 
-// acquire returns a packet identifier once there is room. It fails if the client acknowledges
-// nothing for slowSubscriberTimeout.
+// acquire waits until the window has room, and then reserves and returns a packet identifier. It fails if the
+// client acknowledges no message within slowSubscriberTimeout.
 func (w *sendWindow) acquire(ctx context.Context) (uint16, error) {
 	timeout := time.NewTimer(slowSubscriberTimeout)
 	defer timeout.Stop()
 	for {
 		if id, ok := w.tryAcquire(); ok {
 			if w.hasRoom() {
-				w.wakeWaiter() // pass the signal on, because another subscription of the client may be waiting
+				w.wakeWaiter() // there is still room, so wake the next subscription that may be waiting
 			}
 			return id, nil
 		}
@@ -69,7 +69,7 @@ func (w *sendWindow) acquire(ctx context.Context) (uint16, error) {
 func (w *sendWindow) hasRoom() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return len(w.inFlight) < w.size
+	return len(w.inFlight) < w.maxInFlight
 }
 
 // release makes an identifier available again. It returns false if it wasn't in use.

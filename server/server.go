@@ -46,45 +46,46 @@ import (
 
 // Server is one heartbeat server.
 type Server struct {
-	cfg          Config
-	name         string // "namespace/name"
-	log          *slog.Logger
-	metrics      *metrics
-	refusals     *refusals.Log
-	originPolicy originPolicy
-	// authenticatesInline is true if the Authenticator never blocks, so that event loops call it directly.
-	authenticatesInline bool
+	cfg            Config
+	namespacedName string // "namespace/name"
+	log            *slog.Logger
+	metrics        *metrics
+	refusalLog     *refusals.Log
+	originPolicy   originPolicy
+	// isAuthNonBlocking is true if the Authenticator never blocks. Event loops then call it directly instead
+	// of in the background.
+	isAuthNonBlocking bool
 
-	listeners *transport.Listeners
-	datagrams *datagramHandler // nil: ListenUDP isn't set
-	clock     *session.Clock
-	sessions  *session.Table[clientPeer]
-	recorder  *recorder.Recorder
-	watchHub  *watch.Hub
-	drain     *drain.Drain
+	listeners       *transport.Listeners
+	udpHandler      *datagramHandler // nil unless Config.ListenUDP is set
+	clock           *session.Clock
+	sessions        *session.Table[clientPeer]
+	sessionRecorder *recorder.Recorder
+	watchHub        *watch.Hub
+	drain           *drain.Drain
 
-	answerDelays     vitals.ResponseTimes
-	schedulerMonitor *vitals.Scheduler
-	queueDelayBucket vitals.LatencyBucket // only maintainRegistration uses it
+	responseTimes           vitals.ResponseTimes
+	schedulerMonitor        *vitals.Scheduler
+	queueDelayLatencyBucket vitals.LatencyBucket // used only by the goroutine that runs maintainRegistration
 
-	connectLimiter *connectLimiter
-	directory      serverDirectory
-	internedRules  presences.Shared
+	connectLimiter     *connectLimiter
+	serverDirectory    serverDirectory
+	presenceRulesCache presences.Shared
 
-	subscriptions   subscriptionSet
-	tcpKeepAlives   tcpKeepAliveSet
-	updateThrottle  updateThrottle
-	intervalAdvisor *intervalAdvisor
-	duplicateIDs    *duplicateIDDetector
+	subscriptions         subscriptionSet
+	tcpKeepAliveTrackers  tcpKeepAliveTrackerSet
+	sessionUpdateThrottle sessionUpdateThrottle
+	intervalAdvisor       *intervalAdvisor
+	duplicateIDDetector   *duplicateIDDetector
 
-	endedSessions   atomic.Int64 // how many clients went offline at this server
-	reportWriters   atomic.Int64
-	backgroundTasks sync.WaitGroup // goroutines that write reports or serve subscriptions
+	endedSessionCount   atomic.Int64 // how many clients went offline at this server
+	activeReportWriters atomic.Int64
+	backgroundTasks     sync.WaitGroup // goroutines that write reports or serve subscriptions
 
 	runContext         atomic.Pointer[context.Context]
 	isReady            atomic.Bool
 	isShuttingDown     atomic.Bool // the server is draining before its shutdown, and accepts no clients
-	isDisconnectingAll atomic.Bool // the last step of the shutdown has begun
+	isDisconnectingAll atomic.Bool // the server is closing all remaining connections, as the last step of its shutdown
 }
 
 // New creates a server and opens its listeners. Run starts it.
@@ -93,7 +94,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, name: cfg.Namespace + "/" + cfg.Name,
+		cfg: cfg, namespacedName: cfg.Namespace + "/" + cfg.Name,
 		log:              cfg.Logger.With("server", cfg.Namespace+"/"+cfg.Name),
 		clock:            session.NewClock(nil),
 		sessions:         session.NewTable[clientPeer](),
@@ -104,22 +105,22 @@ func New(cfg Config) (*Server, error) {
 	if cfg.GapAfter > 0 {
 		s.clock.SetGapThreshold(cfg.GapAfter)
 	}
-	s.directory.ownName = s.name
+	s.serverDirectory.localServerName = s.namespacedName
 	if a, ok := cfg.Authenticator.(auth.Instant); ok {
-		s.authenticatesInline = a.Instant()
+		s.isAuthNonBlocking = a.Instant()
 	}
-	s.refusals = refusals.New(s.log, cfg.Registerer)
+	s.refusalLog = refusals.New(s.log, cfg.Registerer)
 	s.intervalAdvisor = newIntervalAdvisor(cfg.Registerer)
-	s.duplicateIDs = newDuplicateIDDetector(cfg.Registerer)
-	s.answerDelays.Advance(s.clock.Stamp().Tick)
+	s.duplicateIDDetector = newDuplicateIDDetector(cfg.Registerer)
+	s.responseTimes.Advance(s.clock.Stamp().Tick)
 	var err error
 	if s.originPolicy, err = newOriginPolicy(cfg.AllowedOrigins); err != nil {
 		return nil, err
 	}
-	s.recorder, err = recorder.New(recorder.Config{
-		Server: s.name, Incarnation: cfg.Incarnation, Store: cfg.Store,
-		GapCount:            func() uint32 { return s.clock.Stamp().Gaps }, // unlike Clock.Gaps, Stamp also detects a pause that has only just ended
-		SetPacketForwarding: s.setPacketForwarding, OnSessionLost: s.dropLostSession, MaxPendingWrites: 2 * cfg.Capacity,
+	s.sessionRecorder, err = recorder.New(recorder.Config{
+		Server: s.namespacedName, Incarnation: cfg.Incarnation, Store: cfg.Store,
+		GapCount:            func() uint32 { return s.clock.Stamp().Gaps }, // use Stamp, because Clock.Gaps would miss a process pause that has only just ended
+		SetPacketForwarding: s.forwardPacketsToRecorder, OnSessionLost: s.dropLostSession, MaxPendingWrites: 2 * cfg.Capacity,
 		Retention: func(k record.SessionKey) time.Duration {
 			p, _ := cfg.Presences.Lookup(k.Namespace, k.Presence)
 			return p.Retention
@@ -132,7 +133,7 @@ func New(cfg Config) (*Server, error) {
 	if s.watchHub, err = watch.New(watch.Config{Store: cfg.Store, Logger: cfg.Logger}); err != nil {
 		return nil, err
 	}
-	cfg.Store.OnDataLoss(s.clock.ForceGap) // after a restore, older packets don't prove that a client is still here
+	cfg.Store.OnDataLoss(s.clock.ForceGap) // after etcd is restored from a backup, earlier packets no longer prove that a client is connected
 	if err := s.openListeners(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -143,7 +144,7 @@ func New(cfg Config) (*Server, error) {
 // openListeners opens all listeners that have an address in the Config.
 func (s *Server) openListeners() error {
 	s.listeners = transport.New(transport.Config{
-		Clock: s.clock, Revision: s.cfg.Store.Revision, Refusals: s.refusals, Observe: s.answerDelays.Observe, TLS: s.cfg.TLS, Loops: s.cfg.Loops,
+		Clock: s.clock, Revision: s.cfg.Store.Revision, Refusals: s.refusalLog, Observe: s.responseTimes.Observe, TLS: s.cfg.TLS, Loops: s.cfg.Loops,
 		MaxConnections: s.cfg.MaxConnections, PerAddress: s.cfg.ConnectionsPerAddress,
 		WebSocketPing: s.cfg.WebSocketPing, AllowPage: s.allowWebSocketOrigin, Faults: s.cfg.Faults,
 	})
@@ -173,7 +174,7 @@ func (s *Server) openListeners() error {
 		return nil
 	}
 	var err error
-	s.datagrams, err = newDatagramHandler(s)
+	s.udpHandler, err = newDatagramHandler(s)
 	return err
 }
 
@@ -183,7 +184,7 @@ func (s *Server) httpListenFunc(h http.Handler) func(transport.Listener, string,
 	}
 }
 
-// AddrOf returns where a listener listens, or nil.
+// AddrOf returns the local address of the named listener, or nil if that listener is disabled.
 func (s *Server) AddrOf(name transport.Listener) net.Addr { return s.listeners.Addr(name) }
 
 // Addr returns where the server listens for MQTT over plain TCP, or else over TLS.
@@ -199,17 +200,18 @@ func (s *Server) AddrTLS() net.Addr {
 
 // AddrUDP returns where the server receives datagrams, or nil.
 func (s *Server) AddrUDP() net.Addr {
-	if s.datagrams == nil {
+	if s.udpHandler == nil {
 		return nil
 	}
-	return net.UDPAddrFromAddrPort(s.datagrams.socket.Addr())
+	return net.UDPAddrFromAddrPort(s.udpHandler.socket.Addr())
 }
 
-// Close closes the listeners of a server if Run was never called.
+// Close closes the server's listeners. It is needed only if Run is never called, because Run closes them
+// itself.
 func (s *Server) Close() error {
 	err := s.listeners.Close()
-	if s.datagrams != nil {
-		err = errors.Join(err, s.datagrams.socket.Close())
+	if s.udpHandler != nil {
+		err = errors.Join(err, s.udpHandler.socket.Close())
 	}
 	return err
 }
@@ -245,7 +247,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 	registered := make(chan struct{})
 	for _, part := range []func(context.Context) error{
-		s.recorder.Run, s.watchServers, s.watchDirectives, s.runSessionExpiry, s.runTCPKeepAliveChecks, s.runDrain, s.runRevalidation,
+		s.sessionRecorder.Run, s.watchServers, s.watchDirectives, s.runSessionExpiry, s.runTCPKeepAliveChecks, s.runDrain, s.runRevalidation,
 		func(ctx context.Context) error { return s.maintainRegistration(ctx, registered) },
 		func(context.Context) error { return s.serve(accepting, registered) },
 	} {
@@ -273,7 +275,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // serve accepts clients once the server is registered.
 func (s *Server) serve(ctx context.Context, registered <-chan struct{}) error {
-	for _, ready := range []<-chan struct{}{s.recorder.WatchStarted(), registered} {
+	for _, ready := range []<-chan struct{}{s.sessionRecorder.WatchStarted(), registered} {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -284,8 +286,8 @@ func (s *Server) serve(ctx context.Context, registered <-chan struct{}) error {
 	s.log.Info("Clients can connect", "address", s.Addr().String(), "incarnation", s.cfg.Incarnation)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.listeners.Run(ctx, s.newPeer) })
-	if s.datagrams != nil {
-		group.Go(func() error { return s.datagrams.socket.Run(ctx, s.datagrams.handle) })
+	if s.udpHandler != nil {
+		group.Go(func() error { return s.udpHandler.socket.Run(ctx, s.udpHandler.handle) })
 	}
 	return group.Wait()
 }
@@ -298,18 +300,19 @@ const shutdownWriteTimeout = transport.EndWithin
 // disconnectAndFlush disconnects all clients and writes the pending changes to the store.
 func (s *Server) disconnectAndFlush() {
 	s.disconnectAll(mqtt.ServerDisconnect{Reason: mqtt.ServerShuttingDown})
-	s.recordUpdates(s.updateThrottle.takeAll())
+	s.recordSessionUpdates(s.sessionUpdateThrottle.takeAll())
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownWriteTimeout)
 	defer cancel()
-	if err := s.recorder.Flush(ctx); err != nil {
-		s.log.Warn("Some sessions weren't written before the end", "error", err, "waiting", s.recorder.PendingWrites())
+	if err := s.sessionRecorder.Flush(ctx); err != nil {
+		s.log.Warn("Some sessions weren't written before the end", "error", err, "waiting", s.sessionRecorder.PendingWrites())
 	}
 }
 
-// disconnectAll disconnects all clients with a session, and those that get a session later.
+// disconnectAll disconnects every client that has a session. Clients that finish connecting after this call
+// are disconnected too.
 func (s *Server) disconnectAll(g mqtt.ServerDisconnect) {
 	s.isDisconnectingAll.Store(true)
-	hints := s.directory.hints()
+	hints := s.serverDirectory.mqttServerHints()
 	s.sessions.Each(func(v session.View[clientPeer]) bool {
 		if v.Link != nil {
 			g.UserProperties = refusal{serverHints: v.Link.reachableServers(hints)}.userProperties()
@@ -319,7 +322,7 @@ func (s *Server) disconnectAll(g mqtt.ServerDisconnect) {
 	})
 }
 
-// ignoreContextError returns nil if err is the error of the ended context, and otherwise err.
+// ignoreContextError returns nil if err was caused by the end of ctx, and returns err otherwise.
 func ignoreContextError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return nil
@@ -335,9 +338,9 @@ func (s *Server) serverContext() context.Context {
 	return context.Background()
 }
 
-// setPacketForwarding starts or stops passing a client's packets to the recorder, as proof that the client is
-// connected.
-func (s *Server) setPacketForwarding(key record.SessionKey, on bool) {
+// forwardPacketsToRecorder starts or stops passing a client's packets to the session recorder, which needs
+// them as proof that the client is connected.
+func (s *Server) forwardPacketsToRecorder(key record.SessionKey, on bool) {
 	s.sessions.Attend(s.sessionClassOf(key), key.Client, on)
 }
 
@@ -345,20 +348,21 @@ func (s *Server) sessionClassOf(key record.SessionKey) *session.Class {
 	return s.sessions.Class(key.Namespace, key.Presence, false)
 }
 
-// dropLostSession ends a session that the recorder has reported as lost, and disconnects its client.
+// dropLostSession ends a session that this server no longer owns, for example because another server has
+// taken it over, and disconnects the client.
 func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, loss recorder.LossReason) {
 	v, ok := s.sessions.Drop(s.sessionClassOf(key), key.Client, arrival)
 	if !ok || v.Link == nil {
 		return
 	}
 	v.Link.logDebugForClient(v.Client, "Session was lost", "why", loss.String())
-	s.noteRemoteTakeover(key, v.Link, loss)
+	s.trackRemoteTakeover(key, v.Link, loss)
 	switch loss {
 	case recorder.LossUnproven:
 		v.Link.sendAndClose(nil) // close without DISCONNECT, so that the client reconnects at once
 	case recorder.LossOtherPrincipal:
-		s.refusals.Count(refusals.Principal)
-		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: otherPrincipalRefusal.detail})
+		s.refusalLog.Count(refusals.Principal)
+		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.NotAuthorized, ReasonString: clientIDInUseRefusal.detail})
 	default:
 		v.Link.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.SessionTakenOver})
 	}
@@ -382,7 +386,7 @@ func (s *Server) runSessionExpiry(ctx context.Context) error {
 			gaps = now.Gaps
 			s.log.Warn("This process was suspended, or cut off from etcd. Its clients have their whole time again to send a heartbeat")
 		}
-		s.answerDelays.Advance(now.Tick)
+		s.responseTimes.Advance(now.Tick)
 		if now.Tick-sampledAt >= vitals.Second {
 			sampledAt = now.Tick
 			s.schedulerMonitor.Sample()
@@ -392,7 +396,7 @@ func (s *Server) runSessionExpiry(ctx context.Context) error {
 		for _, v := range silent {
 			s.expireSession(v, at, now.Tick)
 		}
-		s.recordUpdates(s.updateThrottle.takeDue(now.Tick))
+		s.recordSessionUpdates(s.sessionUpdateThrottle.takeDue(now.Tick))
 	}
 }
 
@@ -402,10 +406,10 @@ func (s *Server) expireSession(v session.View[clientPeer], now time.Time, tick s
 	disconnect := mqtt.ServerDisconnect{Reason: mqtt.KeepAliveTimeout}
 	if !v.Class.Probe {
 		key := sessionKeyOf(v.Class, v.Client)
-		s.recordUpdates(s.updateThrottle.takeForClient(key))
-		s.recorder.RecordOffline(key, v.Arrival, now, now.Add(-time.Duration(tick-v.LastBeat)*session.TickLength))
+		s.recordSessionUpdates(s.sessionUpdateThrottle.takeForClient(key))
+		s.sessionRecorder.RecordOffline(key, v.Arrival, now, now.Add(-time.Duration(tick-v.LastBeat)*session.TickLength))
 		if found, known := s.cfg.Presences.Lookup(v.Class.Namespace, v.Class.Presence); known && found.Kind == presences.Clients {
-			s.endedSessions.Add(1)
+			s.endedSessionCount.Add(1)
 			if found.MaxSkew > 0 {
 				disconnect.ReasonString = fmt.Sprintf("no heartbeat with a signature from within %v of the server's time: if the client sent some, set its clock", found.MaxSkew)
 			}
@@ -419,7 +423,7 @@ func (s *Server) expireSession(v session.View[clientPeer], now time.Time, tick s
 
 func (s *Server) watchServers(ctx context.Context) error {
 	for u := range s.cfg.Store.WatchServers(ctx) {
-		s.directory.updateServers(u)
+		s.serverDirectory.updateServers(u)
 	}
 	return nil
 }

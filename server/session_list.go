@@ -15,10 +15,10 @@ import (
 
 const (
 	defaultPageSize, maxPageSize = 100, 1000
-	// maxScannedPerPage limits how many sessions are examined for one page. If few of them match, a page may
+	// maxSessionsScannedPerPage limits how many sessions are examined for one page. If few of them match, a page may
 	// be short or empty although more pages follow.
-	maxScannedPerPage     = 1 << 16
-	maxConcurrentListings = 8
+	maxSessionsScannedPerPage = 1 << 16
+	maxConcurrentListRequests = 8
 )
 
 // sessionPage is a page of a server's sessions.
@@ -30,16 +30,17 @@ type sessionPage struct {
 	Continue string `json:"continue,omitempty"`
 }
 
-// sessionItem is one session. Times are Unix milliseconds, durations milliseconds.
+// sessionItem describes one session in the response to a list request. Timestamps are in milliseconds since
+// the Unix epoch.
 type sessionItem struct {
-	Namespace     string `json:"namespace"`
-	Presence      string `json:"presence"`
-	Client        string `json:"client"`
-	Since         int64  `json:"since"`
-	LastHeartbeat int64  `json:"lastBeat"`
-	Interval      int64  `json:"interval"`
-	// Connected reports whether the client has a connection. Without one, the session lasts until its lease
-	// ends.
+	Namespace           string `json:"namespace"`
+	Presence            string `json:"presence"`
+	Client              string `json:"client"`
+	StartedAtMillis     int64  `json:"since"`
+	LastHeartbeatMillis int64  `json:"lastBeat"`
+	IntervalMillis      int64  `json:"interval"`
+	// Connected reports whether the client has an open connection. A session without a connection lasts until
+	// its lease expires.
 	Connected bool `json:"connected"`
 }
 
@@ -52,7 +53,7 @@ type sessionItem struct {
 //	limit                 sessions per page, at most 1000
 //	continue              from the previous page
 func (s *Server) SessionsHandler() http.Handler {
-	semaphore := make(chan struct{}, maxConcurrentListings)
+	semaphore := make(chan struct{}, maxConcurrentListRequests)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case semaphore <- struct{}{}:
@@ -85,9 +86,9 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) {
 		}
 		position = session.Position(n)
 	}
-	caller := listCaller{server: s, request: r, mayWatchByClass: map[*session.Class]bool{}}
+	caller := sessionListRequester{server: s, request: r, watchPermissionCache: map[*session.Class]bool{}}
 	if status := caller.checkCredential(); status != 0 {
-		s.refusals.Count(refusals.Credentials)
+		s.refusalLog.Count(refusals.Credentials)
 		if status == http.StatusUnauthorized {
 			w.Header().Set("WWW-Authenticate", `Bearer realm="rollcall"`)
 		}
@@ -95,17 +96,17 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	namespace, presence, client := q.Get("namespace"), q.Get("presence"), q.Get("client")
-	page := sessionPage{Server: s.name, Incarnation: s.cfg.Incarnation, Sessions: []sessionItem{}}
+	page := sessionPage{Server: s.namespacedName, Incarnation: s.cfg.Incarnation, Sessions: []sessionItem{}}
 	now, tick := time.Now(), s.clock.Stamp().Tick
-	next := s.sessions.Walk(position, maxScannedPerPage, func(v session.View[clientPeer]) bool {
+	next := s.sessions.Walk(position, maxSessionsScannedPerPage, func(v session.View[clientPeer]) bool {
 		c := v.Class
 		if c.Probe || namespace != "" && c.Namespace != namespace || presence != "" && c.Presence != presence ||
 			!strings.HasPrefix(v.Client, client) || !caller.mayWatch(c) {
 			return true
 		}
 		page.Sessions = append(page.Sessions, sessionItem{
-			Namespace: c.Namespace, Presence: c.Presence, Client: v.Client, Since: v.Began, Interval: v.Interval.Milliseconds(),
-			LastHeartbeat: now.Add(-time.Duration(int32(tick-v.LastBeat)) * session.TickLength).UnixMilli(), Connected: v.Link != nil,
+			Namespace: c.Namespace, Presence: c.Presence, Client: v.Client, StartedAtMillis: v.Began, IntervalMillis: v.Interval.Milliseconds(),
+			LastHeartbeatMillis: now.Add(-time.Duration(int32(tick-v.LastBeat)) * session.TickLength).UnixMilli(), Connected: v.Link != nil,
 		})
 		return len(page.Sessions) < limit
 	})
@@ -115,15 +116,16 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, page)
 }
 
-// listCaller is the sender of a request to list sessions. It caches which Presences the sender may watch.
-type listCaller struct {
-	server          *Server
-	request         *http.Request
-	mayWatchByClass map[*session.Class]bool
+// sessionListRequester is the sender of a request to list sessions. It caches which Presences the sender may watch.
+type sessionListRequester struct {
+	server               *Server
+	request              *http.Request
+	watchPermissionCache map[*session.Class]bool
 }
 
-// checkCredential returns 0 if the credential is valid, and otherwise the status to answer with.
-func (c *listCaller) checkCredential() int {
+// checkCredential returns 0 if the request's credential is valid, and otherwise the HTTP status code for the
+// error response.
+func (c *sessionListRequester) checkCredential() int {
 	_, err := c.authenticate("", "")
 	switch {
 	case errors.Is(err, auth.ErrCredentials):
@@ -134,19 +136,19 @@ func (c *listCaller) checkCredential() int {
 	return 0
 }
 
-func (c *listCaller) mayWatch(class *session.Class) bool {
-	may, ok := c.mayWatchByClass[class]
+func (c *sessionListRequester) mayWatch(class *session.Class) bool {
+	may, ok := c.watchPermissionCache[class]
 	if !ok {
 		p, err := c.authenticate(class.Namespace, class.Presence)
 		may = err == nil && p.Rights.Has(auth.Watch)
-		c.mayWatchByClass[class] = may
+		c.watchPermissionCache[class] = may
 	}
 	return may
 }
 
-// authenticate returns the caller's rights on a Presence. It passes no client ID and no kind, because only
-// the right to watch matters here.
-func (c *listCaller) authenticate(namespace, presence string) (auth.Principal, error) {
+// authenticate returns the requester's principal and its rights on a Presence. The client ID and the
+// Presence's kind are left empty, because they don't affect the right to watch.
+func (c *sessionListRequester) authenticate(namespace, presence string) (auth.Principal, error) {
 	return c.server.cfg.Authenticator.Authenticate(c.request.Context(), auth.Credentials{
 		Namespace: namespace, Presence: presence, Password: []byte(requestToken(c.request)), Remote: func() string { return c.request.RemoteAddr }, Certificate: certificate.VerifiedClientCert(c.server.cfg.TLS, c.request.TLS),
 	})

@@ -13,29 +13,29 @@ import (
 )
 
 const (
-	// shutdownDrainMargin is the share of Config.DrainFor that is reserved for clients that receive their
-	// redirect late.
-	shutdownDrainMargin = 0.2
-	// shutdownDrainDelay is how long new clients are refused before the connected clients are redirected. The
-	// Service may route to this server until then, and would send them back.
-	shutdownDrainDelay = time.Second
-	// minShutdownDrainTime is the shortest time over which the server spreads the redirects of many clients.
-	// minShutdownDrainRate, in clients per second, keeps a drain of few clients from taking that long.
+	// drainTimeReserveFraction is the fraction of Config.DrainFor that is left unused when the redirect rate
+	// is computed, as a reserve for clients that receive their redirect late.
+	drainTimeReserveFraction = 0.2
+	// shutdownDrainStartDelay is how long a terminating server waits before it redirects its clients. During
+	// this time the Service may still route to the server, so redirected clients could come back.
+	shutdownDrainStartDelay = time.Second
+	// On shutdown, the server spreads its redirects over at least minShutdownDrainTime. A server with few
+	// clients finishes sooner, because it redirects at least minShutdownDrainRate clients per second.
 	minShutdownDrainTime = 10 * time.Second
 	minShutdownDrainRate = 20
 )
 
-// drainBeforeShutdown redirects all clients to other servers, at a rate that those can handle. It returns
-// when all clients have gone, when there is no other server, or after Config.DrainFor.
+// drainBeforeShutdown gradually redirects all clients to other servers, so that those servers aren't
+// overloaded. It returns when all clients have gone, when there is no other server, or after Config.DrainFor.
 func (s *Server) drainBeforeShutdown(ctx context.Context) {
-	if s.cfg.DrainFor <= 0 || s.sessions.Live() == 0 || len(s.directory.hints()) == 0 {
+	if s.cfg.DrainFor <= 0 || s.sessions.Live() == 0 || len(s.serverDirectory.mqttServerHints()) == 0 {
 		return
 	}
 	s.isShuttingDown.Store(true)
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.DrainFor)
 	defer cancel()
-	_ = timing.Sleep(ctx, min(shutdownDrainDelay, s.cfg.DrainFor/4))
-	clients, within := float64(s.sessions.Live()), s.cfg.DrainFor.Seconds()*(1-shutdownDrainMargin)
+	_ = timing.Sleep(ctx, min(shutdownDrainStartDelay, s.cfg.DrainFor/4))
+	clients, within := float64(s.sessions.Live()), s.cfg.DrainFor.Seconds()*(1-drainTimeReserveFraction)
 	rate := max(min(s.cfg.DrainRate, max(clients/minShutdownDrainTime.Seconds(), minShutdownDrainRate)), clients/within)
 	s.log.Info("The server is about to end, and tells its clients to use other servers", "clients", clients, "rate", rate, "within", s.cfg.DrainFor)
 	d, startedAt := drain.New(), time.Now()
@@ -44,16 +44,16 @@ func (s *Server) drainBeforeShutdown(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
-			s.log.Warn("Some clients weren't told in time to use another server", "clients", s.countUnredirected())
+			s.log.Warn("Some clients weren't told in time to use another server", "clients", s.countClientsToRedirect())
 			return
 		case <-tick.C:
 		}
 		now := time.Now()
 		var targets []record.MoveTarget
-		for _, h := range s.directory.hints() {
+		for _, h := range s.serverDirectory.mqttServerHints() {
 			targets = append(targets, record.MoveTarget{Server: h.Address, Address: h.Address, Weight: 101 - h.Load})
 		}
-		if len(targets) == 0 || now.Sub(startedAt) > drain.SearchEvery && s.countUnredirected() == 0 {
+		if len(targets) == 0 || now.Sub(startedAt) > drain.SearchEvery && s.countClientsToRedirect() == 0 {
 			return
 		}
 		d.Follow(now, &record.Directive{Failover: "end", Drain: true, Rate: rate, Targets: targets})
@@ -65,8 +65,8 @@ func (s *Server) drainBeforeShutdown(ctx context.Context) {
 	}
 }
 
-// countUnredirected counts the clients that haven't received their redirect yet.
-func (s *Server) countUnredirected() int {
+// countClientsToRedirect counts the clients that haven't received their redirect yet.
+func (s *Server) countClientsToRedirect() int {
 	n := 0
 	s.sessions.Each(func(v session.View[clientPeer]) bool {
 		if s.canRedirect(v) || v.Link == nil && v.ByDatagram && !v.Heard {
@@ -82,9 +82,9 @@ func (s *Server) checkNotShuttingDown() *refusal {
 	if !s.isShuttingDown.Load() {
 		return nil
 	}
-	r := &refusal{cause: refusals.Draining, reasonCode: mqtt.ServerShuttingDown, detail: "the server is about to end: use another one", serverHints: s.directory.hints()}
+	r := &refusal{cause: refusals.Draining, reasonCode: mqtt.ServerShuttingDown, detail: "the server is about to end: use another one", serverHints: s.serverDirectory.mqttServerHints()}
 	if len(r.serverHints) > 0 {
-		r.reasonCode, r.serverReference = mqtt.UseAnotherServer, r.serverHints[0].Address
+		r.reasonCode, r.redirectAddress = mqtt.UseAnotherServer, r.serverHints[0].Address
 	}
 	return r
 }

@@ -20,12 +20,13 @@ import (
 // own, so that heartbeats can't be replayed on another one.
 type signatureVerifier struct {
 	mac hash.Hash
-	// lastSignedAtMillis is the Unix time of the last valid signature. The next signature must be later, so
-	// that none counts twice.
+	// lastSignedAtMillis is the Unix timestamp in the last valid signature. The next signature must have a
+	// later timestamp, which prevents replays.
 	lastSignedAtMillis int64
-	// These buffers keep verify from allocating. They hold the text before the payload, and both MACs.
-	scratch         [len(wire.TopicKeepAlive) + 32]byte
-	wantMAC, gotMAC [sha256.Size]byte
+	// These buffers let verify run without allocating. scratchBuffer holds the signed header, which consists
+	// of the topic and the timestamp.
+	scratchBuffer            [len(wire.TopicKeepAlive) + 32]byte
+	expectedMAC, receivedMAC [sha256.Size]byte
 }
 
 // newSignatureVerifier returns a verifier with a random key, and that key encoded for the client.
@@ -35,7 +36,8 @@ func newSignatureVerifier() (s *signatureVerifier, key string) {
 	return &signatureVerifier{mac: hmac.New(sha256.New, secret[:])}, base64.RawURLEncoding.EncodeToString(secret[:])
 }
 
-// verify refuses a PUBLISH whose signature is wrong, was used before, or has a wrong time.
+// verify refuses a PUBLISH whose signature is invalid or replayed, or whose timestamp differs from now by
+// more than maxSkew.
 func (s *signatureVerifier) verify(pub *mqtt.Publish, now time.Time, maxSkew time.Duration) *refusal {
 	signed := userProperty(pub.UserProperties, wire.PropSignature)
 	if signed == "" {
@@ -54,7 +56,7 @@ func (s *signatureVerifier) verify(pub *mqtt.Publish, now time.Time, maxSkew tim
 		// heartbeat doesn't renew the lease. The client stays connected until the lease ends.
 		r := clockSkewRefusal(-offset, "behind", maxSkew)
 		r.detail += ", unless the heartbeat was delayed for that long"
-		r.keepsConnection = true
+		r.keepConnectionOpen = true
 		return r
 	case at <= s.lastSignedAtMillis:
 		return &refusal{cause: refusals.Replay, reasonCode: mqtt.NotAuthorized, detail: "the time of a signature must be later than that of the last one"}
@@ -63,28 +65,28 @@ func (s *signatureVerifier) verify(pub *mqtt.Publish, now time.Time, maxSkew tim
 	return nil
 }
 
-// clockSkewRefusal refuses a client with a wrong clock. Its reason code lets the client try again,
-// because its credential is good.
+// clockSkewRefusal returns the refusal for a client whose clock is wrong. The client's credential is valid,
+// so the refusal has a reason code that allows a retry.
 func clockSkewRefusal(offsetMillis int64, direction string, maxSkew time.Duration) *refusal {
 	return &refusal{cause: refusals.Skew, reasonCode: mqtt.ImplementationSpecific, detail: fmt.Sprintf(
 		"the client's clock is %v %s the server's, and clients.signedBeats.maxSkew of the Presence allows %v: set the clock",
-		time.Duration(min(offsetMillis, int64(maxShownSkew/time.Millisecond)))*time.Millisecond, direction, maxSkew)}
+		time.Duration(min(offsetMillis, int64(maxClockSkewInMessage/time.Millisecond)))*time.Millisecond, direction, maxSkew)}
 }
 
-// maxShownSkew caps the clock skew that the text of a refusal shows.
-const maxShownSkew = 365 * 24 * time.Hour
+// maxClockSkewInMessage is the largest clock skew that an error message shows. Larger values are capped.
+const maxClockSkewInMessage = 365 * 24 * time.Hour
 
 // macMatches compares the signatures in constant time.
 func (s *signatureVerifier) macMatches(pub *mqtt.Publish, stamp, mac string) bool {
 	if len(mac) != base64.RawURLEncoding.EncodedLen(sha256.Size) || len(stamp) > 20 || len(pub.Topic) > len(wire.TopicKeepAlive) {
 		return false
 	}
-	copy(s.scratch[:], mac)
-	if n, err := base64.RawURLEncoding.Decode(s.gotMAC[:], s.scratch[:len(mac)]); err != nil || n != len(s.gotMAC) {
+	copy(s.scratchBuffer[:], mac)
+	if n, err := base64.RawURLEncoding.Decode(s.receivedMAC[:], s.scratchBuffer[:len(mac)]); err != nil || n != len(s.receivedMAC) {
 		return false
 	}
 	s.mac.Reset()
-	s.mac.Write(wire.AppendSignedHeader(s.scratch[:0], pub.Topic, stamp))
+	s.mac.Write(wire.AppendSignedHeader(s.scratchBuffer[:0], pub.Topic, stamp))
 	s.mac.Write(pub.Payload)
-	return hmac.Equal(s.mac.Sum(s.wantMAC[:0]), s.gotMAC[:])
+	return hmac.Equal(s.mac.Sum(s.expectedMAC[:0]), s.receivedMAC[:])
 }

@@ -87,7 +87,7 @@ func TestInvalidSignaturesAreRefused(t *testing.T) {
 				t.Errorf("refused: %+v", *r)
 			case c.want != "" && (r == nil || r.cause != c.want):
 				t.Errorf("got %+v, want it refused with %q", r, c.want)
-			case c.want == refusals.Skew && (r.reasonCode == mqtt.NotAuthorized || r.keepsConnection == strings.Contains(r.detail, "ahead")):
+			case c.want == refusals.Skew && (r.reasonCode == mqtt.NotAuthorized || r.keepConnectionOpen == strings.Contains(r.detail, "ahead")):
 				t.Errorf("got %+v; a wrong clock must not count as a wrong credential, and only late heartbeats are tolerated", r)
 			case c.want == "":
 				if r := s.verify(pub, now, skew); r == nil || r.cause != refusals.Replay {

@@ -16,17 +16,17 @@ import (
 
 // clientSubscriptions has the subscriptions of one client.
 type clientSubscriptions struct {
-	window sendWindow
-	// writeMu is held while one subscription writes. Each subscription waits until the client has read what
-	// the others wrote.
+	sendWindow sendWindow
+	// writeMu serializes the writes of the client's subscriptions. A subscription writes only after the
+	// client has read all earlier data.
 	writeMu sync.Mutex
-	// Only the goroutine that calls clientPeer.Feed uses byFilter.
-	byFilter map[string]*subscription
+	// Only the goroutine that calls clientPeer.Feed uses byTopicFilter.
+	byTopicFilter map[string]*subscription
 }
 
 // handleSubscribe handles SUBSCRIBE, which is also a heartbeat.
 func (p *clientPeer) handleSubscribe(frame []byte, m transport.ReadInfo) error {
-	sub, err := mqtt.ParseSubscribe(frame, p.version)
+	sub, err := mqtt.ParseSubscribe(frame, p.mqttVersion)
 	if err != nil {
 		return err
 	}
@@ -40,19 +40,19 @@ func (p *clientPeer) handleSubscribe(frame []byte, m transport.ReadInfo) error {
 		switch {
 		case !reasons[i].IsError():
 		case text == "": // only the first refusal is explained, because a packet may have thousands of filters
-			text = subscribeRefusalDetail(f, reasons[i])
-			p.noteDroppedMessage(f.Topic, refusal{cause: cause, reasonCode: reasons[i], detail: text})
+			text = subscribeRefusalMessage(f, reasons[i])
+			p.logDroppedMessage(f.Topic, refusal{cause: cause, reasonCode: reasons[i], detail: text})
 		default:
-			p.server.refusals.Count(cause)
+			p.server.refusalLog.Count(cause)
 		}
 		if start != nil {
 			starts = append(starts, start)
 		}
 	}
-	if p.omitProblemInfo {
+	if p.omitReasonStrings {
 		text = ""
 	}
-	*p.outBuffer = mqtt.AppendSuback(*p.outBuffer, p.version, sub.PacketID, reasons, text, p.maxOutgoingBytes)
+	*p.outBuffer = mqtt.AppendSuback(*p.outBuffer, p.mqttVersion, sub.PacketID, reasons, text, p.maxOutgoingPacketBytes)
 	p.flush() // send SUBACK before the subscriptions send any message
 	for _, start := range starts {
 		start()
@@ -60,8 +60,8 @@ func (p *clientPeer) handleSubscribe(frame []byte, m transport.ReadInfo) error {
 	return nil
 }
 
-// subscribeRefusalDetail explains why a subscription is refused.
-func subscribeRefusalDetail(f mqtt.TopicFilter, reason mqtt.ReasonCode) string {
+// subscribeRefusalMessage explains why a subscription is refused.
+func subscribeRefusalMessage(f mqtt.TopicFilter, reason mqtt.ReasonCode) string {
 	switch reason {
 	case mqtt.SharedNotSupported:
 		return "shared subscriptions are not supported: subscribe to " + wire.TopicPresence + "NAMESPACE/PRESENCE/+"
@@ -94,15 +94,15 @@ func (p *clientPeer) addSubscription(f mqtt.TopicFilter, subscriptionID int) (re
 	}
 	granted := mqtt.ReasonCode(min(f.QoS, 1))
 	subs := p.ensureSubscriptions()
-	if existing := subs.byFilter[f.Topic]; existing != nil {
+	if existing := subs.byTopicFilter[f.Topic]; existing != nil {
 		existing.setOptions(f, subscriptionID)
 		if f.RetainHandling != mqtt.RetainSend {
 			return granted, "", nil
 		}
 		existing.end() // replace the subscription, so that the current state is sent again
-		delete(subs.byFilter, f.Topic)
+		delete(subs.byTopicFilter, f.Topic)
 	}
-	if len(subs.byFilter) >= wire.MaxSubscriptions {
+	if len(subs.byTopicFilter) >= wire.MaxSubscriptions {
 		return mqtt.QuotaExceeded, refusals.Subscriptions, nil
 	}
 	if client == wire.AllClients {
@@ -110,25 +110,25 @@ func (p *clientPeer) addSubscription(f mqtt.TopicFilter, subscriptionID int) (re
 	}
 	key := p.sessionKey()
 	s := &subscription{
-		peer: p, clientSubs: subs, topic: watch.Topic{Namespace: namespace, Presence: presence, Client: client},
-		principal: p.session.Principal(), subscriberID: key.Client, watchesOwnPresence: key.Namespace == namespace && key.Presence == presence,
+		peer: p, clientSubscriptions: subs, topic: watch.Topic{Namespace: namespace, Presence: presence, Client: client},
+		principal: p.session.Principal(), clientID: key.Client, watchesOwnPresence: key.Namespace == namespace && key.Presence == presence,
 	}
 	var err error
-	if s.membership, err = p.server.watchHub.Subscribe(s.topic); err != nil {
+	if s.hubSubscription, err = p.server.watchHub.Subscribe(s.topic); err != nil {
 		return mqtt.QuotaExceeded, refusals.Subscriptions, nil
 	}
 	s.setOptions(f, subscriptionID)
 	ctx, cancel := context.WithCancel(p.server.serverContext())
 	s.stop = cancel
-	subs.byFilter[f.Topic] = s
+	subs.byTopicFilter[f.Topic] = s
 	p.server.subscriptions.add(s)
 	return granted, "", func() {
 		p.server.backgroundTasks.Go(func() { s.run(ctx, f.RetainHandling != mqtt.RetainDoNotSend) })
 	}
 }
 
-// mayWatch reports whether the client may watch a Presence. For its own Presence the rights
-// from CONNECT count, for others the Authenticator decides.
+// mayWatch reports whether the client may watch a Presence. For the client's own Presence, it uses the rights
+// that were granted at CONNECT. For any other Presence, it asks the Authenticator.
 func (p *clientPeer) mayWatch(namespace, presence string) bool {
 	found, known := p.server.cfg.Presences.Lookup(namespace, presence)
 	if !known || found.Foreign {
@@ -141,21 +141,21 @@ func (p *clientPeer) mayWatch(namespace, presence string) bool {
 	return ok && w.MayWatch(namespace, presence, p.session.Principal())
 }
 
-// ensureSubscriptions returns the client's subscriptions, which it creates if needed.
+// ensureSubscriptions returns the client's subscription state, and creates it on first use.
 func (p *clientPeer) ensureSubscriptions() *clientSubscriptions {
-	x := p.ensureExtras()
+	x := p.ensureOptionalState()
 	if x.subscriptions == nil {
 		n := maxInFlightMessages
-		if x.receiveMaximum > 0 {
-			n = min(n, int(x.receiveMaximum))
+		if x.clientReceiveMaximum > 0 {
+			n = min(n, int(x.clientReceiveMaximum))
 		}
-		x.subscriptions = &clientSubscriptions{window: newSendWindow(n), byFilter: map[string]*subscription{}}
+		x.subscriptions = &clientSubscriptions{sendWindow: newSendWindow(n), byTopicFilter: map[string]*subscription{}}
 	}
 	return x.subscriptions
 }
 
 func (p *clientPeer) handleUnsubscribe(frame []byte, m transport.ReadInfo) error {
-	u, err := mqtt.ParseUnsubscribe(frame, p.version)
+	u, err := mqtt.ParseUnsubscribe(frame, p.mqttVersion)
 	if err != nil {
 		return err
 	}
@@ -163,27 +163,27 @@ func (p *clientPeer) handleUnsubscribe(frame []byte, m transport.ReadInfo) error
 	reasons := make([]mqtt.ReasonCode, len(u.Filters))
 	for i, f := range u.Filters {
 		reasons[i] = mqtt.NoSubscriptionExisted
-		if p.extras == nil || p.extras.subscriptions == nil {
+		if p.optionalState == nil || p.optionalState.subscriptions == nil {
 			continue
 		}
-		if s := p.extras.subscriptions.byFilter[f.Topic]; s != nil {
+		if s := p.optionalState.subscriptions.byTopicFilter[f.Topic]; s != nil {
 			s.end()
-			delete(p.extras.subscriptions.byFilter, f.Topic)
+			delete(p.optionalState.subscriptions.byTopicFilter, f.Topic)
 			reasons[i] = mqtt.Success
 		}
 	}
-	*p.outBuffer = mqtt.AppendUnsuback(*p.outBuffer, p.version, u.PacketID, reasons)
+	*p.outBuffer = mqtt.AppendUnsuback(*p.outBuffer, p.mqttVersion, u.PacketID, reasons)
 	return nil
 }
 
 // handlePuback frees the packet identifier that a PUBACK acknowledges. The packet is also a heartbeat.
 func (p *clientPeer) handlePuback(frame []byte, m transport.ReadInfo) error {
-	id, err := mqtt.ParseAck(frame, p.version)
+	id, err := mqtt.ParseAck(frame, p.mqttVersion)
 	if err != nil {
 		return err
 	}
 	p.countHeartbeat(m, false)
-	if p.extras == nil || p.extras.subscriptions == nil || !p.extras.subscriptions.window.release(id) {
+	if p.optionalState == nil || p.optionalState.subscriptions == nil || !p.optionalState.subscriptions.sendWindow.release(id) {
 		return &mqtt.PacketError{Reason: mqtt.ProtocolError, Detail: "a PUBACK of nothing that was sent"}
 	}
 	return nil
@@ -191,40 +191,40 @@ func (p *clientPeer) handlePuback(frame []byte, m transport.ReadInfo) error {
 
 // endSubscriptions ends all subscriptions of a client that has disconnected.
 func (p *clientPeer) endSubscriptions() {
-	if p.extras == nil || p.extras.subscriptions == nil {
+	if p.optionalState == nil || p.optionalState.subscriptions == nil {
 		return
 	}
-	for _, s := range p.extras.subscriptions.byFilter {
+	for _, s := range p.optionalState.subscriptions.byTopicFilter {
 		s.end()
 	}
 }
 
 // subscriptionSet holds all subscriptions of a server.
 type subscriptionSet struct {
-	mu      sync.Mutex
-	members map[*subscription]struct{}
+	mu            sync.Mutex
+	subscriptions map[*subscription]struct{}
 }
 
 func (w *subscriptionSet) add(s *subscription) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.members == nil {
-		w.members = map[*subscription]struct{}{}
+	if w.subscriptions == nil {
+		w.subscriptions = map[*subscription]struct{}{}
 	}
-	w.members[s] = struct{}{}
+	w.subscriptions[s] = struct{}{}
 }
 
 func (w *subscriptionSet) remove(s *subscription) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.members, s)
+	delete(w.subscriptions, s)
 }
 
 func (w *subscriptionSet) list() []*subscription {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	l := make([]*subscription, 0, len(w.members))
-	for s := range w.members {
+	l := make([]*subscription, 0, len(w.subscriptions))
+	for s := range w.subscriptions {
 		l = append(l, s)
 	}
 	return l

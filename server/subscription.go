@@ -23,24 +23,25 @@ const (
 	writeRetryInterval = 10 * time.Millisecond
 )
 
-// subscription is one topic filter of a client. Its goroutine sends the messages.
+// subscription is a client's subscription to one topic filter. Each subscription has a goroutine that sends
+// the matching messages.
 type subscription struct {
-	peer       *clientPeer
-	clientSubs *clientSubscriptions // all subscriptions of the same client
-	topic      watch.Topic
-	membership *watch.Subscription
-	stop       context.CancelFunc
-	// principal and subscriberID identify the subscriber. watchesOwnPresence reports whether the topic is
+	peer                *clientPeer
+	clientSubscriptions *clientSubscriptions // the state that all subscriptions of this client share
+	topic               watch.Topic
+	hubSubscription     *watch.Subscription
+	stop                context.CancelFunc
+	// principal and clientID identify the subscriber. watchesOwnPresence reports whether the topic is
 	// about the subscriber's own Presence.
-	principal, subscriberID string
-	watchesOwnPresence      bool
+	principal, clientID string
+	watchesOwnPresence  bool
 
 	mu                sync.Mutex // guards the fields below
 	qos               byte
 	retainAsPublished bool
 	subscriptionID    int // the MQTT subscription identifier; 0: none
 
-	// Only the goroutine that sends uses the fields below.
+	// The fields below are used only by the goroutine that sends the subscription's messages.
 
 	buf               []byte   // encoded messages that aren't written yet
 	bufferedPacketIDs []uint16 // the packet identifiers of the messages in buf
@@ -54,9 +55,9 @@ func (s *subscription) setOptions(f mqtt.TopicFilter, subscriptionID int) {
 
 // end cancels the subscription. Once end has returned, the subscription writes nothing more.
 func (s *subscription) end() {
-	s.clientSubs.writeMu.Lock()
+	s.clientSubscriptions.writeMu.Lock()
 	s.stop()
-	s.clientSubs.writeMu.Unlock()
+	s.clientSubscriptions.writeMu.Unlock()
 	s.peer.server.subscriptions.remove(s)
 }
 
@@ -64,15 +65,15 @@ var errClientGone = errors.New("the client is gone")
 
 // run sends messages until the subscription ends.
 func (s *subscription) run(ctx context.Context, sendCurrentState bool) {
-	defer s.membership.Close()
-	s.finish(ctx, s.membership.Stream(ctx, sendCurrentState, s))
+	defer s.hubSubscription.Close()
+	s.cleanUpAfterStream(ctx, s.hubSubscription.Stream(ctx, sendCurrentState, s))
 }
 
-// finish releases the packet identifiers of messages that weren't sent. If the subscription has
-// failed, it disconnects the client, so that the client doesn't rely on an old state.
-func (s *subscription) finish(ctx context.Context, err error) {
+// cleanUpAfterStream releases the packet identifiers of unsent messages. If the subscription ended with an
+// error, it also disconnects the client, which would otherwise keep relying on stale presence data.
+func (s *subscription) cleanUpAfterStream(ctx context.Context, err error) {
 	for _, id := range s.bufferedPacketIDs {
-		s.clientSubs.window.release(id)
+		s.clientSubscriptions.sendWindow.release(id)
 	}
 	if ctx.Err() != nil || errors.Is(err, errClientGone) {
 		return
@@ -81,8 +82,8 @@ func (s *subscription) finish(ctx context.Context, err error) {
 	if errors.Is(err, watch.ErrSubscriberTooSlow) {
 		cause, text = refusals.Slow, "the client reads its messages too slowly"
 	}
-	s.peer.server.refusals.Count(cause)
-	s.peer.logDebugForClient(s.subscriberID, "Subscriber was disconnected", "reason", cause, "error", err)
+	s.peer.server.refusalLog.Count(cause)
+	s.peer.logDebugForClient(s.clientID, "Subscriber was disconnected", "reason", cause, "error", err)
 	s.peer.sendDisconnect(mqtt.ServerDisconnect{Reason: mqtt.QuotaExceeded, ReasonString: text})
 }
 
@@ -99,22 +100,22 @@ func (s *subscription) Send(ctx context.Context, m watch.Message) error {
 		out.UserProperties = []mqtt.UserProperty{{Name: wire.PropWill, Value: strconv.FormatInt(m.WillRevision, 10)}}
 	}
 	if qos > 0 {
-		id, ok := s.clientSubs.window.tryAcquire()
+		id, ok := s.clientSubscriptions.sendWindow.tryAcquire()
 		if !ok {
 			if err := s.Flush(ctx); err != nil {
 				return err
 			}
 			var err error
-			if id, err = s.clientSubs.window.acquire(ctx); err != nil {
+			if id, err = s.clientSubscriptions.sendWindow.acquire(ctx); err != nil {
 				return err
 			}
 		}
 		out.PacketID = id
 	}
 	var fits bool
-	if s.buf, fits = out.Append(s.buf, s.peer.version, s.peer.maxOutgoingBytes); !fits {
-		s.peer.server.refusals.Count(refusals.TooLarge)
-		s.clientSubs.window.release(out.PacketID)
+	if s.buf, fits = out.Append(s.buf, s.peer.mqttVersion, s.peer.maxOutgoingPacketBytes); !fits {
+		s.peer.server.refusalLog.Count(refusals.TooLarge)
+		s.clientSubscriptions.sendWindow.release(out.PacketID)
 	} else if qos > 0 {
 		s.bufferedPacketIDs = append(s.bufferedPacketIDs, out.PacketID)
 	}
@@ -124,7 +125,7 @@ func (s *subscription) Send(ctx context.Context, m watch.Message) error {
 	return nil
 }
 
-// Flush writes the buffered messages, once the client has read what was written before.
+// Flush waits until the client has read all earlier data, and then writes the buffered messages.
 func (s *subscription) Flush(ctx context.Context) error {
 	if len(s.buf) == 0 {
 		return nil
@@ -151,8 +152,8 @@ func (s *subscription) Flush(ctx context.Context) error {
 
 // tryWrite writes the buffered messages if the client has read everything that was written before.
 func (s *subscription) tryWrite(ctx context.Context) (written bool, err error) {
-	s.clientSubs.writeMu.Lock()
-	defer s.clientSubs.writeMu.Unlock()
+	s.clientSubscriptions.writeMu.Lock()
+	defer s.clientSubscriptions.writeMu.Unlock()
 	switch {
 	case ctx.Err() != nil:
 		return false, ctx.Err()

@@ -24,7 +24,7 @@ func TestEndedSubscriptionFreesItsWindow(t *testing.T) {
 	l := &backloggedLink{unsentBytes: 1}
 	ctx, cancel := context.WithCancel(t.Context())
 	s := &subscription{
-		peer: &clientPeer{server: &Server{}, link: l}, clientSubs: &clientSubscriptions{window: newSendWindow(4)}, topic: watch.Topic{Namespace: "im", Presence: "phone"},
+		peer: &clientPeer{server: &Server{}, link: l}, clientSubscriptions: &clientSubscriptions{sendWindow: newSendWindow(4)}, topic: watch.Topic{Namespace: "im", Presence: "phone"},
 		stop: cancel, qos: 1,
 	}
 	message := watch.Message{Client: "c", Payload: []byte(wire.StateOnline)}
@@ -39,9 +39,9 @@ func TestEndedSubscriptionFreesItsWindow(t *testing.T) {
 	if !errors.Is(err, context.Canceled) || l.writtenBytes > 0 {
 		t.Errorf("after its end, the subscription wrote %d bytes with error %v, want none and context.Canceled", l.writtenBytes, err)
 	}
-	s.finish(ctx, err)
+	s.cleanUpAfterStream(ctx, err)
 	for i := range 4 {
-		if _, ok := s.clientSubs.window.tryAcquire(); !ok {
+		if _, ok := s.clientSubscriptions.sendWindow.tryAcquire(); !ok {
 			t.Fatalf("after the subscription ended, only %d of 4 messages may be in flight", i)
 		}
 	}

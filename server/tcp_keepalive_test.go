@@ -19,7 +19,7 @@ func TestTCPKeepAliveEndsIfClientFollowsServerKeepAlive(t *testing.T) {
 		{"at its own interval first, then at the server's", []int{60, 70}, true},
 		{"never", nil, false},
 	} {
-		l := tcpKeepAliveTracker{grantedTicks: 100, pingingSince: 5, lastPingAt: 5}
+		l := tcpKeepAliveTracker{grantedIntervalTicks: 100, pingingRegularlySince: 5, lastPingAt: 5}
 		follows := false
 		for _, at := range c.pings {
 			follows = l.notePacket(5+session.Tick(10*at), true)
@@ -42,7 +42,7 @@ func TestConnectionKeepsSessionForClientsOwnKeepAlive(t *testing.T) {
 		{"a longer keep-alive, and the lease hasn't ended", 10 * second, 60 * second, 76 * second, false},
 		{"a keep-alive that is shorter than connections are probed", 3 * second, 2 * second, second, false},
 	} {
-		if got := (&tcpKeepAliveTracker{grantedTicks: c.granted, clientKeepAlive: c.clientKeepAlive}).mayExtendLease(c.silent); got != c.want {
+		if got := (&tcpKeepAliveTracker{grantedIntervalTicks: c.granted, clientKeepAlive: c.clientKeepAlive}).mayExtendLease(c.silent); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 	}

@@ -16,8 +16,8 @@ func attributeUpdate(what string) sessionUpdate {
 }
 
 func TestAttributeWritesAreRateLimited(t *testing.T) {
-	every := session.Ticks(updateThrottleInterval)
-	var d updateThrottle
+	every := session.Ticks(minSessionUpdateInterval)
+	var d sessionUpdateThrottle
 	if !d.allowOrDefer(testSessionKey("a"), attributeUpdate("1"), 100) {
 		t.Fatal("the first change isn't written at once")
 	}
@@ -46,8 +46,8 @@ func TestAttributeWritesAreRateLimited(t *testing.T) {
 		t.Errorf("after 10 more seconds: got %+v", got)
 	}
 	d.takeDue(100 + 3*every)
-	if len(d.byClient) != 0 || len(d.queue) != 0 {
-		t.Errorf("%d clients and %d changes are remembered, want none", len(d.byClient), len(d.queue))
+	if len(d.updatesByClient) != 0 || len(d.queue) != 0 {
+		t.Errorf("%d clients and %d changes are remembered, want none", len(d.updatesByClient), len(d.queue))
 	}
 	if !d.allowOrDefer(testSessionKey("a"), attributeUpdate("5"), 101+3*every) {
 		t.Error("a change after a long time isn't written at once")
@@ -55,7 +55,7 @@ func TestAttributeWritesAreRateLimited(t *testing.T) {
 }
 
 func TestPendingAttributesAreWrittenAtSessionEnd(t *testing.T) {
-	var d updateThrottle
+	var d sessionUpdateThrottle
 	for _, name := range []string{"a", "b", "c"} {
 		d.allowOrDefer(testSessionKey(name), attributeUpdate("1"), 1)
 	}
@@ -74,8 +74,8 @@ func TestPendingAttributesAreWrittenAtSessionEnd(t *testing.T) {
 
 // A client that changes its interval all the time is written no more often than others.
 func TestIntervalWritesAreRateLimited(t *testing.T) {
-	every := session.Ticks(updateThrottleInterval)
-	var d updateThrottle
+	every := session.Ticks(minSessionUpdateInterval)
+	var d sessionUpdateThrottle
 	if !d.allowOrDefer(testSessionKey("a"), sessionUpdate{intervalChanged: true}, 100) {
 		t.Fatal("the first change isn't written at once")
 	}
@@ -88,7 +88,7 @@ func TestIntervalWritesAreRateLimited(t *testing.T) {
 	if got := d.takeDue(100 + every); len(got) != 1 || !got[0].intervalChanged || got[0].attributes["says"] != "1" {
 		t.Errorf("after 10 more seconds: got %+v", got)
 	}
-	if got := d.takeDue(100 + 2*every); len(got) != 0 || len(d.byClient) != 0 {
-		t.Errorf("20 s later: got %+v and %d remembered clients, want none", got, len(d.byClient))
+	if got := d.takeDue(100 + 2*every); len(got) != 0 || len(d.updatesByClient) != 0 {
+		t.Errorf("20 s later: got %+v and %d remembered clients, want none", got, len(d.updatesByClient))
 	}
 }

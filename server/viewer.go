@@ -13,17 +13,18 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// A viewer is a client that only subscribes. It has no client ID of its own, or may not
-// connect with the one that it names. It isn't a member of the Presence: it is neither counted
-// nor recorded.
+// This file handles subscribe-only clients, which are also called viewers. A client is subscribe-only if it
+// sends no client ID, or if it may watch but not connect with its ID. Such a client isn't a member of the
+// Presence, so it is neither counted nor written to the store.
 
-// defaultViewerLease is the lease of a viewer without a keep-alive. If such a viewer vanishes, the kernel
-// closes its connection.
-const defaultViewerLease = 30 * 24 * time.Hour
+// defaultSubscribeOnlyLease is the lease of a subscribe-only client that has disabled MQTT keep-alive. The
+// lease can be long, because the kernel closes the connection if the client vanishes.
+const defaultSubscribeOnlyLease = 30 * 24 * time.Hour
 
-// assignedIDPrefix is the beginning of the IDs that the server assigns. Clients that reconnect with
-// such an ID, as MQTT 5 libraries do, are viewers again.
-const assignedIDPrefix = "viewer~"
+// assignedClientIDPrefix is the prefix of the client IDs that the server generates for subscribe-only
+// clients. MQTT 5 libraries reconnect with the generated ID, so an ID with this prefix also makes a client
+// subscribe-only.
+const assignedClientIDPrefix = "viewer~"
 
 // checkClientID checks the client ID, and assigns one if it is empty.
 func (p *clientPeer) checkClientID(c mqtt.Connect) *refusal {
@@ -35,24 +36,26 @@ func (p *clientPeer) checkClientID(c mqtt.Connect) *refusal {
 		return bad(fmt.Sprintf("the client ID has %d bytes, and %d are allowed: choose a shorter one", n, wire.MaxClientIDBytes))
 	case wire.ValidClientID(c.ClientID):
 		return nil
-	case n > 0: // the ID is invalid, which is possible only by HTTP: the MQTT parser has refused it earlier
+	case n > 0: // only HTTP clients reach this case, because the MQTT parser has already rejected invalid IDs
 		return bad("the client ID is not UTF-8, or contains U+0000: percent-encode its UTF-8 bytes in the path")
-	case c.Version == mqtt.V311 && !c.CleanStart: // [3.1.1: MQTT-3.1.3-8]
+	case c.Version == mqtt.V311 && !c.CleanStart: // MQTT 3.1.1 allows an empty client ID only with a clean session [MQTT-3.1.3-8]
 		return bad("the client ID is empty: set one, or set clean session")
 	}
-	p.extras.connecting.key.Client = assignedIDPrefix + randomIDSuffix()
+	p.optionalState.pendingConnect.key.Client = assignedClientIDPrefix + randomIDSuffix()
 	return nil
 }
 
-// randomIDSuffix makes the IDs of viewers differ, so that they don't take over each other's session.
+// randomIDSuffix returns a random suffix that makes the ID of a subscribe-only client unique, so that such
+// clients don't take over each other's sessions.
 func randomIDSuffix() string { return strings.ToLower(rand.Text()[:13]) }
 
-// tryBecomeViewer makes an authenticated client a viewer (a client that only subscribes) if it has no ID of
-// its own, or has only the right to watch. It reports whether it did so, or returns a refusal.
-func (p *clientPeer) tryBecomeViewer(c mqtt.Connect) (bool, *refusal) {
-	e := &p.extras.connecting
-	hasOwnID := c.ClientID != "" && !strings.HasPrefix(c.ClientID, assignedIDPrefix)
-	if p.isProbeOrViewer || !e.canBeViewer || hasOwnID && (e.principal.Rights.Has(auth.Connect) || !e.principal.Rights.Has(auth.Watch)) {
+// tryAdmitAsSubscribeOnly marks an authenticated client as subscribe-only if it sent no client ID of its own,
+// or if it may watch but not connect. It reports whether the client was marked. It returns a refusal if a
+// client without an ID has neither right.
+func (p *clientPeer) tryAdmitAsSubscribeOnly(c mqtt.Connect) (bool, *refusal) {
+	e := &p.optionalState.pendingConnect
+	hasOwnID := c.ClientID != "" && !strings.HasPrefix(c.ClientID, assignedClientIDPrefix)
+	if p.isProbeOrSubscribeOnly || !e.canSubscribe || hasOwnID && (e.principal.Rights.Has(auth.Connect) || !e.principal.Rights.Has(auth.Watch)) {
 		return false, nil
 	}
 	if e.principal.Rights&(auth.Connect|auth.Watch) == 0 {
@@ -63,8 +66,8 @@ func (p *clientPeer) tryBecomeViewer(c mqtt.Connect) (bool, *refusal) {
 		e.key.Client = c.ClientID + "~" + randomIDSuffix()
 	}
 	e.principal.Rights &= auth.Watch
-	e.will = nil
-	p.isViewer = true
+	e.willPayload = nil
+	p.isSubscribeOnly = true
 	return true, nil
 }
 
@@ -73,8 +76,8 @@ func (p *clientPeer) presenceName() string {
 	return key.Namespace + "/" + key.Presence
 }
 
-// checkViewerAdmission refuses a viewer if the server drains or is full.
-func (s *Server) checkViewerAdmission(p *clientPeer, requested time.Duration) *refusal {
+// checkSubscriberAdmission refuses a subscribe-only client if the server is draining or full.
+func (s *Server) checkSubscriberAdmission(p *clientPeer, requested time.Duration) *refusal {
 	if r := s.checkNotDraining(p, requested); r != nil {
 		return r
 	}
@@ -87,16 +90,17 @@ func (s *Server) checkViewerAdmission(p *clientPeer, requested time.Duration) *r
 	return s.checkSessionLimit(n)
 }
 
-// viewerLease returns the lease of a subscribe-only client: 1.5 times its keep-alive [MQTT-3.1.2-22].
-func viewerLease(requested time.Duration) session.Lease {
-	duration := defaultViewerLease
+// subscribeOnlyLease returns the lease of a subscribe-only client: 1.5 times its keep-alive [MQTT-3.1.2-22].
+func subscribeOnlyLease(requested time.Duration) session.Lease {
+	duration := defaultSubscribeOnlyLease
 	if requested > 0 {
 		duration = requested * 3 / 2
 	}
 	return session.Lease{Interval: requested, Late: duration, Offline: duration}
 }
 
-// notMemberRefusal refuses a viewer's heartbeat.
-var notMemberRefusal = &refusal{
+// subscribeOnlyRefusal refuses a heartbeat from a subscribe-only client, which isn't a member of the
+// Presence.
+var subscribeOnlyRefusal = &refusal{
 	cause: refusals.ClientID, reasonCode: mqtt.NotAuthorized, detail: "this client is no member: connect with a client ID, and a credential that may connect with it",
 }
