@@ -1,14 +1,15 @@
 package v1alpha1
 
-// ResyncLabel is a label that Rollcall sets on an EndpointSlice when it puts a pod back in service.
-// A changed label makes Kubernetes' EndpointSlice controller write the slice again, with the true
-// conditions and without this label. A changed annotation doesn't.
+// ResyncLabel is a label that Rollcall sets on an EndpointSlice when it puts a pod back in service. The
+// change makes Kubernetes' EndpointSlice controller rewrite the slice, which restores the real endpoint
+// conditions and removes the label. An annotation wouldn't trigger that rewrite.
 const ResyncLabel = "rollcall.dev/resync"
 
-// OutOfServicePrefix begins the keys that OutOfServiceAnnotation returns.
+// OutOfServicePrefix is the prefix of the annotation keys that OutOfServiceAnnotation returns.
 const OutOfServicePrefix = "out-of-service.rollcall.dev/"
 
-// OutOfServiceAnnotation returns the key of the annotation with which an installation takes pods out
-// of service in an EndpointSlice. The value lists the pods' UIDs, separated by commas. Admission
-// marks their endpoints as terminating and not ready, while the slice has another ready endpoint.
+// OutOfServiceAnnotation returns the key of the EndpointSlice annotation that lists the pods that an
+// installation has taken out of service. Its value is a comma-separated list of pod UIDs. Rollcall's
+// admission policy or webhook marks the endpoints of these pods as terminating and not ready, as long as the
+// slice has another ready endpoint.
 func OutOfServiceAnnotation(installation string) string { return OutOfServicePrefix + installation }

@@ -53,16 +53,16 @@ type FailoverReason string
 
 // The reasons of a Failover.
 const (
-	// FailoverOverloaded: the server accepts connections and doesn't answer in time.
+	// FailoverOverloaded means that the server accepts connections but doesn't answer in time.
 	FailoverOverloaded FailoverReason = "Overloaded"
-	// FailoverDead: the server's process or its node is gone.
+	// FailoverDead means that the server's process or its node is gone.
 	FailoverDead FailoverReason = "Dead"
-	// FailoverReturned: another server is new or back in service, and gets its share of clients
-	// from this one.
+	// FailoverReturned means that another server is new or back in service, and takes over some of this
+	// server's clients.
 	FailoverReturned FailoverReason = "Returned"
-	// FailoverRebalance: this server had more clients than others for some time.
+	// FailoverRebalance means that the server has had more clients than the other servers for some time.
 	FailoverRebalance FailoverReason = "Rebalance"
-	// FailoverDrain: a user asked for it.
+	// FailoverDrain means that a user has asked to move the clients off the server.
 	FailoverDrain FailoverReason = "Drain"
 )
 
@@ -251,7 +251,7 @@ type SeverOrder struct {
 	RenewedAt metav1.MicroTime `json:"renewedAt"`
 }
 
-// SeverOrderGood is how long a severer follows an order after the severer saw it renewed.
+// SeverOrderGood is how long a SeverOrder stays valid, counted from when the severer saw its last renewal.
 const SeverOrderGood = 5 * time.Second
 
 // Severed is what the severer has done about one Failover.

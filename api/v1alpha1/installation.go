@@ -15,7 +15,8 @@ type Installation struct {
 	LabelledOnly bool
 }
 
-// InstallationOf returns the installation in an object's label, or "" if it has none.
+// InstallationOf returns the value of an object's InstallationLabel, or "" if the object doesn't have that
+// label.
 func InstallationOf(o metav1.Object) string { return o.GetLabels()[InstallationLabel] }
 
 // Owns reports whether an object belongs to this installation.

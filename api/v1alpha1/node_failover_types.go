@@ -6,11 +6,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// FailoverLabel is a label of Namespaces and Services. With the value "Off", Rollcall leaves their pods
-// alone when a node fails.
+// FailoverLabel is a label with which a Namespace or Service opts out of node failover. If its value is
+// "Off", Rollcall takes no action on their pods when a node fails.
 const FailoverLabel = "rollcall.dev/failover"
 
-// OptsOut reports whether labels have FailoverLabel with the value "Off" or "false", in any case.
+// OptsOut reports whether the labels opt out of node failover, by setting FailoverLabel to "Off" or "false".
+// The comparison ignores case.
 func OptsOut(labels map[string]string) bool {
 	value := labels[FailoverLabel]
 	return strings.EqualFold(value, string(ModeOff)) || strings.EqualFold(value, "false")
@@ -23,16 +24,16 @@ type FailoverScope string
 
 // The scopes of a Failover.
 const (
-	// ScopePod: spec.server is a pod. The default.
+	// ScopePod means that spec.server names a pod. This is the default.
 	ScopePod FailoverScope = "Pod"
-	// ScopeNode: spec.server is a node that has failed.
+	// ScopeNode means that spec.server names a failed node.
 	ScopeNode FailoverScope = "Node"
 )
 
 // OfNode reports whether the Failover moves the clients of all pods of a node.
 func (f *Failover) OfNode() bool { return f.Spec.Scope == ScopeNode }
 
-// MaxSeveredNodes is how many nodes NodeFailoverStatus.Severed lists at most.
+// MaxSeveredNodes is the maximum number of entries in NodeFailoverStatus.Severed.
 const MaxSeveredNodes = 100
 
 // NodeFailoverStatus shows what Rollcall has done for the clients of a failed node's pods.

@@ -54,16 +54,16 @@ func (s *NodesSpec) FailoverMode() FailoverMode {
 // +kubebuilder:pruning:PreserveUnknownFields
 type OnDeadMode string
 
-// The modes of onDead.
+// These are the values of spec.nodes.onDead.mode.
 const (
 	// OnDeadAdvise reports dead nodes in the status. The default.
 	OnDeadAdvise OnDeadMode = "Advise"
-	// OnDeadTaint also adds the taint UnreachableTaint:NoExecute, so that Kubernetes recreates
-	// the pods on other nodes. Rollcall removes the taint when the node is back. It adds none
-	// while failover is stopped. Set controller.taintNodes=true in the chart, so that the
-	// controller may patch nodes.
+	// OnDeadTaint reports dead nodes and adds UnreachableTaint to them with the effect NoExecute, so that
+	// Kubernetes recreates their pods on other nodes. Rollcall removes the taint when the node recovers, and
+	// adds no taints while failover is stopped. This mode needs controller.taintNodes=true in the chart,
+	// which lets the controller patch nodes.
 	OnDeadTaint OnDeadMode = "Taint"
-	// OnDeadOff only counts dead nodes.
+	// OnDeadOff makes Rollcall count dead nodes, and do nothing else about them.
 	OnDeadOff OnDeadMode = "Off"
 )
 

@@ -23,7 +23,7 @@ func unmarshalMode[M ~string](mode *M, raw []byte, off M) error {
 		*mode = off
 		return nil
 	}
-	s := string(*mode) // JSON null keeps this value
+	s := string(*mode) // JSON null leaves the current mode unchanged
 	if err := json.Unmarshal(raw, &s); err != nil {
 		return fmt.Errorf("a mode is a word such as %q, and not %s", off, raw)
 	}

@@ -69,8 +69,8 @@ type DivertMode string
 
 // The ways to take a server out of service.
 const (
-	// DivertEndpointSlice names the server's pod in an annotation of its EndpointSlices: see
-	// OutOfServiceAnnotation. Neither the pod nor its Services need a change.
+	// DivertEndpointSlice takes a pod out of service by listing it in an annotation on its EndpointSlices
+	// (see OutOfServiceAnnotation). It needs no change to the pod or its Services.
 	DivertEndpointSlice DivertMode = "EndpointSlice"
 	// DivertLabel changes the label AcceptingLabel of the server's pod to "false". The Services
 	// of the pod must select "true".
@@ -103,7 +103,7 @@ type SeverMode string
 
 // The modes of closing connections.
 const (
-	// SeverOff closes no connection.
+	// SeverOff leaves the client connections of a hung server open.
 	SeverOff SeverMode = "Off"
 	// SeverPaced lets the severer on the server's node close connections, a few at a time.
 	SeverPaced SeverMode = "Paced"
@@ -129,7 +129,7 @@ type SeverPolicy struct {
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
 }
 
-// Severs reports whether connections are closed.
+// Severs reports whether the policy lets Rollcall close the client connections of a hung server.
 func (p SeverPolicy) Severs() bool { return p.Mode != SeverOff }
 
 // RebalancePolicy closes surplus connections of servers that have more than their share, so that the

@@ -69,7 +69,7 @@ type FailoverMode string
 
 // The modes of a failover.
 const (
-	// ModeAutomatic moves clients.
+	// ModeAutomatic makes Rollcall move clients without waiting for a user.
 	ModeAutomatic FailoverMode = "Automatic"
 	// ModeAdvise records what Rollcall would do, and moves nothing. The default.
 	ModeAdvise FailoverMode = "Advise"

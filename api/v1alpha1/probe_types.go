@@ -29,8 +29,8 @@ type ProbeSpec struct {
 // their clients and can tell them to leave.
 func (p *ProbeSpec) Heartbeats() bool { return !p.hasHealthCheck() && p.Progress == nil }
 
-// OnlyProgress reports whether the servers have no health check, so that only their metrics tell how
-// they are.
+// OnlyProgress reports whether the progress probe, which reads the servers' Prometheus metrics, is the only
+// probe that is set.
 func (p *ProbeSpec) OnlyProgress() bool { return !p.hasHealthCheck() && p.Progress != nil }
 
 func (p *ProbeSpec) hasHealthCheck() bool { return p.HTTP != nil || p.GRPC != nil || p.TCP != nil }
@@ -151,9 +151,9 @@ type TCPPreset string
 // The presets of the TCP probe.
 const (
 	TCPPostgreSQL TCPPreset = "postgresql"
-	// TCPMySQL is also for MariaDB.
+	// TCPMySQL probes MySQL or MariaDB.
 	TCPMySQL TCPPreset = "mysql"
-	// TCPRedis is also for Valkey.
+	// TCPRedis probes Redis or Valkey.
 	TCPRedis TCPPreset = "redis"
 )
 

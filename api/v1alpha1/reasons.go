@@ -1,27 +1,27 @@
 package v1alpha1
 
-// Reasons of Severing.
+// These are the reasons of a Failover's Severing condition.
 const (
 	// ReasonSevering (Severing=True): the severer closes connections.
 	ReasonSevering = "Severing"
-	// ReasonNoneLeft (Severing=False): the port has no client connections left. The severer
-	// keeps looking while it is asked to.
+	// ReasonNoneLeft (Severing=False): the server's port has no client connections left. The severer keeps
+	// checking for new ones until its order ends.
 	ReasonNoneLeft = "NoneLeft"
 	// ReasonNotDiverted (Severing=False): a Service still routes to the pod, so clients would
 	// reconnect to it. The condition Diverted of the Presence says what to change.
 	ReasonNotDiverted = "NotDiverted"
 	// ReasonNoSurplus (Severing=False): no surplus connections are left to close.
 	ReasonNoSurplus = "NoSurplus"
-	// ReasonWaiting (Severing=False): the severer watches the connections, and closes them when the
-	// controller says so.
+	// ReasonWaiting (Severing=False): the severer monitors the connections, and waits for the controller's
+	// order to close them.
 	ReasonWaiting = "Waiting"
-	// ReasonServerProgresses (Severing=False): the server finishes requests, so those in progress
-	// stay open.
+	// ReasonServerProgresses (Severing=False): the server is still completing requests, so connections with a
+	// request in progress stay open.
 	ReasonServerProgresses = "ServerProgresses"
-	// ReasonSeveringEnded (Severing=False): the controller no longer asks for it.
+	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
 	ReasonSeveringEnded = "SeveringEnded"
-	// ReasonHostNetwork (Severing=False): the pod uses its node's network, where its
-	// connections can't be told from others. Restart the pod.
+	// ReasonHostNetwork (Severing=False): the pod uses hostNetwork, so the severer can't identify the pod's
+	// connections. Restart the pod.
 	ReasonHostNetwork = "HostNetwork"
 	// ReasonNoSuchPod (Severing=False): the pod is gone, or has no address yet.
 	ReasonNoSuchPod = "NoSuchPod"
@@ -37,14 +37,14 @@ const (
 	// ReasonNotSupported (Severing=False): the node's kernel can't close connections of other
 	// processes (CONFIG_INET_DIAG_DESTROY), as on Docker Desktop. Restart the pod.
 	ReasonNotSupported = "NotSupported"
-	// ReasonSeveringFailed (Severing=False): another error, which the message names. The
-	// severer tries again.
+	// ReasonSeveringFailed (Severing=False): closing connections failed with the error in the message. The
+	// severer retries.
 	ReasonSeveringFailed = "SeveringFailed"
 )
 
-// Reasons of Accepted.
+// These are the reasons of a Presence's Accepted condition.
 const (
-	// ReasonHonoured (Accepted=True): Rollcall applies the spec.
+	// ReasonHonoured (Accepted=True): the spec of the Presence is valid and in effect.
 	ReasonHonoured = "Honoured"
 	// ReasonForeign (Accepted=False, Ready=False): a Presence of nodes works only in the
 	// installation's namespace. Create it there.
@@ -57,22 +57,23 @@ const (
 	ReasonInvalidSelector = "InvalidSelector"
 )
 
-// Reasons of Ready.
+// These are the reasons of a Presence's Ready condition.
 const (
 	// ReasonJudging (Ready=True): the controller receives reports and detects failures.
 	ReasonJudging = "Judging"
 	// ReasonWarmingUp (Ready=False, Frozen=True): the controller has just started. If this
 	// lasts, check that agents reach the heartbeat servers.
 	ReasonWarmingUp = "WarmingUp"
-	// ReasonStoreAway (Ready=False, Frozen=True): Rollcall's etcd doesn't answer, or has only
-	// just come back. Look at its pods.
+	// ReasonStoreAway (Ready=False, Frozen=True): Rollcall's etcd doesn't answer, or has only just recovered.
+	// Check the etcd pods.
 	ReasonStoreAway = "StoreAway"
-	// ReasonNotRunning (Ready=False, Healthy=Unknown, Frozen=True): Rollcall was uninstalled.
-	// The next installation overwrites this.
+	// ReasonNotRunning (Ready=False, Healthy=Unknown, Frozen=True): Rollcall was uninstalled. Installing it
+	// again updates the status.
 	ReasonNotRunning = "NotRunning"
 )
 
-// Reasons of Healthy. For False and Unknown, the reason is a state of some members.
+// These are the reasons of a Presence's Healthy condition. If the condition isn't True, the reason names the
+// state that some members are in.
 const (
 	// ReasonAllAlive (Healthy=True): every member is alive. No client is Orphaned.
 	ReasonAllAlive = "AllAlive"
@@ -89,28 +90,28 @@ const (
 	// ReasonSuspect (Healthy=False): there is evidence against a node or a server, but not
 	// enough to act. See kubectl presence why.
 	ReasonSuspect = "Suspect"
-	// ReasonAgentDown (Healthy=False): a node runs, and its agent doesn't work or doesn't
-	// exist. Look at the agent's pod.
+	// ReasonAgentDown (Healthy=False): a node is running, but its agent is broken or missing. Check the
+	// agent's pod.
 	ReasonAgentDown = "AgentDown"
-	// ReasonIsolated (Healthy=False): a node runs, and gossip or other nodes don't reach it.
-	// Open port 7946 between nodes, UDP and TCP.
+	// ReasonIsolated (Healthy=False): a node is running, but gossip or other nodes can't reach it. Open port
+	// 7946 between nodes, UDP and TCP.
 	ReasonIsolated = "Isolated"
-	// ReasonSilent (Healthy=False): a node takes part in gossip, and its heartbeats don't
-	// arrive. Check the pod network on that node.
+	// ReasonSilent (Healthy=False): a node takes part in gossip, but its heartbeats don't arrive. Check the
+	// pod network on that node.
 	ReasonSilent = "Silent"
 	// ReasonUnknown (Healthy=Unknown): nothing is known about some members. The others seem
 	// fine.
 	ReasonUnknown = "Unknown"
 )
 
-// Reasons of Frozen.
+// These are the reasons of a Presence's Frozen condition.
 const (
 	// ReasonNotFrozen (Frozen=False): nothing stops a failover.
 	ReasonNotFrozen = "NotFrozen"
 	// ReasonTooManyLost (Frozen=True): too many members failed at once. Look for a common cause: a zone, a switch, a rollout.
 	ReasonTooManyLost = "TooManyLost"
-	// ReasonTooFewHealthy (Frozen=True): fewer servers are healthy than
-	// servers.failover.minHealthy. Look for overload, or for something that all servers need.
+	// ReasonTooFewHealthy (Frozen=True): fewer servers are healthy than servers.failover.minHealthy. Look for
+	// overload, or for a failed shared dependency.
 	ReasonTooFewHealthy = "TooFewHealthy"
 	// ReasonPaused (Frozen=True): a user ran rollcall pause, or the Presence has the
 	// annotation rollcall.dev/paused. Run rollcall resume, or remove the annotation.
@@ -121,10 +122,10 @@ const (
 	ReasonNoHeadroom = "NoHeadroom"
 )
 
-// Reasons of Calibrating.
+// These are the reasons of a Presence's Calibrating condition.
 const (
-	// ReasonCalibrated (Calibrating=False): the usual answer time is known, and the limit
-	// fits.
+	// ReasonCalibrated (Calibrating=False): the servers' usual answer time is known, and is well below
+	// servers.overload.answerTime.
 	ReasonCalibrated = "Calibrated"
 	// ReasonMeasuring (Calibrating=True): answer times haven't been steady for 30 s yet. Wait.
 	ReasonMeasuring = "Measuring"
@@ -133,9 +134,10 @@ const (
 	ReasonAnswerTimeTooShort = "AnswerTimeTooShort"
 )
 
-// Reasons of KernelAsked.
+// These are the reasons of a Presence's KernelAsked condition.
 const (
-	// ReasonKernelAsked (KernelAsked=True): a severer reports for every server.
+	// ReasonKernelAsked (KernelAsked=True): a severer reports the kernel's socket statistics for every
+	// server.
 	ReasonKernelAsked = "KernelAsked"
 	// ReasonPortClosed (KernelAsked=True): nothing listens on servers.port of a server.
 	ReasonPortClosed = "PortClosed"
@@ -153,7 +155,7 @@ const (
 	ReasonNoConntrack = "NoConntrack"
 )
 
-// Reasons of Diverted.
+// These are the reasons of a Presence's Diverted condition.
 const (
 	// ReasonDiverted (Diverted=True): the Services of the servers stop routing to a pod that is
 	// out of service.
@@ -164,13 +166,13 @@ const (
 	// ReasonNoAdmission (Diverted=False): Rollcall can't change EndpointSlices, or the API server
 	// doesn't apply its admission policy or webhook. Check endpointSlices.admission in the chart.
 	ReasonNoAdmission = "NoAdmission"
-	// ReasonNoService (Diverted=False): no Service that can take a pod out routes to the servers.
+	// ReasonNoService (Diverted=False): the servers have no Service from which Rollcall could remove a pod.
 	ReasonNoService = "NoService"
 	// ReasonNoPort (Diverted=False): no container of the servers has a port with the name in
 	// servers.port. Correct it.
 	ReasonNoPort = "NoPort"
-	// ReasonNotLabelled (Diverted=False): some servers lack the label. Run kubectl presence
-	// adopt.
+	// ReasonNotLabelled (Diverted=False): some servers lack the label rollcall.dev/accepting. Run kubectl
+	// presence adopt.
 	ReasonNotLabelled = "NotLabelled"
 	// ReasonNotGated (Diverted=False): some servers lack the readiness gate. Restart them.
 	// Before Kubernetes 1.36, first add the gate to their pod template.
@@ -181,18 +183,18 @@ const (
 	// ReasonNotAsked (Diverted=False): the Presence has divert: None, so Rollcall moves no
 	// clients.
 	ReasonNotAsked = "NotAsked"
-	// ReasonNoEndpoints (Diverted=False, Healthy=False): clients can't connect, because a
-	// Service selects the label, and its pods don't have it. Run kubectl presence adopt.
+	// ReasonNoEndpoints (Diverted=False, Healthy=False): clients can't connect, because a Service selects the
+	// label rollcall.dev/accepting, which its pods lack. Run kubectl presence adopt.
 	ReasonNoEndpoints = "NoEndpoints"
-	// ReasonLabelInSelector (Diverted=False): a workload selects its pods by the label, and
-	// would lose a pod if the label changes. Remove the label from its selector.
+	// ReasonLabelInSelector (Diverted=False): a workload selects its pods by the label
+	// rollcall.dev/accepting, so changing the label would orphan a pod. Remove it from the selector.
 	ReasonLabelInSelector = "LabelInSelector"
-	// ReasonHeadlessService (Diverted=True): clients are moved, but those of a headless
-	// Service reconnect to the failed pod first. Run kubectl presence adopt for it.
+	// ReasonHeadlessService (Diverted=True): failover works, but clients of a headless Service first
+	// reconnect to the failed pod. Run kubectl presence adopt for that Service.
 	ReasonHeadlessService = "HeadlessService"
 )
 
-// Reasons of FewObservers.
+// These are the reasons of a Presence's FewObservers condition.
 const (
 	// ReasonEnough (FewObservers=False): enough agents observe every server.
 	ReasonEnough = "EnoughObservers"
@@ -208,8 +210,8 @@ const (
 // Reasons of Processing and Succeeded. kubectl get failovers prints them in the column STATE.
 // Processing can also have the reason NoHeadroom.
 const (
-	// ReasonPending (Processing=True): nothing was done yet. While failover is stopped, it
-	// waits, unless a user created it.
+	// ReasonPending (Processing=True): the Failover hasn't started yet. It waits while failover is stopped,
+	// unless a user created it.
 	ReasonPending = "Pending"
 	// ReasonMoving (Processing=True): clients are being moved.
 	ReasonMoving = "Moving"
@@ -225,30 +227,31 @@ const (
 	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the
 	// server is gone, or a user paused it.
 	ReasonCancelled = "Cancelled"
-	// ReasonTimedOut (Processing=False, Succeeded=False): clients were left at the deadline.
+	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the server at the
+	// deadline.
 	ReasonTimedOut = "TimedOut"
 	// ReasonNotCounted (Processing=False, Succeeded=False): a severer didn't report, or couldn't
 	// see the connections, so Rollcall can't tell whether clients are left.
 	ReasonNotCounted = "NotCounted"
 )
 
-// Reasons of ProbeAccepted.
+// These are the reasons of a Presence's ProbeAccepted condition.
 const (
 	// ReasonProbeAccepted (ProbeAccepted=True): every server accepts the probe.
 	ReasonProbeAccepted = "ProbeAccepted"
-	// ReasonProbeRefused (ProbeAccepted=False): a server refuses the probe or can't be asked.
-	// The message names the setting to change.
+	// ReasonProbeRefused (ProbeAccepted=False): a server rejects the probe or can't be probed. The message
+	// names the setting to change.
 	ReasonProbeRefused = "ProbeRefused"
-	// ReasonProgressUnknown (ProbeAccepted=False): the metrics of a server can't tell whether it
-	// gets work done, so only its health check counts. The message names the setting to change.
+	// ReasonProgressUnknown (ProbeAccepted=False): a server's metrics don't show whether it makes progress,
+	// so only its health check is used. The message names the setting to change.
 	ReasonProgressUnknown = "ProgressUnknown"
 )
 
-// Reasons of Balanced.
+// These are the reasons of a Presence's Balanced condition.
 const (
 	// ReasonBalanced (Balanced=True): no server has more than its share of connections.
 	ReasonBalanced = "Balanced"
-	// ReasonUneven (Balanced=False): a server has more than its share. If this lasts for a
+	// ReasonUneven (Balanced=False): a server has more than its share of connections. If this lasts for a
 	// minute, Rollcall closes the surplus.
 	ReasonUneven = "Uneven"
 	// ReasonRebalancing (Balanced=False): Rollcall closes surplus connections.
@@ -256,18 +259,18 @@ const (
 	// ReasonRebalanceAdvised (Balanced=False): Rollcall would close surplus connections, but
 	// the mode is Advise.
 	ReasonRebalanceAdvised = "RebalanceAdvised"
-	// ReasonMovedRecently (Balanced=False): clients have moved in the last ten minutes. Rollcall
-	// waits, so that none moves twice.
+	// ReasonMovedRecently (Balanced=False): clients have moved in the last ten minutes. Rollcall delays
+	// rebalancing, so that no client moves twice.
 	ReasonMovedRecently = "MovedRecently"
-	// ReasonRolloutInProgress (Balanced=False): Rollcall waits until all pods have the same
-	// revision and are ready.
+	// ReasonRolloutInProgress (Balanced=False): rebalancing waits until all pods have the same revision and
+	// are ready.
 	ReasonRolloutInProgress = "RolloutInProgress"
-	// ReasonServerNotAlive (Balanced=False): Rollcall waits until every server is healthy.
+	// ReasonServerNotAlive (Balanced=False): rebalancing waits until every server is healthy.
 	ReasonServerNotAlive = "ServerNotAlive"
-	// ReasonFailoverInProgress (Balanced=False): Rollcall waits until a Failover has ended.
+	// ReasonFailoverInProgress (Balanced=False): rebalancing waits until a running Failover has ended.
 	ReasonFailoverInProgress = "FailoverInProgress"
-	// ReasonFailoverStopped (Balanced=False): Rollcall waits while failover is stopped. The
-	// condition Frozen says why.
+	// ReasonFailoverStopped (Balanced=False): rebalancing waits while failover is stopped. The condition
+	// Frozen says why.
 	ReasonFailoverStopped = "FailoverStopped"
 	// ReasonClientsReturn (Balanced=False): closing connections didn't help, because the clients
 	// reconnected to the same servers. Look for affinity in a proxy or in the clients.
@@ -280,8 +283,8 @@ const (
 	ReasonConnectionsUnknown = "ConnectionsUnknown"
 )
 
-// Reasons in status.reason that no condition has. They say why Rollcall wouldn't act on a failure,
-// although nothing is wrong. kubectl get presence prints them in the column REASON.
+// These reasons appear only in a Presence's status.reason, and belong to no condition. They say why Rollcall
+// wouldn't act on a future failure. kubectl get presence prints them in the column REASON.
 const (
 	// ReasonModeAdvise (status.reason): the mode is Advise, so Rollcall only says what it would do.
 	ReasonModeAdvise = "ModeAdvise"

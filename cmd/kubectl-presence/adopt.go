@@ -17,11 +17,11 @@ import (
 type adoptOptions struct {
 	adoption.Options
 	skipConfirm, dryRun bool
-	// format is yaml or kustomize: print patches for the user's manifests, and change nothing.
-	// Empty: change the objects.
-	format string
-	// timeout is how long to wait for one workload.
-	timeout time.Duration
+	// patchFormat is "yaml" or "kustomize" if the command should only print patches for the user's manifests.
+	// If it is empty, the command changes the objects in the cluster.
+	patchFormat string
+	// workloadWaitTimeout is how long to wait for Kubernetes to process the change of one workload.
+	workloadWaitTimeout time.Duration
 }
 
 func (p *plugin) adoptCommand() *cobra.Command {
@@ -54,11 +54,11 @@ command prints the patches for your manifests, and changes nothing.`,
   kubectl presence adopt web -n shop --undo`,
 		Args: exactlyOneArg("Service"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if o.timeout <= 0 {
-				return fmt.Errorf("--timeout %s must be positive, for example 5m", o.timeout)
+			if o.workloadWaitTimeout <= 0 {
+				return fmt.Errorf("--timeout %s must be positive, for example 5m", o.workloadWaitTimeout)
 			}
-			if o.format != "" && o.format != "yaml" && o.format != "kustomize" {
-				return fmt.Errorf("--output %q is not supported: use yaml or kustomize", o.format)
+			if o.patchFormat != "" && o.patchFormat != "yaml" && o.patchFormat != "kustomize" {
+				return fmt.Errorf("--output %q is not supported: use yaml or kustomize", o.patchFormat)
 			}
 			return p.runAdopt(cmd.Context(), args[0], o)
 		},
@@ -67,11 +67,11 @@ command prints the patches for your manifests, and changes nothing.`,
 	f.BoolVar(&o.Undo, "undo", false, "Remove the label from the Service, then from the pod templates, then from the pods. Restore a replaced liveness probe")
 	f.BoolVar(&o.ReplaceLivenessProbe, "replace-liveness-probe", false, "Let Rollcall restart pods that hang, and remove their liveness probe. This restarts all pods once")
 	f.BoolVar(&o.AllowRestart, "restart", false, "Allow changes that make Kubernetes restart the pods")
-	f.BoolVar(&o.DropPodNames, "drop-pod-names", false, "Allow a headless Service whose pods have DNS names: the name of a pod doesn't resolve while the pod is out of service")
+	f.BoolVar(&o.AllowLosingPodDNSNames, "drop-pod-names", false, "Allow a headless Service whose pods have DNS names: the name of a pod doesn't resolve while the pod is out of service")
 	f.BoolVarP(&o.skipConfirm, "yes", "y", false, "Don't ask")
-	f.StringVarP(&o.format, "output", "o", "", "Print the patches for your manifests, and change nothing: yaml, or kustomize for a kustomization.yaml")
+	f.StringVarP(&o.patchFormat, "output", "o", "", "Print the patches for your manifests, and change nothing: yaml, or kustomize for a kustomization.yaml")
 	f.BoolVar(&o.dryRun, "dry-run", false, "Print the changes, and make none")
-	f.DurationVar(&o.timeout, "timeout", 5*time.Minute, "How long to wait until Kubernetes has seen the change of one workload, or has restarted its pods")
+	f.DurationVar(&o.workloadWaitTimeout, "timeout", 5*time.Minute, "How long to wait until Kubernetes has seen the change of one workload, or has restarted its pods")
 	return cmd
 }
 
@@ -87,8 +87,8 @@ func (p *plugin) runAdopt(ctx context.Context, arg string, o adoptOptions) error
 	if err != nil {
 		return err
 	}
-	if o.format != "" {
-		return p.printManifestPatches(ctx, c, name, o.format, o.Options)
+	if o.patchFormat != "" {
+		return p.printManifestPatches(ctx, c, name, o.patchFormat, o.Options)
 	}
 	plan, err := c.planAdoption(ctx, name, o.Options)
 	if err != nil {
@@ -111,14 +111,14 @@ func (p *plugin) runAdopt(ctx context.Context, arg string, o adoptOptions) error
 		}
 	}
 	for i, s := range plan.Steps {
-		if err := p.applyStep(ctx, c, name, s, o); err != nil {
-			return commandErrorf("%w. %s", err, recoveryHint(plan, i, o.Undo))
+		if err := p.applyAdoptionStep(ctx, c, name, s, o); err != nil {
+			return commandErrorf("%w. %s", err, failedAdoptionHint(plan, i, o.Undo))
 		}
 	}
 	if o.ReplaceLivenessProbe && !o.Undo {
 		fmt.Fprintf(p.stdout, "Rollcall now restarts the pods of service/%s that hang. Your next deployment reverses this if your manifests still have the liveness probe. To print the patches for them, add -o yaml (or -o kustomize)\n", name)
 	}
-	if !plan.ChangesLabel() {
+	if !plan.ChangesAcceptingLabel() {
 		return nil
 	}
 	if o.Undo {
@@ -130,8 +130,9 @@ func (p *plugin) runAdopt(ctx context.Context, arg string, o adoptOptions) error
 	return nil
 }
 
-// planAdoption reads the objects of a Service, and returns the plan for it.
-func (c *adoptionReader) planAdoption(ctx context.Context, name string, o adoption.Options) (adoption.Plan, error) {
+// planAdoption reads a Service with its pods and workloads, and returns the steps that make the Service
+// select the label rollcall.dev/accepting.
+func (c *adoptionStateReader) planAdoption(ctx context.Context, name string, o adoption.Options) (adoption.Plan, error) {
 	state, err := c.readState(ctx, name)
 	if err != nil {
 		return adoption.Plan{}, err
@@ -146,8 +147,8 @@ func (c *adoptionReader) planAdoption(ctx context.Context, name string, o adopti
 // confirmChanges prompts the user, and returns an error unless the answer is yes.
 func (p *plugin) confirmChanges(ctx context.Context) error {
 	fmt.Fprint(p.stderr, "Make these changes? [y/N] ")
-	// A read of stdin can't be cancelled. After an interrupt the process exits, so the goroutine doesn't
-	// leak.
+	// Read stdin in a goroutine, because the read can't be cancelled. The goroutine doesn't leak, because the
+	// process exits after an interrupt.
 	answered := make(chan string, 1)
 	go func() {
 		line, _ := bufio.NewReader(p.stdin).ReadString('\n')
@@ -165,10 +166,11 @@ func (p *plugin) confirmChanges(ctx context.Context) error {
 	}
 }
 
-// recoveryHint describes the state that a failed step leaves behind, and how to continue or undo.
-func recoveryHint(plan adoption.Plan, failedStep int, undo bool) string {
+// failedAdoptionHint returns advice for the user after a step of kubectl presence adopt has failed: which
+// changes remain, and how to continue or undo them.
+func failedAdoptionHint(plan adoption.Plan, failedStep int, undo bool) string {
 	hint := "Earlier changes stay"
-	if deployment := plan.PausedDeployment(failedStep); deployment != "" {
+	if deployment := plan.DeploymentLeftPaused(failedStep); deployment != "" {
 		hint += ", and " + deployment + " may be paused"
 	}
 	hint += ". Run the same command again to continue"

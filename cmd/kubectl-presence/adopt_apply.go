@@ -15,10 +15,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// applyStep applies the changes of a step, and waits for the step's condition.
-func (p *plugin) applyStep(ctx context.Context, c *adoptionReader, name string, s adoption.Step, o adoptOptions) error {
-	if s.NeedsRecheck {
-		if err := p.waitToSettle(ctx); err != nil {
+// applyAdoptionStep applies the changes of one step of an adoption plan, and waits until Kubernetes has
+// processed them.
+func (p *plugin) applyAdoptionStep(ctx context.Context, c *adoptionStateReader, name string, s adoption.Step, o adoptOptions) error {
+	if s.NeedsPrerequisiteCheck {
+		if err := p.waitForChangePropagation(ctx); err != nil {
 			return err
 		}
 		remaining, err := c.planAdoption(ctx, name, o.Options)
@@ -32,24 +33,24 @@ func (p *plugin) applyStep(ctx context.Context, c *adoptionReader, name string, 
 	generations := make([]int64, len(s.Changes))
 	for i, change := range s.Changes {
 		var err error
-		if generations[i], err = p.applyChange(ctx, c.clusterClient, change); err != nil {
+		if generations[i], err = p.applyObjectChange(ctx, c.clusterClient, change); err != nil {
 			return err
 		}
 	}
 	if s.WaitFor == adoption.WaitFixedDelay {
-		return p.waitToSettle(ctx)
+		return p.waitForChangePropagation(ctx)
 	}
 	for i, change := range s.Changes {
-		if err := p.waitForCondition(ctx, c.clusterClient, change.Object, s.WaitFor, generations[i], o.timeout); err != nil {
+		if err := p.waitForCondition(ctx, c.clusterClient, change.Object, s.WaitFor, generations[i], o.workloadWaitTimeout); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// applyChange patches one object, unless it already has the change, and returns the object's generation. It
+// applyObjectChange patches one object, unless it already has the change, and returns the object's generation. It
 // skips a deleted pod, even if a new pod has the same name.
-func (p *plugin) applyChange(ctx context.Context, c *clusterClient, change adoption.ObjectChange) (generation int64, err error) {
+func (p *plugin) applyObjectChange(ctx context.Context, c *clusterClient, change adoption.ObjectChange) (generation int64, err error) {
 	patched := false
 	err = retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		current := &unstructured.Unstructured{}
@@ -88,10 +89,10 @@ func (p *plugin) applyChange(ctx context.Context, c *clusterClient, change adopt
 	}
 }
 
-// waitToSettle waits for a fixed time, in which Kubernetes updates the EndpointSlices. No status shows
-// when that is done.
-func (p *plugin) waitToSettle(ctx context.Context) error {
-	t := time.NewTimer(p.settleDelay)
+// waitForChangePropagation sleeps for a fixed time, so that Kubernetes can react to a change, for example by
+// updating EndpointSlices. It can't poll, because no status field shows when Kubernetes is done.
+func (p *plugin) waitForChangePropagation(ctx context.Context) error {
+	t := time.NewTimer(p.changePropagationDelay)
 	defer t.Stop()
 	select {
 	case <-ctx.Done():
@@ -101,7 +102,7 @@ func (p *plugin) waitToSettle(ctx context.Context) error {
 	}
 }
 
-// waitForCondition waits until an object shows that Kubernetes has seen its change.
+// waitForCondition polls a changed object until its status meets the condition, or the timeout expires.
 func (p *plugin) waitForCondition(ctx context.Context, c *clusterClient, ref adoption.ObjectRef, condition adoption.WaitCondition, generation int64, timeout time.Duration) error {
 	if condition == adoption.NoWait {
 		return nil

@@ -11,7 +11,7 @@ import (
 )
 
 // printManifestPatches prints the patches for the user's manifests. It changes nothing.
-func (p *plugin) printManifestPatches(ctx context.Context, c *adoptionReader, name, format string, o adoption.Options) error {
+func (p *plugin) printManifestPatches(ctx context.Context, c *adoptionStateReader, name, format string, o adoption.Options) error {
 	state, err := c.readState(ctx, name)
 	if err != nil {
 		return err
@@ -60,8 +60,8 @@ func patchToYAML(m adoption.ManifestPatch, namespace string) (string, error) {
 	return string(raw), nil
 }
 
-// printKustomization prints the patches for a kustomization.yaml. The targets have no namespace, because
-// kustomize may set it later.
+// printKustomization prints the patches in the format of a kustomization.yaml. It omits the namespace from
+// each patch target, because kustomize may set the namespace later.
 func printKustomization(w io.Writer, patches []adoption.ManifestPatch) error {
 	type patch struct {
 		Patch  string            `json:"patch"`

@@ -20,24 +20,24 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// adoptionReader reads the objects that an adoption depends on.
-type adoptionReader struct {
+// adoptionStateReader reads the Kubernetes objects that kubectl presence adopt needs to plan its changes.
+type adoptionStateReader struct {
 	*clusterClient
-	selectorReader *owners.Reader
+	ownerSelectorReader *owners.Reader
 }
 
-func (p *plugin) newAdoptionReader() (*adoptionReader, error) {
+func (p *plugin) newAdoptionReader() (*adoptionStateReader, error) {
 	c, err := p.newClusterClient()
 	if err != nil {
 		return nil, err
 	}
 	selectors, err := owners.NewReader(c.restConfig)
-	return &adoptionReader{c, selectors}, err
+	return &adoptionStateReader{c, selectors}, err
 }
 
 // readState reads a Service, its pods and their workloads. It lists only the kinds of workloads
 // that own one of the pods.
-func (a *adoptionReader) readState(ctx context.Context, name string) (adoption.State, error) {
+func (a *adoptionStateReader) readState(ctx context.Context, name string) (adoption.State, error) {
 	var s adoption.State
 	err := a.Get(ctx, client.ObjectKey{Namespace: a.namespace, Name: name}, &s.Service)
 	if apierrors.IsNotFound(err) && isObjectNotFound(err) {
@@ -49,8 +49,8 @@ func (a *adoptionReader) readState(ctx context.Context, name string) (adoption.S
 	if err := a.listInNamespace(ctx, "Services", a.namespace, &services); err != nil {
 		return s, err
 	}
-	s.Services = services.Items
-	selector := adoption.BaseSelector(&s.Service)
+	s.NamespaceServices = services.Items
+	selector := adoption.SelectorWithoutAcceptingLabel(&s.Service)
 	if len(selector) == 0 {
 		return s, nil
 	}
@@ -62,7 +62,7 @@ func (a *adoptionReader) readState(ctx context.Context, name string) (adoption.S
 	if err := a.readWorkloads(ctx, &s); err != nil {
 		return s, err
 	}
-	if err := a.readDependents(ctx, &s); err != nil {
+	if err := a.readOtherOwnersAndPolicies(ctx, &s); err != nil {
 		return s, err
 	}
 	var presences v1alpha1.PresenceList
@@ -74,8 +74,9 @@ func (a *adoptionReader) readState(ctx context.Context, name string) (adoption.S
 	return s, a.wrapAPIError("listing the Presences in namespace "+a.namespace, err)
 }
 
-// readWorkloads lists the kinds of workloads that own one of the pods.
-func (a *adoptionReader) readWorkloads(ctx context.Context, s *adoption.State) error {
+// readWorkloads lists the workloads in the namespace and stores them in s. It skips a kind of workload if
+// none of s.Pods is owned by that kind.
+func (a *adoptionStateReader) readWorkloads(ctx context.Context, s *adoption.State) error {
 	var (
 		deployments  appsv1.DeploymentList
 		replicaSets  appsv1.ReplicaSetList
@@ -90,16 +91,16 @@ func (a *adoptionReader) readWorkloads(ctx context.Context, s *adoption.State) e
 		}
 	}
 	for _, l := range []struct {
-		needed   bool
-		kindName string
-		list     client.ObjectList
+		shouldList bool
+		kindName   string
+		list       client.ObjectList
 	}{
 		{kinds["ReplicaSet"], "ReplicaSets", &replicaSets},
 		{kinds["ReplicaSet"], "Deployments", &deployments},
 		{kinds["StatefulSet"], "StatefulSets", &statefulSets},
 		{kinds["DaemonSet"], "DaemonSets", &daemonSets},
 	} {
-		if l.needed {
+		if l.shouldList {
 			if err := a.listInNamespace(ctx, l.kindName, a.namespace, l.list); err != nil {
 				return err
 			}
@@ -122,24 +123,25 @@ func isOwnedByRollout(rs appsv1.ReplicaSet) bool {
 	return owner != nil && owner.Kind == adoption.RolloutKind.Kind && strings.HasPrefix(owner.APIVersion, adoption.RolloutKind.Group+"/")
 }
 
-// readDependents reads other objects that can select the label rollcall.dev/accepting: workloads of other
-// kinds, and policies. A user without permission to read them can still adopt a Service.
-func (a *adoptionReader) readDependents(ctx context.Context, s *adoption.State) error {
-	s.OtherWorkloads = map[types.UID]adoption.WorkloadSelector{}
+// readOtherOwnersAndPolicies reads the remaining objects whose selectors may use the label
+// rollcall.dev/accepting: pod owners outside the apps API group, PodDisruptionBudgets and NetworkPolicies. A
+// missing permission to read them isn't an error.
+func (a *adoptionStateReader) readOtherOwnersAndPolicies(ctx context.Context, s *adoption.State) error {
+	s.OtherWorkloadSelectors = map[types.UID]adoption.WorkloadSelector{}
 	for i := range s.Pods {
 		owner := metav1.GetControllerOf(&s.Pods[i])
 		if owner == nil || owner.APIVersion == appsv1.SchemeGroupVersion.String() {
-			continue // readWorkloads has listed this owner
+			continue // no owner, or a built-in workload that was already listed
 		}
-		if _, done := s.OtherWorkloads[owner.UID]; done {
+		if _, done := s.OtherWorkloadSelectors[owner.UID]; done {
 			continue
 		}
-		selector, _, err := a.selectorReader.Selector(ctx, a.namespace, *owner)
+		selector, _, err := a.ownerSelectorReader.Selector(ctx, a.namespace, *owner)
 		b := adoption.WorkloadSelector{Selector: selector}
 		if err != nil {
 			b.ReadError = owners.DescribeError(*owner, err)
 		}
-		s.OtherWorkloads[owner.UID] = b
+		s.OtherWorkloadSelectors[owner.UID] = b
 	}
 	var budgets policyv1.PodDisruptionBudgetList
 	var policies networkingv1.NetworkPolicyList

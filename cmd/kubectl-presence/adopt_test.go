@@ -128,7 +128,7 @@ func (w *adoptEnv) runAdoptAs(kubeconfig, answer string, args ...string) (status
 	w.t.Helper()
 	var out bytes.Buffer
 	p := newPlugin(&out, &out)
-	p.stdin, p.pollInterval, p.settleDelay = strings.NewReader(answer), p.pollInterval/20, 0
+	p.stdin, p.pollInterval, p.changePropagationDelay = strings.NewReader(answer), p.pollInterval/20, 0
 	status = run(w.t.Context(), append([]string{"adopt", "web", "--kubeconfig", kubeconfig, "-n", w.namespace}, args...), p)
 	return status, w.normalizeOutput(out.String())
 }
@@ -148,7 +148,7 @@ func (w *adoptEnv) labelState() (service, deployment, sets, pods bool, generatio
 	if err := w.kubeClient.Get(w.t.Context(), client.ObjectKey{Namespace: w.namespace, Name: "web-1"}, &rs); err != nil {
 		w.t.Fatal(err)
 	}
-	if _, held := d.Labels[adoption.PausedLabel]; held || d.Spec.Paused {
+	if _, held := d.Labels[adoption.PausedByAdoptionLabel]; held || d.Spec.Paused {
 		w.t.Errorf("the Deployment is still paused: %v, labels %v", d.Spec.Paused, d.Labels)
 	}
 	pods = true
@@ -260,13 +260,13 @@ func TestAdoptSkipsRecreatedPods(t *testing.T) {
 	path := []string{"metadata", "labels", v1alpha1.AcceptingLabel}
 	for _, name := range []string{"web-1-a", "web-1-gone"} {
 		podRef := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: name, UID: "of the one before"}
-		if _, err := p.applyChange(t.Context(), c, adoption.ObjectChange{Object: podRef, Edits: []adoption.FieldEdit{{Path: path, To: "true"}}}); err != nil {
+		if _, err := p.applyObjectChange(t.Context(), c, adoption.ObjectChange{Object: podRef, Edits: []adoption.FieldEdit{{Path: path, NewValue: "true"}}}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	w.checkAdopted(false)
 	serviceRef := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: "web", UID: "of the one before"}
-	if _, err := p.applyChange(t.Context(), c, adoption.ObjectChange{Object: serviceRef}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
+	if _, err := p.applyObjectChange(t.Context(), c, adoption.ObjectChange{Object: serviceRef}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
 		t.Errorf("another Service with the same name: got error %v", err)
 	}
 }

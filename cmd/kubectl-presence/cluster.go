@@ -31,11 +31,11 @@ const defaultRequestTimeout = 10 * time.Second
 // clusterClient is a client for the Kubernetes API that the kubeconfig selects.
 type clusterClient struct {
 	client.Client
-	podsGetter  typedcorev1.PodsGetter
-	restConfig  *rest.Config
-	host        string
-	displayName string // the name of the kubeconfig's context, or else the API server's host
-	namespace   string
+	podsGetter         typedcorev1.PodsGetter
+	restConfig         *rest.Config
+	apiServerHost      string
+	clusterDisplayName string // the name of the kubeconfig's context, or else the API server's host
+	namespace          string
 }
 
 // newClusterClient returns a client for the cluster of the kubeconfig. It sends no requests yet.
@@ -55,16 +55,16 @@ func (p *plugin) clientFromKubeconfig() (*clusterClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A credential plugin may ask the user to log in, which is part of the first request and can
-	// take minutes. kubectl has no time limit either.
+	// Set no default timeout if the kubeconfig uses a credential plugin, because the first request may then
+	// wait minutes for the user to log in. kubectl sets no timeout either.
 	if config.Timeout == 0 && config.ExecProvider == nil {
 		config.Timeout = defaultRequestTimeout
 	}
 	config.QPS = -1
 	config.WarningHandler = rest.NewWarningWriter(p.stderr, rest.WarningWriterOptions{Deduplicate: true})
-	c := &clusterClient{restConfig: config, host: config.Host}
+	c := &clusterClient{restConfig: config, apiServerHost: config.Host}
 	if raw, err := p.kubeFlags.ToRawKubeConfigLoader().RawConfig(); err == nil {
-		c.displayName = cmp.Or(*p.kubeFlags.Context, raw.CurrentContext, c.host)
+		c.clusterDisplayName = cmp.Or(*p.kubeFlags.Context, raw.CurrentContext, c.apiServerHost)
 	}
 	if c.namespace, _, err = p.kubeFlags.ToRawKubeConfigLoader().Namespace(); err != nil {
 		return nil, err

@@ -311,7 +311,7 @@ func TestDrainWaitsUntilFailoverEnds(t *testing.T) {
 			for e := range watch.ResultChan() {
 				fo, ok := e.Object.(*v1alpha1.Failover)
 				switch {
-				case !ok || !isInProgress(fo):
+				case !ok || !isFailoverInProgress(fo):
 					continue
 				case failoverState(fo) == "":
 					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Pending: 7, Conditions: failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")}

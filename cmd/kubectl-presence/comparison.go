@@ -8,13 +8,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
-// formatComparison describes what new settings would have changed: the conclusion first, then the figures,
-// then the timeline.
+// formatComparison formats a report on how different Presence settings would have changed a recorded
+// incident. The report has a conclusion, a table of figures and a timeline.
 func formatComparison(c *replay.Comparison, settings string) string {
 	var b strings.Builder
 	s := c.Timeline
-	fmt.Fprintln(&b, escapeLine(c.Conclusion))
-	fmt.Fprintf(&b, "\nNew settings: %s\nRecorded from %s to %s UTC.\n", escapeLine(settings), s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
+	fmt.Fprintln(&b, escapeToSingleLine(c.Conclusion))
+	fmt.Fprintf(&b, "\nNew settings: %s\nRecorded from %s to %s UTC.\n", escapeToSingleLine(settings), s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
 	for _, caveat := range append([]string{s.TruncationNote}, s.Caveats...) {
 		if caveat != "" {
 			fmt.Fprintln(&b, asSentence(caveat))
@@ -29,7 +29,7 @@ func formatComparison(c *replay.Comparison, settings string) string {
 		[]string{"", "RECORDED", "NEW SETTINGS"},
 		row("failures found", recorded.Faults, changed.Faults),
 		row("false alarms", recorded.FalseAlarms, changed.FalseAlarms),
-		row("found after (median)", formatMedianDetection(recorded), formatMedianDetection(changed)),
+		row("found after (median)", formatMedianDetectionTime(recorded), formatMedianDetectionTime(changed)),
 		row("clients on failed servers", recorded.AffectedClients, changed.AffectedClients),
 		row("clients moved", recorded.MovedClients, changed.MovedClients),
 		row("needlessly, because of false alarms", recorded.NeedlesslyMoved, changed.NeedlesslyMoved),
@@ -38,7 +38,7 @@ func formatComparison(c *replay.Comparison, settings string) string {
 		writeHeading(&b, "Failures")
 		rows := [][]string{{"NAME", "BEGAN", "FOUND AFTER", "NEW SETTINGS", "CLIENTS MOVED", "NEW SETTINGS", "FALSE ALARM"}}
 		for _, d := range c.Faults {
-			rows = append(rows, faultDifferenceRow(d))
+			rows = append(rows, faultComparisonRow(d))
 		}
 		b.WriteString(formatTable(sectionIndent, rows...))
 	}
@@ -46,14 +46,14 @@ func formatComparison(c *replay.Comparison, settings string) string {
 	return b.String()
 }
 
-func formatMedianDetection(s replay.FaultSummary) string {
+func formatMedianDetectionTime(s replay.FaultSummary) string {
 	if s.Faults == s.FalseAlarms {
 		return "-"
 	}
 	return fmt.Sprintf("%.1fs", s.MedianDetectionSeconds)
 }
 
-func faultDifferenceRow(d replay.FaultPair) []string {
+func faultComparisonRow(d replay.FaultPair) []string {
 	cells := func(f *replay.Fault) (after, moved string) {
 		if f == nil {
 			return "not found", "-"

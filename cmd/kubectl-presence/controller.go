@@ -27,26 +27,27 @@ const (
 	maxResponseBytes = 4 << 20
 	// httpPortName is the name of the container port of a controller's HTTP server.
 	httpPortName, defaultHTTPPort = "http", 8080
-	// sharedPodPortName replaces httpPortName if the controller runs in the pod of a heartbeat server.
-	sharedPodPortName = "controller-http"
+	// colocatedControllerPortName is the name of the controller's HTTP port when the controller shares a pod
+	// with a heartbeat server.
+	colocatedControllerPortName = "controller-http"
 
 	rollcallSelector = "app.kubernetes.io/name=rollcall"
 	componentLabel   = "app.kubernetes.io/component"
-	// controllerPodSelector selects the pods that can run a controller. In the chart's small profile,
-	// these are the heartbeat servers.
+	// controllerPodSelector selects all pods that may run a controller. It includes the heartbeat servers,
+	// because the Helm chart's small profile runs the controller in their pods.
 	controllerPodSelector = rollcallSelector + "," + componentLabel + " in (controller,server)"
 )
 
 // noControllerError means that there is no controller pod.
 type noControllerError struct{ error }
 
-// queryControllers sends a query to the controller in --controller, or else to all controllers. It returns
-// all responses, and an error only if no controller responds.
+// queryControllers sends an HTTP query to all controller pods, or only to the URL in --controller if that
+// flag is set. It returns all responses. It fails only if no controller responds.
 func (p *plugin) queryControllers(ctx context.Context, c *clusterClient, path string, query url.Values) ([]json.RawMessage, error) {
 	ctx, cancel := context.WithTimeout(ctx, controllerQueryTimeout)
 	defer cancel()
 	if p.controllerURL != "" {
-		raw, err := queryDirectly(ctx, p.controllerURL, path, query)
+		raw, err := queryControllerAtURL(ctx, p.controllerURL, path, query)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", p.controllerURL, err)
 		}
@@ -64,7 +65,7 @@ func (p *plugin) queryControllers(ctx context.Context, c *clusterClient, path st
 	)
 	for _, pod := range pods {
 		wg.Go(func() {
-			raw, err := c.queryViaProxy(ctx, pod, path, query)
+			raw, err := c.queryControllerViaProxy(ctx, pod, path, query)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -104,14 +105,14 @@ func (c *clusterClient) listControllerPods(ctx context.Context, namespace string
 	return all, nil
 }
 
-// queryViaProxy queries one controller pod through the API server's pod proxy.
-func (c *clusterClient) queryViaProxy(ctx context.Context, pod controllerPod, path string, query url.Values) (json.RawMessage, error) {
+// queryControllerViaProxy queries one controller pod through the API server's pod proxy.
+func (c *clusterClient) queryControllerViaProxy(ctx context.Context, pod controllerPod, path string, query url.Values) (json.RawMessage, error) {
 	params := map[string]string{}
 	for k := range query {
 		params[k] = query.Get(k)
 	}
 	raw, err := c.podsGetter.Pods(pod.namespace).ProxyGet("", pod.name, strconv.Itoa(pod.port), path, params).DoRaw(ctx)
-	switch refusal := refusalReason(raw); {
+	switch refusal := controllerErrorMessage(raw); {
 	case err == nil && json.Valid(raw):
 		return raw, nil
 	case err == nil:
@@ -131,7 +132,7 @@ func (c *clusterClient) queryViaProxy(ctx context.Context, pod controllerPod, pa
 // controller.
 func controllerPort(pod *corev1.Pod) (port int, ok bool) {
 	isDedicated := pod.Labels[componentLabel] == "controller"
-	name := sharedPodPortName
+	name := colocatedControllerPortName
 	if isDedicated {
 		name = httpPortName
 	}
@@ -145,8 +146,8 @@ func controllerPort(pod *corev1.Pod) (port int, ok bool) {
 	return defaultHTTPPort, isDedicated
 }
 
-// queryDirectly queries a controller at its own URL.
-func queryDirectly(ctx context.Context, base, path string, query url.Values) (json.RawMessage, error) {
+// queryControllerAtURL sends an HTTP query directly to the controller at base, bypassing the API server.
+func queryControllerAtURL(ctx context.Context, base, path string, query url.Values) (json.RawMessage, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(base, "/")+path+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
@@ -157,7 +158,7 @@ func queryDirectly(ctx context.Context, base, path string, query url.Values) (js
 	}
 	defer response.Body.Close()
 	raw, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
-	switch refusal := refusalReason(raw); {
+	switch refusal := controllerErrorMessage(raw); {
 	case err != nil:
 		return nil, fmt.Errorf("the answer broke off (%w)", err)
 	case refusal != "":
@@ -168,9 +169,9 @@ func queryDirectly(ctx context.Context, base, path string, query url.Values) (js
 	return raw, nil
 }
 
-// refusalReason returns the message of a controller's error response (explain.Refusal), or "" for any other
+// controllerErrorMessage returns the message of a controller's error response (explain.Refusal), or "" for any other
 // response.
-func refusalReason(raw []byte) string {
+func controllerErrorMessage(raw []byte) string {
 	var r explain.Refusal
 	if json.Unmarshal(raw, &r) != nil {
 		return ""
@@ -178,9 +179,9 @@ func refusalReason(raw []byte) string {
 	return r.Refused
 }
 
-// fetchJudgement returns the leading controller's verdict and evidence for a server. If the leader doesn't
-// answer, it uses another controller.
-func (p *plugin) fetchJudgement(ctx context.Context, c *clusterClient, server client.ObjectKey) (*explain.Judgement, error) {
+// fetchServerJudgement asks the controllers which state a server is in, and on what evidence. It returns the
+// leader's response, or another controller's if the leader doesn't answer.
+func (p *plugin) fetchServerJudgement(ctx context.Context, c *clusterClient, server client.ObjectKey) (*explain.Judgement, error) {
 	answers, err := p.queryControllers(ctx, c, explain.JudgementPath, url.Values{"server": {server.String()}})
 	if err != nil {
 		return nil, err
@@ -188,8 +189,9 @@ func (p *plugin) fetchJudgement(ctx context.Context, c *clusterClient, server cl
 	return pickLeaderResponse(answers, func(j *explain.Judgement) (bool, time.Time) { return j.Leading, j.At })
 }
 
-// pickLeaderResponse decodes the responses and returns the leader's, or else the newest. describe returns
-// whether a response comes from the leader, and its time.
+// pickLeaderResponse decodes the controllers' responses, and returns the one from the leader. If the leader
+// didn't respond, it returns the newest one. The callback describe reports whether a response is from the
+// leader, and when it was created.
 func pickLeaderResponse[T any](answers []json.RawMessage, describe func(*T) (bool, time.Time)) (*T, error) {
 	var best *T
 	for _, raw := range answers {

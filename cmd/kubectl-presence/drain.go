@@ -74,7 +74,7 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 	if !wait {
 		return nil
 	}
-	return p.followFailover(ctx, c, fo)
+	return p.followFailoverProgress(ctx, c, fo)
 }
 
 // checkDrainable returns the Presence of a server. It returns an error if the server can't be drained.
@@ -96,8 +96,8 @@ func (c *clusterClient) checkDrainable(ctx context.Context, key client.ObjectKey
 	return owner, nil
 }
 
-// choosePresence returns the Presence that applies to a pod, or the reason why there is none. If name isn't
-// empty, it must be the name of that Presence.
+// choosePresence returns the Presence that manages a pod. If there is none, or if name is set and differs
+// from that Presence's name, it returns an explanation instead.
 func choosePresence(presences []v1alpha1.Presence, pod *corev1.Pod, name string) (presence *v1alpha1.Presence, reason string) {
 	presence = presenceForPod(presences, pod)
 	if name != "" && (presence == nil || presence.Name != name) {
@@ -116,9 +116,9 @@ func choosePresence(presences []v1alpha1.Presence, pod *corev1.Pod, name string)
 	return presence, ""
 }
 
-// drainBlockedReason returns why a drain would have no effect, and how to solve that. It returns "" if it
-// finds no reason.
-func drainBlockedReason(presence *v1alpha1.Presence, s *serverObjects) string {
+// drainBlockedReason explains why draining a server would have no effect, and how the user can fix that. It
+// returns "" if nothing blocks the drain.
+func drainBlockedReason(presence *v1alpha1.Presence, s *serverKubeObjects) string {
 	pod, failovers := s.pod, s.failovers
 	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionAccepted); c != nil && c.Status == metav1.ConditionFalse {
 		return fmt.Sprintf("Rollcall doesn't apply its Presence %s (%s): %s", presence.Name, c.Reason, c.Message)
@@ -127,15 +127,15 @@ func drainBlockedReason(presence *v1alpha1.Presence, s *serverObjects) string {
 		return "it has ended and has no clients"
 	}
 	for i := range failovers {
-		if fo := &failovers[i]; fo.Spec.Count == nil && isInProgress(fo) {
+		if fo := &failovers[i]; fo.Spec.Count == nil && isFailoverInProgress(fo) {
 			return fmt.Sprintf("Failover %s is already moving its clients. To follow it: kubectl get failover %s -n %s -w", fo.Name, fo.Name, fo.Namespace)
 		}
 	}
-	if fo := activeDrain(s); fo != nil {
+	if fo := activeDrainFailover(s); fo != nil {
 		return fmt.Sprintf("Failover %s has drained it already. To put the server back in service: %s", fo.Name, undrainCommand(fo))
 	}
 	if c := blockingDivertCondition(presence, pod); c != nil {
-		return fmt.Sprintf("Services would keep sending clients to it (%s): %s", c.Reason, trimDivertPrefix(c.Message))
+		return fmt.Sprintf("Services would keep sending clients to it (%s): %s", c.Reason, trimDivertedMessagePrefix(c.Message))
 	}
 	if _, ok := presence.Annotations[v1alpha1.PausedAnnotation]; ok {
 		return fmt.Sprintf("its Presence is paused. To resume: kubectl presence resume %s -n %s", presence.Name, presence.Namespace)

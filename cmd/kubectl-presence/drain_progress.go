@@ -14,12 +14,12 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// followFailover prints a line whenever a Failover has changed, until it ends. It polls instead of
-// watching, because the drain also continues while the API server is down.
-func (p *plugin) followFailover(ctx context.Context, c *clusterClient, fo *v1alpha1.Failover) error {
+// followFailoverProgress prints a line each time a Failover changes, until the Failover ends. It polls
+// instead of watching, so that it survives an outage of the API server, as the drain itself does.
+func (p *plugin) followFailoverProgress(ctx context.Context, c *clusterClient, fo *v1alpha1.Failover) error {
 	tick := time.NewTicker(p.pollInterval)
 	defer tick.Stop()
-	v := progressPrinter{plugin: p, startedAt: p.now(), lastChangeAt: p.now()}
+	v := progressPrinter{plugin: p, startedAt: p.now(), lastRowChangeAt: p.now()}
 	key := client.ObjectKeyFromObject(fo)
 	for {
 		done, err := v.printProgress(fo)
@@ -36,11 +36,11 @@ func (p *plugin) followFailover(ctx context.Context, c *clusterClient, fo *v1alp
 		switch {
 		case err == nil && current.UID == fo.UID:
 			fo = &current
-			v.noteAPIRecovered()
+			v.printAPIRecoveredNote()
 		case err == nil || apierrors.IsNotFound(err):
 			return commandErrorf("Failover %s was deleted. This cancels the drain and puts the server back in service", key.Name)
 		case ctx.Err() == nil:
-			v.noteAPIUnavailable(c.wrapAPIError("reading Failover "+key.Name, err))
+			v.printAPIUnavailableNote(c.wrapAPIError("reading Failover "+key.Name, err))
 		}
 	}
 }
@@ -49,9 +49,9 @@ func (p *plugin) followFailover(ctx context.Context, c *clusterClient, fo *v1alp
 type progressPrinter struct {
 	plugin    *plugin
 	startedAt time.Time
-	// lastChangeAt is when the printed row last changed.
-	lastChangeAt time.Time
-	lastRow      []string
+	// lastRowChangeAt is when the printed row last changed.
+	lastRowChangeAt time.Time
+	lastRow         []string
 	// lastNote is the last message printed to stderr.
 	lastNote string
 }
@@ -65,22 +65,22 @@ func (v *progressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err e
 	processing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 	if !slices.Equal(row, v.lastRow) {
 		v.printRow(row)
-		v.lastRow, v.lastChangeAt = row, v.plugin.now()
+		v.lastRow, v.lastRowChangeAt = row, v.plugin.now()
 		if processing != nil && processing.Reason == v1alpha1.ReasonNoHeadroom {
 			v.printNote(asSentence("the other servers have no capacity left, so the clients stay connected to this one: " + processing.Message))
 		}
 	}
 	switch {
-	case !isInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
+	case !isFailoverInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
 		fmt.Fprintln(v.plugin.stdout, asSentence(processing.Message+undrainHint(fo, processing.Message)))
 		return true, nil
 	case failoverState(fo) == v1alpha1.ReasonNotCounted:
 		return true, commandErrorf("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message+undrainHint(fo, processing.Message))
-	case !isInProgress(fo) && processing.Reason == v1alpha1.ReasonCancelled:
+	case !isFailoverInProgress(fo) && processing.Reason == v1alpha1.ReasonCancelled:
 		return true, commandErrorf("the drain was cancelled: %s", processing.Message)
-	case !isInProgress(fo):
+	case !isFailoverInProgress(fo):
 		return true, commandErrorf("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message+undrainHint(fo, processing.Message))
-	case processing == nil && v.plugin.now().Sub(v.lastChangeAt) >= v.plugin.hintDelay:
+	case processing == nil && v.plugin.now().Sub(v.lastRowChangeAt) >= v.plugin.noProgressHintDelay:
 		v.printNote(fmt.Sprintf("no controller has started the drain yet. Check that one runs: kubectl get pods -n %s", v.plugin.systemNamespace))
 	}
 	return false, nil
@@ -112,14 +112,14 @@ func (v *progressPrinter) printNote(note string) {
 	}
 }
 
-const apiUnavailablePrefix = "the drain continues, and this command retries: "
+const apiUnavailableNotePrefix = "the drain continues, and this command retries: "
 
-func (v *progressPrinter) noteAPIUnavailable(err error) {
-	v.printNote(apiUnavailablePrefix + err.Error())
+func (v *progressPrinter) printAPIUnavailableNote(err error) {
+	v.printNote(apiUnavailableNotePrefix + err.Error())
 }
 
-func (v *progressPrinter) noteAPIRecovered() {
-	if strings.HasPrefix(v.lastNote, apiUnavailablePrefix) {
+func (v *progressPrinter) printAPIRecoveredNote() {
+	if strings.HasPrefix(v.lastNote, apiUnavailableNotePrefix) {
 		v.lastNote = ""
 		fmt.Fprintln(v.plugin.stderr, "note: the Kubernetes API answers again")
 	}

@@ -57,13 +57,13 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 			p := newPlugin(&b, &b)
 			now := testNow
 			p.now = func() time.Time { return now }
-			v := progressPrinter{plugin: p, startedAt: now, lastChangeAt: now}
+			v := progressPrinter{plugin: p, startedAt: now, lastRowChangeAt: now}
 			var failed error
 			for _, s := range tt.steps {
 				now = testNow.Add(s.elapsed)
 				fo := newFailover("server-2-x7k4q", v1alpha1.FailoverDrain, testNow, s.status)
 				done, err := v.printProgress(&fo)
-				if last := !isInProgress(&fo); done != last {
+				if last := !isFailoverInProgress(&fo); done != last {
 					t.Errorf("done %v after %v", done, s.elapsed)
 				}
 				failed = err

@@ -116,7 +116,7 @@ func TestDrainIsRefusedWithReason(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			presence, pod := newPresence("brokers", nil), newPod(nil)
 			tt.change(&presence, pod)
-			if reason := drainBlockedReason(&presence, &serverObjects{pod: pod, failovers: tt.failovers}); !strings.Contains(reason, tt.wantReason) || (reason == "") != (tt.wantReason == "") {
+			if reason := drainBlockedReason(&presence, &serverKubeObjects{pod: pod, failovers: tt.failovers}); !strings.Contains(reason, tt.wantReason) || (reason == "") != (tt.wantReason == "") {
 				t.Errorf("%q, want %q", reason, tt.wantReason)
 			}
 		})
@@ -150,7 +150,7 @@ func TestServerStateComesFromPresenceStatus(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			presence := newPresence("brokers", nil)
 			presence.Status = tt.status
-			s := verdictFromStatus(&presence, "server-2")
+			s := serverStateFromPresence(&presence, "server-2")
 			if s.State != tt.state || !strings.Contains(s.Message, tt.wantMessage) || (s.StaleReason != "") != tt.stale {
 				t.Errorf("%+v", s)
 			}

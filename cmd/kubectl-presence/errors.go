@@ -24,8 +24,8 @@ func commandErrorf(format string, args ...any) error {
 	return commandError{fmt.Errorf(format, args...)}
 }
 
-// wrapAPIError adds an explanation and a fix to an error of the Kubernetes API. The caller must handle the
-// case that an object doesn't exist.
+// wrapAPIError wraps an error from the Kubernetes API with an explanation and advice for the user. It has no
+// advice for a missing object, so callers must handle that case first.
 func (c *clusterClient) wrapAPIError(operation string, err error) error {
 	var transport *url.Error
 	var network net.Error
@@ -35,17 +35,17 @@ func (c *clusterClient) wrapAPIError(operation string, err error) error {
 	case apierrors.IsForbidden(err):
 		return commandErrorf("%s is not allowed: ask an administrator of the cluster for this permission (%w)", operation, err)
 	case apierrors.IsUnauthorized(err):
-		return commandErrorf("%s: the Kubernetes API at %s rejects your credentials. Log in to the cluster again", operation, c.host)
+		return commandErrorf("%s: the Kubernetes API at %s rejects your credentials. Log in to the cluster again", operation, c.apiServerHost)
 	case apierrors.IsNotFound(err) && !isObjectNotFound(err):
-		return commandErrorf("%s: the cluster at %s has no such resource. Choose the cluster with --context, or install Rollcall's CRDs", operation, c.host)
+		return commandErrorf("%s: the cluster at %s has no such resource. Choose the cluster with --context, or install Rollcall's CRDs", operation, c.apiServerHost)
 	case errors.Is(err, context.Canceled):
 		return commandErrorf("%s: interrupted", operation)
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return commandErrorf("%s: the certificate of the Kubernetes API at %s isn't trusted. Check certificate-authority and server in your kubeconfig (%w)", operation, c.host, unwrapURLError(err))
+		return commandErrorf("%s: the certificate of the Kubernetes API at %s isn't trusted. Check certificate-authority and server in your kubeconfig (%w)", operation, c.apiServerHost, unwrapURLError(err))
 	case strings.Contains(err.Error(), "getting credentials: "): // client-go has no error type for this case
 		return commandErrorf("%s: your kubeconfig's credential plugin failed. Log in to the cluster again, or choose another with --context (%w)", operation, unwrapURLError(err))
 	case errors.As(err, &transport), errors.As(err, &network), errors.Is(err, context.DeadlineExceeded):
-		return apiUnreachableError{commandErrorf("%s: can't reach the Kubernetes API at %s. Check the connection, or choose another cluster with --context (%w)", operation, c.host, unwrapURLError(err))}
+		return apiUnreachableError{commandErrorf("%s: can't reach the Kubernetes API at %s. Check the connection, or choose another cluster with --context (%w)", operation, c.apiServerHost, unwrapURLError(err))}
 	default:
 		return commandErrorf("%s: %w", operation, err)
 	}

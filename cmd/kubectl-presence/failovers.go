@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-func isInProgress(fo *v1alpha1.Failover) bool {
+func isFailoverInProgress(fo *v1alpha1.Failover) bool {
 	return !meta.IsStatusConditionFalse(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 }
 
@@ -22,16 +22,16 @@ func failoverState(fo *v1alpha1.Failover) string {
 	return ""
 }
 
-// activeDrain returns the Failover that has drained a server, if it still keeps the server out of
+// activeDrainFailover returns the Failover that has drained a server, if it still keeps the server out of
 // service. Otherwise it returns nil. The server's pod must exist.
-func activeDrain(s *serverObjects) *v1alpha1.Failover {
+func activeDrainFailover(s *serverKubeObjects) *v1alpha1.Failover {
 	pod, failovers := s.pod, s.failovers
 	if pod.Labels[v1alpha1.AcceptingLabel] != "false" && v1alpha1.GateOf(pod) != corev1.ConditionFalse && len(s.removedFromServices) == 0 {
 		return nil
 	}
 	for i := range failovers {
 		fo := &failovers[i]
-		if fo.Spec.Reason == v1alpha1.FailoverDrain && fo.Spec.Count == nil && !isInProgress(fo) && failoverState(fo) != v1alpha1.ReasonCancelled &&
+		if fo.Spec.Reason == v1alpha1.FailoverDrain && fo.Spec.Count == nil && !isFailoverInProgress(fo) && failoverState(fo) != v1alpha1.ReasonCancelled &&
 			fo.CreationTimestamp.After(pod.CreationTimestamp.Time) {
 			return fo
 		}
@@ -44,10 +44,10 @@ func undrainCommand(fo *v1alpha1.Failover) string {
 	return "kubectl delete failover " + fo.Name + " -n " + fo.Namespace
 }
 
-var failoverHeader = []string{"NAME", "REASON", "TO", "MOVED", "PENDING", "LOST", "STATE", "AGE"}
+var failoverTableHeader = []string{"NAME", "REASON", "TO", "MOVED", "PENDING", "LOST", "STATE", "AGE"}
 
-// failoverRow returns the columns of kubectl get failovers. They are empty until a controller has
-// seen the Failover, and "?" if the clients weren't counted.
+// failoverRow returns a Failover's table row, as kubectl get failovers prints it. The status columns are
+// empty until a controller has seen the Failover. The client counts are "?" if they are unknown.
 func failoverRow(fo *v1alpha1.Failover, now time.Time) []string {
 	s := fo.Status
 	row := []string{fo.Name, string(fo.Spec.Reason), "", "", "", "", failoverState(fo), formatAge(fo.CreationTimestamp.Time, now)}
@@ -56,16 +56,16 @@ func failoverRow(fo *v1alpha1.Failover, now time.Time) []string {
 	}
 	row[2] = strconv.Itoa(int(s.Receivers))
 	for i, n := range []int32{s.Moved, s.Pending, s.Lost} {
-		if row[3+i] = strconv.Itoa(int(n)); mayBeUncounted(fo) {
+		if row[3+i] = strconv.Itoa(int(n)); clientCountsMayBeUnknown(fo) {
 			row[3+i] = "?"
 		}
 	}
 	return row
 }
 
-// mayBeUncounted reports whether the zero counts in a Failover's status may mean "not counted" instead
-// of "none".
-func mayBeUncounted(fo *v1alpha1.Failover) bool {
+// clientCountsMayBeUnknown reports whether the client counts in a Failover's status may be zero only because
+// the clients weren't counted.
+func clientCountsMayBeUnknown(fo *v1alpha1.Failover) bool {
 	s := fo.Status
 	return failoverState(fo) == v1alpha1.ReasonNotCounted ||
 		failoverState(fo) == v1alpha1.ReasonMoving && fo.Spec.Clients == 0 && s.Moved == 0 && s.Pending == 0 && s.Lost == 0

@@ -48,38 +48,41 @@ func run(ctx context.Context, args []string, p *plugin) int {
 	if err == nil {
 		return 0
 	}
-	fmt.Fprintln(p.stderr, "error: "+escapeLine(strings.Join(strings.Fields(err.Error()), " ")))
+	fmt.Fprintln(p.stderr, "error: "+escapeToSingleLine(strings.Join(strings.Fields(err.Error()), " ")))
 	if errors.As(err, new(commandError)) {
 		return exitFailed
 	}
 	return exitUsage
 }
 
-// plugin contains the settings of all commands.
+// plugin holds the flags and I/O streams that all subcommands of kubectl presence share.
 type plugin struct {
 	stdout, stderr io.Writer
-	// rawStdout is stdout without escaping, for data that isn't text for a terminal.
+	// rawStdout is the standard output without the escaping of control characters. It is used for data such
+	// as recordings.
 	rawStdout io.Writer
-	// stdin provides the user's confirmations, and recordings named "-".
+	// stdin is where the plugin reads the user's confirmations. It also reads a recording from here if the
+	// file name is "-".
 	stdin     io.Reader
 	kubeFlags *genericclioptions.ConfigFlags
 	// systemNamespace is the namespace of Rollcall. If controllerURL is empty, the plugin finds the
 	// controllers in that namespace, and queries them through the API server.
 	systemNamespace, controllerURL string
-	// systemNamespaceSet is true if the user has set the flag --system-namespace.
-	systemNamespaceSet bool
-	now                func() time.Time
-	// pollInterval is the time between two checks of a drain or a workload. hintDelay is how long the plugin
+	// hasSystemNamespaceFlag is true if the user has set the flag --system-namespace.
+	hasSystemNamespaceFlag bool
+	now                    func() time.Time
+	// pollInterval is the time between two checks of a drain or a workload. noProgressHintDelay is how long the plugin
 	// waits for progress before it prints what may be wrong.
-	pollInterval, hintDelay time.Duration
-	// settleDelay is how long to wait for Kubernetes to see a change that no status confirms.
-	settleDelay time.Duration
+	pollInterval, noProgressHintDelay time.Duration
+	// changePropagationDelay is how long to wait after a change if no status field shows when Kubernetes has
+	// processed it.
+	changePropagationDelay time.Duration
 }
 
 func newPlugin(out, err io.Writer) *plugin {
 	return &plugin{
-		stdout: escapingWriter{out}, stderr: escapingWriter{err}, rawStdout: out, kubeFlags: genericclioptions.NewConfigFlags(true), systemNamespace: defaultSystemNamespace,
-		stdin: os.Stdin, now: time.Now, pollInterval: 500 * time.Millisecond, hintDelay: 10 * time.Second, settleDelay: 5 * time.Second,
+		stdout: terminalSafeWriter{out}, stderr: terminalSafeWriter{err}, rawStdout: out, kubeFlags: genericclioptions.NewConfigFlags(true), systemNamespace: defaultSystemNamespace,
+		stdin: os.Stdin, now: time.Now, pollInterval: 500 * time.Millisecond, noProgressHintDelay: 10 * time.Second, changePropagationDelay: 5 * time.Second,
 	}
 }
 
@@ -105,24 +108,26 @@ single servers. The command ui shows all of this on a web page.`,
 	f.StringVar(&p.systemNamespace, "system-namespace", p.systemNamespace, "The `namespace` that Rollcall is installed in. Unless set, a Presence that names its installation takes precedence")
 	f.StringVar(&p.controllerURL, "controller", "", "`URL` of a controller's --http address. The plugin then asks this controller directly and not through the API server")
 	root.PersistentPreRunE = func(*cobra.Command, []string) error {
-		p.systemNamespaceSet = f.Changed("system-namespace")
+		p.hasSystemNamespaceFlag = f.Changed("system-namespace")
 		if u, err := url.Parse(p.controllerURL); p.controllerURL != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
 			return fmt.Errorf("--controller %q is not a URL: write http://host:port", p.controllerURL)
 		}
 		return nil
 	}
-	root.AddCommand(p.whyCommand(), p.whoCommand(), p.drainCommand(), p.adoptCommand(), p.pauseCommand(), p.resumeCommand(), p.recordCommand(), p.replayCommand(), p.uiCommand(), version.Command())
+	root.AddCommand(p.explainServerCommand(), p.findClientCommand(), p.drainCommand(), p.adoptCommand(), p.pauseCommand(), p.resumeCommand(), p.recordCommand(), p.replayCommand(), p.uiCommand(), version.Command())
 	return root
 }
 
-// useInstallationOf selects the installation that a Presence belongs to.
+// useInstallationOf makes the plugin query the Rollcall installation that a Presence belongs to, unless the
+// user has set --system-namespace.
 func (p *plugin) useInstallationOf(presence *v1alpha1.Presence) {
-	if name := v1alpha1.InstallationOf(presence); name != "" && !p.systemNamespaceSet {
+	if name := v1alpha1.InstallationOf(presence); name != "" && !p.hasSystemNamespaceFlag {
 		p.systemNamespace = name
 	}
 }
 
-// exactlyOneArg requires exactly one argument. name describes it in the error message.
+// exactlyOneArg returns a cobra validator that requires exactly one argument. name is what the error message
+// calls the argument.
 func exactlyOneArg(name string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != 1 {

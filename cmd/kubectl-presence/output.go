@@ -55,7 +55,7 @@ func formatTable(indent string, rows ...[]string) string {
 	for _, r := range rows {
 		cells := make([]string, len(r))
 		for i, cell := range r {
-			cells[i] = escapeLine(cell)
+			cells[i] = escapeToSingleLine(cell)
 		}
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
@@ -74,17 +74,17 @@ func formatAge(at, now time.Time) string {
 	return duration.HumanDuration(max(0, now.Sub(at)))
 }
 
-// asSentence escapes a text and adds a full stop, unless the text ends in a command, which the user
-// may copy.
+// asSentence escapes control characters in s and appends a period. It omits the period after a kubectl
+// command, so that the user can copy the command.
 func asSentence(s string) string {
-	s = escapeLine(s)
-	if s == "" || strings.ContainsAny(s[len(s)-1:], ".!?…") || endsInCommand(s) {
+	s = escapeToSingleLine(s)
+	if s == "" || strings.ContainsAny(s[len(s)-1:], ".!?…") || endsWithKubectlCommand(s) {
 		return s
 	}
 	return s + "."
 }
 
-func endsInCommand(s string) bool {
+func endsWithKubectlCommand(s string) bool {
 	i := strings.LastIndex(s, ": kubectl ")
 	return i >= 0 && !strings.Contains(s[i:], ". ")
 }
@@ -99,14 +99,14 @@ func capitalize(s string) string {
 // Names, messages and client IDs are untrusted input. Printed unchanged, their control characters could
 // manipulate the terminal.
 
-// escapeLine escapes a text so that it stays on one line and can't control the terminal.
-func escapeLine(s string) string { return escapeInvisible(s, "") }
+// escapeToSingleLine escapes a text so that it stays on one line and can't control the terminal.
+func escapeToSingleLine(s string) string { return escapeInvisible(s, "") }
 
-// escapingWriter escapes control characters other than newline and tab, so that output can't manipulate the
+// terminalSafeWriter escapes control characters other than newline and tab, so that output can't manipulate the
 // terminal.
-type escapingWriter struct{ io.Writer }
+type terminalSafeWriter struct{ io.Writer }
 
-func (t escapingWriter) Write(b []byte) (int, error) {
+func (t terminalSafeWriter) Write(b []byte) (int, error) {
 	if _, err := io.WriteString(t.Writer, escapeInvisible(string(b), "\n\t")); err != nil {
 		return 0, err
 	}
@@ -130,7 +130,7 @@ func escapeInvisible(s, allowed string) string {
 			b.WriteString(`\n`)
 		case r == '\t':
 			b.WriteString(`\t`)
-		case r > 0xffff: // two escape sequences, as in JSON
+		case r > 0xffff: // JSON writes such a rune as a UTF-16 surrogate pair
 			fmt.Fprintf(&b, `\u%04x\u%04x`, 0xd800+(r-0x10000)>>10, 0xdc00+(r-0x10000)&0x3ff)
 		default:
 			fmt.Fprintf(&b, `\u%04x`, r)

@@ -22,7 +22,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 		{"bytes that aren't UTF-8", "a\xffb", `a\u00ffb`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := escapeLine(c.text); got != c.want {
+			if got := escapeToSingleLine(c.text); got != c.want {
 				t.Errorf("%q, want %q", got, c.want)
 			}
 		})
@@ -39,7 +39,7 @@ func TestTableEscapesLineBreaks(t *testing.T) {
 func TestJSONStaysValidWhenItIsEscaped(t *testing.T) {
 	var b bytes.Buffer
 	client := "a\u009b\u202e\U000e0041\x7f"
-	if err := (&outputOptions{format: "json"}).print(escapingWriter{&b}, explain.Sessions{Client: client}); err != nil {
+	if err := (&outputOptions{format: "json"}).print(terminalSafeWriter{&b}, explain.Sessions{Client: client}); err != nil {
 		t.Fatal(err)
 	}
 	var read explain.Sessions
@@ -53,8 +53,8 @@ func FuzzPlain(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		if once := escapeLine(s); escapeLine(once) != once {
-			t.Errorf("%q becomes %q, and that %q", s, once, escapeLine(once))
+		if once := escapeToSingleLine(s); escapeToSingleLine(once) != once {
+			t.Errorf("%q becomes %q, and that %q", s, once, escapeToSingleLine(once))
 		}
 	})
 }

@@ -88,7 +88,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 	oldValue, paused := object.GetAnnotations()[v1alpha1.PausedAnnotation]
 	reason := ""
 	if oldValue != "" && oldValue != "true" {
-		reason = " (" + escapeLine(oldValue) + ")"
+		reason = " (" + escapeToSingleLine(oldValue) + ")"
 	}
 	switch {
 	case paused && value != nil:
@@ -126,7 +126,8 @@ func (p *plugin) wrapPauseError(c *clusterClient, operation string, err error) e
 	return err
 }
 
-// printCancelledFailovers prints which Failovers the pause cancels.
+// printCancelledFailovers lists the running Failovers that are cancelled by pausing the given Presence or
+// pod.
 func (p *plugin) printCancelledFailovers(ctx context.Context, c *clusterClient, object client.Object) {
 	presence, ok := object.(*v1alpha1.Presence)
 	if ok && presence.Spec.Servers == nil {
@@ -140,7 +141,7 @@ func (p *plugin) printCancelledFailovers(ctx context.Context, c *clusterClient, 
 	}
 	for i := range all.Items {
 		fo := &all.Items[i]
-		if affected := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); affected && isInProgress(fo) {
+		if affected := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); affected && isFailoverInProgress(fo) {
 			fmt.Fprintf(p.stderr, "note: this cancels Failover %s, which is in progress\n", fo.Name)
 		}
 	}

@@ -27,20 +27,20 @@ func selectsPod(p *v1alpha1.Presence, pod *corev1.Pod) bool {
 	return err == nil && s.Matches(labels.Set(pod.Labels))
 }
 
-// isAccepted reports whether Rollcall applies a Presence. A Presence without the condition Accepted counts as
+// isPresenceAccepted reports whether Rollcall applies a Presence. A Presence without the condition Accepted counts as
 // accepted.
-func isAccepted(p *v1alpha1.Presence) bool {
+func isPresenceAccepted(p *v1alpha1.Presence) bool {
 	return !meta.IsStatusConditionFalse(p.Status.Conditions, v1alpha1.ConditionAccepted)
 }
 
-// presenceForPod returns the oldest accepted Presence that selects a pod, or else the oldest rejected one, or
-// nil.
+// presenceForPod returns the oldest accepted Presence that selects a pod. If only rejected Presences select
+// the pod, it returns the oldest of those. If none selects it, it returns nil.
 func presenceForPod(presences []v1alpha1.Presence, pod *corev1.Pod) *v1alpha1.Presence {
 	var refused *v1alpha1.Presence
 	for i := range presences {
 		switch {
 		case !selectsPod(&presences[i], pod):
-		case isAccepted(&presences[i]):
+		case isPresenceAccepted(&presences[i]):
 			return &presences[i]
 		case refused == nil:
 			refused = &presences[i]
@@ -49,8 +49,8 @@ func presenceForPod(presences []v1alpha1.Presence, pod *corev1.Pod) *v1alpha1.Pr
 	return refused
 }
 
-// blockingDivertCondition returns the condition Diverted of a Presence if it stops Rollcall from moving clients off a
-// pod. Otherwise it returns nil.
+// blockingDivertCondition returns the Presence's Diverted condition if that condition shows that Rollcall
+// can't take the pod out of its Services. Otherwise it returns nil.
 func blockingDivertCondition(presence *v1alpha1.Presence, pod *corev1.Pod) *metav1.Condition {
 	c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionDiverted)
 	if c == nil || c.Status != metav1.ConditionFalse {
@@ -64,7 +64,8 @@ func blockingDivertCondition(presence *v1alpha1.Presence, pod *corev1.Pod) *meta
 	return c
 }
 
-// trimDivertPrefix strips the fixed prefix from a message of the condition Diverted, which leaves the cause.
-func trimDivertPrefix(message string) string {
+// trimDivertedMessagePrefix removes the prefix "Not moving clients: " from a message of the Diverted
+// condition, so that only the cause remains.
+func trimDivertedMessagePrefix(message string) string {
 	return strings.TrimPrefix(message, "Not moving clients: ")
 }

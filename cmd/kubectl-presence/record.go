@@ -29,21 +29,23 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 )
 
-// replicaHintThreshold is how much longer another controller's recording must be before the output suggests
-// downloading that one. Smaller differences are normal, because controllers discard old data in steps.
-const replicaHintThreshold = 15 * time.Minute
+// longerRecordingHintThreshold controls the hint that another controller has a longer recording. The hint is
+// printed only if that recording is longer by more than this duration. Smaller differences are normal,
+// because controllers discard old data in chunks.
+const longerRecordingHintThreshold = 15 * time.Minute
 
 // downloadOptions select the recording to download.
 type downloadOptions struct {
-	// since is how far back the download reaches. 0: the whole recording.
-	since time.Duration
-	// replica is the name of the controller pod to download from. Empty: the leader.
-	replica string
+	// lookback limits the download to the most recent part of the recording. Zero downloads the whole
+	// recording.
+	lookback time.Duration
+	// controllerPodName is the controller pod to download from. If it is empty, the leader is used.
+	controllerPodName string
 }
 
 func (o *downloadOptions) validate() error {
-	if o.since < 0 {
-		return fmt.Errorf("--since %v is negative: write a duration like 30m", o.since)
+	if o.lookback < 0 {
+		return fmt.Errorf("--since %v is negative: write a duration like 30m", o.lookback)
 	}
 	return nil
 }
@@ -94,9 +96,9 @@ Presences stay, and so do IP addresses.`,
 		},
 	}
 	f := cmd.Flags()
-	f.DurationVar(&o.since, "since", 0, "Only the last `time`, such as 30m, and up to 10 minutes more. Default: everything")
+	f.DurationVar(&o.lookback, "since", 0, "Only the last `time`, such as 30m, and up to 10 minutes more. Default: everything")
 	f.BoolVar(&hashClients, "hash-clients", false, "Replace client IDs by hashes with a random key, which isn't stored. A client has the same hash in the whole recording")
-	f.StringVar(&o.replica, "replica", "", "The `pod` of another controller. Default: the leader")
+	f.StringVar(&o.controllerPodName, "replica", "", "The `pod` of another controller. Default: the leader")
 	return cmd
 }
 
@@ -112,8 +114,9 @@ func newClientIDHasher() func(client string) string {
 	}
 }
 
-// downloadRecording returns the lines of a recording as they arrive, and the controller that recorded them.
-func (p *plugin) downloadRecording(ctx context.Context, o downloadOptions) (io.ReadCloser, *recordingOrigin, error) {
+// downloadRecording starts to download a controller's recording. It returns a stream of JSON lines, and a
+// description of that controller.
+func (p *plugin) downloadRecording(ctx context.Context, o downloadOptions) (io.ReadCloser, *recordingSource, error) {
 	var c *clusterClient
 	if p.controllerURL == "" {
 		var err error
@@ -121,24 +124,24 @@ func (p *plugin) downloadRecording(ctx context.Context, o downloadOptions) (io.R
 			return nil, nil, err
 		}
 	}
-	origin, err := p.findReplica(ctx, c, o.replica)
+	origin, err := p.findRecordingController(ctx, c, o.controllerPodName)
 	if err != nil {
 		return nil, nil, err
 	}
 	query := url.Values{}
-	if o.since > 0 {
-		query.Set("since", o.since.String())
+	if o.lookback > 0 {
+		query.Set("since", o.lookback.String())
 	}
 	var body io.ReadCloser
 	if c == nil {
-		body, err = p.streamDirectly(ctx, query)
+		body, err = p.streamRecordingFromURL(ctx, query)
 	} else {
-		body, err = c.streamViaProxy(ctx, p.systemNamespace, origin.Controller, query)
+		body, err = c.streamRecordingViaProxy(ctx, p.systemNamespace, origin.Controller, query)
 	}
 	if err != nil {
 		return nil, nil, commandErrorf("controller %s doesn't send its recording: %w", origin.Controller, unwrapURLError(err))
 	}
-	lines, err := decompress(body)
+	lines, err := decompressRecording(body)
 	if err != nil {
 		body.Close()
 		return nil, nil, commandErrorf("controller %s doesn't send its recording: %w", origin.Controller, err)
@@ -146,8 +149,8 @@ func (p *plugin) downloadRecording(ctx context.Context, o downloadOptions) (io.R
 	return lines, origin, nil
 }
 
-// streamDirectly requests the recording of the controller in --controller.
-func (p *plugin) streamDirectly(ctx context.Context, query url.Values) (io.ReadCloser, error) {
+// streamRecordingFromURL downloads a recording directly from the URL in the --controller flag.
+func (p *plugin) streamRecordingFromURL(ctx context.Context, query url.Values) (io.ReadCloser, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(p.controllerURL, "/")+recording.Path+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
@@ -160,13 +163,13 @@ func (p *plugin) streamDirectly(ctx context.Context, query url.Values) (io.ReadC
 	if response.StatusCode != http.StatusOK {
 		defer response.Body.Close()
 		raw, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
-		return nil, errors.New(cmp.Or(refusalReason(raw), response.Status))
+		return nil, errors.New(cmp.Or(controllerErrorMessage(raw), response.Status))
 	}
 	return response.Body, nil
 }
 
-// streamViaProxy requests the recording of a controller through the API server.
-func (c *clusterClient) streamViaProxy(ctx context.Context, namespace, name string, query url.Values) (io.ReadCloser, error) {
+// streamRecordingViaProxy requests the recording of a controller through the API server.
+func (c *clusterClient) streamRecordingViaProxy(ctx context.Context, namespace, name string, query url.Values) (io.ReadCloser, error) {
 	pods, err := c.listControllerPods(ctx, namespace)
 	if err != nil {
 		return nil, err
@@ -189,12 +192,12 @@ func (c *clusterClient) streamViaProxy(ctx context.Context, namespace, name stri
 	return get.Stream(ctx)
 }
 
-// recordingEncoding is the encoding in which controllers keep their recordings.
+// recordingEncoding is the compression format in which controllers store and send their recordings.
 const recordingEncoding = "zstd"
 
-// decompress returns a reader of the uncompressed recording. A proxy may have decompressed the body already.
+// decompressRecording returns a reader of the uncompressed recording. A proxy may have decompressed the body already.
 // Closing the reader closes the body.
-func decompress(body io.ReadCloser) (io.ReadCloser, error) {
+func decompressRecording(body io.ReadCloser) (io.ReadCloser, error) {
 	buffered := bufio.NewReader(body)
 	if start, _ := buffered.Peek(1); string(start) == "{" {
 		return readCloser{buffered, body.Close}, nil
@@ -213,30 +216,30 @@ type readCloser struct {
 
 func (r readCloser) Close() error { return r.closeFunc() }
 
-// recordingOrigin is the controller that a recording comes from.
-type recordingOrigin struct {
+// recordingSource is the controller that a recording comes from.
+type recordingSource struct {
 	recording.State
 	// longestRecording is the state of the controller whose recording begins earliest.
 	longestRecording recording.State
 }
 
 // downloadSummary describes what was downloaded, and names another controller if its recording is longer.
-func (r *recordingOrigin) downloadSummary(o downloadOptions) string {
+func (r *recordingSource) downloadSummary(o downloadOptions) string {
 	utc := func(at time.Time) string { return at.UTC().Format(time.DateTime) }
 	began := r.From
-	if requested := r.Until.Add(-o.since); o.since > 0 && requested.After(began) {
+	if requested := r.Until.Add(-o.lookback); o.lookback > 0 && requested.After(began) {
 		began = requested
 	}
 	text := fmt.Sprintf("Controller %s recorded this from %s to %s UTC.\n", r.Controller, utc(began), utc(r.Until))
-	if o.replica == "" && began.Equal(r.From) && r.From.Sub(r.longestRecording.From) > replicaHintThreshold {
+	if o.controllerPodName == "" && began.Equal(r.From) && r.From.Sub(r.longestRecording.From) > longerRecordingHintThreshold {
 		text += fmt.Sprintf("Controller %s has recorded since %s UTC. To download that: kubectl presence record --replica %s\n", r.longestRecording.Controller, utc(r.longestRecording.From), r.longestRecording.Controller)
 	}
 	return text
 }
 
-// findReplica returns the controller with the given name, or else the leader. Without a leader, it returns
+// findRecordingController returns the controller with the given name, or else the leader. Without a leader, it returns
 // the controller with the longest recording.
-func (p *plugin) findReplica(ctx context.Context, c *clusterClient, name string) (*recordingOrigin, error) {
+func (p *plugin) findRecordingController(ctx context.Context, c *clusterClient, name string) (*recordingSource, error) {
 	answers, err := p.queryControllers(ctx, c, recording.StatePath, nil)
 	if err != nil {
 		return nil, commandErrorf("no controller has a recording for you: %w", err)
@@ -264,7 +267,7 @@ func (p *plugin) findReplica(ctx context.Context, c *clusterClient, name string)
 		return nil, commandErrorf("the controller's answer is unreadable. Use the plugin of the same version as Rollcall")
 	case best == nil:
 		slices.Sort(names)
-		return nil, commandErrorf("no controller %s has answered. Set --replica to one of: %s", escapeLine(name), strings.Join(names, ", "))
+		return nil, commandErrorf("no controller %s has answered. Set --replica to one of: %s", escapeToSingleLine(name), strings.Join(names, ", "))
 	}
-	return &recordingOrigin{*best, longest}, nil
+	return &recordingSource{*best, longest}, nil
 }

@@ -119,7 +119,7 @@ func TestRecordSavesRecordingOfController(t *testing.T) {
 
 func TestRecordSuggestsReplicaWithLongerRecording(t *testing.T) {
 	noon := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	restarted := recordingOrigin{
+	restarted := recordingSource{
 		recording.State{Controller: "one", Leading: true, From: noon.Add(-10 * time.Minute), Until: noon}, recording.State{Controller: "two", From: noon.Add(-time.Hour)},
 	}
 	const hint = "--replica two\n"
@@ -129,9 +129,9 @@ func TestRecordSuggestsReplicaWithLongerRecording(t *testing.T) {
 		hints bool
 	}{
 		{downloadOptions{}, "11:50:00", true},
-		{downloadOptions{since: 30 * time.Minute}, "11:50:00", true},
-		{downloadOptions{since: 5 * time.Minute}, "11:55:00", false},
-		{downloadOptions{replica: "one"}, "11:50:00", false},
+		{downloadOptions{lookback: 30 * time.Minute}, "11:50:00", true},
+		{downloadOptions{lookback: 5 * time.Minute}, "11:55:00", false},
+		{downloadOptions{controllerPodName: "one"}, "11:50:00", false},
 	} {
 		text := restarted.downloadSummary(c.downloadOptions)
 		if !strings.Contains(text, "one recorded this from 2030-01-01 "+c.from+" to 2030-01-01 12:00:00 UTC.\n") || strings.HasSuffix(text, hint) != c.hints {

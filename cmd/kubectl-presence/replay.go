@@ -53,11 +53,11 @@ If all servers have the mode Automatic already, it prints what happened.`,
 				}
 				return p.printReplay(r, &overrides, &o)
 			}
-			r, err := p.downloadLastHour(cmd.Context())
+			r, err := p.downloadRecentRecording(cmd.Context())
 			if err != nil {
 				return err
 			}
-			overrides.forceAutomatic = overrides.isEmpty() && hasNonAutomaticMode(r.Presences())
+			overrides.forceAutomaticMode = overrides.isEmpty() && hasNonAutomaticMode(r.Presences())
 			return p.printReplay(r, &overrides, &o)
 		},
 	}
@@ -67,9 +67,10 @@ If all servers have the mode Automatic already, it prints what happened.`,
 	return cmd
 }
 
-// printReplay prints what happened, or what new settings would have changed.
+// printReplay replays a recording and prints its events. If overrides are set, it prints how those settings
+// would have changed the outcome.
 func (p *plugin) printReplay(r *replay.Recording, overrides *settingsOverrides, o *outputOptions) error {
-	c, err := overrides.compare(r)
+	c, err := overrides.replayAndCompare(r)
 	switch {
 	case err != nil:
 		return err
@@ -80,14 +81,14 @@ func (p *plugin) printReplay(r *replay.Recording, overrides *settingsOverrides, 
 	case o.format != "":
 		return o.print(p.stdout, r.Timeline())
 	default:
-		fmt.Fprint(p.stdout, formatStory(r.Timeline()))
+		fmt.Fprint(p.stdout, formatReplayReport(r.Timeline()))
 	}
 	return nil
 }
 
-// downloadLastHour downloads what the leading controller has recorded.
-func (p *plugin) downloadLastHour(ctx context.Context) (*replay.Recording, error) {
-	lines, origin, err := p.downloadRecording(ctx, downloadOptions{since: time.Hour})
+// downloadRecentRecording downloads and parses the last hour of the leading controller's recording.
+func (p *plugin) downloadRecentRecording(ctx context.Context) (*replay.Recording, error) {
+	lines, origin, err := p.downloadRecording(ctx, downloadOptions{lookback: time.Hour})
 	if err != nil {
 		return nil, err
 	}

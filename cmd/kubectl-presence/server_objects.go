@@ -16,8 +16,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// serverObjects are the Kubernetes objects that concern one server.
-type serverObjects struct {
+// serverKubeObjects are the Kubernetes objects that concern one server.
+type serverKubeObjects struct {
 	client.ObjectKey
 	pod       *corev1.Pod         // nil if the pod doesn't exist
 	presences []v1alpha1.Presence // all Presences of servers in the namespace, the oldest first
@@ -26,12 +26,12 @@ type serverObjects struct {
 	removedFromServices []string
 }
 
-func (c *clusterClient) readServerObjects(ctx context.Context, key client.ObjectKey) (*serverObjects, error) {
+func (c *clusterClient) readServerObjects(ctx context.Context, key client.ObjectKey) (*serverKubeObjects, error) {
 	var presences v1alpha1.PresenceList
 	if err := c.listInNamespace(ctx, "Presences", key.Namespace, &presences); err != nil {
 		return nil, err
 	}
-	s := &serverObjects{ObjectKey: key, pod: &corev1.Pod{}, presences: serverPresences(&presences)}
+	s := &serverKubeObjects{ObjectKey: key, pod: &corev1.Pod{}, presences: serverPresences(&presences)}
 	if err := c.Get(ctx, key, s.pod); apierrors.IsNotFound(err) {
 		s.pod = nil
 	} else if err != nil {
@@ -76,7 +76,7 @@ func (c *clusterClient) servicesExcludingPod(ctx context.Context, pod *corev1.Po
 }
 
 // unknownServerError returns the error for a server that doesn't exist, or that no Presence selects.
-func (c *clusterClient) unknownServerError(ctx context.Context, s *serverObjects) error {
+func (c *clusterClient) unknownServerError(ctx context.Context, s *serverKubeObjects) error {
 	if s.pod != nil {
 		return commandErrorf("no Presence in namespace %s selects pod %s, so Rollcall doesn't watch it. %s", s.Namespace, s.Name, c.suggestServers(ctx, s))
 	}
@@ -85,7 +85,7 @@ func (c *clusterClient) unknownServerError(ctx context.Context, s *serverObjects
 
 // suggestServers returns a sentence that lists the servers in the namespace, for the error about an unknown
 // server.
-func (c *clusterClient) suggestServers(ctx context.Context, server *serverObjects) string {
+func (c *clusterClient) suggestServers(ctx context.Context, server *serverKubeObjects) string {
 	var names []string
 	for i := range server.presences {
 		s, err := metav1.LabelSelectorAsSelector(&server.presences[i].Spec.Servers.Selector)

@@ -14,55 +14,55 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/settings"
 )
 
-// settingsOverrides are the flags that change the recorded Presences for a replay.
+// settingsOverrides holds the flags with which a user replays a recording under different Presence settings.
 type settingsOverrides struct {
-	assignments                []string
+	fieldAssignments           []string
 	presenceFile, presenceName string
-	// forceAutomatic sets the failover mode of all servers to Automatic.
-	forceAutomatic bool
+	// forceAutomaticMode sets the failover mode of all servers to Automatic.
+	forceAutomaticMode bool
 }
 
 func (n *settingsOverrides) isEmpty() bool {
-	return n.presenceFile == "" && len(n.assignments) == 0 && n.presenceName == ""
+	return n.presenceFile == "" && len(n.fieldAssignments) == 0 && n.presenceName == ""
 }
 
 func (n *settingsOverrides) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringArrayVar(&n.assignments, "set", nil, "A `FIELD=VALUE` of the Presence's spec, such as servers.overload.answerTime=300ms. Repeat it for more fields")
+	f.StringArrayVar(&n.fieldAssignments, "set", nil, "A `FIELD=VALUE` of the Presence's spec, such as servers.overload.answerTime=300ms. Repeat it for more fields")
 	f.StringVarP(&n.presenceFile, "filename", "f", "", "A `file` with the Presence to try, as YAML or JSON")
 	f.StringVar(&n.presenceName, "presence", "", "`NAMESPACE/NAME` of the Presence that --set changes. Default: the only one that has the field")
 }
 
-// String names the settings in the output.
+// String describes the overrides for the heading of a comparison report.
 func (n *settingsOverrides) String() string {
 	switch {
-	case n.forceAutomatic:
+	case n.forceAutomaticMode:
 		return "servers.failover.mode=Automatic for all servers"
 	case n.presenceFile != "":
 		return n.presenceFile
 	}
-	return strings.Join(n.assignments, ", ")
+	return strings.Join(n.fieldAssignments, ", ")
 }
 
-// compare replays a recording with the overrides, and returns the differences. It returns nil if there are no
+// replayAndCompare replays a recording with the overrides, and returns the differences. It returns nil if there are no
 // overrides.
-func (n *settingsOverrides) compare(r *replay.Recording) (*replay.Comparison, error) {
-	mutate, err := n.mutation(r)
+func (n *settingsOverrides) replayAndCompare(r *replay.Recording) (*replay.Comparison, error) {
+	mutate, err := n.presenceMutator(r)
 	if err != nil || mutate == nil {
 		return nil, err
 	}
 	return r.Compare(mutate)
 }
 
-// mutation returns a function that applies the overrides to a recorded Presence, or nil if there are no
+// presenceMutator returns a function that applies the overrides to a recorded Presence, or nil if there are no
 // overrides.
-func (n *settingsOverrides) mutation(r *replay.Recording) (func(*v1alpha1.Presence) error, error) {
+func (n *settingsOverrides) presenceMutator(r *replay.Recording) (func(*v1alpha1.Presence) error, error) {
 	switch {
-	case n.presenceFile != "" && len(n.assignments) > 0:
+	case n.presenceFile != "" && len(n.fieldAssignments) > 0:
 		return nil, errors.New("use either --set or --filename")
-	case len(n.assignments) == 0 && n.presenceName != "":
+	case len(n.fieldAssignments) == 0 && n.presenceName != "":
 		return nil, errors.New("--presence needs --set: it says which Presence to change")
-	case n.forceAutomatic:
+	case n.forceAutomaticMode:
 		return setAutomaticMode, nil
 	case n.isEmpty():
 		return nil, nil
@@ -79,8 +79,8 @@ func (n *settingsOverrides) mutation(r *replay.Recording) (func(*v1alpha1.Presen
 		}
 		return settings.ReplaceSpec(presences, replacement)
 	}
-	var all []settings.Assignment
-	for _, s := range n.assignments {
+	var all []settings.FieldAssignment
+	for _, s := range n.fieldAssignments {
 		assignment, err := settings.ParseAssignment(s)
 		if err != nil {
 			return nil, fmt.Errorf("--set: %w", err)

@@ -11,8 +11,8 @@ import (
 // timeOfDayLayout is the format of times in a recording's output.
 const timeOfDayLayout = "15:04:05.000"
 
-// formatStory formats a replayed recording: the faults first, then all events in chronological order.
-func formatStory(s *replay.Timeline) string {
+// formatReplayReport formats a replayed recording: the faults first, then all events in chronological order.
+func formatReplayReport(s *replay.Timeline) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Recorded from %s to %s UTC.\n", s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
 	if s.TruncationNote != "" {
@@ -56,7 +56,7 @@ func formatSeconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Secon
 // first healthy report.
 func timelineRows(s *replay.Timeline) [][]string {
 	var rows [][]string
-	lastState := map[string]string{} // by name of server, node, observer or Failover
+	lastState := map[string]string{} // keyed by the name of a server, node, observer or Failover
 	at := ""
 	addRow := func(about, what, why string) {
 		rows = append(rows, []string{at, about, strings.TrimSuffix(what+": "+why, ": ")})
@@ -74,12 +74,12 @@ func timelineRows(s *replay.Timeline) [][]string {
 			}
 		}
 		for _, n := range m.Nodes {
-			if from, ok := changed(n.Name, n.State); ok && !isInitialTransition(from, n.State) && !n.Deleted {
+			if from, ok := changed(n.Name, n.State); ok && !isInitialStateChange(from, n.State) && !n.Deleted {
 				addRow(n.Name, "is "+n.State, n.Message)
 			}
 		}
 		for _, v := range m.Servers {
-			if from, ok := changed(v.Name, v.State); ok && !isInitialTransition(from, v.State) && !v.Deleted {
+			if from, ok := changed(v.Name, v.State); ok && !isInitialStateChange(from, v.State) && !v.Deleted {
 				addRow(v.Name, "is "+v.State, v.Message)
 			}
 		}
@@ -110,8 +110,8 @@ func timelineRows(s *replay.Timeline) [][]string {
 	return rows
 }
 
-// isInitialTransition reports whether a state change only reflects the controller's first evidence about a
-// member.
-func isInitialTransition(from, to string) bool {
+// isInitialStateChange reports whether a state change is only the normal startup of a server or node, such as
+// from Unknown to Alive.
+func isInitialStateChange(from, to string) bool {
 	return to == "Unknown" && from == "" || to == "Alive" && (from == "" || from == "Unknown")
 }

@@ -61,10 +61,10 @@ Over SSH, the command prints how to reach the page from your computer.`,
 			if len(args) == 1 {
 				var r *replay.Recording
 				r, err = p.readRecording(args[0])
-				d.recordingFile, d.recordings = filepath.Base(args[0]), &recordingCache{load: func(context.Context) (*replay.Recording, error) { return r, nil }}
+				d.recordingFile, d.recordingCache = filepath.Base(args[0]), &recordingCache{load: func(context.Context) (*replay.Recording, error) { return r, nil }}
 			} else {
-				d.cluster, err = p.newClusterClient()
-				d.recordings = &recordingCache{load: p.downloadLastHour, ttl: recordingCacheTTL}
+				d.kubeClient, err = p.newClusterClient()
+				d.recordingCache = &recordingCache{load: p.downloadRecentRecording, ttl: recordingCacheTTL}
 			}
 			if err != nil {
 				return err
@@ -77,7 +77,8 @@ Over SSH, the command prints how to reach the page from your computer.`,
 	return cmd
 }
 
-// inheritedFlags returns the flags that select the cluster. The commands that the page runs need them too.
+// inheritedFlags returns the global flags that the user has set, such as --context. The web UI passes them on
+// to the commands that it runs.
 func inheritedFlags(cmd *cobra.Command) []string {
 	var flags []string
 	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
@@ -125,8 +126,8 @@ func (p *plugin) serveUI(ctx context.Context, o uiOptions, api http.Handler) err
 	}
 }
 
-// sshTunnelCommand returns the command that forwards the page's port to the computer at the other end of an SSH
-// connection. SSH_CONNECTION has the addresses and ports of both ends.
+// sshTunnelCommand returns an ssh command with which a remote user can forward the web UI's port to their own
+// computer. connection is the value of $SSH_CONNECTION.
 func sshTunnelCommand(connection, host string) string {
 	_, port, _ := net.SplitHostPort(host)
 	fields, destination, flags := strings.Fields(connection), "HOST", ""

@@ -19,7 +19,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// uiAction is a command that the web page runs.
+// uiAction is a request from the web UI to run a kubectl presence subcommand on one object.
 type uiAction struct {
 	// Verb is drain, pause, resume or adopt. Kind is pod, presence or service.
 	Verb      string `json:"verb"`
@@ -46,11 +46,11 @@ func (a uiAction) commandArgs() ([]string, error) {
 
 // actionPreview describes what an action will do, so that the user can confirm it.
 type actionPreview struct {
-	// Command is the equivalent command for a terminal.
-	Command      string   `json:"command"`
+	// ShellCommand is the command line that would perform the same action in a terminal.
+	ShellCommand string   `json:"command"`
 	Consequences []string `json:"happens"`
-	// Changes is the diff that the action adopt would apply.
-	Changes string `json:"changes,omitempty"`
+	// AdoptionDiff is the diff that kubectl presence adopt would apply. It is empty for other actions.
+	AdoptionDiff string `json:"changes,omitempty"`
 }
 
 func (d *uiHandler) previewAction(ctx context.Context, a uiAction) (*actionPreview, error) {
@@ -58,21 +58,21 @@ func (d *uiHandler) previewAction(ctx context.Context, a uiAction) (*actionPrevi
 	if err != nil {
 		return nil, err
 	}
-	preview := &actionPreview{Command: d.shellCommand(args)}
+	preview := &actionPreview{ShellCommand: d.shellCommand(args)}
 	key := client.ObjectKey{Namespace: a.Namespace, Name: a.Name}
 	switch a.Verb {
 	case "drain":
-		preview.Consequences, err = d.describeDrain(ctx, key)
+		preview.Consequences, err = d.describeDrainConsequences(ctx, key)
 	case "pause":
-		preview.Consequences, err = d.describePause(ctx, a.Kind, key)
+		preview.Consequences, err = d.describePauseConsequences(ctx, a.Kind, key)
 	case "resume":
 		preview.Consequences = []string{"Rollcall acts on failures of " + a.Name + " again, unless the mode of its Presence or another pause forbids it."}
 	case "adopt":
 		var notes bytes.Buffer
 		var changes bytes.Buffer
 		err = d.runCommand(ctx, append(args, "--dry-run"), &changes, &notes)
-		preview.Changes = changes.String()
-		preview.Consequences = append([]string{"Rollcall can take the pods of this Service out of service. These are the changes:"}, notesToSentences(notes.String())...)
+		preview.AdoptionDiff = changes.String()
+		preview.Consequences = append([]string{"Rollcall can take the pods of this Service out of service. These are the changes:"}, parseNoteLines(notes.String())...)
 	}
 	if err != nil {
 		return nil, err
@@ -80,15 +80,15 @@ func (d *uiHandler) previewAction(ctx context.Context, a uiAction) (*actionPrevi
 	return preview, nil
 }
 
-// describeDrain returns the consequences of draining a server, as sentences.
-func (d *uiHandler) describeDrain(ctx context.Context, key client.ObjectKey) ([]string, error) {
-	presence, err := d.cluster.checkDrainable(ctx, key, "")
+// describeDrainConsequences returns the consequences of draining a server, as sentences.
+func (d *uiHandler) describeDrainConsequences(ctx context.Context, key client.ObjectKey) ([]string, error) {
+	presence, err := d.kubeClient.checkDrainable(ctx, key, "")
 	if err != nil {
 		return nil, err
 	}
 	q, clients := d.clonePlugin(), "Its clients"
 	q.useInstallationOf(presence)
-	if o, err := q.fetchOverview(ctx, d.cluster); err == nil { // if the controller doesn't answer, the number of clients is left out
+	if o, err := q.fetchOverview(ctx, d.kubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
 		for _, s := range o.Servers {
 			if s.Name == key.String() && s.Clients > 1 {
 				clients = fmt.Sprintf("Its %d clients", s.Clients)
@@ -104,27 +104,27 @@ func (d *uiHandler) describeDrain(ctx context.Context, key client.ObjectKey) ([]
 		"It stays out of service until its pod is replaced, or until you delete the Failover."), nil
 }
 
-// describePause returns the consequences of pausing a Presence or a pod, as sentences.
-func (d *uiHandler) describePause(ctx context.Context, kind string, key client.ObjectKey) ([]string, error) {
+// describePauseConsequences returns the consequences of pausing a Presence or a pod, as sentences.
+func (d *uiHandler) describePauseConsequences(ctx context.Context, kind string, key client.ObjectKey) ([]string, error) {
 	var object client.Object = &v1alpha1.Presence{}
 	if kind == "pod" {
 		object = &corev1.Pod{}
 	}
-	if err := d.cluster.Get(ctx, key, object); err != nil {
-		return nil, d.cluster.wrapAPIError("reading "+kind+" "+key.Name, err)
+	if err := d.kubeClient.Get(ctx, key, object); err != nil {
+		return nil, d.kubeClient.wrapAPIError("reading "+kind+" "+key.Name, err)
 	}
 	var notes bytes.Buffer
 	q := d.clonePlugin()
 	q.stderr = &notes
-	q.printCancelledFailovers(ctx, d.cluster, object)
+	q.printCancelledFailovers(ctx, d.kubeClient, object)
 	return append([]string{
 		fmt.Sprintf("Rollcall still reports the state of %s, and takes no action on it.", key.Name),
 		"This lasts until somebody resumes it.",
-	}, notesToSentences(notes.String())...), nil
+	}, parseNoteLines(notes.String())...), nil
 }
 
-// notesToSentences converts the "note:" lines that a command has printed to sentences.
-func notesToSentences(printed string) []string {
+// parseNoteLines returns one sentence for each line of a command's output, without the prefix "note: ".
+func parseNoteLines(printed string) []string {
 	var sentences []string
 	for line := range strings.Lines(printed) {
 		sentences = append(sentences, asSentence(capitalize(strings.TrimPrefix(strings.TrimSpace(line), "note: "))))
@@ -158,8 +158,9 @@ func (d *uiHandler) runCommand(ctx context.Context, args []string, out, err io.W
 	return root.ExecuteContext(ctx)
 }
 
-// handleAction runs an action. Each line of the response is a JSON object: {"text": OUTPUT}, or {"error":
-// SENTENCE} at the end. The action continues if the browser disconnects.
+// handleAction runs the subcommand that the web UI requests, and streams its output as JSON lines of the form
+// {"text": "..."}. If the subcommand fails, the last line is {"error": "..."}. The subcommand keeps running
+// if the browser disconnects.
 func (d *uiHandler) handleAction(w http.ResponseWriter, r *http.Request) {
 	var a uiAction
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16)).Decode(&a)
@@ -178,7 +179,7 @@ func (d *uiHandler) handleAction(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	out := jsonLinesWriter{w}
 	if err := d.runCommand(context.WithoutCancel(r.Context()), args, out, out); err != nil {
-		out.writeLine("error", errorSentence(err))
+		out.writeLine("error", formatErrorAsSentence(err))
 	}
 }
 

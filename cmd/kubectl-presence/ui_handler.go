@@ -24,12 +24,12 @@ import (
 // uiHandler serves the JSON API of the web page.
 type uiHandler struct {
 	*plugin
-	// cluster is nil if the page shows a recording from a file.
-	cluster       *clusterClient
+	// kubeClient is nil if the web UI shows a recording from a file instead of a live cluster.
+	kubeClient    *clusterClient
 	recordingFile string
 	// clusterFlags are the flags of the command line that select the cluster.
-	clusterFlags []string
-	recordings   *recordingCache
+	clusterFlags   []string
+	recordingCache *recordingCache
 }
 
 func (d *uiHandler) newMux() http.Handler {
@@ -40,26 +40,26 @@ func (d *uiHandler) newMux() http.Handler {
 	})
 	mux.HandleFunc("GET /story", d.recordingHandler(func(r *replay.Recording, _ url.Values) (any, error) { return r.Timeline(), nil }))
 	mux.HandleFunc("GET /comparison", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
-		return (&settingsOverrides{assignments: q["set"], presenceName: q.Get("presence")}).compare(r)
+		return (&settingsOverrides{fieldAssignments: q["set"], presenceName: q.Get("presence")}).replayAndCompare(r)
 	}))
 	mux.HandleFunc("GET /answers", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
 		return serverLatencies(r.Timeline(), q.Get("server")), nil
 	}))
-	if d.cluster == nil {
+	if d.kubeClient == nil {
 		return mux
 	}
 	mux.HandleFunc("GET /server", func(w http.ResponseWriter, r *http.Request) {
 		namespace, name, _ := strings.Cut(r.URL.Query().Get("name"), "/")
-		found, err := d.clonePlugin().buildServerReport(r.Context(), d.cluster, client.ObjectKey{Namespace: namespace, Name: name})
+		found, err := d.clonePlugin().buildServerReport(r.Context(), d.kubeClient, client.ObjectKey{Namespace: namespace, Name: name})
 		if err != nil {
 			writeJSONResponse(w, nil, err)
 			return
 		}
 		writeJSONResponse(w, struct {
 			*serverReport
-			Doing []string `json:"doing"`
-			// Outdated is the reason why the state may not be current.
-			Outdated string `json:"outdated,omitempty"`
+			RollcallActions []string `json:"doing"`
+			// StalenessWarning is the reason why the state may not be current.
+			StalenessWarning string `json:"outdated,omitempty"`
 		}{found, found.describeActions(d.now()), found.stalenessWarning(d.now())}, nil)
 	})
 	mux.HandleFunc("GET /preview", func(w http.ResponseWriter, r *http.Request) {
@@ -76,7 +76,7 @@ func (d *uiHandler) newMux() http.Handler {
 func (d *uiHandler) recordingHandler(respond func(*replay.Recording, url.Values) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var v any
-		recording, err := d.recordings.get(r.Context(), d.now())
+		recording, err := d.recordingCache.get(r.Context(), d.now())
 		if err == nil {
 			v, err = respond(recording, r.URL.Query())
 		}
@@ -96,13 +96,13 @@ func writeJSONResponse(w http.ResponseWriter, v any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		w.WriteHeader(http.StatusBadGateway)
-		v = map[string]string{"error": errorSentence(err)}
+		v = map[string]string{"error": formatErrorAsSentence(err)}
 	}
 	_ = json.NewEncoder(w).Encode(v) // fails only if the browser has disconnected
 }
 
-// errorSentence formats an error as a sentence. A leading field name such as servers.port isn't capitalized.
-func errorSentence(err error) string {
+// formatErrorAsSentence formats an error as a sentence. A leading field name such as servers.port isn't capitalized.
+func formatErrorAsSentence(err error) string {
 	text := err.Error()
 	if first, _, _ := strings.Cut(text, " "); !strings.Contains(first, ".") {
 		text = capitalize(text)
@@ -112,43 +112,43 @@ func errorSentence(err error) string {
 
 // clusterSnapshot is the current state of the cluster, as the page shows it.
 type clusterSnapshot struct {
-	// ReadAt is when the state was read. Cluster is the context of the kubeconfig.
-	ReadAt  time.Time `json:"at"`
-	Cluster string    `json:"cluster"`
+	// ReadAt is when the snapshot was taken. ClusterName is the name of the kubeconfig context.
+	ReadAt      time.Time `json:"at"`
+	ClusterName string    `json:"cluster"`
 	// RecordingFile is the name of the file that the page shows instead of a cluster.
 	RecordingFile string              `json:"recording,omitempty"`
 	Presences     []v1alpha1.Presence `json:"presences"`
 	Failovers     []v1alpha1.Failover `json:"failovers"`
-	// Issues are the problems that the page shows first.
+	// Issues are the problems that the web UI shows at the top of the page.
 	Issues []presenceIssue `json:"concerns"`
-	// Overviews are the controllers' responses to /overview, one for each installation.
-	Overviews []explain.Overview `json:"overviews"`
-	// Warnings name the data that couldn't be read or may be out of date, for example because of a missing
-	// permission.
+	// ControllerOverviews are the controllers' responses to /overview, one for each installation.
+	ControllerOverviews []explain.Overview `json:"overviews"`
+	// Warnings tell the user which data couldn't be read or may be out of date, for example because a
+	// permission is missing.
 	Warnings []string `json:"missing"`
-	// AllAlive is true if all members are known to be alive now.
-	AllAlive bool `json:"alive"`
+	// AllMembersAlive is true if all members are known to be alive now.
+	AllMembersAlive bool `json:"alive"`
 }
 
 func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) {
-	s := &clusterSnapshot{ReadAt: d.now(), RecordingFile: d.recordingFile, Issues: []presenceIssue{}, Overviews: []explain.Overview{}, Warnings: []string{}}
-	if d.cluster == nil {
+	s := &clusterSnapshot{ReadAt: d.now(), RecordingFile: d.recordingFile, Issues: []presenceIssue{}, ControllerOverviews: []explain.Overview{}, Warnings: []string{}}
+	if d.kubeClient == nil {
 		return s, nil
 	}
-	s.Cluster = d.cluster.displayName
+	s.ClusterName = d.kubeClient.clusterDisplayName
 	var presences v1alpha1.PresenceList
 	var failovers v1alpha1.FailoverList
 	var wg sync.WaitGroup
 	var errs [2]error
-	wg.Go(func() { errs[0] = d.cluster.listAllNamespaces(ctx, "Presences", &presences) })
-	wg.Go(func() { errs[1] = d.cluster.listAllNamespaces(ctx, "Failovers", &failovers) })
+	wg.Go(func() { errs[0] = d.kubeClient.listAllNamespaces(ctx, "Presences", &presences) })
+	wg.Go(func() { errs[1] = d.kubeClient.listAllNamespaces(ctx, "Failovers", &failovers) })
 	wg.Wait()
 	for _, err := range errs {
 		if errors.As(err, new(apiUnreachableError)) && d.controllerURL == "" {
 			return nil, err
 		}
 		if err != nil {
-			s.Warnings = append(s.Warnings, errorSentence(err))
+			s.Warnings = append(s.Warnings, formatErrorAsSentence(err))
 		}
 	}
 	s.Presences, s.Failovers = presences.Items, failovers.Items
@@ -157,7 +157,7 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 	for _, system := range d.systemNamespaces(s.Presences) {
 		q := d.clonePlugin()
 		q.systemNamespace = system
-		o, err := q.fetchOverview(ctx, d.cluster)
+		o, err := q.fetchOverview(ctx, d.kubeClient)
 		if err != nil {
 			s.Warnings = append(s.Warnings, asSentence("Only part of the state is known: "+err.Error()))
 			if errors.As(err, new(noControllerError)) {
@@ -165,26 +165,26 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 			}
 			continue
 		}
-		s.Overviews = append(s.Overviews, *o)
+		s.ControllerOverviews = append(s.ControllerOverviews, *o)
 		if warning := controllerStalenessWarning(o.Controller, o.Leading || d.controllerURL != "", o.At, s.ReadAt); warning != "" {
 			s.Warnings = append(s.Warnings, warning)
 		}
 	}
 	s.Issues = findIssues(s.Presences, s.Failovers, func(p *v1alpha1.Presence) bool { return slices.Contains(withoutController, d.systemNamespaceOf(p)) })
-	s.AllAlive = s.isAllAlive()
+	s.AllMembersAlive = s.areAllMembersAlive()
 	return s, nil
 }
 
-// isAllAlive reports whether all members are known to be alive now. It requires Ready as well as Healthy,
+// areAllMembersAlive reports whether all members are known to be alive now. It requires Ready as well as Healthy,
 // because the conditions of a Presence that isn't Ready can be stale.
-func (s *clusterSnapshot) isAllAlive() bool {
+func (s *clusterSnapshot) areAllMembersAlive() bool {
 	return len(s.Warnings) == 0 && !slices.ContainsFunc(s.Presences, func(p v1alpha1.Presence) bool {
 		return !meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionReady) || !meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionHealthy)
 	})
 }
 
-// listAllNamespaces lists objects in all namespaces. If that is forbidden, it lists those in the user's
-// namespace, and still returns an error that explains the gap.
+// listAllNamespaces lists objects in all namespaces. If that is forbidden, it lists only the user's
+// namespace, and returns an error saying that the list is incomplete.
 func (c *clusterClient) listAllNamespaces(ctx context.Context, kindName string, into client.ObjectList) error {
 	err := c.List(ctx, into)
 	if !apierrors.IsForbidden(err) {
@@ -211,14 +211,14 @@ func (d *uiHandler) systemNamespaces(presences []v1alpha1.Presence) []string {
 
 // systemNamespaceOf returns the namespace of the installation that watches a Presence.
 func (d *uiHandler) systemNamespaceOf(p *v1alpha1.Presence) string {
-	if d.systemNamespaceSet || d.controllerURL != "" {
+	if d.hasSystemNamespaceFlag || d.controllerURL != "" {
 		return d.systemNamespace
 	}
 	return cmp.Or(v1alpha1.InstallationOf(p), d.systemNamespace)
 }
 
-// fetchOverview returns the members that the leading controller watches. If the leader doesn't answer, it
-// uses another controller.
+// fetchOverview asks the controllers for the state of all servers and nodes. It returns the leader's
+// response, or another controller's if the leader doesn't answer.
 func (p *plugin) fetchOverview(ctx context.Context, c *clusterClient) (*explain.Overview, error) {
 	answers, err := p.queryControllers(ctx, c, explain.OverviewPath, url.Values{})
 	if err != nil {

@@ -24,12 +24,12 @@ import (
 func (w *testEnv) newUIHandler(kubeconfig, server string) *uiHandler {
 	w.t.Helper()
 	p := newPlugin(&bytes.Buffer{}, &bytes.Buffer{})
-	p.kubeFlags.KubeConfig, p.kubeFlags.Namespace, p.kubeFlags.APIServer, p.systemNamespace, p.systemNamespaceSet = &kubeconfig, &w.namespace, &server, w.systemNamespace, true
+	p.kubeFlags.KubeConfig, p.kubeFlags.Namespace, p.kubeFlags.APIServer, p.systemNamespace, p.hasSystemNamespaceFlag = &kubeconfig, &w.namespace, &server, w.systemNamespace, true
 	c, err := p.newClusterClient()
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return &uiHandler{plugin: p, cluster: c, clusterFlags: []string{"--kubeconfig=" + kubeconfig}}
+	return &uiHandler{plugin: p, kubeClient: c, clusterFlags: []string{"--kubeconfig=" + kubeconfig}}
 }
 
 func TestThePageNamesMissingPermissionsAndShowsTheRest(t *testing.T) {
@@ -85,9 +85,9 @@ func TestThePageAdoptsAService(t *testing.T) {
 	w := newAdoptEnv(t)
 	defer w.startFakeControllers(nil)()
 	d, a := w.newUIHandler(w.controlPlane.AdminKubeconfig(), ""), uiAction{"adopt", "service", w.namespace, "web"}
-	d.settleDelay = 0
+	d.changePropagationDelay = 0
 	v, err := d.previewAction(t.Context(), a)
-	if err != nil || !strings.Contains(v.Changes, v1alpha1.AcceptingLabel) {
+	if err != nil || !strings.Contains(v.AdoptionDiff, v1alpha1.AcceptingLabel) {
 		t.Fatalf("%+v, %v", v, err)
 	}
 	w.checkAdopted(false)
@@ -107,7 +107,7 @@ func TestThePageRunsTheCommandThatItShows(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := "kubectl presence " + verb + " servers -n " + w.namespace; !strings.HasPrefix(v.Command, want) || len(v.Consequences) == 0 {
+		if want := "kubectl presence " + verb + " servers -n " + w.namespace; !strings.HasPrefix(v.ShellCommand, want) || len(v.Consequences) == 0 {
 			t.Errorf("%+v, want %s", v, want)
 		}
 		if output := d.postAction(t, a); !strings.Contains(output, `presence/servers `+verb+`d`) || strings.Contains(output, `"error"`) {
@@ -156,7 +156,7 @@ func TestPageReportsHealthOnlyWithRunningController(t *testing.T) {
 			}
 			// The Presences of other tests are in the same cluster.
 			s.Presences = slices.DeleteFunc(s.Presences, func(p v1alpha1.Presence) bool { return p.Namespace != w.namespace })
-			if s.isAllAlive() != tt.alive {
+			if s.areAllMembersAlive() != tt.alive {
 				t.Errorf("%t, want %t: %+v", !tt.alive, tt.alive, s)
 			}
 		})

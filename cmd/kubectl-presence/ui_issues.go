@@ -18,22 +18,22 @@ import (
 
 // Severities of a presenceIssue, the most urgent first.
 const (
-	severityFailed   = "failed"  // clients can't use a server, or a node is dead
-	severitySuspect  = "suspect" // a member isn't alive, but hasn't failed
-	severityInactive = "idle"    // all members are alive, but Rollcall wouldn't act on a failure
+	severityFailed          = "failed"  // clients can't use a server, or a node is dead
+	severitySuspect         = "suspect" // a member isn't alive, but hasn't failed
+	severityFailoverBlocked = "idle"    // all members are alive, but Rollcall wouldn't act on a failure
 )
 
 // presenceIssue is a problem with a Presence, which the web page shows at the top.
 type presenceIssue struct {
-	Severity string `json:"level"`
-	Presence string `json:"presence"` // "namespace/name"
+	Severity     string `json:"level"`
+	PresenceName string `json:"presence"` // "namespace/name"
 	// Problem is what is wrong, RollcallAction is what Rollcall does about it, and NextStep is what the user
 	// should do. NextStep can end in a command.
 	Problem        string `json:"what"`
 	RollcallAction string `json:"does"`
 	NextStep       string `json:"todo"`
-	// Members are the members that aren't alive.
-	Members         []v1alpha1.MemberStatus `json:"members,omitempty"`
+	// NotAliveMembers are the members that aren't alive.
+	NotAliveMembers []v1alpha1.MemberStatus `json:"members,omitempty"`
 	MembersAreNodes bool                    `json:"nodes,omitempty"`
 }
 
@@ -43,9 +43,9 @@ func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, la
 	for i := range presences {
 		p := &presences[i]
 		healthy := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
-		inactive := inactiveIssue(p)
+		inactive := failoverBlockedIssue(p)
 		switch {
-		case healthy != nil && healthy.Status == metav1.ConditionFalse && isAccepted(p):
+		case healthy != nil && healthy.Status == metav1.ConditionFalse && isPresenceAccepted(p):
 			if lacksController(p) {
 				inactive = &presenceIssue{Problem: "There is no controller.", NextStep: checkControllerHint}
 			}
@@ -59,13 +59,13 @@ func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, la
 }
 
 func severityRank(c presenceIssue) int {
-	return slices.Index([]string{severityFailed, severitySuspect, severityInactive}, c.Severity)
+	return slices.Index([]string{severityFailed, severitySuspect, severityFailoverBlocked}, c.Severity)
 }
 
-// inactiveIssue returns an issue that explains why Rollcall wouldn't act on a failure, or nil if Rollcall
-// would act.
-func inactiveIssue(p *v1alpha1.Presence) *presenceIssue {
-	c := &presenceIssue{Severity: severityInactive, Presence: p.Namespace + "/" + p.Name, RollcallAction: "Rollcall wouldn't act on a failure."}
+// failoverBlockedIssue returns an issue if something, such as a pause or the mode Advise, would keep Rollcall
+// from acting on a failure. Otherwise it returns nil.
+func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
+	c := &presenceIssue{Severity: severityFailoverBlocked, PresenceName: p.Namespace + "/" + p.Name, RollcallAction: "Rollcall wouldn't act on a failure."}
 	others := slices.DeleteFunc(slices.Clone(p.Status.Conditions), func(c metav1.Condition) bool {
 		return c.Type == v1alpha1.ConditionHealthy && c.Status == metav1.ConditionFalse
 	})
@@ -97,11 +97,11 @@ func inactiveIssue(p *v1alpha1.Presence) *presenceIssue {
 		}
 	default:
 		i := slices.IndexFunc(others, func(c metav1.Condition) bool { return c.Reason == r })
-		c.Problem, c.NextStep = splitMessage(others[i].Message)
+		c.Problem, c.NextStep = splitProblemAndNextStep(others[i].Message)
 		c.NextStep = cmp.Or(c.NextStep, nextStepByReason[r])
 		switch others[i].Type {
 		case v1alpha1.ConditionHealthy, v1alpha1.ConditionKernelAsked, v1alpha1.ConditionBalanced, v1alpha1.ConditionProbeAccepted:
-			c.RollcallAction = "" // only one feature is affected, and the condition's message names it
+			c.RollcallAction = "" // failover still works; the message names the affected feature
 		}
 	}
 	return c
@@ -128,22 +128,22 @@ var nextStepByReason = map[string]string{
 	v1alpha1.ReasonWarmingUp:     "Wait a few seconds.",
 }
 
-// runningNodeNextSteps holds advice for the user about nodes that are running, but that Rollcall doesn't
+// nodeNextStepByReason holds advice for the user about nodes that are running, but that Rollcall doesn't
 // count as alive. The keys are reasons of the condition Healthy.
-var runningNodeNextSteps = map[string]string{
+var nodeNextStepByReason = map[string]string{
 	v1alpha1.ReasonAgentDown: "Look at the agent's pod: kubectl get pods -A -o wide -l " + rollcallSelector + "," + componentLabel + "=agent",
 	v1alpha1.ReasonIsolated:  "Open port 7946 between the nodes, for UDP and TCP.",
 	v1alpha1.ReasonSilent:    "Check the pod network on the node.",
 }
 
-// instruction matches the part of a condition's message that tells the user what to do. A condition has no
+// nextStepPattern matches the part of a condition's message that tells the user what to do. A condition has no
 // separate field for this, so an instruction is recognized by its first word.
 // TestInstructionsInMessagesAreRecognized finds first words that are missing here.
-var instruction = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Recreate|Remove|Run|Set|To)\b.*)$`)
+var nextStepPattern = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Recreate|Remove|Run|Set|To)\b.*)$`)
 
-// splitMessage splits a condition's message into the problem and the instruction for the user.
-func splitMessage(message string) (problem, nextStep string) {
-	m := instruction.FindStringSubmatchIndex(message)
+// splitProblemAndNextStep splits a condition's message into the problem and the instruction for the user.
+func splitProblemAndNextStep(message string) (problem, nextStep string) {
+	m := nextStepPattern.FindStringSubmatchIndex(message)
 	if m == nil {
 		return message, ""
 	}
@@ -152,7 +152,7 @@ func splitMessage(message string) (problem, nextStep string) {
 
 // unhealthyIssue returns the issue for a Presence that has members that aren't alive.
 func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *presenceIssue, failovers []v1alpha1.Failover) presenceIssue {
-	c := presenceIssue{Severity: severitySuspect, Presence: p.Namespace + "/" + p.Name, Members: p.Status.NotAlive, MembersAreNodes: p.Spec.Nodes != nil}
+	c := presenceIssue{Severity: severitySuspect, PresenceName: p.Namespace + "/" + p.Name, NotAliveMembers: p.Status.NotAlive, MembersAreNodes: p.Spec.Nodes != nil}
 	n := int(p.Status.Counts.Dead)
 	if o := p.Status.Counts.Overloaded; o != nil {
 		n += int(*o)
@@ -164,22 +164,22 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 		c.Severity = severityFailed
 		c.Problem = fmt.Sprintf("%d of %d %ss have failed", n, p.Status.Counts.Members, kind)
 		if n == 1 && len(failedMembers) == 1 {
-			c.Problem = describeMember(kind, failedMembers[0])
+			c.Problem = describeMemberState(kind, failedMembers[0])
 		}
 	case healthy.Reason == v1alpha1.ReasonNoEndpoints, healthy.Reason == v1alpha1.ReasonOrphaned:
 		c.Severity = severityFailed
-		c.Problem, c.NextStep = splitMessage(healthy.Message)
-	case len(c.Members) == 1:
-		c.Problem = describeMember(kind, c.Members[0])
+		c.Problem, c.NextStep = splitProblemAndNextStep(healthy.Message)
+	case len(c.NotAliveMembers) == 1:
+		c.Problem = describeMemberState(kind, c.NotAliveMembers[0])
 	default:
 		c.Problem = fmt.Sprintf("%d of %d %ss aren't alive", p.Status.Counts.Members-p.Status.Counts.Alive, p.Status.Counts.Members, kind)
 	}
 	if fo := activeNodeFailover(p, failovers); fo != nil {
-		c.describeNodeFailover(p, fo)
-	} else if nextStep, ok := runningNodeNextSteps[healthy.Reason]; ok {
+		c.fillFromNodeFailover(p, fo)
+	} else if nextStep, ok := nodeNextStepByReason[healthy.Reason]; ok {
 		c.RollcallAction, c.NextStep = "Nothing. Rollcall acts only on nodes that are dead, frozen or cut off.", nextStep
 	} else {
-		c.describeResponse(p, failedMembers, inactive, failovers)
+		c.setActionAndNextStep(p, failedMembers, inactive, failovers)
 	}
 	return c
 }
@@ -195,15 +195,15 @@ func activeNodeFailover(p *v1alpha1.Presence, failovers []v1alpha1.Failover) *v1
 	return nil
 }
 
-// describeNodeFailover fills in the issue from the Failover of a node.
-func (c *presenceIssue) describeNodeFailover(p *v1alpha1.Presence, fo *v1alpha1.Failover) {
+// fillFromNodeFailover sets the issue's severity and texts from the Failover that handles a failed node.
+func (c *presenceIssue) fillFromNodeFailover(p *v1alpha1.Presence, fo *v1alpha1.Failover) {
 	c.Severity = severityFailed
-	if len(c.Members) == 1 {
+	if len(c.NotAliveMembers) == 1 {
 		cause, _, _ := strings.Cut(fo.Spec.Evidence, ":")
 		c.Problem = strings.Replace(cause, "The node", "Node "+fo.Spec.Server, 1)
 	}
 	if processing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); processing != nil {
-		c.RollcallAction, c.NextStep = splitMessage(processing.Message)
+		c.RollcallAction, c.NextStep = splitProblemAndNextStep(processing.Message)
 	}
 	if p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint {
 		c.RollcallAction += " " + describeTaintPolicy(p)
@@ -215,8 +215,8 @@ func describeTaintPolicy(p *v1alpha1.Presence) string {
 	return fmt.Sprintf("Rollcall taints a node that stays dead for %v. Kubernetes then replaces its pods.", p.Spec.Nodes.OnDead.TaintAfter())
 }
 
-// describeMember returns the state of one member as a sentence, such as "Server web-1 may have failed".
-func describeMember(kind string, m v1alpha1.MemberStatus) string {
+// describeMemberState returns the state of one member as a sentence, such as "ServerName web-1 may have failed".
+func describeMemberState(kind string, m v1alpha1.MemberStatus) string {
 	predicate := "is " + strings.ToLower(m.State)
 	switch verdict.State(m.State) {
 	case verdict.Overloaded:
@@ -229,15 +229,16 @@ func describeMember(kind string, m v1alpha1.MemberStatus) string {
 	return fmt.Sprintf("%s %s %s", capitalize(kind), m.Name, predicate)
 }
 
-// describeResponse sets RollcallAction and NextStep for the members that have failed.
-func (c *presenceIssue) describeResponse(p *v1alpha1.Presence, failedMembers []v1alpha1.MemberStatus, inactive *presenceIssue, failovers []v1alpha1.Failover) {
+// setActionAndNextStep fills in what Rollcall does about the failed servers or nodes, and what the user
+// should do next.
+func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers []v1alpha1.MemberStatus, inactive *presenceIssue, failovers []v1alpha1.Failover) {
 	moving, moved := 0, 0
 	for i := range failovers {
 		fo := &failovers[i]
 		failed := slices.IndexFunc(failedMembers, func(m v1alpha1.MemberStatus) bool { return m.Name == fo.Spec.Server })
 		switch {
 		case fo.Namespace != p.Namespace || fo.Spec.Presence != p.Name || failed < 0:
-		case isInProgress(fo):
+		case isFailoverInProgress(fo):
 			moving++
 		case meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded) && !fo.CreationTimestamp.Time.Before(failedMembers[failed].Since.Truncate(time.Second)):
 			moved++

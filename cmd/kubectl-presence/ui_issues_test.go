@@ -50,11 +50,11 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 		wantProblem, wantAction, wantNextStep string // substrings of the texts
 	}{
 		{"everything is healthy", v1alpha1.ModeAutomatic, healthy, nil, false, "", "", "", ""},
-		{"the mode is Advise", v1alpha1.ModeAdvise, healthy, nil, false, severityInactive, "Advise", "would only say", "kubectl edit presence web -n shop"},
-		{"a Service doesn't select the label", v1alpha1.ModeAutomatic, append(healthy[:3:3], stuck), nil, false, severityInactive, "doesn't select the label.", "wouldn't act", adopt},
+		{"the mode is Advise", v1alpha1.ModeAdvise, healthy, nil, false, severityFailoverBlocked, "Advise", "would only say", "kubectl edit presence web -n shop"},
+		{"a Service doesn't select the label", v1alpha1.ModeAutomatic, append(healthy[:3:3], stuck), nil, false, severityFailoverBlocked, "doesn't select the label.", "wouldn't act", adopt},
 		{"connections can't be rebalanced", v1alpha1.ModeAutomatic, append(healthy[:3:3], newCondition(v1alpha1.ConditionBalanced, metav1.ConditionFalse, v1alpha1.ReasonSessionAffinity, "Service shop/web sends clients back. To have connections rebalanced, remove its sessionAffinity.")), nil, false,
-			severityInactive, "sends clients back.", "", "To have connections rebalanced"},
-		{"no controller has seen it", v1alpha1.ModeAutomatic, nil, nil, false, severityInactive, "doesn't watch", "", "kubectl get pods"},
+			severityFailoverBlocked, "sends clients back.", "", "To have connections rebalanced"},
+		{"no controller has seen it", v1alpha1.ModeAutomatic, nil, nil, false, severityFailoverBlocked, "doesn't watch", "", "kubectl get pods"},
 		{"clients move", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""), 3, 4), false, severityFailed,
 			"Server web-1 doesn't answer in time", "is moving its clients", ""},
 		{"clients have moved", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, ""), 7, 0), false, severityFailed,
@@ -153,7 +153,7 @@ func TestInstructionsInMessagesAreRecognized(t *testing.T) {
 			}
 			for _, m := range sentence.FindAllStringSubmatchIndex(message, -1) {
 				switch first := message[m[2]:m[3]]; {
-				case instruction.MatchString(first):
+				case nextStepPattern.MatchString(first):
 					instructions++
 				case !slices.Contains(facts, first):
 					t.Errorf("%s: if %q says what to do, add %s to instruction, and otherwise to facts", positions.Position(text.Pos()), message[m[2]:], first)

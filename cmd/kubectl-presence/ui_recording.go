@@ -39,15 +39,15 @@ func (h *recordingCache) get(ctx context.Context, now time.Time) (*replay.Record
 
 // latencySeries are the latencies of one server over time, as each observer measured them.
 type latencySeries struct {
-	Began time.Time `json:"began"`
-	Ended time.Time `json:"ended"`
+	StartedAt time.Time `json:"began"`
+	EndedAt   time.Time `json:"ended"`
 	// SamplesByObserver has pairs of Unix time and latency, both in milliseconds. The latency is 0 while the
 	// server doesn't answer.
 	SamplesByObserver map[string][][2]float64 `json:"observers"`
 }
 
 func serverLatencies(s *replay.Timeline, server string) latencySeries {
-	a := latencySeries{Began: s.StartedAt, Ended: s.EndedAt, SamplesByObserver: map[string][][2]float64{}}
+	a := latencySeries{StartedAt: s.StartedAt, EndedAt: s.EndedAt, SamplesByObserver: map[string][][2]float64{}}
 	for i := range s.Entries {
 		m := &s.Entries[i]
 		for _, r := range m.Reports {
@@ -56,7 +56,7 @@ func serverLatencies(s *replay.Timeline, server string) latencySeries {
 			case wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 				latencyMillis = 0
 			default:
-				if latencyMillis == 0 { // the report has no latency
+				if latencyMillis == 0 { // skip a report without a measured latency
 					continue
 				}
 			}

@@ -17,7 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-func (p *plugin) whoCommand() *cobra.Command {
+func (p *plugin) findClientCommand() *cobra.Command {
 	var o outputOptions
 	var presence string
 	cmd := &cobra.Command{
@@ -54,7 +54,7 @@ namespace) or at --controller. Only the client's server knows whether a heartbea
 
 func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explain.Sessions, error) {
 	if !wire.ValidClientID(id) {
-		return nil, fmt.Errorf("%q can't be a client ID: it is empty, too long, or has characters that client IDs can't have", truncate(id))
+		return nil, fmt.Errorf("%q can't be a client ID: it is empty, too long, or has characters that client IDs can't have", truncateForError(id))
 	}
 	c, err := p.newClusterClient()
 	if err != nil {
@@ -71,7 +71,7 @@ func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explai
 		query.Set("presence", presence)
 		var object v1alpha1.Presence
 		namespace, name, _ := strings.Cut(presence, "/")
-		if p.controllerURL == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &object) == nil { // if Get fails, ask the default installation, whose error is more helpful
+		if p.controllerURL == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &object) == nil { // if Get fails, query the default installation: it gives a clearer error
 			p.useInstallationOf(&object)
 		}
 	}
@@ -88,13 +88,13 @@ func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explai
 		if presence != "" {
 			scope = "Presence " + presence
 		}
-		return nil, commandErrorf("%s has no client %s. Check the ID. Clients that have been offline for longer than clients.retention are forgotten", scope, escapeLine(id))
+		return nil, commandErrorf("%s has no client %s. Check the ID. Clients that have been offline for longer than clients.retention are forgotten", scope, escapeToSingleLine(id))
 	}
 	return &s, nil
 }
 
-// formatSessions returns the sessions of a client as text. If several devices use its ID and disconnect each
-// other, it also names their addresses.
+// formatSessions formats the sessions of a client as a table. If several devices share the client ID and keep
+// disconnecting each other, it also lists the addresses of those devices.
 func formatSessions(all *explain.Sessions, now time.Time) string {
 	rows := [][]string{{"PRESENCE", "STATE", "SERVER", "SERVER IS", "FOR", "LAST SEEN", "BEATS EVERY"}}
 	for _, s := range all.Sessions {
@@ -118,8 +118,8 @@ func formatSessions(all *explain.Sessions, now time.Time) string {
 	return text
 }
 
-// truncate shortens a text to 64 characters for an error message.
-func truncate(s string) string {
+// truncateForError shortens a text to 64 characters for an error message.
+func truncateForError(s string) string {
 	if r := []rune(s); len(r) > 64 {
 		return string(r[:64]) + "…"
 	}

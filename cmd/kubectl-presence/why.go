@@ -20,7 +20,7 @@ import (
 // maxFinishedFailovers limits how many finished Failovers a report lists.
 const maxFinishedFailovers = 3
 
-func (p *plugin) whyCommand() *cobra.Command {
+func (p *plugin) explainServerCommand() *cobra.Command {
 	var o outputOptions
 	cmd := &cobra.Command{
 		Use:   "why SERVER",
@@ -53,41 +53,43 @@ what the Kubernetes API says.`,
 
 // serverReport is the output of kubectl presence why.
 type serverReport struct {
-	// Server is "namespace/pod", Presence is "namespace/name", and Mode is servers.failover.mode.
-	Server   string `json:"server"`
-	Presence string `json:"presence,omitempty"`
-	Mode     string `json:"mode,omitempty"`
-	// Status is the server's state according to the status of its Presence. It is nil if that couldn't be
+	// ServerName and PresenceName have the form "namespace/name". FailoverMode is the Presence's
+	// spec.servers.failover.mode.
+	ServerName   string `json:"server"`
+	PresenceName string `json:"presence,omitempty"`
+	FailoverMode string `json:"mode,omitempty"`
+	// StateFromPresence is the server's state according to the status of its Presence. It is nil if that couldn't be
 	// read.
-	Status *statusVerdict `json:"status,omitempty"`
-	// Frozen is the reason why failover is stopped. If it is nil and FrozenKnown is true, failover isn't
-	// stopped.
-	Frozen      *explain.Frozen `json:"frozen,omitempty"`
-	FrozenKnown bool            `json:"frozenKnown"`
-	// DivertBlocked is set if Rollcall can't move clients off this server. It comes from the condition
-	// Diverted.
-	DivertBlocked *conditionSummary `json:"stuck,omitempty"`
-	// Unbalanced is set if servers.rebalance is on and a server has more than its share of connections. It
+	StateFromPresence *reportedServerState `json:"status,omitempty"`
+	// FailoverFreeze explains why failover is currently stopped. It is nil if failover isn't stopped, or if
+	// IsFreezeStateKnown is false.
+	FailoverFreeze     *explain.Frozen `json:"frozen,omitempty"`
+	IsFreezeStateKnown bool            `json:"frozenKnown"`
+	// DivertBlockedReason explains why Rollcall can't take this server out of its Services, and so can't move
+	// its clients. It is copied from the Presence's Diverted condition.
+	DivertBlockedReason *conditionSummary `json:"stuck,omitempty"`
+	// UnbalancedReason is set if servers.rebalance is on and a server has more than its share of connections. It
 	// comes from the condition Balanced, and includes what Rollcall does about the imbalance.
-	Unbalanced *conditionSummary `json:"unbalanced,omitempty"`
+	UnbalancedReason *conditionSummary `json:"unbalanced,omitempty"`
 	// PausedObjects lists the objects with the annotation rollcall.dev/paused.
 	PausedObjects []string `json:"exempt,omitempty"`
-	// Pod is nil if the pod doesn't exist or couldn't be read.
+	// Pod is the state of the server's pod. It is nil if the pod doesn't exist or couldn't be read.
 	Pod *podState `json:"pod,omitempty"`
-	// Judgement is a controller's response. If it is nil, ControllerError has the reason.
-	Judgement         *explain.Judgement `json:"judgement,omitempty"`
-	ControllerError   string             `json:"unasked,omitempty"`
-	hasControllerFlag bool               // --controller is set, so the response may not be the leader's
-	// NoController is true if no controller pod exists.
-	NoController bool `json:"unled,omitempty"`
+	// ControllerJudgement is the server's state and the evidence for it, as a controller reports them. If it
+	// is nil, ControllerError says why.
+	ControllerJudgement *explain.Judgement `json:"judgement,omitempty"`
+	ControllerError     string             `json:"unasked,omitempty"`
+	hasControllerFlag   bool               // --controller is set, so the response may not be the leader's
+	// NoControllerFound is true if no controller pod exists.
+	NoControllerFound bool `json:"unled,omitempty"`
 	// APIError is the reason why the Kubernetes API couldn't be read. It is empty on success.
 	APIError  string              `json:"unread,omitempty"`
 	Failovers []v1alpha1.Failover `json:"failovers"`
 }
 
-type statusVerdict struct {
+type reportedServerState struct {
 	State string `json:"state"`
-	// Since is zero if the status doesn't say when the state began.
+	// Since is when the server entered the state. It is zero if that isn't known.
 	Since   time.Time `json:"since,omitzero"`
 	Message string    `json:"message"`
 	// StaleReason explains why the status may be out of date. It is empty if the status is current.
@@ -100,15 +102,17 @@ type conditionSummary struct {
 }
 
 type podState struct {
-	AcceptingLabel string `json:"accepting,omitempty"`
-	// ReadinessGate is the status of the pod condition rollcall.dev/accepting. Empty: the pod doesn't have
-	// it.
-	ReadinessGate corev1.ConditionStatus `json:"gate,omitempty"`
-	Terminating   bool                   `json:"terminating,omitempty"`
-	// RemovedFromServices are the Services that Rollcall has taken the pod out of, in their EndpointSlices.
+	AcceptingLabelValue string `json:"accepting,omitempty"`
+	// ReadinessGateStatus is the status of the pod condition rollcall.dev/accepting. It is empty if the pod
+	// doesn't have that condition.
+	ReadinessGateStatus corev1.ConditionStatus `json:"gate,omitempty"`
+	Terminating         bool                   `json:"terminating,omitempty"`
+	// RemovedFromServices lists the Services in whose EndpointSlices Rollcall has marked the pod as not
+	// ready.
 	RemovedFromServices []string `json:"outOf,omitempty"`
-	// DrainFailover is the name of the Failover of a drain that took the pod out of service.
-	DrainFailover string `json:"drained,omitempty"`
+	// DrainFailoverName is the name of the Failover that has drained the pod and still keeps it out of
+	// service.
+	DrainFailoverName string `json:"drained,omitempty"`
 }
 
 func (p *plugin) explainServer(ctx context.Context, arg string) (*serverReport, error) {
@@ -123,47 +127,47 @@ func (p *plugin) explainServer(ctx context.Context, arg string) (*serverReport, 
 	return p.buildServerReport(ctx, c, key)
 }
 
-// buildServerReport collects the report for a server. It switches the plugin to the installation that watches
-// the server.
+// buildServerReport collects the data that kubectl presence why prints for a server. As a side effect, it
+// points the plugin at the Rollcall installation that watches the server.
 func (p *plugin) buildServerReport(ctx context.Context, c *clusterClient, key client.ObjectKey) (*serverReport, error) {
-	r := &serverReport{Server: key.String(), hasControllerFlag: p.controllerURL != ""}
+	r := &serverReport{ServerName: key.String(), hasControllerFlag: p.controllerURL != ""}
 	s, apiErr := c.readServerObjects(ctx, key)
 	if apiErr != nil {
 		r.APIError = apiErr.Error()
 		if p.controllerURL == "" {
 			return nil, fmt.Errorf("%w. To ask a controller without it, set --controller", apiErr)
 		}
-	} else if presence := r.fillFromObjects(s); presence != nil {
+	} else if presence := r.fillFromKubeObjects(s); presence != nil {
 		p.useInstallationOf(presence)
 	} else {
 		return nil, c.unknownServerError(ctx, s)
 	}
-	j, err := p.fetchJudgement(ctx, c, key)
+	j, err := p.fetchServerJudgement(ctx, c, key)
 	if err != nil {
 		if apiErr != nil {
 			return nil, commandErrorf("neither the Kubernetes API nor a controller answers: %s. %w", apiErr, err)
 		}
-		r.ControllerError, r.NoController = err.Error(), errors.As(err, new(noControllerError))
+		r.ControllerError, r.NoControllerFound = err.Error(), errors.As(err, new(noControllerError))
 		return r, nil
 	}
-	r.Judgement, r.Presence, r.Mode, r.Frozen, r.FrozenKnown = j, j.Presence, j.Mode, j.Frozen, true
+	r.ControllerJudgement, r.PresenceName, r.FailoverMode, r.FailoverFreeze, r.IsFreezeStateKnown = j, j.Presence, j.Mode, j.Frozen, true
 	return r, nil
 }
 
-// fillFromObjects fills in the parts of the report that come from the Kubernetes API. It returns the Presence
+// fillFromKubeObjects fills in the parts of the report that come from the Kubernetes API. It returns the Presence
 // of the server, or nil.
-func (r *serverReport) fillFromObjects(s *serverObjects) *v1alpha1.Presence {
+func (r *serverReport) fillFromKubeObjects(s *serverKubeObjects) *v1alpha1.Presence {
 	r.Failovers = slices.Clip(recentFailovers(slices.Clone(s.failovers)))
 	pod := &corev1.Pod{}
 	var presence *v1alpha1.Presence
 	if s.pod != nil {
 		pod, presence = s.pod, presenceForPod(s.presences, s.pod)
-		r.Pod = &podState{AcceptingLabel: pod.Labels[v1alpha1.AcceptingLabel], ReadinessGate: v1alpha1.GateOf(pod), RemovedFromServices: s.removedFromServices, Terminating: pod.DeletionTimestamp != nil}
+		r.Pod = &podState{AcceptingLabelValue: pod.Labels[v1alpha1.AcceptingLabel], ReadinessGateStatus: v1alpha1.GateOf(pod), RemovedFromServices: s.removedFromServices, Terminating: pod.DeletionTimestamp != nil}
 		if _, ok := pod.Annotations[v1alpha1.PausedAnnotation]; ok {
 			r.PausedObjects = append(r.PausedObjects, "pod/"+pod.Name)
 		}
-		if fo := activeDrain(s); fo != nil {
-			r.Pod.DrainFailover = fo.Name
+		if fo := activeDrainFailover(s); fo != nil {
+			r.Pod.DrainFailoverName = fo.Name
 		}
 	}
 	for i := range s.presences { // the status of a Presence can still list a deleted pod
@@ -174,31 +178,31 @@ func (r *serverReport) fillFromObjects(s *serverObjects) *v1alpha1.Presence {
 	if presence == nil {
 		return nil
 	}
-	r.Presence, r.Mode = presence.Namespace+"/"+presence.Name, string(presence.Spec.Servers.Failover.Mode)
-	r.Status = verdictFromStatus(presence, s.Name)
+	r.PresenceName, r.FailoverMode = presence.Namespace+"/"+presence.Name, string(presence.Spec.Servers.Failover.Mode)
+	r.StateFromPresence = serverStateFromPresence(presence, s.Name)
 	if _, ok := presence.Annotations[v1alpha1.PausedAnnotation]; ok {
 		r.PausedObjects = append(r.PausedObjects, "presence/"+presence.Name)
 	}
 	if c := blockingDivertCondition(presence, pod); c != nil && s.pod != nil {
-		r.DivertBlocked = &conditionSummary{Reason: c.Reason, Message: c.Message}
+		r.DivertBlockedReason = &conditionSummary{Reason: c.Reason, Message: c.Message}
 	}
 	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionBalanced); c != nil && c.Status == metav1.ConditionFalse {
-		r.Unbalanced = &conditionSummary{Reason: c.Reason, Message: c.Message}
+		r.UnbalancedReason = &conditionSummary{Reason: c.Reason, Message: c.Message}
 	}
 	f := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionFrozen)
-	r.FrozenKnown = f != nil
+	r.IsFreezeStateKnown = f != nil
 	if f != nil && f.Status == metav1.ConditionTrue {
-		r.Frozen = &explain.Frozen{Reason: f.Reason, Message: f.Message, Since: f.LastTransitionTime.Time}
+		r.FailoverFreeze = &explain.Frozen{Reason: f.Reason, Message: f.Message, Since: f.LastTransitionTime.Time}
 	}
 	return presence
 }
 
-// recentFailovers keeps the Failovers in progress and the newest maxFinishedFailovers finished ones. The list
-// must start with the newest.
+// recentFailovers returns all Failovers in progress, plus at most maxFinishedFailovers finished ones. The
+// input must be sorted from newest to oldest.
 func recentFailovers(all []v1alpha1.Failover) []v1alpha1.Failover {
 	finished := 0
 	return slices.DeleteFunc(all, func(fo v1alpha1.Failover) bool {
-		if isInProgress(&fo) {
+		if isFailoverInProgress(&fo) {
 			return false
 		}
 		finished++
@@ -215,9 +219,9 @@ func findNotAliveMember(presence *v1alpha1.Presence, pod string) *v1alpha1.Membe
 	return nil
 }
 
-// verdictFromStatus returns the state of a server according to the status of its Presence.
-func verdictFromStatus(presence *v1alpha1.Presence, pod string) *statusVerdict {
-	s := statusVerdict{State: "Alive", Message: "The Presence doesn't list it among the servers that aren't alive"}
+// serverStateFromPresence returns the state of a server according to the status of its Presence.
+func serverStateFromPresence(presence *v1alpha1.Presence, pod string) *reportedServerState {
+	s := reportedServerState{State: "Alive", Message: "The Presence doesn't list it among the servers that aren't alive"}
 	conditions := presence.Status.Conditions
 	ready := meta.FindStatusCondition(conditions, v1alpha1.ConditionReady)
 	acceptedCond := meta.FindStatusCondition(conditions, v1alpha1.ConditionAccepted)
@@ -228,9 +232,9 @@ func verdictFromStatus(presence *v1alpha1.Presence, pod string) *statusVerdict {
 	}
 	switch {
 	case acceptedCond != nil && acceptedCond.Status == metav1.ConditionFalse:
-		s = statusVerdict{State: "Unknown", Message: "Rollcall doesn't apply Presence " + presence.Name + " (" + acceptedCond.Reason + "): " + acceptedCond.Message}
+		s = reportedServerState{State: "Unknown", Message: "Rollcall doesn't apply Presence " + presence.Name + " (" + acceptedCond.Reason + "): " + acceptedCond.Message}
 	case ready == nil:
-		s = statusVerdict{State: "Unknown", Message: "Presence " + presence.Name + " has no status yet. A controller writes it within seconds, if one runs"}
+		s = reportedServerState{State: "Unknown", Message: "Presence " + presence.Name + " has no status yet. A controller writes it within seconds, if one runs"}
 	case ready.Status != metav1.ConditionTrue:
 		s.StaleReason = "This is the last known state. The controller can't tell the current one (" + ready.Reason + "): " + ready.Message
 	}

@@ -16,17 +16,17 @@ const sectionIndent = "  "
 
 func (r *serverReport) formatText(now time.Time) string {
 	var b strings.Builder
-	if j := r.Judgement; j != nil {
+	if j := r.ControllerJudgement; j != nil {
 		writeHeadline(&b, j.Server, j.State, formatAge(j.Since, j.At), j.Message)
 	} else {
-		writeHeadline(&b, r.Server, r.Status.State, formatAge(r.Status.Since, now), r.Status.Message)
+		writeHeadline(&b, r.ServerName, r.StateFromPresence.State, formatAge(r.StateFromPresence.Since, now), r.StateFromPresence.Message)
 	}
 	if s := r.stalenessWarning(now); s != "" {
 		fmt.Fprintln(&b, s)
 	}
 	writeHeading(&b, "Evidence")
-	if r.Judgement != nil {
-		writeEvidence(&b, r.Judgement)
+	if r.ControllerJudgement != nil {
+		writeEvidence(&b, r.ControllerJudgement)
 	} else {
 		fmt.Fprintln(&b, sectionIndent+"Not available. "+asSentence(capitalize(r.ControllerError)))
 		fmt.Fprintln(&b, sectionIndent+"This report uses the Kubernetes API only. If no controller runs, it is as old as the last status change.")
@@ -37,7 +37,7 @@ func (r *serverReport) formatText(now time.Time) string {
 	}
 	if len(r.Failovers) > 0 {
 		writeHeading(&b, "Failovers of its clients")
-		rows := [][]string{failoverHeader}
+		rows := [][]string{failoverTableHeader}
 		for i := range r.Failovers {
 			rows = append(rows, failoverRow(&r.Failovers[i], now))
 		}
@@ -49,15 +49,15 @@ func (r *serverReport) formatText(now time.Time) string {
 func writeHeading(b *strings.Builder, s string) { fmt.Fprintf(b, "\n%s:\n", s) }
 
 func writeHeadline(b *strings.Builder, server, state, since, message string) {
-	fmt.Fprintf(b, "Server %s is %s", escapeLine(server), escapeLine(state))
+	fmt.Fprintf(b, "Server %s is %s", escapeToSingleLine(server), escapeToSingleLine(state))
 	if since != "" {
 		fmt.Fprintf(b, ", for %s", since)
 	}
 	fmt.Fprintf(b, ".\n%s\n", asSentence(message))
 }
 
-// writeEvidence prints what a controller knows about a server, and what would change the state. The times are those of
-// the controller's clock.
+// writeEvidence prints the evidence that a controller has about a server, and which events would change the
+// server's state. Ages are computed with the controller's clock.
 func writeEvidence(b *strings.Builder, j *explain.Judgement) {
 	e := j.Evidence
 	if len(e.Observers) > 0 {
@@ -94,26 +94,26 @@ func writeEvidence(b *strings.Builder, j *explain.Judgement) {
 	if len(j.Changes) > 0 {
 		writeHeading(b, "What would change it")
 		for _, s := range j.Changes {
-			fmt.Fprintln(b, sectionIndent+escapeLine(s))
+			fmt.Fprintln(b, sectionIndent+escapeToSingleLine(s))
 		}
 	}
 }
 
 // stalenessWarning returns why the reported state may be out of date, or "" if it is current.
 func (r *serverReport) stalenessWarning(now time.Time) string {
-	if j := r.Judgement; j != nil {
+	if j := r.ControllerJudgement; j != nil {
 		return controllerStalenessWarning(j.Controller, j.Leading || r.hasControllerFlag, j.At, now)
 	}
-	return asSentence(r.Status.StaleReason)
+	return asSentence(r.StateFromPresence.StaleReason)
 }
 
 // controllerStalenessWarning returns why a controller's response may be out of date, or "" if it is current.
 func controllerStalenessWarning(controller string, isLeader bool, at, now time.Time) string {
 	switch {
 	case !isLeader:
-		return fmt.Sprintf("This comes from controller %s, which isn't the leader. The leader didn't answer.", escapeLine(controller))
+		return fmt.Sprintf("This comes from controller %s, which isn't the leader. The leader didn't answer.", escapeToSingleLine(controller))
 	case now.Sub(at) > 10*time.Second:
-		return fmt.Sprintf("Controller %s determined this %s ago. It may hang, or your clock and its clock differ.", escapeLine(controller), formatAge(at, now))
+		return fmt.Sprintf("Controller %s determined this %s ago. It may hang, or your clock and its clock differ.", escapeToSingleLine(controller), formatAge(at, now))
 	}
 	return ""
 }
@@ -122,37 +122,37 @@ func controllerStalenessWarning(controller string, isLeader bool, at, now time.T
 // acting.
 func (r *serverReport) describeActions(now time.Time) []string {
 	at := now
-	if r.Judgement != nil {
-		at = r.Judgement.At
+	if r.ControllerJudgement != nil {
+		at = r.ControllerJudgement.At
 	}
-	sentences := []string{r.describePolicy()}
-	if f := r.Frozen; f != nil {
+	sentences := []string{r.describeFailoverPolicy()}
+	if f := r.FailoverFreeze; f != nil {
 		since := ""
 		if s := formatAge(f.Since, at); s != "" {
 			since = ", for " + s
 		}
 		sentences = append(sentences, asSentence(fmt.Sprintf("Failover is stopped (%s%s): %s", f.Reason, since, f.Message)))
-	} else if !r.FrozenKnown && r.Judgement == nil && !r.NoController {
+	} else if !r.IsFreezeStateKnown && r.ControllerJudgement == nil && !r.NoControllerFound {
 		sentences = append(sentences, "Whether failover is stopped is unknown.")
 	}
-	if r.DivertBlocked != nil {
-		sentences = append(sentences, asSentence(fmt.Sprintf("Rollcall can't move clients off this server (%s): %s", r.DivertBlocked.Reason, trimDivertPrefix(r.DivertBlocked.Message))))
+	if r.DivertBlockedReason != nil {
+		sentences = append(sentences, asSentence(fmt.Sprintf("Rollcall can't move clients off this server (%s): %s", r.DivertBlockedReason.Reason, trimDivertedMessagePrefix(r.DivertBlockedReason.Message))))
 	}
-	if r.Unbalanced != nil {
-		sentences = append(sentences, asSentence(fmt.Sprintf("The connections aren't balanced (%s): %s", r.Unbalanced.Reason, r.Unbalanced.Message)))
+	if r.UnbalancedReason != nil {
+		sentences = append(sentences, asSentence(fmt.Sprintf("The connections aren't balanced (%s): %s", r.UnbalancedReason.Reason, r.UnbalancedReason.Message)))
 	}
-	namespace, _, _ := strings.Cut(r.Server, "/")
+	namespace, _, _ := strings.Cut(r.ServerName, "/")
 	for _, object := range r.PausedObjects {
 		sentences = append(sentences, fmt.Sprintf("%s is paused. To resume: kubectl presence resume %s -n %s", object, strings.TrimPrefix(object, "presence/"), namespace))
 	}
-	if j := r.Judgement; j != nil && j.Exempt != "" && (j.Exempt != "Paused" || len(r.PausedObjects) == 0) {
+	if j := r.ControllerJudgement; j != nil && j.Exempt != "" && (j.Exempt != "Paused" || len(r.PausedObjects) == 0) {
 		sentences = append(sentences, fmt.Sprintf("The server is %s. Rollcall takes no action on such servers.", strings.ToLower(j.Exempt)))
 	}
 	moving := false
 	for i := range r.Failovers {
-		if fo := &r.Failovers[i]; isInProgress(fo) {
+		if fo := &r.Failovers[i]; isFailoverInProgress(fo) {
 			moving = true
-			sentences = append(sentences, describeProgress(fo))
+			sentences = append(sentences, describeFailoverProgress(fo))
 		}
 	}
 	switch {
@@ -167,14 +167,14 @@ func (r *serverReport) describeActions(now time.Time) []string {
 	return sentences
 }
 
-// describePolicy returns a sentence about what Rollcall does if the server fails.
-func (r *serverReport) describePolicy() string {
-	namespace, presence, _ := strings.Cut(r.Presence, "/")
-	stopped := r.Frozen != nil || r.DivertBlocked != nil || len(r.PausedObjects) > 0 || r.Judgement != nil && r.Judgement.Exempt != ""
-	switch v1alpha1.FailoverMode(r.Mode) {
+// describeFailoverPolicy returns a sentence about what Rollcall does if the server fails.
+func (r *serverReport) describeFailoverPolicy() string {
+	namespace, presence, _ := strings.Cut(r.PresenceName, "/")
+	stopped := r.FailoverFreeze != nil || r.DivertBlockedReason != nil || len(r.PausedObjects) > 0 || r.ControllerJudgement != nil && r.ControllerJudgement.Exempt != ""
+	switch v1alpha1.FailoverMode(r.FailoverMode) {
 	case v1alpha1.ModeAutomatic:
 		switch {
-		case r.NoController:
+		case r.NoControllerFound:
 			return fmt.Sprintf("Presence %s has the mode Automatic, but the plugin found no controller. If none runs, Rollcall moves no clients.", presence)
 		case stopped:
 			return fmt.Sprintf("Rollcall starts no failover of this server now, although Presence %s has the mode Automatic. The reason follows.", presence)
@@ -199,26 +199,26 @@ func (r *serverReport) describeOutOfService() string {
 		return "Its pod is gone."
 	case r.Pod.Terminating:
 		return "Its pod is being deleted."
-	case r.Pod.AcceptingLabel == "false":
+	case r.Pod.AcceptingLabelValue == "false":
 		out += "label " + v1alpha1.AcceptingLabel + " is false."
-	case r.Pod.ReadinessGate == corev1.ConditionFalse:
+	case r.Pod.ReadinessGateStatus == corev1.ConditionFalse:
 		out += "condition " + v1alpha1.AcceptingGate + " is False, so it isn't Ready."
 	case len(r.Pod.RemovedFromServices) > 0:
 		out += "endpoints aren't ready in the EndpointSlices of " + strings.Join(r.Pod.RemovedFromServices, ", ") + "."
 	default:
 		return ""
 	}
-	if r.Pod.DrainFailover != "" {
-		namespace, _, _ := strings.Cut(r.Server, "/")
-		out += fmt.Sprintf(" To put it back: kubectl delete failover %s -n %s", r.Pod.DrainFailover, namespace)
+	if r.Pod.DrainFailoverName != "" {
+		namespace, _, _ := strings.Cut(r.ServerName, "/")
+		out += fmt.Sprintf(" To put it back: kubectl delete failover %s -n %s", r.Pod.DrainFailoverName, namespace)
 	}
 	return out
 }
 
-// describeProgress returns a sentence about the progress of a running Failover.
-func describeProgress(fo *v1alpha1.Failover) string {
+// describeFailoverProgress returns a sentence about the progress of a running Failover.
+func describeFailoverProgress(fo *v1alpha1.Failover) string {
 	switch {
-	case failoverState(fo) == v1alpha1.ReasonMoving && mayBeUncounted(fo):
+	case failoverState(fo) == v1alpha1.ReasonMoving && clientCountsMayBeUnknown(fo):
 		return fmt.Sprintf("Failover %s is moving its clients. Nobody has counted them yet.", fo.Name)
 	case failoverState(fo) == v1alpha1.ReasonMoving:
 		return fmt.Sprintf("Failover %s is moving its clients: %d have moved, %d are left.", fo.Name, fo.Status.Moved, fo.Status.Pending)

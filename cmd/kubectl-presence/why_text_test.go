@@ -113,54 +113,54 @@ func TestWhyReportsMatchGoldenFiles(t *testing.T) {
 
 	for name, r := range map[string]serverReport{
 		"overloaded": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{AcceptingLabel: "false"},
-			Judgement: hungJudgement(), Failovers: []v1alpha1.Failover{moving, earlier},
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
+			ControllerJudgement: hungJudgement(), Failovers: []v1alpha1.Failover{moving, earlier},
 		},
 		"out-of-its-endpointslices": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{RemovedFromServices: []string{"chat"}, DrainFailover: "server-2-9dq2z"}, Judgement: healthy,
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{RemovedFromServices: []string{"chat"}, DrainFailoverName: "server-2-9dq2z"}, ControllerJudgement: healthy,
 		},
-		"alive": {Server: "im/server-2", Presence: "im/servers", Mode: "Advise", Pod: &podState{AcceptingLabel: "true"}, Judgement: healthy},
+		"alive": {ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Advise", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: healthy},
 		"not-ready": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{AcceptingLabel: "true", ReadinessGate: corev1.ConditionFalse}, Judgement: hungJudgement(),
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true", ReadinessGateStatus: corev1.ConditionFalse}, ControllerJudgement: hungJudgement(),
 		},
 		"stuck": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{AcceptingLabel: "true"}, Judgement: hungJudgement(),
-			DivertBlocked: &conditionSummary{Reason: "NotFollowing", Message: "Service web doesn't select rollcall.dev/accepting, so clients would reconnect to the failed pod. Run: kubectl presence adopt web -n im"},
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: hungJudgement(),
+			DivertBlockedReason: &conditionSummary{Reason: "NotFollowing", Message: "Service web doesn't select rollcall.dev/accepting, so clients would reconnect to the failed pod. Run: kubectl presence adopt web -n im"},
 		},
 		"unbalanced": {
-			Server: "shop/web-0", Presence: "shop/web", Mode: "Automatic", Pod: &podState{AcceptingLabel: "true"}, Judgement: healthy,
-			Unbalanced: &conditionSummary{Reason: "SessionAffinity", Message: "Service shop/web has sessionAffinity, so clients would reconnect to the same pod."},
+			ServerName: "shop/web-0", PresenceName: "shop/web", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: healthy,
+			UnbalancedReason: &conditionSummary{Reason: "SessionAffinity", Message: "Service shop/web has sessionAffinity, so clients would reconnect to the same pod."},
 		},
 		"drained": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{AcceptingLabel: "false", DrainFailover: "server-2-9dq2z"}, Judgement: healthy,
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false", DrainFailoverName: "server-2-9dq2z"}, ControllerJudgement: healthy,
 			Failovers: []v1alpha1.Failover{uncounted},
 		},
 		"braked": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{AcceptingLabel: "true"}, Judgement: hungJudgement(),
-			Frozen: &explain.Frozen{Reason: "TooManyLost", Message: "2 of 5 servers are lost (im/server-2, im/server-4), and at most 1 may be: nothing is done", Since: timeAgo(9 * time.Second)},
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: hungJudgement(),
+			FailoverFreeze: &explain.Frozen{Reason: "TooManyLost", Message: "2 of 5 servers are lost (im/server-2, im/server-4), and at most 1 may be: nothing is done", Since: timeAgo(9 * time.Second)},
 		},
 		"exempt-told-by-a-standby": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{}, Judgement: standby,
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{}, ControllerJudgement: standby,
 			PausedObjects: []string{"pod/server-2", "presence/servers"},
 		},
-		"unwatched": {Server: "im/server-2", Presence: "im/servers", Mode: "Off", Judgement: unobserved, Failovers: []v1alpha1.Failover{fresh}},
+		"unwatched": {ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Off", ControllerJudgement: unobserved, Failovers: []v1alpha1.Failover{fresh}},
 		"api-alone": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{AcceptingLabel: "false"},
-			Status:          &statusVerdict{State: "Overloaded", Since: timeAgo(12 * time.Second), Message: hungJudgement().Message},
-			FrozenKnown:     true,
-			ControllerError: `controller pod controller-0: you aren't allowed to query it. You need the permission "get pods/proxy" in namespace rollcall-system`, Failovers: []v1alpha1.Failover{moving},
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
+			StateFromPresence:  &reportedServerState{State: "Overloaded", Since: timeAgo(12 * time.Second), Message: hungJudgement().Message},
+			IsFreezeStateKnown: true,
+			ControllerError:    `controller pod controller-0: you aren't allowed to query it. You need the permission "get pods/proxy" in namespace rollcall-system`, Failovers: []v1alpha1.Failover{moving},
 		},
 		"api-alone-and-stale": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Pod: &podState{AcceptingLabel: "true"},
-			Status: &statusVerdict{
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"},
+			StateFromPresence: &reportedServerState{
 				State: "Alive", Message: "The Presence doesn't list it among the servers that aren't alive",
 				StaleReason: "This is the last known state. The controller can't tell the current one (StoreAway): etcd doesn't answer",
 			},
-			Frozen:          &explain.Frozen{Reason: "StoreAway", Message: "etcd has not answered for 5s or more: nothing is done"},
+			FailoverFreeze:  &explain.Frozen{Reason: "StoreAway", Message: "etcd has not answered for 5s or more: nothing is done"},
 			ControllerError: "there is no controller pod in namespace rollcall-system",
 		},
 		"controller-alone": {
-			Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", Judgement: hungJudgement(),
+			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", ControllerJudgement: hungJudgement(),
 			APIError: "listing the Presences in namespace im: can't reach the Kubernetes API at https://k. Check the connection, or choose another cluster with --context (connection refused)",
 		},
 	} {
@@ -174,7 +174,7 @@ func TestReportFromChosenControllerNeedsNoLeader(t *testing.T) {
 	standby := hungJudgement()
 	standby.Leading = false
 	for _, chosen := range []bool{true, false} {
-		r := serverReport{Judgement: standby, hasControllerFlag: chosen}
+		r := serverReport{ControllerJudgement: standby, hasControllerFlag: chosen}
 		if warns := strings.Contains(r.formatText(testNow), "The leader didn't answer."); warns == chosen {
 			t.Errorf("with --controller: %t, the report says that the leader didn't answer: %t", chosen, warns)
 		}

@@ -20,12 +20,12 @@ func agentCommand() *cobra.Command {
 		kubeOptions
 		tlsClientOptions
 		installationOptions
-		node, zone, presence        string
-		servers                     []string
-		tokenFile                   string
-		gossipBind, gossipAdvertise string
-		gossipKeyFile               string
-		kubeletPort                 int
+		node, zone, presenceName                  string
+		serverAddresses                           []string
+		tokenFile                                 string
+		gossipBindAddress, gossipAdvertiseAddress string
+		gossipKeyFile                             string
+		kubeletPort                               int
 	}
 	cmd := &cobra.Command{
 		Use:   "agent",
@@ -37,11 +37,11 @@ func agentCommand() *cobra.Command {
 			c.require("node", o.node)
 			o.installationOptions.validate(&c)
 			c.require("token-file", o.tokenFile)
-			c.validateAddresses("servers", o.servers)
-			c.validateAddress("gossip-bind", o.gossipBind, false)
-			if o.gossipAdvertise != "" {
-				c.validateAddress("gossip-advertise", o.gossipAdvertise, false)
-			} else if strings.HasPrefix(o.gossipBind, "[::]:") {
+			c.validateAddresses("servers", o.serverAddresses)
+			c.validateAddress("gossip-bind", o.gossipBindAddress, false)
+			if o.gossipAdvertiseAddress != "" {
+				c.validateAddress("gossip-advertise", o.gossipAdvertiseAddress, false)
+			} else if strings.HasPrefix(o.gossipBindAddress, "[::]:") {
 				c.addErrorf("gossip-advertise", "is needed with --gossip-bind [::]. Set it to the IPv6 address at which other agents reach this one")
 			}
 			if o.kubeletPort < 1 || o.kubeletPort > 65535 {
@@ -51,9 +51,9 @@ func agentCommand() *cobra.Command {
 				return err
 			}
 			gossipConfig := gossip.Config{}
-			gossipConfig.BindAddr, gossipConfig.BindPort = splitHostPort(o.gossipBind)
-			if o.gossipAdvertise != "" {
-				gossipConfig.AdvertiseAddr, gossipConfig.AdvertisePort = splitHostPort(o.gossipAdvertise)
+			gossipConfig.BindAddr, gossipConfig.BindPort = splitHostPort(o.gossipBindAddress)
+			if o.gossipAdvertiseAddress != "" {
+				gossipConfig.AdvertiseAddr, gossipConfig.AdvertisePort = splitHostPort(o.gossipAdvertiseAddress)
 			}
 			keys, err := readGossipKeys(o.gossipKeyFile)
 			if err != nil {
@@ -62,8 +62,8 @@ func agentCommand() *cobra.Command {
 			if len(keys) > 0 {
 				gossipConfig.Key, gossipConfig.OlderKeys = keys[0], keys[1:]
 			}
-			if o.presence == "" {
-				o.presence = o.namespace + "/nodes"
+			if o.presenceName == "" {
+				o.presenceName = o.namespace + "/nodes"
 			}
 			config, err := o.restConfig()
 			if err != nil {
@@ -82,7 +82,7 @@ func agentCommand() *cobra.Command {
 					return err
 				}
 				a, err := agent.New(agent.Config{
-					Node: o.node, Zone: o.zone, Cluster: cluster, Servers: o.servers, Presence: o.presence,
+					Node: o.node, Zone: o.zone, Cluster: cluster, Servers: o.serverAddresses, Presence: o.presenceName,
 					Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Gossip: gossipConfig, KubeletPort: o.kubeletPort, Secret: cluster.Secret,
 					Logger: log, Registerer: metrics,
 				})
@@ -109,11 +109,11 @@ func agentCommand() *cobra.Command {
 	f.StringVar(&o.node, "node", "", "name of this `node`")
 	f.StringVar(&o.zone, "zone", "", "value of this node's label topology.kubernetes.io/zone")
 	o.installationOptions.addFlags(f)
-	f.StringVar(&o.presence, "presence", "", "Presence of nodes, namespace/name; empty: nodes in --namespace")
-	f.StringSliceVar(&o.servers, "servers", nil, "`addresses` of heartbeat servers to connect to first, host:port, comma separated")
+	f.StringVar(&o.presenceName, "presence", "", "Presence of nodes, namespace/name; empty: nodes in --namespace")
+	f.StringSliceVar(&o.serverAddresses, "servers", nil, "`addresses` of heartbeat servers to connect to first, host:port, comma separated")
 	f.StringVar(&o.tokenFile, "token-file", "", "`file` with this agent's credential. It is read again for each connection")
-	f.StringVar(&o.gossipBind, "gossip-bind", "0.0.0.0:7946", "`address` for gossip over TCP and UDP")
-	f.StringVar(&o.gossipAdvertise, "gossip-advertise", "", "`address` at which other agents reach this one; empty: --gossip-bind, or a private address of this node")
+	f.StringVar(&o.gossipBindAddress, "gossip-bind", "0.0.0.0:7946", "`address` for gossip over TCP and UDP")
+	f.StringVar(&o.gossipAdvertiseAddress, "gossip-advertise", "", "`address` at which other agents reach this one; empty: --gossip-bind, or a private address of this node")
 	f.StringVar(&o.gossipKeyFile, "gossip-key-file", "", "`file` with the keys for gossip, one per line, of 16, 24 or 32 bytes in base64. The first key encrypts, and all keys decrypt. The agent notices changes; empty: no encryption")
 	f.IntVar(&o.kubeletPort, "kubelet-port", 10250, "port of the kubelet. The agent connects to it to tell a dead node from a dead agent")
 	return cmd

@@ -12,29 +12,29 @@ import (
 
 // authOptions are the settings for authentication and authorization of clients.
 type authOptions struct {
-	tokensFile           string
-	allowAnonymous       bool
-	allowServiceAccounts bool
-	audience             string
-	jwtIssuer            access.Issuer
-	jwtIssuerNames       []string // the values of --jwt-issuer: the issuer's name, then its aliases
-	allowIDSuffixes      bool
+	tokensFile             string
+	allowAnonymous         bool
+	allowServiceAccounts   bool
+	serviceAccountAudience string
+	jwtIssuer              access.Issuer
+	jwtIssuerNames         []string // the values of --jwt-issuer: the issuer's name, then its aliases
+	allowClientIDSuffixes  bool
 
-	tokenWarnings []string // possible mistakes in the tokens file, logged once there is a logger
+	tokensFileWarnings []string // possible mistakes in the tokens file, logged once there is a logger
 }
 
 func (o *authOptions) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.tokensFile, "tokens", "", "`file` with one credential per line: TOKEN PRINCIPAL RIGHTS. The rights are connect, report and watch, comma separated")
 	f.BoolVar(&o.allowAnonymous, "anonymous", false, "accept clients without a credential. They can't report on servers")
 	f.BoolVar(&o.allowServiceAccounts, "service-accounts", false, "accept tokens of ServiceAccounts. RBAC rules for presences/clients decide what they may do")
-	f.StringVar(&o.audience, "audience", access.DefaultAudience, "required `audience` of ServiceAccount tokens")
+	f.StringVar(&o.serviceAccountAudience, "audience", access.DefaultAudience, "required `audience` of ServiceAccount tokens")
 	f.StringSliceVar(&o.jwtIssuerNames, "jwt-issuer", nil, "accept tokens with this `issuer` (iss), for clients outside the cluster. In RBAC, the client is the User jwt:NAME. "+
 		"If the issuer has several names, list all of them, comma separated")
 	f.StringVar(&o.jwtIssuer.Audience, "jwt-audience", "", "required `audience` (aud) of the tokens of --jwt-issuer")
 	f.StringVar(&o.jwtIssuer.Keys, "jwt-keys", "", "`file` or https URL with the public keys of --jwt-issuer, as JWKS or PEM; empty: use the URL in the issuer's discovery document")
 	f.StringVar(&o.jwtIssuer.Claim, "jwt-claim", "sub", "`claim` with the client's name. A dot separates the names of nested claims")
 	f.StringVar(&o.jwtIssuer.Groups, "jwt-groups-claim", "", "`claim` with the client's groups. In RBAC, they are the Groups jwt:GROUP; empty: no groups")
-	f.BoolVar(&o.allowIDSuffixes, "id-suffixes", true, "also accept client IDs that consist of the name in the certificate or token, one of - . : and more text, such as car-1:gps. "+
+	f.BoolVar(&o.allowClientIDSuffixes, "id-suffixes", true, "also accept client IDs that consist of the name in the certificate or token, one of - . : and more text, such as car-1:gps. "+
 		"Set it to false if one client's name can begin with another client's name, such as alice.smith and alice")
 }
 
@@ -57,7 +57,7 @@ func (o *authOptions) validate(c *flagValidator, hasClientCA bool) {
 		c.addErrorf("jwt-issuer", "is needed with --jwt-audience and --jwt-keys")
 	}
 	if o.allowServiceAccounts {
-		c.require("audience", o.audience)
+		c.require("audience", o.serviceAccountAudience)
 	}
 }
 
@@ -78,20 +78,20 @@ func (o *authOptions) staticAuthenticator() (auth.Authenticator, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.tokenWarnings = warnings
+	o.tokensFileWarnings = warnings
 	return tokens, nil
 }
 
 // rbacAuthenticator returns the authenticator that authorizes clients with RBAC, or nil if no flag enables
 // one.
 func (o *authOptions) rbacAuthenticator(hasClientCA bool, c access.Config) (*access.Access, error) {
-	for _, w := range o.tokenWarnings {
+	for _, w := range o.tokensFileWarnings {
 		c.Logger.Warn("The tokens file may have a mistake", "detail", w)
 	}
 	if !o.usesRBAC(hasClientCA) {
 		return nil, nil
 	}
-	c.ServiceAccounts, c.Audience, c.Suffixes = o.allowServiceAccounts, o.audience, o.allowIDSuffixes
+	c.ServiceAccounts, c.Audience, c.Suffixes = o.allowServiceAccounts, o.serviceAccountAudience, o.allowClientIDSuffixes
 	if len(o.jwtIssuerNames) > 0 {
 		o.jwtIssuer.Name, o.jwtIssuer.Also = o.jwtIssuerNames[0], o.jwtIssuerNames[1:]
 		c.Outside = &o.jwtIssuer

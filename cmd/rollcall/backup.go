@@ -17,9 +17,10 @@ import (
 
 // backupLine is one line of a backup. Exactly one field is set.
 type backupLine struct {
-	Pause  *record.FailoverPause `json:"pause,omitempty"`
-	Client *store.Tombstone      `json:"client,omitempty"`
-	// TotalClients is set only in the last line, and so marks the backup as complete.
+	FailoverPause *record.FailoverPause `json:"pause,omitempty"`
+	ClientRecord  *store.Tombstone      `json:"client,omitempty"`
+	// TotalClients is the number of clients in the backup. Only the last line has it, which shows that the
+	// backup is complete.
 	TotalClients *int `json:"end,omitempty"`
 }
 
@@ -36,16 +37,16 @@ others again after etcd has lost its data. Restore the backup with "rollcall res
 		Example: `  kubectl exec -n rollcall-system deploy/rollcall-controller -- /rollcall backup > rollcall.jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p := newProgressPrinter(cmd.ErrOrStderr())
-			return o.withStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
+			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
 				out := json.NewEncoder(cmd.OutOrStdout())
-				pause, err := readPause(ctx, s)
+				pause, err := readFailoverPause(ctx, s)
 				if err != nil {
 					return err
 				}
 				paused := "Rollcall isn't paused."
 				if pause != nil {
-					paused = "Rollcall is paused, " + formatPause(pause) + "."
-					if err := out.Encode(backupLine{Pause: pause}); err != nil {
+					paused = "Rollcall is paused, " + formatFailoverPause(pause) + "."
+					if err := out.Encode(backupLine{FailoverPause: pause}); err != nil {
 						return err
 					}
 				}
@@ -54,7 +55,7 @@ others again after etcd has lost its data. Restore the backup with "rollcall res
 				if err := s.ForEachTombstone(ctx, onRead, func(t store.Tombstone) error {
 					clients++
 					p.printThrottled("Saved %d clients", clients)
-					return out.Encode(backupLine{Client: &t})
+					return out.Encode(backupLine{ClientRecord: &t})
 				}); err != nil {
 					return err
 				}
@@ -80,7 +81,7 @@ the command.`,
 		Example: `  kubectl exec -i -n rollcall-system deploy/rollcall-controller -- /rollcall restore < rollcall.jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			r := backupRestorer{decoder: json.NewDecoder(plaintext.NewReader(cmd.InOrStdin())), progress: newProgressPrinter(cmd.ErrOrStderr())}
-			return o.withStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
+			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
 				r.store, r.watchdog = s, watchdog
 				return r.run(ctx)
 			})
@@ -96,7 +97,7 @@ type backupRestorer struct {
 	store                       *store.Store
 	watchdog                    *etcdWatchdog
 	progress                    *progressPrinter
-	batch                       []store.Tombstone
+	pendingClients              []store.Tombstone
 	clientsRead, clientsWritten int
 }
 
@@ -106,7 +107,7 @@ func (r *backupRestorer) run(ctx context.Context) error {
 		var line backupLine
 		r.watchdog.stop() // waiting for input doesn't count toward the etcd timeout
 		err := r.decoder.Decode(&line)
-		done := r.clientsRead - len(r.batch)
+		done := r.clientsRead - len(r.pendingClients)
 		r.watchdog.reset(fmt.Sprintf("Processed %d clients. Run the command again to restore the others.", done))
 		switch {
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
@@ -116,13 +117,13 @@ func (r *backupRestorer) run(ctx context.Context) error {
 			return fmt.Errorf("the backup is incomplete: its last lines are missing. Restored %d of its %d clients", r.clientsWritten, r.clientsRead)
 		case err != nil:
 			return fmt.Errorf("line %d is not from a backup (%w). Processed the %d clients before it", n, err, done)
-		case line.Pause != nil:
-			if paused, err = r.restorePause(ctx, *line.Pause); err != nil {
+		case line.FailoverPause != nil:
+			if paused, err = r.restoreFailoverPause(ctx, *line.FailoverPause); err != nil {
 				return err
 			}
-		case line.Client != nil:
-			r.batch, r.clientsRead = append(r.batch, *line.Client), r.clientsRead+1
-			if len(r.batch) == store.MaxBatchSize {
+		case line.ClientRecord != nil:
+			r.pendingClients, r.clientsRead = append(r.pendingClients, *line.ClientRecord), r.clientsRead+1
+			if len(r.pendingClients) == store.MaxBatchSize {
 				if err := r.flushBatch(ctx); err != nil {
 					return err
 				}
@@ -143,24 +144,24 @@ func (r *backupRestorer) run(ctx context.Context) error {
 	}
 }
 
-func (r *backupRestorer) restorePause(ctx context.Context, p record.FailoverPause) (string, error) {
-	current, err := readPause(ctx, r.store)
+func (r *backupRestorer) restoreFailoverPause(ctx context.Context, p record.FailoverPause) (string, error) {
+	current, err := readFailoverPause(ctx, r.store)
 	if err != nil {
 		return "", err
 	}
 	if current != nil {
-		return "Rollcall was already paused, " + formatPause(current) + ".", nil
+		return "Rollcall was already paused, " + formatFailoverPause(current) + ".", nil
 	}
-	return "Rollcall is paused again, " + formatPause(&p) + `. To end the pause, run "rollcall resume".`, r.store.SetPause(ctx, p)
+	return "Rollcall is paused again, " + formatFailoverPause(&p) + `. To end the pause, run "rollcall resume".`, r.store.SetPause(ctx, p)
 }
 
 func (r *backupRestorer) flushBatch(ctx context.Context) error {
-	written, err := r.store.RestoreTombstones(ctx, r.batch)
+	written, err := r.store.RestoreTombstones(ctx, r.pendingClients)
 	if err != nil {
 		return err
 	}
 	r.clientsWritten += written
-	r.batch = r.batch[:0]
+	r.pendingClients = r.pendingClients[:0]
 	r.progress.printThrottled("Processed %d clients", r.clientsRead)
 	return nil
 }

@@ -14,9 +14,9 @@ import (
 	typedadmissionv1 "k8s.io/client-go/kubernetes/typed/admissionregistration/v1"
 )
 
-// webhookConfigTimeout is how long to wait for the MutatingWebhookConfiguration to exist. Helm creates it
-// after the Job.
-const webhookConfigTimeout = 2 * time.Minute
+// webhookConfigWaitTimeout is how long to wait for the MutatingWebhookConfiguration to exist. Helm creates
+// that object after the Job that runs this command.
+const webhookConfigWaitTimeout = 2 * time.Minute
 
 // writeCABundle makes the API server trust the webhook's certificate: it writes the CA into all webhooks of
 // the named configuration.
@@ -26,7 +26,7 @@ func (m *secretIssuer) writeCABundle(ctx context.Context, api typedadmissionv1.M
 		return fmt.Errorf("reading the webhook's authority: %w", err)
 	}
 	authority := secret.Data["ca.crt"]
-	err = wait.PollUntilContextTimeout(ctx, time.Second, webhookConfigTimeout, true, func(ctx context.Context) (bool, error) {
+	err = wait.PollUntilContextTimeout(ctx, time.Second, webhookConfigWaitTimeout, true, func(ctx context.Context) (bool, error) {
 		configuration, err := api.Get(ctx, name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			return false, nil

@@ -22,8 +22,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/tls/pki"
 )
 
-// The suffixes of the names of an installation's Secrets. No pod mounts the Secrets with CA keys. etcd has
-// its own CA, so that clients of heartbeat servers can't connect to etcd.
+// These suffixes are appended to a common prefix to form the names of Rollcall's Secrets. The Secrets that
+// hold CA keys are never mounted into a pod. etcd has a separate CA, so that a client certificate for the
+// heartbeat servers isn't valid for etcd.
 const (
 	caSecretSuffix         = "-ca-key"
 	serverSecretSuffix     = "-server-tls"
@@ -39,7 +40,7 @@ const (
 
 var secretSuffixes = []string{caSecretSuffix, serverSecretSuffix, agentSecretSuffix, rsaCASecretSuffix, serverRSASecretSuffix, etcdCASecretSuffix, etcdSecretSuffix, etcdClientSecretSuffix, webhookSecretSuffix, gossipSecretSuffix}
 
-// certManagerSecretSuffixes name the Secrets of the CAs that cert-manager creates, if it issues the
+// certManagerSecretSuffixes are the name suffixes of the CA Secrets that exist when cert-manager issues the
 // certificates.
 var certManagerSecretSuffixes = []string{"-ca-issuer", "-rsa-ca-issuer", "-etcd-ca-issuer"}
 
@@ -51,13 +52,13 @@ func certificatesCommand() *cobra.Command {
 	var o struct {
 		commonOptions
 		kubeOptions
-		namespace, namePrefix, instanceLabel string
-		serverNames, etcdNames               []string
-		webhookNames                         []string
-		webhookConfiguration                 string
-		gossipOnly, deleteSecrets, issueRSA  bool
-		ownerConfigMap                       string
-		certManagerSecrets                   []string
+		namespace, secretNamePrefix, instanceLabel string
+		serverHostnames, etcdHostnames             []string
+		webhookHostnames                           []string
+		webhookConfigName                          string
+		gossipKeyOnly, deleteSecrets, issueRSACert bool
+		ownerConfigMap                             string
+		certManagerSecrets                         []string
 	}
 	cmd := &cobra.Command{
 		Use:   "certificates",
@@ -72,11 +73,11 @@ makes agents use it, and the last removes the old key.`,
 			var c flagValidator
 			o.commonOptions.validate(&c)
 			c.require("namespace", o.namespace)
-			c.require("prefix", o.namePrefix)
-			if !o.gossipOnly && !o.deleteSecrets && len(o.serverNames) == 0 {
+			c.require("prefix", o.secretNamePrefix)
+			if !o.gossipKeyOnly && !o.deleteSecrets && len(o.serverHostnames) == 0 {
 				c.addErrorf("server-names", "is needed: the names and addresses of the heartbeat servers, comma separated")
 			}
-			if o.webhookConfiguration != "" && (len(o.webhookNames) == 0 || o.gossipOnly) {
+			if o.webhookConfigName != "" && (len(o.webhookHostnames) == 0 || o.gossipKeyOnly) {
 				c.addErrorf("webhook-configuration", "needs the webhook's certificate: set --webhook-names, and not --gossip-only")
 			}
 			if err := c.err(); err != nil {
@@ -92,7 +93,7 @@ makes agents use it, and the last removes the old key.`,
 					return err
 				}
 				issuer := secretIssuer{
-					secrets: client.CoreV1().Secrets(o.namespace), namePrefix: o.namePrefix, issueRSA: o.issueRSA, webhookNames: o.webhookNames, log: o.newLogger(), now: time.Now(),
+					secrets: client.CoreV1().Secrets(o.namespace), namePrefix: o.secretNamePrefix, issueRSACert: o.issueRSACert, webhookHostnames: o.webhookHostnames, log: o.newLogger(), now: time.Now(),
 					labels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "certificates"},
 				}
 				if o.instanceLabel != "" {
@@ -101,7 +102,7 @@ makes agents use it, and the last removes the old key.`,
 				if o.deleteSecrets {
 					return issuer.deleteAllSecrets(ctx)
 				}
-				if err := issuer.ensureAllSecrets(ctx, o.serverNames, o.etcdNames, o.gossipOnly); err != nil {
+				if err := issuer.ensureAllSecrets(ctx, o.serverHostnames, o.etcdHostnames, o.gossipKeyOnly); err != nil {
 					return err
 				}
 				if o.ownerConfigMap != "" {
@@ -109,14 +110,14 @@ makes agents use it, and the last removes the old key.`,
 					if err != nil {
 						return err
 					}
-					if err := (&ownerRefSetter{&issuer, metadataClient, o.namespace, o.ownerConfigMap}).setAllOwners(ctx, o.certManagerSecrets); err != nil {
+					if err := (&ownerRefSetter{&issuer, metadataClient, o.namespace, o.ownerConfigMap}).setOwnerOnAllSecrets(ctx, o.certManagerSecrets); err != nil {
 						return err
 					}
 				}
-				if o.webhookConfiguration == "" {
+				if o.webhookConfigName == "" {
 					return nil
 				}
-				return issuer.writeCABundle(ctx, client.AdmissionregistrationV1().MutatingWebhookConfigurations(), o.webhookConfiguration)
+				return issuer.writeCABundle(ctx, client.AdmissionregistrationV1().MutatingWebhookConfigurations(), o.webhookConfigName)
 			})
 		},
 	}
@@ -124,14 +125,14 @@ makes agents use it, and the last removes the old key.`,
 	o.commonOptions.addFlags(f)
 	o.kubeOptions.addFlags(f)
 	f.StringVar(&o.namespace, "namespace", "", "the installation's `namespace`")
-	f.StringVar(&o.namePrefix, "prefix", "", "beginning of the Secrets' names, before -ca-key, -server-tls, -agent-tls, -etcd-ca-key, -etcd-tls, -etcd-client, -webhook-tls and -gossip")
+	f.StringVar(&o.secretNamePrefix, "prefix", "", "beginning of the Secrets' names, before -ca-key, -server-tls, -agent-tls, -etcd-ca-key, -etcd-tls, -etcd-client, -webhook-tls and -gossip")
 	f.StringVar(&o.instanceLabel, "instance", "", "value of the Secrets' label app.kubernetes.io/instance")
-	f.StringSliceVar(&o.serverNames, "server-names", nil, "`names` and addresses of the heartbeat servers, comma separated")
-	f.StringSliceVar(&o.etcdNames, "etcd-names", nil, "`names` and addresses of etcd's members, comma separated; empty: no certificates for etcd")
-	f.StringSliceVar(&o.webhookNames, "webhook-names", nil, "`names` of the Services of the controllers' webhook, comma separated; empty: no certificate for it")
-	f.StringVar(&o.webhookConfiguration, "webhook-configuration", "", "`name` of a MutatingWebhookConfiguration that gets the authority of the webhook's certificate as its caBundle; empty: none")
-	f.BoolVar(&o.issueRSA, "rsa", false, "also create an RSA certificate for servers, in the Secret …-server-rsa, and its authority, in …-rsa-ca-key")
-	f.BoolVar(&o.gossipOnly, "gossip-only", false, "create only the gossip key, for example because cert-manager issues the certificates")
+	f.StringSliceVar(&o.serverHostnames, "server-names", nil, "`names` and addresses of the heartbeat servers, comma separated")
+	f.StringSliceVar(&o.etcdHostnames, "etcd-names", nil, "`names` and addresses of etcd's members, comma separated; empty: no certificates for etcd")
+	f.StringSliceVar(&o.webhookHostnames, "webhook-names", nil, "`names` of the Services of the controllers' webhook, comma separated; empty: no certificate for it")
+	f.StringVar(&o.webhookConfigName, "webhook-configuration", "", "`name` of a MutatingWebhookConfiguration that gets the authority of the webhook's certificate as its caBundle; empty: none")
+	f.BoolVar(&o.issueRSACert, "rsa", false, "also create an RSA certificate for servers, in the Secret …-server-rsa, and its authority, in …-rsa-ca-key")
+	f.BoolVar(&o.gossipKeyOnly, "gossip-only", false, "create only the gossip key, for example because cert-manager issues the certificates")
 	f.BoolVar(&o.deleteSecrets, "remove", false, "delete the Secrets instead")
 	f.StringVar(&o.ownerConfigMap, "owner", "", "`name` of a ConfigMap in the namespace that owns the Secrets: Kubernetes deletes them together with it; empty: none")
 	f.StringSliceVar(&o.certManagerSecrets, "issued", nil, "with --owner: `names` of Secrets that cert-manager issues. Kubernetes deletes each together with its Certificate")
@@ -140,13 +141,13 @@ makes agents use it, and the last removes the old key.`,
 
 // secretIssuer creates the Secrets of one installation.
 type secretIssuer struct {
-	secrets      typedcorev1.SecretInterface
-	namePrefix   string
-	issueRSA     bool     // also create an RSA certificate for servers
-	webhookNames []string // empty: the webhook gets no certificate
-	labels       map[string]string
-	log          *slog.Logger
-	now          time.Time
+	secrets          typedcorev1.SecretInterface
+	namePrefix       string
+	issueRSACert     bool     // also create an RSA certificate for servers
+	webhookHostnames []string // if empty, no webhook certificate is issued
+	labels           map[string]string
+	log              *slog.Logger
+	now              time.Time
 }
 
 func (m *secretIssuer) ensureAllSecrets(ctx context.Context, serverNames, etcdNames []string, gossipOnly bool) error {
@@ -155,11 +156,11 @@ func (m *secretIssuer) ensureAllSecrets(ctx context.Context, serverNames, etcdNa
 	}
 	server := pki.LeafSpec{CommonName: "rollcall-server", AltNames: serverNames}
 	leaves := map[string]pki.LeafSpec{serverSecretSuffix: server, agentSecretSuffix: {CommonName: "rollcall-agent"}}
-	if len(m.webhookNames) > 0 {
-		leaves[webhookSecretSuffix] = pki.LeafSpec{CommonName: "rollcall-webhook", AltNames: m.webhookNames}
+	if len(m.webhookHostnames) > 0 {
+		leaves[webhookSecretSuffix] = pki.LeafSpec{CommonName: "rollcall-webhook", AltNames: m.webhookHostnames}
 	}
 	err := m.ensureCAAndCerts(ctx, caSecretSuffix, pki.ECDSA, leaves)
-	if err == nil && m.issueRSA {
+	if err == nil && m.issueRSACert {
 		err = m.ensureCAAndCerts(ctx, rsaCASecretSuffix, pki.RSA, map[string]pki.LeafSpec{serverRSASecretSuffix: server})
 	}
 	if err != nil || len(etcdNames) == 0 {
@@ -195,8 +196,8 @@ func (m *secretIssuer) ensureCAAndCerts(ctx context.Context, suffix string, algo
 		} else if authority, err = pki.ParseAuthority(keyPairFromSecret(secret)); err == nil {
 			authority, err = authority.RenewIfNeeded(m.now)
 		} else {
-			// With a new CA, the running components wouldn't trust each other. An administrator must make
-			// that decision.
+			// Don't replace an invalid CA automatically, because the running components would stop trusting
+			// each other. An administrator must decide that.
 			err = fmt.Errorf("it contains no valid authority. To create a new one, delete the Secret and restart all parts of Rollcall: %w", err)
 		}
 		if err == nil {

@@ -31,7 +31,7 @@ func newTestIssuer(t *testing.T, prefix string) *secretIssuer {
 		t.Fatal(err)
 	}
 	return &secretIssuer{
-		secrets: client.CoreV1().Secrets(cp.CreateNamespace(t, prefix)), namePrefix: prefix, issueRSA: true, labels: map[string]string{"a": "b"},
+		secrets: client.CoreV1().Secrets(cp.CreateNamespace(t, prefix)), namePrefix: prefix, issueRSACert: true, labels: map[string]string{"a": "b"},
 		log: slog.New(slog.DiscardHandler), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
 	}
 }
@@ -169,7 +169,7 @@ func TestSecretsAreRemoved(t *testing.T) {
 
 func TestSecretsAreOwnedByInstallation(t *testing.T) {
 	m := newTestIssuer(t, "owned")
-	m.webhookNames = []string{"webhook"}
+	m.webhookHostnames = []string{"webhook"}
 	cp := controlplane.ForTest(t)
 	core, err := kubernetes.NewForConfig(cp.AdminConfig())
 	if err != nil {
@@ -188,7 +188,7 @@ func TestSecretsAreOwnedByInstallation(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if err := o.setAllOwners(t.Context(), nil); err != nil {
+			if err := o.setOwnerOnAllSecrets(t.Context(), nil); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -72,7 +72,8 @@ func newMetricsRegistry() *prometheus.Registry {
 	return r
 }
 
-// wrapListenError adds the flag of the address to an error of Listen, with a hint if the address is in use.
+// wrapListenError adds the name of the address flag to an error from net.Listen. It also adds a hint if the
+// address is already in use.
 func wrapListenError(flag, address string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return fmt.Errorf("%s is in use by another program: choose another address with --%s", address, flag)
@@ -152,8 +153,8 @@ func (o *kubeOptions) restConfig() (*rest.Config, error) {
 	return config, nil
 }
 
-// runComponent calls start, and waits for all goroutines that start adds to the group. They stop when ctx is
-// cancelled or one of them fails.
+// runComponent calls start with a new errgroup, and then waits for the goroutines in that group. The
+// goroutines stop when ctx is cancelled or one of them fails.
 func runComponent(ctx context.Context, start func(ctx context.Context, group *errgroup.Group) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return start(ctx, group) })

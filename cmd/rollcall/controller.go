@@ -26,11 +26,11 @@ func controllerCommand() *cobra.Command {
 		fallbackObserverOptions
 		recordingOptions
 		webhookOptions
-		replicaID      string
-		gossipOnNodes  bool
-		gateNewPods    bool
-		divertInSlices bool
-		nodeFailover   bool
+		replicaID               string
+		gossipUsesHostNetwork   bool
+		newPodsGetReadinessGate bool
+		divertViaEndpointSlices bool
+		enableNodeFailover      bool
 	}
 	cmd := &cobra.Command{
 		Use:   "controller",
@@ -65,7 +65,7 @@ func controllerCommand() *cobra.Command {
 					if err != nil {
 						return err
 					}
-					if err := o.claimStore(ctx, etcdStore); err != nil {
+					if err := o.claimStoreOwnership(ctx, etcdStore); err != nil {
 						return err
 					}
 					observer, err := o.newFallbackObserver(etcdStore, record.ControllerObserver(o.replicaID), o.namespace, log, metrics)
@@ -73,8 +73,8 @@ func controllerCommand() *cobra.Command {
 						return err
 					}
 					manager, err := controllers.New(controllers.Config{
-						Store: etcdStore, RestConfig: config, Namespace: o.namespace, LabelledOnly: !o.isDefaultInstallation, GossipOnNodes: o.gossipOnNodes,
-						GatesNewPods: o.gateNewPods, DivertsInSlices: o.divertInSlices, NodeFailover: o.nodeFailover,
+						Store: etcdStore, RestConfig: config, Namespace: o.namespace, LabelledOnly: !o.isDefaultInstallation, GossipOnNodes: o.gossipUsesHostNetwork,
+						GatesNewPods: o.newPodsGetReadinessGate, DivertsInSlices: o.divertViaEndpointSlices, NodeFailover: o.enableNodeFailover,
 						ID: o.replicaID, Witness: observer, RecordingTime: o.recordingOptions.retention, RecordingMemory: o.recordingOptions.maxMemoryBytes(),
 						Logger: log, Registerer: metrics,
 					})
@@ -94,10 +94,10 @@ func controllerCommand() *cobra.Command {
 	o.etcdOptions.addFlags(f)
 	o.kubeOptions.addFlags(f)
 	hostname, _ := os.Hostname()
-	f.BoolVar(&o.gossipOnNodes, "gossip-on-nodes", false, "set it if agents gossip over the nodes' network (hostNetwork). The status of a node then names the network that failed")
-	f.BoolVar(&o.gateNewPods, "gate-new-pods", false, "set it if a MutatingAdmissionPolicy adds the readiness gate rollcall.dev/accepting to new pods, like the chart's")
-	f.BoolVar(&o.divertInSlices, "divert-in-slices", false, "take pods out of service in their EndpointSlices. It needs the chart's MutatingAdmissionPolicy or its webhook (--webhook-listen)")
-	f.BoolVar(&o.nodeFailover, "node-failover", false, "create the Presence nodes with nodes.failover.mode Automatic. It doesn't change a Presence that exists")
+	f.BoolVar(&o.gossipUsesHostNetwork, "gossip-on-nodes", false, "set it if agents gossip over the nodes' network (hostNetwork). The status of a node then names the network that failed")
+	f.BoolVar(&o.newPodsGetReadinessGate, "gate-new-pods", false, "set it if a MutatingAdmissionPolicy adds the readiness gate rollcall.dev/accepting to new pods, like the chart's")
+	f.BoolVar(&o.divertViaEndpointSlices, "divert-in-slices", false, "take pods out of service in their EndpointSlices. It needs the chart's MutatingAdmissionPolicy or its webhook (--webhook-listen)")
+	f.BoolVar(&o.enableNodeFailover, "node-failover", false, "create the Presence nodes with nodes.failover.mode Automatic. It doesn't change a Presence that exists")
 	f.StringVar(&o.replicaID, "id", hostname, "`name` of this replica in the election of the leader")
 	o.installationOptions.addFlags(f)
 	o.fallbackObserverOptions.addFlags(f, "")

@@ -13,19 +13,19 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-func crowdCommand() *cobra.Command {
+func simulateClientsCommand() *cobra.Command {
 	var o struct {
 		commonOptions
 		tlsClientOptions
-		clientCount        int
-		idPrefix, presence string
-		servers            []string
-		tokenFile          string
-		interval           time.Duration
-		jitter             float64
-		ackTimeout         time.Duration
-		maxMisses          int
-		startRate          float64
+		clientCount                  int
+		clientIDPrefix, presenceName string
+		serverAddresses              []string
+		tokenFile                    string
+		heartbeatInterval            time.Duration
+		heartbeatJitter              float64
+		ackTimeout                   time.Duration
+		maxMissedAcks                int
+		clientStartsPerSecond        float64
 	}
 	cmd := &cobra.Command{
 		Use:   "crowd",
@@ -34,16 +34,16 @@ func crowdCommand() *cobra.Command {
 			var c flagValidator
 			o.commonOptions.validate(&c)
 			o.tlsClientOptions.validate(&c)
-			c.validateAddresses("servers", o.servers)
-			if _, _, err := wire.ParseUserName(o.presence); err != nil {
-				c.addErrorf("presence", "%q is not namespace/name", o.presence)
+			c.validateAddresses("servers", o.serverAddresses)
+			if _, _, err := wire.ParseUserName(o.presenceName); err != nil {
+				c.addErrorf("presence", "%q is not namespace/name", o.presenceName)
 			}
 			if err := c.err(); err != nil {
 				return err
 			}
 			config := crowd.Config{
-				Count: o.clientCount, Prefix: o.idPrefix, Servers: o.servers, Presence: o.presence,
-				Interval: o.interval, Jitter: o.jitter, AckTimeout: o.ackTimeout, Misses: o.maxMisses, StartRate: o.startRate,
+				Count: o.clientCount, Prefix: o.clientIDPrefix, Servers: o.serverAddresses, Presence: o.presenceName,
+				Interval: o.heartbeatInterval, Jitter: o.heartbeatJitter, AckTimeout: o.ackTimeout, Misses: o.maxMissedAcks, StartRate: o.clientStartsPerSecond,
 				Events: os.Stdout,
 			}
 			if o.tokenFile != "" {
@@ -69,14 +69,14 @@ func crowdCommand() *cobra.Command {
 	o.commonOptions.addFlags(f)
 	o.tlsClientOptions.addFlags(f)
 	f.IntVar(&o.clientCount, "count", 100, "number of clients")
-	f.StringVar(&o.idPrefix, "prefix", crowd.DefaultPrefix, "`beginning` of the client IDs. A dash and a number follow")
-	f.StringVar(&o.presence, "presence", "", "Presence for the clients, `namespace/name`")
-	f.StringSliceVar(&o.servers, "servers", nil, "`addresses` of heartbeat servers, host:port, comma separated")
+	f.StringVar(&o.clientIDPrefix, "prefix", crowd.DefaultPrefix, "`beginning` of the client IDs. A dash and a number follow")
+	f.StringVar(&o.presenceName, "presence", "", "Presence for the clients, `namespace/name`")
+	f.StringSliceVar(&o.serverAddresses, "servers", nil, "`addresses` of heartbeat servers, host:port, comma separated")
 	f.StringVar(&o.tokenFile, "token-file", "", "`file` with the clients' token; empty: none")
-	f.DurationVar(&o.interval, "interval", 5*time.Second, "time between two heartbeats of a client")
-	f.Float64Var(&o.jitter, "jitter", 0.1, "send heartbeats early by up to this share of the interval; negative: never")
+	f.DurationVar(&o.heartbeatInterval, "interval", 5*time.Second, "time between two heartbeats of a client")
+	f.Float64Var(&o.heartbeatJitter, "jitter", 0.1, "send heartbeats early by up to this share of the interval; negative: never")
 	f.DurationVar(&o.ackTimeout, "ack-timeout", time.Second, "how long a client waits for an answer")
-	f.IntVar(&o.maxMisses, "misses", 1, "number of late answers in a row after which a client leaves its server")
-	f.Float64Var(&o.startRate, "start-rate", 500, "number of clients to start per second")
+	f.IntVar(&o.maxMissedAcks, "misses", 1, "number of late answers in a row after which a client leaves its server")
+	f.Float64Var(&o.clientStartsPerSecond, "start-rate", 500, "number of clients to start per second")
 	return cmd
 }

@@ -18,8 +18,8 @@ func etcdCommand() *cobra.Command {
 	var o struct {
 		commonOptions
 		kubeOptions
-		namespace, settings, configFile string
-		clientURLs                      map[string]string
+		namespace, etcdConfigYAML, outputConfigFile string
+		clientURLs                                  map[string]string
 	}
 	cmd := &cobra.Command{
 		Use:   "etcd",
@@ -34,17 +34,17 @@ their data. The command waits until one of these is possible.`,
 			var c flagValidator
 			o.commonOptions.validate(&c)
 			c.require("namespace", o.namespace)
-			c.require("settings", o.settings)
-			c.require("out", o.configFile)
+			c.require("settings", o.etcdConfigYAML)
+			c.require("out", o.outputConfigFile)
 			if err := c.err(); err != nil {
 				return err
 			}
-			settings, err := etcdbootstrap.ParseSettings(o.settings)
+			etcdConfigYAML, err := etcdbootstrap.ParseSettings(o.etcdConfigYAML)
 			if err != nil {
 				return fmt.Errorf("--settings: %w", err)
 			}
-			for name := range settings.PeerURLs {
-				if o.clientURLs[name] == "" && name != settings.Name {
+			for name := range etcdConfigYAML.PeerURLs {
+				if o.clientURLs[name] == "" && name != etcdConfigYAML.Name {
 					c.addErrorf("client-urls", "has no URL for %s, which initial-cluster lists", name)
 				}
 			}
@@ -56,7 +56,7 @@ their data. The command waits until one of these is possible.`,
 				return err
 			}
 			log := o.newLogger()
-			tlsConfig, err := etcdMemberTLSConfig(settings, log)
+			tlsConfig, err := etcdMemberTLSConfig(etcdConfigYAML, log)
 			if err != nil {
 				return fmt.Errorf("--settings: client-transport-security: %w", err)
 			}
@@ -66,7 +66,7 @@ their data. The command waits until one of these is possible.`,
 					return err
 				}
 				return etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
-					Settings: settings, OutputPath: o.configFile, Logger: log,
+					Settings: etcdConfigYAML, OutputPath: o.outputConfigFile, Logger: log,
 					Kubernetes: etcdKubeClient{client.CoreV1(), o.namespace},
 					Etcd:       etcdbootstrap.EtcdClient{ClientURLs: o.clientURLs, TLS: tlsConfig},
 				})
@@ -77,13 +77,13 @@ their data. The command waits until one of these is possible.`,
 	o.commonOptions.addFlags(f)
 	o.kubeOptions.addFlags(f)
 	f.StringVar(&o.namespace, "namespace", "", "`namespace` of the installation and of this pod")
-	f.StringVar(&o.settings, "settings", "", "content of etcd's configuration file as `YAML` or JSON. initial-cluster must list all members")
-	f.StringVar(&o.configFile, "out", "", "`file` to write, for etcd's --config-file. It must be on the same disk as data-dir")
+	f.StringVar(&o.etcdConfigYAML, "settings", "", "content of etcd's configuration file as `YAML` or JSON. initial-cluster must list all members")
+	f.StringVar(&o.outputConfigFile, "out", "", "`file` to write, for etcd's --config-file. It must be on the same disk as data-dir")
 	f.StringToStringVar(&o.clientURLs, "client-urls", nil, "URLs at which the members serve clients, as `NAME=URL`, comma separated")
 	return cmd
 }
 
-// etcdMemberTLSConfig returns the TLS settings for connections to the other members.
+// etcdMemberTLSConfig returns the TLS config for connections to the other members of the etcd cluster.
 func etcdMemberTLSConfig(s *etcdbootstrap.Settings, log *slog.Logger) (*tls.Config, error) {
 	if s.CertFile == "" && s.CAFile == "" {
 		return nil, nil

@@ -14,7 +14,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
 )
 
-// etcdMembersAnnotation on the installation's ConfigMap holds the etcdbootstrap.ClusterState, as JSON.
+// etcdMembersAnnotation is the annotation on Rollcall's ConfigMap that stores the etcdbootstrap.ClusterState
+// as JSON.
 const etcdMembersAnnotation = "rollcall.dev/etcd-members"
 
 // etcdKubeClient gives package etcdbootstrap access to the pods of etcd's members, and to the cluster state
@@ -39,8 +40,8 @@ func (m etcdKubeClient) GetState(ctx context.Context) (r etcdbootstrap.ClusterSt
 	return r, held.ResourceVersion, nil
 }
 
-// UpdateState stores the state of the etcd cluster. The API server rejects the patch if the ConfigMap has
-// another resourceVersion.
+// UpdateState stores the state of the etcd cluster in the ConfigMap. It fails if the ConfigMap's
+// resourceVersion is no longer version.
 func (m etcdKubeClient) UpdateState(ctx context.Context, r etcdbootstrap.ClusterState, version string) error {
 	text, err := json.Marshal(r)
 	if err != nil {

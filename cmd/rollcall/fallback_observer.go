@@ -13,7 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// fallbackObserverOptions let a server or controller observe other servers if there are too few agents.
+// fallbackObserverOptions configure the fallback observer, with which a heartbeat server or a controller
+// probes servers when too few node agents are available to do so.
 type fallbackObserverOptions struct {
 	tlsClientOptions
 	tokenFile string
@@ -21,8 +22,8 @@ type fallbackObserverOptions struct {
 	node, zone string
 }
 
-// addFlags registers the flags. A heartbeat server passes a prefix, because it has flags of its own with the
-// same names.
+// addFlags registers the flags, with prefix in front of their names. The heartbeat server needs a prefix,
+// because the names would otherwise clash with its own flags.
 func (o *fallbackObserverOptions) addFlags(f *pflag.FlagSet, prefix string) {
 	o.tlsClientOptions.flagPrefix = prefix
 	o.tlsClientOptions.addFlags(f)

@@ -55,8 +55,8 @@ func TestFilesInWindowsEncodingsAreRead(t *testing.T) {
 			flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 			flags.String("config", path, "")
 			o.addFlags(flags)
-			err := applySettings(flags, nil)
-			return o.audience, err
+			err := setFlagsFromEnvAndConfig(flags, nil)
+			return o.serviceAccountAudience, err
 		}, "büro"},
 		{"tokens", "secret eve connect,watch\nother bob connect\n", func(path string) (string, error) {
 			o := authOptions{tokensFile: path}
@@ -65,7 +65,7 @@ func TestFilesInWindowsEncodingsAreRead(t *testing.T) {
 				return "", err
 			}
 			p, err := a.Authenticate(t.Context(), auth.Credentials{Password: []byte("secret")})
-			return p.Name + strings.Join(o.tokenWarnings, ""), err
+			return p.Name + strings.Join(o.tokensFileWarnings, ""), err
 		}, "eve"},
 		{"gossip keys", key + "\n", func(path string) (string, error) {
 			keys, err := readGossipKeys(path)

@@ -5,9 +5,9 @@ import (
 	"runtime"
 )
 
-// limitToOneProcessor makes Go use one processor at a time, unless GOMAXPROCS is set. Agents and severers wake
-// up dozens of times a second, for a few microseconds of work. With more processors, Go would also wake
-// other threads each time, and they would find no work.
+// limitToOneProcessor sets GOMAXPROCS to 1, unless the environment sets it. This saves CPU in the per-node
+// processes, which wake up dozens of times a second for a few microseconds. With more processors, the Go
+// scheduler would wake idle threads each time.
 func limitToOneProcessor() {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(1)

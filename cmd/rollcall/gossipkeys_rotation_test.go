@@ -28,21 +28,21 @@ func TestGossipKeyRotationSteps(t *testing.T) {
 		step      string
 		keys      gossip.Keys
 	}{
-		{"there is no key", keyRotationState{}, 0, false, stepSingleKey, gossip.Keys{testKey(9)}},
-		{"the key is new", keyRotationState{gossip.Keys{testKey(1)}, stepSingleKey, at}, maxGossipKeyAge - 1, false, stepSingleKey, gossip.Keys{testKey(1)}},
-		{"the key is old", keyRotationState{gossip.Keys{testKey(1)}, stepSingleKey, at}, maxGossipKeyAge, false, stepNewKeyAdded, gossip.Keys{testKey(1), testKey(9)}},
-		{"a user requests a new key", keyRotationState{gossip.Keys{testKey(1)}, stepSingleKey, at}, time.Second, true, stepNewKeyAdded, gossip.Keys{testKey(1), testKey(9)}},
-		{"some agents may not have the new key yet", keyRotationState{gossip.Keys{testKey(1), testKey(2)}, stepNewKeyAdded, at}, minRotationStepInterval - 1, true, stepNewKeyAdded, gossip.Keys{testKey(1), testKey(2)}},
-		{"all agents have the new key", keyRotationState{gossip.Keys{testKey(1), testKey(2)}, stepNewKeyAdded, at}, minRotationStepInterval, false, stepNewKeyActive, gossip.Keys{testKey(2), testKey(1)}},
-		{"some agents may still use the old key", keyRotationState{gossip.Keys{testKey(2), testKey(1)}, stepNewKeyActive, at}, minRotationStepInterval - 1, false, stepNewKeyActive, gossip.Keys{testKey(2), testKey(1)}},
-		{"no agent uses the old key", keyRotationState{gossip.Keys{testKey(2), testKey(1)}, stepNewKeyActive, at}, minRotationStepInterval, false, stepSingleKey, gossip.Keys{testKey(2)}},
-		{"a Secret of an earlier version", keyRotationState{keys: gossip.Keys{testKey(1)}}, 0, false, stepSingleKey, gossip.Keys{testKey(1)}},
-		{"a user has removed a key", keyRotationState{gossip.Keys{testKey(1)}, stepNewKeyActive, at}, minRotationStepInterval, false, stepSingleKey, gossip.Keys{testKey(1)}},
+		{"there is no key", keyRotationState{}, 0, false, rotationStepSingleKey, gossip.Keys{testKey(9)}},
+		{"the key is new", keyRotationState{gossip.Keys{testKey(1)}, rotationStepSingleKey, at}, maxGossipKeyAge - 1, false, rotationStepSingleKey, gossip.Keys{testKey(1)}},
+		{"the key is old", keyRotationState{gossip.Keys{testKey(1)}, rotationStepSingleKey, at}, maxGossipKeyAge, false, rotationStepNewKeyAdded, gossip.Keys{testKey(1), testKey(9)}},
+		{"a user requests a new key", keyRotationState{gossip.Keys{testKey(1)}, rotationStepSingleKey, at}, time.Second, true, rotationStepNewKeyAdded, gossip.Keys{testKey(1), testKey(9)}},
+		{"some agents may not have the new key yet", keyRotationState{gossip.Keys{testKey(1), testKey(2)}, rotationStepNewKeyAdded, at}, minRotationStepInterval - 1, true, rotationStepNewKeyAdded, gossip.Keys{testKey(1), testKey(2)}},
+		{"all agents have the new key", keyRotationState{gossip.Keys{testKey(1), testKey(2)}, rotationStepNewKeyAdded, at}, minRotationStepInterval, false, rotationStepNewKeyActive, gossip.Keys{testKey(2), testKey(1)}},
+		{"some agents may still use the old key", keyRotationState{gossip.Keys{testKey(2), testKey(1)}, rotationStepNewKeyActive, at}, minRotationStepInterval - 1, false, rotationStepNewKeyActive, gossip.Keys{testKey(2), testKey(1)}},
+		{"no agent uses the old key", keyRotationState{gossip.Keys{testKey(2), testKey(1)}, rotationStepNewKeyActive, at}, minRotationStepInterval, false, rotationStepSingleKey, gossip.Keys{testKey(2)}},
+		{"a Secret of an earlier version", keyRotationState{keys: gossip.Keys{testKey(1)}}, 0, false, rotationStepSingleKey, gossip.Keys{testKey(1)}},
+		{"a user has removed a key", keyRotationState{gossip.Keys{testKey(1)}, rotationStepNewKeyActive, at}, minRotationStepInterval, false, rotationStepSingleKey, gossip.Keys{testKey(1)}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, _ := c.state.nextState(at.Add(c.elapsed), c.requested, testKey(9))
-			if got.step != c.step || got.keys.Format() != c.keys.Format() {
-				t.Errorf("got step %s with %d keys", got.step, len(got.keys))
+			if got.lastRotationStep != c.step || got.keys.Format() != c.keys.Format() {
+				t.Errorf("got step %s with %d keys", got.lastRotationStep, len(got.keys))
 			}
 		})
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// installationOptions identify the installation, because a cluster can have several.
+// installationOptions are the flags that say which Rollcall installation this process belongs to. A cluster
+// can have several installations.
 type installationOptions struct {
 	namespace             string
 	isDefaultInstallation bool
@@ -27,8 +28,8 @@ func (o *installationOptions) installation() v1alpha1.Installation {
 	return v1alpha1.Installation{Namespace: o.namespace, LabelledOnly: !o.isDefaultInstallation}
 }
 
-// claimStore marks the etcd as belonging to this installation. It returns an error if another installation
+// claimStoreOwnership marks the etcd as belonging to this installation. It returns an error if another installation
 // uses that etcd.
-func (o *installationOptions) claimStore(ctx context.Context, s *store.Store) error {
+func (o *installationOptions) claimStoreOwnership(ctx context.Context, s *store.Store) error {
 	return s.ClaimForInstallation(ctx, o.namespace)
 }

@@ -57,7 +57,7 @@ func (o *listenerOptions) validate(c *flagValidator, tlsAddress string) {
 	}
 	addresses := o.tcpAddresses(tlsAddress)
 	for _, name := range slices.Sorted(maps.Keys(addresses)) {
-		if addresses[name] != "" && name != transport.TLS { // tlsServerOptions validates --tls-listen
+		if addresses[name] != "" && name != transport.TLS { // the TLS address is validated by tlsServerOptions
 			c.validateAddress(string(name), addresses[name], true)
 		}
 	}

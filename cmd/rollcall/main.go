@@ -66,7 +66,9 @@ func rootCommand(environ []string) *cobra.Command {
 		c.GroupID = group
 		c.Args = cobra.NoArgs
 		c.Flags().String("config", "", "read settings from this YAML `file`, with one key per flag. Flags and environment variables take precedence")
-		c.PreRunE = func(cmd *cobra.Command, _ []string) error { return applySettings(cmd.Flags(), environ, components...) }
+		c.PreRunE = func(cmd *cobra.Command, _ []string) error {
+			return setFlagsFromEnvAndConfig(cmd.Flags(), environ, components...)
+		}
 		root.AddCommand(c)
 		return c
 	}
@@ -78,15 +80,15 @@ func rootCommand(environ []string) *cobra.Command {
 		&cobra.Group{ID: testGroup, Title: "For tests and demonstrations:"},
 	)
 	components := []*cobra.Command{add(componentGroup, serverCommand()), add(componentGroup, agentCommand()), add(componentGroup, severCommand()), add(componentGroup, controllerCommand())}
-	// Administrators run these commands inside Rollcall's pods, where the environment also has the settings
-	// of the pod's own command.
+	// Administrators run these commands with kubectl exec in Rollcall's pods. The commands must therefore
+	// ignore environment variables that are meant for the pod's main process.
 	for _, c := range []*cobra.Command{pauseCommand(), resumeCommand(), backupCommand(), restoreCommand()} {
 		add(adminGroup, c, components...)
 	}
 	for _, c := range []*cobra.Command{certificatesCommand(), etcdCommand(), uninstallCommand()} {
 		add(chartGroup, c, components...)
 	}
-	for _, c := range []*cobra.Command{tryCommand(), crowdCommand()} {
+	for _, c := range []*cobra.Command{smokeTestCommand(), simulateClientsCommand()} {
 		add(testGroup, c, components...)
 	}
 	simulate := simulateCommand()

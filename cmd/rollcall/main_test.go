@@ -139,7 +139,7 @@ func TestFlagsWinOverEnvironmentAndEnvironmentOverTheFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	environ := []string{"ROLLCALL_ZONE=from-env", "ROLLCALL_NAME=from-env", "PATH=/bin"}
-	if err := applySettings(cmd.Flags(), environ); err != nil {
+	if err := setFlagsFromEnvAndConfig(cmd.Flags(), environ); err != nil {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{"name": "from-flag", "zone": "from-env", "node": "from-file", "capacity": "100000", "etcd": "[http://a:1,http://b:2]"} {

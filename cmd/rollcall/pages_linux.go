@@ -13,25 +13,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pageReleaseDelay is how long releasePages waits, so that the process has finished starting.
-const pageReleaseDelay = 10 * time.Second
+// memoryReleaseDelay is how long releasePages waits, so that the process has finished starting.
+const memoryReleaseDelay = 10 * time.Second
 
-// releasePages reduces the resident memory of processes that run on every node. After startup, it returns all
-// pages of the executable to the kernel. Most of them are only needed during startup. The kernel maps the
-// others again when the process uses them.
+// releasePages reduces the resident memory of the processes that run on every node. After startup, it tells
+// the kernel to drop the memory pages of the executable, because most of them are never used again. The
+// kernel reloads a page if the process needs it.
 func releasePages(ctx context.Context, log *slog.Logger) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-time.After(pageReleaseDelay):
+	case <-time.After(memoryReleaseDelay):
 	}
-	if err := dropProgramPages(); err != nil {
+	if err := dropExecutablePages(); err != nil {
 		log.Debug("Could not release the memory of the start", "error", err)
 	}
 	return nil
 }
 
-func dropProgramPages() error {
+func dropExecutablePages() error {
 	program, err := os.Executable()
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func dropProgramPages() error {
 	if err != nil {
 		return err
 	}
-	for _, r := range releasableRanges(smaps, program) {
+	for _, r := range releasableMemoryRanges(smaps, program) {
 		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, r.begin, r.end-r.begin, unix.MADV_DONTNEED); errno != 0 {
 			return errno
 		}
@@ -51,9 +51,9 @@ func dropProgramPages() error {
 // addressRange is a mapping in the virtual memory of the process.
 type addressRange struct{ begin, end uintptr }
 
-// releasableRanges returns the mappings of the executable that the kernel can reload from the file: those
+// releasableMemoryRanges returns the mappings of the executable that the kernel can reload from the file: those
 // that are read-only and have no modified pages. (Relocations modify pages at startup.)
-func releasableRanges(smaps []byte, program string) []addressRange {
+func releasableMemoryRanges(smaps []byte, program string) []addressRange {
 	var ranges []addressRange
 	var current addressRange
 	isCandidate := false

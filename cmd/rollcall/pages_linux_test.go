@@ -24,16 +24,16 @@ Anonymous:             0 kB
 Anonymous:             0 kB
 `
 	want := []addressRange{{0x400000, 0x2200000}, {0x2200000, 0x4300000}}
-	if got := releasableRanges([]byte(smaps), "/usr/bin/rollcall"); !slices.Equal(got, want) {
+	if got := releasableMemoryRanges([]byte(smaps), "/usr/bin/rollcall"); !slices.Equal(got, want) {
 		t.Errorf("%x, want %x", got, want)
 	}
-	if got := releasableRanges([]byte("nonsense\nAnonymous:\n"), "/usr/bin/rollcall"); len(got) != 0 {
+	if got := releasableMemoryRanges([]byte("nonsense\nAnonymous:\n"), "/usr/bin/rollcall"); len(got) != 0 {
 		t.Errorf("invalid input: got %x, want nothing", got)
 	}
 }
 
 func TestProgramRunsAfterReleasingPages(t *testing.T) {
-	if err := dropProgramPages(); err != nil {
+	if err := dropExecutablePages(); err != nil {
 		t.Fatal(err)
 	}
 	program, err := os.Executable()
@@ -44,7 +44,7 @@ func TestProgramRunsAfterReleasingPages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(releasableRanges(smaps, program)) == 0 {
+	if len(releasableMemoryRanges(smaps, program)) == 0 {
 		t.Errorf("found no pages to release in\n%s", smaps)
 	}
 }

@@ -36,17 +36,17 @@ The command writes to etcd, so it works while the Kubernetes API is down. To exe
 single server or Presence, use "kubectl presence pause".`,
 		Example: `  kubectl exec -n rollcall-system deploy/rollcall-controller -- /rollcall pause --why "network maintenance until 04:00"`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.withCurrentPause(cmd.Context(), func(ctx context.Context, s *store.Store, current *record.FailoverPause) error {
+			return o.runWithFailoverPause(cmd.Context(), func(ctx context.Context, s *store.Store, current *record.FailoverPause) error {
 				out := cmd.OutOrStdout()
 				if current != nil {
-					fmt.Fprintf(out, "Rollcall was already paused, %s. Nothing was changed.\n", formatPause(current))
+					fmt.Fprintf(out, "Rollcall was already paused, %s. Nothing was changed.\n", formatFailoverPause(current))
 					return nil
 				}
 				p := record.FailoverPause{PausedBy: pausedBy, Reason: reason, Since: time.Now().UTC().Truncate(time.Second)}
 				if err := s.SetPause(ctx, p); err != nil {
 					return err
 				}
-				fmt.Fprintf(out, "Rollcall is paused, %s. It moves no clients until you run \"rollcall resume\".\n", formatPause(&p))
+				fmt.Fprintf(out, "Rollcall is paused, %s. It moves no clients until you run \"rollcall resume\".\n", formatFailoverPause(&p))
 				return nil
 			})
 		},
@@ -67,7 +67,7 @@ func resumeCommand() *cobra.Command {
 Servers and Presences with the annotation rollcall.dev/paused stay exempt. Remove that
 with "kubectl presence resume".`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return o.withCurrentPause(cmd.Context(), func(ctx context.Context, s *store.Store, current *record.FailoverPause) error {
+			return o.runWithFailoverPause(cmd.Context(), func(ctx context.Context, s *store.Store, current *record.FailoverPause) error {
 				// Clear the pause even if current is nil, because etcd may have a record that can't be
 				// decoded.
 				if err := s.ClearPause(ctx); err != nil {
@@ -76,7 +76,7 @@ with "kubectl presence resume".`,
 				if current == nil {
 					fmt.Fprintln(cmd.OutOrStdout(), "Rollcall wasn't paused.")
 				} else {
-					fmt.Fprintf(cmd.OutOrStdout(), "Rollcall moves clients again. It was paused, %s.\n", formatPause(current))
+					fmt.Fprintf(cmd.OutOrStdout(), "Rollcall moves clients again. It was paused, %s.\n", formatFailoverPause(current))
 				}
 				return nil
 			})
@@ -86,11 +86,11 @@ with "kubectl presence resume".`,
 	return cmd
 }
 
-// withCurrentPause opens the store, and calls do with the current pause, which is nil if Rollcall isn't
-// paused.
-func (o *etcdOptions) withCurrentPause(ctx context.Context, do func(context.Context, *store.Store, *record.FailoverPause) error) error {
-	return o.withStore(ctx, func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
-		current, err := readPause(ctx, s)
+// runWithFailoverPause opens the store, reads the record that rollcall pause writes, and passes it to the
+// callback. The record is nil if Rollcall isn't paused.
+func (o *etcdOptions) runWithFailoverPause(ctx context.Context, do func(context.Context, *store.Store, *record.FailoverPause) error) error {
+	return o.runWithStore(ctx, func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
+		current, err := readFailoverPause(ctx, s)
 		if err != nil {
 			return err
 		}
@@ -116,8 +116,9 @@ func (w *etcdWatchdog) reset(progressNote string) {
 // etcd.
 func (w *etcdWatchdog) stop() { w.timer.Stop() }
 
-// withStore opens the store and calls do. It cancels the context of do if etcd stops responding.
-func (o *etcdOptions) withStore(ctx context.Context, do func(context.Context, *store.Store, *etcdWatchdog) error) error {
+// runWithStore opens the etcd store and passes it to the callback. It cancels the callback's context if etcd
+// stops responding.
+func (o *etcdOptions) runWithStore(ctx context.Context, do func(context.Context, *store.Store, *etcdWatchdog) error) error {
 	var c flagValidator
 	o.validate(&c)
 	if err := c.err(); err != nil {
@@ -145,8 +146,8 @@ func (o *etcdOptions) withStore(ctx context.Context, do func(context.Context, *s
 		strings.Join(o.endpoints, ","), time.Since(watchdog.lastResetAt).Round(100*time.Millisecond), watchdog.progressNote, err)}
 }
 
-// readPause returns the current pause from etcd, or nil if Rollcall isn't paused.
-func readPause(ctx context.Context, s *store.Store) (*record.FailoverPause, error) {
+// readFailoverPause returns the current pause from etcd, or nil if Rollcall isn't paused.
+func readFailoverPause(ctx context.Context, s *store.Store) (*record.FailoverPause, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for u := range s.WatchPause(ctx) {
@@ -160,8 +161,9 @@ func readPause(ctx context.Context, s *store.Store) (*record.FailoverPause, erro
 	return nil, errors.New("could not read from etcd whether Rollcall is paused")
 }
 
-// formatPause returns for example "since 2026-03-01 03:12:07 UTC by ann: network maintenance".
-func formatPause(p *record.FailoverPause) string {
+// formatFailoverPause describes when, by whom and why failover was paused, for example "since 2026-03-01
+// 03:12:07 UTC by ann: network maintenance".
+func formatFailoverPause(p *record.FailoverPause) string {
 	s := "since " + p.Since.UTC().Format("2006-01-02 15:04:05 UTC")
 	if p.PausedBy != "" {
 		s += " by " + p.PausedBy

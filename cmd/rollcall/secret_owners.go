@@ -25,13 +25,13 @@ var certificateResource = schema.GroupVersionResource{Group: "cert-manager.io", 
 type ownerRefSetter struct {
 	issuer         *secretIssuer
 	metadataClient metadata.Interface
-	// configMap is the name of the ConfigMap in namespace that represents the installation.
-	namespace, configMap string
+	// ownerConfigMapName is the name of the ConfigMap in namespace that represents the installation.
+	namespace, ownerConfigMapName string
 }
 
-// setAllOwners sets the owner of all Secrets of the installation. It waits until cert-manager has issued
-// certManagerSecrets.
-func (o *ownerRefSetter) setAllOwners(ctx context.Context, certManagerSecrets []string) error {
+// setOwnerOnAllSecrets adds an owner reference to each of Rollcall's Secrets. It waits for cert-manager to
+// create the Secrets named in certManagerSecrets.
+func (o *ownerRefSetter) setOwnerOnAllSecrets(ctx context.Context, certManagerSecrets []string) error {
 	for _, suffix := range secretSuffixes {
 		if err := o.setOwner(ctx, o.issuer.namePrefix+suffix); err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {
 			return err
@@ -80,7 +80,7 @@ func (o *ownerRefSetter) setOwner(ctx context.Context, name string) error {
 // ownerRefFor returns the owner of a Secret: the Certificate for which cert-manager issued it, or otherwise
 // the installation's ConfigMap.
 func (o *ownerRefSetter) ownerRefFor(ctx context.Context, secret *corev1.Secret) (metav1.OwnerReference, error) {
-	kind, resource, name := "ConfigMap", corev1.SchemeGroupVersion.WithResource("configmaps"), o.configMap
+	kind, resource, name := "ConfigMap", corev1.SchemeGroupVersion.WithResource("configmaps"), o.ownerConfigMapName
 	if certificate := secret.Annotations[certManagerNameAnnotation]; certificate != "" {
 		kind, resource, name = "Certificate", certificateResource, certificate
 	}

@@ -29,14 +29,14 @@ type serverOptions struct {
 	tlsServerOptions
 	installationOptions
 	listenerOptions
-	admissionOptions
-	fallback                        fallbackObserverOptions // observes other servers if there are too few agents
-	podName, podUID, zone, node     string
-	capacity, eventLoops, gcPercent int
-	memoryLimit                     int64
-	connectRate, drainRate          float64
-	drainDuration                   time.Duration
-	allowFaultInjection             bool
+	connectionLimitOptions
+	fallbackObserver                            fallbackObserverOptions // probes other servers if too few agents are available
+	podName, podUID, zone, node                 string
+	sessionCapacity, eventLoopCount, gcPercent  int
+	memoryLimit                                 int64
+	maxConnectsPerSecond, drainClientsPerSecond float64
+	drainDuration                               time.Duration
+	allowFaultInjection                         bool
 }
 
 func serverCommand() *cobra.Command {
@@ -45,8 +45,8 @@ func serverCommand() *cobra.Command {
 		Use:   "server",
 		Short: "Run a heartbeat server, which clients and agents connect to",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			o.tlsServerOptions.internalServerName = o.fallback.serverName
-			o.fallback.node, o.fallback.zone = o.node, o.zone
+			o.tlsServerOptions.internalServerName = o.fallbackObserver.serverName
+			o.fallbackObserver.node, o.fallbackObserver.zone = o.node, o.zone
 			if err := o.validate(); err != nil {
 				return err
 			}
@@ -65,20 +65,20 @@ func (o *serverOptions) addFlags(f *pflag.FlagSet) {
 	o.tlsServerOptions.addFlags(f)
 	o.installationOptions.addFlags(f)
 	o.listenerOptions.addFlags(f)
-	o.admissionOptions.addFlags(f)
-	o.fallback.addFlags(f, "peer-")
+	o.connectionLimitOptions.addFlags(f)
+	o.fallbackObserver.addFlags(f, "peer-")
 	hostname, _ := os.Hostname()
 	f.StringVar(&o.podName, "name", hostname, "`name` of this pod")
 	f.StringVar(&o.podUID, "pod-uid", "", "`UID` of this pod. Together with the start time, it identifies this run of the server")
 	f.StringVar(&o.zone, "zone", "", "topology.kubernetes.io/zone of this node")
 	f.StringVar(&o.node, "node", "", "name of this `node`")
-	f.IntVar(&o.eventLoops, "loops", 0, "number of event loops on Linux, for connections without TLS and again for those with TLS; 0: one for every two processors; -1: use a goroutine for each connection instead")
+	f.IntVar(&o.eventLoopCount, "loops", 0, "number of event loops on Linux, for connections without TLS and again for those with TLS; 0: one for every two processors; -1: use a goroutine for each connection instead")
 	f.IntVar(&o.gcPercent, "gc-percent", 0, "`percent` by which the heap grows before Go collects garbage, like GOGC; 0: the value of GOGC, or 100")
 	f.Int64Var(&o.memoryLimit, "memory-limit", 0, "collect garbage more often if the server uses more than this many `bytes`, like GOMEMLIMIT; 0: the value of GOMEMLIMIT, or no limit")
-	f.IntVar(&o.capacity, "capacity", 100000, "number of `sessions` for which this server is sized")
-	f.Float64Var(&o.connectRate, "connect-rate", 2000, "number of clients that can connect per second. The server tells others when to try again")
+	f.IntVar(&o.sessionCapacity, "capacity", 100000, "number of `sessions` for which this server is sized")
+	f.Float64Var(&o.maxConnectsPerSecond, "connect-rate", 2000, "number of clients that can connect per second. The server tells others when to try again")
 	f.DurationVar(&o.drainDuration, "drain-for", 0, "after SIGTERM, move the clients to other servers over this `time`; 0: tell all of them to leave at once")
-	f.Float64Var(&o.drainRate, "drain-rate", 500, "number of clients to move per second with --drain-for. If --drain-for is too short for that, they move faster")
+	f.Float64Var(&o.drainClientsPerSecond, "drain-rate", 500, "number of clients to move per second with --drain-for. If --drain-for is too short for that, they move faster")
 	f.BoolVar(&o.allowFaultInjection, "faults", false, "for demonstrations and tests: allow PUT /debug/answer-delay?delay=800ms on --http, which delays all answers")
 }
 
@@ -91,15 +91,15 @@ func (o *serverOptions) validate() error {
 	o.tlsServerOptions.validate(&c)
 	o.authOptions.validate(&c, o.tlsServerOptions.clientCAFile != "")
 	o.listenerOptions.validate(&c, o.tlsAddress)
-	o.admissionOptions.validate(&c, o.tcpAddresses(o.tlsAddress))
-	o.fallback.validate(&c)
-	if o.capacity < 1 {
-		c.addErrorf("capacity", "%d must be at least 1", o.capacity)
+	o.connectionLimitOptions.validate(&c, o.tcpAddresses(o.tlsAddress))
+	o.fallbackObserver.validate(&c)
+	if o.sessionCapacity < 1 {
+		c.addErrorf("capacity", "%d must be at least 1", o.sessionCapacity)
 	}
 	for _, rate := range []struct {
 		flag  string
 		value float64
-	}{{"connect-rate", o.connectRate}, {"drain-rate", o.drainRate}} {
+	}{{"connect-rate", o.maxConnectsPerSecond}, {"drain-rate", o.drainClientsPerSecond}} {
 		if rate.value <= 0 {
 			c.addErrorf(rate.flag, "%g must be more than 0", rate.value)
 		}
@@ -145,20 +145,20 @@ func (o *serverOptions) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := o.claimStore(ctx, etcdStore); err != nil {
+		if err := o.claimStoreOwnership(ctx, etcdStore); err != nil {
 			return err
 		}
 		presences, err := presences.NewWatched(config, o.installation(), log)
 		if err != nil {
 			return err
 		}
-		observer, err := o.fallback.newFallbackObserver(etcdStore, record.ServerObserver(o.namespace+"/"+o.podName), o.namespace, log, metrics)
+		observer, err := o.fallbackObserver.newFallbackObserver(etcdStore, record.ServerObserver(o.namespace+"/"+o.podName), o.namespace, log, metrics)
 		if err != nil {
 			return err
 		}
 		c := server.Config{
 			Name: o.podName, Namespace: o.namespace, Incarnation: newIncarnationID(o.podUID), Zone: o.zone, Node: o.node,
-			Capacity: o.capacity, ConnectRate: o.connectRate, DrainFor: o.drainDuration, DrainRate: o.drainRate, Loops: o.eventLoops,
+			Capacity: o.sessionCapacity, ConnectRate: o.maxConnectsPerSecond, DrainFor: o.drainDuration, DrainRate: o.drainClientsPerSecond, Loops: o.eventLoopCount,
 
 			Listen: o.mqttAddress, ListenTLS: o.tlsAddress, TLS: tlsConfig, Advertise: normalizeHostPort(o.advertiseAddress),
 			ListenWebSocket: o.webSocketAddress, ListenWebSocketTLS: o.webSocketTLSAddress, AdvertiseWebSocket: normalizeHostPort(o.webSocketAdvertiseAddress), WebSocketPing: o.webSocketPingInterval,
@@ -178,7 +178,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 		}
 		if o.allowFaultInjection {
 			c.Faults = transport.NewFaults()
-			registerFaultRoutes(httpServer.ServeMux, c.Faults)
+			registerFaultInjectionRoutes(httpServer.ServeMux, c.Faults)
 		}
 		s, err := server.New(c)
 		if err != nil {
@@ -208,8 +208,8 @@ func newIncarnationID(podUID string) string {
 	return fmt.Sprintf("%s.%d", podUID, time.Now().UnixNano())
 }
 
-// registerFaultRoutes adds the debug route that injects a delay into the server's answers.
-func registerFaultRoutes(mux *http.ServeMux, faults *transport.Faults) {
+// registerFaultInjectionRoutes adds the debug route that injects a delay into the server's answers.
+func registerFaultInjectionRoutes(mux *http.ServeMux, faults *transport.Faults) {
 	mux.HandleFunc("PUT /debug/answer-delay", func(w http.ResponseWriter, r *http.Request) {
 		delay, err := time.ParseDuration(r.FormValue("delay"))
 		if err != nil || delay < 0 || delay > time.Minute {

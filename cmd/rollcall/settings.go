@@ -15,13 +15,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plaintext"
 )
 
-// envPrefix is the prefix of environment variables: ROLLCALL_LOG_LEVEL is --log-level.
+// envPrefix is the prefix of the environment variables that set flags. For example, ROLLCALL_LOG_LEVEL sets
+// --log-level.
 const envPrefix = "ROLLCALL_"
 
-// applySettings sets flags that aren't on the command line from the environment, and then from the
-// --config file. It returns an error for unknown settings, which may be misspelt. It ignores
-// settings of the other commands, because this command may run in their pods.
-func applySettings(flags *pflag.FlagSet, environ []string, otherCommands ...*cobra.Command) error {
+// setFlagsFromEnvAndConfig fills in the flags that the command line doesn't set. Environment variables take
+// precedence over the --config file. An unknown setting is an error, to catch typos. Settings that belong to
+// otherCommands are ignored, because this command may run in a pod of one of those commands.
+func setFlagsFromEnvAndConfig(flags *pflag.FlagSet, environ []string, otherCommands ...*cobra.Command) error {
 	isSet := map[string]bool{}
 	flags.Visit(func(f *pflag.Flag) { isSet[f.Name] = true })
 
@@ -128,8 +129,8 @@ func (c *flagValidator) validateAddress(flag, value string, isListenAddress bool
 	}
 }
 
-// normalizeHostPort removes the brackets around an IPv4 address. The chart writes [$(HOST_IP)]:port for both
-// IP families, which clients can't use with IPv4.
+// normalizeHostPort removes the brackets around an IPv4 address. The Helm chart always writes
+// [$(HOST_IP)]:port so that IPv6 works, but clients can't use an IPv4 address in brackets.
 func normalizeHostPort(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {

@@ -23,16 +23,16 @@ func severCommand() *cobra.Command {
 		installationOptions
 		node, zone, netnsDir      string
 		cgroupsDir, nodeNetnsFile string
-		presence, tokenFile       string
-		servers                   []string
-		checkKernel               bool
+		presenceName, tokenFile   string
+		serverAddresses           []string
+		checkKernelOnly           bool
 	}
 	cmd := &cobra.Command{
 		Use:   "sever",
 		Short: "Run a node's severer, which closes connections to hung pods and dead nodes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if o.checkKernel {
-				if err := checkKernelCanSever(); err != nil {
+			if o.checkKernelOnly {
+				if err := checkKernelCanCloseSockets(); err != nil {
 					fmt.Println("Note:", err)
 					return nil
 				}
@@ -45,8 +45,8 @@ func severCommand() *cobra.Command {
 			c.require("node", o.node)
 			o.installationOptions.validate(&c)
 			c.require("netns", o.netnsDir)
-			if len(o.servers) > 0 {
-				c.validateAddresses("servers", o.servers)
+			if len(o.serverAddresses) > 0 {
+				c.validateAddresses("servers", o.serverAddresses)
 				c.require("token-file", o.tokenFile)
 			}
 			if err := c.err(); err != nil {
@@ -56,15 +56,15 @@ func severCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if o.presence == "" {
-				o.presence = o.namespace + "/nodes"
+			if o.presenceName == "" {
+				o.presenceName = o.namespace + "/nodes"
 			}
 			log, metrics := o.newLogger(), newMetricsRegistry()
 			tlsConfig, err := o.tlsClientOptions.clientTLSConfig(log)
 			if err != nil {
 				return err
 			}
-			closeErr := checkKernelCanSever()
+			closeErr := checkKernelCanCloseSockets()
 			if closeErr != nil {
 				log.Warn("The severer can't close connections on this node. It still reports what the kernel counts", "error", closeErr)
 			}
@@ -74,14 +74,14 @@ func severCommand() *cobra.Command {
 				sweepConfig := sweep.Config{
 					Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, NodeNetnsPath: o.nodeNetnsFile, Logger: log, Registerer: metrics,
 				}
-				if len(o.servers) > 0 {
+				if len(o.serverAddresses) > 0 {
 					cluster, err := sampler.NewCluster(config, o.installation(), o.node)
 					if err != nil {
 						return err
 					}
 					kernel, err := sampler.New(sampler.Config{
 						CannotClose: errors.Is(closeErr, sockets.ErrDestroyUnsupported),
-						Node:        o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netnsDir, Cgroups: o.cgroupsDir, Presence: o.presence, Servers: o.servers,
+						Node:        o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netnsDir, Cgroups: o.cgroupsDir, Presence: o.presenceName, Servers: o.serverAddresses,
 						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Logger: log, Registerer: metrics,
 					})
 					if err != nil {
@@ -116,18 +116,18 @@ func severCommand() *cobra.Command {
 	f.StringVar(&o.zone, "zone", "", "value of this node's label topology.kubernetes.io/zone")
 	o.tlsClientOptions.addFlags(f)
 	o.installationOptions.addFlags(f)
-	f.StringVar(&o.presence, "presence", "", "Presence of nodes, namespace/name; empty: nodes in --namespace")
-	f.StringSliceVar(&o.servers, "servers", nil, "`addresses` of heartbeat servers, host:port, comma separated. The severer reports to them what the kernel counts of the watched servers on this node; empty: no reports")
+	f.StringVar(&o.presenceName, "presence", "", "Presence of nodes, namespace/name; empty: nodes in --namespace")
+	f.StringSliceVar(&o.serverAddresses, "servers", nil, "`addresses` of heartbeat servers, host:port, comma separated. The severer reports to them what the kernel counts of the watched servers on this node; empty: no reports")
 	f.StringVar(&o.tokenFile, "token-file", "", "`file` with the credential for heartbeat servers. It is read again for each connection")
 	f.StringVar(&o.cgroupsDir, "cgroups", "", "`directory` where this node's cgroups are mounted. The severer also reports what keeps a watched server from running: a CPU limit, or a lack of processors or memory; empty: off")
 	f.StringVar(&o.netnsDir, "netns", "/run/netns", "`directory` where this node's container runtime mounts the network namespaces of pods")
 	f.StringVar(&o.nodeNetnsFile, "node-netns", "", "`file` of this node's own network namespace, such as its /proc/1/ns/net. When another node dies, the conntrack table there shows which connections through Services lead to it; empty: these stay open")
-	f.BoolVar(&o.checkKernel, "check-kernel", false, "only print whether this node's kernel can close connections, and exit")
+	f.BoolVar(&o.checkKernelOnly, "check-kernel", false, "only print whether this node's kernel can close connections, and exit")
 	return cmd
 }
 
-// checkKernelCanSever returns an error if this node's kernel can't close connections.
-func checkKernelCanSever() error {
+// checkKernelCanCloseSockets returns an error if this node's kernel can't close connections.
+func checkKernelCanCloseSockets() error {
 	kernel, err := sockets.Open(nil)
 	if err != nil {
 		return err

@@ -44,7 +44,7 @@ exit status is 1 if one was exceeded that the scenario doesn't list as known.`,
 				fmt.Fprintln(out, n)
 			}
 			if o.plotFile != "" {
-				if err := drawPlot(o.plotFile, trace); err != nil {
+				if err := writeSimulationPlot(o.plotFile, trace); err != nil {
 					return commandError{err}
 				}
 			}
@@ -85,7 +85,7 @@ func readScenario(name string) (*sim.Scenario, error) {
 	return sc, nil
 }
 
-func drawPlot(name string, p *sim.Plot) error {
+func writeSimulationPlot(name string, p *sim.Plot) error {
 	f, err := os.Create(name)
 	if err != nil {
 		return err

@@ -48,7 +48,7 @@ func (e *statusServer) setReadyCheck(check func() error) { e.readyCheck.Store(&c
 
 func (e *statusServer) serve(ctx context.Context, address string) error {
 	var config net.ListenConfig
-	config.SetMultipathTCP(false) // no Multipath TCP, as on the heartbeat server's listeners
+	config.SetMultipathTCP(false) // disable Multipath TCP, like the heartbeat listeners do
 	listener, err := config.Listen(ctx, "tcp", address)
 	if err != nil {
 		return wrapListenError("http", address, err)

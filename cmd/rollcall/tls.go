@@ -70,18 +70,18 @@ type tlsServerOptions struct {
 	tlsAddress                      string
 	certFile, keyFile, clientCAFile string
 	requireClientCert               bool
-	// publicKeyPair is an optional certificate that clients get instead of certFile. rsaKeyPair is an
+	// publicFacingKeyPair is an optional certificate that clients get instead of certFile. rsaKeyPair is an
 	// optional RSA certificate for clients that don't support ECDSA.
-	publicKeyPair, rsaKeyPair struct{ certFile, keyFile string }
-	internalServerName        string // the SNI name that agents and other servers send to get --tls-cert
+	publicFacingKeyPair, rsaKeyPair struct{ certFile, keyFile string }
+	internalServerName              string // the SNI name with which agents and servers request the internal certificate
 }
 
 func (o *tlsServerOptions) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.tlsAddress, "tls-listen", "", "`address` for MQTT over TLS; empty: off")
 	f.StringVar(&o.certFile, "tls-cert", "", "PEM `file` with this server's certificate")
 	f.StringVar(&o.keyFile, "tls-key", "", "PEM `file` with the key of --tls-cert")
-	f.StringVar(&o.publicKeyPair.certFile, "tls-public-cert", "", "PEM `file` with a certificate that clients get instead of --tls-cert. Agents and servers still get --tls-cert, because they request the name --peer-tls-server-name")
-	f.StringVar(&o.publicKeyPair.keyFile, "tls-public-key", "", "PEM `file` with the key of --tls-public-cert")
+	f.StringVar(&o.publicFacingKeyPair.certFile, "tls-public-cert", "", "PEM `file` with a certificate that clients get instead of --tls-cert. Agents and servers still get --tls-cert, because they request the name --peer-tls-server-name")
+	f.StringVar(&o.publicFacingKeyPair.keyFile, "tls-public-key", "", "PEM `file` with the key of --tls-public-cert")
 	f.StringVar(&o.rsaKeyPair.certFile, "tls-rsa-cert", "", "PEM `file` with an RSA certificate for clients that don't support ECDSA. These can also use cipher suites without forward secrecy (RSA key exchange)")
 	f.StringVar(&o.rsaKeyPair.keyFile, "tls-rsa-key", "", "PEM `file` with the key of --tls-rsa-cert")
 	f.StringVar(&o.clientCAFile, "tls-client-ca", "", "PEM `file` with the authority that signs client certificates. A client with such a certificate and without a token logs in as the certificate's common name")
@@ -90,18 +90,18 @@ func (o *tlsServerOptions) addFlags(f *pflag.FlagSet) {
 
 func (o *tlsServerOptions) validate(c *flagValidator) {
 	if o.tlsAddress == "" {
-		if o.certFile != "" || o.keyFile != "" || o.clientCAFile != "" || o.requireClientCert || o.publicKeyPair.certFile != "" || o.rsaKeyPair.certFile != "" {
+		if o.certFile != "" || o.keyFile != "" || o.clientCAFile != "" || o.requireClientCert || o.publicFacingKeyPair.certFile != "" || o.rsaKeyPair.certFile != "" {
 			c.addErrorf("tls-listen", "is needed with --tls-cert, --tls-public-cert, --tls-rsa-cert, --tls-client-ca and --tls-client-required")
 		}
 		return
 	}
-	if (o.publicKeyPair.certFile == "") != (o.publicKeyPair.keyFile == "") {
+	if (o.publicFacingKeyPair.certFile == "") != (o.publicFacingKeyPair.keyFile == "") {
 		c.addErrorf("tls-public-cert", "and --tls-public-key must be set together")
 	}
 	if (o.rsaKeyPair.certFile == "") != (o.rsaKeyPair.keyFile == "") {
 		c.addErrorf("tls-rsa-cert", "and --tls-rsa-key must be set together")
 	}
-	if o.publicKeyPair.certFile != "" && o.internalServerName == "" {
+	if o.publicFacingKeyPair.certFile != "" && o.internalServerName == "" {
 		c.addErrorf("tls-public-cert", "needs --peer-tls-server-name: agents and servers request this name to get --tls-cert")
 	}
 	c.validateAddress("tls-listen", o.tlsAddress, true)
@@ -119,23 +119,23 @@ func (o *tlsServerOptions) serverTLSConfig(log *slog.Logger) (*tls.Config, error
 	}
 	served := certificate.ServerCerts{InternalServerName: o.internalServerName}
 	for _, x := range []struct {
-		flags string
-		files certificate.Config
-		into  **certificate.Reloader
+		flagNames      string
+		certFiles      certificate.Config
+		targetReloader **certificate.Reloader
 	}{
 		{"--tls-cert, --tls-client-ca", certificate.Config{CertFile: o.certFile, KeyFile: o.keyFile, CAFile: o.clientCAFile}, &served.Primary},
-		{"--tls-public-cert", certificate.Config{CertFile: o.publicKeyPair.certFile, KeyFile: o.publicKeyPair.keyFile}, &served.Public},
+		{"--tls-public-cert", certificate.Config{CertFile: o.publicFacingKeyPair.certFile, KeyFile: o.publicFacingKeyPair.keyFile}, &served.Public},
 		{"--tls-rsa-cert", certificate.Config{CertFile: o.rsaKeyPair.certFile, KeyFile: o.rsaKeyPair.keyFile}, &served.RSA},
 	} {
-		if x.files.CertFile == "" {
+		if x.certFiles.CertFile == "" {
 			continue
 		}
-		x.files.Logger = log
-		files, err := certificate.NewReloader(x.files)
+		x.certFiles.Logger = log
+		certFiles, err := certificate.NewReloader(x.certFiles)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", x.flags, err)
+			return nil, fmt.Errorf("%s: %w", x.flagNames, err)
 		}
-		*x.into = files
+		*x.targetReloader = certFiles
 	}
 	return served.TLSConfig(o.requireClientCert), nil
 }

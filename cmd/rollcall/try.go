@@ -19,15 +19,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-func tryCommand() *cobra.Command {
+func smokeTestCommand() *cobra.Command {
 	var o struct {
 		commonOptions
 		kubeOptions
 		tlsClientOptions
-		presence, id string
-		servers      []string
-		tokenFile    string
-		timeout      time.Duration
+		presenceName, clientID string
+		serverAddresses        []string
+		tokenFile              string
+		timeout                time.Duration
 	}
 	cmd := &cobra.Command{
 		Use:   "try",
@@ -36,10 +36,10 @@ func tryCommand() *cobra.Command {
 			var c flagValidator
 			o.commonOptions.validate(&c)
 			o.tlsClientOptions.validate(&c)
-			c.validateAddresses("servers", o.servers)
-			namespace, name, err := wire.ParseUserName(o.presence)
+			c.validateAddresses("servers", o.serverAddresses)
+			namespace, name, err := wire.ParseUserName(o.presenceName)
 			if err != nil {
-				c.addErrorf("presence", "%q is not namespace/name", o.presence)
+				c.addErrorf("presence", "%q is not namespace/name", o.presenceName)
 			}
 			if o.timeout <= 0 {
 				c.addErrorf("timeout", "%s must be more than 0s", o.timeout)
@@ -58,7 +58,7 @@ func tryCommand() *cobra.Command {
 			log := o.newLogger()
 			t := smokeTest{presence: kube.ObjectKey{Namespace: namespace, Name: name}}
 			t.clientConfig = client.Config{
-				Servers: o.servers, Presence: o.presence, ClientID: o.id, Interval: 2 * time.Second, Logger: log,
+				Servers: o.serverAddresses, Presence: o.presenceName, ClientID: o.clientID, Interval: 2 * time.Second, Logger: log,
 			}
 			if o.tokenFile != "" {
 				t.clientConfig.Token = client.TokenFile(o.tokenFile)
@@ -84,15 +84,16 @@ func tryCommand() *cobra.Command {
 	o.kubeOptions.addFlags(f)
 	o.tlsClientOptions.addFlags(f)
 	hostname, _ := os.Hostname()
-	f.StringVar(&o.presence, "presence", "", "Presence for the client, `namespace/name`")
-	f.StringVar(&o.id, "id", hostname, "`ID` of the client")
-	f.StringSliceVar(&o.servers, "servers", nil, "`addresses` of heartbeat servers, host:port, comma separated")
+	f.StringVar(&o.presenceName, "presence", "", "Presence for the client, `namespace/name`")
+	f.StringVar(&o.clientID, "id", hostname, "`ID` of the client")
+	f.StringSliceVar(&o.serverAddresses, "servers", nil, "`addresses` of heartbeat servers, host:port, comma separated")
 	f.StringVar(&o.tokenFile, "token-file", "", "`file` with the client's token; empty: none")
 	f.DurationVar(&o.timeout, "timeout", time.Minute, "fail after this time")
 	return cmd
 }
 
-// smokeTest connects a client and waits until its Presence counts it.
+// smokeTest checks an installation by connecting a test client, and waiting until the status of the client's
+// Presence counts that client.
 type smokeTest struct {
 	clientConfig client.Config
 	presence     kube.ObjectKey

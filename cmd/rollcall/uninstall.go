@@ -14,7 +14,7 @@ func uninstallCommand() *cobra.Command {
 		commonOptions
 		kubeOptions
 		installationOptions
-		deployment string
+		controllerDeploymentName string
 	}
 	cmd := &cobra.Command{
 		Use:   "uninstall",
@@ -28,7 +28,7 @@ Running controllers do this themselves at helm uninstall. You can repeat the com
 			var c flagValidator
 			o.commonOptions.validate(&c)
 			o.installationOptions.validate(&c)
-			c.require("deployment", o.deployment)
+			c.require("deployment", o.controllerDeploymentName)
 			if err := c.err(); err != nil {
 				return err
 			}
@@ -38,7 +38,7 @@ Running controllers do this themselves at helm uninstall. You can repeat the com
 			}
 			return runComponent(cmd.Context(), func(ctx context.Context, _ *errgroup.Group) error {
 				return uninstall.Run(ctx, uninstall.Config{
-					RestConfig: config, Installation: o.installation(), Deployment: o.deployment, Logger: o.newLogger(),
+					RestConfig: config, Installation: o.installation(), Deployment: o.controllerDeploymentName, Logger: o.newLogger(),
 				})
 			})
 		},
@@ -47,6 +47,6 @@ Running controllers do this themselves at helm uninstall. You can repeat the com
 	o.commonOptions.addFlags(f)
 	o.kubeOptions.addFlags(f)
 	o.installationOptions.addFlags(f)
-	f.StringVar(&o.deployment, "deployment", "", "`name` of the controllers' Deployment")
+	f.StringVar(&o.controllerDeploymentName, "deployment", "", "`name` of the controllers' Deployment")
 	return cmd
 }

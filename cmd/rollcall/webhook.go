@@ -47,14 +47,14 @@ func (o *webhookOptions) serveWebhook(ctx context.Context, installation string, 
 		return fmt.Errorf("--webhook-cert, --webhook-key: %w", err)
 	}
 	var config net.ListenConfig
-	config.SetMultipathTCP(false) // no Multipath TCP, as on the heartbeat server's listeners
+	config.SetMultipathTCP(false) // disable Multipath TCP, like the heartbeat listeners do
 	listener, err := config.Listen(ctx, "tcp", o.webhookAddress)
 	if err != nil {
 		return wrapListenError("webhook-listen", o.webhookAddress, err)
 	}
 	server := &http.Server{
 		Handler: webhook.Handler(installation), ReadTimeout: 5 * time.Second, WriteTimeout: 10 * time.Second,
-		IdleTimeout: 2 * time.Minute, // above the API server's 90 s, so that it never reuses a closing connection
+		IdleTimeout: 2 * time.Minute, // outlasts the API server's 90 s idle timeout, so the client closes first
 		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
 	done := context.AfterFunc(ctx, func() { _ = server.Close() })

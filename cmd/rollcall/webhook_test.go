@@ -27,7 +27,7 @@ const webhookName = "rollcall-webhook.im.svc"
 
 func TestCABundleFollowsTheAuthority(t *testing.T) {
 	m := newTestIssuer(t, "bundle")
-	m.webhookNames = []string{webhookName}
+	m.webhookHostnames = []string{webhookName}
 	client, err := kubernetes.NewForConfig(controlplane.ForTest(t).AdminConfig())
 	if err != nil {
 		t.Fatal(err)

@@ -41,7 +41,7 @@ func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkloadSelect
 	selector, immutable, err := x.cfg.Workloads.Selector(ctx, e.Namespace, owner)
 	switch {
 	case err == nil:
-		return effect.Result{Confirmed: selector != nil && adoption.DependsOnLabel(selector), SelectorImmutable: immutable}, nil
+		return effect.Result{Confirmed: selector != nil && adoption.DependsOnAcceptingLabel(selector), SelectorImmutable: immutable}, nil
 	case owners.IsTransient(err):
 		return r, err
 	}

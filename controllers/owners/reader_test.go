@@ -74,10 +74,10 @@ func TestSelectorsOfAllWorkloadKindsAreRead(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			owner := createWorkload(t, api, namespace, c.resource, c.manifest)
 			s, _, err := admin.Selector(t.Context(), namespace, owner)
-			if err != nil || (s != nil && adoption.DependsOnLabel(s)) != c.selectsLabel {
+			if err != nil || (s != nil && adoption.DependsOnAcceptingLabel(s)) != c.selectsLabel {
 				t.Errorf("the selector is %v (error %v), want the label rollcall.dev/accepting in it: %t", s, err, c.selectsLabel)
 			}
-			if s, _, err := restricted.Selector(t.Context(), namespace, owner); apierrors.IsForbidden(err) != c.forbidden || !c.forbidden && (s != nil && adoption.DependsOnLabel(s)) != c.selectsLabel {
+			if s, _, err := restricted.Selector(t.Context(), namespace, owner); apierrors.IsForbidden(err) != c.forbidden || !c.forbidden && (s != nil && adoption.DependsOnAcceptingLabel(s)) != c.selectsLabel {
 				t.Errorf("with the controller's permissions, the selector is %v (error %v)", s, err)
 			}
 			owner.UID = "another"

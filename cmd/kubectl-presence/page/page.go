@@ -18,7 +18,7 @@ import (
 )
 
 //go:embed built
-var builtFiles embed.FS
+var embeddedWebAssets embed.FS
 
 // contentSecurityPolicy lets the browser load only the page's own files.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
@@ -27,8 +27,8 @@ const cookieName = "rollcall"
 
 // Handler serves the files of the page, and its API under api/.
 type Handler struct {
-	// rootPath is the path of the page. It is random, because browsers send a cookie to all ports of a
-	// machine, but not to other paths.
+	// rootPath is the random URL path of the page. Browsers send a cookie to every port of a host, so only a
+	// secret path keeps other local servers from receiving the cookie.
 	rootPath    string
 	secretToken string
 	fileServer  http.Handler
@@ -38,9 +38,10 @@ type Handler struct {
 	oneTimeTokens map[string]bool
 }
 
-// New returns a Handler. Requests for api/NAME reach api as /NAME.
+// New returns a Handler that serves the page. It strips the prefix api/ from API requests and passes them to
+// api.
 func New(api http.Handler) *Handler {
-	files, err := fs.Sub(builtFiles, "built")
+	files, err := fs.Sub(embeddedWebAssets, "built")
 	if err != nil {
 		panic(err) // fails only for an invalid directory name
 	}
@@ -53,8 +54,8 @@ func New(api http.Handler) *Handler {
 // URL returns the address of the page, including the secret token. host is HOST:PORT.
 func (p *Handler) URL(host string) string { return p.urlWithToken(host, p.secretToken) }
 
-// OneTimeURL returns an address that works once. It is for the command line of a browser, which other
-// users of the machine can see.
+// OneTimeURL returns a URL of the page that works only once. Use it to launch a browser, because other users
+// of the machine can read the browser's command line.
 func (p *Handler) OneTimeURL(host string) string {
 	token := rand.Text()
 	p.mu.Lock()
@@ -67,8 +68,8 @@ func (p *Handler) urlWithToken(host, token string) string {
 	return (&url.URL{Scheme: "http", Host: host, Path: p.rootPath, RawQuery: "token=" + token}).String()
 }
 
-// redeemToken reports whether token is the secret token or a one-time token. It invalidates a one-time token.
-func (p *Handler) redeemToken(token string) bool {
+// checkAndConsumeToken reports whether token is the secret token or a one-time token. It invalidates a one-time token.
+func (p *Handler) checkAndConsumeToken(token string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	isOneTime := p.oneTimeTokens[token]
@@ -92,11 +93,11 @@ func (p *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	cookie, err := r.Cookie(cookieName)
 	token := r.URL.Query().Get("token")
 	switch {
-	case !isLoopbackHost(r.Host): // a web site may have a name that resolves to this machine
+	case !isLoopbackHost(r.Host): // prevents DNS rebinding attacks
 		http.Error(w, "Open this page as 127.0.0.1 or localhost.", http.StatusForbidden)
-	case underRoot && path == "" && token != "" && p.redeemToken(token):
+	case underRoot && path == "" && token != "" && p.checkAndConsumeToken(token):
 		http.SetCookie(w, &http.Cookie{Name: cookieName, Value: p.secretToken, Path: p.rootPath, HttpOnly: true, SameSite: http.SameSiteStrictMode})
-		p.serveFile(w, r) // the page then removes the token from its address
+		p.serveFile(w, r) // the page's script then removes the token from the URL
 	case !underRoot || err != nil || !constantTimeEqual(cookie.Value, p.secretToken):
 		http.Error(w, "This address isn't valid. Copy the whole address that kubectl presence ui has printed, or run the command again.", http.StatusForbidden)
 	case r.Method != http.MethodGet && r.Header.Get("Origin") != "http://"+r.Host:

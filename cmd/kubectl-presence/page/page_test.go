@@ -105,12 +105,12 @@ const maxPageBytes = 300_000
 
 func TestPageSizeIsWithinLimit(t *testing.T) {
 	size := 0
-	entries, err := builtFiles.ReadDir("built")
+	entries, err := embeddedWebAssets.ReadDir("built")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		raw, err := builtFiles.ReadFile("built/" + e.Name())
+		raw, err := embeddedWebAssets.ReadFile("built/" + e.Name())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -54,7 +54,7 @@ func run(ctx context.Context, cfg client.Config, friends []string, out io.Writer
 		return err
 	}
 	lines := make(chan string)
-	group, ctx := errgroup.WithContext(ctx) // the group ends if one of the friends can't be watched
+	group, ctx := errgroup.WithContext(ctx) // a failed watch cancels all other watches
 	for _, friend := range friends {
 		group.Go(func() error { return watchFriend(ctx, c, cfg.Presence, friend, lines) })
 	}
@@ -65,7 +65,7 @@ func run(ctx context.Context, cfg client.Config, friends []string, out io.Writer
 	return errors.Join(group.Wait(), c.Close())
 }
 
-// watchFriend reports when one friend comes and goes, until ctx ends.
+// watchFriend sends a message to lines whenever the friend goes online or offline, until ctx ends.
 func watchFriend(ctx context.Context, c *client.Client, presence, friend string, lines chan<- string) error {
 	wasOnline := false
 	for change, err := range c.Watch(ctx, presence, friend) {
@@ -73,7 +73,7 @@ func watchFriend(ctx context.Context, c *client.Client, presence, friend string,
 		case err != nil:
 			return err
 		case change.Online == wasOnline:
-			continue // the friend may have moved to another server
+			continue // the online state is unchanged, e.g. after a move to another server
 		case change.Online:
 			lines <- friend + " is here"
 		case change.LastSeen.IsZero():

@@ -30,7 +30,7 @@ func main() {
 	ctrl.SetLogger(logr.FromSlogHandler(log.Handler()))
 	config, err := ctrl.GetConfig()
 	if err == nil {
-		err = run(ctrl.SetupSignalHandler(), config, scaler{maxReplicas: int32(min(*maxReplicas, 1<<20)), cooldown: *cooldown, log: log}, ctrl.Options{})
+		err = run(ctrl.SetupSignalHandler(), config, scaler{maxReplicas: int32(min(*maxReplicas, 1<<20)), scaleUpCooldown: *cooldown, log: log}, ctrl.Options{})
 	}
 	if err != nil {
 		log.Error("Ended", "error", err)

@@ -17,18 +17,20 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// scaledAtAnnotation is an annotation with the time of the last change, so that the operator can restart.
+// scaledAtAnnotation records on the StatefulSet when it was last scaled up, so that the cooldown survives a
+// restart of the operator.
 const scaledAtAnnotation = "example.rollcall.dev/scaled-at"
 
 // scaler adds a replica to a StatefulSet of servers when they have no capacity left.
 type scaler struct {
 	client.Client
-	maxReplicas int32
-	cooldown    time.Duration // time between two new replicas, because a server needs time to start
-	log         *slog.Logger
+	maxReplicas     int32
+	scaleUpCooldown time.Duration // time between two new replicas, because a server needs time to start
+	log             *slog.Logger
 }
 
-// reconcileFailover checks a Failover: the capacity can run out while it moves clients.
+// reconcileFailover adds a server if a running Failover reports that no server has capacity left for its
+// clients.
 func (s *scaler) reconcileFailover(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
 	var fo v1alpha1.Failover
 	if err := s.Get(ctx, req.NamespacedName, &fo); err != nil {
@@ -40,7 +42,8 @@ func (s *scaler) reconcileFailover(ctx context.Context, req ctrl.Request) (ctrl.
 	return s.scaleUp(ctx, fo.Namespace, fo.Spec.Presence, "Failover "+fo.Name)
 }
 
-// reconcilePresence checks a Presence: there can be too little capacity to start a Failover.
+// reconcilePresence adds a server if a Presence reports that there is too little capacity to start a
+// Failover.
 func (s *scaler) reconcilePresence(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
 	var p v1alpha1.Presence
 	if err := s.Get(ctx, req.NamespacedName, &p); err != nil {
@@ -57,8 +60,8 @@ func reportsNoHeadroom(conditions []metav1.Condition, conditionType string) bool
 	return c != nil && c.Status == metav1.ConditionTrue && c.Reason == v1alpha1.ReasonNoHeadroom
 }
 
-// scaleUp adds a replica, unless it added one recently. It runs again later to check whether that was
-// enough.
+// scaleUp adds a replica to the StatefulSet, unless the cooldown is still running. It requeues the request,
+// to check later whether more replicas are needed.
 func (s *scaler) scaleUp(ctx context.Context, namespace, presence, cause string) (ctrl.Result, error) {
 	var wait time.Duration
 	err := retry.RetryOnConflict(retry.DefaultRetry, func() error {
@@ -67,11 +70,11 @@ func (s *scaler) scaleUp(ctx context.Context, namespace, presence, cause string)
 			return err
 		}
 		last, _ := time.Parse(time.RFC3339, set.Annotations[scaledAtAnnotation]) // without the annotation, last is the zero time
-		if wait = time.Until(last.Add(s.cooldown)); wait > 0 {
+		if wait = time.Until(last.Add(s.scaleUpCooldown)); wait > 0 {
 			s.log.Debug("A replica was added recently", "statefulSet", set.Name, "because", cause)
 			return nil
 		}
-		wait = s.cooldown
+		wait = s.scaleUpCooldown
 		if *set.Spec.Replicas >= s.maxReplicas {
 			s.log.Warn("No capacity left, and the maximum number of replicas is reached", "statefulSet", set.Name, "replicas", *set.Spec.Replicas, "because", cause)
 			return nil

@@ -80,7 +80,7 @@ func newScalerFixture(t *testing.T, maxReplicas int32, cooldown time.Duration) *
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- run(ctx, cp.AdminConfig(), scaler{maxReplicas: maxReplicas, cooldown: cooldown, log: slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))}, ctrl.Options{
+		ended <- run(ctx, cp.AdminConfig(), scaler{maxReplicas: maxReplicas, scaleUpCooldown: cooldown, log: slog.New(slog.NewTextHandler(s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))}, ctrl.Options{
 			Metrics:    server.Options{BindAddress: "0"},
 			Cache:      cache.Options{DefaultNamespaces: map[string]cache.Config{namespace: {}}},
 			Controller: config.Controller{SkipNameValidation: new(true)},

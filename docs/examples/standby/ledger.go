@@ -7,40 +7,40 @@ import (
 	"sync"
 )
 
-// ledger is the storage of the primary. It refuses writes with an old token. Only the storage can
-// do this, because a primary that was suspended doesn't know that the standby has taken over.
-type ledger struct {
-	mu            sync.Mutex
-	latestToken   int64
-	holder        string
-	entries       []ledgerEntry
-	refusedWrites map[string]int // how many writes were refused, by member
+// fencedStore is the ledger that the primary writes to. It refuses writes with an outdated fencing token. The
+// storage has to make this check, because a suspended primary doesn't know that the standby has taken over.
+type fencedStore struct {
+	mu                    sync.Mutex
+	latestFencingToken    int64
+	tokenHolder           string
+	entries               []storedWrite
+	refusedWritesByMember map[string]int // how many writes were refused, by member
 }
 
-type ledgerEntry struct {
-	holder, value string
-	token         int64
+type storedWrite struct {
+	writerID, value string
+	fencingToken    int64
 }
 
 // write appends a value. It refuses a token that is older than the latest one, or that belongs to
 // another member.
-func (l *ledger) write(holder string, token int64, value string) bool {
+func (l *fencedStore) write(holder string, token int64, value string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if token < l.latestToken || token == l.latestToken && holder != l.holder && l.holder != "" {
-		if l.refusedWrites == nil {
-			l.refusedWrites = map[string]int{}
+	if token < l.latestFencingToken || token == l.latestFencingToken && holder != l.tokenHolder && l.tokenHolder != "" {
+		if l.refusedWritesByMember == nil {
+			l.refusedWritesByMember = map[string]int{}
 		}
-		l.refusedWrites[holder]++
+		l.refusedWritesByMember[holder]++
 		return false
 	}
-	l.latestToken, l.holder = token, holder
-	l.entries = append(l.entries, ledgerEntry{holder, value, token})
+	l.latestFencingToken, l.tokenHolder = token, holder
+	l.entries = append(l.entries, storedWrite{holder, value, token})
 	return true
 }
 
-// ServeHTTP accepts PUT ?holder=…&token=…&value=…
-func (l *ledger) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// ServeHTTP handles a write request, which is a PUT with the query parameters holder, token and value.
+func (l *fencedStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	token, err := strconv.ParseInt(q.Get("token"), 10, 64)
 	switch {

@@ -127,8 +127,8 @@ func (m *pairMember) handleNextEvent(ctx context.Context, changes <-chan client.
 	return true
 }
 
-// stepDown makes this member a standby. It then needs a new watch, because what it knows about the
-// other member may be out of date.
+// stepDown demotes this member to standby. The caller must then start a new watch, because the cached state
+// of the other member may be out of date.
 func (m *pairMember) stepDown() {
 	if m.role.fencingToken != 0 {
 		fmt.Fprintln(m.out, "standby")

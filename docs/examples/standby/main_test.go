@@ -52,7 +52,7 @@ func startMember(t *testing.T, s *servers.Cluster, id, other, ledger string) *os
 func TestAStoppedPrimaryThatWakesUpWritesNothing(t *testing.T) {
 	t.Parallel()
 	s := servers.Start(t, servers.Config{Servers: 2, Grace: 3 * time.Second})
-	var l ledger
+	var l fencedStore
 	web := httptest.NewServer(&l)
 	defer web.Close()
 	hasWritten := func(holder string, since int) func() bool {
@@ -61,7 +61,7 @@ func TestAStoppedPrimaryThatWakesUpWritesNothing(t *testing.T) {
 			defer l.mu.Unlock()
 			n := 0
 			for _, e := range l.entries[since:] {
-				if e.holder == holder {
+				if e.writerID == holder {
 					n++
 				}
 			}
@@ -94,22 +94,22 @@ func TestAStoppedPrimaryThatWakesUpWritesNothing(t *testing.T) {
 	defer l.mu.Unlock()
 	token, primaries := int64(0), []string{}
 	for _, e := range l.entries {
-		if e.token < token {
-			t.Errorf("got an entry with the token %d after one with %d", e.token, token)
+		if e.fencingToken < token {
+			t.Errorf("got an entry with the token %d after one with %d", e.fencingToken, token)
 		}
-		token = e.token
-		if len(primaries) == 0 || primaries[len(primaries)-1] != e.holder {
-			primaries = append(primaries, e.holder)
+		token = e.fencingToken
+		if len(primaries) == 0 || primaries[len(primaries)-1] != e.writerID {
+			primaries = append(primaries, e.writerID)
 		}
 	}
 	if got := strings.Join(primaries, " "); got != "a b a" {
 		t.Errorf("turns %q, want a b a", got)
 	}
-	t.Logf("refused: %v", l.refusedWrites)
+	t.Logf("refused: %v", l.refusedWritesByMember)
 }
 
 func TestTheLedgerRefusesWhoWasOvertaken(t *testing.T) {
-	var l ledger
+	var l fencedStore
 	for _, w := range []struct {
 		holder string
 		token  int64

@@ -2,9 +2,9 @@ package main
 
 import "github.com/rollcall-dev/rollcall/client"
 
-// roleState decides whether this member is the primary. The member becomes the primary when its peer is
-// offline. That decision can be wrong for a short time, because changes arrive over a network. The ledger is
-// always right.
+// roleState tracks whether this member is the primary or the standby. The member becomes the primary when its
+// peer is offline. Both members can briefly believe that they are the primary, because changes arrive with a
+// delay. The ledger's fencing check keeps that safe.
 type roleState struct {
 	peerID string
 
@@ -32,7 +32,7 @@ func (r *roleState) applyChange(c client.Change) {
 	}
 }
 
-// resetWatch prepares for a new watch.
+// resetWatch forgets what the previous watch has reported.
 func (r *roleState) resetWatch() { r.hasSynced, r.isPeerOnline = false, false }
 
 // stepDown makes this member the standby, until a new watch reports that the other one is offline.

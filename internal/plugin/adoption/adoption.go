@@ -26,28 +26,31 @@ import (
 )
 
 const (
-	labelKey   = v1alpha1.AcceptingLabel
-	labelTrue  = "true"
-	labelFalse = "false"
+	acceptingLabelKey = v1alpha1.AcceptingLabel
+	labelValueTrue    = "true"
+	labelValueFalse   = "false"
 )
 
-// State contains the objects that a plan depends on. All are in one namespace.
+// State is a snapshot of the Kubernetes objects from which a Plan is computed. All of them are in the
+// Service's namespace.
 type State struct {
 	Service corev1.Service
-	// Services are all Services of the namespace.
-	Services []corev1.Service
-	// Pods must include all pods that BaseSelector selects.
+	// NamespaceServices are all Services of the namespace.
+	NamespaceServices []corev1.Service
+	// Pods must include every pod that the Service would select if its selector didn't contain the label
+	// rollcall.dev/accepting.
 	Pods []corev1.Pod
-	// Deployments and the other workload lists must include the owners of the Pods, all ReplicaSets of their
-	// Deployments and Rollouts, and the Deployments that Rollouts refer to.
+	// Deployments and the other workload lists must include each owner of the Pods. They must also include
+	// every ReplicaSet of an owning Deployment or Rollout, and any Deployment that such a Rollout refers to.
 	Deployments  []appsv1.Deployment
 	ReplicaSets  []appsv1.ReplicaSet
 	StatefulSets []appsv1.StatefulSet
 	DaemonSets   []appsv1.DaemonSet
 	// Rollouts are Argo Rollouts (RolloutKind).
 	Rollouts []unstructured.Unstructured
-	// OtherWorkloads are the selectors of the Pods' workloads of any other kind, by UID.
-	OtherWorkloads map[types.UID]WorkloadSelector
+	// OtherWorkloadSelectors holds the selectors of pod owners whose kind has no list in State, such as
+	// custom resources. The key is the owner's UID.
+	OtherWorkloadSelectors map[types.UID]WorkloadSelector
 	// DisruptionBudgets and NetworkPolicies are all objects of these kinds in the namespace. Their selectors
 	// can use the accepting label, too.
 	DisruptionBudgets []policyv1.PodDisruptionBudget
@@ -59,13 +62,14 @@ type State struct {
 
 // Options are the flags of kubectl presence adopt.
 type Options struct {
-	// Undo reverses an adoption: it removes the accepting label.
+	// Undo reverses an adoption by removing the label rollcall.dev/accepting from the Service, the pod
+	// templates and the pods.
 	Undo bool
 	// AllowRestart allows changes that make Kubernetes restart the pods.
 	AllowRestart bool
-	// DropPodNames allows a headless Service to select the accepting label although it gives its pods DNS
-	// names. The name of a pod doesn't resolve while the pod is out of service.
-	DropPodNames bool
+	// AllowLosingPodDNSNames allows changing a headless Service that gives its pods DNS names. After the
+	// change, a pod's DNS name doesn't resolve while the pod is out of service.
+	AllowLosingPodDNSNames bool
 	// ReplaceLivenessProbe removes the pods' liveness probe, and lets Rollcall restart hung pods instead. The
 	// change restarts all pods once. Together with Undo, it restores the probe and leaves the accepting label
 	// in place.
@@ -86,40 +90,42 @@ type Step struct {
 	Changes []ObjectChange
 	// WaitFor is the condition that the caller must wait for before the next step.
 	WaitFor WaitCondition
-	// NeedsRecheck marks a step that does harm if the steps before it had no effect. For example, the Service
-	// would lose the endpoints that lack the accepting label. Make a new plan before this step, and call
-	// CheckPrerequisites on it.
-	NeedsRecheck bool
+	// NeedsPrerequisiteCheck marks a step that is only safe if the earlier steps took effect. For example,
+	// changing the Service's selector would drop all pods that still lack the label. Before such a step, the
+	// caller must compute a new Plan and call its CheckPrerequisites method.
+	NeedsPrerequisiteCheck bool
 }
 
-// NewPlan returns the plan for a Service. The error explains why there is none, and what the user can do.
+// NewPlan computes the steps that make a Service select the label rollcall.dev/accepting, or that undo this.
+// If that is impossible, the error explains why and what the user can do.
 func NewPlan(s State, o Options) (Plan, error) {
-	p := planner{State: s, Options: o, wantValue: labelTrue}
+	p := planner{State: s, Options: o, desiredLabelValue: labelValueTrue}
 	if o.Undo {
-		p.wantValue = ""
+		p.desiredLabelValue = ""
 	}
 	if err := p.buildPlan(); err != nil {
 		return Plan{}, err
 	}
-	return p.result, nil
+	return p.plan, nil
 }
 
-// BaseSelector returns the selector of a Service without the accepting label.
-func BaseSelector(s *corev1.Service) map[string]string {
+// SelectorWithoutAcceptingLabel returns the selector of a Service without the accepting label.
+func SelectorWithoutAcceptingLabel(s *corev1.Service) map[string]string {
 	selector := maps.Clone(s.Spec.Selector)
-	delete(selector, labelKey)
+	delete(selector, acceptingLabelKey)
 	return selector
 }
 
 type planner struct {
 	State
 	Options
-	// wantValue is the value that the accepting label must get. Empty: the label must be removed.
-	wantValue string
+	// desiredLabelValue is the value to set for the label rollcall.dev/accepting. It is empty if the label
+	// must be removed.
+	desiredLabelValue string
 	// livePods are the running pods that the Service selects, with or without the accepting label.
 	livePods       []*corev1.Pod
 	workloadsByUID map[types.UID]workload
-	result         Plan
+	plan           Plan
 }
 
 func (p *planner) buildPlan() error {
@@ -133,18 +139,18 @@ func (p *planner) buildPlan() error {
 		}
 	}
 	if p.Undo {
-		return p.planProbeRestore()
+		return p.planLivenessProbeRestore()
 	}
 	if err := p.planAdoption(); err != nil || !p.ReplaceLivenessProbe {
 		return err
 	}
-	return p.planProbeReplacement()
+	return p.planLivenessProbeRemoval()
 }
 
-// collectObjects fills workloadsByUID and livePods.
+// collectObjects indexes the workloads by UID, and finds the running pods of the Service.
 func (p *planner) collectObjects() {
 	p.workloadsByUID = p.indexWorkloads()
-	s := labels.SelectorFromSet(BaseSelector(&p.Service))
+	s := labels.SelectorFromSet(SelectorWithoutAcceptingLabel(&p.Service))
 	for i := range p.Pods {
 		pod := &p.Pods[i]
 		ended := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
@@ -157,27 +163,29 @@ func (p *planner) collectObjects() {
 // validateService returns an error if the Service can't select the accepting label.
 func (p *planner) validateService() error {
 	s := &p.Service
-	value, has := s.Spec.Selector[labelKey]
+	value, has := s.Spec.Selector[acceptingLabelKey]
 	switch {
 	case s.Spec.Type == corev1.ServiceTypeExternalName:
 		return fmt.Errorf("service/%s is an alias for %s and selects no pods: adopt the Service that selects the pods", s.Name, s.Spec.ExternalName)
 	case len(s.Spec.Selector) == 0:
 		return fmt.Errorf("service/%s has no spec.selector, so something else manages its endpoints: add a selector, or adopt another Service", s.Name)
-	case len(BaseSelector(s)) == 0:
-		return fmt.Errorf("service/%s selects only the label %s: add another label of its pods to spec.selector", s.Name, labelKey)
-	case has && value != labelTrue:
-		return fmt.Errorf("service/%s selects %s: %q, but the value must be %q: kubectl edit service %s -n %s", s.Name, labelKey, value, labelTrue, s.Name, s.Namespace)
+	case len(SelectorWithoutAcceptingLabel(s)) == 0:
+		return fmt.Errorf("service/%s selects only the label %s: add another label of its pods to spec.selector", s.Name, acceptingLabelKey)
+	case has && value != labelValueTrue:
+		return fmt.Errorf("service/%s selects %s: %q, but the value must be %q: kubectl edit service %s -n %s", s.Name, acceptingLabelKey, value, labelValueTrue, s.Name, s.Namespace)
 	}
 	return nil
 }
 
-func (p *planner) serviceSelectsLabel() bool { return p.Service.Spec.Selector[labelKey] == labelTrue }
+func (p *planner) serviceSelectsAcceptingLabel() bool {
+	return p.Service.Spec.Selector[acceptingLabelKey] == labelValueTrue
+}
 
 func (p *planner) planAdoption() error {
 	if len(p.livePods) == 0 {
 		return fmt.Errorf("service/%s selects no running pod: start its pods, and run this command again", p.Service.Name)
 	}
-	if diverts, err := p.divertsWithoutLabel(); diverts || err != nil {
+	if diverts, err := p.canFailOverWithoutLabel(); diverts || err != nil {
 		return err
 	}
 	if err := p.checkOwnerSelectors(); err != nil {
@@ -191,46 +199,46 @@ func (p *planner) planAdoption() error {
 	}
 	var podChanges []ObjectChange
 	for _, pod := range p.livePods {
-		switch value, has := pod.Labels[labelKey]; {
+		switch value, has := pod.Labels[acceptingLabelKey]; {
 		case !has:
-			podChanges = append(podChanges, podLabelChange(pod, p.wantValue))
-		case value == labelFalse:
-			p.addNote("Pod %s is out of service (%s: %q). It keeps this value, and the Service won't route to it until the value changes.", pod.Name, labelKey, labelFalse)
-		case value != labelTrue:
+			podChanges = append(podChanges, podLabelChange(pod, p.desiredLabelValue))
+		case value == labelValueFalse:
+			p.addNote("Pod %s is out of service (%s: %q). It keeps this value, and the Service won't route to it until the value changes.", pod.Name, acceptingLabelKey, labelValueFalse)
+		case value != labelValueTrue:
 			return fmt.Errorf("pod/%s has the label %s: %q, and service/%s wouldn't route to it. Remove the label, and run this command again: kubectl label pod %s -n %s %s-",
-				pod.Name, labelKey, value, p.Service.Name, pod.Name, pod.Namespace, labelKey)
+				pod.Name, acceptingLabelKey, value, p.Service.Name, pod.Name, pod.Namespace, acceptingLabelKey)
 		}
 	}
 	title := "Label the pods. The Service still routes to all of them."
-	if p.serviceSelectsLabel() {
+	if p.serviceSelectsAcceptingLabel() {
 		title = "Label the pods. The Service doesn't route to them without the label."
 	}
 	p.addStep(title, NoWait, podChanges)
 	if err := p.planWorkloads(); err != nil {
-		if !p.serviceSelectsLabel() || len(podChanges) == 0 {
+		if !p.serviceSelectsAcceptingLabel() || len(podChanges) == 0 {
 			return err
 		}
 		// The Service already selects the accepting label, so pods without it get no clients. Label them even
 		// though their template can't be changed.
 		p.addNote("Only the running pods are changed. Pods created later lack the label, and the Service won't route to them: %s", err)
 	}
-	if !p.serviceSelectsLabel() {
-		p.addStep("Change the Service. All of its pods have the label by now.", NoWait, []ObjectChange{p.selectorChange(labelTrue)})
-		p.result.Steps[len(p.result.Steps)-1].NeedsRecheck = true
+	if !p.serviceSelectsAcceptingLabel() {
+		p.addStep("Change the Service. All of its pods have the label by now.", NoWait, []ObjectChange{p.serviceSelectorChange(labelValueTrue)})
+		p.plan.Steps[len(p.plan.Steps)-1].NeedsPrerequisiteCheck = true
 	}
-	p.noteOtherServices()
-	p.noteDependents()
+	p.warnAboutOtherServices()
+	p.warnAboutLabelSelectors()
 	return nil
 }
 
 // checkEndpointsRemain returns an error if the Service would lose all endpoints.
 func (p *planner) checkEndpointsRemain() error {
-	if p.serviceSelectsLabel() {
+	if p.serviceSelectsAcceptingLabel() {
 		return nil
 	}
 	readyBefore, readyAfter, inService := 0, 0, 0
 	for _, pod := range p.livePods {
-		outOfService := pod.Labels[labelKey] == labelFalse
+		outOfService := pod.Labels[acceptingLabelKey] == labelValueFalse
 		if !outOfService {
 			inService++
 		}
@@ -243,7 +251,7 @@ func (p *planner) checkEndpointsRemain() error {
 	}
 	if inService == 0 || readyBefore > 0 && readyAfter == 0 {
 		return fmt.Errorf("service/%s would have no endpoints, because all its ready pods are out of service (%s: %q). Wait until their Failovers have ended (kubectl get failovers -n %s), and run this command again",
-			p.Service.Name, labelKey, labelFalse, p.Service.Namespace)
+			p.Service.Name, acceptingLabelKey, labelValueFalse, p.Service.Namespace)
 	}
 	return nil
 }
@@ -252,24 +260,24 @@ func (p *planner) planUndo() error {
 	if len(p.livePods) == 0 {
 		p.addNote("Service %s selects no running pod, so its workload isn't known. Run this command again when it has pods.", p.Service.Name)
 	}
-	if p.serviceSelectsLabel() {
+	if p.serviceSelectsAcceptingLabel() {
 		for _, pod := range p.livePods {
-			if pod.Labels[labelKey] == labelFalse {
+			if pod.Labels[acceptingLabelKey] == labelValueFalse {
 				return fmt.Errorf("pod/%s is out of service (%s: %q), and service/%s would route clients to it again. Wait until its Failover has ended, or delete the Failover or the pod: kubectl get failovers -n %s",
-					pod.Name, labelKey, labelFalse, p.Service.Name, pod.Namespace)
+					pod.Name, acceptingLabelKey, labelValueFalse, p.Service.Name, pod.Namespace)
 			}
 		}
-		p.addStep("Change the Service. It routes to the same pods as before.", WaitFixedDelay, []ObjectChange{p.selectorChange("")})
+		p.addStep("Change the Service. It routes to the same pods as before.", WaitFixedDelay, []ObjectChange{p.serviceSelectorChange("")})
 	}
-	for _, s := range p.otherServices() {
-		if s.Spec.Selector[labelKey] == labelTrue {
+	for _, s := range p.otherServicesForPods() {
+		if s.Spec.Selector[acceptingLabelKey] == labelValueTrue {
 			p.addNote("Service %s selects the label on these pods, so pods and templates keep it.", s.Name)
 			return nil
 		}
 	}
 	for _, pod := range p.livePods {
-		if o := p.ownerSelectingLabel(pod); o != nil {
-			p.addNote("%s selects its pods by the label %s, so pods and templates keep it.", o.name, labelKey)
+		if o := p.ownerUsingAcceptingLabel(pod); o != nil {
+			p.addNote("%s selects its pods by the label %s, so pods and templates keep it.", o.name, acceptingLabelKey)
 			return nil
 		}
 		if r := p.rolloutOf(pod); r != nil {
@@ -282,11 +290,11 @@ func (p *planner) planUndo() error {
 	}
 	var podChanges []ObjectChange
 	for _, pod := range p.livePods {
-		switch value, has := pod.Labels[labelKey]; {
-		case value == labelTrue:
+		switch value, has := pod.Labels[acceptingLabelKey]; {
+		case value == labelValueTrue:
 			podChanges = append(podChanges, podLabelChange(pod, ""))
 		case has:
-			p.addNote("Pod %s has the label %s: %q and keeps it.", pod.Name, labelKey, value)
+			p.addNote("Pod %s has the label %s: %q and keeps it.", pod.Name, acceptingLabelKey, value)
 		}
 	}
 	p.addStep("Remove the label from the pods. No Service selects it any more.", NoWait, podChanges)
@@ -296,26 +304,26 @@ func (p *planner) planUndo() error {
 // addStep adds a step if there are changes.
 func (p *planner) addStep(title string, waitFor WaitCondition, changes []ObjectChange) {
 	if len(changes) > 0 {
-		p.result.Steps = append(p.result.Steps, Step{Title: title, Changes: changes, WaitFor: waitFor})
+		p.plan.Steps = append(p.plan.Steps, Step{Title: title, Changes: changes, WaitFor: waitFor})
 	}
 }
 
 func (p *planner) addNote(format string, args ...any) {
-	p.result.Notes = append(p.result.Notes, fmt.Sprintf(format, args...))
+	p.plan.Notes = append(p.plan.Notes, fmt.Sprintf(format, args...))
 }
 
-func (p *planner) selectorChange(value string) ObjectChange {
+func (p *planner) serviceSelectorChange(value string) ObjectChange {
 	s := &p.Service
 	return ObjectChange{
 		Object: ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: s.Name, UID: s.UID},
-		Edits:  []FieldEdit{{Path: []string{"spec", "selector", labelKey}, From: nilIfEmpty(s.Spec.Selector[labelKey]), To: nilIfEmpty(value)}},
+		Edits:  []FieldEdit{{Path: []string{"spec", "selector", acceptingLabelKey}, OldValue: nilIfEmpty(s.Spec.Selector[acceptingLabelKey]), NewValue: nilIfEmpty(value)}},
 	}
 }
 
 func podLabelChange(pod *corev1.Pod, value string) ObjectChange {
 	return ObjectChange{
 		Object: ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: pod.Name, UID: pod.UID},
-		Edits:  []FieldEdit{{Path: []string{"metadata", "labels", labelKey}, From: nilIfEmpty(pod.Labels[labelKey]), To: nilIfEmpty(value)}},
+		Edits:  []FieldEdit{{Path: []string{"metadata", "labels", acceptingLabelKey}, OldValue: nilIfEmpty(pod.Labels[acceptingLabelKey]), NewValue: nilIfEmpty(value)}},
 	}
 }
 
@@ -341,10 +349,11 @@ func isControlledBy(o metav1.Object, ownerUID types.UID) bool {
 	return c != nil && c.UID == ownerUID
 }
 
-// CheckPrerequisites returns nil if the plan is empty or begins with the step that has NeedsRecheck.
-// Otherwise the error names the objects that have changed since the earlier plan was made.
+// CheckPrerequisites is called on a recomputed plan, to verify that the earlier steps took effect. It returns
+// nil if the plan is empty, or if its first step has NeedsPrerequisiteCheck set. Otherwise the error names
+// the objects that still need a change.
 func (p Plan) CheckPrerequisites() error {
-	if len(p.Steps) == 0 || p.Steps[0].NeedsRecheck {
+	if len(p.Steps) == 0 || p.Steps[0].NeedsPrerequisiteCheck {
 		return nil
 	}
 	names := make([]string, 0, len(p.Steps[0].Changes))
@@ -354,12 +363,12 @@ func (p Plan) CheckPrerequisites() error {
 	return errors.New(strings.Join(names, ", ") + " started or changed in the meantime, and lacks the label")
 }
 
-// ChangesLabel reports whether a plan adds or removes the accepting label.
-func (p Plan) ChangesLabel() bool {
+// ChangesAcceptingLabel reports whether a plan adds or removes the accepting label.
+func (p Plan) ChangesAcceptingLabel() bool {
 	for _, s := range p.Steps {
 		for _, c := range s.Changes {
 			for _, e := range c.Edits {
-				if last := e.Path[len(e.Path)-1]; last == labelKey || last == PausedLabel {
+				if last := e.Path[len(e.Path)-1]; last == acceptingLabelKey || last == PausedByAdoptionLabel {
 					return true
 				}
 			}
@@ -368,17 +377,17 @@ func (p Plan) ChangesLabel() bool {
 	return false
 }
 
-// PausedDeployment returns the Deployment that may still be paused if the step with index failedStep has
-// failed, or "".
-func (p Plan) PausedDeployment(failedStep int) string {
+// DeploymentLeftPaused returns the name of the Deployment that may remain paused when the plan is aborted at
+// the step with index failedStep. It returns "" if there is none.
+func (p Plan) DeploymentLeftPaused(failedStep int) string {
 	for i, s := range p.Steps {
 		for _, c := range s.Changes {
 			for _, e := range c.Edits {
 				switch {
-				case e.Path[len(e.Path)-1] != PausedLabel:
-				case e.To == labelTrue && i > failedStep:
+				case e.Path[len(e.Path)-1] != PausedByAdoptionLabel:
+				case e.NewValue == labelValueTrue && i > failedStep:
 					return ""
-				case e.To == nil && i >= failedStep:
+				case e.NewValue == nil && i >= failedStep:
 					return c.Object.String()
 				}
 			}

@@ -61,7 +61,7 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 	addGatewayPod := func(s *State) {
 		s.Pods = append(s.Pods, newPod("gw-y", map[string]string{"app": "gw"}, controllerRefs("DaemonSet", "gw")))
 	}
-	labelledOff := func(s *State) { s.Pods[0].Labels[labelKey] = labelFalse }
+	labelledOff := func(s *State) { s.Pods[0].Labels[acceptingLabelKey] = labelValueFalse }
 	for _, tt := range []struct {
 		name   string
 		o      Options
@@ -80,8 +80,8 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		{"a-liveness-probe-of-a-rollout-restored", Options{ReplaceLivenessProbe: true, Undo: true}, withLivenessProbe(rolloutState(t, false), withRestart), func(s *State) {
 			template := s.Rollouts[0].Object["spec"].(map[string]any)["template"].(map[string]any)
 			delete(template["spec"].(map[string]any)["containers"].([]any)[0].(map[string]any), "livenessProbe")
-			_ = unstructured.SetNestedField(template, `{"container":"main","probe":{"httpGet":{"path":"/live","port":"web"}}}`, "metadata", "annotations", ProbeAnnotation)
-			s.Presences[0].Annotations = map[string]string{RestartAnnotation: "30s"}
+			_ = unstructured.SetNestedField(template, `{"container":"main","probe":{"httpGet":{"path":"/live","port":"web"}}}`, "metadata", "annotations", SavedLivenessProbeAnnotation)
+			s.Presences[0].Annotations = map[string]string{RestartAfterAnnotation: "30s"}
 		}},
 		{"a-liveness-probe-of-an-unknown-container", replaceProbe, withLivenessProbe(deploymentState()), func(s *State) {
 			spec := &s.Deployments[0].Spec.Template.Spec
@@ -94,12 +94,12 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		{"a-deployment-done-already", Options{}, afterAdoption(deploymentState()), nil},
 		{"a-deployment-never-adopted-undone", Options{Undo: true}, deploymentState(), nil},
 		{"a-deployment-left-in-the-middle", Options{}, deploymentState(), func(s *State) {
-			s.Deployments[0].Spec.Paused, s.Deployments[0].Labels = true, map[string]string{PausedLabel: labelTrue}
-			s.ReplicaSets[1].Spec.Template.Labels[labelKey] = labelTrue
+			s.Deployments[0].Spec.Paused, s.Deployments[0].Labels = true, map[string]string{PausedByAdoptionLabel: labelValueTrue}
+			s.ReplicaSets[1].Spec.Template.Labels[acceptingLabelKey] = labelValueTrue
 		}},
 		{"a-deployment-left-in-the-middle-undone", Options{Undo: true}, deploymentState(), func(s *State) {
-			s.Deployments[0].Spec.Paused, s.Deployments[0].Labels = true, map[string]string{PausedLabel: labelTrue}
-			s.ReplicaSets[1].Spec.Template.Labels[labelKey] = labelTrue
+			s.Deployments[0].Spec.Paused, s.Deployments[0].Labels = true, map[string]string{PausedByAdoptionLabel: labelValueTrue}
+			s.ReplicaSets[1].Spec.Template.Labels[acceptingLabelKey] = labelValueTrue
 		}},
 		{"a-deployment-that-a-person-paused", Options{}, deploymentState(), func(s *State) { s.Deployments[0].Spec.Paused = true }},
 		{"a-deployment-that-another-makes", Options{}, deploymentState(), func(s *State) {
@@ -108,7 +108,7 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		{"a-rollout", Options{}, rolloutState(t, false), nil},
 		{"a-rollout-undone", Options{Undo: true}, rolloutState(t, false), func(s *State) {
 			*s = afterAdoption(*s)
-			_ = unstructured.SetNestedField(s.Rollouts[0].Object, labelTrue, "spec", "template", "metadata", "labels", labelKey)
+			_ = unstructured.SetNestedField(s.Rollouts[0].Object, labelValueTrue, "spec", "template", "metadata", "labels", acceptingLabelKey)
 		}},
 		{"a-rollout-of-a-deployment", Options{}, rolloutState(t, true), nil},
 		{"a-statefulset-ondelete", Options{}, statefulSetState("OnDelete"), nil},
@@ -124,15 +124,15 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		{"a-pod-out-of-service-undone", Options{Undo: true}, afterAdoption(deploymentState()), labelledOff},
 		{"a-pod-of-another-kind-with-the-label", Options{}, deploymentState(), func(s *State) {
 			s.Pods, s.Pods[0].OwnerReferences = s.Pods[:1], controllerRefs("Job", "batch")
-			s.Pods[0].Labels[labelKey] = labelTrue
+			s.Pods[0].Labels[acceptingLabelKey] = labelValueTrue
 		}},
 		{"another-service-leads-there", Options{}, deploymentState(), func(s *State) {
 			headless := newService("web-headless", map[string]string{"app": "web"})
 			headless.Spec.ClusterIP = corev1.ClusterIPNone
-			s.Services = append(s.Services, newService("web-internal", map[string]string{"app": "web"}), headless)
+			s.NamespaceServices = append(s.NamespaceServices, newService("web-internal", map[string]string{"app": "web"}), headless)
 		}},
 		{"another-service-follows-undone", Options{Undo: true}, afterAdoption(deploymentState()), func(s *State) {
-			s.Services = append(s.Services, newService("web-internal", map[string]string{"app": "web", labelKey: labelTrue}))
+			s.NamespaceServices = append(s.NamespaceServices, newService("web-internal", map[string]string{"app": "web", acceptingLabelKey: labelValueTrue}))
 		}},
 		{"no-pods-undone", Options{Undo: true}, afterAdoption(deploymentState()), func(s *State) { s.Pods = nil }},
 		{"a-presence-that-leads-nobody-past", Options{}, withPresence(daemonSetState("OnDelete"), v1alpha1.DivertNone, 0), nil},
@@ -145,9 +145,9 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		{"a-presence-that-is-not-honoured", Options{}, withPresence(daemonSetState("OnDelete"), v1alpha1.DivertReadinessGate, 0), func(s *State) {
 			s.Presences[0].Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse}}
 		}},
-		{"a-straggler", Options{}, afterAdoption(deploymentState()), func(s *State) { delete(s.Pods[1].Labels, labelKey) }},
+		{"a-straggler", Options{}, afterAdoption(deploymentState()), func(s *State) { delete(s.Pods[1].Labels, acceptingLabelKey) }},
 		{"pods-that-have-ended-are-none", Options{}, afterAdoption(deploymentState()), func(s *State) {
-			delete(s.Pods[1].Labels, labelKey)
+			delete(s.Pods[1].Labels, acceptingLabelKey)
 			s.Pods[1].Status.Phase = corev1.PodFailed
 		}},
 	} {
@@ -189,30 +189,30 @@ func TestImpossiblePlanReturnsOneLineError(t *testing.T) {
 			s.Service.Spec.Type, s.Service.Spec.ExternalName = corev1.ServiceTypeExternalName, "web.example"
 		}, "adopt the Service that selects the pods"},
 		{"a Service that selects the label alone", Options{Undo: true}, deploymentState(), func(s *State) {
-			s.Service.Spec.Selector = map[string]string{labelKey: labelTrue}
+			s.Service.Spec.Selector = map[string]string{acceptingLabelKey: labelValueTrue}
 		}, "add another label of its pods"},
-		{"a Service that selects pods out of service", Options{}, deploymentState(), func(s *State) { s.Service.Spec.Selector[labelKey] = labelFalse }, "kubectl edit service web -n shop"},
+		{"a Service that selects pods out of service", Options{}, deploymentState(), func(s *State) { s.Service.Spec.Selector[acceptingLabelKey] = labelValueFalse }, "kubectl edit service web -n shop"},
 		{"no pods", Options{}, deploymentState(), func(s *State) { s.Pods = nil }, "start its pods"},
 		{"all pods out of service", Options{}, deploymentState(), func(s *State) {
 			for i := range s.Pods {
-				s.Pods[i].Labels[labelKey] = labelFalse
+				s.Pods[i].Labels[acceptingLabelKey] = labelValueFalse
 			}
 		}, "would have no endpoints"},
 		{"all that are ready out of service", Options{}, deploymentState(), func(s *State) {
-			s.Pods[0].Labels[labelKey] = labelFalse
+			s.Pods[0].Labels[acceptingLabelKey] = labelValueFalse
 			s.Pods[1].Status.Conditions = nil
 		}, "would have no endpoints"},
-		{"a value that means nothing", Options{}, deploymentState(), func(s *State) { s.Pods[1].Labels[labelKey] = "yes" }, "kubectl label pod web-1-b -n shop rollcall.dev/accepting-"},
-		{"undone while a pod is out of service", Options{Undo: true}, afterAdoption(deploymentState()), func(s *State) { s.Pods[1].Labels[labelKey] = labelFalse }, "delete the Failover or the pod"},
+		{"a value that means nothing", Options{}, deploymentState(), func(s *State) { s.Pods[1].Labels[acceptingLabelKey] = "yes" }, "kubectl label pod web-1-b -n shop rollcall.dev/accepting-"},
+		{"undone while a pod is out of service", Options{Undo: true}, afterAdoption(deploymentState()), func(s *State) { s.Pods[1].Labels[acceptingLabelKey] = labelValueFalse }, "delete the Failover or the pod"},
 		{"a template that makes pods out of service", Options{}, deploymentState(), func(s *State) {
-			s.Deployments[0].Spec.Template.Labels[labelKey] = labelFalse
+			s.Deployments[0].Spec.Template.Labels[acceptingLabelKey] = labelValueFalse
 		}, `Set it to "true", or remove it`},
 		{"a Deployment in the middle of a rollout", Options{}, deploymentState(), func(s *State) { s.ReplicaSets[0].Spec.Replicas = new(int32(1)) }, "kubectl rollout status deployment/web -n shop"},
 		{"a Deployment whose rollout has not begun", Options{}, deploymentState(), func(s *State) {
 			s.Deployments[0].Spec.Template.Spec.Containers[0].Image = "web:3"
 		}, "is being rolled out"},
 		{"a template with the label, and not all pods are of it", Options{}, deploymentState(), func(s *State) {
-			s.Deployments[0].Spec.Template.Labels[labelKey] = labelTrue
+			s.Deployments[0].Spec.Template.Labels[acceptingLabelKey] = labelValueTrue
 		}, "is being rolled out"},
 		{"a Deployment that a user paused with changes", Options{}, deploymentState(), func(s *State) {
 			s.Deployments[0].Spec.Paused = true
@@ -220,7 +220,7 @@ func TestImpossiblePlanReturnsOneLineError(t *testing.T) {
 		}, "Resume it"},
 		{"an older revision that Kubernetes would go back to", Options{}, deploymentState(), func(s *State) {
 			s.ReplicaSets[0].Spec.Template.Spec.Containers[0].Image = "web:2"
-			s.ReplicaSets[0].Spec.Template.Labels[labelKey] = labelTrue
+			s.ReplicaSets[0].Spec.Template.Labels[acceptingLabelKey] = labelValueTrue
 		}, "kubectl delete replicaset web-0 -n shop"},
 		{"a Rollout that is being rolled out", Options{}, rolloutState(t, false), func(s *State) {
 			_ = unstructured.SetNestedField(s.Rollouts[0].Object, "later", "status", "currentPodHash")
@@ -238,7 +238,7 @@ func TestImpossiblePlanReturnsOneLineError(t *testing.T) {
 			s.StatefulSets[0].Spec.UpdateStrategy.RollingUpdate = partitionedUpdate(1)
 		}, "partition 1"},
 		{"a StatefulSet in the middle of a rollout", Options{}, statefulSetState("RollingUpdate"), func(s *State) {
-			s.StatefulSets[0].Spec.Template.Labels[labelKey] = labelTrue
+			s.StatefulSets[0].Spec.Template.Labels[acceptingLabelKey] = labelValueTrue
 			s.StatefulSets[0].Status.UpdateRevision = "db-2"
 		}, "kubectl rollout status statefulset/db -n shop"},
 		{"a DaemonSet that would be restarted", Options{}, daemonSetState("RollingUpdate"), addGatewayPod, "Add --restart"},
@@ -288,7 +288,7 @@ func TestNewUnlabelledPodBlocksLastStep(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := left.CheckPrerequisites(); err != nil || len(left.Steps) != 1 || !left.Steps[0].NeedsRecheck {
+	if err := left.CheckPrerequisites(); err != nil || len(left.Steps) != 1 || !left.Steps[0].NeedsPrerequisiteCheck {
 		t.Fatalf("after all steps but the last, got error %v and the remaining steps:\n%s", err, left.Diff())
 	}
 	s.Pods = append(s.Pods, newPod("web-1-c", map[string]string{"app": "web"}, s.Pods[0].OwnerReferences))
@@ -309,7 +309,7 @@ func TestHeldNamesDeploymentThatFailureLeavesPaused(t *testing.T) {
 	// The steps change the pods, pause the Deployment, change the ReplicaSets, resume the
 	// Deployment, and change the Service.
 	for failed, want := range []string{"", "deployment.apps/web", "deployment.apps/web", "deployment.apps/web", ""} {
-		if got := plan.PausedDeployment(failed); got != want {
+		if got := plan.DeploymentLeftPaused(failed); got != want {
 			t.Errorf("after a failure in step %d: %q, want %q", failed+1, got, want)
 		}
 	}

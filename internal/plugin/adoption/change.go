@@ -21,7 +21,7 @@ type ObjectRef struct {
 	UID types.UID
 }
 
-// String returns the object as kubectl writes it.
+// String returns the reference in kubectl's notation, such as deployment.apps/web.
 func (o ObjectRef) String() string {
 	kind := strings.ToLower(o.Kind.Kind)
 	if o.Kind.Group != "" {
@@ -36,11 +36,12 @@ type ObjectChange struct {
 	Edits  []FieldEdit
 }
 
-// FieldEdit changes one field. From and To are its old and new JSON values, or nil if the field doesn't
-// exist. Path selects an element of a list, such as a container of a pod, by the element's name.
+// FieldEdit is a change of one field of an object. OldValue and NewValue are JSON values, where nil means
+// that the field is absent. Within a list, such as a pod's containers, Path identifies an element by its
+// name.
 type FieldEdit struct {
-	Path     []string
-	From, To any
+	Path               []string
+	OldValue, NewValue any
 }
 
 // MergePatch returns a JSON merge patch for the current version of the object. It returns nil if the change
@@ -52,12 +53,12 @@ func (c ObjectChange) MergePatch(current *unstructured.Unstructured) ([]byte, er
 	patch := map[string]any{}
 	for _, e := range c.Edits {
 		switch value := nestedField(current.Object, e.Path...); {
-		case reflect.DeepEqual(value, e.To):
+		case reflect.DeepEqual(value, e.NewValue):
 			continue
-		case !reflect.DeepEqual(value, e.From):
+		case !reflect.DeepEqual(value, e.OldValue):
 			return nil, fmt.Errorf("%s of %s has changed to %v in the meantime", e.fieldPath(), c.Object, value)
 		}
-		if err := setInMergePatch(patch, current.Object, e.To, e.Path...); err != nil {
+		if err := setInMergePatch(patch, current.Object, e.NewValue, e.Path...); err != nil {
 			return nil, err
 		}
 	}
@@ -95,8 +96,8 @@ func elementByName(list []any, name string) any {
 	return nil
 }
 
-// setInMergePatch sets the value at a path of a merge patch. A merge patch can only replace a list as a
-// whole, so a path through a list copies the current list into the patch.
+// setInMergePatch sets the value at a path in a JSON merge patch. If the path leads through a list, it first
+// copies the current list into the patch, because a merge patch can only replace whole lists.
 func setInMergePatch(patch, current map[string]any, value any, path ...string) error {
 	for i, name := range path[:len(path)-1] {
 		list, ok := nestedField(current, path[:i+1]...).([]any)
@@ -164,11 +165,11 @@ func (p Plan) Diff() string {
 		for _, c := range s.Changes {
 			fmt.Fprintf(&b, "   %s\n", c.Object)
 			for _, e := range c.Edits {
-				if e.From != nil {
-					fmt.Fprintf(&b, "     - %s: %s\n", e.fieldPath(), formatValue(e.From))
+				if e.OldValue != nil {
+					fmt.Fprintf(&b, "     - %s: %s\n", e.fieldPath(), formatValue(e.OldValue))
 				}
-				if e.To != nil {
-					fmt.Fprintf(&b, "     + %s: %s\n", e.fieldPath(), formatValue(e.To))
+				if e.NewValue != nil {
+					fmt.Fprintf(&b, "     + %s: %s\n", e.fieldPath(), formatValue(e.NewValue))
 				}
 			}
 		}
@@ -190,12 +191,12 @@ func formatValue(v any) string {
 // WaitCondition is the condition to wait for after a step.
 type WaitCondition int
 
-// WaitObserved waits until the workload's controller has seen the change. WaitRolledOut waits until all pods
+// WaitObservedGeneration waits until the workload's controller has seen the change. WaitRolledOut waits until all pods
 // have the new template and are ready. WaitFixedDelay waits a few seconds, for changes where no status shows
 // whether Kubernetes has seen them.
 const (
 	NoWait WaitCondition = iota
-	WaitObserved
+	WaitObservedGeneration
 	WaitRolledOut
 	WaitFixedDelay
 )
@@ -218,13 +219,13 @@ func (a WaitCondition) IsMet(current *unstructured.Unstructured, generation int6
 	switch {
 	case intField("status", "observedGeneration") < generation:
 		return false
-	case a == WaitObserved:
+	case a == WaitObservedGeneration:
 		return true
 	case current.GetKind() == "Deployment":
 		want := intField("spec", "replicas")
 		return intField("status", "updatedReplicas") == want && intField("status", "availableReplicas") == want && intField("status", "replicas") == want
 	case current.GetKind() == RolloutKind.Kind:
-		want := int64(1) // Argo's default
+		want := int64(1) // Argo's default number of replicas
 		if _, found, _ := unstructured.NestedFieldNoCopy(current.Object, "spec", "replicas"); found {
 			want = intField("spec", "replicas")
 		}

@@ -11,9 +11,9 @@ import (
 func TestPatchFailsIfObjectChangedSincePlan(t *testing.T) {
 	change := ObjectChange{
 		Object: ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: "web-1", UID: "1"},
-		Edits:  []FieldEdit{{Path: []string{"metadata", "labels", labelKey}, To: labelTrue}},
+		Edits:  []FieldEdit{{Path: []string{"metadata", "labels", acceptingLabelKey}, NewValue: labelValueTrue}},
 	}
-	undo := ObjectChange{Object: change.Object, Edits: []FieldEdit{{Path: change.Edits[0].Path, From: labelTrue}}}
+	undo := ObjectChange{Object: change.Object, Edits: []FieldEdit{{Path: change.Edits[0].Path, OldValue: labelValueTrue}}}
 	for _, tt := range []struct {
 		name           string
 		change         ObjectChange
@@ -23,10 +23,10 @@ func TestPatchFailsIfObjectChangedSincePlan(t *testing.T) {
 	}{
 		{"an unchanged object", change, "1", map[string]any{"app": "web"}, `{"metadata":{"labels":{"rollcall.dev/accepting":"true"},"resourceVersion":"7"}}`, ""},
 		{"without any labels", change, "1", nil, `{"metadata":{"labels":{"rollcall.dev/accepting":"true"},"resourceVersion":"7"}}`, ""},
-		{"made already", change, "1", map[string]any{labelKey: labelTrue}, "", ""},
-		{"changed meanwhile", change, "1", map[string]any{labelKey: labelFalse}, "", "has changed to false in the meantime"},
+		{"made already", change, "1", map[string]any{acceptingLabelKey: labelValueTrue}, "", ""},
+		{"changed meanwhile", change, "1", map[string]any{acceptingLabelKey: labelValueFalse}, "", "has changed to false in the meantime"},
 		{"another object with the same name", change, "2", map[string]any{"app": "web"}, "", "recreated in the meantime"},
-		{"undoing the change", undo, "1", map[string]any{labelKey: labelTrue}, `{"metadata":{"labels":{"rollcall.dev/accepting":null},"resourceVersion":"7"}}`, ""},
+		{"undoing the change", undo, "1", map[string]any{acceptingLabelKey: labelValueTrue}, `{"metadata":{"labels":{"rollcall.dev/accepting":null},"resourceVersion":"7"}}`, ""},
 		{"undoing a change that is already undone", undo, "1", nil, "", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -66,9 +66,9 @@ func TestAwaitIsMetWhenRolloutIsDone(t *testing.T) {
 		met       bool
 	}{
 		{"nothing", NoWait, fields{}, true},
-		{"no status yet", WaitObserved, fields{}, false},
-		{"an earlier generation was seen", WaitObserved, statefulSet("db-1", 2, 2), false},
-		{"this generation was seen", WaitObserved, statefulSet("db-1", 2, 3), true},
+		{"no status yet", WaitObservedGeneration, fields{}, false},
+		{"an earlier generation was seen", WaitObservedGeneration, statefulSet("db-1", 2, 2), false},
+		{"this generation was seen", WaitObservedGeneration, statefulSet("db-1", 2, 3), true},
 		{"a StatefulSet in the middle", WaitRolledOut, statefulSet("db-1", 2, 3), false},
 		{"a StatefulSet whose last pod is not ready", WaitRolledOut, statefulSet("db-2", 1, 3), false},
 		{"a StatefulSet whose controller has not begun", WaitRolledOut, statefulSet("db-2", 2, 2), false},

@@ -12,15 +12,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// checkPodDNSNames returns an error if pods would lose their DNS names while they are out of service. The
-// members of a database use these names to find each other, even then.
+// checkPodDNSNames returns an error if the change would make pods lose their DNS names while they are out of
+// service. That would break clustered databases, whose members find each other by these names.
 func (p *planner) checkPodDNSNames() error {
 	i := slices.IndexFunc(p.livePods, func(pod *corev1.Pod) bool { return pods.ServiceGivesDNSName(&p.Service, pod) })
-	if i < 0 || p.serviceSelectsLabel() {
+	if i < 0 || p.serviceSelectsAcceptingLabel() {
 		return nil
 	}
 	name := p.livePods[i].Spec.Hostname + "." + p.Service.Name
-	if p.DropPodNames {
+	if p.AllowLosingPodDNSNames {
 		p.addNote("While a pod is out of service, its DNS name (such as %s) doesn't resolve.", name)
 		return nil
 	}
@@ -29,16 +29,16 @@ func (p *planner) checkPodDNSNames() error {
 		p.Service.Name, name)
 }
 
-// otherServices returns the other Services that route to any of the pods, or would do so if the pods had the
-// accepting label.
-func (p *planner) otherServices() []*corev1.Service {
+// otherServicesForPods returns the Services, apart from the one being adopted, that select any of its pods.
+// The label rollcall.dev/accepting is ignored in their selectors.
+func (p *planner) otherServicesForPods() []*corev1.Service {
 	var services []*corev1.Service
-	for i := range p.Services {
-		s := &p.Services[i]
+	for i := range p.NamespaceServices {
+		s := &p.NamespaceServices[i]
 		if s.Name == p.Service.Name || len(s.Spec.Selector) == 0 || s.Spec.Type == corev1.ServiceTypeExternalName {
 			continue
 		}
-		selector := labels.SelectorFromSet(BaseSelector(s))
+		selector := labels.SelectorFromSet(SelectorWithoutAcceptingLabel(s))
 		if slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return selector.Matches(labels.Set(pod.Labels)) }) {
 			services = append(services, s)
 		}
@@ -46,10 +46,10 @@ func (p *planner) otherServices() []*corev1.Service {
 	return services
 }
 
-// noteOtherServices adds notes about other Services through which clients can still reach a failed pod.
-func (p *planner) noteOtherServices() {
-	for _, s := range p.otherServices() {
-		if s.Spec.Selector[labelKey] == labelTrue {
+// warnAboutOtherServices adds notes about other Services through which clients can still reach a failed pod.
+func (p *planner) warnAboutOtherServices() {
+	for _, s := range p.otherServicesForPods() {
+		if s.Spec.Selector[acceptingLabelKey] == labelValueTrue {
 			continue
 		}
 		if slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return pods.ServiceGivesDNSName(s, pod) }) {
@@ -60,13 +60,14 @@ func (p *planner) noteOtherServices() {
 	}
 }
 
-// noteDependents adds notes about other objects that select the accepting label. A pod that is out of service
-// doesn't match them any more.
-func (p *planner) noteDependents() {
+// warnAboutLabelSelectors adds a note to the plan for PodDisruptionBudgets, NetworkPolicies and topology
+// spread constraints that select the label rollcall.dev/accepting. Their selectors stop matching a pod while
+// it is out of service.
+func (p *planner) warnAboutLabelSelectors() {
 	usesLabel := func(s *metav1.LabelSelector) bool {
 		selector := parseSelector(s)
-		return selector != nil && DependsOnLabel(selector) && slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool {
-			podLabels := labels.Merge(pod.Labels, labels.Set{labelKey: labelTrue})
+		return selector != nil && DependsOnAcceptingLabel(selector) && slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool {
+			podLabels := labels.Merge(pod.Labels, labels.Set{acceptingLabelKey: labelValueTrue})
 			return selector.Matches(podLabels)
 		})
 	}
@@ -97,17 +98,17 @@ func (p *planner) noteDependents() {
 		}
 	}
 	if len(budgets) > 0 {
-		p.addNote("PodDisruptionBudget %s selects the label %s, so it doesn't protect a pod that is out of service. Remove the label from its spec.selector.", strings.Join(budgets, ", "), labelKey)
+		p.addNote("PodDisruptionBudget %s selects the label %s, so it doesn't protect a pod that is out of service. Remove the label from its spec.selector.", strings.Join(budgets, ", "), acceptingLabelKey)
 	}
 	if len(isolatingPolicies) > 0 {
-		p.addNote("NetworkPolicy %s selects the label %s, so it doesn't apply to a pod that is out of service. If other policies then block Rollcall's probes, the pod never returns to service. Remove the label from its spec.podSelector.", strings.Join(isolatingPolicies, ", "), labelKey)
+		p.addNote("NetworkPolicy %s selects the label %s, so it doesn't apply to a pod that is out of service. If other policies then block Rollcall's probes, the pod never returns to service. Remove the label from its spec.podSelector.", strings.Join(isolatingPolicies, ", "), acceptingLabelKey)
 	}
 	if len(peerPolicies) > 0 {
-		p.addNote("NetworkPolicy %s allows traffic of pods with the label %s, so it blocks a pod that is out of service. Remove the label from its rules.", strings.Join(peerPolicies, ", "), labelKey)
+		p.addNote("NetworkPolicy %s allows traffic of pods with the label %s, so it blocks a pod that is out of service. Remove the label from its rules.", strings.Join(peerPolicies, ", "), acceptingLabelKey)
 	}
 	for _, pod := range p.livePods {
 		if slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, func(c corev1.TopologySpreadConstraint) bool { return usesLabel(c.LabelSelector) }) {
-			p.addNote("The topology spread constraints of pod %s select the label %s, so the scheduler doesn't count a pod that is out of service. Remove the label from their labelSelector.", pod.Name, labelKey)
+			p.addNote("The topology spread constraints of pod %s select the label %s, so the scheduler doesn't count a pod that is out of service. Remove the label from their labelSelector.", pod.Name, acceptingLabelKey)
 			break
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// PausedLabel marks a Deployment that an adoption has paused and must resume. It isn't an annotation,
-// because Kubernetes copies those to ReplicaSets, and back after a rollback.
-const PausedLabel = "rollcall.dev/adopting"
+// PausedByAdoptionLabel marks a Deployment that kubectl presence adopt has paused and must resume. It is a
+// label, because Kubernetes would copy an annotation to the ReplicaSets and restore it on a rollback.
+const PausedByAdoptionLabel = "rollcall.dev/adopting"
 
 // planDeployment changes the pod template of a Deployment without a rollout.
 //
@@ -31,12 +31,12 @@ const PausedLabel = "rollcall.dev/adopting"
 // rollback.
 func (p *planner) planDeployment(pod *corev1.Pod, podReplicaSet *appsv1.ReplicaSet, d *appsv1.Deployment) error {
 	object := workloadRef("Deployment", d)
-	change, needed, err := p.templateChange(object, &d.Spec.Template)
+	change, needed, err := p.podTemplateLabelChange(object, &d.Spec.Template)
 	if err != nil {
 		return err
 	}
-	pausedByUs := d.Spec.Paused && d.Labels[PausedLabel] == labelTrue
-	if !needed && !pausedByUs && (p.Undo || p.serviceSelectsLabel()) {
+	pausedByUs := d.Spec.Paused && d.Labels[PausedByAdoptionLabel] == labelValueTrue
+	if !needed && !pausedByUs && (p.Undo || p.serviceSelectsAcceptingLabel()) {
 		return nil
 	}
 	replicaSets := p.replicaSetsOf(d)
@@ -53,7 +53,7 @@ func (p *planner) planDeployment(pod *corev1.Pod, podReplicaSet *appsv1.ReplicaS
 		if rs == current {
 			break
 		}
-		if templatesEqual(&rs.Spec.Template, &current.Spec.Template, labelKey) {
+		if templatesEqual(&rs.Spec.Template, &current.Spec.Template, acceptingLabelKey) {
 			return fmt.Errorf("%s has an older ReplicaSet %s that differs from the current one only in the label, and Kubernetes would switch back to it. Delete it (it has no pods), and run this command again: kubectl delete replicaset %s -n %s",
 				object, rs.Name, rs.Name, rs.Namespace)
 		}
@@ -62,19 +62,19 @@ func (p *planner) planDeployment(pod *corev1.Pod, podReplicaSet *appsv1.ReplicaS
 	if err != nil {
 		return err
 	}
-	p.noteIfManaged(d, object.String())
+	p.warnIfWorkloadHasOwner(d, object.String())
 	if !d.Spec.Paused {
 		pausedByUs = true
-		p.addStep("Pause the Deployment for a moment, so that Kubernetes doesn't restart its pods while the templates differ.", WaitObserved, []ObjectChange{{Object: object, Edits: []FieldEdit{
-			{Path: []string{"metadata", "labels", PausedLabel}, From: nilIfEmpty(d.Labels[PausedLabel]), To: labelTrue},
-			{Path: []string{"spec", "paused"}, To: true},
+		p.addStep("Pause the Deployment for a moment, so that Kubernetes doesn't restart its pods while the templates differ.", WaitObservedGeneration, []ObjectChange{{Object: object, Edits: []FieldEdit{
+			{Path: []string{"metadata", "labels", PausedByAdoptionLabel}, OldValue: nilIfEmpty(d.Labels[PausedByAdoptionLabel]), NewValue: labelValueTrue},
+			{Path: []string{"spec", "paused"}, NewValue: true},
 		}}})
 	}
 	title := "Add the label to the pod templates of its ReplicaSets. Old revisions get it too, so that a rollback keeps it."
 	if p.Undo {
 		title = "Remove the label from the pod templates of its ReplicaSets."
 	}
-	p.addStep(title, WaitObserved, replicaSetChanges)
+	p.addStep(title, WaitObservedGeneration, replicaSetChanges)
 	title = p.templateStepTitle("Deployment") + " No pod restarts, because a ReplicaSet has the same template."
 	if !needed {
 		change.Edits = nil
@@ -83,11 +83,11 @@ func (p *planner) planDeployment(pod *corev1.Pod, podReplicaSet *appsv1.ReplicaS
 	if pausedByUs {
 		title += " Resume the Deployment."
 		change.Edits = append(change.Edits,
-			FieldEdit{Path: []string{"spec", "paused"}, From: true},
-			FieldEdit{Path: []string{"metadata", "labels", PausedLabel}, From: labelTrue})
+			FieldEdit{Path: []string{"spec", "paused"}, OldValue: true},
+			FieldEdit{Path: []string{"metadata", "labels", PausedByAdoptionLabel}, OldValue: labelValueTrue})
 	}
 	if len(change.Edits) > 0 {
-		p.addStep(title, WaitObserved, []ObjectChange{change})
+		p.addStep(title, WaitObservedGeneration, []ObjectChange{change})
 	}
 	return nil
 }
@@ -110,8 +110,9 @@ func (p *planner) replicaSetsOf(owner metav1.Object) []*appsv1.ReplicaSet {
 	return replicaSets
 }
 
-// currentReplicaSet returns the ReplicaSet with the pod template of a Deployment. If an interrupted adoption
-// has left the Deployment paused, it returns the ReplicaSet that will be current.
+// currentReplicaSet returns the ReplicaSet whose pod template equals the Deployment's. If an interrupted run
+// of kubectl presence adopt has left the Deployment paused, the templates may differ in the label
+// rollcall.dev/accepting.
 func currentReplicaSet(d *appsv1.Deployment, replicaSets []*appsv1.ReplicaSet) *appsv1.ReplicaSet {
 	for _, rs := range replicaSets {
 		if templatesEqual(&rs.Spec.Template, &d.Spec.Template) {
@@ -119,7 +120,7 @@ func currentReplicaSet(d *appsv1.Deployment, replicaSets []*appsv1.ReplicaSet) *
 		}
 	}
 	for _, rs := range replicaSets {
-		if d.Spec.Paused && hasReplicas(rs) && templatesEqual(&rs.Spec.Template, &d.Spec.Template, labelKey) {
+		if d.Spec.Paused && hasReplicas(rs) && templatesEqual(&rs.Spec.Template, &d.Spec.Template, acceptingLabelKey) {
 			return rs
 		}
 	}

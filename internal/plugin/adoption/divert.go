@@ -12,13 +12,13 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// divertsWithoutLabel reports whether Rollcall takes the pods out of service by their readiness gate or in
+// canFailOverWithoutLabel reports whether Rollcall takes the pods out of service by their readiness gate or in
 // their EndpointSlices, so that the Service doesn't need the accepting label. It returns an error if pods
 // lack the readiness gate. The plan doesn't add the gate, because that would restart all pods.
-func (p *planner) divertsWithoutLabel() (bool, error) {
+func (p *planner) canFailOverWithoutLabel() (bool, error) {
 	presence := p.findPresence()
-	if presence == nil || p.serviceSelectsLabel() && slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return pod.Labels[labelKey] == "" }) {
-		return false, nil // the Service selects the label, so the pods need it in any case
+	if presence == nil || p.serviceSelectsAcceptingLabel() && slices.ContainsFunc(p.livePods, func(pod *corev1.Pod) bool { return pod.Labels[acceptingLabelKey] == "" }) {
+		return false, nil // the Service already selects the label, so unlabelled pods need it
 	}
 	lacksGate := func(pod *corev1.Pod) bool { return !v1alpha1.Gated(pod) }
 	switch presence.Spec.Servers.Failover.Divert {
@@ -27,10 +27,10 @@ func (p *planner) divertsWithoutLabel() (bool, error) {
 		p.addNote("Presence %s has failover.divert: %s. The Service doesn't need the label.", presence.Name, v1alpha1.DivertEndpointSlice)
 		return true, nil
 	case "":
-		if p.ReplaceLivenessProbe && !p.serviceSelectsLabel() && apimeta.IsStatusConditionTrue(presence.Status.Conditions, v1alpha1.ConditionDiverted) {
+		if p.ReplaceLivenessProbe && !p.serviceSelectsAcceptingLabel() && apimeta.IsStatusConditionTrue(presence.Status.Conditions, v1alpha1.ConditionDiverted) {
 			return true, nil // pods can already be taken out of service, so only the liveness probe changes
 		}
-		if p.serviceSelectsLabel() || p.Service.Spec.PublishNotReadyAddresses || slices.ContainsFunc(p.livePods, lacksGate) {
+		if p.serviceSelectsAcceptingLabel() || p.Service.Spec.PublishNotReadyAddresses || slices.ContainsFunc(p.livePods, lacksGate) {
 			return false, nil
 		}
 		p.addNote("Every pod has the readiness gate %s, so Rollcall can take it out of service. The Service doesn't need the label.", v1alpha1.AcceptingGate)

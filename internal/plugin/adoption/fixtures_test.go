@@ -61,7 +61,7 @@ func deploymentState() State {
 	}
 	s := newService("web", map[string]string{"app": "web"})
 	return State{
-		Service: s, Services: []corev1.Service{s},
+		Service: s, NamespaceServices: []corev1.Service{s},
 		Pods:        []corev1.Pod{newPod("web-1-a", app("1"), controllerRefs("ReplicaSet", "web-1")), newPod("web-1-b", app("1"), controllerRefs("ReplicaSet", "web-1"))},
 		Deployments: []appsv1.Deployment{d},
 		ReplicaSets: []appsv1.ReplicaSet{set("web-0", "web:1", "0", 0, time.Hour), set("web-1", "web:2", "1", 2, time.Minute)},
@@ -129,7 +129,7 @@ func statefulSetState(strategy appsv1.StatefulSetUpdateStrategyType) State {
 		Status:     appsv1.StatefulSetStatus{CurrentRevision: "db-1", UpdateRevision: "db-1"},
 	}
 	return State{
-		Service: s, Services: []corev1.Service{s}, StatefulSets: []appsv1.StatefulSet{set},
+		Service: s, NamespaceServices: []corev1.Service{s}, StatefulSets: []appsv1.StatefulSet{set},
 		Pods: []corev1.Pod{newPod("db-0", app(), controllerRefs("StatefulSet", "db")), newPod("db-1", app(), controllerRefs("StatefulSet", "db"))},
 	}
 }
@@ -147,7 +147,7 @@ func daemonSetState(strategy appsv1.DaemonSetUpdateStrategyType) State {
 		Spec:       appsv1.DaemonSetSpec{Template: newPodTemplate("gw:1", app()), UpdateStrategy: appsv1.DaemonSetUpdateStrategy{Type: strategy}},
 	}
 	return State{
-		Service: s, Services: []corev1.Service{s}, DaemonSets: []appsv1.DaemonSet{set},
+		Service: s, NamespaceServices: []corev1.Service{s}, DaemonSets: []appsv1.DaemonSet{set},
 		Pods: []corev1.Pod{newPod("gw-x", app(), controllerRefs("DaemonSet", "gw"))},
 	}
 }
@@ -167,21 +167,21 @@ func withPresence(s State, mode v1alpha1.DivertMode, gatedPods int) State {
 
 // afterAdoption returns the State after an adoption.
 func afterAdoption(s State) State {
-	s.Service.Spec.Selector[labelKey] = labelTrue // this also changes the copy in Services, which shares the map
+	s.Service.Spec.Selector[acceptingLabelKey] = labelValueTrue // this also changes the copy in Services, which shares the map
 	for i := range s.Pods {
-		s.Pods[i].Labels[labelKey] = labelTrue
+		s.Pods[i].Labels[acceptingLabelKey] = labelValueTrue
 	}
 	for i := range s.Deployments {
-		s.Deployments[i].Spec.Template.Labels[labelKey] = labelTrue
+		s.Deployments[i].Spec.Template.Labels[acceptingLabelKey] = labelValueTrue
 	}
 	for i := range s.ReplicaSets {
-		s.ReplicaSets[i].Spec.Template.Labels[labelKey] = labelTrue
+		s.ReplicaSets[i].Spec.Template.Labels[acceptingLabelKey] = labelValueTrue
 	}
 	for i := range s.StatefulSets {
-		s.StatefulSets[i].Spec.Template.Labels[labelKey] = labelTrue
+		s.StatefulSets[i].Spec.Template.Labels[acceptingLabelKey] = labelValueTrue
 	}
 	for i := range s.DaemonSets {
-		s.DaemonSets[i].Spec.Template.Labels[labelKey] = labelTrue
+		s.DaemonSets[i].Spec.Template.Labels[acceptingLabelKey] = labelValueTrue
 	}
 	return s
 }
@@ -227,9 +227,9 @@ func applyStep(t *testing.T, s *State, step Step) {
 			t.Fatal(err)
 		}
 		for _, e := range c.Edits {
-			if e.To == nil {
+			if e.NewValue == nil {
 				unstructured.RemoveNestedField(raw, e.Path...)
-			} else if err := unstructured.SetNestedField(raw, e.To, e.Path...); err != nil {
+			} else if err := unstructured.SetNestedField(raw, e.NewValue, e.Path...); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -282,9 +282,9 @@ func checkInvariants(t *testing.T, s *State, after ObjectChange) {
 			t.Errorf("after the change of %s, the Service doesn't select pod %s", after.Object, s.Pods[i].Name)
 		}
 	}
-	if s.Service.Spec.Selector[labelKey] == labelTrue {
+	if s.Service.Spec.Selector[acceptingLabelKey] == labelValueTrue {
 		for name, o := range objectsByName(s) {
-			if l := podLabelsOf(o); l != nil && l[labelKey] != labelTrue {
+			if l := podLabelsOf(o); l != nil && l[acceptingLabelKey] != labelValueTrue {
 				t.Errorf("after the change of %s, the Service selects the label, but %s would create pods without it", after.Object, name)
 			}
 		}
@@ -333,7 +333,7 @@ func TestAdoptionKeepsEndpointsAndRestartsNoPods(t *testing.T) {
 						break
 					}
 					applyStep(t, &s, plan.Steps[0])
-					s.Services[0] = s.Service
+					s.NamespaceServices[0] = s.Service
 					if plan, err = NewPlan(s, o); err != nil {
 						t.Fatal(err)
 					}
@@ -343,7 +343,7 @@ func TestAdoptionKeepsEndpointsAndRestartsNoPods(t *testing.T) {
 				}
 			}
 			for name, o := range objectsByName(&s) {
-				if _, has := podLabelsOf(o)[labelKey]; has && len(s.Rollouts) == 0 {
+				if _, has := podLabelsOf(o)[acceptingLabelKey]; has && len(s.Rollouts) == 0 {
 					t.Errorf("%s still has the label after --undo", name)
 				}
 			}

@@ -17,16 +17,17 @@ import (
 )
 
 const (
-	// ProbeAnnotation is the annotation of a pod template that saves the liveness probe that Rollcall
-	// replaces. Because it is in the template, a rollback restores the annotation and the probe together.
-	ProbeAnnotation = "rollcall.dev/liveness-probe"
-	// RestartAnnotation is the annotation of a Presence that records the value to which adopt has set
-	// failover.restart.after. Undo removes the setting only if it still has this value.
-	RestartAnnotation = "rollcall.dev/replaces-liveness-probe"
+	// SavedLivenessProbeAnnotation is the pod template annotation that stores a copy of the removed liveness
+	// probe. Keeping the copy in the template lets a rollback restore the annotation and the probe together.
+	SavedLivenessProbeAnnotation = "rollcall.dev/liveness-probe"
+	// RestartAfterAnnotation records on a Presence which value kubectl presence adopt wrote to
+	// failover.restart.after. With --undo, the command removes that setting only if it still has the recorded
+	// value.
+	RestartAfterAnnotation = "rollcall.dev/replaces-liveness-probe"
 )
 
-// savedProbe is the JSON value of ProbeAnnotation.
-type savedProbe struct {
+// savedLivenessProbe is the JSON value of SavedLivenessProbeAnnotation.
+type savedLivenessProbe struct {
 	Container string        `json:"container"`
 	Probe     *corev1.Probe `json:"probe"`
 }
@@ -52,7 +53,7 @@ func (w probedWorkload) rawLivenessProbe(c *corev1.Container) any {
 // probes this command can't change.
 func (p *planner) probedWorkloads() (all []probedWorkload) {
 	for _, pod := range p.livePods {
-		object, _ := p.templateSource(pod)
+		object, _ := p.podTemplateOwner(pod)
 		if slices.ContainsFunc(all, func(o probedWorkload) bool { return o.ObjectRef == object }) {
 			continue
 		}
@@ -73,10 +74,11 @@ func (p *planner) probedWorkloads() (all []probedWorkload) {
 	return all
 }
 
-// planProbeReplacement sets failover.restart of the Presence first, and then removes the liveness probes.
-func (p *planner) planProbeReplacement() error {
+// planLivenessProbeRemoval adds the steps that replace the pods' liveness probes with restarts by Rollcall.
+// It first sets failover.restart in the Presence, and then removes the probes.
+func (p *planner) planLivenessProbeRemoval() error {
 	presence := p.findPresence()
-	if err := p.checkCanRestart(presence); err != nil {
+	if err := p.checkCanRestartHungPods(presence); err != nil {
 		return err
 	}
 	var changes []ObjectChange
@@ -85,7 +87,7 @@ func (p *planner) planProbeReplacement() error {
 		if w.template == nil {
 			return fmt.Errorf("this command can't change the liveness probe of %s. Set servers.failover.restart in presence/%s, and remove the probe from the manifest yourself", w, presence.Name)
 		}
-		if _, done := w.template.Annotations[ProbeAnnotation]; done {
+		if _, done := w.template.Annotations[SavedLivenessProbeAnnotation]; done {
 			continue
 		}
 		c := probedContainer(w.template, presence)
@@ -95,15 +97,15 @@ func (p *planner) planProbeReplacement() error {
 		if c.LivenessProbe == nil {
 			continue
 		}
-		text, err := json.Marshal(savedProbe{c.Name, c.LivenessProbe})
+		text, err := json.Marshal(savedLivenessProbe{c.Name, c.LivenessProbe})
 		if err != nil {
 			return fmt.Errorf("the liveness probe of %s can't be kept: %w", w, err)
 		}
 		changes = append(changes, ObjectChange{Object: w.ObjectRef, Edits: []FieldEdit{
-			{Path: []string{"spec", "template", "metadata", "annotations", ProbeAnnotation}, To: string(text)},
-			{Path: []string{"spec", "template", "spec", "containers", c.Name, "livenessProbe"}, From: w.rawLivenessProbe(c)},
+			{Path: []string{"spec", "template", "metadata", "annotations", SavedLivenessProbeAnnotation}, NewValue: string(text)},
+			{Path: []string{"spec", "template", "spec", "containers", c.Name, "livenessProbe"}, OldValue: w.rawLivenessProbe(c)},
 		}})
-		restartAfter = max(restartAfter, restartDelay(c.LivenessProbe))
+		restartAfter = max(restartAfter, livenessFailureDuration(c.LivenessProbe))
 	}
 	switch restart := presence.Spec.Servers.Failover.Restart; {
 	case len(changes) == 0:
@@ -111,8 +113,8 @@ func (p *planner) planProbeReplacement() error {
 		return nil
 	case restart == nil:
 		p.addStep("Let Rollcall restart a pod that hangs, after the time that the liveness probe needs.", WaitFixedDelay, []ObjectChange{{Object: presenceRef(presence), Edits: []FieldEdit{
-			{Path: []string{"metadata", "annotations", RestartAnnotation}, From: nilIfEmpty(presence.Annotations[RestartAnnotation]), To: restartAfter.String()},
-			{Path: []string{"spec", "servers", "failover", "restart"}, To: map[string]any{"after": restartAfter.String()}},
+			{Path: []string{"metadata", "annotations", RestartAfterAnnotation}, OldValue: nilIfEmpty(presence.Annotations[RestartAfterAnnotation]), NewValue: restartAfter.String()},
+			{Path: []string{"spec", "servers", "failover", "restart"}, NewValue: map[string]any{"after": restartAfter.String()}},
 		}}})
 	case presence.Status.ObservedGeneration < presence.Generation:
 		return fmt.Errorf("the liveness probe stays, because Rollcall hasn't seen the last change of presence/%s. Check that its controller runs, and run this command again", presence.Name)
@@ -123,12 +125,12 @@ func (p *planner) planProbeReplacement() error {
 			presence.Name, presence.Status.Reason, presence.Name, presence.Namespace)
 	}
 	p.addStep("Remove the liveness probe. THIS RESTARTS ALL PODS, as in every rollout.", WaitRolledOut, changes)
-	p.result.Steps[len(p.result.Steps)-1].NeedsRecheck = true
+	p.plan.Steps[len(p.plan.Steps)-1].NeedsPrerequisiteCheck = true
 	return nil
 }
 
-// checkCanRestart returns an error if Rollcall wouldn't restart a hung pod.
-func (p *planner) checkCanRestart(presence *v1alpha1.Presence) error {
+// checkCanRestartHungPods returns an error if Rollcall wouldn't restart a hung pod.
+func (p *planner) checkCanRestartHungPods(presence *v1alpha1.Presence) error {
 	switch {
 	case presence == nil:
 		return fmt.Errorf("no Presence selects the pods of service/%s, so Rollcall wouldn't restart them. Create one first", p.Service.Name)
@@ -161,28 +163,28 @@ func probedContainer(t *corev1.PodTemplateSpec, presence *v1alpha1.Presence) *co
 	return &containers[i]
 }
 
-// restartDelay returns how long a liveness probe must fail before the container restarts. It returns at least
+// livenessFailureDuration returns how long a liveness probe must fail before the container restarts. It returns at least
 // ten seconds, because the API allows no shorter failover.restart.after.
-func restartDelay(probe *corev1.Probe) time.Duration {
+func livenessFailureDuration(probe *corev1.Probe) time.Duration {
 	return max(10*time.Second, time.Duration(cmp.Or(probe.FailureThreshold, 3)*cmp.Or(probe.PeriodSeconds, 10))*time.Second)
 }
 
-// planProbeRestore restores the saved liveness probes first, and then undoes the change of the Presence.
-func (p *planner) planProbeRestore() error {
+// planLivenessProbeRestore restores the saved liveness probes first, and then undoes the change of the Presence.
+func (p *planner) planLivenessProbeRestore() error {
 	var changes []ObjectChange
 	for _, w := range p.probedWorkloads() {
 		if w.template == nil {
 			continue
 		}
-		text, replaced := w.template.Annotations[ProbeAnnotation]
+		text, replaced := w.template.Annotations[SavedLivenessProbeAnnotation]
 		if !replaced {
 			continue
 		}
-		var saved savedProbe
+		var saved savedLivenessProbe
 		if err := json.Unmarshal([]byte(text), &saved); err != nil || saved.Probe == nil {
-			return fmt.Errorf("the annotation %s in the pod template of %s contains no probe. Restore the liveness probe yourself, and remove the annotation", ProbeAnnotation, w)
+			return fmt.Errorf("the annotation %s in the pod template of %s contains no probe. Restore the liveness probe yourself, and remove the annotation", SavedLivenessProbeAnnotation, w)
 		}
-		edits := []FieldEdit{{Path: []string{"spec", "template", "metadata", "annotations", ProbeAnnotation}, From: text}}
+		edits := []FieldEdit{{Path: []string{"spec", "template", "metadata", "annotations", SavedLivenessProbeAnnotation}, OldValue: text}}
 		i := slices.IndexFunc(w.template.Spec.Containers, func(c corev1.Container) bool { return c.Name == saved.Container })
 		switch {
 		case i < 0:
@@ -190,19 +192,19 @@ func (p *planner) planProbeRestore() error {
 		case w.template.Spec.Containers[i].LivenessProbe != nil:
 			p.addNote("Container %s of %s has another liveness probe by now, and keeps it.", saved.Container, w)
 		default:
-			edits = append(edits, FieldEdit{Path: []string{"spec", "template", "spec", "containers", saved.Container, "livenessProbe"}, To: probeToUnstructured(saved.Probe)})
+			edits = append(edits, FieldEdit{Path: []string{"spec", "template", "spec", "containers", saved.Container, "livenessProbe"}, NewValue: probeToUnstructured(saved.Probe)})
 		}
 		changes = append(changes, ObjectChange{Object: w.ObjectRef, Edits: edits})
 	}
 	p.addStep("Restore the liveness probe. THIS RESTARTS ALL PODS, as in every rollout.", WaitRolledOut, changes)
 	presence := p.findPresence()
-	if presence == nil || presence.Annotations[RestartAnnotation] == "" {
+	if presence == nil || presence.Annotations[RestartAfterAnnotation] == "" {
 		return nil
 	}
-	restartAfter := presence.Annotations[RestartAnnotation]
-	edits := []FieldEdit{{Path: []string{"metadata", "annotations", RestartAnnotation}, From: restartAfter}}
+	restartAfter := presence.Annotations[RestartAfterAnnotation]
+	edits := []FieldEdit{{Path: []string{"metadata", "annotations", RestartAfterAnnotation}, OldValue: restartAfter}}
 	if restart := presence.Spec.Servers.Failover.Restart; restart != nil && restart.After.Duration.String() == restartAfter {
-		edits = append(edits, FieldEdit{Path: []string{"spec", "servers", "failover", "restart"}, From: map[string]any{"after": restartAfter}})
+		edits = append(edits, FieldEdit{Path: []string{"spec", "servers", "failover", "restart"}, OldValue: map[string]any{"after": restartAfter}})
 	} else if restart != nil {
 		p.addNote("failover.restart of presence/%s was changed since, and stays.", presence.Name)
 	}
@@ -222,8 +224,9 @@ func presenceRef(presence *v1alpha1.Presence) ObjectRef {
 	return ObjectRef{Kind: v1alpha1.GroupVersion.WithKind("Presence"), Name: presence.Name, UID: presence.UID}
 }
 
-// addProbePatches adds the change of the liveness probes, and the Presence, to the patches for the user's manifests.
-func (p *planner) addProbePatches(patches []ManifestPatch) ([]ManifestPatch, error) {
+// addLivenessProbePatches extends the patches for the user's manifests, so that they remove or restore the
+// liveness probes. On removal, it also adds a patch that sets failover.restart in the Presence.
+func (p *planner) addLivenessProbePatches(patches []ManifestPatch) ([]ManifestPatch, error) {
 	presence := p.findPresence()
 	if presence == nil {
 		return patches, nil
@@ -237,18 +240,18 @@ func (p *planner) addProbePatches(patches []ManifestPatch) ([]ManifestPatch, err
 			p.addNote("Change the liveness probe in the manifest of %s yourself.", w)
 			continue
 		}
-		var saved savedProbe
-		if text, replaced := w.template.Annotations[ProbeAnnotation]; replaced {
+		var saved savedLivenessProbe
+		if text, replaced := w.template.Annotations[SavedLivenessProbeAnnotation]; replaced {
 			if err := json.Unmarshal([]byte(text), &saved); err != nil {
-				return nil, fmt.Errorf("the annotation %s in the pod template of %s can't be read: %w", ProbeAnnotation, w, err)
+				return nil, fmt.Errorf("the annotation %s in the pod template of %s can't be read: %w", SavedLivenessProbeAnnotation, w, err)
 			}
 		} else if c := probedContainer(w.template, presence); c != nil && c.LivenessProbe != nil && !p.Undo {
-			saved = savedProbe{c.Name, c.LivenessProbe}
+			saved = savedLivenessProbe{c.Name, c.LivenessProbe}
 		}
 		if saved.Probe == nil {
 			continue
 		}
-		restartAfter = max(restartAfter, restartDelay(saved.Probe))
+		restartAfter = max(restartAfter, livenessFailureDuration(saved.Probe))
 		if w.rollout != nil { // a patch of a Rollout would replace its whole list of containers
 			p.addNote("Change the liveness probe of container %s in the manifest of %s yourself.", saved.Container, w)
 			continue

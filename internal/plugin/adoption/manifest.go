@@ -7,8 +7,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// ManifestPatch is a strategic merge patch for the manifest of an object. Without it, the user's next
-// deployment would reverse the plan.
+// ManifestPatch is a strategic merge patch that the user should apply to the manifest of an object.
+// Otherwise, deploying that manifest again would revert the changes made in the cluster.
 type ManifestPatch struct {
 	Object ObjectRef
 	Patch  map[string]any
@@ -17,9 +17,9 @@ type ManifestPatch struct {
 // ManifestPatches returns the patches for a Service and its workloads, in the order in which to deploy
 // them. The notes name pods whose manifest isn't known.
 func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []string, err error) {
-	p := planner{State: s, Options: o, wantValue: labelTrue}
+	p := planner{State: s, Options: o, desiredLabelValue: labelValueTrue}
 	if o.Undo {
-		p.wantValue = ""
+		p.desiredLabelValue = ""
 	}
 	if err := p.validateService(); err != nil {
 		return nil, nil, err
@@ -27,7 +27,7 @@ func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []strin
 	if p.collectObjects(); len(p.livePods) == 0 {
 		return nil, nil, fmt.Errorf("service/%s selects no running pod, so its workload isn't known: start its pods, and run this command again", s.Service.Name)
 	}
-	path, value := []string{"spec", "template", "metadata", "labels", labelKey}, nilIfEmpty(p.wantValue)
+	path, value := []string{"spec", "template", "metadata", "labels", acceptingLabelKey}, nilIfEmpty(p.desiredLabelValue)
 	presence := p.findPresence()
 	usesGate := presence != nil && presence.Spec.Servers.Failover.Divert == v1alpha1.DivertReadinessGate
 	if usesGate {
@@ -39,7 +39,7 @@ func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []strin
 	done := map[ObjectRef]bool{}
 	for _, pod := range p.livePods {
 		fieldPath := path
-		object, known := p.templateSource(pod)
+		object, known := p.podTemplateOwner(pod)
 		switch {
 		case done[object]:
 			continue
@@ -58,19 +58,19 @@ func ManifestPatches(s State, o Options) (patches []ManifestPatch, notes []strin
 		done[object] = true
 	}
 	if o.ReplaceLivenessProbe || o.Undo {
-		if patches, err = p.addProbePatches(patches); err != nil {
+		if patches, err = p.addLivenessProbePatches(patches); err != nil {
 			return nil, nil, err
 		}
 	}
 	if usesGate {
-		return patches, p.result.Notes, nil
+		return patches, p.plan.Notes, nil
 	}
-	service := ManifestPatch{Object: p.selectorChange("").Object, Patch: map[string]any{}}
-	if err := setNestedField(service.Patch, value, "spec", "selector", labelKey); err != nil {
+	service := ManifestPatch{Object: p.serviceSelectorChange("").Object, Patch: map[string]any{}}
+	if err := setNestedField(service.Patch, value, "spec", "selector", acceptingLabelKey); err != nil {
 		return nil, nil, err
 	}
-	if o.Undo { // an undo changes the Service first, as in a Plan
-		return append([]ManifestPatch{service}, patches...), p.result.Notes, nil
+	if o.Undo { // when undoing, the Service must be patched before the pods
+		return append([]ManifestPatch{service}, patches...), p.plan.Notes, nil
 	}
-	return append(patches, service), p.result.Notes, nil
+	return append(patches, service), p.plan.Notes, nil
 }

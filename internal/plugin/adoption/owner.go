@@ -79,9 +79,9 @@ func (p *planner) rolloutOf(pod *corev1.Pod) *unstructured.Unstructured {
 	return r
 }
 
-// templateSource returns the object whose manifest contains the pod template of a pod. It returns false if
+// podTemplateOwner returns the object whose manifest contains the pod template of a pod. It returns false if
 // the State doesn't have that object.
-func (p *planner) templateSource(pod *corev1.Pod) (ObjectRef, bool) {
+func (p *planner) podTemplateOwner(pod *corev1.Pod) (ObjectRef, bool) {
 	ref := p.topOwner(pod)
 	if ref == nil {
 		return podLabelChange(pod, "").Object, true
@@ -102,8 +102,8 @@ type podOwner struct {
 	name     string // in the form kind/name
 	kind     string
 	selector labels.Selector
-	// deployment is the Deployment that owns a ReplicaSet, in the form kind/name.
-	deployment string
+	// parentDeploymentName is the Deployment that owns a ReplicaSet, in the form kind/name.
+	parentDeploymentName string
 }
 
 // ownerChain returns the workloads that a pod belongs to, the direct owner first.
@@ -114,7 +114,7 @@ func (p *planner) ownerChain(pod *corev1.Pod) []podOwner {
 	}
 	w, known := p.workloadsByUID[ref.UID]
 	if !known {
-		return []podOwner{{name: strings.ToLower(ref.Kind) + "/" + ref.Name, kind: ref.Kind, selector: p.OtherWorkloads[ref.UID].Selector}}
+		return []podOwner{{name: strings.ToLower(ref.Kind) + "/" + ref.Name, kind: ref.Kind, selector: p.OtherWorkloadSelectors[ref.UID].Selector}}
 	}
 	direct := podOwner{name: w.String(), kind: ref.Kind, selector: parseSelector(w.selector)}
 	d, topKnown := p.workloadsByUID[top.UID]
@@ -122,56 +122,56 @@ func (p *planner) ownerChain(pod *corev1.Pod) []podOwner {
 	case top.UID == ref.UID:
 		return []podOwner{direct}
 	case topKnown && top.Kind == "Deployment":
-		direct.deployment = d.String()
-		return []podOwner{direct, {name: direct.deployment, kind: top.Kind, selector: parseSelector(d.selector)}}
-	default: // such as a Rollout, which uses its own selector for its ReplicaSets
+		direct.parentDeploymentName = d.String()
+		return []podOwner{direct, {name: direct.parentDeploymentName, kind: top.Kind, selector: parseSelector(d.selector)}}
+	default: // e.g. an Argo Rollout, which shares its selector with its ReplicaSets
 		return []podOwner{{name: strings.ToLower(top.Kind) + "/" + top.Name, kind: top.Kind, selector: direct.selector}}
 	}
 }
 
-// ownerSelectingLabel returns the workload that would lose the pod if the pod's accepting label changed, or
-// nil.
-func (p *planner) ownerSelectingLabel(pod *corev1.Pod) *podOwner {
+// ownerUsingAcceptingLabel returns the pod's owner whose selector depends on the label
+// rollcall.dev/accepting, or nil. Changing the label would orphan the pod from that owner.
+func (p *planner) ownerUsingAcceptingLabel(pod *corev1.Pod) *podOwner {
 	var found *podOwner
 	for _, o := range p.ownerChain(pod) {
-		if o.selector != nil && (DependsOnLabel(o.selector) || excludesLabel(o.selector)) {
-			found = &o // the topmost owner is the one in the user's manifest
+		if o.selector != nil && (DependsOnAcceptingLabel(o.selector) || excludesAcceptingLabel(o.selector)) {
+			found = &o // prefer the topmost owner, because the user's manifest defines it
 		}
 	}
 	return found
 }
 
-// checkOwnerSelectors returns an error if a workload would lose its pod when Rollcall takes the pod out of
-// service. The pod would keep running beside the one that replaces it.
+// checkOwnerSelectors returns an error if a workload's selector depends on the label rollcall.dev/accepting.
+// Changing the label would then orphan a pod, which would keep running next to its replacement.
 func (p *planner) checkOwnerSelectors() error {
 	noted := map[types.UID]bool{}
 	for _, pod := range p.livePods {
-		if o := p.ownerSelectingLabel(pod); o != nil {
+		if o := p.ownerUsingAcceptingLabel(pod); o != nil {
 			return fmt.Errorf("%s selects its pods by the label %s: if Rollcall changed the label of a pod, %s would lose the pod and start another. %s. Or set failover.divert to %s in the Presence",
-				o.name, labelKey, o.name, o.fixHint(pod.Namespace), v1alpha1.DivertReadinessGate)
+				o.name, acceptingLabelKey, o.name, o.selectorFixHint(pod.Namespace), v1alpha1.DivertReadinessGate)
 		}
 		ref := metav1.GetControllerOf(pod)
-		if ref == nil || noted[ref.UID] || p.OtherWorkloads[ref.UID].ReadError == "" {
+		if ref == nil || noted[ref.UID] || p.OtherWorkloadSelectors[ref.UID].ReadError == "" {
 			continue
 		}
 		noted[ref.UID] = true
 		p.addNote("The selector of %s %s can't be read: %s. Make sure that it doesn't contain the label %s. Otherwise %s loses a pod when Rollcall takes it out of service.",
-			ref.Kind, ref.Name, p.OtherWorkloads[ref.UID].ReadError, labelKey, ref.Name)
+			ref.Kind, ref.Name, p.OtherWorkloadSelectors[ref.UID].ReadError, acceptingLabelKey, ref.Name)
 	}
 	return nil
 }
 
-// fixHint returns instructions for removing the accepting label from the workload's selector. Most workloads
+// selectorFixHint returns instructions for removing the accepting label from the workload's selector. Most workloads
 // must be recreated, because their selector is immutable.
-func (o *podOwner) fixHint(namespace string) string {
+func (o *podOwner) selectorFixHint(namespace string) string {
 	const recreate = "Remove the label from spec.selector in the manifest, run kubectl delete %s -n %s --cascade=orphan, which keeps the pods, and apply the manifest"
 	switch {
 	case o.kind == "ReplicationController":
 		return fmt.Sprintf("Remove the label from spec.selector: kubectl edit %s -n %s", o.name, namespace)
 	case o.kind == "Deployment":
 		return fmt.Sprintf(recreate+". Then run kubectl rollout restart %s -n %s", o.name, namespace, o.name, namespace)
-	case o.deployment != "": // only the ReplicaSet selects the label; its Deployment no longer does
-		return fmt.Sprintf("Replace the ReplicaSet: kubectl rollout restart %s -n %s", o.deployment, namespace)
+	case o.parentDeploymentName != "": // only the ReplicaSet selects the label; its Deployment no longer does
+		return fmt.Sprintf("Replace the ReplicaSet: kubectl rollout restart %s -n %s", o.parentDeploymentName, namespace)
 	default:
 		return fmt.Sprintf(recreate, o.name, namespace)
 	}

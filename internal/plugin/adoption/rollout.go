@@ -32,8 +32,8 @@ func (p *planner) planArgoRollout(pod *corev1.Pod, current *appsv1.ReplicaSet, r
 	if err != nil {
 		return err
 	}
-	change, needed, err := p.templateChange(object, template)
-	if err != nil || !needed && p.serviceSelectsLabel() {
+	change, needed, err := p.podTemplateLabelChange(object, template)
+	if err != nil || !needed && p.serviceSelectsAcceptingLabel() {
 		return err
 	}
 	status := func(field string) string {
@@ -53,11 +53,11 @@ func (p *planner) planArgoRollout(pod *corev1.Pod, current *appsv1.ReplicaSet, r
 	for _, strategy := range []string{"canary", "blueGreen"} {
 		if _, has, _ := unstructured.NestedFieldNoCopy(r.Object, "spec", "strategy", strategy, "antiAffinity"); has {
 			return fmt.Errorf("%s has spec.strategy.%s.antiAffinity, so its pods restart when the pod template changes. Add the label %s: %q to the pod template of %s yourself, and run this command again when it is rolled out",
-				rollout, strategy, labelKey, labelTrue, object)
+				rollout, strategy, acceptingLabelKey, labelValueTrue, object)
 		}
 	}
 	for _, rs := range replicaSets {
-		if rs.UID != current.UID && templatesEqual(&rs.Spec.Template, &current.Spec.Template, labelKey) {
+		if rs.UID != current.UID && templatesEqual(&rs.Spec.Template, &current.Spec.Template, acceptingLabelKey) {
 			return fmt.Errorf("%s has another ReplicaSet %s that differs from the current one only in the label, and Argo would switch to it. Delete it (it has no pods), and run this command again: kubectl delete replicaset %s -n %s",
 				rollout, rs.Name, rs.Name, rs.Namespace)
 		}
@@ -66,9 +66,9 @@ func (p *planner) planArgoRollout(pod *corev1.Pod, current *appsv1.ReplicaSet, r
 	if err != nil {
 		return err
 	}
-	p.noteIfManaged(r, rollout.String())
+	p.warnIfWorkloadHasOwner(r, rollout.String())
 	p.addStep("Add the label to the pod templates of its ReplicaSets. Old revisions get it too, so that a rollback keeps it.", WaitFixedDelay, replicaSetChanges)
-	waitFor := WaitObserved
+	waitFor := WaitObservedGeneration
 	if object != rollout {
 		waitFor = WaitFixedDelay
 	}
@@ -104,5 +104,5 @@ func (p *planner) rolloutTemplate(r *unstructured.Unstructured, rollout ObjectRe
 		return object, &d.Spec.Template, nil
 	}
 	return rollout, nil, fmt.Errorf("%s takes its pod template from %s %s, which this command can't change. Add the label %s: %q there, and run this command again when the pods have it",
-		rollout, ref["kind"], ref["name"], labelKey, labelTrue)
+		rollout, ref["kind"], ref["name"], acceptingLabelKey, labelValueTrue)
 }

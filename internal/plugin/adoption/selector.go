@@ -5,36 +5,36 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// DependsOnLabel reports whether a selector depends on the value of the accepting label. A workload with such
-// a selector loses a pod when the label changes, and creates another one. When the label changes back, it
-// deletes one.
-func DependsOnLabel(s labels.Selector) bool {
+// DependsOnAcceptingLabel reports whether a selector depends on the value of the label
+// rollcall.dev/accepting. A workload with such a selector creates a replacement pod when the label changes,
+// and deletes a pod when the label changes back.
+func DependsOnAcceptingLabel(s labels.Selector) bool {
 	requirements, selectable := s.Requirements()
 	if !selectable {
 		return false
 	}
-	inService, outOfService := labels.Set{labelKey: labelTrue}, labels.Set{labelKey: labelFalse}
+	inService, outOfService := labels.Set{acceptingLabelKey: labelValueTrue}, labels.Set{acceptingLabelKey: labelValueFalse}
 	for i := range requirements {
-		if r := &requirements[i]; r.Key() == labelKey && r.Matches(inService) != r.Matches(outOfService) {
+		if r := &requirements[i]; r.Key() == acceptingLabelKey && r.Matches(inService) != r.Matches(outOfService) {
 			return true
 		}
 	}
 	return false
 }
 
-// excludesLabel reports whether a selector rejects all pods that have the accepting label, whatever its
+// excludesAcceptingLabel reports whether a selector rejects all pods that have the accepting label, whatever its
 // value.
-func excludesLabel(s labels.Selector) bool {
+func excludesAcceptingLabel(s labels.Selector) bool {
 	requirements, _ := s.Requirements()
 	for i := range requirements {
-		if r := &requirements[i]; r.Key() == labelKey && r.Matches(labels.Set{}) && !r.Matches(labels.Set{labelKey: labelTrue}) {
+		if r := &requirements[i]; r.Key() == acceptingLabelKey && r.Matches(labels.Set{}) && !r.Matches(labels.Set{acceptingLabelKey: labelValueTrue}) {
 			return true
 		}
 	}
 	return false
 }
 
-// WorkloadSelector is the selector of a workload in State.OtherWorkloads.
+// WorkloadSelector is the selector of a workload in State.OtherWorkloadSelectors.
 type WorkloadSelector struct {
 	// Selector is nil if the workload has no selector.
 	Selector labels.Selector

@@ -26,7 +26,7 @@ func TestBindsFindsSelectorsThatLosePodsOutOfService(t *testing.T) {
 		"rollcall.dev/accepting in (true,false)":            false,
 		"rollcall.dev/accepting notin (true)":               true,
 		"rollcall.dev/accepting":                            false, // the label exists with both values
-		"!rollcall.dev/accepting":                           false, // doesn't match any pod with the label: see excludesLabel
+		"!rollcall.dev/accepting":                           false, // doesn't match any pod with the label: see excludesAcceptingLabel
 		"rollcall.dev/accepting=yes":                        false,
 		"app=web,rollcall.dev/accepting,tier notin (front)": false,
 	} {
@@ -34,21 +34,21 @@ func TestBindsFindsSelectorsThatLosePodsOutOfService(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := DependsOnLabel(selector); got != want {
+		if got := DependsOnAcceptingLabel(selector); got != want {
 			t.Errorf("%q: %v", text, got)
 		}
-		if got := excludesLabel(selector); got != strings.HasPrefix(text, "!") && got != strings.Contains(text, "notin (true)") {
+		if got := excludesAcceptingLabel(selector); got != strings.HasPrefix(text, "!") && got != strings.Contains(text, "notin (true)") {
 			t.Errorf("selector %q stops selecting a pod that gets the label: %v", text, got)
 		}
 	}
-	if DependsOnLabel(labels.Nothing()) {
+	if DependsOnAcceptingLabel(labels.Nothing()) {
 		t.Error("a selector that picks nothing loses a pod")
 	}
 }
 
 // selectorWithLabel returns a selector with the labels that kustomize's commonLabels adds.
 func selectorWithLabel(app string) *metav1.LabelSelector {
-	return &metav1.LabelSelector{MatchLabels: map[string]string{"app": app, labelKey: labelTrue}}
+	return &metav1.LabelSelector{MatchLabels: map[string]string{"app": app, acceptingLabelKey: labelValueTrue}}
 }
 
 func TestAWorkloadThatWouldLoseItsPodsIsRefused(t *testing.T) {
@@ -57,7 +57,7 @@ func TestAWorkloadThatWouldLoseItsPodsIsRefused(t *testing.T) {
 			for i := range s.Pods {
 				s.Pods[i].OwnerReferences = controllerRefs(kind, "maker")
 			}
-			s.OtherWorkloads = map[types.UID]WorkloadSelector{"uid of maker": b}
+			s.OtherWorkloadSelectors = map[types.UID]WorkloadSelector{"uid of maker": b}
 		}
 	}
 	for _, tt := range []struct {
@@ -81,14 +81,14 @@ func TestAWorkloadThatWouldLoseItsPodsIsRefused(t *testing.T) {
 		{"Job", deploymentState(), ownedBy("Job", WorkloadSelector{Selector: parseSelector(selectorWithLabel("web"))}), []string{"job/maker selects its pods by the label"}},
 		{"custom workload", deploymentState(), ownedBy("CloneSet", WorkloadSelector{Selector: parseSelector(selectorWithLabel("web"))}), []string{"cloneset/maker selects its pods by the label"}},
 		{"selector that no pod with the label fits", statefulSetState("OnDelete"), func(s *State) {
-			s.StatefulSets[0].Spec.Selector = &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{{Key: labelKey, Operator: metav1.LabelSelectorOpDoesNotExist}}}
+			s.StatefulSets[0].Spec.Selector = &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{{Key: acceptingLabelKey, Operator: metav1.LabelSelectorOpDoesNotExist}}}
 		}, []string{"statefulset.apps/db selects its pods by the label"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.change(&tt.state)
 			if tt.state.StatefulSets == nil || tt.state.StatefulSets[0].Spec.Selector.MatchLabels != nil {
 				for i := range tt.state.Pods {
-					tt.state.Pods[i].Labels[labelKey] = labelTrue
+					tt.state.Pods[i].Labels[acceptingLabelKey] = labelValueTrue
 				}
 			}
 			p, err := NewPlan(tt.state, Options{AllowRestart: true})
@@ -107,9 +107,9 @@ func TestAWorkloadThatWouldLoseItsPodsIsRefused(t *testing.T) {
 func TestNoteNamesWorkloadWithUnreadableSelector(t *testing.T) {
 	s := deploymentState()
 	for i := range s.Pods {
-		s.Pods[i].OwnerReferences, s.Pods[i].Labels[labelKey] = controllerRefs("CloneSet", "maker"), labelTrue
+		s.Pods[i].OwnerReferences, s.Pods[i].Labels[acceptingLabelKey] = controllerRefs("CloneSet", "maker"), labelValueTrue
 	}
-	s.OtherWorkloads = map[types.UID]WorkloadSelector{"uid of maker": {ReadError: "no permission"}}
+	s.OtherWorkloadSelectors = map[types.UID]WorkloadSelector{"uid of maker": {ReadError: "no permission"}}
 	p, err := NewPlan(s, Options{})
 	if notes := strings.Join(p.Notes, "\n"); err != nil || strings.Count(notes, "The selector of CloneSet maker can't be read: no permission. Make sure") != 1 {
 		t.Errorf("%v, %q", err, notes)
@@ -130,7 +130,7 @@ func TestUndoKeepsLabelThatWorkloadSelects(t *testing.T) {
 
 func TestPodsAreLabelledFirstIfServiceSelectsLabel(t *testing.T) {
 	unlabelled := func(s State) State {
-		s.Service.Spec.Selector[labelKey] = labelTrue
+		s.Service.Spec.Selector[acceptingLabelKey] = labelValueTrue
 		return s
 	}
 	for _, tt := range []struct {
@@ -167,7 +167,7 @@ func TestPodsAreLabelledFirstIfServiceSelectsLabel(t *testing.T) {
 
 // withHeadlessService makes the Service headless, so that it gives the pods of a StatefulSet DNS names.
 func withHeadlessService(s State) State {
-	s.Service.Spec.ClusterIP, s.Services[0].Spec.ClusterIP = corev1.ClusterIPNone, corev1.ClusterIPNone
+	s.Service.Spec.ClusterIP, s.NamespaceServices[0].Spec.ClusterIP = corev1.ClusterIPNone, corev1.ClusterIPNone
 	for i := range s.Pods {
 		s.Pods[i].Spec.Hostname, s.Pods[i].Spec.Subdomain = s.Pods[i].Name, "db"
 	}
@@ -179,13 +179,13 @@ func TestDroppingPodDNSNamesNeedsOption(t *testing.T) {
 	if _, err := NewPlan(s, Options{}); err == nil || !strings.Contains(err.Error(), "db-0.db") || !strings.Contains(err.Error(), "--drop-pod-names") {
 		t.Errorf("got error %v", err)
 	}
-	if p, err := NewPlan(s, Options{DropPodNames: true}); err != nil || len(p.Steps) == 0 || !strings.Contains(strings.Join(p.Notes, ""), "db-0.db") {
+	if p, err := NewPlan(s, Options{AllowLosingPodDNSNames: true}); err != nil || len(p.Steps) == 0 || !strings.Contains(strings.Join(p.Notes, ""), "db-0.db") {
 		t.Errorf("%v, %s", err, formatPlan(p, nil))
 	}
 	// This Service doesn't give the pods DNS names.
 	all := newService("db-all", map[string]string{"app": "db"})
 	all.Spec.ClusterIP = corev1.ClusterIPNone
-	s.Services = append(s.Services, all)
+	s.NamespaceServices = append(s.NamespaceServices, all)
 	s.Service = all
 	p, err := NewPlan(s, Options{})
 	if err != nil || len(p.Steps) == 0 || !strings.Contains(strings.Join(p.Notes, ""), "Headless Service db gives these pods their DNS names") {
@@ -238,8 +238,8 @@ func TestExampleServicesDoNotSelectLabel(t *testing.T) {
 			if err := yaml.Unmarshal([]byte(document), &s); err != nil {
 				continue // not a Service
 			}
-			if _, selects := s.Spec.Selector[labelKey]; s.Kind == "Service" && selects {
-				t.Errorf("%s: Service %s selects %s", file, s.Name, labelKey)
+			if _, selects := s.Spec.Selector[acceptingLabelKey]; s.Kind == "Service" && selects {
+				t.Errorf("%s: Service %s selects %s", file, s.Name, acceptingLabelKey)
 			}
 		}
 	}

@@ -20,7 +20,7 @@ func (p *planner) planWorkloads() error {
 		owner := metav1.GetControllerOf(pod)
 		if owner == nil {
 			if !p.Undo {
-				p.addNote("Pod %s belongs to no workload. If you recreate it, give it the label %s: %q. Otherwise the Service won't route to it.", pod.Name, labelKey, labelTrue)
+				p.addNote("Pod %s belongs to no workload. If you recreate it, give it the label %s: %q. Otherwise the Service won't route to it.", pod.Name, acceptingLabelKey, labelValueTrue)
 			}
 			continue
 		}
@@ -36,8 +36,8 @@ func (p *planner) planWorkloads() error {
 	return nil
 }
 
-// planWorkload plans the change of a pod's owner. coversAllPods is true if the owner's other pods need no
-// check of their own.
+// planWorkload adds the steps that change the pod template of a pod's owner. coversAllPods is true if the
+// caller can skip the other pods of the same owner.
 func (p *planner) planWorkload(pod *corev1.Pod, owner *metav1.OwnerReference) (coversAllPods bool, err error) {
 	switch w := p.workloadsByUID[owner.UID].resource.(type) {
 	case *appsv1.ReplicaSet:
@@ -53,20 +53,21 @@ func (p *planner) planWorkload(pod *corev1.Pod, owner *metav1.OwnerReference) (c
 // handleUnsupportedWorkload handles a workload whose pod template this command can't change. It returns an
 // error if the pod lacks the accepting label, and otherwise adds a note.
 func (p *planner) handleUnsupportedWorkload(pod *corev1.Pod, kind, name string) error {
-	switch _, has := pod.Labels[labelKey]; {
+	switch _, has := pod.Labels[acceptingLabelKey]; {
 	case p.Undo:
-		p.addNote("%s %s creates pod %s. If its pod template has the label %s, remove it there.", kind, name, pod.Name, labelKey)
+		p.addNote("%s %s creates pod %s. If its pod template has the label %s, remove it there.", kind, name, pod.Name, acceptingLabelKey)
 	case !has:
 		return fmt.Errorf("%s %s creates pod/%s, and this command can't change its pod template. Add the label %s: %q there, and run this command again when the pods have it",
-			kind, name, pod.Name, labelKey, labelTrue)
+			kind, name, pod.Name, acceptingLabelKey, labelValueTrue)
 	default:
-		p.addNote("%s %s creates pod %s. Make sure that its pod template has the label %s: %q. Otherwise the Service won't route to new pods.", kind, name, pod.Name, labelKey, labelTrue)
+		p.addNote("%s %s creates pod %s. Make sure that its pod template has the label %s: %q. Otherwise the Service won't route to new pods.", kind, name, pod.Name, acceptingLabelKey, labelValueTrue)
 	}
 	return nil
 }
 
-// noteIfManaged adds a note if another object owns a workload, and may revert the change.
-func (p *planner) noteIfManaged(o metav1.Object, name string) {
+// warnIfWorkloadHasOwner adds a note to the plan if the workload is controlled by another object, because
+// that object's controller may revert the change.
+func (p *planner) warnIfWorkloadHasOwner(o metav1.Object, name string) {
 	if owner := metav1.GetControllerOf(o); owner != nil {
 		p.addNote("%s belongs to %s %s, which may revert the change. Make the change there as well.", name, owner.Kind, owner.Name)
 	}
@@ -75,9 +76,9 @@ func (p *planner) noteIfManaged(o metav1.Object, name string) {
 func (p *planner) planReplicaSet(pod *corev1.Pod, rs *appsv1.ReplicaSet) (coversAllPods bool, err error) {
 	owner := metav1.GetControllerOf(rs)
 	if owner == nil {
-		change, needed, err := p.templateChange(workloadRef("ReplicaSet", rs), &rs.Spec.Template)
+		change, needed, err := p.podTemplateLabelChange(workloadRef("ReplicaSet", rs), &rs.Spec.Template)
 		if needed {
-			p.addStep(p.templateStepTitle("ReplicaSet")+" No pod restarts.", WaitObserved, []ObjectChange{change})
+			p.addStep(p.templateStepTitle("ReplicaSet")+" No pod restarts.", WaitObservedGeneration, []ObjectChange{change})
 		}
 		return true, err
 	}
@@ -92,7 +93,7 @@ func (p *planner) planReplicaSet(pod *corev1.Pod, rs *appsv1.ReplicaSet) (covers
 
 func (p *planner) planStatefulSet(s *appsv1.StatefulSet) error {
 	object := workloadRef("StatefulSet", s)
-	change, needed, err := p.templateChange(object, &s.Spec.Template)
+	change, needed, err := p.podTemplateLabelChange(object, &s.Spec.Template)
 	rolling := s.Spec.UpdateStrategy.Type != appsv1.OnDeleteStatefulSetStrategyType
 	var partition int32
 	if r := s.Spec.UpdateStrategy.RollingUpdate; rolling && r != nil && r.Partition != nil {
@@ -104,41 +105,41 @@ func (p *planner) planStatefulSet(s *appsv1.StatefulSet) error {
 	case needed && partition > 0:
 		return fmt.Errorf("%s has spec.updateStrategy.rollingUpdate.partition %d, so Kubernetes would recreate the pods below it from the old template, without the label. Set the partition to 0, wait for %s, and run this command again",
 			object, partition, p.rolloutStatusCommand(object))
-	case !needed && !p.Undo && !p.serviceSelectsLabel() && rolling && s.Status.CurrentRevision != s.Status.UpdateRevision:
+	case !needed && !p.Undo && !p.serviceSelectsAcceptingLabel() && rolling && s.Status.CurrentRevision != s.Status.UpdateRevision:
 		return fmt.Errorf("%s is being rolled out, and may still create pods without the label. Wait for %s, and run this command again", object, p.rolloutStatusCommand(object))
 	case needed:
-		p.noteIfManaged(s, object.String())
+		p.warnIfWorkloadHasOwner(s, object.String())
 		maxUnavailable := 1
 		if r := s.Spec.UpdateStrategy.RollingUpdate; r != nil {
 			maxUnavailable = scaledPodCount(r.MaxUnavailable, len(p.livePods))
 		}
-		return p.planRestartingChange(object, s.UID, change, rolling, maxUnavailable, false)
+		return p.planChangeWithPodRestart(object, s.UID, change, rolling, maxUnavailable, false)
 	}
 	return nil
 }
 
 func (p *planner) planDaemonSet(d *appsv1.DaemonSet) error {
 	object := workloadRef("DaemonSet", d)
-	change, needed, err := p.templateChange(object, &d.Spec.Template)
+	change, needed, err := p.podTemplateLabelChange(object, &d.Spec.Template)
 	if err != nil || !needed {
 		return err
 	}
-	p.noteIfManaged(d, object.String())
+	p.warnIfWorkloadHasOwner(d, object.String())
 	maxUnavailable, surges := 1, false
 	if r := d.Spec.UpdateStrategy.RollingUpdate; r != nil {
 		maxUnavailable, surges = scaledPodCount(r.MaxUnavailable, len(p.livePods)), r.MaxSurge != nil && scaledPodCount(r.MaxSurge, len(p.livePods)) > 0
 	}
-	return p.planRestartingChange(object, d.UID, change, d.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType, maxUnavailable, surges)
+	return p.planChangeWithPodRestart(object, d.UID, change, d.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType, maxUnavailable, surges)
 }
 
-// planRestartingChange plans a change of a pod template that makes Kubernetes restart the pods, unless
-// rolling is false (OnDelete). Kubernetes restarts at most maxUnavailable pods at once. surges is true if it
-// starts new pods before it stops old ones.
-func (p *planner) planRestartingChange(object ObjectRef, uid types.UID, change ObjectChange, rolling bool, maxUnavailable int, surges bool) error {
+// planChangeWithPodRestart adds a step that changes the pod template of a StatefulSet or DaemonSet. rolling
+// is true if the update strategy is RollingUpdate, in which case Kubernetes restarts up to maxUnavailable
+// pods at once. surges is true if new pods start before old ones stop.
+func (p *planner) planChangeWithPodRestart(object ObjectRef, uid types.UID, change ObjectChange, rolling bool, maxUnavailable int, surges bool) error {
 	readyPods := p.readyPodCount(uid)
 	switch {
 	case !rolling:
-		p.addStep(p.templateStepTitle(object.Kind.Kind)+" No pod restarts, because the updateStrategy is OnDelete.", WaitObserved, []ObjectChange{change})
+		p.addStep(p.templateStepTitle(object.Kind.Kind)+" No pod restarts, because the updateStrategy is OnDelete.", WaitObservedGeneration, []ObjectChange{change})
 	case readyPods > 0 && readyPods <= maxUnavailable && !surges:
 		return fmt.Errorf("%s has the updateStrategy RollingUpdate, so Kubernetes restarts its pods when the pod template changes, and service/%s would have no endpoints meanwhile. Set spec.updateStrategy.type to OnDelete first, or start more pods",
 			object, p.Service.Name)
@@ -151,13 +152,14 @@ func (p *planner) planRestartingChange(object ObjectRef, uid types.UID, change O
 	return nil
 }
 
-// readyPodCount returns how many of the Service's ready pods belong to a workload. It returns math.MaxInt if
-// other workloads have ready pods too, because restarts can't then leave the Service without endpoints.
+// readyPodCount returns how many of the Service's ready pods belong to a workload. If other workloads also
+// have ready pods, it returns math.MaxInt, because restarting this workload can't leave the Service without
+// endpoints.
 func (p *planner) readyPodCount(ownerUID types.UID) int {
 	n := 0
 	for _, pod := range p.livePods {
 		switch {
-		case !isPodReady(pod) || pod.Labels[labelKey] == labelFalse:
+		case !isPodReady(pod) || pod.Labels[acceptingLabelKey] == labelValueFalse:
 		case isControlledBy(pod, ownerUID):
 			n++
 		default:
@@ -192,20 +194,20 @@ func (p *planner) rolloutStatusCommand(o ObjectRef) string {
 	return "kubectl rollout status " + strings.ToLower(o.Kind.Kind) + "/" + o.Name + " -n " + p.Service.Namespace
 }
 
-// templateChange returns the change that a pod template needs, if any.
-func (p *planner) templateChange(o ObjectRef, t *corev1.PodTemplateSpec) (change ObjectChange, needed bool, err error) {
-	value, has := t.Labels[labelKey]
-	if has && value != labelTrue {
-		return ObjectChange{}, false, fmt.Errorf("the pod template of %s has the label %s: %q. Set it to %q, or remove it, and run this command again", o, labelKey, value, labelTrue)
+// podTemplateLabelChange returns the change that a pod template needs, if any.
+func (p *planner) podTemplateLabelChange(o ObjectRef, t *corev1.PodTemplateSpec) (change ObjectChange, needed bool, err error) {
+	value, has := t.Labels[acceptingLabelKey]
+	if has && value != labelValueTrue {
+		return ObjectChange{}, false, fmt.Errorf("the pod template of %s has the label %s: %q. Set it to %q, or remove it, and run this command again", o, acceptingLabelKey, value, labelValueTrue)
 	}
-	return ObjectChange{Object: o, Edits: []FieldEdit{{Path: []string{"spec", "template", "metadata", "labels", labelKey}, From: nilIfEmpty(value), To: nilIfEmpty(p.wantValue)}}}, value != p.wantValue, nil
+	return ObjectChange{Object: o, Edits: []FieldEdit{{Path: []string{"spec", "template", "metadata", "labels", acceptingLabelKey}, OldValue: nilIfEmpty(value), NewValue: nilIfEmpty(p.desiredLabelValue)}}}, value != p.desiredLabelValue, nil
 }
 
 // replicaSetChanges returns the changes that the pod templates of ReplicaSets need.
 func (p *planner) replicaSetChanges(replicaSets []*appsv1.ReplicaSet) ([]ObjectChange, error) {
 	var changes []ObjectChange
 	for _, rs := range replicaSets {
-		change, needed, err := p.templateChange(workloadRef("ReplicaSet", rs), &rs.Spec.Template)
+		change, needed, err := p.podTemplateLabelChange(workloadRef("ReplicaSet", rs), &rs.Spec.Template)
 		if err != nil {
 			return nil, err
 		}

@@ -24,9 +24,9 @@ import (
 
 // specValidator holds the schema and the CEL rules of a Presence's spec, as the CRD defines them.
 type specValidator struct {
-	structural *schema.Structural
-	openAPI    validation.SchemaValidator
-	cel        *cel.Validator
+	structuralSchema *schema.Structural
+	openAPIValidator validation.SchemaValidator
+	celValidator     *cel.Validator
 }
 
 var loadValidator = sync.OnceValues(func() (*specValidator, error) {
@@ -57,16 +57,16 @@ func defaultAndValidate(spec map[string]any) (*v1alpha1.PresenceSpec, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the definition of Presences can't be read: %w", err)
 	}
-	if unknown := pruning.PruneWithOptions(spec, validator.structural, false, schema.UnknownFieldPathOptions{TrackUnknownFieldPaths: true}); len(unknown) > 0 {
+	if unknown := pruning.PruneWithOptions(spec, validator.structuralSchema, false, schema.UnknownFieldPathOptions{TrackUnknownFieldPaths: true}); len(unknown) > 0 {
 		return nil, fmt.Errorf("unknown field %s: see docs/reference/presence.md", strings.TrimPrefix(unknown[0], "."))
 	}
-	defaulting.Default(spec, validator.structural)
-	errs := validation.ValidateCustomResource(nil, spec, validator.openAPI)
+	defaulting.Default(spec, validator.structuralSchema)
+	errs := validation.ValidateCustomResource(nil, spec, validator.openAPIValidator)
 	if len(errs) == 0 {
-		errs, _ = validator.cel.Validate(context.Background(), field.NewPath("spec"), validator.structural, spec, nil, celconfig.RuntimeCELCostBudget)
+		errs, _ = validator.celValidator.Validate(context.Background(), field.NewPath("spec"), validator.structuralSchema, spec, nil, celconfig.RuntimeCELCostBudget)
 	}
 	if len(errs) > 0 {
-		return nil, fmt.Errorf("%s", userMessage(errs[0]))
+		return nil, fmt.Errorf("%s", formatValidationError(errs[0]))
 	}
 	raw, err := json.Marshal(spec)
 	if err != nil {
@@ -76,9 +76,9 @@ func defaultAndValidate(spec map[string]any) (*v1alpha1.PresenceSpec, error) {
 	return result, json.Unmarshal(raw, result)
 }
 
-// userMessage returns the part of a validation error that the user needs. The messages of the CRD's CEL rules
+// formatValidationError returns the part of a validation error that the user needs. The messages of the CRD's CEL rules
 // already name their field.
-func userMessage(e *field.Error) string {
+func formatValidationError(e *field.Error) string {
 	if e.Type == field.ErrorTypeInvalid && strings.Contains(e.Detail, " must ") && !strings.Contains(e.Detail, "in body") {
 		return e.Detail
 	}

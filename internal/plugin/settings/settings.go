@@ -13,22 +13,22 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// Assignment is a new value for one field of a spec.
-type Assignment struct {
+// FieldAssignment is a new value for one field of a spec.
+type FieldAssignment struct {
 	path  []string
 	value any
 }
 
 // ParseAssignment parses FIELD=VALUE, such as "servers.overload.answerTime=300ms".
-func ParseAssignment(s string) (Assignment, error) {
+func ParseAssignment(s string) (FieldAssignment, error) {
 	path, text, ok := strings.Cut(s, "=")
 	path = strings.TrimPrefix(strings.TrimSpace(path), "spec.")
 	if !ok || path == "" {
-		return Assignment{}, fmt.Errorf("%q isn't FIELD=VALUE, such as servers.overload.answerTime=300ms", s)
+		return FieldAssignment{}, fmt.Errorf("%q isn't FIELD=VALUE, such as servers.overload.answerTime=300ms", s)
 	}
-	assignment := Assignment{path: strings.Split(path, ".")}
+	assignment := FieldAssignment{path: strings.Split(path, ".")}
 	if err := unmarshalYAML([]byte(text), &assignment.value); err != nil {
-		return Assignment{}, fmt.Errorf("the value of %s isn't valid: %w", path, err)
+		return FieldAssignment{}, fmt.Errorf("the value of %s isn't valid: %w", path, err)
 	}
 	return assignment, nil
 }
@@ -42,11 +42,12 @@ func unmarshalYAML(text []byte, into any) error {
 	return json.Unmarshal(raw, into)
 }
 
-// MemberKind returns the kind of Presence that has the field: servers, nodes or clients.
-func (s Assignment) MemberKind() string { return s.path[0] }
+// SpecSection returns the top-level section of the Presence spec that contains the assigned field: servers,
+// nodes or clients.
+func (s FieldAssignment) SpecSection() string { return s.path[0] }
 
 // ApplyAssignments returns a copy of base with the assignments applied, defaulted and validated.
-func ApplyAssignments(base v1alpha1.PresenceSpec, assignments []Assignment) (*v1alpha1.PresenceSpec, error) {
+func ApplyAssignments(base v1alpha1.PresenceSpec, assignments []FieldAssignment) (*v1alpha1.PresenceSpec, error) {
 	raw, err := json.Marshal(base)
 	if err != nil {
 		return nil, err

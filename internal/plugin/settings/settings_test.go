@@ -19,7 +19,7 @@ func serversSpec() v1alpha1.PresenceSpec {
 
 func parseAndApply(t *testing.T, args ...string) (*v1alpha1.PresenceSpec, error) {
 	t.Helper()
-	var assignments []Assignment
+	var assignments []FieldAssignment
 	for _, s := range args {
 		assignment, err := ParseAssignment(s)
 		if err != nil {
