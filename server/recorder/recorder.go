@@ -185,7 +185,7 @@ type ConnectEvent struct {
 	// has sent one.
 	LeaveReason string
 	// IsAgent reports whether the client is a node agent. The record of an agent that went offline is written
-	// before other records.
+	// before other records. The controller never treats an agent as offline only because the agent is silent.
 	IsAgent bool
 }
 

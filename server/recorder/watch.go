@@ -79,8 +79,9 @@ func (r *Recorder) handleRecordChange(c store.KeyedSession) {
 				return nil
 			}
 			// The store shows the client as online at this server, but the server has no session for it.
-			// Either a write that got no response has succeeded after all, or etcd was restored from a
-			// backup. Create an entry, so that the record is corrected.
+			// Either a write that got no response has succeeded after all, or etcd was restored from a backup
+			// and the client may be at another server by now. Create an entry, so that the record is
+			// corrected.
 			e = r.clientEntries.add(c.Key)
 			e.setRecord(*c.Session)
 			e.lastSeenMillis, e.hasSessionExpired = c.Session.Since, true
