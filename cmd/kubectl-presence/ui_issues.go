@@ -215,7 +215,7 @@ func describeTaintPolicy(p *v1alpha1.Presence) string {
 	return fmt.Sprintf("Rollcall taints a node that stays dead for %v. Kubernetes then replaces its pods.", p.Spec.Nodes.OnDead.TaintAfter())
 }
 
-// describeMemberState returns the state of one member as a sentence, such as "ServerName web-1 may have failed".
+// describeMemberState returns the state of one member as a sentence, such as "Server web-1 may have failed".
 func describeMemberState(kind string, m v1alpha1.MemberStatus) string {
 	predicate := "is " + strings.ToLower(m.State)
 	switch verdict.State(m.State) {

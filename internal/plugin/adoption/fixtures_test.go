@@ -167,7 +167,7 @@ func withPresence(s State, mode v1alpha1.DivertMode, gatedPods int) State {
 
 // afterAdoption returns the State after an adoption.
 func afterAdoption(s State) State {
-	s.Service.Spec.Selector[acceptingLabelKey] = labelValueTrue // this also changes the copy in Services, which shares the map
+	s.Service.Spec.Selector[acceptingLabelKey] = labelValueTrue // this also changes the copy in NamespaceServices, which shares the map
 	for i := range s.Pods {
 		s.Pods[i].Labels[acceptingLabelKey] = labelValueTrue
 	}
