@@ -103,10 +103,10 @@ func (p *clientFleet) waitUntilRecorded() {
 		}
 		held := map[string]int{}
 		for _, r := range got {
-			if r.Current == nil || r.Current.Offline {
+			if r.CurrentSession == nil || r.CurrentSession.Offline {
 				return false
 			}
-			held[r.Current.Server]++
+			held[r.CurrentSession.Server]++
 		}
 		now := p.Snapshot().Connected
 		for server, n := range now {
@@ -245,7 +245,7 @@ func TestRealServerAcceptsBeatsAndRefusesReports(t *testing.T) {
 	recorded := func(offline bool) func() bool {
 		return func() bool {
 			got, err := s.Store.ReadSessions(t.Context(), key)
-			return err == nil && got[0].Current != nil && got[0].Current.Offline == offline
+			return err == nil && got[0].CurrentSession != nil && got[0].CurrentSession.Offline == offline
 		}
 	}
 	harness.Eventually(t, "the session is recorded as online", recorded(false))

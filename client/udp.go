@@ -77,14 +77,14 @@ func (c *Client) openUDPChannel(ctx context.Context, user paho.UserProperties) *
 		if err != nil {
 			return nil, err
 		}
-		ch := &udpChannel{now: c.cfg.Clock.Now, serverTimeMillis: grant.TimeMillis, serverTimeReceivedAt: at, readerDone: make(chan struct{})}
+		ch := &udpChannel{now: c.cfg.Clock.Now, serverTimeMillis: grant.ServerTimeMillis, serverTimeReceivedAt: at, readerDone: make(chan struct{})}
 		if ch.sendCipher, err = datagram.NewClientCipher(grant.Session, grant.Key); err != nil {
 			return nil, err
 		}
 		if ch.receiveCipher, err = datagram.NewClientCipher(grant.Session, grant.Key); err != nil {
 			return nil, err
 		}
-		ch.conn, err = c.cfg.Dialer(ctx, "udp", grant.Address)
+		ch.conn, err = c.cfg.Dialer(ctx, "udp", grant.ServerAddress)
 		return ch, err
 	}()
 	if err != nil {
@@ -105,7 +105,7 @@ func (u *udpChannel) send(k datagram.Kind, at time.Time) uint32 {
 	}
 	var b [datagram.Size]byte
 	u.sendCipher.Seal(b[:], datagram.Message{
-		Kind: k, Counter: u.lastSequenceNumber, TimeMillis: u.serverTimeMillis + uint64(max(u.now().Sub(u.serverTimeReceivedAt), 0).Milliseconds()), IntervalMillis: u.intervalMillis,
+		Kind: k, RequestCounter: u.lastSequenceNumber, ServerTimeMillis: u.serverTimeMillis + uint64(max(u.now().Sub(u.serverTimeReceivedAt), 0).Milliseconds()), HeartbeatIntervalMillis: u.intervalMillis,
 	})
 	_, _ = u.conn.Write(b[:]) // if this fails, Read returns the error
 	return u.lastSequenceNumber
@@ -123,14 +123,14 @@ func (u *udpChannel) recordReply(m datagram.Message) (r datagramReplyEvent) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	r.message = m
-	for len(u.unansweredDatagrams) > 0 && u.unansweredDatagrams[0].sequenceNumber <= m.Counter {
-		if q := u.unansweredDatagrams[0]; q.sequenceNumber == m.Counter {
+	for len(u.unansweredDatagrams) > 0 && u.unansweredDatagrams[0].sequenceNumber <= m.RequestCounter {
+		if q := u.unansweredDatagrams[0]; q.sequenceNumber == m.RequestCounter {
 			r.requestSentAt, r.requestIntervalMillis = q.sentAt, q.intervalMillis
 		}
 		u.unansweredDatagrams = u.unansweredDatagrams[1:]
 	}
-	if m.Kind != datagram.KindSessionGone && (m.TimeMillis > u.serverTimeMillis || m.Kind == datagram.KindClockSkew && !r.requestSentAt.IsZero()) {
-		u.serverTimeMillis, u.serverTimeReceivedAt = m.TimeMillis, u.now()
+	if m.Kind != datagram.KindSessionGone && (m.ServerTimeMillis > u.serverTimeMillis || m.Kind == datagram.KindClockSkew && !r.requestSentAt.IsZero()) {
+		u.serverTimeMillis, u.serverTimeReceivedAt = m.ServerTimeMillis, u.now()
 	}
 	return r
 }
@@ -176,7 +176,7 @@ func (u *udpChannel) sendDisconnect(timeout time.Duration) error {
 				u.recordReply(m)
 				break // send the leave datagram again, with the server's time
 			}
-			if err == nil && (m.Kind == datagram.KindSessionGone || m.Kind == datagram.KindOK && m.Counter >= first) {
+			if err == nil && (m.Kind == datagram.KindSessionGone || m.Kind == datagram.KindOK && m.RequestCounter >= first) {
 				return nil
 			}
 		}
@@ -223,7 +223,7 @@ func (l *eventLoop) handleDatagramReply(s *session, r datagramReplyEvent) {
 	if l.activeSession != s || !s.udp.isTCPClosed {
 		return
 	}
-	switch serverInterval := r.message.IntervalMillis; {
+	switch serverInterval := r.message.HeartbeatIntervalMillis; {
 	case r.message.Kind == datagram.KindDraining:
 		l.processEvent(disconnectEvent{refusal: &Refusal{"datagram", packets.DisconnectUseAnotherServer, "clients are moved away from here"}})
 	case serverInterval < r.requestIntervalMillis && r.requestIntervalMillis == 1000*uint32(l.stateMachine.intervalPolicy.secondsKnownToServer): // the server has refused the declared interval as too long

@@ -21,7 +21,7 @@ func TestDatagramIsResentWithServerTimeAfterClockStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	sessionID := datagram.SessionID{Slot: 65, Arrival: 7}
+	sessionID := datagram.SessionID{TableSlot: 65, ConnectSeq: 7}
 	server, err := datagram.NewServerCipher([datagram.KeySize]byte{1})
 	if err != nil {
 		t.Fatal(err)
@@ -50,23 +50,23 @@ func TestDatagramIsResentWithServerTimeAfterClockStop(t *testing.T) {
 	now = now.Add(time.Second)
 	decided := now
 	l.send(datagram.KindHeartbeat, decided)
-	if m := readDatagram(); m.Counter != 1 || m.TimeMillis != 6000 {
+	if m := readDatagram(); m.RequestCounter != 1 || m.ServerTimeMillis != 6000 {
 		t.Fatalf("the first datagram is %+v, want counter 1 and time 6000", m)
 	}
 	now = now.Add(100 * time.Millisecond)
-	skewed := datagram.Message{Kind: datagram.KindClockSkew, Session: sessionID, Counter: 1, TimeMillis: 66_000}
+	skewed := datagram.Message{Kind: datagram.KindClockSkew, Session: sessionID, RequestCounter: 1, ServerTimeMillis: 66_000}
 	r := l.recordReply(skewed)
 	new(eventLoop).handleDatagramReply(&session{udp: l}, r)
 	now = now.Add(time.Hour)
 	new(eventLoop).handleDatagramReply(&session{udp: l}, l.recordReply(skewed)) // the network has repeated the answer
-	if m := readDatagram(); m.Counter != 2 || m.TimeMillis != 66_000 || !r.requestSentAt.Equal(decided) {
+	if m := readDatagram(); m.RequestCounter != 2 || m.ServerTimeMillis != 66_000 || !r.requestSentAt.Equal(decided) {
 		t.Errorf("the repeated datagram is %+v, decided at %v; want counter 2, time 66000, decided at %v", m, r.requestSentAt, decided)
 	}
 	l.send(datagram.KindHeartbeat, now)
-	if m := readDatagram(); m.Counter != 3 || m.TimeMillis != 66_000+uint64(time.Hour.Milliseconds()) {
+	if m := readDatagram(); m.RequestCounter != 3 || m.ServerTimeMillis != 66_000+uint64(time.Hour.Milliseconds()) {
 		t.Errorf("the next datagram is %+v, want counter 3, and a time one hour later", m)
 	}
-	if r := l.recordReply(datagram.Message{Kind: datagram.KindOK, Counter: 2, TimeMillis: 66_100}); !r.requestSentAt.Equal(decided) {
+	if r := l.recordReply(datagram.Message{Kind: datagram.KindOK, RequestCounter: 2, ServerTimeMillis: 66_100}); !r.requestSentAt.Equal(decided) {
 		t.Errorf("the repeated heartbeat has the time %v, want the time of the first attempt", r.requestSentAt)
 	}
 }

@@ -153,7 +153,7 @@ func waitUntilOffline(t *testing.T, s *servers.Cluster, member string) {
 	t.Helper()
 	harness.Eventually(t, member+" is offline", func() bool {
 		got, err := s.Store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: "android", Client: member}})
-		return err == nil && got[0].Current != nil && got[0].Current.Offline
+		return err == nil && got[0].CurrentSession != nil && got[0].CurrentSession.Offline
 	})
 }
 

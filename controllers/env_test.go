@@ -199,7 +199,7 @@ func (env *testEnv) addAgentNode(name, zone string) {
 // writeSessions writes the sessions of clients into etcd, as their server would.
 func (env *testEnv) writeSessions(server, incarnation, presence string, clients ...string) {
 	env.t.Helper()
-	bucket, err := env.store.NewBucket(env.t.Context(), server, incarnation)
+	bucket, err := env.store.NewLeaseBucket(env.t.Context(), server, incarnation)
 	if err != nil {
 		env.t.Fatal(err)
 	}
@@ -410,7 +410,7 @@ func (env *testEnv) reportFromZone(zone string, result wire.ProbeResult, servers
 	env.reportSeq++
 	r.Seq, r.Observations = env.reportSeq, observations
 	env.reportsByNode[node] = r
-	if err := env.store.PutReport(env.t.Context(), r); err != nil {
+	if err := env.store.PutAgentReport(env.t.Context(), r); err != nil {
 		env.t.Fatal(err)
 	}
 }

@@ -55,7 +55,7 @@ func TestSingleNodeFailoverNeedsSevererReport(t *testing.T) {
 			}
 			r.Observations[s.name()] = o
 		}
-		if err := env.store.PutReport(t.Context(), r); err != nil {
+		if err := env.store.PutAgentReport(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
 	}

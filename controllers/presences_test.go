@@ -117,7 +117,7 @@ func TestClientsThatFindNoNewServerGoOffline(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, f := range found {
-			if f.Current != nil && f.Current.Offline {
+			if f.CurrentSession != nil && f.CurrentSession.Offline {
 				n++
 			}
 		}
@@ -137,7 +137,7 @@ func TestClientsOfServerLostWithoutLeaderGoOffline(t *testing.T) {
 	env.startController("one")
 	env.eventually("the client goes offline", func() bool {
 		found, err := env.store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: env.namespace, Presence: "apps", Client: "phone"}})
-		return err == nil && found[0].Current != nil && found[0].Current.Offline
+		return err == nil && found[0].CurrentSession != nil && found[0].CurrentSession.Offline
 	})
 }
 

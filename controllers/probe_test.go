@@ -23,7 +23,7 @@ func (env *testEnv) reportProbeNotSent(s *fakeServer, reason string, zones ...st
 		env.reportSeq++
 		r.Seq = env.reportSeq
 		env.reportsByNode[node] = r
-		if err := env.store.PutReport(env.t.Context(), r); err != nil {
+		if err := env.store.PutAgentReport(env.t.Context(), r); err != nil {
 			env.t.Fatal(err)
 		}
 	}

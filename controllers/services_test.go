@@ -26,7 +26,7 @@ func (env *testEnv) reportFromSeverer(node string, seq int64, s *fakeServer, res
 	if seq == 1 {
 		env.writeSessions(env.namespace+"/elsewhere", "elsewhere.1", "nodes", name+":0", name+":1")
 	}
-	err := env.store.PutReport(env.t.Context(), wire.AgentReport{Node: name, BootTime: env.agentBootTime, Seq: seq, Observations: map[string]wire.Observation{
+	err := env.store.PutAgentReport(env.t.Context(), wire.AgentReport{Node: name, BootTime: env.agentBootTime, Seq: seq, Observations: map[string]wire.Observation{
 		env.namespace + "/" + s.pod.Name: {Result: result, Incarnation: string(s.pod.UID), Connections: &connections, Detail: "9 bytes are unread"},
 	}})
 	if err != nil {

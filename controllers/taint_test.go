@@ -52,7 +52,7 @@ func (m *failableNode) writeAgentSession(online bool) {
 	}
 	write.Revision = m.sessionRevision
 	if online {
-		bucket, err := m.env.store.NewBucket(m.env.t.Context(), s.name(), s.record.Incarnation)
+		bucket, err := m.env.store.NewLeaseBucket(m.env.t.Context(), s.name(), s.record.Incarnation)
 		if err != nil {
 			m.env.t.Fatal(err)
 		}
@@ -73,7 +73,7 @@ func (m *failableNode) reportNodeState(state wire.NodeState) {
 		m.env.reportSeq++
 		r.Seq, r.Suspicions = m.env.reportSeq, map[string]wire.Suspicion{m.name: {State: state, Since: time.Now()}}
 		m.env.reportsByNode[r.Node] = r
-		if err := m.env.store.PutReport(m.env.t.Context(), r); err != nil {
+		if err := m.env.store.PutAgentReport(m.env.t.Context(), r); err != nil {
 			m.env.t.Fatal(err)
 		}
 	}

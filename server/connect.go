@@ -37,7 +37,7 @@ const (
 //  3. finishConnect checks whether the server has room, starts the session and answers.
 func (p *clientPeer) handleConnect(frame []byte, m transport.ReadInfo) {
 	c, err := mqtt.ParseConnect(frame)
-	p.mqttVersion, p.maxOutgoingPacketBytes, p.omitReasonStrings = c.Version, c.MaximumPacketSize, c.NoProblemInfo
+	p.mqttVersion, p.maxOutgoingPacketBytes, p.omitReasonStrings = c.Version, c.MaximumPacketSize, c.OmitProblemInfo
 	if err != nil {
 		p.refuseInvalidConnect(err)
 		return
@@ -166,9 +166,9 @@ func (p *clientPeer) validateWill(c mqtt.Connect) *refusal {
 		e.hasUnsupportedWillTopic = true
 		return nil
 	case len(c.Will.Payload) > wire.MaxWillBytes:
-		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecific, detail: fmt.Sprintf("the will has %d bytes, and %d are allowed: shorten it", len(c.Will.Payload), wire.MaxWillBytes)}
+		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecificError, detail: fmt.Sprintf("the will has %d bytes, and %d are allowed: shorten it", len(c.Will.Payload), wire.MaxWillBytes)}
 	case c.Will.HasMessageProperties:
-		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecific, detail: "the will has properties that the server can't publish: leave out all but the delay"}
+		return &refusal{cause: refusals.Will, reasonCode: mqtt.ImplementationSpecificError, detail: "the will has properties that the server can't publish: leave out all but the delay"}
 	}
 	e.willPayload = append([]byte{}, c.Will.Payload...) // copy the payload, because the read buffer is reused; the copy is non-nil even if empty, because nil means no will
 	return nil
@@ -369,7 +369,7 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal
 	connack := mqtt.Connack{
 		Version: p.mqttVersion, Reason: mqtt.Success,
 		KeepAlive: uint16(interval / time.Second), HasKeepAlive: interval != requested,
-		NoSessionExpiry: c.SessionExpiry > 0, MaximumPacketSize: uint32(p.maxIncomingPacketBytes()), ReceiveMaximum: maxUnackedClientPublishes,
+		RefuseSessionExpiry: c.SessionExpirySeconds > 0, MaximumPacketSize: uint32(p.maxIncomingPacketBytes()), ReceiveMaximum: maxUnackedClientPublishes,
 	}
 	if p.mqttVersion == mqtt.V5 { // versions before MQTT 5 have no user properties
 		connack.UserProperties = append([]mqtt.UserProperty{

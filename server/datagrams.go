@@ -80,9 +80,9 @@ func (p *clientPeer) canUseDatagrams(c mqtt.Connect) bool {
 // sessionKeyUserProperty returns the CONNACK user property that gives a client the address and the encryption
 // key for its UDP heartbeats.
 func (d *datagramHandler) sessionKeyUserProperty(place session.Slot, arrival uint64, now session.Tick) mqtt.UserProperty {
-	sessionID := datagram.SessionID{Slot: uint32(place), Arrival: arrival}
+	sessionID := datagram.SessionID{TableSlot: uint32(place), ConnectSeq: arrival}
 	return mqtt.UserProperty{Name: wire.PropUDP, Value: datagram.Grant{
-		Address: d.advertisedAddress, Session: sessionID, Key: d.cipher.SessionKey(sessionID), TimeMillis: tickToMillis(now),
+		ServerAddress: d.advertisedAddress, Session: sessionID, Key: d.cipher.SessionKey(sessionID), ServerTimeMillis: tickToMillis(now),
 	}.Format()}
 }
 
@@ -109,18 +109,18 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 	now := tickToMillis(m.Stamp.Tick)
 	// A datagram proves that its client is connected only if it was sent recently, and after the last pause
 	// of this process.
-	m.Trusted = request.TimeMillis > tickToMillis(d.server.clock.LastGapEnd()) && int64(now-request.TimeMillis) <= session.GapAfter.Milliseconds()
-	answer := datagram.Message{Session: request.Session, Counter: request.Counter, TimeMillis: now}
+	m.Trusted = request.ServerTimeMillis > tickToMillis(d.server.clock.LastGapEnd()) && int64(now-request.ServerTimeMillis) <= session.GapAfter.Milliseconds()
+	answer := datagram.Message{Session: request.Session, RequestCounter: request.RequestCounter, ServerTimeMillis: now}
 	var outcome session.Outcome
-	switch skew := int64(now - request.TimeMillis); {
+	switch skew := int64(now - request.ServerTimeMillis); {
 	case skew > maxDatagramClockSkew.Milliseconds() || skew < -maxDatagramClockSkew.Milliseconds():
 		answer.Kind = datagram.KindClockSkew
-		outcome = d.server.sessions.ConsumeCounter(session.Slot(request.Session.Slot), request.Session.Arrival, request.Counter)
+		outcome = d.server.sessions.ConsumeCounter(session.Slot(request.Session.TableSlot), request.Session.ConnectSeq, request.RequestCounter)
 	case request.Kind == datagram.KindLeave:
 		answer.Kind = datagram.KindOK
 		outcome = d.handleLeave(request)
 	default:
-		answer.Kind, answer.IntervalMillis, outcome = d.handleHeartbeat(request, m)
+		answer.Kind, answer.HeartbeatIntervalMillis, outcome = d.handleHeartbeat(request, m)
 	}
 	switch {
 	case outcome == session.Replayed:
@@ -128,7 +128,7 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 	case outcome == session.Accepted && answer.Kind == datagram.KindClockSkew:
 		d.drop(from, refusals.DatagramSkew) // only count the refusal; the client still gets a response with the server's time, so that it can retry
 	case outcome == session.Ended:
-		answer = datagram.Message{Kind: datagram.KindSessionGone, Session: request.Session, Counter: request.Counter}
+		answer = datagram.Message{Kind: datagram.KindSessionGone, Session: request.Session, RequestCounter: request.RequestCounter}
 	}
 	d.server.metrics.datagramsByResponseKind[answer.Kind].Inc()
 	d.cipher.Seal(b, answer)
@@ -140,13 +140,13 @@ func (d *datagramHandler) handle(b []byte, from netip.AddrPort, m transport.Read
 // is safe because an attacker can spoof any address, but can't know a session ID without seeing the client's
 // traffic.
 func (d *datagramHandler) refersToLiveSession(b []byte) bool {
-	sessionID, counter, ok := datagram.PeekRequest(b)
-	return ok && d.server.sessions.Expects(session.Slot(sessionID.Slot), sessionID.Arrival, counter)
+	sessionID, counter, ok := datagram.PeekRequestHeader(b)
+	return ok && d.server.sessions.Expects(session.Slot(sessionID.TableSlot), sessionID.ConnectSeq, counter)
 }
 
 func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.ReadInfo) (answer datagram.Kind, interval uint32, o session.Outcome) {
-	s, place := d.server, session.Slot(request.Session.Slot)
-	h, o := s.sessions.Datagram(place, request.Session.Arrival, request.Counter, m.Stamp.Tick, m.Trusted)
+	s, place := d.server, session.Slot(request.Session.TableSlot)
+	h, o := s.sessions.Datagram(place, request.Session.ConnectSeq, request.RequestCounter, m.Stamp.Tick, m.Trusted)
 	if o != session.Accepted {
 		return 0, 0, o
 	}
@@ -154,17 +154,17 @@ func (d *datagramHandler) handleHeartbeat(request datagram.Message, m transport.
 	if h.Attend && m.Trusted {
 		s.sessionRecorder.ObservePacket(sessionKeyOf(h.Class, h.Client), m.Revision, m.Stamp.Gaps)
 	}
-	if requested := time.Duration(request.IntervalMillis) * time.Millisecond; request.IntervalMillis != 0 && requested != h.Interval {
+	if requested := time.Duration(request.HeartbeatIntervalMillis) * time.Millisecond; request.HeartbeatIntervalMillis != 0 && requested != h.Interval {
 		h.Interval = d.changeHeartbeatInterval(request, h, requested)
 	}
 	answer = datagram.KindOK
 	if s.isRedirectActive(h.Told) {
 		answer = datagram.KindDraining
-		if s.sessions.MarkMoveRequestSent(place, request.Session.Arrival) {
+		if s.sessions.MarkMoveRequestSent(place, request.Session.ConnectSeq) {
 			s.drain.MarkRedirected(time.Now(), sessionKeyOf(h.Class, h.Client))
 		}
 	} else if h.Told != 0 { // the controller has withdrawn the directive to redirect this client, so cancel the redirect
-		s.sessions.RequestMove(h.Class, h.Client, request.Session.Arrival, 0)
+		s.sessions.RequestMove(h.Class, h.Client, request.Session.ConnectSeq, 0)
 	}
 	return answer, uint32(h.Interval / time.Millisecond), o
 }
@@ -176,16 +176,16 @@ func (d *datagramHandler) changeHeartbeatInterval(request datagram.Message, h se
 	presence, known := d.server.cfg.Presences.Lookup(h.Class.Namespace, h.Class.Presence)
 	interval := presence.Anywhere().Interval(requested, false)
 	if !known || requested > interval || interval == h.Interval || !d.intervalChangeLimiter.take(time.Now()) ||
-		!d.server.sessions.RenewAt(session.Slot(request.Session.Slot), request.Session.Arrival, presence.Lease(interval)) {
+		!d.server.sessions.RenewAt(session.Slot(request.Session.TableSlot), request.Session.ConnectSeq, presence.Lease(interval)) {
 		return h.Interval
 	}
-	d.server.sessionRecorder.RecordInterval(sessionKeyOf(h.Class, h.Client), request.Session.Arrival, interval)
+	d.server.sessionRecorder.RecordInterval(sessionKeyOf(h.Class, h.Client), request.Session.ConnectSeq, interval)
 	return interval
 }
 
 // handleLeave ends the session of a client that leaves on purpose.
 func (d *datagramHandler) handleLeave(request datagram.Message) session.Outcome {
-	v, o := d.server.sessions.LeaveByDatagram(session.Slot(request.Session.Slot), request.Session.Arrival, request.Counter)
+	v, o := d.server.sessions.LeaveByDatagram(session.Slot(request.Session.TableSlot), request.Session.ConnectSeq, request.RequestCounter)
 	if o != session.Accepted {
 		return o
 	}

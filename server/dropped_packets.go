@@ -64,7 +64,7 @@ type oversizedPublish struct {
 // their number. It returns false if the packet isn't a PUBLISH, or exceeds maxDroppedPublishBytes.
 func (p *clientPeer) discardOversizedPublish(b []byte, m transport.ReadInfo) (used int, ok bool) {
 	if p.optionalState == nil || p.optionalState.oversizedPublish == nil {
-		if p.session == nil || mqtt.TypeOf(b[0]) != mqtt.PUBLISH {
+		if p.session == nil || mqtt.PacketTypeOf(b[0]) != mqtt.PUBLISH {
 			return 0, false
 		}
 		pub, n, err := mqtt.ParsePublishHeader(b)

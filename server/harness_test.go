@@ -141,10 +141,10 @@ func readSession(t testing.TB, s *store.Store, presence, client string) (record.
 	if err != nil {
 		t.Fatalf("read %s: %v", client, err)
 	}
-	if got[0].Current == nil {
+	if got[0].CurrentSession == nil {
 		return record.Session{}, 0
 	}
-	return *got[0].Current, got[0].Revision
+	return *got[0].CurrentSession, got[0].Revision
 }
 
 // awaitOnline waits until a client is recorded online at a server, and returns the revision.

@@ -22,7 +22,7 @@ type acceptingStore struct {
 
 func (*acceptingStore) DataLossCount() uint32                  { return 0 }
 func (*acceptingStore) UnavailableFor(time.Time) time.Duration { return 0 }
-func (s *acceptingStore) NewBucket(context.Context, string, string) (store.Bucket, error) {
+func (s *acceptingStore) NewLeaseBucket(context.Context, string, string) (store.Bucket, error) {
 	s.revision++
 	return store.Bucket{ID: store.BucketID(s.revision)}, nil
 }
@@ -31,7 +31,7 @@ func (s *acceptingStore) WriteSessions(_ context.Context, writes []store.Session
 	results := make([]store.SessionResult, len(writes))
 	s.revision++
 	for i := range results {
-		results[i] = store.SessionResult{Written: true, Revision: s.revision, AsOfRevision: s.revision}
+		results[i] = store.SessionResult{Written: true, Revision: s.revision, ResponseRevision: s.revision}
 	}
 	return results, nil
 }

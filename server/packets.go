@@ -33,7 +33,7 @@ type heartbeatPayload struct {
 // handlePacket handles a packet from a client with a session.
 func (p *clientPeer) handlePacket(frame []byte, m transport.ReadInfo) {
 	var err error
-	switch t := mqtt.TypeOf(frame[0]); t {
+	switch t := mqtt.PacketTypeOf(frame[0]); t {
 	case mqtt.PINGREQ:
 		p.countHeartbeat(m, true)
 		*p.outBuffer = append(*p.outBuffer, mqtt.PingResp...)
@@ -113,7 +113,7 @@ func (p *clientPeer) handlePublish(frame []byte, m transport.ReadInfo) error {
 		}
 		p.acknowledgePublish(pub, r)
 	case pub.Topic == wire.TopicReport && pub.QoS == 2:
-		p.acknowledgePublish(pub, &refusal{cause: refusals.QoS, reasonCode: mqtt.ImplementationSpecific, detail: "reports are taken with QoS 1"})
+		p.acknowledgePublish(pub, &refusal{cause: refusals.QoS, reasonCode: mqtt.ImplementationSpecificError, detail: "reports are taken with QoS 1"})
 	case pub.Topic == wire.TopicReport:
 		p.handleAgentReport(pub)
 	default:

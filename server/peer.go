@@ -189,7 +189,7 @@ func (p *clientPeer) Feed(b []byte, m transport.ReadInfo) (used int, ok bool) {
 // handleNextPacket handles the packet at the beginning of b, and returns its length, or 0 if it is
 // incomplete.
 func (p *clientPeer) handleNextPacket(b []byte, m transport.ReadInfo) int {
-	if p.session == nil && len(b) > 0 && mqtt.TypeOf(b[0]) != mqtt.CONNECT {
+	if p.session == nil && len(b) > 0 && mqtt.PacketTypeOf(b[0]) != mqtt.CONNECT {
 		p.refuse(refusal{cause: refusals.NotConnect, reasonCode: mqtt.ProtocolError, detail: "the first packet is not CONNECT"})
 		return 0
 	}
@@ -257,7 +257,7 @@ func (p *clientPeer) maxIncomingPacketBytes() int {
 // exceed the limit that CONNACK announces, because MQTT 3.1.1 clients are never told that limit.
 func (p *clientPeer) sizeLimitForPacket(b []byte) int {
 	if p.session != nil && len(b) > 0 {
-		if t := mqtt.TypeOf(b[0]); t == mqtt.SUBSCRIBE || t == mqtt.UNSUBSCRIBE {
+		if t := mqtt.PacketTypeOf(b[0]); t == mqtt.SUBSCRIBE || t == mqtt.UNSUBSCRIBE {
 			return max(p.maxIncomingPacketBytes(), maxSubscribeBytes)
 		}
 	}

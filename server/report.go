@@ -84,7 +84,7 @@ func (p *clientPeer) writeAgentReports(q *agentReportQueue) {
 		q.mu.Unlock()
 
 		ctx, cancel := context.WithTimeout(p.server.serverContext(), reportWriteTimeout)
-		err := p.server.cfg.Store.PutReport(ctx, next.report)
+		err := p.server.cfg.Store.PutAgentReport(ctx, next.report)
 		cancel()
 		if err != nil {
 			p.server.log.Warn("Report could not be written", "node", next.report.Node, "error", err)

@@ -225,7 +225,7 @@ func TestAgentsAreNotCountedAsClients(t *testing.T) {
 		eventually(t, "the agent is recorded at "+at.name, func() bool {
 			sendPing(t, c.conn)
 			got, err := at.store.ReadSessions(t.Context(), []record.SessionKey{agent})
-			return err == nil && got[0].Current != nil && got[0].Current.Incarnation == at.config.Incarnation
+			return err == nil && got[0].CurrentSession != nil && got[0].CurrentSession.Incarnation == at.config.Incarnation
 		})
 		c = mustConnect(t, at.addr(), withClientID("c"), withUserProperty(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
 		pingUntilOnline(t, at, "phone", "c", c.conn)

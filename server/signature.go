@@ -68,7 +68,7 @@ func (s *signatureVerifier) verify(pub *mqtt.Publish, now time.Time, maxSkew tim
 // clockSkewRefusal returns the refusal for a client whose clock is wrong. The client's credential is valid,
 // so the refusal has a reason code that allows a retry.
 func clockSkewRefusal(offsetMillis int64, direction string, maxSkew time.Duration) *refusal {
-	return &refusal{cause: refusals.Skew, reasonCode: mqtt.ImplementationSpecific, detail: fmt.Sprintf(
+	return &refusal{cause: refusals.Skew, reasonCode: mqtt.ImplementationSpecificError, detail: fmt.Sprintf(
 		"the client's clock is %v %s the server's, and clients.signedBeats.maxSkew of the Presence allows %v: set the clock",
 		time.Duration(min(offsetMillis, int64(maxClockSkewInMessage/time.Millisecond)))*time.Millisecond, direction, maxSkew)}
 }

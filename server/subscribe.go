@@ -63,7 +63,7 @@ func (p *clientPeer) handleSubscribe(frame []byte, m transport.ReadInfo) error {
 // subscribeRefusalMessage explains why a subscription is refused.
 func subscribeRefusalMessage(f mqtt.TopicFilter, reason mqtt.ReasonCode) string {
 	switch reason {
-	case mqtt.SharedNotSupported:
+	case mqtt.SharedSubscriptionsNotSupported:
 		return "shared subscriptions are not supported: subscribe to " + wire.TopicPresence + "NAMESPACE/PRESENCE/+"
 	case mqtt.NotAuthorized:
 		namespace, rest, _ := strings.Cut(strings.TrimPrefix(f.Topic, wire.TopicPresence), "/")
@@ -79,7 +79,7 @@ func subscribeRefusalMessage(f mqtt.TopicFilter, reason mqtt.ReasonCode) string 
 // sending messages.
 func (p *clientPeer) addSubscription(f mqtt.TopicFilter, subscriptionID int) (reason mqtt.ReasonCode, cause refusals.Reason, start func()) {
 	if strings.HasPrefix(f.Topic, "$share/") {
-		return mqtt.SharedNotSupported, refusals.Filter, nil
+		return mqtt.SharedSubscriptionsNotSupported, refusals.Filter, nil
 	}
 	topic := f.Topic
 	if parent, ok := strings.CutSuffix(topic, "/#"); ok {
@@ -96,7 +96,7 @@ func (p *clientPeer) addSubscription(f mqtt.TopicFilter, subscriptionID int) (re
 	subs := p.ensureSubscriptions()
 	if existing := subs.byTopicFilter[f.Topic]; existing != nil {
 		existing.setOptions(f, subscriptionID)
-		if f.RetainHandling != mqtt.RetainSend {
+		if f.RetainHandling != mqtt.RetainSendOnSubscribe {
 			return granted, "", nil
 		}
 		existing.end() // replace the subscription, so that the current state is sent again

@@ -105,10 +105,10 @@ func TestDatagramWithWrongTimeGetsServerTime(t *testing.T) {
 		beats, skewed := a.metricValue("rollcall_server_beats_total", "", ""), a.refusalCount("datagram-skew")
 		var requested uint64
 		m := p.roundTrip(c.kind, func(m *datagram.Message) {
-			requested = m.TimeMillis
-			m.TimeMillis += uint64(c.timeOffset.Milliseconds())
+			requested = m.ServerTimeMillis
+			m.ServerTimeMillis += uint64(c.timeOffset.Milliseconds())
 		})
-		if m.Kind != c.want || m.TimeMillis+10_000 < requested || m.TimeMillis > requested+60_000 {
+		if m.Kind != c.want || m.ServerTimeMillis+10_000 < requested || m.ServerTimeMillis > requested+60_000 {
 			t.Errorf("%s: sent at %d, got answer %+v", c.name, requested, m)
 		}
 		if counted := a.metricValue("rollcall_server_beats_total", "", "") > beats; counted != (c.want == datagram.KindOK) {
@@ -126,13 +126,13 @@ func TestForgedDatagramsDontBlockClient(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	p := connectForDatagrams(t, files, a.AddrTLS().String())
 	var key [datagram.KeySize]byte // stands for the key of an earlier process
-	forger, err := datagram.NewClientCipher(datagram.SessionID{Slot: p.grant.Session.Slot, Arrival: 7}, key)
+	forger, err := datagram.NewClientCipher(datagram.SessionID{TableSlot: p.grant.Session.TableSlot, ConnectSeq: 7}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
 	b := make([]byte, datagram.Size)
 	for n := uint32(1); n <= 10_000 || a.refusalCount("datagram-flood") == 0; n++ {
-		forger.Seal(b, datagram.Message{Kind: datagram.KindHeartbeat, Counter: n})
+		forger.Seal(b, datagram.Message{Kind: datagram.KindHeartbeat, RequestCounter: n})
 		p.send(b)
 		if n%100 != 0 { // wait now and then, because the socket's buffer would be full
 			continue

@@ -59,7 +59,7 @@ func connectWithDatagramKey(t *testing.T, files *testPKI, addr string, change ..
 	if p.sealer, err = datagram.NewClientCipher(p.grant.Session, p.grant.Key); err != nil {
 		t.Fatal(err)
 	}
-	if p.conn, err = net.Dial("udp", p.grant.Address); err != nil {
+	if p.conn, err = net.Dial("udp", p.grant.ServerAddress); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { p.conn.Close() })
@@ -69,7 +69,7 @@ func connectWithDatagramKey(t *testing.T, files *testPKI, addr string, change ..
 // nextDatagram returns the client's next datagram.
 func (p *datagramClient) nextDatagram(k datagram.Kind, change ...func(*datagram.Message)) []byte {
 	p.counter++
-	m := datagram.Message{Kind: k, Counter: p.counter, TimeMillis: p.grant.TimeMillis + uint64(time.Since(p.grantedAt).Milliseconds())}
+	m := datagram.Message{Kind: k, RequestCounter: p.counter, ServerTimeMillis: p.grant.ServerTimeMillis + uint64(time.Since(p.grantedAt).Milliseconds())}
 	for _, f := range change {
 		f(&m)
 	}
@@ -108,8 +108,8 @@ func (p *datagramClient) roundTrip(k datagram.Kind, change ...func(*datagram.Mes
 	p.t.Helper()
 	p.send(p.nextDatagram(k, change...))
 	m := p.receive()
-	if m.Counter != p.counter {
-		p.t.Fatalf("got the answer to datagram %d, want %d", m.Counter, p.counter)
+	if m.RequestCounter != p.counter {
+		p.t.Fatalf("got the answer to datagram %d, want %d", m.RequestCounter, p.counter)
 	}
 	return m
 }
@@ -119,7 +119,7 @@ func (p *datagramClient) roundTripSkippingStale(k datagram.Kind) datagram.Messag
 	p.t.Helper()
 	p.send(p.nextDatagram(k))
 	for {
-		if m := p.receive(); m.Counter == p.counter {
+		if m := p.receive(); m.RequestCounter == p.counter {
 			return m
 		}
 	}
@@ -137,16 +137,16 @@ func TestDatagramHeartbeatsKeepClientOnline(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	begun := time.Now()
 	p := connectForDatagrams(t, files, a.AddrTLS().String(), withUserName("im/late"), withKeepAlive(1)) // a lease of 6.5 s
-	if p.grant.Address != a.AddrUDP().String() {
-		t.Errorf("the client must send datagrams to %s, want %v", p.grant.Address, a.AddrUDP())
+	if p.grant.ServerAddress != a.AddrUDP().String() {
+		t.Errorf("the client must send datagrams to %s, want %v", p.grant.ServerAddress, a.AddrUDP())
 	}
 	eventually(t, "the session outlives its first lease", func() bool {
-		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK || m.IntervalMillis != 1000 {
+		if m := p.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindOK || m.HeartbeatIntervalMillis != 1000 {
 			t.Fatalf("got answer %+v", m)
 		}
 		return time.Since(begun) > 9*time.Second
 	})
-	elsewhere, err := net.Dial("udp", p.grant.Address) // a new address, as after a NAT has forgotten the old one
+	elsewhere, err := net.Dial("udp", p.grant.ServerAddress) // a new address, as after a NAT has forgotten the old one
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,7 +190,7 @@ func TestDatagramAfterSessionEndIsAnsweredGone(t *testing.T) {
 		return s.Incarnation == a.config.Incarnation
 	})
 	eventually(t, "the client's lease has ended", func() bool { s, _ := readSession(t, a.store, "quick", "silent"); return s.Offline })
-	if m := silent.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindSessionGone || m.TimeMillis != 0 || m.IntervalMillis != 0 {
+	if m := silent.roundTrip(datagram.KindHeartbeat); m.Kind != datagram.KindSessionGone || m.ServerTimeMillis != 0 || m.HeartbeatIntervalMillis != 0 {
 		t.Errorf("after the lease ended: got %+v, want Gone", m)
 	}
 
@@ -278,7 +278,7 @@ func TestDatagramChangesInterval(t *testing.T) {
 		{"shorter than the minimum", 1_000, 5_000},
 		{"the maximum", 60_000, 60_000},
 	} {
-		if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.IntervalMillis = c.asked }); m.Kind != datagram.KindOK || m.IntervalMillis != c.want {
+		if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.HeartbeatIntervalMillis = c.asked }); m.Kind != datagram.KindOK || m.HeartbeatIntervalMillis != c.want {
 			t.Errorf("%s: requested %d ms, got %+v", c.name, c.asked, m)
 		}
 		eventually(t, c.name+" is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == int64(c.want) })
@@ -291,7 +291,7 @@ func TestMQTTAndDatagramsShareInterval(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
 	c, p := connectWithDatagramKey(t, files, a.AddrTLS().String(), withKeepAlive(10))
 	awaitOnline(t, a, "phone", "c")
-	if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.IntervalMillis = 20_000 }); m.IntervalMillis != 20_000 {
+	if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.HeartbeatIntervalMillis = 20_000 }); m.HeartbeatIntervalMillis != 20_000 {
 		t.Fatalf("got answer %+v", m)
 	}
 	for _, step := range []struct {
@@ -305,7 +305,7 @@ func TestMQTTAndDatagramsShareInterval(t *testing.T) {
 		if _, err := c.Publish(t.Context(), &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1, Payload: []byte(step.payload)}); err != nil {
 			t.Fatal(err)
 		}
-		if m := p.roundTrip(datagram.KindHeartbeat); m.IntervalMillis != step.want {
+		if m := p.roundTrip(datagram.KindHeartbeat); m.HeartbeatIntervalMillis != step.want {
 			t.Errorf("after %s over the connection: got %+v, want %d ms", step.name, m, step.want)
 		}
 		eventually(t, "the interval is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == int64(step.want) })
@@ -318,7 +318,7 @@ func TestDatagramIntervalChangesAreRateLimited(t *testing.T) {
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files), func(c *server.Config) { c.ConnectRate, c.ConnectBurst = 1e-6, 1 })
 	p := connectForDatagrams(t, files, a.AddrTLS().String(), withKeepAlive(10))
 	for i, c := range []struct{ asked, want uint32 }{{20_000, 20_000}, {20_000, 20_000}, {10_000, 20_000}, {30_000, 20_000}} {
-		if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.IntervalMillis = c.asked }); m.Kind != datagram.KindOK || m.IntervalMillis != c.want {
+		if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.HeartbeatIntervalMillis = c.asked }); m.Kind != datagram.KindOK || m.HeartbeatIntervalMillis != c.want {
 			t.Errorf("heartbeat %d: requested %d ms, got %+v, want %d ms", i, c.asked, m, c.want)
 		}
 	}

@@ -57,7 +57,7 @@ func TestRestoreRecoversOfflineClientsAndPause(t *testing.T) {
 		}
 	}
 	online := func(s *store.Store, name string) store.SessionWrite {
-		bucket, err := s.NewBucket(t.Context(), "rollcall/server-0", "2")
+		bucket, err := s.NewLeaseBucket(t.Context(), "rollcall/server-0", "2")
 		if err != nil {
 			t.Fatal(err)
 		}

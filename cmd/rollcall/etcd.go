@@ -66,7 +66,7 @@ their data. The command waits until one of these is possible.`,
 					return err
 				}
 				return etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
-					Settings: etcdConfigYAML, OutputPath: o.outputConfigFile, Logger: log,
+					MemberSettings: etcdConfigYAML, EtcdConfigPath: o.outputConfigFile, Logger: log,
 					Kubernetes: etcdKubeClient{client.CoreV1(), o.namespace},
 					Etcd:       etcdbootstrap.EtcdClient{ClientURLs: o.clientURLs, TLS: tlsConfig},
 				})

@@ -190,7 +190,7 @@ func (f *fakeStatefulSet) runContainers(ctx context.Context, name, disk string, 
 	}
 	file := filepath.Join(disk, "etcd.yaml")
 	if err := etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
-		Settings: s, OutputPath: file, Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
+		MemberSettings: s, EtcdConfigPath: file, Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
 		Kubernetes: etcdKubeClient{f.coreClient, f.namespace}, Etcd: etcdbootstrap.EtcdClient{ClientURLs: clients, TLS: f.tlsConfig},
 	}); err != nil {
 		return

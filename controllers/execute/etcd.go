@@ -122,7 +122,7 @@ func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.Exp
 		}
 		offlineSession := *s.Session
 		offlineSession.Offline, offlineSession.Since, offlineSession.LastSeen = true, now.UnixMilli(), e.ServerLostAt.UnixMilli()
-		batch = append(batch, store.SessionWrite{Key: s.Key, Session: offlineSession, Revision: s.Revision, Retention: retention})
+		batch = append(batch, store.SessionWrite{Key: s.Key, Session: offlineSession, Revision: s.Revision, TombstoneRetention: retention})
 		if len(batch) == store.MaxBatchSize {
 			if err := x.markClientsOffline(ctx, t, e.Server, batch); err != nil {
 				return nextCheckAt, err

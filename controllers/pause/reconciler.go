@@ -107,7 +107,7 @@ func (r *Reconciler) compareAndRestore(ctx context.Context, l *store.Leadership)
 	if err != nil {
 		return err
 	}
-	if last, _ := r.syncStatus(); found.DataID != "" && found.DataID == last.Data {
+	if last, _ := r.syncStatus(); found.EtcdDataID != "" && found.EtcdDataID == last.Data {
 		r.setSyncStatus(last, syncDone)
 		return nil // etcd has the same data as before. The API server isn't needed, and may be down.
 	}
@@ -115,7 +115,7 @@ func (r *Reconciler) compareAndRestore(ctx context.Context, l *store.Leadership)
 	if err != nil {
 		return err
 	}
-	if checkpoint.Data == found.DataID && checkpoint.Data != "" {
+	if checkpoint.Data == found.EtcdDataID && checkpoint.Data != "" {
 		r.setSyncStatus(checkpoint, syncDone)
 		return nil
 	}
@@ -233,7 +233,7 @@ func (r *Reconciler) copyToConfigMap(ctx context.Context, l *store.Leadership) e
 		return err
 	}
 	_, err = l.UpdatePauseState(ctx, func(s store.PauseState) store.PauseState {
-		s.DataID = checkpoint.Data
+		s.EtcdDataID = checkpoint.Data
 		return s
 	})
 	if err != nil {

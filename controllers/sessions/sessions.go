@@ -47,18 +47,18 @@ func (f Finder) Find(ctx context.Context, client string, presences []string) ([]
 	}
 	found := []explain.Session{}
 	for i, r := range results {
-		if r.Current == nil || r.Current.Server == "" { // the client has no session here, or the store couldn't read it and has logged that
+		if r.CurrentSession == nil || r.CurrentSession.Server == "" { // the client has no session here, or the store couldn't read it and has logged that
 			continue
 		}
 		s := explain.Session{
-			Presence: presences[i], Server: r.Current.Server, Online: !r.Current.Offline,
-			Since: time.UnixMilli(r.Current.Since).UTC(),
+			Presence: presences[i], Server: r.CurrentSession.Server, Online: !r.CurrentSession.Offline,
+			Since: time.UnixMilli(r.CurrentSession.Since).UTC(),
 			Interval: metav1.Duration{
-				Duration: time.Duration(r.Current.Interval) * time.Millisecond,
+				Duration: time.Duration(r.CurrentSession.Interval) * time.Millisecond,
 			},
 		}
-		if r.Current.LastSeen > 0 {
-			s.LastSeen = time.UnixMilli(r.Current.LastSeen).UTC()
+		if r.CurrentSession.LastSeen > 0 {
+			s.LastSeen = time.UnixMilli(r.CurrentSession.LastSeen).UTC()
 		}
 		s.SharedBy = f.duplicateAddresses(s.Presence, client)
 		found = append(found, s)

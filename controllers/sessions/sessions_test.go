@@ -24,7 +24,7 @@ func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
-	bucket, err := s.NewBucket(ctx, "im/server-1", "u.1")
+	bucket, err := s.NewLeaseBucket(ctx, "im/server-1", "u.1")
 	if err != nil {
 		t.Fatal(err)
 	}

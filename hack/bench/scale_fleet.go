@@ -180,7 +180,7 @@ func (a *fakeAgent) updateReport(ctx context.Context, change func(*wire.AgentRep
 	report, relay := a.report, a.relayServer
 	report.Observations, report.Suspicions = maps.Clone(report.Observations), maps.Clone(report.Suspicions)
 	a.mu.Unlock()
-	return relay.store.PutReport(ctx, report)
+	return relay.store.PutAgentReport(ctx, report)
 }
 
 const (

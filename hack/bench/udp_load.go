@@ -48,7 +48,7 @@ func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad,
 			var err error
 			grants[i], err = requestDatagramGrant(ctx, address, i)
 			if err == nil {
-				p.clients[i].serverTime, p.clients[i].grantedAt = grants[i].TimeMillis, time.Now()
+				p.clients[i].serverTime, p.clients[i].grantedAt = grants[i].ServerTimeMillis, time.Now()
 			}
 			return err
 		})
@@ -63,9 +63,9 @@ func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad,
 			return nil, 0, err
 		}
 		p.clients[i].codec = codec
-		p.clientIndexBySlot[g.Session.Slot] = int32(i)
+		p.clientIndexBySlot[g.Session.TableSlot] = int32(i)
 	}
-	to, err := net.ResolveUDPAddr("udp", grants[0].Address)
+	to, err := net.ResolveUDPAddr("udp", grants[0].ServerAddress)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -135,7 +135,7 @@ func (p *udpLoad) sendHeartbeats(rate int, d time.Duration) ([]time.Duration, er
 			}
 			c.counter++
 			c.sentOffset = time.Since(start) + 1
-			c.codec.Seal(p.buf, datagram.Message{Kind: datagram.KindHeartbeat, Counter: c.counter, TimeMillis: c.serverTime + uint64(time.Since(c.grantedAt).Milliseconds())})
+			c.codec.Seal(p.buf, datagram.Message{Kind: datagram.KindHeartbeat, RequestCounter: c.counter, ServerTimeMillis: c.serverTime + uint64(time.Since(c.grantedAt).Milliseconds())})
 			if _, err := unix.Write(p.fd, p.buf[:datagram.Size]); err != nil && !errors.Is(err, unix.EAGAIN) {
 				return nil, fmt.Errorf("send a beat: %w", err)
 			}
@@ -173,7 +173,7 @@ func (p *udpLoad) handleResponse(b []byte, now time.Duration) (took time.Duratio
 	}
 	c := &p.clients[i]
 	m, err := c.codec.Open(b)
-	if err != nil || m.Kind != datagram.KindOK || m.Counter != c.counter || c.sentOffset == 0 {
+	if err != nil || m.Kind != datagram.KindOK || m.RequestCounter != c.counter || c.sentOffset == 0 {
 		return 0, false
 	}
 	took = now - (c.sentOffset - 1)

@@ -6,32 +6,32 @@ import "slices"
 // (tables 3-1, 3-4, 3-5, 3-8, 3-9 and 3-10).
 var allowedReasonsByPacket = map[PacketType][]ReasonCode{
 	CONNACK: {
-		Success, UnspecifiedError, MalformedPacket, ProtocolError, ImplementationSpecific, UnsupportedVersion, InvalidClientID,
+		Success, UnspecifiedError, MalformedPacket, ProtocolError, ImplementationSpecificError, UnsupportedVersion, InvalidClientID,
 		BadUserNameOrPassword, NotAuthorized, ServerUnavailable, ServerBusy, BadAuthMethod, TopicNameInvalid, PacketTooLarge,
 		QuotaExceeded, PayloadFormatInvalid, RetainNotSupported, QoSNotSupported, UseAnotherServer,
 	},
 	PUBACK: {
-		Success, UnspecifiedError, ImplementationSpecific, NotAuthorized, TopicNameInvalid, QuotaExceeded, PayloadFormatInvalid,
+		Success, UnspecifiedError, ImplementationSpecificError, NotAuthorized, TopicNameInvalid, QuotaExceeded, PayloadFormatInvalid,
 	},
 	PUBREC: {
-		Success, UnspecifiedError, ImplementationSpecific, NotAuthorized, TopicNameInvalid, QuotaExceeded, PayloadFormatInvalid,
+		Success, UnspecifiedError, ImplementationSpecificError, NotAuthorized, TopicNameInvalid, QuotaExceeded, PayloadFormatInvalid,
 	},
 	SUBACK: {
-		Success, GrantedQoS1, UnspecifiedError, ImplementationSpecific, NotAuthorized, TopicFilterInvalid, QuotaExceeded,
-		SharedNotSupported, SubIDNotSupported,
+		Success, GrantedQoS1, UnspecifiedError, ImplementationSpecificError, NotAuthorized, TopicFilterInvalid, QuotaExceeded,
+		SharedSubscriptionsNotSupported, SubscriptionIDsNotSupported,
 	},
-	UNSUBACK: {Success, NoSubscriptionExisted, UnspecifiedError, ImplementationSpecific, NotAuthorized, TopicFilterInvalid},
+	UNSUBACK: {Success, NoSubscriptionExisted, UnspecifiedError, ImplementationSpecificError, NotAuthorized, TopicFilterInvalid},
 	DISCONNECT: {
-		Success, UnspecifiedError, MalformedPacket, ProtocolError, ImplementationSpecific, NotAuthorized, ServerBusy, ServerShuttingDown,
+		Success, UnspecifiedError, MalformedPacket, ProtocolError, ImplementationSpecificError, NotAuthorized, ServerBusy, ServerShuttingDown,
 		KeepAliveTimeout, SessionTakenOver, TopicFilterInvalid, TopicNameInvalid, ReceiveMaximumExceeded, TopicAliasInvalid,
 		PacketTooLarge, MessageRateTooHigh, QuotaExceeded, PayloadFormatInvalid, RetainNotSupported, QoSNotSupported, UseAnotherServer,
-		SharedNotSupported, SubIDNotSupported,
+		SharedSubscriptionsNotSupported, SubscriptionIDsNotSupported,
 	},
 }
 
-// ForPacket returns the reason to send in a packet of this type: r itself, or the nearest reason that
+// NearestAllowedIn returns the reason to send in a packet of this type: r itself, or the nearest reason that
 // the standard allows there.
-func (r ReasonCode) ForPacket(t PacketType) ReasonCode {
+func (r ReasonCode) NearestAllowedIn(t PacketType) ReasonCode {
 	if slices.Contains(allowedReasonsByPacket[t], r) {
 		return r
 	}
@@ -45,5 +45,5 @@ func (r ReasonCode) ForPacket(t PacketType) ReasonCode {
 	case !r.IsError():
 		return Success
 	}
-	return ImplementationSpecific
+	return ImplementationSpecificError
 }

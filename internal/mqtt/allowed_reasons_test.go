@@ -24,7 +24,7 @@ var standardReasonCodes = map[PacketType][]byte{
 func TestPacketsHaveOnlyReasonCodesOfTheStandard(t *testing.T) {
 	for r := range reasonNames {
 		for packet, allowed := range standardReasonCodes {
-			sent := r.ForPacket(packet)
+			sent := r.NearestAllowedIn(packet)
 			if !slices.Contains(allowed, byte(sent)) {
 				t.Errorf("%v in %v is sent as %#x", r, packet, byte(sent))
 			}
@@ -42,7 +42,7 @@ func TestPacketsHaveOnlyReasonCodesOfTheStandard(t *testing.T) {
 			t.Errorf("PUBACK has the code %#x", b[4])
 		}
 	}
-	if got := ServerShuttingDown.ForPacket(CONNACK); got != ServerUnavailable {
+	if got := ServerShuttingDown.NearestAllowedIn(CONNACK); got != ServerUnavailable {
 		t.Errorf("a new client of a stopping server gets %v", got)
 	}
 }

@@ -6,7 +6,7 @@ import "bytes"
 type Connect struct {
 	Version  Version
 	ClientID string
-	// KeepAlive is the client's keep-alive interval in seconds; 0: no keep-alive.
+	// KeepAlive is the client's keep-alive interval in seconds. Zero disables the keep-alive.
 	KeepAlive   uint16
 	CleanStart  bool
 	HasUserName bool
@@ -17,16 +17,19 @@ type Connect struct {
 
 	// The fields below exist only in MQTT 5.
 
-	// NoProblemInfo means that the client wants reason strings and user properties only in CONNACK,
+	// OmitProblemInfo means that the client wants reason strings and user properties only in CONNACK,
 	// DISCONNECT and PUBLISH (section 3.1.2.11.7).
-	NoProblemInfo bool
-	// SessionExpiry is the session expiry interval that the client requests, in seconds.
-	SessionExpiry uint32
-	// MaximumPacketSize is the longest packet that the client accepts, in bytes; 0: any.
+	OmitProblemInfo bool
+	// SessionExpirySeconds is the session expiry interval that the client requests, in seconds.
+	SessionExpirySeconds uint32
+	// MaximumPacketSize is the size in bytes of the largest packet that the client accepts. Zero means no
+	// limit.
 	MaximumPacketSize uint32
-	// ReceiveMaximum is how many unacknowledged PUBLISH packets the client accepts; 0: 65,535.
+	// ReceiveMaximum is the number of unacknowledged PUBLISH packets that the client accepts. Zero means the
+	// default of 65,535.
 	ReceiveMaximum uint16
-	// AuthMethod names an extended authentication, which needs AUTH packets.
+	// AuthMethod is the name of the MQTT 5 enhanced authentication method that the client wants to use, if
+	// any.
 	AuthMethod     string
 	UserProperties []UserProperty
 }
@@ -45,7 +48,7 @@ type Will struct {
 // PeekVersion reads the version from the beginning of a CONNECT, so that even an invalid one
 // can be answered in that version. It returns 0 if the version is unknown.
 func PeekVersion(buf []byte) Version {
-	if len(buf) == 0 || TypeOf(buf[0]) != CONNECT {
+	if len(buf) == 0 || PacketTypeOf(buf[0]) != CONNECT {
 		return 0
 	}
 	_, varintSize, err := decodeVarint(buf[1:])
@@ -60,15 +63,16 @@ func PeekVersion(buf []byte) Version {
 	return 0
 }
 
-// ParseConnect reads a CONNECT. If it fails, only the Version is set, as far as it is known.
+// ParseConnect parses a CONNECT packet. On an error, the result contains only the protocol version, if that
+// could be read.
 func ParseConnect(frame []byte) (Connect, error) {
 	var c Connect
-	r, err := bodyReader(frame)
+	r, err := newBodyReader(frame)
 	if err != nil {
 		return c, err
 	}
-	if TypeOf(frame[0]) != CONNECT {
-		return c, protocolError("the first packet is %v", TypeOf(frame[0])) // [MQTT-3.1.0-1]
+	if PacketTypeOf(frame[0]) != CONNECT {
+		return c, protocolError("the first packet is %v", PacketTypeOf(frame[0])) // [MQTT-3.1.0-1]
 	}
 	name := r.readString("protocol name")
 	c.Version = Version(r.readByte("protocol version"))
@@ -86,15 +90,15 @@ func ParseConnect(frame []byte) (Connect, error) {
 		r.failMalformed("the reserved connect flag is set") // [MQTT-3.1.2-3]
 	}
 	if c.Version == V5 {
-		p := r.readProperties(inConnect)
-		c.NoProblemInfo, c.SessionExpiry, c.MaximumPacketSize = p.noProblemInfo, p.sessionExpiry, p.maximumPacketSize
+		p := r.readProperties(allowedInConnect)
+		c.OmitProblemInfo, c.SessionExpirySeconds, c.MaximumPacketSize = p.omitProblemInfo, p.sessionExpirySeconds, p.maximumPacketSize
 		c.ReceiveMaximum, c.AuthMethod, c.UserProperties = p.receiveMaximum, p.authMethod, p.userProperties
 	}
 	c.CleanStart = flags&2 != 0
 	c.ClientID = r.readString("client identifier")
 	c.Will = r.readWill(flags, c.Version)
 	c.HasUserName, c.HasPassword = flags&0x80 != 0, flags&0x40 != 0
-	if c.Version == V31 && len(r.rest) == 0 { // MQTT 3.1 allows the flags for user name and password without these fields
+	if c.Version == V31 && len(r.unread) == 0 { // MQTT 3.1 allows the flags for user name and password without these fields
 		c.HasUserName, c.HasPassword = false, false
 	}
 	if c.HasPassword && !c.HasUserName && c.Version != V5 {
@@ -124,7 +128,7 @@ func (r *packetReader) readWill(flags byte, v Version) *Will {
 		r.failMalformed("a will of QoS 3") // [MQTT-3.1.2-12]
 	}
 	if v == V5 {
-		w.HasMessageProperties = r.readProperties(inWill).hasMessageProperties
+		w.HasMessageProperties = r.readProperties(allowedInWill).hasMessageProperties
 	}
 	w.Topic = r.readString("will topic")
 	w.Payload = r.readBinary("will payload")

@@ -62,7 +62,7 @@ func FuzzPackets(f *testing.F) {
 				t.Fatalf("%d user properties", len(l))
 			}
 		}
-		switch TypeOf(frame[0]) {
+		switch PacketTypeOf(frame[0]) {
 		case CONNECT:
 			c, err := ParseConnect(frame)
 			if err != nil {

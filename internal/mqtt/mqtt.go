@@ -63,8 +63,8 @@ var (
 	PingResp = []byte{byte(PINGRESP) << 4, 0}
 )
 
-// TypeOf returns the type of a packet from its first byte.
-func TypeOf(b byte) PacketType { return PacketType(b >> 4) }
+// PacketTypeOf returns the type of a packet from its first byte.
+func PacketTypeOf(b byte) PacketType { return PacketType(b >> 4) }
 
 // IsPingReq reports whether a packet is a PINGREQ. It is called for every heartbeat.
 func IsPingReq(frame []byte) bool { return len(frame) == 2 && frame[0] == byte(PINGREQ)<<4 }
@@ -90,7 +90,7 @@ func PacketLength(buf []byte, limit int) (n int, err error) {
 	if n > limit {
 		return 0, &PacketError{PacketTooLarge, fmt.Sprintf("a packet of %d bytes, where %d are allowed", n, limit)}
 	}
-	switch t := TypeOf(buf[0]); {
+	switch t := PacketTypeOf(buf[0]); {
 	case (t == PINGREQ || t == PINGRESP) && remaining != 0:
 		return 0, malformedError("%v with a remaining length of %d", t, remaining)
 	case len(buf) < n:
@@ -101,7 +101,7 @@ func PacketLength(buf []byte, limit int) (n int, err error) {
 
 // checkTypeAndFlags validates the first byte of a client's packet.
 func checkTypeAndFlags(b byte) error {
-	t, flags := TypeOf(b), b&0x0f
+	t, flags := PacketTypeOf(b), b&0x0f
 	switch t {
 	case 0:
 		return malformedError("packet type 0 is reserved")
@@ -123,8 +123,8 @@ func checkTypeAndFlags(b byte) error {
 	return nil
 }
 
-// bodyReader returns a reader for the part of a packet after its fixed header.
-func bodyReader(frame []byte) (packetReader, error) {
+// newBodyReader returns a reader for the part of a packet after its fixed header.
+func newBodyReader(frame []byte) (packetReader, error) {
 	if len(frame) == 0 {
 		return packetReader{}, malformedError("no bytes")
 	}
@@ -135,7 +135,7 @@ func bodyReader(frame []byte) (packetReader, error) {
 	if varintSize == 0 || len(frame) != 1+varintSize+remaining {
 		return packetReader{}, malformedError("a frame of %d bytes that is not one packet", len(frame))
 	}
-	return packetReader{rest: frame[1+varintSize:]}, nil
+	return packetReader{unread: frame[1+varintSize:]}, nil
 }
 
 func (t PacketType) String() string {

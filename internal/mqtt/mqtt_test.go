@@ -74,7 +74,7 @@ func TestParseConnectReadsPacketsOfMochi(t *testing.T) {
 	if c, err = ParseConnect(mochiCase(mochi.Connect, mochi.TConnectMqtt5LWT)); err != nil || c.Version != V5 || c.Will == nil || c.Will.Topic != "lwt" {
 		t.Errorf("5: %+v, %v", c, err)
 	}
-	if c, err = ParseConnect(mochiCase(mochi.Connect, mochi.TConnectMqtt5)); err != nil || len(c.UserProperties) == 0 || c.SessionExpiry == 0 {
+	if c, err = ParseConnect(mochiCase(mochi.Connect, mochi.TConnectMqtt5)); err != nil || len(c.UserProperties) == 0 || c.SessionExpirySeconds == 0 {
 		t.Errorf("5: %+v, %v", c, err)
 	}
 }
@@ -211,7 +211,7 @@ func TestParseSubscribeRefusesInvalidPackets(t *testing.T) {
 func TestPahoReadsOurAcknowledgements(t *testing.T) {
 	users := []UserProperty{{"rollcall-servers", "10.0.0.1:1883=42"}, {"a", "b"}}
 	ack := Connack{
-		Version: V5, KeepAlive: 60, HasKeepAlive: true, NoSessionExpiry: true, MaximumPacketSize: 4096, ReceiveMaximum: 8, UserProperties: users,
+		Version: V5, KeepAlive: 60, HasKeepAlive: true, RefuseSessionExpiry: true, MaximumPacketSize: 4096, ReceiveMaximum: 8, UserProperties: users,
 	}
 	got := decodeWithPaho(t, ack.Append(nil, 0)).Content.(*paho.Connack)
 	if p := got.Properties; got.ReasonCode != 0 || *p.ServerKeepAlive != 60 || *p.MaximumPacketSize != 4096 || p.MaximumQOS != nil || *p.SharedSubAvailable != 0 ||
@@ -232,7 +232,7 @@ func TestPahoReadsOurAcknowledgements(t *testing.T) {
 	if pa.PacketID != 300 || pa.ReasonCode != 0x87 || pa.Properties.ReasonString != "no" || len(pa.Properties.User) != 2 {
 		t.Errorf("PUBACK: %v", pa)
 	}
-	sa := decodeWithPaho(t, AppendSuback(nil, V5, 7, []ReasonCode{TopicFilterInvalid, SharedNotSupported}, "why", 0)).Content.(*paho.Suback)
+	sa := decodeWithPaho(t, AppendSuback(nil, V5, 7, []ReasonCode{TopicFilterInvalid, SharedSubscriptionsNotSupported}, "why", 0)).Content.(*paho.Suback)
 	if sa.PacketID != 7 || !bytes.Equal(sa.Reasons, []byte{0x8f, 0x9e}) {
 		t.Errorf("SUBACK: %v", sa)
 	}

@@ -11,7 +11,8 @@ type Publish struct {
 	PacketID  uint16 // 0 for QoS 0
 	Payload   []byte
 
-	// TopicAlias replaces the topic if HasTopicAlias is set. It exists in version 5.
+	// TopicAlias is a number that an MQTT 5 client sends in place of the topic name. It is valid only if
+	// HasTopicAlias is true.
 	TopicAlias     uint16
 	HasTopicAlias  bool
 	UserProperties []UserProperty
@@ -20,7 +21,7 @@ type Publish struct {
 // ParsePublish reads a PUBLISH.
 func ParsePublish(frame []byte, v Version) (Publish, error) {
 	var p Publish
-	r, err := bodyReaderFor(frame, PUBLISH)
+	r, err := newBodyReaderOfType(frame, PUBLISH)
 	if err != nil {
 		return p, err
 	}
@@ -30,7 +31,7 @@ func ParsePublish(frame []byte, v Version) (Publish, error) {
 		p.PacketID = r.readPacketID()
 	}
 	if v == V5 {
-		props := r.readProperties(inPublish)
+		props := r.readProperties(allowedInPublish)
 		p.TopicAlias, p.HasTopicAlias, p.UserProperties = props.topicAlias, props.hasTopicAlias, props.userProperties
 	}
 	if r.err == nil && strings.ContainsAny(p.Topic, "+#") {
@@ -46,7 +47,7 @@ func ParsePublish(frame []byte, v Version) (Publish, error) {
 	if r.err != nil {
 		return Publish{}, r.err
 	}
-	p.Payload = r.rest
+	p.Payload = r.unread
 	return p, nil
 }
 
@@ -75,20 +76,20 @@ type TopicFilter struct {
 type RetainHandling byte
 
 const (
-	RetainSend RetainHandling = iota
-	RetainSendNew
+	RetainSendOnSubscribe RetainHandling = iota
+	RetainSendIfNewSubscription
 	RetainDoNotSend
 )
 
 // ParseSubscribe reads a SUBSCRIBE.
 func ParseSubscribe(frame []byte, v Version) (Subscribe, error) {
-	r, err := bodyReaderFor(frame, SUBSCRIBE)
+	r, err := newBodyReaderOfType(frame, SUBSCRIBE)
 	if err != nil {
 		return Subscribe{}, err
 	}
 	s := Subscribe{PacketID: r.readPacketID()}
 	if v == V5 {
-		s.SubscriptionID = r.readProperties(inSubscribe).subscriptionID
+		s.SubscriptionID = r.readProperties(allowedInSubscribe).subscriptionID
 	}
 	return s.readFilters(&r, func(filter *TopicFilter) {
 		o := r.readByte("subscription options")
@@ -111,19 +112,19 @@ func ParseSubscribe(frame []byte, v Version) (Subscribe, error) {
 
 // ParseUnsubscribe reads an UNSUBSCRIBE.
 func ParseUnsubscribe(frame []byte, v Version) (Subscribe, error) {
-	r, err := bodyReaderFor(frame, UNSUBSCRIBE)
+	r, err := newBodyReaderOfType(frame, UNSUBSCRIBE)
 	if err != nil {
 		return Subscribe{}, err
 	}
 	s := Subscribe{PacketID: r.readPacketID()}
 	if v == V5 {
-		r.readProperties(inUnsubscribe)
+		r.readProperties(allowedInUnsubscribe)
 	}
 	return s.readFilters(&r, func(*TopicFilter) {})
 }
 
 func (s Subscribe) readFilters(r *packetReader, readOptions func(*TopicFilter)) (Subscribe, error) {
-	for len(r.rest) > 0 {
+	for len(r.unread) > 0 {
 		filter := TopicFilter{Topic: r.readString("topic filter")}
 		if r.err == nil && filter.Topic == "" {
 			r.failMalformed("an empty topic filter") // [MQTT-4.7.3-1]
@@ -143,21 +144,22 @@ func (s Subscribe) readFilters(r *packetReader, readOptions func(*TopicFilter)) 
 // Disconnect is a DISCONNECT packet from a client.
 type Disconnect struct {
 	Reason ReasonCode // always Success in version 3.1.1
-	// SessionExpiry is in seconds, if the client changes it (version 5).
-	SessionExpiry uint32
+	// SessionExpirySeconds is the new session expiry interval, if an MQTT 5 client changes it on
+	// disconnecting.
+	SessionExpirySeconds uint32
 }
 
 // ParseDisconnect reads a DISCONNECT.
 func ParseDisconnect(frame []byte, v Version) (Disconnect, error) {
-	r, err := bodyReaderFor(frame, DISCONNECT)
+	r, err := newBodyReaderOfType(frame, DISCONNECT)
 	if err != nil {
 		return Disconnect{}, err
 	}
 	var d Disconnect
-	if v == V5 && len(r.rest) > 0 {
+	if v == V5 && len(r.unread) > 0 {
 		d.Reason = ReasonCode(r.readByte("reason code"))
-		if len(r.rest) > 0 {
-			d.SessionExpiry = r.readProperties(inDisconnect).sessionExpiry
+		if len(r.unread) > 0 {
+			d.SessionExpirySeconds = r.readProperties(allowedInDisconnect).sessionExpirySeconds
 		}
 	}
 	return d, r.expectEnd()
@@ -165,24 +167,24 @@ func ParseDisconnect(frame []byte, v Version) (Disconnect, error) {
 
 // ParseAck reads the packet identifier of a PUBACK, PUBREC, PUBREL or PUBCOMP.
 func ParseAck(frame []byte, v Version) (uint16, error) {
-	r, err := bodyReader(frame)
+	r, err := newBodyReader(frame)
 	if err != nil {
 		return 0, err
 	}
 	id := r.readPacketID()
-	if v == V5 && len(r.rest) > 0 {
+	if v == V5 && len(r.unread) > 0 {
 		r.readByte("reason code")
-		if len(r.rest) > 0 {
-			r.readProperties(inAck)
+		if len(r.unread) > 0 {
+			r.readProperties(allowedInAck)
 		}
 	}
 	return id, r.expectEnd()
 }
 
-func bodyReaderFor(frame []byte, t PacketType) (packetReader, error) {
-	r, err := bodyReader(frame)
-	if err == nil && TypeOf(frame[0]) != t {
-		err = malformedError("%v is not %v", TypeOf(frame[0]), t)
+func newBodyReaderOfType(frame []byte, t PacketType) (packetReader, error) {
+	r, err := newBodyReader(frame)
+	if err == nil && PacketTypeOf(frame[0]) != t {
+		err = malformedError("%v is not %v", PacketTypeOf(frame[0]), t)
 	}
 	return r, err
 }

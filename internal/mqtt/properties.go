@@ -2,28 +2,28 @@ package mqtt
 
 // Property identifiers (section 2.2.2.2).
 const (
-	propPayloadFormat     = 0x01
-	propMessageExpiry     = 0x02
-	propContentType       = 0x03
-	propResponseTopic     = 0x08
-	propCorrelationData   = 0x09
-	propSubscriptionID    = 0x0B
-	propSessionExpiry     = 0x11
-	propAssignedClientID  = 0x12
-	propServerKeepAlive   = 0x13
-	propAuthMethod        = 0x15
-	propAuthData          = 0x16
-	propRequestProblem    = 0x17
-	propWillDelay         = 0x18
-	propRequestResponse   = 0x19
-	propServerReference   = 0x1C
-	propReasonString      = 0x1F
-	propReceiveMaximum    = 0x21
-	propTopicAliasMaximum = 0x22
-	propTopicAlias        = 0x23
-	propUserProperty      = 0x26
-	propMaximumPacketSize = 0x27
-	propSharedAvailable   = 0x2A
+	propPayloadFormat               = 0x01
+	propMessageExpiry               = 0x02
+	propContentType                 = 0x03
+	propResponseTopic               = 0x08
+	propCorrelationData             = 0x09
+	propSubscriptionID              = 0x0B
+	propSessionExpiry               = 0x11
+	propAssignedClientID            = 0x12
+	propServerKeepAlive             = 0x13
+	propAuthMethod                  = 0x15
+	propAuthData                    = 0x16
+	propRequestProblemInfo          = 0x17
+	propWillDelay                   = 0x18
+	propRequestResponseInfo         = 0x19
+	propServerReference             = 0x1C
+	propReasonString                = 0x1F
+	propReceiveMaximum              = 0x21
+	propTopicAliasMaximum           = 0x22
+	propTopicAlias                  = 0x23
+	propUserProperty                = 0x26
+	propMaximumPacketSize           = 0x27
+	propSharedSubscriptionAvailable = 0x2A
 )
 
 // UserProperty is a name and value pair of MQTT 5. Several may have the same name.
@@ -36,45 +36,45 @@ const MaxUserProperties = 64
 type packetTypeSet uint16
 
 const (
-	inConnect packetTypeSet = 1 << iota
-	inWill
-	inPublish
-	inAck // PUBACK, PUBREC, PUBREL, PUBCOMP
-	inSubscribe
-	inUnsubscribe
-	inDisconnect
-	inAuth
+	allowedInConnect packetTypeSet = 1 << iota
+	allowedInWill
+	allowedInPublish
+	allowedInAck // PUBACK, PUBREC, PUBREL, PUBCOMP
+	allowedInSubscribe
+	allowedInUnsubscribe
+	allowedInDisconnect
+	allowedInAuth
 )
 
 // allowedPacketsByProperty lists the client packets that may contain each property (table 2-4).
 var allowedPacketsByProperty = map[int]packetTypeSet{
-	propPayloadFormat:     inWill | inPublish,
-	propMessageExpiry:     inWill | inPublish,
-	propContentType:       inWill | inPublish,
-	propResponseTopic:     inWill | inPublish,
-	propCorrelationData:   inWill | inPublish,
-	propSubscriptionID:    inSubscribe, // only a server may send it in PUBLISH [MQTT-3.3.4-6]
-	propSessionExpiry:     inConnect | inDisconnect,
-	propAuthMethod:        inConnect | inAuth,
-	propAuthData:          inConnect | inAuth,
-	propRequestProblem:    inConnect,
-	propWillDelay:         inWill,
-	propRequestResponse:   inConnect,
-	propReasonString:      inAck | inDisconnect | inAuth,
-	propReceiveMaximum:    inConnect,
-	propTopicAliasMaximum: inConnect,
-	propTopicAlias:        inPublish,
-	propUserProperty:      inConnect | inWill | inPublish | inAck | inSubscribe | inUnsubscribe | inDisconnect | inAuth,
-	propMaximumPacketSize: inConnect,
+	propPayloadFormat:       allowedInWill | allowedInPublish,
+	propMessageExpiry:       allowedInWill | allowedInPublish,
+	propContentType:         allowedInWill | allowedInPublish,
+	propResponseTopic:       allowedInWill | allowedInPublish,
+	propCorrelationData:     allowedInWill | allowedInPublish,
+	propSubscriptionID:      allowedInSubscribe, // only a server may send it in PUBLISH [MQTT-3.3.4-6]
+	propSessionExpiry:       allowedInConnect | allowedInDisconnect,
+	propAuthMethod:          allowedInConnect | allowedInAuth,
+	propAuthData:            allowedInConnect | allowedInAuth,
+	propRequestProblemInfo:  allowedInConnect,
+	propWillDelay:           allowedInWill,
+	propRequestResponseInfo: allowedInConnect,
+	propReasonString:        allowedInAck | allowedInDisconnect | allowedInAuth,
+	propReceiveMaximum:      allowedInConnect,
+	propTopicAliasMaximum:   allowedInConnect,
+	propTopicAlias:          allowedInPublish,
+	propUserProperty:        allowedInConnect | allowedInWill | allowedInPublish | allowedInAck | allowedInSubscribe | allowedInUnsubscribe | allowedInDisconnect | allowedInAuth,
+	propMaximumPacketSize:   allowedInConnect,
 }
 
 // parsedProperties has the properties that a heartbeat server uses. Other properties are checked and
 // ignored.
 type parsedProperties struct {
-	sessionExpiry        uint32
-	noProblemInfo        bool
-	receiveMaximum       uint16 // 0: the property is absent
-	maximumPacketSize    uint32 // 0: the property is absent
+	sessionExpirySeconds uint32
+	omitProblemInfo      bool
+	receiveMaximum       uint16 // 0 if the property is absent
+	maximumPacketSize    uint32 // 0 if the property is absent
 	topicAlias           uint16
 	hasTopicAlias        bool
 	subscriptionID       int
@@ -89,12 +89,12 @@ type parsedProperties struct {
 // A property in the wrong packet makes the packet malformed, and a repeated property is a
 // protocol error (section 2.2.2.2).
 func (r *packetReader) readProperties(in packetTypeSet) (p parsedProperties) {
-	propsReader := packetReader{rest: r.readBytes(r.readVarint("properties"), "properties")}
+	propsReader := packetReader{unread: r.readBytes(r.readVarint("properties"), "properties")}
 	if r.err != nil {
 		return parsedProperties{}
 	}
 	var seen uint64
-	for len(propsReader.rest) > 0 && r.err == nil {
+	for len(propsReader.unread) > 0 && r.err == nil {
 		id := propsReader.readVarint("property identifier")
 		if propsReader.err == nil && allowedPacketsByProperty[id]&in == 0 {
 			propsReader.failMalformed("property %#02x does not belong here", id)
@@ -116,7 +116,7 @@ func (r *packetReader) readProperties(in packetTypeSet) (p parsedProperties) {
 		r.setError(propsReader.err)
 		return parsedProperties{}
 	}
-	if p.hasAuthData && !p.hasAuthMethod && in&inConnect != 0 {
+	if p.hasAuthData && !p.hasAuthMethod && in&allowedInConnect != 0 {
 		r.failProtocolError("authentication data without a method") // section 3.1.2.11.10
 	}
 	return p
@@ -126,14 +126,14 @@ func (r *packetReader) readProperty(id int, p *parsedProperties) {
 	switch id {
 	case propPayloadFormat:
 		r.readBool("payload format indicator")
-	case propRequestResponse:
+	case propRequestResponseInfo:
 		r.readBool("request response information")
-	case propRequestProblem:
-		p.noProblemInfo = !r.readBool("request problem information")
+	case propRequestProblemInfo:
+		p.omitProblemInfo = !r.readBool("request problem information")
 	case propMessageExpiry, propWillDelay:
 		r.readUint32("an interval")
 	case propSessionExpiry:
-		p.sessionExpiry = r.readUint32("session expiry interval")
+		p.sessionExpirySeconds = r.readUint32("session expiry interval")
 	case propContentType, propResponseTopic, propReasonString:
 		r.readString("a string property")
 	case propCorrelationData:

@@ -1,7 +1,7 @@
 package mqtt
 
-// maxOversizedTopicLength is the longest topic that ParsePublishHeader reads, in bytes.
-const maxOversizedTopicLength = 1 << 10
+// maxPeekedTopicLength is the longest topic that ParsePublishHeader reads, in bytes.
+const maxPeekedTopicLength = 1 << 10
 
 // ParsePublishHeader parses only the topic, QoS and packet identifier of a PUBLISH that is too large to
 // buffer. n is the length of the whole packet, or 0 if buf is too short.
@@ -12,8 +12,8 @@ func ParsePublishHeader(buf []byte) (p Publish, n int, err error) {
 	if err := checkTypeAndFlags(buf[0]); err != nil {
 		return p, 0, err
 	}
-	if TypeOf(buf[0]) != PUBLISH {
-		return p, 0, malformedError("%v is not %v", TypeOf(buf[0]), PUBLISH)
+	if PacketTypeOf(buf[0]) != PUBLISH {
+		return p, 0, malformedError("%v is not %v", PacketTypeOf(buf[0]), PUBLISH)
 	}
 	remaining, varintSize, err := decodeVarint(buf[1:])
 	if err != nil || varintSize == 0 {
@@ -24,7 +24,7 @@ func ParsePublishHeader(buf []byte) (p Publish, n int, err error) {
 		return p, 0, nil
 	}
 	headerSize := 2 + int(rest[0])<<8 + int(rest[1]) // the length of the topic
-	if headerSize > 2+maxOversizedTopicLength {
+	if headerSize > 2+maxPeekedTopicLength {
 		return p, 0, &PacketError{PacketTooLarge, "a long packet with a topic of more than 1024 bytes"}
 	}
 	p.QoS, p.Duplicate, p.Retain = buf[0]>>1&3, buf[0]&8 != 0, buf[0]&1 != 0
@@ -37,7 +37,7 @@ func ParsePublishHeader(buf []byte) (p Publish, n int, err error) {
 	if len(rest) < headerSize {
 		return Publish{}, 0, nil
 	}
-	r := packetReader{rest: rest[:headerSize]}
+	r := packetReader{unread: rest[:headerSize]}
 	p.Topic = r.readString("topic name")
 	if p.QoS > 0 {
 		p.PacketID = r.readPacketID()

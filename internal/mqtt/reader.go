@@ -9,8 +9,8 @@ import (
 // packetReader reads the fields of a packet. It keeps the first error in err, and returns zero values from
 // then on.
 type packetReader struct {
-	rest []byte
-	err  error
+	unread []byte
+	err    error
 }
 
 // failMalformed records that the bytes can't be parsed as a packet.
@@ -28,19 +28,19 @@ func (r *packetReader) setError(err error) {
 	if r.err == nil {
 		r.err = err
 	}
-	r.rest = nil
+	r.unread = nil
 }
 
 func (r *packetReader) readBytes(n int, field string) []byte {
 	if r.err != nil {
 		return nil
 	}
-	if n > len(r.rest) {
-		r.failMalformed("%s: %d bytes, where %d are left", field, n, len(r.rest))
+	if n > len(r.unread) {
+		r.failMalformed("%s: %d bytes, where %d are left", field, n, len(r.unread))
 		return nil
 	}
-	t := r.rest[:n:n]
-	r.rest = r.rest[n:]
+	t := r.unread[:n:n]
+	r.unread = r.unread[n:]
 	return t
 }
 
@@ -65,7 +65,7 @@ func (r *packetReader) readUint32(field string) uint32 {
 	return 0
 }
 
-// readBinary reads a length in two bytes, and that many bytes.
+// readBinary reads a byte string that is prefixed with its two-byte length.
 func (r *packetReader) readBinary(field string) []byte {
 	return r.readBytes(int(r.readUint16(field)), field)
 }
@@ -84,19 +84,19 @@ func (r *packetReader) readVarint(field string) int {
 	if r.err != nil {
 		return 0
 	}
-	n, varintSize, err := decodeVarint(r.rest)
-	if err != nil || varintSize == 0 || varintSize > 1 && r.rest[varintSize-1] == 0 {
+	n, varintSize, err := decodeVarint(r.unread)
+	if err != nil || varintSize == 0 || varintSize > 1 && r.unread[varintSize-1] == 0 {
 		r.failMalformed("%s: not a variable byte integer", field) // in as few bytes as possible [MQTT-1.5.5-1]
 		return 0
 	}
-	r.rest = r.rest[varintSize:]
+	r.unread = r.unread[varintSize:]
 	return n
 }
 
 // expectEnd returns the reader's error, or an error if bytes are left.
 func (r *packetReader) expectEnd() error {
-	if r.err == nil && len(r.rest) > 0 {
-		r.failMalformed("%d bytes after the end", len(r.rest))
+	if r.err == nil && len(r.unread) > 0 {
+		r.failMalformed("%d bytes after the end", len(r.unread))
 	}
 	return r.err
 }

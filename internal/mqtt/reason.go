@@ -8,44 +8,44 @@ type ReasonCode byte
 
 // The reason codes that a heartbeat server uses.
 const (
-	Success                ReasonCode = 0x00
-	GrantedQoS1            ReasonCode = 0x01
-	DisconnectWithWill     ReasonCode = 0x04
-	NoSubscriptionExisted  ReasonCode = 0x11
-	UnspecifiedError       ReasonCode = 0x80
-	MalformedPacket        ReasonCode = 0x81
-	ProtocolError          ReasonCode = 0x82
-	ImplementationSpecific ReasonCode = 0x83
-	UnsupportedVersion     ReasonCode = 0x84
-	InvalidClientID        ReasonCode = 0x85
-	BadUserNameOrPassword  ReasonCode = 0x86
-	NotAuthorized          ReasonCode = 0x87
-	ServerUnavailable      ReasonCode = 0x88
-	ServerBusy             ReasonCode = 0x89
-	ServerShuttingDown     ReasonCode = 0x8B
-	BadAuthMethod          ReasonCode = 0x8C
-	KeepAliveTimeout       ReasonCode = 0x8D
-	SessionTakenOver       ReasonCode = 0x8E
-	TopicFilterInvalid     ReasonCode = 0x8F
-	TopicNameInvalid       ReasonCode = 0x90
-	ReceiveMaximumExceeded ReasonCode = 0x93
-	TopicAliasInvalid      ReasonCode = 0x94
-	PacketTooLarge         ReasonCode = 0x95
-	MessageRateTooHigh     ReasonCode = 0x96
-	QuotaExceeded          ReasonCode = 0x97
-	PayloadFormatInvalid   ReasonCode = 0x99
-	RetainNotSupported     ReasonCode = 0x9A
-	QoSNotSupported        ReasonCode = 0x9B
-	UseAnotherServer       ReasonCode = 0x9C
-	SharedNotSupported     ReasonCode = 0x9E
-	SubIDNotSupported      ReasonCode = 0xA1
+	Success                         ReasonCode = 0x00
+	GrantedQoS1                     ReasonCode = 0x01
+	DisconnectWithWill              ReasonCode = 0x04
+	NoSubscriptionExisted           ReasonCode = 0x11
+	UnspecifiedError                ReasonCode = 0x80
+	MalformedPacket                 ReasonCode = 0x81
+	ProtocolError                   ReasonCode = 0x82
+	ImplementationSpecificError     ReasonCode = 0x83
+	UnsupportedVersion              ReasonCode = 0x84
+	InvalidClientID                 ReasonCode = 0x85
+	BadUserNameOrPassword           ReasonCode = 0x86
+	NotAuthorized                   ReasonCode = 0x87
+	ServerUnavailable               ReasonCode = 0x88
+	ServerBusy                      ReasonCode = 0x89
+	ServerShuttingDown              ReasonCode = 0x8B
+	BadAuthMethod                   ReasonCode = 0x8C
+	KeepAliveTimeout                ReasonCode = 0x8D
+	SessionTakenOver                ReasonCode = 0x8E
+	TopicFilterInvalid              ReasonCode = 0x8F
+	TopicNameInvalid                ReasonCode = 0x90
+	ReceiveMaximumExceeded          ReasonCode = 0x93
+	TopicAliasInvalid               ReasonCode = 0x94
+	PacketTooLarge                  ReasonCode = 0x95
+	MessageRateTooHigh              ReasonCode = 0x96
+	QuotaExceeded                   ReasonCode = 0x97
+	PayloadFormatInvalid            ReasonCode = 0x99
+	RetainNotSupported              ReasonCode = 0x9A
+	QoSNotSupported                 ReasonCode = 0x9B
+	UseAnotherServer                ReasonCode = 0x9C
+	SharedSubscriptionsNotSupported ReasonCode = 0x9E
+	SubscriptionIDsNotSupported     ReasonCode = 0xA1
 )
 
 // IsError reports whether the reason is an error.
 func (r ReasonCode) IsError() bool { return r >= 0x80 }
 
-// V311ReturnCode returns the code for a CONNACK of version 3.1.1 (3.1.1, table 3.1). If there is none, the
-// server closes the connection without a response.
+// V311ReturnCode converts the reason to the CONNACK return code of MQTT 3.1.1 (table 3.1). ok is false if
+// MQTT 3.1.1 has no such code, in which case the server closes the connection without a response.
 func (r ReasonCode) V311ReturnCode() (code byte, ok bool) {
 	switch r {
 	case Success:
@@ -58,44 +58,44 @@ func (r ReasonCode) V311ReturnCode() (code byte, ok bool) {
 		return 3, true
 	case BadUserNameOrPassword, PacketTooLarge: // only a long password makes a CONNECT too large
 		return 4, true
-	case NotAuthorized, TopicNameInvalid, QoSNotSupported, RetainNotSupported, ImplementationSpecific, BadAuthMethod:
+	case NotAuthorized, TopicNameInvalid, QoSNotSupported, RetainNotSupported, ImplementationSpecificError, BadAuthMethod:
 		return 5, true
 	}
 	return 0, false
 }
 
 var reasonNames = map[ReasonCode]string{
-	Success:                "success",
-	GrantedQoS1:            "granted QoS 1",
-	DisconnectWithWill:     "disconnect with will",
-	NoSubscriptionExisted:  "no subscription existed",
-	UnspecifiedError:       "unspecified error",
-	MalformedPacket:        "malformed packet",
-	ProtocolError:          "protocol error",
-	ImplementationSpecific: "implementation specific error",
-	UnsupportedVersion:     "unsupported protocol version",
-	InvalidClientID:        "client identifier not valid",
-	BadUserNameOrPassword:  "bad user name or password",
-	NotAuthorized:          "not authorized",
-	ServerUnavailable:      "server unavailable",
-	ServerBusy:             "server busy",
-	ServerShuttingDown:     "server shutting down",
-	BadAuthMethod:          "bad authentication method",
-	KeepAliveTimeout:       "keep alive timeout",
-	SessionTakenOver:       "session taken over",
-	TopicFilterInvalid:     "topic filter invalid",
-	TopicNameInvalid:       "topic name invalid",
-	ReceiveMaximumExceeded: "receive maximum exceeded",
-	TopicAliasInvalid:      "topic alias invalid",
-	PacketTooLarge:         "packet too large",
-	MessageRateTooHigh:     "message rate too high",
-	QuotaExceeded:          "quota exceeded",
-	PayloadFormatInvalid:   "payload format invalid",
-	RetainNotSupported:     "retain not supported",
-	QoSNotSupported:        "QoS not supported",
-	UseAnotherServer:       "use another server",
-	SharedNotSupported:     "shared subscriptions not supported",
-	SubIDNotSupported:      "subscription identifiers not supported",
+	Success:                         "success",
+	GrantedQoS1:                     "granted QoS 1",
+	DisconnectWithWill:              "disconnect with will",
+	NoSubscriptionExisted:           "no subscription existed",
+	UnspecifiedError:                "unspecified error",
+	MalformedPacket:                 "malformed packet",
+	ProtocolError:                   "protocol error",
+	ImplementationSpecificError:     "implementation specific error",
+	UnsupportedVersion:              "unsupported protocol version",
+	InvalidClientID:                 "client identifier not valid",
+	BadUserNameOrPassword:           "bad user name or password",
+	NotAuthorized:                   "not authorized",
+	ServerUnavailable:               "server unavailable",
+	ServerBusy:                      "server busy",
+	ServerShuttingDown:              "server shutting down",
+	BadAuthMethod:                   "bad authentication method",
+	KeepAliveTimeout:                "keep alive timeout",
+	SessionTakenOver:                "session taken over",
+	TopicFilterInvalid:              "topic filter invalid",
+	TopicNameInvalid:                "topic name invalid",
+	ReceiveMaximumExceeded:          "receive maximum exceeded",
+	TopicAliasInvalid:               "topic alias invalid",
+	PacketTooLarge:                  "packet too large",
+	MessageRateTooHigh:              "message rate too high",
+	QuotaExceeded:                   "quota exceeded",
+	PayloadFormatInvalid:            "payload format invalid",
+	RetainNotSupported:              "retain not supported",
+	QoSNotSupported:                 "QoS not supported",
+	UseAnotherServer:                "use another server",
+	SharedSubscriptionsNotSupported: "shared subscriptions not supported",
+	SubscriptionIDsNotSupported:     "subscription identifiers not supported",
 }
 
 func (r ReasonCode) String() string {

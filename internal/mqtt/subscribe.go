@@ -1,7 +1,8 @@
 package mqtt
 
-// AppendSuback appends a SUBACK. reasons has, for each filter, the granted QoS or the reason for refusing it.
-// reasonString is for version 5, and is omitted if the packet would be longer than limit bytes; 0: no limit.
+// AppendSuback appends a SUBACK packet to b. reasons holds, for each topic filter, the granted QoS or the
+// reason for refusing the filter. reasonString is sent only in MQTT 5, and is omitted if the packet would
+// exceed limit bytes. A limit of 0 means no limit.
 func AppendSuback(b []byte, v Version, packetID uint16, reasons []ReasonCode, reasonString string, limit uint32) []byte {
 	codes := make([]byte, len(reasons))
 	for i, r := range reasons {
@@ -16,7 +17,8 @@ func AppendSuback(b []byte, v Version, packetID uint16, reasons []ReasonCode, re
 	return (&propertyWriter{reasonString: reasonString}).appendPacket(b, SUBACK, encodePacketID(packetID), codes, limit)
 }
 
-// AppendUnsuback appends an UNSUBACK. For each filter it has Success or NoSubscriptionExisted.
+// AppendUnsuback appends an UNSUBACK packet to b. reasons holds Success or NoSubscriptionExisted for each
+// topic filter.
 func AppendUnsuback(b []byte, v Version, packetID uint16, reasons []ReasonCode) []byte {
 	if v != V5 { // before MQTT 5, UNSUBACK has no reason codes
 		return appendFrame(b, UNSUBACK, encodePacketID(packetID), nil)
@@ -40,13 +42,13 @@ type ServerPublish struct {
 
 	// The fields below exist only in MQTT 5.
 
-	// SubscriptionID is the client's identifier for its subscription; 0: there is none.
+	// SubscriptionID is the identifier that the client chose for its subscription, or 0 if it chose none.
 	SubscriptionID int
 	UserProperties []UserProperty
 }
 
-// Append appends the encoded packet to b. It omits UserProperties if the packet would be longer than limit
-// bytes; 0: no limit. If the packet is still too long, Append appends nothing and returns false, because the
+// Append appends the encoded packet to b. It omits UserProperties if the packet would exceed limit bytes (0
+// means no limit). If the packet is still too long, Append appends nothing and returns false, because the
 // packet must not be sent [MQTT-3.1.2-24].
 func (m ServerPublish) Append(b []byte, v Version, limit uint32) ([]byte, bool) {
 	first := byte(PUBLISH) << 4

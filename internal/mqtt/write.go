@@ -2,7 +2,7 @@ package mqtt
 
 import "encoding/binary"
 
-// Connack is the answer to CONNECT. Session Present is always 0.
+// Connack is a CONNACK packet, the server's response to CONNECT. Its Session Present flag is always 0.
 type Connack struct {
 	Version Version
 	Reason  ReasonCode
@@ -12,14 +12,16 @@ type Connack struct {
 	// KeepAlive replaces the client's keep-alive, in seconds, if HasKeepAlive is set.
 	KeepAlive    uint16
 	HasKeepAlive bool
-	// NoSessionExpiry sends a session expiry interval of 0, which refuses the interval that the client
+	// RefuseSessionExpiry sends a session expiry interval of 0, which refuses the interval that the client
 	// requested.
-	NoSessionExpiry bool
-	// MaximumPacketSize is the longest packet that the server accepts, in bytes; 0: it isn't sent.
+	RefuseSessionExpiry bool
+	// MaximumPacketSize is the size in bytes of the largest packet that the server accepts. If it is 0, the
+	// property is omitted.
 	MaximumPacketSize uint32
 	// AssignedClientID is the ID that the server has chosen for a client that sent an empty one.
 	AssignedClientID string
-	// ReceiveMaximum limits the client's unacknowledged PUBLISH packets; 0: it isn't sent.
+	// ReceiveMaximum is the number of unacknowledged PUBLISH packets that the client may send. If it is 0,
+	// the property is omitted.
 	ReceiveMaximum uint16
 	// ServerReference is the server to use, if the reason is UseAnotherServer.
 	ServerReference string
@@ -27,9 +29,9 @@ type Connack struct {
 	UserProperties  []UserProperty
 }
 
-// Append appends the encoded packet to b. It omits ReasonString and UserProperties if the packet would be
-// longer than limit bytes [MQTT-3.2.2-19] [MQTT-3.2.2-20]; 0: no limit. It appends nothing for a refusal that
-// version 3.1.1 has no code for.
+// Append appends the encoded packet to b. It omits ReasonString and UserProperties if the packet would exceed
+// limit bytes (0 means no limit) [MQTT-3.2.2-19] [MQTT-3.2.2-20]. For an MQTT 3.1.1 client, it appends
+// nothing if that version has no return code for the reason.
 func (c Connack) Append(b []byte, limit uint32) []byte {
 	if c.Version != V5 {
 		code, ok := c.Reason.V311ReturnCode()
@@ -43,12 +45,12 @@ func (c Connack) Append(b []byte, limit uint32) []byte {
 		// Announce the features that the server doesn't support (section 3.2.2.3). The server doesn't use QoS
 		// 2 and RETAIN either, but accepts them: otherwise client libraries would refuse to send such
 		// messages, and their programs would fail.
-		p.addByte(propSharedAvailable, 0)
+		p.addByte(propSharedSubscriptionAvailable, 0)
 	}
 	if c.HasKeepAlive {
 		p.addUint16(propServerKeepAlive, c.KeepAlive)
 	}
-	if c.NoSessionExpiry {
+	if c.RefuseSessionExpiry {
 		p.addUint32(propSessionExpiry, 0)
 	}
 	if c.MaximumPacketSize > 0 {
@@ -63,7 +65,7 @@ func (c Connack) Append(b []byte, limit uint32) []byte {
 	if c.ServerReference != "" {
 		p.addString(propServerReference, c.ServerReference)
 	}
-	return p.appendPacket(b, CONNACK, []byte{0, byte(c.Reason.ForPacket(CONNACK))}, nil, limit)
+	return p.appendPacket(b, CONNACK, []byte{0, byte(c.Reason.NearestAllowedIn(CONNACK))}, nil, limit)
 }
 
 // ServerDisconnect is a DISCONNECT from the server. It exists in version 5 only.
@@ -75,14 +77,14 @@ type ServerDisconnect struct {
 	UserProperties  []UserProperty
 }
 
-// Append appends the encoded packet to b. It omits ReasonString and UserProperties if the packet would be
-// longer than limit bytes; 0: no limit.
+// Append appends the encoded packet to b. It omits ReasonString and UserProperties if the packet would exceed
+// limit bytes. A limit of 0 means no limit.
 func (d ServerDisconnect) Append(b []byte, limit uint32) []byte {
 	p := propertyWriter{reasonString: d.ReasonString, userProperties: d.UserProperties}
 	if d.ServerReference != "" {
 		p.addString(propServerReference, d.ServerReference)
 	}
-	return p.appendPacket(b, DISCONNECT, []byte{byte(d.Reason.ForPacket(DISCONNECT))}, nil, limit)
+	return p.appendPacket(b, DISCONNECT, []byte{byte(d.Reason.NearestAllowedIn(DISCONNECT))}, nil, limit)
 }
 
 // Puback acknowledges a PUBLISH of QoS 1.
@@ -96,14 +98,14 @@ type Puback struct {
 	UserProperties []UserProperty
 }
 
-// Append appends the encoded packet to b. It omits ReasonString and UserProperties if the packet would be
-// longer than limit bytes; 0: no limit.
+// Append appends the encoded packet to b. It omits ReasonString and UserProperties if the packet would exceed
+// limit bytes. A limit of 0 means no limit.
 func (a Puback) Append(b []byte, v Version, limit uint32) []byte {
 	if v != V5 || a.Reason == Success && a.ReasonString == "" && len(a.UserProperties) == 0 {
 		return append(b, byte(PUBACK)<<4, 2, byte(a.PacketID>>8), byte(a.PacketID))
 	}
 	p := propertyWriter{reasonString: a.ReasonString, userProperties: a.UserProperties}
-	head := []byte{byte(a.PacketID >> 8), byte(a.PacketID), byte(a.Reason.ForPacket(PUBACK))}
+	head := []byte{byte(a.PacketID >> 8), byte(a.PacketID), byte(a.Reason.NearestAllowedIn(PUBACK))}
 	return p.appendPacket(b, PUBACK, head, nil, limit)
 }
 

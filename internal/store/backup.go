@@ -17,9 +17,9 @@ type Tombstone struct {
 	ExpiresAt time.Time         `json:"until"`
 }
 
-// ForEachTombstone calls fn for every offline client, and stops at the first error of fn. All records are
-// from the same revision. A backup needs only these records and the pause, because running servers, agents
-// and controllers write everything else to etcd again.
+// ForEachTombstone calls fn for the record of every offline client, all read at the same revision, and stops
+// at the first error from fn. A backup needs only these records and the failover pause, because running
+// servers, agents and controllers rewrite everything else.
 //
 // ForEachTombstone calls progress for every record that it reads, because millions of online clients may lie
 // between two tombstones.
@@ -64,7 +64,7 @@ func (s *Store) RestoreTombstones(ctx context.Context, tombstones []Tombstone) (
 		}
 		if retention := t.ExpiresAt.Sub(now); retention > 0 {
 			// Round up to hours, so that tombstones that shared a lease share one again.
-			writes = append(writes, SessionWrite{Key: t.Key, Session: t.Session, Retention: (retention + time.Hour - 1).Truncate(time.Hour)})
+			writes = append(writes, SessionWrite{Key: t.Key, Session: t.Session, TombstoneRetention: (retention + time.Hour - 1).Truncate(time.Hour)})
 		}
 	}
 	results, err := s.WriteSessions(ctx, writes)

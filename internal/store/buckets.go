@@ -21,51 +21,55 @@ const (
 	// MaxSessionsPerBucket is how many sessions can share one etcd lease (a bucket). The limit exists because
 	// etcd removes all records of an expired lease in one step, and handles no other request meanwhile.
 	MaxSessionsPerBucket = 4096
-	// bucketRenewInterval allows at least three renewal attempts within a bucket's TTL.
-	bucketRenewInterval = record.SessionLeaseTTL / 4
+	// bucketLeaseRenewInterval is how often the etcd leases of sessions are renewed. It leaves time for at
+	// least three attempts before a lease expires.
+	bucketLeaseRenewInterval = record.SessionLeaseTTL / 4
 )
 
 // BucketID identifies a bucket. It is also the ID of the bucket's etcd lease.
 type BucketID int64
 
-// Bucket is an etcd lease that up to MaxSessionsPerBucket sessions of one server incarnation share. The store
-// uses the buckets to find the sessions of a lost server. The caller must count the sessions in a bucket.
+// Bucket is an etcd lease that is shared by up to MaxSessionsPerBucket sessions of one server process. The
+// store finds the sessions of a lost server through that server's buckets. The caller is responsible for
+// keeping within the limit.
 type Bucket struct {
-	ID          BucketID
-	Server      string // "namespace/pod"
-	Incarnation string
+	ID                BucketID
+	Server            string // "namespace/pod"
+	ServerIncarnation string
 }
 
-// bucketRecord is stored for each bucket, so that the store can find the buckets of a server.
-type bucketRecord struct {
+// leaseBucketRecord is the etcd record that links a session lease to its server, so that the store can list
+// the leases of a server.
+type leaseBucketRecord struct {
 	Incarnation string `json:"incarnation"`
 }
 
-// NewBucket creates a bucket. The store renews it until the store is closed.
-func (s *Store) NewBucket(ctx context.Context, server, incarnation string) (Bucket, error) {
+// NewLeaseBucket creates an etcd lease for sessions of the given server to share. The store renews the lease
+// until the store is closed.
+func (s *Store) NewLeaseBucket(ctx context.Context, server, incarnation string) (Bucket, error) {
 	if err := validateServerName(server); err != nil {
 		return Bucket{}, fmt.Errorf("store: %w", err)
 	}
-	value, err := json.Marshal(bucketRecord{Incarnation: incarnation})
+	value, err := json.Marshal(leaseBucketRecord{Incarnation: incarnation})
 	if err != nil {
 		return Bucket{}, fmt.Errorf("store: encode bucket: %w", err)
 	}
 	var lease clientv3.LeaseID
-	if err := s.retryRequest(ctx, opLease, func(ctx context.Context) (err error) {
+	if err := s.retryRequest(ctx, opManageLease, func(ctx context.Context) (err error) {
 		lease, _, err = s.grantLease(ctx, record.SessionLeaseTTL)
 		return err
 	}); err != nil {
 		return Bucket{}, err
 	}
 	id := BucketID(lease)
-	if err := s.retryRequest(ctx, opLease, func(ctx context.Context) error {
+	if err := s.retryRequest(ctx, opManageLease, func(ctx context.Context) error {
 		_, err := s.client.Put(ctx, bucketEtcdKey(server, id), string(value), clientv3.WithLease(lease))
 		return err
 	}); err != nil {
 		return Bucket{}, err
 	}
-	s.buckets.add(id)
-	return Bucket{ID: id, Server: server, Incarnation: incarnation}, nil
+	s.renewedBuckets.add(id)
+	return Bucket{ID: id, Server: server, ServerIncarnation: incarnation}, nil
 }
 
 // ListServerSessions returns the sessions that are online on a server. If incarnation is "", it returns
@@ -91,11 +95,11 @@ func (s *Store) ListServerSessions(ctx context.Context, server, incarnation stri
 					return
 				}
 				for i, f := range found {
-					if f.Current == nil || f.Current.Offline || f.Current.Server != server ||
+					if f.CurrentSession == nil || f.CurrentSession.Offline || f.CurrentSession.Server != server ||
 						incarnation != "" && !f.IsOwnedBy(incarnation) {
 						continue
 					}
-					if !yield(KeyedSession{Key: batch[i], Session: f.Current, Revision: f.Revision}, nil) {
+					if !yield(KeyedSession{Key: batch[i], Session: f.CurrentSession, Revision: f.Revision}, nil) {
 						return
 					}
 				}
@@ -117,10 +121,10 @@ func (s *Store) listBuckets(ctx context.Context, server, incarnation string) ([]
 	for _, kv := range got.Kvs {
 		id, ok := parseBucketID(strings.TrimPrefix(string(kv.Key), prefix))
 		if !ok {
-			s.logUnreadableRecord(kindBucket, kv, errors.New("not a bucket's key"))
+			s.logUnreadableRecord(kindLeaseBucket, kv, errors.New("not a bucket's key"))
 			continue
 		}
-		rec, ok := decodeRecord[bucketRecord](s, kindBucket, kv)
+		rec, ok := decodeRecord[leaseBucketRecord](s, kindLeaseBucket, kv)
 		if ok && (incarnation == "" || rec.Incarnation == incarnation) {
 			ids = append(ids, id)
 		}
@@ -138,7 +142,7 @@ func (s *Store) listBucketKeys(ctx context.Context, id BucketID) ([]record.Sessi
 	for _, k := range got.Keys {
 		rest, ok := strings.CutPrefix(string(k), sessionsPrefix)
 		if !ok {
-			continue // skip the bucketRecord, which isn't a session
+			continue // skip the leaseBucketRecord, which isn't a session
 		}
 		if key, ok := parseSessionKey(rest); ok {
 			keys = append(keys, key)
@@ -159,23 +163,23 @@ func (s *Store) ListServerInstances(ctx context.Context) (map[record.ServerInsta
 		path := strings.TrimPrefix(string(kv.Key), bucketsPrefix)
 		server, ok := parseServerKey(path[:max(0, strings.LastIndexByte(path, '/'))])
 		if !ok {
-			s.logUnreadableRecord(kindBucket, kv, errors.New("not a bucket's key"))
+			s.logUnreadableRecord(kindLeaseBucket, kv, errors.New("not a bucket's key"))
 			continue
 		}
-		if rec, ok := decodeRecord[bucketRecord](s, kindBucket, kv); ok {
+		if rec, ok := decodeRecord[leaseBucketRecord](s, kindLeaseBucket, kv); ok {
 			instances[record.ServerInstance{Server: server, Incarnation: rec.Incarnation}] = true
 		}
 	}
 	return instances, nil
 }
 
-// bucketSet holds the buckets whose leases this Store renews.
-type bucketSet struct {
+// leaseBucketSet holds the buckets whose leases this Store renews.
+type leaseBucketSet struct {
 	mu     sync.Mutex
 	active map[BucketID]bool
 }
 
-func (b *bucketSet) add(id BucketID) {
+func (b *leaseBucketSet) add(id BucketID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.active == nil {
@@ -185,7 +189,7 @@ func (b *bucketSet) add(id BucketID) {
 }
 
 // remove stops renewing a bucket, and reports whether the set contained it.
-func (b *bucketSet) remove(id BucketID) bool {
+func (b *leaseBucketSet) remove(id BucketID) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	wasActive := b.active[id]
@@ -193,23 +197,24 @@ func (b *bucketSet) remove(id BucketID) bool {
 	return wasActive
 }
 
-func (b *bucketSet) ids() []BucketID {
+func (b *leaseBucketSet) ids() []BucketID {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Sorted(maps.Keys(b.active))
 }
 
 func (s *Store) runBucketRenewal() {
-	for timing.Sleep(s.ctx, timing.Jitter(bucketRenewInterval, 0.1)) == nil {
+	for timing.Sleep(s.ctx, timing.Jitter(bucketLeaseRenewInterval, 0.1)) == nil {
 		if err := s.renewBuckets(s.ctx); err != nil && s.ctx.Err() == nil {
 			s.log.Warn("Could not renew buckets of sessions", "error", err)
 		}
 	}
 }
 
-// renewBuckets renews every bucket once, and forgets the buckets that have expired.
+// renewBuckets renews each of this Store's session leases once, and stops tracking the leases that have
+// expired.
 func (s *Store) renewBuckets(ctx context.Context) error {
-	for _, id := range s.buckets.ids() {
+	for _, id := range s.renewedBuckets.ids() {
 		err := s.retryRequest(ctx, opRenewLease, func(ctx context.Context) error {
 			_, err := s.renewLease(ctx, clientv3.LeaseID(id))
 			return err
@@ -225,17 +230,17 @@ func (s *Store) renewBuckets(ctx context.Context) error {
 }
 
 func (s *Store) forgetExpiredBucket(id BucketID) {
-	if s.buckets.remove(id) {
-		s.metrics.leasesLost.WithLabelValues(kindBucket).Inc()
+	if s.renewedBuckets.remove(id) {
+		s.metrics.leasesLost.WithLabelValues(kindLeaseBucket).Inc()
 		s.log.Warn("A bucket of sessions has ended", "bucket", int64(id))
 	}
 }
 
-// findExpiredLeases asks etcd which of the leases have expired, and stops using them, so that the next
-// tombstone gets a new lease. The value in the map is true for a tombstone lease and false for a bucket.
+// findExpiredLeases asks etcd which of the given leases have expired, and stops using the expired ones.
+// leases maps each lease to true if it holds tombstones, and to false if it holds online sessions.
 func (s *Store) findExpiredLeases(ctx context.Context, leases map[clientv3.LeaseID]bool) (expiredBuckets []BucketID, tombstoneLeaseExpired bool, _ error) {
 	for id, isTombstoneLease := range leases {
-		got, err := s.leaseTimeToLive(ctx, opLease, id)
+		got, err := s.leaseTimeToLive(ctx, opManageLease, id)
 		switch {
 		case err != nil:
 			return nil, false, err

@@ -99,8 +99,8 @@ func TestRevokedBucketIsNotRenewed(t *testing.T) {
 	kept, dead := s.mustCreateBucket(t, serverA, "1"), s.mustCreateBucket(t, serverA, "1")
 	must(etcd.Client().Revoke(s.ctx, clientv3.LeaseID(dead)))(t)
 	for range 2 {
-		if err := s.renewBuckets(s.ctx); err != nil || !slices.Equal(s.buckets.ids(), []BucketID{kept}) {
-			t.Errorf("got error %v and the buckets %v to renew, want only %v", err, s.buckets.ids(), kept)
+		if err := s.renewBuckets(s.ctx); err != nil || !slices.Equal(s.renewedBuckets.ids(), []BucketID{kept}) {
+			t.Errorf("got error %v and the buckets %v to renew, want only %v", err, s.renewedBuckets.ids(), kept)
 		}
 	}
 }

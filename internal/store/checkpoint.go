@@ -14,26 +14,26 @@ import (
 // to the agents.
 func (l *Leadership) PutFallbackAssignment(ctx context.Context, server string, a record.FallbackAssignment) error {
 	a.Term = l.term
-	return l.putServerRecord(ctx, assignmentsPrefix, server, a)
+	return l.putServerRecord(ctx, fallbackAssignmentsPrefix, server, a)
 }
 
 // DeleteFallbackAssignment removes a server's fallback observers, so that only agents observe the server.
 func (l *Leadership) DeleteFallbackAssignment(ctx context.Context, server string) error {
-	return l.deleteServerRecord(ctx, assignmentsPrefix, server)
+	return l.deleteServerRecord(ctx, fallbackAssignmentsPrefix, server)
 }
 
 // PutFlapPenalty stores the penalty that a server has accumulated by flapping.
 func (l *Leadership) PutFlapPenalty(ctx context.Context, server string, p record.FlapPenalty) error {
-	return l.putServerRecord(ctx, penaltiesPrefix, server, p)
+	return l.putServerRecord(ctx, flapPenaltiesPrefix, server, p)
 }
 
 // DeleteFlapPenalty deletes the flap penalty of a server.
 func (l *Leadership) DeleteFlapPenalty(ctx context.Context, server string) error {
-	return l.deleteServerRecord(ctx, penaltiesPrefix, server)
+	return l.deleteServerRecord(ctx, flapPenaltiesPrefix, server)
 }
 
-// DeletePendingFailback deletes a server's pending failback, after the server has its share of the clients
-// back.
+// DeletePendingFailback deletes the record that a drained server is waiting to get clients back. Call it once
+// the server has its share of the clients again.
 func (l *Leadership) DeletePendingFailback(ctx context.Context, server string) error {
 	return l.deleteServerRecord(ctx, pendingFailbacksPrefix, server)
 }
@@ -55,7 +55,7 @@ func (l *Leadership) writeServerRecord(ctx context.Context, server string, op cl
 		return fmt.Errorf("store: %w", err)
 	}
 	return l.store.retryRequest(ctx, opWriteCheckpoint, func(ctx context.Context) error {
-		_, err := l.commitInTerm(ctx, op)
+		_, err := l.commitIfStillLeader(ctx, op)
 		return err
 	})
 }

@@ -8,11 +8,11 @@ import (
 )
 
 // AlreadyClaimedError means that etcd belongs to another installation.
-type AlreadyClaimedError struct{ Owner, Claimant string }
+type AlreadyClaimedError struct{ OwnerNamespace, ClaimantNamespace string }
 
 func (e *AlreadyClaimedError) Error() string {
 	return fmt.Sprintf("this etcd belongs to the Rollcall installation in namespace %s. Give the one in namespace %s its own etcd. "+
-		"If the other installation no longer exists, delete its keys: etcdctl del --prefix %s", e.Owner, e.Claimant, rootPrefix)
+		"If the other installation no longer exists, delete its keys: etcdctl del --prefix %s", e.OwnerNamespace, e.ClaimantNamespace, rootPrefix)
 }
 
 // ClaimForInstallation permanently reserves etcd for one installation, named by its namespace. It returns an
@@ -20,7 +20,7 @@ func (e *AlreadyClaimedError) Error() string {
 // installations would use each other's servers, leaders and directives.
 func (s *Store) ClaimForInstallation(ctx context.Context, installation string) error {
 	var owner string
-	err := s.retryRequest(ctx, opClaim, func(ctx context.Context) error {
+	err := s.retryRequest(ctx, opClaimInstallation, func(ctx context.Context) error {
 		got, err := s.client.Txn(ctx).
 			If(clientv3.Compare(clientv3.CreateRevision(installationKey), "=", 0)).
 			Then(clientv3.OpPut(installationKey, installation)).
@@ -39,7 +39,7 @@ func (s *Store) ClaimForInstallation(ctx context.Context, installation string) e
 		return fmt.Errorf("store: claim etcd for the installation: %w", err)
 	}
 	if owner != installation {
-		return &AlreadyClaimedError{Owner: owner, Claimant: installation}
+		return &AlreadyClaimedError{OwnerNamespace: owner, ClaimantNamespace: installation}
 	}
 	return nil
 }

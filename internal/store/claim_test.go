@@ -19,7 +19,7 @@ func TestEtcdBelongsToOneInstallation(t *testing.T) {
 	}
 	err := second.ClaimForInstallation(second.ctx, "rollcall-b")
 	var owned *AlreadyClaimedError
-	if !errors.As(err, &owned) || owned.Owner != "rollcall-a" || !strings.Contains(err.Error(), "Give the one in namespace rollcall-b its own etcd") {
+	if !errors.As(err, &owned) || owned.OwnerNamespace != "rollcall-a" || !strings.Contains(err.Error(), "Give the one in namespace rollcall-b its own etcd") {
 		t.Fatalf("a second installation got %v, want an AlreadyClaimedError that names the first", err)
 	}
 	if err := second.ClaimForInstallation(second.ctx, "rollcall-a"); err != nil {

@@ -13,9 +13,9 @@ import (
 //
 // Strings that equal those already in s are reused instead of allocated.
 func decodeSessionFast(b []byte, s *record.Session) bool {
-	f := jsonFieldReader{rest: b}
+	f := jsonFieldReader{unread: b}
 	server := f.readString(`{"server":"`, s.Server)
-	if len(f.rest) == len(b) {
+	if len(f.unread) == len(b) {
 		return false
 	}
 	decoded := record.Session{
@@ -23,7 +23,7 @@ func decodeSessionFast(b []byte, s *record.Session) bool {
 		Offline: f.consumeLiteral(`,"offline":true`),
 		Since:   f.readInt(`,"since":`), LastSeen: f.readInt(`,"lastSeen":`), Interval: f.readInt(`,"interval":`),
 	}
-	if string(f.rest) != "}" {
+	if string(f.unread) != "}" {
 		return false
 	}
 	*s = decoded
@@ -32,24 +32,24 @@ func decodeSessionFast(b []byte, s *record.Session) bool {
 
 // jsonFieldReader reads the fields of a JSON object in a fixed order. A missing field yields the zero value.
 // A field that can't be parsed stays in rest.
-type jsonFieldReader struct{ rest []byte }
+type jsonFieldReader struct{ unread []byte }
 
 func (f *jsonFieldReader) consumeLiteral(name string) bool {
-	rest, ok := bytes.CutPrefix(f.rest, []byte(name))
-	f.rest = rest
+	rest, ok := bytes.CutPrefix(f.unread, []byte(name))
+	f.unread = rest
 	return ok
 }
 
 // readString reads a string field. If the value equals hint, it returns hint to avoid an allocation.
 func (f *jsonFieldReader) readString(name, hint string) string {
-	value, ok := bytes.CutPrefix(f.rest, []byte(name))
+	value, ok := bytes.CutPrefix(f.unread, []byte(name))
 	if !ok {
 		return ""
 	}
 	for i, c := range value {
 		switch {
 		case c == '"':
-			f.rest = value[i+1:]
+			f.unread = value[i+1:]
 			if string(value[:i]) == hint {
 				return hint
 			}
@@ -62,7 +62,7 @@ func (f *jsonFieldReader) readString(name, hint string) string {
 }
 
 func (f *jsonFieldReader) readInt(name string) int64 {
-	value, ok := bytes.CutPrefix(f.rest, []byte(name))
+	value, ok := bytes.CutPrefix(f.unread, []byte(name))
 	if !ok {
 		return 0
 	}
@@ -74,6 +74,6 @@ func (f *jsonFieldReader) readInt(name string) int64 {
 	if err != nil || value[0] == '0' && n > 1 {
 		return 0
 	}
-	f.rest = value[n:]
+	f.unread = value[n:]
 	return v
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// PutDirective writes a server's directive, unless an equal one exists. A directive that belongs to no
-// Failover never replaces the directive of a Failover.
+// PutDirective writes the directive for a server, unless an equal one is stored already. If the stored
+// directive belongs to a Failover, only a directive that also belongs to a Failover can replace it.
 func (l *Leadership) PutDirective(ctx context.Context, server string, d record.Directive) error {
 	if err := validateServerName(server); err != nil {
 		return fmt.Errorf("store: %w", err)
@@ -77,7 +77,7 @@ func (s *Store) GetDirective(ctx context.Context, server string) (record.Directi
 // MarkOffline is WriteSessions, fenced by the leader's term. If the term has ended, it writes nothing and
 // returns ErrNotLeader.
 func (l *Leadership) MarkOffline(ctx context.Context, writes []SessionWrite) ([]SessionResult, error) {
-	results, err := l.store.writeSessions(ctx, opMarkOffline, writes, l.termGuard())
+	results, err := l.store.writeSessions(ctx, opMarkOffline, writes, l.stillLeaderCondition())
 	if errors.Is(err, ErrNotLeader) {
 		l.lease.markLost()
 	}

@@ -9,8 +9,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// postElectionTimeout is how long a request may still take after etcd has elected a leader.
-const postElectionTimeout = 100 * time.Millisecond
+// inFlightGraceAfterElection is how long the store keeps waiting for in-flight requests after etcd has
+// elected a new leader. Then it cancels them.
+const inFlightGraceAfterElection = 100 * time.Millisecond
 
 // etcdElectionTracker detects that etcd has elected a new leader. If the previous leader has died, the
 // requests that it had received are lost. The other members don't report the loss, so a client would wait for
@@ -20,9 +21,9 @@ type etcdElectionTracker struct {
 	// raftTerm is the highest Raft term in any response. It is only written under mu.
 	raftTerm atomic.Uint64
 
-	mu             sync.Mutex
-	nextElection   context.Context    // ends when etcd has elected the next leader
-	signalElection context.CancelFunc // cancels nextElection
+	mu                   sync.Mutex
+	untilNextElectionCtx context.Context    // ends when etcd has elected the next leader
+	signalElection       context.CancelFunc // cancels untilNextElectionCtx
 }
 
 // observeTerm records the Raft term of a response, and signals an election if the term has risen.
@@ -37,9 +38,9 @@ func (e *etcdElectionTracker) observeTerm(term uint64) {
 		return
 	}
 	e.raftTerm.Store(term)
-	if known != 0 && e.nextElection != nil {
+	if known != 0 && e.untilNextElectionCtx != nil {
 		e.signalElection()
-		e.nextElection = nil
+		e.untilNextElectionCtx = nil
 	}
 }
 
@@ -54,11 +55,11 @@ func (e *etcdElectionTracker) resetTerm() {
 func (e *etcdElectionTracker) cancelAfterElection(ctx context.Context, cancel context.CancelFunc) (stop func() bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.nextElection == nil {
-		e.nextElection, e.signalElection = context.WithCancel(context.Background())
+	if e.untilNextElectionCtx == nil {
+		e.untilNextElectionCtx, e.signalElection = context.WithCancel(context.Background())
 	}
-	return context.AfterFunc(e.nextElection, func() {
-		if timing.Sleep(ctx, postElectionTimeout) == nil {
+	return context.AfterFunc(e.untilNextElectionCtx, func() {
+		if timing.Sleep(ctx, inFlightGraceAfterElection) == nil {
 			cancel()
 		}
 	})

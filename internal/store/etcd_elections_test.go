@@ -34,7 +34,7 @@ func TestEtcdElectionCancelsOnlyEarlierRequests(t *testing.T) {
 		s.etcdElections.observeTerm(term + 1) // a second answer of the same leader
 		s.etcdElections.mu.Lock()
 		defer s.etcdElections.mu.Unlock()
-		return s.etcdElections.nextElection.Err()
+		return s.etcdElections.untilNextElectionCtx.Err()
 	}); err != nil {
 		t.Errorf("a request after the election: %v", err)
 	}
@@ -49,7 +49,7 @@ func TestLowerTermOfRestoredEtcdIsNoElection(t *testing.T) {
 	defer cancel()
 	defer e.cancelAfterElection(ctx, cancel)()
 	e.observeTerm(2)
-	if e.nextElection.Err() != nil || e.raftTerm.Load() != 2 {
+	if e.untilNextElectionCtx.Err() != nil || e.raftTerm.Load() != 2 {
 		t.Errorf("the first answer after a restored backup counts as an election, or the term is %d and not 2", e.raftTerm.Load())
 	}
 }

@@ -20,22 +20,25 @@ type KeyedSession struct {
 
 // SessionEvents is a batch of session changes, in the order in which they happened.
 type SessionEvents struct {
-	// Revision is the revision up to which all changes have been sent. Changes may be empty.
+	// Revision is the etcd revision up to which all changes have been delivered. It can advance even if
+	// Changes is empty.
 	Revision int64
 	Changes  []KeyedSession
-	// HasGap reports that changes up to Revision may be missing.
-	HasGap bool
-	// HistoryID is the value of Store.DataLossCount for these revisions. If it has changed, HasGap is set, and
-	// earlier revisions can't be compared with later ones.
+	// MayHaveMissedChanges reports that changes up to Revision may be missing.
+	MayHaveMissedChanges bool
+	// HistoryID is the number of times that etcd had lost data (Store.DataLossCount) when these events were
+	// read. Revisions are comparable only between events with the same HistoryID. When it changes,
+	// MayHaveMissedChanges is set.
 	HistoryID uint32
 }
 
-// WatchSessions sends the changes of all sessions, beginning with the revision in from. If from is 0, it
-// begins with the next change. The first value has no changes, only the revision before from. When other
-// records in etcd change, WatchSessions also sends values without changes. So a caller can wait until it has
-// seen everything up to the revision that FetchRevision returned (RequestProgress speeds this up).
+// WatchSessions streams the changes of all sessions, starting at the revision from, or at the next change if
+// from is 0. The first value carries no changes, only the revision before from. Values without changes are
+// also sent when other records in etcd change, so that a caller can wait until it has caught up with the
+// result of FetchRevision. RequestWatchProgress shortens that wait.
 //
-// A slow reader gets only the latest change of each client. The channel is closed when ctx or the store ends.
+// A slow reader gets only the latest change of each client. The channel is closed when ctx ends or the store
+// is closed.
 func (s *Store) WatchSessions(ctx context.Context, from int64) (<-chan SessionEvents, error) {
 	if from == 0 {
 		now, err := s.FetchRevision(ctx)
@@ -52,9 +55,9 @@ func (s *Store) WatchSessions(ctx context.Context, from int64) (<-chan SessionEv
 }
 
 // FollowPresence calls f with every change of one Presence's sessions, until ctx or the store ends. The first
-// call has HasGap set. f must not block.
+// call has MayHaveMissedChanges set. f must not block.
 func (s *Store) FollowPresence(ctx context.Context, namespace, presence string, f func(SessionEvents)) {
-	ctx, cancel := s.withStoreContext(ctx)
+	ctx, cancel := s.withCancelOnClose(ctx)
 	defer cancel()
 	s.runWatcher(ctx, s.newSessionWatcher(presencePrefix(namespace, presence), f))
 }
@@ -63,13 +66,13 @@ func (s *Store) newSessionWatcher(prefix string, send func(SessionEvents)) prefi
 	historyID := s.DataLossCount()
 	var last record.Session
 	return prefixWatcher{
-		kind:   kindSession,
-		prefix: prefix,
+		recordKind: kindSession,
+		prefix:     prefix,
 		resync: func(ctx context.Context) (int64, error) {
 			historyID = s.DataLossCount()
 			now, err := s.FetchRevision(ctx)
 			if err == nil {
-				send(SessionEvents{Revision: now, HasGap: true, HistoryID: historyID})
+				send(SessionEvents{Revision: now, MayHaveMissedChanges: true, HistoryID: historyID})
 			}
 			return now, err
 		},
@@ -115,7 +118,8 @@ func (s *Store) ListPresence(ctx context.Context, namespace, presence string, fn
 	return s.listSessions(ctx, presencePrefix(namespace, presence), func(k KeyedSession, _ clientv3.LeaseID) error { return fn(k) })
 }
 
-// listSessions is ListPresence for all keys below prefix. It also passes the lease of each session.
+// listSessions calls fn with every session whose key has the given prefix, and with the session's lease. It
+// returns the revision of the list.
 func (s *Store) listSessions(ctx context.Context, prefix string, fn func(KeyedSession, clientv3.LeaseID) error) (int64, error) {
 	return s.listPrefix(ctx, prefix, func(kv *mvccpb.KeyValue) error {
 		key, ok := parseSessionKey(strings.TrimPrefix(string(kv.Key), sessionsPrefix))
@@ -131,7 +135,7 @@ func (s *Store) listSessions(ctx context.Context, prefix string, fn func(KeyedSe
 }
 
 // maxPendingSessionChanges limits how many clients' changes wait for a slow reader. Beyond the limit, the
-// changes are dropped and the reader gets an event with HasGap set.
+// changes are dropped and the reader gets an event with MayHaveMissedChanges set.
 const maxPendingSessionChanges = 1 << 17
 
 // sessionEventMerger merges events for a slow reader: it keeps the latest change of each client.
@@ -141,11 +145,11 @@ type sessionEventMerger struct {
 }
 
 func (g *sessionEventMerger) add(e SessionEvents) {
-	if e.HasGap {
-		*g = sessionEventMerger{SessionEvents: SessionEvents{HasGap: true}}
+	if e.MayHaveMissedChanges {
+		*g = sessionEventMerger{SessionEvents: SessionEvents{MayHaveMissedChanges: true}}
 	}
 	g.Revision, g.HistoryID = e.Revision, e.HistoryID
-	if len(g.Changes) == 0 { // the usual case, because readers are fast
+	if len(g.Changes) == 0 { // nothing to merge with, which is usual because readers are fast
 		g.Changes = e.Changes
 		return
 	}
@@ -161,7 +165,7 @@ func (g *sessionEventMerger) add(e SessionEvents) {
 			continue
 		}
 		if len(g.Changes) >= maxPendingSessionChanges {
-			g.HasGap, g.Changes, g.indexByKey = true, nil, map[record.SessionKey]int{}
+			g.MayHaveMissedChanges, g.Changes, g.indexByKey = true, nil, map[record.SessionKey]int{}
 		}
 		g.indexByKey[c.Key] = len(g.Changes)
 		g.Changes = append(g.Changes, c)

@@ -14,7 +14,7 @@ func receiveUntilRevision(t *testing.T, c <-chan SessionEvents, rev int64) (last
 	last = make(map[record.SessionKey]KeyedSession)
 	for {
 		e := receive(t, c)
-		gap = gap || e.HasGap
+		gap = gap || e.MayHaveMissedChanges
 		for _, ch := range e.Changes {
 			last[ch.Key] = ch
 		}
@@ -38,7 +38,7 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 	}
 	before := put("before", 0)
 	events := must(s.WatchSessions(s.ctx, 0))(t)
-	if first := receive(t, events); first.Revision < before || len(first.Changes) > 0 || first.HasGap {
+	if first := receive(t, events); first.Revision < before || len(first.Changes) > 0 || first.MayHaveMissedChanges {
 		t.Fatalf("the first event is %+v, want no changes and no gap, at revision %d or later", first, before)
 	}
 
@@ -59,7 +59,7 @@ func TestWatchSessionsReportsChangesAndGaps(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := must(s.FetchRevision(s.ctx))(t)
-	if err := s.RequestProgress(s.ctx); err != nil {
+	if err := s.RequestWatchProgress(s.ctx); err != nil {
 		t.Fatal(err)
 	}
 	if got, gap := receiveUntilRevision(t, events, now); gap || len(got) > 0 {
@@ -104,7 +104,7 @@ func TestSlowReaderGetsLatestSessionOfEachClient(t *testing.T) {
 		}})
 	}
 	e := g.take()
-	if e.Revision != 9 || len(e.Changes) != 11 || e.Changes[0].Revision != 9 || e.HasGap {
+	if e.Revision != 9 || len(e.Changes) != 11 || e.Changes[0].Revision != 9 || e.MayHaveMissedChanges {
 		t.Errorf("got %+v, want the latest change of each of 11 clients", e)
 	}
 	if e := g.take(); len(e.Changes) > 0 {
@@ -117,7 +117,7 @@ func TestReaderThatIsTooSlowGetsGap(t *testing.T) {
 	for i := range maxPendingSessionChanges + 1 {
 		g.add(SessionEvents{Revision: int64(i), Changes: []KeyedSession{{Key: numberedClientKey(i)}}})
 	}
-	if e := g.take(); !e.HasGap || len(e.Changes) != 1 || e.Revision != maxPendingSessionChanges {
-		t.Errorf("got %d changes up to revision %d, gap %v; want only the last change, after a gap", len(e.Changes), e.Revision, e.HasGap)
+	if e := g.take(); !e.MayHaveMissedChanges || len(e.Changes) != 1 || e.Revision != maxPendingSessionChanges {
+		t.Errorf("got %d changes up to revision %d, gap %v; want only the last change, after a gap", len(e.Changes), e.Revision, e.MayHaveMissedChanges)
 	}
 }

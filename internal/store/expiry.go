@@ -19,17 +19,18 @@ import (
 // expires, and Rollcall's leader revokes the leases that are overdue.
 
 const (
-	// expiryCheckInterval is how often the leader looks for overdue leases.
-	expiryCheckInterval = time.Minute
-	// expiryGracePeriod gives etcd time to expire a lease itself, and allows for clock skew.
-	expiryGracePeriod = time.Minute
-	// expiryDelayPerLease is the delay after each lease that the leader revokes or examines. A lease may have
-	// MaxSessionsPerBucket records, and etcd handles no other request while it removes them.
-	expiryDelayPerLease = time.Second
-	// maxLeasesAdoptedPerRound limits how many leases without a stored expiry time are examined in one round.
+	// overdueLeaseCheckInterval is how often the leader looks for overdue leases.
+	overdueLeaseCheckInterval = time.Minute
+	// leaseExpiryGracePeriod gives etcd time to expire a lease itself, and allows for clock skew.
+	leaseExpiryGracePeriod = time.Minute
+	// sleepBetweenLeases is how long the leader sleeps after revoking or examining a tombstone lease. The
+	// sleep lets other requests through: etcd blocks while it deletes a lease's records, of which there may
+	// be MaxSessionsPerBucket.
+	sleepBetweenLeases = time.Second
+	// maxExpiryBackfillsPerRound limits how many leases without a stored expiry time are examined in one round.
 	// Other programs that share etcd may have many leases, which must not delay the revocation of overdue
 	// ones.
-	maxLeasesAdoptedPerRound = 60
+	maxExpiryBackfillsPerRound = 60
 )
 
 // leaseExpiry records when a tombstone lease expires. The record is attached to that lease, and disappears
@@ -44,7 +45,7 @@ func (s *Store) putLeaseExpiry(ctx context.Context, lease clientv3.LeaseID, at t
 		return fmt.Errorf("store: encode expiry: %w", err)
 	}
 	key := leaseExpiriesPrefix + strconv.FormatInt(int64(lease), 16)
-	return s.requestOnce(ctx, opLease, func(ctx context.Context) error {
+	return s.requestOnce(ctx, opManageLease, func(ctx context.Context) error {
 		_, err := s.client.Put(ctx, key, string(value), clientv3.WithLease(lease))
 		return err
 	})
@@ -69,17 +70,19 @@ func (s *Store) listLeaseExpiries(ctx context.Context) (map[clientv3.LeaseID]tim
 	return expiresAt, nil
 }
 
-// tombstoneCollector removes overdue tombstones while this process leads.
+// tombstoneCollector deletes the records of offline clients that have outlived their retention period. It
+// runs only in the leader.
 type tombstoneCollector struct {
 	store *Store
-	// unrelatedLeases hold no tombstones, and aren't examined again.
-	unrelatedLeases map[clientv3.LeaseID]bool
-	delayPerLease   time.Duration
+	// nonTombstoneLeases caches the leases that were found to hold other records than tombstones, so that
+	// they aren't examined again.
+	nonTombstoneLeases map[clientv3.LeaseID]bool
+	sleepBetweenLeases time.Duration
 }
 
 func (s *Store) runTombstoneCollector(ctx context.Context) {
-	w := tombstoneCollector{store: s, unrelatedLeases: map[clientv3.LeaseID]bool{}, delayPerLease: expiryDelayPerLease}
-	for timing.Sleep(ctx, expiryCheckInterval) == nil {
+	w := tombstoneCollector{store: s, nonTombstoneLeases: map[clientv3.LeaseID]bool{}, sleepBetweenLeases: sleepBetweenLeases}
+	for timing.Sleep(ctx, overdueLeaseCheckInterval) == nil {
 		if err := w.revokeOverdueLeases(ctx); err != nil && ctx.Err() == nil {
 			s.log.Debug("Could not remove expired records of offline clients; trying again", "error", err)
 		}
@@ -92,23 +95,23 @@ func (w *tombstoneCollector) revokeOverdueLeases(ctx context.Context) error {
 		return err
 	}
 	for lease, at := range expiresAt {
-		if w.store.clock().Before(at.Add(expiryGracePeriod)) {
+		if w.store.clock().Before(at.Add(leaseExpiryGracePeriod)) {
 			continue
 		}
 		if err := w.store.revokeLease(ctx, lease); err != nil {
 			return err
 		}
 		w.store.log.Debug("Removed expired records of offline clients", "lease", int64(lease), "expired", at)
-		if err := timing.Sleep(ctx, w.delayPerLease); err != nil {
+		if err := timing.Sleep(ctx, w.sleepBetweenLeases); err != nil {
 			return err
 		}
 	}
-	return w.adoptUntrackedLeases(ctx, expiresAt)
+	return w.backfillLeaseExpiries(ctx, expiresAt)
 }
 
-// adoptUntrackedLeases stores an expiry time for the tombstone leases that have none because an earlier
-// version created them. Their records stay for at most one more retention period.
-func (w *tombstoneCollector) adoptUntrackedLeases(ctx context.Context, known map[clientv3.LeaseID]time.Time) error {
+// backfillLeaseExpiries stores an expiry time for each tombstone lease that lacks one because an older
+// Rollcall version created it. The tombstones of such a lease stay for at most one more retention period.
+func (w *tombstoneCollector) backfillLeaseExpiries(ctx context.Context, known map[clientv3.LeaseID]time.Time) error {
 	var all *clientv3.LeaseLeasesResponse
 	if err := w.store.requestOnce(ctx, opList, func(ctx context.Context) (err error) {
 		all, err = w.store.client.Leases(ctx)
@@ -120,32 +123,32 @@ func (w *tombstoneCollector) adoptUntrackedLeases(ctx context.Context, known map
 	examined := 0
 	for _, l := range all.Leases {
 		live[l.ID] = true
-		if _, stored := known[l.ID]; stored || w.unrelatedLeases[l.ID] || examined == maxLeasesAdoptedPerRound {
+		if _, stored := known[l.ID]; stored || w.nonTombstoneLeases[l.ID] || examined == maxExpiryBackfillsPerRound {
 			continue
 		}
 		examined++
 		remaining, unrelated, err := w.tombstoneLeaseTTL(ctx, l.ID)
 		switch {
-		case err != nil && isPermanent(err):
+		case err != nil && isPermanentError(err):
 			unrelated = true // Rollcall may have no permission to read other programs' keys
 		case err != nil:
 			return err
 		}
 		if unrelated {
-			w.unrelatedLeases[l.ID] = true
+			w.nonTombstoneLeases[l.ID] = true
 		}
 		if remaining > 0 {
 			if err := w.store.putLeaseExpiry(ctx, l.ID, w.store.clock().Add(remaining)); err != nil {
 				return err
 			}
 		}
-		if err := timing.Sleep(ctx, w.delayPerLease); err != nil {
+		if err := timing.Sleep(ctx, w.sleepBetweenLeases); err != nil {
 			return err
 		}
 	}
-	for id := range w.unrelatedLeases {
+	for id := range w.nonTombstoneLeases {
 		if !live[id] {
-			delete(w.unrelatedLeases, id)
+			delete(w.nonTombstoneLeases, id)
 		}
 	}
 	return nil
@@ -168,7 +171,7 @@ func (w *tombstoneCollector) tombstoneLeaseTTL(ctx context.Context, id clientv3.
 		return 0, true, nil
 	}
 	found, err := w.store.ReadSessions(ctx, []record.SessionKey{key})
-	if err != nil || found[0].Current == nil || !found[0].Current.Offline {
+	if err != nil || found[0].CurrentSession == nil || !found[0].CurrentSession.Offline {
 		return 0, false, err
 	}
 	return time.Duration(got.TTL) * time.Second, false, nil

@@ -20,8 +20,8 @@ func TestOfflineRecordsExpireDespiteEtcdElections(t *testing.T) {
 		return record.Session{Offline: true, Server: serverA, Since: at.Milliseconds()}
 	}
 	s.mustWrite(t,
-		SessionWrite{Key: clientKey("hour"), Session: gone(0), Retention: time.Hour},
-		SessionWrite{Key: clientKey("day"), Session: gone(0), Retention: 24 * time.Hour},
+		SessionWrite{Key: clientKey("hour"), Session: gone(0), TombstoneRetention: time.Hour},
+		SessionWrite{Key: clientKey("day"), Session: gone(0), TombstoneRetention: 24 * time.Hour},
 		SessionWrite{Key: clientKey("here"), Session: onlineSession(serverA), Bucket: bucket},
 	)
 	// An earlier version didn't store the end of its leases. Leases of other programs must stay.
@@ -34,7 +34,7 @@ func TestOfflineRecordsExpireDespiteEtcdElections(t *testing.T) {
 	put(sessionEtcdKey(clientKey("earlier")), 3*3600)
 	put("/another/program", 3600)
 
-	w := tombstoneCollector{store: s.Store, unrelatedLeases: map[clientv3.LeaseID]bool{}}
+	w := tombstoneCollector{store: s.Store, nonTombstoneLeases: map[clientv3.LeaseID]bool{}}
 	for _, c := range []struct {
 		name          string
 		elapsed       time.Duration
@@ -56,7 +56,7 @@ func TestOfflineRecordsExpireDespiteEtcdElections(t *testing.T) {
 			for _, l := range c.wantRemaining {
 				kept = kept || l == name
 			}
-			if found := s.mustRead(t, clientKey(name)).Current != nil; found != kept {
+			if found := s.mustRead(t, clientKey(name)).CurrentSession != nil; found != kept {
 				t.Errorf("%s: record %s exists: %v, want %v", c.name, name, found, kept)
 			}
 		}

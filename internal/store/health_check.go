@@ -15,41 +15,41 @@ const (
 	// healthCheckInterval is how often the store checks that etcd answers. The response to any other request
 	// counts as a check.
 	healthCheckInterval = time.Second
-	// unavailableAfter is the age of etcd's last response beyond which etcd counts as unavailable.
-	unavailableAfter = 1500 * time.Millisecond
-	// logUnavailableAfter is how long etcd must be unavailable before the store logs a warning.
-	logUnavailableAfter = 5 * time.Second
-	// watchProgressInterval is how often the store calls RequestProgress. A watch that reconnects then
-	// needs little history. Without a request, etcd sends its revision only every 10 minutes.
+	// etcdUnavailableAfter is how long etcd may go without responding before it counts as unavailable.
+	etcdUnavailableAfter = 1500 * time.Millisecond
+	// etcdOutageLogDelay is how long etcd must be unavailable before the store logs a warning.
+	etcdOutageLogDelay = 5 * time.Second
+	// watchProgressInterval is how often the store asks etcd to send its current revision to all watches, so
+	// that a broken watch can resume from a recent revision. By default etcd does so only every 10 minutes.
 	watchProgressInterval = 30 * time.Second
 )
 
-// contactTracker records when etcd last answered. It stores the time at which the request was sent, on the
+// etcdContactTracker records when etcd last answered. It stores the time at which the request was sent, on the
 // monotonic clock. So a response that waited in a buffer while the process was suspended doesn't make etcd
 // look available.
-type contactTracker struct {
-	epoch       time.Time
-	lastContact atomic.Int64 // in nanoseconds since contactTracker.epoch
+type etcdContactTracker struct {
+	baseTime         time.Time
+	lastContactNanos atomic.Int64 // in nanoseconds since etcdContactTracker.baseTime
 }
 
-func (p *contactTracker) recordContact(requestedAt time.Time) {
-	at := int64(requestedAt.Sub(p.epoch))
+func (p *etcdContactTracker) recordContact(requestedAt time.Time) {
+	at := int64(requestedAt.Sub(p.baseTime))
 	for {
-		old := p.lastContact.Load()
-		if at <= old || p.lastContact.CompareAndSwap(old, at) {
+		old := p.lastContactNanos.Load()
+		if at <= old || p.lastContactNanos.CompareAndSwap(old, at) {
 			return
 		}
 	}
 }
 
-func (p *contactTracker) sinceLastContact(now time.Time) time.Duration {
-	return now.Sub(p.epoch) - time.Duration(p.lastContact.Load())
+func (p *etcdContactTracker) sinceLastContact(now time.Time) time.Duration {
+	return now.Sub(p.baseTime) - time.Duration(p.lastContactNanos.Load())
 }
 
 // UnavailableFor returns for how long etcd has been unavailable, which is the time since its quorum last answered this
 // process. It returns 0 for the first 1.5 s without a response.
 func (s *Store) UnavailableFor(now time.Time) time.Duration {
-	if d := s.contact.sinceLastContact(now); d > unavailableAfter {
+	if d := s.etcdContact.sinceLastContact(now); d > etcdUnavailableAfter {
 		return d
 	}
 	return 0
@@ -63,7 +63,7 @@ func (s *Store) runHealthChecks() {
 	lastProgressAt := s.clock()
 	var timeout growingTimeout
 	for s.ctx.Err() == nil {
-		wait := healthCheckInterval - s.contact.sinceLastContact(s.clock())
+		wait := healthCheckInterval - s.etcdContact.sinceLastContact(s.clock())
 		if wait <= 0 || !s.restoreDetector.allConnectionsChecked() {
 			err := s.requestOnce(s.ctx, opHealthCheck, func(ctx context.Context) error {
 				ctx, cancel := context.WithTimeout(ctx, healthCheckInterval)
@@ -80,17 +80,17 @@ func (s *Store) runHealthChecks() {
 			}
 		}
 		now := s.clock()
-		switch silence := s.contact.sinceLastContact(now); {
-		case silence > logUnavailableAfter && unavailableSince.IsZero():
+		switch silence := s.etcdContact.sinceLastContact(now); {
+		case silence > etcdOutageLogDelay && unavailableSince.IsZero():
 			unavailableSince = now.Add(-silence)
 			s.log.Warn("Etcd doesn't answer", "away", silence)
-		case silence <= unavailableAfter && !unavailableSince.IsZero():
+		case silence <= etcdUnavailableAfter && !unavailableSince.IsZero():
 			s.log.Info("Etcd answers again", "away", now.Sub(unavailableSince))
 			unavailableSince = time.Time{}
 		}
 		if now.Sub(lastProgressAt) >= watchProgressInterval {
 			lastProgressAt = now
-			if err := s.RequestProgress(s.ctx); err != nil && s.ctx.Err() == nil {
+			if err := s.RequestWatchProgress(s.ctx); err != nil && s.ctx.Err() == nil {
 				s.log.Debug("Could not ask for the progress of watches", "error", err)
 			}
 		}

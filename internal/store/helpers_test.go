@@ -115,7 +115,7 @@ func must[T any](v T, err error) func(testing.TB) T {
 
 func (o *testStore) mustCreateBucket(t testing.TB, server, incarnation string) BucketID {
 	t.Helper()
-	return must(o.NewBucket(o.ctx, server, incarnation))(t).ID
+	return must(o.NewLeaseBucket(o.ctx, server, incarnation))(t).ID
 }
 
 func (o *testStore) mustWrite(t testing.TB, writes ...SessionWrite) []SessionResult {

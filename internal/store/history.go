@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 )
 
-// revisionHistory is the sequence of revisions that this process has seen. If etcd is wiped or restored
-// from a backup, it loses revisions and uses their numbers again. Then a new history begins, and
-// revisions of the old one mean nothing any more.
+// revisionHistory tracks the etcd revisions that this process has seen. If etcd is wiped or restored from a
+// backup, it reuses revision numbers. The store then starts a new history with a new ID, because revisions
+// from before and after the data loss can't be compared.
 type revisionHistory struct {
 	// highestRevision is the highest revision in any response. Only written under mu.
 	highestRevision atomic.Int64
@@ -17,32 +17,32 @@ type revisionHistory struct {
 	clusterID atomic.Uint64
 
 	mu               sync.Mutex
-	dataLost         chan struct{} // closed when the history is lost, and replaced by a new channel
+	dataLost         chan struct{} // closed and replaced when etcd loses data
 	dataLossHandlers []func()
 }
 
 // DataLossCount returns how often etcd has lost data because it was wiped or restored. The count is also the ID of
 // the current revision history: only revisions with the same ID can be compared.
-func (s *Store) DataLossCount() uint32 { return s.history.id.Load() }
+func (s *Store) DataLossCount() uint32 { return s.revisionHistory.id.Load() }
 
 // OnDataLoss registers f to be called whenever etcd turns out to have lost revisions. f is called twice: just
 // before and just after Revision goes down. Both calls happen before the request that revealed the loss
 // returns. f must not block, and may call only the Store's Revision and DataLossCount.
 func (s *Store) OnDataLoss(f func()) {
-	s.history.mu.Lock()
-	defer s.history.mu.Unlock()
-	s.history.dataLossHandlers = append(s.history.dataLossHandlers, f)
+	s.revisionHistory.mu.Lock()
+	defer s.revisionHistory.mu.Unlock()
+	s.revisionHistory.dataLossHandlers = append(s.revisionHistory.dataLossHandlers, f)
 }
 
-// dataLostSignal returns a channel that is closed when the current history is lost.
+// dataLostSignal returns a channel that is closed the next time etcd is found to have lost data.
 func (h *revisionHistory) dataLostSignal() <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.dataLost
 }
 
-// observeRevision records the revision of a response. historyID is the history in which the request was made.
-// The response is ignored if a new history has begun since then.
+// observeRevision records the revision of an etcd response. historyID is the data loss count at the time of
+// the request. The response is ignored if etcd has lost data since then.
 func (h *revisionHistory) observeRevision(rev int64, historyID uint32) {
 	if rev <= h.highestRevision.Load() {
 		return
@@ -54,12 +54,12 @@ func (h *revisionHistory) observeRevision(rev int64, historyID uint32) {
 	}
 }
 
-// showsDataLoss reports whether a response shows that etcd has lost revisions: its revision is lower than the
+// responseShowsDataLoss reports whether a response shows that etcd has lost revisions: its revision is lower than the
 // one known before the request, or it comes from another cluster.
 //
 // A restored backup whose revision is already higher again passes this check. restoreDetector covers that
 // case.
-func (h *revisionHistory) showsDataLoss(knownRev, rev int64, cluster uint64, historyID uint32) bool {
+func (h *revisionHistory) responseShowsDataLoss(knownRev, rev int64, cluster uint64, historyID uint32) bool {
 	knownCluster := h.clusterID.Load()
 	if knownCluster == 0 && cluster != 0 {
 		h.mu.Lock()
@@ -72,16 +72,17 @@ func (h *revisionHistory) showsDataLoss(knownRev, rev int64, cluster uint64, his
 	return rev < knownRev || cluster != 0 && cluster != knownCluster
 }
 
-// handleDataLoss begins a new history, unless another response has already caused that.
+// handleDataLoss records that etcd has lost data, resets the known revision and notifies the handlers. It
+// does nothing if another response has already revealed the same loss.
 func (s *Store) handleDataLoss(knownRev, rev int64, cluster uint64, historyID uint32) {
-	h := &s.history
+	h := &s.revisionHistory
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.id.Load() != historyID {
 		return
 	}
-	// The handlers are called both before and after the revision is lowered. A reader may compare its own
-	// revision with Revision between the calls, and the second call invalidates that comparison.
+	// Call the handlers both before and after lowering the revision. A goroutine may read Store.Revision
+	// between the two calls, and the second call makes it discard what it concluded from that value.
 	h.callDataLossHandlers()
 	h.id.Add(1)
 	h.highestRevision.Store(rev)

@@ -47,13 +47,13 @@ func TestWatchReportsGapBeforeRestoredData(t *testing.T) {
 			gap := false
 			waitUntil(t, "the watch has caught up with the new history", func() bool {
 				target := must(s.FetchRevision(s.ctx))(t)
-				if err := s.RequestProgress(s.ctx); err != nil {
+				if err := s.RequestWatchProgress(s.ctx); err != nil {
 					t.Fatal(err)
 				}
 				for {
 					select {
 					case e := <-events:
-						gap = gap || e.HasGap && e.HistoryID == 1
+						gap = gap || e.MayHaveMissedChanges && e.HistoryID == 1
 						if e.HistoryID == 1 && !gap {
 							t.Errorf("got %+v before the gap was reported", e)
 						}

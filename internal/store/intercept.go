@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// All communication with etcd passes through the two interceptors of this file. They keep track
-// of whether etcd answers, of its revision and history, and of learners.
+// All communication with etcd passes through the two gRPC interceptors in this file. They track whether etcd
+// responds, its current revision, whether it has lost data, and whether a request reached a learner member.
 
 // interceptRequest is called for each request.
 //
@@ -33,21 +33,21 @@ func (s *Store) interceptRequest(ctx context.Context, method string, req, reply 
 	if cause, ok := ctx.Value(grpcErrorContextKey{}).(*error); ok {
 		*cause = err
 	}
-	if sent, ok := ctx.Value(sentFlagContextKey{}).(*bool); ok && (err == nil || p.Addr != nil) {
+	if sent, ok := ctx.Value(requestSentContextKey{}).(*bool); ok && (err == nil || p.Addr != nil) {
 		*sent = true
 	}
 	if err != nil || strings.HasPrefix(method, "/etcdserverpb.Maintenance/") {
 		return err // a member answers Maintenance requests without the quorum
 	}
-	s.contact.recordContact(requestedAt)
+	s.etcdContact.recordContact(requestedAt)
 	if rev := revisionOf(reply); rev > 0 {
 		cluster := reply.(etcdResponse).GetHeader().GetClusterId()
-		if strings.HasPrefix(method, "/etcdserverpb.KV/") && s.history.showsDataLoss(knownRev, rev, cluster, historyID) {
+		if strings.HasPrefix(method, "/etcdserverpb.KV/") && s.revisionHistory.responseShowsDataLoss(knownRev, rev, cluster, historyID) {
 			s.handleDataLoss(knownRev, rev, cluster, historyID)
 		}
 		s.etcdElections.observeTerm(reply.(etcdResponse).GetHeader().GetRaftTerm())
 		s.checkForRestore(ctx)
-		s.history.observeRevision(rev, historyID)
+		s.revisionHistory.observeRevision(rev, historyID)
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func (s revisionTrackingStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
 	switch {
 	case err == nil:
-		s.store.history.observeRevision(revisionOf(m), s.historyID)
+		s.store.revisionHistory.observeRevision(revisionOf(m), s.historyID)
 	case isLearnerError(err):
 		s.store.triggerLearnerCheck()
 	}

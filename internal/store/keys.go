@@ -12,24 +12,24 @@ import (
 // The keys in etcd. <server> stands for two segments, namespace/pod. No segment contains a
 // slash, so each key can be read in only one way.
 const (
-	rootPrefix             = "/rollcall/v1/"
-	serversPrefix          = rootPrefix + "servers/"      // <server>
-	sessionsPrefix         = rootPrefix + "sessions/"     // <namespace>/<presence>/<client, escaped>
-	observationsPrefix     = rootPrefix + "observations/" // <server>/<observer>
-	suspicionsPrefix       = rootPrefix + "suspicions/"   // <node>/<reporter>
-	directivesPrefix       = rootPrefix + "directives/"   // <server>
-	assignmentsPrefix      = rootPrefix + "assignments/"  // <server>
-	penaltiesPrefix        = rootPrefix + "penalties/"    // <server>
-	pendingFailbacksPrefix = rootPrefix + "due/"          // <server>
-	bucketsPrefix          = rootPrefix + "buckets/"      // <server>/<lease in hexadecimal>
-	leaseExpiriesPrefix    = rootPrefix + "expiries/"     // <lease in hexadecimal>
-	pauseKey               = rootPrefix + "pause"
-	dataIDKey              = rootPrefix + "data"         // a random ID, see PauseState
-	electionPrefix         = rootPrefix + "election"     // written by etcd's election library
-	installationKey        = rootPrefix + "installation" // see ClaimForInstallation
+	rootPrefix                = "/rollcall/v1/"
+	serversPrefix             = rootPrefix + "servers/"      // <server>
+	sessionsPrefix            = rootPrefix + "sessions/"     // <namespace>/<presence>/<client, escaped>
+	observationsPrefix        = rootPrefix + "observations/" // <server>/<observer>
+	suspicionsPrefix          = rootPrefix + "suspicions/"   // <node>/<reporter>
+	directivesPrefix          = rootPrefix + "directives/"   // <server>
+	fallbackAssignmentsPrefix = rootPrefix + "assignments/"  // <server>
+	flapPenaltiesPrefix       = rootPrefix + "penalties/"    // <server>
+	pendingFailbacksPrefix    = rootPrefix + "due/"          // <server>
+	bucketsPrefix             = rootPrefix + "buckets/"      // <server>/<lease in hexadecimal>
+	leaseExpiriesPrefix       = rootPrefix + "expiries/"     // <lease in hexadecimal>
+	pauseKey                  = rootPrefix + "pause"
+	etcdDataIDKey             = rootPrefix + "data"         // a random ID, see PauseState
+	electionPrefix            = rootPrefix + "election"     // written by etcd's election library
+	installationKey           = rootPrefix + "installation" // see ClaimForInstallation
 
-	// healthCheckKey never exists. Reading it is the cheapest way to find out whether etcd's quorum
-	// answers.
+	// healthCheckKey is a key that is never written. Reading it is the cheapest way to find out whether etcd
+	// has a quorum.
 	healthCheckKey = rootPrefix + "nothing"
 )
 
@@ -42,7 +42,7 @@ func presencePrefix(namespace, presence string) string {
 }
 
 func validateSessionKey(k record.SessionKey) error {
-	if !areValidSegments(k.Namespace, k.Presence) {
+	if !areValidKeySegments(k.Namespace, k.Presence) {
 		return fmt.Errorf("session key %q has an empty part or a slash", k)
 	}
 	if !wire.ValidClientID(k.Client) {
@@ -65,8 +65,8 @@ func suspicionEtcdKey(k record.SuspicionKey) string {
 	return suspicionsPrefix + k.Node + "/" + k.Reporter
 }
 
-// areValidSegments reports whether each name can be one segment of a key.
-func areValidSegments(names ...string) bool {
+// areValidKeySegments reports whether each name can be one segment of a key.
+func areValidKeySegments(names ...string) bool {
 	for _, n := range names {
 		if n == "" || strings.Contains(n, "/") {
 			return false
@@ -76,7 +76,7 @@ func areValidSegments(names ...string) bool {
 }
 
 func validateServerName(name string) error {
-	if namespace, pod, _ := strings.Cut(name, "/"); !areValidSegments(namespace, pod) {
+	if namespace, pod, _ := strings.Cut(name, "/"); !areValidKeySegments(namespace, pod) {
 		return fmt.Errorf("server %q is not namespace/pod", name)
 	}
 	return nil
@@ -89,7 +89,7 @@ func parseServerKey(rest string) (string, bool) { return rest, validateServerNam
 func parseSessionKey(rest string) (record.SessionKey, bool) {
 	namespace, rest, _ := strings.Cut(rest, "/")
 	presence, client, _ := strings.Cut(rest, "/")
-	if !areValidSegments(namespace, presence, client) {
+	if !areValidKeySegments(namespace, presence, client) {
 		return record.SessionKey{}, false
 	}
 	client, ok := wire.UnescapeClientID(client)
@@ -98,7 +98,7 @@ func parseSessionKey(rest string) (record.SessionKey, bool) {
 
 func parseObservationKey(rest string) (record.ObservationKey, bool) {
 	p := strings.Split(rest, "/")
-	if len(p) != 3 || !areValidSegments(p...) {
+	if len(p) != 3 || !areValidKeySegments(p...) {
 		return record.ObservationKey{}, false
 	}
 	return record.ObservationKey{Server: p[0] + "/" + p[1], Observer: p[2]}, true
@@ -106,7 +106,7 @@ func parseObservationKey(rest string) (record.ObservationKey, bool) {
 
 func parseSuspicionKey(rest string) (record.SuspicionKey, bool) {
 	p := strings.Split(rest, "/")
-	if len(p) != 2 || !areValidSegments(p...) {
+	if len(p) != 2 || !areValidKeySegments(p...) {
 		return record.SuspicionKey{}, false
 	}
 	return record.SuspicionKey{Node: p[0], Reporter: p[1]}, true

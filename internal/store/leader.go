@@ -18,7 +18,7 @@ const LeaderTTL = 2 * time.Second
 // term lasts.
 type Leadership struct {
 	store       *Store
-	lease       *heldLease
+	lease       *renewedLease
 	electionKey string
 	term        int64
 }
@@ -26,7 +26,7 @@ type Leadership struct {
 // Campaign blocks until this process is elected leader, or ctx ends. The leadership outlives ctx. id
 // identifies this candidate in etcd.
 func (s *Store) Campaign(ctx context.Context, id string) (*Leadership, error) {
-	ctx, cancel := s.withStoreContext(ctx)
+	ctx, cancel := s.withCancelOnClose(ctx)
 	defer cancel()
 	var timeout growingTimeout
 	for wait := (retryBackoff{}); ; {
@@ -41,7 +41,7 @@ func (s *Store) Campaign(ctx context.Context, id string) (*Leadership, error) {
 		if wait.sleep(ctx) != nil {
 			return nil, fmt.Errorf("store: campaign: %w", ctx.Err())
 		}
-		s.metrics.retries.WithLabelValues(opCampaign).Inc()
+		s.metrics.requestRetries.WithLabelValues(opCampaign).Inc()
 	}
 }
 
@@ -60,7 +60,7 @@ func (s *Store) campaignOnce(ctx context.Context, id string, timeout *growingTim
 	}); err != nil {
 		return nil, err
 	}
-	held := s.holdLease(lease, kindLeader, requestedAt, ttl)
+	held := s.startRenewingLease(lease, kindLeader, requestedAt, ttl)
 	l, err := s.waitUntilElected(ctx, id, held)
 	if err != nil {
 		held.markLost()
@@ -82,7 +82,7 @@ func (s *Store) withdrawCandidacy(ctx context.Context, lease clientv3.LeaseID) {
 		ctx, cancel := context.WithTimeout(s.ctx, 4*LeaderTTL) // Give up after 4*LeaderTTL, because the lease has then expired anyway.
 		defer cancel()
 		var timeout growingTimeout
-		_ = s.retryRequest(ctx, opLease, func(ctx context.Context) error {
+		_ = s.retryRequest(ctx, opManageLease, func(ctx context.Context) error {
 			ctx, cancel := timeout.withNextTimeout(ctx)
 			defer cancel()
 			return s.revokeLeaseOnce(ctx, lease)
@@ -90,7 +90,7 @@ func (s *Store) withdrawCandidacy(ctx context.Context, lease clientv3.LeaseID) {
 	})
 }
 
-func (s *Store) waitUntilElected(ctx context.Context, id string, held *heldLease) (*Leadership, error) {
+func (s *Store) waitUntilElected(ctx context.Context, id string, held *renewedLease) (*Leadership, error) {
 	// election.Campaign blocks until this candidate is elected, so cancel it if the lease is lost.
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 	defer cancel()
@@ -102,7 +102,7 @@ func (s *Store) waitUntilElected(ctx context.Context, id string, held *heldLease
 		}
 	})
 	client := clientv3.NewCtxClient(held.ctx)
-	client.KV, client.Watcher, client.Lease = s.client.KV, s.client.Watcher, noKeepAliveLease{s.client.Lease, held}
+	client.KV, client.Watcher, client.Lease = s.client.KV, s.client.Watcher, noKeepAliveLeaseClient{s.client.Lease, held}
 	session, err := concurrency.NewSession(client, concurrency.WithLease(held.id))
 	if err != nil {
 		return nil, fmt.Errorf("store: campaign: %w", err)
@@ -114,7 +114,7 @@ func (s *Store) waitUntilElected(ctx context.Context, id string, held *heldLease
 	l := &Leadership{store: s, lease: held, electionKey: election.Key(), term: election.Rev()}
 	// election.Campaign doesn't notice if this candidate's key disappears while it waits, so check the key.
 	if err := s.requestOnce(ctx, opCampaign, func(ctx context.Context) error {
-		_, err := l.commitInTerm(ctx)
+		_, err := l.commitIfStillLeader(ctx)
 		return err
 	}); err != nil {
 		return nil, err
@@ -122,15 +122,16 @@ func (s *Store) waitUntilElected(ctx context.Context, id string, held *heldLease
 	return l, nil
 }
 
-// noKeepAliveLease stops etcd's election library from renewing the lease, because heldLease renews it.
-type noKeepAliveLease struct {
+// noKeepAliveLeaseClient is a lease client whose KeepAlive sends nothing. It keeps etcd's election library
+// from renewing a lease that the store already renews.
+type noKeepAliveLeaseClient struct {
 	clientv3.Lease
-	held *heldLease
+	candidateLease *renewedLease
 }
 
-func (r noKeepAliveLease) KeepAlive(context.Context, clientv3.LeaseID) (<-chan *clientv3.LeaseKeepAliveResponse, error) {
+func (r noKeepAliveLeaseClient) KeepAlive(context.Context, clientv3.LeaseID) (<-chan *clientv3.LeaseKeepAliveResponse, error) {
 	ended := make(chan *clientv3.LeaseKeepAliveResponse)
-	if !r.held.store.startGoroutine(func() { <-r.held.lost; close(ended) }) {
+	if !r.candidateLease.store.startGoroutine(func() { <-r.candidateLease.lost; close(ended) }) {
 		close(ended)
 	}
 	return ended, nil
@@ -146,24 +147,24 @@ func (l *Leadership) Lost() <-chan struct{} { return l.lease.lost }
 func (l *Leadership) Resign(ctx context.Context) error {
 	l.lease.markLost()
 	var timeout growingTimeout
-	return l.store.retryRequest(ctx, opLease, func(ctx context.Context) error {
+	return l.store.retryRequest(ctx, opManageLease, func(ctx context.Context) error {
 		ctx, cancel := timeout.withNextTimeout(ctx)
 		defer cancel()
 		return l.store.revokeLeaseOnce(ctx, l.lease.id)
 	})
 }
 
-// RevokeLeadership removes from the election every controller, leader or candidate, for whose ID isGone
-// returns true. It reports whether it removed any. The next candidate then needn't wait until the leader's
-// lease expires, which takes three seconds longer if etcd has lost its own leader too. A dead candidate also
-// can't become the next leader.
+// RevokeLeadership removes from the leader election every controller for whose ID isGone returns true,
+// whether it is the leader or a candidate. It reports whether it removed any. This spares the next candidate
+// the wait for the dead leader's lease to expire, which takes three seconds longer if etcd has lost its own
+// leader too. It also keeps a dead candidate from being elected.
 //
-// If the leader is still alive, etcd refuses its writes from then on, and its next lease renewal fails and
-// ends its term. A candidate that is still alive campaigns again.
+// If a removed leader is still alive, etcd refuses its writes, and its term ends at its next lease renewal. A
+// removed candidate that is still alive campaigns again.
 func (s *Store) RevokeLeadership(ctx context.Context, isGone func(id string) bool) (bool, error) {
 	var timeout growingTimeout
 	revoked := false
-	err := s.retryRequest(ctx, opLease, func(ctx context.Context) error {
+	err := s.retryRequest(ctx, opManageLease, func(ctx context.Context) error {
 		ctx, cancel := timeout.withNextTimeout(ctx)
 		defer cancel()
 		got, err := s.client.Get(ctx, electionPrefix+"/", clientv3.WithPrefix())
@@ -197,14 +198,14 @@ func (g *growingTimeout) withNextTimeout(ctx context.Context) (context.Context, 
 	return context.WithTimeout(ctx, g.current)
 }
 
-// termGuard returns a transaction condition that is true only while this term lasts.
-func (l *Leadership) termGuard() clientv3.Cmp {
+// stillLeaderCondition returns a transaction condition that is true only while this term lasts.
+func (l *Leadership) stillLeaderCondition() clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(l.electionKey), "=", l.term)
 }
 
-// commitInTerm commits the operations if this term still lasts, and otherwise returns ErrNotLeader.
-func (l *Leadership) commitInTerm(ctx context.Context, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
-	resp, err := l.store.client.Txn(ctx).If(l.termGuard()).Then(ops...).Commit()
+// commitIfStillLeader commits the operations if this term still lasts, and otherwise returns ErrNotLeader.
+func (l *Leadership) commitIfStillLeader(ctx context.Context, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
+	resp, err := l.store.client.Txn(ctx).If(l.stillLeaderCondition()).Then(ops...).Commit()
 	if err == nil && !resp.Succeeded {
 		l.lease.markLost()
 		return nil, ErrNotLeader
@@ -225,7 +226,7 @@ func (l *Leadership) readModifyWrite(ctx context.Context, op string, keys []stri
 	err := l.store.retryRequest(ctx, op, func(ctx context.Context) error {
 		ctx, cancel := timeout.withNextTimeout(ctx)
 		defer cancel()
-		resp, err := l.commitInTerm(ctx, reads...)
+		resp, err := l.commitIfStillLeader(ctx, reads...)
 		if err != nil {
 			return err
 		}
@@ -243,7 +244,7 @@ func (l *Leadership) readModifyWrite(ctx context.Context, op string, keys []stri
 		if current[0] != nil {
 			revision = current[0].ModRevision
 		}
-		resp, err = l.commitInTerm(ctx, ifUnchanged(keys[0], revision, ops...))
+		resp, err = l.commitIfStillLeader(ctx, opIfKeyUnchanged(keys[0], revision, ops...))
 		if err == nil && !resp.Responses[0].GetResponseTxn().Succeeded {
 			return errConflict
 		}

@@ -48,7 +48,7 @@ func (s *Store) renewLease(ctx context.Context, id clientv3.LeaseID) (time.Durat
 		}
 		return 0, err
 	}
-	s.contact.recordContact(requestedAt) // etcd's leader renews a lease only after its quorum has confirmed it
+	s.etcdContact.recordContact(requestedAt) // a renewal proves that etcd has a quorum
 	if got.TTL <= 0 {
 		return 0, ErrLeaseLost
 	}
@@ -57,7 +57,7 @@ func (s *Store) renewLease(ctx context.Context, id clientv3.LeaseID) (time.Durat
 
 // revokeLease ends a lease and removes its records. It does nothing if the lease has already ended.
 func (s *Store) revokeLease(ctx context.Context, id clientv3.LeaseID) error {
-	return s.retryRequest(ctx, opLease, func(ctx context.Context) error { return s.revokeLeaseOnce(ctx, id) })
+	return s.retryRequest(ctx, opManageLease, func(ctx context.Context) error { return s.revokeLeaseOnce(ctx, id) })
 }
 
 func (s *Store) revokeLeaseOnce(ctx context.Context, id clientv3.LeaseID) error {
@@ -68,8 +68,8 @@ func (s *Store) revokeLeaseOnce(ctx context.Context, id clientv3.LeaseID) error 
 	return err
 }
 
-// leaseTimeToLive returns how long a lease still lasts, and with clientv3.WithAttachedKeys its keys.
-// TTL is 0 or less if the lease has ended.
+// leaseTimeToLive returns the remaining TTL of a lease, which is 0 or less if the lease has ended. Pass
+// clientv3.WithAttachedKeys to get the lease's keys too.
 func (s *Store) leaseTimeToLive(ctx context.Context, op string, id clientv3.LeaseID, opts ...clientv3.LeaseOption) (*clientv3.LeaseTimeToLiveResponse, error) {
 	var got *clientv3.LeaseTimeToLiveResponse
 	err := s.retryRequest(ctx, op, func(ctx context.Context) (err error) {
@@ -82,27 +82,27 @@ func (s *Store) leaseTimeToLive(ctx context.Context, op string, id clientv3.Leas
 	return got, err
 }
 
-// heldLease is a lease that is renewed until it is lost.
+// renewedLease is a lease that is renewed until it is lost.
 //
 // The deadline counts from the moment when the last successful renewal was requested, on this
 // process's monotonic clock. So the lease ends here no later than in etcd, even if the process
 // was suspended.
-type heldLease struct {
-	store *Store
-	id    clientv3.LeaseID
-	kind  string // for logs and metrics
+type renewedLease struct {
+	store     *Store
+	id        clientv3.LeaseID
+	kindLabel string // for logs and metrics
 
-	deadline      atomic.Int64 // in nanoseconds since contactTracker.epoch
+	deadlineNanos atomic.Int64 // in nanoseconds since etcdContactTracker.baseTime
 	lost          chan struct{}
 	closeLostOnce sync.Once
 	ctx           context.Context // ends when the lease is lost
 	cancel        context.CancelFunc
 }
 
-// holdLease starts to renew a lease. If the store is closed, the lease is lost at once.
-func (s *Store) holdLease(id clientv3.LeaseID, kind string, requestedAt time.Time, ttl time.Duration) *heldLease {
+// startRenewingLease starts to renew a lease. If the store is closed, the lease is lost at once.
+func (s *Store) startRenewingLease(id clientv3.LeaseID, kind string, requestedAt time.Time, ttl time.Duration) *renewedLease {
 	ctx, cancel := context.WithCancel(s.ctx)
-	l := &heldLease{store: s, id: id, kind: kind, lost: make(chan struct{}), ctx: ctx, cancel: cancel}
+	l := &renewedLease{store: s, id: id, kindLabel: kind, lost: make(chan struct{}), ctx: ctx, cancel: cancel}
 	l.setDeadline(requestedAt.Add(ttl))
 	if !s.startGoroutine(func() { l.runRenewals(ttl) }) {
 		l.markLost()
@@ -111,7 +111,7 @@ func (s *Store) holdLease(id clientv3.LeaseID, kind string, requestedAt time.Tim
 }
 
 // isValid reports whether the lease certainly still exists.
-func (l *heldLease) isValid(now time.Time) bool {
+func (l *renewedLease) isValid(now time.Time) bool {
 	select {
 	case <-l.lost:
 		return false
@@ -120,25 +120,25 @@ func (l *heldLease) isValid(now time.Time) bool {
 	}
 }
 
-func (l *heldLease) remainingTTL(now time.Time) time.Duration {
-	return time.Duration(l.deadline.Load()) - now.Sub(l.store.contact.epoch)
+func (l *renewedLease) remainingTTL(now time.Time) time.Duration {
+	return time.Duration(l.deadlineNanos.Load()) - now.Sub(l.store.etcdContact.baseTime)
 }
 
-func (l *heldLease) setDeadline(deadline time.Time) {
-	l.deadline.Store(int64(deadline.Sub(l.store.contact.epoch)))
+func (l *renewedLease) setDeadline(deadline time.Time) {
+	l.deadlineNanos.Store(int64(deadline.Sub(l.store.etcdContact.baseTime)))
 }
 
 // markLost stops the renewals and closes l.lost. It is idempotent.
-func (l *heldLease) markLost() {
+func (l *renewedLease) markLost() {
 	l.cancel()
 	l.closeLostOnce.Do(func() { close(l.lost) })
 }
 
-func (l *heldLease) runRenewals(ttl time.Duration) {
+func (l *renewedLease) runRenewals(ttl time.Duration) {
 	defer l.markLost()
 	ctx := l.ctx
 	var wait retryBackoff
-	delay := renewInterval(ttl)
+	delay := jitteredRenewInterval(ttl)
 	for {
 		if timing.Sleep(ctx, min(delay, max(l.remainingTTL(l.store.clock()), 0))) != nil {
 			return
@@ -166,30 +166,30 @@ func (l *heldLease) runRenewals(ttl time.Duration) {
 			l.recordLoss("Could not be renewed in time")
 			return
 		case err != nil:
-			delay = min(wait.next(), ttl/10)
-			l.store.metrics.retries.WithLabelValues(opRenewLease).Inc()
+			delay = min(wait.nextDelay(), ttl/10)
+			l.store.metrics.requestRetries.WithLabelValues(opRenewLease).Inc()
 		default:
 			wait = retryBackoff{}
 			l.setDeadline(requestedAt.Add(renewedTTL))
-			delay = renewInterval(renewedTTL)
+			delay = jitteredRenewInterval(renewedTTL)
 		}
 	}
 }
 
 // recordLoss logs and counts a lost lease.
-func (l *heldLease) recordLoss(reason string) {
-	l.store.metrics.leasesLost.WithLabelValues(l.kind).Inc()
-	l.store.log.Warn("A lease was lost", "kind", l.kind, "lease", int64(l.id), "reason", reason)
+func (l *renewedLease) recordLoss(reason string) {
+	l.store.metrics.leasesLost.WithLabelValues(l.kindLabel).Inc()
+	l.store.log.Warn("A lease was lost", "kind", l.kindLabel, "lease", int64(l.id), "reason", reason)
 }
 
-// renewInterval returns a fifth of the TTL, shortened by up to a tenth at random, so that processes don't
+// jitteredRenewInterval returns a fifth of the TTL, shortened by up to a tenth at random, so that processes don't
 // renew their leases at the same moment.
-func renewInterval(ttl time.Duration) time.Duration {
+func jitteredRenewInterval(ttl time.Duration) time.Duration {
 	return ttl/5 - rand.N(max(ttl/50, 1))
 }
 
 // revoke ends the lease, which removes its records at once.
-func (l *heldLease) revoke(ctx context.Context) error {
+func (l *renewedLease) revoke(ctx context.Context) error {
 	l.markLost()
 	return l.store.revokeLease(ctx, l.id)
 }

@@ -126,7 +126,7 @@ func (s *Store) triggerLearnerCheck() {
 // runLearnerChecks refreshes the list of voting endpoints after a learner has refused a request. It also does
 // so periodically while there is a learner, because the learner may become a voting member.
 func (s *Store) runLearnerChecks() {
-	for learners := s.initialLearners; ; {
+	for learners := s.initialLearnerCount; ; {
 		var recheck <-chan time.Time
 		if learners > 0 {
 			recheck = time.After(learnerCheckInterval)

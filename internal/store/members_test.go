@@ -111,8 +111,8 @@ func TestRequestRefusedByLearnerCanBeRetried(t *testing.T) {
 		"etcd 3.6":        rpctypes.ErrGRPCNotSupportedForLearner,
 		"as an EtcdError": rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner),
 	} {
-		if !isRefused(err) || isPermanent(err) {
-			t.Errorf("%s: got refused %v and permanent %v, want true and false", name, isRefused(err), isPermanent(err))
+		if !isRefusedByEtcd(err) || isPermanentError(err) {
+			t.Errorf("%s: got refused %v and permanent %v, want true and false", name, isRefusedByEtcd(err), isPermanentError(err))
 		}
 	}
 	if _, learners := votingEndpoints([]memberStatus{{endpoint: "a", isLearner: true}, {endpoint: "b", err: errors.New("away")}}); learners != 1 {

@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// valueMerger merges the values that are added, until take returns them as one.
+// valueMerger accumulates values and merges them into a single value.
 type valueMerger[T any] interface {
 	add(T)
 	take() T
@@ -17,7 +17,7 @@ type valueMerger[T any] interface {
 // values that the reader hasn't received yet.
 type mergingQueue[T any] struct {
 	out      chan T
-	notEmpty chan struct{} // holds a value while there are pending values
+	notEmpty chan struct{} // signals that values are pending
 
 	mu      sync.Mutex
 	pending valueMerger[T]
@@ -34,7 +34,7 @@ func (m *mergingQueue[T]) put(v T) {
 	timing.Wake(m.notEmpty)
 }
 
-func (m *mergingQueue[T]) take() T {
+func (m *mergingQueue[T]) takeMerged() T {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	select {
@@ -56,7 +56,7 @@ func (m *mergingQueue[T]) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case m.out <- m.take():
+		case m.out <- m.takeMerged():
 		}
 	}
 }

@@ -21,7 +21,7 @@ const memberStatusTimeout = time.Second
 func (s *Store) connect(ctx context.Context) error {
 	for wait := (retryBackoff{}); ; {
 		err := s.connectOnce(ctx)
-		if err == nil || isPermanent(err) {
+		if err == nil || isPermanentError(err) {
 			return err
 		}
 		s.log.Warn("Etcd doesn't answer; trying again", "endpoints", s.endpoints, "error", err)
@@ -41,21 +41,21 @@ func (s *Store) connectOnce(ctx context.Context) error {
 		if m.err != nil {
 			continue
 		}
-		if err := checkVersion(m.endpoint, m.version); err != nil {
+		if err := checkEtcdVersion(m.endpoint, m.version); err != nil {
 			return err
 		}
 	}
 	if err := checkSingleCluster(members); err != nil {
 		return err
 	}
-	s.initialLearners = s.useVotingEndpoints(members)
-	return s.requestOnce(ctx, opSync, func(ctx context.Context) error {
+	s.initialLearnerCount = s.useVotingEndpoints(members)
+	return s.requestOnce(ctx, opFetchRevision, func(ctx context.Context) error {
 		_, err := s.client.Get(ctx, healthCheckKey, clientv3.WithCountOnly())
 		return err
 	})
 }
 
-func checkVersion(endpoint, version string) error {
+func checkEtcdVersion(endpoint, version string) error {
 	v, err := semver.NewVersion(version)
 	if err != nil {
 		return fmt.Errorf("store: etcd at %s reports the version %q: %w", endpoint, version, ErrEtcdTooOld)

@@ -77,7 +77,7 @@ func TestCheckVersionRefusesOldEtcd(t *testing.T) {
 		"3.5.13": true, "3.5.21": true, "3.6.0": true, "3.7.0-rc.1": true, "4.0.0": true,
 		"3.5.12": false, "3.4.31": false, "3.5.13-rc.0": false, "2.3.8": false, "": false, "new": false,
 	} {
-		if err := checkVersion("here", version); ok != (err == nil) || err != nil && !errors.Is(err, ErrEtcdTooOld) {
+		if err := checkEtcdVersion("here", version); ok != (err == nil) || err != nil && !errors.Is(err, ErrEtcdTooOld) {
 			t.Errorf("%q: %v", version, err)
 		}
 	}

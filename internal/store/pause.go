@@ -36,9 +36,9 @@ func (s *Store) ClearPause(ctx context.Context) error {
 
 // PauseState is the failover pause as stored in etcd, with an ID that reveals whether etcd has lost it.
 type PauseState struct {
-	// DataID is a random ID for the data in etcd. The leader changes it with every pause, and keeps a copy in
+	// EtcdDataID is a random ID for the data in etcd. The leader changes it with every pause, and keeps a copy in
 	// Kubernetes. If the two differ, etcd was wiped or restored from a backup.
-	DataID string
+	EtcdDataID string
 	// Pause is nil if Rollcall isn't paused.
 	Pause *record.FailoverPause
 }
@@ -47,7 +47,7 @@ type PauseState struct {
 // writer changes the pause in the meantime, it starts again. It writes only while this term lasts.
 func (l *Leadership) UpdatePauseState(ctx context.Context, update func(PauseState) PauseState) (PauseState, error) {
 	var updated PauseState
-	err := l.readModifyWrite(ctx, opWritePause, []string{pauseKey, dataIDKey}, func(kvs []*mvccpb.KeyValue) ([]clientv3.Op, error) {
+	err := l.readModifyWrite(ctx, opWritePause, []string{pauseKey, etcdDataIDKey}, func(kvs []*mvccpb.KeyValue) ([]clientv3.Op, error) {
 		var current PauseState
 		if kvs[0] != nil {
 			if p, ok := decodeRecord[record.FailoverPause](l.store, kindPause, kvs[0]); ok {
@@ -55,12 +55,12 @@ func (l *Leadership) UpdatePauseState(ctx context.Context, update func(PauseStat
 			}
 		}
 		if kvs[1] != nil {
-			current.DataID = string(kvs[1].Value)
+			current.EtcdDataID = string(kvs[1].Value)
 		}
 		if updated = update(current); updated == current {
 			return nil, nil
 		}
-		ops := []clientv3.Op{clientv3.OpPut(dataIDKey, updated.DataID)}
+		ops := []clientv3.Op{clientv3.OpPut(etcdDataIDKey, updated.EtcdDataID)}
 		if updated.Pause == nil {
 			return append(ops, clientv3.OpDelete(pauseKey)), nil
 		}

@@ -16,8 +16,8 @@ const listPageSize = 1000
 
 // prefixWatcher holds the callbacks that receive all changes below a key prefix.
 type prefixWatcher struct {
-	kind   string
-	prefix string
+	recordKind string
+	prefix     string
 	// startRevision is the first revision to watch. If it is 0, resync is called first.
 	startRevision int64
 	// resync reads the current state and returns its revision. It is called at the start (unless
@@ -38,15 +38,15 @@ func (s *Store) runWatcher(ctx context.Context, w prefixWatcher) {
 	next := w.startRevision
 	var wait retryBackoff
 	for ctx.Err() == nil {
-		dataLost := s.history.dataLostSignal() // read before resync, so that a data loss during resync is noticed
+		dataLost := s.revisionHistory.dataLostSignal() // read before resync, so that a data loss during resync is noticed
 		if next > s.Revision()+1 {
-			next = 0 // this revision belongs to a history that etcd has lost
+			next = 0 // etcd has lost data, so the old revision is meaningless
 		}
 		if next == 0 {
 			rev, err := w.resync(ctx)
 			if err != nil {
 				if wait.sleep(ctx) == nil {
-					s.metrics.retries.WithLabelValues(opList).Inc()
+					s.metrics.requestRetries.WithLabelValues(opList).Inc()
 				}
 				continue
 			}
@@ -58,11 +58,11 @@ func (s *Store) runWatcher(ctx context.Context, w prefixWatcher) {
 		case ctx.Err() != nil:
 			return
 		case errors.Is(err, errWatchGap):
-			s.metrics.watchResets.WithLabelValues(w.kind).Inc()
-			s.log.Info("A watch has missed changes; starting it again", "kind", w.kind, "revision", next)
+			s.metrics.watchResets.WithLabelValues(w.recordKind).Inc()
+			s.log.Info("A watch has missed changes; starting it again", "kind", w.recordKind, "revision", next)
 			next = 0
 		default:
-			s.log.Debug("A watch was interrupted; continuing", "kind", w.kind, "revision", next, "error", err)
+			s.log.Debug("A watch was interrupted; continuing", "kind", w.recordKind, "revision", next, "error", err)
 		}
 		if next > startRevision {
 			wait = retryBackoff{} // the watch has delivered something, so reset the backoff
@@ -99,7 +99,7 @@ func (s *Store) watchOnce(ctx context.Context, w prefixWatcher, dataLost <-chan 
 		rev := resp.Header.Revision
 		if n := len(resp.Events); n > 0 {
 			rev = resp.Events[n-1].Kv.ModRevision // later events may follow in another response
-			s.observeLatestPut(historyID, resp.Events)
+			s.feedRestoreDetector(historyID, resp.Events)
 		} else if !resp.IsProgressNotify() {
 			continue
 		}
@@ -111,8 +111,8 @@ func (s *Store) watchOnce(ctx context.Context, w prefixWatcher, dataLost <-chan 
 	}
 }
 
-// observeLatestPut passes the last written record among the events to the restore detector.
-func (s *Store) observeLatestPut(historyID uint32, events []*clientv3.Event) {
+// feedRestoreDetector passes the last written record among the events to the restore detector.
+func (s *Store) feedRestoreDetector(historyID uint32, events []*clientv3.Event) {
 	for _, e := range slices.Backward(events) {
 		if e.Type == mvccpb.Event_PUT {
 			s.restoreDetector.observeRecord(historyID, e.Kv.Key, e.Kv.Value, e.Kv.ModRevision)
@@ -121,19 +121,19 @@ func (s *Store) observeLatestPut(historyID uint32, events []*clientv3.Event) {
 	}
 }
 
-// RequestProgress asks etcd to send its current revision to every watch. WatchSessions sends
-// this revision to its reader after all earlier changes. etcd doesn't answer while a watch lags
-// behind. Then call RequestProgress again.
-func (s *Store) RequestProgress(ctx context.Context) error {
+// RequestWatchProgress asks etcd to send its current revision to every watch. WatchSessions passes that
+// revision to its reader after all earlier changes. etcd ignores the request while a watch lags behind, so
+// the caller may have to repeat it.
+func (s *Store) RequestWatchProgress(ctx context.Context) error {
 	if s.activeWatches.Load() == 0 {
 		return nil
 	}
 	return s.client.RequestProgress(s.watchContext(ctx))
 }
 
-// watchContext returns the context for watches and their progress requests. The etcd client uses one stream
-// for all watches with the same metadata. Each history gets its own stream, so that late responses from a
-// lost history aren't mistaken for new ones.
+// watchContext returns the context for watches and their progress requests. The etcd client shares one gRPC
+// stream among all watches with the same metadata. The metadata changes after each data loss in etcd, so that
+// late responses from before the loss aren't mistaken for new ones.
 func (s *Store) watchContext(ctx context.Context) context.Context {
 	historyID := strconv.FormatUint(uint64(s.DataLossCount()), 10)
 	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "rollcall-history", historyID)

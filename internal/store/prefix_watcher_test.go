@@ -28,7 +28,7 @@ func (f *eventCollector) revisionsAndGaps(name string) (revisions []int64, gaps 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, t := range f.events {
-		if t.HasGap {
+		if t.MayHaveMissedChanges {
 			gaps++
 		}
 		for _, c := range t.Changes {

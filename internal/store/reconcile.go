@@ -16,7 +16,7 @@ import (
 // runReportWriter writes the observations and suspicions from agents' reports to etcd, until the store is
 // closed.
 func (s *Store) runReportWriter() {
-	r := &s.reports
+	r := &s.agentReports
 	select {
 	case <-r.cacheSynced:
 	case <-s.ctx.Done():
@@ -30,7 +30,7 @@ func (s *Store) runReportWriter() {
 			return
 		}
 		for changes := r.pendingChanges(); len(changes) > 0; changes = r.pendingChanges() {
-			err := s.writeEntryChanges(changes)
+			err := s.writeReportEntryChanges(changes)
 			if err == nil {
 				wait = retryBackoff{}
 				continue
@@ -39,17 +39,17 @@ func (s *Store) runReportWriter() {
 			if wait.sleep(s.ctx) != nil {
 				return
 			}
-			s.metrics.retries.WithLabelValues(opWriteReport).Inc()
+			s.metrics.requestRetries.WithLabelValues(opWriteReport).Inc()
 		}
 	}
 }
 
-// writeEntryChanges writes each key that still has the cached revision, and updates the cache with what etcd
-// has afterwards.
-func (s *Store) writeEntryChanges(changes []entryChange) error {
-	r := &s.reports
+// writeReportEntryChanges writes observations and suspicions to etcd, each on the condition that its key
+// still has the cached revision. It then updates the cache from etcd's response.
+func (s *Store) writeReportEntryChanges(changes []reportEntryChange) error {
+	r := &s.agentReports
 	for batch := range slices.Chunk(changes, MaxBatchSize) {
-		lease, err := s.reportLease()
+		lease, err := s.ensureReportLease()
 		if err != nil {
 			return err
 		}
@@ -57,9 +57,9 @@ func (s *Store) writeEntryChanges(changes []entryChange) error {
 		for i, c := range batch {
 			op := clientv3.OpDelete(c.key)
 			if c.entry != nil {
-				op = clientv3.OpPut(c.key, c.entry.encoded, clientv3.WithLease(clientv3.LeaseID(lease)))
+				op = clientv3.OpPut(c.key, c.entry.recordJSON, clientv3.WithLease(clientv3.LeaseID(lease)))
 			}
-			ops[i] = ifUnchanged(c.key, c.revision, op)
+			ops[i] = opIfKeyUnchanged(c.key, c.revision, op)
 		}
 		var resp *clientv3.TxnResponse
 		err = s.requestOnce(s.ctx, opWriteReport, func(ctx context.Context) (err error) {
@@ -69,7 +69,7 @@ func (s *Store) writeEntryChanges(changes []entryChange) error {
 		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 			s.forgetExpiredBucket(lease)
 			r.mu.Lock()
-			r.bucket = 0
+			r.leaseBucketID = 0
 			r.mu.Unlock()
 		}
 		if err != nil {
@@ -83,7 +83,7 @@ func (s *Store) writeEntryChanges(changes []entryChange) error {
 				continue
 			}
 			if kvs := txn.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 {
-				s.cacheRecord(kvs[0])
+				s.cacheReportEntry(kvs[0])
 			} else {
 				r.updateCache(c.key, c.agent, resp.Header.Revision, nil)
 			}
@@ -93,44 +93,44 @@ func (s *Store) writeEntryChanges(changes []entryChange) error {
 	return nil
 }
 
-// reportLease returns the etcd lease for agents' observations and suspicions. The lease is a bucket of this
-// process, so the entries disappear some time after the process has ended. If the agent is still running by
-// then, another server writes them again.
-func (s *Store) reportLease() (BucketID, error) {
-	r := &s.reports
+// ensureReportLease returns the etcd lease for agents' observations and suspicions, and creates it if
+// necessary. This process renews the lease, so the entries expire some time after the process has ended. If
+// the agent is still running by then, another server writes them again.
+func (s *Store) ensureReportLease() (BucketID, error) {
+	r := &s.agentReports
 	r.mu.Lock()
-	id := r.bucket
+	id := r.leaseBucketID
 	r.mu.Unlock()
 	if id != 0 {
 		return id, nil
 	}
 	var lease clientv3.LeaseID
-	if err := s.requestOnce(s.ctx, opLease, func(ctx context.Context) (err error) {
+	if err := s.requestOnce(s.ctx, opManageLease, func(ctx context.Context) (err error) {
 		lease, _, err = s.grantLease(ctx, record.SessionLeaseTTL)
 		return err
 	}); err != nil {
 		return 0, err
 	}
 	id = BucketID(lease)
-	s.buckets.add(id)
+	s.renewedBuckets.add(id)
 	r.mu.Lock()
-	r.bucket = id
+	r.leaseBucketID = id
 	r.mu.Unlock()
 	return id, nil
 }
 
-// runEntryCache watches one prefix, observations or suspicions, and keeps its entries in the report cache up
+// runReportEntryCache watches one prefix, observations or suspicions, and keeps its entries in the report cache up
 // to date.
-func (s *Store) runEntryCache(prefix string) {
-	r := &s.reports
+func (s *Store) runReportEntryCache(prefix string) {
+	r := &s.agentReports
 	kind := kindObservation
 	if prefix == suspicionsPrefix {
 		kind = kindSuspicion
 	}
 	first := true
 	s.runWatcher(s.ctx, prefixWatcher{
-		kind:   kind,
-		prefix: prefix,
+		recordKind: kind,
+		prefix:     prefix,
 		resync: func(ctx context.Context) (int64, error) {
 			var all []*mvccpb.KeyValue
 			rev, err := s.listPrefix(ctx, prefix, func(kv *mvccpb.KeyValue) error {
@@ -149,14 +149,14 @@ func (s *Store) runEntryCache(prefix string) {
 				}
 			}
 			for _, kv := range all {
-				s.cacheRecord(kv)
+				s.cacheReportEntry(kv)
 			}
-			for agent := range r.lastByAgent {
+			for agent := range r.lastReportByAgent {
 				r.markDirty(agent)
 			}
 			if first {
 				first = false
-				if r.syncedPrefixes++; r.syncedPrefixes == 2 {
+				if r.syncedPrefixCount++; r.syncedPrefixCount == 2 {
 					close(r.cacheSynced)
 				}
 			}
@@ -167,23 +167,24 @@ func (s *Store) runEntryCache(prefix string) {
 			defer r.mu.Unlock()
 			for _, e := range events {
 				if e.Type == mvccpb.Event_DELETE {
-					if agent, _, ok := parseEntryKey(string(e.Kv.Key)); ok {
+					if agent, _, ok := parseReportEntryKey(string(e.Kv.Key)); ok {
 						r.updateCache(string(e.Kv.Key), agent, e.Kv.ModRevision, nil)
 						r.markDirty(agent)
 					}
 					continue
 				}
-				r.markDirty(s.cacheRecord(e.Kv))
+				r.markDirty(s.cacheReportEntry(e.Kv))
 			}
 		},
 	})
 }
 
-// cacheRecord puts a record from etcd into the cache, and returns the record's agent. An unreadable record
-// counts as older than any report. The caller holds s.reports.mu.
-func (s *Store) cacheRecord(kv *mvccpb.KeyValue) string {
+// cacheReportEntry caches an observation or suspicion that was read from etcd, and returns the name of the
+// agent that reported it. An unreadable record counts as older than any report. The caller holds
+// s.agentReports.mu.
+func (s *Store) cacheReportEntry(kv *mvccpb.KeyValue) string {
 	key := string(kv.Key)
-	agent, kind, ok := parseEntryKey(key)
+	agent, kind, ok := parseReportEntryKey(key)
 	if !ok {
 		s.logUnreadableRecord(kind, kv, errors.New("not the key of an agent's report"))
 		return ""
@@ -196,12 +197,12 @@ func (s *Store) cacheRecord(kv *mvccpb.KeyValue) string {
 		rec, _ := decodeRecord[record.Suspicion](s, kind, kv)
 		e = suspicionEntry(rec)
 	}
-	s.reports.updateCache(key, agent, kv.ModRevision, &e)
+	s.agentReports.updateCache(key, agent, kv.ModRevision, &e)
 	return agent
 }
 
-// parseEntryKey returns the agent and the kind of record that an entry's key names.
-func parseEntryKey(key string) (agent, kind string, ok bool) {
+// parseReportEntryKey returns the agent and the kind of record that an entry's key names.
+func parseReportEntryKey(key string) (agent, kind string, ok bool) {
 	if rest, found := strings.CutPrefix(key, observationsPrefix); found {
 		k, ok := parseObservationKey(rest)
 		return k.Observer, kindObservation, ok

@@ -17,7 +17,7 @@ const ServerTTL = 5 * time.Second
 // ServerRegistration is the record of a heartbeat server, with a lease that the store renews.
 type ServerRegistration struct {
 	key   string
-	lease *heldLease
+	lease *renewedLease
 }
 
 // RegisterServer writes the record of a server ("namespace/pod"), and replaces the record of an
@@ -48,11 +48,11 @@ func (s *Store) RegisterServer(ctx context.Context, server string, rec record.Se
 	}); err != nil {
 		return nil, err
 	}
-	return &ServerRegistration{key: path, lease: s.holdLease(id, kindServer, requestedAt, ttl)}, nil
+	return &ServerRegistration{key: path, lease: s.startRenewingLease(id, kindServer, requestedAt, ttl)}, nil
 }
 
-// Update replaces the record. It returns ErrLeaseLost if the lease has ended or another incarnation
-// has registered under the same name. Then Lost is closed too.
+// Update replaces the server's record. If the lease has ended, or another process has registered under the
+// same server name, Update returns ErrLeaseLost and closes the channel that Lost returns.
 func (r *ServerRegistration) Update(ctx context.Context, rec record.Server) error {
 	value, err := json.Marshal(rec)
 	if err != nil {

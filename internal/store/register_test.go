@@ -149,7 +149,7 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 	l := must(s.Campaign(s.ctx, "me"))(t)
 	report := newReport("n1", 1, "ok")
 	for range 2 {
-		if err := s.PutReport(s.ctx, report); err != nil {
+		if err := s.PutAgentReport(s.ctx, report); err != nil {
 			t.Fatal(err)
 		}
 		if err := l.PutDirective(s.ctx, serverA, record.Directive{Failover: "ns/f"}); err != nil {
@@ -161,7 +161,7 @@ func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {
 	waitUntil(t, "leases are renewed a few times", func() bool { return s.requestCount(opRenewLease, outcomeOK) >= renewals+8 })
 	for seq := range int64(5) {
 		report.Seq = 2 + seq
-		if err := s.PutReport(s.ctx, report); err != nil {
+		if err := s.PutAgentReport(s.ctx, report); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -11,38 +11,37 @@ import (
 )
 
 const (
-	reportAccepted = "taken"
-	reportStale    = "stale" // older than an earlier report of the agent
+	reportResultAccepted = "taken"
+	reportResultStale    = "stale" // older than an earlier report of the agent
 
 	// maxTrackedAgents is how many agents' last reports are kept. Beyond it, the agent that has been
 	// silent for longest is forgotten.
 	maxTrackedAgents = 1 << 14
 
-	// maxBootClockSkew is how far the Boot timestamp of an agent's report may be ahead of this process's
-	// clock.
-	maxBootClockSkew = time.Hour
+	// maxAgentClockSkew is how far the boot time in an agent's report may be ahead of this process's clock.
+	maxAgentClockSkew = time.Hour
 )
 
-// PutReport writes an agent's report to etcd: its observations and suspicions. It writes those
-// that have changed, and deletes those that the report no longer has. It returns when etcd has
-// all of it. If ctx ends first, the store still writes the report, unless a newer one arrives.
+// PutAgentReport stores an agent's observations and suspicions in etcd. It writes the entries that have
+// changed, deletes those that the report no longer contains, and returns when etcd is up to date. If ctx ends
+// first, the store still writes the report, unless a newer one arrives.
 //
-// Boot and Seq order the reports of an agent, so an older one never replaces a newer one, even if
-// they come through different servers. A Boot in the future is from before the node's clock was
-// set back, and counts as older than any other.
-func (s *Store) PutReport(ctx context.Context, report wire.AgentReport) error {
+// An agent's reports are ordered by BootTime and Seq, so an older report never replaces a newer one, even if
+// they come through different servers. A BootTime in the future means that the node's clock has since been
+// set back, so that report counts as the oldest.
+func (s *Store) PutAgentReport(ctx context.Context, report wire.AgentReport) error {
 	entries, err := reportEntriesByKey(report)
 	if err != nil {
 		return fmt.Errorf("store: report: %w", err)
 	}
-	r := &s.reports
+	r := &s.agentReports
 	r.startOnce.Do(func() { r.start(s) })
 	done := r.acceptReport(report, entries, s.clock())
 	if done == nil {
-		s.metrics.reports.WithLabelValues(reportStale).Inc()
+		s.metrics.agentReportsByResult.WithLabelValues(reportResultStale).Inc()
 		return nil
 	}
-	s.metrics.reports.WithLabelValues(reportAccepted).Inc()
+	s.metrics.agentReportsByResult.WithLabelValues(reportResultAccepted).Inc()
 	select {
 	case <-done:
 		return nil
@@ -60,28 +59,28 @@ func (s *Store) PutReport(ctx context.Context, report wire.AgentReport) error {
 // writes late is corrected as soon as the watch shows it.
 type reportReconciler struct {
 	startOnce   sync.Once
-	wakeWriter  chan struct{} // holds a value while an agent is dirty
+	wakeWriter  chan struct{} // signals that an agent's entries may need writing
 	cacheSynced chan struct{} // closed when both observations and suspicions are cached
 	clock       func() time.Time
 
 	mu                sync.Mutex
-	lastByAgent       map[string]*lastAgentReport
+	lastReportByAgent map[string]*lastAgentReport
 	dirtyAgents       map[string]bool
-	cachedEntries     map[string]cachedEntry     // by key in etcd
-	cachedKeysByAgent map[string]map[string]bool // index into cachedEntries
-	syncedPrefixes    int                        // how many of the two prefixes, observations and suspicions, have been listed
-	bucket            BucketID                   // the lease of the entries that this process writes; 0: none yet
+	cachedEntries     map[string]cachedReportEntry // by key in etcd
+	cachedKeysByAgent map[string]map[string]bool   // index into cachedEntries
+	syncedPrefixCount int                          // how many of the two prefixes, observations and suspicions, have been listed
+	leaseBucketID     BucketID                     // the lease of the entries that this process writes; 0: none yet
 }
 
 type lastAgentReport struct {
-	boot, seq  int64
-	receivedAt time.Time
-	entries    map[string]reportEntry // by key in etcd
-	waiters    []chan struct{}        // closed when the report's entries are written to etcd
+	agentBootTime, seq int64
+	receivedAt         time.Time
+	entries            map[string]reportEntry // by key in etcd
+	writeWaiters       []chan struct{}        // closed when the report's entries are written to etcd
 }
 
-// cachedEntry is an entry as it is in etcd.
-type cachedEntry struct {
+// cachedReportEntry is an entry as it is in etcd.
+type cachedReportEntry struct {
 	reportEntry
 	agent    string
 	revision int64
@@ -91,12 +90,12 @@ func (r *reportReconciler) start(s *Store) {
 	r.clock = s.clock
 	r.wakeWriter = make(chan struct{}, 1)
 	r.cacheSynced = make(chan struct{})
-	r.lastByAgent = make(map[string]*lastAgentReport)
+	r.lastReportByAgent = make(map[string]*lastAgentReport)
 	r.dirtyAgents = make(map[string]bool)
-	r.cachedEntries = make(map[string]cachedEntry)
+	r.cachedEntries = make(map[string]cachedReportEntry)
 	r.cachedKeysByAgent = make(map[string]map[string]bool)
-	s.startGoroutine(func() { s.runEntryCache(observationsPrefix) })
-	s.startGoroutine(func() { s.runEntryCache(suspicionsPrefix) })
+	s.startGoroutine(func() { s.runReportEntryCache(observationsPrefix) })
+	s.startGoroutine(func() { s.runReportEntryCache(suspicionsPrefix) })
 	s.startGoroutine(s.runReportWriter)
 }
 
@@ -105,20 +104,20 @@ func (r *reportReconciler) start(s *Store) {
 func (r *reportReconciler) acceptReport(report wire.AgentReport, entries map[string]reportEntry, now time.Time) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	last := r.lastByAgent[report.Node]
+	last := r.lastReportByAgent[report.Node]
 	switch {
 	case last == nil:
-		if len(r.lastByAgent) >= maxTrackedAgents {
+		if len(r.lastReportByAgent) >= maxTrackedAgents {
 			r.forgetLongestSilentAgent()
 		}
 		last = &lastAgentReport{}
-		r.lastByAgent[report.Node] = last
-	case r.isOlder(report.BootTime, report.Seq, last.boot, last.seq):
+		r.lastReportByAgent[report.Node] = last
+	case r.isReportOlder(report.BootTime, report.Seq, last.agentBootTime, last.seq):
 		return nil
 	}
-	last.boot, last.seq, last.receivedAt, last.entries = report.BootTime, report.Seq, now, entries
+	last.agentBootTime, last.seq, last.receivedAt, last.entries = report.BootTime, report.Seq, now, entries
 	done := make(chan struct{})
-	last.waiters = append(last.waiters, done)
+	last.writeWaiters = append(last.writeWaiters, done)
 	r.markDirty(report.Node)
 	return done
 }
@@ -127,8 +126,8 @@ func (r *reportReconciler) acceptReport(report wire.AgentReport, entries map[str
 
 func (r *reportReconciler) forgetLongestSilentAgent() {
 	var oldest string
-	for agent, last := range r.lastByAgent {
-		if oldest == "" || last.receivedAt.Before(r.lastByAgent[oldest].receivedAt) {
+	for agent, last := range r.lastReportByAgent {
+		if oldest == "" || last.receivedAt.Before(r.lastReportByAgent[oldest].receivedAt) {
 			oldest = agent
 		}
 	}
@@ -136,19 +135,19 @@ func (r *reportReconciler) forgetLongestSilentAgent() {
 }
 
 func (r *reportReconciler) forgetAgent(agent string) {
-	for _, done := range r.lastByAgent[agent].waiters {
+	for _, done := range r.lastReportByAgent[agent].writeWaiters {
 		close(done)
 	}
-	delete(r.lastByAgent, agent)
+	delete(r.lastReportByAgent, agent)
 	delete(r.dirtyAgents, agent)
 }
 
 // hasAgentRestarted reports whether an agent has restarted since its last report to this process, and now
-// reports through another server. The caller must then forget the last report: its Boot may be in the future,
-// and the report would later count as the newest one.
+// reports through another server. If so, the caller must drop that last report. Its boot time may lie in the
+// future, which would later make it look like the newest report.
 func (r *reportReconciler) hasAgentRestarted(agent string) bool {
 	for key := range r.cachedKeysByAgent[agent] {
-		if r.isOlder(r.lastByAgent[agent].boot, 0, r.cachedEntries[key].boot, 0) {
+		if r.isReportOlder(r.lastReportByAgent[agent].agentBootTime, 0, r.cachedEntries[key].agentBootTime, 0) {
 			return true
 		}
 	}
@@ -156,7 +155,7 @@ func (r *reportReconciler) hasAgentRestarted(agent string) bool {
 }
 
 func (r *reportReconciler) markDirty(agent string) {
-	if r.lastByAgent[agent] == nil {
+	if r.lastReportByAgent[agent] == nil {
 		return // the agent doesn't report through this process
 	}
 	r.dirtyAgents[agent] = true
@@ -178,59 +177,59 @@ func (r *reportReconciler) updateCache(key, agent string, rev int64, e *reportEn
 		}
 		return
 	}
-	r.cachedEntries[key] = cachedEntry{reportEntry: *e, agent: agent, revision: rev}
+	r.cachedEntries[key] = cachedReportEntry{reportEntry: *e, agent: agent, revision: rev}
 	if r.cachedKeysByAgent[agent] == nil {
 		r.cachedKeysByAgent[agent] = make(map[string]bool)
 	}
 	r.cachedKeysByAgent[agent][key] = true
 }
 
-// isOlder reports whether the first report is older than the second.
-func (r *reportReconciler) isOlder(boot, seq, otherBoot, otherSeq int64) bool {
-	limit := r.clock().Add(maxBootClockSkew).UnixNano()
+// isReportOlder reports whether the first report is older than the second.
+func (r *reportReconciler) isReportOlder(boot, seq, otherBoot, otherSeq int64) bool {
+	limit := r.clock().Add(maxAgentClockSkew).UnixNano()
 	if ahead := boot > limit; ahead != (otherBoot > limit) {
 		return ahead
 	}
 	return boot < otherBoot || boot == otherBoot && seq < otherSeq
 }
 
-// entryChange is a pending write or deletion of one report entry in etcd.
-type entryChange struct {
+// reportEntryChange is a pending write or deletion of one report entry in etcd.
+type reportEntryChange struct {
 	key, agent string
 	revision   int64        // the key's cached revision; 0: the key doesn't exist
 	entry      *reportEntry // nil: delete the key
 }
 
-// pendingChanges returns what must be written for all dirty agents. If an agent has no changes, it is
-// no longer dirty, and the calls of PutReport that wait for its report return.
-func (r *reportReconciler) pendingChanges() []entryChange {
+// pendingChanges returns the writes that bring etcd in line with the last reports of all dirty agents. It
+// marks each agent that needs no write as clean, and unblocks the PutAgentReport calls for that agent.
+func (r *reportReconciler) pendingChanges() []reportEntryChange {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var all []entryChange
+	var all []reportEntryChange
 	for agent := range r.dirtyAgents {
 		if r.hasAgentRestarted(agent) {
 			r.forgetAgent(agent)
 			continue
 		}
-		last, before := r.lastByAgent[agent], len(all)
+		last, before := r.lastReportByAgent[agent], len(all)
 		for key, e := range last.entries {
 			cached, exists := r.cachedEntries[key]
-			if exists && (r.isOlder(e.boot, e.seq, cached.boot, cached.seq) || !e.differsFrom(cached.reportEntry)) {
+			if exists && (r.isReportOlder(e.agentBootTime, e.reportSeq, cached.agentBootTime, cached.reportSeq) || !e.differsFrom(cached.reportEntry)) {
 				continue
 			}
-			all = append(all, entryChange{key, agent, cached.revision, &e})
+			all = append(all, reportEntryChange{key, agent, cached.revision, &e})
 		}
 		for key := range r.cachedKeysByAgent[agent] {
 			cached := r.cachedEntries[key]
-			if _, reported := last.entries[key]; !reported && r.isOlder(cached.boot, cached.seq, last.boot, last.seq) {
-				all = append(all, entryChange{key, agent, cached.revision, nil})
+			if _, reported := last.entries[key]; !reported && r.isReportOlder(cached.agentBootTime, cached.reportSeq, last.agentBootTime, last.seq) {
+				all = append(all, reportEntryChange{key, agent, cached.revision, nil})
 			}
 		}
 		if len(all) == before {
-			for _, done := range last.waiters {
+			for _, done := range last.writeWaiters {
 				close(done)
 			}
-			last.waiters = nil
+			last.writeWaiters = nil
 			delete(r.dirtyAgents, agent)
 		}
 	}

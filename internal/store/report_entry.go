@@ -12,33 +12,33 @@ import (
 // reportEntry is one observation or suspicion from an agent's report. The store rewrites it in etcd only if a
 // field other than boot, seq and encoded has changed.
 type reportEntry struct {
-	boot, seq int64  // the report's position among the agent's reports; a change doesn't cause a write
-	encoded   string // the full record as JSON; a change doesn't cause a write
+	agentBootTime, reportSeq int64  // order the agent's reports; ignored by differsFrom
+	recordJSON               string // ignored by differsFrom
 
-	state                            string // the probe result of a server, or the reported state of a node
-	since                            time.Time
-	node, zone                       string
-	address, incarnation             string
+	reportedState                    string // the probe result of a server, or the reported state of a node
+	stateChangedAt                   time.Time
+	observerNode, observerZone       string
+	serverAddress, serverIncarnation string
 	observerUnhealthy                bool // if true, the entry doesn't count as evidence
 	responseMicros, queueDelayMicros int64
-	connections                      int // -1: the number is unknown
-	load                             int
+	serverConnectionCount            int // -1 if unknown
+	serverLoadPercent                int
 	resourcePressure                 string
-	progress                         wire.WorkProgress
-	sweep                            wire.SweepReport
+	workProgress                     wire.WorkProgress
+	severSweepReport                 wire.SweepReport
 }
 
-// differsFrom reports whether e must replace old in etcd. It needs no tolerance for small changes of times
-// and counts, because agents repeat their last value until a change matters.
+// differsFrom reports whether e has changed enough to replace old in etcd. It compares times and counts
+// exactly, because agents already suppress insignificant changes.
 func (e reportEntry) differsFrom(old reportEntry) bool {
-	sinceDiffers := !e.since.Equal(old.since)
-	e.boot, e.seq, e.encoded, e.since = old.boot, old.seq, old.encoded, old.since
+	sinceDiffers := !e.stateChangedAt.Equal(old.stateChangedAt)
+	e.agentBootTime, e.reportSeq, e.recordJSON, e.stateChangedAt = old.agentBootTime, old.reportSeq, old.recordJSON, old.stateChangedAt
 	return sinceDiffers || e != old
 }
 
 // reportEntriesByKey returns the entries of a report by their keys in etcd.
 func reportEntriesByKey(r wire.AgentReport) (map[string]reportEntry, error) {
-	if !areValidSegments(r.Node) {
+	if !areValidKeySegments(r.Node) {
 		return nil, fmt.Errorf("node %q is empty or has a slash", r.Node)
 	}
 	entries := make(map[string]reportEntry, len(r.Observations)+len(r.Suspicions))
@@ -47,7 +47,7 @@ func reportEntriesByKey(r wire.AgentReport) (map[string]reportEntry, error) {
 		if err != nil {
 			return fmt.Errorf("encode: %w", err)
 		}
-		e.encoded = string(value)
+		e.recordJSON = string(value)
 		entries[key] = e
 		return nil
 	}
@@ -61,7 +61,7 @@ func reportEntriesByKey(r wire.AgentReport) (map[string]reportEntry, error) {
 		}
 	}
 	for node, u := range r.Suspicions {
-		if !areValidSegments(node) {
+		if !areValidKeySegments(node) {
 			return nil, fmt.Errorf("node %q is empty or has a slash", node)
 		}
 		rec := record.Suspicion{Suspicion: u, Zone: r.Zone, BootTime: r.BootTime, Seq: r.Seq, HealthPenalty: r.GossipHealthPenalty}
@@ -78,12 +78,12 @@ func observationEntry(o record.Observation) reportEntry {
 		connections = *o.Connections
 	}
 	return reportEntry{
-		boot: o.BootTime, seq: o.Seq, state: string(o.Result), since: o.Since, node: o.Node, zone: o.Zone,
-		address: o.Address, incarnation: o.Incarnation, observerUnhealthy: o.HealthPenalty > 0,
-		responseMicros: o.AnswerMicros, queueDelayMicros: o.QueueDelay, connections: connections, load: o.Load, resourcePressure: o.Pressure.Kind, progress: o.Progress,
+		agentBootTime: o.BootTime, reportSeq: o.Seq, reportedState: string(o.Result), stateChangedAt: o.Since, observerNode: o.Node, observerZone: o.Zone,
+		serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.HealthPenalty > 0,
+		responseMicros: o.AnswerMicros, queueDelayMicros: o.QueueDelay, serverConnectionCount: connections, serverLoadPercent: o.Load, resourcePressure: o.Pressure.Kind, workProgress: o.Progress,
 	}
 }
 
 func suspicionEntry(u record.Suspicion) reportEntry {
-	return reportEntry{boot: u.BootTime, seq: u.Seq, state: string(u.State), since: u.Since, zone: u.Zone, observerUnhealthy: u.HealthPenalty > 0, sweep: u.Sweep}
+	return reportEntry{agentBootTime: u.BootTime, reportSeq: u.Seq, reportedState: string(u.State), stateChangedAt: u.Since, observerZone: u.Zone, observerUnhealthy: u.HealthPenalty > 0, severSweepReport: u.Sweep}
 }

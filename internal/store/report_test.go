@@ -20,11 +20,13 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 	a, b := openStore(t, etcd.Endpoints()), openStore(t, etcd.Endpoints())
 	put := func(t *testing.T, s *testStore, r wire.AgentReport) {
 		t.Helper()
-		if err := s.PutReport(s.ctx, r); err != nil {
+		if err := s.PutAgentReport(s.ctx, r); err != nil {
 			t.Fatal(err)
 		}
 	}
-	path := func(server, node string) string { return observationEtcdKey(record.ObservationKey{Server: server, Observer: node}) }
+	path := func(server, node string) string {
+		return observationEtcdKey(record.ObservationKey{Server: server, Observer: node})
+	}
 	stored := func(t *testing.T, key string) (record.Observation, int64) {
 		t.Helper()
 		kvs := must(raw.Get(a.ctx, key))(t).Kvs
@@ -82,9 +84,9 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			put(t, b, restarted)
 			expect(t, node, wire.ProbeOK, 1)
 			waitUntil(t, "the other server has forgotten the agent's earlier start time, which is in the future", func() bool {
-				a.reports.mu.Lock()
-				defer a.reports.mu.Unlock()
-				return a.reports.lastByAgent[node] == nil
+				a.agentReports.mu.Lock()
+				defer a.agentReports.mu.Unlock()
+				return a.agentReports.lastReportByAgent[node] == nil
 			})
 		}},
 		{"observations missing from the next report are deleted, those of other agents aren't", func(t *testing.T, node string) {
@@ -149,7 +151,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 			bad := newReport(node, 1, wire.ProbeOK)
 			bad.Observations["no-namespace"] = wire.Observation{}
 			for _, r := range []wire.AgentReport{bad, newReport("", 1, wire.ProbeOK), newReport("a/b", 1, wire.ProbeOK)} {
-				if err := a.PutReport(a.ctx, r); err == nil {
+				if err := a.PutAgentReport(a.ctx, r); err == nil {
 					t.Errorf("accepted %+v", r)
 				}
 			}

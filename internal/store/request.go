@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// requestTimeout limits one attempt. If an etcd member hangs, the next attempt asks another.
+	// requestTimeout is the timeout of one attempt of an etcd request. If an etcd member hangs, the next
+	// attempt goes to another member.
 	requestTimeout = 3 * time.Second
 	// reportWriteTimeout limits one attempt to write agents' reports. It is shorter than requestTimeout,
 	// because a dead node must be detected quickly.
@@ -36,7 +37,7 @@ func (s *Store) requestOnce(ctx context.Context, op string, f func(context.Conte
 		timeout = reportWriteTimeout
 	}
 	var sent bool
-	rctx, cancel := context.WithTimeout(context.WithValue(ctx, sentFlagContextKey{}, &sent), timeout)
+	rctx, cancel := context.WithTimeout(context.WithValue(ctx, requestSentContextKey{}, &sent), timeout)
 	defer cancel()
 	defer s.etcdElections.cancelAfterElection(rctx, cancel)()
 	startedAt := time.Now()
@@ -44,7 +45,7 @@ func (s *Store) requestOnce(ctx context.Context, op string, f func(context.Conte
 	outcome := outcomeOK
 	switch {
 	case err == nil:
-	case isRefused(err):
+	case isRefusedByEtcd(err):
 		outcome = outcomeRefused
 	case sent:
 		outcome = outcomeUnknown
@@ -62,36 +63,36 @@ func (s *Store) requestOnce(ctx context.Context, op string, f func(context.Conte
 	return err
 }
 
-// sentFlagContextKey is the context key of a *bool. interceptRequest sets it once the request has
+// requestSentContextKey is the context key of a *bool. interceptRequest sets it once the request has
 // reached a connection.
-type sentFlagContextKey struct{}
+type requestSentContextKey struct{}
 
-// idempotentOps change no record, or change it in the same way each time. So it doesn't matter whether etcd
-// has carried out such a request without answering.
+// idempotentOps is the set of operations that are safe to repeat. For these operations, it doesn't matter
+// whether etcd executed an attempt that got no response.
 var idempotentOps = map[string]bool{
-	opSync: true, opHealthCheck: true, opList: true, opRead: true, opLease: true, opRenewLease: true, opClaim: true,
+	opFetchRevision: true, opHealthCheck: true, opList: true, opRead: true, opManageLease: true, opRenewLease: true, opClaimInstallation: true,
 }
 
 // retryRequest repeats a request until it succeeds, ctx ends, or the error is permanent.
 func (s *Store) retryRequest(ctx context.Context, op string, f func(context.Context) error) error {
-	ctx, cancel := s.withStoreContext(ctx)
+	ctx, cancel := s.withCancelOnClose(ctx)
 	defer cancel()
 	for wait := (retryBackoff{}); ; {
 		err := s.requestOnce(ctx, op, f)
-		if err == nil || isPermanent(err) {
+		if err == nil || isPermanentError(err) {
 			return err
 		}
 		if wait.sleep(ctx) != nil {
 			return err
 		}
-		s.metrics.retries.WithLabelValues(op).Inc()
+		s.metrics.requestRetries.WithLabelValues(op).Inc()
 	}
 }
 
-// retryUntilSuccess repeats a request until it succeeds or ctx ends, whatever etcd answers. An
-// administrator may have to fix permissions first, for example.
+// retryUntilSuccess repeats a request until it succeeds or ctx ends. It also retries permanent errors, such
+// as missing permissions, because an administrator may fix them.
 func (s *Store) retryUntilSuccess(ctx context.Context, op string, f func(context.Context) error) error {
-	ctx, cancel := s.withStoreContext(ctx)
+	ctx, cancel := s.withCancelOnClose(ctx)
 	defer cancel()
 	lastLogged := ""
 	for wait := (retryBackoff{}); ; {
@@ -119,10 +120,10 @@ func (s *Store) getWithRetry(ctx context.Context, op, key string, opts ...client
 	return got, err
 }
 
-// ifUnchanged returns an operation that makes the changes if the key still has this revision.
+// opIfKeyUnchanged returns an operation that makes the changes if the key still has this revision.
 // Revision 0 means that the key doesn't exist. If the revision differs, the operation reads
 // the key.
-func ifUnchanged(key string, revision int64, changes ...clientv3.Op) clientv3.Op {
+func opIfKeyUnchanged(key string, revision int64, changes ...clientv3.Op) clientv3.Op {
 	return clientv3.OpTxn(
 		[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", revision)},
 		changes,
@@ -130,8 +131,8 @@ func ifUnchanged(key string, revision int64, changes ...clientv3.Op) clientv3.Op
 	)
 }
 
-// isRefused reports whether the error proves that the request was not carried out.
-func isRefused(err error) bool {
+// isRefusedByEtcd reports whether the error proves that the request was not carried out.
+func isRefusedByEtcd(err error) bool {
 	if errors.Is(err, ErrNotLeader) || errors.Is(err, ErrLeaseLost) || errors.Is(err, ErrEtcdTooOld) || errors.Is(err, errConflict) {
 		return true
 	}
@@ -146,8 +147,8 @@ func isRefused(err error) bool {
 	return false
 }
 
-// isPermanent reports whether repeating the request would give the same error.
-func isPermanent(err error) bool {
+// isPermanentError reports whether repeating the request would give the same error.
+func isPermanentError(err error) bool {
 	for _, transient := range []error{
 		rpctypes.ErrTooManyRequests, rpctypes.ErrNoSpace, errConflict,
 		rpctypes.ErrNotCapable,                             // the members of a new cluster haven't agreed on a version yet
@@ -157,7 +158,7 @@ func isPermanent(err error) bool {
 			return false
 		}
 	}
-	return isRefused(err) && !isLearnerError(err)
+	return isRefusedByEtcd(err) && !isLearnerError(err)
 }
 
 func grpcCode(err error) codes.Code {
@@ -179,12 +180,12 @@ func grpcCode(err error) codes.Code {
 }
 
 // retryBackoff computes the delays between attempts. The zero value is ready to use.
-type retryBackoff struct{ limit time.Duration }
+type retryBackoff struct{ currentMaxDelay time.Duration }
 
-func (b *retryBackoff) next() time.Duration {
-	b.limit = min(max(2*b.limit, minRetryBackoff), maxRetryBackoff)
-	return rand.N(b.limit) + time.Millisecond
+func (b *retryBackoff) nextDelay() time.Duration {
+	b.currentMaxDelay = min(max(2*b.currentMaxDelay, minRetryBackoff), maxRetryBackoff)
+	return rand.N(b.currentMaxDelay) + time.Millisecond
 }
 
 // sleep waits for the next delay. It returns ctx's error if ctx ends first.
-func (b *retryBackoff) sleep(ctx context.Context) error { return timing.Sleep(ctx, b.next()) }
+func (b *retryBackoff) sleep(ctx context.Context) error { return timing.Sleep(ctx, b.nextDelay()) }

@@ -16,21 +16,21 @@ import (
 // than before. The store remembers the most recently written record that it has seen. After each new
 // connection it reads that key at that revision. A restored etcd returns a different record, or none.
 type restoreDetector struct {
-	// connections counts the connections that were opened to etcd. checkedConnections is the value of
-	// connections at the last restore check.
-	connections, checkedConnections atomic.Uint32
-	checkMu                         sync.Mutex // held during a check
+	// openedConnCount is the number of connections that were opened to etcd so far. connCountAtLastCheck is
+	// its value when the store last checked whether etcd was restored from a backup.
+	openedConnCount, connCountAtLastCheck atomic.Uint32
+	checkMu                               sync.Mutex // held during a check
 
 	mu        sync.Mutex
-	historyID uint32 // the history to which latest and verified belong
-	// latest is the newest record seen. verified is the newest record seen before the first unchecked
-	// connection. Records seen after that connection may come from a restored backup.
-	latest, verified canaryRecord
+	historyID uint32 // the data loss count when the canaries were recorded
+	// latestCanary is the newest record seen in etcd. verifiedCanary is the newest record that is known not
+	// to come from a restored backup, because it was seen while all connections had passed the restore check.
+	latestCanary, verifiedCanary restoreCanary
 }
 
-// canaryRecord is a key's value at a revision, which etcd must still have unless it lost data. The zero value
+// restoreCanary is a key's value at a revision, which etcd must still have unless it lost data. The zero value
 // means no record.
-type canaryRecord struct {
+type restoreCanary struct {
 	key, value string
 	revision   int64
 }
@@ -40,43 +40,45 @@ func (c *restoreDetector) observeRecord(historyID uint32, key, value []byte, rev
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if historyID > c.historyID {
-		c.historyID, c.latest, c.verified = historyID, canaryRecord{}, canaryRecord{}
+		c.historyID, c.latestCanary, c.verifiedCanary = historyID, restoreCanary{}, restoreCanary{}
 	}
-	if historyID == c.historyID && revision > c.latest.revision {
-		c.latest = canaryRecord{string(key), string(value), revision}
+	if historyID == c.historyID && revision > c.latestCanary.revision {
+		c.latestCanary = restoreCanary{string(key), string(value), revision}
 		if c.allConnectionsChecked() {
-			c.verified = c.latest
+			c.verifiedCanary = c.latestCanary
 		}
 	}
 }
 
-// recordsToCheck returns the records that etcd must have if the given history is still the current one.
-func (c *restoreDetector) recordsToCheck(historyID uint32) (verified, latest canaryRecord) {
+// recordsToCheck returns the records that etcd must still have if it wasn't restored from a backup. It
+// returns zero values if they were recorded under another historyID.
+func (c *restoreDetector) recordsToCheck(historyID uint32) (verified, latest restoreCanary) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if historyID != c.historyID {
-		return canaryRecord{}, canaryRecord{}
+		return restoreCanary{}, restoreCanary{}
 	}
-	return c.verified, c.latest
+	return c.verifiedCanary, c.latestCanary
 }
 
-// markVerified records that etcd has rec, and that the check covers the given number of connections. If there
-// is no newer connection, records that arrived during the check count as verified too.
-func (c *restoreDetector) markVerified(historyID uint32, rec canaryRecord, connections uint32) {
+// markVerified records a successful restore check: etcd still has rec. connections is the number of
+// connections that had been opened when the check began. If none was opened since, the records seen during
+// the check count as verified too.
+func (c *restoreDetector) markVerified(historyID uint32, rec restoreCanary, connections uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.checkedConnections.Store(connections)
+	c.connCountAtLastCheck.Store(connections)
 	if historyID != c.historyID {
 		return
 	}
-	c.verified = rec
+	c.verifiedCanary = rec
 	if c.allConnectionsChecked() {
-		c.verified = c.latest
+		c.verifiedCanary = c.latestCanary
 	}
 }
 
 func (c *restoreDetector) allConnectionsChecked() bool {
-	return c.connections.Load() == c.checkedConnections.Load()
+	return c.openedConnCount.Load() == c.connCountAtLastCheck.Load()
 }
 
 const restoreCheckTimeout = time.Second
@@ -85,8 +87,8 @@ const restoreCheckTimeout = time.Second
 // another check.
 type restoreCheckContextKey struct{}
 
-// checkForRestore verifies after a new connection that etcd still has the canary records. If etcd doesn't
-// answer, the next request checks again.
+// checkForRestore checks, after each new connection, whether etcd was restored from a backup, by reading back
+// records that the store has seen before. If etcd doesn't respond, the next request repeats the check.
 func (s *Store) checkForRestore(ctx context.Context) {
 	c := &s.restoreDetector
 	if c.allConnectionsChecked() || ctx.Value(restoreCheckContextKey{}) != nil {
@@ -94,16 +96,16 @@ func (s *Store) checkForRestore(ctx context.Context) {
 	}
 	c.checkMu.Lock()
 	defer c.checkMu.Unlock()
-	connections, historyID := c.connections.Load(), s.DataLossCount()
-	if connections == c.checkedConnections.Load() {
+	connections, historyID := c.openedConnCount.Load(), s.DataLossCount()
+	if connections == c.connCountAtLastCheck.Load() {
 		return
 	}
 	verified, latest := c.recordsToCheck(historyID)
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, restoreCheckContextKey{}, true), restoreCheckTimeout)
 	defer cancel()
-	found, err := s.hasCanaryRecord(ctx, verified)
+	found, err := s.hasRestoreCanary(ctx, verified)
 	if err == nil && found && latest != verified {
-		found, err = s.hasCanaryRecord(ctx, latest)
+		found, err = s.hasRestoreCanary(ctx, latest)
 	}
 	switch {
 	case err != nil:
@@ -115,14 +117,14 @@ func (s *Store) checkForRestore(ctx context.Context) {
 			return
 		}
 		s.handleDataLoss(latest.revision, got.Header.Revision, got.Header.ClusterId, historyID)
-		c.checkedConnections.Store(connections)
+		c.connCountAtLastCheck.Store(connections)
 	}
 }
 
-// hasCanaryRecord reports whether etcd has rec at its revision. If that revision is compacted, a lower
-// revision of the key shows that the record is missing. For the zero canaryRecord it still makes a request,
-// because the revision in the response may reveal a restore.
-func (s *Store) hasCanaryRecord(ctx context.Context, rec canaryRecord) (bool, error) {
+// hasRestoreCanary reports whether etcd still has rec at rec's revision. If that revision was compacted, rec
+// counts as missing only if the key now has a lower revision. If rec is zero, hasRestoreCanary still sends a
+// request, because the revision in the response may reveal a restore.
+func (s *Store) hasRestoreCanary(ctx context.Context, rec restoreCanary) (bool, error) {
 	if rec.key == "" {
 		_, err := s.client.Get(ctx, healthCheckKey, clientv3.WithCountOnly())
 		return err == nil, err
@@ -143,7 +145,7 @@ func (s *Store) hasCanaryRecord(ctx context.Context, rec canaryRecord) (bool, er
 // HandleConn counts connections. restoreDetector implements gRPC's stats.Handler only for this purpose.
 func (c *restoreDetector) HandleConn(_ context.Context, s stats.ConnStats) {
 	if _, isNew := s.(*stats.ConnBegin); isNew {
-		c.connections.Add(1)
+		c.openedConnCount.Add(1)
 	}
 }
 

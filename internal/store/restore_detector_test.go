@@ -10,18 +10,18 @@ import (
 
 func TestWatchedRecordIsProvenOnlyAfterAskingEtcd(t *testing.T) {
 	c := &restoreDetector{}
-	c.connections.Store(1)
-	c.checkedConnections.Store(1)
+	c.openedConnCount.Store(1)
+	c.connCountAtLastCheck.Store(1)
 	c.observeRecord(0, []byte("known"), nil, 5)
-	c.connections.Store(2)
+	c.openedConnCount.Store(2)
 	c.observeRecord(0, []byte("of the backup"), nil, 9)
-	backup := canaryRecord{"of the backup", "", 9}
-	if verified, latest := c.recordsToCheck(0); verified != (canaryRecord{"known", "", 5}) || latest != backup {
+	backup := restoreCanary{"of the backup", "", 9}
+	if verified, latest := c.recordsToCheck(0); verified != (restoreCanary{"known", "", 5}) || latest != backup {
 		t.Errorf("got %+v and %+v to check, want the last record before the connection and the latest one", verified, latest)
 	}
 	c.markVerified(0, backup, 2)
 	c.observeRecord(0, []byte("next"), nil, 10)
-	if verified, latest := c.recordsToCheck(0); verified != (canaryRecord{"next", "", 10}) || latest != verified {
+	if verified, latest := c.recordsToCheck(0); verified != (restoreCanary{"next", "", 10}) || latest != verified {
 		t.Errorf("got %+v and %+v to check, want the latest record for both", verified, latest)
 	}
 }
@@ -82,11 +82,11 @@ func TestRestoredEtcdIsDetectedAfterReconnect(t *testing.T) {
 			})
 			after := etcd.TakeBackup()
 			proxy.Disconnect()
-			connections := s.restoreDetector.connections.Load()
+			connections := s.restoreDetector.openedConnCount.Load()
 			c.whileDisconnected(t, etcd, before, after)
 			proxy.Heal()
 			waitUntil(t, "the store has checked etcd after a new connection", func() bool {
-				return s.restoreDetector.connections.Load() > connections && s.restoreDetector.checkedConnections.Load() == s.restoreDetector.connections.Load()
+				return s.restoreDetector.openedConnCount.Load() > connections && s.restoreDetector.connCountAtLastCheck.Load() == s.restoreDetector.openedConnCount.Load()
 			})
 			if got := s.DataLossCount(); got != c.wantDataLosses {
 				t.Errorf("detected %d restored backups, want %d", got, c.wantDataLosses)
@@ -108,7 +108,7 @@ func TestRecordSeenBeforeCheckShowsLaterRestore(t *testing.T) {
 	watch := s.WatchServers(s.ctx)
 	w.waitForServers(t, watch, "ns/a")
 	waitUntil(t, "the connection is checked", s.restoreDetector.allConnectionsChecked)
-	s.restoreDetector.connections.Add(1) // as if there were a new connection, which the health check covers within a second
+	s.restoreDetector.openedConnCount.Add(1) // as if there were a new connection, which the health check covers within a second
 	putServers(t, raw, "ns/b")
 	waitUntil(t, "the change is known, and the connection is checked", func() bool {
 		verified, _ := s.restoreDetector.recordsToCheck(0)
@@ -132,7 +132,7 @@ func TestRestoreIsDetectedIfOnlyLeasesAreRenewed(t *testing.T) {
 	defer idle()
 	go func() { // like lease renewals, but so frequent that the health check makes no request
 		for timing.Sleep(busy, healthCheckInterval/100) == nil {
-			s.contact.recordContact(s.clock())
+			s.etcdContact.recordContact(s.clock())
 		}
 	}()
 	waitUntil(t, "the connection is checked", func() bool { return s.restoreDetector.allConnectionsChecked() })

@@ -11,9 +11,10 @@ import (
 const (
 	// DefaultTombstoneRetention is how long the records of offline clients (tombstones) are kept by default.
 	DefaultTombstoneRetention = 24 * time.Hour
-	// leasesPerRetention sets how long new tombstones share one lease: for 1/24 of their retention. The
-	// lease's TTL exceeds the retention by that time.
-	leasesPerRetention = 24
+	// leasesPerRetentionPeriod is the number of leases that are created for tombstones during one retention
+	// period. Each lease takes new tombstones for 1/24 of the period, and its TTL exceeds the period by that
+	// time.
+	leasesPerRetentionPeriod = 24
 )
 
 // tombstoneLeasePool holds the leases that new tombstones get, one for each retention period. The leases are
@@ -24,9 +25,9 @@ type tombstoneLeasePool struct {
 }
 
 type tombstoneLease struct {
-	id          clientv3.LeaseID
-	keyCount    int
-	usableUntil time.Time // later tombstones get a new lease
+	id               clientv3.LeaseID
+	keyCount         int
+	acceptsKeysUntil time.Time // later tombstones get a new lease
 }
 
 // acquire returns the lease for one more tombstone. A retention of 0 means DefaultTombstoneRetention.
@@ -37,16 +38,16 @@ func (r *tombstoneLeasePool) acquire(ctx context.Context, s *Store, retention ti
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := s.clock()
-	if t := r.byRetention[retention]; t != nil && t.keyCount < MaxSessionsPerBucket && now.Before(t.usableUntil) {
+	if t := r.byRetention[retention]; t != nil && t.keyCount < MaxSessionsPerBucket && now.Before(t.acceptsKeysUntil) {
 		t.keyCount++
 		return t.id, nil
 	}
-	reuseFor := retention / leasesPerRetention
+	reuseFor := retention / leasesPerRetentionPeriod
 	var (
 		id  clientv3.LeaseID
 		ttl time.Duration
 	)
-	if err := s.requestOnce(ctx, opLease, func(ctx context.Context) (err error) {
+	if err := s.requestOnce(ctx, opManageLease, func(ctx context.Context) (err error) {
 		id, ttl, err = s.grantLease(ctx, retention+reuseFor)
 		return err
 	}); err != nil {
@@ -55,7 +56,7 @@ func (r *tombstoneLeasePool) acquire(ctx context.Context, s *Store, retention ti
 	if r.byRetention == nil {
 		r.byRetention = make(map[time.Duration]*tombstoneLease)
 	}
-	r.byRetention[retention] = &tombstoneLease{id: id, keyCount: 1, usableUntil: now.Add(reuseFor)}
+	r.byRetention[retention] = &tombstoneLease{id: id, keyCount: 1, acceptsKeysUntil: now.Add(reuseFor)}
 	// If putLeaseExpiry fails, the next tombstone still uses the lease, and the leader stores its expiry time
 	// later.
 	return id, s.putLeaseExpiry(ctx, id, now.Add(ttl))

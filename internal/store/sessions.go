@@ -21,8 +21,8 @@ import (
 const MaxBatchSize = 127
 
 const (
-	resultWritten  = "won"
-	resultConflict = "lost"
+	writeResultWritten  = "won"
+	writeResultConflict = "lost"
 )
 
 // SessionWrite changes the record of one session. It applies only if the record still has
@@ -30,13 +30,15 @@ const (
 type SessionWrite struct {
 	Key     record.SessionKey
 	Session record.Session
-	// Revision is the revision at which the record was last changed. 0: there must be no record.
+	// Revision is the modification revision that the record must have for the write to apply. Zero requires
+	// that the record doesn't exist.
 	Revision int64
 	// Bucket is the lease of an online session. Leave it 0 for tombstones: the store gives them
-	// a lease that lasts for Retention.
+	// a lease that lasts for TombstoneRetention.
 	Bucket BucketID
-	// Retention is how long a tombstone is kept. 0: DefaultTombstoneRetention.
-	Retention time.Duration
+	// TombstoneRetention is how long the record of an offline client is kept. It defaults to
+	// DefaultTombstoneRetention.
+	TombstoneRetention time.Duration
 	// Delete removes the record. Session is ignored.
 	Delete bool
 }
@@ -50,7 +52,7 @@ func (w *SessionWrite) validate() error {
 		return fmt.Errorf("session %q: deleting it requires its revision", w.Key)
 	case !w.Delete && !w.Session.Offline && w.Bucket == 0:
 		return fmt.Errorf("session %q: an online session requires a bucket", w.Key)
-	case w.Retention < 0:
+	case w.TombstoneRetention < 0:
 		return fmt.Errorf("session %q: the retention is negative", w.Key)
 	}
 	return nil
@@ -62,18 +64,19 @@ type SessionResult struct {
 	Written bool
 	// Revision is the revision at which the record was last changed, including by this write.
 	Revision int64
-	// AsOfRevision is etcd's revision when it answered. Changes with a higher revision are newer than
+	// ResponseRevision is etcd's revision when it answered. Changes with a higher revision are newer than
 	// this result.
-	AsOfRevision int64
-	// Current is the record if it wasn't written. nil: there is none. A record that can't be
-	// read gives an empty Session.
-	Current *record.Session
+	ResponseRevision int64
+	// CurrentSession is the record that etcd holds, or nil if there is none. It is set after a read or a
+	// conflicting write. An unreadable record yields an empty Session.
+	CurrentSession *record.Session
 }
 
-// IsOwnedBy reports whether the current record belongs to the given incarnation. After a write with an
-// unknown outcome, true means that the write was made, and the caller continues with Revision.
+// IsOwnedBy reports whether the stored session belongs to the server process with the given incarnation ID.
+// After a write with an unknown outcome, true means that the write succeeded, and that the caller can use
+// Revision for its next write.
 func (r SessionResult) IsOwnedBy(incarnation string) bool {
-	return r.Current != nil && incarnation != "" && r.Current.Incarnation == incarnation
+	return r.CurrentSession != nil && incarnation != "" && r.CurrentSession.Incarnation == incarnation
 }
 
 // WriteSessions makes up to MaxBatchSize writes in one transaction. Each write succeeds or fails on its own,
@@ -87,7 +90,8 @@ func (s *Store) WriteSessions(ctx context.Context, writes []SessionWrite) ([]Ses
 	return s.writeSessions(ctx, opWriteSessions, writes)
 }
 
-// writeSessions writes nothing and returns ErrNotLeader unless all guards hold.
+// writeSessions writes a batch of sessions if all conditions in guards hold. Otherwise it writes nothing and
+// returns ErrNotLeader.
 func (s *Store) writeSessions(ctx context.Context, op string, writes []SessionWrite, guards ...clientv3.Cmp) ([]SessionResult, error) {
 	if len(writes) > MaxBatchSize {
 		return nil, fmt.Errorf("store: %s: %d: %w", op, len(writes), ErrBatchTooLarge)
@@ -95,7 +99,7 @@ func (s *Store) writeSessions(ctx context.Context, op string, writes []SessionWr
 	if len(writes) == 0 {
 		return nil, nil
 	}
-	ctx, cancel := s.withStoreContext(ctx)
+	ctx, cancel := s.withCancelOnClose(ctx)
 	defer cancel()
 	batch := writeBatchPool.Get().(*writeBatch)
 	defer writeBatchPool.Put(batch)
@@ -114,9 +118,9 @@ func (s *Store) writeSessions(ctx context.Context, op string, writes []SessionWr
 		case !errors.Is(err, rpctypes.ErrLeaseNotFound):
 			return nil, err
 		}
-		// The store replaces leases of tombstones itself. The caller must know about a bucket that
-		// has ended, because the bucket's other records have disappeared as well.
-		expiredBuckets, tombstoneLeaseExpired, findErr := s.findExpiredLeases(ctx, batch.leases)
+		// Find out which lease has expired. The store replaces an expired tombstone lease itself. An expired
+		// session lease is reported to the caller, because all other sessions on that lease are gone too.
+		expiredBuckets, tombstoneLeaseExpired, findErr := s.findExpiredLeases(ctx, batch.isTombstoneByLease)
 		switch {
 		case findErr != nil:
 			return nil, findErr
@@ -125,7 +129,7 @@ func (s *Store) writeSessions(ctx context.Context, op string, writes []SessionWr
 		case !tombstoneLeaseExpired || !first:
 			return nil, err
 		}
-		s.metrics.retries.WithLabelValues(op).Inc()
+		s.metrics.requestRetries.WithLabelValues(op).Inc()
 	}
 }
 
@@ -133,19 +137,19 @@ func (s *Store) writeSessions(ctx context.Context, op string, writes []SessionWr
 type writeBatch struct {
 	writes   []conditionalWrite
 	seenKeys map[string]bool
-	// leases has the leases that the writes use. The value is false for a bucket and true for a tombstone
-	// lease.
-	leases map[clientv3.LeaseID]bool
+	// isTombstoneByLease has the leases that the writes use. The value is true for a lease of tombstones, and
+	// false for a lease of online sessions.
+	isTombstoneByLease map[clientv3.LeaseID]bool
 }
 
 var writeBatchPool = sync.Pool{New: func() any {
-	return &writeBatch{seenKeys: map[string]bool{}, leases: map[clientv3.LeaseID]bool{}}
+	return &writeBatch{seenKeys: map[string]bool{}, isTombstoneByLease: map[clientv3.LeaseID]bool{}}
 }}
 
 // fillWriteBatch validates the writes and encodes them into batch.
 func (s *Store) fillWriteBatch(ctx context.Context, batch *writeBatch, writes []SessionWrite) error {
 	clear(batch.seenKeys)
-	clear(batch.leases)
+	clear(batch.isTombstoneByLease)
 	batch.writes = batch.writes[:0]
 	for i := range writes {
 		w := &writes[i]
@@ -165,11 +169,11 @@ func (s *Store) fillWriteBatch(ctx context.Context, batch *writeBatch, writes []
 			e.value, e.lease = value, clientv3.LeaseID(w.Bucket)
 			tombstone := e.lease == 0
 			if tombstone {
-				if e.lease, err = s.tombstoneLeases.acquire(ctx, s, w.Retention); err != nil {
+				if e.lease, err = s.tombstoneLeases.acquire(ctx, s, w.TombstoneRetention); err != nil {
 					return err
 				}
 			}
-			batch.leases[e.lease] = tombstone
+			batch.isTombstoneByLease[e.lease] = tombstone
 		}
 		batch.writes = append(batch.writes, e)
 	}
@@ -187,12 +191,12 @@ func (s *Store) commitSessions(ctx context.Context, changes []conditionalWrite, 
 		case err != nil:
 			return nil, err
 		case o.succeeded:
-			return s.sessionResults(changes, nil, o.header.Revision, historyID), nil
+			return s.buildSessionResults(changes, nil, o.header.Revision, historyID), nil
 		}
 	}
 	ops := make([]clientv3.Op, len(changes))
 	for i := range changes {
-		ops[i] = ifUnchanged(changes[i].key, changes[i].expectedRevision, changes[i].toOp())
+		ops[i] = opIfKeyUnchanged(changes[i].key, changes[i].expectedRevision, changes[i].toOp())
 	}
 	resp, err := s.client.Txn(ctx).If(guards...).Then(ops...).Commit()
 	switch {
@@ -201,12 +205,12 @@ func (s *Store) commitSessions(ctx context.Context, changes []conditionalWrite, 
 	case !resp.Succeeded:
 		return nil, ErrNotLeader
 	}
-	return s.sessionResults(changes, resp.Responses, resp.Header.Revision, historyID), nil
+	return s.buildSessionResults(changes, resp.Responses, resp.Header.Revision, historyID), nil
 }
 
-// sessionResults returns the results of changes that were committed at a revision. responses has etcd's
+// buildSessionResults returns the results of changes that were committed at a revision. responses has etcd's
 // response to each change, or is nil if all changes were made.
-func (s *Store) sessionResults(changes []conditionalWrite, responses []*pb.ResponseOp, revision int64, historyID uint32) []SessionResult {
+func (s *Store) buildSessionResults(changes []conditionalWrite, responses []*pb.ResponseOp, revision int64, historyID uint32) []SessionResult {
 	results := make([]SessionResult, len(changes))
 	writtenCount, lastPut := 0, (*conditionalWrite)(nil)
 	for i := range changes {
@@ -216,7 +220,7 @@ func (s *Store) sessionResults(changes []conditionalWrite, responses []*pb.Respo
 				continue
 			}
 		}
-		results[i] = SessionResult{Written: true, Revision: revision, AsOfRevision: revision}
+		results[i] = SessionResult{Written: true, Revision: revision, ResponseRevision: revision}
 		writtenCount++
 		if changes[i].value != nil {
 			lastPut = &changes[i]
@@ -226,17 +230,17 @@ func (s *Store) sessionResults(changes []conditionalWrite, responses []*pb.Respo
 		s.restoreDetector.observeRecord(historyID, []byte(lastPut.key), lastPut.value, revision)
 	}
 	s.lastBatchConflictFree.Store(writtenCount == len(changes))
-	s.metrics.sessionWrites.WithLabelValues(resultWritten).Add(float64(writtenCount))
-	s.metrics.sessionWrites.WithLabelValues(resultConflict).Add(float64(len(changes) - writtenCount))
+	s.metrics.sessionWrites.WithLabelValues(writeResultWritten).Add(float64(writtenCount))
+	s.metrics.sessionWrites.WithLabelValues(writeResultConflict).Add(float64(len(changes) - writtenCount))
 	return results
 }
 
 func (s *Store) sessionResultFromKVs(kvs []*mvccpb.KeyValue, asOf int64) SessionResult {
 	if len(kvs) == 0 {
-		return SessionResult{AsOfRevision: asOf}
+		return SessionResult{ResponseRevision: asOf}
 	}
 	session, _ := decodeRecord[record.Session](s, kindSession, kvs[0])
-	return SessionResult{Revision: kvs[0].ModRevision, AsOfRevision: asOf, Current: &session}
+	return SessionResult{Revision: kvs[0].ModRevision, ResponseRevision: asOf, CurrentSession: &session}
 }
 
 // ReadSessions reads any number of records, confirmed by etcd's quorum. The results are in the

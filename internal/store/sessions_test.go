@@ -42,7 +42,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 		{"a new client's record is written, and its revision is the session's epoch", func(t *testing.T) {
 			rev := arrive(t, "new")
 			got := s.mustRead(t, clientKey("new"))
-			if got.Written || got.Revision != rev || got.Current == nil || got.Current.Server != serverA {
+			if got.Written || got.Revision != rev || got.CurrentSession == nil || got.CurrentSession.Server != serverA {
 				t.Errorf("read %+v, want the record at %d", got, rev)
 			}
 			if s.Revision() < rev {
@@ -53,14 +53,14 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 			rev := arrive(t, "there")
 			r := s.mustWrite(t, online("there", serverB, inB, 0))
 			expectWritten(t, r, false)
-			if r[0].Revision != rev || r[0].Current.Server != serverA || r[0].IsOwnedBy(serverB+".1") {
+			if r[0].Revision != rev || r[0].CurrentSession.Server != serverA || r[0].IsOwnedBy(serverB+".1") {
 				t.Errorf("the failed write returned %+v", r[0])
 			}
 		}},
 		{"a write for a deleted record fails, and returns no record", func(t *testing.T) {
 			r := s.mustWrite(t, online("gone", serverA, inA, 7))
 			expectWritten(t, r, false)
-			if r[0].Current != nil || r[0].Revision != 0 {
+			if r[0].CurrentSession != nil || r[0].Revision != 0 {
 				t.Errorf("the failed write returned %+v", r[0])
 			}
 		}},
@@ -74,7 +74,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 				online("three", serverA, inA, 0),
 			)
 			expectWritten(t, r, false, true, true)
-			if r[0].Revision != taken[0].Revision || r[0].Current.Server != serverB {
+			if r[0].Revision != taken[0].Revision || r[0].CurrentSession.Server != serverB {
 				t.Errorf("the failed write returned %+v, want the record of server B", r[0])
 			}
 			if r[1].Revision != r[2].Revision || r[1].Revision <= two {
@@ -89,7 +89,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 			for _, w := range []SessionWrite{online("sleeper", serverA, inA, old), tomb, remove} {
 				expectWritten(t, s.mustWrite(t, w), false)
 			}
-			if got := s.mustRead(t, clientKey("sleeper")); got.Revision != taken[0].Revision || got.Current.Server != serverB {
+			if got := s.mustRead(t, clientKey("sleeper")); got.Revision != taken[0].Revision || got.CurrentSession.Server != serverB {
 				t.Errorf("got record %+v, want the one of server B", got)
 			}
 		}},
@@ -124,10 +124,10 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 			if !errors.As(err, &gone) || !slices.Equal(gone.Buckets, []BucketID{dead}) {
 				t.Fatalf("error %v, want bucket %d named", err, dead)
 			}
-			if got := s.mustRead(t, clientKey("x")); got.Current != nil {
+			if got := s.mustRead(t, clientKey("x")); got.CurrentSession != nil {
 				t.Errorf("the other client was written: %+v", got)
 			}
-			if slices.Contains(s.buckets.ids(), dead) {
+			if slices.Contains(s.renewedBuckets.ids(), dead) {
 				t.Error("the revoked bucket is still renewed")
 			}
 		}},
@@ -135,10 +135,10 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 			rev := arrive(t, "leaver")
 			expectWritten(t, s.mustWrite(t, SessionWrite{
 				Key: clientKey("leaver"), Session: record.Session{Offline: true, Server: serverA, LastSeen: 5}, Revision: rev,
-				Retention: time.Hour,
+				TombstoneRetention: time.Hour,
 			}), true)
-			if got := s.mustRead(t, clientKey("leaver")); !got.Current.Offline || got.Current.LastSeen != 5 {
-				t.Errorf("got record %+v, want it offline and last seen at 5", got.Current)
+			if got := s.mustRead(t, clientKey("leaver")); !got.CurrentSession.Offline || got.CurrentSession.LastSeen != 5 {
+				t.Errorf("got record %+v, want it offline and last seen at 5", got.CurrentSession)
 			}
 			kv := must(raw.Get(s.ctx, sessionEtcdKey(clientKey("leaver"))))(t).Kvs[0]
 			ttl := must(raw.TimeToLive(s.ctx, clientv3.LeaseID(kv.Lease)))(t).GrantedTTL
@@ -159,7 +159,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 			must(raw.Put(s.ctx, sessionEtcdKey(clientKey("foreign")), "not ours"))(t)
 			r := s.mustWrite(t, online("foreign", serverA, inA, 0))
 			expectWritten(t, r, false)
-			if r[0].Current == nil || r[0].IsOwnedBy("") {
+			if r[0].CurrentSession == nil || r[0].IsOwnedBy("") {
 				t.Fatalf("the failed write returned %+v, want a record without an owner", r[0])
 			}
 			expectWritten(t, s.mustWrite(t, online("foreign", serverA, inA, r[0].Revision)), true)
@@ -192,7 +192,7 @@ func TestWriteSessionsChecksRevisions(t *testing.T) {
 				"online without a bucket":     {online("z", serverA, 0, 0)},
 				"a delete without a revision": {{Key: clientKey("z"), Delete: true}},
 				"the same client twice":       {twice, twice},
-				"a retention in the past":     {{Key: clientKey("z"), Session: record.Session{Offline: true}, Retention: -1}},
+				"a retention in the past":     {{Key: clientKey("z"), Session: record.Session{Offline: true}, TombstoneRetention: -1}},
 			} {
 				before := s.requestCount(opWriteSessions, outcomeOK) + s.requestCount(opWriteSessions, outcomeRefused)
 				if _, err := s.WriteSessions(s.ctx, writes); err == nil {

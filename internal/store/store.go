@@ -3,7 +3,7 @@
 // etcd's client, keys or errors. The store makes no failover decisions.
 //
 // Start reading at [Open]. Heartbeat servers use [Store.RegisterServer] and [Store.WriteSessions],
-// and pass on agents' reports with [Store.PutReport]. Controllers use [Store.Campaign] and the
+// and pass on agents' reports with [Store.PutAgentReport]. Controllers use [Store.Campaign] and the
 // methods of [Leadership]. Package record defines the stored types, and keys.go their keys.
 //
 // The store promises its callers:
@@ -54,11 +54,11 @@ var dialBackoff = grpcbackoff.Config{BaseDelay: 100 * time.Millisecond, Multipli
 type Config struct {
 	// Endpoints of etcd, as host:port or URL. At least one is required.
 	Endpoints []string
-	// TLS returns the settings for the next connection. nil: connect without TLS.
+	// TLS returns the TLS settings for each new connection. If it is nil, the store connects without TLS.
 	TLS func() *tls.Config
-	// Logger may be nil: then nothing is logged.
+	// Logger is optional. If it is nil, nothing is logged.
 	Logger *slog.Logger
-	// Registerer for the metrics rollcall_store_*. nil: they aren't registered.
+	// Registerer registers the rollcall_store_* metrics. If it is nil, they aren't registered.
 	Registerer prometheus.Registerer
 }
 
@@ -78,10 +78,10 @@ type Store struct {
 
 	// endpoints has all of Config.Endpoints. The etcd client uses only the endpoints of voting members.
 	endpoints []string
-	// learnerCheckSignal holds a value after a learner has refused a request.
+	// learnerCheckSignal is signalled when a non-voting etcd member (a learner) has refused a request.
 	learnerCheckSignal chan struct{}
-	// initialLearners is how many learners Open found.
-	initialLearners int
+	// initialLearnerCount is how many learners Open found.
+	initialLearnerCount int
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -90,17 +90,17 @@ type Store struct {
 	closed  bool
 	wg      sync.WaitGroup
 
-	contact         contactTracker
-	history         revisionHistory
+	etcdContact     etcdContactTracker
+	revisionHistory revisionHistory
 	restoreDetector restoreDetector
 	etcdElections   etcdElectionTracker
 	activeWatches   atomic.Int64
 	// lastBatchConflictFree reports that no write in the last batch of sessions had a revision conflict.
 	lastBatchConflictFree atomic.Bool
 
-	buckets         bucketSet
+	renewedBuckets  leaseBucketSet
 	tombstoneLeases tombstoneLeasePool
-	reports         reportReconciler
+	agentReports    reportReconciler
 }
 
 // Open connects to etcd. If etcd doesn't answer, it tries again until ctx ends. If etcd is too
@@ -114,7 +114,7 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 	}
 	s := &Store{
 		log: cfg.Logger, clock: clock, endpoints: cfg.Endpoints, learnerCheckSignal: make(chan struct{}, 1),
-		contact: contactTracker{epoch: clock()}, history: revisionHistory{dataLost: make(chan struct{})},
+		etcdContact: etcdContactTracker{baseTime: clock()}, revisionHistory: revisionHistory{dataLost: make(chan struct{})},
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
@@ -160,7 +160,8 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 	return s, nil
 }
 
-// Close ends all watches and renewals, and waits for them. It revokes no lease: they expire.
+// Close stops all watches and lease renewals, and waits for them to end. It doesn't revoke the leases, which
+// expire by themselves.
 func (s *Store) Close() error {
 	s.closeMu.Lock()
 	s.closed = true
@@ -185,20 +186,20 @@ func (s *Store) startGoroutine(f func()) bool {
 	return true
 }
 
-// withStoreContext returns a context that ends with ctx or with the store.
-func (s *Store) withStoreContext(ctx context.Context) (context.Context, context.CancelFunc) {
+// withCancelOnClose returns a context that ends with ctx or with the store.
+func (s *Store) withCancelOnClose(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(s.ctx, cancel)
 	return ctx, func() { stop(); cancel() }
 }
 
 // Revision returns the highest etcd revision that this process has seen in an answer.
-func (s *Store) Revision() int64 { return s.history.highestRevision.Load() }
+func (s *Store) Revision() int64 { return s.revisionHistory.highestRevision.Load() }
 
 // FetchRevision returns etcd's current revision, confirmed by its quorum. Every write that was
 // acknowledged before the call has this revision or a lower one.
 func (s *Store) FetchRevision(ctx context.Context) (int64, error) {
-	got, err := s.getWithRetry(ctx, opSync, healthCheckKey, clientv3.WithCountOnly())
+	got, err := s.getWithRetry(ctx, opFetchRevision, healthCheckKey, clientv3.WithCountOnly())
 	if err != nil {
 		return 0, err
 	}

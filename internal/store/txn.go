@@ -27,20 +27,20 @@ func (c *conditionalWrite) toOp() clientv3.Op {
 	return clientv3.OpPut(c.key, string(c.value), clientv3.WithLease(c.lease))
 }
 
-// commitAllOrNone makes all changes if all keys have their revisions, and otherwise none. It does the same
-// as clientv3.Txn, but encodes the request itself, without the copies and the reflection. Each client
-// that connects causes one change.
+// commitAllOrNone applies all changes in one transaction if every key has its expected revision, and
+// otherwise applies none. It is equivalent to clientv3.Txn, but encodes the request without copies or
+// reflection, because every client that connects causes a write.
 func (s *Store) commitAllOrNone(ctx context.Context, changes []conditionalWrite) (*txnResponse, error) {
 	var o txnResponse
 	err := s.client.ActiveConnection().Invoke(ctx, pb.KV_Txn_FullMethodName, txnRequest(changes), &o,
-		grpc.ForceCodecV2(txnCodec{}), grpc.WaitForReady(true)) // clientv3 waits as well
+		grpc.ForceCodecV2(txnCodec{}), grpc.WaitForReady(true)) // wait for a connection, as clientv3 does
 	if err != nil {
 		return nil, clientv3.ContextError(ctx, err)
 	}
 	return &o, nil
 }
 
-// txnRequest makes all changes if all keys have their revisions.
+// txnRequest is an etcd transaction that applies all its writes if every key has its expected revision.
 type txnRequest []conditionalWrite
 
 // txnResponse is the part of a pb.TxnResponse that commitAllOrNone needs.
@@ -124,18 +124,19 @@ func (r txnRequest) maxEncodedSize() int {
 // appendEncoded appends the request's protobuf encoding to b.
 func (r txnRequest) appendEncoded(b []byte) []byte {
 	for i := range r {
-		b = appendCompare(b, &r[i])
+		b = appendTxnCompare(b, &r[i])
 	}
 	for i := range r {
-		b = appendOp(b, &r[i])
+		b = appendTxnOp(b, &r[i])
 	}
 	return b
 }
 
-// appendCompare appends TxnRequest.compare: the key's revision must be that of the change.
-func appendCompare(b []byte, c *conditionalWrite) []byte {
+// appendTxnCompare appends the protobuf field TxnRequest.compare, which requires that c's key has the
+// expected revision.
+func appendTxnCompare(b []byte, c *conditionalWrite) []byte {
 	b = protowire.AppendTag(b, 1, protowire.BytesType)
-	b = protowire.AppendVarint(b, uint64(2+bytesFieldSize(len(c.key))+1+protowire.SizeVarint(uint64(c.expectedRevision))))
+	b = protowire.AppendVarint(b, uint64(2+protoBytesFieldSize(len(c.key))+1+protowire.SizeVarint(uint64(c.expectedRevision))))
 	b = protowire.AppendTag(b, 2, protowire.VarintType) // Compare.target. Compare.result is EQUAL by default
 	b = protowire.AppendVarint(b, uint64(pb.Compare_MOD))
 	b = appendBytesField(b, 3, c.key)
@@ -143,15 +144,15 @@ func appendCompare(b []byte, c *conditionalWrite) []byte {
 	return protowire.AppendVarint(b, uint64(c.expectedRevision))
 }
 
-// appendOp appends TxnRequest.success: a PutRequest or a DeleteRangeRequest.
-func appendOp(b []byte, c *conditionalWrite) []byte {
-	field, size := protowire.Number(3), bytesFieldSize(len(c.key)) // RequestOp.request_delete_range
+// appendTxnOp appends TxnRequest.success: a PutRequest or a DeleteRangeRequest.
+func appendTxnOp(b []byte, c *conditionalWrite) []byte {
+	field, size := protowire.Number(3), protoBytesFieldSize(len(c.key)) // RequestOp.request_delete_range
 	if c.value != nil {
 		field = 2 // RequestOp.request_put
-		size += bytesFieldSize(len(c.value)) + 1 + protowire.SizeVarint(uint64(c.lease))
+		size += protoBytesFieldSize(len(c.value)) + 1 + protowire.SizeVarint(uint64(c.lease))
 	}
 	b = protowire.AppendTag(b, 2, protowire.BytesType)
-	b = protowire.AppendVarint(b, uint64(bytesFieldSize(size)))
+	b = protowire.AppendVarint(b, uint64(protoBytesFieldSize(size)))
 	b = protowire.AppendTag(b, field, protowire.BytesType)
 	b = protowire.AppendVarint(b, uint64(size))
 	b = appendBytesField(b, 1, c.key)
@@ -169,5 +170,5 @@ func appendBytesField[T string | []byte](b []byte, field protowire.Number, v T) 
 	return append(b, v...)
 }
 
-// bytesFieldSize returns the size of a field of n bytes with its tag, which takes one byte.
-func bytesFieldSize(n int) int { return 1 + protowire.SizeBytes(n) }
+// protoBytesFieldSize returns the size of a field of n bytes with its tag, which takes one byte.
+func protoBytesFieldSize(n int) int { return 1 + protowire.SizeBytes(n) }

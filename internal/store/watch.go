@@ -34,9 +34,10 @@ func (s *Store) WatchDirectives(ctx context.Context) <-chan record.WatchUpdate[s
 	return watchRecords(ctx, s, recordType[string, record.Directive]{kindDirective, directivesPrefix, parseServerKey})
 }
 
-// WatchFallbackAssignments watches assignments by the server that is observed.
+// WatchFallbackAssignments watches which fallback observers are assigned to each server. The key is the
+// observed server.
 func (s *Store) WatchFallbackAssignments(ctx context.Context) <-chan record.WatchUpdate[string, record.FallbackAssignment] {
-	return watchRecords(ctx, s, recordType[string, record.FallbackAssignment]{kindAssignment, assignmentsPrefix, parseServerKey})
+	return watchRecords(ctx, s, recordType[string, record.FallbackAssignment]{kindFallbackAssignment, fallbackAssignmentsPrefix, parseServerKey})
 }
 
 // WatchPendingFailbacks watches which servers are waiting to get their clients back.
@@ -46,7 +47,7 @@ func (s *Store) WatchPendingFailbacks(ctx context.Context) <-chan record.WatchUp
 
 // WatchFlapPenalties watches the penalties of servers.
 func (s *Store) WatchFlapPenalties(ctx context.Context) <-chan record.WatchUpdate[string, record.FlapPenalty] {
-	return watchRecords(ctx, s, recordType[string, record.FlapPenalty]{kindPenalty, penaltiesPrefix, parseServerKey})
+	return watchRecords(ctx, s, recordType[string, record.FlapPenalty]{kindFlapPenalty, flapPenaltiesPrefix, parseServerKey})
 }
 
 // WatchPause watches whether Rollcall is paused. The updates have only one key.
@@ -65,16 +66,16 @@ func (s *Store) WatchPresence(ctx context.Context, namespace, presence string) <
 type recordType[K comparable, V any] struct {
 	kind     string
 	prefix   string
-	parseKey func(string) (K, bool) // gets a key without the prefix
+	parseKey func(string) (K, bool) // parses a key whose prefix has been removed
 }
 
 func watchRecords[K comparable, V any](ctx context.Context, s *Store, w recordType[K, V]) <-chan record.WatchUpdate[K, V] {
-	queue := newMergingQueue(&updateMerger[K, V]{})
+	queue := newMergingQueue(&watchUpdateMerger[K, V]{})
 	return startWatcher(ctx, s, queue, prefixWatcher{
-		kind:   w.kind,
-		prefix: w.prefix,
+		recordKind: w.kind,
+		prefix:     w.prefix,
 		resync: func(ctx context.Context) (int64, error) {
-			all := updateMerger[K, V]{isReset: true}
+			all := watchUpdateMerger[K, V]{isReset: true}
 			rev, err := s.listPrefix(ctx, w.prefix, func(kv *mvccpb.KeyValue) error {
 				w.addToUpdate(s, &all, kv, false)
 				return nil
@@ -86,7 +87,7 @@ func watchRecords[K comparable, V any](ctx context.Context, s *Store, w recordTy
 			return rev, err
 		},
 		onEvents: func(rev int64, events []*clientv3.Event) {
-			batch := updateMerger[K, V]{revision: rev}
+			batch := watchUpdateMerger[K, V]{revision: rev}
 			for _, e := range events {
 				w.addToUpdate(s, &batch, e.Kv, e.Type == mvccpb.Event_DELETE)
 			}
@@ -98,7 +99,7 @@ func watchRecords[K comparable, V any](ctx context.Context, s *Store, w recordTy
 }
 
 // addToUpdate adds a record to an update. A record that can't be read counts as deleted.
-func (w recordType[K, V]) addToUpdate(s *Store, u *updateMerger[K, V], kv *mvccpb.KeyValue, deleted bool) {
+func (w recordType[K, V]) addToUpdate(s *Store, u *watchUpdateMerger[K, V], kv *mvccpb.KeyValue, deleted bool) {
 	k, ok := w.parseKey(strings.TrimPrefix(string(kv.Key), w.prefix))
 	if !ok {
 		s.logUnreadableRecord(w.kind, kv, fmt.Errorf("not the key of a %s", w.kind))
@@ -116,7 +117,7 @@ func (w recordType[K, V]) addToUpdate(s *Store, u *updateMerger[K, V], kv *mvccp
 // startWatcher runs f until ctx or the store ends. The returned channel receives the values that f puts into
 // the queue.
 func startWatcher[T any](ctx context.Context, s *Store, queue *mergingQueue[T], f prefixWatcher) <-chan T {
-	ctx, cancel := s.withStoreContext(ctx)
+	ctx, cancel := s.withCancelOnClose(ctx)
 	s.startGoroutine(func() { s.runWatcher(ctx, f) })
 	send := func() {
 		defer cancel()

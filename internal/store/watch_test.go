@@ -234,7 +234,7 @@ func TestMergedUpdatesEqualSingleUpdates(t *testing.T) {
 			return s
 		}
 		one, merged := state{1: 1, 2: 2, 3: 3}, state{1: 1, 2: 2, 3: 3}
-		var g updateMerger[int, int]
+		var g watchUpdateMerger[int, int]
 		key := rapid.IntRange(1, 5)
 		for i := range rapid.IntRange(1, 12).Draw(t, "updates") {
 			u := record.WatchUpdate[int, int]{

@@ -208,7 +208,7 @@ func (r *Recorder) buildWrite(e *clientEntry) (store.SessionWrite, bool) {
 	if !e.isOnline {
 		w.Session.Offline, w.Session.LastSeen = true, e.lastSeenMillis
 		if r.cfg.Retention != nil {
-			w.Retention = r.cfg.Retention(w.Key)
+			w.TombstoneRetention = r.cfg.Retention(w.Key)
 		}
 		return w, true // no shared lease is needed, because the record of an offline client gets its own etcd lease
 	}
@@ -267,7 +267,7 @@ func (r *Recorder) requeueReads(b *storeBatch) {
 // applyStoredRecord updates an entry from the record that is currently in the store. The record comes from a
 // read, or from a write that failed with a conflict.
 func (r *Recorder) applyStoredRecord(e *clientEntry, result store.SessionResult) {
-	e.clientStateMachine.onRecordRead(r.compareStoredRecord(e, result.AsOfRevision, result.Revision, result.Current))
+	e.clientStateMachine.onRecordRead(r.compareStoredRecord(e, result.ResponseRevision, result.Revision, result.CurrentSession))
 }
 
 // updateEntries calls f for each entry and then reconciles the entry. Afterwards it calls
@@ -326,7 +326,7 @@ func (b *leaseBucketPool) ensureCapacity(ctx context.Context) error {
 	if b.freeSlots() >= writerGoroutines*store.MaxBatchSize {
 		return nil
 	}
-	created, err := b.cfg.Store.NewBucket(ctx, b.cfg.Server, b.cfg.Incarnation)
+	created, err := b.cfg.Store.NewLeaseBucket(ctx, b.cfg.Server, b.cfg.Incarnation)
 	if err != nil {
 		return err
 	}

@@ -56,8 +56,8 @@ type Store interface {
 	DataLossCount() uint32
 	FetchRevision(ctx context.Context) (int64, error)
 	UnavailableFor(now time.Time) time.Duration
-	RequestProgress(ctx context.Context) error
-	NewBucket(ctx context.Context, server, incarnation string) (store.Bucket, error)
+	RequestWatchProgress(ctx context.Context) error
+	NewLeaseBucket(ctx context.Context, server, incarnation string) (store.Bucket, error)
 	WriteSessions(ctx context.Context, writes []store.SessionWrite) ([]store.SessionResult, error)
 	ReadSessions(ctx context.Context, keys []record.SessionKey) ([]store.SessionResult, error)
 	WatchSessions(ctx context.Context, from int64) (<-chan store.SessionEvents, error)

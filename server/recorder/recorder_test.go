@@ -131,16 +131,16 @@ func (h *simServer) applyWrite(sw store.SessionWrite) store.SessionResult {
 	now, exists := w.records[name]
 	if now.rev != sw.Revision {
 		if !exists {
-			return store.SessionResult{AsOfRevision: w.rev}
+			return store.SessionResult{ResponseRevision: w.rev}
 		}
 		c := now.Session
-		return store.SessionResult{Revision: now.rev, AsOfRevision: w.rev, Current: &c}
+		return store.SessionResult{Revision: now.rev, ResponseRevision: w.rev, CurrentSession: &c}
 	}
 	if sw.Session.Offline && (!exists || now.Incarnation != h.recorder.cfg.Incarnation || now.Offline) {
 		w.Fatalf("%s wrote %s offline over the record of another server, %+v", h.name, name, now)
 	}
 	w.commitWrite(name, &sw.Session)
-	return store.SessionResult{Written: true, Revision: w.rev, AsOfRevision: w.rev}
+	return store.SessionResult{Written: true, Revision: w.rev, ResponseRevision: w.rev}
 }
 
 func (h *simServer) WriteSessions(_ context.Context, writes []store.SessionWrite) ([]store.SessionResult, error) {
@@ -189,10 +189,10 @@ func (h *simServer) ReadSessions(_ context.Context, keys []record.SessionKey) ([
 	results := make([]store.SessionResult, len(keys))
 	asOf := h.sim.rev
 	for i, k := range keys {
-		results[i] = store.SessionResult{AsOfRevision: asOf}
+		results[i] = store.SessionResult{ResponseRevision: asOf}
 		if r, ok := h.sim.records[k.Client]; ok {
 			c := r.Session
-			results[i].Revision, results[i].Current = r.rev, &c
+			results[i].Revision, results[i].CurrentSession = r.rev, &c
 		}
 	}
 	h.sim.interleaveEvents()
@@ -204,8 +204,8 @@ func (h *simServer) Revision() int64                              { return h.kno
 func (h *simServer) DataLossCount() uint32                        { return 0 }
 func (h *simServer) FetchRevision(context.Context) (int64, error) { return h.sim.rev, nil }
 func (h *simServer) UnavailableFor(time.Time) time.Duration       { return 0 }
-func (h *simServer) RequestProgress(context.Context) error        { return nil }
-func (h *simServer) NewBucket(context.Context, string, string) (store.Bucket, error) {
+func (h *simServer) RequestWatchProgress(context.Context) error   { return nil }
+func (h *simServer) NewLeaseBucket(context.Context, string, string) (store.Bucket, error) {
 	return store.Bucket{ID: 1}, nil
 }
 func (h *simServer) ListServerSessions(_ context.Context, _, incarnation string) iter.Seq2[store.KeyedSession, error] {

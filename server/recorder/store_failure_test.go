@@ -30,7 +30,7 @@ type flakyStore struct {
 
 func (s *flakyStore) DataLossCount() uint32                  { return 0 }
 func (s *flakyStore) UnavailableFor(time.Time) time.Duration { return 0 }
-func (s *flakyStore) NewBucket(context.Context, string, string) (store.Bucket, error) {
+func (s *flakyStore) NewLeaseBucket(context.Context, string, string) (store.Bucket, error) {
 	return store.Bucket{ID: 1}, nil
 }
 
@@ -45,7 +45,7 @@ func (s *flakyStore) WriteSessions(_ context.Context, writes []store.SessionWrit
 	results := make([]store.SessionResult, len(writes))
 	for i, w := range writes {
 		s.rev++
-		results[i] = store.SessionResult{Written: true, Revision: s.rev, AsOfRevision: s.rev}
+		results[i] = store.SessionResult{Written: true, Revision: s.rev, ResponseRevision: s.rev}
 		if w.Session.Offline {
 			s.lastOfflineWriteAt = time.Now()
 		} else {

@@ -53,7 +53,7 @@ func (r *Recorder) watchSessions(ctx context.Context) error {
 		}
 		r.watchStartOnce.Do(func() { close(r.watchStarted) })
 		for e := range events {
-			if e.HasGap {
+			if e.MayHaveMissedChanges {
 				r.resync(ctx, e.HistoryID)
 			}
 			for _, c := range e.Changes {
@@ -262,7 +262,7 @@ func (r *Recorder) awaitWatchCatchUp(ctx context.Context) bool {
 		if reached {
 			return true
 		}
-		if err := r.cfg.Store.RequestProgress(ctx); err != nil {
+		if err := r.cfg.Store.RequestWatchProgress(ctx); err != nil {
 			return false
 		}
 		_ = timing.Sleep(ctx, 20*time.Millisecond)

@@ -14,14 +14,14 @@ func slotOf[L any](s *Session[L], hash uint64) Slot {
 	return Slot(s.indexInShard*numShards + uint32(hash&(numShards-1)))
 }
 
-// datagramSession returns the session in a slot if it has this arrival number and its client may send
+// findSessionForDatagram returns the session in a slot if it has this arrival number and its client may send
 // datagrams, and otherwise nil. The caller holds sh.mu.
-func (sh *tableShard[L]) datagramSession(p Slot, arrival uint64) *Session[L] {
+func (sh *tableShard[L]) findSessionForDatagram(p Slot, arrival uint64) *Session[L] {
 	i := uint32(p) / numShards
-	if i == 0 || i > uint32(len(sh.chunks)*chunkSize) {
+	if i == 0 || i > uint32(len(sh.sessionChunks)*sessionsPerChunk) {
 		return nil
 	}
-	if s := sh.sessionAt(i); s.isLive && s.arrival == arrival && s.flags.Load()&flagDatagramsAllowed != 0 {
+	if s := sh.sessionAt(i); s.isLive && s.connectSeq == arrival && s.flags.Load()&flagDatagramsAllowed != 0 {
 		return s
 	}
 	return nil
@@ -46,33 +46,34 @@ type DatagramHeartbeat struct {
 	Class    *Class
 	Client   string
 	Interval time.Duration
-	// Attend reports that the caller must pass this heartbeat to the recorder, which needs proof that the
-	// client is connected. See Table.Attend.
+	// Attend reports whether the caller must pass this heartbeat on to the session recorder, which is waiting
+	// for proof that the client is connected. See Table.Attend.
 	Attend bool
-	// Told is the number of the directive that moves the client to another server, or 0. See
-	// Table.RequestMove.
+	// Told identifies the controller's directive that asks this client to move to another server. It is 0 if
+	// the client may stay. See Table.RequestMove.
 	Told uint16
 }
 
-// Datagram handles a heartbeat by datagram, without allocating. counter is the datagram's number, from 1.
-// provesPresence means that the datagram was sent recently enough to prove that the client is still there.
+// Datagram records a UDP heartbeat, without allocating. counter is the datagram's sequence number, which
+// starts at 1. provesPresence is true if the datagram was sent recently enough to prove that the client is
+// still alive.
 func (t *Table[L]) Datagram(p Slot, arrival uint64, counter uint32, now Tick, provesPresence bool) (DatagramHeartbeat, Outcome) {
 	sh := t.shardOfSlot(p)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	s := sh.datagramSession(p, arrival)
+	s := sh.findSessionForDatagram(p, arrival)
 	switch {
 	case s == nil:
 		return DatagramHeartbeat{}, Ended
-	case counter <= s.lastCounter:
+	case counter <= s.lastDatagramCounter:
 		return DatagramHeartbeat{}, Replayed
 	}
-	s.lastCounter = counter
+	s.lastDatagramCounter = counter
 	attend := s.Beat(now)
 	if provesPresence {
-		s.flags.Or(flagPresenceProven)
+		s.flags.Or(flagAliveByDatagram)
 	}
-	return DatagramHeartbeat{s.owner.class, s.client, time.Duration(s.intervalMillis) * time.Millisecond, attend, uint16(s.flags.Load() >> moveDirectiveShift)}, Accepted
+	return DatagramHeartbeat{s.owner.class, s.clientID, time.Duration(s.heartbeatIntervalMillis) * time.Millisecond, attend, uint16(s.flags.Load() >> moveDirectiveBitOffset)}, Accepted
 }
 
 // Expects reports whether a datagram with this counter would be accepted.
@@ -80,8 +81,8 @@ func (t *Table[L]) Expects(p Slot, arrival uint64, counter uint32) bool {
 	sh := t.shardOfSlot(p)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	s := sh.datagramSession(p, arrival)
-	return s != nil && counter > s.lastCounter
+	s := sh.findSessionForDatagram(p, arrival)
+	return s != nil && counter > s.lastDatagramCounter
 }
 
 // ConsumeCounter marks a counter as used, for a datagram that is answered but doesn't count as a heartbeat.
@@ -89,14 +90,14 @@ func (t *Table[L]) ConsumeCounter(p Slot, arrival uint64, counter uint32) Outcom
 	sh := t.shardOfSlot(p)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	s := sh.datagramSession(p, arrival)
+	s := sh.findSessionForDatagram(p, arrival)
 	switch {
 	case s == nil:
 		return Ended
-	case counter <= s.lastCounter:
+	case counter <= s.lastDatagramCounter:
 		return Replayed
 	}
-	s.lastCounter = counter
+	s.lastDatagramCounter = counter
 	return Accepted
 }
 
@@ -105,23 +106,23 @@ func (t *Table[L]) LeaveByDatagram(p Slot, arrival uint64, counter uint32) (View
 	sh := t.shardOfSlot(p)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	s := sh.datagramSession(p, arrival)
+	s := sh.findSessionForDatagram(p, arrival)
 	switch {
 	case s == nil:
 		return View[L]{}, Ended
-	case counter <= s.lastCounter:
+	case counter <= s.lastDatagramCounter:
 		return View[L]{}, Replayed
 	}
 	return t.endSession(sh, s), Accepted
 }
 
-// RenewAt is like Renew, but finds the session by its slot and arrival number. It returns false if there is
-// no such session.
+// RenewAt sets the heartbeat interval and timeouts of the session in slot p, like Renew. It returns false if
+// the slot holds no session with this arrival number.
 func (t *Table[L]) RenewAt(p Slot, arrival uint64, l Lease) bool {
 	sh := t.shardOfSlot(p)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	s := sh.datagramSession(p, arrival)
+	s := sh.findSessionForDatagram(p, arrival)
 	if s == nil {
 		return false
 	}
@@ -129,20 +130,20 @@ func (t *Table[L]) RenewAt(p Slot, arrival uint64, l Lease) bool {
 	return true
 }
 
-// RequestMove makes the response to the client's next datagram ask the client to use another server.
-// directive is the number of the directive; 0 withdraws the request. RequestMove returns false if there is no
-// such session.
+// RequestMove asks a UDP client to move to another server, in the response to the client's next datagram.
+// directive identifies the controller's directive behind the move, and 0 withdraws the request. RequestMove
+// returns false if there is no such session.
 func (t *Table[L]) RequestMove(c *Class, client string, arrival uint64, directive uint16) bool {
 	k := sessionKey{c.id, client}
 	sh, hash := t.shardOfKey(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s := sh.find(k, hash)
-	if s == nil || s.arrival != arrival || s.flags.Load()&flagDatagramsAllowed == 0 {
+	if s == nil || s.connectSeq != arrival || s.flags.Load()&flagDatagramsAllowed == 0 {
 		return false
 	}
-	s.flags.And(^uint32(0xffff<<moveDirectiveShift | flagMoveRequestSent))
-	s.flags.Or(uint32(directive) << moveDirectiveShift)
+	s.flags.And(^uint32(0xffff<<moveDirectiveBitOffset | flagMoveRequestSent))
+	s.flags.Or(uint32(directive) << moveDirectiveBitOffset)
 	return true
 }
 
@@ -151,6 +152,6 @@ func (t *Table[L]) MarkMoveRequestSent(p Slot, arrival uint64) bool {
 	sh := t.shardOfSlot(p)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	s := sh.datagramSession(p, arrival)
+	s := sh.findSessionForDatagram(p, arrival)
 	return s != nil && s.flags.Or(flagMoveRequestSent)&flagMoveRequestSent == 0
 }

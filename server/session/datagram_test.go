@@ -250,12 +250,12 @@ func BenchmarkDatagram(b *testing.B) {
 	for i, s := range all {
 		_, hash := table.shardOfSession(s)
 		places[i] = slotOf(s, hash)
-		s.resetForArrival(true, 0)
+		s.resetForNewConnection(true, 0)
 	}
 	b.ReportAllocs()
 	n := 0
 	for counter := uint32(1); b.Loop(); {
-		if _, o := table.Datagram(places[n], all[n].arrival, counter, now, true); o != Accepted {
+		if _, o := table.Datagram(places[n], all[n].connectSeq, counter, now, true); o != Accepted {
 			b.Fatal(o)
 		}
 		if n++; n == len(all) {

@@ -1,11 +1,11 @@
 package session
 
 const (
-	// lateRecheckTicks is how often a session that has missed a heartbeat is checked, so that it stops
+	// lateSessionRecheckTicks is how often a session that has missed a heartbeat is checked, so that it stops
 	// counting as late soon after its next heartbeat.
-	lateRecheckTicks = 10
-	// maxScanDelayTicks is the longest time between two expiry scans of a chunk of sessions: one hour.
-	maxScanDelayTicks = 36_000
+	lateSessionRecheckTicks = 10
+	// maxExpiryScanDelayTicks is the longest time between two expiry scans of a chunk of sessions: one hour.
+	maxExpiryScanDelayTicks = 36_000
 )
 
 // ExpireSilent removes the sessions that were silent for longer than their lease, and returns them. It also
@@ -21,36 +21,37 @@ func (t *Table[L]) ExpireSilent(now, notBefore Tick, into []View[L]) []View[L] {
 	return into
 }
 
-// expireSilentInShard skips the chunks in which no session can be late yet. If all clients send heartbeats,
-// each chunk is scanned only every few seconds.
+// expireSilentInShard removes the expired sessions of one shard and appends them to into. It skips chunks in
+// which no session can have missed a heartbeat yet, so a chunk of healthy clients is scanned only every few
+// seconds.
 func (t *Table[L]) expireSilentInShard(sh *tableShard[L], now, notBefore Tick, into []View[L]) []View[L] {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	for c, scanAt := range sh.nextScanAt {
+	for c, scanAt := range sh.nextExpiryScanByChunk {
 		if isTickBefore(now, scanAt) {
 			continue
 		}
-		next := now + maxScanDelayTicks
-		for i := range sh.heartbeats[c] {
-			s := &sh.heartbeats[c][i]
+		next := now + maxExpiryScanDelayTicks
+		for i := range sh.heartbeatChunks[c] {
+			s := &sh.heartbeatChunks[c][i]
 			if !s.isLive {
 				continue
 			}
 			late, offline := s.deadlines(notBefore)
 			if !isTickBefore(now, offline) {
-				into = append(into, t.endSession(sh, &sh.chunks[c][i]))
+				into = append(into, t.endSession(sh, &sh.sessionChunks[c][i]))
 				continue
 			}
 			if isLate := !isTickBefore(now, late); isLate != s.isLate {
 				s.isLate = isLate
-				sh.chunks[c][i].owner.class.updateLateCount(isLate)
+				sh.sessionChunks[c][i].owner.class.updateLateCount(isLate)
 			}
 			if s.isLate {
-				late = now + lateRecheckTicks
+				late = now + lateSessionRecheckTicks
 			}
 			next = minTick(next, minTick(late, offline))
 		}
-		sh.nextScanAt[c] = next
+		sh.nextExpiryScanByChunk[c] = next
 	}
 	return into
 }

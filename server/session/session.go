@@ -12,24 +12,26 @@ import (
 	"time"
 )
 
-// Class groups the sessions of one Presence, and holds their counts. The probes and the viewers of a Presence
-// each have their own Class. Table.Class and Table.Viewers always return the same pointer for the same
-// arguments.
+// Class is a group of sessions of one Presence, with their counts. Each Presence has up to three classes: its
+// ordinary clients, the agents' probes, and viewers, which only subscribe. Table.Class and Table.Viewers
+// always return the same pointer for the same arguments.
 type Class struct {
 	Namespace, Presence string
-	// Probe reports that the sessions are agents' probes, and not members of the Presence.
+	// Probe is true if the sessions belong to agents that probe the server, rather than to clients of the
+	// Presence.
 	Probe bool
-	// Viewer reports that the clients only subscribe. Probe is then true as well.
+	// Viewer is true if the clients only subscribe to the state of other clients. Probe is also true for
+	// viewers.
 	Viewer bool
 
-	id          uint32
-	liveCount   atomic.Int64
-	lateCount   atomic.Int64
-	cachedOwner atomic.Pointer[sessionOwner] // the last result of ownerFor
+	id            uint32
+	liveCount     atomic.Int64
+	lateCount     atomic.Int64
+	lastUsedOwner atomic.Pointer[sessionOwner] // the last result of ownerFor
 }
 
-// sessionOwner is shared by the sessions of a Class that have the same principal, to save memory. Only the
-// last sessionOwner is cached, so one principal may have several.
+// sessionOwner is a pair of a Class and an authenticated identity (principal). Sessions share one by pointer
+// to save memory. The sharing is best effort, because each Class caches only its most recent sessionOwner.
 type sessionOwner struct {
 	class     *Class
 	principal string
@@ -37,10 +39,10 @@ type sessionOwner struct {
 
 // ownerFor returns a sessionOwner for a principal, and reuses the last one if it matches.
 func (c *Class) ownerFor(principal string) *sessionOwner {
-	o := c.cachedOwner.Load()
+	o := c.lastUsedOwner.Load()
 	if o == nil || o.principal != principal {
 		o = &sessionOwner{c, principal}
-		c.cachedOwner.Store(o)
+		c.lastUsedOwner.Store(o)
 	}
 	return o
 }
@@ -57,13 +59,13 @@ func (c *Class) Live() int { return int(c.liveCount.Load()) }
 // Late returns how many sessions have missed a heartbeat.
 func (c *Class) Late() int { return int(c.lateCount.Load()) }
 
-// Lease is how long a session lasts without a heartbeat.
+// Lease holds a session's heartbeat interval and timeouts.
 type Lease struct {
 	// Interval is the time between two heartbeats.
 	Interval time.Duration
-	// Late is the silence after which the client counts as late.
+	// Late is how long a client may go without a heartbeat before it counts as late.
 	Late time.Duration
-	// Offline is the silence after which the session ends.
+	// Offline is how long a client may go without a heartbeat before its session ends.
 	Offline time.Duration
 }
 
@@ -75,25 +77,25 @@ type Session[L any] struct {
 	*heartbeatState
 	flags atomic.Uint32
 
-	nextFree     uint32 // the next free session, if this one is free
-	indexInShard uint32 // index + 1 of the session in its shard
+	nextFreeIndex uint32 // the next free session, if this one is free
+	indexInShard  uint32 // index + 1 of the session in its shard
 
-	intervalMillis uint32
-	refCount       uint32 // connections that have attached and haven't called Release yet
-	// lastCounter is the counter of the last accepted datagram.
-	lastCounter uint32
+	heartbeatIntervalMillis uint32
+	refCount                uint32 // connections that have attached and haven't called Release yet
+	// lastDatagramCounter is the counter of the last accepted datagram.
+	lastDatagramCounter uint32
 
-	owner       *sessionOwner
-	client      string
-	link        *L // nil: the client has no connection
-	beganMillis int64
-	arrival     uint64
+	owner           *sessionOwner
+	clientID        string
+	clientConn      *L // nil if the client has no connection
+	startedAtMillis int64
+	connectSeq      uint64
 }
 
 // heartbeatState is the part of a session that ExpireSilent reads. The states of a chunk are next to each
 // other in memory.
 type heartbeatState struct {
-	lastBeat                atomic.Uint32 // the Tick of the last heartbeat
+	lastHeartbeatTick       atomic.Uint32 // the Tick of the last heartbeat
 	lateAfter, offlineAfter Tick          // how long the client may be silent
 	isLive                  bool
 	isLate                  bool
@@ -105,16 +107,16 @@ const (
 	flagNotifyRecorder = 1 << iota
 	flagDatagramsAllowed
 	flagMoveRequestSent // the response to a datagram has redirected the client to another server
-	flagPresenceProven  // a recent datagram has proved that the client is alive
+	flagAliveByDatagram // a recent datagram has proved that the client is alive
 
-	rightsShift        = 8  // 8 bits: View.Rights
-	moveDirectiveShift = 16 // 16 bits: the number of the directive that moves the client (View.Told)
+	accessRightsBitOffset  = 8  // 8 bits: View.Rights
+	moveDirectiveBitOffset = 16 // 16 bits: the number of the directive that moves the client (View.Told)
 )
 
-// Beat records a heartbeat that was read at t or later. It reports whether the recorder wants to be notified
-// of this packet, as set by Attend.
+// Beat records a heartbeat that was read at time t or later. It reports whether the caller must pass the
+// heartbeat on to the session recorder (see Attend).
 func (s *Session[L]) Beat(t Tick) (attend bool) {
-	s.lastBeat.Store(uint32(t))
+	s.lastHeartbeatTick.Store(uint32(t))
 	return s.flags.Load()&flagNotifyRecorder != 0
 }
 
@@ -122,14 +124,15 @@ func (s *Session[L]) Beat(t Tick) (attend bool) {
 // if a later heartbeat was recorded.
 func (s *Session[L]) Extend(t Tick) {
 	for {
-		last := s.lastBeat.Load()
-		if !isTickBefore(Tick(last), t) || s.lastBeat.CompareAndSwap(last, uint32(t)) {
+		last := s.lastHeartbeatTick.Load()
+		if !isTickBefore(Tick(last), t) || s.lastHeartbeatTick.CompareAndSwap(last, uint32(t)) {
 			return
 		}
 	}
 }
 
-// Attend sets whether the recorder wants to be notified of the client's packets. Beat returns this value.
+// Attend turns on or off whether the client's heartbeats must be passed on to the session recorder, which
+// writes sessions to etcd. Beat returns this setting.
 func (s *Session[L]) Attend(on bool) {
 	if on {
 		s.flags.Or(flagNotifyRecorder)
@@ -139,7 +142,7 @@ func (s *Session[L]) Attend(on bool) {
 }
 
 // Key returns the class and the ID that together identify the client.
-func (s *Session[L]) Key() (c *Class, client string) { return s.owner.class, s.client }
+func (s *Session[L]) Key() (c *Class, client string) { return s.owner.class, s.clientID }
 
 // Principal returns the authenticated identity that owns the session.
 func (s *Session[L]) Principal() string { return s.owner.principal }
@@ -154,26 +157,26 @@ type View[L any] struct {
 	Began int64
 	// LastBeat is when the last heartbeat came.
 	LastBeat Tick
-	// Arrival is the number of the client's latest connect. It increases each time the client connects.
+	// Arrival is a sequence number that increases each time the client connects.
 	Arrival uint64
 	Link    *L
-	// Rights is the value of Arrival.Rights from the client's latest connect.
+	// Rights holds the access rights that the caller passed in Arrival.Rights when the client last connected.
 	Rights uint8
-	// Datagrams reports that the client may send datagrams, and ByDatagram that it has sent one. Told is the
-	// number of the directive that moves the client to another server, or 0. Heard reports that this move
-	// request was sent to the client.
+	// Datagrams is true if the client may send UDP heartbeats, and ByDatagram if it has sent one. Told
+	// identifies the directive that asks the client to move to another server, or is 0. Heard is true once
+	// that request was sent to the client.
 	Datagrams, ByDatagram, Heard bool
 	Told                         uint16
 }
 
-func (s *Session[L]) view() View[L] {
+func (s *Session[L]) snapshot() View[L] {
 	bits := s.flags.Load()
 	return View[L]{
-		Class: s.owner.class, Client: s.client, Principal: s.owner.principal,
-		Interval: time.Duration(s.intervalMillis) * time.Millisecond,
-		Began:    s.beganMillis, LastBeat: Tick(s.lastBeat.Load()), Arrival: s.arrival, Link: s.link,
-		Rights: uint8(bits >> rightsShift), Told: uint16(bits >> moveDirectiveShift),
-		Datagrams: bits&flagDatagramsAllowed != 0, ByDatagram: s.lastCounter > 0, Heard: bits&flagMoveRequestSent != 0,
+		Class: s.owner.class, Client: s.clientID, Principal: s.owner.principal,
+		Interval: time.Duration(s.heartbeatIntervalMillis) * time.Millisecond,
+		Began:    s.startedAtMillis, LastBeat: Tick(s.lastHeartbeatTick.Load()), Arrival: s.connectSeq, Link: s.clientConn,
+		Rights: uint8(bits >> accessRightsBitOffset), Told: uint16(bits >> moveDirectiveBitOffset),
+		Datagrams: bits&flagDatagramsAllowed != 0, ByDatagram: s.lastDatagramCounter > 0, Heard: bits&flagMoveRequestSent != 0,
 	}
 }
 
@@ -181,7 +184,7 @@ func (s *Session[L]) view() View[L] {
 // before notBefore doesn't count. Both deadlines include an extra tick, because the heartbeat may have come
 // at the end of its tick.
 func (s *heartbeatState) deadlines(notBefore Tick) (late, offline Tick) {
-	last := Tick(s.lastBeat.Load())
+	last := Tick(s.lastHeartbeatTick.Load())
 	if isTickBefore(last, notBefore) {
 		last = notBefore
 	}

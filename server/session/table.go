@@ -13,17 +13,17 @@ import (
 
 const (
 	numShards = 64 // a power of two
-	// chunkSize is how many sessions a shard allocates at once.
-	chunkSize = 32
+	// sessionsPerChunk is how many sessions a shard allocates at once.
+	sessionsPerChunk = 32
 )
 
-// ErrPrincipal means that the client has a session of another principal.
+// ErrPrincipal means that the client ID already has a session that belongs to another authenticated identity.
 var ErrPrincipal = errors.New("the session belongs to another principal")
 
 // Table has the sessions of one server. It is safe for concurrent use.
 type Table[L any] struct {
-	seed   maphash.Seed
-	shards [numShards]tableShard[L]
+	hashSeed maphash.Seed
+	shards   [numShards]tableShard[L]
 
 	mu      sync.Mutex
 	classes []*Class
@@ -31,30 +31,30 @@ type Table[L any] struct {
 
 // tableShard is a part of the table with its own lock and memory.
 type tableShard[L any] struct {
-	mu         sync.Mutex
-	byKey      index.Index // the sessions by Session.indexInShard
-	chunks     []*[chunkSize]Session[L]
-	heartbeats []*[chunkSize]heartbeatState // one for each chunk
-	nextScanAt []Tick                       // when ExpireSilent must scan each chunk next
-	firstFree  uint32                       // Session.indexInShard of a free session; 0: there is none
+	mu                    sync.Mutex
+	sessionIndexByKey     index.Index // the sessions by Session.indexInShard
+	sessionChunks         []*[sessionsPerChunk]Session[L]
+	heartbeatChunks       []*[sessionsPerChunk]heartbeatState // one for each chunk
+	nextExpiryScanByChunk []Tick                              // when ExpireSilent must scan each chunk next
+	firstFreeIndex        uint32                              // head of the list of free sessions (Session.indexInShard), or 0
 
-	lastArrival uint64
-	_           [64]byte
+	lastConnectSeq uint64
+	_              [64]byte
 }
 
 type sessionKey struct {
-	classID uint32
-	client  string
+	classID  uint32
+	clientID string
 }
 
-// NewTable returns an empty table. Arrival numbers start at a random value, so that an attacker can't guess
-// the number that a datagram must contain.
+// NewTable returns an empty table. The sequence numbers that identify connections (arrival numbers) start at
+// a random value, so that an attacker can't guess the number that a datagram must contain.
 func NewTable[L any]() *Table[L] {
-	t := &Table[L]{seed: maphash.MakeSeed()}
+	t := &Table[L]{hashSeed: maphash.MakeSeed()}
 	var b [8]byte
 	for i := range t.shards {
-		_, _ = rand.Read(b[:])                                          // never fails
-		t.shards[i].lastArrival = binary.NativeEndian.Uint64(b[:]) >> 1 // halved, so that the arrival numbers can't overflow
+		_, _ = rand.Read(b[:])                                             // never fails
+		t.shards[i].lastConnectSeq = binary.NativeEndian.Uint64(b[:]) >> 1 // halved, so that the arrival numbers can't overflow
 	}
 	return t
 }
@@ -104,13 +104,13 @@ func (t *Table[L]) Live() int {
 
 // shardOfKey returns the shard and the hash of a key.
 func (t *Table[L]) shardOfKey(k sessionKey) (*tableShard[L], uint64) {
-	hash := maphash.Comparable(t.seed, k)
+	hash := maphash.Comparable(t.hashSeed, k)
 	return &t.shards[hash&(numShards-1)], hash
 }
 
 // shardOfSession returns the shard and the hash of a session.
 func (t *Table[L]) shardOfSession(s *Session[L]) (*tableShard[L], uint64) {
-	return t.shardOfKey(sessionKey{s.owner.class.id, s.client})
+	return t.shardOfKey(sessionKey{s.owner.class.id, s.clientID})
 }
 
 func (t *Table[L]) hashFunc(sh *tableShard[L]) func(uint32) uint64 {
@@ -122,9 +122,9 @@ func (t *Table[L]) hashFunc(sh *tableShard[L]) func(uint32) uint64 {
 
 // find returns the session with a key, or nil.
 func (sh *tableShard[L]) find(k sessionKey, hash uint64) *Session[L] {
-	i := sh.byKey.Find(hash, func(i uint32) bool {
+	i := sh.sessionIndexByKey.Find(hash, func(i uint32) bool {
 		s := sh.sessionAt(i)
-		return s.client == k.client && s.owner.class.id == k.classID
+		return s.clientID == k.clientID && s.owner.class.id == k.classID
 	})
 	if i == 0 {
 		return nil
@@ -151,20 +151,21 @@ type Arrival[L any] struct {
 // Attached is the result of Table.Attach.
 type Attached[L any] struct {
 	Session *Session[L]
-	// Arrival identifies this connect. It is higher than the number of any earlier connect of this client.
+	// Arrival is the sequence number of this connection. It is higher than that of any earlier connection of
+	// the same client.
 	Arrival uint64
-	// Began is when the session began, in Unix milliseconds. New reports that this call of Attach has begun
-	// it.
+	// Began is when the session began, in Unix milliseconds. New is true if this call of Attach created the
+	// session.
 	Began int64
 	New   bool
-	// Before is the session's previous connection, which the caller must close; nil: there was none.
+	// Before is the session's previous connection, which the caller must close. It is nil if there was none.
 	Before *L
 	// Place is the session's slot, by which datagrams identify the session.
 	Place Slot
 }
 
-// Attach begins a session, or continues the client's session with another link. The caller must
-// call Release later.
+// Attach creates a session for a client that has connected, or moves the client's existing session to the new
+// connection. The caller must call Release later.
 func (t *Table[L]) Attach(a Arrival[L]) (Attached[L], error) {
 	k := sessionKey{a.Class.id, a.Client}
 	sh, hash := t.shardOfKey(k)
@@ -174,56 +175,56 @@ func (t *Table[L]) Attach(a Arrival[L]) (Attached[L], error) {
 		if s.owner.principal != a.Principal {
 			return Attached[L]{}, ErrPrincipal
 		}
-		previousLink := s.link
-		s.link = a.Link
+		previousLink := s.clientConn
+		s.clientConn = a.Link
 		s.refCount++
-		s.arrival = sh.nextArrival()
-		s.lastBeat.Store(uint32(a.Now))
-		s.resetForArrival(a.Datagrams, a.Rights)
+		s.connectSeq = sh.nextConnectSeq()
+		s.lastHeartbeatTick.Store(uint32(a.Now))
+		s.resetForNewConnection(a.Datagrams, a.Rights)
 		sh.setLease(s, a.Lease)
-		return Attached[L]{s, s.arrival, s.beganMillis, false, previousLink, slotOf(s, hash)}, nil
+		return Attached[L]{s, s.connectSeq, s.startedAtMillis, false, previousLink, slotOf(s, hash)}, nil
 	}
-	s := sh.allocate()
-	s.lastBeat.Store(uint32(a.Now))
+	s := sh.allocateSession()
+	s.lastHeartbeatTick.Store(uint32(a.Now))
 	s.flags.Store(0)
-	s.resetForArrival(a.Datagrams, a.Rights)
-	s.owner, s.client, s.link, s.beganMillis = a.Class.ownerFor(a.Principal), a.Client, a.Link, a.WallClock
+	s.resetForNewConnection(a.Datagrams, a.Rights)
+	s.owner, s.clientID, s.clientConn, s.startedAtMillis = a.Class.ownerFor(a.Principal), a.Client, a.Link, a.WallClock
 	s.isLive, s.isLate, s.refCount = true, false, 1
 	sh.setLease(s, a.Lease)
-	sh.byKey.Put(s.indexInShard, hash, t.hashFunc(sh))
+	sh.sessionIndexByKey.Put(s.indexInShard, hash, t.hashFunc(sh))
 	a.Class.liveCount.Add(1)
-	s.arrival = sh.nextArrival()
-	return Attached[L]{s, s.arrival, s.beganMillis, true, nil, slotOf(s, hash)}, nil
+	s.connectSeq = sh.nextConnectSeq()
+	return Attached[L]{s, s.connectSeq, s.startedAtMillis, true, nil, slotOf(s, hash)}, nil
 }
 
-// resetForArrival resets the datagram counter and the flags for a new connection of the client.
-func (s *Session[L]) resetForArrival(allowDatagrams bool, rights uint8) {
-	s.lastCounter = 0
+// resetForNewConnection resets the datagram counter and the flags for a new connection of the client.
+func (s *Session[L]) resetForNewConnection(allowDatagrams bool, rights uint8) {
+	s.lastDatagramCounter = 0
 	s.flags.And(flagNotifyRecorder)
-	s.flags.Or(uint32(rights) << rightsShift)
+	s.flags.Or(uint32(rights) << accessRightsBitOffset)
 	if allowDatagrams {
 		s.flags.Or(flagDatagramsAllowed)
 	}
 }
 
-// setLease sets a session's lease, which begins with its last heartbeat.
+// setLease sets a session's heartbeat interval and timeouts. The timeouts count from the last heartbeat.
 func (sh *tableShard[L]) setLease(s *Session[L], l Lease) {
-	s.intervalMillis = uint32(l.Interval / time.Millisecond)
+	s.heartbeatIntervalMillis = uint32(l.Interval / time.Millisecond)
 	s.lateAfter, s.offlineAfter = Ticks(l.Late), Ticks(l.Offline)
-	late, offline := s.deadlines(Tick(s.lastBeat.Load()))
-	scanAt := &sh.nextScanAt[(s.indexInShard-1)/chunkSize]
+	late, offline := s.deadlines(Tick(s.lastHeartbeatTick.Load()))
+	scanAt := &sh.nextExpiryScanByChunk[(s.indexInShard-1)/sessionsPerChunk]
 	*scanAt = minTick(*scanAt, minTick(late, offline))
 }
 
-// Renew sets a session's lease, which begins with its last heartbeat. It returns true if the
-// interval has changed.
+// Renew sets a session's heartbeat interval and timeouts, which count from the last heartbeat. It reports
+// whether the interval has changed.
 func (t *Table[L]) Renew(s *Session[L], l Lease) (changed bool) {
 	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	oldInterval := s.intervalMillis
+	oldInterval := s.heartbeatIntervalMillis
 	sh.setLease(s, l)
-	return s.intervalMillis != oldInterval
+	return s.heartbeatIntervalMillis != oldInterval
 }
 
 // Interval returns the session's interval.
@@ -231,7 +232,7 @@ func (t *Table[L]) Interval(s *Session[L]) time.Duration {
 	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	return time.Duration(s.intervalMillis) * time.Millisecond
+	return time.Duration(s.heartbeatIntervalMillis) * time.Millisecond
 }
 
 // Release detaches a connection from its session. The session lasts until its lease ends, so that the client
@@ -240,8 +241,8 @@ func (t *Table[L]) Release(s *Session[L], link *L) {
 	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if s.link == link {
-		s.link = nil
+	if s.clientConn == link {
+		s.clientConn = nil
 	}
 	s.refCount--
 	sh.freeIfUnused(s)
@@ -249,44 +250,47 @@ func (t *Table[L]) Release(s *Session[L], link *L) {
 
 // Leave ends a session because its client leaves on purpose. It does nothing and returns false
 // if the session has another link by now.
-func (t *Table[L]) Leave(s *Session[L], link *L) (View[L], bool) { return t.leaveUnless(s, link, 0) }
-
-// Abandon is like Leave, for a client whose connection ended before any packet proved that the client was
-// still alive. If a datagram has proved that, the session continues.
-func (t *Table[L]) Abandon(s *Session[L], link *L) (View[L], bool) {
-	return t.leaveUnless(s, link, flagPresenceProven)
+func (t *Table[L]) Leave(s *Session[L], link *L) (View[L], bool) {
+	return t.endSessionUnlessFlagged(s, link, 0)
 }
 
-func (t *Table[L]) leaveUnless(s *Session[L], link *L, keepFlags uint32) (View[L], bool) {
+// Abandon ends the session of a client whose connection closed before any packet proved that the client was
+// alive. It is like Leave, except that it keeps the session if a UDP heartbeat has given that proof.
+func (t *Table[L]) Abandon(s *Session[L], link *L) (View[L], bool) {
+	return t.endSessionUnlessFlagged(s, link, flagAliveByDatagram)
+}
+
+func (t *Table[L]) endSessionUnlessFlagged(s *Session[L], link *L, keepFlags uint32) (View[L], bool) {
 	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if !s.isLive || s.link != link || s.flags.Load()&keepFlags != 0 {
+	if !s.isLive || s.clientConn != link || s.flags.Load()&keepFlags != 0 {
 		return View[L]{}, false
 	}
 	return t.endSession(sh, s), true
 }
 
-// Drop ends a client's session, unless the client has reconnected and so has a newer arrival number.
+// Drop ends a client's session. It does nothing if the client has reconnected since the connection that
+// arrival identifies.
 func (t *Table[L]) Drop(c *Class, client string, arrival uint64) (View[L], bool) {
 	k := sessionKey{c.id, client}
 	sh, hash := t.shardOfKey(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s := sh.find(k, hash)
-	if s == nil || s.arrival != arrival {
+	if s == nil || s.connectSeq != arrival {
 		return View[L]{}, false
 	}
 	return t.endSession(sh, s), true
 }
 
-// Holds reports whether a session is still live and still has this arrival number, which means that its
-// client hasn't reconnected.
+// Holds reports whether a session is still live, and its client hasn't reconnected since the connection that
+// arrival identifies.
 func (t *Table[L]) Holds(s *Session[L], arrival uint64) bool {
 	sh, _ := t.shardOfSession(s)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	return s.isLive && s.arrival == arrival
+	return s.isLive && s.connectSeq == arrival
 }
 
 // Has reports whether a client has a session.
@@ -320,10 +324,10 @@ func (t *Table[L]) Each(f func(View[L]) bool) {
 		sh := &t.shards[i]
 		views = views[:0]
 		sh.mu.Lock()
-		for _, chunk := range sh.chunks {
+		for _, chunk := range sh.sessionChunks {
 			for i := range chunk {
 				if s := &chunk[i]; s.isLive {
-					views = append(views, s.view())
+					views = append(views, s.snapshot())
 				}
 			}
 		}
@@ -336,49 +340,49 @@ func (t *Table[L]) Each(f func(View[L]) bool) {
 	}
 }
 
-// nextArrival returns the arrival number for a client that is connecting.
-func (sh *tableShard[L]) nextArrival() uint64 {
-	sh.lastArrival++
-	return sh.lastArrival
+// nextConnectSeq returns the sequence number for a new connection (see View.Arrival).
+func (sh *tableShard[L]) nextConnectSeq() uint64 {
+	sh.lastConnectSeq++
+	return sh.lastConnectSeq
 }
 
 func (sh *tableShard[L]) sessionAt(i uint32) *Session[L] {
-	return &sh.chunks[(i-1)/chunkSize][(i-1)%chunkSize]
+	return &sh.sessionChunks[(i-1)/sessionsPerChunk][(i-1)%sessionsPerChunk]
 }
 
-func (sh *tableShard[L]) allocate() *Session[L] {
-	if sh.firstFree == 0 {
-		first := uint32(len(sh.chunks)*chunkSize) + 1
-		chunk, heartbeats := new([chunkSize]Session[L]), new([chunkSize]heartbeatState)
-		sh.chunks, sh.heartbeats, sh.nextScanAt = append(sh.chunks, chunk), append(sh.heartbeats, heartbeats), append(sh.nextScanAt, 0)
-		for i := range uint32(chunkSize) {
-			chunk[i].heartbeatState, chunk[i].indexInShard, chunk[i].nextFree = &heartbeats[i], first+i, first+i+1
+func (sh *tableShard[L]) allocateSession() *Session[L] {
+	if sh.firstFreeIndex == 0 {
+		first := uint32(len(sh.sessionChunks)*sessionsPerChunk) + 1
+		chunk, heartbeats := new([sessionsPerChunk]Session[L]), new([sessionsPerChunk]heartbeatState)
+		sh.sessionChunks, sh.heartbeatChunks, sh.nextExpiryScanByChunk = append(sh.sessionChunks, chunk), append(sh.heartbeatChunks, heartbeats), append(sh.nextExpiryScanByChunk, 0)
+		for i := range uint32(sessionsPerChunk) {
+			chunk[i].heartbeatState, chunk[i].indexInShard, chunk[i].nextFreeIndex = &heartbeats[i], first+i, first+i+1
 		}
-		chunk[chunkSize-1].nextFree = 0
-		sh.firstFree = first
+		chunk[sessionsPerChunk-1].nextFreeIndex = 0
+		sh.firstFreeIndex = first
 	}
-	s := sh.sessionAt(sh.firstFree)
-	sh.firstFree, s.nextFree = s.nextFree, 0
+	s := sh.sessionAt(sh.firstFreeIndex)
+	sh.firstFreeIndex, s.nextFreeIndex = s.nextFreeIndex, 0
 	return s
 }
 
 // endSession removes a session from the table.
 func (t *Table[L]) endSession(sh *tableShard[L], s *Session[L]) View[L] {
-	v := s.view()
+	v := s.snapshot()
 	_, hash := t.shardOfSession(s)
-	sh.byKey.Remove(s.indexInShard, hash, t.hashFunc(sh))
+	sh.sessionIndexByKey.Remove(s.indexInShard, hash, t.hashFunc(sh))
 	s.owner.class.liveCount.Add(-1)
 	if s.isLate {
 		s.owner.class.updateLateCount(false)
 	}
-	s.isLive, s.link = false, nil
+	s.isLive, s.clientConn = false, nil
 	sh.freeIfUnused(s)
 	return v
 }
 
 func (sh *tableShard[L]) freeIfUnused(s *Session[L]) {
 	if !s.isLive && s.refCount == 0 {
-		s.client, s.owner, s.link = "", nil, nil
-		s.nextFree, sh.firstFree = sh.firstFree, s.indexInShard
+		s.clientID, s.owner, s.clientConn = "", nil, nil
+		s.nextFreeIndex, sh.firstFreeIndex = sh.firstFreeIndex, s.indexInShard
 	}
 }

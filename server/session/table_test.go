@@ -47,7 +47,7 @@ func TestTableMatchesModel(t *testing.T) {
 		lease := rapid.Custom(func(t *rapid.T) Lease {
 			interval := time.Duration(rapid.IntRange(1, 300).Draw(t, "interval")) * TickLength
 			if rapid.IntRange(0, 9).Draw(t, "long") == 0 {
-				interval *= 200 // longer than maxScanDelayTicks
+				interval *= 200 // longer than maxExpiryScanDelayTicks
 			}
 			return Lease{Interval: interval, Late: interval + interval/4, Offline: interval*3/2 + TickLength}
 		})
@@ -72,7 +72,7 @@ func TestTableMatchesModel(t *testing.T) {
 				if silence > s.offline+1 {
 					t.Fatalf("tick %d: %s is there after a silence of %d, its lease is %d", now, name, silence, s.offline)
 				}
-				if silence > s.late+lateRecheckTicks {
+				if silence > s.late+lateSessionRecheckTicks {
 					lates++
 				}
 			}
@@ -213,13 +213,13 @@ func TestSessionIsReusedOnlyAfterRelease(t *testing.T) {
 	if _, ok := table.Leave(held, first); !ok {
 		t.Fatal("a could not leave")
 	}
-	for i := range 3 * chunkSize * numShards / 2 {
+	for i := range 3 * sessionsPerChunk * numShards / 2 {
 		if s := attach(fmt.Sprint("b", i), l); s == held {
 			t.Fatal("a session was reused while a link still holds it")
 		}
 	}
 	table.Release(held, first)
-	for i := range chunkSize * numShards * 4 {
+	for i := range sessionsPerChunk * numShards * 4 {
 		if attach(fmt.Sprint("c", i), l) == held {
 			return
 		}

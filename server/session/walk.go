@@ -9,13 +9,13 @@ type Position uint64
 // position to continue at, or 0 at the end. Sessions that exist during the whole walk are
 // visited exactly once. f may use the table.
 func (t *Table[L]) Walk(from Position, n int, f func(View[L]) bool) Position {
-	var views [chunkSize]View[L]
+	var views [sessionsPerChunk]View[L]
 	for i := int(from >> 32); i < numShards; i++ {
 		for at := uint32(from); ; {
 			if n <= 0 {
 				return Position(i)<<32 | Position(at)
 			}
-			got, positions, ok := t.shards[i].chunkViews(at, &views)
+			got, positions, ok := t.shards[i].snapshotChunk(at, &views)
 			if !ok {
 				break
 			}
@@ -27,25 +27,25 @@ func (t *Table[L]) Walk(from Position, n int, f func(View[L]) bool) Position {
 					return Position(i)<<32 | Position(positions[k]+1)
 				}
 			}
-			at = (at/chunkSize + 1) * chunkSize
+			at = (at/sessionsPerChunk + 1) * sessionsPerChunk
 		}
 		from = 0
 	}
 	return 0
 }
 
-// chunkViews returns the sessions of one chunk from position at on, and their positions. ok is false if there
+// snapshotChunk returns the sessions of one chunk from position at on, and their positions. ok is false if there
 // is no such chunk.
-func (sh *tableShard[L]) chunkViews(at uint32, into *[chunkSize]View[L]) (views []View[L], positions [chunkSize]uint32, ok bool) {
+func (sh *tableShard[L]) snapshotChunk(at uint32, into *[sessionsPerChunk]View[L]) (views []View[L], positions [sessionsPerChunk]uint32, ok bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if int(at/chunkSize) >= len(sh.chunks) {
+	if int(at/sessionsPerChunk) >= len(sh.sessionChunks) {
 		return nil, positions, false
 	}
-	chunk, n := sh.chunks[at/chunkSize], 0
-	for i := at % chunkSize; i < chunkSize; i++ {
+	chunk, n := sh.sessionChunks[at/sessionsPerChunk], 0
+	for i := at % sessionsPerChunk; i < sessionsPerChunk; i++ {
 		if s := &chunk[i]; s.isLive {
-			into[n], positions[n] = s.view(), at-at%chunkSize+i
+			into[n], positions[n] = s.snapshot(), at-at%sessionsPerChunk+i
 			n++
 		}
 	}
@@ -59,7 +59,7 @@ func (t *Table[L]) Find(c *Class, client string) (View[L], bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if s := sh.find(k, hash); s != nil {
-		return s.view(), true
+		return s.snapshot(), true
 	}
 	return View[L]{}, false
 }
@@ -73,7 +73,7 @@ func (t *Table[L]) BeatWithoutConn(c *Class, client, principal string, interval 
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	s := sh.find(k, hash)
-	if s == nil || s.link != nil || s.owner.principal != principal || time.Duration(s.intervalMillis)*time.Millisecond != interval {
+	if s == nil || s.clientConn != nil || s.owner.principal != principal || time.Duration(s.heartbeatIntervalMillis)*time.Millisecond != interval {
 		return false, false
 	}
 	return s.Beat(now), true

@@ -44,7 +44,7 @@ func TestWalkVisitsEachSessionOnce(t *testing.T) {
 			if !changed && walks == 3 { // some sessions end during the walk, and others begin in their place
 				changed = true
 				for _, a := range replaced {
-					view, _ := table.Find(class, a.Session.client)
+					view, _ := table.Find(class, a.Session.clientID)
 					table.Drop(class, view.Client, view.Arrival)
 				}
 				for i := range replaced {

@@ -15,37 +15,38 @@ import (
 type loopConn struct {
 	loop *eventLoop
 	peer Peer
-	// partialPacket holds the bytes that the Peer hasn't consumed yet; nil: there are none.
+	// partialPacket holds the received bytes that the Peer hasn't consumed yet, or is nil if there are none.
 	partialPacket *[]byte
-	extras        *connExtras // nil for most connections
+	optionalState *optionalConnState // nil for most connections
 	slot          int32
 
 	// Only the loop's goroutine uses the fields from generation to discardedReads.
 
 	generation uint32
-	// drainedEpoch is 1 + the number of process pauses (gaps) at the time when the socket was last read
-	// empty; 0: it never was. If the process was paused since, the next bytes may be stale.
-	drainedEpoch   uint32
-	isClosed       bool
-	readsSuspended bool // true while Link.Aside checks the first packet in the background
-	hasSession     bool
-	discardedReads uint8 // counts the reads since the Peer refused more data
+	// pauseEpochAtLastDrain detects stale data: if this process was paused after the socket was last emptied,
+	// the next bytes may be old. The value is the process's pause count at that time plus 1, or 0 if the
+	// socket was never emptied.
+	pauseEpochAtLastDrain uint32
+	isClosed              bool
+	readsSuspended        bool // true while Link.Aside checks the first packet in the background
+	hasSession            bool
+	discardedReads        uint8 // counts the reads since the Peer refused more data
 
 	sendBuffer
 }
 
-// connExtras holds the state that only some connections need: those of a listener with limits, and those with
+// optionalConnState holds the state that only some connections need: those of a listener with limits, and those with
 // TLS.
-type connExtras struct {
-	admission  *admission
-	tls        *tls.Conn // nil: there is no TLS
-	underlying underlyingConn
+type optionalConnState struct {
+	admission         *connAdmission
+	tls               *tls.Conn // nil without TLS
+	tlsUnderlyingConn tlsUnderlyingConn
 }
 
 // Write implements Link.
 func (c *loopConn) Write(b []byte) error {
-	if c.extras != nil && c.extras.tls != nil {
-		_, err := c.extras.tls.Write(b)
+	if c.optionalState != nil && c.optionalState.tls != nil {
+		_, err := c.optionalState.tls.Write(b)
 		return err
 	}
 	return c.writeRaw(b)
@@ -73,12 +74,12 @@ func (c *loopConn) closeWrite() error { return unix.Shutdown(int(c.fd), unix.SHU
 // Finish implements Link.
 func (c *loopConn) Finish() {
 	c.loop.limits.pending.remove(c)
-	if c.extras != nil && c.extras.tls != nil && c.extras.tls.CloseWrite() != nil || !c.sendBuffer.closeWriteAfterFlush(c) {
+	if c.optionalState != nil && c.optionalState.tls != nil && c.optionalState.tls.CloseWrite() != nil || !c.sendBuffer.closeWriteAfterFlush(c) {
 		c.Abort()
 		return
 	}
-	c.loop.post(func() {
-		c.loop.closeDeadlines = append(c.loop.closeDeadlines, c.deadlineAt(time.Now().Add(FinishWithin)))
+	c.loop.runOnLoop(func() {
+		c.loop.closeDeadlines = append(c.loop.closeDeadlines, c.newDeadline(time.Now().Add(FinishWithin)))
 	})
 }
 
@@ -90,7 +91,7 @@ func (c *loopConn) Abort() {
 		setResetOnClose(int(c.fd))
 	}
 	c.mu.Unlock()
-	c.loop.post(func() { c.loop.closeConn(c) })
+	c.loop.runOnLoop(func() { c.loop.closeConn(c) })
 }
 
 // setResetOnClose makes closing a socket send a TCP reset.
@@ -101,17 +102,17 @@ func setResetOnClose(fd int) {
 // Aside implements Link.
 func (c *loopConn) Aside(work, done func()) {
 	c.readsSuspended = true
-	l, m := c.loop, c.loop.readInfo
+	l, m := c.loop, c.loop.batchReadInfo
 	l.limits.pending.protectFromEviction(c)
 	l.workers.submit(func() {
 		work()
-		l.post(func() { l.resumeAfterAside(c, m, done) })
+		l.runOnLoop(func() { l.resumeAfterBackgroundWork(c, m, done) })
 	})
 }
 
 // Remote implements Link.
 func (c *loopConn) Remote() string {
-	if a := c.admission().proxiedAddr(); a != "" {
+	if a := c.admission().clientAddrFromProxy(); a != "" {
 		return a
 	}
 	var from netip.AddrPort
@@ -123,10 +124,10 @@ func (c *loopConn) Remote() string {
 
 // TLS implements Link.
 func (c *loopConn) TLS() *tls.ConnectionState {
-	if c.extras == nil || c.extras.tls == nil {
+	if c.optionalState == nil || c.optionalState.tls == nil {
 		return nil
 	}
-	state := c.extras.tls.ConnectionState()
+	state := c.optionalState.tls.ConnectionState()
 	return &state
 }
 
@@ -134,7 +135,7 @@ func (c *loopConn) TLS() *tls.ConnectionState {
 func (c *loopConn) WebSocket() bool { return false }
 
 // Exceeded implements Link.
-func (c *loopConn) Exceeded() refusals.Reason { return c.admission().exceededReason() }
+func (c *loopConn) Exceeded() refusals.Reason { return c.admission().exceededLimitReason() }
 
 // Control implements Link.
 func (c *loopConn) Control(f func(fd int)) bool {
@@ -146,14 +147,14 @@ func (c *loopConn) Control(f func(fd int)) bool {
 	return !c.fdClosed
 }
 
-func (c *loopConn) admission() *admission {
-	if c.extras == nil {
+func (c *loopConn) admission() *connAdmission {
+	if c.optionalState == nil {
 		return nil
 	}
-	return c.extras.admission
+	return c.optionalState.admission
 }
 
-func (c *loopConn) deadlineAt(due time.Time) connDeadline {
+func (c *loopConn) newDeadline(due time.Time) connDeadline {
 	return connDeadline{c.slot, c.generation, due.Sub(c.loop.startedAt)}
 }
 

@@ -13,17 +13,17 @@ import (
 
 // Faults injects a delay into everything that a server sends, for demonstrations and tests. If Config.Faults
 // is nil, none of the code in this file runs.
-type Faults struct{ delay atomic.Int64 }
+type Faults struct{ responseDelayNanos atomic.Int64 }
 
 // NewFaults returns Faults without a delay.
 func NewFaults() *Faults { return &Faults{} }
 
-// SetAnswerDelay delays everything that the server sends from now on, and keeps its order. Data from clients
-// is handled without delay.
-func (f *Faults) SetAnswerDelay(d time.Duration) { f.delay.Store(int64(d)) }
+// SetAnswerDelay delays everything that the server sends from now on by d, without reordering it. Data from
+// clients is still handled at once.
+func (f *Faults) SetAnswerDelay(d time.Duration) { f.responseDelayNanos.Store(int64(d)) }
 
-// delayQueue runs send functions in order, each after the configured delay.
-type delayQueue struct {
+// sendDelayQueue runs send functions in order, each after the configured delay.
+type sendDelayQueue struct {
 	faults *Faults
 	stop   func()
 
@@ -38,8 +38,8 @@ type delayedSend struct {
 }
 
 // startDelayQueue returns a running queue. Its stop function ends it.
-func (f *Faults) startDelayQueue() *delayQueue {
-	d := &delayQueue{faults: f, wake: make(chan struct{}, 1)}
+func (f *Faults) startDelayQueue() *sendDelayQueue {
+	d := &sendDelayQueue{faults: f, wake: make(chan struct{}, 1)}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { d.run(ctx) })
@@ -48,8 +48,8 @@ func (f *Faults) startDelayQueue() *delayQueue {
 }
 
 // schedule calls send after the delay, or at once if there is no delay and the queue is empty.
-func (d *delayQueue) schedule(send func()) {
-	delay := time.Duration(d.faults.delay.Load())
+func (d *sendDelayQueue) schedule(send func()) {
+	delay := time.Duration(d.faults.responseDelayNanos.Load())
 	d.mu.Lock()
 	if delay <= 0 && len(d.pending) == 0 {
 		d.mu.Unlock()
@@ -67,7 +67,7 @@ func (d *delayQueue) schedule(send func()) {
 	}
 }
 
-func (d *delayQueue) run(ctx context.Context) {
+func (d *sendDelayQueue) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		d.mu.Lock()
 		now, n, wait := time.Now(), 0, time.Hour
@@ -99,14 +99,14 @@ func (d *delayQueue) run(ctx context.Context) {
 }
 
 // wrapAccept returns an acceptFunc whose Links delay their writes.
-func (d *delayQueue) wrapAccept(accept acceptFunc, observe func(time.Duration)) acceptFunc {
+func (d *sendDelayQueue) wrapAccept(accept acceptFunc, observe func(time.Duration)) acceptFunc {
 	return func(l Link) Peer { return accept(&delayedLink{l, d, observe}) }
 }
 
 type delayedLink struct {
 	Link
-	queue   *delayQueue
-	observe func(time.Duration)
+	queue               *sendDelayQueue
+	observeResponseTime func(time.Duration)
 }
 
 func (l *delayedLink) Write(b []byte) error {
@@ -115,7 +115,7 @@ func (l *delayedLink) Write(b []byte) error {
 		if l.Link.Write(data) != nil {
 			l.Link.Abort()
 		}
-		l.observe(time.Since(writtenAt))
+		l.observeResponseTime(time.Since(writtenAt))
 	})
 	return nil
 }
@@ -125,7 +125,7 @@ func (l *delayedLink) Finish() { l.queue.schedule(l.Link.Finish) }
 // delayedUDPBatch delays the responses to datagrams.
 type delayedUDPBatch struct {
 	*portableUDPBatch
-	queue *delayQueue
+	queue *sendDelayQueue
 }
 
 func (b *delayedUDPBatch) reply(int) {

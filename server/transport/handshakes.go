@@ -21,34 +21,36 @@ func newHandshakeLimiter() *handshakelimit.Limiter {
 	return handshakelimit.New(max(1, runtime.GOMAXPROCS(0)-1))
 }
 
-// handshakeState tracks one connection's TLS handshake. The handshake needs a slot of the limiter from
-// reading the client's first message until writing the response, because the keys are computed in that time.
+// handshakeState tracks one connection's TLS handshake. A semaphore limits concurrent handshakes. The
+// handshake holds a slot of it from reading the client's first message until writing the response, which is
+// when the keys are computed.
 type handshakeState struct {
 	limiter *handshakelimit.Limiter
 	// connectDeadline is when the client must have connected. Waiting for a slot postpones it, because the
-	// wait isn't the client's fault. slotDeadline is when the connection stops waiting for a slot.
-	connectDeadline, slotDeadline time.Time
-	holdsSlot                     atomic.Bool
-	done                          bool // the handshake needs no slot any more
+	// wait isn't the client's fault. slotWaitDeadline is when the connection stops waiting for a slot.
+	connectDeadline, slotWaitDeadline time.Time
+	holdsLimiterSlot                  atomic.Bool
+	needsNoMoreSlots                  bool // the handshake needs no slot any more
 }
 
 func newHandshakeState(limiter *handshakelimit.Limiter) handshakeState {
 	now := time.Now()
-	return handshakeState{limiter: limiter, connectDeadline: now.Add(ConnectWithin), slotDeadline: now.Add(handshakeSlotTimeout)}
+	return handshakeState{limiter: limiter, connectDeadline: now.Add(ConnectWithin), slotWaitDeadline: now.Add(handshakeSlotTimeout)}
 }
 
-// acquireSlot waits for a slot if the handshake needs one. It reports whether connectDeadline has moved.
+// acquireSlot waits for a slot of the handshake limiter, if the handshake needs one. It reports whether the
+// wait has postponed connectDeadline.
 func (h *handshakeState) acquireSlot() (postponed bool, err error) {
-	if h.done {
+	if h.needsNoMoreSlots {
 		return false, nil
 	}
 	startedAt := time.Now()
-	ctx, cancel := context.WithDeadlineCause(context.Background(), h.slotDeadline, os.ErrDeadlineExceeded)
+	ctx, cancel := context.WithDeadlineCause(context.Background(), h.slotWaitDeadline, os.ErrDeadlineExceeded)
 	defer cancel()
 	if err := h.limiter.Acquire(ctx); err != nil {
 		return false, err
 	}
-	h.holdsSlot.Store(true)
+	h.holdsLimiterSlot.Store(true)
 	waited := time.Since(startedAt)
 	h.connectDeadline = h.connectDeadline.Add(waited)
 	return waited > time.Millisecond, nil
@@ -56,19 +58,19 @@ func (h *handshakeState) acquireSlot() (postponed bool, err error) {
 
 // releaseSlot frees the slot if the handshake holds one. It is safe for concurrent use.
 func (h *handshakeState) releaseSlot() {
-	if h.holdsSlot.Swap(false) {
+	if h.holdsLimiterSlot.Swap(false) {
 		h.limiter.Release()
 	}
 }
 
-// markDone records that the handshake needs no more slots. It is called for every write.
-func (h *handshakeState) markDone() {
-	if !h.done { // set done only once, because other goroutines read it afterwards without a lock
-		h.done = true
+// markNeedsNoMoreSlots records that the handshake needs no more slots. It is called for every write.
+func (h *handshakeState) markNeedsNoMoreSlots() {
+	if !h.needsNoMoreSlots { // set done only once, because other goroutines read it afterwards without a lock
+		h.needsNoMoreSlots = true
 	}
 }
 
 func (h *handshakeState) finish() {
 	h.releaseSlot()
-	h.markDone()
+	h.markNeedsNoMoreSlots()
 }

@@ -22,8 +22,8 @@ func TestHandshakeWaitExtendsConnectTimeout(t *testing.T) {
 			t.Errorf("the deadline moved by %v (postponed %t, error %v), want by %v", h.connectDeadline.Sub(due), postponed, err, 2*ConnectWithin)
 		}
 		late := newHandshakeState(limiter)
-		if _, err := late.acquireSlot(); !errors.Is(err, os.ErrDeadlineExceeded) || time.Until(late.slotDeadline) != 0 {
-			t.Errorf("a handshake without a turn ended with %v, %v before its deadline", err, time.Until(late.slotDeadline))
+		if _, err := late.acquireSlot(); !errors.Is(err, os.ErrDeadlineExceeded) || time.Until(late.slotWaitDeadline) != 0 {
+			t.Errorf("a handshake without a turn ended with %v, %v before its deadline", err, time.Until(late.slotWaitDeadline))
 		}
 	})
 }

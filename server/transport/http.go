@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// maxHTTPHeaderBytes limits the header of a request, in bytes. Most of it is a token.
+	// maxHTTPHeaderBytes limits the size of a request's headers. Most of the space is for the bearer token.
 	maxHTTPHeaderBytes = 16 << 10
 	// httpIdleTimeout is how long a connection may stay open without a request.
 	httpIdleTimeout = time.Minute
@@ -86,7 +86,7 @@ func (l *httpListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	c := newStreamConn(s, l.usesTLS, l.blockingWrites)
-	s.readLimit.Add(maxHTTPHeaderBytes)
+	s.remainingReadBytes.Add(maxHTTPHeaderBytes)
 	return c, nil
 }
 
@@ -104,24 +104,24 @@ func unwrapTLS(c net.Conn) net.Conn {
 	return c
 }
 
-// onConnState lifts the read limit when a request has begun, because from then on net/http limits the
-// request's size.
+// onConnState is the ConnState hook of the HTTP server. It removes the connection's read limit once a request
+// has begun, because net/http then enforces its own limit.
 func onConnState(c net.Conn, state http.ConnState) {
 	if n, ok := unwrapTLS(c).(*streamConn); ok && state == http.StateActive {
-		n.markEstablished()
+		n.liftHandshakeReadLimit()
 	}
 }
 
-// Request is the connection of an HTTP request, as a Link. Nothing can be written to it,
-// because net/http sends the answer.
+// Request presents the connection of an HTTP request as a Link. Writes to it fail, because net/http sends the
+// response.
 type Request struct {
 	*tcpSocket
 	tlsState *tls.ConnectionState
 	readInfo ReadInfo
 }
 
-// RequestOf returns the connection of a request that came through ListenHTTP. Only the first call for a
-// request has the right ReadInfo.
+// RequestOf returns the connection of a request that was received through ListenHTTP. Call it only once per
+// request, because later calls return a wrong read time.
 func RequestOf(r *http.Request) *Request {
 	c := r.Context().Value(connContextKey{}).(*streamConn)
 	q := &Request{tcpSocket: c.socket, tlsState: r.TLS, readInfo: c.messageReadInfo()}
@@ -129,11 +129,11 @@ func RequestOf(r *http.Request) *Request {
 	return q
 }
 
-// Moment returns the ReadInfo of the request's first bytes.
+// Moment returns when the first bytes of the request were read.
 func (r *Request) Moment() ReadInfo { return r.readInfo }
 
-// Keep lets the connection carry more requests. Until Keep is called, the connection counts as pending and
-// may be closed in favour of a newer one.
+// Keep marks the connection as established, so that it stays open for further requests. Until Keep is called,
+// the connection may be evicted to make room for a newer one.
 func (r *Request) Keep() { r.listener.limits.pending.remove(r.tcpSocket) }
 
 // Write implements Link.

@@ -8,7 +8,7 @@ import (
 
 // KeepAlive sets the interval of TCP keepalive probes on an idle connection.
 func KeepAlive(l Link, interval time.Duration) {
-	seconds := int(min(max(interval, time.Second), keepAliveIdle) / time.Second)
+	seconds := int(min(max(interval, time.Second), tcpKeepAliveIdleTime) / time.Second)
 	l.Control(func(fd int) {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, seconds)
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, seconds)

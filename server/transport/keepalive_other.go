@@ -4,7 +4,7 @@ package transport
 
 import "time"
 
-// KeepAlive leaves the kernel's settings as they are.
+// KeepAlive does nothing on this operating system.
 func KeepAlive(Link, time.Duration) {}
 
 // LastAnswer always returns 0 and true: without TCP_INFO, a client with an open connection counts as alive.

@@ -51,9 +51,9 @@ func (l *connLimits) addressCount() int {
 	return len(l.countByAddress)
 }
 
-// addressKey returns the key under which a client address is counted: the IPv4 address, or the IPv6 /64
+// addressLimitKey returns the key under which a client address is counted: the IPv4 address, or the IPv6 /64
 // network, because one machine may use all addresses in that network.
-func addressKey(a netip.Addr) netip.Addr {
+func addressLimitKey(a netip.Addr) netip.Addr {
 	a = a.Unmap().WithZone("")
 	if a.Is6() {
 		p, _ := a.Prefix(64)

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// keepAliveIdle is how long a connection is idle before the kernel sends TCP keepalive probes. The probes
+	// tcpKeepAliveIdleTime is how long a connection is idle before the kernel sends TCP keepalive probes. The probes
 	// detect dead connections that no heartbeat timeout would close.
-	keepAliveIdle     = 2 * time.Minute
-	keepAliveInterval = 15 * time.Second
-	keepAliveCount    = 4
+	tcpKeepAliveIdleTime   = 2 * time.Minute
+	tcpKeepAliveInterval   = 15 * time.Second
+	tcpKeepAliveProbeCount = 4
 )
 
 // tcpListener accepts connections on one address, within the limits.
@@ -36,7 +36,7 @@ func (l *Listeners) listen(name Listener, address string, o Options) (*tcpListen
 		return nil, errUnsupportedOS
 	}
 	config := net.ListenConfig{KeepAliveConfig: net.KeepAliveConfig{
-		Enable: true, Idle: keepAliveIdle, Interval: keepAliveInterval, Count: keepAliveCount,
+		Enable: true, Idle: tcpKeepAliveIdleTime, Interval: tcpKeepAliveInterval, Count: tcpKeepAliveProbeCount,
 	}}
 	// Go uses Multipath TCP by default. Older kernels reject TCP_KEEPIDLE on such sockets, and
 	// then the event loops can't start.

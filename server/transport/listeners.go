@@ -44,11 +44,12 @@ type Options struct {
 	// them and begin with a PROXY protocol v2 header, which names the client. If it is
 	// empty, clients connect directly.
 	Proxied []netip.Prefix
-	// PreservesAddress means that the load balancer forwards connections under the clients' own addresses. A
-	// connection from outside Proxied is then accepted if its header names the address that it comes from.
+	// PreservesAddress is true if the load balancer keeps the client's address as the source address of a
+	// connection. A connection from outside Proxied is then accepted if its PROXY protocol header matches its
+	// source address.
 	PreservesAddress bool
-	// Connections limits the open connections; 0: no limit. A client that exceeds the limit by up to a
-	// quarter gets an error when it connects. Further connections are closed unread.
+	// Connections is the maximum number of open connections, or 0 for no limit. Clients that are up to 25 %
+	// over the limit get an error when they connect. Any further connections are closed without being read.
 	Connections int
 }
 
@@ -88,24 +89,27 @@ func Validate(all map[Listener]Options, address func(Listener) string) error {
 // Config is what all listeners of a server share.
 type Config struct {
 	Clock *session.Clock
-	// Revision returns the highest revision of the store that is known.
+	// Revision returns the highest etcd revision that this server has seen.
 	Revision func() int64
 	Refusals *refusals.Log
 	// Observe receives response times, measured from the read of the request.
 	Observe func(time.Duration)
-	// TLS is needed by listeners with TLS.
+	// TLS holds the server's TLS settings. It is required only if a listener uses TLS.
 	TLS *tls.Config
-	// Loops is the number of event loops for each listener of MQTT over TCP, on Linux; 0: one for every two
-	// processors. If Loops is negative, and on other systems, each connection has a goroutine.
+	// Loops is the number of epoll event loops for each MQTT-over-TCP listener on Linux. The default is one
+	// for every two processors. If Loops is negative, and on other systems, each connection is served by its
+	// own goroutine.
 	Loops int
-	// MaxConnections limits all connections, and PerAddress those of one client address (IPv6: of one /64
-	// network); 0: no limit. PerAddress has the same margin of a quarter as Options.Connections.
+	// MaxConnections limits the total number of connections. PerAddress limits the connections from one
+	// client address, or from one /64 network for IPv6. Zero means no limit. Clients that are up to 25 % over
+	// PerAddress get an error, and any further connections are closed.
 	MaxConnections, PerAddress int
-	// WebSocketPing is the time between two pings of a WebSocket; 0: none are sent.
+	// WebSocketPing is the interval between WebSocket pings. Zero disables them.
 	WebSocketPing time.Duration
-	// AllowPage reports whether a web page may open a WebSocket. If not, it also writes the response.
+	// AllowPage reports whether the web page that sent the request may open a WebSocket. If it returns false,
+	// it has already written the error response.
 	AllowPage func(http.ResponseWriter, *http.Request) bool
-	// Faults delay what is sent, for demonstrations and tests; nil: never.
+	// Faults optionally delays everything that the server sends, for demonstrations and tests.
 	Faults *Faults
 }
 
@@ -116,9 +120,9 @@ type Listeners struct {
 	handshakeLimiter *handshakelimit.Limiter
 	transportsByName map[Listener]listenerTransport
 	transports       []listenerTransport
-	// busyTimeFuncs each return the longest time that a listener's event loops have spent on their current
-	// batch.
-	busyTimeFuncs []func(now time.Time) time.Duration
+	// loopBusyTimeFuncs has one function per listener. Each returns how long the listener's slowest event
+	// loop has been handling its current batch of events.
+	loopBusyTimeFuncs []func(now time.Time) time.Duration
 }
 
 // New returns Listeners that don't listen on any address yet.
@@ -182,8 +186,8 @@ func (l *Listeners) Addr(name Listener) net.Addr {
 	return nil
 }
 
-// Run accepts connections until ctx ends, and returns when all are closed. When ctx ends, Run closes the
-// pending connections, and the server must close the others.
+// Run accepts connections until ctx ends, and returns when all connections are closed. When ctx ends, Run
+// closes the connections that have no session yet, and the caller must close the rest.
 func (l *Listeners) Run(ctx context.Context, accept func(Link) Peer) error {
 	if l.cfg.Faults != nil {
 		queue := l.cfg.Faults.startDelayQueue()
@@ -212,7 +216,7 @@ func (l *Listeners) Close() error {
 // loop, which never reports a response time.
 func (l *Listeners) Busy(now time.Time) time.Duration {
 	worst := time.Duration(0)
-	for _, busy := range l.busyTimeFuncs {
+	for _, busy := range l.loopBusyTimeFuncs {
 		worst = max(worst, busy(now))
 	}
 	return worst

@@ -16,7 +16,7 @@ import (
 // reads it and answers its client. An idle connection has no goroutine and no buffer.
 type eventLoopGroup struct {
 	*tcpListener
-	listenFD   int // -1: the loops don't accept connections, but get them after their TLS handshake
+	listenFD   int // -1 for TLS, where goroutines accept the connections and perform the handshakes
 	startedAt  time.Time
 	eventLoops []*eventLoop
 	workers    workerPool
@@ -32,14 +32,15 @@ func (l *Listeners) listenPlain(listener *tcpListener) (listenerTransport, error
 	if err != nil {
 		return nil, err
 	}
-	if err := group.takeFromRuntime(); err != nil {
+	if err := group.takeOverListenerFD(); err != nil {
 		return nil, errors.Join(fmt.Errorf("server: event loops: %w", err), group.Close())
 	}
 	return group, nil
 }
 
-// newEventLoopGroup creates event loops that don't accept connections yet. By default there is one for two
-// processors: on two busy processors a PINGREQ costs 15 µs of CPU time with one loop, and 23 µs with two.
+// newEventLoopGroup creates the event loops of a listener, without starting them. The default is one loop for
+// every two processors, because more loops cost more CPU time: on two busy processors, a PINGREQ takes 15 µs
+// with one loop and 23 µs with two.
 func newEventLoopGroup(listener *tcpListener) (*eventLoopGroup, error) {
 	n := listener.cfg.Loops
 	if n == 0 {
@@ -53,13 +54,13 @@ func newEventLoopGroup(listener *tcpListener) (*eventLoopGroup, error) {
 		}
 		group.eventLoops = append(group.eventLoops, l)
 	}
-	listener.busyTimeFuncs = append(listener.busyTimeFuncs, group.longestBusyTime)
+	listener.loopBusyTimeFuncs = append(listener.loopBusyTimeFuncs, group.longestCurrentBatchTime)
 	return group, nil
 }
 
-// takeFromRuntime takes the listening socket from the Go runtime. On Linux, accepted connections
-// inherit the options that are set here.
-func (g *eventLoopGroup) takeFromRuntime() error {
+// takeOverListenerFD removes the listening socket from Go's network poller, so that the event loops can poll
+// it. It also sets the TCP options that accepted connections inherit.
+func (g *eventLoopGroup) takeOverListenerFD() error {
 	raw, err := g.socket.SyscallConn()
 	if err != nil {
 		return err
@@ -72,9 +73,9 @@ func (g *eventLoopGroup) takeFromRuntime() error {
 		setErr = errors.Join(
 			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
 			unix.SetsockoptInt(g.listenFD, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
-			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, int(keepAliveIdle/time.Second)),
-			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, int(keepAliveInterval/time.Second)),
-			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, keepAliveCount),
+			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, int(tcpKeepAliveIdleTime/time.Second)),
+			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, int(tcpKeepAliveInterval/time.Second)),
+			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, tcpKeepAliveProbeCount),
 		)
 	})
 	return errors.Join(err, setErr, g.socket.Close())
@@ -96,7 +97,7 @@ func (g *eventLoopGroup) Run(ctx context.Context, accept acceptFunc) error {
 	g.newPeer = accept
 	failed := make(chan error, len(g.eventLoops))
 	for _, l := range g.eventLoops {
-		if err := l.prepare(); err != nil {
+		if err := l.initBuffersAndEpoll(); err != nil {
 			return fmt.Errorf("server: event loop: %w", err)
 		}
 	}
@@ -114,18 +115,18 @@ func (g *eventLoopGroup) Run(ctx context.Context, accept acceptFunc) error {
 	case err = <-failed:
 	}
 	for _, l := range g.eventLoops {
-		l.post(l.beginShutdown)
+		l.runOnLoop(l.beginShutdown)
 	}
 	running.Wait()
 	g.workers.running.Wait()
 	for _, l := range g.eventLoops {
-		l.runPosted() // functions that were posted after the loop ended
+		l.runPostedFuncs() // functions that were posted after the loop ended
 	}
 	return err
 }
 
-// leastLoaded returns the loop with the fewest connections, preferably l.
-func (g *eventLoopGroup) leastLoaded(l *eventLoop) *eventLoop {
+// leastLoadedLoop returns the loop with the fewest connections, preferably l.
+func (g *eventLoopGroup) leastLoadedLoop(l *eventLoop) *eventLoop {
 	best, n := l, l.connCount.Load()
 	for _, other := range g.eventLoops {
 		if m := other.connCount.Load(); m < n {
@@ -135,7 +136,7 @@ func (g *eventLoopGroup) leastLoaded(l *eventLoop) *eventLoop {
 	return best
 }
 
-func (g *eventLoopGroup) longestBusyTime(now time.Time) time.Duration {
+func (g *eventLoopGroup) longestCurrentBatchTime(now time.Time) time.Duration {
 	worst := time.Duration(0)
 	for _, l := range g.eventLoops {
 		if since := l.batchStartNanos.Load(); since != 0 {
@@ -145,8 +146,8 @@ func (g *eventLoopGroup) longestBusyTime(now time.Time) time.Duration {
 	return worst
 }
 
-// maxWorkers limits the goroutines of a workerPool.
-const maxWorkers = 512
+// maxPoolWorkers limits the goroutines of a workerPool.
+const maxPoolWorkers = 512
 
 // workerPool runs tasks that may block, such as authentication, so that the event loops never wait. Idle
 // workers exit.
@@ -158,7 +159,7 @@ type workerPool struct {
 
 func (w *workerPool) submit(task func()) {
 	w.tasks <- task
-	if w.workerCount.Add(1) > maxWorkers {
+	if w.workerCount.Add(1) > maxPoolWorkers {
 		w.workerCount.Add(-1) // the pool is full; a running worker takes the task before it exits
 		return
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxEventsPerBatch limits one call of epoll_wait. Deadlines and posted functions wait for a whole batch,
-	// which should take a few milliseconds at most.
+	// maxEventsPerBatch is the maximum number of events per epoll_wait call. It keeps a batch down to a few
+	// milliseconds, because the loop handles deadlines and queued functions only between batches.
 	maxEventsPerBatch = 256
 	// readBufferSize is the size of the buffer that all connections of a loop share, in bytes.
 	readBufferSize        = 64 << 10
@@ -23,8 +23,8 @@ const (
 
 // Reserved slot numbers, for epoll events that don't belong to a client connection.
 const (
-	slotListener int32 = -1
-	slotWake     int32 = -2
+	epollSlotListener int32 = -1
+	epollSlotWakeFD   int32 = -2
 )
 
 // eventLoop serves many connections with epoll. Only the goroutine that runs the loop may use its fields,
@@ -35,38 +35,40 @@ type eventLoop struct {
 	epollFD, wakeFD int
 	connsBySlot     []*loopConn // a nil element is a free slot
 	freeSlots       []int32
-	// generation distinguishes the events of a connection from those of an earlier connection in the same
-	// slot.
-	generation uint32
-	buf        []byte
-	events     []unix.EpollEvent
-	// readAgain has the connections that may have more to read without another event.
-	readAgain []*loopConn
-	// A client must have connected by its deadline in connectDeadlines. A finishing connection is closed at
-	// its deadline in closeDeadlines. Both lists are sorted by time.
+	// lastConnGeneration is incremented for each new connection. The number distinguishes a connection's
+	// epoll events from those of an earlier connection in the same slot.
+	lastConnGeneration uint32
+	sharedReadBuf      []byte
+	events             []unix.EpollEvent
+	// connsToReadAgain lists the connections that may have unread data for which epoll won't report another
+	// event.
+	connsToReadAgain []*loopConn
+	// connectDeadlines lists by when each new client must have a session. closeDeadlines lists by when each
+	// graceful close must be complete. Both are sorted by time.
 	connectDeadlines, closeDeadlines []connDeadline
 	nextDeadlineCheck                time.Time
 	isListening                      bool      // the listening socket is registered with epoll
 	acceptSuspended                  bool      // there are no free descriptors, so nothing is accepted until the next deadline check
-	shutdownDeadline                 time.Time // zero: the loop isn't shutting down
+	shutdownDeadline                 time.Time // zero unless the loop is shutting down
 
-	readInfo ReadInfo // describes the reads of the current batch of events
+	batchReadInfo ReadInfo // describes the reads of the current batch of events
 
 	connCount atomic.Int32 // safe for concurrent use
-	// batchStartNanos is when the current batch began, relative to eventLoopGroup.startedAt; 0: the loop is
-	// idle. Safe for concurrent use.
+	// batchStartNanos is when the loop began its current batch of events, relative to
+	// eventLoopGroup.startedAt, or 0 if the loop is idle. It is safe for concurrent use.
 	batchStartNanos atomic.Int64
 
-	mu      sync.Mutex
-	posted  []func() // guarded by mu
-	isAwake bool     // the loop will run the posted functions before it waits; guarded by mu
+	mu                 sync.Mutex
+	postedFuncs        []func() // guarded by mu
+	willRunPostedFuncs bool     // the loop will run the posted functions before it waits; guarded by mu
 }
 
-// connDeadline refers to a connection by its slot, so that it doesn't keep a closed connection in memory.
+// connDeadline is a deadline of one connection. It refers to the connection by index rather than by pointer,
+// so that a closed connection can be garbage collected.
 type connDeadline struct {
-	slot       int32
-	generation uint32
-	expiresAt  time.Duration // relative to eventLoopGroup.startedAt
+	connSlot       int32
+	connGeneration uint32
+	expiresAt      time.Duration // relative to eventLoopGroup.startedAt
 }
 
 func newEventLoop(group *eventLoopGroup) (*eventLoop, error) {
@@ -82,10 +84,10 @@ func newEventLoop(group *eventLoopGroup) (*eventLoop, error) {
 	return l, nil
 }
 
-// prepare allocates the loop's buffers, and registers its eventfd and the listening socket with epoll.
-func (l *eventLoop) prepare() error {
-	l.buf, l.events = make([]byte, readBufferSize), make([]unix.EpollEvent, maxEventsPerBatch)
-	if err := l.register(l.wakeFD, unix.EPOLLIN, slotWake, 0); err != nil {
+// initBuffersAndEpoll allocates the loop's buffers, and registers its eventfd and the listening socket with epoll.
+func (l *eventLoop) initBuffersAndEpoll() error {
+	l.sharedReadBuf, l.events = make([]byte, readBufferSize), make([]unix.EpollEvent, maxEventsPerBatch)
+	if err := l.addToEpoll(l.wakeFD, unix.EPOLLIN, epollSlotWakeFD, 0); err != nil {
 		return err
 	}
 	return l.startListening()
@@ -96,7 +98,7 @@ func (l *eventLoop) startListening() error {
 		return nil
 	}
 	l.isListening = true
-	return l.register(l.listenFD, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, slotListener, 0)
+	return l.addToEpoll(l.listenFD, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, epollSlotListener, 0)
 }
 
 func (l *eventLoop) stopListening() {
@@ -106,7 +108,7 @@ func (l *eventLoop) stopListening() {
 	}
 }
 
-func (l *eventLoop) register(fd int, events uint32, slot int32, generation uint32) error {
+func (l *eventLoop) addToEpoll(fd int, events uint32, slot int32, generation uint32) error {
 	return unix.EpollCtl(l.epollFD, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: events, Fd: slot, Pad: int32(generation)})
 }
 
@@ -131,56 +133,56 @@ func (l *eventLoop) run() error {
 			l.closeAll()
 			return err
 		}
-		l.beginBatch()
-		again := l.readAgain
-		l.readAgain = nil
+		l.beginEventBatch()
+		again := l.connsToReadAgain
+		l.connsToReadAgain = nil
 		for i := range max(n, 0) {
 			l.handleEvent(&l.events[i])
 		}
 		for _, c := range again {
 			l.readConn(c)
 		}
-		posted := l.runPosted()
+		posted := l.runPostedFuncs()
 		now := time.Now()
 		if n > 0 || posted || len(again) > 0 {
-			l.cfg.Observe(now.Sub(l.readInfo.Read)) // the last response of a batch has waited longest
+			l.cfg.Observe(now.Sub(l.batchReadInfo.Read)) // the last response of a batch has waited longest
 		}
 		if l.checkDeadlines(now) {
 			return nil
 		}
 		y.yieldIfDue(now)
-		timeout = l.endBatch(now)
+		timeout = l.endEventBatch(now)
 	}
 }
 
-// beginBatch records the time and the store's revision for a batch of events. It does so before the reads, so
-// that the data can't be older than its ReadInfo.
-func (l *eventLoop) beginBatch() {
-	l.readInfo = ReadInfo{Stamp: l.cfg.Clock.Stamp(), Revision: l.cfg.Revision(), Read: time.Now()}
-	l.batchStartNanos.Store(int64(l.readInfo.Read.Sub(l.startedAt)))
+// beginEventBatch records the current time and etcd revision for a batch of epoll events. It runs before the
+// sockets are read, so that the data can't be older than the recorded values.
+func (l *eventLoop) beginEventBatch() {
+	l.batchReadInfo = ReadInfo{Stamp: l.cfg.Clock.Stamp(), Revision: l.cfg.Revision(), Read: time.Now()}
+	l.batchStartNanos.Store(int64(l.batchReadInfo.Read.Sub(l.startedAt)))
 	l.mu.Lock()
-	l.isAwake = true
+	l.willRunPostedFuncs = true
 	l.mu.Unlock()
 }
 
-// endBatch returns how many milliseconds the loop may wait for the next batch.
-func (l *eventLoop) endBatch(now time.Time) int {
+// endEventBatch finishes a batch of events, and returns the timeout for the next epoll_wait in milliseconds.
+func (l *eventLoop) endEventBatch(now time.Time) int {
 	l.batchStartNanos.Store(0)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.posted) > 0 || len(l.readAgain) > 0 {
+	if len(l.postedFuncs) > 0 || len(l.connsToReadAgain) > 0 {
 		return 0
 	}
-	l.isAwake = false
+	l.willRunPostedFuncs = false
 	return int((max(l.nextDeadlineCheck.Sub(now), 0) + time.Millisecond - 1) / time.Millisecond)
 }
 
 func (l *eventLoop) handleEvent(ev *unix.EpollEvent) {
 	switch ev.Fd {
-	case slotListener:
+	case epollSlotListener:
 		l.acceptBatch()
 		return
-	case slotWake:
+	case epollSlotWakeFD:
 		var b [8]byte
 		_, _ = unix.Read(l.wakeFD, b[:])
 		return // posted functions run after every batch
@@ -194,21 +196,21 @@ func (l *eventLoop) handleEvent(ev *unix.EpollEvent) {
 	}
 	ended := ev.Events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR) != 0
 	if ended || ev.Events&unix.EPOLLIN != 0 {
-		l.readInfo.Last = ended
+		l.batchReadInfo.Last = ended
 		l.readConn(c)
-		l.readInfo.Last = false
+		l.batchReadInfo.Last = false
 	}
 	if ended {
-		l.readAgain = append(l.readAgain, c) // read until EOF, because epoll reports a hangup only once
+		l.connsToReadAgain = append(l.connsToReadAgain, c) // read until EOF, because epoll reports a hangup only once
 	}
 }
 
-// post schedules f to run soon on the loop's goroutine. It is safe for concurrent use.
-func (l *eventLoop) post(f func()) {
+// runOnLoop schedules f to run soon on the loop's goroutine. It is safe for concurrent use.
+func (l *eventLoop) runOnLoop(f func()) {
 	l.mu.Lock()
-	l.posted = append(l.posted, f)
-	wake := !l.isAwake
-	l.isAwake = true
+	l.postedFuncs = append(l.postedFuncs, f)
+	wake := !l.willRunPostedFuncs
+	l.willRunPostedFuncs = true
 	l.mu.Unlock()
 	if wake {
 		one := [8]byte{1}
@@ -216,11 +218,11 @@ func (l *eventLoop) post(f func()) {
 	}
 }
 
-// runPosted runs the posted functions, and reports whether there were any.
-func (l *eventLoop) runPosted() bool {
+// runPostedFuncs runs the posted functions, and reports whether there were any.
+func (l *eventLoop) runPostedFuncs() bool {
 	l.mu.Lock()
-	posted := l.posted
-	l.posted = nil
+	posted := l.postedFuncs
+	l.postedFuncs = nil
 	l.mu.Unlock()
 	for _, f := range posted {
 		f()
@@ -255,7 +257,7 @@ func (l *eventLoop) checkDeadlines(now time.Time) (done bool) {
 // deadlines.
 func (l *eventLoop) expireDeadlines(deadlines []connDeadline, now time.Time, f func(*loopConn)) []connDeadline {
 	for len(deadlines) > 0 && deadlines[0].expiresAt <= now.Sub(l.startedAt) {
-		if c := l.connsBySlot[deadlines[0].slot]; c != nil && c.generation == deadlines[0].generation {
+		if c := l.connsBySlot[deadlines[0].connSlot]; c != nil && c.generation == deadlines[0].connGeneration {
 			f(c)
 		}
 		deadlines = deadlines[1:]

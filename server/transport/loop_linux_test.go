@@ -60,12 +60,12 @@ func newTestLoop(t testing.TB, clock *session.Clock) (*eventLoop, *loopConn, int
 	}
 	group.newPeer = func(l Link) Peer { return &pingPeer{link: l} }
 	l := group.eventLoops[0]
-	l.buf, l.events = make([]byte, readBufferSize), make([]unix.EpollEvent, maxEventsPerBatch)
-	l.readInfo = ReadInfo{Stamp: clock.Stamp(), Read: time.Now()}
+	l.sharedReadBuf, l.events = make([]byte, readBufferSize), make([]unix.EpollEvent, maxEventsPerBatch)
+	l.batchReadInfo = ReadInfo{Stamp: clock.Stamp(), Read: time.Now()}
 	client := addSocketPair(t, l)
 	t.Cleanup(func() {
 		l.closeAll()
-		l.runPosted()
+		l.runPostedFuncs()
 		l.closeFDs()
 	})
 	c := l.connsBySlot[0]
@@ -138,7 +138,7 @@ func TestFirstReadAfterSuspensionIsNotTrusted(t *testing.T) {
 	l, c, client := newTestLoop(t, session.NewClock(func() time.Duration { return now }))
 	for _, step := range pauseTestSteps {
 		now += step.elapsed
-		l.beginBatch()
+		l.beginEventBatch()
 		unix.Write(client, mqtt.PingReq)
 		l.readConn(c)
 		m := c.peer.(*pingPeer).lastRead
@@ -165,8 +165,8 @@ func TestDataBehindUncheckedConnectIsLimited(t *testing.T) {
 		t.Errorf("%d bytes are held before CONNECT, want at most %d", held, MaxFirstPacket)
 	}
 	p.notConnected, p.suspended = false, false
-	for len(l.readAgain) > 0 {
-		l.readAgain = nil
+	for len(l.connsToReadAgain) > 0 {
+		l.connsToReadAgain = nil
 		l.readConn(c)
 	}
 	got := make([]byte, 4*n)
@@ -198,9 +198,9 @@ func TestClientThatDoesntReadIsDisconnected(t *testing.T) {
 			t.Fatal("a client that doesn't read is still connected after 64 MB")
 		}
 		unix.Write(client, pings)
-		l.beginBatch()
+		l.beginEventBatch()
 		l.readConn(c)
-		l.runPosted()
+		l.runPostedFuncs()
 		if n := c.Unsent(); n > MaxUnsent {
 			t.Fatalf("%d bytes wait for the client, want at most MaxUnsent", n)
 		}
@@ -213,7 +213,7 @@ func TestSlowReaderGetsAllAnswersInOrder(t *testing.T) {
 	for c.unsent.Load() == nil {
 		pings := bytes.Repeat(mqtt.PingReq, 256)
 		unix.Write(client, pings)
-		l.beginBatch()
+		l.beginEventBatch()
 		l.readConn(c)
 		want += len(pings)
 	}
@@ -248,7 +248,7 @@ func TestKeptDataIsSentIfSocketIsWritableAgain(t *testing.T) {
 	if n, _ := unix.Read(client, buf); string(buf[:max(n, 0)]) != "left" {
 		t.Errorf("the client got %q, want \"left\"", buf[:max(n, 0)])
 	}
-	if c.unsent.Load() != nil || len(l.readAgain) > 0 {
+	if c.unsent.Load() != nil || len(l.connsToReadAgain) > 0 {
 		t.Error("sent data is still kept")
 	}
 }

@@ -13,19 +13,19 @@ import (
 // maxPendingConns limits the open connections whose client has no session yet.
 const maxPendingConns = 8192
 
-// pendingConns tracks the connections whose client has no session yet. A connection is silent until its first
-// packet arrives. When there are too many, a new connection evicts the oldest silent connection of the
-// address with the most silent connections. So neither one address nor connections that never send anything
-// can keep clients out.
+// pendingConns tracks the connections whose client has no session yet. A connection is called silent until
+// its first packet arrives. When the set is full, it finds the client address with the most silent
+// connections, and evicts the oldest of them. So neither a single address nor idle connections can lock other
+// clients out.
 type pendingConns struct {
 	refusals *refusals.Log
 
 	mu     sync.Mutex
 	closed bool // set by closeAll; no connection is added afterwards
 	conns  map[closableConn]*pendingConn
-	// silentGroups has the silent connections by address, the largest group first.
-	silentGroups    silentGroupHeap
-	groupsByAddress map[netip.Addr]*silentGroup
+	// silentGroupsBySize has the silent connections by address, the largest group first.
+	silentGroupsBySize silentConnGroupHeap
+	groupsByAddress    map[netip.Addr]*silentConnGroup
 }
 
 // closableConn is a connection at any stage, with any transport.
@@ -37,49 +37,49 @@ type closableConn interface {
 // pendingConn is one entry of pendingConns.
 type pendingConn struct {
 	conn closableConn
-	// group has the silent connections of the same address. It is nil once the first packet has arrived,
+	// silentGroup has the silent connections of the same address. It is nil once the first packet has arrived,
 	// after which the connection can't be evicted.
-	group *silentGroup
+	silentGroup *silentConnGroup
 	// prev and next link the group's connections in the order of silentSince.
 	prev, next  *pendingConn
 	silentSince time.Time
 }
 
-// silentGroup is a linked list of the silent connections of one address.
-type silentGroup struct {
+// silentConnGroup is a linked list of the silent connections of one address.
+type silentConnGroup struct {
 	address         netip.Addr
 	oldest, newest  *pendingConn
 	size, heapIndex int
 }
 
-// silentGroupHeap implements heap.Interface. The largest group is first.
-type silentGroupHeap []*silentGroup
+// silentConnGroupHeap implements heap.Interface. The largest group is first.
+type silentConnGroupHeap []*silentConnGroup
 
-func (c silentGroupHeap) Len() int { return len(c) }
+func (c silentConnGroupHeap) Len() int { return len(c) }
 
-func (c silentGroupHeap) Less(i, j int) bool {
+func (c silentConnGroupHeap) Less(i, j int) bool {
 	return cmp.Or(cmp.Compare(c[j].size, c[i].size), c[i].oldest.silentSince.Compare(c[j].oldest.silentSince)) < 0
 }
 
-func (c silentGroupHeap) Swap(i, j int) {
+func (c silentConnGroupHeap) Swap(i, j int) {
 	c[i], c[j] = c[j], c[i]
 	c[i].heapIndex, c[j].heapIndex = i, j
 }
 
-func (c *silentGroupHeap) Push(x any) {
-	x.(*silentGroup).heapIndex = len(*c)
-	*c = append(*c, x.(*silentGroup))
+func (c *silentConnGroupHeap) Push(x any) {
+	x.(*silentConnGroup).heapIndex = len(*c)
+	*c = append(*c, x.(*silentConnGroup))
 }
 
-func (c *silentGroupHeap) Pop() any {
+func (c *silentConnGroupHeap) Pop() any {
 	last := (*c)[len(*c)-1]
 	(*c)[len(*c)-1] = nil
 	*c = (*c)[:len(*c)-1]
 	return last
 }
 
-// add tracks a new connection, and evicts another one if there are too many. It returns false if none can be
-// evicted, because the first packets of all of them are being checked.
+// add tracks a new connection, and evicts another one if the set is full. It returns false if the set is full
+// and no connection can be evicted, because all have sent their first packet.
 func (p *pendingConns) add(c closableConn, from netip.AddrPort) bool {
 	p.mu.Lock()
 	if p.closed {
@@ -88,20 +88,20 @@ func (p *pendingConns) add(c closableConn, from netip.AddrPort) bool {
 	}
 	var evicted *pendingConn
 	if len(p.conns) >= maxPendingConns {
-		if len(p.silentGroups) == 0 {
+		if len(p.silentGroupsBySize) == 0 {
 			p.mu.Unlock()
 			p.refusals.Count(refusals.Strangers)
 			return false
 		}
-		evicted = p.silentGroups[0].oldest
+		evicted = p.silentGroupsBySize[0].oldest
 		p.removeLocked(evicted)
 	}
 	if p.conns == nil {
-		p.conns, p.groupsByAddress = map[closableConn]*pendingConn{}, map[netip.Addr]*silentGroup{}
+		p.conns, p.groupsByAddress = map[closableConn]*pendingConn{}, map[netip.Addr]*silentConnGroup{}
 	}
 	w := &pendingConn{conn: c, silentSince: time.Now()}
 	p.conns[c] = w
-	p.addToGroup(w, addressKey(from.Addr()))
+	p.addToGroup(w, addressLimitKey(from.Addr()))
 	p.mu.Unlock()
 	if evicted == nil {
 		return true
@@ -135,12 +135,13 @@ func (p *pendingConns) protectFromEviction(c closableConn) {
 	}
 }
 
-// markNewest makes a connection the last of its address to be evicted. It is called when a request has begun.
-func (p *pendingConns) markNewest(c closableConn) {
+// moveToBackOfEvictionOrder makes a connection the last one from its client address to be evicted. It is
+// called when an HTTP request has begun.
+func (p *pendingConns) moveToBackOfEvictionOrder(c closableConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if w := p.conns[c]; w != nil && w.group != nil {
-		address := w.group.address
+	if w := p.conns[c]; w != nil && w.silentGroup != nil {
+		address := w.silentGroup.address
 		p.removeFromGroup(w)
 		w.silentSince = time.Now()
 		p.addToGroup(w, address)
@@ -193,19 +194,19 @@ func (p *pendingConns) removeLocked(w *pendingConn) {
 func (p *pendingConns) addToGroup(w *pendingConn, address netip.Addr) {
 	c := p.groupsByAddress[address]
 	if c == nil {
-		c = &silentGroup{address: address, oldest: w, newest: w, size: 1}
-		p.groupsByAddress[address], w.group = c, c
-		heap.Push(&p.silentGroups, c)
+		c = &silentConnGroup{address: address, oldest: w, newest: w, size: 1}
+		p.groupsByAddress[address], w.silentGroup = c, c
+		heap.Push(&p.silentGroupsBySize, c)
 		return
 	}
-	w.group, w.prev, c.newest.next = c, c.newest, w
+	w.silentGroup, w.prev, c.newest.next = c, c.newest, w
 	c.newest = w
 	c.size++
-	heap.Fix(&p.silentGroups, c.heapIndex)
+	heap.Fix(&p.silentGroupsBySize, c.heapIndex)
 }
 
 func (p *pendingConns) removeFromGroup(w *pendingConn) {
-	c := w.group
+	c := w.silentGroup
 	if c == nil {
 		return
 	}
@@ -219,11 +220,11 @@ func (p *pendingConns) removeFromGroup(w *pendingConn) {
 	} else {
 		c.newest = w.prev
 	}
-	w.group, w.prev, w.next = nil, nil, nil
+	w.silentGroup, w.prev, w.next = nil, nil, nil
 	if c.size--; c.size == 0 {
-		heap.Remove(&p.silentGroups, c.heapIndex)
+		heap.Remove(&p.silentGroupsBySize, c.heapIndex)
 		delete(p.groupsByAddress, c.address)
 		return
 	}
-	heap.Fix(&p.silentGroups, c.heapIndex)
+	heap.Fix(&p.silentGroupsBySize, c.heapIndex)
 }

@@ -85,7 +85,7 @@ func TestConnectionIsNotDroppedDuringConnectCheck(t *testing.T) {
 		p.remove(c)
 		p.remove(c)
 	}
-	if len(p.conns) != 0 || len(p.silentGroups) != 0 || len(p.groupsByAddress) != 0 || p.connectTimeout() != ConnectWithin {
+	if len(p.conns) != 0 || len(p.silentGroupsBySize) != 0 || len(p.groupsByAddress) != 0 || p.connectTimeout() != ConnectWithin {
 		t.Errorf("%d connections are pending at the end", len(p.conns))
 	}
 }

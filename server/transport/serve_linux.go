@@ -13,8 +13,8 @@ const (
 	// maxAcceptsPerBatch is how many new connections a loop accepts before it reads its existing connections
 	// again.
 	maxAcceptsPerBatch = 64
-	// maxDiscardedReads is how many reads are discarded before the connection of a client that keeps sending
-	// is reset.
+	// maxDiscardedReads is how many more times a closing connection is read, and the data discarded, before
+	// the connection is reset.
 	maxDiscardedReads = 64
 )
 
@@ -32,13 +32,13 @@ func (l *eventLoop) acceptBatch() {
 		case errno != 0:
 			continue // the connection has ended already
 		}
-		to := l.leastLoaded(l)
+		to := l.leastLoadedLoop(l)
 		if to == l {
 			l.admitFD(fd, from)
 			continue
 		}
 		to.connCount.Add(1)
-		to.post(func() { to.connCount.Add(-1); to.admitFD(fd, from) })
+		to.runOnLoop(func() { to.connCount.Add(-1); to.admitFD(fd, from) })
 	}
 }
 
@@ -53,7 +53,7 @@ func (l *eventLoop) admitFD(fd int, from netip.AddrPort) {
 	}
 	c := &loopConn{loop: l, sendBuffer: sendBuffer{fd: int32(fd)}}
 	if e != nil {
-		c.extras = &connExtras{admission: e}
+		c.optionalState = &optionalConnState{admission: e}
 	}
 	if !l.shutdownDeadline.IsZero() || !l.limits.pending.add(c, from) {
 		l.release(e)
@@ -61,17 +61,17 @@ func (l *eventLoop) admitFD(fd int, from netip.AddrPort) {
 		unix.Close(fd)
 		return
 	}
-	if isAcceptTrusted(l.readInfo.Stamp, l.cfg.Clock) {
-		c.drainedEpoch = l.readInfo.Stamp.Gaps + 1
+	if isPastStaleAcceptWindow(l.batchReadInfo.Stamp, l.cfg.Clock) {
+		c.pauseEpochAtLastDrain = l.batchReadInfo.Stamp.Gaps + 1
 	}
-	l.registerConn(c, l.readInfo.Read.Add(l.limits.pending.connectTimeout()))
+	l.registerConn(c, l.batchReadInfo.Read.Add(l.limits.pending.connectTimeout()))
 }
 
 // registerConn gives a connection a slot and a Peer, and adds it to epoll. Its client must have connected by
 // connectDeadline.
 func (l *eventLoop) registerConn(c *loopConn, connectDeadline time.Time) {
-	l.generation++
-	c.generation = l.generation
+	l.lastConnGeneration++
+	c.generation = l.lastConnGeneration
 	if n := len(l.freeSlots); n > 0 {
 		c.slot = l.freeSlots[n-1]
 		l.freeSlots = l.freeSlots[:n-1]
@@ -83,11 +83,11 @@ func (l *eventLoop) registerConn(c *loopConn, connectDeadline time.Time) {
 	l.connCount.Add(1)
 	c.peer = l.newPeer(c)
 	const events = unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLET
-	if l.register(int(c.fd), events&0xffffffff, c.slot, c.generation) != nil {
+	if l.addToEpoll(int(c.fd), events&0xffffffff, c.slot, c.generation) != nil {
 		l.closeConn(c)
 		return
 	}
-	d, i := c.deadlineAt(connectDeadline), len(l.connectDeadlines)
+	d, i := c.newDeadline(connectDeadline), len(l.connectDeadlines)
 	for i > 0 && l.connectDeadlines[i-1].expiresAt > d.expiresAt { // keep the list sorted: after a slow TLS handshake, the deadline may be earlier than others
 		i--
 	}
@@ -99,7 +99,7 @@ func (l *eventLoop) readConn(c *loopConn) {
 	if c.readsSuspended || c.isClosed {
 		return
 	}
-	if c.extras != nil && c.extras.tls != nil {
+	if c.optionalState != nil && c.optionalState.tls != nil {
 		l.readTLS(c)
 		return
 	}
@@ -107,40 +107,40 @@ func (l *eventLoop) readConn(c *loopConn) {
 	n, errno := rawRead(c.fd, buf)
 	switch {
 	case errno == unix.EAGAIN:
-		c.drainedEpoch = l.readInfo.Stamp.Gaps + 1
+		c.pauseEpochAtLastDrain = l.batchReadInfo.Stamp.Gaps + 1
 		return
 	case errno != 0 || n == 0:
 		l.closeConn(c)
 		return
 	}
-	l.readInfo.Trusted = c.drainedEpoch == l.readInfo.Stamp.Gaps+1
+	l.batchReadInfo.Trusted = c.pauseEpochAtLastDrain == l.batchReadInfo.Stamp.Gaps+1
 	if n < len(buf) {
-		c.drainedEpoch = l.readInfo.Stamp.Gaps + 1 // the socket is empty now, and later data causes another epoll event
+		c.pauseEpochAtLastDrain = l.batchReadInfo.Stamp.Gaps + 1 // the socket is empty now, and later data causes another epoll event
 	} else {
-		l.readInfo.Last = false
-		l.readAgain = append(l.readAgain, c)
+		l.batchReadInfo.Last = false
+		l.connsToReadAgain = append(l.connsToReadAgain, c)
 	}
-	l.feedPeer(c, buf[:n])
+	l.deliverToPeer(c, buf[:n])
 }
 
-// readBufferFor returns the buffer to read a connection into. It is small until the client has connected,
-// because the data after the first packet is kept in memory while that packet is checked.
+// readBufferFor returns the buffer to read a connection into. The buffer is small until the client has a
+// session, because any data after the first packet must be kept in memory while the client is authenticated.
 func (l *eventLoop) readBufferFor(c *loopConn) []byte {
 	if c.hasSession {
-		return l.buf
+		return l.sharedReadBuf
 	}
-	return l.buf[:MaxFirstPacket]
+	return l.sharedReadBuf[:MaxFirstPacket]
 }
 
-// feedPeer passes data to the connection's Peer, and saves the bytes that the Peer doesn't consume.
-func (l *eventLoop) feedPeer(c *loopConn, b []byte) {
+// deliverToPeer passes data to the connection's Peer, and saves the bytes that the Peer doesn't consume.
+func (l *eventLoop) deliverToPeer(c *loopConn, b []byte) {
 	if c.discardedReads > 0 {
 		if c.discardedReads++; c.discardedReads > maxDiscardedReads {
 			c.Abort()
 		}
 		return
 	}
-	if c.extras != nil && c.extras.admission != nil && c.extras.admission.awaitsProxyHeader {
+	if c.optionalState != nil && c.optionalState.admission != nil && c.optionalState.admission.awaitsProxyHeader {
 		if b = l.consumeProxyHeader(c, b); len(b) == 0 {
 			return
 		}
@@ -149,8 +149,8 @@ func (l *eventLoop) feedPeer(c *loopConn, b []byte) {
 	if partial != nil {
 		b = append(*partial, b...)
 	}
-	used, ok := c.peer.Feed(b, l.readInfo)
-	l.checkConnected(c)
+	used, ok := c.peer.Feed(b, l.batchReadInfo)
+	l.clearPendingIfConnected(c)
 	rest := b[used:]
 	switch {
 	case !ok:
@@ -166,15 +166,15 @@ func (l *eventLoop) feedPeer(c *loopConn, b []byte) {
 	}
 }
 
-// savePartialPacket copies b into the connection. It is a separate function, because feedPeer would otherwise
+// savePartialPacket copies b into the connection. It is a separate function, because deliverToPeer would otherwise
 // always allocate.
 func (c *loopConn) savePartialPacket(b []byte) {
 	saved := bytes.Clone(b)
 	c.partialPacket = &saved
 }
 
-// checkConnected stops treating a connection as pending once its client has a session.
-func (l *eventLoop) checkConnected(c *loopConn) {
+// clearPendingIfConnected stops treating a connection as pending once its client has a session.
+func (l *eventLoop) clearPendingIfConnected(c *loopConn) {
 	if !c.hasSession && c.peer.Connected() {
 		c.hasSession = true
 		l.limits.pending.remove(c)
@@ -188,7 +188,7 @@ func (l *eventLoop) consumeProxyHeader(c *loopConn, b []byte) []byte {
 		b = append(*c.partialPacket, b...)
 		c.partialPacket = nil
 	}
-	n, err := c.extras.admission.parseProxyHeader(b, c.Remote())
+	n, err := c.optionalState.admission.parseProxyHeader(b, c.Remote())
 	switch {
 	case err != nil:
 		c.discardedReads = 1
@@ -201,26 +201,26 @@ func (l *eventLoop) consumeProxyHeader(c *loopConn, b []byte) []byte {
 	return b[n:]
 }
 
-// resumeAfterAside continues reading a connection after Link.Aside. m describes the read of the packet that
-// was checked.
-func (l *eventLoop) resumeAfterAside(c *loopConn, m ReadInfo, done func()) {
+// resumeAfterBackgroundWork resumes reading a connection after the work passed to Link.Aside has finished. m
+// describes the read of the packet that started the work.
+func (l *eventLoop) resumeAfterBackgroundWork(c *loopConn, m ReadInfo, done func()) {
 	c.readsSuspended = false
 	if c.isClosed {
 		c.peer.Gone()
 		return
 	}
-	batchInfo := l.readInfo
-	l.readInfo = m
+	batchInfo := l.batchReadInfo
+	l.batchReadInfo = m
 	done()
-	l.checkConnected(c)
+	l.clearPendingIfConnected(c)
 	if c.partialPacket != nil && !c.isClosed {
 		held := *c.partialPacket
 		c.partialPacket = nil
-		l.feedPeer(c, held)
+		l.deliverToPeer(c, held)
 	}
-	l.readInfo = batchInfo
+	l.batchReadInfo = batchInfo
 	l.cfg.Observe(time.Since(m.Read))
-	l.readAgain = append(l.readAgain, c) // read again, because epoll events during Aside were ignored
+	l.connsToReadAgain = append(l.connsToReadAgain, c) // read again, because epoll events during Aside were ignored
 }
 
 // closeConn closes a connection, and frees its slot.

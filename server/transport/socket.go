@@ -16,74 +16,73 @@ import (
 	"github.com/rollcall-dev/rollcall/server/session"
 )
 
-// distrustAfterGap is how long after a pause of this process new connections are treated as possibly stale,
-// because they may have waited in the kernel's accept queue during the pause.
-const distrustAfterGap = 5 * time.Second
+// staleAcceptWindowAfterPause is how long after a pause of this process newly accepted connections are
+// treated as possibly stale. They may have waited in the kernel's accept queue during the pause.
+const staleAcceptWindowAfterPause = 5 * time.Second
 
 // tcpSocket is a TCP connection that a goroutine reads. It is also the Link of a client that
 // uses plain TCP. The Links for TLS and WebSocket embed it.
 type tcpSocket struct {
 	listener *tcpListener
 	conn     *net.TCPConn
-	raw      syscall.RawConn
+	rawConn  syscall.RawConn
 	sendBuffer
-	admission *admission // nil: its listener has no limits
-	// finishing reports that Finish was called.
-	finishing atomic.Bool
-	closeOnce sync.Once // shared by close and closeAfterHandOver
+	admission           *connAdmission // nil if the listener has no limits
+	isClosingGracefully atomic.Bool
+	closeOnce           sync.Once // shared by close and closeAfterLoopTakeover
 
-	// Only the reading goroutine uses the fields below, except readLimit.
+	// Only the reading goroutine uses the fields below, except remainingReadBytes.
 
-	// readLimit is how many more bytes may be read.
-	readLimit atomic.Int64
-	// drainedAtGap is the number of process pauses (gaps) at the time when the socket was last read empty;
-	// -1: it never was. If the process was paused since, the next bytes may be stale.
-	drainedAtGap       int64
-	partialProxyHeader []byte
-	tryReadFunc        func(fd uintptr) bool
-	readBuf            []byte // arguments and results of tryRead
-	readN              int
-	readErr            error
-	readInfo           ReadInfo
+	remainingReadBytes atomic.Int64
+	// pauseCountAtLastDrain detects stale data: if this process was paused after the socket was last emptied,
+	// the next bytes may be old. The value is the process's pause count at that time, or -1 if the socket was
+	// never emptied.
+	pauseCountAtLastDrain int64
+	partialProxyHeader    []byte
+	tryReadFunc           func(fd uintptr) bool
+	readBuf               []byte // arguments and results of tryRead
+	lastReadBytes         int
+	readErr               error
+	readInfo              ReadInfo
 }
 
-func newTCPSocket(listener *tcpListener, c *net.TCPConn, raw syscall.RawConn, e *admission) *tcpSocket {
-	s := &tcpSocket{listener: listener, conn: c, raw: raw, admission: e, drainedAtGap: -1}
+func newTCPSocket(listener *tcpListener, c *net.TCPConn, raw syscall.RawConn, e *connAdmission) *tcpSocket {
+	s := &tcpSocket{listener: listener, conn: c, rawConn: raw, admission: e, pauseCountAtLastDrain: -1}
 	s.tryReadFunc = s.tryRead // allocate the method value once, not for every read
-	s.readLimit.Store(math.MaxInt64)
-	if now := listener.cfg.Clock.Stamp(); isAcceptTrusted(now, listener.cfg.Clock) {
-		s.drainedAtGap = int64(now.Gaps)
+	s.remainingReadBytes.Store(math.MaxInt64)
+	if now := listener.cfg.Clock.Stamp(); isPastStaleAcceptWindow(now, listener.cfg.Clock) {
+		s.pauseCountAtLastDrain = int64(now.Gaps)
 	}
 	return s
 }
 
-// isAcceptTrusted reports whether the last pause of this process is so long ago that a connection accepted
+// isPastStaleAcceptWindow reports whether the last pause of this process is so long ago that a connection accepted
 // now must have been opened after it.
-func isAcceptTrusted(now session.Stamp, clock *session.Clock) bool {
-	return now.Gaps == 0 || now.Tick-clock.LastGapEnd() > session.Ticks(distrustAfterGap)
+func isPastStaleAcceptWindow(now session.Stamp, clock *session.Clock) bool {
+	return now.Gaps == 0 || now.Tick-clock.LastGapEnd() > session.Ticks(staleAcceptWindowAfterPause)
 }
 
 // read waits for bytes from the client. It consumes a PROXY protocol header first, and doesn't return it.
 func (s *tcpSocket) read(b []byte) (int, ReadInfo, error) {
-	if e := s.admission; e != nil && (e.awaitsProxyHeader || e.headerErr != nil) {
+	if e := s.admission; e != nil && (e.awaitsProxyHeader || e.proxyHeaderErr != nil) {
 		if err := s.readProxyHeader(e); err != nil {
 			return 0, ReadInfo{}, err
 		}
 	}
-	left := s.readLimit.Load()
+	left := s.remainingReadBytes.Load()
 	if left <= 0 {
 		return 0, ReadInfo{}, errReadLimitExceeded
 	}
 	n, m, err := s.readFromKernel(b[:min(int64(len(b)), left)])
-	s.readLimit.Add(int64(-n))
+	s.remainingReadBytes.Add(int64(-n))
 	return n, m, err
 }
 
 // readProxyHeader reads the PROXY protocol header, and nothing behind it.
-func (s *tcpSocket) readProxyHeader(e *admission) error {
-	for e.awaitsProxyHeader && e.headerErr == nil {
+func (s *tcpSocket) readProxyHeader(e *connAdmission) error {
+	for e.awaitsProxyHeader && e.proxyHeaderErr == nil {
 		buffered := len(s.partialProxyHeader)
-		s.partialProxyHeader = append(s.partialProxyHeader, make([]byte, proxyproto.BytesNeeded(s.partialProxyHeader))...)
+		s.partialProxyHeader = append(s.partialProxyHeader, make([]byte, proxyproto.RemainingHeaderBytes(s.partialProxyHeader))...)
 		n, _, err := s.readFromKernel(s.partialProxyHeader[buffered:])
 		s.partialProxyHeader = s.partialProxyHeader[:buffered+n]
 		if err != nil {
@@ -92,34 +91,34 @@ func (s *tcpSocket) readProxyHeader(e *admission) error {
 		_, _ = e.parseProxyHeader(s.partialProxyHeader, s.conn.RemoteAddr().String()) // sets e.headerErr
 	}
 	s.partialProxyHeader = nil
-	if e.headerErr != nil { // net/http doesn't answer a connection with such an error
-		return &net.OpError{Op: "read", Net: "tcp", Err: e.headerErr}
+	if e.proxyHeaderErr != nil { // return a read error, so that net/http closes the connection without a response
+		return &net.OpError{Op: "read", Net: "tcp", Err: e.proxyHeaderErr}
 	}
 	return nil
 }
 
 func (s *tcpSocket) readFromKernel(b []byte) (int, ReadInfo, error) {
 	s.readBuf = b
-	if err := s.raw.Read(s.tryReadFunc); err != nil {
+	if err := s.rawConn.Read(s.tryReadFunc); err != nil {
 		return 0, ReadInfo{}, err
 	}
 	if s.readErr != nil {
 		return 0, ReadInfo{}, s.readErr
 	}
-	if s.readN <= 0 {
+	if s.lastReadBytes <= 0 {
 		return 0, ReadInfo{}, io.EOF
 	}
-	s.readInfo.Trusted = s.drainedAtGap == int64(s.readInfo.Stamp.Gaps)
+	s.readInfo.Trusted = s.pauseCountAtLastDrain == int64(s.readInfo.Stamp.Gaps)
 	s.readInfo.Read = time.Now()
-	return s.readN, s.readInfo, nil
+	return s.lastReadBytes, s.readInfo, nil
 }
 
 // tryRead reads once without blocking. If it returns false, the runtime calls it again when the socket is
 // readable.
 func (s *tcpSocket) tryRead(fd uintptr) bool {
 	s.readInfo.Stamp, s.readInfo.Revision = s.listener.cfg.Clock.Stamp(), s.listener.cfg.Revision()
-	if s.readN, s.readErr = readNonblocking(fd, s.readBuf); errors.Is(s.readErr, syscall.EAGAIN) {
-		s.drainedAtGap = int64(s.readInfo.Stamp.Gaps)
+	if s.lastReadBytes, s.readErr = readNonblocking(fd, s.readBuf); errors.Is(s.readErr, syscall.EAGAIN) {
+		s.pauseCountAtLastDrain = int64(s.readInfo.Stamp.Gaps)
 		return false
 	}
 	return true
@@ -130,14 +129,14 @@ func (s *tcpSocket) Write(b []byte) error {
 	wait, err := s.sendBuffer.write(s, b)
 	if wait {
 		go func() { // the goroutine ends at the latest when the connection is closed
-			_ = s.raw.Write(func(uintptr) bool { return s.sendBuffer.flush(s) })
+			_ = s.rawConn.Write(func(uintptr) bool { return s.sendBuffer.flush(s) })
 		}()
 	}
 	return err
 }
 
 func (s *tcpSocket) writeNonblocking(b []byte) (n int, err error) {
-	if closed := s.raw.Control(func(fd uintptr) { n, err = writeNonblocking(fd, b) }); closed != nil {
+	if closed := s.rawConn.Control(func(fd uintptr) { n, err = writeNonblocking(fd, b) }); closed != nil {
 		return 0, closed
 	}
 	if errors.Is(err, syscall.EAGAIN) {
@@ -150,15 +149,15 @@ func (s *tcpSocket) closeWrite() error { return s.conn.CloseWrite() }
 
 // Finish implements Link.
 func (s *tcpSocket) Finish() {
-	if s.startFinishTimeout(); !s.sendBuffer.closeWriteAfterFlush(s) {
+	if s.startGracefulCloseTimeout(); !s.sendBuffer.closeWriteAfterFlush(s) {
 		s.Abort()
 	}
 }
 
-// startFinishTimeout limits how much longer the connection is read, and stops treating it as pending.
-func (s *tcpSocket) startFinishTimeout() {
+// startGracefulCloseTimeout limits how much longer the connection is read, and stops treating it as pending.
+func (s *tcpSocket) startGracefulCloseTimeout() {
 	s.listener.limits.pending.remove(s)
-	s.finishing.Store(true)
+	s.isClosingGracefully.Store(true)
 	_ = s.conn.SetReadDeadline(time.Now().Add(FinishWithin))
 }
 
@@ -177,7 +176,7 @@ func (s *tcpSocket) Aside(work, done func()) {
 
 // Remote implements Link.
 func (s *tcpSocket) Remote() string {
-	if a := s.admission.proxiedAddr(); a != "" {
+	if a := s.admission.clientAddrFromProxy(); a != "" {
 		return a
 	}
 	return s.conn.RemoteAddr().String()
@@ -190,11 +189,11 @@ func (s *tcpSocket) TLS() *tls.ConnectionState { return nil }
 func (s *tcpSocket) WebSocket() bool { return false }
 
 // Exceeded implements Link.
-func (s *tcpSocket) Exceeded() refusals.Reason { return s.admission.exceededReason() }
+func (s *tcpSocket) Exceeded() refusals.Reason { return s.admission.exceededLimitReason() }
 
 // Control implements Link.
 func (s *tcpSocket) Control(f func(fd int)) bool {
-	return s.raw.Control(func(fd uintptr) { f(int(fd)) }) == nil
+	return s.rawConn.Control(func(fd uintptr) { f(int(fd)) }) == nil
 }
 
 // close closes the connection and stops counting it.
@@ -206,9 +205,9 @@ func (s *tcpSocket) close() {
 	})
 }
 
-// closeAfterHandOver closes this descriptor after an event loop has taken over the connection. The connection
+// closeAfterLoopTakeover closes this descriptor after an event loop has taken over the connection. The connection
 // stays counted.
-func (s *tcpSocket) closeAfterHandOver() {
+func (s *tcpSocket) closeAfterLoopTakeover() {
 	s.closeOnce.Do(func() {})
 	_ = s.conn.Close()
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/server/refusals"
 )
 
-// idleBufferSize is the size of the read buffer of an idle connection that a goroutine serves, in bytes.
-const idleBufferSize = 256
+// idleReadBufferSize is the size of the read buffer of an idle connection that a goroutine serves, in bytes.
+const idleReadBufferSize = 256
 
 // streamReader reads the bytes that a client sends, with their ReadInfo.
 type streamReader interface {
@@ -49,14 +49,14 @@ func (t *tlsStreamTransport) handshake(s *tcpSocket) (*streamConn, *tls.Conn, er
 	_ = s.conn.SetReadDeadline(c.handshake.connectDeadline)
 	secure := tls.Server(c, t.tlsConfig)
 	err := secure.Handshake()
-	c.markEstablished()
+	c.liftHandshakeReadLimit()
 	t.countHandshakeFailure(s, err)
 	return c, secure, err
 }
 
 // countHandshakeFailure counts a failed handshake, unless the server itself ended the connection.
 func (t *tlsStreamTransport) countHandshakeFailure(s *tcpSocket, err error) {
-	if err != nil && !s.admission.wasHeaderRefused() && !s.finishing.Load() {
+	if err != nil && !s.admission.wasProxyHeaderRefused() && !s.isClosingGracefully.Load() {
 		t.cfg.Refusals.Closed(refusals.TLS, s.Remote(), "error", err)
 	}
 }
@@ -65,11 +65,11 @@ func (t *tlsStreamTransport) countHandshakeFailure(s *tcpSocket, err error) {
 func serveStream(s *tcpSocket, reader streamReader, link Link, accept acceptFunc) {
 	p := accept(link)
 	defer p.Gone()
-	buf, buffered, connected := make([]byte, idleBufferSize), 0, false
+	buf, buffered, connected := make([]byte, idleReadBufferSize), 0, false
 	for {
 		n, m, err := reader.read(buf[buffered:])
 		if err != nil {
-			if !connected && errors.Is(err, os.ErrDeadlineExceeded) && !s.finishing.Load() {
+			if !connected && errors.Is(err, os.ErrDeadlineExceeded) && !s.isClosingGracefully.Load() {
 				s.listener.cfg.Refusals.Closed(refusals.Timeout, s.Remote())
 				link.Finish()
 			}
@@ -85,7 +85,7 @@ func serveStream(s *tcpSocket, reader streamReader, link Link, accept acceptFunc
 			connected = true
 			s.listener.limits.pending.remove(s)
 			_ = s.conn.SetReadDeadline(time.Time{})
-			if s.finishing.Load() { // Finish was called concurrently, and the read deadline that it set was just cleared
+			if s.isClosingGracefully.Load() { // Finish was called concurrently, and the read deadline that it set was just cleared
 				_ = s.conn.SetReadDeadline(time.Now().Add(FinishWithin))
 			}
 		}
@@ -95,15 +95,14 @@ func serveStream(s *tcpSocket, reader streamReader, link Link, accept acceptFunc
 	discardInput(reader, buf)
 }
 
-// resizeBuffer returns a larger buffer if buf is full, and a small one if little is left in a large
-// one.
+// resizeBuffer grows buf if it is full, and shrinks it if it is large and nearly empty.
 func resizeBuffer(buf []byte, buffered int) []byte {
 	size := len(buf)
 	switch {
 	case buffered == len(buf):
 		size *= 2
-	case buffered <= idleBufferSize/2 && len(buf) > 4*idleBufferSize:
-		size = idleBufferSize
+	case buffered <= idleReadBufferSize/2 && len(buf) > 4*idleReadBufferSize:
+		size = idleReadBufferSize
 	default:
 		return buf
 	}
@@ -112,9 +111,9 @@ func resizeBuffer(buf []byte, buffered int) []byte {
 	return resized
 }
 
-// discardInput reads what a client still sends. If the connection was closed before that, the
-// kernel would reset it, and the client might never read the last answer. Finish has set a
-// deadline.
+// discardInput reads and discards data until the client closes the connection, or the deadline set by Finish
+// passes. Closing a socket with unread data would reset the connection, and the client might miss the last
+// response.
 func discardInput(reader streamReader, buf []byte) {
 	for total := 0; total < 1<<16; {
 		n, _, err := reader.read(buf)

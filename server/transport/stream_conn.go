@@ -11,8 +11,8 @@ import (
 // Without this limit, crypto/tls would keep up to 256 KiB for each pending connection.
 const maxHandshakeBytes = 16 << 10
 
-// streamConn adapts a socket to the net.Conn that crypto/tls and net/http use. It records when the bytes that
-// they have read arrived.
+// streamConn adapts a socket to the net.Conn that crypto/tls and net/http use, and records when each message
+// was read from the socket.
 type streamConn struct {
 	net.Conn  // the socket's underlying connection
 	socket    *tcpSocket
@@ -22,28 +22,28 @@ type streamConn struct {
 	blockingWrites bool
 
 	mu sync.Mutex // guards the fields below
-	// firstRead describes the first read since beginMessage was called, or the last read if there was none
-	// since. A message is dated by the read of its first byte.
-	firstRead       ReadInfo
-	awaitsFirstRead bool
-	readErr         error // the error of the last read from the socket
+	// messageFirstReadInfo describes the read that brought the first byte of the current message, which is
+	// the first read after beginMessage. Until that read, it describes an earlier one.
+	messageFirstReadInfo ReadInfo
+	awaitsFirstRead      bool
+	readErr              error // the error of the last read from the socket
 }
 
 func newStreamConn(s *tcpSocket, secure, blockingWrites bool) *streamConn {
 	c := &streamConn{Conn: s.conn, socket: s, handshake: newHandshakeState(s.listener.handshakeLimiter), usesTLS: secure, blockingWrites: blockingWrites, awaitsFirstRead: true}
-	s.readLimit.Store(maxHandshakeBytes)
+	s.remainingReadBytes.Store(maxHandshakeBytes)
 	return c
 }
 
-// markEstablished lifts the read limit for handshakes. It is called after the TLS handshake, or when an HTTP
+// liftHandshakeReadLimit lifts the read limit for handshakes. It is called after the TLS handshake, or when an HTTP
 // request has begun. From then on the caller limits what is read.
-func (c *streamConn) markEstablished() {
-	c.socket.readLimit.Store(math.MaxInt64)
+func (c *streamConn) liftHandshakeReadLimit() {
+	c.socket.remainingReadBytes.Store(math.MaxInt64)
 	c.handshake.finish()
-	c.socket.listener.limits.pending.markNewest(c.socket)
+	c.socket.listener.limits.pending.moveToBackOfEvictionOrder(c.socket)
 }
 
-// beginMessage makes the next read count as the first read of a new message (see firstRead).
+// beginMessage makes the next read count as the first read of a new message (see messageFirstReadInfo).
 func (c *streamConn) beginMessage() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -54,11 +54,11 @@ func (c *streamConn) beginMessage() {
 func (c *streamConn) messageReadInfo() ReadInfo {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.firstRead
+	return c.messageFirstReadInfo
 }
 
-// underlyingError returns the socket's read error if there is one behind err, and otherwise err.
-func (c *streamConn) underlyingError(err error) error {
+// preferSocketError returns the socket's read error if there is one behind err, and otherwise err.
+func (c *streamConn) preferSocketError(err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil && c.readErr != nil {
@@ -67,11 +67,10 @@ func (c *streamConn) underlyingError(err error) error {
 	return err
 }
 
-// isHandshakeAbandoned reports whether the client has hung up before the server computes the keys of their
-// TLS connection. Clients of a busy server give up and try another one. If the server still computed all
-// those keys, it would stay busy.
+// isHandshakeAbandoned reports whether the client has hung up in the middle of its TLS handshake. Clients
+// give up on a busy server, and computing the keys for their abandoned handshakes would keep the server busy.
 func (c *streamConn) isHandshakeAbandoned() (hungUp bool) {
-	return c.usesTLS && c.handshake.holdsSlot.Load() && c.socket.Control(func(fd int) { hungUp = isAtEOF(uintptr(fd)) }) && hungUp
+	return c.usesTLS && c.handshake.holdsLimiterSlot.Load() && c.socket.Control(func(fd int) { hungUp = isAtEOF(uintptr(fd)) }) && hungUp
 }
 
 // Read reads from the socket. During a TLS handshake, it then waits for a slot of the handshake limiter.
@@ -93,15 +92,15 @@ func (c *streamConn) Read(b []byte) (int, error) {
 	switch {
 	case err != nil:
 	case c.awaitsFirstRead:
-		c.firstRead, c.awaitsFirstRead = m, false
+		c.messageFirstReadInfo, c.awaitsFirstRead = m, false
 	default:
-		c.firstRead.Trusted = c.firstRead.Trusted && m.Trusted
+		c.messageFirstReadInfo.Trusted = c.messageFirstReadInfo.Trusted && m.Trusted
 	}
 	return n, err
 }
 
 func (c *streamConn) Write(b []byte) (int, error) {
-	c.handshake.markDone()
+	c.handshake.markNeedsNoMoreSlots()
 	if c.blockingWrites {
 		return c.Conn.Write(b)
 	}

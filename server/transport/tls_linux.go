@@ -42,35 +42,35 @@ func (t *tlsLoopTransport) Run(ctx context.Context, accept acceptFunc) error {
 	loops, stop := context.WithCancel(context.WithoutCancel(ctx))
 	group.Go(func() error {
 		defer stop()
-		return t.serveEach(ctx, t.handshakeAndHandOver)
+		return t.serveEach(ctx, t.handshakeAndPassToLoop)
 	})
 	group.Go(func() error { return t.loops.Run(loops, accept) })
 	return group.Wait()
 }
 
-// handshakeAndHandOver performs a connection's TLS handshake, and hands the connection over to an event loop.
-func (t *tlsLoopTransport) handshakeAndHandOver(s *tcpSocket) {
+// handshakeAndPassToLoop performs a connection's TLS handshake, and hands the connection over to an event loop.
+func (t *tlsLoopTransport) handshakeAndPassToLoop(s *tcpSocket) {
 	h := newStreamConn(s, true, false)
 	_ = s.conn.SetReadDeadline(h.handshake.connectDeadline)
-	c := &loopConn{extras: &connExtras{admission: s.admission, underlying: underlyingConn{Conn: h}}}
-	c.extras.tls = tls.Server(&c.extras.underlying, t.tlsConfig)
-	err := c.extras.tls.Handshake()
-	h.markEstablished()
+	c := &loopConn{optionalState: &optionalConnState{admission: s.admission, tlsUnderlyingConn: tlsUnderlyingConn{Conn: h}}}
+	c.optionalState.tls = tls.Server(&c.optionalState.tlsUnderlyingConn, t.tlsConfig)
+	err := c.optionalState.tls.Handshake()
+	h.liftHandshakeReadLimit()
 	if err == nil && s.Unsent() > 0 {
 		err = errClientTooSlow
 	}
 	if err == nil {
-		err = c.takeFromRuntime(h)
+		err = c.takeOverSocketFD(h)
 	}
 	if err != nil {
 		t.countHandshakeFailure(s, err)
 		return
 	}
-	s.closeAfterHandOver()
-	to := t.loops.leastLoaded(t.loops.eventLoops[0])
+	s.closeAfterLoopTakeover()
+	to := t.loops.leastLoadedLoop(t.loops.eventLoops[0])
 	c.loop = to
 	to.connCount.Add(1)
-	to.post(func() {
+	to.runOnLoop(func() {
 		to.connCount.Add(-1)
 		// After replaceConn, other goroutines can close c, which only works once c is registered with the
 		// loop.
@@ -80,32 +80,32 @@ func (t *tlsLoopTransport) handshakeAndHandOver(s *tcpSocket) {
 			return
 		}
 		to.registerConn(c, h.handshake.connectDeadline)
-		to.readInfo.Last = hasHungUp(c.fd)
+		to.batchReadInfo.Last = hasHungUp(c.fd)
 		to.readConn(c)
-		to.readInfo.Last = false
+		to.batchReadInfo.Last = false
 	})
 }
 
-// takeFromRuntime takes the descriptor from the Go runtime. The last read may have brought more
-// than the end of the handshake.
-func (c *loopConn) takeFromRuntime(h *streamConn) error {
+// takeOverSocketFD duplicates the socket's descriptor, so that an event loop can poll it instead of the Go
+// runtime. It keeps the time of the last read, because that read may have included data after the handshake.
+func (c *loopConn) takeOverSocketFD(h *streamConn) error {
 	fd := -1
 	var dupErr error
-	if err := h.socket.raw.Control(func(own uintptr) { fd, dupErr = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); err != nil || dupErr != nil {
+	if err := h.socket.rawConn.Control(func(own uintptr) { fd, dupErr = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); err != nil || dupErr != nil {
 		return fmt.Errorf("hand over: %w", errors.Join(err, dupErr))
 	}
-	c.fd, c.drainedEpoch = int32(fd), uint32(h.socket.drainedAtGap+1)
-	c.extras.underlying = underlyingConn{loopConn: c, lastRead: h.firstRead}
+	c.fd, c.pauseEpochAtLastDrain = int32(fd), uint32(h.socket.pauseCountAtLastDrain+1)
+	c.optionalState.tlsUnderlyingConn = tlsUnderlyingConn{loopConn: c, lastRead: h.messageFirstReadInfo}
 	return nil
 }
 
 // maxTLSRecordsPerRead is how many TLS records of one connection are handled before others are read.
 const maxTLSRecordsPerRead = 16
 
-// readTLS is readConn for a connection with TLS.
+// readTLS reads and decrypts data from a TLS connection, and passes it to the connection's Peer.
 func (l *eventLoop) readTLS(c *loopConn) {
-	x, batchInfo := c.extras, l.readInfo
-	x.underlying.drained = false
+	x, batchInfo := c.optionalState, l.batchReadInfo
+	x.tlsUnderlyingConn.socketDrained = false
 	if batchInfo.Last && !c.hasSession {
 		l.readTLSUntilEOF(c)
 		return
@@ -113,9 +113,9 @@ func (l *eventLoop) readTLS(c *loopConn) {
 	for range maxTLSRecordsPerRead {
 		n, err := x.tls.Read(l.readBufferFor(c))
 		if n > 0 {
-			l.readInfo = x.underlying.lastRead // use the ReadInfo of the socket read that brought these bytes
-			l.feedPeer(c, l.buf[:n])
-			l.readInfo = batchInfo
+			l.batchReadInfo = x.tlsUnderlyingConn.lastRead // use the ReadInfo of the socket read that brought these bytes
+			l.deliverToPeer(c, l.sharedReadBuf[:n])
+			l.batchReadInfo = batchInfo
 		}
 		switch {
 		case c.isClosed, c.readsSuspended, errors.Is(err, errWouldBlock):
@@ -125,37 +125,37 @@ func (l *eventLoop) readTLS(c *loopConn) {
 			return
 		}
 	}
-	l.readAgain = append(l.readAgain, c)
+	l.connsToReadAgain = append(l.connsToReadAgain, c)
 }
 
-// readTLSUntilEOF reads everything from a client that hung up before it had connected, so that its Peer sees
-// that nothing follows.
+// readTLSUntilEOF reads all remaining data from a client that hung up before it had a session, so that the
+// Peer can be told that the data is the client's last.
 func (l *eventLoop) readTLSUntilEOF(c *loopConn) {
-	b, buffered, batchInfo := l.readBufferFor(c), 0, l.readInfo
+	b, buffered, batchInfo := l.readBufferFor(c), 0, l.batchReadInfo
 	var err error
 	for err == nil && buffered < len(b) {
 		var n int
-		n, err = c.extras.tls.Read(b[buffered:])
+		n, err = c.optionalState.tls.Read(b[buffered:])
 		buffered += n
 	}
 	if buffered > 0 {
-		l.readInfo = c.extras.underlying.lastRead
-		l.readInfo.Last = buffered < len(b)
-		l.feedPeer(c, b[:buffered])
-		l.readInfo = batchInfo
+		l.batchReadInfo = c.optionalState.tlsUnderlyingConn.lastRead
+		l.batchReadInfo.Last = buffered < len(b)
+		l.deliverToPeer(c, b[:buffered])
+		l.batchReadInfo = batchInfo
 	}
-	l.readAgain = append(l.readAgain, c)
+	l.connsToReadAgain = append(l.connsToReadAgain, c)
 }
 
-// underlyingConn is the connection beneath crypto/tls. It uses the blocking streamConn during the handshake,
+// tlsUnderlyingConn is the connection beneath crypto/tls. It uses the blocking streamConn during the handshake,
 // and the non-blocking loopConn afterwards.
-type underlyingConn struct {
+type tlsUnderlyingConn struct {
 	net.Conn           // nil once a loop has the connection
 	loopConn *loopConn // nil until an event loop has the connection
-	// drained reports that the socket was read empty since readTLS began.
-	drained bool
-	// lastRead describes the last read from the socket, which completed all the records that crypto/tls still
-	// buffers.
+	// socketDrained reports that the socket was read empty since readTLS began.
+	socketDrained bool
+	// lastRead describes the last read from the socket. Any complete TLS records that crypto/tls still
+	// buffers are dated by this read.
 	lastRead ReadInfo
 }
 
@@ -169,21 +169,21 @@ func (wouldBlockError) Error() string   { return "there is nothing more to read"
 func (wouldBlockError) Timeout() bool   { return true }
 func (wouldBlockError) Temporary() bool { return true }
 
-func (b *underlyingConn) Read(p []byte) (int, error) {
+func (b *tlsUnderlyingConn) Read(p []byte) (int, error) {
 	if b.loopConn == nil {
 		h := b.Conn.(*streamConn)
-		h.beginMessage() // so that firstRead describes the latest read
+		h.beginMessage() // so that messageFirstReadInfo describes the latest read
 		return h.Read(p)
 	}
-	if b.drained {
+	if b.socketDrained {
 		return 0, errWouldBlock
 	}
 	n, errno := rawRead(b.loopConn.fd, p)
-	now := b.loopConn.loop.readInfo
+	now := b.loopConn.loop.batchReadInfo
 	gaps := now.Stamp.Gaps + 1
 	switch {
 	case errno == unix.EAGAIN:
-		b.drained, b.loopConn.drainedEpoch = true, gaps
+		b.socketDrained, b.loopConn.pauseEpochAtLastDrain = true, gaps
 		return 0, errWouldBlock
 	case errno != 0:
 		return 0, errno
@@ -191,14 +191,14 @@ func (b *underlyingConn) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	b.lastRead = now
-	b.lastRead.Trusted = b.loopConn.drainedEpoch == gaps
+	b.lastRead.Trusted = b.loopConn.pauseEpochAtLastDrain == gaps
 	if n < len(p) {
-		b.drained, b.loopConn.drainedEpoch = true, gaps
+		b.socketDrained, b.loopConn.pauseEpochAtLastDrain = true, gaps
 	}
 	return n, nil
 }
 
-func (b *underlyingConn) Write(p []byte) (int, error) {
+func (b *tlsUnderlyingConn) Write(p []byte) (int, error) {
 	if b.loopConn == nil {
 		return b.Conn.Write(p)
 	}
@@ -209,4 +209,4 @@ func (b *underlyingConn) Write(p []byte) (int, error) {
 }
 
 // SetWriteDeadline does nothing, because writing never waits. crypto/tls calls it.
-func (*underlyingConn) SetWriteDeadline(time.Time) error { return nil }
+func (*tlsUnderlyingConn) SetWriteDeadline(time.Time) error { return nil }

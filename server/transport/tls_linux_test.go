@@ -23,9 +23,9 @@ import (
 func newTLSTestLoop(t testing.TB, clock *session.Clock) (*eventLoop, *loopConn, *tls.Conn) {
 	t.Helper()
 	l, client := newLoopBeforeHandOver(t, clock)
-	l.runPosted()
+	l.runPostedFuncs()
 	c := l.connsBySlot[len(l.connsBySlot)-1]
-	if c == nil || c.extras == nil || c.isClosed {
+	if c == nil || c.optionalState == nil || c.isClosed {
 		t.Fatal("the loop doesn't have the connection")
 	}
 	return l, c, client
@@ -46,7 +46,7 @@ func newLoopBeforeHandOver(t testing.TB, clock *session.Clock) (*eventLoop, *tls
 	client := tls.Client(&bufferingConn{Conn: dialled}, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // it is the test's own
 	done := make(chan error, 1)
 	go func() { done <- client.Handshake() }()
-	(&tlsLoopTransport{tlsStreamTransport{l.tcpListener, &tls.Config{Certificates: []tls.Certificate{pair}}}, l.eventLoopGroup}).handshakeAndHandOver(s)
+	(&tlsLoopTransport{tlsStreamTransport{l.tcpListener, &tls.Config{Certificates: []tls.Certificate{pair}}}, l.eventLoopGroup}).handshakeAndPassToLoop(s)
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func newLoopBeforeHandOver(t testing.TB, clock *session.Clock) (*eventLoop, *tls
 func TestConnectionClosedBeforeLoopIsReleased(t *testing.T) {
 	l, client := newLoopBeforeHandOver(t, session.NewClock(nil))
 	l.limits.pending.closeAll()
-	l.runPosted()
+	l.runPostedFuncs()
 	if len(l.connsBySlot) != 1 || l.connsBySlot[0] == nil || l.connCount.Load() != 1 || l.Connections() != 1 {
 		t.Errorf("the loop has %d connections and %d are counted, want only the first one", l.connCount.Load(), l.Connections())
 	}
@@ -123,8 +123,8 @@ func expectPongs(t testing.TB, client *tls.Conn, n int) {
 // No epoll event comes for TLS records that were read but not handled. They keep the time of their read.
 func TestRemainingTLSRecordsAreHandledLater(t *testing.T) {
 	l, c, client := newTLSTestLoop(t, session.NewClock(nil))
-	l.beginBatch()
-	first := l.readInfo.Read
+	l.beginEventBatch()
+	first := l.batchReadInfo.Read
 	tcp := client.NetConn().(*bufferingConn)
 	tcp.holdWrites = true
 	sendPings(t, client, maxTLSRecordsPerRead+2)
@@ -132,13 +132,13 @@ func TestRemainingTLSRecordsAreHandledLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.readConn(c)
-	if len(l.readAgain) != 1 || l.readAgain[0] != c {
-		t.Fatalf("%d connections have more data to read, want this one", len(l.readAgain))
+	if len(l.connsToReadAgain) != 1 || l.connsToReadAgain[0] != c {
+		t.Fatalf("%d connections have more data to read, want this one", len(l.connsToReadAgain))
 	}
-	if !c.extras.underlying.lastRead.Read.Equal(first) {
-		t.Errorf("the data's time is %v after the read, want that of the read", c.extras.underlying.lastRead.Read.Sub(first))
+	if !c.optionalState.tlsUnderlyingConn.lastRead.Read.Equal(first) {
+		t.Errorf("the data's time is %v after the read, want that of the read", c.optionalState.tlsUnderlyingConn.lastRead.Read.Sub(first))
 	}
-	l.beginBatch()
+	l.beginEventBatch()
 	l.readConn(c)
 	expectPongs(t, client, maxTLSRecordsPerRead+2)
 	if c.partialPacket != nil || c.unsent.Load() != nil {
@@ -165,14 +165,14 @@ func TestSplitTLSRecordDoesntBlockLoop(t *testing.T) {
 			if _, err := tcp.Write(piece); err != nil {
 				t.Fatal(err)
 			}
-			l.beginBatch()
+			l.beginEventBatch()
 			l.readConn(c)
 		}
-		if len(l.readAgain) > 0 || c.isClosed {
-			t.Fatalf("cut after %d bytes: %d connections have more data to read, closed: %v", cut, len(l.readAgain), c.isClosed)
+		if len(l.connsToReadAgain) > 0 || c.isClosed {
+			t.Fatalf("cut after %d bytes: %d connections have more data to read, closed: %v", cut, len(l.connsToReadAgain), c.isClosed)
 		}
 		expectPongs(t, client, 1)
-		if !c.extras.underlying.lastRead.Read.Equal(l.readInfo.Read) {
+		if !c.optionalState.tlsUnderlyingConn.lastRead.Read.Equal(l.batchReadInfo.Read) {
 			t.Fatalf("cut after %d bytes: the record's time isn't that of its last byte", cut)
 		}
 	}
@@ -184,7 +184,7 @@ func TestFirstTLSReadAfterSuspensionIsNotTrusted(t *testing.T) {
 	l, c, client := newTLSTestLoop(t, session.NewClock(func() time.Duration { return now }))
 	for _, step := range pauseTestSteps {
 		now += step.elapsed
-		l.beginBatch()
+		l.beginEventBatch()
 		sendPings(t, client, 1)
 		l.readConn(c)
 		expectPongs(t, client, 1)

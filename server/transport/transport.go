@@ -42,7 +42,8 @@ const (
 	MaxUnsent = 64 << 10
 )
 
-// Peer is the server's side of one connection. It is called by one goroutine at a time.
+// Peer is the server's protocol handler for one connection. Its methods are called by one goroutine at a
+// time.
 type Peer interface {
 	// Feed handles bytes from the client, and returns how many it has used. The next call gets the unused
 	// bytes again, followed by new ones. ok is false when nothing more is to be read.
@@ -56,17 +57,18 @@ type Peer interface {
 // Link is the handle with which a Peer writes to its client and closes the connection. Its methods never
 // block. All but Aside are safe for concurrent use, but Write must not be called twice at the same time.
 type Link interface {
-	// Write sends b. After an error the client is gone, or reads too slowly.
+	// Write sends b to the client. An error means that the client is gone or reads too slowly.
 	Write(b []byte) error
 	// Unsent returns how many written bytes the kernel hasn't taken yet.
 	Unsent() int
-	// Finish closes the connection when the client has read everything, or FinishWithin
-	// later.
+	// Finish closes the connection gracefully: once the client has read everything, or at the latest after
+	// FinishWithin.
 	Finish()
 	// Abort closes the connection at once.
 	Abort()
-	// Aside runs work, which may block, without holding up other connections, and then calls done. Peer.Feed
-	// isn't called in between. Only Feed may call Aside.
+	// Aside runs the function work in the background, so that it can block without delaying other
+	// connections, and then calls done. Peer.Feed isn't called in the meantime. Only Peer.Feed may call
+	// Aside.
 	Aside(work, done func())
 
 	// Remote returns the client's address. Behind a load balancer that is the one in the
@@ -85,7 +87,8 @@ type Link interface {
 
 // ReadInfo records when bytes were read, and whether they prove that the client is still there.
 type ReadInfo struct {
-	// Stamp is the time and Revision the highest known revision of the store, both taken before the read.
+	// Stamp is the time just before the read. Revision is the highest etcd revision that this server had seen
+	// at that time.
 	Stamp    session.Stamp
 	Revision int64
 	// Trusted reports that the bytes arrived after this process last resumed from a pause. Bytes that waited
@@ -98,8 +101,8 @@ type ReadInfo struct {
 	Read time.Time
 }
 
-// Proof returns a revision of the store at which the client was certainly still connected, or 0 if the bytes
-// may be stale.
+// Proof returns an etcd revision at which the client is known to have been connected, or 0 if the bytes may
+// be stale.
 func (m ReadInfo) Proof() int64 {
 	if !m.Trusted {
 		return 0

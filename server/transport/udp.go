@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// udpReadSize is the buffer size for one datagram, in bytes. The extra byte reveals a datagram that is
+	// udpReadBufferSize is the buffer size for one datagram, in bytes. The extra byte reveals a datagram that is
 	// too long.
-	udpReadSize = datagram.Size + 1
+	udpReadBufferSize = datagram.Size + 1
 	// udpSocketBufferSize is how much the kernel may buffer while the server is busy, in bytes: thousands of
 	// heartbeats, for a few milliseconds.
 	udpSocketBufferSize = 4 << 20
@@ -109,21 +109,21 @@ func (u *UDP) openBatch() (udpBatch, error) {
 
 // portableUDPBatch receives one datagram at a time. It works on every operating system.
 type portableUDPBatch struct {
-	socket *net.UDPConn
-	n      int
-	remote netip.AddrPort
-	buf    [udpReadSize]byte
+	socket     *net.UDPConn
+	payloadLen int
+	remote     netip.AddrPort
+	buf        [udpReadBufferSize]byte
 }
 
 func (s *portableUDPBatch) read(newReadInfo func() ReadInfo) (int, ReadInfo, error) {
 	var err error
-	s.n, s.remote, err = s.socket.ReadFromUDPAddrPort(s.buf[:])
+	s.payloadLen, s.remote, err = s.socket.ReadFromUDPAddrPort(s.buf[:])
 	m := newReadInfo() // taken after the read, which is safe because a datagram contains the time at which it was sent
 	m.Read = time.Now()
 	return 1, m, err
 }
 
-func (s *portableUDPBatch) payload(int) []byte            { return s.buf[:s.n] }
+func (s *portableUDPBatch) payload(int) []byte            { return s.buf[:s.payloadLen] }
 func (s *portableUDPBatch) sourceAddr(int) netip.AddrPort { return s.remote }
 func (s *portableUDPBatch) reply(int) {
 	_, _ = s.socket.WriteToUDPAddrPort(s.buf[:datagram.Size], s.remote)

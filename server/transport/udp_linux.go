@@ -17,33 +17,34 @@ import (
 const (
 	// udpBatchSize limits the datagrams of one recvmmsg call.
 	udpBatchSize = 64
-	// udpReadInterval is the time between two reads, except after a full batch. Datagrams that arrive
-	// meanwhile are read together: 10 µs of CPU time per heartbeat instead of 24 µs. The median
-	// answer then takes 0.75 ms instead of 0.1 ms, which doesn't matter to a heartbeat.
+	// udpReadInterval is the delay between two reads of the UDP socket, unless the last read filled a batch.
+	// Reading datagrams in batches cuts the CPU time per heartbeat from 24 µs to 10 µs. It raises the
+	// median response time from 0.1 ms to 0.75 ms, which doesn't matter for heartbeats.
 	udpReadInterval = time.Millisecond
 )
 
 // mmsghdr is the kernel's struct mmsghdr.
 type mmsghdr struct {
 	unix.Msghdr
-	n uint32 // bytes that were received or sent
+	byteCount uint32 // bytes that were received or sent
 }
 
 // mmsgBatch receives many datagrams with one recvmmsg call, and replies with one sendmmsg call. Its headers
 // point into the struct itself, so it must not be copied.
 type mmsgBatch struct {
-	pollFDs        [1]unix.PollFd // contains only the UDP socket
-	nextReadAt     time.Time      // the earliest time to read again
-	pendingReplies int            // replies that wait for flush
+	pollFDs           [1]unix.PollFd // contains only the UDP socket
+	nextReadAt        time.Time      // the earliest time to read again
+	pendingReplyCount int            // replies that wait for flush
 	schedulerYielder
 
-	received, replies   [udpBatchSize]mmsghdr
-	inIovecs, outIovecs [udpBatchSize]unix.Iovec
-	addrs               [udpBatchSize]unix.RawSockaddrInet6 // large enough for IPv4 and IPv6 addresses
-	bufs                [udpBatchSize][udpReadSize]byte
+	receivedHeaders, replyHeaders [udpBatchSize]mmsghdr
+	inIovecs, outIovecs           [udpBatchSize]unix.Iovec
+	addrs                         [udpBatchSize]unix.RawSockaddrInet6 // large enough for IPv4 and IPv6 addresses
+	bufs                          [udpBatchSize][udpReadBufferSize]byte
 }
 
-// newUDPBatch takes the socket from the Go runtime, which would wake for every datagram.
+// newUDPBatch removes the socket from Go's network poller, which would wake up for every datagram, and
+// returns a batch that polls the socket itself.
 func newUDPBatch(socket *net.UDPConn) (udpBatch, error) {
 	raw, err := socket.SyscallConn()
 	if err != nil {
@@ -60,19 +61,20 @@ func newUDPBatch(socket *net.UDPConn) (udpBatch, error) {
 	}
 	for i := range udpBatchSize {
 		l.inIovecs[i].Base = &l.bufs[i][0]
-		l.inIovecs[i].SetLen(udpReadSize)
-		l.received[i].Name, l.received[i].Iov = (*byte)(unsafe.Pointer(&l.addrs[i])), &l.inIovecs[i]
-		l.received[i].SetIovlen(1)
+		l.inIovecs[i].SetLen(udpReadBufferSize)
+		l.receivedHeaders[i].Name, l.receivedHeaders[i].Iov = (*byte)(unsafe.Pointer(&l.addrs[i])), &l.inIovecs[i]
+		l.receivedHeaders[i].SetIovlen(1)
 		l.outIovecs[i].SetLen(datagram.Size)
-		l.replies[i].Iov = &l.outIovecs[i]
-		l.replies[i].SetIovlen(1)
+		l.replyHeaders[i].Iov = &l.outIovecs[i]
+		l.replyHeaders[i].SetIovlen(1)
 	}
 	return l, nil
 }
 
 func (l *mmsgBatch) close() error { return unix.Close(int(l.pollFDs[0].Fd)) }
 
-// read waits for a datagram, for at most deadlineCheckInterval, and then for those that follow closely.
+// read waits up to deadlineCheckInterval for a datagram. It then waits briefly for more, and reads them as
+// one batch.
 func (l *mmsgBatch) read(newReadInfo func() ReadInfo) (int, ReadInfo, error) {
 	l.yieldIfDue(time.Now())
 	if n, err := unix.Poll(l.pollFDs[:], int(deadlineCheckInterval/time.Millisecond)); n <= 0 {
@@ -97,11 +99,11 @@ func (l *mmsgBatch) read(newReadInfo func() ReadInfo) (int, ReadInfo, error) {
 
 // recvmmsg reads the datagrams that have arrived, without blocking.
 func (l *mmsgBatch) recvmmsg() (int, error) {
-	for i := range l.received {
-		l.received[i].Namelen = unix.SizeofSockaddrInet6
+	for i := range l.receivedHeaders {
+		l.receivedHeaders[i].Namelen = unix.SizeofSockaddrInet6
 	}
 	for {
-		n, _, errno := syscall.Syscall6(unix.SYS_RECVMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.received)), udpBatchSize, unix.MSG_DONTWAIT, 0, 0)
+		n, _, errno := syscall.Syscall6(unix.SYS_RECVMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.receivedHeaders)), udpBatchSize, unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:
 			return int(n), nil
@@ -114,7 +116,9 @@ func (l *mmsgBatch) recvmmsg() (int, error) {
 	}
 }
 
-func (l *mmsgBatch) payload(i int) []byte { return l.bufs[i][:min(l.received[i].n, udpReadSize)] }
+func (l *mmsgBatch) payload(i int) []byte {
+	return l.bufs[i][:min(l.receivedHeaders[i].byteCount, udpReadBufferSize)]
+}
 
 func (l *mmsgBatch) sourceAddr(i int) netip.AddrPort {
 	if name := &l.addrs[i]; name.Family == unix.AF_INET6 {
@@ -132,25 +136,25 @@ func ntohs(port uint16) uint16 {
 }
 
 func (l *mmsgBatch) reply(i int) {
-	l.replies[l.pendingReplies].Name, l.replies[l.pendingReplies].Namelen = l.received[i].Name, l.received[i].Namelen
-	l.outIovecs[l.pendingReplies].Base = &l.bufs[i][0]
-	l.pendingReplies++
+	l.replyHeaders[l.pendingReplyCount].Name, l.replyHeaders[l.pendingReplyCount].Namelen = l.receivedHeaders[i].Name, l.receivedHeaders[i].Namelen
+	l.outIovecs[l.pendingReplyCount].Base = &l.bufs[i][0]
+	l.pendingReplyCount++
 }
 
 // flush sends the pending replies. Replies that the kernel doesn't take at once are dropped, as if the
 // network had lost them.
 func (l *mmsgBatch) flush() {
-	for sent := 0; sent < l.pendingReplies; {
-		n, _, errno := syscall.Syscall6(unix.SYS_SENDMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.replies[sent])), uintptr(l.pendingReplies-sent), unix.MSG_DONTWAIT, 0, 0)
+	for sent := 0; sent < l.pendingReplyCount; {
+		n, _, errno := syscall.Syscall6(unix.SYS_SENDMMSG, uintptr(l.pollFDs[0].Fd), uintptr(unsafe.Pointer(&l.replyHeaders[sent])), uintptr(l.pendingReplyCount-sent), unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:
 			sent += int(n)
 		case syscall.EINTR:
 		case syscall.EAGAIN, syscall.ENOBUFS:
-			sent = l.pendingReplies
+			sent = l.pendingReplyCount
 		default: // the error concerns the first remaining reply or an earlier one; skip one reply
 			sent++
 		}
 	}
-	l.pendingReplies = 0
+	l.pendingReplyCount = 0
 }

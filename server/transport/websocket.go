@@ -15,7 +15,7 @@ import (
 )
 
 // The subprotocols of MQTT [MQTT-6.0.0-3]. Clients of version 3.1 use the second one.
-const subprotocol, subprotocol31 = "mqtt", "mqttv3.1"
+const mqttSubprotocol, mqtt31Subprotocol = "mqtt", "mqttv3.1"
 
 // minPongTimeout is the least time that a client has to answer a WebSocket ping. It is long because a
 // connection isn't read while its credentials are checked.
@@ -45,7 +45,7 @@ func (w *webSocketTransport) serve(rw http.ResponseWriter, r *http.Request, acce
 	if !w.cfg.AllowPage(rw, r) {
 		return
 	}
-	conn, err := websocket.Accept(rw, r, &websocket.AcceptOptions{Subprotocols: []string{subprotocol, subprotocol31}, InsecureSkipVerify: true})
+	conn, err := websocket.Accept(rw, r, &websocket.AcceptOptions{Subprotocols: []string{mqttSubprotocol, mqtt31Subprotocol}, InsecureSkipVerify: true})
 	if err != nil {
 		return // an error response was already written
 	}
@@ -55,12 +55,12 @@ func (w *webSocketTransport) serve(rw http.ResponseWriter, r *http.Request, acce
 	l := &webSocketLink{tcpSocket: underlying.socket, conn: conn, tlsState: r.TLS}
 	if conn.Subprotocol() == "" {
 		w.cfg.Refusals.Closed(refusals.Subprotocol, l.Remote())
-		l.startFinishTimeout()
+		l.startGracefulCloseTimeout()
 		_ = conn.Close(websocket.StatusProtocolError, "use the subprotocol mqtt")
 		return
 	}
 	_ = underlying.SetReadDeadline(underlying.handshake.connectDeadline)
-	defer l.closing.closeAndWait()
+	defer l.closeHandshakeGate.closeAndWait()
 	if every := w.cfg.WebSocketPing; every > 0 {
 		ctx, stop := context.WithCancel(context.Background())
 		var pinging sync.WaitGroup
@@ -89,7 +89,7 @@ func (f *webSocketReader) read(b []byte) (int, ReadInfo, error) {
 				err = errTextFrame
 			}
 			if err != nil {
-				return 0, ReadInfo{}, f.underlying.underlyingError(err)
+				return 0, ReadInfo{}, f.underlying.preferSocketError(err)
 			}
 			f.frame = r
 		}
@@ -98,7 +98,7 @@ func (f *webSocketReader) read(b []byte) (int, ReadInfo, error) {
 			f.frame, err = nil, nil
 		}
 		if n > 0 || err != nil {
-			return n, f.underlying.messageReadInfo(), f.underlying.underlyingError(err)
+			return n, f.underlying.messageReadInfo(), f.underlying.preferSocketError(err)
 		}
 	}
 }
@@ -106,9 +106,9 @@ func (f *webSocketReader) read(b []byte) (int, ReadInfo, error) {
 // webSocketLink writes to a WebSocket. Writes don't block, because the underlying socket buffers them.
 type webSocketLink struct {
 	*tcpSocket
-	conn     *websocket.Conn
-	tlsState *tls.ConnectionState
-	closing  shutdownGate
+	conn               *websocket.Conn
+	tlsState           *tls.ConnectionState
+	closeHandshakeGate shutdownGate
 }
 
 func (l *webSocketLink) Write(b []byte) error {
@@ -117,10 +117,10 @@ func (l *webSocketLink) Write(b []byte) error {
 
 // Finish closes the WebSocket, which waits for the client's answer.
 func (l *webSocketLink) Finish() {
-	l.startFinishTimeout()
-	if l.closing.tryEnter() {
+	l.startGracefulCloseTimeout()
+	if l.closeHandshakeGate.tryEnter() {
 		go func() {
-			defer l.closing.leave()
+			defer l.closeHandshakeGate.leave()
 			_ = l.conn.Close(websocket.StatusNormalClosure, "")
 		}()
 	}
@@ -130,8 +130,8 @@ func (l *webSocketLink) TLS() *tls.ConnectionState { return l.tlsState }
 
 func (l *webSocketLink) WebSocket() bool { return true }
 
-// runPings pings the client until the context ends, and disconnects it if it doesn't answer. Its
-// session lasts until the lease ends, as after any broken connection.
+// runPings pings the client until ctx ends, and closes the connection if the client doesn't answer. As after
+// any broken connection, the client's session lasts until its heartbeat timeout.
 func (l *webSocketLink) runPings(ctx context.Context, interval time.Duration) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
@@ -146,7 +146,7 @@ func (l *webSocketLink) runPings(ctx context.Context, interval time.Duration) {
 		cancel()
 		switch {
 		case err == nil:
-		case ctx.Err() != nil, l.finishing.Load():
+		case ctx.Err() != nil, l.isClosingGracefully.Load():
 			return
 		default:
 			l.listener.cfg.Refusals.Closed(refusals.Pong, l.Remote())

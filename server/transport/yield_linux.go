@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// yieldInterval is how often a schedulerYielder yields. It is well below the 10 ms after which the Go runtime
+// schedulerYieldInterval is how often a schedulerYielder yields. It is well below the 10 ms after which the Go runtime
 // preempts a goroutine.
-const yieldInterval = 7 * time.Millisecond
+const schedulerYieldInterval = 7 * time.Millisecond
 
 // schedulerYielder lets a goroutine that only waits in system calls pass through Go's scheduler now and then.
 //
@@ -18,7 +18,7 @@ type schedulerYielder struct{ nextYieldAt time.Time }
 
 func (y *schedulerYielder) yieldIfDue(now time.Time) {
 	if now.After(y.nextYieldAt) {
-		y.nextYieldAt = now.Add(yieldInterval)
+		y.nextYieldAt = now.Add(schedulerYieldInterval)
 		runtime.Gosched()
 	}
 }

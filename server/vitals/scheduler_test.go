@@ -41,7 +41,7 @@ func TestSchedulerLatencyIsMeasured(t *testing.T) {
 		<-done
 	}
 	x.Sample()
-	if len(x.lastCounts) == 0 || x.Latency() <= 0 {
+	if len(x.lastHistogramCounts) == 0 || x.Latency() <= 0 {
 		t.Errorf("after starting a thousand goroutines: got latency %v, want more than 0", x.Latency())
 	}
 }

@@ -16,13 +16,13 @@ const Second = session.Tick(time.Second / session.TickLength)
 // zero value is ready to use. All methods are safe for concurrent use, but only one goroutine may call
 // Advance.
 type ResponseTimes struct {
-	maxByTick   [16]atomic.Int64 // a ring buffer, in ns
-	currentTick atomic.Uint32
+	maxNanosByTick [16]atomic.Int64 // a ring buffer, in ns
+	currentTick    atomic.Uint32
 }
 
 // Observe records one response time.
 func (a *ResponseTimes) Observe(d time.Duration) {
-	slot := &a.maxByTick[a.currentTick.Load()%uint32(len(a.maxByTick))]
+	slot := &a.maxNanosByTick[a.currentTick.Load()%uint32(len(a.maxNanosByTick))]
 	for old := slot.Load(); int64(d) > old; old = slot.Load() {
 		if slot.CompareAndSwap(old, int64(d)) {
 			return
@@ -30,11 +30,11 @@ func (a *ResponseTimes) Observe(d time.Duration) {
 	}
 }
 
-// Advance begins a new tick.
+// Advance moves the window of recent response times forward to the tick now.
 func (a *ResponseTimes) Advance(now session.Tick) {
-	for t := max(session.Tick(a.currentTick.Load()), now-min(now, session.Tick(len(a.maxByTick)))); t != now; {
+	for t := max(session.Tick(a.currentTick.Load()), now-min(now, session.Tick(len(a.maxNanosByTick)))); t != now; {
 		t++
-		a.maxByTick[uint32(t)%uint32(len(a.maxByTick))].Store(0)
+		a.maxNanosByTick[uint32(t)%uint32(len(a.maxNanosByTick))].Store(0)
 	}
 	a.currentTick.Store(uint32(now))
 }
@@ -43,7 +43,7 @@ func (a *ResponseTimes) Advance(now session.Tick) {
 func (a *ResponseTimes) Worst() time.Duration {
 	now, worst := a.currentTick.Load(), int64(0)
 	for i := range uint32(Second) {
-		worst = max(worst, a.maxByTick[(now-i)%uint32(len(a.maxByTick))].Load())
+		worst = max(worst, a.maxNanosByTick[(now-i)%uint32(len(a.maxNanosByTick))].Load())
 	}
 	return time.Duration(worst)
 }
@@ -53,15 +53,15 @@ const (
 	// so that garbage collection or other processes don't make an idle server rewrite its record. With the
 	// default limit for responses (500 ms), the controller doesn't act on latencies below 125 ms.
 	minReportedLatency = 64 * time.Millisecond
-	// decreaseDelay is how long the latency must stay lower before LatencyBucket reports the lower value.
-	decreaseDelay = 2 * time.Second
+	// latencyDecreaseDelay is how long the latency must stay lower before LatencyBucket reports the lower value.
+	latencyDecreaseDelay = 2 * time.Second
 )
 
 // LatencyBucket rounds a latency for the server's record, so that the record rarely changes. The value rises
 // at once, and falls only after two seconds.
 type LatencyBucket struct {
-	reportedMillis int
-	lastReachedAt  session.Tick // when the latency last reached reportedMillis
+	reportedMillis      int
+	lastAtReportedLevel session.Tick // when the latency last reached reportedMillis
 }
 
 // Update records the latency d, and returns the value to report: milliseconds, rounded down to a power of
@@ -71,8 +71,8 @@ func (b *LatencyBucket) Update(d time.Duration, now session.Tick) int {
 	if d >= minReportedLatency {
 		ms = 1 << (bits.Len(uint(d/time.Millisecond)) - 1)
 	}
-	if ms >= b.reportedMillis || now-b.lastReachedAt >= session.Ticks(decreaseDelay) {
-		b.reportedMillis, b.lastReachedAt = ms, now
+	if ms >= b.reportedMillis || now-b.lastAtReportedLevel >= session.Ticks(latencyDecreaseDelay) {
+		b.reportedMillis, b.lastAtReportedLevel = ms, now
 	}
 	return b.reportedMillis
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
 
-// A batchReader makes readBurst requests to the store without delay, and then one per readInterval.
+// A sessionBatchReader makes storeReadBurst requests to the store without delay, and then one per storeReadInterval.
 const (
-	readBurst    = 5
-	readInterval = 100 * time.Millisecond
+	storeReadBurst    = 5
+	storeReadInterval = 100 * time.Millisecond
 )
 
-// batchReader reads the records of single clients for new subscribers. When a server fails, all its clients
+// sessionBatchReader reads the records of single clients for new subscribers. When a server fails, all its clients
 // subscribe again at once. etcd confirms each request with its quorum, so the reads of many subscribers are
 // batched into one request.
-type batchReader struct {
+type sessionBatchReader struct {
 	store    Store
 	requests chan *readRequest
 }
@@ -32,13 +32,13 @@ type readRequest struct {
 	err    error
 }
 
-func newBatchReader(s Store) *batchReader {
-	return &batchReader{store: s, requests: make(chan *readRequest)}
+func newBatchReader(s Store) *sessionBatchReader {
+	return &sessionBatchReader{store: s, requests: make(chan *readRequest)}
 }
 
-// readSession returns a record with all changes from before the call. The key must be valid, or the whole
-// request fails.
-func (r *batchReader) readSession(ctx context.Context, key record.SessionKey) (store.SessionResult, error) {
+// readSession returns a client's record, including every change made before the call. The key must be valid,
+// because an invalid key fails the whole batch.
+func (r *sessionBatchReader) readSession(ctx context.Context, key record.SessionKey) (store.SessionResult, error) {
 	q := &readRequest{key: key, done: make(chan struct{})}
 	select {
 	case <-ctx.Done():
@@ -54,8 +54,8 @@ func (r *batchReader) readSession(ctx context.Context, key record.SessionKey) (s
 }
 
 // run serves read requests until ctx ends.
-func (r *batchReader) run(ctx context.Context) {
-	limiter := rate.NewLimiter(rate.Every(readInterval), readBurst)
+func (r *sessionBatchReader) run(ctx context.Context) {
+	limiter := rate.NewLimiter(rate.Every(storeReadInterval), storeReadBurst)
 	for {
 		select {
 		case <-ctx.Done():
@@ -69,7 +69,7 @@ func (r *batchReader) run(ctx context.Context) {
 }
 
 // drainRequests returns the requests that are waiting, without blocking.
-func (r *batchReader) drainRequests() (all []*readRequest) {
+func (r *sessionBatchReader) drainRequests() (all []*readRequest) {
 	for {
 		select {
 		case q := <-r.requests:
@@ -80,7 +80,7 @@ func (r *batchReader) drainRequests() (all []*readRequest) {
 	}
 }
 
-func (r *batchReader) serveBatch(ctx context.Context, requests []*readRequest) {
+func (r *sessionBatchReader) serveBatch(ctx context.Context, requests []*readRequest) {
 	keys := make([]record.SessionKey, len(requests))
 	for i, q := range requests {
 		keys[i] = q.key

@@ -9,34 +9,35 @@ import (
 
 // changeLog holds the latest session changes of one Presence, for all its subscribers.
 type changeLog struct {
-	maxChanges int
-	reader     *batchReader
-	cancel     context.CancelFunc
-	goroutines sync.WaitGroup
+	maxChanges        int
+	reader            *sessionBatchReader
+	cancel            context.CancelFunc
+	runningGoroutines sync.WaitGroup
 
 	// The two subscriber counts below are guarded by Hub.mu.
 
-	subscribers, wildcardSubscribers int
+	subscriberCount, wildcardSubscriberCount int
 
 	mu sync.Mutex
 	// changes has consecutive sequence numbers, from firstSeq on. Its length is at most 1.25 times
 	// maxChanges.
 	changes  []store.KeyedSession
 	firstSeq uint64
-	// generation increases with each gap in the store's watch, after which subscribers must read the current
-	// state again; 0: the watch hasn't begun.
-	generation uint64
-	historyID  uint32
-	// signalsByClient has the signals that subscribers wait for, by Topic.Client. So a change wakes only the
-	// subscribers that it concerns.
+	// watchGeneration increases each time the etcd watch may have missed changes, after which subscribers
+	// must read the current state again. It is 0 until the watch has started.
+	watchGeneration uint64
+	historyID       uint32
+	// signalsByClient maps a client ID (Topic.Client) to the signal that its subscribers wait on, so that a
+	// change wakes only the subscribers of that client.
 	signalsByClient map[string]*changeSignal
 }
 
-// changeSignal wakes the subscribers of one topic at the topic's next change, or at a gap.
+// changeSignal wakes the subscribers of one topic when the topic changes, or when the etcd watch may have
+// missed changes.
 type changeSignal struct {
-	fired     chan struct{}
-	changeSeq uint64 // the sequence number of the change that fired the signal; set before fired is closed
-	waiters   int    // guarded by changeLog.mu
+	fired       chan struct{}
+	changeSeq   uint64 // the sequence number of the change that fired the signal; set before fired is closed
+	waiterCount int    // guarded by changeLog.mu
 }
 
 func newChangeLog(maxChanges int, s Store) *changeLog {
@@ -50,8 +51,8 @@ func (f *changeLog) nextSeq() uint64 { return f.firstSeq + uint64(len(f.changes)
 func (f *changeLog) appendEvents(events store.SessionEvents) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if events.HasGap {
-		f.generation++
+	if events.MayHaveMissedChanges {
+		f.watchGeneration++
 		f.firstSeq, f.changes = f.nextSeq(), nil
 		for client := range f.signalsByClient {
 			f.wakeSubscribers(client)
@@ -80,9 +81,9 @@ func (f *changeLog) wakeSubscribers(client string) {
 
 // logPosition is how far a subscriber has read a changeLog.
 type logPosition struct {
-	generation uint64
-	historyID  uint32
-	nextSeq    uint64 // the next change to read
+	watchGeneration uint64
+	historyID       uint32
+	nextSeq         uint64 // the next change to read
 }
 
 // endPosition waits until the watch has begun, and returns the end of the log. A read from the store after
@@ -90,9 +91,9 @@ type logPosition struct {
 func (f *changeLog) endPosition(ctx context.Context) (logPosition, error) {
 	for {
 		f.mu.Lock()
-		p := logPosition{f.generation, f.historyID, f.nextSeq()}
+		p := logPosition{f.watchGeneration, f.historyID, f.nextSeq()}
 		f.mu.Unlock()
-		if p.generation > 0 {
+		if p.watchGeneration > 0 {
 			return p, nil
 		}
 		if _, err := f.waitForChange(ctx, p, ""); err != nil {
@@ -101,11 +102,12 @@ func (f *changeLog) endPosition(ctx context.Context) (logPosition, error) {
 	}
 }
 
-// waitForChange waits for a change of a client after p, or of any client if client is empty. It returns the
-// position to go on from, which may skip changes of other clients. A gap also ends the wait.
+// waitForChange blocks until the log has a change after position p for the given client, or for any client if
+// client is empty. It also returns if the etcd watch may have missed changes. The result is the position to
+// continue reading from, which may skip changes of other clients.
 func (f *changeLog) waitForChange(ctx context.Context, p logPosition, client string) (logPosition, error) {
 	f.mu.Lock()
-	if p.generation != f.generation || p.nextSeq != f.nextSeq() {
+	if p.watchGeneration != f.watchGeneration || p.nextSeq != f.nextSeq() {
 		f.mu.Unlock()
 		return p, ctx.Err()
 	}
@@ -114,7 +116,7 @@ func (f *changeLog) waitForChange(ctx context.Context, p logPosition, client str
 		a = &changeSignal{fired: make(chan struct{})}
 		f.signalsByClient[client] = a
 	}
-	a.waiters++
+	a.waiterCount++
 	f.mu.Unlock()
 
 	select {
@@ -125,7 +127,7 @@ func (f *changeLog) waitForChange(ctx context.Context, p logPosition, client str
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if a.waiters--; a.waiters == 0 && f.signalsByClient[client] == a {
+	if a.waiterCount--; a.waiterCount == 0 && f.signalsByClient[client] == a {
 		delete(f.signalsByClient, client)
 	}
 	return p, ctx.Err()
@@ -139,7 +141,7 @@ func (f *changeLog) changesAfter(p logPosition) (changes []store.KeyedSession, t
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
-	case p.generation != f.generation:
+	case p.watchGeneration != f.watchGeneration:
 		return nil, p, errWatchGap
 	case p.nextSeq < f.firstSeq:
 		return nil, p, ErrSubscriberTooSlow

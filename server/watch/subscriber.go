@@ -21,13 +21,13 @@ type Message struct {
 	Payload []byte
 	// IsSnapshot reports that the message is part of the current state, and not a change.
 	IsSnapshot bool
-	// WillRevision is 0 unless Payload is the client's will. Then it is the revision at which the client went
-	// offline.
+	// WillRevision is the etcd revision at which the client went offline, if Payload is the client's MQTT
+	// will message. Otherwise it is 0.
 	WillRevision int64
 }
 
-// Sink receives a subscription's messages. Send may block until there is room. Flush means that no message
-// follows for now. An error ends Subscription.Stream.
+// Sink receives a subscription's messages. Send may block until there is room. Flush is called when no more
+// messages are ready. An error from either method ends Subscription.Stream.
 type Sink interface {
 	Send(ctx context.Context, m Message) error
 	Flush(ctx context.Context) error
@@ -59,15 +59,16 @@ func (p *Subscription) Stream(ctx context.Context, withSnapshot bool, sink Sink)
 			return err
 		}
 		if pos.historyID != historyID {
-			if err := p.waitAfterRestore(ctx); err != nil {
+			if err := p.waitAfterEtcdRestore(ctx); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// waitAfterRestore waits until the servers have written their sessions to a restored store.
-func (p *Subscription) waitAfterRestore(ctx context.Context) error {
+// waitAfterEtcdRestore gives the servers time to write their sessions again after etcd was restored from a
+// backup.
+func (p *Subscription) waitAfterEtcdRestore(ctx context.Context) error {
 	p.hub.cfg.Logger.Warn("The store was restored from a backup, subscribers get the current state again soon",
 		"presence", p.topic.Namespace+"/"+p.topic.Presence, "after", p.hub.cfg.RestoreDelay)
 	return timing.Sleep(ctx, p.hub.cfg.RestoreDelay)
@@ -109,10 +110,10 @@ func (p *Subscription) sendChanges(ctx context.Context, pos logPosition, sentRev
 // sendSnapshot sends the current state and returns its revision.
 func (p *Subscription) sendSnapshot(ctx context.Context, sink Sink) (int64, error) {
 	if p.topic.Client != "" {
-		return p.sendOneClient(ctx, sink)
+		return p.sendOneClientState(ctx, sink)
 	}
 	for {
-		revision, err := p.sendAllClients(ctx, sink)
+		revision, err := p.sendAllClientStates(ctx, sink)
 		var sinkErr *sinkError
 		switch {
 		case err == nil, ctx.Err() != nil:
@@ -131,10 +132,10 @@ func (p *Subscription) sendSnapshot(ctx context.Context, sink Sink) (int64, erro
 // sinkError marks an error of the sink, and not of the store.
 type sinkError struct{ error }
 
-func (p *Subscription) sendAllClients(ctx context.Context, sink Sink) (int64, error) {
+func (p *Subscription) sendAllClientStates(ctx context.Context, sink Sink) (int64, error) {
 	select {
-	case p.hub.snapshotSlots <- struct{}{}:
-		defer func() { <-p.hub.snapshotSlots }()
+	case p.hub.snapshotSemaphore <- struct{}{}:
+		defer func() { <-p.hub.snapshotSemaphore }()
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
@@ -164,17 +165,17 @@ func (p *Subscription) sendAllClients(ctx context.Context, sink Sink) (int64, er
 	return revision, nil
 }
 
-func (p *Subscription) sendOneClient(ctx context.Context, sink Sink) (int64, error) {
+func (p *Subscription) sendOneClientState(ctx context.Context, sink Sink) (int64, error) {
 	key := record.SessionKey{Namespace: p.topic.Namespace, Presence: p.topic.Presence, Client: p.topic.Client}
 	r, err := p.changeLog.reader.readSession(ctx, key)
 	if err != nil {
 		return 0, fmt.Errorf("read: %w", err)
 	}
-	state := wire.PresenceState{State: wire.StateOffline, Revision: r.AsOfRevision}
-	if r.Current != nil && r.Current.Incarnation != "" {
-		state = toPresenceState(r.Current, r.Revision)
+	state := wire.PresenceState{State: wire.StateOffline, Revision: r.ResponseRevision}
+	if r.CurrentSession != nil && r.CurrentSession.Incarnation != "" {
+		state = toPresenceState(r.CurrentSession, r.Revision)
 	}
-	return r.AsOfRevision, sendState(ctx, sink, key.Client, state, true)
+	return r.ResponseRevision, sendState(ctx, sink, key.Client, state, true)
 }
 
 func sendState(ctx context.Context, sink Sink, client string, state wire.PresenceState, isSnapshot bool) error {

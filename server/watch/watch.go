@@ -29,13 +29,13 @@ type Store interface {
 type Config struct {
 	Store Store
 	// MaxBufferedChanges is how many changes of a Presence are kept for slow subscribers. A subscriber that
-	// falls further behind gets ErrSubscriberTooSlow; 0: 16384.
+	// falls further behind gets ErrSubscriberTooSlow. The default is 16384.
 	MaxBufferedChanges int
-	// MaxSubscribers limits the subscriptions to one Presence; 0: 1024. MaxWildcardSubscribers limits the
-	// subscriptions that cover all clients of a Presence; 0: 64.
+	// MaxSubscribers limits the subscriptions to one Presence, and defaults to 1024. MaxWildcardSubscribers
+	// limits the subscriptions that cover all clients of a Presence, and defaults to 64.
 	MaxSubscribers, MaxWildcardSubscribers int
-	// RestoreDelay is how long the Hub waits after a restore of the store before it sends the
-	// current state again. In the meantime, the servers write their sessions; 0: 30 s.
+	// RestoreDelay is how long the Hub waits after etcd was restored from a backup before it sends the
+	// current state again. The delay gives the servers time to rewrite their sessions. The default is 30 s.
 	RestoreDelay time.Duration
 	Logger       *slog.Logger
 }
@@ -56,8 +56,8 @@ func (c *Config) validate() error {
 const (
 	// maxConcurrentSnapshots is how many subscribers of a Hub may list all clients at the same time.
 	maxConcurrentSnapshots = 4
-	// snapshotSendTimeout is how long a subscriber may take to accept the current state, because other
-	// subscribers wait for its slot.
+	// snapshotSendTimeout is how long a subscriber may take to receive the current state. It is limited
+	// because only a few subscribers can receive the state at a time, and the others wait.
 	snapshotSendTimeout = 50 * time.Second
 	// listRetryInterval is the time between two attempts to read the store.
 	listRetryInterval = time.Second
@@ -72,8 +72,8 @@ var (
 
 // Hub serves all subscribers of a server. It is safe for concurrent use.
 type Hub struct {
-	cfg           Config
-	snapshotSlots chan struct{} // a semaphore of size maxConcurrentSnapshots
+	cfg               Config
+	snapshotSemaphore chan struct{} // a semaphore of size maxConcurrentSnapshots
 
 	mu             sync.Mutex
 	logsByPresence map[presenceKey]*changeLog
@@ -86,7 +86,7 @@ func New(cfg Config) (*Hub, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	return &Hub{cfg: cfg, snapshotSlots: make(chan struct{}, maxConcurrentSnapshots), logsByPresence: map[presenceKey]*changeLog{}}, nil
+	return &Hub{cfg: cfg, snapshotSemaphore: make(chan struct{}, maxConcurrentSnapshots), logsByPresence: map[presenceKey]*changeLog{}}, nil
 }
 
 // Topic is one client of a Presence, or all clients if Client is empty.
@@ -110,18 +110,18 @@ func (h *Hub) Subscribe(t Topic) (*Subscription, error) {
 		f = newChangeLog(h.cfg.MaxBufferedChanges, h.cfg.Store)
 		h.logsByPresence[key] = f
 	}
-	if f.subscribers >= h.cfg.MaxSubscribers || t.Client == "" && f.wildcardSubscribers >= h.cfg.MaxWildcardSubscribers {
+	if f.subscriberCount >= h.cfg.MaxSubscribers || t.Client == "" && f.wildcardSubscriberCount >= h.cfg.MaxWildcardSubscribers {
 		return nil, fmt.Errorf("%s/%s: %w", t.Namespace, t.Presence, ErrTooManySubscribers)
 	}
-	f.subscribers++
+	f.subscriberCount++
 	if t.Client == "" {
-		f.wildcardSubscribers++
+		f.wildcardSubscriberCount++
 	}
-	if f.subscribers == 1 {
+	if f.subscriberCount == 1 {
 		ctx, cancel := context.WithCancel(context.Background())
 		f.cancel = cancel
-		f.goroutines.Go(func() { h.cfg.Store.FollowPresence(ctx, key.namespace, key.name, f.appendEvents) })
-		f.goroutines.Go(func() { f.reader.run(ctx) })
+		f.runningGoroutines.Go(func() { h.cfg.Store.FollowPresence(ctx, key.namespace, key.name, f.appendEvents) })
+		f.runningGoroutines.Go(func() { f.reader.run(ctx) })
 	}
 	return &Subscription{hub: h, changeLog: f, topic: t}, nil
 }
@@ -131,18 +131,18 @@ func (p *Subscription) Close() {
 	p.closeOnce.Do(func() {
 		h, f := p.hub, p.changeLog
 		h.mu.Lock()
-		f.subscribers--
+		f.subscriberCount--
 		if p.topic.Client == "" {
-			f.wildcardSubscribers--
+			f.wildcardSubscriberCount--
 		}
-		last := f.subscribers == 0
+		last := f.subscriberCount == 0
 		if last {
 			delete(h.logsByPresence, presenceKey{p.topic.Namespace, p.topic.Presence})
 		}
 		h.mu.Unlock()
 		if last {
 			f.cancel()
-			f.goroutines.Wait()
+			f.runningGoroutines.Wait()
 		}
 	})
 }
@@ -153,7 +153,7 @@ func (h *Hub) SubscriberCount() int {
 	defer h.mu.Unlock()
 	n := 0
 	for _, f := range h.logsByPresence {
-		n += f.subscribers
+		n += f.subscriberCount
 	}
 	return n
 }

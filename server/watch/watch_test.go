@@ -46,7 +46,7 @@ func (f *fakeStore) FollowPresence(ctx context.Context, _, _ string, onEvents fu
 	n := f.nextWatcherID
 	f.nextWatcherID++
 	f.watchers[n] = onEvents
-	onEvents(store.SessionEvents{Revision: f.revision, HasGap: true, HistoryID: f.historyID})
+	onEvents(store.SessionEvents{Revision: f.revision, MayHaveMissedChanges: true, HistoryID: f.historyID})
 	f.mu.Unlock()
 	<-ctx.Done()
 	f.mu.Lock()
@@ -85,7 +85,7 @@ func (f *fakeStore) ReadSessions(_ context.Context, keys []record.SessionKey) ([
 	var found []store.SessionResult
 	for _, key := range keys {
 		k := f.records[key.Client]
-		found = append(found, store.SessionResult{AsOfRevision: f.revision, Current: k.Session, Revision: k.Revision})
+		found = append(found, store.SessionResult{ResponseRevision: f.revision, CurrentSession: k.Session, Revision: k.Revision})
 	}
 	return found, nil
 }
@@ -111,7 +111,7 @@ func (f *fakeStore) sendGap(history uint32) {
 	defer f.mu.Unlock()
 	f.historyID = history
 	for _, onEvents := range f.watchers {
-		onEvents(store.SessionEvents{Revision: f.revision, HasGap: true, HistoryID: history})
+		onEvents(store.SessionEvents{Revision: f.revision, MayHaveMissedChanges: true, HistoryID: history})
 	}
 }
 

@@ -128,10 +128,10 @@ func (r *testServer) readSession(t *testing.T, presence, client string) (record.
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got[0].Current == nil {
+	if got[0].CurrentSession == nil {
 		return record.Session{}, false
 	}
-	return *got[0].Current, !got[0].Current.Offline
+	return *got[0].CurrentSession, !got[0].CurrentSession.Offline
 }
 
 // countingProxy is a TCP proxy in front of a server's listener. It counts the connections.

@@ -146,7 +146,7 @@ func waitUntilPortForwardFails(ctx context.Context, ended <-chan struct{}, port 
 // followEtcdMember receives the changes from one member of etcd. After a gap, it lists all sessions.
 func (watcher *sessionWatcher) followEtcdMember(ctx context.Context, member *store.Store) {
 	member.FollowPresence(ctx, clientsNamespace, clientsPresence, func(e store.SessionEvents) {
-		if e.HasGap {
+		if e.MayHaveMissedChanges {
 			watcher.wg.Go(func() { watcher.relistSessions(ctx, member) })
 		}
 		watcher.recordChanges(e.Changes)

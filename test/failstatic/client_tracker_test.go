@@ -129,7 +129,7 @@ func (p *clientTracker) onTransientEvent(l crowd.Line) {
 func (p *clientTracker) trackSessions(events <-chan store.SessionEvents) {
 	for e := range events {
 		p.mu.Lock()
-		if e.HasGap {
+		if e.MayHaveMissedChanges {
 			p.t.Error("The watch missed changes, so a client that was marked as offline may be overlooked")
 		}
 		for _, c := range e.Changes {

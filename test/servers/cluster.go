@@ -174,6 +174,6 @@ func (s *Cluster) WaitForSession(t testing.TB, member, server string) {
 	t.Helper()
 	harness.Eventually(t, member+" is recorded at "+server, func() bool {
 		got, err := s.Store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: "android", Client: member}})
-		return err == nil && got[0].Current != nil && !got[0].Current.Offline && got[0].Current.Server == server
+		return err == nil && got[0].CurrentSession != nil && !got[0].CurrentSession.Offline && got[0].CurrentSession.Server == server
 	})
 }

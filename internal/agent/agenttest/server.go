@@ -226,7 +226,7 @@ func (s *Server) serveConn(c net.Conn) {
 }
 
 func (s *Server) handlePacket(frame []byte, client *string, queue time.Duration, refusal mqtt.ReasonCode) (b []byte, shouldClose bool) {
-	switch mqtt.TypeOf(frame[0]) {
+	switch mqtt.PacketTypeOf(frame[0]) {
 	case mqtt.CONNECT:
 		c, err := mqtt.ParseConnect(frame)
 		if err != nil {

@@ -217,7 +217,7 @@ func (f *Observer) reportChanges(ctx context.Context) {
 func (f *Observer) putReport(ctx context.Context, r wire.AgentReport) {
 	ctx, cancel := context.WithTimeout(ctx, reportWriteTimeout)
 	defer cancel()
-	if err := f.cfg.Store.PutReport(ctx, r); err != nil {
+	if err := f.cfg.Store.PutAgentReport(ctx, r); err != nil {
 		f.cfg.Logger.Warn("Observations aren't in the store yet", "observer", f.cfg.Name, "error", err)
 	}
 }

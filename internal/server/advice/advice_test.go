@@ -78,7 +78,7 @@ func TestAdviceStaysBelowTimeoutOfNetwork(t *testing.T) {
 		limit := time.Duration(rapid.IntRange(31, 10*3600).Draw(t, "limit")) * time.Second
 		var whole, some IdleStats
 		want, bad := time.Duration(0), time.Duration(0)
-		for _, s := range idleBuckets {
+		for _, s := range idleTimeBucketBounds {
 			survived, lost := 300, 0
 			if s >= limit {
 				survived, lost = 0, 300
@@ -96,7 +96,7 @@ func TestAdviceStaysBelowTimeoutOfNetwork(t *testing.T) {
 		if got := whole.MaxSafeInterval(0); got != want {
 			t.Errorf("got advice %v for connections that survive %v, want %v", got, limit, want)
 		}
-		if got := some.MaxSafeInterval(0); bad > idleBuckets[0] && got >= bad {
+		if got := some.MaxSafeInterval(0); bad > idleTimeBucketBounds[0] && got >= bad {
 			t.Errorf("got advice %v, but %v is known to be too long", got, bad)
 		}
 	})
@@ -110,7 +110,7 @@ func TestSingleClientCannotChangeAdvice(t *testing.T) {
 		var alone, honest, both IdleStats
 		addFalseReports := func() {
 			for range rapid.IntRange(0, 20).Draw(t, "reports") {
-				idle := rapid.SampledFrom(idleBuckets[:]).Draw(t, "silence")
+				idle := rapid.SampledFrom(idleTimeBucketBounds[:]).Draw(t, "silence")
 				survived, lost := amount.Draw(t, "survived"), amount.Draw(t, "lost")
 				alone.AddReport(one, idle, survived, lost)
 				both.AddReport(one, idle, survived, lost)
@@ -118,7 +118,7 @@ func TestSingleClientCannotChangeAdvice(t *testing.T) {
 		}
 		addFalseReports()
 		for client := range uint64(20) {
-			for _, s := range idleBuckets {
+			for _, s := range idleTimeBucketBounds {
 				survived, lost := 20, 0
 				if s >= limit {
 					survived, lost = 0, 20
@@ -133,13 +133,13 @@ func TestSingleClientCannotChangeAdvice(t *testing.T) {
 			if got := alone.MaxSafeInterval(0); got != 0 {
 				t.Errorf("got advice %v from a single client, want none", got)
 			}
-			for _, last := range []time.Duration{0, want, idleBuckets[0], idleBuckets[len(idleBuckets)-1]} {
+			for _, last := range []time.Duration{0, want, idleTimeBucketBounds[0], idleTimeBucketBounds[len(idleTimeBucketBounds)-1]} {
 				if got := both.MaxSafeInterval(last); got != want {
 					t.Errorf("got advice %v, want %v, after %v", got, want, last)
 				}
 			}
 		}
-		for _, step := range both.counts {
+		for _, step := range both.countsByBucketAndGroup {
 			for _, c := range step {
 				if c.total() > maxSamplesPerGroup+0.01 {
 					t.Errorf("%v reports of one client are remembered", c.total())

@@ -52,9 +52,9 @@ const Size = 48
 const KeySize = chacha20poly1305.KeySize
 
 const (
-	formatVersion = 1
-	headerSize    = 20
-	encryptedSize = 12
+	formatVersion        = 1
+	headerSize           = 20
+	encryptedPayloadSize = 12
 )
 
 // Kind is the message type of a datagram.
@@ -81,23 +81,23 @@ func (k Kind) IsRequest() bool { return k == KindHeartbeat || k == KindLeave }
 
 func (k Kind) isKnown() bool { return k >= KindHeartbeat && k <= KindClockSkew }
 
-// SessionID identifies a session of one server process: by its slot in the session table, and by its arrival
-// number, which increases each time the client connects.
+// SessionID identifies a session within one server process. It consists of the session's index in the session
+// table and a sequence number (the arrival number) that increases each time the client connects.
 type SessionID struct {
-	Slot    uint32
-	Arrival uint64
+	TableSlot  uint32
+	ConnectSeq uint64
 }
 
 // Message is the content of a datagram.
 type Message struct {
-	Kind    Kind
-	Session SessionID
-	Counter uint32
-	// TimeMillis is the server's clock. A client extrapolates it from the last value that it received.
-	TimeMillis uint64
-	// IntervalMillis is the time until the next heartbeat; 0: unchanged. A response has the interval that is
-	// in effect.
-	IntervalMillis uint32
+	Kind           Kind
+	Session        SessionID
+	RequestCounter uint32
+	// ServerTimeMillis is the server's clock. A client extrapolates it from the last value that it received.
+	ServerTimeMillis uint64
+	// HeartbeatIntervalMillis is the time until the next heartbeat. In a request, 0 leaves the interval
+	// unchanged. A response carries the interval that is in effect.
+	HeartbeatIntervalMillis uint32
 }
 
 var (
@@ -126,7 +126,7 @@ func NewServerCipher(key [KeySize]byte) (*ServerCipher, error) {
 // SessionKey derives the key that a session's client uses.
 func (s *ServerCipher) SessionKey(id SessionID) (key [KeySize]byte) {
 	var b cipherState
-	b.setNonceSession(id)
+	b.setNonceFromSession(id)
 	derived, err := chacha20.HChaCha20(s.masterKey[:], b.nonce[:16])
 	if err != nil {
 		panic(err) // unreachable: only a wrong key or nonce length fails, and both are constant
@@ -141,13 +141,13 @@ func (s *ServerCipher) Open(b []byte) (Message, error) {
 	if err != nil || !m.Kind.IsRequest() {
 		return Message{}, ErrMalformed
 	}
-	s.setNonceSession(m.Session)
+	s.setNonceFromSession(m.Session)
 	return s.open(m, b, s.nonce[:])
 }
 
 // Seal encrypts a response into the first Size bytes of b.
 func (s *ServerCipher) Seal(b []byte, m Message) {
-	s.setNonceSession(m.Session)
+	s.setNonceFromSession(m.Session)
 	s.seal(m, b, s.nonce[:])
 }
 
@@ -172,44 +172,44 @@ func (c *ClientCipher) Open(b []byte) (Message, error) {
 	if err != nil || m.Kind.IsRequest() || m.Session != c.session {
 		return Message{}, ErrMalformed
 	}
-	return c.open(m, b, c.nonce[sessionNonceOffset:])
+	return c.open(m, b, c.nonce[clientNonceOffset:])
 }
 
 // Seal encrypts a request into the first Size bytes of b.
 func (c *ClientCipher) Seal(b []byte, m Message) {
 	m.Session = c.session
-	c.seal(m, b, c.nonce[sessionNonceOffset:])
+	c.seal(m, b, c.nonce[clientNonceOffset:])
 }
 
-// sessionNonceOffset is where the client's 12-byte nonce begins within the server's longer nonce. Both end
-// with the same 12 bytes.
-const sessionNonceOffset = chacha20poly1305.NonceSizeX - chacha20poly1305.NonceSize
+// clientNonceOffset is the position of the client's 12-byte nonce within the server's 24-byte nonce, which
+// ends with the same 12 bytes.
+const clientNonceOffset = chacha20poly1305.NonceSizeX - chacha20poly1305.NonceSize
 
 // cipherState holds the cipher and its scratch buffers. As local variables, the buffers would be allocated in
 // every call.
 type cipherState struct {
 	aead      cipher.AEAD
 	nonce     [chacha20poly1305.NonceSizeX]byte
-	plaintext [encryptedSize]byte
+	plaintext [encryptedPayloadSize]byte
 }
 
-// setNonceSession sets the part of the nonce that depends on the session.
-func (b *cipherState) setNonceSession(s SessionID) {
-	binary.BigEndian.PutUint32(b.nonce[0:], s.Slot)
-	binary.BigEndian.PutUint64(b.nonce[4:], s.Arrival)
+// setNonceFromSession sets the part of the nonce that depends on the session.
+func (b *cipherState) setNonceFromSession(s SessionID) {
+	binary.BigEndian.PutUint32(b.nonce[0:], s.TableSlot)
+	binary.BigEndian.PutUint64(b.nonce[4:], s.ConnectSeq)
 }
 
-// setNonceMessage sets the part of the nonce that depends on the message.
-func (b *cipherState) setNonceMessage(m Message) {
+// setNonceFromMessage sets the part of the nonce that depends on the message.
+func (b *cipherState) setNonceFromMessage(m Message) {
 	b.nonce[16] = byte(m.Kind)
-	binary.BigEndian.PutUint32(b.nonce[20:], m.Counter)
+	binary.BigEndian.PutUint32(b.nonce[20:], m.RequestCounter)
 }
 
-// PeekRequest reads the unencrypted header of a request, which isn't authenticated. ok is false if b isn't a
+// PeekRequestHeader reads the unencrypted header of a request, which isn't authenticated. ok is false if b isn't a
 // request.
-func PeekRequest(b []byte) (id SessionID, counter uint32, ok bool) {
+func PeekRequestHeader(b []byte) (id SessionID, counter uint32, ok bool) {
 	m, err := parseHeader(b)
-	return m.Session, m.Counter, err == nil && m.Kind.IsRequest()
+	return m.Session, m.RequestCounter, err == nil && m.Kind.IsRequest()
 }
 
 func parseHeader(b []byte) (Message, error) {
@@ -217,28 +217,28 @@ func parseHeader(b []byte) (Message, error) {
 		return Message{}, ErrMalformed
 	}
 	return Message{
-		Kind: Kind(b[1]), Counter: binary.BigEndian.Uint32(b[16:]),
-		Session: SessionID{Slot: binary.BigEndian.Uint32(b[4:]), Arrival: binary.BigEndian.Uint64(b[8:])},
+		Kind: Kind(b[1]), RequestCounter: binary.BigEndian.Uint32(b[16:]),
+		Session: SessionID{TableSlot: binary.BigEndian.Uint32(b[4:]), ConnectSeq: binary.BigEndian.Uint64(b[8:])},
 	}, nil
 }
 
 func (b *cipherState) open(m Message, d, nonce []byte) (Message, error) {
-	b.setNonceMessage(m)
+	b.setNonceFromMessage(m)
 	if _, err := b.aead.Open(b.plaintext[:0], nonce, d[headerSize:], d[:headerSize]); err != nil {
 		return Message{}, ErrForged
 	}
-	m.TimeMillis, m.IntervalMillis = binary.BigEndian.Uint64(b.plaintext[0:]), binary.BigEndian.Uint32(b.plaintext[8:])
+	m.ServerTimeMillis, m.HeartbeatIntervalMillis = binary.BigEndian.Uint64(b.plaintext[0:]), binary.BigEndian.Uint32(b.plaintext[8:])
 	return m, nil
 }
 
 func (b *cipherState) seal(m Message, d, nonce []byte) {
 	d = d[:Size]
 	d[0], d[1], d[2], d[3] = formatVersion, byte(m.Kind), 0, 0
-	binary.BigEndian.PutUint32(d[4:], m.Session.Slot)
-	binary.BigEndian.PutUint64(d[8:], m.Session.Arrival)
-	binary.BigEndian.PutUint32(d[16:], m.Counter)
-	binary.BigEndian.PutUint64(b.plaintext[0:], m.TimeMillis)
-	binary.BigEndian.PutUint32(b.plaintext[8:], m.IntervalMillis)
-	b.setNonceMessage(m)
+	binary.BigEndian.PutUint32(d[4:], m.Session.TableSlot)
+	binary.BigEndian.PutUint64(d[8:], m.Session.ConnectSeq)
+	binary.BigEndian.PutUint32(d[16:], m.RequestCounter)
+	binary.BigEndian.PutUint64(b.plaintext[0:], m.ServerTimeMillis)
+	binary.BigEndian.PutUint32(b.plaintext[8:], m.HeartbeatIntervalMillis)
+	b.setNonceFromMessage(m)
 	b.aead.Seal(d[headerSize:headerSize], nonce, b.plaintext[:], d[:headerSize])
 }

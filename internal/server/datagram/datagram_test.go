@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-var testSession = SessionID{Slot: 42, Arrival: 7}
+var testSession = SessionID{TableSlot: 42, ConnectSeq: 7}
 
 // newCipherPair returns a server, and a client with a key from it.
 func newCipherPair(t testing.TB, id SessionID) (*ServerCipher, *ClientCipher) {
@@ -32,12 +32,12 @@ func TestServerAndClientDecryptEachOther(t *testing.T) {
 	s, c := newCipherPair(t, testSession)
 	var b [Size]byte
 	for _, m := range []Message{
-		{Kind: KindHeartbeat, Session: testSession, Counter: 1, TimeMillis: 1},
-		{Kind: KindHeartbeat, Session: testSession, Counter: 1<<32 - 1, TimeMillis: 1<<64 - 1, IntervalMillis: 1<<32 - 1},
-		{Kind: KindLeave, Session: testSession, Counter: 2},
+		{Kind: KindHeartbeat, Session: testSession, RequestCounter: 1, ServerTimeMillis: 1},
+		{Kind: KindHeartbeat, Session: testSession, RequestCounter: 1<<32 - 1, ServerTimeMillis: 1<<64 - 1, HeartbeatIntervalMillis: 1<<32 - 1},
+		{Kind: KindLeave, Session: testSession, RequestCounter: 2},
 	} {
 		c.Seal(b[:], m)
-		if id, counter, ok := PeekRequest(b[:]); !ok || id != m.Session || counter != m.Counter {
+		if id, counter, ok := PeekRequestHeader(b[:]); !ok || id != m.Session || counter != m.RequestCounter {
 			t.Errorf("unencrypted, got session %v and counter %d, want those of %+v", id, counter, m)
 		}
 		if got, err := s.Open(b[:]); err != nil || got != m {
@@ -53,7 +53,7 @@ func TestServerAndClientDecryptEachOther(t *testing.T) {
 			if got, err := c.Open(b[:]); err != nil || got != m {
 				t.Errorf("the client reads %+v (%v), want %+v", got, err, m)
 			}
-			if _, _, ok := PeekRequest(b[:]); ok {
+			if _, _, ok := PeekRequestHeader(b[:]); ok {
 				t.Error("an answer looks like a question")
 			}
 			if _, err := s.Open(b[:]); !errors.Is(err, ErrMalformed) {
@@ -69,8 +69,8 @@ func TestWireFormatNeverChanges(t *testing.T) {
 	s, c := newCipherPair(t, testSession)
 	key := s.SessionKey(testSession)
 	var request, response [Size]byte
-	c.Seal(request[:], Message{Kind: KindHeartbeat, Counter: 3, TimeMillis: 1000, IntervalMillis: 30_000})
-	s.Seal(response[:], Message{Kind: KindOK, Session: testSession, Counter: 3, TimeMillis: 1001, IntervalMillis: 30_000})
+	c.Seal(request[:], Message{Kind: KindHeartbeat, RequestCounter: 3, ServerTimeMillis: 1000, HeartbeatIntervalMillis: 30_000})
+	s.Seal(response[:], Message{Kind: KindOK, Session: testSession, RequestCounter: 3, ServerTimeMillis: 1001, HeartbeatIntervalMillis: 30_000})
 	for _, v := range []struct {
 		name, want string
 		got        []byte
@@ -88,7 +88,7 @@ func TestWireFormatNeverChanges(t *testing.T) {
 func TestChangedAndForgedDatagramsAreRefused(t *testing.T) {
 	s, c := newCipherPair(t, testSession)
 	var b [Size]byte
-	c.Seal(b[:], Message{Kind: KindHeartbeat, Counter: 5, TimeMillis: 9, IntervalMillis: 1})
+	c.Seal(b[:], Message{Kind: KindHeartbeat, RequestCounter: 5, ServerTimeMillis: 9, HeartbeatIntervalMillis: 1})
 	for i := range b {
 		for bit := range 8 {
 			x := b
@@ -105,11 +105,11 @@ func TestChangedAndForgedDatagramsAreRefused(t *testing.T) {
 		t.Errorf("a datagram with one more byte: got error %v", err)
 	}
 	x := b // a client can't forge datagrams of another session
-	other, err := NewClientCipher(testSession, s.SessionKey(SessionID{Slot: 42, Arrival: 8}))
+	other, err := NewClientCipher(testSession, s.SessionKey(SessionID{TableSlot: 42, ConnectSeq: 8}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	other.Seal(x[:], Message{Kind: KindHeartbeat, Counter: 6})
+	other.Seal(x[:], Message{Kind: KindHeartbeat, RequestCounter: 6})
 	if _, err := s.Open(x[:]); !errors.Is(err, ErrForged) {
 		t.Errorf("with the key of an earlier arrival: %v", err)
 	}
@@ -126,7 +126,7 @@ func TestSealAndOpenDoNotAllocate(t *testing.T) {
 	s, c := newCipherPair(t, testSession)
 	b := make([]byte, Size)
 	n := testing.AllocsPerRun(100, func() {
-		c.Seal(b, Message{Kind: KindHeartbeat, Counter: 5, TimeMillis: 9})
+		c.Seal(b, Message{Kind: KindHeartbeat, RequestCounter: 5, ServerTimeMillis: 9})
 		m, err := s.Open(b)
 		if err != nil {
 			t.Fatal(err)
@@ -147,7 +147,7 @@ func TestSealAndOpenDoNotAllocate(t *testing.T) {
 }
 
 func TestParseGrantReadsFormattedGrant(t *testing.T) {
-	g := Grant{Address: "[fd00::1]:1884", Session: testSession, Key: [KeySize]byte{1, 2, 0xff}, TimeMillis: 12345}
+	g := Grant{ServerAddress: "[fd00::1]:1884", Session: testSession, Key: [KeySize]byte{1, 2, 0xff}, ServerTimeMillis: 12345}
 	got, err := ParseGrant(g.Format())
 	if err != nil || got != g {
 		t.Errorf("%+v (%v), want %+v", got, err, g)
@@ -168,11 +168,11 @@ func TestParseGrantReadsFormattedGrant(t *testing.T) {
 func FuzzOpen(f *testing.F) {
 	s, c := newCipherPair(f, testSession)
 	var b [Size]byte
-	for _, m := range []Message{{Kind: KindHeartbeat, Counter: 1, TimeMillis: 9, IntervalMillis: 1000}, {Kind: KindLeave, Counter: 2}} {
+	for _, m := range []Message{{Kind: KindHeartbeat, RequestCounter: 1, ServerTimeMillis: 9, HeartbeatIntervalMillis: 1000}, {Kind: KindLeave, RequestCounter: 2}} {
 		c.Seal(b[:], m)
 		f.Add(bytes.Clone(b[:]))
 	}
-	s.Seal(b[:], Message{Kind: KindSessionGone, Session: testSession, Counter: 1})
+	s.Seal(b[:], Message{Kind: KindSessionGone, Session: testSession, RequestCounter: 1})
 	f.Add(bytes.Clone(b[:]))
 	f.Add([]byte{})
 	f.Add(make([]byte, 64))
@@ -212,7 +212,7 @@ func FuzzSealed(f *testing.F) {
 }
 
 func FuzzParseGrant(f *testing.F) {
-	f.Add(Grant{Address: "10.0.0.1:1884", Session: testSession, TimeMillis: 1}.Format())
+	f.Add(Grant{ServerAddress: "10.0.0.1:1884", Session: testSession, ServerTimeMillis: 1}.Format())
 	f.Add("a:1 1 2 AAAA 3")
 	f.Fuzz(func(t *testing.T, s string) {
 		g, err := ParseGrant(s)
@@ -231,13 +231,13 @@ func BenchmarkAnswer(b *testing.B) {
 	s, _ := newCipherPair(b, testSession)
 	d := make([][]byte, 1024)
 	for i := range d {
-		id := SessionID{Slot: uint32(i), Arrival: 1}
+		id := SessionID{TableSlot: uint32(i), ConnectSeq: 1}
 		c, err := NewClientCipher(id, s.SessionKey(id))
 		if err != nil {
 			b.Fatal(err)
 		}
 		d[i] = make([]byte, Size)
-		c.Seal(d[i], Message{Kind: KindHeartbeat, Counter: 1, TimeMillis: 9})
+		c.Seal(d[i], Message{Kind: KindHeartbeat, RequestCounter: 1, ServerTimeMillis: 9})
 	}
 	answer := make([]byte, Size)
 	b.ReportAllocs()
@@ -255,7 +255,7 @@ func BenchmarkAnswer(b *testing.B) {
 func BenchmarkForged(b *testing.B) {
 	s, c := newCipherPair(b, testSession)
 	d := make([]byte, Size)
-	c.Seal(d, Message{Kind: KindHeartbeat, Counter: 1})
+	c.Seal(d, Message{Kind: KindHeartbeat, RequestCounter: 1})
 	binary.BigEndian.PutUint32(d[16:], 2)
 	b.ReportAllocs()
 	for b.Loop() {

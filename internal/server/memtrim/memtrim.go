@@ -14,17 +14,17 @@ import (
 	"time"
 )
 
-// DefaultGCPercent is the default of Config.GCPercent, and Go's own. Memory is returned anyway when the
-// process is idle, so 50 or 200 % made no measurable difference.
+// DefaultGCPercent is the default of Config.GCPercent, and equals Go's default. Values of 50 and 200 made no
+// measurable difference, because an idle process returns its unused memory anyway.
 const DefaultGCPercent = 100
 
 // Config sets how much memory a process may use.
 type Config struct {
-	// GCPercent is what Go calls GOGC: how much the heap may grow before a garbage collection. 0: GOGC
-	// from the environment, or else DefaultGCPercent.
+	// GCPercent sets GOGC, the percentage by which the heap may grow before a garbage collection. If it is 0,
+	// the GOGC environment variable applies, or else DefaultGCPercent.
 	GCPercent int
-	// MemoryLimit is what Go calls GOMEMLIMIT: the garbage collector runs more often to keep the process below so
-	// many bytes. 0: GOMEMLIMIT from the environment, or else no limit.
+	// MemoryLimit sets GOMEMLIMIT, in bytes: the garbage collector runs more often to keep the process below
+	// this size. If it is 0, the GOMEMLIMIT environment variable applies, or else there is no limit.
 	MemoryLimit int64
 }
 
@@ -36,16 +36,17 @@ func (c *Config) validate() error {
 }
 
 const (
-	// checkInterval is how often Run reads the heap statistics. If the process has allocated less than
-	// 1/idleAllocDivisor of its live heap since the last check, it counts as idle.
-	checkInterval    = time.Second
-	idleAllocDivisor = 16
-	// minTrimInterval is the shortest time between two trims, because each costs a garbage collection.
+	// heapCheckInterval is how often Run reads the heap statistics. If the process has allocated less than
+	// 1/idleAllocHeapDivisor of its live heap since the last check, it counts as idle.
+	heapCheckInterval    = time.Second
+	idleAllocHeapDivisor = 16
+	// minTrimInterval is the minimum time between two releases of memory to the operating system, because
+	// each release costs a garbage collection.
 	minTrimInterval = 5 * time.Second
-	// Memory is only returned if there is enough of it: at least 1/minTrimDivisor of the live heap, and
+	// Memory is only returned if there is enough of it: at least 1/minTrimHeapDivisor of the live heap, and
 	// at least minTrimBytes.
-	minTrimDivisor = 8
-	minTrimBytes   = 1 << 20
+	minTrimHeapDivisor = 8
+	minTrimBytes       = 1 << 20
 )
 
 // Run configures the garbage collector, and returns unused memory to the system until ctx ends. Call it once
@@ -60,7 +61,7 @@ func Run(ctx context.Context, c Config) error {
 	if c.MemoryLimit > 0 {
 		debug.SetMemoryLimit(c.MemoryLimit)
 	}
-	tick := time.NewTicker(checkInterval)
+	tick := time.NewTicker(heapCheckInterval)
 	defer tick.Stop()
 	k := newTrimmer()
 	for {
@@ -78,18 +79,18 @@ func Run(ctx context.Context, c Config) error {
 }
 
 // heapStats has values from runtime/metrics, in bytes.
-type heapStats struct{ totalAllocated, live, retained uint64 }
+type heapStats struct{ totalAllocatedBytes, liveBytes, retainedBytes uint64 }
 
 // trimmer decides when to return memory.
 type trimmer struct {
-	samples           []metrics.Sample
+	metricSamples     []metrics.Sample
 	lastStats         heapStats
 	lastTrimAt        time.Time
 	unreleasableBytes uint64 // unused memory that the last trim couldn't return
 }
 
 func newTrimmer() *trimmer {
-	k := &trimmer{samples: []metrics.Sample{
+	k := &trimmer{metricSamples: []metrics.Sample{
 		{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"},
 		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}, {Name: "/memory/classes/heap/free:bytes"},
 	}}
@@ -98,18 +99,18 @@ func newTrimmer() *trimmer {
 }
 
 func (k *trimmer) readStats() heapStats {
-	metrics.Read(k.samples)
-	v := func(i int) uint64 { return k.samples[i].Value.Uint64() }
-	return heapStats{totalAllocated: v(0), live: v(1), retained: v(2) + v(3) + v(4)}
+	metrics.Read(k.metricSamples)
+	v := func(i int) uint64 { return k.metricSamples[i].Value.Uint64() }
+	return heapStats{totalAllocatedBytes: v(0), liveBytes: v(1), retainedBytes: v(2) + v(3) + v(4)}
 }
 
-func (k *trimmer) shouldTrim(now time.Time) bool { return k.shouldTrimFor(k.readStats(), now) }
+func (k *trimmer) shouldTrim(now time.Time) bool { return k.shouldTrimGivenStats(k.readStats(), now) }
 
-// shouldTrimFor reports whether to return memory now, given the current heap statistics.
-func (k *trimmer) shouldTrimFor(s heapStats, now time.Time) bool {
-	isIdle := s.totalAllocated-k.lastStats.totalAllocated < s.live/idleAllocDivisor
+// shouldTrimGivenStats reports whether to return memory now, given the current heap statistics.
+func (k *trimmer) shouldTrimGivenStats(s heapStats, now time.Time) bool {
+	isIdle := s.totalAllocatedBytes-k.lastStats.totalAllocatedBytes < s.liveBytes/idleAllocHeapDivisor
 	k.lastStats = s
-	return isIdle && now.Sub(k.lastTrimAt) >= minTrimInterval && s.unusedBytes() > k.unreleasableBytes+max(s.live/minTrimDivisor, minTrimBytes)
+	return isIdle && now.Sub(k.lastTrimAt) >= minTrimInterval && s.unusedBytes() > k.unreleasableBytes+max(s.liveBytes/minTrimHeapDivisor, minTrimBytes)
 }
 
 func (k *trimmer) recordTrim(now time.Time) {
@@ -118,4 +119,4 @@ func (k *trimmer) recordTrim(now time.Time) {
 }
 
 // unusedBytes returns how much memory is held but not live.
-func (s heapStats) unusedBytes() uint64 { return s.retained - min(s.live, s.retained) }
+func (s heapStats) unusedBytes() uint64 { return s.retainedBytes - min(s.liveBytes, s.retainedBytes) }

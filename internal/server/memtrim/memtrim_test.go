@@ -53,14 +53,14 @@ func TestTrimmerReturnsMemoryOnlyAtRest(t *testing.T) {
 		s    heapStats
 		want bool
 	}{
-		{"at rest with garbage", trimmer{}, heapStats{totalAllocated: 0, live: 20 * mb, retained: 30 * mb}, true},
-		{"in a rush", trimmer{}, heapStats{totalAllocated: 10 * mb, live: 20 * mb, retained: 30 * mb}, false},
-		{"at rest and tidy", trimmer{}, heapStats{live: 20 * mb, retained: 22 * mb}, false},
-		{"memory that can't be released is left", trimmer{unreleasableBytes: 9 * mb}, heapStats{live: 20 * mb, retained: 30 * mb}, false},
-		{"memory isn't released again too soon", trimmer{lastTrimAt: now.Add(-time.Second)}, heapStats{live: 20 * mb, retained: 30 * mb}, false},
+		{"at rest with garbage", trimmer{}, heapStats{totalAllocatedBytes: 0, liveBytes: 20 * mb, retainedBytes: 30 * mb}, true},
+		{"in a rush", trimmer{}, heapStats{totalAllocatedBytes: 10 * mb, liveBytes: 20 * mb, retainedBytes: 30 * mb}, false},
+		{"at rest and tidy", trimmer{}, heapStats{liveBytes: 20 * mb, retainedBytes: 22 * mb}, false},
+		{"memory that can't be released is left", trimmer{unreleasableBytes: 9 * mb}, heapStats{liveBytes: 20 * mb, retainedBytes: 30 * mb}, false},
+		{"memory isn't released again too soon", trimmer{lastTrimAt: now.Add(-time.Second)}, heapStats{liveBytes: 20 * mb, retainedBytes: 30 * mb}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			if got := test.k.shouldTrimFor(test.s, now); got != test.want {
+			if got := test.k.shouldTrimGivenStats(test.s, now); got != test.want {
 				t.Errorf("got %v", got)
 			}
 		})

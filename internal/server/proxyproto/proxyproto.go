@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// signature is the beginning of every header (section 2.2).
-	signature = "\r\n\r\n\x00\r\nQUIT\n"
+	// headerSignature is the beginning of every header (section 2.2).
+	headerSignature = "\r\n\r\n\x00\r\nQUIT\n"
 	// fixedHeaderLength is the length of the part before the addresses, in bytes. It contains the length of
 	// the rest.
 	fixedHeaderLength = 16
@@ -31,17 +31,17 @@ const (
 )
 
 var (
-	errBadSignature = errors.New("no PROXY protocol v2 header: let the load balancer send one, version 2")
-	errVersion1     = errors.New("a PROXY protocol v1 header: let the load balancer send version 2")
+	errBadSignature        = errors.New("no PROXY protocol v2 header: let the load balancer send one, version 2")
+	errUnsupportedVersion1 = errors.New("a PROXY protocol v1 header: let the load balancer send version 2")
 )
 
 // Parse reads a PROXY protocol header at the beginning of b. client is the zero AddrPort if the load balancer
 // connects on its own behalf, for example for a health check. n is the length of the header in bytes, or 0 if
 // b is too short. Parse fails at the first wrong byte.
 func Parse(b []byte) (client netip.AddrPort, n int, err error) {
-	if known := min(len(b), len(signature)); string(b[:known]) != signature[:known] {
+	if known := min(len(b), len(headerSignature)); string(b[:known]) != headerSignature[:known] {
 		if len(b) >= 5 && string(b[:5]) == "PROXY" {
-			return client, 0, errVersion1
+			return client, 0, errUnsupportedVersion1
 		}
 		return client, 0, errBadSignature
 	}
@@ -102,9 +102,10 @@ func validateTLVs(b []byte) error {
 	return nil
 }
 
-// BytesNeeded returns how many more bytes may be read after b without reading beyond the header; 0: the
-// header is complete. b must be a prefix that Parse accepts.
-func BytesNeeded(b []byte) int {
+// RemainingHeaderBytes returns how many more bytes can be read without going past the end of the PROXY
+// protocol header, or 0 if the header is complete. b holds the bytes read so far, which Parse must have
+// accepted.
+func RemainingHeaderBytes(b []byte) int {
 	if len(b) < fixedHeaderLength {
 		return fixedHeaderLength - len(b)
 	}

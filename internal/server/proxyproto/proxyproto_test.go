@@ -10,7 +10,7 @@ import (
 
 // buildHeader returns a header with these bytes after the signature, and the right length.
 func buildHeader(command, family byte, rest string) []byte {
-	b := append([]byte(signature), command, family)
+	b := append([]byte(headerSignature), command, family)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(rest)))
 	return append(b, rest...)
 }
@@ -88,7 +88,7 @@ func TestParseRefusesInvalidHeaderEarly(t *testing.T) {
 	}
 }
 
-// However the bytes are split, the header is the same. BytesNeeded never leads to reading beyond the header.
+// However the bytes are split, the header is the same. RemainingHeaderBytes never leads to reading beyond the header.
 func FuzzParse(f *testing.F) {
 	f.Add(buildHeader(0x21, 0x11, addresses4+alpnTLV))
 	f.Add(buildHeader(0x21, 0x21, addresses6))
@@ -115,7 +115,7 @@ func FuzzParse(f *testing.F) {
 			if m != 0 || e != nil {
 				break
 			}
-			more := BytesNeeded(b[:have])
+			more := RemainingHeaderBytes(b[:have])
 			if more < 1 || have+more > MaxHeaderLength {
 				t.Fatalf("%d bytes are missing behind %d of no whole header", more, have)
 			}

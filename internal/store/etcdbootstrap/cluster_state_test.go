@@ -3,10 +3,10 @@ package etcdbootstrap
 import "testing"
 
 func TestReplacedMemberJoinsOrFoundsCluster(t *testing.T) {
-	three := ClusterState{ClusterToken: "x", Members: map[string]MemberDisk{
+	three := ClusterState{ClusterToken: "x", DisksByMember: map[string]MemberDisk{
 		"a": {DiskID: "a1", PodUID: "pod-a1"}, "b": {DiskID: "b1", PodUID: "pod-b1"}, "c": {DiskID: "c1", PodUID: "pod-c1"},
 	}}
-	one := ClusterState{ClusterToken: "x", Members: map[string]MemberDisk{"a": {DiskID: "a1", PodUID: "pod-a1"}}}
+	one := ClusterState{ClusterToken: "x", DisksByMember: map[string]MemberDisk{"a": {DiskID: "a1", PodUID: "pod-a1"}}}
 	two := one.withMember("b", MemberDisk{DiskID: "b1", PodUID: "pod-b1"})
 	for _, c := range []struct {
 		name         string

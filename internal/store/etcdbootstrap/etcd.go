@@ -23,7 +23,7 @@ const (
 // member name.
 type EtcdClient struct {
 	ClientURLs map[string]string
-	// TLS holds the settings for the connections. nil: no TLS.
+	// TLS holds the TLS settings for connections to etcd. If it is nil, TLS isn't used.
 	TLS *tls.Config
 }
 

@@ -31,13 +31,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-const retryInterval = time.Second
+const bootstrapRetryInterval = time.Second
 
 // ErrConflict means that another pod changed the cluster state first.
 var ErrConflict = errors.New("the record has changed")
 
-// errJoinNotClaimed means that this pod must put its name into [ClusterState.JoiningPod] before it joins.
-var errJoinNotClaimed = errors.New("this pod hasn't taken its turn to join")
+// errNotTheJoiningPod means that this pod must put its name into [ClusterState.JoiningPod] before it joins.
+var errNotTheJoiningPod = errors.New("this pod hasn't taken its turn to join")
 
 // KubernetesAPI stores the cluster state, and looks up and deletes pods. Each etcd member has the name of its
 // pod.
@@ -71,34 +71,35 @@ type Member struct {
 	PeerURL string
 }
 
-// Config holds the inputs of Prepare. All fields but RandomName and WaitBeforeRetry are required.
+// Config holds the inputs of Prepare. All fields but NewRandomName and WaitBeforeRetry are required.
 type Config struct {
-	Settings *Settings
-	// OutputPath is the path for etcd's configuration file. It must be on the same disk as etcd's data.
-	OutputPath string
-	Kubernetes KubernetesAPI
-	Etcd       MemberAPI
-	Logger     *slog.Logger
-	// RandomName returns a new random name. nil: crypto/rand.
-	RandomName func() string
-	// WaitBeforeRetry blocks until the next attempt. nil: wait for a second.
+	MemberSettings *Settings
+	// EtcdConfigPath is the path for etcd's configuration file. It must be on the same disk as etcd's data.
+	EtcdConfigPath string
+	Kubernetes     KubernetesAPI
+	Etcd           MemberAPI
+	Logger         *slog.Logger
+	// NewRandomName returns a new random name. By default, names come from crypto/rand.
+	NewRandomName func() string
+	// WaitBeforeRetry blocks until it is time for the next attempt. By default, it sleeps for a second.
 	WaitBeforeRetry func(ctx context.Context) error
 }
 
-// Prepare writes the configuration file, and returns when etcd can start with it.
+// Prepare creates or joins an etcd cluster if necessary, and writes etcd's configuration file. It returns
+// when etcd can be started.
 func Prepare(ctx context.Context, cfg Config) error {
-	if cfg.RandomName == nil {
-		cfg.RandomName = rand.Text
+	if cfg.NewRandomName == nil {
+		cfg.NewRandomName = rand.Text
 	}
 	if cfg.WaitBeforeRetry == nil {
-		cfg.WaitBeforeRetry = func(ctx context.Context) error { return timing.Sleep(ctx, retryInterval) }
+		cfg.WaitBeforeRetry = func(ctx context.Context) error { return timing.Sleep(ctx, bootstrapRetryInterval) }
 	}
-	s := cfg.Settings
+	s := cfg.MemberSettings
 	if s.hasData() {
 		cfg.Logger.Info("This pod has the member's data, so etcd continues with it", "member", s.Name)
-		return s.writeConfigFile(cfg.OutputPath, "existing", "rollcall", s.PeerURLs) // etcd ignores the cluster state, token and peers if it has data
+		return s.writeConfigFile(cfg.EtcdConfigPath, "existing", "rollcall", s.PeerURLs) // etcd ignores the cluster state, token and peers if it has data
 	}
-	diskID, err := s.ensureDiskID(cfg.RandomName)
+	diskID, err := s.ensureDiskID(cfg.NewRandomName)
 	if err != nil {
 		return fmt.Errorf("marking the disk: %w", err)
 	}
@@ -124,15 +125,15 @@ type bootstrapper struct {
 	diskID string
 }
 
-// tryBootstrap takes as many steps as possible. It returns true when the cluster state lists this disk and
-// the configuration file is written.
+// tryBootstrap makes one attempt to create or join the etcd cluster. It returns true once the cluster state
+// lists this pod's disk and the configuration file is written.
 func (m *bootstrapper) tryBootstrap(ctx context.Context) (bool, error) {
-	name := m.Settings.Name
+	name := m.MemberSettings.Name
 	state, version, err := m.Kubernetes.GetState(ctx)
 	if err != nil {
 		return false, fmt.Errorf("reading which pods hold the cluster's data: %w", err)
 	}
-	pods, err := m.Kubernetes.PodUIDs(ctx, state.relevantPodNames(name))
+	pods, err := m.Kubernetes.PodUIDs(ctx, state.podNamesToLookUp(name))
 	if err != nil {
 		return false, fmt.Errorf("looking for the other members' pods: %w", err)
 	}
@@ -140,34 +141,34 @@ func (m *bootstrapper) tryBootstrap(ctx context.Context) (bool, error) {
 		return false, fmt.Errorf("there is no pod called %s: members must be called like their pods", name)
 	}
 	self := MemberDisk{DiskID: m.diskID, PodUID: pods[name]}
-	switch state.nextStep(name, m.diskID, pods, len(m.Settings.PeerURLs) == 1) {
+	switch state.nextStep(name, m.diskID, pods, len(m.MemberSettings.PeerURLs) == 1) {
 	case stepStartEtcd:
-		m.Logger.Info("This pod is a member of the etcd cluster, and etcd can start", "member", name, "members", sortedKeys(state.Members))
+		m.Logger.Info("This pod is a member of the etcd cluster, and etcd can start", "member", name, "members", sortedKeys(state.DisksByMember))
 		return m.deleteStalePods(ctx, state)
 	case stepReportDataLoss:
-		state = state.withMember(name, MemberDisk{DiskID: state.Members[name].DiskID})
+		state = state.withMember(name, MemberDisk{DiskID: state.DisksByMember[name].DiskID})
 	case stepCreateCluster:
 		if state.ClusterToken == "" {
-			if recovered := m.recoverState(ctx); recovered != nil {
+			if recovered := m.rebuildClusterState(ctx); recovered != nil {
 				state = *recovered
 				break
 			}
 		}
-		token := m.RandomName()
-		if err := m.Settings.writeConfigFile(m.OutputPath, "new", token, map[string]string{name: m.Settings.PeerURLs[name]}); err != nil {
+		token := m.NewRandomName()
+		if err := m.MemberSettings.writeConfigFile(m.EtcdConfigPath, "new", token, map[string]string{name: m.MemberSettings.PeerURLs[name]}); err != nil {
 			return false, err
 		}
 		state = state.withNewCluster(token, name, self, pods)
 	case stepJoinCluster:
 		members, err := m.joinCluster(ctx, state, pods)
-		if errors.Is(err, errJoinNotClaimed) {
+		if errors.Is(err, errNotTheJoiningPod) {
 			state.JoiningPod = name
 			break
 		}
 		if err != nil {
 			return false, fmt.Errorf("joining the other members: %w", err)
 		}
-		if err := m.Settings.writeConfigFile(m.OutputPath, "existing", state.ClusterToken, m.peerURLsByName(members)); err != nil {
+		if err := m.MemberSettings.writeConfigFile(m.EtcdConfigPath, "existing", state.ClusterToken, m.peerURLsByName(members)); err != nil {
 			return false, err
 		}
 		state = state.withMember(name, self)
@@ -181,19 +182,19 @@ func (m *bootstrapper) tryBootstrap(ctx context.Context) (bool, error) {
 // deleteStalePods deletes the pods that still have data of a lost cluster. Their replacements join the
 // current cluster.
 func (m *bootstrapper) deleteStalePods(ctx context.Context, state ClusterState) (bool, error) {
-	for _, name := range sortedKeys(state.StalePods) {
-		if err := m.Kubernetes.DeletePod(ctx, name, state.StalePods[name]); err != nil {
+	for _, name := range sortedKeys(state.StalePodUIDs) {
+		if err := m.Kubernetes.DeletePod(ctx, name, state.StalePodUIDs[name]); err != nil {
 			return false, fmt.Errorf("deleting pod %s, whose etcd has lost its cluster: %w", name, err)
 		}
 	}
 	return true, nil
 }
 
-// recoverState rebuilds a deleted cluster state from a running member. It returns nil if no member answers,
+// rebuildClusterState rebuilds a deleted cluster state from a running member. It returns nil if no member answers,
 // because then there was no cluster yet.
-func (m *bootstrapper) recoverState(ctx context.Context) *ClusterState {
-	for _, from := range sortedKeys(m.Settings.PeerURLs) {
-		if from == m.Settings.Name {
+func (m *bootstrapper) rebuildClusterState(ctx context.Context) *ClusterState {
+	for _, from := range sortedKeys(m.MemberSettings.PeerURLs) {
+		if from == m.MemberSettings.Name {
 			continue
 		}
 		members, err := m.Etcd.ListMembers(ctx, from, false)
@@ -208,7 +209,7 @@ func (m *bootstrapper) recoverState(ctx context.Context) *ClusterState {
 		r := ClusterState{ClusterToken: "recovered"}
 		for _, name := range names {
 			h := MemberDisk{DiskID: "unknown", PodUID: pods[name]}
-			if name == m.Settings.Name {
+			if name == m.MemberSettings.Name {
 				h.PodUID = ""
 			}
 			r = r.withMember(name, h)
@@ -220,8 +221,8 @@ func (m *bootstrapper) recoverState(ctx context.Context) *ClusterState {
 
 // joinCluster makes this pod a member and returns all members.
 func (m *bootstrapper) joinCluster(ctx context.Context, state ClusterState, pods map[string]string) ([]Member, error) {
-	name, url := m.Settings.Name, m.Settings.PeerURLs[m.Settings.Name]
-	_, hasRunBefore := state.Members[name]
+	name, url := m.MemberSettings.Name, m.MemberSettings.PeerURLs[m.MemberSettings.Name]
+	_, hasRunBefore := state.DisksByMember[name]
 	var failures []error
 	// If the cluster had one member and this pod was added as the second, there is no quorum until this pod
 	// starts. So the second round checks without a quorum whether this pod was added.
@@ -242,7 +243,7 @@ func (m *bootstrapper) joinCluster(ctx context.Context, state ClusterState, pods
 				if pods[state.JoiningPod] != "" {
 					return nil, fmt.Errorf("pod %s joins first", state.JoiningPod)
 				}
-				return nil, errJoinNotClaimed
+				return nil, errNotTheJoiningPod
 			case i >= 0:
 				if err := m.Etcd.RemoveMember(ctx, via, members[i].ID); err != nil {
 					return nil, fmt.Errorf("removing the former member: %w", err)
@@ -258,7 +259,7 @@ func (m *bootstrapper) joinCluster(ctx context.Context, state ClusterState, pods
 // started, so that name comes from the settings.
 func (m *bootstrapper) peerURLsByName(members []Member) map[string]string {
 	names := map[string]string{}
-	for name, url := range m.Settings.PeerURLs {
+	for name, url := range m.MemberSettings.PeerURLs {
 		names[url] = name
 	}
 	peers := map[string]string{}

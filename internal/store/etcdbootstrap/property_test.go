@@ -88,8 +88,8 @@ func (p *fakePod) runInitContainer() {
 	p.cancel, p.prepareReturned, p.canStartEtcd = cancel, false, false
 	go func() {
 		err := Prepare(ctx, Config{
-			Settings: settings, OutputPath: filepath.Join(p.dir, "out"), Kubernetes: fakeAPI{p}, Etcd: fakeAPI{p}, Logger: slog.New(slog.DiscardHandler),
-			RandomName: func() string { return p.sim.nextID("random-") }, WaitBeforeRetry: p.yield,
+			MemberSettings: settings, EtcdConfigPath: filepath.Join(p.dir, "out"), Kubernetes: fakeAPI{p}, Etcd: fakeAPI{p}, Logger: slog.New(slog.DiscardHandler),
+			NewRandomName: func() string { return p.sim.nextID("random-") }, WaitBeforeRetry: p.yield,
 		})
 		p.prepareReturned, p.canStartEtcd = true, err == nil
 		p.yielded <- struct{}{}

@@ -12,11 +12,11 @@ import (
 
 // The settings in etcd's configuration file that this package reads or changes.
 const (
-	keyName                = "name"
-	keyDataDir             = "data-dir"
-	keyInitialCluster      = "initial-cluster"
-	keyInitialClusterState = "initial-cluster-state"
-	keyInitialClusterToken = "initial-cluster-token"
+	configKeyName                = "name"
+	configKeyDataDir             = "data-dir"
+	configKeyInitialCluster      = "initial-cluster"
+	configKeyInitialClusterState = "initial-cluster-state"
+	configKeyInitialClusterToken = "initial-cluster-token"
 )
 
 // Settings is the configuration of one etcd member.
@@ -27,7 +27,8 @@ type Settings struct {
 	DataDir string
 	// PeerURLs are the URLs at which the members reach each other, by name.
 	PeerURLs map[string]string
-	// CertFile, KeyFile and CAFile are for TLS with etcd's clients. Empty: no TLS.
+	// CertFile, KeyFile and CAFile are the TLS files for connections between etcd and its clients. They are
+	// empty if TLS is off.
 	CertFile, KeyFile, CAFile string
 
 	rawConfig map[string]any
@@ -57,17 +58,17 @@ func ParseSettings(text string) (*Settings, error) {
 	for member := range strings.SplitSeq(known.Cluster, ",") {
 		name, url, ok := strings.Cut(strings.TrimSpace(member), "=")
 		if !ok || name == "" || url == "" {
-			return nil, fmt.Errorf("%s has %q: write NAME=URL for each member, separated by commas", keyInitialCluster, member)
+			return nil, fmt.Errorf("%s has %q: write NAME=URL for each member, separated by commas", configKeyInitialCluster, member)
 		}
 		s.PeerURLs[name] = url
 	}
 	switch {
 	case s.Name == "" || s.DataDir == "":
-		return nil, fmt.Errorf("%s and %s are needed", keyName, keyDataDir)
+		return nil, fmt.Errorf("%s and %s are needed", configKeyName, configKeyDataDir)
 	case s.PeerURLs[s.Name] == "":
-		return nil, fmt.Errorf("%s doesn't list this member, %s", keyInitialCluster, s.Name)
+		return nil, fmt.Errorf("%s doesn't list this member, %s", configKeyInitialCluster, s.Name)
 	case len(s.PeerURLs) > MaxMembers:
-		return nil, fmt.Errorf("%s lists %d members: without volumes, a cluster has at most %d", keyInitialCluster, len(s.PeerURLs), MaxMembers)
+		return nil, fmt.Errorf("%s lists %d members: without volumes, a cluster has at most %d", configKeyInitialCluster, len(s.PeerURLs), MaxMembers)
 	}
 	return s, nil
 }
@@ -78,7 +79,7 @@ func (s *Settings) writeConfigFile(path, state, token string, peers map[string]s
 	for _, name := range sortedKeys(peers) {
 		members = append(members, name+"="+peers[name])
 	}
-	s.rawConfig[keyInitialCluster], s.rawConfig[keyInitialClusterState], s.rawConfig[keyInitialClusterToken] = strings.Join(members, ","), state, token
+	s.rawConfig[configKeyInitialCluster], s.rawConfig[configKeyInitialClusterState], s.rawConfig[configKeyInitialClusterToken] = strings.Join(members, ","), state, token
 	text, err := yaml.Marshal(s.rawConfig)
 	if err != nil {
 		return fmt.Errorf("writing etcd's settings: %w", err)

@@ -9,9 +9,9 @@ import (
 
 // Proxy forwards one client's connections to a server, so that a test can cut off only this client.
 type Proxy struct {
-	target   string
-	listener net.Listener
-	wg       sync.WaitGroup
+	targetAddress string
+	listener      net.Listener
+	wg            sync.WaitGroup
 
 	mu             sync.Mutex
 	cond           *sync.Cond
@@ -35,7 +35,7 @@ func NewProxyTo(t testing.TB, address string) *Proxy {
 	if err != nil {
 		t.Fatalf("listen: %v", err)
 	}
-	p := &Proxy{target: address, listener: l, conns: make(map[net.Conn]bool)}
+	p := &Proxy{targetAddress: address, listener: l, conns: make(map[net.Conn]bool)}
 	p.cond = sync.NewCond(&p.mu)
 	p.wg.Go(p.acceptLoop)
 	t.Cleanup(func() { p.close(t) })
@@ -104,7 +104,7 @@ func (p *Proxy) serve(client net.Conn) {
 		return
 	}
 	defer p.closeConn(client)
-	server, err := net.Dial("tcp", p.target)
+	server, err := net.Dial("tcp", p.targetAddress)
 	if err != nil || !p.trackConn(server) {
 		return
 	}
@@ -118,17 +118,17 @@ func (p *Proxy) serve(client net.Conn) {
 		}
 	}
 	both.Go(pump(server, client))
-	both.Go(pump(responseWriter{p, client}, server))
+	both.Go(pump(holdableResponseWriter{p, client}, server))
 	both.Wait()
 }
 
-// responseWriter forwards data to the client, and blocks while the proxy holds back responses.
-type responseWriter struct {
+// holdableResponseWriter forwards data to the client, and blocks while the proxy holds back responses.
+type holdableResponseWriter struct {
 	proxy  *Proxy
 	client io.Writer
 }
 
-func (a responseWriter) Write(b []byte) (int, error) {
+func (a holdableResponseWriter) Write(b []byte) (int, error) {
 	a.proxy.mu.Lock()
 	for a.proxy.holdResponses && !a.proxy.isDisconnected {
 		a.proxy.cond.Wait()

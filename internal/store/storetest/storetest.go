@@ -26,10 +26,10 @@ type Server struct {
 	peerURL   url.URL
 	etcd      *embed.Etcd
 	name      string
-	// existingMembers lists the members of the cluster that this server joins, as "name=URL". Empty: it has its own
-	// cluster.
-	existingMembers string
-	proxies         []*Proxy // Endpoints returns the address of the first proxy
+	// clusterMembersToJoin lists the members of the cluster that this server joins, as "name=URL". It is
+	// empty if the server starts its own cluster.
+	clusterMembersToJoin string
+	proxies              []*Proxy // Endpoints returns the address of the first proxy
 }
 
 // StartEtcd starts an etcd server and returns its endpoints. It stops with the test.
@@ -41,7 +41,7 @@ func StartEtcd(t testing.TB) []string {
 // Start starts an etcd server that the test can stop and restart.
 func Start(t testing.TB) *Server {
 	t.Helper()
-	s := &Server{t: t, name: "test", dataDir: t.TempDir(), clientURL: freeURL(t), peerURL: freeURL(t)}
+	s := &Server{t: t, name: "test", dataDir: t.TempDir(), clientURL: reserveLoopbackURL(t), peerURL: reserveLoopbackURL(t)}
 	s.Restart()
 	t.Cleanup(s.Stop)
 	s.NewProxy()
@@ -52,8 +52,8 @@ func Start(t testing.TB) *Server {
 // vote. Client().MemberPromote makes it a voting member.
 func (s *Server) AddLearner() *Server {
 	s.t.Helper()
-	l := &Server{t: s.t, name: "learner", dataDir: s.t.TempDir(), clientURL: freeURL(s.t), peerURL: freeURL(s.t)}
-	l.existingMembers = s.name + "=" + s.peerURL.String()
+	l := &Server{t: s.t, name: "learner", dataDir: s.t.TempDir(), clientURL: reserveLoopbackURL(s.t), peerURL: reserveLoopbackURL(s.t)}
+	l.clusterMembersToJoin = s.name + "=" + s.peerURL.String()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	if _, err := s.Client().MemberAddAsLearner(ctx, []string{l.peerURL.String()}); err != nil {
@@ -82,8 +82,8 @@ func (s *Server) Restart() {
 	cfg.ListenPeerUrls = []url.URL{s.peerURL}
 	cfg.AdvertisePeerUrls = cfg.ListenPeerUrls
 	cfg.InitialCluster = cfg.Name + "=" + s.peerURL.String()
-	if s.existingMembers != "" {
-		cfg.InitialCluster += "," + s.existingMembers
+	if s.clusterMembersToJoin != "" {
+		cfg.InitialCluster += "," + s.clusterMembersToJoin
 		cfg.ClusterState = embed.ClusterStateFlagExisting
 	}
 	etcd, err := embed.StartEtcd(cfg)
@@ -202,10 +202,10 @@ func (s *Server) Client() *clientv3.Client {
 	return c
 }
 
-// freeURL returns an address that stays free while the server is stopped. The port is below those that the
+// reserveLoopbackURL returns an address that stays free while the server is stopped. The port is below those that the
 // kernel assigns (32768 and higher). A UDP socket with the same number reserves it, so that other tests don't
 // use it.
-func freeURL(t testing.TB) url.URL {
+func reserveLoopbackURL(t testing.TB) url.URL {
 	t.Helper()
 	var err error
 	for range 100 {

@@ -23,11 +23,11 @@ const reloadCheckInterval = time.Second
 type Config struct {
 	// CertFile and KeyFile are PEM files with this process's certificate and its key. Set both or neither.
 	CertFile, KeyFile string
-	// CAFile is a PEM file with the CAs that sign the peer's certificates. Empty: clients use the system's
-	// CAs, and servers accept no client certificates.
+	// CAFile is a PEM file with the CAs that sign the peer's certificates. If it is empty, clients trust the
+	// system's CAs, and servers accept no client certificates.
 	CAFile string
 	Logger *slog.Logger
-	// Now is a clock for tests. nil: time.Now.
+	// Now replaces the clock in tests. It defaults to time.Now.
 	Now func() time.Time
 }
 
@@ -38,7 +38,7 @@ type Reloader struct {
 
 	mu          sync.Mutex
 	lastCheckAt time.Time
-	fileInfos   [3]os.FileInfo // of CertFile, KeyFile and CAFile when they were last loaded
+	fileInfos   [3]os.FileInfo // CertFile, KeyFile and CAFile as of the last load
 	keyPair     *tls.Certificate
 	caPool      *x509.CertPool // nil if CAFile is empty
 }
@@ -90,7 +90,7 @@ func (f *Reloader) reloadIfChanged() {
 	if err == nil {
 		same := true
 		for i := range infos {
-			same = same && isUnchanged(infos[i], f.fileInfos[i])
+			same = same && isFileUnchanged(infos[i], f.fileInfos[i])
 		}
 		if same {
 			return
@@ -104,7 +104,7 @@ func (f *Reloader) reloadIfChanged() {
 	f.cfg.Logger.Info("Now using the changed certificates", "cert", f.cfg.CertFile, "ca", f.cfg.CAFile)
 }
 
-func isUnchanged(a, b os.FileInfo) bool {
+func isFileUnchanged(a, b os.FileInfo) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
@@ -155,8 +155,8 @@ func (f *Reloader) loadFiles(infos [3]os.FileInfo) error {
 	return nil
 }
 
-// ClientConfigForAddress completes a client's TLS settings for one address. If they name no server, the
-// certificate must have the host of the address.
+// ClientConfigForAddress returns the TLS settings for connecting to address. If config has no ServerName, the
+// server's certificate must be valid for the host in address.
 func ClientConfigForAddress(config *tls.Config, address string) (*tls.Config, error) {
 	if config.ServerName != "" {
 		return config, nil

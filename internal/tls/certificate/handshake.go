@@ -32,8 +32,8 @@ func ClientHandshake(ctx context.Context, conn net.Conn, address string, config 
 // while the handshake computes, and releases the slot while it waits for the server.
 type limitedHandshakeConn struct {
 	net.Conn
-	handshakeCtx context.Context // nil after the handshake
-	holdsSlot    bool
+	handshakeCtx     context.Context // nil after the handshake
+	holdsLimiterSlot bool
 }
 
 func (c *limitedHandshakeConn) runHandshake(address string, config *tls.Config) (*tls.Conn, error) {
@@ -53,13 +53,13 @@ func (c *limitedHandshakeConn) runHandshake(address string, config *tls.Config) 
 
 func (c *limitedHandshakeConn) acquireSlot() error {
 	err := handshakeLimiter.Acquire(c.handshakeCtx)
-	c.holdsSlot = err == nil
+	c.holdsLimiterSlot = err == nil
 	return err
 }
 
 func (c *limitedHandshakeConn) releaseSlot() {
-	if c.holdsSlot {
-		c.holdsSlot = false
+	if c.holdsLimiterSlot {
+		c.holdsLimiterSlot = false
 		handshakeLimiter.Release()
 	}
 }

@@ -10,12 +10,12 @@ import (
 type ServerCerts struct {
 	// Primary has the server's main certificate, and the CA that signs client certificates.
 	Primary *Reloader
-	// Public has a certificate for clients that don't trust the CA of Primary. Clients that request
-	// InternalServerName trust that CA, and never get Public. nil: there is no such certificate.
+	// Public is an optional certificate for clients that don't trust the CA of Primary. It is never served to
+	// clients that request InternalServerName, because those clients do trust that CA.
 	Public             *Reloader
 	InternalServerName string
-	// RSA has a certificate for clients that don't support elliptic curves. With it, the server also
-	// accepts RSA key exchange from clients that offer nothing better. nil: there is none.
+	// RSA is an optional certificate for clients that don't support elliptic curves. If it is set, the server
+	// also accepts RSA key exchange from clients that offer nothing better.
 	RSA *Reloader
 }
 

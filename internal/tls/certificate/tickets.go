@@ -25,25 +25,25 @@ const ticketKeyRotation = 24 * time.Hour
 //   - Only TLS 1.3 uses them. There, a recorded connection can't be decrypted with the key of its ticket.
 //   - They never contain a client's certificate. Clients with certificates resume on the same server only.
 type sessionTicketKeys struct {
-	local tls.Config // encrypts tickets that aren't shared, with random keys that crypto/tls replaces daily
+	localTicketConfig tls.Config // encrypts tickets that aren't shared, with random keys that crypto/tls replaces daily
 
-	mu           sync.Mutex
-	shared       tls.Config
-	keyedForCert *tls.Certificate // the keys of shared are derived from this certificate and keyedForDay
-	keyedForDay  int64
+	mu                 sync.Mutex
+	sharedTicketConfig tls.Config
+	derivedFromCert    *tls.Certificate // the shared ticket keys are derived from this certificate and the day
+	derivedForDay      int64
 }
 
-// sharedConfig returns a tls.Config that only encrypts and decrypts shared tickets.
-func (t *sessionTicketKeys) sharedConfig(cert *tls.Certificate, now time.Time) *tls.Config {
+// currentSharedTicketConfig returns a tls.Config that only encrypts and decrypts shared tickets.
+func (t *sessionTicketKeys) currentSharedTicketConfig(cert *tls.Certificate, now time.Time) *tls.Config {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	day := now.Unix() / int64(ticketKeyRotation/time.Second)
-	if t.keyedForCert == cert && t.keyedForDay == day {
-		return &t.shared
+	if t.derivedFromCert == cert && t.derivedForDay == day {
+		return &t.sharedTicketConfig
 	}
 	secret, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
 	if err != nil {
-		return &t.local // no shared ticket keys can be derived from this type of private key
+		return &t.localTicketConfig // no shared ticket keys can be derived from this type of private key
 	}
 	// The first key encrypts. The others decrypt yesterday's tickets, and those of servers whose clocks are
 	// already on the next day.
@@ -51,27 +51,27 @@ func (t *sessionTicketKeys) sharedConfig(cert *tls.Certificate, now time.Time) *
 	for _, d := range []int64{day, day - 1, day + 1} {
 		key, err := hkdf.Key(sha256.New, secret, nil, "rollcall tickets "+strconv.FormatInt(d, 10), 32)
 		if err != nil {
-			return &t.local
+			return &t.localTicketConfig
 		}
 		keys = append(keys, [32]byte(key))
 	}
-	t.shared.SetSessionTicketKeys(keys)
-	t.keyedForCert, t.keyedForDay = cert, day
-	return &t.shared
+	t.sharedTicketConfig.SetSessionTicketKeys(keys)
+	t.derivedFromCert, t.derivedForDay = cert, day
+	return &t.sharedTicketConfig
 }
 
 // enableResumption sets the session ticket callbacks in the TLS settings of one connection.
 func (t *sessionTicketKeys) enableResumption(c *tls.Config, cert *tls.Certificate, now time.Time) {
-	shared, resumedShared := t.sharedConfig(cert, now), false
+	shared, resumedShared := t.currentSharedTicketConfig(cert, now), false
 	c.WrapSession = func(s tls.ConnectionState, session *tls.SessionState) ([]byte, error) {
 		if s.Version < tls.VersionTLS13 || len(s.PeerCertificates) > 0 {
-			return t.local.EncryptTicket(s, session)
+			return t.localTicketConfig.EncryptTicket(s, session)
 		}
 		return shared.EncryptTicket(s, session)
 	}
 	c.UnwrapSession = func(ticket []byte, s tls.ConnectionState) (*tls.SessionState, error) {
 		resumedShared = false // a client can send several tickets
-		session, err := t.local.DecryptTicket(ticket, s)
+		session, err := t.localTicketConfig.DecryptTicket(ticket, s)
 		if session == nil && err == nil && s.Version >= tls.VersionTLS13 {
 			session, err = shared.DecryptTicket(ticket, s)
 			resumedShared = session != nil

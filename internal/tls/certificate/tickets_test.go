@@ -86,7 +86,7 @@ func TestForgedTicketWithClientCertificateIsRefused(t *testing.T) {
 	f := newTestReloader(t, path, path+".ca", nil)
 	own, _ := f.currentCerts()
 	forger := &tls.Config{Certificates: []tls.Certificate{*own}, ClientAuth: tls.RequestClientCert}
-	forger.WrapSession = new(sessionTicketKeys).sharedConfig(own, time.Now()).EncryptTicket
+	forger.WrapSession = new(sessionTicketKeys).currentSharedTicketConfig(own, time.Now()).EncryptTicket
 	client := &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{*own}, ClientSessionCache: &singleSessionCache{}} //nolint:gosec // it is about resumption
 	didResume(t, startTLSServer(t, forger), client)
 	c, err := tls.Dial("tcp", startTLSServer(t, f.ServerConfig(false)), client)

@@ -53,7 +53,7 @@ const (
 	RSA
 )
 
-// rsaKeyBits is the shortest length that clients accept.
+// rsaKeyBits is the size of generated RSA keys. Clients reject smaller keys.
 const rsaKeyBits = 2048
 
 func (a KeyAlgorithm) newKey() (crypto.Signer, error) {
@@ -133,7 +133,8 @@ func (a *Authority) EnsureLeaf(p KeyPair, leaf LeafSpec, now time.Time) (KeyPair
 	return p, nil
 }
 
-// keyUsage returns what the key of a leaf certificate may do. For RSA key exchange, it must encrypt.
+// keyUsage returns the X.509 key usage of a leaf certificate. RSA keys also need key encipherment, for RSA
+// key exchange.
 func (a KeyAlgorithm) keyUsage() x509.KeyUsage {
 	if a == RSA {
 		return x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment
