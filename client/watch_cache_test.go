@@ -106,6 +106,6 @@ func TestWatchCacheForgetsOldOfflineClients(t *testing.T) {
 		r.apply(name, presenceState(wire.StateOffline, int64(2*i+1)), false)
 	}
 	if len(r.lastChangeByClient) > maxCachedOfflineClients || r.offlineCount != len(r.lastChangeByClient) {
-		t.Errorf("%d clients are remembered, and %d are counted as offline; want the same number, at most maxOfflineEntries", len(r.lastChangeByClient), r.offlineCount)
+		t.Errorf("%d clients are remembered, and %d are counted as offline; want the same number, at most maxCachedOfflineClients", len(r.lastChangeByClient), r.offlineCount)
 	}
 }

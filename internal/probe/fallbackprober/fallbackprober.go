@@ -59,7 +59,7 @@ func (c *Config) validate() error {
 	case c.Name == "" || c.Node == "":
 		return errors.New("fallback prober: Name and Node are needed")
 	case c.ProcessStartUnixNanos == 0:
-		return errors.New("fallback prober: BootTime is needed")
+		return errors.New("fallback prober: ProcessStartUnixNanos is needed")
 	case c.Token == nil, c.Store == nil, c.Logger == nil, c.Registerer == nil:
 		return errors.New("fallback prober: Token, Store, Logger and Registerer are needed")
 	case !wire.ValidClientID(c.probeClientID(0)):

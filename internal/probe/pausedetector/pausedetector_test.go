@@ -36,7 +36,7 @@ func TestDetectorNoticesLateTimers(t *testing.T) {
 		time.Second + UnreliableAfterPause + time.Hour: 0,
 	} {
 		if got := detector.RecentPausePenalty(after(d)); got != want {
-			t.Errorf("HealthPenalty(%v) = %d, want %d", d, got, want)
+			t.Errorf("RecentPausePenalty(%v) = %d, want %d", d, got, want)
 		}
 	}
 }
