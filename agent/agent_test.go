@@ -287,7 +287,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	})
 	t.Logf("all reports are recorded after %v", took)
 	for k, o := range rec.observations {
-		if o.Zone != c.nodes[k.Observer[1]-'0'].Zone || o.BootTime == 0 || o.Incarnation == "" && !strings.HasPrefix(k.Server, "im/") {
+		if o.Zone != c.nodes[k.Observer[1]-'0'].Zone || o.ObserverBootTime == 0 || o.Incarnation == "" && !strings.HasPrefix(k.Server, "im/") {
 			t.Errorf("%v: %+v", k, o)
 		}
 	}

@@ -138,10 +138,10 @@ func (c *Client) connectPacket(password string, action dialAction) *paho.Connect
 		p.Password, p.PasswordFlag = []byte(password), true
 	}
 	if c.cfg.UDP {
-		p.Properties.User.Add(wire.PropUDP, "1")
+		p.Properties.User.Add(wire.PropUDPHeartbeats, "1")
 	}
 	if action.previousServerAndReason != "" {
-		p.Properties.User.Add(wire.PropLeftServer, action.previousServerAndReason)
+		p.Properties.User.Add(wire.PropPreviousServer, action.previousServerAndReason)
 	}
 	for _, prop := range c.currentPlace().userProperties() {
 		p.Properties.User.Add(prop.Name, prop.Value)

@@ -83,7 +83,7 @@ func TestClientLeavesHungServerAfterConfiguredMisses(t *testing.T) {
 				if want := time.Duration(5+misses) * time.Second; e.At.Sub(first.At) != want {
 					t.Errorf("moved after %v, want %v", e.At.Sub(first.At), want)
 				}
-				if e.Previous != "test/a" || e.Server != "test/b" || e.Reason != wire.LeaveReasonLate || !errors.Is(e.Err, ErrLate) {
+				if e.Previous != "test/a" || e.Server != "test/b" || e.Reason != wire.LeaveReasonTimedOut || !errors.Is(e.Err, ErrLate) {
 					t.Errorf("event %+v", e)
 				}
 				if two.leftServerReport() != addrA+" late" {

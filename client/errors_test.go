@@ -105,7 +105,7 @@ func TestClientLeavesServerAfterInvalidPacket(t *testing.T) {
 					_, _ = conn.Write(raw)
 				}
 				one.mu.Unlock()
-				if e := s.expectEvent(Moved, addrB); e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, ErrProtocol) {
+				if e := s.expectEvent(Moved, addrB); e.Reason != wire.LeaveReasonConnectionLost || !errors.Is(e.Err, ErrProtocol) {
 					t.Errorf("%+v", e)
 				}
 				s.mustClose()

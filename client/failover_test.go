@@ -40,7 +40,7 @@ func TestClientLeavesServerThatIsAlwaysLate(t *testing.T) {
 		first := s.expectEvent(Connected, addrA)
 		s.expectEvent(Late, addrA)
 		s.expectEvent(Late, addrA)
-		if e := s.expectEvent(Moved, addrB); e.At.Sub(first.At) != 2*time.Second || e.Reason != wire.LeaveReasonLate {
+		if e := s.expectEvent(Moved, addrB); e.At.Sub(first.At) != 2*time.Second || e.Reason != wire.LeaveReasonTimedOut {
 			t.Errorf("moved after %v (%s), want 2s (late)", e.At.Sub(first.At), e.Reason)
 		}
 		s.mustClose()
@@ -103,7 +103,7 @@ func TestClientMovesAfterFirstWriteError(t *testing.T) {
 		if late := e.At.Sub(first.At) - 5*time.Second; late < 0 || late > readTimeoutAfterWriteError {
 			t.Errorf("moved %v after the failed write, want between 0 and %v", late, readTimeoutAfterWriteError)
 		}
-		if e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, syscall.EPIPE) || two.leftServerReport() != addrA+" broken" {
+		if e.Reason != wire.LeaveReasonConnectionLost || !errors.Is(e.Err, syscall.EPIPE) || two.leftServerReport() != addrA+" broken" {
 			t.Errorf("got event %+v, and the next server got the report %q; want broken in both", e, two.leftServerReport())
 		}
 		s.mustClose()
@@ -118,7 +118,7 @@ func TestClientMovesAtOnceWhenConnectionCloses(t *testing.T) {
 		s.expectNoEventFor(7 * time.Second)
 		startedAt := time.Now()
 		one.closeConns()
-		if e := s.expectEvent(Moved, addrB); e.At != startedAt || e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, io.EOF) {
+		if e := s.expectEvent(Moved, addrB); e.At != startedAt || e.Reason != wire.LeaveReasonConnectionLost || !errors.Is(e.Err, io.EOF) {
 			t.Errorf("after %v: %+v", e.At.Sub(startedAt), e)
 		}
 		s.mustClose()
@@ -139,7 +139,7 @@ func TestClientFollowsServerReferenceInDISCONNECT(t *testing.T) {
 		})
 		e := s.expectEvent(Moved, addrC)
 		var refusal *Refusal
-		if e.At != startedAt || e.Reason != wire.LeaveReasonDirected || !errors.As(e.Err, &refusal) || refusal.Code != 0x9C {
+		if e.At != startedAt || e.Reason != wire.LeaveReasonRedirected || !errors.As(e.Err, &refusal) || refusal.Code != 0x9C {
 			t.Errorf("after %v: %+v", e.At.Sub(startedAt), e)
 		}
 		if three.leftServerReport() != addrA+" directed" {
@@ -185,7 +185,7 @@ func TestClientTriesBootstrapServersLast(t *testing.T) {
 		s.expectEvent(Connected, addrA)
 		s.expectNoEventFor(time.Minute)
 		w.removeServer(one)
-		if e := s.expectEvent(Moved, addrC); e.Reason != wire.LeaveReasonBroken {
+		if e := s.expectEvent(Moved, addrC); e.Reason != wire.LeaveReasonConnectionLost {
 			t.Errorf("%+v", e)
 		}
 		s.mustClose()
@@ -234,7 +234,7 @@ func TestServerReferenceOverridesAvoidFor(t *testing.T) {
 		s.expectNoEventFor(10 * time.Second) // less than AvoidFor
 		one.withLock(func() { one.hints = []wire.ServerHint{serverHint(addrB, 0), serverHint(addrC, 0)} })
 		two.sendDisconnect(packets.DisconnectUseAnotherServer, &packets.Properties{ServerReference: addrA})
-		if e := s.expectEvent(Moved, addrA); e.Reason != wire.LeaveReasonDirected {
+		if e := s.expectEvent(Moved, addrA); e.Reason != wire.LeaveReasonRedirected {
 			t.Errorf("%+v", e)
 		}
 		// A server that refuses the client doesn't recommend others.
@@ -288,7 +288,7 @@ func TestClientReconnectsToOnlyReachableServer(t *testing.T) {
 		s.expectNoEventFor(10 * time.Second)
 		startedAt := time.Now()
 		one.closeConns()
-		if e := s.expectEvent(Connected, addrA); e.At.Sub(startedAt) > time.Second || e.Previous != "test/a" || e.Reason != wire.LeaveReasonBroken {
+		if e := s.expectEvent(Connected, addrA); e.At.Sub(startedAt) > time.Second || e.Previous != "test/a" || e.Reason != wire.LeaveReasonConnectionLost {
 			t.Errorf("after %v: %+v", e.At.Sub(startedAt), e)
 		}
 		s.mustClose()
@@ -307,7 +307,7 @@ func TestOfflineEventIsSentOnceAfterLeaseExpires(t *testing.T) {
 		if after := e.At.Sub(first.At); after != 7500*time.Millisecond {
 			t.Errorf("offline %v after the last beat, want 1.5 × 5 s", after)
 		}
-		if e.Previous != "test/a" || e.Reason != wire.LeaveReasonBroken || !errors.Is(e.Err, syscall.ECONNREFUSED) {
+		if e.Previous != "test/a" || e.Reason != wire.LeaveReasonConnectionLost || !errors.Is(e.Err, syscall.ECONNREFUSED) {
 			t.Errorf("%+v", e)
 		}
 		if address, name := s.Server(); address != "" || name != "" {

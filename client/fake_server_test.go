@@ -271,12 +271,12 @@ func (s *fakeServer) closeConns() {
 	}
 }
 
-// leftServerReport returns the value of wire.PropLeftServer in the last CONNECT.
+// leftServerReport returns the value of wire.PropPreviousServer in the last CONNECT.
 func (s *fakeServer) leftServerReport() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, u := range s.connects[len(s.connects)-1].Properties.User {
-		if u.Key == wire.PropLeftServer {
+		if u.Key == wire.PropPreviousServer {
 			return u.Value
 		}
 	}

@@ -199,7 +199,7 @@ func drainFirstServer(t *testing.T, s *servers.Cluster) {
 		t.Fatal(err)
 	}
 	if err := leader.PutDirective(ctx, s.Servers[0].Name, record.Directive{
-		Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: 50, FirstWaveSize: 2,
+		Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, ClientsPerSecond: 50, FirstWaveSize: 2,
 		Targets: []record.MoveTarget{{Server: s.Servers[2].Name, Address: s.Servers[2].Address, Weight: 1}},
 	}); err != nil {
 		t.Fatal(err)

@@ -64,7 +64,7 @@ func BenchmarkLeaving(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			d := record.Directive{Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: benchMoveRate, FirstWaveSize: 1}
+			d := record.Directive{Failover: "test/drain", Incarnation: servers.Incarnation("server-0"), Drain: true, ClientsPerSecond: benchMoveRate, FirstWaveSize: 1}
 			for _, to := range s.Servers[1:] {
 				d.Targets = append(d.Targets, record.MoveTarget{Server: to.Name, Address: to.Address, Weight: 1})
 			}

@@ -28,7 +28,7 @@ type Place struct {
 
 func (p Place) validate() error {
 	for _, value := range []string{p.Network, p.Region} {
-		if !wire.ValidLocation(value) {
+		if !wire.ValidNetworkOrRegion(value) {
 			return fmt.Errorf("%q must have at most 32 characters of A-Z a-z 0-9 . _ -", value)
 		}
 	}
@@ -73,7 +73,7 @@ const (
 // counts to suggest a heartbeat interval for each kind of network.
 type idlePeriodStats struct {
 	isEnabled       bool
-	outcomes        []wire.IdleOutcomes // one entry for each bucket of idle time
+	outcomes        []wire.IdleSurvivalCounts // one entry for each bucket of idle time
 	idlePeriodCount int
 	hasLostConn     bool
 	lastReportAt    time.Time
@@ -84,10 +84,10 @@ func (s *idlePeriodStats) recordIdlePeriod(silence time.Duration, answered bool)
 	if s == nil || !s.isEnabled || step == 0 || s.idlePeriodCount >= wire.MaxReportedIdlePeriods {
 		return
 	}
-	i := slices.IndexFunc(s.outcomes, func(o wire.IdleOutcomes) bool { return o.Interval == step })
+	i := slices.IndexFunc(s.outcomes, func(o wire.IdleSurvivalCounts) bool { return o.Interval == step })
 	if i < 0 {
 		i = len(s.outcomes)
-		s.outcomes = append(s.outcomes, wire.IdleOutcomes{Interval: step})
+		s.outcomes = append(s.outcomes, wire.IdleSurvivalCounts{Interval: step})
 	}
 	s.idlePeriodCount++
 	if answered {
@@ -103,7 +103,7 @@ func (s *idlePeriodStats) isReportDue(now time.Time) bool {
 }
 
 // takeOutcomes returns the counts to report, and starts again from zero.
-func (s *idlePeriodStats) takeOutcomes(now time.Time) []wire.IdleOutcomes {
+func (s *idlePeriodStats) takeOutcomes(now time.Time) []wire.IdleSurvivalCounts {
 	all := s.outcomes
 	s.outcomes, s.idlePeriodCount, s.hasLostConn, s.lastReportAt = nil, 0, false, now
 	return all
@@ -113,7 +113,7 @@ func (s *idlePeriodStats) takeOutcomes(now time.Time) []wire.IdleOutcomes {
 // A failed send isn't retried.
 func (l *eventLoop) sendIdleStats(s *session, r sendIdleStatsAction) {
 	payload, _ := json.Marshal(struct { // encoding this struct can't fail
-		Outcomes []wire.IdleOutcomes `json:"outcomes"`
+		Outcomes []wire.IdleSurvivalCounts `json:"outcomes"`
 	}{r.outcomes})
 	if err := s.publish(s.ctx, wire.TopicHeartbeat, payload); err != nil {
 		l.cfg.Logger.Debug("Could not report how long connections were silent", "error", err)

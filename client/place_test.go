@@ -28,7 +28,7 @@ func (s *fakeServer) reportedOutcomes() (all map[int64][2]int, reports int) {
 	defer s.mu.Unlock()
 	all = map[int64][2]int{}
 	for _, p := range s.published {
-		var b struct{ Outcomes []wire.IdleOutcomes }
+		var b struct{ Outcomes []wire.IdleSurvivalCounts }
 		if p.topic != wire.TopicHeartbeat || json.Unmarshal(p.payload, &b) != nil || b.Outcomes == nil {
 			continue
 		}
@@ -121,7 +121,7 @@ func TestIntervalThatLostConnectionIsReported(t *testing.T) {
 	if !stats.isReportDue(epoch) {
 		t.Fatal("no report is due after a lost connection")
 	}
-	if got := stats.takeOutcomes(epoch); len(got) != 1 || got[0] != (wire.IdleOutcomes{Interval: 270_000, Survived: 1, Lost: 1}) {
+	if got := stats.takeOutcomes(epoch); len(got) != 1 || got[0] != (wire.IdleSurvivalCounts{Interval: 270_000, Survived: 1, Lost: 1}) {
 		t.Errorf("reported %+v", got)
 	}
 	stats.recordIdlePeriod(time.Minute, false)
@@ -131,7 +131,7 @@ func TestIntervalThatLostConnectionIsReported(t *testing.T) {
 	for range 10_000 {
 		stats.recordIdlePeriod(time.Minute, true)
 	}
-	if err := wire.CheckIdleOutcomes(stats.takeOutcomes(epoch)); err != nil {
+	if err := wire.CheckIdleSurvivalCounts(stats.takeOutcomes(epoch)); err != nil {
 		t.Error(err)
 	}
 }

@@ -139,13 +139,13 @@ func (m *stateMachine) handleEventWhileOnline(now time.Time, event any) []any {
 		return m.sendIntervalIfChanged(now)
 	case connFailedEvent:
 		m.heartbeats.recordConnEnd(now, false)
-		return m.leaveServer(now, wire.LeaveReasonBroken, e.err)
+		return m.leaveServer(now, wire.LeaveReasonConnectionLost, e.err)
 	case disconnectEvent:
 		m.heartbeats.recordConnEnd(now, true)
 		return m.handleDisconnect(now, e)
 	case serverSwitchRequestedEvent:
 		m.heartbeats.recordConnEnd(now, true)
-		return m.leaveServer(now, wire.LeaveReasonBroken, ErrMoved)
+		return m.leaveServer(now, wire.LeaveReasonConnectionLost, ErrMoved)
 	case sessionLostEvent:
 		m.heartbeats.recordConnEnd(now, true)
 		return m.handleSessionLost(now)
@@ -217,18 +217,18 @@ func (m *stateMachine) tick(now time.Time, ackState tcpAckState) []any {
 			}
 			return out
 		case decisionReportLateAnswer:
-			return []any{m.newEmitEventAction(now, Late, wire.LeaveReasonLate, ErrLate), pingAction{}}
+			return []any{m.newEmitEventAction(now, Late, wire.LeaveReasonTimedOut, ErrLate), pingAction{}}
 		case decisionLeaveServer:
-			notify := m.newEmitEventAction(now, Late, wire.LeaveReasonLate, ErrLate)
+			notify := m.newEmitEventAction(now, Late, wire.LeaveReasonTimedOut, ErrLate)
 			if now.Sub(m.connectedAt) < m.cfg.AvoidFor {
 				m.consecutiveSlowServers = min(m.consecutiveSlowServers+1, maxTimeoutDoublings)
 			}
 			if ackState == tcpAckPending {
 				// Give "broken" as the reason for leaving, because the network or the client may be at fault.
 				// The reason "late" would make the next server report the old server as unhealthy.
-				return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonBroken, fmt.Errorf("%w, and its kernel hasn't acknowledged the heartbeats", ErrLate))...)
+				return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonConnectionLost, fmt.Errorf("%w, and its kernel hasn't acknowledged the heartbeats", ErrLate))...)
 			}
-			return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonLate, ErrLate)...)
+			return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonTimedOut, ErrLate)...)
 		}
 		return nil
 	}

@@ -73,7 +73,7 @@ type (
 		attemptID               int
 		address                 string
 		timeout                 time.Duration // limits the whole attempt, until CONNACK
-		previousServerAndReason string        // sent in CONNECT as wire.PropLeftServer, unless empty
+		previousServerAndReason string        // sent in CONNECT as wire.PropPreviousServer, unless empty
 		keepAliveSeconds        uint16        // the interval to ask for, in seconds
 	}
 	// activateSessionAction makes the newly accepted connection the active one. discardSessionAction closes
@@ -85,7 +85,7 @@ type (
 	// pingAction: send a PINGREQ.
 	pingAction struct{}
 	// sendIdleStatsAction: report to the server which idle periods the connection survived.
-	sendIdleStatsAction struct{ outcomes []wire.IdleOutcomes }
+	sendIdleStatsAction struct{ outcomes []wire.IdleSurvivalCounts }
 	// sendIntervalAction: send a new interval to the server. The result can be an intervalRefusedEvent.
 	sendIntervalAction struct{ seconds, previousSeconds uint16 }
 	// setTCPTimeoutsAction adjusts the TCP keepalive and user timeout of the connection to the given

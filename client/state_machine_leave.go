@@ -13,7 +13,7 @@ import (
 
 func (m *stateMachine) handleDisconnect(now time.Time, e disconnectEvent) []any {
 	if e.refusal.Code == packets.DisconnectSessionTakenOver && now.Before(m.duplicateConnectWindowEnd) {
-		return m.reconnectToSameServer(now, wire.LeaveReasonBroken, e.refusal) // One of this client's own parallel attempts probably took over the session.
+		return m.reconnectToSameServer(now, wire.LeaveReasonConnectionLost, e.refusal) // One of this client's own parallel attempts probably took over the session.
 	}
 	m.picker.preferredAddresses = nil
 	moveDelay := time.Duration(0)
@@ -27,15 +27,15 @@ func (m *stateMachine) handleDisconnect(now time.Time, e disconnectEvent) []any 
 	case e.refusal.isClientSpecific():
 		return m.leaveServer(now, ReasonRefused, e.refusal)
 	case !e.refusal.isRedirect():
-		return m.leaveServer(now, wire.LeaveReasonBroken, e.refusal)
+		return m.leaveServer(now, wire.LeaveReasonConnectionLost, e.refusal)
 	}
 	m.picker.stopAvoiding(e.hints.redirectAddresses)
 	if moveDelay > 0 {
-		m.recordServerLeft(now, wire.LeaveReasonDirected, e.refusal)
+		m.recordServerLeft(now, wire.LeaveReasonRedirected, e.refusal)
 		m.phase, m.nextDialRoundAt = phaseBackoff, now.Add(moveDelay)
 		return []any{closeConnAction{}}
 	}
-	return m.leaveServer(now, wire.LeaveReasonDirected, e.refusal)
+	return m.leaveServer(now, wire.LeaveReasonRedirected, e.refusal)
 }
 
 // duplicateIDBackoffExponent is the minimum exponent of the reconnect backoff after another client with the
@@ -88,10 +88,10 @@ func (m *stateMachine) reconnectToSameServer(now time.Time, reason string, err e
 // client reconnects immediately. Otherwise two clients may share an ID, so it backs off first.
 func (m *stateMachine) handleSessionLost(now time.Time) []any {
 	if now.Sub(m.connectedAt) >= m.cfg.MaxBackoff {
-		return m.reconnectToSameServer(now, wire.LeaveReasonBroken, ErrForgotten)
+		return m.reconnectToSameServer(now, wire.LeaveReasonConnectionLost, ErrForgotten)
 	}
 	m.failedDialRounds = max(m.failedDialRounds, duplicateIDBackoffExponent)
-	return m.leaveServer(now, wire.LeaveReasonBroken, ErrForgotten)
+	return m.leaveServer(now, wire.LeaveReasonConnectionLost, ErrForgotten)
 }
 
 // handleNetworkChange reconnects on a new network. The old connection is lost, and servers that failed may

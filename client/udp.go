@@ -67,7 +67,7 @@ type udpFailedEvent struct{ err error }
 // openUDPChannel opens a UDP socket to the address that the server offered in its CONNACK. It returns nil if
 // the server offered none, or if the socket can't be opened.
 func (c *Client) openUDPChannel(ctx context.Context, user paho.UserProperties) *udpChannel {
-	offer, ok := userProperty(user, wire.PropUDP)
+	offer, ok := userProperty(user, wire.PropUDPHeartbeats)
 	if !c.cfg.UDP || !ok {
 		return nil
 	}

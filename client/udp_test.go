@@ -267,7 +267,7 @@ func TestUDPClientMovesOffDrainedServer(t *testing.T) {
 	defer func() { _ = leader.Resign(context.Background()) }()
 	to := s.Servers[1]
 	if err := leader.PutDirective(t.Context(), s.Servers[0].Name, record.Directive{
-		Failover: "test/drain", Term: leader.Term(), Incarnation: servers.Incarnation("server-0"), Drain: true, Rate: 10, FirstWaveSize: 10,
+		Failover: "test/drain", LeaderTerm: leader.Term(), Incarnation: servers.Incarnation("server-0"), Drain: true, ClientsPerSecond: 10, FirstWaveSize: 10,
 		Targets: []record.MoveTarget{{Server: to.Name, Address: to.Address, Weight: 1}},
 	}); err != nil {
 		t.Fatal(err)

@@ -69,7 +69,7 @@ func (w *watchCache) initialChanges(isSingleClient bool) []Change {
 // message is part of the server's list of online clients. Its revision can be lower than the known one if the
 // store was restored from a backup.
 func (w *watchCache) apply(client string, s wire.PresenceState, retained bool) []Change {
-	if s.State == wire.StateCurrent {
+	if s.State == wire.StateEndOfList {
 		return w.finishList(s)
 	}
 	if s.State != wire.StateOnline && s.State != wire.StateOffline {

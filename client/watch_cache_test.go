@@ -19,12 +19,12 @@ func TestMissingClientsGoOfflineWhenListIsComplete(t *testing.T) {
 	r.beginList()
 	r.apply("ann", presenceState(wire.StateOnline, 5), true)
 	r.apply("bob", presenceState(wire.StateOnline, 6), true)
-	r.apply(wire.EndOfClientList, presenceState(wire.StateCurrent, 6), true)
+	r.apply(wire.EndOfClientList, presenceState(wire.StateEndOfList, 6), true)
 	r.beginList() // the client has moved to another server
 	if c := r.apply("bob", presenceState(wire.StateOnline, 6), true); len(c) != 0 {
 		t.Errorf("bob's unchanged state was reported twice: %+v", c)
 	}
-	c := r.apply(wire.EndOfClientList, presenceState(wire.StateCurrent, 9), true)
+	c := r.apply(wire.EndOfClientList, presenceState(wire.StateEndOfList, 9), true)
 	if len(c) != 2 || c[0].Client != "ann" || c[0].Online || c[0].Revision != 9 || c[1].Client != "" || c[1].Revision != 9 {
 		t.Errorf("got %+v, want ann offline, then the end of the list", c)
 	}
@@ -77,7 +77,7 @@ func TestWatchCacheMatchesStoreWithoutDuplicateChanges(t *testing.T) {
 				}
 				now = max(now, s.Revision)
 			}
-			follow(r.apply(wire.EndOfClientList, presenceState(wire.StateCurrent, now), true))
+			follow(r.apply(wire.EndOfClientList, presenceState(wire.StateEndOfList, now), true))
 			want := map[string]bool{}
 			for name, s := range store {
 				if s.State == wire.StateOnline {

@@ -49,7 +49,7 @@ func TestWatchContinuesAfterMove(t *testing.T) {
 		}
 		one.publishState("ann", wire.PresenceState{State: wire.StateOnline, Revision: 5, Interval: 5000, Server: "test/a"}, true)
 		one.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
-		one.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
+		one.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateEndOfList, Revision: 7}, true)
 		one.publishState("cid", wire.PresenceState{State: wire.StateOnline, Revision: 8}, false)
 		one.publishState("cid", wire.PresenceState{State: wire.StateOnline, Revision: 8}, false)
 		if c := <-changes; c.Client != "ann" || c.Interval != 5*time.Second || c.Server != "test/a" {
@@ -63,7 +63,7 @@ func TestWatchContinuesAfterMove(t *testing.T) {
 		s.expectNoEventFor(time.Second)
 		two.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
 		two.publishState("cid", wire.PresenceState{State: wire.StateOnline, Revision: 12}, true)
-		two.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 13}, true)
+		two.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateEndOfList, Revision: 13}, true)
 		next("cid", true, 12)
 		next("ann", false, 13)
 		next("", false, 13)
@@ -128,7 +128,7 @@ func TestSecondWatchGetsClientsAlreadyKnown(t *testing.T) {
 		second := s.startWatch(ctx, "im/android", "") // starts while the first watcher is still receiving the list
 		next(second, "ann", true, 5)
 		one.publishState("bob", wire.PresenceState{State: wire.StateOnline, Revision: 6}, true)
-		one.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateCurrent, Revision: 7}, true)
+		one.publishState(wire.EndOfClientList, wire.PresenceState{State: wire.StateEndOfList, Revision: 7}, true)
 		for _, changes := range []<-chan Change{first, second} {
 			next(changes, "bob", true, 6)
 			next(changes, "", false, 7)

@@ -31,7 +31,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	failed := time.Now().Add(-time.Minute)
 	for what, err := range map[string]error{
 		"the directive": term.PutDirective(t.Context(), back.name(), record.Directive{
-			Failover: env.namespace + "/earlier", Incarnation: back.record.Incarnation, Drain: true, Rate: 10,
+			Failover: env.namespace + "/earlier", Incarnation: back.record.Incarnation, Drain: true, ClientsPerSecond: 10,
 		}),
 		"the penalty": term.PutFlapPenalty(t.Context(), back.name(), record.FlapPenalty{
 			Incarnation: back.record.Incarnation, Value: 5500, FailedAt: failed,

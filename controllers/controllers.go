@@ -82,7 +82,7 @@ type Config struct {
 	ID     string
 	Logger *slog.Logger
 	// Witness is the fallback observer. It probes servers while this replica leads and too few agents can
-	// observe them. Its name must be record.ControllerObserver(ID). It is nil if this replica observes no
+	// observe them. Its name must be record.ControllerObserverName(ID). It is nil if this replica observes no
 	// servers.
 	Witness *fallbackprober.Observer
 	// Registerer registers the metrics. MetricsAddress serves only the metrics in controller-runtime's

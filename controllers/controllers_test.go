@@ -37,7 +37,7 @@ func TestHungServerLosesClientsAndGetsThemBack(t *testing.T) {
 	env.reportFromZones(hung, wire.ProbeHung, "b")
 	directive, seen := env.waitForDirective("server-2")
 	t.Logf("from the second hung observation to the directive: %v", seen.Sub(second))
-	if !directive.Drain || directive.Incarnation != hung.record.Incarnation || len(directive.Targets) != 2 || directive.Rate <= 0 {
+	if !directive.Drain || directive.Incarnation != hung.record.Incarnation || len(directive.Targets) != 2 || directive.ClientsPerSecond <= 0 {
 		t.Errorf("the directive is %+v", directive)
 	}
 	env.eventually("the pod is out of service", func() bool { return env.acceptingLabel("server-2") == "false" })
@@ -94,7 +94,7 @@ func TestHungServerLosesClientsAndGetsThemBack(t *testing.T) {
 	})
 	env.eventually("other servers get a directive to give clients back", func() bool {
 		a, b := env.currentDirective("server-0"), env.currentDirective("server-1")
-		return a != nil && !a.Drain && a.MoveCount > 0 || b != nil && !b.Drain && b.MoveCount > 0
+		return a != nil && !a.Drain && a.ClientsToMove > 0 || b != nil && !b.Drain && b.ClientsToMove > 0
 	})
 	giver := left
 	if env.currentDirective("server-0") == nil {

@@ -207,7 +207,7 @@ func (env *testEnv) writeSessions(server, incarnation, presence string, clients 
 	for _, c := range clients {
 		writes = append(writes, store.SessionWrite{
 			Key:     record.SessionKey{Namespace: env.namespace, Presence: presence, Client: c},
-			Session: record.Session{Server: server, Incarnation: incarnation, Since: time.Now().UnixMilli(), Interval: 1000},
+			Session: record.Session{Server: server, Incarnation: incarnation, Since: time.Now().UnixMilli(), HeartbeatIntervalMillis: 1000},
 			Bucket:  bucket.ID,
 		})
 	}
@@ -272,7 +272,7 @@ func (s *fakeServer) recordTakeovers(from *fakeServer, directive, ownTimeout int
 	for origin, t := range s.record.Takeovers {
 		takeovers[origin] = t
 	}
-	takeovers[from.record.Incarnation] = record.TakeoverCounts{Directed: directive, Late: ownTimeout}
+	takeovers[from.record.Incarnation] = record.TakeoverCounts{Redirected: directive, TimedOut: ownTimeout}
 	s.record.Takeovers = takeovers
 	s.setClientCount(s.record.TotalSessions() + added)
 }
@@ -404,7 +404,7 @@ func (env *testEnv) reportFromZone(zone string, result wire.ProbeResult, servers
 	}
 	for _, s := range servers {
 		observations[s.name()] = wire.Observation{
-			Result: result, Since: time.Now(), Address: s.record.Address, Incarnation: s.record.Incarnation, AnswerMicros: 1000,
+			Result: result, Since: time.Now(), Address: s.record.Address, Incarnation: s.record.Incarnation, AnswerTimeMicros: 1000,
 		}
 	}
 	env.reportSeq++

@@ -42,7 +42,7 @@ func TestSingleNodeFailoverNeedsSevererReport(t *testing.T) {
 	})
 	env.consistently("no clients are moved", time.Second, func() bool { return len(env.listFailovers()) == 0 })
 
-	severer := wire.KernelObserver(node)
+	severer := wire.KernelObserverName(node)
 	env.writeSessions(env.namespace+"/elsewhere", "elsewhere.1", "nodes", severer+":0", severer+":1")
 	report := func(seq int64, second wire.ProbeResult) {
 		t.Helper()

@@ -19,7 +19,7 @@ func TestWithoutFreeCapacityAHungServerRefusesNewClients(t *testing.T) {
 	env.serversByPod["server-1"].setClientCount(850)
 	refusesNewClients := func() bool {
 		d := env.currentDirective("server-2")
-		return d != nil && d.RefuseNewClients && !d.Drain && d.RetryAfter > 0 && d.Failover == "" && d.Incarnation == hung.record.Incarnation
+		return d != nil && d.RefuseNewClients && !d.Drain && d.RetryAfterMillis > 0 && d.Failover == "" && d.Incarnation == hung.record.Incarnation
 	}
 
 	env.reportFromZones(hung, wire.ProbeHung, "a", "b")
@@ -50,11 +50,11 @@ func TestBrokenConnectionsAreNoEvidenceOfOverload(t *testing.T) {
 	c, _ := env.startController("one")
 	env.waitUntilReady(c)
 	left, hung := env.serversByPod["server-0"], env.serversByPod["server-2"]
-	left.record.Takeovers = map[string]record.TakeoverCounts{hung.record.Incarnation: {Broken: 50}}
+	left.record.Takeovers = map[string]record.TakeoverCounts{hung.record.Incarnation: {ConnectionLost: 50}}
 	left.setClientCount(150)
 	env.reportFromZones(hung, wire.ProbeHung, "a")
 	env.consistently("one observer and broken connections aren't enough to move clients", 500*time.Millisecond, func() bool { return env.currentDirective("server-2") == nil })
-	left.record.Takeovers = map[string]record.TakeoverCounts{hung.record.Incarnation: {Broken: 50, Late: 5}}
+	left.record.Takeovers = map[string]record.TakeoverCounts{hung.record.Incarnation: {ConnectionLost: 50, TimedOut: 5}}
 	left.setClientCount(155)
 	env.waitForDirective("server-2")
 	env.waitForOutcome("server-2", v1alpha1.FailoverOverloaded, v1alpha1.ReasonMoving)

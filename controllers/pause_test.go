@@ -67,7 +67,7 @@ func TestPauseSurvivesEtcdDataLoss(t *testing.T) {
 			t.Fatalf("the controller isn't paused after etcd %s", loss.name)
 		}
 		got := *now
-		if got.RestoreID = ""; got != p {
+		if got.RewriteID = ""; got != p {
 			t.Errorf("the pause is %+v after etcd %s, want %+v", got, loss.name, p)
 		}
 	}

@@ -19,7 +19,7 @@ func (env *testEnv) reportProbeNotSent(s *fakeServer, reason string, zones ...st
 		node := env.namespace + "-" + zone
 		r := env.reportsByNode[node]
 		r.Observations = maps.Clone(r.Observations)
-		r.Observations[s.name()] = wire.Observation{Result: wire.ProbeMisconfigured, Address: s.record.Address, HasAnswered: true, Detail: reason}
+		r.Observations[s.name()] = wire.Observation{Result: wire.ProbeMisconfigured, Address: s.record.Address, ServerHasAnswered: true, Detail: reason}
 		env.reportSeq++
 		r.Seq = env.reportSeq
 		env.reportsByNode[node] = r

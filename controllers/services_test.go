@@ -22,7 +22,7 @@ import (
 // reportFromSeverer makes the severer of a node report what the kernel knows about a server's connections.
 func (env *testEnv) reportFromSeverer(node string, seq int64, s *fakeServer, result wire.ProbeResult, connections int) {
 	env.t.Helper()
-	name := wire.KernelObserver(node)
+	name := wire.KernelObserverName(node)
 	if seq == 1 {
 		env.writeSessions(env.namespace+"/elsewhere", "elsewhere.1", "nodes", name+":0", name+":1")
 	}
@@ -324,7 +324,7 @@ func TestNoClientsAreMovedWithoutAServiceThatSelectsTheLabel(t *testing.T) {
 		return n != nil && *n == 7
 	})
 	env.reportFromZones(pods[2], wire.ProbeHung, "a")
-	env.reportFromZones(pods[2], wire.ProbeLossy, "b") // If most observers got answers, the severer's report would not count.
+	env.reportFromZones(pods[2], wire.ProbePacketLoss, "b") // If most observers got answers, the severer's report would not count.
 	env.eventually("the report of one observer makes the pod only Suspect", func() bool {
 		p := env.getPresence("web")
 		return p.Status.Counts.Suspect == 1 && len(p.Status.NotAlive) == 1 && p.Status.NotAlive[0].State == "Suspect"

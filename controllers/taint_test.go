@@ -48,7 +48,7 @@ func (m *failableNode) writeAgentSession(online bool) {
 	s := m.env.serversByPod["server-0"]
 	write := store.SessionWrite{
 		Key:     record.SessionKey{Namespace: m.env.namespace, Presence: "nodes", Client: m.name + ":0"},
-		Session: record.Session{Server: s.name(), Incarnation: s.record.Incarnation, Since: time.Now().UnixMilli(), Interval: 1000, Offline: !online},
+		Session: record.Session{Server: s.name(), Incarnation: s.record.Incarnation, Since: time.Now().UnixMilli(), HeartbeatIntervalMillis: 1000, Offline: !online},
 	}
 	write.Revision = m.sessionRevision
 	if online {
@@ -71,7 +71,7 @@ func (m *failableNode) reportNodeState(state wire.NodeState) {
 	for _, zone := range agentZones {
 		r := m.env.reportsByNode[m.env.namespace+"-"+zone]
 		m.env.reportSeq++
-		r.Seq, r.Suspicions = m.env.reportSeq, map[string]wire.Suspicion{m.name: {State: state, Since: time.Now()}}
+		r.Seq, r.NodeSuspicions = m.env.reportSeq, map[string]wire.Suspicion{m.name: {State: state, Since: time.Now()}}
 		m.env.reportsByNode[r.Node] = r
 		if err := m.env.store.PutAgentReport(m.env.t.Context(), r); err != nil {
 			m.env.t.Fatal(err)

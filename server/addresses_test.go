@@ -31,7 +31,7 @@ func TestWebSocketClientsMoveToWebSocketAddresses(t *testing.T) {
 		t.Errorf("the web page got the servers %s, want only b.example.com:8084", got)
 	}
 	putDirective(t, becomeLeader(t, b.store), a, record.Directive{
-		Failover: "im/f1", Drain: true, Targets: []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
+		Failover: "im/f1", Drain: true, Targets: []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}, ClientsPerSecond: 100,
 	})
 	if d := c.awaitDisconnect(t); d.ReasonCode != 0x9c || d.Properties.ServerReference != "b.example.com:8084" {
 		t.Errorf("got DISCONNECT %#x with server %q, want use another server, b.example.com:8084", d.ReasonCode, d.Properties.ServerReference)

@@ -93,7 +93,7 @@ func (p *clientPeer) precheckConnect(c mqtt.Connect) *refusal {
 	if r := p.validateConnect(c); r != nil {
 		return r
 	}
-	p.isProbeOrSubscribeOnly = userProperty(c.UserProperties, wire.PropProbe) == "1"
+	p.isProbeOrSubscribeOnly = userProperty(c.UserProperties, wire.PropProbeSession) == "1"
 	return p.checkConnectRate(p.isProbeOrSubscribeOnly)
 }
 
@@ -145,7 +145,7 @@ func (p *clientPeer) validateConnect(c mqtt.Connect) *refusal {
 			"Presence %s/%s belongs to %s: connect to its servers", namespace, presence, describeInstallation(found))}
 	}
 	network, region := userProperty(c.UserProperties, wire.PropNetwork), userProperty(c.UserProperties, wire.PropRegion)
-	if !wire.ValidLocation(network) || !wire.ValidLocation(region) {
+	if !wire.ValidNetworkOrRegion(network) || !wire.ValidNetworkOrRegion(region) {
 		return invalidLocationRefusal
 	}
 	p.presenceRules = p.server.presenceRulesCache.Of(found.At(network, region))
@@ -357,7 +357,7 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal
 	if !p.isProbeOrSubscribeOnly {
 		s.sessionRecorder.RecordOnline(recorder.ConnectEvent{
 			Key: e.key, ArrivalNumber: attached.Arrival, ProvenRevision: m.Proof(), GapCount: m.Stamp.Gaps, LeaveReason: leaveReasonFromProperties(c.UserProperties), IsAgent: p.rights.Has(auth.Report),
-			Session: record.Session{Principal: e.principal.Name, Since: attached.Began, Interval: interval.Milliseconds(), Will: e.willPayload},
+			Session: record.Session{Principal: e.principal.Name, Since: attached.Began, HeartbeatIntervalMillis: interval.Milliseconds(), Will: e.willPayload},
 		})
 		s.recordOfflineIfEnded(e.key, attached, now)
 	}
@@ -416,7 +416,7 @@ func userProperty(users []mqtt.UserProperty, name string) string {
 // leaveReasonFromProperties returns the reason why the client left its previous server, as given in the user
 // properties of CONNECT, or an empty string.
 func leaveReasonFromProperties(users []mqtt.UserProperty) string {
-	_, reason, _ := strings.Cut(userProperty(users, wire.PropLeftServer), " ")
+	_, reason, _ := strings.Cut(userProperty(users, wire.PropPreviousServer), " ")
 	return reason
 }
 

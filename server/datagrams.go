@@ -74,14 +74,14 @@ func (s *Server) advertisedUDPAddress(listenAddr netip.AddrPort) (string, error)
 // the limit must be at least maxDatagramClockSkew.
 func (p *clientPeer) canUseDatagrams(c mqtt.Connect) bool {
 	return p.server.udpHandler != nil && p.link.TLS() != nil && !p.isProbeOrSubscribeOnly && p.presenceRules.Kind == presences.Clients && p.mqttVersion == mqtt.V5 &&
-		(p.presenceRules.MaxSkew == 0 || p.presenceRules.MaxSkew >= maxDatagramClockSkew) && userProperty(c.UserProperties, wire.PropUDP) == "1"
+		(p.presenceRules.MaxSkew == 0 || p.presenceRules.MaxSkew >= maxDatagramClockSkew) && userProperty(c.UserProperties, wire.PropUDPHeartbeats) == "1"
 }
 
 // sessionKeyUserProperty returns the CONNACK user property that gives a client the address and the encryption
 // key for its UDP heartbeats.
 func (d *datagramHandler) sessionKeyUserProperty(place session.Slot, arrival uint64, now session.Tick) mqtt.UserProperty {
 	sessionID := datagram.SessionID{TableSlot: uint32(place), ConnectSeq: arrival}
-	return mqtt.UserProperty{Name: wire.PropUDP, Value: datagram.Grant{
+	return mqtt.UserProperty{Name: wire.PropUDPHeartbeats, Value: datagram.Grant{
 		ServerAddress: d.advertisedAddress, Session: sessionID, Key: d.cipher.SessionKey(sessionID), ServerTimeMillis: tickToMillis(now),
 	}.Format()}
 }

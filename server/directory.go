@@ -103,7 +103,7 @@ func (d *serverDirectory) toWebSocketHints(servers []wire.ServerHint) []wire.Ser
 func (d *serverDirectory) buildServerHints(address func(record.Server) string) []wire.ServerHint {
 	l := []wire.ServerHint{}
 	for name, s := range d.servers {
-		if name == d.localServerName || d.drainingIncarnations[name] == s.Incarnation || s.ShuttingDown || s.CatchingUp || address(s) == "" {
+		if name == d.localServerName || d.drainingIncarnations[name] == s.Incarnation || s.ShuttingDown || s.CatchingUpWithEtcd || address(s) == "" {
 			continue
 		}
 		load := 100 * s.TotalSessions() / max(s.Capacity, 1)

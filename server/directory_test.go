@@ -14,7 +14,7 @@ func TestServerHintsListOnlyAvailableServers(t *testing.T) {
 		"im/empty":   {Incarnation: "empty.1", Address: "empty:8883", Capacity: 100},
 		"im/nowhere": {},
 		"im/leaving": {Incarnation: "leaving.1", Address: "leaving:8883", ShuttingDown: true},
-		"im/behind":  {Incarnation: "behind.1", Address: "behind:8883", CatchingUp: true},
+		"im/behind":  {Incarnation: "behind.1", Address: "behind:8883", CatchingUpWithEtcd: true},
 		"im/drained": {Incarnation: "drained.1", Address: "drained:8883"},
 	}})
 	d.updateDirectives(record.WatchUpdate[string, record.Directive]{Put: map[string]record.Directive{"im/drained": {Drain: true, Incarnation: "drained.1"}}})

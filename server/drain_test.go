@@ -47,7 +47,7 @@ func putDirective(t testing.TB, l *testLeader, to *testServer, d record.Directiv
 		d.Incarnation = to.config.Incarnation
 	}
 	l.writeAsLeader(t, func(ctx context.Context) error {
-		d.Term = l.Term()
+		d.LeaderTerm = l.Term()
 		return l.PutDirective(ctx, to.name, d)
 	})
 }
@@ -82,15 +82,15 @@ func TestDrainedServerRefusesNewClients(t *testing.T) {
 	for i := range 8 {
 		clients = append(clients, mustConnect(t, a.addr(), withClientID(fmt.Sprint("c", i))))
 	}
-	probe := mustConnect(t, a.addr(), withClientID("probe"), withUserName("rollcall-system/nodes"), withToken("agent"), withUserProperty(wire.PropProbe, "1"))
+	probe := mustConnect(t, a.addr(), withClientID("probe"), withUserName("rollcall-system/nodes"), withToken("agent"), withUserProperty(wire.PropProbeSession, "1"))
 	broken := mustConnect(t, a.addr(), withClientID("broken"))
 	broken.conn.Close()
 	eventually(t, "all sessions are counted", func() bool { return readServerRecord(t, a.store, a.name).Sessions["im/phone"] == 9 })
 
 	l := becomeLeader(t, b.store)
 	targets := []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 3}, {Server: "rollcall-system/c", Address: "192.0.2.1:1883", Weight: 1}}
-	putDirective(t, l, a, record.Directive{Failover: "im/f0", Incarnation: "another.1", Drain: true, Targets: targets, Rate: 100, FirstWaveSize: 8})
-	putDirective(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWaveSize: 2})
+	putDirective(t, l, a, record.Directive{Failover: "im/f0", Incarnation: "another.1", Drain: true, Targets: targets, ClientsPerSecond: 100, FirstWaveSize: 8})
+	putDirective(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, ClientsPerSecond: 100, FirstWaveSize: 2})
 	sent := map[string]int{}
 	for _, c := range clients {
 		d := c.awaitDisconnect(t)
@@ -108,7 +108,7 @@ func TestDrainedServerRefusesNewClients(t *testing.T) {
 	}
 	eventually(t, "the server's record shows that the drain is done", func() bool {
 		d := readServerRecord(t, b.store, a.name).Drain
-		return d != nil && *d == record.DrainProgress{Failover: "im/f1", Redirected: 8, Done: true}
+		return d != nil && *d == record.DrainProgress{Failover: "im/f1", RedirectedClients: 8, Done: true}
 	})
 
 	c := connectMQTT5(t, a.addr(), withClientID("new"))
@@ -126,7 +126,7 @@ func TestDrainedServerRefusesNewClients(t *testing.T) {
 		t.Errorf("the probe was disconnected: %+v", d)
 	default:
 	}
-	if p := connectMQTT5(t, a.addr(), withClientID("probe-2"), withUserName("rollcall-system/nodes"), withToken("agent"), withUserProperty(wire.PropProbe, "1")); p.connectErr != nil {
+	if p := connectMQTT5(t, a.addr(), withClientID("probe-2"), withUserName("rollcall-system/nodes"), withToken("agent"), withUserProperty(wire.PropProbeSession, "1")); p.connectErr != nil {
 		t.Errorf("a probe was refused: %v", p.connectErr)
 	}
 	// Other servers don't send clients to the drained server.
@@ -160,12 +160,12 @@ func TestPartialDrainMovesOnlyRequestedCount(t *testing.T) {
 	}
 	l := becomeLeader(t, b.store)
 	putDirective(t, l, a, record.Directive{
-		Failover: "im/back", MoveCount: 4, Rate: 1000,
+		Failover: "im/back", ClientsToMove: 4, ClientsPerSecond: 1000,
 		Targets: []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}},
 	})
 	eventually(t, "the move is done", func() bool {
 		d := readServerRecord(t, b.store, a.name).Drain
-		return d != nil && d.Done && d.Redirected == 4
+		return d != nil && d.Done && d.RedirectedClients == 4
 	})
 	for range 4 {
 		if d := <-disconnects; d.ReasonCode != 0x9c || d.Properties.ServerReference != b.addr() {
@@ -193,7 +193,7 @@ func TestDrainWithUnreachableTargetKeepsClientsOnline(t *testing.T) {
 	awaitOnline(t, a, "quick", "c")
 	l := becomeLeader(t, a.store)
 	putDirective(t, l, a, record.Directive{
-		Failover: "im/f", Drain: true, Rate: 100, FirstWaveSize: 10,
+		Failover: "im/f", Drain: true, ClientsPerSecond: 100, FirstWaveSize: 10,
 		Targets: []record.MoveTarget{{Server: "rollcall-system/b", Address: "127.0.0.1:1", Weight: 1}},
 	})
 	if d := c.awaitDisconnect(t); d.ReasonCode != 0x9c {

@@ -44,7 +44,7 @@ func TestDuplicateClientIDIsReported(t *testing.T) {
 				devices = append(devices, d)
 			}
 			isReported := func(at *testServer) bool {
-				return slices.ContainsFunc(readServerRecord(t, at.store, at.name).Duplicates, func(d record.DuplicateClientID) bool {
+				return slices.ContainsFunc(readServerRecord(t, at.store, at.name).DuplicateClientIDs, func(d record.DuplicateClientID) bool {
 					return d.Presence == "im/phone" && d.Client == c.client && len(d.Addresses) > 0
 				})
 			}

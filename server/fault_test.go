@@ -54,7 +54,7 @@ func TestAnswerDelayFaultKeepsOrderOfAnswers(t *testing.T) {
 	if worst := a.metricValue("rollcall_server_queue_delay_seconds", "", ""); worst < delay.Seconds()/2 {
 		t.Errorf("the queue delay is %v s, want at least %v", worst, delay)
 	}
-	eventually(t, "the server's record shows the delay", func() bool { return readServerRecord(t, a.store, a.name).QueueDelay >= 256 })
+	eventually(t, "the server's record shows the delay", func() bool { return readServerRecord(t, a.store, a.name).QueueDelayMillis >= 256 })
 
 	faults.SetAnswerDelay(0)
 	eventually(t, "answers are prompt again", func() bool {

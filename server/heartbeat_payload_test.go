@@ -96,7 +96,7 @@ func TestUnsignedHeartbeatsAreRefusedIfRequired(t *testing.T) {
 	}
 	eventually(t, "the signed heartbeat is recorded", func() bool {
 		got, _ := readSession(t, a.store, "signed", "c")
-		return got.Attributes["a"] == "b" && got.Interval == 9000
+		return got.Attributes["a"] == "b" && got.HeartbeatIntervalMillis == 9000
 	})
 }
 
@@ -241,7 +241,7 @@ func TestClientOutcomesSetAdvisedInterval(t *testing.T) {
 		}
 	}
 	eventually(t, "its record has the advice", func() bool {
-		return readServerRecord(t, a.store, a.name).AdvisedIntervals["im/roaming"]["cell"] == 60_000
+		return readServerRecord(t, a.store, a.name).AdvisedHeartbeatIntervals["im/roaming"]["cell"] == 60_000
 	})
 }
 

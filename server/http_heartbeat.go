@@ -60,7 +60,7 @@ func parseHeartbeatRequest(r *http.Request) (heartbeatRequest, time.Duration, *r
 		return h, 0, bad("the body could not be read: it has at most 4 KiB")
 	}
 	err = wire.DecodeHeartbeat(body, &h)
-	if invalid, ok := errors.AsType[*wire.HeartbeatError](err); ok && invalid.OnlyAttributes {
+	if invalid, ok := errors.AsType[*wire.HeartbeatError](err); ok && invalid.OnlyAttributesInvalid {
 		h = heartbeatRequest{attributesWarning: invalid.Error()}
 		err = wire.DecodeHeartbeat(body, &struct { // decode the interval alone, because the first attempt may have stopped at the invalid attributes
 			Interval *wire.Milliseconds `json:"interval"`
@@ -150,7 +150,7 @@ func (p *httpPeer) startHTTPSession(class *session.Class, attributes map[string]
 	}
 	s.sessionRecorder.RecordOnline(recorder.ConnectEvent{
 		Key: key, ArrivalNumber: attached.Arrival, ProvenRevision: m.Proof(), GapCount: m.Stamp.Gaps,
-		Session: record.Session{Principal: principal.Name, Since: attached.Began, Interval: p.heartbeatInterval.Milliseconds(), Attributes: attributes},
+		Session: record.Session{Principal: principal.Name, Since: attached.Began, HeartbeatIntervalMillis: p.heartbeatInterval.Milliseconds(), Attributes: attributes},
 	})
 	s.recordOfflineIfEnded(key, attached, now)
 	p.logDebug("Client connected", "presence", class, "by", "HTTP", "resumed", !attached.New)

@@ -118,7 +118,7 @@ func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 	}
 	awaitOnline(t, a, "phone", "c")
 	s, revision := readSession(t, a.store, "phone", "c")
-	if s.Principal != "alice" || s.Interval != 30000 || s.Attributes["by"] != "curl" {
+	if s.Principal != "alice" || s.HeartbeatIntervalMillis != 30000 || s.Attributes["by"] != "curl" {
 		t.Errorf("got record %+v, want that of alice's heartbeat", s)
 	}
 	for range 20 { // a heartbeat changes nothing in the store
@@ -129,7 +129,7 @@ func TestHTTPHeartbeatsKeepSession(t *testing.T) {
 	if got := alice.request(http.MethodPut, "/v1/beats/im/phone/c?interval=1s", ""); got.status != 200 || got.Interval != 5000 {
 		t.Errorf("an interval below the minimum: got %+v, want 5000 ms", got)
 	}
-	eventually(t, "another interval is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == 5000 })
+	eventually(t, "another interval is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.HeartbeatIntervalMillis == 5000 })
 	if _, now := readSession(t, a.store, "phone", "c"); now <= revision {
 		t.Errorf("the new interval wasn't written: the record was at revision %d, and is at %d", revision, now)
 	}
@@ -269,7 +269,7 @@ func TestDrainingServerRedirectsHTTPHeartbeats(t *testing.T) {
 		return len(got.Servers) == 1 && got.Servers[0].Address == want
 	})
 	putDirective(t, becomeLeader(t, b.store), a, record.Directive{
-		Failover: "im/f1", Drain: true, Targets: []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}, Rate: 100,
+		Failover: "im/f1", Drain: true, Targets: []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}, ClientsPerSecond: 100,
 	})
 	var got httpResult
 	eventually(t, "heartbeats are refused", func() bool {

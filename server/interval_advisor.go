@@ -55,7 +55,7 @@ func newIntervalAdvisor(reg prometheus.Registerer) *intervalAdvisor {
 
 // addIdleOutcomes adds a client's report of how often its connections survived or broke during idle periods,
 // and updates the advised heartbeat interval for the client's network.
-func (o *intervalAdvisor) addIdleOutcomes(key networkKey, client string, reported []wire.IdleOutcomes) {
+func (o *intervalAdvisor) addIdleOutcomes(key networkKey, client string, reported []wire.IdleSurvivalCounts) {
 	clientHash := maphash.String(o.seed, client)
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -46,7 +46,7 @@ func TestClientLeavingDuringMoveGoesOffline(t *testing.T) {
 			from, to = b, a
 		}
 		failover := fmt.Sprint("im/f", n)
-		putDirective(t, l, from, record.Directive{Failover: failover, MoveCount: 10, Rate: 1000, Targets: []record.MoveTarget{{Server: to.name, Address: to.addr(), Weight: 1}}})
+		putDirective(t, l, from, record.Directive{Failover: failover, ClientsToMove: 10, ClientsPerSecond: 1000, Targets: []record.MoveTarget{{Server: to.name, Address: to.addr(), Weight: 1}}})
 		eventually(t, "some clients have moved", func() bool {
 			d := readServerRecord(t, b.store, from.name).Drain
 			return d != nil && d.Failover == failover && d.Done

@@ -66,7 +66,7 @@ func BenchmarkMemory(b *testing.B) {
 		s.sessions.Each(func(v session.View[clientPeer]) bool {
 			s.sessionRecorder.RecordOnline(recorder.ConnectEvent{
 				Key: sessionKeyOf(v.Class, v.Client), ArrivalNumber: v.Arrival, ProvenRevision: 1,
-				Session: record.Session{Principal: v.Principal, Since: v.Began, Interval: v.Interval.Milliseconds()},
+				Session: record.Session{Principal: v.Principal, Since: v.Began, HeartbeatIntervalMillis: v.Interval.Milliseconds()},
 			})
 			if s.sessionRecorder.PendingWrites() == store.MaxBatchSize {
 				err = s.sessionRecorder.Flush(b.Context())

@@ -27,7 +27,7 @@ type heartbeatPayload struct {
 	Region  *string `json:"region"`
 	// IdleOutcomes counts how often the client's connections survived or broke during idle periods, since the
 	// client's last report.
-	IdleOutcomes []wire.IdleOutcomes `json:"outcomes"`
+	IdleOutcomes []wire.IdleSurvivalCounts `json:"outcomes"`
 }
 
 // handlePacket handles a packet from a client with a session.
@@ -160,7 +160,7 @@ func (p *clientPeer) appendPuback(pub mqtt.Publish, reason mqtt.ReasonCode, text
 		if pub.Topic == wire.TopicHeartbeat {
 			a.UserProperties = []mqtt.UserProperty{
 				{Name: wire.PropQueueDelay, Value: strconv.FormatInt(p.server.queueDelay().Microseconds(), 10)},
-				{Name: wire.PropSessions, Value: strconv.Itoa(p.server.sessions.Live())},
+				{Name: wire.PropSessionCount, Value: strconv.Itoa(p.server.sessions.Live())},
 			}
 		}
 	}
@@ -205,7 +205,7 @@ func (p *clientPeer) applyHeartbeatPayload(payload []byte, m transport.ReadInfo)
 		if b.Region != nil {
 			region = *b.Region
 		}
-		if !wire.ValidLocation(network) || !wire.ValidLocation(region) {
+		if !wire.ValidNetworkOrRegion(network) || !wire.ValidNetworkOrRegion(region) {
 			return invalidLocationRefusal
 		}
 		rules = p.server.presenceRulesCache.Of(p.presenceRules.At(network, region))
@@ -244,8 +244,8 @@ func (p *clientPeer) currentPresenceRules() *presences.Presence {
 
 // applyIdleOutcomeReport validates a client's report about its idle periods, and passes it to the
 // intervalAdvisor.
-func (p *clientPeer) applyIdleOutcomeReport(rules *presences.Presence, all []wire.IdleOutcomes, now session.Tick) *refusal {
-	if err := wire.CheckIdleOutcomes(all); err != nil {
+func (p *clientPeer) applyIdleOutcomeReport(rules *presences.Presence, all []wire.IdleSurvivalCounts, now session.Tick) *refusal {
+	if err := wire.CheckIdleSurvivalCounts(all); err != nil {
 		return &refusal{cause: refusals.Payload, reasonCode: mqtt.QuotaExceeded, detail: err.Error()}
 	}
 	x := p.ensureOptionalState()

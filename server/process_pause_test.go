@@ -78,7 +78,7 @@ func TestResumedServerDoesntOverwriteMovedSessions(t *testing.T) {
 	}
 	last := waits(4)
 	for i := range moved {
-		sendPing(t, mustConnect(t, b.addr(), withClientID(fmt.Sprint("moved-", i)), withUserName("im/quick"), withKeepAlive(5), withUserProperty(wire.PropLeftServer, a.addr+" "+wire.LeaveReasonLate)).conn)
+		sendPing(t, mustConnect(t, b.addr(), withClientID(fmt.Sprint("moved-", i)), withUserName("im/quick"), withKeepAlive(5), withUserProperty(wire.PropPreviousServer, a.addr+" "+wire.LeaveReasonTimedOut)).conn)
 	}
 	mustConnect(t, b.addr(), withClientID("ghost"), withUserName("im/quick"), withKeepAlive(5))
 	for i := range moved {

@@ -120,8 +120,8 @@ func TestMQTT311KeepAliveMayExceedMaxInterval(t *testing.T) {
 			r.send(connect)
 			expectBytes(t, r.conn, connack311Packet, c.name)
 			awaitOnline(t, a, "phone", c.name)
-			if s, _ := readSession(t, a.store, "phone", c.name); s.Interval != c.interval {
-				t.Errorf("the interval is %d ms, want %d", s.Interval, c.interval)
+			if s, _ := readSession(t, a.store, "phone", c.name); s.HeartbeatIntervalMillis != c.interval {
+				t.Errorf("the interval is %d ms, want %d", s.HeartbeatIntervalMillis, c.interval)
 			}
 			beat := "\x00" + string(rune(len(wire.TopicHeartbeat))) + wire.TopicHeartbeat + "\x00\x01" + `{"network":"cell"}`
 			r.send(append([]byte{0x32, byte(len(beat))}, beat...))

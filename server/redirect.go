@@ -50,7 +50,7 @@ func (s *Server) applyOwnDirective(ctx context.Context, u record.WatchUpdate[str
 		s.drain.Follow(time.Now(), nil)
 		return nil
 	}
-	s.log.Info("The controller tells this server to move clients", "failover", directive.Failover, "drain", directive.Drain, "refuse", directive.RefuseNewClients, "count", directive.MoveCount, "rate", directive.Rate)
+	s.log.Info("The controller tells this server to move clients", "failover", directive.Failover, "drain", directive.Drain, "refuse", directive.RefuseNewClients, "count", directive.ClientsToMove, "rate", directive.ClientsPerSecond)
 	s.drain.Follow(time.Now(), &directive)
 	return nil
 }

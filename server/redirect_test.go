@@ -30,7 +30,7 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 	defer func() { _ = leader.Resign(context.Background()) }()
 	s := &Server{namespacedName: "ns/a", log: slog.New(slog.DiscardHandler), drain: drain.New()}
 	s.cfg.Store, s.cfg.Incarnation = etcd, "a.1"
-	old := record.Directive{Failover: "im/old", Incarnation: "a.1", Term: leader.Term(), Drain: true, Rate: 100}
+	old := record.Directive{Failover: "im/old", Incarnation: "a.1", LeaderTerm: leader.Term(), Drain: true, ClientsPerSecond: 100}
 	hear := func() (failover string) {
 		t.Helper()
 		if err := s.applyOwnDirective(t.Context(), record.WatchUpdate[string, record.Directive]{Put: map[string]record.Directive{"ns/a": old}}); err != nil {
@@ -45,8 +45,8 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 		t.Errorf("the server follows %s, want no directive", got)
 	}
 	for _, now := range []record.Directive{
-		{Failover: "im/new", Incarnation: "a.1", Term: leader.Term(), MoveCount: 3, Rate: 1},
-		{Failover: "im/others", Incarnation: "a.2", Term: leader.Term(), Drain: true, Rate: 100},
+		{Failover: "im/new", Incarnation: "a.1", LeaderTerm: leader.Term(), ClientsToMove: 3, ClientsPerSecond: 1},
+		{Failover: "im/others", Incarnation: "a.2", LeaderTerm: leader.Term(), Drain: true, ClientsPerSecond: 100},
 	} {
 		if err := leader.PutDirective(t.Context(), "ns/a", now); err != nil {
 			t.Fatal(err)

@@ -126,19 +126,19 @@ func TestHeartbeatAnswerContainsServerLoad(t *testing.T) {
 	if delay, err := strconv.Atoi(answer.Properties.User.Get(wire.PropQueueDelay)); err != nil || delay < 0 {
 		t.Errorf("vitals: %+v", answer.Properties)
 	}
-	if answer.Properties.User.Get(wire.PropSessions) != "1" {
+	if answer.Properties.User.Get(wire.PropSessionCount) != "1" {
 		t.Errorf("vitals: %+v", answer.Properties)
 	}
 	eventually(t, "the attributes are recorded", func() bool {
 		got, _ := readSession(t, a.store, "phone", "c")
-		return got.Interval == 10000 && got.Attributes["mode"] == "background"
+		return got.HeartbeatIntervalMillis == 10000 && got.Attributes["mode"] == "background"
 	})
 	if _, err := c.Publish(ctx, &paho.Publish{Topic: "$SETOPTS/mqtt/keepalive", QoS: 1, Payload: []byte("45")}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the interval is recorded, and the attributes are kept", func() bool {
 		got, _ := readSession(t, a.store, "phone", "c")
-		return got.Interval == 45000 && got.Attributes["mode"] == "background"
+		return got.HeartbeatIntervalMillis == 45000 && got.Attributes["mode"] == "background"
 	})
 	q := mustConnect(t, a.addr(), withClientID("quiet"), func(c *paho.Connect) { c.Properties.RequestProblemInfo = false })
 	answer, err = q.Publish(ctx, &paho.Publish{Topic: wire.TopicHeartbeat, QoS: 1})
@@ -164,7 +164,7 @@ func TestClientsBeyondConnectRateGetRetryTime(t *testing.T) {
 		}
 		last = wait
 	}
-	if c := connectMQTT5(t, a.addr(), withClientID("probe"), withToken("agent"), withUserProperty(wire.PropProbe, "1")); c.connectErr != nil {
+	if c := connectMQTT5(t, a.addr(), withClientID("probe"), withToken("agent"), withUserProperty(wire.PropProbeSession, "1")); c.connectErr != nil {
 		t.Errorf("a probe was refused: %v", c.connectErr)
 	}
 }

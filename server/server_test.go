@@ -25,7 +25,7 @@ func TestClientConnectsSendsHeartbeatAndLeaves(t *testing.T) {
 		t.Errorf("CONNACK: %v", c.connack)
 	}
 	got, _ := readSession(t, a.store, "phone", "c1")
-	if got.Server != a.name || got.Principal != "alice" || got.Interval != 20000 || got.Since == 0 {
+	if got.Server != a.name || got.Principal != "alice" || got.HeartbeatIntervalMillis != 20000 || got.Since == 0 {
 		t.Errorf("record: %+v", got)
 	}
 	eventually(t, "the server's record counts it", func() bool {
@@ -68,8 +68,8 @@ func TestMQTT311ClientWithoutKeepAliveGetsMaxInterval(t *testing.T) {
 		t.Fatalf("connect: %v", token.Error())
 	}
 	awaitOnline(t, a, "phone", "old")
-	if got, _ := readSession(t, a.store, "phone", "old"); got.Interval != 60000 {
-		t.Errorf("interval %d ms, want the Presence's maximum", got.Interval)
+	if got, _ := readSession(t, a.store, "phone", "old"); got.HeartbeatIntervalMillis != 60000 {
+		t.Errorf("interval %d ms, want the Presence's maximum", got.HeartbeatIntervalMillis)
 	}
 	if token := c.Publish(wire.TopicHeartbeat, 1, false, `{"attributes":{"app":"chat"}}`); !token.WaitTimeout(testTimeout) || token.Error() != nil {
 		t.Fatalf("beat: %v", token.Error())
@@ -189,7 +189,7 @@ func TestSessionMovesToAnotherServer(t *testing.T) {
 	first := mustConnect(t, a.addr(), withClientID("c"))
 	epoch := awaitOnline(t, a, "phone", "c")
 	awaitServerHint(t, a, b)
-	second := mustConnect(t, b.addr(), withClientID("c"), withUserProperty(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonLate))
+	second := mustConnect(t, b.addr(), withClientID("c"), withUserProperty(wire.PropPreviousServer, a.addr()+" "+wire.LeaveReasonTimedOut))
 	if later := pingUntilOnline(t, b, "phone", "c", second.conn); later <= epoch {
 		t.Errorf("got epoch %d, want more than %d", later, epoch)
 	}
@@ -221,13 +221,13 @@ func TestAgentsAreNotCountedAsClients(t *testing.T) {
 	awaitServerHint(t, a, b)
 	agent := record.SessionKey{Namespace: "rollcall-system", Presence: "nodes", Client: "n1:0"}
 	for _, at := range []*testServer{a, b} {
-		c := mustConnect(t, at.addr(), withClientID(agent.Client), withUserName("rollcall-system/nodes"), withToken("agent"), withKeepAlive(1), withUserProperty(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
+		c := mustConnect(t, at.addr(), withClientID(agent.Client), withUserName("rollcall-system/nodes"), withToken("agent"), withKeepAlive(1), withUserProperty(wire.PropPreviousServer, a.addr()+" "+wire.LeaveReasonConnectionLost))
 		eventually(t, "the agent is recorded at "+at.name, func() bool {
 			sendPing(t, c.conn)
 			got, err := at.store.ReadSessions(t.Context(), []record.SessionKey{agent})
 			return err == nil && got[0].CurrentSession != nil && got[0].CurrentSession.Incarnation == at.config.Incarnation
 		})
-		c = mustConnect(t, at.addr(), withClientID("c"), withUserProperty(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
+		c = mustConnect(t, at.addr(), withClientID("c"), withUserProperty(wire.PropPreviousServer, a.addr()+" "+wire.LeaveReasonConnectionLost))
 		pingUntilOnline(t, at, "phone", "c", c.conn)
 	}
 	eventually(t, "the client is counted", func() bool {
@@ -257,7 +257,7 @@ func TestReconnectToAnotherServerIsNeverOffline(t *testing.T) {
 	c := mustConnect(t, a.addr(), withClientID("c"), withUserName("im/quick"), withKeepAlive(5))
 	awaitOnline(t, a, "quick", "c")
 	c.conn.Close()
-	again := mustConnect(t, b.addr(), withClientID("c"), withUserName("im/quick"), withKeepAlive(5), withUserProperty(wire.PropLeftServer, a.addr()+" "+wire.LeaveReasonBroken))
+	again := mustConnect(t, b.addr(), withClientID("c"), withUserName("im/quick"), withKeepAlive(5), withUserProperty(wire.PropPreviousServer, a.addr()+" "+wire.LeaveReasonConnectionLost))
 	pingUntilOnline(t, b, "quick", "c", again.conn)
 	eventually(t, "the first server has no session left", func() bool { return readServerRecord(t, a.store, a.name).TotalSessions() == 0 })
 	got := sessionHistory(t, etcd.Client(), "quick", "c")

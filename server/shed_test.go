@@ -16,7 +16,7 @@ func TestSheddingRefusesOnlyNewClients(t *testing.T) {
 	a, b := startServer(t, etcd.Endpoints(), "a"), startServer(t, etcd.Endpoints(), "b")
 	stays, returns := mustConnect(t, a.addr(), withClientID("stays")), mustConnect(t, a.addr(), withClientID("returns"))
 	l := becomeLeader(t, b.store)
-	shed := record.Directive{RefuseNewClients: true, RetryAfter: 4000}
+	shed := record.Directive{RefuseNewClients: true, RetryAfterMillis: 4000}
 	putDirective(t, l, a, shed)
 	var new *mqtt5Client
 	came := 0 // each attempt uses a new ID, because a client that has a session isn't refused
@@ -41,7 +41,7 @@ func TestSheddingRefusesOnlyNewClients(t *testing.T) {
 	returns.conn.Close()
 	mustConnect(t, a.addr(), withClientID("returns"))
 	mustConnect(t, a.addr(), withClientID("n1:0"), withUserName("rollcall-system/nodes"), withToken("agent"), withKeepAlive(1))
-	mustConnect(t, a.addr(), withClientID("probe"), withUserName("rollcall-system/nodes"), withToken("agent"), withUserProperty(wire.PropProbe, "1"))
+	mustConnect(t, a.addr(), withClientID("probe"), withUserName("rollcall-system/nodes"), withToken("agent"), withUserProperty(wire.PropProbeSession, "1"))
 	if e := readServerRecord(t, b.store, a.name); e.Drain != nil {
 		t.Errorf("the server's record shows a drain: %+v", e.Drain)
 	}
@@ -50,7 +50,7 @@ func TestSheddingRefusesOnlyNewClients(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	targets := []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}
-	putDirective(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, Rate: 100, FirstWaveSize: 2})
+	putDirective(t, l, a, record.Directive{Failover: "im/f1", Drain: true, Targets: targets, ClientsPerSecond: 100, FirstWaveSize: 2})
 	putDirective(t, l, a, shed)
 	if got := (<-b.store.WatchDirectives(ctx)).Put[a.name]; got.Failover != "im/f1" || got.RefuseNewClients {
 		t.Errorf("the directive is %+v, want that of failover im/f1", got)

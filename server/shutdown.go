@@ -56,7 +56,7 @@ func (s *Server) drainBeforeShutdown(ctx context.Context) {
 		if len(targets) == 0 || now.Sub(startedAt) > drain.SearchEvery && s.countClientsToRedirect() == 0 {
 			return
 		}
-		d.Follow(now, &record.Directive{Failover: "end", Drain: true, Rate: rate, Targets: targets})
+		d.Follow(now, &record.Directive{Failover: "end", Drain: true, ClientsPerSecond: rate, Targets: targets})
 		moves := d.Next(now, s.movableClients)
 		for i := range moves {
 			moves[i].By = drain.ServerEnds

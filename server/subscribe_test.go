@@ -136,7 +136,7 @@ func TestSubscriberGetsCurrentStateThenChanges(t *testing.T) {
 	w = mustConnect(t, b.addr(), withClientID("w"), withToken("eve"))
 	awaitOnline(t, b, "phone", "w")
 	l := subscribe(t, w, allClientsFilter(2))
-	l.awaitState(wire.EndOfClientList, wire.StateCurrent, "")
+	l.awaitState(wire.EndOfClientList, wire.StateEndOfList, "")
 	first, current := l.messagesAbout("c1"), l.messagesAbout(wire.EndOfClientList)
 	if len(first) != 1 || !first[0].retained || first[0].State != wire.StateOnline || first[0].Server != a.name || first[0].Interval != 5000 || first[0].Since == 0 {
 		t.Errorf("got messages %+v about c1, want one, retained and online", first)
@@ -258,7 +258,7 @@ func TestSubscribersGetEachChangeOnceDuringMoves(t *testing.T) {
 	for i, at := range []*testServer{a, b} { // only the second subscriber acknowledges messages
 		w := mustConnect(t, at.addr(), withClientID(fmt.Sprint("w", i)), withToken("eve"), withUserName("im/phone"))
 		subscribers[i] = subscribe(t, w, allClientsFilter(byte(i)))
-		subscribers[i].awaitState(wire.EndOfClientList, wire.StateCurrent, "")
+		subscribers[i].awaitState(wire.EndOfClientList, wire.StateEndOfList, "")
 	}
 	const n = 20
 	addresses := []string{a.addr(), b.addr(), child.addr}

@@ -18,8 +18,8 @@ func TestDatagramKeyIsSentOnlyOverTLS(t *testing.T) {
 	t.Parallel()
 	etcd, files := storetest.Start(t), newPKI(t)
 	a := startServer(t, etcd.Endpoints(), "a", withDatagrams(files))
-	asks := withUserProperty(wire.PropUDP, "1")
-	if got := mustConnect(t, a.addr(), asks).connack.Properties.User.Get(wire.PropUDP); got != "" {
+	asks := withUserProperty(wire.PropUDPHeartbeats, "1")
+	if got := mustConnect(t, a.addr(), asks).connack.Properties.User.Get(wire.PropUDPHeartbeats); got != "" {
 		t.Error("a client got a key over plain TCP")
 	}
 	secure := func(change ...func(*paho.Connect)) string {
@@ -27,7 +27,7 @@ func TestDatagramKeyIsSentOnlyOverTLS(t *testing.T) {
 		if c.connectErr != nil {
 			t.Fatal(c.connectErr)
 		}
-		return c.connack.Properties.User.Get(wire.PropUDP)
+		return c.connack.Properties.User.Get(wire.PropUDPHeartbeats)
 	}
 	if secure() != "" {
 		t.Error("a client that didn't request it got a key")
@@ -40,7 +40,7 @@ func TestDatagramKeyIsSentOnlyOverTLS(t *testing.T) {
 	}
 	b := startServer(t, etcd.Endpoints(), "b", withDatagrams(files), func(c *server.Config) { c.ListenUDP = "" })
 	c := dialTLS(t, b.AddrTLS().String(), files.client.ClientConfig(""), asks, withPassword("alice"))
-	if c.connectErr != nil || c.connack.Properties.User.Get(wire.PropUDP) != "" {
+	if c.connectErr != nil || c.connack.Properties.User.Get(wire.PropUDPHeartbeats) != "" {
 		t.Errorf("a server without a UDP listener: got error %v and properties %v, want no key", c.connectErr, c.connack.Properties.User)
 	}
 }
@@ -155,11 +155,11 @@ func TestNoDatagramKeyIfMaxSkewIsTooShort(t *testing.T) {
 		c.Presences = staticPresences{"im/strict": signed(29 * time.Second), "im/lax": signed(30 * time.Second)}
 	})
 	for presence, want := range map[string]bool{"im/strict": false, "im/lax": true} {
-		c := dialTLS(t, a.AddrTLS().String(), files.client.ClientConfig(""), withUserProperty(wire.PropUDP, "1"), withPassword("alice"), withUserName(presence))
+		c := dialTLS(t, a.AddrTLS().String(), files.client.ClientConfig(""), withUserProperty(wire.PropUDPHeartbeats, "1"), withPassword("alice"), withUserName(presence))
 		if c.connectErr != nil {
 			t.Fatal(c.connectErr)
 		}
-		if given := c.connack.Properties.User.Get(wire.PropUDP) != ""; given != want {
+		if given := c.connack.Properties.User.Get(wire.PropUDPHeartbeats) != ""; given != want {
 			t.Errorf("%s: got a key: %v", presence, given)
 		}
 	}

@@ -47,13 +47,13 @@ func connectForDatagrams(t *testing.T, files *testPKI, addr string, change ...fu
 // connectWithDatagramKey connects a client over TLS and gets a key. It keeps the connection.
 func connectWithDatagramKey(t *testing.T, files *testPKI, addr string, change ...func(*paho.Connect)) (*mqtt5Client, *datagramClient) {
 	t.Helper()
-	c := dialTLS(t, addr, files.client.ClientConfig(""), append([]func(*paho.Connect){withPassword("alice"), withUserProperty(wire.PropUDP, "1")}, change...)...)
+	c := dialTLS(t, addr, files.client.ClientConfig(""), append([]func(*paho.Connect){withPassword("alice"), withUserProperty(wire.PropUDPHeartbeats, "1")}, change...)...)
 	if c.connectErr != nil {
 		t.Fatal(c.connectErr)
 	}
 	p := &datagramClient{t: t, grantedAt: time.Now()}
 	var err error
-	if p.grant, err = datagram.ParseGrant(c.connack.Properties.User.Get(wire.PropUDP)); err != nil {
+	if p.grant, err = datagram.ParseGrant(c.connack.Properties.User.Get(wire.PropUDPHeartbeats)); err != nil {
 		t.Fatal(err)
 	}
 	if p.sealer, err = datagram.NewClientCipher(p.grant.Session, p.grant.Key); err != nil {
@@ -281,7 +281,10 @@ func TestDatagramChangesInterval(t *testing.T) {
 		if m := p.roundTrip(datagram.KindHeartbeat, func(m *datagram.Message) { m.HeartbeatIntervalMillis = c.asked }); m.Kind != datagram.KindOK || m.HeartbeatIntervalMillis != c.want {
 			t.Errorf("%s: requested %d ms, got %+v", c.name, c.asked, m)
 		}
-		eventually(t, c.name+" is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == int64(c.want) })
+		eventually(t, c.name+" is recorded", func() bool {
+			s, _ := readSession(t, a.store, "phone", "c")
+			return s.HeartbeatIntervalMillis == int64(c.want)
+		})
 	}
 }
 
@@ -308,7 +311,10 @@ func TestMQTTAndDatagramsShareInterval(t *testing.T) {
 		if m := p.roundTrip(datagram.KindHeartbeat); m.HeartbeatIntervalMillis != step.want {
 			t.Errorf("after %s over the connection: got %+v, want %d ms", step.name, m, step.want)
 		}
-		eventually(t, "the interval is recorded", func() bool { s, _ := readSession(t, a.store, "phone", "c"); return s.Interval == int64(step.want) })
+		eventually(t, "the interval is recorded", func() bool {
+			s, _ := readSession(t, a.store, "phone", "c")
+			return s.HeartbeatIntervalMillis == int64(step.want)
+		})
 	}
 }
 
@@ -352,10 +358,10 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 	}
 	l := becomeLeader(t, b.store)
 	targets := []record.MoveTarget{{Server: b.name, Address: b.addr(), Weight: 1}}
-	putDirective(t, l, a, record.Directive{Failover: "im/f1", MoveCount: 3, Targets: targets, Rate: 100, FirstWaveSize: 3})
+	putDirective(t, l, a, record.Directive{Failover: "im/f1", ClientsToMove: 3, Targets: targets, ClientsPerSecond: 100, FirstWaveSize: 3})
 	eventually(t, "three clients have got the move request", func() bool {
 		d := readServerRecord(t, b.store, a.name).Drain
-		return d != nil && d.Redirected == 3 && d.Done
+		return d != nil && d.RedirectedClients == 3 && d.Done
 	})
 	if n := draining(); n != 3 {
 		t.Errorf("%d clients are sent away, want 3", n)
@@ -365,17 +371,17 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 
 	// A client may not have learned of one directive before it is withdrawn. The next directive
 	// must not send this client away as well.
-	putDirective(t, l, a, record.Directive{Failover: "im/f2", MoveCount: 3, Targets: targets, Rate: 100, FirstWaveSize: 3})
+	putDirective(t, l, a, record.Directive{Failover: "im/f2", ClientsToMove: 3, Targets: targets, ClientsPerSecond: 100, FirstWaveSize: 3})
 	eventually(t, "three clients have got the second move request", func() bool {
 		d := readServerRecord(t, b.store, a.name).Drain
-		return d != nil && d.Failover == "im/f2" && d.Redirected == 3
+		return d != nil && d.Failover == "im/f2" && d.RedirectedClients == 3
 	})
 	withdrawDirective(t, l, a, "im/f2")
 	eventually(t, "the second drain has ended", func() bool { return readServerRecord(t, b.store, a.name).Drain == nil })
-	putDirective(t, l, a, record.Directive{Failover: "im/f3", MoveCount: 1, Targets: targets, Rate: 100, FirstWaveSize: 1})
+	putDirective(t, l, a, record.Directive{Failover: "im/f3", ClientsToMove: 1, Targets: targets, ClientsPerSecond: 100, FirstWaveSize: 1})
 	eventually(t, "one client has got the third move request", func() bool {
 		d := readServerRecord(t, b.store, a.name).Drain
-		return d != nil && d.Failover == "im/f3" && d.Redirected == 1
+		return d != nil && d.Failover == "im/f3" && d.RedirectedClients == 1
 	})
 	if n := draining(); n != 1 {
 		t.Errorf("%d clients are sent away, want 1", n)

@@ -25,7 +25,7 @@ func TestWillIsPublishedOnlyWhenClientGoesOffline(t *testing.T) {
 	a, b := startServer(t, etcd.Endpoints(), "a", withWatchAuthenticator), startServer(t, etcd.Endpoints(), "b", withWatchAuthenticator)
 	l := subscribe(t, mustConnect(t, b.addr(), withClientID("w"), withToken("eve")),
 		paho.SubscribeOptions{Topic: wire.PresenceTopic("im", "quick", wire.AllClients), QoS: 1})
-	l.awaitState(wire.EndOfClientList, wire.StateCurrent, "")
+	l.awaitState(wire.EndOfClientList, wire.StateEndOfList, "")
 	published := func(client string) []string {
 		var got []string
 		for _, m := range l.messagesAbout(client) {

@@ -242,7 +242,7 @@ func (r *Reporter) checkNode(ctx context.Context, s *trackedNode, now time.Time)
 			r.cfg.Logger.Info("State of a node changed", "node", s.target.Node, "from", s.lastReportedState, "to", current.State, "detail", current.Detail)
 		}
 		s.lastReportedState = current.State
-		if _, port, err := net.SplitHostPort(s.target.Agent); current.State == wire.NodeNoUDP && err == nil {
+		if _, port, err := net.SplitHostPort(s.target.Agent); current.State == wire.NodeUDPBlocked && err == nil {
 			current.Detail = "UDP port " + port
 		}
 		r.cfg.Observe(s.target.Node, current)

@@ -159,7 +159,7 @@ func New(cfg Config) (*Sampler, error) {
 	}
 	var err error
 	s.reporter, err = reporter.New(reporter.Config{
-		Node: wire.KernelObserver(cfg.Node), Zone: func() string { return cfg.Zone }, BootTime: time.Now().UnixNano(),
+		Node: wire.KernelObserverName(cfg.Node), Zone: func() string { return cfg.Zone }, BootTime: time.Now().UnixNano(),
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
 		Collector: s.collector, Endpoints: func() []report.ServerEndpoint { return nil },
 		Logger: cfg.Logger, Registerer: cfg.Registerer,
@@ -173,7 +173,7 @@ func New(cfg Config) (*Sampler, error) {
 // ReportSweep reports the result of a sweep, which closes local clients' connections to the pods of a failed
 // node. If node is the severer's own node, the report instead shows whether this node is able to sweep.
 func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {
-	s.collector.SetSuspicion(node, wire.Suspicion{State: wire.NodeSweep, Sweep: sweep})
+	s.collector.SetSuspicion(node, wire.Suspicion{State: wire.NodeSweepReportOnly, Sweep: sweep})
 }
 
 // ForgetSweep removes the result that ReportSweep recorded for a node from future reports.
@@ -287,7 +287,7 @@ func (s *Sampler) checkForProcessPause(due, now time.Time) {
 }
 
 func (s *Sampler) publishObservation(server string, o wire.Observation) {
-	o.CannotClose = s.cfg.CannotClose
+	o.CannotCloseConnections = s.cfg.CannotClose
 	s.collector.SetObservation(server, 0, o)
 	s.mu.Lock()
 	defer s.mu.Unlock()

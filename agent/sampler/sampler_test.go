@@ -37,8 +37,8 @@ func TestDelayedSamplerReportsItselfUnhealthy(t *testing.T) {
 		now = now.Add(wakeup.after)
 		s.checkForProcessPause(now.Add(-wakeup.late), now)
 		s.collector.TakeReport(&reported)
-		if reported.HealthPenalty != wakeup.want {
-			t.Errorf("woken %s: got health %d, want %d", wakeup.what, reported.HealthPenalty, wakeup.want)
+		if reported.UnhealthyScore != wakeup.want {
+			t.Errorf("woken %s: got health %d, want %d", wakeup.what, reported.UnhealthyScore, wakeup.want)
 		}
 	}
 }

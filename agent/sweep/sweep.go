@@ -178,10 +178,10 @@ func (f *sweepState) closeConnections(ctx context.Context, table *sockets.Conntr
 			continue
 		}
 		if _, uncounted := f.backendByConnection[c]; succeeded(table.Delete(flow)) && (uncounted || !flow.IsTCP()) {
-			result.DeletedFlows++
+			result.DeletedConntrackEntries++
 		}
 	}
-	result.AnsweringAddresses = int32(len(f.alivePods))
+	result.RespondingPodAddresses = int32(len(f.alivePods))
 	return result, firstErr
 }
 

@@ -82,7 +82,7 @@ func TestEveryKindOfClientOfADeadPodIsFreedAndNoOther(t *testing.T) {
 		return slices.ContainsFunc(n.clientSockets(sockets.SynSent), func(s sockets.Socket) bool { return s.RetransmitTimeouts > 0 })
 	})
 	n.routeServicesTo(hostHealthy)
-	n.expectSweep(failingPodOrder(), wire.SweepReport{ClosedConnections: int32(len(idle)) + 1, DeletedFlows: 2})
+	n.expectSweep(failingPodOrder(), wire.SweepReport{ClosedConnections: int32(len(idle)) + 1, DeletedConntrackEntries: 2})
 
 	for what, c := range idle {
 		_, err := c.Read(make([]byte, 1))
@@ -113,19 +113,19 @@ func TestWhichConnectionsStayOpen(t *testing.T) {
 		want    wire.SweepReport
 	}{
 		"a pod answers, because its node is back or another pod has its address": {
-			func(*testNetwork, *v1alpha1.SweepOrder, net.Conn) {}, wire.SweepReport{AnsweringAddresses: 1},
+			func(*testNetwork, *v1alpha1.SweepOrder, net.Conn) {}, wire.SweepReport{RespondingPodAddresses: 1},
 		},
 		"a pod has acknowledged something, though a firewall stops the severer": {
 			func(n *testNetwork, o *v1alpha1.SweepOrder, _ net.Conn) {
 				n.powerOffFailingPod()
 				o.SilentFor = aMinute
-			}, wire.SweepReport{AnsweringAddresses: 1},
+			}, wire.SweepReport{RespondingPodAddresses: 1},
 		},
 		"a pod of a frozen node has sent data": {
 			func(n *testNetwork, o *v1alpha1.SweepOrder, c net.Conn) {
 				roundTripByte(c)
 				o.Frozen, o.SilentFor = true, aMinute
-			}, wire.SweepReport{AnsweringAddresses: 1},
+			}, wire.SweepReport{RespondingPodAddresses: 1},
 		},
 		"a pod with hostNetwork has another port": {
 			func(n *testNetwork, o *v1alpha1.SweepOrder, _ net.Conn) {

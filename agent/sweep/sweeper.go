@@ -195,12 +195,12 @@ func (s *Sweeper) runJob(ctx context.Context, uid types.UID, j sweepJob) {
 	began := time.Now()
 	result, err := s.sweepOnce(ctx, newSweepTargets(j.order))
 	s.closedConnsTotal.Add(float64(result.ClosedConnections))
-	s.deletedFlowsTotal.Add(float64(result.DeletedFlows))
+	s.deletedFlowsTotal.Add(float64(result.DeletedConntrackEntries))
 	total := reportWithError(wire.SweepReport{
-		FailoverUID: j.cumulativeReport.FailoverUID, Round: j.order.Round, AnsweringAddresses: result.AnsweringAddresses,
-		ClosedConnections: j.cumulativeReport.ClosedConnections + result.ClosedConnections, DeletedFlows: j.cumulativeReport.DeletedFlows + result.DeletedFlows,
+		FailoverUID: j.cumulativeReport.FailoverUID, Round: j.order.Round, RespondingPodAddresses: result.RespondingPodAddresses,
+		ClosedConnections: j.cumulativeReport.ClosedConnections + result.ClosedConnections, DeletedConntrackEntries: j.cumulativeReport.DeletedConntrackEntries + result.DeletedConntrackEntries,
 	}, err)
-	log := s.cfg.Logger.With("node", j.failedNode, "connections", result.ClosedConnections, "flows", result.DeletedFlows, "answering", result.AnsweringAddresses, "took", time.Since(began))
+	log := s.cfg.Logger.With("node", j.failedNode, "connections", result.ClosedConnections, "flows", result.DeletedConntrackEntries, "answering", result.RespondingPodAddresses, "took", time.Since(began))
 	switch {
 	case total == j.cumulativeReport:
 	case err != nil:

@@ -21,7 +21,7 @@ func formatComparison(c *replay.Comparison, settings string) string {
 		}
 	}
 	fmt.Fprintln(&b)
-	recorded, changed := c.Recorded, c.Changed
+	recorded, changed := c.AsRecorded, c.WithNewSettings
 	row := func(what string, recorded, changed any) []string {
 		return []string{what, fmt.Sprint(recorded), fmt.Sprint(changed)}
 	}
@@ -32,7 +32,7 @@ func formatComparison(c *replay.Comparison, settings string) string {
 		row("found after (median)", formatMedianDetectionTime(recorded), formatMedianDetectionTime(changed)),
 		row("clients on failed servers", recorded.AffectedClients, changed.AffectedClients),
 		row("clients moved", recorded.MovedClients, changed.MovedClients),
-		row("needlessly, because of false alarms", recorded.NeedlesslyMoved, changed.NeedlesslyMoved),
+		row("needlessly, because of false alarms", recorded.NeedlesslyMovedClients, changed.NeedlesslyMovedClients),
 	))
 	if len(c.Faults) > 0 {
 		writeHeading(&b, "Failures")
@@ -58,13 +58,13 @@ func faultComparisonRow(d replay.FaultPair) []string {
 		if f == nil {
 			return "not found", "-"
 		}
-		return formatSeconds(f.DetectionTime()), fmt.Sprint(f.MovedClients)
+		return formatSeconds(f.DetectionLatency()), fmt.Sprint(f.MovedClients)
 	}
-	recordedAfter, recordedMoved := cells(d.Recorded)
-	changedAfter, changedMoved := cells(d.Changed)
-	f, falseAlarm := d.Changed, "no"
+	recordedAfter, recordedMoved := cells(d.AsRecorded)
+	changedAfter, changedMoved := cells(d.WithNewSettings)
+	f, falseAlarm := d.WithNewSettings, "no"
 	if f == nil {
-		f = d.Recorded
+		f = d.AsRecorded
 	}
 	if f.FalseAlarmReason != "" {
 		falseAlarm = "yes: " + f.FalseAlarmReason

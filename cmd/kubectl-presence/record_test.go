@@ -29,7 +29,7 @@ func newRecordingController(id string, leading bool) *http.ServeMux {
 	r.Begin(now, decider.Snapshot())
 	for range 60 {
 		in := core.ServerUpdate{Put: map[string]record.Server{
-			"im/server-0": {Incarnation: id, Duplicates: []record.DuplicateClientID{{Presence: "im/apps", Client: "phone-4711"}}},
+			"im/server-0": {Incarnation: id, DuplicateClientIDs: []record.DuplicateClientID{{Presence: "im/apps", Client: "phone-4711"}}},
 		}}
 		r.Input(now, in)
 		decider.Apply(now, in)

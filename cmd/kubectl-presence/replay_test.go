@@ -118,7 +118,7 @@ func TestReplayComparesOtherSettings(t *testing.T) {
 	}
 	_, text, _ := runWithoutCluster(t, "", "replay", name, "-o", "json", "--set", "servers.overload.answerTime=2s")
 	var c replay.Comparison
-	if err := json.Unmarshal([]byte(text), &c); err != nil || len(c.Faults) != 1 || c.Faults[0].Changed.DetectionTime() <= c.Faults[0].Recorded.DetectionTime() {
+	if err := json.Unmarshal([]byte(text), &c); err != nil || len(c.Faults) != 1 || c.Faults[0].WithNewSettings.DetectionLatency() <= c.Faults[0].AsRecorded.DetectionLatency() {
 		t.Errorf("as JSON: %+v, %v", c.Faults, err)
 	}
 	for settings, want := range map[string]string{

@@ -45,7 +45,7 @@ func writeFaults(b *strings.Builder, s *replay.Timeline) {
 		if f.FalseAlarmReason != "" {
 			falseAlarm = "yes: " + f.FalseAlarmReason
 		}
-		rows = append(rows, []string{f.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), formatSeconds(f.DetectionTime()), f.State, fmt.Sprint(f.Clients), ended, falseAlarm})
+		rows = append(rows, []string{f.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), formatSeconds(f.DetectionLatency()), f.State, fmt.Sprint(f.AffectedClients), ended, falseAlarm})
 	}
 	b.WriteString(formatTable(sectionIndent, rows...))
 }
@@ -84,8 +84,8 @@ func timelineRows(s *replay.Timeline) [][]string {
 			}
 		}
 		for _, p := range m.Presences {
-			if _, ok := changed("stopped "+p.Name, p.StoppedMessage); ok && p.StoppedMessage != "" {
-				addRow(p.Name, "failover is stopped", p.StoppedMessage)
+			if _, ok := changed("stopped "+p.Name, p.FailoverStoppedMessage); ok && p.FailoverStoppedMessage != "" {
+				addRow(p.Name, "failover is stopped", p.FailoverStoppedMessage)
 			} else if ok {
 				addRow(p.Name, "failover isn't stopped any more", "")
 			}
@@ -103,7 +103,7 @@ func timelineRows(s *replay.Timeline) [][]string {
 		for _, f := range m.Failovers {
 			if _, ok := changed("failover "+f.Name, f.State); ok && f.Finished {
 				_, name, _ := strings.Cut(f.Name, "/")
-				addRow(f.Server, fmt.Sprintf("Failover %s has ended (%s), %d of %d clients moved", name, f.State, f.ArrivedClients, f.Clients), f.Message)
+				addRow(f.Server, fmt.Sprintf("Failover %s has ended (%s), %d of %d clients moved", name, f.State, f.ArrivedClients, f.ClientsToMove), f.Message)
 			}
 		}
 	}

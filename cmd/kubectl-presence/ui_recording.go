@@ -51,7 +51,7 @@ func serverLatencies(s *replay.Timeline, server string) latencySeries {
 	for i := range s.Entries {
 		m := &s.Entries[i]
 		for _, r := range m.Reports {
-			latencyMillis := r.AnswerMillis
+			latencyMillis := r.AnswerTimeMillis
 			switch wire.ProbeResult(r.Result) {
 			case wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 				latencyMillis = 0

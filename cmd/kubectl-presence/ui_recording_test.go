@@ -37,8 +37,8 @@ func TestARecordingIsShownWithoutACluster(t *testing.T) {
 		t.Error("the story has no faults")
 	}
 	var c replay.Comparison
-	if ask("/comparison?set="+url.QueryEscape("servers.failover.mode=Off"), &c); c.Conclusion == "" || c.Changed.MovedClients > 0 || c.Recorded.MovedClients == 0 {
-		t.Errorf("with the mode Off: %s %+v", c.Conclusion, c.Changed)
+	if ask("/comparison?set="+url.QueryEscape("servers.failover.mode=Off"), &c); c.Conclusion == "" || c.WithNewSettings.MovedClients > 0 || c.AsRecorded.MovedClients == 0 {
+		t.Errorf("with the mode Off: %s %+v", c.Conclusion, c.WithNewSettings)
 	}
 	var refused struct{ Error string }
 	if status := ask("/comparison?set=servers.overload.answerTime=x", &refused); status == http.StatusOK || !strings.Contains(refused.Error, "answerTime") {

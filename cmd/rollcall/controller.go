@@ -68,7 +68,7 @@ func controllerCommand() *cobra.Command {
 					if err := o.claimStoreOwnership(ctx, etcdStore); err != nil {
 						return err
 					}
-					observer, err := o.newFallbackObserver(etcdStore, record.ControllerObserver(o.replicaID), o.namespace, log, metrics)
+					observer, err := o.newFallbackObserver(etcdStore, record.ControllerObserverName(o.replicaID), o.namespace, log, metrics)
 					if err != nil {
 						return err
 					}

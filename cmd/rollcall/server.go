@@ -152,7 +152,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		observer, err := o.fallbackObserver.newFallbackObserver(etcdStore, record.ServerObserver(o.namespace+"/"+o.podName), o.namespace, log, metrics)
+		observer, err := o.fallbackObserver.newFallbackObserver(etcdStore, record.ServerObserverName(o.namespace+"/"+o.podName), o.namespace, log, metrics)
 		if err != nil {
 			return err
 		}

@@ -26,8 +26,8 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 		if err = t.PutDirective(ctx, e.Server, e.Directive); err == nil {
 			x.metrics.observeDirectiveLatency(e.FailureDetectedAt)
 			d := e.Directive
-			log.Info("Directive written", "server", e.Server, "failover", d.Failover, "drain", d.Drain, "count", d.MoveCount,
-				"rate", d.Rate, "firstWave", d.FirstWaveSize, "targets", len(d.Targets), "refuse", d.RefuseNewClients)
+			log.Info("Directive written", "server", e.Server, "failover", d.Failover, "drain", d.Drain, "count", d.ClientsToMove,
+				"rate", d.ClientsPerSecond, "firstWave", d.FirstWaveSize, "targets", len(d.Targets), "refuse", d.RefuseNewClients)
 		}
 	case effect.DeleteDirective:
 		return r, x.withdrawDirective(ctx, t, e)
@@ -113,7 +113,7 @@ func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.Exp
 		if err != nil {
 			return nextCheckAt, err
 		}
-		offline, retention, recheckAt := orphans.DecideSessionExpiry(now, e, x.cfg.Installation.Namespace, s.Key, time.Duration(s.Session.Interval)*time.Millisecond)
+		offline, retention, recheckAt := orphans.DecideSessionExpiry(now, e, x.cfg.Installation.Namespace, s.Key, time.Duration(s.Session.HeartbeatIntervalMillis)*time.Millisecond)
 		if !offline {
 			if nextCheckAt.IsZero() || recheckAt.Before(nextCheckAt) {
 				nextCheckAt = recheckAt

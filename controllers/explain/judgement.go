@@ -198,7 +198,7 @@ func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 		return "it observed another process of this server"
 	}
 	result := wire.ProbeResult(o.Result)
-	isWaiting := (result == wire.ProbeHung || result == wire.ProbeSlow) && wire.AnsweredError(result, o.Detail) == ""
+	isWaiting := (result == wire.ProbeHung || result == wire.ProbeSlow) && wire.ErrorResponseOf(result, o.Detail) == ""
 	switch {
 	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && e.Kernel.ObserverOnline && e.Kernel.ObserverHealthy && e.Kernel.Result == string(wire.ProbeWorkersBusy):
 		return "the server's workers are all busy, so it has to wait"
@@ -208,7 +208,7 @@ func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	switch result {
 	case wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbeRefused, wire.ProbeUnreachable:
 		return ""
-	case wire.ProbeLossy:
+	case wire.ProbePacketLoss:
 		return "the network between them loses packets"
 	case wire.ProbeMisconfigured:
 		return "it can't probe the server: " + o.Detail

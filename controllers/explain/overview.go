@@ -135,7 +135,7 @@ func summarizeServer(presence string, s plan.ServerState, e verdict.ServerEviden
 }
 
 func summarizeMove(d record.Directive) Move {
-	m := Move{Failover: d.Failover, Rate: d.Rate, Receivers: []Receiver{}}
+	m := Move{Failover: d.Failover, Rate: d.ClientsPerSecond, Receivers: []Receiver{}}
 	for _, t := range d.Targets {
 		m.Receivers = append(m.Receivers, Receiver{t.Server, t.Weight})
 	}

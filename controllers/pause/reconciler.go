@@ -139,7 +139,7 @@ func (r *Reconciler) restorePause(ctx context.Context, l *store.Leadership, chec
 				// This process may still have the same pause cached from before etcd lost its data. A random
 				// RestoreID distinguishes the restored pause from the cached one.
 				restored := *wanted
-				restored.RestoreID = rand.Text()
+				restored.RewriteID = rand.Text()
 				s.Pause = &restored
 			}
 		}
@@ -280,5 +280,5 @@ func (r *Reconciler) setSyncStatus(n Checkpoint, state syncState) {
 }
 
 func equalPauses(a, b *record.FailoverPause) bool {
-	return a == b || a != nil && b != nil && a.PausedBy == b.PausedBy && a.Reason == b.Reason && a.Since.Equal(b.Since) && a.RestoreID == b.RestoreID
+	return a == b || a != nil && b != nil && a.PausedBy == b.PausedBy && a.Reason == b.Reason && a.Since.Equal(b.Since) && a.RewriteID == b.RewriteID
 }

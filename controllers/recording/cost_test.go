@@ -123,7 +123,7 @@ func serverObservations(server int, result wire.ProbeResult) map[record.Observat
 	for o := range 3 {
 		observer := nodeName(server + 1 + o)
 		all[record.ObservationKey{Server: serverName(server), Observer: observer}] = record.Observation{
-			Observation: wire.Observation{Result: result, HasAnswered: true, AnswerMicros: 900}, Node: observer, Zone: zoneName(server + 1 + o), BootTime: 1, Seq: 1,
+			Observation: wire.Observation{Result: result, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: zoneName(server + 1 + o), ObserverBootTime: 1, Seq: 1,
 		}
 	}
 	return all
@@ -169,7 +169,7 @@ func (l *fakeLoop) simulateZoneFailure() {
 			for r := range 5 {
 				by := nodeName(n + 1 + r*3)
 				suspicions[record.SuspicionKey{Node: nodeName(n), Reporter: by}] = record.Suspicion{
-					Suspicion: wire.Suspicion{State: wire.NodeSilent, Detail: "no answer for 1.2s"}, Zone: zoneName(n + 1), BootTime: 1, Seq: int64(l.updateCount),
+					Suspicion: wire.Suspicion{State: wire.NodeSilent, Detail: "no answer for 1.2s"}, Zone: zoneName(n + 1), ReporterBootTime: 1, Seq: int64(l.updateCount),
 				}
 			}
 		}

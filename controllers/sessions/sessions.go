@@ -54,7 +54,7 @@ func (f Finder) Find(ctx context.Context, client string, presences []string) ([]
 			Presence: presences[i], Server: r.CurrentSession.Server, Online: !r.CurrentSession.Offline,
 			Since: time.UnixMilli(r.CurrentSession.Since).UTC(),
 			Interval: metav1.Duration{
-				Duration: time.Duration(r.CurrentSession.Interval) * time.Millisecond,
+				Duration: time.Duration(r.CurrentSession.HeartbeatIntervalMillis) * time.Millisecond,
 			},
 		}
 		if r.CurrentSession.LastSeen > 0 {

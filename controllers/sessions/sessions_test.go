@@ -29,7 +29,7 @@ func TestAClientIsFoundUnderEveryPresenceThatKnowsIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	since := time.UnixMilli(1_700_000_000_000).UTC()
-	online := record.Session{Server: "im/server-1", Incarnation: "u.1", Principal: "secret", Since: since.UnixMilli(), Interval: 30_000}
+	online := record.Session{Server: "im/server-1", Incarnation: "u.1", Principal: "secret", Since: since.UnixMilli(), HeartbeatIntervalMillis: 30_000}
 	left := record.Session{Server: "im/server-2", Incarnation: "u.2", Offline: true, Since: since.UnixMilli(), LastSeen: since.Add(-time.Minute).UnixMilli()}
 	results, err := s.WriteSessions(ctx, []store.SessionWrite{
 		{Key: record.SessionKey{Namespace: "im", Presence: "android", Client: "c1"}, Session: online, Bucket: bucket.ID},

@@ -104,7 +104,7 @@ func (f *fakeFleet) connectAgents() {
 		a := &fakeAgent{name: nodeName(i), nodeIndex: i}
 		if i >= f.nodes {
 			a.nodeIndex = i - f.nodes
-			a.name = wire.KernelObserver(nodeName(a.nodeIndex))
+			a.name = wire.KernelObserverName(nodeName(a.nodeIndex))
 		}
 		f.agents = append(f.agents, a)
 		first := rand.IntN(len(f.servers))
@@ -129,13 +129,13 @@ func (f *fakeFleet) reportAllHealthy(ctx context.Context) error {
 	for _, a := range f.agents {
 		a.report = wire.AgentReport{
 			Node: a.name, Zone: zoneName(a.nodeIndex), BootTime: now.UnixNano(),
-			Observations: map[string]wire.Observation{}, Suspicions: map[string]wire.Suspicion{},
+			Observations: map[string]wire.Observation{}, NodeSuspicions: map[string]wire.Suspicion{},
 		}
 	}
 	f.forEachAssignment(func(a *fakeAgent, node int) {
-		a.report.Suspicions[nodeName(node)] = wire.Suspicion{State: wire.NodeAlive, Since: now}
+		a.report.NodeSuspicions[nodeName(node)] = wire.Suspicion{State: wire.NodeAlive, Since: now}
 	}, func(a *fakeAgent, t probeTarget) {
-		a.report.Observations[t.name] = wire.Observation{Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, AnswerMicros: 900, HasAnswered: t.isServicePod}
+		a.report.Observations[t.name] = wire.Observation{Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, AnswerTimeMicros: 900, ServerHasAnswered: t.isServicePod}
 	})
 	for _, t := range f.targets {
 		if t.isServicePod {
@@ -178,7 +178,7 @@ func (a *fakeAgent) updateReport(ctx context.Context, change func(*wire.AgentRep
 	change(&a.report)
 	a.report.Seq++
 	report, relay := a.report, a.relayServer
-	report.Observations, report.Suspicions = maps.Clone(report.Observations), maps.Clone(report.Suspicions)
+	report.Observations, report.NodeSuspicions = maps.Clone(report.Observations), maps.Clone(report.NodeSuspicions)
 	a.mu.Unlock()
 	return relay.store.PutAgentReport(ctx, report)
 }
@@ -248,7 +248,7 @@ func (f *fakeFleet) zoneFailureEvents() (all []scheduledEvent) {
 		scheduleReport := func(after time.Duration, w wire.NodeState, detail string) {
 			all = append(all, scheduledEvent{after, func(ctx context.Context) error {
 				return a.updateReport(ctx, func(r *wire.AgentReport) {
-					r.Suspicions[nodeName(node)] = wire.Suspicion{State: w, Since: time.Now(), Detail: detail}
+					r.NodeSuspicions[nodeName(node)] = wire.Suspicion{State: w, Since: time.Now(), Detail: detail}
 				})
 			}})
 		}
@@ -262,7 +262,7 @@ func (f *fakeFleet) zoneFailureEvents() (all []scheduledEvent) {
 		all = append(all, scheduledEvent{probe.MinHangTimeout + rand.N(probe.RequestInterval), func(ctx context.Context) error {
 			return a.updateReport(ctx, func(r *wire.AgentReport) {
 				o := r.Observations[t.name]
-				o.Result, o.Since, o.AnswerMicros, o.Detail = wire.ProbeUnreachable, time.Now(), 0, "nothing has come from it for 1.40s"
+				o.Result, o.Since, o.AnswerTimeMicros, o.Detail = wire.ProbeUnreachable, time.Now(), 0, "nothing has come from it for 1.40s"
 				r.Observations[t.name] = o
 			})
 		}})

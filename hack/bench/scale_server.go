@@ -96,6 +96,6 @@ func (s *fakeServer) runClientHeartbeats(ctx context.Context) {
 func (s *fakeServer) recordOnline(key record.SessionKey, arrival uint64) {
 	s.recorder.RecordOnline(recorder.ConnectEvent{
 		Key: key, ArrivalNumber: arrival, ProvenRevision: s.store.Revision(), IsAgent: true,
-		Session: record.Session{Principal: key.Client, Since: time.Now().UnixMilli(), Interval: agentHeartbeatInterval.Milliseconds()},
+		Session: record.Session{Principal: key.Client, Since: time.Now().UnixMilli(), HeartbeatIntervalMillis: agentHeartbeatInterval.Milliseconds()},
 	})
 }

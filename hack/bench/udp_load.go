@@ -92,7 +92,7 @@ func requestDatagramGrant(ctx context.Context, address string, i int) (datagram.
 	connect := packets.Connect{
 		ProtocolName: "MQTT", ProtocolVersion: 5, ClientID: fmt.Sprintf("client-%06d", i), CleanStart: true, KeepAlive: 600,
 		UsernameFlag: true, Username: "bench/clients",
-		Properties: &packets.Properties{User: []packets.User{{Key: wire.PropUDP, Value: "1"}}},
+		Properties: &packets.Properties{User: []packets.User{{Key: wire.PropUDPHeartbeats, Value: "1"}}},
 	}
 	if _, err := connect.WriteTo(c); err != nil {
 		return g, fmt.Errorf("send CONNECT: %w", err)
@@ -106,7 +106,7 @@ func requestDatagramGrant(ctx context.Context, address string, i int) (datagram.
 		return g, fmt.Errorf("client %d was refused: %v", i, answer)
 	}
 	for _, u := range ack.Properties.User {
-		if u.Key == wire.PropUDP {
+		if u.Key == wire.PropUDPHeartbeats {
 			return datagram.ParseGrant(u.Value)
 		}
 	}

@@ -84,19 +84,19 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	case isUnreachable:
 		return withResult(wire.ProbeUnreachable, "nothing has come from it for %.2fs", now.Sub(timing.Latest(suspectSince, e.lastHeardFromServerAt)).Seconds())
 	case wait.maxAgeWithPacketLoss > 0:
-		return withResult(wire.ProbeLossy, "unanswered for %.2fs, but the network loses packets", wait.maxAgeWithPacketLoss.Seconds())
+		return withResult(wire.ProbePacketLoss, "unanswered for %.2fs, but the network loses packets", wait.maxAgeWithPacketLoss.Seconds())
 	case e.hasLocalDialError:
-		return withResult(wire.ProbeLossy, "this node can't open connections")
+		return withResult(wire.ProbePacketLoss, "this node can't open connections")
 	}
 
 	lateFor := now.Sub(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt))
 	wasLateRecently := !e.lastLateAnswerAt.IsZero() && now.Sub(e.lastLateAnswerAt) < l.OverloadWindow
 	if e.consecutiveLateAnswers >= lateAnswersUntilSlow && wasLateRecently && lateFor >= l.OverloadWindow {
 		if hasLoss {
-			return withResult(wire.ProbeLossy, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
+			return withResult(wire.ProbePacketLoss, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
 		}
 		if e.lastServerError != "" {
-			if wire.AnsweredError(prev.Result, prev.Detail) == "" {
+			if wire.ErrorResponseOf(prev.Result, prev.Detail) == "" {
 				prev.Result = "" // Reset the previous result, so that Detail is updated with the server's error.
 			}
 			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
@@ -122,7 +122,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 		if wasLateRecently || e.consecutiveLateAnswers > 0 {
 			return withResult(wire.ProbeSlow, "answers come again, but take longer than %v", l.MaxAnswerTime)
 		}
-	case wire.ProbeLossy:
+	case wire.ProbePacketLoss:
 		if hasLoss {
 			return unchanged()
 		}

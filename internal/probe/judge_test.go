@@ -239,7 +239,7 @@ func TestLocalDialErrorDoesNotBlameServer(t *testing.T) {
 	now := time.Unix(1000, 0)
 	e := NewEvidence(now)
 	e.RecordDial(0, now, now, DialLocalError, TCPStats{})
-	if got := e.Judge(testLimits, Judgement{}, now).Result; got != wire.ProbeLossy {
+	if got := e.Judge(testLimits, Judgement{}, now).Result; got != wire.ProbePacketLoss {
 		t.Errorf("got %q, want lossy", got)
 	}
 }

@@ -4,22 +4,23 @@ import "time"
 
 // This file defines the checkpoint records, which the leading controller stores for the next leader.
 
-// FallbackAssignment orders heartbeat servers and controllers to probe a server for which there are too few
+// FallbackProbeAssignment orders heartbeat servers and controllers to probe a server for which there are too few
 // agents. It applies until it is deleted.
-type FallbackAssignment struct {
+type FallbackProbeAssignment struct {
 	Observers []FallbackObserver `json:"standIns"`
 	// Address at which to probe the server, host:port.
 	Address string `json:"address"`
-	// AnswerTime and Window decide when the server counts as overloaded, in milliseconds.
-	AnswerTime int64 `json:"answerTime"`
-	Window     int64 `json:"window"`
-	// Term of the leader that wrote the assignment.
-	Term int64 `json:"term"`
+	// The server counts as overloaded if its answers take longer than MaxAnswerTimeMillis throughout a period
+	// of OverloadWindowMillis.
+	MaxAnswerTimeMillis  int64 `json:"answerTime"`
+	OverloadWindowMillis int64 `json:"window"`
+	// LeaderTerm is the leader election term of the controller that wrote the assignment.
+	LeaderTerm int64 `json:"term"`
 }
 
 // FallbackObserver is a server or controller that observes in place of an agent.
 type FallbackObserver struct {
-	// Name in the observer's reports, from ServerObserver or ControllerObserver.
+	// Name is the name under which the observer reports (see ServerObserverName and ControllerObserverName).
 	Name string `json:"name"`
 	Node string `json:"node,omitempty"`
 	Zone string `json:"zone,omitempty"`
@@ -39,12 +40,12 @@ type PendingFailback struct {
 // FlapPenalty grows with each failure of a server. A server with a high penalty stays out of service
 // for longer.
 type FlapPenalty struct {
-	// Incarnation that failed last.
+	// Incarnation identifies the run of the server's process that failed most recently.
 	Incarnation string `json:"incarnation"`
 	// Value is the penalty at the beginning of the last failure (FailedAt). It decays from then on.
 	Value    float64   `json:"sum"`
 	FailedAt time.Time `json:"at"`
-	// SuppressedUntil is the time until which the server stays out of service. Zero: it may come back. Both
-	// times are by the leader's clock.
+	// SuppressedUntil is the time until which the server stays out of service, or zero if it may return now.
+	// Like FailedAt, it is measured by the leader's clock.
 	SuppressedUntil time.Time `json:"suppressed,omitzero"`
 }

@@ -9,22 +9,22 @@ import (
 // Observation is the latest report of one observer about one server. Its key in etcd contains the names of
 // both.
 type Observation struct {
-	wire.Observation `snapshot:"Observation"`
-	Node             string `json:"node"`
-	Zone             string `json:"zone,omitempty"`
-	BootTime         int64  `json:"boot"`
-	Seq              int64  `json:"seq"`
-	HealthPenalty    int    `json:"health,omitempty"`
+	wire.Observation       `snapshot:"Observation"`
+	Node                   string `json:"node"`
+	Zone                   string `json:"zone,omitempty"`
+	ObserverBootTime       int64  `json:"boot"`
+	Seq                    int64  `json:"seq"`
+	ObserverUnhealthyScore int    `json:"health,omitempty"`
 }
 
 // Suspicion is the latest report of one agent about another node. Its key in etcd contains the names of both
 // nodes.
 type Suspicion struct {
-	wire.Suspicion `snapshot:"Suspicion"`
-	Zone           string `json:"zone,omitempty"`
-	BootTime       int64  `json:"boot"`
-	Seq            int64  `json:"seq"`
-	HealthPenalty  int    `json:"health,omitempty"`
+	wire.Suspicion         `snapshot:"Suspicion"`
+	Zone                   string `json:"zone,omitempty"`
+	ReporterBootTime       int64  `json:"boot"`
+	Seq                    int64  `json:"seq"`
+	ReporterUnhealthyScore int    `json:"health,omitempty"`
 }
 
 // ObservationKey names an observer and the server that it reports on.
@@ -33,7 +33,7 @@ type ObservationKey struct {
 	Observer string `json:"Observer"`
 }
 
-// MarshalText implements encoding.TextMarshaler, for JSON objects with such keys.
+// MarshalText implements encoding.TextMarshaler, so that an ObservationKey can be a key in a JSON object.
 func (k ObservationKey) MarshalText() ([]byte, error) {
 	return []byte(k.Server + " " + k.Observer), nil
 }
@@ -50,7 +50,7 @@ type SuspicionKey struct {
 	Reporter string `json:"Reporter"`
 }
 
-// MarshalText implements encoding.TextMarshaler, for JSON objects with such keys.
+// MarshalText implements encoding.TextMarshaler, so that a SuspicionKey can be a key in a JSON object.
 func (k SuspicionKey) MarshalText() ([]byte, error) { return []byte(k.Node + " " + k.Reporter), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -66,17 +66,17 @@ const (
 	controllerObserverPrefix = "controller:"
 )
 
-// ServerObserver returns the name under which a server ("namespace/pod") reports on others.
-func ServerObserver(server string) string {
+// ServerObserverName returns the name under which a server ("namespace/pod") reports on others.
+func ServerObserverName(server string) string {
 	return serverObserverPrefix + strings.ReplaceAll(server, "/", ":")
 }
 
-// ControllerObserver returns the name under which a controller reports. id is the controller's
+// ControllerObserverName returns the name under which a controller reports. id is the controller's
 // ID in the leader election.
-func ControllerObserver(id string) string { return controllerObserverPrefix + id }
+func ControllerObserverName(id string) string { return controllerObserverPrefix + id }
 
-// ParseServerObserver is the inverse of ServerObserver. It returns false if the observer isn't a server.
-func ParseServerObserver(observer string) (string, bool) {
+// ParseServerObserverName is the inverse of ServerObserverName. It returns false if the observer isn't a server.
+func ParseServerObserverName(observer string) (string, bool) {
 	server, ok := strings.CutPrefix(observer, serverObserverPrefix)
 	return strings.ReplaceAll(server, ":", "/"), ok
 }

@@ -2,12 +2,12 @@ package record
 
 import "time"
 
-// Server is the record of a heartbeat server. It ends with the server's lease, after ServerTTL.
-// Its key contains the server's "namespace/pod".
+// Server is the etcd record of a heartbeat server. etcd deletes it when the server's lease expires, ServerTTL
+// after the last renewal. Its key contains the server's "namespace/pod".
 type Server struct {
 	// Incarnation names one run of the process. It consists of the pod's UID and the start time.
 	Incarnation string `json:"incarnation"`
-	// Address (host:port) leads clients to exactly this server.
+	// Address is the host:port at which clients reach this particular server.
 	Address string `json:"address"`
 	// HTTPAddress is the server's address for heartbeats by HTTP. Empty: the server doesn't accept them.
 	HTTPAddress string `json:"beats,omitempty"`
@@ -21,30 +21,31 @@ type Server struct {
 	Sessions map[string]int `json:"sessions,omitempty"`
 	// LateSessions counts the sessions that have missed a heartbeat, by Presence.
 	LateSessions map[string]int `json:"late,omitempty"`
-	// QueueDelay is the longest time that work waited in the server's queues during the last
+	// QueueDelayMillis is the longest time that work waited in the server's queues during the last
 	// second. It is in milliseconds and rounded down to a power of two.
-	QueueDelay int `json:"queueDelay,omitempty"`
-	// Takeovers counts the sessions that came from another server or an earlier run of this one,
-	// by the incarnation that they came from. It covers the 64 most recent origins since the start.
+	QueueDelayMillis int `json:"queueDelay,omitempty"`
+	// Takeovers counts the sessions that this server has taken over from other servers, or from an earlier
+	// run of itself. The key is the incarnation (the run of a server's process) that held the sessions
+	// before. Only the 64 most recent keys are kept.
 	Takeovers map[string]TakeoverCounts `json:"takeovers,omitempty"`
 	// Drain is the progress of the current directive. nil: there is none.
 	Drain *DrainProgress `json:"drain,omitempty"`
 	// ShuttingDown means that the server accepts no new clients, because its process is about to end.
 	ShuttingDown bool `json:"leaving,omitempty"`
-	// CatchingUp means that the server was suspended or cut off, and is still reading what changed
+	// CatchingUpWithEtcd means that the server was suspended or cut off, and is still reading what changed
 	// in etcd since then. It can't record new clients yet, so none are sent there.
-	CatchingUp bool `json:"behind,omitempty"`
+	CatchingUpWithEtcd bool `json:"behind,omitempty"`
 	// EndedSessions counts the clients that went offline on this server since it started, whether they
 	// disconnected or fell silent. Agents don't count.
 	EndedSessions int `json:"ended,omitempty"`
-	// AdvisedIntervals is the longest heartbeat interval that connections survive, in milliseconds, by
-	// Presence and kind of network. Clients report it.
-	AdvisedIntervals map[string]map[string]int64 `json:"advised,omitempty"`
+	// AdvisedHeartbeatIntervals holds the longest heartbeat interval that idle connections survive, according
+	// to clients' reports. The values are in milliseconds, and keyed by Presence and then by kind of network.
+	AdvisedHeartbeatIntervals map[string]map[string]int64 `json:"advised,omitempty"`
 	// ObserverBootTime is the BootTime in this server's reports about other servers. It is 0 if this server
 	// can't act as a fallback observer.
 	ObserverBootTime int64 `json:"observes,omitempty"`
-	// Duplicates lists at most 16 client IDs that several devices use at the same time.
-	Duplicates []DuplicateClientID `json:"duplicates,omitempty"`
+	// DuplicateClientIDs lists at most 16 client IDs that several devices use at the same time.
+	DuplicateClientIDs []DuplicateClientID `json:"duplicates,omitempty"`
 }
 
 // TotalSessions returns the number of live sessions of all Presences.
@@ -67,48 +68,48 @@ type DuplicateClientID struct {
 	Since time.Time `json:"since"`
 }
 
-// TakeoverCounts counts the sessions that came from one incarnation, by the reason why the clients
-// left it.
+// TakeoverCounts counts the sessions that a server has taken over from one other server process, by the
+// reason why the clients left that process.
 type TakeoverCounts struct {
-	Directed int `json:"directive,omitempty"` // the server redirected them
-	Late     int `json:"late,omitempty"`      // the server answered late
-	Broken   int `json:"broken,omitempty"`    // the connection broke, perhaps in the client's own network
-	Severed  int `json:"severed,omitempty"`   // the kernel closed the connection, or the client gave no reason
+	Redirected     int `json:"directive,omitempty"` // the previous server redirected the client
+	TimedOut       int `json:"late,omitempty"`      // the previous server answered too late
+	ConnectionLost int `json:"broken,omitempty"`    // the connection broke, perhaps in the client's own network
+	Severed        int `json:"severed,omitempty"`   // the kernel closed the connection, or the client gave no reason
 }
 
 // ClientInitiated counts the clients that left on their own.
-func (t TakeoverCounts) ClientInitiated() int { return t.Late + t.Broken }
+func (t TakeoverCounts) ClientInitiated() int { return t.TimedOut + t.ConnectionLost }
 
 // Total returns the sum of all counts.
-func (t TakeoverCounts) Total() int { return t.Directed + t.Late + t.Broken + t.Severed }
+func (t TakeoverCounts) Total() int { return t.Redirected + t.TimedOut + t.ConnectionLost + t.Severed }
 
 // Plus returns the sum of t and o, count by count.
 func (t TakeoverCounts) Plus(o TakeoverCounts) TakeoverCounts {
 	return t.combine(o, func(a, b int) int { return a + b })
 }
 
-// Since returns by how much each count has grown since an earlier value. A count that shrank
+// IncreaseSince returns by how much each count has grown since an earlier value. A count that shrank
 // gives 0.
-func (t TakeoverCounts) Since(earlier TakeoverCounts) TakeoverCounts {
+func (t TakeoverCounts) IncreaseSince(earlier TakeoverCounts) TakeoverCounts {
 	return t.combine(earlier, func(a, b int) int { return max(0, a-b) })
 }
 
 func (t TakeoverCounts) combine(o TakeoverCounts, f func(a, b int) int) TakeoverCounts {
 	return TakeoverCounts{
-		Directed: f(t.Directed, o.Directed), Late: f(t.Late, o.Late),
-		Broken: f(t.Broken, o.Broken), Severed: f(t.Severed, o.Severed),
+		Redirected: f(t.Redirected, o.Redirected), TimedOut: f(t.TimedOut, o.TimedOut),
+		ConnectionLost: f(t.ConnectionLost, o.ConnectionLost), Severed: f(t.Severed, o.Severed),
 	}
 }
 
-// DrainProgress is how far a server has carried out its directive.
+// DrainProgress shows how far a server has got with moving its clients for a Directive.
 type DrainProgress struct {
 	Failover string `json:"failover"`
-	// Redirected counts the clients that the server has asked to leave.
-	Redirected int  `json:"told"`
-	Done       bool `json:"done,omitempty"`
+	// RedirectedClients counts the clients that the server has asked to leave.
+	RedirectedClients int  `json:"told"`
+	Done              bool `json:"done,omitempty"`
 }
 
-// ServerInstance is one incarnation of a server.
+// ServerInstance identifies one run of a server's process.
 type ServerInstance struct {
 	Server      string `json:"Server"`
 	Incarnation string `json:"Incarnation"`

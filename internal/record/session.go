@@ -9,9 +9,9 @@ type SessionKey struct {
 	Client    string `json:"client"`
 }
 
-// Session is the record of a client. The server that holds the session knows the revision of
-// its last write. If another server has written since, the revision differs and etcd refuses
-// further writes of the first server.
+// Session is the etcd record of a client. A server may update the record only while it still has the revision
+// of that server's last write. So once another server has taken over the session, etcd rejects writes from
+// the previous one.
 type Session struct {
 	Server      string `json:"server"` // "namespace/pod"
 	Incarnation string `json:"incarnation"`
@@ -21,11 +21,12 @@ type Session struct {
 	Offline bool `json:"offline,omitempty"`
 	// Since is when the client connected to this server, or went offline (Unix milliseconds).
 	Since int64 `json:"since"`
-	// LastSeen is set on tombstones (Unix milliseconds).
+	// LastSeen is the time of an offline client's last heartbeat, in Unix milliseconds. It is set only if
+	// Offline is true.
 	LastSeen int64 `json:"lastSeen,omitempty"`
-	// Interval between the client's heartbeats, in milliseconds.
-	Interval   int64             `json:"interval"`
-	Attributes map[string]string `json:"attributes,omitempty"`
+	// HeartbeatIntervalMillis between the client's heartbeats, in milliseconds.
+	HeartbeatIntervalMillis int64             `json:"interval"`
+	Attributes              map[string]string `json:"attributes,omitempty"`
 	// Will is the message that servers publish on the client's presence topic when it goes
 	// offline. nil: there is none, or the client disconnected on purpose.
 	Will []byte `json:"will,omitzero"`

@@ -215,12 +215,12 @@ func (a *simAgent) buildAndSendReport() {
 	zone, boot, seq := zoneName(a.cluster.net.zoneOf(a.networkLocation)), int64(a.bootCount), int64(a.reportSeq)
 	for server, o := range all.Observations {
 		r.observations[record.ObservationKey{Server: server, Observer: a.name}] = record.Observation{
-			Observation: o, Node: a.name, Zone: zone, BootTime: boot, Seq: seq, HealthPenalty: all.HealthPenalty,
+			Observation: o, Node: a.name, Zone: zone, ObserverBootTime: boot, Seq: seq, ObserverUnhealthyScore: all.UnhealthyScore,
 		}
 	}
-	for node, s := range all.Suspicions {
+	for node, s := range all.NodeSuspicions {
 		r.suspicions[record.SuspicionKey{Node: node, Reporter: a.name}] = record.Suspicion{
-			Suspicion: s, Zone: zone, BootTime: boot, Seq: seq, HealthPenalty: all.GossipHealthPenalty,
+			Suspicion: s, Zone: zone, ReporterBootTime: boot, Seq: seq, ReporterUnhealthyScore: all.GossipUnhealthyScore,
 		}
 	}
 	if a.latestReport != nil && a.lastAckedReportSeq < a.latestReport.version.seq {

@@ -273,7 +273,7 @@ func (o *runChecker) noteDecision(r *judge.Result) {
 	o.plot.noteFailoverBlocked(stopped, d.BlockedMessage)
 	if stopped {
 		o.decisionsWhileFrozen++
-		if len(d.Moves)+len(d.ReadmitServers) > 0 {
+		if len(d.Moves)+len(d.ServersToReadmit) > 0 {
 			o.noteViolation(InvariantNoActionWhileFrozen, "the controller moves clients")
 		}
 	}

@@ -233,7 +233,7 @@ func agentSessionKey(node, sessionIndex int) record.SessionKey {
 
 // agentSessionRecord is the record of an agent's session with a server.
 func (cl *simCluster) agentSessionRecord(instance int, offline bool) record.Session {
-	return record.Session{Server: serverName(cl.serverOfInstance[instance]), Incarnation: cl.incarnationsByInstance[instance], Offline: offline, Interval: 1000}
+	return record.Session{Server: serverName(cl.serverOfInstance[instance]), Incarnation: cl.incarnationsByInstance[instance], Offline: offline, HeartbeatIntervalMillis: 1000}
 }
 
 // putAgentSession writes the record of an agent's session.

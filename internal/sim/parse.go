@@ -148,8 +148,8 @@ func (s *ClusterConfig) setField(key, value string) (err error) {
 		*f, err = strconv.ParseBool(value)
 	case *time.Duration:
 		*f, err = parseDuration(value)
-	case *plan.Mode:
-		*f = plan.Mode(value)
+	case *plan.FailoverMode:
+		*f = plan.FailoverMode(value)
 	default:
 		err = fmt.Errorf("unknown setting. There are %s", joinKeys(fields))
 	}

@@ -213,8 +213,8 @@ func (p *serverProber) updateObservation(now time.Time) {
 		return
 	}
 	p.agent.reportCollector.SetObservation(p.server.name, p.limits.MaxAnswerTime, wire.Observation{
-		Result: j.Result, Detail: j.Detail, Incarnation: p.agent.cluster.incarnationsByInstance[p.serverInstance], QueueDelay: p.queueDelay.Microseconds(),
-		AnswerMicros: p.probeHistory.MedianLatency(max(p.limits.OverloadWindow, time.Second), now).Microseconds(),
+		Result: j.Result, Detail: j.Detail, Incarnation: p.agent.cluster.incarnationsByInstance[p.serverInstance], QueueDelayMicros: p.queueDelay.Microseconds(),
+		AnswerTimeMicros: p.probeHistory.MedianLatency(max(p.limits.OverloadWindow, time.Second), now).Microseconds(),
 	})
 	p.agent.scheduleReport()
 }

@@ -52,7 +52,7 @@ func (o *runChecker) checkFinalState() {
 	}
 	// The controller doesn't rebalance small differences in load, so they are tolerated here.
 	mean := float64(total) / float64(len(loads))
-	if over := float64(slices.Max(loads)) - max(plan.MaxLoadRatioAfterFailure*mean, mean+plan.MinRebalanceExcess); over > 0 {
+	if over := float64(slices.Max(loads)) - max(plan.MaxLoadRatioAfterFailure*mean, mean+plan.MinClientsAboveMean); over > 0 {
 		o.noteViolation(InvariantLoadBalanced, fmt.Sprintf("one has %.0f clients too many", over))
 	}
 }
@@ -101,7 +101,7 @@ func (o *runChecker) checkNewFailover(r *judge.Result, fo *v1alpha1.Failover) {
 func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failover) bool {
 	incoming, leaving := map[string]float64{}, map[string]bool{fo.Namespace + "/" + fo.Spec.Server: true}
 	for _, a := range pop.ActiveFailovers {
-		leaving[a.Server] = leaving[a.Server] || a.Reason != plan.ReasonReturned && a.Reason != plan.ReasonRebalance
+		leaving[a.Server] = leaving[a.Server] || a.Reason != plan.ReasonServerReturned && a.Reason != plan.ReasonRebalance
 		weights := 0
 		for _, t := range a.Targets {
 			weights += t.Weight
@@ -117,7 +117,7 @@ func (o *runChecker) targetsHaveRoom(pop *judge.MemberGroup, fo *v1alpha1.Failov
 	clients := float64(byName[fo.Namespace+"/"+fo.Spec.Server].Sessions) // clients that haven't left yet
 	total, receivers := clients, 0.0
 	for _, x := range byName {
-		if x.Verdict.State == verdict.Alive && !x.OutOfService && !x.Exempt && x.Address != "" && max(x.QueueDelay, x.AnswerTime) < o.cluster.cfg.OverloadAnswerTime/2 && !leaving[x.Name] {
+		if x.Verdict.State == verdict.Alive && !x.OutOfService && !x.ExemptFromFailover && x.Address != "" && max(x.QueueDelay, x.AnswerTime) < o.cluster.cfg.OverloadAnswerTime/2 && !leaving[x.Name] {
 			total += float64(x.Sessions) + incoming[x.Name]
 			receivers++
 		}

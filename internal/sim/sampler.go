@@ -44,8 +44,8 @@ func (k *cgroupSampler) handle(int, int64) {
 // putPressureReport publishes the resource pressure of a server's cgroup, as the severer on the server's node
 // would report it.
 func (e *simEtcd) putPressureReport(s *simServer, pressure cgroup.Pressure) {
-	by := wire.KernelObserver(nodeName(s.networkLocation))
-	o := record.Observation{Node: nodeName(s.networkLocation), BootTime: 1, Observation: wire.Observation{
+	by := wire.KernelObserverName(nodeName(s.networkLocation))
+	o := record.Observation{Node: nodeName(s.networkLocation), ObserverBootTime: 1, Observation: wire.Observation{
 		Result: wire.ProbeOK, Incarnation: string(e.cluster.api.serverPods[s.id].UID), Pressure: wire.ResourcePressure{Kind: string(pressure.Kind)},
 	}}
 	if pressure.Kind != "" {

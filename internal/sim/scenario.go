@@ -56,7 +56,7 @@ type ClusterConfig struct {
 	// OverloadAnswerTime, FailoverMode and ClientMovesPerSecond set overload.answerTime, failover.mode and
 	// failover.clientsPerSecond in the Presence of the servers.
 	OverloadAnswerTime   time.Duration
-	FailoverMode         plan.Mode
+	FailoverMode         plan.FailoverMode
 	ClientMovesPerSecond float64
 }
 
@@ -127,7 +127,7 @@ func (s *ClusterConfig) validate() error {
 	if s.ClientOfflineGrace < 0 {
 		return fmt.Errorf("grace=%v is negative", s.ClientOfflineGrace)
 	}
-	if !slices.Contains([]plan.Mode{plan.ModeAutomatic, plan.ModeAdvise, plan.ModeOff}, s.FailoverMode) {
+	if !slices.Contains([]plan.FailoverMode{plan.ModeAutomatic, plan.ModeAdvise, plan.ModeOff}, s.FailoverMode) {
 		return fmt.Errorf("mode=%s is not Automatic, Advise or Off", s.FailoverMode)
 	}
 	if s.MaxClientsPerServer == 0 {

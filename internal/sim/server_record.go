@@ -25,7 +25,7 @@ func (s *simServer) scheduleRecordWrite() {
 // writeRecord writes the record if it has changed.
 func (s *simServer) writeRecord() {
 	r := s.buildRecord()
-	if r.QueueDelay > 0 { // check later whether the queue delay has fallen
+	if r.QueueDelayMillis > 0 { // check later whether the queue delay has fallen
 		s.cluster.scheduleAfter(time.Second, s.scheduleRecordWrite)
 	}
 	if reflect.DeepEqual(r, s.lastRecord) {
@@ -46,7 +46,7 @@ func (s *simServer) buildRecord() record.Server {
 	r := record.Server{
 		Incarnation: s.cluster.incarnationsByInstance[s.instanceID], Address: s.name, Node: nodeName(s.networkLocation), Zone: zoneName(s.cluster.net.zoneOf(s.networkLocation)),
 		Capacity: s.cluster.cfg.MaxClientsPerServer, Sessions: map[string]int{installation.Namespace + "/" + clientsPresenceName: max(0, s.sessionCount)},
-		QueueDelay: s.queueDelayBucket.Update(s.queueDelay(), s.currentTick()), EndedSessions: s.endedSessions, Takeovers: maps.Clone(s.takeoversByPreviousServer), Drain: s.drain.Progress(),
+		QueueDelayMillis: s.queueDelayBucket.Update(s.queueDelay(), s.currentTick()), EndedSessions: s.endedSessions, Takeovers: maps.Clone(s.takeoversByPreviousServer), Drain: s.drain.Progress(),
 	}
 	return r
 }

@@ -113,11 +113,11 @@ func (s *simServer) onSessionRecorded(c *simClient, connectCount int32, instance
 		}
 		switch why {
 		case disconnectRedirected:
-			t.Directed++
+			t.Redirected++
 		case disconnectAckTimeout:
-			t.Late++
+			t.TimedOut++
 		case disconnectConnBroken:
-			t.Broken++
+			t.ConnectionLost++
 		default:
 			t.Severed++
 		}

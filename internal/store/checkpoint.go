@@ -12,8 +12,8 @@ import (
 
 // PutFallbackAssignment sets which servers and controllers observe a server ("namespace/pod") in addition
 // to the agents.
-func (l *Leadership) PutFallbackAssignment(ctx context.Context, server string, a record.FallbackAssignment) error {
-	a.Term = l.term
+func (l *Leadership) PutFallbackAssignment(ctx context.Context, server string, a record.FallbackProbeAssignment) error {
+	a.LeaderTerm = l.term
 	return l.putServerRecord(ctx, fallbackAssignmentsPrefix, server, a)
 }
 

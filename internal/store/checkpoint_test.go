@@ -26,8 +26,8 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	check(first.PutFallbackAssignment(a.ctx, serverA, record.FallbackAssignment{Address: "a:1", Observers: []record.FallbackObserver{{Name: record.ServerObserver("ns/b"), BootTime: 7}}}))
-	if got := receive(t, assignments).Put[serverA]; got.Term != first.Term() || got.Address != "a:1" || got.Observers[0].Name != "server:ns:b" {
+	check(first.PutFallbackAssignment(a.ctx, serverA, record.FallbackProbeAssignment{Address: "a:1", Observers: []record.FallbackObserver{{Name: record.ServerObserverName("ns/b"), BootTime: 7}}}))
+	if got := receive(t, assignments).Put[serverA]; got.LeaderTerm != first.Term() || got.Address != "a:1" || got.Observers[0].Name != "server:ns:b" {
 		t.Errorf("got assignment %+v, want address a:1 and stand-in server:ns:b in term %d", got, first.Term())
 	}
 	want := record.FlapPenalty{Incarnation: "u.1", Value: 3000, FailedAt: at, SuppressedUntil: at.Add(time.Hour)}
@@ -37,7 +37,7 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 	}
 
 	// Only a full drain leaves a pending failback. A directive that moves some of the clients doesn't.
-	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/some", Incarnation: "u.1", MoveCount: 3}))
+	check(first.PutDirective(a.ctx, serverA, record.Directive{Failover: "ns/some", Incarnation: "u.1", ClientsToMove: 3}))
 	check(first.DeleteDirective(a.ctx, serverA, "ns/some"))
 	if n := countKeys(t, etcd.Client(), pendingFailbacksPrefix); n != 0 {
 		t.Errorf("%d records of clients to return are left after only some clients moved, want none", n)
@@ -51,7 +51,7 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 
 	must(etcd.Client().Revoke(a.ctx, first.lease.id))(t)
 	for what, err := range map[string]error{
-		"an assignment":                 first.PutFallbackAssignment(a.ctx, serverA, record.FallbackAssignment{}),
+		"an assignment":                 first.PutFallbackAssignment(a.ctx, serverA, record.FallbackProbeAssignment{}),
 		"a penalty":                     first.DeleteFlapPenalty(a.ctx, serverA),
 		"a record of clients to return": first.DeletePendingFailback(a.ctx, serverA),
 	} {
@@ -73,11 +73,11 @@ func TestNextLeaderGetsAssignmentsAndPenalties(t *testing.T) {
 }
 
 func TestObservingServerReadsOnlyNamesOfServers(t *testing.T) {
-	if got, ok := record.ParseServerObserver(record.ServerObserver("ns/b-0")); !ok || got != "ns/b-0" {
+	if got, ok := record.ParseServerObserverName(record.ServerObserverName("ns/b-0")); !ok || got != "ns/b-0" {
 		t.Errorf("the observer name of server ns/b-0 gives %q, %v", got, ok)
 	}
-	for _, name := range []string{"node-1", record.ControllerObserver("c-1")} {
-		if got, ok := record.ParseServerObserver(name); ok {
+	for _, name := range []string{"node-1", record.ControllerObserverName("c-1")} {
+		if got, ok := record.ParseServerObserverName(name); ok {
 			t.Errorf("%q isn't a server, but gives %q", name, got)
 		}
 	}

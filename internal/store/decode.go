@@ -21,7 +21,7 @@ func decodeSessionFast(b []byte, s *record.Session) bool {
 	decoded := record.Session{
 		Server: server, Incarnation: f.readString(`,"incarnation":"`, s.Incarnation), Principal: f.readString(`,"principal":"`, s.Principal),
 		Offline: f.consumeLiteral(`,"offline":true`),
-		Since:   f.readInt(`,"since":`), LastSeen: f.readInt(`,"lastSeen":`), Interval: f.readInt(`,"interval":`),
+		Since:   f.readInt(`,"since":`), LastSeen: f.readInt(`,"lastSeen":`), HeartbeatIntervalMillis: f.readInt(`,"interval":`),
 	}
 	if string(f.unread) != "}" {
 		return false

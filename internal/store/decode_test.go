@@ -30,8 +30,8 @@ func FuzzDecodeSessionFast(f *testing.F) {
 
 func TestUsualSessionIsReadWithoutReflection(t *testing.T) {
 	for _, want := range []record.Session{
-		{Server: "im/server-0", Incarnation: "pid-1.2", Principal: "alice", Since: 1_700_000_000_000, Interval: 60_000},
-		{Server: "im/server-0", Incarnation: "pid-1.2", Offline: true, Since: 1_700_000_000_000, LastSeen: 1_699_999_999_000, Interval: 60_000},
+		{Server: "im/server-0", Incarnation: "pid-1.2", Principal: "alice", Since: 1_700_000_000_000, HeartbeatIntervalMillis: 60_000},
+		{Server: "im/server-0", Incarnation: "pid-1.2", Offline: true, Since: 1_700_000_000_000, LastSeen: 1_699_999_999_000, HeartbeatIntervalMillis: 60_000},
 	} {
 		var got record.Session
 		encoded, err := json.Marshal(want)

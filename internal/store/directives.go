@@ -19,7 +19,7 @@ func (l *Leadership) PutDirective(ctx context.Context, server string, d record.D
 	if err := validateServerName(server); err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
-	d.Term = l.term
+	d.LeaderTerm = l.term
 	value, err := json.Marshal(d)
 	if err != nil {
 		return fmt.Errorf("store: encode directive: %w", err)

@@ -149,7 +149,7 @@ func numberedClientKey(i int) record.SessionKey { return clientKey(fmt.Sprintf("
 
 // onlineSession returns a session that is online on a server.
 func onlineSession(server string) record.Session {
-	return record.Session{Server: server, Incarnation: server + ".1", Since: 1, Interval: 5000}
+	return record.Session{Server: server, Incarnation: server + ".1", Since: 1, HeartbeatIntervalMillis: 5000}
 }
 
 func writtenFlags(results []SessionResult) []bool {
@@ -176,6 +176,6 @@ func countKeys(t testing.TB, raw *clientv3.Client, prefix string) int64 {
 func newReport(node string, seq int64, result wire.ProbeResult) wire.AgentReport {
 	return wire.AgentReport{
 		Node: node, Zone: "z1", BootTime: 1, Seq: seq,
-		Observations: map[string]wire.Observation{serverA: {Result: result, Address: "127.0.0.1:1", AnswerMicros: 800}},
+		Observations: map[string]wire.Observation{serverA: {Result: result, Address: "127.0.0.1:1", AnswerTimeMicros: 800}},
 	}
 }

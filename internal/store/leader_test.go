@@ -37,7 +37,7 @@ func TestFormerLeaderCannotWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	watch := a.WatchDirectives(a.ctx)
-	if got := receive(t, watch).Put[serverA]; got.Term != first.Term() || got.Failover != "ns/one" {
+	if got := receive(t, watch).Put[serverA]; got.LeaderTerm != first.Term() || got.Failover != "ns/one" {
 		t.Errorf("got directive %+v, want failover ns/one in term %d", got, first.Term())
 	}
 	bucket := a.mustCreateBucket(t, serverA, serverA+".1")

@@ -41,7 +41,7 @@ func reportEntriesByKey(r wire.AgentReport) (map[string]reportEntry, error) {
 	if !areValidKeySegments(r.Node) {
 		return nil, fmt.Errorf("node %q is empty or has a slash", r.Node)
 	}
-	entries := make(map[string]reportEntry, len(r.Observations)+len(r.Suspicions))
+	entries := make(map[string]reportEntry, len(r.Observations)+len(r.NodeSuspicions))
 	add := func(key string, rec any, e reportEntry) error {
 		value, err := json.Marshal(rec)
 		if err != nil {
@@ -55,16 +55,16 @@ func reportEntriesByKey(r wire.AgentReport) (map[string]reportEntry, error) {
 		if err := validateServerName(server); err != nil {
 			return nil, err
 		}
-		rec := record.Observation{Observation: o, Node: r.Node, Zone: r.Zone, BootTime: r.BootTime, Seq: r.Seq, HealthPenalty: r.HealthPenalty}
+		rec := record.Observation{Observation: o, Node: r.Node, Zone: r.Zone, ObserverBootTime: r.BootTime, Seq: r.Seq, ObserverUnhealthyScore: r.UnhealthyScore}
 		if err := add(observationEtcdKey(record.ObservationKey{Server: server, Observer: r.Node}), rec, observationEntry(rec)); err != nil {
 			return nil, err
 		}
 	}
-	for node, u := range r.Suspicions {
+	for node, u := range r.NodeSuspicions {
 		if !areValidKeySegments(node) {
 			return nil, fmt.Errorf("node %q is empty or has a slash", node)
 		}
-		rec := record.Suspicion{Suspicion: u, Zone: r.Zone, BootTime: r.BootTime, Seq: r.Seq, HealthPenalty: r.GossipHealthPenalty}
+		rec := record.Suspicion{Suspicion: u, Zone: r.Zone, ReporterBootTime: r.BootTime, Seq: r.Seq, ReporterUnhealthyScore: r.GossipUnhealthyScore}
 		if err := add(suspicionEtcdKey(record.SuspicionKey{Node: node, Reporter: r.Node}), rec, suspicionEntry(rec)); err != nil {
 			return nil, err
 		}
@@ -78,12 +78,12 @@ func observationEntry(o record.Observation) reportEntry {
 		connections = *o.Connections
 	}
 	return reportEntry{
-		agentBootTime: o.BootTime, reportSeq: o.Seq, reportedState: string(o.Result), stateChangedAt: o.Since, observerNode: o.Node, observerZone: o.Zone,
-		serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.HealthPenalty > 0,
-		responseMicros: o.AnswerMicros, queueDelayMicros: o.QueueDelay, serverConnectionCount: connections, serverLoadPercent: o.Load, resourcePressure: o.Pressure.Kind, workProgress: o.Progress,
+		agentBootTime: o.ObserverBootTime, reportSeq: o.Seq, reportedState: string(o.Result), stateChangedAt: o.Since, observerNode: o.Node, observerZone: o.Zone,
+		serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.ObserverUnhealthyScore > 0,
+		responseMicros: o.AnswerTimeMicros, queueDelayMicros: o.QueueDelayMicros, serverConnectionCount: connections, serverLoadPercent: o.Load, resourcePressure: o.Pressure.Kind, workProgress: o.Progress,
 	}
 }
 
 func suspicionEntry(u record.Suspicion) reportEntry {
-	return reportEntry{agentBootTime: u.BootTime, reportSeq: u.Seq, reportedState: string(u.State), stateChangedAt: u.Since, observerZone: u.Zone, observerUnhealthy: u.HealthPenalty > 0, severSweepReport: u.Sweep}
+	return reportEntry{agentBootTime: u.ReporterBootTime, reportSeq: u.Seq, reportedState: string(u.State), stateChangedAt: u.Since, observerZone: u.Zone, observerUnhealthy: u.ReporterUnhealthyScore > 0, severSweepReport: u.Sweep}
 }

@@ -92,7 +92,7 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 		{"observations missing from the next report are deleted, those of other agents aren't", func(t *testing.T, node string) {
 			r := newReport(node, 1, wire.ProbeOK)
 			r.Observations[serverB] = wire.Observation{Result: wire.ProbeSlow}
-			r.Suspicions = map[string]wire.Suspicion{"n9": {State: wire.NodeDead}}
+			r.NodeSuspicions = map[string]wire.Suspicion{"n9": {State: wire.NodeDead}}
 			put(t, a, r)
 			put(t, b, newReport(node+"-other", 1, wire.ProbeOK))
 			put(t, b, newReport(node, 2, wire.ProbeOK))
@@ -166,17 +166,17 @@ func TestPutReportStoresNewestReport(t *testing.T) {
 // busy.
 func TestReportAboutNodeCountsAfterStall(t *testing.T) {
 	for what, r := range map[string]wire.AgentReport{
-		"after a stall":                 {HealthPenalty: 1},
-		"with gossip that arrives late": {HealthPenalty: 1, GossipHealthPenalty: 1},
+		"after a stall":                 {UnhealthyScore: 1},
+		"with gossip that arrives late": {UnhealthyScore: 1, GossipUnhealthyScore: 1},
 	} {
 		r.Node = "n"
 		r.Observations = map[string]wire.Observation{serverA: {Result: wire.ProbeHung}}
-		r.Suspicions = map[string]wire.Suspicion{"m": {State: wire.NodeDead}}
+		r.NodeSuspicions = map[string]wire.Suspicion{"m": {State: wire.NodeDead}}
 		entries := must(reportEntriesByKey(r))(t)
 		if !entries[observationEtcdKey(record.ObservationKey{Server: serverA, Observer: "n"})].observerUnhealthy {
 			t.Errorf("%s: an observation of the agent counts, want it to be ignored", what)
 		}
-		if got, want := entries[suspicionEtcdKey(record.SuspicionKey{Node: "m", Reporter: "n"})].observerUnhealthy, r.GossipHealthPenalty > 0; got != want {
+		if got, want := entries[suspicionEtcdKey(record.SuspicionKey{Node: "m", Reporter: "n"})].observerUnhealthy, r.GossipUnhealthyScore > 0; got != want {
 			t.Errorf("%s: the agent's report about a node is ignored: %v, want %v", what, got, want)
 		}
 	}
@@ -184,7 +184,7 @@ func TestReportAboutNodeCountsAfterStall(t *testing.T) {
 
 func TestOnlyRelevantChangesOfReportAreWritten(t *testing.T) {
 	base := wire.AgentReport{Node: "n", BootTime: 1, Seq: 1, Observations: map[string]wire.Observation{
-		serverA: {Result: wire.ProbeOK, Address: "a:1", Incarnation: "1", AnswerMicros: 900, QueueDelay: 20, Detail: "fine"},
+		serverA: {Result: wire.ProbeOK, Address: "a:1", Incarnation: "1", AnswerTimeMicros: 900, QueueDelayMicros: 20, Detail: "fine"},
 	}}
 	for _, c := range []struct {
 		name   string
@@ -193,8 +193,8 @@ func TestOnlyRelevantChangesOfReportAreWritten(t *testing.T) {
 	}{
 		{"only the sequence number", func(r *wire.AgentReport, _ *wire.Observation) { r.Seq++ }, false},
 		{"the details of the observation", func(_ *wire.AgentReport, o *wire.Observation) { o.Detail = "still fine" }, false},
-		{"the answer time", func(_ *wire.AgentReport, o *wire.Observation) { o.AnswerMicros = 400_000 }, true},
-		{"the queue delay", func(_ *wire.AgentReport, o *wire.Observation) { o.QueueDelay = 19 }, true},
+		{"the answer time", func(_ *wire.AgentReport, o *wire.Observation) { o.AnswerTimeMicros = 400_000 }, true},
+		{"the queue delay", func(_ *wire.AgentReport, o *wire.Observation) { o.QueueDelayMicros = 19 }, true},
 		{"the band", func(_ *wire.AgentReport, o *wire.Observation) { o.Result = wire.ProbeSlow }, true},
 		{"the start of the band", func(_ *wire.AgentReport, o *wire.Observation) { o.Since = time.Unix(5, 0) }, true},
 		{"the number of connections", func(_ *wire.AgentReport, o *wire.Observation) { o.Connections = new(int) }, true},
@@ -202,7 +202,7 @@ func TestOnlyRelevantChangesOfReportAreWritten(t *testing.T) {
 		{"the kind of strain", func(_ *wire.AgentReport, o *wire.Observation) { o.Pressure.Kind = "throttled" }, true},
 		{"the details of the strain", func(_ *wire.AgentReport, o *wire.Observation) { o.Pressure.Detail = "throttled 90 %" }, false},
 		{"the incarnation", func(_ *wire.AgentReport, o *wire.Observation) { o.Incarnation = "2" }, true},
-		{"the observer's own health", func(r *wire.AgentReport, _ *wire.Observation) { r.HealthPenalty = 1 }, true},
+		{"the observer's own health", func(r *wire.AgentReport, _ *wire.Observation) { r.UnhealthyScore = 1 }, true},
 		{"the observer's zone", func(r *wire.AgentReport, _ *wire.Observation) { r.Zone = "z2" }, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -36,8 +36,8 @@ func (s *Store) WatchDirectives(ctx context.Context) <-chan record.WatchUpdate[s
 
 // WatchFallbackAssignments watches which fallback observers are assigned to each server. The key is the
 // observed server.
-func (s *Store) WatchFallbackAssignments(ctx context.Context) <-chan record.WatchUpdate[string, record.FallbackAssignment] {
-	return watchRecords(ctx, s, recordType[string, record.FallbackAssignment]{kindFallbackAssignment, fallbackAssignmentsPrefix, parseServerKey})
+func (s *Store) WatchFallbackAssignments(ctx context.Context) <-chan record.WatchUpdate[string, record.FallbackProbeAssignment] {
+	return watchRecords(ctx, s, recordType[string, record.FallbackProbeAssignment]{kindFallbackAssignment, fallbackAssignmentsPrefix, parseServerKey})
 }
 
 // WatchPendingFailbacks watches which servers are waiting to get their clients back.

@@ -39,8 +39,8 @@ func EscapeClientID(id string) string {
 	return b.String()
 }
 
-// UnescapeClientID is the inverse of EscapeClientID. It accepts no other spelling, so that every
-// client has exactly one key and one topic.
+// UnescapeClientID is the inverse of EscapeClientID. It accepts only the exact encoding that EscapeClientID
+// produces, so that every client has exactly one etcd key and one topic.
 func UnescapeClientID(segment string) (id string, ok bool) {
 	id = segment
 	if strings.IndexByte(segment, '%') >= 0 {
@@ -58,7 +58,7 @@ func UnescapeClientID(segment string) (id string, ok bool) {
 		}
 		id = string(b)
 	}
-	// This rejects other spellings, such as lower-case digits and needless escapes.
+	// Reject non-canonical encodings, such as lower-case hex digits and needless escapes.
 	if !ValidClientID(id) || EscapeClientID(id) != segment {
 		return "", false
 	}
@@ -75,8 +75,8 @@ func isUnreserved(c byte) bool {
 	return c == '.' || c == '_' || c == ':' || c == '-'
 }
 
-// hexValue returns the value of an upper-case hexadecimal digit. For other bytes the result is
-// meaningless, and the caller's final comparison fails.
+// hexValue returns the value of an upper-case hexadecimal digit. The result for any other byte is
+// meaningless, but UnescapeClientID rejects such input afterwards.
 func hexValue(c byte) byte {
 	if c >= 'A' {
 		return c - 'A' + 10

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// Attributes are a client's own data in a heartbeat, by name. In JSON, a value can be text, a
-// number or a boolean, and is stored as text. A name with the value null is skipped.
+// Attributes are the key-value pairs that a client sends with a heartbeat. A JSON value can be a string, a
+// number or a boolean, and is stored as a string. Keys with the value null are skipped.
 type Attributes map[string]string
 
 // UnmarshalJSON reads a JSON object. null leaves the attributes as they are.
@@ -76,8 +76,9 @@ func (m *Milliseconds) UnmarshalJSON(raw []byte) error {
 // HeartbeatError explains in one sentence what is wrong with the data of a heartbeat.
 type HeartbeatError struct {
 	message string
-	// OnlyAttributes means that the rest of the heartbeat is valid, as far as is known.
-	OnlyAttributes bool
+	// OnlyAttributesInvalid is true if the error is in the attributes, and no other part of the heartbeat is
+	// known to be invalid.
+	OnlyAttributesInvalid bool
 }
 
 func (e *HeartbeatError) Error() string { return e.message }
@@ -86,7 +87,7 @@ func (e *HeartbeatError) Error() string { return e.message }
 // nothing. It ignores a byte-order mark, and everything after the object, because some C programs
 // send their whole buffer. Every error is a *HeartbeatError.
 func DecodeHeartbeat(data []byte, into any) error {
-	if len(data) > 0 && data[0] >= 0xef { // only a byte-order mark begins like this
+	if len(data) > 0 && data[0] >= 0xef { // the data may begin with a byte-order mark, since JSON never begins with such a byte
 		if text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil {
 			data = text
 		}
@@ -97,7 +98,7 @@ func DecodeHeartbeat(data []byte, into any) error {
 	}
 	err := json.Unmarshal(data, into)
 	if _, ok := errors.AsType[*json.SyntaxError](err); ok {
-		err = json.NewDecoder(bytes.NewReader(data)).Decode(into) // stops at the end of the object
+		err = json.NewDecoder(bytes.NewReader(data)).Decode(into) // unlike Unmarshal, a Decoder ignores data after the object
 	}
 	var heartbeatErr *HeartbeatError
 	var typeErr *json.UnmarshalTypeError

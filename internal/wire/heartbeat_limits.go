@@ -8,7 +8,7 @@ import (
 // Limits for the attributes of a client.
 const (
 	MaxAttributes     = 16
-	MaxAttributeBytes = 1 << 10 // names and values together
+	MaxAttributeBytes = 1 << 10 // total size of all names and values
 )
 
 // CheckAttributes returns an error if a server would reject these attributes.
@@ -42,27 +42,28 @@ const (
 
 var locationPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{0,32}$`)
 
-// ValidLocation reports whether s can name a network or a region. It can be empty.
-func ValidLocation(s string) bool { return locationPattern.MatchString(s) }
+// ValidNetworkOrRegion reports whether s can name a network or a region. It can be empty.
+func ValidNetworkOrRegion(s string) bool { return locationPattern.MatchString(s) }
 
-// IdleOutcomes counts how often a client's connection survived an idle period of about Interval milliseconds,
+// IdleSurvivalCounts counts how often a client's connection survived an idle period of about Interval milliseconds,
 // and how often it was lost.
-type IdleOutcomes struct {
+type IdleSurvivalCounts struct {
 	Interval int64 `json:"interval"`
 	Survived int   `json:"answered,omitempty"`
 	Lost     int   `json:"lost,omitempty"`
 }
 
-// Limits for the IdleOutcomes in one heartbeat, so that no client outweighs the others.
+// Limits on the IdleSurvivalCounts in one heartbeat. They keep a single client from dominating the statistics
+// of all clients.
 const (
-	MaxIdleOutcomes        = 32
-	MaxReportedIdlePeriods = 256 // idle periods in total
+	MaxIdleSurvivalEntries = 32
+	MaxReportedIdlePeriods = 256 // sum of all Survived and Lost counts
 )
 
-// CheckIdleOutcomes returns an error if a server would reject these outcomes.
-func CheckIdleOutcomes(outcomes []IdleOutcomes) error {
-	if len(outcomes) > MaxIdleOutcomes {
-		return fmt.Errorf("%d outcomes are too many: at most %d are allowed", len(outcomes), MaxIdleOutcomes)
+// CheckIdleSurvivalCounts returns an error if a server would reject these outcomes.
+func CheckIdleSurvivalCounts(outcomes []IdleSurvivalCounts) error {
+	if len(outcomes) > MaxIdleSurvivalEntries {
+		return fmt.Errorf("%d outcomes are too many: at most %d are allowed", len(outcomes), MaxIdleSurvivalEntries)
 	}
 	sum := 0
 	for _, o := range outcomes {

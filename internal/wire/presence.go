@@ -12,17 +12,17 @@ import "strings"
 // isn't higher than the one that it knows for the client.
 const TopicPresence = "$rollcall/presence/"
 
-// Reserved names that take the place of a client ID. They contain U+0000, which MQTT doesn't allow in a
-// client ID. A client can therefore be called "+" or "$current".
+// Reserved names that can be used in place of a client ID. They contain U+0000, which MQTT forbids in client
+// IDs, so they can't clash with a real client, even one named "+" or "$current".
 const (
-	// EndOfClientList is the subject of the message that ends the list of online clients. All clients
-	// that weren't in the list are offline. Its topic ends in "$current".
+	// EndOfClientList is the pseudo client ID of the message that ends the initial list of online clients.
+	// Clients that weren't in the list are offline. The message's topic ends in "$current".
 	EndOfClientList = "\x00current"
 	// AllClients stands for all clients of a Presence in a subscription. Its topic ends in "+".
 	AllClients = "\x00all"
 )
 
-const segmentEndOfList, segmentAllClients = "$current", "+"
+const topicSegmentEndOfList, topicSegmentAllClients = "$current", "+"
 
 // MaxWillBytes is the maximum length of a will's payload, in bytes.
 const MaxWillBytes = 256
@@ -34,19 +34,20 @@ type ClientState string
 const (
 	StateOnline  ClientState = "online"
 	StateOffline ClientState = "offline"
-	// StateCurrent is only used for EndOfClientList.
-	StateCurrent ClientState = "current"
+	// StateEndOfList is the state in the message that ends the initial list of online clients
+	// (EndOfClientList).
+	StateEndOfList ClientState = "current"
 )
 
 // PresenceState is the payload on a presence topic, as JSON.
 type PresenceState struct {
 	State ClientState `json:"state"`
-	// Revision of the client's record. For EndOfClientList, it is the revision of the whole list. Later
-	// changes have higher ones, unless etcd was restored from a backup: then servers send the list
-	// again.
+	// Revision is the etcd revision of the client's record or, for EndOfClientList, of the whole list. Later
+	// changes have higher revisions, unless etcd was restored from a backup. In that case, servers send the
+	// list again.
 	Revision int64 `json:"revision"`
-	// Server ("namespace/name") that the client is or was connected to. It changes when the client
-	// moves to another server, and the client stays online then.
+	// Server is the "namespace/name" of the server that the client is or was connected to. A client that
+	// moves to another server stays online, and only this field changes.
 	Server string `json:"server,omitempty"`
 	// Since is when the client came online or went offline (Unix milliseconds).
 	Since int64 `json:"since,omitempty"`
@@ -56,7 +57,7 @@ type PresenceState struct {
 	// Interval between heartbeats, in milliseconds.
 	Interval   int64             `json:"interval,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// Will of an offline client that had one.
+	// Will is the MQTT will message of an offline client, if the client set one.
 	Will []byte `json:"will,omitzero"`
 	// OnlineClients is the number of clients in the list. It is only set for EndOfClientList.
 	OnlineClients int `json:"online,omitempty"`
@@ -70,9 +71,9 @@ func PresenceTopic(namespace, presence, client string) string {
 	var segment string
 	switch client {
 	case EndOfClientList:
-		segment = segmentEndOfList
+		segment = topicSegmentEndOfList
 	case AllClients:
-		segment = segmentAllClients
+		segment = topicSegmentAllClients
 	default:
 		segment = EscapeClientID(client)
 	}
@@ -92,9 +93,9 @@ func ParsePresenceTopic(topic string) (namespace, presence, client string, ok bo
 		}
 	}
 	switch parts[2] {
-	case segmentEndOfList:
+	case topicSegmentEndOfList:
 		client = EndOfClientList
-	case segmentAllClients:
+	case topicSegmentAllClients:
 		client = AllClients
 	default:
 		if client, ok = UnescapeClientID(parts[2]); !ok {

@@ -15,14 +15,14 @@ type AgentReport struct {
 	// order the reports.
 	BootTime int64 `json:"boot"`
 	Seq      int64 `json:"seq"`
-	// HealthPenalty is 0 if the agent is healthy. Otherwise its own timers or its gossip are late, and its
-	// Observations are ignored.
-	HealthPenalty int `json:"health,omitempty"`
-	// GossipHealthPenalty is like HealthPenalty, but applies to the Suspicions. It ignores late timers,
-	// because a delayed agent pings a node again before it reports the node.
-	GossipHealthPenalty int                    `json:"gossipHealth,omitempty"`
-	Observations        map[string]Observation `json:"observations,omitempty"` // by server, "namespace/name"
-	Suspicions          map[string]Suspicion   `json:"suspicions,omitempty"`   // by node
+	// UnhealthyScore is 0 if the agent is healthy. It is positive if the agent's own timers or gossip are
+	// late, and the agent's Observations are then ignored.
+	UnhealthyScore int `json:"health,omitempty"`
+	// GossipUnhealthyScore is positive if the agent's NodeSuspicions must be ignored. Unlike UnhealthyScore,
+	// it doesn't count late timers, because a delayed agent pings a node again before reporting it.
+	GossipUnhealthyScore int                    `json:"gossipHealth,omitempty"`
+	Observations         map[string]Observation `json:"observations,omitempty"` // by server, "namespace/name"
+	NodeSuspicions       map[string]Suspicion   `json:"suspicions,omitempty"`   // by node
 }
 
 // Observation is what one observer knows about one server.
@@ -33,30 +33,31 @@ type Observation struct {
 	Since time.Time `json:"since"`
 	// Address that was probed.
 	Address string `json:"address,omitempty"`
-	// HasAnswered means that the server has answered this observer in time before. It is never set for
-	// heartbeat servers. Other services may not answer this kind of probe at all.
-	HasAnswered bool `json:"answered,omitempty"`
+	// ServerHasAnswered is true if the server has ever answered this observer in time. It is set only for
+	// application servers, which might not support the configured probe at all.
+	ServerHasAnswered bool `json:"answered,omitempty"`
 	// Incarnation of the server that sent the last answer.
 	Incarnation string `json:"incarnation,omitempty"`
-	// AnswerMicros is the median answer time of the last window, in microseconds.
-	AnswerMicros int64 `json:"answer,omitempty"`
-	// QueueDelay is the value that the server reports (PropQueueDelay). 0: it reports none.
-	QueueDelay int64 `json:"queueDelay,omitempty"`
+	// AnswerTimeMicros is the median answer time of the recent probes, in microseconds.
+	AnswerTimeMicros int64 `json:"answer,omitempty"`
+	// QueueDelayMicros is how long work waits in the server's queues, as the server reports in
+	// PropQueueDelay. It is 0 if the server doesn't report it.
+	QueueDelayMicros int64 `json:"queueDelay,omitempty"`
 	// Connections is the number of the server's clients, counted by its kernel. nil: unknown.
 	Connections *int `json:"connections,omitempty"`
-	// Load is how busy the server is, in percent: see LoadToReport. A KernelObserver reports how much of
-	// its CPU limit the pod uses, and other observers how many probes had to wait. It is never set for
-	// heartbeat servers. 0: low, or unknown.
+	// Load is how busy the server is, in percent (see LoadToReport). A severer reports how much of its CPU
+	// limit the pod uses. Other observers report the share of probes that had to wait. It is 0 if the load is
+	// low or unknown, and always for heartbeat servers.
 	Load int `json:"load,omitempty"`
-	// Pressure is the resource that the server's processes wait for. Only a KernelObserver reports it. Zero:
-	// none, or unknown.
+	// Pressure names the resource that the server's processes are short of, if any. Only the severer on the
+	// server's node reports it.
 	Pressure ResourcePressure `json:"strain,omitzero"`
 	// Progress is the result of the progress probe, which reads the server's metrics. Result takes it into
 	// account, so older controllers can ignore it. Zero: no request waits, or there is no progress probe.
 	Progress WorkProgress `json:"progress,omitzero"`
-	// CannotClose means that the kernel of the server's node can't close connections. Only a
-	// KernelObserver reports it.
-	CannotClose bool `json:"cannotClose,omitempty"`
+	// CannotCloseConnections is true if the kernel of the server's node doesn't support closing the server's
+	// connections. Only the severer on that node reports it.
+	CannotCloseConnections bool `json:"cannotClose,omitempty"`
 	// Detail explains Result, for example "oldest unanswered ping 1.42s old, acknowledged by the kernel".
 	Detail string `json:"detail,omitempty"`
 }
@@ -67,34 +68,34 @@ type ProbeResult string
 // These are the results of probes over the network.
 const (
 	ProbeOK ProbeResult = "ok"
-	// ProbeSlow means that answers were later than the limit during the whole window.
+	// ProbeSlow means that the server's answers exceeded the time limit throughout the observation window.
 	ProbeSlow ProbeResult = "slow"
 	// ProbeHung means that the server's kernel has acknowledged a ping, but its process hasn't
 	// answered it for HungAfter. No packets were lost.
 	ProbeHung ProbeResult = "hung"
-	// ProbeLossy means that a ping is unanswered and the network loses packets. It is no evidence about the
-	// server.
-	ProbeLossy ProbeResult = "lossy"
+	// ProbePacketLoss means that a ping is unanswered while the network loses packets. This result doesn't
+	// show whether the server works.
+	ProbePacketLoss ProbeResult = "lossy"
 	// ProbeRefused means that the connection was refused or reset, so no process is listening.
 	ProbeRefused ProbeResult = "refused"
 	// ProbeUnreachable means that not even the kernel answers.
 	ProbeUnreachable ProbeResult = "unreachable"
-	// ProbeMisconfigured means that the observer is connected, but lacks something that the Presence names
-	// for the probe, or that the server rejects the probe. Detail gives the cause. It is no evidence about
-	// the server.
+	// ProbeMisconfigured means that the observer is connected, but can't probe the server. Either something
+	// that the Presence references for the probe is missing, or the server rejects the probe. Detail gives
+	// the cause. This result doesn't show whether the server works.
 	ProbeMisconfigured ProbeResult = "unasked"
 )
 
-// The results of a KernelObserver, which reads the server's sockets on its own node. It also uses ProbeOK, if
-// the server reads its input or has none.
+// These results come from the severer on the server's node, which inspects the server's sockets in the
+// kernel. The severer also reports ProbeOK, if the server has no unread input or is reading it.
 const (
 	// ProbeAcceptQueueFull means that the queue of new connections was full, and the server accepted none
 	// during the whole window.
 	ProbeAcceptQueueFull ProbeResult = "queueFull"
 	// ProbeInputUnread means that the server has input and doesn't read it.
 	ProbeInputUnread ProbeResult = "unread"
-	// ProbeWorkersBusy means that the server has few workers, and all of them are busy with clients that
-	// they answer. New connections wait.
+	// ProbeWorkersBusy means that new connections have to wait, because all of the server's few workers are
+	// busy serving other clients.
 	ProbeWorkersBusy ProbeResult = "busy"
 	// ProbePortClosed means that nothing listens on the port.
 	ProbePortClosed ProbeResult = "closed"
@@ -106,17 +107,17 @@ const (
 	ProbeSocketsUnreadable ProbeResult = "blind"
 )
 
-// KernelObserver returns the observer name under which a node's severer reports what the kernel knows about
-// the servers there. It can't clash with an agent's name, because a node name has no colon.
-func KernelObserver(node string) string { return "kernel:" + node }
+// KernelObserverName returns the observer name that a node's severer uses for its reports on the servers of
+// that node. The name can't clash with an agent's name, because node names have no colon.
+func KernelObserverName(node string) string { return "kernel:" + node }
 
 // ErrorAnswerPrefix starts the Detail of a ProbeSlow result if the server answers with errors, however
 // quickly. The error follows the prefix, as in "it answers 503".
 const ErrorAnswerPrefix = "it answers "
 
-// AnsweredError returns the error that a server answers with, if that error is the cause of a ProbeSlow.
+// ErrorResponseOf returns the error that a server answers with, if that error is the cause of a ProbeSlow.
 // Otherwise it returns "".
-func AnsweredError(result ProbeResult, detail string) string {
+func ErrorResponseOf(result ProbeResult, detail string) string {
 	if message, found := strings.CutPrefix(detail, ErrorAnswerPrefix); found && result == ProbeSlow {
 		return message
 	}
@@ -136,11 +137,11 @@ type ResourcePressure struct {
 // WorkProgress shows whether a server completes requests, according to its metrics.
 type WorkProgress struct {
 	State ProgressState `json:"says"`
-	// Detail explains a ProgressUnknown, and how to fix it.
+	// Detail explains why State is ProgressUnknown, and how to fix that.
 	Detail string `json:"detail,omitempty"`
 }
 
-// ProgressState is the result of a progress probe.
+// ProgressState says whether a server completes requests, according to its metrics.
 type ProgressState string
 
 // The values of ProgressState.
@@ -153,9 +154,10 @@ const (
 	ProgressUnknown ProgressState = "unknown"
 )
 
-// CrossedLimit reports whether a duration has risen to a limit, or fallen below half of it, since it
-// was last reported. So a value close to the limit isn't reported again and again.
-func CrossedLimit[T ~int64](reported, current, limit T) bool {
+// CrossedLimitSinceReport reports whether a duration has risen to limit, or fallen below half of limit, since
+// it was last reported. The gap between the two thresholds keeps a value near the limit from being reported
+// repeatedly.
+func CrossedLimitSinceReport[T ~int64](reported, current, limit T) bool {
 	if reported >= limit {
 		return current < limit/2
 	}
@@ -167,27 +169,27 @@ type Suspicion struct {
 	State  NodeState `json:"word"`
 	Since  time.Time `json:"since"`
 	Detail string    `json:"detail,omitempty"`
-	// Sweep is only set if State is NodeSweep.
+	// Sweep is only set if State is NodeSweepReportOnly.
 	Sweep SweepReport `json:"sweep,omitzero"`
 }
 
-// SweepReport is the result of a severer's sweeps, which close the connections to a failed node's pods. In
-// the report about the severer's own node, only Problem and Detail are set: they show whether sweeps would
-// work.
+// SweepReport is a severer's report on its sweeps. A sweep closes the connections from the severer's node to
+// the pods of a failed node. A severer also reports on its own node, and then sets only Problem and Detail,
+// to show whether it is able to sweep.
 type SweepReport struct {
-	// FailoverUID identifies the node's Failover. Round is the last completed round of the Failover's sweep
-	// order.
+	// FailoverUID identifies the Failover of the failed node. Round is the number of the last sweep that the
+	// severer has completed for that Failover.
 	FailoverUID string `json:"failover,omitempty"`
 	Round       int32  `json:"round,omitempty"`
-	// ClosedConnections counts the closed sockets of all rounds, and DeletedFlows the other deleted conntrack
-	// entries.
-	ClosedConnections int32 `json:"connections,omitempty"`
-	DeletedFlows      int32 `json:"flows,omitempty"`
-	// AnsweringAddresses is how many of the pods' addresses responded in the last sweep. Their connections
-	// stayed open.
-	AnsweringAddresses int32 `json:"answering,omitempty"`
-	// Problem is a reason of the condition KernelAsked=False, and Detail its cause and fix. Both are
-	// empty if all connections could be seen and closed.
+	// ClosedConnections is the total number of sockets that the sweeps have closed. DeletedConntrackEntries
+	// is the number of conntrack entries that they have deleted for other connections.
+	ClosedConnections       int32 `json:"connections,omitempty"`
+	DeletedConntrackEntries int32 `json:"flows,omitempty"`
+	// RespondingPodAddresses is the number of the failed node's pod addresses that still responded in the
+	// last sweep. Connections to these addresses were left open.
+	RespondingPodAddresses int32 `json:"answering,omitempty"`
+	// Problem says why the severer couldn't list or close all connections, as a reason for the condition
+	// KernelAsked=False. Detail gives the cause and the fix. Both are empty if there was no problem.
 	Problem string `json:"problem,omitempty"`
 	Detail  string `json:"detail,omitempty"`
 }
@@ -195,25 +197,27 @@ type SweepReport struct {
 // NodeState is the state that an agent reports for another node, from gossip and direct pings.
 type NodeState string
 
-// The states of a node. Unless noted otherwise, the node answers neither gossip nor direct pings.
+// The values of NodeState. NodeDead, NodeAgentDown and NodeSilent all mean that the node's agent answers
+// neither gossip nor direct pings.
 const (
 	NodeAlive   NodeState = "alive"
 	NodeSuspect NodeState = "suspect"
-	// NodeDead means that the node's address doesn't answer TCP either.
+	// NodeDead means that the node answers neither gossip, nor pings, nor TCP connection attempts.
 	NodeDead NodeState = "dead"
-	// NodeAgentDown means that the machine still accepts or resets TCP connections.
+	// NodeAgentDown means that the agent doesn't answer, but its machine still accepts or resets TCP
+	// connections.
 	NodeAgentDown NodeState = "agentDown"
-	// NodeSilent means that the machine or the agent may be dead: no port of this node has ever
-	// accepted a connection from the reporting agent. Older controllers ignore it.
+	// NodeSilent means that the agent doesn't answer, and that the reporter can't tell whether the machine
+	// runs, because it has never been able to connect to any port there. Older controllers ignore this state.
 	NodeSilent NodeState = "silent"
-	// NodeNoUDP means that the agent answers over TCP and not over UDP. Detail names the port.
+	// NodeUDPBlocked means that the agent answers over TCP and not over UDP. Detail names the port.
 	// Older controllers ignore it.
-	NodeNoUDP NodeState = "noUDP"
+	NodeUDPBlocked NodeState = "noUDP"
 	// NodeLeft means that the agent has announced its shutdown.
 	NodeLeft NodeState = "left"
-	// NodeSweep marks a Suspicion that only carries a SweepReport. It is no evidence about the node. Older
-	// controllers ignore it.
-	NodeSweep NodeState = "sweep"
+	// NodeSweepReportOnly marks a Suspicion that only carries a SweepReport, and says nothing about the
+	// node's health. Older controllers ignore this state.
+	NodeSweepReportOnly NodeState = "sweep"
 )
 
 // MinReportedAnswerTime is the answer time below which changes aren't reported, unless they cross a limit.

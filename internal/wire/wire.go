@@ -18,7 +18,8 @@ const (
 	TopicKeepAlive = "$SETOPTS/mqtt/keepalive"
 )
 
-// User properties (MQTT 5). Each comment begins with the packets that have the property.
+// Names of Rollcall's MQTT 5 user properties. The packet types in parentheses are the ones that carry the
+// property.
 const (
 	// PropServers (CONNACK, DISCONNECT) lists the servers to connect to, the best one first, as
 	// FormatServers writes them.
@@ -26,24 +27,25 @@ const (
 	// PropRetryAfter (CONNACK, DISCONNECT) is how long the client must wait before it connects
 	// again, in milliseconds.
 	PropRetryAfter = "rollcall-retry-after"
-	// PropLeftServer (CONNECT) is the address of the server that the client has just left, a space, and
-	// the reason: LeaveReasonLate, LeaveReasonBroken or LeaveReasonDirected.
-	PropLeftServer = "rollcall-left"
-	// PropProbe (CONNECT) makes the session a probe if it is "1". The server doesn't count, record,
-	// move or refuse probes. It requires the right to report.
-	PropProbe = "rollcall-probe"
+	// PropPreviousServer (CONNECT) is the address of the server that the client has just left, a space, and
+	// the reason: LeaveReasonTimedOut, LeaveReasonConnectionLost or LeaveReasonRedirected.
+	PropPreviousServer = "rollcall-left"
+	// PropProbeSession (CONNECT) marks the session as a health probe if its value is "1". The server doesn't
+	// count, record, move or refuse such sessions. The client needs the permission to send reports.
+	PropProbeSession = "rollcall-probe"
 	// PropServer (CONNACK) is the server's "namespace/name".
 	PropServer = "rollcall-server"
-	// PropIncarnation (CONNACK) is the server's incarnation.
+	// PropIncarnation (CONNACK) identifies the current run of the server's process.
 	PropIncarnation = "rollcall-incarnation"
 	// PropQueueDelay (PUBACK of a heartbeat) is the longest time that work waited in the server's
 	// queues during the last second, in microseconds.
 	PropQueueDelay = "rollcall-queue-delay"
-	// PropSessions (PUBACK of a heartbeat) is the number of the server's sessions.
-	PropSessions = "rollcall-sessions"
-	// PropUDP (CONNECT) asks for heartbeats by UDP if it is "1". In the CONNACK it has the address
-	// and the key for them, as datagram.ParseGrant reads it. The server sends it only over TLS.
-	PropUDP = "rollcall-udp"
+	// PropSessionCount (PUBACK of a heartbeat) is the number of the server's sessions.
+	PropSessionCount = "rollcall-sessions"
+	// PropUDPHeartbeats (CONNECT, CONNACK) negotiates heartbeats over UDP. The client requests them with the
+	// value "1". The server answers with the UDP address and key (see datagram.ParseGrant), but only over
+	// TLS.
+	PropUDPHeartbeats = "rollcall-udp"
 	// PropHeartbeatKey (CONNACK) is a key of HeartbeatKeySize bytes (base64url, unpadded) for this connection.
 	// The server ignores heartbeats that aren't signed with it.
 	PropHeartbeatKey = "rollcall-beat-key"
@@ -60,11 +62,11 @@ const (
 	PropWill = "rollcall-will"
 )
 
-// Why a client left its last server (PropLeftServer).
+// Why a client left its last server (PropPreviousServer).
 const (
-	LeaveReasonLate     = "late"     // the server answered later than the client's timeout
-	LeaveReasonBroken   = "broken"   // the connection broke or was reset
-	LeaveReasonDirected = "directed" // the server redirected the client (reason code 0x9C)
+	LeaveReasonTimedOut       = "late"     // the server answered later than the client's timeout
+	LeaveReasonConnectionLost = "broken"   // the connection broke or was reset
+	LeaveReasonRedirected     = "directed" // the server redirected the client (reason code 0x9C)
 )
 
 // ParseUserName splits an MQTT user name, "namespace/presence".
@@ -76,8 +78,8 @@ func ParseUserName(s string) (namespace, presence string, err error) {
 	return namespace, presence, nil
 }
 
-// ServerHint is a server that a client can connect to. Load is its sessions in percent of its
-// capacity, from 0 to 100.
+// ServerHint is a server that a client can connect to. Load is the server's number of sessions as a
+// percentage of its capacity, from 0 to 100.
 type ServerHint struct {
 	Address string
 	Load    int

@@ -112,7 +112,7 @@ func (i clientIdentity) isAgentOnOwnNode(client string) bool {
 	if i.nodeName == "" {
 		return false
 	}
-	severerID := wire.KernelObserver(i.nodeName)
+	severerID := wire.KernelObserverName(i.nodeName)
 	return client == i.nodeName+":0" || client == i.nodeName+":1" || strings.HasPrefix(client, "probe:"+i.nodeName+":") ||
 		client == severerID+":0" || client == severerID+":1"
 }

@@ -96,16 +96,16 @@ func (d *Drain) Follow(now time.Time, directive *record.Directive) {
 		d.directive, d.clientsToRedirect, d.redirectedClients = nil, nil, nil
 		d.activeDirectiveNumber.Store(0)
 		return
-	case directive.Term < d.highestLeaderTerm:
+	case directive.LeaderTerm < d.highestLeaderTerm:
 		return
 	}
-	d.highestLeaderTerm = directive.Term
+	d.highestLeaderTerm = directive.LeaderTerm
 	if d.directive == nil || d.directive.Failover != directive.Failover {
 		d.redirectLimiter = redirectRateLimiter{tokens: float64(directive.FirstWaveSize), refilledAt: now}
 		d.redirectedCount, d.isDirectiveDone, d.clientsToRedirect, d.lastClientScanAt = 0, false, nil, time.Time{}
 		d.targetPicker = weightedRoundRobin{}
 		d.lastDirectiveNumber = d.lastDirectiveNumber%maxDirectiveNumber + 1
-	} else if directive.Drain != d.directive.Drain || directive.MoveCount > d.directive.MoveCount {
+	} else if directive.Drain != d.directive.Drain || directive.ClientsToMove > d.directive.ClientsToMove {
 		d.isDirectiveDone = false
 	}
 	d.directive = directive
@@ -155,7 +155,7 @@ func (d *Drain) RetryAfter(random float64) time.Duration {
 	if d.directive == nil || !d.directive.RefuseNewClients {
 		return 0
 	}
-	after := time.Duration(max(d.directive.RetryAfter, 1)) * time.Millisecond
+	after := time.Duration(max(d.directive.RetryAfterMillis, 1)) * time.Millisecond
 	return after + time.Duration(random*float64(after))
 }
 
@@ -176,7 +176,7 @@ func (d *Drain) Progress() *record.DrainProgress {
 	if d.directive == nil || d.directive.RefuseNewClients {
 		return nil
 	}
-	return &record.DrainProgress{Failover: d.directive.Failover, Redirected: d.redirectedCount, Done: d.isDirectiveDone}
+	return &record.DrainProgress{Failover: d.directive.Failover, RedirectedClients: d.redirectedCount, Done: d.isDirectiveDone}
 }
 
 // Next returns the clients that the server must redirect now. It calls search to find clients: all clients if
@@ -188,9 +188,9 @@ func (d *Drain) Next(now time.Time, search func(includeAll bool) []Client) []Mov
 	if !d.shouldMoveClients() {
 		return nil
 	}
-	allowed := d.redirectLimiter.allowedRedirects(now, d.directive.Rate)
+	allowed := d.redirectLimiter.allowedRedirects(now, d.directive.ClientsPerSecond)
 	if !d.directive.Drain {
-		allowed = min(allowed, d.directive.MoveCount-d.redirectedCount)
+		allowed = min(allowed, d.directive.ClientsToMove-d.redirectedCount)
 	}
 	var moves []Move
 	for len(moves) < allowed && len(d.clientsToRedirect) > 0 {
@@ -206,7 +206,7 @@ func (d *Drain) Next(now time.Time, search func(includeAll bool) []Client) []Mov
 	}
 	d.redirectedCount += len(moves)
 	d.redirectLimiter.tokens -= float64(len(moves))
-	if !d.directive.Drain && d.redirectedCount >= d.directive.MoveCount {
+	if !d.directive.Drain && d.redirectedCount >= d.directive.ClientsToMove {
 		d.isDirectiveDone = true
 	}
 	return moves

@@ -50,7 +50,7 @@ func TestDirectiveOfEarlierLeaderIsIgnored(t *testing.T) {
 	now := time.Unix(1000, 0)
 	d := New()
 	directive := func(failover string, term int64) *record.Directive {
-		return &record.Directive{Failover: failover, Drain: true, Term: term}
+		return &record.Directive{Failover: failover, Drain: true, LeaderTerm: term}
 	}
 	d.Follow(now, directive("f1", 5))
 	d.Follow(now, directive("f0", 4))
@@ -75,13 +75,13 @@ func TestEachDirectiveGetsNewNumber(t *testing.T) {
 		next *record.Directive
 		want uint32
 	}{
-		{"the first directive", &record.Directive{Failover: "f", Term: 1, MoveCount: 1}, maxDirectiveNumber},
-		{"the same failover, for more clients", &record.Directive{Failover: "f", Term: 2, MoveCount: 2}, maxDirectiveNumber},
+		{"the first directive", &record.Directive{Failover: "f", LeaderTerm: 1, ClientsToMove: 1}, maxDirectiveNumber},
+		{"the same failover, for more clients", &record.Directive{Failover: "f", LeaderTerm: 2, ClientsToMove: 2}, maxDirectiveNumber},
 		{"none", nil, 0},
-		{"the first failover again", &record.Directive{Failover: "f", Term: 2, MoveCount: 2}, 1},
-		{"another failover", &record.Directive{Failover: "g", Term: 2, Drain: true}, 2},
-		{"a directive that moves no clients", &record.Directive{Term: 2, RefuseNewClients: true}, 0},
-		{"a directive of an earlier leader", &record.Directive{Failover: "h", Term: 1}, 0},
+		{"the first failover again", &record.Directive{Failover: "f", LeaderTerm: 2, ClientsToMove: 2}, 1},
+		{"another failover", &record.Directive{Failover: "g", LeaderTerm: 2, Drain: true}, 2},
+		{"a directive that moves no clients", &record.Directive{LeaderTerm: 2, RefuseNewClients: true}, 0},
+		{"a directive of an earlier leader", &record.Directive{Failover: "h", LeaderTerm: 1}, 0},
 	} {
 		if d.Follow(now, c.next); d.activeDirectiveNumber.Load() != c.want {
 			t.Errorf("%s: the current directive has the number %d, want %d", c.name, d.activeDirectiveNumber.Load(), c.want)

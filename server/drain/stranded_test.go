@@ -30,7 +30,7 @@ func TestStrandedClientIsReadmitted(t *testing.T) {
 	c := Client{Connection: openConnection{}, Class: class, ID: "c"}
 	d := New()
 	now := time.Unix(1000, 0)
-	d.Follow(now, &record.Directive{Failover: "im/f", Drain: true, Rate: 100, FirstWaveSize: 10, Targets: []record.MoveTarget{{Server: "b", Weight: 1}}})
+	d.Follow(now, &record.Directive{Failover: "im/f", Drain: true, ClientsPerSecond: 100, FirstWaveSize: 10, Targets: []record.MoveTarget{{Server: "b", Weight: 1}}})
 	search := func(bool) []Client { return []Client{c} }
 	if n := len(d.Next(now, search)); n != 1 {
 		t.Fatalf("%d clients were sent away, want 1", n)
@@ -76,7 +76,7 @@ func TestReadmissionDelayStartsWhenClientIsNotified(t *testing.T) {
 	c := Client{Class: session.NewTable[struct{}]().Class("im", "phone", false), ID: "c"} // a client without a connection, which sends datagrams
 	d := New()
 	now := time.Unix(1000, 0)
-	d.Follow(now, &record.Directive{Failover: "im/f", Drain: true, Rate: 100, FirstWaveSize: 10, Targets: []record.MoveTarget{{Server: "b", Weight: 1}}})
+	d.Follow(now, &record.Directive{Failover: "im/f", Drain: true, ClientsPerSecond: 100, FirstWaveSize: 10, Targets: []record.MoveTarget{{Server: "b", Weight: 1}}})
 	if n := len(d.Next(now, func(bool) []Client { return []Client{c} })); n != 1 {
 		t.Fatalf("%d clients are to be sent away, want 1", n)
 	}
@@ -90,7 +90,7 @@ func TestReadmissionDelayStartsWhenClientIsNotified(t *testing.T) {
 			t.Errorf("%v after the client was told: admitted again %v, want %v", step.after, got, step.in)
 		}
 	}
-	d.Follow(now, &record.Directive{Failover: "im/g", MoveCount: 1})
+	d.Follow(now, &record.Directive{Failover: "im/g", ClientsToMove: 1})
 	if d.MarkRedirected(now, c.key()); len(d.redirectedClients) != 0 {
 		t.Error("a client is remembered, though the server isn't drained")
 	}
@@ -101,7 +101,7 @@ func TestReadmissionDelayStartsWhenClientIsNotified(t *testing.T) {
 func TestClientSearchDoesntBlockNewConnections(t *testing.T) {
 	d := New()
 	now := time.Unix(1000, 0)
-	directive := &record.Directive{Failover: "im/f", Drain: true, Rate: 100, FirstWaveSize: 10, Targets: []record.MoveTarget{{Server: "b", Weight: 1}}}
+	directive := &record.Directive{Failover: "im/f", Drain: true, ClientsPerSecond: 100, FirstWaveSize: 10, Targets: []record.MoveTarget{{Server: "b", Weight: 1}}}
 	d.Follow(now, directive)
 	c := Client{Connection: openConnection{}, Class: session.NewTable[struct{}]().Class("im", "phone", false), ID: "c"}
 	moves := d.Next(now, func(bool) []Client {

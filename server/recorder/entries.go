@@ -97,7 +97,7 @@ func (e *clientEntry) setTakeover(t takeoverInfo) {
 func (r *Recorder) desiredRecord(e *clientEntry) record.Session {
 	s := record.Session{
 		Server: r.cfg.Server, Incarnation: r.cfg.Incarnation, Principal: e.principal,
-		Since: e.stateSinceMillis, Interval: int64(e.intervalMillis),
+		Since: e.stateSinceMillis, HeartbeatIntervalMillis: int64(e.intervalMillis),
 	}
 	if e.attributesAndWill != nil {
 		s.Attributes, s.Will = e.attributesAndWill.attributes, e.attributesAndWill.will
@@ -111,7 +111,7 @@ func (e *clientEntry) setRecord(s record.Session) {
 	if len(s.Attributes) > 0 || s.Will != nil {
 		e.attributesAndWill = &attributesAndWill{s.Attributes, s.Will}
 	}
-	e.intervalMillis = uint32(max(0, min(s.Interval, int64(30*24*time.Hour/time.Millisecond))))
+	e.intervalMillis = uint32(max(0, min(s.HeartbeatIntervalMillis, int64(30*24*time.Hour/time.Millisecond))))
 }
 
 // entryTable holds the entries of all clients, both full and compact, and looks them up by session key. It is

@@ -63,14 +63,14 @@ func (r *Recorder) countTakeover(e *clientEntry) {
 	t, known := r.takeoversByIncarnation[from.previousIncarnation]
 	cause := "severed"
 	switch from.leaveReason {
-	case wire.LeaveReasonDirected:
-		t.Directed++
+	case wire.LeaveReasonRedirected:
+		t.Redirected++
 		cause = "directive"
-	case wire.LeaveReasonLate:
-		t.Late++
+	case wire.LeaveReasonTimedOut:
+		t.TimedOut++
 		cause = "late"
-	case wire.LeaveReasonBroken:
-		t.Broken++
+	case wire.LeaveReasonConnectionLost:
+		t.ConnectionLost++
 		cause = "broken"
 	default:
 		t.Severed++

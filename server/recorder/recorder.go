@@ -213,7 +213,7 @@ func (r *Recorder) RecordOnline(a ConnectEvent) {
 // RecordInterval records a client's new heartbeat interval.
 func (r *Recorder) RecordInterval(key record.SessionKey, arrival uint64, interval time.Duration) {
 	r.updateOnlineRecord(key, func(e *clientEntry, s *record.Session) bool {
-		s.Interval = interval.Milliseconds()
+		s.HeartbeatIntervalMillis = interval.Milliseconds()
 		return e.connectSequence == arrival
 	})
 }
@@ -403,5 +403,5 @@ func (l LossReason) String() string {
 // because a client that reconnects continues its session.
 func recordsEqual(a, b record.Session) bool {
 	return a.Incarnation == b.Incarnation && a.Offline == b.Offline && a.Principal == b.Principal &&
-		a.Interval == b.Interval && maps.Equal(a.Attributes, b.Attributes) && bytes.Equal(a.Will, b.Will) && (a.Will == nil) == (b.Will == nil)
+		a.HeartbeatIntervalMillis == b.HeartbeatIntervalMillis && maps.Equal(a.Attributes, b.Attributes) && bytes.Equal(a.Will, b.Will) && (a.Will == nil) == (b.Will == nil)
 }

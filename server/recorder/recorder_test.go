@@ -340,7 +340,7 @@ func (h *simServer) handlePacket(c *simConn, what string) {
 		h.sessions[name] = &simSession{arrival: c.arrival, proof: proof, conn: c}
 		h.recorder.RecordOnline(ConnectEvent{
 			Key: sessionKey(name), ArrivalNumber: c.arrival, ProvenRevision: proof, GapCount: h.gaps,
-			Session: record.Session{Principal: "p", Interval: int64(10_000 * (1 + c.arrival%2))},
+			Session: record.Session{Principal: "p", HeartbeatIntervalMillis: int64(10_000 * (1 + c.arrival%2))},
 		})
 	case s == nil || s.conn != c: // the session has ended, or has another connection
 	case what == "leave":

@@ -117,7 +117,7 @@ func TestUnprovenClientWithLongIntervalMustReconnect(t *testing.T) {
 					defer mu.Unlock()
 					given += fmt.Sprintf("%s %s after %v", key.Client, reason, time.Since(began).Round(time.Second))
 				})
-				r.RecordOnline(ConnectEvent{Key: sessionKey("c"), ArrivalNumber: 1, ProvenRevision: 10, Session: record.Session{Interval: c.interval.Milliseconds()}})
+				r.RecordOnline(ConnectEvent{Key: sessionKey("c"), ArrivalNumber: 1, ProvenRevision: 10, Session: record.Session{HeartbeatIntervalMillis: c.interval.Milliseconds()}})
 				began = time.Now()
 				if c.gap {
 					s.mu.Lock()
@@ -263,7 +263,7 @@ func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
 				s := &flakyStore{rev: 10}
 				r := startRecorder(t, s, ignoreLoss)
 				connect := func(client string) {
-					r.RecordOnline(ConnectEvent{Key: sessionKey(client), ArrivalNumber: 1, ProvenRevision: 10, Session: record.Session{Interval: interval.Milliseconds()}, IsAgent: c.agent})
+					r.RecordOnline(ConnectEvent{Key: sessionKey(client), ArrivalNumber: 1, ProvenRevision: 10, Session: record.Session{HeartbeatIntervalMillis: interval.Milliseconds()}, IsAgent: c.agent})
 					time.Sleep(time.Second)
 				}
 				connect("goes")

@@ -158,7 +158,7 @@ func (p *Subscription) sendAllClientStates(ctx context.Context, sink Sink) (int6
 	if err != nil {
 		return 0, err
 	}
-	endOfList := wire.PresenceState{State: wire.StateCurrent, Revision: revision, OnlineClients: online}
+	endOfList := wire.PresenceState{State: wire.StateEndOfList, Revision: revision, OnlineClients: online}
 	if err := sendState(ctx, sink, wire.EndOfClientList, endOfList, true); err != nil {
 		return 0, &sinkError{err}
 	}
@@ -189,7 +189,7 @@ func sendState(ctx context.Context, sink Sink, client string, state wire.Presenc
 func toPresenceState(s *record.Session, revision int64) wire.PresenceState {
 	state := wire.PresenceState{
 		State: wire.StateOnline, Revision: revision, Server: s.Server, Since: s.Since,
-		Interval: s.Interval, Attributes: s.Attributes,
+		Interval: s.HeartbeatIntervalMillis, Attributes: s.Attributes,
 	}
 	if s.Offline {
 		state.State, state.LastSeen, state.Will = wire.StateOffline, s.LastSeen, s.Will

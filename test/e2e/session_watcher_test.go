@@ -200,7 +200,7 @@ func (watcher *sessionWatcher) describeOnlineClients(server string) []string {
 	var l []string
 	for name, s := range watcher.sessionsByClient {
 		if s.Session != nil && !s.Session.Offline && s.Session.Server == rollcallNamespace+"/"+server && len(l) < 10 {
-			l = append(l, fmt.Sprintf("%s (since %s, interval %d ms)", name, formatUnixMillis(s.Session.Since), s.Session.Interval))
+			l = append(l, fmt.Sprintf("%s (since %s, interval %d ms)", name, formatUnixMillis(s.Session.Since), s.Session.HeartbeatIntervalMillis))
 		}
 	}
 	return l
@@ -214,7 +214,7 @@ func (watcher *sessionWatcher) describeOfflineSince(from time.Time) []string {
 	for _, d := range watcher.offlineEvents {
 		if !d.at.Before(from) {
 			l = append(l, fmt.Sprintf("%s at +%.1fs: on %s, last seen %s, marked offline %s, interval %d ms", d.client, d.at.Sub(from).Seconds(),
-				strings.TrimPrefix(d.Server, rollcallNamespace+"/"), formatUnixMillis(d.LastSeen), formatUnixMillis(d.Since), d.Interval))
+				strings.TrimPrefix(d.Server, rollcallNamespace+"/"), formatUnixMillis(d.LastSeen), formatUnixMillis(d.Since), d.HeartbeatIntervalMillis))
 		}
 	}
 	return l

@@ -50,13 +50,13 @@ func checkHangsAreDetected(t *testing.T, binary string, nodes int) {
 	}
 	view := watchObservers(ctx, inst.Store)
 	wait("other parts to observe the servers in place of agents", func() bool {
-		return view.allServersSatisfy(func(a record.FallbackAssignment, observations map[string]record.Observation) bool {
+		return view.allServersSatisfy(func(a record.FallbackProbeAssignment, observations map[string]record.Observation) bool {
 			// Each server needs three observers. The agent on its own node doesn't count.
 			if len(a.Observers) != min(3-(nodes-1), serverCount) {
 				return false
 			}
 			for _, s := range a.Observers {
-				if o := observations[s.Name]; o.BootTime != s.BootTime || o.Result != wire.ProbeOK {
+				if o := observations[s.Name]; o.ObserverBootTime != s.BootTime || o.Result != wire.ProbeOK {
 					return false
 				}
 			}

@@ -13,12 +13,12 @@ import (
 // observations.
 type observerCache struct {
 	mu           sync.Mutex
-	assignments  map[string]record.FallbackAssignment
+	assignments  map[string]record.FallbackProbeAssignment
 	observations map[string]map[string]record.Observation // by server and observer
 }
 
 func watchObservers(ctx context.Context, s *store.Store) *observerCache {
-	v := &observerCache{assignments: map[string]record.FallbackAssignment{}, observations: map[string]map[string]record.Observation{}}
+	v := &observerCache{assignments: map[string]record.FallbackProbeAssignment{}, observations: map[string]map[string]record.Observation{}}
 	go func() {
 		for u := range s.WatchFallbackAssignments(ctx) {
 			v.mu.Lock()
@@ -54,7 +54,7 @@ func watchObservers(ctx context.Context, s *store.Store) *observerCache {
 }
 
 // allServersSatisfy reports whether every server has an assignment, and predicate returns true for it.
-func (v *observerCache) allServersSatisfy(predicate func(record.FallbackAssignment, map[string]record.Observation) bool) bool {
+func (v *observerCache) allServersSatisfy(predicate func(record.FallbackProbeAssignment, map[string]record.Observation) bool) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for server, a := range v.assignments {

@@ -109,7 +109,7 @@ func (p *electionRunner) watchDirectives(ctx context.Context, client *clientv3.C
 				p.t.Errorf("the directive %s: %v", event.Kv.Value, err)
 			}
 			p.mu.Lock()
-			p.ops = append(p.ops, porcupine.Operation{Input: directiveOp{d.Term}, Call: p.writeStartedAt[d.Failover], Return: p.elapsedNanos()})
+			p.ops = append(p.ops, porcupine.Operation{Input: directiveOp{d.LeaderTerm}, Call: p.writeStartedAt[d.Failover], Return: p.elapsedNanos()})
 			p.mu.Unlock()
 		}
 	}

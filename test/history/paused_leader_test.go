@@ -92,7 +92,7 @@ func (c *electionLog) addEvent(t *testing.T, e *clientv3.Event) {
 		if err := json.Unmarshal(e.Kv.Value, &d); err != nil {
 			t.Errorf("the directive %s: %v", e.Kv.Value, err)
 		}
-		add(directiveOp{d.Term})
+		add(directiveOp{d.LeaderTerm})
 	}
 }
 

@@ -141,25 +141,25 @@ func TestReporterSendsFullReportOnlyAfterChanges(t *testing.T) {
 	}
 	expectNoReports(t, a, b)
 
-	f.collector.SetObservation("ns/c", latencyLimit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 5})
+	f.collector.SetObservation("ns/c", latencyLimit, wire.Observation{Result: wire.ProbeHung, AnswerTimeMicros: 5})
 	f.collector.SetSuspicion("node-2", wire.Suspicion{State: wire.NodeDead})
 	first := receiveFromEither(t, a, b)
-	for len(first.Suspicions) == 0 { // on a busy machine, the two changes may be reported separately
+	for len(first.NodeSuspicions) == 0 { // on a busy machine, the two changes may be reported separately
 		first = receiveFromEither(t, a, b)
 	}
 	if first.Node != "node-1" || first.Zone != "z1" || first.BootTime != 7 ||
-		first.Observations["ns/c"].Result != wire.ProbeHung || first.Suspicions["node-2"].State != wire.NodeDead {
+		first.Observations["ns/c"].Result != wire.ProbeHung || first.NodeSuspicions["node-2"].State != wire.NodeDead {
 		t.Errorf("report %+v", first)
 	}
 	harness.Eventually(t, "an acknowledgement", func() bool { return f.lastAckedSeq() == first.Seq })
-	f.collector.SetObservation("ns/c", latencyLimit, wire.Observation{Result: wire.ProbeHung, AnswerMicros: 6})
+	f.collector.SetObservation("ns/c", latencyLimit, wire.Observation{Result: wire.ProbeHung, AnswerTimeMicros: 6})
 	f.collector.RemoveServer("ns/c")
 	for {
 		r := receiveFromEither(t, a, b)
 		if r.Seq <= first.Seq {
 			continue // the other session has sent an earlier report too
 		}
-		if r.Seq != first.Seq+1 || len(r.Observations) != 0 || len(r.Suspicions) != 1 {
+		if r.Seq != first.Seq+1 || len(r.Observations) != 0 || len(r.NodeSuspicions) != 1 {
 			t.Errorf("report %+v", r)
 		}
 		break
@@ -214,7 +214,7 @@ func TestFullReportIsSentAgainAfterReconnect(t *testing.T) {
 	harness.Eventually(t, "both sessions are connected", func() bool { return len(a.ClientIDs()) == 2 })
 	a.ResetConnections()
 	for range 2 {
-		if r, _ := receiveReport(t, a); r.Seq != 1 || len(r.Suspicions) != 1 {
+		if r, _ := receiveReport(t, a); r.Seq != 1 || len(r.NodeSuspicions) != 1 {
 			t.Errorf("report %+v", r)
 		}
 	}

@@ -127,9 +127,9 @@ func (c *Collector) TakeReport(r *wire.AgentReport) (changedServers map[string]b
 	if !c.hasChanges {
 		return nil, false
 	}
-	r.HealthPenalty, r.GossipHealthPenalty = c.observerHealthScore, c.gossipHealthScore
+	r.UnhealthyScore, r.GossipUnhealthyScore = c.observerHealthScore, c.gossipHealthScore
 	r.Observations = maps.Clone(c.observationsByServer)
-	r.Suspicions = maps.Clone(c.suspicionsByNode)
+	r.NodeSuspicions = maps.Clone(c.suspicionsByNode)
 	changedServers, c.changedServers, c.hasChanges = c.changedServers, map[string]bool{}, false
 	return changedServers, true
 }
@@ -142,9 +142,9 @@ func hasSignificantChange(a, b wire.Observation, latencyLimit time.Duration) boo
 	limitMicros := latencyLimit.Microseconds()
 	return a.Result != b.Result || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Pressure.Kind != b.Pressure.Kind || a.Progress != b.Progress || a.Load != b.Load ||
 		(b.Result == wire.ProbeSocketsUnreadable || b.Result == wire.ProbeMisconfigured) && a.Detail != b.Detail ||
-		(wire.AnsweredError(a.Result, a.Detail) == "") != (wire.AnsweredError(b.Result, b.Detail) == "") ||
+		(wire.ErrorResponseOf(a.Result, a.Detail) == "") != (wire.ErrorResponseOf(b.Result, b.Detail) == "") ||
 		(a.Connections == nil) != (b.Connections == nil) || a.Connections != nil && *a.Connections != *b.Connections ||
-		wire.CrossedLimit(a.AnswerMicros, b.AnswerMicros, limitMicros/2) || wire.AnswerTimeChanged(durationFromMicros(a.AnswerMicros), durationFromMicros(b.AnswerMicros)) || wire.CrossedLimit(a.QueueDelay, b.QueueDelay, limitMicros)
+		wire.CrossedLimitSinceReport(a.AnswerTimeMicros, b.AnswerTimeMicros, limitMicros/2) || wire.AnswerTimeChanged(durationFromMicros(a.AnswerTimeMicros), durationFromMicros(b.AnswerTimeMicros)) || wire.CrossedLimitSinceReport(a.QueueDelayMicros, b.QueueDelayMicros, limitMicros)
 }
 
 func durationFromMicros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }

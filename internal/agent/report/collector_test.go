@@ -10,7 +10,7 @@ import (
 
 func TestCollectorReportsOnlyRelevantChanges(t *testing.T) {
 	const limit = 500 * time.Millisecond
-	base := wire.Observation{Result: wire.ProbeOK, Address: "10.0.0.1:1883", Incarnation: "a.1", AnswerMicros: 900, QueueDelay: 100}
+	base := wire.Observation{Result: wire.ProbeOK, Address: "10.0.0.1:1883", Incarnation: "a.1", AnswerTimeMicros: 900, QueueDelayMicros: 100}
 	modified := func(change func(*wire.Observation)) wire.Observation {
 		o := base
 		change(&o)
@@ -22,19 +22,19 @@ func TestCollectorReportsOnlyRelevantChanges(t *testing.T) {
 	}{
 		"the same again": {func(b *Collector) { b.SetObservation("s", limit, base) }, false},
 		"another answer time": {func(b *Collector) {
-			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.AnswerMicros = 49_999 }))
+			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.AnswerTimeMicros = 49_999 }))
 		}, false},
 		"an answer time that has doubled": {func(b *Collector) {
-			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.AnswerMicros = 50_000 }))
+			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.AnswerTimeMicros = 50_000 }))
 		}, true},
 		"an answer in half the limit": {func(b *Collector) {
-			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.AnswerMicros = 250_000 }))
+			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.AnswerTimeMicros = 250_000 }))
 		}, true},
 		"another queue delay": {func(b *Collector) {
-			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.QueueDelay = 499_999 }))
+			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.QueueDelayMicros = 499_999 }))
 		}, false},
 		"a queue delay over the limit": {func(b *Collector) {
-			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.QueueDelay = 500_000 }))
+			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.QueueDelayMicros = 500_000 }))
 		}, true},
 		"another band": {func(b *Collector) {
 			b.SetObservation("s", limit, modified(func(o *wire.Observation) { o.Result = wire.ProbeHung }))
@@ -90,10 +90,10 @@ func TestCollectorReportsServerThatAnswersInTimeAgain(t *testing.T) {
 		if answer > 500_000 {
 			result = wire.ProbeSlow
 		}
-		b.SetObservation("s", 500*time.Millisecond, wire.Observation{Result: result, AnswerMicros: answer})
+		b.SetObservation("s", 500*time.Millisecond, wire.Observation{Result: result, AnswerTimeMicros: answer})
 		var r wire.AgentReport
 		if _, ok := b.TakeReport(&r); ok {
-			reported = append(reported, r.Observations["s"].AnswerMicros)
+			reported = append(reported, r.Observations["s"].AnswerTimeMicros)
 		}
 	}
 	if want := []int64{900, 600_000, 260_000, 120_000, 900, 240_000}; !slices.Equal(reported, want) {
@@ -107,11 +107,11 @@ func TestCollectorReportsQueueDelayThatIsShortAgain(t *testing.T) {
 	b := NewCollector()
 	var reported []int64
 	for _, delay := range []int64{900, 745_000, 400_000, 300_000, 510_000, 249_000, 100, 499_000, 500_000} {
-		b.SetObservation("s", 500*time.Millisecond, wire.Observation{Result: wire.ProbeOK, QueueDelay: delay})
+		b.SetObservation("s", 500*time.Millisecond, wire.Observation{Result: wire.ProbeOK, QueueDelayMicros: delay})
 		b.SetObserverHealthScore(int(delay % 2)) // causes other reports in between
 		var r wire.AgentReport
 		if _, ok := b.TakeReport(&r); ok {
-			reported = append(reported, r.Observations["s"].QueueDelay)
+			reported = append(reported, r.Observations["s"].QueueDelayMicros)
 		}
 	}
 	if want := []int64{900, 745_000, 249_000, 500_000}; !slices.Equal(reported, want) {
@@ -175,10 +175,10 @@ func TestCollectorReportsStartAndEndOfBadHealth(t *testing.T) {
 		b.SetObserverHealthScore(h)
 		var r wire.AgentReport
 		if _, ok := b.TakeReport(&r); ok {
-			if r.GossipHealthPenalty != 0 {
+			if r.GossipUnhealthyScore != 0 {
 				t.Error("an unhealthy agent counts as one with late gossip")
 			}
-			got = append(got, r.HealthPenalty)
+			got = append(got, r.UnhealthyScore)
 		}
 	}
 	if want := []int{1, 0, 1}; !slices.Equal(got, want) {

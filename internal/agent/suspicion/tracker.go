@@ -235,7 +235,7 @@ func (s *NodeTracker) resetFailures(now time.Time) {
 
 func (s *NodeTracker) isFailureKindKnown() bool {
 	switch s.state {
-	case wire.NodeDead, wire.NodeAgentDown, wire.NodeLeft, wire.NodeSilent, wire.NodeNoUDP:
+	case wire.NodeDead, wire.NodeAgentDown, wire.NodeLeft, wire.NodeSilent, wire.NodeUDPBlocked:
 		return true
 	}
 	return false
@@ -276,12 +276,12 @@ func (s *NodeTracker) markAgentDownOrUDPBlocked(detail string, now time.Time) {
 		for i := range s.ports { // the agent works, so these results show which ports are usually open
 			s.ports[i].recordRoutineCheck(s.ports[i].lastDialAnswer)
 		}
-		s.setState(wire.NodeNoUDP, detail+", but it answers gossip over TCP", now)
+		s.setState(wire.NodeUDPBlocked, detail+", but it answers gossip over TCP", now)
 		return
 	case accepts && !s.isAliveInGossip:
 		port.isProcessHung = true
 	}
-	if s.state != wire.NodeNoUDP || !s.isAliveInGossip {
+	if s.state != wire.NodeUDPBlocked || !s.isAliveInGossip {
 		s.setState(wire.NodeAgentDown, detail+", but the machine answers TCP", now)
 	}
 }

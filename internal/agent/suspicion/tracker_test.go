@@ -295,7 +295,7 @@ func TestNodeTrackerProperties(t *testing.T) {
 				if unanswered < MissedPingsBeforeFailure || !proven {
 					t.Fatalf("dead after %d unanswered pings and %v attempts without a sign; ports that were open: %v", unanswered, silent, open)
 				}
-			case wire.NodeAgentDown, wire.NodeNoUDP, wire.NodeSilent:
+			case wire.NodeAgentDown, wire.NodeUDPBlocked, wire.NodeSilent:
 				if unanswered < MissedPingsBeforeFailure {
 					t.Fatalf("%s after %d unanswered pings", s.state, unanswered)
 				}

@@ -259,7 +259,7 @@ func wantsEvictions(r *judge.Result) bool {
 // counts.
 func clientCountsAtMoveStart(r *judge.Result, m plan.ClientMove) evidence.ClientBaseline {
 	s := r.Servers[m.Server]
-	if m.MoveCount == 0 {
+	if m.ClientsToMove == 0 {
 		return s.ClientsWhenLastHealthy
 	}
 	return evidence.ClientBaseline{ClientCount: s.Record.TotalSessions(), TakenOverClients: s.TakenOverClients}

@@ -72,7 +72,7 @@ func newCoreWithPresences(presences int) *Core {
 			for o := range nodes {
 				observer := fmt.Sprintf("node-%d", o)
 				observations[record.ObservationKey{Server: "shops/" + p.Name, Observer: observer}] = record.Observation{
-					Observation: wire.Observation{Result: wire.ProbeOK, HasAnswered: true, AnswerMicros: 900}, Node: observer, Zone: observer, BootTime: 1, Seq: 1,
+					Observation: wire.Observation{Result: wire.ProbeOK, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: observer, Zone: observer, ObserverBootTime: 1, Seq: 1,
 				}
 			}
 		}

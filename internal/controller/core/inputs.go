@@ -56,7 +56,7 @@ type (
 	AgentSessionUpdate       = StoreUpdate[record.SessionKey, record.Session]
 	DirectiveUpdate          = StoreUpdate[string, record.Directive]
 	FailoverPauseUpdate      = StoreUpdate[string, record.FailoverPause]
-	FallbackAssignmentUpdate = StoreUpdate[string, record.FallbackAssignment]
+	FallbackAssignmentUpdate = StoreUpdate[string, record.FallbackProbeAssignment]
 	PendingFailbackUpdate    = StoreUpdate[string, record.PendingFailback]
 	FlapPenaltyUpdate        = StoreUpdate[string, record.FlapPenalty]
 )

@@ -74,8 +74,8 @@ func (x *clientRenamer) renameInput(in Input) Input {
 	switch in := in.(type) {
 	case ServerUpdate:
 		for name, s := range in.Put {
-			for i, d := range s.Duplicates {
-				s.Duplicates[i] = x.renameDuplicate(d)
+			for i, d := range s.DuplicateClientIDs {
+				s.DuplicateClientIDs[i] = x.renameDuplicate(d)
 			}
 			in.Put[name] = s
 		}

@@ -39,7 +39,7 @@ func TestRecordingWithRenamedClientsReplaysTheSame(t *testing.T) {
 		return all
 	}
 	serverUpdate := func(clients ...string) ServerUpdate {
-		return ServerUpdate{Put: map[string]record.Server{"im/server-0": {Incarnation: "a", Duplicates: duplicatesOf(clients...)}}}
+		return ServerUpdate{Put: map[string]record.Server{"im/server-0": {Incarnation: "a", DuplicateClientIDs: duplicatesOf(clients...)}}}
 	}
 	c.Apply(now, ObjectUpdate{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "im", Name: "apps"}, Spec: v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}}})
 	c.Apply(now, LeadershipChange{Term: 1})

@@ -17,14 +17,14 @@ type Etcd struct {
 	Directives       map[string]record.Directive
 	PendingFailbacks map[string]record.PendingFailback
 	Penalties        map[string]record.FlapPenalty
-	Assignments      map[string]record.FallbackAssignment
+	Assignments      map[string]record.FallbackProbeAssignment
 }
 
 // NewEtcd returns an empty Etcd.
 func NewEtcd() *Etcd {
 	return &Etcd{
 		Directives: map[string]record.Directive{}, PendingFailbacks: map[string]record.PendingFailback{}, Penalties: map[string]record.FlapPenalty{},
-		Assignments: map[string]record.FallbackAssignment{},
+		Assignments: map[string]record.FallbackProbeAssignment{},
 	}
 }
 

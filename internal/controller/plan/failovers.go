@@ -11,55 +11,56 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Reasons of a ClientMove. They are values of FailoverReason in the API.
+// The values of ClientMove.Reason. The API's FailoverReason has the same values.
 const (
-	ReasonOverloaded = "Overloaded"
-	ReasonDead       = "Dead"
-	ReasonReturned   = "Returned"
-	ReasonRebalance  = "Rebalance"
-	ReasonDrain      = "Drain"
+	ReasonOverloaded     = "Overloaded"
+	ReasonDead           = "Dead"
+	ReasonServerReturned = "Returned"
+	ReasonRebalance      = "Rebalance"
+	ReasonDrain          = "Drain"
 )
 
-// Limits of moves, and the default of Policy.Rate.
+// Limits on how many clients move between servers, and how fast.
 const (
 	// DefaultMoveRate is the default of Policy.Rate, in clients per second.
 	DefaultMoveRate = 500
-	// FirstWavePercent is how many of a server's clients move at once at the start, in percent, to see how
-	// the receivers cope.
+	// FirstWavePercent is the percentage of a server's clients that move together at the start of a failover,
+	// to test how the receiving servers cope.
 	FirstWavePercent = 5
 	// MaxLoadRatio is the highest load of a receiver after a move, relative to the mean.
 	MaxLoadRatio = 1.25
 	// MinHeadroomPercent is how much of the receivers' capacity must be free, in percent. Otherwise
 	// clients stay.
 	MinHeadroomPercent = 20
-	// MinFillTime is the shortest time in which clients may fill the receivers' free capacity. It leaves
-	// time for observers to notice a receiver that gets slow.
+	// MinFillTime is the shortest time in which moved clients may use up the free capacity of the receiving
+	// servers. It gives observers time to notice if one of those servers slows down.
 	MinFillTime = 5 * time.Second
-	// RefusedRetryAfter is the shortest time after which refused clients may connect again.
-	RefusedRetryAfter = 10 * time.Second
-	// MaxTargets is how many servers receive clients in one move, at most.
-	MaxTargets = 64
+	// RefusedClientRetryDelay is the shortest time after which refused clients may connect again.
+	RefusedClientRetryDelay = 10 * time.Second
+	// MaxTargetsPerMove is how many servers receive clients in one move, at most.
+	MaxTargetsPerMove = 64
 	// FailbackDelay is how long a server must be back in service before it gets its share of clients.
 	FailbackDelay = 2 * time.Second
 	// MinFailbackInterval is the shortest time between two moves to servers that are back in service. So a
 	// client stays at least that long after such a move.
 	MinFailbackInterval = 30 * time.Second
-	// FailbackRateDivisor limits the rate at which clients move to a server that is back in service. The
-	// highest rate is Policy.Rate / FailbackRateDivisor.
+	// FailbackRateDivisor limits the rate of a failback, which moves clients to a server that is back in
+	// service. The highest rate is Policy.Rate / FailbackRateDivisor.
 	FailbackRateDivisor = 5
-	// FailbackSlowStartDivisor makes a failback start slowly: at the highest rate, divided by this number.
+	// FailbackSlowStartDivisor sets the initial rate of a failback, which is the highest failback rate
+	// divided by this number.
 	FailbackSlowStartDivisor = 5
-	// MinExcessPercent is how many percent above the mean a server's load must be before some of its clients
-	// move to other servers, or to a server that is back.
-	MinExcessPercent = 5
+	// MinPercentAboveMean is the percentage by which a server's load must exceed the mean before a rebalance
+	// or a failback takes clients from it.
+	MinPercentAboveMean = 5
 	// MaxLoadRatioAfterFailure is the highest load of a server after a failure, relative to the mean, until the load is even
 	// again. At other times, the limit is MaxLoadRatio.
 	MaxLoadRatioAfterFailure = 1.1
 	// RebalanceDelay is how long the load must be uneven before Rollcall evens it.
 	RebalanceDelay = 60 * time.Second
-	// MinRebalanceExcess is how many clients above the mean a server must have before Rollcall evens the
+	// MinClientsAboveMean is how many clients above the mean a server must have before Rollcall evens the
 	// load.
-	MinRebalanceExcess = 10
+	MinClientsAboveMean = 10
 	// RebalanceRate is how many clients per second move to even the load.
 	RebalanceRate = 50
 	// MinRebalanceInterval is the shortest time between two attempts to even the load.
@@ -76,13 +77,13 @@ const (
 //   - No more than Policy.MaxOutOfService are then out of service. Old failures
 //     (verdict.Verdict.IsOldFailure) don't count.
 //   - The receivers have enough free capacity, after all moves that are in progress or decided before.
-//   - With Policy.CannotRedirect, the load of the other servers stays within Policy.MaxLoad. This
+//   - With Policy.CannotRedirectClients, the load of the other servers stays within Policy.MaxLoadPercent. This
 //     doesn't apply to a Dead server, because its clients go to the others anyway.
 //
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
 // a moment (verdict.Brake.DelayFailoverUntil).
 //
-// While failover is stopped, Decide does nothing, with one exception. With Policy.CannotRedirect, a healthy
+// While failover is stopped, Decide does nothing, with one exception. With Policy.CannotRedirectClients, a healthy
 // server comes back in service if too many servers have failed. The servers in service can't refuse
 // clients, so they could fail as well if they had to serve its clients, too.
 //
@@ -94,22 +95,22 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	d := Decision{History: f.nextHistory(now, p.History, brake, active)}
 	failed := f.failedServers(p.Mode)
 	readmit, flapping := f.recoveredServers(p.Mode)
-	if p.CannotRedirect {
-		d.ReliefServers = f.reliefServers()
+	if p.CannotRedirectClients {
+		d.FailedServersToKeepServing = f.failedServersToKeepServing()
 	}
 
 	if brake.FailoverStopped {
 		if n := len(failed) + len(readmit); n > 0 {
 			d.BlockedMessage = fmt.Sprintf("failover is stopped (%s): %s", brake.Reason, brake.Message)
 		}
-		if p.CannotRedirect && (brake.Reason == verdict.BrakeTooManyLost || brake.Reason == verdict.BrakeTooFewHealthy) {
-			d.ReadmitServers = readmit
+		if p.CannotRedirectClients && (brake.Reason == verdict.BrakeTooManyLost || brake.Reason == verdict.BrakeTooFewHealthy) {
+			d.ServersToReadmit = readmit
 		}
-		d.keepShedding(p.Mode, f)
-		d.planSurplusClosing(now, p, f, brake, active)
+		d.renewShedOrders(p.Mode, f)
+		d.planRebalanceByClosing(now, p, f, brake, active)
 		return d
 	}
-	d.ReadmitServers = readmit
+	d.ServersToReadmit = readmit
 	stuck := false
 	if len(failed) > 0 && now.Before(brake.DelayFailoverUntil) {
 		d.recheckAt(brake.DelayFailoverUntil)
@@ -117,20 +118,20 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 		stuck = d.planFailovers(now, p, f, failed)
 	}
 	d.planRestart(now, p, f)
-	d.keepShedding(p.Mode, f)
+	d.renewShedOrders(p.Mode, f)
 	d.readmitFlapping(f, flapping, stuck)
-	if p.Mode == ModeAutomatic && !p.CannotRedirect && len(d.Moves) == 0 && len(active) == 0 && len(failed) == 0 {
+	if p.Mode == ModeAutomatic && !p.CannotRedirectClients && len(d.Moves) == 0 && len(active) == 0 && len(failed) == 0 {
 		d.planFailback(now, p, f)
-		if len(d.Moves) == 0 && len(d.ReadmitServers) == 0 && !f.hasUnhealthyServer() {
+		if len(d.Moves) == 0 && len(d.ServersToReadmit) == 0 && !f.hasUnhealthyServer() {
 			d.planRebalance(now, p, f)
 		}
 	}
-	d.planSurplusClosing(now, p, f, brake, active)
+	d.planRebalanceByClosing(now, p, f, brake, active)
 	return d
 }
 
 // DrainMove plans the move for a server that an operator takes out of service. It ignores the brake, the
-// verdict on the server, MaxOutOfService and MaxLoad, but the receivers must have enough free capacity. If
+// verdict on the server, MaxOutOfService and MaxLoadPercent, but the receivers must have enough free capacity. If
 // they don't, blocked explains why. Otherwise blocked is empty.
 func DrainMove(p Policy, server string, servers []ServerState, active []ActiveFailover) (m ClientMove, blocked string) {
 	p = p.withDefaults()
@@ -139,7 +140,7 @@ func DrainMove(p Policy, server string, servers []ServerState, active []ActiveFa
 	if i < 0 {
 		return ClientMove{}, "there is no server " + server
 	}
-	f.beingRemoved[server] = true
+	f.leavingService[server] = true
 	s, r := f.servers[i], f.receivers()
 	targets, blocked, _ := r.distribute(s.Sessions)
 	if blocked != "" {
@@ -147,25 +148,25 @@ func DrainMove(p Policy, server string, servers []ServerState, active []ActiveFa
 	}
 	return ClientMove{
 		Server: s.Name, Incarnation: s.Incarnation, Reason: ReasonDrain, Evidence: "A person drains it", TotalClients: s.Sessions,
-		Targets: targets, Rate: floorRate(r.limitRate(p.Rate, targets) / float64(1+f.activeFailovers)), FirstWaveSize: firstWaveSize(s.Sessions),
+		Targets: targets, Rate: roundRateDown(r.limitRate(p.Rate, targets) / float64(1+f.activeFailovers)), FirstWaveSize: firstWaveSize(s.Sessions),
 	}, ""
 }
 
 // fleetState is the state of all servers of a Presence, including the effects of the Failovers in progress.
 type fleetState struct {
-	slowThreshold      time.Duration   // a server with this answer time is too slow to receive clients
-	servers            []*ServerState  // sorted by name; read-only
-	beingRemoved       map[string]bool // the servers that a Failover takes out of service
-	keptForLoad        []*ServerState  // the Overloaded servers that stay in service because of Policy.MaxLoad
-	outOfServiceCount  int             // includes servers that will soon be out of service
-	countedFailedNodes map[string]bool // the failed nodes that outOfServiceCount includes
-	incomingClients    map[string]int  // by target: the clients that haven't arrived yet
-	activeFailovers    int
-	closesSurplus      bool // Rollcall closes surplus connections, or advises it
+	slowAnswerThreshold     time.Duration   // a server with this answer time is too slow to receive clients
+	servers                 []*ServerState  // sorted by name; read-only
+	leavingService          map[string]bool // the servers that a Failover takes out of service
+	overloadedKeptInService []*ServerState  // the Overloaded servers that stay in service because of Policy.MaxLoadPercent
+	outOfServiceCount       int             // includes servers that will soon be out of service
+	countedFailedNodes      map[string]bool // the failed nodes that outOfServiceCount includes
+	incomingClients         map[string]int  // number of clients still on their way, by target server
+	activeFailovers         int
+	closesExcessConnections bool // Rollcall rebalances by closing connections, or advises doing so
 }
 
 func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fleetState {
-	f := &fleetState{slowThreshold: p.AnswerTime / 2, servers: make([]*ServerState, len(servers)), beingRemoved: map[string]bool{}, countedFailedNodes: map[string]bool{}, incomingClients: map[string]int{}, activeFailovers: len(active), closesSurplus: p.closesSurplus()}
+	f := &fleetState{slowAnswerThreshold: p.MaxAnswerTime / 2, servers: make([]*ServerState, len(servers)), leavingService: map[string]bool{}, countedFailedNodes: map[string]bool{}, incomingClients: map[string]int{}, activeFailovers: len(active), closesExcessConnections: p.closesExcessConnections()}
 	for i := range servers {
 		f.servers[i] = &servers[i]
 	}
@@ -173,10 +174,10 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 	waitingDrains := map[string]bool{}
 	for _, a := range active {
 		if movesAllClients(a.Reason) {
-			f.beingRemoved[a.Server] = true
-			// A waiting drain doesn't count as out of service. Other waiting Failovers do count, because they
-			// all start at once when failover resumes.
-			waitingDrains[a.Server] = a.Waiting && a.Reason == ReasonDrain
+			f.leavingService[a.Server] = true
+			// A drain that hasn't started doesn't count toward the limit on servers that are out of service.
+			// Other waiting Failovers do, because they all start at once when failover resumes.
+			waitingDrains[a.Server] = a.WaitingToStart && a.Reason == ReasonDrain
 		}
 		weights := 0
 		for _, t := range a.Targets {
@@ -189,8 +190,8 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 		}
 	}
 	for _, s := range f.servers {
-		gone := s.OutOfService || p.Mode == ModeAdvise && s.AlreadyAdvised && s.Verdict.State.IsFailed()
-		if gone && !s.Verdict.IsOldFailure || f.beingRemoved[s.Name] && !waitingDrains[s.Name] {
+		gone := s.OutOfService || p.Mode == ModeAdvise && s.HasAdvisoryFailover && s.Verdict.State.IsFailed()
+		if gone && !s.Verdict.IsOldFailure || f.leavingService[s.Name] && !waitingDrains[s.Name] {
 			f.countOutOfService(s)
 		}
 	}
@@ -209,14 +210,14 @@ func (f *fleetState) countOutOfService(s *ServerState) {
 }
 
 // failedServers returns the failed servers that clients should leave. The oldest failure comes first.
-func (f *fleetState) failedServers(m Mode) []*ServerState {
+func (f *fleetState) failedServers(m FailoverMode) []*ServerState {
 	if m != ModeAutomatic && m != ModeAdvise {
 		return nil
 	}
 	var l []*ServerState
 	for _, s := range f.servers {
 		v := &s.Verdict
-		if v.State.IsFailed() && v.FailureProven && !s.Exempt && !s.ServiceIgnoresLabel && !s.OutOfService && !f.beingRemoved[s.Name] && (m != ModeAdvise || !s.AlreadyAdvised) {
+		if v.State.IsFailed() && v.FailureProven && !s.ExemptFromFailover && !s.ServiceLacksAcceptingLabel && !s.OutOfService && !f.leavingService[s.Name] && (m != ModeAdvise || !s.HasAdvisoryFailover) {
 			l = append(l, s)
 		}
 	}
@@ -227,7 +228,7 @@ func (f *fleetState) failedServers(m Mode) []*ServerState {
 // movesAllClients reports whether a move with this reason moves all clients of a server and takes the server
 // out of service. Other moves only take some clients, to even the load.
 func movesAllClients(reason string) bool {
-	return reason != ReasonReturned && reason != ReasonRebalance
+	return reason != ReasonServerReturned && reason != ReasonRebalance
 }
 
 // recoveredServers returns the servers that have recovered and can be back in service. flapping are those
@@ -235,10 +236,10 @@ func movesAllClients(reason string) bool {
 //
 // Servers come back in every mode. Otherwise a server that Rollcall has taken out of service would stay out
 // when failover is switched off.
-func (f *fleetState) recoveredServers(m Mode) (stable []string, flapping []*ServerState) {
+func (f *fleetState) recoveredServers(m FailoverMode) (stable []string, flapping []*ServerState) {
 	for _, s := range f.servers {
 		switch {
-		case !s.OutOfService || s.Verdict.State != verdict.Alive || s.Exempt || s.Drained || f.beingRemoved[s.Name]:
+		case !s.OutOfService || s.Verdict.State != verdict.Alive || s.ExemptFromFailover || s.Drained || f.leavingService[s.Name]:
 		case m == ModeAutomatic && isFlapping(s):
 			flapping = append(flapping, s)
 		default:
@@ -261,9 +262,9 @@ func (d *Decision) readmitFlapping(f *fleetState, flapping []*ServerState, stuck
 	slices.SortStableFunc(flapping, func(a, b *ServerState) int {
 		return a.Verdict.FlapSuppressedUntil.Compare(b.Verdict.FlapSuppressedUntil)
 	})
-	if stuck || len(d.ReadmitServers) == 0 && !f.hasHealthyServer() {
-		d.ReadmitServers = append(d.ReadmitServers, flapping[0].Name)
-		slices.Sort(d.ReadmitServers)
+	if stuck || len(d.ServersToReadmit) == 0 && !f.hasHealthyServer() {
+		d.ServersToReadmit = append(d.ServersToReadmit, flapping[0].Name)
+		slices.Sort(d.ServersToReadmit)
 		flapping = flapping[1:]
 	}
 	for _, s := range flapping {
@@ -274,7 +275,7 @@ func (d *Decision) readmitFlapping(f *fleetState, flapping []*ServerState, stuck
 // hasHealthyServer reports whether a healthy server is in service.
 func (f *fleetState) hasHealthyServer() bool {
 	return slices.ContainsFunc(f.servers, func(s *ServerState) bool {
-		return s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && !f.beingRemoved[s.Name]
+		return s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.OutOfService && !f.leavingService[s.Name]
 	})
 }
 
@@ -292,22 +293,22 @@ func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed 
 		targets, blocked, full := r.distribute(s.Sessions)
 		if blocked != "" {
 			stuck = true
-			d.NoHeadroom = d.NoHeadroom || full
+			d.BlockedByCapacity = d.BlockedByCapacity || full
 			if full && p.Mode == ModeAutomatic && s.Verdict.State == verdict.Overloaded {
-				d.addShed(s, blocked)
+				d.addShedOrder(s, blocked)
 			}
 			d.addBlockedReason("%s keeps its clients: %s", s.Name, blocked)
 			continue
 		}
-		if p.CannotRedirect && s.Verdict.State == verdict.Overloaded {
-			expected := load.raisedTo(p.History.LastBlockingLoad, s.Verdict.Since, now)
-			if why := expected.overloadMessage(p.MaxLoad); why != "" {
-				stuck, d.NoHeadroom, f.keptForLoad, d.History.LastBlockingLoad = true, true, append(f.keptForLoad, s), expected.FleetLoad
+		if p.CannotRedirectClients && s.Verdict.State == verdict.Overloaded {
+			expected := load.withEarlierPeakLoad(p.History.LoadWhenFailoverBlocked, s.Verdict.Since, now)
+			if why := expected.overloadMessage(p.MaxLoadPercent); why != "" {
+				stuck, d.BlockedByCapacity, f.overloadedKeptInService, d.History.LoadWhenFailoverBlocked = true, true, append(f.overloadedKeptInService, s), expected.FleetLoad
 				d.addBlockedReason("%s stays in service: %s", s.Name, why)
 				d.recheckAt(expected.nextChangeAt)
 				continue
 			}
-			load.unmeasuredServers++
+			load.failedServersNotInLoad++
 		}
 		f.countOutOfService(s)
 		d.Moves = append(d.Moves, ClientMove{
@@ -319,52 +320,52 @@ func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed 
 	}
 	// All moves share one pace, because they can have the same receivers.
 	for i := range d.Moves {
-		d.Moves[i].Rate = floorRate(d.Moves[i].Rate / float64(len(d.Moves)+f.activeFailovers))
+		d.Moves[i].Rate = roundRateDown(d.Moves[i].Rate / float64(len(d.Moves)+f.activeFailovers))
 	}
 	return stuck
 }
 
 // planRestart chooses a server whose process should be restarted. Two conditions must hold. First, the server
 // is out of service, or it stays in service because the others can't carry its load, and only a restart helps
-// its clients. Second, it is still Overloaded after Policy.RestartAfter, or its process runs but doesn't
+// its clients. Second, it is still Overloaded after Policy.RestartOverloadedAfter, or its process runs but doesn't
 // listen any more. If a process has ended, Kubernetes restarts it.
 //
 // Only one server restarts at a time, so none is chosen while another one is being replaced.
 func (d *Decision) planRestart(now time.Time, p Policy, f *fleetState) {
-	if p.Mode != ModeAutomatic || p.RestartAfter <= 0 || slices.ContainsFunc(f.servers, func(s *ServerState) bool { return s.BeingReplaced }) {
+	if p.Mode != ModeAutomatic || p.RestartOverloadedAfter <= 0 || slices.ContainsFunc(f.servers, func(s *ServerState) bool { return s.BeingReplaced }) {
 		return
 	}
 	var first time.Time
 	for _, s := range f.servers {
-		hangs := s.Verdict.State == verdict.Overloaded || s.Verdict.State == verdict.Dead && s.Verdict.Reason == verdict.ReasonRefused && s.SameProcessRunning
+		hangs := s.Verdict.State == verdict.Overloaded || s.Verdict.State == verdict.Dead && s.Verdict.Reason == verdict.ReasonRefused && s.ProcessNotRestarted
 		// A server that is only slow still serves its clients.
-		needed := slices.Contains(f.keptForLoad, s) && !s.Verdict.StalledSince.IsZero()
-		out := s.OutOfService && !slices.Contains(d.ReliefServers, s.Name)
-		if !out && !needed || s.Exempt || s.Drained || f.beingRemoved[s.Name] || !hangs || !s.Verdict.FailureProven {
+		needed := slices.Contains(f.overloadedKeptInService, s) && !s.Verdict.StalledSince.IsZero()
+		out := s.OutOfService && !slices.Contains(d.FailedServersToKeepServing, s.Name)
+		if !out && !needed || s.ExemptFromFailover || s.Drained || f.leavingService[s.Name] || !hangs || !s.Verdict.FailureProven {
 			continue
 		}
-		if at := s.Verdict.Since.Add(p.RestartAfter); now.Before(at) {
+		if at := s.Verdict.Since.Add(p.RestartOverloadedAfter); now.Before(at) {
 			d.recheckAt(at)
 		} else if first.IsZero() || at.Before(first) {
-			d.RestartServer, first = s.Name, at
+			d.ServerToRestart, first = s.Name, at
 		}
 	}
 }
 
-// addShed orders a server to refuse new clients.
-func (d *Decision) addShed(s *ServerState, reason string) {
-	d.ShedOrders = append(d.ShedOrders, ShedOrder{Server: s.Name, Incarnation: s.Incarnation, RetryAfter: RefusedRetryAfter, Reason: reason})
+// addShedOrder orders a server to refuse new clients.
+func (d *Decision) addShedOrder(s *ServerState, reason string) {
+	d.ShedOrders = append(d.ShedOrders, ShedOrder{Server: s.Name, Incarnation: s.Incarnation, RetryAfter: RefusedClientRetryDelay, Reason: reason})
 }
 
-// keepShedding renews the ShedOrder of servers that refuse new clients, until they have recovered or their
+// renewShedOrders renews the ShedOrder of servers that refuse new clients, until they have recovered or their
 // clients move.
-func (d *Decision) keepShedding(m Mode, f *fleetState) {
+func (d *Decision) renewShedOrders(m FailoverMode, f *fleetState) {
 	for _, s := range f.servers {
 		decided := func(move ClientMove) bool { return move.Server == s.Name }
 		listed := func(shed ShedOrder) bool { return shed.Server == s.Name }
-		if m == ModeAutomatic && s.Shedding && s.Verdict.State == verdict.Overloaded && !s.Exempt && !s.OutOfService && !f.beingRemoved[s.Name] &&
+		if m == ModeAutomatic && s.RefusingNewClients && s.Verdict.State == verdict.Overloaded && !s.ExemptFromFailover && !s.OutOfService && !f.leavingService[s.Name] &&
 			!slices.ContainsFunc(d.Moves, decided) && !slices.ContainsFunc(d.ShedOrders, listed) {
-			d.addShed(s, "it has not recovered, and its clients have not been moved")
+			d.addShedOrder(s, "it has not recovered, and its clients have not been moved")
 		}
 	}
 	slices.SortFunc(d.ShedOrders, func(a, b ShedOrder) int { return strings.Compare(a.Server, b.Server) })
@@ -385,6 +386,6 @@ func firstWaveSize(clients int) int {
 	return min(clients, max(1, clients*FirstWavePercent/100))
 }
 
-// floorRate rounds a rate down, but not below one client per second. At a rate of zero, the move would never
+// roundRateDown rounds a rate down, but not below one client per second. At a rate of zero, the move would never
 // end.
-func floorRate(rate float64) float64 { return max(1, math.Floor(rate)) }
+func roundRateDown(rate float64) float64 { return max(1, math.Floor(rate)) }

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// DefaultMaxLoad is the default of Policy.MaxLoad, in percent.
-	DefaultMaxLoad = 90
+	// DefaultMaxLoadPercent is the default of Policy.MaxLoadPercent, in percent.
+	DefaultMaxLoadPercent = 90
 	// loadReportLag is how long it takes until ServerState.Load includes the work that a server takes over
 	// from a failed one.
 	loadReportLag = 30 * time.Second
@@ -18,50 +18,52 @@ const (
 
 // FleetLoad is the load of the servers that are in service and haven't failed.
 type FleetLoad struct {
-	Servers int `snapshot:"Servers"`
-	// TotalPercent is the sum of the servers' loads.
-	TotalPercent int `snapshot:"Total"`
+	ServerCount int `snapshot:"Servers"`
+	// LoadPercentSum is the sum of the servers' loads.
+	LoadPercentSum int `snapshot:"Total"`
 }
 
-// loadForecast predicts how busy the working servers will be if failed ones go out of service. The load of a
-// failed server can't be measured. The forecast assumes that it is the mean of the working servers, and that
-// the Service divides it evenly among them.
+// loadForecast predicts how busy the working servers will be if the failed servers go out of service. A
+// failed server's load can't be measured, so the forecast assumes that it equals the mean load of the working
+// servers, and that the Service spreads it evenly among them.
 type loadForecast struct {
 	FleetLoad
-	// unmeasuredServers is the number of failed servers whose work isn't included in TotalPercent yet.
-	unmeasuredServers int
-	// nextChangeAt is when unmeasuredServers next decreases. Zero: never.
+	// failedServersNotInLoad is the number of failed servers whose work isn't included in LoadPercentSum yet.
+	failedServersNotInLoad int
+	// nextChangeAt is when failedServersNotInLoad next decreases. Zero: never.
 	nextChangeAt time.Time
 }
 
-// forecastLoad returns the forecast before any Overloaded server of this decision goes out of service.
-func (f *fleetState) forecastLoad(now time.Time, m Mode) loadForecast {
+// forecastLoad returns the load forecast for the servers as they are now, before this decision takes any more
+// of them out of service.
+func (f *fleetState) forecastLoad(now time.Time, m FailoverMode) loadForecast {
 	var l loadForecast
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
 		case !v.State.IsFailed():
 			if !s.OutOfService && !s.BeingReplaced && s.Address != "" {
-				l.Servers++
-				l.TotalPercent += s.Load
+				l.ServerCount++
+				l.LoadPercentSum += s.Load
 			}
 		case s.OutOfService || v.State == verdict.Dead:
 			if measured := v.Since.Add(loadReportLag); now.Before(measured) {
-				l.unmeasuredServers++
+				l.failedServersNotInLoad++
 				l.nextChangeAt = timing.Earliest(l.nextChangeAt, measured)
 			}
-		case f.beingRemoved[s.Name] || m == ModeAdvise && s.AlreadyAdvised:
-			l.unmeasuredServers++
+		case f.leavingService[s.Name] || m == ModeAdvise && s.HasAdvisoryFailover:
+			l.failedServersNotInLoad++
 		}
 	}
 	return l
 }
 
-// raisedTo raises the forecast to an earlier load, if that was higher and measured on the same number of
-// servers. It does so only until loadReportLag after the failure. Clients that wait for a hung server send no
-// more requests, so the other servers soon look idle.
-func (l loadForecast) raisedTo(earlier FleetLoad, failedAt, now time.Time) loadForecast {
-	if until := failedAt.Add(loadReportLag); now.Before(until) && earlier.Servers == l.Servers && earlier.TotalPercent > l.TotalPercent {
-		l.TotalPercent, l.nextChangeAt = earlier.TotalPercent, timing.Earliest(l.nextChangeAt, until)
+// withEarlierPeakLoad returns the forecast with the earlier load in place of the current one, if the earlier
+// load was higher and measured on the same number of servers. This applies only until loadReportLag after
+// failedAt. It is needed because clients that wait for a hung server send no more requests, so the other
+// servers soon look idle.
+func (l loadForecast) withEarlierPeakLoad(earlier FleetLoad, failedAt, now time.Time) loadForecast {
+	if until := failedAt.Add(loadReportLag); now.Before(until) && earlier.ServerCount == l.ServerCount && earlier.LoadPercentSum > l.LoadPercentSum {
+		l.LoadPercentSum, l.nextChangeAt = earlier.LoadPercentSum, timing.Earliest(l.nextChangeAt, until)
 	}
 	return l
 }
@@ -69,25 +71,25 @@ func (l loadForecast) raisedTo(earlier FleetLoad, failedAt, now time.Time) loadF
 // overloadMessage explains why the working servers can't take the work of one more server. It returns "" if they
 // can.
 func (l loadForecast) overloadMessage(maxLoad int) string {
-	if l.Servers == 0 {
+	if l.ServerCount == 0 {
 		return ""
 	}
-	after := l.TotalPercent * (l.Servers + l.unmeasuredServers + 1) / (l.Servers * l.Servers)
+	after := l.LoadPercentSum * (l.ServerCount + l.failedServersNotInLoad + 1) / (l.ServerCount * l.ServerCount)
 	if after <= maxLoad {
 		return ""
 	}
 	return fmt.Sprintf("the load of the other servers is %d %% and would rise to %d %%, above the limit of %d %%. "+
-		"Add pods, or raise servers.failover.maxLoad", l.TotalPercent/l.Servers, after, maxLoad)
+		"Add pods, or raise servers.failover.maxLoad", l.LoadPercentSum/l.ServerCount, after, maxLoad)
 }
 
-// reliefServers returns the servers that must get clients again because the load forecast was too low. If all
+// failedServersToKeepServing returns the servers that must get clients again because the load forecast was too low. If all
 // servers in service have failed, the servers that are out of service but still answer, even late, have to
 // share the load.
-func (f *fleetState) reliefServers() (names []string) {
+func (f *fleetState) failedServersToKeepServing() (names []string) {
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
-		case s.Exempt || s.Drained:
-		case !s.OutOfService && !f.beingRemoved[s.Name] && !v.State.IsFailed():
+		case s.ExemptFromFailover || s.Drained:
+		case !s.OutOfService && !f.leavingService[s.Name] && !v.State.IsFailed():
 			return nil
 		case s.OutOfService && v.State == verdict.Overloaded && (v.Reason == verdict.ReasonAnswersLate || v.Reason == verdict.ReasonRecovering):
 			names = append(names, s.Name)

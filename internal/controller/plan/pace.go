@@ -19,13 +19,13 @@ const (
 	PaceStepPercent = 10
 	// MaxPaceFactor is the highest pace, as a multiple of Policy.Rate.
 	MaxPaceFactor = 4
-	// MinPaceChangePercent is the smallest change of the pace, in percent, for which the directive is written
-	// again.
+	// MinPaceChangePercent is the percentage by which a move's rate must change before the new rate is sent
+	// to the server.
 	MinPaceChangePercent = 10
 )
 
-// MovePace is how fast clients move, and to which servers. The first value comes from the directive that
-// started the move.
+// MovePace is the current rate and the target servers of a move. The initial values come from the directive
+// that started the move.
 type MovePace struct {
 	// Rate is how many clients move per second. Zero: the move pauses.
 	Rate    float64      `snapshot:"Rate"`
@@ -35,10 +35,10 @@ type MovePace struct {
 	// NextAdjustAt is when to call AdjustPace again.
 	NextAdjustAt time.Time `snapshot:"Next"`
 
-	// The following fields carry state to the next call of AdjustPace, so the caller must pass them back
-	// unchanged.
+	// The remaining fields of MovePace are inputs of the next call of AdjustPace, so the caller must pass
+	// them back unchanged.
 
-	// DesiredRate is the rate without a pause. After a pause, the move continues with it.
+	// DesiredRate is the rate that the move would have if it weren't paused. The move resumes at this rate.
 	DesiredRate float64 `snapshot:"Want"`
 	// AdjustedAt is when the pace was last adjusted. ReceiverWasSlow is true if a receiver was slow at that
 	// time.
@@ -68,7 +68,7 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 	p = p.withDefaults()
 	others := slices.DeleteFunc(slices.Clone(active), func(a ActiveFailover) bool { return a.Server == m.Server })
 	f := newFleetState(p, servers, others)
-	f.beingRemoved[m.Server] = f.beingRemoved[m.Server] || movesAllClients(m.Reason)
+	f.leavingService[m.Server] = f.leavingService[m.Server] || movesAllClients(m.Reason)
 
 	next := MovePace{Targets: last.Targets, DesiredRate: last.DesiredRate, AdjustedAt: now, NextAdjustAt: now.Add(PaceAdjustInterval)}
 	base, maxRate := rateRange(p, m.Reason)
@@ -88,8 +88,8 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 	}
 	worst, known, room := f.targetStats(next.Targets)
 	blocker := BalanceStatus{}
-	if f.closesSurplus && m.Reason == ReasonRebalance {
-		blocker = f.closingBlocker(p, brake)
+	if f.closesExcessConnections && m.Reason == ReasonRebalance {
+		blocker = f.rebalanceBlocker(p, brake)
 	}
 	switch {
 	case brake.FailoverStopped && m.Reason != ReasonDrain:
@@ -99,18 +99,18 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 	case !movesAllClients(m.Reason) && slices.ContainsFunc(others, func(a ActiveFailover) bool { return movesAllClients(a.Reason) }):
 		next.PauseReason = "clients of a failed server move first"
 	case next.PauseReason != "":
-	case worst >= f.slowThreshold:
-		next.PauseReason, next.ReceiverWasSlow = "another server answers later than "+f.slowThreshold.String(), true
+	case worst >= f.slowAnswerThreshold:
+		next.PauseReason, next.ReceiverWasSlow = "another server answers later than "+f.slowAnswerThreshold.String(), true
 		if !last.ReceiverWasSlow {
 			next.DesiredRate /= 2
 		}
 	case room == 0:
 		next.PauseReason = "the other servers are full"
-	case known && worst < f.slowThreshold/2 && last.PauseReason == "":
+	case known && worst < f.slowAnswerThreshold/2 && last.PauseReason == "":
 		next.DesiredRate += base * PaceStepPercent / 100
 	}
-	next.DesiredRate = max(1, min(next.DesiredRate, maxRate, float64(room)/MinFillTime.Seconds())) // not rounded, because a step may be less than one client per second
-	rate := floorRate(next.DesiredRate)
+	next.DesiredRate = max(1, min(next.DesiredRate, maxRate, float64(room)/MinFillTime.Seconds())) // keep the fraction, because one increase may be less than one client per second
+	rate := roundRateDown(next.DesiredRate)
 	switch change := math.Abs(rate - last.Rate); {
 	case next.PauseReason != "":
 	case change*100 > last.Rate*MinPaceChangePercent:
@@ -124,22 +124,22 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 // rateRange returns the initial and the highest rate of a move, assuming that it is the only move.
 func rateRange(p Policy, reason string) (initial, limit float64) {
 	switch reason {
-	case ReasonReturned:
+	case ReasonServerReturned:
 		return p.Rate / FailbackRateDivisor / FailbackSlowStartDivisor, p.Rate / FailbackRateDivisor
 	case ReasonRebalance:
-		if p.closesSurplus() {
-			return p.SurplusClosing.Rate, p.SurplusClosing.Rate
+		if p.closesExcessConnections() {
+			return p.ConnectionRebalance.Rate, p.ConnectionRebalance.Rate
 		}
 		return min(RebalanceRate, p.Rate), min(RebalanceRate, p.Rate)
 	}
 	return p.Rate, p.Rate * MaxPaceFactor
 }
 
-// InitialRate returns the first pace of a move that another leader has started. This controller doesn't
-// have the plan with the original pace.
+// InitialRate returns the rate at which to continue a move that a previous leader started, because this
+// controller doesn't know the planned rate.
 func (p Policy) InitialRate(reason string) float64 {
 	base, _ := rateRange(p.withDefaults(), reason)
-	return floorRate(base)
+	return roundRateDown(base)
 }
 
 // targetsAvailable reports whether clients may still move to all targets. It ignores whether the targets are

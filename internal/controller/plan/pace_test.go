@@ -19,13 +19,13 @@ func TestPaceUnderRandomLoad(t *testing.T) {
 		now := epoch
 		fleet := drawFleet(t)
 		p := plan.Policy{Mode: plan.ModeAutomatic, Rate: float64(rapid.IntRange(1, 1000).Draw(t, "rate"))}
-		m := plan.ActiveFailover{Server: "from", Reason: rapid.SampledFrom([]string{plan.ReasonOverloaded, plan.ReasonDrain, plan.ReasonReturned, plan.ReasonRebalance}).Draw(t, "reason")}
+		m := plan.ActiveFailover{Server: "from", Reason: rapid.SampledFrom([]string{plan.ReasonOverloaded, plan.ReasonDrain, plan.ReasonServerReturned, plan.ReasonRebalance}).Draw(t, "reason")}
 		for i, s := range fleet {
 			if i < 3 {
 				m.Targets = append(m.Targets, plan.MoveTarget{Server: s.Name, Weight: rapid.IntRange(0, 5).Draw(t, "weight")})
 			}
 		}
-		most := map[string]float64{plan.ReasonOverloaded: 4 * p.Rate, plan.ReasonDrain: 4 * p.Rate, plan.ReasonReturned: p.Rate / 5, plan.ReasonRebalance: min(50, p.Rate)}[m.Reason]
+		most := map[string]float64{plan.ReasonOverloaded: 4 * p.Rate, plan.ReasonDrain: 4 * p.Rate, plan.ReasonServerReturned: p.Rate / 5, plan.ReasonRebalance: min(50, p.Rate)}[m.Reason]
 		last := plan.MovePace{Rate: min(p.Rate, most), Targets: m.Targets, AdjustedAt: now}
 		changed := now
 		for range rapid.IntRange(1, 10).Draw(t, "steps") {
@@ -65,7 +65,7 @@ func TestPaceUnderRandomLoad(t *testing.T) {
 					if i := slices.IndexFunc(fleet, func(s plan.ServerState) bool { return s.Name == target.Server }); i >= 0 {
 						s = fleet[i]
 					}
-					if target.Weight > 0 && (s.Verdict.State != verdict.Alive || s.Exempt || s.Address == "" || max(s.AnswerTime, s.QueueDelay) >= 250*time.Millisecond) {
+					if target.Weight > 0 && (s.Verdict.State != verdict.Alive || s.ExemptFromFailover || s.Address == "" || max(s.AnswerTime, s.QueueDelay) >= 250*time.Millisecond) {
 						t.Fatalf("sends clients to %+v", s)
 					}
 				}
@@ -124,7 +124,7 @@ func TestASlowPaceGrows(t *testing.T) {
 	for i := range 10 {
 		name := fmt.Sprint("s", i)
 		servers = append(servers, plan.ServerState{Name: name, Address: name, Sessions: 2000, Capacity: 10000, AnswerTime: time.Millisecond, Verdict: verdict.Verdict{State: verdict.Alive}})
-		active = append(active, plan.ActiveFailover{Name: name, Server: name, Reason: plan.ReasonReturned, PendingClients: 900, Targets: []plan.MoveTarget{{Server: "back", Address: "back", Weight: 900}}})
+		active = append(active, plan.ActiveFailover{Name: name, Server: name, Reason: plan.ReasonServerReturned, PendingClients: 900, Targets: []plan.MoveTarget{{Server: "back", Address: "back", Weight: 900}}})
 	}
 	m := active[0]
 	m.Pace = plan.MovePace{Rate: 2, DesiredRate: 2, Targets: m.Targets}
@@ -139,7 +139,7 @@ func TestASlowPaceGrows(t *testing.T) {
 
 func TestNewLeaderStartsWithRateForReason(t *testing.T) {
 	p := plan.Policy{Rate: 500}
-	for reason, want := range map[string]float64{"Overloaded": 500, plan.ReasonDrain: 500, plan.ReasonReturned: 20, plan.ReasonRebalance: 50} {
+	for reason, want := range map[string]float64{"Overloaded": 500, plan.ReasonDrain: 500, plan.ReasonServerReturned: 20, plan.ReasonRebalance: 50} {
 		if got := p.InitialRate(reason); got != want {
 			t.Errorf("%s: %v clients per second, want %v", reason, got, want)
 		}

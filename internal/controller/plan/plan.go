@@ -7,8 +7,8 @@
 //
 //   - Clients leave a server that is Overloaded or Dead, if the receivers have enough free capacity.
 //     Otherwise they stay, and an overloaded server refuses new clients for a while.
-//   - An Overloaded server that can't refuse clients (Policy.CannotRedirect) stays in service if the
-//     other servers would otherwise be busier than Policy.MaxLoad.
+//   - An Overloaded server that can't refuse clients (Policy.CannotRedirectClients) stays in service if the
+//     other servers would otherwise be busier than Policy.MaxLoadPercent.
 //   - While clients move, AdjustPace adapts the pace to the receivers. The move pauses while failover is
 //     stopped and while a receiver is slow. A move that only evens the load also pauses while clients
 //     leave a failed server.
@@ -19,7 +19,7 @@
 //     for its absence. The pace is slow at first.
 //   - In the mode Automatic, and only while no server has failed, Rollcall evens the load if it has
 //     been uneven for RebalanceDelay. Servers that can't redirect their clients lose their surplus
-//     connections instead, if Policy.SurplusClosing allows it.
+//     connections instead, if Policy.ConnectionRebalance allows it.
 package plan
 
 import (
@@ -28,78 +28,81 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// Mode selects whether Rollcall moves clients (ModeAutomatic), only records what it would do (ModeAdvise), or
+// FailoverMode selects whether Rollcall moves clients (ModeAutomatic), only records what it would do (ModeAdvise), or
 // does nothing (ModeOff).
-type Mode string
+type FailoverMode string
 
 // The values of Mode. The API has the same ones.
 const (
-	ModeAutomatic Mode = "Automatic"
-	ModeAdvise    Mode = "Advise"
-	ModeOff       Mode = "Off"
+	ModeAutomatic FailoverMode = "Automatic"
+	ModeAdvise    FailoverMode = "Advise"
+	ModeOff       FailoverMode = "Off"
 )
 
 // Policy has the settings for moves.
 type Policy struct {
-	Mode Mode `snapshot:"Mode"`
+	Mode FailoverMode `snapshot:"Mode"`
 	// MaxOutOfService returns how many of all servers may be out of service at once, not counting servers
 	// that failed long ago. One server may always be out of service. Nil: 10 %.
 	MaxOutOfService func(total int) int
 	// Rate is how many clients move per second at the beginning, in all moves together. Zero:
 	// DefaultMoveRate.
 	Rate float64 `snapshot:"Rate"`
-	// AnswerTime is the longest time in which a healthy server answers. Zero: verdict.DefaultMaxAnswerTime. A
+	// MaxAnswerTime is the longest time in which a healthy server answers. Zero: verdict.DefaultMaxAnswerTime. A
 	// receiver that takes half of this time counts as slow.
-	AnswerTime time.Duration `snapshot:"AnswerTime"`
-	// CannotRedirect is true if healthy servers can't ask their clients to move. Then clients only leave
+	MaxAnswerTime time.Duration `snapshot:"AnswerTime"`
+	// CannotRedirectClients is true if healthy servers can't ask their clients to move. Then clients only leave
 	// failed servers: none move to a server that is back in service, or to even the load.
-	CannotRedirect bool `snapshot:"Stay"`
-	// SurplusClosing has the settings for closing surplus connections if CannotRedirect is true.
-	SurplusClosing SurplusPolicy `snapshot:"Spread"`
-	// MaxLoad is the highest ServerState.Load, in percent, that the other servers may reach if an Overloaded
-	// server goes out of service. It only applies if CannotRedirect is true. Zero: DefaultMaxLoad.
-	MaxLoad int `snapshot:"MaxLoad"`
-	// RestartAfter is how long a server must have been Overloaded until its process is restarted. The
-	// server must be out of service, or stay in service because of MaxLoad. Zero: never.
-	RestartAfter time.Duration `snapshot:"RestartAfter"`
-	// History is Decision.History of the last decision.
+	CannotRedirectClients bool `snapshot:"Stay"`
+	// ConnectionRebalance configures how the load is evened by closing connections. It applies only if
+	// CannotRedirectClients is true.
+	ConnectionRebalance ConnectionRebalancePolicy `snapshot:"Spread"`
+	// MaxLoadPercent is the highest ServerState.Load, in percent, that the other servers may reach if an Overloaded
+	// server goes out of service. It only applies if CannotRedirectClients is true. Zero: DefaultMaxLoadPercent.
+	MaxLoadPercent int `snapshot:"MaxLoad"`
+	// RestartOverloadedAfter is how long a server must have been Overloaded until its process is restarted. The
+	// server must be out of service, or stay in service because of MaxLoadPercent. Zero: never.
+	RestartOverloadedAfter time.Duration `snapshot:"RestartAfter"`
+	// History is the state that the previous call of Decide returned in Decision.History.
 	History DecisionHistory `snapshot:"Memory"`
 }
 
 // DecisionHistory is the state that one decision passes on to the next.
 type DecisionHistory struct {
-	// UnevenSince and EvenSince are when the load became uneven or even. At most one of them is set. Both are
-	// zero if a server has failed. LastRebalanceAt is when clients last moved to even the load. With
-	// Policy.SurplusClosing, it is when they last moved for any reason. Zero: never.
-	UnevenSince     time.Time `snapshot:"Uneven"`
-	EvenSince       time.Time `snapshot:"Even"`
+	// LoadUnevenSince and LoadEvenSince are when the load became uneven or even. At most one of them is set,
+	// and neither while a server has failed. LastRebalanceAt is when clients last moved to even the load, or
+	// zero if they never did. With Policy.ConnectionRebalance, every move of clients updates LastRebalanceAt.
+	LoadUnevenSince time.Time `snapshot:"Uneven"`
+	LoadEvenSince   time.Time `snapshot:"Even"`
 	LastRebalanceAt time.Time `snapshot:"Rebalanced"`
-	// RebalanceAttempts is how often surplus connections were closed without much effect. LastImbalance is
-	// how far the busiest server was above the mean at the last attempt, as a fraction of the mean.
+	// RebalanceAttempts is the number of consecutive attempts to rebalance by closing connections that had
+	// little effect. LastImbalance is how far the busiest server was above the mean at the last attempt, as a
+	// fraction of the mean.
 	RebalanceAttempts int     `snapshot:"Attempts"`
 	LastImbalance     float64 `snapshot:"Over"`
 	// LastFailbackAt is when clients last moved to a server that was back in service. Zero: never.
 	LastFailbackAt time.Time `snapshot:"Returning"`
-	// UnevenAfterFailure is true from the failure of a server, or from a stop of failover, until the load is even
-	// again.
+	// UnevenAfterFailure becomes true when a server fails or failover is stopped, and stays true until the
+	// load is even again.
 	UnevenAfterFailure bool `snapshot:"Shaken"`
-	// ReturnTimes has the servers that were out of service and haven't got their share of clients since. The
-	// value is when a server came back. Zero: it is still out. Each decision makes a new map.
-	ReturnTimes map[string]time.Time `snapshot:"Came"`
-	// LastBlockingLoad is the load of the working servers when that load last forced a failed server to stay
-	// in service.
-	LastBlockingLoad FleetLoad `snapshot:"Busy"`
+	// ReturnedToServiceAt maps each server that still awaits its share of clients to the time when it
+	// returned to service. The time is zero while the server is still out of service. Each decision creates a
+	// new map.
+	ReturnedToServiceAt map[string]time.Time `snapshot:"Came"`
+	// LoadWhenFailoverBlocked is the load that the working servers had the last time they were too busy to
+	// take over from a failed server.
+	LoadWhenFailoverBlocked FleetLoad `snapshot:"Busy"`
 }
 
 func (p Policy) withDefaults() Policy {
 	if p.Rate <= 0 {
 		p.Rate = DefaultMoveRate
 	}
-	if p.AnswerTime <= 0 {
-		p.AnswerTime = verdict.DefaultMaxAnswerTime
+	if p.MaxAnswerTime <= 0 {
+		p.MaxAnswerTime = verdict.DefaultMaxAnswerTime
 	}
-	if p.MaxLoad <= 0 {
-		p.MaxLoad = DefaultMaxLoad
+	if p.MaxLoadPercent <= 0 {
+		p.MaxLoadPercent = DefaultMaxLoadPercent
 	}
 	if p.MaxOutOfService == nil {
 		p.MaxOutOfService = func(total int) int { return total / 10 }
@@ -119,12 +122,12 @@ type ServerState struct {
 	// FailedNode is the name of the server's node, if the node is dead, cut off or frozen. All servers on
 	// that node count as one for Policy.MaxOutOfService.
 	FailedNode string `snapshot:"FailedNode"`
-	// Exempt is true if the server is starting, terminating, or exempt by annotation. No clients move
+	// ExemptFromFailover is true if the server is starting, terminating, or exempt by annotation. No clients move
 	// from or to it.
-	Exempt bool `snapshot:"Exempt"`
-	// ServiceIgnoresLabel is true if the server's Service doesn't select the label that takes pods out of
+	ExemptFromFailover bool `snapshot:"Exempt"`
+	// ServiceLacksAcceptingLabel is true if the server's Service doesn't select the label that takes pods out of
 	// service. Clients would reconnect to the same server, so none move from it.
-	ServiceIgnoresLabel bool `snapshot:"Astray"`
+	ServiceLacksAcceptingLabel bool `snapshot:"Astray"`
 	// OutOfService is true if a Failover has taken the server out of service, and it isn't back yet.
 	OutOfService bool `snapshot:"Out"`
 	// Drained is true if an operator has taken the server out of service, and that Failover still exists.
@@ -133,19 +136,19 @@ type ServerState struct {
 	// FailbackPending is true if the server is back in service after a Failover, and hasn't got its share of
 	// clients yet.
 	FailbackPending bool `snapshot:"Returned"`
-	// AlreadyAdvised is true if the mode is Advise and a Failover for the present failure exists already.
-	AlreadyAdvised bool `snapshot:"Advised"`
+	// HasAdvisoryFailover is true if the mode is Advise and a Failover for the present failure exists already.
+	HasAdvisoryFailover bool `snapshot:"Advised"`
 	// QueueDelay is how long the server's work queue delays requests, according to the server. AnswerTime is
 	// the median answer time that observers measure. Zero: not known.
 	QueueDelay time.Duration `snapshot:"QueueDelay"`
 	AnswerTime time.Duration `snapshot:"Answer"`
-	// Shedding is true while the server has the order to refuse new clients.
-	Shedding bool `snapshot:"Shedding"`
+	// RefusingNewClients is true while the server has the order to refuse new clients.
+	RefusingNewClients bool `snapshot:"Shedding"`
 	// IsNewestRevision is true if the pod has the newest revision. During a rollout, clients move to these pods
 	// first, because the others will be replaced soon.
 	IsNewestRevision bool `snapshot:"Newest"`
-	// SameProcessRunning is true if the process runs and hasn't restarted since the server was last Alive.
-	SameProcessRunning bool `snapshot:"Runs"`
+	// ProcessNotRestarted is true if the process runs and hasn't restarted since the server was last Alive.
+	ProcessNotRestarted bool `snapshot:"Runs"`
 	// BeingReplaced is true while the server starts for the first time, or is about to end.
 	BeingReplaced bool `snapshot:"Replacing"`
 }
@@ -157,8 +160,8 @@ type ActiveFailover struct {
 	Reason string `snapshot:"Reason"`
 	// StartedAt is when this controller created or first saw the Failover.
 	StartedAt time.Time `snapshot:"Started"`
-	// Waiting is true if no client has moved yet, because the receivers are full or failover is stopped.
-	Waiting bool `snapshot:"Waits"`
+	// WaitingToStart is true if no client has moved yet, because the receivers are full or failover is stopped.
+	WaitingToStart bool `snapshot:"Waits"`
 	// PendingClients is how many clients are still to arrive at Targets. Zero: not known.
 	PendingClients int          `snapshot:"Pending"`
 	Targets        []MoveTarget `snapshot:"Targets"`
@@ -166,7 +169,7 @@ type ActiveFailover struct {
 	Pace MovePace `snapshot:"Pace"`
 }
 
-// MoveTarget is a receiver. It gets clients in proportion to its Weight.
+// MoveTarget is a server that receives moved clients, in proportion to its Weight.
 type MoveTarget struct {
 	Server  string `snapshot:"Server"`
 	Address string `snapshot:"Address"`
@@ -180,39 +183,41 @@ type ClientMove struct {
 	Reason       string `snapshot:"Reason"`   // a FailoverReason of the API
 	Evidence     string `snapshot:"Evidence"` // why the clients move, as a message for users
 	TotalClients int    `snapshot:"Clients"`  // how many clients the server has
-	// MoveCount is how many clients move. Zero: all of them, and the server goes out of service.
-	MoveCount int `snapshot:"Count"`
-	// KeepConnections is how many connections the server keeps if the severer closes the surplus. MoveCount
-	// is then the most that the severer may close. Zero: the server itself asks its clients to move.
-	KeepConnections int          `snapshot:"Keep"`
-	Targets         []MoveTarget `snapshot:"Targets"`
+	// ClientsToMove is how many clients move. Zero: all of them, and the server goes out of service.
+	ClientsToMove int `snapshot:"Count"`
+	// ConnectionsToKeep is the number of connections that the server keeps when the severer on its node
+	// closes the excess. ClientsToMove is then the most that the severer may close. If it is zero, no
+	// connections are closed, and the server asks its clients to move.
+	ConnectionsToKeep int          `snapshot:"Keep"`
+	Targets           []MoveTarget `snapshot:"Targets"`
 	// Rate is how many clients move per second, and FirstWaveSize how many move at once at the beginning.
 	Rate          float64   `snapshot:"Rate"`
 	FirstWaveSize int       `snapshot:"FirstWave"`
 	DetectedAt    time.Time `snapshot:"Detected"` // when the first evidence of the failure was seen
-	// AdviseOnly is true if the Failover is only a record, and no client moves.
+	// AdviseOnly is true if the Failover only records what Rollcall would do, and moves no clients.
 	AdviseOnly bool `snapshot:"AdviseOnly"`
 }
 
-// Decision is what to do now.
+// Decision is the result of Decide: which clients to move, and which servers to readmit or restart.
 type Decision struct {
 	Moves []ClientMove `snapshot:"Moves"`
-	// ReadmitServers are the servers to put back in service.
-	ReadmitServers []string `snapshot:"Readmit"`
-	// ReliefServers are failed servers that must get clients for now, although a Failover takes them out of service.
-	ReliefServers []string `snapshot:"Relief"`
-	// RestartServer is the server whose process should be restarted. It is out of service, or stays in service
-	// because of Policy.MaxLoad. Empty: none.
-	RestartServer string `snapshot:"Restart"`
+	// ServersToReadmit are the servers to put back in service.
+	ServersToReadmit []string `snapshot:"Readmit"`
+	// FailedServersToKeepServing are failed servers that must still get clients, although a Failover takes
+	// them out of service, because no working server is left.
+	FailedServersToKeepServing []string `snapshot:"Relief"`
+	// ServerToRestart is the server whose process should be restarted. It is out of service, or stays in service
+	// because of Policy.MaxLoadPercent. Empty: none.
+	ServerToRestart string `snapshot:"Restart"`
 	// BlockedMessage explains which action is blocked now, and why. Empty: nothing is blocked.
 	BlockedMessage string `snapshot:"Blocked"`
-	// NoHeadroom is true if clients of a failed server stay there, because the receivers don't have
-	// enough free capacity, or would be busier than Policy.MaxLoad.
-	NoHeadroom bool `snapshot:"NoHeadroom"`
+	// BlockedByCapacity is true if clients of a failed server stay there, because the receivers don't have
+	// enough free capacity, or would be busier than Policy.MaxLoadPercent.
+	BlockedByCapacity bool `snapshot:"NoHeadroom"`
 	// ShedOrders are the servers that should refuse new clients now. All others should accept them.
 	ShedOrders []ShedOrder `snapshot:"Shed"`
-	// Balance is the reason and the message of the condition Balanced. It is empty without
-	// Policy.SurplusClosing.
+	// Balance has the reason and the message for the condition Balanced. It is empty unless
+	// Policy.ConnectionRebalance is enabled.
 	Balance BalanceStatus `snapshot:"Balance"`
 	// History must be passed to the next decision as Policy.History.
 	History DecisionHistory `snapshot:"Memory"`

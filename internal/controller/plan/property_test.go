@@ -21,9 +21,9 @@ func drawFleet(t *rapid.T) []plan.ServerState {
 	for i := range rapid.IntRange(0, 12).Draw(t, "servers") {
 		s := plan.ServerState{
 			Name: fmt.Sprint("s", i), Address: "10.0.0.1:1883", Sessions: rapid.IntRange(0, 2000).Draw(t, "sessions"),
-			Capacity: rapid.SampledFrom([]int{0, 0, 1500, 3000, 10000}).Draw(t, "capacity"),
-			Exempt:   drawRareBool(t, "exempt"), Drained: drawRareBool(t, "drained"), FailbackPending: drawRareBool(t, "returned"),
-			IsNewestRevision: rapid.Bool().Draw(t, "newest"), Shedding: drawRareBool(t, "shedding"),
+			Capacity:           rapid.SampledFrom([]int{0, 0, 1500, 3000, 10000}).Draw(t, "capacity"),
+			ExemptFromFailover: drawRareBool(t, "exempt"), Drained: drawRareBool(t, "drained"), FailbackPending: drawRareBool(t, "returned"),
+			IsNewestRevision: rapid.Bool().Draw(t, "newest"), RefusingNewClients: drawRareBool(t, "shedding"),
 			AnswerTime: rapid.SampledFrom([]time.Duration{0, time.Millisecond, 200 * time.Millisecond}).Draw(t, "answer"),
 			QueueDelay: rapid.SampledFrom([]time.Duration{0, 0, 0, time.Second}).Draw(t, "queue"),
 		}
@@ -56,7 +56,7 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 		fleet := drawFleet(t)
 		most := rapid.IntRange(0, 4).Draw(t, "maxServers")
 		p := plan.Policy{
-			Mode:            rapid.SampledFrom([]plan.Mode{plan.ModeAutomatic, plan.ModeAutomatic, plan.ModeAdvise, plan.ModeOff}).Draw(t, "mode"),
+			Mode:            rapid.SampledFrom([]plan.FailoverMode{plan.ModeAutomatic, plan.ModeAutomatic, plan.ModeAdvise, plan.ModeOff}).Draw(t, "mode"),
 			Rate:            float64(rapid.IntRange(1, 1000).Draw(t, "rate")),
 			MaxOutOfService: func(int) int { return most },
 		}
@@ -80,14 +80,14 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 				t.Fatalf("the order of the servers matters:\n%s", dd)
 			}
 			slices.Reverse(fleet)
-			if brake.FailoverStopped && (len(d.Moves) > 0 || len(d.ReadmitServers) > 0) {
+			if brake.FailoverStopped && (len(d.Moves) > 0 || len(d.ServersToReadmit) > 0) {
 				t.Fatalf("failover is stopped, but the plan is %+v", d)
 			}
 			checkDecision(t, p, fleet, missed, d)
 			checkShedsAndReadmits(t, now, p, fleet, brake, d)
 			p.History = d.History
 			for _, s := range fleet {
-				if s.Exempt || s.OutOfService || s.Verdict.State.IsFailed() || s.Address == "" {
+				if s.ExemptFromFailover || s.OutOfService || s.Verdict.State.IsFailed() || s.Address == "" {
 					missed[s.Name] = true
 				}
 			}
@@ -109,14 +109,14 @@ func TestDecisionsUnderRandomLoad(t *testing.T) {
 func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := plan.Policy{
-			Mode: plan.ModeAutomatic, CannotRedirect: !drawRareBool(t, "heartbeats"), MaxLoad: rapid.IntRange(10, 200).Draw(t, "maxLoad"),
+			Mode: plan.ModeAutomatic, CannotRedirectClients: !drawRareBool(t, "heartbeats"), MaxLoadPercent: rapid.IntRange(10, 200).Draw(t, "maxLoad"),
 			MaxOutOfService: func(n int) int { return n },
 		}
 		idle := drawFleet(t)
 		for i := range idle {
 			idle[i].Verdict, idle[i].Capacity = drawVerdict(t, epoch), 0
 			idle[i].Verdict.Since = epoch
-			idle[i].Shedding = false // a server that already refuses new clients would keep refusing while its clients stay
+			idle[i].RefusingNewClients = false // a server that already refuses new clients would keep refusing while its clients stay
 		}
 		fleet, working, total := slices.Clone(idle), 0.0, 0.0
 		for i := range fleet {
@@ -126,7 +126,7 @@ func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 			}
 		}
 		d, without := plan.Decide(epoch, p, verdict.Brake{}, fleet, nil), plan.Decide(epoch, p, verdict.Brake{}, idle, nil)
-		if dd := cmp.Diff(without, d); dd != "" && !p.CannotRedirect {
+		if dd := cmp.Diff(without, d); dd != "" && !p.CannotRedirectClients {
 			t.Fatalf("the load of heartbeat servers matters:\n%s", dd)
 		}
 		if dd := cmp.Diff(without.ShedOrders, d.ShedOrders); dd != "" {
@@ -134,12 +134,12 @@ func TestLoadOnlyKeepsOverloadedServersOfServices(t *testing.T) {
 		}
 		for _, m := range without.Moves {
 			moves := slices.ContainsFunc(d.Moves, func(o plan.ClientMove) bool { return o.Server == m.Server })
-			if !moves && (m.Reason != plan.ReasonOverloaded || !d.NoHeadroom) {
+			if !moves && (m.Reason != plan.ReasonOverloaded || !d.BlockedByCapacity) {
 				t.Fatalf("%s is %s and stays in service: %+v", m.Server, m.Reason, d)
 			}
 			after := total / working * (working + float64(len(d.Moves))) / working
-			if moves && p.CannotRedirect && m.Reason == plan.ReasonOverloaded && after > float64(p.MaxLoad+1) {
-				t.Fatalf("the load rises to %v %%, want at most %d %%: %+v", after, p.MaxLoad, d)
+			if moves && p.CannotRedirectClients && m.Reason == plan.ReasonOverloaded && after > float64(p.MaxLoadPercent+1) {
+				t.Fatalf("the load rises to %v %%, want at most %d %%: %+v", after, p.MaxLoadPercent, d)
 			}
 		}
 	})
@@ -152,7 +152,7 @@ func findServer(fleet []plan.ServerState, name string) *plan.ServerState {
 
 // clientsPerTarget returns how many clients each target of a move gets, at most.
 func clientsPerTarget(m plan.ClientMove) map[string]int {
-	n, weights := m.MoveCount, 0
+	n, weights := m.ClientsToMove, 0
 	if n == 0 {
 		n = m.TotalClients
 	}
@@ -173,11 +173,11 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 		switch {
 		case p.Mode == plan.ModeOff, m.AdviseOnly != (p.Mode == plan.ModeAdvise):
 			t.Fatalf("a move in mode %s: %+v", p.Mode, m)
-		case s.Exempt || s.OutOfService:
+		case s.ExemptFromFailover || s.OutOfService:
 			t.Fatalf("got a move from a server that is exempt or out of service: %+v", s)
-		case m.MoveCount == 0 && (!s.Verdict.State.IsFailed() || !s.Verdict.FailureProven || m.TotalClients != s.Sessions):
+		case m.ClientsToMove == 0 && (!s.Verdict.State.IsFailed() || !s.Verdict.FailureProven || m.TotalClients != s.Sessions):
 			t.Fatalf("a move without a proof: %+v of %+v", m, s)
-		case len(m.Targets) == 0 || len(m.Targets) > plan.MaxTargets:
+		case len(m.Targets) == 0 || len(m.Targets) > plan.MaxTargetsPerMove:
 			t.Fatalf("%d targets", len(m.Targets))
 		case m.Rate < 1 || m.FirstWaveSize > max(1, m.TotalClients*plan.FirstWavePercent/100) || m.FirstWaveSize < min(1, m.TotalClients):
 			t.Fatalf("pace: %+v", m)
@@ -187,18 +187,18 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 		for name, n := range clientsPerTarget(m) {
 			coming[name] += n
 			r := findServer(fleet, name)
-			if r.Verdict.State != verdict.Alive || r.Exempt || r.OutOfService || r.Address == "" || r.QueueDelay > 0 || r.Name == m.Server {
+			if r.Verdict.State != verdict.Alive || r.ExemptFromFailover || r.OutOfService || r.Address == "" || r.QueueDelay > 0 || r.Name == m.Server {
 				t.Fatalf("%s is a target, but can't receive clients: %+v", name, r)
 			}
 		}
-		if m.MoveCount > 0 {
+		if m.ClientsToMove > 0 {
 			checkEveningMove(t, fleet, missed, m)
 		}
 	}
 	if rates > max(p.Rate, float64(len(d.Moves))) {
 		t.Fatalf("got %v clients/s in all, want at most the policy's %v", rates, p.Rate)
 	}
-	if len(d.Moves) == 0 || d.Moves[0].MoveCount > 0 {
+	if len(d.Moves) == 0 || d.Moves[0].ClientsToMove > 0 {
 		return
 	}
 	receivers, held, flapping := 0, 0, false
@@ -208,7 +208,7 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 		}
 	}
 	for _, s := range fleet {
-		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && s.Address != "" && s.QueueDelay == 0 && s.Verdict.FlapSuppressedUntil.IsZero() != flapping {
+		if s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.OutOfService && s.Address != "" && s.QueueDelay == 0 && s.Verdict.FlapSuppressedUntil.IsZero() != flapping {
 			receivers++
 			held += s.Sessions
 		}
@@ -234,17 +234,17 @@ func checkDecision(t *rapid.T, p plan.Policy, fleet []plan.ServerState, missed m
 func checkEveningMove(t *rapid.T, fleet []plan.ServerState, missed map[string]bool, m plan.ClientMove) {
 	total, n := 0, 0
 	for _, s := range fleet {
-		if s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && s.Address != "" {
+		if s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.OutOfService && s.Address != "" {
 			total += s.Sessions
 			n++
 		}
 	}
 	mean := float64(total) / float64(n)
-	if s := findServer(fleet, m.Server); float64(s.Sessions-m.MoveCount) < mean || m.MoveCount < 1 {
-		t.Fatalf("%s gives away %d of %d sessions, but the mean is %v", m.Server, m.MoveCount, s.Sessions, mean)
+	if s := findServer(fleet, m.Server); float64(s.Sessions-m.ClientsToMove) < mean || m.ClientsToMove < 1 {
+		t.Fatalf("%s gives away %d of %d sessions, but the mean is %v", m.Server, m.ClientsToMove, s.Sessions, mean)
 	}
 	for name, part := range clientsPerTarget(m) {
-		if s := findServer(fleet, name); m.Reason == plan.ReasonReturned && !s.FailbackPending && !missed[name] || float64(s.Sessions+part-1) > mean {
+		if s := findServer(fleet, name); m.Reason == plan.ReasonServerReturned && !s.FailbackPending && !missed[name] || float64(s.Sessions+part-1) > mean {
 			t.Fatalf("%s gets %d clients more than its %d, but the mean is %v", name, part, s.Sessions, mean)
 		}
 	}
@@ -257,8 +257,8 @@ func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []pla
 		if m.Reason == plan.ReasonRebalance {
 			rate += m.Rate
 			since := now.Sub(p.History.LastRebalanceAt)
-			if p.Mode != plan.ModeAutomatic || brake.FailoverStopped || p.History.UnevenSince.IsZero() || now.Sub(p.History.UnevenSince) < time.Minute || since < 10*time.Minute {
-				t.Fatalf("the load is evened %v after the last time, uneven since %v: %+v", since, p.History.UnevenSince, m)
+			if p.Mode != plan.ModeAutomatic || brake.FailoverStopped || p.History.LoadUnevenSince.IsZero() || now.Sub(p.History.LoadUnevenSince) < time.Minute || since < 10*time.Minute {
+				t.Fatalf("the load is evened %v after the last time, uneven since %v: %+v", since, p.History.LoadUnevenSince, m)
 			}
 		}
 	}
@@ -268,20 +268,20 @@ func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []pla
 	for _, s := range fleet {
 		moves := slices.ContainsFunc(d.Moves, func(m plan.ClientMove) bool { return m.Server == s.Name })
 		sheds := slices.ContainsFunc(d.ShedOrders, func(shed plan.ShedOrder) bool { return shed.Server == s.Name })
-		stuck = stuck || s.Verdict.State.IsFailed() && s.Verdict.FailureProven && !s.Exempt && !s.OutOfService && !moves
-		serving = serving || s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService || slices.Contains(d.ReadmitServers, s.Name) && s.Verdict.FlapSuppressedUntil.IsZero()
-		if sheds && (p.Mode != plan.ModeAutomatic || s.Verdict.State != verdict.Overloaded || s.Exempt || s.OutOfService || moves || brake.FailoverStopped && !s.Shedding) {
+		stuck = stuck || s.Verdict.State.IsFailed() && s.Verdict.FailureProven && !s.ExemptFromFailover && !s.OutOfService && !moves
+		serving = serving || s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.OutOfService || slices.Contains(d.ServersToReadmit, s.Name) && s.Verdict.FlapSuppressedUntil.IsZero()
+		if sheds && (p.Mode != plan.ModeAutomatic || s.Verdict.State != verdict.Overloaded || s.ExemptFromFailover || s.OutOfService || moves || brake.FailoverStopped && !s.RefusingNewClients) {
 			t.Fatalf("%+v refuses new clients", s)
 		}
 	}
-	for _, name := range d.ReadmitServers {
+	for _, name := range d.ServersToReadmit {
 		if s := findServer(fleet, name); p.Mode == plan.ModeAutomatic && !s.Verdict.FlapSuppressedUntil.IsZero() && !stuck && serving {
 			t.Fatalf("%s is suppressed, but put back in service without need", name)
 		}
 	}
-	if p.Mode == plan.ModeAutomatic && !brake.FailoverStopped && !serving && len(d.ReadmitServers) == 0 {
+	if p.Mode == plan.ModeAutomatic && !brake.FailoverStopped && !serving && len(d.ServersToReadmit) == 0 {
 		for _, s := range fleet {
-			if s.OutOfService && s.Verdict.State == verdict.Alive && !s.Exempt && !s.Drained {
+			if s.OutOfService && s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.Drained {
 				t.Fatalf("no server is in service, but %s isn't put back", s.Name)
 			}
 		}
@@ -290,13 +290,13 @@ func checkShedsAndReadmits(t *rapid.T, now time.Time, p plan.Policy, fleet []pla
 
 // applyDecision carries out a decision at once.
 func applyDecision(fleet []plan.ServerState, d plan.Decision) {
-	for _, name := range d.ReadmitServers {
+	for _, name := range d.ServersToReadmit {
 		s := findServer(fleet, name)
 		s.OutOfService, s.FailbackPending = false, true
 	}
 	for _, m := range d.Moves {
 		if m.AdviseOnly {
-			findServer(fleet, m.Server).AlreadyAdvised = true
+			findServer(fleet, m.Server).HasAdvisoryFailover = true
 			continue
 		}
 		left := 0
@@ -306,7 +306,7 @@ func applyDecision(fleet []plan.ServerState, d plan.Decision) {
 		}
 		s := findServer(fleet, m.Server)
 		s.Sessions = max(0, s.Sessions-left)
-		s.OutOfService = m.MoveCount == 0
+		s.OutOfService = m.ClientsToMove == 0
 	}
 }
 

@@ -11,13 +11,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// nextHistory returns the history for the next decision. It leaves EvenSince and UnevenSince to
-// planRebalance.
+// nextHistory returns the history for the next decision. LoadEvenSince and LoadUnevenSince stay zero, because
+// planRebalance sets them.
 func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict.Brake, active []ActiveFailover) DecisionHistory {
-	failbackStartedAt := map[string]time.Time{} // by server: when the last move began that gives the server its share of clients
+	failbackStartedAt := map[string]time.Time{} // start of the latest failback to each server
 	lastFailbackAt := m.LastFailbackAt
 	for _, a := range active {
-		if a.Reason != ReasonReturned {
+		if a.Reason != ReasonServerReturned {
 			continue
 		}
 		lastFailbackAt = now
@@ -30,7 +30,7 @@ func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict
 	returnTimes := map[string]time.Time{}
 	afterFailure := m.UnevenAfterFailure || brake.FailoverStopped
 	for _, s := range f.servers {
-		at, known := m.ReturnTimes[s.Name]
+		at, known := m.ReturnedToServiceAt[s.Name]
 		switch {
 		case f.isFailedOrRemoved(s):
 			returnTimes[s.Name], afterFailure = time.Time{}, true
@@ -43,21 +43,21 @@ func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict
 		}
 	}
 	rebalanced := m.LastRebalanceAt
-	if f.closesSurplus && len(active) > 0 {
+	if f.closesExcessConnections && len(active) > 0 {
 		rebalanced = now
 	}
-	return DecisionHistory{LastRebalanceAt: rebalanced, RebalanceAttempts: m.RebalanceAttempts, LastImbalance: m.LastImbalance, LastFailbackAt: lastFailbackAt, UnevenAfterFailure: afterFailure, ReturnTimes: returnTimes}
+	return DecisionHistory{LastRebalanceAt: rebalanced, RebalanceAttempts: m.RebalanceAttempts, LastImbalance: m.LastImbalance, LastFailbackAt: lastFailbackAt, UnevenAfterFailure: afterFailure, ReturnedToServiceAt: returnTimes}
 }
 
 // isFailedOrRemoved reports whether a server is known to be out of service or to have failed. An Unknown
 // server doesn't count: all servers are Unknown when the controller starts, and a server that loses its
 // connection to etcd keeps its clients.
 func (f *fleetState) isFailedOrRemoved(s *ServerState) bool {
-	return s.Exempt || s.OutOfService || f.beingRemoved[s.Name] || s.Verdict.State.IsFailed()
+	return s.ExemptFromFailover || s.OutOfService || f.leavingService[s.Name] || s.Verdict.State.IsFailed()
 }
 
-// planFailback plans the moves that give their share of clients to servers that are back in service. The
-// clients come from all servers above the mean load.
+// planFailback plans moves that give each server that has returned to service its share of the clients. The
+// clients are taken from all servers whose load is above the mean.
 func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
 	available, mean := f.availableServers()
 	var cooldownEnd time.Time // when the clients that moved in the last failback may move again
@@ -66,7 +66,7 @@ func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
 	}
 	var returned []*ServerState
 	for _, s := range available {
-		returnedAt, recent := d.History.ReturnTimes[s.Name]
+		returnedAt, recent := d.History.ReturnedToServiceAt[s.Name]
 		if !s.FailbackPending && !recent || isFlapping(s) || f.isSlow(s) {
 			continue
 		}
@@ -79,17 +79,17 @@ func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
 	}
 	if d.Moves = movesTowardMean(available, returned, mean); len(d.Moves) == 0 {
 		for _, s := range returned {
-			delete(d.History.ReturnTimes, s.Name) // the server has its share of clients
+			delete(d.History.ReturnedToServiceAt, s.Name) // the server has its share of clients
 		}
 	}
 	for i := range d.Moves {
 		m := &d.Moves[i]
-		m.Reason = ReasonReturned
+		m.Reason = ReasonServerReturned
 		m.Evidence = fmt.Sprintf("%s is back in service, and gets its share: this server holds %d, the mean is %d",
 			strings.Join(serverNames(m.Targets), ", "), m.TotalClients, int(math.Round(mean)))
-		// All moves share one pace, because they have the same receivers.
-		begin, _ := rateRange(p, ReasonReturned)
-		m.Rate = floorRate(begin / float64(len(d.Moves)))
+		// Divide the rate among all moves, because they send clients to the same servers.
+		begin, _ := rateRange(p, ReasonServerReturned)
+		m.Rate = roundRateDown(begin / float64(len(d.Moves)))
 	}
 }
 
@@ -108,9 +108,9 @@ func (d *Decision) planRebalance(now time.Time, p Policy, f *fleetState) {
 	if d.History.UnevenAfterFailure {
 		limit = MaxLoadRatioAfterFailure
 	}
-	if float64(most) <= limit*mean || float64(most)-mean < MinRebalanceExcess {
-		d.History.EvenSince = timeOrNow(p.History.EvenSince, now)
-		if !now.Before(d.History.EvenSince.Add(RebalanceDelay)) {
+	if float64(most) <= limit*mean || float64(most)-mean < MinClientsAboveMean {
+		d.History.LoadEvenSince = timeOrNow(p.History.LoadEvenSince, now)
+		if !now.Before(d.History.LoadEvenSince.Add(RebalanceDelay)) {
 			d.History.UnevenAfterFailure = false
 		}
 		return
@@ -120,9 +120,9 @@ func (d *Decision) planRebalance(now time.Time, p Policy, f *fleetState) {
 	}
 	d.Moves = movesTowardMean(available, to, mean)
 	rate := min(RebalanceRate, p.Rate)
-	d.divideRate(rate, int(floorRate(rate)))
+	d.divideRateAmongMoves(rate, int(roundRateDown(rate)))
 	if len(d.Moves) > 0 {
-		d.History.UnevenSince, d.History.LastRebalanceAt, d.History.UnevenAfterFailure = time.Time{}, now, false
+		d.History.LoadUnevenSince, d.History.LastRebalanceAt, d.History.UnevenAfterFailure = time.Time{}, now, false
 	}
 	for i := range d.Moves {
 		m := &d.Moves[i]
@@ -136,8 +136,8 @@ func (d *Decision) planRebalance(now time.Time, p Policy, f *fleetState) {
 // RebalanceDelay, and at least minInterval after the last rebalancing. isReady is true if readyAt has been
 // reached.
 func (d *Decision) trackImbalance(now time.Time, p Policy, minInterval time.Duration) (readyAt time.Time, isReady bool) {
-	d.History.UnevenSince = timeOrNow(p.History.UnevenSince, now)
-	readyAt = d.History.UnevenSince.Add(RebalanceDelay)
+	d.History.LoadUnevenSince = timeOrNow(p.History.LoadUnevenSince, now)
+	readyAt = d.History.LoadUnevenSince.Add(RebalanceDelay)
 	if last := d.History.LastRebalanceAt; !last.IsZero() {
 		readyAt = timing.Latest(readyAt, last.Add(minInterval))
 	}
@@ -148,15 +148,15 @@ func (d *Decision) trackImbalance(now time.Time, p Policy, minInterval time.Dura
 	return readyAt, true
 }
 
-// divideRate divides a rate among the moves. Each move gets at least one client per second. If there are more
+// divideRateAmongMoves divides a rate among the moves. Each move gets at least one client per second. If there are more
 // than maxMoves moves, the smallest are removed from this decision, and have to wait.
-func (d *Decision) divideRate(rate float64, maxMoves int) {
+func (d *Decision) divideRateAmongMoves(rate float64, maxMoves int) {
 	if len(d.Moves) > maxMoves {
-		slices.SortStableFunc(d.Moves, func(a, b ClientMove) int { return b.MoveCount - a.MoveCount })
+		slices.SortStableFunc(d.Moves, func(a, b ClientMove) int { return b.ClientsToMove - a.ClientsToMove })
 		d.Moves = d.Moves[:maxMoves]
 	}
 	for i := range d.Moves {
-		d.Moves[i].Rate = floorRate(rate / float64(len(d.Moves)))
+		d.Moves[i].Rate = roundRateDown(rate / float64(len(d.Moves)))
 	}
 }
 
@@ -179,17 +179,17 @@ func (f *fleetState) availableServers() (available []*ServerState, mean float64)
 	return available, float64(total) / float64(max(1, len(available)))
 }
 
-// hasUnhealthyServer reports whether a server in service isn't Alive. Then the load can change soon, and
-// evening it would be too early.
+// hasUnhealthyServer reports whether any server in service isn't Alive. Rebalancing waits in that case,
+// because the load may change again soon.
 func (f *fleetState) hasUnhealthyServer() bool {
 	return slices.ContainsFunc(f.servers, func(s *ServerState) bool {
-		return s.Verdict.State != verdict.Alive && !s.Exempt && !s.OutOfService
+		return s.Verdict.State != verdict.Alive && !s.ExemptFromFailover && !s.OutOfService
 	})
 }
 
-// movesTowardMean plans moves that even the load. Clients leave the available servers that have more than the
-// mean, and go to at most MaxTargets candidates that have less. No server gets to the other side of the mean.
-// The caller sets Reason, Evidence and Rate.
+// movesTowardMean plans moves from the available servers with more than the mean number of clients to at most
+// MaxTargetsPerMove candidates with fewer. No move takes a server past the mean. The caller must set Reason,
+// Evidence and Rate.
 func movesTowardMean(available, candidates []*ServerState, mean float64) (moves []ClientMove) {
 	var targets []MoveTarget
 	lacking := 0
@@ -198,7 +198,7 @@ func movesTowardMean(available, candidates []*ServerState, mean float64) (moves 
 		if s.Capacity > 0 {
 			up = min(up, float64(s.Capacity))
 		}
-		if room := int(up) - s.Sessions; room > 0 && len(targets) < MaxTargets {
+		if room := int(up) - s.Sessions; room > 0 && len(targets) < MaxTargetsPerMove {
 			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: room})
 			lacking += room
 		}
@@ -206,7 +206,7 @@ func movesTowardMean(available, candidates []*ServerState, mean float64) (moves 
 	var from []*ServerState
 	excess := 0.0
 	for _, s := range available {
-		if over := float64(s.Sessions) - mean; over >= 1 && over*100 >= MinExcessPercent*mean {
+		if over := float64(s.Sessions) - mean; over >= 1 && over*100 >= MinPercentAboveMean*mean {
 			from = append(from, s)
 			excess += over
 		}
@@ -218,7 +218,7 @@ func movesTowardMean(available, candidates []*ServerState, mean float64) (moves 
 	for _, s := range from {
 		if count := int((float64(s.Sessions) - mean) * part); count > 0 {
 			moves = append(moves, ClientMove{
-				Server: s.Name, Incarnation: s.Incarnation, TotalClients: s.Sessions, MoveCount: count,
+				Server: s.Name, Incarnation: s.Incarnation, TotalClients: s.Sessions, ClientsToMove: count,
 				Targets: slices.Clone(targets), FirstWaveSize: firstWaveSize(count),
 			})
 		}

@@ -14,7 +14,7 @@ type receiverList []receiver
 
 type receiver struct {
 	*ServerState
-	projectedClients int // its current clients, plus those that are moving to it
+	projectedClients int // the server's current clients plus the clients that are moving to it
 }
 
 // receivers returns the servers that can take clients. They are Alive, in service and not slow. Suspect
@@ -40,12 +40,12 @@ func (f *fleetState) receivers() receiverList {
 // isAvailable reports whether a server is healthy and in service. It can still be too slow to receive
 // clients.
 func (f *fleetState) isAvailable(s *ServerState) bool {
-	return s.Verdict.State == verdict.Alive && !s.Exempt && !s.OutOfService && !f.beingRemoved[s.Name] && s.Address != ""
+	return s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.OutOfService && !f.leavingService[s.Name] && s.Address != ""
 }
 
 // isSlow reports whether a server is too slow to receive clients.
 func (f *fleetState) isSlow(s *ServerState) bool {
-	return max(s.QueueDelay, s.AnswerTime) >= f.slowThreshold
+	return max(s.QueueDelay, s.AnswerTime) >= f.slowAnswerThreshold
 }
 
 // distribute divides clients among the receivers, so that their loads are as even as possible afterwards. The
@@ -73,11 +73,11 @@ func (r receiverList) distribute(clients int) (targets []MoveTarget, blocked str
 	}
 
 	mean := float64(used+clients) / float64(len(r))
-	r = r.withMostRoom(MaxLoadRatio * mean)
+	r = r.withMostFreeCapacity(MaxLoadRatio * mean)
 	maxLevel := max(math.Floor(MaxLoadRatio*mean), math.Ceil(mean))
-	newest, others := r.byRevision()
-	first := newest.fillLevel(min(clients, newest.totalRoomUpTo(maxLevel)))
-	rest := others.fillLevel(max(0, clients-newest.totalRoomUpTo(first)))
+	newest, others := r.splitByRevision()
+	first := newest.minLoadToFit(min(clients, newest.totalFreeCapacityUpTo(maxLevel)))
+	rest := others.minLoadToFit(max(0, clients-newest.totalFreeCapacityUpTo(first)))
 	if rest > maxLevel {
 		return nil, fmt.Sprintf("the other servers can't take %d clients without exceeding their capacity or %v times their mean load", clients, MaxLoadRatio), true
 	}
@@ -86,7 +86,7 @@ func (r receiverList) distribute(clients int) (targets []MoveTarget, blocked str
 		if s.IsNewestRevision {
 			level = first
 		}
-		if room := s.roomUpTo(level); room > 0 {
+		if room := s.freeCapacityUpTo(level); room > 0 {
 			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: room})
 		}
 	}
@@ -98,9 +98,9 @@ func (r receiverList) distribute(clients int) (targets []MoveTarget, blocked str
 	return targets, "", false
 }
 
-// byRevision separates the pods of the newest revision from the others. During a rollout, the newest pods
+// splitByRevision separates the pods of the newest revision from the others. During a rollout, the newest pods
 // receive clients first. If there is no rollout, newest is empty.
-func (r receiverList) byRevision() (newest, others receiverList) {
+func (r receiverList) splitByRevision() (newest, others receiverList) {
 	for _, s := range r {
 		if s.IsNewestRevision {
 			newest = append(newest, s)
@@ -111,24 +111,25 @@ func (r receiverList) byRevision() (newest, others receiverList) {
 	return newest, others
 }
 
-// withMostRoom returns the MaxTargets receivers that can take the most clients before their load reaches
+// withMostFreeCapacity returns the MaxTargetsPerMove receivers that can take the most clients before their load reaches
 // level, sorted by name.
-func (r receiverList) withMostRoom(level float64) receiverList {
-	if len(r) <= MaxTargets {
+func (r receiverList) withMostFreeCapacity(level float64) receiverList {
+	if len(r) <= MaxTargetsPerMove {
 		return r
 	}
 	rooms := make([]int, len(r))
 	for i, s := range r {
-		rooms[i] = s.roomUpTo(level)
+		rooms[i] = s.freeCapacityUpTo(level)
 	}
 	slices.Sort(rooms)
-	minRoom := rooms[len(rooms)-MaxTargets]
-	// Several receivers can be tied at exactly minRoom. Only tiedSlots of them fit into the result.
+	minRoom := rooms[len(rooms)-MaxTargetsPerMove]
+	// Several receivers may have exactly minRoom free. tiedSlots is how many of them still fit into the
+	// result.
 	above, _ := slices.BinarySearch(rooms, minRoom+1)
-	tiedSlots := MaxTargets - (len(rooms) - above)
+	tiedSlots := MaxTargetsPerMove - (len(rooms) - above)
 	var chosen receiverList
 	for _, s := range r {
-		switch room := s.roomUpTo(level); {
+		switch room := s.freeCapacityUpTo(level); {
 		case room > minRoom:
 			chosen = append(chosen, s)
 		case room == minRoom && tiedSlots > 0:
@@ -139,26 +140,27 @@ func (r receiverList) withMostRoom(level float64) receiverList {
 	return chosen
 }
 
-// roomUpTo returns how many more clients a receiver can take until it has the given load or is full.
-func (s receiver) roomUpTo(level float64) int {
+// freeCapacityUpTo returns how many more clients the receiver can take before it has level clients or is
+// full.
+func (s receiver) freeCapacityUpTo(level float64) int {
 	if s.Capacity > 0 {
 		level = min(level, float64(s.Capacity))
 	}
 	return max(0, int(level)-s.projectedClients)
 }
 
-func (r receiverList) totalRoomUpTo(level float64) int {
+func (r receiverList) totalFreeCapacityUpTo(level float64) int {
 	n := 0
 	for _, s := range r {
-		n += s.roomUpTo(level)
+		n += s.freeCapacityUpTo(level)
 	}
 	return n
 }
 
-// fillLevel returns the lowest load up to which the receivers must be filled to take all the clients. It is
-// infinite if they can't.
-func (r receiverList) fillLevel(clients int) float64 {
-	fits := func(level int) bool { return r.totalRoomUpTo(float64(level)) >= clients }
+// minLoadToFit returns the lowest number of clients per receiver at which the given clients all fit. It
+// returns infinity if the receivers lack the capacity.
+func (r receiverList) minLoadToFit(clients int) float64 {
+	fits := func(level int) bool { return r.totalFreeCapacityUpTo(float64(level)) >= clients }
 	high := 0
 	for _, s := range r {
 		high = max(high, s.projectedClients)
@@ -195,10 +197,10 @@ func (r receiverList) limitRate(rate float64, targets []MoveTarget) float64 {
 		}
 		room += max(0, s.Capacity-s.projectedClients)
 	}
-	return floorRate(min(rate, float64(room)/MinFillTime.Seconds()))
+	return roundRateDown(min(rate, float64(room)/MinFillTime.Seconds()))
 }
 
-// find returns the receiver with this name. There must be one.
+// find returns the receiver with the given name, which must be in the list.
 func (r receiverList) find(name string) *receiver {
 	i, _ := slices.BinarySearchFunc(r, name, func(s receiver, name string) int { return strings.Compare(s.Name, name) })
 	return &r[i]

@@ -86,16 +86,16 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 		}
 		lines, b.serverToDrain = append(lines, blocked), ""
 	}
-	if len(d.ReadmitServers) > 0 {
-		lines = append(lines, "readmit "+strings.Join(d.ReadmitServers, " "))
+	if len(d.ServersToReadmit) > 0 {
+		lines = append(lines, "readmit "+strings.Join(d.ServersToReadmit, " "))
 	}
-	if len(d.ReliefServers) > 0 {
-		lines = append(lines, "relief by "+strings.Join(d.ReliefServers, " "))
+	if len(d.FailedServersToKeepServing) > 0 {
+		lines = append(lines, "relief by "+strings.Join(d.FailedServersToKeepServing, " "))
 	}
-	if d.RestartServer != "" {
-		lines = append(lines, "restart "+d.RestartServer)
+	if d.ServerToRestart != "" {
+		lines = append(lines, "restart "+d.ServerToRestart)
 	}
-	if d.NoHeadroom {
+	if d.BlockedByCapacity {
 		lines = append(lines, "no headroom")
 	}
 	if d.BlockedMessage != "" {
@@ -115,14 +115,14 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 
 func formatMove(m plan.ClientMove) string {
 	what, verb := "all", "move"
-	if m.MoveCount > 0 {
-		what = strconv.Itoa(m.MoveCount)
+	if m.ClientsToMove > 0 {
+		what = strconv.Itoa(m.ClientsToMove)
 	}
 	if m.AdviseOnly {
 		verb = "advise to move"
 	}
-	if m.KeepConnections > 0 {
-		what += fmt.Sprintf(", until %d are left,", m.KeepConnections)
+	if m.ConnectionsToKeep > 0 {
+		what += fmt.Sprintf(", until %d are left,", m.ConnectionsToKeep)
 	}
 	return fmt.Sprintf("%s %s of %d from %s (%s) to %s, %d at once, then %v/s: %s",
 		verb, what, m.TotalClients, m.Server, m.Reason, formatTargets(m.Targets), m.FirstWaveSize, m.Rate, m.Evidence)
@@ -188,27 +188,27 @@ var errUnknownKey = fmt.Errorf("unknown key")
 func (b *scenarioJudge) applyPolicyArg(a scenario.Arg) (err error) {
 	switch a.Key {
 	case "mode":
-		b.policy.Mode = plan.Mode(a.Value)
+		b.policy.Mode = plan.FailoverMode(a.Value)
 	case "maxServers":
 		var n int
 		n, err = strconv.Atoi(a.Value)
 		b.policy.MaxOutOfService = func(int) int { return n }
 	case "restart":
-		b.policy.RestartAfter, err = time.ParseDuration(a.Value)
+		b.policy.RestartOverloadedAfter, err = time.ParseDuration(a.Value)
 	case "maxLoad":
-		b.policy.MaxLoad, err = strconv.Atoi(a.Value)
+		b.policy.MaxLoadPercent, err = strconv.Atoi(a.Value)
 	case "stay":
-		b.policy.CannotRedirect = a.Value == "true"
+		b.policy.CannotRedirectClients = a.Value == "true"
 	case "spread":
-		b.policy.SurplusClosing.Mode = plan.Mode(a.Value)
+		b.policy.ConnectionRebalance.Mode = plan.FailoverMode(a.Value)
 	case "spreadRate":
-		b.policy.SurplusClosing.Rate, err = strconv.ParseFloat(a.Value, 64)
+		b.policy.ConnectionRebalance.Rate, err = strconv.ParseFloat(a.Value, 64)
 	case "barred":
-		b.policy.SurplusClosing.PermanentBlocker = parseBlocker(a.Value)
+		b.policy.ConnectionRebalance.PermanentBlocker = parseBlocker(a.Value)
 	case "busy":
-		b.policy.SurplusClosing.TemporaryBlocker = parseBlocker(a.Value)
+		b.policy.ConnectionRebalance.TemporaryBlocker = parseBlocker(a.Value)
 	case "answer":
-		b.policy.AnswerTime, err = time.ParseDuration(a.Value)
+		b.policy.MaxAnswerTime, err = time.ParseDuration(a.Value)
 	case "rate":
 		b.policy.Rate, err = strconv.ParseFloat(a.Value, 64)
 	default:
@@ -259,9 +259,9 @@ func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err err
 			s.Verdict.FlapSuppressedUntil = time.Time{}
 		}
 	case "shedding":
-		s.Shedding = on
+		s.RefusingNewClients = on
 	case "deaf":
-		s.SameProcessRunning, s.Verdict.Reason = on, verdict.ReasonRefused
+		s.ProcessNotRestarted, s.Verdict.Reason = on, verdict.ReasonRefused
 	case "replacing":
 		s.BeingReplaced = on
 	case "newest":
@@ -269,9 +269,9 @@ func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err err
 	case "noAddress":
 		s.Address = ""
 	case "astray":
-		s.ServiceIgnoresLabel = on
+		s.ServiceLacksAcceptingLabel = on
 	case "exempt":
-		s.Exempt = on
+		s.ExemptFromFailover = on
 	case "out":
 		s.OutOfService = on
 	case "drained":
@@ -279,7 +279,7 @@ func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err err
 	case "returned":
 		s.FailbackPending = on
 	case "advised":
-		s.AlreadyAdvised = on
+		s.HasAdvisoryFailover = on
 	default:
 		return errUnknownKey
 	}
@@ -308,7 +308,7 @@ func (b *scenarioJudge) applyActiveArg(now time.Time, f *plan.ActiveFailover, a 
 		rate, err = strconv.ParseFloat(a.Value, 64)
 		b.paces[f.Name] = plan.MovePace{Rate: rate, Targets: f.Targets, DesiredRate: rate, AdjustedAt: now}
 	case "waits":
-		f.Waiting = a.Value == "true"
+		f.WaitingToStart = a.Value == "true"
 	case "done":
 		delete(b.active, f.Name)
 		delete(b.paces, f.Name)

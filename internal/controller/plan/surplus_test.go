@@ -25,14 +25,14 @@ func TestRebalancingEvensOutConnections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(50) {
 				servers := serversWithConnections(loads)
-				p := plan.Policy{CannotRedirect: true, SurplusClosing: plan.SurplusPolicy{Mode: plan.ModeAutomatic, Rate: 50}}
+				p := plan.Policy{CannotRedirectClients: true, ConnectionRebalance: plan.ConnectionRebalancePolicy{Mode: plan.ModeAutomatic, Rate: 50}}
 				p.History = plan.Decide(epoch, p, verdict.Brake{}, servers, nil).History
 				d := plan.Decide(epoch.Add(time.Minute), p, verdict.Brake{}, servers, nil)
 				if len(d.Moves) == 0 {
 					t.Fatalf("nothing is closed: %+v", d.Balance)
 				}
 				closeSurplus(servers, d.Moves, rand.New(rand.NewPCG(seed, 0)))
-				again := plan.Decide(epoch.Add(time.Hour), plan.Policy{CannotRedirect: true, SurplusClosing: p.SurplusClosing}, verdict.Brake{}, servers, nil)
+				again := plan.Decide(epoch.Add(time.Hour), plan.Policy{CannotRedirectClients: true, ConnectionRebalance: p.ConnectionRebalance}, verdict.Brake{}, servers, nil)
 				if again.Balance.Reason != plan.ReasonBalanced {
 					t.Errorf("seed %d: %+v", seed, again.Balance)
 				}
@@ -57,8 +57,8 @@ func closeSurplus(servers []plan.ServerState, moves []plan.ClientMove, random *r
 		for i := range moves {
 			m := &moves[i]
 			from := slices.IndexFunc(servers, func(s plan.ServerState) bool { return s.Name == m.Server })
-			if m.MoveCount > 0 && servers[from].Sessions > m.KeepConnections {
-				m.MoveCount--
+			if m.ClientsToMove > 0 && servers[from].Sessions > m.ConnectionsToKeep {
+				m.ClientsToMove--
 				servers[from].Sessions--
 				servers[random.IntN(len(servers))].Sessions++
 				closed = true

@@ -31,14 +31,14 @@ func describeEffect(e effect.Effect) (ControllerAction, bool) {
 		if e.Directive.RefuseNewClients {
 			return ControllerAction{Subject: e.Server, Description: "has it refuse new clients"}, true
 		}
-		return ControllerAction{Subject: e.Server, Description: describeDirective(e.Directive), Reason: fmt.Sprintf("%.0f per second at first", e.Directive.Rate)}, true
+		return ControllerAction{Subject: e.Server, Description: describeDirective(e.Directive), Reason: fmt.Sprintf("%.0f per second at first", e.Directive.ClientsPerSecond)}, true
 	case effect.DeleteDirective:
 		return ControllerAction{Subject: e.Server, Description: "ends the order to move clients", Reason: e.Reason}, true
 	case effect.SetAcceptingLabel:
 		return serviceMembershipAction(e.Server, e.Value != "false"), true
 	case effect.SetReadinessGate:
 		return serviceMembershipAction(e.Server, e.Status != corev1.ConditionFalse), true
-	case effect.SetOutOfService: // reached only if the effect has failed: see addEndpointActions
+	case effect.SetOutOfService: // addEndpointActions describes this effect when it starts, so this case is only reached if it fails
 		return ControllerAction{Subject: e.Slice.String(), Description: "changes the EndpointSlice"}, true
 	case effect.EvictPod:
 		return ControllerAction{Subject: e.Server, Description: "evicts the pod", Reason: "it hung for failover.restart.after"}, true
@@ -61,7 +61,7 @@ func describeEffect(e effect.Effect) (ControllerAction, bool) {
 func describeDirective(d record.Directive) string {
 	who := "its clients"
 	if !d.Drain {
-		who = fmt.Sprintf("%d clients", d.MoveCount)
+		who = fmt.Sprintf("%d clients", d.ClientsToMove)
 	}
 	to := make([]string, len(d.Targets))
 	for i, t := range d.Targets {
@@ -70,7 +70,8 @@ func describeDirective(d record.Directive) string {
 	return fmt.Sprintf("moves %s to %s", who, strings.Join(to, ", "))
 }
 
-// changedPodUID returns the UID of the pod that an effect changes. The next pod of a StatefulSet has the same name.
+// changedPodUID returns the UID of the pod that an effect changes, or "". The name isn't enough to identify a
+// pod, because a StatefulSet reuses it for the replacement.
 func changedPodUID(e effect.Effect) types.UID {
 	switch e := e.(type) {
 	case effect.SetAcceptingLabel:

@@ -12,54 +12,58 @@ import (
 
 const clientMoveInterval = 250 * time.Millisecond
 
-// clientModel moves the clients of heartbeat servers according to the directives of this run. In the
-// recording, clients moved at other times, and the recorded server records count them. So a client that moves
-// in this run, and later in the recording, must count only once.
+// clientModel simulates how the clients of heartbeat servers move in a replay with changed settings. The
+// recorded server records already count the clients that really moved, at other times. The model makes sure
+// that a client that moves in the replay, and later in the recording, is counted only once.
 type clientModel struct {
-	serverRecords map[string]record.Server // the recorded records, by server
-	// takeovers counts the clients that receivers have taken over in this run, by receiver and by the
-	// incarnation that they came from. It has no incarnations from which this run moves no clients.
+	serverRecords map[string]record.Server // the latest record of each server in the recording
+	// takeovers counts the clients that have moved in the replay, keyed by the receiving server and then by
+	// the incarnation (server process) that they left. It omits incarnations from which the replay moves no
+	// clients.
 	takeovers map[string]map[string]record.TakeoverCounts
-	// movedEarly is how many clients of an incarnation have moved in this run, but not yet in the recording.
-	movedEarly map[string]int
-	// leftSinceRecord is how many clients have left an incarnation since its own record was written.
-	leftSinceRecord map[string]int
-	moves           map[string]*directiveProgress // by server
-	nextMoveAt      time.Time                     // zero while no clients move
+	// movedAheadOfRecording is the number of clients that have moved in the replay but not yet in the
+	// recording, by the incarnation (server process) that they left.
+	movedAheadOfRecording map[string]int
+	// departuresSinceLastRecord is the number of clients that have left each incarnation (server process)
+	// since it last wrote its server record.
+	departuresSinceLastRecord map[string]int
+	moves                     map[string]*directiveProgress // by server
+	nextMoveAt                time.Time                     // zero while no clients move
 }
 
-// directiveProgress is a directive that a server is carrying out.
+// directiveProgress tracks how far a simulated server has got with an order to move its clients.
 type directiveProgress struct {
 	record.Directive
-	toMove, moved int // how many clients should move, and how many have moved
-	updatedAt     time.Time
-	moveBudget    float64 // how many clients may have moved by updatedAt
+	clientsToMove, movedClients int // how many clients should move, and how many have moved
+	updatedAt                   time.Time
+	allowedMoves                float64 // the total number of moves that the rate allows up to updatedAt
 }
 
 func newClientModel() *clientModel {
 	return &clientModel{
-		serverRecords: map[string]record.Server{}, takeovers: map[string]map[string]record.TakeoverCounts{}, movedEarly: map[string]int{}, leftSinceRecord: map[string]int{}, moves: map[string]*directiveProgress{},
+		serverRecords: map[string]record.Server{}, takeovers: map[string]map[string]record.TakeoverCounts{}, movedAheadOfRecording: map[string]int{}, departuresSinceLastRecord: map[string]int{}, moves: map[string]*directiveProgress{},
 	}
 }
 
-// adaptRecorded adapts a recorded update of server records to the clients that have moved in this run.
-func (c *clientModel) adaptRecorded(u core.ServerUpdate) core.ServerUpdate {
+// adaptRecordedUpdate rewrites a recorded update of server records so that it reflects the clients that have
+// moved in the replay.
+func (c *clientModel) adaptRecordedUpdate(u core.ServerUpdate) core.ServerUpdate {
 	put := make(map[string]record.Server, len(u.Put))
 	for name, current := range u.Put {
 		before := c.serverRecords[name]
 		c.serverRecords[name] = current
-		delete(c.leftSinceRecord, current.Incarnation)
+		delete(c.departuresSinceLastRecord, current.Incarnation)
 		for from, taken := range current.Takeovers {
 			old := record.TakeoverCounts{}
 			if before.Incarnation == current.Incarnation {
 				old = before.Takeovers[from]
 			}
-			if added := taken.Since(old).Total(); added > 0 && before.Incarnation != "" {
-				c.leftSinceRecord[from] += added
+			if added := taken.IncreaseSince(old).Total(); added > 0 && before.Incarnation != "" {
+				c.departuresSinceLastRecord[from] += added
 				c.countRecordedMoves(name, from, old, added)
 			}
 		}
-		put[name] = c.adaptedRecord(name)
+		put[name] = c.simulatedServerRecord(name)
 	}
 	for _, name := range u.Deleted {
 		delete(c.serverRecords, name)
@@ -68,31 +72,33 @@ func (c *clientModel) adaptRecorded(u core.ServerUpdate) core.ServerUpdate {
 	return u
 }
 
-// countRecordedMoves notes that n clients have moved in the recording. Clients that have already moved in
-// this run aren't counted again. old are the receiver's recorded takeovers before these n.
+// countRecordedMoves accounts for n clients that have moved in the recording, without counting those again
+// that already moved in the replay. old holds the receiving server's recorded takeover counts from before
+// this move.
 func (c *clientModel) countRecordedMoves(to, from string, old record.TakeoverCounts, n int) {
-	early, moved := c.movedEarly[from]
+	early, moved := c.movedAheadOfRecording[from]
 	if !moved {
 		return
 	}
 	c.addTakeovers(to, from, old, record.TakeoverCounts{})
 	before := min(early, n)
-	c.movedEarly[from] -= before
+	c.movedAheadOfRecording[from] -= before
 	if n -= before; n == 0 {
 		return
 	}
 	c.addTakeovers(to, from, old, record.TakeoverCounts{Severed: n})
 	for _, m := range c.moves {
 		if m.Incarnation == from {
-			m.moved += n
+			m.movedClients += n
 		}
 	}
 }
 
-// adaptedRecord returns the record of a server, adapted to this run.
-func (c *clientModel) adaptedRecord(name string) record.Server {
+// simulatedServerRecord returns a server's recorded record, with the session and takeover counts that the
+// server has in the replay.
+func (c *clientModel) simulatedServerRecord(name string) record.Server {
 	r := c.serverRecords[name]
-	delta := -c.movedEarly[r.Incarnation]
+	delta := -c.movedAheadOfRecording[r.Incarnation]
 	if arrived := c.takeovers[name]; len(arrived) > 0 {
 		r.Takeovers = maps.Clone(r.Takeovers)
 		if r.Takeovers == nil {
@@ -120,8 +126,8 @@ func (c *clientModel) adaptedRecord(name string) record.Server {
 	return r
 }
 
-// addTakeovers adds clients that a server has taken over in this run. old are the server's takeovers before
-// this run moved any clients.
+// addTakeovers counts clients that a server has taken over in the replay. old holds the server's counts from
+// before the replay moved any clients.
 func (c *clientModel) addTakeovers(server, from string, old, added record.TakeoverCounts) {
 	if c.takeovers[server] == nil {
 		c.takeovers[server] = map[string]record.TakeoverCounts{}
@@ -134,16 +140,17 @@ func (c *clientModel) addTakeovers(server, from string, old, added record.Takeov
 
 func (c *clientModel) clientCount(server, incarnation string) int {
 	if r := c.serverRecords[server]; r.Incarnation == incarnation {
-		n := c.adaptedRecord(server).TotalSessions()
+		n := c.simulatedServerRecord(server).TotalSessions()
 		if m := c.moves[server]; m != nil {
-			return min(n, m.toMove-m.moved)
+			return min(n, m.clientsToMove-m.movedClients)
 		}
 		return n
 	}
 	return 0
 }
 
-// applyDirective starts to carry out a directive, or changes the pace.
+// applyDirective starts to simulate an order to move a server's clients, or updates the rate and targets of
+// an order in progress.
 func (c *clientModel) applyDirective(now time.Time, e effect.PutDirective, last *judge.Result) {
 	d := e.Directive
 	if d.RefuseNewClients || len(d.Targets) == 0 {
@@ -153,15 +160,15 @@ func (c *clientModel) applyDirective(now time.Time, e effect.PutDirective, last 
 		m.Directive = d
 		return
 	}
-	m := &directiveProgress{Directive: d, toMove: d.MoveCount, updatedAt: now, moveBudget: float64(d.FirstWaveSize)}
+	m := &directiveProgress{Directive: d, clientsToMove: d.ClientsToMove, updatedAt: now, allowedMoves: float64(d.FirstWaveSize)}
 	if d.Drain {
-		m.toMove = c.clientCount(e.Server, d.Incarnation)
+		m.clientsToMove = c.clientCount(e.Server, d.Incarnation)
 		if !last.ServerVerdict(e.Server).MayHaveClients() { // the record of a failed server still includes clients that have left
-			m.toMove -= max(c.leftSinceRecord[d.Incarnation], last.Servers[e.Server].TakeoversSinceRecordWrite)
+			m.clientsToMove -= max(c.departuresSinceLastRecord[d.Incarnation], last.Servers[e.Server].TakeoversSinceRecordWrite)
 		}
 	}
-	if _, known := c.movedEarly[d.Incarnation]; !known {
-		c.movedEarly[d.Incarnation] = 0
+	if _, known := c.movedAheadOfRecording[d.Incarnation]; !known {
+		c.movedAheadOfRecording[d.Incarnation] = 0
 	}
 	c.moves[e.Server] = m
 	c.nextMoveAt = now.Add(clientMoveInterval)
@@ -169,28 +176,29 @@ func (c *clientModel) applyDirective(now time.Time, e effect.PutDirective, last 
 
 func (c *clientModel) stopDirective(server string) { delete(c.moves, server) }
 
-// moveClients moves the next clients, and returns the records that change.
+// moveClients moves the clients that are due to move by now, and returns updates of the affected server
+// records.
 func (c *clientModel) moveClients(now time.Time, last *judge.Result) []core.Input {
 	put := map[string]record.Server{}
 	c.nextMoveAt = time.Time{}
 	for server, m := range c.moves {
-		m.moveBudget += m.Rate * now.Sub(m.updatedAt).Seconds()
+		m.allowedMoves += m.ClientsPerSecond * now.Sub(m.updatedAt).Seconds()
 		m.updatedAt = now
-		left := min(m.toMove, int(m.moveBudget)) - m.moved
-		if m.moved < m.toMove {
+		left := min(m.clientsToMove, int(m.allowedMoves)) - m.movedClients
+		if m.movedClients < m.clientsToMove {
 			c.nextMoveAt = now.Add(clientMoveInterval)
 		}
 		if left <= 0 {
 			continue
 		}
 		splitByWeight(left, m.Targets, func(to string, count int) {
-			c.movedEarly[m.Incarnation] += count
-			m.moved += count
-			c.addTakeovers(to, m.Incarnation, c.serverRecords[to].Takeovers[m.Incarnation], record.TakeoverCounts{Directed: count})
-			put[to] = c.adaptedRecord(to)
+			c.movedAheadOfRecording[m.Incarnation] += count
+			m.movedClients += count
+			c.addTakeovers(to, m.Incarnation, c.serverRecords[to].Takeovers[m.Incarnation], record.TakeoverCounts{Redirected: count})
+			put[to] = c.simulatedServerRecord(to)
 		})
 		if last.ServerVerdict(server).MayHaveClients() { // a server that is down can't update its record
-			put[server] = c.adaptedRecord(server)
+			put[server] = c.simulatedServerRecord(server)
 		}
 	}
 	if len(put) == 0 {

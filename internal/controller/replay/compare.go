@@ -8,45 +8,46 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// Comparison shows what other settings would have done, next to what happened.
+// Comparison compares what happened in a recording with what would have happened with different settings.
 type Comparison struct {
 	// Conclusion states in a sentence whether the other settings are better.
 	Conclusion string `json:"answer"`
-	// Recorded is the summary of what happened, and Changed of what would have happened with the other
+	// AsRecorded summarizes what really happened, and WithNewSettings what would have happened with the new
 	// settings.
-	Recorded FaultSummary `json:"recorded"`
-	Changed  FaultSummary `json:"changed"`
+	AsRecorded      FaultSummary `json:"recorded"`
+	WithNewSettings FaultSummary `json:"changed"`
 	// Faults has each failure that was detected with the recorded settings, the changed settings, or both.
 	Faults []FaultPair `json:"faults"`
 	// Timeline is what would have happened with the other settings.
 	Timeline *Timeline `json:"story"`
 }
 
-// FaultSummary counts what Rollcall found and did.
+// FaultSummary counts the failures that Rollcall detected, and the clients that it moved.
 type FaultSummary struct {
 	Faults      int `json:"faults"`
 	FalseAlarms int `json:"falseAlarms"`
 	// AffectedClients is how many clients the failed servers had.
 	AffectedClients int `json:"clients"`
-	// MovedClients is how many clients were moved off failed servers. NeedlesslyMoved is how many of them were moved
+	// MovedClients is how many clients were moved off failed servers. NeedlesslyMovedClients is how many of them were moved
 	// because of false alarms.
-	MovedClients    int `json:"moved"`
-	NeedlesslyMoved int `json:"needless"`
+	MovedClients           int `json:"moved"`
+	NeedlesslyMovedClients int `json:"needless"`
 	// MedianDetectionSeconds is the median time from the beginning of a real failure until it was found.
 	MedianDetectionSeconds float64 `json:"foundAfterSeconds"`
 }
 
 // FaultPair is one failure, with the recorded and with the changed settings. One of the two can be nil.
 type FaultPair struct {
-	Subject  string `json:"about"`
-	Recorded *Fault `json:"recorded"`
-	Changed  *Fault `json:"changed"`
+	Subject         string `json:"about"`
+	AsRecorded      *Fault `json:"recorded"`
+	WithNewSettings *Fault `json:"changed"`
 }
 
-// DetectionTime returns how long it took to detect the failure.
-func (f *Fault) DetectionTime() time.Duration { return f.DetectedAt.Sub(f.BeganAt) }
+// DetectionLatency returns how long it took to detect the failure.
+func (f *Fault) DetectionLatency() time.Duration { return f.DetectedAt.Sub(f.BeganAt) }
 
-// Compare shows what other settings would have changed. See ReplayWith.
+// Compare replays the recording with changed settings (see ReplayWith), and compares the outcome with what
+// really happened.
 func (r *Recording) Compare(change func(*v1alpha1.Presence) error) (*Comparison, error) {
 	changed, err := r.ReplayWith(change)
 	if err != nil {
@@ -56,13 +57,13 @@ func (r *Recording) Compare(change func(*v1alpha1.Presence) error) (*Comparison,
 }
 
 func compareTimelines(recorded, changed *Timeline) *Comparison {
-	c := &Comparison{Recorded: recorded.Summary(), Changed: changed.Summary(), Timeline: changed}
+	c := &Comparison{AsRecorded: recorded.Summary(), WithNewSettings: changed.Summary(), Timeline: changed}
 	matched := map[int]bool{}
 	for i := range recorded.Faults {
-		d := FaultPair{Subject: recorded.Faults[i].Subject, Recorded: &recorded.Faults[i]}
+		d := FaultPair{Subject: recorded.Faults[i].Subject, AsRecorded: &recorded.Faults[i]}
 		for j := range changed.Faults {
 			if !matched[j] && isSameFault(&recorded.Faults[i], &changed.Faults[j]) {
-				matched[j], d.Changed = true, &changed.Faults[j]
+				matched[j], d.WithNewSettings = true, &changed.Faults[j]
 				break
 			}
 		}
@@ -70,7 +71,7 @@ func compareTimelines(recorded, changed *Timeline) *Comparison {
 	}
 	for j := range changed.Faults {
 		if !matched[j] {
-			c.Faults = append(c.Faults, FaultPair{Subject: changed.Faults[j].Subject, Changed: &changed.Faults[j]})
+			c.Faults = append(c.Faults, FaultPair{Subject: changed.Faults[j].Subject, WithNewSettings: &changed.Faults[j]})
 		}
 	}
 	slices.SortStableFunc(c.Faults, func(a, b FaultPair) int { return a.beganAt().Compare(b.beganAt()) })
@@ -79,10 +80,10 @@ func compareTimelines(recorded, changed *Timeline) *Comparison {
 }
 
 func (d FaultPair) beganAt() time.Time {
-	if d.Recorded != nil {
-		return d.Recorded.BeganAt
+	if d.AsRecorded != nil {
+		return d.AsRecorded.BeganAt
 	}
-	return d.Changed.BeganAt
+	return d.WithNewSettings.BeganAt
 }
 
 // isSameFault reports whether two faults have the same subject and overlap in time.
@@ -97,14 +98,14 @@ func (s *Timeline) Summary() FaultSummary {
 	for i := range s.Faults {
 		f := &s.Faults[i]
 		summary.Faults++
-		summary.AffectedClients += f.Clients
+		summary.AffectedClients += f.AffectedClients
 		summary.MovedClients += f.MovedClients
 		if f.FalseAlarmReason != "" {
 			summary.FalseAlarms++
-			summary.NeedlesslyMoved += f.MovedClients
+			summary.NeedlesslyMovedClients += f.MovedClients
 			continue
 		}
-		took = append(took, f.DetectionTime())
+		took = append(took, f.DetectionLatency())
 	}
 	if len(took) > 0 {
 		slices.Sort(took)
@@ -115,9 +116,9 @@ func (s *Timeline) Summary() FaultSummary {
 
 // conclusion describes in a sentence what the new settings would have changed.
 func (c *Comparison) conclusion(lasted time.Duration) string {
-	before, after := c.Recorded, c.Changed
+	before, after := c.AsRecorded, c.WithNewSettings
 	foundBefore, foundAfter := before.Faults-before.FalseAlarms, after.Faults-after.FalseAlarms
-	movedBefore, movedAfter := before.MovedClients-before.NeedlesslyMoved, after.MovedClients-after.NeedlesslyMoved
+	movedBefore, movedAfter := before.MovedClients-before.NeedlesslyMovedClients, after.MovedClients-after.NeedlesslyMovedClients
 	period := fmt.Sprintf("in %.0f minutes", lasted.Minutes())
 	if lasted < 2*time.Minute {
 		period = fmt.Sprintf("in %.0f seconds", lasted.Seconds())
@@ -126,25 +127,25 @@ func (c *Comparison) conclusion(lasted time.Duration) string {
 	case before.Faults+after.Faults == 0:
 		return fmt.Sprintf("Yes, as far as the recording shows: nothing failed %s, and the new settings would have led to no false alarm.", period)
 	case after.FalseAlarms > before.FalseAlarms:
-		return fmt.Sprintf("No: the new settings would have led to %s %s instead of %d, and moved %s needlessly.", pluralize(after.FalseAlarms, "false alarm"), period, before.FalseAlarms, pluralize(after.NeedlesslyMoved, "client"))
+		return fmt.Sprintf("No: the new settings would have led to %s %s instead of %d, and moved %s needlessly.", pluralize(after.FalseAlarms, "false alarm"), period, before.FalseAlarms, pluralize(after.NeedlesslyMovedClients, "client"))
 	case foundAfter < foundBefore:
 		return fmt.Sprintf("No: the new settings would have found %d of %s %s.", foundAfter, pluralize(foundBefore, "failure"), period)
-	case after.NeedlesslyMoved > before.NeedlesslyMoved:
-		return fmt.Sprintf("No: the new settings would have moved %s because of false alarms %s.", pluralize(after.NeedlesslyMoved, "client"), period)
+	case after.NeedlesslyMovedClients > before.NeedlesslyMovedClients:
+		return fmt.Sprintf("No: the new settings would have moved %s because of false alarms %s.", pluralize(after.NeedlesslyMovedClients, "client"), period)
 	case after.FalseAlarms < before.FalseAlarms:
 		return fmt.Sprintf("Yes: the new settings would have led to %s %s instead of %d, and missed no failure.", pluralize(after.FalseAlarms, "false alarm"), period, before.FalseAlarms)
-	case foundAfter > 0 && after.MovedClients+before.MovedClients == 0 && whyNotMoved(c.Timeline) != "":
-		return fmt.Sprintf("No: the new settings wouldn't have moved any clients off failed servers %s. %s", period, whyNotMoved(c.Timeline))
+	case foundAfter > 0 && after.MovedClients+before.MovedClients == 0 && whyClientsWereNotMoved(c.Timeline) != "":
+		return fmt.Sprintf("No: the new settings wouldn't have moved any clients off failed servers %s. %s", period, whyClientsWereNotMoved(c.Timeline))
 	case movedAfter > movedBefore:
 		needlessly := "none"
-		if after.NeedlesslyMoved > 0 {
+		if after.NeedlesslyMovedClients > 0 {
 			needlessly = "no more"
 		}
 		return fmt.Sprintf("Yes: the new settings would have moved %s off failed servers %s instead of %d, and %s needlessly.", pluralize(movedAfter, "client"), period, movedBefore, needlessly)
 	case movedAfter < movedBefore:
 		return fmt.Sprintf("No: the new settings would have moved %s off failed servers %s instead of %d.", pluralize(movedAfter, "client"), period, movedBefore)
-	case after.NeedlesslyMoved < before.NeedlesslyMoved:
-		return fmt.Sprintf("Yes: the new settings would have moved %s needlessly %s instead of %d.", pluralize(after.NeedlesslyMoved, "client"), period, before.NeedlesslyMoved)
+	case after.NeedlesslyMovedClients < before.NeedlesslyMovedClients:
+		return fmt.Sprintf("Yes: the new settings would have moved %s needlessly %s instead of %d.", pluralize(after.NeedlesslyMovedClients, "client"), period, before.NeedlesslyMovedClients)
 	case foundAfter > foundBefore:
 		return fmt.Sprintf("Yes: the new settings would have found %s %s instead of %d, without more false alarms.", pluralize(foundAfter, "failure"), period, foundBefore)
 	}
@@ -157,13 +158,13 @@ func (c *Comparison) conclusion(lasted time.Duration) string {
 	return fmt.Sprintf("The new settings would have changed nothing %s.", period)
 }
 
-// whyNotMoved returns what kept Rollcall from moving the clients of a failed server. It is empty if nothing
+// whyClientsWereNotMoved returns what kept Rollcall from moving the clients of a failed server. It is empty if nothing
 // did.
-func whyNotMoved(s *Timeline) string {
+func whyClientsWereNotMoved(s *Timeline) string {
 	stopped, failed := map[string]string{}, 0
 	for _, m := range s.Entries {
 		for _, p := range m.Presences {
-			stopped[p.Name] = p.StoppedMessage + p.BlockedMessage
+			stopped[p.Name] = p.FailoverStoppedMessage + p.BlockedMessage
 		}
 		for _, f := range m.Failovers {
 			if f.Finished && f.ArrivedClients == 0 && f.State != v1alpha1.ReasonAdvised {

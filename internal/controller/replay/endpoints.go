@@ -15,47 +15,50 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// endpointSliceModel holds the EndpointSlices of the recording. The controller of this run decides which of
-// their pods are out of service, not the recorded controller.
+// endpointSliceModel simulates the EndpointSlices in a replay. The slices come from the recording, but the
+// replayed controller decides which of their pods are out of service.
 type endpointSliceModel struct {
-	installation     string
-	baseSlices       map[types.NamespacedName]*discoveryv1.EndpointSlice // with all pods in service
-	outOfServicePods map[types.NamespacedName][]types.UID
+	installationName           string
+	slicesWithAllPodsInService map[types.NamespacedName]*discoveryv1.EndpointSlice // with all pods in service
+	outOfServicePods           map[types.NamespacedName][]types.UID
 }
 
 func newEndpointSliceModel(installation string) endpointSliceModel {
 	return endpointSliceModel{installation, map[types.NamespacedName]*discoveryv1.EndpointSlice{}, map[types.NamespacedName][]types.UID{}}
 }
 
-// adaptRecorded adapts a recorded slice to this run. Pods that are out of service at the beginning stay out.
-func (e endpointSliceModel) adaptRecorded(input core.EndpointSliceUpdate, beginning bool) core.EndpointSliceUpdate {
+// adaptRecordedUpdate rewrites a recorded EndpointSlice so that only the pods chosen by the replayed
+// controller are out of service. Pods that were out of service when the recording began stay out.
+func (e endpointSliceModel) adaptRecordedUpdate(input core.EndpointSliceUpdate, beginning bool) core.EndpointSliceUpdate {
 	key := cluster.KeyOf(input.Slice)
 	if input.Deleted {
-		delete(e.baseSlices, key)
+		delete(e.slicesWithAllPodsInService, key)
 		delete(e.outOfServicePods, key)
 		return input
 	}
-	named := cluster.OutOfServicePods(input.Slice, e.installation)
+	named := cluster.OutOfServicePods(input.Slice, e.installationName)
 	if beginning {
 		e.outOfServicePods[key] = named
 	}
-	e.baseSlices[key] = withReady(input.Slice, named, true)
-	delete(e.baseSlices[key].Annotations, v1alpha1.OutOfServiceAnnotation(e.installation))
-	return e.afterAdmission(key)
+	e.slicesWithAllPodsInService[key] = withPodsReady(input.Slice, named, true)
+	delete(e.slicesWithAllPodsInService[key].Annotations, v1alpha1.OutOfServiceAnnotation(e.installationName))
+	return e.applyAdmissionPolicy(key)
 }
 
-// applyEffect carries out an effect, and returns the changed slice.
+// applyEffect sets which pods of an EndpointSlice are out of service, and returns the resulting update of the
+// slice.
 func (e endpointSliceModel) applyEffect(eff effect.SetOutOfService) []core.Input {
-	if e.baseSlices[eff.Slice] == nil {
+	if e.slicesWithAllPodsInService[eff.Slice] == nil {
 		return nil
 	}
 	e.outOfServicePods[eff.Slice] = eff.Pods
-	return []core.Input{e.afterAdmission(eff.Slice)}
+	return []core.Input{e.applyAdmissionPolicy(eff.Slice)}
 }
 
-// afterAdmission returns a slice as the admission policy would change it in this run.
-func (e endpointSliceModel) afterAdmission(key types.NamespacedName) core.EndpointSliceUpdate {
-	slice, out := e.baseSlices[key], e.outOfServicePods[key]
+// applyAdmissionPolicy simulates Rollcall's admission policy. It returns the slice with its out-of-service
+// pods marked as not ready, unless no ready pod would be left.
+func (e endpointSliceModel) applyAdmissionPolicy(key types.NamespacedName) core.EndpointSliceUpdate {
+	slice, out := e.slicesWithAllPodsInService[key], e.outOfServicePods[key]
 	if len(out) == 0 {
 		return core.EndpointSliceUpdate{Slice: slice}
 	}
@@ -63,17 +66,17 @@ func (e endpointSliceModel) afterAdmission(key types.NamespacedName) core.Endpoi
 	if slices.ContainsFunc(cluster.ReadyPods(slice), func(pod types.UID) bool { return !slices.Contains(out, pod) }) {
 		marked = out
 	}
-	slice = withReady(slice, marked, false)
+	slice = withPodsReady(slice, marked, false)
 	uids := make([]string, len(out))
 	for i, uid := range out {
 		uids[i] = string(uid)
 	}
-	metav1.SetMetaDataAnnotation(&slice.ObjectMeta, v1alpha1.OutOfServiceAnnotation(e.installation), strings.Join(uids, ","))
+	metav1.SetMetaDataAnnotation(&slice.ObjectMeta, v1alpha1.OutOfServiceAnnotation(e.installationName), strings.Join(uids, ","))
 	return core.EndpointSliceUpdate{Slice: slice}
 }
 
-// withReady returns a copy of a slice in which the endpoints of the given pods have the given readiness.
-func withReady(slice *discoveryv1.EndpointSlice, pods []types.UID, ready bool) *discoveryv1.EndpointSlice {
+// withPodsReady returns a copy of a slice in which the endpoints of the given pods have the given readiness.
+func withPodsReady(slice *discoveryv1.EndpointSlice, pods []types.UID, ready bool) *discoveryv1.EndpointSlice {
 	slice = slice.DeepCopy()
 	for i := range slice.Endpoints {
 		if e := &slice.Endpoints[i]; e.TargetRef != nil && slices.Contains(pods, e.TargetRef.UID) {
@@ -88,14 +91,14 @@ func withReady(slice *discoveryv1.EndpointSlice, pods []types.UID, ready bool) *
 func (t *timelineBuilder) addEndpointActions(r *judge.Result, e effect.SetOutOfService) {
 	for i := range r.Inventory.Presences {
 		for _, pod := range r.Inventory.Presences[i].Pods {
-			slice, wasOut := t.outOfService[pod.UID]
+			slice, wasOut := t.outOfServiceSliceByPod[pod.UID]
 			switch out := slices.Contains(e.Pods, pod.UID); {
 			case out && !wasOut:
-				t.outOfService[pod.UID] = e.Slice
-				t.current.Actions = append(t.current.Actions, serviceMembershipAction(pod.Name, false))
+				t.outOfServiceSliceByPod[pod.UID] = e.Slice
+				t.pendingEntry.Actions = append(t.pendingEntry.Actions, serviceMembershipAction(pod.Name, false))
 			case !out && wasOut && slice == e.Slice:
-				delete(t.outOfService, pod.UID)
-				t.current.Actions = append(t.current.Actions, serviceMembershipAction(pod.Name, true))
+				delete(t.outOfServiceSliceByPod, pod.UID)
+				t.pendingEntry.Actions = append(t.pendingEntry.Actions, serviceMembershipAction(pod.Name, true))
 			}
 		}
 	}

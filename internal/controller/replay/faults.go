@@ -21,23 +21,23 @@ type faultSubject struct {
 	isNode bool
 }
 
-// faultTracker collects all detected failures. Both maps hold indexes into faults: one for the failures that
-// haven't ended, and the other for the failure that each Failover belongs to.
+// faultTracker collects all detected failures of servers and nodes. The values of both maps are indexes into
+// faults.
 type faultTracker struct {
-	faults          []Fault
-	openBySubject   map[faultSubject]int
-	indexByFailover map[string]int
+	faults                     []Fault
+	ongoingFaultIndexBySubject map[faultSubject]int
+	faultIndexByFailover       map[string]int
 }
 
-// observeVerdict notes the state of a server or a node.
+// observeVerdict starts, updates or ends the Fault of a server or a node, according to its latest verdict.
 func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v verdict.Verdict) {
-	i, open := f.openBySubject[subj]
+	i, open := f.ongoingFaultIndexBySubject[subj]
 	switch {
 	case v.State.IsFailed() && !open:
 		if v.DetectedAt.IsZero() { // the verdict on a node may lack DetectedAt
 			v.DetectedAt = v.Since
 		}
-		f.openBySubject[subj] = len(f.faults)
+		f.ongoingFaultIndexBySubject[subj] = len(f.faults)
 		f.faults = append(f.faults, Fault{
 			Subject: subj.name, IsNode: subj.isNode, BeganAt: v.DetectedAt, DetectedAt: v.Since, State: string(v.State), Reason: v.Reason, Message: v.Message,
 			incarnation: v.Incarnation,
@@ -50,40 +50,42 @@ func (f *faultTracker) observeVerdict(subj faultSubject, now time.Time, v verdic
 	}
 }
 
-// checkFalseAlarm marks the fault as a false alarm if the server has answered again soon, by itself. A slow
-// server that clients have left is no false alarm, because their leaving may be why it recovered.
+// checkFalseAlarm marks the fault as a false alarm if the same server process answers again within
+// falseAlarmWindow. It doesn't do so for a slow server whose clients were moved, because moving them may be
+// the reason why it recovered.
 func (f *Fault) checkFalseAlarm(v verdict.Verdict) {
 	took := v.RecoveringSince.Sub(f.DetectedAt)
-	if took < falseAlarmWindow && v.Incarnation == f.incarnation && (f.Reason != verdict.ReasonAnswersLate || !f.clientsLeft) {
+	if took < falseAlarmWindow && v.Incarnation == f.incarnation && (f.Reason != verdict.ReasonAnswersLate || !f.clientsWereMoved) {
 		f.FalseAlarmReason = fmt.Sprintf("it answered again after %.1fs", took.Seconds())
 	}
 }
 
 // endFault notes that a server or a node has recovered, or is gone.
 func (f *faultTracker) endFault(subj faultSubject, now time.Time) {
-	if i, open := f.openBySubject[subj]; open {
+	if i, open := f.ongoingFaultIndexBySubject[subj]; open {
 		f.faults[i].EndedAt = now
-		delete(f.openBySubject, subj)
+		delete(f.ongoingFaultIndexBySubject, subj)
 	}
 }
 
 // countMovedClients counts the clients that a Failover has moved. before is the previous version of the Failover.
 func (f *faultTracker) countMovedClients(fo, before FailoverProgress) {
-	i, known := f.indexByFailover[fo.Name]
+	i, known := f.faultIndexByFailover[fo.Name]
 	if !known {
-		if i, known = f.openBySubject[faultSubject{fo.Server, false}]; !known {
+		if i, known = f.ongoingFaultIndexBySubject[faultSubject{fo.Server, false}]; !known {
 			return
 		}
-		f.indexByFailover[fo.Name] = i
-		f.faults[i].Clients += fo.Clients
+		f.faultIndexByFailover[fo.Name] = i
+		f.faults[i].AffectedClients += fo.ClientsToMove
 	}
 	f.faults[i].MovedClients += fo.ArrivedClients - before.ArrivedClients
-	f.faults[i].clientsLeft = f.faults[i].clientsLeft || fo.LeftClients > 0
+	f.faults[i].clientsWereMoved = f.faults[i].clientsWereMoved || fo.DepartedClients > 0
 }
 
-// backdateStart sets when a server began to fail, which is earlier than the first report about it.
-func (f *faultTracker) backdateStart(server string, at time.Time) {
-	if i, open := f.openBySubject[faultSubject{server, false}]; open && !at.IsZero() && at.Before(f.faults[i].BeganAt) {
+// backdateFaultStart moves the start of a server's ongoing fault back to the given time, because a failure
+// begins before it is first reported.
+func (f *faultTracker) backdateFaultStart(server string, at time.Time) {
+	if i, open := f.ongoingFaultIndexBySubject[faultSubject{server, false}]; open && !at.IsZero() && at.Before(f.faults[i].BeganAt) {
 		f.faults[i].BeganAt = at
 	}
 }

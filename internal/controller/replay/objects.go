@@ -16,9 +16,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
-// objectModel holds the Kubernetes objects of the recording. They have the changes that the controller makes
-// in this run, and not those that the recorded controller made.
-type objectModel struct {
+// kubeObjectModel simulates the Presences and pods in a replay. The objects come from the recording, but the
+// changes of the replayed controller replace those of the recorded controller.
+type kubeObjectModel struct {
 	presences    map[types.NamespacedName]*v1alpha1.Presence
 	pods         map[string]*corev1.Pod     // by "namespace/name"
 	podOverrides map[types.UID]*podOverride // by the UID of the pod
@@ -32,12 +32,13 @@ type podOverride struct {
 	evictedAt      *metav1.Time
 }
 
-func newObjectModel() objectModel {
-	return objectModel{presences: map[types.NamespacedName]*v1alpha1.Presence{}, pods: map[string]*corev1.Pod{}, podOverrides: map[types.UID]*podOverride{}}
+func newKubeObjectModel() kubeObjectModel {
+	return kubeObjectModel{presences: map[types.NamespacedName]*v1alpha1.Presence{}, pods: map[string]*corev1.Pod{}, podOverrides: map[types.UID]*podOverride{}}
 }
 
-// adaptRecorded adapts a recorded object to this run.
-func (o *objectModel) adaptRecorded(input core.ObjectUpdate) core.ObjectUpdate {
+// adaptRecordedUpdate rewrites a recorded Presence or pod so that it has the status, labels and conditions
+// that the replayed controller has set.
+func (o *kubeObjectModel) adaptRecordedUpdate(input core.ObjectUpdate) core.ObjectUpdate {
 	switch {
 	case input.Presence != nil && input.Deleted:
 		delete(o.presences, cluster.KeyOf(input.Presence))
@@ -79,7 +80,7 @@ func (m *podOverride) applyTo(pod *corev1.Pod) *corev1.Pod {
 		updated.Status.Conditions = slices.Clone(pod.Status.Conditions)
 		for i := range updated.Status.Conditions {
 			switch c := &updated.Status.Conditions[i]; c.Type {
-			case v1alpha1.AcceptingGate, corev1.PodReady: // without the gate, the pod would be ready
+			case v1alpha1.AcceptingGate, corev1.PodReady: // assume that the readiness gate alone decides whether the pod is Ready
 				c.Status = m.readinessGate
 			}
 		}
@@ -89,7 +90,7 @@ func (m *podOverride) applyTo(pod *corev1.Pod) *corev1.Pod {
 
 // applyEffect carries out an effect, and passes the changes to deliver. It returns the new version of a
 // Presence, and whether the object was changed.
-func (o *objectModel) applyEffect(now time.Time, eff effect.Effect, deliver func([]core.Input)) (version string, done bool) {
+func (o *kubeObjectModel) applyEffect(now time.Time, eff effect.Effect, deliver func([]core.Input)) (version string, done bool) {
 	var server string
 	var set func(*podOverride)
 	switch eff := eff.(type) {

@@ -13,11 +13,11 @@ import (
 )
 
 func TestStatusWriteDoesNotRestoreDeletedPresence(t *testing.T) {
-	o := newObjectModel()
+	o := newKubeObjectModel()
 	input := core.ObjectUpdate{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}}}
-	o.adaptRecorded(input)
+	o.adaptRecordedUpdate(input)
 	input.Deleted = true
-	o.adaptRecorded(input)
+	o.adaptRecordedUpdate(input)
 	_, done := o.applyEffect(time.Time{}, effect.WritePresenceStatus{Presence: types.NamespacedName{Namespace: "shop", Name: "web"}}, func(all []core.Input) {
 		t.Errorf("the core gets %+v", all)
 	})

@@ -12,13 +12,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Observers judge answers themselves, with the settings that are valid at that time. So a replay with another
-// answer time or window has to find out what they would have reported. The recording shows how long answers
-// took, because observers report the answer time whenever it has doubled. It also shows since when a server
-// hasn't answered.
+// Observers classify answers as ok, slow or hung with the settings that they had at the time. A replay with a
+// different answer time limit or window must therefore work out what they would have reported. The recording
+// allows this: observers report the answer time whenever it has doubled, and they report when a server
+// stopped answering.
 
-// limitChange has the observers' settings in the recording and in this run.
-type limitChange struct{ recorded, changed probe.Limits }
+// probeLimitChange holds the observers' probe limits from the recording, and the changed limits for the
+// replay.
+type probeLimitChange struct{ recorded, changed probe.Limits }
 
 func probeLimits(o v1alpha1.OverloadSpec) probe.Limits {
 	return probe.Limits{MaxAnswerTime: o.AnswerTime.Duration, OverloadWindow: o.Window.Duration}
@@ -31,10 +32,11 @@ type timedObservation struct {
 	record.Observation
 }
 
-// rejudgeObservations returns what observers would have reported about the servers with other limits, oldest
-// first. unsure are the servers whose recorded answer times are too coarse to decide.
-func (r *Recording) rejudgeObservations(limitsByServer map[string]limitChange) (all []timedObservation, unsure map[string]bool) {
-	last := map[record.ObservationKey]int{} // the index in all of each observer's last report
+// rejudgeObservations returns the reports that observers would have sent with the changed probe limits,
+// oldest first. unsure is the set of servers whose recorded answer times are too imprecise to tell whether
+// they exceed the new limit.
+func (r *Recording) rejudgeObservations(limitsByServer map[string]probeLimitChange) (all []timedObservation, unsure map[string]bool) {
+	last := map[record.ObservationKey]int{} // index of each observer's latest report in the result
 	unsure = map[string]bool{}
 	for _, e := range r.entries {
 		in, ok := e.Input.(core.ObservationUpdate)
@@ -47,7 +49,7 @@ func (r *Recording) rejudgeObservations(limitsByServer map[string]limitChange) (
 				continue
 			}
 			rejudged := timedObservation{e.At, key, o}
-			if rejudged.applyLimits(l) {
+			if rejudged.rejudgeWithLimits(l) {
 				unsure[key.Server] = true
 			}
 			if i, known := last[key]; known && !all[i].receivedAt.Before(rejudged.receivedAt) {
@@ -62,12 +64,13 @@ func (r *Recording) rejudgeObservations(limitsByServer map[string]limitChange) (
 	return all, unsure
 }
 
-// applyLimits changes an observation to what the observer would have reported with other limits. It returns
-// true if the recorded answer times are too coarse to decide.
-func (r *timedObservation) applyLimits(l limitChange) (unsure bool) {
-	took, late := time.Duration(r.AnswerMicros)*time.Microsecond, l.changed.MaxAnswerTime
+// rejudgeWithLimits changes the observation to what the observer would have reported with the changed probe
+// limits. It returns true if the recorded answer time is too imprecise to tell whether it exceeds the new
+// limit.
+func (r *timedObservation) rejudgeWithLimits(l probeLimitChange) (unsure bool) {
+	took, late := time.Duration(r.AnswerTimeMicros)*time.Microsecond, l.changed.MaxAnswerTime
 	switch {
-	case r.Progress.State != "" || wire.AnsweredError(r.Result, r.Detail) != "":
+	case r.Progress.State != "" || wire.ErrorResponseOf(r.Result, r.Detail) != "":
 	case r.Result == wire.ProbeHung:
 		if extra := l.changed.HangTimeout() - l.recorded.HangTimeout(); extra != 0 {
 			r.receivedAt = r.receivedAt.Add(extra)
@@ -78,8 +81,8 @@ func (r *timedObservation) applyLimits(l limitChange) (unsure bool) {
 	case r.Result == wire.ProbeSlow:
 		r.Result, r.Detail = wire.ProbeOK, ""
 	case r.Result == wire.ProbeOK && took > late:
-		// The recorded median rose after half of the recorded window. With the new limits, observers report
-		// the server as slow after the whole new window.
+		// The recorded median answer time rose half a window after the server slowed down. With the new
+		// limits, observers would report the server as slow one full new window after it slowed down.
 		r.receivedAt = r.receivedAt.Add(l.changed.OverloadWindow - l.recorded.OverloadWindow/2)
 		r.Result, r.Detail = wire.ProbeSlow, fmt.Sprintf("answers took %v, which is longer than %v", took.Round(time.Millisecond), late)
 	case r.Result == wire.ProbeOK:

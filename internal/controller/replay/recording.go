@@ -23,16 +23,19 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 )
 
-// Recording is what a controller has recorded. It never changes, so it can be played several times, also at once.
+// Recording holds the inputs that a controller has recorded. It is immutable, so it can be replayed
+// repeatedly and concurrently.
 type Recording struct {
-	// initialCore is the core at the beginning of the recording. Each replay copies it.
-	initialCore *core.Core
-	startedAt   time.Time
-	entries     []core.RecordingEntry
-	// truncationNote describes what couldn't be read. It is empty if everything could.
+	// initialControllerState is the state of the controller when the recording began. Each replay works on a
+	// copy.
+	initialControllerState *core.Core
+	startedAt              time.Time
+	entries                []core.RecordingEntry
+	// truncationNote describes the part of the recording that couldn't be read. It is empty if the whole
+	// recording was read.
 	truncationNote string
-	// timelineOnce builds the timeline on first use.
-	timelineOnce func() *Timeline
+	// cachedTimeline builds the timeline on first use.
+	cachedTimeline func() *Timeline
 }
 
 // Read reads a recording, which may be compressed with gzip. If only its beginning can be read, the Timeline
@@ -50,8 +53,8 @@ func Read(from io.Reader) (*Recording, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Recording{initialCore: lines.Core, startedAt: lines.StartedAt}
-	r.timelineOnce = sync.OnceValue(r.buildTimeline)
+	r := &Recording{initialControllerState: lines.Core, startedAt: lines.StartedAt}
+	r.cachedTimeline = sync.OnceValue(r.buildTimeline)
 	for e, err := range lines.Entries() {
 		switch {
 		case err == nil:
@@ -81,7 +84,7 @@ func (r *Recording) Presences() []*v1alpha1.Presence {
 			newest[cluster.KeyOf(o.Presence)] = o.Presence
 		}
 	}
-	for _, in := range r.initialCore.StateAsInputs() {
+	for _, in := range r.initialControllerState.StateAsInputs() {
 		see(in)
 	}
 	for _, e := range r.entries {
@@ -92,12 +95,13 @@ func (r *Recording) Presences() []*v1alpha1.Presence {
 	})
 }
 
-// Timeline returns what happened. The result is shared, so callers must not change it.
-func (r *Recording) Timeline() *Timeline { return r.timelineOnce() }
+// Timeline returns the events of the recording, with the recorded settings. The result is shared, so callers
+// must not change it.
+func (r *Recording) Timeline() *Timeline { return r.cachedTimeline() }
 
 // buildTimeline runs the recorded controller again, with the recorded settings.
 func (r *Recording) buildTimeline() *Timeline {
-	decider, t, p, outage := r.initialCore.Copy(), newTimelineBuilder(r.startedAt), newDecisionThrottle(r.startedAt), storeOutage{}
+	decider, t, p, outage := r.initialControllerState.Copy(), newTimelineBuilder(r.startedAt), newDecisionThrottle(r.startedAt), storeOutage{}
 	decide := func(at time.Time) {
 		d := decider.Decide(at, outage.durationAt(at))
 		p.noteDecision(at, d, t.addDecision(d))

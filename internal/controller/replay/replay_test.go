@@ -53,7 +53,7 @@ func TestTimelineShowsHungServerAndItsFailover(t *testing.T) {
 		t.Fatalf("%d faults, missing: %q", len(s.Faults), s.TruncationNote)
 	}
 	f := s.Faults[0]
-	if took := f.DetectedAt.Sub(s.StartedAt.Add(20 * time.Second)); f.Subject != "ns/server-1" || f.Clients != 100 || took <= 0 || took > 2*time.Second || f.EndedAt.IsZero() || f.FalseAlarmReason != "" {
+	if took := f.DetectedAt.Sub(s.StartedAt.Add(20 * time.Second)); f.Subject != "ns/server-1" || f.AffectedClients != 100 || took <= 0 || took > 2*time.Second || f.EndedAt.IsZero() || f.FalseAlarmReason != "" {
 		t.Errorf("found after %v: %+v", took, f)
 	}
 	var did []string
@@ -73,7 +73,7 @@ func TestTimelineShowsHungServerAndItsFailover(t *testing.T) {
 	if got := strings.Join(did, ""); !strings.HasPrefix(got, "creates moves takes ") || !strings.Contains(got, "ends puts ") {
 		t.Errorf("the controller %s", got)
 	}
-	if last.LeftClients != 100 || last.ArrivedClients != 100 || !last.Finished {
+	if last.DepartedClients != 100 || last.ArrivedClients != 100 || !last.Finished {
 		t.Errorf("the Failover ended as %+v", last)
 	}
 }
@@ -130,7 +130,7 @@ func TestReadExplainsInvalidFiles(t *testing.T) {
 
 func TestTimelineShowsDeadNodes(t *testing.T) {
 	s := readTimeline(t, recordScenario(t, "world servers=3 nodes=6 zones=3 clients=60\n20s kill node-5 for=20s\nend 60s\n"))
-	if len(s.Faults) != 1 || !s.Faults[0].IsNode || s.Faults[0].Subject != "node-5" || s.Faults[0].DetectionTime() > 5*time.Second || s.Faults[0].EndedAt.IsZero() {
+	if len(s.Faults) != 1 || !s.Faults[0].IsNode || s.Faults[0].Subject != "node-5" || s.Faults[0].DetectionLatency() > 5*time.Second || s.Faults[0].EndedAt.IsZero() {
 		t.Errorf("%+v", s.Faults)
 	}
 }
@@ -138,9 +138,9 @@ func TestTimelineShowsDeadNodes(t *testing.T) {
 func TestTimelineShowsEachActionOncePerPod(t *testing.T) {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	decider, builder := core.New(core.Config{}, now), newTimelineBuilder(now)
-	move := record.Directive{Failover: "shop/a", Drain: true, Rate: 10}
+	move := record.Directive{Failover: "shop/a", Drain: true, ClientsPerSecond: 10}
 	faster := move
-	faster.Rate = 20
+	faster.ClientsPerSecond = 20
 	for _, e := range []effect.Effect{
 		effect.SetAcceptingLabel{Server: "shop/web-0", UID: "first", Value: "false"}, effect.SetAcceptingLabel{Server: "shop/web-0", UID: "first", Value: "false"},
 		effect.SetAcceptingLabel{Server: "shop/web-0", UID: "next", Value: "false"},
@@ -186,7 +186,7 @@ func TestObjectChangeDoesNotEndEtcdOutage(t *testing.T) {
 	stopped := 0
 	for _, m := range readTimeline(t, b.Bytes()).Entries {
 		for _, p := range m.Presences {
-			if p.StoppedMessage != "" && m.At.After(now) {
+			if p.FailoverStoppedMessage != "" && m.At.After(now) {
 				stopped++
 			}
 		}

@@ -12,16 +12,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// changedSettings has the settings of a what-if run, and caveats about what the recording can't show.
+// changedSettings holds the settings to try out in a replay, and warnings about effects of those settings
+// that the recording can't show.
 type changedSettings struct {
-	changeFunc   func(*v1alpha1.Presence) error
-	limitChanges map[string]limitChange // by server; only limits that differ from the recorded ones
-	caveats      []string
+	changeFunc        func(*v1alpha1.Presence) error
+	probeLimitChanges map[string]probeLimitChange // by server; only limits that differ from the recorded ones
+	caveats           []string
 }
 
 func (r *Recording) prepareSettings(change func(*v1alpha1.Presence) error) (*changedSettings, error) {
-	s := &changedSettings{changeFunc: change, limitChanges: map[string]limitChange{}}
-	byPresence, services := map[string]limitChange{}, map[string]bool{}
+	s := &changedSettings{changeFunc: change, probeLimitChanges: map[string]probeLimitChange{}}
+	byPresence, services := map[string]probeLimitChange{}, map[string]bool{}
 	for _, p := range r.Presences() {
 		if p.Spec.Servers == nil {
 			continue
@@ -30,14 +31,14 @@ func (r *Recording) prepareSettings(change func(*v1alpha1.Presence) error) (*cha
 		if err := s.applyTo(changed); err != nil {
 			return nil, err
 		}
-		if l := (limitChange{probeLimits(p.Spec.Servers.Overload), probeLimits(changed.Spec.Servers.Overload)}); l.recorded != l.changed {
+		if l := (probeLimitChange{probeLimits(p.Spec.Servers.Overload), probeLimits(changed.Spec.Servers.Overload)}); l.recorded != l.changed {
 			byPresence[p.Namespace+"/"+p.Name] = l
 		}
 		services[p.Namespace+"/"+p.Name] = !p.Spec.Servers.Probe.Heartbeats()
 	}
 	for _, e := range r.entries {
 		if o, ok := e.Input.(core.ObjectUpdate); ok && o.Failover != nil {
-			s.noteSeveredConnections(o.Failover, services)
+			s.addClosedConnectionsCaveat(o.Failover, services)
 		}
 	}
 	if len(byPresence) == 0 {
@@ -46,7 +47,7 @@ func (r *Recording) prepareSettings(change func(*v1alpha1.Presence) error) (*cha
 	for _, m := range r.Timeline().Entries {
 		for _, server := range m.Servers {
 			if l, other := byPresence[server.Presence]; other {
-				s.limitChanges[server.Name] = l
+				s.probeLimitChanges[server.Name] = l
 			}
 		}
 	}
@@ -84,16 +85,18 @@ func (s *changedSettings) addCaveat(sentence string) {
 	}
 }
 
-// noteSeveredConnections notes that severers closed connections for a recorded Failover. The recorded numbers of connections
-// lack these connections, even if the Failover begins later in this run, or never.
-func (s *changedSettings) noteSeveredConnections(fo *v1alpha1.Failover, services map[string]bool) {
+// addClosedConnectionsCaveat warns that the replay may count too few moved clients if a recorded Failover
+// closed connections. Those connections are missing from the recorded counts, even if the Failover starts
+// later in the replay, or never.
+func (s *changedSettings) addClosedConnectionsCaveat(fo *v1alpha1.Failover, services map[string]bool) {
 	if presence := fo.Namespace + "/" + fo.Spec.Presence; services[presence] && fo.Status.Severed != nil && fo.Status.Severed.Connections > 0 {
 		s.addCaveat(fmt.Sprintf("The replay may show too few moved clients of Presence %s, because the recording lacks the connections that Rollcall closed.", presence))
 	}
 }
 
-// noteCoarseAnswerTimes notes that answer times of some servers aren't recorded exactly enough.
-func (s *changedSettings) noteCoarseAnswerTimes(servers map[string]bool) {
+// addAnswerTimeCaveat warns that the recorded answer times of the given servers are too imprecise for the new
+// limit.
+func (s *changedSettings) addAnswerTimeCaveat(servers map[string]bool) {
 	if len(servers) > 0 {
 		s.addCaveat(fmt.Sprintf("The recording can't tell whether answers of %d servers were late, because observers report only whether an answer time from %v on has doubled. They count as in time.",
 			len(servers), wire.MinReportedAnswerTime))

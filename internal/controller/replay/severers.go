@@ -17,37 +17,37 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// severerModel counts the connections of servers that aren't heartbeat servers, and closes them as Failovers
-// order. The clients reconnect to the other servers at once.
+// severerModel simulates the severers, which count the TCP connections of application servers and close them
+// when a Failover orders it. The model assumes that clients reconnect to the other servers immediately.
 type severerModel struct {
 	lastReports map[string]connectionReport // the newest recorded report, by server
-	// connectionDelta is how many more connections each server has in this run than in the recording. It is
+	// connectionDiffFromRecording is how many more connections each server has in this run than in the recording. It is
 	// negative if the server has fewer.
-	connectionDelta map[string]int
-	orders          map[types.UID]*severProgress // by Failover
-	nextCloseAt     time.Time                    // when to close connections. Zero: there are no orders
+	connectionDiffFromRecording map[string]int
+	orders                      map[types.UID]*severProgress // by Failover
+	nextCloseAt                 time.Time                    // when to close connections. Zero: there are no orders
 }
 
-// connectionReport is a severer's report with the connections of a server.
+// connectionReport is a severer's report that includes the number of a server's connections.
 type connectionReport struct {
 	key record.ObservationKey
 	record.Observation
 }
 
-// severProgress is a SeverOrder that a severer is carrying out.
+// severProgress tracks how far a simulated severer has got with an order to close a server's connections.
 type severProgress struct {
 	*v1alpha1.SeverOrder
 	closedConnections int
-	closeBudget       float64 // how many connections may have been closed by updatedAt
+	allowedCloses     float64 // the total number of closed connections that the rate allows up to updatedAt
 	updatedAt         time.Time
 }
 
 func newSevererModel() *severerModel {
-	return &severerModel{lastReports: map[string]connectionReport{}, connectionDelta: map[string]int{}, orders: map[types.UID]*severProgress{}}
+	return &severerModel{lastReports: map[string]connectionReport{}, connectionDiffFromRecording: map[string]int{}, orders: map[types.UID]*severProgress{}}
 }
 
-// adaptRecorded adapts recorded reports to this run.
-func (s *severerModel) adaptRecorded(put map[record.ObservationKey]record.Observation) map[record.ObservationKey]record.Observation {
+// adaptRecordedReports rewrites recorded observations so that they have the connection counts of the replay.
+func (s *severerModel) adaptRecordedReports(put map[record.ObservationKey]record.Observation) map[record.ObservationKey]record.Observation {
 	changed := map[record.ObservationKey]record.Observation{}
 	for key, o := range put {
 		if o.Connections == nil {
@@ -55,9 +55,9 @@ func (s *severerModel) adaptRecorded(put map[record.ObservationKey]record.Observ
 		}
 		old, delta := s.lastReports[key.Server], 0
 		if old.Connections != nil && old.Incarnation == o.Incarnation {
-			// A client that moves both in this run and in the recording must be counted only once.
+			// Count a client only once if it moves both in the replay and in the recording.
 			grown := *o.Connections - *old.Connections
-			delta = s.connectionDelta[key.Server]
+			delta = s.connectionDiffFromRecording[key.Server]
 			switch {
 			case delta > 0 && grown > 0:
 				delta = max(0, delta-grown)
@@ -65,9 +65,9 @@ func (s *severerModel) adaptRecorded(put map[record.ObservationKey]record.Observ
 				delta = min(0, delta-grown)
 			}
 		}
-		s.lastReports[key.Server], s.connectionDelta[key.Server] = connectionReport{key, o}, delta
+		s.lastReports[key.Server], s.connectionDiffFromRecording[key.Server] = connectionReport{key, o}, delta
 		if delta != 0 {
-			changed[key] = s.adaptedReport(key.Server).Observation
+			changed[key] = s.simulatedReport(key.Server).Observation
 		}
 	}
 	if len(changed) == 0 {
@@ -78,17 +78,19 @@ func (s *severerModel) adaptRecorded(put map[record.ObservationKey]record.Observ
 	return all
 }
 
-// adaptedReport is the newest report about a server, with its connections in this run.
-func (s *severerModel) adaptedReport(server string) connectionReport {
+// simulatedReport returns the latest recorded report on a server, with the connection count that the server
+// has in the replay.
+func (s *severerModel) simulatedReport(server string) connectionReport {
 	c := s.lastReports[server]
 	if c.Connections != nil {
-		c.Connections = new(max(0, *c.Connections+s.connectionDelta[server]))
+		c.Connections = new(max(0, *c.Connections+s.connectionDiffFromRecording[server]))
 	}
 	return c
 }
 
-// applyOrder starts to carry out the order in a Failover, changes the pace, or stops. before is the version of
-// the Failover with the severer's last report, which the controller doesn't write.
+// applyOrder starts, updates or stops the simulated closing of connections, according to the Failover's
+// status. before is the previous version of the Failover. The status fields that the severer owns are copied
+// from it, because the controller doesn't write them.
 func (s *severerModel) applyOrder(now time.Time, fo, before *v1alpha1.Failover) {
 	fo.Status.Severed = before.Status.Severed
 	if c := meta.FindStatusCondition(before.Status.Conditions, v1alpha1.ConditionSevering); c != nil {
@@ -100,14 +102,15 @@ func (s *severerModel) applyOrder(now time.Time, fo, before *v1alpha1.Failover) 
 	}
 	o := s.orders[fo.UID]
 	if o == nil {
-		o = &severProgress{closeBudget: float64(fo.Status.Sever.FirstWave), updatedAt: now}
+		o = &severProgress{allowedCloses: float64(fo.Status.Sever.FirstWave), updatedAt: now}
 		s.orders[fo.UID] = o
 	}
 	o.SeverOrder = fo.Status.Sever
 	s.nextCloseAt = timing.Earliest(s.nextCloseAt, now.Add(clientMoveInterval))
 }
 
-// closeConnections closes the next connections, and returns what the severers report.
+// closeConnections closes the connections that are due by now, and returns the reports that the severers
+// would send.
 func (s *severerModel) closeConnections(now time.Time, api *fake.APIServer, directives map[string]record.Directive) (reports []core.Input) {
 	s.nextCloseAt = time.Time{}
 	for uid, o := range s.orders {
@@ -117,26 +120,26 @@ func (s *severerModel) closeConnections(now time.Time, api *fake.APIServer, dire
 			continue
 		}
 		s.nextCloseAt = now.Add(clientMoveInterval)
-		o.closeBudget += float64(cmp.Or(o.ClientsPerSecond, o.GentlePerSecond)) * now.Sub(o.updatedAt).Seconds()
+		o.allowedCloses += float64(cmp.Or(o.ClientsPerSecond, o.GentlePerSecond)) * now.Sub(o.updatedAt).Seconds()
 		o.updatedAt = now
 		server, keep := fo.Namespace+"/"+fo.Spec.Server, 0
 		if fo.Spec.Keep != nil {
 			keep = int(*fo.Spec.Keep)
 		}
-		c := s.adaptedReport(server)
+		c := s.simulatedReport(server)
 		if c.Connections == nil {
 			continue
 		}
 		surplus := max(0, *c.Connections-keep)
-		n := min(int(o.closeBudget)-o.closedConnections, surplus)
+		n := min(int(o.allowedCloses)-o.closedConnections, surplus)
 		if n <= 0 && fo.Status.Severed != nil {
 			continue
 		}
 		o.closedConnections += n
 		put := map[record.ObservationKey]record.Observation{}
 		move := func(to string, count int) {
-			s.connectionDelta[to] += count
-			if c := s.adaptedReport(to); c.Connections != nil {
+			s.connectionDiffFromRecording[to] += count
+			if c := s.simulatedReport(to); c.Connections != nil {
 				put[c.key] = c.Observation
 			}
 		}

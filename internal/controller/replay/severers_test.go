@@ -67,7 +67,7 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 	for n := range podCount + 2 {
 		node, pod := fmt.Sprint("node-", n), fmt.Sprint("web-", n)
 		take(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node, Labels: map[string]string{corev1.LabelTopologyZone: node}}}})
-		for _, client := range []string{node, wire.KernelObserver(node)} {
+		for _, client := range []string{node, wire.KernelObserverName(node)} {
 			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresenceName, Client: client + ":0"}] = record.Session{Server: "rollcall-system/server-0", Incarnation: "1"}
 		}
 		if n < podCount {
@@ -80,16 +80,16 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 	observe := func(first bool, second wire.ProbeResult) {
 		put := map[record.ObservationKey]record.Observation{}
 		for n := range podCount {
-			server, by := fmt.Sprint("shop/web-", n), wire.KernelObserver(fmt.Sprint("node-", n))
+			server, by := fmt.Sprint("shop/web-", n), wire.KernelObserverName(fmt.Sprint("node-", n))
 			put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
-				Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connectionsPerPod)}, Node: by, BootTime: 1,
+				Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: fmt.Sprint("web-", n), Connections: new(connectionsPerPod)}, Node: by, ObserverBootTime: 1,
 			}
 			for o := range podCount + 2 {
 				node, result := fmt.Sprint("node-", o), wire.ProbeOK
 				if n == 1 {
 					result = second
 				}
-				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Result: result, HasAnswered: true}, Node: node, Zone: node, BootTime: 1}
+				put[record.ObservationKey{Server: server, Observer: node}] = record.Observation{Observation: wire.Observation{Result: result, ServerHasAnswered: true}, Node: node, Zone: node, ObserverBootTime: 1}
 			}
 		}
 		take(core.ObservationUpdate{Reset: first, Put: put})
@@ -149,7 +149,7 @@ func TestSeverersMoveTheClientsOfAService(t *testing.T) {
 
 func TestAPauseTakesAPodOutOfServiceAndClosesNothing(t *testing.T) {
 	changed := replayWith(t, recordHungService(t, 2*time.Second), func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic })
-	if all := failoversOf(changed, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonRecovered || all[0].LeftClients != 0 {
+	if all := failoversOf(changed, "shop/web-1"); len(all) != 1 || all[0].State != v1alpha1.ReasonRecovered || all[0].DepartedClients != 0 {
 		t.Errorf("%+v", all)
 	}
 	var did []string

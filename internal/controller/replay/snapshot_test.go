@@ -48,7 +48,7 @@ func TestARecordingCanBeginAtAnyTime(t *testing.T) {
 			if len(was.Faults) != 1 || len(now.Faults) != 1 {
 				t.Fatalf("%d and %d faults", len(was.Faults), len(now.Faults))
 			}
-			if a, b := was.Faults[0], now.Faults[0]; a.DetectionTime().Round(time.Second) != time.Second || b.EndedAt.Sub(a.EndedAt).Round(time.Second) != 5*time.Second {
+			if a, b := was.Faults[0], now.Faults[0]; a.DetectionLatency().Round(time.Second) != time.Second || b.EndedAt.Sub(a.EndedAt).Round(time.Second) != 5*time.Second {
 				t.Errorf("%+v\n%+v", a, b)
 			}
 			for _, f := range failoversOf(now, "ns/server-1") {

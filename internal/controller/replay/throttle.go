@@ -13,18 +13,20 @@ import (
 )
 
 const (
-	// activeWindow is the time after an event in which the replay makes every decision when it is due.
-	activeWindow = 10 * time.Second
-	// idleDecisionInterval is the time between two decisions while nothing happens. A controller decides up to 50 times per second,
-	// because clients come and go. That would take minutes to replay for an hour of a large installation.
+	// unthrottledPeriodAfterEvent is how long after an event the replay runs every decision of the
+	// controller, before it starts to skip decisions again.
+	unthrottledPeriodAfterEvent = 10 * time.Second
+	// idleDecisionInterval is the time between two replayed decisions while nothing happens. A real
+	// controller decides up to 50 times per second, because clients come and go. Replaying all those
+	// decisions for one hour of a large installation would take minutes.
 	idleDecisionInterval = time.Minute
 )
 
-// decisionThrottle skips decisions that change nothing.
+// decisionThrottle speeds up a replay by skipping the controller's decisions while nothing happens.
 type decisionThrottle struct {
 	lastDecisionAt        time.Time
 	lastEventAt           time.Time
-	nextStateChangeAt     time.Time // when time alone next changes a state. Zero: never
+	nextStateChangeAt     time.Time // when the next timeout changes a state, or zero if none is pending
 	unhealthyObservations map[record.ObservationKey]bool
 }
 
@@ -35,19 +37,20 @@ func newDecisionThrottle(began time.Time) *decisionThrottle {
 // nextDecisionAt returns when to make a decision that is due at the given time. While nothing happens, it
 // postpones the decision.
 func (p *decisionThrottle) nextDecisionAt(due time.Time) time.Time {
-	if due.Sub(p.lastEventAt) <= activeWindow {
+	if due.Sub(p.lastEventAt) <= unthrottledPeriodAfterEvent {
 		return due
 	}
 	return timing.Latest(due, timing.Earliest(p.lastDecisionAt.Add(idleDecisionInterval), p.nextStateChangeAt))
 }
 
-// noteInput returns true if the core must decide before it applies the input, because the input ends an idle
-// period. That decision records how many clients each server had just before.
+// noteInput records the time of an input that may change a state. It returns true if the input ends an idle
+// period. The caller must then run a decision before applying the input, to record how many clients each
+// server had just before.
 func (p *decisionThrottle) noteInput(now time.Time, in core.Input) (decideFirst bool) {
 	if !p.canChangeState(in) {
 		return false
 	}
-	decideFirst = now.Sub(p.lastEventAt) > activeWindow && now.Sub(p.lastDecisionAt) > time.Second
+	decideFirst = now.Sub(p.lastEventAt) > unthrottledPeriodAfterEvent && now.Sub(p.lastDecisionAt) > time.Second
 	p.lastEventAt = now
 	return decideFirst
 }
@@ -62,7 +65,7 @@ func (p *decisionThrottle) canChangeState(in core.Input) bool {
 	case core.ObservationUpdate:
 		changed := in.Reset
 		for key, o := range in.Put {
-			bad := o.Result != wire.ProbeOK || o.Progress.State != "" || o.Pressure.Kind != "" || o.HealthPenalty > 0
+			bad := o.Result != wire.ProbeOK || o.Progress.State != "" || o.Pressure.Kind != "" || o.ObserverUnhealthyScore > 0
 			changed = changed || bad || p.unhealthyObservations[key]
 			if bad {
 				p.unhealthyObservations[key] = true

@@ -9,16 +9,16 @@ type Timeline struct {
 	// TruncationNote is a sentence that names the part of the recording that can't be replayed. It is empty
 	// if the whole recording can be replayed.
 	TruncationNote string `json:"missing,omitempty"`
-	// Caveats are sentences about what the recording can't show for other settings.
+	// Caveats are warnings about effects of the changed settings that the recording can't show.
 	Caveats []string `json:"unsure,omitempty"`
-	// Entries are the times at which something changed, oldest first. The first one shows everything as it was
-	// at the beginning.
+	// Entries has one element for each time at which something changed, oldest first. The first entry holds
+	// the complete initial state.
 	Entries []TimelineEntry `json:"moments"`
 	// Faults are the servers and nodes that failed, in the order in which they were found.
 	Faults []Fault `json:"faults"`
 }
 
-// TimelineEntry is what changed at one time. Everything else stayed as it was.
+// TimelineEntry lists the changes at one point in time. Unchanged objects are omitted.
 type TimelineEntry struct {
 	At        time.Time          `json:"at"`
 	Presences []PresenceState    `json:"presences,omitempty"`
@@ -31,10 +31,10 @@ type TimelineEntry struct {
 
 // PresenceState is the state of one Presence of servers or nodes.
 type PresenceState struct {
-	Name string `json:"name"` // "namespace/name"
-	Mode string `json:"mode"`
-	// StoppedMessage explains why failover is stopped. It is empty while failover isn't stopped.
-	StoppedMessage string `json:"stopped,omitempty"`
+	Name         string `json:"name"` // "namespace/name"
+	FailoverMode string `json:"mode"`
+	// FailoverStoppedMessage explains why failover is stopped. It is empty while failover isn't stopped.
+	FailoverStoppedMessage string `json:"stopped,omitempty"`
 	// BlockedMessage explains which action is blocked now, and why. It is empty if nothing is blocked.
 	BlockedMessage string `json:"blocked,omitempty"`
 }
@@ -51,7 +51,7 @@ type ServerState struct {
 	// Clients is how many clients the server has. A small change of this number alone adds no entry to the
 	// timeline.
 	Clients int `json:"clients"`
-	// Deleted is true if its pod is gone, or if no Presence selects it any more.
+	// Deleted is true if the server's pod is gone, or if no Presence selects the pod any more.
 	Deleted bool `json:"gone,omitempty"`
 }
 
@@ -72,8 +72,8 @@ type ObserverReport struct {
 	// Result is a wire.ProbeResult, such as ok, slow or hung. Detail explains it.
 	Result string `json:"says"`
 	Detail string `json:"detail,omitempty"`
-	// AnswerMillis is the median answer time in milliseconds. 0: unknown.
-	AnswerMillis float64 `json:"answerMillis,omitempty"`
+	// AnswerTimeMillis is the median answer time in milliseconds. 0: unknown.
+	AnswerTimeMillis float64 `json:"answerMillis,omitempty"`
 }
 
 // FailoverProgress is the progress of a Failover.
@@ -83,15 +83,15 @@ type FailoverProgress struct {
 	Server   string `json:"server"`
 	Reason   string `json:"reason"`
 	Evidence string `json:"evidence,omitempty"`
-	// State is what the column STATE of kubectl shows, and Message explains it.
+	// State is the Failover's state as kubectl shows it in the column STATE. Message explains the state.
 	State   string `json:"state,omitempty"`
 	Message string `json:"message,omitempty"`
-	// Clients is how many clients should move. LeftClients is how many have left the server, ArrivedClients how many have
+	// ClientsToMove is how many clients should move. DepartedClients is how many have left the server, ArrivedClients how many have
 	// reached another one, and LostClients how many went offline instead.
-	Clients        int `json:"clients"`
-	LeftClients    int `json:"left"`
-	ArrivedClients int `json:"arrived"`
-	LostClients    int `json:"lost,omitempty"`
+	ClientsToMove   int `json:"clients"`
+	DepartedClients int `json:"left"`
+	ArrivedClients  int `json:"arrived"`
+	LostClients     int `json:"lost,omitempty"`
 	// Targets are the servers that receive the clients.
 	Targets []string `json:"targets,omitempty"`
 	// Finished is true if the Failover has ended, and Deleted if the object was deleted.
@@ -106,7 +106,7 @@ type ControllerAction struct {
 	// Description is what the controller did, and Reason explains it.
 	Description string `json:"does"`
 	Reason      string `json:"why,omitempty"`
-	// Error is set if the action failed. It is empty for an action that begins.
+	// Error is set if the action failed. It is empty in the entry that records the start of the action.
 	Error string `json:"error,omitempty"`
 }
 
@@ -115,8 +115,9 @@ type Fault struct {
 	// Subject is the server ("namespace/pod") or the node.
 	Subject string `json:"about"`
 	IsNode  bool   `json:"node,omitempty"`
-	// BeganAt is when the failure began, as far as the evidence shows, and DetectedAt when the controller was
-	// sure. EndedAt is when the subject had recovered or was gone. It is zero if that wasn't recorded.
+	// BeganAt is the estimated start of the failure, and DetectedAt is when the controller declared the
+	// failure. EndedAt is when the server or node recovered or was deleted, or zero if the recording doesn't
+	// show that.
 	BeganAt    time.Time `json:"began"`
 	DetectedAt time.Time `json:"found"`
 	EndedAt    time.Time `json:"ended,omitzero"`
@@ -124,14 +125,14 @@ type Fault struct {
 	Reason     string    `json:"reason"`
 	// Message is the evidence at DetectedAt.
 	Message string `json:"message"`
-	// Clients is how many clients Failovers moved because of this fault, or would have moved in the mode
+	// AffectedClients is how many clients Failovers moved because of this fault, or would have moved in the mode
 	// Advise.
-	Clients int `json:"clients"`
+	AffectedClients int `json:"clients"`
 	// MovedClients is how many of Clients have reached another server.
 	MovedClients int `json:"moved"`
 	// FalseAlarmReason explains why the fault was a false alarm. It is empty for a real fault.
 	FalseAlarmReason string `json:"falseAlarm,omitempty"`
 
-	incarnation string
-	clientsLeft bool // a Failover has moved clients off the server
+	incarnation      string
+	clientsWereMoved bool // a Failover has moved clients off the server
 }

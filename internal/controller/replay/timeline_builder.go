@@ -20,7 +20,7 @@ import (
 // only what has changed.
 type timelineBuilder struct {
 	timeline           Timeline
-	current            TimelineEntry
+	pendingEntry       TimelineEntry
 	serverStateChanges int // how many servers have changed state since the last decision
 	faults             faultTracker
 
@@ -30,17 +30,18 @@ type timelineBuilder struct {
 	reports         map[string][]ObserverReport // by server
 	failovers       map[string]FailoverProgress
 	canceledEffects map[string]bool   // effects that weren't needed any more, by key
-	lastActions     map[string]string // what the last effect with each key did to each pod
-	// outOfService has the first EndpointSlice that has taken each pod out of service.
-	outOfService map[types.UID]types.NamespacedName
+	lastActions     map[string]string // description of the latest action, by effect key and pod UID
+	// outOfServiceSliceByPod maps the UID of each pod that is out of service to the first EndpointSlice in
+	// which it was marked so.
+	outOfServiceSliceByPod map[types.UID]types.NamespacedName
 }
 
 func newTimelineBuilder(began time.Time) *timelineBuilder {
 	return &timelineBuilder{
-		timeline: Timeline{StartedAt: began, Entries: []TimelineEntry{}}, faults: faultTracker{faults: []Fault{}, openBySubject: map[faultSubject]int{}, indexByFailover: map[string]int{}},
+		timeline: Timeline{StartedAt: began, Entries: []TimelineEntry{}}, faults: faultTracker{faults: []Fault{}, ongoingFaultIndexBySubject: map[faultSubject]int{}, faultIndexByFailover: map[string]int{}},
 		presences: map[types.NamespacedName]PresenceState{}, servers: map[string]ServerState{}, nodes: map[string]NodeState{},
 		reports: map[string][]ObserverReport{}, failovers: map[string]FailoverProgress{}, canceledEffects: map[string]bool{}, lastActions: map[string]string{},
-		outOfService: map[types.UID]types.NamespacedName{},
+		outOfServiceSliceByPod: map[types.UID]types.NamespacedName{},
 	}
 }
 
@@ -49,7 +50,7 @@ func newTimelineBuilder(began time.Time) *timelineBuilder {
 func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 	r := d.JudgeResult
 	t.serverStateChanges = 0
-	t.current.At = r.Controller.Now
+	t.pendingEntry.At = r.Controller.Now
 	t.addNodeChanges(r)
 	for key, pop := range r.Groups {
 		if pop.RejectReason != "" || pop.MemberKind == v1alpha1.SubjectClients {
@@ -63,7 +64,7 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 	pruneMissing(t.presences, func(key types.NamespacedName, _ PresenceState) bool { return r.Groups[key] != nil }, nil)
 	pruneMissing(t.servers, func(name string, _ ServerState) bool { _, ok := r.Pod(name); return ok }, func(s ServerState) {
 		delete(t.reports, s.Name)
-		t.current.Servers = append(t.current.Servers, ServerState{Name: s.Name, Presence: s.Presence, Deleted: true})
+		t.pendingEntry.Servers = append(t.pendingEntry.Servers, ServerState{Name: s.Name, Presence: s.Presence, Deleted: true})
 		t.faults.endFault(faultSubject{s.Name, false}, r.Controller.Now)
 	})
 	t.addFailoverChanges(r)
@@ -73,23 +74,23 @@ func (t *timelineBuilder) addDecision(d core.Decision) (changed bool) {
 			continue
 		}
 		key := e.Key() + string(changedPodUID(e))
-		if action, ok := describeEffect(e); ok && t.lastActions[key] != action.Description { // skip retries, and changes of the pace only
+		if action, ok := describeEffect(e); ok && t.lastActions[key] != action.Description { // skip retries, and updates that only change the rate
 			t.lastActions[key] = action.Description
-			t.current.Actions = append(t.current.Actions, action)
+			t.pendingEntry.Actions = append(t.pendingEntry.Actions, action)
 		}
 	}
 	for _, key := range d.EffectKeysToStop {
 		t.canceledEffects[key] = true
 	}
-	changed = t.serverStateChanges+len(t.current.Presences)+len(t.current.Nodes)+len(t.current.Failovers)+len(t.current.Actions) > 0
+	changed = t.serverStateChanges+len(t.pendingEntry.Presences)+len(t.pendingEntry.Nodes)+len(t.pendingEntry.Failovers)+len(t.pendingEntry.Actions) > 0
 	t.flush()
 	return changed
 }
 
 // flush adds the present TimelineEntry to the Timeline, unless nothing has changed.
 func (t *timelineBuilder) flush() {
-	m := t.current
-	t.current = TimelineEntry{}
+	m := t.pendingEntry
+	t.pendingEntry = TimelineEntry{}
 	if len(m.Presences)+len(m.Servers)+len(m.Nodes)+len(m.Reports)+len(m.Failovers)+len(m.Actions) == 0 {
 		return
 	}
@@ -107,7 +108,7 @@ func (t *timelineBuilder) addEffectResult(at time.Time, r effect.Result) {
 	delete(t.canceledEffects, r.Request.Key())
 	if action, ok := describeEffect(r.Request.Effect); ok && r.Failed() && !stopped {
 		action.Error = r.Error
-		t.current.At, t.current.Actions = at, append(t.current.Actions, action)
+		t.pendingEntry.At, t.pendingEntry.Actions = at, append(t.pendingEntry.Actions, action)
 		t.flush()
 	}
 }
@@ -123,16 +124,16 @@ func (t *timelineBuilder) finish(at time.Time, truncationNote string) *Timeline 
 func (t *timelineBuilder) addPresenceChange(r *judge.Result, key types.NamespacedName, pop *judge.MemberGroup) {
 	p := PresenceState{Name: key.String(), BlockedMessage: pop.PlanDecision.BlockedMessage}
 	if pop.MemberKind == v1alpha1.SubjectNodes {
-		p.Mode = string(pop.Presence.Spec.Nodes.OnDead.Mode)
+		p.FailoverMode = string(pop.Presence.Spec.Nodes.OnDead.Mode)
 	} else {
-		p.Mode = string(pop.Presence.Spec.Servers.Failover.Mode)
+		p.FailoverMode = string(pop.Presence.Spec.Servers.Failover.Mode)
 	}
 	if brake := pop.FailoverBrake(r); brake.FailoverStopped {
-		p.StoppedMessage = brake.Message
+		p.FailoverStoppedMessage = brake.Message
 	}
 	if t.presences[key] != p {
 		t.presences[key] = p
-		t.current.Presences = append(t.current.Presences, p)
+		t.pendingEntry.Presences = append(t.pendingEntry.Presences, p)
 	}
 }
 
@@ -141,12 +142,12 @@ func (t *timelineBuilder) addNodeChanges(r *judge.Result) {
 		n := NodeState{Name: name, Zone: r.Inventory.Nodes[name].Zone, State: string(v.State), Reason: v.Reason, Message: v.Message}
 		if t.nodes[name] != n {
 			t.nodes[name] = n
-			t.current.Nodes = append(t.current.Nodes, n)
+			t.pendingEntry.Nodes = append(t.pendingEntry.Nodes, n)
 			t.faults.observeVerdict(faultSubject{name, true}, r.Controller.Now, v)
 		}
 	}
 	pruneMissing(t.nodes, func(name string, _ NodeState) bool { _, ok := r.NodeJudgement.Verdicts[name]; return ok }, func(n NodeState) {
-		t.current.Nodes = append(t.current.Nodes, NodeState{Name: n.Name, Deleted: true})
+		t.pendingEntry.Nodes = append(t.pendingEntry.Nodes, NodeState{Name: n.Name, Deleted: true})
 		t.faults.endFault(faultSubject{n.Name, true}, r.Controller.Now)
 	})
 }
@@ -168,10 +169,10 @@ func (t *timelineBuilder) addServerChanges(r *judge.Result, key types.Namespaced
 				t.serverStateChanges++
 			}
 			t.servers[name] = s
-			t.current.Servers = append(t.current.Servers, s)
+			t.pendingEntry.Servers = append(t.pendingEntry.Servers, s)
 			t.faults.observeVerdict(faultSubject{name, false}, r.Controller.Now, v)
 			if v.State.IsFailed() {
-				t.faults.backdateStart(name, estimateFailureStart(&e, pop.Presence.Spec.Servers.Overload))
+				t.faults.backdateFaultStart(name, estimateFailureStart(&e, pop.Presence.Spec.Servers.Overload))
 			}
 		}
 		t.addReportChanges(name, &e)
@@ -191,13 +192,13 @@ func (t *timelineBuilder) addReportChanges(server string, e *verdict.ServerEvide
 		}
 		if old[i] != report {
 			old[i] = report
-			t.current.Reports = append(t.current.Reports, report)
+			t.pendingEntry.Reports = append(t.pendingEntry.Reports, report)
 		}
 		i++
 	}
 	for j := range e.Observations {
 		o := &e.Observations[j]
-		report := ObserverReport{Server: server, Observer: o.Observer.Name, Result: o.Result, Detail: o.Detail, AnswerMillis: float64(o.AnswerTime.Microseconds()) / 1000}
+		report := ObserverReport{Server: server, Observer: o.Observer.Name, Result: o.Result, Detail: o.Detail, AnswerTimeMillis: float64(o.AnswerTime.Microseconds()) / 1000}
 		if !o.ObserverOnline {
 			report.Result, report.Detail = "offline", ""
 		}
@@ -214,21 +215,21 @@ func (t *timelineBuilder) addFailoverChanges(r *judge.Result) {
 	for _, fo := range slices.Concat(r.Failovers, r.NodeFailovers) {
 		f := FailoverProgress{
 			Name: fo.Namespace + "/" + fo.Name, Presence: fo.Namespace + "/" + fo.Spec.Presence, Server: failoverSubject(fo),
-			Reason: string(fo.Spec.Reason), Evidence: fo.Spec.Evidence, Clients: int(fo.Spec.Clients),
+			Reason: string(fo.Spec.Reason), Evidence: fo.Spec.Evidence, ClientsToMove: int(fo.Spec.Clients),
 			ArrivedClients: int(fo.Status.Moved), LostClients: int(fo.Status.Lost), Finished: failover.IsFinished(fo),
 		}
 		if fo.Spec.Count != nil {
-			f.Clients = int(*fo.Spec.Count)
+			f.ClientsToMove = int(*fo.Spec.Count)
 		}
 		if c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); c != nil {
 			f.State, f.Message = c.Reason, c.Message
 		}
-		f.LeftClients = f.ArrivedClients + f.LostClients
+		f.DepartedClients = f.ArrivedClients + f.LostClients
 		if d := r.Servers[f.Server].Record.Drain; d != nil && d.Failover == f.Name {
-			f.LeftClients = max(f.LeftClients, d.Redirected)
+			f.DepartedClients = max(f.DepartedClients, d.RedirectedClients)
 		}
 		if s := fo.Status.Severed; s != nil {
-			f.LeftClients = max(f.LeftClients, int(s.Connections))
+			f.DepartedClients = max(f.DepartedClients, int(s.Connections))
 		}
 		present[f.Name] = true
 		old, known := t.failovers[f.Name]
@@ -241,18 +242,18 @@ func (t *timelineBuilder) addFailoverChanges(r *judge.Result) {
 		if !known || !sameProgress(f, old) {
 			t.faults.countMovedClients(f, old)
 			t.failovers[f.Name] = f
-			t.current.Failovers = append(t.current.Failovers, f)
+			t.pendingEntry.Failovers = append(t.pendingEntry.Failovers, f)
 		}
 	}
 	pruneMissing(t.failovers, func(name string, _ FailoverProgress) bool { return present[name] }, func(f FailoverProgress) {
 		f.Deleted = true
-		t.current.Failovers = append(t.current.Failovers, f)
+		t.pendingEntry.Failovers = append(t.pendingEntry.Failovers, f)
 	})
 }
 
 // sameProgress reports whether two versions of a Failover agree in the fields that can change.
 func sameProgress(a, b FailoverProgress) bool {
-	return a.State == b.State && a.Message == b.Message && a.LeftClients == b.LeftClients && a.ArrivedClients == b.ArrivedClients && a.LostClients == b.LostClients && a.Finished == b.Finished
+	return a.State == b.State && a.Message == b.Message && a.DepartedClients == b.DepartedClients && a.ArrivedClients == b.ArrivedClients && a.LostClients == b.LostClients && a.Finished == b.Finished
 }
 
 // pruneMissing deletes the entries that don't exist any more, and calls onRemove, which can be nil, for each.

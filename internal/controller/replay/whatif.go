@@ -15,22 +15,24 @@ import (
 )
 
 const (
-	// effectLatency is how long etcd and the Kubernetes API take to carry out an effect.
+	// effectLatency is the simulated time that etcd and the API server take to carry out a request of the
+	// controller.
 	effectLatency = 10 * time.Millisecond
 	// minDecisionInterval is the shortest time between two decisions. It is longer than in a real controller,
 	// because hundreds of failures at once would take long to replay.
 	minDecisionInterval = 50 * time.Millisecond
-	// clockJumpThreshold is the shortest gap in the recording that means that the controller's clock was set.
-	// Controllers decide at least every second.
+	// clockJumpThreshold is the length from which a gap in the recording is treated as a jump of the
+	// controller's clock. A running controller leaves no long gaps, because it decides at least once per
+	// second.
 	clockJumpThreshold = time.Hour
-	// defaultTerm is the leadership term to use if the recorded controller wasn't the leader at the
+	// defaultLeaderTerm is the leadership term to use if the recorded controller wasn't the leader at the
 	// beginning.
-	defaultTerm = 1
+	defaultLeaderTerm = 1
 )
 
-// whatIfRun runs a controller with other settings. This controller decides differently from the recorded one,
-// so the recorded results of effects don't apply. The run takes only the evidence from the recording, and
-// fakes carry out the effects.
+// whatIfRun replays a recording with changed settings. The controller then acts differently, so the recorded
+// results of its requests don't apply. The replay takes only the evidence from the recording, and sends the
+// requests to a fake etcd and a fake API server.
 type whatIfRun struct {
 	core           *core.Core
 	timeline       *timelineBuilder
@@ -38,23 +40,23 @@ type whatIfRun struct {
 	changeSettings func(*v1alpha1.Presence) error
 	now            time.Time
 
-	etcd                 *fake.Etcd
-	api                  *fake.APIServer
-	objects              objectModel
-	endpointSlices       endpointSliceModel
-	sweeps               recordedSweeps
-	clients              *clientModel
-	severers             *severerModel
-	pendingObservations  []timedObservation       // what observers would have reported about the servers in limitChanges
-	limitChanges         map[string]limitChange   // for servers whose observers would have reported something else
-	recordedQueryResults map[string]effect.Result // by the key of the effect
-	lastResult           *judge.Result
-	recordingHasDecided  bool
-	storeOutage          storeOutage
-	pendingEffects       []*pendingEffect // effects in progress, in the order in which they end
+	etcd                      *fake.Etcd
+	api                       *fake.APIServer
+	objects                   kubeObjectModel
+	endpointSlices            endpointSliceModel
+	sweepReports              recordedSweepReports
+	clients                   *clientModel
+	severers                  *severerModel
+	pendingObservations       []timedObservation          // reports that observers would have sent with the changed probe limits, not yet delivered
+	probeLimitChanges         map[string]probeLimitChange // by server; only servers whose probe limits have changed
+	recordedQueryResults      map[string]effect.Result    // by the key of the effect
+	lastResult                *judge.Result
+	pastFirstRecordedDecision bool
+	storeOutage               storeOutage
+	pendingEffects            []*pendingEffect // effects in progress, in the order in which they end
 }
 
-// pendingEffect is an effect that hasn't ended yet.
+// pendingEffect is a simulated request of the controller that hasn't completed yet.
 type pendingEffect struct {
 	effect      effect.Effect
 	completesAt time.Time
@@ -68,34 +70,34 @@ type pendingEffect struct {
 // With other settings, the controller decides differently, so clients move at other times. The timeline has
 // estimates of these times.
 func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline, error) {
-	decider := r.initialCore.Copy()
+	decider := r.initialControllerState.Copy()
 	s, err := r.prepareSettings(change)
 	if err != nil {
 		return nil, err
 	}
-	reports, unsure := r.rejudgeObservations(s.limitChanges)
-	s.noteCoarseAnswerTimes(unsure)
+	reports, unsure := r.rejudgeObservations(s.probeLimitChanges)
+	s.addAnswerTimeCaveat(unsure)
 	x := &whatIfRun{
-		core: decider, timeline: newTimelineBuilder(r.startedAt), throttle: newDecisionThrottle(r.startedAt), changeSettings: s.applyTo, now: r.startedAt, pendingObservations: reports, limitChanges: s.limitChanges,
-		etcd: fake.NewEtcd(), api: fake.NewAPIServer(), objects: newObjectModel(), clients: newClientModel(), severers: newSevererModel(), recordedQueryResults: r.queryResults(),
-		endpointSlices: newEndpointSliceModel(decider.InstallationNamespace()), sweeps: r.lastSweepReports(),
+		core: decider, timeline: newTimelineBuilder(r.startedAt), throttle: newDecisionThrottle(r.startedAt), changeSettings: s.applyTo, now: r.startedAt, pendingObservations: reports, probeLimitChanges: s.probeLimitChanges,
+		etcd: fake.NewEtcd(), api: fake.NewAPIServer(), objects: newKubeObjectModel(), clients: newClientModel(), severers: newSevererModel(), recordedQueryResults: r.recordedQueryResults(),
+		endpointSlices: newEndpointSliceModel(decider.InstallationNamespace()), sweepReports: r.lastSweepReports(),
 	}
 	decider.ResetInflightEffects()
 	for _, in := range decider.StateAsInputs() {
 		if o, ok := in.(core.ObservationUpdate); ok {
-			x.severers.adaptRecorded(o.Put)
+			x.severers.adaptRecordedReports(o.Put)
 			continue
 		}
-		in, err := x.adaptInput(in)
+		in, err := x.adaptRecordedInput(in)
 		if err != nil {
 			return nil, err
 		}
-		if o, ok := in.(core.ObjectUpdate); ok && o.Presence != nil { // only Presences differ from what the core already has
+		if o, ok := in.(core.ObjectUpdate); ok && o.Presence != nil { // the controller already has the initial state, and only the Presences have changed
 			decider.Apply(x.now, in)
 		}
 	}
 	if !decider.IsLeader() { // the controller of a what-if run is always the leader
-		decider.Apply(x.now, core.LeadershipChange{Term: defaultTerm})
+		decider.Apply(x.now, core.LeadershipChange{Term: defaultLeaderTerm})
 	}
 	for _, e := range r.entries {
 		if e.At.Sub(x.now) < clockJumpThreshold {
@@ -103,10 +105,10 @@ func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline
 		}
 		x.now = e.At
 		if e.Input == nil {
-			x.storeOutage, x.recordingHasDecided = storeOutage{e.StoreUnavailableFor, e.At}, true
+			x.storeOutage, x.pastFirstRecordedDecision = storeOutage{e.StoreUnavailableFor, e.At}, true
 			continue
 		}
-		in, err := x.adaptInput(e.Input)
+		in, err := x.adaptRecordedInput(e.Input)
 		if err != nil {
 			return nil, err
 		}
@@ -123,9 +125,9 @@ func (r *Recording) ReplayWith(change func(*v1alpha1.Presence) error) (*Timeline
 	return story, nil
 }
 
-// queryResults returns the recorded results of effects that only read from the cluster. They don't depend on
+// recordedQueryResults returns the recorded results of effects that only read from the cluster. They don't depend on
 // settings.
-func (r *Recording) queryResults() map[string]effect.Result {
+func (r *Recording) recordedQueryResults() map[string]effect.Result {
 	all := map[string]effect.Result{}
 	for _, e := range r.entries {
 		done, ok := e.Input.(core.EffectDone)
@@ -140,7 +142,8 @@ func (r *Recording) queryResults() map[string]effect.Result {
 	return all
 }
 
-// advanceTo lets time pass: effects end, clients move, and the core decides whenever it wants to.
+// advanceTo runs the simulation until end. It completes pending requests, moves clients, and runs the
+// controller's decisions when they are due.
 func (x *whatIfRun) advanceTo(end time.Time) {
 	for {
 		next := timing.Earliest(timing.Latest(x.throttle.nextDecisionAt(x.core.NextDecisionAt()), x.throttle.lastDecisionAt.Add(minDecisionInterval)), x.clients.nextMoveAt, x.severers.nextCloseAt)
@@ -160,7 +163,7 @@ func (x *whatIfRun) advanceTo(end time.Time) {
 			r := x.pendingObservations[0]
 			x.pendingObservations = x.pendingObservations[1:]
 			in := core.ObservationUpdate{
-				Put: x.severers.adaptRecorded(map[record.ObservationKey]record.Observation{r.key: r.Observation}),
+				Put: x.severers.adaptRecordedReports(map[record.ObservationKey]record.Observation{r.key: r.Observation}),
 			}
 			if x.throttle.noteInput(next, in) {
 				x.decide()
@@ -225,17 +228,17 @@ func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
 		if r.Failover = x.api.Update(eff.Failover); r.Failover == nil {
 			return effect.Result{Error: "the Failover doesn't exist", IsPermanentError: true}
 		}
-		if x.isService(r.Failover.Namespace + "/" + r.Failover.Spec.Server) {
+		if x.isApplicationServer(r.Failover.Namespace + "/" + r.Failover.Spec.Server) {
 			x.severers.applyOrder(x.now, r.Failover, before)
 		}
 		x.deliverInputs([]core.Input{core.ObjectUpdate{Failover: r.Failover}})
-		x.deliverInputs(x.sweeps.reportsFor(r.Failover, x.lastResult))
+		x.deliverInputs(x.sweepReports.reportsFor(r.Failover, x.lastResult))
 	case effect.DeleteFailover:
 		if fo := x.api.Delete(eff.UID); fo != nil {
 			x.deliverInputs([]core.Input{core.ObjectUpdate{Failover: fo, Deleted: true}})
 		}
 	case effect.PutDirective:
-		if !x.isService(eff.Server) {
+		if !x.isApplicationServer(eff.Server) {
 			x.clients.applyDirective(x.now, eff, x.lastResult)
 		}
 	case effect.DeleteDirective:
@@ -257,42 +260,43 @@ func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
 	return r
 }
 
-// isService reports whether a server isn't a heartbeat server, so that only severers can move its clients.
-func (x *whatIfRun) isService(server string) bool {
+// isApplicationServer reports whether a server belongs to a user's application, as opposed to being a
+// heartbeat server. Its clients can only be moved by closing their connections.
+func (x *whatIfRun) isApplicationServer(server string) bool {
 	return x.lastResult.Servers[server].IsServiceBackend
 }
 
-// adaptInput returns an input from the recording as the core should see it. It returns nil for what is different in this
+// adaptRecordedInput returns an input from the recording as the core should see it. It returns nil for what is different in this
 // run, such as the results of effects.
-func (x *whatIfRun) adaptInput(in core.Input) (core.Input, error) {
+func (x *whatIfRun) adaptRecordedInput(in core.Input) (core.Input, error) {
 	switch input := in.(type) {
 	case core.EffectDone, core.LeadershipChange:
 		return nil, nil
 	case core.ObservationUpdate:
-		if len(x.limitChanges) > 0 { // pendingObservations replaces the observations of these servers
+		if len(x.probeLimitChanges) > 0 { // pendingObservations replaces the observations of these servers
 			input.Put = maps.Clone(input.Put)
 			maps.DeleteFunc(input.Put, func(key record.ObservationKey, _ record.Observation) bool {
-				_, other := x.limitChanges[key.Server]
+				_, other := x.probeLimitChanges[key.Server]
 				return other
 			})
 		}
-		input.Put = x.severers.adaptRecorded(input.Put)
+		input.Put = x.severers.adaptRecordedReports(input.Put)
 		return input, nil
 	case core.SuspicionUpdate:
-		return withoutSweeps(input), nil
+		return withoutSweepReports(input), nil
 	case core.ServerUpdate:
-		return x.clients.adaptRecorded(input), nil
+		return x.clients.adaptRecordedUpdate(input), nil
 	case core.DirectiveUpdate, core.PendingFailbackUpdate, core.FlapPenaltyUpdate, core.FallbackAssignmentUpdate:
-		if x.recordingHasDecided {
+		if x.pastFirstRecordedDecision {
 			return nil, nil
 		}
 		x.etcd.AddExisting(in)
 	case core.EndpointSliceUpdate:
-		return x.endpointSlices.adaptRecorded(input, !x.recordingHasDecided), nil
+		return x.endpointSlices.adaptRecordedUpdate(input, !x.pastFirstRecordedDecision), nil
 	case core.ObjectUpdate:
 		switch {
 		case input.Failover != nil:
-			return x.adaptFailover(input), nil
+			return x.filterRecordedFailover(input), nil
 		case input.Presence != nil && !input.Deleted:
 			input.Presence = input.Presence.DeepCopy()
 			if err := x.changeSettings(input.Presence); err != nil {
@@ -300,21 +304,21 @@ func (x *whatIfRun) adaptInput(in core.Input) (core.Input, error) {
 			}
 			input.Presence.Generation++ // otherwise the core doesn't look at the spec again
 		}
-		return x.objects.adaptRecorded(input), nil
+		return x.objects.adaptRecordedUpdate(input), nil
 	}
 	return in, nil
 }
 
-// adaptFailover keeps, of the recorded Failovers, those that existed at the beginning and those that users
+// filterRecordedFailover keeps, of the recorded Failovers, those that existed at the beginning and those that users
 // create and delete.
-func (x *whatIfRun) adaptFailover(input core.ObjectUpdate) core.Input {
+func (x *whatIfRun) filterRecordedFailover(input core.ObjectUpdate) core.Input {
 	fo, known := input.Failover, x.api.Failovers[input.Failover.UID] != nil
 	switch {
 	case input.Deleted && known:
 		return core.ObjectUpdate{Failover: x.api.Delete(fo.UID), Deleted: true}
-	case input.Deleted, known, x.recordingHasDecided && fo.Spec.Reason != v1alpha1.FailoverDrain:
+	case input.Deleted, known, x.pastFirstRecordedDecision && fo.Spec.Reason != v1alpha1.FailoverDrain:
 		return nil
-	case x.recordingHasDecided:
+	case x.pastFirstRecordedDecision:
 		fo = fo.DeepCopy()
 		fo.Status = v1alpha1.FailoverStatus{}
 	}

@@ -52,7 +52,7 @@ func TestReplayMovesClientsOnlyInModeAutomatic(t *testing.T) {
 		for _, to := range []v1alpha1.FailoverMode{v1alpha1.ModeAdvise, v1alpha1.ModeAutomatic} {
 			t.Run(mode+" to "+string(to), func(t *testing.T) {
 				s := replayWith(t, recording, func(spec *v1alpha1.ServersSpec) { spec.Failover.Mode = to })
-				if len(s.Faults) != 1 || s.Faults[0].Clients != 100 || s.Faults[0].DetectedAt.Sub(s.Faults[0].BeganAt) > 2*time.Second {
+				if len(s.Faults) != 1 || s.Faults[0].AffectedClients != 100 || s.Faults[0].DetectedAt.Sub(s.Faults[0].BeganAt) > 2*time.Second {
 					t.Fatalf("faults: %+v", s.Faults)
 				}
 				all := failoversOf(s, "ns/server-1")
@@ -78,11 +78,11 @@ func TestAShortPauseIsAFalseAlarm(t *testing.T) {
 		t.Fatalf("faults: %+v", was.Faults)
 	}
 	c := compareTimelines(was, replayWith(t, recording, func(s *v1alpha1.ServersSpec) { s.Failover.Mode = v1alpha1.ModeAutomatic }))
-	if c.Changed.FalseAlarms != 1 || c.Changed.NeedlesslyMoved == 0 || !strings.HasPrefix(c.Conclusion, "No: the new settings would have moved ") {
-		t.Errorf("%s %+v", c.Conclusion, c.Changed)
+	if c.WithNewSettings.FalseAlarms != 1 || c.WithNewSettings.NeedlesslyMovedClients == 0 || !strings.HasPrefix(c.Conclusion, "No: the new settings would have moved ") {
+		t.Errorf("%s %+v", c.Conclusion, c.WithNewSettings)
 	}
-	if c := compareTimelines(was, replayWith(t, recording, setAnswerTime(5*time.Second))); c.Changed.Faults != 0 || !strings.HasPrefix(c.Conclusion, "Yes: the new settings would have led to 0 false alarms") {
-		t.Errorf("with a longer answer time, there are %d faults: %s", c.Changed.Faults, c.Conclusion)
+	if c := compareTimelines(was, replayWith(t, recording, setAnswerTime(5*time.Second))); c.WithNewSettings.Faults != 0 || !strings.HasPrefix(c.Conclusion, "Yes: the new settings would have led to 0 false alarms") {
+		t.Errorf("with a longer answer time, there are %d faults: %s", c.WithNewSettings.Faults, c.Conclusion)
 	}
 }
 

@@ -183,7 +183,7 @@ func (j *nodeJudge) tallyEvidence(e *NodeEvidence) {
 			j.agentShutdownVotes = append(j.agentShutdownVotes, cast)
 		case wire.NodeSilent:
 			j.silentVotes = append(j.silentVotes, cast)
-		case wire.NodeNoUDP:
+		case wire.NodeUDPBlocked:
 			j.udpBlockedVotes, j.blockedPort = append(j.udpBlockedVotes, cast), report.Detail
 		}
 	}

@@ -81,7 +81,7 @@ func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence) {
 		}
 		v.queueDelay = max(v.queueDelay, o.QueueDelay)
 		result := wire.ProbeResult(o.Result)
-		cast := vote{observer, o.FirstSeenAt, o.AnswerTime, wire.AnsweredError(result, o.Detail), result == wire.ProbeHung && o.Progress.State == wire.ProgressStalled}
+		cast := vote{observer, o.FirstSeenAt, o.AnswerTime, wire.ErrorResponseOf(result, o.Detail), result == wire.ProbeHung && o.Progress.State == wire.ProgressStalled}
 		// An observer that gets a prompt error response doesn't count as waiting for an answer.
 		waits := cast.errorResponse == "" && (result == wire.ProbeSlow || result == wire.ProbeHung)
 		if busy && !cast.metricsShowStall && (waits || result == wire.ProbeUnreachable) {
@@ -106,7 +106,7 @@ func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence) {
 			v.refused = append(v.refused, cast)
 		case wire.ProbeUnreachable:
 			v.unreachable = append(v.unreachable, cast)
-		case wire.ProbeLossy:
+		case wire.ProbePacketLoss:
 			v.packetLossVoteCount++
 		case wire.ProbeMisconfigured:
 			if v.cannotProbeVotes = append(v.cannotProbeVotes, cast); len(v.cannotProbeVotes) == 1 {

@@ -1,5 +1,5 @@
 // Package fallbackprober lets heartbeat servers and the leading controller probe servers when there are too
-// few agents. The leader assigns the servers (record.FallbackAssignment). An Observer writes its observations to the
+// few agents. The leader assigns the servers (record.FallbackProbeAssignment). An Observer writes its observations to the
 // store.
 package fallbackprober
 
@@ -33,7 +33,7 @@ const (
 
 // Config configures an Observer. All fields are required except TLS and Zone.
 type Config struct {
-	// Name is the observer's name in reports: record.ServerObserver or record.ControllerObserver.
+	// Name is the observer's name in reports: record.ServerObserverName or record.ControllerObserverName.
 	Name string
 	// Node is the node on which the process runs, and Zone its failure domain.
 	Node, Zone string
@@ -145,7 +145,7 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 			delete(targetsByServer, server)
 			if f.isAssignedToSelf(a) {
 				targetsByServer[server] = prober.Target{Server: server, Address: a.Address, Limits: probe.Limits{
-					MaxAnswerTime: time.Duration(a.AnswerTime) * time.Millisecond, OverloadWindow: time.Duration(a.Window) * time.Millisecond,
+					MaxAnswerTime: time.Duration(a.MaxAnswerTimeMillis) * time.Millisecond, OverloadWindow: time.Duration(a.OverloadWindowMillis) * time.Millisecond,
 				}}
 			}
 		}
@@ -161,7 +161,7 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 	return nil
 }
 
-func (f *Observer) isAssignedToSelf(a record.FallbackAssignment) bool {
+func (f *Observer) isAssignedToSelf(a record.FallbackProbeAssignment) bool {
 	for _, s := range a.Observers {
 		if s.Name == f.cfg.Name {
 			return true

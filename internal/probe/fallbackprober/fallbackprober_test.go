@@ -30,7 +30,7 @@ func openStore(t *testing.T, endpoints []string) *store.Store {
 
 func newTestConfig(s *store.Store) Config {
 	return Config{
-		Name: record.ServerObserver("im/b"), Node: "n1", Zone: "z1", ProcessStartUnixNanos: 7, Presence: "im/nodes",
+		Name: record.ServerObserverName("im/b"), Node: "n1", Zone: "z1", ProcessStartUnixNanos: 7, Presence: "im/nodes",
 		Token: func(context.Context) (string, error) { return "", nil },
 		Store: s, Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	}
@@ -87,7 +87,7 @@ func TestObserverProbesOnlyAssignedServers(t *testing.T) {
 	}
 	assign := func(names ...string) {
 		t.Helper()
-		to := record.FallbackAssignment{Address: a.Address, AnswerTime: 500, Window: 1000}
+		to := record.FallbackProbeAssignment{Address: a.Address, MaxAnswerTimeMillis: 500, OverloadWindowMillis: 1000}
 		for _, n := range names {
 			to.Observers = append(to.Observers, record.FallbackObserver{Name: n, Node: "n1", BootTime: 7})
 		}
@@ -102,7 +102,7 @@ func TestObserverProbesOnlyAssignedServers(t *testing.T) {
 
 	assign("server:im:somebody", "server:im:b")
 	s.waitFor("the server is reported as OK", hasResult(wire.ProbeOK))
-	if o := s.observations[record.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.BootTime != 7 || o.Zone != "z1" {
+	if o := s.observations[record.ObservationKey{Server: "im/a", Observer: "server:im:b"}]; o.ObserverBootTime != 7 || o.Zone != "z1" {
 		t.Errorf("got observation %+v", o)
 	}
 	for _, c := range a.ConnectPackets() {

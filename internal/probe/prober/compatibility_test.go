@@ -240,7 +240,7 @@ func TestRateLimitedProbeDoesNotMeanOverload(t *testing.T) {
 		respondWith("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")(conn)
 	})
 	w := startServiceProber(t, address, &HTTPProbe{Address: "web", Path: "/", SuccessCodes: StatusCodes{{200, 399}}}, 1)
-	w.waitFor("the login is refused", func(o wire.Observation) bool { return o.Result == wire.ProbeMisconfigured && o.HasAnswered })
+	w.waitFor("the login is refused", func(o wire.Observation) bool { return o.Result == wire.ProbeMisconfigured && o.ServerHasAnswered })
 	began, changes, last := time.Now(), 0, wire.ProbeMisconfigured
 	w.waitFor("some more questions", func(o wire.Observation) bool {
 		if o.Result != last {

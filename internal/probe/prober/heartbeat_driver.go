@@ -191,7 +191,7 @@ func (h *mqttProbeDriver) handlePacket(id int, pkt *answerPacket, receivedAt, no
 	}
 	h.cfg.Metrics.answerSeconds.Observe(took.Seconds())
 	if pkt.serverQueueDelay >= 0 {
-		h.observation.QueueDelay, h.observationChanged = pkt.serverQueueDelay.Microseconds(), true
+		h.observation.QueueDelayMicros, h.observationChanged = pkt.serverQueueDelay.Microseconds(), true
 	}
 	if pkt.serverIncarnation != "" {
 		h.observation.Incarnation, h.observationChanged = pkt.serverIncarnation, true

@@ -40,7 +40,7 @@ func NewMetrics(r prometheus.Registerer) (*Metrics, error) {
 		m.connectAttempts.WithLabelValues(dialOutcomeLabel(r))
 	}
 	m.connectAttempts.WithLabelValues("notAdmitted")
-	for _, b := range []wire.ProbeResult{wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbeLossy, wire.ProbeRefused, wire.ProbeUnreachable, wire.ProbeMisconfigured} {
+	for _, b := range []wire.ProbeResult{wire.ProbeOK, wire.ProbeSlow, wire.ProbeHung, wire.ProbePacketLoss, wire.ProbeRefused, wire.ProbeUnreachable, wire.ProbeMisconfigured} {
 		m.probeResultChanges.WithLabelValues(string(b))
 	}
 	for _, c := range []prometheus.Collector{m.requestsSent, m.answerSeconds, m.connectAttempts, m.probeResultChanges} {

@@ -167,7 +167,7 @@ func encodeConnect(clientID, user, token string) ([]byte, error) {
 			PasswordFlag:     token != "",
 			Password:         []byte(token),
 		},
-		Properties: packets.Properties{User: []packets.UserProperty{{Key: wire.PropProbe, Val: "1"}}},
+		Properties: packets.Properties{User: []packets.UserProperty{{Key: wire.PropProbeSession, Val: "1"}}},
 	}
 	var b bytes.Buffer
 	if err := pk.ConnectEncode(&b); err != nil {

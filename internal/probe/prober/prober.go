@@ -189,7 +189,7 @@ func (p *Prober) judgeAndReport(now time.Time, wasRequestDue bool) {
 	}
 	p.observationChanged = false
 	p.observation.Result, p.observation.Since, p.observation.Detail, p.observation.Address = j.Result, j.Since, j.Detail, p.cfg.Address
-	p.observation.HasAnswered = p.cfg.Protocol != nil && p.evidence.HasAnsweredInTime()
-	p.observation.AnswerMicros = p.evidence.MedianLatency(max(p.cfg.Limits.OverloadWindow, 2*p.cfg.Interval, time.Second), now).Microseconds()
+	p.observation.ServerHasAnswered = p.cfg.Protocol != nil && p.evidence.HasAnsweredInTime()
+	p.observation.AnswerTimeMicros = p.evidence.MedianLatency(max(p.cfg.Limits.OverloadWindow, 2*p.cfg.Interval, time.Second), now).Microseconds()
 	p.cfg.OnObservation(p.observation)
 }

@@ -135,7 +135,7 @@ func (w *observationRecorder) assertResultSequence(want string) {
 	defer w.mu.Unlock()
 	w.t.Logf("the bands were %s", strings.Join(w.resultHistory, " "))
 	got := slices.DeleteFunc(slices.Clone(w.resultHistory), func(b string) bool {
-		return b == string(wire.ProbeSlow) || b == string(wire.ProbeLossy)
+		return b == string(wire.ProbeSlow) || b == string(wire.ProbePacketLoss)
 	})
 	if got := strings.Join(slices.Compact(got), " "); got != want {
 		w.t.Errorf("without slow and lossy the bands were %s, want %s", got, want)
@@ -147,13 +147,13 @@ func TestProbeOfAServerThatAnswers(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
 	s.SetQueueDelay(3 * ms)
 	w := startHeartbeatProber(t, s.Address, nil)
-	o := w.waitFor("vitals", func(o wire.Observation) bool { return o.Result == wire.ProbeOK && o.QueueDelay > 0 })
-	if o.QueueDelay != 3000 || o.Incarnation != "ns/server-0.1" || o.Address != s.Address {
+	o := w.waitFor("vitals", func(o wire.Observation) bool { return o.Result == wire.ProbeOK && o.QueueDelayMicros > 0 })
+	if o.QueueDelayMicros != 3000 || o.Incarnation != "ns/server-0.1" || o.Address != s.Address {
 		t.Errorf("got observation %+v", o)
 	}
 	c := s.ConnectPackets()[0]
 	if c.ClientID != "probe:node-1:1" || c.UserName != "rollcall-system/nodes" || string(c.Password) != "secret" ||
-		len(c.UserProperties) != 1 || c.UserProperties[0] != (mqtt.UserProperty{Name: wire.PropProbe, Value: "1"}) {
+		len(c.UserProperties) != 1 || c.UserProperties[0] != (mqtt.UserProperty{Name: wire.PropProbeSession, Value: "1"}) {
 		t.Errorf("CONNECT %+v", c)
 	}
 }
@@ -196,7 +196,7 @@ func TestProbeOfAServerThatIsSlow(t *testing.T) {
 	s.SetResponseDelay(800 * ms)
 	o := w.waitForResult(wire.ProbeSlow)
 	assertNotTooEarly(t, o, fault, testLimits.OverloadWindow)
-	w.waitFor("its answer time", func(o wire.Observation) bool { return o.AnswerMicros >= 800_000 && o.AnswerMicros < 8_000_000 })
+	w.waitFor("its answer time", func(o wire.Observation) bool { return o.AnswerTimeMicros >= 800_000 && o.AnswerTimeMicros < 8_000_000 })
 	s.SetResponseDelay(0)
 	w.waitForResult(wire.ProbeOK)
 	w.assertResultSequence("ok")

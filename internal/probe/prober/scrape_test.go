@@ -128,7 +128,7 @@ func TestStalledServerIsHungDespiteHealthCheck(t *testing.T) {
 			e.makesProgress.Store(false)
 			o := w.waitForResult(wire.ProbeHung)
 			assertNotTooEarly(t, o, fault, stalledAfter)
-			if o.Progress.State != wire.ProgressStalled || !o.HasAnswered || !strings.Contains(o.Detail, "no work done for 3s") {
+			if o.Progress.State != wire.ProgressStalled || !o.ServerHasAnswered || !strings.Contains(o.Detail, "no work done for 3s") {
 				t.Errorf("got %+v", o)
 			}
 			e.makesProgress.Store(true)
@@ -148,7 +148,7 @@ func TestLateAnswersOfWorkingServerAreIgnored(t *testing.T) {
 	o := w.waitFor("its progress", func(o wire.Observation) bool {
 		return o.Progress.State == wire.ProgressBusy || o.Result != wire.ProbeOK
 	})
-	if o.Result != wire.ProbeOK || o.AnswerMicros != 0 {
+	if o.Result != wire.ProbeOK || o.AnswerTimeMicros != 0 {
 		t.Errorf("got %+v", o)
 	}
 	// No request waits any more, so only the health check shows whether the server works.

@@ -198,7 +198,7 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	protocol.Credentials = d
 	d.unavailable.Store(&probe.InconclusiveError{Reason: "there is none"})
 	w := startServiceProber(t, s.address(), protocol, 3)
-	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "there is none" || o.HasAnswered {
+	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "there is none" || o.ServerHasAnswered {
 		t.Errorf("without them: %+v", o)
 	}
 	if n := s.requests.Load(); n != 0 {
@@ -214,7 +214,7 @@ func TestMissingCredentialsDoNotCountAsFailure(t *testing.T) {
 	s.mu.Unlock()
 
 	s.statusCode.Store(http.StatusForbidden)
-	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "it answers 403 to that" || !o.HasAnswered || d.rejections.Load() == 0 {
+	if o := w.waitForResult(wire.ProbeMisconfigured); o.Detail != "it answers 403 to that" || !o.ServerHasAnswered || d.rejections.Load() == 0 {
 		t.Errorf("where they are refused: %+v", o)
 	}
 	s.statusCode.Store(http.StatusOK)

@@ -11,8 +11,8 @@ import (
 // misconfigured, because the probe's settings are probably wrong.
 func ObservationFromScrapes(metrics wire.Observation) wire.Observation {
 	o := metrics
-	o.AnswerMicros = 0 // The latency of a scrape says nothing about the latency that clients see.
-	if isRefusedOrUnreachable(o.Result) && !o.HasAnswered {
+	o.AnswerTimeMicros = 0 // The latency of a scrape says nothing about the latency that clients see.
+	if isRefusedOrUnreachable(o.Result) && !o.ServerHasAnswered {
 		o.Result, o.Detail = wire.ProbeMisconfigured, missingMetricsReason(metrics)
 	}
 	return o
@@ -29,20 +29,20 @@ func ObservationFromScrapes(metrics wire.Observation) wire.Observation {
 // stalled server from a busy one, and must not report that a failed server has recovered.
 func Merge(health, metrics wire.Observation, work WorkStatus, now time.Time) wire.Observation {
 	o := health
-	late := o.Result == wire.ProbeHung || o.Result == wire.ProbeSlow && wire.AnsweredError(o.Result, o.Detail) == ""
+	late := o.Result == wire.ProbeHung || o.Result == wire.ProbeSlow && wire.ErrorResponseOf(o.Result, o.Detail) == ""
 	switch {
 	case isRefusedOrUnreachable(o.Result):
 		// Keep the result of the health check: the server is down, so its last metrics are out of date.
 	case work.State == WorkStalled && !isRefusedOrUnreachable(metrics.Result) && metrics.Result != wire.ProbeMisconfigured:
-		o.Result, o.Detail, o.HasAnswered = wire.ProbeHung, work.Detail, true
+		o.Result, o.Detail, o.ServerHasAnswered = wire.ProbeHung, work.Detail, true
 		o.Progress.State = wire.ProgressStalled
 	case (late || o.Result == wire.ProbeOK) && (metrics.Result == "" || metrics.Result == wire.ProbeOK && work.State == WorkUnknown):
 		return wire.Observation{}
 	case late && work.State == WorkBusy && now.Before(work.BusyUntil):
-		o.Result, o.AnswerMicros = wire.ProbeOK, 0
+		o.Result, o.AnswerTimeMicros = wire.ProbeOK, 0
 		o.Detail = "it answers late, but gets work done"
 		o.Progress.State = wire.ProgressBusy
-	case metrics.Result != "" && metrics.Result != wire.ProbeOK && metrics.Result != wire.ProbeLossy && health.Result != metrics.Result:
+	case metrics.Result != "" && metrics.Result != wire.ProbeOK && metrics.Result != wire.ProbePacketLoss && health.Result != metrics.Result:
 		o.Progress = wire.WorkProgress{State: wire.ProgressUnknown, Detail: missingMetricsReason(metrics)}
 	}
 	return o

@@ -13,7 +13,7 @@ func TestMergeCombinesHealthCheckAndMetrics(t *testing.T) {
 	busy := WorkStatus{State: WorkBusy, BusyUntil: now.Add(time.Second)}
 	stalled := WorkStatus{State: WorkStalled, Detail: "requests wait"}
 	observed := func(b wire.ProbeResult) wire.Observation {
-		return wire.Observation{Result: b, Address: "10.0.0.1:9090", HasAnswered: true}
+		return wire.Observation{Result: b, Address: "10.0.0.1:9090", ServerHasAnswered: true}
 	}
 	withErrors := observed(wire.ProbeSlow)
 	withErrors.Detail = wire.ErrorAnswerPrefix + "503"
@@ -51,7 +51,7 @@ func TestServerThatNeverHadMetricsIsNotJudged(t *testing.T) {
 	if o := ObservationFromScrapes(refused); o.Result != wire.ProbeMisconfigured || !strings.Contains(o.Detail, "set servers.probe.progress.port") {
 		t.Errorf("never had metrics: %+v", o)
 	}
-	refused.HasAnswered = true
+	refused.ServerHasAnswered = true
 	if o := ObservationFromScrapes(refused); o.Result != wire.ProbeRefused {
 		t.Errorf("had metrics before: %+v", o)
 	}

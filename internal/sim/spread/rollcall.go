@@ -98,7 +98,7 @@ func (r *rollcallBalancer) loadInitialEtcdState() {
 	for i := range nodeCount {
 		name := nodeName(i)
 		r.deliverInputs(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: name}}}})
-		for _, client := range []string{name, wire.KernelObserver(name)} {
+		for _, client := range []string{name, wire.KernelObserverName(name)} {
 			sessions[record.SessionKey{Namespace: installation.Namespace, Presence: evidence.NodesPresenceName, Client: client + ":0"}] = record.Session{Server: server, Incarnation: "1"}
 		}
 	}
@@ -174,12 +174,12 @@ func (r *rollcallBalancer) reportObservations() {
 		for i := range nodeCount {
 			name := nodeName(i)
 			put[record.ObservationKey{Server: server, Observer: name}] = record.Observation{
-				Observation: wire.Observation{Result: wire.ProbeOK, HasAnswered: true, AnswerMicros: 900}, Node: name, Zone: name, BootTime: 1,
+				Observation: wire.Observation{Result: wire.ProbeOK, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: name, Zone: name, ObserverBootTime: 1,
 			}
 		}
-		by := wire.KernelObserver(nodeName(p.node))
+		by := wire.KernelObserverName(nodeName(p.node))
 		put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
-			Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: p.name, Connections: &connections}, Node: by, BootTime: 1,
+			Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: p.name, Connections: &connections}, Node: by, ObserverBootTime: 1,
 		}
 	}
 	r.deliverInputs(core.ObservationUpdate{Put: put})

@@ -33,7 +33,7 @@ func (rec *Reconciler) Decide(r *judge.Result, term int64, cache *evidence.Cache
 }
 
 // syncFallbackAssignments assigns fallback observers to the servers that too few agents can observe.
-func (rec *Reconciler) syncFallbackAssignments(r *judge.Result, stored map[string]record.FallbackAssignment) (effects []effect.Effect) {
+func (rec *Reconciler) syncFallbackAssignments(r *judge.Result, stored map[string]record.FallbackProbeAssignment) (effects []effect.Effect) {
 	maps.DeleteFunc(rec.tooFewObserversSince, func(server string, _ time.Time) bool {
 		_, underobserved := r.FallbackAssignments[server]
 		return !underobserved
@@ -44,7 +44,7 @@ func (rec *Reconciler) syncFallbackAssignments(r *judge.Result, stored map[strin
 		}
 		current, exists := stored[server]
 		switch {
-		case exists && current.Term == rec.leaderTerm && equalAssignments(current, wanted):
+		case exists && current.LeaderTerm == rec.leaderTerm && equalAssignments(current, wanted):
 		case !exists && (len(wanted.Observers) == 0 || r.Controller.Now.Sub(rec.tooFewObserversSince[server]) < missingAgentGracePeriod):
 		default:
 			effects = append(effects, effect.PutCheckpoint{Server: server, FallbackAssignment: &wanted})
@@ -58,8 +58,8 @@ func (rec *Reconciler) syncFallbackAssignments(r *judge.Result, stored map[strin
 	return effects
 }
 
-func equalAssignments(a, b record.FallbackAssignment) bool {
-	return a.Address == b.Address && a.AnswerTime == b.AnswerTime && a.Window == b.Window && slices.Equal(a.Observers, b.Observers)
+func equalAssignments(a, b record.FallbackProbeAssignment) bool {
+	return a.Address == b.Address && a.MaxAnswerTimeMillis == b.MaxAnswerTimeMillis && a.OverloadWindowMillis == b.OverloadWindowMillis && slices.Equal(a.Observers, b.Observers)
 }
 
 // deleteFinishedFailbacks deletes the records of servers that have got their clients back, or won't get any.

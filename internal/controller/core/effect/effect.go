@@ -220,9 +220,9 @@ type WritePresenceStatus struct {
 // PutCheckpoint writes into etcd what the next leader must know about a server. Either FallbackAssignment or FlapPenalty
 // is set.
 type PutCheckpoint struct {
-	Server             string                     `json:"Server"`
-	FallbackAssignment *record.FallbackAssignment `json:"Assignment,omitempty"`
-	FlapPenalty        *record.FlapPenalty        `json:"Penalty,omitempty"`
+	Server             string                          `json:"Server"`
+	FallbackAssignment *record.FallbackProbeAssignment `json:"Assignment,omitempty"`
+	FlapPenalty        *record.FlapPenalty             `json:"Penalty,omitempty"`
 }
 
 // DeleteCheckpoint deletes a checkpoint record about a server from etcd.

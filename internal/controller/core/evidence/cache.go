@@ -47,11 +47,11 @@ type Cache struct {
 	observerProcesses  map[string]observerProcess                  `snapshot:"authors"`  // by observer
 	kubeletLeases      map[string]leaseHistory                     `snapshot:"kubelets"` // by node
 
-	directives          map[string]record.Directive          `snapshot:"directives"` // this map and the next three are keyed by server
-	fallbackAssignments map[string]record.FallbackAssignment `snapshot:"assignments"`
-	pendingFailbacks    map[string]record.PendingFailback    `snapshot:"due"`
-	flapPenalties       map[string]record.FlapPenalty        `snapshot:"penalties"`
-	failoverPause       *record.FailoverPause                `snapshot:"pause"`
+	directives          map[string]record.Directive               `snapshot:"directives"` // this map and the next three are keyed by server
+	fallbackAssignments map[string]record.FallbackProbeAssignment `snapshot:"assignments"`
+	pendingFailbacks    map[string]record.PendingFailback         `snapshot:"due"`
+	flapPenalties       map[string]record.FlapPenalty             `snapshot:"penalties"`
+	failoverPause       *record.FailoverPause                     `snapshot:"pause"`
 }
 
 // New returns an empty Cache.
@@ -65,7 +65,7 @@ func New() *Cache {
 		observerProcesses:   map[string]observerProcess{},
 		kubeletLeases:       map[string]leaseHistory{},
 		directives:          map[string]record.Directive{},
-		fallbackAssignments: map[string]record.FallbackAssignment{},
+		fallbackAssignments: map[string]record.FallbackProbeAssignment{},
 		pendingFailbacks:    map[string]record.PendingFailback{},
 		flapPenalties:       map[string]record.FlapPenalty{},
 	}
@@ -144,7 +144,7 @@ func (c *Cache) Apply(now time.Time, update any) {
 		c.UpdateDirectives(now, u)
 	case record.WatchUpdate[string, record.FailoverPause]:
 		c.UpdateFailoverPause(now, u)
-	case record.WatchUpdate[string, record.FallbackAssignment]:
+	case record.WatchUpdate[string, record.FallbackProbeAssignment]:
 		c.UpdateFallbackAssignments(now, u)
 	case record.WatchUpdate[string, record.PendingFailback]:
 		c.UpdatePendingFailbacks(now, u)
@@ -157,7 +157,7 @@ func (c *Cache) Apply(now time.Time, update any) {
 func (c *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.ObservationKey, record.Observation]) {
 	isInitialSync := u.Reset && c.syncedWatches&watchObservations == 0
 	applyUpdate(c.observations, u, func(k record.ObservationKey, old cachedObservation, known bool, o record.Observation) cachedObservation {
-		c.trackObserverProcess(k.Observer, o.BootTime, now, isInitialSync)
+		c.trackObserverProcess(k.Observer, o.ObserverBootTime, now, isInitialSync)
 		if known && old.Result == o.Result && old.Incarnation == o.Incarnation {
 			return cachedObservation{o, old.firstSeenAt}
 		}
@@ -189,11 +189,11 @@ func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 			FirstSeenAt:       report.firstSeenAt,
 			ObserverStartedAt: c.observerProcesses[o.Name].firstReportAt,
 			Incarnation:       report.Incarnation,
-			ServerHasAnswered: report.HasAnswered,
-			ObserverHealthy:   report.HealthPenalty == 0,
-			ObserverOnline:    c.isObserverOnline(now, o, server, report.BootTime, isFailing),
-			AnswerTime:        time.Duration(report.AnswerMicros) * time.Microsecond,
-			QueueDelay:        time.Duration(report.QueueDelay) * time.Microsecond,
+			ServerHasAnswered: report.ServerHasAnswered,
+			ObserverHealthy:   report.ObserverUnhealthyScore == 0,
+			ObserverOnline:    c.isObserverOnline(now, o, server, report.ObserverBootTime, isFailing),
+			AnswerTime:        time.Duration(report.AnswerTimeMicros) * time.Microsecond,
+			QueueDelay:        time.Duration(report.QueueDelayMicros) * time.Microsecond,
 			Detail:            report.Detail,
 			Progress:          report.Progress,
 			LoadPercent:       report.Load,
@@ -205,15 +205,15 @@ func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 // KernelReport returns what the severer on a node reports about the connections of a pod there. The
 // incarnation is the pod's UID.
 func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) verdict.KernelObservation {
-	severer := wire.KernelObserver(node)
+	severer := wire.KernelObserverName(node)
 	report, ok := c.observations[record.ObservationKey{Server: server, Observer: severer}]
 	if !ok || report.Incarnation != incarnation {
 		return verdict.KernelObservation{Connections: -1}
 	}
 	k := verdict.KernelObservation{
-		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: c.observerProcesses[severer].firstReportAt, ObserverHealthy: report.HealthPenalty == 0, ObserverOnline: c.isAgentOnline(now, severer, assumeServerNotFailing),
+		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: c.observerProcesses[severer].firstReportAt, ObserverHealthy: report.ObserverUnhealthyScore == 0, ObserverOnline: c.isAgentOnline(now, severer, assumeServerNotFailing),
 		Connections: -1, Detail: report.Detail, PressureKind: report.Pressure.Kind, PressureDetail: report.Pressure.Detail,
-		CannotCloseConnections: report.CannotClose, CPULoadPercent: report.Load,
+		CannotCloseConnections: report.CannotCloseConnections, CPULoadPercent: report.Load,
 	}
 	if report.Connections != nil {
 		k.Connections = *report.Connections
@@ -235,7 +235,7 @@ type cachedNodeReport struct {
 func (c *Cache) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.SuspicionKey, record.Suspicion]) {
 	isInitialSync := u.Reset && c.syncedWatches&watchSuspicions == 0
 	applyUpdate(c.nodeReports, u, func(k record.SuspicionKey, old cachedNodeReport, known bool, s record.Suspicion) cachedNodeReport {
-		c.trackObserverProcess(k.Reporter, s.BootTime, now, isInitialSync)
+		c.trackObserverProcess(k.Reporter, s.ReporterBootTime, now, isInitialSync)
 		if known && old.State == s.State {
 			return cachedNodeReport{s, old.firstSeenAt}
 		}
@@ -255,7 +255,7 @@ func (c *Cache) NodeReports(now time.Time, node string, reporters []verdict.Obse
 		case ok:
 			all = append(all, verdict.NodeReport{
 				Reporter: r, State: string(report.State), FirstSeenAt: report.firstSeenAt, ReporterStartedAt: c.observerProcesses[r.Name].firstReportAt,
-				ReporterHealthy: report.HealthPenalty == 0, ReporterOnline: online, Detail: report.Detail,
+				ReporterHealthy: report.ReporterUnhealthyScore == 0, ReporterOnline: online, Detail: report.Detail,
 			})
 		case !online:
 			all = append(all, verdict.NodeReport{Reporter: r})
@@ -267,7 +267,7 @@ func (c *Cache) NodeReports(now time.Time, node string, reporters []verdict.Obse
 // SweepReport returns what the severer on severerNode reports about the connections to subjectNode, or about
 // its own node. It returns false if the severer isn't online or has sent no such report.
 func (c *Cache) SweepReport(now time.Time, subjectNode, severerNode string) (wire.SweepReport, bool) {
-	severer := wire.KernelObserver(severerNode)
+	severer := wire.KernelObserverName(severerNode)
 	report, ok := c.nodeReports[record.SuspicionKey{Node: subjectNode, Reporter: severer}]
 	return report.Sweep, ok && c.isAgentOnline(now, severer, assumeServerNotFailing)
 }

@@ -16,7 +16,7 @@ func (c *Cache) DuplicateClients() []record.DuplicateClientID {
 		if !s.hasLiveRecord {
 			continue
 		}
-		for _, d := range s.record.Duplicates {
+		for _, d := range s.record.DuplicateClientIDs {
 			same := func(o record.DuplicateClientID) bool { return o.Presence == d.Presence && o.Client == d.Client }
 			i := slices.IndexFunc(all, same)
 			if i < 0 {

@@ -15,9 +15,9 @@ func TestSharedClientIDsOfAllServersAreMerged(t *testing.T) {
 		return record.DuplicateClientID{Presence: "im/phone", Client: client, Addresses: addresses, Since: time.Unix(int64(60*minute), 0)}
 	}
 	b.UpdateServers(time.Now(), record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
-		"im/a": {Incarnation: "a", Duplicates: []record.DuplicateClientID{at(2, "c", "10.0.0.2:2"), at(3, "b", "10.0.0.3:3")}},
-		"im/b": {Incarnation: "b", Duplicates: []record.DuplicateClientID{at(1, "c", "10.0.0.1:1", "10.0.0.2:2")}},
-		"im/c": {Incarnation: "c", Duplicates: []record.DuplicateClientID{at(1, "gone", "10.0.0.1:1")}},
+		"im/a": {Incarnation: "a", DuplicateClientIDs: []record.DuplicateClientID{at(2, "c", "10.0.0.2:2"), at(3, "b", "10.0.0.3:3")}},
+		"im/b": {Incarnation: "b", DuplicateClientIDs: []record.DuplicateClientID{at(1, "c", "10.0.0.1:1", "10.0.0.2:2")}},
+		"im/c": {Incarnation: "c", DuplicateClientIDs: []record.DuplicateClientID{at(1, "gone", "10.0.0.1:1")}},
 	}})
 	b.UpdateServers(time.Now(), record.WatchUpdate[string, record.Server]{Deleted: []string{"im/c"}})
 	want := []record.DuplicateClientID{at(1, "c", "10.0.0.1:1", "10.0.0.2:2"), at(3, "b", "10.0.0.3:3")}

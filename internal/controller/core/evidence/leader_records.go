@@ -17,7 +17,7 @@ func (c *Cache) UpdateDirectives(now time.Time, u record.WatchUpdate[string, rec
 }
 
 // UpdateFallbackAssignments applies changes of the fallback observers, which replace missing agents.
-func (c *Cache) UpdateFallbackAssignments(now time.Time, u record.WatchUpdate[string, record.FallbackAssignment]) {
+func (c *Cache) UpdateFallbackAssignments(now time.Time, u record.WatchUpdate[string, record.FallbackProbeAssignment]) {
 	applyUpdate(c.fallbackAssignments, u, identityConvert)
 	c.markSynced(now, watchFallbackAssignments, u.Reset)
 }
@@ -67,7 +67,7 @@ func (c *Cache) Paused() *record.FailoverPause { return c.failoverPause }
 func (c *Cache) Directives() map[string]record.Directive { return c.directives }
 
 // FallbackAssignments returns the fallback observers, by server.
-func (c *Cache) FallbackAssignments() map[string]record.FallbackAssignment {
+func (c *Cache) FallbackAssignments() map[string]record.FallbackProbeAssignment {
 	return c.fallbackAssignments
 }
 
@@ -87,7 +87,7 @@ func (c *Cache) isObserverOnline(now time.Time, observer verdict.Observer, serve
 		if s.Name != observer.Name || s.BootTime != bootTime {
 			continue
 		}
-		name, isServer := record.ParseServerObserver(s.Name)
+		name, isServer := record.ParseServerObserverName(s.Name)
 		if !isServer {
 			return true // the observer is a controller; package judge checks that it is the leader
 		}

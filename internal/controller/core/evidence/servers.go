@@ -132,7 +132,7 @@ func (c *Cache) countTakeovers(name string, latest record.Server, now time.Time,
 			c.takeoverHistories[from] = o
 		}
 		o.lastReportedAt = now
-		if grown := t.Since(before[from]); grown.Total() > 0 {
+		if grown := t.IncreaseSince(before[from]); grown.Total() > 0 {
 			o.add(grown, at, now)
 		}
 	}
@@ -151,7 +151,7 @@ func (c *Cache) storeServer(name string, latest record.Server, now time.Time, is
 	s.record, s.recordWrittenAt = latest, now
 	s.recordWriteCount++
 	taken := c.Takeovers(latest.Incarnation)
-	if isNewIncarnation || !latest.CatchingUp { // while a server catches up, its record still includes clients that left during its pause
+	if isNewIncarnation || !latest.CatchingUpWithEtcd { // while a server catches up, its record still includes clients that left during its pause
 		s.takeoversAtRecordWrite = taken.Total()
 	}
 	if !isNewIncarnation {
@@ -214,7 +214,7 @@ func (s ServerInfo) LeaseState() verdict.LeaseState {
 }
 
 // AcceptsClients reports whether the server itself is ready for more clients.
-func (s ServerInfo) AcceptsClients() bool { return s.HasLiveRecord && !s.Record.CatchingUp }
+func (s ServerInfo) AcceptsClients() bool { return s.HasLiveRecord && !s.Record.CatchingUpWithEtcd }
 
 // Server returns what is known about a server now.
 func (c *Cache) Server(now time.Time, name string) ServerInfo {
@@ -223,7 +223,7 @@ func (c *Cache) Server(now time.Time, name string) ServerInfo {
 		return ServerInfo{}
 	}
 	total := c.Takeovers(s.record.Incarnation)
-	recent := total.Since(c.takeoverHistories[s.record.Incarnation].totalAt(now.Add(-RecentTakeoverWindow)))
+	recent := total.IncreaseSince(c.takeoverHistories[s.record.Incarnation].totalAt(now.Add(-RecentTakeoverWindow)))
 	return ServerInfo{
 		Record: s.record, RecordEverSeen: true, HasLiveRecord: s.hasLiveRecord, LivenessChangedAt: s.livenessChangedAt, RecordWrittenAt: s.recordWrittenAt,
 		RegisteredAt:              s.registeredAt,
@@ -231,7 +231,7 @@ func (c *Cache) Server(now time.Time, name string) ServerInfo {
 		TakenOverClients:          total,
 		TakeoversSinceRecordWrite: max(0, total.Total()-s.takeoversAtRecordWrite),
 		RecentlyMovedClients:      recent.Total(),
-		ClientsLeftOnTimeout:      recent.Late, ClientsLeftOnDisconnect: recent.Broken,
+		ClientsLeftOnTimeout:      recent.TimedOut, ClientsLeftOnDisconnect: recent.ConnectionLost,
 	}
 }
 

@@ -30,7 +30,7 @@ func updateServers(b *Cache, c *fakeClock, servers map[string]record.Server, del
 func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	b, c := newTestCache()
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
-		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 50, map[string]record.TakeoverCounts{"a1": {Directed: 4}}),
+		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 50, map[string]record.TakeoverCounts{"a1": {Redirected: 4}}),
 	}})
 	check := func(name string, clients, taken, left int) {
 		t.Helper()
@@ -43,7 +43,7 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	b.UpdateClientBaseline(c.now, "im/a")
 	check("changes before the first snapshot don't count", 100, 4, 0)
 
-	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 3}})})
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 53, map[string]record.TakeoverCounts{"a1": {Redirected: 4, TimedOut: 3}})})
 	b.UpdateClientBaseline(c.now, "im/a")
 	check("a client that left counts until the server's record is written again", 100, 4, 3)
 	c.advance(minTakeoverAgeForBaseline)
@@ -55,9 +55,9 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 	check("clients that left no longer count after the server has written its record", 97, 7, 0)
 
 	// From here on, the server isn't healthy, so the test doesn't call UpdateClientBaseline.
-	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.TakeoverCounts{"a1": {Directed: 4, Late: 10}})})
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 60, map[string]record.TakeoverCounts{"a1": {Redirected: 4, TimedOut: 10}})})
 	c.advance(time.Minute)
-	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.TakeoverCounts{"a1": {Late: 1}})}, "im/a")
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b2", 1, map[string]record.TakeoverCounts{"a1": {TimedOut: 1}})}, "im/a")
 	check("clients that left still count after the server that took them over restarts", 97, 7, 8)
 	if s := b.Server(c.now, "im/a"); s.LeaseState() != verdict.LeaseGone || s.Record.TotalSessions() != 97 {
 		t.Errorf("a server without a record: got %+v, want its last record and LeaseGone", s)
@@ -67,7 +67,7 @@ func TestBaselineIsFromLastTimeServerWasHealthy(t *testing.T) {
 func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 	b, c := newTestCache()
 	b.UpdateServers(c.now, record.WatchUpdate[string, record.Server]{Reset: true, Put: map[string]record.Server{
-		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 0, map[string]record.TakeoverCounts{"a1": {Late: 9}}),
+		"im/a": serverRecord("a1", 100, nil), "im/b": serverRecord("b1", 0, map[string]record.TakeoverCounts{"a1": {TimedOut: 9}}),
 	}})
 	wantLeftLate := func(want int) {
 		t.Helper()
@@ -76,10 +76,10 @@ func TestLeftLateCountsOnlyRecentClients(t *testing.T) {
 		}
 	}
 	wantLeftLate(0)
-	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.TakeoverCounts{"a1": {Late: 11, Directed: 5}})})
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 2, map[string]record.TakeoverCounts{"a1": {TimedOut: 11, Redirected: 5}})})
 	wantLeftLate(2)
 	c.advance(RecentTakeoverWindow / 2)
-	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.TakeoverCounts{"a1": {Late: 12, Directed: 5}})})
+	updateServers(b, c, map[string]record.Server{"im/b": serverRecord("b1", 3, map[string]record.TakeoverCounts{"a1": {TimedOut: 12, Redirected: 5}})})
 	wantLeftLate(3)
 	c.advance(RecentTakeoverWindow/2 + time.Millisecond)
 	wantLeftLate(1)
@@ -192,8 +192,8 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	three := 3
 	putReport := func(node, pod string, result wire.ProbeResult, connections *int) {
 		b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-			{Server: "shop/web-0", Observer: wire.KernelObserver(node)}: {
-				Observation: wire.Observation{Result: result, Incarnation: pod, Connections: connections, Detail: "why"}, BootTime: 1,
+			{Server: "shop/web-0", Observer: wire.KernelObserverName(node)}: {
+				Observation: wire.Observation{Result: result, Incarnation: pod, Connections: connections, Detail: "why"}, ObserverBootTime: 1,
 			},
 		}})
 	}
@@ -226,8 +226,8 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
 	b, c := newTestCache()
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-		{Server: "shop/web-0", Observer: "n2"}:                      {Observation: wire.Observation{Result: wire.ProbeOK, Load: 60}},
-		{Server: "shop/web-0", Observer: wire.KernelObserver("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40}},
+		{Server: "shop/web-0", Observer: "n2"}:                          {Observation: wire.Observation{Result: wire.ProbeOK, Load: 60}},
+		{Server: "shop/web-0", Observer: wire.KernelObserverName("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40}},
 	}})
 	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, assumeServerNotFailing), b.KernelReport(c.now, "shop/web-0", "n1", "u")
 	if len(all) != 1 || all[0].LoadPercent != 60 || k.CPULoadPercent != 40 {
@@ -241,7 +241,7 @@ func TestSeenIsTimeOfLastProbeResultChange(t *testing.T) {
 	bootTime := int64(1)
 	putReport := func(result wire.ProbeResult, health int) {
 		b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-			key: {Observation: wire.Observation{Result: result, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, HealthPenalty: health, BootTime: bootTime},
+			key: {Observation: wire.Observation{Result: result, Incarnation: "a1", Since: c.now.Add(-time.Hour)}, ObserverUnhealthyScore: health, ObserverBootTime: bootTime},
 		}})
 	}
 	report := func() verdict.Observation {

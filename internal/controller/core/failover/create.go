@@ -97,12 +97,12 @@ func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.ClientMo
 	fo := newFailover(now, presence, pod)
 	fo.Spec.Incarnation, fo.Spec.Reason, fo.Spec.Evidence = m.Incarnation, v1alpha1.FailoverReason(m.Reason), truncate(m.Evidence, maxEvidenceLength)
 	fo.Spec.Clients, fo.Spec.TakenOver = int32(base.ClientCount), int32(base.TakenOverClients.Total())
-	if m.MoveCount > 0 {
-		count := int32(m.MoveCount)
+	if m.ClientsToMove > 0 {
+		count := int32(m.ClientsToMove)
 		fo.Spec.Count = &count
 	}
-	if m.KeepConnections > 0 {
-		keep := int32(m.KeepConnections)
+	if m.ConnectionsToKeep > 0 {
+		keep := int32(m.ConnectionsToKeep)
 		fo.Spec.Keep = &keep
 	}
 	if !m.DetectedAt.IsZero() {

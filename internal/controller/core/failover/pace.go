@@ -40,7 +40,7 @@ func (s Step) adjustMoveRate(fo *v1alpha1.Failover, in StepInput) Step {
 		return s
 	}
 	put := *in.Directive
-	put.Rate, put.Targets = adjusted.Rate, nil
+	put.ClientsPerSecond, put.Targets = adjusted.Rate, nil
 	for _, t := range adjusted.Targets {
 		put.Targets = append(put.Targets, record.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
@@ -51,7 +51,7 @@ func (s Step) adjustMoveRate(fo *v1alpha1.Failover, in StepInput) Step {
 
 // paceOf reads the rate and the receivers of a directive.
 func paceOf(d *record.Directive, at time.Time) plan.MovePace {
-	p := plan.MovePace{Rate: d.Rate, DesiredRate: d.Rate, AdjustedAt: at}
+	p := plan.MovePace{Rate: d.ClientsPerSecond, DesiredRate: d.ClientsPerSecond, AdjustedAt: at}
 	if p.Rate == 0 {
 		p.PauseReason = "the previous controller paused it"
 	}

@@ -52,18 +52,18 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 		return meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing).Message
 	}
 
-	if s := step(0); s.PutDirective == nil || s.OnlyRateOrTargetsChanged || s.PutDirective.Rate != 400 {
+	if s := step(0); s.PutDirective == nil || s.OnlyRateOrTargetsChanged || s.PutDirective.ClientsPerSecond != 400 {
 		t.Fatalf("the first directive is %+v, want 400 clients a second", s.PutDirective)
 	}
 	if s := step(900 * time.Millisecond); s.PutDirective != nil || s.RequeueAfter > 100*time.Millisecond {
 		t.Errorf("within the first second: got directive %+v and the next step after %v, want none and the rest of the second", s.PutDirective, s.RequeueAfter)
 	}
 	step(100 * time.Millisecond)
-	if s := step(time.Second); s.PutDirective == nil || !s.OnlyRateOrTargetsChanged || s.PutDirective.Rate != 480 || s.PutDirective.Failover != "im/fo" || !s.PutDirective.Drain || s.PutDirective.FirstWaveSize != 50 {
+	if s := step(time.Second); s.PutDirective == nil || !s.OnlyRateOrTargetsChanged || s.PutDirective.ClientsPerSecond != 480 || s.PutDirective.Failover != "im/fo" || !s.PutDirective.Drain || s.PutDirective.FirstWaveSize != 50 {
 		t.Errorf("fast receivers: got directive %+v, want 480 clients a second", s.PutDirective)
 	}
 	servers[1].QueueDelay = 512 * time.Millisecond
-	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.Rate != 0 || len(s.PutDirective.Targets) != 2 {
+	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.ClientsPerSecond != 0 || len(s.PutDirective.Targets) != 2 {
 		t.Errorf("a slow receiver: got directive %+v, want a rate of 0", s.PutDirective)
 	}
 	if got := message(); got != "Paused: another server answers later than 250ms." {
@@ -79,7 +79,7 @@ func TestFailoverPaceFollowsStateOfReceivers(t *testing.T) {
 	if s := step(time.Second); s.PutDirective != nil {
 		t.Errorf("a new leader's first directive is %+v, want none", s.PutDirective)
 	}
-	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.Rate != 200 || message() != "Clients are being moved." {
+	if s := step(time.Second); s.PutDirective == nil || s.PutDirective.ClientsPerSecond != 200 || message() != "Clients are being moved." {
 		t.Errorf("got directive %+v with message %q, want 200 clients a second", s.PutDirective, message())
 	}
 	servers[1].Verdict.State = verdict.Dead

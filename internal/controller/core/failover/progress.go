@@ -39,7 +39,7 @@ func RestoreProgress(fo *v1alpha1.Failover, in StepInput) Progress {
 	if IsMovingClients(fo) {
 		progress.DirectiveWrittenAt, progress.StartedAt = in.Now, in.Now
 		if hasDirective {
-			progress.trackSlowestRate(in.Directive.Rate)
+			progress.trackSlowestRate(in.Directive.ClientsPerSecond)
 		}
 	}
 	return progress
@@ -60,12 +60,12 @@ func scaleTakeovers(t record.TakeoverCounts, n int) record.TakeoverCounts {
 	if n >= total {
 		return t
 	}
-	b := record.TakeoverCounts{Directed: t.Directed * n / total, Late: t.Late * n / total, Broken: t.Broken * n / total, Severed: t.Severed * n / total}
+	b := record.TakeoverCounts{Redirected: t.Redirected * n / total, TimedOut: t.TimedOut * n / total, ConnectionLost: t.ConnectionLost * n / total, Severed: t.Severed * n / total}
 	// Add what rounding has left over.
 	for _, part := range []struct {
 		count *int
 		limit int
-	}{{&b.Severed, t.Severed}, {&b.Directed, t.Directed}, {&b.Late, t.Late}, {&b.Broken, t.Broken}} {
+	}{{&b.Severed, t.Severed}, {&b.Redirected, t.Redirected}, {&b.TimedOut, t.TimedOut}, {&b.ConnectionLost, t.ConnectionLost}} {
 		*part.count += min(n-b.Total(), part.limit-*part.count)
 	}
 	return b

@@ -99,13 +99,13 @@ func (s Step) keepsConnectionsOpen(in StepInput) bool {
 //
 // For a service, the order may only be to watch: see limitSeverOrder.
 func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
-	if d := in.Server.Record.Drain; d != nil && d.Failover == fo.Namespace+"/"+fo.Name && d.Redirected > s.Progress.DisconnectedClients {
-		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = d.Redirected, in.Now
+	if d := in.Server.Record.Drain; d != nil && d.Failover == fo.Namespace+"/"+fo.Name && d.RedirectedClients > s.Progress.DisconnectedClients {
+		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = d.RedirectedClients, in.Now
 	}
 	hasDirective := in.hasDirectiveOf(fo)
 	rate := s.Progress.Pace.Rate
 	if s.Progress.Pace.AdjustedAt.IsZero() && hasDirective {
-		rate = in.Directive.Rate // another leader wrote the directive
+		rate = in.Directive.ClientsPerSecond // another leader wrote the directive
 	}
 	canSever := in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && in.Sever.PodOutOfService && !in.Sever.NodeFailed &&
 		DrainsServer(fo) && in.ServerStateProven && in.ServerState.IsFailed() && hasDirective && rate > 0 &&

@@ -191,7 +191,7 @@ func (in StepInput) hasDirectiveOf(fo *v1alpha1.Failover) bool {
 // The leader that wrote the directive stopped before it could write the status, or the API server was down.
 func (s Step) resumeFromDirective(fo *v1alpha1.Failover, in StepInput) Step {
 	s.Progress.DirectiveWrittenAt, s.Progress.StartedAt = in.Now, in.Now
-	s.Progress.trackSlowestRate(in.Directive.Rate)
+	s.Progress.trackSlowestRate(in.Directive.ClientsPerSecond)
 	s.Status.Receivers = int32(len(in.Directive.Targets))
 	s.setState(fo, in, v1alpha1.ReasonMoving, movingMessage)
 	return s.continueMove(fo, in)
@@ -223,16 +223,16 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 	s.PutDirective = &record.Directive{
 		Failover: fo.Namespace + "/" + fo.Name, Incarnation: s.Progress.Incarnation,
-		Drain: DrainsServer(fo), Rate: in.Receivers.ClientsPerSecond, FirstWaveSize: in.Receivers.FirstWaveSize,
+		Drain: DrainsServer(fo), ClientsPerSecond: in.Receivers.ClientsPerSecond, FirstWaveSize: in.Receivers.FirstWaveSize,
 	}
 	if fo.Spec.Count != nil {
-		s.PutDirective.MoveCount = int(*fo.Spec.Count)
+		s.PutDirective.ClientsToMove = int(*fo.Spec.Count)
 	}
 	for _, t := range in.Receivers.Targets {
 		s.PutDirective.Targets = append(s.PutDirective.Targets, record.MoveTarget{Server: t.Server, Address: t.Address, Weight: t.Weight})
 	}
 	s.Progress.DirectiveWrittenAt, s.Progress.Pace = in.Now, paceOf(s.PutDirective, in.Now)
-	s.Progress.trackSlowestRate(s.PutDirective.Rate)
+	s.Progress.trackSlowestRate(s.PutDirective.ClientsPerSecond)
 	if s.Progress.StartedAt.IsZero() {
 		s.Progress.StartedAt = in.Now
 	}
@@ -290,7 +290,7 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	case in.Connections != nil:
 		return s.trackConnections(fo, in)
 	}
-	takeovers := in.TakeoversFromIncarnation(s.Progress.Incarnation).Since(s.Progress.InitialTakeovers)
+	takeovers := in.TakeoversFromIncarnation(s.Progress.Incarnation).IncreaseSince(s.Progress.InitialTakeovers)
 	moved := max(takeovers.Total(), int(s.Status.Moved)) // never decrease: a receiver whose record was lost may report fewer
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
@@ -352,7 +352,7 @@ func movedClientsByCause(t record.TakeoverCounts, report *v1alpha1.Severed) v1al
 	if report != nil {
 		severed = min(t.Severed, int(report.Connections+report.Remaining))
 	}
-	return v1alpha1.MovedBy{Directive: int32(t.Directed), OwnTimeout: int32(t.ClientInitiated() + t.Severed - severed), Severed: int32(severed)}
+	return v1alpha1.MovedBy{Directive: int32(t.Redirected), OwnTimeout: int32(t.ClientInitiated() + t.Severed - severed), Severed: int32(severed)}
 }
 
 // offlineClients returns how many clients the server has declared offline since the Failover began. If the

@@ -48,7 +48,7 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 	for _, s := range []stepTestCase{
 		{name: "a new failover writes a directive", notStarted: true, wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
 		{name: "clients that left before the failover count as moved", notStarted: true,
-			change:     func(f *StepInput, _ *Progress) { setTakeovers(f, record.TakeoverCounts{Late: 7}) },
+			change:     func(f *StepInput, _ *Progress) { setTakeovers(f, record.TakeoverCounts{TimedOut: 7}) },
 			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantMoved: 7, wantPending: 93, wantFirstMovedAt: true},
 		{name: "mode Advise moves no clients", notStarted: true, change: func(f *StepInput, _ *Progress) { f.FailoverMode = v1alpha1.ModeAdvise },
 			wantReason: v1alpha1.ReasonAdvised},
@@ -68,13 +68,13 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
 		{name: "a new leader continues a directive that isn't in the status yet", notStarted: true,
 			change: func(f *StepInput, _ *Progress) {
-				f.Directive, f.Receivers = &record.Directive{Failover: "im/fo", Incarnation: "now", Rate: 400}, ReceiverChoice{}
-				setTakeovers(f, record.TakeoverCounts{Late: 20})
+				f.Directive, f.Receivers = &record.Directive{Failover: "im/fo", Incarnation: "now", ClientsPerSecond: 400}, ReceiverChoice{}
+				setTakeovers(f, record.TakeoverCounts{TimedOut: 20})
 			},
 			wantReason: v1alpha1.ReasonMoving, wantMoved: 20, wantPending: 80, wantFirstMovedAt: true},
 		{name: "a directive to an earlier process of the server is replaced", notStarted: true,
 			change: func(f *StepInput, _ *Progress) {
-				f.Directive = &record.Directive{Failover: "im/fo", Incarnation: "before", Rate: 400}
+				f.Directive = &record.Directive{Failover: "im/fo", Incarnation: "before", ClientsPerSecond: 400}
 			},
 			wantReason: v1alpha1.ReasonMoving, wantPut: true, wantPending: 100},
 		{name: "a directive that isn't in the status yet is withdrawn while Rollcall is paused", notStarted: true,
@@ -88,25 +88,25 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 
 		{name: "only clients that moved after the start count",
 			change: func(f *StepInput, m *Progress) {
-				m.InitialTakeovers = record.TakeoverCounts{Directed: 10}
-				setTakeovers(f, record.TakeoverCounts{Directed: 30, Late: 5})
+				m.InitialTakeovers = record.TakeoverCounts{Redirected: 10}
+				setTakeovers(f, record.TakeoverCounts{Redirected: 30, TimedOut: 5})
 			},
 			wantReason: v1alpha1.ReasonMoving, wantMoved: 25, wantPending: 75, wantFirstMovedAt: true},
 		{name: "the number of moved clients never decreases", initialStatus: v1alpha1.FailoverStatus{Moved: 40, FirstMovedAt: new(cluster.APIMicroTime(start))},
 			wantReason: v1alpha1.ReasonMoving, wantMoved: 40, wantPending: 60, wantSessionCount: true},
 		{name: "no clients are pending if more have moved than expected",
-			change:     func(f *StepInput, _ *Progress) { setTakeovers(f, record.TakeoverCounts{Directed: 120}) },
+			change:     func(f *StepInput, _ *Progress) { setTakeovers(f, record.TakeoverCounts{Redirected: 120}) },
 			wantReason: v1alpha1.ReasonMoved, wantMoved: 120, wantFirstMovedAt: true},
 		{name: "the failover ends when the server reports no clients",
-			change:        func(f *StepInput, _ *Progress) { setLive(f, 0); setTakeovers(f, record.TakeoverCounts{Directed: 90}) },
+			change:        func(f *StepInput, _ *Progress) { setLive(f, 0); setTakeovers(f, record.TakeoverCounts{Redirected: 90}) },
 			initialStatus: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, wantReason: v1alpha1.ReasonMoved, wantMoved: 90},
 		{name: "clients that went offline on the server count as lost", change: func(f *StepInput, m *Progress) {
 			setLive(f, 0)
-			setTakeovers(f, record.TakeoverCounts{Directed: 90})
+			setTakeovers(f, record.TakeoverCounts{Redirected: 90})
 			f.Server.Record.EndedSessions, m.InitialOfflineSessions = 47, 40
 		}, initialStatus: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, wantReason: v1alpha1.ReasonMoved, wantMoved: 90, wantLost: 7},
 		{name: "no client counts as both lost and moved", change: func(f *StepInput, _ *Progress) {
-			setTakeovers(f, record.TakeoverCounts{Directed: 98})
+			setTakeovers(f, record.TakeoverCounts{Redirected: 98})
 			f.Server.Record.EndedSessions = 5
 		}, wantReason: v1alpha1.ReasonMoved, wantMoved: 98, wantLost: 2, wantFirstMovedAt: true},
 		{name: "clients that went offline on another process don't count as lost", change: func(f *StepInput, _ *Progress) {
@@ -178,14 +178,14 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 
 		{name: "a move of some clients ends when they have moved", reason: v1alpha1.FailoverReturned, count: 20,
 			change: func(f *StepInput, _ *Progress) {
-				setTakeovers(f, record.TakeoverCounts{Directed: 20})
+				setTakeovers(f, record.TakeoverCounts{Redirected: 20})
 				f.ServerState = verdict.Alive
 			},
 			wantReason: v1alpha1.ReasonMoved, wantMoved: 20, wantDelete: true, wantFirstMovedAt: true},
 		{name: "a move of some clients doesn't count others that go offline as lost", reason: v1alpha1.FailoverReturned, count: 10,
 			change: func(f *StepInput, _ *Progress) {
 				setLive(f, 80)
-				setTakeovers(f, record.TakeoverCounts{Directed: 4})
+				setTakeovers(f, record.TakeoverCounts{Redirected: 4})
 				f.ServerState, f.Server.Record.EndedSessions = verdict.Alive, 50
 			},
 			wantReason: v1alpha1.ReasonMoving, wantMoved: 4, wantPending: 6, wantFirstMovedAt: true},
@@ -194,7 +194,7 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 			change: func(f *StepInput, _ *Progress) {
 				setLive(f, 80)
 				f.ServerState = verdict.Alive
-				f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", Redirected: 15, Done: true}
+				f.Server.Record.Drain = &record.DrainProgress{Failover: "im/fo", RedirectedClients: 15, Done: true}
 			},
 			wantReason: v1alpha1.ReasonMoved, wantMoved: 15, wantDelete: true},
 		{name: "a move of some clients is cancelled when the server fails", reason: v1alpha1.FailoverReturned, count: 20,
@@ -277,10 +277,12 @@ func TestRecoveredMessageSaysIfServerRestarted(t *testing.T) {
 
 func TestNewLeaderRestoresProgressOfFailover(t *testing.T) {
 	input := StepInput{
-		Now:                      start,
-		Server:                   evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "later", Sessions: map[string]int{"im/apps": 3}}},
-		TakeoversFromIncarnation: func(string) record.TakeoverCounts { return record.TakeoverCounts{Directed: 60, Late: 30, Severed: 10} },
-		Directive:                &record.Directive{Failover: "im/fo", Incarnation: "now"},
+		Now:    start,
+		Server: evidence.ServerInfo{RecordEverSeen: true, Record: record.Server{Incarnation: "later", Sessions: map[string]int{"im/apps": 3}}},
+		TakeoversFromIncarnation: func(string) record.TakeoverCounts {
+			return record.TakeoverCounts{Redirected: 60, TimedOut: 30, Severed: 10}
+		},
+		Directive: &record.Directive{Failover: "im/fo", Incarnation: "now"},
 	}
 	begun := metav1.Condition{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving}
 	for _, c := range []struct {
@@ -290,16 +292,16 @@ func TestNewLeaderRestoresProgressOfFailover(t *testing.T) {
 	}{
 		{"a failover of the controller, from its spec",
 			v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverDead, Incarnation: "now", Clients: 200, TakenOver: 50}},
-			Progress{Incarnation: "now", ClientsToMove: 200, InitialTakeovers: record.TakeoverCounts{Directed: 30, Late: 15, Severed: 5}, RemainingSessions: -1, InitialOfflineSessions: -1}},
+			Progress{Incarnation: "now", ClientsToMove: 200, InitialTakeovers: record.TakeoverCounts{Redirected: 30, TimedOut: 15, Severed: 5}, RemainingSessions: -1, InitialOfflineSessions: -1}},
 		{"a user's failover, from its status and its directive",
 			v1alpha1.Failover{
 				Spec:   v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverDrain},
 				Status: v1alpha1.FailoverStatus{Moved: 90, Pending: 8, Lost: 2, Conditions: []metav1.Condition{begun}},
 			},
-			Progress{Incarnation: "now", ClientsToMove: 100, InitialTakeovers: record.TakeoverCounts{Directed: 6, Late: 3, Severed: 1}, RemainingSessions: -1, DirectiveWrittenAt: start, StartedAt: start, InitialLostClients: 2, InitialOfflineSessions: -1}},
+			Progress{Incarnation: "now", ClientsToMove: 100, InitialTakeovers: record.TakeoverCounts{Redirected: 6, TimedOut: 3, Severed: 1}, RemainingSessions: -1, DirectiveWrittenAt: start, StartedAt: start, InitialLostClients: 2, InitialOfflineSessions: -1}},
 		{"a user's failover that hasn't begun, with an old directive of the same name",
 			v1alpha1.Failover{Spec: v1alpha1.FailoverSpec{Reason: v1alpha1.FailoverDrain}},
-			Progress{Incarnation: "later", ClientsToMove: 3, InitialTakeovers: record.TakeoverCounts{Directed: 60, Late: 30, Severed: 10}, RemainingSessions: -1}},
+			Progress{Incarnation: "later", ClientsToMove: 3, InitialTakeovers: record.TakeoverCounts{Redirected: 60, TimedOut: 30, Severed: 10}, RemainingSessions: -1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			c.fo.Namespace, c.fo.Name = "im", "fo"
@@ -357,7 +359,7 @@ func TestMovedClientsCountAsSeveredOnlyIfSevererClosedThem(t *testing.T) {
 			f.SevererReport = &v1alpha1.Severed{Connections: closed - 5, Remaining: 5} // the severer's final report hasn't arrived yet
 		}
 		f.TakeoversFromIncarnation = func(string) record.TakeoverCounts {
-			return record.TakeoverCounts{Directed: 30, Late: 8, Broken: 2, Severed: 20}
+			return record.TakeoverCounts{Redirected: 30, TimedOut: 8, ConnectionLost: 2, Severed: 20}
 		}
 		if got := NextStep(fo, m, f).Status; got.Moved != 60 || got.MovedBy != want {
 			t.Errorf("if the severer closed %d connections, %d clients moved, by %+v; want 60, by %+v", closed, got.Moved, got.MovedBy, want)

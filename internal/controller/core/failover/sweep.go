@@ -144,7 +144,7 @@ func (s *nodeStep) describeMissedConnections() (text string, final bool) {
 			silent = append(silent, r.Node)
 		case r.Problem != "":
 			unable, detail = append(unable, r.Node), cmp.Or(detail, r.Detail)
-		case r.AnsweringAddresses > 0:
+		case r.RespondingPodAddresses > 0:
 			answered = append(answered, r.Node)
 		}
 	}
@@ -172,13 +172,13 @@ func (s *nodeStep) updateSeveredCounts() {
 	}
 	for _, r := range s.SevererReports {
 		previous := m.SeveredByNode[r.Node]
-		if r.FailoverUID != string(s.failover.UID) || r.ClosedConnections <= previous.Connections && r.DeletedFlows <= previous.Flows {
+		if r.FailoverUID != string(s.failover.UID) || r.ClosedConnections <= previous.Connections && r.DeletedConntrackEntries <= previous.Flows {
 			continue
 		}
-		if r.DeletedFlows > previous.Flows {
+		if r.DeletedConntrackEntries > previous.Flows {
 			m.LastFlowFoundAt = s.Now
 		}
-		m.SeveredByNode[r.Node] = v1alpha1.NodeSevered{Node: r.Node, Connections: max(previous.Connections, r.ClosedConnections), Flows: max(previous.Flows, r.DeletedFlows)}
+		m.SeveredByNode[r.Node] = v1alpha1.NodeSevered{Node: r.Node, Connections: max(previous.Connections, r.ClosedConnections), Flows: max(previous.Flows, r.DeletedConntrackEntries)}
 	}
 	var all []v1alpha1.NodeSevered
 	var connections int32

@@ -11,7 +11,7 @@ import (
 
 func TestShortestIntervalOfLiveServersIsAdvised(t *testing.T) {
 	advisingServer := func(live bool, presence string, networks map[string]int64) evidence.ServerInfo {
-		return evidence.ServerInfo{HasLiveRecord: live, Record: record.Server{AdvisedIntervals: map[string]map[string]int64{presence: networks}}}
+		return evidence.ServerInfo{HasLiveRecord: live, Record: record.Server{AdvisedHeartbeatIntervals: map[string]map[string]int64{presence: networks}}}
 	}
 	for _, c := range []struct {
 		name    string

@@ -16,12 +16,12 @@ import (
 
 // rebalancePolicy returns how the plan may balance the connections of a Presence. It is empty for heartbeat
 // servers, and without servers.rebalance.
-func (g *MemberGroup) rebalancePolicy() plan.SurplusPolicy {
+func (g *MemberGroup) rebalancePolicy() plan.ConnectionRebalancePolicy {
 	spec := g.Presence.Spec.Servers
 	if spec.Rebalance == nil || spec.Probe.Heartbeats() || spec.Rebalance.Mode == v1alpha1.ModeOff {
-		return plan.SurplusPolicy{}
+		return plan.ConnectionRebalancePolicy{}
 	}
-	s := plan.SurplusPolicy{Mode: plan.Mode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rebalanceBlockedByRollout(g.Pods)}
+	s := plan.ConnectionRebalancePolicy{Mode: plan.FailoverMode(spec.Rebalance.Mode), Rate: float64(spec.Rebalance.ClientsPerSecond), TemporaryBlocker: rebalanceBlockedByRollout(g.Pods)}
 	switch {
 	case len(g.Diversion.SessionAffinityServices) > 0:
 		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(

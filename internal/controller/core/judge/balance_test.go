@@ -53,7 +53,7 @@ func TestConditionsThatBlockRebalancing(t *testing.T) {
 			}
 			c.change(p)
 			got := p.rebalancePolicy()
-			if (got == plan.SurplusPolicy{}) != c.off || got.PermanentBlocker.Reason != c.wantBlockReason || got.TemporaryBlocker.Reason != c.wantBusyReason {
+			if (got == plan.ConnectionRebalancePolicy{}) != c.off || got.PermanentBlocker.Reason != c.wantBlockReason || got.TemporaryBlocker.Reason != c.wantBusyReason {
 				t.Errorf("got %+v, want off %v, barred %q, busy %q", got, c.off, c.wantBlockReason, c.wantBusyReason)
 			}
 		})

@@ -14,7 +14,7 @@ func advisedHeartbeatIntervals(r *Result, presence string) map[string]time.Durat
 		if !s.HasLiveRecord {
 			continue
 		}
-		for network, ms := range s.Record.AdvisedIntervals[presence] {
+		for network, ms := range s.Record.AdvisedHeartbeatIntervals[presence] {
 			d := time.Duration(ms) * time.Millisecond
 			if all == nil {
 				all = map[string]time.Duration{}

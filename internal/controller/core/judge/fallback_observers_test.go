@@ -33,7 +33,7 @@ func TestOnlyHealthyServersAreFallbackObservers(t *testing.T) {
 	spec := &v1alpha1.ServersSpec{Overload: v1alpha1.OverloadSpec{Observers: 5}}
 	var got []string
 	for _, s := range j.chooseFallbackObservers(r, cluster.Pod{Name: "im/subject"}, spec, nil).Observers {
-		name, _ := record.ParseServerObserver(s.Name)
+		name, _ := record.ParseServerObserverName(s.Name)
 		got = append(got, name)
 	}
 	slices.Sort(got)

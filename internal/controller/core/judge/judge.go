@@ -101,7 +101,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 		Inventory:            in.Inventory,
 		Groups:               make(map[types.NamespacedName]*MemberGroup, len(in.Inventory.Presences)),
 		Servers:              j.cfg.Evidence.Servers(in.Now),
-		FallbackAssignments:  map[string]record.FallbackAssignment{},
+		FallbackAssignments:  map[string]record.FallbackProbeAssignment{},
 		FailoverPause:        j.cfg.Evidence.Paused(),
 		DuplicateClients:     j.cfg.Evidence.DuplicateClients(),
 		Directives:           maps.Clone(j.cfg.Evidence.Directives()),

@@ -36,7 +36,7 @@ func TestLoadIsTheHigherOfKernelAndObservers(t *testing.T) {
 		{name: "observers that are offline, held up or lose packets don't count", observers: []verdict.Observation{
 			{Result: string(wire.ProbeOK), ObserverHealthy: true, LoadPercent: 70},
 			{Result: string(wire.ProbeOK), ObserverOnline: true, LoadPercent: 70},
-			{Result: string(wire.ProbeLossy), ObserverOnline: true, ObserverHealthy: true, LoadPercent: 70},
+			{Result: string(wire.ProbePacketLoss), ObserverOnline: true, ObserverHealthy: true, LoadPercent: 70},
 		}},
 	} {
 		if got := loadPercent(&verdict.ServerEvidence{Observations: tt.observers, Kernel: tt.kernel}); got != tt.want {

@@ -102,9 +102,9 @@ func (o *observerAssigner) markAnswered(server, incarnation string, all []verdic
 
 // chooseFallbackObservers chooses observers to replace the missing agents of a heartbeat server: other
 // heartbeat servers and this controller. They only speak MQTT, so they can't observe other servers.
-func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.FallbackAssignment {
+func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.FallbackProbeAssignment {
 	if !spec.Probe.Heartbeats() {
-		return record.FallbackAssignment{}
+		return record.FallbackProbeAssignment{}
 	}
 	var candidates []verdict.ObserverCandidate
 	boots := map[string]int64{}
@@ -118,15 +118,15 @@ func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1
 	for _, name := range slices.Sorted(maps.Keys(r.Servers)) {
 		s := r.Servers[name]
 		if s.HasLiveRecord && s.Record.ObserverBootTime != 0 && name != p.Name && !s.Record.ShuttingDown && !j.lastServerState(name).IsFailed() {
-			add(record.ServerObserver(name), s.Record.Node, s.Record.Zone, s.Record.ObserverBootTime)
+			add(record.ServerObserverName(name), s.Record.Node, s.Record.Zone, s.Record.ObserverBootTime)
 		}
 	}
 	if self := j.cfg.FallbackObserver; self != nil {
 		add(self.Name, self.Node, self.Zone, self.BootTime)
 	}
-	a := record.FallbackAssignment{
-		Address:    p.ProbeAddress,
-		AnswerTime: spec.Overload.AnswerTime.Milliseconds(), Window: spec.Overload.Window.Milliseconds(),
+	a := record.FallbackProbeAssignment{
+		Address:             p.ProbeAddress,
+		MaxAnswerTimeMillis: spec.Overload.AnswerTime.Milliseconds(), OverloadWindowMillis: spec.Overload.Window.Milliseconds(),
 	}
 	if a.Address == "" {
 		a.Address = r.Servers[p.Name].Record.Address
@@ -157,7 +157,7 @@ func (j *Judge) markUnreliableFallbacks(all []verdict.Observation, leading bool)
 		if o.Observer.IsAgent() {
 			continue
 		}
-		if server, ok := record.ParseServerObserver(o.Observer.Name); ok {
+		if server, ok := record.ParseServerObserverName(o.Observer.Name); ok {
 			o.ObserverHealthy = o.ObserverHealthy && !j.lastServerState(server).IsFailed()
 			continue
 		}

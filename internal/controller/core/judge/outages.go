@@ -27,7 +27,7 @@ func (j *Judge) judgeOutages(r *Result) {
 		}
 		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentDownCauseKnown: r.Inventory.AgentProblemByNode[name] != ""}
 		online, ended := j.severerSessionState(now, name)
-		e.SevererSilent, e.SevererSessionEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserver(name)), ended
+		e.SevererSilent, e.SevererSessionEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserverName(name)), ended
 		e.KubeletRenewedAt, e.KubeletSilentFor = j.cfg.Evidence.LastKubeletLeaseRenewal(now, name)
 		if o, failed := verdict.JudgeOutage(now, e, last); failed {
 			r.OutagesByNode[name] = o
@@ -113,7 +113,7 @@ func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 // severerSessionState reports whether a node's severer is connected to a healthy server. If it isn't connected,
 // ended is when its last session ended, or zero if no healthy server has recorded that.
 func (j *Judge) severerSessionState(now time.Time, node string) (online bool, ended time.Time) {
-	for _, session := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserver(node), j.lastServerState) {
+	for _, session := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserverName(node), j.lastServerState) {
 		switch {
 		case session.PresumedEnded || session.ServerState != verdict.Alive: // ignore the session: its server's record isn't reliable
 		case session.Online:

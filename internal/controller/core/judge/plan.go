@@ -29,13 +29,13 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 		}
 	}
 	group.planPolicy = policyOf(group.Presence.Spec.Servers)
-	group.planPolicy.SurplusClosing, group.planPolicy.History = group.rebalancePolicy(), j.planHistories[group.Key()]
+	group.planPolicy.ConnectionRebalance, group.planPolicy.History = group.rebalancePolicy(), j.planHistories[group.Key()]
 	for _, fo := range failovers {
 		seen := j.cfg.Failovers.FirstSeenAt(fo)
 		if !failover.IsFinished(fo) {
 			group.ActiveFailovers = append(group.ActiveFailovers, toActiveFailover(r, fo, seen))
 		}
-		if (fo.Spec.Reason == v1alpha1.FailoverRebalance || group.planPolicy.SurplusClosing.Mode != "" && hasSeveredConnections(fo)) && group.planPolicy.History.LastRebalanceAt.Before(seen) {
+		if (fo.Spec.Reason == v1alpha1.FailoverRebalance || group.planPolicy.ConnectionRebalance.Mode != "" && hasSeveredConnections(fo)) && group.planPolicy.History.LastRebalanceAt.Before(seen) {
 			group.planPolicy.History.LastRebalanceAt = seen
 		}
 	}
@@ -51,15 +51,15 @@ func hasSeveredConnections(fo *v1alpha1.Failover) bool {
 // policyOf reads the policy of a Presence.
 func policyOf(spec *v1alpha1.ServersSpec) plan.Policy {
 	p := plan.Policy{
-		Mode:            plan.Mode(spec.Failover.Mode),
-		MaxOutOfService: func(total int) int { return scaleIntOrPercent(spec.Failover.MaxServers, total, false) },
-		Rate:            float64(spec.Failover.ClientsPerSecond),
-		AnswerTime:      spec.Overload.AnswerTime.Duration,
-		MaxLoad:         int(spec.Failover.MaxLoad),
-		CannotRedirect:  !spec.Probe.Heartbeats(),
+		Mode:                  plan.FailoverMode(spec.Failover.Mode),
+		MaxOutOfService:       func(total int) int { return scaleIntOrPercent(spec.Failover.MaxServers, total, false) },
+		Rate:                  float64(spec.Failover.ClientsPerSecond),
+		MaxAnswerTime:         spec.Overload.AnswerTime.Duration,
+		MaxLoadPercent:        int(spec.Failover.MaxLoad),
+		CannotRedirectClients: !spec.Probe.Heartbeats(),
 	}
 	if r := spec.Failover.Restart; r != nil {
-		p.RestartAfter = r.After.Duration
+		p.RestartOverloadedAfter = r.After.Duration
 	}
 	return p
 }
@@ -81,9 +81,9 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	server := plan.ServerState{
 		Name: p.Name, Incarnation: s.Record.Incarnation,
 		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity,
-		Verdict: v, Exempt: e.Starting || e.Terminating && !v.State.IsFailed() || e.ExemptFromFailover, BeingReplaced: e.Starting || e.Terminating && !e.HasLongTerminationGrace,
-		ServiceIgnoresLabel: e.IsApplicationServer && !group.Diversion.CanDivertFrom(p),
-		QueueDelay:          queueDelay(s), AnswerTime: medianAnswerTime(e.Observations), Load: loadPercent(&e),
+		Verdict: v, ExemptFromFailover: e.Starting || e.Terminating && !v.State.IsFailed() || e.ExemptFromFailover, BeingReplaced: e.Starting || e.Terminating && !e.HasLongTerminationGrace,
+		ServiceLacksAcceptingLabel: e.IsApplicationServer && !group.Diversion.CanDivertFrom(p),
+		QueueDelay:                 queueDelay(s), AnswerTime: medianAnswerTime(e.Observations), Load: loadPercent(&e),
 	}
 	if e.NodeFailed {
 		server.FailedNode = e.Node
@@ -95,9 +95,9 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 		server.Sessions = max(0, server.Sessions-s.TakeoversSinceRecordWrite)
 	}
 	d := j.cfg.Evidence.Directives()[p.Name]
-	server.Shedding = d.RefuseNewClients
+	server.RefusingNewClients = d.RefuseNewClients
 	before, known := j.restartCountWhenLastAlive[p.Name]
-	server.SameProcessRunning = p.Running && known && p.Restarts == before
+	server.ProcessNotRestarted = p.Running && known && p.Restarts == before
 	if d.Drain {
 		server.OutOfService = true
 		server.Drained = d.Incarnation == s.Record.Incarnation && isManualDrain(failovers, d.Failover)
@@ -107,7 +107,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 			group.ServersDoneWithFailback = append(group.ServersDoneWithFailback, p.Name)
 		}
 	}
-	server.AlreadyAdvised = j.lastFailoverOnlyAdvised(failovers, p.Name, s.Record.Incarnation)
+	server.HasAdvisoryFailover = j.lastFailoverOnlyAdvised(failovers, p.Name, s.Record.Incarnation)
 	return server
 }
 
@@ -171,7 +171,7 @@ func toActiveFailover(r *Result, fo *v1alpha1.Failover, firstSeenAt time.Time) p
 	case "":
 		a.PendingClients = int(fo.Spec.Clients)
 	case v1alpha1.ReasonPending, v1alpha1.ReasonNoHeadroom:
-		a.Waiting = true
+		a.WaitingToStart = true
 	}
 	for _, t := range fo.Spec.Targets {
 		name := fo.Namespace + "/" + t.Server

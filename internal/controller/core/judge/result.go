@@ -34,7 +34,7 @@ type Result struct {
 	Failovers     []*v1alpha1.Failover `snapshot:"Failovers"`
 	NodeFailovers []*v1alpha1.Failover `snapshot:"NodeFailovers"`
 	// FallbackAssignments are the fallback observers that should replace missing agents, by server.
-	FallbackAssignments map[string]record.FallbackAssignment `snapshot:"Assignments"`
+	FallbackAssignments map[string]record.FallbackProbeAssignment `snapshot:"Assignments"`
 	// FailoverPause is set while a user has stopped all actions.
 	FailoverPause *record.FailoverPause `snapshot:"Pause"`
 	// Directives are the directives in etcd, by server.

@@ -145,7 +145,7 @@ func medianAnswerTime(all []verdict.Observation) time.Duration {
 }
 
 func queueDelay(s evidence.ServerInfo) time.Duration {
-	return time.Duration(s.Record.QueueDelay) * time.Millisecond
+	return time.Duration(s.Record.QueueDelayMillis) * time.Millisecond
 }
 
 // scaleIntOrPercent converts a number, or a percentage of a total. The API server has validated v.

@@ -18,7 +18,7 @@ func TestServerBehindEtcdGetsNoClients(t *testing.T) {
 		want string
 	}{
 		{"a live server", evidence.ServerInfo{HasLiveRecord: true, Record: record.Server{Address: "a:8883"}}, "a:8883"},
-		{"a server that is behind", evidence.ServerInfo{HasLiveRecord: true, Record: record.Server{Address: "a:8883", CatchingUp: true}}, ""},
+		{"a server that is behind", evidence.ServerInfo{HasLiveRecord: true, Record: record.Server{Address: "a:8883", CatchingUpWithEtcd: true}}, ""},
 		{"a server that is gone", evidence.ServerInfo{Record: record.Server{Address: "a:8883"}}, ""},
 	} {
 		r := &Result{Servers: map[string]evidence.ServerInfo{"im/a": tt.s}}

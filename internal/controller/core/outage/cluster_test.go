@@ -71,7 +71,7 @@ func newTestCluster(t *testing.T, mode v1alpha1.FailoverMode) *testCluster {
 		t: t, now: time.Unix(1_700_000_000, 0), api: fake.NewAPIServer(), etcd: fake.NewEtcd(), kubeletRenews: true,
 		pods: map[string]*corev1.Pod{}, services: map[string]*corev1.Service{}, annotatedPods: map[string][]types.UID{},
 		slices: map[string]*discoveryv1.EndpointSlice{}, statuses: map[string]v1alpha1.PresenceStatus{},
-		severerReports: map[string]wire.SweepReport{"node-0": {ClosedConnections: 7, DeletedFlows: 2}, "node-1": {ClosedConnections: 3}},
+		severerReports: map[string]wire.SweepReport{"node-0": {ClosedConnections: 7, DeletedConntrackEntries: 2}, "node-1": {ClosedConnections: 3}},
 	}
 	w.inputs = []core.Input{
 		core.ServerUpdate{Reset: true, Put: map[string]record.Server{heartbeatServer: {Incarnation: "1"}}},
@@ -95,7 +95,7 @@ func newTestCluster(t *testing.T, mode v1alpha1.FailoverMode) *testCluster {
 		agent.Labels = map[string]string{pods.ComponentLabel: pods.AgentComponent}
 		w.apply(core.ObjectUpdate{Pod: agent})
 		w.setNodeState(name, true, wire.NodeAlive)
-		w.reportNode(name, wire.KernelObserver(name), wire.Suspicion{State: wire.NodeSweep})
+		w.reportNode(name, wire.KernelObserverName(name), wire.Suspicion{State: wire.NodeSweepReportOnly})
 	}
 	w.createPresence(systemNamespace, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise})
 	w.createPod(systemNamespace, "server", 0, "node-0")
@@ -128,7 +128,7 @@ func (w *testCluster) apply(inputs ...core.Input) {
 
 func (w *testCluster) reportNode(node, reporter string, s wire.Suspicion) {
 	w.apply(core.SuspicionUpdate{
-		Put: map[record.SuspicionKey]record.Suspicion{{Node: node, Reporter: reporter}: {Suspicion: s, BootTime: 1}},
+		Put: map[record.SuspicionKey]record.Suspicion{{Node: node, Reporter: reporter}: {Suspicion: s, ReporterBootTime: 1}},
 	})
 }
 
@@ -136,7 +136,7 @@ func (w *testCluster) reportNode(node, reporter string, s wire.Suspicion) {
 // report about the node.
 func (w *testCluster) setNodeState(node string, online bool, state wire.NodeState) {
 	w.setSession(node, online)
-	w.setSession(wire.KernelObserver(node), online)
+	w.setSession(wire.KernelObserverName(node), online)
 	for _, other := range nodeNames {
 		if other != node {
 			w.reportNode(node, other, wire.Suspicion{State: state})
@@ -158,7 +158,7 @@ func (w *testCluster) setProbeResults(node string, result wire.ProbeResult) {
 		for _, by := range nodeNames {
 			if p.Spec.NodeName == node {
 				put[record.ObservationKey{Server: p.Namespace + "/" + p.Name, Observer: by}] = record.Observation{
-					Observation: wire.Observation{Result: result, HasAnswered: true, AnswerMicros: 900}, Node: by, BootTime: 1,
+					Observation: wire.Observation{Result: result, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: by, ObserverBootTime: 1,
 				}
 			}
 		}
@@ -330,7 +330,7 @@ func (w *testCluster) simulateSweep(fo *v1alpha1.Failover) {
 	w.sweepOrders = append(w.sweepOrders, order)
 	for node, done := range w.severerReports {
 		done.FailoverUID, done.Round = string(fo.UID), order.Round
-		w.reportNode(fo.Spec.Server, wire.KernelObserver(node), wire.Suspicion{State: wire.NodeSweep, Sweep: done})
+		w.reportNode(fo.Spec.Server, wire.KernelObserverName(node), wire.Suspicion{State: wire.NodeSweepReportOnly, Sweep: done})
 	}
 }
 

@@ -164,7 +164,7 @@ func TestAnInstallationWithoutSeverersOnlyAdvises(t *testing.T) {
 	w.createPresence(systemNamespace, "server", v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}, automaticPolicy)
 	w.createPod(systemNamespace, "server", 2, failingNode)
 	for _, node := range nodeNames {
-		w.setSession(wire.KernelObserver(node), false)
+		w.setSession(wire.KernelObserverName(node), false)
 	}
 	w.powerOff()
 	w.runFor(settleTime)
@@ -298,7 +298,7 @@ func TestFailoverSaysWhichConnectionsItMayHaveMissed(t *testing.T) {
 		"problem on node-1: no table": func(w *testCluster) {
 			w.severerReports["node-1"] = wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "no table"}
 		},
-		"Some of the pods answer node-1": func(w *testCluster) { w.severerReports["node-1"] = wire.SweepReport{AnsweringAddresses: 1} },
+		"Some of the pods answer node-1": func(w *testCluster) { w.severerReports["node-1"] = wire.SweepReport{RespondingPodAddresses: 1} },
 	} {
 		t.Run(phrases, func(t *testing.T) {
 			w := newShopCluster(t, v1alpha1.ModeAutomatic)
@@ -324,9 +324,9 @@ func TestNodesThatStillAnswerSomething(t *testing.T) {
 		"frozen":                         {fail: freeze, outAfter: 15 * second, sweptAfter: 15 * second, cause: "frozen"},
 		"frozen, with a watched pod":     {hasPresence: true, fail: freeze, outAfter: second, sweptAfter: 9 * second, cause: "frozen"},
 		"only Rollcall's pods fail":      {fail: func(w *testCluster) { freeze(w); w.kubeletRenews = true }},
-		"its severer still works":        {fail: func(w *testCluster) { freeze(w); w.setSession(wire.KernelObserver(failingNode), true) }},
+		"its severer still works":        {fail: func(w *testCluster) { freeze(w); w.setSession(wire.KernelObserverName(failingNode), true) }},
 		"its severer has stopped long before": {fail: func(w *testCluster) {
-			w.setSession(wire.KernelObserver(failingNode), false)
+			w.setSession(wire.KernelObserverName(failingNode), false)
 			w.runFor(time.Minute)
 			freeze(w)
 		}},
@@ -437,10 +437,10 @@ func TestStatusSaysBeforehandWhatWouldNotWork(t *testing.T) {
 		}
 	}
 	want("Automatic", "", "every node")
-	w.setSession(wire.KernelObserver("node-1"), false)
+	w.setSession(wire.KernelObserverName("node-1"), false)
 	want("Automatic", v1alpha1.ReasonNoSeverer, "1 of 3 nodes, for example node-1")
-	w.setSession(wire.KernelObserver("node-1"), true)
-	w.reportNode("node-1", wire.KernelObserver("node-1"), wire.Suspicion{State: wire.NodeSweep, Sweep: wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "load the module"}})
+	w.setSession(wire.KernelObserverName("node-1"), true)
+	w.reportNode("node-1", wire.KernelObserverName("node-1"), wire.Suspicion{State: wire.NodeSweepReportOnly, Sweep: wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "load the module"}})
 	want("Automatic", v1alpha1.ReasonNoConntrack, "node-1: load the module")
 	w.updateNodesPresence(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = "" })
 	want("Advise", v1alpha1.ReasonModeAdvise, "node-1: load the module")

@@ -22,7 +22,7 @@ func TestBalancedConditionHasReasonOfPlan(t *testing.T) {
 		plan.ReasonRebalancing:            {v1alpha1.ReasonRebalancing, "False", v1alpha1.ReasonModeAdvise},
 		plan.ReasonRebalanceAdvised:       {v1alpha1.ReasonRebalanceAdvised, "False", v1alpha1.ReasonModeAdvise},
 		plan.ReasonMovedRecently:          {v1alpha1.ReasonMovedRecently, "False", v1alpha1.ReasonModeAdvise},
-		plan.ReasonClientsReturn:          {v1alpha1.ReasonClientsReturn, "False", v1alpha1.ReasonClientsReturn},
+		plan.ReasonRebalanceIneffective:   {v1alpha1.ReasonClientsReturn, "False", v1alpha1.ReasonClientsReturn},
 		plan.ReasonFailoverStopped:        {v1alpha1.ReasonFailoverStopped, "False", v1alpha1.ReasonModeAdvise},
 		plan.ReasonFailoverInProgress:     {v1alpha1.ReasonFailoverInProgress, "False", v1alpha1.ReasonModeAdvise},
 		plan.ReasonServerNotAlive:         {v1alpha1.ReasonServerNotAlive, "False", v1alpha1.ReasonModeAdvise},

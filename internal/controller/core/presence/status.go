@@ -128,7 +128,7 @@ func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set condi
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
 	case brake.FailoverStopped:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, brake.Reason, "Failover is stopped. "+brake.Message)
-	case group.PlanDecision.NoHeadroom:
+	case group.PlanDecision.BlockedByCapacity:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, group.PlanDecision.BlockedMessage)
 	default:
 		message := notFrozenMessage(group)

@@ -65,7 +65,7 @@ func TestStatusHasConditionsAndCountsOfAllStates(t *testing.T) {
 			summaryReason: v1alpha1.ReasonNoMembers},
 		{name: "failover is stopped without free capacity", group: serverGroup(verdict.Overloaded),
 			change: func(p *judge.MemberGroup, _ *verdict.ControllerState) {
-				p.PlanDecision = plan.Decision{NoHeadroom: true, BlockedMessage: "full"}
+				p.PlanDecision = plan.Decision{BlockedByCapacity: true, BlockedMessage: "full"}
 			},
 			healthy: "False", reason: v1alpha1.ReasonOverloaded, ready: v1alpha1.ReasonJudging, frozen: v1alpha1.ReasonNoHeadroom,
 			summaryReason: v1alpha1.ReasonOverloaded, overloaded: 1},

@@ -66,7 +66,7 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 			group := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
 				Namespace: "shop", DivertMode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
 			}}}
-			group.PlanDecision.ReliefServers = c.relief
+			group.PlanDecision.FailedServersToKeepServing = c.relief
 			s := Input{
 				Result:    &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{{}: group}},
 				Endpoints: cluster.NewEndpointSlices(), InstallationNamespace: "rc", PendingDrains: map[string]record.Directive{},

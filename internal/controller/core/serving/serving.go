@@ -67,7 +67,7 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 	r := in.Result
 	drained, aboutToDrain := in.drainedServers(), in.serversAboutToDrain()
 	for _, group := range r.Groups {
-		for _, server := range group.PlanDecision.ReliefServers {
+		for _, server := range group.PlanDecision.FailedServersToKeepServing {
 			delete(drained, server)
 			delete(aboutToDrain, server)
 		}
@@ -92,12 +92,12 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 				effects = append(effects, keptInServiceEvent(group.Presence, retained))
 			}
 		}
-		for _, server := range group.PlanDecision.ReadmitServers {
+		for _, server := range group.PlanDecision.ServersToReadmit {
 			if d, ok := in.Directives[server]; ok {
 				effects = append(effects, effect.DeleteDirective{Server: server, FailoverName: d.Failover, Reason: "the server may serve again"})
 			}
 		}
-		if pod, ok := r.Pod(group.PlanDecision.RestartServer); ok && in.canEvict(group.Diversion, pod, drained[pod.Name]) {
+		if pod, ok := r.Pod(group.PlanDecision.ServerToRestart); ok && in.canEvict(group.Diversion, pod, drained[pod.Name]) {
 			effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence)})
 		}
 	}
@@ -262,8 +262,8 @@ func (in Input) syncLoadShedding() (effects []effect.Effect) {
 		for _, shed := range group.PlanDecision.ShedOrders {
 			wanted[shed.Server] = true
 			d, exists := in.Directives[shed.Server]
-			want := record.Directive{Incarnation: shed.Incarnation, RefuseNewClients: true, RetryAfter: int(shed.RetryAfter.Milliseconds())}
-			if exists && (!d.RefuseNewClients || d.Incarnation == want.Incarnation && d.RetryAfter == want.RetryAfter) {
+			want := record.Directive{Incarnation: shed.Incarnation, RefuseNewClients: true, RetryAfterMillis: int(shed.RetryAfter.Milliseconds())}
+			if exists && (!d.RefuseNewClients || d.Incarnation == want.Incarnation && d.RetryAfterMillis == want.RetryAfterMillis) {
 				continue
 			}
 			effects = append(effects, effect.PutDirective{Server: shed.Server, Directive: want})
