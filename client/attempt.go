@@ -18,12 +18,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// mqttReceiveMaximum is how many messages the server can send before it waits for a PUBACK. paho
-// reserves memory for that many on each connection: 512 KiB with MQTT's default.
+// mqttReceiveMaximum is the number of unacknowledged messages that the server may send to the client. It is
+// low because the MQTT library (paho) reserves memory for that many messages on each connection, which is 512
+// KiB with MQTT's default.
 const mqttReceiveMaximum = 16
 
-// connectToServer connects to one server: it reads the token, dials and waits for the CONNACK. It returns a
-// session and an connectAcceptedEvent, or nil and a connectFailedEvent.
+// connectToServer reads the token, dials one server and waits for its CONNACK. It returns a session and a
+// connectAcceptedEvent, or nil and a connectFailedEvent.
 func (c *Client) connectToServer(ctx context.Context, action dialAction) (*session, any) {
 	ctx, cancel := context.WithTimeoutCause(ctx, action.timeout, ErrTimeout)
 	defer cancel()
@@ -80,7 +81,6 @@ func (c *Client) connectToServer(ctx context.Context, action dialAction) (*sessi
 	return fail(s.conn.failureCause(err), routingHints{})
 }
 
-// newSession returns a session on a new connection.
 func (c *Client) newSession(nc net.Conn, action dialAction) *session {
 	s := &session{socket: unwrapTCPSocket(nc), address: action.address, activated: make(chan struct{}), postEvent: c.postSessionEvent, clockNow: c.cfg.Clock.Now, messageHandled: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())

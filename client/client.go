@@ -28,7 +28,7 @@ type Client struct {
 	mu             sync.Mutex
 	currentSession *session      // nil while the client isn't connected
 	lastConnectErr error         // nil while connected
-	stateChanged   chan struct{} // closed and replaced by setConnState
+	stateChanged   chan struct{} // closed and replaced whenever the client connects, disconnects or fails to connect
 	closeErr       error         // the error that Close will return
 	// finalHeartbeatState is the last state of the adaptive heartbeat strategy, saved when the eventLoop
 	// ends.

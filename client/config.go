@@ -45,9 +45,9 @@ type Config struct {
 	// anonymously.
 	Password string
 
-	// Interval is the time between two heartbeats. The server can impose another one. It reports the
-	// client offline after a silence of 1.5 × Interval (rounded up to seconds) plus the grace of the
-	// Presence. Zero: DefaultInterval.
+	// Interval is the time between two heartbeats, unless the server imposes a different interval. The server
+	// reports the client as offline if it hears nothing for 1.5 × Interval (rounded up to seconds) plus the
+	// grace period that is set in the Presence. Zero: DefaultInterval.
 	Interval time.Duration
 	// BackgroundInterval replaces Interval after a call of Client.Background, until Foreground is
 	// called. Zero: Interval.
@@ -132,10 +132,11 @@ type Config struct {
 	// host in its address. Without a ClientSessionCache, the client has its own, and resumes its TLS
 	// session on any server of the installation. Nil: plain TCP.
 	TLS *tls.Config
-	// UDP sends heartbeats as datagrams and closes the TCP connection, which saves memory on the
-	// server. It needs TLS, because the server first sends a key over TLS. If the server or the
-	// network doesn't support datagrams, the client keeps its connection. It reconnects to publish
-	// or to watch. Dialer is then also called with the network "udp".
+	// UDP makes the client send its heartbeats as UDP datagrams and close its TCP connection, which saves
+	// memory on the server. It requires TLS, because the server first sends the key for the datagrams over
+	// TLS. If the server or the network doesn't support UDP, the client stays on TCP. The client reopens the
+	// TCP connection when it needs to publish or to watch. With this option, Dialer is also called with the
+	// network "udp".
 	UDP bool
 	// Logger gets the client's log messages. Nil: none.
 	Logger *slog.Logger

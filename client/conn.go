@@ -16,8 +16,8 @@ const (
 	// The client sends this limit in CONNECT and checks it, because paho would otherwise reserve up
 	// to 256 MiB for the length in a header.
 	maxPacketBytes = 64 << 10
-	// readTimeoutAfterWriteError is how long the client still reads after a write has failed. The server may have
-	// sent a DISCONNECT that names another server.
+	// readTimeoutAfterWriteError is how long the client keeps reading after a write has failed, because the
+	// server may have sent a DISCONNECT with a redirect before it closed the connection.
 	readTimeoutAfterWriteError = 100 * time.Millisecond
 )
 

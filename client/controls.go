@@ -150,8 +150,9 @@ func (c *Client) currentAttributes() (attributes map[string]string, version uint
 func (l *eventLoop) sendInterval(s *session, d sendIntervalAction) {
 	l.metrics.intervalChanges.Inc()
 	err := s.publish(s.ctx, wire.TopicKeepAlive, fmt.Appendf(nil, "%d", d.seconds))
-	// The client keeps a shorter interval even if the server refuses it, for example because the
-	// signature was late. Extra heartbeats do no harm, and asking again might never end.
+	// Only report a refusal if the new interval is longer. The server may also refuse a shorter one, for
+	// example because the signature arrived late. The client then uses the shorter interval anyway, because
+	// extra heartbeats do no harm and retrying might never end.
 	if _, refused := errors.AsType[*Refusal](err); refused && d.seconds > d.previousSeconds {
 		l.postSessionEvent(s, intervalRefusedEvent{d.previousSeconds})
 	}

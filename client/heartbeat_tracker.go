@@ -35,7 +35,7 @@ type heartbeatTracker struct {
 	lastTrafficAt time.Time
 }
 
-// sentHeartbeat is an unanswered heartbeat.
+// sentHeartbeat is a heartbeat that was sent, and that the server hasn't answered yet.
 type sentHeartbeat struct {
 	sentAt time.Time
 	// idleTimeBeforeSend is how long the connection was idle before this heartbeat.
@@ -63,10 +63,10 @@ const (
 type heartbeatDecision int
 
 const (
-	decisionWait             heartbeatDecision = iota
-	decisionSendPing                           // send a PINGREQ
-	decisionReportLateAnswer                   // an answer is late: report it, and send a PINGREQ
-	decisionLeaveServer                        // too many answers are late: leave the server
+	decisionWait heartbeatDecision = iota
+	decisionSendPing
+	decisionReportLateAnswer // an answer is late: report it, and send a PINGREQ
+	decisionLeaveServer      // too many answers are late: leave the server
 )
 
 // start begins tracking a new connection, and records its first heartbeat. That heartbeat is sent
@@ -89,7 +89,6 @@ func (t *heartbeatTracker) scheduleEarlyHeartbeat(now time.Time) {
 	}
 }
 
-// recordPing records a PINGREQ that is sent now.
 func (t *heartbeatTracker) recordPing(now time.Time, rnd *rand.Rand) { t.recordSend(now, rnd, true) }
 
 // recordSend records a packet that is sent now, and that the server will answer.
@@ -205,7 +204,8 @@ func (t *heartbeatTracker) recordConnEnd(now time.Time, onPurpose bool) {
 	t.intervalPolicy.onConnLost(now, silence)
 }
 
-// resetDeadlineAndRecordPing records an immediate PINGREQ, and restarts the answer deadline from now.
+// resetDeadlineAndRecordPing records that a PINGREQ is sent now, and restarts the timeout for all pending
+// answers.
 func (t *heartbeatTracker) resetDeadlineAndRecordPing(now time.Time, rnd *rand.Rand) {
 	t.answerDeadline = time.Time{}
 	t.recordPing(now, rnd)

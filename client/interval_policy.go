@@ -87,8 +87,8 @@ func (p *intervalPolicy) chooseConnectKeepAlive() uint16 {
 	return p.connectKeepAliveSeconds
 }
 
-// onConnected records the interval that the server imposes, in seconds. 0 means that the server accepts the
-// requested interval.
+// onConnected updates the interval limits after a server has accepted the client. imposed is the heartbeat
+// interval that the server requires, in seconds, or 0 if the server accepts the requested interval.
 func (p *intervalPolicy) onConnected(now time.Time, imposed uint16) {
 	p.secondsKnownToServer = p.connectKeepAliveSeconds
 	p.serverMinInterval = 0

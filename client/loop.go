@@ -248,7 +248,7 @@ func (c *Client) postSessionEvent(s *session, event any) {
 	}
 }
 
-// disconnect disconnects from the server, and keeps the result for Close.
+// disconnect ends the session, and stores any error for Close to return.
 func (c *Client) disconnect(s *session) {
 	c.setConnState(nil, ErrClosed)
 	c.setCloseErr(s.disconnect(c.cfg.AckTimeout))

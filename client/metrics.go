@@ -12,8 +12,8 @@ import (
 const (
 	outcomeAccepted      = "accepted"
 	outcomeRefused       = "refused"  // the server refused with an MQTT reason code
-	outcomeTimeout       = "timeout"  // no answer in time
-	outcomeProtocolError = "protocol" // not MQTT 5
+	outcomeTimeout       = "timeout"  // the server didn't answer in time
+	outcomeProtocolError = "protocol" // the peer doesn't speak MQTT 5
 	outcomeFailed        = "failed"   // the dial failed, or the token couldn't be read
 )
 

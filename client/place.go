@@ -21,8 +21,8 @@ const (
 // Place is a client's kind of network and its region. The Presence can set a different interval for each
 // place (clients.interval.overrides). Unlike Config.Network, the place is sent to servers.
 type Place struct {
-	// Network is the kind of network. Region is a name that the author of the Presence chose. Each has at
-	// most 32 characters of A-Z a-z 0-9 . _ - and can be empty.
+	// Network is the kind of network, such as NetworkWiFi. Region is a region name as used in the Presence.
+	// Each may be empty, and has at most 32 characters from A-Z a-z 0-9 . _ -.
 	Network, Region string
 }
 

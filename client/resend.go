@@ -14,7 +14,7 @@ const (
 // resendBuffer holds recently acknowledged messages, so that the client can send them again if their server
 // fails (see Config.Resend).
 type resendBuffer struct {
-	retention time.Duration // Config.Resend; zero: keep nothing
+	retention time.Duration // how long messages are kept (Config.Resend); zero disables the buffer
 
 	mu         sync.Mutex
 	messages   []ackedMessage // oldest first
@@ -42,8 +42,8 @@ func (r *resendBuffer) add(now time.Time, topic string, payload []byte) {
 	}
 }
 
-// takeAll empties the buffer, and returns the messages that were acknowledged at most retention before
-// connLostAt.
+// takeAll empties the buffer. It returns the messages that were acknowledged within the retention period
+// before the connection was lost.
 func (r *resendBuffer) takeAll(connLostAt time.Time) []ackedMessage {
 	r.mu.Lock()
 	defer r.mu.Unlock()

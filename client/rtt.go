@@ -2,7 +2,8 @@ package client
 
 import "time"
 
-// rttGranularity is the minimum margin above the smoothed round trip. RFC 6298 calls it G.
+// rttGranularity is the minimum amount by which the answer timeout exceeds the smoothed round-trip time. RFC
+// 6298 calls it G.
 const rttGranularity = 10 * time.Millisecond
 
 // rttEstimator computes the timeout for heartbeat answers from measured round-trip times, as TCP does (RFC
@@ -11,7 +12,7 @@ const rttGranularity = 10 * time.Millisecond
 // answer, because the client must leave a hung server within a known time.
 type rttEstimator struct {
 	minTimeout, maxTimeout time.Duration
-	// smoothedRTT and rttVariation are SRTT and RTTVAR in the RFC. smoothedRTT is zero before the first
+	// smoothedRTT and rttVariation are SRTT and RTTVAR of RFC 6298. smoothedRTT is zero before the first
 	// answer.
 	smoothedRTT, rttVariation time.Duration
 }

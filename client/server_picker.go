@@ -12,7 +12,7 @@ const (
 	// maxServerHints is the maximum number of server addresses that the client keeps from a list. Servers
 	// send at most 16.
 	maxServerHints = 64
-	// maxRetryAfter is the longest wait that a server can ask for.
+	// maxRetryAfter caps how long a server can ask the client to wait before it reconnects.
 	maxRetryAfter = 5 * time.Minute
 	// defaultRetryAfter is how long the client waits before it retries a busy server that didn't specify a
 	// delay.
@@ -99,9 +99,9 @@ func (p *serverPicker) stopAvoiding(addresses []string) {
 	}
 }
 
-// shouldAvoid reports whether the client left this server recently and knows the address of another one. The
-// client then closes the new connection. If address belongs to a Service, the next connection may reach
-// another server.
+// shouldAvoid reports whether the client should close a new connection because it has reached a server that
+// it left recently, and it knows the address of another server. This can happen if address belongs to a
+// Service, in which case the next connection may reach a different server.
 func (p *serverPicker) shouldAvoid(now time.Time, address, name string) bool {
 	return name != "" && p.avoidUntilByName[name].After(now) &&
 		slices.ContainsFunc(p.knownServers, func(h wire.ServerHint) bool { return h.Address != address && !p.isExcluded(h.Address) })
@@ -111,8 +111,8 @@ func (p *serverPicker) shouldAvoid(now time.Time, address, name string) bool {
 // dials.
 func (p *serverPicker) allowRetry(address string) { delete(p.triedThisRound, address) }
 
-// clearFailures forgets failed attempts to connect. It is for failures that the network caused, not the
-// servers.
+// clearFailures forgets which addresses the client failed to connect to. It is called when the network, not
+// the servers, probably caused the failures.
 func (p *serverPicker) clearFailures() {
 	for a, rec := range p.stateByAddress {
 		rec.deprioritizedUntil = time.Time{}
@@ -140,8 +140,9 @@ func (p *serverPicker) markConnected(now time.Time, address, name string) {
 	p.namesByAddress[address] = name
 }
 
-// markServerLeft records that the client has left a server. It adds the server to knownServers, because a server's
-// own list names only the other servers.
+// markServerLeft records that the client has left a server, so that it avoids that server for a while. It
+// also adds the server to knownServers, because the list that a server sends doesn't include the server
+// itself.
 func (p *serverPicker) markServerLeft(now time.Time, address, name string) {
 	until := now.Add(p.avoidDuration)
 	if name != "" {

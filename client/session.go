@@ -44,9 +44,10 @@ type session struct {
 	messageHandled      chan struct{} // has a buffer of 1
 }
 
-// waitForPreviousMessage is called for each packet. If the previous packet was a message, it waits until the
-// watchRegistry has handled that message, which paho passes to another goroutine. Without the wait, a message
-// from before an UNSUBACK could be attributed to the next subscription with the same filter.
+// waitForPreviousMessage blocks the reading goroutine until the watchRegistry has handled the previous
+// packet, if that was a PUBLISH. It is needed because paho delivers messages on another goroutine. Without
+// the wait, a message from before an UNSUBACK could be attributed to the next subscription with the same
+// filter.
 func (s *session) waitForPreviousMessage(kind byte) {
 	if s.hasUnhandledMessage {
 		select {

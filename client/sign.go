@@ -19,7 +19,8 @@ import (
 
 // heartbeatSigner signs the heartbeats of one connection with the server's key.
 type heartbeatSigner struct {
-	// sendLock holds a value while a goroutine signs and sends a message. Signatures must arrive in order.
+	// sendLock is a semaphore that is held while a message is signed and sent, because signatures must reach
+	// the server in the order of their timestamps.
 	sendLock chan struct{}
 
 	// sendLock guards the fields below.

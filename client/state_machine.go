@@ -41,7 +41,7 @@ const (
 // stateMachine makes all decisions of the client, and does no I/O. handleEvent takes an event and returns the
 // actions to perform, in order. nextWakeup returns when handleEvent must be called with a tickEvent.
 type stateMachine struct {
-	cfg            Config // with defaults applied
+	cfg            Config // with its defaults applied
 	rnd            *rand.Rand
 	phase          connPhase
 	picker         serverPicker
@@ -122,7 +122,6 @@ func (m *stateMachine) handleEvent(now time.Time, event any) []any {
 	return nil
 }
 
-// handleEventWhileOnline handles an event while the client is connected.
 func (m *stateMachine) handleEventWhileOnline(now time.Time, event any) []any {
 	switch e := event.(type) {
 	case packetReceivedEvent:
@@ -381,7 +380,8 @@ func (m *stateMachine) handleConnectFailed(now time.Time, e connectFailedEvent) 
 	var refusal *Refusal
 	switch isRefusal := errors.As(e.err, &refusal); {
 	case isRefusal && refusal.appliesToAllServers():
-		// Wait for about MaxBackoff, at random, so that not all clients return at once.
+		// Back off for a random time between half of MaxBackoff and MaxBackoff, so that the clients don't all
+		// retry at once.
 		m.picker.markFailed(now, e.address)
 		out := m.cancelConnectAttempts()
 		m.scheduleNextDialRound(now, m.cfg.MaxBackoff-jitteredBackoff(m.rnd, m.cfg.MaxBackoff/2, m.cfg.MaxBackoff/2, 0))

@@ -20,7 +20,6 @@ type (
 		serverKeepAliveSeconds uint16 // the interval that the server imposes, in seconds; 0: none
 		hints                  routingHints
 	}
-	// connectFailedEvent: an attempt to connect has failed.
 	connectFailedEvent struct {
 		attemptID    int
 		address      string
@@ -44,8 +43,7 @@ type (
 	// intervalRefusedEvent signals that the server has refused a longer heartbeat interval, and still expects
 	// serverIntervalSeconds.
 	intervalRefusedEvent struct{ serverIntervalSeconds uint16 }
-	// connFailedEvent: the connection has failed.
-	connFailedEvent struct{ err error }
+	connFailedEvent      struct{ err error }
 	// disconnectEvent: the server has sent a DISCONNECT.
 	disconnectEvent struct {
 		refusal *Refusal
@@ -68,7 +66,8 @@ type (
 
 // Actions that stateMachine.handleEvent returns. The eventLoop carries them out.
 type (
-	// dialAction: connect to address. The result is an connectAcceptedEvent or a connectFailedEvent.
+	// dialAction tells the eventLoop to connect to address. The result is a connectAcceptedEvent or a
+	// connectFailedEvent.
 	dialAction struct {
 		attemptID               int
 		address                 string
@@ -91,8 +90,8 @@ type (
 	// setTCPTimeoutsAction adjusts the TCP keepalive and user timeout of the connection to the given
 	// heartbeat interval.
 	setTCPTimeoutsAction struct{ interval time.Duration }
-	// closeConnAction: close the connection without a DISCONNECT. The old server must not report the client
-	// offline, because the client is only moving.
+	// closeConnAction closes the connection without sending a DISCONNECT. The client is only switching
+	// servers, and a DISCONNECT would make the old server report it as offline.
 	closeConnAction struct{}
 	// emitEventAction: report an event to the program.
 	emitEventAction struct{ event Event }

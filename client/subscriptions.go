@@ -26,7 +26,7 @@ type subscription struct {
 // watchRegistry tracks all running calls of Watch.
 type watchRegistry struct {
 	mu            sync.Mutex
-	subscriptions map[string]*subscription // by filter
+	subscriptions map[string]*subscription // keyed by MQTT topic filter
 	changed       chan struct{}            // closed and replaced when subscriptions changes
 }
 
@@ -49,7 +49,7 @@ func (w *watchRegistry) addWatcher(filter string) (*watcher, error) {
 	caller := &watcher{subscription: sub, subscribeErr: make(chan error, 1), hasChanges: make(chan struct{}, 1), queueIndexByClient: map[string]int{}}
 	sub.watchers[caller] = struct{}{}
 	if sub.session != nil && sub.session.ctx.Err() != nil {
-		sub.cache.listRevision = 0 // not connected, so the cached list of clients may be incomplete
+		sub.cache.listRevision = 0 // The client isn't connected, so don't present the cached list of clients as complete.
 	}
 	caller.enqueue(sub.cache.initialChanges(!strings.HasSuffix(filter, "/+")))
 	return caller, nil

@@ -35,9 +35,9 @@ func unwrapTCPSocket(c net.Conn) tcpSocket {
 // (MAX_TCP_KEEPIDLE).
 const maxTCPKeepAliveIdle = 32767 * time.Second
 
-// setTimeouts sets the TCP keepalive and the user timeout. They are a fallback for the heartbeat. Keepalive
-// probes start only when heartbeats are overdue, so they don't wake a phone's radio. The kernel closes the
-// connection if sent data stays unacknowledged for longer than userTimeout.
+// setTimeouts sets the socket's TCP keepalive and user timeout, which detect a dead connection in case the
+// heartbeats don't. Keepalive probes start only when heartbeats are overdue, so they don't wake a phone's
+// radio. The kernel closes the connection if sent data stays unacknowledged for longer than userTimeout.
 func (s tcpSocket) setTimeouts(interval, userTimeout time.Duration) {
 	if s.tcp == nil {
 		return

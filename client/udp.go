@@ -118,7 +118,8 @@ func (u *udpChannel) setInterval(d time.Duration) {
 	u.intervalMillis = uint32(d.Milliseconds())
 }
 
-// recordReply records an answer. It also ends the wait for answers to earlier datagrams.
+// recordReply matches a reply from the server with the datagram that it answers. Earlier datagrams that are
+// still unanswered are treated as lost.
 func (u *udpChannel) recordReply(m datagram.Message) (r datagramReplyEvent) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -174,7 +175,7 @@ func (u *udpChannel) sendDisconnect(timeout time.Duration) error {
 			m, err := u.receiveCipher.Open(b[:n])
 			if err == nil && m.Kind == datagram.KindClockSkew {
 				u.recordReply(m)
-				break // send the leave datagram again, with the server's time
+				break // The server rejected the datagram's timestamp, so retry with the server's time.
 			}
 			if err == nil && (m.Kind == datagram.KindSessionGone || m.Kind == datagram.KindOK && m.RequestCounter >= first) {
 				return nil
@@ -209,8 +210,8 @@ func (l *eventLoop) handleDatagramReply(s *session, r datagramReplyEvent) {
 		l.processEvent(sessionLostEvent{})
 		return
 	case k == datagram.KindSessionGone:
-		return // the server will also close the TCP connection
-	case k == datagram.KindClockSkew: // resend the heartbeat with the server's time
+		return // Nothing to do, because the server will also close the TCP connection.
+	case k == datagram.KindClockSkew: // The server rejected the timestamp, so resend the heartbeat with the server's time.
 		s.udp.send(datagram.KindHeartbeat, r.requestSentAt)
 		return
 	case !s.udp.hasServerAnswered:

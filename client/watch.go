@@ -82,7 +82,7 @@ type watchStartedEvent struct{}
 func (c *Client) stopWatcher(w *watcher) {
 	c.watchRegistry.removeWatcher(w)
 	if c.cfg.UDP {
-		c.postEvent(tcpReleasedEvent{}) // the connection may not be needed any more
+		c.postEvent(tcpReleasedEvent{}) // The client may be able to close its TCP connection now.
 	}
 }
 

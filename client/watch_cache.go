@@ -18,8 +18,9 @@ type Change struct {
 	Client string
 	// Online is true if the client is online.
 	Online bool
-	// Revision grows with each change, across all clients of an installation. Storage can use it as
-	// a fencing token. In a Change without a Client, it is the revision of the complete list.
+	// Revision increases with each change, across all clients of a Rollcall installation. You can use it as a
+	// fencing token for writes to your own storage. In the end-of-list marker (empty Client), it is the
+	// revision of the complete list.
 	Revision int64
 	// Server is the current or last server of the client, "namespace/pod".
 	Server string
@@ -65,9 +66,10 @@ func (w *watchCache) initialChanges(isSingleClient bool) []Change {
 	return out
 }
 
-// apply records a message about a client, and returns the changes that weren't reported yet. A retained
-// message is part of the server's list of online clients. Its revision can be lower than the known one if the
-// store was restored from a backup.
+// apply records a server's message about a client, and returns the changes that haven't been reported to
+// watchers yet. retained is true if the message is part of the server's full list of online clients. Such a
+// message is accepted even with an older revision than the cached one, because the store may have been
+// restored from a backup.
 func (w *watchCache) apply(client string, s wire.PresenceState, retained bool) []Change {
 	if s.State == wire.StateEndOfList {
 		return w.finishList(s)
@@ -76,7 +78,7 @@ func (w *watchCache) apply(client string, s wire.PresenceState, retained bool) [
 		return nil // an unknown state, from a newer version of Rollcall
 	}
 	if retained {
-		if w.clientsInCurrentList == nil { // servers resend the list after missed updates, and for a new watcher
+		if w.clientsInCurrentList == nil { // A new list is starting. Servers resend the list after missed updates, and for a new watcher.
 			w.clientsInCurrentList = map[string]bool{}
 		}
 		w.clientsInCurrentList[client] = true

@@ -34,7 +34,7 @@ func NewBisect(c BisectSettings) (Bisect, error) {
 		minInterval: toMillis(c.Min), maxInterval: toMillis(c.Max), safetyMargin: toMillis(c.Margin), searchPrecision: toMillis(c.Precision),
 		maxIntervalStep: toMillis(c.Step), natTimeoutRetestDelay: toMillis(c.Again),
 		maxLostConnsPerSearch: c.Losses, maxHeartbeatRetries: c.Verify, lostConnsToRestartSearch: c.Repeats, answersToOffsetLostConn: c.Forgive, answersToEndSearch: c.Confirm,
-		maxRetestDelayDoublings: 2, // the time between two tests of High doubles at most twice: 1, 2 and 4 weeks
+		maxRetestDelayDoublings: 2, // retest the NAT timeout after 1, then 2, then every 4 weeks (by default)
 	}, nil
 }
 
@@ -209,7 +209,7 @@ func (b Bisect) recordSurvivedIdleTime(s *State, silence Millis, now time.Time) 
 func (b Bisect) recordConnLoss(s *State, silence Millis, now time.Time) {
 	n := s.currentNetwork()
 	if n == nil || s.Interval <= b.effectiveMinInterval(s) {
-		return // the interval can't get shorter
+		return // The interval is already at its minimum, or the network is unknown.
 	}
 	n.Successes = 0
 	_, testing := b.nextTestInterval(s, n)
@@ -238,8 +238,8 @@ func (b Bisect) recordConnLoss(s *State, silence Millis, now time.Time) {
 	}
 }
 
-// tightenUpperBound returns the new value of Network.High after a lost connection: the shorter of known and
-// silence. known is zero if there is no bound yet.
+// tightenUpperBound returns the new upper bound of the NAT timeout after a connection was lost following the
+// idle time silence. known is the previous bound, or zero if there was none.
 func tightenUpperBound(known, silence Millis) Millis {
 	if known == 0 {
 		return silence

@@ -30,10 +30,10 @@ type Event struct {
 	Silence Millis `json:"silenceMs,omitempty"`
 }
 
-// Connected reports a new connection, on which a heartbeat is sent at once. The network's name must
-// tell networks with different NATs apart, for example an SSID or a mobile operator with its access
-// point. It can have at most MaxNetworkName bytes. If it is empty, the strategy learns nothing.
-// Limit is MQTT's Server Keep Alive, or zero.
+// Connected reports a new connection, on which a heartbeat is sent at once. network identifies the network,
+// for example by an SSID, or by a mobile operator and its access point. Networks with different NATs need
+// different names, of at most MaxNetworkName bytes. If the name is empty, the strategy learns nothing. limit
+// is the longest interval that the server allows (MQTT's Server Keep Alive), or zero.
 func Connected(network string, limit time.Duration) Event {
 	return Event{Kind: KindConnected, Network: network, Limit: toMillis(limit)}
 }

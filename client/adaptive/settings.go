@@ -22,15 +22,17 @@ type MarsSettings struct {
 	// interval that Mars keeps after its search. Mars adds the margin back when it starts a new search. Zero:
 	// 20 s.
 	Margin time.Duration
-	// Successes is how many answers in a row make the interval grow. The first answer at an
-	// interval doesn't count. Zero: 5.
+	// Successes is the number of consecutive answered heartbeats after which Mars lengthens the interval. The
+	// first answer at each interval isn't counted. Zero: 5.
 	Successes int
-	// Failures is how many unanswered heartbeats end the search for a longer interval. Zero: 2.
+	// Failures is the number of unanswered heartbeats after which Mars stops trying longer intervals. Zero:
+	// 2.
 	Failures int
 	// Restart is the number of unanswered heartbeats after which Mars discards the interval that it found,
 	// and searches again from Min. Zero: 2.
 	Restart int
-	// Warmup is how many heartbeats at the start of a connection use Min. Zero: 3.
+	// Warmup is the number of heartbeats at the start of each connection that are sent at the shortest
+	// interval, Min. Zero: 3.
 	Warmup int
 	// Again is how long Mars keeps the interval that it found before it tries longer intervals again. Zero: 7
 	// days.
@@ -86,8 +88,8 @@ type BisectSettings struct {
 	// result is the interval that Bisect keeps after its search. The margin is capped at a tenth of that idle
 	// time, and isn't applied to an interval of Max. Zero: 10 s, as in WeChat.
 	Margin time.Duration
-	// Precision is how close the bounds Network.Low and Network.High must be to end the search. It is capped
-	// at a tenth of Low. Zero: 10 s.
+	// Precision is how accurately Bisect determines the NAT's timeout. The search ends when its lower and
+	// upper bound are this close together. Precision is capped at a tenth of the lower bound. Zero: 10 s.
 	Precision time.Duration
 	// Step is the largest amount by which Bisect lengthens the interval between two tests. It applies only
 	// when the search is allowed just one more lost connection (see Losses). Zero: 60 s.
@@ -95,9 +97,9 @@ type BisectSettings struct {
 	// Losses is the number of connections that Bisect may lose by testing intervals that are too long, per
 	// search. Higher values make the search faster. Zero: 2, the same number as Mars loses.
 	Losses int
-	// Verify is how many more heartbeats to send after one that isn't answered, before Bisect gives
-	// up the connection. If packets are lost with probability p, it gives up a working connection
-	// with probability p^(1+Verify). Zero: 3.
+	// Verify is how many times Bisect repeats an unanswered heartbeat before it gives up the connection. If
+	// packets are lost with probability p, Bisect gives up a working connection with probability
+	// p^(1+Verify). Zero: 3.
 	Verify int
 	// Repeats is the number of lost connections after which Bisect discards the interval that it found, and
 	// starts a new search. Forgive is the number of consecutive answered heartbeats that reduce the count of

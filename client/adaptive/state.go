@@ -18,7 +18,7 @@ const (
 	// names aren't remembered.
 	MaxNetworkName = 256
 
-	maxMillis       = Millis(1 << 40) // 34 years, so that the sum of two doesn't overflow
+	maxMillis       = Millis(1 << 40) // about 34 years, which is low enough that adding two such durations can't overflow
 	maxCounterValue = 1 << 30
 )
 
@@ -34,7 +34,8 @@ type State struct {
 	Foreground bool `json:"foreground,omitempty"`
 	// Interval is the heartbeat interval in the latest Decision.
 	Interval Millis `json:"intervalMs"`
-	// Previous is the interval that was in use at the previous answer. Only Mars uses it.
+	// Previous is the heartbeat interval that was in use when the previous heartbeat was answered. Only Mars
+	// uses it.
 	Previous Millis `json:"previousMs,omitempty"`
 	// Answers counts the answered heartbeats on this connection. Only Mars uses it.
 	Answers int `json:"answers,omitempty"`
@@ -188,7 +189,7 @@ func (s *State) switchNetwork(name string, n Network, now time.Time) {
 		s.Networks = slices.Delete(s.Networks, i, i+1)
 	}
 	n.Name = name
-	n.Changed = min(n.Changed, now.UnixMilli()) // the clock may have been set back
+	n.Changed = min(n.Changed, now.UnixMilli()) // Cap the timestamp, because the clock may have been set back.
 	s.Networks = slices.Insert(s.Networks, 0, n)
 	s.Networks = s.Networks[:min(len(s.Networks), MaxNetworks)]
 }

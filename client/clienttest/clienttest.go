@@ -10,8 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/test/servers"
 )
 
-// Presence is the Presence of the clients. Namespace is the namespace
-// of the servers.
+// Presence is the name of the Presence that test clients must use. Namespace is the namespace of the test
+// servers.
 const (
 	Presence  = servers.Presence
 	Namespace = servers.Namespace
@@ -20,7 +20,7 @@ const (
 type (
 	// Config configures a Site.
 	Config = servers.Config
-	// Site is a group of servers with their etcd.
+	// Site is a group of test heartbeat servers, together with their etcd.
 	Site = servers.Cluster
 	// Server is one server process.
 	Server = servers.Server

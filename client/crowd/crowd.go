@@ -17,7 +17,7 @@ const (
 type (
 	// Config configures a Crowd.
 	Config = crowd.Config
-	// Line is one event of one client.
+	// Line describes a connection event of one simulated client.
 	Line = crowd.Line
 	// Snapshot is the state of a Crowd.
 	Snapshot = crowd.Snapshot

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// MinHangTimeout is how long a request must be unanswered before the server can count as hung. By then,
-	// seven requests in a row are unanswered. Limits.HangTimeout may be longer.
+	// MinHangTimeout is the minimum time that a request must be unanswered before the server counts as hung.
+	// It equals seven request intervals. Limits.HangTimeout may be longer.
 	MinHangTimeout = 1400 * time.Millisecond
 	// PacketLossWindow is the time after a lost packet during which missing answers are attributed to the
 	// network instead of the server.

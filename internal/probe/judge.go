@@ -73,8 +73,8 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	case wait.maxAgeWithoutPacketLoss > 0:
 		return withResult(wire.ProbeHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", wait.oldestRequestKind, wait.maxAgeWithoutPacketLoss.Seconds())
 	case e.consecutiveBlockedDials >= blockedDialsUntilUnreachable && !hasLoss:
-		// The server's accept queue may be full, or a new firewall rule may block connections. The kernel of
-		// the server's node knows which (see internal/severer/sockethealth).
+		// Either the server's accept queue is full, or a new firewall rule blocks connections. Only the
+		// server's own node can tell which (see internal/severer/sockethealth).
 		return withResult(wire.ProbeUnreachable, "new connections get no answer, although an existing one still works")
 	case e.isRefusingConns && len(e.conns) == 0:
 		if e.consecutiveUnansweredCloses >= 2 {

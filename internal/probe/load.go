@@ -91,7 +91,7 @@ func (m *LoadMeter) baselineLatency() (fast, margin time.Duration) {
 		times = append(times, s.answerTime)
 	}
 	slices.Sort(times)
-	fast = times[1+len(times)/16] // a low percentile, because the fastest answer may be an outlier
+	fast = times[1+len(times)/16] // Use a low percentile instead of the minimum, which may be an outlier.
 
 	times = buffer[:0]
 	for _, s := range m.samples[max(0, len(m.samples)-recentHandshakeSamples):] {

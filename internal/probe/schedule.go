@@ -7,8 +7,8 @@ const (
 	RequestInterval = 200 * time.Millisecond
 	// SessionLifetime is how long a session with a heartbeat server lasts before a new one replaces it.
 	SessionLifetime = 30 * time.Second
-	// DialTimeout limits an attempt to connect. The kernel repeats a SYN after 1 s (RFC 6298), so
-	// an attempt sends two.
+	// DialTimeout limits an attempt to connect. It is long enough for two SYN packets, because the kernel
+	// retransmits a SYN after 1 s (RFC 6298).
 	DialTimeout = MinHangTimeout
 	// TCPKeepAliveIdle is how long a connection may be idle before the kernel sends TCP keepalive probes. The
 	// kernel sends three of them.

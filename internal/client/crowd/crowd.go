@@ -46,7 +46,7 @@ type Config struct {
 	// DefaultPrefix.
 	Prefix string
 
-	// These settings are passed to each client. See client.Config.
+	// The following settings are passed to each client. See client.Config.
 	Servers  []string
 	Presence string
 	Token    func(context.Context) (string, error)

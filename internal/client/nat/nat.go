@@ -38,7 +38,8 @@ type Network struct {
 	Timeouts []Timeout
 }
 
-// Timeout is a NAT's idle timeout: from the time From on, the NAT allows a silence of at most Longest.
+// Timeout is a NAT's idle timeout. Starting at the simulated time From, the NAT drops connections that are
+// idle for the duration Longest or more.
 type Timeout struct {
 	From, Longest time.Duration
 }
@@ -103,7 +104,7 @@ type simClient struct {
 	rnd      *rand.Rand
 	stats    *outcomeRecorder
 
-	now             time.Duration // since Begin
+	now             time.Duration // simulated time since the start of the simulation
 	networkSchedule []Stay        // the current network, followed by the future ones
 	state           adaptive.State
 	decision        adaptive.Decision

@@ -21,8 +21,8 @@ type Outcome struct {
 	// Unfinished counts the searches for a heartbeat interval that didn't end. Useless counts the searches
 	// that never reached two thirds of the best possible interval.
 	Unfinished, Useless int
-	// Stable is the total time in which no search was running. StableBeats is how many heartbeats were sent
-	// in that time.
+	// Stable is the total time in which the strategy had a stable heartbeat interval and wasn't searching for
+	// one. StableBeats is the number of heartbeats that were sent in that time.
 	Stable      time.Duration
 	StableBeats int
 	// Lost is how many connections were lost. StableLost is how many of them were lost while no search was
@@ -44,7 +44,7 @@ func (o Outcome) BeatsPerDay() float64 {
 type outcomeRecorder struct {
 	Outcome
 	world                     World
-	searches                  []intervalSearch // by network
+	searches                  []intervalSearch // indexed like World.Networks
 	currentSearch             *intervalSearch
 	natTimeout                time.Duration // the timeout of the current network's NAT
 	secondsWithStableInterval float64       // the total weight of the samples in Outcome.Distance
@@ -53,7 +53,7 @@ type outcomeRecorder struct {
 // intervalSearch tracks the strategy's search for a heartbeat interval on one network.
 type intervalSearch struct {
 	wasNetworkVisited     bool
-	isSearching           bool // there is no stable interval below the timeout yet
+	isSearching           bool // true until the strategy has settled on an interval below the NAT's timeout
 	isFarFromBestInterval bool
 	elapsed               time.Duration // since the search started
 	settledInterval       time.Duration
@@ -123,8 +123,8 @@ func (r *outcomeRecorder) recordHeartbeats(n int) {
 	}
 }
 
-// recordLostConn records a lost connection. hadNATMapping is true if the NAT hadn't forgotten it. searching
-// is true if a search was running.
+// recordLostConn records a lost connection. hadNATMapping is true if the NAT still had a mapping for the
+// connection. searching is true if the strategy was still searching for an interval.
 func (r *outcomeRecorder) recordLostConn(hadNATMapping, searching bool) {
 	r.Lost++
 	if !searching {

@@ -43,8 +43,8 @@ type Config struct {
 	// Presence is the "namespace/name" of the Presence that tracks the cluster's nodes. Probes use it as
 	// their MQTT user name.
 	Presence string
-	// Token returns the credential for each connection. It must belong to a part of Rollcall that
-	// runs on Node and may send reports.
+	// Token returns the credential for each connection. The credential must belong to a Rollcall component
+	// that runs on Node and has the permission to send reports.
 	Token func(context.Context) (string, error)
 	// TLS returns the settings for each connection. Nil means plain TCP.
 	TLS   func() *tls.Config
@@ -120,7 +120,6 @@ func (f *Observer) Run(ctx context.Context) error {
 	return err
 }
 
-// probeAssignedServers probes the servers of the current assignments.
 func (f *Observer) probeAssignedServers(ctx context.Context) error {
 	probers := prober.NewGroup(prober.GroupConfig{
 		BaseConfig: prober.Config{

@@ -21,8 +21,8 @@ const databaseUser = "rollcall"
 func NewPostgreSQLProbe(tlsConfig *tls.Config) *TCPProbe {
 	return &TCPProbe{
 		Send:   []byte("\x00\x00\x00\x17\x00\x03\x00\x00user\x00" + databaseUser + "\x00\x00"),
-		Expect: []byte("R\x00\x00\x00"),                                                // AuthenticationRequest
-		TLS:    tlsConfig, StartTLSRequest: []byte("\x00\x00\x00\x08\x04\xd2\x16\x2f"), // SSLRequest
+		Expect: []byte("R\x00\x00\x00"),                                                // the start of PostgreSQL's AuthenticationRequest message
+		TLS:    tlsConfig, StartTLSRequest: []byte("\x00\x00\x00\x08\x04\xd2\x16\x2f"), // PostgreSQL's SSLRequest message
 		ExplainUnexpectedAnswer: errorFromPostgreSQLResponse,
 	}
 }
@@ -75,7 +75,8 @@ type mysqlSession struct {
 }
 
 const (
-	// mysqlMaxPacketBytes is more than a server sends during a login.
+	// mysqlMaxPacketBytes is the size of the largest packet that the probe reads. Real login packets are much
+	// smaller.
 	mysqlMaxPacketBytes = 4096
 
 	// The first byte of a packet from the server.
@@ -103,7 +104,7 @@ func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
 	response := binary.LittleEndian.AppendUint32(nil, mysqlCapabilities)
 	response = binary.LittleEndian.AppendUint32(response, 1<<24) // the longest packet that the client accepts
 	response = append(response, mysqlCharsetUTF8MB4)
-	response = append(response, make([]byte, 23)...) // reserved
+	response = append(response, make([]byte, 23)...) // reserved bytes
 	if tlsConfig != nil {
 		if capabilities&mysqlCapabilityTLS == 0 {
 			return errNoTLS
@@ -118,7 +119,7 @@ func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
 		}
 		s.conn = conn
 	}
-	response = append(response, databaseUser+"\x00\x00"...) // with an empty password
+	response = append(response, databaseUser+"\x00\x00"...) // the user name, followed by an empty password
 	response = append(append(response, plugin...), 0)
 	if err := s.writePacket(response); err != nil {
 		return err

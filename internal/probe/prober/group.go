@@ -14,7 +14,7 @@ import (
 
 // Target is a server to probe.
 type Target struct {
-	// Server is the name, "namespace/pod", and Address where it listens, "host:port".
+	// Server is the server's name, as "namespace/pod". Address is the "host:port" on which it listens.
 	Server, Address string
 	// Limits come from the server's Presence.
 	Limits probe.Limits
@@ -147,7 +147,7 @@ func (g *Group) newProbers(t Target) ([]*Prober, error) {
 		scrapeCfg := cfg
 		scrapeCfg.Protocol, scrapeCfg.OnObservation = scraper, m.onScrapeObservation
 		scrapeCfg.Address = cmp.Or(t.MetricsAddress, t.Address) // If no metrics port is known, the scraper sends nothing and only reports the missing port.
-		// A scrape may take as long as the server may go without progress.
+		// Give a scrape as much time as the server is allowed to go without progress.
 		scrapeCfg.Limits = probe.Limits{MaxAnswerTime: stalledAfter, OverloadWindow: stalledAfter}
 		scrapeCfg.NextRequestAt = func(now time.Time) time.Time {
 			index, total := g.cfg.ObserverIndex(t.Server)

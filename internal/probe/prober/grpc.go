@@ -74,9 +74,10 @@ func (g *GRPCProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) 
 	}, nil
 }
 
-// frameCoalescingConn sends the HEADERS and the DATA frame of a request in one packet. The HTTP/2 transport writes
-// them separately. If the server then hangs, two small packets in flight look like packet loss, which would
-// hide the hang (see minRequestSpacing in package probe). The transport makes one write at a time.
+// frameCoalescingConn sends the HTTP/2 HEADERS and DATA frames of a request in one packet, although the
+// HTTP/2 transport writes them separately. If the server hangs, two small packets in flight cause a
+// retransmission. That would look like packet loss and hide the hang (see minTimeBetweenRequests in package
+// probe). The type needs no lock, because the transport makes one write at a time.
 type frameCoalescingConn struct {
 	net.Conn
 	pendingHeaders []byte // sent with the next write

@@ -38,7 +38,7 @@ type HTTPProbe struct {
 
 // Values of HTTPProbe.httpMethodMode.
 const (
-	methodTryGET  int32 = iota // use GET until HEAD seems better
+	methodTryGET  int32 = iota // use GET, but switch to HEAD if the body is long or the server requires HEAD
 	methodTryHEAD              // use HEAD until the server refuses it
 	methodAlwaysGET
 )
@@ -90,7 +90,7 @@ func (h *HTTPProbe) newRequest(ctx context.Context) (*http.Request, error) {
 	return req, addCredentials(req, h.Credentials)
 }
 
-// addCredentials adds the credentials to a request. They may be nil.
+// addCredentials adds the headers from c to a request. It does nothing if c is nil.
 func addCredentials(req *http.Request, c Credentials) error {
 	if c == nil {
 		return nil

@@ -24,8 +24,8 @@ const (
 	// mqttKeepaliveSeconds is the MQTT keepalive of a probe session, which lets the server end the session
 	// after the probe's node has died. The probe sends requests far more often than this.
 	mqttKeepaliveSeconds = 5
-	// maxMQTTPacketBytes is the longest packet that a probe reads. The longest that servers send is a
-	// CONNACK with a list of servers.
+	// maxMQTTPacketBytes is the size of the largest packet that a probe reads. It leaves room for a CONNACK
+	// with a list of servers, which is the largest packet that a server sends.
 	maxMQTTPacketBytes = 16 << 10
 )
 
@@ -35,9 +35,9 @@ type answerPacket struct {
 	packetID          uint16
 	reasonCode        byte
 	isDisconnect      bool
-	serverIncarnation string        // in a CONNACK; may be empty
+	serverIncarnation string        // ID of the server process, from a CONNACK; may be empty
 	retryAfter        time.Duration // in a CONNACK that refuses the session
-	serverQueueDelay  time.Duration // in a PUBACK; negative if there is none
+	serverQueueDelay  time.Duration // from a PUBACK; negative if the packet doesn't include it
 }
 
 // mqttConn is one MQTT connection. The prober's loop owns its fields.

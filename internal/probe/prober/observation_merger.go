@@ -15,7 +15,7 @@ type observationMerger struct {
 	onObservation func(wire.Observation)
 	log           *slog.Logger
 	server        string
-	isMetricsOnly bool // there is no health check
+	isMetricsOnly bool // true if the server has no health check
 
 	mu                                   sync.Mutex
 	healthObservation, scrapeObservation wire.Observation

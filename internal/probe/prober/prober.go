@@ -24,7 +24,7 @@ var tcpKeepAlive = net.KeepAliveConfig{Enable: true, Idle: probe.TCPKeepAliveIdl
 
 // Config configures a Prober. The server is a heartbeat server unless Protocol is set.
 type Config struct {
-	// Server is the name, "namespace/pod", and Address where it listens, "host:port".
+	// Server is the server's name, as "namespace/pod". Address is the "host:port" on which it listens.
 	Server, Address string
 	// Limits come from the server's Presence.
 	Limits probe.Limits

@@ -209,7 +209,7 @@ func (d *serviceProbeDriver) runConn(ctx context.Context, sc *serviceConn) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	c, at := newByteCountingConn(conn), time.Now()
-	d.runInEventLoop(func(time.Time) { d.handleConnected(sc, c, at) }) // the channel is buffered, so this doesn't delay the request
+	d.runInEventLoop(func(time.Time) { d.handleConnected(sc, c, at) }) // This only queues the callback on a buffered channel, so it doesn't delay the request.
 	probeOnce, err := d.cfg.Protocol.Open(ctx, c)
 	for {
 		if err == nil {

@@ -27,8 +27,8 @@ const (
 type TCPProbe struct {
 	Send, Expect []byte
 	TLS          *tls.Config
-	// StartTLSRequest is sent before the TLS handshake. A server that agrees answers "S". If it is empty, the
-	// handshake comes first.
+	// StartTLSRequest is sent before the TLS handshake to ask the server for TLS, and the server must answer
+	// "S". If StartTLSRequest is empty, the TLS handshake starts immediately.
 	StartTLSRequest []byte
 	// ExplainUnexpectedAnswer turns an unexpected answer into an error with advice for the user. The built-in
 	// database probes set it. It is nil if the user has chosen Send and Expect.
@@ -72,7 +72,7 @@ func (t *TCPProbe) Open(ctx context.Context, conn net.Conn) (ProbeFunc, error) {
 				if !t.startsLikeGoodAnswer(got) {
 					return t.errorForUnexpectedAnswer(got)
 				}
-				err = conn.SetReadDeadline(time.Time{}) // this was the usual greeting, so wait for the rest
+				err = conn.SetReadDeadline(time.Time{}) // The server has sent its usual greeting, so wait for the rest without a deadline.
 			case err == nil && !t.startsLikeGoodAnswer(got):
 				err = conn.SetReadDeadline(time.Now().Add(unexpectedAnswerReadTimeout))
 			}

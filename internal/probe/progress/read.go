@@ -154,7 +154,7 @@ func (s *metricsPageParser) parseSample(f *selectedMetric, line []byte) {
 	case math.IsNaN(v):
 	case f.isGauge:
 		s.WaitingGaugesSum += max(0, v)
-	case v != 0: // a new counter with the value 0 doesn't mean that work was done
+	case v != 0: // Skip counters with the value 0, so that a newly created counter doesn't look like progress.
 		s.DoneCountersSum += v
 		s.DoneCountersHash += mixHash(math.Float64bits(v))
 	}

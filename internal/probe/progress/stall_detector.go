@@ -35,9 +35,9 @@ type WorkStatus struct {
 }
 
 const (
-	// maxCounterResets is how often the counters may decrease before the metrics count as inconsistent. A
-	// counter decreases when its process restarts. Repeated decreases mean that several processes answer in
-	// turn.
+	// maxCounterResets is the number of counter decreases at which a server's metrics are considered
+	// inconsistent. A single decrease means that the process has restarted. Repeated decreases mean that
+	// several processes take turns answering the scrapes.
 	maxCounterResets = 4
 	// stallTimeToleranceDivisor lets a stall be detected slightly early, by up to StalledAfter divided by
 	// this value. Scrapes are scheduled for the moment at which StalledAfter elapses. Without the tolerance,
