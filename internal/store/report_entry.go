@@ -10,7 +10,7 @@ import (
 )
 
 // reportEntry is one observation or suspicion from an agent's report. The store rewrites it in etcd only if a
-// field other than boot, seq and encoded has changed.
+// field other than agentBootTime, reportSeq and recordJSON has changed.
 type reportEntry struct {
 	agentBootTime, reportSeq int64  // order the agent's reports; ignored by differsFrom
 	recordJSON               string // ignored by differsFrom

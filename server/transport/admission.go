@@ -11,7 +11,7 @@ import (
 )
 
 // connAdmission holds the per-connection state for connection limits and the PROXY protocol. It is nil if the
-// listener uses neither. A nil admission is valid and takes no memory.
+// listener uses neither. A nil connAdmission is valid and takes no memory.
 //
 // Only clientAddrFromProxy is safe for concurrent use.
 type connAdmission struct {

@@ -88,7 +88,7 @@ func (s *tcpSocket) readProxyHeader(e *connAdmission) error {
 		if err != nil {
 			return err
 		}
-		_, _ = e.parseProxyHeader(s.partialProxyHeader, s.conn.RemoteAddr().String()) // sets e.headerErr
+		_, _ = e.parseProxyHeader(s.partialProxyHeader, s.conn.RemoteAddr().String()) // sets e.proxyHeaderErr
 	}
 	s.partialProxyHeader = nil
 	if e.proxyHeaderErr != nil { // return a read error, so that net/http closes the connection without a response
