@@ -51,7 +51,7 @@ func TestNewControllerRestoresPenaltiesAndReturningClients(t *testing.T) {
 	c, _ := env.startController("later")
 	env.waitUntilReady(c)
 	judged := func() verdict.Verdict {
-		p := c.loop.lastResult().Groups[types.NamespacedName{Namespace: env.namespace, Name: "servers"}]
+		p := c.loop.loadLatestJudgement().Groups[types.NamespacedName{Namespace: env.namespace, Name: "servers"}]
 		if p == nil {
 			return verdict.Verdict{}
 		}

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// monotonicClock is the core's clock. It derives the wall time from the monotonic clock, so that a replay
-// decides exactly as the controller did. With time.Now, the two clocks disagree by some nanoseconds about the
-// time between two readings, and a recording contains only the wall time.
+// monotonicClock supplies the time to the decision logic in package core. It derives the wall time from the
+// monotonic clock, so that a replay makes exactly the same decisions. With time.Now, wall and monotonic
+// durations differ by a few nanoseconds, and a recording stores only the wall time.
 type monotonicClock struct {
 	mu       sync.Mutex
 	baseTime time.Time
@@ -22,7 +22,7 @@ func (c *monotonicClock) now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var now time.Time
-	for range 3 { // retry, because a suspension inside time.Now also causes skew
+	for range 3 { // read the clock again, because a pause of the process inside time.Now also looks like skew
 		now = time.Now()
 		if monotonic := c.baseTime.Add(now.Sub(c.baseTime)); !c.baseTime.IsZero() && now.Round(0).Sub(monotonic.Round(0)).Abs() <= maxWallClockSkew {
 			return monotonic

@@ -66,7 +66,7 @@ type Config struct {
 	Namespace string
 	// LabelledOnly restricts this installation to Presences whose label names it. See v1alpha1.Installation.
 	LabelledOnly bool
-	// GossipOnNodes is true if agents gossip over the nodes' network and send heartbeats over the pod
+	// GossipOnNodes is true if agents gossip over the host network, while their heartbeats use the pod
 	// network.
 	GossipOnNodes bool
 	// GatesNewPods is true if an admission policy adds the readiness gate AcceptingGate to new pods of
@@ -75,8 +75,8 @@ type Config struct {
 	// DivertsInSlices is true if an admission policy or webhook marks endpoints as not ready while an
 	// annotation of their EndpointSlice lists their pods: see v1alpha1.OutOfServiceAnnotation.
 	DivertsInSlices bool
-	// NodeFailover makes a newly created default Presence of nodes move the clients of failed nodes. It
-	// doesn't change an existing Presence.
+	// NodeFailover enables automatic failover in the default Presence that tracks nodes, when that Presence
+	// is created. An existing Presence isn't changed.
 	NodeFailover bool
 	// ID names this replica in the election, such as its pod's name.
 	ID     string
@@ -85,8 +85,8 @@ type Config struct {
 	// observe them. Its name must be record.ControllerObserverName(ID). It is nil if this replica observes no
 	// servers.
 	Witness *fallbackprober.Observer
-	// Registerer registers the metrics. MetricsAddress serves only the metrics in controller-runtime's
-	// registry (sigs.k8s.io/controller-runtime/pkg/metrics.Registry).
+	// Registerer registers the metrics. They are served on MetricsAddress only if Registerer is
+	// controller-runtime's registry (sigs.k8s.io/controller-runtime/pkg/metrics.Registry).
 	Registerer prometheus.Registerer
 	// MetricsAddress serves /metrics, and HealthAddress /healthz and /readyz. An empty address or "0" turns them
 	// off.
@@ -121,15 +121,15 @@ func (c *Config) validate() error {
 
 // Controllers is one replica of the controller.
 type Controllers struct {
-	cfg              Config
-	manager          manager.Manager
-	loop             *controlLoop
-	elector          *lead.Elector
-	pauseReconciler  *pause.Reconciler
-	retrier          *retry.Retrier
-	explainHandler   *explain.Handler
-	termsForDefaults chan *lead.Term // receives each term of this replica as it begins, for ensureDefaultPresences
-	termsForObserver chan *lead.Term // receives the same terms, for runFallbackObserver
+	cfg                         Config
+	manager                     manager.Manager
+	loop                        *controlLoop
+	elector                     *lead.Elector
+	pauseReconciler             *pause.Reconciler
+	apiRetrier                  *retry.Retrier
+	explainHandler              *explain.Handler
+	newTermsForDefaultPresences chan *lead.Term // receives each new leadership term, for ensureDefaultPresences
+	newTermsForFallbackObserver chan *lead.Term // receives each new leadership term, for runFallbackObserver
 }
 
 // New returns a replica of the controller. It sends no requests.
@@ -137,7 +137,7 @@ func New(cfg Config) (*Controllers, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	c := &Controllers{cfg: cfg, termsForDefaults: make(chan *lead.Term, 1), termsForObserver: make(chan *lead.Term, 1)}
+	c := &Controllers{cfg: cfg, newTermsForDefaultPresences: make(chan *lead.Term, 1), newTermsForFallbackObserver: make(chan *lead.Term, 1)}
 	if err := c.initComponents(); err != nil {
 		return nil, fmt.Errorf("controllers: %w", err)
 	}
@@ -162,11 +162,11 @@ func (c *Controllers) initComponents() (err error) {
 	if c.loop.metrics, err = newMetrics(cfg.Registerer); err != nil {
 		return err
 	}
-	if c.retrier, err = retry.New(cfg.Logger, cfg.Registerer, retry.Operations...); err != nil {
+	if c.apiRetrier, err = retry.New(cfg.Logger, cfg.Registerer, retry.Operations...); err != nil {
 		return err
 	}
 	api, apiReader := c.manager.GetClient(), c.manager.GetAPIReader()
-	c.pauseReconciler = &pause.Reconciler{API: api, Live: apiReader, Namespace: cfg.Namespace, Switch: c, Retry: c.retrier, Logger: cfg.Logger}
+	c.pauseReconciler = &pause.Reconciler{API: api, Live: apiReader, Namespace: cfg.Namespace, Switch: c, Retry: c.apiRetrier, Logger: cfg.Logger}
 	if c.elector, err = lead.New(lead.Config{Store: cfg.Store, ID: cfg.ID, Logger: cfg.Logger, Registerer: cfg.Registerer, Callbacks: c}); err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func (c *Controllers) initComponents() (err error) {
 	}
 	c.loop.executor, err = execute.New(execute.Config{
 		Client: api, APIReader: apiReader, Store: cfg.Store, Installation: coreConfig.Installation, Workloads: workloads,
-		Recorder: c.manager.GetEventRecorder("rollcall-controller"), Retrier: c.retrier, Logger: cfg.Logger, Registerer: cfg.Registerer, Results: c.loop,
+		Recorder: c.manager.GetEventRecorder("rollcall-controller"), Retrier: c.apiRetrier, Logger: cfg.Logger, Registerer: cfg.Registerer, Results: c.loop,
 	})
 	if err != nil {
 		return err
@@ -255,7 +255,8 @@ func (c *Controllers) Run(ctx context.Context) error {
 	return nil
 }
 
-// runComponents runs everything that needs the manager's caches. The manager calls it after it has started them.
+// runComponents runs all components that need the manager's caches. The manager calls it once the caches have
+// started.
 func (c *Controllers) runComponents(ctx context.Context) error {
 	leases, err := coordinationv1client.NewForConfig(c.manager.GetConfig())
 	if err != nil {
@@ -268,8 +269,9 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 		return nil
 	})
 	g.Go(func() error {
-		// Until the core has all Kubernetes objects, the controller must neither judge nor lead.
-		if err := watchKubernetes(groupCtx, c.manager.GetCache(), c.kindsToWatch(), c.retrier, c.loop); err != nil {
+		// The controller must not make decisions or become the leader until it has loaded all Kubernetes
+		// objects.
+		if err := watchKubernetes(groupCtx, c.manager.GetCache(), c.kindsToWatch(), c.apiRetrier, c.loop); err != nil {
 			return err
 		}
 		c.pauseReconciler.Read(groupCtx)
@@ -277,7 +279,7 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 		g.Go(func() error { return c.ensureDefaultPresences(groupCtx) })
 		g.Go(func() error { return c.runFallbackObserver(groupCtx) })
 		g.Go(func() error {
-			return watchLeases(groupCtx, leases.Leases(corev1.NamespaceNodeLease), c.loop, c.cfg.Logger)
+			return pollNodeLeases(groupCtx, leases.Leases(corev1.NamespaceNodeLease), c.loop, c.cfg.Logger)
 		})
 		return c.loop.run(groupCtx)
 	})
@@ -307,8 +309,8 @@ func (c *Controllers) ensureDefaultPresences(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case t := <-c.termsForDefaults:
-			err := ensure(t.Context, c.manager.GetClient(), c.retrier, c.cfg.Logger, c.cfg.Namespace)
+		case t := <-c.newTermsForDefaultPresences:
+			err := ensure(t.Context, c.manager.GetClient(), c.apiRetrier, c.cfg.Logger, c.cfg.Namespace)
 			if err != nil && t.Context.Err() == nil {
 				c.cfg.Logger.Error("The default Presences could not be created", "error", err)
 			}
@@ -322,7 +324,7 @@ func (c *Controllers) runFallbackObserver(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case t := <-c.termsForObserver:
+		case t := <-c.newTermsForFallbackObserver:
 			if c.cfg.Witness == nil {
 				continue
 			}
@@ -333,19 +335,21 @@ func (c *Controllers) runFallbackObserver(ctx context.Context) error {
 	}
 }
 
-// Begin prepares a term of this replica: see lead.LeaderCallbacks.
+// Begin is called when this replica has won the leader election, before it acts as the leader. It implements
+// lead.LeaderCallbacks.
 func (c *Controllers) Begin(ctx context.Context, l *store.Leadership) {
 	c.pauseReconciler.Begin(ctx, l)
 }
 
-// Changed is called when a term has begun or ended: see lead.LeaderCallbacks.
+// Changed is called when this replica becomes the leader or stops being the leader. It implements
+// lead.LeaderCallbacks.
 func (c *Controllers) Changed(t *lead.Term) {
 	if t == nil {
 		c.loop.Enqueue(core.LeadershipChange{})
 		return
 	}
 	c.loop.Enqueue(core.LeadershipChange{Term: t.Term()})
-	for _, terms := range []chan *lead.Term{c.termsForDefaults, c.termsForObserver} {
+	for _, terms := range []chan *lead.Term{c.newTermsForDefaultPresences, c.newTermsForFallbackObserver} {
 		select {
 		case <-terms: // discard a term that has already ended
 		default:
@@ -359,7 +363,7 @@ func (c *Controllers) Leading() bool { return c.elector.CurrentTerm() != nil }
 
 // Ready returns nil once this replica can make decisions, and otherwise the reason why it can't yet.
 func (c *Controllers) Ready() error {
-	r := c.loop.lastResult()
+	r := c.loop.loadLatestJudgement()
 	switch {
 	case r == nil:
 		return errors.New("the API server or etcd hasn't sent everything that is needed yet")

@@ -33,7 +33,7 @@ func TestADeadNodeHasAConditionForFencing(t *testing.T) {
 	}
 	c, _ := env.startController("one")
 	env.waitUntilReady(c)
-	env.eventually("the node is Alive", func() bool { return c.loop.lastResult().NodeJudgement.Verdicts[m.name].State == "Alive" })
+	env.eventually("the node is Alive", func() bool { return c.loop.loadLatestJudgement().NodeJudgement.Verdicts[m.name].State == "Alive" })
 	env.consistently("an Alive node has no condition of Rollcall", 300*time.Millisecond, func() bool { return m.findCondition(v1alpha1.NodeDead) == nil })
 
 	hasDeadStatus := func(status corev1.ConditionStatus) func() bool {

@@ -348,7 +348,7 @@ func (env *testEnv) verifyReplay(c *Controllers, since time.Time) {
 		}
 		return nil
 	})
-	if err != nil || decisions == 0 && c.loop.lastResult() != nil { // a controller may stop before its first decision
+	if err != nil || decisions == 0 && c.loop.loadLatestJudgement() != nil { // a controller may stop before its first decision
 		env.t.Errorf("replay of %s from %v on after %d decisions: %v", c.cfg.ID, recorded.From, decisions, err)
 	}
 }

@@ -80,10 +80,10 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	env.eventually("the newer of two Presences for the same servers is refused", func() bool {
 		return hasCondition(env.getPresence("theirs"), v1alpha1.ConditionAccepted, "False", v1alpha1.ReasonConflict)
 	})
-	if r := c.loop.lastResult(); r.Group(tenant, "apps") != nil || r.Group(env.namespace, "theirs") != nil || r.Group(other, "nodes") != nil {
+	if r := c.loop.loadLatestJudgement(); r.Group(tenant, "apps") != nil || r.Group(env.namespace, "theirs") != nil || r.Group(other, "nodes") != nil {
 		t.Error("the first installation uses a Presence of the second")
 	}
-	if r := b.loop.lastResult(); r.Group(env.namespace, "servers") != nil || r.Group(env.namespace, "nodes") != nil || len(r.Groups) != 4 {
+	if r := b.loop.loadLatestJudgement(); r.Group(env.namespace, "servers") != nil || r.Group(env.namespace, "nodes") != nil || len(r.Groups) != 4 {
 		t.Errorf("the second installation uses %d Presences, want only its own four", len(r.Groups))
 	}
 	versions := func() (all []string) {
@@ -127,5 +127,5 @@ func TestTwoInstallationsDoNotDisturbEachOther(t *testing.T) {
 	env.eventually("the server is back in service", func() bool {
 		return env.currentDirective("server-2") == nil && env.acceptingLabel("server-2") == "true"
 	})
-	env.eventually("the second installation uses the Presence", func() bool { return b.loop.lastResult().Group(env.namespace, "servers") != nil })
+	env.eventually("the second installation uses the Presence", func() bool { return b.loop.loadLatestJudgement().Group(env.namespace, "servers") != nil })
 }

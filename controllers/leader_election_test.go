@@ -18,7 +18,7 @@ func TestStandbyLeadsAfterLeaderNodeDies(t *testing.T) {
 	}
 	standby, _ := env.startController("standby")
 	env.waitUntilReady(standby)
-	env.eventually("the node is alive", func() bool { return standby.loop.lastResult().NodeJudgement.Verdicts[m.name].State == "Alive" })
+	env.eventually("the node is alive", func() bool { return standby.loop.loadLatestJudgement().NodeJudgement.Verdicts[m.name].State == "Alive" })
 	if standby.Leading() {
 		t.Fatal("the standby leads beside the leader")
 	}

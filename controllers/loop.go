@@ -17,8 +17,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// controlLoop connects the core with etcd and the Kubernetes API. Each change in either becomes an input of
-// the core. The core decides what to do, and the executor carries it out.
+// controlLoop connects the decision logic in package core with etcd and the Kubernetes API. It passes each
+// change in either to the core as an input, and hands the core's decisions to the executor.
 type controlLoop struct {
 	clock           monotonicClock
 	core            *core.Core
@@ -28,9 +28,9 @@ type controlLoop struct {
 	executor        *execute.Executor
 	metrics         *metrics
 	logger          *slog.Logger
-	recording       *recording.Recording // nil: nothing is recorded
+	recording       *recording.Recording // nil if recording is disabled
 
-	latestResult atomic.Pointer[judge.Result]
+	latestJudgement atomic.Pointer[judge.Result]
 	// wake signals that inputs are pending.
 	wake chan struct{}
 
@@ -60,10 +60,10 @@ func (l *controlLoop) Enqueue(in core.Input) {
 	timing.Wake(l.wake)
 }
 
-// lastResult returns the core's latest verdicts and plans, or nil before its first decision.
-func (l *controlLoop) lastResult() *judge.Result { return l.latestResult.Load() }
+// loadLatestJudgement returns the core's latest verdicts and plans, or nil before its first decision.
+func (l *controlLoop) loadLatestJudgement() *judge.Result { return l.latestJudgement.Load() }
 
-// run asks the core for a decision whenever one is due: soon after an input, or when time alone may change a
+// run asks the core for a decision soon after each input, and whenever the passing of time could change a
 // decision.
 func (l *controlLoop) run(ctx context.Context) error {
 	timer := time.NewTimer(0)
@@ -75,7 +75,7 @@ func (l *controlLoop) run(ctx context.Context) error {
 		case <-l.wake:
 		case <-timer.C:
 		}
-		l.flushInputs()
+		l.feedPendingInputsToCore()
 		if now := l.clock.now(); !now.Before(l.core.NextDecisionAt()) {
 			l.decideAndExecute(ctx, now)
 		}
@@ -83,8 +83,8 @@ func (l *controlLoop) run(ctx context.Context) error {
 	}
 }
 
-// flushInputs records all pending inputs and passes them to the core.
-func (l *controlLoop) flushInputs() {
+// feedPendingInputsToCore adds all pending inputs to the recording, and passes them to the core.
+func (l *controlLoop) feedPendingInputsToCore() {
 	l.mu.Lock()
 	inputs := l.pendingInputs
 	l.pendingInputs = nil
@@ -95,7 +95,7 @@ func (l *controlLoop) flushInputs() {
 	}
 }
 
-// decideAndExecute asks the core for a decision, and starts its effects.
+// decideAndExecute asks the core for a decision, and starts the actions that the decision requires.
 func (l *controlLoop) decideAndExecute(ctx context.Context, now time.Time) {
 	storeUnavailableFor := l.store.UnavailableFor(now)
 	d := l.core.Decide(now, storeUnavailableFor)
@@ -104,7 +104,7 @@ func (l *controlLoop) decideAndExecute(ctx context.Context, now time.Time) {
 		l.recording.Begin(now, l.core.Snapshot())
 	}
 	l.metrics.observeJudgement(d.JudgeResult, time.Since(now))
-	l.latestResult.Store(d.JudgeResult)
+	l.latestJudgement.Store(d.JudgeResult)
 	t := l.elector.CurrentTerm()
 	l.executor.Dispatch(ctx, t, d.EffectsToStart, d.EffectKeysToStop)
 	if t != nil {

@@ -10,11 +10,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// brakeReasons are the reasons why failover can be stopped.
-var brakeReasons = []string{verdict.BrakePaused, verdict.BrakeStoreUnavailable, verdict.BrakeWarmingUp, verdict.BrakeTooManyLost, verdict.BrakeTooFewHealthy}
+// failoverFreezeReasons are the reasons why failover can be stopped.
+var failoverFreezeReasons = []string{verdict.BrakePaused, verdict.BrakeStoreUnavailable, verdict.BrakeWarmingUp, verdict.BrakeTooManyLost, verdict.BrakeTooFewHealthy}
 
-// imbalanceReasons are the reasons why connections can be uneven.
-var imbalanceReasons = []string{
+// connImbalanceReasons are the reasons why connections can be unevenly distributed across servers.
+var connImbalanceReasons = []string{
 	v1alpha1.ReasonUneven, v1alpha1.ReasonRebalancing, v1alpha1.ReasonRebalanceAdvised, v1alpha1.ReasonMovedRecently,
 	v1alpha1.ReasonRolloutInProgress, v1alpha1.ReasonServerNotAlive, v1alpha1.ReasonFailoverInProgress, v1alpha1.ReasonFailoverStopped,
 	v1alpha1.ReasonClientsReturn, v1alpha1.ReasonSessionAffinity, v1alpha1.ReasonConnectionsUnknown,
@@ -59,10 +59,10 @@ func (m *metrics) observeJudgement(r *judge.Result, took time.Duration) {
 			frozen[b.Reason]++
 		}
 	}
-	for _, reason := range brakeReasons {
+	for _, reason := range failoverFreezeReasons {
 		m.frozenPresences.WithLabelValues(reason).Set(float64(frozen[reason]))
 	}
-	for _, reason := range imbalanceReasons {
+	for _, reason := range connImbalanceReasons {
 		m.unbalancedPresences.WithLabelValues(reason).Set(float64(unbalanced[reason]))
 	}
 }

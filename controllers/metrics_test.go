@@ -24,7 +24,7 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 	}
 	expectGauges := func(want map[string]float64) {
 		t.Helper()
-		for _, reason := range brakeReasons {
+		for _, reason := range failoverFreezeReasons {
 			if got := testutil.ToFloat64(m.frozenPresences.WithLabelValues(reason)); got != want[reason] {
 				t.Errorf("%s: %v Presences, want %v", reason, got, want[reason])
 			}

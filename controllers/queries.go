@@ -17,7 +17,7 @@ func (c *Controllers) Handle(mux *http.ServeMux) {
 // Explain returns the state of a server and what it is based on. It returns false if no Presence selects the
 // server.
 func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
-	r := c.loop.lastResult()
+	r := c.loop.loadLatestJudgement()
 	if r == nil {
 		return explain.Explanation{}, false
 	}
@@ -33,18 +33,19 @@ func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
 	return explain.Explanation{}, false
 }
 
-// Overview returns what this controller watches. It returns false before the first judgement.
+// Overview summarizes the nodes, servers and failovers that this controller watches. It returns false before
+// the controller's first decision.
 func (c *Controllers) Overview() (explain.Overview, bool) {
-	r := c.loop.lastResult()
+	r := c.loop.loadLatestJudgement()
 	if r == nil {
 		return explain.Overview{}, false
 	}
 	return explain.OverviewOf(r), true
 }
 
-// Clients returns the names of all Presences for clients, as "namespace/name".
+// Clients returns the "namespace/name" of every Presence that tracks clients.
 func (c *Controllers) Clients() []string {
-	if r := c.loop.lastResult(); r != nil {
+	if r := c.loop.loadLatestJudgement(); r != nil {
 		return r.ClientPresences()
 	}
 	return nil
@@ -52,24 +53,25 @@ func (c *Controllers) Clients() []string {
 
 // Duplicates returns the client IDs that several devices use at the same time.
 func (c *Controllers) Duplicates() []record.DuplicateClientID {
-	if r := c.loop.lastResult(); r != nil {
+	if r := c.loop.loadLatestJudgement(); r != nil {
 		return r.DuplicateClients
 	}
 	return nil
 }
 
-// Paused returns the pause that this replica applies, or nil if Rollcall isn't paused.
+// Paused returns the pause of all failovers (see `rollcall pause`) that this replica has seen, or nil if
+// Rollcall isn't paused.
 func (c *Controllers) Paused() *record.FailoverPause {
-	if r := c.loop.lastResult(); r != nil {
+	if r := c.loop.loadLatestJudgement(); r != nil {
 		return r.FailoverPause
 	}
 	return nil
 }
 
-// Forgotten reports whether a pod is out of service although no directive exists that would put it back: see
-// readiness.Forgotten.
+// Forgotten reports whether a pod was left out of service: no failover directive exists for it, so nothing
+// would put it back. It implements readiness.Forgotten.
 func (c *Controllers) Forgotten(server string) bool {
-	r := c.loop.lastResult()
+	r := c.loop.loadLatestJudgement()
 	if r == nil {
 		return false
 	}

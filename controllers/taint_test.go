@@ -139,7 +139,7 @@ func TestADeadNodeIsTaintedUntilItIsBack(t *testing.T) {
 	old := env.createReplicaSetPod("web-1", m.name, true)
 	one, stop := env.startController("one")
 	env.waitUntilReady(one)
-	env.eventually("the node is Alive", func() bool { return one.loop.lastResult().NodeJudgement.Verdicts[m.name].State == "Alive" })
+	env.eventually("the node is Alive", func() bool { return one.loop.loadLatestJudgement().NodeJudgement.Verdicts[m.name].State == "Alive" })
 
 	m.fail()
 	env.eventually("the node is tainted", m.isTainted)
@@ -207,7 +207,7 @@ func TestATaintThatAUserSetStays(t *testing.T) {
 	}
 	c, _ := env.startController("one")
 	env.waitUntilReady(c)
-	env.eventually("the node is Alive", func() bool { return c.loop.lastResult().NodeJudgement.Verdicts[m.name].State == "Alive" })
+	env.eventually("the node is Alive", func() bool { return c.loop.loadLatestJudgement().NodeJudgement.Verdicts[m.name].State == "Alive" })
 	env.eventually("the annotation is removed", func() bool { return m.getNode().Annotations[v1alpha1.TaintedByAnnotation] == "" })
 	env.consistently("the taint stays", time.Second, m.isTainted)
 	// Replace the user's taint by one of Rollcall. It is removed when the mode changes to Advise.

@@ -24,10 +24,10 @@ import (
 )
 
 const (
-	// If more than maxSingleLeaseReads nodes aren't Alive, the controller lists the Leases of all nodes at
-	// once, every leaseListInterval. Otherwise it reads each Lease separately.
-	maxSingleLeaseReads = 20
-	leaseListInterval   = 10 * time.Second
+	// If more than maxIndividualLeaseReads nodes aren't Alive, the controller lists the Leases of all nodes at
+	// once, every nodeLeaseListInterval. Otherwise it reads each Lease separately.
+	maxIndividualLeaseReads = 20
+	nodeLeaseListInterval   = 10 * time.Second
 	// leaseForbiddenBackoff is how long to wait before another attempt if the controller isn't allowed to read
 	// Leases.
 	leaseForbiddenBackoff = time.Minute
@@ -36,19 +36,19 @@ const (
 // watchStore hands every change in etcd to the core, until the context ends.
 func watchStore(ctx context.Context, s *store.Store, namespace string, l *controlLoop) {
 	var wg sync.WaitGroup
-	forwardUpdates(ctx, &wg, l, s.WatchServers(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchObservations(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchSuspicions(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchPresence(ctx, namespace, evidence.NodesPresenceName))
-	forwardUpdates(ctx, &wg, l, s.WatchDirectives(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchPause(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchFallbackAssignments(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchPendingFailbacks(ctx))
-	forwardUpdates(ctx, &wg, l, s.WatchFlapPenalties(ctx))
+	forwardStoreUpdates(ctx, &wg, l, s.WatchServers(ctx))
+	forwardStoreUpdates(ctx, &wg, l, s.WatchObservations(ctx))
+	forwardStoreUpdates(ctx, &wg, l, s.WatchSuspicions(ctx))
+	forwardStoreUpdates(ctx, &wg, l, s.WatchPresence(ctx, namespace, evidence.NodesPresenceName))
+	forwardStoreUpdates(ctx, &wg, l, s.WatchDirectives(ctx))
+	forwardStoreUpdates(ctx, &wg, l, s.WatchPause(ctx))
+	forwardStoreUpdates(ctx, &wg, l, s.WatchFallbackAssignments(ctx))
+	forwardStoreUpdates(ctx, &wg, l, s.WatchPendingFailbacks(ctx))
+	forwardStoreUpdates(ctx, &wg, l, s.WatchFlapPenalties(ctx))
 	wg.Wait()
 }
 
-func forwardUpdates[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *controlLoop, updates <-chan record.WatchUpdate[K, V]) {
+func forwardStoreUpdates[K comparable, V any](ctx context.Context, wg *sync.WaitGroup, l *controlLoop, updates <-chan record.WatchUpdate[K, V]) {
 	wg.Go(func() {
 		for {
 			select {
@@ -75,7 +75,7 @@ func ReadStore(ctx context.Context, s *store.Store, namespace string) error {
 		select {
 		case <-ctx.Done():
 		case <-l.wake:
-			l.flushInputs()
+			l.feedPendingInputsToCore()
 		}
 	}
 	err := ctx.Err()
@@ -84,7 +84,8 @@ func ReadStore(ctx context.Context, s *store.Store, namespace string) error {
 	return err
 }
 
-// watchKubernetes hands every change of an object to the core. It returns when the core has all objects.
+// watchKubernetes passes every change of the given kinds of objects to the core. It returns once the core has
+// received all existing objects.
 func watchKubernetes(ctx context.Context, objects cache.Cache, kinds []client.Object, r *retry.Retrier, l *controlLoop) error {
 	var synced []toolscache.InformerSynced
 	for _, kind := range kinds {
@@ -145,15 +146,15 @@ type leaseReader interface {
 	List(ctx context.Context, options metav1.ListOptions) (*coordinationv1.LeaseList, error)
 }
 
-// watchLeases polls the kubelet Leases of all nodes that aren't Alive, until the context ends.
-func watchLeases(ctx context.Context, leases leaseReader, l *controlLoop, log *slog.Logger) error {
+// pollNodeLeases polls the kubelet Leases of all nodes that aren't Alive, until the context ends.
+func pollNodeLeases(ctx context.Context, leases leaseReader, l *controlLoop, log *slog.Logger) error {
 	warned := false
 	for {
-		nodes, wait := l.lastResult().NodesNotAlive(), core.KubeletLeasePollInterval
-		if len(nodes) > maxSingleLeaseReads {
-			wait = leaseListInterval
+		nodes, wait := l.loadLatestJudgement().NodesNotAlive(), core.KubeletLeasePollInterval
+		if len(nodes) > maxIndividualLeaseReads {
+			wait = nodeLeaseListInterval
 		}
-		err := readLeases(ctx, leases, nodes, l)
+		err := readNodeLeases(ctx, leases, nodes, l)
 		if apierrors.IsForbidden(err) {
 			wait = leaseForbiddenBackoff
 			if !warned {
@@ -171,17 +172,17 @@ func watchLeases(ctx context.Context, leases leaseReader, l *controlLoop, log *s
 	}
 }
 
-func readLeases(ctx context.Context, leases leaseReader, nodes []string, l *controlLoop) error {
-	ctx, cancel := context.WithTimeout(ctx, leaseListInterval)
+func readNodeLeases(ctx context.Context, leases leaseReader, nodes []string, l *controlLoop) error {
+	ctx, cancel := context.WithTimeout(ctx, nodeLeaseListInterval)
 	defer cancel()
 	readStartedAt := l.clock.now()
-	if len(nodes) > maxSingleLeaseReads {
+	if len(nodes) > maxIndividualLeaseReads {
 		all, err := leases.List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return err
 		}
 		for i := range all.Items {
-			l.enqueueLease(&all.Items[i], readStartedAt)
+			l.enqueueNodeLease(&all.Items[i], readStartedAt)
 		}
 		return nil
 	}
@@ -194,12 +195,12 @@ func readLeases(ctx context.Context, leases leaseReader, nodes []string, l *cont
 		if err != nil {
 			return err
 		}
-		l.enqueueLease(lease, readStartedAt)
+		l.enqueueNodeLease(lease, readStartedAt)
 	}
 	return nil
 }
 
-func (l *controlLoop) enqueueLease(nodeLease *coordinationv1.Lease, readStartedAt time.Time) {
+func (l *controlLoop) enqueueNodeLease(nodeLease *coordinationv1.Lease, readStartedAt time.Time) {
 	if nodeLease.Spec.RenewTime == nil {
 		return
 	}

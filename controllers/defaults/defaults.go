@@ -33,7 +33,8 @@ func Ensure(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog
 	return createIfMissing(ctx, c, r, logger, newServersPresence(namespace), newNodesPresence(namespace))
 }
 
-// EnsureWithNodeFailover is like Ensure, but a new Presence of nodes has the failover mode Automatic.
+// EnsureWithNodeFailover is like Ensure, but if it creates the Presence that tracks nodes, it sets the
+// failover mode to Automatic.
 func EnsureWithNodeFailover(ctx context.Context, c client.Client, r *retry.Retrier, logger *slog.Logger, namespace string) error {
 	automatic := newNodesPresence(namespace)
 	automatic.Spec.Nodes.Failover.Mode = v1alpha1.ModeAutomatic

@@ -12,8 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// helmValueByResource maps a resource to the Helm value that grants the permission for it. The controller
-// warns about a missing permission only for these resources.
+// helmValueByResource maps a Kubernetes resource to the Helm value that grants the controller access to it.
+// The controller warns about missing permissions only for these resources.
 var helmValueByResource = map[string]string{
 	"pods/status":   "controller.readinessGates=true",
 	"pods/eviction": "controller.evictServers=true",
@@ -29,14 +29,14 @@ func (x *Executor) checkPermission(ctx context.Context, e effect.CheckPermission
 		return false, err
 	}
 	resource := e.Resource + "/" + e.Subresource
-	if helmValue := helmValueByResource[resource]; helmValue != "" && !review.Status.Allowed && x.isFirstWarning(e.Key()) {
+	if helmValue := helmValueByResource[resource]; helmValue != "" && !review.Status.Allowed && x.markWarningIfNew(e.Key()) {
 		x.cfg.Logger.Warn("The controller lacks a permission that a Presence needs", "verb", e.Verb, "resource", resource, "helmValue", helmValue)
 	}
 	return review.Status.Allowed, nil
 }
 
-// readWorkload reads a workload's selector, and reports whether it requires the label AcceptingLabel.
-func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkloadSelector) (r effect.Result, err error) {
+// readWorkloadSelector reads a workload's selector, and reports whether it requires the label AcceptingLabel.
+func (x *Executor) readWorkloadSelector(ctx context.Context, e effect.ReadWorkloadSelector) (r effect.Result, err error) {
 	owner := metav1.OwnerReference{APIVersion: e.APIVersion, Kind: e.Kind, Name: e.Name, UID: e.UID}
 	selector, immutable, err := x.cfg.Workloads.Selector(ctx, e.Namespace, owner)
 	switch {
@@ -45,15 +45,15 @@ func (x *Executor) readWorkload(ctx context.Context, e effect.ReadWorkloadSelect
 	case owners.IsTransient(err):
 		return r, err
 	}
-	if apierrors.IsForbidden(err) && x.isFirstWarning("selector "+e.Kind) {
+	if apierrors.IsForbidden(err) && x.markWarningIfNew("selector "+e.Kind) {
 		x.cfg.Logger.Warn("The controller isn't allowed to read by which labels a workload selects its pods. If rollcall.dev/accepting is among them, the workload loses each pod that is taken out of service. Allow the controller's ServiceAccount to get this kind of workload",
 			"kind", e.Kind, "workload", e.Namespace+"/"+e.Name, "error", err)
 	}
 	return effect.Result{IsPermanentError: true}, nil
 }
 
-// isFirstWarning reports whether the warning with this key hasn't been logged yet, and marks it as logged.
-func (x *Executor) isFirstWarning(key string) bool {
+// markWarningIfNew reports whether the warning with this key hasn't been logged yet, and marks it as logged.
+func (x *Executor) markWarningIfNew(key string) bool {
 	_, logged := x.loggedWarnings.LoadOrStore(key, true)
 	return !logged
 }

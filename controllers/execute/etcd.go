@@ -30,7 +30,7 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 				"rate", d.ClientsPerSecond, "firstWave", d.FirstWaveSize, "targets", len(d.Targets), "refuse", d.RefuseNewClients)
 		}
 	case effect.DeleteDirective:
-		return r, x.withdrawDirective(ctx, t, e)
+		return r, x.deleteDirective(ctx, t, e)
 	case effect.PutCheckpoint:
 		if e.FallbackAssignment != nil {
 			return r, t.PutFallbackAssignment(ctx, e.Server, *e.FallbackAssignment)
@@ -54,24 +54,24 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 		}
 		return r, err
 	case effect.ExpireOrphans:
-		r.NextOrphanCheckAt, err = x.expireOrphans(ctx, t, e)
+		r.NextOrphanCheckAt, err = x.expireOrphanedClients(ctx, t, e)
 	default:
 		return r, fmt.Errorf("%T can't be carried out", e)
 	}
 	return r, err
 }
 
-// withdrawDirective deletes a directive. If the pod must go back in service, it restores the pod first: once
-// the directive is deleted, no controller knows that the pod is out of service.
-func (x *Executor) withdrawDirective(ctx context.Context, t *lead.Term, e effect.DeleteDirective) error {
+// deleteDirective deletes a failover directive from etcd. If the directive's pod must go back in service, the
+// pod is restored first, because the directive is the only record that the pod is out of service.
+func (x *Executor) deleteDirective(ctx context.Context, t *lead.Term, e effect.DeleteDirective) error {
 	if e.VerifyFailoverGone {
 		if exists, err := x.failoverExists(ctx, e.FailoverName); err != nil || exists {
 			return err
 		}
 	}
 	if e.ReturnPodToService {
-		err := x.pods.Restore(ctx, e.Server)
-		if apierrors.IsForbidden(err) { // another attempt would be forbidden, too
+		err := x.podReadiness.Restore(ctx, e.Server)
+		if apierrors.IsForbidden(err) { // don't retry, because the permission would still be missing
 			x.cfg.Logger.Warn("A pod that no Presence selects stays out of service, because the controller isn't allowed to change it", "server", e.Server, "error", err)
 		} else if err != nil {
 			return fmt.Errorf("putting %s back in service: %w", e.Server, err)
@@ -105,8 +105,8 @@ func (x *Executor) countSessions(ctx context.Context, e effect.CountSessions) (n
 	return n, nil
 }
 
-// expireOrphans marks clients of a lost server offline. It returns when to check the remaining clients again.
-func (x *Executor) expireOrphans(ctx context.Context, t *lead.Term, e effect.ExpireOrphans) (nextCheckAt time.Time, err error) {
+// expireOrphanedClients marks clients of a lost server offline. It returns when to check the remaining clients again.
+func (x *Executor) expireOrphanedClients(ctx context.Context, t *lead.Term, e effect.ExpireOrphans) (nextCheckAt time.Time, err error) {
 	now := time.Now()
 	var batch []store.SessionWrite
 	for s, err := range x.cfg.Store.ListServerSessions(ctx, e.Server, e.Incarnation) {
@@ -153,7 +153,7 @@ func (x *Executor) markClientsOffline(ctx context.Context, t *lead.Term, server 
 			clients++
 		}
 	}
-	x.metrics.orphansExpired.Add(float64(clients))
+	x.metrics.orphanedClientsExpired.Add(float64(clients))
 	x.cfg.Logger.Info("Clients of a lost server marked offline", "server", server, "clients", clients, "agents", agents)
 	return nil
 }

@@ -40,21 +40,23 @@ type Config struct {
 	Results ResultSink
 }
 
-// ResultSink passes the results of effects to the core as inputs. Enqueue must not block.
+// ResultSink receives the results of executed effects, and queues them as inputs for package core. Enqueue
+// must not block.
 type ResultSink interface{ Enqueue(core.Input) }
 
-// Executor carries effects out in the background.
+// Executor runs effects in the background. An effect is an action that package core has decided on, such as a
+// write to etcd or to the API server.
 type Executor struct {
 	cfg            Config
-	pods           readiness.Pods
+	podReadiness   readiness.Pods
 	endpointSlices readiness.Slices
-	nodes          taint.Nodes
+	nodeTainter    taint.Nodes
 	metrics        *metrics
 	loggedWarnings sync.Map // keys of the warnings that are logged only once
 
-	wg          sync.WaitGroup
-	mu          sync.Mutex
-	cancelByKey map[string]context.CancelFunc // cancels the effects in progress
+	wg                    sync.WaitGroup
+	mu                    sync.Mutex
+	cancelFuncByEffectKey map[string]context.CancelFunc // cancels the effects in progress
 }
 
 // New returns an Executor.
@@ -64,20 +66,20 @@ func New(cfg Config) (*Executor, error) {
 		return nil, err
 	}
 	return &Executor{
-		cfg: cfg, pods: readiness.Pods{API: cfg.Client, Live: cfg.APIReader},
+		cfg: cfg, podReadiness: readiness.Pods{API: cfg.Client, Live: cfg.APIReader},
 		endpointSlices: readiness.Slices{API: cfg.Client, Installation: cfg.Installation.Namespace},
-		nodes:          taint.Nodes{API: cfg.Client, Live: cfg.APIReader, Installation: cfg.Installation.Namespace},
-		metrics:        m, cancelByKey: map[string]context.CancelFunc{},
+		nodeTainter:    taint.Nodes{API: cfg.Client, Live: cfg.APIReader, Installation: cfg.Installation.Namespace},
+		metrics:        m, cancelFuncByEffectKey: map[string]context.CancelFunc{},
 	}, nil
 }
 
-// Dispatch starts some effects, and cancels others by their keys. It doesn't wait for either. t is nil while
-// this controller isn't the leader.
+// Dispatch starts the effects in start, and cancels the running effects whose keys are in stop. It doesn't
+// block. t is nil while this controller isn't the leader.
 func (x *Executor) Dispatch(ctx context.Context, t *lead.Term, start []effect.Effect, stop []string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, key := range stop {
-		if cancel := x.cancelByKey[key]; cancel != nil {
+		if cancel := x.cancelFuncByEffectKey[key]; cancel != nil {
 			cancel()
 		}
 	}
@@ -85,11 +87,11 @@ func (x *Executor) Dispatch(ctx context.Context, t *lead.Term, start []effect.Ef
 		ctx = t.Context
 	}
 	for _, e := range start {
-		if x.tryEmitNotification(e) {
+		if x.tryEmitLogOrEvent(e) {
 			continue
 		}
 		effectCtx, cancel := context.WithTimeout(ctx, effect.ExecutionTimeout)
-		x.cancelByKey[e.Key()] = cancel
+		x.cancelFuncByEffectKey[e.Key()] = cancel
 		x.wg.Go(func() { x.runWithRetries(effectCtx, t, e) })
 	}
 }
@@ -100,7 +102,7 @@ func (x *Executor) Wait() { x.wg.Wait() }
 // runWithRetries tries an effect until it succeeds, until another attempt can't help, or until ctx ends.
 func (x *Executor) runWithRetries(ctx context.Context, t *lead.Term, e effect.Effect) {
 	result := effect.Result{}
-	err := x.cfg.Retrier.Do(ctx, operationLabel(e), func(ctx context.Context) (err error) {
+	err := x.cfg.Retrier.Do(ctx, retryMetricLabel(e), func(ctx context.Context) (err error) {
 		result, err = x.tryEffect(ctx, t, e)
 		return err
 	})
@@ -112,13 +114,13 @@ func (x *Executor) runWithRetries(ctx context.Context, t *lead.Term, e effect.Ef
 		}
 	}
 	x.mu.Lock()
-	x.cancelByKey[e.Key()]()
-	delete(x.cancelByKey, e.Key())
+	x.cancelFuncByEffectKey[e.Key()]()
+	delete(x.cancelFuncByEffectKey, e.Key())
 	x.mu.Unlock()
 	x.cfg.Results.Enqueue(core.EffectDone{Result: result})
 }
 
-// tryEffect makes one attempt at an effect.
+// tryEffect makes one attempt to execute an effect.
 func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect) (r effect.Result, err error) {
 	log := x.cfg.Logger
 	switch e := e.(type) {
@@ -129,13 +131,13 @@ func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect)
 	case effect.CheckPermission:
 		r.Confirmed, err = x.checkPermission(ctx, e)
 	case effect.ReadWorkloadSelector:
-		return x.readWorkload(ctx, e)
+		return x.readWorkloadSelector(ctx, e)
 	case effect.SetAcceptingLabel:
-		if err = x.pods.SetLabel(ctx, e.Server, e.UID, e.Value); err == nil {
+		if err = x.podReadiness.SetLabel(ctx, e.Server, e.UID, e.Value); err == nil {
 			log.Info("Label changed", "server", e.Server, "accepting", e.Value)
 		}
 	case effect.SetReadinessGate:
-		if err = x.pods.SetGate(ctx, e.Server, e.UID, e.Status); err == nil {
+		if err = x.podReadiness.SetGate(ctx, e.Server, e.UID, e.Status); err == nil {
 			log.Info("Readiness gate changed", "server", e.Server, "accepting", string(e.Status))
 		}
 	case effect.SetOutOfService:
@@ -145,15 +147,15 @@ func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect)
 	case effect.TestAdmission:
 		r.Confirmed, err = x.endpointSlices.TestAdmission(ctx, e.Slice, e.Pod)
 	case effect.EvictPod:
-		if r.Confirmed, err = x.pods.Evict(ctx, e.Server, e.UID); r.Confirmed {
+		if r.Confirmed, err = x.podReadiness.Evict(ctx, e.Server, e.UID); r.Confirmed {
 			log.Warn("Server evicted, because it hangs", "server", e.Server)
 		}
 	case effect.UpdateTaint:
-		if r.Confirmed, err = x.nodes.Do(ctx, e.Op, e.Node); r.Confirmed {
+		if r.Confirmed, err = x.nodeTainter.Do(ctx, e.Op, e.Node); r.Confirmed {
 			log.Info("Taint changed", "node", e.Node, "deed", string(e.Op), "state", string(e.Verdict.State), "evidence", e.Verdict.Message)
 		}
 	case effect.SetNodeCondition:
-		if err = x.nodes.Mark(ctx, e); err == nil {
+		if err = x.nodeTainter.Mark(ctx, e); err == nil {
 			log.Info("Node condition changed", "node", e.Node, "type", v1alpha1.NodeDead, "dead", e.Dead, "evidence", e.Message)
 		}
 	case effect.CreateFailover:
@@ -171,8 +173,8 @@ func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect)
 	return r, err
 }
 
-// operationLabel is the label of an effect in the metric rollcall_controller_retries_total.
-func operationLabel(e effect.Effect) string {
+// retryMetricLabel is the label of an effect in the metric rollcall_controller_retries_total.
+func retryMetricLabel(e effect.Effect) string {
 	switch e := e.(type) {
 	case effect.CreateFailover:
 		return "createFailover"

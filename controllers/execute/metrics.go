@@ -12,7 +12,7 @@ import (
 type metrics struct {
 	failoversCreated, failoversFinished *prometheus.CounterVec
 	firstDirectiveLatency               prometheus.Histogram
-	orphansExpired                      prometheus.Counter
+	orphanedClientsExpired              prometheus.Counter
 }
 
 func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
@@ -28,7 +28,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 			Help:    "Time from the first evidence of a fault to the first action.",
 			Buckets: []float64{.1, .25, .5, 1, 1.5, 2, 3, 5, 10, 30},
 		}),
-		orphansExpired: prometheus.NewCounter(prometheus.CounterOpts{
+		orphanedClientsExpired: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_orphans_offline_total",
 			Help: "Clients marked offline because their server was lost and they reached no other.",
 		}),
@@ -44,7 +44,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	} {
 		m.failoversFinished.WithLabelValues(o)
 	}
-	for _, c := range []prometheus.Collector{m.failoversCreated, m.failoversFinished, m.firstDirectiveLatency, m.orphansExpired} {
+	for _, c := range []prometheus.Collector{m.failoversCreated, m.failoversFinished, m.firstDirectiveLatency, m.orphanedClientsExpired} {
 		if err := registerer.Register(c); err != nil {
 			return nil, err
 		}
@@ -52,8 +52,8 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	return m, nil
 }
 
-// observeDirectiveLatency measures the time from the detection of a failure to the first directive of the
-// Failover. For all other directives, detectedAt is zero.
+// observeDirectiveLatency records the time from the detection of a failure to the Failover's first directive
+// to move clients. Callers pass a zero detectedAt for later directives, which aren't measured.
 func (m *metrics) observeDirectiveLatency(detectedAt time.Time) {
 	if !detectedAt.IsZero() {
 		m.firstDirectiveLatency.Observe(time.Since(detectedAt).Seconds())

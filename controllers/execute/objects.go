@@ -91,8 +91,8 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 	if config.ResourceVersion != nil {
 		updated.ResourceVersion = *config.ResourceVersion
 	}
-	// The outcome Advised raises a critical alert, so the metric leaves it out for nodes: their failures are
-	// routine, and their default mode only advises.
+	// Don't count node Failovers with the outcome Advised. That outcome raises a critical alert, but node
+	// failures are routine, and by default Rollcall only advises on them.
 	if outcome := failover.ProcessingReason(updated); failover.IsFinished(updated) && !e.FailoverAlreadyEnded && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
 		x.metrics.failoversFinished.WithLabelValues(outcome).Inc()
 	}
@@ -125,7 +125,8 @@ func (x *Executor) applyPresenceStatus(ctx context.Context, e effect.WritePresen
 	return r, err
 }
 
-// WritePresence writes a status by server-side apply. It returns the new resource version of the object.
+// WritePresence writes the status of a Presence by server-side apply. It returns the Presence's new resource
+// version.
 func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenceStatus) (version string, err error) {
 	s := e.Status.DeepCopy() // copy, because Apply decodes the response into the same memory
 	counts := ac.PresenceCounts().
@@ -159,7 +160,7 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 		}
 		status.WithEvacuations(a)
 	}
-	// The UID protects a newer Presence with the same name.
+	// Include the UID, so that the write fails if the Presence was recreated with the same name.
 	config := ac.Presence(e.Presence.Name, e.Presence.Namespace).WithUID(e.UID).WithStatus(status)
 	if err := api.Status().Apply(ctx, config, fieldOwner, client.ForceOwnership); err != nil {
 		return "", err
@@ -180,9 +181,9 @@ func conditionApplyConfigs(list []metav1.Condition) []*acmeta.ConditionApplyConf
 	return all
 }
 
-// tryEmitNotification carries out an effect that only writes to the log or records an Event. It returns false
+// tryEmitLogOrEvent carries out an effect that only writes to the log or records an Event. It returns false
 // for all other effects.
-func (x *Executor) tryEmitNotification(e effect.Effect) bool {
+func (x *Executor) tryEmitLogOrEvent(e effect.Effect) bool {
 	switch e := e.(type) {
 	case effect.StateChanged:
 		x.cfg.Logger.Info("State changed", "presence", e.Presence, "server", e.Server, "from", e.OldState, "to", e.NewState, "reason", e.Reason, "evidence", e.Evidence)
@@ -198,16 +199,16 @@ func (x *Executor) tryEmitNotification(e effect.Effect) bool {
 }
 
 func (x *Executor) recordEvent(e effect.Event) {
-	regarding := eventObject(e.Regarding)
+	regarding := objectMetadataForEvent(e.Regarding)
 	if e.Related.Name == "" { // pass an untyped nil, because an interface holding a nil pointer isn't nil
 		x.cfg.Recorder.Eventf(regarding, nil, e.Type, e.Reason, e.Action, "%s", e.Note)
 		return
 	}
-	x.cfg.Recorder.Eventf(regarding, eventObject(e.Related), e.Type, e.Reason, e.Action, "%s", e.Note)
+	x.cfg.Recorder.Eventf(regarding, objectMetadataForEvent(e.Related), e.Type, e.Reason, e.Action, "%s", e.Note)
 }
 
-// eventObject returns the fields of an object that an Event needs.
-func eventObject(r effect.ObjectRef) *metav1.PartialObjectMetadata {
+// objectMetadataForEvent returns the fields of an object that an Event needs.
+func objectMetadataForEvent(r effect.ObjectRef) *metav1.PartialObjectMetadata {
 	o := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Namespace: r.Namespace, Name: r.Name, UID: r.UID}}
 	kind := schema.GroupVersionKind{Version: "v1", Kind: r.Kind}
 	if r.Kind == "Presence" || r.Kind == "Failover" {

@@ -8,23 +8,25 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// changeFormatter describes, in sentences for the user, which changes of the evidence would change a server's
+// evidenceChangeFormatter describes, in sentences for the user, which changes of the evidence would change a server's
 // state.
-type changeFormatter struct{ explanation Explanation }
+type evidenceChangeFormatter struct{ explanation Explanation }
 
-// describeAnyOf describes changes that are each enough to reach the state.
-func (f changeFormatter) describeAnyOf(state verdict.State, alternatives []evidenceChange) string {
+// describeAlternativeChanges describes changes of the evidence, any one of which would put the server in the
+// given state.
+func (f evidenceChangeFormatter) describeAlternativeChanges(state verdict.State, alternatives []evidenceChange) string {
 	return fmt.Sprintf("It would be %s if %s.", state, joinPhrases(f.formatChanges(alternatives, " or "), ", if ", ", or if "))
 }
 
-// describeAllOf describes changes that reach the state only together.
-func (f changeFormatter) describeAllOf(state verdict.State, set []evidenceChange) string {
+// describeCombinedChanges describes changes of the evidence that would put the server in the given state only
+// if all of them happened.
+func (f evidenceChangeFormatter) describeCombinedChanges(state verdict.State, set []evidenceChange) string {
 	return fmt.Sprintf("It would be %s if, for instance, %s.", state, joinPhrases(f.formatChanges(set, " and "), ", ", ", and "))
 }
 
-// describeRecovery describes changes that together lead to Alive. If mustLast is true, they must last for the
-// recovery time.
-func (f changeFormatter) describeRecovery(set []evidenceChange, mustLast bool) string {
+// describeRecovery describes the changes of the evidence that together would make the server Alive. If
+// mustLast is true, the text adds that they must last for the Presence's recovery time.
+func (f evidenceChangeFormatter) describeRecovery(set []evidenceChange, mustLast bool) string {
 	s := fmt.Sprintf("It will be Alive once %s", joinPhrases(f.formatChanges(set, " and "), ", ", ", and "))
 	if mustLast {
 		s += fmt.Sprintf(", for %v without a break", f.explanation.Policy.RecoveryPeriod)
@@ -33,13 +35,13 @@ func (f changeFormatter) describeRecovery(set []evidenceChange, mustLast bool) s
 }
 
 // describeStateAfterRecovery describes the state of a recovering server after the recovery time.
-func (f changeFormatter) describeStateAfterRecovery(at time.Time, state verdict.State) string {
+func (f evidenceChangeFormatter) describeStateAfterRecovery(at time.Time, state verdict.State) string {
 	return fmt.Sprintf("It will be %s in %v if the reports of its observers stay the same.", state, at.Sub(f.explanation.World.Now).Round(100*time.Millisecond))
 }
 
-// describeFixedLimits describes circumstances that restrict the server's state or Rollcall's actions,
+// describeRestrictions describes circumstances that restrict the server's state or Rollcall's actions,
 // whatever the observers report.
-func (f changeFormatter) describeFixedLimits() []string {
+func (f evidenceChangeFormatter) describeRestrictions() []string {
 	var sentences []string
 	v, e := f.explanation.Verdict, f.explanation.Evidence
 	if len(e.AssignedObservers) == 0 {
@@ -59,9 +61,9 @@ func (f changeFormatter) describeFixedLimits() []string {
 
 // formatChanges returns one phrase for each kind of change. Each phrase names all observers with a change of
 // that kind.
-func (f changeFormatter) formatChanges(changes []evidenceChange, separator string) []string {
+func (f evidenceChangeFormatter) formatChanges(changes []evidenceChange, separator string) []string {
 	var phrases []string
-	for _, k := range []changeKind{observerReportsHung, observerReportsRefused, observerReportsOK, queueDelayTooLong, clientsLeaveServer, serverRecordExpires, serverRecordRenewed, queueDelayOK, clientsStopLeaving, podBecomesReady, podExemptionRemoved} {
+	for _, k := range []evidenceChangeKind{observerReportsHung, observerReportsRefused, observerReportsOK, queueDelayTooLong, clientsLeaveServer, serverRecordExpires, serverRecordRenewed, queueDelayOK, clientsStopLeaving, podBecomesReady, podExemptionRemoved} {
 		var observers []string
 		found := false
 		for _, c := range changes {
@@ -77,7 +79,7 @@ func (f changeFormatter) formatChanges(changes []evidenceChange, separator strin
 	return phrases
 }
 
-func (f changeFormatter) formatChange(k changeKind, observers []string, separator string) string {
+func (f evidenceChangeFormatter) formatChange(k evidenceChangeKind, observers []string, separator string) string {
 	singular := len(observers) == 1 || separator == " or "
 	names := strings.Join(observers, separator)
 	if n := len(observers); n > 2 {
@@ -99,7 +101,7 @@ func (f changeFormatter) formatChange(k changeKind, observers []string, separato
 	case queueDelayTooLong:
 		return fmt.Sprintf("requests waited longer than %v in its queue", f.explanation.Policy.MaxAnswerTime)
 	case clientsLeaveServer:
-		return fmt.Sprintf("%d clients left it within seconds because of late answers", leftLateThreshold(&f.explanation.Evidence))
+		return fmt.Sprintf("%d clients left it within seconds because of late answers", leavingClientsThreshold(&f.explanation.Evidence))
 	case serverRecordExpires:
 		return "its record in etcd expired"
 	case serverRecordRenewed:

@@ -10,18 +10,18 @@ import (
 
 // evidenceChange is one hypothetical change of the evidence, for example that an observer gets answers again.
 type evidenceChange struct {
-	kind changeKind
+	kind evidenceChangeKind
 	// observer is the name of the observer whose report changes. It is empty for other evidence.
 	observer string
 	// apply modifies the evidence in place.
 	apply func(*verdict.ServerEvidence)
 }
 
-// changeKind classifies an evidenceChange. changeFormatter.formatChange has a phrase for each kind.
-type changeKind int
+// evidenceChangeKind classifies an evidenceChange. evidenceChangeFormatter.formatChange has a phrase for each kind.
+type evidenceChangeKind int
 
 const (
-	observerReportsHung changeKind = iota
+	observerReportsHung evidenceChangeKind = iota
 	observerReportsRefused
 	observerReportsOK
 	queueDelayTooLong
@@ -34,55 +34,56 @@ const (
 	podExemptionRemoved
 )
 
-// describeStateChanges describes in sentences what would change the server's status. It changes the
-// evidence and lets internal/controller/verdict decide again, so the sentences always match the rules.
-func describeStateChanges(x Explanation) []string {
+// describeWhatWouldChangeState returns sentences about which new evidence would change the server's state. It
+// finds them by modifying the evidence and running internal/controller/verdict again, so they always match
+// the real rules.
+func describeWhatWouldChangeState(x Explanation) []string {
 	var sentences []string
-	f := changeFormatter{x}
+	f := evidenceChangeFormatter{x}
 	if !x.Verdict.RecoveringSince.IsZero() {
 		at := x.Verdict.RecoveringSince.Add(x.Policy.RecoveryPeriod)
-		sentences = append(sentences, f.describeStateAfterRecovery(at, x.verdictFor(x.Evidence, at, x.Verdict).State))
+		sentences = append(sentences, f.describeStateAfterRecovery(at, x.simulateVerdict(x.Evidence, at, x.Verdict).State))
 	}
 	for _, target := range []verdict.State{verdict.Overloaded, verdict.Dead} {
 		if target == x.Verdict.State || x.Verdict.State == verdict.Dead {
 			continue
 		}
 		reachesGoal := func(all []evidenceChange) bool {
-			return x.verdictFor(x.evidenceWith(all), x.World.Now, x.Verdict).State == target
+			return x.simulateVerdict(x.evidenceWithChanges(all), x.World.Now, x.Verdict).State == target
 		}
-		if alternatives := sufficientChanges(x.worseningChanges(target), reachesGoal); len(alternatives) > 0 {
-			sentences = append(sentences, f.describeAnyOf(target, alternatives))
-		} else if set := minimalChangeSet(x.worseningChanges(target), reachesGoal); len(set) > 0 {
-			sentences = append(sentences, f.describeAllOf(target, set))
+		if alternatives := individuallySufficientChanges(x.changesTowardFailure(target), reachesGoal); len(alternatives) > 0 {
+			sentences = append(sentences, f.describeAlternativeChanges(target, alternatives))
+		} else if set := minimalChangeSet(x.changesTowardFailure(target), reachesGoal); len(set) > 0 {
+			sentences = append(sentences, f.describeCombinedChanges(target, set))
 		}
 	}
 	if x.Verdict.State != verdict.Alive && x.Verdict.RecoveringSince.IsZero() {
 		at := x.World.Now.Add(x.Policy.RecoveryPeriod)
 		statesAfter := func(all []evidenceChange) (now, later verdict.State) {
-			e := x.evidenceWith(all)
-			first := x.verdictFor(e, x.World.Now, x.Verdict)
-			return first.State, x.verdictFor(e, at, first).State
+			e := x.evidenceWithChanges(all)
+			first := x.simulateVerdict(e, x.World.Now, x.Verdict)
+			return first.State, x.simulateVerdict(e, at, first).State
 		}
-		set := minimalChangeSet(x.improvingChanges(), func(all []evidenceChange) bool { _, s := statesAfter(all); return s == verdict.Alive })
+		set := minimalChangeSet(x.changesTowardAlive(), func(all []evidenceChange) bool { _, s := statesAfter(all); return s == verdict.Alive })
 		if len(set) > 0 {
 			now, _ := statesAfter(set)
 			sentences = append(sentences, f.describeRecovery(set, now != verdict.Alive))
 		}
 	}
-	return append(sentences, f.describeFixedLimits()...)
+	return append(sentences, f.describeRestrictions()...)
 }
 
-// verdictFor returns what internal/controller/verdict would decide about this server, for the given evidence,
+// simulateVerdict returns what internal/controller/verdict would decide about this server, for the given evidence,
 // time and previous verdict.
-func (x Explanation) verdictFor(e verdict.ServerEvidence, at time.Time, previous verdict.Verdict) verdict.Verdict {
+func (x Explanation) simulateVerdict(e verdict.ServerEvidence, at time.Time, previous verdict.Verdict) verdict.Verdict {
 	w := x.World
 	w.Now = at
 	j := verdict.JudgeServers(w, x.Policy, []verdict.ServerEvidence{e}, map[string]verdict.Verdict{e.Name: previous}, x.Brake)
 	return j.Verdicts[e.Name]
 }
 
-// evidenceWith returns a copy of the evidence with the changes applied.
-func (x Explanation) evidenceWith(changes []evidenceChange) verdict.ServerEvidence {
+// evidenceWithChanges returns a copy of the evidence with the changes applied.
+func (x Explanation) evidenceWithChanges(changes []evidenceChange) verdict.ServerEvidence {
 	e := x.Evidence
 	e.Observations = slices.Clone(e.Observations)
 	for _, c := range changes {
@@ -91,8 +92,9 @@ func (x Explanation) evidenceWith(changes []evidenceChange) verdict.ServerEviden
 	return e
 }
 
-// worseningChanges returns the changes that can lead to target, which is Overloaded or Dead.
-func (x Explanation) worseningChanges(target verdict.State) []evidenceChange {
+// changesTowardFailure returns the changes of the evidence that could put the server in the state target,
+// which is Overloaded or Dead.
+func (x Explanation) changesTowardFailure(target verdict.State) []evidenceChange {
 	var changes []evidenceChange
 	kind, result := observerReportsHung, wire.ProbeHung
 	if target == verdict.Dead {
@@ -104,14 +106,14 @@ func (x Explanation) worseningChanges(target verdict.State) []evidenceChange {
 	if target == verdict.Overloaded {
 		changes = append(changes,
 			evidenceChange{kind: queueDelayTooLong, apply: func(e *verdict.ServerEvidence) { e.QueueDelay = x.Policy.MaxAnswerTime + time.Millisecond }},
-			evidenceChange{kind: clientsLeaveServer, apply: func(e *verdict.ServerEvidence) { e.TimedOutClients = leftLateThreshold(e) }},
+			evidenceChange{kind: clientsLeaveServer, apply: func(e *verdict.ServerEvidence) { e.TimedOutClients = leavingClientsThreshold(e) }},
 		)
 	}
 	return append(changes, evidenceChange{kind: serverRecordExpires, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseGone }})
 }
 
-// improvingChanges returns all changes that can lead to Alive.
-func (x Explanation) improvingChanges() []evidenceChange {
+// changesTowardAlive returns all changes of the evidence that could make the server Alive.
+func (x Explanation) changesTowardAlive() []evidenceChange {
 	changes := []evidenceChange{
 		{kind: serverRecordRenewed, apply: func(e *verdict.ServerEvidence) { e.Lease = verdict.LeaseLive }},
 		{kind: queueDelayOK, apply: func(e *verdict.ServerEvidence) {
@@ -131,7 +133,7 @@ func (x Explanation) improvingChanges() []evidenceChange {
 }
 
 // observerReportChange returns a change in which a healthy observer reports the given probe result.
-func (x Explanation) observerReportChange(observer verdict.Observer, kind changeKind, result wire.ProbeResult) evidenceChange {
+func (x Explanation) observerReportChange(observer verdict.Observer, kind evidenceChangeKind, result wire.ProbeResult) evidenceChange {
 	return evidenceChange{kind: kind, observer: observer.Name, apply: func(e *verdict.ServerEvidence) {
 		observation := verdict.Observation{
 			Observer: observer, Result: string(result), FirstSeenAt: x.World.Now, Incarnation: e.Incarnation, ObserverHealthy: true, ObserverOnline: true,
@@ -141,7 +143,7 @@ func (x Explanation) observerReportChange(observer verdict.Observer, kind change
 			if e.Observations[i].Observer.Name != observer.Name {
 				continue
 			}
-			if o := &e.Observations[i]; ignoreReason(o, e) == "" && o.Result == string(result) {
+			if o := &e.Observations[i]; observationIgnoreReason(o, e) == "" && o.Result == string(result) {
 				return // The observer already reports this result. Keep the old report, because the verdict depends on its age.
 			}
 			observation.ServerHasAnswered = observation.ServerHasAnswered || e.Observations[i].ServerHasAnswered
@@ -152,8 +154,8 @@ func (x Explanation) observerReportChange(observer verdict.Observer, kind change
 	}}
 }
 
-// sufficientChanges returns the changes that are each enough to reach the goal.
-func sufficientChanges(all []evidenceChange, reachesGoal func([]evidenceChange) bool) []evidenceChange {
+// individuallySufficientChanges returns each change that satisfies reachesGoal on its own.
+func individuallySufficientChanges(all []evidenceChange, reachesGoal func([]evidenceChange) bool) []evidenceChange {
 	if reachesGoal(nil) {
 		return nil
 	}

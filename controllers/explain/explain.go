@@ -38,7 +38,7 @@ type Explanation struct {
 	// Presence is the "namespace/name" of the server's Presence, and Mode its failover mode.
 	Presence, Mode string
 
-	// World is the state of the controller itself and of etcd at the time of the decision.
+	// World is the health of the controller itself and of etcd when the decision was made.
 	World    verdict.ControllerState
 	Policy   verdict.ServerPolicy
 	Evidence verdict.ServerEvidence

@@ -148,9 +148,9 @@ func TestARecoveringServerShowsWhenItWillBeAlive(t *testing.T) {
 	for i := range x.Evidence.Observations {
 		x.Evidence.Observations[i].Result, x.Evidence.Observations[i].FirstSeenAt = "ok", testNow
 	}
-	x.Verdict = x.verdictFor(x.Evidence, testNow, x.Verdict)
+	x.Verdict = x.simulateVerdict(x.Evidence, testNow, x.Verdict)
 	x.World.Now = testNow.Add(2 * time.Second)
-	x.Verdict = x.verdictFor(x.Evidence, x.World.Now, x.Verdict)
+	x.Verdict = x.simulateVerdict(x.Evidence, x.World.Now, x.Verdict)
 	if want := "It will be Alive in 3s if the reports of its observers stay the same."; !slices.Contains(Of(x).Changes, want) {
 		t.Errorf("%q lacks %q", Of(x).Changes, want)
 	}

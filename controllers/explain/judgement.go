@@ -73,14 +73,15 @@ type Evidence struct {
 	// QueueDelay is how long work waits in the server's queue, as the server itself reports.
 	// It is zero if the server doesn't report it.
 	QueueDelay metav1.Duration `json:"queueDelay"`
-	// LeftLate is the number of clients that recently left this server because it answered late.
-	// LeftLateLimit is the number from which they count as evidence against the server.
+	// LeftLate is the number of clients that recently left this server because it answered too slowly. They
+	// count as evidence against the server once there are at least LeftLateLimit.
 	LeftLate      int `json:"leftLate"`
 	LeftLateLimit int `json:"leftLateLimit"`
 	// Sessions is how many client sessions the server had when it was last healthy, or 0 if unknown.
 	Sessions int `json:"sessions"`
-	// AnswerTime is the longest time in which a healthy server answers. Recovery is how long a failed server
-	// must answer in time to count as recovered. Both are settings of the Presence, or their defaults.
+	// AnswerTime is the longest response time that counts as healthy. Recovery is how long a failed server
+	// must respond within AnswerTime to count as recovered. Both come from the Presence's settings, or from
+	// the defaults.
 	AnswerTime metav1.Duration `json:"answerTime"`
 	Recovery   metav1.Duration `json:"recovery"`
 }
@@ -124,8 +125,8 @@ type Session struct {
 	LastSeen time.Time `json:"lastSeen,omitzero"`
 	// Interval is the heartbeat interval that the client asked for.
 	Interval metav1.Duration `json:"interval"`
-	// SharedBy are the addresses, host:port, of devices that use the client ID at the
-	// same time and disconnect each other.
+	// SharedBy lists the "host:port" addresses of devices that use this client ID at the same time, and so
+	// keep disconnecting each other.
 	SharedBy []string `json:"sharedBy,omitempty"`
 }
 
@@ -142,17 +143,17 @@ func Of(x Explanation) Judgement {
 			Observers: make([]Observer, 0, len(e.AssignedObservers)), Incarnation: e.Incarnation,
 			Record: describeLease(e.Lease), Node: e.Node, NodeState: string(e.NodeState), Zone: e.Zone,
 			QueueDelay: metav1.Duration{Duration: maxQueueDelay(&e)},
-			LeftLate:   e.TimedOutClients, LeftLateLimit: leftLateThreshold(&e), Sessions: e.SessionsWhenLastHealthy,
+			LeftLate:   e.TimedOutClients, LeftLateLimit: leavingClientsThreshold(&e), Sessions: e.SessionsWhenLastHealthy,
 			AnswerTime: metav1.Duration{Duration: x.Policy.MaxAnswerTime}, Recovery: metav1.Duration{Duration: x.Policy.RecoveryPeriod},
 		},
-		Changes: describeStateChanges(x),
+		Changes: describeWhatWouldChangeState(x),
 	}
 	if x.Brake.FailoverStopped {
 		j.Frozen = &Frozen{Reason: x.Brake.Reason, Message: x.Brake.Message, Since: x.Brake.ChangedAt}
 	}
 	for _, a := range e.AssignedObservers {
 		o := findObservation(a.Name, &e)
-		observer := Observer{Name: a.Name, Zone: a.Zone, Ignored: ignoreReason(o, &e)}
+		observer := Observer{Name: a.Name, Zone: a.Zone, Ignored: observationIgnoreReason(o, &e)}
 		if o != nil {
 			observer.Says, observer.Since, observer.Detail = o.Result, o.FirstSeenAt, o.Detail
 			observer.Answer.Duration = o.AnswerTime
@@ -185,8 +186,8 @@ func findObservation(name string, e *verdict.ServerEvidence) *verdict.Observatio
 	return nil
 }
 
-// ignoreReason returns why package verdict ignores an observer's report, or "" if the report is used.
-func ignoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
+// observationIgnoreReason returns why package verdict ignores an observer's report, or "" if the report is used.
+func observationIgnoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
 	switch {
 	case o == nil:
 		return "it hasn't reported anything"
@@ -239,15 +240,15 @@ func describeLease(l verdict.LeaseState) string {
 func maxQueueDelay(e *verdict.ServerEvidence) time.Duration {
 	d := e.QueueDelay
 	for i := range e.Observations {
-		if o := &e.Observations[i]; ignoreReason(o, e) == "" {
+		if o := &e.Observations[i]; observationIgnoreReason(o, e) == "" {
 			d = max(d, o.QueueDelay)
 		}
 	}
 	return d
 }
 
-// leftLateThreshold returns how many clients must leave because of late answers before this counts as
-// evidence.
-func leftLateThreshold(e *verdict.ServerEvidence) int {
+// leavingClientsThreshold returns how many clients must leave a server because of slow responses before their
+// leaving counts as evidence against the server.
+func leavingClientsThreshold(e *verdict.ServerEvidence) int {
 	return max(verdict.MinLeavingClients, (e.SessionsWhenLastHealthy*verdict.MinLeavingPercent+99)/100)
 }

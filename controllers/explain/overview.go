@@ -24,7 +24,7 @@ type Overview struct {
 	// Zones are all zones with their nodes, sorted by name.
 	Zones   []Zone   `json:"zones"`
 	Servers []Server `json:"servers"`
-	// Moves has one entry for each Failover that currently has a directive.
+	// Moves has one entry for each Failover that is currently directing clients to other servers.
 	Moves []Move `json:"moves"`
 }
 
@@ -63,7 +63,7 @@ type Server struct {
 	Exempt string `json:"exempt,omitempty"`
 }
 
-// Move is the current directive of a Failover: where its server's clients go, and how fast.
+// Move describes to which servers a Failover is sending the clients of its server, and how fast.
 type Move struct {
 	// Failover is the "namespace/name" of the Failover object.
 	Failover string `json:"failover"`
@@ -88,7 +88,7 @@ func OverviewOf(r *judge.Result) Overview {
 	}
 	for _, d := range r.Directives {
 		if d.Failover != "" {
-			o.Moves = append(o.Moves, summarizeMove(d))
+			o.Moves = append(o.Moves, summarizeDirective(d))
 		}
 	}
 	slices.SortFunc(o.Servers, func(a, b Server) int { return strings.Compare(a.Name, b.Name) })
@@ -134,7 +134,7 @@ func summarizeServer(presence string, s plan.ServerState, e verdict.ServerEviden
 	}
 }
 
-func summarizeMove(d record.Directive) Move {
+func summarizeDirective(d record.Directive) Move {
 	m := Move{Failover: d.Failover, Rate: d.ClientsPerSecond, Receivers: []Receiver{}}
 	for _, t := range d.Targets {
 		m.Receivers = append(m.Receivers, Receiver{t.Server, t.Weight})

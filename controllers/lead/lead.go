@@ -18,9 +18,9 @@ import (
 
 const (
 	// After an error, the controller waits for a random time before it tries again. The longest wait doubles with each
-	// error, from minBackoff to maxBackoff.
-	minBackoff = 100 * time.Millisecond
-	maxBackoff = 2 * time.Second
+	// error, from minElectionBackoff to maxElectionBackoff.
+	minElectionBackoff = 100 * time.Millisecond
+	maxElectionBackoff = 2 * time.Second
 	// shutdownResignTimeout limits how long a controller that shuts down tries to end its term in etcd.
 	shutdownResignTimeout = time.Second
 	// lostTermResignTimeout limits how long a controller that lost the leadership tries to end its term in
@@ -49,19 +49,21 @@ type Config struct {
 
 // LeaderCallbacks are called when a term of this process begins and ends.
 type LeaderCallbacks interface {
-	// Begin prepares a term. It may block, for example to read from etcd.
+	// Begin is called when this process has won the election, before it acts as the leader. It may block, for
+	// example to read from etcd.
 	Begin(ctx context.Context, l *store.Leadership)
-	// Changed receives the new term, or nil when the term has ended. It must not block.
+	// Changed is called with the new term when this process becomes the leader, and with nil when it stops
+	// being the leader. It must not block.
 	Changed(t *Term)
 }
 
 // Elector takes part in elections, and knows whether this process is the leader.
 type Elector struct {
-	cfg         Config
-	leaderGauge prometheus.Gauge
-	termsTotal  prometheus.Counter
+	cfg           Config
+	isLeaderGauge prometheus.Gauge
+	termsTotal    prometheus.Counter
 
-	resignWG sync.WaitGroup // goroutines that end lost terms in etcd
+	resignWaitGroup sync.WaitGroup // goroutines that end lost terms in etcd
 
 	mu          sync.RWMutex
 	currentTerm *Term
@@ -74,14 +76,14 @@ func New(cfg Config) (*Elector, error) {
 	}
 	e := &Elector{
 		cfg: cfg,
-		leaderGauge: prometheus.NewGauge(prometheus.GaugeOpts{
+		isLeaderGauge: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "rollcall_controller_leading", Help: "1 if this controller is the leader.",
 		}),
 		termsTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_controller_terms_total", Help: "How often this process has become the leader.",
 		}),
 	}
-	for _, c := range []prometheus.Collector{e.leaderGauge, e.termsTotal} {
+	for _, c := range []prometheus.Collector{e.isLeaderGauge, e.termsTotal} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, err
 		}
@@ -98,12 +100,12 @@ func (e *Elector) CurrentTerm() *Term {
 
 // Run takes part in elections until the context ends.
 func (e *Elector) Run(ctx context.Context) error {
-	defer e.resignWG.Wait()
-	backoff := minBackoff
+	defer e.resignWaitGroup.Wait()
+	backoff := minElectionBackoff
 	for ctx.Err() == nil {
 		leadership, err := e.cfg.Store.Campaign(ctx, e.cfg.ID)
 		if err == nil {
-			backoff = minBackoff
+			backoff = minElectionBackoff
 			e.runTerm(ctx, leadership)
 			continue
 		}
@@ -113,18 +115,18 @@ func (e *Elector) Run(ctx context.Context) error {
 		if timing.Sleep(ctx, rand.N(backoff)) != nil {
 			return nil
 		}
-		backoff = min(2*backoff, maxBackoff)
+		backoff = min(2*backoff, maxElectionBackoff)
 	}
 	return nil
 }
 
-// runTerm runs one term. It returns when the leadership is lost or ctx ends.
+// runTerm acts as the leader until the leadership is lost or ctx ends.
 func (e *Elector) runTerm(ctx context.Context, leadership *store.Leadership) {
 	termCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	e.cfg.Callbacks.Begin(termCtx, leadership)
 	e.setCurrentTerm(&Term{Leadership: leadership, Context: termCtx, StartedAt: time.Now()})
-	e.leaderGauge.Set(1)
+	e.isLeaderGauge.Set(1)
 	e.termsTotal.Inc()
 	e.cfg.Logger.Info("This controller is now the leader", "id", e.cfg.ID, "term", leadership.Term())
 	select {
@@ -133,15 +135,15 @@ func (e *Elector) runTerm(ctx context.Context, leadership *store.Leadership) {
 		e.cfg.Logger.Warn("This controller is no longer the leader", "id", e.cfg.ID, "term", leadership.Term())
 	}
 	cancel()
-	e.leaderGauge.Set(0)
+	e.isLeaderGauge.Set(0)
 	e.setCurrentTerm(nil)
 	if ctx.Err() != nil {
 		e.resignTerm(context.WithoutCancel(ctx), leadership, shutdownResignTimeout)
 		return
 	}
-	// No other controller can lead until this term has ended in etcd. After etcd elects a new leader of its
-	// own, the term could take three more seconds to expire, so resign instead of waiting.
-	e.resignWG.Go(func() { e.resignTerm(ctx, leadership, lostTermResignTimeout) })
+	// Resign instead of waiting for this term to expire, because no other controller can lead until then.
+	// After a leader change within the etcd cluster, expiry could take three more seconds.
+	e.resignWaitGroup.Go(func() { e.resignTerm(ctx, leadership, lostTermResignTimeout) })
 }
 
 func (e *Elector) resignTerm(ctx context.Context, leadership *store.Leadership, timeout time.Duration) {

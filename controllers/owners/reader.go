@@ -48,20 +48,20 @@ func NewReader(config *rest.Config) (*Reader, error) {
 
 // workloadResource describes the API resource of a workload kind.
 type workloadResource struct {
-	name                 string // for example "deployments"; empty for kinds without a selector
-	hasScale             bool   // the resource has the subresource "scale"
+	resourceName         string // for example "deployments"; empty for kinds without a selector
+	hasScaleSubresource  bool
 	isClusterScoped      bool
 	hasImmutableSelector bool
 }
 
 // builtinWorkloads lists the built-in kinds that own pods. A Node owns its static pods.
 var builtinWorkloads = map[schema.GroupKind]workloadResource{
-	{Group: "apps", Kind: "ReplicaSet"}:        {name: "replicasets", hasScale: true, hasImmutableSelector: true},
-	{Group: "apps", Kind: "StatefulSet"}:       {name: "statefulsets", hasScale: true, hasImmutableSelector: true},
-	{Group: "apps", Kind: "Deployment"}:        {name: "deployments", hasScale: true, hasImmutableSelector: true},
-	{Group: "apps", Kind: "DaemonSet"}:         {name: "daemonsets", hasImmutableSelector: true},
-	{Group: "batch", Kind: "Job"}:              {name: "jobs", hasImmutableSelector: true},
-	{Group: "", Kind: "ReplicationController"}: {name: "replicationcontrollers", hasScale: true},
+	{Group: "apps", Kind: "ReplicaSet"}:        {resourceName: "replicasets", hasScaleSubresource: true, hasImmutableSelector: true},
+	{Group: "apps", Kind: "StatefulSet"}:       {resourceName: "statefulsets", hasScaleSubresource: true, hasImmutableSelector: true},
+	{Group: "apps", Kind: "Deployment"}:        {resourceName: "deployments", hasScaleSubresource: true, hasImmutableSelector: true},
+	{Group: "apps", Kind: "DaemonSet"}:         {resourceName: "daemonsets", hasImmutableSelector: true},
+	{Group: "batch", Kind: "Job"}:              {resourceName: "jobs", hasImmutableSelector: true},
+	{Group: "", Kind: "ReplicationController"}: {resourceName: "replicationcontrollers", hasScaleSubresource: true},
 	{Group: "", Kind: "Node"}:                  {hasImmutableSelector: true},
 }
 
@@ -78,17 +78,17 @@ func (r *Reader) Selector(ctx context.Context, namespace string, owner metav1.Ow
 			return nil, false, err
 		}
 	}
-	if resource.name == "" {
+	if resource.resourceName == "" {
 		return nil, resource.hasImmutableSelector, nil
 	}
-	objects := r.dynamicClient.Resource(gv.WithResource(resource.name)).Namespace(namespace)
+	objects := r.dynamicClient.Resource(gv.WithResource(resource.resourceName)).Namespace(namespace)
 	if resource.isClusterScoped {
-		objects = r.dynamicClient.Resource(gv.WithResource(resource.name))
+		objects = r.dynamicClient.Resource(gv.WithResource(resource.resourceName))
 	}
-	if resource.hasScale {
+	if resource.hasScaleSubresource {
 		scale, err := objects.Get(ctx, owner.Name, metav1.GetOptions{}, "scale")
 		if err == nil && scale.GetUID() != "" && scale.GetUID() != owner.UID {
-			return nil, false, newRecreatedError(owner)
+			return nil, false, newOwnerRecreatedError(owner)
 		}
 		if err == nil {
 			if text, _, _ := unstructured.NestedString(scale.Object, "status", "selector"); text != "" {
@@ -104,13 +104,13 @@ func (r *Reader) Selector(ctx context.Context, namespace string, owner metav1.Ow
 		return nil, false, err
 	}
 	if o.GetUID() != owner.UID {
-		return nil, false, newRecreatedError(owner)
+		return nil, false, newOwnerRecreatedError(owner)
 	}
 	s, err = parseSpecSelector(o)
 	return s, resource.hasImmutableSelector, err
 }
 
-func newRecreatedError(owner metav1.OwnerReference) error {
+func newOwnerRecreatedError(owner metav1.OwnerReference) error {
 	return fmt.Errorf("%s %s was deleted and recreated", owner.Kind, owner.Name)
 }
 
@@ -128,13 +128,13 @@ func (r *Reader) discoverResource(gv schema.GroupVersion, kind string) (workload
 		case sub == "scale":
 			scalable[name] = true
 		case sub == "" && a.Kind == kind:
-			found.name, found.isClusterScoped = name, !a.Namespaced
+			found.resourceName, found.isClusterScoped = name, !a.Namespaced
 		}
 	}
-	if found.name == "" {
+	if found.resourceName == "" {
 		return workloadResource{}, fmt.Errorf("%s has no resource of kind %s", gv, kind)
 	}
-	found.hasScale = scalable[found.name]
+	found.hasScaleSubresource = scalable[found.resourceName]
 	return found, nil
 }
 

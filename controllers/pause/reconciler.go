@@ -27,21 +27,23 @@ import (
 )
 
 const (
-	// ConfigMap is the name of the ConfigMap. The chart creates it in Rollcall's namespace.
+	// ConfigMap is the name of the ConfigMap whose annotation holds a backup copy of the failover pause. The
+	// chart creates it in Rollcall's namespace.
 	ConfigMap = "rollcall-installation"
-	// Annotation is the annotation that holds the pause.
+	// Annotation is the key of the ConfigMap annotation that records whether failovers are paused.
 	Annotation = "rollcall.dev/pause"
 
-	// retryOperation is the label of this package's calls in the metric rollcall_controller_retries_total.
-	retryOperation = "keepPause"
-	// apiTimeout limits how long a new leader waits for the Kubernetes API. Even while the API is down, the
-	// leader can move heartbeat clients, so it must not wait for long.
+	// retryMetricLabel is the label of this package's calls in the metric rollcall_controller_retries_total.
+	retryMetricLabel = "keepPause"
+	// apiTimeout limits how long a new leader waits for the Kubernetes API. It is short, because the leader
+	// can move heartbeat clients even while the API is down.
 	apiTimeout = 10 * time.Second
-	// restorePollInterval is how often to check whether this process has received a restored pause.
+	// restorePollInterval is how often the leader checks whether its own cache shows the pause that it has
+	// just restored in etcd.
 	restorePollInterval = 10 * time.Millisecond
 )
 
-// Checkpoint is the copy of the pause in the annotation.
+// Checkpoint is the backup copy of the failover pause, stored in a ConfigMap annotation.
 type Checkpoint struct {
 	// Data is a random ID that etcd also stores, next to the pause. If the two IDs differ, etcd's data was
 	// lost or replaced by a backup.
@@ -52,7 +54,8 @@ type Checkpoint struct {
 	Pause *record.FailoverPause `json:"pause,omitempty"`
 }
 
-// Reconciler copies the pause to Kubernetes, and restores it. Every exported field is required.
+// Reconciler backs up the failover pause from etcd to a ConfigMap, and restores it if etcd loses its data.
+// Every exported field is required.
 type Reconciler struct {
 	// API writes the ConfigMap. Live reads it from the API server, without a cache.
 	API  client.Client
@@ -63,60 +66,60 @@ type Reconciler struct {
 	Retry     *retry.Retrier
 	Logger    *slog.Logger
 
-	isCopying atomic.Bool // true while a goroutine copies the pause
-	wg        sync.WaitGroup
+	isCopyingToConfigMap atomic.Bool
+	wg                   sync.WaitGroup
 
 	mu sync.Mutex
 	// lastCheckpoint is the annotation as this process last read or wrote it.
 	lastCheckpoint Checkpoint
-	state          syncState
+	syncState      checkpointSyncState
 }
 
-// Switch provides the pause that this process currently applies. Paused returns nil if there is none.
+// Switch reports whether this process currently treats failovers as paused. Paused returns nil if it doesn't.
 type Switch interface{ Paused() *record.FailoverPause }
 
-// syncState records whether this leader has compared the pause in etcd with the annotation.
-type syncState int
+// checkpointSyncState records whether this leader has compared the pause in etcd with the annotation.
+type checkpointSyncState int
 
 const (
-	syncPending  syncState = iota // not compared yet
-	syncDone                      // compared; from now on, changes in etcd are copied to the annotation
-	syncDisabled                  // the ConfigMap is missing or not accessible, so etcd has the only copy
+	checkpointSyncPending  checkpointSyncState = iota // the pause in etcd hasn't been compared with the annotation yet
+	checkpointSyncDone                                // etcd and the annotation were compared; changes in etcd are now copied to the annotation
+	checkpointSyncDisabled                            // the ConfigMap is missing or not accessible, so etcd has the only copy
 )
 
 // Begin compares the pause in etcd with the annotation, and corrects etcd if its data was lost. A
 // new leader calls it before it moves any clients.
 func (r *Reconciler) Begin(ctx context.Context, l *store.Leadership) {
 	last, _ := r.syncStatus()
-	r.setSyncStatus(last, syncPending)
+	r.setSyncStatus(last, checkpointSyncPending)
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
-	err := r.compareAndRestore(ctx, l)
+	err := r.restorePauseIfDataLost(ctx, l)
 	switch {
 	case err == nil, errors.Is(err, store.ErrNotLeader):
 	case apierrors.IsNotFound(err), apierrors.IsForbidden(err):
-		r.setSyncStatus(last, syncDisabled)
+		r.setSyncStatus(last, checkpointSyncDisabled)
 		r.Logger.Info("A pause is stored in etcd only, because the controller can't use the ConfigMap", "configMap", ConfigMap, "error", err)
 	default:
 		r.Logger.Warn("The pause in etcd applies. The controller could not compare it with its copy in Kubernetes", "error", err)
 	}
 }
 
-func (r *Reconciler) compareAndRestore(ctx context.Context, l *store.Leadership) error {
-	found, err := l.UpdatePauseState(ctx, leaveUnchanged)
+func (r *Reconciler) restorePauseIfDataLost(ctx context.Context, l *store.Leadership) error {
+	found, err := l.UpdatePauseState(ctx, keepPauseState)
 	if err != nil {
 		return err
 	}
 	if last, _ := r.syncStatus(); found.EtcdDataID != "" && found.EtcdDataID == last.Data {
-		r.setSyncStatus(last, syncDone)
-		return nil // etcd has the same data as before. The API server isn't needed, and may be down.
+		r.setSyncStatus(last, checkpointSyncDone)
+		return nil // etcd hasn't lost data, so don't contact the API server, which may be down.
 	}
 	checkpoint, err := r.readCheckpoint(ctx)
 	if err != nil {
 		return err
 	}
 	if checkpoint.Data == found.EtcdDataID && checkpoint.Data != "" {
-		r.setSyncStatus(checkpoint, syncDone)
+		r.setSyncStatus(checkpoint, checkpointSyncDone)
 		return nil
 	}
 	if checkpoint.Data != "" {
@@ -127,13 +130,13 @@ func (r *Reconciler) compareAndRestore(ctx context.Context, l *store.Leadership)
 	return r.copyToConfigMap(ctx, l)
 }
 
-// restorePause corrects the pause in etcd after etcd's data was lost or replaced by a backup. It returns when
-// this process applies the right pause.
+// restorePause corrects the pause in etcd after etcd's data was lost or replaced by a backup. It returns once
+// this process has seen the corrected state.
 func (r *Reconciler) restorePause(ctx context.Context, l *store.Leadership, checkpoint Checkpoint) error {
 	var previous *record.FailoverPause
 	found, err := l.UpdatePauseState(ctx, func(s store.PauseState) store.PauseState {
 		previous = s.Pause
-		if wanted := choosePause(previous, checkpoint); !equalPauses(previous, wanted) {
+		if wanted := pauseAfterDataLoss(previous, checkpoint); !equalPauses(previous, wanted) {
 			s.Pause = wanted
 			if wanted != nil {
 				// This process may still have the same pause cached from before etcd lost its data. A random
@@ -151,23 +154,23 @@ func (r *Reconciler) restorePause(ctx context.Context, l *store.Leadership, chec
 	if !equalPauses(previous, found.Pause) {
 		r.Logger.Warn("Etcd was wiped or restored from a backup. The controller set the pause as it was before", "paused", found.Pause != nil)
 	}
-	return r.waitUntilApplied(ctx, found.Pause)
+	return r.waitUntilPauseApplied(ctx, found.Pause)
 }
 
-func leaveUnchanged(s store.PauseState) store.PauseState { return s }
+func keepPauseState(s store.PauseState) store.PauseState { return s }
 
-// choosePause decides which pause applies after etcd's data was lost or replaced by a backup. A pause in etcd
+// pauseAfterDataLoss decides which pause applies after etcd's data was lost or replaced by a backup. A pause in etcd
 // applies only if it isn't older than the checkpoint. If both are from the same second, etcd's pause applies,
 // because moving no clients is the safe choice.
-func choosePause(inEtcd *record.FailoverPause, checkpoint Checkpoint) *record.FailoverPause {
+func pauseAfterDataLoss(inEtcd *record.FailoverPause, checkpoint Checkpoint) *record.FailoverPause {
 	if inEtcd != nil && !inEtcd.Since.Before(checkpoint.Changed) {
 		return inEtcd
 	}
 	return checkpoint.Pause
 }
 
-// waitUntilApplied waits until this process applies the wanted pause.
-func (r *Reconciler) waitUntilApplied(ctx context.Context, wanted *record.FailoverPause) error {
+// waitUntilPauseApplied waits until the pause state that this process uses equals wanted.
+func (r *Reconciler) waitUntilPauseApplied(ctx context.Context, wanted *record.FailoverPause) error {
 	ticker := time.NewTicker(restorePollInterval)
 	defer ticker.Stop()
 	for !equalPauses(r.Switch.Paused(), wanted) {
@@ -184,19 +187,19 @@ func (r *Reconciler) waitUntilApplied(ctx context.Context, wanted *record.Failov
 // may call it.
 func (r *Reconciler) CopyIfChanged(t *lead.Term, paused *record.FailoverPause) {
 	last, state := r.syncStatus()
-	if state == syncDisabled || state == syncDone && equalPauses(paused, last.Pause) {
+	if state == checkpointSyncDisabled || state == checkpointSyncDone && equalPauses(paused, last.Pause) {
 		return
 	}
 	syncPause := r.copyToConfigMap
-	if state == syncPending {
-		syncPause = r.compareAndRestore
+	if state == checkpointSyncPending {
+		syncPause = r.restorePauseIfDataLost
 	}
-	if !r.isCopying.CompareAndSwap(false, true) {
+	if !r.isCopyingToConfigMap.CompareAndSwap(false, true) {
 		return
 	}
 	r.wg.Go(func() {
-		defer r.isCopying.Store(false)
-		err := r.Retry.Do(t.Context, retryOperation, func(ctx context.Context) error {
+		defer r.isCopyingToConfigMap.Store(false)
+		err := r.Retry.Do(t.Context, retryMetricLabel, func(ctx context.Context) error {
 			ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 			defer cancel()
 			return syncPause(ctx, t.Leadership)
@@ -214,7 +217,7 @@ func (r *Reconciler) Wait() { r.wg.Wait() }
 // may be from before etcd lost its data. Then it stores the annotation's new random ID in etcd, so that a
 // restored older backup can be recognized by its different ID.
 func (r *Reconciler) copyToConfigMap(ctx context.Context, l *store.Leadership) error {
-	found, err := l.UpdatePauseState(ctx, leaveUnchanged)
+	found, err := l.UpdatePauseState(ctx, keepPauseState)
 	if err != nil {
 		return err
 	}
@@ -239,7 +242,7 @@ func (r *Reconciler) copyToConfigMap(ctx context.Context, l *store.Leadership) e
 	if err != nil {
 		return err
 	}
-	r.setSyncStatus(checkpoint, syncDone)
+	r.setSyncStatus(checkpoint, checkpointSyncDone)
 	return nil
 }
 
@@ -249,7 +252,7 @@ func (r *Reconciler) Read(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	if checkpoint, err := r.readCheckpoint(ctx); err == nil {
-		r.setSyncStatus(checkpoint, syncPending)
+		r.setSyncStatus(checkpoint, checkpointSyncPending)
 	}
 }
 
@@ -267,16 +270,16 @@ func (r *Reconciler) readCheckpoint(ctx context.Context) (Checkpoint, error) {
 	return checkpoint, nil
 }
 
-func (r *Reconciler) syncStatus() (Checkpoint, syncState) {
+func (r *Reconciler) syncStatus() (Checkpoint, checkpointSyncState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.lastCheckpoint, r.state
+	return r.lastCheckpoint, r.syncState
 }
 
-func (r *Reconciler) setSyncStatus(n Checkpoint, state syncState) {
+func (r *Reconciler) setSyncStatus(n Checkpoint, state checkpointSyncState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lastCheckpoint, r.state = n, state
+	r.lastCheckpoint, r.syncState = n, state
 }
 
 func equalPauses(a, b *record.FailoverPause) bool {

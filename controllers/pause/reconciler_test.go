@@ -24,7 +24,7 @@ func TestNewestPauseWinsAfterEtcdRestore(t *testing.T) {
 		{"the pause in etcd is from the same second", noted, nil, noted},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := choosePause(c.etcd, Checkpoint{Changed: changed, Pause: c.noted}); got != c.want {
+			if got := pauseAfterDataLoss(c.etcd, Checkpoint{Changed: changed, Pause: c.noted}); got != c.want {
 				t.Errorf("got pause %+v, want %+v", got, c.want)
 			}
 		})

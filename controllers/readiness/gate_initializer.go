@@ -25,21 +25,22 @@ import (
 const (
 	// maxConcurrentGateUpdates is how many pods are changed in parallel, because a rollout may create many.
 	maxConcurrentGateUpdates = 16
-	// gateRequeueDelay is how long to wait before a pod that can't become ready yet is reconciled again.
-	gateRequeueDelay = 30 * time.Second
+	// readinessGateRequeueDelay is how long to wait before a pod that can't become ready yet is reconciled again.
+	readinessGateRequeueDelay = 30 * time.Second
 	// podListPageSize is how many pods Release lists in one request. Release starts to change each page
 	// before it lists the next, because it may soon lose the permission to change pods.
 	podListPageSize = 500
 )
 
-// Starter sets the condition AcceptingGate of every new pod with the readiness gate. Such a pod can't become
-// ready before that, so the Starter must not depend on a Presence, a leader or etcd. Every controller runs a
-// Starter.
+// Starter sets the condition AcceptingGate on every new pod that has Rollcall's readiness gate. Such a pod
+// can't become ready until the condition is set, so the Starter must work without a Presence, a leader or
+// etcd. Every controller replica runs a Starter.
 type Starter struct {
 	Pods   Pods
 	Logger *slog.Logger
-	// Forgotten identifies pods that are out of service without a directive, so that the Starter puts them
-	// back. It is nil while etcd is down, because directives are then unknown.
+	// Forgotten identifies pods that are still out of service although no failover directive exists for them,
+	// so that the Starter can put them back. It is nil while etcd is down, because the directives are unknown
+	// then.
 	Forgotten Forgotten
 
 	hasLoggedForbidden atomic.Bool
@@ -72,15 +73,15 @@ func (s *Starter) Reconcile(ctx context.Context, req reconcile.Request) (reconci
 	case !v1alpha1.Gated(&pod) || cachedStatus == corev1.ConditionTrue || pod.DeletionTimestamp != nil:
 		return reconcile.Result{}, nil
 	case cachedStatus == corev1.ConditionFalse && (s.Forgotten == nil || !s.Forgotten.Forgotten(req.String())):
-		return reconcile.Result{RequeueAfter: gateRequeueDelay}, nil
+		return reconcile.Result{RequeueAfter: readinessGateRequeueDelay}, nil
 	}
-	changed, err := s.Pods.setGateIf(ctx, req.NamespacedName, pod.UID, corev1.ConditionTrue, func(current corev1.ConditionStatus) bool { return current == cachedStatus })
+	changed, err := s.Pods.setGateConditionIf(ctx, req.NamespacedName, pod.UID, corev1.ConditionTrue, func(current corev1.ConditionStatus) bool { return current == cachedStatus })
 	if apierrors.IsForbidden(err) {
 		if !s.hasLoggedForbidden.Swap(true) {
 			s.Logger.Error("New pods with Rollcall's readiness gate don't become ready: the controller isn't allowed to write the status of pods. Set the Helm value controller.readinessGates=true",
 				"server", req.String(), "error", err)
 		}
-		return reconcile.Result{RequeueAfter: gateRequeueDelay}, nil
+		return reconcile.Result{RequeueAfter: readinessGateRequeueDelay}, nil
 	}
 	if err == nil && changed {
 		s.hasLoggedForbidden.Store(false)
@@ -93,7 +94,7 @@ func (s *Starter) Reconcile(ctx context.Context, req reconcile.Request) (reconci
 // uninstalling Rollcall, because then no controller is left to set the condition.
 func Release(ctx context.Context, api client.Client, log *slog.Logger) error {
 	s := Starter{Pods: Pods{API: api, Live: api}, Logger: log}
-	var group errgroup.Group // if one pod fails, the others still become ready
+	var group errgroup.Group // use no context, so that an error for one pod doesn't cancel the updates of the others
 	group.SetLimit(maxConcurrentGateUpdates)
 	for continueToken := ""; ; {
 		var pods corev1.PodList

@@ -25,8 +25,8 @@ import (
 
 // Reasons of the condition AcceptingGate.
 const (
-	reasonAccepting = "Accepting"
-	reasonTakenOut  = "TakenOut"
+	reasonAccepting         = "Accepting"
+	reasonTakenOutOfService = "TakenOut"
 )
 
 // Pods takes pods out of service, puts them back, and evicts them. Both fields are required.
@@ -41,8 +41,8 @@ func parsePodKey(server string) types.NamespacedName {
 	return types.NamespacedName{Namespace: namespace, Name: name}
 }
 
-// SetLabel sets the label AcceptingLabel of a pod. The UID keeps it from changing a newer pod with the same
-// name.
+// SetLabel sets the label AcceptingLabel of a pod. The UID ensures that a newer pod with the same name isn't
+// changed.
 func (p Pods) SetLabel(ctx context.Context, server string, uid types.UID, value string) error {
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"uid": uid, "labels": map[string]string{v1alpha1.AcceptingLabel: value},
@@ -57,13 +57,13 @@ func (p Pods) SetLabel(ctx context.Context, server string, uid types.UID, value 
 
 // SetGate sets the condition AcceptingGate of a pod.
 func (p Pods) SetGate(ctx context.Context, server string, uid types.UID, status corev1.ConditionStatus) error {
-	_, err := p.setGateIf(ctx, parsePodKey(server), uid, status, func(corev1.ConditionStatus) bool { return true })
+	_, err := p.setGateConditionIf(ctx, parsePodKey(server), uid, status, func(corev1.ConditionStatus) bool { return true })
 	return client.IgnoreNotFound(err)
 }
 
-// setGateIf sets the condition AcceptingGate if shouldSet returns true for its current status. The resource
+// setGateConditionIf sets the condition AcceptingGate if shouldSet returns true for its current status. The resource
 // version guards against concurrent changes of the pod.
-func (p Pods) setGateIf(ctx context.Context, key types.NamespacedName, uid types.UID, status corev1.ConditionStatus, shouldSet func(current corev1.ConditionStatus) bool) (changed bool, err error) {
+func (p Pods) setGateConditionIf(ctx context.Context, key types.NamespacedName, uid types.UID, status corev1.ConditionStatus, shouldSet func(current corev1.ConditionStatus) bool) (changed bool, err error) {
 	err = clientretry.RetryOnConflict(clientretry.DefaultBackoff, func() error {
 		var pod corev1.Pod
 		if err := p.Live.Get(ctx, key, &pod); err != nil {
@@ -84,7 +84,7 @@ func (p Pods) setGateIf(ctx context.Context, key types.NamespacedName, uid types
 func setGateCondition(pod *corev1.Pod, status corev1.ConditionStatus, now metav1.Time) {
 	c := corev1.PodCondition{Type: v1alpha1.AcceptingGate, Status: status, LastTransitionTime: now, Reason: reasonAccepting}
 	if status != corev1.ConditionTrue {
-		c.Reason, c.Message = reasonTakenOut, "Rollcall has taken this pod out of service. Run: kubectl get failovers -n "+pod.Namespace
+		c.Reason, c.Message = reasonTakenOutOfService, "Rollcall has taken this pod out of service. Run: kubectl get failovers -n "+pod.Namespace
 	}
 	for i := range pod.Status.Conditions {
 		if pod.Status.Conditions[i].Type == v1alpha1.AcceptingGate {

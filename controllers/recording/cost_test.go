@@ -252,13 +252,13 @@ func BenchmarkSnapshot(b *testing.B) {
 		b.ReportMetric((processCPUTime(b)-before).Seconds()*1000/float64(b.N), "cpu-ms/op")
 	})
 	b.Run("segment", func(b *testing.B) {
-		var s *segment
+		var s *recordingSegment
 		for b.Loop() {
 			var err error
 			if s, err = newSegment(l.now, l.core.Snapshot()); err != nil {
 				b.Fatal(err)
 			}
 		}
-		b.ReportMetric(float64(len(s.snapshot))/(1<<20), "MiB")
+		b.ReportMetric(float64(len(s.compressedSnapshot))/(1<<20), "MiB")
 	})
 }

@@ -42,9 +42,9 @@ func (r *Recording) Since(at time.Time) (x Excerpt, err error) {
 			first = i
 		}
 	}
-	x = Excerpt{From: r.segments[first].startedAt, Until: newest.lastEntryAt, zstdFrames: [][]byte{r.segments[first].snapshot}}
+	x = Excerpt{From: r.segments[first].startedAt, Until: newest.lastEntryAt, zstdFrames: [][]byte{r.segments[first].compressedSnapshot}}
 	for _, s := range r.segments[first:] {
-		x.zstdFrames = append(x.zstdFrames, s.lines.Bytes()) // no copy needed, because segments are append-only
+		x.zstdFrames = append(x.zstdFrames, s.compressedLines.Bytes()) // no copy needed, because segments are append-only
 	}
 	return x, nil
 }

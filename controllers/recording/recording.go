@@ -35,28 +35,29 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Recording is what one controller has recorded. The controller's loop calls Begin, Input and Decision, which
-// don't block. If too many entries wait to be written, the recording restarts with the next snapshot. A nil
-// Recording records nothing.
+// Recording holds the recent inputs and decisions of one controller. The control loop calls Begin, Input and
+// Decision, which don't block. If too many entries are waiting to be written, the recording restarts at the
+// next snapshot. A nil Recording records nothing.
 type Recording struct {
-	cfg               Config
-	nextSegmentAt     time.Time
-	segmentsStarted   int64
-	hasDroppedEntries bool          // entries were dropped, and the loop hasn't begun another segment since
-	lastFullSegment   atomic.Int64  // the number of the last segment that has become too large, so that the loop should begin another
-	hasFailed         atomic.Bool   // recording has stopped after an error
-	wake              chan struct{} // signals that entries are pending
+	cfg                        Config
+	nextSegmentAt              time.Time
+	startedSegmentCount        int64
+	hasDroppedEntries          bool          // true if entries were dropped and no new segment has begun since
+	lastOversizedSegmentNumber atomic.Int64  // the number of the last segment that grew too large, which signals that a new segment is needed
+	hasFailed                  atomic.Bool   // recording has stopped after an error
+	wake                       chan struct{} // signals that entries are pending
 
 	mu             sync.Mutex
-	pendingEntries []pendingEntry // not written into a segment yet
+	pendingEntries []pendingEntry
 
-	segmentsMu          sync.Mutex // held while segments change
-	segments            []*segment // the oldest first
+	segmentsMu          sync.Mutex          // held while segments change
+	segments            []*recordingSegment // the oldest first
 	newestSegmentNumber int64
 	fatalErr            error // the error that stopped the recording
 }
 
-// pendingEntry is a line to write. It refers only to values that never change.
+// pendingEntry is a snapshot, input or decision that is waiting to be written to the recording. It refers
+// only to immutable values.
 type pendingEntry struct {
 	at                    time.Time
 	snapshot              *core.Snapshot // if set, the entry starts a segment
@@ -77,7 +78,7 @@ func New(cfg Config) *Recording {
 
 // NeedsNewSegment reports whether Begin should be called now. Only the controller's loop may call it.
 func (r *Recording) NeedsNewSegment(now time.Time) bool {
-	return r != nil && !r.hasFailed.Load() && (r.hasDroppedEntries || !now.Before(r.nextSegmentAt) || r.lastFullSegment.Load() == r.segmentsStarted)
+	return r != nil && !r.hasFailed.Load() && (r.hasDroppedEntries || !now.Before(r.nextSegmentAt) || r.lastOversizedSegmentNumber.Load() == r.startedSegmentCount)
 }
 
 // Begin starts a segment with a snapshot of the core.
@@ -86,8 +87,8 @@ func (r *Recording) Begin(now time.Time, snapshot core.Snapshot) {
 		return
 	}
 	r.nextSegmentAt = now.Add(r.cfg.Time / targetSegmentCount)
-	r.segmentsStarted++
-	e := pendingEntry{at: now, snapshot: &snapshot, segmentNumber: r.segmentsStarted, followsDroppedEntries: r.hasDroppedEntries}
+	r.startedSegmentCount++
+	e := pendingEntry{at: now, snapshot: &snapshot, segmentNumber: r.startedSegmentCount, followsDroppedEntries: r.hasDroppedEntries}
 	r.hasDroppedEntries = false
 	r.enqueueEntry(e)
 }
@@ -159,7 +160,7 @@ func (r *Recording) writeEntry(e pendingEntry) error {
 		if err != nil {
 			return err
 		}
-		if n := int64(len(s.snapshot)); n > r.cfg.Memory/4 { // with larger snapshots, only the newest segment might fit, and it may be empty
+		if n := int64(len(s.compressedSnapshot)); n > r.cfg.Memory/4 { // reject a snapshot this large, because then only the newest segment might fit in memory, and it may be empty
 			return fmt.Errorf("a snapshot of this cluster takes %d MiB: raise --recording-memory (Helm value controller.recording.memory) to at least ten times as much", n>>20+1)
 		}
 		if e.followsDroppedEntries { // entries are missing, so earlier segments can't be replayed up to this one
@@ -167,7 +168,7 @@ func (r *Recording) writeEntry(e pendingEntry) error {
 			r.segments = nil
 		}
 		if n := len(r.segments); n > 0 {
-			if err := r.segments[n-1].seal(); err != nil {
+			if err := r.segments[n-1].finishWriting(); err != nil {
 				return err
 			}
 		}
@@ -176,8 +177,8 @@ func (r *Recording) writeEntry(e pendingEntry) error {
 	}
 	current := r.segments[len(r.segments)-1]
 	current.lastEntryAt = e.at
-	if int64(current.lines.Len()) > r.cfg.Memory/targetSegmentCount {
-		r.lastFullSegment.Store(r.newestSegmentNumber)
+	if int64(current.compressedLines.Len()) > r.cfg.Memory/targetSegmentCount {
+		r.lastOversizedSegmentNumber.Store(r.newestSegmentNumber)
 	}
 	if e.input != nil {
 		return current.recorder.WriteInput(e.at, e.input)

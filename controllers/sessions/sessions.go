@@ -20,9 +20,11 @@ type Finder struct {
 	Known Known
 }
 
-// Known provides what the controller has cached, so that the Finder needn't read it from etcd.
+// Known provides data from the controller's cache, so that the Finder doesn't have to read that data from
+// etcd.
 type Known interface {
-	// Clients returns the Presences for clients, as "namespace/name". Find returns the sessions in the same order.
+	// Clients returns the "namespace/name" of every Presence that tracks clients. Find returns sessions in
+	// this order.
 	Clients() []string
 	// Duplicates returns the client IDs that several devices use at the same time.
 	Duplicates() []record.DuplicateClientID

@@ -34,13 +34,13 @@ type Nodes struct {
 // taint. changed is false if there was nothing to do.
 func (n Nodes) Do(ctx context.Context, op effect.TaintOp, name string) (changed bool, err error) {
 	err = clientretry.RetryOnConflict(clientretry.DefaultBackoff, func() error {
-		changed, err = n.tryPatchTaint(ctx, op, name)
+		changed, err = n.patchTaintOnce(ctx, op, name)
 		return err
 	})
 	return changed, client.IgnoreNotFound(err)
 }
 
-func (n Nodes) tryPatchTaint(ctx context.Context, op effect.TaintOp, name string) (changed bool, err error) {
+func (n Nodes) patchTaintOnce(ctx context.Context, op effect.TaintOp, name string) (changed bool, err error) {
 	var node corev1.Node
 	if err := n.Live.Get(ctx, types.NamespacedName{Name: name}, &node); err != nil {
 		return false, err

@@ -20,16 +20,18 @@ const (
 	// installationConfigMap is the name of a ConfigMap that the chart always creates.
 	installationConfigMap = "rollcall-installation"
 
-	// startupCheckTimeout limits how long the start is delayed if the API server doesn't respond.
-	startupCheckTimeout = 2 * time.Second
+	// installationCheckTimeout limits how long the check for the installation delays the controllers' start
+	// if the API server doesn't respond.
+	installationCheckTimeout = 2 * time.Second
 	// cleanupTimeout limits how long the cleanup may take.
 	cleanupTimeout = 20 * time.Second
-	// podDeletionTimeout is how long a controller waits to be deleted after the cleanup.
+	// podDeletionTimeout is how long a controller waits for its own pod to be deleted after it has cleaned
+	// up.
 	podDeletionTimeout = 2 * time.Minute
 )
 
-// errNotUninstalled is returned if nothing deletes this pod after the cleanup.
-var errNotUninstalled = errors.New("the ConfigMap " + Request + " was created, but Rollcall was not uninstalled: starting again")
+// errUninstallDidNotFinish is returned if nothing deletes this pod after the cleanup.
+var errUninstallDidNotFinish = errors.New("the ConfigMap " + Request + " was created, but Rollcall was not uninstalled: starting again")
 
 // Around calls run, which runs the controllers until the context ends. If Rollcall is being
 // uninstalled, Around also undoes the changes that the controllers made in the cluster.
@@ -53,7 +55,7 @@ func Around(ctx context.Context, cfg Config, run func(context.Context) error) er
 	runCtx, stop := context.WithCancel(ctx)
 	defer stop()
 	requested, hasSynced, watchDone := watchUninstallRequest(runCtx, clientset, cfg)
-	startupCtx, cancel := context.WithTimeout(ctx, startupCheckTimeout)
+	startupCtx, cancel := context.WithTimeout(ctx, installationCheckTimeout)
 	existed, _ := installationExists(startupCtx, clientset, cfg)
 	cache.WaitForCacheSync(startupCtx.Done(), hasSynced)
 	cancel()
@@ -92,7 +94,7 @@ func Around(ctx context.Context, cfg Config, run func(context.Context) error) er
 	case <-ctx.Done():
 		return err
 	case <-time.After(podDeletionTimeout):
-		return errNotUninstalled
+		return errUninstallDidNotFinish
 	}
 }
 

@@ -43,10 +43,10 @@ import (
 // reports that it has stopped.
 const controllerStopTimeout = 45 * time.Second
 
-// gatesRoleBinding is the name of a RoleBinding. New pods get Rollcall's readiness gate only while it exists.
-const gatesRoleBinding = "rollcall-gates"
+// readinessGateRoleBinding is the name of a RoleBinding. New pods get Rollcall's readiness gate only while it exists.
+const readinessGateRoleBinding = "rollcall-gates"
 
-// Config describes the installation to clean up after.
+// Config identifies the Rollcall installation whose changes to the cluster are undone.
 type Config struct {
 	RestConfig   *rest.Config
 	Installation v1alpha1.Installation
@@ -100,8 +100,8 @@ func undoClusterChanges(ctx context.Context, api client.Client, cfg Config) erro
 	return errors.Join(err, forEachParallel(steps, func(step *func() error) error { return (*step)() }))
 }
 
-// restoreEndpoints puts all pods back in service that this installation has listed in annotations of
-// EndpointSlices.
+// restoreEndpoints puts back in service all pods that this installation has listed in the out-of-service
+// annotations of EndpointSlices.
 func restoreEndpoints(ctx context.Context, api client.Client, cfg Config) error {
 	all := readiness.Slices{API: api, Installation: cfg.Installation.Namespace}
 	annotated, err := all.Annotated(ctx)
@@ -120,9 +120,9 @@ func restoreEndpoints(ctx context.Context, api client.Client, cfg Config) error 
 // releaseReadinessGates makes sure that no pod waits forever for a controller to set its readiness gate. New pods
 // get no gate any more, and the gates of existing pods are set to true.
 func releaseReadinessGates(ctx context.Context, api client.Client, cfg Config) error {
-	binding := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: cfg.Installation.Namespace, Name: gatesRoleBinding}}
+	binding := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: cfg.Installation.Namespace, Name: readinessGateRoleBinding}}
 	if err := api.Delete(ctx, binding); client.IgnoreNotFound(err) != nil && !apierrors.IsForbidden(err) { // Helm may have deleted this permission already
-		return fmt.Errorf("deleting RoleBinding %s: %w", gatesRoleBinding, err)
+		return fmt.Errorf("deleting RoleBinding %s: %w", readinessGateRoleBinding, err)
 	}
 	return readiness.Release(ctx, api, cfg.Logger)
 }
@@ -191,7 +191,7 @@ func removeNodeTaints(ctx context.Context, api client.Client, cfg Config) error 
 		if changed {
 			cfg.Logger.Info("Taint removed", "node", n.Name)
 		}
-		if apierrors.IsForbidden(err) { // The controller may not change nodes, because the Helm value controller.taintNodes was turned off.
+		if apierrors.IsForbidden(err) { // The controller lacks the permission to change nodes, because the Helm value controller.taintNodes was turned off.
 			cfg.Logger.Warn("A node stays tainted, because the controller isn't allowed to patch nodes", "node", n.Name, "taint", v1alpha1.UnreachableTaint, "error", err)
 			return nil
 		}

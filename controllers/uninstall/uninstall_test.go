@@ -127,7 +127,7 @@ func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	out, unselected, theirs := c.createOutOfServicePod(tenant, "chat-0", "chat"), c.createOutOfServicePod(tenant, "web-0", "web"), c.createOutOfServicePod(foreign, "chat-0", "chat")
 	ours, notOurs := c.createTaintedNode(home+"-1", home), c.createTaintedNode(home+"-2", otherInstallation)
 
-	gating := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: home, Name: gatesRoleBinding}, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: gatesRoleBinding}}
+	gating := &rbacv1.RoleBinding{ObjectMeta: metav1.ObjectMeta{Namespace: home, Name: readinessGateRoleBinding}, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: readinessGateRoleBinding}}
 	c.mustCreate(gating)
 	waiting := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: foreign, Name: "new"}, Spec: *out.Spec.DeepCopy()}
 	c.mustCreate(waiting)

@@ -32,8 +32,8 @@ func Handler(installation string) http.Handler {
 		Handler: admission.HandlerFunc(func(_ context.Context, request admission.Request) admission.Response {
 			return reviewEndpointSlice(request, installation)
 		}),
-		// Recovering from a panic would deny the request. A broken connection counts as a failed call, which
-		// the API server ignores.
+		// Don't recover from panics, because recovery would deny the request. A panic breaks the connection
+		// instead, and the API server ignores a failed call of this webhook.
 		RecoverPanic: new(false),
 	})
 	return mux
