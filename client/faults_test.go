@@ -55,7 +55,7 @@ func startFleet(t *testing.T, s *servers.Cluster) *clientFleet {
 	t.Helper()
 	p := &clientFleet{site: s, t: t}
 	c, err := crowd.New(crowd.Config{
-		Count: faultClients, Servers: s.Addresses(), Presence: servers.Presence, StartRate: 1000,
+		Count: faultClients, Servers: s.Addresses(), Presence: servers.PresenceName, StartRate: 1000,
 		Interval: faultInterval, AckTimeout: ackTimeout(t), MinAckTimeout: ackTimeout(t), Misses: 2,
 		OnLine: func(l crowd.Line) {
 			p.mu.Lock()
@@ -180,7 +180,7 @@ func TestClientLeavesFaultyServer(t *testing.T) {
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
-			s := servers.Start(t, servers.Config{Servers: 3})
+			s := servers.Start(t, servers.Config{ServerCount: 3})
 			p := startFleet(t, s)
 			startedAt := time.Now()
 			fault.begin(t, s)
@@ -208,7 +208,7 @@ func drainFirstServer(t *testing.T, s *servers.Cluster) {
 
 func TestClientStaysOnSlightlySlowServer(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{Servers: 2})
+	s := servers.Start(t, servers.Config{ServerCount: 2})
 	p := startFleet(t, s)
 	s.Servers[0].SetAnswerDelay(ackTimeout(t) / 8)
 	<-time.After(faultInterval + 2*time.Second)
@@ -219,10 +219,10 @@ func TestClientStaysOnSlightlySlowServer(t *testing.T) {
 
 func TestRealServerAcceptsBeatsAndRefusesReports(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{Servers: 1})
+	s := servers.Start(t, servers.Config{ServerCount: 1})
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	cfg := client.Config{Servers: s.Addresses(), Presence: servers.Presence, ClientID: "ann", Password: "wrong", AckTimeout: ackTimeout(t)}
+	cfg := client.Config{Servers: s.Addresses(), Presence: servers.PresenceName, ClientID: "ann", Password: "wrong", AckTimeout: ackTimeout(t)}
 	if _, err := client.Dial(ctx, cfg); !errors.Is(err, client.ErrCredentials) {
 		t.Errorf("error %v, want ErrCredentials", err)
 	}
@@ -260,12 +260,12 @@ func TestRealServerAcceptsBeatsAndRefusesReports(t *testing.T) {
 // The servers of a watcher and of the watched client fail and return.
 func TestWatchSurvivesServerFailures(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{Servers: 2})
+	s := servers.Start(t, servers.Config{ServerCount: 2})
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	dial := func(id string, change func(*client.Config)) *client.Client {
 		t.Helper()
-		cfg := client.Config{Servers: s.Addresses(), Presence: servers.Presence, ClientID: id, Interval: time.Second, AckTimeout: ackTimeout(t), MinAckTimeout: ackTimeout(t)}
+		cfg := client.Config{Servers: s.Addresses(), Presence: servers.PresenceName, ClientID: id, Interval: time.Second, AckTimeout: ackTimeout(t), MinAckTimeout: ackTimeout(t)}
 		if change != nil {
 			change(&cfg)
 		}
@@ -279,7 +279,7 @@ func TestWatchSurvivesServerFailures(t *testing.T) {
 	watcher := dial("watcher", nil)
 	changes := make(chan client.Change, 100)
 	go func() {
-		for c, err := range watcher.Watch(ctx, servers.Presence, "") {
+		for c, err := range watcher.Watch(ctx, servers.PresenceName, "") {
 			if err != nil {
 				c.Client = err.Error()
 			}

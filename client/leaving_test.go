@@ -75,7 +75,7 @@ func BenchmarkLeaving(b *testing.B) {
 	} {
 		b.Run(test.name, func(b *testing.B) {
 			for b.Loop() {
-				s := servers.Start(b, servers.Config{Servers: 3, ConnectRates: test.connectRates, Capacity: benchClientCount})
+				s := servers.Start(b, servers.Config{ServerCount: 3, ConnectRates: test.connectRates, MaxClientsPerServer: benchClientCount})
 				runLeavingBenchmark(b, s, test.name, test.leave)
 			}
 		})
@@ -87,7 +87,7 @@ func runLeavingBenchmark(b *testing.B, s *servers.Cluster, name string, leave fu
 	var a moveCounter
 	before := residentBytes(b)
 	c, err := crowd.New(crowd.Config{
-		Count: benchClientCount, Servers: s.Addresses()[:1], Presence: servers.Presence, StartRate: 1000,
+		Count: benchClientCount, Servers: s.Addresses()[:1], Presence: servers.PresenceName, StartRate: 1000,
 		Interval: benchHeartbeatInterval, AckTimeout: time.Second, Misses: 2, OnLine: a.recordEvent, Registerer: registry,
 	})
 	if err != nil {

@@ -9,6 +9,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	servers.Main()
+	servers.InitTestMain()
 	goleak.VerifyTestMain(m)
 }

@@ -33,7 +33,7 @@ func startTLSServers(t *testing.T, count int) (*servers.Cluster, *tls.Config) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return servers.Start(t, servers.Config{Servers: count, Cert: cert, Key: key}), files.ClientConfig("")
+	return servers.Start(t, servers.Config{ServerCount: count, CertFile: cert, KeyFile: key}), files.ClientConfig("")
 }
 
 // trackingDialer counts the connections of a client. It can drop the client's datagrams.
@@ -115,7 +115,7 @@ func dialUDPClient(t *testing.T, config *tls.Config, w *trackingDialer, id strin
 	t.Helper()
 	events := make(chan client.Event, 1000)
 	c := client.Config{
-		Servers: addresses, Presence: servers.Presence, ClientID: id, Interval: time.Second, AckTimeout: 4 * time.Second, MinAckTimeout: 4 * time.Second,
+		Servers: addresses, Presence: servers.PresenceName, ClientID: id, Interval: time.Second, AckTimeout: 4 * time.Second, MinAckTimeout: 4 * time.Second,
 		TLS: config, UDP: true, Dialer: w.dial, OnEvent: func(_ *client.Client, e client.Event) { events <- e },
 	}
 	for _, f := range change {
@@ -298,7 +298,7 @@ func TestUDPClientReconnectsForAttributesAndWatches(t *testing.T) {
 	changes := make(chan client.Change)
 	go func() {
 		defer close(changes)
-		for change, err := range c.Watch(ctx, servers.Presence, "") {
+		for change, err := range c.Watch(ctx, servers.PresenceName, "") {
 			if err != nil {
 				t.Error(err)
 			}

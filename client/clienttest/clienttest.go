@@ -13,7 +13,7 @@ import (
 // Presence is the name of the Presence that test clients must use. Namespace is the namespace of the test
 // servers.
 const (
-	Presence  = servers.Presence
+	Presence  = servers.PresenceName
 	Namespace = servers.Namespace
 )
 

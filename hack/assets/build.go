@@ -11,9 +11,9 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
 
-// buildKube builds kube-apiserver and kubectl as one binary. The binary runs the program whose name
+// buildAPIServerAndKubectl builds kube-apiserver and kubectl as one binary. The binary runs the program whose name
 // it was started with.
-func buildKube(ctx context.Context, root, dir string) error {
+func buildAPIServerAndKubectl(ctx context.Context, root, dir string) error {
 	const version = "k8s.io/component-base/version"
 	major, rest, _ := strings.Cut(assets.KubeVersion, ".")
 	minor, _, _ := strings.Cut(rest, ".")

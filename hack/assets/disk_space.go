@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// Space that a build of kube-apiserver and kubectl needs in Go's caches. It uses 2.4 GB for compiled
-// packages and 0.6 GB for modules.
+// These constants are the free space that building kube-apiserver and kubectl needs in Go's caches. The build
+// uses 2.4 GB for compiled packages and 0.6 GB for modules.
 const (
 	minBuildCacheBytes  = 3 << 30
 	minModuleCacheBytes = 1 << 30

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// connectTimeout is how long to wait for the download server.
-	connectTimeout = 20 * time.Second
+	// downloadConnectTimeout is how long to wait for the download server.
+	downloadConnectTimeout = 20 * time.Second
 	// downloadTimeout cancels a download that would take longer than building the programs.
 	downloadTimeout = 4 * time.Minute
 	// releasesURL is the download server that setup-envtest uses.
@@ -30,8 +30,8 @@ func downloadAssets(ctx context.Context, root string) (string, error) {
 	binDir := filepath.Join(root, "bin")
 	tool := filepath.Join(binDir, "tools", "setup-envtest")
 
-	logf("asking whether Kubernetes %s can be downloaded (%s at most)", minor, connectTimeout)
-	connectCtx, cancel := context.WithTimeout(ctx, connectTimeout)
+	logf("asking whether Kubernetes %s can be downloaded (%s at most)", minor, downloadConnectTimeout)
+	connectCtx, cancel := context.WithTimeout(ctx, downloadConnectTimeout)
 	defer cancel()
 	if err := checkDownloadServer(connectCtx); err != nil {
 		return "", err
@@ -42,7 +42,7 @@ func downloadAssets(ctx context.Context, root string) (string, error) {
 	}); err != nil {
 		return "", err
 	}
-	listCtx, cancel := context.WithTimeout(ctx, connectTimeout)
+	listCtx, cancel := context.WithTimeout(ctx, downloadConnectTimeout)
 	defer cancel()
 	if _, err := commandOutput(listCtx, tool, "list", "--bin-dir", binDir, minor); err != nil {
 		return "", err
@@ -61,8 +61,8 @@ func downloadAssets(ctx context.Context, root string) (string, error) {
 	return dir, nil
 }
 
-// checkDownloadServer sends a request to the download server. If there is no answer, setup-envtest needn't be
-// built.
+// checkDownloadServer checks that the download server is reachable, so that no time is spent on building
+// setup-envtest if it isn't.
 func checkDownloadServer(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodHead, releasesURL, nil)
 	if err != nil {
@@ -70,7 +70,7 @@ func checkDownloadServer(ctx context.Context) error {
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("no answer within %s", connectTimeout)
+		return fmt.Errorf("no answer within %s", downloadConnectTimeout)
 	}
 	if err != nil {
 		return fmt.Errorf("asking for the archives: %w", err)

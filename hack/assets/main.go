@@ -72,7 +72,7 @@ func run(ctx context.Context) (string, error) {
 		return "", err
 	}
 	dir = assets.BuiltDir(root)
-	if err := buildKube(ctx, root, dir); err != nil {
+	if err := buildAPIServerAndKubectl(ctx, root, dir); err != nil {
 		return "", err
 	}
 	return dir, buildEtcd(ctx, root, dir)
@@ -92,7 +92,8 @@ func findDirMissingOnlyEtcd(root string) string {
 	return ""
 }
 
-// lockAssetsDir makes a second run wait for the first. The kernel releases the lock if the process dies.
+// lockAssetsDir locks the assets directory, so that concurrent runs of this command wait for each other. The
+// kernel releases the lock if the process dies.
 func lockAssetsDir(root string) (unlock func(), err error) {
 	dir := filepath.Join(root, "bin", "k8s")
 	if err := os.MkdirAll(dir, 0o755); err != nil {

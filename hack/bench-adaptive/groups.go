@@ -10,29 +10,30 @@ import (
 )
 
 const (
-	worldsPerGroup    = 40
+	networksPerGroup  = 40
 	simulatedDuration = 28 * 24 * time.Hour
-	// marsMargin is the Margin of the strategy mars, which never uses an interval above Max - Margin. The
-	// strategy bisect uses intervals up to Max, so its Max is lower by marsMargin.
-	marsMargin = 20 * time.Second
+	// marsIntervalMargin is how far below the maximum heartbeat interval the strategy "mars" always stays.
+	// The strategy "bisect" has no such margin, so its maximum is lowered by this amount to keep the
+	// comparison fair.
+	marsIntervalMargin = 20 * time.Second
 )
 
-// worldGroup is a group of similar simulated network environments (nat.World).
-type worldGroup struct {
+// networkGroup is a group of similar simulated network environments (nat.World).
+type networkGroup struct {
 	name                     string
 	minInterval, maxInterval time.Duration
-	worlds                   []nat.World
-	hasFixedTimeouts         bool // the NAT timeout of a world never changes
+	networks                 []nat.World
+	hasFixedNATTimeouts      bool // true if the NAT timeout of each network is constant
 }
 
-// fixedTimeout returns the timeout of a world whose timeout never changes.
-func (g worldGroup) fixedTimeout(world int) time.Duration {
-	return g.worlds[world].Networks[0].Timeouts[0].Longest
+// fixedNATTimeout returns the NAT timeout of the network with the given index. The timeout must be constant.
+func (g networkGroup) fixedNATTimeout(world int) time.Duration {
+	return g.networks[world].Networks[0].Timeouts[0].Longest
 }
 
-// groupResult has the results of each strategy in each world of a group.
+// groupResult holds the outcome of each heartbeat strategy in each simulated network of a group.
 type groupResult struct {
-	worldGroup
+	networkGroup
 	outcomesByStrategy [][]nat.Outcome
 }
 
@@ -44,11 +45,11 @@ const (
 
 var strategyNames = []string{"mars", "mars, WeChat's", "bisect"}
 
-func allWorldGroups() []worldGroup {
+func allNetworkGroups() []networkGroup {
 	const minInterval, maxInterval = 25 * time.Second, 30 * time.Minute
-	var all []worldGroup
-	narrow := nat.Timeouts(worldsPerGroup, 4*time.Minute, 12*time.Minute, 1)
-	wide := nat.Timeouts(worldsPerGroup, 30*time.Second, 30*time.Minute, 2)
+	var all []networkGroup
+	narrow := nat.Timeouts(networksPerGroup, 4*time.Minute, 12*time.Minute, 1)
+	wide := nat.Timeouts(networksPerGroup, 30*time.Second, 30*time.Minute, 2)
 	for _, loss := range []float64{0, .01, .05, .1} {
 		all = append(all, newFixedTimeoutGroup(fmt.Sprintf("4 to 12 min, %v loss", formatLossPercent(loss)), 210*time.Second, 600*time.Second, narrow, loss))
 	}
@@ -56,24 +57,24 @@ func allWorldGroups() []worldGroup {
 		all = append(all, newFixedTimeoutGroup(fmt.Sprintf("30 s to 30 min, %v loss", formatLossPercent(loss)), minInterval, maxInterval, wide, loss))
 	}
 	return append(all,
-		worldGroup{name: "another time every 4 days, no loss", minInterval: minInterval, maxInterval: maxInterval, worlds: randomWorlds(newChangingTimeoutWorld, 0, 3)},
-		worldGroup{name: "another time every 4 days, 2 % loss", minInterval: minInterval, maxInterval: maxInterval, worlds: randomWorlds(newChangingTimeoutWorld, .02, 3)},
-		worldGroup{name: "another time on each of 5 networks, no loss", minInterval: minInterval, maxInterval: maxInterval, worlds: randomWorlds(newRoamingWorld, 0, 4)},
-		worldGroup{name: "another time on each of 5 networks, 2 % loss", minInterval: minInterval, maxInterval: maxInterval, worlds: randomWorlds(newRoamingWorld, .02, 4)},
+		networkGroup{name: "another time every 4 days, no loss", minInterval: minInterval, maxInterval: maxInterval, networks: randomNetworks(newChangingTimeoutNetwork, 0, 3)},
+		networkGroup{name: "another time every 4 days, 2 % loss", minInterval: minInterval, maxInterval: maxInterval, networks: randomNetworks(newChangingTimeoutNetwork, .02, 3)},
+		networkGroup{name: "another time on each of 5 networks, no loss", minInterval: minInterval, maxInterval: maxInterval, networks: randomNetworks(newRoamingNetworks, 0, 4)},
+		networkGroup{name: "another time on each of 5 networks, 2 % loss", minInterval: minInterval, maxInterval: maxInterval, networks: randomNetworks(newRoamingNetworks, .02, 4)},
 	)
 }
 
-func newFixedTimeoutGroup(name string, minInterval, maxInterval time.Duration, timeouts []time.Duration, loss float64) worldGroup {
-	g := worldGroup{name: name, minInterval: minInterval, maxInterval: maxInterval, hasFixedTimeouts: true}
+func newFixedTimeoutGroup(name string, minInterval, maxInterval time.Duration, timeouts []time.Duration, loss float64) networkGroup {
+	g := networkGroup{name: name, minInterval: minInterval, maxInterval: maxInterval, hasFixedNATTimeouts: true}
 	for _, t := range timeouts {
-		g.worlds = append(g.worlds, nat.Still(t, loss, simulatedDuration))
+		g.networks = append(g.networks, nat.Still(t, loss, simulatedDuration))
 	}
 	return g
 }
 
-func randomWorlds(newWorld func(*rand.Rand) nat.World, loss float64, seed uint64) []nat.World {
+func randomNetworks(newWorld func(*rand.Rand) nat.World, loss float64, seed uint64) []nat.World {
 	var all []nat.World
-	for i := range worldsPerGroup {
+	for i := range networksPerGroup {
 		w := newWorld(rand.New(rand.NewPCG(seed, uint64(i))))
 		w.Loss, w.Length = loss, simulatedDuration
 		all = append(all, w)
@@ -81,8 +82,8 @@ func randomWorlds(newWorld func(*rand.Rand) nat.World, loss float64, seed uint64
 	return all
 }
 
-// newChangingTimeoutWorld returns a network whose timeout changes every 4 days.
-func newChangingTimeoutWorld(rnd *rand.Rand) nat.World {
+// newChangingTimeoutNetwork returns a simulated network whose NAT timeout changes every 4 days.
+func newChangingTimeoutNetwork(rnd *rand.Rand) nat.World {
 	n := nat.Network{Name: "home"}
 	for i, t := range nat.Timeouts(7, time.Minute, 30*time.Minute, rnd.Uint64()) {
 		n.Timeouts = append(n.Timeouts, nat.Timeout{From: time.Duration(i) * 4 * 24 * time.Hour, Longest: t})
@@ -90,9 +91,9 @@ func newChangingTimeoutWorld(rnd *rand.Rand) nat.World {
 	return nat.World{Networks: []nat.Network{n}}
 }
 
-// newRoamingWorld returns a world in which the client moves between five networks, and stays 1 to 8 hours in
-// each.
-func newRoamingWorld(rnd *rand.Rand) nat.World {
+// newRoamingNetworks returns an environment in which the client moves between five networks, and stays 1 to 8
+// hours in each.
+func newRoamingNetworks(rnd *rand.Rand) nat.World {
 	var w nat.World
 	for i, t := range nat.Timeouts(5, time.Minute, 30*time.Minute, rnd.Uint64()) {
 		w.Networks = append(w.Networks, nat.Fixed(fmt.Sprint("network", i), t))
@@ -103,7 +104,7 @@ func newRoamingWorld(rnd *rand.Rand) nat.World {
 	return w
 }
 
-func (g worldGroup) simulate() (groupResult, error) {
+func (g networkGroup) simulate() (groupResult, error) {
 	m, err := adaptive.NewMars(adaptive.MarsSettings{Min: g.minInterval, Max: g.maxInterval})
 	if err != nil {
 		return groupResult{}, err
@@ -114,15 +115,15 @@ func (g worldGroup) simulate() (groupResult, error) {
 	if err != nil {
 		return groupResult{}, err
 	}
-	b, err := adaptive.NewBisect(adaptive.BisectSettings{Min: g.minInterval, Max: g.maxInterval - marsMargin})
+	b, err := adaptive.NewBisect(adaptive.BisectSettings{Min: g.minInterval, Max: g.maxInterval - marsIntervalMargin})
 	if err != nil {
 		return groupResult{}, err
 	}
-	r := groupResult{worldGroup: g}
+	r := groupResult{networkGroup: g}
 	for _, s := range []adaptive.Strategy{m, w, b} {
 		var all []nat.Outcome
-		for seed, world := range g.worlds {
-			world.Longest = g.maxInterval - marsMargin
+		for seed, world := range g.networks {
+			world.Longest = g.maxInterval - marsIntervalMargin
 			all = append(all, nat.Run(s, world, uint64(seed), nil))
 		}
 		r.outcomesByStrategy = append(r.outcomesByStrategy, all)

@@ -33,7 +33,7 @@ func main() {
 
 func run(page string) error {
 	var results []groupResult
-	for _, g := range allWorldGroups() {
+	for _, g := range allNetworkGroups() {
 		fmt.Fprintln(os.Stderr, "Simulating", g.name)
 		r, err := g.simulate()
 		if err != nil {

@@ -7,17 +7,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/client/nat"
 )
 
-// strategyStats summarizes the outcomes of one strategy in a group of worlds.
+// strategyStats summarizes the outcomes of one heartbeat strategy in a group of simulated networks.
 type strategyStats struct {
-	meanSearchTime, meanTimeToUsefulInterval time.Duration
-	searchCount                              int
-	unfinishedSearches, uselessSearches      int
-	heartbeatsPerDay                         float64 // after the search has ended
-	lostPerSearch                            float64 // connections lost during a search
-	stableLostPerWeek                        float64 // connections lost after the search has ended
-	needlessReconnectsPerWeek                float64 // includes the reconnects during a search
-	totalLostConnections                     int
-	meanDistanceToTimeout                    float64
+	meanSearchTime, meanTimeToUsefulInterval          time.Duration
+	searchCount                                       int
+	unfinishedSearches, searchesWithoutUsefulInterval int
+	heartbeatsPerDay                                  float64 // measured after the search for the best interval has ended
+	lostConnsPerSearch                                float64
+	lostConnsPerWeekAfterSearch                       float64
+	needlessReconnectsPerWeek                         float64 // includes reconnects during the search for the best interval
+	totalLostConnections                              int
+	meanRelativeGapToNATTimeout                       float64
 }
 
 func (r groupResult) statsFor(strategy int) strategyStats {
@@ -33,7 +33,7 @@ func (r groupResult) statsFor(strategy int) strategyStats {
 		}
 		f.searchCount += len(o.Searches)
 		f.unfinishedSearches += o.Unfinished
-		f.uselessSearches += o.Useless
+		f.searchesWithoutUsefulInterval += o.Useless
 		stable += o.Stable
 		heartbeats += o.StableBeats
 		lost += o.Lost - o.StableLost
@@ -41,7 +41,7 @@ func (r groupResult) statsFor(strategy int) strategyStats {
 		needless += o.Needless
 		f.totalLostConnections += o.Lost
 		if !math.IsNaN(o.Distance) {
-			f.meanDistanceToTimeout += o.Distance
+			f.meanRelativeGapToNATTimeout += o.Distance
 			n++
 		}
 	}
@@ -49,21 +49,22 @@ func (r groupResult) statsFor(strategy int) strategyStats {
 	f.meanSearchTime /= time.Duration(f.searchCount)
 	f.meanTimeToUsefulInterval /= time.Duration(f.searchCount)
 	f.heartbeatsPerDay = float64(heartbeats) / days
-	f.lostPerSearch = float64(lost) / float64(f.searchCount)
-	f.stableLostPerWeek = float64(stableLost) / days * 7
-	f.needlessReconnectsPerWeek = float64(needless) / (float64(len(r.worlds)) * simulatedDuration.Hours() / 24) * 7
-	f.meanDistanceToTimeout /= float64(n)
+	f.lostConnsPerSearch = float64(lost) / float64(f.searchCount)
+	f.lostConnsPerWeekAfterSearch = float64(stableLost) / days * 7
+	f.needlessReconnectsPerWeek = float64(needless) / (float64(len(r.networks)) * simulatedDuration.Hours() / 24) * 7
+	f.meanRelativeGapToNATTimeout /= float64(n)
 	return f
 }
 
-// requiredSpeedup is how many times faster the strategy bisect must search than the strategy mars.
-const requiredSpeedup = 3
+// requiredSearchSpeedup is how many times faster than the strategy "mars" the strategy "bisect" must find a
+// heartbeat interval.
+const requiredSearchSpeedup = 3
 
-// missedGoals returns the goals that bisect misses in a group, by the mean values.
+// missedGoals returns the goals that the strategy "bisect" misses, judged by the mean values of the group.
 func (r groupResult) missedGoals() []string {
 	m, b := r.statsFor(strategyMars), r.statsFor(strategyBisect)
 	var all []string
-	if requiredSpeedup*b.meanSearchTime > m.meanSearchTime || requiredSpeedup*b.meanTimeToUsefulInterval > m.meanTimeToUsefulInterval {
+	if requiredSearchSpeedup*b.meanSearchTime > m.meanSearchTime || requiredSearchSpeedup*b.meanTimeToUsefulInterval > m.meanTimeToUsefulInterval {
 		all = append(all, "time")
 	}
 	if b.heartbeatsPerDay > m.heartbeatsPerDay {
@@ -75,19 +76,21 @@ func (r groupResult) missedGoals() []string {
 	return all
 }
 
-// worldGoal is a goal that bisect must reach in every single world.
-type worldGoal struct {
+// perNetworkGoal is a goal that the strategy "bisect" must reach in each simulated network, not only on
+// average.
+type perNetworkGoal struct {
 	name string
-	// ratioToGoal returns a value above 1 if bisect misses the goal.
+	// ratioToGoal compares the outcomes of the two strategies. A result above 1 means that the strategy
+	// "bisect" misses the goal.
 	ratioToGoal func(mars, bisect nat.Outcome) float64
 }
 
-var worldGoals = []worldGoal{
+var perNetworkGoals = []perNetworkGoal{
 	{"3 × faster search", func(m, b nat.Outcome) float64 {
-		return requiredSpeedup * meanDuration(b.Searches).Seconds() / meanDuration(m.Searches).Seconds()
+		return requiredSearchSpeedup * meanDuration(b.Searches).Seconds() / meanDuration(m.Searches).Seconds()
 	}},
 	{"3 × faster of use", func(m, b nat.Outcome) float64 {
-		return requiredSpeedup * meanDuration(b.Useful).Seconds() / meanDuration(m.Useful).Seconds()
+		return requiredSearchSpeedup * meanDuration(b.Useful).Seconds() / meanDuration(m.Useful).Seconds()
 	}},
 	{"no more beats", func(m, b nat.Outcome) float64 { return b.BeatsPerDay() / m.BeatsPerDay() }},
 	{"no more lost", func(m, b nat.Outcome) float64 {
@@ -98,9 +101,10 @@ var worldGoals = []worldGoal{
 	}},
 }
 
-// worldsMissingGoal returns the worlds in which bisect misses a goal, and the worst value.
-func (r groupResult) worldsMissingGoal(goal worldGoal) (worlds []int, worst float64) {
-	for i := range r.worlds {
+// networksMissingGoal returns the indexes of the networks in which the strategy "bisect" misses the goal, and
+// the highest ratioToGoal among them.
+func (r groupResult) networksMissingGoal(goal perNetworkGoal) (worlds []int, worst float64) {
+	for i := range r.networks {
 		if ratio := goal.ratioToGoal(r.outcomesByStrategy[strategyMars][i], r.outcomesByStrategy[strategyBisect][i]); ratio > 1 {
 			worlds = append(worlds, i)
 			worst = max(worst, ratio)

@@ -12,15 +12,15 @@ var statsHeader = []string{"networks", "strategy", "search", "of use after", "ne
 func (r groupResult) statsRow(s int) []string {
 	f := r.statsFor(s)
 	return []string{
-		r.name, strategyNames[s], formatDuration(f.meanSearchTime), formatDuration(f.meanTimeToUsefulInterval), fmt.Sprintf("%d of %d", f.uselessSearches, f.searchCount),
-		fmt.Sprintf("%.0f", f.heartbeatsPerDay), fmt.Sprintf("%.1f", f.lostPerSearch), fmt.Sprintf("%.1f", f.stableLostPerWeek),
-		fmt.Sprintf("%.1f", f.needlessReconnectsPerWeek), fmt.Sprintf("%.0f %%", 100*f.meanDistanceToTimeout),
+		r.name, strategyNames[s], formatDuration(f.meanSearchTime), formatDuration(f.meanTimeToUsefulInterval), fmt.Sprintf("%d of %d", f.searchesWithoutUsefulInterval, f.searchCount),
+		fmt.Sprintf("%.0f", f.heartbeatsPerDay), fmt.Sprintf("%.1f", f.lostConnsPerSearch), fmt.Sprintf("%.1f", f.lostConnsPerWeekAfterSearch),
+		fmt.Sprintf("%.1f", f.needlessReconnectsPerWeek), fmt.Sprintf("%.0f %%", 100*f.meanRelativeGapToNATTimeout),
 	}
 }
 
 var comparisonHeader = []string{"networks", "search", "of use", "beats", "connections lost", "missed"}
 
-// comparisonRow compares the results of bisect with those of mars.
+// comparisonRow returns a table row that compares the strategy "bisect" with the strategy "mars".
 func (r groupResult) comparisonRow() []string {
 	m, b := r.statsFor(strategyMars), r.statsFor(strategyBisect)
 	missed := strings.Join(r.missedGoals(), ", ")
@@ -39,24 +39,24 @@ func (r groupResult) comparisonRow() []string {
 
 var missedGoalsHeader = []string{"networks", "bar", "worlds that miss it", "at most by", "their timeouts"}
 
-// missedGoalRows returns the goals that bisect misses in single worlds.
+// missedGoalRows returns a table row for each goal that the strategy "bisect" misses in at least one network.
 func (r groupResult) missedGoalRows() [][]string {
 	var all [][]string
-	for _, b := range worldGoals {
-		worlds, worst := r.worldsMissingGoal(b)
+	for _, b := range perNetworkGoals {
+		worlds, worst := r.networksMissingGoal(b)
 		if len(worlds) == 0 {
 			continue
 		}
 		timeouts := "changing"
-		if r.hasFixedTimeouts {
-			shortest, longest := r.fixedTimeout(worlds[0]), time.Duration(0)
+		if r.hasFixedNATTimeouts {
+			shortest, longest := r.fixedNATTimeout(worlds[0]), time.Duration(0)
 			for _, w := range worlds {
-				shortest, longest = min(shortest, r.fixedTimeout(w)), max(longest, r.fixedTimeout(w))
+				shortest, longest = min(shortest, r.fixedNATTimeout(w)), max(longest, r.fixedNATTimeout(w))
 			}
 			timeouts = fmt.Sprintf("%.0f to %.0f s", shortest.Seconds(), longest.Seconds())
 		}
 		all = append(all, []string{
-			r.name, b.name, fmt.Sprintf("%d of %d", len(worlds), len(r.worlds)), fmt.Sprintf("%.1f %%", 100*(worst-1)), timeouts,
+			r.name, b.name, fmt.Sprintf("%d of %d", len(worlds), len(r.networks)), fmt.Sprintf("%.1f %%", 100*(worst-1)), timeouts,
 		})
 	}
 	return all
@@ -88,7 +88,7 @@ func formatFullReport(results []groupResult) string {
 	return b.String()
 }
 
-// formatDocsTable returns the table for the documentation: the groups without loss.
+// formatDocsTable returns the table for the documentation, which shows only the groups without packet loss.
 func formatDocsTable(results []groupResult) string {
 	var b strings.Builder
 	b.WriteString("| silent connections are dropped after | bisect | mars |\n|---|---|---|\n")

@@ -35,7 +35,8 @@ var comparedBrokers = []mqttBroker{
 		return config
 	}},
 	{"FlashMQ", "flashmq", "--version", func(dir string, port int, secure bool) string {
-		// FlashMQ asks for a million open files by default. If that is refused, it may have only 1,024.
+		// Configure FlashMQ with the real limit on open files. By default it asks for a million, and may be
+		// left with only 1,024 if the kernel refuses.
 		var files unix.Rlimit
 		_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // Getrlimit never fails here
 		config := fmt.Sprintf("allow_anonymous true\nquiet true\nlog_level error\nlog_file /dev/null\nrlimit_nofile %d\n"+
@@ -61,15 +62,16 @@ func (r mqttBroker) installedVersions(ctx context.Context) (plain, secure []serv
 			continue
 		}
 		seen[version] = true
-		plain = append(plain, serverUnderTest{name: r.name, version: version, start: r.newStartFunc(path, false), newLoad: newTCPLoad})
-		secure = append(secure, serverUnderTest{name: r.name + "-TLS", version: version, start: r.newStartFunc(path, true), newLoad: newTLSLoad})
+		plain = append(plain, serverUnderTest{name: r.name, version: version, start: r.newStartFunc(path, false), newLoadGenerator: newTCPLoad})
+		secure = append(secure, serverUnderTest{name: r.name + "-TLS", version: version, start: r.newStartFunc(path, true), newLoadGenerator: newTLSLoad})
 	}
 	return plain, secure
 }
 
 var versionPattern = regexp.MustCompile(`[0-9]+(\.[0-9]+)+`)
 
-// queryVersion asks a program for its version. Some end with an error after they have printed it.
+// queryVersion asks the broker's binary for its version. It ignores the exit status, because some brokers
+// exit with an error after printing the version.
 func (r mqttBroker) queryVersion(ctx context.Context, path string) string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -100,8 +102,8 @@ func (r mqttBroker) newStartFunc(path string, secure bool) func(context.Context,
 	}
 }
 
-// mochiCandidates returns the server that is built on the mochi-mqtt library, or nil if it wasn't built.
-func mochiCandidates(path string) []serverUnderTest {
+// mochiServersUnderTest returns the server that is built on the mochi-mqtt library, or nil if it wasn't built.
+func mochiServersUnderTest(path string) []serverUnderTest {
 	info, err := buildinfo.ReadFile(path)
 	if err != nil {
 		return nil
@@ -112,7 +114,7 @@ func mochiCandidates(path string) []serverUnderTest {
 			version = strings.TrimPrefix(m.Version, "v")
 		}
 	}
-	return []serverUnderTest{{name: "mochi-mqtt", version: version, newLoad: newTCPLoad, start: func(ctx context.Context, _ benchConfig) (*serverProcess, error) {
+	return []serverUnderTest{{name: "mochi-mqtt", version: version, newLoadGenerator: newTCPLoad, start: func(ctx context.Context, _ benchConfig) (*serverProcess, error) {
 		address, _, err := freeAddress()
 		if err != nil {
 			return nil, err

@@ -15,11 +15,12 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// etcdQuietPeriod is how long etcd must not have written before everything counts as written.
+// etcdQuietPeriod is how long etcd must be idle before the benchmark assumes that all pending writes are
+// done.
 const etcdQuietPeriod = 2 * time.Second
 
-// etcdMetrics holds some of etcd's metrics. Each write has a revision of its own, however many records it
-// puts.
+// etcdMetrics holds some of etcd's metrics. revision increases by one per transaction, while puts counts each
+// key that is written.
 type etcdMetrics struct{ revision, puts, keys, dbSizeBytes, residentBytes float64 }
 
 func scrapeEtcdMetrics(ctx context.Context, etcd *controlplane.Etcd) (l etcdMetrics, err error) {

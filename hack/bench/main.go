@@ -22,43 +22,43 @@ import (
 
 // benchConfig holds the settings of a run.
 type benchConfig struct {
-	connections        int
-	pingRate           int // PINGREQs per second
-	rounds             int
-	pingDuration       time.Duration
-	settleTime         time.Duration // how long to wait before memory is read
-	warmupClients      int           // clients that connect and leave before the measurement
-	maxPendingConnects int           // CONNECTs that wait for their answer at the same time
-	eventLoops         int
-	gcPercent          int
-	httpSessions       int         // if set, measure only what this number of sessions costs etcd
-	migratingClients   int         // if set, measure only the migration of this number of clients
-	clusterSize        clusterSize // if set, only an installation of this size is measured
-	rollcallBinary     string      // path of the program that runs the controller
-	serverName         string
-	certDir            string // directory with tls.crt and tls.key
-	mochiBinary        string
-	outputPage         string
+	connectionCount          int
+	pingsPerSecond           int
+	rounds                   int
+	pingDuration             time.Duration
+	delayBeforeMemoryReading time.Duration
+	warmupClients            int // clients that connect and leave before the measurement
+	maxPendingConnects       int // CONNECTs that wait for their answer at the same time
+	eventLoops               int
+	gcPercent                int
+	httpSessionCount         int         // if set, the benchmark only measures the load on etcd from this many sessions
+	migratingClients         int         // if set, measure only the migration of this number of clients
+	clusterSize              clusterSize // if set, only an installation of this size is measured
+	rollcallBinary           string      // path of the program that runs the controller
+	serverName               string
+	certDir                  string // directory with tls.crt and tls.key
+	mochiBinary              string
+	markdownOutputPath       string
 }
 
 func main() {
 	var p benchConfig
 	var serve, etcd, listen, only string
-	flag.IntVar(&p.connections, "connections", 18000, "idle clients")
-	flag.IntVar(&p.pingRate, "rate", 20000, "PINGREQs a second, of all clients together")
+	flag.IntVar(&p.connectionCount, "connections", 18000, "idle clients")
+	flag.IntVar(&p.pingsPerSecond, "rate", 20000, "PINGREQs a second, of all clients together")
 	flag.IntVar(&p.rounds, "rounds", 5, "how often every server is measured")
 	flag.DurationVar(&p.pingDuration, "beating", 5*time.Second, "how long clients ping")
-	flag.DurationVar(&p.settleTime, "settle", 8*time.Second, "how long servers are left alone before their memory is read")
+	flag.DurationVar(&p.delayBeforeMemoryReading, "settle", 8*time.Second, "how long servers are left alone before their memory is read")
 	flag.IntVar(&p.warmupClients, "warm", 200, "clients that come, ping and go before memory is read for the first time")
 	flag.IntVar(&p.maxPendingConnects, "in-flight", 256, "CONNECTs that await their answer at once")
 	flag.IntVar(&p.eventLoops, "loops", 0, "Rollcall's event loops; 0: its default")
 	flag.IntVar(&p.gcPercent, "gc-percent", 0, "Rollcall's; 0: its default")
-	flag.IntVar(&p.httpSessions, "sessions", 0, "measure what so many `sessions` cost etcd, and nothing else")
+	flag.IntVar(&p.httpSessionCount, "sessions", 0, "measure what so many `sessions` cost etcd, and nothing else")
 	flag.IntVar(&p.migratingClients, "change", 0, "measure how long it takes until so many `clients` have changed servers over TLS, and nothing else")
 	flag.IntVar(&p.clusterSize.nodes, "nodes", 0, "measure the controller and etcd of an installation with so many `nodes`, and nothing else")
 	flag.IntVar(&p.clusterSize.pods, "pods", 1000, "watched `pods` of that installation")
 	flag.StringVar(&p.rollcallBinary, "rollcall", "bin/rollcall", "the `program` whose controller is measured with -nodes")
-	flag.StringVar(&p.outputPage, "o", "", "Markdown `file` whose table is replaced")
+	flag.StringVar(&p.markdownOutputPath, "o", "", "Markdown `file` whose table is replaced")
 	flag.StringVar(&p.mochiBinary, "mochi", "bin/bench-mochi", "the `program` of hack/bench/mochi")
 	flag.StringVar(&only, "only", "", "the servers to measure, such as Rollcall,Mosquitto-TLS; empty: all")
 	flag.StringVar(&serve, "serve", "", "for itself: be this server")
@@ -74,11 +74,11 @@ func main() {
 	case "rollcall", "rollcall-tls", "rollcall-udp", "rollcall-http":
 		err = serveRollcall(ctx, p, strings.TrimPrefix(serve, "rollcall"), listen, etcd)
 	case "residents":
-		err = runResidentProcess(listen)
+		err = runExistingClients(listen)
 	case "":
 		switch {
-		case p.httpSessions > 0:
-			err = p.measureSessions(ctx, p.httpSessions)
+		case p.httpSessionCount > 0:
+			err = p.measureSessions(ctx, p.httpSessionCount)
 		case p.clusterSize.nodes > 0:
 			err = p.measureScale(ctx, p.clusterSize)
 		case p.migratingClients > 0:
@@ -108,7 +108,7 @@ func (p benchConfig) compareServers(ctx context.Context, only string) error {
 	}
 	for round := range p.rounds {
 		for i := range measured {
-			s := measured[(i+round)%len(measured)] // the order changes with each round
+			s := measured[(i+round)%len(measured)] // rotate the order of the servers in each round
 			f, err := p.measureServer(ctx, s.server)
 			if err != nil {
 				return fmt.Errorf("%s: %w", s.server.title(), err)
@@ -118,10 +118,10 @@ func (p benchConfig) compareServers(ctx context.Context, only string) error {
 		}
 	}
 	fmt.Print(formatTextTable(measured))
-	if p.outputPage == "" {
+	if p.markdownOutputPath == "" {
 		return nil
 	}
-	return section.Write(p.outputPage, "bench-server", p.formatMarkdown(measured))
+	return section.Write(p.markdownOutputPath, "bench-server", p.formatMarkdown(measured))
 }
 
 // measureServer starts a server, measures it and ends it.
@@ -137,47 +137,47 @@ func (p benchConfig) measureServer(ctx context.Context, s serverUnderTest) (f se
 	if err := s.warmUp(server.address, p.warmupClients); err != nil {
 		return f, err
 	}
-	if err := sleep(ctx, p.settleTime); err != nil {
+	if err := sleep(ctx, p.delayBeforeMemoryReading); err != nil {
 		return f, err
 	}
 	before, err := residentMemoryBytes(server.pid)
 	if err != nil {
 		return f, err
 	}
-	l, err := s.newLoad(server.address)
+	l, err := s.newLoadGenerator(server.address)
 	if err != nil {
 		return f, err
 	}
 	defer l.close()
 	cpu := processCPUTime(server.pid)
-	took, err := l.connect(p.connections, p.maxPendingConnects)
+	took, err := l.connect(p.connectionCount, p.maxPendingConnects)
 	if err == nil && server.etcd != nil {
-		err = waitForEtcdKeys(ctx, server.etcd, p.connections) // Rollcall writes sessions after CONNACK, and that work counts
+		err = waitForEtcdKeys(ctx, server.etcd, p.connectionCount) // include the CPU time for storing sessions in etcd, which Rollcall does after CONNACK
 	}
 	if err != nil {
 		return f, err
 	}
-	f.connectsPerSecond = float64(p.connections) / took.Seconds()
-	f.cpuPerConnect = (processCPUTime(server.pid) - cpu) / time.Duration(p.connections)
-	if err := sleep(ctx, p.settleTime); err != nil {
+	f.connectsPerSecond = float64(p.connectionCount) / took.Seconds()
+	f.cpuPerConnect = (processCPUTime(server.pid) - cpu) / time.Duration(p.connectionCount)
+	if err := sleep(ctx, p.delayBeforeMemoryReading); err != nil {
 		return f, err
 	}
 	after, err := residentMemoryBytes(server.pid)
 	if err != nil {
 		return f, err
 	}
-	f.bytesPerConnection = float64(after-before) / float64(p.connections)
-	if _, err := l.ping(p.pingRate, time.Second); err != nil { // a warm-up, which isn't measured
+	f.bytesPerConnection = float64(after-before) / float64(p.connectionCount)
+	if _, err := l.ping(p.pingsPerSecond, time.Second); err != nil { // a warm-up, which isn't measured
 		return f, err
 	}
 	cpu = processCPUTime(server.pid)
-	answers, err := l.ping(p.pingRate, p.pingDuration)
+	answers, err := l.ping(p.pingsPerSecond, p.pingDuration)
 	if err != nil {
 		return f, err
 	}
 	f.cpuNanosPerPing = float64(processCPUTime(server.pid)-cpu) / float64(len(answers))
-	f.answersPerSecond = float64(len(answers)) / p.pingDuration.Seconds()
-	f.p50, f.p99, f.p999 = quantile(answers, 0.5), quantile(answers, 0.99), quantile(answers, 0.999)
+	f.pingResponsesPerSecond = float64(len(answers)) / p.pingDuration.Seconds()
+	f.latencyP50, f.latencyP99, f.latencyP999 = quantile(answers, 0.5), quantile(answers, 0.99), quantile(answers, 0.999)
 	return f, nil
 }
 
@@ -187,7 +187,7 @@ func (s serverUnderTest) warmUp(address string, n int) error {
 	if n == 0 {
 		return nil
 	}
-	l, err := s.newLoad(address)
+	l, err := s.newLoadGenerator(address)
 	if err != nil {
 		return err
 	}

@@ -15,8 +15,8 @@ import (
 
 // migrationResult is the cost of moving many clients from one server to another at once.
 type migrationResult struct {
-	duration, cpuPerClient time.Duration // time until the last client was served, and CPU time of the destination server
-	residentP99            time.Duration // ping latency of the clients that were already on the destination server
+	duration, cpuPerClient time.Duration // duration is the time until the last client had connected; the CPU time is the destination server's
+	existingClientPingP99  time.Duration // ping latency of the clients that were already on the destination server
 }
 
 // measureMigration moves clients from one server to another at once, with and without resuming their TLS
@@ -36,7 +36,7 @@ func (p benchConfig) measureMigration(ctx context.Context) error {
 		}
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d clients change servers at once, %d others ping; %s, %s; medians of %d rounds.\n\n", p.migratingClients, residentClients, describeMachine(), time.Now().Format(time.DateOnly), p.rounds)
+	fmt.Fprintf(&b, "%d clients change servers at once, %d others ping; %s, %s; medians of %d rounds.\n\n", p.migratingClients, existingClientCount, describeMachine(), time.Now().Format(time.DateOnly), p.rounds)
 	b.WriteString("| | the last one is served after | the server's CPU for each | p99 of the others' answers |\n|---|---|---|---|\n")
 	for kind, name := range names {
 		median := func(value func(migrationResult) time.Duration) time.Duration {
@@ -47,13 +47,13 @@ func (p benchConfig) measureMigration(ctx context.Context) error {
 			return quantile(v, 0.5)
 		}
 		fmt.Fprintf(&b, "| %s | %.1f s | %s | %.1f ms |\n", name, median(func(c migrationResult) time.Duration { return c.duration }).Seconds(),
-			formatMicroseconds(float64(median(func(c migrationResult) time.Duration { return c.cpuPerClient }))), float64(median(func(c migrationResult) time.Duration { return c.residentP99 }))/1e6)
+			formatMicroseconds(float64(median(func(c migrationResult) time.Duration { return c.cpuPerClient }))), float64(median(func(c migrationResult) time.Duration { return c.existingClientPingP99 }))/1e6)
 	}
 	fmt.Print(b.String())
-	if p.outputPage == "" {
+	if p.markdownOutputPath == "" {
 		return nil
 	}
-	return section.Write(p.outputPage, "bench-change", b.String())
+	return section.Write(p.markdownOutputPath, "bench-change", b.String())
 }
 
 // measureMigrationOnce measures one migration. The source server keeps its connections open, as a hung server
@@ -87,11 +87,11 @@ func (p benchConfig) measureMigrationOnce(ctx context.Context, resume bool) (c m
 	if _, err := before.connect(p.migratingClients, p.maxPendingConnects); err != nil {
 		return c, err
 	}
-	others, err := startResidents(ctx, servers[1].address)
+	others, err := startExistingClients(ctx, servers[1].address)
 	if err != nil {
 		return c, err
 	}
-	if err := sleep(ctx, p.settleTime); err != nil {
+	if err := sleep(ctx, p.delayBeforeMemoryReading); err != nil {
 		return c, err
 	}
 
@@ -102,11 +102,12 @@ func (p benchConfig) measureMigrationOnce(ctx context.Context, resume bool) (c m
 	c.duration, err = after.connect(p.migratingClients, p.migratingClients)
 	c.cpuPerClient = (processCPUTime(servers[1].pid) - cpu) / time.Duration(p.migratingClients)
 	var pingErr error
-	c.residentP99, pingErr = others.stopAndReadP99()
+	c.existingClientPingP99, pingErr = others.stopAndReadP99()
 	if err = errors.Join(err, pingErr); err != nil {
 		return c, err
 	}
-	// A client discards its TLS session ticket if an attempt fails, so not all clients have to resume.
+	// Require only half of the clients to resume, because a client discards its TLS session ticket after a
+	// failed attempt.
 	if n := after.countResumed(); resume && n < p.migratingClients/2 {
 		return c, fmt.Errorf("only %d of %d clients have resumed their TLS session", n, p.migratingClients)
 	}

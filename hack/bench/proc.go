@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// residentMemoryBytes returns the resident memory of a process in bytes, without pages of files. Most of
-// these are its program, and the kernel drops and reads them at any time.
+// residentMemoryBytes returns the resident memory of a process in bytes. It excludes file-backed pages, which
+// are mostly the binary, because the kernel can evict and reload them at any time.
 func residentMemoryBytes(pid int) (int64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -48,7 +48,7 @@ func epollPwait2(ep int, events []unix.EpollEvent, timeout *unix.Timespec) (int,
 	return int(n), nil
 }
 
-// describeMachine describes the machine for the table.
+// describeMachine returns a description of this machine for the table of results.
 func describeMachine() string {
 	var u unix.Utsname
 	_ = unix.Uname(&u)

@@ -16,24 +16,25 @@ import (
 )
 
 const (
-	// residentClients is how many clients are already on the destination server of a migration. They ping all
-	// the time.
-	residentClients  = 1000
-	residentPingRate = 1000 // pings per second
-	// firstResidentID keeps the IDs of resident clients apart from those of migrating clients.
-	firstResidentID = 500_000
+	// existingClientCount is the number of clients that are already on the destination server when a
+	// migration starts. They send pings throughout the migration.
+	existingClientCount          = 1000
+	existingClientPingsPerSecond = 1000
+	// firstExistingClientID is the lowest ID of the clients that are already on the destination server. It is
+	// high enough not to collide with the IDs of the migrating clients.
+	firstExistingClientID = 500_000
 )
 
-// residentProcess runs the resident clients in a process of their own. Otherwise their answers would wait for
-// the handshakes of the migrating clients.
-type residentProcess struct {
+// existingClientsProcess is a child process that runs the clients that are already on the destination server.
+// In the benchmark's own process, the TLS handshakes of the migrating clients would distort their latency.
+type existingClientsProcess struct {
 	cmd    *exec.Cmd
 	stdin  io.WriteCloser
 	stdout *bufio.Reader
 }
 
-func startResidents(ctx context.Context, server string) (*residentProcess, error) {
-	cmd, err := selfCommand("-serve", "residents", "-listen", server)
+func startExistingClients(ctx context.Context, server string) (*existingClientsProcess, error) {
+	cmd, err := reexecCommand("-serve", "residents", "-listen", server)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +51,7 @@ func startResidents(ctx context.Context, server string) (*residentProcess, error
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	b := &residentProcess{cmd, in, bufio.NewReader(out)}
+	b := &existingClientsProcess{cmd, in, bufio.NewReader(out)}
 	if _, err := b.stdout.ReadString('\n'); err != nil { // the child prints a line once its clients are connected
 		return nil, errors.Join(fmt.Errorf("connecting the residents: %w", err), in.Close(), cmd.Wait())
 	}
@@ -58,12 +59,12 @@ func startResidents(ctx context.Context, server string) (*residentProcess, error
 }
 
 // startPinging starts the measurement, and stopAndReadP99 ends it.
-func (b *residentProcess) startPinging() error {
+func (b *existingClientsProcess) startPinging() error {
 	_, err := fmt.Fprintln(b.stdin)
 	return err
 }
 
-func (b *residentProcess) stopAndReadP99() (time.Duration, error) {
+func (b *existingClientsProcess) stopAndReadP99() (time.Duration, error) {
 	err := b.stdin.Close()
 	line, readErr := b.stdout.ReadString('\n')
 	if err = errors.Join(err, readErr, b.cmd.Wait()); err != nil {
@@ -73,11 +74,11 @@ func (b *residentProcess) stopAndReadP99() (time.Duration, error) {
 	return time.Duration(n), err
 }
 
-// runResidentProcess is the main function of the child process that residentProcess controls.
-func runResidentProcess(server string) error {
-	l := &tlsLoad{address: server, firstClientID: firstResidentID, readErr: make(chan error, 1)}
+// runExistingClients is the main function of the child process that existingClientsProcess controls.
+func runExistingClients(server string) error {
+	l := &tlsLoad{address: server, firstClientID: firstExistingClientID, readErr: make(chan error, 1)}
 	defer l.close()
-	if _, err := l.connect(residentClients, 50); err != nil {
+	if _, err := l.connect(existingClientCount, 50); err != nil {
 		return err
 	}
 	fmt.Println("connected")
@@ -92,7 +93,7 @@ func runResidentProcess(server string) error {
 	}()
 	var answers []time.Duration
 	for !stopped.Load() {
-		batch, err := l.ping(residentPingRate, 100*time.Millisecond)
+		batch, err := l.ping(existingClientPingsPerSecond, 100*time.Millisecond)
 		if err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ import (
 	"github.com/rollcall-dev/rollcall/server/presences"
 )
 
-// singlePresenceLookup knows only the Presence bench/clients.
+// singlePresenceLookup is a stub that contains only one Presence, named "bench/clients".
 type singlePresenceLookup struct{}
 
 func (singlePresenceLookup) Lookup(namespace, name string) (presences.Presence, bool) {
@@ -45,13 +45,13 @@ func serveRollcall(ctx context.Context, p benchConfig, transport, listen, etcd s
 	}
 	config := server.Config{
 		Name: p.serverName, Namespace: "bench", Incarnation: fmt.Sprintf("pid-%d.%d", os.Getpid(), time.Now().UnixNano()),
-		Listen: listen, Loops: p.eventLoops, Capacity: 100_000, ConnectRate: 1e6, // the limits must not affect the measurement
+		Listen: listen, Loops: p.eventLoops, Capacity: 100_000, ConnectRate: 1e6, // set the limits so high that they don't affect the measurement
 		Store: s, Presences: singlePresenceLookup{}, Authenticator: authenticator, Logger: log, Registerer: registry,
 	}
 	switch transport {
 	case "-http":
 		config.Listen, config.ListenBeats = "127.0.0.1:0", listen
-		config.Capacity = max(config.Capacity, p.httpSessions)
+		config.Capacity = max(config.Capacity, p.httpSessionCount)
 	case "-tls", "-udp":
 		config.Listen, config.ListenTLS = "", listen
 		if transport == "-udp" {

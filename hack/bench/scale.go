@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// measurementDuration is how long each state of an installation is measured.
+	// measurementDuration is how long each phase (at rest, or during a zone failure) is measured.
 	measurementDuration = 30 * time.Second
-	// allAliveTimeout limits how long the controller may take until it counts everything as alive.
+	// allAliveTimeout is how long to wait for the controller to report all nodes and pods as alive.
 	allAliveTimeout = 2 * time.Minute
-	// etcdQuietTimeout limits the wait for etcd's last write before the first measurement.
+	// etcdQuietTimeout is how long to wait for etcd to become idle before the first measurement.
 	etcdQuietTimeout = 30 * time.Second
 )
 
@@ -32,21 +32,22 @@ type clusterSize struct{ nodes, pods int }
 
 func (s clusterSize) String() string { return fmt.Sprintf("%d nodes, %d pods", s.nodes, s.pods) }
 
-// resourceUsage is what an installation has used in one state: at rest, or while a zone fails.
+// resourceUsage holds the resources that an installation used during one phase: at rest, or during a zone
+// failure.
 type resourceUsage struct {
 	size                  clusterSize
-	state                 string
+	phaseName             string
 	controllerCores       float64
 	controllerMemoryBytes int64
-	judgementsPerSecond   float64
-	meanJudgementTime     time.Duration
+	evaluationsPerSecond  float64
+	meanEvaluationTime    time.Duration
 	etcdWritesPerSecond   float64
 	etcdCores             float64
-	unconfirmedWrites     int // changes that etcd hadn't confirmed at the end
+	unconfirmedEtcdWrites int // writes that etcd hadn't confirmed when the phase ended
 	podFailovers          int
-	// timeToBrake is how long after the failure the Presence of the servers showed that failover is stopped.
-	// It is empty at rest.
-	timeToBrake string
+	// timeUntilFailoverStopped is the time from the zone failure until the Presence's status showed that
+	// failover is stopped. It is empty for the phase without a failure.
+	timeUntilFailoverStopped string
 }
 
 // measureScale measures the controller and etcd of an installation, and of one with a tenth of its
@@ -62,10 +63,10 @@ func (p benchConfig) measureScale(ctx context.Context, full clusterSize) error {
 	}
 	table := formatScaleTable(all)
 	fmt.Print(table)
-	if p.outputPage == "" {
+	if p.markdownOutputPath == "" {
 		return nil
 	}
-	return section.Write(p.outputPage, "bench-scale", table)
+	return section.Write(p.markdownOutputPath, "bench-scale", table)
 }
 
 // measureInstallation measures one installation at rest, and while one of its zones fails.
@@ -116,7 +117,7 @@ func (p benchConfig) measureInstallation(ctx context.Context, s clusterSize) (me
 	}
 	defer func() { err = errors.Join(err, controller.stop()) }()
 	m := usageMeter{s, controller, etcd}
-	if err := pollUntil(ctx, allAliveTimeout, func() bool { return objects.areAllAlive(ctx) }); err != nil {
+	if err := pollUntil(ctx, allAliveTimeout, func() bool { return objects.areNodesAndPodsAlive(ctx) }); err != nil {
 		return nil, fmt.Errorf("the controller doesn't count all nodes and servers as alive: %w", err)
 	}
 	quietCtx, cancel := context.WithTimeout(ctx, etcdQuietTimeout)
@@ -152,7 +153,7 @@ func (p benchConfig) measureInstallation(ctx context.Context, s clusterSize) (me
 	if err != nil {
 		return nil, err
 	}
-	failing.unconfirmedWrites, failing.timeToBrake = unwritten, stopped
+	failing.unconfirmedEtcdWrites, failing.timeUntilFailoverStopped = unwritten, stopped
 	if failing.podFailovers, err = objects.countFailovers(ctx); err != nil {
 		return nil, err
 	}
@@ -171,19 +172,19 @@ func pollUntil(ctx context.Context, timeout time.Duration, condition func() bool
 	return nil
 }
 
-// usageMeter reads what the controller and etcd of an installation have used.
+// usageMeter measures the resource usage of an installation's controller and etcd.
 type usageMeter struct {
 	clusterSize
 	controller *serverProcess
 	etcd       *controlplane.Etcd
 }
 
-// usageSample holds totals since the processes started.
+// usageSample holds the cumulative counters of the controller and etcd at one point in time.
 type usageSample struct {
 	at                     time.Time
 	controllerCPU, etcdCPU time.Duration
-	judgementCount         float64
-	judgementSeconds       float64 // total duration of all judgements
+	evaluationCount        float64
+	evaluationSeconds      float64 // total time that the controller has spent evaluating health
 	etcdMetrics
 }
 
@@ -192,10 +193,10 @@ func (m usageMeter) takeSample(ctx context.Context) (r usageSample, err error) {
 	if r.etcdMetrics, err = scrapeEtcdMetrics(ctx, m.etcd); err != nil {
 		return r, err
 	}
-	if r.judgementCount, err = process.ScrapeMetric(ctx, m.controller.address, "rollcall_judgement_seconds_count"); err != nil {
+	if r.evaluationCount, err = process.ScrapeMetric(ctx, m.controller.address, "rollcall_judgement_seconds_count"); err != nil {
 		return r, err
 	}
-	r.judgementSeconds, err = process.ScrapeMetric(ctx, m.controller.address, "rollcall_judgement_seconds_sum")
+	r.evaluationSeconds, err = process.ScrapeMetric(ctx, m.controller.address, "rollcall_judgement_seconds_sum")
 	return r, err
 }
 
@@ -217,14 +218,14 @@ func (m usageMeter) measureDuring(ctx context.Context, state string, action func
 		return e, err
 	}
 	took := after.at.Sub(before.at).Seconds()
-	judgements := after.judgementCount - before.judgementCount
+	judgements := after.evaluationCount - before.evaluationCount
 	e = resourceUsage{
-		size: m.clusterSize, state: state, controllerMemoryBytes: memory,
-		controllerCores:     (after.controllerCPU - before.controllerCPU).Seconds() / took,
-		etcdCores:           (after.etcdCPU - before.etcdCPU).Seconds() / took,
-		judgementsPerSecond: judgements / took,
-		meanJudgementTime:   time.Duration((after.judgementSeconds - before.judgementSeconds) / max(judgements, 1) * float64(time.Second)),
-		etcdWritesPerSecond: (after.revision - before.revision) / took,
+		size: m.clusterSize, phaseName: state, controllerMemoryBytes: memory,
+		controllerCores:      (after.controllerCPU - before.controllerCPU).Seconds() / took,
+		etcdCores:            (after.etcdCPU - before.etcdCPU).Seconds() / took,
+		evaluationsPerSecond: judgements / took,
+		meanEvaluationTime:   time.Duration((after.evaluationSeconds - before.evaluationSeconds) / max(judgements, 1) * float64(time.Second)),
+		etcdWritesPerSecond:  (after.revision - before.revision) / took,
 	}
 	fmt.Fprintf(os.Stderr, "%+v\n", e)
 	return e, nil
@@ -235,7 +236,7 @@ func formatScaleTable(all []resourceUsage) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Each for %v; %s, %s.\n\n|", measurementDuration, describeMachine(), time.Now().Format(time.DateOnly))
 	for _, e := range all {
-		fmt.Fprintf(&b, " | %v, %s", e.size, e.state)
+		fmt.Fprintf(&b, " | %v, %s", e.size, e.phaseName)
 	}
 	fmt.Fprintf(&b, " |\n|---%s|\n", strings.Repeat("|---", len(all)))
 	for _, row := range []struct {
@@ -244,13 +245,13 @@ func formatScaleTable(all []resourceUsage) string {
 	}{
 		{"the controller's CPU", func(e resourceUsage) string { return fmt.Sprintf("%.1f %% of a core", 100*e.controllerCores) }},
 		{"the controller's memory", func(e resourceUsage) string { return fmt.Sprintf("%d MiB", e.controllerMemoryBytes>>20) }},
-		{"judgements per second", func(e resourceUsage) string { return fmt.Sprintf("%.1f", e.judgementsPerSecond) }},
-		{"time of a judgement", func(e resourceUsage) string { return fmt.Sprintf("%.1f ms", float64(e.meanJudgementTime)/1e6) }},
+		{"judgements per second", func(e resourceUsage) string { return fmt.Sprintf("%.1f", e.evaluationsPerSecond) }},
+		{"time of a judgement", func(e resourceUsage) string { return fmt.Sprintf("%.1f ms", float64(e.meanEvaluationTime)/1e6) }},
 		{"writes to etcd per second", func(e resourceUsage) string { return fmt.Sprintf("%.1f", e.etcdWritesPerSecond) }},
 		{"etcd's CPU", func(e resourceUsage) string { return fmt.Sprintf("%.1f %% of a core", 100*e.etcdCores) }},
-		{"time until failover is stopped", func(e resourceUsage) string { return e.timeToBrake }},
+		{"time until failover is stopped", func(e resourceUsage) string { return e.timeUntilFailoverStopped }},
 		{"pods whose clients were moved", func(e resourceUsage) string { return fmt.Sprint(e.podFailovers) }},
-		{"changes that etcd hadn't confirmed at the end", func(e resourceUsage) string { return fmt.Sprint(e.unconfirmedWrites) }},
+		{"changes that etcd hadn't confirmed at the end", func(e resourceUsage) string { return fmt.Sprint(e.unconfirmedEtcdWrites) }},
 	} {
 		fmt.Fprintf(&b, "| %s", row.name)
 		for _, e := range all {

@@ -25,11 +25,11 @@ import (
 )
 
 const (
-	// observersPerMember is how many agents report on each server and on each node.
-	observersPerMember = 3
-	// connectionsPerPod is how many clients each pod has, as its node's severer reports.
+	// observersPerTarget is how many agents report on each server and on each node.
+	observersPerTarget = 3
+	// connectionsPerPod is the number of client connections that is reported for each pod.
 	connectionsPerPod = 100
-	// failedZone is the number of the zone that fails.
+	// failedZone is the index of the zone that the benchmark fails.
 	failedZone = 0
 )
 
@@ -41,7 +41,7 @@ func inFailedZone(i int) bool { return i%zoneCount == failedZone }
 type fakeFleet struct {
 	clusterSize
 	servers       []*fakeServer
-	targets       []probeTarget // the heartbeat servers and the pods of the Service
+	probeTargets  []probeTarget // the heartbeat servers and the pods of the Service
 	agents        []*fakeAgent  // the agents of all nodes, followed by the severers
 	hasZoneFailed *atomic.Bool
 }
@@ -53,7 +53,8 @@ type probeTarget struct {
 	isServicePod               bool // false for a heartbeat server
 }
 
-// fakeAgent imitates the agent or the severer of a node.
+// fakeAgent imitates one of Rollcall's two per-node components: the agent, which probes, or the severer,
+// which closes connections.
 type fakeAgent struct {
 	name      string
 	nodeIndex int
@@ -66,14 +67,14 @@ type fakeAgent struct {
 
 // agentSession is one of an agent's two sessions with heartbeat servers.
 type agentSession struct {
-	key              record.SessionKey
-	server           *fakeServer
-	connectionNumber uint64
+	key          record.SessionKey
+	server       *fakeServer
+	connectCount uint64
 }
 
 func newFakeFleet(ctx context.Context, etcd *controlplane.Etcd, o *clusterObjects) (*fakeFleet, error) {
-	f := &fakeFleet{clusterSize: o.clusterSize, targets: o.targets, hasZoneFailed: new(atomic.Bool)}
-	for _, t := range f.targets {
+	f := &fakeFleet{clusterSize: o.clusterSize, probeTargets: o.probeTargets, hasZoneFailed: new(atomic.Bool)}
+	for _, t := range f.probeTargets {
 		if t.isServicePod {
 			continue
 		}
@@ -118,9 +119,9 @@ func (f *fakeFleet) connectAgents() {
 }
 
 func (h *agentSession) connect(to *fakeServer) {
-	h.connectionNumber++
+	h.connectCount++
 	h.server = to
-	to.recordOnline(h.key, h.connectionNumber)
+	to.recordOnline(h.key, h.connectCount)
 }
 
 // reportAllHealthy makes all agents and severers report that every node and server is healthy.
@@ -132,12 +133,12 @@ func (f *fakeFleet) reportAllHealthy(ctx context.Context) error {
 			Observations: map[string]wire.Observation{}, NodeSuspicions: map[string]wire.Suspicion{},
 		}
 	}
-	f.forEachAssignment(func(a *fakeAgent, node int) {
+	f.forEachObserverAssignment(func(a *fakeAgent, node int) {
 		a.report.NodeSuspicions[nodeName(node)] = wire.Suspicion{State: wire.NodeAlive, Since: now}
 	}, func(a *fakeAgent, t probeTarget) {
 		a.report.Observations[t.name] = wire.Observation{Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, AnswerTimeMicros: 900, ServerHasAnswered: t.isServicePod}
 	})
-	for _, t := range f.targets {
+	for _, t := range f.probeTargets {
 		if t.isServicePod {
 			f.agents[f.nodes+t.nodeIndex].report.Observations[t.name] = wire.Observation{
 				Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, Connections: new(connectionsPerPod),
@@ -151,8 +152,9 @@ func (f *fakeFleet) reportAllHealthy(ctx context.Context) error {
 	return group.Wait()
 }
 
-// forEachAssignment calls the functions for each agent that observes a node or a server.
-func (f *fakeFleet) forEachAssignment(onNode func(a *fakeAgent, node int), onServer func(*fakeAgent, probeTarget)) {
+// forEachObserverAssignment calls onNode for each pair of an agent and a node that it observes, and onServer
+// for each pair of an agent and a server that it observes.
+func (f *fakeFleet) forEachObserverAssignment(onNode func(a *fakeAgent, node int), onServer func(*fakeAgent, probeTarget)) {
 	candidates, agents := make([]verdict.ObserverCandidate, f.nodes), map[string]*fakeAgent{}
 	for i := range candidates {
 		candidates[i].Observer = verdict.Observer{Name: nodeName(i), Zone: zoneName(i)}
@@ -160,12 +162,12 @@ func (f *fakeFleet) forEachAssignment(onNode func(a *fakeAgent, node int), onSer
 	}
 	pool := verdict.NewObserverPool(candidates)
 	for i := range f.nodes {
-		for _, observer := range pool.Assign(nodeName(i), nodeName(i), observersPerMember) {
+		for _, observer := range pool.Assign(nodeName(i), nodeName(i), observersPerTarget) {
 			onNode(agents[observer.Name], i)
 		}
 	}
-	for _, t := range f.targets {
-		for _, observer := range pool.Assign(t.name, nodeName(t.nodeIndex), observersPerMember) {
+	for _, t := range f.probeTargets {
+		for _, observer := range pool.Assign(t.name, nodeName(t.nodeIndex), observersPerTarget) {
 			onServer(agents[observer.Name], t)
 		}
 	}
@@ -184,14 +186,15 @@ func (a *fakeAgent) updateReport(ctx context.Context, change func(*wire.AgentRep
 }
 
 const (
-	// agentHeartbeatInterval is how often agents send heartbeats. A server ends a session agentSessionTimeout after the last one.
+	// agentHeartbeatInterval is how often agents send heartbeats. agentSessionTimeout is how long a server
+	// keeps a session that receives no heartbeat.
 	agentHeartbeatInterval, agentSessionTimeout = 500 * time.Millisecond, 2 * time.Second
 	// agentReconnectDelay is how long an agent waits before it leaves a silent server: two heartbeats without
 	// an answer.
 	agentReconnectDelay = 2 * agentHeartbeatInterval
-	// minNodeDeadDelay is the shortest time until an agent reports a silent node as dead. See
+	// minNodeFailureReportDelay is the shortest time until an agent reports a silent node as dead. See
 	// suspicion.PingInterval.
-	minNodeDeadDelay = 1600 * time.Millisecond
+	minNodeFailureReportDelay = 1600 * time.Millisecond
 )
 
 // scheduledEvent is an action that runs some time after the zone has failed.
@@ -200,9 +203,9 @@ type scheduledEvent struct {
 	run   func(context.Context) error
 }
 
-// failZone simulates a power failure in one zone: its servers and agents go silent. The surviving fakes react
-// when real servers and agents would, and write the same records. After duration, failZone returns the number
-// of changes that etcd hasn't confirmed yet.
+// failZone simulates a power failure in one zone, whose servers and agents go silent. The fakes in the other
+// zones write the same records as real servers and agents would, at the same times. After duration, failZone
+// returns the number of writes that etcd hasn't confirmed yet.
 func (f *fakeFleet) failZone(ctx context.Context, duration time.Duration) (unwritten int, err error) {
 	events, began := f.zoneFailureEvents(), time.Now()
 	f.hasZoneFailed.Store(true)
@@ -241,7 +244,7 @@ func (f *fakeFleet) failZone(ctx context.Context, duration time.Duration) (unwri
 
 // zoneFailureEvents returns the reactions of the surviving servers and agents, in order of time.
 func (f *fakeFleet) zoneFailureEvents() (all []scheduledEvent) {
-	f.forEachAssignment(func(a *fakeAgent, node int) {
+	f.forEachObserverAssignment(func(a *fakeAgent, node int) {
 		if inFailedZone(a.nodeIndex) || !inFailedZone(node) {
 			return
 		}
@@ -252,7 +255,7 @@ func (f *fakeFleet) zoneFailureEvents() (all []scheduledEvent) {
 				})
 			}})
 		}
-		dead := minNodeDeadDelay + rand.N(suspicion.PingInterval)
+		dead := minNodeFailureReportDelay + rand.N(suspicion.PingInterval)
 		scheduleReport(dead-(suspicion.MissedPingsBeforeFailure-suspicion.MissedPingsBeforeSuspect)*suspicion.FastPingInterval, wire.NodeSuspect, "8 pings unanswered in 0.87s")
 		scheduleReport(dead, wire.NodeDead, "15 pings unanswered in 1.42s, and ports that were open don't answer")
 	}, func(a *fakeAgent, t probeTarget) {
@@ -274,7 +277,7 @@ func (f *fakeFleet) zoneFailureEvents() (all []scheduledEvent) {
 			case inFailedZone(a.nodeIndex) && !serverFailed:
 				all = append(all, scheduledEvent{agentSessionTimeout - rand.N(agentHeartbeatInterval), func(context.Context) error {
 					now := time.Now()
-					h.server.recorder.RecordOffline(h.key, h.connectionNumber, now, now.Add(-agentSessionTimeout))
+					h.server.recorder.RecordOffline(h.key, h.connectCount, now, now.Add(-agentSessionTimeout))
 					return nil
 				}})
 			case !inFailedZone(a.nodeIndex) && serverFailed:

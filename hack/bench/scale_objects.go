@@ -69,17 +69,18 @@ func rollcallPodTemplate(component, port string, number int32, network int) podT
 }
 
 var (
-	agentPod  = rollcallPodTemplate("agent", "gossip", 7946, 1)
-	serverPod = rollcallPodTemplate("server", "mqtt", 1883, 2)
-	webPod    = podTemplate{appNamespace, appName, map[string]string{"app": appName, v1alpha1.AcceptingLabel: "true"}, corev1.ContainerPort{Name: "http", ContainerPort: 8080}, 3}
+	agentPodTemplate  = rollcallPodTemplate("agent", "gossip", 7946, 1)
+	serverPodTemplate = rollcallPodTemplate("server", "mqtt", 1883, 2)
+	webPodTemplate    = podTemplate{appNamespace, appName, map[string]string{"app": appName, v1alpha1.AcceptingLabel: "true"}, corev1.ContainerPort{Name: "http", ContainerPort: 8080}, 3}
 )
 
-// clusterObjects are an installation's objects in the Kubernetes API: its nodes, the pods of its agents and
-// heartbeat servers, and a Service's pods with their Presence. Node i has the ith pod of each kind.
+// clusterObjects holds the Kubernetes objects of an installation: the nodes, the pods of the agents and
+// heartbeat servers, and the pods and Presence of one monitored Service. For each kind of pod, pod i runs on
+// node i.
 type clusterObjects struct {
 	clusterSize
-	api     kube.Client
-	targets []probeTarget
+	api          kube.Client
+	probeTargets []probeTarget
 }
 
 func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane, s clusterSize) (*clusterObjects, error) {
@@ -108,36 +109,36 @@ func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane,
 	presence := &v1alpha1.Presence{
 		ObjectMeta: metav1.ObjectMeta{Namespace: appNamespace, Name: appName},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
-			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": appName}}, Port: intstr.FromString(webPod.port.Name),
+			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": appName}}, Port: intstr.FromString(webPodTemplate.port.Name),
 			Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 		}},
 	}
 	service := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: appNamespace, Name: appName},
-		Spec:       corev1.ServiceSpec{Selector: webPod.labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString(webPod.port.Name)}}},
+		Spec:       corev1.ServiceSpec{Selector: webPodTemplate.labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString(webPodTemplate.port.Name)}}},
 	}
 	if err := errors.Join(api.Create(ctx, presence), api.Create(ctx, service)); err != nil {
 		return nil, err
 	}
-	o := &clusterObjects{clusterSize: s, api: api, targets: make([]probeTarget, heartbeatServerCount+s.pods)}
+	o := &clusterObjects{clusterSize: s, api: api, probeTargets: make([]probeTarget, heartbeatServerCount+s.pods)}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentAPIRequests)
 	for i := range s.nodes {
 		group.Go(func() error { return o.createNode(ctx, i) })
 		group.Go(func() error {
-			_, err := o.createPod(ctx, agentPod, i)
+			_, err := o.createPod(ctx, agentPodTemplate, i)
 			return err
 		})
 	}
-	for i := range o.targets {
+	for i := range o.probeTargets {
 		group.Go(func() (err error) {
 			if i < heartbeatServerCount {
-				o.targets[i], err = o.createPod(ctx, serverPod, i)
-				o.targets[i].incarnation += ".1" // the first process of the pod
+				o.probeTargets[i], err = o.createPod(ctx, serverPodTemplate, i)
+				o.probeTargets[i].incarnation += ".1" // the suffix identifies the first server process that runs in the pod
 				return err
 			}
-			o.targets[i], err = o.createPod(ctx, webPod, i-heartbeatServerCount)
-			o.targets[i].isServicePod = true
+			o.probeTargets[i], err = o.createPod(ctx, webPodTemplate, i-heartbeatServerCount)
+			o.probeTargets[i].isServicePod = true
 			return err
 		})
 	}
@@ -201,8 +202,8 @@ func (o *clusterObjects) runKubeletHeartbeats(ctx context.Context, failed *atomi
 	}
 }
 
-// areAllAlive reports whether the controller counts all nodes, heartbeat servers and pods as alive.
-func (o *clusterObjects) areAllAlive(ctx context.Context) bool {
+// areNodesAndPodsAlive reports whether the controller counts all nodes, heartbeat servers and pods as alive.
+func (o *clusterObjects) areNodesAndPodsAlive(ctx context.Context) bool {
 	for _, of := range []struct {
 		namespace, name string
 		want            int
@@ -220,7 +221,7 @@ func (o *clusterObjects) isFailoverStopped(ctx context.Context) bool {
 	return ok && meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionFrozen)
 }
 
-// countFailovers returns how many Failovers the pods have.
+// countFailovers returns the number of Failover objects for the monitored pods.
 func (o *clusterObjects) countFailovers(ctx context.Context) (int, error) {
 	var all v1alpha1.FailoverList
 	err := o.api.List(ctx, &all, kube.InNamespace(appNamespace))

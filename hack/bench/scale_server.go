@@ -27,12 +27,12 @@ type fakeServer struct {
 	cancel       context.CancelFunc
 	recorderDone chan error
 
-	mu             sync.Mutex
-	awaitingPacket map[record.SessionKey]bool // clients that must send a packet before they are recorded
+	mu                     sync.Mutex
+	sessionsAwaitingPacket map[record.SessionKey]bool // clients that must send a packet before they are recorded
 }
 
 func newFakeServer(ctx context.Context, etcd *controlplane.Etcd, t probeTarget) (*fakeServer, error) {
-	s := &fakeServer{probeTarget: t, recorderDone: make(chan error, 1), awaitingPacket: map[record.SessionKey]bool{}}
+	s := &fakeServer{probeTarget: t, recorderDone: make(chan error, 1), sessionsAwaitingPacket: map[record.SessionKey]bool{}}
 	var err error
 	if s.store, err = store.Open(ctx, store.Config{Endpoints: []string{etcd.Endpoint()}}); err != nil {
 		return nil, err
@@ -70,19 +70,19 @@ func (s *fakeServer) setAwaitingPacket(key record.SessionKey, awaiting bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if awaiting {
-		s.awaitingPacket[key] = true
+		s.sessionsAwaitingPacket[key] = true
 	} else {
-		delete(s.awaitingPacket, key)
+		delete(s.sessionsAwaitingPacket, key)
 	}
 }
 
-// runClientHeartbeats simulates the next packet of each client in awaitingPacket, at every heartbeat
+// runClientHeartbeats simulates the next packet of each client in sessionsAwaitingPacket, at every heartbeat
 // interval.
 func (s *fakeServer) runClientHeartbeats(ctx context.Context) {
 	for sleep(ctx, agentHeartbeatInterval) == nil {
 		s.mu.Lock()
-		keys := make([]record.SessionKey, 0, len(s.awaitingPacket))
-		for key := range s.awaitingPacket {
+		keys := make([]record.SessionKey, 0, len(s.sessionsAwaitingPacket))
+		for key := range s.sessionsAwaitingPacket {
 			keys = append(keys, key)
 		}
 		s.mu.Unlock()

@@ -21,13 +21,13 @@ import (
 type serverUnderTest struct {
 	name, version string // version is empty for Rollcall
 	start         func(context.Context, benchConfig) (*serverProcess, error)
-	// newLoad creates the clients. It is nil if usesUDP is set.
-	newLoad func(address string) (loadGenerator, error)
+	// newLoadGenerator creates the clients. It is nil if usesUDP is set.
+	newLoadGenerator func(address string) (loadGenerator, error)
 	// usesUDP reports whether the clients send their heartbeats as datagrams.
 	usesUDP bool
 }
 
-// title returns the name for tables.
+// title returns the server's name and version for the tables of results.
 func (s serverUnderTest) title() string { return strings.TrimSpace(s.name + " " + s.version) }
 
 // serverProcess is a running server that is being measured.
@@ -40,8 +40,8 @@ type serverProcess struct {
 
 // serversToMeasure returns Rollcall and all installed brokers. The servers for plain TCP come first.
 func (p benchConfig) serversToMeasure(ctx context.Context) []serverUnderTest {
-	all := []serverUnderTest{{name: "Rollcall", start: rollcallStartFunc("rollcall"), newLoad: newTCPLoad}}
-	others := []serverUnderTest{{name: "Rollcall-TLS", start: rollcallStartFunc("rollcall-tls"), newLoad: newTLSLoad}}
+	all := []serverUnderTest{{name: "Rollcall", start: rollcallStartFunc("rollcall"), newLoadGenerator: newTCPLoad}}
+	others := []serverUnderTest{{name: "Rollcall-TLS", start: rollcallStartFunc("rollcall-tls"), newLoadGenerator: newTLSLoad}}
 	for _, r := range comparedBrokers {
 		plain, secure := r.installedVersions(ctx)
 		if len(plain) == 0 {
@@ -49,7 +49,7 @@ func (p benchConfig) serversToMeasure(ctx context.Context) []serverUnderTest {
 		}
 		all, others = append(all, plain...), append(others, secure...)
 	}
-	all = append(all, mochiCandidates(p.mochiBinary)...)
+	all = append(all, mochiServersUnderTest(p.mochiBinary)...)
 	return append(append(all, others...), serverUnderTest{name: "Rollcall-UDP", start: rollcallStartFunc("rollcall-udp"), usesUDP: true})
 }
 
@@ -100,7 +100,7 @@ func (s *serverDependencies) startRollcall(ctx context.Context, p benchConfig, s
 	if err != nil {
 		return nil, err
 	}
-	cmd, err := selfCommand("-serve", serve, "-listen", address, "-etcd", s.etcd.Endpoint(), "-name", name, "-certificate", s.certDir,
+	cmd, err := reexecCommand("-serve", serve, "-listen", address, "-etcd", s.etcd.Endpoint(), "-name", name, "-certificate", s.certDir,
 		"-loops", strconv.Itoa(p.eventLoops), "-gc-percent", strconv.Itoa(p.gcPercent))
 	if err != nil {
 		return nil, err
@@ -108,8 +108,8 @@ func (s *serverDependencies) startRollcall(ctx context.Context, p benchConfig, s
 	return startServerProcess(ctx, cmd, address, onExit)
 }
 
-// selfCommand returns a command that runs this program again with other arguments.
-func selfCommand(args ...string) (*exec.Cmd, error) {
+// reexecCommand returns a command that runs this program again with other arguments.
+func reexecCommand(args ...string) (*exec.Cmd, error) {
 	path, err := os.Executable()
 	if err != nil {
 		return nil, err

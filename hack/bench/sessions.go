@@ -23,16 +23,16 @@ import (
 )
 
 const (
-	// burstSessions is how many sessions begin or end at once. The other benchmarks use the same number of
-	// clients.
-	burstSessions = 18_000
-	// churnPerMinute is the share of sessions that begin or end in a minute.
-	churnPerMinute            = 0.05
-	maxConcurrentHTTPRequests = 16
+	// sessionsPerBurst is the number of sessions that start or end at the same time in the burst
+	// measurements. The other benchmarks use the same number of clients.
+	sessionsPerBurst = 18_000
+	// sessionChurnRatioPerMinute is the share of sessions that begin or end in a minute.
+	sessionChurnRatioPerMinute = 0.05
+	maxConcurrentHTTPRequests  = 16
 )
 
-// sessionBench measures the cost of very many sessions, such as a million, for etcd. The sessions begin by
-// HTTP, because one process can't have so many connections.
+// sessionBench measures the load that a very large number of sessions, such as a million, puts on etcd. It
+// starts the sessions over HTTP, because one process can't hold that many connections.
 type sessionBench struct {
 	benchConfig
 	server          *serverProcess
@@ -40,7 +40,7 @@ type sessionBench struct {
 	client          *http.Client
 	startedSessions int
 	endedSessions   int
-	rows            [][2]string
+	tableRows       [][2]string
 }
 
 // measureSessions begins n sessions on one server, and measures the load of etcd.
@@ -54,7 +54,7 @@ func (p benchConfig) measureSessions(ctx context.Context, n int) (err error) {
 	if err != nil {
 		return err
 	}
-	cmd, err := selfCommand("-serve", "rollcall-http", "-listen", address, "-etcd", etcd.Endpoint(), "-sessions", strconv.Itoa(n))
+	cmd, err := reexecCommand("-serve", "rollcall-http", "-listen", address, "-etcd", etcd.Endpoint(), "-sessions", strconv.Itoa(n))
 	if err != nil {
 		return err
 	}
@@ -66,17 +66,17 @@ func (p benchConfig) measureSessions(ctx context.Context, n int) (err error) {
 	m := &sessionBench{benchConfig: p, server: server, etcd: etcd, client: &http.Client{
 		Transport: &http.Transport{MaxIdleConnsPerHost: maxConcurrentHTTPRequests}, Timeout: time.Minute,
 	}}
-	for _, part := range []func(context.Context, int) error{m.measureFill, m.measureIdle, m.measureBursts, m.measureChurn, m.measureControllerSync} {
+	for _, part := range []func(context.Context, int) error{m.measureSessionCreation, m.measureIdle, m.measureBursts, m.measureChurn, m.measureControllerSync} {
 		if err := part(ctx, n); err != nil {
 			return err
 		}
 	}
 	table := m.formatMarkdown(n)
 	fmt.Print(table)
-	if p.outputPage == "" {
+	if p.markdownOutputPath == "" {
 		return nil
 	}
-	return section.Write(p.outputPage, "bench-million", table)
+	return section.Write(p.markdownOutputPath, "bench-million", table)
 }
 
 // sendRequest begins or ends a session. If the server is busy, it tries again.
@@ -90,7 +90,7 @@ func (m *sessionBench) sendRequest(ctx context.Context, method string, id int) e
 		if err != nil {
 			return err
 		}
-		_, _ = io.Copy(io.Discard, resp.Body) // so that the connection can be reused
+		_, _ = io.Copy(io.Discard, resp.Body) // drain the body, so that the connection can be reused
 		resp.Body.Close()
 		switch resp.StatusCode {
 		case http.StatusOK, http.StatusNoContent:
@@ -132,11 +132,11 @@ func (m *sessionBench) endSessions(ctx context.Context, n int) error {
 }
 
 func (m *sessionBench) addRow(name, format string, values ...any) {
-	m.rows = append(m.rows, [2]string{name, fmt.Sprintf(format, values...)})
+	m.tableRows = append(m.tableRows, [2]string{name, fmt.Sprintf(format, values...)})
 	fmt.Fprintf(os.Stderr, "%s: %s\n", name, fmt.Sprintf(format, values...))
 }
 
-func (m *sessionBench) measureFill(ctx context.Context, n int) error {
+func (m *sessionBench) measureSessionCreation(ctx context.Context, n int) error {
 	start := time.Now()
 	if err := m.startSessions(ctx, n); err != nil {
 		return err
@@ -157,7 +157,7 @@ func (m *sessionBench) measureFill(ctx context.Context, n int) error {
 
 func (m *sessionBench) measureIdle(ctx context.Context, _ int) error {
 	const duration = 30 * time.Second
-	if err := sleep(ctx, 2*m.settleTime); err != nil { // wait until etcd's metrics no longer reflect the last requests
+	if err := sleep(ctx, 2*m.delayBeforeMemoryReading); err != nil { // wait until etcd's metrics no longer reflect the last requests
 		return err
 	}
 	before, err := scrapeEtcdMetrics(ctx, m.etcd)
@@ -179,15 +179,15 @@ func (m *sessionBench) measureIdle(ctx context.Context, _ int) error {
 
 func (m *sessionBench) measureBursts(ctx context.Context, _ int) error {
 	for _, b := range []struct {
-		what string
-		do   func(context.Context, int) error
+		description string
+		action      func(context.Context, int) error
 	}{{"come", m.startSessions}, {"go", m.endSessions}} {
 		before, err := scrapeEtcdMetrics(ctx, m.etcd)
 		if err != nil {
 			return err
 		}
 		start := time.Now()
-		if err := b.do(ctx, burstSessions); err != nil {
+		if err := b.action(ctx, sessionsPerBurst); err != nil {
 			return err
 		}
 		requestTime := time.Since(start)
@@ -195,7 +195,7 @@ func (m *sessionBench) measureBursts(ctx context.Context, _ int) error {
 		if err != nil {
 			return err
 		}
-		m.addRow(fmt.Sprintf("%d %s within %.1f s", burstSessions, b.what, requestTime.Seconds()), "written %.1f s after the first, in %.0f writes of %.0f records",
+		m.addRow(fmt.Sprintf("%d %s within %.1f s", sessionsPerBurst, b.description, requestTime.Seconds()), "written %.1f s after the first, in %.0f writes of %.0f records",
 			since.Sub(start).Seconds(), after.revision-before.revision, (after.puts-before.puts)/(after.revision-before.revision))
 	}
 	return nil
@@ -210,7 +210,7 @@ func (m *sessionBench) measureChurn(ctx context.Context, n int) error {
 	cpu := processCPUTime(m.server.pid)
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	perSecond := int(churnPerMinute * float64(n) / duration.Seconds() / 2)
+	perSecond := int(sessionChurnRatioPerMinute * float64(n) / duration.Seconds() / 2)
 	start := time.Now()
 	for range int(duration.Seconds()) {
 		if err := errors.Join(m.startSessions(ctx, perSecond), m.endSessions(ctx, perSecond)); err != nil {
@@ -227,13 +227,13 @@ func (m *sessionBench) measureChurn(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
-	m.addRow(fmt.Sprintf("%.0f %% connect or leave in a minute", 100*churnPerMinute), "%.1f writes per second of %.0f records, etcd: %.0f MB on disk, %.0f MB in memory",
+	m.addRow(fmt.Sprintf("%.0f %% connect or leave in a minute", 100*sessionChurnRatioPerMinute), "%.1f writes per second of %.0f records, etcd: %.0f MB on disk, %.0f MB in memory",
 		(after.revision-before.revision)/took, (after.puts-before.puts)/max(after.revision-before.revision, 1), after.dbSizeBytes/1e6, after.residentBytes/1e6)
 	m.addRow("the server's CPU meanwhile", "%.1f %% of a core", 100*(processCPUTime(m.server.pid)-cpu).Seconds()/took)
 	return nil
 }
 
-// measureControllerSync measures how long a new controller needs to read everything.
+// measureControllerSync measures how long a newly started controller needs to load its state from etcd.
 func (m *sessionBench) measureControllerSync(ctx context.Context, _ int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	start := time.Now()
@@ -251,7 +251,7 @@ func (m *sessionBench) measureControllerSync(ctx context.Context, _ int) error {
 func (m *sessionBench) formatMarkdown(n int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d sessions; %s, %s.\n\n| | |\n|---|---|\n", n, describeMachine(), time.Now().Format(time.DateOnly))
-	for _, r := range m.rows {
+	for _, r := range m.tableRows {
 		fmt.Fprintf(&b, "| %s | %s |\n", r[0], r[1])
 	}
 	return b.String()

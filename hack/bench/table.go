@@ -13,17 +13,17 @@ import (
 
 // serverResult is the result of one measurement of one server.
 type serverResult struct {
-	bytesPerConnection float64 // resident memory, while the connections are idle
-	connectsPerSecond  float64
-	cpuPerConnect      time.Duration
-	cpuNanosPerPing    float64 // CPU time of the server for each answered PINGREQ
-	answersPerSecond   float64
-	p50, p99, p999     time.Duration
+	bytesPerConnection                  float64 // resident memory, while the connections are idle
+	connectsPerSecond                   float64
+	cpuPerConnect                       time.Duration
+	cpuNanosPerPing                     float64 // CPU time of the server for each answered PINGREQ
+	pingResponsesPerSecond              float64
+	latencyP50, latencyP99, latencyP999 time.Duration
 }
 
 func (f serverResult) String() string {
 	return fmt.Sprintf("%.0f B, %.0f connects/s (%v each), %.2f µs a PINGREQ at %.0f/s, %v %v %v",
-		f.bytesPerConnection, f.connectsPerSecond, f.cpuPerConnect.Round(100*time.Nanosecond), f.cpuNanosPerPing/1000, f.answersPerSecond, f.p50.Round(time.Microsecond), f.p99.Round(time.Microsecond), f.p999.Round(time.Microsecond))
+		f.bytesPerConnection, f.connectsPerSecond, f.cpuPerConnect.Round(100*time.Nanosecond), f.cpuNanosPerPing/1000, f.pingResponsesPerSecond, f.latencyP50.Round(time.Microsecond), f.latencyP99.Round(time.Microsecond), f.latencyP999.Round(time.Microsecond))
 }
 
 // resultSeries has the results of all rounds for one server.
@@ -43,10 +43,10 @@ var resultColumns = []tableColumn{
 	{"connects per second", func(f serverResult) float64 { return f.connectsPerSecond }, func(v float64) string { return fmt.Sprintf("%.0f", v) }},
 	{"CPU per connect", func(f serverResult) float64 { return float64(f.cpuPerConnect) }, formatMicroseconds},
 	{"CPU per PINGREQ", func(f serverResult) float64 { return f.cpuNanosPerPing }, formatMicroseconds},
-	{"answered per second", func(f serverResult) float64 { return f.answersPerSecond }, func(v float64) string { return fmt.Sprintf("%.0f", v) }},
-	{"p50", func(f serverResult) float64 { return float64(f.p50) }, formatMicroseconds},
-	{"p99", func(f serverResult) float64 { return float64(f.p99) }, formatMicroseconds},
-	{"p99.9", func(f serverResult) float64 { return float64(f.p999) }, formatMicroseconds},
+	{"answered per second", func(f serverResult) float64 { return f.pingResponsesPerSecond }, func(v float64) string { return fmt.Sprintf("%.0f", v) }},
+	{"p50", func(f serverResult) float64 { return float64(f.latencyP50) }, formatMicroseconds},
+	{"p99", func(f serverResult) float64 { return float64(f.latencyP99) }, formatMicroseconds},
+	{"p99.9", func(f serverResult) float64 { return float64(f.latencyP999) }, formatMicroseconds},
 }
 
 func formatMicroseconds(ns float64) string { return fmt.Sprintf("%.1f µs", ns/1000) }

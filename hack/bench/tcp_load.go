@@ -18,8 +18,9 @@ type loadGenerator interface {
 	// connect connects n clients, inFlight of them at a time. It returns the time from the first SYN to the
 	// last CONNACK.
 	connect(n, inFlight int) (time.Duration, error)
-	// ping sends rate PINGREQs per second, each from the next client, and returns the latencies of the
-	// answers. It doesn't wait for answers, and skips clients whose answer is outstanding.
+	// ping sends rate PINGREQs per second, from each client in turn, and returns the latencies of the
+	// responses. It doesn't wait for a response before the next PINGREQ, and skips clients that still await
+	// one.
 	ping(rate int, d time.Duration) ([]time.Duration, error)
 	close()
 }
@@ -36,7 +37,7 @@ type tcpLoad struct {
 
 type tcpClient struct {
 	fd            int
-	receivedBytes int   // bytes of the answer; -1 until the TCP connection is established
+	receivedBytes int   // bytes of the response received so far, or -1 until the TCP connection is established
 	pingSentNanos int64 // when the PINGREQ was sent; 0: no answer is expected
 }
 
@@ -106,8 +107,8 @@ func (l *tcpLoad) dial() error {
 	i := len(l.clients)
 	l.clients = append(l.clients, tcpClient{fd: fd, receivedBytes: -1})
 	l.clientIndexByFD[fd] = int32(i) + 1
-	// A thousand clients share a source address. With more, most of its ports would be in use, and the kernel
-	// would need long to find a free one.
+	// Use a new source address for every 1,000 clients. With more clients per address, the kernel would spend
+	// a long time searching for a free port.
 	from := unix.SockaddrInet4{Addr: [4]byte{127, 0, 1, byte(1 + i/1000)}}
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1),

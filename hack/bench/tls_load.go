@@ -26,8 +26,8 @@ type tlsLoad struct {
 	// sessionCaches let the clients resume their TLS sessions, by client. If nil, no client resumes.
 	sessionCaches []tls.ClientSessionCache
 	retryConnect  bool // retry if the server closes a connection because too many are waiting
-	// pingSentNanos is when each client sent its last PINGREQ, in ns since startedAt, plus 1; 0: no answer is
-	// expected.
+	// pingSentNanos holds the send time of each client's last PINGREQ, as nanoseconds since startedAt plus 1.
+	// Zero means that the client awaits no response.
 	pingSentNanos []atomic.Int64
 	startedAt     time.Time
 	latencies     chan time.Duration

@@ -28,11 +28,11 @@ type udpLoad struct {
 }
 
 type udpClient struct {
-	codec      *datagram.ClientCipher
-	serverTime uint64 // the server's time at grantedAt
-	grantedAt  time.Time
-	counter    uint32
-	sentOffset time.Duration // when the heartbeat was sent, since the start, plus 1 ns; 0: no answer is expected
+	codec               *datagram.ClientCipher
+	serverTimeAtGrant   uint64
+	keyGrantedAt        time.Time
+	heartbeatCounter    uint32
+	heartbeatSentOffset time.Duration // send time relative to the start of the run, plus 1 ns; zero if no response is pending
 }
 
 // newUDPLoad connects n clients, inFlight of them at a time, and closes their connections. It returns how
@@ -48,7 +48,7 @@ func newUDPLoad(ctx context.Context, address string, n, inFlight int) (*udpLoad,
 			var err error
 			grants[i], err = requestDatagramGrant(ctx, address, i)
 			if err == nil {
-				p.clients[i].serverTime, p.clients[i].grantedAt = grants[i].ServerTimeMillis, time.Now()
+				p.clients[i].serverTimeAtGrant, p.clients[i].keyGrantedAt = grants[i].ServerTimeMillis, time.Now()
 			}
 			return err
 		})
@@ -122,7 +122,7 @@ func (p *udpLoad) sendHeartbeats(rate int, d time.Duration) ([]time.Duration, er
 	latencies := make([]time.Duration, 0, int(d/interval))
 	start := time.Now()
 	for i := range p.clients {
-		p.clients[i].sentOffset = 0
+		p.clients[i].heartbeatSentOffset = 0
 	}
 	next := 0
 	for nextSendAt := time.Duration(0); ; {
@@ -130,12 +130,12 @@ func (p *udpLoad) sendHeartbeats(rate int, d time.Duration) ([]time.Duration, er
 		for ; nextSendAt < d && nextSendAt <= now; nextSendAt += interval {
 			c := &p.clients[next%len(p.clients)]
 			next++
-			if c.sentOffset != 0 {
+			if c.heartbeatSentOffset != 0 {
 				continue
 			}
-			c.counter++
-			c.sentOffset = time.Since(start) + 1
-			c.codec.Seal(p.buf, datagram.Message{Kind: datagram.KindHeartbeat, RequestCounter: c.counter, ServerTimeMillis: c.serverTime + uint64(time.Since(c.grantedAt).Milliseconds())})
+			c.heartbeatCounter++
+			c.heartbeatSentOffset = time.Since(start) + 1
+			c.codec.Seal(p.buf, datagram.Message{Kind: datagram.KindHeartbeat, RequestCounter: c.heartbeatCounter, ServerTimeMillis: c.serverTimeAtGrant + uint64(time.Since(c.keyGrantedAt).Milliseconds())})
 			if _, err := unix.Write(p.fd, p.buf[:datagram.Size]); err != nil && !errors.Is(err, unix.EAGAIN) {
 				return nil, fmt.Errorf("send a beat: %w", err)
 			}
@@ -173,11 +173,11 @@ func (p *udpLoad) handleResponse(b []byte, now time.Duration) (took time.Duratio
 	}
 	c := &p.clients[i]
 	m, err := c.codec.Open(b)
-	if err != nil || m.Kind != datagram.KindOK || m.RequestCounter != c.counter || c.sentOffset == 0 {
+	if err != nil || m.Kind != datagram.KindOK || m.RequestCounter != c.heartbeatCounter || c.heartbeatSentOffset == 0 {
 		return 0, false
 	}
-	took = now - (c.sentOffset - 1)
-	c.sentOffset = 0
+	took = now - (c.heartbeatSentOffset - 1)
+	c.heartbeatSentOffset = 0
 	return took, true
 }
 
@@ -191,7 +191,7 @@ func (p benchConfig) measureUDP(ctx context.Context, server *serverProcess) (f s
 		return f, err
 	}
 	warm.close()
-	if err := sleep(ctx, p.settleTime); err != nil {
+	if err := sleep(ctx, p.delayBeforeMemoryReading); err != nil {
 		return f, err
 	}
 	before, err := residentMemoryBytes(server.pid)
@@ -199,31 +199,31 @@ func (p benchConfig) measureUDP(ctx context.Context, server *serverProcess) (f s
 		return f, err
 	}
 	cpu := processCPUTime(server.pid)
-	l, took, err := newUDPLoad(ctx, server.address, p.connections, 16)
+	l, took, err := newUDPLoad(ctx, server.address, p.connectionCount, 16)
 	if err != nil {
 		return f, err
 	}
 	defer l.close()
-	f.connectsPerSecond = float64(p.connections) / took.Seconds()
-	f.cpuPerConnect = (processCPUTime(server.pid) - cpu) / time.Duration(p.connections)
-	if err := sleep(ctx, p.settleTime); err != nil {
+	f.connectsPerSecond = float64(p.connectionCount) / took.Seconds()
+	f.cpuPerConnect = (processCPUTime(server.pid) - cpu) / time.Duration(p.connectionCount)
+	if err := sleep(ctx, p.delayBeforeMemoryReading); err != nil {
 		return f, err
 	}
 	after, err := residentMemoryBytes(server.pid)
 	if err != nil {
 		return f, err
 	}
-	f.bytesPerConnection = float64(after-before) / float64(max(p.connections-p.warmupClients, 1)) // the warm-up clients already had sessions when before was read
-	if _, err := l.sendHeartbeats(p.pingRate, time.Second); err != nil {                          // a warm-up, which isn't measured
+	f.bytesPerConnection = float64(after-before) / float64(max(p.connectionCount-p.warmupClients, 1)) // exclude the warm-up clients, because their memory is already part of the first reading
+	if _, err := l.sendHeartbeats(p.pingsPerSecond, time.Second); err != nil {                        // a warm-up, which isn't measured
 		return f, err
 	}
 	cpu = processCPUTime(server.pid)
-	answers, err := l.sendHeartbeats(p.pingRate, p.pingDuration)
+	answers, err := l.sendHeartbeats(p.pingsPerSecond, p.pingDuration)
 	if err != nil || len(answers) == 0 {
 		return f, errors.Join(err, errors.New("beats were not answered"))
 	}
 	f.cpuNanosPerPing = float64(processCPUTime(server.pid)-cpu) / float64(len(answers))
-	f.answersPerSecond = float64(len(answers)) / p.pingDuration.Seconds()
-	f.p50, f.p99, f.p999 = quantile(answers, 0.5), quantile(answers, 0.99), quantile(answers, 0.999)
+	f.pingResponsesPerSecond = float64(len(answers)) / p.pingDuration.Seconds()
+	f.latencyP50, f.latencyP99, f.latencyP999 = quantile(answers, 0.5), quantile(answers, 0.99), quantile(answers, 0.999)
 	return f, nil
 }

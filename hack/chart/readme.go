@@ -59,7 +59,7 @@ func parseDocumentedValues(source string) ([]documentedValue, error) {
 	}
 	var values []documentedValue
 	var path []string
-	text, valueIndent := "", -1 // indent of the last documented value: deeper lines belong to its default
+	text, valueIndent := "", -1 // valueIndent is the indent of the last documented value; deeper lines belong to that value's default
 	for n, line := range strings.Split(source, "\n") {
 		trimmed := strings.TrimSpace(line)
 		if comment, ok := strings.CutPrefix(trimmed, "# -- "); ok {

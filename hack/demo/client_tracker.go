@@ -15,21 +15,21 @@ import (
 
 // clientTracker tracks which server each client is connected to, from the events that the clients print.
 type clientTracker struct {
-	mu                  sync.Mutex
-	serverByClient      map[string]string // servers are "namespace/name"
-	clientsByServer     map[string]int
-	peakClientsByServer map[string]int // each server's highest number of clients since the fault
-	victimServer        string
-	faultAt             time.Time
-	clientsOnVictim     map[string]struct{}
-	firstMovedAt        time.Time
-	lastMovedAt         time.Time
-	victimConnectTimes  map[string][]time.Time // when each client connected to the victim after its repair
-	changed             chan struct{}
+	mu                       sync.Mutex
+	serverByClient           map[string]string // the values have the form "namespace/name"
+	clientsByServer          map[string]int
+	peakClientsByServer      map[string]int // each server's highest number of clients since the fault
+	faultyServer             string
+	faultAt                  time.Time
+	clientsOnFaultyServer    map[string]struct{}
+	firstMovedAt             time.Time
+	lastMovedAt              time.Time
+	faultyServerConnectTimes map[string][]time.Time // when each client connected to the faulty server after its repair
+	changed                  chan struct{}
 }
 
 func newClientTracker() *clientTracker {
-	return &clientTracker{serverByClient: map[string]string{}, clientsByServer: map[string]int{}, peakClientsByServer: map[string]int{}, victimConnectTimes: map[string][]time.Time{}, changed: make(chan struct{}, 1)}
+	return &clientTracker{serverByClient: map[string]string{}, clientsByServer: map[string]int{}, peakClientsByServer: map[string]int{}, faultyServerConnectTimes: map[string][]time.Time{}, changed: make(chan struct{}, 1)}
 }
 
 // readEvents processes the events that the clients print.
@@ -55,10 +55,10 @@ func (v *clientTracker) handleEvent(e crowd.Line) {
 	v.serverByClient[e.Client] = e.To
 	v.clientsByServer[e.To]++
 	v.peakClientsByServer[e.To] = max(v.peakClientsByServer[e.To], v.clientsByServer[e.To])
-	if e.To == v.victimServer {
-		v.victimConnectTimes[e.Client] = append(v.victimConnectTimes[e.Client], e.At)
-	} else if _, ok := v.clientsOnVictim[e.Client]; ok {
-		delete(v.clientsOnVictim, e.Client)
+	if e.To == v.faultyServer {
+		v.faultyServerConnectTimes[e.Client] = append(v.faultyServerConnectTimes[e.Client], e.At)
+	} else if _, ok := v.clientsOnFaultyServer[e.Client]; ok {
+		delete(v.clientsOnFaultyServer, e.Client)
 		if v.firstMovedAt.IsZero() {
 			v.firstMovedAt = e.At
 		}
@@ -67,21 +67,21 @@ func (v *clientTracker) handleEvent(e crowd.Line) {
 	timing.Wake(v.changed)
 }
 
-// startMeasurement starts the measurement, and returns how many clients are connected to the victim.
+// startMeasurement starts tracking the clients of the faulty server victim, and returns their number.
 func (v *clientTracker) startMeasurement(victim string, at time.Time) int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.victimServer, v.faultAt = victim, at
+	v.faultyServer, v.faultAt = victim, at
 	v.firstMovedAt, v.lastMovedAt = time.Time{}, time.Time{}
-	v.clientsOnVictim = map[string]struct{}{}
+	v.clientsOnFaultyServer = map[string]struct{}{}
 	for client, server := range v.serverByClient {
 		if server == victim {
-			v.clientsOnVictim[client] = struct{}{}
+			v.clientsOnFaultyServer[client] = struct{}{}
 		}
 	}
 	v.peakClientsByServer = maps.Clone(v.clientsByServer)
-	clear(v.victimConnectTimes)
-	return len(v.clientsOnVictim)
+	clear(v.faultyServerConnectTimes)
+	return len(v.clientsOnFaultyServer)
 }
 
 type moveProgress struct {
@@ -92,7 +92,7 @@ type moveProgress struct {
 func (v *clientTracker) progress() moveProgress {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return moveProgress{remainingClients: len(v.clientsOnVictim), firstMovedAt: v.firstMovedAt, lastMovedAt: v.lastMovedAt}
+	return moveProgress{remainingClients: len(v.clientsOnFaultyServer), firstMovedAt: v.firstMovedAt, lastMovedAt: v.lastMovedAt}
 }
 
 // countOnServer returns the number of clients on a server.
@@ -108,13 +108,14 @@ func (v *clientTracker) totalClients() int {
 	return len(v.serverByClient)
 }
 
-// peakReceiverLoad returns the highest load of any server except the victim, divided by their mean load.
-func (v *clientTracker) peakReceiverLoad() float64 {
+// peakSurvivorLoadRatio returns the peak number of clients on any healthy server, divided by the mean number
+// on the healthy servers.
+func (v *clientTracker) peakSurvivorLoadRatio() float64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	receivers, most := 0, 0
 	for server, n := range v.peakClientsByServer {
-		if server != v.victimServer {
+		if server != v.faultyServer {
 			receivers++
 			most = max(most, n)
 		}
@@ -125,13 +126,14 @@ func (v *clientTracker) peakReceiverLoad() float64 {
 	return float64(most) / (float64(len(v.serverByClient)) / float64(receivers))
 }
 
-// hadConnectedToVictim reports whether a client had connected to the victim when the victim wrote its record. The record
-// may be up to a second earlier than the client's own event, if the machine is busy.
-func (v *clientTracker) hadConnectedToVictim(client string, at time.Time) bool {
+// hadConnectedToFaultyServer reports whether the client had reconnected to the faulty server by the time at,
+// when that server wrote the client's session record. It allows one second of slack, because the client's own
+// event can be late on a busy machine.
+func (v *clientTracker) hadConnectedToFaultyServer(client string, at time.Time) bool {
 	const tolerance = time.Second
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for _, t := range v.victimConnectTimes[client] {
+	for _, t := range v.faultyServerConnectTimes[client] {
 		if t.Before(at.Add(tolerance)) {
 			return true
 		}

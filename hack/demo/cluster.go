@@ -12,14 +12,14 @@ import (
 	"github.com/rollcall-dev/rollcall/test/installation"
 )
 
-// The size of the demo.
+// These constants are the number of processes of each kind in the demo.
 const (
 	serverCount     = 3
 	agentCount      = 5
 	controllerCount = 2
 )
 
-// Names in the Kubernetes API.
+// These constants name the demo's objects in the Kubernetes API.
 const (
 	namespace    = installation.Namespace
 	appNamespace = installation.AppNamespace
@@ -43,10 +43,10 @@ func startDemoCluster(ctx context.Context, o options) (*demoCluster, error) {
 	printHeading("Rollcall: %d heartbeat servers, %d node agents, %d controllers, %d clients, one kube-apiserver, two etcd", serverCount, agentCount, controllerCount, o.clientCount)
 	var err error
 	w.Installation, err = installation.Start(ctx, installation.Config{
-		Servers: serverCount, Agents: agentCount, Controllers: controllerCount, Capacity: 3 * o.clientCount,
-		Clients: v1alpha1.ClientsSpec{}, Binary: o.binaryPath,
-		OnStep:    func(what string) { w.printSetupStep("%s", what) },
-		OnWaiting: func(what string) { w.timeline.printEvent(time.Now(), "…", "waiting for %s", what) },
+		Servers: serverCount, Agents: agentCount, Controllers: controllerCount, MaxSessionsPerServer: 3 * o.clientCount,
+		ClientsSpec: v1alpha1.ClientsSpec{}, BinaryPath: o.binaryPath,
+		OnStartupStep: func(what string) { w.printSetupStep("%s", what) },
+		OnWaiting:     func(what string) { w.timeline.printEvent(time.Now(), "…", "waiting for %s", what) },
 	})
 	if err == nil {
 		err = w.connectClients(ctx)
@@ -84,7 +84,7 @@ func (w *demoCluster) startSimulatedClients() error {
 	defer write.Close()
 	go w.clients.readEvents(read)
 	return w.Spawn("crowd", write, "crowd", "--count", strconv.Itoa(w.options.clientCount), "--presence", appNamespace+"/"+appPresence,
-		"--servers", strings.Join(w.ServerAddresses(), ","), "--token-file", w.TokenFile(), "--interval", "5s", "--ack-timeout", "1s")
+		"--servers", strings.Join(w.ServerAddresses(), ","), "--token-file", w.ClientTokenFile(), "--interval", "5s", "--ack-timeout", "1s")
 }
 
 func serverName(i int) string { return installation.ServerName(i) }

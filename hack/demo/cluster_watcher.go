@@ -23,14 +23,14 @@ import (
 type clusterWatcher struct {
 	demo *demoCluster
 
-	mu             sync.Mutex
-	firstVerdictAt time.Time // when the status of the Presence first showed the fault
-	repairedAt     time.Time
-	offlineClients map[string]struct{} // clients that were ever marked Offline
-	victimWrites   []sessionWrite      // session records that the victim wrote after its repair
+	mu                 sync.Mutex
+	faultDetectedAt    time.Time // when the status of the Presence first showed the fault
+	repairedAt         time.Time
+	offlineClients     map[string]struct{} // clients that were ever marked Offline
+	faultyServerWrites []sessionWrite      // session records that the faulty server wrote after its repair
 }
 
-// sessionWrite is a session record that the victim has written.
+// sessionWrite describes a write of a client's session record by the faulty server.
 type sessionWrite struct {
 	client string
 	at     time.Time
@@ -46,10 +46,10 @@ func (w *demoCluster) startWatcher(ctx context.Context) *clusterWatcher {
 	return e
 }
 
-func (e *clusterWatcher) verdictTime() time.Time {
+func (e *clusterWatcher) faultDetectionTime() time.Time {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.firstVerdictAt
+	return e.faultDetectedAt
 }
 
 func (e *clusterWatcher) setRepairedAt(at time.Time) {
@@ -64,25 +64,26 @@ func (e *clusterWatcher) countOfflineClients() int {
 	return len(e.offlineClients)
 }
 
-// countStaleWrites counts the victim's records about clients that hadn't reconnected to it.
+// countStaleWrites counts the session records that the faulty server wrote after its repair for clients that
+// hadn't reconnected to it.
 func (e *clusterWatcher) countStaleWrites(clients *clientTracker) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	n := 0
-	for _, w := range e.victimWrites {
-		if !clients.hadConnectedToVictim(w.client, w.at) {
+	for _, w := range e.faultyServerWrites {
+		if !clients.hadConnectedToFaultyServer(w.client, w.at) {
 			n++
 		}
 	}
 	return n
 }
 
-// printObservations prints what the agents report about the victim.
+// printObservations prints what the agents report about the faulty server.
 func (e *clusterWatcher) printObservations(ctx context.Context) {
 	lastResult := map[string]wire.ProbeResult{}
 	for update := range e.demo.Store.WatchObservations(ctx) {
 		for key, o := range update.Put {
-			if key.Server != namespace+"/"+serverName(victimIndex) || lastResult[key.Observer] == o.Result {
+			if key.Server != namespace+"/"+serverName(faultyServerIndex) || lastResult[key.Observer] == o.Result {
 				continue
 			}
 			first := lastResult[key.Observer] == ""
@@ -94,7 +95,8 @@ func (e *clusterWatcher) printObservations(ctx context.Context) {
 	}
 }
 
-// watchSessions looks for clients that are marked Offline, and for records that the victim writes.
+// watchSessions watches the session records in etcd. It notes the clients that are marked Offline, and the
+// records that the faulty server writes.
 func (e *clusterWatcher) watchSessions(ctx context.Context) {
 	events, err := e.demo.Store.WatchSessions(ctx, 0)
 	if err != nil {
@@ -116,8 +118,8 @@ func (e *clusterWatcher) recordSessionChange(change store.KeyedSession) {
 	if change.Session.Offline {
 		e.offlineClients[change.Key.Client] = struct{}{}
 	}
-	if !e.repairedAt.IsZero() && change.Session.Server == namespace+"/"+serverName(victimIndex) {
-		e.victimWrites = append(e.victimWrites, sessionWrite{change.Key.Client, time.Now()})
+	if !e.repairedAt.IsZero() && change.Session.Server == namespace+"/"+serverName(faultyServerIndex) {
+		e.faultyServerWrites = append(e.faultyServerWrites, sessionWrite{change.Key.Client, time.Now()})
 	}
 }
 
@@ -139,8 +141,8 @@ func (e *clusterWatcher) printPresenceChanges(ctx context.Context) {
 		}
 		at := time.Now()
 		e.mu.Lock()
-		if overloaded+c.Dead > 0 && e.firstVerdictAt.IsZero() {
-			e.firstVerdictAt = at
+		if overloaded+c.Dead > 0 && e.faultDetectedAt.IsZero() {
+			e.faultDetectedAt = at
 		}
 		e.mu.Unlock()
 		if last != "" {
@@ -185,12 +187,12 @@ func (e *clusterWatcher) printFailoverChanges(ctx context.Context) {
 	})
 }
 
-// printPodChanges prints when the victim is taken out of service and put back.
+// printPodChanges prints when the faulty server is taken out of service, and when it is put back.
 func (e *clusterWatcher) printPodChanges(ctx context.Context) {
 	accepting := "true"
 	watchObjects(ctx, e.demo.API, &corev1.PodList{}, func(p *corev1.Pod) {
 		label := p.Labels[v1alpha1.AcceptingLabel]
-		if p.Name != serverName(victimIndex) || label == accepting {
+		if p.Name != serverName(faultyServerIndex) || label == accepting {
 			return
 		}
 		accepting = label

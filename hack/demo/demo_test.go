@@ -32,7 +32,7 @@ func TestDemoRunsAtSmallScale(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	for _, fault := range []string{faultStop, faultSlow} {
+	for _, fault := range []string{faultSIGSTOP, faultSlowAnswers} {
 		t.Run(fault, func(t *testing.T) {
 			w.options.fault, w.results = fault, demoResults{}
 			if err := runScenario(ctx, w, w.options); err != nil {
@@ -46,7 +46,7 @@ func TestDemoRunsAtSmallScale(t *testing.T) {
 func checkResults(t *testing.T, w *demoCluster, o options) {
 	t.Helper()
 	f := w.results
-	if f.VerdictSeconds < 0 {
+	if f.DetectionSeconds < 0 {
 		t.Error("the server was never reported as Overloaded")
 	}
 	if f.AllMovedSeconds < 0 {
@@ -55,14 +55,14 @@ func checkResults(t *testing.T, w *demoCluster, o options) {
 	if f.AffectedClients == 0 {
 		t.Error("the server had no clients when it failed, so the demo showed nothing")
 	}
-	if moved := f.MovedBy.Directive + f.MovedBy.OwnTimeout + f.MovedBy.Severed; moved < f.AffectedClients {
+	if moved := f.MovesByCause.RedirectedByController + f.MovesByCause.ClientTimedOut + f.MovesByCause.ConnectionSevered; moved < f.AffectedClients {
 		t.Errorf("the Failover counts %d clients moved, %d were", moved, f.AffectedClients)
 	}
-	if o.fault == faultStop && f.MovedBy.Directive > 0 {
-		t.Errorf("a stopped server moved %d clients itself", f.MovedBy.Directive)
+	if o.fault == faultSIGSTOP && f.MovesByCause.RedirectedByController > 0 {
+		t.Errorf("a stopped server moved %d clients itself", f.MovesByCause.RedirectedByController)
 	}
-	if f.OfflineClients > 0 || f.StaleWrites > 0 {
-		t.Errorf("%d clients were marked as offline, and there were %d stale writes; want none", f.OfflineClients, f.StaleWrites)
+	if f.OfflineClients > 0 || f.StaleSessionWrites > 0 {
+		t.Errorf("%d clients were marked as offline, and there were %d stale writes; want none", f.OfflineClients, f.StaleSessionWrites)
 	}
 	if f.FailbackSeconds < 0 {
 		t.Errorf("the server got only %d clients back, want its share", f.FailbackClients)

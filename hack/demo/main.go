@@ -20,9 +20,9 @@ import (
 
 // The values of --fault.
 const (
-	faultStop = "stop" // SIGSTOP: the kernel accepts and acknowledges, but the process hangs
-	faultKill = "kill" // SIGKILL, and later a restart
-	faultSlow = "slow" // all answers are 800 ms late
+	faultSIGSTOP     = "stop" // SIGSTOP: the kernel accepts and acknowledges, but the process hangs
+	faultSIGKILL     = "kill" // SIGKILL, and later a restart
+	faultSlowAnswers = "slow" // all answers are 800 ms late
 )
 
 type options struct {
@@ -30,9 +30,9 @@ type options struct {
 	fault             string
 	clientCount       int
 	withoutController bool
-	recordingPath     string // a file for the recording; empty: none
-	binaryPath        string // the program rollcall; empty: bin/rollcall
-	// minStepTimeout replaces shorter timeouts for the steps of the demo.
+	recordingPath     string // file to which the controller's recording is saved; empty to save none
+	binaryPath        string // path of the rollcall binary; empty means bin/rollcall
+	// minStepTimeout is a lower bound on the timeout of each step of the demo.
 	minStepTimeout time.Duration
 }
 
@@ -41,7 +41,7 @@ func parseFlags(args []string) (options, error) {
 	f := flag.NewFlagSet("demo", flag.ContinueOnError)
 	f.SetOutput(io.Discard)
 	f.BoolVar(&o.exitWhenDone, "once", false, "end by itself, with one line of JSON; exit status 1 when a figure misses its bar")
-	f.StringVar(&o.fault, "fault", faultStop, "what happens to the server: stop, kill or slow")
+	f.StringVar(&o.fault, "fault", faultSIGSTOP, "what happens to the server: stop, kill or slow")
 	f.IntVar(&o.clientCount, "clients", 2000, "how many clients, 30 to 6000")
 	f.BoolVar(&o.withoutController, "without-controller", false, "stop the controllers before the fault")
 	f.StringVar(&o.recordingPath, "record", "", "write what the controller has recorded to a file, and replay it with other answer times")
@@ -55,7 +55,7 @@ func parseFlags(args []string) (options, error) {
 	switch {
 	case f.NArg() > 0:
 		return o, fmt.Errorf("unknown argument %q (see --help)", f.Arg(0))
-	case !slices.Contains([]string{faultStop, faultKill, faultSlow}, o.fault):
+	case !slices.Contains([]string{faultSIGSTOP, faultSIGKILL, faultSlowAnswers}, o.fault):
 		return o, fmt.Errorf("--fault %q is not stop, kill or slow", o.fault)
 	case o.clientCount < 30 || o.clientCount > 6000:
 		return o, fmt.Errorf("--clients %d is not from 30 to 6000", o.clientCount)

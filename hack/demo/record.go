@@ -11,10 +11,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
-// replayAnswerTimes are the values of servers.overload.answerTime that the demo tries on its recording.
-var replayAnswerTimes = []time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second}
+// answerTimesToReplay are alternative values of servers.overload.answerTime. The demo replays the
+// controller's recording with each value, to show what the controller would have decided.
+var answerTimesToReplay = []time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second}
 
-// saveAndReplayRecording writes the recording of the leading controller to a file, and prints what other answer times would have done.
+// saveAndReplayRecording saves the leading controller's recorded inputs to a file, and prints what the
+// controller would have decided with each of the answerTimesToReplay.
 func (w *demoCluster) saveAndReplayRecording(ctx context.Context, name string) error {
 	file, err := os.Create(name)
 	if err != nil {
@@ -33,7 +35,7 @@ func (w *demoCluster) saveAndReplayRecording(ctx context.Context, name string) e
 	}
 	printHeading("With other answer times (from %s):", name)
 	fmt.Println("| `answerTime` | found after | clients moved | false alarms |\n|---|---|---|---|")
-	for _, t := range replayAnswerTimes {
+	for _, t := range answerTimesToReplay {
 		s, err := r.ReplayWith(func(p *v1alpha1.Presence) error {
 			if p.Spec.Servers != nil {
 				p.Spec.Servers.Overload.AnswerTime.Duration = t

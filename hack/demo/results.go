@@ -6,7 +6,7 @@ import "fmt"
 // never happened.
 type demoResults struct {
 	Fault             string  `json:"fault"`
-	VerdictSeconds    float64 `json:"verdictSeconds"`
+	DetectionSeconds  float64 `json:"verdictSeconds"`
 	FirstMovedSeconds float64 `json:"firstMovedSeconds"`
 	AllMovedSeconds   float64 `json:"allMovedSeconds"`
 	Clients           int     `json:"clients"`
@@ -14,30 +14,31 @@ type demoResults struct {
 	AffectedClients int `json:"affected"`
 	// OfflineClients is how many clients were ever marked Offline.
 	OfflineClients int `json:"offline"`
-	// StaleWrites is how many records the repaired server wrote about clients that hadn't come back
+	// StaleSessionWrites is how many records the repaired server wrote about clients that hadn't come back
 	// to it.
-	StaleWrites int `json:"staleWrites"`
-	// MaxReceiverLoad is the highest load of any other server, divided by their mean load.
-	MaxReceiverLoad float64       `json:"maxReceiverLoad"`
-	MovedBy         movedByCounts `json:"movedBy"`
+	StaleSessionWrites int `json:"staleWrites"`
+	// PeakSurvivorLoadRatio is the peak number of clients on any healthy server, divided by the mean number
+	// on the healthy servers.
+	PeakSurvivorLoadRatio float64           `json:"maxReceiverLoad"`
+	MovesByCause          moveCountsByCause `json:"movedBy"`
 	// FailbackSeconds is the time from the repair until the server had its share of the clients again.
 	FailbackSeconds float64 `json:"backSeconds"`
 	FailbackClients int     `json:"backClients"`
 }
 
-type movedByCounts struct {
-	Directive  int `json:"directive"`
-	OwnTimeout int `json:"ownTimeout"`
-	Severed    int `json:"severed"`
+type moveCountsByCause struct {
+	RedirectedByController int `json:"directive"`
+	ClientTimedOut         int `json:"ownTimeout"`
+	ConnectionSevered      int `json:"severed"`
 }
 
-// The limits for demoResults.
+// These constants are the limits that the demoResults must meet.
 const (
-	maxVerdictSeconds        = 2.0
+	maxDetectionSeconds      = 2.0
 	maxFirstMovedSeconds     = 3.0
 	maxAllMovedSeconds       = 8.0
-	maxReceiverLoadRatio     = 1.25
-	minMovedByDirectiveRatio = 0.9 // share of a slow server's clients that a directive must move
+	maxSurvivorLoadRatio     = 1.25
+	minRedirectedClientRatio = 0.9 // fraction of a slow server's clients that must move because the controller redirected them
 )
 
 // missedLimits lists the results that exceed their limits.
@@ -54,26 +55,27 @@ func (f demoResults) missedLimits(o options) []string {
 	if f.OfflineClients > 0 {
 		miss("offline %d > 0", f.OfflineClients)
 	}
-	if f.StaleWrites > 0 {
-		miss("staleWrites %d > 0", f.StaleWrites)
+	if f.StaleSessionWrites > 0 {
+		miss("staleWrites %d > 0", f.StaleSessionWrites)
 	}
-	if o.withoutController && o.fault == faultSlow {
-		// Nothing can move the clients: there is no controller, and 800 ms is within their own timeout.
-		if n := f.MovedBy.Directive + f.MovedBy.OwnTimeout + f.MovedBy.Severed; n > 0 || f.FirstMovedSeconds >= 0 {
+	if o.withoutController && o.fault == faultSlowAnswers {
+		// No client should move in this case: there is no controller, and the delay of 800 ms is below the
+		// clients' own timeout.
+		if n := f.MovesByCause.RedirectedByController + f.MovesByCause.ClientTimedOut + f.MovesByCause.ConnectionSevered; n > 0 || f.FirstMovedSeconds >= 0 {
 			miss("%d clients were moved while there was no controller", n)
 		}
 		return m
 	}
 	if !o.withoutController {
-		checkLimit("verdictSeconds", f.VerdictSeconds, maxVerdictSeconds)
+		checkLimit("verdictSeconds", f.DetectionSeconds, maxDetectionSeconds)
 	}
 	checkLimit("firstMovedSeconds", f.FirstMovedSeconds, maxFirstMovedSeconds)
 	checkLimit("allMovedSeconds", f.AllMovedSeconds, maxAllMovedSeconds)
-	if f.MaxReceiverLoad > maxReceiverLoadRatio {
-		miss("maxReceiverLoad %.2f > %.2f", f.MaxReceiverLoad, maxReceiverLoadRatio)
+	if f.PeakSurvivorLoadRatio > maxSurvivorLoadRatio {
+		miss("maxReceiverLoad %.2f > %.2f", f.PeakSurvivorLoadRatio, maxSurvivorLoadRatio)
 	}
-	if o.fault == faultSlow && float64(f.MovedBy.Directive) < minMovedByDirectiveRatio*float64(f.AffectedClients) {
-		miss("movedBy.directive %d is under 90%% of %d", f.MovedBy.Directive, f.AffectedClients)
+	if o.fault == faultSlowAnswers && float64(f.MovesByCause.RedirectedByController) < minRedirectedClientRatio*float64(f.AffectedClients) {
+		miss("movedBy.directive %d is under 90%% of %d", f.MovesByCause.RedirectedByController, f.AffectedClients)
 	}
 	if !o.withoutController && f.FailbackSeconds < 0 {
 		miss("the server never got its share back (%d clients)", f.FailbackClients)

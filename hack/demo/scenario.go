@@ -12,21 +12,21 @@ import (
 	"github.com/rollcall-dev/rollcall/test/installation"
 )
 
-// victimIndex is the index of the victim, the server that fails. It is the last server.
-const victimIndex = serverCount - 1
+// faultyServerIndex is the index of the server into which the demo injects the fault.
+const faultyServerIndex = serverCount - 1
 
 const (
 	slowAnswerDelay = 800 * time.Millisecond // less than the clients' own timeout of 1 s
-	// minSuspendTime is the minimum time for which a server is suspended. It is longer than the server's lease
+	// minServerSuspendTime is the minimum time for which a server is suspended. It is longer than the server's lease
 	// in etcd, so the lease has ended when the server resumes.
-	minSuspendTime = 8 * time.Second
+	minServerSuspendTime = 8 * time.Second
 	// Timeouts for moving the clients, for the Failover to complete, and for the server to get its share of
 	// the clients back.
-	moveTimeout             = 30 * time.Second
+	clientMoveTimeout       = 30 * time.Second
 	failoverCompleteTimeout = 10 * time.Second
 	failbackTimeout         = 90 * time.Second
-	// noControllerWatchTime is how long the demo watches a slow server if there is no controller.
-	noControllerWatchTime = 15 * time.Second
+	// watchTimeWithoutController is how long the demo watches a slow server if there is no controller.
+	watchTimeWithoutController = 15 * time.Second
 )
 
 // runScenario runs the demo: the fault, the failover and the repair.
@@ -56,10 +56,10 @@ func runScenario(ctx context.Context, w *demoCluster, o options) error {
 	if err := w.waitForClientsMoved(ctx); err != nil {
 		return err
 	}
-	w.results.VerdictSeconds = w.secondsSinceFault(watcher.verdictTime())
+	w.results.DetectionSeconds = w.secondsSinceFault(watcher.faultDetectionTime())
 	w.printKubectlTables(ctx, "During", 1)
 
-	repairedAt, err := w.repairVictim(ctx, watcher)
+	repairedAt, err := w.repairFaultyServer(ctx, watcher)
 	if err != nil {
 		return err
 	}
@@ -71,9 +71,9 @@ func runScenario(ctx context.Context, w *demoCluster, o options) error {
 	// By now, the repaired server would have written any stale session records.
 	w.printKubectlTables(ctx, "After", 1)
 	w.results.OfflineClients = watcher.countOfflineClients()
-	w.results.StaleWrites = watcher.countStaleWrites(w.clients)
-	if n := w.results.StaleWrites; n == 0 && o.fault != faultSlow {
-		fmt.Printf("%s wrote nothing about the clients that it had lost.\n", serverName(victimIndex))
+	w.results.StaleSessionWrites = watcher.countStaleWrites(w.clients)
+	if n := w.results.StaleSessionWrites; n == 0 && o.fault != faultSlowAnswers {
+		fmt.Printf("%s wrote nothing about the clients that it had lost.\n", serverName(faultyServerIndex))
 	}
 	if o.recordingPath != "" {
 		if err := w.saveAndReplayRecording(ctx, o.recordingPath); err != nil {
@@ -91,13 +91,13 @@ func runScenario(ctx context.Context, w *demoCluster, o options) error {
 	return ctx.Err()
 }
 
-// injectFault breaks the victim.
+// injectFault suspends, kills or slows down the faulty server, depending on the flag --fault.
 func (w *demoCluster) injectFault(ctx context.Context) error {
-	name := serverName(victimIndex)
+	name := serverName(faultyServerIndex)
 	what := map[string]string{
-		faultStop: "SIGSTOP: the kernel still accepts and acknowledges for it, and nothing answers",
-		faultKill: "SIGKILL: the process is gone",
-		faultSlow: fmt.Sprintf("every answer of it is %s late", slowAnswerDelay),
+		faultSIGSTOP:     "SIGSTOP: the kernel still accepts and acknowledges for it, and nothing answers",
+		faultSIGKILL:     "SIGKILL: the process is gone",
+		faultSlowAnswers: fmt.Sprintf("every answer of it is %s late", slowAnswerDelay),
 	}[w.options.fault]
 	printHeading("The fault: %s", name)
 	at := time.Now()
@@ -107,21 +107,21 @@ func (w *demoCluster) injectFault(ctx context.Context) error {
 	w.timeline.resetOrigin(at)
 	w.timeline.printEvent(at, "fault", "%s (%d clients): %s", name, w.results.AffectedClients, what)
 	switch w.options.fault {
-	case faultStop:
+	case faultSIGSTOP:
 		return w.Process(name).Pause()
-	case faultKill:
+	case faultSIGKILL:
 		w.Kill(name)
 		return nil
 	default:
-		return w.SetAnswerDelay(ctx, victimIndex, slowAnswerDelay)
+		return w.SetAnswerDelay(ctx, faultyServerIndex, slowAnswerDelay)
 	}
 }
 
-// waitForClientsMoved waits until all clients have left the victim, and prints the progress.
+// waitForClientsMoved waits until all clients have left the faulty server, and prints the progress.
 func (w *demoCluster) waitForClientsMoved(ctx context.Context) error {
-	limit := max(moveTimeout, w.options.minStepTimeout)
-	if w.options.withoutController && w.options.fault == faultSlow {
-		limit = noControllerWatchTime
+	limit := max(clientMoveTimeout, w.options.minStepTimeout)
+	if w.options.withoutController && w.options.fault == faultSlowAnswers {
+		limit = watchTimeWithoutController
 	}
 	deadline := time.NewTimer(limit)
 	defer deadline.Stop()
@@ -146,7 +146,7 @@ func (w *demoCluster) waitForClientsMoved(ctx context.Context) error {
 		case <-w.clients.changed:
 			continue
 		case <-deadline.C:
-			w.timeline.printEvent(time.Now(), "watched", "%d clients are still on %s", p.remainingClients, serverName(victimIndex))
+			w.timeline.printEvent(time.Now(), "watched", "%d clients are still on %s", p.remainingClients, serverName(faultyServerIndex))
 			w.results.AllMovedSeconds = -1
 		case <-ctx.Done():
 			return ctx.Err()
@@ -154,30 +154,31 @@ func (w *demoCluster) waitForClientsMoved(ctx context.Context) error {
 		break
 	}
 	w.results.FirstMovedSeconds = w.secondsSinceFault(w.clients.progress().firstMovedAt)
-	w.results.MaxReceiverLoad = roundToThousandths(w.clients.peakReceiverLoad())
+	w.results.PeakSurvivorLoadRatio = roundToThousandths(w.clients.peakSurvivorLoadRatio())
 	if w.options.withoutController {
 		return nil
 	}
 	// The Failover completes a moment after the last client has moved.
 	var failover v1alpha1.Failover
-	err := w.WaitFor(ctx, "the Failover to be complete", max(failoverCompleteTimeout, w.options.minStepTimeout), func() bool { return w.findVictimFailover(ctx, &failover) && failover.Status.CompletedAt != nil })
+	err := w.WaitFor(ctx, "the Failover to be complete", max(failoverCompleteTimeout, w.options.minStepTimeout), func() bool { return w.findFaultyServerFailover(ctx, &failover) && failover.Status.CompletedAt != nil })
 	if err != nil && ctx.Err() == nil {
 		w.timeline.printEvent(time.Now(), "watched", "the Failover is not complete: %v", err)
 		err = nil
 	}
 	by := failover.Status.MovedBy
-	w.results.MovedBy = movedByCounts{Directive: int(by.Directive), OwnTimeout: int(by.OwnTimeout), Severed: int(by.Severed)}
+	w.results.MovesByCause = moveCountsByCause{RedirectedByController: int(by.Directive), ClientTimedOut: int(by.OwnTimeout), ConnectionSevered: int(by.Severed)}
 	return err
 }
 
-// findVictimFailover finds the victim's Failover since the fault.
-func (w *demoCluster) findVictimFailover(ctx context.Context, found *v1alpha1.Failover) bool {
+// findFaultyServerFailover looks for the Failover that was created for the faulty server after the fault, and
+// reports whether it exists.
+func (w *demoCluster) findFaultyServerFailover(ctx context.Context, found *v1alpha1.Failover) bool {
 	var list v1alpha1.FailoverList
 	if w.API.List(ctx, &list, client.InNamespace(namespace)) != nil {
 		return false
 	}
 	for _, f := range list.Items {
-		if f.Spec.Server == serverName(victimIndex) && !f.CreationTimestamp.Time.Before(w.clients.faultAt.Truncate(time.Second)) {
+		if f.Spec.Server == serverName(faultyServerIndex) && !f.CreationTimestamp.Time.Before(w.clients.faultAt.Truncate(time.Second)) {
 			*found = f
 			return true
 		}
@@ -185,11 +186,11 @@ func (w *demoCluster) findVictimFailover(ctx context.Context, found *v1alpha1.Fa
 	return false
 }
 
-// repairVictim repairs the victim, and returns the time.
-func (w *demoCluster) repairVictim(ctx context.Context, watcher *clusterWatcher) (time.Time, error) {
-	name := serverName(victimIndex)
-	if w.options.fault == faultStop {
-		if err := timing.Sleep(ctx, minSuspendTime-time.Since(w.clients.faultAt)); err != nil {
+// repairFaultyServer undoes the injected fault, and returns the time of the repair.
+func (w *demoCluster) repairFaultyServer(ctx context.Context, watcher *clusterWatcher) (time.Time, error) {
+	name := serverName(faultyServerIndex)
+	if w.options.fault == faultSIGSTOP {
+		if err := timing.Sleep(ctx, minServerSuspendTime-time.Since(w.clients.faultAt)); err != nil {
 			return time.Time{}, err
 		}
 	}
@@ -198,31 +199,31 @@ func (w *demoCluster) repairVictim(ctx context.Context, watcher *clusterWatcher)
 	watcher.setRepairedAt(at)
 	w.timeline.resetOrigin(at)
 	switch w.options.fault {
-	case faultStop:
+	case faultSIGSTOP:
 		w.timeline.printEvent(at, "repair", "SIGCONT: it wakes up, and does not know how long it was away")
 		return at, w.Process(name).Resume()
-	case faultKill:
+	case faultSIGKILL:
 		w.timeline.printEvent(at, "repair", "restarted, as its kubelet would: another incarnation")
-		return at, w.StartServer(ctx, victimIndex)
+		return at, w.StartServer(ctx, faultyServerIndex)
 	default:
 		w.timeline.printEvent(at, "repair", "its answers are in time again")
-		return at, w.SetAnswerDelay(ctx, victimIndex, 0)
+		return at, w.SetAnswerDelay(ctx, faultyServerIndex, 0)
 	}
 }
 
-// waitForFailback waits until the victim has its share of the clients again.
+// waitForFailback waits until the repaired server has its share of the clients again.
 func (w *demoCluster) waitForFailback(ctx context.Context, repairedAt time.Time) error {
-	name := namespace + "/" + serverName(victimIndex)
+	name := namespace + "/" + serverName(faultyServerIndex)
 	share := w.options.clientCount / serverCount
-	err := w.WaitFor(ctx, serverName(victimIndex)+" to get its share back", max(failbackTimeout, w.options.minStepTimeout), func() bool {
+	err := w.WaitFor(ctx, serverName(faultyServerIndex)+" to get its share back", max(failbackTimeout, w.options.minStepTimeout), func() bool {
 		return float64(w.clients.countOnServer(name)) >= 0.9*float64(share)
 	})
 	w.results.FailbackClients = w.clients.countOnServer(name)
 	if err == nil {
 		now := time.Now()
 		w.results.FailbackSeconds = roundToThousandths(now.Sub(repairedAt).Seconds())
-		w.timeline.printEvent(now, "back", "%s serves %d clients again", serverName(victimIndex), w.results.FailbackClients)
-		err = w.WaitFor(ctx, "the last Failover to end", max(moveTimeout, w.options.minStepTimeout), func() bool { return w.allFailoversCompleted(ctx) })
+		w.timeline.printEvent(now, "back", "%s serves %d clients again", serverName(faultyServerIndex), w.results.FailbackClients)
+		err = w.WaitFor(ctx, "the last Failover to end", max(clientMoveTimeout, w.options.minStepTimeout), func() bool { return w.allFailoversCompleted(ctx) })
 	}
 	if err == nil {
 		return nil
@@ -230,7 +231,7 @@ func (w *demoCluster) waitForFailback(ctx context.Context, repairedAt time.Time)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	w.timeline.printEvent(time.Now(), "watched", "%v; %s serves %d clients", err, serverName(victimIndex), w.clients.countOnServer(name))
+	w.timeline.printEvent(time.Now(), "watched", "%v; %s serves %d clients", err, serverName(faultyServerIndex), w.clients.countOnServer(name))
 	return nil
 }
 

@@ -9,9 +9,9 @@ import (
 
 // timeline prints events with the time since the start, the fault or the repair, whichever was last.
 type timeline struct {
-	mu     sync.Mutex
-	origin time.Time
-	sign   string // prefix of the printed times: "+" after the fault
+	mu         sync.Mutex
+	origin     time.Time
+	timePrefix string // prefix of the printed times: "+" after the fault
 }
 
 func newTimeline() *timeline { return &timeline{origin: time.Now()} }
@@ -20,13 +20,13 @@ func newTimeline() *timeline { return &timeline{origin: time.Now()} }
 func (t *timeline) resetOrigin(at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.origin, t.sign = at, "+"
+	t.origin, t.timePrefix = at, "+"
 }
 
 func (t *timeline) printEvent(at time.Time, kind, format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	fmt.Printf("%1s%7.3fs  %-9s %s\n", t.sign, at.Sub(t.origin).Seconds(), kind, fmt.Sprintf(format, args...))
+	fmt.Printf("%1s%7.3fs  %-9s %s\n", t.timePrefix, at.Sub(t.origin).Seconds(), kind, fmt.Sprintf(format, args...))
 }
 
 func printHeading(format string, args ...any) {

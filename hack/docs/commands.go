@@ -16,7 +16,8 @@ var (
 	usageLinePattern  = regexp.MustCompile(`(?m)^Usage:\n  (.*?)(?: \[flags\])?$`)
 )
 
-// commandsTable lists the subcommands of a program in cmd/. "-NAME" leaves out a subcommand.
+// commandsTable returns a table of the subcommands of a program in cmd/. An argument of the form "-NAME"
+// omits the subcommand NAME.
 func commandsTable(root string, args []string) (string, error) {
 	if len(args) == 0 {
 		return "", fmt.Errorf("a program is needed")

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// The bytes of a heartbeat on the network: a PINGREQ, a PINGRESP that also acknowledges it, and the
-// acknowledgement of the PINGRESP.
+// These constants add up the network traffic of one heartbeat, which takes three packets: a PINGREQ, a
+// PINGRESP that also carries the TCP acknowledgement, and the TCP acknowledgement of the PINGRESP.
 const (
 	// tcpIPHeaderBytes is an IPv4 and a TCP header with timestamps (RFC 791, 9293, 7323).
 	tcpIPHeaderBytes = 20 + 32
@@ -16,8 +16,8 @@ const (
 	tlsRecordOverheadBytes = 5 + 1 + 16
 
 	heartbeatBytes = 3*tcpIPHeaderBytes + 2*(mqttPingBytes+tlsRecordOverheadBytes)
-	// defaultClientGrace is the default of clients.grace in a Presence.
-	defaultClientGrace = 5 * time.Second
+	// defaultClientOfflineGrace is the default of clients.grace in a Presence.
+	defaultClientOfflineGrace = 5 * time.Second
 )
 
 // heartbeatCostsTable compares heartbeat intervals of the Go SDK: their traffic, and how soon a failure is detected.
@@ -26,7 +26,7 @@ func heartbeatCostsTable(string, []string) (string, error) {
 	for _, profile := range []struct {
 		settings             string
 		interval, ackTimeout time.Duration
-		tries                int
+		maxAttempts          int
 	}{
 		{"`Interval: 1s, AckTimeout: 1s`", time.Second, time.Second, 2},
 		{"the defaults", 10 * time.Second, 2 * time.Second, 2},
@@ -35,7 +35,7 @@ func heartbeatCostsTable(string, []string) (string, error) {
 	} {
 		bytes := (24 * time.Hour).Seconds() / profile.interval.Seconds() * heartbeatBytes
 		rows = append(rows, []string{
-			profile.settings, fmt.Sprintf("%.0f kB", bytes/1000), formatRoundedDuration(profile.interval*3/2 + defaultClientGrace), formatRoundedDuration(profile.interval + time.Duration(profile.tries)*profile.ackTimeout),
+			profile.settings, fmt.Sprintf("%.0f kB", bytes/1000), formatRoundedDuration(profile.interval*3/2 + defaultClientOfflineGrace), formatRoundedDuration(profile.interval + time.Duration(profile.maxAttempts)*profile.ackTimeout),
 		})
 	}
 	return markdownTable([]string{"settings", "traffic a day, with TLS", "others see that it is gone after", "it leaves a hung server after"}, rows), nil

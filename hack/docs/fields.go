@@ -22,8 +22,9 @@ type crdSchema struct {
 	MapType     string               `json:"x-kubernetes-map-type"`
 }
 
-// fieldsTable lists the fields below a path, for example "presences spec.servers". "-PATH" leaves out a field
-// and everything below it.
+// fieldsTable returns a table of a CRD's fields. For example, the arguments "presences spec.servers" select
+// the fields below spec.servers of a Presence. An argument of the form "-PATH" omits that field and its
+// children.
 func fieldsTable(root string, args []string) (string, error) {
 	if len(args) < 2 {
 		return "", fmt.Errorf("a kind and a path are needed")
@@ -53,7 +54,7 @@ func fieldsTable(root string, args []string) (string, error) {
 		}
 		current, required = child, slices.Contains(current.Required, name)
 	}
-	_, path, _ := strings.Cut(args[1], ".") // without "spec" or "status"
+	_, path, _ := strings.Cut(args[1], ".") // strip the leading "spec." or "status."
 	rows := current.fieldRows(path, required, args[2:])
 	for _, row := range rows {
 		if row[2] == "" {

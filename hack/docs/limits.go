@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// timePackageStub is the part of package time that the constants use.
+// timePackageStub is a minimal source of package time, which is enough to type-check constants that are
+// durations.
 const timePackageStub = `package time
 type Duration int64
 const (

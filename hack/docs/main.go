@@ -27,7 +27,7 @@ var sectionGenerators = map[string]func(root string, args []string) (string, err
 	"commands":   commandsTable,
 	"limits":     limitsTable,
 	"costs":      heartbeatCostsTable,
-	"presets":    presetsTable,
+	"presets":    probePresetsTable,
 }
 
 func main() {

@@ -15,8 +15,8 @@ import (
 
 var metricNamePattern = regexp.MustCompile(`^rollcall_[a-z_]+[a-z]$`)
 
-// metricsTable lists metrics by their names without "rollcall_". In the source, the help text is the string after
-// the name.
+// metricsTable returns a table of the named metrics. The names are given without the prefix "rollcall_". Each
+// description is taken from the string literal that follows the metric's name in the Go source.
 func metricsTable(root string, names []string) (string, error) {
 	help := map[string]string{}
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {

@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"
 )
 
-// presetsTable lists the presets of the progress probe.
-func presetsTable(string, []string) (string, error) {
+// probePresetsTable lists the presets of the progress probe.
+func probePresetsTable(string, []string) (string, error) {
 	code := func(all []string) string { return "`" + strings.Join(all, "`<br>`") + "`" }
 	var rows [][]string
 	for _, name := range slices.Sorted(maps.Keys(progress.Presets)) {

@@ -58,7 +58,7 @@ func parseAPIConstants(root, prefix string) (all []documentedConst, err error) {
 	return all, nil
 }
 
-var polarityPattern = regexp.MustCompile(` (Positive|Negative) polarity\.$`)
+var conditionPolarityPattern = regexp.MustCompile(` (Positive|Negative) polarity\.$`)
 
 // conditionsTable lists the named conditions.
 func conditionsTable(root string, args []string) (string, error) {
@@ -70,7 +70,7 @@ func conditionsTable(root string, args []string) (string, error) {
 	for _, name := range args {
 		for _, c := range all {
 			if c.value == name {
-				text := polarityPattern.ReplaceAllString(c.comment, "")
+				text := conditionPolarityPattern.ReplaceAllString(c.comment, "")
 				rows = append(rows, []string{"`" + name + "`", commentToMarkdown(strings.TrimPrefix(text, "is "))})
 			}
 		}
@@ -84,8 +84,8 @@ func conditionsTable(root string, args []string) (string, error) {
 // reasonCommentPattern matches the beginning of a reason's comment: the condition and its status, or "status.reason".
 var reasonCommentPattern = regexp.MustCompile(`^\((status\.reason|(?:\w+=\w+(?: on a \w+)?(?:, )?)+)\): (.*)$`)
 
-// reasonsTable lists the reasons of the named conditions. If the first argument is "amiss", it lists only the
-// reasons that need attention. "-NAME" leaves out a reason.
+// reasonsTable returns a table of the reasons of the named conditions. If the first argument is "amiss", the
+// table has only the reasons that indicate a problem. An argument of the form "-NAME" omits the reason NAME.
 func reasonsTable(root string, args []string) (string, error) {
 	conditionNames, onlyAbnormal := args, len(args) > 0 && args[0] == "amiss"
 	if onlyAbnormal {
@@ -97,7 +97,7 @@ func reasonsTable(root string, args []string) (string, error) {
 		return "", err
 	}
 	for _, c := range all {
-		switch m := polarityPattern.FindStringSubmatch(c.comment); {
+		switch m := conditionPolarityPattern.FindStringSubmatch(c.comment); {
 		case m == nil:
 		case m[1] == "Positive":
 			normalStatus[c.value] = "True"

@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// Build is one `go build`.
+// Build holds the arguments for one run of `go build`.
 type Build struct {
 	// Description names what is being built, for messages.
 	Description string
-	// Dir is a directory of the module that pins the packages.
+	// Dir is the directory in which `go build` runs. Its module determines the versions of the Packages.
 	Dir string
 	// Packages are main packages in that module or in its dependencies.
 	Packages []string
@@ -28,8 +28,8 @@ type Build struct {
 	Env []string
 }
 
-// Run builds without cgo, so that it needs no C compiler and the program runs on any Linux. It writes to
-// another file first and renames it, so that a half-written program can't be started.
+// Run runs the build without cgo, so that no C compiler is needed and the binary runs on any Linux. It builds
+// into a temporary file and then renames that, so that a half-written binary can never be started.
 func Run(ctx context.Context, b Build) error {
 	if err := os.MkdirAll(filepath.Dir(b.OutputPath), 0o755); err != nil {
 		return fmt.Errorf("building %s: %w", b.Description, err)

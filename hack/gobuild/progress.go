@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// progressDelay is how long a build takes before the first message.
+// progressDelay is how long a build must run before its progress is shown.
 const progressDelay = 2 * time.Second
 
 // progressPrinter prints how far a build is: on a terminal in one line, and otherwise every 15 s.

@@ -20,11 +20,12 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// newImage returns the same image as the Dockerfile: the binary, and /tmp.
+// newImage builds the same image as the Dockerfile does. The image contains only the binary and the directory
+// /tmp.
 func newImage(binary []byte, arch string, created time.Time, labels map[string]string) (v1.Image, error) {
 	var files bytes.Buffer
 	w := tar.NewWriter(&files)
-	if err := errors.Join(addFile(w, "tmp/", nil, 0o1777), addFile(w, "rollcall", binary, 0o755), w.Close()); err != nil {
+	if err := errors.Join(addFileToTar(w, "tmp/", nil, 0o1777), addFileToTar(w, "rollcall", binary, 0o755), w.Close()); err != nil {
 		return nil, err
 	}
 	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(files.Bytes())), nil }
@@ -58,7 +59,7 @@ func writeArchive(to io.Writer, tag name.Tag, images []v1.Image) error {
 		}
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{Platform: config.Platform()}})
 	}
-	annotations := map[string]string{"io.containerd.image.name": fullName(tag), "org.opencontainers.image.ref.name": tag.TagStr()}
+	annotations := map[string]string{"io.containerd.image.name": fullImageName(tag), "org.opencontainers.image.ref.name": tag.TagStr()}
 	path, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: index, Descriptor: v1.Descriptor{Annotations: annotations}}))
 	if err != nil {
 		return err
@@ -66,16 +67,16 @@ func writeArchive(to io.Writer, tag name.Tag, images []v1.Image) error {
 	if err := writeDockerManifest(path, tag, images[0]); err != nil {
 		return err
 	}
-	return pack(to, os.DirFS(dir))
+	return writeReproducibleTar(to, os.DirFS(dir))
 }
 
-// fullName returns the name under which a kubelet looks for the image.
-func fullName(tag name.Tag) string {
+// fullImageName returns the name under which a kubelet looks for the image.
+func fullImageName(tag name.Tag) string {
 	return strings.Replace(tag.Name(), name.DefaultRegistry+"/", "docker.io/", 1)
 }
 
-// writeDockerManifest adds the file that Docker needs if it doesn't use containerd. That file allows only
-// one architecture.
+// writeDockerManifest adds the manifest that Docker needs if it doesn't use containerd. That manifest can
+// describe only one architecture.
 func writeDockerManifest(to layout.Path, tag name.Tag, image v1.Image) error {
 	manifest, err := image.Manifest()
 	if err != nil {
@@ -83,7 +84,7 @@ func writeDockerManifest(to layout.Path, tag name.Tag, image v1.Image) error {
 	}
 	const blobs = "blobs/sha256/"
 	text, err := json.Marshal(tarball.Manifest{{
-		Config: blobs + manifest.Config.Digest.Hex, Layers: []string{blobs + manifest.Layers[0].Digest.Hex}, RepoTags: []string{fullName(tag)},
+		Config: blobs + manifest.Config.Digest.Hex, Layers: []string{blobs + manifest.Layers[0].Digest.Hex}, RepoTags: []string{fullImageName(tag)},
 	}})
 	if err != nil {
 		return err
@@ -91,21 +92,21 @@ func writeDockerManifest(to layout.Path, tag name.Tag, image v1.Image) error {
 	return to.WriteFile("manifest.json", text, 0o644)
 }
 
-// pack writes files as a tar file. Unlike tar.Writer.AddFS, it leaves out their times and owners.
-func pack(to io.Writer, files fs.FS) error {
+// writeReproducibleTar writes files as a tar file. Unlike tar.Writer.AddFS, it leaves out their times and owners.
+func writeReproducibleTar(to io.Writer, files fs.FS) error {
 	w := tar.NewWriter(to)
 	err := fs.WalkDir(files, ".", func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}
 		content, err := fs.ReadFile(files, path)
-		return errors.Join(err, addFile(w, path, content, 0o644))
+		return errors.Join(err, addFileToTar(w, path, content, 0o644))
 	})
 	return errors.Join(err, w.Close())
 }
 
-// addFile adds a file, or a directory if the path ends in a slash.
-func addFile(w *tar.Writer, path string, content []byte, mode int64) error {
+// addFileToTar adds a file, or a directory if the path ends in a slash.
+func addFileToTar(w *tar.Writer, path string, content []byte, mode int64) error {
 	if err := w.WriteHeader(&tar.Header{Name: path, Mode: mode, Size: int64(len(content))}); err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ func TestImageNamesGetDockerDefaults(t *testing.T) {
 		"127.0.0.1:5000/rollcall":      "127.0.0.1:5000/rollcall:latest",
 		"ghcr.io/rollcall-dev/a:0.2.0": "ghcr.io/rollcall-dev/a:0.2.0",
 	} {
-		if got := fullName(must(name.NewTag(short))); got != want {
+		if got := fullImageName(must(name.NewTag(short))); got != want {
 			t.Errorf("%s: got %s, want %s", short, got, want)
 		}
 	}

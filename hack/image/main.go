@@ -58,7 +58,7 @@ func run(ctx context.Context, out, imageName string, archs []string) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%s: %s for %s, %.1f MB\n", out, fullName(tag), strings.Join(archs, " and "), float64(info.Size())/1e6)
+	fmt.Printf("%s: %s for %s, %.1f MB\n", out, fullImageName(tag), strings.Join(archs, " and "), float64(info.Size())/1e6)
 	return f.Close()
 }
 

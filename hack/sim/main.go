@@ -1,5 +1,5 @@
 // Command sim runs the scenarios of internal/sim, and compares Rollcall with other ways to detect failures.
-// The exit status is 1 if a figure isn't within its limit, unless the scenario lists that as known.
+// The exit status is 1 if a metric violates its limit, unless the scenario lists that as a known issue.
 package main
 
 import (
@@ -33,8 +33,8 @@ func main() {
 }
 
 func run(seed uint64, only, docs string, withAlternatives bool) error {
-	if only == "" || only == spreadSectionName {
-		if err := compareRebalancing(seed, docs); err != nil || only == spreadSectionName {
+	if only == "" || only == rebalancingSectionName {
+		if err := compareRebalancing(seed, docs); err != nil || only == rebalancingSectionName {
 			return err
 		}
 	}
@@ -84,8 +84,9 @@ func run(seed uint64, only, docs string, withAlternatives bool) error {
 	return nil
 }
 
-// spreadSectionName is the name of the comparison in package spread, and of its table in the docs.
-const spreadSectionName = "spread"
+// rebalancingSectionName selects the comparison of rebalancing strategies (package spread) on the command
+// line. It is also the name of that comparison's section in the docs.
+const rebalancingSectionName = "spread"
 
 // compareRebalancing compares ways to balance the connections of a Service.
 func compareRebalancing(seed uint64, docs string) error {
@@ -97,7 +98,7 @@ func compareRebalancing(seed uint64, docs string) error {
 	if docs == "" {
 		return nil
 	}
-	return section.Write(filepath.Join(docs, "contributing", "benchmarks.md"), spreadSectionName, b.String())
+	return section.Write(filepath.Join(docs, "contributing", "benchmarks.md"), rebalancingSectionName, b.String())
 }
 
 // runScenarios runs one scenario per processor at a time. It starts with those that probably take longest.

@@ -197,7 +197,7 @@ func TestNextPortIsTriedIfPortIsTaken(t *testing.T) {
 		t.Errorf("tried %v, got %v", tried, err)
 	}
 	for _, port := range tried {
-		if port < firstPort || port >= lastPort {
+		if port < minListenPort || port >= maxListenPort {
 			t.Errorf("port %d is out of range", port)
 		}
 	}

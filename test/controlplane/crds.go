@@ -37,7 +37,7 @@ func (cp *ControlPlane) InstallCRDs(ctx context.Context, dir string) error {
 		}
 	}
 	for _, d := range definitions {
-		if err := waitUntilServed(ctx, client, d); err != nil {
+		if err := waitUntilCRDServed(ctx, client, d); err != nil {
 			return fmt.Errorf("waiting for %s: %w", d.GetName(), err)
 		}
 	}
@@ -73,9 +73,9 @@ func readCRDs(dir string) ([]*unstructured.Unstructured, error) {
 	return definitions, nil
 }
 
-// waitUntilServed waits until objects of the new kind can be listed. That is possible shortly after the
+// waitUntilCRDServed waits until objects of the new kind can be listed. That is possible shortly after the
 // definition's condition Established is true.
-func waitUntilServed(ctx context.Context, client dynamic.Interface, definition *unstructured.Unstructured) error {
+func waitUntilCRDServed(ctx context.Context, client dynamic.Interface, definition *unstructured.Unstructured) error {
 	group, _, _ := unstructured.NestedString(definition.Object, "spec", "group")
 	plural, _, _ := unstructured.NestedString(definition.Object, "spec", "names", "plural")
 	versions, _, _ := unstructured.NestedSlice(definition.Object, "spec", "versions")
@@ -99,7 +99,7 @@ func waitUntilServed(ctx context.Context, client dynamic.Interface, definition *
 func isListable(ctx context.Context, client dynamic.Interface, group, plural string, version any) bool {
 	v, _ := version.(map[string]any)
 	if served, _, _ := unstructured.NestedBool(v, "served"); !served {
-		return true // the API server never lists this version
+		return true // skip a version that the API server doesn't serve
 	}
 	name, _, _ := unstructured.NestedString(v, "name")
 	_, err := client.Resource(schema.GroupVersionResource{Group: group, Version: name, Resource: plural}).

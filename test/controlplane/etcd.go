@@ -12,7 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
-// EtcdConfig sets which etcd runs, and where it listens. The fields are those of Config.
+// EtcdConfig configures a standalone etcd. Each field has the same meaning as the corresponding field of
+// Config.
 type EtcdConfig struct {
 	AssetsDir    string
 	ParentDir    string

@@ -9,7 +9,7 @@ import (
 
 // The range of ports that FreePort chooses from. By default, Linux uses the ports from 32768 for outgoing
 // connections. This range is lower, so that no client takes the port of a server while the server is down.
-const firstPort, lastPort = 20000, 32000
+const minListenPort, maxListenPort = 20000, 32000
 
 // startOnFreePort calls start with port. If port is zero, it calls start with a free one, and tries
 // up to 5 ports if another process takes them first.
@@ -32,7 +32,7 @@ func startOnFreePort(port int, start func(port int) error) error {
 // FreePort returns a port on 127.0.0.1 that no process listens on.
 func FreePort() (int, error) {
 	for range 100 {
-		port := firstPort + rand.IntN(lastPort-firstPort)
+		port := minListenPort + rand.IntN(maxListenPort-minListenPort)
 		if checkPortFree(port) == nil {
 			return port, nil
 		}

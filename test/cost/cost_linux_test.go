@@ -119,7 +119,7 @@ func measureAndReport(b *testing.B, pidsByKind map[string][]int) {
 // startInstallation starts an installation with three nodes, each with a heartbeat server and an agent.
 func startInstallation(ctx context.Context, b *testing.B) *installation.Installation {
 	inst, err := installation.Start(ctx, installation.Config{
-		Servers: nodeCount, Agents: nodeCount, Controllers: 1, Capacity: 1000, Binary: os.Getenv(binaryEnvVar),
+		Servers: nodeCount, Agents: nodeCount, Controllers: 1, MaxSessionsPerServer: 1000, BinaryPath: os.Getenv(binaryEnvVar),
 	})
 	b.Cleanup(inst.Close)
 	if err != nil {

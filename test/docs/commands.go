@@ -53,7 +53,7 @@ type CommandPage struct {
 	Placeholders map[string]string
 }
 
-// CommandPages lists the pages in the order in which their commands can run.
+// CommandPages lists the pages whose commands are tested, in the order in which the commands must run.
 var CommandPages = []CommandPage{
 	{Path: "docs/reference/access.md"},
 	{Path: "docs/reference/presence.md"},
@@ -80,7 +80,8 @@ var CommandPages = []CommandPage{
 // commonPlaceholders has the values of the placeholders that all pages use.
 var commonPlaceholders = map[string]string{"SERVER": "rollcall-system/rollcall-server-2", "NAMESPACE": "rollcall-system", "PRESENCE": "servers -n rollcall-system", "N": "0"}
 
-// clusterCommandPattern matches commands for a cluster. test/clients runs the others.
+// clusterCommandPattern matches the commands that need a cluster. The other commands in the docs are tested
+// by test/clients.
 var clusterCommandPattern = regexp.MustCompile(`(?m)^(kubectl|helm|ctl) `)
 
 // skippedCommandPattern matches texts that only name a command or show its syntax. It also matches the command that

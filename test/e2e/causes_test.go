@@ -130,7 +130,7 @@ func (env *testEnv) waitUntilServing(t *testing.T, from time.Time, services ...*
 			if err != nil {
 				return false, err
 			}
-			if answered, ok := service.TimeToAnswer(all, 1, from, time.Now()); ok {
+			if answered, ok := service.TimeUntilAnswersResume(all, 1, from, time.Now()); ok {
 				durations[i] = max(ready[i], answered)
 			}
 		}

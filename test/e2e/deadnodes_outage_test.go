@@ -76,9 +76,9 @@ func measureLibraryImpact(l clientLibrary, all service.Requests, victim string, 
 	e := libraryImpact{clientLibrary: l, failedRequests: all.Since(began).Failed()}
 	var recovered bool
 	if l.route == routeNewUDPSocket {
-		e.recoveredAfter, recovered = all.LastDelayedRequestAfter(began, time.Now())
+		e.recoveredAfter, recovered = all.TimeToLastDisruptedRequest(began, time.Now())
 	} else {
-		e.recoveredAfter, recovered = all.ExcludePod(victim).TimeToAnswer(all.ClientsConnectedTo(victim, began), requiredRecoveredShare, began)
+		e.recoveredAfter, recovered = all.ExcludePod(victim).TimeUntilAnswersResume(all.ClientsConnectedTo(victim, began), requiredRecoveredShare, began)
 		ended := all.LostConnections(began)
 		e.lostToOtherPods = ended.ExcludePod(victim)
 		e.lostToVictim = slices.DeleteFunc(ended, func(r service.Request) bool { return r.Pod != victim })

@@ -123,7 +123,7 @@ func (d *deadNodesSuite) testPowerOff(t *testing.T, leading bool) outagePair {
 }
 
 func (d *deadNodesSuite) testNetworkBlip(t *testing.T) outagePair {
-	o, plug := d.injectNodeFault(t, false, d.faults.Unplug, d.faults.Plug)
+	o, plug := d.injectNodeFault(t, false, d.faults.DisconnectNetwork, d.faults.ReconnectNetwork)
 	mustSleep(t, blipDuration)
 	plug()
 	plugged := time.Now()

@@ -55,8 +55,8 @@ func TestEngines(t *testing.T) {
 // them. To compare, other engines have the kubelet's liveness probe.
 func (env *testEnv) testEngines(t *testing.T) {
 	env.createNamespace(t, "engines")
-	s := env.deployService(t, workload{Namespace: "engines", Name: "llm", Pods: engineCount, Protocol: service.Engine, Probes: fastReadinessProbe, RequestInterval: 10 * time.Millisecond})
-	plain := env.deployService(t, workload{Namespace: "engines", Name: "plain", Protocol: service.Engine, Probes: "livenessProbe: {httpGet: {path: /health, port: app}}"})
+	s := env.deployService(t, workload{Namespace: "engines", Name: "llm", Pods: engineCount, Protocol: service.InferenceEngine, Probes: fastReadinessProbe, RequestInterval: 10 * time.Millisecond})
+	plain := env.deployService(t, workload{Namespace: "engines", Name: "plain", Protocol: service.InferenceEngine, Probes: "livenessProbe: {httpGet: {path: /health, port: app}}"})
 	s.waitForPodsReady(t)
 	plain.waitForPodsReady(t)
 	pods, err := s.listPods(t.Context())
@@ -115,7 +115,7 @@ func (env *testEnv) testEngines(t *testing.T) {
 	publishResults(t, "engines", text, text)
 }
 
-func (s *testService) setAllServerModes(t *testing.T, m service.Mode) {
+func (s *testService) setAllServerModes(t *testing.T, m service.ServerMode) {
 	t.Helper()
 	pods, err := s.listPods(t.Context())
 	if err != nil {

@@ -72,7 +72,7 @@ func testNodeDiesWithAgentsServer(t *testing.T, s *faultScenario) {
 func testNodeUnplugged(t *testing.T, s *faultScenario) {
 	s.requireFaultInjector(t)
 	victim := s.victimServer(t)
-	s.runNodeOutage(victim.Spec.NodeName, victim.Name, nodeDownDuration, s.faults.Unplug, s.faults.Plug)
+	s.runNodeOutage(victim.Spec.NodeName, victim.Name, nodeDownDuration, s.faults.DisconnectNetwork, s.faults.ReconnectNetwork)
 }
 
 // testNodePartitioned blocks traffic between a server's node and the other nodes. The control plane still

@@ -200,7 +200,7 @@ func (c *comparedService) pauseVictim(t *testing.T, duration time.Duration) (pau
 		return pauseOutcome{}, fmt.Errorf("%s had no kept-alive connections before its fault at %s. Failures:\n%s", c.victimPod, timeOfDay(fault.Began), formatRequests(all.Failed()))
 	}
 	o := pauseOutcome{failedRequests: all.Failed()}
-	o.recoveredAfter, o.recovered = all.TimeToAnswer(clientIDs, requiredRecoveredShare, fault.Began)
+	o.recoveredAfter, o.recovered = all.TimeUntilAnswersResume(clientIDs, requiredRecoveredShare, fault.Began)
 	t.Logf("%s %s paused with %d kept-alive connections: %s", timeOfDay(fault.Began), c.victimPod, len(clientIDs), o)
 	return o, nil
 }

@@ -129,8 +129,8 @@ func (s *testService) maxAndMeanClients(t *testing.T) (most int, mean float64, e
 	}
 	clientsByPod := map[string]int{}
 	for i := range all {
-		clientsByPod[all[i].Pod]++
-		most = max(most, clientsByPod[all[i].Pod])
+		clientsByPod[all[i].LastAnsweringPod]++
+		most = max(most, clientsByPod[all[i].LastAnsweringPod])
 	}
 	return most, float64(len(all)) / float64(len(pods)), nil
 }

@@ -135,7 +135,7 @@ func countStableClients(all []service.ClientRecord, duration time.Duration, now 
 	stable := 0
 	for i := range all {
 		c := &all[i]
-		if _, ok := c.AnsweredAgainAt(now, now); ok && c.Pod != "" && (len(c.Events) == 0 || now.Sub(c.Events[len(c.Events)-1].At) > duration) {
+		if _, ok := c.AnswersResumedAt(now, now); ok && c.LastAnsweringPod != "" && (len(c.Events) == 0 || now.Sub(c.Events[len(c.Events)-1].At) > duration) {
 			stable++
 		}
 	}
@@ -155,14 +155,14 @@ func (s *testService) chooseVictim(t *testing.T) (victim *corev1.Pod, clientIDs 
 		t.Fatal(err)
 	}
 	i := slices.IndexFunc(pods, func(p corev1.Pod) bool {
-		return p.Spec.NodeName != s.clientNodeName && slices.ContainsFunc(all, func(c service.ClientRecord) bool { return c.Pod == p.Name })
+		return p.Spec.NodeName != s.clientNodeName && slices.ContainsFunc(all, func(c service.ClientRecord) bool { return c.LastAnsweringPod == p.Name })
 	})
 	if i < 0 {
 		t.Fatalf("no pod of %s has clients, except on %s", s.Name, s.clientNodeName)
 	}
 	s.pods, victim = pods, &pods[i]
 	for _, c := range all {
-		if c.Pod == victim.Name {
+		if c.LastAnsweringPod == victim.Name {
 			clientIDs = append(clientIDs, c.ID)
 		}
 	}
@@ -208,7 +208,7 @@ func (s *testService) sendControlCommand(ctx context.Context, pod string, pathPa
 }
 
 // setServerMode changes the mode of a server, for example to service.ModeSlow.
-func (s *testService) setServerMode(t *testing.T, pod *corev1.Pod, m service.Mode) {
+func (s *testService) setServerMode(t *testing.T, pod *corev1.Pod, m service.ServerMode) {
 	t.Helper()
 	ctx, cancel := cleanupContext(t)
 	defer cancel()

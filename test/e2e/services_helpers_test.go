@@ -23,14 +23,14 @@ func TestClientsAreCalmWithoutRecentFailures(t *testing.T) {
 		client service.ClientRecord
 		calm   bool
 	}{
-		{"has answers, and never had a failure", service.ClientRecord{Pod: "a"}, true},
+		{"has answers, and never had a failure", service.ClientRecord{LastAnsweringPod: "a"}, true},
 		{"has no answer yet", service.ClientRecord{}, false},
-		{"had a failure long ago", service.ClientRecord{Pod: "a", Events: ago(time.Minute)}, true},
-		{"had a failure just now", service.ClientRecord{Pod: "a", Events: ago(time.Second)}, false},
-		{"waits too long for an answer", service.ClientRecord{Pod: "a", WaitingSince: now.Add(-2 * time.Second)}, false},
-		{"has just sent a request", service.ClientRecord{Pod: "a", WaitingSince: now.Add(-time.Millisecond)}, true},
+		{"had a failure long ago", service.ClientRecord{LastAnsweringPod: "a", Events: ago(time.Minute)}, true},
+		{"had a failure just now", service.ClientRecord{LastAnsweringPod: "a", Events: ago(time.Second)}, false},
+		{"waits too long for an answer", service.ClientRecord{LastAnsweringPod: "a", WaitingSince: now.Add(-2 * time.Second)}, false},
+		{"has just sent a request", service.ClientRecord{LastAnsweringPod: "a", WaitingSince: now.Add(-time.Millisecond)}, true},
 	} {
-		if got := countStableClients([]service.ClientRecord{{Pod: "b"}, c.client}, 30*time.Second, now); got != 1 && !c.calm || got != 2 && c.calm {
+		if got := countStableClients([]service.ClientRecord{{LastAnsweringPod: "b"}, c.client}, 30*time.Second, now); got != 1 && !c.calm || got != 2 && c.calm {
 			t.Errorf("a client that %s: calm is %t, want %t", c.name, got == 2, c.calm)
 		}
 	}

@@ -108,7 +108,7 @@ var serviceFaults = []serviceFault{
 	}},
 }
 
-func serverModeInjector(m service.Mode) hangInjector {
+func serverModeInjector(m service.ServerMode) hangInjector {
 	return func(t *testing.T, s *testService, pod *corev1.Pod) (inject, repair func()) {
 		return func() { s.setServerMode(t, pod, m) }, func() { s.setServerMode(t, pod, service.ModeHealthy) }
 	}

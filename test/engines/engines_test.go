@@ -42,7 +42,7 @@ const (
 // fakeEngine is a server in this process, with a pod in the Kubernetes API.
 type fakeEngine struct{ name, controlAddress string }
 
-func (e *fakeEngine) setMode(t *testing.T, m service.Mode) {
+func (e *fakeEngine) setMode(t *testing.T, m service.ServerMode) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+e.controlAddress+"/mode/"+string(m), http.NoBody)
 	if err != nil {
@@ -60,7 +60,7 @@ func TestEngines(t *testing.T) {
 		t.Skip("runs a complete installation")
 	}
 	inst, err := installation.Start(t.Context(), installation.Config{
-		Servers: 2, Agents: 4, Controllers: 1, Capacity: 1000, Binary: harness.Build(t, "cmd/rollcall"),
+		Servers: 2, Agents: 4, Controllers: 1, MaxSessionsPerServer: 1000, BinaryPath: harness.Build(t, "cmd/rollcall"),
 	})
 	t.Cleanup(inst.Close)
 	if err != nil {
@@ -180,8 +180,8 @@ func startEngine(t *testing.T, api client.Client, i int) *fakeEngine {
 	address := fmt.Sprintf("%s:%d", ip, enginePort)
 	control := listen("127.0.0.1:0")
 	ended := make(chan error, 2)
-	server := service.ServerConfig{Name: name, Protocol: service.Engine, Listener: listen(address), ControlListener: control, SlowAnswerDelay: time.Second}
-	clients := service.ClientsConfig{Protocol: service.Engine, Address: address, Count: 3, StartRate: 100, RequestInterval: 10 * time.Millisecond, ControlListener: listen("127.0.0.1:0")}
+	server := service.ServerConfig{Name: name, Protocol: service.InferenceEngine, Listener: listen(address), ControlListener: control, SlowAnswerDelay: time.Second}
+	clients := service.ClientsConfig{Protocol: service.InferenceEngine, Address: address, Count: 3, StartsPerSecond: 100, RequestInterval: 10 * time.Millisecond, ControlListener: listen("127.0.0.1:0")}
 	go func() { ended <- service.Serve(ctx, server) }()
 	go func() { ended <- service.RunClients(ctx, clients) }()
 	t.Cleanup(func() {

@@ -53,7 +53,7 @@ type clientTracker struct {
 }
 
 func newClientTracker(ctx context.Context, t testing.TB, inst *installation.Installation, infrequentInterval time.Duration) *clientTracker {
-	token, err := os.ReadFile(inst.TokenFile())
+	token, err := os.ReadFile(inst.ClientTokenFile())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -153,8 +153,8 @@ func startTestEnv(ctx context.Context, t *testing.T) *testEnv {
 	env := &testEnv{T: t, ctx: ctx}
 	var err error
 	env.Installation, err = installation.Start(ctx, installation.Config{
-		Servers: serverCount, Agents: agentCount, Controllers: controllerCount, Capacity: 1000, Binary: binary,
-		Clients: v1alpha1.ClientsSpec{Grace: &metav1.Duration{Duration: clientGrace}},
+		Servers: serverCount, Agents: agentCount, Controllers: controllerCount, MaxSessionsPerServer: 1000, BinaryPath: binary,
+		ClientsSpec: v1alpha1.ClientsSpec{Grace: &metav1.Duration{Duration: clientGrace}},
 		EtcdEndpointFor: func(part, endpoint string) string {
 			if part != installation.ServerName(partitionedServer) {
 				return endpoint

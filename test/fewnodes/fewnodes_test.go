@@ -36,7 +36,7 @@ func TestHungServerIsDetectedWithFewAgents(t *testing.T) {
 func checkHangsAreDetected(t *testing.T, binary string, nodes int) {
 	ctx := t.Context()
 	inst, err := installation.Start(ctx, installation.Config{
-		Servers: serverCount, Agents: nodes, Controllers: 1, Capacity: 1000, Binary: binary,
+		Servers: serverCount, Agents: nodes, Controllers: 1, MaxSessionsPerServer: 1000, BinaryPath: binary,
 	})
 	t.Cleanup(inst.Close)
 	if err != nil {

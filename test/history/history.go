@@ -44,12 +44,12 @@ type RestoreOp struct {
 
 // sessionState is the model's state for one client.
 type sessionState struct {
-	recordNumber int // the Number of the client's record in etcd, or 0 if there is none
-	ownerServer  int
-	isOffline    bool
-	// lastHeardRecord has, for each server, the record that etcd had when the server last read a packet from
-	// the client. The value is the record's Number plus 1, or 0 if the server never read a packet.
-	lastHeardRecord [MaxServerProcesses]int
+	currentPutNumber int // the Number of the client's record in etcd, or 0 if there is none
+	ownerServer      int
+	isOffline        bool
+	// putNumberAtLastHeartbeat holds, for each server, the PutOp.Number of the record that was in etcd when
+	// that server last read a packet from the client, plus 1. Zero means that the server never read a packet.
+	putNumberAtLastHeartbeat [MaxServerProcesses]int
 }
 
 // SessionModel returns the rules for session records. Another server may replace a record only if it has read
@@ -63,19 +63,19 @@ func SessionModel() porcupine.Model {
 			s := previous.(sessionState)
 			switch op := input.(type) {
 			case HeartbeatOp:
-				s.lastHeardRecord[op.Server] = s.recordNumber + 1
+				s.putNumberAtLastHeartbeat[op.Server] = s.currentPutNumber + 1
 			case RestoreOp:
-				s.recordNumber, s.ownerServer, s.isOffline = op.To, op.Server, op.Offline
+				s.currentPutNumber, s.ownerServer, s.isOffline = op.To, op.Server, op.Offline
 				// A server that read a packet after the restored record was written may still replace that
 				// record.
-				for i, h := range s.lastHeardRecord {
-					s.lastHeardRecord[i] = min(h, op.To+1)
+				for i, h := range s.putNumberAtLastHeartbeat {
+					s.putNumberAtLastHeartbeat[i] = min(h, op.To+1)
 				}
 			case PutOp:
 				if !s.allowsPut(op) {
 					return false, previous
 				}
-				s.recordNumber, s.ownerServer, s.isOffline = op.Number, op.Server, op.Offline
+				s.currentPutNumber, s.ownerServer, s.isOffline = op.Number, op.Server, op.Offline
 			}
 			return true, s
 		},
@@ -85,16 +85,16 @@ func SessionModel() porcupine.Model {
 }
 
 func (s sessionState) allowsPut(op PutOp) bool {
-	isOwner := s.recordNumber != 0 && s.ownerServer == op.Server
+	isOwner := s.currentPutNumber != 0 && s.ownerServer == op.Server
 	switch {
-	case op.Base != s.recordNumber:
+	case op.Base != s.currentPutNumber:
 		return false
 	case op.Offline:
 		return isOwner && !s.isOffline
 	case isOwner:
 		return true
 	}
-	return s.lastHeardRecord[op.Server] > s.recordNumber
+	return s.putNumberAtLastHeartbeat[op.Server] > s.currentPutNumber
 }
 
 func partitionByClient(all []porcupine.Operation) [][]porcupine.Operation {

@@ -6,8 +6,8 @@ import (
 	"net"
 )
 
-// loopbackNetwork is the loopback network 127.B.0.0/16. Every pod and node has an address of its own
-// in it, as in a cluster.
+// loopbackNetwork is the network 127.X.0.0/16, where X is secondOctet. Every pod and node gets its own
+// address in this network, as in a cluster.
 type loopbackNetwork struct {
 	secondOctet        int
 	mqttPort, httpPort int // all addresses use the same ports
@@ -28,7 +28,7 @@ func findFreeNetwork(servers, agents, controllers int) (loopbackNetwork, error) 
 	var lastErr error
 	for range 50 {
 		b := loopbackNetwork{secondOctet: 64 + rand.IntN(128), mqttPort: 1883, gossipPort: 7946, httpPort: 8080}
-		if lastErr != nil { // another program may listen on the default ports of all addresses
+		if lastErr != nil { // try other ports, because another program may be listening on the default ports of all addresses
 			b.mqttPort, b.gossipPort, b.httpPort = 20000+rand.IntN(3000), 23000+rand.IntN(3000), 26000+rand.IntN(3000)
 		}
 		if lastErr = b.checkPortsFree(servers, agents, controllers); lastErr == nil {

@@ -33,29 +33,29 @@ type Config struct {
 	// Servers, Agents and Controllers are the number of processes of each kind, at least one.
 	// Each agent gets a node.
 	Servers, Agents, Controllers int
-	// Capacity is the maximum number of sessions per server.
-	Capacity int
-	// Clients is the spec of the clients' Presence.
-	Clients v1alpha1.ClientsSpec
-	// Binary is the path of the program rollcall. Empty: bin/rollcall, which `make build` builds.
-	Binary string
-	// EtcdEndpointFor returns the etcd endpoint for a part, for example that of a proxy. Nil: each part
-	// connects to etcd itself.
+	// MaxSessionsPerServer is the maximum number of sessions per server.
+	MaxSessionsPerServer int
+	// ClientsSpec is the spec of the clients' Presence.
+	ClientsSpec v1alpha1.ClientsSpec
+	// BinaryPath is the path of the program rollcall. Empty: bin/rollcall, which `make build` builds.
+	BinaryPath string
+	// EtcdEndpointFor returns the etcd endpoint that the named component should use, for example that of a
+	// proxy. If it is nil, all components connect to etcd directly.
 	EtcdEndpointFor func(part, endpoint string) string
-	// OnStep is called at each step of the start, and OnWaiting every 3 s while WaitFor waits.
+	// OnStartupStep is called at each step of the start, and OnWaiting every 3 s while WaitFor waits.
 	// Both are optional.
-	OnStep, OnWaiting func(what string)
+	OnStartupStep, OnWaiting func(what string)
 }
 
 func (c *Config) validate() error {
-	if c.Servers < 1 || c.Agents < 1 || c.Controllers < 1 || c.Capacity < 1 {
+	if c.Servers < 1 || c.Agents < 1 || c.Controllers < 1 || c.MaxSessionsPerServer < 1 {
 		return errors.New("installation: Servers, Agents, Controllers and Capacity are at least 1")
 	}
 	if c.EtcdEndpointFor == nil {
 		c.EtcdEndpointFor = func(_, endpoint string) string { return endpoint }
 	}
-	if c.OnStep == nil {
-		c.OnStep = func(string) {}
+	if c.OnStartupStep == nil {
+		c.OnStartupStep = func(string) {}
 	}
 	if c.OnWaiting == nil {
 		c.OnWaiting = func(string) {}
@@ -77,7 +77,7 @@ type Installation struct {
 	tempDir           *process.TempDir
 	network           loopbackNetwork
 	spawner           *process.Spawner
-	podUIDs           map[string]string // by pod
+	podUIDs           map[string]string // keyed by pod name
 	processes         map[string]*process.Process
 	logFiles          []string
 	allTokensFile     string            // the file with all credentials, for the servers
@@ -106,17 +106,17 @@ func (w *Installation) start(ctx context.Context) (err error) {
 	if w.network, err = findFreeNetwork(w.cfg.Servers, w.cfg.Agents, w.cfg.Controllers); err != nil {
 		return err
 	}
-	w.cfg.OnStep("starting etcd and kube-apiserver")
+	w.cfg.OnStartupStep("starting etcd and kube-apiserver")
 	if w.ControlPlane, err = controlplane.Start(ctx, controlplane.Config{ParentDir: w.Dir()}); err != nil {
 		return err
 	}
 	if w.Etcd, err = controlplane.StartEtcd(ctx, controlplane.EtcdConfig{ParentDir: w.Dir()}); err != nil {
 		return err
 	}
-	if err := w.createClients(ctx); err != nil {
+	if err := w.createAPIAndStoreClients(ctx); err != nil {
 		return err
 	}
-	w.cfg.OnStep("installing the CRDs, and creating nodes and pods")
+	w.cfg.OnStartupStep("installing the CRDs, and creating nodes and pods")
 	if err := w.ControlPlane.InstallCRDs(ctx, filepath.Join(w.repoRoot, "config", "crd", "bases")); err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (w *Installation) start(ctx context.Context) (err error) {
 	if err := w.writeCredentials(ctx); err != nil {
 		return err
 	}
-	w.cfg.OnStep("starting the heartbeat servers and the agents")
+	w.cfg.OnStartupStep("starting the heartbeat servers and the agents")
 	for i := range w.cfg.Servers {
 		if err := w.StartServer(ctx, i); err != nil {
 			return err
@@ -144,7 +144,7 @@ func (w *Installation) start(ctx context.Context) (err error) {
 	// The controllers start last. A controller that starts before the agents would report most
 	// servers as failed, and stop failover. It would resume failover only after the servers
 	// have been alive for a while.
-	w.cfg.OnStep("starting the controllers")
+	w.cfg.OnStartupStep("starting the controllers")
 	for i := range w.cfg.Controllers {
 		if err := w.StartController(i); err != nil {
 			return err
@@ -156,8 +156,8 @@ func (w *Installation) start(ctx context.Context) (err error) {
 // Dir is the directory with all logs and data. Close removes it.
 func (w *Installation) Dir() string { return w.tempDir.Path() }
 
-// createClients creates API and Store.
-func (w *Installation) createClients(ctx context.Context) error {
+// createAPIAndStoreClients sets the fields API and Store.
+func (w *Installation) createAPIAndStoreClients(ctx context.Context) error {
 	scheme := runtime.NewScheme()
 	if err := errors.Join(clientgoscheme.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return err
@@ -199,8 +199,8 @@ func (w *Installation) ClientCount(ctx context.Context) int {
 	return int(presence.Status.Counts.Members)
 }
 
-// WaitFor waits until done returns true. It fails after timeout, or as soon as a part exits without a call of
-// Kill.
+// WaitFor waits until done returns true. It fails after timeout, or as soon as one of the installation's
+// processes exits unexpectedly.
 func (w *Installation) WaitFor(ctx context.Context, what string, timeout time.Duration, done func() bool) error {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -228,7 +228,7 @@ func (w *Installation) WaitFor(ctx context.Context, what string, timeout time.Du
 	return nil
 }
 
-// Close kills all parts, paused ones too, and removes Dir.
+// Close kills all processes of the installation, including paused ones, and removes its directory.
 func (w *Installation) Close() {
 	if w.Store != nil {
 		_ = w.Store.Close()

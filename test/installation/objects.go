@@ -28,8 +28,8 @@ const (
 	AppPresence  = "app"
 )
 
-// rbacRoles are the users of the Kubernetes API, one for each kind of part. Each has only the
-// permissions of the ClusterRole of the same name in config/rbac.
+// rbacRoles lists the ClusterRoles in config/rbac that Rollcall's components use. Each component logs in as a
+// user with the same name as its role, and has no other permissions.
 var rbacRoles = []string{"rollcall-controller", "rollcall-server", "rollcall-agent"}
 
 // createRBAC creates the ClusterRoles in the file path, and binds each to its user.
@@ -97,7 +97,7 @@ func (w *Installation) createObjects(ctx context.Context, nodes []podInfo) error
 		return nil
 	}
 	return errors.Join(
-		presence(AppNamespace, AppPresence, v1alpha1.PresenceSpec{Clients: &w.cfg.Clients}),
+		presence(AppNamespace, AppPresence, v1alpha1.PresenceSpec{Clients: &w.cfg.ClientsSpec}),
 		presence(Namespace, "nodes", v1alpha1.PresenceSpec{Nodes: &v1alpha1.NodesSpec{}}),
 		presence(Namespace, "servers", v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": "server"}},

@@ -47,11 +47,11 @@ func (w *Installation) writeCredentials(ctx context.Context) (err error) {
 	return w.writeTokens()
 }
 
-// clientsPrincipal is the name under which all clients log in.
-const clientsPrincipal = "crowd"
+// clientUserName is the name under which all clients log in.
+const clientUserName = "crowd"
 
-// writeTokens writes a token for each part and one for the clients, each into a file of its
-// own. The servers read all of them from one more file.
+// writeTokens writes one token file for each component and one for the clients. It also writes a file with
+// all tokens, which the servers use for authentication.
 func (w *Installation) writeTokens() error {
 	w.allTokensFile = filepath.Join(w.Dir(), "tokens")
 	var file strings.Builder
@@ -75,7 +75,7 @@ func (w *Installation) writeTokens() error {
 			return err
 		}
 	}
-	if err := add(clientsPrincipal, "connect"); err != nil {
+	if err := add(clientUserName, "connect"); err != nil {
 		return err
 	}
 	return os.WriteFile(w.allTokensFile, []byte(file.String()), 0o600)
@@ -85,8 +85,8 @@ func (w *Installation) tokenFile(principal string) string {
 	return filepath.Join(w.Dir(), hex.EncodeToString([]byte(principal))+".token")
 }
 
-// TokenFile is the path of the clients' token.
-func (w *Installation) TokenFile() string { return w.tokenFile(clientsPrincipal) }
+// ClientTokenFile is the path of the clients' token.
+func (w *Installation) ClientTokenFile() string { return w.tokenFile(clientUserName) }
 
 // ServerAddresses returns the MQTT addresses of all servers.
 func (w *Installation) ServerAddresses() []string {
@@ -111,7 +111,7 @@ func (w *Installation) StartServer(ctx context.Context, i int) error {
 	address := fmt.Sprintf("%s:%d", p.ip, p.port)
 	return w.Spawn(p.name, nil, "server", "--faults",
 		"--name", p.name, "--namespace", Namespace, "--pod-uid", w.podUIDs[p.name], "--node", p.node, "--zone", w.zone(nodeIndex), "--peer-token-file", w.tokenFile(p.name),
-		"--listen", address, "--advertise", address, "--capacity", strconv.Itoa(w.cfg.Capacity),
+		"--listen", address, "--advertise", address, "--capacity", strconv.Itoa(w.cfg.MaxSessionsPerServer),
 		"--tokens", w.allTokensFile, "--etcd", w.cfg.EtcdEndpointFor(p.name, w.Etcd.Endpoint()), "--kubeconfig", w.kubeconfigsByRole["rollcall-server"],
 		"--http", w.serverHTTPAddress(i))
 }
@@ -144,10 +144,10 @@ func (w *Installation) controllerHTTPAddress(i int) string {
 	return fmt.Sprintf("%s:%d", w.network.controllerIP(i), w.network.httpPort)
 }
 
-// Spawn starts rollcall with args as a part called name, which logs to a file. If stdout is
-// nil, the part's standard output goes to the same file.
+// Spawn starts the rollcall binary with args as a component with the given name. The component logs to a
+// file. If stdout is nil, its standard output goes to the same file.
 func (w *Installation) Spawn(name string, stdout io.Writer, args ...string) error {
-	binary := w.cfg.Binary
+	binary := w.cfg.BinaryPath
 	if binary == "" {
 		binary = filepath.Join(w.repoRoot, "bin", "rollcall")
 	}
@@ -161,8 +161,8 @@ func (w *Installation) spawn(name string, stdout io.Writer, cmd *exec.Cmd) error
 		return err
 	}
 	defer file.Close()
-	// Parts get their settings as flags. A variable such as ROLLCALL_LAB is meant for other
-	// programs, and rollcall would refuse it.
+	// Remove the ROLLCALL_ variables: the components are configured by flags, and rollcall rejects variables
+	// that are meant for other programs, such as ROLLCALL_LAB.
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "ROLLCALL_") })
 	cmd.Stdout, cmd.Stderr = file, file
 	if stdout != nil {
@@ -179,10 +179,10 @@ func (w *Installation) spawn(name string, stdout io.Writer, cmd *exec.Cmd) error
 	return nil
 }
 
-// Process returns the process of a part, or nil if it was never started or has been killed.
+// Process returns the process of the named component, or nil if it was never started or has been killed.
 func (w *Installation) Process(name string) *process.Process { return w.processes[name] }
 
-// Kill kills a part.
+// Kill kills the process of the named component.
 func (w *Installation) Kill(name string) {
 	w.processes[name].Kill()
 	delete(w.processes, name)
@@ -218,7 +218,7 @@ func (w *Installation) ControllerMetric(ctx context.Context, i int, name string)
 	return process.ScrapeMetric(ctx, w.controllerHTTPAddress(i), name)
 }
 
-// Kubectl runs kubectl and returns its output, or the error if there is none.
+// Kubectl runs kubectl and returns its output. If kubectl prints nothing, it returns the error text instead.
 func (w *Installation) Kubectl(ctx context.Context, args ...string) string {
 	out, err := exec.CommandContext(ctx, w.ControlPlane.KubectlPath(), append([]string{"--kubeconfig", w.ControlPlane.AdminKubeconfig()}, args...)...).CombinedOutput()
 	if err != nil && len(out) == 0 {
@@ -227,7 +227,7 @@ func (w *Installation) Kubectl(ctx context.Context, args ...string) string {
 	return string(out)
 }
 
-// LogTails returns the last 8 lines of every part's log.
+// LogTails returns the last 8 lines of each component's log.
 func (w *Installation) LogTails() string {
 	var b strings.Builder
 	for _, path := range w.logFiles {

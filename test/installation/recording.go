@@ -11,7 +11,8 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 )
 
-// DownloadRecording writes what the leading controller has recorded.
+// DownloadRecording downloads the leading controller's recording of its inputs and decisions, and writes it
+// to the writer to.
 func (w *Installation) DownloadRecording(ctx context.Context, to io.Writer) error {
 	for i := range w.cfg.Controllers {
 		state, err := httpGet(ctx, w.controllerHTTPAddress(i), recording.StatePath)

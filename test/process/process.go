@@ -20,8 +20,8 @@ var ErrClosed = errors.New("the spawner is closed")
 // Linux can send a child a signal when its parent ends, but "parent" means the thread that
 // started it. One thread therefore starts all children, and lives until Close.
 type Spawner struct {
-	requests     chan startRequest
-	threadExited chan struct{} // closed when the thread ends
+	startRequests chan startRequest
+	threadExited  chan struct{} // closed when the thread ends
 
 	mu       sync.Mutex
 	closed   bool
@@ -36,14 +36,14 @@ type startRequest struct {
 // NewSpawner starts the thread that starts the children. Close ends it.
 func NewSpawner() *Spawner {
 	s := &Spawner{
-		requests:     make(chan startRequest),
-		threadExited: make(chan struct{}),
-		children:     map[*Process]struct{}{},
+		startRequests: make(chan startRequest),
+		threadExited:  make(chan struct{}),
+		children:      map[*Process]struct{}{},
 	}
 	go func() {
 		defer close(s.threadExited)
 		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-		for r := range s.requests {
+		for r := range s.startRequests {
 			r.reply <- r.cmd.Start()
 		}
 	}()
@@ -60,7 +60,7 @@ func (s *Spawner) Start(cmd *exec.Cmd) (*Process, error) {
 	}
 	cmd.SysProcAttr = attributes()
 	r := startRequest{cmd: cmd, reply: make(chan error)}
-	s.requests <- r
+	s.startRequests <- r
 	if err := <-r.reply; err != nil {
 		return nil, fmt.Errorf("starting a child: %w", err)
 	}
@@ -94,7 +94,7 @@ func (s *Spawner) Close() {
 	for _, p := range running {
 		p.Kill()
 	}
-	close(s.requests)
+	close(s.startRequests)
 	<-s.threadExited
 }
 

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// stopTimeout limits how long a process may take to stop. On a busy machine that takes a while, because
+	// sigstopTimeout limits how long a process may take to stop. On a busy machine that takes a while, because
 	// one of its threads must run to receive the signal.
-	stopTimeout      = 30 * time.Second
-	stopPollInterval = time.Millisecond
+	sigstopTimeout      = 30 * time.Second
+	sigstopPollInterval = time.Millisecond
 )
 
 // WaitUntilStopped waits until all threads of a process have stopped. Call it after SIGSTOP. On
 // systems without /proc it returns at once.
 func WaitUntilStopped(pid int) error {
-	deadline := time.Now().Add(stopTimeout)
-	tick := time.NewTicker(stopPollInterval)
+	deadline := time.Now().Add(sigstopTimeout)
+	tick := time.NewTicker(sigstopPollInterval)
 	defer tick.Stop()
 	for {
 		running, err := countRunningThreads(pid)
@@ -29,7 +29,7 @@ func WaitUntilStopped(pid int) error {
 			return err
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%d threads of process %d still run %v after SIGSTOP", running, pid, stopTimeout)
+			return fmt.Errorf("%d threads of process %d still run %v after SIGSTOP", running, pid, sigstopTimeout)
 		}
 		<-tick.C
 	}

@@ -1,5 +1,5 @@
 // Package servers runs real heartbeat servers and a real etcd for tests. Each server is a process,
-// so that a test can suspend, kill or delay it. TestMain must call Main.
+// so that a test can suspend, kill or delay it. TestMain must call InitTestMain.
 //
 // The servers know one Presence, im/android, with intervals from 1 s to 1 min. They accept every
 // client, except those with the password "wrong".
@@ -27,32 +27,32 @@ import (
 )
 
 const (
-	// Presence is the only Presence that the servers know.
-	Presence = "im/android"
+	// PresenceName is the namespace and name of the only Presence that the test servers know.
+	PresenceName = "im/android"
 	// Namespace of the servers.
 	Namespace = "test"
 )
 
-// Incarnation returns the incarnation of the server with that name.
+// Incarnation returns the ID under which the process of the named server registers in etcd.
 func Incarnation(name string) string { return "uid-" + name + ".1" }
 
 // Config configures a Cluster.
 type Config struct {
-	// Servers is the number of servers.
-	Servers int
-	// Hosts are the addresses that the servers listen on. Servers without an entry use 127.0.0.1.
-	Hosts []string
+	// ServerCount is the number of servers.
+	ServerCount int
+	// ListenHosts are the addresses that the servers listen on. Servers without an entry use 127.0.0.1.
+	ListenHosts []string
 	// ConnectRates limit how many clients can connect to each server per second. Servers without an entry use
 	// the default.
 	ConnectRates []float64
-	// Capacity is the number of clients for each server. Zero: 1000.
-	Capacity int
-	// Grace is the extra time before a silent client is offline. Zero: 20 s, so that no client goes
+	// MaxClientsPerServer is the number of clients for each server. Zero: 1000.
+	MaxClientsPerServer int
+	// ClientOfflineGrace is the extra time before a silent client is offline. Zero: 20 s, so that no client goes
 	// offline only because the machine is busy.
-	Grace time.Duration
-	// Cert and Key are PEM files. With them the servers use TLS and accept heartbeats by UDP.
+	ClientOfflineGrace time.Duration
+	// CertFile and KeyFile are PEM files. With them the servers use TLS and accept heartbeats by UDP.
 	// Empty: plain TCP.
-	Cert, Key string
+	CertFile, KeyFile string
 }
 
 // Cluster is a group of servers with their etcd.
@@ -87,13 +87,13 @@ func Start(t testing.TB, c Config) *Cluster {
 	}
 	t.Cleanup(func() { _ = st.Close() })
 	s := &Cluster{Store: st}
-	for i := range c.Servers {
-		cfg := processConfig{Endpoints: endpoints, Name: fmt.Sprint("server-", i), Listen: "127.0.0.1:0", Capacity: c.Capacity, Grace: c.Grace, Cert: c.Cert, Key: c.Key}
+	for i := range c.ServerCount {
+		cfg := processConfig{Endpoints: endpoints, Name: fmt.Sprint("server-", i), Listen: "127.0.0.1:0", Capacity: c.MaxClientsPerServer, Grace: c.ClientOfflineGrace, Cert: c.CertFile, Key: c.KeyFile}
 		if i < len(c.ConnectRates) {
 			cfg.ConnectRate = c.ConnectRates[i]
 		}
-		if i < len(c.Hosts) {
-			cfg.Listen = c.Hosts[i] + ":0"
+		if i < len(c.ListenHosts) {
+			cfg.Listen = c.ListenHosts[i] + ":0"
 		}
 		cfg.Capacity = cmp.Or(cfg.Capacity, 1000)
 		cfg.Grace = cmp.Or(cfg.Grace, 20*time.Second)
@@ -122,7 +122,7 @@ func startServerProcess(t testing.TB, cfg processConfig) *Server {
 		t.Fatalf("start a server: %v", err)
 	}
 	t.Cleanup(func() {
-		s.Resume() // a suspended process doesn't notice that its input ends
+		s.Resume() // resume the process first, because a suspended process can't notice that its stdin was closed
 		_ = s.stdin.Close()
 		_ = s.cmd.Wait() // an error means that the process was killed
 	})
@@ -159,7 +159,7 @@ func (s *Server) Resume() { s.signal(syscall.SIGCONT) }
 // Kill kills the process (SIGKILL).
 func (s *Server) Kill() { s.signal(syscall.SIGKILL) }
 
-func (s *Server) signal(sig syscall.Signal) { _ = s.cmd.Process.Signal(sig) } // an error means that it has ended
+func (s *Server) signal(sig syscall.Signal) { _ = s.cmd.Process.Signal(sig) } // an error only means that the process has already exited
 
 // SetAnswerDelay delays everything that the server sends by d.
 func (s *Server) SetAnswerDelay(d time.Duration) {

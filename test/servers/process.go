@@ -33,14 +33,14 @@ type processConfig struct {
 	Cert, Key   string
 }
 
-// Main must be called first in TestMain. It calls ServeIfChildProcess, and parses the flags.
-func Main() {
+// InitTestMain must be called first in TestMain. It calls ServeIfChildProcess, and parses the flags.
+func InitTestMain() {
 	ServeIfChildProcess()
 	setDefaultParallelism()
 }
 
-// ServeIfChildProcess returns at once, unless Start has started this process. Then it runs a server until its
-// standard input ends, and doesn't return.
+// ServeIfChildProcess runs a heartbeat server if Start has launched this process as one. In that case it
+// serves until stdin is closed, and never returns. Otherwise it returns at once.
 func ServeIfChildProcess() {
 	value := os.Getenv(serverConfigEnv)
 	if value == "" {
@@ -94,7 +94,7 @@ func runServer(configJSON string) error {
 	if err != nil {
 		return err
 	}
-	go readDelayCommands(faults, stop)
+	go readAnswerDelaysFromStdin(faults, stop)
 	go func() {
 		for tick := time.NewTicker(10 * time.Millisecond); s.Ready() != nil; <-tick.C {
 		}
@@ -106,8 +106,8 @@ func runServer(configJSON string) error {
 	return nil
 }
 
-// readDelayCommands reads delays for answers from the standard input, one per line, until it ends.
-func readDelayCommands(f *transport.Faults, stop func()) {
+// readAnswerDelaysFromStdin reads delays for answers from the standard input, one per line, until it ends.
+func readAnswerDelaysFromStdin(f *transport.Faults, stop func()) {
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if d, err := time.ParseDuration(lines.Text()); err == nil {
 			f.SetAnswerDelay(d)
@@ -117,10 +117,10 @@ func readDelayCommands(f *transport.Faults, stop func()) {
 }
 
 // fakePresences contains only the Presence im/android.
-type fakePresences struct{ grace time.Duration }
+type fakePresences struct{ clientOfflineGrace time.Duration }
 
 func (p fakePresences) Lookup(namespace, name string) (presences.Presence, bool) {
-	return presences.Presence{Kind: presences.Clients, MinInterval: time.Second, MaxInterval: time.Minute, Grace: p.grace},
+	return presences.Presence{Kind: presences.Clients, MinInterval: time.Second, MaxInterval: time.Minute, Grace: p.clientOfflineGrace},
 		namespace == "im" && name == "android"
 }
 

@@ -39,7 +39,7 @@ func TestWatched(t *testing.T) {
 		t.Skip("the flag -for is 0. Run `make bench-watched`")
 	}
 	inst, err := installation.Start(t.Context(), installation.Config{
-		Servers: 2, Agents: 3, Controllers: 1, Capacity: 1000, Binary: harness.Build(t, "cmd/rollcall"),
+		Servers: 2, Agents: 3, Controllers: 1, MaxSessionsPerServer: 1000, BinaryPath: harness.Build(t, "cmd/rollcall"),
 	})
 	t.Cleanup(inst.Close)
 	if err != nil {

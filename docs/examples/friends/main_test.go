@@ -13,16 +13,16 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	servers.Main()
+	servers.InitTestMain()
 	m.Run()
 }
 
 func TestAFriendComesIsMovedAndGoes(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{Servers: 2})
+	s := servers.Start(t, servers.Config{ServerCount: 2})
 	testCtx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	cfg := client.Config{Servers: s.Addresses(), Presence: servers.Presence}
+	cfg := client.Config{Servers: s.Addresses(), Presence: servers.PresenceName}
 	ctx, stop := context.WithCancel(testCtx)
 	defer stop()
 	out, in := io.Pipe()

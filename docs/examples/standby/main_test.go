@@ -22,14 +22,14 @@ const memberEnvVar = "ROLLCALL_TEST_MEMBER"
 func TestMain(m *testing.M) {
 	if args := strings.Fields(os.Getenv(memberEnvVar)); len(args) == 4 {
 		member := pairMember{role: roleState{peerID: args[1]}, ledgerURL: args[2], out: os.Stdout, config: client.Config{
-			Servers: strings.Split(args[3], ","), Presence: servers.Presence, ClientID: args[0], Interval: time.Second,
+			Servers: strings.Split(args[3], ","), Presence: servers.PresenceName, ClientID: args[0], Interval: time.Second,
 		}}
 		if err := member.run(context.Background()); err != nil {
 			panic(err)
 		}
 		return
 	}
-	servers.Main()
+	servers.InitTestMain()
 	m.Run()
 }
 
@@ -51,7 +51,7 @@ func startMember(t *testing.T, s *servers.Cluster, id, other, ledger string) *os
 
 func TestAStoppedPrimaryThatWakesUpWritesNothing(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{Servers: 2, Grace: 3 * time.Second})
+	s := servers.Start(t, servers.Config{ServerCount: 2, ClientOfflineGrace: 3 * time.Second})
 	var l fencedStore
 	web := httptest.NewServer(&l)
 	defer web.Close()

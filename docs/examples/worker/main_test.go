@@ -11,16 +11,16 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	servers.Main()
+	servers.InitTestMain()
 	m.Run()
 }
 
 func TestOthersSeeTheWorkerComeWorkAndGo(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{Servers: 1})
+	s := servers.Start(t, servers.Config{ServerCount: 1})
 	testCtx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	cfg := client.Config{Servers: s.Addresses(), Presence: servers.Presence, ClientID: "boss", AckTimeout: 10 * time.Second}
+	cfg := client.Config{Servers: s.Addresses(), Presence: servers.PresenceName, ClientID: "boss", AckTimeout: 10 * time.Second}
 	watcher, err := client.Dial(testCtx, cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func TestOthersSeeTheWorkerComeWorkAndGo(t *testing.T) {
 	cfg.ClientID = "worker-1"
 	go func() { ended <- run(ctx, cfg, io.Discard) }()
 	worked, gone := false, false
-	for change, err := range watcher.Watch(testCtx, servers.Presence, "worker-1") {
+	for change, err := range watcher.Watch(testCtx, servers.PresenceName, "worker-1") {
 		if err != nil {
 			t.Fatal(err)
 		}

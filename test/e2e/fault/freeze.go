@@ -19,7 +19,8 @@ func (l *Lab) Freeze(_ context.Context, node string) error {
 // Thaw implements Injector.
 func (l *Lab) Thaw(_ context.Context, node string) error { return l.signalNode(node, resumeProcess) }
 
-// signalNode sends a signal to all descendants of a node's first process, which itself only reaps them.
+// signalNode sends a signal to all descendants of a node's init process. The init process itself is skipped,
+// because it only reaps children.
 func (l *Lab) signalNode(node string, signal func(*os.Process) error) error {
 	first, err := l.nodeInitPID(node)
 	if err != nil {

@@ -13,11 +13,12 @@ import (
 	"time"
 )
 
-// LabEnvVar is the environment variable with the path of the lab's program. The default is
-// ../shared/lab/lab, relative to the repository. With "none", the tests make no faults.
+// LabEnvVar is the environment variable with the path of the lab, a program that runs a test cluster and
+// injects faults into it. The default is ../shared/lab/lab, relative to the repository. The value "none"
+// disables fault injection.
 const LabEnvVar = "ROLLCALL_LAB"
 
-// ErrNoLab means that no program is available to make faults in this cluster.
+// ErrNoLab means that no program is available to inject faults into this cluster.
 var ErrNoLab = errors.New("can't make faults")
 
 const labCommandTimeout = 2 * time.Minute
@@ -25,12 +26,12 @@ const labCommandTimeout = 2 * time.Minute
 // Lab implements Injector with a program that runs a test cluster. The documentation of package e2e
 // describes the program's commands.
 type Lab struct {
-	program  string
-	stateDir string // the directory in which the program keeps its files
+	binaryPath string
+	stateDir   string // the directory in which the program keeps its files
 }
 
-// FindLab returns the lab that runs the cluster of the given kubeconfig. root is the repository's directory.
-// If there is none, the error wraps ErrNoLab.
+// FindLab returns the Lab that runs the cluster of the given kubeconfig. If there is no such Lab, the error
+// wraps ErrNoLab. root is the repository's directory.
 func FindLab(ctx context.Context, root, kubeconfig string) (*Lab, error) {
 	program := os.Getenv(LabEnvVar)
 	switch program {
@@ -39,7 +40,7 @@ func FindLab(ctx context.Context, root, kubeconfig string) (*Lab, error) {
 	case "":
 		program = filepath.Join(root, "..", "shared", "lab", "lab")
 	}
-	l := &Lab{program: program}
+	l := &Lab{binaryPath: program}
 	out, err := l.output(ctx, "env")
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoLab, err)
@@ -68,7 +69,7 @@ func isSameFile(a, b string) bool {
 func (l *Lab) output(ctx context.Context, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, labCommandTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, l.program, args...)
+	cmd := exec.CommandContext(ctx, l.binaryPath, args...)
 	// The program can leave processes in the background that keep its output open. So wait only until
 	// the program has ended, and not until the output is closed.
 	cmd.WaitDelay = time.Second
@@ -93,7 +94,7 @@ func (l *Lab) RunOnNode(ctx context.Context, node string, command ...string) (st
 
 // CommandOutsideNodes implements Injector.
 func (l *Lab) CommandOutsideNodes(ctx context.Context, command ...string) *exec.Cmd {
-	return exec.CommandContext(ctx, l.program, append([]string{"run"}, command...)...)
+	return exec.CommandContext(ctx, l.binaryPath, append([]string{"run"}, command...)...)
 }
 
 // PowerOff implements Injector.
@@ -106,11 +107,15 @@ func (l *Lab) PowerOn(ctx context.Context, node string) error {
 	return l.runCommand(ctx, "start", node)
 }
 
-// Unplug implements Injector.
-func (l *Lab) Unplug(ctx context.Context, node string) error { return l.runCommand(ctx, "cut", node) }
+// DisconnectNetwork implements Injector.
+func (l *Lab) DisconnectNetwork(ctx context.Context, node string) error {
+	return l.runCommand(ctx, "cut", node)
+}
 
-// Plug implements Injector.
-func (l *Lab) Plug(ctx context.Context, node string) error { return l.runCommand(ctx, "heal", node) }
+// ReconnectNetwork implements Injector.
+func (l *Lab) ReconnectNetwork(ctx context.Context, node string) error {
+	return l.runCommand(ctx, "heal", node)
+}
 
 // Partition implements Injector.
 func (l *Lab) Partition(ctx context.Context, node string) error {

@@ -24,12 +24,13 @@ type ClientsConfig struct {
 	Protocol Protocol
 	// Address is the host:port of the service.
 	Address string
-	// Count is the number of clients. StartRate is how many of them start each second.
-	Count, StartRate int
-	// RequestInterval is the time between two requests of a client. It is longer if an answer takes longer.
+	// Count is the number of clients. StartsPerSecond is how many of them start each second.
+	Count, StartsPerSecond int
+	// RequestInterval is the time between two requests of a client. A slow answer delays the next request.
 	RequestInterval time.Duration
-	// WorkUnits is the work that the server does for each answer over HTTP. 0 is the default.
-	WorkUnits int
+	// WorkUnitsPerAnswer is the amount of CPU work that the server does for each HTTP answer. Zero selects
+	// the default.
+	WorkUnitsPerAnswer int
 	// ControlListener is a listener for HTTP. The path /clients returns what the clients have recorded.
 	ControlListener net.Listener
 }
@@ -38,10 +39,10 @@ func (c *ClientsConfig) validate() error {
 	switch {
 	case c.Address == "" || c.ControlListener == nil:
 		return errors.New("address and control are required")
-	case c.Count <= 0 || c.StartRate <= 0 || c.RequestInterval <= 0:
-		return fmt.Errorf("count is %d, perSecond %d and every %s: all must be above 0", c.Count, c.StartRate, c.RequestInterval)
-	case c.WorkUnits < 0 || c.WorkUnits > 0 && c.Protocol != HTTP:
-		return fmt.Errorf("units is %d: it must not be negative, and only %s supports it", c.WorkUnits, HTTP)
+	case c.Count <= 0 || c.StartsPerSecond <= 0 || c.RequestInterval <= 0:
+		return fmt.Errorf("count is %d, perSecond %d and every %s: all must be above 0", c.Count, c.StartsPerSecond, c.RequestInterval)
+	case c.WorkUnitsPerAnswer < 0 || c.WorkUnitsPerAnswer > 0 && c.Protocol != HTTP:
+		return fmt.Errorf("units is %d: it must not be negative, and only %s supports it", c.WorkUnitsPerAnswer, HTTP)
 	}
 	return c.Protocol.validate()
 }
@@ -56,8 +57,8 @@ type protocolClient interface {
 type clientSession interface {
 	// sendRequest sends a request, and returns the name of the pod that answered.
 	sendRequest(ctx context.Context) (pod string, err error)
-	// done returns a channel that is closed when the server has ended the session. It is nil if the client
-	// only notices that with its next request.
+	// done returns a channel that is closed when the server ends the session. The channel is nil if the
+	// client can detect that only by sending a request.
 	done() <-chan struct{}
 	end()
 }
@@ -67,8 +68,8 @@ func RunClients(ctx context.Context, c ClientsConfig) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	if c.WorkUnits == 0 {
-		c.WorkUnits = defaultWorkUnits
+	if c.WorkUnitsPerAnswer == 0 {
+		c.WorkUnitsPerAnswer = defaultWorkUnits
 	}
 	recorders, clients := make([]*clientRecorder, c.Count), make([]protocolClient, c.Count)
 	for i := range recorders {
@@ -78,11 +79,11 @@ func RunClients(ctx context.Context, c ClientsConfig) error {
 			return err
 		}
 	}
-	return runTogether(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, clientsHandler(recorders)) }, func(ctx context.Context) error {
+	return runUntilFirstExit(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, clientsHandler(recorders)) }, func(ctx context.Context) error {
 		var wg sync.WaitGroup
 		for i, r := range recorders {
 			wg.Go(func() {
-				if sleep(ctx, time.Duration(i)*time.Second/time.Duration(c.StartRate)) == nil {
+				if sleep(ctx, time.Duration(i)*time.Second/time.Duration(c.StartsPerSecond)) == nil {
 					r.runClient(ctx, clients[i], c.RequestInterval)
 				}
 			})
@@ -99,7 +100,7 @@ func (c *ClientsConfig) newClient(dialer *trackingDialer) (protocolClient, error
 	case WebSocket:
 		return newWebSocketClient(dialer, c.Address), nil
 	default:
-		return newHTTPGetClient(dialer, c.Address, c.WorkUnits), nil
+		return newHTTPGetClient(dialer, c.Address, c.WorkUnitsPerAnswer), nil
 	}
 }
 

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// releasedConnection is the Connection of an answer after which the client closed the connection itself.
-const releasedConnection = "released"
+// connClosedByClientMarker is the value of Request.Connection if the client closed the connection itself
+// after the answer.
+const connClosedByClientMarker = "released"
 
 // ParseRequests reads the log of RunLibraryClients, or of the clients in test/e2e/programs. Each line is one of these, with
 // times in Unix milliseconds:
@@ -36,13 +37,14 @@ func ParseRequests(log string) (Requests, error) {
 	return all, nil
 }
 
-// ExcludePod omits the answers of a pod.
+// ExcludePod returns the requests without those that the given pod answered.
 func (all Requests) ExcludePod(pod string) Requests {
 	return all.filter(func(r Request) bool { return r.Pod != pod })
 }
 
-// LostConnections returns a request for each client that lost the connection that it had at the given time. The
-// request is the client's first error, or its first answer on another connection. Its Pod is that of the lost connection.
+// LostConnections finds the clients that lost the connection that they had at the given time. For each
+// client, it returns the first request that failed or was answered on another connection, with Pod set to the
+// pod of the lost connection.
 func (all Requests) LostConnections(at time.Time) Requests {
 	var lost Requests
 	connected := map[int]Request{}
@@ -51,8 +53,8 @@ func (all Requests) LostConnections(at time.Time) Requests {
 		switch {
 		case !r.End.After(at):
 			connected[r.Client] = r
-		case !ok || !before.isAnswered() || before.Connection == releasedConnection:
-		case r.Connection == releasedConnection:
+		case !ok || !before.isAnswered() || before.Connection == connClosedByClientMarker:
+		case r.Connection == connClosedByClientMarker:
 			delete(connected, r.Client)
 		case r.Pod != before.Pod || r.Connection != before.Connection:
 			r.Pod = before.Pod
@@ -63,11 +65,13 @@ func (all Requests) LostConnections(at time.Time) Requests {
 	return lost
 }
 
-// LastDelayedRequestAfter returns how long after a fault the last request began that failed or timed out
-// once. It suits clients that reach another pod with each request. It returns false if such a request ended
-// just before now, or if a client is still waiting.
-func (all Requests) LastDelayedRequestAfter(began, now time.Time) (time.Duration, bool) {
-	// A resolver repeats a lookup after 5 s. A busy machine delays requests by less than timeoutThreshold.
+// TimeToLastDisruptedRequest returns the time from the fault, at began, to the start of the last request that
+// failed or was retried after a timeout. Use it for clients whose requests each go to a different pod. It
+// returns false if the disruption may not be over: such a request ended just before now, or a client is still
+// waiting.
+func (all Requests) TimeToLastDisruptedRequest(began, now time.Time) (time.Duration, bool) {
+	// timeoutThreshold separates requests that timed out from those that were only slow. A DNS resolver
+	// retries after 5 s, while a busy machine causes much shorter delays.
 	const timeoutThreshold = 2 * time.Second
 	const maxRequestGap = libraryRequestInterval + timeoutThreshold
 	latest, recovered := began, true

@@ -51,7 +51,7 @@ func TestPromptAfter(t *testing.T) {
 		{"a silent client still waits", "0 500 501 a\n1 19000 19001 a\n", 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got, prompt := mustParseRequests(t, c.log).LastDelayedRequestAfter(time.UnixMilli(1000), time.UnixMilli(20000)); got != c.want || prompt != c.prompt {
+			if got, prompt := mustParseRequests(t, c.log).TimeToLastDisruptedRequest(time.UnixMilli(1000), time.UnixMilli(20000)); got != c.want || prompt != c.prompt {
 				t.Errorf("got %s and %t, want %s and %t", got, prompt, c.want, c.prompt)
 			}
 		})

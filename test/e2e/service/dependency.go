@@ -7,23 +7,23 @@ import (
 	"time"
 )
 
-// dependency is another service that a server needs for each answer, such as a database.
-type dependency struct {
+// upstreamService is another service that a server needs for each answer, such as a database.
+type upstreamService struct {
 	client http.Client
 	url    string
 }
 
-// newDependency returns the dependency with this address. Its requests have a timeout and are repeated, as in most
-// clients of databases.
-func newDependency(address string) *dependency {
-	return &dependency{
+// newUpstreamService returns a client for the service at address. Like most database clients, it uses a
+// timeout and retries failed requests.
+func newUpstreamService(address string) *upstreamService {
+	return &upstreamService{
 		client: http.Client{Timeout: time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 64}},
 		url:    "http://" + address + "/?units=0",
 	}
 }
 
 // waitForAnswer waits until the dependency has answered.
-func (d *dependency) waitForAnswer(ctx context.Context) error {
+func (d *upstreamService) waitForAnswer(ctx context.Context) error {
 	if d == nil {
 		return nil
 	}

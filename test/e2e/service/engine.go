@@ -21,9 +21,9 @@ const (
 	slowdownFactor = 10
 )
 
-// inferenceEngine serves like an inference engine. Requests wait in a queue, and a loop generates their tokens. The
-// metrics have the names of vLLM's. As in vLLM, the health check doesn't need the loop, and still answers when
-// the loop hangs. The loop writes the metrics, so they no longer change when it hangs.
+// inferenceEngine imitates an LLM inference server such as vLLM, and uses vLLM's metric names. Requests wait
+// in a queue, and a loop generates their tokens. If the loop hangs, the metrics stop changing, but the health
+// check still answers, as it does in vLLM.
 type inferenceEngine struct {
 	name   string
 	worker *worker

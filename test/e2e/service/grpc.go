@@ -11,15 +11,16 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// talkStreamDesc describes a bidirectional stream. The server answers each message with its name.
-var talkStreamDesc = grpc.StreamDesc{StreamName: "Talk", ServerStreams: true, ClientStreams: true}
+// echoStreamDesc describes a bidirectional stream. The server answers each message with its name.
+var echoStreamDesc = grpc.StreamDesc{StreamName: "Talk", ServerStreams: true, ClientStreams: true}
 
 const echoServiceName = "rollcall.e2e.Echo"
 
-// serveGRPC serves the stream and the health service. Both use the worker, so both hang together.
+// serveGRPC serves the echo stream and the gRPC health service. Both use the same worker, so a hang affects
+// both.
 func serveGRPC(ctx context.Context, l net.Listener, name string, w *worker) error {
 	s := grpc.NewServer()
-	stream := talkStreamDesc
+	stream := echoStreamDesc
 	stream.Handler = func(_ any, stream grpc.ServerStream) error {
 		for {
 			if err := stream.RecvMsg(&emptypb.Empty{}); err != nil {
@@ -69,7 +70,7 @@ func (t *grpcStreamClient) close() { _ = t.client.Close() }
 
 func (t *grpcStreamClient) openSession(ctx context.Context) (clientSession, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	stream, err := t.client.NewStream(ctx, &talkStreamDesc, "/"+echoServiceName+"/"+talkStreamDesc.StreamName)
+	stream, err := t.client.NewStream(ctx, &echoStreamDesc, "/"+echoServiceName+"/"+echoStreamDesc.StreamName)
 	if err != nil {
 		cancel()
 		return nil, err

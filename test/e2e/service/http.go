@@ -28,7 +28,7 @@ func serviceHandler(name string, w *worker) http.Handler {
 			}
 		}
 		if w.doWork(r.Context(), units) != nil {
-			panic(http.ErrAbortHandler) // With return, the client would get an empty answer with the status 200.
+			panic(http.ErrAbortHandler) // Abort the response, because a plain return would send an empty response with the status 200.
 		}
 		_, _ = io.WriteString(rw, name)
 	}
@@ -133,7 +133,7 @@ func (c *webSocketSession) readLoop(ctx context.Context) {
 			c.err = err
 			return
 		}
-		c.answers <- string(pod) // There is one answer for each request.
+		c.answers <- string(pod) // sendRequest receives this, because the server sends exactly one answer per request
 	}
 }
 

@@ -66,7 +66,7 @@ func RunLibraryClients(ctx context.Context, out io.Writer, library, address stri
 
 func newHTTPRequestFunc(address string, id int) (requestFunc, error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.Proxy = nil // A client outside the nodes inherits the environment of the test.
+	transport.Proxy = nil // Don't use a proxy: a client that runs outside the nodes inherits the proxy variables of the test.
 	client := http.Client{Transport: transport}
 	return func(ctx context.Context) (string, error) {
 		var reusable atomic.Bool
@@ -86,7 +86,7 @@ func newHTTPRequestFunc(address string, id int) (requestFunc, error) {
 		}
 		// On a busy machine, net/http drops a connection if it can't tell within 50 ms that the request was written.
 		if pod, _, _ := strings.Cut(string(body), " "); !reusable.Load() {
-			return pod + " " + releasedConnection, err
+			return pod + " " + connClosedByClientMarker, err
 		}
 		return string(body), err
 	}, nil
@@ -101,7 +101,7 @@ func newGRPCRequestFunc(address string, _ int) (requestFunc, error) {
 	return func(ctx context.Context) (string, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		stream, err := client.NewStream(ctx, &talkStreamDesc, "/"+echoServiceName+"/"+talkStreamDesc.StreamName)
+		stream, err := client.NewStream(ctx, &echoStreamDesc, "/"+echoServiceName+"/"+echoStreamDesc.StreamName)
 		if err != nil {
 			return "", err
 		}
@@ -133,7 +133,7 @@ func newDNSOneSocketRequestFunc(address string, _ int) (requestFunc, error) {
 		defer cancel()
 		answer, err := ask(ctx)
 		if err != nil && time.Since(start) >= libraryRequestInterval {
-			err = errors.New("no answer for 1 s") // The resolver reports its second attempt, which had no time left.
+			err = errors.New("no answer for 1 s") // Replace the resolver's error, which describes a retry that had no time left rather than the original timeout.
 		}
 		return answer, err
 	}, nil

@@ -29,16 +29,16 @@ type SubscriberConfig struct {
 	// CAFile is a PEM file with the CA of the servers' certificates. TokenFile is a file with the clients'
 	// token.
 	CAFile, TokenFile string
-	// Count is the number of clients. StartRate is how many of them start each second.
-	Count, StartRate int
-	// KeepAlive is the keepalive of the clients in seconds.
-	KeepAlive int
+	// Count is the number of clients. StartsPerSecond is how many of them start each second.
+	Count, StartsPerSecond int
+	// KeepAliveSeconds is the keepalive of the clients in seconds.
+	KeepAliveSeconds int
 }
 
 // RunSubscribers runs the clients until ctx ends. They reconnect when they lose their connection.
 func RunSubscribers(ctx context.Context, c SubscriberConfig) error {
-	if c.Count <= 0 || c.StartRate <= 0 || c.KeepAlive <= 0 {
-		return fmt.Errorf("count is %d, perSecond %d and keepAlive %d: all must be above 0", c.Count, c.StartRate, c.KeepAlive)
+	if c.Count <= 0 || c.StartsPerSecond <= 0 || c.KeepAliveSeconds <= 0 {
+		return fmt.Errorf("count is %d, perSecond %d and keepAlive %d: all must be above 0", c.Count, c.StartsPerSecond, c.KeepAliveSeconds)
 	}
 	caPEM, err := os.ReadFile(c.CAFile)
 	if err != nil {
@@ -52,7 +52,7 @@ func RunSubscribers(ctx context.Context, c SubscriberConfig) error {
 	if !tlsConfig.RootCAs.AppendCertsFromPEM(caPEM) {
 		return fmt.Errorf("%s contains no certificate", c.CAFile)
 	}
-	startTicker := time.NewTicker(time.Second / time.Duration(c.StartRate))
+	startTicker := time.NewTicker(time.Second / time.Duration(c.StartsPerSecond))
 	defer startTicker.Stop()
 	for i := range c.Count {
 		select {
@@ -78,7 +78,7 @@ func (c *SubscriberConfig) topic(id string) string { return "$rollcall/presence/
 func (c *SubscriberConfig) connectMQTT5(ctx context.Context, id, token string, tlsConfig *tls.Config) error {
 	_, err := autopaho.NewConnection(ctx, autopaho.ClientConfig{
 		ServerUrls: []*url.URL{{Scheme: "tls", Host: c.Address}}, TlsCfg: tlsConfig,
-		KeepAlive: uint16(c.KeepAlive), ReconnectBackoff: autopaho.NewConstantBackoff(reconnectDelay),
+		KeepAlive: uint16(c.KeepAliveSeconds), ReconnectBackoff: autopaho.NewConstantBackoff(reconnectDelay),
 		ConnectUsername: c.User, ConnectPassword: []byte(token),
 		// Paho allocates a queue of this length for each connection. The default takes 512 KiB, and with
 		// hundreds of clients in one process, its garbage collection takes as long as their handshakes.
@@ -98,7 +98,7 @@ func (c *SubscriberConfig) connectMQTT5(ctx context.Context, id, token string, t
 
 func (c *SubscriberConfig) connectMQTT3(_ context.Context, id, token string, tlsConfig *tls.Config) error {
 	mqtt.NewClient(mqtt.NewClientOptions().AddBroker("tls://" + c.Address).SetTLSConfig(tlsConfig).
-		SetClientID(id).SetUsername(c.User).SetPassword(token).SetKeepAlive(time.Duration(c.KeepAlive) * time.Second).
+		SetClientID(id).SetUsername(c.User).SetPassword(token).SetKeepAlive(time.Duration(c.KeepAliveSeconds) * time.Second).
 		SetConnectRetry(true).SetConnectRetryInterval(reconnectDelay).SetMaxReconnectInterval(reconnectDelay).
 		SetConnectionLostHandler(func(_ mqtt.Client, err error) { logError(id, err) }).
 		SetOnConnectHandler(func(m mqtt.Client) {

@@ -20,46 +20,47 @@ import (
 // slowRequestInterval is the mean time between two requests of a client of the kind SlowRequestClient.
 const slowRequestInterval = 12 * time.Second
 
-// PostConfig configures clients that send POSTs. They have no timeout for answers, and never repeat a request.
-type PostConfig struct {
+// PostClientsConfig configures clients that send POSTs. They have no timeout for answers, and never repeat a request.
+type PostClientsConfig struct {
 	// Address is the host:port of the service.
 	Address string
-	// Clients is the number of clients of each kind.
-	Clients map[ClientKind]int
-	// RequestInterval is the mean time between two requests of a client. It is longer if an answer takes longer.
+	// ClientCountByKind is the number of clients of each kind.
+	ClientCountByKind map[ClientKind]int
+	// RequestInterval is the mean time between two requests of a client. A slow answer delays the next
+	// request.
 	RequestInterval time.Duration
-	// Backoff is the shortest time that a client waits after a failure.
-	Backoff time.Duration
+	// MinRetryBackoff is the shortest time that a client waits after a failure.
+	MinRetryBackoff time.Duration
 	// ControlListener is a listener for HTTP. GET /requests returns the clients' Requests, and its parameter since
 	// (RFC 3339) omits those that ended earlier. After PUT /reconnect, each client opens a new connection for
 	// its next request.
 	ControlListener net.Listener
 }
 
-func (c *PostConfig) validate() error {
+func (c *PostClientsConfig) validate() error {
 	switch {
 	case c.Address == "" || c.ControlListener == nil:
 		return errors.New("address and control are required")
-	case c.RequestInterval <= 0 || c.Backoff < 0:
-		return fmt.Errorf("every is %s and backoff %s: every must be above 0, and backoff must not be negative", c.RequestInterval, c.Backoff)
+	case c.RequestInterval <= 0 || c.MinRetryBackoff < 0:
+		return fmt.Errorf("every is %s and backoff %s: every must be above 0, and backoff must not be negative", c.RequestInterval, c.MinRetryBackoff)
 	}
 	return nil
 }
 
 // RunPostClients runs the clients until ctx ends. Then it closes the control listener.
-func RunPostClients(ctx context.Context, c PostConfig) error {
+func RunPostClients(ctx context.Context, c PostClientsConfig) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	log := &requestLog{waiting: map[int]Request{}}
+	log := &requestLog{pendingByClient: map[int]Request{}}
 	var generation atomic.Int64
 	mux := http.NewServeMux()
 	mux.Handle("GET /requests", log)
 	mux.HandleFunc("PUT /reconnect", func(http.ResponseWriter, *http.Request) { generation.Add(1) })
-	return runTogether(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, mux) }, func(ctx context.Context) error {
+	return runUntilFirstExit(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, mux) }, func(ctx context.Context) error {
 		var wg sync.WaitGroup
 		id := 0
-		for kind, count := range c.Clients {
+		for kind, count := range c.ClientCountByKind {
 			for range count {
 				p := &postClient{config: &c, id: id, kind: kind, path: "/", requestInterval: c.RequestInterval, log: log, reconnectGeneration: &generation}
 				if kind == SlowRequestClient {
@@ -76,7 +77,7 @@ func RunPostClients(ctx context.Context, c PostConfig) error {
 
 // postClient is one client. It doesn't use http.Transport, which hides connections that end while they are idle.
 type postClient struct {
-	config          *PostConfig
+	config          *PostClientsConfig
 	id              int
 	kind            ClientKind
 	path            string
@@ -89,13 +90,14 @@ type postClient struct {
 func (p *postClient) run(ctx context.Context) {
 	for next := time.Now().Add(rand.N(p.requestInterval)); sleep(ctx, time.Until(next)) == nil; {
 		var failed bool
-		if next, failed = p.useConnection(ctx); failed && time.Until(next) < p.config.Backoff {
-			next = time.Now().Add(p.config.Backoff)
+		if next, failed = p.useConnection(ctx); failed && time.Until(next) < p.config.MinRetryBackoff {
+			next = time.Now().Add(p.config.MinRetryBackoff)
 		}
 	}
 }
 
-// useConnection opens a connection, and sends requests until it ends. It returns when the next request is due.
+// useConnection opens a connection, and sends requests until the connection ends. It returns the time at
+// which the next request is due.
 func (p *postClient) useConnection(ctx context.Context) (next time.Time, failed bool) {
 	generation := p.reconnectGeneration.Load()
 	request, next := p.beginRequest()
@@ -174,15 +176,15 @@ func waitWhileIdle(conn net.Conn, reader *bufio.Reader, until time.Time) error {
 
 // requestLog collects the requests of all clients. Its methods can be called concurrently.
 type requestLog struct {
-	mu      sync.Mutex
-	ended   Requests
-	waiting map[int]Request // by client
+	mu               sync.Mutex
+	finishedRequests Requests
+	pendingByClient  map[int]Request
 }
 
 func (l *requestLog) recordStart(r Request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.waiting[r.Client] = r
+	l.pendingByClient[r.Client] = r
 }
 
 func (l *requestLog) recordEnd(r Request, err error) {
@@ -192,15 +194,15 @@ func (l *requestLog) recordEnd(r Request, err error) {
 	if err != nil {
 		r.Error = err.Error()
 	}
-	delete(l.waiting, r.Client)
-	l.ended = append(l.ended, r)
+	delete(l.pendingByClient, r.Client)
+	l.finishedRequests = append(l.finishedRequests, r)
 }
 
 func (l *requestLog) since(from time.Time) Requests {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all, now := l.ended.Since(from), time.Now()
-	for _, r := range l.waiting {
+	all, now := l.finishedRequests.Since(from), time.Now()
+	for _, r := range l.pendingByClient {
 		r.End, r.Waiting = now, true
 		all = append(all, r)
 	}

@@ -22,7 +22,7 @@ func startPostClient(t *testing.T, server *httptest.Server, every time.Duration)
 	}
 	ended := make(chan error)
 	go func() {
-		ended <- RunPostClients(t.Context(), PostConfig{Address: server.Listener.Addr().String(), Clients: map[ClientKind]int{KeepAliveClient: 1}, RequestInterval: every, ControlListener: control})
+		ended <- RunPostClients(t.Context(), PostClientsConfig{Address: server.Listener.Addr().String(), ClientCountByKind: map[ClientKind]int{KeepAliveClient: 1}, RequestInterval: every, ControlListener: control})
 	}()
 	t.Cleanup(func() {
 		if err := <-ended; err != nil {
@@ -95,10 +95,10 @@ func TestRequestsShowWhenTheVictimsClientsHadAnswersAgain(t *testing.T) {
 	if !slices.Equal(on, []int{0, 1}) {
 		t.Errorf("the victim's clients are %v, want 0 and 1", on)
 	}
-	if took, ok := all.TimeToAnswer(on, 0.5, began); !ok || took != 5200*time.Millisecond {
+	if took, ok := all.TimeUntilAnswersResume(on, 0.5, began); !ok || took != 5200*time.Millisecond {
 		t.Errorf("half of them had answers after %s (%t), want 5.2s", took, ok)
 	}
-	if took, ok := all.TimeToAnswer(on, 0.9, began); ok {
+	if took, ok := all.TimeUntilAnswersResume(on, 0.9, began); ok {
 		t.Errorf("all had answers after %s, but one still waits", took)
 	}
 	if failed := all.Failed(); len(failed) != 2 {

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// LateThreshold is the time after which an answer counts as late.
-	LateThreshold = time.Second
+	// LateAnswerThreshold is the time after which an answer counts as late.
+	LateAnswerThreshold = time.Second
 	// maxClientEvents limits the number of events that a ClientRecord keeps.
 	maxClientEvents  = 64
 	maxPodNameLength = 253
@@ -18,8 +18,8 @@ const (
 // ClientRecord holds the answers and failures that one client has seen.
 type ClientRecord struct {
 	ID int `json:"id"`
-	// Pod is the pod that answered last. It is empty before the first answer.
-	Pod string `json:"pod"`
+	// LastAnsweringPod is the pod that answered last. It is empty before the first answer.
+	LastAnsweringPod string `json:"pod"`
 	// WaitingSince is since when the client has been waiting for a connection or an answer. It is zero if the
 	// client isn't waiting.
 	WaitingSince time.Time `json:"asking,omitzero"`
@@ -35,8 +35,8 @@ type ClientRecord struct {
 	Events []ClientEvent `json:"turns,omitempty"`
 }
 
-// ClientEvent is a failure, if it has an Error, or else a notable answer. An answer is notable if it is late,
-// the first after a failure or a late answer, or the first from another pod.
+// ClientEvent is either a failure, if Error is set, or a notable answer. An answer is notable if it is late,
+// if it follows a failure or a late answer, or if it comes from a different pod than the previous answer.
 type ClientEvent struct {
 	At      time.Time     `json:"at"`
 	Pod     string        `json:"pod,omitempty"`
@@ -44,17 +44,17 @@ type ClientEvent struct {
 	Error   string        `json:"error,omitempty"`
 }
 
-// AnsweredAgainAt returns when the client last had answers again after a failure or a late answer. It ignores
-// everything before the time from, and returns from if there was no failure since then. It returns false if
-// the client still has no answer.
-func (c *ClientRecord) AnsweredAgainAt(from, now time.Time) (time.Time, bool) {
+// AnswersResumedAt returns when the client started to get answers again after its last failure or late
+// answer. It considers only events after from, and returns from if there was no failure. It returns false if
+// the client still gets no answers.
+func (c *ClientRecord) AnswersResumedAt(from, now time.Time) (time.Time, bool) {
 	at, failed := from, false
 	for _, t := range c.Events {
 		switch {
 		case t.At.Before(from):
 		case t.Error != "":
 			failed = true
-		case failed || t.Latency > LateThreshold:
+		case failed || t.Latency > LateAnswerThreshold:
 			at, failed = t.At, false
 		}
 	}
@@ -80,26 +80,26 @@ func (c *ClientRecord) LongestOutage(from, now time.Time) (longest time.Duration
 	return longest
 }
 
-// TimeToAnswer returns how long after a fault the given share of the clients had answers again. The fault
+// TimeUntilAnswersResume returns how long after a fault the given share of the clients had answers again. The fault
 // began at from. It returns false if they still have no answers, or if there are no clients.
-func TimeToAnswer(clients []ClientRecord, share float64, from, now time.Time) (time.Duration, bool) {
+func TimeUntilAnswersResume(clients []ClientRecord, share float64, from, now time.Time) (time.Duration, bool) {
 	var times []time.Duration
 	for i := range clients {
-		if at, ok := clients[i].AnsweredAgainAt(from, now); ok {
+		if at, ok := clients[i].AnswersResumedAt(from, now); ok {
 			times = append(times, at.Sub(from))
 		}
 	}
 	return quantile(times, share, len(clients))
 }
 
-// RecoveredAt returns when a client of the pod victim had answers again after that pod's fault, which began
-// at from. The first answer of another pod is final: later delays have other causes. While the client stays
-// with the victim, only answers in time count. RecoveredAt returns from if the client noticed nothing, and
-// false if it hasn't recovered yet.
+// RecoveredAt returns when the client recovered from a fault of its pod victim that began at from. The client
+// has recovered once another pod answers, or once victim answers in time again. Delays after the first answer
+// from another pod are ignored, because they have other causes. RecoveredAt returns from if the client was
+// unaffected, and false if it hasn't recovered yet.
 func (c *ClientRecord) RecoveredAt(victim string, from, now time.Time) (time.Time, bool) {
 	at, healthy := from, true
 	for _, t := range c.Events {
-		switch late := t.Latency > LateThreshold; {
+		switch late := t.Latency > LateAnswerThreshold; {
 		case t.At.Before(from):
 		case t.Error != "", late && t.Pod == victim:
 			healthy = false
@@ -115,10 +115,10 @@ func (c *ClientRecord) RecoveredAt(victim string, from, now time.Time) (time.Tim
 }
 
 func (c *ClientRecord) isWaitingTooLong(now time.Time) bool {
-	return !c.WaitingSince.IsZero() && now.Sub(c.WaitingSince) > LateThreshold
+	return !c.WaitingSince.IsZero() && now.Sub(c.WaitingSince) > LateAnswerThreshold
 }
 
-// TimeToRecover is like TimeToAnswer, for the clients of the pod victim. It uses ClientRecord.RecoveredAt.
+// TimeToRecover is like TimeUntilAnswersResume, for the clients of the pod victim. It uses ClientRecord.RecoveredAt.
 func TimeToRecover(clients []ClientRecord, victim string, share float64, from, now time.Time) (time.Duration, bool) {
 	var times []time.Duration
 	for i := range clients {
@@ -155,10 +155,10 @@ func (r *clientRecorder) recordAnswer(now time.Time, pod string) {
 	defer r.mu.Unlock()
 	c := &r.client
 	took := now.Sub(c.WaitingSince)
-	if r.lastFailedOrLate || took > LateThreshold || pod != c.Pod {
+	if r.lastFailedOrLate || took > LateAnswerThreshold || pod != c.LastAnsweringPod {
 		r.appendEvent(ClientEvent{At: now, Pod: pod, Latency: took})
 	}
-	c.Pod, c.WaitingSince, r.lastFailedOrLate = pod, time.Time{}, took > LateThreshold
+	c.LastAnsweringPod, c.WaitingSince, r.lastFailedOrLate = pod, time.Time{}, took > LateAnswerThreshold
 	c.AnswersByPod[pod]++
 	if r.currentConn != nil {
 		r.currentConn.pod = pod

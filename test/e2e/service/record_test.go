@@ -30,7 +30,7 @@ func TestAnsweredReturnsWhenTheLastFailureWasOver(t *testing.T) {
 		{"waiting for a long time", ClientRecord{WaitingSince: at(18)}, 0, true},
 		{"asking just now", ClientRecord{WaitingSince: at(19.9)}, 0, false},
 	} {
-		got, ok := c.client.AnsweredAgainAt(fault, now)
+		got, ok := c.client.AnswersResumedAt(fault, now)
 		if ok == c.waits || ok && !got.Equal(at(c.want)) {
 			t.Errorf("%s: answered %s after the fault (%t), want %v s (%t)", c.name, got.Sub(fault), ok, c.want, !c.waits)
 		}
@@ -70,11 +70,11 @@ func TestAnsweredWithinReturnsSlowestTimeInShare(t *testing.T) {
 		want  time.Duration
 		ok    bool
 	}{{0.1, time.Second, true}, {0.9, 9 * time.Second, true}, {0.91, 0, false}, {1, 0, false}} {
-		if got, ok := TimeToAnswer(clients, c.share, fault, now); got != c.want || ok != c.ok {
+		if got, ok := TimeUntilAnswersResume(clients, c.share, fault, now); got != c.want || ok != c.ok {
 			t.Errorf("a share of %v: %s, %t; want %s, %t", c.share, got, ok, c.want, c.ok)
 		}
 	}
-	if _, ok := TimeToAnswer(nil, 0.9, fault, now); ok {
+	if _, ok := TimeUntilAnswersResume(nil, 0.9, fault, now); ok {
 		t.Error("TimeToAnswer returns true without clients")
 	}
 }

@@ -24,11 +24,12 @@ const (
 const (
 	// unansweredTimeout is the time after which a request without an answer counts as failed.
 	unansweredTimeout = 20 * time.Second
-	// inFlightGrace is how long after the start of a pause answers that were sent earlier may still arrive.
-	inFlightGrace = 200 * time.Millisecond
+	// inFlightAnswerGrace is how long after a server was paused its earlier answers may still arrive.
+	inFlightAnswerGrace = 200 * time.Millisecond
 )
 
-// Request is a POST of a client, or the end of an idle connection.
+// Request records one POST request of a client. It can also record that an idle connection was closed
+// unexpectedly; see Idle.
 type Request struct {
 	Client int        `json:"client"`
 	Kind   ClientKind `json:"kind"`
@@ -62,7 +63,7 @@ func (r Request) String() string {
 	return fmt.Sprintf("%s: %s answered after %s", prefix, r.Pod, took)
 }
 
-// Requests are in the order in which they ended.
+// Requests is a list of requests, sorted by the time at which they ended.
 type Requests []Request
 
 func (all Requests) filter(keep func(Request) bool) Requests {
@@ -108,11 +109,12 @@ func (all Requests) ClientsConnectedTo(pod string, at time.Time) []int {
 	return slices.Sorted(maps.Keys(connected))
 }
 
-// TimeToAnswer returns how long after the beginning of a pause the given share of these clients had an answer
-// again, from any pod. It returns false if they still have none, or if there are no clients.
-func (all Requests) TimeToAnswer(clients []int, share float64, began time.Time) (time.Duration, bool) {
+// TimeUntilAnswersResume returns the time from began, when a server was paused, until the fraction share of
+// the given clients had received an answer from any pod. It returns false if too few have received one yet,
+// or if there are no clients.
+func (all Requests) TimeUntilAnswersResume(clients []int, share float64, began time.Time) (time.Duration, bool) {
 	first := map[int]time.Duration{}
-	for _, r := range all.Since(began.Add(inFlightGrace)).Answered() {
+	for _, r := range all.Since(began.Add(inFlightAnswerGrace)).Answered() {
 		if _, ok := first[r.Client]; !ok && slices.Contains(clients, r.Client) {
 			first[r.Client] = r.End.Sub(began)
 		}
@@ -120,8 +122,9 @@ func (all Requests) TimeToAnswer(clients []int, share float64, began time.Time) 
 	return quantile(slices.Collect(maps.Values(first)), share, len(clients))
 }
 
-// quantile returns the time that the given share of all clients needed at most. times lacks the clients that still
-// wait. It returns false if those are too many, or if there are no clients.
+// quantile returns the time within which the fraction share of all clients recovered. times has no entries
+// for clients that are still waiting. It returns false if too many clients are still waiting, or if there are
+// no clients.
 func quantile(times []time.Duration, share float64, clients int) (time.Duration, bool) {
 	needed := int(math.Ceil(share * float64(clients)))
 	if needed == 0 || len(times) < needed {

@@ -21,8 +21,8 @@ const (
 	HTTP      Protocol = "http"
 	GRPC      Protocol = "grpc"
 	WebSocket Protocol = "websocket"
-	// Engine is HTTP with an inference engine behind it.
-	Engine Protocol = "engine"
+	// InferenceEngine is HTTP with an inference engine behind it.
+	InferenceEngine Protocol = "engine"
 )
 
 // defaultWorkUnits is the default number of units of work for an answer.
@@ -34,12 +34,13 @@ type ServerConfig struct {
 	Name string
 	// Protocol is the protocol for clients. HTTP and WebSocket use the same server.
 	Protocol Protocol
-	// Listener is for clients and probes. ControlListener is for the tests, which make the server hang.
+	// Listener accepts clients and probes. ControlListener accepts the commands with which tests make the
+	// server hang.
 	Listener, ControlListener net.Listener
 	// SlowAnswerDelay is how long an answer takes in ModeSlow.
 	SlowAnswerDelay time.Duration
-	// DependencyAddress is the host:port of another HTTP server that must answer before each answer of this
-	// server. If it doesn't, the clients get no answers. Empty: no dependency.
+	// DependencyAddress is the host:port of an optional upstream HTTP server. This server calls the upstream
+	// for each request, and doesn't answer until the upstream has answered.
 	DependencyAddress string
 }
 
@@ -57,10 +58,10 @@ func (c *ServerConfig) validate() error {
 
 func (s Protocol) validate() error {
 	switch s {
-	case HTTP, GRPC, WebSocket, Engine:
+	case HTTP, GRPC, WebSocket, InferenceEngine:
 		return nil
 	}
-	return fmt.Errorf("the protocol %q is unknown: use %s, %s, %s or %s", s, HTTP, GRPC, WebSocket, Engine)
+	return fmt.Errorf("the protocol %q is unknown: use %s, %s, %s or %s", s, HTTP, GRPC, WebSocket, InferenceEngine)
 }
 
 // Serve runs the server until ctx ends. Then it closes both listeners.
@@ -70,25 +71,26 @@ func Serve(ctx context.Context, c ServerConfig) error {
 	}
 	w := newWorker(c.SlowAnswerDelay)
 	if c.DependencyAddress != "" {
-		w.dependency = newDependency(c.DependencyAddress)
-		defer w.dependency.client.CloseIdleConnections()
+		w.upstream = newUpstreamService(c.DependencyAddress)
+		defer w.upstream.client.CloseIdleConnections()
 	}
 	listener := &gatedListener{Listener: c.Listener, worker: w, closed: make(chan struct{})}
 	serve := func(ctx context.Context) error { return serveHTTP(ctx, listener, serviceHandler(c.Name, w)) }
 	switch c.Protocol {
 	case GRPC:
 		serve = func(ctx context.Context) error { return serveGRPC(ctx, listener, c.Name, w) }
-	case Engine:
+	case InferenceEngine:
 		e := &inferenceEngine{name: c.Name, worker: w}
 		serve = func(ctx context.Context) error {
-			return runTogether(ctx, e.run, func(ctx context.Context) error { return serveHTTP(ctx, listener, e.handler()) })
+			return runUntilFirstExit(ctx, e.run, func(ctx context.Context) error { return serveHTTP(ctx, listener, e.handler()) })
 		}
 	}
-	return runTogether(ctx, serve, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, controlHandler(w)) })
+	return runUntilFirstExit(ctx, serve, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, controlHandler(w)) })
 }
 
-// runTogether runs all functions in parallel. If ctx or one of them ends, it stops all others.
-func runTogether(ctx context.Context, run ...func(context.Context) error) error {
+// runUntilFirstExit runs all functions in parallel. When ctx ends or any function returns, it cancels the
+// others.
+func runUntilFirstExit(ctx context.Context, run ...func(context.Context) error) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	ended := make(chan error)
@@ -114,7 +116,8 @@ func serveHTTP(ctx context.Context, l net.Listener, h http.Handler) error {
 	return nil
 }
 
-// controlHandler serves the commands of the tests. The response to a burst of CPU load comes after the burst.
+// controlHandler serves the commands with which tests control the server. A command that starts a burst of
+// CPU load returns only after the burst.
 func controlHandler(w *worker) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /mode", func(rw http.ResponseWriter, _ *http.Request) {
@@ -122,7 +125,7 @@ func controlHandler(w *worker) http.Handler {
 		fmt.Fprintln(rw, mode)
 	})
 	mux.HandleFunc("PUT /mode/{mode}", func(rw http.ResponseWriter, r *http.Request) {
-		if err := w.setMode(Mode(r.PathValue("mode"))); err != nil {
+		if err := w.setMode(ServerMode(r.PathValue("mode"))); err != nil {
 			http.Error(rw, err.Error(), http.StatusBadRequest)
 			return
 		}
@@ -141,8 +144,8 @@ func controlHandler(w *worker) http.Handler {
 	})
 	mux.HandleFunc("PUT /burst/{length}", func(rw http.ResponseWriter, r *http.Request) {
 		length, err := time.ParseDuration(r.PathValue("length"))
-		if err != nil || length <= 0 || length > maxBurstDuration {
-			http.Error(rw, fmt.Sprintf("length is %q: it must be more than 0s, and at most %s", r.PathValue("length"), maxBurstDuration), http.StatusBadRequest)
+		if err != nil || length <= 0 || length > maxCPUBurstDuration {
+			http.Error(rw, fmt.Sprintf("length is %q: it must be more than 0s, and at most %s", r.PathValue("length"), maxCPUBurstDuration), http.StatusBadRequest)
 			return
 		}
 		w.burnCPU(r.Context(), length)

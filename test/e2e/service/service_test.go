@@ -64,15 +64,15 @@ func startService(t *testing.T, protocol Protocol, count int) *serviceFixture {
 	listener, control, clientsListener := listen(t), listen(t), listen(t)
 	p := &serviceFixture{t: t, address: listener.Addr().String(), controlAddress: control.Addr().String(), clientsAddress: clientsListener.Addr().String()}
 	p.stopServer = runInBackground(t, func(ctx context.Context) error {
-		return Serve(ctx, ServerConfig{Name: "chat-0", Protocol: protocol, Listener: listener, ControlListener: control, SlowAnswerDelay: LateThreshold + 100*time.Millisecond})
+		return Serve(ctx, ServerConfig{Name: "chat-0", Protocol: protocol, Listener: listener, ControlListener: control, SlowAnswerDelay: LateAnswerThreshold + 100*time.Millisecond})
 	})
 	runInBackground(t, func(ctx context.Context) error {
-		return RunClients(ctx, ClientsConfig{Protocol: protocol, Address: listener.Addr().String(), Count: count, StartRate: 1000, RequestInterval: 10 * time.Millisecond, ControlListener: clientsListener})
+		return RunClients(ctx, ClientsConfig{Protocol: protocol, Address: listener.Addr().String(), Count: count, StartsPerSecond: 1000, RequestInterval: 10 * time.Millisecond, ControlListener: clientsListener})
 	})
 	return p
 }
 
-func (p *serviceFixture) setMode(m Mode) {
+func (p *serviceFixture) setMode(m ServerMode) {
 	p.t.Helper()
 	if status, text := p.put("mode/" + string(m)); status != http.StatusNoContent {
 		p.t.Fatalf("mode %s: %d %s", m, status, text)
@@ -148,13 +148,13 @@ func forEachProtocol(t *testing.T, f func(t *testing.T, s Protocol)) {
 func TestClientsKeepConnectionsToDeadlockedServer(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, s Protocol) {
 		p := startService(t, s, 5)
-		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
+		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.LastAnsweringPod == "chat-0" })
 		p.setMode(ModeDeadlocked)
 		from := time.Now()
-		p.waitForAllClients("wait", func(c ClientRecord) bool { _, ok := c.AnsweredAgainAt(from, time.Now()); return !ok })
+		p.waitForAllClients("wait", func(c ClientRecord) bool { _, ok := c.AnswersResumedAt(from, time.Now()); return !ok })
 		p.setMode(ModeHealthy)
 		p.waitForAllClients("were answered again", func(c ClientRecord) bool {
-			at, ok := c.AnsweredAgainAt(from, time.Now())
+			at, ok := c.AnswersResumedAt(from, time.Now())
 			return ok && at.After(from)
 		})
 		for _, c := range p.clientRecords() {
@@ -168,11 +168,11 @@ func TestClientsKeepConnectionsToDeadlockedServer(t *testing.T) {
 func TestSlowServerAnswersLate(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, s Protocol) {
 		p := startService(t, s, 3)
-		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
+		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.LastAnsweringPod == "chat-0" })
 		p.setMode(ModeSlow)
 		p.waitForAllClients("were answered late", func(c ClientRecord) bool {
 			last := c.Events[len(c.Events)-1]
-			return last.Error == "" && last.Latency > LateThreshold
+			return last.Error == "" && last.Latency > LateAnswerThreshold
 		})
 	})
 }
@@ -180,11 +180,11 @@ func TestSlowServerAnswersLate(t *testing.T) {
 func TestServerNotAcceptingKeepsExistingConnections(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, s Protocol) {
 		p := startService(t, s, 3)
-		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
+		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.LastAnsweringPod == "chat-0" })
 		p.setMode(ModeNotAccepting)
 		late := listen(t)
 		runInBackground(t, func(ctx context.Context) error {
-			return RunClients(ctx, ClientsConfig{Protocol: s, Address: p.address, Count: 2, StartRate: 1000, RequestInterval: 10 * time.Millisecond, ControlListener: late})
+			return RunClients(ctx, ClientsConfig{Protocol: s, Address: p.address, Count: 2, StartsPerSecond: 1000, RequestInterval: 10 * time.Millisecond, ControlListener: late})
 		})
 		first := *p
 		p.clientsAddress = late.Addr().String()
@@ -203,7 +203,7 @@ func TestServerNotAcceptingKeepsExistingConnections(t *testing.T) {
 func TestCPUBurstKeepsConnections(t *testing.T) {
 	p := startService(t, HTTP, 3)
 	defer http.DefaultClient.CloseIdleConnections()
-	p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
+	p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.LastAnsweringPod == "chat-0" })
 	began := time.Now()
 	if status, text := p.put("burst/100ms"); status != http.StatusNoContent || time.Since(began) < 100*time.Millisecond {
 		t.Errorf("a burst of 100 ms was answered by %d %s after %s", status, text, time.Since(began))
@@ -222,7 +222,7 @@ func TestCPUBurstKeepsConnections(t *testing.T) {
 func TestClientsCountConnectionsClosedByServer(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, s Protocol) {
 		p := startService(t, s, 5)
-		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.Pod == "chat-0" })
+		p.waitForAllClients("were answered", func(c ClientRecord) bool { return c.LastAnsweringPod == "chat-0" })
 		p.stopServer()
 		p.waitForAllClients("noticed", func(c ClientRecord) bool { return c.BrokenConnsByPod["chat-0"] == 1 })
 	})
@@ -238,8 +238,8 @@ func TestErrorsSayWhatToChange(t *testing.T) {
 	}{
 		{"a server without a name", Serve(t.Context(), ServerConfig{Listener: l, ControlListener: l, Protocol: HTTP, SlowAnswerDelay: 1}), "name is required"},
 		{"an unknown protocol", Serve(t.Context(), ServerConfig{Name: "x", Listener: l, ControlListener: l, Protocol: "french", SlowAnswerDelay: 1}), "use http, grpc, websocket or engine"},
-		{"no clients", RunClients(t.Context(), ClientsConfig{Address: "x", ControlListener: l, Protocol: HTTP, RequestInterval: 1, StartRate: 1}), "must be above 0"},
-		{"units with gRPC", RunClients(t.Context(), ClientsConfig{Address: "x", ControlListener: l, Protocol: GRPC, RequestInterval: 1, StartRate: 1, Count: 1, WorkUnits: 5}), "only http supports it"},
+		{"no clients", RunClients(t.Context(), ClientsConfig{Address: "x", ControlListener: l, Protocol: HTTP, RequestInterval: 1, StartsPerSecond: 1}), "must be above 0"},
+		{"units with gRPC", RunClients(t.Context(), ClientsConfig{Address: "x", ControlListener: l, Protocol: GRPC, RequestInterval: 1, StartsPerSecond: 1, Count: 1, WorkUnitsPerAnswer: 5}), "only http supports it"},
 		{"an unknown mode", newWorker(1).setMode("sleepy"), "use well, deadlocked"},
 	} {
 		if c.err == nil || !strings.Contains(c.err.Error(), c.want) {
@@ -258,8 +258,8 @@ func TestServerWaitsForItsDependency(t *testing.T) {
 	}))
 	defer store.Close()
 	w := newWorker(time.Second)
-	w.dependency = newDependency(strings.TrimPrefix(store.URL, "http://"))
-	defer w.dependency.client.CloseIdleConnections()
+	w.upstream = newUpstreamService(strings.TrimPrefix(store.URL, "http://"))
+	defer w.upstream.client.CloseIdleConnections()
 	brief, cancel := context.WithTimeout(t.Context(), 150*time.Millisecond)
 	defer cancel()
 	if err := w.doWork(brief, 1); !errors.Is(err, context.DeadlineExceeded) {

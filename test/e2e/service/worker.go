@@ -10,30 +10,32 @@ import (
 	"time"
 )
 
-// Mode is how a server behaves.
-type Mode string
+// ServerMode is how a server behaves.
+type ServerMode string
 
 // The modes of a server.
 const (
 	// ModeHealthy answers everything.
-	ModeHealthy Mode = "well"
+	ModeHealthy ServerMode = "well"
 	// ModeDeadlocked accepts connections and requests, but never answers.
-	ModeDeadlocked Mode = "deadlocked"
+	ModeDeadlocked ServerMode = "deadlocked"
 	// ModeNotAccepting accepts no new connections. The existing ones still work.
-	ModeNotAccepting Mode = "not-accepting"
+	ModeNotAccepting ServerMode = "not-accepting"
 	// ModeSlow answers everything late.
-	ModeSlow Mode = "slow"
+	ModeSlow ServerMode = "slow"
 )
 
-// worker does the work for every answer, including answers to probes. It also makes the server hang.
+// worker does the CPU work for every answer, including answers to probes. Depending on the mode, it also
+// delays or blocks answers to simulate a faulty server.
 type worker struct {
 	slowAnswerDelay time.Duration
 	hashInput       []byte // One unit of work computes the hash of this data.
-	// dependency must answer before each answer. It is nil if there is none.
-	dependency *dependency
+	// upstream is called for each request before the server answers. It is nil if the server has no upstream
+	// service.
+	upstream *upstreamService
 
 	mu          sync.Mutex
-	mode        Mode
+	mode        ServerMode
 	modeChanged chan struct{} // closed when mode changes
 	workFactor  int           // multiplies the work for each answer
 }
@@ -42,13 +44,13 @@ func newWorker(slow time.Duration) *worker {
 	return &worker{slowAnswerDelay: slow, hashInput: make([]byte, 64<<10), mode: ModeHealthy, modeChanged: make(chan struct{}), workFactor: 1}
 }
 
-func (w *worker) currentMode() (Mode, <-chan struct{}) {
+func (w *worker) currentMode() (ServerMode, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.mode, w.modeChanged
 }
 
-func (w *worker) setMode(m Mode) error {
+func (w *worker) setMode(m ServerMode) error {
 	switch m {
 	case ModeHealthy, ModeDeadlocked, ModeNotAccepting, ModeSlow:
 	default:
@@ -91,7 +93,7 @@ func (w *worker) doWork(ctx context.Context, units int) error {
 		}
 		_ = sha256.Sum256(w.hashInput)
 	}
-	if err := w.dependency.waitForAnswer(ctx); err != nil {
+	if err := w.upstream.waitForAnswer(ctx); err != nil {
 		return err
 	}
 	for {
@@ -114,8 +116,8 @@ func (w *worker) doWork(ctx context.Context, units int) error {
 	}
 }
 
-// maxBurstDuration is the longest burst of CPU load.
-const maxBurstDuration = 10 * time.Second
+// maxCPUBurstDuration is the longest burst of CPU load.
+const maxCPUBurstDuration = 10 * time.Second
 
 // burnCPU uses all CPUs of the process for the given time, so answers become slower.
 func (w *worker) burnCPU(ctx context.Context, duration time.Duration) {

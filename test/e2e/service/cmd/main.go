@@ -46,7 +46,7 @@ func run(ctx context.Context, args []string) error {
 	case len(args) > 0 && args[0] == "serve":
 		command = newServeCommand(flags)
 	case len(args) > 0 && args[0] == "use":
-		command = newUseCommand(flags)
+		command = newClientsCommand(flags)
 	case len(args) > 0 && args[0] == "post":
 		command = newPostCommand(flags)
 	default:
@@ -76,13 +76,13 @@ func runLibraryClients(ctx context.Context, args []string) error {
 
 // runSubscribers runs clients of heartbeat servers, which only subscribe and wait.
 func runSubscribers(ctx context.Context, args []string) error {
-	c := service.SubscriberConfig{CAFile: "/etc/rollcall/tls/ca.crt", TokenFile: "/var/run/rollcall/token", StartRate: 50}
+	c := service.SubscriberConfig{CAFile: "/etc/rollcall/tls/ca.crt", TokenFile: "/var/run/rollcall/token", StartsPerSecond: 50}
 	flags := flag.NewFlagSet("wait", flag.ContinueOnError)
 	flags.StringVar(&c.Address, "address", "", "`host:port` of the heartbeat servers")
 	flags.StringVar(&c.ClientIDPrefix, "name", "patient", "prefix of the client IDs")
 	flags.StringVar(&c.User, "user", "", "`namespace/name` of their Presence")
 	flags.IntVar(&c.Count, "count", 500, "number of clients")
-	flags.IntVar(&c.KeepAlive, "keepalive", 60, "keepalive in `seconds`")
+	flags.IntVar(&c.KeepAliveSeconds, "keepalive", 60, "keepalive in `seconds`")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -110,13 +110,13 @@ func newServeCommand(flags *flag.FlagSet) func(context.Context, service.Protocol
 	}
 }
 
-func newUseCommand(flags *flag.FlagSet) func(context.Context, service.Protocol, net.Listener) error {
+func newClientsCommand(flags *flag.FlagSet) func(context.Context, service.Protocol, net.Listener) error {
 	c := service.ClientsConfig{}
 	flags.StringVar(&c.Address, "address", "", "`host:port` of the service")
 	flags.IntVar(&c.Count, "count", 300, "number of clients")
-	flags.IntVar(&c.StartRate, "per-second", 100, "how many clients start each second")
+	flags.IntVar(&c.StartsPerSecond, "per-second", 100, "how many clients start each second")
 	flags.DurationVar(&c.RequestInterval, "every", time.Second, "time between two requests of a client")
-	flags.IntVar(&c.WorkUnits, "units", 0, "work for each answer over HTTP (default: the server's usual amount)")
+	flags.IntVar(&c.WorkUnitsPerAnswer, "units", 0, "work for each answer over HTTP (default: the server's usual amount)")
 	return func(ctx context.Context, protocol service.Protocol, control net.Listener) error {
 		c.Protocol, c.ControlListener = protocol, control
 		return service.RunClients(ctx, c)
@@ -124,16 +124,16 @@ func newUseCommand(flags *flag.FlagSet) func(context.Context, service.Protocol, 
 }
 
 func newPostCommand(flags *flag.FlagSet) func(context.Context, service.Protocol, net.Listener) error {
-	c := service.PostConfig{}
+	c := service.PostClientsConfig{}
 	flags.StringVar(&c.Address, "address", "", "`host:port` of the service")
 	keptAlive := flags.Int("kept-alive", 0, "number of clients that keep their connection")
 	fresh := flags.Int("fresh", 0, "number of clients that open a connection for each request")
 	slow := flags.Int("slow", 0, "number of clients that ask for /slow now and then")
 	flags.DurationVar(&c.RequestInterval, "every", time.Second, "mean time between two requests of a client")
-	flags.DurationVar(&c.Backoff, "backoff", 100*time.Millisecond, "shortest time that a client waits after a failure")
+	flags.DurationVar(&c.MinRetryBackoff, "backoff", 100*time.Millisecond, "shortest time that a client waits after a failure")
 	return func(ctx context.Context, _ service.Protocol, control net.Listener) error {
 		c.ControlListener = control
-		c.Clients = map[service.ClientKind]int{service.KeepAliveClient: *keptAlive, service.NewConnectionClient: *fresh, service.SlowRequestClient: *slow}
+		c.ClientCountByKind = map[service.ClientKind]int{service.KeepAliveClient: *keptAlive, service.NewConnectionClient: *fresh, service.SlowRequestClient: *slow}
 		return service.RunPostClients(ctx, c)
 	}
 }
