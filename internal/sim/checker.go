@@ -306,7 +306,7 @@ func (o *runChecker) noteFaultStep(s *FaultStep) {
 	o.plot.addNote(label, "%s", label)
 }
 
-// noteViolation records the first violation of a Invariant.
+// noteViolation records the first violation of an Invariant.
 func (o *runChecker) noteViolation(p Invariant, how string) {
 	if !o.violatedInvariants[p] {
 		o.violatedInvariants[p] = true

@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// faultType is a kind of fault. All verbs have these arguments:
+// faultType is a kind of fault. Every fault accepts these arguments:
 //
 //   - "for" is how long the fault lasts. By default, it lasts until the end of the run.
-//   - "pick" is the number of subjects to choose at random.
-//   - "each" is the time between two subjects. By default, all fail together.
+//   - "pick" is the number of targets to choose at random.
+//   - "each" is the time between two targets. By default, all fail together.
 //   - "expect=no" means that Rollcall may detect the fault, but doesn't have to.
 type faultType struct {
 	targetKinds string // what the fault can affect, such as "server"; empty if the fault has no target

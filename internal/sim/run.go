@@ -11,7 +11,7 @@ type Result struct {
 	Scenario *Scenario
 	// Metrics maps the names in metricNames to the measured values.
 	Metrics map[string]float64
-	// InvariantViolations describe when a Invariant didn't hold.
+	// InvariantViolations describe when an Invariant didn't hold.
 	InvariantViolations []string
 	// UndetectedFaults are the faults that Rollcall should have detected and didn't.
 	UndetectedFaults []string
@@ -54,7 +54,7 @@ var metricNames = []string{
 	"unevenness", // highest load of a server at the end of the run, relative to the mean
 	"lost",       // clients that weren't online at the end of the run
 	"frozen",     // number of controller decisions that were made while failover was stopped
-	"violations", // how often a Invariant did not hold
+	"violations", // how often an Invariant did not hold
 }
 
 // resultAccumulator adds up the results of runs.

@@ -58,7 +58,7 @@ func (s *Spawner) Start(cmd *exec.Cmd) (*Process, error) {
 	if s.closed {
 		return nil, ErrClosed
 	}
-	cmd.SysProcAttr = attributes()
+	cmd.SysProcAttr = childSysProcAttr()
 	r := startRequest{cmd: cmd, reply: make(chan error)}
 	s.startRequests <- r
 	if err := <-r.reply; err != nil {

@@ -75,7 +75,7 @@ func TestAnsweredWithinReturnsSlowestTimeInShare(t *testing.T) {
 		}
 	}
 	if _, ok := TimeUntilAnswersResume(nil, 0.9, fault, now); ok {
-		t.Error("TimeToAnswer returns true without clients")
+		t.Error("TimeUntilAnswersResume returns true without clients")
 	}
 }
 
