@@ -23,7 +23,7 @@ type Injector interface {
 	// PowerOff stops a node without a shutdown. PowerOn starts it again.
 	PowerOff(ctx context.Context, node string) error
 	PowerOn(ctx context.Context, node string) error
-	// DisconnectNetwork disconnects a node's network. Plug connects it again. The node keeps running.
+	// DisconnectNetwork disconnects a running node from the network. ReconnectNetwork connects it again.
 	DisconnectNetwork(ctx context.Context, node string) error
 	ReconnectNetwork(ctx context.Context, node string) error
 	// Partition blocks traffic between a node and the other nodes, but not the control plane. HealPartitions
