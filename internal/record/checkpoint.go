@@ -8,7 +8,7 @@ import "time"
 // agents. It applies until it is deleted.
 type FallbackProbeAssignment struct {
 	Observers []FallbackObserver `json:"standIns"`
-	// Address at which to probe the server, host:port.
+	// Address is the host:port at which to probe the server.
 	Address string `json:"address"`
 	// The server counts as overloaded if its answers take longer than MaxAnswerTimeMillis throughout a period
 	// of OverloadWindowMillis.
@@ -31,7 +31,7 @@ type FallbackObserver struct {
 // PendingFailback means that a server is back in service, and that its share of the clients hasn't been
 // moved back yet.
 type PendingFailback struct {
-	// Failover ("namespace/name") that took the server out of service.
+	// Failover is the "namespace/name" of the Failover that took the server out of service.
 	Failover string `json:"failover"`
 	// RecoveredAt is when the server came back, by the leader's clock.
 	RecoveredAt time.Time `json:"at"`

@@ -62,7 +62,7 @@ func (s Server) TotalSessions() int {
 type DuplicateClientID struct {
 	Presence string `json:"presence"` // "namespace/name"
 	Client   string `json:"client"`
-	// Addresses (host:port) from which the devices connected to this server most recently.
+	// Addresses are the host:port addresses from which the devices most recently connected to this server.
 	Addresses []string `json:"addresses"`
 	// Since is when the conflict started, by the server's clock.
 	Since time.Time `json:"since"`

@@ -24,7 +24,7 @@ type Session struct {
 	// LastSeen is the time of an offline client's last heartbeat, in Unix milliseconds. It is set only if
 	// Offline is true.
 	LastSeen int64 `json:"lastSeen,omitempty"`
-	// HeartbeatIntervalMillis between the client's heartbeats, in milliseconds.
+	// HeartbeatIntervalMillis is the time between the client's heartbeats.
 	HeartbeatIntervalMillis int64             `json:"interval"`
 	Attributes              map[string]string `json:"attributes,omitempty"`
 	// Will is the message that servers publish on the client's presence topic when it goes

@@ -54,7 +54,7 @@ type PresenceState struct {
 	// LastSeen is the time of the last heartbeat of an offline client (Unix milliseconds). If the
 	// client disconnected on purpose, it equals Since.
 	LastSeen int64 `json:"lastSeen,omitempty"`
-	// Interval between heartbeats, in milliseconds.
+	// Interval is the time between the client's heartbeats, in milliseconds.
 	Interval   int64             `json:"interval,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
 	// Will is the MQTT will message of an offline client, if the client set one.

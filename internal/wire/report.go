@@ -31,12 +31,12 @@ type Observation struct {
 	// Since is when Result last changed, by the observer's clock. It is only displayed, and no decision uses
 	// it.
 	Since time.Time `json:"since"`
-	// Address that was probed.
+	// Address is the address at which the observer probed the server.
 	Address string `json:"address,omitempty"`
 	// ServerHasAnswered is true if the server has ever answered this observer in time. It is set only for
 	// application servers, which might not support the configured probe at all.
 	ServerHasAnswered bool `json:"answered,omitempty"`
-	// Incarnation of the server that sent the last answer.
+	// Incarnation identifies the run of the server's process that sent the last answer.
 	Incarnation string `json:"incarnation,omitempty"`
 	// AnswerTimeMicros is the median answer time of the recent probes, in microseconds.
 	AnswerTimeMicros int64 `json:"answer,omitempty"`

@@ -318,7 +318,7 @@ func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed 
 		})
 		r.reserveCapacity(targets)
 	}
-	// All moves share one pace, because they can have the same receivers.
+	// Divide the rate among all moves, because they may send clients to the same servers.
 	for i := range d.Moves {
 		d.Moves[i].Rate = roundRateDown(d.Moves[i].Rate / float64(len(d.Moves)+f.activeFailovers))
 	}
@@ -338,7 +338,8 @@ func (d *Decision) planRestart(now time.Time, p Policy, f *fleetState) {
 	var first time.Time
 	for _, s := range f.servers {
 		hangs := s.Verdict.State == verdict.Overloaded || s.Verdict.State == verdict.Dead && s.Verdict.Reason == verdict.ReasonRefused && s.ProcessNotRestarted
-		// A server that is only slow still serves its clients.
+		// An overloaded server that is still in service is restarted only if it has stopped answering. If it
+		// is merely slow, it still serves its clients.
 		needed := slices.Contains(f.overloadedKeptInService, s) && !s.Verdict.StalledSince.IsZero()
 		out := s.OutOfService && !slices.Contains(d.FailedServersToKeepServing, s.Name)
 		if !out && !needed || s.ExemptFromFailover || s.Drained || f.leavingService[s.Name] || !hangs || !s.Verdict.FailureProven {
@@ -357,8 +358,8 @@ func (d *Decision) addShedOrder(s *ServerState, reason string) {
 	d.ShedOrders = append(d.ShedOrders, ShedOrder{Server: s.Name, Incarnation: s.Incarnation, RetryAfter: RefusedClientRetryDelay, Reason: reason})
 }
 
-// renewShedOrders renews the ShedOrder of servers that refuse new clients, until they have recovered or their
-// clients move.
+// renewShedOrders keeps overloaded servers refusing new clients until they have recovered or their clients
+// are moved.
 func (d *Decision) renewShedOrders(m FailoverMode, f *fleetState) {
 	for _, s := range f.servers {
 		decided := func(move ClientMove) bool { return move.Server == s.Name }

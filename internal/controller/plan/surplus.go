@@ -36,7 +36,7 @@ type BalanceStatus struct {
 	Message string `snapshot:"Message"`
 }
 
-// Reasons of a BalanceStatus.
+// The values of BalanceStatus.Reason.
 const (
 	ReasonBalanced             = "Balanced"
 	ReasonUneven               = "Uneven"

@@ -266,14 +266,14 @@ func (x *whatIfRun) isApplicationServer(server string) bool {
 	return x.lastResult.Servers[server].IsServiceBackend
 }
 
-// adaptRecordedInput returns an input from the recording as the core should see it. It returns nil for what is different in this
-// run, such as the results of effects.
+// adaptRecordedInput rewrites a recorded input for the replayed controller. It returns nil for inputs that
+// the replay generates itself, such as the results of the controller's requests.
 func (x *whatIfRun) adaptRecordedInput(in core.Input) (core.Input, error) {
 	switch input := in.(type) {
 	case core.EffectDone, core.LeadershipChange:
 		return nil, nil
 	case core.ObservationUpdate:
-		if len(x.probeLimitChanges) > 0 { // pendingObservations replaces the observations of these servers
+		if len(x.probeLimitChanges) > 0 { // pendingObservations replaces the recorded observations of servers with changed probe limits
 			input.Put = maps.Clone(input.Put)
 			maps.DeleteFunc(input.Put, func(key record.ObservationKey, _ record.Observation) bool {
 				_, other := x.probeLimitChanges[key.Server]
@@ -302,14 +302,15 @@ func (x *whatIfRun) adaptRecordedInput(in core.Input) (core.Input, error) {
 			if err := x.changeSettings(input.Presence); err != nil {
 				return nil, err
 			}
-			input.Presence.Generation++ // otherwise the core doesn't look at the spec again
+			input.Presence.Generation++ // the controller only reads the spec again if the generation has changed
 		}
 		return x.objects.adaptRecordedUpdate(input), nil
 	}
 	return in, nil
 }
 
-// filterRecordedFailover keeps, of the recorded Failovers, those that existed at the beginning and those that users
+// filterRecordedFailover returns nil for Failovers that the recorded controller created, because the replayed
+// controller creates its own. It keeps Failovers that existed when the recording began, and drains that users
 // create and delete.
 func (x *whatIfRun) filterRecordedFailover(input core.ObjectUpdate) core.Input {
 	fo, known := input.Failover, x.api.Failovers[input.Failover.UID] != nil

@@ -332,7 +332,8 @@ type ServerEvidence struct {
 // ControllerState.WarmedUp is true.
 type PenaltyCheckpoint struct {
 	Incarnation string `snapshot:"Incarnation"`
-	// Penalty, PenaltyUpdatedAt and SuppressedUntil are copied from the server's Verdict.
+	// Penalty, PenaltyUpdatedAt and SuppressedUntil are copies of the flap penalty fields in the server's
+	// Verdict.
 	Penalty          float64   `snapshot:"Penalty"`
 	PenaltyUpdatedAt time.Time `snapshot:"At"`
 	SuppressedUntil  time.Time `snapshot:"Suppressed"`
@@ -417,9 +418,9 @@ type ControllerState struct {
 type Brake struct {
 	// FailoverStopped is true while failover is stopped.
 	FailoverStopped bool   `json:"Frozen"`
-	Reason          string `json:"Reason"` // a reason of the condition Frozen in the API
+	Reason          string `json:"Reason"` // why failover is stopped; used as the reason of the API's condition Frozen
 	Message         string `json:"Message"`
-	// ChangedAt is when Frozen last changed. Zero: never.
+	// ChangedAt is when FailoverStopped last changed, or zero if it never has.
 	ChangedAt time.Time `json:"Since"`
 	// DelayFailoverUntil is the time before which no new failover should begin, and no taint or condition of
 	// a node should change. It is set if so many members have just become Suspect that they may have a common
