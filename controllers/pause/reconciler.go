@@ -140,7 +140,7 @@ func (r *Reconciler) restorePause(ctx context.Context, l *store.Leadership, chec
 			s.Pause = wanted
 			if wanted != nil {
 				// This process may still have the same pause cached from before etcd lost its data. A random
-				// RestoreID distinguishes the restored pause from the cached one.
+				// RewriteID distinguishes the restored pause from the cached one.
 				restored := *wanted
 				restored.RewriteID = rand.Text()
 				s.Pause = &restored

@@ -11,7 +11,7 @@ type Directive struct {
 	// clients and still accepts new ones, unless RefuseNewClients is set.
 	Drain bool `json:"drain,omitempty"`
 	// RefuseNewClients makes the server reject new clients and keep the present ones. Rejected clients
-	// come back after RetryAfterMillis to 2 × RetryAfterMillis milliseconds.
+	// come back after RetryAfterMillis to 2 × RetryAfterMillis.
 	RefuseNewClients bool         `json:"refuse,omitempty"`
 	RetryAfterMillis int          `json:"retryAfter,omitempty"`
 	ClientsToMove    int          `json:"count,omitempty"`

@@ -72,7 +72,7 @@ const (
 //
 // Clients leave a server if all of these are true:
 //
-//   - Its state is Overloaded or Dead, and Proven.
+//   - Its state is Overloaded or Dead, and the failure is proven.
 //   - It isn't exempt or out of service.
 //   - No more than Policy.MaxOutOfService are then out of service. Old failures
 //     (verdict.Verdict.IsOldFailure) don't count.

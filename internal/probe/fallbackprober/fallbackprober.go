@@ -103,7 +103,7 @@ func New(cfg Config) (*Observer, error) {
 	return &Observer{cfg: cfg, reportCollector: report.NewCollector(), metrics: metrics, probeIntervalOffset: rand.N(probe.RequestInterval)}, nil
 }
 
-// Identity returns the record that identifies this observer in a FallbackAssignment.
+// Identity returns the record that identifies this observer in a FallbackProbeAssignment.
 func (f *Observer) Identity() record.FallbackObserver {
 	return record.FallbackObserver{Name: f.cfg.Name, Node: f.cfg.Node, Zone: f.cfg.Zone, BootTime: f.cfg.ProcessStartUnixNanos}
 }
