@@ -363,7 +363,7 @@ type NodeEvidence struct {
 	AgentSessions []AgentSession
 	// Reporters are the agents that should report on this node. Reports come from them, and from the sources
 	// in node_signals.go. A reporter without a report counts as running. If a reporter is known to be gone,
-	// add a NodeReport with Online false and an empty State.
+	// add a NodeReport with ReporterOnline false and an empty State.
 	Reporters []Observer
 	Reports   []NodeReport
 	// Deleted is true if the Node object is gone, and AgentShutDown if the agent disconnected on purpose.
