@@ -77,8 +77,8 @@ type Config struct {
 	// Node is the name of the node, and Zone its failure domain. Without a Zone, the agent takes it
 	// from Cluster.
 	Node, Zone string
-	// Boot is when this process started, in Unix nanoseconds. It distinguishes the reports of a
-	// restarted agent from older ones. Its default is now.
+	// Boot is the start time of this process, in Unix nanoseconds. The controller uses it to distinguish
+	// reports sent after an agent's restart from older ones. Its default is the current time.
 	Boot    int64
 	Cluster Cluster
 	// Servers are the "host:port" addresses of the heartbeat servers that the agent connects to first. If the
@@ -149,8 +149,8 @@ type Agent struct {
 	// own health.
 	probeTimeOffset     time.Duration
 	reportEndpoints     atomic.Pointer[[]report.ServerEndpoint]
-	scrapeSlotsByServer atomic.Pointer[map[string]metricsScrapeTurn]
-	probers             *prober.Group // Only applyAssignments uses probers.
+	scrapeTurnsByServer atomic.Pointer[map[string]metricsScrapeTurn]
+	probers             *prober.Group // used only by the goroutine that runs applyAssignments
 	secretCache         *secretCache
 }
 
@@ -161,7 +161,7 @@ func New(cfg Config) (*Agent, error) {
 	}
 	a := &Agent{cfg: cfg, reportCollector: report.NewCollector(), probeTimeOffset: rand.N(probe.RequestInterval)}
 	a.reportEndpoints.Store(&[]report.ServerEndpoint{})
-	a.scrapeSlotsByServer.Store(&map[string]metricsScrapeTurn{})
+	a.scrapeTurnsByServer.Store(&map[string]metricsScrapeTurn{})
 	metrics, err := prober.NewMetrics(cfg.Registerer)
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
@@ -187,7 +187,7 @@ func New(cfg Config) (*Agent, error) {
 			return progressProbeFor(t, a.secretCache, onProgress)
 		},
 		ObserverIndex: func(server string) (index, observerCount int) {
-			t := (*a.scrapeSlotsByServer.Load())[server]
+			t := (*a.scrapeTurnsByServer.Load())[server]
 			return t.observerIndex, t.observerCount
 		},
 	})
@@ -237,7 +237,7 @@ func (a *Agent) SetGossipKeys(keys gossip.Keys) (changed bool, err error) {
 	return a.gossip.SetKeys(keys)
 }
 
-// Ready returns nil when the agent knows the cluster and can report.
+// Ready returns nil once the agent has loaded the cluster's state and can send reports.
 func (a *Agent) Ready() error {
 	if len(a.cfg.Cluster.Nodes()) == 0 {
 		return errors.New("no nodes are known yet: check the connection to the Kubernetes API")

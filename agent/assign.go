@@ -23,7 +23,7 @@ type observerAssignment struct {
 	nodesToPing         []peers.Target
 	reportEndpoints     []report.ServerEndpoint
 	gossipPeers         []gossip.Peer
-	scrapeSlotsByServer map[string]metricsScrapeTurn // scrapeSlotsByServer holds this agent's turn to scrape each server's metrics.
+	scrapeTurnsByServer map[string]metricsScrapeTurn
 }
 
 // computeAssignment returns the servers and nodes that the agent on localNode observes. Nodes whose agent
@@ -31,7 +31,7 @@ type observerAssignment struct {
 // isKnownToGossip reports whether gossip still remembers a node's agent. The controller computes the same
 // assignments from the agents' sessions, and remembers a missing agent for as long as gossip does.
 func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip func(node string) bool) observerAssignment {
-	a := observerAssignment{scrapeSlotsByServer: map[string]metricsScrapeTurn{}}
+	a := observerAssignment{scrapeTurnsByServer: map[string]metricsScrapeTurn{}}
 	agents := map[string]Peer{}
 	for _, p := range c.Agents() {
 		if _, other := agents[p.Node]; !other || !p.Ending {
@@ -75,7 +75,7 @@ func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip f
 		s.OutsideRollcallNamespace = !isOwnInstallation
 		a.serversToProbe = append(a.serversToProbe, s)
 		if s.MetricsAddress != "" {
-			a.scrapeSlotsByServer[s.Server] = metricsScrapeTurn{n, len(observers)}
+			a.scrapeTurnsByServer[s.Server] = metricsScrapeTurn{n, len(observers)}
 		}
 	}
 	return a
@@ -95,7 +95,7 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 			return ok
 		})
 		a.reportEndpoints.Store(&current.reportEndpoints)
-		a.scrapeSlotsByServer.Store(&current.scrapeSlotsByServer)
+		a.scrapeTurnsByServer.Store(&current.scrapeTurnsByServer)
 		a.gossip.SetPeers(current.gossipPeers)
 		a.nodeObserver.SetTargets(current.nodesToPing)
 		targets := make([]prober.Target, len(current.serversToProbe))

@@ -12,8 +12,8 @@ const (
 	// healthCheckInterval is how often the agent checks its own health. It is a multiple of the probe
 	// interval, so the checks cause no extra wake-ups.
 	healthCheckInterval = 2 * probe.RequestInterval
-	// maxHealthyGossipScore is the highest memberlist health score that still counts as healthy. One lost
-	// packet can cause this score.
+	// maxHealthyGossipScore is the highest memberlist health score (lower is better) that still counts as
+	// healthy. It isn't 0, because a single lost packet can raise the score to 1.
 	maxHealthyGossipScore = 1
 )
 

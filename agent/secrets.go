@@ -136,7 +136,7 @@ func (s *secretCache) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-s.wake: // another Secret may be due earlier
+		case <-s.wake: // recompute the wait, because another Secret may now need reading sooner
 		case <-timer.C:
 			if !at.IsZero() {
 				s.refreshSecret(ctx, name)

@@ -49,7 +49,8 @@ import (
 )
 
 const (
-	// cacheSyncTimeout is practically unlimited, so that the controller waits for an API server that is down.
+	// cacheSyncTimeout is practically unlimited, so that the controller keeps waiting for its caches while
+	// the API server is down.
 	cacheSyncTimeout = 365 * 24 * time.Hour
 	// shutdownTimeout limits how long the controllers may take to stop.
 	shutdownTimeout = 10 * time.Second
@@ -351,7 +352,7 @@ func (c *Controllers) Changed(t *lead.Term) {
 	c.loop.Enqueue(core.LeadershipChange{Term: t.Term()})
 	for _, terms := range []chan *lead.Term{c.newTermsForDefaultPresences, c.newTermsForFallbackObserver} {
 		select {
-		case <-terms: // discard a term that has already ended
+		case <-terms: // discard an unread earlier leadership term, because it has already ended
 		default:
 		}
 		terms <- t

@@ -25,9 +25,9 @@ import (
 const (
 	// DefaultPort is the usual port of memberlist.
 	DefaultPort = 7946
-	// DefaultInterval is the time between two of memberlist's own probes. Memberlist declares an
-	// agent dead after suspicionTimeoutMultiplier intervals without an answer, and later with more than 10
-	// members. In tests with 3 to 40 members this took 1.6 s in the median, and at most 2.5 s.
+	// DefaultInterval is the default time between two of memberlist's own probes. Memberlist declares an
+	// agent dead after suspicionTimeoutMultiplier intervals without an answer, or longer in clusters of more
+	// than 10 members. In tests with 3 to 40 members, detection took 1.6 s in the median, and at most 2.5 s.
 	DefaultInterval            = 400 * time.Millisecond
 	suspicionTimeoutMultiplier = 2
 	// retransmitMultiplier sets how often memberlist sends a message: retransmitMultiplier × log10(number of members)
@@ -62,8 +62,9 @@ type Config struct {
 	// BindAddr or an address of a private interface. AdvertisePort defaults to BindPort.
 	AdvertiseAddr string
 	AdvertisePort int
-	// Key encrypts messages with AES-GCM. It has 16, 24 or 32 bytes, and must be the same for all agents.
-	// Without a key, messages aren't encrypted. OlderKeys only decrypt: see Keys.
+	// Key encrypts gossip messages with AES-GCM. It has 16, 24 or 32 bytes, and must be the same for all
+	// agents. Without a key, messages aren't encrypted. OlderKeys are used only to decrypt, during a key
+	// rotation (see Keys).
 	Key       []byte
 	OlderKeys [][]byte
 	// Interval is the time between two probes of memberlist. Its default is DefaultInterval.

@@ -53,7 +53,7 @@ func New(config *rest.Config) (*API, error) {
 	}
 	a := &API{Config: rest.CopyConfig(config)}
 	if a.Config.QPS == 0 {
-		a.Config.QPS = -1 // the API server limits requests itself
+		a.Config.QPS = -1 // disable client-side rate limiting, because the API server has its own
 	}
 	var err error
 	if a.httpClient, err = rest.HTTPClientFor(a.Config); err != nil {

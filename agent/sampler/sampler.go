@@ -79,8 +79,8 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// Cluster is the state of the Kubernetes API. It keeps the last known state while the API is down.
-// Its methods don't block, and callers must not change what they return.
+// Cluster provides the state that the sampler needs from the Kubernetes API. It keeps the last known state
+// while the API is down. Its methods don't block, and callers must not modify the results.
 type Cluster interface {
 	// Targets returns the servers on this node, sorted by name.
 	Targets() []Target
@@ -280,7 +280,7 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 // controller ignores the reports for pausedetector.UnreliableAfterPause after a pause. Each watcher calls
 // checkForProcessPause before it scans, and often enough to notice the end of that period.
 func (s *Sampler) checkForProcessPause(due, now time.Time) {
-	s.mu.Lock() // otherwise an older health score could overwrite a newer one
+	s.mu.Lock() // hold the lock, so that an older health score can't overwrite a newer one
 	defer s.mu.Unlock()
 	s.pauseDetector.CheckForPause(due, now)
 	s.collector.SetObserverHealthScore(s.pauseDetector.RecentPausePenalty(now))

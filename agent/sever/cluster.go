@@ -170,7 +170,7 @@ func (k *kubeCluster) checkNoServiceRoutesToPod(ctx context.Context, pod *corev1
 	if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
 		return fmt.Errorf("list Services: %w", err)
 	}
-	if mode == v1alpha1.DivertEndpointSlice { // skip Services for other ports, or for the pod's DNS name: they may still route to the pod
+	if mode == v1alpha1.DivertEndpointSlice { // ignore Services that serve other ports or give the pod its DNS name, because they may keep routing to the pod
 		services.Items = slices.DeleteFunc(services.Items, func(s corev1.Service) bool {
 			return !pods.ServiceRoutesTo(&s, pod, order.Port) || pods.ServiceGivesDNSName(&s, pod)
 		})

@@ -70,7 +70,7 @@ func (j *severJob) closeConnsBetweenRequests(ctx context.Context, order *v1alpha
 	remaining := j.sampledClientConns.offeredCount + len(j.reconnectedConns) - closed - gone
 	j.recordConnectionCounts(closed, remaining, now)
 	switch {
-	case j.sampledClientConns.offeredCount == 0: // listClients has set the condition
+	case j.sampledClientConns.offeredCount == 0: // listClients has already set the Severing condition to "no clients left"
 	case j.isServerProgressing(order, now):
 		message := "The server makes progress, so requests in progress stay open."
 		if order.GentlePerSecond > 0 {

@@ -76,7 +76,7 @@ type severJob struct {
 
 	// The fields below are used only by the goroutine that calls run.
 
-	hasReceivedOrder        bool // true even if the order arrived before this process started
+	hasReceivedOrder        bool // true once the controller has ordered connections closed, even if that was before this process started
 	closeRateLimiter        tokenBucket
 	target                  severTarget
 	lastPodCheckPassedAt    time.Time
@@ -104,7 +104,7 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
 		j.statusReporter.desiredStatus.Severed = *d.DeepCopy()
 		j.closeRateLimiter.hasGrantedInitialBurst = d.Connections > 0 // a previous severer process has already used the initial burst
-		j.surplus.isClosableListFinal = d.Port != 0                   // a previous severer process chose the connections to close, and its choice is lost
+		j.surplus.isClosableListFinal = d.Port != 0                   // a previous severer process chose which connections to close; that list is lost, and must not be chosen again
 	}
 	s.metrics.activeJobs.Inc()
 	s.wg.Go(func() {
@@ -224,7 +224,7 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	t, err := j.severer.cluster.resolveTarget(ctx, fo, order)
-	j.lastPodCheckAttemptAt = time.Now() // measure from the end of the check, or a slow check would be repeated at once
+	j.lastPodCheckAttemptAt = time.Now() // record the end of the check, because otherwise a slow check would be repeated immediately
 	var r cannotSeverError
 	switch {
 	case err != nil && hasValidResult && !errors.As(err, &r):
@@ -335,7 +335,7 @@ func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.Sev
 		j.recordClosedBatch(closed, j.sampledClientConns.offeredCount, now)
 	}()
 	if len(j.sampledClientConns.items) == 0 {
-		return nil // save the initial burst until there are clients to close
+		return nil // don't start the rate limiter yet, so that its initial burst is saved until there are clients to disconnect
 	}
 	allowed := j.closeRateLimiter.refill(now, float64(order.ClientsPerSecond), int(order.FirstWave))
 	closedNow, gone, err := j.closeConnections(ctx, &j.sampledClientConns.items, allowed, now)

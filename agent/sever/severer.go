@@ -84,7 +84,7 @@ type clusterAPI interface {
 	// closed.
 	resolveTarget(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder) (severTarget, error)
 	updateStatus(ctx context.Context, fo *v1alpha1.Failover, s v1alpha1.Severed, c severCondition) error
-	// emitSeveredEvent creates an Event with the result.
+	// emitSeveredEvent records an Event on the Failover with the number of closed connections.
 	emitSeveredEvent(fo *v1alpha1.Failover, connections int)
 }
 
@@ -149,7 +149,7 @@ func Enter(ctx context.Context, dir string, addresses []netip.Addr) (*sockets.Di
 		return nil, err
 	}
 	conn, err := sockets.Open(ns)
-	if err := errors.Join(err, ns.Close()); err != nil { // the open socket keeps the namespace alive
+	if err := errors.Join(err, ns.Close()); err != nil { // ns can be closed now, because the netlink socket keeps the namespace alive
 		return nil, err
 	}
 	return conn, nil
@@ -245,7 +245,8 @@ func (s *Severer) onFailoverDeleted(o any) {
 	}
 }
 
-// orderForThisNode returns the order in a Failover for this node's severer, or nil.
+// orderForThisNode returns the Failover's order to close connections if it is addressed to this node's
+// severer, and otherwise nil.
 func (s *Severer) orderForThisNode(fo *v1alpha1.Failover) *v1alpha1.SeverOrder {
 	o := fo.Status.Sever
 	if o == nil || o.Node != s.cfg.Node || o.Installation != s.cfg.Namespace || isFailoverFinished(fo) ||

@@ -125,8 +125,9 @@ func (r *statusReporter) writeStatus(ctx context.Context) error {
 	return err
 }
 
-// writeFinalStatus writes the last status if severing was ever requested. It returns how many connections
-// were closed in total. If the Failover isn't over, the next severer continues from this status.
+// writeFinalStatus writes the Failover's status one last time, if the controller ever ordered connections
+// closed. It returns the total number of closed connections. If the Failover isn't over, the next severer
+// process continues from this status.
 func (r *statusReporter) writeFinalStatus(ctx context.Context, hasReceivedOrder, isFailoverOver bool, log *slog.Logger) int32 {
 	r.mu.Lock()
 	if isFailoverOver && (r.desiredStatus.reason == "" || r.desiredStatus.status == metav1.ConditionTrue || slices.Contains(inProgressConditionReasons, r.desiredStatus.reason)) {

@@ -29,13 +29,14 @@ func (s *Sweeper) openNodeNetwork() (*os.File, *sockets.Conntrack, error) {
 	}
 	table, err := sockets.OpenConntrack(node)
 	if err != nil {
-		_ = node.Close() // the file was only read
+		_ = node.Close() // ignore the error, because nothing was written to the file
 		return nil, nil, fmt.Errorf("%w: %w", errNoNodeConntrack, err)
 	}
 	return node, table, nil
 }
 
-// checkPrerequisites returns nil if a sweep would work. It lists no connections.
+// checkPrerequisites checks that this process has the permissions and kernel features to close connections to
+// a failed node's pods. It lists no connections.
 func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
 	node, table, nodeErr := s.openNodeNetwork()
 	if nodeErr == nil {
@@ -53,7 +54,7 @@ func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
 		}
 		return cmp.Or(conn.CheckDestroySupport(), conn.Close())
 	})
-	if err == nil && !entered { // the directory can't be right: at least the severer's own pod has a namespace
+	if err == nil && !entered { // an empty directory must be the wrong one, because at least the severer's own pod has a network namespace
 		err = fmt.Errorf("%s has no network namespaces: set the Helm value agent.sever.networkNamespaces to where the container runtime keeps them", s.cfg.Namespaces)
 	}
 	return cmp.Or(err, nodeErr)

@@ -62,7 +62,7 @@ func (s *Sweeper) sweepOnce(ctx context.Context, t sweepTargets) (wire.SweepRepo
 	defer f.closeDiagConns()
 	node, table, nodeErr := s.openNodeNetwork()
 	if nodeErr == nil {
-		defer func() { _, _ = node.Close(), table.Close() }() // errors don't matter, because the kernel has answered all requests
+		defer func() { _, _ = node.Close(), table.Close() }() // ignore errors from Close, because no requests are outstanding
 		nodeErr = cmp.Or(table.List(f.addConntrackEntry), f.collectStuckSockets(ctx, node, nil))
 	}
 	observers := s.cfg.ObserverAddresses()
@@ -133,7 +133,7 @@ func (f *sweepState) classifySocket(diagConn *sockets.DiagConn, s sockets.Socket
 	case peerAlive:
 		f.alivePods[pod.Addr()] = true
 	case peerSilent:
-		s.TCPInfo = nil // saves memory: Info is larger than the rest of the socket
+		s.TCPInfo = nil // drop TCPInfo to save memory, because it is larger than the rest of the socket
 		f.stuckSockets = append(f.stuckSockets, stuckSocket{s, pod.Addr(), diagConn})
 	case peerConnTooNew:
 		f.connsTooNewToJudge[connectionKey{s.Local, s.Remote}] = true
@@ -187,6 +187,6 @@ func (f *sweepState) closeConnections(ctx context.Context, table *sockets.Conntr
 
 func (f *sweepState) closeDiagConns() {
 	for _, conn := range f.openDiagConns {
-		_ = conn.Close() // an error doesn't matter, because the kernel has answered all requests
+		_ = conn.Close() // ignore the error, because no requests are outstanding
 	}
 }

@@ -27,8 +27,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// prerequisiteCheckInterval is how often the sweeper checks that it has the permissions and kernel features for a
-// sweep.
+// prerequisiteCheckInterval is how often the sweeper checks that it has the permissions and kernel features
+// to close connections.
 const prerequisiteCheckInterval = time.Minute
 
 // Config configures a Sweeper. Node, Namespace, Namespaces, Logger and Registerer are needed.
@@ -152,7 +152,7 @@ func (s *Sweeper) Forget(fo *v1alpha1.Failover) {
 	}
 }
 
-// Run sweeps when an order is renewed, until ctx ends.
+// Run closes connections to a failed node's pods each time the controller renews its order, until ctx ends.
 func (s *Sweeper) Run(ctx context.Context) error {
 	check := time.NewTimer(0)
 	defer check.Stop()
@@ -190,7 +190,7 @@ func (s *Sweeper) takeDueJobs() map[types.UID]sweepJob {
 	return due
 }
 
-// runJob sweeps once for a job, and reports the result.
+// runJob makes one pass to close the connections to a failed node's pods, and reports the result.
 func (s *Sweeper) runJob(ctx context.Context, uid types.UID, j sweepJob) {
 	began := time.Now()
 	result, err := s.sweepOnce(ctx, newSweepTargets(j.order))

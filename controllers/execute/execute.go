@@ -56,7 +56,7 @@ type Executor struct {
 
 	wg                    sync.WaitGroup
 	mu                    sync.Mutex
-	cancelFuncByEffectKey map[string]context.CancelFunc // cancels the effects in progress
+	cancelFuncByEffectKey map[string]context.CancelFunc
 }
 
 // New returns an Executor.

@@ -159,9 +159,9 @@ func (r *Reconciler) restorePause(ctx context.Context, l *store.Leadership, chec
 
 func keepPauseState(s store.PauseState) store.PauseState { return s }
 
-// pauseAfterDataLoss decides which pause applies after etcd's data was lost or replaced by a backup. A pause in etcd
-// applies only if it isn't older than the checkpoint. If both are from the same second, etcd's pause applies,
-// because moving no clients is the safe choice.
+// pauseAfterDataLoss chooses between the failover pause in etcd and the one in the checkpoint, after etcd's
+// data was lost or replaced by a backup. The pause in etcd wins if it is at least as new as the checkpoint. A
+// tie within one second goes to etcd's pause, because moving no clients is the safe choice.
 func pauseAfterDataLoss(inEtcd *record.FailoverPause, checkpoint Checkpoint) *record.FailoverPause {
 	if inEtcd != nil && !inEtcd.Since.Before(checkpoint.Changed) {
 		return inEtcd

@@ -30,8 +30,9 @@ type Slices struct {
 	Installation string
 }
 
-// SetOutOfService lists pods in the out-of-service annotation of an EndpointSlice. Without pods, it removes
-// the annotation. Set resync if a pod returns to service: it makes Kubernetes rewrite the slice's endpoints.
+// SetOutOfService writes the given pods into the out-of-service annotation of an EndpointSlice. If pods is
+// empty, it removes the annotation. Set resync when a pod returns to service, to make Kubernetes rewrite the
+// slice's endpoints.
 func (s Slices) SetOutOfService(ctx context.Context, slice types.NamespacedName, pods []types.UID, resync bool) error {
 	_, err := s.patchAnnotation(ctx, slice, pods, resync)
 	return client.IgnoreNotFound(err)

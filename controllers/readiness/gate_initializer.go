@@ -46,8 +46,8 @@ type Starter struct {
 	hasLoggedForbidden atomic.Bool
 }
 
-// Forgotten reports whether a pod ("namespace/pod") is out of service although it has no directive. This
-// happens, for example, if etcd has lost its data.
+// Forgotten reports whether a pod ("namespace/pod") is still out of service although etcd has no failover
+// directive for it. This happens, for example, if etcd has lost its data.
 type Forgotten interface{ Forgotten(server string) bool }
 
 // Register adds the Starter to a manager, which runs it.

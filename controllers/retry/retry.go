@@ -76,8 +76,8 @@ func (r *Retrier) Do(ctx context.Context, operation string, f func(context.Conte
 // Count counts a retry that the caller makes without Do.
 func (r *Retrier) Count(operation string) { r.retriesTotal.WithLabelValues(operation).Inc() }
 
-// Final reports whether a retry can't help: the object is gone, the API server refuses the change, or this
-// replica is no longer the leader.
+// Final reports whether an error is permanent, so that retrying can't help: the object is gone, the API
+// server refuses the change, or this replica is no longer the leader.
 func Final(err error) bool {
 	return apierrors.IsNotFound(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) ||
 		apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) ||

@@ -113,8 +113,8 @@ func (n Nodes) patchCondition(ctx context.Context, node string, condition any) e
 	return n.API.Status().Patch(ctx, object, client.RawPatch(types.StrategicMergePatchType, body), client.FieldOwner(effect.FieldManager))
 }
 
-// Unmark removes the conditions of this installation from all nodes. It is for uninstalling Rollcall:
-// if a condition stayed True, other tools would turn the node off.
+// Unmark removes the NodeDead conditions that this installation has set from all nodes. It is called when
+// Rollcall is uninstalled, because other tools would turn off a node whose condition stayed True.
 func (n Nodes) Unmark(ctx context.Context) error {
 	var nodes corev1.NodeList
 	if err := n.Live.List(ctx, &nodes); err != nil {

@@ -184,7 +184,7 @@ func (r *Reporter) encodeReports(ctx context.Context) error {
 			r.mu.Unlock()
 			return fmt.Errorf("encode report: %w", err)
 		}
-		if r.lastAckedReportSeq < r.latestReport.sequenceNumber { // keep the changes that no server has received yet
+		if r.lastAckedReportSeq < r.latestReport.sequenceNumber { // carry over the changes from the previous report, which no server has acknowledged yet
 			for server := range r.latestReport.changedServers {
 				changedServers[server] = true
 			}
@@ -316,8 +316,9 @@ func (r *Reporter) shouldSessionAvoidAddress(n int, address string) bool {
 	return shouldAvoidAddress(address, endpoints, name, r.cfg.Collector.IsServerUnhealthy)
 }
 
-// rebalanceSessions moves a session to a better server if both sessions share a server, or if one uses a
-// server on this node. It moves one session at a time, and only while both are connected.
+// rebalanceSessions moves one of the two MQTT sessions to a better heartbeat server, if both use the same
+// server or one uses a server on this node. It moves one session at a time, and only while both are
+// connected.
 func (r *Reporter) rebalanceSessions(ctx context.Context) {
 	misplacedChecks := 0 // the number of consecutive checks that found a better server for a session
 	for timing.Sleep(ctx, timing.Jitter(serverChoiceCheckInterval, 0.5)) == nil {

@@ -103,13 +103,15 @@ func (p *portState) isNormallyOpen() bool { return p.resultWhileHealthy == DialA
 // isExpectedToAnswer reports whether the port would answer a dial if the node were alive.
 func (p *portState) isExpectedToAnswer() bool { return p.isNormallyOpen() && !p.isProcessHung }
 
-// provesNodeAlive reports whether the node has answered since the first unanswered ping. A reset only counts
-// if the port was open before. Otherwise a firewall may have sent it.
+// provesNodeAlive reports whether the node has answered a dial to this port since the first unanswered ping.
+// A TCP reset counts as an answer only if the port was open before, because otherwise a firewall may have
+// sent it.
 func (p *portState) provesNodeAlive() bool {
 	return p.failedDials < FailedDialsBeforeDead && (p.lastDialAnswer == DialAccepted || p.lastDialAnswer == DialRefused && p.isNormallyOpen())
 }
 
-// hasStoppedAnswering reports whether enough dials in a row have failed on a port that should answer.
+// hasStoppedAnswering reports whether FailedDialsBeforeDead consecutive dials have failed on a port that is
+// expected to answer.
 func (p *portState) hasStoppedAnswering() bool {
 	return p.isExpectedToAnswer() && p.failedDials >= FailedDialsBeforeDead
 }

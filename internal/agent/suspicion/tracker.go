@@ -192,7 +192,7 @@ func (s *NodeTracker) RecordDialResult(port DialPort, result DialResult, sent, n
 		return
 	}
 	if sent.Before(s.pingsUnansweredSince) {
-		return // this check began before the first unanswered ping
+		return // ignore a routine dial that began before the pings started to fail
 	}
 	if result == DialNoAnswer && sent.Before(s.processPauseEndedAt) {
 		s.nextDialAt = now
@@ -273,7 +273,7 @@ func (s *NodeTracker) markAgentDownOrUDPBlocked(detail string, now time.Time) {
 	accepts := port.lastDialAnswer == DialAccepted && port.failedDials == 0
 	switch {
 	case accepts && s.isAliveInGossip && now.Sub(s.pingsUnansweredSince) >= gossipFailureTimeout:
-		for i := range s.ports { // the agent works, so these results show which ports are usually open
+		for i := range s.ports { // the remote agent is healthy, so record these dials as the ports' normal behaviour
 			s.ports[i].recordRoutineCheck(s.ports[i].lastDialAnswer)
 		}
 		s.setState(wire.NodeUDPBlocked, detail+", but it answers gossip over TCP", now)

@@ -221,8 +221,8 @@ func (scan *Scan) AddSocket(sock Socket) {
 		}
 		scan.trackQueuedConn(sock.ID)
 	}
-	// Data that has arrived since the last scan and is no longer unread proves a read. This also covers
-	// connections that earlier scans haven't seen.
+	// If data arrived after the last scan and none of it is unread, the server has read it. This test also
+	// works for connections that earlier scans haven't seen.
 	scan.hasServerReadData = scan.hasServerReadData || sock.BytesUnread == 0 && sock.BytesReceived > 0 && sock.TimeSinceLastReceive < scan.sinceLastScan
 	if scan.tracker.isConnSampled(sock.ID) {
 		scan.updateConnState(sock)
@@ -274,7 +274,8 @@ func (scan *Scan) updateConnState(sock Socket) {
 	default:
 		c.hasUnreadData = true
 	}
-	// The kernel doesn't sample both byte counts at the same moment, so read may be lower than before.
+	// The kernel doesn't sample the received and unread byte counts atomically, so the computed number of
+	// bytes read can decrease between scans.
 	c.bytesRead, c.lastSeenScanNumber = read, s.scanCount
 	s.connections[sock.ID] = c
 	if len(s.connections) > 2*maxTrackedConns {

@@ -19,8 +19,8 @@ const socketLookupBatchSize = 32
 // concurrently, from threads in any namespace.
 type DiagConn struct {
 	netlinkSocket
-	// sockstatFiles count the IPv4 and IPv6 sockets of the namespace in which the files were opened. Without
-	// IPv6, there is only one file.
+	// sockstatFiles are the open /proc files sockstat and sockstat6, which count the network namespace's IPv4
+	// and IPv6 sockets. Without IPv6, there is only one file.
 	sockstatFiles []*os.File
 }
 
