@@ -20,7 +20,7 @@ type sampledSocketScanner struct {
 	lastServerReadAt      time.Time
 }
 
-// sampledConn is one connection in the sample of a quickScan.
+// sampledConn is one connection in the sample of a sampledSocketScanner.
 type sampledConn struct {
 	socket         sockets.Socket
 	isFromObserver bool

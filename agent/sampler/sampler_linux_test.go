@@ -210,7 +210,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ns.Close()
-	// SinceReceived and ID differ in each run.
+	// TimeSinceLastReceive and ID differ in each run.
 	waitUntil := func(what string, want sockethealth.Socket) {
 		t.Helper()
 		var all []sockethealth.Socket
