@@ -14,24 +14,25 @@ import (
 )
 
 const (
-	// admissionTestInterval is how long a successful test of admission is valid. admissionRetryInterval is the time
-	// until the next test after a failed one.
+	// admissionTestInterval is the time between two tests of the EndpointSlice admission policy or webhook
+	// while the tests succeed. admissionRetryInterval is the time until the next test after a failed test.
 	admissionTestInterval, admissionRetryInterval = time.Minute, 3 * time.Second
 	// admissionFailureThreshold is how many tests must fail in a row before the status shows the problem. A
 	// single call of the webhook can fail while a controller restarts.
 	admissionFailureThreshold = 3
 )
 
-// admissionTester checks, before any incident, that annotating an EndpointSlice really takes endpoints out of
-// service.
+// admissionTester periodically checks, with a dry run, that the admission policy or webhook marks a pod's
+// endpoint as not ready when Rollcall names the pod in an EndpointSlice's annotation. This reveals problems
+// before an incident.
 type admissionTester struct {
 	nextTestAt          time.Time `snapshot:"due"`
 	consecutiveFailures int       `snapshot:"failures"`
-	lastError           string    `snapshot:"err"` // the API server's last refusal; empty if it accepted the annotation
+	lastError           string    `snapshot:"err"` // the error with which the API server rejected the last test; empty if it accepted the request
 }
 
-// dueTestEffects returns the effect that tests admission, if a test is due and a slice has more than one ready
-// pod.
+// dueTestEffects returns the effect that tests the EndpointSlice admission policy or webhook. It returns nil
+// if no test is due, or if no EndpointSlice has more than one ready pod.
 func (a *admissionTester) dueTestEffects(now time.Time, inventory *cluster.Inventory, endpoints *cluster.EndpointSlices) []effect.Effect {
 	if now.Before(a.nextTestAt) {
 		return nil
@@ -60,8 +61,8 @@ func (a *admissionTester) dueTestEffects(now time.Time, inventory *cluster.Inven
 	return test
 }
 
-// admissionTestOnFirstSlice returns an admission test on the first slice, by name, that has more than one ready pod.
-// It returns nil if no slice has.
+// admissionTestOnFirstSlice picks the first EndpointSlice, by name, with more than one ready pod, and returns
+// an effect that tests admission on it. It returns nil if there is no such slice.
 func admissionTestOnFirstSlice(all iter.Seq[*discoveryv1.EndpointSlice]) []effect.Effect {
 	var first effect.TestAdmission
 	for slice := range all {

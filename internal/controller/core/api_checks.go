@@ -25,7 +25,7 @@ const permissionTTL = 30 * time.Second
 type permissionCache map[effect.CheckPermission]permissionEntry
 
 type permissionEntry struct {
-	checkedAt time.Time `snapshot:"asked"` // zero forces a new check
+	checkedAt time.Time `snapshot:"asked"` // the zero time forces a new permission check
 	allowed   bool      `snapshot:"allowed"`
 }
 
@@ -50,7 +50,8 @@ func (c permissionCache) handleResult(now time.Time, q effect.CheckPermission, a
 	}
 }
 
-// invalidateIfForbidden makes the controller ask for a permission again after the API server has refused a change.
+// invalidateIfForbidden expires a cached permission if the API server has answered a request with Forbidden,
+// so that the controller checks the permission again.
 func (c permissionCache) invalidateIfForbidden(q effect.CheckPermission, result effect.Result) {
 	if entry, known := c[q]; known && result.IsForbiddenError {
 		c[q] = permissionEntry{allowed: entry.allowed}
@@ -58,8 +59,9 @@ func (c permissionCache) invalidateIfForbidden(q effect.CheckPermission, result 
 }
 
 const (
-	// selectorCacheTTL is how long a mutable selector of a workload is cached. selectorReadRetryInterval is the time
-	// until another attempt if the controller isn't allowed to read the workload.
+	// selectorCacheTTL is how long the label selector of a workload is cached, unless the selector is
+	// immutable. selectorReadRetryInterval is the time until the next attempt if the controller isn't allowed
+	// to read the workload.
 	selectorCacheTTL          = 5 * time.Minute
 	selectorReadRetryInterval = 15 * time.Second
 )
@@ -70,10 +72,11 @@ type selectorCache map[types.UID]selectorEntry
 
 type selectorEntry struct {
 	requiresAcceptingLabel bool      `snapshot:"binds"`
-	expiresAt              time.Time `snapshot:"until"` // zero means never
+	expiresAt              time.Time `snapshot:"until"` // zero if the entry never expires
 }
 
-// refreshEffects returns the effects that read the selectors of workloads.
+// refreshEffects returns effects that read the workload selectors that are missing from the cache or have
+// expired. It also drops the entries of deleted workloads.
 func (c selectorCache) refreshEffects(now time.Time, inventory *cluster.Inventory) (wanted []effect.Effect) {
 	maps.DeleteFunc(c, func(uid types.UID, _ selectorEntry) bool { _, exists := inventory.Workloads[uid]; return !exists })
 	for uid, workload := range inventory.Workloads {
@@ -85,8 +88,8 @@ func (c selectorCache) refreshEffects(now time.Time, inventory *cluster.Inventor
 }
 
 // handleResult caches whether the selector of a workload requires AcceptingLabel. If the selector can't be
-// read, the controller assumes that it doesn't. Only a few custom workloads could require the label, because
-// their operators choose the selectors.
+// read, the controller assumes that the label isn't required. Only a few custom workloads could require the
+// label, because their operators choose the selectors.
 func (c selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSelector, result effect.Result) {
 	switch {
 	case result.IsPermanentError:
@@ -99,14 +102,14 @@ func (c selectorCache) handleResult(now time.Time, request effect.ReadWorkloadSe
 	}
 }
 
-// RequiresLabel reports whether a workload would lose a pod whose label changes. isKnown is false until its
-// selector has been read.
+// RequiresLabel reports whether the selector of a workload requires AcceptingLabel, so that changing the
+// label would remove a pod from the workload. isKnown is false until the selector has been read.
 func (c selectorCache) RequiresLabel(uid types.UID) (requiresLabel, isKnown bool) {
 	entry, known := c[uid]
 	return entry.requiresAcceptingLabel, known
 }
 
-// workloadsRequiringLabel returns the workloads that would lose a pod whose label changes.
+// workloadsRequiringLabel returns the UIDs of the workloads whose selector requires AcceptingLabel.
 func (c selectorCache) workloadsRequiringLabel() map[types.UID]bool {
 	var all map[types.UID]bool
 	for uid, entry := range c {

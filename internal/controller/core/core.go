@@ -38,12 +38,12 @@ import (
 )
 
 const (
-	// minLeaderDecisionInterval is the shortest time between two decisions of the leader. After a quiet time, the
-	// first change leads to a decision at once. The changes within the gap after it share the next
-	// decision.
+	// minLeaderDecisionInterval is the shortest time between two calls of Decide on the leader. After an idle
+	// period, the first change is handled at once. Further changes within this interval are batched into the
+	// next call.
 	minLeaderDecisionInterval = 20 * time.Millisecond
-	// minStandbyDecisionInterval is the shortest time between two decisions of a standby. A standby only acts if the
-	// leader's node dies.
+	// minStandbyDecisionInterval is the shortest time between two calls of Decide on a controller that isn't
+	// the leader. Such a controller only acts if the leader's node dies.
 	minStandbyDecisionInterval = 100 * time.Millisecond
 	// maxDecisionInterval is the longest time between two decisions. Periodic decisions are needed because no
 	// watch event signals that etcd is down.
@@ -57,14 +57,15 @@ const (
 type Config struct {
 	Installation v1alpha1.Installation `json:"Installation"`
 	// GossipOnHostNetwork is true if agents gossip over the host network and send heartbeats over the pod
-	// network. Then a message about a node can name the network that has failed.
+	// network. In that case, the status of a node can name which of the two networks has failed.
 	GossipOnHostNetwork bool `json:"Apart"`
 	// InjectsReadinessGate is true if an admission policy adds the readiness gate to new pods.
 	InjectsReadinessGate bool `json:"GatesNewPods"`
-	// HasEndpointSliceAdmission is true if admission keeps the pods out of service that the annotation of an
-	// EndpointSlice names.
+	// HasEndpointSliceAdmission is true if an admission policy or webhook marks endpoints as not ready when
+	// Rollcall lists their pods in an annotation of the EndpointSlice.
 	HasEndpointSliceAdmission bool `json:"DivertsInSlices,omitempty"`
-	// FallbackObserver is this controller as an observer of servers. It is nil if it can't observe any.
+	// FallbackObserver identifies this controller when it probes servers in place of a missing agent. It is
+	// nil if the controller can't probe servers.
 	FallbackObserver *record.FallbackObserver `json:"StandIn"`
 }
 
@@ -89,14 +90,14 @@ type Core struct {
 	presence          presence.Reconciler     `snapshot:"presence"`
 
 	leaderTerm        int64                 `snapshot:"term"`    // the leadership term; zero while this controller isn't the leader
-	storeDataLostAt   time.Time             `snapshot:"rewound"` // when etcd last turned out to have lost data
+	storeDataLostAt   time.Time             `snapshot:"rewound"` // when the controller last noticed that etcd had lost data
 	lastJudgeResult   *judge.Result         `snapshot:"last"`
 	permissions       permissionCache       `snapshot:"rights"`
 	admission         admissionTester       `snapshot:"admission"`
 	workloadSelectors selectorCache         `snapshot:"workloads"`
 	duplicateIDEvents duplicateIDEventTimes `snapshot:"duplicates"`
 	inflightEffects   effectTracker         `snapshot:"agenda"`
-	pendingEvents     []effect.Effect       `snapshot:"events"` // Events from the results of effects, not sent yet
+	pendingEvents     []effect.Effect       `snapshot:"events"` // Kubernetes Events about finished effects, to be sent with the next decision
 }
 
 // New returns the Core of a controller that starts now.
@@ -113,12 +114,12 @@ func New(cfg Config, now time.Time) *Core {
 	}
 }
 
-// HasSynced reports whether the core has received everything from etcd once.
+// HasSynced reports whether all etcd watches have delivered their initial contents.
 func (c *Core) HasSynced() bool { return !c.evidence.SyncedAt().IsZero() }
 
 // Decision lists the effects to start and to stop now.
 type Decision struct {
-	// JudgeResult is the judgement that the decision is based on.
+	// JudgeResult holds the states of all nodes and servers on which this decision is based.
 	JudgeResult *judge.Result
 	// EffectsToStart are the effects to begin. Effects that are already in progress aren't listed.
 	EffectsToStart []effect.Effect
@@ -126,7 +127,7 @@ type Decision struct {
 	EffectKeysToStop []string
 }
 
-// NextDecisionAt returns when to call Decide next. Inputs can bring the time forward.
+// NextDecisionAt returns when to call Decide next. A call of Apply can make this time earlier.
 func (c *Core) NextDecisionAt() time.Time { return c.nextDecisionAt }
 
 func (c *Core) minDecisionInterval() time.Duration {
@@ -136,8 +137,8 @@ func (c *Core) minDecisionInterval() time.Duration {
 	return minStandbyDecisionInterval
 }
 
-// Decide judges all nodes and servers, and returns what to do. storeUnavailableFor is how long etcd hasn't
-// answered.
+// Decide computes the state of all nodes and servers, and returns the effects to start and to stop.
+// storeUnavailableFor is how long etcd has been unreachable.
 func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision {
 	if c.inventory == nil {
 		c.inventory = cluster.BuildInventory(c.objects, c.cfg.Installation, cluster.AdmissionFeatures{HasEndpointSliceAdmission: c.cfg.HasEndpointSliceAdmission, InjectsReadinessGate: c.cfg.InjectsReadinessGate})
@@ -210,7 +211,8 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 	return wanted, next
 }
 
-// effectsAfterWarmup returns the effects that a leader may want only after it has received all evidence.
+// effectsAfterWarmup returns the effects that are only safe once the leader has received all reports about
+// servers and nodes, such as tainting nodes and taking pods out of service.
 func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wanted []effect.Effect, next time.Time) {
 	now := r.Controller.Now
 	if wantsEvictions(r) {
@@ -254,9 +256,9 @@ func wantsEvictions(r *judge.Result) bool {
 	return false
 }
 
-// clientCountsAtMoveStart returns the client counts of a server at the start of a move. If all its clients move, because
-// the server has failed, these are the counts from when it was last healthy. Otherwise they are the current
-// counts.
+// clientCountsAtMoveStart returns the client counts against which the progress of a move is measured. If the
+// server has failed and all its clients move, it returns the counts from when the server was last healthy.
+// Otherwise it returns the current counts.
 func clientCountsAtMoveStart(r *judge.Result, m plan.ClientMove) evidence.ClientBaseline {
 	s := r.Servers[m.Server]
 	if m.ClientsToMove == 0 {
@@ -276,10 +278,10 @@ func (c *Core) lookupPod(server string) *cluster.Pod {
 	return &p
 }
 
-// preemptDeadLeader lets a standby end the term of a leader whose node has just died, so that another
-// controller can lead at once. All controllers judge, so the standby detects the death as soon as
-// the leader would. While failover is stopped, the judgement may be wrong, so the standby waits
-// until the leader's lease expires.
+// preemptDeadLeader lets a standby revoke the leadership of a controller whose node has just died, so that
+// another controller can take over at once. Every controller watches the health of nodes, so a standby
+// detects the death as early as the leader would. While failover is stopped, the detection may be wrong, so
+// the standby waits for the leader's lease to expire instead.
 func (c *Core) preemptDeadLeader(r *judge.Result) (wanted []effect.Effect) {
 	if !r.Controller.WarmedUp || r.NodeJudgement.Brake.FailoverStopped {
 		return nil

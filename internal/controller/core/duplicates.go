@@ -24,7 +24,8 @@ const (
 	maxQuotedClientIDBytes = 600
 )
 
-// duplicateIDEventTimes has the time of the last Event about each client ID that several devices use.
+// duplicateIDEventTimes records, for each client ID that several devices share, when the last Kubernetes
+// Event about it was sent.
 type duplicateIDEventTimes map[duplicateClientKey]time.Time
 
 type duplicateClientKey struct {
@@ -32,7 +33,8 @@ type duplicateClientKey struct {
 	client   string `snapshot:"client"`
 }
 
-// dueEvents returns the Events to send now.
+// dueEvents returns Kubernetes Events about client IDs that several devices share. It rate-limits the Events
+// per client ID and per Presence.
 func (d duplicateIDEventTimes) dueEvents(r *judge.Result) (events []effect.Effect) {
 	now := r.Controller.Now
 	maps.DeleteFunc(d, func(_ duplicateClientKey, at time.Time) bool { return now.Sub(at) >= duplicateIDEventInterval })

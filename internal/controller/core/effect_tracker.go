@@ -10,12 +10,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// effectRepeatDelay is how long a watch may take to show a change that this controller has made. Until then, the
-// controller doesn't repeat the change. It also waits this long before it repeats a failed effect.
+// effectRepeatDelay is how long the controller waits before it repeats an effect that has ended. After a
+// success, the delay gives the watch time to show the change. After a failure, it is the retry backoff.
 const effectRepeatDelay = 2 * time.Second
 
-// effectTracker remembers which effects are in progress, by key. So the rest of the package can request the
-// same effect in every decision until it is no longer needed.
+// effectTracker tracks the effects in progress, by key, and deduplicates them. Callers can therefore request
+// the same effect in every decision until they no longer need it.
 type effectTracker map[string]*trackedEffect
 
 type trackedEffect struct {
@@ -25,9 +25,9 @@ type trackedEffect struct {
 	stopRequested    bool      `snapshot:"stopped"`
 }
 
-// diff compares the wanted effects with those in progress. It returns the effects to start, and the keys of
-// those to stop. Effects that have just ended must wait: nextRepeatAt is when the first of them may begin
-// again.
+// diff compares the wanted effects with the effects in progress. It returns the effects to start, and the
+// keys of the effects to stop. An effect that has just ended isn't restarted at once. nextRepeatAt is the
+// earliest time at which such an effect may start again.
 func (t effectTracker) diff(now time.Time, wanted []effect.Effect) (start []effect.Effect, stop []string, nextRepeatAt time.Time) {
 	wantedKeys := make(map[string]bool, len(wanted))
 	for _, e := range wanted {
@@ -82,9 +82,9 @@ func (t effectTracker) handleResult(now time.Time, r effect.Result) {
 	j.earliestRepeatAt = now.Add(effectRepeatDelay)
 }
 
-// isStatusWrite reports whether an effect writes a status. Such an effect isn't stopped if the status changes
-// again in the meantime. While a zone fails, a status changes faster than the API server answers. If each
-// change stopped the write, the condition Frozen would only be written after the last change.
+// isStatusWrite reports whether an effect writes the status of an object. A status write isn't cancelled when
+// the wanted status changes again. During a zone failure, the status changes faster than the API server
+// answers, so cancelling would delay the Frozen condition until the changes stop.
 func isStatusWrite(e effect.Effect) bool {
 	switch e.(type) {
 	case effect.WritePresenceStatus, effect.WriteFailoverStatus:
@@ -93,9 +93,9 @@ func isStatusWrite(e effect.Effect) bool {
 	return false
 }
 
-// effectPriority orders effects that begin together, the lowest value first. First come the effects that
-// clients of a failed server wait for. The status of a Presence shows whether failover is stopped, so it
-// comes before hundreds of other changes that are each about one server or node.
+// effectPriority returns the order in which simultaneous effects start, lowest value first. Effects that move
+// the clients of a failed server come first. Presence statuses come second, ahead of hundreds of per-server
+// and per-node changes, because they show users whether failover is stopped.
 func effectPriority(e effect.Effect) int {
 	switch e.(type) {
 	case effect.CreateFailover, effect.PutDirective, effect.SetAcceptingLabel, effect.SetReadinessGate, effect.SetOutOfService:

@@ -16,25 +16,25 @@ import (
 
 // Input is an event that the Core reacts to: a change in etcd or Kubernetes, or the result of an effect.
 type Input interface {
-	// apply changes the Core, and returns how soon it should decide.
+	// apply updates the state of the Core with this input, and returns how soon Decide should be called.
 	apply(c *Core, now time.Time) decisionUrgency
 }
 
-// decisionUrgency is how soon to decide after an input.
+// decisionUrgency specifies how soon Core.Decide must be called after an input has been applied.
 type decisionUrgency int
 
 const (
 	// decideLater means that no decision depends on the input, so it can wait for the next regular
 	// decision.
 	decideLater decisionUrgency = iota
-	// decideSoon means that the core decides once the gap since the last decision has passed.
+	// decideSoon schedules the next call of Decide for when the minimum interval since the previous call has
+	// passed.
 	decideSoon
-	// decideNow means that the core decides immediately, because the next step for clients depends on
-	// the input.
+	// decideNow schedules the next call of Decide immediately, because waiting clients depend on the input.
 	decideNow
 )
 
-// Apply applies an input that arrived now. It may bring NextDecisionAt forward.
+// Apply updates the state of the Core with an input. It may make NextDecisionAt earlier.
 func (c *Core) Apply(now time.Time, in Input) {
 	switch in.apply(c, now) {
 	case decideNow:
@@ -45,7 +45,7 @@ func (c *Core) Apply(now time.Time, in Input) {
 	}
 }
 
-// StoreUpdate is a change of one kind of records in etcd.
+// StoreUpdate is an Input with changes from the etcd watch on one type of record.
 type StoreUpdate[K comparable, V any] record.WatchUpdate[K, V]
 
 // These are the kinds of StoreUpdate that the core reads.
@@ -82,19 +82,19 @@ type EndpointSliceUpdate struct {
 	Deleted bool                       `json:"Deleted,omitempty"`
 }
 
-// LeaseUpdate is the Lease of a node's kubelet.
+// LeaseUpdate is an Input with a freshly read kubelet Lease.
 type LeaseUpdate struct{ evidence.KubeletLease }
 
 // KubeletLeasePollInterval is how often the Leases of nodes that may be dead must be read.
 const KubeletLeasePollInterval = 2 * time.Second
 
-// LeadershipChange carries the term in which this controller leads from now on. Term 0 means that it doesn't
-// lead.
+// LeadershipChange is an Input that reports that this controller has become the leader in the given term.
+// Term 0 means that it isn't the leader.
 type LeadershipChange struct {
 	Term int64 `json:"Term"`
 }
 
-// EffectDone is the result of an effect.
+// EffectDone is an Input that reports the result of a finished effect.
 type EffectDone struct{ effect.Result }
 
 func (in StoreUpdate[K, V]) apply(c *Core, now time.Time) decisionUrgency {
@@ -129,7 +129,7 @@ func (in EndpointSliceUpdate) apply(c *Core, _ time.Time) decisionUrgency {
 	} else {
 		c.endpoints.Put(in.Slice)
 	}
-	if len(c.evidence.Directives()) == 0 && len(c.endpoints.WithOutOfServicePods()) == 0 { // all pods are in service
+	if len(c.evidence.Directives()) == 0 && len(c.endpoints.WithOutOfServicePods()) == 0 { // no pod is out of service, so the change needs no reaction
 		return decideLater
 	}
 	return decideSoon

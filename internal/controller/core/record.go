@@ -19,17 +19,18 @@ const RecordingVersion = 1
 // recordingLine is one line of a recording: the header, an input, or a decision.
 type recordingLine struct {
 	At time.Time `json:"at"`
-	// Version, Config and Snapshot are in the first line only. Without a snapshot, the Core was new.
+	// Version, Config and Snapshot are only set in the first line of a recording. Snapshot is empty if the
+	// recording began with a new Core.
 	Version  int             `json:"version,omitempty"`
 	Config   *Config         `json:"config,omitempty"`
 	Snapshot json.RawMessage `json:"snapshot,omitempty"`
-	// InputKind names the type of an input, and Input is its value.
+	// InputKind is the name of the input's type, and Input is the input as JSON.
 	InputKind string          `json:"kind,omitempty"`
 	Input     json.RawMessage `json:"input,omitempty"`
 	Decision  json.RawMessage `json:"decision,omitempty"`
 }
 
-// recordedDecision is a Decision in a recording.
+// recordedDecision is the JSON form of a Decision in a recording.
 type recordedDecision struct {
 	StoreUnavailableFor time.Duration     `json:"storeAway,omitempty"`
 	EffectsToStart      []effect.Envelope `json:"start,omitempty"`
@@ -136,7 +137,7 @@ func marshalInput(input Input) ([]byte, error) {
 	return json.Marshal(s)
 }
 
-// unmarshalInput decodes an input of a type.
+// unmarshalInput decodes JSON text into an Input of the given Go type.
 func unmarshalInput(kind reflect.Type, text []byte) (Input, error) {
 	if kind != reflect.TypeFor[AgentSessionUpdate]() {
 		in := reflect.New(kind)

@@ -105,6 +105,6 @@ func (x *clientRenamer) copyDecision(to *Recorder, e RecordingEntry) error {
 			d.EffectsToStart[i].Effect = event
 		}
 	}
-	slices.SortStableFunc(d.EffectsToStart, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // sort by key, as effectTracker.diff does
+	slices.SortStableFunc(d.EffectsToStart, func(a, b effect.Envelope) int { return cmp.Compare(a.Key(), b.Key()) }) // sort the effects by key, to match the order that a replay produces
 	return to.encodeDecision(e.At, &d)
 }

@@ -38,14 +38,14 @@ type RecordingEntry struct {
 	At time.Time
 	// Input is nil if the entry is a decision.
 	Input Input
-	// StoreUnavailableFor is how long etcd hadn't answered at the time of a decision. See Core.Decide.
+	// StoreUnavailableFor is how long etcd had been unreachable when the recorded decision was made.
 	StoreUnavailableFor time.Duration
 	DecisionJSON        json.RawMessage
 }
 
 // RecordingReader reads a recording.
 type RecordingReader struct {
-	// StartedAt is when the recording began. Core is in the state that it had then.
+	// StartedAt is when the recording began, and Core is the controller's state at that time.
 	StartedAt time.Time
 	Core      *Core
 

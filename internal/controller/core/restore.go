@@ -20,8 +20,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// snapshotCodec copies, writes and reads the state of a Core. Values of its ImmutableTypes are replaced and
-// never changed, so a snapshot can share them with the Core.
+// snapshotCodec copies, encodes and decodes the state of a Core. The Core never modifies values of the listed
+// ImmutableTypes in place, so a snapshot can share them instead of copying them.
 var snapshotCodec = snapshot.Codec{
 	ImmutableTypes: append(evidence.ImmutableTypes(),
 		reflect.TypeFor[corev1.Node](), reflect.TypeFor[corev1.Pod](), reflect.TypeFor[corev1.Service](), reflect.TypeFor[discoveryv1.EndpointSlice](),
@@ -37,7 +37,7 @@ var snapshotCodec = snapshot.Codec{
 	InterfaceTypes: effect.TypesByName,
 }
 
-// Snapshot is a Core at one moment. It doesn't change, so another goroutine may write it.
+// Snapshot is an immutable copy of the state of a Core. Another goroutine may safely serialize it.
 type Snapshot struct{ core *Core }
 
 // Snapshot returns a copy of the Core's whole state.
@@ -49,7 +49,8 @@ func (c *Core) Copy() *Core { return c.Snapshot().core }
 // ErrSnapshotVersion is the error for a snapshot that doesn't fit this version of the Core.
 var ErrSnapshotVersion = errors.New("the snapshot is from another version of Rollcall")
 
-// Restore makes a Core from a snapshot. It decides exactly as the original would have.
+// Restore creates a Core from a serialized snapshot. The new Core makes exactly the same decisions as the
+// original.
 func Restore(from []byte) (*Core, error) {
 	c := New(Config{}, time.Time{}) // creates the maps that a snapshot of an older version may lack
 	if err := snapshot.Read(snapshotCodec, from, c); err != nil {

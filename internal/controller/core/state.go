@@ -4,8 +4,8 @@ import (
 	"maps"
 )
 
-// StateAsInputs returns the part of the Core's state that effects can change, as inputs. A simulation that
-// carries out the effects from now on begins with this state.
+// StateAsInputs returns the Kubernetes objects and etcd records that effects can change, as a list of inputs.
+// A simulation uses them as the initial contents of its fake API server and etcd.
 func (c *Core) StateAsInputs() (all []Input) {
 	for p := range c.objects.Presences {
 		all = append(all, ObjectUpdate{Presence: p})
@@ -39,5 +39,6 @@ func (c *Core) InstallationNamespace() string { return c.cfg.Installation.Namesp
 // IsLeader reports whether this controller leads.
 func (c *Core) IsLeader() bool { return c.leaderTerm != 0 }
 
-// ResetInflightEffects forgets the effects in progress. Those that are still needed begin again.
+// ResetInflightEffects drops the record of all effects in progress. The next call of Decide restarts the
+// effects that are still needed.
 func (c *Core) ResetInflightEffects() { c.inflightEffects = effectTracker{} }

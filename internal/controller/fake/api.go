@@ -10,7 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// APIServer holds the Failovers of a Kubernetes API server.
+// APIServer is an in-memory fake of the Kubernetes API server that stores only Failovers.
 type APIServer struct {
 	Failovers           map[types.UID]*v1alpha1.Failover
 	lastResourceVersion int
@@ -28,7 +28,7 @@ func (a *APIServer) Create(now time.Time, fo *v1alpha1.Failover) *v1alpha1.Failo
 	return stored
 }
 
-// AddExisting stores a Failover that exists already.
+// AddExisting seeds the fake API server with a Failover that existed before the simulation began.
 func (a *APIServer) AddExisting(fo *v1alpha1.Failover) {
 	if version, err := strconv.Atoi(fo.ResourceVersion); err == nil {
 		a.lastResourceVersion = max(a.lastResourceVersion, version)

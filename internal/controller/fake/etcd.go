@@ -12,7 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// Etcd holds what controllers write to etcd, by server ("namespace/pod").
+// Etcd is an in-memory fake of the etcd records that the controller writes. Its maps are keyed by server
+// ("namespace/pod").
 type Etcd struct {
 	Directives       map[string]record.Directive
 	PendingFailbacks map[string]record.PendingFailback
@@ -28,7 +29,7 @@ func NewEtcd() *Etcd {
 	}
 }
 
-// AddExisting stores records that exist already.
+// AddExisting seeds the fake etcd with records that existed before the simulation began.
 func (e *Etcd) AddExisting(in core.Input) {
 	switch in := in.(type) {
 	case core.DirectiveUpdate:
@@ -42,7 +43,8 @@ func (e *Etcd) AddExisting(in core.Input) {
 	}
 }
 
-// Apply carries out an effect. It returns no changes if the effect changes nothing here.
+// Apply carries out an effect on the fake etcd, and returns the resulting watch updates. It returns no
+// updates if the effect doesn't change etcd.
 func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
 	switch eff := eff.(type) {
 	case effect.PutDirective:
@@ -70,7 +72,7 @@ func (e *Etcd) Apply(now time.Time, eff effect.Effect) (changes []core.Input) {
 }
 
 // withdrawDirective deletes the directive of a Failover. If the directive took the server out of service,
-// withdrawDirective records that the server should get clients back.
+// withdrawDirective also records that clients should be moved back to the server.
 func (e *Etcd) withdrawDirective(now time.Time, eff effect.DeleteDirective) []core.Input {
 	d, known := e.Directives[eff.Server]
 	if !known || d.Failover != eff.FailoverName {

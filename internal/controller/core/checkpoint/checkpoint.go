@@ -14,17 +14,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// missingAgentGracePeriod is how long agents may be missing before fallback observers replace them. After an
-// installation or a restart of a node, the agents usually start soon.
+// missingAgentGracePeriod is how long a server may be probed by too few agents before other servers and the
+// controller probe it instead. After an installation or a node restart, the agents usually start soon.
 const missingAgentGracePeriod = 5 * time.Second
 
-// Reconciler keeps the checkpoint records in etcd up to date. It remembers how long agents have been missing.
+// Reconciler maintains the etcd records that the next leader needs after a change of leadership.
 type Reconciler struct {
-	tooFewObserversSince map[string]time.Time `snapshot:"few"` // since when each server has had too few agents
+	tooFewObserversSince map[string]time.Time `snapshot:"few"` // for each server, the time since which too few agents have been probing it
 	leaderTerm           int64                `snapshot:"term"`
 }
 
-// Decide returns what to change in etcd now.
+// Decide returns the effects that write or delete checkpoint records in etcd.
 func (rec *Reconciler) Decide(r *judge.Result, term int64, cache *evidence.Cache) []effect.Effect {
 	if rec.tooFewObserversSince == nil || rec.leaderTerm != term {
 		rec.tooFewObserversSince, rec.leaderTerm = map[string]time.Time{}, term
@@ -62,7 +62,8 @@ func equalAssignments(a, b record.FallbackProbeAssignment) bool {
 	return a.Address == b.Address && a.MaxAnswerTimeMillis == b.MaxAnswerTimeMillis && a.OverloadWindowMillis == b.OverloadWindowMillis && slices.Equal(a.Observers, b.Observers)
 }
 
-// deleteFinishedFailbacks deletes the records of servers that have got their clients back, or won't get any.
+// deleteFinishedFailbacks deletes the PendingFailback record of each recovered server that has received
+// clients again, or no longer needs any.
 func deleteFinishedFailbacks(r *judge.Result, stored map[string]record.PendingFailback) (effects []effect.Effect) {
 	cleared := map[string]bool{}
 	for _, p := range r.Groups {
@@ -78,8 +79,8 @@ func deleteFinishedFailbacks(r *judge.Result, stored map[string]record.PendingFa
 	return effects
 }
 
-// syncFlapPenalties stores how often servers have failed. It deletes a penalty when it has expired, or
-// when no Presence selects the server.
+// syncFlapPenalties writes each server's penalty for repeated failures to etcd. It deletes a penalty when it
+// has expired, or when no Presence selects the server.
 func syncFlapPenalties(r *judge.Result, stored map[string]record.FlapPenalty) (effects []effect.Effect) {
 	expired := maps.Clone(stored)
 	for _, p := range r.Groups {

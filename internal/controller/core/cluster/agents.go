@@ -10,8 +10,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// maxPodProblemBytes limits the length of the reason why a pod doesn't run, when a message quotes that
-// reason.
+// maxPodProblemBytes is the maximum length of a pod's waiting or scheduling error when a status message
+// quotes it.
 const maxPodProblemBytes = 300
 
 // notRunningReason returns why a pod doesn't run, according to the kubelet or the scheduler. It returns "" if

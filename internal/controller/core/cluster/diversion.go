@@ -16,39 +16,40 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// Diversion describes how Rollcall takes the servers of a Presence out of service, so that new clients reach
-// other servers. It is empty for heartbeat servers. All lists of Services contain names in the Presence's
-// namespace.
+// Diversion describes how Rollcall takes the pods of a Presence out of service, so that new clients reach
+// other pods. It is empty for Rollcall's own heartbeat servers. Its lists of Services contain names in the
+// Presence's namespace.
 type Diversion struct {
 	Namespace string `snapshot:"Namespace"`
-	// DivertMode is failover.divert of the Presence. If that isn't set, chooseDiversion picks the mode. Empty means
-	// Label.
+	// DivertMode is the value of failover.divert in the Presence, or the mode that chooseDiversion has picked
+	// if that field is unset. An empty value means the Label mode.
 	DivertMode v1alpha1.DivertMode `snapshot:"Mode"`
 	// InjectsReadinessGate is true if new pods of the Presence get the readiness gate from an admission
 	// policy.
 	InjectsReadinessGate bool `snapshot:"Gating"`
-	// PodCount is the number of pods. PodsMissingLabelOrGate are the names of those without AcceptingLabel or, with
-	// the mode ReadinessGate, without AcceptingGate.
+	// PodCount is the number of selected pods. PodsMissingLabelOrGate names the pods that lack AcceptingLabel
+	// or, in ReadinessGate mode, lack the readiness gate.
 	PodCount               int      `snapshot:"Pods"`
 	PodsMissingLabelOrGate []string `snapshot:"Lacking"`
 	// UnknownPortName is the port name in servers.port if no pod has a port with this name.
 	UnknownPortName string `snapshot:"Portless"`
-	// ServicesWithoutEndpoints are the Services that have no endpoints among the pods, only because they select
-	// AcceptingLabel and the pods don't have it.
+	// ServicesWithoutEndpoints are the Services that match none of the pods only because their selector
+	// requires AcceptingLabel, which the pods lack.
 	ServicesWithoutEndpoints []string `snapshot:"Emptied"`
-	// DivertableServices stop routing to a server that is out of service. UndivertableServices keep routing
-	// to it.
+	// DivertableServices are the Services that stop routing to a pod when Rollcall takes it out of service.
+	// UndivertableServices are the Services that keep routing to such a pod.
 	DivertableServices   []string `snapshot:"Following"`
 	UndivertableServices []string `snapshot:"Straying"`
 	// HeadlessServices are headless Services that keep routing to a server that is out of service. Their
 	// clients find the pods by DNS, and reconnect to a failed pod as long as it exists. Rollcall still moves
 	// the clients of other Services.
 	HeadlessServices []string `snapshot:"Headless"`
-	// SessionAffinityServices send each client back to the same pod (sessionAffinity).
+	// SessionAffinityServices are the Services with sessionAffinity ClientIP, which send a reconnecting
+	// client to the same pod.
 	SessionAffinityServices []string `snapshot:"Affine"`
-	// NodeLocalServices are the UndivertableServices that send clients only to pods on their own node.
-	// UsesIstioAmbient is true if the pods are in Istio's ambient mode, and UsesAWSLoadBalancer if they are
-	// targets of an AWS load balancer. These three are only set with the mode EndpointSlice.
+	// NodeLocalServices are the Services with internalTrafficPolicy Local, which Rollcall can't divert.
+	// UsesIstioAmbient is true if the pods are in Istio's ambient mode. UsesAWSLoadBalancer is true if the
+	// pods are targets of an AWS load balancer. These three fields are only set in EndpointSlice mode.
 	NodeLocalServices   []string `snapshot:"NodeLocal"`
 	UsesIstioAmbient    bool     `snapshot:"Ambient"`
 	UsesAWSLoadBalancer bool     `snapshot:"AWS"`
@@ -56,8 +57,8 @@ type Diversion struct {
 	// only set with the modes EndpointSlice and ReadinessGate. Services for other ports are included, because
 	// they can lose their last endpoint, too.
 	PodsByService map[string][]string `snapshot:"Ready"`
-	// ModeUnavailable is true if the installation can't use the mode: the controller isn't allowed to
-	// write the status of pods, or there is no admission for EndpointSlices.
+	// ModeUnavailable is true if this installation can't use DivertMode, because the controller may not write
+	// the status of pods, or because no admission policy or webhook handles EndpointSlices.
 	ModeUnavailable bool `snapshot:"Forbidden"`
 	// AdmissionProblem explains why the last tests of admission for EndpointSlices have failed. Rollcall
 	// still tries to take pods out of service.
@@ -77,8 +78,8 @@ type workloadPods struct {
 	pods []string `snapshot:"pods"`
 }
 
-// CanDivert reports whether clients can be moved, as far as this depends on the Services. CanDivertFrom also
-// checks the pod.
+// CanDivert reports whether the Services allow Rollcall to route clients away from a failed pod.
+// CanDivertFrom additionally checks a specific pod.
 func (d Diversion) CanDivert() bool {
 	return d.DivertMode != v1alpha1.DivertNone && !d.ModeUnavailable && !d.UsesIstioAmbient && len(d.DivertableServices) > 0 && len(d.UndivertableServices) == 0
 }
@@ -95,8 +96,8 @@ func (d Diversion) CanDivertFrom(p Pod) bool {
 	return d.CanDivert() && p.HasAcceptingLabel && !pinned
 }
 
-// IsOutOfService reports whether a pod is out of service, so that no Service routes to it, or none will in
-// a moment.
+// IsOutOfService reports whether the Services have stopped routing new clients to a pod, or are about to
+// stop.
 func (d Diversion) IsOutOfService(p Pod, endpoints *EndpointSlices) bool {
 	switch d.DivertMode {
 	case v1alpha1.DivertEndpointSlice:
@@ -107,20 +108,20 @@ func (d Diversion) IsOutOfService(p Pod, endpoints *EndpointSlices) bool {
 	return d.CanDivertFrom(p) && p.AcceptingLabelValue == "false"
 }
 
-// IsRoutable reports whether new clients reach a pod while it is in service. If no Service selects the label, the
-// pod doesn't need it.
+// IsRoutable reports whether the Services can route new clients to a pod. It is false only if the Services
+// select AcceptingLabel and the pod lacks that label.
 func (d Diversion) IsRoutable(p Pod) bool {
 	return p.HasAcceptingLabel || len(d.DivertableServices) == 0 || !d.UsesAcceptingLabel()
 }
 
-// UsesAcceptingLabel reports whether the label AcceptingLabel takes pods out of service.
+// UsesAcceptingLabel reports whether Rollcall takes pods out of service by changing their AcceptingLabel.
 func (d Diversion) UsesAcceptingLabel() bool {
 	return d.DivertMode == "" || d.DivertMode == v1alpha1.DivertLabel
 }
 
-// SetPodsWithPinnedLabel fills PodsWithPinnedLabel. requiresLabel contains the workloads whose selector requires the
-// label, by UID. It lacks workloads whose selector isn't known yet. Package serving waits for the selector
-// before it changes a label.
+// SetPodsWithPinnedLabel computes PodsWithPinnedLabel. requiresLabel contains the UIDs of the workloads whose
+// selector requires AcceptingLabel. Workloads whose selector hasn't been read yet can be left out, because
+// package serving doesn't change a label before it knows the selector.
 func (d *Diversion) SetPodsWithPinnedLabel(requiresLabel map[types.UID]bool) {
 	d.PodsWithPinnedLabel = nil
 	if !d.UsesAcceptingLabel() {
@@ -141,15 +142,17 @@ func (d *Diversion) SetPodsWithPinnedLabel(requiresLabel map[types.UID]bool) {
 
 // AdmissionFeatures describes what the installation's admission policies or webhook do.
 type AdmissionFeatures struct {
-	// HasEndpointSliceAdmission is true if the annotation of an EndpointSlice takes endpoints out of service.
+	// HasEndpointSliceAdmission is true if admission marks endpoints as not ready when Rollcall lists their
+	// pods in an annotation of the EndpointSlice.
 	HasEndpointSliceAdmission bool
-	// InjectsReadinessGate is true if new pods get the readiness gate when their Presence asks for it. Without
-	// HasEndpointSliceAdmission, they also get it if failover.divert isn't set.
+	// InjectsReadinessGate is true if admission adds the readiness gate to new pods whose Presence uses
+	// ReadinessGate mode. Without HasEndpointSliceAdmission, it also adds the gate if failover.divert is
+	// unset.
 	InjectsReadinessGate bool
 }
 
-// chooseDiversion returns the Diversion of a Presence. If failover.divert isn't set, it chooses the mode. It
-// keeps the mode Label if Services select the label, and the mode ReadinessGate while all pods have the gate.
+// chooseDiversion returns the Diversion of a Presence. If failover.divert is unset, it prefers the mode that
+// is already in use: Label if the Services select AcceptingLabel, or ReadinessGate if all pods have the gate.
 func chooseDiversion(s *v1alpha1.ServersSpec, a AdmissionFeatures, servers []*corev1.Pod, services []*corev1.Service) Diversion {
 	mode := s.Failover.Divert
 	forMode := func(m v1alpha1.DivertMode) Diversion {
@@ -173,8 +176,8 @@ func chooseDiversion(s *v1alpha1.ServersSpec, a AdmissionFeatures, servers []*co
 	return d
 }
 
-// diversionForMode returns the Diversion for one mode. Services that don't route to the servers' port appear
-// only in ServicesWithoutEndpoints and PodsByService.
+// diversionForMode examines the pods and their Services, and returns the Diversion for the given mode.
+// Services that don't route to the servers' port appear only in ServicesWithoutEndpoints and PodsByService.
 func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString) Diversion {
 	d := Diversion{DivertMode: mode, PodsByService: map[string][]string{}, workloads: map[types.UID]*workloadPods{}}
 	divertable, undivertable, headless := map[string]bool{}, map[string]bool{}, map[string]bool{}
@@ -223,7 +226,7 @@ func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services 
 				divertable[s.Name] = true
 			case s.Spec.ClusterIP != corev1.ClusterIPNone:
 				undivertable[s.Name] = true
-			case !pods.ServiceGivesDNSName(s, pod): // peers need the DNS names that a Service gives to pods, even to a failed pod
+			case !pods.ServiceGivesDNSName(s, pod): // skip Services that give pods their DNS names, because peers must resolve even a failed pod
 				headless[s.Name] = true
 			}
 		}
@@ -240,8 +243,8 @@ func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services 
 	return d
 }
 
-// revisionLabelByKind has the workload kinds that create ReplicaSets, each with the pod label whose value is
-// the suffix of the ReplicaSet's name.
+// revisionLabelByKind maps each kind of workload that creates ReplicaSets to its pod template hash label. The
+// hash is also the suffix of the ReplicaSet's name.
 var revisionLabelByKind = map[string]string{"Deployment": appsv1.DefaultDeploymentUniqueLabelKey, "Rollout": rolloutHashLabel}
 
 // rolloutHashLabel is the label with which Argo Rollouts marks the revision of a pod.
@@ -280,9 +283,9 @@ func (d Diversion) hasRequiredLabelOrGate(pod *corev1.Pod) bool {
 	return labelled
 }
 
-// canDivertService reports whether a Service stops routing to a pod that is out of service. Rollcall doesn't
-// change EndpointSlices through which peers find the pod by DNS. A node-local Service falls back to a
-// terminating endpoint.
+// canDivertService reports whether a Service stops routing to a pod that Rollcall takes out of service. In
+// EndpointSlice mode, that excludes Services that give pods their DNS names, which Rollcall never changes,
+// and node-local Services, which fall back to terminating endpoints.
 func (d Diversion) canDivertService(s *corev1.Service, pod *corev1.Pod) bool {
 	switch d.DivertMode {
 	case v1alpha1.DivertEndpointSlice:

@@ -14,8 +14,8 @@ const acceptingLabel, acceptingGate = v1alpha1.AcceptingLabel, v1alpha1.Acceptin
 // maxListedNames is how many names a message lists at most.
 const maxListedNames = 3
 
-// NoEndpointsCondition returns a reason and a message about the Services that have no endpoints because the
-// pods lack the label. The message includes the fix. Both results are empty if there is no such Service.
+// NoEndpointsCondition returns a condition reason and message if some Services have no endpoints because the
+// pods lack AcceptingLabel. The message includes the fix. Both results are empty if there is no such Service.
 func (d Diversion) NoEndpointsCondition() (reason, message string) {
 	if len(d.ServicesWithoutEndpoints) == 0 {
 		return "", ""
@@ -71,7 +71,8 @@ func (d Diversion) DivertedCondition() (canDivert bool, reason, message string) 
 	}
 }
 
-// labelInSelectorCondition returns the reason and the message if there are pods whose label must not change.
+// labelInSelectorCondition returns a condition reason and message if Rollcall can't change AcceptingLabel on
+// some pods, because their workload's selector requires the label.
 func (d Diversion) labelInSelectorCondition() (reason, message string) {
 	if len(d.PodsWithPinnedLabel) == 0 {
 		return "", ""
@@ -85,7 +86,8 @@ func (d Diversion) labelInSelectorCondition() (reason, message string) {
 // useReadinessGateHint is the advice for clusters in which the mode EndpointSlice doesn't work.
 const useReadinessGateHint = "Set failover.divert to ReadinessGate, and restart the pods."
 
-// conditionForSliceMode returns the condition Diverted for the mode EndpointSlice.
+// conditionForSliceMode returns the status, reason and message of the Diverted condition if failover.divert
+// is EndpointSlice.
 func (d Diversion) conditionForSliceMode() (canDivert bool, reason, message string) {
 	switch {
 	case d.ModeUnavailable:
@@ -112,7 +114,8 @@ func (d Diversion) conditionForSliceMode() (canDivert bool, reason, message stri
 	return canDivert, reason, message
 }
 
-// conditionForGateMode returns the condition Diverted for the mode ReadinessGate.
+// conditionForGateMode returns the status, reason and message of the Diverted condition if failover.divert is
+// ReadinessGate.
 func (d Diversion) conditionForGateMode() (canDivert bool, reason, message string) {
 	if d.ModeUnavailable {
 		return false, v1alpha1.ReasonMayNotSetGates, fmt.Sprintf(
@@ -172,12 +175,13 @@ func pluralize(names []string, singular, plural string) string {
 	return plural
 }
 
-// adoptCommandHint returns the commands that make Services select the label, for at most maxListedNames Services.
+// adoptCommandHint returns the kubectl commands that add AcceptingLabel to the selectors of the given
+// Services, for at most maxListedNames of them.
 func (d Diversion) adoptCommandHint(names []string) string {
 	return d.formatCommands("kubectl presence adopt %s", names)
 }
 
-// restartPodsHint returns the commands that recreate the pods without the readiness gate.
+// restartPodsHint returns the kubectl commands that restart the workloads whose pods lack the readiness gate.
 func (d Diversion) restartPodsHint() string {
 	var commands []string
 	for _, w := range d.workloads {
@@ -198,7 +202,7 @@ func (d Diversion) restartPodsHint() string {
 	return d.formatCommands("%s", commands)
 }
 
-// patchServiceHint returns the commands that keep Services from routing to pods that aren't ready.
+// patchServiceHint returns the kubectl commands that turn off publishNotReadyAddresses on the given Services.
 func (d Diversion) patchServiceHint(names []string) string {
 	return d.formatCommands(`kubectl patch service %s --type merge -p '{"spec":{"publishNotReadyAddresses":false}}'`, names)
 }

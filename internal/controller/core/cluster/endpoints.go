@@ -12,15 +12,17 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// endpointSliceManager is the value of the label managed-by on the EndpointSlices that Kubernetes makes from
-// the selector of a Service. Rollcall leaves other slices alone, because nothing would restore them.
+// endpointSliceManager is the value of the managed-by label on EndpointSlices that Kubernetes generates from
+// a Service's selector. Rollcall doesn't change other slices, because no controller would restore their
+// endpoints afterwards.
 const endpointSliceManager = "endpointslice-controller.k8s.io"
 
 // EndpointSlices holds the slices that the controller has seen. They are shared with its informer cache, so
 // they must not be changed.
 type EndpointSlices struct {
 	byService map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice `snapshot:"byService"`
-	// withOutOfServicePods are the slices in which any installation takes pods out of service.
+	// withOutOfServicePods are the slices that have an out-of-service annotation from any Rollcall
+	// installation.
 	withOutOfServicePods map[types.NamespacedName]*discoveryv1.EndpointSlice `snapshot:"annotated"`
 }
 
@@ -80,13 +82,14 @@ func (e *EndpointSlices) All(yield func(*discoveryv1.EndpointSlice) bool) {
 	}
 }
 
-// WithOutOfServicePods returns the slices in which any installation takes pods out of service. Callers must not
-// change the map.
+// WithOutOfServicePods returns the slices that have an out-of-service annotation from any Rollcall
+// installation. Callers must not change the map.
 func (e *EndpointSlices) WithOutOfServicePods() map[types.NamespacedName]*discoveryv1.EndpointSlice {
 	return e.withOutOfServicePods
 }
 
-// OutOfServicePods returns the pods that an installation has named in the annotation of a slice.
+// OutOfServicePods returns the UIDs of the pods that the given Rollcall installation lists in its
+// out-of-service annotation on a slice.
 func OutOfServicePods(s *discoveryv1.EndpointSlice, installation string) (pods []types.UID) {
 	for uid := range strings.SplitSeq(s.Annotations[v1alpha1.OutOfServiceAnnotation(installation)], ",") {
 		if uid != "" {

@@ -26,8 +26,8 @@ type Inventory struct {
 	ObserverCandidates []verdict.ObserverCandidate `snapshot:"Candidates"`
 	// Presences are the Presences of this installation, the oldest first.
 	Presences []PresenceSelection `snapshot:"Presences"`
-	// SelectedPods are the pods that these Presences select. PresenceByPod maps the pods that the Presences
-	// of all installations select to their Presence.
+	// SelectedPods are the pods that this installation's Presences select. PresenceByPod maps each selected
+	// pod to its Presence, and also covers other Rollcall installations.
 	SelectedPods  map[string]bool   `snapshot:"Selected"`
 	PresenceByPod map[string]string `snapshot:"Taken"`
 	// Workloads are the owners of the pods whose AcceptingLabel Rollcall may change, by UID.
@@ -36,7 +36,7 @@ type Inventory struct {
 	AgentProblemByNode map[string]string `snapshot:"Ailing"`
 }
 
-// PresenceSelection is a Presence and its members.
+// PresenceSelection is a Presence together with the pods or nodes that it selects.
 type PresenceSelection struct {
 	Presence   *v1alpha1.Presence `snapshot:"Presence"`
 	MemberKind string             `snapshot:"Subject"` // the value of status.subject
@@ -106,8 +106,8 @@ func compareByAge(a, b *v1alpha1.Presence) int {
 		strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 }
 
-// selectMembers finds the members of a Presence. inv.PresenceByPod already contains the pods of older
-// Presences.
+// selectMembers finds the pods or nodes that a Presence selects. It rejects the Presence if inv.PresenceByPod
+// shows that an older Presence selects one of the same pods.
 func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, installation v1alpha1.Installation, admission AdmissionFeatures) PresenceSelection {
 	s := PresenceSelection{Presence: p, MemberKind: MemberKindOf(p)}
 	switch s.MemberKind {
@@ -158,7 +158,7 @@ func (s *PresenceSelection) parseSelector(spec *metav1.LabelSelector) labels.Sel
 	return selector
 }
 
-// SelectsNode reports whether Rollcall applies the Presence to a node.
+// SelectsNode reports whether the Presence is accepted and selects the given node.
 func (s *PresenceSelection) SelectsNode(name string) bool {
 	_, found := slices.BinarySearch(s.Nodes, name)
 	return found && s.RejectReason == ""

@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// maxUnindexedLookups is how many lookups in a namespace may scan all of its pods. For more lookups, an index
-// by label is faster.
+// maxUnindexedLookups is the number of selector lookups in a namespace that scan all of its pods. After that
+// many lookups, an index by label is built, because it is faster.
 const maxUnindexedLookups = 8
 
 // labelIndex finds pods and Services by their labels. Each call of BuildInventory uses a new one.
@@ -25,8 +25,9 @@ type namespaceIndex struct {
 	// podsByLabel contains each pod under each of its labels. It is nil until podLookupCount exceeds
 	// maxUnindexedLookups.
 	podsByLabel map[labelPair][]*corev1.Pod
-	// servicesByLabel contains each Service under one label of its selector. Services that select only
-	// AcceptingLabel are under the zero labelPair, because that label doesn't distinguish pods.
+	// servicesByLabel indexes each Service by one label of its selector. A Service that selects only
+	// AcceptingLabel is stored under the empty labelPair, because AcceptingLabel doesn't narrow down the
+	// pods.
 	servicesByLabel map[labelPair][]*corev1.Service
 }
 
@@ -80,8 +81,9 @@ func indexPods(pods map[string]*corev1.Pod) map[labelPair][]*corev1.Pod {
 	return labelled
 }
 
-// candidatePods returns the pods that have the rarest of the labels that a selector requires.
-// found is false if the selector requires no label with one exact value.
+// candidatePods narrows down the pods that can match a selector. Of the labels that the selector requires, it
+// picks the label with the fewest pods, and returns those pods. found is false if the selector requires no
+// label with one exact value.
 func (n *namespaceIndex) candidatePods(selector labels.Selector) (pods []*corev1.Pod, found bool) {
 	requirements, _ := selector.Requirements()
 	for _, r := range requirements {

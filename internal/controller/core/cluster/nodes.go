@@ -21,15 +21,16 @@ type Node struct {
 
 // NodeMarkers are the taint, the condition and the annotations that users and Rollcall have set on a Node.
 type NodeMarkers struct {
-	// HasDeadNodeTaint is true if the node has the taint for dead nodes. TaintedAt is when the taint was added, and
-	// zero if that isn't known. TaintedBy is the installation in TaintedByAnnotation.
+	// HasDeadNodeTaint is true if the node has the NoExecute taint for unreachable nodes. TaintedAt is when
+	// the taint was added, or zero if that is unknown. TaintedBy is the Rollcall installation that the node's
+	// TaintedByAnnotation names.
 	HasDeadNodeTaint bool      `snapshot:"HasTaint"`
 	TaintedAt        time.Time `snapshot:"Tainted"`
 	TaintedBy        string    `snapshot:"TaintedBy"`
 	// MarkedDeadBy is the installation that has set the condition v1alpha1.NodeDead to True. It is
 	// empty if none has.
 	MarkedDeadBy string `snapshot:"DeadBy"`
-	// HasPausedAnnotation is true if a user's annotation excludes the node from all actions.
+	// HasPausedAnnotation is true if a user has annotated the node so that Rollcall takes no action on it.
 	HasPausedAnnotation bool `snapshot:"Paused"`
 }
 
@@ -40,15 +41,15 @@ func (m NodeMarkers) IsTaintedBy(installation string) bool {
 	return m.HasDeadNodeTaint && !m.TaintedAt.IsZero() && m.TaintedBy == installation
 }
 
-// NodeDeadMessagePrefix returns the beginning of the message of the condition v1alpha1.NodeDead. It names the
-// installation that wrote the condition, because a condition has no other field for that.
+// NodeDeadMessagePrefix returns the prefix of the message of a node's NodeDead condition. The prefix names
+// the Rollcall installation that wrote the condition, because conditions have no field for their author.
 func NodeDeadMessagePrefix(installation string) string {
 	return installationMessagePrefix + installation + ": "
 }
 
 const installationMessagePrefix = "Rollcall in namespace "
 
-// NodeMarkersOf reads the markers of a node.
+// NodeMarkersOf extracts the taint, the condition and the annotations that Rollcall uses from a Node.
 func NodeMarkersOf(n *corev1.Node) NodeMarkers {
 	m := NodeMarkers{TaintedBy: n.Annotations[v1alpha1.TaintedByAnnotation]}
 	_, m.HasPausedAnnotation = n.Annotations[v1alpha1.PausedAnnotation]

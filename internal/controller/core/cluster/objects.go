@@ -23,10 +23,10 @@ type ObjectCache struct {
 	nodes              map[string]*corev1.Node                     `snapshot:"nodes"`
 	pods               map[string]map[string]*corev1.Pod           `snapshot:"pods"` // by namespace and name
 	services           map[string]map[string]*corev1.Service       `snapshot:"services"`
-	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // namespaces with the label that opts out of node failover
+	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // namespaces that have opted out of node failover with a label
 }
 
-// NewObjectCache returns an empty collection.
+// NewObjectCache returns an empty ObjectCache.
 func NewObjectCache() *ObjectCache {
 	return &ObjectCache{
 		presences: map[types.NamespacedName]*v1alpha1.Presence{}, nodes: map[string]*corev1.Node{},
@@ -104,7 +104,8 @@ func (o *ObjectCache) Services(namespace string) iter.Seq[*corev1.Service] {
 	return maps.Values(o.services[namespace])
 }
 
-// Presence returns a Presence, of this installation or another. It is nil if there is none.
+// Presence returns the Presence with the given key, even if it belongs to another Rollcall installation. It
+// returns nil if there is none.
 func (o *ObjectCache) Presence(key types.NamespacedName) *v1alpha1.Presence { return o.presences[key] }
 
 // Presences iterates over all Presences, in no order.

@@ -6,8 +6,9 @@ type Workload struct {
 	OwnerRef  `snapshot:"Owner"`
 }
 
-// addLabelModeWorkloads adds the workloads of the pods whose label AcceptingLabel Rollcall may change. If the
-// selector of such a workload requires the label, the workload would lose the pod.
+// addLabelModeWorkloads records the workloads that own the pods of a Presence in Label mode. The controller
+// must read their selectors, because changing AcceptingLabel would orphan a pod whose workload selects that
+// label.
 func (inv *Inventory) addLabelModeWorkloads(s *PresenceSelection) {
 	if !s.Diversion.UsesAcceptingLabel() {
 		return

@@ -13,11 +13,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// longGracePeriodThreshold is the longest termination grace period that Rollcall lets the clients of a hung,
-// terminating pod wait for. With a longer grace period, Rollcall moves them.
+// longGracePeriodThreshold is the termination grace period above which Rollcall moves the clients of a hung,
+// terminating pod. With a shorter grace period, the clients wait until the pod is killed.
 const longGracePeriodThreshold = time.Minute
 
-// Pod is a server, as Kubernetes knows it.
+// Pod holds the fields of a server's Kubernetes pod that the controller uses.
 type Pod struct {
 	Name string    `snapshot:"Name"` // "namespace/pod"
 	UID  types.UID `snapshot:"UID"`
@@ -44,8 +44,8 @@ type Pod struct {
 	// HasLongGracePeriod is true if the pod is terminating and can keep its clients for longer than
 	// longGracePeriodThreshold.
 	HasLongGracePeriod bool `snapshot:"Lingers"`
-	// TemplateRevision is the revision of the pod template. CreatedUnix is in Unix seconds by the API
-	// server's clock, and only compared with other pods.
+	// TemplateRevision is the revision hash of the pod template. CreatedUnix is the pod's creation time in
+	// Unix seconds. It comes from the API server's clock, so it is only compared between pods.
 	TemplateRevision string `snapshot:"Revision"`
 	CreatedUnix      int64  `snapshot:"Created"`
 	// Owner is the workload that controls the pod. Its UID is empty if there is none.
@@ -60,7 +60,7 @@ type OwnerRef struct {
 	UID        types.UID `json:"uid"`
 }
 
-// PodOf converts a Kubernetes pod.
+// PodOf extracts the fields that the controller uses from a Kubernetes pod.
 func PodOf(p *corev1.Pod) Pod {
 	s := Pod{
 		Name: p.Namespace + "/" + p.Name, UID: p.UID, Node: p.Spec.NodeName, IP: p.Status.PodIP,
@@ -94,9 +94,9 @@ func PodOf(p *corev1.Pod) Pod {
 	return s
 }
 
-// containersRunningBefore reports whether all containers of a pod were running before a time, and still are. If a pod
-// isn't ready, and its condition Ready is older than its running containers, it has never been
-// ready.
+// containersRunningBefore reports whether all containers of a pod are running and started before the given
+// time. Callers pass the last transition of the Ready condition: if an unready pod's containers started after
+// that transition, the pod hasn't been ready since they started.
 func containersRunningBefore(p *corev1.Pod, at metav1.Time) bool {
 	for _, c := range p.Status.ContainerStatuses {
 		if c.State.Running == nil || !c.State.Running.StartedAt.Before(&at) {
@@ -115,8 +115,8 @@ func (p Pod) WorkloadName() string {
 // IsPodFinished reports whether all containers of a pod have ended for good.
 func IsPodFinished(p *corev1.Pod) bool { return pods.IsFinished(p) }
 
-// IsOtherPodsIncarnation reports whether an incarnation belongs to another pod with the same name. A heartbeat
-// server's incarnation begins with the UID of its pod.
+// IsOtherPodsIncarnation reports whether an incarnation, the ID of one run of a server, belongs to a
+// different pod with the same name. The incarnation of a heartbeat server begins with the UID of its pod.
 func (p Pod) IsOtherPodsIncarnation(incarnation string) bool {
 	uid, _, _ := strings.Cut(incarnation, ".")
 	return len(uid) == len(p.UID) && uid != string(p.UID)

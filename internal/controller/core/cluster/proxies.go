@@ -12,10 +12,12 @@ import (
 // Nearly all proxies and load balancers follow the conditions in EndpointSlices. These annotations and
 // readiness gates identify the exceptions.
 const (
-	// istioAmbientAnnotation is "enabled" on pods in Istio's ambient mode, which reads the readiness of pods.
+	// istioAmbientAnnotation has the value "enabled" on pods in Istio's ambient mode. That mode routes by the
+	// readiness of pods and ignores EndpointSlices.
 	istioAmbientAnnotation = "ambient.istio.io/redirection"
-	// awsReadinessGatePrefix begins the readiness gates of the AWS Load Balancer Controller. Before v2.14, that
-	// controller reads Endpoints by default. It registers a Service's pods if nlbTargetTypeAnnotation or albTargetTypeAnnotation is "ip".
+	// awsReadinessGatePrefix is the prefix of the readiness gates that the AWS Load Balancer Controller adds
+	// to pods. Before v2.14, that controller reads Endpoints instead of EndpointSlices by default. It routes
+	// directly to a Service's pods if nlbTargetTypeAnnotation or albTargetTypeAnnotation is "ip".
 	awsReadinessGatePrefix  = "target-health."
 	nlbTargetTypeAnnotation = "service.beta.kubernetes.io/aws-load-balancer-nlb-target-type"
 	albTargetTypeAnnotation = "alb.ingress.kubernetes.io/target-type"
@@ -38,7 +40,8 @@ func (d *Diversion) detectBypassingProxies(s *corev1.Service, pod *corev1.Pod) {
 	}
 }
 
-// isNodeLocal reports whether a Service sends clients only to the pods on their own node.
+// isNodeLocal reports whether a Service has internalTrafficPolicy Local, and so routes a client only to pods
+// on the client's node.
 func isNodeLocal(s *corev1.Service) bool {
 	return s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal
 }

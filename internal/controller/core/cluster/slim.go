@@ -45,7 +45,7 @@ func StripUnusedFields(o any) (any, error) {
 	return o, nil
 }
 
-// redactedValue replaces what may be a password.
+// redactedValue is the placeholder for probe fields that may contain a password.
 const redactedValue = "(hidden)"
 
 // WithoutPasswords redacts the fields of a probe that may contain credentials. The controller doesn't need
@@ -67,7 +67,8 @@ func WithoutPasswords(probe v1alpha1.ProbeSpec) v1alpha1.ProbeSpec {
 	return probe
 }
 
-// slimManagedFields keeps the name of each program that has changed an object, and when it did.
+// slimManagedFields returns a copy of managedFields with only the manager, the subresource and the time of
+// each entry.
 func slimManagedFields(all []metav1.ManagedFieldsEntry) []metav1.ManagedFieldsEntry {
 	slim := make([]metav1.ManagedFieldsEntry, 0, len(all))
 	for _, f := range all {
@@ -163,7 +164,7 @@ func pickKeys(all map[string]string, keys ...string) map[string]string {
 	return picked
 }
 
-// containersWithPorts keeps the ports of those containers that have any.
+// containersWithPorts returns the containers that declare ports, with all other fields removed.
 func containersWithPorts(containers []corev1.Container) []corev1.Container {
 	var slim []corev1.Container
 	for _, c := range containers {

@@ -6,9 +6,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// APITime returns a time as a Kubernetes client reads it from the API server: in whole seconds, and in
-// the local zone. So an object that this controller has written equals the one that it reads back.
-// The zone matters in a replay, because a recording may have times of another zone.
+// APITime truncates a time to whole seconds and converts it to the local zone, as a round trip through the
+// API server does. An object that this controller writes then equals the object that it reads back. The zone
+// matters when a recording from another time zone is replayed.
 func APITime(t time.Time) metav1.Time { return metav1.NewTime(t.Truncate(time.Second).Local()) }
 
 // APIMicroTime returns a time with the precision of microseconds, as the API server stores it.

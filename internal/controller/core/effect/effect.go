@@ -15,11 +15,11 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// ExecutionTimeout is how long an effect may take, with all attempts. If it is still needed after that, package
-// core asks for it again.
+// ExecutionTimeout is the time limit for carrying out an effect, including retries. If the effect is still
+// needed after that, package core requests it again.
 const ExecutionTimeout = 10 * time.Second
 
-// FieldManager owns everything that the controllers write to the API server.
+// FieldManager is the field manager name with which the controller writes to the API server.
 const FieldManager = "rollcall-controller"
 
 // Effect is one action of the controller. Package core requests it in every decision until it sees the
@@ -39,7 +39,7 @@ type Result struct {
 	IsForbiddenError bool   `json:"Forbidden,omitempty"`
 	// IsPermanentError is true if a retry wouldn't help.
 	IsPermanentError bool `json:"Final,omitempty"`
-	// Failover is the object after CreateFailover and WriteFailoverStatus.
+	// Failover is the object that the API server returned for CreateFailover or WriteFailoverStatus.
 	Failover *v1alpha1.Failover `json:"Failover,omitempty"`
 	// ResourceVersion is the resource version of the Presence after WritePresenceStatus.
 	ResourceVersion string `json:"Version,omitempty"`
@@ -47,7 +47,8 @@ type Result struct {
 	SessionCount int `json:"Count,omitempty"`
 	// ServerInstances is the result of ListServerInstances.
 	ServerInstances []record.ServerInstance `json:"Lives,omitempty"`
-	// NextOrphanCheckAt is when to repeat ExpireOrphans. It is zero if no client is left.
+	// NextOrphanCheckAt is when to run ExpireOrphans again. It is zero if the lost server has no clients
+	// left.
 	NextOrphanCheckAt time.Time `json:"Next,omitzero"`
 	// Confirmed is the result of the effects that have a yes-or-no outcome. They share one field,
 	// because recordings have only one. It is true after:
@@ -63,8 +64,8 @@ type Result struct {
 // Failed reports whether the effect failed.
 func (r Result) Failed() bool { return r.Error != "" }
 
-// CreateFailover creates the Failover object that records a decision. It precedes every other effect of that
-// decision.
+// CreateFailover creates the Failover object that records a decision to move clients. The controller moves no
+// client before this object exists.
 type CreateFailover struct {
 	Failover *v1alpha1.Failover `json:"Failover"`
 }
@@ -72,9 +73,10 @@ type CreateFailover struct {
 // WriteFailoverStatus writes the status of a Failover.
 type WriteFailoverStatus struct {
 	Failover *v1alpha1.Failover `json:"Failover"`
-	// IsUrgentChange is true if the status has changed in more than its counts.
+	// IsUrgentChange is true if the status has changed in more than its client counts, so the write must not
+	// be delayed.
 	IsUrgentChange bool `json:"News,omitempty"`
-	// FailoverAlreadyEnded is true if an earlier write has ended the Failover.
+	// FailoverAlreadyEnded is true if an earlier status write has already marked the Failover as finished.
 	FailoverAlreadyEnded bool `json:"Ended,omitempty"`
 }
 
@@ -84,54 +86,58 @@ type DeleteFailover struct {
 	UID      types.UID            `json:"UID"`
 }
 
-// PutDirective writes the directive of a server into etcd, where the server reads it.
+// PutDirective writes a directive to etcd. A directive instructs a server to send its clients elsewhere, or
+// to refuse new clients.
 type PutDirective struct {
 	Server    string           `json:"Server"`
 	Directive record.Directive `json:"Directive"`
-	// FailureDetectedAt is when the first evidence of the fault was seen. It is zero if the directive
-	// doesn't begin a Failover.
+	// FailureDetectedAt is when the server's failure was first observed. It is zero unless this directive
+	// starts a Failover.
 	FailureDetectedAt time.Time `json:"Detected,omitzero"`
 }
 
 // DeleteDirective deletes the directive of a server.
 type DeleteDirective struct {
 	Server       string `json:"Server"`
-	FailoverName string `json:"Failover"` // the Failover that the directive names
+	FailoverName string `json:"Failover"` // the Failover that wrote the directive, as "namespace/name"
 	// Reason is why the directive is deleted. It is only logged.
 	Reason string `json:"Because"`
-	// ReturnPodToService puts the pod back in service first, because no Presence selects it any more.
+	// ReturnPodToService is true if the pod must be put back in service before the directive is deleted. It
+	// is set if no Presence selects the pod any more, because nothing else would restore the pod.
 	ReturnPodToService bool `json:"Restore,omitempty"`
-	// VerifyFailoverGone makes the executor check first that the API server has no such Failover, because the
-	// cache may be out of date.
+	// VerifyFailoverGone is true if the directive may only be deleted after the API server has confirmed that
+	// its Failover doesn't exist. The informer cache may be out of date.
 	VerifyFailoverGone bool `json:"Confirm,omitempty"`
 }
 
-// CountSessions counts the clients that etcd still has on one incarnation of a server.
+// CountSessions counts the client sessions that etcd still lists for one instance of a server.
 type CountSessions struct {
 	Failover    types.NamespacedName `json:"Failover"`
 	Server      string               `json:"Server"`
 	Incarnation string               `json:"Incarnation"`
-	// LastClientMovedAt is when a client last moved. The count is ignored if another client has moved in the
-	// meantime.
+	// LastClientMovedAt is when a client had last moved at the time of this request. The controller discards
+	// the count if another client moves before the result arrives.
 	LastClientMovedAt time.Time `json:"Since"`
 }
 
 // ListServerInstances reads from etcd which server instances have client sessions.
 type ListServerInstances struct{}
 
-// ExpireOrphans marks clients of a lost server as offline if they haven't reached another server in time.
+// ExpireOrphans marks the clients of a lost server as offline if they haven't reconnected to another server
+// in time.
 type ExpireOrphans struct {
 	Server      string `json:"Server"`
 	Incarnation string `json:"Incarnation"`
-	// ServerLostAt is when the server was lost. ReconnectGraceStart is when the clients' time to reconnect begins.
+	// ServerLostAt is when the server was lost. ReconnectGraceStart is the start of the grace period in which
+	// its clients may reconnect to another server.
 	ServerLostAt        time.Time `json:"Lost"`
 	ReconnectGraceStart time.Time `json:"From"`
-	// FailoverActive is true while a Failover moves the clients. FailoverEndedAt is when the last such
-	// Failover ended.
+	// FailoverActive is true while a Failover is moving the lost server's clients. FailoverEndedAt is when
+	// the server's last Failover ended.
 	FailoverActive  bool          `json:"Moving"`
 	FailoverEndedAt time.Time     `json:"Moved,omitzero"`
 	FailoverBrake   verdict.Brake `json:"Brake"`
-	// PoliciesByPresence are the policies of the Presences for clients, by "namespace/name".
+	// PoliciesByPresence holds the ClientPolicy of each Presence of clients, by "namespace/name".
 	PoliciesByPresence map[string]ClientPolicy `json:"Policies"`
 }
 
@@ -156,16 +162,19 @@ type SetReadinessGate struct {
 	Status corev1.ConditionStatus `json:"Status"`
 }
 
-// SetOutOfService names the pods that are out of service in the annotation of an EndpointSlice.
+// SetOutOfService writes the annotation of an EndpointSlice that lists the pods that must receive no new
+// clients.
 type SetOutOfService struct {
 	Slice types.NamespacedName `json:"Slice"`
 	// Pods are the pods that are out of service. If there are none, the annotation is removed.
 	Pods []types.UID `json:"Pods,omitempty"`
-	// ForceSliceResync is true if a pod returns to service, so Kubernetes must write the slice again.
+	// ForceSliceResync is true if a pod returns to service. Kubernetes must then rewrite the slice, to mark
+	// the pod's endpoint as ready again.
 	ForceSliceResync bool `json:"Resync,omitempty"`
 }
 
-// TestAdmission finds out with a dry run whether the annotation would take a pod out of service.
+// TestAdmission checks with a dry run that annotating an EndpointSlice makes the admission policy or webhook
+// mark the pod's endpoint as not ready.
 type TestAdmission struct {
 	Slice types.NamespacedName `json:"Slice"`
 	Pod   types.UID            `json:"Pod"`
@@ -195,8 +204,8 @@ const (
 	TaintAdd TaintOp = "put"
 	// TaintRemove removes the taint of this installation.
 	TaintRemove TaintOp = "take"
-	// TaintRemoveAnnotation removes only the annotation that names this installation, because the
-	// installation didn't add the taint.
+	// TaintRemoveAnnotation removes a stale annotation that claims that this Rollcall installation has
+	// tainted the node. It doesn't change the node's taints.
 	TaintRemoveAnnotation TaintOp = "disown"
 )
 
@@ -213,12 +222,13 @@ type WritePresenceStatus struct {
 	Presence types.NamespacedName    `json:"Presence"`
 	UID      types.UID               `json:"UID"`
 	Status   v1alpha1.PresenceStatus `json:"Status"`
-	// OverwrittenByManager names the program that has overwritten the status. It is empty if none has.
+	// OverwrittenByManager is the field manager of another program that has overwritten the status. It is
+	// empty if the status wasn't overwritten.
 	OverwrittenByManager string `json:"Overwritten,omitempty"`
 }
 
-// PutCheckpoint writes into etcd what the next leader must know about a server. Either FallbackAssignment or FlapPenalty
-// is set.
+// PutCheckpoint writes state about a server to etcd, so that the state survives a change of leader. Either
+// FallbackAssignment or FlapPenalty is set.
 type PutCheckpoint struct {
 	Server             string                          `json:"Server"`
 	FallbackAssignment *record.FallbackProbeAssignment `json:"Assignment,omitempty"`
@@ -235,20 +245,22 @@ type DeleteCheckpoint struct {
 type CheckpointKind string
 
 const (
-	// CheckpointFallbackAssignment lists the fallback observers of a server.
+	// CheckpointFallbackAssignment is the record that lists which observers probe a server in place of
+	// missing agents.
 	CheckpointFallbackAssignment CheckpointKind = "assignment"
 	// CheckpointFlapPenalty records how often a server has failed.
 	CheckpointFlapPenalty CheckpointKind = "penalty"
-	// CheckpointPendingFailback records that a server should get clients back.
+	// CheckpointPendingFailback is the record that marks a recovered server as waiting for clients to be
+	// moved back to it.
 	CheckpointPendingFailback CheckpointKind = "due"
 )
 
-// RevokeLeadership removes the controllers on a dead node from the leader election: the leader, and
-// candidates that would become the next leader.
+// RevokeLeadership removes all controllers on a dead node from the leader election, both the current leader
+// and waiting candidates.
 type RevokeLeadership struct {
 	Node string `json:"Node"`
-	// Pods are the pods of the installation on that node. In the election, a controller has the name
-	// of its pod.
+	// Pods are the names of Rollcall's pods on the dead node. A controller uses its pod name as its identity
+	// in the leader election.
 	Pods []string `json:"Pods"`
 }
 
@@ -272,7 +284,7 @@ type StateChanged struct {
 	NewState string `json:"To"`
 	Reason   string `json:"Reason"`
 	Evidence string `json:"Evidence"`
-	// Event announces the change. It is nil if users needn't know about the change.
+	// Event is the Kubernetes Event to send about the state change. It is nil if the change is only logged.
 	Event *Event `json:"Event,omitempty"`
 }
 
@@ -312,7 +324,8 @@ func (e WriteFailoverStatus) Key() string {
 // Key implements Effect.
 func (e DeleteFailover) Key() string { return "pruneFailovers " + e.Failover.String() }
 
-// Key implements Effect. PutDirective and DeleteDirective change the same record.
+// Key implements Effect. PutDirective and DeleteDirective have the same key, because they change the same
+// etcd record.
 func (e PutDirective) Key() string { return "directive " + e.Server }
 
 // Key implements Effect.

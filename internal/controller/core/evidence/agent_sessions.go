@@ -11,11 +11,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// NodesPresenceName is the Presence of the agents' own sessions, in the installation's namespace.
+// NodesPresenceName is the name of the Presence, in Rollcall's own namespace, under which the agents register
+// their heartbeat sessions.
 const NodesPresenceName = "nodes"
 
-// agentReconnectGrace is how long a session counts as online after its server was lost. A running agent has
-// connected to another server by then.
+// agentReconnectGrace is how long an agent's session still counts as online after the server that held it was
+// lost. Within that time, a running agent connects to another server.
 const agentReconnectGrace = 2 * time.Second
 
 // IsAgentSession reports whether a session belongs to an agent of the installation in the given namespace.
@@ -29,8 +30,8 @@ type agentSession struct {
 	online          bool      `snapshot:"online"`
 	timedOut        bool      `snapshot:"silent"` // the server has ended the session because the agent was silent
 	onlineChangedAt time.Time `snapshot:"seen"`
-	// server ("namespace/name") and incarnation identify the server instance that has the session. acquiredByServerAt
-	// is when that instance got the session.
+	// server ("namespace/name") and incarnation identify the server instance that holds the session.
+	// acquiredByServerAt is when the session moved to that instance.
 	server             string    `snapshot:"server"`
 	incarnation        string    `snapshot:"incarnation"`
 	acquiredByServerAt time.Time `snapshot:"held"`
@@ -44,7 +45,7 @@ type agentSessions map[string]agentSession
 // copying them.
 func ImmutableTypes() []reflect.Type { return []reflect.Type{reflect.TypeFor[agentSessions]()} }
 
-// nodeOfClientID returns the node from the client ID of an agent's session, "<node>:<number>".
+// nodeOfClientID extracts the node name from an agent's client ID, which has the form "<node>:<number>".
 func nodeOfClientID(client string) string {
 	if i := strings.LastIndexByte(client, ':'); i >= 0 {
 		return client[:i]
@@ -118,29 +119,32 @@ func (c *Cache) AgentSessions(now time.Time, node string, stateOf func(server st
 	return all
 }
 
-// serverRunsOn reports whether a server runs on a node. If a server fails together with its node, etcd shows
-// the session of that node's agent on the server as online until the server's record expires.
+// serverRunsOn reports whether a server runs on the given node. This matters because if an agent and its
+// server fail together with their node, etcd shows the agent's session as online until the server's record
+// expires.
 func (c *Cache) serverRunsOn(server, node string) bool {
 	holder := c.servers[server]
 	return holder != nil && holder.record.Node == node
 }
 
-// AgentSetGeneration is a number that changes whenever HasAgent changes for a node.
+// AgentSetGeneration returns a counter that increases whenever a node gains its first agent session or loses
+// its last.
 func (c *Cache) AgentSetGeneration() int { return c.agentSetGeneration }
 
 // HasAgent reports whether etcd has a session of a node's agent, online or not.
 func (c *Cache) HasAgent(node string) bool { return c.sessionsByNode[node] != nil }
 
-// ServerFailingFunc reports whether a server is failing and the agent isn't among the observers that report
-// the failure.
+// ServerFailingFunc reports whether a server is failing. It returns false if the given agent is itself one of
+// the observers that report the failure, because that report proves that the agent works.
 type ServerFailingFunc func(server, agent string) bool
 
-// isAgentOnline reports whether a node's agent is online. Soon after a server is lost, its sessions don't
-// count any more. Otherwise an agent would stay online forever if it died together with both its servers.
+// isAgentOnline reports whether a node's agent has an online heartbeat session. It ignores sessions whose
+// server was lost more than agentReconnectGrace ago. Otherwise an agent that died together with both of its
+// servers would stay online forever.
 //
-// A failing server can't end a session. So if another server has timed the agent out, sessions on failing
-// servers don't count either. But an agent that reports such a failure works, and is about to connect to
-// another server.
+// A failing server can't time out a session. So if another server has timed the agent out, sessions on
+// failing servers are ignored too. The exception is an agent that itself reports the server's failure: that
+// agent works, and is about to connect to another server.
 func (c *Cache) isAgentOnline(now time.Time, node string, isFailing ServerFailingFunc) bool {
 	timedOut := false
 	for _, s := range c.sessionsByNode[node] {
@@ -155,7 +159,8 @@ func (c *Cache) isAgentOnline(now time.Time, node string, isFailing ServerFailin
 	return false
 }
 
-// serverLostAt returns when the server of a session was lost. It returns zero if the server is live.
+// serverLostAt returns when the server that holds an agent's session was lost. It returns zero if that server
+// is still registered in etcd.
 func (c *Cache) serverLostAt(s agentSession) time.Time {
 	holder := c.servers[s.server]
 	switch {

@@ -15,8 +15,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// watchMask has one bit for each source, a watched key range in etcd. Each source must have delivered its
-// first snapshot before the controller can judge.
+// watchMask is a bit set with one bit for each etcd watch. The controller takes no action until every watch
+// has delivered its initial contents.
 type watchMask uint16
 
 const (
@@ -32,11 +32,11 @@ const (
 	allWatches = 1<<iota - 1
 )
 
-// Cache holds the evidence. It isn't safe for concurrent use. Callers must not change the maps that it
-// returns.
+// Cache holds the latest etcd records and kubelet Leases from which the controller derives the health of
+// servers and nodes. It isn't safe for concurrent use. Callers must not change the maps that it returns.
 type Cache struct {
 	syncedWatches watchMask `snapshot:"filled"`
-	syncedAt      time.Time `snapshot:"filledAt"` // when the last source delivered its first snapshot; zero until then
+	syncedAt      time.Time `snapshot:"filledAt"` // when all etcd watches had delivered their initial contents; zero until then
 
 	servers            map[string]*cachedServer                    `snapshot:"servers"` // by "namespace/pod"
 	takeoverHistories  map[string]*takeoverHistory                 `snapshot:"origins"` // by incarnation
@@ -47,7 +47,7 @@ type Cache struct {
 	observerProcesses  map[string]observerProcess                  `snapshot:"authors"`  // by observer
 	kubeletLeases      map[string]leaseHistory                     `snapshot:"kubelets"` // by node
 
-	directives          map[string]record.Directive               `snapshot:"directives"` // this map and the next three are keyed by server
+	directives          map[string]record.Directive               `snapshot:"directives"` // directives, fallbackAssignments, pendingFailbacks and flapPenalties are keyed by server
 	fallbackAssignments map[string]record.FallbackProbeAssignment `snapshot:"assignments"`
 	pendingFailbacks    map[string]record.PendingFailback         `snapshot:"due"`
 	flapPenalties       map[string]record.FlapPenalty             `snapshot:"penalties"`
@@ -71,11 +71,10 @@ func New() *Cache {
 	}
 }
 
-// SyncedAt returns when the last source delivered its first snapshot. It returns zero while a snapshot is
-// missing.
+// SyncedAt returns when all etcd watches had delivered their initial contents. It returns zero until then.
 func (c *Cache) SyncedAt() time.Time { return c.syncedAt }
 
-// markSynced records that a source has delivered its first snapshot.
+// markSynced records that an etcd watch has delivered its initial contents.
 func (c *Cache) markSynced(now time.Time, s watchMask, reset bool) {
 	if !reset || c.syncedWatches&s != 0 {
 		return
@@ -86,8 +85,8 @@ func (c *Cache) markSynced(now time.Time, s watchMask, reset bool) {
 	}
 }
 
-// applyUpdate applies an update to the map cached. For each new record, convert returns the value to store.
-// It gets the record, and the old value if there is one.
+// applyUpdate applies the puts and deletes of a watch update to the cached map. It calls convert with each
+// new record and the previously cached value, if any, and stores the result.
 func applyUpdate[K comparable, V, H any](cached map[K]H, u record.WatchUpdate[K, V], convert func(key K, old H, known bool, v V) H) {
 	if u.Reset {
 		maps.DeleteFunc(cached, func(k K, _ H) bool { _, ok := u.Put[k]; return !ok })
@@ -101,17 +100,17 @@ func applyUpdate[K comparable, V, H any](cached map[K]H, u record.WatchUpdate[K,
 	}
 }
 
-// observerProcess is the current process of an observer: of an agent, a heartbeat server or a
-// controller.
+// observerProcess identifies the running process of an agent, heartbeat server or controller that probes
+// servers. The controller uses it to detect restarts.
 type observerProcess struct {
 	bootTime int64 `snapshot:"boot"`
-	// firstReportAt is when the controller first received a report from this process. It is zero if that
-	// report was in the first snapshot.
+	// firstReportAt is when the controller first received a report from this process. It is zero if the
+	// report was already in etcd when the controller started.
 	firstReportAt time.Time `snapshot:"since"`
 }
 
 // trackObserverProcess records which process of an observer has sent a report. bootTime identifies the
-// process. isInitialSync is true if the report is part of a source's first snapshot.
+// process. isInitialSync is true if the report was already in etcd when the controller started.
 func (c *Cache) trackObserverProcess(observer string, bootTime int64, now time.Time, isInitialSync bool) {
 	if a, known := c.observerProcesses[observer]; known && a.bootTime == bootTime {
 		return
@@ -153,7 +152,8 @@ func (c *Cache) Apply(now time.Time, update any) {
 	}
 }
 
-// UpdateObservations applies what observers report about servers.
+// UpdateObservations updates the cache with new and deleted probe results that observers have written about
+// servers.
 func (c *Cache) UpdateObservations(now time.Time, u record.WatchUpdate[record.ObservationKey, record.Observation]) {
 	isInitialSync := u.Reset && c.syncedWatches&watchObservations == 0
 	applyUpdate(c.observations, u, func(k record.ObservationKey, old cachedObservation, known bool, o record.Observation) cachedObservation {
@@ -175,7 +175,8 @@ func (c *Cache) AllObservations() map[record.ObservationKey]record.Observation {
 	return all
 }
 
-// Observations returns the reports about a server by the observers that are assigned to it.
+// Observations returns the probe results for a server from the given observers. It skips observers that have
+// reported nothing.
 func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Observer, isFailing ServerFailingFunc) []verdict.Observation {
 	all := make([]verdict.Observation, 0, len(assigned))
 	for _, o := range assigned {
@@ -202,8 +203,8 @@ func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 	return all
 }
 
-// KernelReport returns what the severer on a node reports about the connections of a pod there. The
-// incarnation is the pod's UID.
+// KernelReport returns the state of a pod's TCP connections, as reported by the severer, Rollcall's
+// socket-inspecting process on the pod's node. incarnation is the pod's UID.
 func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) verdict.KernelObservation {
 	severer := wire.KernelObserverName(node)
 	report, ok := c.observations[record.ObservationKey{Server: server, Observer: severer}]
@@ -221,8 +222,9 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 	return k
 }
 
-// assumeServerNotFailing is the ServerFailingFunc for severers. A severer can be the only observer that reports a
-// failure of the server that has its session, so that session must still count as online.
+// assumeServerNotFailing is a ServerFailingFunc that always returns false. It is used for severers. A severer
+// can be the only observer to report that the server holding its own session is failing, so that session must
+// still count as online.
 func assumeServerNotFailing(string, string) bool { return false }
 
 // cachedNodeReport is what one agent reports about another node.
@@ -231,7 +233,8 @@ type cachedNodeReport struct {
 	firstSeenAt      time.Time `snapshot:"seen"`
 }
 
-// UpdateSuspicions applies what agents report about other nodes.
+// UpdateSuspicions updates the cache with new and deleted reports that agents have written about the health
+// of other nodes.
 func (c *Cache) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.SuspicionKey, record.Suspicion]) {
 	isInitialSync := u.Reset && c.syncedWatches&watchSuspicions == 0
 	applyUpdate(c.nodeReports, u, func(k record.SuspicionKey, old cachedNodeReport, known bool, s record.Suspicion) cachedNodeReport {
@@ -244,8 +247,9 @@ func (c *Cache) UpdateSuspicions(now time.Time, u record.WatchUpdate[record.Susp
 	c.markSynced(now, watchSuspicions, u.Reset)
 }
 
-// NodeReports returns the reports of the given agents about a node. An agent that is offline and has reported
-// nothing gets an empty report, so that it doesn't count as silent.
+// NodeReports returns the reports of the given agents about a node. For an offline agent without a report, it
+// returns an empty report, so that the caller can distinguish it from an online agent that has nothing to
+// report.
 func (c *Cache) NodeReports(now time.Time, node string, reporters []verdict.Observer, isFailing ServerFailingFunc) []verdict.NodeReport {
 	all := make([]verdict.NodeReport, 0, len(reporters))
 	for _, r := range reporters {
@@ -264,8 +268,9 @@ func (c *Cache) NodeReports(now time.Time, node string, reporters []verdict.Obse
 	return all
 }
 
-// SweepReport returns what the severer on severerNode reports about the connections to subjectNode, or about
-// its own node. It returns false if the severer isn't online or has sent no such report.
+// SweepReport returns the last report of the severer on severerNode about closing connections to subjectNode.
+// If the two nodes are the same, the report is about the severer's own node. The second result is false if
+// the severer is offline or has sent no such report.
 func (c *Cache) SweepReport(now time.Time, subjectNode, severerNode string) (wire.SweepReport, bool) {
 	severer := wire.KernelObserverName(severerNode)
 	report, ok := c.nodeReports[record.SuspicionKey{Node: subjectNode, Reporter: severer}]

@@ -26,19 +26,21 @@ type KubeletLease struct {
 	ReadStartedAt time.Time `json:"began"`
 }
 
-// leaseHistory is what repeated reads of one Lease have shown.
+// leaseHistory tracks the renewals of one kubelet's Lease across repeated reads.
 type leaseHistory struct {
 	lastRead KubeletLease `snapshot:"last"`
-	// watchedSince is when the controller began to read the Lease without a long break.
+	// watchedSince is when the controller began to poll the Lease. It is reset if two reads are more than
+	// maxLeaseReadAge apart.
 	watchedSince time.Time `snapshot:"since"`
-	// The kubelet's last renewal happened after renewalLowerBound. renewalNoticedAt is the start of the read that
-	// showed the renewal. Both are zero if no renewal was seen.
+	// renewalLowerBound is the earliest time at which the kubelet's last renewal can have happened.
+	// renewalNoticedAt is the start of the read that first showed that renewal. Both are zero if no renewal
+	// was seen.
 	renewalLowerBound time.Time `snapshot:"renewed"`
 	renewalNoticedAt  time.Time `snapshot:"noticed"`
 }
 
-// UpdateKubeletLease applies a read of a Lease. It reports whether the kubelet has renewed the Lease
-// since the read before.
+// UpdateKubeletLease stores a freshly read Lease. It reports whether the kubelet has renewed the Lease since
+// the previous read.
 func (c *Cache) UpdateKubeletLease(l KubeletLease) (renewed bool) {
 	k, known := c.kubeletLeases[l.Node]
 	if !known || l.ReadStartedAt.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
@@ -52,8 +54,8 @@ func (c *Cache) UpdateKubeletLease(l KubeletLease) (renewed bool) {
 	return renewed
 }
 
-// KubeletReport derives a report about a node from the Lease of its kubelet. It returns false if the Lease
-// allows no conclusion.
+// KubeletReport reports a node as alive if its kubelet renews its Lease, and as gone if the Lease has
+// expired. The second result is false if neither is known.
 func (c *Cache) KubeletReport(now time.Time, node string) (verdict.NodeReport, bool) {
 	k, known := c.kubeletLeases[node]
 	if !known || now.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {
@@ -75,8 +77,9 @@ func (c *Cache) KubeletReport(now time.Time, node string) (verdict.NodeReport, b
 	return w, true
 }
 
-// LastKubeletLeaseRenewal returns a lower bound for the time at which a node's kubelet last renewed its Lease, and how
-// long reads have shown no renewal since. Both are zero if that isn't known.
+// LastKubeletLeaseRenewal returns the earliest time at which a node's kubelet can have last renewed its
+// Lease, and how long the controller has polled the Lease without seeing a renewal. Both results are zero if
+// they are unknown.
 func (c *Cache) LastKubeletLeaseRenewal(now time.Time, node string) (renewedAfter time.Time, silentFor time.Duration) {
 	k, known := c.kubeletLeases[node]
 	if !known || now.Sub(k.lastRead.ReadStartedAt) > maxLeaseReadAge {

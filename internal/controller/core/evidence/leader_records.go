@@ -7,23 +7,26 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// identityConvert is the convert function of applyUpdate for records that need no conversion.
+// identityConvert returns a record unchanged. It is passed to applyUpdate for records that are cached as they
+// are.
 func identityConvert[V any](_ string, _ V, _ bool, v V) V { return v }
 
-// UpdateDirectives applies changes of the directives to servers.
+// UpdateDirectives updates the cached directives, which are the controller's instructions to servers.
 func (c *Cache) UpdateDirectives(now time.Time, u record.WatchUpdate[string, record.Directive]) {
 	applyUpdate(c.directives, u, identityConvert)
 	c.markSynced(now, watchDirectives, u.Reset)
 }
 
-// UpdateFallbackAssignments applies changes of the fallback observers, which replace missing agents.
+// UpdateFallbackAssignments updates the cached lists of observers that probe a server in place of missing
+// agents.
 func (c *Cache) UpdateFallbackAssignments(now time.Time, u record.WatchUpdate[string, record.FallbackProbeAssignment]) {
 	applyUpdate(c.fallbackAssignments, u, identityConvert)
 	c.markSynced(now, watchFallbackAssignments, u.Reset)
 }
 
-// UpdatePendingFailbacks applies changes of the records about servers that should get clients back. The clock
-// of the leader that wrote them may be ahead, so times in the future are replaced by the current time.
+// UpdatePendingFailbacks updates the cached records of recovered servers that are waiting for clients to be
+// moved back. It replaces times in the future with the current time, because the clock of the leader that
+// wrote them may be ahead.
 func (c *Cache) UpdatePendingFailbacks(now time.Time, u record.WatchUpdate[string, record.PendingFailback]) {
 	applyUpdate(c.pendingFailbacks, u, func(_ string, _ record.PendingFailback, _ bool, d record.PendingFailback) record.PendingFailback {
 		if d.RecoveredAt.After(now) {
@@ -34,8 +37,8 @@ func (c *Cache) UpdatePendingFailbacks(now time.Time, u record.WatchUpdate[strin
 	c.markSynced(now, watchPendingFailbacks, u.Reset)
 }
 
-// UpdateFlapPenalties applies changes of the servers' penalties. Like UpdatePendingFailbacks, it corrects times
-// that are in the future.
+// UpdateFlapPenalties updates the cached penalties that servers get for repeated failures. It corrects times
+// in the future, because the clock of the leader that wrote them may be ahead.
 func (c *Cache) UpdateFlapPenalties(now time.Time, u record.WatchUpdate[string, record.FlapPenalty]) {
 	applyUpdate(c.flapPenalties, u, func(_ string, _ record.FlapPenalty, _ bool, p record.FlapPenalty) record.FlapPenalty {
 		if ahead := p.FailedAt.Sub(now); ahead > 0 {
@@ -49,7 +52,7 @@ func (c *Cache) UpdateFlapPenalties(now time.Time, u record.WatchUpdate[string, 
 	c.markSynced(now, watchFlapPenalties, u.Reset)
 }
 
-// UpdateFailoverPause applies a change of the pause that `rollcall pause` sets.
+// UpdateFailoverPause updates the cached record that `rollcall pause` writes to stop all actions.
 func (c *Cache) UpdateFailoverPause(now time.Time, u record.WatchUpdate[string, record.FailoverPause]) {
 	if u.Reset || len(u.Deleted) > 0 {
 		c.failoverPause = nil
@@ -60,25 +63,26 @@ func (c *Cache) UpdateFailoverPause(now time.Time, u record.WatchUpdate[string, 
 	c.markSynced(now, watchFailoverPause, u.Reset)
 }
 
-// Paused returns the record with which a user has stopped all actions, or nil.
+// Paused returns the record that `rollcall pause` has written, or nil if Rollcall isn't paused.
 func (c *Cache) Paused() *record.FailoverPause { return c.failoverPause }
 
 // Directives returns the directives in etcd, by server.
 func (c *Cache) Directives() map[string]record.Directive { return c.directives }
 
-// FallbackAssignments returns the fallback observers, by server.
+// FallbackAssignments returns, for each server, the observers that probe it in place of missing agents.
 func (c *Cache) FallbackAssignments() map[string]record.FallbackProbeAssignment {
 	return c.fallbackAssignments
 }
 
-// PendingFailbacks returns the servers that should get clients back.
+// PendingFailbacks returns the recovered servers that are waiting for clients to be moved back to them.
 func (c *Cache) PendingFailbacks() map[string]record.PendingFailback { return c.pendingFailbacks }
 
 // FlapPenalties returns the servers' penalties for frequent failures, by server.
 func (c *Cache) FlapPenalties() map[string]record.FlapPenalty { return c.flapPenalties }
 
-// isObserverOnline reports whether the observer that sent a report about a server still runs. An agent must be
-// online. Any other observer must be assigned to the server, with the process that sent the report.
+// isObserverOnline reports whether the observer that sent a report about a server is still running. An agent
+// must have an online session. A fallback observer must still be assigned to the server, and must not have
+// restarted since the report.
 func (c *Cache) isObserverOnline(now time.Time, observer verdict.Observer, server string, bootTime int64, isFailing ServerFailingFunc) bool {
 	if observer.IsAgent() {
 		return c.isAgentOnline(now, observer.Name, isFailing)

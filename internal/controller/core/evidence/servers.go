@@ -9,44 +9,46 @@ import (
 )
 
 const (
-	// minTakeoverAgeForBaseline is how long before a Failover a client must have left the healthy server for the Failover
-	// to ignore it. It is longer than it takes to detect a failure. So clients that leave on their own just
-	// before the failure is detected count as moved by the Failover that follows.
+	// minTakeoverAgeForBaseline is how long ago a client must have left a healthy server before it is
+	// included in the server's ClientBaseline. It is longer than failure detection takes. Clients that leave
+	// just before a failure is detected therefore count as moved by the resulting Failover.
 	minTakeoverAgeForBaseline = 5 * time.Second
-	// RecentTakeoverWindow is how long a client's reason for leaving a server is used as evidence.
+	// RecentTakeoverWindow is how long a client that has switched servers counts as recently moved. During
+	// that time, its reason for leaving is used as evidence about the old server's health.
 	RecentTakeoverWindow = 5 * time.Second
-	// takeoverRetention is how long clients that left an incarnation are remembered after the last
-	// record that mentions it.
+	// takeoverRetention is how long the cache keeps the count of clients that left a server instance, after
+	// the last server record that mentions the instance.
 	takeoverRetention = time.Hour
-	// lostServerRetention is how long a lost server is remembered: as long as the store keeps the
-	// index of its sessions.
+	// lostServerRetention is how long the cache keeps a server whose record has expired. It matches how long
+	// etcd keeps the index of that server's sessions.
 	lostServerRetention = record.SessionLeaseTTL
 )
 
 // cachedServer is the last known record of a server.
 type cachedServer struct {
 	record record.Server `snapshot:"record"`
-	// hasLiveRecord is true while etcd has the record.
+	// hasLiveRecord is true while the server's record exists in etcd.
 	hasLiveRecord     bool      `snapshot:"live"`
 	livenessChangedAt time.Time `snapshot:"changed"`
-	// registeredAt is when this incarnation appeared. It is zero if the incarnation was in the first snapshot
-	// from etcd.
+	// registeredAt is when this instance of the server first appeared in etcd. It is zero if the instance was
+	// already there when the controller started.
 	registeredAt           time.Time      `snapshot:"registered"`
 	recordWrittenAt        time.Time      `snapshot:"written"`
 	recordWriteCount       int            `snapshot:"writes"`
-	takeoversAtRecordWrite int            `snapshot:"takenOver"` // how many clients other servers had taken over when the record was written
+	takeoversAtRecordWrite int            `snapshot:"takenOver"` // how many clients had moved to other servers when this server last wrote its record
 	clientsWhenLastHealthy ClientBaseline `snapshot:"well"`
-	writeCountWhenHealthy  int            `snapshot:"wellFrom"` // recordWriteCount when clientsWhenLastHealthy.Clients was set
+	writeCountWhenHealthy  int            `snapshot:"wellFrom"` // the value of recordWriteCount when clientsWhenLastHealthy.ClientCount was set
 }
 
 // ClientBaseline holds the client counts of a server at the time when it was last healthy.
 type ClientBaseline struct {
 	ClientCount int `snapshot:"Clients"`
-	// TakenOverClients counts the clients that other servers had taken over from the server by then.
+	// TakenOverClients is the number of clients that had already moved from this server to other servers when
+	// the baseline was taken.
 	TakenOverClients record.TakeoverCounts `snapshot:"TakenOver"`
 }
 
-// takeoverHistory counts the clients that other servers have taken over from one incarnation.
+// takeoverHistory counts, over time, the clients that have moved from one server instance to other servers.
 type takeoverHistory struct {
 	total          record.TakeoverCounts `snapshot:"total"`
 	samples        []takeoverSample      `snapshot:"growth"` // the totals after each recent change, oldest first
@@ -58,7 +60,7 @@ type takeoverSample struct {
 	total record.TakeoverCounts `snapshot:"total"`
 }
 
-// totalAt returns how many clients had been taken over at an earlier time.
+// totalAt returns how many clients had moved to other servers by the given time.
 func (h *takeoverHistory) totalAt(at time.Time) record.TakeoverCounts {
 	total := record.TakeoverCounts{}
 	if h == nil {
@@ -73,7 +75,8 @@ func (h *takeoverHistory) totalAt(at time.Time) record.TakeoverCounts {
 	return total
 }
 
-// add records more clients that were taken over. at is when they moved, and zero if that isn't known.
+// add records that more clients have moved to other servers. at is the time of the move, or zero if it is
+// unknown.
 func (h *takeoverHistory) add(added record.TakeoverCounts, at, now time.Time) {
 	h.total = h.total.Plus(added)
 	h.samples = append(h.samples, takeoverSample{at: at, total: h.total})
@@ -114,8 +117,8 @@ func (s *cachedServer) markGone(now time.Time) {
 	}
 }
 
-// countTakeovers adds the clients that a server has taken over from other servers since its last record. The
-// counts survive a restart of the server.
+// countTakeovers adds the clients that a server has received from other servers since its previous record to
+// the takeover histories of those servers. The counts survive a restart of the receiving server.
 func (c *Cache) countTakeovers(name string, latest record.Server, now time.Time, isInitialSync bool) {
 	var before map[string]record.TakeoverCounts
 	if s := c.servers[name]; s != nil && s.record.Incarnation == latest.Incarnation {
@@ -151,7 +154,7 @@ func (c *Cache) storeServer(name string, latest record.Server, now time.Time, is
 	s.record, s.recordWrittenAt = latest, now
 	s.recordWriteCount++
 	taken := c.Takeovers(latest.Incarnation)
-	if isNewIncarnation || !latest.CatchingUpWithEtcd { // while a server catches up, its record still includes clients that left during its pause
+	if isNewIncarnation || !latest.CatchingUpWithEtcd { // keep the old count while the server recovers from a pause, because its record still lists clients that have left
 		s.takeoversAtRecordWrite = taken.Total()
 	}
 	if !isNewIncarnation {
@@ -163,7 +166,7 @@ func (c *Cache) storeServer(name string, latest record.Server, now time.Time, is
 	}
 }
 
-// Takeovers counts the clients that other servers have taken over from an incarnation.
+// Takeovers returns how many clients have moved from the given server instance to other servers.
 func (c *Cache) Takeovers(incarnation string) record.TakeoverCounts {
 	if o := c.takeoverHistories[incarnation]; o != nil {
 		return o.total
@@ -174,34 +177,37 @@ func (c *Cache) Takeovers(incarnation string) record.TakeoverCounts {
 // ServerInfo is what is known about one server.
 type ServerInfo struct {
 	Record record.Server `snapshot:"Record"`
-	// RecordEverSeen is true if a record was ever seen, and HasLiveRecord if etcd still has it.
+	// RecordEverSeen is true if the controller has ever seen the server's record in etcd. HasLiveRecord is
+	// true if the record still exists.
 	RecordEverSeen bool `snapshot:"Known"`
 	HasLiveRecord  bool `snapshot:"Live"`
-	// RegisteredAt is when the server's incarnation appeared. It is zero if that was before this controller
-	// started.
+	// RegisteredAt is when the current instance of the server first appeared in etcd. It is zero if that was
+	// before this controller started.
 	RegisteredAt time.Time `snapshot:"Registered"`
 	// LivenessChangedAt is when HasLiveRecord last changed, and RecordWrittenAt when the record was last written.
 	LivenessChangedAt time.Time `snapshot:"Changed"`
 	RecordWrittenAt   time.Time `snapshot:"Written"`
 	// ClientsWhenLastHealthy has the server's client counts at the time when it was last healthy.
 	ClientsWhenLastHealthy ClientBaseline `snapshot:"Well"`
-	// TakenOverClients counts the clients that other servers have taken over from its incarnation.
+	// TakenOverClients counts the clients that have moved from the current instance of this server to other
+	// servers.
 	TakenOverClients record.TakeoverCounts `snapshot:"TakenOver"`
-	// TakeoversSinceRecordWrite is how many clients in the record other servers have taken over since the record
-	// was written.
+	// TakeoversSinceRecordWrite is the number of clients that have moved to other servers since this server
+	// last wrote its record. The record still counts these clients.
 	TakeoversSinceRecordWrite int `snapshot:"Left"`
-	// RecentlyMovedClients is how many of the server's clients other servers have taken over within RecentTakeoverWindow.
-	// Of these clients, ClientsLeftOnTimeout reported late answers, and ClientsLeftOnDisconnect a broken
-	// connection.
+	// RecentlyMovedClients is the number of clients that have moved from this server to other servers within
+	// RecentTakeoverWindow. ClientsLeftOnTimeout counts those that left because the server answered late, and
+	// ClientsLeftOnDisconnect those whose connection broke.
 	RecentlyMovedClients    int `snapshot:"Moved"`
 	ClientsLeftOnTimeout    int `snapshot:"LeftLate"`
 	ClientsLeftOnDisconnect int `snapshot:"LeftBroken"`
-	// IsServiceBackend is true for a server that isn't a heartbeat server. Such a server has no record in etcd, so
-	// package judge builds one from its pod and its connections.
+	// IsServiceBackend is true for an ordinary pod behind a Service, as opposed to one of Rollcall's
+	// heartbeat servers. Such a pod has no record in etcd, so package judge builds a record from the pod and
+	// its connections.
 	IsServiceBackend bool `snapshot:"Service"`
 }
 
-// LeaseState returns whether etcd has the server's record, had it, or never had it.
+// LeaseState returns whether the server's record in etcd exists, has expired, or was never seen.
 func (s ServerInfo) LeaseState() verdict.LeaseState {
 	switch {
 	case !s.RecordEverSeen:
@@ -213,7 +219,7 @@ func (s ServerInfo) LeaseState() verdict.LeaseState {
 	}
 }
 
-// AcceptsClients reports whether the server itself is ready for more clients.
+// AcceptsClients reports whether the server is registered in etcd and isn't still catching up after a pause.
 func (s ServerInfo) AcceptsClients() bool { return s.HasLiveRecord && !s.Record.CatchingUpWithEtcd }
 
 // Server returns what is known about a server now.
@@ -255,9 +261,10 @@ func (c *Cache) Servers(now time.Time) map[string]ServerInfo {
 	return all
 }
 
-// UpdateClientBaseline updates the baseline of a healthy server. If the server has written its record since the
-// last call, the baseline is the record. Otherwise only TakenOverClients changes: it then includes the clients that
-// left at least minTakeoverAgeForBaseline ago.
+// UpdateClientBaseline saves the client counts of a healthy server, so that a later Failover knows how many
+// clients it must move. If the server has written its record since the last call, the counts come from that
+// record. Otherwise only TakenOverClients changes, to include the clients that left at least
+// minTakeoverAgeForBaseline ago.
 func (c *Cache) UpdateClientBaseline(now time.Time, name string) {
 	s := c.servers[name]
 	if s == nil || !s.hasLiveRecord {
@@ -273,7 +280,7 @@ func (c *Cache) UpdateClientBaseline(now time.Time, name string) {
 	}
 }
 
-// ClearSessions records that a lost incarnation has no sessions left.
+// ClearSessions sets the cached session counts of a lost server instance to zero.
 func (c *Cache) ClearSessions(name, incarnation string) {
 	if s := c.servers[name]; s != nil && !s.hasLiveRecord && s.record.Incarnation == incarnation {
 		s.record.Sessions, s.record.LateSessions = nil, nil

@@ -12,34 +12,39 @@ import (
 
 const (
 	// minTimeWithoutConnections is how long a server must have had no connections before its Failover ends.
-	// Until its Services stop routing to it, clients can come back.
+	// The wait is needed because clients can reconnect to the server until its Services stop routing to it.
 	minTimeWithoutConnections = 5 * time.Second
-	// maxInitialConnCountAge is how old the connection counts of the other servers may be when a Failover begins.
-	// During the Failover, severers count more often.
+	// maxInitialConnCountAge is the maximum age of the other servers' connection counts when a Failover
+	// begins. During a Failover, the counts are reported more often.
 	maxInitialConnCountAge = 3 * time.Second
-	// firstConnectionCountTimeout is how long a user's drain waits for the first count of connections.
+	// firstConnectionCountTimeout is how long a Failover that a user has created waits for the first report
+	// of how many connections the server has.
 	firstConnectionCountTimeout = 10 * time.Second
 )
 
-// ConnectionCounts has the connections of servers that aren't heartbeat servers, as the severers on their
-// nodes report them. Such a server can't ask its clients to reconnect, and the clients don't report their
-// previous server.
+// ConnectionCounts holds the numbers of TCP connections of pods behind a Service, as reported by the severers
+// on their nodes. A Failover of such a pod measures its progress by these numbers, because the pod can't ask
+// its clients to reconnect, and the clients don't report their previous server.
 type ConnectionCounts struct {
-	// OnSourceServer is how many connections the Failover's server has. It is negative if that isn't known.
+	// OnSourceServer is the number of connections to the server whose clients are being moved. It is negative
+	// if the number is unknown.
 	OnSourceServer, OnOtherServers int
 }
 
-// ConnectionProgress is what the leader remembers of the connection counts between two steps.
+// ConnectionProgress tracks how the connection counts have changed during a Failover. The leader keeps it in
+// memory between two reconciliations.
 type ConnectionProgress struct {
 	// Initialized reports whether the other fields are set.
 	Initialized bool `snapshot:"Known"`
-	// InitialCountOnOtherServers is how many connections the other servers had before the Failover. LowestCountOnSource is the
-	// lowest number of connections that the Failover's server has had.
+	// InitialCountOnOtherServers is the number of connections that the other servers had before the Failover.
+	// LowestCountOnSource is the lowest number of connections seen so far on the server whose clients are
+	// being moved.
 	InitialCountOnOtherServers int `snapshot:"Elsewhere"`
 	LowestCountOnSource        int `snapshot:"Least"`
-	// NoConnectionsSince is when the server lost its last connection, and zero while it has connections.
-	// LastProgressAt is when LowestCountOnSource last decreased. LastProgressAt is the current time while the
-	// Failover is paused, the severer gets no orders, or Rollcall leaves connections open on purpose.
+	// NoConnectionsSince is when the server lost its last connection, or zero while it has connections.
+	// LastProgressAt is when LowestCountOnSource last decreased. To prevent a timeout, LastProgressAt also
+	// advances while the Failover is paused, while the order to close connections has expired, and while
+	// Rollcall leaves connections open on purpose.
 	NoConnectionsSince time.Time `snapshot:"Emptied"`
 	LastProgressAt     time.Time `snapshot:"Progress"`
 }
@@ -62,8 +67,9 @@ func (s Step) remainingConnections(in StepInput) int {
 	return in.Connections.OnSourceServer
 }
 
-// trackConnections counts the server's connections until none is left. New connections of the other
-// servers count as moved, up to the number that this server has lost.
+// trackConnections updates a Failover's status from the connection counts, and ends the Failover when its
+// server has no connections left. Connections that the other servers gain count as moved clients, up to the
+// number that this server has lost.
 func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	c, left := &s.Progress.Connections, s.remainingConnections(in)
 	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && in.NodeSweep.NodeFailoverName == "" {
@@ -77,11 +83,13 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	if !c.Initialized || justStarted {
 		c.InitialCountOnOtherServers = in.Connections.OnOtherServers - int(s.Status.Moved)
 	}
-	// Only a new minimum is progress, so that short connections, such as probes, don't look like progress.
+	// Count only a new lowest number of connections as progress. Otherwise short-lived connections, such as
+	// probes, would look like progress each time they close.
 	if fewer := left >= 0 && (left < c.LowestCountOnSource || c.LowestCountOnSource < 0); !c.Initialized || fewer || hasNewClients {
 		c.LowestCountOnSource, c.LastProgressAt = left, in.Now
 	}
-	// While the API server is down, the severer gets no orders.
+	// The order to close connections expires while the API server is down, because it can't be renewed. That
+	// time must not count toward the Failover's timeout.
 	orderExpired := s.Status.Sever != nil && in.Now.Sub(s.Status.Sever.RenewedAt.Time) > v1alpha1.SeverOrderGood
 	if orderExpired || s.Progress.Pace.PauseReason != "" || s.keepsConnectionsOpen(in) {
 		c.LastProgressAt = in.Now
@@ -130,7 +138,7 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
 	case !in.Now.Before(deadline) && left < 0:
 		reason := v1alpha1.ReasonTimedOut
-		if in.ServerState == verdict.Dead { // no timeout is proven: pending is only the difference of two estimates
+		if in.ServerState == verdict.Dead { // don't report a timeout, because the number of pending clients is only an estimate
 			reason = v1alpha1.ReasonNotCounted
 		}
 		return s.finish(fo, in, reason, fmt.Sprintf(
@@ -142,8 +150,9 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.adjustMoveRate(fo, in).updateSeverOrder(fo, in)
 }
 
-// followNodeSweep ends the Failover when the sweep of the server's failed node ends. The severer on that node
-// can't count the connections.
+// followNodeSweep handles the Failover of a server whose whole node has failed. The server's connections
+// can't be counted there, so its Failover ends when the node's Failover has closed the connections on all
+// other nodes.
 func (s Step) followNodeSweep(fo *v1alpha1.Failover, in StepInput) Step {
 	const failed = "The server's node has failed. "
 	sweep := in.NodeSweep
@@ -159,8 +168,9 @@ func (s Step) followNodeSweep(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.finish(fo, in, v1alpha1.ReasonMoved, failed+"Failover "+sweep.NodeFailoverName+" has closed the connections to all its pods, and counts them.")
 }
 
-// handleUnknownConnCount handles a server whose connections were never counted. A user's drain ends soon, because
-// waiting doesn't help. After a failure, the server may still recover, or a severer may start.
+// handleUnknownConnCount handles a Failover whose server's connections have never been counted. A Failover
+// that a user has created ends soon, because waiting doesn't help. A Failover of a failed server waits
+// longer, because the server may recover, or a severer may start and count the connections.
 func (s Step) handleUnknownConnCount(fo *v1alpha1.Failover, in StepInput) Step {
 	wait := firstConnectionCountTimeout
 	if isForFailedServer(fo) {

@@ -16,31 +16,33 @@ import (
 )
 
 const (
-	// pendingCreationTTL is how long a decision is valid. If it isn't recorded by then, the controller
-	// decides again on newer evidence.
+	// pendingCreationTTL is how long the controller tries to create the Failover object for a decision to
+	// move clients. After that, it drops the decision and decides again with newer data.
 	pendingCreationTTL = 10 * time.Second
-	// createRetryDelay is how long the controller waits after it couldn't create a Failover, before it
-	// decides about the server again.
+	// createRetryDelay is how long the controller waits after a failed attempt to create a Failover, before
+	// it considers a new Failover for the same server.
 	createRetryDelay = 5 * time.Second
 	// maxEvidenceLength is the API's limit for spec.evidence, in characters.
 	maxEvidenceLength = 1024
-	// maxNamePrefixLength leaves room for the suffix in a name of 253 characters.
+	// maxNamePrefixLength is the longest server name that fits into a Failover's name together with the
+	// generated suffix. Object names are limited to 253 characters.
 	maxNamePrefixLength = 247
 )
 
-// pendingCreation is a decision whose Failover object doesn't exist yet.
+// pendingCreation is a Failover that the controller has decided to create, but that doesn't exist in the API
+// server yet.
 type pendingCreation struct {
 	object       *v1alpha1.Failover  `snapshot:"object"`
 	receivers    ReceiverChoice      `snapshot:"choice"`
-	move         plan.ActiveFailover `snapshot:"active"` // the decision as package plan sees it
+	move         plan.ActiveFailover `snapshot:"active"` // the planned move, which package plan must treat as already in progress
 	expiresAt    time.Time           `snapshot:"until"`
 	createFailed bool                `snapshot:"failed"`
 	adviseOnly   bool                `snapshot:"advise"`
 }
 
-// QueueCreation records a decision to move clients of a server. base has the server's client counts at the
-// time of the decision. If the Failover of an earlier decision about the server is still being created,
-// QueueCreation does nothing.
+// QueueCreation queues the creation of a Failover that moves clients off a server. base holds the server's
+// client counts at the start of the move. QueueCreation does nothing if another Failover for the server is
+// already queued.
 func (t *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.ClientBaseline) {
 	if c := t.pendingCreations[m.Server]; c != nil && now.Before(c.expiresAt) {
 		return
@@ -53,7 +55,8 @@ func (t *Tracker) QueueCreation(now time.Time, presence *v1alpha1.Presence, m pl
 	}
 }
 
-// PendingCreationEffects returns the effects that create the Failover objects of all queued decisions.
+// PendingCreationEffects returns an effect for each queued Failover that creates it in the API server. It
+// drops queue entries that have expired.
 func (t *Tracker) PendingCreationEffects(now time.Time) (effects []effect.Effect) {
 	for server, c := range t.pendingCreations {
 		switch {
@@ -91,7 +94,7 @@ func (t *Tracker) HandleCreateResult(now time.Time, r effect.Result, request eff
 	return nil
 }
 
-// failoverForMove makes the object for a decision.
+// failoverForMove builds the Failover object for a planned move of clients.
 func failoverForMove(now time.Time, presence *v1alpha1.Presence, m plan.ClientMove, base evidence.ClientBaseline) *v1alpha1.Failover {
 	_, pod, _ := strings.Cut(m.Server, "/")
 	fo := newFailover(now, presence, pod)
@@ -133,8 +136,8 @@ func newFailover(now time.Time, presence *v1alpha1.Presence, server string) *v1a
 	return fo
 }
 
-// nameSuffix makes the name of a Failover unique. Like the names that Kubernetes generates, it has no vowels,
-// and so forms no words.
+// nameSuffix returns five characters that make the name of a Failover unique. Like the suffixes that
+// Kubernetes generates, they contain no vowels, so they can't form words.
 func nameSuffix(server string, now time.Time) string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	h := fnv.New64a()

@@ -39,8 +39,8 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly
 	return e
 }
 
-// endedEvents returns the Event about the outcome of a Failover. A Failover that only advises gets none,
-// because the Event about its creation is enough.
+// endedEvents returns the Kubernetes Event about the outcome of a Failover. In Advise mode it returns
+// nothing, because the Event about the Failover's creation is enough.
 func endedEvents(fo *v1alpha1.Failover) []effect.Effect {
 	e := effect.Event{Regarding: effect.RefOf("Failover", fo), Action: "Failover"}
 	switch ProcessingReason(fo) {

@@ -16,23 +16,26 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// NodeStepInput is everything that a step of a node's Failover depends on, besides the Failover itself.
+// NodeStepInput holds the inputs for one reconciliation of the Failover of a failed node.
 type NodeStepInput struct {
 	Now time.Time
 	// CancelReason is why the Failover must not go on. It is empty if the Failover may go on.
 	CancelReason string
-	// Outage has no Cause if the node works again, or if it was deleted and the Failover has ended.
+	// Outage describes the node's failure. Its Cause is empty if the node works again, or if the node was
+	// deleted and the Failover has ended.
 	Outage verdict.Outage
 	Brake  verdict.Brake
-	// Pods are the node's pods whose clients Rollcall moves, sorted by UID. AdviseModePodCount is how many more
-	// it would move in mode Automatic.
+	// Pods are the pods on the failed node whose clients Rollcall moves, sorted by UID. AdviseModePodCount is
+	// the number of further pods whose clients stay only because the mode is Advise.
 	Pods               []NodePod
 	AdviseModePodCount int
-	// EndpointsRemoved counts the endpoints of Pods that are out of service now.
+	// EndpointsRemoved is the number of endpoints of the failed node's pods that are currently out of
+	// service.
 	EndpointsRemoved int
-	// ServicesUnableToReroute are the Services that still route to the pods, or have no other pod, such as "Service
-	// shop/db". If the Services aren't known, the list names the pods. Connections to ExemptClusterIPs stay
-	// open. Both lists are sorted.
+	// ServicesUnableToReroute names the Services that still route to the failed node's pods, or have no other
+	// pod, in the form "Service shop/db". If the Services are unknown, it names the pods instead.
+	// ExemptClusterIPs are the cluster IPs of these Services; connections to them stay open. Both lists are
+	// sorted.
 	ServicesUnableToReroute, ExemptClusterIPs []string
 	// SevererReports are what the severers on the other nodes report about the failed node.
 	SevererReports []SevererReport
@@ -44,14 +47,15 @@ type NodePod struct {
 	// Addresses are the pod's addresses, in the format of a v1alpha1.SweepOrder. The list is empty if the
 	// pod's connections stay open.
 	Addresses []string
-	// SeverAfter is how long the node must be silent before connections are closed.
+	// SeverAfter is how long the node must be unresponsive before Rollcall closes the connections to this
+	// pod.
 	SeverAfter time.Duration
-	// NoClientCanMove is true if all clients of the pod would reconnect to the same pod, or to no pod. SomeClientsCannotMove is
-	// true if that applies to the clients of at least one Service.
+	// NoClientCanMove is true if every client of the pod would reconnect to the same pod, or find no pod at
+	// all. SomeClientsCannotMove is true if this applies to the clients of at least one Service.
 	NoClientCanMove, SomeClientsCannotMove bool
 }
 
-// IsNodeBackInService reports whether the pods of a node's Failover are no longer kept out of service.
+// IsNodeBackInService reports whether the Failover of a node has put the node's pods back in service.
 func IsNodeBackInService(fo *v1alpha1.Failover) bool {
 	return fo.Status.Node != nil && fo.Status.Node.ReturnedAt != nil
 }
@@ -71,8 +75,8 @@ func (t *Tracker) QueueNodeCreation(now time.Time, presence *v1alpha1.Presence, 
 	t.pendingCreations[key] = &pendingCreation{object: fo, expiresAt: now.Add(pendingCreationTTL), adviseOnly: adviseOnly}
 }
 
-// StepNode takes the next step of a node's Failover. outOfService is true if the node's pods must be out of
-// service. next is when to take another step, even if nothing changes.
+// StepNode reconciles the Failover of a failed node once. outOfService is true if the node's pods must be
+// kept out of their Services. next is when to call StepNode again, even if nothing changes.
 func (t *Tracker) StepNode(fo *v1alpha1.Failover, term int64, input NodeStepInput) (effects []effect.Effect, outOfService bool, next time.Time) {
 	run := &t.entries[cluster.KeyOf(fo)].runState
 	if run.leaderTerm != term {
@@ -89,7 +93,8 @@ func (t *Tracker) StepNode(fo *v1alpha1.Failover, term int64, input NodeStepInpu
 	return effects, s.keepsPodsOutOfService(), timing.Earliest(s.requeueAt, writeAt)
 }
 
-// nodeStep is one step of a node's Failover. It changes the Failover's status and the progress of its sweeps.
+// nodeStep holds the state of one reconciliation of a failed node's Failover. Its methods update the
+// Failover's status and the progress of closing connections.
 type nodeStep struct {
 	NodeStepInput
 	failover  *v1alpha1.Failover
@@ -97,7 +102,8 @@ type nodeStep struct {
 	requeueAt time.Time
 }
 
-// keepsPodsOutOfService reports whether the Failover has begun, and the node isn't back yet.
+// keepsPodsOutOfService reports whether the failed node's pods must stay out of their Services. That is the
+// case from the start of the Failover until the node recovers.
 func (s *nodeStep) keepsPodsOutOfService() bool {
 	return !IsNodeBackInService(s.failover) && slices.Contains([]string{v1alpha1.ReasonMoving, v1alpha1.ReasonMoved, v1alpha1.ReasonNotCounted}, ProcessingReason(s.failover))
 }
@@ -136,8 +142,8 @@ func (s *nodeStep) advance() {
 
 const enableAutomaticModeHint = "To have them moved, set nodes.failover.mode of the Presence to Automatic."
 
-// moveClients keeps the pods out of service, and orders the severers to close the connections of pods whose
-// SeverAfter has passed.
+// moveClients keeps the failed node's pods out of service. Once a pod's SeverAfter delay has passed, it
+// orders the severers on the other nodes to close the connections to that pod.
 func (s *nodeStep) moveClients() {
 	node := s.failover.Status.Node
 	node.Pods = max(node.Pods, int32(len(s.Pods)))
@@ -189,7 +195,8 @@ func (s *nodeStep) summary() string {
 	return text
 }
 
-// suspendSweep leaves the pods out of service, and gives no order to the severers.
+// suspendSweep withdraws the order to close connections from the Failover's status. The pods stay out of
+// service.
 func (s *nodeStep) suspendSweep(message string) {
 	s.failover.Status.Node.Sweep = nil
 	s.setState(v1alpha1.ReasonMoving, message)
@@ -212,7 +219,7 @@ func formatCount(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// abbreviateList lists the first few names.
+// abbreviateList joins the first three names, and states how many more there are.
 func abbreviateList(names []string) string {
 	const maxNames = 3
 	if len(names) <= maxNames {

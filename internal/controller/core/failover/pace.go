@@ -9,13 +9,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// adjustMoveRate adapts the rate and the receivers of a Failover in progress.
+// adjustMoveRate recomputes how fast a running Failover moves clients, and to which servers. If either
+// changes, it updates the directive in etcd.
 func (s Step) adjustMoveRate(fo *v1alpha1.Failover, in StepInput) Step {
 	if s.PutDirective != nil || !in.hasDirectiveOf(fo) || len(in.Plan.Servers) == 0 {
 		return s
 	}
 	last := s.Progress.Pace
-	if last.AdjustedAt.IsZero() { // another leader wrote the directive
+	if last.AdjustedAt.IsZero() { // this leader doesn't know the current rate, because a previous leader wrote the directive
 		last = paceOf(in.Directive, in.Now)
 	}
 	move := plan.ActiveFailover{
@@ -23,7 +24,7 @@ func (s Step) adjustMoveRate(fo *v1alpha1.Failover, in StepInput) Step {
 		PendingClients: int(s.Status.Pending), Targets: last.Targets, Pace: last,
 	}
 	adjusted := plan.AdjustPace(in.Now, in.Plan.Policy, in.Plan.Brake, move, in.Plan.Servers, in.Plan.ActiveFailovers)
-	if last.PauseReason != "" && in.serverFollowsDirective(fo) { // a pause extends the timeout only if the server follows the directive
+	if last.PauseReason != "" && in.serverFollowsDirective(fo) { // time spent paused extends the Failover's timeout, but only if the server obeys the directive
 		s.Progress.TotalPausedTime += adjusted.AdjustedAt.Sub(last.AdjustedAt)
 	}
 	s.Progress.Pace = adjusted
@@ -49,7 +50,7 @@ func (s Step) adjustMoveRate(fo *v1alpha1.Failover, in StepInput) Step {
 	return s
 }
 
-// paceOf reads the rate and the receivers of a directive.
+// paceOf returns the move rate and the target servers that a directive specifies.
 func paceOf(d *record.Directive, at time.Time) plan.MovePace {
 	p := plan.MovePace{Rate: d.ClientsPerSecond, DesiredRate: d.ClientsPerSecond, AdjustedAt: at}
 	if p.Rate == 0 {

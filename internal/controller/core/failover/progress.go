@@ -5,15 +5,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
-// RestoreProgress rebuilds the progress of a Failover that another leader or a user has started. It uses the
-// object and the records in etcd.
+// RestoreProgress rebuilds the in-memory progress of a Failover that a previous leader or a user has started.
+// It reads the Failover object and the records in etcd.
 func RestoreProgress(fo *v1alpha1.Failover, in StepInput) Progress {
 	progress := Progress{Incarnation: fo.Spec.Incarnation, ClientsToMove: int(fo.Spec.Clients), RemainingSessions: -1}
 	hasDirective := in.hasDirectiveOf(fo)
 	if progress.Incarnation == "" {
 		progress.Incarnation = in.Server.Record.Incarnation
-		// Before the Failover has begun, the directive may belong to an earlier Failover with the
-		// same name.
+		// Use the directive's incarnation only if this Failover has started, or the server has no record.
+		// Otherwise the directive may be left over from an earlier Failover with the same name.
 		if hasDirective && (IsMovingClients(fo) || !in.Server.RecordEverSeen) {
 			progress.Incarnation = in.Directive.Incarnation
 		}
@@ -53,15 +53,15 @@ func (p *Progress) initOfflineBaseline(in StepInput) {
 	}
 }
 
-// scaleTakeovers splits n takeovers by their cause, in the same proportions as t. The Failover object
-// contains only their sum.
+// scaleTakeovers splits a total of n moved clients among the causes of moving, in the same proportions as t.
+// It is needed because the Failover object stores only the total.
 func scaleTakeovers(t record.TakeoverCounts, n int) record.TakeoverCounts {
 	total := t.Total()
 	if n >= total {
 		return t
 	}
 	b := record.TakeoverCounts{Redirected: t.Redirected * n / total, TimedOut: t.TimedOut * n / total, ConnectionLost: t.ConnectionLost * n / total, Severed: t.Severed * n / total}
-	// Add what rounding has left over.
+	// Distribute the remainder of the integer divisions, so that the counts add up to n.
 	for _, part := range []struct {
 		count *int
 		limit int

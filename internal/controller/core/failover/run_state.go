@@ -16,39 +16,42 @@ import (
 )
 
 const (
-	// statusWriteInterval is the shortest time between two writes of a status in which only counts change.
-	// Each write costs the API server tens of milliseconds, and every severer receives it.
+	// statusWriteInterval is the shortest time between two status writes of a Failover if only its client
+	// counts have changed. Each write costs the API server tens of milliseconds, and is sent to the severer
+	// on every node.
 	statusWriteInterval = time.Second
-	// rebalanceStatusInterval replaces statusWriteInterval for Failovers that close surplus connections. There
-	// can be one for each server.
+	// rebalanceStatusInterval is the shortest time between two status writes of a Failover that rebalances
+	// connections. It is longer than statusWriteInterval, because every server can have such a Failover at
+	// the same time.
 	rebalanceStatusInterval = 2 * time.Second
-	// directiveWriteTimeout is how long etcd may take to accept a directive. After that, the controller decides
-	// on the step again.
+	// directiveWriteTimeout is how long the controller waits for a directive to be written to etcd. After
+	// that, it recomputes the Failover's next step.
 	directiveWriteTimeout = 5 * time.Second
 )
 
 // failoverRunState is the leader's in-memory state of a Failover that it carries out.
 type failoverRunState struct {
-	leaderTerm int64         `snapshot:"term"` // the leader's term; zero until this controller takes a step
+	leaderTerm int64         `snapshot:"term"` // the leadership term in which this state was built; zero before the first reconciliation
 	progress   Progress      `snapshot:"memory"`
 	sweep      sweepProgress `snapshot:"sweep"` // used instead of progress in the Failover of a node
-	// status is the newest status, writtenStatus is the one that the API server has, and inflightStatus is
-	// the one that is being written.
+	// status is the latest computed status. writtenStatus is the status that the API server has stored.
+	// inflightStatus is the status that is currently being written, or nil.
 	status                 v1alpha1.FailoverStatus  `snapshot:"status"`
 	writtenStatus          v1alpha1.FailoverStatus  `snapshot:"written"`
 	inflightStatus         *v1alpha1.FailoverStatus `snapshot:"writing"`
-	inflightStatusIsUrgent bool                     `snapshot:"news"`  // inflightStatus changes more than the counts
+	inflightStatusIsUrgent bool                     `snapshot:"news"`  // true if inflightStatus changes more than the client counts
 	lastStatusWriteAt      time.Time                `snapshot:"wrote"` // when the last write began
 	// receivers are the servers that were chosen to receive the clients. It is nil if another leader or a
 	// user created the Failover.
 	receivers *ReceiverChoice `snapshot:"choice"`
-	// pendingStep is a step whose directive isn't in etcd yet.
+	// pendingStep is a computed step that takes effect only after its directive has been written to etcd, or
+	// deleted there.
 	pendingStep      *Step     `snapshot:"pending"`
 	stepPendingSince time.Time `snapshot:"since"`
 }
 
-// Step takes the next step of a Failover and returns its effects. next is when to take another
-// one, even if nothing changes.
+// Step reconciles a Failover once and returns the resulting effects. next is when to call Step again, even if
+// nothing changes.
 func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effects []effect.Effect, next time.Time) {
 	e := t.entries[cluster.KeyOf(fo)]
 	run := &e.runState
@@ -90,10 +93,10 @@ func (t *Tracker) Step(fo *v1alpha1.Failover, term int64, input StepInput) (effe
 	return effects, next
 }
 
-// commitStep makes a step the current state of the Failover.
+// commitStep saves the status and the progress that a step has computed as the Failover's current state.
 func (run *failoverRunState) commitStep(s Step) {
 	run.progress, run.status = s.Progress, s.Status
-	run.receivers, run.pendingStep = nil, nil // by now the receivers are stored in the directive, or out of date
+	run.receivers, run.pendingStep = nil, nil // the chosen target servers are now stored in the directive, or are out of date
 }
 
 // directiveEffect returns the effect that writes or deletes the directive.
@@ -123,7 +126,8 @@ func (t *Tracker) HandleDirectiveResult(server, failover string, r effect.Result
 	e.runState.commitStep(*e.runState.pendingStep)
 }
 
-// PendingDrains returns the directives that drain a server and are being written to etcd, by server.
+// PendingDrains returns, by server, the directives that take a server out of service and whose write to etcd
+// is still in progress.
 func (t *Tracker) PendingDrains() map[string]record.Directive {
 	all := map[string]record.Directive{}
 	for _, e := range t.entries {
@@ -134,7 +138,8 @@ func (t *Tracker) PendingDrains() map[string]record.Directive {
 	return all
 }
 
-// HandleSessionCountResult applies the result of CountSessions. It ignores the result if a client has moved since.
+// HandleSessionCountResult stores the result of CountSessions. It discards the result if a client has moved
+// since the count was requested.
 func (t *Tracker) HandleSessionCountResult(request effect.CountSessions, r effect.Result) {
 	e := t.entries[request.Failover]
 	if e != nil && !r.Failed() && e.runState.progress.Incarnation == request.Incarnation && e.runState.progress.LastClientMovedAt.Equal(request.LastClientMovedAt) {
@@ -211,13 +216,13 @@ func compareStatus(old, updated v1alpha1.FailoverStatus) (same, urgent bool) {
 		return false, true
 	}
 	if old.Sever != nil && updated.Sever.ClientsPerSecond < old.Sever.ClientsPerSecond {
-		return false, true // urgent: the receivers need the lower rate now
+		return false, true // write at once, because the servers that receive the clients need the lower rate now
 	}
 	if old.Sever != nil && old.Sever.ClientsPerSecond == 0 && updated.Sever.ClientsPerSecond > 0 {
-		return false, true // urgent: clients wait for the severer to begin
+		return false, true // write at once, because clients are waiting for their connections to be closed
 	}
 	if updated.Node != nil && (old.Node == nil || !equality.Semantic.DeepEqual(old.Node.Sweep, updated.Node.Sweep) || old.Node.ReturnedAt == nil && updated.Node.ReturnedAt != nil) {
-		return false, true // urgent: severers only sweep when their order changes
+		return false, true // write at once, because the severers only close connections when the order in the status changes
 	}
 	for _, c := range updated.Conditions {
 		oldCondition := meta.FindStatusCondition(old.Conditions, c.Type)

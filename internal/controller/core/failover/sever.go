@@ -17,46 +17,50 @@ import (
 )
 
 const (
-	// directiveGracePeriod is how long a server may ignore its directive before the severer closes its
-	// connections. At a low rate, the period grows to the time in which directiveGraceClientCount would move.
+	// directiveGracePeriod is how long a server has to disconnect its clients itself before the severer
+	// closes their connections. At a low move rate, the period is extended to the time that
+	// directiveGraceClientCount clients need at that rate.
 	directiveGracePeriod      = 500 * time.Millisecond
 	directiveGraceClientCount = 3
-	// proxyPropagationDelay is the time for proxies to stop routing to a server. It replaces directiveGracePeriod
-	// for the servers of a Service, which don't read directives.
+	// proxyPropagationDelay is how long Rollcall waits for proxies to stop routing to a pod before it closes
+	// the pod's connections. It applies instead of directiveGracePeriod to ordinary pods behind a Service,
+	// which don't read directives.
 	proxyPropagationDelay = 250 * time.Millisecond
-	// severOrderRenewInterval is how often the order to the severer is renewed. An order expires after
-	// v1alpha1.SeverOrderGood.
+	// severOrderRenewInterval is how often the controller renews the order to close connections in a
+	// Failover's status. An order that isn't renewed expires after v1alpha1.SeverOrderGood.
 	severOrderRenewInterval = v1alpha1.SeverOrderGood / 3
-	// A server that makes progress keeps all connections until it has been out of service for
-	// slowServerGraceFactor times sever.after. Then it loses its long-lived connections, at a rate that would
-	// close all in gradualDisconnectDuration.
+	// A slow server that still finishes requests keeps all its connections until it has been out of service
+	// for slowServerGraceFactor times the sever.after setting. Rollcall then closes its long-lived
+	// connections gradually, at a rate that would close all connections within gradualDisconnectDuration.
 	slowServerGraceFactor, gradualDisconnectDuration = 3, 10 * time.Second
 )
 
-// SeverInput is what an order to the severer depends on. If it is empty, the severer gets no order.
+// SeverInput holds the inputs for deciding whether the severer on a server's node may close the server's
+// connections. With the zero value, no connections are closed.
 type SeverInput struct {
 	Policy v1alpha1.SeverPolicy
 	// InstallationNamespace is the namespace of this installation.
 	InstallationNamespace string
-	// Port is the port that clients use. Node and PodUID are those of the server's pod.
+	// Port is the server port that clients connect to. Node and PodUID identify the server's pod.
 	Port   intstr.IntOrString
 	Node   string
 	PodUID types.UID
-	// DivertMode is how the pod is taken out of service. Empty means by its label.
+	// DivertMode is how the pod is taken out of service. An empty value means the Label mode.
 	DivertMode v1alpha1.DivertMode
-	// PodOutOfService is true if no Service routes to the pod, or none will in a moment.
+	// PodOutOfService is true if the Services have stopped routing new clients to the pod, or are about to
+	// stop.
 	PodOutOfService bool
-	// SeverAfter is how long the server may make no progress before its connections are closed. StalledSince
-	// is since when it has answered no probe, and zero while it answers.
+	// SeverAfter is how long the server may be stalled before its connections are closed. StalledSince is
+	// when the server stopped answering probes, or zero while it answers.
 	SeverAfter   time.Duration
 	StalledSince time.Time
-	// MetricsShowStall is true if the server's own metrics show no progress. The metrics take precedence over
-	// what the kernel shows.
+	// MetricsShowStall is true if the server's own metrics show that it finishes no work. The metrics take
+	// precedence over activity on the server's sockets.
 	MetricsShowStall bool
 	// ServerFinishesRequests is true if the severer sees the server finish requests.
 	ServerFinishesRequests bool
-	// NodeFailed is true if the server's node has failed. If the node returns, its severer must find no
-	// order.
+	// NodeFailed is true if the server's node has failed. No order to close connections is given then,
+	// because the node's severer would act on the stale order if the node returned.
 	NodeFailed bool
 	// PodRestartEnabled is true if a server that stays Overloaded is evicted after its Failover has ended.
 	PodRestartEnabled bool
@@ -73,9 +77,9 @@ func (s SeverInput) slowServerGracePeriod() time.Duration {
 	return slowServerGraceFactor * max(s.SeverAfter, time.Second)
 }
 
-// closeAllConnectionsAt returns the time from which the severer may close all connections, and how long the kernel must
-// have shown no progress by then. A server that answers probes late or with errors gets more time. Its
-// request handlers may still be stuck.
+// closeAllConnectionsAt returns the earliest time at which the severer may close all connections of the
+// server, and how long the server's sockets must have shown no progress by then. A server that still answers
+// probes, late or with errors, gets more time. It isn't exempt, because its request handlers may be stuck.
 func (s Step) closeAllConnectionsAt(in StepInput) (at time.Time, noProgressFor time.Duration) {
 	if in.Sever.StalledSince.IsZero() {
 		return s.Progress.StartedAt.Add(in.Sever.slowServerGracePeriod()), in.Sever.slowServerGracePeriod()
@@ -105,7 +109,7 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 	hasDirective := in.hasDirectiveOf(fo)
 	rate := s.Progress.Pace.Rate
 	if s.Progress.Pace.AdjustedAt.IsZero() && hasDirective {
-		rate = in.Directive.ClientsPerSecond // another leader wrote the directive
+		rate = in.Directive.ClientsPerSecond // read the rate from etcd, because a previous leader wrote the directive
 	}
 	canSever := in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && in.Sever.PodOutOfService && !in.Sever.NodeFailed &&
 		DrainsServer(fo) && in.ServerStateProven && in.ServerState.IsFailed() && hasDirective && rate > 0 &&
@@ -134,9 +138,10 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.setSeverOrder(in, order)
 }
 
-// limitSeverOrder limits an order, because closing a connection destroys its requests. All connections are
-// closed only after closeAllConnectionsAt, and while the severer sees no progress either. A server that stays slow loses
-// its long-lived connections at a low rate.
+// limitSeverOrder restricts the order to close the connections of a pod behind a Service, because closing a
+// connection aborts its requests. The severer may close all connections only after closeAllConnectionsAt, and
+// only if the pod's sockets show no progress. If the pod is merely slow, its long-lived connections are
+// closed at a low rate.
 func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha1.SeverOrder) Step {
 	severAt, noProgressFor := s.closeAllConnectionsAt(in)
 	if !in.Sever.MetricsShowStall {
@@ -157,8 +162,9 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	return s.setSeverOrder(in, order)
 }
 
-// setSeverOrder completes an order to the severer, renews it if needed, and puts it into the status. The
-// caller sets its rate.
+// setSeverOrder writes an order to close connections into the Failover's status, where the severer reads it.
+// The caller sets the order's rate. setSeverOrder fills in the pod and the port, and refreshes the renewal
+// time when that is due.
 func (s Step) setSeverOrder(in StepInput, order v1alpha1.SeverOrder) Step {
 	order.Installation, order.Node, order.PodUID = in.Sever.InstallationNamespace, in.Sever.Node, in.Sever.PodUID
 	order.Port, order.Divert = in.Sever.Port, in.Sever.DivertMode

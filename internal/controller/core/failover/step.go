@@ -17,57 +17,65 @@ import (
 )
 
 const (
-	// MinMoveTimeout is the shortest time that clients get to reach another server. A Failover of many
-	// clients gets more: moveTimeoutFactor times what it needs at its slowest rate. The Failover ends when
-	// the time for all clients has passed since its start, or the time for the remaining clients since the
-	// last arrival.
+	// MinMoveTimeout is the minimum time that a Failover gives clients to reach another server. With many
+	// clients, the timeout is moveTimeoutFactor times the time that they need at the slowest rate so far. A
+	// Failover times out at the earlier of two deadlines: the timeout for all clients, counted from its
+	// start, and the timeout for the remaining clients, counted from the last client's move.
 	MinMoveTimeout    = 60 * time.Second
 	moveTimeoutFactor = 3
-	// clientCountSettleTime is how long nothing must have changed before the controller trusts a server that reports no
-	// clients. Other servers report new clients at most every 100 ms.
+	// clientCountSettleTime is how long the client counts must be unchanged before the controller believes a
+	// server's report that it has no clients left. The other servers report newly arrived clients at most
+	// every 100 ms.
 	clientCountSettleTime = time.Second
 	// failoverRecheckInterval is how often the controller checks a Failover while nothing changes.
 	failoverRecheckInterval = time.Second
-	// maxWatchDelay is how long the watch may take to show a directive that was written.
+	// maxWatchDelay is the longest expected time between writing a directive to etcd and seeing it in the
+	// watch.
 	maxWatchDelay = 2 * time.Second
 )
 
 const movingMessage = "Clients are being moved."
 
-// StepInput is everything that a step depends on, besides the Failover itself.
+// StepInput holds the inputs for one reconciliation of a server's Failover.
 type StepInput struct {
 	Now time.Time
 	// CancelReason is why the Failover must not go on: its Presence is gone, a user has paused it, or an
 	// older Failover moves the same clients. It is empty if the Failover may go on.
 	CancelReason     string
 	FailoverMode     v1alpha1.FailoverMode
-	ClientsPerSecond float64 // from the Presence
-	// ServerStateProven is true if the current evidence proves ServerState.
+	ClientsPerSecond float64 // the maximum move rate that the Presence allows
+	// ServerStateProven is true if current reports confirm ServerState, and false if the state is only
+	// carried over from earlier reports.
 	ServerState       verdict.State
 	ServerStateProven bool
 	Server            evidence.ServerInfo
-	// TakeoversFromIncarnation counts the clients that other servers have taken over from an incarnation.
+	// TakeoversFromIncarnation returns how many clients have moved from the given server instance to other
+	// servers.
 	TakeoversFromIncarnation func(incarnation string) record.TakeoverCounts
 	// Directive is the server's directive in etcd, or nil.
 	Directive *record.Directive
-	// Plan is what the rate of a Failover in progress depends on.
+	// Plan holds the inputs for adjusting the move rate of a running Failover.
 	Plan PlanInput
-	// Connections is nil for heartbeat servers, which count their clients themselves.
+	// Connections holds the TCP connection counts of pods behind a Service. It is nil for heartbeat servers,
+	// which count their clients themselves.
 	Connections *ConnectionCounts
-	// SurplusConnections is only set if the Failover closes surplus connections.
+	// SurplusConnections is only set if the Failover rebalances, by closing the connections that a server has
+	// above its share.
 	SurplusConnections RebalanceProgress
-	// Sever is what the severer on the server's node may do.
+	// Sever determines whether the severer on the server's node may close the server's connections.
 	Sever SeverInput
-	// SevererReport is the severer's last report, or nil. It is newer than Connections.OnServer. It is a
-	// separate field, because a step gets the leader's own copy of the status, which lacks these reports.
+	// SevererReport is the severer's latest report from the Failover's status.severed, or nil. It is more
+	// recent than Connections.OnSourceServer. It is passed separately because the leader works on its own
+	// copy of the status, which doesn't contain the severer's writes.
 	SevererReport *v1alpha1.Severed
 	// NodeSweep is set if the server's node has failed, and the severers of other nodes close its connections.
 	NodeSweep NodeSweepStatus
-	// Receivers contains the servers that receive the clients, if the Failover begins now.
+	// Receivers lists the servers that would receive the clients if the Failover started now.
 	Receivers ReceiverChoice
 }
 
-// PlanInput is the input of the last plan. If Servers is empty, the rate stays as it is.
+// PlanInput holds the inputs that package plan last used to decide on moves. If Servers is empty, a running
+// Failover keeps its current move rate.
 type PlanInput struct {
 	Policy          plan.Policy
 	Brake           verdict.Brake
@@ -84,34 +92,39 @@ type ReceiverChoice struct {
 	BlockedReason string `snapshot:"Blocked"`
 }
 
-// Progress is what the leader remembers of a Failover between two steps. The next leader rebuilds it from the
-// object and from etcd, a little less exactly: see RestoreProgress.
+// Progress is the in-memory state that the leader keeps for a Failover between two reconciliations. A new
+// leader reconstructs it approximately with RestoreProgress.
 type Progress struct {
 	// Incarnation is the server instance whose clients move.
 	Incarnation   string `snapshot:"Incarnation"`
 	ClientsToMove int    `snapshot:"Clients"`
-	// InitialTakeovers is how many clients had left that incarnation before the Failover began.
+	// InitialTakeovers counts the clients that had already left the server instance before the Failover
+	// began.
 	InitialTakeovers record.TakeoverCounts `snapshot:"Base"`
-	// LastClientMovedAt is when a client last arrived at another server. DirectiveWrittenAt is when the directive
-	// was last written. StartedAt is when it was first written, or when this leader took over.
+	// LastClientMovedAt is when a client last arrived at another server. DirectiveWrittenAt is when the
+	// directive was last written to etcd. StartedAt is when the directive was first written, or when this
+	// leader took over the Failover.
 	LastClientMovedAt  time.Time `snapshot:"Grown"`
 	DirectiveWrittenAt time.Time `snapshot:"Put"`
 	StartedAt          time.Time `snapshot:"Began"`
-	// Pace is the last rate and its receivers. SlowestMoveRate is the lowest rate so far, in clients per second,
-	// and 0 before the first. TotalPausedTime is how long the Failover was paused in total.
+	// Pace holds the current move rate and target servers. SlowestMoveRate is the lowest rate used so far, in
+	// clients per second, or 0 if no rate was set yet. TotalPausedTime is how long the Failover has been
+	// paused in total.
 	Pace            plan.MovePace `snapshot:"Pace"`
 	SlowestMoveRate float64       `snapshot:"Slowest"`
 	TotalPausedTime time.Duration `snapshot:"Stood"`
-	// InitialOfflineSessions is how many sessions the server had declared offline when this leader began, and -1
-	// until the server's record shows it. InitialLostClients is status.lost at that time.
+	// InitialOfflineSessions is the number of sessions that the server had declared offline when this leader
+	// began to run the Failover. It is -1 until the server's record is known. InitialLostClients is the value
+	// of status.lost at that time.
 	InitialOfflineSessions int `snapshot:"Ended"`
 	InitialLostClients     int `snapshot:"Lost"`
-	// DisconnectedClients is how many clients the server has asked to reconnect, or how many surplus
-	// connections the severers of all servers have closed. LastDisconnectAt is when that number last grew.
+	// DisconnectedClients is the number of clients that the server has asked to reconnect. In a rebalance, it
+	// is the number of connections closed on all servers together. LastDisconnectAt is when the number last
+	// increased.
 	DisconnectedClients int       `snapshot:"Told"`
 	LastDisconnectAt    time.Time `snapshot:"Acted"`
-	// RemainingSessions is how many clients etcd still has on the server. It is read when no client
-	// arrives any more, and -1 before that.
+	// RemainingSessions is the number of client sessions that etcd still lists for the server. The controller
+	// only counts them once clients have stopped arriving at other servers. Until then the value is -1.
 	RemainingSessions int                `snapshot:"Remaining"`
 	Connections       ConnectionProgress `snapshot:"Counts"`
 }
@@ -121,16 +134,17 @@ type Progress struct {
 type Step struct {
 	Status   v1alpha1.FailoverStatus `snapshot:"Status"`
 	Progress Progress                `snapshot:"Memory"`
-	// PutDirective is a directive to write, or nil. OnlyRateOrTargetsChanged is true if it only changes the rate or the
-	// receivers of an existing directive.
+	// PutDirective is the directive to write to etcd, or nil. OnlyRateOrTargetsChanged is true if it differs
+	// from the existing directive only in the move rate or the target servers.
 	PutDirective             *record.Directive `snapshot:"Put"`
 	OnlyRateOrTargetsChanged bool              `snapshot:"Paced"`
 	// DeleteDirective deletes the directive. The server then accepts clients again.
 	DeleteDirective bool `snapshot:"Withdraw"`
-	// NeedsSessionCount is true if no client has arrived for a while. The controller then counts the
-	// remaining sessions in etcd.
+	// NeedsSessionCount is true if no client has arrived at another server for a while. The controller then
+	// counts the sessions that remain in etcd.
 	NeedsSessionCount bool `snapshot:"Stalled"`
-	// RequeueAfter is the time until the next step, even if nothing changes. Zero means never.
+	// RequeueAfter is the time after which the Failover must be reconciled again, even if nothing changes.
+	// Zero means that no requeue is needed.
 	RequeueAfter time.Duration `snapshot:"After"`
 }
 
@@ -142,8 +156,8 @@ func IsFinished(fo *v1alpha1.Failover) bool {
 	return meta.IsStatusConditionFalse(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 }
 
-// ProcessingReason returns the reason of the condition Processing, which is the column STATE. It is empty before
-// the first step.
+// ProcessingReason returns the reason of a Failover's Processing condition, which kubectl shows in the STATE
+// column. It is empty until the Failover has been reconciled once.
 func ProcessingReason(fo *v1alpha1.Failover) string {
 	if c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); c != nil {
 		return c.Reason
@@ -161,7 +175,7 @@ func isCreatedByController(fo *v1alpha1.Failover) bool {
 	return fo.Spec.Reason != v1alpha1.FailoverDrain
 }
 
-// NextStep decides the next step of a Failover. It is pure.
+// NextStep computes the new status, progress and directive of a Failover. It has no side effects.
 func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 	s := Step{Status: *fo.Status.DeepCopy(), Progress: progress}
 	s.Status.ObservedGeneration = fo.Generation
@@ -187,8 +201,9 @@ func (in StepInput) hasDirectiveOf(fo *v1alpha1.Failover) bool {
 	return in.Directive != nil && in.Directive.Failover == fo.Namespace+"/"+fo.Name
 }
 
-// resumeFromDirective continues a Failover whose directive is in etcd, although its status doesn't show that yet.
-// The leader that wrote the directive stopped before it could write the status, or the API server was down.
+// resumeFromDirective continues a Failover whose directive is already in etcd, although its status doesn't
+// show that it has started. This happens if the previous leader stopped before it could write the status, or
+// if the API server was down.
 func (s Step) resumeFromDirective(fo *v1alpha1.Failover, in StepInput) Step {
 	s.Progress.DirectiveWrittenAt, s.Progress.StartedAt = in.Now, in.Now
 	s.Progress.trackSlowestRate(in.Directive.ClientsPerSecond)
@@ -197,7 +212,8 @@ func (s Step) resumeFromDirective(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.continueMove(fo, in)
 }
 
-// startMove writes the directive, or ends a Failover that must not begin.
+// startMove starts a Failover by writing the directive that tells the server to send its clients away. If the
+// Failover can't start, startMove ends it or lets it wait.
 func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	switch {
 	case in.CancelReason != "":
@@ -212,7 +228,7 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The server restarted and answers again.")
 	}
 	s.Status.Pending = int32(s.Progress.ClientsToMove)
-	// The server may have recovered while the decision was recorded.
+	// Check the server again, because it may have recovered while the Failover object was being created.
 	switch brake := in.Plan.Brake; {
 	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "The server answers again and keeps its clients.")
@@ -254,13 +270,14 @@ func (in StepInput) serverFollowsDirective(fo *v1alpha1.Failover) bool {
 	return in.Server.HasLiveRecord && d != nil && d.Failover == fo.Namespace+"/"+fo.Name
 }
 
-// isBlockedByBrake reports whether a Failover must wait because failover is stopped. Failovers that users
-// create go on.
+// isBlockedByBrake reports whether a Failover must wait because automatic failover is currently stopped.
+// Failovers that users have created never wait for this reason.
 func (in StepInput) isBlockedByBrake(fo *v1alpha1.Failover) bool {
 	return isCreatedByController(fo) && in.Plan.Brake.FailoverStopped
 }
 
-// continueMove waits until all clients have reached another server, or no more clients can be expected.
+// continueMove reconciles a Failover that is already moving clients. It cancels the Failover if it must not
+// continue, rewrites a lost directive, and otherwise updates the progress.
 func (s Step) continueMove(fo *v1alpha1.Failover, in StepInput) Step {
 	hasDirective := in.hasDirectiveOf(fo)
 	switch {
@@ -281,8 +298,8 @@ func (s Step) continueMove(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.trackMovedClients(fo, in)
 }
 
-// trackMovedClients reads from the other servers' records how many clients have arrived. It ends the
-// Failover when all have.
+// trackMovedClients counts how many clients have arrived at the other servers, using those servers' records
+// in etcd. It ends the Failover when all clients have arrived, or when it times out.
 func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	switch {
 	case in.Connections != nil && fo.Trims():
@@ -291,7 +308,7 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 		return s.trackConnections(fo, in)
 	}
 	takeovers := in.TakeoversFromIncarnation(s.Progress.Incarnation).IncreaseSince(s.Progress.InitialTakeovers)
-	moved := max(takeovers.Total(), int(s.Status.Moved)) // never decrease: a receiver whose record was lost may report fewer
+	moved := max(takeovers.Total(), int(s.Status.Moved)) // never decrease the count, because a target server whose record was lost may report fewer clients
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
 			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
@@ -344,9 +361,9 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	return s.adjustMoveRate(fo, in).updateSeverOrder(fo, in)
 }
 
-// movedClientsByCause attributes the moved clients to causes. Clients without the SDK give no reason: either the severer
-// closed their connection, or they noticed the failure themselves. Clients arrive sooner than the severer's
-// next report, so the connections that it was about to close count, too.
+// movedClientsByCause splits the moved clients by what made them move. Clients without the SDK report no
+// cause: either the severer closed their connection, or they noticed the failure themselves. Connections that
+// the severer was about to close count as closed, because clients reconnect before the severer's next report.
 func movedClientsByCause(t record.TakeoverCounts, report *v1alpha1.Severed) v1alpha1.MovedBy {
 	severed := 0
 	if report != nil {
@@ -355,8 +372,9 @@ func movedClientsByCause(t record.TakeoverCounts, report *v1alpha1.Severed) v1al
 	return v1alpha1.MovedBy{Directive: int32(t.Redirected), OwnTimeout: int32(t.ClientInitiated() + t.Severed - severed), Severed: int32(severed)}
 }
 
-// offlineClients returns how many clients the server has declared offline since the Failover began. If the
-// Failover moves only some clients, the count doesn't change: only the server knows which clients those are.
+// offlineClients returns how many clients the server has declared offline since the Failover began. For a
+// Failover that moves only some clients, it returns the previous count, because only the server knows which
+// of its clients were chosen to move.
 func (s Step) offlineClients(fo *v1alpha1.Failover, in StepInput) int {
 	if !DrainsServer(fo) || in.Server.Record.Incarnation != s.Progress.Incarnation {
 		return int(s.Status.Lost)
@@ -370,8 +388,9 @@ func (p *Progress) trackSlowestRate(rate float64) {
 	}
 }
 
-// finish ends a Failover. A drained server stays out of service until package plan readmits it. The server
-// accepts clients again at once if the Failover moved only some clients, or is cancelled.
+// finish ends a Failover with the given reason. If the Failover has moved all clients, the server stays out
+// of service until package plan puts it back. If the Failover moved only some clients, or was cancelled, the
+// server accepts clients again at once.
 func (s Step) finish(fo *v1alpha1.Failover, in StepInput, reason, message string) Step {
 	if fo.Spec.Reason == v1alpha1.FailoverDrain && DrainsServer(fo) && reason != v1alpha1.ReasonCancelled {
 		message += fmt.Sprintf(" The server stays out of service. To put it back: kubectl delete failover %s -n %s", fo.Name, fo.Namespace)
@@ -409,7 +428,8 @@ func isForFailedServer(fo *v1alpha1.Failover) bool {
 	return fo.Spec.Reason == v1alpha1.FailoverOverloaded || fo.Spec.Reason == v1alpha1.FailoverDead
 }
 
-// MoveTimeout is how long a number of clients may take at a rate, in clients per second.
+// MoveTimeout returns the timeout for moving the given number of clients at the given rate, in clients per
+// second.
 func MoveTimeout(clients int, rate float64) time.Duration {
 	if rate <= 0 {
 		return MinMoveTimeout

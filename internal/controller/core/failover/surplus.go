@@ -12,36 +12,38 @@ import (
 )
 
 const (
-	// minTimeWithoutSurplus is how long all servers must be without a surplus before a Failover that closes surplus
-	// connections ends. Clients that were disconnected take a moment to reconnect, and may come back to
-	// the same server.
+	// minTimeWithoutSurplus is how long no server may have had more than its share of connections before a
+	// rebalancing Failover ends. Disconnected clients take a moment to reconnect, and may return to the same
+	// server.
 	minTimeWithoutSurplus = 5 * time.Second
-	// After affinityCheckDelay, the controller checks whether clients reconnect to other servers. Before that,
-	// clients need time to reconnect, and severers to count them. The other servers must have gained at least
-	// minReconnectedElsewhereRatio of the connections that a random choice would give them. The check is skipped if a random
-	// choice would give them fewer than minExpectedReconnects.
+	// These constants detect clients that keep reconnecting to the same server during a rebalance. The check
+	// runs after affinityCheckDelay, so that clients have time to reconnect and be counted. It compares the
+	// connections that the other servers have gained with the number that random load balancing would give
+	// them. The ratio must be at least minReconnectedElsewhereRatio. The check is skipped if that expected
+	// number is below minExpectedReconnects.
 	affinityCheckDelay, minReconnectedElsewhereRatio, minExpectedReconnects = 10 * time.Second, 0.25, 20
 )
 
-// RebalanceProgress is the progress of all Failovers that close surplus connections of one Presence.
+// RebalanceProgress is the combined progress of all Failovers that rebalance the connections of one Presence.
 //
-// These Failovers depend on each other, because each sends clients to all servers. First, each severer
-// selects which of the present connections it may close. No severer closes a connection until all have
-// selected theirs. So none closes the new connection of a client that another severer has disconnected.
+// These Failovers must be coordinated, because a disconnected client can reconnect to any server. Each
+// severer first selects which existing connections it may close, and no severer closes a connection until all
+// have made their selection. This prevents a client from being disconnected twice.
 type RebalanceProgress struct {
 	// AllSeverersReady is true once every severer has selected the connections that it may close.
 	AllSeverersReady bool
-	// HasSurplusConnections is true if a server may still have surplus connections.
+	// HasSurplusConnections is true if some server may still have more than its share of the connections.
 	HasSurplusConnections bool
 	// ClosedConnections is how many connections all severers together have closed.
 	ClosedConnections int
-	// ClientsReturnToSameServer is true if the clients reconnect to the same servers.
+	// ClientsReturnToSameServer is true if disconnected clients reconnect to the server that they came from,
+	// so rebalancing has no effect.
 	ClientsReturnToSameServer bool
 }
 
-// RebalanceProgressOf combines the Failovers of a Presence that close surplus connections. creating is true if more
-// such Failovers are being created. connections has the number of connections of each server in service,
-// by pod.
+// RebalanceProgressOf sums up the progress of the Failovers that rebalance the connections of a Presence.
+// creating is true if more such Failovers are being created. connections is the number of connections of each
+// server in service, by pod name.
 func RebalanceProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool, connections map[string]int) RebalanceProgress {
 	s := RebalanceProgress{AllSeverersReady: !creating}
 	var sample *v1alpha1.Failover // any of the Failovers will do, because all have the same targets
@@ -70,8 +72,8 @@ func RebalanceProgressOf(now time.Time, all []*v1alpha1.Failover, creating bool,
 	return s
 }
 
-// gainedConnections is how many more connections the targets of a Failover have than at the beginning. At the
-// beginning, a target had spec.keep minus its weight.
+// gainedConnections returns how many connections the target servers of a rebalancing Failover have gained
+// since it started. The initial count of a target is spec.keep minus the target's weight.
 func gainedConnections(fo *v1alpha1.Failover, connections map[string]int) (n int) {
 	for _, t := range fo.Spec.Targets {
 		n += connections[t.Server] - int(*fo.Spec.Keep-t.Weight)
@@ -79,7 +81,8 @@ func gainedConnections(fo *v1alpha1.Failover, connections map[string]int) (n int
 	return n
 }
 
-// trackSurplusConnections closes surplus connections until no server has any, or nothing more can be closed.
+// trackSurplusConnections reconciles a Failover that rebalances connections. It ends the Failover when no
+// server has more than its share, or when no more connections can be closed.
 func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	closed, left := in.severedConnections(), int(fo.Spec.Clients)
 	if d := in.SevererReport; d != nil && d.Port != 0 {
@@ -119,8 +122,9 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 	return s.adjustMoveRate(fo, in).orderClosingSurplusConns(fo, in)
 }
 
-// orderClosingSurplusConns orders the severer to close surplus connections. The rate is zero until all severers have
-// selected their connections, and during a pause.
+// orderClosingSurplusConns orders the severer to close the connections that a server has above its share. The
+// ordered rate is zero while the Failover is paused, and until every severer has selected which connections
+// it may close.
 func (s Step) orderClosingSurplusConns(fo *v1alpha1.Failover, in StepInput) Step {
 	if in.Sever.Node == "" || in.Sever.PodUID == "" || !in.hasDirectiveOf(fo) {
 		s.Status.Sever = nil

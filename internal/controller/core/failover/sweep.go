@@ -18,11 +18,12 @@ import (
 )
 
 const (
-	// sweepInterval is how often the order is renewed, and so how often the severers sweep.
+	// sweepInterval is how often the controller renews the order to close the connections to a failed node.
+	// Each renewal makes the severers scan for such connections again.
 	sweepInterval = time.Second
-	// A round of sweeps continues for sweepQuietPeriod after a severer last found a new flow, because a proxy
-	// may still route clients to the pods. A round also waits for all severers, but no longer than
-	// maxSweepDuration.
+	// sweepQuietPeriod is how long the severers keep scanning for connections to a failed node after they
+	// last found one, because a proxy may still route clients there. maxSweepDuration limits how long one
+	// round of scans lasts, including the wait for all severers to report.
 	sweepQuietPeriod, maxSweepDuration = 4 * time.Second, 30 * time.Second
 	// maxSweepAddresses is the API's limit for the length of each address list in a sweep order.
 	maxSweepAddresses = 4096
@@ -31,27 +32,29 @@ const (
 // SevererReport is the last report of one node's severer.
 type SevererReport struct {
 	Node string `snapshot:"Node"`
-	// IsReporting is false if the severer isn't connected, or has sent no such report.
+	// IsReporting is true if the severer is connected and has sent a report about the node in question.
 	IsReporting      bool `snapshot:"Reports"`
 	wire.SweepReport `snapshot:"Sweep"`
 }
 
-// sweepProgress is what a leader remembers of the sweeps of a node's Failover. The next leader begins another round.
+// sweepProgress is the leader's in-memory state of closing the connections to a failed node. It isn't
+// persisted, so a new leader starts a new round of closing connections.
 type sweepProgress struct {
-	// Round is the number of the last round of sweeps. The fields up to RoundDone describe that round.
-	// LastFlowFoundAt is when a severer last found a flow.
+	// Round is the number of the latest round of closing connections. The next five fields describe that
+	// round. LastFlowFoundAt is when a severer last found a conntrack entry for the failed node's pods.
 	Round            int32     `snapshot:"Round"`
 	PodAddresses     []string  `snapshot:"Addresses"`
 	ExemptClusterIPs []string  `snapshot:"Except"`
 	StartedAt        time.Time `snapshot:"Began"`
 	LastFlowFoundAt  time.Time `snapshot:"Found"`
 	RoundDone        bool      `snapshot:"Done"`
-	// MissedConnectionsMessage describes which connections the last finished round may have missed.
+	// MissedConnectionsMessage explains which connections may still be open after the last finished round.
 	MissedConnectionsMessage string `snapshot:"Gaps"`
-	// SweptPods has the pods whose connections are to be closed. The value is true once a round of sweeps has
-	// closed them.
+	// SweptPods has an entry for each pod whose connections must be closed. The value becomes true once they
+	// have been closed.
 	SweptPods map[types.UID]bool `snapshot:"Swept"`
-	// SeveredByNode has the highest counts that each severer has reported, by node.
+	// SeveredByNode holds the highest number of closed connections and deleted conntrack entries that each
+	// node's severer has reported.
 	SeveredByNode map[string]v1alpha1.NodeSevered `snapshot:"Severed"`
 }
 
@@ -66,8 +69,8 @@ func (sp *sweepProgress) setPods(pods []NodePod) {
 	sp.SweptPods = swept
 }
 
-// runSweep starts or continues a round of sweeps that closes the connections of the given pods. It returns
-// false if no round is needed any more.
+// runSweep orders the severers on all other nodes to close the connections to the given pods, and renews that
+// order until the round is complete. It returns false if there is nothing more to close.
 func (s *nodeStep) runSweep(pods []NodePod) bool {
 	m, status := s.sweep, s.failover.Status.Node
 	addresses, after := addressesOf(pods)
@@ -102,7 +105,8 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 	return true
 }
 
-// lastSweepRound returns the highest round number so far, including the rounds of earlier leaders.
+// lastSweepRound returns the highest round number that has been ordered for closing connections to this node,
+// including rounds of previous leaders.
 func (s *nodeStep) lastSweepRound() int32 {
 	round := s.sweep.Round
 	for _, r := range s.SevererReports {
@@ -133,8 +137,8 @@ func containsAll(list, wanted []string) bool {
 	})
 }
 
-// describeMissedConnections describes which connections the current round may have missed. final is false if waiting could
-// close the gaps.
+// describeMissedConnections explains which connections to the failed node may still be open, for example
+// because a severer hasn't reported. final is true if further waiting wouldn't change the result.
 func (s *nodeStep) describeMissedConnections() (text string, final bool) {
 	var silent, unable, answered []string
 	var detail string
@@ -161,7 +165,8 @@ func (s *nodeStep) describeMissedConnections() (text string, final bool) {
 	return strings.Join(sentences, " "), len(silent)+len(answered) == 0
 }
 
-// updateSeveredCounts copies the counts of the severers into the status. A severer that restarts counts from 0 again.
+// updateSeveredCounts copies the number of connections that each severer has closed into the Failover's
+// status. It keeps the highest reported number, because a restarted severer counts from 0 again.
 func (s *nodeStep) updateSeveredCounts() {
 	m, status := s.sweep, &s.failover.Status
 	if m.SeveredByNode == nil {
@@ -195,18 +200,20 @@ func (s *nodeStep) updateSeveredCounts() {
 	status.MovedBy.Severed, status.Node.Severed = status.Moved, all[:min(len(all), v1alpha1.MaxSeveredNodes)]
 }
 
-// NodeSweepStatus describes what the Failover of a pod's node does about the pod's connections.
+// NodeSweepStatus describes how far the Failover of a failed node has got with closing the connections to one
+// pod on that node.
 type NodeSweepStatus struct {
 	// NodeFailoverName is the node's Failover, as "namespace/name". It is empty if no such Failover closes the pod's
 	// connections.
 	NodeFailoverName string
-	// Done is true once the severers have finished. MissedConnectionsMessage describes which connections they may have
-	// missed.
+	// Done is true once the severers have finished closing connections. MissedConnectionsMessage explains
+	// which connections may still be open.
 	Done                     bool
 	MissedConnectionsMessage string
 }
 
-// NodeSweepFor returns what this leader knows about the sweep that closes the connections of a pod.
+// NodeSweepFor returns how far the Failover of a failed node has got with closing the connections to the
+// given pod.
 func (t *Tracker) NodeSweepFor(nodeFailovers []*v1alpha1.Failover, pod types.UID) (s NodeSweepStatus) {
 	for _, fo := range nodeFailovers {
 		m := &t.entries[cluster.KeyOf(fo)].runState.sweep

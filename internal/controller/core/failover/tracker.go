@@ -24,8 +24,8 @@ import (
 // +kubebuilder:rbac:groups=events.k8s.io,resources=events,verbs=create;patch
 
 const (
-	// cacheSyncTimeout is how long an object that this controller has created may be missing in its cache.
-	// After that, the object counts as deleted.
+	// cacheSyncTimeout is how long a Failover that this controller has created may be missing from the
+	// informer cache. After that, the controller treats it as deleted.
 	cacheSyncTimeout = 10 * time.Second
 	// FinishedFailoverLimit is how many finished Failovers of each Presence are kept.
 	FinishedFailoverLimit = 20
@@ -36,15 +36,16 @@ type Tracker struct {
 	installation v1alpha1.Installation                     `snapshot:"ours"`
 	objects      *cluster.ObjectCache                      `snapshot:"objects"`
 	entries      map[types.NamespacedName]*trackedFailover `snapshot:"all"`
-	// pendingCreations are the decisions whose Failover objects don't exist yet, by server.
+	// pendingCreations are the Failovers that are queued for creation in the API server, by server.
 	pendingCreations map[string]*pendingCreation `snapshot:"creations"`
 }
 
 type trackedFailover struct {
-	// object is the newest known version. It is shared with the cache, so it is replaced and
-	// never changed.
+	// object is the newest known version of the Failover. It is shared with the informer cache, so it must
+	// not be modified.
 	object *v1alpha1.Failover `snapshot:"object"`
-	// createdAt is when this controller created the object. It is zero once the cache has shown it.
+	// createdAt is when this controller created the Failover. It is reset to zero once the Failover appears
+	// in the informer cache.
 	createdAt time.Time `snapshot:"made"`
 	// firstSeenAt is when this controller first knew of the Failover.
 	firstSeenAt time.Time        `snapshot:"seen"`
@@ -57,7 +58,8 @@ func New(installation v1alpha1.Installation, objects *cluster.ObjectCache) *Trac
 	return &Tracker{installation: installation, objects: objects, entries: map[types.NamespacedName]*trackedFailover{}, pendingCreations: map[string]*pendingCreation{}}
 }
 
-// Put adds or replaces an object that the cache shows.
+// Put adds or replaces a Failover that the informer has delivered. It keeps the stored object if that is
+// newer.
 func (t *Tracker) Put(now time.Time, fo *v1alpha1.Failover) {
 	key := cluster.KeyOf(fo)
 	e := t.entries[key]
@@ -92,7 +94,8 @@ func (t *Tracker) All(yield func(*v1alpha1.Failover) bool) {
 	}
 }
 
-// Exists reports whether there is a Failover, of this installation or another.
+// Exists reports whether a Failover with the given key exists, even if it belongs to another Rollcall
+// installation.
 func (t *Tracker) Exists(key types.NamespacedName) bool { return t.entries[key] != nil }
 
 // OwnedFailovers returns the Failovers of this installation, sorted by name.
@@ -114,8 +117,8 @@ func compareByName(a, b *v1alpha1.Failover) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
-// owns reports whether a Failover belongs to this installation: whether its Presence does or, if the Presence
-// is gone, whether the Failover's own label names the installation.
+// owns reports whether a Failover belongs to this Rollcall installation. A Failover belongs to the
+// installation of its Presence. If the Presence was deleted, the Failover's own installation label decides.
 func (t *Tracker) owns(fo *v1alpha1.Failover) bool {
 	if p := t.objects.Presence(types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}); p != nil {
 		return t.installation.Owns(p)

@@ -14,8 +14,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// rebalancePolicy returns how the plan may balance the connections of a Presence. It is empty for heartbeat
-// servers, and without servers.rebalance.
+// rebalancePolicy returns the policy for rebalancing connections among the pods of a Presence. It is empty
+// for heartbeat servers, and if servers.rebalance isn't set.
 func (g *MemberGroup) rebalancePolicy() plan.ConnectionRebalancePolicy {
 	spec := g.Presence.Spec.Servers
 	if spec.Rebalance == nil || spec.Probe.Heartbeats() || spec.Rebalance.Mode == v1alpha1.ModeOff {
@@ -27,14 +27,14 @@ func (g *MemberGroup) rebalancePolicy() plan.ConnectionRebalancePolicy {
 		s.PermanentBlocker = plan.BalanceStatus{Reason: v1alpha1.ReasonSessionAffinity, Message: fmt.Sprintf(
 			"Service %s has sessionAffinity, so clients would reconnect to the same pod. To have their connections rebalanced, remove it from the Service.",
 			g.Presence.Namespace+"/"+g.Diversion.SessionAffinityServices[0])}
-	case s.TemporaryBlocker.Reason == "": // a severer takes a moment to count the connections of a new pod
+	case s.TemporaryBlocker.Reason == "": // check the severers only outside a rollout, because they take a moment to count the connections of a new pod
 		s.PermanentBlocker = g.rebalanceBlockedBySeverer()
 	}
 	return s
 }
 
-// rebalanceBlockedByRollout returns the reason not to rebalance while a rollout is in progress. It ignores terminating
-// pods, because termination can take hours.
+// rebalanceBlockedByRollout returns a status that blocks rebalancing if a rollout is in progress, and
+// otherwise an empty status. It ignores terminating pods, because termination can take hours.
 func rebalanceBlockedByRollout(pods []cluster.Pod) plan.BalanceStatus {
 	podByWorkload := map[string]cluster.Pod{}
 	for _, p := range pods {
@@ -54,8 +54,8 @@ func rebalanceBlockedByRollout(pods []cluster.Pod) plan.BalanceStatus {
 	return plan.BalanceStatus{}
 }
 
-// rebalanceBlockedBySeverer returns the reason not to rebalance if the connections of a server can't be counted or
-// closed. Otherwise the result is empty.
+// rebalanceBlockedBySeverer returns a status that blocks rebalancing if the connections of some pod can't be
+// counted or closed, and otherwise an empty status.
 func (g *MemberGroup) rebalanceBlockedBySeverer() plan.BalanceStatus {
 	for _, pod := range g.Pods {
 		k := g.Evidence[pod.Name].Kernel
@@ -76,7 +76,8 @@ func (g *MemberGroup) rebalanceBlockedBySeverer() plan.BalanceStatus {
 	return plan.BalanceStatus{}
 }
 
-// rebalanceProgress returns the progress of all Failovers that close surplus connections of the Presence.
+// rebalanceProgress returns the combined progress of all Failovers that rebalance the connections of the
+// Presence.
 func (g *MemberGroup) rebalanceProgress(r *Result, creating []plan.ActiveFailover) failover.RebalanceProgress {
 	var failovers []*v1alpha1.Failover
 	for _, fo := range r.Failovers {

@@ -6,8 +6,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// advisedHeartbeatIntervals returns the shortest heartbeat interval that any server recommends to the clients of a
-// Presence, by kind of network. An interval that is too long loses connections.
+// advisedHeartbeatIntervals returns, for each kind of network, the shortest heartbeat interval that any
+// server recommends to the clients of a Presence. The shortest is the safe choice, because connections are
+// dropped if the interval is too long.
 func advisedHeartbeatIntervals(r *Result, presence string) map[string]time.Duration {
 	var all map[string]time.Duration
 	for _, s := range r.Servers {
@@ -27,10 +28,10 @@ func advisedHeartbeatIntervals(r *Result, presence string) map[string]time.Durat
 	return all
 }
 
-// countClients adds up the clients of a Presence. Clients of a failed server are Orphaned until another
-// server takes them over. The failed server can't remove them from its record, and the other servers' records
-// don't show which Presence such a client belongs to. So the failed server's counts for all Presences are
-// reduced in proportion.
+// countClients adds up the clients of a Presence over all servers. Clients of a failed server count as
+// Orphaned until they reconnect to another server. A failed server can't update its record, and the other
+// servers don't report which Presence an arriving client belongs to. The clients that have left are therefore
+// subtracted proportionally from the failed server's counts for all Presences.
 func countClients(r *Result, presence string) ClientCounts {
 	var c ClientCounts
 	for name, s := range r.Servers {

@@ -6,22 +6,27 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// minEvidenceSources is how many sources of evidence Rollcall needs before it acts.
+// minEvidenceSources is the number of independent sources that must report on a server before Rollcall acts
+// on its failure.
 const minEvidenceSources = 2
 
 // ObserverCoverage describes whether enough agents observe the servers of a Presence.
 type ObserverCoverage struct {
-	// WantedObservers is servers.overload.observers. NodeCount is how many nodes can have an agent.
+	// WantedObservers is the value of servers.overload.observers in the Presence. NodeCount is the number of
+	// nodes that can run an agent.
 	WantedObservers, NodeCount int
-	// ServersLackingEvidence have fewer than two sources of evidence, so Rollcall can't act on them.
+	// ServersLackingEvidence are the servers that fewer than two independent sources report on. Rollcall
+	// can't act if they fail.
 	ServersLackingEvidence []string
-	// ServersWithTooFewAgents have enough evidence, but more agents should observe them.
+	// ServersWithTooFewAgents are the servers that are probed by fewer agents than wanted, but by enough for
+	// Rollcall to act.
 	ServersWithTooFewAgents []string
-	// AgentsOnExampleServer is how many agents observe the first of ServersLackingEvidence, or else the first of
+	// AgentsOnExampleServer is the number of agents that probe the server that the status message names as an
+	// example. That server is the first of ServersLackingEvidence, or else the first of
 	// ServersWithTooFewAgents.
 	AgentsOnExampleServer int
-	// LimitedByClusterSize is true if some servers have fewer agents than wanted only because the cluster has no
-	// more nodes. Rollcall can act on them.
+	// LimitedByClusterSize is true if some servers are probed by fewer agents than wanted only because the
+	// cluster has too few nodes. Failover still works for these servers.
 	LimitedByClusterSize bool
 	// FallbacksReplaceAllMissing is true if heartbeat servers and the controller observe in place of missing agents.
 	FallbacksReplaceAllMissing bool
@@ -50,7 +55,7 @@ func (g *MemberGroup) ObserverCoverage(r *Result) ObserverCoverage {
 		agentCounts[server] = agents
 		coverage.FallbacksReplaceAllMissing = coverage.FallbacksReplaceAllMissing && len(e.AssignedObservers) >= coverage.WantedObservers
 		sources := len(e.AssignedObservers)
-		if spec.Probe.Heartbeats() || hasKernelReport(e.Kernel) { // the server's record in etcd, or its severer, is one more source
+		if spec.Probe.Heartbeats() || hasKernelReport(e.Kernel) { // the server's record in etcd, or the severer on its node, counts as an additional source of evidence
 			sources++
 		}
 		switch {

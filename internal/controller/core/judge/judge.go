@@ -20,8 +20,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// WarmupPeriod is how long the evidence cache must have been synced before the controller acts. Only then can the
-// controller distinguish a silent server from a server whose reports haven't arrived yet.
+// WarmupPeriod is how long the controller waits after its etcd watches have synced before it acts. Without
+// the wait, it couldn't distinguish an unresponsive server from a server whose reports haven't arrived yet.
 const WarmupPeriod = 2 * time.Second
 
 // Config configures a Judge. Evidence, Endpoints, Failovers and Installation are required.
@@ -33,7 +33,8 @@ type Config struct {
 	// GossipOnHostNetwork is true if agents gossip over the nodes' network and send heartbeats over the pod
 	// network.
 	GossipOnHostNetwork bool `snapshot:"Apart"`
-	// FallbackObserver is this controller as an observer of servers. It is nil if it can't observe any.
+	// FallbackObserver identifies this controller when it probes servers in place of a missing agent. It is
+	// nil if the controller can't probe servers.
 	FallbackObserver *record.FallbackObserver `snapshot:"StandIn"`
 }
 
@@ -45,7 +46,7 @@ type Judge struct {
 	inventory            *cluster.Inventory                                  `snapshot:"roster"`
 	observers            observerAssigner                                    `snapshot:"observers"`
 	nodeJudgement        verdict.Judgement                                   `snapshot:"nodes"`
-	serverJudgements     map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // this map and the next three are keyed by Presence
+	serverJudgements     map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // serverJudgements, answerTimeBaselines, planHistories and expectedServerPauses are keyed by Presence
 	answerTimeBaselines  map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
 	planHistories        map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
 	expectedServerPauses map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
@@ -53,9 +54,9 @@ type Judge struct {
 
 	startedPods               map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record in etcd at least once
 	lastAliveAt               map[string]time.Time `snapshot:"alive"` // when each server was last Alive
-	restartCountWhenLastAlive map[string]int32     `snapshot:"runs"`  // cluster.Pod.Restarts at lastAliveAt
-	// storeUnavailable is true if etcd didn't answer at the last judgement. storeRecoveredAt is when it last
-	// began to answer again.
+	restartCountWhenLastAlive map[string]int32     `snapshot:"runs"`  // the container restart count of each server's pod when the server was last Alive
+	// storeUnavailable is true if etcd was unreachable during the last call of Evaluate. storeRecoveredAt is
+	// when etcd last became reachable again.
 	storeUnavailable bool      `snapshot:"away"`
 	storeRecoveredAt time.Time `snapshot:"back"`
 }
@@ -74,7 +75,7 @@ func New(cfg Config, now time.Time) *Judge {
 	}
 }
 
-// Input is what a judgement depends on, besides the evidence.
+// Input holds the arguments of Judge.Evaluate that don't come from the evidence cache.
 type Input struct {
 	Now      time.Time
 	IsLeader bool
@@ -90,7 +91,7 @@ type Input struct {
 	WorkloadsRequiringLabel map[types.UID]bool
 }
 
-// Evaluate judges all nodes and servers once, and plans which clients to move.
+// Evaluate computes the current state of all nodes and servers, and plans which clients to move.
 func (j *Judge) Evaluate(in Input) *Result {
 	if j.inventory != in.Inventory {
 		j.inventory = in.Inventory
@@ -163,7 +164,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 	return r
 }
 
-// pruneDeleted drops what is remembered of Presences and pods that are gone.
+// pruneDeleted removes the Judge's state about Presences and pods that no longer exist.
 func (j *Judge) pruneDeleted(r *Result) {
 	present := make(map[types.UID]bool, len(r.pods))
 	for _, p := range r.pods {
@@ -195,8 +196,8 @@ func (j *Judge) controllerState(in Input) verdict.ControllerState {
 	}
 }
 
-// lastServerState returns the state of a server in the last judgement. If the server has failed, but Rollcall takes
-// no action for it, lastServerState returns the failed state from Verdict.StateWithoutExemption.
+// lastServerState returns the state of a server from the previous call of Evaluate. For a failed server that
+// is exempt from failover, it returns the failed state that the server would otherwise have.
 func (j *Judge) lastServerState(server string) verdict.State {
 	if j.lastResult == nil {
 		return verdict.Unknown
@@ -207,14 +208,15 @@ func (j *Judge) lastServerState(server string) verdict.State {
 	return j.lastResult.ServerState(server)
 }
 
-// isServerFailing reports whether a server was failing in the last judgement, and the agent wasn't among the
-// observers that reported the failure. It is an evidence.ServerFailingFunc.
+// isServerFailing reports whether the previous call of Evaluate found a server suspect or failed. It returns
+// false if the given agent was one of the observers that reported the failure. It implements
+// evidence.ServerFailingFunc.
 func (j *Judge) isServerFailing(server, agent string) bool {
 	state := j.lastServerState(server)
 	return (state == verdict.Suspect || state.IsFailed()) && !slices.Contains(j.lastResult.verdicts[server].EvidenceSources, agent)
 }
 
-// hasPodStarted reports whether a pod was ready, or had a record, at least once.
+// hasPodStarted reports whether a pod has ever been ready, or has ever registered in etcd.
 func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
 	if j.startedPods[p.UID] {
 		return true
@@ -237,7 +239,7 @@ func groupByPresence(failovers []*v1alpha1.Failover) map[types.NamespacedName][]
 	return groups
 }
 
-// filterJudgement returns the part of a judgement that is about the given members.
+// filterJudgement returns a copy of j with only the verdicts on the given nodes or servers.
 func filterJudgement(j verdict.Judgement, members []string) verdict.Judgement {
 	filtered := make(map[string]verdict.Verdict, len(members))
 	for _, m := range members {

@@ -18,8 +18,9 @@ func loadPercent(e *verdict.ServerEvidence) int {
 	return percent
 }
 
-// observedLoad is the median of the loads that healthy observers report. It is zero unless most of them
-// report one, because the network of a single observer can delay its probes.
+// observedLoad returns the median of the server loads that healthy observers estimate from their probes. It
+// returns zero unless most observers report a load, because a slow network can distort the estimate of a
+// single observer.
 func observedLoad(all []verdict.Observation) int {
 	var buffer [8]int
 	loads := buffer[:0]

@@ -15,7 +15,8 @@ import (
 
 const reportersPerNode = 3
 
-// judgeNodes judges all nodes. It judges a deleted node one last time.
+// judgeNodes computes the state of all nodes. It includes a deleted node one last time, so that the node's
+// state becomes Left.
 func (j *Judge) judgeNodes(controller verdict.ControllerState) verdict.Judgement {
 	cache, servers := j.cfg.Evidence, j.observationsByNode(controller.Now)
 	all := make([]verdict.NodeEvidence, 0, len(j.inventory.Nodes))
@@ -39,8 +40,9 @@ func (j *Judge) judgeNodes(controller verdict.ControllerState) verdict.Judgement
 	return verdict.JudgeNodes(controller, all, j.nodeJudgement.Verdicts, j.nodeJudgement.Brake)
 }
 
-// indirectNodeReports returns the reports about a node that don't come from other agents. They are derived
-// from its kubelet's Lease, its severer, the servers on it, and the pod of its agent.
+// indirectNodeReports returns evidence about a node's health from sources other than the agents on other
+// nodes: the kubelet's Lease, the node's severer, the servers on the node, and the status of the node's agent
+// pod.
 func (j *Judge) indirectNodeReports(now time.Time, node string, servers []verdict.Observation) (all []verdict.NodeReport) {
 	if w, known := j.cfg.Evidence.KubeletReport(now, node); known {
 		all = append(all, w)
@@ -54,8 +56,8 @@ func (j *Judge) indirectNodeReports(now time.Time, node string, servers []verdic
 	} else if !offline.IsZero() {
 		add(verdict.SevererSource, verdict.SignalGone).FirstSeenAt = offline
 	}
-	// The last report of an observer may be from before the node failed. So the node counts as alive only if
-	// two reports show an answer from a server on it, and no report shows an unreachable server.
+	// A single successful probe may date from before the node failed. So report the node as alive only if at
+	// least two probes of its servers succeeded, and no probe found a server unreachable.
 	answered, unreachable := 0, time.Time{}
 	for _, o := range servers {
 		switch wire.ProbeResult(o.Result) {
@@ -123,7 +125,8 @@ func (r *Result) NodeDeadFor(node string) time.Duration {
 	return max(0, r.Controller.Now.Sub(timing.Latest(v.Since, r.Controller.StoreRecoveredAt)))
 }
 
-// appendTimeUntilTaint extends the message of each dead node by the time until Rollcall taints it.
+// appendTimeUntilTaint appends to the status message of each dead node how long it will be until Rollcall
+// taints the node.
 func (r *Result) appendTimeUntilTaint(group *MemberGroup) {
 	policy := group.Presence.Spec.Nodes.OnDead
 	if _, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; paused || policy.Mode != v1alpha1.OnDeadTaint {
@@ -138,7 +141,7 @@ func (r *Result) appendTimeUntilTaint(group *MemberGroup) {
 		switch {
 		case remaining <= 0:
 			v.Message += ". It will be tainted as soon as that is allowed"
-		case remaining > time.Minute: // rounded, so that the status is written rarely
+		case remaining > time.Minute: // round up to minutes, so that the status changes rarely
 			v.Message += fmt.Sprintf(". It will be tainted in %dm unless it answers", (remaining+time.Minute-1)/time.Minute)
 		default:
 			v.Message += fmt.Sprintf(". It will be tainted in %v unless it answers", (remaining+10*time.Second-1)/(10*time.Second)*(10*time.Second))

@@ -12,17 +12,18 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// observerAssigner assigns agents to servers and nodes. It caches the assignments, because computing one
-// takes 40 µs in a large cluster, and each judgement needs one for every server and node.
+// observerAssigner chooses which agents probe each server and each node. It caches its choices, because
+// computing one takes 40 µs in a large cluster, and every call of Evaluate needs them for all servers and
+// nodes.
 type observerAssigner struct {
 	pool *verdict.ObserverPool `snapshot:"voters"`
 	// inventory and agentSetGeneration are the inputs from which pool was built.
 	inventory          *cluster.Inventory                   `snapshot:"from"`
 	agentSetGeneration int                                  `snapshot:"crew"`
 	assignments        map[assignmentKey][]verdict.Observer `snapshot:"assigned"`
-	// answeredObserversByServer contains the observers that each server of a Service has answered. poolGeneration
-	// counts how often pool was built. An entry that hasn't been used for more than two generations is
-	// removed.
+	// answeredObserversByServer records, for each pod behind a Service, the observers whose probes the pod
+	// has ever answered. poolGeneration counts the rebuilds of pool. Entries that are unused for more than
+	// two rebuilds are removed.
 	answeredObserversByServer map[string]*answeredObservers `snapshot:"answered"`
 	poolGeneration            int                           `snapshot:"round"`
 }
@@ -41,7 +42,8 @@ type answeredObservers struct {
 	lastUsedGeneration int             `snapshot:"round"`
 }
 
-// refreshPool rebuilds the pool and drops all assignments if nodes or agents have come or gone.
+// refreshPool rebuilds the pool of available agents if nodes or agents were added or removed. It then drops
+// the cached assignments of agents to servers and nodes.
 func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evidence.Cache) {
 	if o.pool != nil && o.inventory == inventory && o.agentSetGeneration == cache.AgentSetGeneration() {
 		return
@@ -77,9 +79,9 @@ func (o *observerAssigner) forServer(name, node string, count int, service bool)
 	return assigned
 }
 
-// markAnswered marks the reports of observers that the server has answered at least once. An agent
-// forgets this when it restarts. Without the mark, its report that the server doesn't answer
-// wouldn't count.
+// markAnswered sets HasAnswered on the report of each observer whose probes the server has answered at least
+// once. An observer's failed probes only count if that flag is set. The controller tracks the flag because an
+// agent loses it when it restarts.
 func (o *observerAssigner) markAnswered(server, incarnation string, all []verdict.Observation) []verdict.Observation {
 	a := o.answeredObserversByServer[server]
 	if a == nil || a.incarnation != incarnation {
@@ -100,8 +102,8 @@ func (o *observerAssigner) markAnswered(server, incarnation string, all []verdic
 	return all
 }
 
-// chooseFallbackObservers chooses observers to replace the missing agents of a heartbeat server: other
-// heartbeat servers and this controller. They only speak MQTT, so they can't observe other servers.
+// chooseFallbackObservers chooses other heartbeat servers and this controller to probe a heartbeat server in
+// place of missing agents. These observers can only send MQTT probes, so other kinds of servers get none.
 func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1.ServersSpec, agents []verdict.Observer) record.FallbackProbeAssignment {
 	if !spec.Probe.Heartbeats() {
 		return record.FallbackProbeAssignment{}
@@ -137,8 +139,8 @@ func (j *Judge) chooseFallbackObservers(r *Result, p cluster.Pod, spec *v1alpha1
 	return a
 }
 
-// withFallbackObservers returns the agents that observe a server. If there are fewer than count, it adds
-// fallback observers from etcd. All controllers read the same list.
+// withFallbackObservers fills up the list of agents that probe a server to count entries, using the fallback
+// observers stored in etcd. Because the list comes from etcd, all controllers use the same observers.
 func (j *Judge) withFallbackObservers(server string, agents []verdict.Observer, count int) []verdict.Observer {
 	all := slices.Clone(agents)
 	for _, s := range j.cfg.Evidence.FallbackAssignments()[server].Observers {
@@ -149,8 +151,9 @@ func (j *Judge) withFallbackObservers(server string, agents []verdict.Observer, 
 	return all
 }
 
-// markUnreliableFallbacks marks the reports of unreliable fallback observers, so that the judgement ignores
-// them. These are controllers that aren't the leader, and servers that have failed themselves.
+// markUnreliableFallbacks marks the reports of unreliable fallback observers as offline or unhealthy, so that
+// they are ignored. Controllers that aren't the leader are unreliable, and so are servers that have failed
+// themselves.
 func (j *Judge) markUnreliableFallbacks(all []verdict.Observation, leading bool) []verdict.Observation {
 	for i := range all {
 		o := &all[i]

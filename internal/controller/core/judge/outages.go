@@ -9,10 +9,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// severerStartupGrace is how much later than its agent the severer of a node may begin to report.
+// severerStartupGrace is how long after a node has become Alive its severer may still be starting. Until
+// then, a missing report from the severer isn't shown as a problem.
 const severerStartupGrace = 10 * time.Second
 
-// judgeOutages finds the nodes whose pods don't serve their clients. It needs the verdicts on nodes and servers.
+// judgeOutages finds the nodes that have failed in a way that leaves the clients of their pods waiting. It
+// must run after the states of nodes and servers have been computed.
 func (j *Judge) judgeOutages(r *Result) {
 	now, before := r.Controller.Now, j.previousOutages(r)
 	r.OutagesByNode = map[string]verdict.Outage{}
@@ -34,8 +36,9 @@ func (j *Judge) judgeOutages(r *Result) {
 		}
 	}
 	r.NodeFailoverBrake = verdict.OutageBrake(now, r.NodeJudgement.Brake, r.OutagesByNode, len(r.Inventory.Nodes))
-	// Cloud providers soon delete the Node of a dead machine, while its clients still wait. Kubernetes itself
-	// drops the endpoints of pods without a Node, so the outage can end with the Failover.
+	// Keep the outage of a deleted Node until its Failover has finished. Cloud providers soon delete the Node
+	// of a dead machine, while its clients are still waiting. The outage needn't last longer, because
+	// Kubernetes itself removes the endpoints of pods without a Node.
 	for _, fo := range r.NodeFailovers {
 		o, known := before[fo.Spec.Server]
 		if _, exists := r.Inventory.Nodes[fo.Spec.Server]; known && !exists && !failover.IsFinished(fo) {
@@ -45,8 +48,9 @@ func (j *Judge) judgeOutages(r *Result) {
 	}
 }
 
-// previousOutages returns the outages of the last judgement. A controller that has just started takes them from the
-// Failovers, so that pods stay out of service until it sees their node work.
+// previousOutages returns the node outages from the previous call of Evaluate. A controller that has just
+// started reconstructs them from the existing Failovers, so that pods stay out of service until the
+// controller sees their node working.
 func (j *Judge) previousOutages(r *Result) map[string]verdict.Outage {
 	if r.Controller.WarmedUp && j.lastResult != nil {
 		return j.lastResult.OutagesByNode
@@ -68,13 +72,15 @@ func (r *Result) verdictsByNode() map[string][]verdict.Verdict {
 	return byNode
 }
 
-// hasNodeFailed reports whether a node is dead, cut off or frozen. Only the last judgement knows frozen nodes.
+// hasNodeFailed reports whether a node is dead, cut off from the network, or frozen. For frozen nodes it uses
+// the previous result, because outages are computed later in Evaluate.
 func (j *Judge) hasNodeFailed(r *Result, node string) bool {
 	return r.NodeJudgement.Verdicts[node].StateForClients() == verdict.Dead || j.lastResult != nil && j.lastResult.OutagesByNode[node].Cause != ""
 }
 
-// SevererReports returns what the severers on all nodes without an outage report about subjectNode, sorted by
-// the severer's node. If subjectNode is empty, each reports about its own node.
+// SevererReports returns the reports of the severers on all working nodes about closing connections to
+// subjectNode, sorted by the severer's node. If subjectNode is empty, it returns each severer's report about
+// its own node.
 func (j *Judge) SevererReports(r *Result, subjectNode string) []failover.SevererReport {
 	all := make([]failover.SevererReport, 0, len(r.Inventory.ObserverCandidates))
 	for _, c := range r.Inventory.ObserverCandidates {
@@ -99,9 +105,9 @@ func (j *Judge) HasSeverers(r *Result) bool {
 	})
 }
 
-// impairedSeverers returns the severers that would be unable to close all connections to a dead node. It
-// leaves out the severers on nodes that aren't Alive, where the node itself is the problem, and on nodes that
-// have just returned.
+// impairedSeverers returns the severers that couldn't close all connections if another node died. It skips
+// severers on nodes that aren't Alive, because there the node is the problem, and severers that may still be
+// starting.
 func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 	return slices.DeleteFunc(j.SevererReports(r, ""), func(s failover.SevererReport) bool {
 		node := r.NodeJudgement.Verdicts[s.Node]
@@ -110,8 +116,9 @@ func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 	})
 }
 
-// severerSessionState reports whether a node's severer is connected to a healthy server. If it isn't connected,
-// ended is when its last session ended, or zero if no healthy server has recorded that.
+// severerSessionState reports whether a node's severer is connected to a healthy heartbeat server. For a
+// disconnected severer, ended is when its last session ended, or zero if no healthy server has recorded the
+// end.
 func (j *Judge) severerSessionState(now time.Time, node string) (online bool, ended time.Time) {
 	for _, session := range j.cfg.Evidence.AgentSessions(now, wire.KernelObserverName(node), j.lastServerState) {
 		switch {

@@ -13,7 +13,8 @@ type stalledServer struct {
 	stalledSince time.Time          `snapshot:"since"`
 }
 
-// recordStalledServers adds the stalled servers of a Presence to the result, for the next judgement.
+// recordStalledServers saves which servers of a Presence have stopped answering probes. The next call of
+// Evaluate uses this to detect servers that stall together on one node.
 func (r *Result) recordStalledServers(group *MemberGroup) {
 	for _, pod := range group.Pods {
 		if v := group.Judgement.Verdicts[pod.Name]; v.State == verdict.Overloaded && !v.StalledSince.IsZero() && pod.Node != "" {
@@ -22,7 +23,8 @@ func (r *Result) recordStalledServers(group *MemberGroup) {
 	}
 }
 
-// otherServerStallTimes returns when the servers of other Presences on a node stalled, by the last judgement.
+// otherServerStallTimes returns the times at which servers of other Presences on the given node stopped
+// answering probes, according to the previous call of Evaluate.
 func (j *Judge) otherServerStallTimes(node string, own *v1alpha1.Presence) (all []time.Time) {
 	if j.lastResult == nil {
 		return nil
@@ -35,8 +37,9 @@ func (j *Judge) otherServerStallTimes(node string, own *v1alpha1.Presence) (all 
 	return all
 }
 
-// updateExpectedServerPause updates how long the servers of a Presence are expected to pause. before are the verdicts of
-// the last judgement. The pause that earlier controllers have learned comes from the status of the Presence.
+// updateExpectedServerPause updates the estimate of how long the servers of a Presence can stall and still
+// recover on their own. before holds the verdicts from the previous call of Evaluate. The estimate of
+// previous controllers is read from the status of the Presence.
 func (j *Judge) updateExpectedServerPause(now time.Time, group *MemberGroup, before map[string]verdict.Verdict) {
 	spec := group.Presence.Spec.Servers
 	if spec.Probe.Heartbeats() || spec.Failover.Sever.After != nil {
@@ -64,7 +67,7 @@ func (g *MemberGroup) SeverAfter(v verdict.Verdict) time.Duration {
 	switch spec := g.Presence.Spec.Servers; {
 	case spec.Failover.Sever.After != nil:
 		return spec.Failover.Sever.After.Duration
-	case spec.Probe.Heartbeats(): // the clients of heartbeat servers lose no requests
+	case spec.Probe.Heartbeats(): // no delay is needed, because closing a heartbeat connection aborts no requests
 		return 0
 	}
 	return g.ExpectedServerPause.StallTimeout(v)

@@ -12,7 +12,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// failbackWindow is how long after its return to service a server can still get clients back.
+// failbackWindow is how long after a server has returned to service Rollcall may still move clients back to
+// it.
 const failbackWindow = 10 * time.Minute
 
 // planMoves decides which clients to move. failovers are the Failovers of the Presence.
@@ -48,7 +49,7 @@ func hasSeveredConnections(fo *v1alpha1.Failover) bool {
 	return fo.Status.Severed != nil && fo.Status.Severed.Connections > 0
 }
 
-// policyOf reads the policy of a Presence.
+// policyOf converts the servers section of a Presence's spec to a plan.Policy.
 func policyOf(spec *v1alpha1.ServersSpec) plan.Policy {
 	p := plan.Policy{
 		Mode:                  plan.FailoverMode(spec.Failover.Mode),
@@ -75,7 +76,7 @@ func newestRevision(pods []cluster.Pod) string {
 	return newest.TemplateRevision
 }
 
-// toPlanServer describes one server for package plan.
+// toPlanServer builds the plan.ServerState of one server, which package plan uses to decide on moves.
 func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e verdict.ServerEvidence, failovers []*v1alpha1.Failover) plan.ServerState {
 	s, v := r.Servers[p.Name], group.Judgement.Verdicts[p.Name]
 	server := plan.ServerState{
@@ -111,8 +112,8 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	return server
 }
 
-// wereClientsMoved reports whether Rollcall has moved the clients of a server: a Failover has taken the server out
-// of service and has ended. In mode Advise, a Failover that only advises is enough.
+// wereClientsMoved reports whether a Failover has taken a server out of service and has finished. In Advise
+// mode, a Failover that only reported what it would do also counts.
 func (j *Judge) wereClientsMoved(failovers []*v1alpha1.Failover, server, incarnation string) bool {
 	if !j.cfg.Evidence.Directives()[server].Drain {
 		return j.lastFailoverOnlyAdvised(failovers, server, incarnation)
@@ -129,9 +130,9 @@ func isManualDrain(failovers []*v1alpha1.Failover, name string) bool {
 	})
 }
 
-// needsFailback reports whether a server should still get clients back. It returns false if a Failover has
-// sent clients to the server since it was put back in service. A finished Failover that existed before this
-// controller started is ignored, because it may be from an earlier failure.
+// needsFailback reports whether clients should still be moved back to a recovered server. It returns false if
+// a Failover has already sent clients to the server since its return to service. It ignores finished
+// Failovers from before this controller started, because they may belong to an earlier failure.
 func (j *Judge) needsFailback(failovers []*v1alpha1.Failover, server string, readmittedAt, now time.Time) bool {
 	if now.Sub(readmittedAt) > failbackWindow {
 		return false
@@ -147,8 +148,8 @@ func (j *Judge) needsFailback(failovers []*v1alpha1.Failover, server string, rea
 	})
 }
 
-// lastFailoverOnlyAdvised reports whether the last Failover of a server only advised, and the server hasn't been Alive
-// since.
+// lastFailoverOnlyAdvised reports whether the last Failover of a server moved no clients because the mode was
+// Advise, and the server hasn't recovered since.
 func (j *Judge) lastFailoverOnlyAdvised(failovers []*v1alpha1.Failover, server, incarnation string) bool {
 	var newest *v1alpha1.Failover
 	for _, fo := range failovers {
@@ -160,7 +161,7 @@ func (j *Judge) lastFailoverOnlyAdvised(failovers []*v1alpha1.Failover, server, 
 	return newest != nil && failover.ProcessingReason(newest) == v1alpha1.ReasonAdvised && j.cfg.Failovers.FirstSeenAt(newest).After(j.lastAliveAt[server])
 }
 
-// toActiveFailover describes a Failover for package plan.
+// toActiveFailover converts a running Failover to the form that package plan uses.
 func toActiveFailover(r *Result, fo *v1alpha1.Failover, firstSeenAt time.Time) plan.ActiveFailover {
 	a := plan.ActiveFailover{
 		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server,

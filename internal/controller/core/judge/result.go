@@ -18,16 +18,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Result is one judgement of all nodes and servers. It is immutable, so any goroutine may read it.
+// Result holds the states of all nodes and servers that one call of Evaluate has computed. It is immutable,
+// so any goroutine may read it.
 type Result struct {
 	Controller verdict.ControllerState `snapshot:"World"`
 	Inventory  *cluster.Inventory      `snapshot:"Roster"`
-	// NodeJudgement is the judgement of all nodes, whether or not a Presence selects them.
+	// NodeJudgement holds the states of all nodes, whether or not a Presence selects them.
 	NodeJudgement verdict.Judgement                     `snapshot:"Nodes"`
 	Groups        map[types.NamespacedName]*MemberGroup `snapshot:"Populations"` // by Presence
 	Servers       map[string]evidence.ServerInfo        `snapshot:"Servers"`
-	// OutagesByNode are the nodes whose pods don't serve their clients, by name. NodeFailoverBrake determines whether
-	// their clients may be moved.
+	// OutagesByNode describes the failure of each node that is dead, frozen or cut off. NodeFailoverBrake
+	// determines whether failover is currently stopped for the clients of these nodes.
 	OutagesByNode     map[string]verdict.Outage `snapshot:"Outages"`
 	NodeFailoverBrake verdict.Brake             `snapshot:"OutageBrake"`
 	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
@@ -35,7 +36,7 @@ type Result struct {
 	NodeFailovers []*v1alpha1.Failover `snapshot:"NodeFailovers"`
 	// FallbackAssignments are the fallback observers that should replace missing agents, by server.
 	FallbackAssignments map[string]record.FallbackProbeAssignment `snapshot:"Assignments"`
-	// FailoverPause is set while a user has stopped all actions.
+	// FailoverPause is set while a user has stopped all actions with `rollcall pause`.
 	FailoverPause *record.FailoverPause `snapshot:"Pause"`
 	// Directives are the directives in etcd, by server.
 	Directives map[string]record.Directive `snapshot:"Directives"`
@@ -47,25 +48,28 @@ type Result struct {
 	stalledServersByNode map[string][]stalledServer `snapshot:"stalls"`
 }
 
-// MemberGroup is a Presence, its members and their states.
+// MemberGroup holds a Presence, the servers, nodes or clients that it covers, and their current states.
 type MemberGroup struct {
 	cluster.PresenceSelection `snapshot:"Selection"`
 	// Members are the names of nodes, or of servers ("namespace/pod").
 	Members   []string          `snapshot:"Members"`
 	Judgement verdict.Judgement `snapshot:"Judgement"`
 
-	// Evidence, ControllerState and Policy are the input of the servers' judgement. AnswerTimeBaseline is how long the
-	// servers usually take to answer. PlanDecision is what package plan has decided for them.
+	// Evidence, ControllerState and Policy are the inputs from which the servers' states were computed.
+	// AnswerTimeBaseline is how long the servers usually take to answer a probe. PlanDecision holds the moves
+	// and other actions that package plan has chosen.
 	Evidence           map[string]verdict.ServerEvidence `snapshot:"Evidence"`
 	ControllerState    verdict.ControllerState           `snapshot:"World"`
 	Policy             verdict.ServerPolicy              `snapshot:"Policy"`
 	AnswerTimeBaseline verdict.AnswerTimeBaseline        `snapshot:"Calibration"`
 	PlanDecision       plan.Decision                     `snapshot:"Decision"`
-	// ExpectedServerPause is what Rollcall has learned about the pauses of the servers.
+	// ExpectedServerPause is the learned estimate of how long these servers can stall and still recover on
+	// their own.
 	ExpectedServerPause verdict.ExpectedPause `snapshot:"ExpectedPause"`
-	// ServersDoneWithFailback are the servers whose pending failback is done or has expired.
+	// ServersDoneWithFailback are the recovered servers that no longer wait for clients to be moved back,
+	// because the move has happened or the time for it has passed.
 	ServersDoneWithFailback []string `snapshot:"Paid"`
-	// planPolicy, PlanServerStates and ActiveFailovers are the input of the plan.
+	// planPolicy, PlanServerStates and ActiveFailovers are the arguments with which plan.Decide was called.
 	planPolicy       plan.Policy           `snapshot:"plans"`
 	PlanServerStates []plan.ServerState    `snapshot:"Fleet"`
 	ActiveFailovers  []plan.ActiveFailover `snapshot:"Active"`
@@ -76,12 +80,12 @@ type MemberGroup struct {
 
 	// ClientCounts is set for Presences of clients.
 	ClientCounts ClientCounts `snapshot:"Counts"`
-	// AdvisedHeartbeatIntervals are the longest heartbeat intervals that the clients' connections survive, by kind
-	// of network, as the clients have reported.
+	// AdvisedHeartbeatIntervals holds, for each kind of network, the longest heartbeat interval that keeps
+	// the clients' connections open, as reported by the clients.
 	AdvisedHeartbeatIntervals map[string]time.Duration `snapshot:"Advised"`
 }
 
-// ClientCounts are the clients of one Presence by state.
+// ClientCounts holds the number of clients of one Presence in each state.
 type ClientCounts struct {
 	Online   int `snapshot:"Online"`
 	Late     int `snapshot:"Late"`
@@ -91,7 +95,8 @@ type ClientCounts struct {
 	RecentlyMoved int `snapshot:"Moved"`
 }
 
-// RequeueAt returns when to judge again, even if nothing changes. It returns zero if there is no need to.
+// RequeueAt returns when Evaluate must be called again, even if nothing changes. It returns zero if no such
+// call is needed.
 func (r *Result) RequeueAt() time.Time {
 	next := r.NodeJudgement.RecheckAt
 	for _, p := range r.Groups {
@@ -145,8 +150,8 @@ func (r *Result) ClientPresences() (all []string) {
 	return all
 }
 
-// FailoverBrake returns the brake that applies to the members of a Presence. Too many failed servers, or too many
-// failed nodes, can stop failover.
+// FailoverBrake returns whether failover is stopped for the members of a Presence, and why. Failover stops if
+// too many servers or too many nodes have failed.
 func (g *MemberGroup) FailoverBrake(r *Result) verdict.Brake {
 	if g.MemberKind == v1alpha1.SubjectNodes {
 		return r.NodeFailoverBrake
@@ -154,7 +159,8 @@ func (g *MemberGroup) FailoverBrake(r *Result) verdict.Brake {
 	return g.Judgement.Brake.Combine(r.NodeJudgement.Brake)
 }
 
-// KernelReports returns the severers' reports by server. It returns nil for heartbeat servers.
+// KernelReports returns, by server, the state of its TCP sockets as reported by the severer on its node. It
+// returns nil for heartbeat servers.
 func (g *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
 	if g.MemberKind != v1alpha1.SubjectServers || g.Presence.Spec.Servers.Probe.Heartbeats() {
 		return nil
@@ -166,8 +172,8 @@ func (g *MemberGroup) KernelReports() map[string]verdict.KernelObservation {
 	return all
 }
 
-// ProbeRefusals returns, by server, why observers can't judge the server by its answers, for example because
-// it refuses the probe. The reason is that of the first observer.
+// ProbeRefusals returns an error message for each server whose probe is misconfigured, for example because
+// the server rejects it. The message comes from the first observer that reports the problem.
 func (g *MemberGroup) ProbeRefusals() map[string]string {
 	return g.firstReasonByServer(func(o *verdict.Observation) string {
 		if o.Result != string(wire.ProbeMisconfigured) {
@@ -177,14 +183,15 @@ func (g *MemberGroup) ProbeRefusals() map[string]string {
 	})
 }
 
-// ProgressMetricErrors returns, by server, why the server's metrics don't show whether it makes progress. The
-// reason is that of the first observer.
+// ProgressMetricErrors returns an error message for each server whose metrics can't be used to check that it
+// makes progress. The message comes from the first observer that reports the problem.
 func (g *MemberGroup) ProgressMetricErrors() map[string]string {
 	return g.firstReasonByServer(func(o *verdict.Observation) string { return o.Progress.Detail })
 }
 
-// firstReasonByServer returns the first reason that an observer gives for each server. It ignores missing metrics
-// of a pod that has never been ready, because they may come later.
+// firstReasonByServer returns, for each server, the first non-empty message that reasonOf extracts from the
+// reports of online observers. It ignores missing metrics of a pod that has never been ready, because they
+// may appear later.
 func (g *MemberGroup) firstReasonByServer(reasonOf func(*verdict.Observation) string) map[string]string {
 	all := map[string]string{}
 	for name, e := range g.Evidence {

@@ -14,8 +14,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// judgeServers judges the servers of one Presence, and plans what to do about them. failovers are the
-// Failovers of the Presence.
+// judgeServers computes the states of the servers of one Presence, and plans which clients to move. failovers
+// are the existing Failovers of that Presence.
 func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers []*v1alpha1.Failover) {
 	w, spec := r.Controller, group.Presence.Spec.Servers
 	if _, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; paused {
@@ -99,8 +99,8 @@ func (j *Judge) storedFlapPenalty(server string) verdict.PenaltyCheckpoint {
 	return verdict.PenaltyCheckpoint{Incarnation: p.Incarnation, Penalty: p.Value, PenaltyUpdatedAt: p.FailedAt, SuppressedUntil: p.SuppressedUntil}
 }
 
-// serverInfoFromConnections builds a record for a server that has none in etcd. The UID of its pod is the
-// incarnation, and its connections are the clients.
+// serverInfoFromConnections builds a ServerInfo for a pod behind a Service, which has no record in etcd. It
+// uses the pod's UID as the server's incarnation, and counts each TCP connection as a client.
 func serverInfoFromConnections(presence string, p cluster.Pod, k verdict.KernelObservation) evidence.ServerInfo {
 	s := evidence.ServerInfo{
 		IsServiceBackend: true, RecordEverSeen: true, HasLiveRecord: true,
@@ -148,7 +148,8 @@ func queueDelay(s evidence.ServerInfo) time.Duration {
 	return time.Duration(s.Record.QueueDelayMillis) * time.Millisecond
 }
 
-// scaleIntOrPercent converts a number, or a percentage of a total. The API server has validated v.
+// scaleIntOrPercent returns v as an absolute number. A percentage refers to total. Errors are ignored,
+// because the API server has validated v.
 func scaleIntOrPercent(v intstr.IntOrString, total int, roundUp bool) int {
 	n, err := intstr.GetScaledValueFromIntOrPercent(&v, total, roundUp)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// StepInput returns what the next step of a Failover depends on. known is false while the controller warms up
-// or etcd doesn't answer.
+// StepInput gathers the inputs for reconciling a Failover. known is false while the controller is warming up,
+// or while etcd is unreachable.
 func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInput, known bool) {
 	if !r.Controller.WarmedUp || r.Controller.StoreUnavailableFor >= verdict.StoreOutageLimit {
 		return in, false
@@ -79,8 +79,8 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 			in.CancelReason = "Failover " + o + " is moving the clients of this server already."
 		}
 	}
-	// Before a Failover has begun, the directive may belong to an earlier Failover with the same
-	// name.
+	// Choose target servers unless this Failover is already running with its own directive. A matching
+	// directive isn't enough, because it may be left over from an earlier Failover with the same name.
 	if in.CancelReason == "" && (in.Directive == nil || in.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
 		in.Receivers = chooseReceivers(r, group, fo)
 	}
@@ -102,8 +102,8 @@ func earlierDrainName(all []*v1alpha1.Failover, fo *v1alpha1.Failover) string {
 	return ""
 }
 
-// chooseReceivers returns the servers that receive the clients of a Failover now. These are the targets in
-// its spec or, if none of those can receive clients, the servers that package plan chooses.
+// chooseReceivers returns the servers to which a Failover should move its clients. It uses the targets in the
+// Failover's spec. If none of them can accept clients, it lets package plan choose other servers.
 func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failover.ReceiverChoice {
 	server := fo.Namespace + "/" + fo.Spec.Server
 	clients := int(fo.Spec.Clients)

@@ -22,7 +22,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// TaintInput is what the decision about the taint of one node depends on.
+// TaintInput holds the inputs for deciding whether to taint or untaint one node.
 type TaintInput struct {
 	Name    string
 	Verdict verdict.Verdict
@@ -32,24 +32,25 @@ type TaintInput struct {
 	TaintAfter, DeadFor time.Duration
 	// ExemptFromTainting is true if a user's annotation excludes the node.
 	ExemptFromTainting bool
-	// Tainted is true if the node has the taint, and TaintedByUs if this installation has added it.
-	// AnnotatedByUs is true if the node's annotation names this installation, whether or not there is a
-	// taint.
+	// Tainted is true if the node has the taint for dead nodes. TaintedByUs is true if this Rollcall
+	// installation has added that taint. AnnotatedByUs is true if the node's TaintedByAnnotation names this
+	// installation, even if the taint is gone.
 	Tainted, TaintedByUs, AnnotatedByUs bool
 }
 
 // TaintDecision lists the nodes to change now.
 type TaintDecision struct {
 	NodesToTaint, NodesToUntaint []string
-	// NodesWithStaleAnnotation are the nodes whose annotation wrongly names this installation. If it stayed, the next
-	// taint that a user or another tool adds would count as ours.
+	// NodesWithStaleAnnotation are the nodes whose annotation wrongly claims that this installation has
+	// tainted them. The annotation must be removed, or Rollcall would mistake the next taint from a user or
+	// another tool for its own.
 	NodesWithStaleAnnotation []string
 	// NodesOverTaintLimit are dead nodes that aren't tainted, because too many nodes are tainted already.
 	NodesOverTaintLimit []string
 }
 
-// MaxTaintedNodes is how many nodes of a cluster may be tainted at once: as many as may fail before failover
-// stops.
+// MaxTaintedNodes returns how many nodes may be tainted at once in a cluster of the given size. It is the
+// same limit above which failed nodes stop all failover.
 func MaxTaintedNodes(nodes int) int { return max(1, verdict.MaxFailedPercent*nodes/100) }
 
 // DecideTaints decides which nodes of the cluster get or lose the taint.
@@ -78,7 +79,7 @@ func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintD
 		default:
 			tainted++
 			d.NodesToTaint = append(d.NodesToTaint, n.Name)
-			continue // the annotation is correct once the taint is added
+			continue // keep the annotation, because it becomes correct once the taint is added
 		}
 		if n.AnnotatedByUs && !n.TaintedByUs && !n.ExemptFromTainting {
 			d.NodesWithStaleAnnotation = append(d.NodesWithStaleAnnotation, n.Name)
@@ -87,7 +88,8 @@ func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintD
 	return d
 }
 
-// isRunningOrLeft reports whether a node runs, or has left on purpose.
+// isRunningOrLeft reports whether a node's state shows that the node is running, or was removed from the
+// cluster on purpose.
 func isRunningOrLeft(s verdict.State) bool {
 	return s == verdict.Alive || s == verdict.Isolated || s == verdict.AgentDown || s == verdict.Left
 }

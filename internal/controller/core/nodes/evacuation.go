@@ -16,8 +16,8 @@ const (
 	maxListedPods = 3
 )
 
-// ManagedPod is a pod that its workload recreates on another node. That excludes pods of a DaemonSet and pods
-// without a workload.
+// ManagedPod is a pod whose controller recreates it on another node after an eviction. DaemonSet pods and
+// pods without a controller are not ManagedPods.
 type ManagedPod struct {
 	UID  string `snapshot:"UID"`
 	Name string `snapshot:"Name"` // "namespace/name"
@@ -31,7 +31,7 @@ type ManagedPod struct {
 	CreatedAt time.Time `snapshot:"Created"`
 }
 
-// Evacuation counts the pods of one tainted node that run elsewhere by now.
+// Evacuation tracks how many of the pods evicted from one tainted node have been replaced on other nodes.
 type Evacuation struct {
 	Node      string    `snapshot:"Node"`
 	TaintedAt time.Time `snapshot:"Since"`
@@ -44,15 +44,15 @@ type Evacuation struct {
 	lastReplacedAt time.Time `snapshot:"reached"`
 }
 
-// NewEvacuation begins to count the pods of a tainted node.
+// NewEvacuation returns an Evacuation for a node that was tainted at the given time.
 func NewEvacuation(node string, taintedAt time.Time) *Evacuation {
 	return &Evacuation{Node: node, TaintedAt: taintedAt, evictedPods: map[string]ManagedPod{}}
 }
 
-// UpdateEvacuations updates all evacuations. A deleted pod runs elsewhere if its workload has created
-// another pod since, which is ready on another node. Each new pod replaces one deleted pod.
-// Pods of the node that was tainted first are replaced first. If a new pod is deleted later,
-// the old pod still counts as replaced, and the new one needs a replacement itself.
+// UpdateEvacuations counts the replaced pods of all tainted nodes. An evicted pod counts as replaced if its
+// workload has since created a pod that is ready on another node. Each new pod replaces one evicted pod,
+// starting with the node that was tainted first. If a replacement is evicted too, the original pod still
+// counts as replaced, and the replacement needs a replacement of its own.
 func UpdateEvacuations(now time.Time, all []*Evacuation, pods []ManagedPod) {
 	replacements := map[string][]ManagedPod{} // by owner
 	for _, p := range pods {
@@ -83,7 +83,8 @@ func UpdateEvacuations(now time.Time, all []*Evacuation, pods []ManagedPod) {
 	}
 }
 
-// matchReplacements finds the pods that replace those of this node.
+// matchReplacements pairs each pod evicted from the tainted node with a replacement pod of the same workload.
+// It removes the pods that it uses from replacements.
 func (e *Evacuation) matchReplacements(now time.Time, replacements map[string][]ManagedPod) {
 	evicted := slices.SortedFunc(maps.Values(e.evictedPods), func(a, b ManagedPod) int { return strings.Compare(a.Name, b.Name) })
 	replaced := 0
@@ -110,8 +111,8 @@ func (e *Evacuation) EvictedCount() int { return len(e.evictedPods) }
 // ReplacedCount returns how many evicted pods have been replaced.
 func (e *Evacuation) ReplacedCount() int { return e.replacedCount }
 
-// Duration returns how long it took until all evicted pods ran elsewhere. It returns false while some pods
-// aren't replaced yet, or while more may be evicted.
+// Duration returns the time from tainting the node until all evicted pods were replaced on other nodes. The
+// second result is false while some pods aren't replaced yet, or while more may be evicted.
 func (e *Evacuation) Duration(now time.Time) (time.Duration, bool) {
 	if len(e.evictedPods) == 0 || e.replacedCount < len(e.evictedPods) || now.Sub(e.TaintedAt) < evictionWindowAfterTaint {
 		return 0, false
@@ -119,7 +120,8 @@ func (e *Evacuation) Duration(now time.Time) (time.Duration, bool) {
 	return e.lastReplacedAt.Sub(e.TaintedAt), true
 }
 
-// UnreplacedPodsMessage names the evicted pods that don't run elsewhere yet. It is empty if all are replaced.
+// UnreplacedPodsMessage returns a status message that names the evicted pods that have no replacement yet. It
+// is empty if all are replaced.
 func (e *Evacuation) UnreplacedPodsMessage() string {
 	if len(e.unreplacedPods) == 0 {
 		return ""

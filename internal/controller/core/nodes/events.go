@@ -29,7 +29,8 @@ func TaintEvents(e effect.UpdateTaint) []effect.Effect {
 	return []effect.Effect{event}
 }
 
-// podsReplacedEvent announces that all pods of a tainted node run elsewhere.
+// podsReplacedEvent returns the Kubernetes Event that announces that all pods of a tainted node have been
+// replaced on other nodes.
 func podsReplacedEvent(presence effect.ObjectRef, node string, pods int, took time.Duration) effect.Event {
 	text := fmt.Sprintf("%d pods", pods)
 	if pods == 1 {

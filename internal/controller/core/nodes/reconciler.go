@@ -20,21 +20,21 @@ import (
 )
 
 const (
-	// activePodCountInterval is how often pods are counted while some pods of a tainted node aren't replaced
-	// yet. idlePodCountInterval applies once all are replaced.
+	// activePodCountInterval is how often the controller counts replacement pods while some pods of a tainted
+	// node aren't replaced yet. idlePodCountInterval is the interval after all of them have been replaced.
 	activePodCountInterval = 200 * time.Millisecond
 	idlePodCountInterval   = 10 * time.Second
-	// maxEvidenceBytes is how much of a verdict's message a status or an Event quotes, in bytes.
+	// maxEvidenceBytes is the maximum length of a message about a node when a status or an Event quotes it.
 	maxEvidenceBytes = 800
 )
 
-// Input is what a decision depends on.
+// Input holds the arguments of Reconciler.Decide.
 type Input struct {
 	Result     *judge.Result
 	LeaderTerm int64
 	Pods       iter.Seq[*corev1.Pod]
-	// CanTaint and CanSetCondition are true if the controller has the permission to change nodes and their
-	// status. TaintPermissionDenied is true if it is known to lack the permission to taint.
+	// CanTaint is true if the controller may patch nodes, and CanSetCondition is true if it may patch their
+	// status. TaintPermissionDenied is true if a permission check has shown that it may not patch nodes.
 	CanTaint, CanSetCondition, TaintPermissionDenied bool
 }
 
@@ -51,12 +51,13 @@ type Reconciler struct {
 	taintEnabled          map[types.NamespacedName]bool `snapshot:"wants"` // by Presence
 }
 
-// trackedEvacuation is the Evacuation of one node, with its Presence and the state of its Event.
+// trackedEvacuation is the Evacuation of one tainted node, together with the data needed to send a Kubernetes
+// Event when all its pods are replaced.
 type trackedEvacuation struct {
 	*Evacuation         `snapshot:"Evacuation"`
 	presence            effect.ObjectRef `snapshot:"presence"`
 	podsCountedOnce     bool             `snapshot:"counted"`
-	completionEventSent bool             `snapshot:"told"` // the Event about the duration was sent
+	completionEventSent bool             `snapshot:"told"`
 }
 
 // WantsTaints reports whether a Presence wants dead nodes tainted.
@@ -65,8 +66,8 @@ func WantsTaints(r *judge.Result) bool { return len(presenceByNode(r, isTaintMod
 func isTaintMode(m v1alpha1.OnDeadMode) bool   { return m == v1alpha1.OnDeadTaint }
 func isEnabledMode(m v1alpha1.OnDeadMode) bool { return m != v1alpha1.OnDeadOff }
 
-// presenceByNode returns the Presence that selects each node. It ignores a Presence if acceptMode rejects its
-// onDead.mode. If several are left, it returns the first by name.
+// presenceByNode returns the Presence that selects each node. It only considers Presences for whose
+// onDead.mode acceptMode returns true. If several select a node, the first by name wins.
 func presenceByNode(r *judge.Result, acceptMode func(v1alpha1.OnDeadMode) bool) map[string]*v1alpha1.Presence {
 	all := map[string]*v1alpha1.Presence{}
 	for _, group := range r.Groups {
@@ -82,7 +83,8 @@ func presenceByNode(r *judge.Result, acceptMode func(v1alpha1.OnDeadMode) bool) 
 	return all
 }
 
-// Decide returns what to change, and when to count pods again.
+// Decide returns the effects that update the taints and conditions of nodes, and the time at which to call
+// Decide again.
 func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time) {
 	r := in.Result
 	wanted := presenceByNode(r, isTaintMode)
@@ -138,9 +140,10 @@ func (rec *Reconciler) NeedsConditionUpdates(r *judge.Result) bool {
 	return len(rec.syncDeadConditions(r)) > 0
 }
 
-// syncDeadConditions sets the condition v1alpha1.NodeDead, which other tools read to turn a node off. The
-// same rules apply as for the taint, but without a delay, because such tools have their own delay. A node
-// gets the condition when it first dies, and the condition becomes False once the node is back.
+// syncDeadConditions returns the effects that set the NodeDead condition on nodes. Other tools read the
+// condition to power a node off. It follows the same rules as the taint, but is set without a delay, because
+// those tools have their own. The condition is added when a node first dies, and becomes False when the node
+// recovers.
 func (rec *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Effect) {
 	watched := presenceByNode(r, isEnabledMode)
 	nodes := make([]TaintInput, 0, len(r.Inventory.Nodes))
@@ -167,7 +170,8 @@ func (rec *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Eff
 	return effects
 }
 
-// countReplacedPods counts the pods of tainted nodes that run elsewhere.
+// countReplacedPods counts how many pods evicted from tainted nodes have been replaced on other nodes. It
+// returns an Event for each node whose last pod was just replaced.
 func (rec *Reconciler) countReplacedPods(in Input, wanted map[string]*v1alpha1.Presence) (events []effect.Effect, next time.Time) {
 	if rec.leaderTerm != in.LeaderTerm || rec.evacuations == nil {
 		rec.leaderTerm, rec.evacuations = in.LeaderTerm, map[string]*trackedEvacuation{}
@@ -217,7 +221,7 @@ func (rec *Reconciler) countReplacedPods(in Input, wanted map[string]*v1alpha1.P
 			continue
 		}
 		e.completionEventSent = true
-		if !first { // if the first count finds all pods replaced, an earlier leader has sent the Event
+		if !first { // skip the Event if all pods were already replaced when this leader first looked, because a previous leader has sent it
 			events = append(events, podsReplacedEvent(e.presence, e.Node, e.EvictedCount(), took))
 		}
 	}
@@ -241,8 +245,9 @@ func managedPods(pods iter.Seq[*corev1.Pod]) []ManagedPod {
 	return all
 }
 
-// EvacuationStatus returns the status of a Presence's tainted nodes. reason and blocked explain why dead
-// nodes aren't tainted. They are empty if nothing prevents it.
+// EvacuationStatus returns the entries of status.evacuations for the tainted nodes of a Presence. If
+// something prevents dead nodes from being tainted, reason and blocked are the reason and the message that
+// explain it.
 func (rec *Reconciler) EvacuationStatus(now time.Time, presence types.NamespacedName) (all []v1alpha1.Evacuation, reason, blocked string) {
 	for _, e := range rec.evacuations {
 		if e.presence.Namespace != presence.Namespace || e.presence.Name != presence.Name {

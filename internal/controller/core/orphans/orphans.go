@@ -26,17 +26,20 @@ const (
 	// resyncInterval is the longest time between two checks of a server's clients. It is also how often the
 	// controller lists the server instances that have sessions in etcd.
 	resyncInterval = 30 * time.Second
-	// AgentReconnectGrace is ClientPolicy.GracePeriod for agents. They reconnect faster than clients.
+	// AgentReconnectGrace is how long an agent has to reconnect after its server was lost, before it counts
+	// as offline. Agents reconnect faster than other clients.
 	AgentReconnectGrace = 500 * time.Millisecond
-	// defaultReconnectGrace is ClientPolicy.GracePeriod for clients whose Presence is gone.
+	// defaultReconnectGrace is how long a client has to reconnect after its server was lost, if its Presence
+	// sets no grace period or was deleted.
 	defaultReconnectGrace = 5 * time.Second
 )
 
-// Input is what a decision depends on.
+// Input holds the arguments of Reconciler.Decide.
 type Input struct {
 	Result     *judge.Result
 	LeaderTerm int64
-	// StoreDataLostAt is when etcd last turned out to have lost data. It is zero if it never has.
+	// StoreDataLostAt is when the controller last noticed that etcd had lost data, or zero if that never
+	// happened.
 	StoreDataLostAt time.Time
 	// LookupPod finds a server's pod, whether or not a Presence selects it. It is nil if the pod is gone.
 	LookupPod func(server string) *cluster.Pod
@@ -47,12 +50,13 @@ type Input struct {
 type Reconciler struct {
 	serverInstances map[record.ServerInstance]*instanceState `snapshot:"lives"`
 	lastCheckAt     time.Time                                `snapshot:"looked"`
-	// instancesListedAt is when the instances were last listed from etcd. The Reconciler resets its state in a new
-	// term, and after etcd has lost data.
+	// instancesListedAt is when the server instances with client sessions were last listed from etcd. The
+	// Reconciler resets its whole state when leaderTerm or storeDataLostAt changes.
 	instancesListedAt time.Time `snapshot:"read"`
 	leaderTerm        int64     `snapshot:"term"`
 	storeDataLostAt   time.Time `snapshot:"rewound"`
-	// unregisteredServerSeenAt is the last time at which a server without a record may still have served clients.
+	// unregisteredServerSeenAt is the last time at which some server had no record in etcd, but may still
+	// have been serving clients.
 	unregisteredServerSeenAt time.Time       `snapshot:"mute"`
 	effects                  []effect.Effect `snapshot:"effects"`
 }
@@ -61,12 +65,13 @@ type Reconciler struct {
 type instanceState struct {
 	firstSeenAt time.Time `snapshot:"noticed"`
 	lostAt      time.Time `snapshot:"lost"` // zero while the instance isn't lost
-	nextCheckAt time.Time `snapshot:"next"` // when to check the instance's clients; zero means never
+	nextCheckAt time.Time `snapshot:"next"` // when to check next whether the instance's clients are offline; zero if no check is needed
 	// failoverWasStopped is true if failover was stopped when the controller last checked the instance's clients.
 	failoverWasStopped bool `snapshot:"frozen"`
 }
 
-// Decide returns what to do, and when to decide again.
+// Decide returns the effects that mark the clients of lost servers as offline, and the time at which to call
+// Decide again.
 func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 	now := in.Result.Controller.Now
 	if rec.serverInstances == nil || rec.leaderTerm != in.LeaderTerm || !rec.storeDataLostAt.Equal(in.StoreDataLostAt) {
@@ -93,8 +98,9 @@ func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 			f.lostAt, f.nextCheckAt = since, since
 		}
 	}
-	// A client may have reached another server that couldn't write to etcd yet: while etcd was down, after it
-	// lost data, or while that server had no connection to it. Give the client more time.
+	// Restart the clients' grace period after any time in which servers couldn't record new sessions in etcd:
+	// while etcd was down, after it lost data, or while a server was disconnected from it. A client may have
+	// reconnected during that time.
 	graceStart := timing.Latest(timing.Latest(in.Result.Controller.StoreRecoveredAt, rec.storeDataLostAt), rec.unregisteredServerSeenAt)
 	var policies map[string]effect.ClientPolicy
 	for l, f := range rec.serverInstances {
@@ -141,8 +147,8 @@ func (rec *Reconciler) HandleListResult(now time.Time, r effect.Result, servers 
 
 // HandleExpireResult applies the result of ExpireOrphans. It reports whether no client is left.
 func (rec *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOrphans, r effect.Result) (empty bool) {
-	// Remove the effect, or the next decision would repeat it at once. Decide has returned the old slice, so
-	// that must stay unchanged.
+	// Remove the finished effect, or the next decision would repeat it at once. Clone the slice first,
+	// because Decide has already returned it to the caller.
 	rec.effects = slices.DeleteFunc(slices.Clone(rec.effects), func(e effect.Effect) bool { return e.Key() == request.Key() })
 	f := rec.serverInstances[record.ServerInstance{Server: request.Server, Incarnation: request.Incarnation}]
 	if f == nil {
@@ -154,9 +160,9 @@ func (rec *Reconciler) HandleExpireResult(now time.Time, request effect.ExpireOr
 	return f.nextCheckAt.IsZero()
 }
 
-// instanceLostAt returns when a server instance was lost, and zero if it may still serve clients. An expired
-// record doesn't prove the loss, because the server may still answer. unregistered is true if the server
-// seems to serve without a record.
+// instanceLostAt returns when a server instance was lost, or zero if it may still serve clients. An expired
+// etcd record doesn't prove that the server is lost, because the server may still answer. unregistered is
+// true if the server appears to serve clients without having a record.
 func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) (since time.Time, unregistered bool) {
 	latest := s.Record.Incarnation == l.Incarnation
 	if since = s.LivenessChangedAt; !latest {
@@ -211,8 +217,8 @@ func failoverActivity(failovers []*v1alpha1.Failover, server string) (moving boo
 	return moving, ended
 }
 
-// failoverBrakeOf returns the brake that applies to a server. If no Presence selects the server, the brakes of all
-// Presences apply.
+// failoverBrakeOf returns whether failover is stopped for a server, and why. For a server that no Presence
+// selects, failover counts as stopped if it is stopped for any Presence.
 func failoverBrakeOf(r *judge.Result, server string) verdict.Brake {
 	brake := r.NodeJudgement.Brake
 	for _, p := range r.Groups {

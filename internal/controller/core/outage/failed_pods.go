@@ -10,13 +10,14 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 )
 
-// failedNodePods are the pods that a node had during its outage. Deleted pods are included, because their
-// clients still wait.
+// failedNodePods holds all pods that have been on a failed node since its outage began. It keeps deleted pods
+// too, because their clients may still be waiting on dead connections.
 type failedNodePods struct {
-	// inventory is the inventory from which the other fields were computed.
+	// inventory is the cluster.Inventory from which the other fields were computed. They are recomputed when
+	// the inventory changes.
 	inventory *cluster.Inventory `snapshot:"roster"`
-	// presence is the last Presence that selected the node. It is remembered because no Presence selects a
-	// deleted Node.
+	// presence is the last Presence that selected the node. It is kept so that the failover settings are
+	// still known after the Node is deleted.
 	presence *v1alpha1.Presence       `snapshot:"presence"`
 	pods     map[types.UID]*failedPod `snapshot:"pods"`
 	// reusedIPs are the addresses of the failed node's pods that now belong to a pod on another node.
@@ -33,8 +34,9 @@ type failedPod struct {
 	serviceOptedOut bool `snapshot:"optedOut"`
 }
 
-// TrackPods records the pods of failed nodes. A standby calls it too, so that it knows deleted pods when it
-// takes over. It goes through all pods of the cluster, but only during an outage and after pods have changed.
+// TrackPods records the pods of failed nodes. Standby controllers call it too, so that they know about
+// deleted pods if they become the leader. It scans all pods of the cluster, but only during an outage and
+// after pods have changed.
 func (rec *Reconciler) TrackPods(in Input) {
 	r := in.Result
 	maps.DeleteFunc(rec.podsByNode, func(node string, _ *failedNodePods) bool { return r.OutagesByNode[node].Cause == "" })

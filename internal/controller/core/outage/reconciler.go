@@ -22,7 +22,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Input is what a decision depends on.
+// Input holds the arguments of Reconciler.Decide.
 type Input struct {
 	Result     *judge.Result
 	Judge      *judge.Judge
@@ -32,26 +32,29 @@ type Input struct {
 	Failovers  *failover.Tracker
 	// InstallationNamespace is the namespace of this installation.
 	InstallationNamespace string
-	// HasEndpointSliceAdmission is true if the controller watches EndpointSlices and Namespaces, and admission takes
-	// endpoints out of service.
+	// HasEndpointSliceAdmission is true if Rollcall can take pods out of service by annotating
+	// EndpointSlices. The controller then also watches EndpointSlices and Namespaces.
 	HasEndpointSliceAdmission bool
 }
 
-// Decision is what to do now.
+// Decision is the result of Reconciler.Decide: the effects for the Failovers of failed nodes, and the pods to
+// keep out of service.
 type Decision struct {
 	Effects []effect.Effect
-	// OutOfServicePodsBySlice are the pods that the annotation of each EndpointSlice must name.
+	// OutOfServicePodsBySlice lists, for each EndpointSlice, the pods on failed nodes that must be taken out
+	// of service.
 	OutOfServicePodsBySlice map[*discoveryv1.EndpointSlice][]types.UID
 	// RequeueAt is when to decide again, even if nothing changes.
 	RequeueAt time.Time
 }
 
-// Reconciler opens and advances the Failovers of failed nodes. It remembers the pods of those nodes.
+// Reconciler creates and reconciles the Failovers of failed nodes. It remembers the pods of those nodes.
 type Reconciler struct {
 	podsByNode map[string]*failedNodePods `snapshot:"residents"`
 }
 
-// Decide opens Failovers for nodes that have failed, and takes the next step of all others.
+// Decide reconciles the existing Failovers of nodes, and queues a new Failover for each failed node that
+// needs one.
 func (rec *Reconciler) Decide(in Input) Decision {
 	r := in.Result
 	rec.TrackPods(in)
@@ -77,7 +80,8 @@ func (rec *Reconciler) Decide(in Input) Decision {
 	return d
 }
 
-// stepFailover takes the next step of one Failover.
+// stepFailover reconciles the Failover of one node, and adds the resulting effects and out-of-service pods to
+// the Decision.
 func (d *Decision) stepFailover(in Input, fo *v1alpha1.Failover, survey failedNodeSurvey) {
 	input := survey.NodeStepInput
 	switch {
@@ -95,7 +99,8 @@ func (d *Decision) stepFailover(in Input, fo *v1alpha1.Failover, survey failedNo
 	}
 }
 
-// canCreateFailover reports whether the evidence and the brake allow a new Failover for a node.
+// canCreateFailover reports whether a new Failover may be created for a node. Current reports must confirm
+// the node's outage, and failover must not be stopped.
 func (d *Decision) canCreateFailover(in Input, node string) bool {
 	brake := in.Result.NodeFailoverBrake
 	if in.Result.Controller.Now.Before(brake.DelayFailoverUntil) {
@@ -105,7 +110,8 @@ func (d *Decision) canCreateFailover(in Input, node string) bool {
 	return in.Result.OutagesByNode[node].Proven && !brake.FailoverStopped
 }
 
-// queueNodeFailover opens a Failover for a node, unless an existing Failover already covers the outage.
+// queueNodeFailover queues the creation of a Failover for a failed node, unless an existing Failover already
+// handles the same outage.
 func queueNodeFailover(in Input, survey failedNodeSurvey, existing []*v1alpha1.Failover) {
 	if slices.ContainsFunc(existing, func(fo *v1alpha1.Failover) bool {
 		return fo.Namespace == in.InstallationNamespace && coversOutage(fo, survey)
@@ -127,9 +133,9 @@ func coversOutage(fo *v1alpha1.Failover, survey failedNodeSurvey) bool {
 	return len(survey.Pods) <= int(status.Node.Pods) && !survey.Outage.Since.After(status.CompletedAt.Time)
 }
 
-// nodePresence returns the Presence that selects a node. If several do, it prefers mode Automatic, and then
-// the oldest. If none does, the result has mode Off, so only the pods that a Presence of servers selects are
-// moved.
+// nodePresence returns the Presence that selects a node. If several do, it prefers Presences in Automatic
+// mode, and then the oldest. If none does, it returns a placeholder in Off mode, so that Rollcall only moves
+// the clients of pods that have their own Presence.
 func nodePresence(in Input, node string) *v1alpha1.Presence {
 	var best *v1alpha1.Presence
 	for i := range in.Result.Inventory.Presences {

@@ -19,7 +19,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
 
-// failedNodeSurvey is the state of a failed node's pods and their Services.
+// failedNodeSurvey describes the pods of a failed node, and whether their Services can route the clients to
+// other pods.
 type failedNodeSurvey struct {
 	failover.NodeStepInput
 	node     string
@@ -28,9 +29,10 @@ type failedNodeSurvey struct {
 	podsBySlice map[*discoveryv1.EndpointSlice][]types.UID
 }
 
-// podRouting describes what the Services of one pod would do with its clients.
+// podRouting describes whether the Services of a failed pod can route its clients to other pods.
 type podRouting struct {
-	// someServiceCanReroute is true if a Service sends the clients to other pods, and someServiceCannotReroute if a Service can't.
+	// someServiceCanReroute is true if at least one of the pod's Services would send reconnecting clients to
+	// other pods. someServiceCannotReroute is true if at least one wouldn't.
 	someServiceCanReroute, someServiceCannotReroute bool
 }
 
@@ -80,7 +82,8 @@ func isPaused(o metav1.Object) bool {
 	return paused
 }
 
-// hasAutomaticFailover reports whether a Presence in mode Automatic selects a pod. Labels can't opt such a pod out.
+// hasAutomaticFailover reports whether a Presence in Automatic mode selects the pod. Opt-out labels on
+// Namespaces and Services don't apply to such a pod.
 func (p *failedPod) hasAutomaticFailover() bool {
 	return p.presence != nil && p.presence.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic
 }
@@ -97,8 +100,8 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 	case isPaused(entry.pod):
 		return v1alpha1.ModeOff
 	case entry.hasAutomaticFailover() && (!entry.presence.Spec.Servers.Probe.Heartbeats() || in.Judge.HasSeverers(in.Result)):
-		// A heartbeat server is only included if there are severers. Without them, its own Failover does all
-		// that can be done.
+		// Include a heartbeat server only if severers run in the cluster. Without severers, the node's
+		// Failover could add nothing to the server's own Failover.
 		return v1alpha1.ModeAutomatic
 	case !in.HasEndpointSliceAdmission || in.Objects.IsNamespaceOptedOut(entry.pod.Namespace):
 		return v1alpha1.ModeOff
@@ -106,9 +109,10 @@ func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1a
 	return presence.Spec.Nodes.FailoverMode()
 }
 
-// addService records the endpoints that a Service has among the chosen pods. If the Service still routes to
-// one of these pods, or has no other pod, its clients would gain nothing from a new connection. They keep
-// their old connection, which works again if the node returns.
+// addService records which of the chosen pods are endpoints of a Service, and whether the Service can route
+// their clients elsewhere. It can't if it still routes to one of the chosen pods, or has no other pod.
+// Connections through such a Service stay open, because reconnecting wouldn't help, and they work again if
+// the node returns.
 func (n *failedNodeSurvey) addService(in Input, service *corev1.Service, chosen map[types.UID]*failedPod, routed map[types.UID]podRouting) {
 	var members []types.UID
 	stillRoutes, hasOthers, headless := false, false, service.Spec.ClusterIP == corev1.ClusterIPNone
@@ -124,8 +128,8 @@ func (n *failedNodeSurvey) addService(in Input, service *corev1.Service, chosen 
 				hasOthers = hasOthers || ready
 			case v1alpha1.OptsOut(service.Labels) && !entry.hasAutomaticFailover():
 				entry.serviceOptedOut = true
-			case service.Spec.PublishNotReadyAddresses && headless: // peers find each other through this Service
-			case service.Spec.PublishNotReadyAddresses: // Kubernetes never removes these endpoints either
+			case service.Spec.PublishNotReadyAddresses && headless: // skip the Service, because peers use it to find each other by DNS
+			case service.Spec.PublishNotReadyAddresses: // leave the endpoint in service, because Kubernetes doesn't remove unready endpoints of this Service either
 				members = append(members, uid)
 			default:
 				members, stillRoutes = append(members, uid), stillRoutes || ready
@@ -145,7 +149,8 @@ func (n *failedNodeSurvey) addService(in Input, service *corev1.Service, chosen 
 	}
 }
 
-// addEndpoint takes an endpoint out of service, unless it isn't ready for another reason.
+// addEndpoint adds a pod to the pods to take out of service in an EndpointSlice. It skips an endpoint that is
+// already not ready, unless Rollcall's own annotation is the cause.
 func (n *failedNodeSurvey) addEndpoint(in Input, slice *discoveryv1.EndpointSlice, pod types.UID, ready bool) {
 	annotated := slices.Contains(cluster.OutOfServicePods(slice, in.InstallationNamespace), pod)
 	if ready || annotated {
@@ -159,7 +164,7 @@ func (n *failedNodeSurvey) addEndpoint(in Input, slice *discoveryv1.EndpointSlic
 func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting, reused map[string]bool) {
 	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(entry), NoClientCanMove: routed.someServiceCannotReroute && !routed.someServiceCanReroute, SomeClientsCannotMove: routed.someServiceCannotReroute}
 	if pod := cluster.PodOf(entry.pod); !in.HasEndpointSliceAdmission && !entry.deleted && pod.Ready && pod.AcceptingLabelValue != "false" {
-		p.NoClientCanMove = true // without EndpointSlices, only the pod shows whether Services route to it
+		p.NoClientCanMove = true // the controller doesn't watch EndpointSlices, so assume that Services still route to a ready pod
 		n.ServicesUnableToReroute = append(n.ServicesUnableToReroute, "pod "+pod.Name)
 	}
 	if !entry.serviceOptedOut && (entry.presence == nil || entry.presence.Spec.Servers.Failover.Sever.Severs()) {
@@ -180,8 +185,9 @@ func (n *failedNodeSurvey) severAfter(entry *failedPod) time.Duration {
 	return after
 }
 
-// sweepAddresses returns the addresses of a pod for a sweep order. A pod with hostNetwork shares its address
-// with the node and other pods, so only its declared ports count.
+// sweepAddresses returns the addresses of a pod to which connections should be closed. A pod with hostNetwork
+// shares its IP with the node and other pods, so for such a pod it returns only IP:port pairs of the declared
+// ports.
 func sweepAddresses(pod *corev1.Pod, reused map[string]bool) (all []string) {
 	for _, ip := range pods.AddressesOf(pod) {
 		switch {

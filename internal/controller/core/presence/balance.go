@@ -8,7 +8,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// setBalancedCondition sets the condition Balanced. Without servers.rebalance, there is none.
+// setBalancedCondition sets the Balanced condition, or removes it if the Presence doesn't set
+// servers.rebalance.
 func setBalancedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
 	switch b := group.PlanDecision.Balance; b.Reason {
 	case "":
@@ -20,7 +21,8 @@ func setBalancedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, 
 	}
 }
 
-// needsUserAction reports whether a reason of Balanced stays until a user changes something.
+// needsUserAction reports whether a reason of the Balanced condition describes a problem that only a user can
+// fix.
 func needsUserAction(reason string) bool {
 	switch reason {
 	case v1alpha1.ReasonSessionAffinity, v1alpha1.ReasonConnectionsUnknown, v1alpha1.ReasonClientsReturn:

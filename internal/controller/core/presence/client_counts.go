@@ -7,29 +7,32 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// clientCountDebounce is how long the client counts must differ from those in the status before they are written.
-// While a client moves, two servers may both count it, but only for a shorter time.
+// clientCountDebounce is how long the client counts must differ from the counts in the status before the
+// status is updated. The delay hides the shorter moment in which a moving client is counted by two servers.
 const clientCountDebounce = 500 * time.Millisecond
 
-// subtractDoubleCounted corrects the counts while clients move, because the new server counts a client a
-// moment before the old server stops counting it. before is the number of clients before the move. The
-// function subtracts the clients beyond that number, but no more than have moved recently.
+// subtractDoubleCounted corrects the client counts while clients move between servers, because the new server
+// counts a client a moment before the old server stops counting it. It subtracts the clients in excess of
+// before, the total before the move, but at most moved clients.
 func subtractDoubleCounted(c v1alpha1.PresenceCounts, before int32, moved int) v1alpha1.PresenceCounts {
 	doubleCounted := max(0, min(c.Members-before, clampInt32(moved), c.Alive))
 	c.Members, c.Alive = c.Members-doubleCounted, c.Alive-doubleCounted
 	return c
 }
 
-// clientCountState is what is remembered of the client counts of one Presence.
+// clientCountState tracks recent changes of one Presence's client counts, to keep short-lived fluctuations
+// out of its status.
 type clientCountState struct {
-	// lastStableClientCount is how many clients there were when none had moved recently.
+	// lastStableClientCount is the number of clients at the last time when no clients were moving between
+	// servers.
 	lastStableClientCount int32 `snapshot:"settled"`
 	// statusOutdatedSince is when the counts began to differ from those in the written status. It is zero while they
 	// are equal.
 	statusOutdatedSince time.Time `snapshot:"differs"`
 }
 
-// observeCounts records the counts of a Presence. differ is true if they differ from the written ones.
+// observeCounts records the current client counts of a Presence. differ is true if the current status differs
+// from the written status.
 func (c *clientCountState) observeCounts(now time.Time, group *judge.MemberGroup, counts v1alpha1.PresenceCounts, differ bool) {
 	if group.MemberKind != v1alpha1.SubjectClients {
 		return

@@ -11,10 +11,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// mergeEvacuations adds to a status where the pods of tainted nodes run. It keeps the newest entries of
-// nodes that aren't tainted any more. It also keeps how long it took until all pods ran elsewhere,
-// because a new leader can't measure that. blocked is why dead nodes aren't tainted, if something
-// prevents it.
+// mergeEvacuations sets status.evacuations from the current and the previous entries. It keeps the newest
+// previous entries for nodes that are no longer tainted. It also keeps the recorded duration of a finished
+// evacuation, because a new leader can't measure it. blocked, if not empty, explains why dead nodes aren't
+// being tainted.
 func mergeEvacuations(s *v1alpha1.PresenceStatus, last, current []v1alpha1.Evacuation, blocked string, r *judge.Result) {
 	all := slices.Clone(current)
 	for _, previous := range last {

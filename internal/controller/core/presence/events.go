@@ -12,7 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// maxEvidenceBytes is how much of a verdict's message an Event quotes, in bytes.
+// maxEvidenceBytes is the maximum length of the explanation of a server's state in a Kubernetes Event.
 const maxEvidenceBytes = 900
 
 // stateChanges returns an effect for each server of a Presence whose state has changed since the last result.
@@ -39,7 +39,8 @@ func stateChanges(last, current *judge.Result, group *judge.MemberGroup) (effect
 	return effects
 }
 
-// stateChangeEvent returns the Event about a change that users should know of, and nil for other changes.
+// stateChangeEvent returns a Kubernetes Event if a server has become Overloaded or Dead, or has recovered.
+// For other state changes it returns nil.
 func stateChangeEvent(presence *v1alpha1.Presence, pod effect.ObjectRef, previous, v verdict.Verdict) *effect.Event {
 	e := effect.Event{Regarding: effect.RefOf("Presence", presence), Related: pod, Type: corev1.EventTypeWarning, Action: "Judge"}
 	var phrase string

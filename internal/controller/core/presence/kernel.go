@@ -14,8 +14,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// setKernelAskedCondition sets the condition KernelAsked and the number of connections. Heartbeat servers have
-// neither.
+// setKernelAskedCondition sets the number of connections, and the KernelAsked condition, which shows whether
+// the severers can inspect the servers' sockets. A Presence of heartbeat servers has neither.
 func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.KernelObservation, set conditionSetter) {
 	if len(all) == 0 {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
@@ -65,7 +65,8 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 	}
 }
 
-// setDivertedCondition sets the conditions Diverted and ProbeAccepted. Heartbeat servers have neither.
+// setDivertedCondition sets the Diverted and ProbeAccepted conditions. It removes both from a Presence of
+// heartbeat servers, to which they don't apply.
 func setDivertedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
 	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)

@@ -17,8 +17,8 @@ func hasAutomaticNodeFailover(p *v1alpha1.Presence) bool {
 	return p.Spec.Nodes != nil && p.Spec.Nodes.FailoverMode() == v1alpha1.ModeAutomatic
 }
 
-// nodesModeColumn returns the column MODE of a Presence of nodes: the mode of the strongest action that Rollcall
-// takes.
+// nodesModeColumn returns the value of kubectl's MODE column for a Presence of nodes. Such a Presence has
+// separate modes for tainting and for failover, and the column shows the mode with the stronger effect.
 func nodesModeColumn(p *v1alpha1.Presence) string {
 	if hasAutomaticNodeFailover(p) && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadTaint {
 		return string(v1alpha1.ModeAutomatic)
@@ -59,8 +59,9 @@ func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, grou
 	}
 }
 
-// reasonForSevererProblem returns a severer's problem as the reason of a condition, if it is a known reason. The API
-// server would reject a status with an invalid reason.
+// reasonForSevererProblem converts the problem that a severer reports to a condition reason. It replaces
+// unknown problems with a generic reason, because the API server would reject a status with an invalid
+// reason.
 func reasonForSevererProblem(problem string) string {
 	if problem == v1alpha1.ReasonNoConntrack || problem == v1alpha1.ReasonCannotClose {
 		return problem

@@ -12,11 +12,12 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// maxListedReasons is how many different reasons a message gives.
+// maxListedReasons is the maximum number of distinct probe errors that a condition message lists.
 const maxListedReasons = 3
 
-// setProbeCondition sets the condition ProbeAccepted. refusals and unmeasured are reasons by server, and members
-// is the number of servers.
+// setProbeCondition sets the ProbeAccepted condition. refusals maps servers to the error with which they
+// reject the probe, and unmeasured maps servers to the error in reading their metrics. members is the total
+// number of servers.
 func setProbeCondition(s *v1alpha1.PresenceStatus, refusals, unmeasured map[string]string, members int, set conditionSetter) {
 	switch {
 	case !meta.IsStatusConditionTrue(s.Conditions, v1alpha1.ConditionReady): // keep the last known condition

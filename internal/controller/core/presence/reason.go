@@ -10,9 +10,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
-// SummaryReason returns the column REASON of kubectl get presence: the first problem that a user should
-// solve, or else why Rollcall wouldn't act. Other columns already show how many members have failed. So a
-// problem that keeps Rollcall from moving clients takes precedence over the state of the members.
+// SummaryReason returns the value of the REASON column of kubectl get presence. It is the most important
+// problem that a user should fix, or else the reason why Rollcall wouldn't act. Problems that keep Rollcall
+// from moving clients take precedence over failed members, because other columns already show those.
 func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	find := func(kind string) *metav1.Condition { return meta.FindStatusCondition(conditions, kind) }
 	for _, kind := range []string{v1alpha1.ConditionAccepted, v1alpha1.ConditionReady} {
@@ -55,7 +55,8 @@ func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	return inactiveModeReason(p)
 }
 
-// inactiveModeReason returns the reason if the mode forbids all actions, and otherwise "".
+// inactiveModeReason returns ReasonModeOff or ReasonModeAdvise if the mode of a Presence prevents all
+// actions. Otherwise it returns "".
 func inactiveModeReason(p *v1alpha1.Presence) string {
 	switch {
 	case p.Spec.Clients != nil:
@@ -68,7 +69,8 @@ func inactiveModeReason(p *v1alpha1.Presence) string {
 	return v1alpha1.ReasonModeAdvise
 }
 
-// affectsSomeServers reports whether a reason of Diverted concerns only some of the servers.
+// affectsSomeServers reports whether a reason of the Diverted condition describes a problem with individual
+// pods, rather than with all pods of the Presence.
 func affectsSomeServers(reason string) bool {
 	switch reason {
 	case v1alpha1.ReasonNotLabelled, v1alpha1.ReasonNotGated, v1alpha1.ReasonLabelInSelector:
@@ -77,18 +79,19 @@ func affectsSomeServers(reason string) bool {
 	return false
 }
 
-// isModeEnabled reports whether the mode isn't Off.
+// isModeEnabled reports whether a Presence has at least one mode that is set to something other than Off.
 func isModeEnabled(p *v1alpha1.Presence) bool {
 	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeOff ||
 		p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode != v1alpha1.OnDeadOff || hasAutomaticNodeFailover(p)
 }
 
-// isAutomaticMode reports whether Rollcall moves clients.
+// isAutomaticMode reports whether the failover mode of a Presence is Automatic, so that Rollcall moves
+// clients.
 func isAutomaticMode(p *v1alpha1.Presence) bool {
 	return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic || hasAutomaticNodeFailover(p)
 }
 
-// checkAgentsHint ends the messages about missing agents.
+// checkAgentsHint is the advice that is appended to condition messages about missing agents.
 const checkAgentsHint = "Check that an agent runs on every node: kubectl get pods -A -o wide -l app.kubernetes.io/name=rollcall,app.kubernetes.io/component=agent"
 
 // setObserversCondition sets the condition FewObservers.

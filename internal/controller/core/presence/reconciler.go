@@ -21,7 +21,7 @@ import (
 // +kubebuilder:rbac:groups=rollcall.dev,resources=presences/status,verbs=get;patch
 // +kubebuilder:rbac:groups=events.k8s.io,resources=events,verbs=create;patch
 
-// Input is what a decision depends on.
+// Input holds the arguments of Reconciler.Decide.
 type Input struct {
 	Result     *judge.Result
 	LeaderTerm int64 // the leadership term; zero while this controller isn't the leader
@@ -35,21 +35,22 @@ type Input struct {
 // written.
 type Reconciler struct {
 	writers             map[types.NamespacedName]*statusWriter `snapshot:"all"`
-	lastResultForEvents *judge.Result                          `snapshot:"told"` // the last result that Events were made from
+	lastResultForEvents *judge.Result                          `snapshot:"told"` // the previous result, which is compared with the current one to find state changes
 }
 
 // statusWriter decides when to write the status of one Presence.
 type statusWriter struct {
 	lastStatusWrite  `snapshot:"written"`
 	clientCountState `snapshot:"crowd"`
-	// inflightStatus is the status that is being written, and inflightLeaderTerm the term in which the write began.
-	// overwrittenByManager is the program that has overwritten the last status.
+	// inflightStatus is the status that is currently being written, and inflightLeaderTerm is the leadership
+	// term in which that write began. overwrittenByManager names the program that has overwritten the
+	// previously written status, if any.
 	inflightStatus       *v1alpha1.PresenceStatus `snapshot:"writing"`
 	inflightLeaderTerm   int64                    `snapshot:"leading"`
 	overwrittenByManager string                   `snapshot:"by"`
 }
 
-// lastStatusWrite is the status that this controller wrote last, in one term.
+// lastStatusWrite describes this controller's last write of a Presence's status.
 type lastStatusWrite struct {
 	uid        types.UID               `snapshot:"uid"`
 	leaderTerm int64                   `snapshot:"term"` // zero before the first write
@@ -59,7 +60,8 @@ type lastStatusWrite struct {
 	// known.
 	resourceVersion string              `snapshot:"version"`
 	repairs         statusRepairBackoff `snapshot:"repairs"`
-	// clientsWereMoving is true if clients were changing servers, so that the counts weren't exact.
+	// clientsWereMoving is true if clients were moving between servers at the time of the write, so the
+	// written counts may be inexact.
 	clientsWereMoving bool `snapshot:"moving"`
 }
 
@@ -129,7 +131,7 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 	}
 	if known {
 		if sw.clientsWereMoving && group.ClientCounts.RecentlyMoved == 0 {
-			after = min(after, fastStatusWriteInterval) // no client moves any more, so the counts are exact
+			after = min(after, fastStatusWriteInterval) // update the status soon, because clients have stopped moving and the counts are exact again
 		}
 		wait := after - now.Sub(sw.writtenAt)
 		if after > 0 && !sw.statusOutdatedSince.IsZero() {
@@ -153,7 +155,7 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 	return true, time.Time{}
 }
 
-// desiredStatus returns the new status. last is the previous one.
+// desiredStatus computes the status that a Presence should have now. last is its previous status.
 func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *judge.MemberGroup) v1alpha1.PresenceStatus {
 	status := BuildStatus(last, in.Result, group)
 	if group.MemberKind == v1alpha1.SubjectNodes && group.RejectReason == "" {

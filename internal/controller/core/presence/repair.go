@@ -18,29 +18,33 @@ const (
 	// minRepairBackoff to maxRepairBackoff. Otherwise the two programs would keep each other busy.
 	minRepairBackoff = time.Second
 	maxRepairBackoff = 5 * time.Minute
-	// repairBackoffResetAfter is the time without a repair after which the next repair is made at once again.
+	// repairBackoffResetAfter is how long a status must go without being repaired before the backoff between
+	// repairs is reset.
 	repairBackoffResetAfter = 2 * maxRepairBackoff
 )
 
-// statusRepairBackoff delays repeated repairs of one overwritten status.
+// statusRepairBackoff is the exponential backoff for rewriting a status that another program keeps
+// overwriting.
 type statusRepairBackoff struct {
 	repairCount  int       `snapshot:"times"`
 	lastRepairAt time.Time `snapshot:"last"`
 }
 
-// remainingDelay returns how long the next repair has to wait. The repair is due if the result is 0 or less.
+// remainingDelay returns how long to wait before an overwritten status may be rewritten. A result of 0 or
+// less means that it may be rewritten now.
 func (r statusRepairBackoff) remainingDelay(now time.Time) time.Duration {
 	if r.repairCount == 0 || now.Sub(r.lastRepairAt) >= repairBackoffResetAfter {
 		return 0
 	}
 	backoff := maxRepairBackoff
-	if shift := r.repairCount - 1; shift < 9 { // 1 s doubled nine times is more than maxRepairBackoff
+	if shift := r.repairCount - 1; shift < 9 { // avoid an overflow: after nine doublings, the backoff exceeds maxRepairBackoff anyway
 		backoff = min(minRepairBackoff<<shift, maxRepairBackoff)
 	}
 	return r.lastRepairAt.Add(backoff).Sub(now)
 }
 
-// afterRepair returns the backoff after a repair at the time now.
+// afterRepair returns the updated backoff state after an overwritten status has been rewritten at the given
+// time.
 func (r statusRepairBackoff) afterRepair(now time.Time) statusRepairBackoff {
 	if now.Sub(r.lastRepairAt) >= repairBackoffResetAfter {
 		r.repairCount = 0

@@ -17,10 +17,10 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// maxMessageLength is the API's bound on a member's message, in characters.
+// maxMessageLength is the API's limit for the length of a message in status.notAlive, in characters.
 const maxMessageLength = 1024
 
-// BuildStatus returns the current status of a Presence. last is the previous one.
+// BuildStatus computes the current status of a Presence. last is its previous status.
 func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.MemberGroup) v1alpha1.PresenceStatus {
 	w := r.Controller
 	s := v1alpha1.PresenceStatus{
@@ -69,7 +69,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 	}
 	s.Sever = severStatus(group)
 	if !ready && meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionHealthy) != nil {
-		// Keep the last known state.
+		// Keep the last known counts, because the controller has no current data.
 		s.Counts, s.NotAlive, s.AdvisedIntervals = last.Counts, last.NotAlive, last.AdvisedIntervals
 	} else {
 		setHealthStatus(&s, group, set)
@@ -87,8 +87,8 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 	return s
 }
 
-// severStatus returns status.sever, which shows how long servers may pause. It is nil if Rollcall doesn't
-// wait for pauses to end.
+// severStatus returns status.sever, which shows how long a server may stall before Rollcall closes its
+// connections. It returns nil if no such delay applies to the Presence.
 func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
 	if spec := group.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
 		return nil
@@ -102,8 +102,8 @@ func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
 
 type conditionSetter = func(kind string, status metav1.ConditionStatus, reason, message string)
 
-// notFrozenMessage returns the message of the condition Frozen while failover isn't stopped. The mode may
-// still forbid failover.
+// notFrozenMessage returns the message for a Frozen condition that is False. The message points out if the
+// mode of the Presence prevents failover anyway.
 func notFrozenMessage(group *judge.MemberGroup) string {
 	switch {
 	case !isModeEnabled(group.Presence):
@@ -160,8 +160,8 @@ func setCalibratingCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGrou
 	}
 }
 
-// statesBySeverity is the order of status.notAlive, the worst state first. The first of these states that a
-// member has is the reason of the condition Healthy.
+// statesBySeverity lists the unhealthy states, worst first. status.notAlive is sorted in this order, and the
+// worst state of any member becomes the reason of the Healthy condition.
 var statesBySeverity = []verdict.State{
 	verdict.Dead, verdict.Overloaded, verdict.Orphaned, verdict.Suspect,
 	verdict.AgentDown, verdict.Isolated, verdict.Silent, verdict.Unknown,
@@ -190,7 +190,7 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set c
 			v.State = verdict.Unknown
 		}
 		if v.State == verdict.Left {
-			continue // not a member any more
+			continue // skip members that have left on purpose
 		}
 		countByState[v.State]++
 		s.Counts.Members++
@@ -239,7 +239,8 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set c
 	set(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "All "+strings.ToLower(group.MemberKind)+" are alive.")
 }
 
-// heartbeatIntervalsForStatus converts the intervals for the status, sorted by network.
+// heartbeatIntervalsForStatus converts the recommended heartbeat intervals to their form in the status,
+// sorted by kind of network.
 func heartbeatIntervalsForStatus(advised map[string]time.Duration) []v1alpha1.AdvisedInterval {
 	var all []v1alpha1.AdvisedInterval
 	for _, network := range slices.Sorted(maps.Keys(advised)) {

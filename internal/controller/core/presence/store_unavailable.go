@@ -12,9 +12,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// writeStoreUnavailable lets the last leader write into the status that no state is known, because etcd is
-// down and no controller can lead. If only this controller can't reach etcd, another controller is the leader
-// by now, and corrects the status.
+// writeStoreUnavailable returns an effect that marks the status of a Presence as out of date because etcd is
+// down. The former leader writes this status, because no leader can be elected without etcd. If only this
+// controller has lost its connection to etcd, the new leader corrects the status.
 func (sw *statusWriter) writeStoreUnavailable(key types.NamespacedName, object *v1alpha1.Presence, controller verdict.ControllerState, group *judge.MemberGroup) []effect.Effect {
 	if controller.StoreUnavailableFor < verdict.StoreOutageLimit {
 		return nil

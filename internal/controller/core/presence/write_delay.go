@@ -12,14 +12,15 @@ import (
 const (
 	// slowStatusWriteInterval is how often a status is written if only messages or a few counts have changed.
 	slowStatusWriteInterval = 30 * time.Second
-	// fastStatusWriteInterval is how often a status is written if counts have changed by at least
-	// 1/significantChangeDivisor of the members.
+	// fastStatusWriteInterval is the time between two status writes if the member counts have changed
+	// significantly. A change is significant if it is at least the number of members divided by
+	// significantChangeDivisor.
 	fastStatusWriteInterval  = time.Second
 	significantChangeDivisor = 100
 )
 
-// writeDelay returns how long after the last write to write a new status. unchanged is true if there is
-// nothing to write.
+// writeDelay returns the minimum time between the previous status write and the write of the updated status.
+// unchanged is true if the two statuses are equal.
 func writeDelay(old, updated v1alpha1.PresenceStatus) (after time.Duration, unchanged bool) {
 	switch {
 	case sameStatus(old, updated):
@@ -35,7 +36,8 @@ func writeDelay(old, updated v1alpha1.PresenceStatus) (after time.Duration, unch
 	}
 }
 
-// hasUrgentChange reports whether a state or a condition differs.
+// hasUrgentChange reports whether two statuses differ in something that must be written at once, such as a
+// member's state or a condition's reason.
 func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 	if old.ObservedGeneration != updated.ObservedGeneration || old.Mode != updated.Mode || old.Reason != updated.Reason ||
 		len(old.Conditions) != len(updated.Conditions) || len(old.NotAlive) != len(updated.NotAlive) ||
@@ -53,7 +55,8 @@ func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 			return true
 		}
 	}
-	// Nodes and servers are few, so every change of their number is urgent.
+	// Write every change in the number of nodes or servers at once, because there are few of them, unlike
+	// clients.
 	return updated.Subject != v1alpha1.SubjectClients && old.Counts.Members != updated.Counts.Members
 }
 

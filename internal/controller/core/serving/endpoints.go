@@ -11,15 +11,16 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 )
 
-// sliceAnnotation lists the pods that the annotation of a slice should name.
+// sliceAnnotation holds an EndpointSlice and the pods that its out-of-service annotation should list.
 type sliceAnnotation struct {
 	slice *discoveryv1.EndpointSlice
 	pods  []types.UID
 }
 
-// syncEndpointSlices makes the annotation of each EndpointSlice name exactly its pods that are out of
-// service. It is stateless, so it also cleans up after a deleted Presence and after etcd has lost its data.
-// lastEndpoints are the pods that admission leaves in service, because a slice has no other ready endpoint.
+// syncEndpointSlices returns the effects that make the annotation of each EndpointSlice list exactly the pods
+// that are out of service. It keeps no state, so it also cleans up after a Presence is deleted or etcd loses
+// its data. lastEndpoints are the pods that stay in service despite the annotation, because their slice has
+// no other ready endpoint.
 func (in Input) syncEndpointSlices(drained, aboutToDrain map[string]bool) (effects []effect.Effect, lastEndpoints map[types.UID]bool) {
 	lastEndpoints = map[types.UID]bool{}
 	for key, a := range in.desiredAnnotations(drained, aboutToDrain) {
@@ -29,7 +30,8 @@ func (in Input) syncEndpointSlices(drained, aboutToDrain map[string]bool) (effec
 		ready := cluster.ReadyPods(a.slice)
 		inService := slices.DeleteFunc(slices.Clone(a.pods), func(pod types.UID) bool { return !slices.Contains(ready, pod) })
 		hasOtherReady := slices.ContainsFunc(ready, func(pod types.UID) bool { return !slices.Contains(a.pods, pod) })
-		// If the webhook was down when Kubernetes wrote the slice, the same annotation must be written again.
+		// Rewrite even an unchanged annotation if a listed pod is still ready. That happens if the webhook
+		// was down when Kubernetes last wrote the slice.
 		if !slices.Equal(annotated, a.pods) || hasOtherReady && len(inService) > 0 {
 			podReturns := slices.ContainsFunc(annotated, func(pod types.UID) bool { return !slices.Contains(a.pods, pod) })
 			effects = append(effects, effect.SetOutOfService{Slice: key, Pods: a.pods, ForceSliceResync: podReturns})
@@ -41,7 +43,8 @@ func (in Input) syncEndpointSlices(drained, aboutToDrain map[string]bool) (effec
 	return effects, lastEndpoints
 }
 
-// desiredAnnotations returns the wanted annotation of each slice that has one or needs one.
+// desiredAnnotations returns the pods that each EndpointSlice's out-of-service annotation should list. It
+// covers the slices that need the annotation, and those that currently have it.
 func (in Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[types.NamespacedName]sliceAnnotation {
 	all := map[types.NamespacedName]sliceAnnotation{}
 	for key, slice := range in.Endpoints.WithOutOfServicePods() {
@@ -62,14 +65,15 @@ func (in Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[ty
 	return all
 }
 
-// addPodToAnnotations adds a pod to the annotations of its slices if a directive takes it out of service. While a
-// Failover is about to write that directive, the pod stays as it is.
+// addPodToAnnotations adds a pod to the desired annotation of its EndpointSlices if a directive takes the pod
+// out of service. If a Failover has yet to write that directive, the pod is only added where it is already
+// listed.
 func (in Input) addPodToAnnotations(all map[types.NamespacedName]sliceAnnotation, d *cluster.Diversion, pod cluster.Pod) {
 	directive, writing := in.PendingDrains[pod.Name]
 	if !writing {
 		directive = in.Directives[pod.Name]
 	}
-	drained := directive.Drain && !pod.IsOtherPodsIncarnation(directive.Incarnation) // a new pod with the same name hasn't failed
+	drained := directive.Drain && !pod.IsOtherPodsIncarnation(directive.Incarnation) // ignore a directive for an earlier pod with the same name
 	for service := range d.PodsByService {
 		for _, slice := range in.Endpoints.ForService(d.Namespace, service) {
 			annotated := slices.Contains(cluster.OutOfServicePods(slice, in.InstallationNamespace), pod.UID)

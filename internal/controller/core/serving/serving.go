@@ -26,22 +26,24 @@ type WorkloadSelectors interface {
 	RequiresLabel(uid types.UID) (requiresLabel, isKnown bool)
 }
 
-// Input is what a decision depends on.
+// Input holds the arguments of Reconciler.Decide.
 type Input struct {
 	Result *judge.Result
-	// Directives are the directives in etcd. PendingDrains are those that are being written there.
+	// Directives are the instructions to servers that are stored in etcd, by server. PendingDrains are the
+	// directives that take a server out of service and are still being written to etcd.
 	Directives, PendingDrains map[string]record.Directive
 	PendingFailovers          []plan.ActiveFailover
 	Workloads                 WorkloadSelectors
 	Endpoints                 *cluster.EndpointSlices
-	// PodsOnFailedNodes are further pods that the annotation of each slice must name, whether or not a
-	// Presence selects them.
+	// PodsOnFailedNodes lists, for each EndpointSlice, the pods that must be out of service because their
+	// node has failed. It includes pods that no Presence selects.
 	PodsOnFailedNodes map[*discoveryv1.EndpointSlice][]types.UID
 	// InstallationNamespace is the namespace of this installation.
 	InstallationNamespace string
 	// CanSetReadinessGates is true if the controller may write the status of pods.
 	CanSetReadinessGates bool
-	// FailoverExists reports whether there is a Failover, of this installation or another.
+	// FailoverExists reports whether a Failover with the given name exists, even if it belongs to another
+	// Rollcall installation.
 	FailoverExists func(types.NamespacedName) bool
 }
 
@@ -62,7 +64,8 @@ func NeedsReadinessGates(r *judge.Result) bool {
 	return false
 }
 
-// Decide returns what to change now.
+// Decide returns the effects that take failed servers out of service, put recovered servers back, and delete
+// directives that are no longer needed.
 func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 	r := in.Result
 	drained, aboutToDrain := in.drainedServers(), in.serversAboutToDrain()
@@ -134,8 +137,8 @@ func (in Input) serversAboutToDrain() map[string]bool {
 	return aboutToDrain
 }
 
-// syncAcceptingLabels sets the label of each pod to "false" while the pod is out of service, and otherwise to
-// "true". A pod that was created without the label never gets it.
+// syncAcceptingLabels sets AcceptingLabel to "false" on pods that are out of service, and back to "true" on
+// the other pods. It never adds the label to a pod that lacks it.
 func syncAcceptingLabels(group *judge.MemberGroup, drained, aboutToDrain map[string]bool, workloads WorkloadSelectors) (effects []effect.Effect) {
 	byLabel := group.Diversion.UsesAcceptingLabel()
 	for _, pod := range group.Pods {
@@ -150,8 +153,9 @@ func syncAcceptingLabels(group *judge.MemberGroup, drained, aboutToDrain map[str
 	return effects
 }
 
-// canChangeLabel reports whether the workload of a pod keeps the pod when the label becomes "false".
-// Otherwise the workload would start another pod, and delete a healthy one later.
+// canChangeLabel reports whether AcceptingLabel can be set to "false" without removing the pod from its
+// workload. If the workload's selector required the label, the workload would start another pod, and later
+// delete a healthy one.
 func canChangeLabel(pod cluster.Pod, workloads WorkloadSelectors) bool {
 	if pod.Owner.UID == "" {
 		return true
@@ -160,9 +164,9 @@ func canChangeLabel(pod cluster.Pod, workloads WorkloadSelectors) bool {
 	return known && !requiresLabel
 }
 
-// syncReadinessGates sets the condition of each pod with the readiness gate. It is False while the pod is out
-// of service. retained are the pods that stay in service, because one of their Services would have no other
-// pod. New pods get the condition from package controllers.
+// syncReadinessGates sets the condition of Rollcall's readiness gate to False on pods that are out of
+// service, and back to True on the other pods. retained are the failed pods that stay in service, because one
+// of their Services has no other pod. Package controllers sets the initial condition of new pods.
 func syncReadinessGates(d cluster.Diversion, pods []cluster.Pod, drained, aboutToDrain map[string]bool) (effects []effect.Effect, retained []string) {
 	inService := map[string]bool{}
 	for _, p := range pods {
@@ -204,8 +208,8 @@ func keptInServiceEvent(presence *v1alpha1.Presence, retained []string) effect.E
 	}
 }
 
-// canEvict reports whether a pod may be evicted. A pod that should be out of service isn't evicted while it
-// is the last endpoint of a Service.
+// canEvict reports whether a failed pod may be evicted. It returns false if Rollcall couldn't take the pod
+// out of service, for example because the pod is the last endpoint of a Service.
 func (in Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) bool {
 	switch {
 	case pod.Terminating:
@@ -218,8 +222,8 @@ func (in Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) boo
 	return true
 }
 
-// deleteStaleDirectives deletes directives whose pod is gone, and directives whose Failover was deleted,
-// which cancels the Failover.
+// deleteStaleDirectives returns effects that delete the directives whose pod or whose Failover no longer
+// exists. This is how deleting a Failover cancels it.
 func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
 	failoversByName := map[string]*v1alpha1.Failover{}
 	for _, fo := range in.Result.Failovers {
@@ -227,7 +231,7 @@ func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
 	}
 	for server, d := range in.Directives {
 		if d.RefuseNewClients {
-			continue // a directive that sheds load has no Failover
+			continue // skip directives that only refuse new clients, because they don't belong to a Failover
 		}
 		fo := failoversByName[d.Failover]
 		pod, selected := in.Result.Pod(server)
@@ -239,8 +243,9 @@ func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
 				VerifyFailoverGone: !in.FailoverExists(types.NamespacedName{Namespace: namespace, Name: name}),
 			})
 		case failover.IsFinished(fo) && (!selected || pod.IsOtherPodsIncarnation(d.Incarnation) && (pod.HasReadinessGate || in.usesEndpointSliceMode(fo))):
-			// A new pod with the readiness gate can't become ready before the directive is gone. In
-			// EndpointSlices, a new pod is in service from the start.
+			// Delete the directive of a pod that was removed or replaced. A replacement with the readiness
+			// gate can't become ready while the directive exists. In EndpointSlice mode, a replacement is in
+			// service from the start, so the directive is obsolete.
 			effects = append(effects, effect.DeleteDirective{Server: server, FailoverName: d.Failover, Reason: "its pod is gone"})
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Copy returns a copy of what v points to. It is fast, because it copies only what can change.
+// Copy returns a deep copy of *v. For speed, the copy shares immutable values with the original.
 func Copy[T any](c Codec, v *T) *T {
 	x := deepCopier{Codec: c, isImmutableByType: map[reflect.Type]bool{}, copies: map[referenceKey]reflect.Value{}}
 	for _, t := range c.ImmutableTypes {
@@ -16,7 +16,7 @@ func Copy[T any](c Codec, v *T) *T {
 
 type deepCopier struct {
 	Codec
-	isImmutableByType map[reflect.Type]bool // types that refer to nothing mutable
+	isImmutableByType map[reflect.Type]bool // caches whether values of a type can be shared instead of copied
 	copies            map[referenceKey]reflect.Value
 }
 
@@ -99,7 +99,8 @@ func (x *deepCopier) copyValue(v reflect.Value) reflect.Value {
 	return copied
 }
 
-// copyMapEntries copies the entries of a map. Keys never refer to anything that can change.
+// copyMapEntries deep-copies the values of one map into another. Keys are copied shallowly, because they
+// never refer to mutable data.
 func (x *deepCopier) copyMapEntries(into, from reflect.Value) {
 	key, value := reflect.New(from.Type().Key()).Elem(), reflect.New(from.Type().Elem()).Elem()
 	shareable := x.isImmutable(value.Type())
@@ -113,7 +114,8 @@ func (x *deepCopier) copyMapEntries(into, from reflect.Value) {
 	}
 }
 
-// copyInPlace replaces everything mutable in v by copies.
+// copyInPlace turns the shallow copy v into a deep copy, by replacing the mutable data that it refers to with
+// copies.
 func (x *deepCopier) copyInPlace(v reflect.Value) {
 	switch {
 	case x.isImmutable(v.Type()):

@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// Read decodes the output of Write into the value that v points to. Fields that the text leaves out stay as
-// they are.
+// Read decodes JSON that Write has produced into *v. Fields that are missing from the JSON keep their values.
 func Read[T any](c Codec, text []byte, v *T) error {
 	r := &reader{Codec: c, decoder: json.NewDecoder(bytes.NewReader(text)), valuesByRefID: map[int]reflect.Value{}, fieldIndexes: map[reflect.Type]map[string]int{}}
 	r.decoder.UseNumber()
@@ -22,7 +21,7 @@ type reader struct {
 	Codec
 	decoder       *json.Decoder
 	valuesByRefID map[int]reflect.Value
-	fieldIndexes  map[reflect.Type]map[string]int // the fields of structs, by lower-case name
+	fieldIndexes  map[reflect.Type]map[string]int // for each struct type, the index of each field by its lower-case name
 }
 
 func (r *reader) readValue(v reflect.Value) error {
@@ -142,7 +141,8 @@ func (r *reader) readStruct(v reflect.Value) error {
 	return r.readClosingDelim()
 }
 
-// readInterface reads the value of an interface, which begins with the name of its type.
+// readInterface decodes a value of an interface type. The JSON is a list of the concrete type's name and the
+// value.
 func (r *reader) readInterface(v reflect.Value) error {
 	name := ""
 	if err := r.readValue(reflect.ValueOf(&name).Elem()); err != nil {
@@ -160,7 +160,8 @@ func (r *reader) readInterface(v reflect.Value) error {
 	return r.readClosingDelim()
 }
 
-// readReference reads the target of a pointer, a map or a slice at its first occurrence.
+// readReference decodes a pointer, a map or a slice where it first occurs in the JSON. Later occurrences
+// refer to it by number.
 func (r *reader) readReference(v reflect.Value) error {
 	if !r.decoder.More() && v.Kind() == reflect.Slice {
 		v.Set(reflect.MakeSlice(v.Type(), 0, 0))

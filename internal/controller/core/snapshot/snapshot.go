@@ -15,20 +15,22 @@ import (
 	"unsafe"
 )
 
-// Codec copies, writes and reads values. Functions can't be written: they are nil afterwards.
+// Codec holds the options for Copy, Write and Read. Fields of function types aren't serialized, so they are
+// nil after Read.
 type Codec struct {
 	// ImmutableTypes are types whose values never change. A copy shares such values with the original.
 	ImmutableTypes []reflect.Type
 	// MapCloners are faster functions to copy large maps, by map type. The maps' values must be of
 	// ImmutableTypes.
 	MapCloners map[reflect.Type]func(any) any
-	// WriteTransforms change structs while they are written, by struct type.
+	// WriteTransforms holds, by struct type, functions that Write applies to each struct before it encodes
+	// the struct.
 	WriteTransforms map[reflect.Type]func(any) any
 	// InterfaceTypes are the types that a field of an interface type can hold.
 	InterfaceTypes TypeRegistry
 }
 
-// TypeRegistry gives types fixed names, so that a reader knows which type to create.
+// TypeRegistry maps stable names to Go types, so that a decoder knows which concrete type to create.
 type TypeRegistry map[string]reflect.Type
 
 // NameOf returns the name of a type.
@@ -54,8 +56,8 @@ func FieldName(owner reflect.Type, f reflect.StructField) string {
 
 var timeType = reflect.TypeFor[time.Time]()
 
-// localTimeLayout is the format of times in the local zone. Such times never end in Z, so they are read back
-// as local times, even on a machine in another zone.
+// localTimeLayout is the format for times in the local zone. It always writes a numeric offset and never "Z",
+// so Read can distinguish local times from UTC times, even on a machine in another zone.
 const localTimeLayout = "2006-01-02T15:04:05.999999999-07:00"
 
 // makeAccessible allows reading and setting an unexported field by reflection. The struct must be

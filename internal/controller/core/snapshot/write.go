@@ -32,7 +32,7 @@ type writer struct {
 
 type structField struct {
 	index   int
-	jsonKey string // as the key of a JSON object: "Name":
+	jsonKey string // the field name with quotes and a colon, ready to be written as a JSON object key
 }
 
 func (w *writer) structFields(t reflect.Type) ([]structField, error) {
@@ -66,7 +66,7 @@ func (w *writer) writeValue(v reflect.Value) error {
 		w.buffer = strconv.AppendInt(w.buffer, v.Int(), 10)
 	case reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		w.buffer = strconv.AppendUint(w.buffer, v.Uint(), 10)
-	case reflect.Float32, reflect.Float64: // JSON has no infinite numbers
+	case reflect.Float32, reflect.Float64: // write floats as strings, because JSON numbers can't represent infinity
 		w.buffer = strconv.AppendFloat(append(w.buffer, '"'), v.Float(), 'g', -1, 64)
 		w.buffer = append(w.buffer, '"')
 	case reflect.String:
