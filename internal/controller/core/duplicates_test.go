@@ -35,11 +35,11 @@ func TestEventsAboutSharedClientIDsAreRateLimited(t *testing.T) {
 	}
 	now = now.Add(duplicateIDEventInterval - time.Second)
 	if got := eventNotes(dup); len(got) != 0 {
-		t.Errorf("before duplicateEventInterval has passed: got Events %q, want none", got)
+		t.Errorf("before duplicateIDEventInterval has passed: got Events %q, want none", got)
 	}
 	now = now.Add(time.Second)
 	if got := eventNotes(dup); len(got) != 1 {
-		t.Errorf("after duplicateEventInterval: got Events %q, want one", got)
+		t.Errorf("after duplicateIDEventInterval: got Events %q, want one", got)
 	}
 	many := []record.DuplicateClientID{{Presence: "im/unknown", Client: "c"}}
 	for i := range 50 {

@@ -65,7 +65,7 @@ func TestPodCountsAsStartedIfItWasReady(t *testing.T) {
 			ContainerStatuses: c.containers,
 		}})
 		if p.WasEverReady != c.want {
-			t.Errorf("%s: got WasReady %v", c.name, p.WasEverReady)
+			t.Errorf("%s: got WasEverReady %v", c.name, p.WasEverReady)
 		}
 	}
 }

@@ -133,6 +133,6 @@ func TestPodsOfATaintedNodeAreCounted(t *testing.T) {
 		t.Errorf("all pods run elsewhere: got %v, want the Event PodsElsewhere", events)
 	}
 	if _, next = decide(next); next < idlePodCountInterval {
-		t.Errorf("after all pods run elsewhere, they are counted again after %v, want at least idleCountInterval", next)
+		t.Errorf("after all pods run elsewhere, they are counted again after %v, want at least idlePodCountInterval", next)
 	}
 }
