@@ -60,21 +60,21 @@ func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip f
 	}
 	for _, s := range c.Servers() {
 		isOwnInstallation := strings.HasPrefix(s.Presence, namespace+"/")
-		if isOwnInstallation && s.ProbeSpec == "" {
+		if isOwnInstallation && s.Question == "" {
 			a.reportEndpoints = append(a.reportEndpoints, report.ServerEndpoint{Server: s.Server, Address: s.Address, IsOnLocalNode: s.Node == localNode})
 		}
 		assign := pool.Assign
-		if s.ProbeSpec != "" {
+		if s.Question != "" {
 			assign = pool.AssignWithLocalFallback
 		}
-		observers := assign(s.Server, s.Node, s.ObserverCount)
+		observers := assign(s.Server, s.Node, s.Observers)
 		n := ownIndex(observers)
 		if n < 0 {
 			continue
 		}
-		s.OutsideRollcallNamespace = !isOwnInstallation
+		s.Foreign = !isOwnInstallation
 		a.serversToProbe = append(a.serversToProbe, s)
-		if s.MetricsAddress != "" {
+		if s.Metrics != "" {
 			a.scrapeTurnsByServer[s.Server] = metricsScrapeTurn{n, len(observers)}
 		}
 	}

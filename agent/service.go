@@ -43,7 +43,7 @@ func probeProtocolFor(t prober.Target, secrets *secretCache) prober.Protocol {
 
 func buildProbeProtocol(t prober.Target, secrets *secretCache) (prober.Protocol, error) {
 	var spec v1alpha1.ProbeSpec
-	if err := json.Unmarshal([]byte(t.ProbeSpec), &spec); err != nil {
+	if err := json.Unmarshal([]byte(t.Question), &spec); err != nil {
 		return nil, fmt.Errorf("servers.probe: %w", err)
 	}
 	switch {

@@ -77,13 +77,13 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	o := p.Spec.Servers.Overload
 	return Target{
 		Target: prober.Target{
-			Server: pods.NamespacedName(pod), Address: address, ProbeSpec: encodeProbeSpec(p.Spec.Servers.Probe),
-			MetricsAddress: metricsAddress(p.Spec.Servers, pod),
+			Server: pods.NamespacedName(pod), Address: address, Question: encodeProbeSpec(p.Spec.Servers.Probe),
+			Metrics: metricsAddress(p.Spec.Servers, pod),
 			Limits: probe.Limits{
-				MaxAnswerTime:  cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
-				OverloadWindow: cmp.Or(o.Window.Duration, kube.DefaultWindow),
+				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
+				Window:     cmp.Or(o.Window.Duration, kube.DefaultWindow),
 			},
-			ObserverCount: cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
+			Observers: cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
 		},
 		Node: pod.Spec.NodeName, Presence: p.Namespace + "/" + p.Name,
 	}, true

@@ -75,9 +75,9 @@ func TestSnapshotListsNodesAgentsAndServers(t *testing.T) {
 		nodes:  []Node{{"n1", "z1", "10.0.0.1"}, {"n2", "z2", "1.2.3.4"}, {"n3", "", ""}},
 		agents: []Peer{{Node: "n1", GossipAddress: "[fd00::1]:7946"}, {Node: "n2", GossipAddress: "10.1.0.2:7946"}},
 		servers: []Target{
-			{prober.Target{Server: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{MaxAnswerTime: 500 * time.Millisecond, OverloadWindow: time.Second}, ObserverCount: 3}, "n3", "im/chat"},
-			{prober.Target{Server: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, "n1", "rc/servers"},
-			{prober.Target{Server: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{MaxAnswerTime: 300 * time.Millisecond, OverloadWindow: 2 * time.Second}, ObserverCount: 5}, "n2", "rc/servers"},
+			{prober.Target{Server: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}, Observers: 3}, "n3", "im/chat"},
+			{prober.Target{Server: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{AnswerTime: 300 * time.Millisecond, Window: 2 * time.Second}, Observers: 5}, "n1", "rc/servers"},
+			{prober.Target{Server: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{AnswerTime: 300 * time.Millisecond, Window: 2 * time.Second}, Observers: 5}, "n2", "rc/servers"},
 		},
 	}
 	if !reflect.DeepEqual(got, want) {

@@ -18,7 +18,7 @@ func TestClientLeavesServerWhenPacketsAreDropped(t *testing.T) {
 	if !namespacetest.RerunInIsolatedNetwork(t) {
 		return
 	}
-	s := servers.Start(t, servers.Config{ServerCount: 3, ListenHosts: []string{"127.0.1.1", "127.0.1.2", "127.0.1.3"}})
+	s := servers.Start(t, servers.Config{Servers: 3, Hosts: []string{"127.0.1.1", "127.0.1.2", "127.0.1.3"}})
 	p := startFleet(t, s)
 	startedAt := time.Now()
 	namespacetest.DropPacketsTo(t, "127.0.1.1")

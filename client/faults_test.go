@@ -173,14 +173,14 @@ func TestClientLeavesFaultyServer(t *testing.T) {
 		name, reasons string
 		begin         func(*testing.T, *servers.Cluster)
 	}{
-		{"stopped", "late", func(_ *testing.T, s *servers.Cluster) { s.Servers[0].Pause() }},
+		{"stopped", "late", func(_ *testing.T, s *servers.Cluster) { s.Servers[0].Stop() }},
 		{"killed", "broken", func(_ *testing.T, s *servers.Cluster) { s.Servers[0].Kill() }},
-		{"slow", "late", func(t *testing.T, s *servers.Cluster) { s.Servers[0].SetAnswerDelay(2 * ackTimeout(t)) }},
+		{"slow", "late", func(t *testing.T, s *servers.Cluster) { s.Servers[0].Delay(2 * ackTimeout(t)) }},
 		{"draining", "directed", drainFirstServer},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
-			s := servers.Start(t, servers.Config{ServerCount: 3})
+			s := servers.Start(t, servers.Config{Servers: 3})
 			p := startFleet(t, s)
 			startedAt := time.Now()
 			fault.begin(t, s)
@@ -208,9 +208,9 @@ func drainFirstServer(t *testing.T, s *servers.Cluster) {
 
 func TestClientStaysOnSlightlySlowServer(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{ServerCount: 2})
+	s := servers.Start(t, servers.Config{Servers: 2})
 	p := startFleet(t, s)
-	s.Servers[0].SetAnswerDelay(ackTimeout(t) / 8)
+	s.Servers[0].Delay(ackTimeout(t) / 8)
 	<-time.After(faultInterval + 2*time.Second)
 	if got := p.Snapshot(); got.Moves != 0 {
 		t.Errorf("%+v", got)
@@ -219,7 +219,7 @@ func TestClientStaysOnSlightlySlowServer(t *testing.T) {
 
 func TestRealServerAcceptsBeatsAndRefusesReports(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{ServerCount: 1})
+	s := servers.Start(t, servers.Config{Servers: 1})
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	cfg := client.Config{Servers: s.Addresses(), Presence: servers.PresenceName, ClientID: "ann", Password: "wrong", AckTimeout: ackTimeout(t)}
@@ -260,7 +260,7 @@ func TestRealServerAcceptsBeatsAndRefusesReports(t *testing.T) {
 // The servers of a watcher and of the watched client fail and return.
 func TestWatchSurvivesServerFailures(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{ServerCount: 2})
+	s := servers.Start(t, servers.Config{Servers: 2})
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	dial := func(id string, change func(*client.Config)) *client.Client {
@@ -319,7 +319,7 @@ func TestWatchSurvivesServerFailures(t *testing.T) {
 		return at != "" && at != name
 	})
 	_, name = ann.Server()
-	s.WaitForSession(t, "ann", name)
+	s.Recorded(t, "ann", name)
 	if err := ann.Close(); err != nil {
 		t.Error(err)
 	}

@@ -56,7 +56,7 @@ func BenchmarkLeaving(b *testing.B) {
 		connectRates []float64
 		leave        func(*testing.B, *servers.Cluster)
 	}{
-		{"stopped", []float64{0, benchMoveRate / 2, benchMoveRate / 2}, func(_ *testing.B, s *servers.Cluster) { s.Servers[0].Pause() }},
+		{"stopped", []float64{0, benchMoveRate / 2, benchMoveRate / 2}, func(_ *testing.B, s *servers.Cluster) { s.Servers[0].Stop() }},
 		{"drained", nil, func(b *testing.B, s *servers.Cluster) {
 			ctx, cancel := context.WithTimeout(b.Context(), time.Minute)
 			defer cancel()
@@ -75,7 +75,7 @@ func BenchmarkLeaving(b *testing.B) {
 	} {
 		b.Run(test.name, func(b *testing.B) {
 			for b.Loop() {
-				s := servers.Start(b, servers.Config{ServerCount: 3, ConnectRates: test.connectRates, MaxClientsPerServer: benchClientCount})
+				s := servers.Start(b, servers.Config{Servers: 3, ConnectRates: test.connectRates, Capacity: benchClientCount})
 				runLeavingBenchmark(b, s, test.name, test.leave)
 			}
 		})

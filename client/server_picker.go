@@ -173,7 +173,7 @@ func (p *serverPicker) markBusy(now time.Time, address string) {
 
 func (p *serverPicker) resetTriedAddresses() { clear(p.triedThisRound) }
 
-// pickNext returns the next address to try, in this order: preferredAddresses, knownServers, Config.ServerCount,
+// pickNext returns the next address to try, in this order: preferredAddresses, knownServers, Config.Servers,
 // and addresses that failed recently, the oldest failure first. It returns servers that the client has left
 // only if all others have failed, and none of them asked the client to wait. It returns false when the round
 // is over.

@@ -33,7 +33,7 @@ func startTLSServers(t *testing.T, count int) (*servers.Cluster, *tls.Config) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return servers.Start(t, servers.Config{ServerCount: count, CertFile: cert, KeyFile: key}), files.ClientConfig("")
+	return servers.Start(t, servers.Config{Servers: count, Cert: cert, Key: key}), files.ClientConfig("")
 }
 
 // trackingDialer counts the connections of a client. It can drop the client's datagrams.
@@ -165,7 +165,7 @@ func TestUDPHeartbeatsReplaceConnection(t *testing.T) {
 	w.waitUntilUDPOnly(t)
 	before := w.datagramsReceived.Load()
 	harness.Eventually(t, "four more heartbeats are answered", func() bool { return w.datagramsReceived.Load() >= before+4 })
-	s.WaitForSession(t, "c", s.Servers[0].Name)
+	s.Recorded(t, "c", s.Servers[0].Name)
 	if waitForEvent(t, events, client.Connected); len(events) != 0 {
 		t.Errorf("got the unexpected event %+v", <-events)
 	}
@@ -223,9 +223,9 @@ func TestUDPClientLeavesFailedServer(t *testing.T) {
 		name string
 		do   func(*servers.Server)
 	}{
-		{"stopped", (*servers.Server).Pause},
+		{"stopped", (*servers.Server).Stop},
 		{"killed", (*servers.Server).Kill},
-		{"slow", func(s *servers.Server) { s.SetAnswerDelay(time.Minute) }},
+		{"slow", func(s *servers.Server) { s.Delay(time.Minute) }},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
@@ -238,7 +238,7 @@ func TestUDPClientLeavesFailedServer(t *testing.T) {
 			if at.Server == other.Name {
 				old, other = other, old
 			}
-			s.WaitForSession(t, "c", old.Name)
+			s.Recorded(t, "c", old.Name)
 			startedAt := time.Now()
 			fault.do(old)
 			e := waitForEvent(t, events, client.Moved)
@@ -247,7 +247,7 @@ func TestUDPClientLeavesFailedServer(t *testing.T) {
 				t.Errorf("got event %+v, want a move to %s with the reason broken", e, other.Name)
 			}
 			w.waitUntilUDPOnly(t)
-			s.WaitForSession(t, "c", other.Name)
+			s.Recorded(t, "c", other.Name)
 		})
 	}
 }
@@ -259,7 +259,7 @@ func TestUDPClientMovesOffDrainedServer(t *testing.T) {
 	_, events := dialUDPClient(t, config, &w, "c", s.Addresses()[:1])
 	waitForEvent(t, events, client.Connected)
 	w.waitUntilUDPOnly(t)
-	s.WaitForSession(t, "c", s.Servers[0].Name)
+	s.Recorded(t, "c", s.Servers[0].Name)
 	leader, err := s.Store.Campaign(t.Context(), "test")
 	if err != nil {
 		t.Fatal(err)
@@ -275,7 +275,7 @@ func TestUDPClientMovesOffDrainedServer(t *testing.T) {
 	if e := waitForEvent(t, events, client.Moved); e.Server != to.Name || e.Reason != "directed" {
 		t.Errorf("got event %+v, want a directed move to %s", e, to.Name)
 	}
-	s.WaitForSession(t, "c", to.Name)
+	s.Recorded(t, "c", to.Name)
 }
 
 func TestUDPClientReconnectsForAttributesAndWatches(t *testing.T) {
@@ -336,7 +336,7 @@ func TestUDPClientReconnectsAfterSessionLoss(t *testing.T) {
 		t.Errorf("got event %+v, want ErrForgotten", e)
 	}
 	w.waitUntilUDPOnly(t)
-	s.WaitForSession(t, "c", s.Servers[0].Name)
+	s.Recorded(t, "c", s.Servers[0].Name)
 }
 
 func TestUDPNeedsTLS(t *testing.T) {

@@ -55,7 +55,7 @@ func (p *fakePodSockets) Refresh(_ context.Context, connections []sockets.Socket
 	return nil
 }
 
-func (p *fakePodSockets) CountInUse() (int, error) {
+func (p *fakePodSockets) InUse() (int, error) {
 	if p.failCountInUse {
 		return 0, sockets.ErrUnsupported
 	}

@@ -60,7 +60,7 @@ const (
 type podSockets interface {
 	List(ctx context.Context, q sockets.Query, visit func(sockets.Socket) error) error
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
-	CountInUse() (int, error)
+	InUse() (int, error)
 	Close() error
 }
 
@@ -219,7 +219,7 @@ func (w *serverWatcher) canSkipConnCount(now time.Time) bool {
 
 // socketCount returns the number of sockets in the namespace, or -1 if it isn't known.
 func (w *serverWatcher) socketCount() int {
-	n, err := w.podSockets.CountInUse()
+	n, err := w.podSockets.InUse()
 	if err != nil {
 		return -1 // without a socket count, connection counts are never skipped
 	}

@@ -52,7 +52,7 @@ func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return cmp.Or(conn.CheckDestroySupport(), conn.Close())
+		return cmp.Or(conn.CanDestroy(), conn.Close())
 	})
 	if err == nil && !entered { // an empty directory must be the wrong one, because at least the severer's own pod has a network namespace
 		err = fmt.Errorf("%s has no network namespaces: set the Helm value agent.sever.networkNamespaces to where the container runtime keeps them", s.cfg.Namespaces)

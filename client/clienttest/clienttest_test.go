@@ -20,11 +20,11 @@ func TestMain(m *testing.M) {
 }
 
 func TestClientConnectsToTestServer(t *testing.T) {
-	s := clienttest.Start(t, clienttest.Config{ServerCount: 1})
+	s := clienttest.Start(t, clienttest.Config{Servers: 1})
 	c, err := client.Dial(t.Context(), client.Config{Servers: s.Addresses(), Presence: clienttest.Presence, ClientID: "phone"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	s.WaitForSession(t, "phone", s.Servers[0].Name)
+	s.Recorded(t, "phone", s.Servers[0].Name)
 }

@@ -113,7 +113,7 @@ func (p *plugin) serveUI(ctx context.Context, o uiOptions, api http.Handler) err
 	case sshConnection != "":
 		fmt.Fprintf(p.stdout, "You are logged in over SSH. Run this on your own computer, and open the address there:\n  %s\n", sshTunnelCommand(sshConnection, host))
 	case !o.noBrowser:
-		if err := openBrowser(ctx, web.OneTimeURL(host)); err != nil {
+		if err := openBrowser(ctx, web.OnceURL(host)); err != nil {
 			fmt.Fprintf(p.stderr, "note: no browser was opened (%v). Open the address yourself\n", err)
 		}
 	}

@@ -133,5 +133,5 @@ func checkKernelCanCloseSockets() error {
 		return err
 	}
 	defer func() { _ = kernel.Close() }() // nothing was written to the socket, so an error of Close doesn't matter
-	return kernel.CheckDestroySupport()
+	return kernel.CanDestroy()
 }

@@ -10,16 +10,16 @@ import (
 
 // Limits define when a server is overloaded. They come from its Presence.
 type Limits struct {
-	// MaxAnswerTime is the longest time that a healthy server takes to answer.
-	MaxAnswerTime time.Duration
-	// OverloadWindow is how long answers must be late before the server counts as slow. To recover, the
+	// AnswerTime is the longest time that a healthy server takes to answer.
+	AnswerTime time.Duration
+	// Window is how long answers must be late before the server counts as slow. To recover, the
 	// server must answer in time for the same duration.
-	OverloadWindow time.Duration
+	Window time.Duration
 }
 
-// HangTimeout returns how long a request must be unanswered before the server counts as hung. The result is
-// never shorter than MaxAnswerTime.
-func (l Limits) HangTimeout() time.Duration { return max(MinHangTimeout, l.MaxAnswerTime) }
+// HungAfter returns how long a request must be unanswered before the server counts as hung. The result is
+// never shorter than AnswerTime.
+func (l Limits) HungAfter() time.Duration { return max(MinHangTimeout, l.AnswerTime) }
 
 // Judgement is the state of the server, as the probe sees it.
 type Judgement struct {
@@ -55,7 +55,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	}
 	unchanged := func() Judgement { return withResult(prev.Result, "") }
 
-	wait := e.longestUnansweredRequest(l.HangTimeout(), now, recheckAt)
+	wait := e.longestUnansweredRequest(l.HungAfter(), now, recheckAt)
 	suspectSince := e.unreachableSince()
 	isUnreachable := !suspectSince.IsZero() && now.Sub(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processPauseEndedAt)) >= MinHangTimeout
 	if !suspectSince.IsZero() {
@@ -64,10 +64,10 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	hasLoss := e.hasRecentPacketLoss(now)
 	recheckAt(e.lastPacketLossAt.Add(PacketLossWindow))
 	// Schedule a recheck for the two times at which the result can change without a new answer: when answers
-	// have been late for a whole OverloadWindow, and when the last late answer becomes older than that
+	// have been late for a whole Window, and when the last late answer becomes older than that
 	// window.
-	recheckAt(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt).Add(l.OverloadWindow))
-	recheckAt(e.lastLateAnswerAt.Add(l.OverloadWindow))
+	recheckAt(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt).Add(l.Window))
+	recheckAt(e.lastLateAnswerAt.Add(l.Window))
 
 	switch {
 	case wait.maxAgeWithoutPacketLoss > 0:
@@ -90,8 +90,8 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	}
 
 	lateFor := now.Sub(timing.Latest(e.lastTimelyAnswerAt, e.probeStartedAt, e.processPauseEndedAt))
-	wasLateRecently := !e.lastLateAnswerAt.IsZero() && now.Sub(e.lastLateAnswerAt) < l.OverloadWindow
-	if e.consecutiveLateAnswers >= lateAnswersUntilSlow && wasLateRecently && lateFor >= l.OverloadWindow {
+	wasLateRecently := !e.lastLateAnswerAt.IsZero() && now.Sub(e.lastLateAnswerAt) < l.Window
+	if e.consecutiveLateAnswers >= lateAnswersUntilSlow && wasLateRecently && lateFor >= l.Window {
 		if hasLoss {
 			return withResult(wire.ProbePacketLoss, "answers have been late for %.2fs, but the network loses packets", lateFor.Seconds())
 		}
@@ -101,7 +101,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 			}
 			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
-		return withResult(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.MaxAnswerTime)
+		return withResult(wire.ProbeSlow, "every answer for %.2fs took longer than %v", lateFor.Seconds(), l.AnswerTime)
 	}
 	if e.inconclusiveReason != "" {
 		if prev.Detail != e.inconclusiveReason {
@@ -120,7 +120,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 			return withResult(wire.ProbeSlow, "%s%s", wire.ErrorAnswerPrefix, e.lastServerError)
 		}
 		if wasLateRecently || e.consecutiveLateAnswers > 0 {
-			return withResult(wire.ProbeSlow, "answers come again, but take longer than %v", l.MaxAnswerTime)
+			return withResult(wire.ProbeSlow, "answers come again, but take longer than %v", l.AnswerTime)
 		}
 	case wire.ProbePacketLoss:
 		if hasLoss {

@@ -19,7 +19,7 @@ const (
 	simStep = 10 * ms // of simulated time
 )
 
-var testLimits = Limits{MaxAnswerTime: 500 * ms, OverloadWindow: time.Second}
+var testLimits = Limits{AnswerTime: 500 * ms, Window: time.Second}
 
 // simPhase describes how the server and the network behave for a time.
 type simPhase struct {
@@ -126,7 +126,7 @@ func (s *probeSim) step(p simPhase) {
 				}
 			}
 			for len(l.pending) > 0 && !l.pending[0].answerAt.IsZero() && !l.pending[0].answerAt.After(s.now) {
-				s.evidence.RecordAnswer(id, l.pending[0].kind, 0, testLimits.MaxAnswerTime, s.now)
+				s.evidence.RecordAnswer(id, l.pending[0].kind, 0, testLimits.AnswerTime, s.now)
 				l.pending = l.pending[1:]
 			}
 			l.bytesAcked = l.bytesWritten
@@ -205,17 +205,17 @@ func TestResultForEachKindOfFailure(t *testing.T) {
 }
 
 func TestServerIsHungOnlyAfterItsAnswerTime(t *testing.T) {
-	longLimits := Limits{MaxAnswerTime: 5 * time.Second, OverloadWindow: 10 * time.Second}
+	longLimits := Limits{AnswerTime: 5 * time.Second, Window: 10 * time.Second}
 	sentAt := time.Unix(1_000_000, 0)
 	e := NewEvidence(sentAt)
 	e.RecordDial(1, sentAt, sentAt, DialConnected, TCPStats{})
 	e.RecordRequest(1, KindServiceRequest, 0, sentAt)
 	j := e.Judge(longLimits, Judgement{}, sentAt.Add(MinHangTimeout))
-	if limit := sentAt.Add(longLimits.MaxAnswerTime); j.Result != "" || !j.RecheckAt.Equal(limit) {
+	if limit := sentAt.Add(longLimits.AnswerTime); j.Result != "" || !j.RecheckAt.Equal(limit) {
 		t.Fatalf("after %v: %+v, want nothing said before %v", MinHangTimeout, j, limit)
 	}
-	if j = e.Judge(longLimits, j, sentAt.Add(longLimits.MaxAnswerTime)); j.Result != wire.ProbeHung {
-		t.Fatalf("after %v: %+v, want %s", longLimits.MaxAnswerTime, j, wire.ProbeHung)
+	if j = e.Judge(longLimits, j, sentAt.Add(longLimits.AnswerTime)); j.Result != wire.ProbeHung {
+		t.Fatalf("after %v: %+v, want %s", longLimits.AnswerTime, j, wire.ProbeHung)
 	}
 }
 
@@ -377,8 +377,8 @@ func TestDetailChangesIfLateServerReturnsErrors(t *testing.T) {
 	var j Judgement
 	for i, want := range []string{"", "", "took longer than", "it answers 503", "it answers 503"} {
 		e.RecordRequest(1, KindServiceRequest, 0, now)
-		if now = now.Add(testLimits.MaxAnswerTime + 100*ms); i < 3 {
-			e.RecordAnswer(1, KindServiceRequest, 0, testLimits.MaxAnswerTime, now)
+		if now = now.Add(testLimits.AnswerTime + 100*ms); i < 3 {
+			e.RecordAnswer(1, KindServiceRequest, 0, testLimits.AnswerTime, now)
 		} else {
 			e.RecordServerError(1, KindServiceRequest, fmt.Sprint(503-i%3), now) // a different error is not reported again
 		}

@@ -38,21 +38,21 @@ func Incarnation(name string) string { return "uid-" + name + ".1" }
 
 // Config configures a Cluster.
 type Config struct {
-	// ServerCount is the number of servers.
-	ServerCount int
-	// ListenHosts are the addresses that the servers listen on. Servers without an entry use 127.0.0.1.
-	ListenHosts []string
+	// Servers is the number of servers.
+	Servers int
+	// Hosts are the addresses that the servers listen on. Servers without an entry use 127.0.0.1.
+	Hosts []string
 	// ConnectRates limit how many clients can connect to each server per second. Servers without an entry use
 	// the default.
 	ConnectRates []float64
-	// MaxClientsPerServer is the number of clients for each server. Zero: 1000.
-	MaxClientsPerServer int
-	// ClientOfflineGrace is the extra time before a silent client is offline. Zero: 20 s, so that no client goes
+	// Capacity is the number of clients for each server. Zero: 1000.
+	Capacity int
+	// Grace is the extra time before a silent client is offline. Zero: 20 s, so that no client goes
 	// offline only because the machine is busy.
-	ClientOfflineGrace time.Duration
-	// CertFile and KeyFile are PEM files. With them the servers use TLS and accept heartbeats by UDP.
+	Grace time.Duration
+	// Cert and Key are PEM files. With them the servers use TLS and accept heartbeats by UDP.
 	// Empty: plain TCP.
-	CertFile, KeyFile string
+	Cert, Key string
 }
 
 // Cluster is a group of servers with their etcd.
@@ -87,13 +87,13 @@ func Start(t testing.TB, c Config) *Cluster {
 	}
 	t.Cleanup(func() { _ = st.Close() })
 	s := &Cluster{Store: st}
-	for i := range c.ServerCount {
-		cfg := processConfig{Endpoints: endpoints, Name: fmt.Sprint("server-", i), Listen: "127.0.0.1:0", Capacity: c.MaxClientsPerServer, Grace: c.ClientOfflineGrace, Cert: c.CertFile, Key: c.KeyFile}
+	for i := range c.Servers {
+		cfg := processConfig{Endpoints: endpoints, Name: fmt.Sprint("server-", i), Listen: "127.0.0.1:0", Capacity: c.Capacity, Grace: c.Grace, Cert: c.Cert, Key: c.Key}
 		if i < len(c.ConnectRates) {
 			cfg.ConnectRate = c.ConnectRates[i]
 		}
-		if i < len(c.ListenHosts) {
-			cfg.Listen = c.ListenHosts[i] + ":0"
+		if i < len(c.Hosts) {
+			cfg.Listen = c.Hosts[i] + ":0"
 		}
 		cfg.Capacity = cmp.Or(cfg.Capacity, 1000)
 		cfg.Grace = cmp.Or(cfg.Grace, 20*time.Second)
@@ -122,7 +122,7 @@ func startServerProcess(t testing.TB, cfg processConfig) *Server {
 		t.Fatalf("start a server: %v", err)
 	}
 	t.Cleanup(func() {
-		s.Resume() // resume the process first, because a suspended process can't notice that its stdin was closed
+		s.Continue() // resume the process first, because a suspended process can't notice that its stdin was closed
 		_ = s.stdin.Close()
 		_ = s.cmd.Wait() // an error means that the process was killed
 	})
@@ -143,9 +143,9 @@ func (s *Cluster) Addresses() []string {
 	return addresses
 }
 
-// Pause suspends the process (SIGSTOP), and returns when it is suspended. The kernel still accepts
+// Stop suspends the process (SIGSTOP), and returns when it is suspended. The kernel still accepts
 // connections and acknowledges data for it.
-func (s *Server) Pause() {
+func (s *Server) Stop() {
 	s.t.Helper()
 	s.signal(syscall.SIGSTOP)
 	if err := process.WaitUntilStopped(s.cmd.Process.Pid); err != nil {
@@ -153,24 +153,24 @@ func (s *Server) Pause() {
 	}
 }
 
-// Resume resumes a suspended process.
-func (s *Server) Resume() { s.signal(syscall.SIGCONT) }
+// Continue resumes a suspended process.
+func (s *Server) Continue() { s.signal(syscall.SIGCONT) }
 
 // Kill kills the process (SIGKILL).
 func (s *Server) Kill() { s.signal(syscall.SIGKILL) }
 
 func (s *Server) signal(sig syscall.Signal) { _ = s.cmd.Process.Signal(sig) } // an error only means that the process has already exited
 
-// SetAnswerDelay delays everything that the server sends by d.
-func (s *Server) SetAnswerDelay(d time.Duration) {
+// Delay delays everything that the server sends by d.
+func (s *Server) Delay(d time.Duration) {
 	s.t.Helper()
 	if _, err := fmt.Fprintln(s.stdin, d); err != nil {
 		s.t.Errorf("make %s slow: %v", s.Name, err)
 	}
 }
 
-// WaitForSession waits until the store has an online session of the client member on server.
-func (s *Cluster) WaitForSession(t testing.TB, member, server string) {
+// Recorded waits until the store has an online session of the client member on server.
+func (s *Cluster) Recorded(t testing.TB, member, server string) {
 	t.Helper()
 	harness.Eventually(t, member+" is recorded at "+server, func() bool {
 		got, err := s.Store.ReadSessions(t.Context(), []record.SessionKey{{Namespace: "im", Presence: "android", Client: member}})

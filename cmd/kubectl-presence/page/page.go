@@ -25,8 +25,8 @@ const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 
 const cookieName = "rollcall"
 
-// Handler serves the files of the page, and its API under api/.
-type Handler struct {
+// Page serves the files of the page, and its API under api/.
+type Page struct {
 	// rootPath is the random URL path of the page. Browsers send a cookie to every port of a host, so only a
 	// secret path keeps other local servers from receiving the cookie.
 	rootPath    string
@@ -38,25 +38,25 @@ type Handler struct {
 	oneTimeTokens map[string]bool
 }
 
-// New returns a Handler that serves the page. It strips the prefix api/ from API requests and passes them to
+// New returns a Page that serves the page. It strips the prefix api/ from API requests and passes them to
 // api.
-func New(api http.Handler) *Handler {
+func New(api http.Handler) *Page {
 	files, err := fs.Sub(embeddedWebAssets, "built")
 	if err != nil {
 		panic(err) // fails only for an invalid directory name
 	}
-	return &Handler{
+	return &Page{
 		rootPath: "/" + strings.ToLower(rand.Text()[:8]) + "/", secretToken: rand.Text(), oneTimeTokens: map[string]bool{},
 		fileServer: http.FileServerFS(files), apiHandler: api,
 	}
 }
 
 // URL returns the address of the page, including the secret token. host is HOST:PORT.
-func (p *Handler) URL(host string) string { return p.urlWithToken(host, p.secretToken) }
+func (p *Page) URL(host string) string { return p.urlWithToken(host, p.secretToken) }
 
-// OneTimeURL returns a URL of the page that works only once. Use it to launch a browser, because other users
+// OnceURL returns a URL of the page that works only once. Use it to launch a browser, because other users
 // of the machine can read the browser's command line.
-func (p *Handler) OneTimeURL(host string) string {
+func (p *Page) OnceURL(host string) string {
 	token := rand.Text()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,12 +64,12 @@ func (p *Handler) OneTimeURL(host string) string {
 	return p.urlWithToken(host, token)
 }
 
-func (p *Handler) urlWithToken(host, token string) string {
+func (p *Page) urlWithToken(host, token string) string {
 	return (&url.URL{Scheme: "http", Host: host, Path: p.rootPath, RawQuery: "token=" + token}).String()
 }
 
 // checkAndConsumeToken reports whether token is the secret token or a one-time token. It invalidates a one-time token.
-func (p *Handler) checkAndConsumeToken(token string) bool {
+func (p *Page) checkAndConsumeToken(token string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	isOneTime := p.oneTimeTokens[token]
@@ -81,7 +81,7 @@ func constantTimeEqual(a, b string) bool {
 	return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1
 }
 
-func (p *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	h.Set("Cross-Origin-Opener-Policy", "same-origin")
@@ -109,7 +109,7 @@ func (p *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (p *Handler) serveFile(w http.ResponseWriter, r *http.Request) {
+func (p *Page) serveFile(w http.ResponseWriter, r *http.Request) {
 	http.StripPrefix(strings.TrimSuffix(p.rootPath, "/"), p.fileServer).ServeHTTP(w, r)
 }
 

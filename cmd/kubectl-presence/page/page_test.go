@@ -12,7 +12,7 @@ const testHost = "127.0.0.1:4711"
 // fakeBrowser sends requests to a page, as a browser does.
 type fakeBrowser struct {
 	t       *testing.T
-	page    *Handler
+	page    *Page
 	cookies []*http.Cookie
 }
 
@@ -91,7 +91,7 @@ func TestPageNeedsTokenAndSameOrigin(t *testing.T) {
 
 func TestOneTimeAddressWorksOnlyOnce(t *testing.T) {
 	b, _ := openPage(t)
-	once := b.page.OneTimeURL(testHost)
+	once := b.page.OnceURL(testHost)
 	b.cookies = nil
 	for _, want := range []int{200, 403} {
 		if answer := b.send(http.MethodGet, once, nil); answer.Code != want {

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 
 func TestAFriendComesIsMovedAndGoes(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{ServerCount: 2})
+	s := servers.Start(t, servers.Config{Servers: 2})
 	testCtx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cfg := client.Config{Servers: s.Addresses(), Presence: servers.PresenceName}
@@ -58,7 +58,7 @@ func TestAFriendComesIsMovedAndGoes(t *testing.T) {
 		}
 	}
 	_, server := bob.Server()
-	s.WaitForSession(t, "bob", server)
+	s.Recorded(t, "bob", server)
 	if err := bob.Close(); err != nil {
 		t.Error(err)
 	}

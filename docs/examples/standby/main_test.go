@@ -51,7 +51,7 @@ func startMember(t *testing.T, s *servers.Cluster, id, other, ledger string) *os
 
 func TestAStoppedPrimaryThatWakesUpWritesNothing(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{ServerCount: 2, ClientOfflineGrace: 3 * time.Second})
+	s := servers.Start(t, servers.Config{Servers: 2, Grace: 3 * time.Second})
 	var l fencedStore
 	web := httptest.NewServer(&l)
 	defer web.Close()

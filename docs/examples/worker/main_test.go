@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 
 func TestOthersSeeTheWorkerComeWorkAndGo(t *testing.T) {
 	t.Parallel()
-	s := servers.Start(t, servers.Config{ServerCount: 1})
+	s := servers.Start(t, servers.Config{Servers: 1})
 	testCtx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cfg := client.Config{Servers: s.Addresses(), Presence: servers.PresenceName, ClientID: "boss", AckTimeout: 10 * time.Second}

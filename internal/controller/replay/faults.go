@@ -98,7 +98,7 @@ func estimateFailureStart(e *verdict.ServerEvidence, limits v1alpha1.OverloadSpe
 		at := o.FirstSeenAt
 		switch wire.ProbeResult(o.Result) {
 		case wire.ProbeHung:
-			at = at.Add(-probe.Limits{MaxAnswerTime: limits.AnswerTime.Duration}.HangTimeout())
+			at = at.Add(-probe.Limits{AnswerTime: limits.AnswerTime.Duration}.HungAfter())
 		case wire.ProbeUnreachable:
 			at = at.Add(-probe.MinHangTimeout)
 		case wire.ProbeSlow:

@@ -22,7 +22,7 @@ import (
 type probeLimitChange struct{ recorded, changed probe.Limits }
 
 func probeLimits(o v1alpha1.OverloadSpec) probe.Limits {
-	return probe.Limits{MaxAnswerTime: o.AnswerTime.Duration, OverloadWindow: o.Window.Duration}
+	return probe.Limits{AnswerTime: o.AnswerTime.Duration, Window: o.Window.Duration}
 }
 
 // timedObservation is an observation, and when the controller gets it.
@@ -68,25 +68,25 @@ func (r *Recording) rejudgeObservations(limitsByServer map[string]probeLimitChan
 // limits. It returns true if the recorded answer time is too imprecise to tell whether it exceeds the new
 // limit.
 func (r *timedObservation) rejudgeWithLimits(l probeLimitChange) (unsure bool) {
-	took, late := time.Duration(r.AnswerTimeMicros)*time.Microsecond, l.changed.MaxAnswerTime
+	took, late := time.Duration(r.AnswerTimeMicros)*time.Microsecond, l.changed.AnswerTime
 	switch {
 	case r.Progress.State != "" || wire.ErrorResponseOf(r.Result, r.Detail) != "":
 	case r.Result == wire.ProbeHung:
-		if extra := l.changed.HangTimeout() - l.recorded.HangTimeout(); extra != 0 {
+		if extra := l.changed.HungAfter() - l.recorded.HungAfter(); extra != 0 {
 			r.receivedAt = r.receivedAt.Add(extra)
-			r.Detail = fmt.Sprintf("the oldest question has been unanswered for %.2fs, although the kernel acknowledged it", l.changed.HangTimeout().Seconds())
+			r.Detail = fmt.Sprintf("the oldest question has been unanswered for %.2fs, although the kernel acknowledged it", l.changed.HungAfter().Seconds())
 		}
 	case r.Result == wire.ProbeSlow && (took == 0 || took > late):
-		r.receivedAt = r.receivedAt.Add(l.changed.OverloadWindow - l.recorded.OverloadWindow)
+		r.receivedAt = r.receivedAt.Add(l.changed.Window - l.recorded.Window)
 	case r.Result == wire.ProbeSlow:
 		r.Result, r.Detail = wire.ProbeOK, ""
 	case r.Result == wire.ProbeOK && took > late:
 		// The recorded median answer time rose half a window after the server slowed down. With the new
 		// limits, observers would report the server as slow one full new window after it slowed down.
-		r.receivedAt = r.receivedAt.Add(l.changed.OverloadWindow - l.recorded.OverloadWindow/2)
+		r.receivedAt = r.receivedAt.Add(l.changed.Window - l.recorded.Window/2)
 		r.Result, r.Detail = wire.ProbeSlow, fmt.Sprintf("answers took %v, which is longer than %v", took.Round(time.Millisecond), late)
 	case r.Result == wire.ProbeOK:
-		return late < l.recorded.MaxAnswerTime && late < max(2*took, wire.MinReportedAnswerTime)
+		return late < l.recorded.AnswerTime && late < max(2*took, wire.MinReportedAnswerTime)
 	}
 	return false
 }

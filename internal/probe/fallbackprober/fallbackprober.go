@@ -127,7 +127,7 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 			IntervalOffset: f.probeIntervalOffset, PauseDetector: &f.pauseDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
 		},
 		OnObservation: func(t prober.Target, o wire.Observation) {
-			f.reportCollector.SetObservation(t.Server, t.Limits.MaxAnswerTime, o)
+			f.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, o)
 		},
 		OnServerRemoved: f.reportCollector.RemoveServer,
 	})
@@ -144,7 +144,7 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 			delete(targetsByServer, server)
 			if f.isAssignedToSelf(a) {
 				targetsByServer[server] = prober.Target{Server: server, Address: a.Address, Limits: probe.Limits{
-					MaxAnswerTime: time.Duration(a.MaxAnswerTimeMillis) * time.Millisecond, OverloadWindow: time.Duration(a.OverloadWindowMillis) * time.Millisecond,
+					AnswerTime: time.Duration(a.MaxAnswerTimeMillis) * time.Millisecond, Window: time.Duration(a.OverloadWindowMillis) * time.Millisecond,
 				}}
 			}
 		}

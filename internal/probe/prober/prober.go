@@ -76,8 +76,8 @@ func (c *Config) validate() error {
 		return fmt.Errorf("%s: one question every %v is more than %d per second", c.Server, c.Interval, MaxRequestsPerSecond)
 	}
 	switch {
-	case c.Limits.MaxAnswerTime <= 0 || c.Limits.OverloadWindow <= 0:
-		return fmt.Errorf("limits of %s: answer time %v and window %v must be positive", c.Server, c.Limits.MaxAnswerTime, c.Limits.OverloadWindow)
+	case c.Limits.AnswerTime <= 0 || c.Limits.Window <= 0:
+		return fmt.Errorf("limits of %s: answer time %v and window %v must be positive", c.Server, c.Limits.AnswerTime, c.Limits.Window)
 	case c.IntervalOffset < 0 || c.IntervalOffset >= c.Interval:
 		return fmt.Errorf("phase %v is not within %v", c.IntervalOffset, c.Interval)
 	}
@@ -190,6 +190,6 @@ func (p *Prober) judgeAndReport(now time.Time, wasRequestDue bool) {
 	p.observationChanged = false
 	p.observation.Result, p.observation.Since, p.observation.Detail, p.observation.Address = j.Result, j.Since, j.Detail, p.cfg.Address
 	p.observation.ServerHasAnswered = p.cfg.Protocol != nil && p.evidence.HasAnsweredInTime()
-	p.observation.AnswerTimeMicros = p.evidence.MedianLatency(max(p.cfg.Limits.OverloadWindow, 2*p.cfg.Interval, time.Second), now).Microseconds()
+	p.observation.AnswerTimeMicros = p.evidence.MedianLatency(max(p.cfg.Limits.Window, 2*p.cfg.Interval, time.Second), now).Microseconds()
 	p.cfg.OnObservation(p.observation)
 }

@@ -98,7 +98,7 @@ func (d *serviceProbeDriver) dialInterval() time.Duration {
 
 // baseRequestTimeout returns the value of requestTimeout before any doubling.
 func (d *serviceProbeDriver) baseRequestTimeout() time.Duration {
-	return max(minRequestTimeout, 2*d.cfg.Limits.HangTimeout())
+	return max(minRequestTimeout, 2*d.cfg.Limits.HungAfter())
 }
 
 func (d *serviceProbeDriver) nextWakeup() time.Time {
@@ -129,7 +129,7 @@ func (d *serviceProbeDriver) tick(ctx context.Context, now time.Time) bool {
 		}
 	}
 	for _, sc := range d.singleRequestConns {
-		if sc.conn != nil && !sc.isHalfClosed && now.Sub(sc.dialedAt) >= max(halfCloseAfter, d.cfg.Limits.HangTimeout()) {
+		if sc.conn != nil && !sc.isHalfClosed && now.Sub(sc.dialedAt) >= max(halfCloseAfter, d.cfg.Limits.HungAfter()) {
 			sc.isHalfClosed = true
 			sc.conn.closeWrite()
 		}
@@ -278,7 +278,7 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 	serverAnswered := err == nil || isServerErr || isInconclusive && inconclusive.ServerAnswered
 	switch {
 	case err == nil:
-		if took, ok := d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, d.cfg.Limits.MaxAnswerTime, endedAt); ok {
+		if took, ok := d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, d.cfg.Limits.AnswerTime, endedAt); ok {
 			d.cfg.Metrics.answerSeconds.Observe(took.Seconds())
 			d.updateLoad(sc, took, endedAt)
 		}
@@ -288,7 +288,7 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 		d.cfg.Logger.Debug("Server ended a probe's connection", "server", d.cfg.Server, "error", err)
 		d.handleUnansweredClose(sc, inconclusive, endedAt, now)
 	case isInconclusive && inconclusive.ServerAnswered:
-		d.evidence.RecordRejectedRequest(sc.id, inconclusive, d.cfg.Limits.MaxAnswerTime, endedAt)
+		d.evidence.RecordRejectedRequest(sc.id, inconclusive, d.cfg.Limits.AnswerTime, endedAt)
 	case isInconclusive:
 		d.evidence.RecordInconclusive(inconclusive, endedAt)
 	case errors.Is(err, errRetryLater):
@@ -338,9 +338,9 @@ func (d *serviceProbeDriver) handleUnansweredClose(sc *serviceConn, cause *probe
 	switch limits := d.cfg.Limits; {
 	case sc.hasServerAnswered: // A persistent connection may be closed between two requests, so just reconnect.
 		d.nextPersistentRequestAt = now
-	case took >= limits.HangTimeout(): // Record nothing, so that the server counts as hung until it answers again.
-	case took > limits.MaxAnswerTime:
-		d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, limits.MaxAnswerTime, at)
+	case took >= limits.HungAfter(): // Record nothing, so that the server counts as hung until it answers again.
+	case took > limits.AnswerTime:
+		d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, limits.AnswerTime, at)
 	default:
 		if d.consecutiveUnansweredCloses++; d.consecutiveUnansweredCloses >= unansweredCloseThreshold {
 			d.evidence.RecordInconclusive(cause, now)

@@ -33,7 +33,7 @@ func Open(ns *os.File) (*DiagConn, error) {
 			return fmt.Errorf("open a sock_diag socket: %w", translateKernelError(err))
 		}
 		for _, name := range []string{"sockstat", "sockstat6"} {
-			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // without this file, CountInUse fails or counts only the other IP version
+			if f, err := os.Open("/proc/thread-self/net/" + name); err == nil { // without this file, InUse fails or counts only the other IP version
 				c.sockstatFiles = append(c.sockstatFiles, f)
 			}
 		}
@@ -50,9 +50,9 @@ func (c *DiagConn) Close() error {
 	return c.close()
 }
 
-// CountInUse returns the number of TCP sockets in the namespace, except those in the state TIME_WAIT.
+// InUse returns the number of TCP sockets in the namespace, except those in the state TIME_WAIT.
 // This is cheap, because the kernel keeps this number.
-func (c *DiagConn) CountInUse() (int, error) {
+func (c *DiagConn) InUse() (int, error) {
 	c.lock()
 	defer c.unlock()
 	if len(c.sockstatFiles) == 0 {
@@ -260,9 +260,9 @@ func (c *DiagConn) destroy(id socketID) error {
 	return translateKernelError(err)
 }
 
-// CheckDestroySupport returns ErrDestroyUnsupported if this kernel can't close connections. To find out, it
+// CanDestroy returns ErrDestroyUnsupported if this kernel can't close connections. To find out, it
 // tries to close a socket that doesn't exist, which needs no privileges.
-func (c *DiagConn) CheckDestroySupport() error {
+func (c *DiagConn) CanDestroy() error {
 	c.lock()
 	defer c.unlock()
 	nonexistent := wildcardSocketID(familyIPv4, 1)

@@ -47,7 +47,7 @@ func TestCheckDestroySupportReportsMissingKernelSupport(t *testing.T) {
 	defer c.Close()
 	// Kernels differ, so the result may be nil or ErrUnsupported. The tests of Destroy check that the result
 	// is correct.
-	if err := c.CheckDestroySupport(); err != nil && !errors.Is(err, ErrUnsupported) {
+	if err := c.CanDestroy(); err != nil && !errors.Is(err, ErrUnsupported) {
 		t.Error(err)
 	}
 	if errors.Is(ErrUnsupported, ErrDestroyUnsupported) || !errors.Is(ErrDestroyUnsupported, ErrUnsupported) {

@@ -18,8 +18,8 @@ func Open(*os.File) (*DiagConn, error) { return nil, ErrUnsupported }
 // Close returns ErrUnsupported.
 func (*DiagConn) Close() error { return ErrUnsupported }
 
-// CountInUse returns ErrUnsupported.
-func (*DiagConn) CountInUse() (int, error) { return 0, ErrUnsupported }
+// InUse returns ErrUnsupported.
+func (*DiagConn) InUse() (int, error) { return 0, ErrUnsupported }
 
 // FamiliesInUse returns nil.
 func (*DiagConn) FamiliesInUse() []Family { return nil }
@@ -33,8 +33,8 @@ func (*DiagConn) Refresh(context.Context, []Socket, func(Socket)) error { return
 // Destroy returns ErrUnsupported.
 func (*DiagConn) Destroy(context.Context, Socket) error { return ErrUnsupported }
 
-// CheckDestroySupport returns ErrUnsupported.
-func (*DiagConn) CheckDestroySupport() error { return ErrUnsupported }
+// CanDestroy returns ErrUnsupported.
+func (*DiagConn) CanDestroy() error { return ErrUnsupported }
 
 // RunInNamespace returns ErrUnsupported.
 func RunInNamespace(*os.File, func() error) error { return ErrUnsupported }
