@@ -48,17 +48,25 @@ func (c *Core) Apply(now time.Time, in Input) {
 // StoreUpdate is an Input with changes from the etcd watch on one type of record.
 type StoreUpdate[K comparable, V any] record.WatchUpdate[K, V]
 
-// These are the kinds of StoreUpdate that the core reads.
 type (
-	ServerUpdate             = StoreUpdate[string, record.Server]
-	ObservationUpdate        = StoreUpdate[record.ObservationKey, record.Observation]
-	SuspicionUpdate          = StoreUpdate[record.SuspicionKey, record.Suspicion]
-	AgentSessionUpdate       = StoreUpdate[record.SessionKey, record.Session]
-	DirectiveUpdate          = StoreUpdate[string, record.Directive]
-	FailoverPauseUpdate      = StoreUpdate[string, record.FailoverPause]
+	// ServerUpdate changes the records of heartbeat servers.
+	ServerUpdate = StoreUpdate[string, record.Server]
+	// ObservationUpdate changes the reports about servers.
+	ObservationUpdate = StoreUpdate[record.ObservationKey, record.Observation]
+	// SuspicionUpdate changes the reports about nodes.
+	SuspicionUpdate = StoreUpdate[record.SuspicionKey, record.Suspicion]
+	// AgentSessionUpdate changes the MQTT sessions of agents.
+	AgentSessionUpdate = StoreUpdate[record.SessionKey, record.Session]
+	// DirectiveUpdate changes the directives that tell servers to move clients.
+	DirectiveUpdate = StoreUpdate[string, record.Directive]
+	// FailoverPauseUpdate changes the pause that `rollcall pause` sets.
+	FailoverPauseUpdate = StoreUpdate[string, record.FailoverPause]
+	// FallbackAssignmentUpdate changes which fallback observers probe which servers.
 	FallbackAssignmentUpdate = StoreUpdate[string, record.FallbackProbeAssignment]
-	PendingFailbackUpdate    = StoreUpdate[string, record.PendingFailback]
-	FlapPenaltyUpdate        = StoreUpdate[string, record.FlapPenalty]
+	// PendingFailbackUpdate changes which servers should get clients back.
+	PendingFailbackUpdate = StoreUpdate[string, record.PendingFailback]
+	// FlapPenaltyUpdate changes the penalties of servers that fail often.
+	FlapPenaltyUpdate = StoreUpdate[string, record.FlapPenalty]
 )
 
 // StoreDataLost signals that etcd has lost data.

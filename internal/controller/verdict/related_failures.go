@@ -49,7 +49,8 @@ func relatedFailures(now time.Time, failures []memberFailure) (related []memberF
 //
 // Failover is delayed if the failure of all Suspect members would exceed maxFailed, because failover would
 // then be stopped. suspectedAt holds the times at which members became Suspect, and related holds the
-// failures that may have the same cause. The delay ends at most limit after the latest of these times.
+// failures that may have the same cause. The delay lasts for limit. It counts from the newest related
+// failure, or from the last time at which enough members became Suspect if that is earlier.
 func (c *memberCounts) failoverDelayedUntil(suspectedAt []time.Time, related []memberFailure, limit time.Duration) time.Time {
 	mayFail := max(0, max(1, c.maxFailed)-len(c.failed))
 	if len(related) == 0 || len(suspectedAt) <= mayFail {
