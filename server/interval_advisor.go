@@ -99,7 +99,7 @@ func (o *intervalAdvisor) rebuildAdvisedIntervals() {
 	}
 }
 
-// advisedIntervalsMillis returns the advised heartbeat intervals, in milliseconds, by Presence and network. The
+// advisedIntervals returns the advised heartbeat intervals, in milliseconds, by Presence and network. The
 // caller must not modify the result.
 func (o *intervalAdvisor) advisedIntervals() map[string]map[string]int64 {
 	o.mu.Lock()

@@ -21,7 +21,7 @@ const (
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
 	ReasonSeveringEnded = "SeveringEnded"
 	// ReasonHostNetwork (Severing=False): the pod uses hostNetwork, so the severer can't identify the pod's
-	// connections. Restart the pod.
+	// connections. Remove hostNetwork, or set failover.sever.mode to Off.
 	ReasonHostNetwork = "HostNetwork"
 	// ReasonNoSuchPod (Severing=False): the pod is gone, or has no address yet.
 	ReasonNoSuchPod = "NoSuchPod"

@@ -25,7 +25,7 @@ type tlsLoad struct {
 	conns         []*tls.Conn
 	// sessionCaches let the clients resume their TLS sessions, by client. If nil, no client resumes.
 	sessionCaches []tls.ClientSessionCache
-	retryConnect  bool // retry if the server closes a connection because too many are waiting
+	retryConnect  bool // retry failed connects, because the server closes connections if too many are waiting
 	// pingSentNanos holds the send time of each client's last PINGREQ, as nanoseconds since startedAt plus 1.
 	// Zero means that the client awaits no response.
 	pingSentNanos []atomic.Int64

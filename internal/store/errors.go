@@ -13,7 +13,8 @@ var (
 	// ErrUnknownOutcome means that etcd got the write and didn't answer. The write may have been
 	// made, or may still be made. Read the record to find out.
 	ErrUnknownOutcome = errors.New("the outcome is unknown")
-	// ErrLeaseLost means that the lease of the record has ended. Nothing was written.
+	// ErrLeaseLost means that the record's lease has ended or may have ended, or that another process has
+	// taken over the record. Nothing was written.
 	ErrLeaseLost = errors.New("the lease has ended")
 	// ErrEtcdTooOld means that an etcd member is older than MinEtcdVersion.
 	ErrEtcdTooOld = errors.New("etcd is too old")

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// Node agents send two heartbeats a second. Their lease is 2 s: 1.5 times agentHeartbeatInterval, plus
+	// Node agents send two heartbeats a second. Their lease is 2 s: 1.5 times agentGrantedInterval, plus
 	// agentLeaseGracePeriod.
-	agentHeartbeatInterval = time.Second
-	agentLeaseGracePeriod  = 500 * time.Millisecond
+	agentGrantedInterval  = time.Second
+	agentLeaseGracePeriod = 500 * time.Millisecond
 	// These defaults match those of the Presence API, and apply to objects that leave the fields unset.
 	defaultMinHeartbeatInterval = time.Second
 	defaultMaxHeartbeatInterval = 10 * time.Minute
@@ -126,7 +126,7 @@ func presenceFromSpec(spec v1alpha1.PresenceSpec) Presence {
 	switch {
 	case spec.Nodes != nil:
 		return Presence{
-			Kind: Nodes, MinInterval: agentHeartbeatInterval, MaxInterval: agentHeartbeatInterval, Grace: agentLeaseGracePeriod,
+			Kind: Nodes, MinInterval: agentGrantedInterval, MaxInterval: agentGrantedInterval, Grace: agentLeaseGracePeriod,
 			MissesUntilLate: 1, MissesUntilOffline: 1,
 		}
 	case spec.Servers != nil:

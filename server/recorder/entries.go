@@ -197,7 +197,7 @@ func (es *entryTable) remove(e *clientEntry) {
 	}
 }
 
-// compactClientEntry converts a full entry to a compact one. The client must be online, and its record must be up
+// compactEntry converts a full entry to a compact one. The client must be online, and its record must be up
 // to date. The client's reason for leaving its previous server is dropped, because it has already been
 // counted. Entries with attributes or a will are left as they are.
 func (es *entryTable) compactEntry(e *clientEntry) {

@@ -49,7 +49,7 @@ type Config struct {
 
 func (c *Config) validate() error {
 	if c.Servers < 1 || c.Agents < 1 || c.Controllers < 1 || c.MaxSessionsPerServer < 1 {
-		return errors.New("installation: Servers, Agents, Controllers and Capacity are at least 1")
+		return errors.New("installation: Servers, Agents, Controllers and MaxSessionsPerServer are at least 1")
 	}
 	if c.EtcdEndpointFor == nil {
 		c.EtcdEndpointFor = func(_, endpoint string) string { return endpoint }

@@ -57,7 +57,7 @@ func (f *fleetState) isFailedOrRemoved(s *ServerState) bool {
 }
 
 // planFailback plans moves that give each server that has returned to service its share of the clients. The
-// clients are taken from all servers whose load is above the mean.
+// clients are taken from the servers whose load is at least MinPercentAboveMean percent above the mean.
 func (d *Decision) planFailback(now time.Time, p Policy, f *fleetState) {
 	available, mean := f.availableServers()
 	var cooldownEnd time.Time // when the clients that moved in the last failback may move again

@@ -142,7 +142,7 @@ func TestRealCgroupFilesAreParsed(t *testing.T) {
 		into(&c, b)
 		read++
 		if c.CPUTimeUsed <= 0 {
-			t.Errorf("%s says that nothing was CPUUsed:\n%s", name, b)
+			t.Errorf("%s says that no CPU time was used:\n%s", name, b)
 		}
 	}
 	if read == 0 {

@@ -42,7 +42,7 @@ func parseCPUMax(c *Counters, b []byte) {
 	parseCPUPeriod(c, period)
 }
 
-// parseCPUQuota reads cpu.cfs_quota_us of version 1. Without a limit, it is -1.
+// parseCPUQuota parses a quota in microseconds. Without a limit ("-1" or "max"), CPUQuota stays unchanged.
 func parseCPUQuota(c *Counters, b []byte) {
 	parseDurationInto(&c.CPUQuota, bytes.TrimSpace(b), time.Microsecond)
 }

@@ -42,8 +42,8 @@ type answeredObservers struct {
 	lastUsedGeneration int             `snapshot:"round"`
 }
 
-// refreshPool rebuilds the pool of available agents if nodes or agents were added or removed. It then drops
-// the cached assignments of agents to servers and nodes.
+// refreshPool rebuilds the pool of available agents if the inventory or the set of agents has changed. It then
+// drops the cached assignments of agents to servers and nodes.
 func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evidence.Cache) {
 	if o.pool != nil && o.inventory == inventory && o.agentSetGeneration == cache.AgentSetGeneration() {
 		return
@@ -79,7 +79,7 @@ func (o *observerAssigner) forServer(name, node string, count int, service bool)
 	return assigned
 }
 
-// markAnswered sets HasAnswered on the report of each observer whose probes the server has answered at least
+// markAnswered sets ServerHasAnswered on the report of each observer whose probes the server has answered at least
 // once. An observer's failed probes only count if that flag is set. The controller tracks the flag because an
 // agent loses it when it restarts.
 func (o *observerAssigner) markAnswered(server, incarnation string, all []verdict.Observation) []verdict.Observation {
