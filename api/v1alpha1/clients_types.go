@@ -16,8 +16,8 @@ type ClientsSpec struct {
 	// +kubebuilder:validation:Maximum=100
 	// +optional
 	MissesUntilLate int32 `json:"missesUntilLate,omitempty"`
-	// The client is Offline after this many times 1.5 intervals without a heartbeat.
-	// The grace is added once.
+	// A client is Offline after missesUntilOffline x 1.5 intervals without a heartbeat, plus
+	// clients.grace.
 	// +kubebuilder:default=1
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100
@@ -33,15 +33,14 @@ type ClientsSpec struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('1m') && duration(self) <= duration('720h')",message="clients.retention must be a duration from 1m to 720h, such as 24h"
 	// +optional
 	Retention metav1.Duration `json:"retention,omitempty,omitzero"`
-	// Only heartbeats count that the client has signed. Needs MQTT 5. Absent: every packet is
-	// a heartbeat.
+	// Counts only signed heartbeats. Needs MQTT 5. Absent: every packet is a heartbeat.
 	// +optional
 	SignedBeats *SignedBeats `json:"signedBeats,omitempty"`
 }
 
 // SignedBeats sets which signed heartbeats the servers accept.
 type SignedBeats struct {
-	// How much the client's clock may differ from the server's, including the time on the way.
+	// How much the client's clock may differ from the server's, including the network delay.
 	// +kubebuilder:default="30s"
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('1s') && duration(self) <= duration('10m')",message="clients.signedBeats.maxSkew must be a duration from 1s to 10m, such as 30s"
 	// +optional
@@ -63,7 +62,7 @@ type IntervalBounds struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}(h|m|s)){1,3}$') && duration(self) >= duration('1s') && duration(self) <= duration('18h')",message="clients.interval.max must be whole seconds from 1s to 18h, such as 10m"
 	// +optional
 	Max metav1.Duration `json:"max,omitempty,omitzero"`
-	// Other bounds for clients that say where they are. The first that matches counts.
+	// Other bounds for clients that report their network or region. The first match applies.
 	// +kubebuilder:validation:MaxItems=32
 	// +listType=atomic
 	// +optional
@@ -87,13 +86,13 @@ type IntervalOverride struct {
 	// +kubebuilder:validation:Pattern=`^[A-Za-z0-9._-]+$`
 	// +optional
 	Region string `json:"region,omitempty"`
-	// The shortest interval there. Absent: clients.interval.min.
+	// The shortest interval for matching clients. Absent: clients.interval.min.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=18
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}(h|m|s)){1,3}$') && duration(self) >= duration('1s') && duration(self) <= duration('18h')",message="clients.interval.overrides[].min must be whole seconds from 1s to 18h, such as 30s"
 	// +optional
 	Min metav1.Duration `json:"min,omitempty,omitzero"`
-	// The longest interval there. Absent: clients.interval.max.
+	// The longest interval for matching clients. Absent: clients.interval.max.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=18
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}(h|m|s)){1,3}$') && duration(self) >= duration('1s') && duration(self) <= duration('18h')",message="clients.interval.overrides[].max must be whole seconds from 1s to 18h, such as 4m30s"

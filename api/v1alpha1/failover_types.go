@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// Failover moves clients off one server or node, and records why, how far the move is and how it ended. To
-// drain a server, create one.
+// Failover moves clients off one server or node, and records the reason, progress and result. To drain
+// a server, create one.
 //
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
@@ -79,25 +79,25 @@ type FailoverSpec struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.presence must be the name of a servers Presence in this namespace"
 	// +required
 	Presence string `json:"presence"`
-	// The pod to move clients from, in the same namespace. With scope Node: the node.
+	// The pod to move clients from, in the same namespace. If spec.scope is Node: the node.
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="spec.server must be the name of a pod in this namespace, such as server-2"
 	// +required
 	Server string `json:"server"`
-	// Node: the clients of all pods of a failed node are moved. Absent: Pod.
+	// Pod moves one pod's clients. Node moves those of all pods on a failed node. Absent: Pod.
 	// +optional
 	Scope FailoverScope `json:"scope,omitempty"`
-	// The run of the server's process to move clients from. Absent: the one that runs when the
-	// controller first sees the Failover.
+	// The ID of the server process to move clients from. Absent: the process running when the controller
+	// first sees the Failover.
 	// +kubebuilder:validation:MaxLength=253
 	// +optional
 	Incarnation string `json:"incarnation,omitempty"`
-	// Why clients are moved: Overloaded, Dead, Returned (another server gets its share),
+	// Why clients are moved: Overloaded, Dead, Returned (a new or recovered server gets its share),
 	// Rebalance or Drain (a user asked for it).
 	// +kubebuilder:default=Drain
 	// +optional
 	Reason FailoverReason `json:"reason,omitempty"`
-	// The state of the server in words, at the time of the decision.
+	// Describes the server's state at the time of the decision.
 	// +kubebuilder:validation:MaxLength=1024
 	// +optional
 	Evidence string `json:"evidence,omitempty"`
@@ -114,8 +114,8 @@ type FailoverSpec struct {
 	// +kubebuilder:validation:Minimum=1
 	// +optional
 	Keep *int32 `json:"keep,omitempty"`
-	// How many clients of this incarnation had moved to other servers before. status.moved
-	// counts from there.
+	// How many clients had moved from spec.incarnation to other servers before this Failover. status.moved
+	// excludes them.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	TakenOver int32 `json:"takenOver,omitempty"`
@@ -136,13 +136,13 @@ type FailoverTarget struct {
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')",message="targets.server must be the name of a pod in this namespace, such as server-1"
 	Server string `json:"server"`
-	// Its share of the sum of all weights. 0: it gets no clients.
+	// The pod's share of the clients, relative to the other weights. 0: no clients.
 	// +kubebuilder:validation:Minimum=0
 	// +kubebuilder:validation:Maximum=1000000
 	Weight int32 `json:"weight"`
 }
 
-// FailoverStatus shows how far the move is and how it ended.
+// FailoverStatus shows the progress and result of the move.
 type FailoverStatus struct {
 	// The generation of the spec that this status belongs to.
 	// +optional
@@ -156,14 +156,14 @@ type FailoverStatus struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Moved int32 `json:"moved"`
-	// What made them leave.
+	// The moved clients, counted by why they left.
 	// +optional
 	MovedBy MovedBy `json:"movedBy,omitempty,omitzero"`
 	// How many clients are still expected to move.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Pending int32 `json:"pending"`
-	// How many clients went Offline instead. Always 0 with spec.count, and for servers that
+	// How many clients went Offline instead of moving. Always 0 with spec.count, and for servers that
 	// aren't heartbeat servers.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
@@ -177,19 +177,19 @@ type FailoverStatus struct {
 	// When the first client was known to have moved.
 	// +optional
 	FirstMovedAt *metav1.MicroTime `json:"firstMovedAt,omitempty"`
-	// When Processing became False.
+	// When the condition Processing became False.
 	// +optional
 	CompletedAt *metav1.MicroTime `json:"completedAt,omitempty"`
-	// What the severer on the server's node should do. Absent: nothing.
+	// The order for the severer, which closes connections on the server's node. Absent: nothing.
 	// +optional
 	Sever *SeverOrder `json:"sever,omitempty"`
 	// What the severer has done. Only the severer writes it.
 	// +optional
 	Severed *Severed `json:"severed,omitempty"`
-	// Only with scope Node: the endpoints and connections of the node's pods.
+	// Only if spec.scope is Node: the endpoints and connections of the node's pods.
 	// +optional
 	Node *NodeFailoverStatus `json:"node,omitempty"`
-	// Processing, Succeeded and Severing.
+	// The conditions Processing, Succeeded and Severing.
 	// +listType=map
 	// +listMapKey=type
 	// +optional
@@ -198,15 +198,15 @@ type FailoverStatus struct {
 
 // MovedBy counts the moved clients by what made them leave.
 type MovedBy struct {
-	// The server told them to leave.
+	// Clients that the server told to leave.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Directive int32 `json:"directive"`
-	// They left on their own, because answers were late or the connection broke.
+	// Clients that left on their own, because answers were late or the connection broke.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	OwnTimeout int32 `json:"ownTimeout"`
-	// The severer closed their connections.
+	// Clients whose connections the severer closed.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Severed int32 `json:"severed"`
@@ -216,13 +216,13 @@ type MovedBy struct {
 // within seconds if the controller doesn't renew it, so no connections are closed while no
 // controller runs.
 type SeverOrder struct {
-	// The installation of that severer, by its namespace.
+	// The namespace of the severer's Rollcall installation.
 	// +kubebuilder:validation:MaxLength=63
 	Installation string `json:"installation"`
 	// The node that the pod runs on.
 	// +kubebuilder:validation:MaxLength=253
 	Node string `json:"node"`
-	// The pod.
+	// The pod's UID.
 	PodUID types.UID `json:"podUID"`
 	// The port that clients connect to.
 	// +kubebuilder:validation:XIntOrString
@@ -230,19 +230,19 @@ type SeverOrder struct {
 	// How the pod is taken out of service, as in the Presence. Absent: Label.
 	// +optional
 	Divert DivertMode `json:"divert,omitempty"`
-	// The pace after the first wave. 0: the severer watches the connections, and closes none
-	// yet, except for gentlePerSecond.
+	// Connections to close per second after sever.firstWave. 0: the severer watches the connections, and
+	// closes only those that sever.gentlePerSecond allows.
 	// +kubebuilder:validation:Minimum=0
 	ClientsPerSecond int32 `json:"clientsPerSecond"`
-	// How many connections may be closed at once at the beginning.
+	// How many connections may be closed in the first batch.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	FirstWave int32 `json:"firstWave,omitempty"`
-	// How long the server's kernel must have shown no progress before the severer closes a
-	// wave. Absent: the severer doesn't check.
+	// How long the server's sockets must show no progress before the severer closes a batch. Absent: the
+	// severer doesn't check.
 	// +optional
 	After *metav1.Duration `json:"after,omitempty"`
-	// The pace for long-lived connections of a server that is slow but makes progress. Idle
+	// Long-lived connections to close per second if the server is slow but makes progress. Idle
 	// connections come first. Absent: they stay open.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
@@ -266,14 +266,14 @@ type Severed struct {
 	// How many connections the severer has closed.
 	// +kubebuilder:validation:Minimum=0
 	Connections int32 `json:"connections"`
-	// How many client connections were left when it last looked.
+	// How many client connections were left at the severer's last check.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Remaining int32 `json:"remaining"`
-	// When it closed the first connection.
+	// When the severer closed the first connection.
 	// +optional
 	FirstAt *metav1.MicroTime `json:"firstAt,omitempty"`
-	// When it closed the latest connection.
+	// When the severer closed the latest connection.
 	// +optional
 	LastAt *metav1.MicroTime `json:"lastAt,omitempty"`
 }

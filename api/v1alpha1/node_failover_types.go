@@ -38,11 +38,11 @@ const MaxSeveredNodes = 100
 
 // NodeFailoverStatus shows what Rollcall has done for the clients of a failed node's pods.
 type NodeFailoverStatus struct {
-	// How many pods of the node Rollcall moves clients from.
+	// The number of the node's pods whose clients Rollcall moves.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Pods int32 `json:"pods"`
-	// How many of their endpoints Rollcall has removed from Services.
+	// How many endpoints of these pods Rollcall has removed from Services.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	EndpointsRemoved int32 `json:"endpointsRemoved"`
@@ -55,8 +55,8 @@ type NodeFailoverStatus struct {
 	// What the severers on the other nodes should do. Absent: nothing.
 	// +optional
 	Sweep *SweepOrder `json:"sweep,omitempty"`
-	// When the node was back or deleted, or the Failover was cancelled. Until then, its pods
-	// stay out of their Services.
+	// When the node recovered or was deleted, or the Failover was cancelled. Until then, its pods stay out
+	// of their Services.
 	// +optional
 	ReturnedAt *metav1.MicroTime `json:"returnedAt,omitempty"`
 }
@@ -66,11 +66,11 @@ type NodeSevered struct {
 	// The severer's node.
 	// +kubebuilder:validation:MaxLength=253
 	Node string `json:"node"`
-	// How many TCP connections of clients on this node it has closed.
+	// How many TCP connections of clients on this node the severer has closed.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Connections int32 `json:"connections"`
-	// How many other conntrack entries it has removed: UDP, clients outside the node, and
+	// How many other conntrack entries the severer has removed: UDP, clients outside the node, and
 	// connections that their clients had given up.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
@@ -80,8 +80,8 @@ type NodeSevered struct {
 // SweepOrder asks the severers on all other nodes to close the connections to a failed node's pods. A
 // severer sweeps its node once for each renewal, so no connections are closed while no controller runs.
 type SweepOrder struct {
-	// Grows when the order begins, or names other addresses. Severers report which round they
-	// have done.
+	// Increases when the order begins or covers more addresses. Severers report the last round that they
+	// completed.
 	// +kubebuilder:validation:Minimum=1
 	Round int32 `json:"round"`
 	// The pods' IP addresses. For pods with hostNetwork: address:port.
@@ -96,10 +96,10 @@ type SweepOrder struct {
 	// +listType=atomic
 	// +optional
 	Except []string `json:"except,omitempty"`
-	// How long a pod must have been silent. If any connection has received something from it
-	// in this time, all its connections stay open.
+	// How long a pod must have been silent. If the pod sent anything on any connection in this time, all
+	// its connections stay open.
 	SilentFor metav1.Duration `json:"silentFor"`
-	// The node's kernel still answers, so only data counts as a sign of life.
+	// True if the node's kernel still answers, so only data counts as a sign of life.
 	// +optional
 	Frozen bool `json:"frozen,omitempty"`
 	// When the controller last renewed this order.

@@ -24,13 +24,13 @@ type NodesSpec struct {
 
 // NodeFailoverPolicy sets what Rollcall does for the clients of a failed node's pods.
 type NodeFailoverPolicy struct {
-	// Automatic removes all pods of the node from their Services, and closes their clients'
-	// connections. Advise records what it would do. Off does neither. Pods of a Presence in mode
-	// Automatic are always handled. Absent: Advise, or Off if onDead.mode is Off.
+	// Automatic removes all pods of the node from their Services, and closes their clients' connections.
+	// Advise records what it would do. Off does neither. Pods whose own Presence is in mode Automatic
+	// always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`
-	// How long the node must be silent before connections are closed. Absent: 4s, or 8s for a
-	// frozen node. The pods of a Presence wait at least for its failover.sever.after.
+	// How long the node must be silent before connections are closed. Absent: 4s, or 8s for a frozen node.
+	// For pods with their own Presence, Rollcall waits at least its servers.failover.sever.after.
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="nodes.failover.severAfter must be a duration from 0s to 5m, such as 4s"
 	// +optional
 	SeverAfter *metav1.Duration `json:"severAfter,omitempty"`
@@ -74,8 +74,8 @@ type OnDeadPolicy struct {
 	// +kubebuilder:default=Advise
 	// +optional
 	Mode OnDeadMode `json:"mode,omitempty"`
-	// How long a node must be Dead without a break before Taint taints it. The default
-	// survives a rebooting switch.
+	// How long a node must be Dead without a break before Rollcall taints it in mode Taint. The default
+	// outlasts a network switch's reboot.
 	// +kubebuilder:default="5m"
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('0s') && duration(self) <= duration('24h')",message="nodes.onDead.after must be a duration from 0s to 24h, such as 5m"
 	// +optional

@@ -5,7 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// FailoverPolicy sets what Rollcall does about servers that don't answer, and its limits.
+// FailoverPolicy sets what Rollcall does about servers that don't answer, and limits those actions.
 type FailoverPolicy struct {
 	// Automatic moves the clients of a failed server. Advise records what it would do. Off
 	// only reports the server's state.
@@ -20,15 +20,15 @@ type FailoverPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.maxServers must be a number from 1 to 1000, or a share from 1% to 100%, such as 10%"
 	// +optional
 	MaxServers intstr.IntOrString `json:"maxServers,omitempty,omitzero"`
-	// How many servers may fail at once, as a number or a percentage. If more fail, they
-	// probably have a common cause, and Rollcall moves no clients. One is always allowed. Old
-	// failures don't count.
+	// How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
+	// common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
+	// or less if its clients have moved.
 	// +kubebuilder:default="15%"
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.maxFailed must be a number from 1 to 1000, or a share from 1% to 100%, such as 15%"
 	// +optional
 	MaxFailed intstr.IntOrString `json:"maxFailed,omitempty,omitzero"`
-	// The pace at the beginning of a move.
+	// How many clients move per second at first.
 	// +kubebuilder:default=500
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100000
@@ -41,9 +41,9 @@ type FailoverPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.minHealthy must be a number from 1 to 1000, or a share from 1% to 100%, such as 50%"
 	// +optional
 	MinHealthy intstr.IntOrString `json:"minHealthy,omitempty,omitzero"`
-	// The highest load, in percent, that the other servers may have with the clients of an
-	// overloaded server. Above it, the server stays in service. Absent: 90. Not for heartbeat
-	// servers, which report their capacity.
+	// The highest load, in percent, that the other servers may reach by taking an overloaded server's
+	// clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
+	// which report their capacity.
 	// +kubebuilder:validation:XValidation:rule="self >= 10 && self <= 1000",message="failover.maxLoad must be a number from 10 to 1000, such as 90"
 	// +optional
 	MaxLoad int32 `json:"maxLoad,omitempty"`
@@ -86,9 +86,9 @@ const (
 
 // RestartPolicy evicts the pod of a server that still hangs after its clients were moved.
 type RestartPolicy struct {
-	// How long a server that is out of service must hang before its pod is evicted. The next
-	// pod waits until this one is replaced. Disruption budgets apply. Needs the mode Automatic, and
-	// controller.evictServers=true in the chart.
+	// How long a server that is out of service must hang before its pod is evicted. Rollcall evicts the
+	// next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
+	// and controller.evictServers=true in the chart.
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('10s') && duration(self) <= duration('24h')",message="failover.restart.after must be a duration from 10s to 24h, such as 60s"
 	// +required
 	After metav1.Duration `json:"after"`
@@ -122,7 +122,7 @@ type SeverPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="failover.sever.after must be a duration from 0s to 5m, such as 4s"
 	// +optional
 	After *metav1.Duration `json:"after,omitempty"`
-	// A slower pace for closing connections. Absent: the pace of the Failover.
+	// The most connections to close per second, if below the Failover's rate. Absent: that rate.
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100000
 	// +optional
@@ -136,8 +136,8 @@ func (p SeverPolicy) Severs() bool { return p.Mode != SeverOff }
 // clients reconnect through their Service. The severer must run on the servers' nodes
 // (agent.sever.enabled=true in the chart).
 type RebalancePolicy struct {
-	// Automatic closes surplus connections. Advise only says in the condition Balanced what
-	// Rollcall would do. Off does neither. Needs agent.sever.enabled=true in the chart.
+	// Automatic closes surplus connections. Advise only reports what Rollcall would do, in the condition
+	// Balanced. Off does neither. Needs agent.sever.enabled=true in the chart.
 	// +kubebuilder:default=Advise
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`

@@ -43,7 +43,7 @@ type PresenceList struct {
 	Items           []Presence `json:"items"`
 }
 
-// PresenceSpec selects nodes, servers or clients. Set exactly one of them.
+// PresenceSpec selects the members. Set exactly one of spec.nodes, spec.servers and spec.clients.
 //
 // +kubebuilder:validation:XValidation:rule="[has(self.nodes), has(self.servers), has(self.clients)].filter(x, x).size() == 1",message="exactly one of spec.nodes, spec.servers and spec.clients must be set: create a Presence for each"
 // +kubebuilder:validation:XValidation:rule="has(self.nodes) == has(oldSelf.nodes) && has(self.servers) == has(oldSelf.servers) && has(self.clients) == has(oldSelf.clients)",message="a Presence can't change between spec.nodes, spec.servers and spec.clients: delete it and create another one"
@@ -92,7 +92,8 @@ type ServersSpec struct {
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 65535 : self.matches('^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$') && self.matches('[a-z]')",message="servers.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
 	// +required
 	Port intstr.IntOrString `json:"port"`
-	// How agents ask the servers. Set exactly one kind of probe.
+	// How agents probe the servers. Set exactly one kind of probe. You can add probe.progress to any kind
+	// except probe.mqtt.
 	// +kubebuilder:default={mqtt: {}}
 	// +optional
 	Probe ProbeSpec `json:"probe,omitempty,omitzero"`
@@ -104,15 +105,15 @@ type ServersSpec struct {
 	// +kubebuilder:default={}
 	// +optional
 	Failover FailoverPolicy `json:"failover,omitempty,omitzero"`
-	// Evens the connections of servers, for example when a new one starts. Absent: Off. Not for
-	// heartbeat servers, which always do.
+	// Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
+	// heartbeat servers, which always rebalance.
 	// +optional
 	Rebalance *RebalancePolicy `json:"rebalance,omitempty"`
 }
 
 // OverloadSpec sets when a server counts as overloaded.
 type OverloadSpec struct {
-	// The longest time in which a healthy server answers a probe.
+	// How long a healthy server may take to answer a probe.
 	// +kubebuilder:default="500ms"
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('10ms') && duration(self) <= duration('60s')",message="overload.answerTime must be a duration from 10ms to 60s, such as 500ms"
 	// +optional
@@ -164,21 +165,20 @@ type PresenceStatus struct {
 	// The generation of the spec that this status belongs to.
 	// +optional
 	ObservedGeneration int64 `json:"observedGeneration,omitempty"`
-	// Nodes, Servers or Clients.
+	// The kind of members: Nodes, Servers or Clients.
 	// +kubebuilder:validation:Enum=Nodes;Servers;Clients
 	// +optional
 	Subject string `json:"subject,omitempty"`
-	// The mode of servers.failover. For nodes: Taint if nodes.onDead has it, else Automatic if
-	// nodes.failover has it, else the mode of nodes.onDead. Absent for clients.
+	// For servers: servers.failover.mode. For nodes: nodes.onDead.mode, but Automatic if
+	// nodes.failover.mode is Automatic and nodes.onDead.mode isn't Taint. Absent for clients.
 	// +kubebuilder:validation:Enum=Automatic;Taint;Advise;Off
 	// +optional
 	Mode string `json:"mode,omitempty"`
-	// The first thing that needs your attention, or else why Rollcall wouldn't act on a failure.
-	// Absent if there is neither.
+	// The most urgent problem, or else why Rollcall wouldn't act on a failure. Absent if there is neither.
 	// +kubebuilder:validation:MaxLength=64
 	// +optional
 	Reason string `json:"reason,omitempty"`
-	// How many members are in each column of kubectl get presence.
+	// The numbers that kubectl get presence prints.
 	// +optional
 	Counts PresenceCounts `json:"counts,omitempty,omitzero"`
 	// Up to 32 nodes or servers that aren't alive. Never clients.
@@ -193,15 +193,15 @@ type PresenceStatus struct {
 	// +kubebuilder:validation:MaxItems=8
 	// +optional
 	Evacuations []Evacuation `json:"evacuations,omitempty"`
-	// For each kind of network, the longest interval that 99 % of the connections survive, as
-	// clients report it. You can set it as clients.interval.max.
+	// For each kind of network, the longest heartbeat interval that 99 % of the connections survive,
+	// according to clients. You can set it as clients.interval.max.
 	// +listType=map
 	// +listMapKey=network
 	// +kubebuilder:validation:MaxItems=40
 	// +optional
 	AdvisedIntervals []AdvisedInterval `json:"advisedIntervals,omitempty"`
 	// How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if
-	// it closes none.
+	// failover.sever.mode is Off.
 	// +optional
 	Sever *SeverStatus `json:"sever,omitempty"`
 	// The conditions of the Presence.
@@ -213,16 +213,17 @@ type PresenceStatus struct {
 
 // PresenceCounts are the numbers that kubectl get presence prints.
 type PresenceCounts struct {
-	// How many members there are: the sum of the states below.
+	// How many members there are: the sum of counts.alive, counts.suspect, counts.overloaded and
+	// counts.dead.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Members int32 `json:"members"`
-	// Alive nodes and servers, Online clients.
+	// Nodes or servers that are Alive, or clients that are Online.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Alive int32 `json:"alive"`
-	// Suspect and Unknown nodes and servers, nodes that are AgentDown, Isolated or Silent,
-	// Late and Orphaned clients.
+	// Nodes or servers that are Suspect or Unknown. Also nodes that are AgentDown, Isolated or Silent, and
+	// clients that are Late or Orphaned.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Suspect int32 `json:"suspect"`
@@ -245,8 +246,8 @@ type PresenceCounts struct {
 type SeverStatus struct {
 	// How long a server may make no progress before its connections are closed.
 	After metav1.Duration `json:"after"`
-	// When a server recovered from the pause that Rollcall has learned this time from. Rollcall
-	// forgets it after a week. Absent: the time is the default, or from the spec.
+	// When Rollcall learned sever.after from a server that paused and recovered. The learned value expires
+	// after a week. Absent: sever.after is the default, or comes from the spec.
 	// +optional
 	LearnedAt *metav1.Time `json:"learnedAt,omitempty"`
 }
@@ -256,7 +257,7 @@ type AdvisedInterval struct {
 	// The kind of network.
 	// +kubebuilder:validation:MaxLength=32
 	Network string `json:"network"`
-	// The longest interval that nearly every connection survives there.
+	// The longest heartbeat interval that nearly every connection on this network survives.
 	Max metav1.Duration `json:"max"`
 }
 
@@ -267,18 +268,18 @@ type Evacuation struct {
 	Node string `json:"node"`
 	// When Rollcall added the taint.
 	TaintedAt metav1.MicroTime `json:"taintedAt"`
-	// When the taint was gone. Absent: it is still there.
+	// When the taint was removed. Absent: it is still there.
 	// +optional
 	UntaintedAt *metav1.MicroTime `json:"untaintedAt,omitempty"`
-	// How many of its pods Kubernetes deleted, not counting pods without a controller.
+	// How many of the node's pods Kubernetes deleted, not counting pods without a controller.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Pods int32 `json:"pods"`
-	// How many of them were recreated on other nodes and are Ready.
+	// How many deleted pods were recreated on other nodes and are Ready.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Elsewhere int32 `json:"elsewhere"`
-	// How long that took for all of them. Absent: some are missing.
+	// The time from the taint until all replacement pods were Ready. Absent: some are missing.
 	// +optional
 	Took *metav1.Duration `json:"took,omitempty"`
 	// Which pods aren't Ready elsewhere yet.
@@ -292,13 +293,13 @@ type MemberStatus struct {
 	// The node, or the pod in the Presence's namespace.
 	// +kubebuilder:validation:MaxLength=253
 	Name string `json:"name"`
-	// Its state, such as Suspect, Overloaded or Dead.
+	// The member's state, such as Suspect, Overloaded or Dead.
 	// +kubebuilder:validation:MaxLength=64
 	State string `json:"state"`
-	// When it entered the state.
+	// When the member entered this state.
 	// +optional
 	Since metav1.MicroTime `json:"since,omitempty,omitzero"`
-	// Why it is in this state, with the evidence.
+	// Why the member is in this state, with the evidence.
 	// +kubebuilder:validation:MaxLength=1024
 	// +optional
 	Message string `json:"message,omitempty"`

@@ -1,7 +1,8 @@
 package v1alpha1
 
-// ProbeSpec sets how agents check the servers. Set exactly one kind of probe: mqtt for Rollcall's
-// own heartbeat servers, another one for all other servers. These can have progress, too, or alone.
+// ProbeSpec sets how agents check the servers. For Rollcall's own heartbeat servers, set only
+// probe.mqtt. For other servers, set one health check (probe.http, probe.grpc or probe.tcp), or
+// probe.progress, or both.
 //
 // +kubebuilder:validation:XValidation:rule="[has(self.mqtt), has(self.http), has(self.grpc), has(self.tcp)].filter(x, x).size() in (has(self.progress) ? [0, 1] : [1])",message="exactly one kind of probe must be set: one of mqtt, http, grpc and tcp, such as servers.probe: {http: {path: /healthz}}"
 // +kubebuilder:validation:XValidation:rule="!has(self.mqtt) || !has(self.progress)",message="probe.progress is for other servers than Rollcall's heartbeat servers: remove probe.mqtt"
@@ -16,11 +17,11 @@ type ProbeSpec struct {
 	// Calls grpc.health.v1.Health/Check, which must answer SERVING.
 	// +optional
 	GRPC *GRPCProbe `json:"grpc,omitempty"`
-	// Sends some bytes, and waits for others.
+	// Sends bytes, and waits for the expected answer.
 	// +optional
 	TCP *TCPProbe `json:"tcp,omitempty"`
-	// Reads the pod's own Prometheus metrics. They tell a server that hangs from a busy one. Set
-	// it next to http, grpc or tcp, or alone.
+	// Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
+	// alone, or with probe.http, probe.grpc or probe.tcp.
 	// +optional
 	Progress *ProgressProbe `json:"progress,omitempty"`
 }
@@ -48,8 +49,8 @@ type ProbeTLS struct {
 	// +kubebuilder:validation:XValidation:rule="self == '' || self.matches('^[a-zA-Z0-9*]([-a-zA-Z0-9.]*[a-zA-Z0-9])?$')",message="tls.serverName must be the DNS name that the server's certificate is for"
 	// +optional
 	ServerName string `json:"serverName,omitempty"`
-	// PEM certificates of the authorities that may sign the certificate. Empty: those that the
-	// agents' image trusts. Needs serverName.
+	// PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+	// image trusts. Needs tls.serverName.
 	// +kubebuilder:validation:MaxLength=65536
 	// +optional
 	CABundle string `json:"caBundle,omitempty"`
@@ -60,7 +61,7 @@ type ProbeTLS struct {
 //
 // +kubebuilder:validation:XValidation:rule="!has(self.headersFrom) || has(self.tls) && has(self.tls.serverName) && size(self.tls.serverName) > 0",message="probe.http.headersFrom needs probe.http.tls.serverName: without it the server's certificate isn't checked, and the Secret could go to another server"
 type HTTPProbe struct {
-	// Path and query of the request. Servers that accept only HEAD are asked with that.
+	// Path and query of the request. The probe uses HEAD if the server accepts only HEAD.
 	// +kubebuilder:default="/"
 	// +kubebuilder:validation:MaxLength=1024
 	// +kubebuilder:validation:XValidation:rule="self.matches('^/[!-~]*$')",message="probe.http.path must begin with / and hold no spaces, such as /healthz"
@@ -71,7 +72,7 @@ type HTTPProbe struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^[!-~]*$')",message="probe.http.host must be a host name, with a port if need be"
 	// +optional
 	Host string `json:"host,omitempty"`
-	// Other headers.
+	// Additional request headers.
 	// +kubebuilder:validation:MaxItems=16
 	// +listType=map
 	// +listMapKey=name
@@ -80,8 +81,7 @@ type HTTPProbe struct {
 	// Headers from a Secret.
 	// +optional
 	HeadersFrom *HTTPHeadersFrom `json:"headersFrom,omitempty"`
-	// Status codes of a good answer, or ranges of them. Other codes from 500 on count against
-	// the server.
+	// Status codes of a good answer, or ranges of them. Other codes of 500 or above count as failures.
 	// +kubebuilder:default={"200-399"}
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=16
@@ -134,7 +134,7 @@ type HTTPSecretRef struct {
 
 // GRPCProbe calls grpc.health.v1.Health/Check, which must answer SERVING.
 type GRPCProbe struct {
-	// The service to ask for. Empty: the whole server.
+	// The gRPC service to check. Empty: the whole server.
 	// +kubebuilder:validation:MaxLength=253
 	// +optional
 	Service string `json:"service,omitempty"`
@@ -162,8 +162,8 @@ const (
 //
 // +kubebuilder:validation:XValidation:rule="has(self.preset) ? !has(self.send) && !has(self.expect) : has(self.send) && has(self.expect)",message="probe.tcp needs a preset, such as {preset: postgresql}, or both send and expect"
 type TCPProbe struct {
-	// The kind of database: postgresql, mysql (also MariaDB) or redis (also Valkey). It replaces
-	// send and expect.
+	// The kind of database: postgresql, mysql (also MariaDB) or redis (also Valkey). Set it instead of
+	// tcp.send and tcp.expect.
 	// +optional
 	Preset TCPPreset `json:"preset,omitempty"`
 	// What the probe sends. \r, \n, \t, \\ and \xNN stand for those bytes.
@@ -172,8 +172,8 @@ type TCPProbe struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([^\\\\\\\\]|\\\\\\\\[rnt\\\\\\\\]|\\\\\\\\x[0-9a-fA-F]{2})*$')",message="probe.tcp.send: after a backslash comes one of r, n, t, \\ and xNN (a byte in hexadecimal), such as PING\\r\\n"
 	// +optional
 	Send string `json:"send,omitempty"`
-	// What the answer must contain, written as in send. Choose something that the server
-	// doesn't say before it is asked.
+	// What the answer must contain, with the same escapes as tcp.send. Choose text that the server sends
+	// only after a request.
 	// +kubebuilder:validation:MinLength=1
 	// +kubebuilder:validation:MaxLength=1024
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([^\\\\\\\\]|\\\\\\\\[rnt\\\\\\\\]|\\\\\\\\x[0-9a-fA-F]{2})*$')",message="probe.tcp.expect: after a backslash comes one of r, n, t, \\ and xNN (a byte in hexadecimal), such as +PONG"

@@ -10,20 +10,20 @@ import (
 // +kubebuilder:validation:Enum=vllm;sglang;tgi;triton;nats;envoy;caddy;etcd;spring-boot;postgresql
 type ProgressPreset string
 
-// ProgressProbe reads the pod's own Prometheus metrics. While requests wait, the server must get work
-// done. Otherwise it hangs, whatever its health check says. Late answers alone say nothing about a
-// server that gets work done.
+// ProgressProbe reads the pod's own Prometheus metrics. A server that completes no work while requests
+// wait counts as hung, even if its health check passes. While it completes work, late answers alone
+// aren't a failure.
 //
 // +kubebuilder:validation:XValidation:rule="!has(self.headersFrom) || has(self.tls) && has(self.tls.serverName) && size(self.tls.serverName) > 0",message="probe.progress.headersFrom needs probe.progress.tls.serverName: without it the server's certificate isn't checked, and the Secret could go to another server"
 // +kubebuilder:validation:XValidation:rule="has(self.preset) || has(self.waiting) && has(self.done)",message="probe.progress needs a preset, such as {preset: vllm}, or both waiting and done"
 // +kubebuilder:validation:XValidation:rule="!has(self.waiting) || !has(self.done) || self.waiting.all(w, !(w in self.done))",message="probe.progress.waiting and probe.progress.done must name different metrics: a gauge of the requests that wait, and a counter of the work that is done"
 type ProgressProbe struct {
-	// The kind of server. It sets the names, the port and the path of the metrics. Other fields
-	// replace them.
+	// The kind of server. It sets defaults for the metrics' names, port and path. The other fields
+	// override them.
 	// +optional
 	Preset ProgressPreset `json:"preset,omitempty"`
 	// Gauges of the requests that wait or are being served, written as in PromQL, such as
-	// requests_in_flight{handler!="/metrics"}. Requests wait if one is above 0.
+	// requests_in_flight{handler!="/metrics"}. Requests count as waiting if any gauge is above 0.
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=8
 	// +kubebuilder:validation:items:MaxLength=512
@@ -31,7 +31,7 @@ type ProgressProbe struct {
 	// +listType=set
 	// +optional
 	Waiting []string `json:"waiting,omitempty"`
-	// Counters that increase while work gets done. Leave out requests of the probes themselves.
+	// Counters that increase while work gets done. Exclude the probes' own requests.
 	// +kubebuilder:validation:MinItems=1
 	// +kubebuilder:validation:MaxItems=8
 	// +kubebuilder:validation:items:MaxLength=512
@@ -39,17 +39,17 @@ type ProgressProbe struct {
 	// +listType=set
 	// +optional
 	Done []string `json:"done,omitempty"`
-	// How long no work may be done while requests wait. Choose more than the server ever needs for
-	// one piece of work. Absent: that of the preset, or 30s.
+	// How long the server may complete no work while requests wait. Choose more than the server ever needs
+	// for one piece of work. Absent: the preset's value, or 30s.
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('10s') && duration(self) <= duration('1h')",message="probe.progress.stalledAfter must be a duration from 10s to 1h, such as 30s"
 	// +optional
 	StalledAfter metav1.Duration `json:"stalledAfter,omitempty,omitzero"`
-	// The container port of the metrics, by name or number. Absent: that of the preset, or servers.port.
+	// The container port of the metrics, by name or number. Absent: the preset's port, or servers.port.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 65535 : self.matches('^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$') && self.matches('[a-z]')",message="probe.progress.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
 	// +optional
 	Port *intstr.IntOrString `json:"port,omitempty"`
-	// Path and query of the metrics. Absent: that of the preset, or /metrics.
+	// Path and query of the metrics. Absent: the preset's path, or /metrics.
 	// +kubebuilder:validation:MaxLength=1024
 	// +kubebuilder:validation:XValidation:rule="self.matches('^/[!-~]*$')",message="probe.progress.path must begin with / and hold no spaces, such as /metrics"
 	// +optional
