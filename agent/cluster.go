@@ -37,9 +37,9 @@ type KubeCluster struct {
 	log          *slog.Logger
 	api          *kube.API
 
-	clusterCache    cache.Cache // caches all objects except the servers' pods
-	serverPodCaches map[podSelection]*podCache
-	cacheChanges    kube.Changes // signals changes of any cache
+	clusterCache         cache.Cache // caches all objects except the servers' pods
+	serverPodCaches      map[podSelection]*podCache
+	informerChangeSignal kube.Changes // signals changes of any cache
 
 	currentSnapshot atomic.Pointer[clusterSnapshot]
 	changed         chan struct{}
@@ -66,7 +66,7 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, log *sl
 	}
 	k := &KubeCluster{
 		installation: installation, log: log, api: api, serverPodCaches: map[podSelection]*podCache{},
-		cacheChanges: make(kube.Changes, 1), changed: make(chan struct{}, 1),
+		informerChangeSignal: make(kube.Changes, 1), changed: make(chan struct{}, 1),
 	}
 	k.currentSnapshot.Store(&clusterSnapshot{})
 	k.clusterCache, err = api.Cache(map[client.Object]cache.ByObject{
@@ -108,7 +108,7 @@ func (k *KubeCluster) Secret(ctx context.Context, name types.NamespacedName) (ma
 func (k *KubeCluster) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if err := k.cacheChanges.Add(ctx, k.clusterCache, nil, &corev1.Node{}, &v1alpha1.Presence{}, &corev1.Pod{}); err != nil {
+	if err := k.informerChangeSignal.Add(ctx, k.clusterCache, nil, &corev1.Node{}, &v1alpha1.Presence{}, &corev1.Pod{}); err != nil {
 		return err
 	}
 	done := make(chan error, 1)
@@ -121,7 +121,7 @@ func (k *KubeCluster) Run(ctx context.Context) error {
 	}()
 	if k.clusterCache.WaitForCacheSync(ctx) {
 		k.log.Info("Read the state of the cluster")
-		if err := k.cacheChanges.Follow(ctx, k.refreshSnapshot); err != nil {
+		if err := k.informerChangeSignal.Follow(ctx, k.refreshSnapshot); err != nil {
 			cancel()
 			return errors.Join(err, <-done)
 		}
@@ -220,7 +220,7 @@ func (k *KubeCluster) watchPods(ctx context.Context, s podSelection, selector la
 	}
 	ctx, stop := context.WithCancel(ctx)
 	p := &podCache{cache: c, stop: stop, done: make(chan struct{})}
-	if err := k.cacheChanges.Add(ctx, c, nil, &corev1.Pod{}); err != nil {
+	if err := k.informerChangeSignal.Add(ctx, c, nil, &corev1.Pod{}); err != nil {
 		stop()
 		return nil, err
 	}
@@ -233,7 +233,7 @@ func (k *KubeCluster) watchPods(ctx context.Context, s podSelection, selector la
 	watches.Go(func() {
 		if c.WaitForCacheSync(ctx) {
 			p.hasSynced.Store(true)
-			timing.Wake(k.cacheChanges)
+			timing.Wake(k.informerChangeSignal)
 		}
 	})
 	go func() {

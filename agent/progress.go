@@ -77,10 +77,10 @@ func buildMetricsScraper(spec *v1alpha1.ProgressProbe, t prober.Target, secrets 
 	for _, l := range []struct {
 		fieldName       string
 		selectors       []string
-		parsedSelectors *[]progress.Selector
+		parsedSelectors *[]progress.MetricSelector
 	}{{"waiting", preset.WaitingWorkSelectors, &s.Query.WaitingGauges}, {"done", preset.WorkDoneSelectors, &s.Query.DoneCounters}} {
 		for _, text := range l.selectors {
-			selector, err := progress.ParseSelector(text)
+			selector, err := progress.ParseMetricSelector(text)
 			if err != nil {
 				return nil, fmt.Errorf("%s.%s: %w", field, l.fieldName, err)
 			}

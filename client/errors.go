@@ -18,7 +18,8 @@ var (
 	ErrProtocol = errors.New("not MQTT 5")
 	// ErrTimeout: a server didn't accept the client in time.
 	ErrTimeout = errors.New("no answer in time")
-	// ErrLate means that too many consecutive heartbeats were answered late or not at all.
+	// ErrLate means that the connected server answered too many consecutive heartbeats late or not at all. A
+	// timeout while connecting is ErrTimeout.
 	ErrLate = errors.New("answers are late")
 	// ErrNetworkChanged: the program called Client.NetworkChanged.
 	ErrNetworkChanged = errors.New("the network has changed")

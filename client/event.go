@@ -45,8 +45,9 @@ type Event struct {
 	Address string
 	// Server is the server's name, "namespace/pod". Empty if the server didn't send it.
 	Server string
-	// Previous is the name of the previous server, or its address if the name is unknown. Empty for
-	// the first connection. Set for Connected, Moved and Offline.
+	// Previous is the name of the server that the client was connected to before, or that server's address if
+	// its name is unknown. It is set for Connected, Moved and Offline events, and is empty for the first
+	// connection.
 	Previous string
 	// Reason is a keyword for why the client left the previous server: "late", "broken",
 	// "directed" (the server asked it to), ReasonNetwork, ReasonNeeded or ReasonRefused. It is

@@ -84,8 +84,8 @@ type Config struct {
 	// Loops is the number of event loops for each MQTT listener (plain TCP and TLS) on Linux. It defaults to
 	// one loop for every two processors. If it is negative, each connection gets a goroutine instead.
 	Loops int
-	// Capacity is how many sessions the server is meant to have. Beyond 1.25 times as many it
-	// refuses new clients.
+	// Capacity is the number of client sessions that the server is sized for. The server refuses new clients
+	// once it has 1.25 times that many.
 	Capacity int
 	// ConnectRate is how many clients may connect per second, 2000 by default. ConnectBurst is how many may
 	// connect at once, and defaults to ConnectRate. Clients over the limit are refused and told when to

@@ -200,7 +200,7 @@ func (r *Reporter) syncTargets(now time.Time) {
 		if s, ok := r.trackedNodes[node]; ok {
 			previous := s.target
 			s.target = targets[node]
-			for port := range suspicion.NumPorts {
+			for port := range suspicion.NumDialPorts {
 				if previous.dialAddress(port, r.cfg.Port) != s.target.dialAddress(port, r.cfg.Port) {
 					s.ResetPort(port)
 				}
@@ -262,7 +262,7 @@ func (r *Reporter) startPing(s *trackedNode, now time.Time) {
 
 // startDials dials all ports of the node concurrently.
 func (r *Reporter) startDials(ctx context.Context, s *trackedNode, now time.Time) {
-	for port := range suspicion.NumPorts {
+	for port := range suspicion.NumDialPorts {
 		address := s.target.dialAddress(port, r.cfg.Port)
 		if address == "" {
 			continue

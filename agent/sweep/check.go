@@ -66,11 +66,11 @@ func reportWithError(s wire.SweepReport, err error) wire.SweepReport {
 	case err == nil:
 		return s
 	case errors.Is(err, errNoNodeConntrack):
-		s.Problem = v1alpha1.ReasonNoConntrack
+		s.SweepFailureReason = v1alpha1.ReasonNoConntrack
 	case errors.Is(err, sockets.ErrDestroyUnsupported):
-		s.Problem = v1alpha1.ReasonCannotClose
+		s.SweepFailureReason = v1alpha1.ReasonCannotClose
 	default:
-		s.Problem = v1alpha1.ReasonKernelBlind
+		s.SweepFailureReason = v1alpha1.ReasonKernelBlind
 	}
 	s.Detail = err.Error()
 	return s

@@ -171,7 +171,7 @@ func TestWithoutTheNodesNamespaceOnlyDirectConnectionsAreClosed(t *testing.T) {
 		t.Fatalf("With all privileges, the check says: %v", err)
 	}
 	n.sweeper.cfg.NodeNetnsPath = ""
-	if got := reportWithError(wire.SweepReport{}, n.sweeper.checkPrerequisites(t.Context())); got.Problem != v1alpha1.ReasonNoConntrack || !strings.Contains(got.Detail, "agent.sever.nodeNamespaces") {
+	if got := reportWithError(wire.SweepReport{}, n.sweeper.checkPrerequisites(t.Context())); got.SweepFailureReason != v1alpha1.ReasonNoConntrack || !strings.Contains(got.Detail, "agent.sever.nodeNamespaces") {
 		t.Errorf("The check says %+v, want NoConntrack and the Helm value", got)
 	}
 	n.startEchoServer(hostFailing)
@@ -179,7 +179,7 @@ func TestWithoutTheNodesNamespaceOnlyDirectConnectionsAreClosed(t *testing.T) {
 	n.powerOffFailingPod()
 	n.runIn(n.node, func() error { // the probe must not leave the test's network
 		done, err := n.sweeper.sweepOnce(t.Context(), newSweepTargets(failingPodOrder()))
-		if got := reportWithError(done, err); got.ClosedConnections != 1 || got.Problem != v1alpha1.ReasonNoConntrack {
+		if got := reportWithError(done, err); got.ClosedConnections != 1 || got.SweepFailureReason != v1alpha1.ReasonNoConntrack {
 			t.Errorf("The sweep reports %+v, want 1 connection and NoConntrack", got)
 		}
 		return nil
@@ -192,7 +192,7 @@ func TestWithoutTheNodesNamespaceOnlyDirectConnectionsAreClosed(t *testing.T) {
 func TestCheckNamesAWrongDirectory(t *testing.T) {
 	n := newTestNetwork(t)
 	n.sweeper.cfg.Namespaces = t.TempDir()
-	if got := reportWithError(wire.SweepReport{}, n.sweeper.checkPrerequisites(t.Context())); got.Problem != v1alpha1.ReasonKernelBlind || !strings.Contains(got.Detail, "agent.sever.networkNamespaces") {
+	if got := reportWithError(wire.SweepReport{}, n.sweeper.checkPrerequisites(t.Context())); got.SweepFailureReason != v1alpha1.ReasonKernelBlind || !strings.Contains(got.Detail, "agent.sever.networkNamespaces") {
 		t.Errorf("The check says %+v, want KernelBlind and the Helm value", got)
 	}
 }

@@ -163,7 +163,7 @@ func (s *Sweeper) Run(ctx context.Context) error {
 			return nil
 		case <-check.C:
 			current := reportWithError(wire.SweepReport{}, s.checkPrerequisites(ctx))
-			if current != last && current.Problem != "" {
+			if current != last && current.SweepFailureReason != "" {
 				s.cfg.Logger.Warn("If another node dies, the severer can't close all connections to its pods", "error", current.Detail)
 			}
 			last = current

@@ -31,7 +31,8 @@ type Strategy interface {
 	Next(s State, e Event, now time.Time) (State, Decision)
 }
 
-// Decision is what a Strategy asks the client to do after an event.
+// Decision is a Strategy's response to an event. It sets the next heartbeat interval, and can ask the client
+// to send an extra heartbeat (Probe) or to reconnect (Leave).
 type Decision struct {
 	// Interval is how long the connection may be silent before the next heartbeat. It is between
 	// the strategy's Min and Max, but never longer than the server allows.

@@ -130,7 +130,8 @@ type Session struct {
 	SharedBy []string `json:"sharedBy,omitempty"`
 }
 
-// Of converts an Explanation into the response of /judgement.
+// Of builds a Judgement, the JSON response of /judgement, from the controller's Explanation of a server's
+// state.
 func Of(x Explanation) Judgement {
 	x = withDefaults(x)
 	v, e := x.Verdict, x.Evidence

@@ -32,7 +32,7 @@ const (
 // Pods takes pods out of service, puts them back, and evicts them. Both fields are required.
 type Pods struct {
 	API client.Client
-	// Live reads from the API server, and not from a cache.
+	// Live is an uncached client: it reads directly from the API server.
 	Live client.Reader
 }
 

@@ -43,7 +43,7 @@ type Recording struct {
 	nextSegmentAt              time.Time
 	startedSegmentCount        int64
 	hasDroppedEntries          bool          // true if entries were dropped and no new segment has begun since
-	lastOversizedSegmentNumber atomic.Int64  // the number of the last segment that grew too large, which signals that a new segment is needed
+	lastOversizedSegmentNumber atomic.Int64  // a new segment is needed if this is the current segment's number
 	hasFailed                  atomic.Bool   // recording has stopped after an error
 	wake                       chan struct{} // signals that entries are pending
 

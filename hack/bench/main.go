@@ -74,7 +74,7 @@ func main() {
 	case "rollcall", "rollcall-tls", "rollcall-udp", "rollcall-http":
 		err = serveRollcall(ctx, p, strings.TrimPrefix(serve, "rollcall"), listen, etcd)
 	case "residents":
-		err = runExistingClients(listen)
+		err = runBackgroundClients(listen)
 	case "":
 		switch {
 		case p.httpSessionCount > 0:

@@ -36,7 +36,7 @@ func (p benchConfig) measureMigration(ctx context.Context) error {
 		}
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d clients change servers at once, %d others ping; %s, %s; medians of %d rounds.\n\n", p.migratingClients, existingClientCount, describeMachine(), time.Now().Format(time.DateOnly), p.rounds)
+	fmt.Fprintf(&b, "%d clients change servers at once, %d others ping; %s, %s; medians of %d rounds.\n\n", p.migratingClients, backgroundClientCount, describeMachine(), time.Now().Format(time.DateOnly), p.rounds)
 	b.WriteString("| | the last one is served after | the server's CPU for each | p99 of the others' answers |\n|---|---|---|---|\n")
 	for kind, name := range names {
 		median := func(value func(migrationResult) time.Duration) time.Duration {
@@ -87,7 +87,7 @@ func (p benchConfig) measureMigrationOnce(ctx context.Context, resume bool) (c m
 	if _, err := before.connect(p.migratingClients, p.maxPendingConnects); err != nil {
 		return c, err
 	}
-	others, err := startExistingClients(ctx, servers[1].address)
+	others, err := startBackgroundClients(ctx, servers[1].address)
 	if err != nil {
 		return c, err
 	}

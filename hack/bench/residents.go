@@ -16,24 +16,24 @@ import (
 )
 
 const (
-	// existingClientCount is the number of clients that are already on the destination server when a
+	// backgroundClientCount is the number of clients that are already on the destination server when a
 	// migration starts. They send pings throughout the migration.
-	existingClientCount          = 1000
-	existingClientPingsPerSecond = 1000
-	// firstExistingClientID is the lowest ID of the clients that are already on the destination server. It is
+	backgroundClientCount          = 1000
+	backgroundClientPingsPerSecond = 1000
+	// firstBackgroundClientID is the lowest ID of the clients that are already on the destination server. It is
 	// high enough not to collide with the IDs of the migrating clients.
-	firstExistingClientID = 500_000
+	firstBackgroundClientID = 500_000
 )
 
-// existingClientsProcess is a child process that runs the clients that are already on the destination server.
+// backgroundClientsProcess is a child process that runs the clients that are already on the destination server.
 // In the benchmark's own process, the TLS handshakes of the migrating clients would distort their latency.
-type existingClientsProcess struct {
+type backgroundClientsProcess struct {
 	cmd    *exec.Cmd
 	stdin  io.WriteCloser
 	stdout *bufio.Reader
 }
 
-func startExistingClients(ctx context.Context, server string) (*existingClientsProcess, error) {
+func startBackgroundClients(ctx context.Context, server string) (*backgroundClientsProcess, error) {
 	cmd, err := reexecCommand("-serve", "residents", "-listen", server)
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func startExistingClients(ctx context.Context, server string) (*existingClientsP
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	b := &existingClientsProcess{cmd, in, bufio.NewReader(out)}
+	b := &backgroundClientsProcess{cmd, in, bufio.NewReader(out)}
 	if _, err := b.stdout.ReadString('\n'); err != nil { // the child prints a line once its clients are connected
 		return nil, errors.Join(fmt.Errorf("connecting the residents: %w", err), in.Close(), cmd.Wait())
 	}
@@ -59,12 +59,12 @@ func startExistingClients(ctx context.Context, server string) (*existingClientsP
 }
 
 // startPinging starts the measurement, and stopAndReadP99 ends it.
-func (b *existingClientsProcess) startPinging() error {
+func (b *backgroundClientsProcess) startPinging() error {
 	_, err := fmt.Fprintln(b.stdin)
 	return err
 }
 
-func (b *existingClientsProcess) stopAndReadP99() (time.Duration, error) {
+func (b *backgroundClientsProcess) stopAndReadP99() (time.Duration, error) {
 	err := b.stdin.Close()
 	line, readErr := b.stdout.ReadString('\n')
 	if err = errors.Join(err, readErr, b.cmd.Wait()); err != nil {
@@ -74,11 +74,11 @@ func (b *existingClientsProcess) stopAndReadP99() (time.Duration, error) {
 	return time.Duration(n), err
 }
 
-// runExistingClients is the main function of the child process that existingClientsProcess controls.
-func runExistingClients(server string) error {
-	l := &tlsLoad{address: server, firstClientID: firstExistingClientID, readErr: make(chan error, 1)}
+// runBackgroundClients is the main function of the child process that backgroundClientsProcess controls.
+func runBackgroundClients(server string) error {
+	l := &tlsLoad{address: server, firstClientID: firstBackgroundClientID, readErr: make(chan error, 1)}
 	defer l.close()
-	if _, err := l.connect(existingClientCount, 50); err != nil {
+	if _, err := l.connect(backgroundClientCount, 50); err != nil {
 		return err
 	}
 	fmt.Println("connected")
@@ -93,7 +93,7 @@ func runExistingClients(server string) error {
 	}()
 	var answers []time.Duration
 	for !stopped.Load() {
-		batch, err := l.ping(existingClientPingsPerSecond, 100*time.Millisecond)
+		batch, err := l.ping(backgroundClientPingsPerSecond, 100*time.Millisecond)
 		if err != nil {
 			return err
 		}

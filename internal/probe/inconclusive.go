@@ -32,9 +32,9 @@ func (e *InconclusiveError) Error() string { return e.Reason }
 // inconclusiveState records why the probe currently can't tell whether the server is healthy, for example
 // because the server rejects the probe's requests. The zero value means that the probe works normally.
 type inconclusiveState struct {
-	// inconclusiveReason and inconclusiveReasonKey are copied from an InconclusiveError. The reason is empty
+	// inconclusiveReason and inconclusiveDedupKey are copied from an InconclusiveError. The reason is empty
 	// while the probe works normally.
-	inconclusiveReason, inconclusiveReasonKey string
+	inconclusiveReason, inconclusiveDedupKey string
 	// lastInconclusiveAt is the time of the last inconclusive request. inconclusiveClearedAt is when a valid
 	// answer last cleared the inconclusive state.
 	lastInconclusiveAt, inconclusiveClearedAt time.Time
@@ -54,8 +54,8 @@ func (e *Evidence) RecordInconclusive(cause *InconclusiveError, now time.Time) {
 	default:
 		e.inconclusiveFlapCount = 0
 	}
-	if e.inconclusiveReason == "" || cause.DedupKey == "" || cause.DedupKey != e.inconclusiveReasonKey {
-		e.inconclusiveReason, e.inconclusiveReasonKey = cause.Reason, cause.DedupKey
+	if e.inconclusiveReason == "" || cause.DedupKey == "" || cause.DedupKey != e.inconclusiveDedupKey {
+		e.inconclusiveReason, e.inconclusiveDedupKey = cause.Reason, cause.DedupKey
 	}
 	e.lastInconclusiveAt = now
 }

@@ -56,7 +56,7 @@ func (s *nodeWatcher) handle(kind int, arg int64) {
 	case eventPingAnswered, eventPingTimeout:
 		s.RecordPingResult(kind == eventPingAnswered, sent, now)
 	default:
-		for v := range suspicion.NumPorts { // the simulated network treats all ports alike, so one result applies to each of them
+		for v := range suspicion.NumDialPorts { // the simulated network treats all ports alike, so one result applies to each of them
 			s.RecordDialResult(v, suspicion.DialResult(kind-eventDialResult), sent, now)
 		}
 	}

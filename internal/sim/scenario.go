@@ -136,7 +136,7 @@ func (s *ClusterConfig) validate() error {
 	return nil
 }
 
-// String returns the step as in a scenario.
+// String formats the step as a line of a scenario file, such as "10s~1s stop server-3 for=20s".
 func (s FaultStep) String() string {
 	at := s.StartAt.String()
 	if s.StartJitter > 0 {

@@ -73,7 +73,7 @@ func (s *Store) runWatcher(ctx context.Context, w prefixWatcher) {
 
 // watchOnce watches from the revision *next until the watch breaks, and keeps *next up to date.
 func (s *Store) watchOnce(ctx context.Context, w prefixWatcher, dataLost <-chan struct{}, next *int64) error {
-	ctx, cancel := context.WithCancel(s.watchContext(ctx))
+	ctx, cancel := context.WithCancel(s.contextForWatches(ctx))
 	defer cancel()
 	historyID := s.DataLossCount()
 	responses := s.client.Watch(ctx, w.prefix, clientv3.WithPrefix(), clientv3.WithRev(*next), clientv3.WithProgressNotify())
@@ -128,13 +128,13 @@ func (s *Store) RequestWatchProgress(ctx context.Context) error {
 	if s.activeWatches.Load() == 0 {
 		return nil
 	}
-	return s.client.RequestProgress(s.watchContext(ctx))
+	return s.client.RequestProgress(s.contextForWatches(ctx))
 }
 
-// watchContext returns the context for watches and their progress requests. The etcd client shares one gRPC
+// contextForWatches returns the context for watches and their progress requests. The etcd client shares one gRPC
 // stream among all watches with the same metadata. The metadata changes after each data loss in etcd, so that
 // late responses from before the loss aren't mistaken for new ones.
-func (s *Store) watchContext(ctx context.Context) context.Context {
+func (s *Store) contextForWatches(ctx context.Context) context.Context {
 	historyID := strconv.FormatUint(uint64(s.DataLossCount()), 10)
 	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "rollcall-history", historyID)
 }

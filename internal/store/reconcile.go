@@ -69,7 +69,7 @@ func (s *Store) writeReportEntryChanges(changes []reportEntryChange) error {
 		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 			s.forgetExpiredBucket(lease)
 			r.mu.Lock()
-			r.leaseBucketID = 0
+			r.etcdLeaseID = 0
 			r.mu.Unlock()
 		}
 		if err != nil {
@@ -83,7 +83,7 @@ func (s *Store) writeReportEntryChanges(changes []reportEntryChange) error {
 				continue
 			}
 			if kvs := txn.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 {
-				s.cacheReportEntry(kvs[0])
+				s.addReportEntryToCache(kvs[0])
 			} else {
 				r.updateCache(c.key, c.agent, resp.Header.Revision, nil)
 			}
@@ -99,7 +99,7 @@ func (s *Store) writeReportEntryChanges(changes []reportEntryChange) error {
 func (s *Store) ensureReportLease() (BucketID, error) {
 	r := &s.agentReports
 	r.mu.Lock()
-	id := r.leaseBucketID
+	id := r.etcdLeaseID
 	r.mu.Unlock()
 	if id != 0 {
 		return id, nil
@@ -114,7 +114,7 @@ func (s *Store) ensureReportLease() (BucketID, error) {
 	id = BucketID(lease)
 	s.renewedBuckets.add(id)
 	r.mu.Lock()
-	r.leaseBucketID = id
+	r.etcdLeaseID = id
 	r.mu.Unlock()
 	return id, nil
 }
@@ -149,7 +149,7 @@ func (s *Store) runReportEntryCache(prefix string) {
 				}
 			}
 			for _, kv := range all {
-				s.cacheReportEntry(kv)
+				s.addReportEntryToCache(kv)
 			}
 			for agent := range r.lastReportByAgent {
 				r.markDirty(agent)
@@ -173,16 +173,16 @@ func (s *Store) runReportEntryCache(prefix string) {
 					}
 					continue
 				}
-				r.markDirty(s.cacheReportEntry(e.Kv))
+				r.markDirty(s.addReportEntryToCache(e.Kv))
 			}
 		},
 	})
 }
 
-// cacheReportEntry caches an observation or suspicion that was read from etcd, and returns the name of the
+// addReportEntryToCache caches an observation or suspicion that was read from etcd, and returns the name of the
 // agent that reported it. An unreadable record counts as older than any report. The caller holds
 // s.agentReports.mu.
-func (s *Store) cacheReportEntry(kv *mvccpb.KeyValue) string {
+func (s *Store) addReportEntryToCache(kv *mvccpb.KeyValue) string {
 	key := string(kv.Key)
 	agent, kind, ok := parseReportEntryKey(key)
 	if !ok {

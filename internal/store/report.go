@@ -69,7 +69,7 @@ type reportReconciler struct {
 	cachedEntries     map[string]cachedReportEntry // by key in etcd
 	cachedKeysByAgent map[string]map[string]bool   // index into cachedEntries
 	syncedPrefixCount int                          // how many of the two prefixes, observations and suspicions, have been listed
-	leaseBucketID     BucketID                     // the lease of the entries that this process writes; 0: none yet
+	etcdLeaseID       BucketID                     // the lease of the entries that this process writes; 0: none yet
 }
 
 type lastAgentReport struct {

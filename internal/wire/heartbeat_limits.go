@@ -40,10 +40,10 @@ const (
 	NetworkWired = "wired"
 )
 
-var locationPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{0,32}$`)
+var networkOrRegionPattern = regexp.MustCompile(`^[A-Za-z0-9._-]{0,32}$`)
 
 // ValidNetworkOrRegion reports whether s can name a network or a region. It can be empty.
-func ValidNetworkOrRegion(s string) bool { return locationPattern.MatchString(s) }
+func ValidNetworkOrRegion(s string) bool { return networkOrRegionPattern.MatchString(s) }
 
 // IdleSurvivalCounts counts how often a client's connection survived an idle period of about Interval milliseconds,
 // and how often it was lost.
@@ -57,7 +57,7 @@ type IdleSurvivalCounts struct {
 // of all clients.
 const (
 	MaxIdleSurvivalEntries = 32
-	MaxReportedIdlePeriods = 256 // sum of all Survived and Lost counts
+	MaxReportedIdlePeriods = 256 // most idle periods in one heartbeat, counting Survived and Lost of all entries
 )
 
 // CheckIdleSurvivalCounts returns an error if a server would reject these outcomes.

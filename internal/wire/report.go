@@ -115,8 +115,8 @@ func KernelObserverName(node string) string { return "kernel:" + node }
 // quickly. The error follows the prefix, as in "it answers 503".
 const ErrorAnswerPrefix = "it answers "
 
-// ErrorResponseOf returns the error that a server answers with, if that error is the cause of a ProbeSlow.
-// Otherwise it returns "".
+// ErrorResponseOf returns the server's error response from the detail of a probe result, or "" if there is
+// none. Only ProbeSlow can have one, because that result also covers servers that answer with errors.
 func ErrorResponseOf(result ProbeResult, detail string) string {
 	if message, found := strings.CutPrefix(detail, ErrorAnswerPrefix); found && result == ProbeSlow {
 		return message
@@ -174,8 +174,8 @@ type Suspicion struct {
 }
 
 // SweepReport is a severer's report on its sweeps. A sweep closes the connections from the severer's node to
-// the pods of a failed node. A severer also reports on its own node, and then sets only Problem and Detail,
-// to show whether it is able to sweep.
+// the pods of a failed node. A severer also reports on its own node, and then sets only SweepFailureReason
+// and Detail, to show whether it is able to sweep.
 type SweepReport struct {
 	// FailoverUID identifies the Failover of the failed node. Round is the number of the last sweep that the
 	// severer has completed for that Failover.
@@ -188,10 +188,10 @@ type SweepReport struct {
 	// RespondingPodAddresses is the number of the failed node's pod addresses that still responded in the
 	// last sweep. Connections to these addresses were left open.
 	RespondingPodAddresses int32 `json:"answering,omitempty"`
-	// Problem says why the severer couldn't list or close all connections, as a reason for the condition
+	// SweepFailureReason says why the severer couldn't list or close all connections, as a reason for the condition
 	// KernelAsked=False. Detail gives the cause and the fix. Both are empty if there was no problem.
-	Problem string `json:"problem,omitempty"`
-	Detail  string `json:"detail,omitempty"`
+	SweepFailureReason string `json:"problem,omitempty"`
+	Detail             string `json:"detail,omitempty"`
 }
 
 // NodeState is the state that an agent reports for another node, from gossip and direct pings.

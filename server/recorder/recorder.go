@@ -83,7 +83,8 @@ type Config struct {
 	// Retention returns how long the record of an offline client is kept. If it is nil or
 	// returns 0, that is store.DefaultTombstoneRetention. It must not call the Recorder.
 	Retention func(key record.SessionKey) time.Duration
-	// MaxPendingWrites is how many clients may wait to be written before IsQueueFull returns true; 0: 65536.
+	// MaxPendingWrites is how many client records may be queued for writing to etcd. With more, IsQueueFull
+	// returns true. The default is 65536.
 	MaxPendingWrites int
 	Logger           *slog.Logger
 	Registerer       prometheus.Registerer

@@ -162,9 +162,10 @@ type View[L any] struct {
 	Link    *L
 	// Rights holds the access rights that the caller passed in Arrival.Rights when the client last connected.
 	Rights uint8
-	// Datagrams is true if the client may send UDP heartbeats, and ByDatagram if it has sent one. Told
-	// identifies the directive that asks the client to move to another server, or is 0. Heard is true once
-	// that request was sent to the client.
+	// Datagrams is true if the client may send UDP heartbeats, and ByDatagram is true if it has sent one.
+	//
+	// Told is the number of the controller's directive that asks the client to move to another server, or 0
+	// if there is none. Heard is true once the server has sent that request to the client.
 	Datagrams, ByDatagram, Heard bool
 	Told                         uint16
 }

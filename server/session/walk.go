@@ -34,18 +34,18 @@ func (t *Table[L]) Walk(from Position, n int, f func(View[L]) bool) Position {
 	return 0
 }
 
-// snapshotChunk returns the sessions of one chunk from position at on, and their positions. ok is false if there
-// is no such chunk.
-func (sh *tableShard[L]) snapshotChunk(at uint32, into *[sessionsPerChunk]View[L]) (views []View[L], positions [sessionsPerChunk]uint32, ok bool) {
+// snapshotChunk returns the live sessions between the position start and the end of its chunk, and their
+// positions. ok is false if start is beyond the last chunk.
+func (sh *tableShard[L]) snapshotChunk(start uint32, into *[sessionsPerChunk]View[L]) (views []View[L], positions [sessionsPerChunk]uint32, ok bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if int(at/sessionsPerChunk) >= len(sh.sessionChunks) {
+	if int(start/sessionsPerChunk) >= len(sh.sessionChunks) {
 		return nil, positions, false
 	}
-	chunk, n := sh.sessionChunks[at/sessionsPerChunk], 0
-	for i := at % sessionsPerChunk; i < sessionsPerChunk; i++ {
+	chunk, n := sh.sessionChunks[start/sessionsPerChunk], 0
+	for i := start % sessionsPerChunk; i < sessionsPerChunk; i++ {
 		if s := &chunk[i]; s.isLive {
-			into[n], positions[n] = s.snapshot(), at-at%sessionsPerChunk+i
+			into[n], positions[n] = s.snapshot(), start-start%sessionsPerChunk+i
 			n++
 		}
 	}

@@ -92,7 +92,8 @@ type Config struct {
 	// Revision returns the highest etcd revision that this server has seen.
 	Revision func() int64
 	Refusals *refusals.Log
-	// Observe receives response times, measured from the read of the request.
+	// Observe is called with samples of the server's response time, which runs from reading a request to
+	// answering it. Event loops also report how late their periodic check runs.
 	Observe func(time.Duration)
 	// TLS holds the server's TLS settings. It is required only if a listener uses TLS.
 	TLS *tls.Config

@@ -73,7 +73,8 @@ func (c *streamConn) isHandshakeAbandoned() (hungUp bool) {
 	return c.usesTLS && c.handshake.holdsLimiterSlot.Load() && c.socket.Control(func(fd int) { hungUp = isAtEOF(uintptr(fd)) }) && hungUp
 }
 
-// Read reads from the socket. During a TLS handshake, it then waits for a slot of the handshake limiter.
+// Read reads from the socket. A TLS handshake needs a slot of the handshake limiter only while it computes.
+// So Read releases the slot before it waits for data, and acquires a slot again once data has arrived.
 func (c *streamConn) Read(b []byte) (int, error) {
 	c.handshake.releaseSlot()
 	n, m, err := c.socket.read(b)

@@ -48,7 +48,8 @@ type Peer interface {
 	// Feed handles bytes from the client, and returns how many it has used. The next call gets the unused
 	// bytes again, followed by new ones. ok is false when nothing more is to be read.
 	Feed(b []byte, m ReadInfo) (used int, ok bool)
-	// Connected reports whether the client has a session.
+	// Connected reports whether the server has accepted the client's CONNECT, so that the client has a
+	// session. An open socket alone doesn't count.
 	Connected() bool
 	// Gone is called once the connection is closed. No other call follows.
 	Gone()

@@ -132,7 +132,7 @@ func (s *testService) waitUntilEnginesBusy(t *testing.T) {
 	t.Helper()
 	var query progress.Query
 	for _, name := range progress.Presets["vllm"].WaitingWorkSelectors {
-		selector, err := progress.ParseSelector(name)
+		selector, err := progress.ParseMetricSelector(name)
 		if err != nil {
 			t.Fatal(err)
 		}

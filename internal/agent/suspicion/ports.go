@@ -18,8 +18,8 @@ const (
 	// kernel resets connections, because the pod's network still exists.
 	GossipPort
 
-	// NumPorts is the number of ports that agents dial.
-	NumPorts
+	// NumDialPorts is the number of ports that agents dial.
+	NumDialPorts
 )
 
 // DialResult is the outcome of a TCP dial to a node.
@@ -122,7 +122,7 @@ func (p *portState) resetDials() {
 
 // nodeStateFromPorts returns the state of a node whose agent doesn't answer pings. It returns "" if the dials
 // don't allow a conclusion yet.
-func nodeStateFromPorts(ports *[NumPorts]portState) wire.NodeState {
+func nodeStateFromPorts(ports *[NumDialPorts]portState) wire.NodeState {
 	meaningful, dead, hasEnoughDials := 0, 0, false
 	for i := range ports {
 		p := &ports[i]

@@ -56,7 +56,7 @@ type NodeTracker struct {
 	// unansweredPings counts the unanswered pings in a row. The first of them was sent at pingsUnansweredSince.
 	unansweredPings      int
 	pingsUnansweredSince time.Time
-	ports                [NumPorts]portState
+	ports                [NumDialPorts]portState
 	// portCheckJitter is added to PortCheckInterval.
 	portCheckJitter time.Duration
 

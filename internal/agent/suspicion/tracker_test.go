@@ -12,7 +12,7 @@ import (
 )
 
 // dialResults has the dial result for each port.
-type dialResults [NumPorts]DialResult
+type dialResults [NumDialPorts]DialResult
 
 // simulate advances the time in steps of 10 ms. Pings end after pingTime, with or without an answer. Dials
 // end with the results in c after dialTime.
@@ -57,7 +57,7 @@ func simulate(s *NodeTracker, start, from time.Time, duration time.Duration, ans
 		}
 		if !dial.IsZero() && !dial.After(now) {
 			s.RecordDialStarted(now)
-			for w := range NumPorts {
+			for w := range NumDialPorts {
 				took := dialTime
 				if c[w] != DialNoAnswer {
 					took = 0
@@ -223,15 +223,15 @@ func TestNodeTrackerProperties(t *testing.T) {
 		now := time.Unix(1000, 0)
 		s := NewNodeTracker(now, 0)
 		unanswered := 0 // pings that count
-		var open [NumPorts]bool
-		var silent [NumPorts]int
+		var open [NumDialPorts]bool
+		var silent [NumDialPorts]int
 		var pauseEndedAt time.Time
 		before := func() time.Time {
 			return now.Add(-time.Duration(rapid.IntRange(0, 400).Draw(t, "ago")) * time.Millisecond)
 		}
 		for range rapid.IntRange(1, 200).Draw(t, "events") {
 			now = now.Add(time.Duration(rapid.IntRange(0, 1000).Draw(t, "ms")) * time.Millisecond)
-			previous, port := s.state, DialPort(rapid.IntRange(0, int(NumPorts)-1).Draw(t, "way"))
+			previous, port := s.state, DialPort(rapid.IntRange(0, int(NumDialPorts)-1).Draw(t, "way"))
 			switch rapid.SampledFrom([]string{"silence", "silence", "silence", "none", "none", "answer", "made", "refused", "unknown", "lost", "stalled", "ping", "dial", "others", "moved"}).Draw(t, "event") {
 			case "silence":
 				sent := before()
@@ -240,7 +240,7 @@ func TestNodeTrackerProperties(t *testing.T) {
 				}
 			case "answer":
 				s.RecordPingResult(true, now, now)
-				unanswered, silent = 0, [NumPorts]int{}
+				unanswered, silent = 0, [NumDialPorts]int{}
 				if s.state != wire.NodeAlive {
 					t.Fatalf("%s after an answer", s.state)
 				}
@@ -273,7 +273,7 @@ func TestNodeTrackerProperties(t *testing.T) {
 			case "others":
 				s.RecordGossipAck(before(), now)
 				if unanswered > 0 && s.unansweredPings == 0 {
-					unanswered, silent = 0, [NumPorts]int{}
+					unanswered, silent = 0, [NumDialPorts]int{}
 				}
 				if next, _ := s.NextPingAndDialTimes(); next.After(now.Add(max(PingInterval, knownFailureCheckInterval))) {
 					t.Fatalf("the next ping is due only in %v", next.Sub(now))
@@ -289,7 +289,7 @@ func TestNodeTrackerProperties(t *testing.T) {
 			switch s.state {
 			case wire.NodeDead:
 				proven := false
-				for w := range NumPorts {
+				for w := range NumDialPorts {
 					proven = proven || open[w] && silent[w] >= FailedDialsBeforeDead
 				}
 				if unanswered < MissedPingsBeforeFailure || !proven {

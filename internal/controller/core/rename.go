@@ -21,7 +21,7 @@ func RenameClients(from io.Reader, to io.Writer, rename func(client string) stri
 	if err != nil {
 		return err
 	}
-	x := clientRenamer{rename: rename, newQuotedIDByOld: map[string]string{}}
+	x := recordingClientIDReplacer{rename: rename, newQuotedIDByOld: map[string]string{}}
 	recorder := NewRecorder(to)
 	if err := recorder.writeHeaderWithCodec(r.StartedAt, Snapshot{r.Core}, x.codec()); err != nil {
 		return err
@@ -41,24 +41,24 @@ func RenameClients(from io.Reader, to io.Writer, rename func(client string) stri
 	return nil
 }
 
-type clientRenamer struct {
+type recordingClientIDReplacer struct {
 	rename           func(string) string
 	newQuotedIDByOld map[string]string // maps old client IDs to new ones, both quoted as in Events
 }
 
-func (x *clientRenamer) renameClient(id string) string {
+func (x *recordingClientIDReplacer) renameClient(id string) string {
 	renamed := x.rename(id)
 	x.newQuotedIDByOld[quoteClientID(id)] = quoteClientID(renamed)
 	return renamed
 }
 
-func (x *clientRenamer) renameDuplicate(d record.DuplicateClientID) record.DuplicateClientID {
+func (x *recordingClientIDReplacer) renameDuplicate(d record.DuplicateClientID) record.DuplicateClientID {
 	d.Client = x.renameClient(d.Client)
 	return d
 }
 
 // codec returns a snapshot codec that writes the new client IDs.
-func (x *clientRenamer) codec() snapshot.Codec {
+func (x *recordingClientIDReplacer) codec() snapshot.Codec {
 	c := snapshotCodec
 	c.WriteTransforms = map[reflect.Type]func(any) any{
 		reflect.TypeFor[record.DuplicateClientID](): func(v any) any { return x.renameDuplicate(v.(record.DuplicateClientID)) },
@@ -70,7 +70,7 @@ func (x *clientRenamer) codec() snapshot.Codec {
 	return c
 }
 
-func (x *clientRenamer) renameInput(in Input) Input {
+func (x *recordingClientIDReplacer) renameInput(in Input) Input {
 	switch in := in.(type) {
 	case ServerUpdate:
 		for name, s := range in.Put {
@@ -89,7 +89,7 @@ func (x *clientRenamer) renameInput(in Input) Input {
 }
 
 // copyDecision copies a decision, with new client IDs in its Events. No other effect contains a client ID.
-func (x *clientRenamer) copyDecision(to *Recorder, e RecordingEntry) error {
+func (x *recordingClientIDReplacer) copyDecision(to *Recorder, e RecordingEntry) error {
 	if !strings.Contains(string(e.DecisionJSON), duplicateIDEventReason) {
 		return to.encoder.Encode(recordingLine{At: e.At, Decision: e.DecisionJSON})
 	}

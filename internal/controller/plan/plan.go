@@ -125,8 +125,9 @@ type ServerState struct {
 	// ExemptFromFailover is true if the server is starting, terminating, or exempt by annotation. No clients move
 	// from or to it.
 	ExemptFromFailover bool `snapshot:"Exempt"`
-	// ServiceLacksAcceptingLabel is true if the server's Service doesn't select the label that takes pods out of
-	// service. Clients would reconnect to the same server, so none move from it.
+	// ServiceLacksAcceptingLabel is true if the server's Service doesn't select the label
+	// rollcall.dev/accepting. Rollcall then can't remove the pod from the Service. It moves no clients off
+	// the server, because they would reconnect to it.
 	ServiceLacksAcceptingLabel bool `snapshot:"Astray"`
 	// OutOfService is true if a Failover has taken the server out of service, and it isn't back yet.
 	OutOfService bool `snapshot:"Out"`

@@ -100,9 +100,9 @@ const (
 	DefaultObserverCount  = 3
 	// NodeRecoveryPeriod is how long a Dead node must show signs of life before it is Alive.
 	NodeRecoveryPeriod = 5 * time.Second
-	// StoreOutageLimit is how long etcd may be down before failover stops, and how long failover
-	// stays stopped afterwards. It is the lifetime of a server's lease, which every running
-	// server renews in that time.
+	// StoreOutageLimit is how long etcd may be down before failover stops. After etcd recovers, failover
+	// stays stopped for the same time. The value is the TTL of a server's lease, so every running server has
+	// renewed its lease by then.
 	StoreOutageLimit = 5 * time.Second
 	// MaxFailedPercent is how many nodes may fail at once, in percent, and the default for servers. If more
 	// fail, failover stops, because they probably have a common cause. One may always fail.

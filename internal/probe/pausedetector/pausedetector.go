@@ -24,9 +24,11 @@ type Detector struct {
 	pauseCount   atomic.Int64
 }
 
-// CheckForPause reports whether the process was paused, judging by how long after scheduledAt the caller woke
-// up, and records the pause. A loop must call it first after every wake-up, not only after its timer: answers
-// that arrived during a pause may be read before the late timer fires.
+// CheckForPause reports whether the process was paused, and records the pause. It detects a pause if now is
+// more than MaxTimerDelay after scheduledAt, the time at which the caller's timer was due.
+//
+// Call it first whenever your loop wakes up, even if the timer didn't wake it. After a pause, the loop may
+// read waiting answers before the overdue timer fires.
 func (d *Detector) CheckForPause(scheduledAt, now time.Time) bool {
 	if scheduledAt.IsZero() || now.Sub(scheduledAt) <= MaxTimerDelay {
 		return false

@@ -90,8 +90,8 @@ func (e *fakeMetricsServer) startProbers(t *testing.T, withHealthCheck bool) *ob
 				return MisconfiguredProbe{Reason: "there is no such port"}, stalledAfter
 			}
 			s := &MetricsScraper{Address: address, Path: "/metrics", OnWorkStatus: onWork, StallDetector: progress.StallDetector{StalledAfter: stalledAfter}}
-			for text, to := range map[string]*[]progress.Selector{`queue{model="a"}`: &s.Query.WaitingGauges, "served_total": &s.Query.DoneCounters} {
-				selector, err := progress.ParseSelector(text)
+			for text, to := range map[string]*[]progress.MetricSelector{`queue{model="a"}`: &s.Query.WaitingGauges, "served_total": &s.Query.DoneCounters} {
+				selector, err := progress.ParseMetricSelector(text)
 				if err != nil {
 					t.Error(err)
 				}

@@ -15,7 +15,7 @@ func TestPresetsAreValid(t *testing.T) {
 			t.Errorf("preset %s is incomplete: %+v", name, p)
 		}
 		for _, text := range slices.Concat(p.WaitingWorkSelectors, p.WorkDoneSelectors) {
-			if _, err := ParseSelector(text); err != nil {
+			if _, err := ParseMetricSelector(text); err != nil {
 				t.Errorf("preset %s: %v", name, err)
 			}
 		}

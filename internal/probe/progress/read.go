@@ -27,7 +27,7 @@ func (e MetricsError) Error() string { return string(e) }
 
 // Query selects the metrics that show a server's progress: gauges of waiting requests, and counters of
 // finished work.
-type Query struct{ WaitingGauges, DoneCounters []Selector }
+type Query struct{ WaitingGauges, DoneCounters []MetricSelector }
 
 // MetricsReading summarises the selected series of one scrape.
 type MetricsReading struct {
@@ -48,10 +48,10 @@ func (q *Query) Read(page io.Reader) (MetricsReading, error) {
 	lines := bufio.NewReaderSize(limited, maxLineBytes)
 	s := metricsPageParser{metrics: make([]selectedMetric, 0, len(q.WaitingGauges)+len(q.DoneCounters))}
 	for i := range q.WaitingGauges {
-		s.metrics = append(s.metrics, selectedMetric{Selector: &q.WaitingGauges[i], isGauge: true})
+		s.metrics = append(s.metrics, selectedMetric{MetricSelector: &q.WaitingGauges[i], isGauge: true})
 	}
 	for i := range q.DoneCounters {
-		s.metrics = append(s.metrics, selectedMetric{Selector: &q.DoneCounters[i]})
+		s.metrics = append(s.metrics, selectedMetric{MetricSelector: &q.DoneCounters[i]})
 	}
 	for inLongLine := false; ; {
 		line, err := lines.ReadSlice('\n')
@@ -74,7 +74,7 @@ func (q *Query) Read(page io.Reader) (MetricsReading, error) {
 
 // selectedMetric records what a page contains of one selected metric.
 type selectedMetric struct {
-	*Selector
+	*MetricSelector
 	isGauge                                   bool
 	hasTypeLine, hasSeries, hasMatchingSeries bool
 }

@@ -21,10 +21,10 @@ func mustParseQuery(t testing.TB, waiting, done string) *Query {
 	q := &Query{}
 	for _, l := range []struct {
 		text string
-		to   *[]Selector
+		to   *[]MetricSelector
 	}{{waiting, &q.WaitingGauges}, {done, &q.DoneCounters}} {
 		for text := range strings.SplitSeq(l.text, ";") {
-			s, err := ParseSelector(text)
+			s, err := ParseMetricSelector(text)
 			if err != nil {
 				t.Fatal(err)
 			}

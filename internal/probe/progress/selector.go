@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// Selector selects series of a metric by its name and labels. It is written as in PromQL, such as
+// MetricSelector selects series of a metric by its name and labels. It is written as in PromQL, such as
 // http_requests_total{code!~"5.."}.
-type Selector struct {
+type MetricSelector struct {
 	sourceText, metricName string
 	matchers               []labelMatcher
 }
@@ -22,12 +22,12 @@ type labelMatcher struct {
 	isNegated    bool
 }
 
-// String returns the text that the Selector was parsed from.
-func (s Selector) String() string { return s.sourceText }
+// String returns the text that the MetricSelector was parsed from.
+func (s MetricSelector) String() string { return s.sourceText }
 
-// ParseSelector reads a selector.
-func ParseSelector(text string) (Selector, error) {
-	s := Selector{sourceText: text}
+// ParseMetricSelector reads a selector.
+func ParseMetricSelector(text string) (MetricSelector, error) {
+	s := MetricSelector{sourceText: text}
 	rest := strings.TrimSpace(text)
 	if i := strings.IndexByte(rest, '{'); i >= 0 {
 		s.metricName, rest = strings.TrimSpace(rest[:i]), rest[i:]
@@ -36,19 +36,19 @@ func ParseSelector(text string) (Selector, error) {
 	}
 	if rest != "" {
 		if err := s.parseMatchers(rest[1:]); err != nil {
-			return Selector{}, fmt.Errorf("%q: %w", text, err)
+			return MetricSelector{}, fmt.Errorf("%q: %w", text, err)
 		}
 	} else if strings.ContainsAny(s.metricName, " \t\n\"'`=},") {
-		return Selector{}, fmt.Errorf("%q is no name of a metric", text)
+		return MetricSelector{}, fmt.Errorf("%q is no name of a metric", text)
 	}
 	if s.metricName == "" {
-		return Selector{}, fmt.Errorf("%q names no metric", text)
+		return MetricSelector{}, fmt.Errorf("%q names no metric", text)
 	}
 	return s, nil
 }
 
 // parseMatchers parses the label matchers of a selector. rest is the text after the opening brace.
-func (s *Selector) parseMatchers(rest string) error {
+func (s *MetricSelector) parseMatchers(rest string) error {
 	for {
 		rest = strings.TrimLeft(rest, " \t\n")
 		if after, closed := strings.CutPrefix(rest, "}"); closed {

@@ -21,7 +21,7 @@ import (
 // Presence's namespace.
 type Diversion struct {
 	Namespace string `snapshot:"Namespace"`
-	// DivertMode is the value of failover.divert in the Presence, or the mode that chooseDiversion has picked
+	// DivertMode is the value of failover.divert in the Presence, or the mode that chooseOutOfServiceMethod has picked
 	// if that field is unset. An empty value means the Label mode.
 	DivertMode v1alpha1.DivertMode `snapshot:"Mode"`
 	// InjectsReadinessGate is true if new pods of the Presence get the readiness gate from an admission
@@ -151,9 +151,9 @@ type AdmissionFeatures struct {
 	InjectsReadinessGate bool
 }
 
-// chooseDiversion returns the Diversion of a Presence. If failover.divert is unset, it prefers the mode that
+// chooseOutOfServiceMethod returns the Diversion of a Presence. If failover.divert is unset, it prefers the mode that
 // is already in use: Label if the Services select AcceptingLabel, or ReadinessGate if all pods have the gate.
-func chooseDiversion(s *v1alpha1.ServersSpec, a AdmissionFeatures, servers []*corev1.Pod, services []*corev1.Service) Diversion {
+func chooseOutOfServiceMethod(s *v1alpha1.ServersSpec, a AdmissionFeatures, servers []*corev1.Pod, services []*corev1.Service) Diversion {
 	mode := s.Failover.Divert
 	forMode := func(m v1alpha1.DivertMode) Diversion {
 		d := diversionForMode(m, servers, services, s.Port)

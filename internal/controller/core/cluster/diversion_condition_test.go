@@ -139,12 +139,12 @@ func TestMessageHasCommandThatAddsReadinessGate(t *testing.T) {
 				pods[i].Labels[c.label] = "6c9bdf9978"
 			}
 		}
-		_, reason, message := chooseDiversion(spec, AdmissionFeatures{InjectsReadinessGate: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})).DivertedCondition()
+		_, reason, message := chooseOutOfServiceMethod(spec, AdmissionFeatures{InjectsReadinessGate: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})).DivertedCondition()
 		if reason != v1alpha1.ReasonNotGated || !strings.HasSuffix(message, c.wantMessage) {
 			t.Errorf("got %s: %s, want it to end with %s", reason, message, c.wantMessage)
 		}
 		pods[0].Spec.ReadinessGates = []corev1.PodReadinessGate{{ConditionType: v1alpha1.AcceptingGate}}
-		if d := chooseDiversion(spec, AdmissionFeatures{InjectsReadinessGate: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})); !d.CanDivertFrom(Pod{HasReadinessGate: true}) || d.CanDivertFrom(Pod{}) {
+		if d := chooseOutOfServiceMethod(spec, AdmissionFeatures{InjectsReadinessGate: true}, pointersTo(pods), pointersTo([]corev1.Service{newService("web", false)})); !d.CanDivertFrom(Pod{HasReadinessGate: true}) || d.CanDivertFrom(Pod{}) {
 			t.Error("during a rollout, want clients moved off pods with the gate, and not off others")
 		}
 	}
@@ -171,7 +171,7 @@ func TestDefaultDivertModeDependsOnServicesAndGates(t *testing.T) {
 		{"the Presence sets the mode", v1alpha1.DivertLabel, true, gated, []corev1.Service{newService("web", false)}, v1alpha1.DivertLabel},
 	} {
 		spec := &v1alpha1.ServersSpec{Port: intstr.FromInt32(80), Failover: v1alpha1.FailoverPolicy{Divert: c.mode}}
-		if d := chooseDiversion(spec, AdmissionFeatures{InjectsReadinessGate: c.gatesNewPods}, pointersTo(c.pods), pointersTo(c.services)); d.DivertMode != c.want {
+		if d := chooseOutOfServiceMethod(spec, AdmissionFeatures{InjectsReadinessGate: c.gatesNewPods}, pointersTo(c.pods), pointersTo(c.services)); d.DivertMode != c.want {
 			t.Errorf("%s: got mode %s, want %s", c.name, d.DivertMode, c.want)
 		}
 	}

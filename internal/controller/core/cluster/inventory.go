@@ -142,7 +142,7 @@ func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, ins
 			}
 		}
 		if installation.Owns(p) && !p.Spec.Servers.Probe.Heartbeats() {
-			s.Diversion = chooseDiversion(p.Spec.Servers, admission, found, index.candidateServices(p.Namespace, found))
+			s.Diversion = chooseOutOfServiceMethod(p.Spec.Servers, admission, found, index.candidateServices(p.Namespace, found))
 		}
 	}
 	return s

@@ -146,7 +146,7 @@ func (s *nodeStep) describeMissedConnections() (text string, final bool) {
 		switch {
 		case !r.IsReporting || r.FailoverUID != string(s.failover.UID) || r.Round != s.sweep.Round:
 			silent = append(silent, r.Node)
-		case r.Problem != "":
+		case r.SweepFailureReason != "":
 			unable, detail = append(unable, r.Node), cmp.Or(detail, r.Detail)
 		case r.RespondingPodAddresses > 0:
 			answered = append(answered, r.Node)

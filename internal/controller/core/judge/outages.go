@@ -112,7 +112,7 @@ func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
 	return slices.DeleteFunc(j.SevererReports(r, ""), func(s failover.SevererReport) bool {
 		node := r.NodeJudgement.Verdicts[s.Node]
 		starting := !s.IsReporting && r.Controller.Now.Sub(node.Since) < severerStartupGrace
-		return s.IsReporting && s.Problem == "" || node.State != verdict.Alive || starting
+		return s.IsReporting && s.SweepFailureReason == "" || node.State != verdict.Alive || starting
 	})
 }
 

@@ -296,7 +296,7 @@ func TestFailoverSaysWhichConnectionsItMayHaveMissed(t *testing.T) {
 	for phrases, prepare := range map[string]func(*testCluster){
 		"No severer has reported from node-1": func(w *testCluster) { delete(w.severerReports, "node-1") },
 		"problem on node-1: no table": func(w *testCluster) {
-			w.severerReports["node-1"] = wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "no table"}
+			w.severerReports["node-1"] = wire.SweepReport{SweepFailureReason: v1alpha1.ReasonNoConntrack, Detail: "no table"}
 		},
 		"Some of the pods answer node-1": func(w *testCluster) { w.severerReports["node-1"] = wire.SweepReport{RespondingPodAddresses: 1} },
 	} {
@@ -440,7 +440,7 @@ func TestStatusSaysBeforehandWhatWouldNotWork(t *testing.T) {
 	w.setSession(wire.KernelObserverName("node-1"), false)
 	want("Automatic", v1alpha1.ReasonNoSeverer, "1 of 3 nodes, for example node-1")
 	w.setSession(wire.KernelObserverName("node-1"), true)
-	w.reportNode("node-1", wire.KernelObserverName("node-1"), wire.Suspicion{State: wire.NodeSweepReportOnly, Sweep: wire.SweepReport{Problem: v1alpha1.ReasonNoConntrack, Detail: "load the module"}})
+	w.reportNode("node-1", wire.KernelObserverName("node-1"), wire.Suspicion{State: wire.NodeSweepReportOnly, Sweep: wire.SweepReport{SweepFailureReason: v1alpha1.ReasonNoConntrack, Detail: "load the module"}})
 	want("Automatic", v1alpha1.ReasonNoConntrack, "node-1: load the module")
 	w.updateNodesPresence(func(p *v1alpha1.Presence) { p.Spec.Nodes.Failover.Mode = "" })
 	want("Advise", v1alpha1.ReasonModeAdvise, "node-1: load the module")

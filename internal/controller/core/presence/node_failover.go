@@ -47,7 +47,7 @@ func setNodeFailoverConditions(s *v1alpha1.PresenceStatus, r *judge.Result, grou
 	switch reporting := slices.IndexFunc(impaired, func(s failover.SevererReport) bool { return s.IsReporting }); {
 	case reporting >= 0:
 		first := impaired[reporting]
-		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, reasonForSevererProblem(first.Problem),
+		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, reasonForSevererProblem(first.SweepFailureReason),
 			truncateMessage(fmt.Sprintf("Severers can't close all connections on %d of %d nodes. %s For example %s: %s.", len(impaired), nodes, consequence, first.Node, first.Detail)))
 	case !hasAutomaticNodeFailover(group.Presence): // without failover of nodes, the severer is optional
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
