@@ -363,8 +363,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          Failover moves clients off one server or node, and records why, how far the move is and how it ended. To
-          drain a server, create one.
+          Failover moves clients off one server or node, and records the reason, progress and result. To drain
+          a server, create one.
         properties:
           apiVersion:
             description: |-
@@ -402,13 +402,13 @@ spec:
                 format: date-time
                 type: string
               evidence:
-                description: The state of the server in words, at the time of the decision.
+                description: Describes the server's state at the time of the decision.
                 maxLength: 1024
                 type: string
               incarnation:
                 description: |-
-                  The run of the server's process to move clients from. Absent: the one that runs when the
-                  controller first sees the Failover.
+                  The ID of the server process to move clients from. Absent: the process running when the controller
+                  first sees the Failover.
                 maxLength: 253
                 type: string
               keep:
@@ -429,7 +429,7 @@ spec:
               reason:
                 default: Drain
                 description: |-
-                  Why clients are moved: Overloaded, Dead, Returned (another server gets its share),
+                  Why clients are moved: Overloaded, Dead, Returned (a new or recovered server gets its share),
                   Rebalance or Drain (a user asked for it).
                 enum:
                 - Overloaded
@@ -439,15 +439,15 @@ spec:
                 - Drain
                 type: string
               scope:
-                description: 'Node: the clients of all pods of a failed node are moved.
-                  Absent: Pod.'
+                description: 'Pod moves one pod''s clients. Node moves those of all
+                  pods on a failed node. Absent: Pod.'
                 enum:
                 - Pod
                 - Node
                 type: string
               server:
-                description: 'The pod to move clients from, in the same namespace. With
-                  scope Node: the node.'
+                description: 'The pod to move clients from, in the same namespace. If
+                  spec.scope is Node: the node.'
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
@@ -456,8 +456,8 @@ spec:
                   rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
               takenOver:
                 description: |-
-                  How many clients of this incarnation had moved to other servers before. status.moved
-                  counts from there.
+                  How many clients had moved from spec.incarnation to other servers before this Failover. status.moved
+                  excludes them.
                 format: int32
                 minimum: 0
                 type: integer
@@ -476,8 +476,8 @@ spec:
                           such as server-1
                         rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                     weight:
-                      description: 'Its share of the sum of all weights. 0: it gets
-                        no clients.'
+                      description: 'The pod''s share of the clients, relative to the
+                        other weights. 0: no clients.'
                       format: int32
                       maximum: 1000000
                       minimum: 0
@@ -518,14 +518,14 @@ spec:
                 cancels it, and create another one'
               rule: self == oldSelf
           status:
-            description: FailoverStatus shows how far the move is and how it ended.
+            description: FailoverStatus shows the progress and result of the move.
             properties:
               completedAt:
-                description: When Processing became False.
+                description: When the condition Processing became False.
                 format: date-time
                 type: string
               conditions:
-                description: Processing, Succeeded and Severing.
+                description: The conditions Processing, Succeeded and Severing.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.
@@ -598,7 +598,7 @@ spec:
                 type: string
               lost:
                 description: |-
-                  How many clients went Offline instead. Always 0 with spec.count, and for servers that
+                  How many clients went Offline instead of moving. Always 0 with spec.count, and for servers that
                   aren't heartbeat servers.
                 format: int32
                 minimum: 0
@@ -611,44 +611,45 @@ spec:
                 minimum: 0
                 type: integer
               movedBy:
-                description: What made them leave.
+                description: The moved clients, counted by why they left.
                 properties:
                   directive:
-                    description: The server told them to leave.
+                    description: Clients that the server told to leave.
                     format: int32
                     minimum: 0
                     type: integer
                   ownTimeout:
-                    description: They left on their own, because answers were late or
-                      the connection broke.
+                    description: Clients that left on their own, because answers were
+                      late or the connection broke.
                     format: int32
                     minimum: 0
                     type: integer
                   severed:
-                    description: The severer closed their connections.
+                    description: Clients whose connections the severer closed.
                     format: int32
                     minimum: 0
                     type: integer
                 type: object
               node:
-                description: 'Only with scope Node: the endpoints and connections of
-                  the node''s pods.'
+                description: 'Only if spec.scope is Node: the endpoints and connections
+                  of the node''s pods.'
                 properties:
                   endpointsRemoved:
-                    description: How many of their endpoints Rollcall has removed from
-                      Services.
+                    description: How many endpoints of these pods Rollcall has removed
+                      from Services.
                     format: int32
                     minimum: 0
                     type: integer
                   pods:
-                    description: How many pods of the node Rollcall moves clients from.
+                    description: The number of the node's pods whose clients Rollcall
+                      moves.
                     format: int32
                     minimum: 0
                     type: integer
                   returnedAt:
                     description: |-
-                      When the node was back or deleted, or the Failover was cancelled. Until then, its pods
-                      stay out of their Services.
+                      When the node recovered or was deleted, or the Failover was cancelled. Until then, its pods stay out
+                      of their Services.
                     format: date-time
                     type: string
                   severed:
@@ -659,13 +660,13 @@ spec:
                       properties:
                         connections:
                           description: How many TCP connections of clients on this node
-                            it has closed.
+                            the severer has closed.
                           format: int32
                           minimum: 0
                           type: integer
                         flows:
                           description: |-
-                            How many other conntrack entries it has removed: UDP, clients outside the node, and
+                            How many other conntrack entries the severer has removed: UDP, clients outside the node, and
                             connections that their clients had given up.
                           format: int32
                           minimum: 0
@@ -706,8 +707,8 @@ spec:
                         type: array
                         x-kubernetes-list-type: atomic
                       frozen:
-                        description: The node's kernel still answers, so only data counts
-                          as a sign of life.
+                        description: True if the node's kernel still answers, so only
+                          data counts as a sign of life.
                         type: boolean
                       renewedAt:
                         description: When the controller last renewed this order.
@@ -715,15 +716,15 @@ spec:
                         type: string
                       round:
                         description: |-
-                          Grows when the order begins, or names other addresses. Severers report which round they
-                          have done.
+                          Increases when the order begins or covers more addresses. Severers report the last round that they
+                          completed.
                         format: int32
                         minimum: 1
                         type: integer
                       silentFor:
                         description: |-
-                          How long a pod must have been silent. If any connection has received something from it
-                          in this time, all its connections stay open.
+                          How long a pod must have been silent. If the pod sent anything on any connection in this time, all
+                          its connections stay open.
                         type: string
                     required:
                     - addresses
@@ -747,18 +748,18 @@ spec:
                 minimum: 0
                 type: integer
               sever:
-                description: 'What the severer on the server''s node should do. Absent:
-                  nothing.'
+                description: 'The order for the severer, which closes connections on
+                  the server''s node. Absent: nothing.'
                 properties:
                   after:
                     description: |-
-                      How long the server's kernel must have shown no progress before the severer closes a
-                      wave. Absent: the severer doesn't check.
+                      How long the server's sockets must show no progress before the severer closes a batch. Absent: the
+                      severer doesn't check.
                     type: string
                   clientsPerSecond:
                     description: |-
-                      The pace after the first wave. 0: the severer watches the connections, and closes none
-                      yet, except for gentlePerSecond.
+                      Connections to close per second after sever.firstWave. 0: the severer watches the connections, and
+                      closes only those that sever.gentlePerSecond allows.
                     format: int32
                     minimum: 0
                     type: integer
@@ -772,19 +773,19 @@ spec:
                     - None
                     type: string
                   firstWave:
-                    description: How many connections may be closed at once at the beginning.
+                    description: How many connections may be closed in the first batch.
                     format: int32
                     minimum: 0
                     type: integer
                   gentlePerSecond:
                     description: |-
-                      The pace for long-lived connections of a server that is slow but makes progress. Idle
+                      Long-lived connections to close per second if the server is slow but makes progress. Idle
                       connections come first. Absent: they stay open.
                     format: int32
                     minimum: 0
                     type: integer
                   installation:
-                    description: The installation of that severer, by its namespace.
+                    description: The namespace of the severer's Rollcall installation.
                     maxLength: 63
                     type: string
                   node:
@@ -792,7 +793,7 @@ spec:
                     maxLength: 253
                     type: string
                   podUID:
-                    description: The pod.
+                    description: The pod's UID.
                     type: string
                   port:
                     anyOf:
@@ -822,11 +823,11 @@ spec:
                     minimum: 0
                     type: integer
                   firstAt:
-                    description: When it closed the first connection.
+                    description: When the severer closed the first connection.
                     format: date-time
                     type: string
                   lastAt:
-                    description: When it closed the latest connection.
+                    description: When the severer closed the latest connection.
                     format: date-time
                     type: string
                   node:
@@ -839,8 +840,8 @@ spec:
                     minimum: 0
                     type: integer
                   remaining:
-                    description: How many client connections were left when it last
-                      looked.
+                    description: How many client connections were left at the severer's
+                      last check.
                     format: int32
                     minimum: 0
                     type: integer
@@ -952,8 +953,8 @@ spec:
           metadata:
             type: object
           spec:
-            description: PresenceSpec selects nodes, servers or clients. Set exactly
-              one of them.
+            description: PresenceSpec selects the members. Set exactly one of spec.nodes,
+              spec.servers and spec.clients.
             properties:
               clients:
                 description: |-
@@ -994,14 +995,15 @@ spec:
                           rule: self.matches('^([0-9]{1,5}(h|m|s)){1,3}$') && duration(self)
                             >= duration('1s') && duration(self) <= duration('18h')
                       overrides:
-                        description: Other bounds for clients that say where they are.
-                          The first that matches counts.
+                        description: Other bounds for clients that report their network
+                          or region. The first match applies.
                         items:
                           description: IntervalOverride limits the interval of clients
                             on one kind of network, in one region, or both.
                           properties:
                             max:
-                              description: 'The longest interval there. Absent: clients.interval.max.'
+                              description: 'The longest interval for matching clients.
+                                Absent: clients.interval.max.'
                               maxLength: 18
                               type: string
                               x-kubernetes-validations:
@@ -1011,7 +1013,8 @@ spec:
                                   duration(self) >= duration('1s') && duration(self)
                                   <= duration('18h')
                             min:
-                              description: 'The shortest interval there. Absent: clients.interval.min.'
+                              description: 'The shortest interval for matching clients.
+                                Absent: clients.interval.min.'
                               maxLength: 18
                               type: string
                               x-kubernetes-validations:
@@ -1072,8 +1075,8 @@ spec:
                   missesUntilOffline:
                     default: 1
                     description: |-
-                      The client is Offline after this many times 1.5 intervals without a heartbeat.
-                      The grace is added once.
+                      A client is Offline after missesUntilOffline x 1.5 intervals without a heartbeat, plus
+                      clients.grace.
                     format: int32
                     maximum: 100
                     minimum: 1
@@ -1088,14 +1091,13 @@ spec:
                       rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
                         && duration(self) >= duration('1m') && duration(self) <= duration('720h')
                   signedBeats:
-                    description: |-
-                      Only heartbeats count that the client has signed. Needs MQTT 5. Absent: every packet is
-                      a heartbeat.
+                    description: 'Counts only signed heartbeats. Needs MQTT 5. Absent:
+                      every packet is a heartbeat.'
                     properties:
                       maxSkew:
                         default: 30s
                         description: How much the client's clock may differ from the
-                          server's, including the time on the way.
+                          server's, including the network delay.
                         type: string
                         x-kubernetes-validations:
                         - message: clients.signedBeats.maxSkew must be a duration from
@@ -1115,9 +1117,9 @@ spec:
                     properties:
                       mode:
                         description: |-
-                          Automatic removes all pods of the node from their Services, and closes their clients'
-                          connections. Advise records what it would do. Off does neither. Pods of a Presence in mode
-                          Automatic are always handled. Absent: Advise, or Off if onDead.mode is Off.
+                          Automatic removes all pods of the node from their Services, and closes their clients' connections.
+                          Advise records what it would do. Off does neither. Pods whose own Presence is in mode Automatic
+                          always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
                         enum:
                         - Automatic
                         - Advise
@@ -1126,8 +1128,8 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       severAfter:
                         description: |-
-                          How long the node must be silent before connections are closed. Absent: 4s, or 8s for a
-                          frozen node. The pods of a Presence wait at least for its failover.sever.after.
+                          How long the node must be silent before connections are closed. Absent: 4s, or 8s for a frozen node.
+                          For pods with their own Presence, Rollcall waits at least its servers.failover.sever.after.
                         type: string
                         x-kubernetes-validations:
                         - message: nodes.failover.severAfter must be a duration from
@@ -1142,8 +1144,8 @@ spec:
                       after:
                         default: 5m
                         description: |-
-                          How long a node must be Dead without a break before Taint taints it. The default
-                          survives a rebooting switch.
+                          How long a node must be Dead without a break before Rollcall taints it in mode Taint. The default
+                          outlasts a network switch's reboot.
                         type: string
                         x-kubernetes-validations:
                         - message: nodes.onDead.after must be a duration from 0s to
@@ -1228,7 +1230,7 @@ spec:
                     properties:
                       clientsPerSecond:
                         default: 500
-                        description: The pace at the beginning of a move.
+                        description: How many clients move per second at first.
                         format: int32
                         maximum: 100000
                         minimum: 1
@@ -1252,9 +1254,9 @@ spec:
                         - type: string
                         default: 15%
                         description: |-
-                          How many servers may fail at once, as a number or a percentage. If more fail, they
-                          probably have a common cause, and Rollcall moves no clients. One is always allowed. Old
-                          failures don't count.
+                          How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
+                          common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
+                          or less if its clients have moved.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxFailed must be a number from 1 to 1000,
@@ -1262,9 +1264,9 @@ spec:
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
                       maxLoad:
                         description: |-
-                          The highest load, in percent, that the other servers may have with the clients of an
-                          overloaded server. Above it, the server stays in service. Absent: 90. Not for heartbeat
-                          servers, which report their capacity.
+                          The highest load, in percent, that the other servers may reach by taking an overloaded server's
+                          clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
+                          which report their capacity.
                         format: int32
                         type: integer
                         x-kubernetes-validations:
@@ -1314,9 +1316,9 @@ spec:
                         properties:
                           after:
                             description: |-
-                              How long a server that is out of service must hang before its pod is evicted. The next
-                              pod waits until this one is replaced. Disruption budgets apply. Needs the mode Automatic, and
-                              controller.evictServers=true in the chart.
+                              How long a server that is out of service must hang before its pod is evicted. Rollcall evicts the
+                              next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
+                              and controller.evictServers=true in the chart.
                             type: string
                             x-kubernetes-validations:
                             - message: failover.restart.after must be a duration from
@@ -1343,8 +1345,8 @@ spec:
                               rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
                                 && duration(self) <= duration('5m')
                           clientsPerSecond:
-                            description: 'A slower pace for closing connections. Absent:
-                              the pace of the Failover.'
+                            description: 'The most connections to close per second,
+                              if below the Failover''s rate. Absent: that rate.'
                             format: int32
                             maximum: 100000
                             minimum: 1
@@ -1366,8 +1368,8 @@ spec:
                     properties:
                       answerTime:
                         default: 500ms
-                        description: The longest time in which a healthy server answers
-                          a probe.
+                        description: How long a healthy server may take to answer a
+                          probe.
                         type: string
                         x-kubernetes-validations:
                         - message: overload.answerTime must be a duration from 10ms
@@ -1421,15 +1423,17 @@ spec:
                   probe:
                     default:
                       mqtt: {}
-                    description: How agents ask the servers. Set exactly one kind of
-                      probe.
+                    description: |-
+                      How agents probe the servers. Set exactly one kind of probe. You can add probe.progress to any kind
+                      except probe.mqtt.
                     properties:
                       grpc:
                         description: Calls grpc.health.v1.Health/Check, which must answer
                           SERVING.
                         properties:
                           service:
-                            description: 'The service to ask for. Empty: the whole server.'
+                            description: 'The gRPC service to check. Empty: the whole
+                              server.'
                             maxLength: 253
                             type: string
                           tls:
@@ -1437,8 +1441,8 @@ spec:
                             properties:
                               caBundle:
                                 description: |-
-                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the
-                                  agents' image trusts. Needs serverName.
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
                                 maxLength: 65536
                                 type: string
                               serverName:
@@ -1465,9 +1469,8 @@ spec:
                           codes:
                             default:
                             - 200-399
-                            description: |-
-                              Status codes of a good answer, or ranges of them. Other codes from 500 on count against
-                              the server.
+                            description: Status codes of a good answer, or ranges of
+                              them. Other codes of 500 or above count as failures.
                             items:
                               maxLength: 7
                               x-kubernetes-int-or-string: true
@@ -1483,7 +1486,7 @@ spec:
                                 of them, such as 200 or 200-399
                               rule: self.all(c, type(c) != string || c.matches('^[1-5][0-9][0-9](-[1-5][0-9][0-9])?$'))
                           headers:
-                            description: Other headers.
+                            description: Additional request headers.
                             items:
                               description: HTTPHeader is one header of a request.
                               properties:
@@ -1553,8 +1556,8 @@ spec:
                               rule: self.matches('^[!-~]*$')
                           path:
                             default: /
-                            description: Path and query of the request. Servers that
-                              accept only HEAD are asked with that.
+                            description: Path and query of the request. The probe uses
+                              HEAD if the server accepts only HEAD.
                             maxLength: 1024
                             type: string
                             x-kubernetes-validations:
@@ -1566,8 +1569,8 @@ spec:
                             properties:
                               caBundle:
                                 description: |-
-                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the
-                                  agents' image trusts. Needs serverName.
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
                                 maxLength: 65536
                                 type: string
                               serverName:
@@ -1601,12 +1604,12 @@ spec:
                         type: object
                       progress:
                         description: |-
-                          Reads the pod's own Prometheus metrics. They tell a server that hangs from a busy one. Set
-                          it next to http, grpc or tcp, or alone.
+                          Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
+                          alone, or with probe.http, probe.grpc or probe.tcp.
                         properties:
                           done:
                             description: Counters that increase while work gets done.
-                              Leave out requests of the probes themselves.
+                              Exclude the probes' own requests.
                             items:
                               maxLength: 512
                               type: string
@@ -1647,8 +1650,8 @@ spec:
                             - secretRef
                             type: object
                           path:
-                            description: 'Path and query of the metrics. Absent: that
-                              of the preset, or /metrics.'
+                            description: 'Path and query of the metrics. Absent: the
+                              preset''s path, or /metrics.'
                             maxLength: 1024
                             type: string
                             x-kubernetes-validations:
@@ -1660,7 +1663,7 @@ spec:
                             - type: integer
                             - type: string
                             description: 'The container port of the metrics, by name
-                              or number. Absent: that of the preset, or servers.port.'
+                              or number. Absent: the preset''s port, or servers.port.'
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
                             - message: 'probe.progress.port must be a container port:
@@ -1671,8 +1674,8 @@ spec:
                                 && self.matches(''[a-z]'')'
                           preset:
                             description: |-
-                              The kind of server. It sets the names, the port and the path of the metrics. Other fields
-                              replace them.
+                              The kind of server. It sets defaults for the metrics' names, port and path. The other fields
+                              override them.
                             enum:
                             - vllm
                             - sglang
@@ -1687,8 +1690,8 @@ spec:
                             type: string
                           stalledAfter:
                             description: |-
-                              How long no work may be done while requests wait. Choose more than the server ever needs for
-                              one piece of work. Absent: that of the preset, or 30s.
+                              How long the server may complete no work while requests wait. Choose more than the server ever needs
+                              for one piece of work. Absent: the preset's value, or 30s.
                             type: string
                             x-kubernetes-validations:
                             - message: probe.progress.stalledAfter must be a duration
@@ -1701,8 +1704,8 @@ spec:
                             properties:
                               caBundle:
                                 description: |-
-                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the
-                                  agents' image trusts. Needs serverName.
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
                                 maxLength: 65536
                                 type: string
                               serverName:
@@ -1725,7 +1728,7 @@ spec:
                           waiting:
                             description: |-
                               Gauges of the requests that wait or are being served, written as in PromQL, such as
-                              requests_in_flight{handler!="/metrics"}. Requests wait if one is above 0.
+                              requests_in_flight{handler!="/metrics"}. Requests count as waiting if any gauge is above 0.
                             items:
                               maxLength: 512
                               type: string
@@ -1754,12 +1757,12 @@ spec:
                           rule: '!has(self.waiting) || !has(self.done) || self.waiting.all(w,
                             !(w in self.done))'
                       tcp:
-                        description: Sends some bytes, and waits for others.
+                        description: Sends bytes, and waits for the expected answer.
                         properties:
                           expect:
                             description: |-
-                              What the answer must contain, written as in send. Choose something that the server
-                              doesn't say before it is asked.
+                              What the answer must contain, with the same escapes as tcp.send. Choose text that the server sends
+                              only after a request.
                             maxLength: 1024
                             minLength: 1
                             type: string
@@ -1773,8 +1776,8 @@ spec:
                             type: boolean
                           preset:
                             description: |-
-                              The kind of database: postgresql, mysql (also MariaDB) or redis (also Valkey). It replaces
-                              send and expect.
+                              The kind of database: postgresql, mysql (also MariaDB) or redis (also Valkey). Set it instead of
+                              tcp.send and tcp.expect.
                             enum:
                             - postgresql
                             - mysql
@@ -1796,8 +1799,8 @@ spec:
                             properties:
                               caBundle:
                                 description: |-
-                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the
-                                  agents' image trusts. Needs serverName.
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
                                 maxLength: 65536
                                 type: string
                               serverName:
@@ -1834,8 +1837,8 @@ spec:
                       rule: '!has(self.mqtt) || !has(self.progress)'
                   rebalance:
                     description: |-
-                      Evens the connections of servers, for example when a new one starts. Absent: Off. Not for
-                      heartbeat servers, which always do.
+                      Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
+                      heartbeat servers, which always rebalance.
                     properties:
                       clientsPerSecond:
                         default: 50
@@ -1849,8 +1852,8 @@ spec:
                       mode:
                         default: Advise
                         description: |-
-                          Automatic closes surplus connections. Advise only says in the condition Balanced what
-                          Rollcall would do. Off does neither. Needs agent.sever.enabled=true in the chart.
+                          Automatic closes surplus connections. Advise only reports what Rollcall would do, in the condition
+                          Balanced. Off does neither. Needs agent.sever.enabled=true in the chart.
                         enum:
                         - Automatic
                         - Advise
@@ -1951,15 +1954,15 @@ spec:
             properties:
               advisedIntervals:
                 description: |-
-                  For each kind of network, the longest interval that 99 % of the connections survive, as
-                  clients report it. You can set it as clients.interval.max.
+                  For each kind of network, the longest heartbeat interval that 99 % of the connections survive,
+                  according to clients. You can set it as clients.interval.max.
                 items:
                   description: AdvisedInterval is the interval that Rollcall suggests
                     for one kind of network.
                   properties:
                     max:
-                      description: The longest interval that nearly every connection
-                        survives there.
+                      description: The longest heartbeat interval that nearly every
+                        connection on this network survives.
                       type: string
                     network:
                       description: The kind of network.
@@ -2035,10 +2038,11 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               counts:
-                description: How many members are in each column of kubectl get presence.
+                description: The numbers that kubectl get presence prints.
                 properties:
                   alive:
-                    description: Alive nodes and servers, Online clients.
+                    description: Nodes or servers that are Alive, or clients that are
+                      Online.
                     format: int32
                     minimum: 0
                     type: integer
@@ -2055,8 +2059,9 @@ spec:
                     minimum: 0
                     type: integer
                   members:
-                    description: 'How many members there are: the sum of the states
-                      below.'
+                    description: |-
+                      How many members there are: the sum of counts.alive, counts.suspect, counts.overloaded and
+                      counts.dead.
                     format: int32
                     minimum: 0
                     type: integer
@@ -2067,8 +2072,8 @@ spec:
                     type: integer
                   suspect:
                     description: |-
-                      Suspect and Unknown nodes and servers, nodes that are AgentDown, Isolated or Silent,
-                      Late and Orphaned clients.
+                      Nodes or servers that are Suspect or Unknown. Also nodes that are AgentDown, Isolated or Silent, and
+                      clients that are Late or Orphaned.
                     format: int32
                     minimum: 0
                     type: integer
@@ -2081,8 +2086,8 @@ spec:
                     again on other nodes.
                   properties:
                     elsewhere:
-                      description: How many of them were recreated on other nodes and
-                        are Ready.
+                      description: How many deleted pods were recreated on other nodes
+                        and are Ready.
                       format: int32
                       minimum: 0
                       type: integer
@@ -2095,8 +2100,8 @@ spec:
                       maxLength: 253
                       type: string
                     pods:
-                      description: How many of its pods Kubernetes deleted, not counting
-                        pods without a controller.
+                      description: How many of the node's pods Kubernetes deleted, not
+                        counting pods without a controller.
                       format: int32
                       minimum: 0
                       type: integer
@@ -2105,11 +2110,12 @@ spec:
                       format: date-time
                       type: string
                     took:
-                      description: 'How long that took for all of them. Absent: some
-                        are missing.'
+                      description: 'The time from the taint until all replacement pods
+                        were Ready. Absent: some are missing.'
                       type: string
                     untaintedAt:
-                      description: 'When the taint was gone. Absent: it is still there.'
+                      description: 'When the taint was removed. Absent: it is still
+                        there.'
                       format: date-time
                       type: string
                   required:
@@ -2123,8 +2129,8 @@ spec:
                 x-kubernetes-list-type: map
               mode:
                 description: |-
-                  The mode of servers.failover. For nodes: Taint if nodes.onDead has it, else Automatic if
-                  nodes.failover has it, else the mode of nodes.onDead. Absent for clients.
+                  For servers: servers.failover.mode. For nodes: nodes.onDead.mode, but Automatic if
+                  nodes.failover.mode is Automatic and nodes.onDead.mode isn't Taint. Absent for clients.
                 enum:
                 - Automatic
                 - Taint
@@ -2137,7 +2143,7 @@ spec:
                   description: MemberStatus is one member that is not alive.
                   properties:
                     message:
-                      description: Why it is in this state, with the evidence.
+                      description: Why the member is in this state, with the evidence.
                       maxLength: 1024
                       type: string
                     name:
@@ -2145,11 +2151,12 @@ spec:
                       maxLength: 253
                       type: string
                     since:
-                      description: When it entered the state.
+                      description: When the member entered this state.
                       format: date-time
                       type: string
                     state:
-                      description: Its state, such as Suspect, Overloaded or Dead.
+                      description: The member's state, such as Suspect, Overloaded or
+                        Dead.
                       maxLength: 64
                       type: string
                   required:
@@ -2166,15 +2173,14 @@ spec:
                 format: int64
                 type: integer
               reason:
-                description: |-
-                  The first thing that needs your attention, or else why Rollcall wouldn't act on a failure.
-                  Absent if there is neither.
+                description: The most urgent problem, or else why Rollcall wouldn't
+                  act on a failure. Absent if there is neither.
                 maxLength: 64
                 type: string
               sever:
                 description: |-
                   How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if
-                  it closes none.
+                  failover.sever.mode is Off.
                 properties:
                   after:
                     description: How long a server may make no progress before its connections
@@ -2182,15 +2188,15 @@ spec:
                     type: string
                   learnedAt:
                     description: |-
-                      When a server recovered from the pause that Rollcall has learned this time from. Rollcall
-                      forgets it after a week. Absent: the time is the default, or from the spec.
+                      When Rollcall learned sever.after from a server that paused and recovered. The learned value expires
+                      after a week. Absent: sever.after is the default, or comes from the spec.
                     format: date-time
                     type: string
                 required:
                 - after
                 type: object
               subject:
-                description: Nodes, Servers or Clients.
+                description: 'The kind of members: Nodes, Servers or Clients.'
                 enum:
                 - Nodes
                 - Servers

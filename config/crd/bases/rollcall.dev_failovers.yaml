@@ -51,8 +51,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: |-
-          Failover moves clients off one server or node, and records why, how far the move is and how it ended. To
-          drain a server, create one.
+          Failover moves clients off one server or node, and records the reason, progress and result. To drain
+          a server, create one.
         properties:
           apiVersion:
             description: |-
@@ -90,14 +90,13 @@ spec:
                 format: date-time
                 type: string
               evidence:
-                description: The state of the server in words, at the time of the
-                  decision.
+                description: Describes the server's state at the time of the decision.
                 maxLength: 1024
                 type: string
               incarnation:
                 description: |-
-                  The run of the server's process to move clients from. Absent: the one that runs when the
-                  controller first sees the Failover.
+                  The ID of the server process to move clients from. Absent: the process running when the controller
+                  first sees the Failover.
                 maxLength: 253
                 type: string
               keep:
@@ -119,7 +118,7 @@ spec:
               reason:
                 default: Drain
                 description: |-
-                  Why clients are moved: Overloaded, Dead, Returned (another server gets its share),
+                  Why clients are moved: Overloaded, Dead, Returned (a new or recovered server gets its share),
                   Rebalance or Drain (a user asked for it).
                 enum:
                 - Overloaded
@@ -129,15 +128,15 @@ spec:
                 - Drain
                 type: string
               scope:
-                description: 'Node: the clients of all pods of a failed node are moved.
-                  Absent: Pod.'
+                description: 'Pod moves one pod''s clients. Node moves those of all
+                  pods on a failed node. Absent: Pod.'
                 enum:
                 - Pod
                 - Node
                 type: string
               server:
                 description: 'The pod to move clients from, in the same namespace.
-                  With scope Node: the node.'
+                  If spec.scope is Node: the node.'
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
@@ -146,8 +145,8 @@ spec:
                   rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
               takenOver:
                 description: |-
-                  How many clients of this incarnation had moved to other servers before. status.moved
-                  counts from there.
+                  How many clients had moved from spec.incarnation to other servers before this Failover. status.moved
+                  excludes them.
                 format: int32
                 minimum: 0
                 type: integer
@@ -166,8 +165,8 @@ spec:
                           namespace, such as server-1
                         rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                     weight:
-                      description: 'Its share of the sum of all weights. 0: it gets
-                        no clients.'
+                      description: 'The pod''s share of the clients, relative to the
+                        other weights. 0: no clients.'
                       format: int32
                       maximum: 1000000
                       minimum: 0
@@ -208,14 +207,14 @@ spec:
                 which cancels it, and create another one'
               rule: self == oldSelf
           status:
-            description: FailoverStatus shows how far the move is and how it ended.
+            description: FailoverStatus shows the progress and result of the move.
             properties:
               completedAt:
-                description: When Processing became False.
+                description: When the condition Processing became False.
                 format: date-time
                 type: string
               conditions:
-                description: Processing, Succeeded and Severing.
+                description: The conditions Processing, Succeeded and Severing.
                 items:
                   description: Condition contains details for one aspect of the current
                     state of this API Resource.
@@ -288,7 +287,7 @@ spec:
                 type: string
               lost:
                 description: |-
-                  How many clients went Offline instead. Always 0 with spec.count, and for servers that
+                  How many clients went Offline instead of moving. Always 0 with spec.count, and for servers that
                   aren't heartbeat servers.
                 format: int32
                 minimum: 0
@@ -301,45 +300,45 @@ spec:
                 minimum: 0
                 type: integer
               movedBy:
-                description: What made them leave.
+                description: The moved clients, counted by why they left.
                 properties:
                   directive:
-                    description: The server told them to leave.
+                    description: Clients that the server told to leave.
                     format: int32
                     minimum: 0
                     type: integer
                   ownTimeout:
-                    description: They left on their own, because answers were late
-                      or the connection broke.
+                    description: Clients that left on their own, because answers were
+                      late or the connection broke.
                     format: int32
                     minimum: 0
                     type: integer
                   severed:
-                    description: The severer closed their connections.
+                    description: Clients whose connections the severer closed.
                     format: int32
                     minimum: 0
                     type: integer
                 type: object
               node:
-                description: 'Only with scope Node: the endpoints and connections
+                description: 'Only if spec.scope is Node: the endpoints and connections
                   of the node''s pods.'
                 properties:
                   endpointsRemoved:
-                    description: How many of their endpoints Rollcall has removed
+                    description: How many endpoints of these pods Rollcall has removed
                       from Services.
                     format: int32
                     minimum: 0
                     type: integer
                   pods:
-                    description: How many pods of the node Rollcall moves clients
-                      from.
+                    description: The number of the node's pods whose clients Rollcall
+                      moves.
                     format: int32
                     minimum: 0
                     type: integer
                   returnedAt:
                     description: |-
-                      When the node was back or deleted, or the Failover was cancelled. Until then, its pods
-                      stay out of their Services.
+                      When the node recovered or was deleted, or the Failover was cancelled. Until then, its pods stay out
+                      of their Services.
                     format: date-time
                     type: string
                   severed:
@@ -351,13 +350,13 @@ spec:
                       properties:
                         connections:
                           description: How many TCP connections of clients on this
-                            node it has closed.
+                            node the severer has closed.
                           format: int32
                           minimum: 0
                           type: integer
                         flows:
                           description: |-
-                            How many other conntrack entries it has removed: UDP, clients outside the node, and
+                            How many other conntrack entries the severer has removed: UDP, clients outside the node, and
                             connections that their clients had given up.
                           format: int32
                           minimum: 0
@@ -398,8 +397,8 @@ spec:
                         type: array
                         x-kubernetes-list-type: atomic
                       frozen:
-                        description: The node's kernel still answers, so only data
-                          counts as a sign of life.
+                        description: True if the node's kernel still answers, so only
+                          data counts as a sign of life.
                         type: boolean
                       renewedAt:
                         description: When the controller last renewed this order.
@@ -407,15 +406,15 @@ spec:
                         type: string
                       round:
                         description: |-
-                          Grows when the order begins, or names other addresses. Severers report which round they
-                          have done.
+                          Increases when the order begins or covers more addresses. Severers report the last round that they
+                          completed.
                         format: int32
                         minimum: 1
                         type: integer
                       silentFor:
                         description: |-
-                          How long a pod must have been silent. If any connection has received something from it
-                          in this time, all its connections stay open.
+                          How long a pod must have been silent. If the pod sent anything on any connection in this time, all
+                          its connections stay open.
                         type: string
                     required:
                     - addresses
@@ -439,18 +438,18 @@ spec:
                 minimum: 0
                 type: integer
               sever:
-                description: 'What the severer on the server''s node should do. Absent:
-                  nothing.'
+                description: 'The order for the severer, which closes connections
+                  on the server''s node. Absent: nothing.'
                 properties:
                   after:
                     description: |-
-                      How long the server's kernel must have shown no progress before the severer closes a
-                      wave. Absent: the severer doesn't check.
+                      How long the server's sockets must show no progress before the severer closes a batch. Absent: the
+                      severer doesn't check.
                     type: string
                   clientsPerSecond:
                     description: |-
-                      The pace after the first wave. 0: the severer watches the connections, and closes none
-                      yet, except for gentlePerSecond.
+                      Connections to close per second after sever.firstWave. 0: the severer watches the connections, and
+                      closes only those that sever.gentlePerSecond allows.
                     format: int32
                     minimum: 0
                     type: integer
@@ -464,20 +463,19 @@ spec:
                     - None
                     type: string
                   firstWave:
-                    description: How many connections may be closed at once at the
-                      beginning.
+                    description: How many connections may be closed in the first batch.
                     format: int32
                     minimum: 0
                     type: integer
                   gentlePerSecond:
                     description: |-
-                      The pace for long-lived connections of a server that is slow but makes progress. Idle
+                      Long-lived connections to close per second if the server is slow but makes progress. Idle
                       connections come first. Absent: they stay open.
                     format: int32
                     minimum: 0
                     type: integer
                   installation:
-                    description: The installation of that severer, by its namespace.
+                    description: The namespace of the severer's Rollcall installation.
                     maxLength: 63
                     type: string
                   node:
@@ -485,7 +483,7 @@ spec:
                     maxLength: 253
                     type: string
                   podUID:
-                    description: The pod.
+                    description: The pod's UID.
                     type: string
                   port:
                     anyOf:
@@ -515,11 +513,11 @@ spec:
                     minimum: 0
                     type: integer
                   firstAt:
-                    description: When it closed the first connection.
+                    description: When the severer closed the first connection.
                     format: date-time
                     type: string
                   lastAt:
-                    description: When it closed the latest connection.
+                    description: When the severer closed the latest connection.
                     format: date-time
                     type: string
                   node:
@@ -532,8 +530,8 @@ spec:
                     minimum: 0
                     type: integer
                   remaining:
-                    description: How many client connections were left when it last
-                      looked.
+                    description: How many client connections were left at the severer's
+                      last check.
                     format: int32
                     minimum: 0
                     type: integer

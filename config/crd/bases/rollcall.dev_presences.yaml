@@ -86,8 +86,8 @@ spec:
           metadata:
             type: object
           spec:
-            description: PresenceSpec selects nodes, servers or clients. Set exactly
-              one of them.
+            description: PresenceSpec selects the members. Set exactly one of spec.nodes,
+              spec.servers and spec.clients.
             properties:
               clients:
                 description: |-
@@ -128,14 +128,15 @@ spec:
                           rule: self.matches('^([0-9]{1,5}(h|m|s)){1,3}$') && duration(self)
                             >= duration('1s') && duration(self) <= duration('18h')
                       overrides:
-                        description: Other bounds for clients that say where they
-                          are. The first that matches counts.
+                        description: Other bounds for clients that report their network
+                          or region. The first match applies.
                         items:
                           description: IntervalOverride limits the interval of clients
                             on one kind of network, in one region, or both.
                           properties:
                             max:
-                              description: 'The longest interval there. Absent: clients.interval.max.'
+                              description: 'The longest interval for matching clients.
+                                Absent: clients.interval.max.'
                               maxLength: 18
                               type: string
                               x-kubernetes-validations:
@@ -145,7 +146,8 @@ spec:
                                   duration(self) >= duration('1s') && duration(self)
                                   <= duration('18h')
                             min:
-                              description: 'The shortest interval there. Absent: clients.interval.min.'
+                              description: 'The shortest interval for matching clients.
+                                Absent: clients.interval.min.'
                               maxLength: 18
                               type: string
                               x-kubernetes-validations:
@@ -206,8 +208,8 @@ spec:
                   missesUntilOffline:
                     default: 1
                     description: |-
-                      The client is Offline after this many times 1.5 intervals without a heartbeat.
-                      The grace is added once.
+                      A client is Offline after missesUntilOffline x 1.5 intervals without a heartbeat, plus
+                      clients.grace.
                     format: int32
                     maximum: 100
                     minimum: 1
@@ -222,14 +224,13 @@ spec:
                       rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
                         && duration(self) >= duration('1m') && duration(self) <= duration('720h')
                   signedBeats:
-                    description: |-
-                      Only heartbeats count that the client has signed. Needs MQTT 5. Absent: every packet is
-                      a heartbeat.
+                    description: 'Counts only signed heartbeats. Needs MQTT 5. Absent:
+                      every packet is a heartbeat.'
                     properties:
                       maxSkew:
                         default: 30s
                         description: How much the client's clock may differ from the
-                          server's, including the time on the way.
+                          server's, including the network delay.
                         type: string
                         x-kubernetes-validations:
                         - message: clients.signedBeats.maxSkew must be a duration
@@ -249,9 +250,9 @@ spec:
                     properties:
                       mode:
                         description: |-
-                          Automatic removes all pods of the node from their Services, and closes their clients'
-                          connections. Advise records what it would do. Off does neither. Pods of a Presence in mode
-                          Automatic are always handled. Absent: Advise, or Off if onDead.mode is Off.
+                          Automatic removes all pods of the node from their Services, and closes their clients' connections.
+                          Advise records what it would do. Off does neither. Pods whose own Presence is in mode Automatic
+                          always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
                         enum:
                         - Automatic
                         - Advise
@@ -260,8 +261,8 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       severAfter:
                         description: |-
-                          How long the node must be silent before connections are closed. Absent: 4s, or 8s for a
-                          frozen node. The pods of a Presence wait at least for its failover.sever.after.
+                          How long the node must be silent before connections are closed. Absent: 4s, or 8s for a frozen node.
+                          For pods with their own Presence, Rollcall waits at least its servers.failover.sever.after.
                         type: string
                         x-kubernetes-validations:
                         - message: nodes.failover.severAfter must be a duration from
@@ -276,8 +277,8 @@ spec:
                       after:
                         default: 5m
                         description: |-
-                          How long a node must be Dead without a break before Taint taints it. The default
-                          survives a rebooting switch.
+                          How long a node must be Dead without a break before Rollcall taints it in mode Taint. The default
+                          outlasts a network switch's reboot.
                         type: string
                         x-kubernetes-validations:
                         - message: nodes.onDead.after must be a duration from 0s to
@@ -362,7 +363,7 @@ spec:
                     properties:
                       clientsPerSecond:
                         default: 500
-                        description: The pace at the beginning of a move.
+                        description: How many clients move per second at first.
                         format: int32
                         maximum: 100000
                         minimum: 1
@@ -386,9 +387,9 @@ spec:
                         - type: string
                         default: 15%
                         description: |-
-                          How many servers may fail at once, as a number or a percentage. If more fail, they
-                          probably have a common cause, and Rollcall moves no clients. One is always allowed. Old
-                          failures don't count.
+                          How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
+                          common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
+                          or less if its clients have moved.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxFailed must be a number from 1 to 1000,
@@ -396,9 +397,9 @@ spec:
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
                       maxLoad:
                         description: |-
-                          The highest load, in percent, that the other servers may have with the clients of an
-                          overloaded server. Above it, the server stays in service. Absent: 90. Not for heartbeat
-                          servers, which report their capacity.
+                          The highest load, in percent, that the other servers may reach by taking an overloaded server's
+                          clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
+                          which report their capacity.
                         format: int32
                         type: integer
                         x-kubernetes-validations:
@@ -449,9 +450,9 @@ spec:
                         properties:
                           after:
                             description: |-
-                              How long a server that is out of service must hang before its pod is evicted. The next
-                              pod waits until this one is replaced. Disruption budgets apply. Needs the mode Automatic, and
-                              controller.evictServers=true in the chart.
+                              How long a server that is out of service must hang before its pod is evicted. Rollcall evicts the
+                              next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
+                              and controller.evictServers=true in the chart.
                             type: string
                             x-kubernetes-validations:
                             - message: failover.restart.after must be a duration from
@@ -478,8 +479,8 @@ spec:
                               rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
                                 && duration(self) <= duration('5m')
                           clientsPerSecond:
-                            description: 'A slower pace for closing connections. Absent:
-                              the pace of the Failover.'
+                            description: 'The most connections to close per second,
+                              if below the Failover''s rate. Absent: that rate.'
                             format: int32
                             maximum: 100000
                             minimum: 1
@@ -502,7 +503,7 @@ spec:
                     properties:
                       answerTime:
                         default: 500ms
-                        description: The longest time in which a healthy server answers
+                        description: How long a healthy server may take to answer
                           a probe.
                         type: string
                         x-kubernetes-validations:
@@ -557,15 +558,16 @@ spec:
                   probe:
                     default:
                       mqtt: {}
-                    description: How agents ask the servers. Set exactly one kind
-                      of probe.
+                    description: |-
+                      How agents probe the servers. Set exactly one kind of probe. You can add probe.progress to any kind
+                      except probe.mqtt.
                     properties:
                       grpc:
                         description: Calls grpc.health.v1.Health/Check, which must
                           answer SERVING.
                         properties:
                           service:
-                            description: 'The service to ask for. Empty: the whole
+                            description: 'The gRPC service to check. Empty: the whole
                               server.'
                             maxLength: 253
                             type: string
@@ -574,8 +576,8 @@ spec:
                             properties:
                               caBundle:
                                 description: |-
-                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the
-                                  agents' image trusts. Needs serverName.
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
                                 maxLength: 65536
                                 type: string
                               serverName:
@@ -603,9 +605,8 @@ spec:
                           codes:
                             default:
                             - 200-399
-                            description: |-
-                              Status codes of a good answer, or ranges of them. Other codes from 500 on count against
-                              the server.
+                            description: Status codes of a good answer, or ranges
+                              of them. Other codes of 500 or above count as failures.
                             items:
                               maxLength: 7
                               x-kubernetes-int-or-string: true
@@ -621,7 +622,7 @@ spec:
                                 of them, such as 200 or 200-399
                               rule: self.all(c, type(c) != string || c.matches('^[1-5][0-9][0-9](-[1-5][0-9][0-9])?$'))
                           headers:
-                            description: Other headers.
+                            description: Additional request headers.
                             items:
                               description: HTTPHeader is one header of a request.
                               properties:
@@ -693,8 +694,8 @@ spec:
                               rule: self.matches('^[!-~]*$')
                           path:
                             default: /
-                            description: Path and query of the request. Servers that
-                              accept only HEAD are asked with that.
+                            description: Path and query of the request. The probe
+                              uses HEAD if the server accepts only HEAD.
                             maxLength: 1024
                             type: string
                             x-kubernetes-validations:
@@ -706,8 +707,8 @@ spec:
                             properties:
                               caBundle:
                                 description: |-
-                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the
-                                  agents' image trusts. Needs serverName.
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
                                 maxLength: 65536
                                 type: string
                               serverName:
@@ -742,12 +743,12 @@ spec:
                         type: object
                       progress:
                         description: |-
-                          Reads the pod's own Prometheus metrics. They tell a server that hangs from a busy one. Set
-                          it next to http, grpc or tcp, or alone.
+                          Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
+                          alone, or with probe.http, probe.grpc or probe.tcp.
                         properties:
                           done:
                             description: Counters that increase while work gets done.
-                              Leave out requests of the probes themselves.
+                              Exclude the probes' own requests.
                             items:
                               maxLength: 512
                               type: string
@@ -788,8 +789,8 @@ spec:
                             - secretRef
                             type: object
                           path:
-                            description: 'Path and query of the metrics. Absent: that
-                              of the preset, or /metrics.'
+                            description: 'Path and query of the metrics. Absent: the
+                              preset''s path, or /metrics.'
                             maxLength: 1024
                             type: string
                             x-kubernetes-validations:
@@ -801,7 +802,7 @@ spec:
                             - type: integer
                             - type: string
                             description: 'The container port of the metrics, by name
-                              or number. Absent: that of the preset, or servers.port.'
+                              or number. Absent: the preset''s port, or servers.port.'
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
                             - message: 'probe.progress.port must be a container port:
@@ -812,8 +813,8 @@ spec:
                                 && self.matches(''[a-z]'')'
                           preset:
                             description: |-
-                              The kind of server. It sets the names, the port and the path of the metrics. Other fields
-                              replace them.
+                              The kind of server. It sets defaults for the metrics' names, port and path. The other fields
+                              override them.
                             enum:
                             - vllm
                             - sglang
@@ -828,8 +829,8 @@ spec:
                             type: string
                           stalledAfter:
                             description: |-
-                              How long no work may be done while requests wait. Choose more than the server ever needs for
-                              one piece of work. Absent: that of the preset, or 30s.
+                              How long the server may complete no work while requests wait. Choose more than the server ever needs
+                              for one piece of work. Absent: the preset's value, or 30s.
                             type: string
                             x-kubernetes-validations:
                             - message: probe.progress.stalledAfter must be a duration
@@ -842,8 +843,8 @@ spec:
                             properties:
                               caBundle:
                                 description: |-
-                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the
-                                  agents' image trusts. Needs serverName.
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
                                 maxLength: 65536
                                 type: string
                               serverName:
@@ -867,7 +868,7 @@ spec:
                           waiting:
                             description: |-
                               Gauges of the requests that wait or are being served, written as in PromQL, such as
-                              requests_in_flight{handler!="/metrics"}. Requests wait if one is above 0.
+                              requests_in_flight{handler!="/metrics"}. Requests count as waiting if any gauge is above 0.
                             items:
                               maxLength: 512
                               type: string
@@ -896,12 +897,12 @@ spec:
                           rule: '!has(self.waiting) || !has(self.done) || self.waiting.all(w,
                             !(w in self.done))'
                       tcp:
-                        description: Sends some bytes, and waits for others.
+                        description: Sends bytes, and waits for the expected answer.
                         properties:
                           expect:
                             description: |-
-                              What the answer must contain, written as in send. Choose something that the server
-                              doesn't say before it is asked.
+                              What the answer must contain, with the same escapes as tcp.send. Choose text that the server sends
+                              only after a request.
                             maxLength: 1024
                             minLength: 1
                             type: string
@@ -915,8 +916,8 @@ spec:
                             type: boolean
                           preset:
                             description: |-
-                              The kind of database: postgresql, mysql (also MariaDB) or redis (also Valkey). It replaces
-                              send and expect.
+                              The kind of database: postgresql, mysql (also MariaDB) or redis (also Valkey). Set it instead of
+                              tcp.send and tcp.expect.
                             enum:
                             - postgresql
                             - mysql
@@ -938,8 +939,8 @@ spec:
                             properties:
                               caBundle:
                                 description: |-
-                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the
-                                  agents' image trusts. Needs serverName.
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
                                 maxLength: 65536
                                 type: string
                               serverName:
@@ -977,8 +978,8 @@ spec:
                       rule: '!has(self.mqtt) || !has(self.progress)'
                   rebalance:
                     description: |-
-                      Evens the connections of servers, for example when a new one starts. Absent: Off. Not for
-                      heartbeat servers, which always do.
+                      Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
+                      heartbeat servers, which always rebalance.
                     properties:
                       clientsPerSecond:
                         default: 50
@@ -992,8 +993,8 @@ spec:
                       mode:
                         default: Advise
                         description: |-
-                          Automatic closes surplus connections. Advise only says in the condition Balanced what
-                          Rollcall would do. Off does neither. Needs agent.sever.enabled=true in the chart.
+                          Automatic closes surplus connections. Advise only reports what Rollcall would do, in the condition
+                          Balanced. Off does neither. Needs agent.sever.enabled=true in the chart.
                         enum:
                         - Automatic
                         - Advise
@@ -1094,15 +1095,15 @@ spec:
             properties:
               advisedIntervals:
                 description: |-
-                  For each kind of network, the longest interval that 99 % of the connections survive, as
-                  clients report it. You can set it as clients.interval.max.
+                  For each kind of network, the longest heartbeat interval that 99 % of the connections survive,
+                  according to clients. You can set it as clients.interval.max.
                 items:
                   description: AdvisedInterval is the interval that Rollcall suggests
                     for one kind of network.
                   properties:
                     max:
-                      description: The longest interval that nearly every connection
-                        survives there.
+                      description: The longest heartbeat interval that nearly every
+                        connection on this network survives.
                       type: string
                     network:
                       description: The kind of network.
@@ -1178,10 +1179,11 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               counts:
-                description: How many members are in each column of kubectl get presence.
+                description: The numbers that kubectl get presence prints.
                 properties:
                   alive:
-                    description: Alive nodes and servers, Online clients.
+                    description: Nodes or servers that are Alive, or clients that
+                      are Online.
                     format: int32
                     minimum: 0
                     type: integer
@@ -1198,8 +1200,9 @@ spec:
                     minimum: 0
                     type: integer
                   members:
-                    description: 'How many members there are: the sum of the states
-                      below.'
+                    description: |-
+                      How many members there are: the sum of counts.alive, counts.suspect, counts.overloaded and
+                      counts.dead.
                     format: int32
                     minimum: 0
                     type: integer
@@ -1210,8 +1213,8 @@ spec:
                     type: integer
                   suspect:
                     description: |-
-                      Suspect and Unknown nodes and servers, nodes that are AgentDown, Isolated or Silent,
-                      Late and Orphaned clients.
+                      Nodes or servers that are Suspect or Unknown. Also nodes that are AgentDown, Isolated or Silent, and
+                      clients that are Late or Orphaned.
                     format: int32
                     minimum: 0
                     type: integer
@@ -1224,7 +1227,7 @@ spec:
                     again on other nodes.
                   properties:
                     elsewhere:
-                      description: How many of them were recreated on other nodes
+                      description: How many deleted pods were recreated on other nodes
                         and are Ready.
                       format: int32
                       minimum: 0
@@ -1238,8 +1241,8 @@ spec:
                       maxLength: 253
                       type: string
                     pods:
-                      description: How many of its pods Kubernetes deleted, not counting
-                        pods without a controller.
+                      description: How many of the node's pods Kubernetes deleted,
+                        not counting pods without a controller.
                       format: int32
                       minimum: 0
                       type: integer
@@ -1248,11 +1251,12 @@ spec:
                       format: date-time
                       type: string
                     took:
-                      description: 'How long that took for all of them. Absent: some
-                        are missing.'
+                      description: 'The time from the taint until all replacement
+                        pods were Ready. Absent: some are missing.'
                       type: string
                     untaintedAt:
-                      description: 'When the taint was gone. Absent: it is still there.'
+                      description: 'When the taint was removed. Absent: it is still
+                        there.'
                       format: date-time
                       type: string
                   required:
@@ -1266,8 +1270,8 @@ spec:
                 x-kubernetes-list-type: map
               mode:
                 description: |-
-                  The mode of servers.failover. For nodes: Taint if nodes.onDead has it, else Automatic if
-                  nodes.failover has it, else the mode of nodes.onDead. Absent for clients.
+                  For servers: servers.failover.mode. For nodes: nodes.onDead.mode, but Automatic if
+                  nodes.failover.mode is Automatic and nodes.onDead.mode isn't Taint. Absent for clients.
                 enum:
                 - Automatic
                 - Taint
@@ -1280,7 +1284,7 @@ spec:
                   description: MemberStatus is one member that is not alive.
                   properties:
                     message:
-                      description: Why it is in this state, with the evidence.
+                      description: Why the member is in this state, with the evidence.
                       maxLength: 1024
                       type: string
                     name:
@@ -1288,11 +1292,12 @@ spec:
                       maxLength: 253
                       type: string
                     since:
-                      description: When it entered the state.
+                      description: When the member entered this state.
                       format: date-time
                       type: string
                     state:
-                      description: Its state, such as Suspect, Overloaded or Dead.
+                      description: The member's state, such as Suspect, Overloaded
+                        or Dead.
                       maxLength: 64
                       type: string
                   required:
@@ -1309,15 +1314,14 @@ spec:
                 format: int64
                 type: integer
               reason:
-                description: |-
-                  The first thing that needs your attention, or else why Rollcall wouldn't act on a failure.
-                  Absent if there is neither.
+                description: The most urgent problem, or else why Rollcall wouldn't
+                  act on a failure. Absent if there is neither.
                 maxLength: 64
                 type: string
               sever:
                 description: |-
                   How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if
-                  it closes none.
+                  failover.sever.mode is Off.
                 properties:
                   after:
                     description: How long a server may make no progress before its
@@ -1325,15 +1329,15 @@ spec:
                     type: string
                   learnedAt:
                     description: |-
-                      When a server recovered from the pause that Rollcall has learned this time from. Rollcall
-                      forgets it after a week. Absent: the time is the default, or from the spec.
+                      When Rollcall learned sever.after from a server that paused and recovered. The learned value expires
+                      after a week. Absent: sever.after is the default, or comes from the spec.
                     format: date-time
                     type: string
                 required:
                 - after
                 type: object
               subject:
-                description: Nodes, Servers or Clients.
+                description: 'The kind of members: Nodes, Servers or Clients.'
                 enum:
                 - Nodes
                 - Servers

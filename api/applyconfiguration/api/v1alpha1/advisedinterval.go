@@ -13,7 +13,7 @@ import (
 type AdvisedIntervalApplyConfiguration struct {
 	// The kind of network.
 	Network *string `json:"network,omitempty"`
-	// The longest interval that nearly every connection survives there.
+	// The longest heartbeat interval that nearly every connection on this network survives.
 	Max *v1.Duration `json:"max,omitempty"`
 }
 

@@ -15,15 +15,14 @@ type ClientsSpecApplyConfiguration struct {
 	Interval *IntervalBoundsApplyConfiguration `json:"interval,omitempty"`
 	// How many intervals may pass without a heartbeat before the client is Late.
 	MissesUntilLate *int32 `json:"missesUntilLate,omitempty"`
-	// The client is Offline after this many times 1.5 intervals without a heartbeat.
-	// The grace is added once.
+	// A client is Offline after missesUntilOffline x 1.5 intervals without a heartbeat, plus
+	// clients.grace.
 	MissesUntilOffline *int32 `json:"missesUntilOffline,omitempty"`
 	// Extra time before a silent client is Offline.
 	Grace *v1.Duration `json:"grace,omitempty"`
 	// How long to keep the record of an offline client.
 	Retention *v1.Duration `json:"retention,omitempty"`
-	// Only heartbeats count that the client has signed. Needs MQTT 5. Absent: every packet is
-	// a heartbeat.
+	// Counts only signed heartbeats. Needs MQTT 5. Absent: every packet is a heartbeat.
 	SignedBeats *SignedBeatsApplyConfiguration `json:"signedBeats,omitempty"`
 }
 

@@ -15,13 +15,13 @@ type EvacuationApplyConfiguration struct {
 	Node *string `json:"node,omitempty"`
 	// When Rollcall added the taint.
 	TaintedAt *v1.MicroTime `json:"taintedAt,omitempty"`
-	// When the taint was gone. Absent: it is still there.
+	// When the taint was removed. Absent: it is still there.
 	UntaintedAt *v1.MicroTime `json:"untaintedAt,omitempty"`
-	// How many of its pods Kubernetes deleted, not counting pods without a controller.
+	// How many of the node's pods Kubernetes deleted, not counting pods without a controller.
 	Pods *int32 `json:"pods,omitempty"`
-	// How many of them were recreated on other nodes and are Ready.
+	// How many deleted pods were recreated on other nodes and are Ready.
 	Elsewhere *int32 `json:"elsewhere,omitempty"`
-	// How long that took for all of them. Absent: some are missing.
+	// The time from the taint until all replacement pods were Ready. Absent: some are missing.
 	Took *v1.Duration `json:"took,omitempty"`
 	// Which pods aren't Ready elsewhere yet.
 	Message *string `json:"message,omitempty"`

@@ -14,8 +14,8 @@ import (
 // FailoverApplyConfiguration represents a declarative configuration of the Failover type for use
 // with apply.
 //
-// Failover moves clients off one server or node, and records why, how far the move is and how it ended. To
-// drain a server, create one.
+// Failover moves clients off one server or node, and records the reason, progress and result. To drain
+// a server, create one.
 type FailoverApplyConfiguration struct {
 	v1.TypeMetaApplyConfiguration    `json:""`
 	*v1.ObjectMetaApplyConfiguration `json:"metadata,omitempty"`

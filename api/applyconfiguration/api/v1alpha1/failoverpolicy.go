@@ -10,7 +10,7 @@ import (
 // FailoverPolicyApplyConfiguration represents a declarative configuration of the FailoverPolicy type for use
 // with apply.
 //
-// FailoverPolicy sets what Rollcall does about servers that don't answer, and its limits.
+// FailoverPolicy sets what Rollcall does about servers that don't answer, and limits those actions.
 type FailoverPolicyApplyConfiguration struct {
 	// Automatic moves the clients of a failed server. Advise records what it would do. Off
 	// only reports the server's state.
@@ -19,18 +19,18 @@ type FailoverPolicyApplyConfiguration struct {
 	// always allowed. A hung server doesn't count once its clients have moved and no other
 	// server has failed for a minute.
 	MaxServers *intstr.IntOrString `json:"maxServers,omitempty"`
-	// How many servers may fail at once, as a number or a percentage. If more fail, they
-	// probably have a common cause, and Rollcall moves no clients. One is always allowed. Old
-	// failures don't count.
+	// How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
+	// common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
+	// or less if its clients have moved.
 	MaxFailed *intstr.IntOrString `json:"maxFailed,omitempty"`
-	// The pace at the beginning of a move.
+	// How many clients move per second at first.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
 	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
 	// moves no clients. Servers that refuse the probe count as healthy.
 	MinHealthy *intstr.IntOrString `json:"minHealthy,omitempty"`
-	// The highest load, in percent, that the other servers may have with the clients of an
-	// overloaded server. Above it, the server stays in service. Absent: 90. Not for heartbeat
-	// servers, which report their capacity.
+	// The highest load, in percent, that the other servers may reach by taking an overloaded server's
+	// clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
+	// which report their capacity.
 	MaxLoad *int32 `json:"maxLoad,omitempty"`
 	// How a failed pod is taken out of service. EndpointSlice marks its endpoints as
 	// terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not

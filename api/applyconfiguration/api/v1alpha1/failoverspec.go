@@ -14,17 +14,17 @@ import (
 type FailoverSpecApplyConfiguration struct {
 	// The Presence that the server belongs to, in the same namespace.
 	Presence *string `json:"presence,omitempty"`
-	// The pod to move clients from, in the same namespace. With scope Node: the node.
+	// The pod to move clients from, in the same namespace. If spec.scope is Node: the node.
 	Server *string `json:"server,omitempty"`
-	// Node: the clients of all pods of a failed node are moved. Absent: Pod.
+	// Pod moves one pod's clients. Node moves those of all pods on a failed node. Absent: Pod.
 	Scope *apiv1alpha1.FailoverScope `json:"scope,omitempty"`
-	// The run of the server's process to move clients from. Absent: the one that runs when the
-	// controller first sees the Failover.
+	// The ID of the server process to move clients from. Absent: the process running when the controller
+	// first sees the Failover.
 	Incarnation *string `json:"incarnation,omitempty"`
-	// Why clients are moved: Overloaded, Dead, Returned (another server gets its share),
+	// Why clients are moved: Overloaded, Dead, Returned (a new or recovered server gets its share),
 	// Rebalance or Drain (a user asked for it).
 	Reason *apiv1alpha1.FailoverReason `json:"reason,omitempty"`
-	// The state of the server in words, at the time of the decision.
+	// Describes the server's state at the time of the decision.
 	Evidence *string `json:"evidence,omitempty"`
 	// How many clients the server had when it was last healthy.
 	Clients *int32 `json:"clients,omitempty"`
@@ -33,8 +33,8 @@ type FailoverSpecApplyConfiguration struct {
 	// How many connections the server keeps. The severer closes the others, and the server stays
 	// in service. Not for heartbeat servers.
 	Keep *int32 `json:"keep,omitempty"`
-	// How many clients of this incarnation had moved to other servers before. status.moved
-	// counts from there.
+	// How many clients had moved from spec.incarnation to other servers before this Failover. status.moved
+	// excludes them.
 	TakenOver *int32 `json:"takenOver,omitempty"`
 	// The servers that receive the clients. Empty: the controller chooses them.
 	Targets []FailoverTargetApplyConfiguration `json:"targets,omitempty"`

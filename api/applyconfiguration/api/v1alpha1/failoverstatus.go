@@ -10,7 +10,7 @@ import (
 // FailoverStatusApplyConfiguration represents a declarative configuration of the FailoverStatus type for use
 // with apply.
 //
-// FailoverStatus shows how far the move is and how it ended.
+// FailoverStatus shows the progress and result of the move.
 type FailoverStatusApplyConfiguration struct {
 	// The generation of the spec that this status belongs to.
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
@@ -19,11 +19,11 @@ type FailoverStatusApplyConfiguration struct {
 	// How many clients have reached other servers. For a node: how many connections the
 	// severers have closed.
 	Moved *int32 `json:"moved,omitempty"`
-	// What made them leave.
+	// The moved clients, counted by why they left.
 	MovedBy *MovedByApplyConfiguration `json:"movedBy,omitempty"`
 	// How many clients are still expected to move.
 	Pending *int32 `json:"pending,omitempty"`
-	// How many clients went Offline instead. Always 0 with spec.count, and for servers that
+	// How many clients went Offline instead of moving. Always 0 with spec.count, and for servers that
 	// aren't heartbeat servers.
 	Lost *int32 `json:"lost,omitempty"`
 	// When the first evidence of the fault was seen.
@@ -32,15 +32,15 @@ type FailoverStatusApplyConfiguration struct {
 	DecidedAt *v1.MicroTime `json:"decidedAt,omitempty"`
 	// When the first client was known to have moved.
 	FirstMovedAt *v1.MicroTime `json:"firstMovedAt,omitempty"`
-	// When Processing became False.
+	// When the condition Processing became False.
 	CompletedAt *v1.MicroTime `json:"completedAt,omitempty"`
-	// What the severer on the server's node should do. Absent: nothing.
+	// The order for the severer, which closes connections on the server's node. Absent: nothing.
 	Sever *SeverOrderApplyConfiguration `json:"sever,omitempty"`
 	// What the severer has done. Only the severer writes it.
 	Severed *SeveredApplyConfiguration `json:"severed,omitempty"`
-	// Only with scope Node: the endpoints and connections of the node's pods.
+	// Only if spec.scope is Node: the endpoints and connections of the node's pods.
 	Node *NodeFailoverStatusApplyConfiguration `json:"node,omitempty"`
-	// Processing, Succeeded and Severing.
+	// The conditions Processing, Succeeded and Severing.
 	Conditions []metav1.ConditionApplyConfiguration `json:"conditions,omitempty"`
 }
 

@@ -9,7 +9,7 @@ package v1alpha1
 type FailoverTargetApplyConfiguration struct {
 	// A pod that receives clients, in the same namespace.
 	Server *string `json:"server,omitempty"`
-	// Its share of the sum of all weights. 0: it gets no clients.
+	// The pod's share of the clients, relative to the other weights. 0: no clients.
 	Weight *int32 `json:"weight,omitempty"`
 }
 

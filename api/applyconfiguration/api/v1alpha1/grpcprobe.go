@@ -7,7 +7,7 @@ package v1alpha1
 //
 // GRPCProbe calls grpc.health.v1.Health/Check, which must answer SERVING.
 type GRPCProbeApplyConfiguration struct {
-	// The service to ask for. Empty: the whole server.
+	// The gRPC service to check. Empty: the whole server.
 	Service *string `json:"service,omitempty"`
 	// Uses TLS. Absent: plain text.
 	TLS *ProbeTLSApplyConfiguration `json:"tls,omitempty"`

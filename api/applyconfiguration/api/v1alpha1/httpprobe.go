@@ -8,16 +8,15 @@ package v1alpha1
 // HTTPProbe sends a GET request on a new connection. The whole answer must arrive, but the probe
 // reads at most 64 KiB of it.
 type HTTPProbeApplyConfiguration struct {
-	// Path and query of the request. Servers that accept only HEAD are asked with that.
+	// Path and query of the request. The probe uses HEAD if the server accepts only HEAD.
 	Path *string `json:"path,omitempty"`
 	// The Host header. Empty: the pod's address.
 	Host *string `json:"host,omitempty"`
-	// Other headers.
+	// Additional request headers.
 	Headers []HTTPHeaderApplyConfiguration `json:"headers,omitempty"`
 	// Headers from a Secret.
 	HeadersFrom *HTTPHeadersFromApplyConfiguration `json:"headersFrom,omitempty"`
-	// Status codes of a good answer, or ranges of them. Other codes from 500 on count against
-	// the server.
+	// Status codes of a good answer, or ranges of them. Other codes of 500 or above count as failures.
 	Codes []string `json:"codes,omitempty"`
 	// Uses HTTPS. Absent: HTTP.
 	TLS *ProbeTLSApplyConfiguration `json:"tls,omitempty"`

@@ -15,7 +15,7 @@ type IntervalBoundsApplyConfiguration struct {
 	Min *v1.Duration `json:"min,omitempty"`
 	// The longest interval. A client that asks for more, or for none, gets this one.
 	Max *v1.Duration `json:"max,omitempty"`
-	// Other bounds for clients that say where they are. The first that matches counts.
+	// Other bounds for clients that report their network or region. The first match applies.
 	Overrides []IntervalOverrideApplyConfiguration `json:"overrides,omitempty"`
 }
 

@@ -15,9 +15,9 @@ type IntervalOverrideApplyConfiguration struct {
 	Network *string `json:"network,omitempty"`
 	// The region, such as cn. Absent: any. Put "no" in quotes: YAML reads it as false otherwise.
 	Region *string `json:"region,omitempty"`
-	// The shortest interval there. Absent: clients.interval.min.
+	// The shortest interval for matching clients. Absent: clients.interval.min.
 	Min *v1.Duration `json:"min,omitempty"`
-	// The longest interval there. Absent: clients.interval.max.
+	// The longest interval for matching clients. Absent: clients.interval.max.
 	Max *v1.Duration `json:"max,omitempty"`
 }
 

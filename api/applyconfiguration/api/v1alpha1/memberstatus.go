@@ -13,11 +13,11 @@ import (
 type MemberStatusApplyConfiguration struct {
 	// The node, or the pod in the Presence's namespace.
 	Name *string `json:"name,omitempty"`
-	// Its state, such as Suspect, Overloaded or Dead.
+	// The member's state, such as Suspect, Overloaded or Dead.
 	State *string `json:"state,omitempty"`
-	// When it entered the state.
+	// When the member entered this state.
 	Since *v1.MicroTime `json:"since,omitempty"`
-	// Why it is in this state, with the evidence.
+	// Why the member is in this state, with the evidence.
 	Message *string `json:"message,omitempty"`
 }
 

@@ -7,11 +7,11 @@ package v1alpha1
 //
 // MovedBy counts the moved clients by what made them leave.
 type MovedByApplyConfiguration struct {
-	// The server told them to leave.
+	// Clients that the server told to leave.
 	Directive *int32 `json:"directive,omitempty"`
-	// They left on their own, because answers were late or the connection broke.
+	// Clients that left on their own, because answers were late or the connection broke.
 	OwnTimeout *int32 `json:"ownTimeout,omitempty"`
-	// The severer closed their connections.
+	// Clients whose connections the severer closed.
 	Severed *int32 `json:"severed,omitempty"`
 }
 

@@ -12,12 +12,12 @@ import (
 //
 // NodeFailoverPolicy sets what Rollcall does for the clients of a failed node's pods.
 type NodeFailoverPolicyApplyConfiguration struct {
-	// Automatic removes all pods of the node from their Services, and closes their clients'
-	// connections. Advise records what it would do. Off does neither. Pods of a Presence in mode
-	// Automatic are always handled. Absent: Advise, or Off if onDead.mode is Off.
+	// Automatic removes all pods of the node from their Services, and closes their clients' connections.
+	// Advise records what it would do. Off does neither. Pods whose own Presence is in mode Automatic
+	// always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
-	// How long the node must be silent before connections are closed. Absent: 4s, or 8s for a
-	// frozen node. The pods of a Presence wait at least for its failover.sever.after.
+	// How long the node must be silent before connections are closed. Absent: 4s, or 8s for a frozen node.
+	// For pods with their own Presence, Rollcall waits at least its servers.failover.sever.after.
 	SeverAfter *v1.Duration `json:"severAfter,omitempty"`
 }
 

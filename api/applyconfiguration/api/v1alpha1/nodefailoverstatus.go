@@ -11,16 +11,16 @@ import (
 //
 // NodeFailoverStatus shows what Rollcall has done for the clients of a failed node's pods.
 type NodeFailoverStatusApplyConfiguration struct {
-	// How many pods of the node Rollcall moves clients from.
+	// The number of the node's pods whose clients Rollcall moves.
 	Pods *int32 `json:"pods,omitempty"`
-	// How many of their endpoints Rollcall has removed from Services.
+	// How many endpoints of these pods Rollcall has removed from Services.
 	EndpointsRemoved *int32 `json:"endpointsRemoved,omitempty"`
 	// What the severers have closed on each node. Lists the 100 nodes with the most connections.
 	Severed []NodeSeveredApplyConfiguration `json:"severed,omitempty"`
 	// What the severers on the other nodes should do. Absent: nothing.
 	Sweep *SweepOrderApplyConfiguration `json:"sweep,omitempty"`
-	// When the node was back or deleted, or the Failover was cancelled. Until then, its pods
-	// stay out of their Services.
+	// When the node recovered or was deleted, or the Failover was cancelled. Until then, its pods stay out
+	// of their Services.
 	ReturnedAt *v1.MicroTime `json:"returnedAt,omitempty"`
 }
 

@@ -9,9 +9,9 @@ package v1alpha1
 type NodeSeveredApplyConfiguration struct {
 	// The severer's node.
 	Node *string `json:"node,omitempty"`
-	// How many TCP connections of clients on this node it has closed.
+	// How many TCP connections of clients on this node the severer has closed.
 	Connections *int32 `json:"connections,omitempty"`
-	// How many other conntrack entries it has removed: UDP, clients outside the node, and
+	// How many other conntrack entries the severer has removed: UDP, clients outside the node, and
 	// connections that their clients had given up.
 	Flows *int32 `json:"flows,omitempty"`
 }

@@ -15,8 +15,8 @@ type OnDeadPolicyApplyConfiguration struct {
 	// Taint taints dead nodes, so that Kubernetes recreates their pods elsewhere. Advise
 	// reports them in the status. Off only counts them.
 	Mode *apiv1alpha1.OnDeadMode `json:"mode,omitempty"`
-	// How long a node must be Dead without a break before Taint taints it. The default
-	// survives a rebooting switch.
+	// How long a node must be Dead without a break before Rollcall taints it in mode Taint. The default
+	// outlasts a network switch's reboot.
 	After *v1.Duration `json:"after,omitempty"`
 }
 

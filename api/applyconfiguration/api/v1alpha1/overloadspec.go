@@ -11,7 +11,7 @@ import (
 //
 // OverloadSpec sets when a server counts as overloaded.
 type OverloadSpecApplyConfiguration struct {
-	// The longest time in which a healthy server answers a probe.
+	// How long a healthy server may take to answer a probe.
 	AnswerTime *v1.Duration `json:"answerTime,omitempty"`
 	// How long answers must be late before the server counts as slow.
 	Window *v1.Duration `json:"window,omitempty"`

@@ -7,12 +7,13 @@ package v1alpha1
 //
 // PresenceCounts are the numbers that kubectl get presence prints.
 type PresenceCountsApplyConfiguration struct {
-	// How many members there are: the sum of the states below.
+	// How many members there are: the sum of counts.alive, counts.suspect, counts.overloaded and
+	// counts.dead.
 	Members *int32 `json:"members,omitempty"`
-	// Alive nodes and servers, Online clients.
+	// Nodes or servers that are Alive, or clients that are Online.
 	Alive *int32 `json:"alive,omitempty"`
-	// Suspect and Unknown nodes and servers, nodes that are AgentDown, Isolated or Silent,
-	// Late and Orphaned clients.
+	// Nodes or servers that are Suspect or Unknown. Also nodes that are AgentDown, Isolated or Silent, and
+	// clients that are Late or Orphaned.
 	Suspect *int32 `json:"suspect,omitempty"`
 	// Overloaded servers. Absent for nodes and clients.
 	Overloaded *int32 `json:"overloaded,omitempty"`

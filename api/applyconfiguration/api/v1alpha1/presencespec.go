@@ -5,7 +5,7 @@ package v1alpha1
 // PresenceSpecApplyConfiguration represents a declarative configuration of the PresenceSpec type for use
 // with apply.
 //
-// PresenceSpec selects nodes, servers or clients. Set exactly one of them.
+// PresenceSpec selects the members. Set exactly one of spec.nodes, spec.servers and spec.clients.
 type PresenceSpecApplyConfiguration struct {
 	// Watches the cluster's nodes. Works only in the installation's namespace.
 	Nodes *NodesSpecApplyConfiguration `json:"nodes,omitempty"`

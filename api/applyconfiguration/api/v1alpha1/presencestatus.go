@@ -14,25 +14,24 @@ import (
 type PresenceStatusApplyConfiguration struct {
 	// The generation of the spec that this status belongs to.
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
-	// Nodes, Servers or Clients.
+	// The kind of members: Nodes, Servers or Clients.
 	Subject *string `json:"subject,omitempty"`
-	// The mode of servers.failover. For nodes: Taint if nodes.onDead has it, else Automatic if
-	// nodes.failover has it, else the mode of nodes.onDead. Absent for clients.
+	// For servers: servers.failover.mode. For nodes: nodes.onDead.mode, but Automatic if
+	// nodes.failover.mode is Automatic and nodes.onDead.mode isn't Taint. Absent for clients.
 	Mode *string `json:"mode,omitempty"`
-	// The first thing that needs your attention, or else why Rollcall wouldn't act on a failure.
-	// Absent if there is neither.
+	// The most urgent problem, or else why Rollcall wouldn't act on a failure. Absent if there is neither.
 	Reason *string `json:"reason,omitempty"`
-	// How many members are in each column of kubectl get presence.
+	// The numbers that kubectl get presence prints.
 	Counts *PresenceCountsApplyConfiguration `json:"counts,omitempty"`
 	// Up to 32 nodes or servers that aren't alive. Never clients.
 	NotAlive []MemberStatusApplyConfiguration `json:"notAlive,omitempty"`
 	// Up to 8 nodes that Rollcall has tainted, and how long it took to replace their pods.
 	Evacuations []EvacuationApplyConfiguration `json:"evacuations,omitempty"`
-	// For each kind of network, the longest interval that 99 % of the connections survive, as
-	// clients report it. You can set it as clients.interval.max.
+	// For each kind of network, the longest heartbeat interval that 99 % of the connections survive,
+	// according to clients. You can set it as clients.interval.max.
 	AdvisedIntervals []AdvisedIntervalApplyConfiguration `json:"advisedIntervals,omitempty"`
 	// How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if
-	// it closes none.
+	// failover.sever.mode is Off.
 	Sever *SeverStatusApplyConfiguration `json:"sever,omitempty"`
 	// The conditions of the Presence.
 	Conditions []v1.ConditionApplyConfiguration `json:"conditions,omitempty"`

@@ -9,8 +9,9 @@ import (
 // ProbeSpecApplyConfiguration represents a declarative configuration of the ProbeSpec type for use
 // with apply.
 //
-// ProbeSpec sets how agents check the servers. Set exactly one kind of probe: mqtt for Rollcall's
-// own heartbeat servers, another one for all other servers. These can have progress, too, or alone.
+// ProbeSpec sets how agents check the servers. For Rollcall's own heartbeat servers, set only
+// probe.mqtt. For other servers, set one health check (probe.http, probe.grpc or probe.tcp), or
+// probe.progress, or both.
 type ProbeSpecApplyConfiguration struct {
 	// Keeps an MQTT session on the server and pings it. Only for Rollcall's own heartbeat
 	// servers.
@@ -19,10 +20,10 @@ type ProbeSpecApplyConfiguration struct {
 	HTTP *HTTPProbeApplyConfiguration `json:"http,omitempty"`
 	// Calls grpc.health.v1.Health/Check, which must answer SERVING.
 	GRPC *GRPCProbeApplyConfiguration `json:"grpc,omitempty"`
-	// Sends some bytes, and waits for others.
+	// Sends bytes, and waits for the expected answer.
 	TCP *TCPProbeApplyConfiguration `json:"tcp,omitempty"`
-	// Reads the pod's own Prometheus metrics. They tell a server that hangs from a busy one. Set
-	// it next to http, grpc or tcp, or alone.
+	// Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
+	// alone, or with probe.http, probe.grpc or probe.tcp.
 	Progress *ProgressProbeApplyConfiguration `json:"progress,omitempty"`
 }
 

@@ -10,8 +10,8 @@ type ProbeTLSApplyConfiguration struct {
 	// The name that the server's certificate must be valid for. Empty: the certificate isn't
 	// checked, as in the kubelet's probes.
 	ServerName *string `json:"serverName,omitempty"`
-	// PEM certificates of the authorities that may sign the certificate. Empty: those that the
-	// agents' image trusts. Needs serverName.
+	// PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+	// image trusts. Needs tls.serverName.
 	CABundle *string `json:"caBundle,omitempty"`
 }
 

@@ -11,24 +11,24 @@ import (
 // ProgressProbeApplyConfiguration represents a declarative configuration of the ProgressProbe type for use
 // with apply.
 //
-// ProgressProbe reads the pod's own Prometheus metrics. While requests wait, the server must get work
-// done. Otherwise it hangs, whatever its health check says. Late answers alone say nothing about a
-// server that gets work done.
+// ProgressProbe reads the pod's own Prometheus metrics. A server that completes no work while requests
+// wait counts as hung, even if its health check passes. While it completes work, late answers alone
+// aren't a failure.
 type ProgressProbeApplyConfiguration struct {
-	// The kind of server. It sets the names, the port and the path of the metrics. Other fields
-	// replace them.
+	// The kind of server. It sets defaults for the metrics' names, port and path. The other fields
+	// override them.
 	Preset *apiv1alpha1.ProgressPreset `json:"preset,omitempty"`
 	// Gauges of the requests that wait or are being served, written as in PromQL, such as
-	// requests_in_flight{handler!="/metrics"}. Requests wait if one is above 0.
+	// requests_in_flight{handler!="/metrics"}. Requests count as waiting if any gauge is above 0.
 	Waiting []string `json:"waiting,omitempty"`
-	// Counters that increase while work gets done. Leave out requests of the probes themselves.
+	// Counters that increase while work gets done. Exclude the probes' own requests.
 	Done []string `json:"done,omitempty"`
-	// How long no work may be done while requests wait. Choose more than the server ever needs for
-	// one piece of work. Absent: that of the preset, or 30s.
+	// How long the server may complete no work while requests wait. Choose more than the server ever needs
+	// for one piece of work. Absent: the preset's value, or 30s.
 	StalledAfter *v1.Duration `json:"stalledAfter,omitempty"`
-	// The container port of the metrics, by name or number. Absent: that of the preset, or servers.port.
+	// The container port of the metrics, by name or number. Absent: the preset's port, or servers.port.
 	Port *intstr.IntOrString `json:"port,omitempty"`
-	// Path and query of the metrics. Absent: that of the preset, or /metrics.
+	// Path and query of the metrics. Absent: the preset's path, or /metrics.
 	Path *string `json:"path,omitempty"`
 	// Headers from a Secret, such as a token. Needs tls.serverName.
 	HeadersFrom *HTTPHeadersFromApplyConfiguration `json:"headersFrom,omitempty"`

@@ -13,8 +13,8 @@ import (
 // clients reconnect through their Service. The severer must run on the servers' nodes
 // (agent.sever.enabled=true in the chart).
 type RebalancePolicyApplyConfiguration struct {
-	// Automatic closes surplus connections. Advise only says in the condition Balanced what
-	// Rollcall would do. Off does neither. Needs agent.sever.enabled=true in the chart.
+	// Automatic closes surplus connections. Advise only reports what Rollcall would do, in the condition
+	// Balanced. Off does neither. Needs agent.sever.enabled=true in the chart.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
 	// How many connections are closed per second, on all servers together. Each busy server loses
 	// at least one per second.

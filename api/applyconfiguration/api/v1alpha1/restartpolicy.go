@@ -11,9 +11,9 @@ import (
 //
 // RestartPolicy evicts the pod of a server that still hangs after its clients were moved.
 type RestartPolicyApplyConfiguration struct {
-	// How long a server that is out of service must hang before its pod is evicted. The next
-	// pod waits until this one is replaced. Disruption budgets apply. Needs the mode Automatic, and
-	// controller.evictServers=true in the chart.
+	// How long a server that is out of service must hang before its pod is evicted. Rollcall evicts the
+	// next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
+	// and controller.evictServers=true in the chart.
 	After *v1.Duration `json:"after,omitempty"`
 }
 

@@ -16,14 +16,15 @@ type ServersSpecApplyConfiguration struct {
 	Selector *v1.LabelSelectorApplyConfiguration `json:"selector,omitempty"`
 	// The container port that clients use, by name or number.
 	Port *intstr.IntOrString `json:"port,omitempty"`
-	// How agents ask the servers. Set exactly one kind of probe.
+	// How agents probe the servers. Set exactly one kind of probe. You can add probe.progress to any kind
+	// except probe.mqtt.
 	Probe *ProbeSpecApplyConfiguration `json:"probe,omitempty"`
 	// When a server that accepts connections counts as overloaded.
 	Overload *OverloadSpecApplyConfiguration `json:"overload,omitempty"`
 	// What to do about a server that is overloaded or dead.
 	Failover *FailoverPolicyApplyConfiguration `json:"failover,omitempty"`
-	// Evens the connections of servers, for example when a new one starts. Absent: Off. Not for
-	// heartbeat servers, which always do.
+	// Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
+	// heartbeat servers, which always rebalance.
 	Rebalance *RebalancePolicyApplyConfiguration `json:"rebalance,omitempty"`
 }
 

@@ -17,11 +17,11 @@ type SeveredApplyConfiguration struct {
 	Port *int32 `json:"port,omitempty"`
 	// How many connections the severer has closed.
 	Connections *int32 `json:"connections,omitempty"`
-	// How many client connections were left when it last looked.
+	// How many client connections were left at the severer's last check.
 	Remaining *int32 `json:"remaining,omitempty"`
-	// When it closed the first connection.
+	// When the severer closed the first connection.
 	FirstAt *v1.MicroTime `json:"firstAt,omitempty"`
-	// When it closed the latest connection.
+	// When the severer closed the latest connection.
 	LastAt *v1.MicroTime `json:"lastAt,omitempty"`
 }
 

@@ -16,25 +16,25 @@ import (
 // within seconds if the controller doesn't renew it, so no connections are closed while no
 // controller runs.
 type SeverOrderApplyConfiguration struct {
-	// The installation of that severer, by its namespace.
+	// The namespace of the severer's Rollcall installation.
 	Installation *string `json:"installation,omitempty"`
 	// The node that the pod runs on.
 	Node *string `json:"node,omitempty"`
-	// The pod.
+	// The pod's UID.
 	PodUID *types.UID `json:"podUID,omitempty"`
 	// The port that clients connect to.
 	Port *intstr.IntOrString `json:"port,omitempty"`
 	// How the pod is taken out of service, as in the Presence. Absent: Label.
 	Divert *apiv1alpha1.DivertMode `json:"divert,omitempty"`
-	// The pace after the first wave. 0: the severer watches the connections, and closes none
-	// yet, except for gentlePerSecond.
+	// Connections to close per second after sever.firstWave. 0: the severer watches the connections, and
+	// closes only those that sever.gentlePerSecond allows.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
-	// How many connections may be closed at once at the beginning.
+	// How many connections may be closed in the first batch.
 	FirstWave *int32 `json:"firstWave,omitempty"`
-	// How long the server's kernel must have shown no progress before the severer closes a
-	// wave. Absent: the severer doesn't check.
+	// How long the server's sockets must show no progress before the severer closes a batch. Absent: the
+	// severer doesn't check.
 	After *v1.Duration `json:"after,omitempty"`
-	// The pace for long-lived connections of a server that is slow but makes progress. Idle
+	// Long-lived connections to close per second if the server is slow but makes progress. Idle
 	// connections come first. Absent: they stay open.
 	GentlePerSecond *int32 `json:"gentlePerSecond,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.

@@ -20,7 +20,7 @@ type SeverPolicyApplyConfiguration struct {
 	// up to 15s if the servers have recovered from longer pauses (status.sever). Heartbeat
 	// servers: 0s.
 	After *v1.Duration `json:"after,omitempty"`
-	// A slower pace for closing connections. Absent: the pace of the Failover.
+	// The most connections to close per second, if below the Failover's rate. Absent: that rate.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
 }
 

@@ -13,8 +13,8 @@ import (
 type SeverStatusApplyConfiguration struct {
 	// How long a server may make no progress before its connections are closed.
 	After *v1.Duration `json:"after,omitempty"`
-	// When a server recovered from the pause that Rollcall has learned this time from. Rollcall
-	// forgets it after a week. Absent: the time is the default, or from the spec.
+	// When Rollcall learned sever.after from a server that paused and recovered. The learned value expires
+	// after a week. Absent: sever.after is the default, or comes from the spec.
 	LearnedAt *v1.Time `json:"learnedAt,omitempty"`
 }
 

@@ -12,18 +12,18 @@ import (
 // SweepOrder asks the severers on all other nodes to close the connections to a failed node's pods. A
 // severer sweeps its node once for each renewal, so no connections are closed while no controller runs.
 type SweepOrderApplyConfiguration struct {
-	// Grows when the order begins, or names other addresses. Severers report which round they
-	// have done.
+	// Increases when the order begins or covers more addresses. Severers report the last round that they
+	// completed.
 	Round *int32 `json:"round,omitempty"`
 	// The pods' IP addresses. For pods with hostNetwork: address:port.
 	Addresses []string `json:"addresses,omitempty"`
 	// The cluster IPs of Services that still route to these pods. Connections through them
 	// stay open.
 	Except []string `json:"except,omitempty"`
-	// How long a pod must have been silent. If any connection has received something from it
-	// in this time, all its connections stay open.
+	// How long a pod must have been silent. If the pod sent anything on any connection in this time, all
+	// its connections stay open.
 	SilentFor *v1.Duration `json:"silentFor,omitempty"`
-	// The node's kernel still answers, so only data counts as a sign of life.
+	// True if the node's kernel still answers, so only data counts as a sign of life.
 	Frozen *bool `json:"frozen,omitempty"`
 	// When the controller last renewed this order.
 	RenewedAt *v1.MicroTime `json:"renewedAt,omitempty"`

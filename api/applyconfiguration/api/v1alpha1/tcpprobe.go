@@ -12,13 +12,13 @@ import (
 // TCPProbe sends bytes and waits for an answer. An open connection alone proves nothing, because
 // the kernel accepts connections even if the server hangs.
 type TCPProbeApplyConfiguration struct {
-	// The kind of database: postgresql, mysql (also MariaDB) or redis (also Valkey). It replaces
-	// send and expect.
+	// The kind of database: postgresql, mysql (also MariaDB) or redis (also Valkey). Set it instead of
+	// tcp.send and tcp.expect.
 	Preset *apiv1alpha1.TCPPreset `json:"preset,omitempty"`
 	// What the probe sends. \r, \n, \t, \\ and \xNN stand for those bytes.
 	Send *string `json:"send,omitempty"`
-	// What the answer must contain, written as in send. Choose something that the server
-	// doesn't say before it is asked.
+	// What the answer must contain, with the same escapes as tcp.send. Choose text that the server sends
+	// only after a request.
 	Expect *string `json:"expect,omitempty"`
 	// Has no effect: every probe uses a new connection.
 	Once *bool `json:"once,omitempty"`
