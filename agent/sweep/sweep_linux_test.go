@@ -15,6 +15,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/vishvananda/netlink"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
@@ -298,4 +300,41 @@ func (n *testNetwork) openManyClients(listener *net.TCPListener, size int) (clie
 		return nil
 	})
 	return clients
+}
+
+// BenchmarkListConntrack compares the streaming reader of package sockets with the library netlink, which
+// returns the whole table at once.
+func BenchmarkListConntrack(b *testing.B) {
+	const connections = 10000
+	n := newTestNetwork(b)
+	for _, c := range n.openManyClients(namespacetest.Listen(b, n.hosts[hostFailing], "tcp", ":8080"), connections) {
+		b.Cleanup(func() { c.Close() })
+	}
+	table, err := sockets.OpenConntrack(n.node)
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer table.Close()
+	b.Run("Rollcall", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			entries := 0
+			if err := table.List(func(sockets.ConntrackEntry) { entries++ }); err != nil || entries < connections {
+				b.Fatal(entries, err)
+			}
+		}
+	})
+	b.Run("netlink", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			var entries []*netlink.ConntrackFlow
+			n.runIn(n.node, func() (err error) {
+				entries, err = netlink.ConntrackTableList(netlink.ConntrackTable, netlink.FAMILY_V4)
+				return err
+			})
+			if len(entries) < connections {
+				b.Fatal(len(entries))
+			}
+		}
+	})
 }

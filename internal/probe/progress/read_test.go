@@ -163,13 +163,25 @@ func TestReadNeedsLittleMemoryForLargePage(t *testing.T) {
 func BenchmarkRead10MB(b *testing.B) {
 	page, q := bigPage(), mustParseQuery(b, "queue;running", `served_total{code!~"5.."};tokens_total`)
 	page = append(page, "running 1\ntokens_total 1\n"...)
-	b.SetBytes(int64(len(page)))
-	b.ReportAllocs()
-	for b.Loop() {
-		if _, err := q.Read(bytes.NewReader(page)); err != nil {
-			b.Fatal(err)
+	b.Run("Rollcall", func(b *testing.B) {
+		b.SetBytes(int64(len(page)))
+		b.ReportAllocs()
+		for b.Loop() {
+			if _, err := q.Read(bytes.NewReader(page)); err != nil {
+				b.Fatal(err)
+			}
 		}
-	}
+	})
+	b.Run("expfmt", func(b *testing.B) {
+		text := string(page)
+		b.SetBytes(int64(len(page)))
+		b.ReportAllocs()
+		for b.Loop() {
+			if parseWithPrometheus(text) == nil {
+				b.Fatal("expfmt refuses the page")
+			}
+		}
+	})
 }
 
 // FuzzRead compares Read with the parser of Prometheus, which needs much more memory.
