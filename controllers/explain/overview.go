@@ -12,6 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // Overview summarizes the nodes, servers and failovers that a controller watches. It names no clients.
@@ -55,7 +56,8 @@ type Server struct {
 	// Clients is the server's number of clients. Capacity is its maximum, or 0 if unknown.
 	Clients  int `json:"clients"`
 	Capacity int `json:"capacity,omitempty"`
-	// Answer is the server's median response time to its observers' probes, or 0 if unknown.
+	// Answer is the server's median response time to its observers' probes, or 0 if it is unknown or the
+	// server has stopped answering.
 	Answer metav1.Duration `json:"answer"`
 	// Out reports whether Rollcall has taken the server out of service. Exempt is Starting, Terminating or
 	// Paused if Rollcall currently takes no action for this server, and otherwise empty.
@@ -127,11 +129,19 @@ func summarizeMember(name string, v verdict.Verdict) Member {
 }
 
 func summarizeServer(presence string, s plan.ServerState, e verdict.ServerEvidence) Server {
+	if s.Verdict.State != verdict.Alive && slices.ContainsFunc(e.Observations, getsNoAnswer) {
+		s.AnswerTime = 0 // the time is that of the last answer before the failure
+	}
 	return Server{
 		Member: summarizeMember(s.Name, s.Verdict), Presence: presence, Node: e.Node, Zone: e.Zone,
 		Clients: s.Sessions, Capacity: s.Capacity, Answer: metav1.Duration{Duration: s.AnswerTime},
 		Out: s.OutOfService, Exempt: exemptionReason(&e, s.Verdict.State),
 	}
+}
+
+func getsNoAnswer(o verdict.Observation) bool {
+	result := wire.ProbeResult(o.Result)
+	return result == wire.ProbeHung || result == wire.ProbeRefused || result == wire.ProbeUnreachable
 }
 
 func summarizeDirective(d record.Directive) Move {

@@ -1,0 +1,32 @@
+package explain
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+func TestOverviewShowsAnswerTimeOnlyWhileServerAnswers(t *testing.T) {
+	const last = 2 * time.Millisecond
+	for _, c := range []struct {
+		name   string
+		state  verdict.State
+		result wire.ProbeResult
+		want   time.Duration
+	}{
+		{"a healthy server", verdict.Alive, wire.ProbeOK, last},
+		{"a healthy server that one observer can't reach", verdict.Alive, wire.ProbeUnreachable, last},
+		{"a slow server", verdict.Overloaded, wire.ProbeSlow, last},
+		{"a hung server", verdict.Overloaded, wire.ProbeHung, 0},
+		{"a dead server", verdict.Dead, wire.ProbeRefused, 0},
+	} {
+		server := plan.ServerState{Verdict: verdict.Verdict{State: c.state}, AnswerTime: last}
+		evidence := verdict.ServerEvidence{Observations: []verdict.Observation{{Result: string(c.result)}}}
+		if got := summarizeServer("shop/web", server, evidence).Answer.Duration; got != c.want {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
+		}
+	}
+}
