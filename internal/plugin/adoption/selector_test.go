@@ -15,7 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-func TestBindsFindsSelectorsThatLosePodsOutOfService(t *testing.T) {
+func TestFindsSelectorsThatDependOnAcceptingLabel(t *testing.T) {
 	for text, want := range map[string]bool{
 		"":                                                  false,
 		"app=web":                                           false,
