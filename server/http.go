@@ -64,9 +64,13 @@ func (s *Server) heartbeatHandler() http.Handler {
 		writeJSON(w, http.StatusNotFound, errorResponse{Error: "send heartbeats to /v1/beats/NAMESPACE/PRESENCE/CLIENT, with %2F for a slash in the client's ID", Reason: "request"})
 	})
 	mux.Handle("GET /v1/sessions", s.SessionsHandler())
-	semaphore := make(chan struct{}, maxConcurrentHTTPRequests)
+	semaphore, lookups := make(chan struct{}, maxConcurrentHTTPRequests), newClientLookupHandler(s)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !s.handleCORS(w, r) {
+			return
+		}
+		if strings.HasPrefix(r.URL.Path, clientLookupPrefix) {
+			lookups.ServeHTTP(w, r)
 			return
 		}
 		select {

@@ -126,7 +126,7 @@ type sessionListRequester struct {
 // checkCredential returns 0 if the request's credential is valid, and otherwise the HTTP status code for the
 // error response.
 func (c *sessionListRequester) checkCredential() int {
-	_, err := c.authenticate("", "")
+	_, err := c.server.authenticateWatcher(c.request, "", "")
 	switch {
 	case errors.Is(err, auth.ErrCredentials):
 		return http.StatusUnauthorized
@@ -139,17 +139,18 @@ func (c *sessionListRequester) checkCredential() int {
 func (c *sessionListRequester) mayWatch(class *session.Class) bool {
 	may, ok := c.watchPermissionCache[class]
 	if !ok {
-		p, err := c.authenticate(class.Namespace, class.Presence)
+		p, err := c.server.authenticateWatcher(c.request, class.Namespace, class.Presence)
 		may = err == nil && p.Rights.Has(auth.Watch)
 		c.watchPermissionCache[class] = may
 	}
 	return may
 }
 
-// authenticate returns the requester's principal and its rights on a Presence. The client ID and the
+// authenticateWatcher returns the sender of a request and its rights on a Presence. The client ID and the
 // Presence's kind are left empty, because they don't affect the right to watch.
-func (c *sessionListRequester) authenticate(namespace, presence string) (auth.Principal, error) {
-	return c.server.cfg.Authenticator.Authenticate(c.request.Context(), auth.Credentials{
-		Namespace: namespace, Presence: presence, Password: []byte(requestToken(c.request)), Remote: func() string { return c.request.RemoteAddr }, Certificate: certificate.VerifiedClientCert(c.server.cfg.TLS, c.request.TLS),
+func (s *Server) authenticateWatcher(r *http.Request, namespace, presence string) (auth.Principal, error) {
+	return s.cfg.Authenticator.Authenticate(r.Context(), auth.Credentials{
+		Namespace: namespace, Presence: presence, Password: []byte(requestToken(r)),
+		Remote: func() string { return r.RemoteAddr }, Certificate: certificate.VerifiedClientCert(s.cfg.TLS, r.TLS),
 	})
 }

@@ -108,7 +108,7 @@ server:
     # -- host:port that leads WebSocket clients to exactly one server, as in `server.advertise`. Empty: the host of that address, with the port above. If you set it, the Services of `server.perPod` don't have this port.
     advertise: ""
   http:
-    # -- Accept heartbeats by HTTP (PUT /v1/beats/NAMESPACE/PRESENCE/CLIENT), on port 8443, or 8081 without TLS.
+    # -- Accept heartbeats by HTTP (PUT /v1/beats/NAMESPACE/PRESENCE/CLIENT), and lookups of clients (GET /v1/clients/...), on port 8443, or 8081 without TLS.
     enabled: false
     # -- host:port that leads HTTP clients to exactly one server, as in `server.webSocket.advertise`.
     advertise: ""

@@ -171,11 +171,15 @@ func (p *Subscription) sendOneClientState(ctx context.Context, sink Sink) (int64
 	if err != nil {
 		return 0, fmt.Errorf("read: %w", err)
 	}
-	state := wire.PresenceState{State: wire.StateOffline, Revision: r.ResponseRevision}
-	if r.CurrentSession != nil && r.CurrentSession.Incarnation != "" {
-		state = toPresenceState(r.CurrentSession, r.Revision)
+	return r.ResponseRevision, sendState(ctx, sink, key.Client, StateOf(r), true)
+}
+
+// StateOf returns the state of a client from a read of its record. A client without a readable record is offline.
+func StateOf(r store.SessionResult) wire.PresenceState {
+	if r.CurrentSession == nil || r.CurrentSession.Incarnation == "" {
+		return wire.PresenceState{State: wire.StateOffline, Revision: r.ResponseRevision}
 	}
-	return r.ResponseRevision, sendState(ctx, sink, key.Client, state, true)
+	return toPresenceState(r.CurrentSession, r.Revision)
 }
 
 func sendState(ctx context.Context, sink Sink, client string, state wire.PresenceState, isSnapshot bool) error {

@@ -61,6 +61,9 @@ func TestClientExamplesInDocsWork(t *testing.T) {
 		{"docs/mqtt-clients.md", "js", "worker", "worker-2", `^worker-2 online`, func(t *testing.T, code string, w podSandbox) *programOutput {
 			return w.startProgram(t, "node", writeNodeScript(t, code))
 		}},
+		{"docs/mqtt-clients.md", "sh", "worker", "worker-3", `^\{"client":"worker-6d9f7c5b8-q8v7n","state":"offline"`, func(t *testing.T, code string, w podSandbox) *programOutput {
+			return w.startProgram(t, "sh", "-c", code)
+		}},
 		{"docs/go-sdk.md", "go", "worker", "worker-7d4f-x2x", `^worker-7d4f-x2x true \d+`, func(t *testing.T, code string, w podSandbox) *programOutput {
 			goProgram += code // the second block uses the client of the first
 			if !strings.Contains(goProgram, "client.Dial") || !strings.Contains(goProgram, "c.Watch") {

@@ -1,0 +1,157 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/mqtt"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+	"github.com/rollcall-dev/rollcall/server/auth"
+	"github.com/rollcall-dev/rollcall/server/refusals"
+	"github.com/rollcall-dev/rollcall/server/transport"
+	"github.com/rollcall-dev/rollcall/server/watch"
+)
+
+const (
+	clientLookupPrefix = "/v1/clients/"
+	// maxLookupClients and maxLookupBodyBytes limit a request for several clients.
+	maxLookupClients   = 1000
+	maxLookupBodyBytes = 1 << 20
+	// Lookups wait for etcd. They have their own limit, so that an outage of etcd can't block heartbeats by HTTP.
+	maxConcurrentLookups = 256
+	// maxConcurrentBatchLookups bounds the memory of requests for several clients. Further ones wait.
+	maxConcurrentBatchLookups = 16
+	// lookupTimeout limits how long a request waits for its turn and for etcd.
+	lookupTimeout = 3 * time.Second
+)
+
+// clientState is the answer about one client. It has the same fields as a message to a subscriber.
+type clientState struct {
+	Client string `json:"client"`
+	wire.PresenceState
+}
+
+// clientLookupHandler tells back ends which clients are online. It reads etcd and not this server's sessions,
+// so every server gives the same answer for the whole installation.
+type clientLookupHandler struct {
+	server                   *Server
+	requestSlots, batchSlots chan struct{}
+}
+
+func newClientLookupHandler(s *Server) http.Handler {
+	h := &clientLookupHandler{server: s, requestSlots: make(chan struct{}, maxConcurrentLookups), batchSlots: make(chan struct{}, maxConcurrentBatchLookups)}
+	mux := http.NewServeMux()
+	mux.Handle("GET "+clientLookupPrefix+"{namespace}/{presence}/{client}", h.serve(h.lookUpOne))
+	mux.Handle("POST "+clientLookupPrefix+"{namespace}/{presence}", h.serve(h.lookUpBatch))
+	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, http.StatusNotFound, errorResponse{
+			Error: "use GET /v1/clients/NAMESPACE/PRESENCE/CLIENT, with %2F for a slash in the ID, or POST /v1/clients/NAMESPACE/PRESENCE", Reason: "request",
+		})
+	})
+	return mux
+}
+
+// serve admits a request, and writes the result of lookUp as its response.
+func (h *clientLookupHandler) serve(lookUp func(context.Context, *http.Request) (any, *refusal)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case h.requestSlots <- struct{}{}:
+			defer func() { <-h.requestSlots }()
+		default:
+			h.server.writeResponse(w, nil, lookupsBusyRefusal)
+			return
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), lookupTimeout)
+		defer cancel()
+		r.Body = http.MaxBytesReader(w, r.Body, maxLookupBodyBytes)
+		var response any
+		refused := h.admit(r)
+		if refused == nil {
+			response, refused = lookUp(ctx, r)
+		}
+		if refused != nil {
+			w.Header().Set("Connection", "close")
+			h.server.writeResponse(w, nil, refused)
+			return
+		}
+		transport.RequestOf(r).Keep()
+		writeJSON(w, http.StatusOK, response)
+	}
+}
+
+var lookupsBusyRefusal = &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerBusy, detail: "too many lookups at once", retryAfter: time.Second}
+
+// admit checks that the caller may watch the Presence. Only such a caller learns whether the Presence exists.
+func (h *clientLookupHandler) admit(r *http.Request) *refusal {
+	if refused := (&clientPeer{server: h.server, link: transport.RequestOf(r)}).checkConnectionLimit(); refused != nil {
+		return refused
+	}
+	namespace, presence := r.PathValue("namespace"), r.PathValue("presence")
+	principal, err := h.server.authenticateWatcher(r, namespace, presence)
+	switch {
+	case errors.Is(err, auth.ErrCredentials):
+		return &refusal{cause: refusals.Credentials, detail: "send a valid bearer token, or over TLS a client certificate"}
+	case err != nil:
+		return &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerUnavailable, detail: "the credential can't be checked now: try again"}
+	case !principal.Rights.Has(auth.Watch):
+		return &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: fmt.Sprintf("this credential needs the permission watch for %s/%s", namespace, presence)}
+	}
+	if _, known := h.server.cfg.Presences.Lookup(namespace, presence); !known {
+		return &refusal{cause: refusals.Presence, detail: fmt.Sprintf("there is no Presence of clients %s/%s", namespace, presence)}
+	}
+	return nil
+}
+
+func (h *clientLookupHandler) lookUpOne(ctx context.Context, r *http.Request) (any, *refusal) {
+	states, refused := h.readStates(ctx, r, []string{r.PathValue("client")})
+	if refused != nil {
+		return nil, refused
+	}
+	return states[0], nil
+}
+
+func (h *clientLookupHandler) lookUpBatch(ctx context.Context, r *http.Request) (any, *refusal) {
+	select {
+	case h.batchSlots <- struct{}{}:
+		defer func() { <-h.batchSlots }()
+	case <-ctx.Done():
+		return nil, lookupsBusyRefusal
+	}
+	var request struct {
+		Clients []string `json:"clients"`
+	}
+	err := json.NewDecoder(r.Body).Decode(&request)
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge || len(request.Clients) > maxLookupClients {
+		return nil, &refusal{cause: refusals.Payload, detail: fmt.Sprintf("a request may have at most %d client IDs and 1 MiB: split it", maxLookupClients)}
+	}
+	if err != nil || request.Clients == nil {
+		return nil, &refusal{cause: refusals.Payload, detail: `the body must be JSON with a list of strings, such as {"clients": ["phone-1", "phone-2"]}`}
+	}
+	states, refused := h.readStates(ctx, r, request.Clients)
+	return map[string][]clientState{"clients": states}, refused
+}
+
+// readStates returns the states of clients, in the order of their IDs in the request.
+func (h *clientLookupHandler) readStates(ctx context.Context, r *http.Request, clientIDs []string) ([]clientState, *refusal) {
+	keys := make([]record.SessionKey, len(clientIDs))
+	for i, id := range clientIDs {
+		if !wire.ValidClientID(id) {
+			return nil, &refusal{cause: refusals.ClientID, detail: fmt.Sprintf("client ID number %d must be 1 to %d bytes of UTF-8 without U+0000", i+1, wire.MaxClientIDBytes)}
+		}
+		keys[i] = record.SessionKey{Namespace: r.PathValue("namespace"), Presence: r.PathValue("presence"), Client: id}
+	}
+	sessions, err := h.server.cfg.Store.ReadSessions(ctx, keys)
+	if err != nil {
+		return nil, &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerUnavailable, detail: "Rollcall's etcd doesn't answer, so the state is unknown: try again"}
+	}
+	states := make([]clientState, len(sessions))
+	for i, session := range sessions {
+		states[i] = clientState{Client: clientIDs[i], PresenceState: watch.StateOf(session)}
+	}
+	return states, nil
+}
