@@ -26,8 +26,8 @@ const (
 	maxConcurrentLookups = 256
 	// maxConcurrentBatchLookups bounds the memory of requests for several clients. Further ones wait.
 	maxConcurrentBatchLookups = 16
-	// lookupTimeout limits how long a request waits for its turn and for etcd.
-	lookupTimeout = 3 * time.Second
+	// lookupStepTimeout limits each step that can wait: authentication, the turn of a batch, and the read from etcd.
+	lookupStepTimeout = 3 * time.Second
 )
 
 // clientState is the answer about one client. It has the same fields as a message to a subscriber.
@@ -46,8 +46,8 @@ type clientLookupHandler struct {
 func newClientLookupHandler(s *Server) http.Handler {
 	h := &clientLookupHandler{server: s, requestSlots: make(chan struct{}, maxConcurrentLookups), batchSlots: make(chan struct{}, maxConcurrentBatchLookups)}
 	mux := http.NewServeMux()
-	mux.Handle("GET "+clientLookupPrefix+"{namespace}/{presence}/{client}", h.serve(h.lookUpOne))
-	mux.Handle("POST "+clientLookupPrefix+"{namespace}/{presence}", h.serve(h.lookUpBatch))
+	mux.Handle("GET "+clientLookupPrefix+"{namespace}/{presence}/{client}", h.limit(h.serveOne))
+	mux.Handle("POST "+clientLookupPrefix+"{namespace}/{presence}", h.limit(h.serveBatch))
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, http.StatusNotFound, errorResponse{
 			Error: "use GET /v1/clients/NAMESPACE/PRESENCE/CLIENT, with %2F for a slash in the ID, or POST /v1/clients/NAMESPACE/PRESENCE", Reason: "request",
@@ -56,31 +56,26 @@ func newClientLookupHandler(s *Server) http.Handler {
 	return mux
 }
 
-// serve admits a request, and writes the result of lookUp as its response.
-func (h *clientLookupHandler) serve(lookUp func(context.Context, *http.Request) (any, *refusal)) http.HandlerFunc {
+// limit admits a request and passes it to serve, which either writes the response or returns a refusal.
+func (h *clientLookupHandler) limit(serve func(http.ResponseWriter, *http.Request) *refusal) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		refused := lookupsBusyRefusal
 		select {
 		case h.requestSlots <- struct{}{}:
 			defer func() { <-h.requestSlots }()
+			if refused = h.admit(r); refused == nil {
+				refused = serve(w, r)
+			}
 		default:
-			h.server.writeResponse(w, nil, lookupsBusyRefusal)
-			return
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), lookupTimeout)
-		defer cancel()
-		r.Body = http.MaxBytesReader(w, r.Body, maxLookupBodyBytes)
-		var response any
-		refused := h.admit(r)
 		if refused == nil {
-			response, refused = lookUp(ctx, r)
-		}
-		if refused != nil {
-			w.Header().Set("Connection", "close")
-			h.server.writeResponse(w, nil, refused)
 			return
 		}
-		transport.RequestOf(r).Keep()
-		writeJSON(w, http.StatusOK, response)
+		if log := h.server.refusalLog.Warner(refused.cause, clientLookupPrefix); log != nil {
+			log.Warn("Lookup of clients was refused", "reason", refused.cause, "remote", r.RemoteAddr, "detail", refused.detail)
+		}
+		w.Header().Set("Connection", "close")
+		h.server.writeResponse(w, nil, refused)
 	}
 }
 
@@ -88,11 +83,14 @@ var lookupsBusyRefusal = &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerB
 
 // admit checks that the caller may watch the Presence. Only such a caller learns whether the Presence exists.
 func (h *clientLookupHandler) admit(r *http.Request) *refusal {
-	if refused := (&clientPeer{server: h.server, link: transport.RequestOf(r)}).checkConnectionLimit(); refused != nil {
+	conn := transport.RequestOf(r)
+	if refused := (&clientPeer{server: h.server, link: conn}).checkConnectionLimit(); refused != nil {
 		return refused
 	}
 	namespace, presence := r.PathValue("namespace"), r.PathValue("presence")
-	principal, err := h.server.authenticateWatcher(r, namespace, presence)
+	ctx, cancel := context.WithTimeout(r.Context(), lookupStepTimeout)
+	defer cancel()
+	principal, err := h.server.authenticateWatcher(r.WithContext(ctx), namespace, presence)
 	switch {
 	case errors.Is(err, auth.ErrCredentials):
 		return &refusal{cause: refusals.Credentials, detail: "send a valid bearer token, or over TLS a client certificate"}
@@ -100,44 +98,53 @@ func (h *clientLookupHandler) admit(r *http.Request) *refusal {
 		return &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerUnavailable, detail: "the credential can't be checked now: try again"}
 	case !principal.Rights.Has(auth.Watch):
 		return &refusal{cause: refusals.Unauthorized, reasonCode: mqtt.NotAuthorized, detail: fmt.Sprintf("this credential needs the permission watch for %s/%s", namespace, presence)}
+	case !h.server.hasSyncedPresences():
+		return &refusal{cause: refusals.Starting, reasonCode: mqtt.ServerUnavailable, detail: "the server has just started: try again in a second"}
 	}
-	if _, known := h.server.cfg.Presences.Lookup(namespace, presence); !known {
-		return &refusal{cause: refusals.Presence, detail: fmt.Sprintf("there is no Presence of clients %s/%s", namespace, presence)}
+	switch found, known := h.server.cfg.Presences.Lookup(namespace, presence); {
+	case !known:
+		return &refusal{cause: refusals.Presence, detail: fmt.Sprintf("there is no Presence %s/%s", namespace, presence)}
+	case found.Foreign:
+		return &refusal{cause: refusals.Presence, detail: fmt.Sprintf("Presence %s/%s belongs to %s: ask its servers", namespace, presence, describeInstallation(found))}
 	}
+	conn.Keep()
 	return nil
 }
 
-func (h *clientLookupHandler) lookUpOne(ctx context.Context, r *http.Request) (any, *refusal) {
-	states, refused := h.readStates(ctx, r, []string{r.PathValue("client")})
-	if refused != nil {
-		return nil, refused
+func (h *clientLookupHandler) serveOne(w http.ResponseWriter, r *http.Request) *refusal {
+	states, refused := h.readStates(r, []string{r.PathValue("client")})
+	if refused == nil {
+		writeJSON(w, http.StatusOK, states[0])
 	}
-	return states[0], nil
+	return refused
 }
 
-func (h *clientLookupHandler) lookUpBatch(ctx context.Context, r *http.Request) (any, *refusal) {
+func (h *clientLookupHandler) serveBatch(w http.ResponseWriter, r *http.Request) *refusal {
 	select {
 	case h.batchSlots <- struct{}{}:
 		defer func() { <-h.batchSlots }()
-	case <-ctx.Done():
-		return nil, lookupsBusyRefusal
+	case <-time.After(lookupStepTimeout):
+		return lookupsBusyRefusal
 	}
 	var request struct {
 		Clients []string `json:"clients"`
 	}
-	err := json.NewDecoder(r.Body).Decode(&request)
+	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLookupBodyBytes)).Decode(&request)
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge || len(request.Clients) > maxLookupClients {
-		return nil, &refusal{cause: refusals.Payload, detail: fmt.Sprintf("a request may have at most %d client IDs and 1 MiB: split it", maxLookupClients)}
+		return &refusal{cause: refusals.Payload, detail: fmt.Sprintf("a request may have at most %d client IDs and 1 MiB: split it", maxLookupClients)}
 	}
 	if err != nil || request.Clients == nil {
-		return nil, &refusal{cause: refusals.Payload, detail: `the body must be JSON with a list of strings, such as {"clients": ["phone-1", "phone-2"]}`}
+		return &refusal{cause: refusals.Payload, detail: `the body must be JSON with a list of strings, such as {"clients": ["phone-1", "phone-2"]}`}
 	}
-	states, refused := h.readStates(ctx, r, request.Clients)
-	return map[string][]clientState{"clients": states}, refused
+	states, refused := h.readStates(r, request.Clients)
+	if refused == nil {
+		writeJSON(w, http.StatusOK, map[string][]clientState{"clients": states})
+	}
+	return refused
 }
 
 // readStates returns the states of clients, in the order of their IDs in the request.
-func (h *clientLookupHandler) readStates(ctx context.Context, r *http.Request, clientIDs []string) ([]clientState, *refusal) {
+func (h *clientLookupHandler) readStates(r *http.Request, clientIDs []string) ([]clientState, *refusal) {
 	keys := make([]record.SessionKey, len(clientIDs))
 	for i, id := range clientIDs {
 		if !wire.ValidClientID(id) {
@@ -145,6 +152,8 @@ func (h *clientLookupHandler) readStates(ctx context.Context, r *http.Request, c
 		}
 		keys[i] = record.SessionKey{Namespace: r.PathValue("namespace"), Presence: r.PathValue("presence"), Client: id}
 	}
+	ctx, cancel := context.WithTimeout(r.Context(), lookupStepTimeout)
+	defer cancel()
 	sessions, err := h.server.cfg.Store.ReadSessions(ctx, keys)
 	if err != nil {
 		return nil, &refusal{cause: refusals.Busy, reasonCode: mqtt.ServerUnavailable, detail: "Rollcall's etcd doesn't answer, so the state is unknown: try again"}
