@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+	_ "golang.org/x/crypto/x509roots/fallback" // public certificate authorities, because the image has no file with them
 
 	"github.com/rollcall-dev/rollcall/internal/version"
 )

@@ -20,8 +20,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// newImage builds the same image as the Dockerfile does. The image contains only the binary and the directory
-// /tmp.
+// newImage builds an image that contains only the binary and the directory /tmp. It has the same user and
+// entry point as the Dockerfile.
 func newImage(binary []byte, arch string, created time.Time, labels map[string]string) (v1.Image, error) {
 	var files bytes.Buffer
 	w := tar.NewWriter(&files)
