@@ -2,10 +2,13 @@ package core
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
+	"flag"
 	"fmt"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -93,5 +96,54 @@ func TestRecordingOfVersion1ReplaysWithSameEffects(t *testing.T) {
 	})
 	if err != nil || effects == 0 {
 		t.Errorf("compared %d effects, error: %v", effects, err)
+	}
+}
+
+// storedNames returns the names that recordings can contain: the kinds of inputs and effects, and the tags of all
+// fields. The tags of a struct's first field identify the struct, so the result doesn't depend on Go names.
+func storedNames() []string {
+	var all []string
+	seen := map[reflect.Type]bool{}
+	addFields := func(owner reflect.Type) {
+		first := ""
+		for f := range owner.Fields() {
+			jsonName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+			if name := strings.Trim(f.Tag.Get("snapshot")+"/"+jsonName, "/"); name != "" {
+				first = cmp.Or(first, name)
+				all = append(all, first+" "+name)
+			}
+		}
+	}
+	visitStructs(reflect.TypeFor[Core](), seen, addFields)
+	for _, types := range []snapshot.TypeRegistry{inputTypesByName, effect.TypesByName} {
+		for name, t := range types {
+			all = append(all, "(kind) "+name)
+			visitStructs(t, seen, addFields)
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+var rewrite = flag.Bool("rewrite", false, "add new names to testdata/stored_names.txt")
+
+func TestStoredNamesNeverChange(t *testing.T) {
+	const path = "testdata/stored_names.txt"
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	current := storedNames()
+	for line := range strings.Lines(string(text)) {
+		if name := strings.TrimSuffix(line, "\n"); !slices.Contains(current, name) {
+			t.Fatalf("%q is gone, but older recordings contain it. Keep its tag, and keep the first field of its struct first", name)
+		}
+	}
+	if want := strings.Join(current, "\n") + "\n"; *rewrite {
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if want != string(text) {
+		t.Errorf("recordings have new names. Run this test with -rewrite to add them to %s", path)
 	}
 }
