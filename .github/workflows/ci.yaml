@@ -20,3 +20,5 @@ jobs:
           go-version: "1.26"
       # Root, because it installs the MQTT clients that the tests run.
       - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      # Releases include programs for these systems.
+      - run: sudo --preserve-env env "PATH=$PATH" sh -c 'GOOS=windows go build ./cmd/... && GOOS=darwin go build ./cmd/...'
