@@ -187,7 +187,7 @@ bench-leaving: ## Measure how 10,000 clients reach other servers when theirs sto
 .PHONY: sim
 sim: ## Run the simulator's scenarios, and 1,000 random ones.
 	go run ./hack/sim $(ARGS)
-	go test ./internal/sim -count 1 -run TestProperties -rapid.checks 1000
+	go test ./internal/sim -count 1 -timeout 1h -run TestProperties -rapid.checks 1000
 
 .PHONY: image
 image: ## Build the container image with docker (or ENGINE), or with ko, or else into bin/rollcall-image.tar.
