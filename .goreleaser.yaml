@@ -14,6 +14,7 @@ builds:
     targets: [linux_amd64, linux_arm64, darwin_amd64, darwin_arm64, windows_amd64, windows_arm64]
     # With these settings, a commit gives the same files on every machine.
     env: [CGO_ENABLED=0, GOFLAGS=-trimpath -buildvcs=auto, GOEXPERIMENT=]
+    mod_timestamp: "{{ .CommitTimestamp }}"
     ldflags: -s -w -X github.com/rollcall-dev/rollcall/internal/version.number=v{{ .Version }}
   - {<<: *build, id: plugin, binary: kubectl-presence, main: ./cmd/kubectl-presence}
 
@@ -23,7 +24,7 @@ archives:
     ids: [rollcall]
     name_template: "{{ .Binary }}_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
     format_overrides: [{goos: windows, formats: [zip]}]
-    builds_info: {owner: root, group: root, mode: 0755, mtime: "{{ .CommitDate }}"}
+    builds_info: {owner: root, group: root, mode: 0755}
     files:
       - {src: LICENSE, info: {owner: root, group: root, mode: 0644, mtime: "{{ .CommitDate }}"}}
   - {<<: *archive, id: plugin, ids: [plugin]}
