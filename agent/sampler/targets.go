@@ -104,7 +104,7 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	return t, true
 }
 
-// suspectServers returns the servers whose status is Suspect or worse. A Presence's status may not list all
+// suspectServers returns the servers with the status Suspect or worse. A Presence's status may not list all
 // such servers. For an unlisted server, the sampler just starts to count connections frequently a little
 // later.
 func suspectServers(presences []v1alpha1.Presence) map[string]bool {

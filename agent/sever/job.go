@@ -45,7 +45,7 @@ const (
 	firstPodCheckTimeout = 5 * time.Second
 )
 
-// errFailoverEnded is the cancellation cause of a job whose Failover is over. A job that is cancelled for any
+// errFailoverEnded is the cause that cancels a job when its Failover is over. A job that is cancelled for any
 // other cause is continued by the next severer process.
 var errFailoverEnded = errors.New("the Failover is over")
 

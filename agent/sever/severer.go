@@ -88,7 +88,7 @@ type clusterAPI interface {
 	emitSeveredEvent(fo *v1alpha1.Failover, connections int)
 }
 
-// severTarget is a pod whose connections may be closed.
+// severTarget is a pod for which the severer may close connections.
 type severTarget struct {
 	addresses []netip.Addr
 	port      uint16

@@ -67,7 +67,7 @@ type encodedReport struct {
 	sequenceNumber int64
 	encodedAt      time.Time
 	payload        []byte
-	// changedServers are the servers whose observations changed in this report.
+	// changedServers are the servers with a changed observation in this report.
 	changedServers map[string]bool
 }
 
