@@ -78,6 +78,8 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.ProgressProbeApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("RebalancePolicy"):
 		return &apiv1alpha1.RebalancePolicyApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("Restart"):
+		return &apiv1alpha1.RestartApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("RestartPolicy"):
 		return &apiv1alpha1.RestartPolicyApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("ServersSpec"):

@@ -37,6 +37,10 @@ type Failover struct {
 // in service.
 func (f *Failover) Trims() bool { return f.Spec.Keep != nil && f.Spec.Count != nil }
 
+// ClosesStuckConnections reports whether the Failover only closes the connections that wait for a hung
+// process. The server stays in service.
+func (f *Failover) ClosesStuckConnections() bool { return f.Spec.Reason == FailoverStuck }
+
 // FailoverList is a list of Failovers.
 //
 // +kubebuilder:object:root=true
@@ -48,7 +52,7 @@ type FailoverList struct {
 
 // FailoverReason is why clients are moved.
 //
-// +kubebuilder:validation:Enum=Overloaded;Dead;Returned;Rebalance;Drain
+// +kubebuilder:validation:Enum=Overloaded;Dead;Returned;Rebalance;Drain;Stuck
 type FailoverReason string
 
 // The reasons of a Failover.
@@ -64,6 +68,9 @@ const (
 	FailoverRebalance FailoverReason = "Rebalance"
 	// FailoverDrain means that a user has asked to move the clients off the server.
 	FailoverDrain FailoverReason = "Drain"
+	// FailoverStuck means that one of the server's processes hangs while others work. Only the connections
+	// that wait for this process are closed, and the server stays in service.
+	FailoverStuck FailoverReason = "Stuck"
 )
 
 // FailoverSpec says which clients to move, and where to. It can't be changed.
@@ -72,6 +79,7 @@ const (
 // +kubebuilder:validation:XValidation:rule="!has(self.targets) || self.targets.size() == 0 || self.targets.exists(t, t.weight > 0)",message="spec.targets needs a server with a weight above 0: add one, or leave out spec.targets so that the controller chooses",fieldPath=".targets"
 // +kubebuilder:validation:XValidation:rule="!has(self.keep) || has(self.count)",message="spec.keep needs spec.count: set how many connections may be closed at most",fieldPath=".keep"
 // +kubebuilder:validation:XValidation:rule="!has(self.scope) || self.scope != 'Node' || has(self.reason) && self.reason in ['Dead', 'Overloaded']",message="spec.scope Node is for nodes that have failed: to empty a node that works, run kubectl drain",fieldPath=".scope"
+// +kubebuilder:validation:XValidation:rule="!has(self.reason) || self.reason != 'Stuck' || has(self.count) && !has(self.keep)",message="spec.reason Stuck needs spec.count, and no spec.keep: to move all clients of a pod, leave out spec.reason",fieldPath=".reason"
 // +kubebuilder:validation:XValidation:rule="self == oldSelf",message="the spec of a Failover is immutable: delete the Failover, which cancels it, and create another one"
 type FailoverSpec struct {
 	// The Presence that the server belongs to, in the same namespace.
@@ -92,8 +100,8 @@ type FailoverSpec struct {
 	// +kubebuilder:validation:MaxLength=253
 	// +optional
 	Incarnation string `json:"incarnation,omitempty"`
-	// Why clients are moved: Overloaded, Dead, Returned (a new or recovered server gets its share),
-	// Rebalance or Drain (a user asked for it).
+	// Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Returned (a new or
+	// recovered server gets its share), Rebalance or Drain (a user asked for it).
 	// +kubebuilder:default=Drain
 	// +optional
 	Reason FailoverReason `json:"reason,omitempty"`
@@ -151,8 +159,8 @@ type FailoverStatus struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Receivers int32 `json:"receivers"`
-	// How many clients have reached other servers. For a node: how many connections the
-	// severers have closed.
+	// How many clients have left the server. For heartbeat servers: how many have reached other servers. For
+	// a node: how many connections the severers have closed.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	Moved int32 `json:"moved"`
@@ -227,6 +235,11 @@ type SeverOrder struct {
 	// The port that clients connect to.
 	// +kubebuilder:validation:XIntOrString
 	Port intstr.IntOrString `json:"port"`
+	// The other ports that Services route to.
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=128
+	// +optional
+	OtherPorts []int32 `json:"otherPorts,omitempty"`
 	// How the pod is taken out of service, as in the Presence. Absent: Label.
 	// +optional
 	Divert DivertMode `json:"divert,omitempty"`
@@ -247,6 +260,10 @@ type SeverOrder struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	GentlePerSecond int32 `json:"gentlePerSecond,omitempty"`
+	// How long connections must wait for a hung process before the severer closes them, although other
+	// processes of the pod work. Absent: they stay open.
+	// +optional
+	StuckAfter *metav1.Duration `json:"stuckAfter,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.
 	RenewedAt metav1.MicroTime `json:"renewedAt"`
 }

@@ -84,14 +84,21 @@ const (
 	DivertNone DivertMode = "None"
 )
 
-// RestartPolicy evicts the pod of a server that still hangs after its clients were moved.
+// RestartPolicy evicts the pod of a server that keeps hanging. If Rollcall can move the server's clients, it
+// does that first.
 type RestartPolicy struct {
-	// How long a server that is out of service must hang before its pod is evicted. Rollcall evicts the
+	// How long a server must hang before its pod is evicted. Rollcall evicts the
 	// next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
 	// and controller.evictServers=true in the chart.
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('10s') && duration(self) <= duration('24h')",message="failover.restart.after must be a duration from 10s to 24h, such as 60s"
 	// +required
 	After metav1.Duration `json:"after"`
+	// How many pods Rollcall may evict per hour if it can't move their clients: the only pod, or workers
+	// without a Service. Absent: 3.
+	// +kubebuilder:validation:Minimum=1
+	// +kubebuilder:validation:Maximum=100
+	// +optional
+	MaxPerHour int32 `json:"maxPerHour,omitempty"`
 }
 
 // SeverMode says whether Rollcall closes the client connections of a server that hangs.

@@ -87,7 +87,8 @@ type ServersSpec struct {
 	// +kubebuilder:validation:XValidation:rule="!has(self.matchExpressions) || self.matchExpressions.all(e, e.operator == 'In' || e.operator == 'NotIn' ? has(e.values) && e.values.size() > 0 : (e.operator == 'Exists' || e.operator == 'DoesNotExist') && (!has(e.values) || e.values.size() == 0))",message="servers.selector.matchExpressions: the operator must be In or NotIn with values, or Exists or DoesNotExist without"
 	// +required
 	Selector metav1.LabelSelector `json:"selector"`
-	// The container port that clients use, by name or number.
+	// The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the other
+	// ports that its Services route to.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 65535 : self.matches('^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$') && self.matches('[a-z]')",message="servers.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
 	// +required
@@ -109,6 +110,14 @@ type ServersSpec struct {
 	// heartbeat servers, which always rebalance.
 	// +optional
 	Rebalance *RebalancePolicy `json:"rebalance,omitempty"`
+}
+
+// ProbePort returns the port of the health check.
+func (s *ServersSpec) ProbePort() intstr.IntOrString {
+	if s.Probe.Port != nil {
+		return *s.Probe.Port
+	}
+	return s.Port
 }
 
 // OverloadSpec sets when a server counts as overloaded.
@@ -157,6 +166,10 @@ const (
 	MaxAdvised = 40
 	// MaxTargets is the maximum number of spec.targets in a Failover.
 	MaxTargets = 64
+	// MaxOtherPorts is the maximum number of ports in status.otherPorts.
+	MaxOtherPorts = 128
+	// MaxRestarts is the maximum number of entries in status.restarts.
+	MaxRestarts = 100
 )
 
 // PresenceStatus is the state of the members as counts, conditions and a short list of failures.
@@ -204,6 +217,17 @@ type PresenceStatus struct {
 	// failover.sever.mode is Off.
 	// +optional
 	Sever *SeverStatus `json:"sever,omitempty"`
+	// The TCP ports besides servers.port that Services route to. Rollcall counts their connections, and
+	// closes them if a pod hangs.
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=128
+	// +optional
+	OtherPorts []int32 `json:"otherPorts,omitempty"`
+	// The evictions of the last hour that count toward servers.failover.restart.maxPerHour.
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=100
+	// +optional
+	Restarts []Restart `json:"restarts,omitempty"`
 	// The conditions of the Presence.
 	// +listType=map
 	// +listMapKey=type
@@ -250,6 +274,15 @@ type SeverStatus struct {
 	// after a week. Absent: sever.after is the default, or comes from the spec.
 	// +optional
 	LearnedAt *metav1.Time `json:"learnedAt,omitempty"`
+}
+
+// Restart is the eviction of a hung pod that Rollcall couldn't take out of service.
+type Restart struct {
+	// The pod, in the Presence's namespace.
+	// +kubebuilder:validation:MaxLength=253
+	Server string `json:"server"`
+	// When Rollcall evicted the pod.
+	EvictedAt metav1.Time `json:"evictedAt"`
 }
 
 // AdvisedInterval is the interval that Rollcall suggests for one kind of network.

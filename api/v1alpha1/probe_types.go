@@ -1,11 +1,14 @@
 package v1alpha1
 
+import "k8s.io/apimachinery/pkg/util/intstr"
+
 // ProbeSpec sets how agents check the servers. For Rollcall's own heartbeat servers, set only
 // probe.mqtt. For other servers, set one health check (probe.http, probe.grpc or probe.tcp), or
 // probe.progress, or both.
 //
 // +kubebuilder:validation:XValidation:rule="[has(self.mqtt), has(self.http), has(self.grpc), has(self.tcp)].filter(x, x).size() in (has(self.progress) ? [0, 1] : [1])",message="exactly one kind of probe must be set: one of mqtt, http, grpc and tcp, such as servers.probe: {http: {path: /healthz}}"
 // +kubebuilder:validation:XValidation:rule="!has(self.mqtt) || !has(self.progress)",message="probe.progress is for other servers than Rollcall's heartbeat servers: remove probe.mqtt"
+// +kubebuilder:validation:XValidation:rule="!has(self.port) || has(self.http) || has(self.grpc) || has(self.tcp)",message="probe.port is the port of a health check: set probe.http, probe.grpc or probe.tcp, or remove it"
 type ProbeSpec struct {
 	// Keeps an MQTT session on the server and pings it. Only for Rollcall's own heartbeat
 	// servers.
@@ -24,6 +27,11 @@ type ProbeSpec struct {
 	// alone, or with probe.http, probe.grpc or probe.tcp.
 	// +optional
 	Progress *ProgressProbe `json:"progress,omitempty"`
+	// The container port of the health check, by name or number. Absent: servers.port.
+	// +kubebuilder:validation:XIntOrString
+	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 65535 : self.matches('^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$') && self.matches('[a-z]')",message="probe.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
+	// +optional
+	Port *intstr.IntOrString `json:"port,omitempty"`
 }
 
 // Heartbeats reports whether the servers are Rollcall's own heartbeat servers. Only these record

@@ -90,6 +90,9 @@ const (
 	// ReasonSuspect (Healthy=False): there is evidence against a node or a server, but not
 	// enough to act. See kubectl presence why.
 	ReasonSuspect = "Suspect"
+	// ReasonStuckConnections (Healthy=False): connections wait for a hung process, while other processes of
+	// its pod work.
+	ReasonStuckConnections = "StuckConnections"
 	// ReasonAgentDown (Healthy=False): a node is running, but its agent is broken or missing. Check the
 	// agent's pod.
 	ReasonAgentDown = "AgentDown"
@@ -192,6 +195,9 @@ const (
 	// ReasonHeadlessService (Diverted=True): failover works, but clients of a headless Service first
 	// reconnect to the failed pod. Run kubectl presence adopt for that Service.
 	ReasonHeadlessService = "HeadlessService"
+	// ReasonOtherPortNotDiverted (Diverted=True): a Service for another port would go on routing to a failed
+	// pod, so its clients would wait. The message says what to change.
+	ReasonOtherPortNotDiverted = "OtherPortNotDiverted"
 )
 
 // These are the reasons of a Presence's FewObservers condition.
@@ -242,6 +248,9 @@ const (
 	// ReasonProbeRefused (ProbeAccepted=False): a server rejects the probe or can't be probed. The message
 	// names the setting to change.
 	ReasonProbeRefused = "ProbeRefused"
+	// ReasonProbeBlocked (ProbeAccepted=False): the agents can't connect to a running server, probably because
+	// of a NetworkPolicy. Run kubectl presence network-policy.
+	ReasonProbeBlocked = "ProbeBlocked"
 	// ReasonProgressUnknown (ProbeAccepted=False): a server's metrics don't show whether it makes progress,
 	// so only its health check is used. The message names the setting to change.
 	ReasonProgressUnknown = "ProgressUnknown"
@@ -296,4 +305,13 @@ const (
 	// ReasonMayNotEvict (status.reason): the Presence sets servers.failover.restart, and the
 	// controller isn't allowed to evict pods. Set controller.evictServers=true in the chart.
 	ReasonMayNotEvict = "MayNotEvict"
+	// ReasonOnlyServer (status.reason): no other pod could take the clients. Add a replica, or set
+	// servers.failover.restart.
+	ReasonOnlyServer = "OnlyServer"
+	// ReasonNotRestartable (status.reason): only a restart could help, but no workload would replace the pod,
+	// or a disruption budget forbids its eviction.
+	ReasonNotRestartable = "NotRestartable"
+	// ReasonRestartsUsedUp (status.reason): only a restart could help, but Rollcall has reached
+	// servers.failover.restart.maxPerHour.
+	ReasonRestartsUsedUp = "RestartsUsedUp"
 )

@@ -597,9 +597,21 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: observedGeneration
       type:
         scalar: numeric
+    - name: otherPorts
+      type:
+        list:
+          elementType:
+            scalar: numeric
+          elementRelationship: atomic
     - name: reason
       type:
         scalar: string
+    - name: restarts
+      type:
+        list:
+          elementType:
+            namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.Restart
+          elementRelationship: atomic
     - name: sever
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverStatus
@@ -618,6 +630,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: mqtt
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.MQTTProbe
+    - name: port
+      type:
+        namedType: io.k8s.apimachinery.pkg.util.intstr.IntOrString
     - name: progress
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.ProgressProbe
@@ -679,12 +694,24 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverMode
       default: Advise
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.Restart
+  map:
+    fields:
+    - name: evictedAt
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Time
+    - name: server
+      type:
+        scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.RestartPolicy
   map:
     fields:
     - name: after
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
+    - name: maxPerHour
+      type:
+        scalar: numeric
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.ServersSpec
   map:
     fields:
@@ -744,6 +771,12 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: node
       type:
         scalar: string
+    - name: otherPorts
+      type:
+        list:
+          elementType:
+            scalar: numeric
+          elementRelationship: atomic
     - name: podUID
       type:
         namedType: io.k8s.apimachinery.pkg.types.UID
@@ -753,6 +786,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: renewedAt
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
+    - name: stuckAfter
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverPolicy
   map:
     fields:

@@ -450,7 +450,7 @@ spec:
                         properties:
                           after:
                             description: |-
-                              How long a server that is out of service must hang before its pod is evicted. Rollcall evicts the
+                              How long a server must hang before its pod is evicted. Rollcall evicts the
                               next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
                               and controller.evictServers=true in the chart.
                             type: string
@@ -460,6 +460,14 @@ spec:
                               rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
                                 && duration(self) >= duration('10s') && duration(self)
                                 <= duration('24h')
+                          maxPerHour:
+                            description: |-
+                              How many pods Rollcall may evict per hour if it can't move their clients: the only pod, or workers
+                              without a Service. Absent: 3.
+                            format: int32
+                            maximum: 100
+                            minimum: 1
+                            type: integer
                         required:
                         - after
                         type: object
@@ -547,7 +555,9 @@ spec:
                     anyOf:
                     - type: integer
                     - type: string
-                    description: The container port that clients use, by name or number.
+                    description: |-
+                      The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the other
+                      ports that its Services route to.
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: 'servers.port must be a container port: its name (at
@@ -741,6 +751,20 @@ spec:
                           Keeps an MQTT session on the server and pings it. Only for Rollcall's own heartbeat
                           servers.
                         type: object
+                      port:
+                        anyOf:
+                        - type: integer
+                        - type: string
+                        description: 'The container port of the health check, by name
+                          or number. Absent: servers.port.'
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: 'probe.port must be a container port: its name
+                            (at most 15 of a-z, 0-9 and -, with a letter) or its number,
+                            from 1 to 65535'
+                          rule: 'type(self) == int ? self >= 1 && self <= 65535 :
+                            self.matches(''^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$'')
+                            && self.matches(''[a-z]'')'
                       progress:
                         description: |-
                           Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
@@ -976,6 +1000,10 @@ spec:
                     - message: 'probe.progress is for other servers than Rollcall''s
                         heartbeat servers: remove probe.mqtt'
                       rule: '!has(self.mqtt) || !has(self.progress)'
+                    - message: 'probe.port is the port of a health check: set probe.http,
+                        probe.grpc or probe.tcp, or remove it'
+                      rule: '!has(self.port) || has(self.http) || has(self.grpc) ||
+                        has(self.tcp)'
                   rebalance:
                     description: |-
                       Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
@@ -1313,11 +1341,42 @@ spec:
                 description: The generation of the spec that this status belongs to.
                 format: int64
                 type: integer
+              otherPorts:
+                description: |-
+                  The TCP ports besides servers.port that Services route to. Rollcall counts their connections, and
+                  closes them if a pod hangs.
+                items:
+                  format: int32
+                  type: integer
+                maxItems: 128
+                type: array
+                x-kubernetes-list-type: atomic
               reason:
                 description: The most urgent problem, or else why Rollcall wouldn't
                   act on a failure. Absent if there is neither.
                 maxLength: 64
                 type: string
+              restarts:
+                description: The evictions of the last hour that count toward servers.failover.restart.maxPerHour.
+                items:
+                  description: Restart is the eviction of a hung pod that Rollcall
+                    couldn't take out of service.
+                  properties:
+                    evictedAt:
+                      description: When Rollcall evicted the pod.
+                      format: date-time
+                      type: string
+                    server:
+                      description: The pod, in the Presence's namespace.
+                      maxLength: 253
+                      type: string
+                  required:
+                  - evictedAt
+                  - server
+                  type: object
+                maxItems: 100
+                type: array
+                x-kubernetes-list-type: atomic
               sever:
                 description: |-
                   How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if

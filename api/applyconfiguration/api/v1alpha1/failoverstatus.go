@@ -16,8 +16,8 @@ type FailoverStatusApplyConfiguration struct {
 	ObservedGeneration *int64 `json:"observedGeneration,omitempty"`
 	// How many servers receive clients.
 	Receivers *int32 `json:"receivers,omitempty"`
-	// How many clients have reached other servers. For a node: how many connections the
-	// severers have closed.
+	// How many clients have left the server. For heartbeat servers: how many have reached other servers. For
+	// a node: how many connections the severers have closed.
 	Moved *int32 `json:"moved,omitempty"`
 	// The moved clients, counted by why they left.
 	MovedBy *MovedByApplyConfiguration `json:"movedBy,omitempty"`

@@ -33,6 +33,11 @@ type PresenceStatusApplyConfiguration struct {
 	// How long Rollcall waits before it closes connections. Absent for heartbeat servers, and if
 	// failover.sever.mode is Off.
 	Sever *SeverStatusApplyConfiguration `json:"sever,omitempty"`
+	// The TCP ports besides servers.port that Services route to. Rollcall counts their connections, and
+	// closes them if a pod hangs.
+	OtherPorts []int32 `json:"otherPorts,omitempty"`
+	// The evictions of the last hour that count toward servers.failover.restart.maxPerHour.
+	Restarts []RestartApplyConfiguration `json:"restarts,omitempty"`
 	// The conditions of the Presence.
 	Conditions []v1.ConditionApplyConfiguration `json:"conditions,omitempty"`
 }
@@ -127,6 +132,29 @@ func (b *PresenceStatusApplyConfiguration) WithAdvisedIntervals(values ...*Advis
 // If called multiple times, the Sever field is set to the value of the last call.
 func (b *PresenceStatusApplyConfiguration) WithSever(value *SeverStatusApplyConfiguration) *PresenceStatusApplyConfiguration {
 	b.Sever = value
+	return b
+}
+
+// WithOtherPorts adds the given value to the OtherPorts field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the OtherPorts field.
+func (b *PresenceStatusApplyConfiguration) WithOtherPorts(values ...int32) *PresenceStatusApplyConfiguration {
+	for i := range values {
+		b.OtherPorts = append(b.OtherPorts, values[i])
+	}
+	return b
+}
+
+// WithRestarts adds the given value to the Restarts field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the Restarts field.
+func (b *PresenceStatusApplyConfiguration) WithRestarts(values ...*RestartApplyConfiguration) *PresenceStatusApplyConfiguration {
+	for i := range values {
+		if values[i] == nil {
+			panic("nil value passed to WithRestarts")
+		}
+		b.Restarts = append(b.Restarts, *values[i])
+	}
 	return b
 }
 

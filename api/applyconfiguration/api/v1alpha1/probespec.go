@@ -4,6 +4,7 @@ package v1alpha1
 
 import (
 	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
+	intstr "k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // ProbeSpecApplyConfiguration represents a declarative configuration of the ProbeSpec type for use
@@ -25,6 +26,8 @@ type ProbeSpecApplyConfiguration struct {
 	// Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
 	// alone, or with probe.http, probe.grpc or probe.tcp.
 	Progress *ProgressProbeApplyConfiguration `json:"progress,omitempty"`
+	// The container port of the health check, by name or number. Absent: servers.port.
+	Port *intstr.IntOrString `json:"port,omitempty"`
 }
 
 // ProbeSpecApplyConfiguration constructs a declarative configuration of the ProbeSpec type for use with
@@ -70,5 +73,13 @@ func (b *ProbeSpecApplyConfiguration) WithTCP(value *TCPProbeApplyConfiguration)
 // If called multiple times, the Progress field is set to the value of the last call.
 func (b *ProbeSpecApplyConfiguration) WithProgress(value *ProgressProbeApplyConfiguration) *ProbeSpecApplyConfiguration {
 	b.Progress = value
+	return b
+}
+
+// WithPort sets the Port field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Port field is set to the value of the last call.
+func (b *ProbeSpecApplyConfiguration) WithPort(value intstr.IntOrString) *ProbeSpecApplyConfiguration {
+	b.Port = &value
 	return b
 }

@@ -9,12 +9,16 @@ import (
 // RestartPolicyApplyConfiguration represents a declarative configuration of the RestartPolicy type for use
 // with apply.
 //
-// RestartPolicy evicts the pod of a server that still hangs after its clients were moved.
+// RestartPolicy evicts the pod of a server that keeps hanging. If Rollcall can move the server's clients, it
+// does that first.
 type RestartPolicyApplyConfiguration struct {
-	// How long a server that is out of service must hang before its pod is evicted. Rollcall evicts the
+	// How long a server must hang before its pod is evicted. Rollcall evicts the
 	// next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
 	// and controller.evictServers=true in the chart.
 	After *v1.Duration `json:"after,omitempty"`
+	// How many pods Rollcall may evict per hour if it can't move their clients: the only pod, or workers
+	// without a Service. Absent: 3.
+	MaxPerHour *int32 `json:"maxPerHour,omitempty"`
 }
 
 // RestartPolicyApplyConfiguration constructs a declarative configuration of the RestartPolicy type for use with
@@ -28,5 +32,13 @@ func RestartPolicy() *RestartPolicyApplyConfiguration {
 // If called multiple times, the After field is set to the value of the last call.
 func (b *RestartPolicyApplyConfiguration) WithAfter(value v1.Duration) *RestartPolicyApplyConfiguration {
 	b.After = &value
+	return b
+}
+
+// WithMaxPerHour sets the MaxPerHour field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the MaxPerHour field is set to the value of the last call.
+func (b *RestartPolicyApplyConfiguration) WithMaxPerHour(value int32) *RestartPolicyApplyConfiguration {
+	b.MaxPerHour = &value
 	return b
 }

@@ -14,7 +14,8 @@ import (
 type ServersSpecApplyConfiguration struct {
 	// Selects pods by label in the Presence's namespace. Must not be empty.
 	Selector *v1.LabelSelectorApplyConfiguration `json:"selector,omitempty"`
-	// The container port that clients use, by name or number.
+	// The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the other
+	// ports that its Services route to.
 	Port *intstr.IntOrString `json:"port,omitempty"`
 	// How agents probe the servers. Set exactly one kind of probe. You can add probe.progress to any kind
 	// except probe.mqtt.

@@ -24,6 +24,8 @@ type SeverOrderApplyConfiguration struct {
 	PodUID *types.UID `json:"podUID,omitempty"`
 	// The port that clients connect to.
 	Port *intstr.IntOrString `json:"port,omitempty"`
+	// The other ports that Services route to.
+	OtherPorts []int32 `json:"otherPorts,omitempty"`
 	// How the pod is taken out of service, as in the Presence. Absent: Label.
 	Divert *apiv1alpha1.DivertMode `json:"divert,omitempty"`
 	// Connections to close per second after sever.firstWave. 0: the severer watches the connections, and
@@ -37,6 +39,9 @@ type SeverOrderApplyConfiguration struct {
 	// Long-lived connections to close per second if the server is slow but makes progress. Idle
 	// connections come first. Absent: they stay open.
 	GentlePerSecond *int32 `json:"gentlePerSecond,omitempty"`
+	// How long connections must wait for a hung process before the severer closes them, although other
+	// processes of the pod work. Absent: they stay open.
+	StuckAfter *v1.Duration `json:"stuckAfter,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.
 	RenewedAt *v1.MicroTime `json:"renewedAt,omitempty"`
 }
@@ -79,6 +84,16 @@ func (b *SeverOrderApplyConfiguration) WithPort(value intstr.IntOrString) *Sever
 	return b
 }
 
+// WithOtherPorts adds the given value to the OtherPorts field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the OtherPorts field.
+func (b *SeverOrderApplyConfiguration) WithOtherPorts(values ...int32) *SeverOrderApplyConfiguration {
+	for i := range values {
+		b.OtherPorts = append(b.OtherPorts, values[i])
+	}
+	return b
+}
+
 // WithDivert sets the Divert field in the declarative configuration to the given value
 // and returns the receiver, so that objects can be built by chaining "With" function invocations.
 // If called multiple times, the Divert field is set to the value of the last call.
@@ -116,6 +131,14 @@ func (b *SeverOrderApplyConfiguration) WithAfter(value v1.Duration) *SeverOrderA
 // If called multiple times, the GentlePerSecond field is set to the value of the last call.
 func (b *SeverOrderApplyConfiguration) WithGentlePerSecond(value int32) *SeverOrderApplyConfiguration {
 	b.GentlePerSecond = &value
+	return b
+}
+
+// WithStuckAfter sets the StuckAfter field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the StuckAfter field is set to the value of the last call.
+func (b *SeverOrderApplyConfiguration) WithStuckAfter(value v1.Duration) *SeverOrderApplyConfiguration {
+	b.StuckAfter = &value
 	return b
 }
 

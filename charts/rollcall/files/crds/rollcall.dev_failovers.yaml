@@ -118,14 +118,15 @@ spec:
               reason:
                 default: Drain
                 description: |-
-                  Why clients are moved: Overloaded, Dead, Returned (a new or recovered server gets its share),
-                  Rebalance or Drain (a user asked for it).
+                  Why clients are moved: Overloaded, Dead, Stuck (one process of the pod hangs), Returned (a new or
+                  recovered server gets its share), Rebalance or Drain (a user asked for it).
                 enum:
                 - Overloaded
                 - Dead
                 - Returned
                 - Rebalance
                 - Drain
+                - Stuck
                 type: string
               scope:
                 description: 'Pod moves one pod''s clients. Node moves those of all
@@ -203,6 +204,11 @@ spec:
                 node that works, run kubectl drain'
               rule: '!has(self.scope) || self.scope != ''Node'' || has(self.reason)
                 && self.reason in [''Dead'', ''Overloaded'']'
+            - fieldPath: .reason
+              message: 'spec.reason Stuck needs spec.count, and no spec.keep: to move
+                all clients of a pod, leave out spec.reason'
+              rule: '!has(self.reason) || self.reason != ''Stuck'' || has(self.count)
+                && !has(self.keep)'
             - message: 'the spec of a Failover is immutable: delete the Failover,
                 which cancels it, and create another one'
               rule: self == oldSelf
@@ -294,8 +300,8 @@ spec:
                 type: integer
               moved:
                 description: |-
-                  How many clients have reached other servers. For a node: how many connections the
-                  severers have closed.
+                  How many clients have left the server. For heartbeat servers: how many have reached other servers. For
+                  a node: how many connections the severers have closed.
                 format: int32
                 minimum: 0
                 type: integer
@@ -482,6 +488,14 @@ spec:
                     description: The node that the pod runs on.
                     maxLength: 253
                     type: string
+                  otherPorts:
+                    description: The other ports that Services route to.
+                    items:
+                      format: int32
+                      type: integer
+                    maxItems: 128
+                    type: array
+                    x-kubernetes-list-type: atomic
                   podUID:
                     description: The pod's UID.
                     type: string
@@ -495,6 +509,11 @@ spec:
                     description: When the controller last renewed this order. It is
                       valid for 5 s.
                     format: date-time
+                    type: string
+                  stuckAfter:
+                    description: |-
+                      How long connections must wait for a hung process before the severer closes them, although other
+                      processes of the pod work. Absent: they stay open.
                     type: string
                 required:
                 - clientsPerSecond
