@@ -50,6 +50,9 @@ type ConntrackEntry struct {
 // IsTCP reports whether the flow is a TCP connection.
 func (f ConntrackEntry) IsTCP() bool { return f.protocol == protocolTCP }
 
+// IsUDP reports whether the flow consists of UDP datagrams.
+func (f ConntrackEntry) IsUDP() bool { return f.protocol == protocolUDP }
+
 // netlinkAttributes are the values of the attributes in one message or nested attribute, by type.
 type netlinkAttributes [attrFlowZone + 1][]byte
 

@@ -18,6 +18,7 @@ const (
 	familyIPv6 = 10
 
 	protocolTCP = 6
+	protocolUDP = 17
 
 	netlinkHeaderSize = 16
 	socketIDSize      = 48

@@ -33,6 +33,12 @@ func (*DiagConn) Refresh(context.Context, []Socket, func(Socket)) error { return
 // Destroy returns ErrUnsupported.
 func (*DiagConn) Destroy(context.Context, Socket) error { return ErrUnsupported }
 
+// NamespaceInode returns ErrUnsupported.
+func (*DiagConn) NamespaceInode() (uint64, error) { return 0, ErrUnsupported }
+
+// ListConntrack returns ErrUnsupported.
+func (*DiagConn) ListConntrack(func(ConntrackEntry)) error { return ErrUnsupported }
+
 // CanDestroy returns ErrUnsupported.
 func (*DiagConn) CanDestroy() error { return ErrUnsupported }
 

@@ -1,0 +1,178 @@
+package hungprocess
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/procfs"
+)
+
+const (
+	// processListTTL is how long the list of the node's processes is reused. A newer process has few
+	// connections yet.
+	processListTTL = 10 * time.Second
+	// maxThreads limits how many threads of a process are read.
+	maxThreads = 256
+)
+
+// Processes reads the processes of one pod.
+type Processes interface {
+	// Count returns the number of processes, including the pod's sandbox. It is much cheaper than List.
+	Count() int
+	// List returns the processes that hold sockets.
+	List() ([]Process, error)
+	Activity(id int) (Activity, error)
+}
+
+// Process is a process of a pod.
+type Process struct {
+	// ID is the process ID on the node. IDInContainer is the one that users see in the container.
+	ID, IDInContainer int
+	Name              string
+	// IsStopped is true after a signal such as SIGSTOP.
+	IsStopped    bool
+	SocketInodes []uint32
+}
+
+// Activity shows whether a process waits for the network.
+type Activity struct {
+	// IsEventLoopIdle is true if the main thread waits in epoll, or if the kernel hides where it waits. Waiting
+	// in poll doesn't count, because blocking database drivers do that, too.
+	IsEventLoopIdle bool
+	// NetworkWakeups is how often the threads that now wait for the network have woken up.
+	NetworkWakeups uint64
+}
+
+// NodeProcesses reads the processes of a node. It needs CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH to see the
+// sockets of other users' processes. Its methods may be called concurrently.
+type NodeProcesses struct {
+	dir string
+	fs  procfs.FS
+
+	mu          sync.Mutex
+	listedAt    time.Time
+	byNamespace map[string][]procfs.Proc // by the target of the link ns/net
+}
+
+// OpenNodeProcesses reads the processes in dir, where the node's /proc is mounted.
+func OpenNodeProcesses(dir string) (*NodeProcesses, error) {
+	fs, err := procfs.NewFS(dir)
+	if err != nil {
+		return nil, fmt.Errorf("read the node's processes: %w", err)
+	}
+	return &NodeProcesses{dir: dir, fs: fs}, nil
+}
+
+// InNamespace returns the processes in the network namespace with the given inode number.
+func (n *NodeProcesses) InNamespace(inode uint64) Processes {
+	return podProcesses{n, fmt.Sprintf("net:[%d]", inode)}
+}
+
+func (n *NodeProcesses) find(namespace string) ([]procfs.Proc, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if time.Since(n.listedAt) < processListTTL {
+		return n.byNamespace[namespace], nil
+	}
+	all, err := n.fs.AllProcs()
+	if err != nil {
+		return nil, fmt.Errorf("list the node's processes: %w", err)
+	}
+	n.listedAt, n.byNamespace = time.Now(), map[string][]procfs.Proc{}
+	for _, p := range all {
+		if link, err := os.Readlink(filepath.Join(n.dir, strconv.Itoa(p.PID), "ns", "net")); err == nil { // otherwise the process has ended
+			n.byNamespace[link] = append(n.byNamespace[link], p)
+		}
+	}
+	return n.byNamespace[namespace], nil
+}
+
+type podProcesses struct {
+	node      *NodeProcesses
+	namespace string
+}
+
+func (p podProcesses) Count() int {
+	all, _ := p.node.find(p.namespace) // List returns the error
+	return len(all)
+}
+
+func (p podProcesses) List() (list []Process, err error) {
+	all, err := p.node.find(p.namespace)
+	for _, proc := range all {
+		if process, ok := readProcess(proc); ok {
+			list = append(list, process)
+		}
+	}
+	return list, err
+}
+
+// readProcess returns false if the process has ended or holds no socket.
+func readProcess(proc procfs.Proc) (p Process, ok bool) {
+	targets, _ := proc.FileDescriptorTargets() // a process that has ended has none
+	for _, target := range targets {
+		if number, isSocket := strings.CutPrefix(target, "socket:["); isSocket {
+			if inode, err := strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 32); err == nil {
+				p.SocketInodes = append(p.SocketInodes, uint32(inode))
+			}
+		}
+	}
+	if len(p.SocketInodes) == 0 {
+		return p, false
+	}
+	stat, err := proc.Stat()
+	p.ID, p.IDInContainer, p.Name, p.IsStopped = proc.PID, proc.PID, stat.Comm, stat.State == "T"
+	if status, err := proc.NewStatus(); err == nil && len(status.NSpids) > 0 {
+		p.IDInContainer = int(status.NSpids[len(status.NSpids)-1])
+	}
+	return p, err == nil
+}
+
+func (p podProcesses) Activity(id int) (a Activity, err error) {
+	threads, err := p.node.fs.AllThreads(id)
+	if err != nil {
+		return a, fmt.Errorf("list the threads of process %d: %w", id, err)
+	}
+	for _, thread := range threads[:min(len(threads), maxThreads)] {
+		function, _ := thread.Wchan() // empty if the thread runs, or if the kernel hides the name
+		if thread.PID == id {
+			a.IsEventLoopIdle = isEpollFunction(function) || function == "" && sleepsInHiddenFunction(thread)
+		}
+		if !isNetworkWaitFunction(function) {
+			continue
+		}
+		if status, err := thread.NewStatus(); err == nil { // otherwise the thread has ended
+			a.NetworkWakeups += status.VoluntaryCtxtSwitches
+		}
+	}
+	return a, nil
+}
+
+// sleepsInHiddenFunction reports whether a thread sleeps, and the kernel doesn't say where.
+func sleepsInHiddenFunction(thread procfs.Proc) bool {
+	stat, err := thread.Stat()
+	function, _ := thread.Wchan() // read it again, because the thread may have just begun to sleep
+	return err == nil && stat.State == "S" && function == ""
+}
+
+// isEpollFunction reports whether a thread that sleeps in this kernel function waits in epoll. The name depends
+// on what the kernel's compiler has inlined.
+func isEpollFunction(name string) bool {
+	return strings.Contains(name, "ep_poll") || strings.Contains(name, "epoll")
+}
+
+// isNetworkWaitFunction reports whether a thread that sleeps in this kernel function waits in epoll, poll,
+// select, accept or io_uring.
+func isNetworkWaitFunction(name string) bool {
+	for _, part := range [...]string{"poll", "select", "accept", "io_cqring_wait", "io_uring"} {
+		if strings.Contains(name, part) {
+			return true
+		}
+	}
+	return false
+}
