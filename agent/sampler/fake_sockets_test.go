@@ -13,6 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
+const listenerInode = 9999
+
 // fakePodSockets is the network namespace of a pod, with sockets that the test sets.
 type fakePodSockets struct {
 	queue      sockets.AcceptQueue
@@ -26,6 +28,8 @@ type fakePodSockets struct {
 	refreshedConns           int
 	failCountInUse           bool
 	info                     sockets.TCPInfo
+	// changeSocket makes a connection differ from the others, if it is set.
+	changeSocket func(*sockets.Socket)
 }
 
 func (p *fakePodSockets) List(_ context.Context, q sockets.Query, visit func(sockets.Socket) error) error {
@@ -35,7 +39,9 @@ func (p *fakePodSockets) List(_ context.Context, q sockets.Query, visit func(soc
 	}
 	local := netip.MustParseAddrPort("10.0.0.1:8080")
 	if slices.Contains(q.States, sockets.Listen) {
-		return visit(sockets.Socket{State: sockets.Listen, Local: local, ReadQueue: p.queue.Length, WriteQueue: p.queue.Limit})
+		if err := visit(sockets.Socket{State: sockets.Listen, Local: local, Inode: listenerInode, ReadQueue: p.queue.Length, WriteQueue: p.queue.Limit}); err != nil || len(q.States) == 1 {
+			return err
+		}
 	}
 	for _, c := range p.clients {
 		if err := visit(p.socket(c)); err != nil {
@@ -55,6 +61,9 @@ func (p *fakePodSockets) Refresh(_ context.Context, connections []sockets.Socket
 	return nil
 }
 
+func (p *fakePodSockets) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
+func (p *fakePodSockets) NamespaceInode() (uint64, error)                  { return 1, nil }
+
 func (p *fakePodSockets) InUse() (int, error) {
 	if p.failCountInUse {
 		return 0, sockets.ErrUnsupported
@@ -71,6 +80,9 @@ func (p *fakePodSockets) socket(remote string) sockets.Socket {
 	}
 	s.TCPInfo.BytesReceived = p.bytesReceived
 	s.ReadQueue = uint32(p.bytesReceived - p.bytesRead)
+	if p.changeSocket != nil {
+		p.changeSocket(&s)
+	}
 	return s
 }
 

@@ -1,7 +1,8 @@
 // Package sampler reads what the kernel of this node knows about the servers on it, except heartbeat servers.
 // It enters the network namespaces of their pods, counts their connections, and checks whether the servers
 // accept and read them (internal/severer/sockethealth). The pods' cgroups show what keeps them from running,
-// such as a CPU limit, and how much of that limit they use (internal/severer/cgroup).
+// such as a CPU limit, and how much of that limit they use (internal/severer/cgroup). If connections wait in a
+// pod with several processes, it checks whether one of them hangs (internal/severer/hungprocess).
 //
 // The sampler reports changes to the heartbeat servers, as agents do, under a separate observer name for the
 // node's kernel. It changes nothing in any pod. It runs in the process of the severer, which has the
@@ -29,11 +30,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/agent/report"
 	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/severer/cgroup"
+	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// Config configures a Sampler. All fields are needed except TLS, Zone, Namespaces and Cgroups.
+// Config configures a Sampler. All fields are needed except TLS, Zone, Namespaces, Cgroups and ProcDir.
 type Config struct {
 	// Node is the node on which the sampler runs, and Zone its failure domain.
 	Node, Zone string
@@ -45,8 +47,13 @@ type Config struct {
 	// Cgroups is the directory where the node's cgroups (v1 or v2) are mounted. If it is empty, the sampler
 	// doesn't read cgroups.
 	Cgroups string
-	// CannotClose means that the kernel of this node can't close connections.
-	CannotClose bool
+	// ProcDir is the directory where the node's /proc is mounted. If it is empty, the sampler doesn't notice
+	// that a single process of a server hangs.
+	ProcDir string
+	// CannotClose means that the severer can't close connections on this node. CannotCloseDetail is the cause
+	// and the fix, unless the kernel lacks the feature.
+	CannotClose       bool
+	CannotCloseDetail string
 	// Presence is the "namespace/name" of the Presence that tracks nodes. Servers are the "host:port"
 	// addresses of the heartbeat servers to connect to first.
 	Presence string
@@ -105,7 +112,8 @@ type Sampler struct {
 	collector            *report.Collector
 	reporter             *reporter.Reporter
 	openNamespace        func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
-	cgroupFS             fs.FS // nil if the cgroups can't be read
+	cgroupFS             fs.FS                      // nil if the cgroups can't be read
+	nodeProcesses        *hungprocess.NodeProcesses // nil if they can't be read
 	pauseDetector        pausedetector.Detector
 	fullScansTotal       prometheus.Counter
 	serversByProbeResult *prometheus.GaugeVec
@@ -158,6 +166,11 @@ func New(cfg Config) (*Sampler, error) {
 		}
 	}
 	var err error
+	if cfg.ProcDir != "" {
+		if s.nodeProcesses, err = hungprocess.OpenNodeProcesses(cfg.ProcDir); err != nil {
+			return nil, fmt.Errorf("sampler: %w", err)
+		}
+	}
 	s.reporter, err = reporter.New(reporter.Config{
 		Node: wire.KernelObserverName(cfg.Node), Zone: func() string { return cfg.Zone }, BootTime: time.Now().UnixNano(),
 		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
@@ -264,6 +277,9 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause,
 		publish: func(o wire.Observation) { s.publishObservation(t.Server, o) },
 	}
+	if s.nodeProcesses != nil {
+		w.findProcesses = s.nodeProcesses.InNamespace
+	}
 	if s.cgroupFS != nil {
 		w.openCgroups = func(t Target) (cgroupReader, error) {
 			pod, err := cgroup.Open(s.cgroupFS, string(t.UID), t.Containers)
@@ -287,7 +303,7 @@ func (s *Sampler) checkForProcessPause(due, now time.Time) {
 }
 
 func (s *Sampler) publishObservation(server string, o wire.Observation) {
-	o.CannotCloseConnections = s.cfg.CannotClose
+	o.CannotCloseConnections, o.CannotCloseDetail = s.cfg.CannotClose, s.cfg.CannotCloseDetail
 	s.collector.SetObservation(server, 0, o)
 	s.mu.Lock()
 	defer s.mu.Unlock()

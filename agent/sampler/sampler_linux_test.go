@@ -220,7 +220,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 			all = nil
 			q := sockets.Query{LocalPort: 8080, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 			if err := ns.List(t.Context(), q, func(s sockets.Socket) error {
-				o := toSocketHealthInput(s, true)
+				o := toSocketHealthInput(s)
 				o.ID, o.TimeSinceLastReceive = 0, 0
 				all = append(all, o)
 				return nil
@@ -236,7 +236,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	if _, err := client.Write([]byte("abc")); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("the connection waits to be accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3, IsFromClient: true})
+	waitUntil("the connection waits to be accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3})
 	if err := client.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}

@@ -33,6 +33,10 @@ type Target struct {
 	UID       types.UID
 	Addresses []netip.Addr
 	Port      uint16
+	// OtherPorts are the other ports that Services route to. ProbePort is the port of the health check, or 0 if
+	// that is Port.
+	OtherPorts []uint16
+	ProbePort  uint16
 	// Containers are the IDs of the running containers that serve Port.
 	Containers []string
 	// Window is the Presence's servers.overload.window: the period over which overload is measured.
@@ -46,7 +50,7 @@ type Target struct {
 
 func (t Target) equal(o Target) bool {
 	return t.Server == o.Server && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
-		slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
+		t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
 
 // findTargets finds the servers among the pods of a node. If several Presences select a pod, the oldest wins.
@@ -93,7 +97,10 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 		return t, false
 	}
 	port, known := pods.PortOf(pod, p.Spec.Servers.Port)
-	t.Port, t.Containers = port, pods.ContainerIDsForPort(pod, port)
+	t.Port, t.OtherPorts, t.Containers = port, pods.PortsExcept(p.Status.OtherPorts, port), pods.ContainerIDsForPort(pod, port)
+	if probePort, _ := pods.PortOf(pod, p.Spec.Servers.ProbePort()); probePort != port {
+		t.ProbePort = probePort
+	}
 	switch {
 	case pod.Spec.HostNetwork:
 		t.Refused = "the pod uses its node's network, so its connections can't be told from others: remove hostNetwork from the pod"

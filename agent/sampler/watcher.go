@@ -9,10 +9,11 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"slices"
 	"strconv"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -58,7 +59,8 @@ const (
 
 // podSockets gives access to the sockets in the network namespace of a pod.
 type podSockets interface {
-	List(ctx context.Context, q sockets.Query, visit func(sockets.Socket) error) error
+	podconns.Namespace
+	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	InUse() (int, error)
 	Close() error
@@ -80,9 +82,11 @@ type serverWatcher struct {
 	wake                    chan struct{}
 	// openCgroups opens the cgroups of the pod. It is nil if this node's cgroups can't be read.
 	openCgroups func(Target) (cgroupReader, error)
-	publish     func(wire.Observation)
-	log         *slog.Logger
-	onFullScan  func() // counts a full scan in the metrics
+	// findProcesses returns the processes in a network namespace. It is nil if they can't be read.
+	findProcesses func(namespaceInode uint64) hungprocess.Processes
+	publish       func(wire.Observation)
+	log           *slog.Logger
+	onFullScan    func() // counts a full scan in the metrics
 	// onWakeup is called whenever the watcher wakes up. due is the scheduled time.
 	onWakeup func(due, now time.Time)
 
@@ -102,6 +106,10 @@ type serverWatcher struct {
 	lastFullScanAt    time.Time
 	lastSocketCount   int // sockets in the namespace at the last full scan; negative if unknown
 	quickScanner      sampledSocketScanner
+	connLister        podconns.Lister
+	stuckFinder       stuckConnFinder
+	// clients counts the client connections at the last full scan.
+	clients clientCounts
 	// probeUnansweredFor is how long an observer's probe request had waited at the last full scan, or zero if
 	// none was waiting.
 	probeUnansweredFor time.Duration
@@ -153,15 +161,16 @@ func (w *serverWatcher) resetHealthTracker() {
 func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Duration {
 	cgroupWait := w.readCgroups(now)
 	w.setFailoverLikely(now, w.cgroups.pressure.NeedsRecheck || w.isServerSuspect())
-	// The cgroups may need more frequent readings than the sockets. In that case, skip the sockets until they
-	// are nearly due.
-	if wait := w.nextSocketScanAt.Sub(now); cgroupWait == waitForever || wait < quickScanInterval/4 {
+	// The cgroups and processes may need more frequent readings than the sockets. In that case, skip the sockets
+	// until they are nearly due.
+	if wait := w.nextSocketScanAt.Sub(now); cgroupWait == waitForever && !w.stuckFinder.hasSuspect || wait < quickScanInterval/4 {
 		w.nextSocketScanAt = now.Add(w.scanSockets(ctx, now))
 	}
-	if w.lastReportedObservation.Result != "" && (w.lastReportedObservation.Pressure.Kind != string(w.cgroups.pressure.Kind) || w.lastReportedObservation.Load != w.cgroups.cpuLoadPercent) {
-		w.reportObservation(w.lastReportedObservation, now)
+	processWait := w.findStuckConns(ctx, now)
+	if last := w.lastReportedObservation; last.Result != "" && (last.Pressure.Kind != string(w.cgroups.pressure.Kind) || last.Load != w.cgroups.cpuLoadPercent || last.Stuck != w.stuckFinder.found) {
+		w.reportObservation(last, now)
 	}
-	return min(cgroupWait, w.nextSocketScanAt.Sub(now))
+	return min(cgroupWait, processWait, w.nextSocketScanAt.Sub(now))
 }
 
 // scanSockets runs a quick or a full scan, and returns the wait until the next one.
@@ -177,6 +186,9 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 	if w.podSockets != nil && !isEvidenceNeeded && w.pendingFullScans == 0 && now.Before(w.nextConnCountAt) && (now.Sub(w.lastFullScanAt) < minConnCountInterval || !w.needsFrequentConnCounts(now)) {
 		sampledBefore := len(w.quickScanner.sampledConns)
 		wait, err := w.quickScanner.scanSockets(ctx, w.podSockets, w.target.Port, now)
+		if err == nil {
+			err = w.spotCheckConns(ctx)
+		}
 		if err != nil {
 			return w.handleScanError(ctx, err, now)
 		}
@@ -244,79 +256,8 @@ func (w *serverWatcher) closeNamespace() {
 	if w.podSockets != nil {
 		_ = w.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
-	w.podSockets = nil
+	w.podSockets, w.connLister, w.stuckFinder = nil, podconns.Lister{}, stuckConnFinder{}
 	w.resetHealthTracker() // the next namespace may hold another server process, so drop the history
-}
-
-// runFullScan lists all sockets of the server's port. It opens the network namespace if needed.
-func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) (sockethealth.ScanResult, error) {
-	if w.podSockets == nil {
-		ns, err := w.openNamespace(ctx, w.target.Addresses)
-		if err != nil {
-			return sockethealth.ScanResult{}, err
-		}
-		w.podSockets, w.namespaceOpenedAt = ns, now
-	}
-	w.onFullScan()
-	scan := w.healthTracker.StartScan(now)
-	// List the listening sockets first, which is fast, to learn which IP versions the server uses. Listing
-	// connections costs one search per IP version, and most servers use only one.
-	var families []sockets.Family
-	err := w.podSockets.List(ctx, sockets.Query{LocalPort: w.target.Port, States: []sockets.State{sockets.Listen}}, func(s sockets.Socket) error {
-		if !slices.Contains(families, s.Family()) {
-			families = append(families, s.Family())
-		}
-		q := s.AcceptQueue()
-		scan.AddSocket(sockethealth.Socket{IsListening: true, ID: s.Cookie, LocalAddress: s.Local, AcceptQueueLength: q.Length, AcceptQueueLimit: q.Limit})
-		return nil
-	})
-	if err != nil {
-		return sockethealth.ScanResult{}, err
-	}
-	w.quickScanner = sampledSocketScanner{listenerIPFamilies: families}
-	if len(families) == 0 {
-		return scan.Finish(), nil
-	}
-	observers := w.observerAddresses()
-	w.probeUnansweredFor = 0
-	q := sockets.Query{LocalPort: w.target.Port, Families: families, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
-	err = w.podSockets.List(ctx, q, func(s sockets.Socket) error {
-		if s.TCPInfo != nil {
-			observer := observers[s.Remote.Addr().WithZone("")]
-			w.quickScanner.considerForSample(s, observer)
-			if observer && (s.TCPInfo.BytesAcked == 0 || s.TCPInfo.TimeSinceLastSend >= s.TCPInfo.TimeSinceLastReceive) {
-				w.probeUnansweredFor = max(w.probeUnansweredFor, s.TCPInfo.TimeSinceLastReceive)
-			}
-		}
-		scan.AddSocket(toSocketHealthInput(s, w.isClient(s, observers)))
-		return nil
-	})
-	if err != nil {
-		return sockethealth.ScanResult{}, err
-	}
-	return scan.Finish(), nil
-}
-
-// toSocketHealthInput converts a kernel socket to a sockethealth.Socket.
-func toSocketHealthInput(s sockets.Socket, isClient bool) sockethealth.Socket {
-	o := sockethealth.Socket{ID: s.Cookie, IsAccepted: s.Inode != 0, IsFromClient: isClient && s.State == sockets.Established}
-	if s.TCPInfo == nil { // without TCP counters, it is unknown how many bytes the server has read
-		return o
-	}
-	o.BytesReceived, o.BytesUnread, o.TimeSinceLastReceive = s.TCPInfo.BytesReceived, s.ReadQueue, s.TCPInfo.TimeSinceLastReceive
-	if s.State == sockets.CloseWait && o.BytesUnread > 0 {
-		// The kernel counts the client's FIN as one received byte. Ignore that byte: a healthy server may
-		// never read it, because some keep connections that they no longer need.
-		o.BytesReceived, o.BytesUnread = o.BytesReceived-min(o.BytesReceived, 1), o.BytesUnread-1
-	}
-	return o
-}
-
-// isClient reports whether a connection is from a client, and not from an observer or from the pod
-// itself.
-func (w *serverWatcher) isClient(s sockets.Socket, observers map[netip.Addr]bool) bool {
-	remote := s.Remote.Addr().WithZone("")
-	return !remote.IsLoopback() && !observers[remote] && !slices.Contains(w.target.Addresses, remote)
 }
 
 // probeResultByState maps socket health to probe results. Idle and reading servers are both healthy, and
@@ -332,15 +273,22 @@ func (w *serverWatcher) reportScanResult(result sockethealth.ScanResult, now tim
 		o.Result = wire.ProbeUnanswered
 		o.Detail = fmt.Sprintf("the server has sent nothing since a probe arrived %v ago", w.probeUnansweredFor.Round(100*time.Millisecond))
 	}
-	count := result.ClientConnections
-	if previous := w.lastReportedObservation.Connections; previous != nil && !w.isMovingClients() && !shouldReportConnCount(*previous, count, now.Sub(w.connCountChangedAt)) {
-		count = *previous
-	}
-	o.Connections = &count
-	if w.lastReportedObservation.Connections == nil || *w.lastReportedObservation.Connections != count {
-		w.connCountChangedAt = now
-	}
+	counts := w.clientCountsToReport(now)
+	o.Connections, o.OtherPortConnections = &counts.onMainPort, counts.onOtherPorts
 	w.reportObservation(o, now)
+}
+
+// clientCountsToReport returns the counts of the last full scan, or the reported ones if the change can wait.
+func (w *serverWatcher) clientCountsToReport(now time.Time) clientCounts {
+	if last := w.lastReportedObservation; last.Connections != nil {
+		reported, since := clientCounts{*last.Connections, last.OtherPortConnections}, now.Sub(w.connCountChangedAt)
+		isDue := w.isMovingClients() || shouldReportConnCount(reported.onMainPort, w.clients.onMainPort, since) || shouldReportConnCount(reported.onOtherPorts, w.clients.onOtherPorts, since)
+		if reported == w.clients || !isDue {
+			return reported
+		}
+	}
+	w.connCountChangedAt = now
+	return w.clients
 }
 
 // shouldReportConnCount reports whether to report a new number of connections. since is the time since the
@@ -378,9 +326,13 @@ func (w *serverWatcher) newObservation(result wire.ProbeResult, detail string) w
 	return o
 }
 
-// reportObservation adds the cgroup readings to an observation, publishes it, and logs changes.
+// reportObservation adds the readings of cgroups and processes to an observation, publishes it, and logs
+// changes.
 func (w *serverWatcher) reportObservation(o wire.Observation, now time.Time) {
-	o.Pressure, o.Load = wire.ResourcePressure{}, w.cgroups.cpuLoadPercent
+	o.Pressure, o.Load, o.Stuck = wire.ResourcePressure{}, w.cgroups.cpuLoadPercent, w.stuckFinder.found
+	if o.Stuck.Process != "" && o.Stuck.Process != w.lastReportedObservation.Stuck.Process {
+		w.log.Info("Connections wait for a hung process", "server", w.target.Server, "connections", o.Stuck.Count, "detail", o.Stuck.Process)
+	}
 	if s := w.cgroups.pressure; s.Kind != "" {
 		o.Pressure = wire.ResourcePressure{Kind: string(s.Kind), Detail: s.String()}
 	}

@@ -17,7 +17,7 @@ import (
 func TestOnlyClientsAreCounted(t *testing.T) {
 	p := &fakePodSockets{queue: sockets.AcceptQueue{Limit: 8}, clients: []string{
 		"10.0.0.7:1", "10.0.0.8:1", "[fd00::7]:1", // clients
-		"10.0.9.9:1", "127.0.0.1:1", "[::1]:1", "10.0.0.1:1", // an observer, the loopback interface, the pod itself
+		"10.0.9.9:1", "10.0.0.1:1", // an observer, and the pod itself
 	}}
 	w, reported := newTestWatcher(p)
 	if wait := w.runDueScans(t.Context(), time.Unix(1, 0)); wait != quickScanInterval {
@@ -66,8 +66,8 @@ func TestFullQueueIsCheckedSooner(t *testing.T) {
 	}
 }
 
-// If a client has closed its side, it no longer counts as a client. The kernel counts this as an
-// unread byte, which the server doesn't have to read.
+// If a client has closed its side, the kernel counts this as an unread byte, which the server doesn't have to
+// read.
 func TestConnectionCloseIsNotCountedAsData(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -75,8 +75,8 @@ func TestConnectionCloseIsNotCountedAsData(t *testing.T) {
 		want   sockethealth.Socket
 	}{
 		{"an established connection with unread bytes", sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: 3, TCPInfo: &sockets.TCPInfo{BytesReceived: 5, TimeSinceLastReceive: time.Second}},
-			sockethealth.Socket{BytesReceived: 5, BytesUnread: 3, TimeSinceLastReceive: time.Second, IsAccepted: true, IsFromClient: true}},
-		{"a connection that waits to be accepted", sockets.Socket{State: sockets.Established, TCPInfo: &sockets.TCPInfo{}}, sockethealth.Socket{IsFromClient: true}},
+			sockethealth.Socket{BytesReceived: 5, BytesUnread: 3, TimeSinceLastReceive: time.Second, IsAccepted: true}},
+		{"a connection that waits to be accepted", sockets.Socket{State: sockets.Established, TCPInfo: &sockets.TCPInfo{}}, sockethealth.Socket{}},
 		{"closed by the client, and only the end is unread", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 1, TCPInfo: &sockets.TCPInfo{BytesReceived: 6}},
 			sockethealth.Socket{BytesReceived: 5, IsAccepted: true}},
 		{"closed by the client with unread bytes", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4, TCPInfo: &sockets.TCPInfo{BytesReceived: 6}},
@@ -85,7 +85,7 @@ func TestConnectionCloseIsNotCountedAsData(t *testing.T) {
 			sockethealth.Socket{BytesReceived: 6, IsAccepted: true}},
 		{"without details from the kernel", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4}, sockethealth.Socket{IsAccepted: true}},
 	} {
-		if got := toSocketHealthInput(tt.socket, true); got != tt.want {
+		if got := toSocketHealthInput(tt.socket); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", tt.name, got, tt.want)
 		}
 	}
@@ -418,3 +418,6 @@ func TestUnansweredAgentProbeIsReported(t *testing.T) {
 		})
 	}
 }
+
+func (podSocketsFunc) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
+func (podSocketsFunc) NamespaceInode() (uint64, error)                  { return 1, nil }

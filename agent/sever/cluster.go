@@ -26,6 +26,7 @@ import (
 	ac "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 )
 
 // +kubebuilder:rbac:groups=rollcall.dev,resources=failovers,verbs=get;list;watch
@@ -105,11 +106,18 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 	if err != nil {
 		return t, err
 	}
-	if !fo.Trims() {
+	if !fo.Trims() && !fo.ClosesStuckConnections() {
 		if err := checkOutOfService(&pod, order); err != nil {
 			return t, err
 		}
-		if err := k.checkNoServiceRoutesToPod(ctx, &pod, order); err != nil {
+		var services corev1.ServiceList
+		if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
+			return t, fmt.Errorf("list Services: %w", err)
+		}
+		if err := k.checkNoServiceRoutesToPod(ctx, &pod, services.Items, order); err != nil {
+			return t, err
+		}
+		if t.servicesByRoutedPort, err = k.findRoutedPorts(ctx, &pod, services.Items, t.OtherPorts, order.Divert); err != nil {
 			return t, err
 		}
 	}
@@ -119,15 +127,15 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 	}
 	for i := range list.Items {
 		for _, a := range pods.AddressesOf(&list.Items[i]) {
-			t.observerAddresses[a] = true
+			t.Observers[a] = true
 		}
 	}
 	return t, nil
 }
 
-// targetForPod checks whether connections of a pod may be closed, and returns its addresses and port.
+// targetForPod checks whether connections of a pod may be closed, and returns its addresses and ports.
 func targetForPod(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node string) (severTarget, error) {
-	t := severTarget{observerAddresses: map[netip.Addr]bool{}}
+	t := severTarget{Pod: podconns.Pod{Observers: map[netip.Addr]bool{}}}
 	if !exists || pod.UID != order.PodUID || pod.Spec.NodeName != node {
 		return t, cannotSeverError{v1alpha1.ReasonNoSuchPod, "The pod is no longer on this node."}
 	}
@@ -139,8 +147,8 @@ func targetForPod(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node
 	if !ok {
 		return t, cannotSeverError{v1alpha1.ReasonNoSuchPort, fmt.Sprintf("No container of the pod has a port called %q.", order.Port.String())}
 	}
-	t.port, t.addresses = port, pods.AddressesOf(pod)
-	if len(t.addresses) == 0 {
+	t.Port, t.OtherPorts, t.Addresses = port, pods.PortsExcept(order.OtherPorts, port), pods.AddressesOf(pod)
+	if len(t.Addresses) == 0 {
 		return t, cannotSeverError{v1alpha1.ReasonNoSuchPod, "The pod has no address."}
 	}
 	return t, nil
@@ -164,18 +172,14 @@ func checkOutOfService(pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
 
 // checkNoServiceRoutesToPod checks that disconnected clients would reconnect to other pods. At least one
 // Service must exclude the pod while it is out of service, and none of those Services may still route to it.
-func (k *kubeCluster) checkNoServiceRoutesToPod(ctx context.Context, pod *corev1.Pod, order *v1alpha1.SeverOrder) error {
+func (k *kubeCluster) checkNoServiceRoutesToPod(ctx context.Context, pod *corev1.Pod, services []corev1.Service, order *v1alpha1.SeverOrder) error {
 	mode := order.Divert
-	var services corev1.ServiceList
-	if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
-		return fmt.Errorf("list Services: %w", err)
-	}
 	if mode == v1alpha1.DivertEndpointSlice { // ignore Services that serve other ports or give the pod its DNS name, because they may keep routing to the pod
-		services.Items = slices.DeleteFunc(services.Items, func(s corev1.Service) bool {
+		services = slices.DeleteFunc(slices.Clone(services), func(s corev1.Service) bool {
 			return !pods.ServiceRoutesTo(&s, pod, order.Port) || pods.ServiceGivesDNSName(&s, pod)
 		})
 	}
-	serviceNames := servicesThatExcludePod(pod, services.Items, mode)
+	serviceNames := servicesThatExcludePod(pod, services, mode)
 	if len(serviceNames) == 0 {
 		if usesReadyCondition(mode) {
 			return cannotSeverError{v1alpha1.ReasonNotDiverted, "No Service stops routing to the pod while it isn't ready, so clients would reconnect to it."}
@@ -184,16 +188,48 @@ func (k *kubeCluster) checkNoServiceRoutesToPod(ctx context.Context, pod *corev1
 			", so clients would reconnect to the pod. Run for the Service that they use: kubectl presence adopt SERVICE -n " + pod.Namespace}
 	}
 	for _, name := range serviceNames {
-		var endpoints discoveryv1.EndpointSliceList
-		err := k.api.List(ctx, &endpoints, client.InNamespace(pod.Namespace), client.MatchingLabels{discoveryv1.LabelServiceName: name})
-		if err != nil {
-			return fmt.Errorf("list the endpoints of Service %s: %w", name, err)
-		}
-		if endpointsRouteTo(endpoints.Items, pod, mode) {
+		switch routes, err := k.serviceRoutesToPod(ctx, name, pod, mode); {
+		case err != nil:
+			return err
+		case routes:
 			return cannotSeverError{v1alpha1.ReasonNotDiverted, "Service " + pod.Namespace + "/" + name + " still routes to the pod."}
 		}
 	}
 	return nil
+}
+
+// findRoutedPorts returns those of the given ports that a Service still routes to, each with one such Service.
+// Headless Services don't count, as for the main port.
+func (k *kubeCluster) findRoutedPorts(ctx context.Context, pod *corev1.Pod, services []corev1.Service, ports []uint16, mode v1alpha1.DivertMode) (map[uint16]string, error) {
+	servicesByPort := map[uint16]string{}
+	for i := range services {
+		s := &services[i]
+		if len(ports) == 0 || s.Spec.ClusterIP == corev1.ClusterIPNone || len(s.Spec.Selector) == 0 || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(pod.Labels)) {
+			continue
+		}
+		targets := slices.DeleteFunc(pods.ServiceTargetPorts(s, pod), func(port uint16) bool { return !slices.Contains(ports, port) })
+		if len(targets) == 0 {
+			continue
+		}
+		routes, err := k.serviceRoutesToPod(ctx, s.Name, pod, mode)
+		if err != nil {
+			return nil, err
+		}
+		for _, port := range targets {
+			if routes {
+				servicesByPort[port] = s.Namespace + "/" + s.Name
+			}
+		}
+	}
+	return servicesByPort, nil
+}
+
+func (k *kubeCluster) serviceRoutesToPod(ctx context.Context, service string, pod *corev1.Pod, mode v1alpha1.DivertMode) (bool, error) {
+	var endpoints discoveryv1.EndpointSliceList
+	if err := k.api.List(ctx, &endpoints, client.InNamespace(pod.Namespace), client.MatchingLabels{discoveryv1.LabelServiceName: service}); err != nil {
+		return false, fmt.Errorf("list the endpoints of Service %s: %w", service, err)
+	}
+	return endpointsRouteTo(endpoints.Items, pod, mode), nil
 }
 
 // usesReadyCondition reports whether mode takes a pod out of service by marking its endpoints as not ready,

@@ -74,7 +74,7 @@ func TestOnlyPodsOutOfServiceAreSevered(t *testing.T) {
 			if errors.As(err, &r); r.reason != c.reason || c.reason != "" && r.message == "" {
 				t.Fatalf("got the refusal %q (%v), want %q", r.reason, err, c.reason)
 			}
-			if c.reason == "" && (got.port != c.port || len(got.addresses) != 2) {
+			if c.reason == "" && (got.Port != c.port || len(got.Addresses) != 2) {
 				t.Errorf("got %+v, want port %d and two addresses", got, c.port)
 			}
 		})
@@ -157,6 +157,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 	})
 	harness.Eventually(t, "the severer knows the Failovers", func() bool { return k.checkSynced() == nil })
 
+	var otherPorts []int32
 	// order renews the order, as the controller does.
 	order := func() {
 		t.Helper()
@@ -167,7 +168,7 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 		meta.SetStatusCondition(&fo.Status.Conditions, metav1.Condition{Type: v1alpha1.ConditionProcessing, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonMoving})
 		fo.Status.Moved = 7
 		fo.Status.Sever = &v1alpha1.SeverOrder{
-			Installation: installation, Node: "here", PodUID: pod.UID, Port: intstr.FromString("mqtt"),
+			Installation: installation, Node: "here", PodUID: pod.UID, Port: intstr.FromString("mqtt"), OtherPorts: otherPorts,
 			ClientsPerSecond: 100, FirstWave: 10, RenewedAt: metav1.NowMicro(),
 		}
 		if err := k.api.Status().Patch(t.Context(), fo, before); err != nil {
@@ -228,7 +229,20 @@ func TestSeveringWaitsUntilNoServiceRoutesToPod(t *testing.T) {
 	if len(kernel.clients) != 1 || kernel.clients[0].Remote.Addr().String() != "10.0.0.99" {
 		t.Errorf("got open connections %+v, want only the observer's", kernel.clients)
 	}
+	kernel.addClient("10.0.0.1:9090", "10.1.0.4:1")
+	kernel.addClient("10.0.0.1:9091", "10.1.0.5:1")
 	kernel.mu.Unlock()
+	// A Service that doesn't select the label keeps routing to port 9091.
+	create(&discoveryv1.EndpointSlice{
+		ObjectMeta: metav1.ObjectMeta{Name: "admin-1", Labels: map[string]string{discoveryv1.LabelServiceName: "admin"}}, AddressType: discoveryv1.AddressTypeIPv4,
+		Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"10.0.0.1"}, TargetRef: &corev1.ObjectReference{Kind: "Pod", UID: pod.UID}}},
+	})
+	create(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "admin"}, Spec: corev1.ServiceSpec{Selector: map[string]string{"app": "broker"}, Ports: []corev1.ServicePort{{Port: 9091}}}})
+	otherPorts = []int32{9090, 9091}
+	waitForReason(v1alpha1.ReasonNotDiverted)
+	if d := fo.Status.Severed; d.Connections != 4 || d.Remaining != 1 {
+		t.Errorf("got %+v, want only the client of port 9091 to remain", d)
+	}
 	if err := k.api.Delete(t.Context(), fo); err != nil {
 		t.Fatal(err)
 	}

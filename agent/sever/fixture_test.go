@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -16,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -30,6 +32,9 @@ type severFixture struct {
 	podAddress netip.Addr
 
 	mu               sync.Mutex
+	otherPorts       []uint16
+	routedPorts      map[uint16]string
+	redirects        []sockets.ConntrackEntry
 	targetErr        error
 	destroyErr       error
 	clients          []sockets.Socket
@@ -47,10 +52,8 @@ func (s *severFixture) resolveTarget(context.Context, *v1alpha1.Failover, *v1alp
 	time.Sleep(s.checkDelay)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return severTarget{
-		addresses: []netip.Addr{s.podAddress}, port: 1883,
-		observerAddresses: map[netip.Addr]bool{netip.MustParseAddr("10.0.0.99"): true},
-	}, s.targetErr
+	pod := podconns.Pod{Addresses: []netip.Addr{s.podAddress}, Port: 1883, OtherPorts: s.otherPorts, Observers: map[netip.Addr]bool{netip.MustParseAddr("10.0.0.99"): true}}
+	return severTarget{Pod: pod, servicesByRoutedPort: s.routedPorts}, s.targetErr
 }
 
 func (s *severFixture) updateStatus(_ context.Context, _ *v1alpha1.Failover, severed v1alpha1.Severed, c severCondition) error {
@@ -80,16 +83,25 @@ func (p fakePodSockets) List(_ context.Context, q sockets.Query, visit func(sock
 	p.mu.Lock()
 	all := append([]sockets.Socket(nil), p.clients...)
 	p.mu.Unlock()
-	if q.LocalPort != 1883 {
-		p.t.Errorf("listed connections to port %d, want 1883", q.LocalPort)
-	}
 	for _, s := range all {
+		if q.LocalPort != 0 && q.LocalPort != s.Local.Port() || s.State != sockets.Established && !slices.Contains(q.States, s.State) {
+			continue
+		}
 		if err := visit(s); err != nil {
 			return err
 		}
 	}
 	return nil
 }
+
+func (p fakePodSockets) ListConntrack(visit func(sockets.ConntrackEntry)) error {
+	for _, e := range p.redirects {
+		visit(e)
+	}
+	return nil
+}
+
+func (p fakePodSockets) NamespaceInode() (uint64, error) { return 1, nil }
 
 func (p fakePodSockets) Destroy(_ context.Context, s sockets.Socket) error {
 	p.mu.Lock()

@@ -56,9 +56,15 @@ func (j *severJob) canCloseActiveConns(order *v1alpha1.SeverOrder, now time.Time
 	return order.ClientsPerSecond > 0 && watched && !j.isServerProgressing(order, now)
 }
 
-// isServerProgressing reports whether the server has made progress within order.After.
+// isServerProgressing reports whether the server has made progress on its main port. That protects the
+// connections of all ports. Progress on another port, such as that of an exporter, protects only that port.
 func (j *severJob) isServerProgressing(order *v1alpha1.SeverOrder, now time.Time) bool {
-	return order.After != nil && j.serverProgress.hasProgressWithin(max(order.After.Duration, minNoProgressTime), now)
+	return j.isPortProgressing(j.target.Port, order, now)
+}
+
+// isPortProgressing reports whether the server has made progress on a port within order.After.
+func (j *severJob) isPortProgressing(port uint16, order *v1alpha1.SeverOrder, now time.Time) bool {
+	return order.After != nil && j.serverProgress.hasProgressWithin(port, max(order.After.Duration, minNoProgressTime), now)
 }
 
 // closeConnsBetweenRequests closes long-lived connections that have no request in progress, if the order sets
@@ -67,10 +73,15 @@ func (j *severJob) closeConnsBetweenRequests(ctx context.Context, order *v1alpha
 	allowed := j.slowServerDrain.limiter.refill(now, float64(order.GentlePerSecond), 0)
 	closed, gone, err := j.closeConnections(ctx, &j.slowServerDrain.closableConns.items, allowed, now)
 	j.slowServerDrain.limiter.consume(closed)
-	remaining := j.sampledClientConns.offeredCount + len(j.reconnectedConns) - closed - gone
-	j.recordConnectionCounts(closed, remaining, now)
+	if err == nil {
+		var stuck int
+		stuck, err = j.closeStuckConnsOfFailedPod(ctx, order, now)
+		closed += stuck
+	}
+	remaining := j.sampledClientConns.offeredCount + len(j.reconnectedConns) + j.keptConns.total() - closed - gone
+	j.recordConnectionCounts(closed, max(0, remaining), now)
 	switch {
-	case j.sampledClientConns.offeredCount == 0: // listClients has already set the Severing condition to "no clients left"
+	case j.sampledClientConns.offeredCount == 0: // listClients has already set the condition
 	case j.isServerProgressing(order, now):
 		message := "The server makes progress, so requests in progress stay open."
 		if order.GentlePerSecond > 0 {

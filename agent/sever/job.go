@@ -3,7 +3,6 @@ package sever
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -84,9 +84,12 @@ type severJob struct {
 	podSockets              podSockets
 	sampledClientConns      reservoirSample[sockets.Socket]
 	reconnectedConns        []sockets.Socket // new connections from recentlyClosedAddresses; they aren't in sampledClientConns
+	keptConns               keptConns
+	connLister              podconns.Lister
 	recentlyClosedAddresses closedAddressSet
 	connsListedAt           time.Time
 	surplus                 surplusConnState
+	stuck                   stuckConnState
 	serverProgress          progressTracker
 	slowServerDrain         slowServerDrain
 	retryAt                 time.Time // after an error, the job does nothing before this time
@@ -158,7 +161,8 @@ func (j *severJob) closeNamespace() {
 	if j.podSockets != nil {
 		_ = j.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
-	j.serverProgress = progressTracker{lastProgressAt: j.serverProgress.lastProgressAt}
+	j.serverProgress = progressTracker{lastProgressByPort: j.serverProgress.lastProgressByPort}
+	j.connLister, j.stuck = podconns.Lister{}, stuckConnState{}
 	j.podSockets, j.sampledClientConns, j.lastPodCheckPassedAt, j.lastPodCheckAttemptAt, j.connsListedAt = nil, reservoirSample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
 }
 
@@ -188,27 +192,38 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 	case checked: // checking the pod may have been slow, so start over and verify that the order is still valid
 		return 0
 	}
-	if fo.Trims() {
-		if err := j.closeSurplusConns(ctx, fo, order, now); err != nil {
-			return j.handleError(ctx, err, now)
-		}
-		return minCloseBatchInterval + rand.N(maxCloseBatchJitter)
+	var err error
+	pause := minCloseBatchInterval
+	switch {
+	case fo.Trims():
+		err = j.closeSurplusConns(ctx, fo, order, now)
+	case fo.ClosesStuckConnections():
+		err = j.closeStuckConns(ctx, order, now)
+	default:
+		pause, err = j.closeConnsOfFailedPod(ctx, order, now)
 	}
-	if err := j.listClients(ctx, order, now); err != nil {
+	if err != nil {
 		return j.handleError(ctx, err, now)
+	}
+	return pause + rand.N(maxCloseBatchJitter)
+}
+
+// closeConnsOfFailedPod closes one batch of connections of a pod that is out of service, and returns the
+// shortest wait until the next.
+func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (time.Duration, error) {
+	if err := j.listClients(ctx, order, now); err != nil {
+		return 0, err
 	}
 	rest := sleepToListTimeRatio * time.Since(now)
 	closeConns, pause := j.closeConnectionBatch, minCloseBatchInterval
-	if !j.canCloseActiveConns(order, now) {
+	onlyWorkingPortsLeft := j.sampledClientConns.offeredCount+len(j.reconnectedConns) == 0 && j.keptConns.onWorkingPorts > 0
+	if !j.canCloseActiveConns(order, now) || onlyWorkingPortsLeft {
 		closeConns, pause = j.closeConnsBetweenRequests, progressCheckInterval
-	}
-	if err := closeConns(ctx, order, now); err != nil {
-		return j.handleError(ctx, err, now)
 	}
 	if order.After != nil {
 		pause = max(pause, rest)
 	}
-	return pause + rand.N(maxCloseBatchJitter)
+	return pause, closeConns(ctx, order, now)
 }
 
 // refreshTarget checks the pod and opens its network namespace, unless the last check is recent. It reports
@@ -232,11 +247,11 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 	case err != nil:
 		return false, err
 	}
-	if j.podSockets != nil && !slices.Equal(t.addresses, j.target.addresses) {
+	if j.podSockets != nil && !slices.Equal(t.Addresses, j.target.Addresses) {
 		j.closeNamespace() // the pod has a new network namespace
 	}
 	if j.podSockets == nil {
-		ns, err := j.severer.openNamespace(ctx, t.addresses)
+		ns, err := j.severer.openNamespace(ctx, t.Addresses)
 		if err != nil {
 			return false, err
 		}
@@ -244,74 +259,6 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 	}
 	j.target, j.lastPodCheckPassedAt = t, j.lastPodCheckAttemptAt
 	return true, nil
-}
-
-// listClients lists the client connections of the pod. Unless the order asks for a check of the server's
-// progress, it reuses the previous list until that list is empty or too old.
-func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
-	checksProgress := order.After != nil
-	if age := now.Sub(j.connsListedAt); !checksProgress && !j.connsListedAt.IsZero() && (age < minConnListInterval || age < maxConnListAge && len(j.sampledClientConns.items) > 0) {
-		return nil
-	}
-	size := int(order.ClientsPerSecond) + 1
-	if !j.closeRateLimiter.hasGrantedInitialBurst {
-		size += int(order.FirstWave)
-	}
-	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns)}, nil
-	j.serverProgress.beginScan(now)
-	j.slowServerDrain.beginScan(order, now)
-	observerConns := 0
-	err := j.podSockets.List(ctx, sockets.Query{LocalPort: j.target.port, WithTCPInfo: checksProgress}, func(s sockets.Socket) error {
-		if !j.target.isExternalClient(s) {
-			return nil
-		}
-		observer := j.target.observerAddresses[s.Remote.Addr().WithZone("")]
-		reused := j.serverProgress.observeConnection(s, !observer, now)
-		switch {
-		case observer:
-			observerConns++
-		case j.recentlyClosedAddresses.contains(s.Remote):
-			j.reconnectedConns = append(j.reconnectedConns, s)
-		default:
-			j.sampledClientConns.offer(s)
-			j.slowServerDrain.addIfClosable(s, reused, now)
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	j.connsListedAt = now
-	// The message is set only once, because the number of connected observers changes all the time.
-	if j.sampledClientConns.offeredCount == 0 && !j.statusReporter.hasReason(v1alpha1.ReasonNoneLeft) {
-		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, noClientsLeftMessage(j.target.port, observerConns)})
-	}
-	return nil
-}
-
-// noClientsLeftMessage returns the message of the Severing condition for a pod without clients. The message
-// mentions connections from observers' IP addresses, because a real client that shares such an address (for
-// example a node's address) is never disconnected.
-func noClientsLeftMessage(port uint16, observerConns int) string {
-	if observerConns == 0 {
-		return fmt.Sprintf("No clients are connected to port %d.", port)
-	}
-	return fmt.Sprintf("No clients are connected to port %d. Open connections from addresses of observers: %d.", port, observerConns)
-}
-
-// isExternalClient reports whether a connection is from outside the pod.
-func (t *severTarget) isExternalClient(s sockets.Socket) bool {
-	remote := s.Remote.Addr().WithZone("")
-	if s.State != sockets.Established || s.Local.Port() != t.port ||
-		remote.IsLoopback() || s.Local.Addr().IsLoopback() || remote == s.Local.Addr().WithZone("") {
-		return false
-	}
-	for _, own := range t.addresses {
-		if remote == own {
-			return false
-		}
-	}
-	return true
 }
 
 // closeConnectionBatch closes as many connections as the rate limit allows, and records in the status how
@@ -332,7 +279,7 @@ func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.Sev
 	defer func() {
 		j.sampledClientConns.offeredCount -= closed - reconnected + gone
 		j.closeRateLimiter.consume(closed - reconnected)
-		j.recordClosedBatch(closed, j.sampledClientConns.offeredCount, now)
+		j.recordClosedBatch(closed, j.sampledClientConns.offeredCount+j.keptConns.total(), now)
 	}()
 	if len(j.sampledClientConns.items) == 0 {
 		return nil // don't start the rate limiter yet, so that its initial burst is saved until there are clients to disconnect
@@ -369,8 +316,7 @@ func (j *severJob) closeConnections(ctx context.Context, list *[]sockets.Socket,
 func (j *severJob) recordClosedBatch(closed, remaining int, now time.Time) {
 	j.recordConnectionCounts(closed, remaining, now)
 	if closed > 0 {
-		j.statusReporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering,
-			fmt.Sprintf("Closing client connections to port %d.", j.target.port)})
+		j.statusReporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Closing client connections to " + describePorts(j.target.Pod) + "."})
 	}
 }
 
@@ -379,7 +325,7 @@ func (j *severJob) recordConnectionCounts(closed, remaining int, now time.Time) 
 	j.severer.metrics.closedConnsTotal.Add(float64(closed))
 	at := metav1.NewMicroTime(now)
 	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
-		d.Port, d.Remaining = int32(j.target.port), int32(remaining)
+		d.Port, d.Remaining = int32(j.target.Port), int32(remaining)
 		if closed == 0 {
 			return
 		}

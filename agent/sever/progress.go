@@ -3,6 +3,7 @@ package sever
 import (
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -29,8 +30,9 @@ const (
 //
 // The zero value is ready to use.
 type progressTracker struct {
-	// lastProgressAt is zero if the server hasn't made progress yet.
-	firstScanAt, lastProgressAt time.Time
+	firstScanAt time.Time
+	// lastProgressByPort lacks the ports on which the server hasn't made progress yet.
+	lastProgressByPort map[uint16]time.Time
 	// previousConnsByCookie and currentConnsByCookie hold the connections of the last two scans, by socket cookie. New
 	// connections are left out while there are more than maxSampledConns.
 	previousConnsByCookie, currentConnsByCookie map[uint64]connectionState
@@ -63,14 +65,17 @@ func (p *progressTracker) beginScan(now time.Time) {
 	if p.currentConnsByCookie == nil {
 		p.currentConnsByCookie = map[uint64]connectionState{}
 	}
+	if p.lastProgressByPort == nil {
+		p.lastProgressByPort = map[uint16]time.Time{}
+	}
 	clear(p.currentConnsByCookie)
 }
 
 // observeConnection compares a connection with its state at the last scan, and records any progress of the
-// server. isClient is false for an observer's probe, because answering a probe doesn't count as progress.
+// server. Answering an observer's probe doesn't count as progress, and neither does the work of a sidecar.
 // reused is true if the client sends successive requests on the connection, and the server has just answered
 // one.
-func (p *progressTracker) observeConnection(s sockets.Socket, isClient bool, now time.Time) (reused bool) {
+func (p *progressTracker) observeConnection(s podconns.Conn, now time.Time) (reused bool) {
 	previous, known := p.previousConnsByCookie[s.Cookie]
 	if s.TCPInfo == nil || !known && max(len(p.previousConnsByCookie), len(p.currentConnsByCookie)) >= maxSampledConns {
 		return false
@@ -92,8 +97,9 @@ func (p *progressTracker) observeConnection(s sockets.Socket, isClient bool, now
 	current.hasWaitedForServer = !current.waitingForServerSince.IsZero() && now.Sub(current.waitingForServerSince) >= minConnInactivity
 	if known {
 		wrote := current.bytesWritten > previous.bytesWritten+maxControlFrameSize*uint64(max(1, current.segmentsSent-previous.segmentsSent))
-		if isAnswering := current.trackRequestsAndResponses(previous, now); consumed && previous.hasWaitedForServer || isClient && (wrote || isAnswering) {
-			p.lastProgressAt = now
+		isAnswering := current.trackRequestsAndResponses(previous, now)
+		if !s.EndsAtSidecar && (consumed && previous.hasWaitedForServer || s.Peer != podconns.Observer && (wrote || isAnswering)) {
+			p.lastProgressByPort[s.Port] = now
 		}
 		current.hasClientSentData = previous.hasClientSentData || current.bytesReceived > previous.bytesReceived
 	}
@@ -113,9 +119,10 @@ func (c *connectionState) trackRequestsAndResponses(previous connectionState, no
 	return now.Sub(previous.allRequestsAnsweredAt) < minKeepaliveInterval
 }
 
-// hasProgressWithin reports whether the server has made progress in the last period.
-func (p *progressTracker) hasProgressWithin(period time.Duration, now time.Time) bool {
-	return !p.lastProgressAt.IsZero() && now.Sub(p.lastProgressAt) < period
+// hasProgressWithin reports whether the server has made progress on a port in the last period.
+func (p *progressTracker) hasProgressWithin(port uint16, period time.Duration, now time.Time) bool {
+	at, known := p.lastProgressByPort[port]
+	return known && now.Sub(at) < period
 }
 
 // isConnectionIdle reports whether a connection is between two requests: the last data came from the server,

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -46,9 +47,13 @@ func TestProgressIsWorkThatGetsDone(t *testing.T) {
 		for _, s := range []sockets.Socket{c.before, c.after} {
 			now = now.Add(100 * time.Millisecond)
 			p.beginScan(now)
-			p.observeConnection(s, !c.probe, now)
+			conn := podconns.Conn{Socket: s}
+			if c.probe {
+				conn.Peer = podconns.Observer
+			}
+			p.observeConnection(conn, now)
 		}
-		if got := p.hasProgressWithin(time.Second, now); got != c.want {
+		if got := p.hasProgressWithin(0, time.Second, now); got != c.want {
 			t.Errorf("%s: progress is %t, want %t", c.name, got, c.want)
 		}
 	}
@@ -77,9 +82,9 @@ func TestShortAnswersAreProgressAndControlFramesAreNot(t *testing.T) {
 			info.DataSegmentsSent, info.BytesAcked = info.DataSegmentsSent+e.out, info.BytesAcked+30*uint64(e.out)
 			now = now.Add(c.scanInterval)
 			p.beginScan(now)
-			p.observeConnection(sockets.Socket{Cookie: 1, Inode: 7, TCPInfo: &info}, true, now)
+			p.observeConnection(podconns.Conn{Socket: sockets.Socket{Cookie: 1, Inode: 7, TCPInfo: &info}}, now)
 		}
-		if got := p.hasProgressWithin(time.Minute, now); got != c.want {
+		if got := p.hasProgressWithin(0, time.Minute, now); got != c.want {
 			t.Errorf("%s: progress is %t, want %t", c.name, got, c.want)
 		}
 	}

@@ -1,8 +1,9 @@
 // Package sever closes client connections of servers that hang, so that the clients reconnect elsewhere. The
 // controller writes an order into the status of a Failover, and renews it for as long as it applies. The
 // severer acts only on pods of its own node. It enters the pod's network namespace and makes the kernel reset
-// connections to the given port, at the given rate. This works whatever the server's process does. If the
-// order requests it, the severer checks before each wave that the server still makes no progress.
+// connections to the given ports, at the given rate. This works whatever the server's process does. If the
+// order requests it, the severer checks before each wave that the server still makes no progress. If only one
+// process of a pod hangs, it closes only the connections of that process.
 //
 // The severer doesn't end MQTT sessions: these last until their lease expires. It runs in a separate process,
 // because it needs privileges that an agent must not have.
@@ -26,6 +27,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -40,6 +43,9 @@ type Config struct {
 	// Namespaces is the directory where the container runtime mounts the network namespaces of
 	// pods. Its default is /run/netns.
 	Namespaces string
+	// ProcDir is the directory where the node's /proc is mounted. If it is empty, the severer can't close the
+	// connections of a single hung process.
+	ProcDir string
 	// Sweeper receives the Failovers of nodes. If it is nil, the severer ignores them.
 	Sweeper    Sweeper
 	Logger     *slog.Logger
@@ -73,7 +79,8 @@ func (c *Config) validate() error {
 
 // podSockets gives access to the sockets in the network namespace of a pod.
 type podSockets interface {
-	List(ctx context.Context, q sockets.Query, visit func(sockets.Socket) error) error
+	podconns.Namespace
+	NamespaceInode() (uint64, error)
 	Destroy(ctx context.Context, s sockets.Socket) error
 	Close() error
 }
@@ -90,10 +97,10 @@ type clusterAPI interface {
 
 // severTarget is a pod for which the severer may close connections.
 type severTarget struct {
-	addresses []netip.Addr
-	port      uint16
-	// observerAddresses belong to the pods that probe servers. Their connections stay open.
-	observerAddresses map[netip.Addr]bool
+	podconns.Pod
+	// servicesByRoutedPort names a Service for each of the other ports that one still routes to. Their
+	// connections stay open, because the clients would reconnect to the pod.
+	servicesByRoutedPort map[uint16]string
 }
 
 // Severer closes client connections to the pods on one node, when the status of a Failover orders it to.
@@ -102,6 +109,8 @@ type Severer struct {
 	kube          *kubeCluster // nil in tests
 	cluster       clusterAPI
 	openNamespace func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
+	// findProcesses returns the processes in a network namespace. It is nil if they can't be read.
+	findProcesses func(namespaceInode uint64) hungprocess.Processes
 	metrics       *severMetrics
 
 	mu   sync.Mutex
@@ -130,6 +139,13 @@ func New(cfg Config) (*Severer, error) {
 		return nil, err
 	}
 	s.kube = k
+	if cfg.ProcDir != "" {
+		processes, err := hungprocess.OpenNodeProcesses(cfg.ProcDir)
+		if err != nil {
+			return nil, fmt.Errorf("sever: %w", err)
+		}
+		s.findProcesses = processes.InNamespace
+	}
 	return s, nil
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 )
@@ -158,7 +159,7 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	cluster := &fixedTargetCluster{target: severTarget{addresses: addresses, port: 1883, observerAddresses: map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true}}}
+	cluster := &fixedTargetCluster{target: severTarget{Pod: podconns.Pod{Addresses: addresses, Port: 1883, Observers: map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true}}}}
 	s, err := newSeverer(Config{Node: "here", Namespace: "rollcall", Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry()},
 		cluster, func(ctx context.Context, a []netip.Addr) (podSockets, error) { return Enter(ctx, dir, a) })
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -62,11 +63,10 @@ func (j *severJob) recountSurplusConns(ctx context.Context, limit int) error {
 	if s.isClosableListFinal {
 		found.capacity = 0
 	}
-	err := j.podSockets.List(ctx, sockets.Query{LocalPort: j.target.port}, func(c sockets.Socket) error {
-		if j.target.isExternalClient(c) && !j.target.observerAddresses[c.Remote.Addr().WithZone("")] {
-			found.offer(c)
+	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{}, time.Now(), func(c podconns.Conn) {
+		if c.Peer == podconns.Client {
+			found.offer(c.Socket)
 		}
-		return nil
 	})
 	if err != nil {
 		return err

@@ -37,7 +37,7 @@ const (
 	ConditionReady = "Ready"
 	// ConditionHealthy is True if every member is alive, and Unknown if there is no evidence.
 	// Late clients don't change it. If several reasons apply, it gives the first of Dead,
-	// Overloaded, Orphaned, Suspect, AgentDown, Isolated, Silent. Positive polarity.
+	// Overloaded, StuckConnections, Orphaned, Suspect, AgentDown, Isolated, Silent. Positive polarity.
 	ConditionHealthy = "Healthy"
 	// ConditionFrozen is True while failover is stopped, for example by a pause. Rollcall still reports the
 	// states of members. Negative polarity.

@@ -32,7 +32,7 @@ const (
 	// namespace. Set agent.sever.networkNamespaces to where your container runtime keeps them.
 	ReasonNoNamespace = "NoNamespace"
 	// ReasonNotPermitted (Severing=False): the severer lacks CAP_NET_ADMIN or CAP_SYS_ADMIN.
-	// Allow privileged pods, and check SELinux and AppArmor.
+	// Allow privileged pods, and check AppArmor and agent.sever.seLinuxType.
 	ReasonNotPermitted = "NotPermitted"
 	// ReasonNotSupported (Severing=False): the node's kernel can't close connections of other
 	// processes (CONFIG_INET_DIAG_DESTROY), as on Docker Desktop. Restart the pod.
@@ -147,11 +147,11 @@ const (
 	// ReasonNoSeverer (KernelAsked=False): no severer reports from a node. Set
 	// agent.sever.enabled=true in the chart.
 	ReasonNoSeverer = "NoSeverer"
-	// ReasonKernelBlind (KernelAsked=False): a severer can't query the kernel. The message
-	// says why.
+	// ReasonKernelBlind (KernelAsked=False): a severer can't see a pod's connections, as with hostNetwork, Kata
+	// or gVisor. The message says why.
 	ReasonKernelBlind = "KernelBlind"
-	// ReasonCannotClose (KernelAsked=False): a node's kernel can't close connections, so that
-	// clients of a hung server there reconnect only after their own timeout.
+	// ReasonCannotClose (KernelAsked=False): a node's kernel can't close connections, or SELinux denies it.
+	// Clients of a hung server there reconnect only after their own timeout.
 	ReasonCannotClose = "CannotClose"
 	// ReasonNoConntrack (KernelAsked=False): a severer can't read its node's conntrack table. When
 	// another node dies, it can't close connections through Services. The message says why.

@@ -224,6 +224,10 @@ agent:
     networkNamespaces: /run/netns
     # -- Directory with the namespaces of the node itself. When another node fails, the severer finds connections through Services in this node's conntrack table. For that it gets CAP_SYS_PTRACE and no AppArmor profile; empty: off.
     nodeNamespaces: /proc/1/ns
+    # -- Directory with the node's processes. If one process of a pod hangs while others work, the severer closes only its connections. For that it gets CAP_SYS_PTRACE, CAP_DAC_READ_SEARCH and no AppArmor profile; empty: off.
+    processes: /proc
+    # -- SELinux type of the severer. The type of ordinary containers can't close connections. Nodes without SELinux ignore it; empty: the runtime's default.
+    seLinuxType: spc_t
     # -- With `askKernel`: directory where the node's cgroups are mounted (version 1 or 2). The severer then also reports servers that a CPU limit throttles, or that wait for a processor or memory; empty: off.
     cgroups: /sys/fs/cgroup
     # -- Requests and limits.

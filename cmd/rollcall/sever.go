@@ -23,6 +23,7 @@ func severCommand() *cobra.Command {
 		installationOptions
 		node, zone, netnsDir      string
 		cgroupsDir, nodeNetnsFile string
+		procDir                   string
 		presenceName, tokenFile   string
 		serverAddresses           []string
 		checkKernelOnly           bool
@@ -32,7 +33,10 @@ func severCommand() *cobra.Command {
 		Short: "Run a node's severer, which closes connections to hung pods and dead nodes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.checkKernelOnly {
-				if err := checkKernelCanCloseSockets(); err != nil {
+				if err := checkKernelCanCloseSockets(); errors.Is(err, sockets.ErrNotPermitted) {
+					fmt.Println("Note: this pod isn't allowed to ask whether the kernel can close connections. The condition KernelAsked of a Presence says whether the severer can.")
+					return nil
+				} else if err != nil {
 					fmt.Println("Note:", err)
 					return nil
 				}
@@ -80,8 +84,8 @@ func severCommand() *cobra.Command {
 						return err
 					}
 					kernel, err := sampler.New(sampler.Config{
-						CannotClose: errors.Is(closeErr, sockets.ErrDestroyUnsupported),
-						Node:        o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netnsDir, Cgroups: o.cgroupsDir, Presence: o.presenceName, Servers: o.serverAddresses,
+						CannotClose: errors.Is(closeErr, sockets.ErrDestroyUnsupported) || errors.Is(closeErr, sockets.ErrNotPermitted), CannotCloseDetail: denialDetail(closeErr),
+						ProcDir: o.procDir, Node: o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netnsDir, Cgroups: o.cgroupsDir, Presence: o.presenceName, Servers: o.serverAddresses,
 						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Logger: log, Registerer: metrics,
 					})
 					if err != nil {
@@ -96,7 +100,7 @@ func severCommand() *cobra.Command {
 					return err
 				}
 				s, err := sever.New(sever.Config{
-					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, Sweeper: sweeper, Logger: log, Registerer: metrics,
+					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, ProcDir: o.procDir, Sweeper: sweeper, Logger: log, Registerer: metrics,
 				})
 				if err != nil {
 					return err
@@ -120,6 +124,7 @@ func severCommand() *cobra.Command {
 	f.StringSliceVar(&o.serverAddresses, "servers", nil, "`addresses` of heartbeat servers, host:port, comma separated. The severer reports to them what the kernel counts of the watched servers on this node; empty: no reports")
 	f.StringVar(&o.tokenFile, "token-file", "", "`file` with the credential for heartbeat servers. It is read again for each connection")
 	f.StringVar(&o.cgroupsDir, "cgroups", "", "`directory` where this node's cgroups are mounted. The severer also reports what keeps a watched server from running: a CPU limit, or a lack of processors or memory; empty: off")
+	f.StringVar(&o.procDir, "proc", "", "`directory` where this node's /proc is mounted. The severer also finds and closes the connections of a single hung process; empty: off")
 	f.StringVar(&o.netnsDir, "netns", "/run/netns", "`directory` where this node's container runtime mounts the network namespaces of pods")
 	f.StringVar(&o.nodeNetnsFile, "node-netns", "", "`file` of this node's own network namespace, such as its /proc/1/ns/net. When another node dies, the conntrack table there shows which connections through Services lead to it; empty: these stay open")
 	f.BoolVar(&o.checkKernelOnly, "check-kernel", false, "only print whether this node's kernel can close connections, and exit")
@@ -134,4 +139,12 @@ func checkKernelCanCloseSockets() error {
 	}
 	defer func() { _ = kernel.Close() }() // nothing was written to the socket, so an error of Close doesn't matter
 	return kernel.CanDestroy()
+}
+
+// denialDetail returns the cause and the fix if the kernel denies the severer to close connections.
+func denialDetail(closeErr error) string {
+	if !errors.Is(closeErr, sockets.ErrNotPermitted) {
+		return ""
+	}
+	return "SELinux or another security module denies it. Set the Helm value agent.sever.seLinuxType to a type that may, such as spc_t"
 }

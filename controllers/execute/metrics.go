@@ -34,7 +34,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 		}),
 	}
 	for _, r := range []v1alpha1.FailoverReason{
-		v1alpha1.FailoverOverloaded, v1alpha1.FailoverDead, v1alpha1.FailoverReturned, v1alpha1.FailoverRebalance,
+		v1alpha1.FailoverOverloaded, v1alpha1.FailoverDead, v1alpha1.FailoverReturned, v1alpha1.FailoverRebalance, v1alpha1.FailoverStuck,
 	} {
 		m.failoversCreated.WithLabelValues(string(r))
 	}

@@ -75,7 +75,7 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 		if o.GentlePerSecond > 0 {
 			order.WithGentlePerSecond(o.GentlePerSecond)
 		}
-		order.After = o.After
+		order.After, order.StuckAfter, order.OtherPorts = o.After, o.StuckAfter, o.OtherPorts
 		status.WithSever(order)
 	}
 	if s.Node != nil {

@@ -25,6 +25,8 @@ type reportEntry struct {
 	serverLoadPercent                int
 	resourcePressure                 string
 	workProgress                     wire.WorkProgress
+	otherPortConnectionCount         int
+	stuckConnections                 wire.StuckConnections
 	severSweepReport                 wire.SweepReport
 }
 
@@ -81,6 +83,7 @@ func observationEntry(o record.Observation) reportEntry {
 		agentBootTime: o.ObserverBootTime, reportSeq: o.Seq, reportedState: string(o.Result), stateChangedAt: o.Since, observerNode: o.Node, observerZone: o.Zone,
 		serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.ObserverUnhealthyScore > 0,
 		responseMicros: o.AnswerTimeMicros, queueDelayMicros: o.QueueDelayMicros, serverConnectionCount: connections, serverLoadPercent: o.Load, resourcePressure: o.Pressure.Kind, workProgress: o.Progress,
+		otherPortConnectionCount: o.OtherPortConnections, stuckConnections: o.Stuck,
 	}
 }
 

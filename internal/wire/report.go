@@ -58,6 +58,14 @@ type Observation struct {
 	// CannotCloseConnections is true if the kernel of the server's node doesn't support closing the server's
 	// connections. Only the severer on that node reports it.
 	CannotCloseConnections bool `json:"cannotClose,omitempty"`
+	// CannotCloseDetail is the cause, if it isn't a missing feature of the kernel.
+	CannotCloseDetail string `json:"cannotCloseDetail,omitempty"`
+	// OtherPortConnections is the number of clients on the other ports that the server's Services route to.
+	// Connections doesn't include them.
+	OtherPortConnections int `json:"otherPorts,omitempty"`
+	// Stuck describes the connections that wait for one hung process of the server. Only the severer on the
+	// server's node reports it.
+	Stuck StuckConnections `json:"stuck,omitzero"`
 	// Detail explains Result, for example "oldest unanswered ping 1.42s old, acknowledged by the kernel".
 	Detail string `json:"detail,omitempty"`
 }
@@ -132,6 +140,15 @@ type ResourcePressure struct {
 	// Detail is a phrase that completes "its pod was …", for example "throttled 93 % of the last 2s, by its
 	// CPU limit".
 	Detail string `json:"detail,omitempty"`
+}
+
+// StuckConnections are the connections that wait for a hung process, while other processes of its pod work.
+type StuckConnections struct {
+	Count int `json:"stuckCount"`
+	// CanClose is false if the process has read all requests, and may still work on them.
+	CanClose bool `json:"canClose,omitempty"`
+	// Process is a sentence without a capital and a full stop, such as: process 7 ("node") is stopped.
+	Process string `json:"process"`
 }
 
 // WorkProgress shows whether a server completes requests, according to its metrics.

@@ -42,18 +42,18 @@ func TestSevererHasMinimalPrivileges(t *testing.T) {
 	if s.Privileged != nil && *s.Privileged || *s.AllowPrivilegeEscalation || !*s.ReadOnlyRootFilesystem {
 		t.Errorf("the severer has the security context %+v", s)
 	}
-	if !slices.Equal(s.Capabilities.Drop, []corev1.Capability{"ALL"}) || !slices.Equal(s.Capabilities.Add, []corev1.Capability{"NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE"}) {
+	if !slices.Equal(s.Capabilities.Drop, []corev1.Capability{"ALL"}) || !slices.Equal(s.Capabilities.Add, []corev1.Capability{"NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE", "DAC_READ_SEARCH"}) {
 		t.Errorf("the severer has the capabilities %+v", s.Capabilities)
 	}
 	var volumes []string
 	for _, v := range spec.Volumes {
 		volumes = append(volumes, v.Name)
-		if v.HostPath != nil && !slices.Contains([]string{"/run/netns", "/sys/fs/cgroup", "/proc/1/ns"}, v.HostPath.Path) {
+		if v.HostPath != nil && !slices.Contains([]string{"/run/netns", "/sys/fs/cgroup", "/proc/1/ns", "/proc"}, v.HostPath.Path) {
 			t.Errorf("the severer mounts %s of the host", v.HostPath.Path)
 		}
 	}
 	slices.Sort(volumes)
-	if !slices.Equal(volumes, []string{"cgroups", "netns", "node-ns", "tls", "token"}) {
+	if !slices.Equal(volumes, []string{"cgroups", "netns", "node-ns", "proc", "tls", "token"}) {
 		t.Errorf("the severer has the volumes %v", volumes)
 	}
 	for _, m := range c.VolumeMounts {
@@ -71,11 +71,24 @@ func TestSevererHasMinimalPrivileges(t *testing.T) {
 	}
 }
 
-func TestSevererNeedsLessWithoutTheNodesNamespaces(t *testing.T) {
-	r := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.nodeNamespaces=")
+func TestSevererNeedsLessWithoutTheNodesNamespacesAndProcesses(t *testing.T) {
+	r := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.nodeNamespaces=,agent.sever.processes=")
 	c := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0]
-	if s := c.SecurityContext; s.AppArmorProfile != nil || slices.Contains(s.Capabilities.Add, "SYS_PTRACE") || slices.Contains(c.Args, "--node-netns=/host/ns/net") {
+	if s := c.SecurityContext; s.AppArmorProfile != nil || len(s.Capabilities.Add) != 2 || slices.Contains(c.Args, "--node-netns=/host/ns/net") || slices.Contains(c.Args, "--proc=/host/proc") {
 		t.Errorf("the severer has the security context %+v and the flags %q", s, c.Args)
+	}
+}
+
+// SELinux denies ordinary containers to close sockets, also outside OpenShift.
+func TestSevererHasAnSELinuxTypeThatMayCloseConnections(t *testing.T) {
+	for set, want := range map[string]string{"": "spc_t", ",agent.sever.seLinuxType=super_t": "super_t", ",agent.sever.seLinuxType=": ""} {
+		r, got := renderChart(t, "--set", "agent.sever.enabled=true"+set), ""
+		if o := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0].SecurityContext.SELinuxOptions; o != nil {
+			got = o.Type
+		}
+		if got != want {
+			t.Errorf("with %q, the severer has the type %q, want %q", set, got, want)
+		}
 	}
 }
 
@@ -111,7 +124,7 @@ func TestSevererGetsServerTokenOnlyForKernelReports(t *testing.T) {
 	if !canReport(with) {
 		t.Error("the severer has no permission to report")
 	}
-	without := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.askKernel=false", "--set", "agent.sever.nodeNamespaces=")
+	without := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.askKernel=false", "--set", "agent.sever.nodeNamespaces=,agent.sever.processes=")
 	spec := podTemplate(t, without.mustFind(t, "DaemonSet", "rollcall-sever")).Spec
 	if len(spec.Volumes) != 1 || len(spec.Containers[0].VolumeMounts) != 1 || slices.ContainsFunc(spec.Containers[0].Args, func(a string) bool { return strings.HasPrefix(a, "--servers") }) {
 		t.Errorf("with askKernel=false, the severer has the volumes %+v and the flags %q", spec.Volumes, spec.Containers[0].Args)

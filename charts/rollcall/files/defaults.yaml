@@ -4,6 +4,8 @@ access.idSuffixes: true
 admissionPolicy.readinessGates: auto
 agent.affinity: {}
 agent.sever.nodeNamespaces: /proc/1/ns
+agent.sever.processes: /proc
+agent.sever.seLinuxType: spc_t
 controller.nodeCondition: false
 controller.recording:
   memory: 64Mi

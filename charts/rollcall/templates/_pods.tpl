@@ -266,3 +266,9 @@ spec:
         requests: {cpu: 10m, memory: 32Mi}
         limits: {memory: 128Mi}
 {{- end -}}
+
+{{/* The capabilities of the severer, as a list. */}}
+{{- define "rollcall.sever.capabilities" -}}
+{{- $sever := .Values.agent.sever -}}
+[NET_ADMIN, SYS_ADMIN{{ if or $sever.nodeNamespaces $sever.processes }}, SYS_PTRACE{{ end }}{{ if $sever.processes }}, DAC_READ_SEARCH{{ end }}]
+{{- end -}}

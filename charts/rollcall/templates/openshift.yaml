@@ -19,7 +19,7 @@ allowHostIPC: false
 allowHostNetwork: false
 allowHostPID: false
 allowHostPorts: false
-allowedCapabilities: [NET_ADMIN, SYS_ADMIN{{ if .Values.agent.sever.nodeNamespaces }}, SYS_PTRACE{{ end }}]
+allowedCapabilities: {{ include "rollcall.sever.capabilities" . }}
 readOnlyRootFilesystem: true
 runAsUser: {type: RunAsAny}
 seLinuxContext: {type: RunAsAny}

@@ -232,7 +232,7 @@ type KernelObservation struct {
 	ObserverStartedAt time.Time `snapshot:"Booted"`
 	ObserverHealthy   bool      `snapshot:"Healthy"`
 	ObserverOnline    bool      `snapshot:"Online"`
-	// Connections is the number of client connections. Negative: not counted.
+	// Connections is the number of client connections on the main port. Negative: not counted.
 	Connections int    `snapshot:"Connections"`
 	Detail      string `snapshot:"Detail"`
 	// PressureKind is the kind of resource shortage that keeps the pod from running (wire.ResourcePressure),
@@ -244,6 +244,28 @@ type KernelObservation struct {
 	CannotCloseConnections bool `snapshot:"CannotClose"`
 	// CPULoadPercent is how much of its CPU limit the pod uses, in percent. Zero: little, or not known.
 	CPULoadPercent int `snapshot:"Load"`
+	// CannotCloseDetail is the cause of CannotCloseConnections, if it isn't a missing feature of the kernel.
+	CannotCloseDetail string `snapshot:"CannotCloseDetail"`
+	// OtherPortConnections is the number of client connections on the other ports that Services route to.
+	OtherPortConnections int `snapshot:"OtherPortConnections"`
+	// Stuck describes the connections that wait for one hung process of the server.
+	Stuck wire.StuckConnections `snapshot:"Stuck"`
+}
+
+// AllConnections returns the number of client connections on all ports. Negative: not counted.
+func (k KernelObservation) AllConnections() int {
+	if k.Connections < 0 {
+		return k.Connections
+	}
+	return k.Connections + k.OtherPortConnections
+}
+
+// StuckConnections returns Stuck if the report can be trusted, and otherwise the zero value.
+func (k KernelObservation) StuckConnections(now time.Time) wire.StuckConnections {
+	if !k.isUsable(now) {
+		return wire.StuckConnections{}
+	}
+	return k.Stuck
 }
 
 func (k KernelObservation) isUsable(now time.Time) bool {
@@ -354,6 +376,14 @@ type ServerPolicy struct {
 	// MinHealthy returns how many of all servers must be healthy. With fewer, failover stops. Nil:
 	// half of them, rounded up.
 	MinHealthy func(total int) int
+}
+
+// FailureLimit returns how many of all servers may fail at once.
+func (p ServerPolicy) FailureLimit(total int) int {
+	if p.MaxFailed == nil {
+		return max(1, defaultMaxFailed(total))
+	}
+	return max(1, p.MaxFailed(total))
 }
 
 // NodeEvidence is everything that the controller knows about one node.

@@ -88,16 +88,13 @@ type Socket struct {
 	TimeSinceLastReceive time.Duration
 	// IsAccepted is false while the connection waits in the accept queue.
 	IsAccepted bool
-	// IsFromClient is true if the connection counts as a client of the server.
-	IsFromClient bool
 }
 
 // ScanResult is the health of a server after one scan of its sockets.
 type ScanResult struct {
 	State State
 	// Detail explains State to users.
-	Detail            string
-	ClientConnections int
+	Detail string
 	// NeedsRecheck is true if the next scan should follow soon: data or connections wait, and the server has
 	// read nothing since the last scan.
 	NeedsRecheck bool
@@ -158,7 +155,6 @@ type Scan struct {
 	listenerIDs  map[uint64]bool
 	// hasListenerFromLastScan is true if a socket that listened at the last scan still listens.
 	hasListenerFromLastScan bool
-	clientConns             int
 	totalConns              int
 	unreadBytes             uint64
 	connsWithUnreadData     int
@@ -203,9 +199,6 @@ func (scan *Scan) AddSocket(sock Socket) {
 		return
 	}
 	scan.totalConns++
-	if sock.IsFromClient {
-		scan.clientConns++
-	}
 	if sock.BytesUnread > 0 {
 		scan.connsWithUnreadData++
 		scan.unreadBytes += uint64(sock.BytesUnread)
@@ -323,7 +316,7 @@ func (scan *Scan) Finish() ScanResult {
 func (scan *Scan) result(fullest acceptQueue, isFull bool) ScanResult {
 	s := scan.tracker
 	waiting, stuck, longest := s.countStuckConns()
-	f := ScanResult{ClientConnections: scan.clientConns, NeedsRecheck: isFull || (scan.isLastScanTooOld || !scan.hasServerReadData) && (waiting > 0 || fullest.length > 0)}
+	f := ScanResult{NeedsRecheck: isFull || (scan.isLastScanTooOld || !scan.hasServerReadData) && (waiting > 0 || fullest.length > 0)}
 	switch {
 	case len(scan.acceptQueues) == 0:
 		f.State, f.Detail = StatePortClosed, "nothing listens on the port"

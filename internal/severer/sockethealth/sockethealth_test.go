@@ -39,7 +39,7 @@ func (w *fakeServer) listSockets(visit func(Socket)) {
 	for id, c := range w.conns {
 		visit(Socket{
 			ID: id, BytesReceived: c.received, BytesUnread: uint32(c.received - c.read), TimeSinceLastReceive: c.sinceReceived,
-			IsAccepted: !c.queued, IsFromClient: true,
+			IsAccepted: !c.queued,
 		})
 		c.sinceReceived += scanInterval
 	}
@@ -301,7 +301,7 @@ func TestScanResultDetailHasCountsAndDuration(t *testing.T) {
 		}
 	})
 	f := all[len(all)-1]
-	if want := "300 bytes on 3 of 3 connections are unread, and the server has read nothing for 4.5s"; f.Detail != want || f.ClientConnections != 3 || !f.NeedsRecheck {
+	if want := "300 bytes on 3 of 3 connections are unread, and the server has read nothing for 4.5s"; f.Detail != want || !f.NeedsRecheck {
 		t.Errorf("got %+v, want %q", f, want)
 	}
 	all = simulateScans(newFakeServer(1), 6, func(n int, w *fakeServer) {
@@ -427,7 +427,7 @@ func TestIncompleteScanIsIgnored(t *testing.T) {
 			continue
 		}
 		w.listSockets(scan.AddSocket)
-		if f := scan.Finish(); f.State.IsHung() || f.ClientConnections != 3 {
+		if f := scan.Finish(); f.State.IsHung() {
 			t.Fatalf("check %d: got %+v", n, f)
 		}
 		now = now.Add(scanInterval)

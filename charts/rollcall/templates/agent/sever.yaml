@@ -33,12 +33,12 @@ spec:
             runAsNonRoot: false
             runAsUser: 0
             runAsGroup: 0
-            {{- if include "rollcall.openshift" . }}
-            # The default SELinux context can't enter the network namespaces of other pods.
-            seLinuxOptions: {type: spc_t}
+            {{- with .Values.agent.sever.seLinuxType }}
+            # The default SELinux context can't enter the network namespaces of other pods, or close sockets.
+            seLinuxOptions: {type: {{ . | quote }}}
             {{- end }}
-            {{- if .Values.agent.sever.nodeNamespaces }}
-            # The default profiles forbid opening the namespaces of the node's first process.
+            {{- if or .Values.agent.sever.nodeNamespaces .Values.agent.sever.processes }}
+            # The default profiles forbid looking into the node's other processes.
             appArmorProfile: {type: Unconfined}
             {{- end }}
             capabilities:
@@ -46,7 +46,8 @@ spec:
               # SYS_ADMIN: enter the network namespace of a server's pod.
               # NET_ADMIN: make the kernel close a connection there.
               # SYS_PTRACE: open the node's own network namespace, for its conntrack table.
-              add: [NET_ADMIN, SYS_ADMIN{{ if .Values.agent.sever.nodeNamespaces }}, SYS_PTRACE{{ end }}]
+              # SYS_PTRACE and DAC_READ_SEARCH: see which process of a pod holds a connection.
+              add: {{ include "rollcall.sever.capabilities" . }}
           args:
             - sever
             - --node=$(NODE_NAME)
@@ -56,6 +57,9 @@ spec:
             - --netns=/run/netns
             {{- if .Values.agent.sever.nodeNamespaces }}
             - --node-netns=/host/ns/net
+            {{- end }}
+            {{- if .Values.agent.sever.processes }}
+            - --proc=/host/proc
             {{- end }}
             {{- if .Values.agent.sever.askKernel }}
             - --servers={{ include "rollcall.server.clientAddress" . }}
@@ -79,6 +83,9 @@ spec:
             {{- if .Values.agent.sever.nodeNamespaces }}
             - {name: node-ns, mountPath: /host/ns, readOnly: true}
             {{- end }}
+            {{- if .Values.agent.sever.processes }}
+            - {name: proc, mountPath: /host/proc, readOnly: true}
+            {{- end }}
             {{- if .Values.agent.sever.askKernel }}
             {{- if .Values.agent.sever.cgroups }}
             # The cgroups of other pods show what keeps their servers from running. The mount is
@@ -99,6 +106,10 @@ spec:
         {{- end }}
         {{- with .Values.agent.sever.nodeNamespaces }}
         - name: node-ns
+          hostPath: {path: {{ . | quote }}, type: Directory}
+        {{- end }}
+        {{- with .Values.agent.sever.processes }}
+        - name: proc
           hostPath: {path: {{ . | quote }}, type: Directory}
         {{- end }}
         - name: netns

@@ -66,6 +66,10 @@ type Diversion struct {
 	// PodsWithPinnedLabel are the pods ("namespace/pod") whose label must not change, because the selector of
 	// their workload requires it. The value is the name of the workload, such as "Deployment web".
 	PodsWithPinnedLabel map[string]string `snapshot:"Held"`
+	// OtherPorts are the sorted TCP ports besides servers.port that Services route to.
+	// UndivertableOtherServices are the Services that keep routing to these ports of a pod that is out of service.
+	OtherPorts                []int32  `snapshot:"OtherPorts"`
+	UndivertableOtherServices []string `snapshot:"UndivertableOther"`
 
 	workloads map[types.UID]*workloadPods `snapshot:"workloads"`
 }
@@ -177,7 +181,8 @@ func chooseOutOfServiceMethod(s *v1alpha1.ServersSpec, a AdmissionFeatures, serv
 }
 
 // diversionForMode examines the pods and their Services, and returns the Diversion for the given mode.
-// Services that don't route to the servers' port appear only in ServicesWithoutEndpoints and PodsByService.
+// Services that don't route to the servers' port appear only in ServicesWithoutEndpoints, PodsByService and
+// UndivertableOtherServices.
 func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services []*corev1.Service, port intstr.IntOrString) Diversion {
 	d := Diversion{DivertMode: mode, PodsByService: map[string][]string{}, workloads: map[types.UID]*workloadPods{}}
 	divertable, undivertable, headless := map[string]bool{}, map[string]bool{}, map[string]bool{}
@@ -217,6 +222,7 @@ func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services 
 			if canDivert && !d.UsesAcceptingLabel() {
 				d.PodsByService[s.Name] = append(d.PodsByService[s.Name], pod.Namespace+"/"+pod.Name)
 			}
+			d.addOtherPorts(s, pod, port, canDivert)
 			if !pods.ServiceRoutesTo(s, pod, port) {
 				continue
 			}

@@ -28,6 +28,15 @@ func (d Diversion) NoEndpointsCondition() (reason, message string) {
 // DivertedCondition returns the status, the reason and the message of the condition Diverted. If clients can't be
 // moved, the message includes the fix.
 func (d Diversion) DivertedCondition() (canDivert bool, reason, message string) {
+	canDivert, reason, message = d.conditionForMainPort()
+	if canDivert && len(d.UndivertableOtherServices) > 0 {
+		return true, v1alpha1.ReasonOtherPortNotDiverted, d.otherPortsMessage()
+	}
+	return canDivert, reason, message
+}
+
+// conditionForMainPort returns the condition Diverted for the Services that route to servers.port.
+func (d Diversion) conditionForMainPort() (canDivert bool, reason, message string) {
 	if reason, message = d.NoEndpointsCondition(); reason != "" {
 		return false, reason, message
 	}

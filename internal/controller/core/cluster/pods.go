@@ -50,6 +50,8 @@ type Pod struct {
 	CreatedUnix      int64  `snapshot:"Created"`
 	// Owner is the workload that controls the pod. Its UID is empty if there is none.
 	Owner OwnerRef `snapshot:"Owner"`
+	// RuntimeClass is empty if the pod uses the node's default runtime.
+	RuntimeClass string `snapshot:"RuntimeClass"`
 }
 
 // OwnerRef is a workload that controls pods, such as a ReplicaSet.
@@ -68,6 +70,9 @@ func PodOf(p *corev1.Pod) Pod {
 	}
 	if grace := p.DeletionGracePeriodSeconds; s.Terminating && grace != nil {
 		s.HasLongGracePeriod = time.Duration(*grace)*time.Second > longGracePeriodThreshold
+	}
+	if p.Spec.RuntimeClassName != nil {
+		s.RuntimeClass = *p.Spec.RuntimeClassName
 	}
 	s.AcceptingLabelValue, s.HasAcceptingLabel = p.Labels[v1alpha1.AcceptingLabel]
 	s.ReadinessGateStatus, s.HasReadinessGate = v1alpha1.GateOf(p), v1alpha1.Gated(p)

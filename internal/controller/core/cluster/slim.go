@@ -133,7 +133,7 @@ func slimPod(p *corev1.Pod) *corev1.Pod {
 	if agent {
 		slim.Spec.Affinity = p.Spec.Affinity // a DaemonSet pod that isn't scheduled yet names its node here
 	}
-	slim.Spec.HostNetwork = p.Spec.HostNetwork
+	slim.Spec.HostNetwork, slim.Spec.RuntimeClassName = p.Spec.HostNetwork, p.Spec.RuntimeClassName
 	slim.Status.Phase, slim.Status.PodIP, slim.Status.PodIPs = p.Status.Phase, p.Status.PodIP, p.Status.PodIPs
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodReady || c.Type == v1alpha1.AcceptingGate || agent && c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {

@@ -214,7 +214,8 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 	k := verdict.KernelObservation{
 		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: c.observerProcesses[severer].firstReportAt, ObserverHealthy: report.ObserverUnhealthyScore == 0, ObserverOnline: c.isAgentOnline(now, severer, assumeServerNotFailing),
 		Connections: -1, Detail: report.Detail, PressureKind: report.Pressure.Kind, PressureDetail: report.Pressure.Detail,
-		CannotCloseConnections: report.CannotCloseConnections, CPULoadPercent: report.Load,
+		CannotCloseConnections: report.CannotCloseConnections, CannotCloseDetail: report.CannotCloseDetail, CPULoadPercent: report.Load,
+		OtherPortConnections: report.OtherPortConnections, Stuck: report.Stuck,
 	}
 	if report.Connections != nil {
 		k.Connections = *report.Connections

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -29,6 +30,9 @@ type ConnectionCounts struct {
 	// OnSourceServer is the number of connections to the server whose clients are being moved. It is negative
 	// if the number is unknown.
 	OnSourceServer, OnOtherServers int
+	// UnreadableReason says why the severer on the node of that server can't see its connections. It is empty
+	// if the severer can, or doesn't report.
+	UnreadableReason string
 }
 
 // ConnectionProgress tracks how the connection counts have changed during a Failover. The leader keeps it in
@@ -61,6 +65,8 @@ func (s Step) remainingConnections(in StepInput) int {
 	switch d := in.SevererReport; {
 	case !in.Server.RecordEverSeen || in.Server.Record.Incarnation != s.Progress.Incarnation:
 		return 0 // the connections ended with their pod
+	case in.Connections.UnreadableReason != "" && (d == nil || d.Connections+d.Remaining == 0):
+		return -1 // the severer finds no connections because it can't see them
 	case s.Status.Sever != nil && d != nil && d.Port != 0 && in.ServerState != verdict.Dead:
 		return int(d.Remaining)
 	}
@@ -68,8 +74,8 @@ func (s Step) remainingConnections(in StepInput) int {
 }
 
 // trackConnections updates a Failover's status from the connection counts, and ends the Failover when its
-// server has no connections left. Connections that the other servers gain count as moved clients, up to the
-// number that this server has lost.
+// server has no connections left. The connections that the severer has closed count as moved clients. So do
+// those that the other servers gain, up to the number that this server has lost.
 func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	c, left := &s.Progress.Connections, s.remainingConnections(in)
 	if left < 0 && s.Progress.ClientsToMove == 0 && in.severedConnections() == 0 && s.Status.Moved == 0 && in.NodeSweep.NodeFailoverName == "" {
@@ -108,7 +114,7 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	case in.ServerState == verdict.Dead || in.NodeSweep.NodeFailoverName != "":
 		gone = clients
 	}
-	moved := max(int(s.Status.Moved), min(gone, in.Connections.OnOtherServers-c.InitialCountOnOtherServers))
+	moved := max(int(s.Status.Moved), min(gone, in.Connections.OnOtherServers-c.InitialCountOnOtherServers), in.severedConnections())
 	if moved > int(s.Status.Moved) {
 		if s.Status.Moved == 0 {
 			s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
@@ -131,11 +137,14 @@ func (s Step) trackConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	switch isSettled := in.Now.Sub(timing.Latest(c.NoConnectionsSince, s.Progress.LastClientMovedAt, s.Progress.StartedAt)) >= minTimeWithoutConnections; {
 	case left == 0 && isSettled:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf(
-			"The server has no connections left. It had %d: the severer closed %d, and the other servers gained %d.", clients, in.severedConnections(), moved))
+			"The server has no connections left. It had %d: the severer closed %d, and the other servers gained %d.",
+			clients, in.severedConnections(), min(moved, max(0, in.Connections.OnOtherServers-c.InitialCountOnOtherServers))))
 	case left < 0 && in.ServerState == verdict.Dead && clients > 0 && pending == 0 && isSettled:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The other servers gained %d connections, as many as the failed server had.", moved))
 	case isForFailedServer(fo) && in.ServerState == verdict.Alive:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, fmt.Sprintf("The server answers again and keeps its clients. Connections left: %d.", pending))
+	case !in.Now.Before(deadline) && left < 0 && in.Connections.UnreadableReason != "":
+		return s.finish(fo, in, v1alpha1.ReasonNotCounted, fmt.Sprintf("Connections left when last counted: %d.%s", pending, in.unreadableMessage()))
 	case !in.Now.Before(deadline) && left < 0:
 		reason := v1alpha1.ReasonTimedOut
 		if in.ServerState == verdict.Dead { // don't report a timeout, because the number of pending clients is only an estimate
@@ -191,7 +200,15 @@ func (s Step) handleUnknownConnCount(fo *v1alpha1.Failover, in StepInput) Step {
 	if in.ServerState == verdict.Dead {
 		unknown = " How many clients it had is unknown, because no severer reports from its node. If the node is off, they reconnect after their own timeout."
 	}
+	if in.Connections.UnreadableReason != "" {
+		unknown = in.unreadableMessage()
+	}
 	return s.finish(fo, in, v1alpha1.ReasonNotCounted, message+unknown)
+}
+
+// unreadableMessage returns a sentence to append to a message if the severer can't see the server's connections.
+func (in StepInput) unreadableMessage() string {
+	return " Clients may still wait, because the severer can't see their connections: " + in.Connections.UnreadableReason + "."
 }
 
 // notSeveringReason returns the end of a sentence that explains why the severer closes no connections. It is
@@ -210,6 +227,8 @@ func (in StepInput) notSeveringReason() string {
 		return ": no severer has acted on its node (Helm value agent.sever.enabled)"
 	case in.Sever.ServerFinishesRequests:
 		return ": the server is slow, but finishes their requests"
+	case in.Sever.SevererMessage != "":
+		return ". " + strings.TrimSuffix(in.Sever.SevererMessage, ".")
 	}
 	return ""
 }

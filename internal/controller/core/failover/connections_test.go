@@ -27,6 +27,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		message             string
 	}
 	withoutReport := func(l countStep) countStep { l.remaining = -1; return l }
+	unreadable := func(f *StepInput) { f.Connections.UnreadableReason = "a sandbox hides them" }
 	recovered := func(f *StepInput) { f.ServerState, f.ServerStateProven = verdict.Alive, false }
 	for _, c := range []struct {
 		name  string
@@ -34,27 +35,27 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 	}{
 		{"all connections are closed, and all clients reconnect to other servers", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			{after: time.Second, onServer: 100, onOthers: 205, closed: 20, remaining: 80, outcome: v1alpha1.ReasonMoving, moved: 5, pending: 80, severed: 5},
-			{after: time.Second, onServer: 100, onOthers: 290, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 90, severed: 90},
+			{after: time.Second, onServer: 100, onOthers: 205, closed: 20, remaining: 80, outcome: v1alpha1.ReasonMoving, moved: 20, pending: 80, severed: 20},
+			{after: time.Second, onServer: 100, onOthers: 290, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
 			{after: time.Second, onServer: 0, onOthers: 300, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
 			{after: minTimeWithoutConnections, onServer: 0, onOthers: 300, closed: 100, remaining: 0, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100,
 				message: "The server has no connections left. It had 100: the severer closed 100, and the other servers gained 100."},
 		}},
-		{"some clients don't reconnect", []countStep{
+		{"closed connections count, although the other servers don't show all of them", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			{after: time.Second, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
-			{after: minTimeWithoutConnections - 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 30, severed: 30},
-			{after: 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoved, moved: 30, severed: 30},
+			{after: time.Second, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: minTimeWithoutConnections - 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: 1, onOthers: 230, closed: 100, outcome: v1alpha1.ReasonMoved, moved: 100, severed: 100, message: "the other servers gained 30."},
 		}},
 		{"some clients reconnect to the same server before its Services have changed", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			{after: time.Second, onOthers: 290, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 90, severed: 90},
-			{after: minTimeWithoutConnections - 1, onOthers: 290, closed: 100, remaining: 3, outcome: v1alpha1.ReasonMoving, moved: 90, pending: 3, severed: 90},
-			{after: 1, onOthers: 293, closed: 103, outcome: v1alpha1.ReasonMoving, moved: 93, severed: 93},
+			{after: time.Second, onOthers: 290, closed: 100, outcome: v1alpha1.ReasonMoving, moved: 100, severed: 100},
+			{after: minTimeWithoutConnections - 1, onOthers: 290, closed: 100, remaining: 3, outcome: v1alpha1.ReasonMoving, moved: 100, pending: 3, severed: 100},
+			{after: 1, onOthers: 293, closed: 103, outcome: v1alpha1.ReasonMoving, moved: 103, severed: 103},
 		}},
 		{"many clients connected after the last count", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
-			{after: time.Second, onServer: 100, onOthers: 200, closed: 20, remaining: 280, outcome: v1alpha1.ReasonMoving, pending: 280},
+			{after: time.Second, onServer: 100, onOthers: 200, closed: 20, remaining: 280, outcome: v1alpha1.ReasonMoving, moved: 20, pending: 280, severed: 20},
 			{after: 2 * time.Second, onOthers: 500, closed: 300, outcome: v1alpha1.ReasonMoving, moved: 300, severed: 300},
 		}},
 		{"clients leave on their own", []countStep{
@@ -64,7 +65,7 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		{"late counts of other servers don't count as moved clients", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			withoutReport(countStep{after: time.Second, onServer: 90, onOthers: 250, outcome: v1alpha1.ReasonMoving, pending: 90}),
-			{after: time.Second, onServer: 80, onOthers: 255, closed: 10, remaining: 80, outcome: v1alpha1.ReasonMoving, moved: 5, pending: 80, severed: 5},
+			{after: time.Second, onServer: 80, onOthers: 255, closed: 10, remaining: 80, outcome: v1alpha1.ReasonMoving, moved: 10, pending: 80, severed: 10},
 		}},
 		{"new clients of other servers don't count as moved", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
@@ -134,6 +135,11 @@ func TestFailoverStatusFollowsConnectionCounts(t *testing.T) {
 		{"a move that is held because of slow receivers doesn't time out", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
 			withoutReport(countStep{after: 2 * MinMoveTimeout, onServer: 100, onOthers: 200, paused: true, outcome: v1alpha1.ReasonMoving, pending: 100}),
+		}},
+		{"the severer finds no connections, because it can't see them", []countStep{
+			withoutReport(countStep{onServer: 100, onOthers: 200, outcome: v1alpha1.ReasonMoving, pending: 100}),
+			{after: minTimeWithoutConnections, onServer: -1, onOthers: 200, change: unreadable, outcome: v1alpha1.ReasonMoving, pending: 100},
+			{after: minTimeWithoutConnections, onServer: -1, onOthers: 200, change: unreadable, outcome: v1alpha1.ReasonMoving, pending: 100},
 		}},
 		{"Rollcall is paused", []countStep{
 			withoutReport(countStep{onServer: 100, onOthers: 200, change: func(f *StepInput) { f.CancelReason = "Paused." }, outcome: v1alpha1.ReasonCancelled}),

@@ -19,7 +19,7 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly
 		Regarding: effect.RefOf("Presence", presence), Related: effect.RefOf("Failover", fo),
 		Type: corev1.EventTypeNormal, Reason: "FailoverCreated", Action: "Failover",
 	}
-	if isForFailedServer(fo) {
+	if isForFailedServer(fo) || fo.ClosesStuckConnections() {
 		e.Type = corev1.EventTypeWarning
 	}
 	verb, object := "moves", "the clients"
@@ -30,6 +30,8 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly
 		object = "the clients of the pods"
 	} else if fo.Trims() {
 		verb, object = "closes", fmt.Sprintf("up to %d connections", *fo.Spec.Count)
+	} else if fo.ClosesStuckConnections() {
+		object = fmt.Sprintf("the %d clients of one hung process", *fo.Spec.Count)
 	} else if fo.Spec.Count != nil {
 		object = fmt.Sprintf("%d clients", *fo.Spec.Count)
 	} else if fo.Spec.Clients > 0 { // Clients is zero until the severer has counted the connections

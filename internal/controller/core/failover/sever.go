@@ -45,6 +45,8 @@ type SeverInput struct {
 	Port   intstr.IntOrString
 	Node   string
 	PodUID types.UID
+	// OtherPorts are the other ports that Services route to.
+	OtherPorts []int32
 	// DivertMode is how the pod is taken out of service. An empty value means the Label mode.
 	DivertMode v1alpha1.DivertMode
 	// PodOutOfService is true if the Services have stopped routing new clients to the pod, or are about to
@@ -59,6 +61,8 @@ type SeverInput struct {
 	MetricsShowStall bool
 	// ServerFinishesRequests is true if the severer sees the server finish requests.
 	ServerFinishesRequests bool
+	// SevererMessage is the severer's explanation of why it closes no connections, or empty.
+	SevererMessage string
 	// NodeFailed is true if the server's node has failed. No order to close connections is given then,
 	// because the node's severer would act on the stale order if the node returned.
 	NodeFailed bool
@@ -70,6 +74,14 @@ type SeverInput struct {
 func ServerFinishesRequests(fo *v1alpha1.Failover) bool {
 	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering)
 	return c != nil && c.Reason == v1alpha1.ReasonServerProgresses
+}
+
+// SevererMessage returns the severer's explanation of why it closes no connections for a Failover, or "".
+func SevererMessage(fo *v1alpha1.Failover) string {
+	if c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering); c != nil && c.Status == metav1.ConditionFalse && c.Reason != v1alpha1.ReasonNoneLeft {
+		return c.Message
+	}
+	return ""
 }
 
 // slowServerGracePeriod returns how long a slow server that still responds keeps all its connections.
@@ -145,7 +157,7 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha1.SeverOrder) Step {
 	severAt, noProgressFor := s.closeAllConnectionsAt(in)
 	if !in.Sever.MetricsShowStall {
-		order.After = &metav1.Duration{Duration: noProgressFor}
+		order.After, order.StuckAfter = &metav1.Duration{Duration: noProgressFor}, &metav1.Duration{Duration: in.Sever.stuckAfter()}
 	}
 	if !in.Now.Before(s.Progress.StartedAt.Add(in.Sever.slowServerGracePeriod())) {
 		order.GentlePerSecond = min(order.ClientsPerSecond, int32(max(1, float64(s.Progress.ClientsToMove)/gradualDisconnectDuration.Seconds())))
@@ -163,11 +175,11 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 }
 
 // setSeverOrder writes an order to close connections into the Failover's status, where the severer reads it.
-// The caller sets the order's rate. setSeverOrder fills in the pod and the port, and refreshes the renewal
+// The caller sets the order's rate. setSeverOrder fills in the pod and the ports, and refreshes the renewal
 // time when that is due.
 func (s Step) setSeverOrder(in StepInput, order v1alpha1.SeverOrder) Step {
 	order.Installation, order.Node, order.PodUID = in.Sever.InstallationNamespace, in.Sever.Node, in.Sever.PodUID
-	order.Port, order.Divert = in.Sever.Port, in.Sever.DivertMode
+	order.Port, order.OtherPorts, order.Divert = in.Sever.Port, in.Sever.OtherPorts, in.Sever.DivertMode
 	if last := s.Status.Sever; last != nil && in.Now.Sub(last.RenewedAt.Time) < severOrderRenewInterval && !last.RenewedAt.After(in.Now) {
 		order.RenewedAt = last.RenewedAt
 	} else {

@@ -34,7 +34,10 @@ const (
 	maxWatchDelay = 2 * time.Second
 )
 
-const movingMessage = "Clients are being moved."
+const (
+	movingMessage  = "Clients are being moved."
+	advisedMessage = "The mode of the Presence is Advise, so Rollcall moved no clients. To have them moved, set servers.failover.mode to Automatic."
+)
 
 // StepInput holds the inputs for one reconciliation of a server's Failover.
 type StepInput struct {
@@ -62,6 +65,8 @@ type StepInput struct {
 	// SurplusConnections is only set if the Failover rebalances, by closing the connections that a server has
 	// above its share.
 	SurplusConnections RebalanceProgress
+	// Stuck is only set if the Failover closes the connections of one hung process.
+	Stuck StuckConnections
 	// Sever determines whether the severer on the server's node may close the server's connections.
 	Sever SeverInput
 	// SevererReport is the severer's latest report from the Failover's status.severed, or nil. It is more
@@ -187,6 +192,8 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 		s.Status.DecidedAt = new(cluster.APIMicroTime(in.Now))
 	}
 	switch {
+	case fo.ClosesStuckConnections():
+		return s.trackStuckConnections(fo, in)
 	case IsMovingClients(fo):
 		return s.continueMove(fo, in)
 	case in.hasDirectiveOf(fo) && in.Directive.Incarnation == s.Progress.Incarnation:
@@ -219,7 +226,7 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	case in.CancelReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, in.CancelReason)
 	case isCreatedByController(fo) && in.FailoverMode == v1alpha1.ModeAdvise:
-		return s.finish(fo, in, v1alpha1.ReasonAdvised, "The mode of the Presence is Advise, so Rollcall moved no clients. To have them moved, set servers.failover.mode to Automatic.")
+		return s.finish(fo, in, v1alpha1.ReasonAdvised, advisedMessage)
 	case isCreatedByController(fo) && in.FailoverMode == v1alpha1.ModeOff:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The mode of the Presence is Off, so Rollcall moves no clients.")
 	case !in.Server.RecordEverSeen:

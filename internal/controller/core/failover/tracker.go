@@ -135,11 +135,11 @@ func (t *Tracker) FirstSeenAt(fo *v1alpha1.Failover) time.Time {
 }
 
 // PendingCreations returns the moves whose Failover is being created, sorted by server. It leaves out
-// Failovers of nodes.
+// Failovers of nodes, and those with the reason Stuck.
 func (t *Tracker) PendingCreations() []plan.ActiveFailover {
 	all := make([]plan.ActiveFailover, 0, len(t.pendingCreations))
 	for _, server := range slices.Sorted(maps.Keys(t.pendingCreations)) {
-		if c := t.pendingCreations[server]; !c.object.OfNode() {
+		if c := t.pendingCreations[server]; !c.object.OfNode() && !c.object.ClosesStuckConnections() {
 			all = append(all, c.move)
 		}
 	}

@@ -59,6 +59,8 @@ type Judge struct {
 	// when etcd last became reachable again.
 	storeUnavailable bool      `snapshot:"away"`
 	storeRecoveredAt time.Time `snapshot:"back"`
+	// podsWithHiddenSockets are the pods that answer on a port on which the node's kernel sees no socket.
+	podsWithHiddenSockets map[types.UID]bool `snapshot:"hiddenSockets"`
 }
 
 // New returns a Judge for a controller that starts now.
@@ -145,7 +147,9 @@ func (j *Judge) Evaluate(in Input) *Result {
 				group.Members = append(group.Members, pod.Name)
 				r.pods[pod.Name] = pod
 			}
-			j.judgeServers(r, in, group, failoversByPresence[key])
+			stuck, others := splitStuckFailovers(failoversByPresence[key])
+			j.judgeServers(r, in, group, others)
+			group.planStuckFailovers(r, stuck)
 			j.serverJudgements[key] = group.Judgement
 			maps.Copy(r.verdicts, group.Judgement.Verdicts)
 		}
@@ -171,6 +175,7 @@ func (j *Judge) pruneDeleted(r *Result) {
 		present[p.UID] = true
 	}
 	maps.DeleteFunc(j.startedPods, func(uid types.UID, _ bool) bool { return !present[uid] })
+	maps.DeleteFunc(j.podsWithHiddenSockets, func(uid types.UID, _ bool) bool { return !present[uid] })
 	maps.DeleteFunc(j.lastAliveAt, func(server string, _ time.Time) bool { _, ok := r.pods[server]; return !ok })
 	maps.DeleteFunc(j.restartCountWhenLastAlive, func(server string, _ int32) bool { _, ok := r.pods[server]; return !ok })
 	maps.DeleteFunc(j.serverJudgements, func(key types.NamespacedName, _ verdict.Judgement) bool { return r.Groups[key] == nil })

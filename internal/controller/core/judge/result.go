@@ -74,6 +74,11 @@ type MemberGroup struct {
 	PlanServerStates []plan.ServerState    `snapshot:"Fleet"`
 	ActiveFailovers  []plan.ActiveFailover `snapshot:"Active"`
 
+	// StuckServers are the working servers with connections that wait for one hung process. StuckBlockedReason
+	// says why these connections must not be closed now, and is otherwise empty.
+	StuckServers       []StuckServer `snapshot:"StuckServers"`
+	StuckBlockedReason string        `snapshot:"StuckBlocked"`
+
 	// ImpairedSeverers are the severers that would be unable to close the connections to a failed node. It is
 	// only set for Presences of nodes.
 	ImpairedSeverers []failover.SevererReport `snapshot:"UnableSeverers"`

@@ -89,6 +89,7 @@ func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, 
 	if service {
 		e.Incarnation = string(p.UID)
 		e.Observations = j.observers.markAnswered(p.Name, e.Incarnation, e.Observations)
+		j.markHiddenSockets(r.Controller.Now, spec, p, &e)
 	}
 	return e
 }
@@ -100,7 +101,8 @@ func (j *Judge) storedFlapPenalty(server string) verdict.PenaltyCheckpoint {
 }
 
 // serverInfoFromConnections builds a ServerInfo for a pod behind a Service, which has no record in etcd. It
-// uses the pod's UID as the server's incarnation, and counts each TCP connection as a client.
+// uses the pod's UID as the server's incarnation, and counts each TCP connection as a client. Sessions has only
+// those of the main port, because Rollcall rebalances no others.
 func serverInfoFromConnections(presence string, p cluster.Pod, k verdict.KernelObservation) evidence.ServerInfo {
 	s := evidence.ServerInfo{
 		IsServiceBackend: true, RecordEverSeen: true, HasLiveRecord: true,
@@ -111,8 +113,8 @@ func serverInfoFromConnections(presence string, p cluster.Pod, k verdict.KernelO
 	}
 	if k.Connections > 0 {
 		s.Record.Sessions = map[string]int{presence: k.Connections}
-		s.ClientsWhenLastHealthy.ClientCount = k.Connections
 	}
+	s.ClientsWhenLastHealthy.ClientCount = max(0, k.AllConnections())
 	return s
 }
 

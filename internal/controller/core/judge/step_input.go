@@ -11,6 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // StepInput gathers the inputs for reconciling a Failover. known is false while the controller is warming up,
@@ -55,7 +56,14 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 			Node: pod.Node, PodUID: pod.UID, DivertMode: group.Diversion.DivertMode, PodOutOfService: outOfService,
 			SeverAfter: group.SeverAfter(v), StalledSince: v.StalledSince, MetricsShowStall: v.Reason == verdict.ReasonStalled, PodRestartEnabled: policy.Restart != nil,
 			ServerFinishesRequests: failover.ServerFinishesRequests(fo), NodeFailed: r.OutagesByNode[pod.Node].Cause != "",
+			SevererMessage: failover.SevererMessage(fo),
 		}
+		if !fo.Trims() { // peers may use the other ports, and they don't reconnect to other pods
+			in.Sever.OtherPorts = group.Diversion.OtherPorts
+		}
+	}
+	if fo.ClosesStuckConnections() {
+		in.Stuck = group.stuckConnections(r, server)
 	}
 	_, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]
 	isMoving := failover.IsMovingClients(fo)
@@ -72,7 +80,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 		in.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):
 		in.CancelReason = "The Presence no longer has servers.rebalance.mode Automatic."
-	case !canDivert && !isMoving && !fo.Trims():
+	case !canDivert && !isMoving && !fo.Trims() && !fo.ClosesStuckConnections():
 		_, _, in.CancelReason = group.Diversion.DivertedCondition()
 	case failover.DrainsServer(fo) && !isMoving:
 		if o := earlierDrainName(r.Failovers, fo); o != "" {
@@ -81,7 +89,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 	}
 	// Choose target servers unless this Failover is already running with its own directive. A matching
 	// directive isn't enough, because it may be left over from an earlier Failover with the same name.
-	if in.CancelReason == "" && (in.Directive == nil || in.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
+	if in.CancelReason == "" && !fo.ClosesStuckConnections() && (in.Directive == nil || in.Directive.Failover != fo.Namespace+"/"+fo.Name || !isMoving) {
 		in.Receivers = chooseReceivers(r, group, fo)
 	}
 	return in, true
@@ -142,9 +150,12 @@ func (g *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts
 	for name, e := range g.Evidence {
 		switch {
 		case name == server && e.Kernel.ObserverOnline:
-			s.OnSourceServer = e.Kernel.Connections
-		case name != server && e.Kernel.Connections > 0:
-			s.OnOtherServers += e.Kernel.Connections
+			s.OnSourceServer = e.Kernel.AllConnections()
+			if e.Kernel.Result == string(wire.ProbeSocketsUnreadable) {
+				s.UnreadableReason = e.Kernel.Detail
+			}
+		case name != server:
+			s.OnOtherServers += max(0, e.Kernel.AllConnections())
 		}
 	}
 	return s

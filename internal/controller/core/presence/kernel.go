@@ -39,14 +39,14 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 		}
 		if k.Connections >= 0 {
 			counted = true
-			connections += k.Connections
+			connections += k.AllConnections()
 		}
 	}
 	if counted {
 		n := clampInt32(connections)
 		s.Counts.Connections = &n
 	}
-	const consequence = "Rollcall judges them by probes alone and can't count their connections."
+	const consequence = "Rollcall judges them by probes alone, and can't count or close their connections."
 	switch {
 	case len(unreadable) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonKernelBlind,
@@ -54,6 +54,9 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 	case len(unreported) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonNoSeverer,
 			fmt.Sprintf("No severer is reporting for %d of %d servers, for example %s. %s Run the severer on their nodes (Helm value agent.sever.enabled=true).", len(unreported), len(all), unreported[0], consequence))
+	case len(cannotClose) > 0 && all[cannotClose[0]].CannotCloseDetail != "":
+		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonCannotClose, truncateMessage(
+			fmt.Sprintf("The severer can't close the connections of %d of %d servers, for example %s, so their clients would wait for their own timeout. %s.", len(cannotClose), len(all), cannotClose[0], all[cannotClose[0]].CannotCloseDetail)))
 	case len(cannotClose) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonCannotClose,
 			fmt.Sprintf("The nodes of %d of %d servers, for example %s, have a kernel that can't close connections (it lacks CONFIG_INET_DIAG_DESTROY). Clients of a hung pod there reconnect only after their own timeout.", len(cannotClose), len(all), cannotClose[0]))

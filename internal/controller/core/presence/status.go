@@ -67,7 +67,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 	if group.MemberKind != v1alpha1.SubjectNodes {
 		setDivertedCondition(&s, group, set)
 	}
-	s.Sever = severStatus(group)
+	s.Sever, s.OtherPorts = severStatus(group), group.Diversion.OtherPorts
 	if !ready && meta.FindStatusCondition(last.Conditions, v1alpha1.ConditionHealthy) != nil {
 		// Keep the last known counts, because the controller has no current data.
 		s.Counts, s.NotAlive, s.AdvisedIntervals = last.Counts, last.NotAlive, last.AdvisedIntervals
@@ -222,6 +222,10 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set c
 	s.NotAlive = s.NotAlive[:min(len(s.NotAlive), v1alpha1.MaxNotAlive)]
 	if s.Counts.Members == 0 {
 		set(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, v1alpha1.ReasonNoMembers, noMembersMessage(group))
+		return
+	}
+	if len(group.StuckServers) > 0 && countByState[verdict.Dead]+countByState[verdict.Overloaded] == 0 {
+		set(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonStuckConnections, truncateMessage(stuckMessage(group)))
 		return
 	}
 	for _, state := range statesBySeverity {

@@ -1,0 +1,149 @@
+package sampler
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+const (
+	// stuckReportDelay is how long connections must wait for a process before the sampler reports them. The
+	// controller has them closed later.
+	stuckReportDelay = 3 * time.Second
+	// minNeglectTime is how long a connection with unread data must have been quiet before the sampler looks at
+	// the pod's processes.
+	minNeglectTime = time.Second
+	// minPodProcesses is the smallest pod in which one process can hang while another works. The pod's sandbox
+	// is a process, too.
+	minPodProcesses = 3
+	// The sampler keeps a random sample of maxSpotCheckConns connections, and looks at spotChecksPerScan of
+	// them with each quick scan. If one of 16 workers hangs, that takes about two seconds to notice.
+	maxSpotCheckConns, spotChecksPerScan = 96, 12
+	// The processes are checked every suspectCheckInterval while one of them may hang. Otherwise unread data
+	// causes at most one check per idleCheckInterval. Both grow with the duration of a check, so that a large
+	// pod costs at most a tenth of a core while a process hangs, and half a percent otherwise.
+	suspectCheckInterval, restToSuspectCheckRatio = 500 * time.Millisecond, 10
+	idleCheckInterval, restToIdleCheckRatio       = 2 * time.Second, 200
+	maxIdleCheckInterval                          = 30 * time.Second
+)
+
+// stuckConnFinder looks for connections that wait for one hung process of a pod. Reading the processes is
+// expensive, so it does that only after it has seen a connection with unread data.
+type stuckConnFinder struct {
+	processes hungprocess.Processes // nil if they can't be read
+	detector  hungprocess.Detector
+	// sample holds the connections to look at, from offeredConns at the last full scan. nextSpotCheck is the
+	// index of the next one. endedConns counts those that have ended since.
+	sample                                  []sockets.Socket
+	offeredConns, nextSpotCheck, endedConns int
+	needsCheck, hasSuspect                  bool
+	nextCheckAt                             time.Time
+	found                                   wire.StuckConnections
+}
+
+// beginFullScan discards the sample. Call considerConn for each connection afterwards.
+func (f *stuckConnFinder) beginFullScan() {
+	f.sample, f.offeredConns, f.nextSpotCheck, f.endedConns = f.sample[:0], 0, 0, 0
+}
+
+// considerConn adds a connection of a full scan to the sample, with the same chance for each.
+func (f *stuckConnFinder) considerConn(c podconns.Conn) {
+	if f.processes == nil || c.Peer == podconns.Observer || c.EndsAtSidecar || c.State != sockets.Established {
+		return
+	}
+	f.noteIfNeglected(c.Socket)
+	c.TCPInfo = nil
+	if f.offeredConns++; len(f.sample) < maxSpotCheckConns {
+		f.sample = append(f.sample, c.Socket)
+	} else if i := rand.IntN(f.offeredConns); i < maxSpotCheckConns {
+		f.sample[i] = c.Socket
+	}
+}
+
+func (f *stuckConnFinder) noteIfNeglected(s sockets.Socket) {
+	if s.ReadQueue > 0 && s.TCPInfo != nil && max(s.TCPInfo.TimeSinceLastReceive, s.TCPInfo.TimeSinceLastSend) >= minNeglectTime {
+		f.needsCheck = true
+	}
+}
+
+func (f *stuckConnFinder) hasSeveralProcesses() bool {
+	return f.processes != nil && f.processes.Count() >= minPodProcesses
+}
+
+// spotCheck looks at the next few connections of the sample.
+func (f *stuckConnFinder) spotCheck(ctx context.Context, ns podSockets) error {
+	if f.nextSpotCheck >= len(f.sample) {
+		f.nextSpotCheck = 0
+	}
+	from, to := f.nextSpotCheck, min(f.nextSpotCheck+spotChecksPerScan, len(f.sample))
+	f.nextSpotCheck = from
+	// Refresh omits the connections that have ended, and keeps the order of the others.
+	err := ns.Refresh(ctx, f.sample[from:to], func(s sockets.Socket) {
+		f.noteIfNeglected(s)
+		s.TCPInfo = nil
+		f.sample[f.nextSpotCheck] = s
+		f.nextSpotCheck++
+	})
+	f.endedConns += to - f.nextSpotCheck
+	f.sample = slices.Delete(f.sample, f.nextSpotCheck, to)
+	return err
+}
+
+// isSampleStale reports whether most connections of the sample have ended.
+func (f *stuckConnFinder) isSampleStale() bool { return f.endedConns > len(f.sample) }
+
+// checkProcesses updates found, if a check is needed and due. It returns the wait until the next check.
+func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod podconns.Pod, now time.Time) (time.Duration, error) {
+	switch {
+	case !f.hasSuspect && (!f.needsCheck || !f.hasSeveralProcesses()):
+		f.needsCheck = false
+		return waitForever, nil
+	case f.nextCheckAt.Sub(now) > wakeupGranularity:
+		return f.nextCheckAt.Sub(now), nil
+	}
+	began := time.Now()
+	r, err := f.detector.Check(ctx, ns, f.processes, pod, stuckReportDelay, now)
+	took := time.Since(began)
+	f.needsCheck, f.hasSuspect, f.found = false, r.WaitingConns > 0, wire.StuckConnections{}
+	if !f.hasSuspect {
+		f.detector, f.nextCheckAt = hungprocess.Detector{}, now.Add(min(max(idleCheckInterval, restToIdleCheckRatio*took), maxIdleCheckInterval))
+		return waitForever, err
+	}
+	if r.Description != "" {
+		f.found = wire.StuckConnections{Count: r.WaitingConns, CanClose: r.HasUnreadRequests, Process: r.Description}
+	}
+	wait := max(suspectCheckInterval, restToSuspectCheckRatio*took)
+	f.nextCheckAt = now.Add(wait)
+	return wait, err
+}
+
+// findStuckConns checks the pod's processes if that is due, and returns the wait until the next check.
+func (w *serverWatcher) findStuckConns(ctx context.Context, now time.Time) time.Duration {
+	if w.podSockets == nil {
+		return waitForever
+	}
+	wait, err := w.stuckFinder.checkProcesses(ctx, w.podSockets, w.pod(), now)
+	if err != nil && ctx.Err() == nil {
+		w.log.Warn("Can't check whether a process of a server hangs", "server", w.target.Server, "error", err)
+	}
+	return wait
+}
+
+// spotCheckConns looks at a few random connections of a pod with several processes. It brings the next full
+// scan forward if the sample lacks many of the pod's connections.
+func (w *serverWatcher) spotCheckConns(ctx context.Context) error {
+	if !w.stuckFinder.hasSeveralProcesses() {
+		return nil
+	}
+	hasGrown := w.lastSocketCount >= 0 && (w.socketCount()-w.lastSocketCount)*largeCountChangeDivisor > max(w.lastSocketCount, largeCountChangeDivisor)
+	if soon := w.lastFullScanAt.Add(shortConnRecountDelay); (hasGrown || w.stuckFinder.isSampleStale()) && soon.Before(w.nextConnCountAt) {
+		w.nextConnCountAt = soon
+	}
+	return w.stuckFinder.spotCheck(ctx, w.podSockets)
+}

@@ -1,0 +1,133 @@
+package sever
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+// keptConns counts the client connections that stay open when the others are closed.
+type keptConns struct {
+	// onWorkingPorts are those of other ports on which the server makes progress. Another container may serve
+	// such a port.
+	onWorkingPorts int
+	// onRoutedPorts are those of other ports that a Service still routes to, by port.
+	onRoutedPorts map[uint16]int
+}
+
+func (k keptConns) total() int {
+	n := k.onWorkingPorts
+	for _, conns := range k.onRoutedPorts {
+		n += conns
+	}
+	return n
+}
+
+// listClients lists the client connections of the pod. Unless the order asks for a check of the server's
+// progress, it reuses the previous list until that list is empty or too old.
+func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
+	checksProgress := order.After != nil
+	if age := now.Sub(j.connsListedAt); !checksProgress && !j.connsListedAt.IsZero() && (age < minConnListInterval || age < maxConnListAge && len(j.sampledClientConns.items) > 0) {
+		return nil
+	}
+	size := int(order.ClientsPerSecond) + 1
+	if !j.closeRateLimiter.hasGrantedInitialBurst {
+		size += int(order.FirstWave)
+	}
+	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns)}, nil
+	j.keptConns = keptConns{onRoutedPorts: map[uint16]int{}}
+	j.serverProgress.beginScan(now)
+	j.slowServerDrain.beginScan(order, now)
+	observerConns, workingPorts := 0, j.workingOtherPorts(order, now)
+	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: checksProgress}, now, func(c podconns.Conn) {
+		if c.Peer == podconns.Local {
+			return
+		}
+		reused := j.serverProgress.observeConnection(c, now)
+		switch {
+		case c.Peer == podconns.Sidecar:
+		case c.Peer == podconns.Observer:
+			observerConns++
+		case j.target.servicesByRoutedPort[c.Port] != "":
+			j.keptConns.onRoutedPorts[c.Port]++
+		case slices.Contains(workingPorts, c.Port):
+			j.keptConns.onWorkingPorts++
+			j.slowServerDrain.addIfClosable(c.Socket, reused, now)
+		case j.recentlyClosedAddresses.contains(c.Remote):
+			j.reconnectedConns = append(j.reconnectedConns, c.Socket)
+		default:
+			j.sampledClientConns.offer(c.Socket)
+			j.slowServerDrain.addIfClosable(c.Socket, reused, now)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	if len(j.workingOtherPorts(order, now)) > len(workingPorts) {
+		j.sampledClientConns.items = nil // the sample may have connections of a port that has just made progress
+	}
+	j.connsListedAt = now
+	if j.sampledClientConns.offeredCount == 0 {
+		j.reportNothingToClose(observerConns)
+	}
+	return nil
+}
+
+// workingOtherPorts returns the ports besides the main one on which the server makes progress.
+func (j *severJob) workingOtherPorts(order *v1alpha1.SeverOrder, now time.Time) (ports []uint16) {
+	for _, port := range j.target.OtherPorts {
+		if j.isPortProgressing(port, order, now) {
+			ports = append(ports, port)
+		}
+	}
+	return ports
+}
+
+// reportNothingToClose explains in the condition Severing why the severer closes no connections.
+func (j *severJob) reportNothingToClose(observerConns int) {
+	c := severCondition{status: metav1.ConditionFalse}
+	switch routed := slices.Sorted(maps.Keys(j.keptConns.onRoutedPorts)); {
+	case len(routed) > 0:
+		c.reason = v1alpha1.ReasonNotDiverted
+		c.message = fmt.Sprintf("Service %s still routes to port %d of the pod, so its clients would reconnect to the pod.", j.target.servicesByRoutedPort[routed[0]], routed[0])
+	case j.keptConns.onWorkingPorts > 0:
+		c.reason, c.message = v1alpha1.ReasonServerProgresses, "The server makes progress on another port, so requests in progress there stay open."
+	case j.statusReporter.hasReason(v1alpha1.ReasonNoneLeft):
+		return // set the message only once, because the number of connected observers changes all the time
+	default:
+		c.reason, c.message = v1alpha1.ReasonNoneLeft, noClientsLeftMessage(j.target.Pod, observerConns)
+	}
+	j.statusReporter.setCondition(c)
+}
+
+// noClientsLeftMessage returns the message of the Severing condition for a pod without clients. The message
+// mentions connections from observers' IP addresses, because a real client that shares such an address (for
+// example a node's address) is never disconnected.
+func noClientsLeftMessage(pod podconns.Pod, observerConns int) string {
+	if observerConns == 0 {
+		return fmt.Sprintf("No clients are connected to %s.", describePorts(pod))
+	}
+	return fmt.Sprintf("No clients are connected to %s. Open connections from addresses of observers: %d.", describePorts(pod), observerConns)
+}
+
+// describePorts returns a phrase such as "port 8080" or "ports 8080, 9090".
+func describePorts(pod podconns.Pod) string {
+	if len(pod.OtherPorts) == 0 {
+		return fmt.Sprintf("port %d", pod.Port)
+	}
+	numbers := []string{strconv.Itoa(int(pod.Port))}
+	for _, port := range pod.OtherPorts {
+		numbers = append(numbers, strconv.Itoa(int(port)))
+	}
+	return "ports " + strings.Join(numbers, ", ")
+}

@@ -1,0 +1,84 @@
+package sever
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+)
+
+const (
+	// minProcessCheckInterval is the shortest time between two checks for a hung process. To limit CPU use, the
+	// time is also at least restToProcessCheckRatio times the duration of a check.
+	minProcessCheckInterval, restToProcessCheckRatio = 250 * time.Millisecond, 4
+)
+
+// stuckConnState tracks the connections that wait for one hung process, while other processes of the pod work.
+type stuckConnState struct {
+	processes   hungprocess.Processes // nil until the first check
+	detector    hungprocess.Detector
+	limiter     tokenBucket
+	nextCheckAt time.Time
+}
+
+// closeStuckConns runs a Failover with the reason Stuck. The pod stays in service, and keeps all other
+// connections.
+func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
+	if j.severer.findProcesses == nil || order.StuckAfter == nil {
+		return cannotSeverError{v1alpha1.ReasonNotPermitted, "The severer can't read the processes of its node. Set the Helm value agent.sever.processes=/proc."}
+	}
+	if now.Before(j.stuck.nextCheckAt) {
+		return nil
+	}
+	found, closed, err := j.closeConnsOfHungProcesses(ctx, order, now)
+	j.recordConnectionCounts(closed, max(0, found.WaitingConns-closed), now)
+	switch {
+	case closed > 0:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Closing the connections of a hung process: " + found.Description + "."})
+	case err != nil:
+	case found.WaitingConns == 0:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, "No connection waits for a hung process."})
+	case found.Description != "" && len(found.Closable) == 0:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The process has read the remaining requests and may still answer them, so their connections stay open."})
+	default:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, fmt.Sprintf("The severer closes the connections that wait for a process if it hangs for %v.", order.StuckAfter.Duration)})
+	}
+	return err
+}
+
+// closeStuckConnsOfFailedPod closes the connections of a hung process in a pod that is out of service. The
+// progress of the pod's other processes would otherwise keep them open.
+func (j *severJob) closeStuckConnsOfFailedPod(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (closed int, err error) {
+	if j.severer.findProcesses == nil || order.StuckAfter == nil || now.Before(j.stuck.nextCheckAt) {
+		return 0, nil
+	}
+	_, closed, err = j.closeConnsOfHungProcesses(ctx, order, now)
+	return closed, err
+}
+
+// closeConnsOfHungProcesses checks the pod's processes, and closes as many of the stuck connections as the rate
+// limit allows.
+func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (found hungprocess.Result, closed int, err error) {
+	s := &j.stuck
+	if s.processes == nil {
+		inode, err := j.podSockets.NamespaceInode()
+		if err != nil {
+			return found, 0, err
+		}
+		s.processes = j.severer.findProcesses(inode)
+	}
+	began := time.Now()
+	found, err = s.detector.Check(ctx, j.podSockets, s.processes, j.target.Pod, order.StuckAfter.Duration, now)
+	s.nextCheckAt = now.Add(max(minProcessCheckInterval, restToProcessCheckRatio*time.Since(began)))
+	if err != nil {
+		return found, 0, err
+	}
+	allowed := s.limiter.refill(now, float64(max(order.ClientsPerSecond, order.GentlePerSecond)), 0)
+	closed, _, err = j.closeConnections(ctx, &found.Closable, allowed, now)
+	s.limiter.consume(closed)
+	return found, closed, err
+}

@@ -1,0 +1,97 @@
+package failover
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+)
+
+// Connections wait for a single hung process stuckDelayFactor times as long as for a hung pod, and at least
+// minStuckDelay. The evidence is weaker, because no probe confirms it.
+const stuckDelayFactor, minStuckDelay = 2, 4 * time.Second
+
+// StuckConnections is what the controller knows about the connections that wait for one hung process of a
+// server.
+type StuckConnections struct {
+	// Count is the number that the severer on the server's node reports.
+	Count int
+	// BlockedReason says why they must not be closed now. It is empty if they may be.
+	BlockedReason string
+}
+
+// stuckAfter returns how long connections must wait for a hung process before they are closed.
+func (s SeverInput) stuckAfter() time.Duration {
+	return max(stuckDelayFactor*s.SeverAfter, minStuckDelay)
+}
+
+// trackStuckConnections reconciles a Failover with the reason Stuck. The server stays in service, so there is
+// no directive, and no other server has to be free.
+func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
+	if reason, message := s.stuckFailoverRefusal(in); reason != "" {
+		return s.finish(fo, in, reason, message)
+	}
+	closed, left := in.severedConnections(), in.Stuck.Count
+	hasReport := in.SevererReport != nil && in.SevererReport.Port != 0
+	if hasReport {
+		left = max(left, int(in.SevererReport.Remaining))
+	}
+	c := &s.Progress.Connections
+	if !c.Initialized || closed > int(s.Status.Moved) || in.Stuck.BlockedReason != "" {
+		c.Initialized, c.LastProgressAt = true, in.Now
+	}
+	if left > 0 || closed > int(s.Status.Moved) || c.NoConnectionsSince.IsZero() {
+		c.NoConnectionsSince = in.Now
+	}
+	if closed > 0 && s.Status.FirstMovedAt == nil {
+		s.Status.FirstMovedAt = new(cluster.APIMicroTime(in.Now))
+	}
+	s.Status.Moved, s.Status.MovedBy.Severed, s.Status.Pending = int32(closed), int32(closed), int32(left)
+
+	isSettled := left == 0 && in.Now.Sub(c.NoConnectionsSince) >= minTimeWithoutConnections
+	isOverdue := in.Now.Sub(c.LastProgressAt) >= in.Sever.stuckAfter()+MinMoveTimeout
+	switch {
+	case isSettled && closed > 0:
+		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections of a hung process, and no other waits for it. The pod stays in service.", closed))
+	case isSettled:
+		return s.finish(fo, in, v1alpha1.ReasonRecovered, "No connection waits for the process any more, so the severer closed none.")
+	case isOverdue && !hasReport:
+		return s.finish(fo, in, v1alpha1.ReasonNotCounted, "No connections were closed. "+cmp.Or(in.Sever.SevererMessage, "The severer on the server's node hasn't reported."))
+	case isOverdue:
+		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Connections left: %d. %s", left, cmp.Or(in.Sever.SevererMessage, "The process still hangs.")))
+	case in.Stuck.BlockedReason != "":
+		s.Status.Sever = nil
+		return s.waitToStart(fo, in, v1alpha1.ReasonPending, in.Stuck.BlockedReason)
+	}
+	s.setState(fo, in, v1alpha1.ReasonMoving, fmt.Sprintf("One process of the pod hangs. Rollcall closes only its connections, after they have waited for %v.", in.Sever.stuckAfter()))
+	s.RequeueAfter = failoverRecheckInterval
+	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(max(1, in.ClientsPerSecond)), StuckAfter: &metav1.Duration{Duration: in.Sever.stuckAfter()}}
+	if limit := in.Sever.Policy.ClientsPerSecond; limit != nil {
+		order.ClientsPerSecond = min(order.ClientsPerSecond, *limit)
+	}
+	return s.setSeverOrder(in, order)
+}
+
+// stuckFailoverRefusal returns the reason and the message with which a Failover with the reason Stuck must
+// end. Both are empty if it may go on.
+func (s Step) stuckFailoverRefusal(in StepInput) (reason, message string) {
+	switch {
+	case in.CancelReason != "":
+		return v1alpha1.ReasonCancelled, in.CancelReason
+	case in.FailoverMode == v1alpha1.ModeAdvise:
+		return v1alpha1.ReasonAdvised, advisedMessage
+	case in.FailoverMode != v1alpha1.ModeAutomatic || !in.Sever.Policy.Severs():
+		return v1alpha1.ReasonCancelled, "The Presence doesn't allow Rollcall to close connections."
+	case in.Connections == nil:
+		return v1alpha1.ReasonCancelled, "The reason Stuck doesn't work for heartbeat servers."
+	case in.Sever.PodUID == "" || in.Server.Record.Incarnation != s.Progress.Incarnation:
+		return v1alpha1.ReasonCancelled, "The pod is gone, or is being deleted."
+	case in.ServerState.IsFailed():
+		return v1alpha1.ReasonCancelled, "The server has become " + string(in.ServerState) + ". Another Failover moves all its clients."
+	}
+	return "", ""
+}

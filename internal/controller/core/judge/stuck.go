@@ -1,0 +1,109 @@
+package judge
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// After a Failover with the reason Stuck has ended, the next one for the same pod waits for stuckRetryDelay.
+// It waits for failedStuckRetryDelay if the last one only advised, or couldn't free the clients.
+const stuckRetryDelay, failedStuckRetryDelay = 2 * time.Second, 10 * time.Minute
+
+// StuckServer is a working server with connections that wait for one hung process.
+type StuckServer struct {
+	Name                  string `snapshot:"StuckServer"`
+	wire.StuckConnections `snapshot:"Stuck"`
+}
+
+// Describe returns a sentence about the server for users.
+func (s StuckServer) Describe() string {
+	return fmt.Sprintf("%d connections wait in %s, where %s.", s.Count, s.Name, s.Process)
+}
+
+// planStuckFailovers finds the servers with a hung process, and adds a move for each to the plan. failovers
+// are the Presence's Failovers with the reason Stuck.
+func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failover) {
+	policy, closable := g.Presence.Spec.Servers.Failover, 0
+	for _, pod := range g.Pods {
+		stuck := g.Evidence[pod.Name].Kernel.StuckConnections(r.Controller.Now)
+		if stuck.Count > 0 && !pod.Terminating && !g.Judgement.Verdicts[pod.Name].State.IsFailed() {
+			g.StuckServers = append(g.StuckServers, StuckServer{pod.Name, stuck})
+			if stuck.CanClose {
+				closable++
+			}
+		}
+	}
+	if len(g.StuckServers) == 0 {
+		return
+	}
+	switch brake, limit := g.FailoverBrake(r), g.Policy.FailureLimit(len(g.Pods)); {
+	case brake.FailoverStopped:
+		g.StuckBlockedReason = stoppedMessage(brake)
+	case closable > limit:
+		g.StuckBlockedReason = fmt.Sprintf("Processes hang in %d of %d pods, and the limit is %d (servers.failover.maxFailed). Look for a common cause, such as a database.", closable, len(g.Pods), limit)
+	}
+	if g.StuckBlockedReason != "" || policy.Mode == v1alpha1.ModeOff || !policy.Sever.Severs() {
+		return
+	}
+	for _, s := range g.StuckServers {
+		e := g.Evidence[s.Name]
+		isHandled := slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
+			return fo.Spec.Incarnation == e.Incarnation && delaysNextStuckFailover(fo, policy.Mode, r.Controller.Now)
+		})
+		if s.CanClose && !isHandled && !e.ExemptFromFailover && !e.Kernel.CannotCloseConnections {
+			g.PlanDecision.Moves = append(g.PlanDecision.Moves, plan.ClientMove{
+				Server: s.Name, Incarnation: e.Incarnation, Reason: string(v1alpha1.FailoverStuck), Evidence: s.Describe(),
+				ClientsToMove: s.Count, DetectedAt: r.Controller.Now, AdviseOnly: policy.Mode == v1alpha1.ModeAdvise,
+			})
+		}
+	}
+}
+
+// delaysNextStuckFailover reports whether a Failover with the reason Stuck runs, or has ended too recently for
+// another one.
+func delaysNextStuckFailover(fo *v1alpha1.Failover, mode v1alpha1.FailoverMode, now time.Time) bool {
+	if !failover.IsFinished(fo) || fo.Status.CompletedAt == nil {
+		return !failover.IsFinished(fo)
+	}
+	delay := stuckRetryDelay
+	if reason := failover.ProcessingReason(fo); reason == v1alpha1.ReasonTimedOut || reason == v1alpha1.ReasonNotCounted || reason == v1alpha1.ReasonAdvised && mode == v1alpha1.ModeAdvise {
+		delay = failedStuckRetryDelay
+	}
+	return now.Sub(fo.Status.CompletedAt.Time) < delay
+}
+
+// stuckConnections returns the input for a server's Failover with the reason Stuck.
+func (g *MemberGroup) stuckConnections(r *Result, server string) failover.StuckConnections {
+	in := failover.StuckConnections{BlockedReason: g.StuckBlockedReason}
+	if k := g.Evidence[server].Kernel; k.ObserverOnline {
+		in.Count = k.Stuck.Count
+	}
+	if brake := g.FailoverBrake(r); brake.FailoverStopped {
+		in.BlockedReason = stoppedMessage(brake)
+	}
+	return in
+}
+
+func stoppedMessage(b verdict.Brake) string {
+	return "Failover is stopped (" + b.Reason + "): " + b.Message
+}
+
+// splitStuckFailovers separates the Failovers with the reason Stuck from the others. They take no server out
+// of service, so package plan ignores them.
+func splitStuckFailovers(all []*v1alpha1.Failover) (stuck, others []*v1alpha1.Failover) {
+	for _, fo := range all {
+		if fo.ClosesStuckConnections() {
+			stuck = append(stuck, fo)
+		} else {
+			others = append(others, fo)
+		}
+	}
+	return stuck, others
+}

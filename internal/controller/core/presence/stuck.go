@@ -1,0 +1,23 @@
+package presence
+
+import (
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+)
+
+// stuckMessage says which connections wait for a hung process, and what Rollcall does about them.
+func stuckMessage(group *judge.MemberGroup) string {
+	server, policy := group.StuckServers[0], group.Presence.Spec.Servers.Failover
+	action := "Rollcall closes only these connections. The pod stays in service."
+	switch {
+	case policy.Mode != v1alpha1.ModeAutomatic || !policy.Sever.Severs():
+		action = "To have them closed, set servers.failover.mode to Automatic, and don't set its sever.mode to Off."
+	case group.StuckBlockedReason != "":
+		action = "Rollcall doesn't close them. " + group.StuckBlockedReason
+	case group.Evidence[server.Name].Kernel.CannotCloseConnections:
+		action = "The severer can't close them. The condition KernelAsked says why."
+	case !server.CanClose:
+		action = "It has read their requests and may still answer, so Rollcall doesn't close them."
+	}
+	return server.Describe() + " " + action
+}
