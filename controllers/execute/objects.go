@@ -146,6 +146,10 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 		sever.LearnedAt = s.Sever.LearnedAt
 		status.WithSever(sever)
 	}
+	status.WithOtherPorts(s.OtherPorts...)
+	for _, r := range s.Restarts {
+		status.WithRestarts(ac.Restart().WithServer(r.Server).WithEvictedAt(r.EvictedAt))
+	}
 	for _, m := range s.NotAlive {
 		status.WithNotAlive(ac.MemberStatus().WithName(m.Name).WithState(m.State).WithSince(m.Since).WithMessage(m.Message))
 	}
