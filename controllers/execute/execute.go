@@ -147,9 +147,9 @@ func (x *Executor) tryEffect(ctx context.Context, t *lead.Term, e effect.Effect)
 	case effect.TestAdmission:
 		r.Confirmed, err = x.endpointSlices.TestAdmission(ctx, e.Slice, e.Pod)
 	case effect.EvictPod:
-		if r.Confirmed, err = x.podReadiness.Evict(ctx, e.Server, e.UID); r.Confirmed {
-			log.Warn("Server evicted, because it hangs", "server", e.Server)
-		}
+		return x.evictPod(ctx, e)
+	case effect.TestEviction:
+		return x.testEviction(ctx, e)
 	case effect.UpdateTaint:
 		if r.Confirmed, err = x.nodeTainter.Do(ctx, e.Op, e.Node); r.Confirmed {
 			log.Info("Taint changed", "node", e.Node, "deed", string(e.Op), "state", string(e.Verdict.State), "evidence", e.Verdict.Message)
@@ -196,6 +196,8 @@ func retryMetricLabel(e effect.Effect) string {
 		return "endpointSlice"
 	case effect.EvictPod:
 		return "evict"
+	case effect.TestEviction:
+		return "mayEvict"
 	case effect.WritePresenceStatus:
 		return "presenceStatus"
 	case effect.UpdateTaint:

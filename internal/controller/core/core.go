@@ -83,6 +83,7 @@ type Core struct {
 	failovers         *failover.Tracker       `snapshot:"failovers"`
 	judge             *judge.Judge            `snapshot:"judge"`
 	servingReconciler serving.Reconciler      `snapshot:"serving"`
+	evictions         serving.Evictions       `snapshot:"evictions"`
 	nodes             nodes.Reconciler        `snapshot:"nodes"`
 	outages           outage.Reconciler       `snapshot:"outages"`
 	checkpoints       checkpoint.Reconciler   `snapshot:"kept"`
@@ -146,6 +147,7 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 	r := c.judge.Evaluate(judge.Input{
 		Now: now, IsLeader: c.leaderTerm != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory,
 		PodStatusWriteForbidden: c.permissions.isDenied(podStatusPermission), AdmissionProblem: c.admission.failureMessage(), WorkloadsRequiringLabel: c.workloadSelectors.workloadsRequiringLabel(),
+		RecentRestarts: c.evictions.RecentRestarts(now, c.objects),
 	})
 	c.lastJudgeResult = r
 	wanted, next := c.desiredEffects(r)
@@ -162,7 +164,7 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 // first is used.
 func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next time.Time) {
 	now := r.Controller.Now
-	statuses := presence.Input{Result: r, LeaderTerm: c.leaderTerm, Objects: c.objects, Nodes: &c.nodes, EvictionPermissionDenied: c.permissions.isDenied(evictPodsPermission)}
+	statuses := presence.Input{Result: r, LeaderTerm: c.leaderTerm, Objects: c.objects, Nodes: &c.nodes, Evictions: &c.evictions, EvictionPermissionDenied: c.permissions.isDenied(evictPodsPermission)}
 	failedNodes := outage.Input{
 		Result: r, Judge: c.judge, LeaderTerm: c.leaderTerm, Objects: c.objects, Endpoints: c.endpoints, Failovers: c.failovers,
 		InstallationNamespace: c.cfg.Installation.Namespace, HasEndpointSliceAdmission: c.cfg.HasEndpointSliceAdmission,
@@ -215,8 +217,8 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 // servers and nodes, such as tainting nodes and taking pods out of service.
 func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wanted []effect.Effect, next time.Time) {
 	now := r.Controller.Now
-	if wantsEvictions(r) {
-		c.permissions.checkAllowed(now, evictPodsPermission, &wanted)
+	if wantsEvictions(r) && c.permissions.checkAllowed(now, evictPodsPermission, &wanted) {
+		wanted = append(wanted, c.evictions.DueTests(r)...)
 	}
 	canSetGates := false
 	if serving.NeedsReadinessGates(r) {
@@ -339,9 +341,10 @@ func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgenc
 		}
 	case effect.EvictPod:
 		c.permissions.invalidateIfForbidden(evictPodsPermission, r)
-		if r.Confirmed {
-			c.pendingEvents = append(c.pendingEvents, serving.EvictedEvent(request))
-		}
+		c.pendingEvents = append(c.pendingEvents, c.evictions.HandleResult(now, request, r, c.lookupPod(request.Server))...)
+	case effect.TestEviction:
+		c.permissions.invalidateIfForbidden(evictPodsPermission, r)
+		c.evictions.HandleTestResult(now, request, r)
 	}
 	return decideSoon
 }

@@ -121,7 +121,7 @@ func isNotification(e effect.Effect) bool {
 func needsNoWatchConfirmation(e effect.Effect) bool {
 	switch e.(type) {
 	case effect.CreateFailover, effect.WriteFailoverStatus, effect.WritePresenceStatus, effect.CountSessions, effect.ListServerInstances, effect.ExpireOrphans,
-		effect.CheckPermission, effect.ReadWorkloadSelector, effect.TestAdmission:
+		effect.CheckPermission, effect.ReadWorkloadSelector, effect.TestAdmission, effect.TestEviction:
 		return true
 	}
 	return false

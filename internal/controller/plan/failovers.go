@@ -83,9 +83,10 @@ const (
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
 // a moment (verdict.Brake.DelayFailoverUntil).
 //
-// While failover is stopped, Decide does nothing, with one exception. With Policy.CannotRedirectClients, a healthy
+// While failover is stopped, Decide does nothing, with two exceptions. With Policy.CannotRedirectClients, a healthy
 // server comes back in service if too many servers have failed. The servers in service can't refuse
-// clients, so they could fail as well if they had to serve its clients, too.
+// clients, so they could fail as well if they had to serve its clients, too. And the only server is
+// restarted, although too few servers are healthy.
 //
 // Clients only move to even the load, or to a server that is back, while no Failover is in progress. The load
 // isn't evened while a server comes back, because that server gets its share soon.
@@ -106,6 +107,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 		if p.CannotRedirectClients && (brake.Reason == verdict.BrakeTooManyLost || brake.Reason == verdict.BrakeTooFewHealthy) {
 			d.ServersToReadmit = readmit
 		}
+		d.planRestart(now, p, brake, f)
 		d.renewShedOrders(p.Mode, f)
 		d.planRebalanceByClosing(now, p, f, brake, active)
 		return d
@@ -117,7 +119,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	} else {
 		stuck = d.planFailovers(now, p, f, failed)
 	}
-	d.planRestart(now, p, f)
+	d.planRestart(now, p, brake, f)
 	d.renewShedOrders(p.Mode, f)
 	d.readmitFlapping(f, flapping, stuck)
 	if p.Mode == ModeAutomatic && !p.CannotRedirectClients && len(d.Moves) == 0 && len(active) == 0 && len(failed) == 0 {
@@ -323,34 +325,6 @@ func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed 
 		d.Moves[i].Rate = roundRateDown(d.Moves[i].Rate / float64(len(d.Moves)+f.activeFailovers))
 	}
 	return stuck
-}
-
-// planRestart chooses a server whose process should be restarted. Two conditions must hold. First, the server
-// is out of service, or it stays in service because the others can't carry its load, and only a restart helps
-// its clients. Second, it is still Overloaded after Policy.RestartOverloadedAfter, or its process runs but doesn't
-// listen any more. If a process has ended, Kubernetes restarts it.
-//
-// Only one server restarts at a time, so none is chosen while another one is being replaced.
-func (d *Decision) planRestart(now time.Time, p Policy, f *fleetState) {
-	if p.Mode != ModeAutomatic || p.RestartOverloadedAfter <= 0 || slices.ContainsFunc(f.servers, func(s *ServerState) bool { return s.BeingReplaced }) {
-		return
-	}
-	var first time.Time
-	for _, s := range f.servers {
-		hangs := s.Verdict.State == verdict.Overloaded || s.Verdict.State == verdict.Dead && s.Verdict.Reason == verdict.ReasonRefused && s.ProcessNotRestarted
-		// An overloaded server that is still in service is restarted only if it has stopped answering. If it
-		// is merely slow, it still serves its clients.
-		needed := slices.Contains(f.overloadedKeptInService, s) && !s.Verdict.StalledSince.IsZero()
-		out := s.OutOfService && !slices.Contains(d.FailedServersToKeepServing, s.Name)
-		if !out && !needed || s.ExemptFromFailover || s.Drained || f.leavingService[s.Name] || !hangs || !s.Verdict.FailureProven {
-			continue
-		}
-		if at := s.Verdict.Since.Add(p.RestartOverloadedAfter); now.Before(at) {
-			d.recheckAt(at)
-		} else if first.IsZero() || at.Before(first) {
-			d.ServerToRestart, first = s.Name, at
-		}
-	}
 }
 
 // addShedOrder orders a server to refuse new clients.

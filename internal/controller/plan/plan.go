@@ -20,6 +20,8 @@
 //   - In the mode Automatic, and only while no server has failed, Rollcall evens the load if it has
 //     been uneven for RebalanceDelay. Servers that can't redirect their clients lose their surplus
 //     connections instead, if Policy.ConnectionRebalance allows it.
+//   - A server that keeps hanging is restarted after its clients have moved. If it can't be taken out of
+//     service, it is restarted only if it answers nothing, and at most Policy.MaxRestarts times per hour.
 package plan
 
 import (
@@ -60,9 +62,18 @@ type Policy struct {
 	// MaxLoadPercent is the highest ServerState.Load, in percent, that the other servers may reach if an Overloaded
 	// server goes out of service. It only applies if CannotRedirectClients is true. Zero: DefaultMaxLoadPercent.
 	MaxLoadPercent int `snapshot:"MaxLoad"`
-	// RestartOverloadedAfter is how long a server must have been Overloaded until its process is restarted. The
-	// server must be out of service, or stay in service because of MaxLoadPercent. Zero: never.
+	// RestartOverloadedAfter is how long a server must have been Overloaded until its process is restarted.
+	// Zero: never.
 	RestartOverloadedAfter time.Duration `snapshot:"RestartAfter"`
+	// MaxRestarts is how many servers that can't be taken out of service may be restarted within RestartWindow.
+	// Zero: DefaultMaxRestarts. RecentRestarts are the times of such restarts, the oldest first.
+	MaxRestarts    int         `snapshot:"MaxRestarts"`
+	RecentRestarts []time.Time `snapshot:"Restarts"`
+	// NodesStopFailover is true while the brake of the nodes holds. The combined brake doesn't show that if
+	// the brake of the servers holds, too.
+	NodesStopFailover bool `snapshot:"NodesFrozen"`
+	// MinHealthy is the same as in verdict.ServerPolicy. Only Forecast uses it. Nil: no limit.
+	MinHealthy func(total int) int
 	// History is the state that the previous call of Decide returned in Decision.History.
 	History DecisionHistory `snapshot:"Memory"`
 }
@@ -152,6 +163,13 @@ type ServerState struct {
 	ProcessNotRestarted bool `snapshot:"Runs"`
 	// BeingReplaced is true while the server starts for the first time, or is about to end.
 	BeingReplaced bool `snapshot:"Replacing"`
+	// Terminating is true if the pod is being deleted, however long that takes.
+	Terminating bool `snapshot:"Terminating"`
+	// IsLastEndpoint is true if a Service keeps routing to the server after a Failover, usually because it has
+	// no other pod.
+	IsLastEndpoint bool `snapshot:"LastEndpoint"`
+	// WhyNotReplaced explains why no new pod would follow an eviction. Empty: one would.
+	WhyNotReplaced string `snapshot:"NotReplaced"`
 }
 
 // ActiveFailover is a Failover that is in progress.
@@ -207,9 +225,11 @@ type Decision struct {
 	// FailedServersToKeepServing are failed servers that must still get clients, although a Failover takes
 	// them out of service, because no working server is left.
 	FailedServersToKeepServing []string `snapshot:"Relief"`
-	// ServerToRestart is the server whose process should be restarted. It is out of service, or stays in service
-	// because of Policy.MaxLoadPercent. Empty: none.
+	// ServerToRestart is the server to restart now. Empty: none.
 	ServerToRestart string `snapshot:"Restart"`
+	// InServiceRestart is the next restart that counts toward Policy.MaxRestarts. It is due if its server is
+	// ServerToRestart.
+	InServiceRestart InServiceRestart `snapshot:"InServiceRestart"`
 	// BlockedMessage explains which action is blocked now, and why. Empty: nothing is blocked.
 	BlockedMessage string `snapshot:"Blocked"`
 	// BlockedByCapacity is true if clients of a failed server stay there, because the receivers don't have

@@ -18,10 +18,11 @@ import (
 // TestScenarios replays testdata/*.txt. These lines are possible:
 //
 //	policy    mode=MODE maxServers=N rate=N answer=D stay restart=D maxLoad=N
-//	          spread=MODE spreadRate=N barred=REASON busy=REASON
+//	          spread=MODE spreadRate=N barred=REASON busy=REASON maxRestarts=N restarted=true nodesFrozen=true
 //	frozen REASON | thawed | doubt D
 //	server S  state=STATE reason=REASON stalled unproven old suppressed=D sessions=N capacity=N load=N queueDelay=D answer=D
 //	          noAddress exempt astray out drained returned advised shedding newest replacing deaf
+//	          lastEndpoint unowned failedNode terminating
 //	                                                    (KEY=false resets it)
 //	active F  server=S reason=REASON pending=N targets=S:WEIGHT,… rate=N waits  | done
 //	          (with a rate its pace is adjusted; without one it only counts)
@@ -92,7 +93,13 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 	if len(d.FailedServersToKeepServing) > 0 {
 		lines = append(lines, "relief by "+strings.Join(d.FailedServersToKeepServing, " "))
 	}
-	if d.ServerToRestart != "" {
+	switch next := d.InServiceRestart; {
+	case next.WaitsFor != "":
+		lines = append(lines, next.Server+" waits for "+next.WaitsFor)
+	case d.ServerToRestart == "":
+	case d.ServerToRestart == next.Server:
+		lines = append(lines, "restart "+d.ServerToRestart+" in service")
+	default:
 		lines = append(lines, "restart "+d.ServerToRestart)
 	}
 	if d.BlockedByCapacity {
@@ -168,7 +175,7 @@ func (b *scenarioJudge) Apply(l scenario.EvidenceLine) error {
 		var err error
 		switch l.Verb {
 		case "policy":
-			err = b.applyPolicyArg(arg)
+			err = b.applyPolicyArg(now, arg)
 		case "server":
 			err = applyServerArg(now, s, arg)
 		case "active":
@@ -185,7 +192,7 @@ func (b *scenarioJudge) Apply(l scenario.EvidenceLine) error {
 
 var errUnknownKey = fmt.Errorf("unknown key")
 
-func (b *scenarioJudge) applyPolicyArg(a scenario.Arg) (err error) {
+func (b *scenarioJudge) applyPolicyArg(now time.Time, a scenario.Arg) (err error) {
 	switch a.Key {
 	case "mode":
 		b.policy.Mode = plan.FailoverMode(a.Value)
@@ -195,6 +202,12 @@ func (b *scenarioJudge) applyPolicyArg(a scenario.Arg) (err error) {
 		b.policy.MaxOutOfService = func(int) int { return n }
 	case "restart":
 		b.policy.RestartOverloadedAfter, err = time.ParseDuration(a.Value)
+	case "maxRestarts":
+		b.policy.MaxRestarts, err = strconv.Atoi(a.Value)
+	case "restarted":
+		b.policy.RecentRestarts = append(b.policy.RecentRestarts, now)
+	case "nodesFrozen":
+		b.policy.NodesStopFailover = a.Value == "true"
 	case "maxLoad":
 		b.policy.MaxLoadPercent, err = strconv.Atoi(a.Value)
 	case "stay":
@@ -264,6 +277,14 @@ func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err err
 		s.ProcessNotRestarted, s.Verdict.Reason = on, verdict.ReasonRefused
 	case "replacing":
 		s.BeingReplaced = on
+	case "terminating":
+		s.Terminating = on
+	case "lastEndpoint":
+		s.IsLastEndpoint = on
+	case "unowned":
+		s.WhyNotReplaced = "no workload would replace it"
+	case "failedNode":
+		s.FailedNode = "node"
 	case "newest":
 		s.IsNewestRevision = on
 	case "noAddress":

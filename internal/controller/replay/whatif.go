@@ -135,7 +135,7 @@ func (r *Recording) recordedQueryResults() map[string]effect.Result {
 			continue
 		}
 		switch done.Request.Effect.(type) {
-		case effect.CheckPermission, effect.TestAdmission, effect.ReadWorkloadSelector:
+		case effect.CheckPermission, effect.TestAdmission, effect.TestEviction, effect.ReadWorkloadSelector:
 			all[done.Request.Key()] = done.Result
 		}
 	}
@@ -247,7 +247,7 @@ func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
 		r.SessionCount = x.clients.clientCount(eff.Server, eff.Incarnation)
 	case effect.SetOutOfService:
 		x.deliverInputs(x.endpointSlices.applyEffect(eff))
-	case effect.CheckPermission, effect.TestAdmission:
+	case effect.CheckPermission, effect.TestAdmission, effect.TestEviction:
 		if answer, known := x.recordedQueryResults[eff.Key()]; known {
 			return answer
 		}

@@ -59,6 +59,8 @@ type Result struct {
 	Confirmed bool `json:"Yes,omitempty"`
 	// SelectorImmutable is set by ReadWorkloadSelector if the API server rejects changes of the selector.
 	SelectorImmutable bool `json:"Fixed,omitempty"`
+	// Refusal is set by EvictPod and TestEviction if a disruption budget or admission forbids the eviction.
+	Refusal string `json:"Refusal,omitempty"`
 }
 
 // Failed reports whether the effect failed.
@@ -185,6 +187,16 @@ type EvictPod struct {
 	Server   string    `json:"Server"`
 	UID      types.UID `json:"UID"`
 	Presence ObjectRef `json:"Presence"`
+	// InService is true if Rollcall can't take the pod out of service. The eviction then counts toward
+	// failover.restart.maxPerHour.
+	InService bool `json:"InService,omitempty"`
+}
+
+// TestEviction checks with a dry run whether the API server would evict a pod.
+type TestEviction struct {
+	Server      string    `json:"Server"`
+	UID         types.UID `json:"UID"`
+	PresenceUID types.UID `json:"PresenceUID"`
 }
 
 // UpdateTaint changes the taint of a dead node.
@@ -354,6 +366,9 @@ func (e TestAdmission) Key() string { return "admission" }
 
 // Key implements Effect.
 func (e EvictPod) Key() string { return "evict " + e.Server }
+
+// Key implements Effect.
+func (e TestEviction) Key() string { return "testEviction " + e.Server }
 
 // Key implements Effect.
 func (e UpdateTaint) Key() string { return "taint " + e.Node }

@@ -33,6 +33,7 @@ var TypesByName = snapshot.TypeRegistry{
 	"SetOutOfService": reflect.TypeFor[SetOutOfService](),
 	"TestAdmission":   reflect.TypeFor[TestAdmission](),
 	"Evict":           reflect.TypeFor[EvictPod](),
+	"TestEviction":    reflect.TypeFor[TestEviction](),
 	"Taint":           reflect.TypeFor[UpdateTaint](),
 	"MarkNode":        reflect.TypeFor[SetNodeCondition](),
 	"WritePresence":   reflect.TypeFor[WritePresenceStatus](),

@@ -91,6 +91,8 @@ type Input struct {
 	AdmissionProblem string
 	// WorkloadsRequiringLabel has the workloads whose selector requires the label AcceptingLabel, by UID.
 	WorkloadsRequiringLabel map[types.UID]bool
+	// RecentRestarts has MemberGroup.RecentRestarts, by the UID of the Presence.
+	RecentRestarts map[types.UID][]v1alpha1.Restart
 }
 
 // Evaluate computes the current state of all nodes and servers, and plans which clients to move.
@@ -125,7 +127,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 	failoversByPresence := groupByPresence(r.Failovers)
 	for i := range in.Inventory.Presences {
 		selection := &in.Inventory.Presences[i]
-		group := &MemberGroup{PresenceSelection: *selection}
+		group := &MemberGroup{PresenceSelection: *selection, RecentRestarts: in.RecentRestarts[selection.Presence.UID]}
 		key := selection.Key()
 		r.Groups[key] = group
 		if group.RejectReason != "" {

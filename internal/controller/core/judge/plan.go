@@ -18,10 +18,13 @@ const failbackWindow = 10 * time.Minute
 
 // planMoves decides which clients to move. failovers are the Failovers of the Presence.
 func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvidence, failovers []*v1alpha1.Failover) {
-	newest := newestRevision(group.Pods)
+	newest, last := newestRevision(group.Pods), r.lastEndpoints(&group.Diversion)
 	for i, p := range group.Pods {
 		server := j.toPlanServer(r, group, p, all[i], failovers)
 		server.IsNewestRevision = p.TemplateRevision == newest
+		if all[i].IsApplicationServer && (slices.Contains(last, p.Name) || server.OutOfService && all[i].ClientsMoved) {
+			server.IsLastEndpoint = !group.Diversion.IsOutOfService(p, j.cfg.Endpoints)
+		}
 		group.PlanServerStates = append(group.PlanServerStates, server)
 	}
 	for _, a := range j.cfg.Failovers.PendingCreations() {
@@ -31,6 +34,8 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 	}
 	group.planPolicy = policyOf(group.Presence.Spec.Servers)
 	group.planPolicy.ConnectionRebalance, group.planPolicy.History = group.rebalancePolicy(), j.planHistories[group.Key()]
+	group.planPolicy.RecentRestarts, group.planPolicy.NodesStopFailover = restartTimes(group.RecentRestarts), r.NodeJudgement.Brake.FailoverStopped
+	group.planPolicy.MinHealthy = group.Policy.MinHealthy
 	for _, fo := range failovers {
 		seen := j.cfg.Failovers.FirstSeenAt(fo)
 		if !failover.IsFinished(fo) {
@@ -60,7 +65,7 @@ func policyOf(spec *v1alpha1.ServersSpec) plan.Policy {
 		CannotRedirectClients: !spec.Probe.Heartbeats(),
 	}
 	if r := spec.Failover.Restart; r != nil {
-		p.RestartOverloadedAfter = r.After.Duration
+		p.RestartOverloadedAfter, p.MaxRestarts = r.After.Duration, int(r.MaxPerHour)
 	}
 	return p
 }
@@ -86,6 +91,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 		ServiceLacksAcceptingLabel: e.IsApplicationServer && !group.Diversion.CanDivertFrom(p),
 		QueueDelay:                 queueDelay(s), AnswerTime: medianAnswerTime(e.Observations), Load: loadPercent(&e),
 	}
+	server.Terminating, server.WhyNotReplaced = p.Terminating, whyNotReplaced(p)
 	if e.NodeFailed {
 		server.FailedNode = e.Node
 	}

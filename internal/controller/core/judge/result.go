@@ -73,6 +73,8 @@ type MemberGroup struct {
 	planPolicy       plan.Policy           `snapshot:"plans"`
 	PlanServerStates []plan.ServerState    `snapshot:"Fleet"`
 	ActiveFailovers  []plan.ActiveFailover `snapshot:"Active"`
+	// RecentRestarts are the evictions that count toward failover.restart.maxPerHour, the oldest first.
+	RecentRestarts []v1alpha1.Restart `snapshot:"Restarts"`
 
 	// StuckServers are the working servers with connections that wait for one hung process. StuckBlockedReason
 	// says why these connections must not be closed now, and is otherwise empty.

@@ -8,12 +8,19 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 )
 
 // SummaryReason returns the value of the REASON column of kubectl get presence. It is the most important
 // problem that a user should fix, or else the reason why Rollcall wouldn't act. Problems that keep Rollcall
 // from moving clients take precedence over failed members, because other columns already show those.
 func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
+	return summaryReason(p, conditions, plan.Outlook{})
+}
+
+// summaryReason is SummaryReason, and also ranks the obstacle of an outlook, which no condition has as its
+// reason.
+func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook plan.Outlook) string {
 	find := func(kind string) *metav1.Condition { return meta.FindStatusCondition(conditions, kind) }
 	for _, kind := range []string{v1alpha1.ConditionAccepted, v1alpha1.ConditionReady} {
 		if c := find(kind); c != nil && c.Status != metav1.ConditionTrue {
@@ -21,12 +28,16 @@ func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 		}
 	}
 	diverted := find(v1alpha1.ConditionDiverted)
-	stuck := diverted != nil && diverted.Status != metav1.ConditionTrue
+	stuck := diverted != nil && diverted.Status != metav1.ConditionTrue && !restartsInstead(p, diverted.Reason)
 	if stuck && isAutomaticMode(p) && !affectsSomeServers(diverted.Reason) {
 		return diverted.Reason
 	}
 	if c := find(v1alpha1.ConditionFewObservers); c != nil && c.Reason == v1alpha1.ReasonOneSource && isModeEnabled(p) {
 		return c.Reason
+	}
+	obstacle := outlook.Obstacle.Reason
+	if obstacle != "" && isAutomaticMode(p) && (outlook.Hangs || obstacle == v1alpha1.ReasonNotRestartable && outlook.NeedsRestart == "") {
+		return obstacle // it keeps Rollcall from handling a hang right now
 	}
 	healthy, probe := find(v1alpha1.ConditionHealthy), find(v1alpha1.ConditionProbeAccepted)
 	if healthy != nil && healthy.Status == metav1.ConditionFalse {
@@ -45,14 +56,26 @@ func SummaryReason(p *v1alpha1.Presence, conditions []metav1.Condition) string {
 	if stuck && isModeEnabled(p) && diverted.Reason != v1alpha1.ReasonNotAsked {
 		return diverted.Reason
 	}
+	if obstacle != "" {
+		return obstacle
+	}
 	if c := find(v1alpha1.ConditionKernelAsked); c != nil && c.Status != metav1.ConditionTrue && isModeEnabled(p) &&
 		(hasAutomaticNodeFailover(p) || p.Spec.Servers != nil && p.Spec.Servers.Failover.Sever.Severs()) {
 		return c.Reason // the severer is supposed to close connections, but can't
+	}
+	if diverted != nil && diverted.Reason == v1alpha1.ReasonOtherPortNotDiverted && isModeEnabled(p) {
+		return diverted.Reason
 	}
 	if c := find(v1alpha1.ConditionBalanced); c != nil && needsUserAction(c.Reason) {
 		return c.Reason
 	}
 	return inactiveModeReason(p)
+}
+
+// restartsInstead reports whether a reason of the Diverted condition is no problem, because the pods aren't
+// meant to leave a Service, and Rollcall restarts them if they hang.
+func restartsInstead(p *v1alpha1.Presence, reason string) bool {
+	return (reason == v1alpha1.ReasonNoService || reason == v1alpha1.ReasonNotAsked) && p.Spec.Servers != nil && p.Spec.Servers.Failover.Restart != nil
 }
 
 // inactiveModeReason returns ReasonModeOff or ReasonModeAdvise if the mode of a Presence prevents all

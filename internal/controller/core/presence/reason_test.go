@@ -20,6 +20,7 @@ func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
 		notFollowing = condition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing)
 		unlabelled   = condition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotLabelled)
 		notAsked     = condition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotAsked)
+		otherPort    = condition(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonOtherPortNotDiverted)
 		paused       = condition(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonPaused)
 		oneSource    = condition(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource)
 		unknown      = condition(v1alpha1.ConditionHealthy, metav1.ConditionUnknown, "Unknown")
@@ -49,6 +50,8 @@ func TestReasonShowsWhyClientsWillNotBeMoved(t *testing.T) {
 		{"the servers refuse the probe", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, unknown, refused}, v1alpha1.ReasonProbeRefused},
 		{"one server refuses the probe, and another hangs", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, refused}, v1alpha1.ReasonOverloaded},
 		{"connections are to be closed, and no severer runs", v1alpha1.ModeAutomatic, v1alpha1.SeverPaced, []metav1.Condition{ready, alive, noSeverer}, v1alpha1.ReasonNoSeverer},
+		{"a Service for another port would keep a failed pod", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, alive, otherPort}, v1alpha1.ReasonOtherPortNotDiverted},
+		{"a Service for another port keeps a pod that hangs", v1alpha1.ModeAutomatic, "", []metav1.Condition{ready, overloaded, otherPort}, v1alpha1.ReasonOverloaded},
 		{"no severer runs, and severing is off", v1alpha1.ModeAutomatic, v1alpha1.SeverOff, []metav1.Condition{ready, alive, noSeverer}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

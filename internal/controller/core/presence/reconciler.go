@@ -14,6 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/nodes"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/serving"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -27,6 +28,7 @@ type Input struct {
 	LeaderTerm int64 // the leadership term; zero while this controller isn't the leader
 	Objects    *cluster.ObjectCache
 	Nodes      *nodes.Reconciler
+	Evictions  *serving.Evictions
 	// EvictionPermissionDenied is true if the controller isn't allowed to evict pods.
 	EvictionPermissionDenied bool
 }
@@ -158,6 +160,8 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 // desiredStatus computes the status that a Presence should have now. last is its previous status.
 func (sw *statusWriter) desiredStatus(in Input, key types.NamespacedName, last v1alpha1.PresenceStatus, group *judge.MemberGroup) v1alpha1.PresenceStatus {
 	status := BuildStatus(last, in.Result, group)
+	status.Restarts = group.RecentRestarts
+	addOutlook(&status, in, group)
 	if group.MemberKind == v1alpha1.SubjectNodes && group.RejectReason == "" {
 		all, reason, blocked := in.Nodes.EvacuationStatus(in.Result.Controller.Now, key)
 		mergeEvacuations(&status, last.Evacuations, all, blocked, in.Result)

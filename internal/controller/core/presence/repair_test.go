@@ -51,6 +51,8 @@ func TestOverwrittenStatusIsDetected(t *testing.T) {
 		{"a condition is changed", "101", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Status = metav1.ConditionUnknown }, true},
 		{"a condition is removed", "101", func(s *v1alpha1.PresenceStatus) { meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionReady) }, true},
 		{"the list of members that aren't alive is removed", "101", func(s *v1alpha1.PresenceStatus) { s.NotAlive = nil }, true},
+		{"a restart is added", "101", func(s *v1alpha1.PresenceStatus) { s.Restarts = []v1alpha1.Restart{{Server: "a"}} }, true},
+		{"the other ports are changed", "101", func(s *v1alpha1.PresenceStatus) { s.OtherPorts = []int32{81} }, true},
 		{"another program adds its own condition", "101", func(s *v1alpha1.PresenceStatus) {
 			meta.SetStatusCondition(&s.Conditions, metav1.Condition{Type: "Theirs", Status: metav1.ConditionTrue, Reason: "So"})
 		}, false},

@@ -153,6 +153,8 @@ func TestStatusWriteDelayDependsOnChange(t *testing.T) {
 		{"at once, if a condition differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Status = metav1.ConditionFalse }, 0, false},
 		{"at once, if a member's state differs",
 			func(s *v1alpha1.PresenceStatus) { s.NotAlive = []v1alpha1.MemberStatus{{Name: "a"}} }, 0, false},
+		{"at once, if a pod was restarted", func(s *v1alpha1.PresenceStatus) { s.Restarts = []v1alpha1.Restart{{Server: "a"}} }, 0, false},
+		{"at once, if the other ports differ", func(s *v1alpha1.PresenceStatus) { s.OtherPorts = []int32{81} }, 0, false},
 		{"promptly, if a count differs by 1 % or more", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 990 }, fastStatusWriteInterval, false},
 		{"lazily, if a count differs by less than 1 %", func(s *v1alpha1.PresenceStatus) { s.Counts.Alive = 991 }, slowStatusWriteInterval, false},
 		{"lazily, if only a message differs", func(s *v1alpha1.PresenceStatus) { s.Conditions[0].Message = "other" }, slowStatusWriteInterval, false},

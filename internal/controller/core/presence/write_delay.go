@@ -1,6 +1,7 @@
 package presence
 
 import (
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -41,7 +42,9 @@ func writeDelay(old, updated v1alpha1.PresenceStatus) (after time.Duration, unch
 func hasUrgentChange(old, updated v1alpha1.PresenceStatus) bool {
 	if old.ObservedGeneration != updated.ObservedGeneration || old.Mode != updated.Mode || old.Reason != updated.Reason ||
 		len(old.Conditions) != len(updated.Conditions) || len(old.NotAlive) != len(updated.NotAlive) ||
-		!equality.Semantic.DeepEqual(old.Evacuations, updated.Evacuations) || !equality.Semantic.DeepEqual(old.Sever, updated.Sever) {
+		!equality.Semantic.DeepEqual(old.Evacuations, updated.Evacuations) || !equality.Semantic.DeepEqual(old.Sever, updated.Sever) ||
+		!equality.Semantic.DeepEqual(old.Restarts, updated.Restarts) || !slices.Equal(old.OtherPorts, updated.OtherPorts) ||
+		RestartMessage(old.Conditions) != RestartMessage(updated.Conditions) {
 		return true
 	}
 	for i, m := range updated.NotAlive {

@@ -100,8 +100,10 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 				effects = append(effects, effect.DeleteDirective{Server: server, FailoverName: d.Failover, Reason: "the server may serve again"})
 			}
 		}
-		if pod, ok := r.Pod(group.PlanDecision.ServerToRestart); ok && in.canEvict(group.Diversion, pod, drained[pod.Name]) {
-			effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence)})
+		if pod, ok := r.Pod(group.PlanDecision.ServerToRestart); ok {
+			if inService := group.PlanDecision.InServiceRestart.Server == pod.Name; inService || in.canEvict(group.Diversion, pod, drained[pod.Name]) {
+				effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence), InService: inService})
+			}
 		}
 	}
 	rec.failedPodsKeptInService = retainedByPresence
@@ -208,8 +210,8 @@ func keptInServiceEvent(presence *v1alpha1.Presence, retained []string) effect.E
 	}
 }
 
-// canEvict reports whether a failed pod may be evicted. It returns false if Rollcall couldn't take the pod
-// out of service, for example because the pod is the last endpoint of a Service.
+// canEvict reports whether a failed pod may be evicted after its Failover. It returns false while a Service
+// still routes to the pod.
 func (in Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) bool {
 	switch {
 	case pod.Terminating:
@@ -280,14 +282,4 @@ func (in Input) syncLoadShedding() (effects []effect.Effect) {
 		}
 	}
 	return effects
-}
-
-// EvictedEvent returns the Event that announces an eviction.
-func EvictedEvent(e effect.EvictPod) effect.Event {
-	namespace, name, _ := strings.Cut(e.Server, "/")
-	return effect.Event{
-		Regarding: e.Presence, Related: effect.ObjectRef{Kind: "Pod", Namespace: namespace, Name: name, UID: e.UID},
-		Type: corev1.EventTypeWarning, Reason: "ServerEvicted", Action: "Restart",
-		Note: name + " was evicted: it hung for failover.restart.after",
-	}
 }

@@ -1,0 +1,237 @@
+package core_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/fake"
+	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// restartSetup describes a Presence in the mode Automatic that restarts pods after 10 s, and its pods.
+type restartSetup struct {
+	pods      int
+	noService bool
+	// ownService adds a Service that routes only to the first pod.
+	ownService  bool
+	ownerKind   string // empty: ReplicaSet; "none": no owner
+	mayNotEvict bool
+	refusal     string // the API server's answer to evictions
+	change      func(*v1alpha1.FailoverPolicy)
+}
+
+// restartCluster is a core with three nodes and one Presence. It carries out effects at once, and replaces
+// evicted pods with healthy ones.
+type restartCluster struct {
+	restartSetup
+	t    *testing.T
+	now  time.Time
+	core *core.Core
+	term int64
+	api  *fake.APIServer
+	// inputs are the inputs that a new controller needs.
+	inputs   []core.Input
+	presence *v1alpha1.Presence
+	running  []*corev1.Pod
+	created  int
+	// losesAnswers makes a successful eviction end with an error.
+	losesAnswers               bool
+	evictions, dryRuns, events int
+}
+
+var restartNodes = []string{"node-0", "node-1", "node-2"}
+
+func newRestartCluster(t *testing.T, setup restartSetup) *restartCluster {
+	w := &restartCluster{restartSetup: setup, t: t, now: time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC), api: fake.NewAPIServer()}
+	w.inputs = []core.Input{
+		core.ServerUpdate{Reset: true, Put: map[string]record.Server{"system/server": {Incarnation: "1"}}},
+		core.AgentSessionUpdate{Reset: true}, core.ObservationUpdate{Reset: true}, core.SuspicionUpdate{Reset: true}, core.DirectiveUpdate{Reset: true},
+		core.FailoverPauseUpdate{Reset: true}, core.FallbackAssignmentUpdate{Reset: true}, core.PendingFailbackUpdate{Reset: true}, core.FlapPenaltyUpdate{Reset: true},
+	}
+	w.replaceController()
+	for _, node := range restartNodes {
+		session := record.SessionKey{Namespace: "system", Presence: "nodes", Client: node + ":0"}
+		w.apply(core.ObjectUpdate{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}}},
+			core.AgentSessionUpdate{Put: map[record.SessionKey]record.Session{session: {Server: "system/server", Incarnation: "1"}}})
+	}
+	policy := v1alpha1.FailoverPolicy{
+		Mode: v1alpha1.ModeAutomatic, MinHealthy: intstr.FromString("50%"), Sever: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverOff},
+		Restart: &v1alpha1.RestartPolicy{After: metav1.Duration{Duration: 10 * time.Second}},
+	}
+	if w.change != nil {
+		w.change(&policy)
+	}
+	w.presence = &v1alpha1.Presence{ObjectMeta: shopObject("app"), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+		Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "app"}}, Port: intstr.FromInt32(8080),
+		Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Overload: v1alpha1.OverloadSpec{Observers: 2}, Failover: policy,
+	}}}
+	w.apply(core.ObjectUpdate{Presence: w.presence})
+	for range w.pods {
+		w.running = append(w.running, w.createPod())
+	}
+	if !w.noService {
+		w.createService("app", map[string]string{"app": "app"}, w.running)
+	}
+	if w.ownService {
+		w.createService("first", map[string]string{"pod": "app-0"}, w.running[:1])
+	}
+	w.runFor(20 * time.Second)
+	return w
+}
+
+func shopObject(name string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{Namespace: "shop", Name: name, UID: types.UID(name)}
+}
+
+// replaceController starts a controller that knows only what etcd and the API server store.
+func (w *restartCluster) replaceController() {
+	w.core = core.New(core.Config{Installation: v1alpha1.Installation{Namespace: "system"}, HasEndpointSliceAdmission: true}, w.now)
+	w.term++
+	for _, in := range append(slices.Clone(w.inputs), core.LeadershipChange{Term: w.term}) {
+		w.core.Apply(w.now, in)
+	}
+}
+
+func (w *restartCluster) apply(inputs ...core.Input) {
+	for _, in := range inputs {
+		w.inputs = append(w.inputs, in)
+		w.core.Apply(w.now, in)
+	}
+}
+
+func (w *restartCluster) createPod() *corev1.Pod {
+	p := &corev1.Pod{
+		ObjectMeta: shopObject(fmt.Sprint("app-", w.created)),
+		Spec:       corev1.PodSpec{NodeName: restartNodes[w.created%len(restartNodes)]},
+		Status:     corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1", Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}},
+	}
+	w.created++
+	p.Labels = map[string]string{"app": "app", "pod": p.Name}
+	p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "app", UID: "workload", Controller: new(w.ownerKind != "none")}}
+	if w.ownerKind != "" {
+		p.OwnerReferences[0].Kind = w.ownerKind
+	}
+	w.apply(core.ObjectUpdate{Pod: p})
+	w.report(p, wire.ProbeOK)
+	return p
+}
+
+func (w *restartCluster) createService(name string, selector map[string]string, pods []*corev1.Pod) {
+	slice := &discoveryv1.EndpointSlice{ObjectMeta: shopObject(name)}
+	slice.Labels = map[string]string{discoveryv1.LabelServiceName: name, discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io"}
+	for _, p := range pods {
+		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{UID: p.UID}})
+	}
+	w.apply(core.EndpointSliceUpdate{Slice: slice}, core.ObjectUpdate{Service: &corev1.Service{
+		ObjectMeta: shopObject(name), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.1", Selector: selector, Ports: []corev1.ServicePort{{Port: 8080}}},
+	}})
+}
+
+// report sets what all agents see of a pod.
+func (w *restartCluster) report(p *corev1.Pod, result wire.ProbeResult) {
+	put := map[record.ObservationKey]record.Observation{}
+	for _, node := range restartNodes {
+		put[record.ObservationKey{Server: "shop/" + p.Name, Observer: node}] = record.Observation{
+			Observation: wire.Observation{Result: result, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: node, ObserverBootTime: 1,
+		}
+	}
+	w.apply(core.ObservationUpdate{Put: put})
+}
+
+// runFor lets time pass. It then replaces the core by a copy, as a recording would restore it.
+func (w *restartCluster) runFor(d time.Duration) {
+	for end := w.now.Add(d); w.now.Before(end); w.now = w.now.Add(250 * time.Millisecond) {
+		if !w.core.NextDecisionAt().After(w.now) {
+			for _, e := range w.core.Decide(w.now, 0).EffectsToStart {
+				w.execute(e)
+			}
+		}
+	}
+	var recording bytes.Buffer
+	var header struct{ Snapshot json.RawMessage }
+	err := errors.Join(core.NewRecorder(&recording).WriteHeader(w.now, w.core.Snapshot()), json.Unmarshal(recording.Bytes(), &header))
+	if err == nil {
+		w.core, err = core.Restore(header.Snapshot)
+	}
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *restartCluster) execute(e effect.Effect) {
+	r := effect.Result{Request: effect.Envelope{Effect: e}, Confirmed: true}
+	switch e := e.(type) {
+	case effect.StateChanged:
+		return
+	case effect.Event:
+		if e.Reason == "ServerEvicted" {
+			w.events++
+		}
+		return
+	case effect.CheckPermission:
+		r.Confirmed = !w.mayNotEvict
+	case effect.TestEviction:
+		w.dryRuns++
+		r.Refusal = w.refusal
+	case effect.EvictPod:
+		r = w.evict(e)
+	case effect.CreateFailover:
+		r.Failover = w.api.Create(w.now, e.Failover)
+	case effect.WriteFailoverStatus:
+		r.Failover = w.api.Update(e.Failover)
+	case effect.PutDirective:
+		w.apply(core.DirectiveUpdate{Put: map[string]record.Directive{e.Server: e.Directive}})
+	case effect.WritePresenceStatus:
+		w.presence = w.presence.DeepCopy()
+		w.presence.Status = e.Status
+		w.apply(core.ObjectUpdate{Presence: w.presence})
+	}
+	w.core.Apply(w.now, core.EffectDone{Result: r})
+	if r.Failover != nil {
+		w.apply(core.ObjectUpdate{Failover: r.Failover})
+	}
+}
+
+func (w *restartCluster) evict(e effect.EvictPod) effect.Result {
+	r := effect.Result{Request: effect.Envelope{Effect: e}, Refusal: w.refusal}
+	switch {
+	case w.mayNotEvict:
+		r.Error, r.IsForbiddenError = "forbidden", true
+	case w.refusal == "":
+		i := slices.IndexFunc(w.running, func(p *corev1.Pod) bool { return p.UID == e.UID })
+		w.apply(core.ObjectUpdate{Pod: w.running[i], Deleted: true})
+		w.running[i] = w.createPod()
+		w.evictions++
+		if r.Confirmed = !w.losesAnswers; w.losesAnswers {
+			r.Error = "context canceled"
+		}
+	}
+	return r
+}
+
+// want checks the number of evictions, the reason of the Presence, and words of the condition Frozen.
+func (w *restartCluster) want(evictions int, reason, words string) {
+	w.t.Helper()
+	s := w.presence.Status
+	message := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen).Message
+	if w.evictions != evictions || w.events != evictions || s.Reason != reason || !strings.Contains(message, words) {
+		w.t.Fatalf("got %d evictions, %d Events, the reason %q and %q\nwant %d, %q and %q", w.evictions, w.events, s.Reason, message, evictions, reason, words)
+	}
+}

@@ -1,0 +1,111 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+)
+
+// The values of Obstacle.Reason. The API has the same reasons.
+const (
+	ObstacleOnlyServer     = "OnlyServer"
+	ObstacleNotRestartable = "NotRestartable"
+	ObstacleRestartsUsedUp = "RestartsUsedUp"
+	ObstacleTooFewHealthy  = verdict.BrakeTooFewHealthy
+	ObstacleNoHeadroom     = "NoHeadroom"
+	ObstacleSlowAnswers    = "AnswerTimeTooShort"
+	ObstaclePaused         = verdict.BrakePaused
+)
+
+// Obstacle is why Rollcall wouldn't handle the hang of a server. The zero value means that it would.
+type Obstacle struct {
+	Reason string
+	// Message names the cause and the fix. It continues a sentence.
+	Message string
+}
+
+// Outlook says what would happen in the mode Automatic if a server hung.
+type Outlook struct {
+	Obstacle Obstacle
+	// NeedsRestart is a server that can't be taken out of service, so that only a restart would help its
+	// clients. Empty: none. Hangs is true if this server hangs now.
+	NeedsRestart string
+	Hangs        bool
+}
+
+// Forecast returns the Outlook for servers that can't redirect their clients. It names no obstacle that lasts
+// only as long as a rollout or a failover. It leaves ServerState.ServiceLacksAcceptingLabel to the caller,
+// which knows the cause.
+func Forecast(now time.Time, p Policy, servers []ServerState) Outlook {
+	p = p.withDefaults()
+	f := newFleetState(p, servers, nil)
+	settled := !slices.ContainsFunc(f.servers, func(s *ServerState) bool {
+		return s.BeingReplaced || s.Verdict.State.IsFailed() || s.OutOfService && !s.Drained
+	})
+	var hung, others []*ServerState
+	for _, s := range f.servers {
+		switch {
+		case !isManaged(s):
+		case hangs(s) && f.hasNoWayOut(s):
+			hung = append(hung, s)
+		case s.ServiceLacksAcceptingLabel || settled && f.mustStayInService(s):
+			others = append(others, s)
+		}
+	}
+	o, staying := Outlook{Hangs: len(hung) > 0}, hung
+	if !o.Hangs {
+		staying = others
+	}
+	if len(staying) > 0 {
+		o.NeedsRestart, o.Obstacle = staying[0].Name, f.restartObstacle(now, p, staying)
+	}
+	if o.Obstacle.Reason == "" && settled {
+		o.Obstacle = f.limitObstacle(now, p)
+	}
+	return o
+}
+
+// restartObstacle returns why Rollcall wouldn't restart one of the servers that stay in service.
+func (f *fleetState) restartObstacle(now time.Time, p Policy, staying []*ServerState) Obstacle {
+	for _, s := range staying {
+		switch {
+		case p.RestartOverloadedAfter > 0 && s.WhyNotReplaced != "":
+			return Obstacle{ObstacleNotRestartable, fmt.Sprintf("only a restart could help %s, but %s. Run it in a Deployment or a StatefulSet, or use a liveness probe.", s.Name, s.WhyNotReplaced)}
+		case p.RestartOverloadedAfter <= 0 && !s.ServiceLacksAcceptingLabel && f.mustStayInService(s):
+			return Obstacle{ObstacleOnlyServer, fmt.Sprintf("no other pod could take the clients of %s. Add a replica to each of its Services, or set servers.failover.restart.", s.Name)}
+		}
+	}
+	if until := p.restartsUsedUpUntil(now); p.RestartOverloadedAfter > 0 && !until.IsZero() {
+		return Obstacle{ObstacleRestartsUsedUp, fmt.Sprintf("it has reached its limit of restarts, %d per hour, until %s. Check why the pods hang, or raise servers.failover.restart.maxPerHour.",
+			p.maxRestarts(), until.UTC().Format("15:04:05 MST"))}
+	}
+	return Obstacle{}
+}
+
+// limitObstacle returns the setting that would keep Rollcall from acting on the first failure.
+func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
+	if n := f.count(isRunning); n > 1 && p.MinHealthy != nil && n-1 < p.MinHealthy(n) {
+		return Obstacle{ObstacleTooFewHealthy, fmt.Sprintf("%d of %d servers would be left, and failover stops below %d. Add pods, or lower servers.failover.minHealthy.", n-1, n, p.MinHealthy(n))}
+	}
+	if i := slices.IndexFunc(f.servers, func(s *ServerState) bool { return isRunning(s) && s.ExemptFromFailover }); i >= 0 {
+		return Obstacle{ObstaclePaused, fmt.Sprintf("%s is paused. Remove its annotation rollcall.dev/paused.", f.servers[i].Name)}
+	}
+	if !slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && !f.mustStayInService(s) }) {
+		return Obstacle{} // the remaining limits apply only to moves
+	}
+	if allowed := max(1, p.MaxOutOfService(len(f.servers))); f.outOfServiceCount >= allowed {
+		return Obstacle{ObstacleNoHeadroom, fmt.Sprintf("%d of at most %d servers are out of service already. Remove the Failover of a drain, or raise servers.failover.maxServers.", f.outOfServiceCount, allowed)}
+	}
+	if available := f.count(f.isAvailable); available > 1 && f.count(func(s *ServerState) bool { return f.isAvailable(s) && !f.isSlow(s) }) < 2 {
+		return Obstacle{ObstacleSlowAnswers, fmt.Sprintf("the other servers take %v or more to answer, so they would receive no clients. Set a longer servers.overload.answerTime.", f.slowAnswerThreshold)}
+	}
+	if load := f.forecastLoad(now, p.Mode); load.ServerCount > 1 && p.RestartOverloadedAfter <= 0 {
+		load.FleetLoad = FleetLoad{ServerCount: load.ServerCount - 1, LoadPercentSum: load.LoadPercentSum - load.LoadPercentSum/load.ServerCount}
+		if why := load.overloadMessage(p.MaxLoadPercent); why != "" {
+			return Obstacle{ObstacleNoHeadroom, why + "."}
+		}
+	}
+	return Obstacle{}
+}

@@ -1,0 +1,131 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// RestartWindow is how long a restart counts toward Policy.MaxRestarts.
+	RestartWindow = time.Hour
+	// DefaultMaxRestarts is the default of Policy.MaxRestarts.
+	DefaultMaxRestarts = 3
+)
+
+// InServiceRestart is the next restart of a hung server that can't be taken out of service. The zero value
+// means that there is none.
+type InServiceRestart struct {
+	Server string `snapshot:"InService"`
+	// DueAt is when the server will have hung for Policy.RestartOverloadedAfter.
+	DueAt time.Time `snapshot:"Due"`
+	// WaitsFor is a server that must finish starting or ending first. Empty: none.
+	WaitsFor string `snapshot:"WaitsFor"`
+}
+
+// planRestart chooses a server to restart, because it has hung for Policy.RestartOverloadedAfter. Only one
+// server restarts at a time, so it chooses none while another one is being replaced.
+func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *fleetState) {
+	if p.Mode != ModeAutomatic || p.RestartOverloadedAfter <= 0 || brake.FailoverStopped && !f.isStoppedByOnlyServer(p, brake) {
+		return
+	}
+	replaced := ""
+	if i := slices.IndexFunc(f.servers, func(s *ServerState) bool { return s.BeingReplaced }); i >= 0 {
+		replaced = f.servers[i].Name
+	}
+	var first time.Time
+	for _, s := range f.servers {
+		if !hangs(s) || s.ExemptFromFailover || s.Drained {
+			continue
+		}
+		at := s.Verdict.Since.Add(p.RestartOverloadedAfter)
+		switch {
+		case p.CannotRedirectClients && f.hasNoWayOut(s):
+			// A server that answers, even late or with errors, is still of some use to its clients. It may
+			// also wait for a dependency or load its data, and a restart would only make that take longer.
+			if s.Verdict.StalledSince.IsZero() || s.WhyNotReplaced != "" || s.FailedNode != "" || s.Terminating {
+				continue
+			}
+			if until := p.restartsUsedUpUntil(now); !until.IsZero() {
+				d.recheckAt(until)
+				continue
+			}
+			at = timing.Latest(at, s.Verdict.StalledSince.Add(p.RestartOverloadedAfter), brake.DelayFailoverUntil)
+			if next := d.InServiceRestart; next.Server == "" || at.Before(next.DueAt) {
+				d.InServiceRestart = InServiceRestart{Server: s.Name, DueAt: at, WaitsFor: replaced}
+			}
+		case !d.isRestartableAfterFailover(f, s):
+			continue
+		}
+		switch {
+		case replaced != "":
+		case now.Before(at):
+			d.recheckAt(at)
+		case first.IsZero() || at.Before(first):
+			d.ServerToRestart, first = s.Name, at
+		}
+	}
+}
+
+// hangs reports whether the evidence proves that a server is Overloaded, or that its process runs but doesn't
+// listen any more. If a process has ended, Kubernetes restarts it.
+func hangs(s *ServerState) bool {
+	v := &s.Verdict
+	return v.FailureProven && (v.State == verdict.Overloaded || v.State == verdict.Dead && v.Reason == verdict.ReasonRefused && s.ProcessNotRestarted)
+}
+
+// isRestartableAfterFailover reports whether failover has done all it can for the clients of a hung server. The
+// server is then out of service, or it answers nothing and the others can't carry its load.
+func (d *Decision) isRestartableAfterFailover(f *fleetState, s *ServerState) bool {
+	needed := slices.Contains(f.overloadedKeptInService, s) && !s.Verdict.StalledSince.IsZero()
+	out := s.OutOfService && !slices.Contains(d.FailedServersToKeepServing, s.Name)
+	return (out || needed) && !f.leavingService[s.Name]
+}
+
+// isStoppedByOnlyServer reports whether failover is stopped just because the only server isn't healthy. That
+// stop protects the remaining servers, and there are none.
+func (f *fleetState) isStoppedByOnlyServer(p Policy, brake verdict.Brake) bool {
+	return p.CannotRedirectClients && brake.Reason == verdict.BrakeTooFewHealthy && !p.NodesStopFailover && f.count(isRunning) == 1
+}
+
+// hasNoWayOut reports whether Rollcall can't take a failed server out of service now.
+func (f *fleetState) hasNoWayOut(s *ServerState) bool {
+	return f.mustStayInService(s) || !s.OutOfService && !f.leavingService[s.Name] && len(f.receivers()) == 0
+}
+
+// mustStayInService reports whether a server can't be taken out of service, however healthy the others are.
+func (f *fleetState) mustStayInService(s *ServerState) bool {
+	return s.ServiceLacksAcceptingLabel || s.IsLastEndpoint || !slices.ContainsFunc(f.servers, func(other *ServerState) bool {
+		return other != s && isManaged(other) && other.Address != ""
+	})
+}
+
+// isRunning reports whether a server has started, and isn't about to end.
+func isRunning(s *ServerState) bool { return !s.BeingReplaced && !s.Terminating }
+
+// isManaged reports whether a server runs, and no operator has exempted or drained it.
+func isManaged(s *ServerState) bool { return isRunning(s) && !s.ExemptFromFailover && !s.Drained }
+
+func (f *fleetState) count(matches func(*ServerState) bool) (n int) {
+	for _, s := range f.servers {
+		if matches(s) {
+			n++
+		}
+	}
+	return n
+}
+
+// restartsUsedUpUntil returns when Policy.MaxRestarts allows the next restart, or zero if it does now.
+func (p Policy) restartsUsedUpUntil(now time.Time) time.Time {
+	if i := len(p.RecentRestarts) - p.maxRestarts(); i >= 0 {
+		if until := p.RecentRestarts[i].Add(RestartWindow); now.Before(until) {
+			return until
+		}
+	}
+	return time.Time{}
+}
+
+func (p Policy) maxRestarts() int { return cmp.Or(p.MaxRestarts, DefaultMaxRestarts) }
