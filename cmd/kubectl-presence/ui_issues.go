@@ -74,6 +74,10 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		c.Problem, c.NextStep = "Rollcall doesn't watch it yet.", checkControllerHint
 		return c
 	}
+	if obstacle := presence.ObstacleMessage(others); obstacle != "" && (reason == "" || reason != p.Status.Reason) {
+		c.Problem, c.NextStep = splitProblemAndNextStep(obstacle)
+		return c
+	}
 	setting := "servers.failover.mode"
 	if p.Spec.Nodes != nil {
 		setting = "nodes.failover.mode"
@@ -99,6 +103,9 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		i := slices.IndexFunc(others, func(c metav1.Condition) bool { return c.Reason == r })
 		c.Problem, c.NextStep = splitProblemAndNextStep(others[i].Message)
 		c.NextStep = cmp.Or(c.NextStep, nextStepByReason[r])
+		if r == v1alpha1.ReasonOtherPortNotDiverted {
+			c.RollcallAction = "" // failover works for servers.port
+		}
 		switch others[i].Type {
 		case v1alpha1.ConditionHealthy, v1alpha1.ConditionKernelAsked, v1alpha1.ConditionBalanced, v1alpha1.ConditionProbeAccepted:
 			c.RollcallAction = "" // failover still works; the message names the affected feature
@@ -257,6 +264,8 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 	case moved > 0 && moved >= len(failedMembers):
 		c.RollcallAction = fmt.Sprintf("%s clients have moved to other servers. Clients come back once %s can serve them again.", capitalize(possessive), noun)
 		nextStep = fmt.Sprintf("Find out why %s failed. If this lasts, restart the pod.", noun)
+	case presence.RestartMessage(p.Status.Conditions) != "":
+		c.RollcallAction = presence.RestartMessage(p.Status.Conditions)
 	case inactive != nil:
 		c.RollcallAction, nextStep = "Nothing.", inactive.NextStep
 		if inactive.Problem != c.Problem {
