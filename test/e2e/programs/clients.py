@@ -1,6 +1,7 @@
-"""Clients that use redis-py or psycopg at its default settings. They print the lines that service.ParseRequests reads.
+"""Clients that use http.client, redis-py or psycopg at its default settings. They print the lines that
+service.ParseRequests reads.
 
-    clients.py redis|psycopg IP:PORT COUNT
+    clients.py http|redis|psycopg IP:PORT COUNT [SECONDS BETWEEN REQUESTS]
 """
 
 import os
@@ -8,9 +9,24 @@ import random
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from http.client import HTTPConnection
 
 Question = Callable[[], str]
+
+
+def post(connection: HTTPConnection, path: str, body: bytes | Iterator[bytes]) -> str:
+    connection.request("POST", path, body)
+    response = connection.getresponse()
+    answer = response.read().decode()
+    if response.status != 200:
+        raise RuntimeError(f"the server answers {response.status}")
+    return answer
+
+
+def connect_http(host: str, port: int) -> Question:
+    connection = HTTPConnection(host, port)
+    return lambda: post(connection, "/", b"order")
 
 
 def connect_redis(host: str, port: int) -> Question:
@@ -28,7 +44,16 @@ def connect_psycopg(host: str, port: int) -> Question:
     return lambda: str(connection.execute(query).fetchall()[0][0])
 
 
-def run(client: int, connect: Callable[[str, int], Question], host: str, port: int) -> None:
+def describe(error: Exception) -> str:
+    return f"!{type(error).__name__}: {' '.join(str(error).split())}"
+
+
+def note(client: int, start: float, result: str) -> None:
+    # One write keeps the lines of the threads apart.
+    os.write(sys.stdout.fileno(), f"{client} {start * 1000:.0f} {time.time() * 1000:.0f} {result}\n".encode())
+
+
+def run(client: int, connect: Callable[[str, int], Question], host: str, port: int, interval: float = 1) -> None:
     ask: Question | None = None
     time.sleep(random.random())
     while True:
@@ -37,16 +62,17 @@ def run(client: int, connect: Callable[[str, int], Question], host: str, port: i
             ask = ask or connect(host, port)
             result = ask()
         except Exception as error:  # The test reports whatever the library raises.
-            ask, result = None, f"!{type(error).__name__}: {' '.join(str(error).split())}"
-        # One write keeps the lines of the threads apart.
-        os.write(sys.stdout.fileno(), f"{client} {start * 1000:.0f} {time.time() * 1000:.0f} {result}\n".encode())
-        time.sleep(1 if ask else 0.1)
+            ask, result = None, describe(error)
+        note(client, start, result)
+        time.sleep(interval if ask else 0.1)
 
 
-def main(library: str, address: str, count: str) -> None:
-    connect = {"redis": connect_redis, "psycopg": connect_psycopg}[library]
+def main(library: str, address: str, count: str, interval: str = "1") -> None:
+    connect = {"http": connect_http, "redis": connect_redis, "psycopg": connect_psycopg}[library]
     host, _, port = address.rpartition(":")
-    threads = [threading.Thread(target=run, args=(client, connect, host, int(port))) for client in range(int(count))]
+    threads = [
+        threading.Thread(target=run, args=(client, connect, host, int(port), float(interval))) for client in range(int(count))
+    ]
     for thread in threads:
         thread.start()
     for thread in threads:
