@@ -41,10 +41,10 @@ metadata: {name: web-outside, namespace: %[1]s}
 spec: {type: NodePort, selector: {app: web}, ports: [{port: 8080}]}
 `
 
-// newServerStack creates a namespace with the servers. It doesn't wait for them.
-func (env *testEnv) newServerStack(t *testing.T, p hostPrograms, ns string) *serverStack {
+// newScratchDir creates a directory for the files of pods, and removes it when the test ends.
+func newScratchDir(t *testing.T, prefix string) string {
 	t.Helper()
-	scratchDir, err := os.MkdirTemp("", ns) // PostgreSQL's user can't enter t.TempDir.
+	scratchDir, err := os.MkdirTemp("", prefix) // PostgreSQL's user can't enter t.TempDir.
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,6 +52,13 @@ func (env *testEnv) newServerStack(t *testing.T, p hostPrograms, ns string) *ser
 	if err := os.Chmod(scratchDir, 0o755); err != nil {
 		t.Fatal(err)
 	}
+	return scratchDir
+}
+
+// newServerStack creates a namespace with the servers. It doesn't wait for them.
+func (env *testEnv) newServerStack(t *testing.T, p hostPrograms, ns string) *serverStack {
+	t.Helper()
+	scratchDir := newScratchDir(t, ns)
 	env.createNamespace(t, ns)
 	s := &serverStack{testEnv: env, hostPrograms: p, namespaceName: ns, scratchDir: scratchDir, servers: map[string]*testService{}, stopNodePortClients: func() {}}
 	s.endpoints = env.watchNodeEndpoints(t, ns)
@@ -81,19 +88,25 @@ func (p hostPrograms) redisCommand(scratchDir string) string {
 	return fmt.Sprintf(`exec %s --port 8080 --protected-mode no --save '' --dir %s --dbfilename "$HOSTNAME"`, p.executablePath("redis-server"), shellQuote(scratchDir))
 }
 
-// postgresCommand returns the command for a PostgreSQL server whose setting cluster_name is the name of its
-// pod. The server starts with a new database each time. It uses no socket file and no POSIX shared memory,
-// because all pods share /run and /dev/shm.
+// postgresCommand returns the command for a PostgreSQL server that starts with a new database each time.
 func (p hostPrograms) postgresCommand(scratchDir string) string {
+	return postgresScript(scratchDir, `$as ./initdb --no-sync --auth trust --encoding UTF8
+printf 'host %s all all trust\n' all replication >>"$PGDATA/pg_hba.conf"
+printf '%s\n' max_wal_senders=20 wal_keep_size=256 >>"$PGDATA/postgresql.conf"`)
+}
+
+// postgresScript returns a script that fills $PGDATA with the commands createData, and starts PostgreSQL. The setting
+// cluster_name is the name of the pod. The server uses no socket file and no POSIX shared memory, because all pods
+// share /run and /dev/shm.
+func postgresScript(scratchDir, createData string) string {
 	return fmt.Sprintf(`set -e
 cd "$(ls -d /usr/lib/postgresql/*/bin | tail -1)"
 export PGDATA=%s/"$HOSTNAME"
 rm -rf "$PGDATA"
-install -d -o postgres "$PGDATA"
+install -d -m 700 -o postgres "$PGDATA"
 as="setpriv --reuid postgres --regid postgres --clear-groups"
-$as ./initdb --no-sync --auth trust --encoding UTF8
-echo 'host all all all trust' >>"$PGDATA/pg_hba.conf"
-exec $as ./postgres -p 8080 -h 0.0.0.0 -k '' -F -c dynamic_shared_memory_type=sysv -c cluster_name="$HOSTNAME"`, shellQuote(scratchDir))
+%s
+exec $as ./postgres -p 8080 -h 0.0.0.0 -k '' -F -c dynamic_shared_memory_type=sysv -c cluster_name="$HOSTNAME"`, shellQuote(scratchDir), createData)
 }
 
 // serverPodsOnNode returns the servers' pods on a node, by the name of the server.

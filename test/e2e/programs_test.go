@@ -66,8 +66,11 @@ func (p hostPrograms) gunicornCommand() string {
 		p.executablePath("gunicorn"), p.filePath(""))
 }
 
-func (p hostPrograms) nginxCommand() string {
-	return fmt.Sprintf(`exec %s -e stderr -c %s -g "pid /dev/shm/$HOSTNAME.pid;"`, p.executablePath("nginx"), p.filePath("nginx.conf"))
+func (p hostPrograms) nginxCommand() string { return p.nginxCommandWith("nginx.conf") }
+
+// nginxCommandWith returns the command for nginx. config is the name of its configuration file.
+func (p hostPrograms) nginxCommandWith(config string) string {
+	return fmt.Sprintf(`exec %s -e stderr -c %s -g "pid /dev/shm/$HOSTNAME.pid;"`, p.executablePath("nginx"), p.filePath(config))
 }
 
 // javaCommand returns the command for a Java server whose full garbage collection needs the given CPU time.
@@ -90,11 +93,11 @@ func (p hostPrograms) haproxyCommand(config string, pods []corev1.Pod) string {
 }
 
 // installWithTimeline installs Rollcall as the README does, while the pods of the namespace ns start. It also
-// starts the timeline.
-func (env *testEnv) installWithTimeline(t *testing.T, ns string) {
+// starts the timeline. values are more arguments for helm.
+func (env *testEnv) installWithTimeline(t *testing.T, ns string, values ...string) {
 	t.Helper()
 	env.isSmallProfile = true
-	env.installChart(t, "--set", "profile=small")
+	env.installChart(t, append([]string{"--set", "profile=small"}, values...)...)
 	watchCtx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	env.timeline = startTimeline(watchCtx, env)
 	t.Cleanup(func() { // This cleanup removes the load before Rollcall is uninstalled, which makes the uninstall quicker.

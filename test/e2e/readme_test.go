@@ -58,8 +58,14 @@ func firstPresenceManifest(t *testing.T, page string) string {
 // createPresenceFromPage creates the first Presence on a page. It only changes the name, the namespace and the selector.
 func (s *testService) createPresenceFromPage(t *testing.T, page string) {
 	t.Helper()
+	s.createPresenceFromManifest(t, firstPresenceManifest(t, page))
+}
+
+// createPresenceFromManifest creates a Presence with the name, the namespace and the selector of this service.
+func (s *testService) createPresenceFromManifest(t *testing.T, manifest string) {
+	t.Helper()
 	var p unstructured.Unstructured
-	if err := yaml.Unmarshal([]byte(firstPresenceManifest(t, page)), &p); err != nil {
+	if err := yaml.Unmarshal([]byte(manifest), &p); err != nil {
 		t.Fatal(err)
 	}
 	p.SetName(s.Name)

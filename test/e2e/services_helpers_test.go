@@ -150,6 +150,8 @@ func TestServiceManifestsMatchWorkloadSettings(t *testing.T) {
 		{"a service that uses the label", adopted, []string{`{app: grpc, rollcall.dev/accepting: "true"}`, "[serve, -speech, grpc]", "probe: {grpc: {}}", "readinessProbe: {tcpSocket"}, []string{"resources"}},
 		{"a service without the label, with a CPU limit", plain, []string{"selector: {app: web}", "resources: {limits: {cpu: 200m}}", "failureThreshold: 2", "probe: {http: {path: /healthz}}"}, []string{"accepting"}},
 		{"a program of the node", program, []string{`-c, "exec '/a b' -g \"pid $HOSTNAME;\""]`, "hostname: node1}", "sever: {after: 4s}}"}, []string{"serve,", "topologySpread", "divert"}},
+		{"a service with more ports", workload{Namespace: "stuck", Name: "web", SecondPort: 9090, HealthPort: 9091, NetAdmin: true}, []string{"{containerPort: 9090}, {name: health, containerPort: 9091}]", "{name: second, port: 9090}]", "[NET_ADMIN]"}, nil},
+		{"workers", workload{Namespace: "stuck", Name: "jobs", WithoutService: true}, nil, []string{"kind: Service", "NET_ADMIN"}},
 		{"a service with a readiness gate", gated, []string{"      readinessGates: [{conditionType: rollcall.dev/accepting}]", "divert: ReadinessGate}", "selector: {app: web}"}, []string{"accepting:"}},
 	} {
 		text, err := c.l.manifest("image:dev")

@@ -26,6 +26,12 @@ type workload struct {
 	Accepting bool
 	// Port is the name of the port. The default is app.
 	Port string
+	// SecondPort is another port of the pods and their Service. HealthPort, named health, is a port of the pods only.
+	SecondPort, HealthPort int
+	// WithoutService is true for workers, which have no clients.
+	WithoutService bool
+	// NetAdmin is true if Program may change the packet filter of its pod.
+	NetAdmin bool
 	// Gated is true if the pods have Rollcall's readiness gate.
 	Gated bool
 	// DependencyAddress is the address of a service that must answer before the pods can.
@@ -78,18 +84,23 @@ spec:
           image: {{.Image}}
           args: [serve, -speech, {{.Protocol}}{{with .DependencyAddress}}, -needs, "{{.}}"{{end}}]
           {{- end}}
-          ports: [{name: {{or .Port "app"}}, containerPort: 8080}]
+          ports: [{name: {{or .Port "app"}}, containerPort: 8080}{{with .SecondPort}}, {containerPort: {{.}}}{{end}}{{with .HealthPort}}, {name: health, containerPort: {{.}}}{{end}}]
+          {{- if .NetAdmin}}
+          securityContext: {capabilities: {add: [NET_ADMIN]}}
+          {{- end}}
           {{- with .CPU}}
           resources: {limits: {cpu: {{.}}}}
           {{- end}}
           {{.Probes}}
+{{- if not .WithoutService}}
 ---
 apiVersion: v1
 kind: Service
 metadata: {name: {{.Name}}, namespace: {{.Namespace}}}
 spec:
   selector: {app: {{.Name}}{{if .Accepting}}, rollcall.dev/accepting: "true"{{end}}}
-  ports: [{name: app, port: 8080, targetPort: {{or .Port "app"}}}]
+  ports: [{name: app, port: 8080, targetPort: {{or .Port "app"}}}{{with .SecondPort}}, {name: second, port: {{.}}}{{end}}]
+{{- end}}
 `))
 
 // Replicas returns the number of pods.

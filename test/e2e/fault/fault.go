@@ -50,6 +50,18 @@ func Signal(ctx context.Context, f Injector, node, container, signal string) err
 	return nil
 }
 
+// SignalProcess sends a signal to one process of a container. pid is the ID that the process has in the container.
+func SignalProcess(ctx context.Context, f Injector, node, container, pid, signal string) error {
+	out, err := f.RunOnNode(ctx, node, "sh", "-c", `for p in $(`+listPIDsScript+`); do
+	if grep -qs "^NSpid:.*[[:space:]]$2\$" "/proc/$p/status"; then kill -"$3" "$p"; exit; fi
+done
+echo "no such process"; exit 1`, "sh", container, pid, signal)
+	if err != nil {
+		return fmt.Errorf("signal %s to process %s of container %s on %s: %w: %s", signal, pid, container, node, err, out)
+	}
+	return nil
+}
+
 // Pause suspends all processes of a container for the given time, like a long pause of a garbage
 // collector. The processes resume even if ctx ends before that.
 func Pause(ctx context.Context, f Injector, node, container string, duration time.Duration) error {

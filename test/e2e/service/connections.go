@@ -2,6 +2,8 @@ package service
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 )
@@ -87,4 +89,27 @@ func (all Requests) TimeToLastDisruptedRequest(began, now time.Time) (time.Durat
 		recovered = recovered && now.Sub(at) <= maxRequestGap
 	}
 	return latest.Sub(began), recovered
+}
+
+// PoolWaits finds the clients that have gone without an answer for longer than minWait since a fault began. Use it
+// for clients that share a pool, and so belong to no pod. It also returns the time until the fraction share of these
+// clients had waited for the last time, and false if too many still wait at now.
+func (all Requests) PoolWaits(began, now time.Time, minWait time.Duration, share float64) (clients []int, after time.Duration, recovered bool) {
+	lastAnswer, waitedUntil := map[int]time.Time{}, map[int]time.Duration{}
+	for _, r := range all.Answered() {
+		if previous, ok := lastAnswer[r.Client]; ok && r.End.After(began) && r.End.Sub(previous) > minWait {
+			waitedUntil[r.Client] = r.End.Sub(began)
+		}
+		lastAnswer[r.Client] = r.End
+	}
+	var times []time.Duration
+	for _, client := range slices.Sorted(maps.Keys(lastAnswer)) {
+		if now.Sub(lastAnswer[client]) > minWait {
+			clients = append(clients, client)
+		} else if until, waited := waitedUntil[client]; waited {
+			clients, times = append(clients, client), append(times, until)
+		}
+	}
+	after, recovered = quantile(times, share, len(clients))
+	return clients, after, recovered
 }
