@@ -227,6 +227,10 @@ e2e-services: ## Run the end-to-end tests for HTTP, gRPC and WebSocket services 
 e2e-harm: ## Check that Rollcall harms no working service, and compare it with HAProxy and a liveness probe.
 	hack/e2e '^Test(Harm|Pauses)$$' $(ARGS)
 
+.PHONY: e2e-stuck
+e2e-stuck: ## Check that no client stays stuck behind a second port, a sidecar, one hung process or a database replica.
+	hack/e2e '^TestStuck$$' $(ARGS)
+
 .PHONY: e2e-causes
 e2e-causes: ## Run the end-to-end tests that tell unrelated failures from those with a common cause.
 	hack/e2e '^TestCauses$$' $(ARGS)

@@ -10,8 +10,8 @@
 //   - SERVICE: an image with the program service/cmd as its entry point.
 //   - MOSQUITTO: an image with mosquitto_sub and a shell. Default: eclipse-mosquitto:2.
 //
-// TestHarm, TestPauses and TestDeadNodes need the lab. Their pods run this machine's programs, such as Node, Java,
-// nginx and PostgreSQL, through a hostPath volume. programs/build installs these, and builds the servers and clients.
+// TestHarm, TestPauses, TestDeadNodes and TestStuck need the lab. Their pods run this machine's programs, such as Node,
+// Java, nginx and PostgreSQL, through a hostPath volume. programs/build installs these, and builds the servers and clients.
 //
 // Flags, as in make e2e ARGS="-loss 20s":
 //
