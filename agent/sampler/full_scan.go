@@ -44,6 +44,7 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) (socketh
 		}
 	}
 	w.onFullScan()
+	w.busyConns.StartScan()
 	scan := w.healthTracker.StartScan(now)
 	// List the listening sockets first, which is fast, to learn which IP versions the server uses. Listing
 	// connections costs one search per IP version, and most servers use only one.
@@ -87,6 +88,9 @@ func (w *serverWatcher) scanConns(ctx context.Context, scan *sockethealth.Scan, 
 		case c.Peer != podconns.Client || c.State != sockets.Established:
 		case c.Port == w.target.Port:
 			w.clients.onMainPort++
+			if c.TCPInfo != nil {
+				w.busyConns.AddConnection(now, c.Cookie, c.TCPInfo.DataSegmentsReceived, c.TCPInfo.DataSegmentsSent)
+			}
 		case slices.Contains(w.target.OtherPorts, c.Port):
 			w.clients.onOtherPorts++
 		}

@@ -117,6 +117,7 @@ type serverWatcher struct {
 	// changed.
 	lastReportedObservation wire.Observation
 	connCountChangedAt      time.Time
+	busyConns               sockethealth.BusyCounter
 }
 
 // run observes the server until ctx ends.
@@ -211,6 +212,9 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 	w.lastFullScanAt, w.lastSocketCount = now, w.socketCount()
 	w.connCountInterval = min(max(2*w.connCountInterval, minConnCountInterval), maxConnCountInterval)
 	w.nextConnCountAt = now.Add(w.connCountInterval)
+	if w.busyConns.NeedsEarlyScan() {
+		w.nextConnCountAt = now.Add(min(w.connCountInterval, shortConnRecountDelay))
+	}
 	switch {
 	case result.State == sockethealth.StatePortClosed && now.Sub(w.namespaceOpenedAt) >= namespaceReopenDelay:
 		w.closeNamespace()
@@ -222,7 +226,7 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 
 // canSkipConnCount reports whether counting the connections again would probably give nearly the same number.
 func (w *serverWatcher) canSkipConnCount(now time.Time) bool {
-	if w.connCountInterval < maxConnCountInterval || now.Sub(w.lastFullScanAt) >= maxConnCountAge || now.Sub(w.quickScanner.lastServerReadAt) > recentServerReadWindow || w.lastSocketCount < 0 {
+	if w.connCountInterval < maxConnCountInterval || now.Sub(w.lastFullScanAt) >= maxConnCountAge || now.Sub(w.quickScanner.lastServerReadAt) > recentServerReadWindow || w.lastSocketCount < 0 || !w.busyConns.IsSettled() {
 		return false
 	}
 	n := w.socketCount()
@@ -275,6 +279,7 @@ func (w *serverWatcher) reportScanResult(result sockethealth.ScanResult, now tim
 	}
 	counts := w.clientCountsToReport(now)
 	o.Connections, o.OtherPortConnections = &counts.onMainPort, counts.onOtherPorts
+	o.BusyConnections = w.busyConns.FinishScan(now, w.isMovingClients())
 	w.reportObservation(o, now)
 }
 

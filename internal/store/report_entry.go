@@ -22,6 +22,7 @@ type reportEntry struct {
 	observerUnhealthy                bool // if true, the entry doesn't count as evidence
 	responseMicros, queueDelayMicros int64
 	serverConnectionCount            int // -1 if unknown
+	busyConnectionCount              int
 	serverLoadPercent                int
 	resourcePressure                 string
 	workProgress                     wire.WorkProgress
@@ -83,7 +84,7 @@ func observationEntry(o record.Observation) reportEntry {
 		agentBootTime: o.ObserverBootTime, reportSeq: o.Seq, reportedState: string(o.Result), stateChangedAt: o.Since, observerNode: o.Node, observerZone: o.Zone,
 		serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.ObserverUnhealthyScore > 0,
 		responseMicros: o.AnswerTimeMicros, queueDelayMicros: o.QueueDelayMicros, serverConnectionCount: connections, serverLoadPercent: o.Load, resourcePressure: o.Pressure.Kind, workProgress: o.Progress,
-		otherPortConnectionCount: o.OtherPortConnections, stuckConnections: o.Stuck,
+		busyConnectionCount: o.BusyConnections, otherPortConnectionCount: o.OtherPortConnections, stuckConnections: o.Stuck,
 	}
 }
 

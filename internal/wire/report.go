@@ -45,6 +45,9 @@ type Observation struct {
 	QueueDelayMicros int64 `json:"queueDelay,omitempty"`
 	// Connections is the number of the server's clients, counted by its kernel. nil: unknown.
 	Connections *int `json:"connections,omitempty"`
+	// BusyConnections is how many of those connections are long-lived and carry requests all the time. It is
+	// 0 if the server has more than MaxFewConnections.
+	BusyConnections int `json:"busyConnections,omitempty"`
 	// Load is how busy the server is, in percent (see LoadToReport). A severer reports how much of its CPU
 	// limit the pod uses. Other observers report the share of probes that had to wait. It is 0 if the load is
 	// low or unknown, and always for heartbeat servers.

@@ -125,7 +125,8 @@ func TestCollectorReportsConnectionsOrWhyTheyAreUnknown(t *testing.T) {
 	reported := 0
 	for _, o := range []wire.Observation{
 		{Result: wire.ProbeOK}, {Result: wire.ProbeOK, Connections: count(0)}, {Result: wire.ProbeOK, Connections: count(0), Detail: "idle"},
-		{Result: wire.ProbeOK, Connections: count(7)}, {Result: wire.ProbeSocketsUnreadable, Detail: "why"}, {Result: wire.ProbeSocketsUnreadable, Detail: "why"}, {Result: wire.ProbeSocketsUnreadable, Detail: "another"},
+		{Result: wire.ProbeOK, Connections: count(7)}, {Result: wire.ProbeOK, Connections: count(7), BusyConnections: 5},
+		{Result: wire.ProbeSocketsUnreadable, Detail: "why"}, {Result: wire.ProbeSocketsUnreadable, Detail: "why"}, {Result: wire.ProbeSocketsUnreadable, Detail: "another"},
 		{Result: wire.ProbeMisconfigured, Detail: "why"}, {Result: wire.ProbeMisconfigured, Detail: "why"}, {Result: wire.ProbeMisconfigured, Detail: "another"},
 	} {
 		b.SetObservation("s", time.Second, o)
@@ -133,8 +134,8 @@ func TestCollectorReportsConnectionsOrWhyTheyAreUnknown(t *testing.T) {
 			reported++
 		}
 	}
-	if reported != 7 {
-		t.Errorf("reported %d times, want 7", reported)
+	if reported != 8 {
+		t.Errorf("reported %d times, want 8", reported)
 	}
 }
 
