@@ -103,6 +103,19 @@ func (p fakePodSockets) ListConntrack(visit func(sockets.ConntrackEntry)) error 
 
 func (p fakePodSockets) NamespaceInode() (uint64, error) { return 1, nil }
 
+func (p fakePodSockets) Refresh(_ context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, s := range connections {
+		for _, c := range p.clients {
+			if c.Remote == s.Remote && c.Local == s.Local {
+				visit(c)
+			}
+		}
+	}
+	return nil
+}
+
 func (p fakePodSockets) Destroy(_ context.Context, s sockets.Socket) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

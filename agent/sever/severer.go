@@ -81,6 +81,7 @@ func (c *Config) validate() error {
 type podSockets interface {
 	podconns.Namespace
 	NamespaceInode() (uint64, error)
+	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	Destroy(ctx context.Context, s sockets.Socket) error
 	Close() error
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // maxSurplusConns limits how many surplus connections of one server may be closed, to bound memory use.
@@ -27,30 +28,49 @@ type surplusConnState struct {
 	isClosableListFinal bool
 	openConns           int
 	connsListedAt       time.Time
+	// closedConns is how many connections this process has closed. It never exceeds spec.count.
+	closedConns int
+	// hasFewConns is true if closableConns began with all connections of the server. Then picker chooses
+	// among them.
+	hasFewConns bool
+	picker      fewConnPicker
 }
 
 // closeSurplusConns closes connections while the server has more than spec.keep, as fast as the rate limit allows.
 func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover, order *v1alpha1.SeverOrder, now time.Time) error {
-	s, keep := &j.surplus, int(*fo.Spec.Keep)
+	s, keep, count := &j.surplus, int(*fo.Spec.Keep), int(*fo.Spec.Count)
 	if now.Sub(s.connsListedAt) >= maxConnListAge {
-		if err := j.recountSurplusConns(ctx, int(*fo.Spec.Count)); err != nil {
+		isFirstCount := !s.isClosableListFinal
+		if err := j.recountSurplusConns(ctx, max(count, wire.MaxFewConnections)); err != nil {
 			return err
+		}
+		if isFirstCount {
+			s.hasFewConns = s.openConns <= wire.MaxFewConnections
 		}
 		s.connsListedAt = now
 	}
-	allowed := min(j.closeRateLimiter.refill(now, float64(order.ClientsPerSecond), 0), s.openConns-keep)
+	allowed := min(j.closeRateLimiter.refill(now, float64(order.ClientsPerSecond), 0), s.openConns-keep, count-s.closedConns)
+	if s.hasFewConns && (allowed > 0 || s.picker.firstCheckAt.IsZero()) {
+		ready, err := s.picker.pick(ctx, j.podSockets, &s.closableConns, now)
+		if err != nil {
+			return err
+		}
+		allowed = min(allowed, ready)
+	}
 	closed, gone, err := j.closeConnections(ctx, &s.closableConns, allowed, now)
 	j.closeRateLimiter.consume(closed)
-	s.openConns -= closed + gone
+	s.openConns, s.closedConns = s.openConns-closed-gone, s.closedConns+closed
 	j.recordClosedBatch(closed, s.openConns, now)
 	switch {
 	case closed > 0 || err != nil:
 	case s.openConns <= keep:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("The server has at most %d connections.", keep)})
-	case len(s.closableConns) == 0:
+	case len(s.closableConns) == 0 || s.closedConns >= count:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, "The severer has closed all connections that it may close. The others may be from clients that have moved already."})
 	case order.ClientsPerSecond == 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The severer has chosen the connections to close, and waits for the controller."})
+	case s.hasFewConns && now.Sub(s.picker.firstCheckAt) < maxIdleConnWait:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The severer waits for busy connections to be between two requests."})
 	}
 	return err
 }

@@ -1,0 +1,80 @@
+package sever
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+// maxIdleConnWait is how long the severer waits for busy connections to be between two requests. Some never
+// look idle, such as those of gRPC. Each busy connection has had a request by then.
+const maxIdleConnWait = minKeepaliveInterval
+
+// closePriority orders surplus connections. Those with a lower value are closed first.
+type closePriority int
+
+// A connection is busy if it has carried data in both directions since the severer first looked at it. Busy
+// ones go first, because only they take load with them.
+const (
+	busyAndIdle     closePriority = iota // between two requests
+	busyAndAnswered                      // probably between two requests
+	busyWithRequest
+	unusedAndAnswered
+	unusedWithRequest
+)
+
+// fewConnPicker chooses which surplus connections to close on a server that has few. The zero value is
+// ready to use.
+type fewConnPicker struct {
+	firstCheckAt      time.Time
+	firstInfoByCookie map[uint64]sockets.TCPInfo
+}
+
+// pick looks at the closable connections again, drops those that have ended, and sorts the others so that
+// the best one to close is last. It returns how many may be closed now.
+func (p *fewConnPicker) pick(ctx context.Context, pod podSockets, closable *[]sockets.Socket, now time.Time) (int, error) {
+	if p.firstCheckAt.IsZero() {
+		p.firstCheckAt, p.firstInfoByCookie = now, map[uint64]sockets.TCPInfo{}
+	}
+	var open []sockets.Socket
+	ready := 0
+	err := pod.Refresh(ctx, *closable, func(s sockets.Socket) {
+		if _, known := p.firstInfoByCookie[s.Cookie]; !known && s.TCPInfo != nil {
+			p.firstInfoByCookie[s.Cookie] = *s.TCPInfo
+		}
+		if p.priority(s) == busyAndIdle || now.Sub(p.firstCheckAt) >= maxIdleConnWait {
+			ready++
+		}
+		open = append(open, s)
+	})
+	if err != nil {
+		return 0, err
+	}
+	slices.SortStableFunc(open, func(a, b sockets.Socket) int { return cmp.Compare(p.priority(b), p.priority(a)) })
+	*closable = open
+	return ready, nil
+}
+
+func (p *fewConnPicker) priority(s sockets.Socket) closePriority {
+	info, first := s.TCPInfo, p.firstInfoByCookie[s.Cookie]
+	if info == nil {
+		return unusedWithRequest
+	}
+	isBusy := info.BytesReceived > first.BytesReceived && info.BytesAcked > first.BytesAcked
+	// A fast server answers within the tick of the kernel's clock in which the request arrived.
+	isAnswered := s.ReadQueue == 0 && s.WriteQueue == 0 && info.BytesAcked > 0 && info.TimeSinceLastSend <= info.TimeSinceLastReceive
+	switch {
+	case isBusy && isConnectionIdle(s):
+		return busyAndIdle
+	case isBusy && isAnswered:
+		return busyAndAnswered
+	case isBusy:
+		return busyWithRequest
+	case isAnswered:
+		return unusedAndAnswered
+	}
+	return unusedWithRequest
+}
