@@ -91,6 +91,8 @@ type DecisionHistory struct {
 	// fraction of the mean.
 	RebalanceAttempts int     `snapshot:"Attempts"`
 	LastImbalance     float64 `snapshot:"Over"`
+	// Rounds is the state of the attempt in progress, if the servers have few connections.
+	Rounds RebalanceRounds `snapshot:"Rounds"`
 	// LastFailbackAt is when clients last moved to a server that was back in service. Zero: never.
 	LastFailbackAt time.Time `snapshot:"Returning"`
 	// UnevenAfterFailure becomes true when a server fails or failover is stopped, and stays true until the
@@ -130,6 +132,9 @@ type ServerState struct {
 	Capacity    int             `snapshot:"Capacity"` // the highest number of clients. Zero: not known.
 	Load        int             `snapshot:"Load"`     // how busy the server is, in percent. Zero: low, or not known.
 	Verdict     verdict.Verdict `snapshot:"Verdict"`
+	// BusyConnections is how many of the server's few connections are long-lived and carry requests all the
+	// time. Zero: none, or not known.
+	BusyConnections int `snapshot:"BusyConnections"`
 	// FailedNode is the name of the server's node, if the node is dead, cut off or frozen. All servers on
 	// that node count as one for Policy.MaxOutOfService.
 	FailedNode string `snapshot:"FailedNode"`

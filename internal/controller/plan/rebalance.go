@@ -46,7 +46,12 @@ func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict
 	if f.closesExcessConnections && len(active) > 0 {
 		rebalanced = now
 	}
-	return DecisionHistory{LastRebalanceAt: rebalanced, RebalanceAttempts: m.RebalanceAttempts, LastImbalance: m.LastImbalance, LastFailbackAt: lastFailbackAt, UnevenAfterFailure: afterFailure, ReturnedToServiceAt: returnTimes}
+	// An attempt doesn't go on after other moves, or after a long interruption.
+	rounds := m.Rounds
+	if now.Sub(m.LastRebalanceAt) >= MinRebalanceInterval || slices.ContainsFunc(active, func(a ActiveFailover) bool { return a.Reason != ReasonRebalance }) {
+		rounds = RebalanceRounds{}
+	}
+	return DecisionHistory{LastRebalanceAt: rebalanced, Rounds: rounds, RebalanceAttempts: m.RebalanceAttempts, LastImbalance: m.LastImbalance, LastFailbackAt: lastFailbackAt, UnevenAfterFailure: afterFailure, ReturnedToServiceAt: returnTimes}
 }
 
 // isFailedOrRemoved reports whether a server is known to be out of service or to have failed. An Unknown

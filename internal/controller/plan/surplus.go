@@ -15,7 +15,8 @@ import (
 // clients reconnect through their Service.
 //
 // A Service picks a server at random, so some clients return to a busy server. Rollcall therefore closes more
-// connections than the excess, but disconnects each client at most once.
+// connections than the excess, but disconnects each client at most once. Few connections are the
+// exception: see MaxRebalanceRounds.
 type ConnectionRebalancePolicy struct {
 	// Mode selects whether Rollcall closes connections (ModeAutomatic) or only reports what it would do
 	// (ModeAdvise). ModeOff or empty: neither.
@@ -88,12 +89,26 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 			busiest = s
 		}
 	}
-	if !inProgress && float64(busiest.Sessions) <= mean+allowedClientsAboveMean(mean) {
-		d.Balance = BalanceStatus{ReasonBalanced, "No server has more than its share of connections."}
+	busy := busyLoadOf(available)
+	if until := d.History.LastRebalanceAt.Add(maxReconnectWait); !inProgress && busy.isFew() && d.History.Rounds.areClientsMissing(busy) && now.Before(until) {
+		d.Balance = BalanceStatus{ReasonRebalancing, "Rollcall has closed surplus connections, and waits for the clients to reconnect."}
+		d.recheckAt(until)
+		return
+	}
+	if !inProgress && (p.ConnectionRebalance.Mode != ModeAutomatic || !d.History.Rounds.allowsAnother(busy)) {
+		d.History.Rounds = RebalanceRounds{}
+	}
+	isUneven := float64(busiest.Sessions) > mean+allowedClientsAboveMean(mean)
+	if !inProgress && !isUneven && !busy.isUneven() {
+		d.Balance = BalanceStatus{ReasonBalanced, balancedMessage(busiest.Sessions, mean, busy)}
 		d.History.RebalanceAttempts = 0
 		return
 	}
+	onlyBusyCount := busy.isUneven() && (!isUneven || d.History.Rounds.Count > 0)
 	load := fmt.Sprintf("%s has %d connections, and the mean is %.0f.", busiest.Name, busiest.Sessions, mean)
+	if onlyBusyCount {
+		load = busy.String()
+	}
 	closing := BalanceStatus{ReasonRebalancing, fmt.Sprintf("%s Rollcall closes the surplus, at most %.0f connections per second.", load, p.ConnectionRebalance.Rate)}
 	blocker := f.rebalanceBlocker(p, brake)
 	switch {
@@ -110,23 +125,31 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 		d.Balance = BalanceStatus{ReasonFailoverInProgress, fmt.Sprintf("%s Rollcall closes none now: the clients of %s are moving.", load, active[0].Server)}
 		return
 	}
-	imbalance := float64(busiest.Sessions)/mean - 1
+	if d.History.Rounds.Count > 0 {
+		d.startRound(now, p, busy, busy.moves(available))
+		d.Balance = closing
+		return
+	}
+	var moves []ClientMove
+	var imbalance float64
+	if onlyBusyCount {
+		moves, imbalance = busy.moves(available), busy.imbalance()
+	} else {
+		moves, imbalance = excessConnectionMoves(available, mean), float64(busiest.Sessions)/mean-1
+	}
 	if imbalance < MaxImbalanceAfterRebalance*d.History.LastImbalance {
 		d.History.RebalanceAttempts = 0
 	}
-	moves := excessConnectionMoves(available, mean)
 	switch ready, isReady := d.trackImbalance(now, p, MinRebalanceInterval<<min(d.History.RebalanceAttempts, MaxBackoffDoublings)); {
 	case isReady && p.ConnectionRebalance.Mode == ModeAdvise:
-		total := 0
-		for _, m := range moves {
-			total += m.ClientsToMove
-		}
 		d.Balance = BalanceStatus{ReasonRebalanceAdvised, fmt.Sprintf(
-			"%s Rollcall would close up to %d connections, and the clients would reconnect through their Service. To allow this, set servers.rebalance.mode to Automatic.", load, total)}
+			"%s Rollcall would close up to %d connections, and the clients would reconnect through their Service. To allow this, set servers.rebalance.mode to Automatic.", load, clientsToMove(moves))}
 	case isReady:
-		d.Moves = moves
-		d.divideRateAmongMoves(p.ConnectionRebalance.Rate, MaxServersRebalancedAtOnce)
-		d.History.LoadUnevenSince, d.History.LastRebalanceAt = time.Time{}, now
+		d.startRound(now, p, busy, moves)
+		if busy.total > 0 && d.History.RebalanceAttempts > 0 {
+			// Few connections get better and worse by chance. Only a new best shows that closing helps.
+			imbalance = min(imbalance, d.History.LastImbalance)
+		}
 		d.History.RebalanceAttempts, d.History.LastImbalance = d.History.RebalanceAttempts+1, imbalance
 		d.Balance = closing
 	case !ready.After(d.History.LoadUnevenSince.Add(RebalanceDelay)):
@@ -137,6 +160,31 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 	default:
 		d.Balance = BalanceStatus{ReasonMovedRecently, fmt.Sprintf("%s Clients have moved in the last %v, so Rollcall closes none before %s.", load, MinRebalanceInterval, formatClockTime(ready))}
 	}
+}
+
+// startRound starts the moves of one round of closing.
+func (d *Decision) startRound(now time.Time, p Policy, busy busyLoad, moves []ClientMove) {
+	d.Moves = moves
+	d.divideRateAmongMoves(p.ConnectionRebalance.Rate, MaxServersRebalancedAtOnce)
+	d.History.LoadUnevenSince, d.History.LastRebalanceAt, d.History.Rounds = time.Time{}, now, d.History.Rounds.after(busy, d.Moves)
+}
+
+func clientsToMove(moves []ClientMove) (n int) {
+	for _, m := range moves {
+		n += m.ClientsToMove
+	}
+	return n
+}
+
+// balancedMessage says why Rollcall closes no connections. most is the number that the fullest server has.
+func balancedMessage(most int, mean float64, busy busyLoad) string {
+	switch {
+	case float64(most) <= max(math.Ceil(mean), MaxLoadRatioAfterFailure*mean):
+		return "No server has more than its share of connections."
+	case busy.isFew():
+		return "No server has much more than its share of the connections that are busy and long-lived."
+	}
+	return "The differences between the servers are too small to close connections."
 }
 
 func formatClockTime(t time.Time) string { return t.UTC().Format("15:04:05 MST") }

@@ -248,6 +248,8 @@ type KernelObservation struct {
 	CannotCloseDetail string `snapshot:"CannotCloseDetail"`
 	// OtherPortConnections is the number of client connections on the other ports that Services route to.
 	OtherPortConnections int `snapshot:"OtherPortConnections"`
+	// BusyConnections is how many connections of the main port are long-lived and carry requests all the time.
+	BusyConnections int `snapshot:"BusyConnections"`
 	// Stuck describes the connections that wait for one hung process of the server.
 	Stuck wire.StuckConnections `snapshot:"Stuck"`
 }

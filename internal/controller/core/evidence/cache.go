@@ -218,7 +218,7 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 		OtherPortConnections: report.OtherPortConnections, Stuck: report.Stuck,
 	}
 	if report.Connections != nil {
-		k.Connections = *report.Connections
+		k.Connections, k.BusyConnections = *report.Connections, report.BusyConnections
 	}
 	return k
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 const (
@@ -16,6 +17,9 @@ const (
 	// rebalancing Failover ends. Disconnected clients take a moment to reconnect, and may return to the same
 	// server.
 	minTimeWithoutSurplus = 5 * time.Second
+	// minTimeWithoutFewSurplus is the same for a server with few connections. The severers count often only
+	// while a Failover runs, and need two counts to see that a new connection is busy.
+	minTimeWithoutFewSurplus = 8 * time.Second
 	// These constants detect clients that keep reconnecting to the same server during a rebalance. The check
 	// runs after affinityCheckDelay, so that clients have time to reconnect and be counted. It compares the
 	// connections that the other servers have gained with the number that random load balancing would give
@@ -95,16 +99,20 @@ func (s Step) trackSurplusConnections(fo *v1alpha1.Failover, in StepInput) Step 
 		}
 		s.Status.Moved, s.Status.MovedBy.Severed = int32(moved), int32(moved)
 	}
-	s.Status.Pending = int32(max(0, left-keep))
+	s.Status.Pending = int32(max(0, min(left-keep, int(*fo.Spec.Count)-closed)))
 	if in.SurplusConnections.ClosedConnections > s.Progress.DisconnectedClients || s.Progress.LastDisconnectAt.IsZero() {
 		s.Progress.DisconnectedClients, s.Progress.LastDisconnectAt = in.SurplusConnections.ClosedConnections, in.Now
 	}
 	if in.SurplusConnections.HasSurplusConnections || !in.SurplusConnections.AllSeverersReady {
 		s.Progress.LastClientMovedAt = in.Now
 	}
+	quietTime := minTimeWithoutSurplus
+	if fo.Spec.Clients <= wire.MaxFewConnections {
+		quietTime = minTimeWithoutFewSurplus
+	}
 	deadline := s.Progress.LastDisconnectAt.Add(MinMoveTimeout)
 	switch pauseReason := s.Progress.Pace.PauseReason; {
-	case in.SurplusConnections.AllSeverersReady && !in.SurplusConnections.HasSurplusConnections && in.Now.Sub(s.Progress.LastClientMovedAt) >= minTimeWithoutSurplus:
+	case in.SurplusConnections.AllSeverersReady && !in.SurplusConnections.HasSurplusConnections && in.Now.Sub(s.Progress.LastClientMovedAt) >= quietTime:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections, and the server has %d left.", closed, left))
 	case in.SurplusConnections.ClientsReturnToSameServer:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, fmt.Sprintf(

@@ -86,7 +86,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	s, v := r.Servers[p.Name], group.Judgement.Verdicts[p.Name]
 	server := plan.ServerState{
 		Name: p.Name, Incarnation: s.Record.Incarnation,
-		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity,
+		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity, BusyConnections: e.Kernel.BusyConnections,
 		Verdict: v, ExemptFromFailover: e.Starting || e.Terminating && !v.State.IsFailed() || e.ExemptFromFailover, BeingReplaced: e.Starting || e.Terminating && !e.HasLongTerminationGrace,
 		ServiceLacksAcceptingLabel: e.IsApplicationServer && !group.Diversion.CanDivertFrom(p),
 		QueueDelay:                 queueDelay(s), AnswerTime: medianAnswerTime(e.Observations), Load: loadPercent(&e),

@@ -1,0 +1,135 @@
+package plan
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// With few connections, one round of closing isn't enough: a Service picks a server at random, so chance
+// often leaves a server with twice its share. Rollcall therefore closes only the surplus, looks where the
+// clients went, and repeats that. Only busy, long-lived connections count (ServerState.BusyConnections).
+const (
+	// MaxRebalanceRounds is how many rounds of closing one attempt to even few connections has, at most. A
+	// client loses a connection at most once in each round.
+	MaxRebalanceRounds = 6
+	// MinBusyConnectionGap is how many more busy connections than the emptiest server a server must have
+	// before Rollcall closes any of few connections.
+	MinBusyConnectionGap = 3
+	// maxClosesWithoutEffect ends an attempt: if so many closed connections have changed no server's count,
+	// the clients return to their servers. With two servers, chance does that once in 256 times.
+	maxClosesWithoutEffect = 8
+	// maxReconnectWait is how long Rollcall waits after a round until all busy connections are counted again.
+	// Some clients may be gone for good.
+	maxReconnectWait = 45 * time.Second
+)
+
+// RebalanceRounds is the state of an attempt to even few connections. It is zero between attempts.
+type RebalanceRounds struct {
+	// Count is how many rounds have started.
+	Count int `snapshot:"Count"`
+	// BusyBefore is the number of busy connections of each server before the last round. It is never changed
+	// in place.
+	BusyBefore map[string]int `snapshot:"BusyBefore"`
+	// ClosesWithoutEffect is how many connections the rounds were to close since BusyBefore last differed.
+	ClosesWithoutEffect int `snapshot:"ClosesWithoutEffect"`
+}
+
+// busyLoad is how the busy connections are spread over the available servers. It is zero if the servers have
+// more than wire.MaxFewConnections in all.
+type busyLoad struct {
+	byServer     map[string]int
+	busiest      *ServerState
+	total, least int
+	mean         float64
+}
+
+func busyLoadOf(available []*ServerState) busyLoad {
+	connections := 0
+	for _, s := range available {
+		connections += s.Sessions
+	}
+	if len(available) == 0 || connections > wire.MaxFewConnections {
+		return busyLoad{}
+	}
+	l := busyLoad{byServer: map[string]int{}, busiest: available[0], least: math.MaxInt}
+	for _, s := range available {
+		l.byServer[s.Name], l.total, l.least = s.BusyConnections, l.total+s.BusyConnections, min(l.least, s.BusyConnections)
+		if s.BusyConnections > l.busiest.BusyConnections {
+			l.busiest = s
+		}
+	}
+	l.mean = float64(l.total) / float64(len(available))
+	return l
+}
+
+func (l busyLoad) isFew() bool { return l.busiest != nil }
+
+func (l busyLoad) isUneven() bool { return l.isFew() && l.hasSurplus(l.busiest) }
+
+// share is how many busy connections a server keeps.
+func (l busyLoad) share() int { return int(math.Ceil(l.mean)) }
+
+// hasSurplus reports whether a server has so many busy connections that closing some is worth it.
+func (l busyLoad) hasSurplus(s *ServerState) bool {
+	n := s.BusyConnections
+	return n > l.share() && float64(n) > MaxLoadRatio*l.mean && n-l.least >= MinBusyConnectionGap
+}
+
+// imbalance is the gap between the busiest and the emptiest server, as a fraction of the mean.
+func (l busyLoad) imbalance() float64 { return float64(l.busiest.BusyConnections-l.least) / l.mean }
+
+func (l busyLoad) String() string {
+	return fmt.Sprintf("%s has %d busy connections, and the mean is %.1f.", l.busiest.Name, l.busiest.BusyConnections, l.mean)
+}
+
+// moves plans one round, in which each server with a surplus loses exactly that surplus.
+func (l busyLoad) moves(available []*ServerState) (moves []ClientMove) {
+	var targets []MoveTarget
+	for _, s := range available {
+		if s.BusyConnections < l.share() && len(targets) < MaxTargetsPerMove {
+			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: l.share() - s.BusyConnections})
+		}
+	}
+	for _, s := range available {
+		if l.hasSurplus(s) {
+			moves = append(moves, ClientMove{
+				Server: s.Name, Incarnation: s.Incarnation, Reason: ReasonRebalance, TotalClients: s.Sessions,
+				ClientsToMove: s.BusyConnections - l.share(), ConnectionsToKeep: l.share(), Targets: slices.Clone(targets),
+				Evidence: fmt.Sprintf("The busy connections are uneven: this server has %d, and the mean is %.1f", s.BusyConnections, l.mean),
+			})
+		}
+	}
+	return moves
+}
+
+// areClientsMissing reports whether fewer busy connections are counted than before the last round.
+func (r RebalanceRounds) areClientsMissing(l busyLoad) bool {
+	before := 0
+	for _, n := range r.BusyBefore {
+		before += n
+	}
+	return l.total < before
+}
+
+// allowsAnother reports whether the attempt goes on with another round.
+func (r RebalanceRounds) allowsAnother(l busyLoad) bool {
+	doClientsReturn := r.ClosesWithoutEffect >= maxClosesWithoutEffect && maps.Equal(r.BusyBefore, l.byServer)
+	return r.Count > 0 && r.Count < MaxRebalanceRounds && l.isUneven() && !doClientsReturn
+}
+
+// after returns the state after a round with these moves has started.
+func (r RebalanceRounds) after(l busyLoad, moves []ClientMove) RebalanceRounds {
+	if l.total == 0 {
+		return RebalanceRounds{}
+	}
+	next := RebalanceRounds{Count: r.Count + 1, BusyBefore: l.byServer, ClosesWithoutEffect: clientsToMove(moves)}
+	if maps.Equal(r.BusyBefore, l.byServer) {
+		next.ClosesWithoutEffect += r.ClosesWithoutEffect
+	}
+	return next
+}
