@@ -120,7 +120,7 @@ func nodeName(i int) string { return "node-" + strconv.Itoa(i) }
 // tick lets the severers and the controller work.
 func (r *rollcallBalancer) tick(s *simService) {
 	r.syncPods()
-	if s.now%connCountReportInterval == 0 {
+	if r.countBusyConnections() || s.now%connCountReportInterval == 0 {
 		r.reportObservations()
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.failovers)) { // sorted, so that runs are repeatable
@@ -179,7 +179,7 @@ func (r *rollcallBalancer) reportObservations() {
 		}
 		by := wire.KernelObserverName(nodeName(p.node))
 		put[record.ObservationKey{Server: server, Observer: by}] = record.Observation{
-			Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: p.name, Connections: &connections}, Node: by, ObserverBootTime: 1,
+			Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: p.name, Connections: &connections, BusyConnections: p.sampler.reported}, Node: by, ObserverBootTime: 1,
 		}
 	}
 	r.deliverInputs(core.ObservationUpdate{Put: put})

@@ -35,18 +35,22 @@ type simService struct {
 	clients            []simClient
 	reconnectsByTime   map[time.Duration][]int // clients that reconnect, by time
 	hasSessionAffinity bool                    // something in front of the Service sends clients back to the same pod
-	balancer           connBalancer
-	outcome            Outcome
+	// requestInterval is the time between two requests of a client. Zero: the connections are idle.
+	requestInterval time.Duration
+	balancer        connBalancer
+	outcome         Outcome
 	// podsChangedAt is when a pod was last added or deleted.
 	podsChangedAt time.Duration
 }
 
 type simPod struct {
-	name     string
-	node     int
-	revision int
-	readyAt  time.Duration
-	clients  []int
+	name          string
+	node          int
+	revision      int
+	readyAt       time.Duration
+	clients       []int
+	sampler       simSampler
+	getsNoClients bool // the Service never picks the pod, as with routing that keeps traffic in a zone
 }
 
 // simClient is a client that keeps one long-lived connection, and reconnects when the connection closes.
@@ -118,7 +122,7 @@ func (s *simService) removePod(p *simPod) {
 func (s *simService) connect(i int) {
 	var ready []*simPod
 	for _, p := range s.pods {
-		if p.readyAt <= s.now {
+		if p.readyAt <= s.now && !p.getsNoClients {
 			ready = append(ready, p)
 		}
 	}

@@ -7,10 +7,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // statusReportInterval is how often a severer updates the status of a Failover, as in package sever.
 const statusReportInterval = 2 * time.Second
+
+// maxIdleConnWait is how long the severer of a server with few connections waits for them to be between two
+// requests, as in package sever. In the simulation they never are, which is the slowest case.
+const maxIdleConnWait = 5 * time.Second
 
 // simSeverer closes surplus connections for one Failover, by the rules of package sever.
 type simSeverer struct {
@@ -19,6 +24,7 @@ type simSeverer struct {
 	firstClosedAt   *metav1.MicroTime
 	closeRateTokens float64
 	lastReportAt    time.Duration
+	waitsUntil      time.Duration
 }
 
 // runSeverer closes the connections that a Failover asks its severer to close.
@@ -37,6 +43,9 @@ func (r *rollcallBalancer) runSeverer(fo *v1alpha1.Failover) {
 	if k == nil {
 		k = &simSeverer{lastReportAt: -time.Hour}
 		r.severers[fo.Name] = k
+		if len(target.clients) <= wire.MaxFewConnections {
+			k.waitsUntil = s.now + maxIdleConnWait
+		}
 		for _, i := range s.random.Perm(len(target.clients))[:min(len(target.clients), int(*fo.Spec.Count))] {
 			client := target.clients[i]
 			k.connsToClose = append(k.connsToClose, connRef{client, s.clients[client].openedAt})
@@ -44,7 +53,7 @@ func (r *rollcallBalancer) runSeverer(fo *v1alpha1.Failover) {
 	}
 	k.closeRateTokens = min(k.closeRateTokens+float64(order.ClientsPerSecond)*timeStep.Seconds(), max(1, float64(order.ClientsPerSecond)/2))
 	keep := int(*fo.Spec.Keep)
-	for len(target.clients) > keep && len(k.connsToClose) > 0 && k.closeRateTokens >= 1 {
+	for len(target.clients) > keep && len(k.connsToClose) > 0 && k.closeRateTokens >= 1 && s.now >= k.waitsUntil {
 		last := k.connsToClose[len(k.connsToClose)-1]
 		k.connsToClose = k.connsToClose[:len(k.connsToClose)-1]
 		if c := &s.clients[last.client]; c.pod == target && c.openedAt == last.openedAt {

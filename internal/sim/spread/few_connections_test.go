@@ -1,0 +1,154 @@
+package spread
+
+import (
+	"flag"
+	"slices"
+	"testing"
+	"time"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+)
+
+var seeds = flag.Uint64("seeds", 20, "how many `runs` each case with few connections has")
+
+const busyInterval = 200 * time.Millisecond
+
+// scaleUp starts clients on some pods, and adds the other pods five seconds later. So no sampler has seen yet
+// that the connections are busy, which is the slowest case.
+func scaleUp(clients, from, to int, requestInterval time.Duration, seed uint64) *simService {
+	s := newSimService(from, clients, seed, newRollcallBalancer(50))
+	s.requestInterval = requestInterval
+	s.runUntil(5 * time.Second)
+	for range to - from {
+		s.addPod(1)
+	}
+	return s
+}
+
+func (s *simService) mostConnections() (most int) {
+	for _, p := range s.pods {
+		most = max(most, len(p.clients))
+	}
+	return most
+}
+
+func (s *simService) balancedReason() string {
+	return meta.FindStatusCondition(s.balancer.(*rollcallBalancer).presence.Status.Conditions, v1alpha1.ConditionBalanced).Reason
+}
+
+// runUntilAttemptEnds returns since when no pod has had more than limit connections, counted from the scale-up.
+// A moment at which clients are still reconnecting doesn't count.
+func (s *simService) runUntilAttemptEnds(limit int) (evenAfter time.Duration) {
+	for s.now < 9*time.Minute {
+		s.runUntil(s.now + time.Second)
+		if s.mostConnections() > limit || evenAfter == s.now-time.Second-s.podsChangedAt && len(s.reconnectsByTime) > 0 {
+			evenAfter = s.now - s.podsChangedAt
+		}
+		if reason := s.balancedReason(); s.now > 2*time.Minute && reason != v1alpha1.ReasonUneven && reason != v1alpha1.ReasonRebalancing {
+			break
+		}
+	}
+	return evenAfter
+}
+
+func TestFewBusyConnectionsEndUpNearlyEven(t *testing.T) {
+	for _, c := range []struct {
+		name                    string
+		clients, from, to, most int
+		requestInterval, within time.Duration
+	}{
+		{"12 on one of 4 pods", 12, 1, 4, 5, busyInterval, 150 * time.Second},
+		{"12 with a request every 3 s", 12, 1, 4, 5, 3 * time.Second, 5 * time.Minute},
+		{"4 on one of 2 pods", 4, 1, 2, 3, busyInterval, 4 * time.Minute},
+		{"6 on one of 2 pods", 6, 1, 2, 4, busyInterval, 4 * time.Minute},
+		{"5 on one of 4 pods", 5, 1, 4, 3, busyInterval, 4 * time.Minute},
+		{"3 on one of 8 pods", 3, 1, 8, 2, busyInterval, 4 * time.Minute},
+		{"8 on 2 of 8 pods", 8, 2, 8, 2, busyInterval, 4 * time.Minute},
+		{"30 on 3 of 5 pods", 30, 3, 5, 8, busyInterval, 4 * time.Minute},
+		{"20 on one of 3 pods", 20, 1, 3, 9, busyInterval, 4 * time.Minute},
+		{"100 on 5 of 10 pods", 100, 5, 10, 13, busyInterval, 4 * time.Minute},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var times []time.Duration
+			inTime, balanced, closed, mostCloses := 0, 0, 0, 0
+			for seed := range *seeds {
+				s := scaleUp(c.clients, c.from, c.to, c.requestInterval, seed)
+				took := s.runUntilAttemptEnds(c.most)
+				if took <= c.within && s.mostConnections() <= c.most {
+					inTime++
+				}
+				if s.balancedReason() == v1alpha1.ReasonBalanced {
+					balanced++
+				}
+				times, closed, mostCloses = append(times, took), closed+s.outcome.ClosedConnections, max(mostCloses, s.outcome.MaxClosesPerClient)
+			}
+			slices.Sort(times)
+			runs := len(times)
+			t.Logf("of %d runs, %d have at most %d within %v, and %d end Balanced; median %v, longest %v; %.2f closes per client, at most %d",
+				runs, inTime, c.most, c.within, balanced, times[runs/2], times[runs-1], float64(closed)/float64(runs*c.clients), mostCloses)
+			if inTime*100 < runs*95 || mostCloses > plan.MaxRebalanceRounds || closed > 2*runs*c.clients {
+				t.Error("want 95 % of the runs in time, and few closes")
+			}
+		})
+	}
+}
+
+func TestFewConnectionsStayOpenIfClosingWouldNotHelp(t *testing.T) {
+	for _, c := range []struct {
+		name                      string
+		clients, pods             int
+		requestInterval, lifetime time.Duration
+	}{
+		{"2 connections on one of 4 pods", 2, 4, busyInterval, 0},
+		{"there is only one pod", 12, 1, busyInterval, 0},
+		{"the connections are idle", 12, 4, 0, 0},
+		{"the connections carry only keepalive pings", 12, 4, 5 * time.Second, 0},
+		{"each connection carries one request", 12, 4, time.Hour, time.Second},
+		{"each connection carries requests for two seconds", 12, 4, busyInterval, 2 * time.Second},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := scaleUp(c.clients, 1, c.pods, c.requestInterval, 1)
+			for s.now < 10*time.Minute {
+				s.runUntil(s.now + timeStep)
+				for i, client := range s.clients {
+					if c.lifetime > 0 && client.pod != nil && s.now-client.openedAt >= c.lifetime {
+						s.disconnect(i)
+					}
+				}
+			}
+			if n := len(s.balancer.(*rollcallBalancer).severers); n > 0 || s.balancedReason() != v1alpha1.ReasonBalanced {
+				t.Errorf("got %d Failovers and reason %s, want none and Balanced", n, s.balancedReason())
+			}
+		})
+	}
+}
+
+func TestClosingFewConnectionsDiesDown(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		clients    int
+		from       int
+		change     func(*simService)
+		wantReason string
+		maxClosed  int // in the second half hour
+	}{
+		{"5 connections can't be even on 4 pods", 5, 1, func(*simService) {}, v1alpha1.ReasonBalanced, 0},
+		{"clients come back to the same pod", 12, 1, func(s *simService) { s.hasSessionAffinity = true }, v1alpha1.ReasonClientsReturn, 0},
+		{"the Service never picks the new pod", 12, 3, func(s *simService) { s.pods[3].getsNoClients = true }, v1alpha1.ReasonClientsReturn, 24},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := scaleUp(c.clients, c.from, 4, busyInterval, 1)
+			c.change(s)
+			s.runUntil(30 * time.Minute)
+			first := s.outcome.ClosedConnections
+			s.runUntil(time.Hour)
+			t.Logf("closed %d in half an hour, and %d in an hour", first, s.outcome.ClosedConnections)
+			if first == 0 || s.outcome.ClosedConnections-first > c.maxClosed || s.balancedReason() != c.wantReason {
+				t.Errorf("got reason %s, want %s and at most %d closes in the second half hour", s.balancedReason(), c.wantReason, c.maxClosed)
+			}
+		})
+	}
+}
