@@ -29,6 +29,13 @@ const (
 // recordHungService records a Service in the mode Advise. The second of its pods hangs for a while.
 func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 	t.Helper()
+	return recordFailingProbes(t, wire.ProbeHung, hangFor)
+}
+
+// recordFailingProbes records a Service in the mode Advise. For a while, the probes of its second pod have the
+// given result. The kernels show nothing wrong.
+func recordFailingProbes(t *testing.T, failure wire.ProbeResult, failFor time.Duration) []byte {
+	t.Helper()
 	installation := v1alpha1.Installation{Namespace: "rollcall-system"}
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	var b bytes.Buffer
@@ -107,8 +114,8 @@ func recordHungService(t *testing.T, hangFor time.Duration) []byte {
 		core.LeadershipChange{Term: 1},
 	)
 	now = now.Add(20 * time.Second)
-	observe(false, wire.ProbeHung)
-	now = now.Add(hangFor)
+	observe(false, failure)
+	now = now.Add(failFor)
 	observe(false, wire.ProbeOK)
 	now = now.Add(time.Minute)
 	observe(false, wire.ProbeOK)
@@ -190,5 +197,14 @@ func TestReplayIsUnsureIfConnectionsWereClosed(t *testing.T) {
 	}
 	if s := replayWith(t, b.Bytes(), func(*v1alpha1.ServersSpec) {}); len(s.Caveats) != 1 || !strings.Contains(s.Caveats[0], "shop/web") {
 		t.Errorf("the replay is unsure about %q", s.Caveats)
+	}
+}
+
+func TestRejectedProbesMoveNoClientsOfAListeningServer(t *testing.T) {
+	changed := replayWith(t, recordFailingProbes(t, wire.ProbeRefused, time.Minute), func(s *v1alpha1.ServersSpec) {
+		s.Failover.Mode, s.Failover.Restart = v1alpha1.ModeAutomatic, &v1alpha1.RestartPolicy{After: metav1.Duration{Duration: 10 * time.Second}}
+	})
+	if all := failoversOf(changed, "shop/web-1"); len(all) > 0 || len(changed.Faults) > 0 {
+		t.Errorf("got the Failovers %+v and the faults %+v, want none", all, changed.Faults)
 	}
 }

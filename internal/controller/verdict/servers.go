@@ -124,12 +124,17 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 	if last.StateWithoutExemption != "" && (e.Terminating || !last.FailedAt.IsZero()) {
 		prevState = last.StateWithoutExemption
 	}
-	if !j.tryProveFailure(&v, e) {
+	v.RefusalsContradicted = j.areRefusalsContradicted(e, last)
+	if e.LacksProbe && len(j.ok) == 0 {
+		v.State, v.Reason = Unknown, ReasonCannotProbe
+		v.Message = "It isn't one of Rollcall's heartbeat servers, so the probe mqtt can't judge it. Set servers.probe"
+	} else if !j.tryProveFailure(&v, e) {
 		if !prevState.IsFailed() || j.trackRecovery(&v, e, prevState, last) {
 			j.setNonFailedState(&v, e)
 		}
 	}
 	j.applyExemption(&v, e, prevState, last.State)
+	j.trackBlocked(&v, e, last)
 	j.trackStall(&v, e, last)
 	v.updateFlapPenalty(j.controller, prevState, last, e)
 
@@ -195,7 +200,7 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 	// If connections are refused, the process is gone. But a service that has never answered may
 	// listen on another port. If all refused observers are in one failure domain, another kind of
 	// evidence must confirm it.
-	if len(j.refused) >= j.quorum() && (v.HasAnsweredProbe || !e.IsApplicationServer) {
+	if len(j.refused) >= j.quorum() && (v.HasAnsweredProbe || !e.IsApplicationServer) && !v.RefusalsContradicted {
 		if spansFailureDomains(j.multiZone, j.refused) {
 			return conclude(Dead, ReasonRefused, "", j.refused)
 		}
@@ -306,6 +311,9 @@ func (j *serverJudge) trackRecovery(v *Verdict, e *ServerEvidence, prevState Sta
 	if e.IsApplicationServer && j.failureCount() == 0 {
 		healthy = slices.Concat(j.ok, j.cannotProbeVotes) // count observers that can't probe as healthy, or a server that rejects the probe would never recover
 	}
+	if prevState == Dead && v.RefusalsContradicted && j.failureCount() == j.rejectedCount {
+		healthy = slices.Concat(j.ok, j.refused) // the process listens again, and a firewall must not keep it out of service
+	}
 	switch {
 	case len(healthy) >= j.quorum():
 		v.RecoveringSince = last.RecoveringSince
@@ -320,6 +328,9 @@ func (j *serverJudge) trackRecovery(v *Verdict, e *ServerEvidence, prevState Sta
 		v.Reason = ReasonRecovering
 		v.Message = fmt.Sprintf("%d of %d observers get answers in time again. It has recovered once they have done so for %v",
 			len(healthy), j.assignedObserverCount, j.policy.RecoveryPeriod)
+		if v.RefusalsContradicted && len(j.ok) < j.quorum() {
+			v.Message = fmt.Sprintf("Its kernel shows that it listens again. It has recovered once it has done so for %v", j.policy.RecoveryPeriod)
+		}
 	case j.usableVoteCount() == 0:
 		v.Reason = ReasonNoUsableReports
 		v.Message = fmt.Sprintf("It was %s when last seen. No observer can tell now, so Rollcall takes no new action", prevState)
@@ -406,7 +417,11 @@ func (j *serverJudge) setNonFailedState(v *Verdict, e *ServerEvidence) {
 			parts = append(parts, "but no observer has had a good answer since it started, so this doesn't count as overload")
 		case len(j.refused) > 0 && !v.HasAnsweredProbe && e.IsApplicationServer:
 			v.Reason = ReasonNeverAnswered
-			parts = append(parts, "but it has not answered since it started. Check that it listens on servers.port")
+			advice := ". Check that it listens on servers.port"
+			if v.RefusalsContradicted {
+				advice = "" // trackBlocked names the cause
+			}
+			parts = append(parts, "but it has not answered since it started"+advice)
 		case j.localAgentIsOnlyObserver && !e.Kernel.ObserverOnline:
 			parts = append(parts, "that is one source, and Rollcall needs two. Run the severer on its node (Helm value agent.sever.enabled=true)")
 		default:

@@ -14,7 +14,8 @@
 //     failure domains. If all observers of a server are in one zone, the failure domains are their
 //     machines.
 //   - If observers are refused a connection, the process is gone. If all of them are in one failure
-//     domain, another kind of evidence must confirm it.
+//     domain, another kind of evidence must confirm it. If a service's kernel shows that it listens and
+//     reads, the refusals prove nothing (see blocked.go).
 //   - A server that observers can't reach is Dead only if its lease or its node is gone, too, and no
 //     observer gets any answer.
 //   - A server is Overloaded only after its present incarnation has answered an observer. A
@@ -133,6 +134,10 @@ type Verdict struct {
 	FlapSuppressedUntil time.Time `json:"Suppressed"`
 	// PenaltyDeferred is true while the present failure has added no penalty, because it may be a short pause.
 	PenaltyDeferred bool `json:"Excused"`
+	// BlockedSince is since when observers can't connect to a server that runs (see IsProbeBlocked).
+	// RefusalsContradicted is true if they are refused, although its kernel shows that it listens.
+	BlockedSince         time.Time `json:"BlockedSince,omitzero"`
+	RefusalsContradicted bool      `json:"RefusalsContradicted,omitempty"`
 	// StalledSince is the time by which a failed server had stopped answering. It is zero if observers get
 	// answers, even late or wrong ones. LongestPause is the length of the longest completed stall during the
 	// current failure.
@@ -319,6 +324,10 @@ type ServerEvidence struct {
 	// heartbeat servers. An application server has no lease in etcd. Because its probe may be misconfigured,
 	// missing answers count only if the observer has had an answer before.
 	IsApplicationServer bool `snapshot:"Service"`
+	// ProbesOtherPort is true if observers may probe another port than the one that Kernel is about.
+	ProbesOtherPort bool `snapshot:"ProbesOtherPort"`
+	// LacksProbe is true for a pod that observers probe as a heartbeat server, although it isn't one.
+	LacksProbe bool `snapshot:"LacksProbe"`
 	// AssignedObservers are the observers that should probe the server.
 	AssignedObservers []Observer    `snapshot:"Assigned"`
 	Observations      []Observation `snapshot:"Observations"`

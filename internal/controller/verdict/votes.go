@@ -45,6 +45,10 @@ type voteTally struct {
 	// rejects. cannotProbeDetail is the explanation from the first of these observers.
 	cannotProbeVotes  []vote
 	cannotProbeDetail string
+	// rejectedCount is how many of the refused observers get no connection at all. onlyNewConnectionsFailCount
+	// is how many of the unreachable ones still have an older connection. metricsUnreachableCount is how many
+	// observers get nothing back from the port of the metrics.
+	rejectedCount, onlyNewConnectionsFailCount, metricsUnreachableCount int
 
 	queueDelay time.Duration // the longest delay that the server has reported about its work queue
 
@@ -92,6 +96,7 @@ func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence) {
 			v.neverAnsweredVotes = append(v.neverAnsweredVotes, cast)
 			continue
 		}
+		v.countConnectFailure(o)
 		switch result {
 		case wire.ProbeOK:
 			v.ok = append(v.ok, cast)

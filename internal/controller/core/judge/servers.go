@@ -31,6 +31,7 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		e.ClientsMoved = j.wereClientsMoved(failovers, p.Name, e.Incarnation)
 		e.NeighborStallTimes = j.otherServerStallTimes(e.Node, group.Presence)
 	}
+	j.markProbeLimits(w.Now, group, all)
 	last := j.serverJudgements[group.Key()]
 	policy := verdict.ServerPolicy{
 		MaxAnswerTime:      spec.Overload.AnswerTime.Duration,

@@ -73,10 +73,10 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 func setDivertedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
 	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.Heartbeats() {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionDiverted)
-		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionProbeAccepted)
+		setHeartbeatProbeCondition(s, group, set)
 		return
 	}
-	setProbeCondition(s, group.ProbeRefusals(), group.ProgressMetricErrors(), len(group.Members), set)
+	setProbeCondition(s, probeProblemsOf(group), set)
 	canDivert, reason, message := group.Diversion.DivertedCondition()
 	status := metav1.ConditionFalse
 	if canDivert {

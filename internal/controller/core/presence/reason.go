@@ -40,6 +40,9 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 		return obstacle // it keeps Rollcall from handling a hang right now
 	}
 	healthy, probe := find(v1alpha1.ConditionHealthy), find(v1alpha1.ConditionProbeAccepted)
+	if probe != nil && probe.Reason == v1alpha1.ReasonProbeBlocked && healthy != nil && healthy.Reason == v1alpha1.ReasonSuspect {
+		return probe.Reason // the blocked probe is why the servers are Suspect
+	}
 	if healthy != nil && healthy.Status == metav1.ConditionFalse {
 		return healthy.Reason
 	}

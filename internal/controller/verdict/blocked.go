@@ -1,0 +1,133 @@
+package verdict
+
+import (
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// BlockedAfter is how long observers must fail to connect to a running server before Rollcall blames a
+// NetworkPolicy. By then, a dead node or a crashed process has been detected as such.
+const BlockedAfter = 10 * time.Second
+
+// Observers tell these cases apart only in Observation.Detail. Keep them in step with packages probe and
+// progress.
+const (
+	detailClosedUnanswered   = "it closes connections before it answers"
+	detailOnlyNewConnections = "new connections get no answer"
+	detailMetricsUnreachable = "agents can't reach "
+	detailMetricsRefused     = "nothing listens on "
+)
+
+// IsProbeBlocked reports whether the network keeps observers from probing the server, although it runs.
+func (v Verdict) IsProbeBlocked(now time.Time) bool {
+	return !v.BlockedSince.IsZero() && !now.Before(v.BlockedSince.Add(BlockedAfter))
+}
+
+// AreMetricsRefused reports whether the observer is refused a connection to the port of the metrics.
+func (o *Observation) AreMetricsRefused() bool { return o.hasMetricsDetail(detailMetricsRefused) }
+
+// hasMetricsDetail reports whether the observer's reason for missing metrics begins with prefix. Without a
+// health check, this reason is the Detail of the whole observation.
+func (o *Observation) hasMetricsDetail(prefix string) bool {
+	return strings.HasPrefix(o.Progress.Detail, prefix) || o.Result == string(wire.ProbeMisconfigured) && strings.HasPrefix(o.Detail, prefix)
+}
+
+// knowsSockets reports whether the severer can tell in which state the server's sockets are.
+func (k KernelObservation) knowsSockets(now time.Time) bool {
+	return k.isUsable(now) && k.Result != "" && k.Result != string(wire.ProbeSocketsUnreadable)
+}
+
+// showsServing reports whether the kernel shows that the server listens, and that it doesn't hang.
+func (k KernelObservation) showsServing(now time.Time) bool {
+	return k.knowsSockets(now) && !k.showsHang(now) && k.Result != string(wire.ProbePortClosed)
+}
+
+// areRefusalsContradicted reports whether the server's kernel shows that the process works, although
+// observers are refused a connection. The refusals then come from a firewall, and don't prove a failure.
+//
+// If the severer stops reporting, for example during its upgrade, its last report stays valid for this
+// purpose. Otherwise each upgrade would turn blocked servers into Dead ones.
+func (j *serverJudge) areRefusalsContradicted(e *ServerEvidence, last Verdict) bool {
+	if !e.IsApplicationServer || e.NodeState == Dead || j.rejectedCount == 0 || len(j.refused)-j.rejectedCount >= j.quorum() {
+		return false
+	}
+	if e.Kernel.knowsSockets(j.controller.Now) {
+		return e.Kernel.showsServing(j.controller.Now)
+	}
+	return last.RefusalsContradicted && last.Incarnation == e.Incarnation
+}
+
+// trackBlocked sets v.BlockedSince, and adds to the message whether a NetworkPolicy is, or may be, the reason
+// why observers can't connect.
+func (j *serverJudge) trackBlocked(v *Verdict, e *ServerEvidence, last Verdict) {
+	now := j.controller.Now
+	knowsSockets := e.Kernel.knowsSockets(now)
+	isNodeUp := !e.NodeFailed && (e.NodeState == Alive || knowsSockets && e.NodeState != Dead)
+	if !e.IsApplicationServer || e.Starting || e.Terminating || !isNodeUp || knowsSockets && !e.Kernel.showsServing(now) {
+		return
+	}
+	dropped, rejected := len(j.unreachable), 0
+	if !knowsSockets { // a full accept queue also drops new connections, and only the kernel can rule that out
+		dropped -= j.onlyNewConnectionsFailCount
+	}
+	if v.RefusalsContradicted && !e.ProbesOtherPort {
+		rejected = j.rejectedCount
+	}
+	switch {
+	case j.slowOrHungCount() > 0:
+	case j.coversRemoteObservers(e, dropped+rejected), j.coversRemoteObservers(e, j.metricsUnreachableCount):
+		v.BlockedSince = timing.Earliest(last.BlockedSince, now)
+		if !v.IsProbeBlocked(now) {
+			j.recheckAt = timing.Earliest(j.recheckAt, v.BlockedSince.Add(BlockedAfter))
+		} else if v.State != Alive {
+			v.Message += ". " + describeBlock(knowsSockets, rejected > 0)
+		}
+	case v.State == Alive:
+	case j.coversRemoteObservers(e, len(j.unreachable)):
+		v.Message += ". Either its accept queue is full, or a NetworkPolicy blocks the agents. " + severerCanTell
+	case !j.coversRemoteObservers(e, j.rejectedCount):
+	case v.RefusalsContradicted:
+		v.Message += ". It listens on servers.port. Either nothing listens on the port of the probe, or a NetworkPolicy rejects the agents"
+	default:
+		v.Message += ". Either nothing listens, or a NetworkPolicy rejects the agents. " + severerCanTell
+	}
+}
+
+const severerCanTell = "Only a severer on its node can tell which"
+
+// coversRemoteObservers reports whether count observers are a majority, or all observers on other nodes. A
+// NetworkPolicy may not apply to the agent on the server's own node.
+func (j *serverJudge) coversRemoteObservers(e *ServerEvidence, count int) bool {
+	remote := 0
+	for _, o := range e.AssignedObservers {
+		if !e.isLocalAgent(o) {
+			remote++
+		}
+	}
+	return count > 0 && (count >= j.quorum() || count >= remote)
+}
+
+func describeBlock(knowsSockets, rejected bool) string {
+	switch {
+	case rejected:
+		return "It listens on servers.port, so a NetworkPolicy probably rejects the agents, unless it listens on localhost only"
+	case knowsSockets:
+		return "It listens on servers.port, so a NetworkPolicy probably blocks the agents"
+	}
+	return "Its node is alive, so a NetworkPolicy probably blocks the agents"
+}
+
+// countConnectFailure notes in which way an observer fails to connect, if it does.
+func (v *voteTally) countConnectFailure(o *Observation) {
+	switch result := wire.ProbeResult(o.Result); {
+	case result == wire.ProbeRefused && o.Detail != detailClosedUnanswered:
+		v.rejectedCount++
+	case result == wire.ProbeUnreachable && strings.HasPrefix(o.Detail, detailOnlyNewConnections):
+		v.onlyNewConnectionsFailCount++
+	case o.hasMetricsDetail(detailMetricsUnreachable):
+		v.metricsUnreachableCount++
+	}
+}
