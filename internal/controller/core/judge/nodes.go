@@ -87,7 +87,7 @@ func (j *Judge) observationsByNode(now time.Time) map[string][]verdict.Observati
 			continue
 		}
 		for _, pod := range p.Pods {
-			if pod.Node == "" {
+			if pod.Node == "" || !j.isHeartbeatServer(now, pod.Name) {
 				continue
 			}
 			observers := j.observers.forServer(pod.Name, pod.Node, int(p.Presence.Spec.Servers.Overload.Observers), false)
