@@ -1,0 +1,148 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/yaml"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/plugin/networkpolicy"
+	"github.com/rollcall-dev/rollcall/internal/pods"
+)
+
+// networkPolicyOptions holds the flags of kubectl presence network-policy.
+type networkPolicyOptions struct {
+	nodeCIDRs []string
+	force     bool
+}
+
+func (p *plugin) networkPolicyCommand() *cobra.Command {
+	var o networkPolicyOptions
+	cmd := &cobra.Command{
+		Use:   "network-policy PRESENCE",
+		Short: "Print the NetworkPolicy that lets the agents probe the pods of a Presence",
+		Long: `Print a NetworkPolicy that lets Rollcall's agents reach the probed ports of a Presence's
+pods. The command changes nothing.
+
+The policy only selects pods that another NetworkPolicy selects already, because it would
+lock out the clients of other pods. If there are no such pods, or you may not list the
+policies, the command prints the policy as a comment, and fails.`,
+		Example: "  kubectl presence network-policy web -n shop | kubectl apply -f -",
+		Args:    exactlyOneArg("Presence"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return p.printNetworkPolicy(cmd.Context(), args[0], o)
+		},
+	}
+	cmd.Flags().StringSliceVar(&o.nodeCIDRs, "node-cidr", nil, "The `networks` from which agents with hostNetwork connect. Default: the addresses of today's nodes")
+	cmd.Flags().BoolVar(&o.force, "force", false, "Print the policy even if it may lock out the clients of the pods")
+	return cmd
+}
+
+func (p *plugin) printNetworkPolicy(ctx context.Context, arg string, o networkPolicyOptions) error {
+	var s networkpolicy.State
+	for _, text := range o.nodeCIDRs {
+		network, err := netip.ParsePrefix(text)
+		if err != nil {
+			return fmt.Errorf("--node-cidr %q isn't a network: write it as 10.0.0.0/24", text)
+		}
+		s.NodeNetworks = append(s.NodeNetworks, network)
+	}
+	name := strings.TrimPrefix(arg, "presence/")
+	if len(validation.IsDNS1123Subdomain(name)) > 0 {
+		return fmt.Errorf("%q isn't the name of a Presence. Choose its namespace with -n", arg)
+	}
+	c, err := p.newClusterClient()
+	if err != nil {
+		return err
+	}
+	if err := p.readProbeEndpoints(ctx, c, name, &s); err != nil {
+		return err
+	}
+	var policies networkingv1.NetworkPolicyList
+	listErr := c.listInNamespace(ctx, "NetworkPolicies", c.namespace, &policies)
+	if listErr != nil && !apierrors.IsForbidden(listErr) {
+		return listErr
+	}
+	s.Policies = policies.Items
+	plan, err := networkpolicy.NewPlan(s)
+	if err != nil {
+		return commandError{err}
+	}
+	for _, n := range plan.Notes {
+		fmt.Fprintln(p.stderr, "note: "+n)
+	}
+	text, err := formatPolicies(plan.Policies)
+	if err != nil {
+		return commandError{err}
+	}
+	if !plan.BlocksClients {
+		fmt.Fprint(p.stdout, text)
+		return nil
+	}
+	risk := fmt.Sprintf("no NetworkPolicy in namespace %s restricts connections to the pods of presence/%s, so this one would lock out their clients. "+
+		"If the agents are blocked, look for egress policies in namespace %s, policies of your network plugin, or a firewall", c.namespace, name, s.SystemNamespace)
+	if listErr != nil {
+		risk = fmt.Sprintf("you may not list the NetworkPolicies in namespace %s. Unless one of them selects the pods of presence/%s, this one would lock out their clients", c.namespace, name)
+	}
+	if o.force {
+		fmt.Fprintln(p.stderr, "warning: "+risk)
+		fmt.Fprint(p.stdout, text)
+		return nil
+	}
+	for line := range strings.Lines(text) {
+		fmt.Fprint(p.stdout, "# "+strings.TrimPrefix(line, "# "))
+	}
+	return commandErrorf("the policy is commented out, because %s. To print it anyway, add --force", risk)
+}
+
+// readProbeEndpoints reads both ends of the probes into s: a Presence with its pods, and the agents of its
+// installation.
+func (p *plugin) readProbeEndpoints(ctx context.Context, c *clusterClient, name string, s *networkpolicy.State) error {
+	s.Presence = &v1alpha1.Presence{}
+	switch err := c.Get(ctx, client.ObjectKey{Namespace: c.namespace, Name: name}, s.Presence); {
+	case apierrors.IsNotFound(err) && isObjectNotFound(err):
+		return commandErrorf("there is no Presence %s in namespace %s. Choose the namespace with -n, or list all: kubectl get presences -A", name, c.namespace)
+	case err != nil:
+		return c.wrapAPIError("reading presence/"+name, err)
+	case s.Presence.Spec.Servers == nil:
+		return commandErrorf("presence/%s has no spec.servers, so agents probe no pods for it. Name a Presence of servers", name)
+	}
+	var servers, agents corev1.PodList
+	if err := c.listInNamespace(ctx, "pods", c.namespace, &servers); err != nil {
+		return err
+	}
+	p.useInstallationOf(s.Presence)
+	switch err := c.listInNamespace(ctx, "agents", p.systemNamespace, &agents, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: rollcallSelector + "," + pods.AgentSelector}}); {
+	case apierrors.IsForbidden(err):
+		fmt.Fprintf(p.stderr, "note: You may not list the agents in namespace %s. If they run in another one, set --system-namespace. If they use hostNetwork, set --node-cidr.\n", p.systemNamespace)
+	case err != nil:
+		return err
+	case len(agents.Items) == 0:
+		fmt.Fprintf(p.stderr, "note: There is no agent in namespace %s. If Rollcall is installed in another namespace, set --system-namespace.\n", p.systemNamespace)
+	}
+	s.Pods, s.Agents, s.SystemNamespace = servers.Items, agents.Items, p.systemNamespace
+	return nil
+}
+
+// formatPolicies returns the policies as YAML documents.
+func formatPolicies(policies []networkingv1.NetworkPolicy) (string, error) {
+	documents := make([]string, len(policies))
+	for i := range policies {
+		raw, err := yaml.Marshal(&policies[i])
+		if err != nil {
+			return "", err
+		}
+		documents[i] = string(raw)
+	}
+	return "# Keep this policy only while another one lets the clients of these pods in.\n" + strings.Join(documents, "---\n"), nil
+}
