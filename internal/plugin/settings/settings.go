@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/json"
-	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
@@ -28,18 +27,9 @@ func ParseAssignment(s string) (FieldAssignment, error) {
 	}
 	assignment := FieldAssignment{path: strings.Split(path, ".")}
 	if err := unmarshalYAML([]byte(text), &assignment.value); err != nil {
-		return FieldAssignment{}, fmt.Errorf("the value of %s isn't valid: %w", path, err)
+		return FieldAssignment{}, fmt.Errorf("the value of %s isn't valid YAML (%w). Close its brackets, or put it in quotes", path, err)
 	}
 	return assignment, nil
-}
-
-// unmarshalYAML decodes YAML or JSON. Integers stay integers, as the API server's validation requires.
-func unmarshalYAML(text []byte, into any) error {
-	raw, err := yaml.YAMLToJSON(text)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(raw, into)
 }
 
 // SpecSection returns the top-level section of the Presence spec that contains the assigned field: servers,
@@ -78,12 +68,20 @@ func ApplyAssignments(base v1alpha1.PresenceSpec, assignments []FieldAssignment)
 	return defaultAndValidate(spec)
 }
 
-// ParsePresence reads a Presence from YAML or JSON.
+// ParsePresence reads a Presence from YAML or JSON. The file may have objects of other kinds, too.
 func ParsePresence(text []byte) (*v1alpha1.Presence, error) {
-	object := map[string]any{}
-	if err := unmarshalYAML(text, &object); err != nil || object["kind"] != "Presence" {
-		return nil, errors.New("this isn't a Presence, as kubectl get presence NAME -o yaml prints it")
+	documents, err := parseDocuments(text)
+	if err != nil {
+		return nil, err
 	}
+	found := findPresences(documents)
+	switch {
+	case len(found) == 0:
+		return nil, errors.New("this isn't a Presence, as kubectl get presence NAME -o yaml prints it")
+	case len(found) > 1:
+		return nil, fmt.Errorf("the file has %d Presences, and a replay tries one. Put that one into a file of its own", len(found))
+	}
+	object := found[0]
 	fields, _ := object["spec"].(map[string]any)
 	spec, err := defaultAndValidate(fields)
 	if err != nil {
@@ -95,4 +93,17 @@ func ParsePresence(text []byte) (*v1alpha1.Presence, error) {
 		presence.Name, _ = metadata["name"].(string)
 	}
 	return presence, nil
+}
+
+// findPresences returns the Presences among decoded objects, and among the items of lists.
+func findPresences(objects []any) (found []map[string]any) {
+	for _, o := range objects {
+		object, _ := o.(map[string]any)
+		if items, isList := object["items"].([]any); isList {
+			found = append(found, findPresences(items)...)
+		} else if object["kind"] == "Presence" {
+			found = append(found, object)
+		}
+	}
+	return found
 }
