@@ -40,6 +40,7 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 	withLivenessProbe := func(s State, change ...func(*v1alpha1.Presence)) State {
 		s = withPresence(s, v1alpha1.DivertReadinessGate, len(s.Pods))
 		s.Presences[0].Spec.Servers.Failover.Mode = v1alpha1.ModeAutomatic
+		s.Presences[0].Spec.Servers.Port = intstr.FromInt32(80)
 		for _, f := range change {
 			f(&s.Presences[0])
 		}
@@ -49,6 +50,7 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		}
 		for i := range s.Rollouts { // as in the user's manifest, without Kubernetes' defaults
 			containers, _, _ := unstructured.NestedSlice(s.Rollouts[i].Object, "spec", "template", "spec", "containers")
+			containers[0].(map[string]any)["ports"] = []any{map[string]any{"name": "web", "containerPort": int64(80)}}
 			containers[0].(map[string]any)["livenessProbe"] = map[string]any{"initialDelaySeconds": int64(0), "httpGet": map[string]any{"path": "/live", "port": "web"}}
 			_ = unstructured.SetNestedSlice(s.Rollouts[i].Object, containers, "spec", "template", "spec", "containers")
 		}
@@ -76,6 +78,7 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		{"a-liveness-probe-in-mode-advise", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Mode = v1alpha1.ModeAdvise }), nil},
 		{"a-liveness-probe-without-a-presence", replaceProbe, deploymentState(), nil},
 		{"a-liveness-probe-of-one-pod", replaceProbe, withLivenessProbe(deploymentState()), func(s *State) { s.Pods = s.Pods[:1] }},
+		{"a-liveness-probe-on-another-port", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) { p.Spec.Servers.Probe.Port = new(intstr.FromInt32(9000)) }), nil},
 		{"a-liveness-probe-of-a-rollout", replaceProbe, withLivenessProbe(rolloutState(t, false)), nil},
 		{"a-liveness-probe-of-a-rollout-restored", Options{ReplaceLivenessProbe: true, Undo: true}, withLivenessProbe(rolloutState(t, false), withRestart), func(s *State) {
 			template := s.Rollouts[0].Object["spec"].(map[string]any)["template"].(map[string]any)

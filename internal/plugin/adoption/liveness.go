@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
@@ -82,7 +83,7 @@ func (p *planner) planLivenessProbeRemoval() error {
 		return err
 	}
 	var changes []ObjectChange
-	restartAfter := time.Duration(0)
+	restartAfter, port := time.Duration(0), presence.Spec.Servers.ProbePort()
 	for _, w := range p.probedWorkloads() {
 		if w.template == nil {
 			return fmt.Errorf("this command can't change the liveness probe of %s. Set servers.failover.restart in presence/%s, and remove the probe from the manifest yourself", w, presence.Name)
@@ -92,7 +93,7 @@ func (p *planner) planLivenessProbeRemoval() error {
 		}
 		c := probedContainer(w.template, presence)
 		if c == nil {
-			return fmt.Errorf("no container of %s declares the port %s of presence/%s, so it isn't clear which liveness probe to replace. Add the port to the container", w, presence.Spec.Servers.Port.String(), presence.Name)
+			return fmt.Errorf("no container of %s declares the port %s of presence/%s, so it isn't clear which liveness probe to replace. Add the port to the container", w, port.String(), presence.Name)
 		}
 		if c.LivenessProbe == nil {
 			continue
@@ -106,6 +107,12 @@ func (p *planner) planLivenessProbeRemoval() error {
 			{Path: []string{"spec", "template", "spec", "containers", c.Name, "livenessProbe"}, OldValue: w.rawLivenessProbe(c)},
 		}})
 		restartAfter = max(restartAfter, livenessFailureDuration(c.LivenessProbe))
+		if other, ok := livenessPort(c.LivenessProbe); ok && !isSamePort(c, other, port) && !presence.Spec.Servers.Probe.OnlyProgress() {
+			p.addNote("The liveness probe of %s checks port %s, and presence/%s checks port %s. To check the same port, set servers.probe.port to %[2]s.", w, other.String(), presence.Name, port.String())
+		}
+	}
+	if len(changes) > 0 && len(p.livePods) == 1 {
+		p.addNote("service/%s has only one pod. If it hangs, Rollcall evicts it, and its clients wait for the new pod. failover.restart.maxPerHour limits these evictions (default: 3).", p.Service.Name)
 	}
 	switch restart := presence.Spec.Servers.Failover.Restart; {
 	case len(changes) == 0:
@@ -140,8 +147,6 @@ func (p *planner) checkCanRestartHungPods(presence *v1alpha1.Presence) error {
 	case presence.Spec.Servers.Failover.Divert == v1alpha1.DivertNone:
 		return fmt.Errorf("presence/%s has failover.divert: %s, so Rollcall wouldn't restart a hung pod. Remove that setting, and run this command again",
 			presence.Name, v1alpha1.DivertNone)
-	case len(p.livePods) < 2:
-		return fmt.Errorf("service/%s has only one pod, and Rollcall never restarts the last one. Keep the liveness probe, or start more pods", p.Service.Name)
 	}
 	return nil
 }
@@ -152,7 +157,7 @@ func probedContainer(t *corev1.PodTemplateSpec, presence *v1alpha1.Presence) *co
 	if len(containers) == 1 {
 		return &containers[0]
 	}
-	port := presence.Spec.Servers.Port
+	port := presence.Spec.Servers.ProbePort()
 	isProbedPort := func(p corev1.ContainerPort) bool {
 		return p.ContainerPort == port.IntVal || p.Name == port.StrVal && p.Name != ""
 	}
@@ -161,6 +166,27 @@ func probedContainer(t *corev1.PodTemplateSpec, presence *v1alpha1.Presence) *co
 		return nil
 	}
 	return &containers[i]
+}
+
+// livenessPort returns the port that a liveness probe checks. It returns false for a probe that runs a command.
+func livenessPort(probe *corev1.Probe) (intstr.IntOrString, bool) {
+	switch {
+	case probe.HTTPGet != nil:
+		return probe.HTTPGet.Port, true
+	case probe.TCPSocket != nil:
+		return probe.TCPSocket.Port, true
+	case probe.GRPC != nil:
+		return intstr.FromInt32(probe.GRPC.Port), true
+	}
+	return intstr.IntOrString{}, false
+}
+
+// isSamePort reports whether two names or numbers mean the same port of a container.
+func isSamePort(c *corev1.Container, a, b intstr.IntOrString) bool {
+	return a == b || slices.ContainsFunc(c.Ports, func(p corev1.ContainerPort) bool {
+		name, number := intstr.FromString(p.Name), intstr.FromInt32(p.ContainerPort)
+		return a == name && b == number || a == number && b == name
+	})
 }
 
 // livenessFailureDuration returns how long a liveness probe must fail before the container restarts. It returns at least
@@ -203,7 +229,7 @@ func (p *planner) planLivenessProbeRestore() error {
 	}
 	restartAfter := presence.Annotations[RestartAfterAnnotation]
 	edits := []FieldEdit{{Path: []string{"metadata", "annotations", RestartAfterAnnotation}, OldValue: restartAfter}}
-	if restart := presence.Spec.Servers.Failover.Restart; restart != nil && restart.After.Duration.String() == restartAfter {
+	if restart := presence.Spec.Servers.Failover.Restart; restart != nil && restart.After.Duration.String() == restartAfter && restart.MaxPerHour == 0 {
 		edits = append(edits, FieldEdit{Path: []string{"spec", "servers", "failover", "restart"}, OldValue: map[string]any{"after": restartAfter}})
 	} else if restart != nil {
 		p.addNote("failover.restart of presence/%s was changed since, and stays.", presence.Name)
