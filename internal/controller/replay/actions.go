@@ -26,7 +26,11 @@ func describeEffect(e effect.Effect) (ControllerAction, bool) {
 	switch e := e.(type) {
 	case effect.CreateFailover:
 		fo := e.Failover
-		return ControllerAction{Subject: failoverSubject(fo), Description: "creates Failover " + fo.Name, Reason: fo.Spec.Evidence}, true
+		description := "creates Failover " + fo.Name
+		if fo.ClosesStuckConnections() {
+			description += " for the connections of a hung process"
+		}
+		return ControllerAction{Subject: failoverSubject(fo), Description: description, Reason: fo.Spec.Evidence}, true
 	case effect.PutDirective:
 		if e.Directive.RefuseNewClients {
 			return ControllerAction{Subject: e.Server, Description: "has it refuse new clients"}, true
@@ -62,6 +66,9 @@ func describeDirective(d record.Directive) string {
 	who := "its clients"
 	if !d.Drain {
 		who = fmt.Sprintf("%d clients", d.ClientsToMove)
+	}
+	if len(d.Targets) == 0 {
+		return "moves " + who
 	}
 	to := make([]string, len(d.Targets))
 	for i, t := range d.Targets {

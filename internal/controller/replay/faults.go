@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -24,6 +25,7 @@ type faultSubject struct {
 // faultTracker collects all detected failures of servers and nodes. The values of both maps are indexes into
 // faults.
 type faultTracker struct {
+	startedAt                  time.Time // the start of the timeline; Failovers that ended before aren't its faults
 	faults                     []Fault
 	ongoingFaultIndexBySubject map[faultSubject]int
 	faultIndexByFailover       map[string]int
@@ -65,6 +67,30 @@ func (f *faultTracker) endFault(subj faultSubject, now time.Time) {
 	if i, open := f.ongoingFaultIndexBySubject[subj]; open {
 		f.faults[i].EndedAt = now
 		delete(f.ongoingFaultIndexBySubject, subj)
+	}
+}
+
+// observeStuckConnections starts or ends the Fault of a hung process. Only its Failover shows such a fault,
+// because the server stays Alive.
+func (f *faultTracker) observeStuckConnections(now time.Time, fo *v1alpha1.Failover) {
+	name := fo.Namespace + "/" + fo.Name
+	i, known := f.faultIndexByFailover[name]
+	if !known {
+		if failover.IsFinished(fo) && fo.Status.CompletedAt != nil && fo.Status.CompletedAt.Time.Before(f.startedAt) {
+			return
+		}
+		fault := Fault{Subject: failoverSubject(fo), BeganAt: now, DetectedAt: now, State: string(fo.Spec.Reason), Reason: v1alpha1.ReasonStuckConnections, Message: fo.Spec.Evidence}
+		if at := fo.Spec.DetectedAt; at != nil {
+			fault.BeganAt = timing.Earliest(now, at.Time)
+		}
+		if fo.Spec.Count != nil {
+			fault.AffectedClients = int(*fo.Spec.Count)
+		}
+		i = len(f.faults)
+		f.faults, f.faultIndexByFailover[name] = append(f.faults, fault), i
+	}
+	if failover.IsFinished(fo) && f.faults[i].EndedAt.IsZero() {
+		f.faults[i].EndedAt = now
 	}
 }
 

@@ -131,6 +131,9 @@ func (s *severerModel) closeConnections(now time.Time, api *fake.APIServer, dire
 			continue
 		}
 		surplus := max(0, *c.Connections-keep)
+		if fo.ClosesStuckConnections() && fo.Spec.Count != nil { // the connections of the other processes stay open
+			surplus = min(surplus, int(*fo.Spec.Count)-o.closedConnections)
+		}
 		n := min(int(o.allowedCloses)-o.closedConnections, surplus)
 		if n <= 0 && fo.Status.Severed != nil {
 			continue

@@ -38,7 +38,7 @@ type timelineBuilder struct {
 
 func newTimelineBuilder(began time.Time) *timelineBuilder {
 	return &timelineBuilder{
-		timeline: Timeline{StartedAt: began, Entries: []TimelineEntry{}}, faults: faultTracker{faults: []Fault{}, ongoingFaultIndexBySubject: map[faultSubject]int{}, faultIndexByFailover: map[string]int{}},
+		timeline: Timeline{StartedAt: began, Entries: []TimelineEntry{}}, faults: faultTracker{startedAt: began, faults: []Fault{}, ongoingFaultIndexBySubject: map[faultSubject]int{}, faultIndexByFailover: map[string]int{}},
 		presences: map[types.NamespacedName]PresenceState{}, servers: map[string]ServerState{}, nodes: map[string]NodeState{},
 		reports: map[string][]ObserverReport{}, failovers: map[string]FailoverProgress{}, canceledEffects: map[string]bool{}, lastActions: map[string]string{},
 		outOfServiceSliceByPod: map[types.UID]types.NamespacedName{},
@@ -240,6 +240,9 @@ func (t *timelineBuilder) addFailoverChanges(r *judge.Result) {
 			}
 		}
 		if !known || !sameProgress(f, old) {
+			if fo.ClosesStuckConnections() {
+				t.faults.observeStuckConnections(r.Controller.Now, fo)
+			}
 			t.faults.countMovedClients(f, old)
 			t.failovers[f.Name] = f
 			t.pendingEntry.Failovers = append(t.pendingEntry.Failovers, f)
