@@ -83,17 +83,13 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		setting = "nodes.failover.mode"
 	}
 	enableHint := fmt.Sprintf("To have it act, set %s to Automatic: kubectl edit presence %s -n %s", setting, p.Name, p.Namespace)
-	switch r := cmp.Or(reason, missingPermissionReason(p.Status.Reason)); r {
+	switch r := cmp.Or(reason, remainingReason(p)); r {
 	case "":
 		return nil
 	case v1alpha1.ReasonModeAdvise:
 		c.Problem, c.RollcallAction, c.NextStep = "The mode is Advise.", "Rollcall would only say what it would do about a failure.", enableHint
 	case v1alpha1.ReasonModeOff:
 		c.Problem, c.RollcallAction, c.NextStep = "The mode is Off.", "Rollcall only reports states.", enableHint
-	case v1alpha1.ReasonMayNotTaint:
-		c.Problem, c.NextStep = "The controller isn't allowed to patch nodes, so it can't taint dead ones.", "Set the Helm value controller.taintNodes=true."
-	case v1alpha1.ReasonMayNotEvict:
-		c.Problem, c.NextStep = "The controller isn't allowed to evict pods, so it can't restart hung ones.", "Set the Helm value controller.evictServers=true."
 	case v1alpha1.ReasonPaused:
 		c.Problem, c.NextStep = "All of Rollcall is paused.", `To resume, run "rollcall resume" in a controller pod.`
 		if _, ok := p.Annotations[v1alpha1.PausedAnnotation]; ok {
@@ -101,10 +97,15 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		}
 	default:
 		i := slices.IndexFunc(others, func(c metav1.Condition) bool { return c.Reason == r })
+		if i < 0 {
+			c.Problem, c.NextStep = statusReasonAdvice(p, r)
+			c.Problem = cmp.Or(c.Problem, "Rollcall reports "+r+".")
+			break
+		}
 		c.Problem, c.NextStep = splitProblemAndNextStep(others[i].Message)
 		c.NextStep = cmp.Or(c.NextStep, nextStepByReason[r])
 		if r == v1alpha1.ReasonOtherPortNotDiverted {
-			c.RollcallAction = "" // failover works for servers.port
+			c.RollcallAction = "Rollcall would move the other clients."
 		}
 		switch others[i].Type {
 		case v1alpha1.ConditionHealthy, v1alpha1.ConditionKernelAsked, v1alpha1.ConditionBalanced, v1alpha1.ConditionProbeAccepted:
@@ -114,11 +115,13 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 	return c
 }
 
-// missingPermissionReason returns reason if it means that the controller lacks a permission, and otherwise
-// "".
-func missingPermissionReason(reason string) string {
-	if reason == v1alpha1.ReasonMayNotTaint || reason == v1alpha1.ReasonMayNotEvict {
-		return reason
+// remainingReason returns a reason that the user should know of although the conditions allow failover, or "".
+func remainingReason(p *v1alpha1.Presence) string {
+	if problem, _ := statusReasonAdvice(p, p.Status.Reason); problem != "" {
+		return p.Status.Reason
+	}
+	if c := otherPortCondition(p); c != nil {
+		return c.Reason
 	}
 	return ""
 }
@@ -133,6 +136,9 @@ var nextStepByReason = map[string]string{
 	v1alpha1.ReasonNoHeadroom:    "Add servers.",
 	v1alpha1.ReasonStoreAway:     "Look at Rollcall's etcd: kubectl get pods -A -l " + rollcallSelector,
 	v1alpha1.ReasonWarmingUp:     "Wait a few seconds.",
+
+	v1alpha1.ReasonStuckConnections:     "Find out why the process hangs. If this lasts, restart the pod.",
+	v1alpha1.ReasonOtherPortNotDiverted: "Run kubectl presence adopt for that Service.",
 }
 
 // nodeNextStepByReason holds advice for the user about nodes that are running, but that Rollcall doesn't
@@ -176,6 +182,9 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 	case healthy.Reason == v1alpha1.ReasonNoEndpoints, healthy.Reason == v1alpha1.ReasonOrphaned:
 		c.Severity = severityFailed
 		c.Problem, c.NextStep = splitProblemAndNextStep(healthy.Message)
+	case healthy.Reason == v1alpha1.ReasonStuckConnections:
+		c.fillFromStuckConnections(p, healthy, inactive, failovers)
+		return c
 	case len(c.NotAliveMembers) == 1:
 		c.Problem = describeMemberState(kind, c.NotAliveMembers[0])
 	default:
@@ -189,6 +198,25 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 		c.setActionAndNextStep(p, failedMembers, inactive, failovers)
 	}
 	return c
+}
+
+// fillFromStuckConnections sets the issue's severity and texts for connections that wait for one hung process
+// of a pod.
+func (c *presenceIssue) fillFromStuckConnections(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *presenceIssue, failovers []v1alpha1.Failover) {
+	c.Severity = severityFailed
+	c.Problem, c.NextStep = splitProblemAndNextStep(healthy.Message)
+	c.NextStep = cmp.Or(c.NextStep, nextStepByReason[healthy.Reason])
+	isClosing := slices.ContainsFunc(failovers, func(fo v1alpha1.Failover) bool {
+		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.ClosesStuckConnections() && isFailoverInProgress(&fo)
+	})
+	switch {
+	case isClosing:
+		c.RollcallAction = "Rollcall is closing only these connections. The pod stays in service."
+	case inactive != nil:
+		c.RollcallAction = "The pod stays in service. " + inactive.Problem
+	default:
+		c.RollcallAction = "The pod stays in service, because its other processes work."
+	}
 }
 
 // activeNodeFailover returns the first Failover of a Presence that keeps the pods of a node out of service, or nil.
@@ -244,7 +272,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 		fo := &failovers[i]
 		failed := slices.IndexFunc(failedMembers, func(m v1alpha1.MemberStatus) bool { return m.Name == fo.Spec.Server })
 		switch {
-		case fo.Namespace != p.Namespace || fo.Spec.Presence != p.Name || failed < 0:
+		case fo.Namespace != p.Namespace || fo.Spec.Presence != p.Name || failed < 0 || fo.ClosesStuckConnections():
 		case isFailoverInProgress(fo):
 			moving++
 		case meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded) && !fo.CreationTimestamp.Time.Before(failedMembers[failed].Since.Truncate(time.Second)):
@@ -275,6 +303,8 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 		c.RollcallAction = "Nothing yet, because the evidence isn't enough to act."
 	case p.Spec.Nodes != nil && p.Spec.Nodes.OnDead.Mode == v1alpha1.OnDeadTaint:
 		c.RollcallAction = describeTaintPolicy(p)
+	case p.Spec.Servers != nil && p.Spec.Servers.Failover.Restart != nil && p.Status.Counts.Members == 1:
+		c.RollcallAction = fmt.Sprintf("No other pod can take its clients. Rollcall evicts the pod once it has hung for %v.", p.Spec.Servers.Failover.Restart.After.Duration)
 	default:
 		c.RollcallAction = fmt.Sprintf("Rollcall is about to move %s clients.", possessive)
 	}

@@ -71,6 +71,8 @@ type serverReport struct {
 	// UnbalancedReason is set if servers.rebalance is on and a server has more than its share of connections. It
 	// comes from the condition Balanced, and includes what Rollcall does about the imbalance.
 	UnbalancedReason *conditionSummary `json:"unbalanced,omitempty"`
+	// Warnings are other problems of the Presence, such as a blocked probe. Their messages include the fix.
+	Warnings []conditionSummary `json:"warnings,omitempty"`
 	// PausedObjects lists the objects with the annotation rollcall.dev/paused.
 	PausedObjects []string `json:"exempt,omitempty"`
 	// Pod is the state of the server's pod. It is nil if the pod doesn't exist or couldn't be read.
@@ -189,6 +191,7 @@ func (r *serverReport) fillFromKubeObjects(s *serverKubeObjects) *v1alpha1.Prese
 	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionBalanced); c != nil && c.Status == metav1.ConditionFalse {
 		r.UnbalancedReason = &conditionSummary{Reason: c.Reason, Message: c.Message}
 	}
+	r.Warnings = presenceWarnings(presence)
 	f := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionFrozen)
 	r.IsFreezeStateKnown = f != nil
 	if f != nil && f.Status == metav1.ConditionTrue {

@@ -141,6 +141,9 @@ func (r *serverReport) describeActions(now time.Time) []string {
 	if r.UnbalancedReason != nil {
 		sentences = append(sentences, asSentence(fmt.Sprintf("The connections aren't balanced (%s): %s", r.UnbalancedReason.Reason, r.UnbalancedReason.Message)))
 	}
+	for _, w := range r.Warnings { // no full stop is added, because a message may end in a command
+		sentences = append(sentences, fmt.Sprintf("The Presence reports %s: %s", w.Reason, escapeToSingleLine(w.Message)))
+	}
 	namespace, _, _ := strings.Cut(r.ServerName, "/")
 	for _, object := range r.PausedObjects {
 		sentences = append(sentences, fmt.Sprintf("%s is paused. To resume: kubectl presence resume %s -n %s", object, strings.TrimPrefix(object, "presence/"), namespace))
@@ -218,6 +221,8 @@ func (r *serverReport) describeOutOfService() string {
 // describeFailoverProgress returns a sentence about the progress of a running Failover.
 func describeFailoverProgress(fo *v1alpha1.Failover) string {
 	switch {
+	case fo.ClosesStuckConnections():
+		return fmt.Sprintf("Failover %s closes only the connections that wait for a hung process: %d have left, %d still wait. The pod stays in service.", fo.Name, fo.Status.Moved, fo.Status.Pending)
 	case failoverState(fo) == v1alpha1.ReasonMoving && clientCountsMayBeUnknown(fo):
 		return fmt.Sprintf("Failover %s is moving its clients. Nobody has counted them yet.", fo.Name)
 	case failoverState(fo) == v1alpha1.ReasonMoving:

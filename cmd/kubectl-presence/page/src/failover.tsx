@@ -18,18 +18,19 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
   const done = s?.conditions?.some(c => c.type === 'Succeeded' && c.status === 'True')
   const all = (s?.moved ?? 0) + (s?.pending ?? 0) + (s?.lost ?? 0)
   const ofNode = f.spec.scope === 'Node'
+  const stuck = f.spec.reason === 'Stuck'
   const seen = samples.get(name) ?? []
   return (
     <>
       <p class="back"><a href="#/">← Overview</a></p>
       <header class="headline">
         <h1 tabIndex={-1}><Sign level={open ? 'act' : done ? 'well' : 'suspect'} />
-          {open ? 'Clients are leaving ' : done ? 'Clients have left ' : 'Not all clients have left '}{f.spec.server}</h1>
+          {open ? 'Clients are leaving ' : done ? 'Clients have left ' : 'Not all clients have left '}{stuck && 'a hung process of '}{f.spec.server}</h1>
         <p>{!ofNode && reasons[f.spec.reason ?? 'Drain']} {f.spec.evidence && stop(f.spec.evidence)}</p>
       </header>
       <section>
         {!ofNode && <>
-          <p class="big"><strong>{count(s?.moved ?? 0)}</strong> of {many(all, 'client')} {all === 1 ? 'has' : 'have'} reached other servers</p>
+          <p class="big"><strong>{count(s?.moved ?? 0)}</strong> of {many(all, 'client')} {all === 1 ? 'has' : 'have'} {stuck ? 'left the hung process' : 'reached other servers'}</p>
           <progress value={s?.moved ?? 0} max={all || 1} aria-label="Clients that have moved" />
           <p class="quiet">{count(s?.pending ?? 0)} left{!!s?.lost && `, ${count(s.lost)} went offline instead`}</p>
         </>}
@@ -43,7 +44,7 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
           { name: 'arriving', points: rates(seen, s => s.moved) },
         ]} />}
       </section>}
-      <Receivers failover={f} now={now} />
+      {!stuck && <Receivers failover={f} now={now} />}
       <Severed failover={f} />
       <Times failover={f} />
     </>
@@ -53,6 +54,7 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
 const reasons: Record<string, string> = {
   Overloaded: "The server accepts connections and doesn't answer in time.",
   Dead: 'The server or its node is gone.',
+  Stuck: 'One process of the pod hangs. Rollcall closes only the connections that wait for it, and the pod stays in service.',
   Returned: 'Another server is back in service, and gets its share of the clients.',
   Rebalance: 'The server had more clients than others.',
   Drain: 'Somebody asked for it.',

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"fmt"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// statusReasonAdvice returns the problem and the next step for a status.reason that no condition explains.
+// Both are empty for other reasons.
+func statusReasonAdvice(p *v1alpha1.Presence, reason string) (problem, nextStep string) {
+	edit := fmt.Sprintf("kubectl edit presence %s -n %s", p.Name, p.Namespace)
+	switch reason {
+	case v1alpha1.ReasonMayNotTaint:
+		return "The controller isn't allowed to patch nodes, so it can't taint dead ones.", "Set the Helm value controller.taintNodes=true."
+	case v1alpha1.ReasonMayNotEvict:
+		return "The controller isn't allowed to evict pods, so it can't restart hung ones.", "Set the Helm value controller.evictServers=true."
+	case v1alpha1.ReasonOnlyServer:
+		return "No other pod could take the clients of a hung pod.", "Add a replica, or set servers.failover.restart: " + edit
+	case v1alpha1.ReasonNotRestartable:
+		return "Only a restart could help, but no workload would replace the pod, or a disruption budget forbids its eviction.",
+			"Run the pod in a workload, such as a Deployment, and check the budgets: kubectl get poddisruptionbudgets -n " + p.Namespace
+	case v1alpha1.ReasonRestartsUsedUp:
+		return "Only a restart could help, but Rollcall has used up its restarts for this hour.",
+			"Find out why the pods hang. To allow more restarts, raise servers.failover.restart.maxPerHour: " + edit
+	}
+	return "", ""
+}
+
+// otherPortCondition returns the condition Diverted if it says that a Service for another port would go on
+// routing to a failed pod. Otherwise it returns nil.
+func otherPortCondition(p *v1alpha1.Presence) *metav1.Condition {
+	if c := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionDiverted); c != nil && c.Reason == v1alpha1.ReasonOtherPortNotDiverted {
+		return c
+	}
+	return nil
+}
+
+// presenceWarnings returns the problems of a Presence that limit what Rollcall does for its servers, each with
+// its fix.
+func presenceWarnings(p *v1alpha1.Presence) (all []conditionSummary) {
+	for _, c := range p.Status.Conditions {
+		if c.Type == v1alpha1.ConditionProbeAccepted && c.Status == metav1.ConditionFalse || c.Reason == v1alpha1.ReasonStuckConnections || c.Reason == v1alpha1.ReasonOtherPortNotDiverted {
+			all = append(all, conditionSummary{Reason: c.Reason, Message: c.Message})
+		}
+	}
+	if problem, nextStep := statusReasonAdvice(p, p.Status.Reason); problem != "" {
+		all = append(all, conditionSummary{Reason: p.Status.Reason, Message: problem + " " + nextStep})
+	}
+	return all
+}
