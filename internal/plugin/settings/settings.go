@@ -77,7 +77,7 @@ func ParsePresence(text []byte) (*v1alpha1.Presence, error) {
 	found := findPresences(documents)
 	switch {
 	case len(found) == 0:
-		return nil, errors.New("this isn't a Presence, as kubectl get presence NAME -o yaml prints it")
+		return nil, errors.New("this isn't a Presence, as kubectl get presence NAME -o yaml prints it. It needs the line kind: Presence")
 	case len(found) > 1:
 		return nil, fmt.Errorf("the file has %d Presences, and a replay tries one. Put that one into a file of its own", len(found))
 	}

@@ -17,6 +17,7 @@ import (
 
 var (
 	documentStartPattern = regexp.MustCompile(`^---(\s|$)`)
+	falseSpacePattern    = regexp.MustCompile(`^[ -]*[\w./-]+:[^ \PZ]`)
 	parserErrorPattern   = regexp.MustCompile(`(?s)^(?:.*?line (\d+): |yaml: )?([^\n]*)`)
 )
 
@@ -85,6 +86,8 @@ func checkCharacters(lines []string) error {
 			return fmt.Errorf("line %d has a control character, or isn't UTF-8. Save the file as plain text in UTF-8", i+1)
 		case unicode.IsSpace(first):
 			return fmt.Errorf("line %d is indented with the character %U, which only looks like a space. Indent with spaces", i+1, first)
+		case falseSpacePattern.MatchString(line):
+			return fmt.Errorf("line %d has a character after the colon that only looks like a space. Replace it with a space", i+1)
 		}
 	}
 	return nil

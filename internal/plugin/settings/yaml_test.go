@@ -50,6 +50,7 @@ func TestErrorNamesLineCauseAndFix(t *testing.T) {
 		{"a tab in the first line", "\t" + presenceYAML, "line 1 is indented with a tab"},
 		{"a tab in the second document", "kind: Service\n---\n" + with("  name", "\tname"), "line 6 is indented with a tab"},
 		{"spaces from a web page", with("  name", "\u00a0\u00a0name"), "line 4 is indented with the character U+00A0"},
+		{"a no-break space after a colon", with("name: ", "name:\u00a0"), "line 4 has a character after the colon"},
 		{"too little indentation", with("    port", "   port"), "line 8 isn't valid YAML: did not find expected key. Check the indentation"},
 		{"too much indentation", with("    probe", "     probe"), "line 9 isn't valid YAML: mapping values are not allowed"},
 		{"a key that is there twice", with("    probe", "    port: 80\n    probe"), `line 9 isn't valid YAML: key "port" already set in map. Remove one`},
