@@ -1,15 +1,19 @@
 package databases
 
 import (
+	"bytes"
 	"crypto/tls"
+	"encoding/binary"
 	"errors"
 	"log/slog"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -43,6 +47,71 @@ func TestPostgreSQLThatRequiresTLS(t *testing.T) {
 	d.checkRefusesProbe(t, prober.NewPostgreSQLProbe(nil), "set servers.probe.tcp.tls")
 }
 
+func TestPostgreSQLThatShutsDownHasFailed(t *testing.T) {
+	t.Parallel()
+	d := startPostgreSQL(t, "host all all 127.0.0.1/32 trust")
+	d.logInToPostgreSQL(t, "postgres") // SIGTERM lets the server wait for this client
+	d.signalPostgreSQL(t, syscall.SIGTERM)
+	d.checkFails(t, prober.NewPostgreSQLProbe(nil), "shutting down")
+}
+
+func TestPostgreSQLAtItsConnectionLimitHasNotFailed(t *testing.T) {
+	t.Parallel()
+	d := startPostgreSQL(t, "host all all 127.0.0.1/32 trust", "-c", "max_connections=1", "-c", "superuser_reserved_connections=0")
+	d.logInToPostgreSQL(t, "postgres")
+	d.checkRefusesProbe(t, prober.NewPostgreSQLProbe(nil), "raise max_connections")
+}
+
+// logInToPostgreSQL opens a session that lasts until the test ends.
+func (d *databaseServer) logInToPostgreSQL(t *testing.T, database string) net.Conn {
+	t.Helper()
+	conn := d.connect(t)
+	startup := "\x00\x03\x00\x00user\x00postgres\x00database\x00" + database + "\x00\x00"
+	writePostgreSQLMessage(t, conn, "", startup)
+	waitForPostgreSQL(t, conn)
+	return conn
+}
+
+func writePostgreSQLMessage(t *testing.T, conn net.Conn, kind, body string) {
+	t.Helper()
+	if _, err := conn.Write(append(binary.BigEndian.AppendUint32([]byte(kind), uint32(4+len(body))), body...)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// waitForPostgreSQL reads until the server is ready for a query.
+func waitForPostgreSQL(t *testing.T, conn net.Conn) {
+	t.Helper()
+	var got []byte
+	for buffer := make([]byte, 1024); !bytes.Contains(got, []byte("Z\x00\x00\x00\x05")); {
+		n, err := conn.Read(buffer)
+		if got = append(got, buffer[:n]...); err != nil {
+			t.Fatalf("%v after %q", err, got)
+		}
+	}
+}
+
+// signalPostgreSQL sends a signal to the main process only.
+func (d *databaseServer) signalPostgreSQL(t *testing.T, signal syscall.Signal) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(d.dataDir, "postmaster.pid"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	firstLine, _, _ := strings.Cut(string(text), "\n")
+	pid, err := strconv.Atoi(firstLine)
+	if err != nil {
+		t.Fatal(err)
+	}
+	main, err := os.FindProcess(pid)
+	if err == nil {
+		err = main.Signal(signal)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // startPostgreSQL starts a server with one rule in pg_hba.conf. PostgreSQL refuses to run as root, so root
 // starts it in a user namespace.
 func startPostgreSQL(t *testing.T, hbaRule string, flags ...string) *databaseServer {
@@ -56,7 +125,7 @@ func startPostgreSQL(t *testing.T, hbaRule string, flags ...string) *databaseSer
 			t.Skip("PostgreSQL refuses to run as root, and this machine has no user namespaces")
 		}
 	}
-	runSetupCommand(t, append(commandPrefix, findProgram(t, "initdb"), "-D", data, "--no-locale", "--no-sync")...)
+	runSetupCommand(t, append(commandPrefix, findProgram(t, "initdb"), "-D", data, "--username=postgres", "--no-locale", "--no-sync")...)
 	if err := os.WriteFile(filepath.Join(data, "pg_hba.conf"), []byte(hbaRule+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -70,8 +139,10 @@ func startPostgreSQL(t *testing.T, hbaRule string, flags ...string) *databaseSer
 		}
 	}
 	port := freePort(t)
-	return startDatabase(t, port, append(append(commandPrefix, findProgram(t, "postgres"), "-D", data, "-p", port, "-c", "listen_addresses=127.0.0.1",
+	d := startDatabase(t, port, append(append(commandPrefix, findProgram(t, "postgres"), "-D", data, "-p", port, "-c", "listen_addresses=127.0.0.1",
 		"-c", "unix_socket_directories="), flags...)...)
+	d.dataDir = data
+	return d
 }
 
 func TestMySQL(t *testing.T) {
@@ -83,14 +154,13 @@ func TestMySQL(t *testing.T) {
 	d.checkAcceptsProbes(t, &prober.MySQLProbe{})
 	d.checkAcceptsProbes(t, &prober.MySQLProbe{TLS: insecureTLSConfig})
 	d.checkHangIsDetected(t, &prober.MySQLProbe{})
+	d.runMySQLStatement(t, "SET GLOBAL offline_mode=ON")
+	d.checkFails(t, &prober.MySQLProbe{}, "offline mode")
 }
 
 func TestMariaDB(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	mariadbd := findProgram(t, "mariadbd")
-	runSetupCommand(t, findProgram(t, "mariadb-install-db"), "--no-defaults", "--user=root", "--datadir="+filepath.Join(dir, "data"))
-	d := startMySQL(t, dir, mariadbd, "--log-warnings=9")
+	d := startMariaDB(t, "--log-warnings=9")
 	d.checkAcceptsProbes(t, &prober.MySQLProbe{})
 	d.checkRefusesProbe(t, &prober.MySQLProbe{TLS: insecureTLSConfig}, "remove tls")
 	fromOtherHost := *d
@@ -99,26 +169,63 @@ func TestMariaDB(t *testing.T) {
 	d.checkHangIsDetected(t, &prober.MySQLProbe{})
 }
 
-// startMySQL starts a server that has a user for the probe.
+func TestMariaDBAtItsConnectionLimitHasNotFailed(t *testing.T) {
+	t.Parallel()
+	d := startMariaDB(t, "--max-connections=10")
+	for range 11 { // one more is reserved for administrators
+		if _, err := d.connect(t).Read(make([]byte, 1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d.checkRefusesProbe(t, &prober.MySQLProbe{}, "raise max_connections")
+}
+
+func TestGaleraNodeThatHasLostItsClusterHasFailed(t *testing.T) {
+	t.Parallel()
+	d := startMariaDB(t, "--wsrep-on", "--wsrep-provider="+findGalera(t), "--wsrep-cluster-address=gcomm://", "--binlog-format=ROW",
+		"--wsrep-node-address=127.0.0.1", "--wsrep-provider-options=gcache.size=1M;gmcast.listen_addr=tcp://127.0.0.1:"+freePort(t))
+	harness.Eventually(t, "the node is ready", func() bool { return d.probeOnce(t, &prober.MySQLProbe{}) == nil })
+	d.runMySQLStatement(t, "SET GLOBAL wsrep_cluster_address=''")
+	d.checkFails(t, &prober.MySQLProbe{}, "WSREP has not yet prepared node")
+}
+
+// findGalera returns the path of Galera's library. Without it, the test is skipped.
+func findGalera(t *testing.T) string {
+	t.Helper()
+	const path = "/usr/lib/galera/libgalera_smm.so"
+	if _, err := os.Stat(path); err != nil {
+		t.Skip("Galera is missing: run hack/databases")
+	}
+	return path
+}
+
+func startMariaDB(t *testing.T, flags ...string) *databaseServer {
+	t.Helper()
+	dir, mariadbd := t.TempDir(), findProgram(t, "mariadbd")
+	runSetupCommand(t, findProgram(t, "mariadb-install-db"), "--no-defaults", "--user=root", "--datadir="+filepath.Join(dir, "data"))
+	return startMySQL(t, dir, mariadbd, flags...)
+}
+
+// runMySQLStatement runs a statement as the administrator.
+func (d *databaseServer) runMySQLStatement(t *testing.T, statement string) {
+	t.Helper()
+	runSetupCommand(t, findProgram(t, "mariadb"), "--no-defaults", "--user=admin", "--socket="+filepath.Join(d.dataDir, "..", "socket"), "--execute="+statement)
+}
+
+// startMySQL starts a server that has a user for the probe, and an administrator.
 func startMySQL(t *testing.T, dir, program string, flags ...string) *databaseServer {
 	t.Helper()
 	create := filepath.Join(dir, "create.sql")
-	if err := os.WriteFile(create, []byte("CREATE USER rollcall@'127.0.0.1';\n"), 0o600); err != nil {
+	if err := os.WriteFile(create, []byte("CREATE USER rollcall@'127.0.0.1';\nCREATE USER admin@localhost;\nGRANT ALL ON *.* TO admin@localhost;\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	port := freePort(t)
-	return startDatabase(t, port, append([]string{
+	d := startDatabase(t, port, append([]string{
 		program, "--no-defaults", "--user=root", "--datadir=" + filepath.Join(dir, "data"), "--socket=" + filepath.Join(dir, "socket"),
 		"--bind-address=127.0.0.1", "--port=" + port, "--init-file=" + create,
 	}, flags...)...)
-}
-
-func TestRedisWithPassword(t *testing.T) {
-	t.Parallel()
-	port := freePort(t)
-	d := startDatabase(t, port, findProgram(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "", "--requirepass", "secret")
-	d.checkAcceptsProbes(t, prober.NewRedisProbe(nil))
-	d.checkHangIsDetected(t, prober.NewRedisProbe(nil))
+	d.dataDir = filepath.Join(dir, "data")
+	return d
 }
 
 func (d *databaseServer) probeOnce(t *testing.T, protocol prober.Protocol) error {
@@ -158,6 +265,15 @@ func (d *databaseServer) checkRefusesProbe(t *testing.T, protocol prober.Protoco
 	if refusal, ok := errors.AsType[*probe.InconclusiveError](err); !ok || !refusal.ServerAnswered || !strings.Contains(refusal.Reason, advice) {
 		t.Errorf("%v; want a refusal with the advice %q", err, advice)
 	}
+}
+
+// checkFails waits until the database answers the probe with a failure that contains the text.
+func (d *databaseServer) checkFails(t *testing.T, protocol prober.Protocol, text string) {
+	t.Helper()
+	harness.Eventually(t, "the database answers "+text, func() bool {
+		failure, ok := errors.AsType[*prober.ServerError](d.probeOnce(t, protocol))
+		return ok && strings.Contains(failure.Status, text)
+	})
 }
 
 // checkHangIsDetected pauses and resumes the database, and checks that the prober detects both.

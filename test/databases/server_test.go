@@ -22,6 +22,7 @@ type databaseServer struct {
 	address       string
 	probeSourceIP net.IP // nil lets the kernel choose
 	logPath       string
+	dataDir       string
 }
 
 // findProgram returns the path of a program from hack/databases, or from PATH. Without it, the test is
@@ -81,6 +82,17 @@ func startDatabase(t *testing.T, port string, command ...string) *databaseServer
 		return readyLogPattern.MatchString(d.readLog(t))
 	})
 	return d
+}
+
+// connect opens a connection that lasts until the test ends.
+func (d *databaseServer) connect(t *testing.T) net.Conn {
+	t.Helper()
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", d.address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
 }
 
 func (d *databaseServer) readLog(t *testing.T) string {

@@ -15,6 +15,12 @@ import (
 // databaseUser is the user name with which the database probes log in.
 const databaseUser = "rollcall"
 
+// SQLSTATE codes of PostgreSQL.
+const (
+	postgresCannotConnectNow   = "57P03" // the server starts, recovers or shuts down, or is a standby that serves no queries
+	postgresTooManyConnections = "53300"
+)
+
 // NewPostgreSQLProbe returns a probe that begins a login. The server then starts a backend, which reads
 // pg_hba.conf and the catalogue, and asks for a password. The user doesn't have to exist. PostgreSQL logs
 // nothing if a client disconnects at this point.
@@ -27,28 +33,35 @@ func NewPostgreSQLProbe(tlsConfig *tls.Config) *TCPProbe {
 	}
 }
 
-// errorFromPostgreSQLResponse returns an error that quotes the message in an ErrorResponse. Each field of the
-// response begins with a letter for its type, and ends with a zero byte.
+// errorFromPostgreSQLResponse returns an error that quotes the message in an ErrorResponse. The response has a
+// header of five bytes. Each field begins with a letter for its type, and ends with a zero byte.
 func errorFromPostgreSQLResponse(answer []byte) error {
-	for field := range bytes.SplitSeq(answer, []byte{0}) {
-		message, ok := bytes.CutPrefix(field, []byte("M"))
-		switch {
-		case !ok:
-		case bytes.Contains(message, []byte("pg_hba.conf")):
-			return unexpectedAnswerError(message, ": allow this login in pg_hba.conf, or set servers.probe.tcp.tls if the server requires TLS")
-		default:
-			return unexpectedAnswerError(message, "")
+	var code, message []byte
+	for field := range bytes.SplitSeq(answer[min(5, len(answer)):], []byte{0}) {
+		if text, ok := bytes.CutPrefix(field, []byte("C")); ok {
+			code = text
+		} else if text, ok := bytes.CutPrefix(field, []byte("M")); ok {
+			message = text
 		}
 	}
-	return unexpectedAnswerError(answer, ": check servers.port and servers.probe.tcp.preset")
+	switch {
+	case message == nil:
+		return unexpectedAnswerError(answer, ": check servers.port and servers.probe.tcp.preset")
+	case string(code) == postgresCannotConnectNow:
+		return &ServerError{Status: quotePrintable(message)}
+	case string(code) == postgresTooManyConnections:
+		return unexpectedAnswerError(message, connectionLimitAdvice("max_connections"))
+	case bytes.Contains(message, []byte("pg_hba.conf")):
+		return unexpectedAnswerError(message, ": allow this login in pg_hba.conf, or set servers.probe.tcp.tls if the server requires TLS")
+	}
+	return unexpectedAnswerError(message, "")
 }
 
-// NewRedisProbe returns a probe that sends QUIT, which needs no password. Valkey has the same protocol.
-func NewRedisProbe(tlsConfig *tls.Config) *TCPProbe {
-	return &TCPProbe{
-		Send: []byte("QUIT\r\n"), Expect: []byte("+OK"), TLS: tlsConfig,
-		ExplainUnexpectedAnswer: func(answer []byte) error { return unexpectedAnswerError(answer, "") },
-	}
+// connectionLimitAdvice returns the advice for a database that has reached its limit of connections. That
+// isn't a failure: the database serves the clients that it has. Moving them would abort their work, and could
+// push the other servers to their limits.
+func connectionLimitAdvice(setting string) string {
+	return ", but still serves the clients that it has: raise " + setting + ", or make their pools smaller"
 }
 
 // MySQLProbe logs in to MySQL or MariaDB as a user without a password, and then quits. It completes the login
@@ -90,6 +103,10 @@ const (
 	mysqlCapabilities  = 1<<0 | 1<<9 | 1<<15 | 1<<19 // long passwords, protocol 4.1, secure authentication, plugins
 
 	mysqlCharsetUTF8MB4 = 45
+
+	// The first byte of a command.
+	mysqlCommandQuit  = 0x01
+	mysqlCommandQuery = 0x03
 )
 
 func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
@@ -131,10 +148,13 @@ func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
 		}
 		switch answer[0] {
 		case mysqlOK:
+			if mayBeGaleraNode(greeting) {
+				err = s.runEmptyStatement()
+			}
 			s.sequenceID = 0
-			_ = s.writePacket([]byte{1}) // COM_QUIT. The server has answered, so an error no longer matters
+			_ = s.writePacket([]byte{mysqlCommandQuit}) // The server has answered, so an error no longer matters.
 			sendTLSCloseNotify(s.conn)
-			return nil
+			return err
 		case mysqlAuthMoreData:
 		case mysqlAuthSwitch:
 			if err := s.writePacket(nil); err != nil { // Send the empty password again, for the new plugin.
@@ -146,6 +166,30 @@ func (s *mysqlSession) login(ctx context.Context, tlsConfig *tls.Config) error {
 			return errNotMySQL
 		}
 	}
+}
+
+// mayBeGaleraNode reports whether the version in a greeting has a suffix, as with MariaDB and Percona XtraDB
+// Cluster. Servers without one get no statement, which a proxy would pass on to a server behind it.
+func mayBeGaleraNode(greeting []byte) bool {
+	version, _, _ := bytes.Cut(greeting, []byte{0})
+	return bytes.Contains(version, []byte("-"))
+}
+
+// runEmptyStatement returns a ServerError if the server accepts logins but no statements, as a Galera node
+// does that has lost its cluster. Such a node still answers COM_PING and SELECT 1. DO needs no rights.
+func (s *mysqlSession) runEmptyStatement() error {
+	s.sequenceID = 0
+	if err := s.writePacket(append([]byte{mysqlCommandQuery}, "DO 1"...)); err != nil {
+		return err
+	}
+	answer, err := s.readPacket()
+	if err != nil || answer[0] != mysqlError {
+		return err
+	}
+	if failure, ok := errors.AsType[*ServerError](errorFromMySQLPacket(answer)); ok {
+		return failure
+	}
+	return nil // Other errors, such as an expired password, concern only the probe's user.
 }
 
 var (
@@ -168,23 +212,28 @@ func parseMySQLGreeting(greeting []byte) (capabilities uint16, plugin []byte, er
 	return binary.LittleEndian.Uint16(rest[13:]), plugin[bytes.LastIndexByte(plugin, 0)+1:], nil
 }
 
-// errorFromMySQLPacket returns an error that quotes the server's error packet, with advice on how to fix it.
+// errorFromMySQLPacket returns an error that quotes the server's error packet. It is a ServerError if all
+// clients get this answer. Otherwise it has advice on how to fix the problem.
 func errorFromMySQLPacket(packet []byte) error {
 	if len(packet) < 3 {
 		return errNotMySQL
 	}
+	message := packet[3:]
+	if len(message) > 6 && message[0] == '#' {
+		message = message[6:] // skip the SQLSTATE
+	}
 	var advice string
 	switch binary.LittleEndian.Uint16(packet[1:]) {
+	case 1047, 1053, 3032: // a Galera node isn't ready, the server shuts down, or it is in offline_mode
+		return &ServerError{Status: quotePrintable(message)}
+	case 1040:
+		advice = connectionLimitAdvice("max_connections")
 	case 1045, 1130, 1698: // access denied
 		advice = ": create the user " + databaseUser + " without a password and without rights"
 	case 1129: // blocked after too many failed logins
 		advice = ": unblock the address with FLUSH HOSTS"
 	case 3159: // the server requires TLS (require_secure_transport)
 		advice = ": set servers.probe.tcp.tls"
-	}
-	message := packet[3:]
-	if len(message) > 6 && message[0] == '#' {
-		message = message[6:] // skip the SQLSTATE
 	}
 	return unexpectedAnswerError(message, advice)
 }

@@ -2,6 +2,7 @@ package prober
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"net"
 	"testing"
@@ -16,6 +17,22 @@ type replayConn struct {
 func (s replayConn) Read(b []byte) (int, error) { return s.Reader.Read(b) }
 
 func (replayConn) Write(b []byte) (int, error) { return len(b), nil }
+
+func TestOnlyErrorsThatAllClientsGetAreFailures(t *testing.T) {
+	for name, c := range map[string]struct {
+		err       error
+		isFailure bool
+	}{
+		"MySQL shuts down":               {errorFromMySQLPacket([]byte("\xff\x1d\x04#08S01Server shutdown in progress")), true},
+		"MySQL has too many connections": {errorFromMySQLPacket([]byte("\xff\x10\x04Too many connections")), false},
+		"PostgreSQL recovers":            {errorFromPostgreSQLResponse([]byte("E\x00\x00\x00MSFATAL\x00C57P03\x00Min recovery mode\x00\x00")), true},
+		"PostgreSQL sends half a header": {errorFromPostgreSQLResponse([]byte("E\x00")), false},
+	} {
+		if _, isFailure := errors.AsType[*ServerError](c.err); isFailure != c.isFailure || c.err == nil {
+			t.Errorf("%s: got %#v, want a failure: %v", name, c.err, c.isFailure)
+		}
+	}
+}
 
 // This test only fuzzes the parser. The tests in test/databases probe real servers.
 func FuzzMySQL(f *testing.F) {

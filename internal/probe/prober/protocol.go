@@ -95,9 +95,10 @@ func startTLS(ctx context.Context, conn net.Conn, config *tls.Config, protocols 
 }
 
 // classifyConnError turns the error of a connection into an InconclusiveError with advice. If err is nil,
-// errRetryLater or already an InconclusiveError, it is returned unchanged.
+// errRetryLater, a ServerError or already an InconclusiveError, it is returned unchanged.
 func classifyConnError(conn net.Conn, err error) error {
-	if _, known := errors.AsType[*probe.InconclusiveError](err); known || err == nil || errors.Is(err, errRetryLater) {
+	_, isServerErr := errors.AsType[*ServerError](err)
+	if _, known := errors.AsType[*probe.InconclusiveError](err); known || isServerErr || err == nil || errors.Is(err, errRetryLater) {
 		return err
 	}
 	s, isTLS := conn.(*tlsConn)
