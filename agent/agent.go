@@ -176,7 +176,7 @@ func New(cfg Config) (*Agent, error) {
 			IntervalOffset: a.probeTimeOffset, PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
 		OnObservation: func(t prober.Target, o wire.Observation) {
-			a.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, o)
+			a.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, withProbePortAdvice(t, o))
 		},
 		OnServerRemoved: a.reportCollector.RemoveServer,
 		ProtocolFor:     func(t prober.Target) prober.Protocol { return probeProtocolFor(t, a.secretCache) },

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // encodeProbeSpec encodes the probe settings of a Presence as JSON, so that targets can be compared. It
@@ -41,12 +42,24 @@ func probeProtocolFor(t prober.Target, secrets *secretCache) prober.Protocol {
 	return w // nil if the server has only a progress probe
 }
 
+// withProbePortAdvice returns the observation with advice that names servers.probe.port, if the health check
+// has a port of its own.
+func withProbePortAdvice(t prober.Target, o wire.Observation) wire.Observation {
+	var spec v1alpha1.ProbeSpec
+	if o.Result == wire.ProbeMisconfigured && json.Unmarshal([]byte(t.Question), &spec) == nil && spec.Port != nil {
+		o.Detail = strings.ReplaceAll(o.Detail, "servers.port", "servers.probe.port")
+	}
+	return o
+}
+
 func buildProbeProtocol(t prober.Target, secrets *secretCache) (prober.Protocol, error) {
 	var spec v1alpha1.ProbeSpec
 	if err := json.Unmarshal([]byte(t.Question), &spec); err != nil {
 		return nil, fmt.Errorf("servers.probe: %w", err)
 	}
 	switch {
+	case t.LacksProbePort:
+		return nil, fmt.Errorf("no container of the pod has a port called %s: correct servers.probe.port", spec.Port)
 	case spec.HTTP != nil:
 		return buildHTTPProtocol(spec.HTTP, t, secrets)
 	case spec.GRPC != nil:

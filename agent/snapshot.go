@@ -74,11 +74,15 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	if !ok {
 		return Target{}, false
 	}
+	probeAddress, hasProbePort := pods.AddressOf(pod, p.Spec.Servers.ProbePort())
+	if hasProbePort {
+		address = probeAddress
+	}
 	o := p.Spec.Servers.Overload
 	return Target{
 		Target: prober.Target{
 			Server: pods.NamespacedName(pod), Address: address, Question: encodeProbeSpec(p.Spec.Servers.Probe),
-			Metrics: metricsAddress(p.Spec.Servers, pod),
+			Metrics: metricsAddress(p.Spec.Servers, pod), LacksProbePort: !hasProbePort,
 			Limits: probe.Limits{
 				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
 				Window:     cmp.Or(o.Window.Duration, kube.DefaultWindow),

@@ -13,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 func testNode(name, zone string, addresses ...corev1.NodeAddress) corev1.Node {
@@ -111,5 +112,32 @@ func TestSnapshotIsSameForStrippedObjects(t *testing.T) {
 	got := buildSnapshot([]corev1.Node{*n.(*corev1.Node)}, nil, groups(strip(&pod), strip(&sidecar)))
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("\n got %+v\nwant %+v", got, want)
+	}
+}
+
+func TestHealthCheckUsesItsOwnPort(t *testing.T) {
+	pod := testPod("im", "web-0", "n1", "10.2.0.1", corev1.ContainerPort{Name: "health", ContainerPort: 8081})
+	for name, c := range map[string]struct {
+		port                    *intstr.IntOrString
+		wantAddress, wantAdvice string
+	}{
+		"without probe.port, it uses servers.port": {nil, "10.2.0.1:8080", "check servers.port"},
+		"a port by number":                         {new(intstr.FromInt32(9000)), "10.2.0.1:9000", "check servers.probe.port"},
+		"a port by name":                           {new(intstr.FromString("health")), "10.2.0.1:8081", "check servers.probe.port"},
+		"a name that the pod lacks is reported":    {new(intstr.FromString("admin")), "10.2.0.1:8080", "no container of the pod has a port called admin: correct servers.probe.port"},
+	} {
+		p := serverPresence("im", "web", intstr.FromInt32(8080))
+		p.Spec.Servers.Probe = v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}, Progress: &v1alpha1.ProgressProbe{Preset: "vllm"}, Port: c.port}
+		target, ok := targetForPod(p, &pod)
+		if !ok || target.Address != c.wantAddress || target.Metrics != "10.2.0.1:8080" {
+			t.Errorf("%s: got %+v, want the health check at %s, and the metrics at servers.port", name, target, c.wantAddress)
+		}
+		refusal := wire.Observation{Result: wire.ProbeMisconfigured, Detail: "check servers.port"}
+		if invalid, ok := probeProtocolFor(target.Target, nil).(prober.MisconfiguredProbe); ok {
+			refusal.Detail = invalid.Reason
+		}
+		if got := withProbePortAdvice(target.Target, refusal).Detail; got != c.wantAdvice {
+			t.Errorf("%s: the advice is %q, want %q", name, got, c.wantAdvice)
+		}
 	}
 }

@@ -8,16 +8,18 @@ import (
 
 // The messages of the validation rules for probes.
 const (
-	msgPath        = "probe.http.path must begin with / and hold no spaces, such as /healthz"
-	msgHost        = "probe.http.host must be a host name, with a port if need be"
-	msgHeader      = "probe.http.headers.name must be the name of a header, and none of Host (use probe.http.host), Connection, Content-Length and Transfer-Encoding"
-	msgHeadersFrom = "probe.http.headersFrom needs probe.http.tls.serverName: without it the server's certificate isn't checked, and the Secret could go to another server"
-	msgSecretRef   = "probe.http.headersFrom.secretRef.name must be the name of a Secret in the Presence's namespace"
-	msgCodes       = "probe.http.codes must be status codes or ranges of them, such as 200 or 200-399"
-	msgServerName  = "tls.serverName must be the DNS name that the server's certificate is for"
-	msgCABundle    = "tls.caBundle needs tls.serverName, the DNS name that the server's certificate is for: without it no certificate is verified"
-	msgSend        = `probe.tcp.send: after a backslash comes one of r, n, t, \ and xNN (a byte in hexadecimal), such as PING\r\n`
-	msgExpect      = `probe.tcp.expect: after a backslash comes one of r, n, t, \ and xNN (a byte in hexadecimal), such as +PONG`
+	msgPath           = "probe.http.path must begin with / and hold no spaces, such as /healthz"
+	msgHost           = "probe.http.host must be a host name, with a port if need be"
+	msgHeader         = "probe.http.headers.name must be the name of a header, and none of Host (use probe.http.host), Connection, Content-Length and Transfer-Encoding"
+	msgHeadersFrom    = "probe.http.headersFrom needs probe.http.tls.serverName: without it the server's certificate isn't checked, and the Secret could go to another server"
+	msgSecretRef      = "probe.http.headersFrom.secretRef.name must be the name of a Secret in the Presence's namespace"
+	msgCodes          = "probe.http.codes must be status codes or ranges of them, such as 200 or 200-399"
+	msgServerName     = "tls.serverName must be the DNS name that the server's certificate is for"
+	msgCABundle       = "tls.caBundle needs tls.serverName, the DNS name that the server's certificate is for: without it no certificate is verified"
+	msgProbePort      = "probe.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
+	msgProbePortAlone = "probe.port is the port of a health check: set probe.http, probe.grpc or probe.tcp, or remove it"
+	msgSend           = `probe.tcp.send: after a backslash comes one of r, n, t, \ and xNN (a byte in hexadecimal), such as PING\r\n`
+	msgExpect         = `probe.tcp.expect: after a backslash comes one of r, n, t, \ and xNN (a byte in hexadecimal), such as +PONG`
 )
 
 var probeCreateCases = []struct {
@@ -47,6 +49,12 @@ var probeCreateCases = []struct {
 	{"headers from a Secret without TLS are refused", `http: {headersFrom: {secretRef: {name: web-probe}}}`, []validationError{{"spec.servers.probe.http", msgHeadersFrom}}},
 	{"headers from a Secret without a serverName are refused", `http: {headersFrom: {secretRef: {name: web-probe}}, tls: {}}`, []validationError{{"spec.servers.probe.http", msgHeadersFrom}}},
 	{"headers from a Secret of another namespace are refused", `http: {headersFrom: {secretRef: {name: other/web-probe}}, tls: {serverName: web.example}}`, []validationError{{"spec.servers.probe.http.headersFrom.secretRef.name", msgSecretRef}}},
+	{"a health port by name", `{http: {}, port: health}`, nil},
+	{"a health port by number", `{tcp: {preset: redis}, port: 65535}`, nil},
+	{"health port 0 is refused", `{http: {}, port: 0}`, []validationError{{"spec.servers.probe.port", msgProbePort}}},
+	{"a health port's number in quotes is refused", `{grpc: {}, port: "8081"}`, []validationError{{"spec.servers.probe.port", msgProbePort}}},
+	{"a health port with only a progress probe is refused", `{progress: {preset: vllm}, port: 8081}`, []validationError{{"spec.servers.probe", msgProbePortAlone}}},
+	{"a health port for heartbeat servers is refused", `{mqtt: {}, port: 8081}`, []validationError{{"spec.servers.probe", msgProbePortAlone}}},
 	{"an unknown escape is refused", `tcp: {send: '\q', expect: a}`, []validationError{{"spec.servers.probe.tcp.send", msgSend}}},
 	{"half a byte is refused", `tcp: {send: a, expect: '\x1'}`, []validationError{{"spec.servers.probe.tcp.expect", msgExpect}}},
 }

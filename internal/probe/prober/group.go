@@ -14,7 +14,7 @@ import (
 
 // Target is a server to probe. agent.Target embeds this type, so the names of its fields are public API.
 type Target struct {
-	// Server is the server's name, as "namespace/pod". Address is the "host:port" on which it listens.
+	// Server is the server's name, as "namespace/pod". Address is the "host:port" of its health check.
 	Server, Address string
 	// Limits come from the server's Presence.
 	Limits probe.Limits
@@ -28,6 +28,9 @@ type Target struct {
 	// Foreign is true if the server's Presence isn't in Rollcall's own namespace. Such a
 	// server must not receive the password that Config.Token returns.
 	Foreign bool
+	// LacksProbePort is true if the pod has no port with the name that the health check asks for. Address then
+	// has the port that clients use.
+	LacksProbePort bool
 }
 
 // GroupConfig configures a Group.

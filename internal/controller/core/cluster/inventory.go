@@ -131,7 +131,7 @@ func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, ins
 		found = slices.DeleteFunc(found, pods.IsFinished)
 		for _, pod := range found {
 			server := PodOf(pod)
-			server.ProbeAddress, _ = pods.AddressOf(pod, p.Spec.Servers.Port)
+			server.ProbeAddress, _ = pods.AddressOf(pod, p.Spec.Servers.ProbePort())
 			s.Pods = append(s.Pods, server)
 		}
 		for _, pod := range s.Pods {
