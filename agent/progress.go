@@ -71,9 +71,10 @@ func buildMetricsScraper(spec *v1alpha1.ProgressProbe, t prober.Target, secrets 
 		preset.WaitingWorkSelectors = spec.Waiting
 	}
 	if len(spec.Done) > 0 {
-		preset.WorkDoneSelectors = spec.Done
+		preset.WorkDoneSelectors, preset.QueueLabels = spec.Done, nil // other counters may not exist for each queue
 	}
 	s := &prober.MetricsScraper{Address: t.Metrics, Path: cmp.Or(spec.Path, preset.Path, "/metrics")}
+	s.Query.QueueLabels = preset.QueueLabels
 	for _, l := range []struct {
 		fieldName       string
 		selectors       []string

@@ -1,2 +1,3 @@
-// Package databases probes real databases with their default settings. hack/databases installs them.
+// Package databases probes real databases with their default settings, and reads the metrics of real servers
+// with the presets of the progress probe. hack/databases installs the programs.
 package databases

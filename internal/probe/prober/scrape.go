@@ -78,13 +78,13 @@ func (s *MetricsScraper) Open(ctx context.Context, conn net.Conn) (ProbeFunc, er
 }
 
 func (s *MetricsScraper) workStatusFromMetrics(page io.Reader, startedAt time.Time) (progress.WorkStatus, error) {
-	reading, err := s.Query.Read(page)
+	readings, err := s.Query.ReadQueues(page)
 	if err != nil {
 		return progress.WorkStatus{}, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.StallDetector.Judge(reading, startedAt, time.Now())
+	return s.StallDetector.JudgeQueues(readings, startedAt, time.Now())
 }
 
 // readMetricsBody returns the decompressed body of the response.

@@ -60,7 +60,7 @@ func missingMetricsReason(metrics wire.Observation) string {
 	case wire.ProbeMisconfigured:
 		return metrics.Detail
 	case wire.ProbeRefused:
-		return "nothing listens on " + metrics.Address + " for metrics: " + portAdvice
+		return "nothing listens on " + metrics.Address + " for metrics: " + portAdvice + ". Agents can't reach a port that listens only on localhost"
 	case wire.ProbeUnreachable:
 		return "agents can't reach " + metrics.Address + " for metrics: allow it in your network policies, or " + portAdvice
 	}

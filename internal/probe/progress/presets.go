@@ -16,6 +16,8 @@ type Preset struct {
 	Path string
 	// WaitingWorkSelectors select gauges of waiting requests. WorkDoneSelectors select counters of finished work.
 	WaitingWorkSelectors, WorkDoneSelectors []string
+	// QueueLabels is set if the server has several queues that work independently. The labels tell them apart.
+	QueueLabels []string
 	// StalledAfter is how long requests may wait without progress before the server counts as stalled. Zero
 	// means DefaultStalledAfter.
 	StalledAfter time.Duration
@@ -34,7 +36,7 @@ var Presets = map[string]Preset{
 		StalledAfter:      time.Minute,
 	},
 	"sglang": {
-		DisplayName:          "SGLang with `--enable-metrics`",
+		DisplayName:          "SGLang with `--enable-metrics`. Its `/health` takes a second or more",
 		WaitingWorkSelectors: []string{"sglang:num_running_reqs", "sglang:num_queue_reqs"},
 		// generation_tokens_total isn't used, because it only increases at the end of a request.
 		WorkDoneSelectors: []string{"sglang:realtime_tokens_total"},
@@ -47,11 +49,13 @@ var Presets = map[string]Preset{
 		StalledAfter:         time.Minute,
 	},
 	"triton": {
-		DisplayName:          "Triton Inference Server",
+		DisplayName:          "Triton Inference Server. One stalled model is enough",
 		Port:                 8002,
 		WaitingWorkSelectors: []string{"nv_inference_pending_request_count"},
-		WorkDoneSelectors:    []string{"nv_inference_exec_count", "nv_inference_request_success", "nv_inference_request_failure"},
-		StalledAfter:         time.Minute,
+		// Requests that time out or are cancelled in the queue of a hung model aren't work done.
+		WorkDoneSelectors: []string{"nv_inference_exec_count", "nv_inference_request_success", `nv_inference_request_failure{reason!~"REJECTED|CANCELED"}`},
+		QueueLabels:       []string{"model", "version"},
+		StalledAfter:      time.Minute,
 	},
 	"nats": {
 		DisplayName:          "NATS with the exporter of its Helm chart",
@@ -68,10 +72,12 @@ var Presets = map[string]Preset{
 		WorkDoneSelectors:    []string{`envoy_http_downstream_rq_completed{envoy_http_conn_manager_prefix!="admin"}`},
 	},
 	"caddy": {
-		DisplayName:          "Caddy (Go). Add `http` with a path that Caddy serves",
-		Port:                 2019,
-		WaitingWorkSelectors: []string{"caddy_http_requests_in_flight"},
-		WorkDoneSelectors:    []string{"caddy_http_requests_total"},
+		DisplayName: "Caddy (Go). Add `http` with a path that Caddy serves, and `port` with a site that has only `metrics`",
+		// The admin API has this port. It listens on localhost unless the user changes that, and has no login.
+		Port: 2019,
+		// Exclude the handler metrics, which counts the scrapes themselves as requests.
+		WaitingWorkSelectors: []string{`caddy_http_requests_in_flight{handler!="metrics"}`},
+		WorkDoneSelectors:    []string{`caddy_http_requests_total{handler!="metrics"}`},
 	},
 	"etcd": {
 		DisplayName:          "etcd (Go)",

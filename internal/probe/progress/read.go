@@ -16,6 +16,8 @@ const (
 	MaxMetricsPageBytes = 64 << 20
 	// maxLineBytes is the longest line that is read. Longer ones are skipped.
 	maxLineBytes = 64 << 10
+	// maxQueues limits the memory for one server. A server with more queues counts as one queue.
+	maxQueues = 4096
 )
 
 // MetricsError explains why a server's metrics don't show whether it makes progress, and how to fix that. It
@@ -27,7 +29,12 @@ func (e MetricsError) Error() string { return string(e) }
 
 // Query selects the metrics that show a server's progress: gauges of waiting requests, and counters of
 // finished work.
-type Query struct{ WaitingGauges, DoneCounters []MetricSelector }
+type Query struct {
+	WaitingGauges, DoneCounters []MetricSelector
+	// QueueLabels are the labels that tell a server's independent queues apart, such as its models. Empty: the
+	// server has one queue.
+	QueueLabels []string
+}
 
 // MetricsReading summarises the selected series of one scrape.
 type MetricsReading struct {
@@ -44,9 +51,27 @@ type MetricsReading struct {
 // and parses only the lines of the selected metrics. The error is a MetricsError if the user must fix
 // something.
 func (q *Query) Read(page io.Reader) (MetricsReading, error) {
+	s, err := q.parse(page)
+	return s.MetricsReading, err
+}
+
+// ReadQueues is like Read, but returns a reading for each queue, by its labels. If the page doesn't tell the
+// queues apart, there is one reading, with the name "".
+func (q *Query) ReadQueues(page io.Reader) (map[string]MetricsReading, error) {
+	s, err := q.parse(page)
+	if len(s.queues) == 0 {
+		return map[string]MetricsReading{"": s.MetricsReading}, err
+	}
+	return s.queues, err
+}
+
+func (q *Query) parse(page io.Reader) (metricsPageParser, error) {
 	limited := &io.LimitedReader{R: page, N: MaxMetricsPageBytes}
 	lines := bufio.NewReaderSize(limited, maxLineBytes)
 	s := metricsPageParser{metrics: make([]selectedMetric, 0, len(q.WaitingGauges)+len(q.DoneCounters))}
+	if len(q.QueueLabels) > 0 {
+		s.queueLabels, s.queues = q.QueueLabels, map[string]MetricsReading{}
+	}
 	for i := range q.WaitingGauges {
 		s.metrics = append(s.metrics, selectedMetric{MetricSelector: &q.WaitingGauges[i], isGauge: true})
 	}
@@ -57,17 +82,17 @@ func (q *Query) Read(page io.Reader) (MetricsReading, error) {
 		line, err := lines.ReadSlice('\n')
 		if !inLongLine && (err == nil || errors.Is(err, io.EOF)) {
 			if err := s.parseLine(line); err != nil {
-				return MetricsReading{}, err
+				return metricsPageParser{}, err
 			}
 		}
 		switch inLongLine = errors.Is(err, bufio.ErrBufferFull); {
 		case err == nil, inLongLine:
 		case !errors.Is(err, io.EOF):
-			return MetricsReading{}, err
+			return metricsPageParser{}, err
 		case limited.N <= 0:
-			return MetricsReading{}, MetricsError(fmt.Sprintf("its metrics are longer than %d MiB: set servers.probe.progress.path to a shorter page", MaxMetricsPageBytes>>20))
+			return metricsPageParser{}, MetricsError(fmt.Sprintf("its metrics are longer than %d MiB: set servers.probe.progress.path to a shorter page", MaxMetricsPageBytes>>20))
 		default:
-			return s.MetricsReading, s.checkAllMetricsFound()
+			return s, s.checkAllMetricsFound()
 		}
 	}
 }
@@ -88,7 +113,9 @@ func (m *selectedMetric) specFieldPath() string {
 
 type metricsPageParser struct {
 	MetricsReading
-	metrics []selectedMetric
+	metrics     []selectedMetric
+	queueLabels []string
+	queues      map[string]MetricsReading // nil if the series can't be told apart
 }
 
 func (s *metricsPageParser) parseLine(line []byte) error {
@@ -150,14 +177,42 @@ func (s *metricsPageParser) parseSample(f *selectedMetric, line []byte) {
 		return
 	}
 	f.hasMatchingSeries = true
-	switch {
-	case math.IsNaN(v):
-	case f.isGauge:
-		s.WaitingGaugesSum += max(0, v)
-	case v != 0: // Skip counters with the value 0, so that a newly created counter doesn't look like progress.
-		s.DoneCountersSum += v
-		s.DoneCountersHash += mixHash(math.Float64bits(v))
+	s.MetricsReading = s.with(v, f.isGauge)
+	if s.queues == nil {
+		return
 	}
+	if name := queueName(line, s.queueLabels); name != "" && len(s.queues) < maxQueues {
+		s.queues[name] = s.queues[name].with(v, f.isGauge)
+	} else {
+		s.queues = nil
+	}
+}
+
+// with returns the reading with one more series.
+func (r MetricsReading) with(value float64, isGauge bool) MetricsReading {
+	switch {
+	case math.IsNaN(value):
+	case isGauge:
+		r.WaitingGaugesSum += max(0, value)
+	case value != 0: // Skip counters with the value 0, so that a newly created counter doesn't look like progress.
+		r.DoneCountersSum += value
+		r.DoneCountersHash += mixHash(math.Float64bits(value))
+	}
+	return r
+}
+
+// queueName returns the given labels of a series, as in model="a", version="1". It returns "" if the series
+// lacks one of them.
+func queueName(series []byte, labels []string) string {
+	parts := make([]string, len(labels))
+	for i, label := range labels {
+		value := labelValue(bytes.TrimPrefix(series, []byte("{")), label)
+		if len(value) == 0 {
+			return ""
+		}
+		parts[i] = fmt.Sprintf("%s=%.256q", label, value)
+	}
+	return strings.Join(parts, ", ")
 }
 
 // parseComment checks the "# TYPE" line of a selected metric. It returns an error if the metric for waiting

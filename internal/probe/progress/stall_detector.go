@@ -60,6 +60,11 @@ type StallDetector struct {
 	noProgressSince           time.Time // start of the period in which requests have waited without progress (approximate)
 	counterResets             int
 	readingsSinceCounterReset int
+
+	// queues has a detector for each queue, if the readings come through JudgeQueues.
+	queues map[string]*StallDetector
+	// areCountersProven is true if the same counters have increased for another queue.
+	areCountersProven bool
 }
 
 // Judge processes the metrics from the next scrape, and returns whether the server is idle, busy or stalled.
@@ -88,7 +93,7 @@ func (d *StallDetector) Judge(reading MetricsReading, startedAt, endedAt time.Ti
 		return WorkStatus{}, nil
 	case !stalled:
 		return WorkStatus{State: WorkBusy, BusyUntil: d.noProgressSince.Add(d.StalledAfter)}, nil
-	case reading.DoneCountersSum == 0:
+	case reading.DoneCountersSum == 0 && !d.areCountersProven:
 		// The counters have never moved, so they may be the wrong ones.
 		return WorkStatus{}, MetricsError("requests wait, but the counters of servers.probe.progress.done have always been 0: set it to counters that increase while the server works")
 	}

@@ -1,0 +1,53 @@
+package progress
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// JudgeQueues is like Judge, for a server with independent queues. The server has stalled if one queue has:
+// its clients wait, however much work the other queues do.
+func (d *StallDetector) JudgeQueues(readings map[string]MetricsReading, startedAt, endedAt time.Time) (WorkStatus, error) {
+	isFirstScrape := d.queues == nil
+	if isFirstScrape {
+		d.queues = map[string]*StallDetector{}
+	}
+	maps.DeleteFunc(d.queues, func(name string, _ *StallDetector) bool {
+		_, exists := readings[name]
+		return !exists
+	})
+	areCountersProven := slices.ContainsFunc(slices.Collect(maps.Values(readings)), func(r MetricsReading) bool { return r.DoneCountersSum != 0 })
+
+	worst := WorkStatus{State: WorkIdle}
+	var problem error
+	for _, name := range slices.Sorted(maps.Keys(readings)) {
+		queue := d.queues[name]
+		if queue == nil {
+			// A queue that appears later is new, so it can't have stalled before the first scrape.
+			queue = &StallDetector{StalledAfter: d.StalledAfter, hasSeenIdleOrProgress: !isFirstScrape}
+			d.queues[name] = queue
+		}
+		queue.areCountersProven = areCountersProven
+		work, err := queue.Judge(readings[name], startedAt, endedAt)
+		if work.State == WorkStalled && name != "" {
+			work.Detail += " (" + name + ")"
+		}
+		switch {
+		case err != nil:
+			problem = err
+		case work.State.precedence() > worst.State.precedence(), work.State == worst.State && work.BusyUntil.After(worst.BusyUntil):
+			worst = work
+		}
+	}
+	if problem != nil {
+		return WorkStatus{}, problem
+	}
+	return worst, nil
+}
+
+// precedence says which state of a queue decides the state of the server: the highest. An unknown queue may
+// have stalled, so it outweighs a busy one.
+func (s WorkState) precedence() int {
+	return slices.Index([]WorkState{WorkIdle, WorkBusy, WorkUnknown, WorkStalled}, s)
+}
