@@ -57,7 +57,7 @@ func runSetupCommand(t *testing.T, command ...string) {
 }
 
 // readyLogPattern matches the lines that the databases, Caddy, etcd and postgres_exporter log when they listen.
-var readyLogPattern = regexp.MustCompile("(?i)ready (to accept|for) connections|serving initial configuration|now serving peer/client/metrics|Listening on address")
+var readyLogPattern = regexp.MustCompile("(?i)ready (to accept|for) connections|serving initial configuration|now serving peer/client/metrics|Listening on\" address")
 
 // startDatabase starts a database that listens on a port, and waits until it is ready. It ends with the test.
 func startDatabase(t *testing.T, port string, command ...string) *databaseServer {
