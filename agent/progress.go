@@ -68,13 +68,13 @@ func buildMetricsScraper(spec *v1alpha1.ProgressProbe, t prober.Target, secrets 
 		return nil, fmt.Errorf("this agent is older than the preset %q: update it, or set waiting and done in %s", spec.Preset, field)
 	}
 	if len(spec.Waiting) > 0 {
-		preset.WaitingWorkSelectors = spec.Waiting
+		preset.WaitingWorkSelectors, preset.HasExactGauges = spec.Waiting, false
 	}
 	if len(spec.Done) > 0 {
 		preset.WorkDoneSelectors, preset.QueueLabels = spec.Done, nil // other counters may not exist for each queue
 	}
 	s := &prober.MetricsScraper{Address: t.Metrics, Path: cmp.Or(spec.Path, preset.Path, "/metrics")}
-	s.Query.QueueLabels = preset.QueueLabels
+	s.Query.QueueLabels, s.StallDetector.GaugesMayBeStale = preset.QueueLabels, !preset.HasExactGauges
 	for _, l := range []struct {
 		fieldName       string
 		selectors       []string

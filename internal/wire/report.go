@@ -159,6 +159,11 @@ type WorkProgress struct {
 	State ProgressState `json:"says"`
 	// Detail explains why State is ProgressUnknown, and how to fix that.
 	Detail string `json:"detail,omitempty"`
+	// GaugesMayBeStale is true if State is ProgressStalled, but the server may just be idle: it passes its
+	// health check, and its gauges may still count requests that clients have aborted. StalledAfterMillis is
+	// then how long requests may wait without progress.
+	GaugesMayBeStale   bool  `json:"mayBeStale,omitempty"`
+	StalledAfterMillis int64 `json:"stalledAfter,omitempty"`
 }
 
 // ProgressState says whether a server completes requests, according to its metrics.

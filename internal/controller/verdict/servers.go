@@ -118,6 +118,7 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 	if v.Incarnation == "" && !j.controller.WarmedUp {
 		v.Incarnation = e.StoredPenalty.Incarnation
 	}
+	j.weighDoubtfulStall(&v, e, last)
 	v.HasAnsweredProbe = len(j.ok) > 0 || j.hasAnsweredBefore(e, v.Incarnation, last, known)
 
 	prevState := last.State // the last state, or what it would have been without an exemption
@@ -133,6 +134,7 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 			j.setNonFailedState(&v, e)
 		}
 	}
+	v.explainDoubtfulStall()
 	j.applyExemption(&v, e, prevState, last.State)
 	j.trackBlocked(&v, e, last)
 	j.trackStall(&v, e, last)

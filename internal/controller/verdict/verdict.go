@@ -145,6 +145,8 @@ type Verdict struct {
 	LongestPause time.Duration `json:"LongestPause"`
 	// StallCausedByNode is true if servers of other Presences on the same node stalled at the same time.
 	StallCausedByNode bool `json:"StalledWithNode"`
+	// DoubtfulStall is set while only gauges that may be stale show a stall. See stale_gauges.go.
+	DoubtfulStall DoubtfulStall `json:"DoubtfulStall,omitzero"`
 }
 
 // IsFailed reports whether the state is Overloaded or Dead, the states in which the controller moves clients
@@ -359,6 +361,9 @@ type ServerEvidence struct {
 	// StoredPenalty is the penalty for repeated failures that the previous leader stored in etcd, or the zero
 	// value.
 	StoredPenalty PenaltyCheckpoint `snapshot:"Past"`
+	// IsBehindService is true if clients reach the server through a Service. Other servers, such as queue
+	// workers, have work to do without any client connection.
+	IsBehindService bool `snapshot:"BehindService"`
 }
 
 // PenaltyCheckpoint is what the previous leader stored about a server's failures. It is used until

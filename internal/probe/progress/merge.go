@@ -22,6 +22,7 @@ func ObservationFromScrapes(metrics wire.Observation) wire.Observation {
 // the observation of the scrapes themselves.
 //
 //   - A stalled server counts as hung, whatever the result of the health check.
+//     If it passes the health check, the controller may find that it is only idle.
 //   - If a server is busy, late or missing answers to the health check aren't evidence of a failure.
 //   - If the metrics are inconclusive, the health check decides alone.
 //
@@ -36,6 +37,9 @@ func Merge(health, metrics wire.Observation, work WorkStatus, now time.Time) wir
 	case work.State == WorkStalled && !isRefusedOrUnreachable(metrics.Result) && metrics.Result != wire.ProbeMisconfigured:
 		o.Result, o.Detail, o.ServerHasAnswered = wire.ProbeHung, work.Detail, true
 		o.Progress.State = wire.ProgressStalled
+		if work.GaugesMayBeStale && health.Result == wire.ProbeOK {
+			o.Progress.GaugesMayBeStale, o.Progress.StalledAfterMillis = true, work.StalledAfter.Milliseconds()
+		}
 	case (late || o.Result == wire.ProbeOK) && (metrics.Result == "" || metrics.Result == wire.ProbeOK && work.State == WorkUnknown):
 		return wire.Observation{}
 	case late && work.State == WorkBusy && now.Before(work.BusyUntil):

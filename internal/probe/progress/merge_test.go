@@ -56,3 +56,24 @@ func TestServerThatNeverHadMetricsIsNotJudged(t *testing.T) {
 		t.Errorf("had metrics before: %+v", o)
 	}
 }
+
+func TestOnlyAServerThatPassesItsHealthCheckMayHaveStaleGauges(t *testing.T) {
+	for name, c := range map[string]struct {
+		health           wire.ProbeResult
+		mayBeStale, want bool
+	}{
+		"an engine that answers":        {wire.ProbeOK, true, true},
+		"an engine that doesn't answer": {wire.ProbeHung, true, false},
+		"a server with exact gauges":    {wire.ProbeOK, false, false},
+	} {
+		d := StallDetector{StalledAfter: time.Minute, GaugesMayBeStale: c.mayBeStale}
+		var work WorkStatus
+		for _, at := range []time.Time{testStart, testStart.Add(time.Minute)} {
+			work, _ = d.JudgeQueues(map[string]MetricsReading{"": {1, 5, 5}}, at, at)
+		}
+		got := Merge(wire.Observation{Result: c.health}, wire.Observation{Result: wire.ProbeOK}, work, testStart)
+		if got.Result != wire.ProbeHung || got.Progress.GaugesMayBeStale != c.want || c.want && got.Progress.StalledAfterMillis != 60_000 {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}

@@ -16,6 +16,9 @@ type Preset struct {
 	Path string
 	// WaitingWorkSelectors select gauges of waiting requests. WorkDoneSelectors select counters of finished work.
 	WaitingWorkSelectors, WorkDoneSelectors []string
+	// HasExactGauges is true if the gauges fall whenever a request ends, in whatever way. Inference engines set
+	// theirs only after a step of work, so they stay above 0 if clients abort the last requests.
+	HasExactGauges bool
 	// QueueLabels is set if the server has several queues that work independently. The labels tell them apart.
 	QueueLabels []string
 	// StalledAfter is how long requests may wait without progress before the server counts as stalled. Zero
@@ -56,12 +59,14 @@ var Presets = map[string]Preset{
 		WorkDoneSelectors: []string{"nv_inference_exec_count", "nv_inference_request_success", `nv_inference_request_failure{reason!~"REJECTED|CANCELED"}`},
 		QueueLabels:       []string{"model", "version"},
 		StalledAfter:      time.Minute,
+		HasExactGauges:    true,
 	},
 	"nats": {
 		DisplayName:          "NATS with the exporter of its Helm chart",
 		Port:                 7777,
 		WaitingWorkSelectors: []string{"nats_connz_pending_bytes"},
 		WorkDoneSelectors:    []string{"nats_varz_out_msgs"},
+		HasExactGauges:       true,
 	},
 	"envoy": {
 		DisplayName: "Envoy. Add `http` with a path that Envoy serves",
@@ -70,6 +75,7 @@ var Presets = map[string]Preset{
 		// Exclude the admin interface, which counts the scrapes themselves as requests.
 		WaitingWorkSelectors: []string{`envoy_http_downstream_rq_active{envoy_http_conn_manager_prefix!="admin"}`},
 		WorkDoneSelectors:    []string{`envoy_http_downstream_rq_completed{envoy_http_conn_manager_prefix!="admin"}`},
+		HasExactGauges:       true,
 	},
 	"caddy": {
 		DisplayName: "Caddy (Go). Add `http` with a path that Caddy serves, and `port` with a site that has only `metrics`",
@@ -78,11 +84,13 @@ var Presets = map[string]Preset{
 		// Exclude the handler metrics, which counts the scrapes themselves as requests.
 		WaitingWorkSelectors: []string{`caddy_http_requests_in_flight{handler!="metrics"}`},
 		WorkDoneSelectors:    []string{`caddy_http_requests_total{handler!="metrics"}`},
+		HasExactGauges:       true,
 	},
 	"etcd": {
 		DisplayName:          "etcd (Go)",
 		WaitingWorkSelectors: []string{"etcd_server_proposals_pending"},
 		WorkDoneSelectors:    []string{"etcd_server_proposals_applied_total"},
+		HasExactGauges:       true,
 	},
 	"spring-boot": {
 		DisplayName: "Spring Boot (Java) with Actuator and a HikariCP pool",
@@ -90,6 +98,7 @@ var Presets = map[string]Preset{
 		// The HTTP request metrics aren't used, because they also count the scrapes.
 		WaitingWorkSelectors: []string{"hikaricp_connections_pending"},
 		WorkDoneSelectors:    []string{"hikaricp_connections_usage_seconds_count"},
+		HasExactGauges:       true,
 	},
 	"postgresql": {
 		DisplayName: "PostgreSQL with postgres_exporter as a sidecar. Ignores the database `postgres`, which the exporter uses",
@@ -100,5 +109,6 @@ var Presets = map[string]Preset{
 		// These counters only increase at the end of a transaction, so StalledAfter is long.
 		WorkDoneSelectors: []string{`pg_stat_database_xact_commit{datname!="postgres"}`, `pg_stat_database_xact_rollback{datname!="postgres"}`},
 		StalledAfter:      10 * time.Minute,
+		HasExactGauges:    true,
 	},
 }

@@ -25,7 +25,7 @@ func (d *StallDetector) JudgeQueues(readings map[string]MetricsReading, startedA
 		queue := d.queues[name]
 		if queue == nil {
 			// A queue that appears later is new, so it can't have stalled before the first scrape.
-			queue = &StallDetector{StalledAfter: d.StalledAfter, hasSeenIdleOrProgress: !isFirstScrape}
+			queue = &StallDetector{StalledAfter: d.StalledAfter, GaugesMayBeStale: d.GaugesMayBeStale, hasSeenIdleOrProgress: !isFirstScrape}
 			d.queues[name] = queue
 		}
 		queue.areCountersProven = areCountersProven

@@ -32,6 +32,9 @@ type WorkStatus struct {
 	BusyUntil time.Time
 	// Detail is a message for users. It is only set if State is WorkStalled.
 	Detail string
+	// GaugesMayBeStale and StalledAfter repeat the settings of the StallDetector, if State is WorkStalled.
+	GaugesMayBeStale bool
+	StalledAfter     time.Duration
 }
 
 const (
@@ -53,6 +56,8 @@ type StallDetector struct {
 	// StalledAfter is how long requests may wait without any work being done before the server counts as
 	// stalled.
 	StalledAfter time.Duration
+	// GaugesMayBeStale is true if the gauges may stay above 0 although no request waits.
+	GaugesMayBeStale bool
 
 	hasReading                bool
 	hasSeenIdleOrProgress     bool
@@ -97,5 +102,8 @@ func (d *StallDetector) Judge(reading MetricsReading, startedAt, endedAt time.Ti
 		// The counters have never moved, so they may be the wrong ones.
 		return WorkStatus{}, MetricsError("requests wait, but the counters of servers.probe.progress.done have always been 0: set it to counters that increase while the server works")
 	}
-	return WorkStatus{State: WorkStalled, Detail: fmt.Sprintf("requests wait, and its metrics show no work done for %v", d.StalledAfter)}, nil
+	return WorkStatus{
+		State: WorkStalled, Detail: fmt.Sprintf("requests wait, and its metrics show no work done for %v", d.StalledAfter),
+		GaugesMayBeStale: d.GaugesMayBeStale, StalledAfter: d.StalledAfter,
+	}, nil
 }

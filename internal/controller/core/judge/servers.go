@@ -29,6 +29,7 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 			r.Servers[p.Name] = serverInfoFromConnections(group.Key().String(), p, e.Kernel)
 		}
 		e.ClientsMoved = j.wereClientsMoved(failovers, p.Name, e.Incarnation)
+		e.IsBehindService = len(group.Diversion.DivertableServices)+len(group.Diversion.UndivertableServices) > 0
 		e.NeighborStallTimes = j.otherServerStallTimes(e.Node, group.Presence)
 	}
 	j.markProbeLimits(w.Now, group, all)
