@@ -66,7 +66,7 @@ func TestPresetsOfTCPProbe(t *testing.T) {
 	for preset, serverName := range map[v1alpha1.TCPPreset]func(prober.Protocol) string{
 		v1alpha1.TCPPostgreSQL: func(w prober.Protocol) string { return w.(*prober.TCPProbe).TLS.ServerName },
 		v1alpha1.TCPMySQL:      func(w prober.Protocol) string { return w.(*prober.MySQLProbe).TLS.ServerName },
-		v1alpha1.TCPRedis:      func(w prober.Protocol) string { _, ok := w.(*prober.RedisProbe); return ok },
+		v1alpha1.TCPRedis:      func(w prober.Protocol) string { return w.(*prober.RedisProbe).TLS.ServerName },
 	} {
 		w, err := protocolForSpec(t, v1alpha1.ProbeSpec{TCP: &v1alpha1.TCPProbe{Preset: preset, TLS: secure}})
 		if err != nil {
