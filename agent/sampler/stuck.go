@@ -25,9 +25,9 @@ const (
 	// The sampler keeps a random sample of maxSpotCheckConns connections, and looks at spotChecksPerScan of
 	// them with each quick scan. If one of 16 workers hangs, that takes about two seconds to notice.
 	maxSpotCheckConns, spotChecksPerScan = 96, 12
-	// The processes are checked every suspectCheckInterval while one of them may hang. Otherwise unread data
-	// causes at most one check per idleCheckInterval. Both grow with the duration of a check, so that a large
-	// pod costs at most a tenth of a core while a process hangs, and half a percent otherwise.
+	// The processes are checked every suspectCheckInterval while connections wait for one that may hang, and
+	// otherwise at most every idleCheckInterval. Both grow with the duration of a check, so that a large pod
+	// costs at most a tenth of a core while connections wait, and half a percent otherwise.
 	suspectCheckInterval, restToSuspectCheckRatio = 500 * time.Millisecond, 10
 	idleCheckInterval, restToIdleCheckRatio       = 2 * time.Second, 200
 	maxIdleCheckInterval                          = 30 * time.Second
@@ -110,16 +110,18 @@ func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod
 	began := time.Now()
 	r, err := f.detector.Check(ctx, ns, f.processes, pod, stuckReportDelay, now)
 	took := time.Since(began)
-	f.needsCheck, f.hasSuspect, f.found = false, r.WaitingConns > 0, wire.StuckConnections{}
-	if !f.hasSuspect {
-		f.detector, f.nextCheckAt = hungprocess.Detector{}, now.Add(min(max(idleCheckInterval, restToIdleCheckRatio*took), maxIdleCheckInterval))
-		return waitForever, err
-	}
+	f.needsCheck, f.hasSuspect, f.found = false, r.WaitingConns > 0 || r.Description != "", wire.StuckConnections{}
 	if r.Description != "" {
 		f.found = wire.StuckConnections{Count: r.WaitingConns, CanClose: r.HasUnreadRequests, Process: r.Description}
 	}
-	wait := max(suspectCheckInterval, restToSuspectCheckRatio*took)
-	f.nextCheckAt = now.Add(wait)
+	wait := min(max(idleCheckInterval, restToIdleCheckRatio*took), maxIdleCheckInterval)
+	if r.WaitingConns > 0 {
+		wait = max(suspectCheckInterval, restToSuspectCheckRatio*took)
+	}
+	if f.nextCheckAt = now.Add(wait); !f.hasSuspect {
+		f.detector = hungprocess.Detector{}
+		return waitForever, err
+	}
 	return wait, err
 }
 

@@ -64,7 +64,7 @@ func (p *workerPod) watchFor(t *testing.T, d time.Duration) wire.Observation {
 	return (*p.reported)[len(*p.reported)-1]
 }
 
-func TestAHungWorkerIsReportedUntilItReads(t *testing.T) {
+func TestAHungWorkerIsReportedUntilItWorks(t *testing.T) {
 	p := newWorkerPod(minPodProcesses)
 	if o := p.watchFor(t, 61*time.Second); o.Stuck.Count != 0 || p.processes.listings != 0 {
 		t.Fatalf("got %+v for a healthy pod, and its processes were read %d times", o, p.processes.listings)
@@ -74,8 +74,12 @@ func TestAHungWorkerIsReportedUntilItReads(t *testing.T) {
 	if o := p.watchFor(t, 8*time.Second); o.Stuck != want || o.Result != wire.ProbeOK {
 		t.Fatalf("got %+v, want %+v", o, want)
 	}
-	p.processes.isFirstStopped, p.unreadSince = false, time.Time{}
-	if o := p.watchFor(t, time.Second); o.Stuck != (wire.StuckConnections{}) {
+	p.clients = p.clients[:45] // the severer has closed the others
+	if o := p.watchFor(t, time.Minute); o.Stuck != (wire.StuckConnections{Process: want.Process}) {
+		t.Fatalf("got %+v, want the process without connections", o)
+	}
+	p.processes.isFirstStopped = false
+	if o := p.watchFor(t, idleCheckInterval+time.Second); o.Stuck != (wire.StuckConnections{}) {
 		t.Errorf("got %+v after the worker has continued", o)
 	}
 }

@@ -90,8 +90,8 @@ const (
 	// ReasonSuspect (Healthy=False): there is evidence against a node or a server, but not
 	// enough to act. See kubectl presence why.
 	ReasonSuspect = "Suspect"
-	// ReasonStuckConnections (Healthy=False): connections wait for a hung process, while other processes of
-	// its pod work.
+	// ReasonStuckConnections (Healthy=False): one process of a pod hangs, while others work. The message says
+	// how many connections wait.
 	ReasonStuckConnections = "StuckConnections"
 	// ReasonAgentDown (Healthy=False): a node is running, but its agent is broken or missing. Check the
 	// agent's pod.

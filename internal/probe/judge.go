@@ -75,10 +75,10 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	case e.consecutiveBlockedDials >= blockedDialsUntilUnreachable && !hasLoss:
 		// Either the server's accept queue is full, or a new firewall rule blocks connections. Only the
 		// server's own node can tell which (see internal/severer/sockethealth).
-		return withResult(wire.ProbeUnreachable, "new connections get no answer, although an existing one still works")
+		return withResult(wire.ProbeUnreachable, wire.DetailOnlyNewConnections)
 	case e.isRefusingConns && len(e.conns) == 0:
 		if e.consecutiveUnansweredCloses >= 2 {
-			return withResult(wire.ProbeRefused, "it closes connections before it answers")
+			return withResult(wire.ProbeRefused, wire.DetailClosedUnanswered)
 		}
 		return withResult(wire.ProbeRefused, "connection refused")
 	case isUnreachable:

@@ -147,8 +147,9 @@ type ResourcePressure struct {
 
 // StuckConnections are the connections that wait for a hung process, while other processes of its pod work.
 type StuckConnections struct {
+	// Count can be 0 while the process still hangs.
 	Count int `json:"stuckCount"`
-	// CanClose is false if the process has read all requests, and may still work on them.
+	// CanClose is true if the process has left requests unread. It may still work on the others.
 	CanClose bool `json:"canClose,omitempty"`
 	// Process is a sentence without a capital and a full stop, such as: process 7 ("node") is stopped.
 	Process string `json:"process"`

@@ -35,6 +35,7 @@ type restartSetup struct {
 	mayNotEvict bool
 	refusal     string // the API server's answer to evictions
 	change      func(*v1alpha1.FailoverPolicy)
+	changeSpec  func(*v1alpha1.ServersSpec)
 }
 
 // restartCluster is a core with three nodes and one Presence. It carries out effects at once, and replaces
@@ -51,6 +52,7 @@ type restartCluster struct {
 	presence *v1alpha1.Presence
 	running  []*corev1.Pod
 	created  int
+	failover *v1alpha1.Failover // the one that was written last
 	// losesAnswers makes a successful eviction end with an error.
 	losesAnswers               bool
 	evictions, dryRuns, events int
@@ -82,6 +84,9 @@ func newRestartCluster(t *testing.T, setup restartSetup) *restartCluster {
 		Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "app"}}, Port: intstr.FromInt32(8080),
 		Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Overload: v1alpha1.OverloadSpec{Observers: 2}, Failover: policy,
 	}}}
+	if w.changeSpec != nil {
+		w.changeSpec(w.presence.Spec.Servers)
+	}
 	w.apply(core.ObjectUpdate{Presence: w.presence})
 	for range w.pods {
 		w.running = append(w.running, w.createPod())
@@ -140,16 +145,20 @@ func (w *restartCluster) createService(name string, selector map[string]string, 
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{TargetRef: &corev1.ObjectReference{UID: p.UID}})
 	}
 	w.apply(core.EndpointSliceUpdate{Slice: slice}, core.ObjectUpdate{Service: &corev1.Service{
-		ObjectMeta: shopObject(name), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.1", Selector: selector, Ports: []corev1.ServicePort{{Port: 8080}}},
+		ObjectMeta: shopObject(name), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.1", Selector: selector, Ports: []corev1.ServicePort{{Port: 8080}, {Port: 90, TargetPort: intstr.FromInt32(9090)}, {Port: 53, Protocol: corev1.ProtocolUDP}}},
 	}})
 }
 
 // report sets what all agents see of a pod.
 func (w *restartCluster) report(p *corev1.Pod, result wire.ProbeResult) {
+	w.reportWithDetail(p, result, "")
+}
+
+func (w *restartCluster) reportWithDetail(p *corev1.Pod, result wire.ProbeResult, detail string) {
 	put := map[record.ObservationKey]record.Observation{}
 	for _, node := range restartNodes {
 		put[record.ObservationKey{Server: "shop/" + p.Name, Observer: node}] = record.Observation{
-			Observation: wire.Observation{Result: result, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: node, ObserverBootTime: 1,
+			Observation: wire.Observation{Result: result, Detail: detail, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: node, ObserverBootTime: 1,
 		}
 	}
 	w.apply(core.ObservationUpdate{Put: put})
@@ -195,7 +204,9 @@ func (w *restartCluster) execute(e effect.Effect) {
 	case effect.CreateFailover:
 		r.Failover = w.api.Create(w.now, e.Failover)
 	case effect.WriteFailoverStatus:
-		r.Failover = w.api.Update(e.Failover)
+		fo := e.Failover.DeepCopy()
+		fo.Status.Severed = w.api.Failovers[fo.UID].Status.Severed // the severer owns this field
+		r.Failover = w.api.Update(fo)
 	case effect.PutDirective:
 		w.apply(core.DirectiveUpdate{Put: map[string]record.Directive{e.Server: e.Directive}})
 	case effect.WritePresenceStatus:
@@ -205,6 +216,7 @@ func (w *restartCluster) execute(e effect.Effect) {
 	}
 	w.core.Apply(w.now, core.EffectDone{Result: r})
 	if r.Failover != nil {
+		w.failover = r.Failover
 		w.apply(core.ObjectUpdate{Failover: r.Failover})
 	}
 }

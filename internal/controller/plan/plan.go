@@ -175,6 +175,9 @@ type ServerState struct {
 	IsLastEndpoint bool `snapshot:"LastEndpoint"`
 	// WhyNotReplaced explains why no new pod would follow an eviction. Empty: one would.
 	WhyNotReplaced string `snapshot:"NotReplaced"`
+	// IsDatabaseRecovering is true if the server refuses commands until it has loaded its data or found its
+	// primary. A restart would make it begin again.
+	IsDatabaseRecovering bool `snapshot:"DatabaseRecovering"`
 }
 
 // ActiveFailover is a Failover that is in progress.

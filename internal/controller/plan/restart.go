@@ -38,7 +38,7 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 	}
 	var first time.Time
 	for _, s := range f.servers {
-		if !hangs(s) || s.ExemptFromFailover || s.Drained {
+		if !hangs(s) || s.ExemptFromFailover || s.Drained || s.IsDatabaseRecovering {
 			continue
 		}
 		at := s.Verdict.Since.Add(p.RestartOverloadedAfter)

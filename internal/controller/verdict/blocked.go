@@ -12,22 +12,13 @@ import (
 // NetworkPolicy. By then, a dead node or a crashed process has been detected as such.
 const BlockedAfter = 10 * time.Second
 
-// Observers tell these cases apart only in Observation.Detail. Keep them in step with packages probe and
-// progress.
-const (
-	detailClosedUnanswered   = "it closes connections before it answers"
-	detailOnlyNewConnections = "new connections get no answer"
-	detailMetricsUnreachable = "agents can't reach "
-	detailMetricsRefused     = "nothing listens on "
-)
-
 // IsProbeBlocked reports whether the network keeps observers from probing the server, although it runs.
 func (v Verdict) IsProbeBlocked(now time.Time) bool {
 	return !v.BlockedSince.IsZero() && !now.Before(v.BlockedSince.Add(BlockedAfter))
 }
 
 // AreMetricsRefused reports whether the observer is refused a connection to the port of the metrics.
-func (o *Observation) AreMetricsRefused() bool { return o.hasMetricsDetail(detailMetricsRefused) }
+func (o *Observation) AreMetricsRefused() bool { return o.hasMetricsDetail(wire.DetailMetricsRefused) }
 
 // hasMetricsDetail reports whether the observer's reason for missing metrics begins with prefix. Without a
 // health check, this reason is the Detail of the whole observation.
@@ -123,11 +114,11 @@ func describeBlock(knowsSockets, rejected bool) string {
 // countConnectFailure notes in which way an observer fails to connect, if it does.
 func (v *voteTally) countConnectFailure(o *Observation) {
 	switch result := wire.ProbeResult(o.Result); {
-	case result == wire.ProbeRefused && o.Detail != detailClosedUnanswered:
+	case result == wire.ProbeRefused && o.Detail != wire.DetailClosedUnanswered:
 		v.rejectedCount++
-	case result == wire.ProbeUnreachable && strings.HasPrefix(o.Detail, detailOnlyNewConnections):
+	case result == wire.ProbeUnreachable && strings.HasPrefix(o.Detail, wire.DetailOnlyNewConnections):
 		v.onlyNewConnectionsFailCount++
-	case o.hasMetricsDetail(detailMetricsUnreachable):
+	case o.hasMetricsDetail(wire.DetailMetricsUnreachable):
 		v.metricsUnreachableCount++
 	}
 }

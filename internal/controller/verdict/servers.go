@@ -419,7 +419,7 @@ func (j *serverJudge) setNonFailedState(v *Verdict, e *ServerEvidence) {
 			parts = append(parts, "but no observer has had a good answer since it started, so this doesn't count as overload")
 		case len(j.refused) > 0 && !v.HasAnsweredProbe && e.IsApplicationServer:
 			v.Reason = ReasonNeverAnswered
-			advice := ". Check that it listens on servers.port"
+			advice := ". Check that it listens on servers.port, or on servers.probe.port if that is set"
 			if v.RefusalsContradicted {
 				advice = "" // trackBlocked names the cause
 			}

@@ -66,7 +66,7 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 	stalledAfter := time.Duration(usableObservation(j.hung[first].Name, e).Progress.StalledAfterMillis) * time.Millisecond
 	connections := -1
 	if e.Kernel.showsResult(now, wire.ProbeOK) {
-		connections = e.Kernel.Connections
+		connections = e.Kernel.AllConnections()
 	}
 
 	switch {

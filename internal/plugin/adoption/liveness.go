@@ -144,9 +144,6 @@ func (p *planner) checkCanRestartHungPods(presence *v1alpha1.Presence) error {
 	case presence.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:
 		return fmt.Errorf("presence/%s has failover.mode: %s, so Rollcall wouldn't restart a hung pod. Set the mode to %s, and run this command again",
 			presence.Name, presence.Spec.Servers.Failover.Mode, v1alpha1.ModeAutomatic)
-	case presence.Spec.Servers.Failover.Divert == v1alpha1.DivertNone:
-		return fmt.Errorf("presence/%s has failover.divert: %s, so Rollcall wouldn't restart a hung pod. Remove that setting, and run this command again",
-			presence.Name, v1alpha1.DivertNone)
 	}
 	return nil
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // redisRetryInterval is how long a server that has refused PING gets only QUIT. Redis counts each refusal in
@@ -72,7 +74,7 @@ func (r *RedisProbe) check(s redisSession, now time.Time) error {
 		case refusal == "":
 			r.lastRequest.Store(&request)
 			return nil
-		case code == "BUSY", code == "LOADING", code == "MASTERDOWN":
+		case code == wire.RedisBusyError, code == "LOADING", code == "MASTERDOWN":
 			r.lastRequest.Store(&request)
 			return &ServerError{Status: code}
 		case strings.Contains(refusal, "max number of clients"):

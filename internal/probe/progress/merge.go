@@ -64,9 +64,9 @@ func missingMetricsReason(metrics wire.Observation) string {
 	case wire.ProbeMisconfigured:
 		return metrics.Detail
 	case wire.ProbeRefused:
-		return "nothing listens on " + metrics.Address + " for metrics: " + portAdvice + ". Agents can't reach a port that listens only on localhost"
+		return wire.DetailMetricsRefused + metrics.Address + " for metrics: " + portAdvice + ". Agents can't reach a port that listens only on localhost"
 	case wire.ProbeUnreachable:
-		return "agents can't reach " + metrics.Address + " for metrics: allow it in your network policies, or " + portAdvice
+		return wire.DetailMetricsUnreachable + metrics.Address + " for metrics: allow it in your network policies, or " + portAdvice
 	}
 	return "it doesn't send its metrics within servers.probe.progress.stalledAfter: set servers.probe.progress.path to a shorter page"
 }

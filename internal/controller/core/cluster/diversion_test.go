@@ -156,7 +156,7 @@ func TestReadinessGateModeNeedsGatesAndServices(t *testing.T) {
 			d := diversionForMode(c.mode, pointersTo(c.pods), pointersTo(c.services), intstr.FromString("web"))
 			d.ModeUnavailable = c.forbidden
 			diverted, reason, message := d.DivertedCondition()
-			if d.CanDivert() != c.canDivert || reason != c.reason || message == "" || diverted != (reason == v1alpha1.ReasonDiverted || reason == v1alpha1.ReasonHeadlessService) {
+			if d.CanDivert() != c.canDivert || reason != c.reason || message == "" || diverted != (reason == v1alpha1.ReasonDiverted || reason == v1alpha1.ReasonHeadlessService || reason == v1alpha1.ReasonOtherPortNotDiverted) {
 				t.Errorf("got possible %v with %s: %s; want %v with %s", d.CanDivert(), reason, message, c.canDivert, c.reason)
 			}
 			if c.reason == v1alpha1.ReasonNotGated && !slices.Equal(d.PodsMissingLabelOrGate, []string{"web-1"}) {

@@ -92,6 +92,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 		QueueDelay:                 queueDelay(s), AnswerTime: medianAnswerTime(e.Observations), Load: loadPercent(&e),
 	}
 	server.Terminating, server.WhyNotReplaced = p.Terminating, whyNotReplaced(p)
+	server.IsDatabaseRecovering = v.Reason == verdict.ReasonAnswersErrors && isDatabaseRecovering(&group.Presence.Spec.Servers.Probe, e.Observations)
 	if e.NodeFailed {
 		server.FailedNode = e.Node
 	}

@@ -7,6 +7,8 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // Outlook returns what would happen in the mode Automatic if a server hung. It is empty unless the members
@@ -57,4 +59,12 @@ func (r *Result) lastEndpoints(d *cluster.Diversion) (last []string) {
 		}
 	}
 	return last
+}
+
+// isDatabaseRecovering reports whether the errors with which a server answers mean that a database loads its
+// data or waits for its primary. Of the errors that the presets count, only an endless script needs a restart.
+func isDatabaseRecovering(probe *v1alpha1.ProbeSpec, observations []verdict.Observation) bool {
+	return probe.TCP != nil && probe.TCP.Preset != "" && !slices.ContainsFunc(observations, func(o verdict.Observation) bool {
+		return wire.ErrorResponseOf(wire.ProbeResult(o.Result), o.Detail) == wire.RedisBusyError
+	})
 }

@@ -76,8 +76,8 @@ type MemberGroup struct {
 	// RecentRestarts are the evictions that count toward failover.restart.maxPerHour, the oldest first.
 	RecentRestarts []v1alpha1.Restart `snapshot:"Restarts"`
 
-	// StuckServers are the working servers with connections that wait for one hung process. StuckBlockedReason
-	// says why these connections must not be closed now, and is otherwise empty.
+	// StuckServers are the working servers in which one process hangs, those with the most waiting connections
+	// first. StuckBlockedReason says why these connections must not be closed now, and is otherwise empty.
 	StuckServers       []StuckServer `snapshot:"StuckServers"`
 	StuckBlockedReason string        `snapshot:"StuckBlocked"`
 

@@ -16,15 +16,15 @@ import (
 // It waits for failedStuckRetryDelay if the last one only advised, or couldn't free the clients.
 const stuckRetryDelay, failedStuckRetryDelay = 2 * time.Second, 10 * time.Minute
 
-// StuckServer is a working server with connections that wait for one hung process.
+// StuckServer is a working server in which one process hangs.
 type StuckServer struct {
 	Name                  string `snapshot:"StuckServer"`
 	wire.StuckConnections `snapshot:"Stuck"`
 }
 
-// Describe returns a sentence about the server for users.
+// Describe explains the server's state to users.
 func (s StuckServer) Describe() string {
-	return fmt.Sprintf("%d connections wait in %s, where %s.", s.Count, s.Name, s.Process)
+	return fmt.Sprintf("In %s, %s. Connections that wait for it: %d.", s.Name, s.Process, s.Count)
 }
 
 // planStuckFailovers finds the servers with a hung process, and adds a move for each to the plan. failovers
@@ -33,7 +33,7 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 	policy, closable := g.Presence.Spec.Servers.Failover, 0
 	for _, pod := range g.Pods {
 		stuck := g.Evidence[pod.Name].Kernel.StuckConnections(r.Controller.Now)
-		if stuck.Count > 0 && !pod.Terminating && !g.Judgement.Verdicts[pod.Name].State.IsFailed() {
+		if stuck.Process != "" && !pod.Terminating && !g.Judgement.Verdicts[pod.Name].State.IsFailed() {
 			g.StuckServers = append(g.StuckServers, StuckServer{pod.Name, stuck})
 			if stuck.CanClose {
 				closable++
@@ -43,6 +43,7 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 	if len(g.StuckServers) == 0 {
 		return
 	}
+	slices.SortStableFunc(g.StuckServers, func(a, b StuckServer) int { return b.Count - a.Count })
 	switch brake, limit := g.FailoverBrake(r), g.Policy.FailureLimit(len(g.Pods)); {
 	case brake.FailoverStopped:
 		g.StuckBlockedReason = stoppedMessage(brake)
@@ -60,7 +61,7 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 		if s.CanClose && !isHandled && !e.ExemptFromFailover && !e.Kernel.CannotCloseConnections {
 			g.PlanDecision.Moves = append(g.PlanDecision.Moves, plan.ClientMove{
 				Server: s.Name, Incarnation: e.Incarnation, Reason: string(v1alpha1.FailoverStuck), Evidence: s.Describe(),
-				ClientsToMove: s.Count, DetectedAt: r.Controller.Now, AdviseOnly: policy.Mode == v1alpha1.ModeAdvise,
+				ClientsToMove: max(1, s.Count), DetectedAt: r.Controller.Now, AdviseOnly: policy.Mode == v1alpha1.ModeAdvise,
 			})
 		}
 	}

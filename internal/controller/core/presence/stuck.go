@@ -10,6 +10,8 @@ func stuckMessage(group *judge.MemberGroup) string {
 	server, policy := group.StuckServers[0], group.Presence.Spec.Servers.Failover
 	action := "Rollcall closes only these connections. The pod stays in service."
 	switch {
+	case server.Count == 0:
+		action = "Restart the pod if the process doesn't recover."
 	case policy.Mode != v1alpha1.ModeAutomatic || !policy.Sever.Severs():
 		action = "To have them closed, set servers.failover.mode to Automatic, and don't set its sever.mode to Off."
 	case group.StuckBlockedReason != "":
