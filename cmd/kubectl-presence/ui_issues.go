@@ -152,7 +152,7 @@ var nodeNextStepByReason = map[string]string{
 // nextStepPattern matches the part of a condition's message that tells the user what to do. A condition has no
 // separate field for this, so an instruction is recognized by its first word.
 // TestInstructionsInMessagesAreRecognized finds first words that are missing here.
-var nextStepPattern = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Recreate|Remove|Run|Set|To)\b.*)$`)
+var nextStepPattern = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Look|Recreate|Remove|Restart|Run|Set|To)\b.*)$`)
 
 // splitProblemAndNextStep splits a condition's message into the problem and the instruction for the user.
 func splitProblemAndNextStep(message string) (problem, nextStep string) {
