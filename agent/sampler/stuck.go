@@ -16,25 +16,27 @@ const (
 	// stuckReportDelay is how long connections must wait for a process before the sampler reports them. The
 	// controller has them closed later.
 	stuckReportDelay = 3 * time.Second
-	// minNeglectTime is how long a connection with unread data must have been quiet before the sampler looks at
+	// minNeglectTime is how long a connection must have waited before the sampler looks at
 	// the pod's processes.
 	minNeglectTime = time.Second
+	// A working server rarely leaves data unread for maxPromptReadTime, or lets minBacklogBytes pile up.
+	maxPromptReadTime, minBacklogBytes = 100 * time.Millisecond, 4096
 	// minPodProcesses is the smallest pod in which one process can hang while another works. The pod's sandbox
 	// is a process, too.
 	minPodProcesses = 3
 	// The sampler keeps a random sample of maxSpotCheckConns connections, and looks at spotChecksPerScan of
-	// them with each quick scan. If one of 16 workers hangs, that takes about two seconds to notice.
+	// them with each quick scan. If one of 16 workers hangs and all clients send, that takes about two
+	// seconds to notice. Otherwise the next full scan notices it.
 	maxSpotCheckConns, spotChecksPerScan = 96, 12
 	// The processes are checked every suspectCheckInterval while connections wait for one that may hang, and
-	// otherwise at most every idleCheckInterval. Both grow with the duration of a check, so that a large pod
-	// costs at most a tenth of a core while connections wait, and half a percent otherwise.
-	suspectCheckInterval, restToSuspectCheckRatio = 500 * time.Millisecond, 10
-	idleCheckInterval, restToIdleCheckRatio       = 2 * time.Second, 200
-	maxIdleCheckInterval                          = 30 * time.Second
+	// otherwise at most every idleCheckInterval. A check takes about 10 µs for each connection, so the times
+	// grow with their number.
+	suspectCheckInterval, suspectRestPerConn = 500 * time.Millisecond, 100 * time.Microsecond
+	idleCheckInterval, idleRestPerConn       = 2 * time.Second, time.Millisecond
 )
 
 // stuckConnFinder looks for connections that wait for one hung process of a pod. Reading the processes is
-// expensive, so it does that only after it has seen a connection with unread data.
+// expensive, so it does that only after it has seen a connection that waits.
 type stuckConnFinder struct {
 	processes hungprocess.Processes // nil if they can't be read
 	detector  hungprocess.Detector
@@ -42,9 +44,12 @@ type stuckConnFinder struct {
 	// index of the next one. endedConns counts those that have ended since.
 	sample                                  []sockets.Socket
 	offeredConns, nextSpotCheck, endedConns int
-	needsCheck, hasSuspect                  bool
-	nextCheckAt                             time.Time
-	found                                   wire.StuckConnections
+	// needsCheck is true after unread data was seen, and hasLongRequest after an unanswered request. Long
+	// requests are normal, so they cause a check only if a process is stopped.
+	needsCheck, hasLongRequest, hasSuspect bool
+	hasWarned                              bool
+	nextCheckAt                            time.Time
+	found                                  wire.StuckConnections
 }
 
 // beginFullScan discards the sample. Call considerConn for each connection afterwards.
@@ -67,8 +72,14 @@ func (f *stuckConnFinder) considerConn(c podconns.Conn) {
 }
 
 func (f *stuckConnFinder) noteIfNeglected(s sockets.Socket) {
-	if s.ReadQueue > 0 && s.TCPInfo != nil && max(s.TCPInfo.TimeSinceLastReceive, s.TCPInfo.TimeSinceLastSend) >= minNeglectTime {
-		f.needsCheck = true
+	switch {
+	case s.TCPInfo == nil:
+	case s.ReadQueue > 0:
+		// If a client keeps sending, its newest data is young. A working server reads that at once.
+		keepsSending := s.TCPInfo.TimeSinceLastSend >= minNeglectTime && (s.TCPInfo.TimeSinceLastReceive >= maxPromptReadTime || s.ReadQueue >= minBacklogBytes)
+		f.needsCheck = f.needsCheck || s.TCPInfo.TimeSinceLastReceive >= minNeglectTime || keepsSending
+	case hungprocess.LooksUnanswered(s):
+		f.hasLongRequest = f.hasLongRequest || s.TCPInfo.TimeSinceLastReceive >= minNeglectTime
 	}
 }
 
@@ -101,22 +112,25 @@ func (f *stuckConnFinder) isSampleStale() bool { return f.endedConns > len(f.sam
 // checkProcesses updates found, if a check is needed and due. It returns the wait until the next check.
 func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod podconns.Pod, now time.Time) (time.Duration, error) {
 	switch {
-	case !f.hasSuspect && (!f.needsCheck || !f.hasSeveralProcesses()):
-		f.needsCheck = false
+	case !f.hasSuspect && (!f.needsCheck && !f.hasLongRequest || !f.hasSeveralProcesses()):
+		f.needsCheck, f.hasLongRequest = false, false
 		return waitForever, nil
 	case f.nextCheckAt.Sub(now) > wakeupGranularity:
 		return f.nextCheckAt.Sub(now), nil
 	}
-	began := time.Now()
-	r, err := f.detector.Check(ctx, ns, f.processes, pod, stuckReportDelay, now)
-	took := time.Since(began)
-	f.needsCheck, f.hasSuspect, f.found = false, r.WaitingConns > 0 || r.Description != "", wire.StuckConnections{}
-	if r.Description != "" {
-		f.found = wire.StuckConnections{Count: r.WaitingConns, CanClose: r.HasUnreadRequests, Process: r.Description}
+	var r hungprocess.Result
+	var err error
+	if f.hasSuspect || f.needsCheck || f.processes.IsAnyStopped() {
+		r, err = f.detector.Check(ctx, ns, f.processes, pod, stuckReportDelay, now)
 	}
-	wait := min(max(idleCheckInterval, restToIdleCheckRatio*took), maxIdleCheckInterval)
+	f.needsCheck, f.hasLongRequest = false, false
+	f.hasSuspect, f.found = r.WaitingConns > 0 || r.Description != "", wire.StuckConnections{}
+	if r.Description != "" {
+		f.found = wire.StuckConnections{Count: r.WaitingConns, CanClose: r.IsProven, Process: r.Description}
+	}
+	wait := max(idleCheckInterval, time.Duration(f.offeredConns)*idleRestPerConn)
 	if r.WaitingConns > 0 {
-		wait = max(suspectCheckInterval, restToSuspectCheckRatio*took)
+		wait = max(suspectCheckInterval, time.Duration(f.offeredConns)*suspectRestPerConn)
 	}
 	if f.nextCheckAt = now.Add(wait); !f.hasSuspect {
 		f.detector = hungprocess.Detector{}
@@ -131,7 +145,8 @@ func (w *serverWatcher) findStuckConns(ctx context.Context, now time.Time) time.
 		return waitForever
 	}
 	wait, err := w.stuckFinder.checkProcesses(ctx, w.podSockets, w.pod(), now)
-	if err != nil && ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil && !w.stuckFinder.hasWarned {
+		w.stuckFinder.hasWarned = true
 		w.log.Warn("Can't check whether a process of a server hangs", "server", w.target.Server, "error", err)
 	}
 	return wait

@@ -17,7 +17,8 @@ type fakeProcesses struct {
 	isFirstStopped  bool
 }
 
-func (p *fakeProcesses) Count() int { return p.count }
+func (p *fakeProcesses) IsAnyStopped() bool { return p.isFirstStopped }
+func (p *fakeProcesses) Count() int         { return p.count }
 func (p *fakeProcesses) Activity(int) (hungprocess.Activity, error) {
 	return hungprocess.Activity{IsEventLoopIdle: true}, nil
 }
@@ -81,6 +82,20 @@ func TestAHungWorkerIsReportedUntilItWorks(t *testing.T) {
 	p.processes.isFirstStopped = false
 	if o := p.watchFor(t, idleCheckInterval+time.Second); o.Stuck != (wire.StuckConnections{}) {
 		t.Errorf("got %+v after the worker has continued", o)
+	}
+}
+
+func TestLongRequestsAreReportedOnlyIfTheirWorkerIsStopped(t *testing.T) {
+	p := newWorkerPod(minPodProcesses)
+	p.unreadSince = p.now
+	change := p.changeSocket
+	p.changeSocket = func(s *sockets.Socket) { change(s); s.ReadQueue = 0 }
+	if o := p.watchFor(t, time.Minute); o.Stuck.Count != 0 || p.processes.listings != 0 {
+		t.Fatalf("got %+v for long polls, and the processes were read %d times", o, p.processes.listings)
+	}
+	p.processes.isFirstStopped = true
+	if o := p.watchFor(t, 10*time.Second); o.Stuck.Count != 3 || !o.Stuck.CanClose {
+		t.Errorf("got %+v, want three connections to close", o)
 	}
 }
 

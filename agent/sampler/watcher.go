@@ -229,6 +229,9 @@ func (w *serverWatcher) canSkipConnCount(now time.Time) bool {
 	if w.connCountInterval < maxConnCountInterval || now.Sub(w.lastFullScanAt) >= maxConnCountAge || now.Sub(w.quickScanner.lastServerReadAt) > recentServerReadWindow || w.lastSocketCount < 0 || !w.busyConns.IsSettled() {
 		return false
 	}
+	if w.stuckFinder.hasSeveralProcesses() { // the scan may also find a connection that waits for a hung process
+		return false
+	}
 	n := w.socketCount()
 	return n >= 0 && max(n-w.lastSocketCount, w.lastSocketCount-n)*largeCountChangeDivisor <= w.lastSocketCount
 }

@@ -12,14 +12,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
 // keptConns counts the client connections that stay open when the others are closed.
 type keptConns struct {
-	// onWorkingPorts are those of other ports on which the server makes progress. Another container may serve
-	// such a port.
+	// onWorkingPorts are those of other ports on which the server makes progress. It leaves out the ports of a
+	// separate program that works, such as Redis Sentinel: its clients don't wait, and needn't move.
 	onWorkingPorts int
 	// onRoutedPorts are those of other ports that a Service still routes to, by port.
 	onRoutedPorts map[uint16]int
@@ -49,6 +50,9 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	j.serverProgress.beginScan(now)
 	j.slowServerDrain.beginScan(order, now)
 	observerConns, workingPorts := 0, j.workingOtherPorts(order, now)
+	if len(workingPorts) > 0 && j.separatePorts == nil {
+		j.separatePorts = j.findSeparatePorts(ctx)
+	}
 	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: checksProgress}, now, func(c podconns.Conn) {
 		if c.Peer == podconns.Local {
 			return
@@ -58,6 +62,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 		case c.Peer == podconns.Sidecar:
 		case c.Peer == podconns.Observer:
 			observerConns++
+		case slices.Contains(workingPorts, c.Port) && j.separatePorts[c.Port]:
 		case j.target.servicesByRoutedPort[c.Port] != "":
 			j.keptConns.onRoutedPorts[c.Port]++
 		case slices.Contains(workingPorts, c.Port):
@@ -93,6 +98,28 @@ func (j *severJob) workingOtherPorts(order *v1alpha1.SeverOrder, now time.Time) 
 	return ports
 }
 
+// findSeparatePorts returns the ports that another program serves than the main port. It finds none if it can't
+// read the pod's processes.
+func (j *severJob) findSeparatePorts(ctx context.Context) map[uint16]bool {
+	separate := map[uint16]bool{}
+	if j.severer.findProcesses == nil {
+		return separate
+	}
+	var ports []uint16
+	processes, err := j.podProcesses()
+	if err == nil {
+		ports, err = hungprocess.PortsOfOtherProcesses(ctx, j.podSockets, processes, j.target.Pod)
+	}
+	if err != nil {
+		j.log.Warn("Can't tell which process serves which port", "error", err)
+		return separate
+	}
+	for _, port := range ports {
+		separate[port] = true
+	}
+	return separate
+}
+
 // reportNothingToClose explains in the condition Severing why the severer closes no connections.
 func (j *severJob) reportNothingToClose(observerConns int) {
 	c := severCondition{status: metav1.ConditionFalse}
@@ -115,9 +142,9 @@ func (j *severJob) reportNothingToClose(observerConns int) {
 // example a node's address) is never disconnected.
 func noClientsLeftMessage(pod podconns.Pod, observerConns int) string {
 	if observerConns == 0 {
-		return fmt.Sprintf("No clients are connected to %s.", describePorts(pod))
+		return fmt.Sprintf("No clients wait on %s.", describePorts(pod))
 	}
-	return fmt.Sprintf("No clients are connected to %s. Open connections from addresses of observers: %d.", describePorts(pod), observerConns)
+	return fmt.Sprintf("No clients wait on %s. Open connections from addresses of observers: %d.", describePorts(pod), observerConns)
 }
 
 // describePorts returns a phrase such as "port 8080" or "ports 8080, 9090".

@@ -33,10 +33,10 @@ func (s *severFixture) openPorts() (ports []uint16) {
 	return ports
 }
 
-// answerOnPort returns a change of connections that answers a request on those with a local port.
-func answerOnPort(port uint16) func(int, *sockets.Socket) {
+// answerOnPort returns a change of connections that answers a request on those with these local ports.
+func answerOnPort(ports ...uint16) func(int, *sockets.Socket) {
 	return func(i int, c *sockets.Socket) {
-		if c.Local.Port() == port {
+		if slices.Contains(ports, c.Local.Port()) {
 			answerRequest(i, c)
 		}
 	}
@@ -72,19 +72,20 @@ func TestAllPortsOfAHungPodAreClosed(t *testing.T) {
 
 func TestClientsOfASidecarAreClosedIfTheApplicationHangs(t *testing.T) {
 	for _, c := range []struct {
-		name        string
-		workingPort uint16
-		wantClosed  int
+		name         string
+		workingPorts []uint16
+		wantClosed   int
 	}{
-		{"the sidecar answers with errors", 15006, 1},
-		{"the application answers", 1883, 0},
+		{"the sidecar answers with errors", []uint16{15006}, 1},
+		{"the application answers only probes", []uint16{1883}, 1},
+		{"the application answers clients", []uint16{1883, 15006}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:15006", "10.0.0.99:2 10.0.0.1:15006", "127.0.0.6:3 10.0.0.1:1883", "127.0.0.6:4 10.0.0.1:1883")
 				s.redirects = []sockets.ConntrackEntry{{Source: s.clients[0].Remote, Destination: s.clients[2].Local, Backend: s.clients[0].Local}}
-				s.renewWatchingOrder(0, 0, 3, answerOnPort(c.workingPort))
-				s.renewWatchingOrder(100, 0, 5, answerOnPort(c.workingPort))
+				s.renewWatchingOrder(0, 0, 3, answerOnPort(c.workingPorts...))
+				s.renewWatchingOrder(100, 0, 5, answerOnPort(c.workingPorts...))
 				if s.closedCount() != c.wantClosed || int(s.severed.Remaining) != 1-c.wantClosed {
 					t.Errorf("the severer reports %+v, want %d of one client closed", s.severed, c.wantClosed)
 				}
@@ -96,10 +97,30 @@ func TestClientsOfASidecarAreClosedIfTheApplicationHangs(t *testing.T) {
 // fakeProcesses are a stopped worker with the first two connections of a fixture, and a good one with the third.
 type fakeProcesses struct{}
 
+func (fakeProcesses) IsAnyStopped() bool                         { return true }
 func (fakeProcesses) Count() int                                 { return 3 }
 func (fakeProcesses) Activity(int) (hungprocess.Activity, error) { return hungprocess.Activity{}, nil }
 func (fakeProcesses) List() ([]hungprocess.Process, error) {
 	return []hungprocess.Process{{ID: 1, IsStopped: true, SocketInodes: []uint32{1, 2}}, {ID: 2, SocketInodes: []uint32{3}}}, nil
+}
+
+func TestClientsOfASeparateProgramStayWhileItWorks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:1883", "0.0.0.0:0 10.0.0.1:1883", "0.0.0.0:0 10.0.0.1:26379", "10.1.0.1:2 10.0.0.1:26379")
+		s.severer.findProcesses = func(uint64) hungprocess.Processes { return fakeProcesses{} }
+		s.otherPorts, s.clients[1].State, s.clients[2].State = []uint16{26379}, sockets.Listen, sockets.Listen
+		answer := func(i int, c *sockets.Socket) {
+			if c.Local.Port() == 26379 {
+				c.TCPInfo.BytesReceived += 100
+				answerRequest(i, c)
+			}
+		}
+		s.renewWatchingOrder(0, 0, 3, answer)
+		s.renewWatchingOrder(100, 10, 60, answer)
+		if s.closedCount() != 1 || s.severed.Remaining != 0 {
+			t.Errorf("the severer reports %+v, want only the client of the hung program closed, and none waiting", s.severed)
+		}
+	})
 }
 
 func TestOnlyTheConnectionsOfAHungProcessAreClosed(t *testing.T) {

@@ -83,8 +83,12 @@ func (p fakePodSockets) List(_ context.Context, q sockets.Query, visit func(sock
 	p.mu.Lock()
 	all := append([]sockets.Socket(nil), p.clients...)
 	p.mu.Unlock()
+	states := q.States
+	if states == nil {
+		states = []sockets.State{sockets.Established}
+	}
 	for _, s := range all {
-		if q.LocalPort != 0 && q.LocalPort != s.Local.Port() || s.State != sockets.Established && !slices.Contains(q.States, s.State) {
+		if q.LocalPort != 0 && q.LocalPort != s.Local.Port() || !slices.Contains(states, s.State) {
 			continue
 		}
 		if err := visit(s); err != nil {

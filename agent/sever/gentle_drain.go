@@ -73,11 +73,7 @@ func (j *severJob) closeConnsBetweenRequests(ctx context.Context, order *v1alpha
 	allowed := j.slowServerDrain.limiter.refill(now, float64(order.GentlePerSecond), 0)
 	closed, gone, err := j.closeConnections(ctx, &j.slowServerDrain.closableConns.items, allowed, now)
 	j.slowServerDrain.limiter.consume(closed)
-	if err == nil {
-		var stuck int
-		stuck, err = j.closeStuckConnsOfFailedPod(ctx, order, now)
-		closed += stuck
-	}
+	closed += j.closeStuckConnsOfFailedPod(ctx, order, now)
 	remaining := j.sampledClientConns.offeredCount + len(j.reconnectedConns) + j.keptConns.total() - closed - gone
 	j.recordConnectionCounts(closed, max(0, remaining), now)
 	switch {

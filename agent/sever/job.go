@@ -85,6 +85,7 @@ type severJob struct {
 	sampledClientConns      reservoirSample[sockets.Socket]
 	reconnectedConns        []sockets.Socket // new connections from recentlyClosedAddresses; they aren't in sampledClientConns
 	keptConns               keptConns
+	separatePorts           map[uint16]bool // nil until the server has made progress on another port
 	connLister              podconns.Lister
 	recentlyClosedAddresses closedAddressSet
 	connsListedAt           time.Time
@@ -162,7 +163,7 @@ func (j *severJob) closeNamespace() {
 		_ = j.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
 	j.serverProgress = progressTracker{lastProgressByPort: j.serverProgress.lastProgressByPort}
-	j.connLister, j.stuck = podconns.Lister{}, stuckConnState{}
+	j.connLister, j.stuck, j.separatePorts = podconns.Lister{}, stuckConnState{}, nil
 	j.podSockets, j.sampledClientConns, j.lastPodCheckPassedAt, j.lastPodCheckAttemptAt, j.connsListedAt = nil, reservoirSample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
 }
 

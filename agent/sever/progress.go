@@ -15,6 +15,8 @@ const (
 	// minKeepaliveInterval is the shortest interval at which clients usually send keepalive pings. Messages
 	// that arrive closer together are treated as requests.
 	minKeepaliveInterval = 5 * time.Second
+	// maxForwardDelay is how long after a scan has seen the server's answer a scan must see a sidecar pass it on.
+	maxForwardDelay = time.Second
 	// minConnInactivity is how long data must be unread before it counts as waiting, and how long a connection
 	// must be quiet before it counts as idle.
 	minConnInactivity = 200 * time.Millisecond
@@ -33,6 +35,8 @@ type progressTracker struct {
 	firstScanAt time.Time
 	// lastProgressByPort lacks the ports on which the server hasn't made progress yet.
 	lastProgressByPort map[uint16]time.Time
+	// answeredSidecarAt is when the server last answered a sidecar, by port.
+	answeredSidecarAt map[uint16]time.Time
 	// previousConnsByCookie and currentConnsByCookie hold the connections of the last two scans, by socket cookie. New
 	// connections are left out while there are more than maxSampledConns.
 	previousConnsByCookie, currentConnsByCookie map[uint64]connectionState
@@ -59,7 +63,7 @@ type connectionState struct {
 // beginScan starts a scan. Afterwards, call observeConnection for each connection.
 func (p *progressTracker) beginScan(now time.Time) {
 	if p.firstScanAt.IsZero() {
-		p.firstScanAt = now
+		p.firstScanAt, p.answeredSidecarAt = now, map[uint16]time.Time{}
 	}
 	p.previousConnsByCookie, p.currentConnsByCookie = p.currentConnsByCookie, p.previousConnsByCookie
 	if p.currentConnsByCookie == nil {
@@ -98,10 +102,19 @@ func (p *progressTracker) observeConnection(s podconns.Conn, now time.Time) (reu
 	if known {
 		wrote := current.bytesWritten > previous.bytesWritten+maxControlFrameSize*uint64(max(1, current.segmentsSent-previous.segmentsSent))
 		isAnswering := current.trackRequestsAndResponses(previous, now)
-		if !s.EndsAtSidecar && (consumed && previous.hasWaitedForServer || s.Peer != podconns.Observer && (wrote || isAnswering)) {
+		switch answered := wrote || isAnswering; {
+		case s.EndsAtSidecar:
+		case consumed && previous.hasWaitedForServer, answered && s.Peer == podconns.Client:
 			p.lastProgressByPort[s.Port] = now
+		case answered && s.Peer == podconns.Sidecar:
+			p.answeredSidecarAt[s.Port] = now
 		}
 		current.hasClientSentData = previous.hasClientSentData || current.bytesReceived > previous.bytesReceived
+	}
+	// A sidecar also forwards probes, so an answer to it counts only if a client gets data, too.
+	isForwarded := s.EndsAtSidecar && s.Peer == podconns.Client && current.bytesWritten > previous.bytesWritten
+	if isForwarded && now.Sub(p.answeredSidecarAt[s.Port]) < maxForwardDelay {
+		p.lastProgressByPort[s.Port] = now
 	}
 	p.currentConnsByCookie[s.Cookie] = current
 	return current.hasClientSentData && current.bytesWritten > previous.bytesWritten

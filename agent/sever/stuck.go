@@ -51,28 +51,42 @@ func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrd
 }
 
 // closeStuckConnsOfFailedPod closes the connections of a hung process in a pod that is out of service. The
-// progress of the pod's other processes would otherwise keep them open.
-func (j *severJob) closeStuckConnsOfFailedPod(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (closed int, err error) {
+// progress of the pod's other processes would otherwise keep them open. An error only delays the next check,
+// because it must not keep the severer from closing the connections of a pod that hangs as a whole.
+func (j *severJob) closeStuckConnsOfFailedPod(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (closed int) {
 	if j.severer.findProcesses == nil || order.StuckAfter == nil || now.Before(j.stuck.nextCheckAt) {
-		return 0, nil
+		return 0
 	}
-	_, closed, err = j.closeConnsOfHungProcesses(ctx, order, now)
-	return closed, err
+	_, closed, err := j.closeConnsOfHungProcesses(ctx, order, now)
+	if err != nil && ctx.Err() == nil {
+		j.log.Warn("Can't check whether a process of the server hangs", "error", err)
+		j.stuck.nextCheckAt = now.Add(kernelRefusalRetryDelay)
+	}
+	return closed
+}
+
+// podProcesses returns the processes of the target pod. Call it only if the severer can read processes.
+func (j *severJob) podProcesses() (hungprocess.Processes, error) {
+	if j.stuck.processes == nil {
+		inode, err := j.podSockets.NamespaceInode()
+		if err != nil {
+			return nil, err
+		}
+		j.stuck.processes = j.severer.findProcesses(inode)
+	}
+	return j.stuck.processes, nil
 }
 
 // closeConnsOfHungProcesses checks the pod's processes, and closes as many of the stuck connections as the rate
 // limit allows.
 func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (found hungprocess.Result, closed int, err error) {
 	s := &j.stuck
-	if s.processes == nil {
-		inode, err := j.podSockets.NamespaceInode()
-		if err != nil {
-			return found, 0, err
-		}
-		s.processes = j.severer.findProcesses(inode)
+	processes, err := j.podProcesses()
+	if err != nil {
+		return found, 0, err
 	}
 	began := time.Now()
-	found, err = s.detector.Check(ctx, j.podSockets, s.processes, j.target.Pod, order.StuckAfter.Duration, now)
+	found, err = s.detector.Check(ctx, j.podSockets, processes, j.target.Pod, order.StuckAfter.Duration, now)
 	s.nextCheckAt = now.Add(max(minProcessCheckInterval, restToProcessCheckRatio*time.Since(began)))
 	if err != nil {
 		return found, 0, err

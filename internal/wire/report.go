@@ -149,7 +149,7 @@ type ResourcePressure struct {
 type StuckConnections struct {
 	// Count can be 0 while the process still hangs.
 	Count int `json:"stuckCount"`
-	// CanClose is true if the process has left requests unread. It may still work on the others.
+	// CanClose is false if the process runs and has read the requests, so that it may still work on them.
 	CanClose bool `json:"canClose,omitempty"`
 	// Process is a sentence without a capital and a full stop, such as: process 7 ("node") is stopped.
 	Process string `json:"process"`

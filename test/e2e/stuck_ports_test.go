@@ -71,9 +71,14 @@ func (r *stuckRun) testSidecar(node int, source string) {
 	}
 	twin := r.startHang(h)
 	r.awaitReason("")
+	victim := r.measureHang(h, twin)
+	// The sidecar also forwards the agents' probes, which must not count.
+	for _, f := range r.expectMoved(victim, len(victim.waited)) {
+		if int(f.Status.Moved) != len(victim.waited) {
+			r.t.Errorf("the Failover %s has moved %d clients, want %d", f.Name, f.Status.Moved, len(victim.waited))
+		}
+	}
 	r.awaitStatus(fmt.Sprintf("status.counts.connections to be %d, the number of clients", h.clients), stuckStartTimeout, func(s *v1alpha1.PresenceStatus) bool {
 		return s.Counts.Connections != nil && int(*s.Counts.Connections) == h.clients
 	})
-	victim := r.measureHang(h, twin)
-	r.expectMoved(victim, len(victim.waited))
 }

@@ -110,6 +110,10 @@ func TestStuckFailoverEndsAsMovedOnlyIfNoClientWaits(t *testing.T) {
 			w.reportSevered(3, 1)
 			w.reportKernel(w.running[0], wire.Observation{Stuck: wire.StuckConnections{Count: 1, Process: hungWorker.Process}})
 		}},
+		{"the severer loses sight of the pod", v1alpha1.ReasonNotCounted, "stopped reporting", func(w *restartCluster) {
+			w.reportSevered(2, 0)
+			w.reportKernel(w.running[0], wire.Observation{Result: wire.ProbeSocketsUnreadable})
+		}},
 		{"the severer doesn't act", v1alpha1.ReasonNotCounted, "hasn't reported", func(*restartCluster) {}},
 		{"processes hang in another pod, too", v1alpha1.ReasonPending, "common cause", func(w *restartCluster) { w.reportKernel(w.running[1], wire.Observation{Stuck: hungWorker}) }},
 	} {
@@ -125,6 +129,19 @@ func TestStuckFailoverEndsAsMovedOnlyIfNoClientWaits(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestARequestThatStaysOpenDoesNotDelayTheNextStuckFailover(t *testing.T) {
+	w := newSeveringCluster(t, 3, v1alpha1.ModeAutomatic)
+	w.reportKernel(w.running[0], wire.Observation{Stuck: hungWorker})
+	w.runFor(8 * time.Second)
+	w.reportSevered(3, 1)
+	w.reportKernel(w.running[0], wire.Observation{Stuck: wire.StuckConnections{Count: 1, Process: hungWorker.Process}})
+	w.runFor(80 * time.Second)
+	w.wantFailover(v1alpha1.ReasonTimedOut, "")
+	w.reportKernel(w.running[0], wire.Observation{Stuck: hungWorker})
+	w.runFor(time.Second)
+	w.wantFailover(v1alpha1.ReasonMoving, "")
 }
 
 func TestStuckConnectionsAreOnlyReportedUnlessTheModeIsAutomatic(t *testing.T) {
@@ -148,6 +165,17 @@ func TestConnectionsOfAllPortsAreCounted(t *testing.T) {
 	w.runFor(30 * time.Second)
 	if w.wantFailover(v1alpha1.ReasonMoving, ""); w.failover.Spec.Clients != 19 || w.failover.Status.Pending != 19 {
 		t.Errorf("got %+v, want 19 clients that wait", w.failover)
+	}
+}
+
+func TestAScraperDoesNotKeepADrainFromEnding(t *testing.T) {
+	for others, state := range map[int]string{1: v1alpha1.ReasonMoved, 19: v1alpha1.ReasonTimedOut} {
+		w := newSeveringCluster(t, 3, v1alpha1.ModeAutomatic)
+		w.reportKernel(w.running[0], wire.Observation{Result: wire.ProbeOK, Connections: new(0), OtherPortConnections: others})
+		drain := &v1alpha1.Failover{ObjectMeta: shopObject("drain"), Spec: v1alpha1.FailoverSpec{Presence: "app", Server: "app-0", Reason: v1alpha1.FailoverDrain}}
+		w.apply(core.ObjectUpdate{Failover: w.api.Create(w.now, drain)})
+		w.runFor(2 * time.Minute)
+		w.wantFailover(state, "")
 	}
 }
 

@@ -25,9 +25,9 @@ const (
 	// trialBackoffFactor is how much longer a server stays out after each failed trial, up to maxTimeUntilTrial.
 	trialBackoffFactor = 6
 	maxTimeUntilTrial  = 24 * time.Hour
-	// maxMonitoringConnections is how many connections to a server that is out of service may come from
+	// MaxMonitoringConnections is how many connections to a server that is out of service may come from
 	// monitoring. With more, clients still wait for the server, and a trial has nothing to add.
-	maxMonitoringConnections = 2
+	MaxMonitoringConnections = 2
 )
 
 // DoubtfulStall is the history of a stall that only gauges show, which may be stale. It ends when the server
@@ -75,7 +75,7 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 		s.IsIgnored = true
 	case s.NextTrialAt.IsZero():
 		s.count(now, stalledAfter)
-	case !now.Before(s.NextTrialAt) && e.ClientsMoved && connections <= maxMonitoringConnections:
+	case !now.Before(s.NextTrialAt) && e.ClientsMoved && connections <= MaxMonitoringConnections:
 		*s = DoubtfulStall{IsIgnored: true, TrialCount: s.TrialCount + 1, MonitoringConnections: max(0, connections)}
 	}
 	if s.IsIgnored {

@@ -13,6 +13,7 @@ import (
 
 const (
 	checkInterval, hungAfter = 500 * time.Millisecond, 8 * time.Second
+	otherPort                = 90
 	// The process IDs of a fakePod. All hold the listening socket.
 	primary, goodWorker, testedWorker = 1, 2, 3
 )
@@ -20,7 +21,7 @@ const (
 var (
 	serverAddress = netip.MustParseAddrPort("10.0.0.1:80")
 	agentAddress  = netip.MustParseAddr("10.0.0.99")
-	testPod       = podconns.Pod{Port: 80, Observers: map[netip.Addr]bool{agentAddress: true}}
+	testPod       = podconns.Pod{Port: 80, OtherPorts: []uint16{otherPort}, Observers: map[netip.Addr]bool{agentAddress: true}}
 )
 
 // fakePod has a primary process and two workers. The test describes the connections of testedWorker.
@@ -78,6 +79,7 @@ func (p *fakePod) neverRead(holders ...int) *sockets.Socket {
 	return p.add(sockets.Socket{State: sockets.Established, ReadQueue: 100, TCPInfo: &sockets.TCPInfo{BytesReceived: 100}}, holders...)
 }
 
+func (p *fakePod) IsAnyStopped() bool                { return false }
 func (p *fakePod) Count() int                        { return len(p.processes) }
 func (p *fakePod) Activity(id int) (Activity, error) { return p.activity[id], nil }
 func (p *fakePod) List() (all []Process, err error) {
@@ -154,6 +156,26 @@ func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
 			p.listen(testedWorker)
 			return conns{p.neverRead()}, nil
 		}, 1},
+		{"a stopped worker has read its only request", func(p *fakePod) (conns, func()) {
+			p.processes[testedWorker].IsStopped = true
+			return conns{p.unanswered(testedWorker)}, nil
+		}, 1},
+		{"a blocked worker has an accept queue of its own", func(p *fakePod) (conns, func()) {
+			p.listen(testedWorker)
+			return append(twoUnread(p), p.neverRead()), nil
+		}, 3},
+		{"a blocked program is the only one on another port", func(p *fakePod) (conns, func()) {
+			all := conns{p.add(sockets.Socket{State: sockets.Listen}, testedWorker), p.neverRead(), p.neverRead()}
+			for _, s := range all {
+				s.Local = netip.AddrPortFrom(s.Local.Addr(), otherPort)
+			}
+			return all[1:], nil
+		}, 2},
+		{"a worker computes, and a library's thread polls", func(p *fakePod) (conns, func()) {
+			return twoUnread(p), func() {
+				p.activity[testedWorker] = Activity{IsMainThreadRunning: true, NetworkWakeups: p.activity[testedWorker].NetworkWakeups + 1}
+			}
+		}, 2},
 		{"other workers empty the shared accept queue sooner or later", func(p *fakePod) (conns, func()) {
 			p.processes[testedWorker].IsStopped = true
 			p.neverRead()
@@ -246,15 +268,26 @@ func TestAProcessStaysHungUntilItWorks(t *testing.T) {
 	request := p.unanswered(testedWorker)
 	p.unread(testedWorker)
 	p.unread(testedWorker)
-	if r := p.checkFor(t, hungAfter, nil); !r.HasUnreadRequests {
-		t.Fatalf("got %+v, want unread requests", r)
+	if r := p.checkFor(t, hungAfter, nil); !r.IsProven {
+		t.Fatalf("got %+v, want a proven hang", r)
 	}
 	p.sockets = p.sockets[:2] // the severer has closed them
-	if r := p.checkFor(t, time.Minute, nil); r.Description == "" || r.WaitingConns != 1 || r.HasUnreadRequests || len(r.Closable) > 0 {
+	if r := p.checkFor(t, time.Minute, nil); r.Description == "" || r.WaitingConns != 1 || r.IsProven || len(r.Closable) > 0 {
 		t.Errorf("got %+v, want one waiting connection that stays open", r)
 	}
 	request.TCPInfo.BytesAcked += 100
 	if r := p.checkFor(t, 0, nil); r.WaitingConns > 0 || r.Description != "" {
 		t.Errorf("got %+v after the process has answered", r)
+	}
+}
+
+func TestAPortOfASeparateProgramIsFound(t *testing.T) {
+	for holder, want := range map[int][]uint16{testedWorker: {}, 4: {otherPort}} {
+		p := newFakePod()
+		p.processes[4] = &Process{ID: 4}
+		p.add(sockets.Socket{State: sockets.Listen}, holder).Local = netip.AddrPortFrom(serverAddress.Addr(), otherPort)
+		if got, err := PortsOfOtherProcesses(t.Context(), fakeNamespace{p}, p, testPod); err != nil || !slices.Equal(got, want) {
+			t.Errorf("if process %d listens, got %v and the error %v, want %v", holder, got, err, want)
+		}
 	}
 }

@@ -1,9 +1,11 @@
 package hungprocess
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,14 +18,22 @@ const (
 	// processListTTL is how long the list of the node's processes is reused. A newer process has few
 	// connections yet.
 	processListTTL = 10 * time.Second
+	// maxOpenFiles limits the open files of a pod's processes together, because a check keeps all sockets in
+	// memory.
+	maxOpenFiles = 100000
 	// maxThreads limits how many threads of a process are read.
 	maxThreads = 256
 )
+
+// The states of a thread in /proc/PID/stat.
+const stateRunning, stateSleeping, stateStopped = "R", "S", "T"
 
 // Processes reads the processes of one pod.
 type Processes interface {
 	// Count returns the number of processes, including the pod's sandbox. It is much cheaper than List.
 	Count() int
+	// IsAnyStopped reports whether a signal has stopped a process. It is cheaper than List.
+	IsAnyStopped() bool
 	// List returns the processes that hold sockets.
 	List() ([]Process, error)
 	Activity(id int) (Activity, error)
@@ -43,7 +53,8 @@ type Process struct {
 type Activity struct {
 	// IsEventLoopIdle is true if the main thread waits in epoll, or if the kernel hides where it waits. Waiting
 	// in poll doesn't count, because blocking database drivers do that, too.
-	IsEventLoopIdle bool
+	IsEventLoopIdle     bool
+	IsMainThreadRunning bool
 	// NetworkWakeups is how often the threads that now wait for the network have woken up.
 	NetworkWakeups uint64
 }
@@ -102,19 +113,35 @@ func (p podProcesses) Count() int {
 	return len(all)
 }
 
+func (p podProcesses) IsAnyStopped() bool {
+	all, _ := p.node.find(p.namespace) // List returns the error
+	return slices.ContainsFunc(all, func(proc procfs.Proc) bool {
+		stat, err := proc.Stat()
+		return err == nil && stat.State == stateStopped
+	})
+}
+
 func (p podProcesses) List() (list []Process, err error) {
 	all, err := p.node.find(p.namespace)
+	openFiles := 0
 	for _, proc := range all {
-		if process, ok := readProcess(proc); ok {
+		n, _ := proc.FileDescriptorsLen() // FileDescriptorTargets returns the same error
+		if openFiles += n; openFiles > maxOpenFiles {
+			return nil, fmt.Errorf("the pod has more than %d open files", maxOpenFiles)
+		}
+		targets, err := proc.FileDescriptorTargets() // a process that has ended has none
+		if errors.Is(err, os.ErrPermission) {
+			return nil, fmt.Errorf("%w: the severer needs CAP_SYS_PTRACE and CAP_DAC_READ_SEARCH", err)
+		}
+		if process, ok := readProcess(proc, targets); ok {
 			list = append(list, process)
 		}
 	}
 	return list, err
 }
 
-// readProcess returns false if the process has ended or holds no socket.
-func readProcess(proc procfs.Proc) (p Process, ok bool) {
-	targets, _ := proc.FileDescriptorTargets() // a process that has ended has none
+// readProcess returns false if the process has ended or holds no socket. targets names its open files.
+func readProcess(proc procfs.Proc, targets []string) (p Process, ok bool) {
 	for _, target := range targets {
 		if number, isSocket := strings.CutPrefix(target, "socket:["); isSocket {
 			if inode, err := strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 32); err == nil {
@@ -126,7 +153,7 @@ func readProcess(proc procfs.Proc) (p Process, ok bool) {
 		return p, false
 	}
 	stat, err := proc.Stat()
-	p.ID, p.IDInContainer, p.Name, p.IsStopped = proc.PID, proc.PID, stat.Comm, stat.State == "T"
+	p.ID, p.IDInContainer, p.Name, p.IsStopped = proc.PID, proc.PID, stat.Comm, stat.State == stateStopped
 	if status, err := proc.NewStatus(); err == nil && len(status.NSpids) > 0 {
 		p.IDInContainer = int(status.NSpids[len(status.NSpids)-1])
 	}
@@ -139,11 +166,10 @@ func (p podProcesses) Activity(id int) (a Activity, err error) {
 		return a, fmt.Errorf("list the threads of process %d: %w", id, err)
 	}
 	for _, thread := range threads[:min(len(threads), maxThreads)] {
-		function, _ := thread.Wchan() // empty if the thread runs, or if the kernel hides the name
 		if thread.PID == id {
-			a.IsEventLoopIdle = isEpollFunction(function) || function == "" && sleepsInHiddenFunction(thread)
+			a.readMainThread(thread)
 		}
-		if !isNetworkWaitFunction(function) {
+		if function, _ := thread.Wchan(); !isNetworkWaitFunction(function) {
 			continue
 		}
 		if status, err := thread.NewStatus(); err == nil { // otherwise the thread has ended
@@ -153,11 +179,13 @@ func (p podProcesses) Activity(id int) (a Activity, err error) {
 	return a, nil
 }
 
-// sleepsInHiddenFunction reports whether a thread sleeps, and the kernel doesn't say where.
-func sleepsInHiddenFunction(thread procfs.Proc) bool {
-	stat, err := thread.Stat()
-	function, _ := thread.Wchan() // read it again, because the thread may have just begun to sleep
-	return err == nil && stat.State == "S" && function == ""
+// readMainThread sets the fields about the main thread.
+func (a *Activity) readMainThread(thread procfs.Proc) {
+	before, _ := thread.Wchan() // empty if the thread runs, or if the kernel hides the name
+	stat, _ := thread.Stat()
+	after, _ := thread.Wchan() // read it again, because the thread may have just begun to sleep
+	isHidden := stat.State == stateSleeping && before == "" && after == ""
+	a.IsEventLoopIdle, a.IsMainThreadRunning = isEpollFunction(before) || isEpollFunction(after) || isHidden, stat.State == stateRunning
 }
 
 // isEpollFunction reports whether a thread that sleeps in this kernel function waits in epoll. The name depends

@@ -19,6 +19,10 @@ import (
 // connect to themselves without one, for example from an exporter of metrics.
 const redirectCheckInterval = 5 * time.Second
 
+// redirectRefreshInterval is the shortest time between two readings of the redirects to a known sidecar. A
+// newer connection counts for the main port until then.
+const redirectRefreshInterval = time.Second
+
 // Namespace is the network namespace of a pod.
 type Namespace interface {
 	List(ctx context.Context, q sockets.Query, visit func(sockets.Socket) error) error
@@ -99,7 +103,7 @@ type Lister struct {
 
 // List calls visit for each connection to the pod's ports. q selects the states and the details.
 func (l *Lister) List(ctx context.Context, ns Namespace, pod Pod, q sockets.Query, now time.Time, visit func(Conn)) error {
-	if l.redirectsCheckedAt.IsZero() || len(l.sidecarPorts) > 0 {
+	if l.redirectsCheckedAt.IsZero() || len(l.sidecarPorts) > 0 && now.Sub(l.redirectsCheckedAt) >= redirectRefreshInterval {
 		l.readRedirects(ns, pod, now)
 	}
 	var portsWithInternalPeers []uint16

@@ -67,7 +67,7 @@ func (s Step) remainingConnections(in StepInput) int {
 		return 0 // the connections ended with their pod
 	case in.Connections.UnreadableReason != "" && (d == nil || d.Connections+d.Remaining == 0):
 		return -1 // the severer finds no connections because it can't see them
-	case s.Status.Sever != nil && d != nil && d.Port != 0 && in.ServerState != verdict.Dead:
+	case s.Status.Sever != nil && d != nil && d.Port != 0 && (in.ServerState != verdict.Dead || in.Connections.OnSourceServer > 0):
 		return int(d.Remaining)
 	}
 	return in.Connections.OnSourceServer

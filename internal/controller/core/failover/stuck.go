@@ -18,7 +18,8 @@ const stuckDelayFactor, minStuckDelay = 2, 4 * time.Second
 // StuckConnections is what the controller knows about the connections that wait for one hung process of a
 // server.
 type StuckConnections struct {
-	// Count is the number that the severer on the server's node reports.
+	// Count is the number that the severer on the server's node reports. It is negative if the severer doesn't
+	// report.
 	Count int
 	// BlockedReason says why they must not be closed now. It is empty if they may be.
 	BlockedReason string
@@ -44,7 +45,8 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	if !c.Initialized || closed > int(s.Status.Moved) || in.Stuck.BlockedReason != "" {
 		c.Initialized, c.LastProgressAt = true, in.Now
 	}
-	if left > 0 || closed > int(s.Status.Moved) || c.NoConnectionsSince.IsZero() {
+	isCounted := in.Stuck.Count >= 0
+	if left = max(left, 0); left > 0 || !isCounted || closed > int(s.Status.Moved) || c.NoConnectionsSince.IsZero() {
 		c.NoConnectionsSince = in.Now
 	}
 	if closed > 0 && s.Status.FirstMovedAt == nil {
@@ -52,13 +54,15 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	}
 	s.Status.Moved, s.Status.MovedBy.Severed, s.Status.Pending = int32(closed), int32(closed), int32(left)
 
-	isSettled := left == 0 && in.Now.Sub(c.NoConnectionsSince) >= minTimeWithoutConnections
+	isSettled := in.Now.Sub(c.NoConnectionsSince) >= minTimeWithoutConnections
 	isOverdue := in.Now.Sub(c.LastProgressAt) >= in.Sever.stuckAfter()+MinMoveTimeout
 	switch {
 	case isSettled && closed > 0:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections of a hung process, and no other waits for it. The pod stays in service.", closed))
 	case isSettled:
 		return s.finish(fo, in, v1alpha1.ReasonRecovered, "No connection waits for the process any more, so the severer closed none.")
+	case isOverdue && !isCounted:
+		return s.finish(fo, in, v1alpha1.ReasonNotCounted, "The severer on the server's node has stopped reporting, so clients may still wait.")
 	case isOverdue && !hasReport:
 		return s.finish(fo, in, v1alpha1.ReasonNotCounted, "No connections were closed. "+cmp.Or(in.Sever.SevererMessage, "The severer on the server's node hasn't reported."))
 	case isOverdue:

@@ -151,6 +151,11 @@ func (g *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts
 		switch {
 		case name == server && e.Kernel.ObserverOnline:
 			s.OnSourceServer = e.Kernel.AllConnections()
+			// Prometheus keeps a connection to each pod, also to one that is out of service. It doesn't keep a
+			// drain from ending.
+			if !g.Judgement.Verdicts[name].State.IsFailed() && e.Kernel.OtherPortConnections <= verdict.MaxMonitoringConnections {
+				s.OnSourceServer = e.Kernel.Connections
+			}
 			if e.Kernel.Result == string(wire.ProbeSocketsUnreadable) {
 				s.UnreadableReason = e.Kernel.Detail
 			}

@@ -13,8 +13,8 @@ import (
 )
 
 // After a Failover with the reason Stuck has ended, the next one for the same pod waits for stuckRetryDelay.
-// It waits for failedStuckRetryDelay if the last one only advised, or couldn't free the clients.
-const stuckRetryDelay, failedStuckRetryDelay = 2 * time.Second, 10 * time.Minute
+// It waits longer if the last one could close nothing, or only advised.
+const stuckRetryDelay, failedStuckRetryDelay, advisedStuckRetryDelay = 2 * time.Second, 5 * time.Minute, 10 * time.Minute
 
 // StuckServer is a working server in which one process hangs.
 type StuckServer struct {
@@ -74,7 +74,10 @@ func delaysNextStuckFailover(fo *v1alpha1.Failover, mode v1alpha1.FailoverMode, 
 		return !failover.IsFinished(fo)
 	}
 	delay := stuckRetryDelay
-	if reason := failover.ProcessingReason(fo); reason == v1alpha1.ReasonTimedOut || reason == v1alpha1.ReasonNotCounted || reason == v1alpha1.ReasonAdvised && mode == v1alpha1.ModeAdvise {
+	switch reason := failover.ProcessingReason(fo); {
+	case reason == v1alpha1.ReasonAdvised && mode == v1alpha1.ModeAdvise:
+		delay = advisedStuckRetryDelay
+	case (reason == v1alpha1.ReasonTimedOut || reason == v1alpha1.ReasonNotCounted) && fo.Status.Moved == 0:
 		delay = failedStuckRetryDelay
 	}
 	return now.Sub(fo.Status.CompletedAt.Time) < delay
@@ -82,8 +85,8 @@ func delaysNextStuckFailover(fo *v1alpha1.Failover, mode v1alpha1.FailoverMode, 
 
 // stuckConnections returns the input for a server's Failover with the reason Stuck.
 func (g *MemberGroup) stuckConnections(r *Result, server string) failover.StuckConnections {
-	in := failover.StuckConnections{BlockedReason: g.StuckBlockedReason}
-	if k := g.Evidence[server].Kernel; k.ObserverOnline {
+	in := failover.StuckConnections{Count: -1, BlockedReason: g.StuckBlockedReason}
+	if k := g.Evidence[server].Kernel; hasKernelReport(k) {
 		in.Count = k.Stuck.Count
 	}
 	if brake := g.FailoverBrake(r); brake.FailoverStopped {

@@ -1,0 +1,141 @@
+package hungprocess
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// socketScan collects one listing of a pod's sockets.
+type socketScan struct {
+	now               time.Time
+	holdersByInode    map[uint32][]*worker
+	previous, current map[uint64]connState // by socket cookie
+	queues            map[uint16]acceptQueue
+	unclaimed         []unclaimedConn
+}
+
+// connState is the state of a connection at one check.
+type connState struct {
+	bytesRead, bytesWritten uint64
+	unreadSince             time.Time // zero if no data waits
+}
+
+// acceptQueue describes the listening sockets of one port.
+type acceptQueue struct {
+	holders   []*worker
+	addresses []netip.Addr
+	// isPerWorker is true if several sockets listen on one address (SO_REUSEPORT). The kernel then assigns each
+	// connection to one worker. Otherwise any worker may accept it.
+	isPerWorker bool
+}
+
+// unclaimedConn is a connection with data of which no process has read a byte.
+type unclaimedConn struct {
+	socket      sockets.Socket
+	unreadSince time.Time
+}
+
+func newSocketScan(holdersByInode map[uint32][]*worker, previous map[uint64]connState, now time.Time) *socketScan {
+	return &socketScan{now: now, holdersByInode: holdersByInode, previous: previous, current: map[uint64]connState{}, queues: map[uint16]acceptQueue{}}
+}
+
+func (scan *socketScan) addSocket(s sockets.Socket, isObserver bool) {
+	holders := scan.holdersByInode[s.Inode]
+	for _, w := range holders {
+		w.servesPorts = true
+	}
+	switch {
+	case s.State == sockets.Listen:
+		scan.addListener(s, holders)
+	case s.TCPInfo != nil:
+		c := scan.trackProgress(s, holders)
+		if isObserver {
+			return
+		}
+		if len(holders) == 1 { // a child process may have inherited a connection that it doesn't serve
+			holders[0].addConn(s, c, scan.now)
+		}
+		if s.ReadQueue > 0 && c.bytesRead == 0 && len(scan.unclaimed) < maxClosableConns {
+			scan.unclaimed = append(scan.unclaimed, unclaimedConn{s, c.unreadSince})
+		}
+	}
+}
+
+func (scan *socketScan) addListener(s sockets.Socket, holders []*worker) {
+	q := scan.queues[s.Local.Port()]
+	q.isPerWorker = q.isPerWorker || slices.Contains(q.addresses, s.Local.Addr())
+	q.addresses = appendOnce(q.addresses, s.Local.Addr())
+	for _, w := range holders {
+		q.holders = appendOnce(q.holders, w)
+	}
+	scan.queues[s.Local.Port()] = q
+}
+
+// trackProgress compares a connection with its state at the last check, and credits its holders with any
+// progress.
+func (scan *socketScan) trackProgress(s sockets.Socket, holders []*worker) connState {
+	info := s.TCPInfo
+	c := connState{bytesRead: info.BytesReceived - min(info.BytesReceived, uint64(s.ReadQueue)), bytesWritten: info.BytesAcked + uint64(s.WriteQueue)}
+	before, known := scan.previous[s.Cookie]
+	hasRead := c.bytesRead > before.bytesRead
+	if s.ReadQueue > 0 {
+		if c.unreadSince = before.unreadSince; hasRead || c.unreadSince.IsZero() {
+			c.unreadSince = scan.now.Add(-info.TimeSinceLastReceive)
+		}
+	}
+	scan.current[s.Cookie] = c
+	for _, w := range holders {
+		switch {
+		case w.firstSeenAt.Equal(scan.now):
+			w.lastProgressAt = timing.Latest(w.lastProgressAt, lastKnownProgress(s, scan.now))
+		case !known || hasRead || c.bytesWritten > before.bytesWritten:
+			w.hasProgressed = true
+		}
+	}
+	return c
+}
+
+// lastKnownProgress returns when the process last wrote to a connection or read from it, as far as the kernel's
+// timestamps show.
+func lastKnownProgress(s sockets.Socket, now time.Time) (at time.Time) {
+	if s.TCPInfo.BytesAcked > 0 {
+		at = now.Add(-s.TCPInfo.TimeSinceLastSend)
+	}
+	if s.TCPInfo.BytesReceived > 0 && s.ReadQueue == 0 {
+		at = timing.Latest(at, now.Add(-s.TCPInfo.TimeSinceLastReceive))
+	}
+	return at
+}
+
+// blameQueuedConns counts the connections in an accept queue as evidence against the processes that alone could
+// accept them.
+func (scan *socketScan) blameQueuedConns() {
+	for _, c := range scan.unclaimed {
+		if c.socket.Inode != 0 {
+			continue
+		}
+		q := scan.queues[c.socket.Local.Port()]
+		areAllStopped := !slices.ContainsFunc(q.holders, func(w *worker) bool { return !w.IsStopped })
+		for _, w := range q.holders {
+			if len(q.holders) == 1 || areAllStopped || q.isPerWorker && w.IsStopped {
+				w.evidenceSince = append(w.evidenceSince, c.unreadSince)
+			}
+		}
+	}
+}
+
+// mayWaitForSuspect reports whether a connection may wait for a suspect that doesn't hold it yet. It can be in
+// an accept queue, or in a primary process that has passed it on, as in Node.js. A process that serves
+// connections itself isn't such a primary process.
+func (scan *socketScan) mayWaitForSuspect(c unclaimedConn) bool {
+	if c.socket.Inode != 0 {
+		return !slices.ContainsFunc(scan.holdersByInode[c.socket.Inode], func(w *worker) bool { return w.hasReadData || w.IsStopped || w.isSuspect() })
+	}
+	q := scan.queues[c.socket.Local.Port()]
+	canAccept := func(w *worker) bool { return !w.IsStopped && !w.isSuspect() }
+	return slices.ContainsFunc(q.holders, (*worker).isSuspect) && (q.isPerWorker || !slices.ContainsFunc(q.holders, canAccept))
+}

@@ -1,0 +1,100 @@
+package hungprocess
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// worker is the state of one process.
+type worker struct {
+	firstSeenAt, lastProgressAt time.Time
+	// neglectedSince is when enough connections began to wait. It stays set after they have ended, until the
+	// process makes progress.
+	neglectedSince time.Time
+	wakeups        uint64
+	hasWakeups     bool
+	workerScan
+}
+
+// workerScan is what one check has found about a process.
+type workerScan struct {
+	Process
+	servesPorts, hasProgressed, hasReadData bool
+	// waitingConns is the number of its connections with a request, read or not. evidenceSince has the time
+	// since which each request waits that counts against the process.
+	waitingConns  int
+	evidenceSince []time.Time
+	closable      []sockets.Socket
+}
+
+// LooksUnanswered reports whether the server has read a request on a connection, and has sent nothing since. A
+// fast server answers within one tick of the kernel's clock, so equal times count as answered.
+func LooksUnanswered(s sockets.Socket) bool {
+	info := s.TCPInfo
+	return info.BytesReceived > uint64(s.ReadQueue) && (info.BytesAcked+uint64(s.WriteQueue) == 0 || info.TimeSinceLastSend > info.TimeSinceLastReceive)
+}
+
+// addConn adds a connection that only this process holds.
+func (w *worker) addConn(s sockets.Socket, c connState, now time.Time) {
+	w.hasReadData = w.hasReadData || c.bytesRead > 0
+	switch {
+	case s.ReadQueue > 0:
+		w.waitingConns, w.evidenceSince = w.waitingConns+1, append(w.evidenceSince, c.unreadSince)
+	case LooksUnanswered(s) && w.IsStopped:
+		w.waitingConns, w.evidenceSince = w.waitingConns+1, append(w.evidenceSince, now.Add(-s.TCPInfo.TimeSinceLastReceive))
+	case LooksUnanswered(s):
+		w.waitingConns++
+		return // the process may still work on the request
+	}
+	if w.isSuspect() && len(w.closable) < maxClosableConns {
+		w.closable = append(w.closable, s)
+	}
+}
+
+// updateSuspicion decides whether the process neglects its connections.
+func (w *worker) updateSuspicion(processes Processes, now time.Time) {
+	if !w.isSuspect() && w.hasEnoughEvidence() {
+		slices.SortFunc(w.evidenceSince, time.Time.Compare)
+		w.neglectedSince = w.evidenceSince[w.minEvidence()-1]
+	}
+	if w.hasProgressed || w.isSuspect() && !w.IsStopped && w.waitsForNetwork(processes) {
+		w.lastProgressAt, w.neglectedSince = now, time.Time{}
+	}
+}
+
+func (w *worker) isSuspect() bool { return !w.neglectedSince.IsZero() }
+
+func (w *worker) hasEnoughEvidence() bool { return len(w.evidenceSince) >= w.minEvidence() }
+
+func (w *worker) minEvidence() int {
+	if w.IsStopped {
+		return 1
+	}
+	return minUnreadConns
+}
+
+// waitsForNetwork reports whether the process is ready to serve connections. A process that has ended counts
+// as ready, because the kernel closes its connections. While the main thread computes, other threads don't
+// count: they may belong to a library, such as a client of Kafka.
+func (w *worker) waitsForNetwork(processes Processes) bool {
+	a, err := processes.Activity(w.ID)
+	hasWokenUp := w.hasWakeups && a.NetworkWakeups > 0 && a.NetworkWakeups != w.wakeups
+	w.wakeups, w.hasWakeups = a.NetworkWakeups, true
+	return err != nil || a.IsEventLoopIdle || hasWokenUp && !a.IsMainThreadRunning
+}
+
+// hungFor returns how long the process has neglected its connections.
+func (w *worker) hungFor(now time.Time) time.Duration {
+	return min(now.Sub(timing.Latest(w.neglectedSince, w.lastProgressAt)), 2*now.Sub(w.firstSeenAt))
+}
+
+func (w *worker) describe() string {
+	if w.IsStopped {
+		return fmt.Sprintf("process %d (%q) is stopped", w.IDInContainer, w.Name)
+	}
+	return fmt.Sprintf("process %d (%q) serves none of its connections", w.IDInContainer, w.Name)
+}
