@@ -35,12 +35,15 @@ func TestStuck(t *testing.T) {
 	defer s.saveTimeline(t, stuckNamespace, time.Now())
 
 	// Rollcall waits longer if pods of several Presences stall on one node. So the cases of a group have their victims
-	// on different nodes, except those in which the pod goes on answering.
+	// on different nodes. With larger groups, healthy pods wait for the two cores of a small machine.
 	t.Run("services", func(t *testing.T) {
 		groups := [][]stuckCase{
-			{secondPortCase(0), istioCase(1), stoppedNodeWorkerCase(2), nginxWorkerCase(2)},
-			{healthPortCase(0), linkerdCase(1), blockedNodeWorkerCase(2), gunicornWorkerCase(2)},
-			{onlyPodCase(0), stalledWorkerCase(1), redisScriptCase(2), policyCase()},
+			{onlyPodCase(0), stalledWorkerCase(1), policyCase()},
+			{secondPortCase(0), redisScriptCase(2)},
+			{istioCase(1), nginxWorkerCase(2)},
+			{healthPortCase(0), gunicornWorkerCase(2)},
+			{linkerdCase(1), stoppedNodeWorkerCase(2)},
+			{blockedNodeWorkerCase(2)},
 		}
 		slowest := []stuckCase{fewConnectionsCase()}
 		var background sync.WaitGroup
