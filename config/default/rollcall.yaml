@@ -3982,13 +3982,15 @@ webhooks:
           object.metadata.?annotations[?'out-of-service.rollcall.dev/rollcall-system'].orValue('') != ''
           && has(object.endpoints) && object.endpoints != null
           && authorizer.serviceAccount('rollcall-system', 'rollcall-installation').group('rollcall.dev').resource('presences').subresource('nodes').namespace('rollcall-system').check('own').allowed()
-      # So the fallback isn't called after the first webhook has marked the endpoints. The list with
-      # one item stands in for a variable, which webhooks don't have.
+      # So the fallback isn't called after the first webhook has marked the endpoints. The lists with
+      # one item stand in for variables, which webhooks don't have.
       - name: not-marked-yet
         expression: >-
           object.metadata.?annotations[?'out-of-service.rollcall.dev/rollcall-system'].hasValue()
           && [object.metadata.annotations['out-of-service.rollcall.dev/rollcall-system'].split(',').filter(uid, uid != '')].exists(uids,
-          object.endpoints.exists(e, !(!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false)) && e.?targetRef.?uid.orValue('') in uids))
+          [object.endpoints.all(other, !other.?conditions.?ready.orValue(true))].exists(noneIsReady,
+          object.endpoints.exists(e, (!(!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false)) || noneIsReady && e.?conditions.?serving.orValue(true))
+          && e.?targetRef.?uid.orValue('') in uids)))
   - name: webhook-fallback.out-of-service.rollcall.dev
     admissionReviewVersions: [v1]
     clientConfig:
@@ -4007,13 +4009,15 @@ webhooks:
           object.metadata.?annotations[?'out-of-service.rollcall.dev/rollcall-system'].orValue('') != ''
           && has(object.endpoints) && object.endpoints != null
           && authorizer.serviceAccount('rollcall-system', 'rollcall-installation').group('rollcall.dev').resource('presences').subresource('nodes').namespace('rollcall-system').check('own').allowed()
-      # So the fallback isn't called after the first webhook has marked the endpoints. The list with
-      # one item stands in for a variable, which webhooks don't have.
+      # So the fallback isn't called after the first webhook has marked the endpoints. The lists with
+      # one item stand in for variables, which webhooks don't have.
       - name: not-marked-yet
         expression: >-
           object.metadata.?annotations[?'out-of-service.rollcall.dev/rollcall-system'].hasValue()
           && [object.metadata.annotations['out-of-service.rollcall.dev/rollcall-system'].split(',').filter(uid, uid != '')].exists(uids,
-          object.endpoints.exists(e, !(!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false)) && e.?targetRef.?uid.orValue('') in uids))
+          [object.endpoints.all(other, !other.?conditions.?ready.orValue(true))].exists(noneIsReady,
+          object.endpoints.exists(e, (!(!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false)) || noneIsReady && e.?conditions.?serving.orValue(true))
+          && e.?targetRef.?uid.orValue('') in uids)))
 ---
 # Source: rollcall/templates/admission.yaml
 # Each installation has this policy. They are identical, so they don't conflict.
@@ -4211,15 +4215,15 @@ spec:
         variables.annotations.filter(k, k.startsWith('out-of-service.rollcall.dev/'))
         .map(k, string(variables.annotations[k])).join(',').split(',').filter(uid, uid != '')
     # Before Kubernetes 1.33, CEL can't walk two lists side by side. So the conditions of each endpoint
-    # become two letters, and the old ones must match the new ones as a regular expression. An endpoint
-    # that admission has marked matches any.
+    # become three letters, and the old ones must match the new ones as a regular expression. An endpoint
+    # that admission has marked matches any, but can't begin to serve.
     - name: oldConditions
       expression: >-
-        oldObject.endpoints.map(e, (e.?conditions.?ready.orValue(true) ? 'R' : 'r') + (e.?conditions.?terminating.orValue(false) ? 'T' : 't')).join()
+        oldObject.endpoints.map(e, (e.?conditions.?ready.orValue(true) ? 'R' : 'r') + (e.?conditions.?terminating.orValue(false) ? 'T' : 't') + (e.?conditions.?serving.orValue(true) ? 'S' : 's')).join()
     - name: conditions
       expression: >-
         object.endpoints.map(e, (!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false)) && e.?targetRef.?uid.orValue('') in variables.uids
-        ? '..' : (e.?conditions.?ready.orValue(true) ? 'R' : 'r') + (e.?conditions.?terminating.orValue(false) ? 'T' : 't')).join()
+        ? (e.?conditions.?serving.orValue(true) ? '..S' : '...') : (e.?conditions.?ready.orValue(true) ? 'R' : 'r') + (e.?conditions.?terminating.orValue(false) ? 'T' : 't') + (e.?conditions.?serving.orValue(true) ? 'S' : 's')).join()
   validations:
     - expression: >-
         object.?ports == oldObject.?ports
@@ -4241,9 +4245,8 @@ spec:
         object.endpoints.map(e, e.?nodeName) == oldObject.endpoints.map(e, e.?nodeName) &&
         object.endpoints.map(e, e.?zone) == oldObject.endpoints.map(e, e.?zone) &&
         object.endpoints.map(e, e.?hints) == oldObject.endpoints.map(e, e.?hints) &&
-        object.endpoints.map(e, e.?conditions.?serving) == oldObject.endpoints.map(e, e.?conditions.?serving) &&
         variables.oldConditions.matches('^' + variables.conditions + '$')
-        && object.endpoints.exists(e, e.?conditions.?ready.orValue(true)))
+        && (!object.endpoints.all(other, !other.?conditions.?ready.orValue(true)) || oldObject.endpoints.all(other, !other.?conditions.?ready.orValue(true))))
       message: "Rollcall's controller may change only the annotation out-of-service.rollcall.dev/rollcall-system and the label rollcall.dev/resync of an EndpointSlice, not its endpoints"
       reason: Forbidden
 ---

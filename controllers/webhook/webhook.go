@@ -11,6 +11,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	admissionv1 "k8s.io/api/admission/v1"
@@ -73,23 +74,28 @@ func allowWithWarning(cause any) admission.Response {
 //
 // It marks no pod unless another endpoint of the slice is ready. So a Service keeps its last endpoint, even
 // if no controller removes the annotation.
+//
+// If no endpoint is ready, kube-proxy falls back to terminating endpoints that serve. A listed pod that is
+// already terminating then stops serving, so that kube-proxy refuses new connections and clients try again.
 func MarkOutOfService(slice *discoveryv1.EndpointSlice, installation string) *discoveryv1.EndpointSlice {
 	uids := map[types.UID]bool{}
 	for uid := range strings.SplitSeq(slice.Annotations[v1alpha1.OutOfServiceAnnotation(installation)], ",") {
 		uids[types.UID(uid)] = uid != ""
 	}
+	isListed := func(e discoveryv1.Endpoint) bool { return e.TargetRef != nil && uids[e.TargetRef.UID] }
+	isReady := func(e discoveryv1.Endpoint) bool { return e.Conditions.Ready == nil || *e.Conditions.Ready }
+	anyIsReady := slices.ContainsFunc(slice.Endpoints, isReady)
+	anotherIsReady := slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool { return isReady(e) && !isListed(e) })
+
 	marked := slice.DeepCopy()
-	anotherIsReady := false
-	for i := range marked.Endpoints {
-		switch e := &marked.Endpoints[i]; {
-		case e.TargetRef != nil && uids[e.TargetRef.UID]:
-			e.Conditions.Ready, e.Conditions.Terminating = new(false), new(true)
-		case e.Conditions.Ready == nil || *e.Conditions.Ready:
-			anotherIsReady = true
+	for i, e := range slice.Endpoints {
+		switch conditions := &marked.Endpoints[i].Conditions; {
+		case !isListed(e):
+		case anotherIsReady:
+			conditions.Ready, conditions.Terminating = new(false), new(true)
+		case !anyIsReady && conditions.Terminating != nil && *conditions.Terminating:
+			conditions.Serving = new(false)
 		}
-	}
-	if !anotherIsReady {
-		return slice.DeepCopy()
 	}
 	return marked
 }

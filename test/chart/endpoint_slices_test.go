@@ -222,6 +222,9 @@ func TestAdmissionMarksNamedEndpoints(t *testing.T) {
 			{name: "the only endpoint stays", before: "R", named: podUIDs(0), want: "R"},
 			{name: "the last ready endpoint stays", before: "RNTX", named: podUIDs(0), want: "RNTX"},
 			{name: "all stay if all ready ones are named", before: "RRN", named: podUIDs(0, 1), want: "RRN"},
+			{name: "a terminating pod stops serving if no pod is ready", before: "TNT", named: podUIDs(0), want: "XNT"},
+			{name: "a pod that isn't terminating stays so if no pod is ready", before: "NT", named: podUIDs(0), want: "NT"},
+			{name: "a terminating pod serves as long as a named pod is ready", before: "TR", named: podUIDs(0, 1), want: "TR"},
 			{name: "a pod of another slice changes nothing", before: "RR", named: podUIDs(7), want: "RR"},
 			{name: "the beginning of a UID names no pod", before: "RR", named: podUIDs(0)[:35], want: "RR"},
 			{name: "an empty annotation names no pod", before: "RR", named: "", want: "RR", withoutPod: true},
@@ -365,6 +368,7 @@ func TestControllerCanChangeOnlyItsAnnotationAndLabelOfSlices(t *testing.T) {
 			"making an endpoint ready":              add("/endpoints/2/conditions/ready", "true"),
 			"making an endpoint ready by default":   remove("/endpoints/2/conditions/ready"),
 			"making an endpoint serve":              add("/endpoints/2/conditions/serving", "true"),
+			"stopping an endpoint from serving":     add("/endpoints/3/conditions/serving", "false"),
 			"ending the termination of an endpoint": add("/endpoints/3/conditions/terminating", "false"),
 			"marking an endpoint that isn't named":  add("/endpoints/1/conditions", marked),
 			"changing the pod of an endpoint":       add("/endpoints/1/targetRef/name", `"other"`),
@@ -394,6 +398,9 @@ func TestControllerCanChangeOnlyItsAnnotationAndLabelOfSlices(t *testing.T) {
 		}
 		if err := patch(annotate(0, 1, 2), add("/endpoints/2/conditions/ready", "true")); err == nil {
 			t.Error("the controller can make a named endpoint ready")
+		}
+		if err := patch(annotate(2), add("/endpoints/2/conditions/serving", "true")); err == nil {
+			t.Error("the controller can make a named endpoint serve")
 		}
 	})
 }

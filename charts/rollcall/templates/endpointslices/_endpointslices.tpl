@@ -52,6 +52,11 @@ object.metadata.?annotations[?'{{ include "rollcall.slices.annotation" . }}'].or
 (!e.?conditions.?ready.orValue(true) && e.?conditions.?terminating.orValue(false))
 {{- end -}}
 
+{{/* CEL: whether no endpoint of a slice is ready. The argument is "object" or "oldObject". */}}
+{{- define "rollcall.slices.noneIsReady" -}}
+{{ . }}.endpoints.all(other, !other.?conditions.?ready.orValue(true))
+{{- end -}}
+
 {{- define "rollcall.slices.updates" -}}
 - apiGroups: [discovery.k8s.io]
   apiVersions: [v1]

@@ -30,12 +30,21 @@ spec:
     - name: paths
       expression: >-
         object.endpoints.transformList(i, e, variables.named[i] && variables.anotherIsReady, '/endpoints/' + string(i) + '/conditions')
+    # Without a ready endpoint, kube-proxy falls back to terminating endpoints that serve.
+    - name: noneIsReady
+      expression: >-
+        {{ include "rollcall.slices.noneIsReady" "object" }}
+    - name: fallbackPaths
+      expression: >-
+        object.endpoints.transformList(i, e, variables.named[i] && variables.noneIsReady && {{ include "rollcall.slices.marked" . }},
+        '/endpoints/' + string(i) + '/conditions')
   mutations:
     - patchType: JSONPatch
       jsonPatch:
         expression: >-
           variables.paths.map(path, JSONPatch{op: 'add', path: path + '/ready', value: false})
           + variables.paths.map(path, JSONPatch{op: 'add', path: path + '/terminating', value: true})
+          + variables.fallbackPaths.map(path, JSONPatch{op: 'add', path: path + '/serving', value: false})
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingAdmissionPolicyBinding

@@ -2,6 +2,7 @@
 {{- $part := list . "diverter" }}
 {{- $annotation := include "rollcall.slices.annotation" . }}
 {{- $state := "(e.?conditions.?ready.orValue(true) ? 'R' : 'r') + (e.?conditions.?terminating.orValue(false) ? 'T' : 't')" }}
+{{- $serving := "e.?conditions.?serving.orValue(true)" }}
 # RBAC can't restrict fields. This policy does: a controller can only change one annotation and one
 # label of an EndpointSlice. With permission to change addresses, it could receive any Service's traffic.
 apiVersion: admissionregistration.k8s.io/v1
@@ -31,15 +32,15 @@ spec:
         variables.annotations.filter(k, k.startsWith('out-of-service.rollcall.dev/'))
         .map(k, string(variables.annotations[k])).join(',').split(',').filter(uid, uid != '')
     # Before Kubernetes 1.33, CEL can't walk two lists side by side. So the conditions of each endpoint
-    # become two letters, and the old ones must match the new ones as a regular expression. An endpoint
-    # that admission has marked matches any.
+    # become three letters, and the old ones must match the new ones as a regular expression. An endpoint
+    # that admission has marked matches any, but can't begin to serve.
     - name: oldConditions
       expression: >-
-        oldObject.endpoints.map(e, {{ $state }}).join()
+        oldObject.endpoints.map(e, {{ $state }} + ({{ $serving }} ? 'S' : 's')).join()
     - name: conditions
       expression: >-
         object.endpoints.map(e, {{ include "rollcall.slices.marked" . }} && e.?targetRef.?uid.orValue('') in variables.uids
-        ? '..' : {{ $state }}).join()
+        ? ({{ $serving }} ? '..S' : '...') : {{ $state }} + ({{ $serving }} ? 'S' : 's')).join()
   validations:
     - expression: >-
         object.?ports == oldObject.?ports
@@ -55,11 +56,11 @@ spec:
     - expression: >-
         variables.sameEndpoints || (
         has(object.endpoints) && object.endpoints != null && has(oldObject.endpoints) && oldObject.endpoints != null &&
-        {{- range list "addresses" "hostname" "targetRef" "nodeName" "zone" "hints" "conditions.?serving" }}
+        {{- range list "addresses" "hostname" "targetRef" "nodeName" "zone" "hints" }}
         object.endpoints.map(e, e.?{{ . }}) == oldObject.endpoints.map(e, e.?{{ . }}) &&
         {{- end }}
         variables.oldConditions.matches('^' + variables.conditions + '$')
-        && object.endpoints.exists(e, e.?conditions.?ready.orValue(true)))
+        && (!{{ include "rollcall.slices.noneIsReady" "object" }} || {{ include "rollcall.slices.noneIsReady" "oldObject" }}))
       message: "Rollcall's controller may change only the annotation {{ $annotation }} and the label rollcall.dev/resync of an EndpointSlice, not its endpoints"
       reason: Forbidden
 ---

@@ -28,13 +28,15 @@ webhooks:
       - name: names-a-pod
         expression: >-
           {{- include "rollcall.slices.applies" $ | nindent 10 }}
-      # So the fallback isn't called after the first webhook has marked the endpoints. The list with
-      # one item stands in for a variable, which webhooks don't have.
+      # So the fallback isn't called after the first webhook has marked the endpoints. The lists with
+      # one item stand in for variables, which webhooks don't have.
       - name: not-marked-yet
         expression: >-
           object.metadata.?annotations[?'{{ include "rollcall.slices.annotation" $ }}'].hasValue()
           && [{{ include "rollcall.slices.uids" $ }}].exists(uids,
-          object.endpoints.exists(e, !{{ include "rollcall.slices.marked" $ }} && e.?targetRef.?uid.orValue('') in uids))
+          [{{ include "rollcall.slices.noneIsReady" "object" }}].exists(noneIsReady,
+          object.endpoints.exists(e, (!{{ include "rollcall.slices.marked" $ }} || noneIsReady && e.?conditions.?serving.orValue(true))
+          && e.?targetRef.?uid.orValue('') in uids)))
   {{- end }}
 ---
 # The ready controllers.

@@ -9,6 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 )
 
 // sliceAnnotation holds an EndpointSlice and the pods that its out-of-service annotation should list.
@@ -56,8 +57,11 @@ func (in Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[ty
 	for _, group := range in.Result.Groups {
 		if d := &group.Diversion; d.DivertMode == v1alpha1.DivertEndpointSlice && !d.ModeUnavailable {
 			for _, pod := range group.Pods {
-				if drained[pod.Name] || aboutToDrain[pod.Name] {
-					in.addPodToAnnotations(all, d, pod)
+				switch {
+				case hangsAfterEviction(group, pod):
+					in.addPodToAnnotations(all, d, pod, true)
+				case drained[pod.Name] || aboutToDrain[pod.Name]:
+					in.addPodToAnnotations(all, d, pod, in.hasDrainDirective(pod))
 				}
 			}
 		}
@@ -65,15 +69,31 @@ func (in Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[ty
 	return all
 }
 
-// addPodToAnnotations adds a pod to the desired annotation of its EndpointSlices if a directive takes the pod
-// out of service. If a Failover has yet to write that directive, the pod is only added where it is already
-// listed.
-func (in Input) addPodToAnnotations(all map[types.NamespacedName]sliceAnnotation, d *cluster.Diversion, pod cluster.Pod) {
+// hangsAfterEviction reports whether Rollcall has evicted a pod that was still in service, and the pod hasn't
+// recovered since. kube-proxy would send new connections to it until its address is gone. Conntrack then keeps
+// these connections on that address, and a client without a connect timeout waits for two minutes.
+func hangsAfterEviction(group *judge.MemberGroup, pod cluster.Pod) bool {
+	if !pod.Terminating {
+		return false
+	}
+	v := group.Judgement.Verdicts[pod.Name]
+	return (v.State.IsFailed() || v.StateWithoutExemption.IsFailed()) &&
+		slices.ContainsFunc(group.RecentRestarts, func(r v1alpha1.Restart) bool { return group.Presence.Namespace+"/"+r.Server == pod.Name })
+}
+
+// hasDrainDirective reports whether a directive takes the pod out of service. It ignores a directive for an
+// earlier pod with the same name.
+func (in Input) hasDrainDirective(pod cluster.Pod) bool {
 	directive, writing := in.PendingDrains[pod.Name]
 	if !writing {
 		directive = in.Directives[pod.Name]
 	}
-	drained := directive.Drain && !pod.IsOtherPodsIncarnation(directive.Incarnation) // ignore a directive for an earlier pod with the same name
+	return directive.Drain && !pod.IsOtherPodsIncarnation(directive.Incarnation)
+}
+
+// addPodToAnnotations adds a pod to the desired annotation of its EndpointSlices. If the pod isn't drained,
+// because a Failover has yet to write the directive, the pod is only added where it is already listed.
+func (in Input) addPodToAnnotations(all map[types.NamespacedName]sliceAnnotation, d *cluster.Diversion, pod cluster.Pod, drained bool) {
 	for service := range d.PodsByService {
 		for _, slice := range in.Endpoints.ForService(d.Namespace, service) {
 			annotated := slices.Contains(cluster.OutOfServicePods(slice, in.InstallationNamespace), pod.UID)

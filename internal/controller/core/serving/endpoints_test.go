@@ -15,6 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/record"
 )
 
@@ -46,6 +47,7 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 		slices           sliceList
 		out              map[string]string // the incarnation in the directive, by pod
 		relief           []string
+		evicted, failed  string // the pod that Rollcall has evicted, and the terminating pod that doesn't answer
 		want, wantEvents []string
 	}{
 		{name: "all pods are in service", slices: sliceList{newSlice("web", "web-1", "ABC", "")}},
@@ -56,14 +58,17 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 		{name: "the webhook has missed a write", out: map[string]string{"a": "a"}, slices: sliceList{newSlice("web", "web-1", "ABC", "a")}, want: []string{"web-1 [a]"}},
 		{name: "the last ready endpoint stays", out: map[string]string{"a": "a"}, slices: sliceList{newSlice("web", "web-1", "Abc", "a")}, wantEvents: []string{"ServerStays"}},
 		{name: "one of two pods returns", out: map[string]string{"b": "b"}, slices: sliceList{newSlice("web", "web-1", "abC", "a,b")}, want: []string{"web-1 [b] resync"}},
-		{name: "the other pods need its help", out: map[string]string{"a": "a"}, relief: []string{"a"}, slices: sliceList{newSlice("web", "web-1", "aBC", "a")}, want: []string{"web-1 [] resync"}},
+		{name: "the other pods need its help", out: map[string]string{"a": "a"}, relief: []string{"shop/a"}, slices: sliceList{newSlice("web", "web-1", "aBC", "a")}, want: []string{"web-1 [] resync"}},
 		{name: "no Presence selects the pods any more", slices: sliceList{newSlice("old", "old-1", "xY", "x")}, want: []string{"old-1 [] resync"}},
 		{name: "a new pod has the name of the failed one", out: map[string]string{"a": "z"}, slices: sliceList{newSlice("web", "web-1", "ABC", "")}},
+		{name: "the only pod still hangs after its eviction", evicted: "a", failed: "a", slices: sliceList{newSlice("web", "web-1", "a", "")}, want: []string{"web-1 [a]"}},
+		{name: "the only pod works again after its eviction", evicted: "a", slices: sliceList{newSlice("web", "web-1", "a", "a")}, want: []string{"web-1 [] resync"}},
+		{name: "a pod closes its port during a rolling update", failed: "a", slices: sliceList{newSlice("web", "web-1", "a", "")}},
 		{name: "another installation has taken a pod out", slices: sliceList{foreign}},
 		{name: "another controller manages the slice", out: map[string]string{"a": "a"}, slices: sliceList{custom}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			group := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{}, Diversion: cluster.Diversion{
+			group := &judge.MemberGroup{PresenceSelection: cluster.PresenceSelection{Presence: &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}}, Diversion: cluster.Diversion{
 				Namespace: "shop", DivertMode: v1alpha1.DivertEndpointSlice, DivertableServices: []string{"web"}, PodsByService: map[string][]string{"web": nil, "metrics": nil},
 			}}}
 			group.PlanDecision.FailedServersToKeepServing = c.relief
@@ -72,10 +77,12 @@ func TestAnnotationsNameThePodsThatAreOutOfService(t *testing.T) {
 				Endpoints: cluster.NewEndpointSlices(), InstallationNamespace: "rc", PendingDrains: map[string]record.Directive{},
 			}
 			for _, name := range []string{"a", "b", "c"} {
-				group.Pods = append(group.Pods, cluster.Pod{Name: name, UID: types.UID(name)})
+				group.Pods = append(group.Pods, cluster.Pod{Name: "shop/" + name, UID: types.UID(name), Terminating: name == c.evicted || name == c.failed})
 			}
+			group.RecentRestarts = []v1alpha1.Restart{{Server: c.evicted}}
+			group.Judgement.Verdicts = map[string]verdict.Verdict{"shop/" + c.failed: {State: verdict.Suspect, StateWithoutExemption: verdict.Overloaded}}
 			for pod, incarnation := range c.out {
-				s.PendingDrains[pod] = record.Directive{Drain: true, Incarnation: incarnation}
+				s.PendingDrains["shop/"+pod] = record.Directive{Drain: true, Incarnation: incarnation}
 			}
 			for _, one := range c.slices {
 				s.Endpoints.Put(one)
