@@ -155,11 +155,15 @@ func (w *restartCluster) report(p *corev1.Pod, result wire.ProbeResult) {
 }
 
 func (w *restartCluster) reportWithDetail(p *corev1.Pod, result wire.ProbeResult, detail string) {
+	w.reportFrom(p, wire.Observation{Result: result, Detail: detail, AnswerTimeMicros: 900}, restartNodes...)
+}
+
+// reportFrom sets what the agents on some nodes see of a pod.
+func (w *restartCluster) reportFrom(p *corev1.Pod, o wire.Observation, nodes ...string) {
+	o.ServerHasAnswered = true
 	put := map[record.ObservationKey]record.Observation{}
-	for _, node := range restartNodes {
-		put[record.ObservationKey{Server: "shop/" + p.Name, Observer: node}] = record.Observation{
-			Observation: wire.Observation{Result: result, Detail: detail, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: node, ObserverBootTime: 1,
-		}
+	for _, node := range nodes {
+		put[record.ObservationKey{Server: "shop/" + p.Name, Observer: node}] = record.Observation{Observation: o, Node: node, ObserverBootTime: 1}
 	}
 	w.apply(core.ObservationUpdate{Put: put})
 }

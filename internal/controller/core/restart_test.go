@@ -144,9 +144,7 @@ func TestDryRunsAreRare(t *testing.T) {
 
 func TestDatabaseThatRecoversIsNotRestarted(t *testing.T) {
 	for answer, wantEvictions := range map[string]int{"LOADING": 0, "MASTERDOWN": 0, wire.RedisBusyError: 1} {
-		w := newRestartCluster(t, restartSetup{pods: 3, changeSpec: func(s *v1alpha1.ServersSpec) {
-			s.Probe, s.Failover.Divert = v1alpha1.ProbeSpec{TCP: &v1alpha1.TCPProbe{Preset: v1alpha1.TCPRedis}}, v1alpha1.DivertEndpointSlice
-		}})
+		w := newRestartCluster(t, restartSetup{pods: 3, changeSpec: probeRedis})
 		w.reportWithDetail(w.running[0], wire.ProbeSlow, wire.ErrorAnswerPrefix+answer)
 		w.runFor(time.Second)
 		w.createService("app", map[string]string{"app": "app"}, w.running[1:]) // admission has taken the pod out

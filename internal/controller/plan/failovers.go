@@ -98,6 +98,8 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	readmit, flapping := f.recoveredServers(p.Mode)
 	if p.CannotRedirectClients {
 		d.FailedServersToKeepServing = f.failedServersToKeepServing()
+		d.DependsOnRestart = p.RestartOverloadedAfter > 0 && slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && f.mustStayInService(s) })
+		d.trackSlowAnswers(now, p, f)
 	}
 
 	if brake.FailoverStopped {
@@ -165,6 +167,8 @@ type fleetState struct {
 	incomingClients         map[string]int  // number of clients still on their way, by target server
 	activeFailovers         int
 	closesExcessConnections bool // Rollcall rebalances by closing connections, or advises doing so
+	reachableCount          int  // how many servers are managed and have an address
+	receiverCount           int  // how many servers are available and not slow
 }
 
 func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fleetState {
@@ -197,6 +201,8 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 			f.countOutOfService(s)
 		}
 	}
+	f.reachableCount = f.count(isReachable)
+	f.receiverCount = f.count(func(s *ServerState) bool { return f.isAvailable(s) && !f.isSlow(s) })
 	return f
 }
 

@@ -98,7 +98,7 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 	if allowed := max(1, p.MaxOutOfService(len(f.servers))); f.outOfServiceCount >= allowed {
 		return Obstacle{ObstacleNoHeadroom, fmt.Sprintf("%d of at most %d servers are out of service already. Remove the Failover of a drain, or raise servers.failover.maxServers.", f.outOfServiceCount, allowed)}
 	}
-	if available := f.count(f.isAvailable); available > 1 && f.count(func(s *ServerState) bool { return f.isAvailable(s) && !f.isSlow(s) }) < 2 {
+	if since := p.History.AnswersSlowSince; !since.IsZero() && now.Sub(since) >= verdict.AnswerTimeSettlePeriod && f.areAnswersSlow() {
 		return Obstacle{ObstacleSlowAnswers, fmt.Sprintf("the other servers take %v or more to answer, so they would receive no clients. Set a longer servers.overload.answerTime.", f.slowAnswerThreshold)}
 	}
 	if load := f.forecastLoad(now, p.Mode); load.ServerCount > 1 && p.RestartOverloadedAfter <= 0 {
@@ -108,4 +108,18 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 		}
 	}
 	return Obstacle{}
+}
+
+// areAnswersSlow reports whether a server could hang for which only slow servers are left.
+func (f *fleetState) areAnswersSlow() bool { return f.receiverCount < 2 && f.count(f.isAvailable) > 1 }
+
+// trackSlowAnswers notes since when the answers are slow, so that Forecast can ignore a slow moment.
+func (d *Decision) trackSlowAnswers(now time.Time, p Policy, f *fleetState) {
+	if !f.areAnswersSlow() {
+		return
+	}
+	d.History.AnswersSlowSince = timeOrNow(p.History.AnswersSlowSince, now)
+	if at := d.History.AnswersSlowSince.Add(verdict.AnswerTimeSettlePeriod); now.Before(at) {
+		d.recheckAt(at)
+	}
 }

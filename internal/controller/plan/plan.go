@@ -21,7 +21,7 @@
 //     been uneven for RebalanceDelay. Servers that can't redirect their clients lose their surplus
 //     connections instead, if Policy.ConnectionRebalance allows it.
 //   - A server that keeps hanging is restarted after its clients have moved. If it can't be taken out of
-//     service, it is restarted only if it answers nothing, and at most Policy.MaxRestarts times per hour.
+//     service, it is restarted only if it serves no client, and at most Policy.MaxRestarts times per hour.
 package plan
 
 import (
@@ -93,6 +93,10 @@ type DecisionHistory struct {
 	LastImbalance     float64 `snapshot:"Over"`
 	// Rounds is the state of the attempt in progress, if the servers have few connections.
 	Rounds RebalanceRounds `snapshot:"Rounds"`
+	// ServerWithSurplus has had too many busy connections since LoadUnevenSince. Empty: other connections count.
+	ServerWithSurplus string `snapshot:"ServerWithSurplus"`
+	// AnswersSlowSince is since when slow answers would keep the servers from taking over from each other.
+	AnswersSlowSince time.Time `snapshot:"AnswersSlowSince"`
 	// LastFailbackAt is when clients last moved to a server that was back in service. Zero: never.
 	LastFailbackAt time.Time `snapshot:"Returning"`
 	// UnevenAfterFailure becomes true when a server fails or failover is stopped, and stays true until the
@@ -175,9 +179,9 @@ type ServerState struct {
 	IsLastEndpoint bool `snapshot:"LastEndpoint"`
 	// WhyNotReplaced explains why no new pod would follow an eviction. Empty: one would.
 	WhyNotReplaced string `snapshot:"NotReplaced"`
-	// IsDatabaseRecovering is true if the server refuses commands until it has loaded its data or found its
-	// primary. A restart would make it begin again.
-	IsDatabaseRecovering bool `snapshot:"DatabaseRecovering"`
+	// MayRejectOnlyProbes is true if the server is Dead, but neither its kernel nor its readiness confirms that.
+	// A NetworkPolicy that rejects the agents looks the same.
+	MayRejectOnlyProbes bool `snapshot:"RejectsOnlyProbes"`
 }
 
 // ActiveFailover is a Failover that is in progress.
@@ -238,6 +242,8 @@ type Decision struct {
 	// InServiceRestart is the next restart that counts toward Policy.MaxRestarts. It is due if its server is
 	// ServerToRestart.
 	InServiceRestart InServiceRestart `snapshot:"InServiceRestart"`
+	// DependsOnRestart is true if restarts are enabled, and a server can't be taken out of service.
+	DependsOnRestart bool `snapshot:"DependsOnRestart"`
 	// BlockedMessage explains which action is blocked now, and why. Empty: nothing is blocked.
 	BlockedMessage string `snapshot:"Blocked"`
 	// BlockedByCapacity is true if clients of a failed server stay there, because the receivers don't have

@@ -38,22 +38,25 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 	}
 	var first time.Time
 	for _, s := range f.servers {
-		if !hangs(s) || s.ExemptFromFailover || s.Drained || s.IsDatabaseRecovering {
+		evidence := &s.Verdict.RestartEvidence
+		if !hangs(s) || s.ExemptFromFailover || s.Drained || evidence.IsDatabaseRecovering {
 			continue
 		}
-		at := s.Verdict.Since.Add(p.RestartOverloadedAfter)
+		at := timing.Latest(s.Verdict.Since, evidence.DoubtEndedAt).Add(p.RestartOverloadedAfter)
 		switch {
 		case p.CannotRedirectClients && f.hasNoWayOut(s):
 			// A server that answers, even late or with errors, is still of some use to its clients. It may
 			// also wait for a dependency or load its data, and a restart would only make that take longer.
-			if s.Verdict.StalledSince.IsZero() || s.WhyNotReplaced != "" || s.FailedNode != "" || s.Terminating {
+			// An endless script is the exception, because the server then does nothing for any client.
+			uselessSince := timing.Earliest(s.Verdict.StalledSince, evidence.EndlessScriptSince)
+			if uselessSince.IsZero() || evidence.MayBeIdle || s.MayRejectOnlyProbes || s.WhyNotReplaced != "" || s.FailedNode != "" || s.Terminating {
 				continue
 			}
 			if until := p.restartsUsedUpUntil(now); !until.IsZero() {
 				d.recheckAt(until)
 				continue
 			}
-			at = timing.Latest(at, s.Verdict.StalledSince.Add(p.RestartOverloadedAfter), brake.DelayFailoverUntil)
+			at = timing.Latest(at, uselessSince.Add(p.RestartOverloadedAfter), brake.DelayFailoverUntil)
 			if next := d.InServiceRestart; next.Server == "" || at.Before(next.DueAt) {
 				d.InServiceRestart = InServiceRestart{Server: s.Name, DueAt: at, WaitsFor: replaced}
 			}
@@ -93,15 +96,16 @@ func (f *fleetState) isStoppedByOnlyServer(p Policy, brake verdict.Brake) bool {
 
 // hasNoWayOut reports whether Rollcall can't take a failed server out of service now.
 func (f *fleetState) hasNoWayOut(s *ServerState) bool {
-	return f.mustStayInService(s) || !s.OutOfService && !f.leavingService[s.Name] && len(f.receivers()) == 0
+	return f.mustStayInService(s) || !s.OutOfService && !f.leavingService[s.Name] && f.receiverCount == 0
 }
 
 // mustStayInService reports whether a server can't be taken out of service, however healthy the others are.
 func (f *fleetState) mustStayInService(s *ServerState) bool {
-	return s.ServiceLacksAcceptingLabel || s.IsLastEndpoint || !slices.ContainsFunc(f.servers, func(other *ServerState) bool {
-		return other != s && isManaged(other) && other.Address != ""
-	})
+	return s.ServiceLacksAcceptingLabel || s.IsLastEndpoint || f.reachableCount == 0 || f.reachableCount == 1 && isReachable(s)
 }
+
+// isReachable reports whether a server could take clients if it were healthy.
+func isReachable(s *ServerState) bool { return isManaged(s) && s.Address != "" }
 
 // isRunning reports whether a server has started, and isn't about to end.
 func isRunning(s *ServerState) bool { return !s.BeingReplaced && !s.Terminating }

@@ -138,6 +138,7 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 	j.applyExemption(&v, e, prevState, last.State)
 	j.trackBlocked(&v, e, last)
 	j.trackStall(&v, e, last)
+	j.trackRestartEvidence(&v, e, last)
 	v.updateFlapPenalty(j.controller, prevState, last, e)
 
 	v.DetectedAt = j.detectionTime(&v, last)

@@ -13,7 +13,7 @@ import (
 // above 0, and the idle server has the same metrics as a hung one. Only a client's request tells the two apart:
 // an idle server then does work. So the kernel's count of client connections decides:
 //
-//   - A stall doesn't count while the server has no client.
+//   - A stall doesn't count while the server has no client, unless ServerEvidence.MayWorkWithoutClients is true.
 //   - It counts at once if clients are connected when observers report it, or if the connections aren't counted.
 //     If clients come later, it counts once they have been connected for stalledAfter in total.
 //   - A server that is out of service gets no request, so it returns on trial. A hung server makes some clients
@@ -55,8 +55,7 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 	if v.Incarnation == last.Incarnation {
 		*s = last.DoubtfulStall
 	}
-	isDoubtful := func(h vote) bool { return usableObservation(h.Name, e).Progress.GaugesMayBeStale }
-	first := slices.IndexFunc(j.hung, isDoubtful)
+	first := slices.IndexFunc(j.hung, e.isDoubtful)
 	if first < 0 || !e.IsBehindService {
 		if len(j.ok) >= j.quorum() {
 			*s = DoubtfulStall{}
@@ -71,7 +70,7 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 
 	switch {
 	case s.IsIgnored:
-	case s.NextTrialAt.IsZero() && connections == 0 && !e.ClientsMoved && !last.State.IsFailed():
+	case s.NextTrialAt.IsZero() && connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !last.State.IsFailed():
 		s.IsIgnored = true
 	case s.NextTrialAt.IsZero():
 		s.count(now, stalledAfter)
@@ -79,8 +78,8 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 		*s = DoubtfulStall{IsIgnored: true, TrialCount: s.TrialCount + 1, MonitoringConnections: max(0, connections)}
 	}
 	if s.IsIgnored {
-		// Without a count, assume that clients come as soon as the server is back in service.
-		hasClients := connections > s.MonitoringConnections || connections < 0 && !e.ClientsMoved
+		// If no count can tell, assume that work comes as soon as the server is back in service.
+		hasClients := connections > s.MonitoringConnections || (connections < 0 || e.MayWorkWithoutClients) && !e.ClientsMoved
 		j.recheckAt = timing.Earliest(j.recheckAt, s.trackClients(now, hasClients, stalledAfter))
 	}
 	if !s.IsIgnored {
@@ -90,11 +89,16 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 		return
 	}
 	for _, h := range j.hung {
-		if isDoubtful(h) {
+		if e.isDoubtful(h) {
 			j.ok = append(j.ok, h)
 		}
 	}
-	j.hung = slices.DeleteFunc(j.hung, isDoubtful)
+	j.hung = slices.DeleteFunc(j.hung, e.isDoubtful)
+}
+
+// isDoubtful reports whether a vote for a hang rests only on gauges that may be stale.
+func (e *ServerEvidence) isDoubtful(h vote) bool {
+	return usableObservation(h.Name, e).Progress.GaugesMayBeStale
 }
 
 // trackClients lets the stall count once the server has had clients for stalledAfter. It returns when that

@@ -17,6 +17,7 @@ type stalledEngine struct {
 	// worksAt is when a request makes the engine work, if it is in service. Zero: never.
 	worksAt                                           time.Duration
 	isWorker, hasExactGauges, isOnlyPod, isAlreadyOut bool
+	hasOwnGauges                                      bool
 }
 
 // stateChanges returns the times of three hours at which the engine fails or recovers. It judges only when the
@@ -30,7 +31,7 @@ func (c stalledEngine) stateChanges(t *testing.T) (changes []time.Duration) {
 	for at := time.Duration(0); at < 3*time.Hour; at += time.Second {
 		works = works || c.worksAt > 0 && at >= c.worksAt && !isOut
 		e := verdict.ServerEvidence{
-			Name: "ai/llm-0", Incarnation: "uid", IsApplicationServer: true, IsBehindService: !c.isWorker, ClientsMoved: isOut,
+			Name: "ai/llm-0", Incarnation: "uid", IsApplicationServer: true, IsBehindService: !c.isWorker, ClientsMoved: isOut, MayWorkWithoutClients: c.hasOwnGauges,
 			Kernel: verdict.KernelObservation{Result: string(wire.ProbeOK), ObserverOnline: true, ObserverHealthy: true, Connections: c.connections(at, isOut)},
 		}
 		for _, zone := range []string{"a", "b", "c"} {
@@ -96,6 +97,10 @@ func TestStaleGaugesAreToldFromAHang(t *testing.T) {
 		"the only pod gets no trial":                          {stalledEngine{connections: always(1), isOnlyPod: true}, []time.Duration{0}},
 		"a worker fails without any client":                   {stalledEngine{connections: always(0), isWorker: true}, []time.Duration{0}},
 		"a server with exact gauges gets no trial":            {stalledEngine{connections: always(0), hasExactGauges: true}, []time.Duration{0}},
+		"a worker with a Service for its metrics fails, and fails its trials": {
+			stalledEngine{connections: always(0), hasOwnGauges: true}, []time.Duration{0, 10*m + recovery, 11*m + 6*s, 71*m + 11*s, 72*m + 12*s}},
+		"an idle pod with its own stale gauge stays once it gets work on trial": {
+			stalledEngine{connections: always(0), hasOwnGauges: true, worksAt: s}, []time.Duration{0, 10*m + recovery}},
 		"a new controller leaves a pod out until its trial": {
 			stalledEngine{connections: always(0), isAlreadyOut: true}, []time.Duration{0, 10*m + recovery}},
 	} {

@@ -147,6 +147,8 @@ type Verdict struct {
 	StallCausedByNode bool `json:"StalledWithNode"`
 	// DoubtfulStall is set while only gauges that may be stale show a stall. See stale_gauges.go.
 	DoubtfulStall DoubtfulStall `json:"DoubtfulStall,omitzero"`
+	// RestartEvidence says whether a restart would help a failed server.
+	RestartEvidence RestartEvidence `json:"RestartEvidence,omitzero"`
 }
 
 // IsFailed reports whether the state is Overloaded or Dead, the states in which the controller moves clients
@@ -227,81 +229,6 @@ type Observation struct {
 	LoadPercent int `snapshot:"Load"`
 }
 
-// KernelObservation is what the kernel of a server's node shows about the server's sockets and resources. The
-// severer, a daemon on that node, reports it. The zero value means that there is no report.
-type KernelObservation struct {
-	// Result is the state of the server's sockets, as one of the wire.ProbeResult values that severers
-	// report.
-	Result string `snapshot:"Band"`
-	// FirstSeenAt, ObserverStartedAt, ObserverHealthy and ObserverOnline have the same meaning as in
-	// Observation. The observer is the severer on the server's node.
-	FirstSeenAt       time.Time `snapshot:"Seen"`
-	ObserverStartedAt time.Time `snapshot:"Booted"`
-	ObserverHealthy   bool      `snapshot:"Healthy"`
-	ObserverOnline    bool      `snapshot:"Online"`
-	// Connections is the number of client connections on the main port. Negative: not counted.
-	Connections int    `snapshot:"Connections"`
-	Detail      string `snapshot:"Detail"`
-	// PressureKind is the kind of resource shortage that keeps the pod from running (wire.ResourcePressure),
-	// or empty if none is known. PressureDetail describes the shortage, and follows the words "its pod was"
-	// in messages.
-	PressureKind   string `snapshot:"Strain"`
-	PressureDetail string `snapshot:"StrainDetail"`
-	// CannotCloseConnections is true if the severer can't close connections on this node.
-	CannotCloseConnections bool `snapshot:"CannotClose"`
-	// CPULoadPercent is how much of its CPU limit the pod uses, in percent. Zero: little, or not known.
-	CPULoadPercent int `snapshot:"Load"`
-	// CannotCloseDetail is the cause of CannotCloseConnections, if it isn't a missing feature of the kernel.
-	CannotCloseDetail string `snapshot:"CannotCloseDetail"`
-	// OtherPortConnections is the number of client connections on the other ports that Services route to.
-	OtherPortConnections int `snapshot:"OtherPortConnections"`
-	// BusyConnections is how many connections of the main port are long-lived and carry requests all the time.
-	BusyConnections int `snapshot:"BusyConnections"`
-	// Stuck describes the connections that wait for one hung process of the server.
-	Stuck wire.StuckConnections `snapshot:"Stuck"`
-}
-
-// AllConnections returns the number of client connections on all ports. Negative: not counted.
-func (k KernelObservation) AllConnections() int {
-	if k.Connections < 0 {
-		return k.Connections
-	}
-	return k.Connections + k.OtherPortConnections
-}
-
-// StuckConnections returns Stuck if the report can be trusted, and otherwise the zero value.
-func (k KernelObservation) StuckConnections(now time.Time) wire.StuckConnections {
-	if !k.isUsable(now) {
-		return wire.StuckConnections{}
-	}
-	return k.Stuck
-}
-
-func (k KernelObservation) isUsable(now time.Time) bool {
-	return k.ObserverOnline && k.ObserverHealthy && !isWarmingUp(now, k.ObserverStartedAt)
-}
-
-// showsHang reports whether the kernel shows that the server's process doesn't accept connections or read
-// data.
-func (k KernelObservation) showsHang(now time.Time) bool {
-	return k.isUsable(now) && (k.Result == string(wire.ProbeAcceptQueueFull) || k.Result == string(wire.ProbeInputUnread))
-}
-
-// showsBusyWorkers reports whether the server has few workers, and all of them are busy with clients.
-func (k KernelObservation) showsBusyWorkers(now time.Time) bool {
-	return k.isUsable(now) && k.Result == string(wire.ProbeWorkersBusy)
-}
-
-// showsResult reports whether the kernel observation is usable and has the given result.
-func (k KernelObservation) showsResult(now time.Time, result wire.ProbeResult) bool {
-	return k.isUsable(now) && k.Result == string(result)
-}
-
-// showsResourcePressure reports whether the server's pod is kept from running, for example by CPU throttling.
-func (k KernelObservation) showsResourcePressure(now time.Time) bool {
-	return k.isUsable(now) && k.PressureKind != ""
-}
-
 // ServerEvidence is everything that the controller knows about one server.
 type ServerEvidence struct {
 	Name        string `snapshot:"Name"` // "namespace/pod"
@@ -364,6 +291,11 @@ type ServerEvidence struct {
 	// IsBehindService is true if clients reach the server through a Service. Other servers, such as queue
 	// workers, have work to do without any client connection.
 	IsBehindService bool `snapshot:"BehindService"`
+	// MayWorkWithoutClients is true if a stall counts although the server has no client connection. A queue
+	// worker can have a Service just for its metrics.
+	MayWorkWithoutClients bool `snapshot:"WorksWithoutClients"`
+	// IsDatabase is true if the probe speaks the protocol of a database, so that its errors have a known meaning.
+	IsDatabase bool `snapshot:"Database"`
 }
 
 // PenaltyCheckpoint is what the previous leader stored about a server's failures. It is used until

@@ -112,6 +112,27 @@ func (d Diversion) IsOutOfService(p Pod, endpoints *EndpointSlices) bool {
 	return d.CanDivertFrom(p) && p.AcceptingLabelValue == "false"
 }
 
+// OutOfServiceFunc returns IsOutOfService for use on many pods. It reads the EndpointSlices at most once.
+func (d Diversion) OutOfServiceFunc(endpoints *EndpointSlices) func(Pod) bool {
+	var routed map[types.UID]bool
+	return func(p Pod) bool {
+		if d.DivertMode != v1alpha1.DivertEndpointSlice {
+			return d.IsOutOfService(p, endpoints)
+		}
+		if routed == nil {
+			routed = map[types.UID]bool{}
+			for _, service := range d.DivertableServices {
+				for _, slice := range endpoints.ForService(d.Namespace, service) {
+					for _, uid := range ReadyPods(slice) {
+						routed[uid] = true
+					}
+				}
+			}
+		}
+		return d.CanDivertFrom(p) && !routed[p.UID]
+	}
+}
+
 // IsRoutable reports whether the Services can route new clients to a pod. It is false only if the Services
 // select AcceptingLabel and the pod lacks that label.
 func (d Diversion) IsRoutable(p Pod) bool {

@@ -19,11 +19,12 @@ const failbackWindow = 10 * time.Minute
 // planMoves decides which clients to move. failovers are the Failovers of the Presence.
 func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvidence, failovers []*v1alpha1.Failover) {
 	newest, last := newestRevision(group.Pods), r.lastEndpoints(&group.Diversion)
+	isOutOfService := group.Diversion.OutOfServiceFunc(j.cfg.Endpoints)
 	for i, p := range group.Pods {
 		server := j.toPlanServer(r, group, p, all[i], failovers)
 		server.IsNewestRevision = p.TemplateRevision == newest
-		if all[i].IsApplicationServer && (slices.Contains(last, p.Name) || server.OutOfService && all[i].ClientsMoved) {
-			server.IsLastEndpoint = !group.Diversion.IsOutOfService(p, j.cfg.Endpoints)
+		if all[i].IsApplicationServer && (last[p.Name] || server.OutOfService && all[i].ClientsMoved) {
+			server.IsLastEndpoint = !isOutOfService(p)
 		}
 		group.PlanServerStates = append(group.PlanServerStates, server)
 	}
@@ -92,7 +93,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 		QueueDelay:                 queueDelay(s), AnswerTime: medianAnswerTime(e.Observations), Load: loadPercent(&e),
 	}
 	server.Terminating, server.WhyNotReplaced = p.Terminating, whyNotReplaced(p)
-	server.IsDatabaseRecovering = v.Reason == verdict.ReasonAnswersErrors && isDatabaseRecovering(&group.Presence.Spec.Servers.Probe, e.Observations)
+	server.MayRejectOnlyProbes = v.State == verdict.Dead && p.Ready && !e.Kernel.ShowsPortClosed(r.Controller.Now)
 	if e.NodeFailed {
 		server.FailedNode = e.Node
 	}

@@ -20,7 +20,12 @@ func (j *Judge) markProbeLimits(now time.Time, group *MemberGroup, all []verdict
 	// One heartbeat server vouches for the others, because the record of a hung server may have expired
 	// before this controller started.
 	lacksProbe := spec.Probe.Heartbeats() && !slices.ContainsFunc(all, func(e verdict.ServerEvidence) bool { return j.isHeartbeatServer(now, e.Name) })
+	// The user's own gauges may count the jobs of a queue. With a health check and no restart, the pod more
+	// likely serves requests, and would only be out of service for nothing.
+	hasOwnGauges := spec.Probe.Progress != nil && len(spec.Probe.Progress.Waiting) > 0
 	for i := range all {
+		all[i].MayWorkWithoutClients = hasOwnGauges && (spec.Probe.OnlyProgress() || spec.Failover.Restart != nil)
+		all[i].IsDatabase = spec.Probe.TCP != nil && spec.Probe.TCP.Preset != ""
 		all[i].ProbesOtherPort = spec.ProbePort() != spec.Port || spec.Probe.OnlyProgress()
 		all[i].LacksProbe = lacksProbe && !all[i].Starting
 	}

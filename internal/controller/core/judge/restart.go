@@ -7,8 +7,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
-	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // Outlook returns what would happen in the mode Automatic if a server hung. It is empty unless the members
@@ -44,7 +42,8 @@ func whyNotReplaced(p cluster.Pod) string {
 
 // lastEndpoints returns the pods that can't leave one of their Services, because it has no other pod in
 // service.
-func (r *Result) lastEndpoints(d *cluster.Diversion) (last []string) {
+func (r *Result) lastEndpoints(d *cluster.Diversion) map[string]bool {
+	last := map[string]bool{}
 	for service, pods := range d.PodsByService {
 		// A readiness gate applies to all Services of a pod, and EndpointSlices change one by one.
 		if d.DivertMode == v1alpha1.DivertEndpointSlice && !slices.Contains(d.DivertableServices, service) {
@@ -53,18 +52,12 @@ func (r *Result) lastEndpoints(d *cluster.Diversion) (last []string) {
 		inService := func(name string) bool { return r.pods[name].Ready && !r.Directives[name].Drain }
 		switch i := slices.IndexFunc(pods, inService); {
 		case i < 0:
-			last = append(last, pods...)
+			for _, name := range pods {
+				last[name] = true
+			}
 		case !slices.ContainsFunc(pods[i+1:], inService):
-			last = append(last, pods[i])
+			last[pods[i]] = true
 		}
 	}
 	return last
-}
-
-// isDatabaseRecovering reports whether the errors with which a server answers mean that a database loads its
-// data or waits for its primary. Of the errors that the presets count, only an endless script needs a restart.
-func isDatabaseRecovering(probe *v1alpha1.ProbeSpec, observations []verdict.Observation) bool {
-	return probe.TCP != nil && probe.TCP.Preset != "" && !slices.ContainsFunc(observations, func(o verdict.Observation) bool {
-		return wire.ErrorResponseOf(wire.ProbeResult(o.Result), o.Detail) == wire.RedisBusyError
-	})
 }

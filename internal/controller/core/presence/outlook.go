@@ -46,9 +46,6 @@ func addOutlook(s *v1alpha1.PresenceStatus, in Input, group *judge.MemberGroup) 
 	if obstacle := evictionObstacle(in, group, o); obstacle.Reason != "" {
 		o.Obstacle = obstacle
 	}
-	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionCalibrating); o.Obstacle.Reason == plan.ObstacleSlowAnswers && (c == nil || c.Reason != v1alpha1.ReasonAnswerTimeTooShort) {
-		o.Obstacle = plan.Obstacle{} // the servers are slow only for the moment
-	}
 	if frozen.Status == metav1.ConditionTrue && stopsRestarts(frozen.Reason, in.Result, group) {
 		return // the stop matters more
 	}

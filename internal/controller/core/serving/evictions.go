@@ -90,7 +90,7 @@ func mergeRestarts(now time.Time, a, b []v1alpha1.Restart) []v1alpha1.Restart {
 func (ev *Evictions) DueTests(r *judge.Result) (effects []effect.Effect) {
 	now := r.Controller.Now
 	for _, group := range r.Groups {
-		if spec := group.Presence.Spec.Servers; spec == nil || spec.Failover.Restart == nil {
+		if !group.PlanDecision.DependsOnRestart {
 			continue
 		}
 		if h := ev.byPresence[group.Presence.UID]; h != nil && now.Sub(h.answeredAt) < evictionTestInterval {
