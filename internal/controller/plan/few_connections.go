@@ -46,6 +46,7 @@ type busyLoad struct {
 	busiest      *ServerState
 	total, least int
 	mean         float64
+	meanOfAll    float64 // includes the connections that aren't busy
 }
 
 func busyLoadOf(available []*ServerState) busyLoad {
@@ -63,7 +64,7 @@ func busyLoadOf(available []*ServerState) busyLoad {
 			l.busiest = s
 		}
 	}
-	l.mean = float64(l.total) / float64(len(available))
+	l.mean, l.meanOfAll = float64(l.total)/float64(len(available)), float64(connections)/float64(len(available))
 	return l
 }
 
@@ -77,7 +78,21 @@ func (l busyLoad) share() int { return int(math.Ceil(l.mean)) }
 // hasSurplus reports whether a server has so many busy connections that closing some is worth it.
 func (l busyLoad) hasSurplus(s *ServerState) bool {
 	n := s.BusyConnections
-	return n > l.share() && float64(n) > MaxLoadRatio*l.mean && n-l.least >= MinBusyConnectionGap
+	// If a server has only its share of all connections, chance decides how many of their users are active.
+	isChance := float64(s.Sessions) <= MaxLoadRatio*l.meanOfAll && float64(n) <= l.mean+SurplusStdDevs*math.Sqrt(l.mean)
+	return !isChance && n > l.share() && float64(n) > MaxLoadRatio*l.mean && n-l.least >= MinBusyConnectionGap
+}
+
+// trackBusySurplus notes which server has too many busy connections. It returns true if that server is another
+// one than before, because a surplus that wanders among the servers goes away by itself.
+func (d *Decision) trackBusySurplus(p Policy, l busyLoad, available []*ServerState) (hasChanged bool) {
+	last := p.History.ServerWithSurplus
+	if slices.ContainsFunc(available, func(s *ServerState) bool { return s.Name == last && l.hasSurplus(s) }) {
+		d.History.ServerWithSurplus = last
+		return false
+	}
+	d.History.ServerWithSurplus = l.busiest.Name
+	return last != ""
 }
 
 // imbalance is the gap between the busiest and the emptiest server, as a fraction of the mean.

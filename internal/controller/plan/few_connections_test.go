@@ -1,6 +1,7 @@
 package plan_test
 
 import (
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -38,6 +39,23 @@ func TestFewConnectionsAreClosedInRounds(t *testing.T) {
 			{19 * time.Minute, []int{12, 0, 0, 0}, 0, plan.ReasonRebalanceIneffective},
 			{time.Minute, []int{12, 0, 0, 0}, 9, plan.ReasonRebalancing},
 		},
+		"a moment of balance doesn't end the backoff": {
+			{15 * second, []int{3, 3, 3, 3}, 0, plan.ReasonBalanced},
+			{time.Minute, []int{12, 0, 0, 0}, 0, plan.ReasonRebalanceIneffective},
+			{10 * time.Minute, []int{12, 0, 0, 0}, 0, plan.ReasonRebalanceIneffective},
+		},
+		"ten minutes of balance end it": {
+			{15 * second, []int{3, 3, 3, 3}, 0, plan.ReasonBalanced},
+			{10 * time.Minute, []int{12, 0, 0, 0}, 0, plan.ReasonUneven},
+			{time.Minute, []int{12, 0, 0, 0}, 9, plan.ReasonRebalancing},
+		},
+		"the delay begins again if the surplus goes to another server": {
+			{15 * second, []int{3, 3, 3, 3}, 0, plan.ReasonBalanced},
+			{time.Hour, []int{6, 2, 2, 2}, 0, plan.ReasonUneven},
+			{40 * second, []int{2, 6, 2, 2}, 0, plan.ReasonUneven},
+			{40 * second, []int{0, 5, 6, 1}, 0, plan.ReasonUneven},
+			{20 * second, []int{0, 5, 6, 1}, 5, plan.ReasonRebalancing},
+		},
 		"an attempt has at most six rounds": {
 			{15 * second, []int{6, 2, 2, 2}, 3, plan.ReasonRebalancing},
 			{15 * second, []int{3, 5, 2, 2}, 2, plan.ReasonRebalancing},
@@ -66,6 +84,29 @@ func TestFewConnectionsAreClosedInRounds(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestEvenConnectionsStayOpenWhileTheActiveUsersChange(t *testing.T) {
+	for _, activePercent := range []int{5, 20, 50} {
+		random, p, rounds := rand.New(rand.NewPCG(1, 0)), automaticRebalance(), 0
+		for at := time.Duration(0); at < 24*time.Hour; at += 30 * time.Second {
+			servers := serversWithConnections([]int{44, 40, 40, 36})
+			for i := range servers {
+				for range servers[i].Sessions {
+					if random.IntN(100) < activePercent {
+						servers[i].BusyConnections++
+					}
+				}
+			}
+			d := plan.Decide(epoch.Add(at), p, verdict.Brake{}, servers, nil)
+			if p.History = d.History; len(d.Moves) > 0 {
+				rounds++
+			}
+		}
+		if rounds > 0 {
+			t.Errorf("with %d %% active users, got %d rounds of closing in a day, want none", activePercent, rounds)
+		}
 	}
 }
 

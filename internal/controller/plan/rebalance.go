@@ -12,7 +12,7 @@ import (
 )
 
 // nextHistory returns the history for the next decision. LoadEvenSince and LoadUnevenSince stay zero, because
-// planRebalance sets them.
+// planRebalance and planRebalanceByClosing set them.
 func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict.Brake, active []ActiveFailover) DecisionHistory {
 	failbackStartedAt := map[string]time.Time{} // start of the latest failback to each server
 	lastFailbackAt := m.LastFailbackAt

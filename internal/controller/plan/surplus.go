@@ -99,9 +99,15 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 		d.History.Rounds = RebalanceRounds{}
 	}
 	isUneven := float64(busiest.Sessions) > mean+allowedClientsAboveMean(mean)
+	if since := p.History.LoadEvenSince; !since.IsZero() && now.Sub(since) >= MinRebalanceInterval {
+		d.History.RebalanceAttempts = 0
+	}
 	if !inProgress && !isUneven && !busy.isUneven() {
 		d.Balance = BalanceStatus{ReasonBalanced, balancedMessage(busiest.Sessions, mean, busy)}
-		d.History.RebalanceAttempts = 0
+		d.History.LoadEvenSince = timeOrNow(p.History.LoadEvenSince, now)
+		if !busy.isFew() { // few connections can be even for a moment by chance
+			d.History.RebalanceAttempts = 0
+		}
 		return
 	}
 	onlyBusyCount := busy.isUneven() && (!isUneven || d.History.Rounds.Count > 0)
@@ -134,6 +140,9 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 	var imbalance float64
 	if onlyBusyCount {
 		moves, imbalance = busy.moves(available), busy.imbalance()
+		if d.trackBusySurplus(p, busy, available) {
+			p.History.LoadUnevenSince = time.Time{}
+		}
 	} else {
 		moves, imbalance = excessConnectionMoves(available, mean), float64(busiest.Sessions)/mean-1
 	}
