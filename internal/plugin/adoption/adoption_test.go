@@ -78,6 +78,7 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		{"a-liveness-probe-in-mode-advise", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Mode = v1alpha1.ModeAdvise }), nil},
 		{"a-liveness-probe-without-a-presence", replaceProbe, deploymentState(), nil},
 		{"a-liveness-probe-of-one-pod", replaceProbe, withLivenessProbe(deploymentState()), func(s *State) { s.Pods = s.Pods[:1] }},
+		{"a-liveness-probe-with-divert-none", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Divert = v1alpha1.DivertNone }), nil},
 		{"a-liveness-probe-on-another-port", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) { p.Spec.Servers.Probe.Port = new(intstr.FromInt32(9000)) }), nil},
 		{"a-liveness-probe-of-a-rollout", replaceProbe, withLivenessProbe(rolloutState(t, false)), nil},
 		{"a-liveness-probe-of-a-rollout-restored", Options{ReplaceLivenessProbe: true, Undo: true}, withLivenessProbe(rolloutState(t, false), withRestart), func(s *State) {

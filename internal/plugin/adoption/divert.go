@@ -36,6 +36,9 @@ func (p *planner) canFailOverWithoutLabel() (bool, error) {
 		p.addNote("Every pod has the readiness gate %s, so Rollcall can take it out of service. The Service doesn't need the label.", v1alpha1.AcceptingGate)
 		return true, nil
 	case v1alpha1.DivertNone:
+		if p.ReplaceLivenessProbe {
+			return true, nil // Rollcall restarts the pods while they are in service, and would never change the label
+		}
 		p.addNote("Presence %s has failover.divert: %s, so Rollcall moves no clients. Set it to %s.", presence.Name, v1alpha1.DivertNone, v1alpha1.DivertLabel)
 		return false, nil
 	default:

@@ -111,8 +111,14 @@ func (p *planner) planLivenessProbeRemoval() error {
 			p.addNote("The liveness probe of %s checks port %s, and presence/%s checks port %s. To check the same port, set servers.probe.port to %[2]s.", w, other.String(), presence.Name, port.String())
 		}
 	}
-	if len(changes) > 0 && len(p.livePods) == 1 {
-		p.addNote("service/%s has only one pod. If it hangs, Rollcall evicts it, and its clients wait for the new pod. failover.restart.maxPerHour limits these evictions (default: 3).", p.Service.Name)
+	const inServiceRestart = "If it hangs, Rollcall evicts it, and its clients wait for the new pod. failover.restart.maxPerHour limits these evictions (default: 3). " +
+		"Keep the liveness probe if it must also restart a pod that answers with errors."
+	switch {
+	case len(changes) == 0:
+	case len(p.livePods) == 1:
+		p.addNote("service/%s has only one pod. %s", p.Service.Name, inServiceRestart)
+	case presence.Spec.Servers.Failover.Divert == v1alpha1.DivertNone:
+		p.addNote("With failover.divert: None, a pod stays in service. %s", inServiceRestart)
 	}
 	switch restart := presence.Spec.Servers.Failover.Restart; {
 	case len(changes) == 0:
