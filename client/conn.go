@@ -19,6 +19,9 @@ const (
 	// readTimeoutAfterWriteError is how long the client keeps reading after a write has failed, because the
 	// server may have sent a DISCONNECT with a redirect before it closed the connection.
 	readTimeoutAfterWriteError = 100 * time.Millisecond
+	// writeTimeoutSteps is the number of timers that make up the write timeout. Each starts when the one
+	// before has fired, so a pause of this process uses up only one of them.
+	writeTimeoutSteps = 4
 )
 
 // validatingConn is the connection that paho uses. It accepts only packets that a heartbeat server can send,
@@ -62,11 +65,12 @@ func (c *validatingConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write fails after the write timeout. After an error, Read fails too, at the latest after
+// Write fails if it is blocked for the write timeout. After an error, Read fails too, at the latest after
 // readTimeoutAfterWriteError.
 func (c *validatingConn) Write(p []byte) (int, error) {
-	_ = c.SetWriteDeadline(time.Now().Add(c.writeTimeout))
+	stop := c.startWriteTimeout()
 	n, err := c.Conn.Write(p)
+	stop()
 	if err == nil {
 		return n, nil
 	}
@@ -81,6 +85,41 @@ func (c *validatingConn) Write(p []byte) (int, error) {
 		_ = c.SetReadDeadline(time.Now().Add(readTimeoutAfterWriteError))
 	}
 	return n, err
+}
+
+// startWriteTimeout interrupts the current write after the write timeout, unless stop is called first. A
+// deadline can't do this: if it passes while this process is paused, it fails a write that would succeed at
+// once, and TLS can't repeat a write.
+func (c *validatingConn) startWriteTimeout() (stop func()) {
+	var (
+		mu        sync.Mutex
+		timer     *time.Timer
+		steps     int
+		isStopped bool
+	)
+	mu.Lock()
+	defer mu.Unlock()
+	timer = time.AfterFunc(c.writeTimeout/writeTimeoutSteps, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if isStopped {
+			return
+		}
+		if steps++; steps < writeTimeoutSteps {
+			timer.Reset(c.writeTimeout / writeTimeoutSteps)
+		} else {
+			_ = c.SetWriteDeadline(time.Now())
+		}
+	})
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		isStopped = true
+		timer.Stop()
+		if steps == writeTimeoutSteps {
+			_ = c.SetWriteDeadline(time.Time{}) // The write may have succeeded just in time.
+		}
+	}
 }
 
 // failureCause returns why the connection failed: the error of a write, if there was one before readErr.
