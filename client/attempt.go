@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -25,8 +26,8 @@ const mqttReceiveMaximum = 16
 
 // connectToServer reads the token, dials one server and waits for its CONNACK. It returns a session and a
 // connectAcceptedEvent, or nil and a connectFailedEvent.
-func (c *Client) connectToServer(ctx context.Context, action dialAction) (*session, any) {
-	ctx, cancel := context.WithTimeoutCause(ctx, action.timeout, ErrTimeout)
+func (c *Client) connectToServer(attemptCtx context.Context, action dialAction) (*session, any) {
+	ctx, cancel := context.WithTimeoutCause(attemptCtx, action.timeout, ErrTimeout)
 	defer cancel()
 	password := c.cfg.Password
 	if c.cfg.Token != nil {
@@ -50,6 +51,18 @@ func (c *Client) connectToServer(ctx context.Context, action dialAction) (*sessi
 		nc, err = certificate.ClientHandshake(ctx, nc, action.address, c.cfg.TLS)
 	}
 	if err != nil {
+		return fail(err, routingHints{})
+	}
+	// CONNACK gets its own time. A slow server that has the CONNECT takes the session over, even if the
+	// client has given up.
+	sending, timeout := connectSendingEvent{action.attemptID, hasFinishedHandshake(nc)}, action.timeout
+	if sending.isAfterHandshake {
+		timeout = max(timeout, action.minTimeoutAfterHandshake)
+	}
+	ctx, cancel = context.WithTimeoutCause(attemptCtx, timeout, ErrTimeout)
+	defer cancel()
+	if err := c.announceConnect(ctx, sending); err != nil {
+		_ = nc.Close()
 		return fail(err, routingHints{})
 	}
 	s := c.newSession(nc, action)
@@ -81,13 +94,29 @@ func (c *Client) connectToServer(ctx context.Context, action dialAction) (*sessi
 	return fail(s.conn.failureCause(err), routingHints{})
 }
 
+// announceConnect tells the stateMachine that an attempt sends its CONNECT. It returns an error if the attempt
+// was cancelled before.
+func (c *Client) announceConnect(ctx context.Context, e connectSendingEvent) error {
+	select {
+	case c.loopInbox <- loopMessage{nil, e}:
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
+
+// hasFinishedHandshake reports whether nc is an established TLS connection. Config.Dialer can return one, too.
+func hasFinishedHandshake(nc net.Conn) bool {
+	secure, ok := nc.(interface{ ConnectionState() tls.ConnectionState })
+	return ok && secure.ConnectionState().HandshakeComplete
+}
+
 func (c *Client) newSession(nc net.Conn, action dialAction) *session {
 	s := &session{socket: unwrapTCPSocket(nc), address: action.address, activated: make(chan struct{}), postEvent: c.postSessionEvent, clockNow: c.cfg.Clock.Now, messageHandled: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.socket.setTimeouts(time.Duration(action.keepAliveSeconds)*time.Second, action.timeout)
 	s.conn = newValidatingConn(nc, c.cfg.AckTimeout, func(kind byte) {
 		s.waitForPreviousMessage(kind)
-		s.postEvent(s, packetReceivedEvent{isPingResp: kind == packets.PINGRESP})
+		s.postEvent(s, packetReceivedEvent{isPingResp: kind == packets.PINGRESP, isDisconnect: kind == packets.DISCONNECT})
 	})
 	s.mqttClient = paho.NewClient(paho.ClientConfig{
 		Conn:        s.conn,

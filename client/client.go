@@ -27,7 +27,7 @@ type Client struct {
 
 	mu             sync.Mutex
 	currentSession *session      // nil while the client isn't connected
-	lastConnectErr error         // nil while connected
+	lastConnectErr error         // only used while currentSession is nil
 	stateChanged   chan struct{} // closed and replaced whenever the client connects, disconnects or fails to connect
 	closeErr       error         // the error that Close will return
 	// finalHeartbeatState is the last state of the adaptive heartbeat strategy, saved when the eventLoop
@@ -87,10 +87,11 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 }
 
 // Server returns the address and the name of the server that the client is connected to. Both are
-// empty while it isn't connected. The name is also empty if the server didn't send one.
+// empty while it isn't connected, or searches for another server because this one is late. The name is
+// also empty if the server didn't send one.
 func (c *Client) Server() (address, server string) {
 	s, _, _ := c.connState()
-	if s == nil {
+	if s == nil || s.isLate.Load() {
 		return "", ""
 	}
 	return s.address, s.serverName

@@ -121,7 +121,7 @@ func TestAllowedMissesGrowWithEachLateServer(t *testing.T) {
 		s.expectEvent(Connected, addrA)
 		s.expectNoEventFor(time.Minute)
 		mute(true)
-		if got, want := missesBeforeLeaving(6), []int{2, 2, 4, 8, 8, 8}; !slices.Equal(got, want) {
+		if got, want := missesBeforeLeaving(6), []int{2, 2, 12, 12, 12, 12}; !slices.Equal(got, want) {
 			t.Errorf("the client left servers after %v late answers, want %v", got, want)
 		}
 		recoverServers := func() {

@@ -92,7 +92,12 @@ type Config struct {
 	//
 	// If a server answers late within AvoidFor after it accepted the client, the network or the client is
 	// probably slow. The client therefore allows the next server twice as many late answers, up to four times
-	// Misses. Zero: DefaultMisses.
+	// Misses.
+	//
+	// The client keeps the late connection until another server has accepted it, and stays if the late server
+	// answers first. After two such searches without a healthy period in between, it searches only
+	// every 2 to 4 minutes, or when the server has been silent for 12 s (12 × AckTimeout, if that is less).
+	// Zero: DefaultMisses.
 	Misses int
 	// AvoidFor is how long the client avoids a server that it has left. The client still connects to that
 	// server if no other is available, or if another server redirects it there. Servers are also recognized

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/eclipse/paho.golang/packets"
@@ -34,6 +35,8 @@ type validatingConn struct {
 	validator    packetValidator
 	writeTimeout time.Duration
 	onPacket     func(kind byte) // called by the reading goroutine for each packet after the CONNACK; may block
+	// isHandlingData is set while Read has data that it hasn't passed to onPacket.
+	isHandlingData atomic.Bool
 
 	mu       sync.Mutex
 	writeErr error // the first error of a write
@@ -53,6 +56,8 @@ func newValidatingConn(c net.Conn, writeTimeout time.Duration, onPacket func(byt
 // may call it at a time.
 func (c *validatingConn) Read(p []byte) (int, error) {
 	n, err := c.reader.Read(p)
+	c.isHandlingData.Store(true)
+	defer func() { c.isHandlingData.Store(c.reader.Buffered() > 0) }()
 	for i := range p[:n] {
 		kind, done, invalid := c.validator.consumeByte(p[i])
 		if invalid != nil {

@@ -11,17 +11,18 @@ type Kind string
 // The kinds of an Event.
 const (
 	// Connected means that the client has connected for the first time, or has reconnected to the same
-	// server.
+	// server. It also means that a late server has answered before another one accepted the client.
 	Connected Kind = "Connected"
-	// Late means that the answer to a heartbeat is overdue. The client leaves the server after Config.Misses
-	// consecutive late answers.
+	// Late means that the answer to a heartbeat is overdue. The client searches for another server after
+	// Config.Misses consecutive late answers.
 	Late Kind = "Late"
 	// Moved means that the client has connected to a different server than before.
 	Moved Kind = "Moved"
 	// Offline means that the client has been disconnected for so long that watchers may see it as offline:
 	// 1.5 intervals have passed since its last heartbeat. Offline is also reported if the first attempts to
 	// connect fail. The client keeps trying, and reports Connected or Moved when it succeeds. Close causes no
-	// event.
+	// event. If a late server's machine still receives the heartbeats, Offline comes only after that server has
+	// been silent for 12 s (see Config.Misses).
 	Offline Kind = "Offline"
 )
 

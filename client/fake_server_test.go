@@ -74,9 +74,11 @@ type fakeServer struct {
 	refusalConnack     *packets.Connack  // answer to CONNECT with an error
 	rawConnack         []byte            // answer to CONNECT with these bytes
 	ignoreConnect      bool              // don't answer CONNECT
-	ignorePackets      bool              // don't answer anything else
-	answerDelay        time.Duration     // delay of every answer after CONNACK
-	nextAnswerDelays   []time.Duration   // delays of the next answers; they override answerDelay
+	connackDelay       time.Duration
+	onConnect          func(net.Conn)  // called with the new connection before the CONNACK; nil: nothing
+	ignorePackets      bool            // don't answer anything else
+	answerDelay        time.Duration   // delay of every answer after CONNACK
+	nextAnswerDelays   []time.Duration // delays of the next answers; they override answerDelay
 	pubackCode         byte
 	subackCode         byte   // reason code; 0x80 and more refuse each filter
 	serverKeepAlive    uint16 // Server Keep Alive; 0: none
@@ -125,6 +127,7 @@ func (s *fakeServer) serve(c net.Conn) {
 	s.connects = append(s.connects, connect)
 	s.declaredIntervals = append(s.declaredIntervals, declaredInterval{time.Now(), int(connect.KeepAlive)})
 	s.conns[c] = writeMu
+	connackDelay, onConnect := s.connackDelay, s.onConnect
 	refuse, raw, silent := s.refusalConnack, s.rawConnack, s.ignoreConnect
 	ack := &packets.Connack{Properties: &packets.Properties{
 		User: []packets.User{{Key: wire.PropServer, Value: s.name}, {Key: wire.PropIncarnation, Value: "uid.1"}},
@@ -155,6 +158,10 @@ func (s *fakeServer) serve(c net.Conn) {
 		_, _ = refuse.WriteTo(c)
 		return
 	case !silent:
+		if onConnect != nil {
+			onConnect(c)
+		}
+		<-time.After(connackDelay)
 		writeMu.Lock()
 		_, _ = ack.WriteTo(c)
 		writeMu.Unlock()
@@ -263,6 +270,28 @@ func (s *fakeServer) sendDisconnect(code byte, properties *packets.Properties) {
 	}
 }
 
+// endOtherSessions tells all connections but the given one that their session was taken over.
+func (s *fakeServer) endOtherSessions(keep net.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c, writeMu := range s.conns {
+		if c != keep {
+			go func() {
+				writeMu.Lock()
+				defer writeMu.Unlock()
+				_, _ = (&packets.Disconnect{ReasonCode: packets.DisconnectSessionTakenOver}).WriteTo(c)
+				_ = c.Close()
+			}()
+		}
+	}
+}
+
+func (s *fakeServer) openConnCount() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.conns)
+}
+
 func (s *fakeServer) closeConns() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -275,6 +304,9 @@ func (s *fakeServer) closeConns() {
 func (s *fakeServer) leftServerReport() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if len(s.connects) == 0 {
+		return "no CONNECT"
+	}
 	for _, u := range s.connects[len(s.connects)-1].Properties.User {
 		if u.Key == wire.PropPreviousServer {
 			return u.Value

@@ -12,6 +12,13 @@ type heartbeatTracker struct {
 	rtt            rttEstimator
 	idleStats      *idlePeriodStats
 	maxMisses      int // how many late answers in a row make the client leave
+	// Until stayUntil, late answers make the client leave only if the server has sent nothing for
+	// silenceLimit.
+	stayUntil    time.Time
+	silenceLimit time.Duration
+	// suspendedInterval is the interval that the server expects, while the client searches for another
+	// server. It is zero otherwise.
+	suspendedInterval time.Duration
 
 	nextSendAt time.Time
 	// isEarlyHeartbeatScheduled reports whether scheduleEarlyHeartbeat has moved the next heartbeat to an
@@ -22,6 +29,10 @@ type heartbeatTracker struct {
 	// answerDeadline is the time after which the awaited answer counts as late. It is zero if no answer is
 	// pending.
 	answerDeadline time.Time
+	// recheckAt postpones an overdue answerDeadline, while the answer may be waiting unread. recheckCount
+	// counts how often that has happened since the last answer or miss.
+	recheckAt    time.Time
+	recheckCount int
 	// consecutiveMisses counts late answers since the last answer in time.
 	consecutiveMisses int
 	// ignoredMissAfterSuspend is true if a missed answer deadline was ignored because this process had been
@@ -33,6 +44,8 @@ type heartbeatTracker struct {
 	lastSentAt time.Time
 	// lastTrafficAt is when a packet was last sent or received. NATs measure the idle time from then on.
 	lastTrafficAt time.Time
+	// lastReceivedAt is when the server last sent a packet.
+	lastReceivedAt time.Time
 }
 
 // sentHeartbeat is a heartbeat that was sent, and that the server hasn't answered yet.
@@ -65,8 +78,9 @@ type heartbeatDecision int
 const (
 	decisionWait heartbeatDecision = iota
 	decisionSendPing
-	decisionReportLateAnswer // an answer is late: report it, and send a PINGREQ
-	decisionLeaveServer      // too many answers are late: leave the server
+	decisionReportLateAnswer   // an answer is late: report it, and send a PINGREQ
+	decisionTolerateLateAnswer // an answer is late: only report it
+	decisionLeaveServer        // too many answers are late: leave the server
 )
 
 // start begins tracking a new connection, and records its first heartbeat. That heartbeat is sent
@@ -99,6 +113,39 @@ func (t *heartbeatTracker) recordSend(now time.Time, rnd *rand.Rand, isPing bool
 		t.answerDeadline = now.Add(t.rtt.timeout())
 	}
 	t.nextSendAt = t.intervalPolicy.nextHeartbeatAt(now, rnd)
+	if t.suspendedInterval > 0 { // The server doesn't learn of a longer interval during a search.
+		t.nextSendAt = earlier(t.nextSendAt, now.Add(t.suspendedInterval))
+	}
+}
+
+// recordDelayedSend records that this process has only now written the heartbeat that was due at dueAt. If
+// the server owes no older answer, its time starts now.
+func (t *heartbeatTracker) recordDelayedSend(now, dueAt time.Time) {
+	if len(t.unansweredHeartbeats) > 0 && t.unansweredHeartbeats[0].sentAt.Equal(dueAt) {
+		t.unansweredHeartbeats[0].sentAt, t.answerDeadline = now, now.Add(t.rtt.timeout())
+	}
+}
+
+// suspend is called when the client begins to search for another server. Until resume, the tracker only
+// keeps the heartbeats going, and the adaptive strategy learns nothing from them.
+func (t *heartbeatTracker) suspend(serverInterval time.Duration) {
+	t.suspendedInterval = serverInterval
+}
+
+// resume counts late answers again, from zero.
+func (t *heartbeatTracker) resume(now time.Time) {
+	t.suspendedInterval, t.consecutiveMisses, t.answerDeadline = 0, 0, time.Time{}
+	if len(t.unansweredHeartbeats) > 0 {
+		t.answerDeadline = now.Add(t.rtt.timeout())
+	}
+}
+
+// silentSince returns since when the server has owed an answer and has sent nothing.
+func (t *heartbeatTracker) silentSince() time.Time {
+	if len(t.unansweredHeartbeats) > 0 && t.unansweredHeartbeats[0].sentAt.After(t.lastReceivedAt) {
+		return t.unansweredHeartbeats[0].sentAt
+	}
+	return t.lastReceivedAt
 }
 
 // dropHeartbeatsSentBefore stops waiting for the answers to heartbeats that were sent before the given time,
@@ -113,8 +160,9 @@ func (t *heartbeatTracker) dropHeartbeatsSentBefore(at time.Time) bool {
 
 // recordReceive records a packet from the server. A PINGRESP counts as the answer to the oldest PINGREQ, and
 // any other packet as the answer to all pending heartbeats. A late PINGRESP doesn't reset consecutiveMisses,
-// because the client must leave a server that always answers late.
-func (t *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *rand.Rand) {
+// because the client must leave a server that always answers late. It reports whether the answer came
+// in time.
+func (t *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *rand.Rand) bool {
 	timely, wasWaiting := true, len(t.unansweredHeartbeats) > 0
 	var answered sentHeartbeat
 	if wasWaiting {
@@ -135,7 +183,11 @@ func (t *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *ra
 	if len(t.unansweredHeartbeats) > 0 {
 		t.answerDeadline = t.unansweredHeartbeats[0].sentAt.Add(t.rtt.timeout())
 	}
-	t.lastTrafficAt = now
+	t.lastTrafficAt, t.lastReceivedAt = now, now
+	t.recheckAt, t.recheckCount = time.Time{}, 0
+	if t.suspendedInterval > 0 {
+		return timely
+	}
 	if wasWaiting && answered.isPing {
 		t.idleStats.recordIdlePeriod(answered.idleTimeBeforeSend, true)
 	}
@@ -148,12 +200,45 @@ func (t *heartbeatTracker) recordReceive(now time.Time, isPingResp bool, rnd *ra
 		// chose.
 		t.nextSendAt = t.intervalPolicy.nextHeartbeatAt(now, rnd)
 	}
+	return timely
+}
+
+const (
+	// schedulingSlack is how long a goroutine may take to run in a process that has enough CPU.
+	schedulingSlack = 10 * time.Millisecond
+	// maxRechecks limits how often unread data postpones one miss, because the data may never become a packet.
+	maxRechecks = 100
+)
+
+// missAt returns when the awaited answer counts as a miss, or the zero time if no answer is pending.
+func (t *heartbeatTracker) missAt() time.Time {
+	if !t.answerDeadline.IsZero() && t.recheckAt.After(t.answerDeadline) {
+		return t.recheckAt
+	}
+	return t.answerDeadline
+}
+
+func (t *heartbeatTracker) isAnswerOverdue(now time.Time) bool {
+	return !t.answerDeadline.IsZero() && !now.Before(t.missAt())
+}
+
+// waitForUnreadAnswers postpones a miss if the answer may have arrived, and this process hasn't read it. Not
+// every kind of connection can show unread data, so a timer that fired late also postpones the miss, once.
+func (t *heartbeatTracker) waitForUnreadAnswers(now time.Time, hasUnreadData bool) {
+	if !t.isAnswerOverdue(now) {
+		return
+	}
+	if hasUnreadData && t.recheckCount < maxRechecks || t.recheckCount == 0 && now.Sub(t.answerDeadline) > schedulingSlack {
+		t.recheckAt = now.Add(schedulingSlack)
+		t.recheckCount++
+	}
 }
 
 // tick decides whether the client should now wait, send a PINGREQ or leave the server. If the decision
 // includes a PINGREQ, tick records it as sent. ackState is only used if an answer is overdue.
 func (t *heartbeatTracker) tick(now time.Time, rnd *rand.Rand, ackState tcpAckState) heartbeatDecision {
-	if !t.answerDeadline.IsZero() && !now.Before(t.answerDeadline) {
+	if t.isAnswerOverdue(now) {
+		t.recheckCount = 0
 		return t.handleOverdueAnswer(now, rnd, ackState)
 	}
 	if !now.Before(t.nextSendAt) {
@@ -180,6 +265,12 @@ func (t *heartbeatTracker) handleOverdueAnswer(now time.Time, rnd *rand.Rand, ac
 	shouldLeave := t.consecutiveMisses >= t.maxMisses
 	if n := len(t.unansweredHeartbeats); t.intervalPolicy.isAdaptive() && ackState != tcpAckComplete && n > 0 && t.unansweredHeartbeats[n-1].isPing {
 		shouldLeave = t.intervalPolicy.onHeartbeatUnanswered(now, t.unansweredHeartbeats[n-1].idleTimeBeforeSend)
+	} else if shouldLeave && now.Before(t.stayUntil) && now.Sub(t.silentSince()) < t.silenceLimit {
+		shouldLeave = false
+		if ackState == tcpAckComplete || now.Sub(t.lastSentAt) < t.rtt.timeout() { // Another heartbeat would only add load.
+			t.answerDeadline = now.Add(t.rtt.timeout())
+			return decisionTolerateLateAnswer
+		}
 	} else if shouldLeave {
 		t.intervalPolicy.onConnLost(now, 0) // Pass no idle time, because the server is at fault and the interval must not change.
 	}
@@ -218,8 +309,5 @@ func (t *heartbeatTracker) rescheduleNextHeartbeat(rnd *rand.Rand) {
 
 // nextWakeup returns when to call tick next.
 func (t *heartbeatTracker) nextWakeup() time.Time {
-	if !t.answerDeadline.IsZero() && t.answerDeadline.Before(t.nextSendAt) {
-		return t.answerDeadline
-	}
-	return t.nextSendAt
+	return earlier(t.missAt(), t.nextSendAt)
 }

@@ -106,6 +106,11 @@ func (p *intervalPolicy) onConnected(now time.Time, imposed uint16) {
 	p.notifyStrategy(now, adaptive.Connected(p.networkName, p.serverMaxInterval))
 }
 
+// onConnResumed tells the strategy that a connection that it has given up is in use again.
+func (p *intervalPolicy) onConnResumed(now time.Time) {
+	p.notifyStrategy(now, adaptive.Connected(p.networkName, p.serverMaxInterval))
+}
+
 // onIntervalRefused records that the server has refused a longer interval. The server stays at serverIntervalSeconds,
 // which is therefore its maximum.
 func (p *intervalPolicy) onIntervalRefused(now time.Time, keptSeconds uint16) {

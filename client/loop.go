@@ -77,6 +77,7 @@ func (l *eventLoop) handleNextEvent() bool {
 		}
 		t := tickEvent{}
 		if l.activeSession != nil && l.stateMachine.isAnswerOverdue(l.cfg.Clock.Now()) {
+			t.hasUnreadData = l.activeSession.hasUnreadData()
 			t.ackState = tcpAckPending // UDP has no ACKs, so the network may be at fault
 			if !l.activeSession.isUDPOnly() {
 				t.ackState = l.activeSession.socket.ackState()
@@ -126,7 +127,7 @@ func (l *eventLoop) handleMessage(msg loopMessage) {
 		if l.stateMachine.addressByAttemptID[e.attemptID] != "" {
 			l.cfg.Logger.Debug("Could not connect", "address", e.address, "error", e.err)
 			l.metrics.connectAttempts.WithLabelValues(connectOutcomeLabel(e.err)).Inc()
-			l.setConnState(nil, e.err)
+			l.setConnState(l.activeSession, e.err)
 		}
 	case packetReceivedEvent:
 		if msg.session != l.activeSession {
@@ -135,7 +136,7 @@ func (l *eventLoop) handleMessage(msg loopMessage) {
 		if b := &l.stateMachine.heartbeats; e.isPingResp && len(b.unansweredHeartbeats) > 0 {
 			l.metrics.heartbeatRTTSeconds.Observe(l.cfg.Clock.Now().Sub(b.unansweredHeartbeats[0].sentAt).Seconds())
 		}
-	case connFailedEvent, disconnectEvent, heartbeatPublishedEvent, intervalRefusedEvent:
+	case connFailedEvent, disconnectEvent, heartbeatPublishedEvent, heartbeatDelayedEvent, intervalRefusedEvent:
 		if msg.session != l.activeSession {
 			return
 		}
@@ -159,6 +160,15 @@ func (l *eventLoop) performAction(action any) {
 		l.wg.Go(func() { defer cancel(); l.runConnectAttempt(ctx, a) })
 	case cancelDialsAction:
 		l.cancelConnectAttempts()
+	case cancelDialAction:
+		l.cancelByAttemptID[a.attemptID]()
+		delete(l.cancelByAttemptID, a.attemptID)
+	case keepLateConnAction:
+		l.connLostAt = l.lastEventAt
+		l.activeSession.isLate.Store(true)
+	case resumeLateConnAction:
+		l.activeSession.isLate.Store(false)
+		l.setConnState(l.activeSession, nil)
 	case activateSessionAction:
 		l.activeSession, l.pendingSession = l.pendingSession, nil
 		l.metrics.connectedClients.Inc()
@@ -174,9 +184,14 @@ func (l *eventLoop) performAction(action any) {
 		l.pendingSession = nil
 	case pingAction:
 		l.metrics.heartbeatsSent.Inc()
-		s, now := l.activeSession, l.cfg.Clock.Now()
+		s, dueAt := l.activeSession, l.lastEventAt
 		if !l.sendUDPHeartbeat(s) {
-			l.wg.Go(func() { s.sendHeartbeat(now) })
+			l.wg.Go(func() {
+				s.sendHeartbeat(s.clockNow())
+				if s.clockNow().Sub(dueAt) > schedulingSlack {
+					s.postEvent(s, heartbeatDelayedEvent{dueAt})
+				}
+			})
 		}
 	case sendIdleStatsAction:
 		if s := l.activeSession; !s.isUDPOnly() { // In UDP mode, these statistics aren't worth reopening the TCP connection.
@@ -193,7 +208,9 @@ func (l *eventLoop) performAction(action any) {
 	case setTCPTimeoutsAction:
 		l.activeSession.socket.setTimeouts(a.interval, l.tcpUserTimeout())
 	case closeConnAction:
-		l.connLostAt = l.cfg.Clock.Now()
+		if !l.activeSession.isLate.Load() {
+			l.connLostAt = l.cfg.Clock.Now()
+		}
 		l.setConnState(nil, nil)
 		l.setCloseErr(errNotConnected)
 		l.metrics.connectedClients.Dec()

@@ -105,7 +105,7 @@ func (v *simClient) step(event any) {
 	if at := v.machine.nextWakeup(); !at.IsZero() {
 		v.scheduleAt(at, func() {
 			if v.machine.nextWakeup().Equal(at) {
-				v.step(tickEvent{tcpAckComplete})
+				v.step(tickEvent{ackState: tcpAckComplete})
 			}
 		})
 	}
@@ -115,6 +115,7 @@ func (v *simClient) perform(action any) {
 	switch act := action.(type) {
 	case dialAction:
 		waits := func() bool { return v.machine.addressByAttemptID[act.attemptID] != "" }
+		v.scheduleAt(v.now, func() { v.step(connectSendingEvent{attemptID: act.attemptID}) })
 		v.scheduleAt(v.now.Add(act.timeout), func() {
 			if waits() {
 				v.step(connectFailedEvent{attemptID: act.attemptID, address: act.address, err: ErrTimeout, connackTimedOut: true})

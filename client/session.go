@@ -26,6 +26,9 @@ type session struct {
 	cancel    context.CancelFunc
 	postEvent func(*session, any)
 
+	// isLate is set while the client searches for another server because this one answers late.
+	isLate atomic.Bool
+
 	// udp is nil if the server or the client doesn't use UDP. tcpClosedForUDP is set when the client closes
 	// the TCP connection after it has switched to UDP. Errors of the TCP connection are ignored from then on.
 	udp             *udpChannel
@@ -56,6 +59,14 @@ func (s *session) waitForPreviousMessage(kind byte) {
 		}
 	}
 	s.hasUnhandledMessage = kind == packets.PUBLISH
+}
+
+// hasUnreadData reports whether something has arrived from the server that the eventLoop hasn't got yet.
+func (s *session) hasUnreadData() bool {
+	if s.isUDPOnly() {
+		return s.udp.isHandlingReply.Load() || hasQueuedData(s.udp.conn)
+	}
+	return s.socket.tcp != nil && hasQueuedData(s.socket.tcp) || s.conn.isHandlingData.Load()
 }
 
 // publish sends a message with QoS 1 and waits for the PUBACK. If the error is a *Refusal, the server didn't

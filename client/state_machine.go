@@ -2,7 +2,6 @@ package client
 
 import (
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -50,6 +49,7 @@ type stateMachine struct {
 	idleStats      idlePeriodStats
 
 	addressByAttemptID        map[int]string // the attempts to connect that are still running
+	hasSentConnect            map[int]bool   // by the ID of a running attempt
 	lastAttemptID             int
 	nextAttemptAt             time.Time // zero: start the next attempt only when one fails
 	sameServerRedials         int       // counted per round of dials, up to maxSameServerRedials
@@ -72,6 +72,13 @@ type stateMachine struct {
 	// client tolerates, until a connection has lasted for Config.AvoidFor.
 	consecutiveSlowServers int
 
+	// lateConn is nil unless the client keeps a late connection in phaseDialing or phaseBackoff.
+	lateConn *lateConn
+	// searchCount counts the searches that late answers have caused. Until nextSearchAt, the client stays on
+	// a server that still answers. A timely answer after latePeriodEnd resets both.
+	searchCount                 int
+	nextSearchAt, latePeriodEnd time.Time
+
 	// disconnectReason and disconnectErr explain why the client left the last server. The client sends the reason to
 	// the next server. Both are empty while connected, and before the first connection.
 	disconnectReason   string
@@ -84,7 +91,8 @@ type stateMachine struct {
 func newStateMachine(cfg Config, rnd *rand.Rand) *stateMachine {
 	return &stateMachine{
 		cfg: cfg, rnd: rnd, picker: newServerPicker(cfg.Servers, cfg.AvoidFor, cfg.Exclude),
-		intervalPolicy: newIntervalPolicy(cfg), idleStats: idlePeriodStats{isEnabled: cfg.Place.Network != ""}, addressByAttemptID: map[int]string{},
+		intervalPolicy: newIntervalPolicy(cfg), idleStats: idlePeriodStats{isEnabled: cfg.Place.Network != ""},
+		addressByAttemptID: map[int]string{}, hasSentConnect: map[int]bool{},
 	}
 }
 
@@ -97,7 +105,9 @@ func (m *stateMachine) handleEvent(now time.Time, event any) []any {
 			return m.dialNextServer(now)
 		}
 	case tickEvent:
-		return m.tick(now, e.ackState)
+		return m.tick(now, e)
+	case connectSendingEvent:
+		return m.handleConnectSending(now, e)
 	case connectAcceptedEvent:
 		return m.handleConnectAccepted(now, e)
 	case connectFailedEvent:
@@ -119,6 +129,9 @@ func (m *stateMachine) handleEvent(now time.Time, event any) []any {
 			return m.dialNextServer(now)
 		}
 	}
+	if m.lateConn != nil {
+		return m.handleLateConnEvent(now, event)
+	}
 	return nil
 }
 
@@ -128,8 +141,10 @@ func (m *stateMachine) handleEventWhileOnline(now time.Time, event any) []any {
 		if !e.heartbeatSentAt.IsZero() && !m.heartbeats.dropHeartbeatsSentBefore(e.heartbeatSentAt) {
 			return nil
 		}
-		m.heartbeats.recordReceive(now, e.isPingResp, m.rnd)
+		m.recordAnswer(now, e)
 		return m.sendIntervalIfChanged(now)
+	case heartbeatDelayedEvent:
+		m.heartbeats.recordDelayedSend(now, e.dueAt)
 	case heartbeatPublishedEvent:
 		m.heartbeats.recordSend(now, m.rnd, false)
 	case intervalRefusedEvent:
@@ -191,49 +206,64 @@ func (m *stateMachine) nextWakeup() time.Time {
 	case phaseDialing:
 		at = m.nextAttemptAt
 	}
-	if !m.reportOfflineAt.IsZero() && (at.IsZero() || m.reportOfflineAt.Before(at)) {
-		at = m.reportOfflineAt
+	if m.lateConn != nil {
+		at = earlier(at, earlier(m.heartbeats.nextSendAt, m.lateConn.stayAt))
 	}
-	return at
+	return earlier(at, m.reportOfflineAt)
+}
+
+// earlier returns the earlier of two times. The zero time stands for never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
 }
 
 // isAnswerOverdue reports whether the deadline for the answer to a heartbeat has passed. If so, the caller
-// must fill in the ackState of the next tickEvent.
+// must fill in the fields of the next tickEvent.
 func (m *stateMachine) isAnswerOverdue(now time.Time) bool {
-	return m.phase == phaseOnline && !m.heartbeats.answerDeadline.IsZero() && !now.Before(m.heartbeats.answerDeadline)
+	return m.phase == phaseOnline && m.heartbeats.isAnswerOverdue(now)
 }
 
-func (m *stateMachine) tick(now time.Time, ackState tcpAckState) []any {
-	if m.phase == phaseOnline {
-		if now.Sub(m.connectedAt) >= m.cfg.AvoidFor { // The connection has been stable, so restore the normal limit of late answers.
-			m.consecutiveSlowServers, m.heartbeats.maxMisses = 0, m.cfg.Misses
-		}
-		switch m.heartbeats.tick(now, m.rnd, ackState) {
-		case decisionSendPing:
-			out := []any{pingAction{}}
-			if m.idleStats.isReportDue(now) {
-				out = append(out, sendIdleStatsAction{m.idleStats.takeOutcomes(now)})
-			}
-			return out
-		case decisionReportLateAnswer:
-			return []any{m.newEmitEventAction(now, Late, wire.LeaveReasonTimedOut, ErrLate), pingAction{}}
-		case decisionLeaveServer:
-			notify := m.newEmitEventAction(now, Late, wire.LeaveReasonTimedOut, ErrLate)
-			if now.Sub(m.connectedAt) < m.cfg.AvoidFor {
-				m.consecutiveSlowServers = min(m.consecutiveSlowServers+1, maxTimeoutDoublings)
-			}
-			if ackState == tcpAckPending {
-				// Give "broken" as the reason for leaving, because the network or the client may be at fault.
-				// The reason "late" would make the next server report the old server as unhealthy.
-				return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonConnectionLost, fmt.Errorf("%w, and its kernel hasn't acknowledged the heartbeats", ErrLate))...)
-			}
-			return append([]any{notify}, m.leaveServer(now, wire.LeaveReasonTimedOut, ErrLate)...)
-		}
+func (m *stateMachine) tickWhileOnline(now time.Time, e tickEvent) []any {
+	if now.Sub(m.connectedAt) >= m.cfg.AvoidFor { // The connection has been stable, so restore the normal limit of late answers.
+		m.consecutiveSlowServers, m.heartbeats.maxMisses = 0, m.cfg.Misses
+	}
+	m.heartbeats.stayUntil = m.nextSearchAt
+	m.heartbeats.waitForUnreadAnswers(now, e.hasUnreadData)
+	decision := m.heartbeats.tick(now, m.rnd, e.ackState)
+	switch decision {
+	case decisionWait:
 		return nil
+	case decisionSendPing:
+		out := []any{pingAction{}}
+		if m.idleStats.isReportDue(now) {
+			out = append(out, sendIdleStatsAction{m.idleStats.takeOutcomes(now)})
+		}
+		return out
+	}
+	m.extendLatePeriod(now.Add(m.cfg.AvoidFor))
+	out := []any{m.newEmitEventAction(now, Late, wire.LeaveReasonTimedOut, ErrLate)}
+	switch decision {
+	case decisionReportLateAnswer:
+		out = append(out, pingAction{})
+	case decisionLeaveServer:
+		out = append(out, m.startSearch(now, e.ackState)...)
+	}
+	return out
+}
+
+func (m *stateMachine) tick(now time.Time, e tickEvent) []any {
+	if m.phase == phaseOnline {
+		return m.tickWhileOnline(now, e)
 	}
 	var out []any
+	if m.lateConn != nil {
+		out = m.tickLateConn(now)
+	}
 	if !m.reportOfflineAt.IsZero() && !now.Before(m.reportOfflineAt) {
-		out = m.reportOffline(now)
+		out = append(out, m.reportOffline(now)...)
 	}
 	switch {
 	case m.phase == phaseBackoff && !now.Before(m.nextDialRoundAt):
@@ -254,6 +284,9 @@ func (m *stateMachine) resetDialRound() {
 // and no attempt is running, it schedules a retry after a backoff.
 func (m *stateMachine) dialNextServer(now time.Time) []any {
 	m.nextAttemptAt = time.Time{}
+	if m.lateConn != nil && m.lateConn.isStaying {
+		return m.stay(now)
+	}
 	if len(m.addressByAttemptID) >= maxParallelDials {
 		return nil
 	}
@@ -264,10 +297,7 @@ func (m *stateMachine) dialNextServer(now time.Time) []any {
 		}
 		return m.handleAllDialsFailed(now)
 	}
-	stagger := min(parallelDialDelay, max(2*m.cfg.AckTimeout, time.Second))
-	// If servers accept connections but don't answer in time, or recent servers were late, all of them are
-	// probably busy. More parallel attempts would keep them busy, so wait longer between attempts.
-	stagger <<= min(max(m.timedOutDialRounds, m.consecutiveSlowServers), maxTimeoutDoublings)
+	stagger := m.dialStagger()
 	m.phase = phaseDialing
 	m.lastAttemptID++
 	m.addressByAttemptID[m.lastAttemptID] = address
@@ -275,6 +305,9 @@ func (m *stateMachine) dialNextServer(now time.Time) []any {
 		m.nextAttemptAt = now.Add(stagger)
 	}
 	d := dialAction{attemptID: m.lastAttemptID, address: address, timeout: maxParallelDials * stagger, keepAliveSeconds: m.intervalPolicy.chooseConnectKeepAlive()}
+	if m.canWaitFor(address) {
+		d.minTimeoutAfterHandshake = m.silenceLimit()
+	}
 	if shouldSendLeaveReason(m.disconnectReason) {
 		d.previousServerAndReason = m.address + " " + m.disconnectReason
 	}
@@ -305,29 +338,26 @@ func (m *stateMachine) scheduleNextDialRound(now time.Time, d time.Duration) {
 	m.nextDialRoundAt = m.picker.nextDialRoundAt(now).Add(d)
 }
 
-func (m *stateMachine) cancelConnectAttempts() []any {
-	if len(m.addressByAttemptID) == 0 {
-		return nil
-	}
-	clear(m.addressByAttemptID)
-	return []any{cancelDialsAction{}}
-}
-
 func (m *stateMachine) handleConnectAccepted(now time.Time, e connectAcceptedEvent) []any {
 	if _, ok := m.addressByAttemptID[e.attemptID]; !ok {
 		return []any{discardSessionAction{}}
 	}
-	delete(m.addressByAttemptID, e.attemptID)
-	if m.sameServerRedials < maxSameServerRedials && m.picker.shouldAvoid(now, e.address, e.serverName) {
+	m.forgetAttempt(e.attemptID)
+	// After late answers, any server that accepts the client will do. It has taken the session from the late
+	// connection, so only the new one can renew the lease.
+	if !errors.Is(m.disconnectErr, ErrLate) && m.sameServerRedials < maxSameServerRedials && m.picker.shouldAvoid(now, e.address, e.serverName) {
 		// The address belongs to a Service, which has routed the client back to the server that it left.
 		m.sameServerRedials++
 		m.picker.applyHints(now, e.address, e.hints)
 		m.picker.allowRetry(e.address)
 		return append([]any{discardSessionAction{}}, m.dialNextServer(now)...)
 	}
-	out := []any{activateSessionAction{}}
+	if m.lateConn != nil && !m.isSameServer(e) {
+		m.expectOwnTakeover(now.Add(m.silenceLimit() + duplicateConnectWindow))
+	}
+	out := append(m.closeLateConn(), activateSessionAction{})
 	if cancelled := m.cancelConnectAttempts(); cancelled != nil {
-		m.duplicateConnectWindowEnd = now.Add(duplicateConnectWindow)
+		m.expectOwnTakeover(now.Add(duplicateConnectWindow))
 		out = append(out, cancelled...)
 	}
 
@@ -335,15 +365,14 @@ func (m *stateMachine) handleConnectAccepted(now time.Time, e connectAcceptedEve
 	if m.address != "" && !m.isSameServer(e) {
 		kind = Moved
 	}
-	m.phase, m.address, m.serverName, m.connectedAt = phaseOnline, e.address, e.serverName, now
-	m.disconnectReason, m.disconnectErr, m.lastErr, m.reportOfflineAt, m.hasReportedOffline = "", nil, nil, time.Time{}, false
-	m.picker.markConnected(now, e.address, e.serverName)
+	m.address, m.serverName, m.connectedAt = e.address, e.serverName, now
+	m.recordOnline(now)
 	m.picker.applyHints(now, e.address, e.hints)
 
 	m.intervalPolicy.onConnected(now, e.serverKeepAliveSeconds)
 	m.heartbeats = heartbeatTracker{
 		intervalPolicy: &m.intervalPolicy, idleStats: &m.idleStats, maxMisses: m.cfg.Misses << m.consecutiveSlowServers,
-		rtt: rttEstimator{minTimeout: m.cfg.MinAckTimeout, maxTimeout: m.cfg.AckTimeout},
+		rtt: rttEstimator{minTimeout: m.cfg.MinAckTimeout, maxTimeout: m.cfg.AckTimeout}, silenceLimit: m.silenceLimit(),
 	}
 	m.heartbeats.start(now, m.rnd)
 	if previous != "" {
@@ -355,6 +384,13 @@ func (m *stateMachine) handleConnectAccepted(now time.Time, e connectAcceptedEve
 	notify.event.Previous = previous
 	out = append(out, notify, pingAction{}, setTCPTimeoutsAction{m.keepAliveInterval})
 	return append(out, m.sendIntervalIfChanged(now)...)
+}
+
+// recordOnline ends the search for a server.
+func (m *stateMachine) recordOnline(now time.Time) {
+	m.phase = phaseOnline
+	m.disconnectReason, m.disconnectErr, m.lastErr, m.reportOfflineAt, m.hasReportedOffline = "", nil, nil, time.Time{}, false
+	m.picker.markConnected(now, m.address, m.serverName)
 }
 
 // isSameServer reports whether e is from the previous server. It compares names if both are known, and
@@ -370,7 +406,10 @@ func (m *stateMachine) handleConnectFailed(now time.Time, e connectFailedEvent) 
 	if _, ok := m.addressByAttemptID[e.attemptID]; !ok {
 		return nil
 	}
-	delete(m.addressByAttemptID, e.attemptID)
+	if m.lateConn != nil && m.hasSentConnect[e.attemptID] && e.connackTimedOut {
+		m.expectOwnTakeover(now.Add(m.silenceLimit() + duplicateConnectWindow))
+	}
+	m.forgetAttempt(e.attemptID)
 	m.lastErr = e.err
 	m.dialRoundTimedOut = m.dialRoundTimedOut || e.connackTimedOut
 	if e.isLocalError {

@@ -10,9 +10,18 @@ import (
 type (
 	// startEvent: the client starts to look for a server.
 	startEvent struct{}
-	// tickEvent signals that the timer has fired. Its ackState is only used while the answer to a heartbeat
+	// tickEvent signals that the timer has fired. Its fields are only used while the answer to a heartbeat
 	// is overdue.
-	tickEvent struct{ ackState tcpAckState }
+	tickEvent struct {
+		ackState tcpAckState
+		// hasUnreadData: something has arrived from the server that the stateMachine hasn't seen yet.
+		hasUnreadData bool
+	}
+	// connectSendingEvent: an attempt sends its CONNECT now, unless it is already cancelled.
+	connectSendingEvent struct {
+		attemptID        int
+		isAfterHandshake bool // the server has finished a TLS handshake
+	}
 	// connectAcceptedEvent: the server has accepted the client.
 	connectAcceptedEvent struct {
 		attemptID              int
@@ -34,12 +43,15 @@ type (
 	// heartbeat.
 	packetReceivedEvent struct {
 		isPingResp      bool
+		isDisconnect    bool // a disconnectEvent follows
 		heartbeatSentAt time.Time
 	}
 	// sessionLostEvent signals that the server no longer has a session for the client.
 	sessionLostEvent struct{}
 	// heartbeatPublishedEvent: the client has published something that counts as a heartbeat.
 	heartbeatPublishedEvent struct{}
+	// heartbeatDelayedEvent: the client has only now written the heartbeat that was due at dueAt.
+	heartbeatDelayedEvent struct{ dueAt time.Time }
 	// intervalRefusedEvent signals that the server has refused a longer heartbeat interval, and still expects
 	// serverIntervalSeconds.
 	intervalRefusedEvent struct{ serverIntervalSeconds uint16 }
@@ -69,11 +81,12 @@ type (
 	// dialAction tells the eventLoop to connect to address. The result is a connectAcceptedEvent or a
 	// connectFailedEvent.
 	dialAction struct {
-		attemptID               int
-		address                 string
-		timeout                 time.Duration // limits the whole attempt, until CONNACK
-		previousServerAndReason string        // sent in CONNECT as wire.PropPreviousServer, unless empty
-		keepAliveSeconds        uint16        // the interval to ask for, in seconds
+		attemptID                int
+		address                  string
+		timeout                  time.Duration // limits dialing with the TLS handshake, and then the wait for CONNACK
+		minTimeoutAfterHandshake time.Duration // the shortest wait for CONNACK after a TLS handshake
+		previousServerAndReason  string        // sent in CONNECT as wire.PropPreviousServer, unless empty
+		keepAliveSeconds         uint16        // the interval to ask for, in seconds
 	}
 	// activateSessionAction makes the newly accepted connection the active one. discardSessionAction closes
 	// that connection instead, without sending a DISCONNECT.
@@ -81,6 +94,13 @@ type (
 	discardSessionAction  struct{}
 	// cancelDialsAction: cancel all attempts to connect.
 	cancelDialsAction struct{}
+	// cancelDialAction: cancel one attempt to connect.
+	cancelDialAction struct{ attemptID int }
+	// keepLateConnAction: the client searches for another server, and keeps the active connection meanwhile.
+	// resumeLateConnAction or closeConnAction follows.
+	keepLateConnAction struct{}
+	// resumeLateConnAction: the search has ended, and the client stays on the late connection.
+	resumeLateConnAction struct{}
 	// pingAction: send a PINGREQ.
 	pingAction struct{}
 	// sendIdleStatsAction: report to the server which idle periods the connection survived.

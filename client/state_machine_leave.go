@@ -45,7 +45,11 @@ const duplicateIDBackoffExponent = 5
 
 func (m *stateMachine) leaveServer(now time.Time, reason string, err error) []any {
 	m.recordServerLeft(now, reason, err)
-	out := []any{closeConnAction{}}
+	return append([]any{closeConnAction{}}, m.dialOrBackOff(now, err)...)
+}
+
+// dialOrBackOff starts the first round of dials after the client has left a server because of err.
+func (m *stateMachine) dialOrBackOff(now time.Time, err error) []any {
 	// Reset the backoff only if the connection has lasted for some time.
 	if now.Sub(m.connectedAt) >= m.cfg.MaxBackoff {
 		m.failedDialRounds, m.timedOutDialRounds = 0, 0
@@ -58,16 +62,21 @@ func (m *stateMachine) leaveServer(now time.Time, reason string, err error) []an
 	}
 	if m.failedDialRounds == 0 {
 		m.failedDialRounds = 1
-		return append(out, m.dialNextServer(now)...)
+		return m.dialNextServer(now)
 	}
 	m.scheduleNextDialRound(now, jitteredBackoff(m.rnd, m.cfg.MinBackoff, m.cfg.MaxBackoff, m.failedDialRounds))
-	return out
+	return nil
 }
 
 func (m *stateMachine) recordDisconnected(now time.Time, reason string, err error) {
 	m.disconnectReason, m.disconnectErr, m.lastErr = reason, err, err
-	m.reportOfflineAt = m.heartbeats.lastSentAt.Add(m.keepAliveInterval + m.keepAliveInterval/2)
+	m.reportOfflineAt = m.leaseAtRiskAt()
 	m.resetDialRound()
+}
+
+// leaseAtRiskAt returns from when watchers may see the client as offline, if it sends no more heartbeats.
+func (m *stateMachine) leaseAtRiskAt() time.Time {
+	return m.heartbeats.lastSentAt.Add(m.keepAliveInterval + m.keepAliveInterval/2)
 }
 
 // recordServerLeft records the disconnect, and makes the client avoid the server.
@@ -98,11 +107,12 @@ func (m *stateMachine) handleSessionLost(now time.Time) []any {
 // work now.
 func (m *stateMachine) handleNetworkChange(now time.Time, network string) []any {
 	m.intervalPolicy.onNetworkChanged(now, network)
+	m.searchCount, m.nextSearchAt = 0, time.Time{}
 	switch m.phase {
 	case phaseOnline:
 		return m.reconnectToSameServer(now, ReasonNetwork, ErrNetworkChanged)
 	case phaseDialing, phaseBackoff:
-		out := m.cancelConnectAttempts()
+		out := append(m.closeLateConn(), m.cancelConnectAttempts()...)
 		m.picker.clearFailures()
 		m.resetDialRound()
 		m.failedDialRounds, m.timedOutDialRounds = 0, 0

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"net"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -22,6 +24,21 @@ func (s tcpSocket) ackState() tcpAckState {
 		return tcpAckPending
 	}
 	return tcpAckComplete
+}
+
+// hasQueuedData reports whether the kernel has received data that this process hasn't read (SIOCINQ).
+func hasQueuedData(c net.Conn) bool {
+	socket, ok := c.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return false
+	}
+	n := 0
+	_ = raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.SIOCINQ) }) // After an error, n is 0.
+	return n != 0
 }
 
 // setUserTimeout sets how long data can stay unacknowledged (TCP_USER_TIMEOUT, RFC 5482).

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/eclipse/paho.golang/packets"
@@ -38,6 +39,8 @@ type udpChannel struct {
 	serverTimeReceivedAt time.Time
 
 	readerDone chan struct{} // closed when readReplies has returned
+	// isHandlingReply is set while readReplies passes a reply on.
+	isHandlingReply atomic.Bool
 
 	// Only the eventLoop uses the fields below.
 
@@ -150,7 +153,9 @@ func (u *udpChannel) readReplies(postEvent func(any)) {
 			return
 		}
 		if m, err := u.receiveCipher.Open(b[:n]); err == nil {
+			u.isHandlingReply.Store(true)
 			postEvent(u.recordReply(m))
+			u.isHandlingReply.Store(false)
 		} // a datagram that can't be decrypted isn't from the server
 	}
 }
