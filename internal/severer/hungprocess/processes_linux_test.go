@@ -56,6 +56,10 @@ func startWorker(t *testing.T, pod *os.File, l *net.TCPListener, mode string) *o
 		if err != nil {
 			t.Fatal(err)
 		}
+		// A process that has read nothing at all would look like the primary process of Node.js.
+		if _, err := c.Read(make([]byte, 1)); err != nil {
+			t.Fatal(err)
+		}
 		f, err := c.File()
 		if err != nil {
 			t.Fatal(err)
