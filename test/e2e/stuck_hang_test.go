@@ -118,9 +118,9 @@ func (r *stuckRun) measureHang(h hang, twin *testService) *hangVictim {
 		}
 	}
 	watchUntil(func() bool { return time.Since(twinVictim.began) > twinWatchDuration })
-	twinVictim.measure(h, r.requests(twinVictim.log))
+	twinVictim.measure(h, r.requests)
 	watchUntil(func() bool {
-		victim.measure(h, r.requests(victim.log))
+		victim.measure(h, r.requests)
 		return victim.servedAfter != notObserved || time.Since(victim.began) > h.limit
 	})
 	r.result.waited = fmt.Sprint(len(victim.waited))
@@ -153,10 +153,13 @@ func (r *stuckRun) busiestServer(s *testService, nodes []int) *hangVictim {
 	return victim
 }
 
-func (v *hangVictim) measure(h hang, all service.Requests) {
+// measure reads the log of the victim's clients. It takes the time first, because reading can take seconds.
+func (v *hangVictim) measure(h hang, readLog func(name string) service.Requests) {
+	now := time.Now()
+	all := readLog(v.log)
 	var served bool
 	if h.pooled {
-		v.waited, v.servedAfter, served = all.PoolWaits(v.began, time.Now(), poolMinWait, requiredRecoveredShare)
+		v.waited, v.servedAfter, served = all.PoolWaits(v.began, now, poolMinWait, requiredRecoveredShare)
 	} else {
 		v.waited = all.ClientsConnectedTo(v.server, v.began)
 		v.servedAfter, served = all.ExcludePod(v.server).TimeUntilAnswersResume(v.waited, requiredRecoveredShare, v.began)
