@@ -101,6 +101,8 @@ type runChecker struct {
 	falseNodeFailures, unnecessaryFailovers int
 	offlineClients, falseOfflineClients     int // clients that were marked offline: justifiably, and although they could reach a server
 	clientMoves, clientsMovedTwice          int
+	expiredOrphans                          int // clients, dead or running, that the controller marked offline
+	longestDeathToOffline                   time.Duration
 	peakLoadRatio                           float64
 	decisionsWhileFrozen                    int
 

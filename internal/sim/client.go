@@ -23,6 +23,7 @@ const (
 	clientWaitingToReconnect clientState = iota
 	clientDialling
 	clientOnline
+	clientDead
 )
 
 // clientConfig has the settings that all clients, or all agents, have in common.
@@ -87,6 +88,7 @@ type simClient struct {
 	offline                  bool
 	redirected               bool // the client's server has asked it to use another server
 
+	diedAt            time.Duration // only valid in the state clientDead
 	moveCount         int
 	movedAt           time.Duration
 	wasOnFailedServer bool
@@ -380,7 +382,7 @@ func (c *simClient) sendSYN(s *simServer, version uint32, rto time.Duration) {
 				c.resetConnection(s)
 				return
 			}
-			s.handleConnect(c, version)
+			s.handshake(func() { s.handleConnect(c, version) }, func() { c.handleConnBroken(int32(s.id), version) })
 		})
 	})
 }
@@ -441,26 +443,4 @@ func (c *simClient) handleDialFailed(server int32) {
 	m := c.backoffEntry(server)
 	m.dialFailedAt, m.deprioritizedUntil = c.cluster.now, c.cluster.now+c.cfg.serverAvoidDuration
 	c.dialNextServer()
-}
-
-// declareOffline marks the client as offline in etcd. Simulated clients never exit, so this normally counts
-// as an error of Rollcall. The exception is a client that may have been unable to connect during its lease,
-// because a server was unreachable or no healthy server accepted clients.
-func (c *simClient) declareOffline() {
-	c.offline = true
-	cl := c.cluster
-	if c.isAgent {
-		cl.etcd.putAgentSession(int(c.node), int(c.sessionIndex), c.serverInstanceInEtcd, true)
-		return
-	}
-	cut := cl.now-cl.networkHealedAt < c.cfg.leaseDuration || cl.checker.hadTotalOutageWithin(c.cfg.leaseDuration)
-	for _, s := range cl.servers {
-		cut = cut || !s.dead && (cl.isPartitioned(c.networkLocation, s.networkLocation) || cl.isPartitioned(s.networkLocation, c.networkLocation))
-	}
-	if cut {
-		cl.checker.offlineClients++
-		return
-	}
-	cl.checker.falseOfflineClients++
-	cl.checker.noteViolation(InvariantNoClientFalselyOffline, "a running client is marked offline")
 }

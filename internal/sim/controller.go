@@ -331,6 +331,9 @@ func (c *simController) expireOrphans(e effect.ExpireOrphans) (next time.Time) {
 		switch {
 		case offline:
 			x.declareOffline()
+			if !x.isAgent {
+				cl.checker.expiredOrphans++
+			}
 			cl.clientsByInstance[instance]--
 		case next.IsZero() || again.Before(next):
 			next = again

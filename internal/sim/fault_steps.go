@@ -46,6 +46,7 @@ func init() {
 		"away":    {"", nil, (*simCluster).injectEtcdOutage},
 		"unseat":  {"", nil, (*simCluster).injectLeaderCrash},
 		"herd":    {"", []string{"share"}, (*simCluster).injectMassReconnect},
+		"die":     {"server", []string{"share"}, (*simCluster).injectClientDeath},
 		"pause":   {"", nil, (*simCluster).injectFailoverPause},
 	}
 }

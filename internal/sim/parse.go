@@ -135,7 +135,7 @@ func parseFloat(s string) (float64, error) {
 func (s *ClusterConfig) setField(key, value string) (err error) {
 	fields := map[string]any{
 		"servers": &s.Servers, "nodes": &s.Nodes, "zones": &s.Zones, "clients": &s.Clients, "controllers": &s.Controllers,
-		"capacity": &s.MaxClientsPerServer, "processors": &s.SharedCPUCount, "cgroups": &s.ReportCPUThrottling,
+		"capacity": &s.MaxClientsPerServer, "processors": &s.SharedCPUCount, "cgroups": &s.ReportCPUThrottling, "tls": &s.TLS,
 		"interval": &s.HeartbeatInterval, "ack": &s.AckTimeout, "misses": &s.MaxMissedAcks, "grace": &s.ClientOfflineGrace,
 		"answerTime": &s.OverloadAnswerTime, "mode": &s.FailoverMode, "rate": &s.ClientMovesPerSecond,
 	}

@@ -45,14 +45,19 @@ var metricNames = []string{
 	"false.failovers",       // Failovers of healthy servers
 	"mistaken",              // total time for which healthy servers and nodes were reported as failed
 	"failovers", "levelled", // Failovers that took a server out of service, and those that only balanced load
-	"unfinished",               // Failovers that hadn't ended at the end of the run
-	"offline", "false.offline", // clients that were marked offline, and those of them that could reach a server
+	"unfinished",                    // Failovers that hadn't ended at the end of the run
+	"failover.max", "failover.lost", // how long the longest Failover took, and the clients that Failovers counted as lost
+	"dead", "dead.online", // clients that died, and those of them that were still online at the end of the run
+	"dead.offline",             // longest time from the death of a client until it was offline
+	"orphans.offline",          // clients, dead or running, that the controller marked offline
+	"offline", "false.offline", // running clients that were marked offline, and those of them that could reach a server
 	"first.moved", "all.moved", // time from a fault until the first and the last client had left the failed server
 	"left.behind",    // clients that were still on a failed server when its fault ended
 	"moves", "twice", // how often clients changed servers, and clients that did so more than once
+	"moves.max",  // how often one client changed servers at most
 	"peak",       // highest load of a server after a fault, relative to the mean
 	"unevenness", // highest load of a server at the end of the run, relative to the mean
-	"lost",       // clients that weren't online at the end of the run
+	"lost",       // running clients that weren't online at the end of the run
 	"frozen",     // number of controller decisions that were made while failover was stopped
 	"violations", // how often an Invariant did not hold
 }
@@ -151,12 +156,28 @@ func (s *resultAccumulator) addRollcallRun(cl *simCluster) {
 		if f.drainsServer() {
 			drains++
 		}
+		if status := f.object.Status; status.CompletedAt != nil && status.DecidedAt != nil {
+			most("failover.max", status.CompletedAt.Sub(status.DecidedAt.Time).Seconds())
+			add("failover.lost", int(status.Lost))
+		}
+	}
+	for _, c := range cl.clients {
+		most("moves.max", float64(c.moveCount))
+		if c.state == clientDead {
+			add("dead", 1)
+			if !c.offline {
+				add("dead.online", 1)
+			}
+		}
+	}
+	if o.longestDeathToOffline > 0 {
+		most("dead.offline", o.longestDeathToOffline.Seconds())
 	}
 	lost, unfinished, uneven := cl.endOfRunStats()
 	for name, n := range map[string]int{
 		"false.verdicts": t.falsePositives - o.falseNodeFailures, "false.nodes": o.falseNodeFailures, "false.failovers": o.unnecessaryFailovers,
 		"failovers": drains, "levelled": len(cl.failovers) - drains, "unfinished": unfinished,
-		"offline": o.offlineClients + o.falseOfflineClients, "false.offline": o.falseOfflineClients, "lost": lost,
+		"offline": o.offlineClients + o.falseOfflineClients, "false.offline": o.falseOfflineClients, "orphans.offline": o.expiredOrphans, "lost": lost,
 		"moves": o.clientMoves, "twice": o.clientsMovedTwice, "frozen": o.decisionsWhileFrozen, "violations": len(o.violations),
 	} {
 		add(name, n)
@@ -174,7 +195,7 @@ func (cl *simCluster) endOfRunStats() (lost, unfinished int, uneven float64) {
 	loads := make([]int, len(cl.servers))
 	for _, c := range cl.clients {
 		switch {
-		case c.isAgent:
+		case c.isAgent, c.state == clientDead:
 		case c.state != clientOnline || c.offline:
 			lost++
 		default:

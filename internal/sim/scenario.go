@@ -44,6 +44,8 @@ type ClusterConfig struct {
 	// SharedCPUCount is the number of processors that all processes share, as they do in the demo. 0 means
 	// that CPU time is unlimited.
 	SharedCPUCount int
+	// TLS makes each new connection wait for a handshake, which takes the server's CPU time.
+	TLS bool
 	// ReportCPUThrottling enables reports to the controller about servers that are throttled by their CPU
 	// limit.
 	ReportCPUThrottling bool

@@ -23,6 +23,7 @@ type simServer struct {
 	busyUntil                   time.Duration // when the event loop has finished its current work
 	packetQueue                 []queuedPacket
 	isPacketProcessingScheduled bool // an event to process the next packet is queued
+	handshakes                  handshakeQueue
 
 	// The next fields track the sessions of the server's clients.
 	sessions                  []*simClient
@@ -68,7 +69,7 @@ func (s *simServer) startServer() {
 	s.markStarted()
 	s.instanceID = s.cluster.newServerInstance(s.id)
 	s.hung, s.callsBlockedByHang, s.answerDelay, s.busyUntil, s.packetQueue, s.isPacketProcessingScheduled = false, nil, 0, 0, nil, false
-	s.sessionCount, s.endedSessions, s.sessions = 0, 0, nil
+	s.sessionCount, s.endedSessions, s.sessions, s.handshakes = 0, 0, nil, handshakeQueue{}
 	s.connectLimiter = tokenBucket{rate: maxConnectsPerSecond, tokens: maxConnectsPerSecond, burst: maxConnectsPerSecond}
 	s.takeoversByPreviousServer = map[string]record.TakeoverCounts{}
 	s.answerTimes, s.queueDelayBucket = vitals.ResponseTimes{}, vitals.LatencyBucket{}
@@ -144,12 +145,15 @@ func (s *simServer) handleProbe(c *probeConn, m probeMessage) {
 		s.deferUntilResponsive(func() { s.handleProbe(c, m) })
 		return
 	}
-	cost := pingCPUTime
-	if m.kind == probe.KindConnect {
-		cost = connectCPUTime
+	answer := func(cost time.Duration) {
+		s.processPacket(cost, func() bool { return !c.closed }, func() {
+			m.queueDelay = s.queueDelay()
+			c.toProber.send(m, 4)
+		})
 	}
-	s.processPacket(cost, func() bool { return !c.closed }, func() {
-		m.queueDelay = s.queueDelay()
-		c.toProber.send(m, 4)
-	})
+	if m.kind == probe.KindConnect {
+		s.handshake(func() { answer(connectCPUTime) }, func() {}) // the prober gives up long before the server does
+		return
+	}
+	answer(pingCPUTime)
 }
