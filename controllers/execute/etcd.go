@@ -54,7 +54,7 @@ func (x *Executor) tryEtcdEffect(ctx context.Context, t *lead.Term, e effect.Eff
 		}
 		return r, err
 	case effect.ExpireOrphans:
-		r.NextOrphanCheckAt, err = x.expireOrphanedClients(ctx, t, e)
+		return x.expireOrphanedClients(ctx, t, e)
 	default:
 		return r, fmt.Errorf("%T can't be carried out", e)
 	}
@@ -105,18 +105,19 @@ func (x *Executor) countSessions(ctx context.Context, e effect.CountSessions) (n
 	return n, nil
 }
 
-// expireOrphanedClients marks clients of a lost server offline. It returns when to check the remaining clients again.
-func (x *Executor) expireOrphanedClients(ctx context.Context, t *lead.Term, e effect.ExpireOrphans) (nextCheckAt time.Time, err error) {
+// expireOrphanedClients marks clients of a lost server offline. It returns their number, and when to check
+// the remaining clients again.
+func (x *Executor) expireOrphanedClients(ctx context.Context, t *lead.Term, e effect.ExpireOrphans) (r effect.Result, err error) {
 	now := time.Now()
 	var batch []store.SessionWrite
 	for s, err := range x.cfg.Store.ListServerSessions(ctx, e.Server, e.Incarnation) {
 		if err != nil {
-			return nextCheckAt, err
+			return r, err
 		}
 		offline, retention, recheckAt := orphans.DecideSessionExpiry(now, e, x.cfg.Installation.Namespace, s.Key, time.Duration(s.Session.HeartbeatIntervalMillis)*time.Millisecond)
 		if !offline {
-			if nextCheckAt.IsZero() || recheckAt.Before(nextCheckAt) {
-				nextCheckAt = recheckAt
+			if r.NextOrphanCheckAt.IsZero() || recheckAt.Before(r.NextOrphanCheckAt) {
+				r.NextOrphanCheckAt = recheckAt
 			}
 			continue
 		}
@@ -124,21 +125,21 @@ func (x *Executor) expireOrphanedClients(ctx context.Context, t *lead.Term, e ef
 		offlineSession.Offline, offlineSession.Since, offlineSession.LastSeen = true, now.UnixMilli(), e.ServerLostAt.UnixMilli()
 		batch = append(batch, store.SessionWrite{Key: s.Key, Session: offlineSession, Revision: s.Revision, TombstoneRetention: retention})
 		if len(batch) == store.MaxBatchSize {
-			if err := x.markClientsOffline(ctx, t, e.Server, batch); err != nil {
-				return nextCheckAt, err
+			if err := x.markClientsOffline(ctx, t, e.Server, batch, &r.SessionCount); err != nil {
+				return r, err
 			}
 			batch = nil
 		}
 	}
 	if len(batch) > 0 {
-		err = x.markClientsOffline(ctx, t, e.Server, batch)
+		err = x.markClientsOffline(ctx, t, e.Server, batch, &r.SessionCount)
 	}
-	return nextCheckAt, err
+	return r, err
 }
 
 // markClientsOffline marks clients as offline in etcd. Etcd refuses this for a client whose record has changed,
-// because that client has reconnected.
-func (x *Executor) markClientsOffline(ctx context.Context, t *lead.Term, server string, batch []store.SessionWrite) error {
+// because that client has reconnected. It adds the number of clients, without agents, to total.
+func (x *Executor) markClientsOffline(ctx context.Context, t *lead.Term, server string, batch []store.SessionWrite, total *int) error {
 	results, err := t.MarkOffline(ctx, batch)
 	if err != nil {
 		return err
@@ -153,6 +154,7 @@ func (x *Executor) markClientsOffline(ctx context.Context, t *lead.Term, server 
 			clients++
 		}
 	}
+	*total += clients
 	x.metrics.orphanedClientsExpired.Add(float64(clients))
 	x.cfg.Logger.Info("Clients of a lost server marked offline", "server", server, "clients", clients, "agents", agents)
 	return nil

@@ -382,7 +382,11 @@ func (c *simClient) sendSYN(s *simServer, version uint32, rto time.Duration) {
 				c.resetConnection(s)
 				return
 			}
-			s.handshake(func() { s.handleConnect(c, version) }, func() { c.handleConnBroken(int32(s.id), version) })
+			s.handshake(func() {
+				if !cl.cfg.TLS || slices.Contains(c.dialingServers, int32(s.id)) { // with TLS, a client that has given up never sends its CONNECT
+					s.handleConnect(c, version)
+				}
+			}, func() { c.handleConnBroken(int32(s.id), version) })
 		})
 	})
 }

@@ -299,7 +299,7 @@ func (c *simController) startEffect(e effect.Effect) {
 	case effect.ListServerInstances:
 		callEtcd(func() effect.Result { return effect.Result{ServerInstances: cl.etcd.serverInstances()} })
 	case effect.ExpireOrphans:
-		callEtcd(func() effect.Result { return effect.Result{NextOrphanCheckAt: c.expireOrphans(e)} })
+		callEtcd(func() effect.Result { return c.expireOrphans(e) })
 	case effect.RevokeLeadership:
 		cl.etcd.write(c.networkLocation, func() bool { return !x.finished && c.instanceID == instance }, func() {
 			if l := cl.etcd.leaderControllerID; l >= 0 && nodeName(cl.controllers[l].networkLocation) == e.Node {
@@ -312,11 +312,12 @@ func (c *simController) startEffect(e effect.Effect) {
 	}
 }
 
-// expireOrphans marks clients of a lost server offline. It returns when to check the remaining clients.
-func (c *simController) expireOrphans(e effect.ExpireOrphans) (next time.Time) {
+// expireOrphans marks clients of a lost server offline. It returns their number, and when to check the
+// remaining clients.
+func (c *simController) expireOrphans(e effect.ExpireOrphans) (r effect.Result) {
 	cl, instance := c.cluster, c.cluster.instanceByIncarnation[e.Incarnation]
 	if cl.clientsByInstance[instance] == 0 {
-		return next
+		return r
 	}
 	now := c.clock()
 	for _, x := range cl.clients {
@@ -333,11 +334,12 @@ func (c *simController) expireOrphans(e effect.ExpireOrphans) (next time.Time) {
 			x.declareOffline()
 			if !x.isAgent {
 				cl.checker.expiredOrphans++
+				r.SessionCount++
 			}
 			cl.clientsByInstance[instance]--
-		case next.IsZero() || again.Before(next):
-			next = again
+		case r.NextOrphanCheckAt.IsZero() || again.Before(r.NextOrphanCheckAt):
+			r.NextOrphanCheckAt = again
 		}
 	}
-	return next
+	return r
 }

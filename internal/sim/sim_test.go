@@ -22,7 +22,7 @@ func mustLoadScenario(t testing.TB, name string) *Scenario {
 }
 
 // quickScenarios take a few seconds. `make sim` runs all scenarios.
-var quickScenarios = []string{"demo_stop", "demo_kill", "demo_slow", "node_3", "oneway", "partition", "clocks", "starved", "etcd_away", "leader_change", "observers", "unrelated", "spreading"}
+var quickScenarios = []string{"demo_stop", "demo_kill", "demo_slow", "node_3", "oneway", "partition", "clocks", "starved", "etcd_away", "leader_change", "observers", "unrelated", "spreading", "node_with_clients", "slow_handshakes"}
 
 func TestLibraryScenariosStayWithinLimits(t *testing.T) {
 	for _, name := range quickScenarios {

@@ -244,7 +244,9 @@ func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wan
 		s.CanSetCondition = c.permissions.checkAllowed(now, nodeStatusPermission, &wanted)
 	}
 	effects, next := c.nodes.Decide(s)
-	orphanEffects, requeueAt := c.orphans.Decide(orphans.Input{Result: r, LeaderTerm: c.leaderTerm, StoreDataLostAt: c.storeDataLostAt, LookupPod: c.lookupPod})
+	orphanEffects, requeueAt := c.orphans.Decide(orphans.Input{
+		Result: r, LeaderTerm: c.leaderTerm, StoreDataLostAt: c.storeDataLostAt, LookupPod: c.lookupPod, LastTakeoverAt: c.evidence.LastTakeoverAt,
+	})
 	return slices.Concat(wanted, effects, orphanEffects), timing.Earliest(next, requeueAt)
 }
 
@@ -321,6 +323,7 @@ func (c *Core) handleEffectResult(now time.Time, r effect.Result) decisionUrgenc
 	case effect.ListServerInstances:
 		c.orphans.HandleListResult(now, r, func(name string) evidence.ServerInfo { return c.evidence.Server(now, name) })
 	case effect.ExpireOrphans:
+		c.failovers.HandleExpireResult(request, r)
 		if c.orphans.HandleExpireResult(now, request, r) {
 			c.evidence.ClearSessions(request.Server, request.Incarnation)
 		}

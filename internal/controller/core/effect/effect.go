@@ -43,7 +43,7 @@ type Result struct {
 	Failover *v1alpha1.Failover `json:"Failover,omitempty"`
 	// ResourceVersion is the resource version of the Presence after WritePresenceStatus.
 	ResourceVersion string `json:"Version,omitempty"`
-	// SessionCount is the result of CountSessions.
+	// SessionCount is the result of CountSessions, or how many clients ExpireOrphans has marked offline.
 	SessionCount int `json:"Count,omitempty"`
 	// ServerInstances is the result of ListServerInstances.
 	ServerInstances []record.ServerInstance `json:"Lives,omitempty"`
@@ -139,6 +139,10 @@ type ExpireOrphans struct {
 	FailoverActive  bool          `json:"Moving"`
 	FailoverEndedAt time.Time     `json:"Moved,omitzero"`
 	FailoverBrake   verdict.Brake `json:"Brake"`
+	// ClientGraceStart replaces ReconnectGraceStart for clients other than agents, unless it is zero.
+	// ClientsIgnoreFailover is true if those clients don't wait for the Failover either.
+	ClientGraceStart      time.Time `json:"ClientsFrom,omitzero"`
+	ClientsIgnoreFailover bool      `json:"Gone,omitempty"`
 	// PoliciesByPresence holds the ClientPolicy of each Presence of clients, by "namespace/name".
 	PoliciesByPresence map[string]ClientPolicy `json:"Policies"`
 }

@@ -174,6 +174,15 @@ func (c *Cache) Takeovers(incarnation string) record.TakeoverCounts {
 	return record.TakeoverCounts{}
 }
 
+// LastTakeoverAt returns when a client last moved from the given server instance to another server, or zero if
+// this controller hasn't seen one move.
+func (c *Cache) LastTakeoverAt(incarnation string) time.Time {
+	if o := c.takeoverHistories[incarnation]; o != nil && len(o.samples) > 0 {
+		return o.samples[len(o.samples)-1].at
+	}
+	return time.Time{}
+}
+
 // ServerInfo is what is known about one server.
 type ServerInfo struct {
 	Record record.Server `snapshot:"Record"`

@@ -147,6 +147,22 @@ func (t *Tracker) HandleSessionCountResult(request effect.CountSessions, r effec
 	}
 }
 
+// HandleExpireResult counts the clients that ExpireOrphans has marked offline as lost, in the Failovers that
+// wait for them. Their server is lost, so it can't report them.
+func (t *Tracker) HandleExpireResult(request effect.ExpireOrphans, r effect.Result) {
+	if r.SessionCount == 0 {
+		return
+	}
+	for _, e := range t.entries {
+		if run := &e.runState; serverOf(e.object) == request.Server && run.progress.Incarnation == request.Incarnation {
+			run.progress.addExpiredOrphans(r.SessionCount)
+			if run.pendingStep != nil {
+				run.pendingStep.Progress.addExpiredOrphans(r.SessionCount)
+			}
+		}
+	}
+}
+
 // statusWriteEffect returns the effect that writes the status. If the write has to wait, it returns the time
 // of the write instead.
 func (run *failoverRunState) statusWriteEffect(fo *v1alpha1.Failover, now time.Time) (e *effect.WriteFailoverStatus, writeAt time.Time) {

@@ -132,6 +132,8 @@ type Progress struct {
 	// only counts them once clients have stopped arriving at other servers. Until then the value is -1.
 	RemainingSessions int                `snapshot:"Remaining"`
 	Connections       ConnectionProgress `snapshot:"Counts"`
+	// ExpiredOrphans is the number of the server's clients that this leader has marked offline.
+	ExpiredOrphans int `snapshot:"Expired"`
 }
 
 // Step is the outcome of one step of a Failover: its new status and progress, and the change to its
@@ -358,7 +360,7 @@ func (s Step) trackMovedClients(fo *v1alpha1.Failover, in StepInput) Step {
 	if s.Progress.SlowestMoveRate > 0 {
 		rate = min(rate, s.Progress.SlowestMoveRate)
 	}
-	// A deadline is needed, because clients that ended together with their server never arrive.
+	// A deadline is needed, because a hung server doesn't report that a client has ended.
 	deadline := timing.Earliest(s.Progress.StartedAt.Add(MoveTimeout(s.Progress.ClientsToMove, rate)), timing.Latest(s.Progress.StartedAt, s.Progress.LastClientMovedAt).Add(MoveTimeout(pending, rate))).Add(s.Progress.TotalPausedTime)
 	if !in.Now.Before(deadline) {
 		return s.finish(fo, in, v1alpha1.ReasonTimedOut, fmt.Sprintf("Clients that haven't reached another server in time: %d.", pending))
@@ -379,14 +381,24 @@ func movedClientsByCause(t record.TakeoverCounts, report *v1alpha1.Severed) v1al
 	return v1alpha1.MovedBy{Directive: int32(t.Redirected), OwnTimeout: int32(t.ClientInitiated() + t.Severed - severed), Severed: int32(severed)}
 }
 
-// offlineClients returns how many clients the server has declared offline since the Failover began. For a
-// Failover that moves only some clients, it returns the previous count, because only the server knows which
-// of its clients were chosen to move.
+// offlineClients returns how many clients the server or the controller has declared offline since the Failover
+// began. For a Failover that moves only some clients, it returns the previous count, because only the server
+// knows which of its clients were chosen to move.
 func (s Step) offlineClients(fo *v1alpha1.Failover, in StepInput) int {
-	if !DrainsServer(fo) || in.Server.Record.Incarnation != s.Progress.Incarnation {
+	if !DrainsServer(fo) {
 		return int(s.Status.Lost)
 	}
-	return s.Progress.InitialLostClients + max(0, in.Server.Record.EndedSessions-s.Progress.InitialOfflineSessions)
+	n := s.Progress.InitialLostClients + s.Progress.ExpiredOrphans
+	if in.Server.Record.Incarnation != s.Progress.Incarnation {
+		return max(n, int(s.Status.Lost))
+	}
+	return n + max(0, in.Server.Record.EndedSessions-s.Progress.InitialOfflineSessions)
+}
+
+// addExpiredOrphans records that the controller has marked n clients offline, and has the remaining sessions
+// counted again.
+func (p *Progress) addExpiredOrphans(n int) {
+	p.ExpiredOrphans, p.RemainingSessions = p.ExpiredOrphans+n, -1
 }
 
 func (p *Progress) trackSlowestRate(rate float64) {

@@ -105,6 +105,14 @@ func TestNextStepSetsFailoverOutcome(t *testing.T) {
 			setTakeovers(f, record.TakeoverCounts{Redirected: 90})
 			f.Server.Record.EndedSessions, m.InitialOfflineSessions = 47, 40
 		}, initialStatus: v1alpha1.FailoverStatus{Moved: 90, FirstMovedAt: new(cluster.APIMicroTime(start))}, wantReason: v1alpha1.ReasonMoved, wantMoved: 90, wantLost: 7},
+		{name: "clients that the controller marked offline count as lost, and end the failover", change: func(f *StepInput, m *Progress) {
+			setTakeovers(f, record.TakeoverCounts{Redirected: 90})
+			m.addExpiredOrphans(10)
+		}, wantReason: v1alpha1.ReasonMoved, wantMoved: 90, wantLost: 10, wantFirstMovedAt: true},
+		{name: "clients that the controller marked offline count as lost after a restart of the server", change: func(f *StepInput, m *Progress) {
+			f.Server.Record.Incarnation, m.RemainingSessions = "later", 20
+			m.addExpiredOrphans(10)
+		}, wantReason: v1alpha1.ReasonMoving, wantPending: 90, wantLost: 10, wantSessionCount: true},
 		{name: "no client counts as both lost and moved", change: func(f *StepInput, _ *Progress) {
 			setTakeovers(f, record.TakeoverCounts{Redirected: 98})
 			f.Server.Record.EndedSessions = 5

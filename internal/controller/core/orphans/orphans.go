@@ -1,7 +1,12 @@
 // Package orphans decides which clients of lost servers are offline. Normally the server of a
 // client reports this, but a lost server can't. A client counts as offline if it hasn't reached
-// another server in time. No client counts as offline while failover is stopped, or while a
-// Failover moves the clients of its server.
+// another server in time. That time doesn't run while the client may be unable to move:
+//
+//   - while failover is stopped;
+//   - while a Failover moves the clients of a server that may still hold their connections. If the process is
+//     gone, its clients don't wait for the Failover, because the Failover waits for those that have died;
+//   - while other clients of its server keep arriving elsewhere, or no server has room. This ends
+//     maxReconnectDelay after the Failover.
 package orphans
 
 import (
@@ -32,6 +37,9 @@ const (
 	// defaultReconnectGrace is how long a client has to reconnect after its server was lost, if its Presence
 	// sets no grace period or was deleted.
 	defaultReconnectGrace = 5 * time.Second
+	// maxReconnectDelay limits how long other clients and full servers keep an orphan online once no Failover
+	// runs. Without a limit, clients with long intervals would delay the others for as long as they arrive.
+	maxReconnectDelay = 2 * time.Minute
 )
 
 // Input holds the arguments of Reconciler.Decide.
@@ -43,6 +51,8 @@ type Input struct {
 	StoreDataLostAt time.Time
 	// LookupPod finds a server's pod, whether or not a Presence selects it. It is nil if the pod is gone.
 	LookupPod func(server string) *cluster.Pod
+	// LastTakeoverAt returns when a client last moved from a server instance to another server.
+	LastTakeoverAt func(incarnation string) time.Time
 }
 
 // Reconciler decides when to expire the clients of lost servers. It remembers the server instances that may
@@ -59,6 +69,8 @@ type Reconciler struct {
 	// have been serving clients.
 	unregisteredServerSeenAt time.Time       `snapshot:"mute"`
 	effects                  []effect.Effect `snapshot:"effects"`
+	// serversFullAt is the last time at which no server had room for more clients.
+	serversFullAt time.Time `snapshot:"full"`
 }
 
 // instanceState is what is known of one server instance.
@@ -68,6 +80,8 @@ type instanceState struct {
 	nextCheckAt time.Time `snapshot:"next"` // when to check next whether the instance's clients are offline; zero if no check is needed
 	// failoverWasStopped is true if failover was stopped when the controller last checked the instance's clients.
 	failoverWasStopped bool `snapshot:"frozen"`
+	// goneAt is since when the instance is lost and can't hold connections any more. It is zero otherwise.
+	goneAt time.Time `snapshot:"gone"`
 }
 
 // Decide returns the effects that mark the clients of lost servers as offline, and the time at which to call
@@ -90,13 +104,15 @@ func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 		}
 	}
 	for l, f := range rec.serverInstances {
-		since, unregistered := instanceLostAt(l, f.firstSeenAt, in.Result.Servers[l.Server], in.LookupPod(l.Server), in.Result.ServerVerdict(l.Server))
+		server, pod, v := in.Result.Servers[l.Server], in.LookupPod(l.Server), in.Result.ServerVerdict(l.Server)
+		since, unregistered := instanceLostAt(l, f.firstSeenAt, server, pod, v)
 		if unregistered {
 			rec.unregisteredServerSeenAt = now
 		}
-		if since.IsZero() != f.lostAt.IsZero() {
-			f.lostAt, f.nextCheckAt = since, since
-		}
+		f.update(now, since, isInstanceGone(l, server, pod, v))
+	}
+	if areServersFull(in.Result) {
+		rec.serversFullAt = now
 	}
 	// Restart the clients' grace period after any time in which servers couldn't record new sessions in etcd:
 	// while etcd was down, after it lost data, or while a server was disconnected from it. A client may have
@@ -115,12 +131,61 @@ func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 			policies = clientPolicies(in.Result)
 		}
 		moving, failoverEndedAt := failoverActivity(in.Result.Failovers, l.Server)
-		rec.effects = append(rec.effects, effect.ExpireOrphans{
+		request := effect.ExpireOrphans{
 			Server: l.Server, Incarnation: l.Incarnation, ServerLostAt: f.lostAt, ReconnectGraceStart: timing.Latest(f.lostAt, graceStart),
 			FailoverActive: moving, FailoverEndedAt: failoverEndedAt, FailoverBrake: brake, PoliciesByPresence: policies,
-		})
+		}
+		setClientGrace(&request, f.goneAt, timing.Latest(in.LastTakeoverAt(l.Incarnation), rec.serversFullAt))
+		rec.effects = append(rec.effects, request)
 	}
 	return rec.effects, now.Add(LostServerCheckInterval)
+}
+
+// update records whether the instance is lost, and whether it is gone. lostAt is zero if it isn't lost.
+func (f *instanceState) update(now, lostAt time.Time, gone bool) {
+	goneAt := now // if the instance was lost earlier, it may have held connections until now
+	if lostAt.IsZero() != f.lostAt.IsZero() {
+		f.lostAt, f.nextCheckAt, goneAt = lostAt, lostAt, lostAt
+	}
+	switch {
+	case !gone || lostAt.IsZero():
+		f.goneAt = time.Time{}
+	case f.goneAt.IsZero():
+		f.goneAt = goneAt
+	}
+}
+
+// setClientGrace sets the fields of a request in which clients differ from agents. delayedAt is the last time
+// at which clients may have been waiting for another server to accept them. Agents get no more time for that,
+// because their sessions are evidence about their nodes.
+func setClientGrace(request *effect.ExpireOrphans, goneAt, delayedAt time.Time) {
+	start := request.ReconnectGraceStart
+	if !goneAt.IsZero() && (request.FailoverActive || request.FailoverEndedAt.After(timing.Latest(start, goneAt))) {
+		request.ClientsIgnoreFailover, start = true, timing.Latest(start, goneAt)
+	}
+	if !request.FailoverActive {
+		limit := timing.Latest(request.ReconnectGraceStart, request.FailoverEndedAt, request.FailoverBrake.ChangedAt).Add(maxReconnectDelay)
+		if delayedAt.After(limit) {
+			delayedAt = limit
+		}
+	}
+	if start = timing.Latest(start, delayedAt); start.After(request.ReconnectGraceStart) {
+		request.ClientGraceStart = start
+	}
+}
+
+// areServersFull reports whether heartbeat servers are running, but none of them has room for more clients.
+func areServersFull(r *judge.Result) (full bool) {
+	for name, s := range r.Servers {
+		if s.IsServiceBackend || !s.HasLiveRecord || r.ServerVerdict(name).State.IsFailed() {
+			continue
+		}
+		if s.Record.Capacity == 0 || s.Record.TotalSessions() < s.Record.Capacity {
+			return false
+		}
+		full = true
+	}
+	return full
 }
 
 func (rec *Reconciler) trackInstance(l record.ServerInstance, now time.Time) {
@@ -181,6 +246,13 @@ func instanceLostAt(l record.ServerInstance, firstSeenAt time.Time, s evidence.S
 		return timing.Latest(since, v.Since), false
 	}
 	return time.Time{}, false
+}
+
+// isInstanceGone reports whether the process of a lost server instance has ended or can't be reached. A server
+// that only hangs or is late isn't gone: its clients may stay connected until a Failover moves them.
+func isInstanceGone(l record.ServerInstance, s evidence.ServerInfo, pod *cluster.Pod, v verdict.Verdict) bool {
+	return s.RecordEverSeen && s.Record.Incarnation != l.Incarnation || pod == nil || pod.IsOtherPodsIncarnation(l.Incarnation) ||
+		v.State == verdict.Dead || v.StateWithoutExemption == verdict.Dead
 }
 
 // clientPolicies returns the policies of the Presences for clients.

@@ -80,7 +80,7 @@ func TestClientsOfALostServerAreReadSeldomWhileFailoverIsStopped(t *testing.T) {
 	start := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	r := &judge.Result{Servers: map[string]evidence.ServerInfo{server: {RecordEverSeen: true, LivenessChangedAt: start, Record: record.Server{Incarnation: incarnation}}}}
 	r.NodeJudgement.Brake.FailoverStopped = true
-	s := Input{Result: r, LeaderTerm: 1, LookupPod: func(string) *cluster.Pod { return nil }}
+	s := Input{Result: r, LeaderTerm: 1, LookupPod: func(string) *cluster.Pod { return nil }, LastTakeoverAt: func(string) time.Time { return time.Time{} }}
 	var k Reconciler
 	// countExpiries makes decisions for a while, as often as a controller may, and returns the number of
 	// ExpireOrphans effects. Each ends at once, and one client is left.
