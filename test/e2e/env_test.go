@@ -56,6 +56,7 @@ type testEnv struct {
 	timeline         *timeline
 	heartbeatClients *heartbeatClients
 	sessions         *sessionWatcher
+	lookups          *lookupBackEnd // nil if the tests don't ask who is online
 	report           *faultReport
 }
 

@@ -26,15 +26,18 @@ const kubeProxySyncDelay = 3 * time.Second
 // serversPresence and nodesPresence are the names of the two Presences that Rollcall creates itself.
 const serversPresence, nodesPresence = "servers", "nodes"
 
-// testServerStopped suspends a server's process. The kernel still accepts its connections.
+// testServerStopped suspends a server's process. The kernel still accepts its connections. Meanwhile a
+// back end asks who is online.
 func testServerStopped(t *testing.T, s *faultScenario) {
 	s.requireFaultInjector(t)
 	victim := s.victimServer(t)
+	finishLookups := s.startLookups(victim.Name)
 	s.markFaultStarted()
 	resume := s.injectFault(func() { s.signalPod(t, victim, "STOP") }, func() { s.signalPod(t, victim, "CONT") })
 	s.result.addObservation("OVERLOADED 1 after %s", formatSeconds(s.waitForRow(kindPresence, serversPresence, time.Minute, tableRow{"Overloaded": "1"})))
 	s.waitForClientsMoved(victim.Name, time.Minute)
 	s.holdFaultFor(serverStopDuration)
+	finishLookups()
 	s.notePodReadiness(victim.Name)
 	resume()
 	s.result.addObservation("after it resumed: HEALTHY again after %s", s.waitUntilPresenceHealthy(serversPresence))

@@ -182,15 +182,26 @@ func (watcher *sessionWatcher) recordChanges(changes []store.KeyedSession) {
 
 // onlineCount counts the online clients of a server, or of all servers if server is empty.
 func (watcher *sessionWatcher) onlineCount(server string) int {
+	return len(watcher.onlineClientIDs(server))
+}
+
+// onlineClientIDs returns the IDs of the online clients of a server, or of all servers if server is empty.
+func (watcher *sessionWatcher) onlineClientIDs(server string) (ids []string) {
 	watcher.mu.Lock()
 	defer watcher.mu.Unlock()
-	n := 0
-	for _, s := range watcher.sessionsByClient {
+	for id, s := range watcher.sessionsByClient {
 		if s.Session != nil && !s.Session.Offline && (server == "" || s.Session.Server == rollcallNamespace+"/"+server) {
-			n++
+			ids = append(ids, id)
 		}
 	}
-	return n
+	return ids
+}
+
+// session returns the latest session of a client, or nil.
+func (watcher *sessionWatcher) session(client string) *record.Session {
+	watcher.mu.Lock()
+	defer watcher.mu.Unlock()
+	return watcher.sessionsByClient[client].Session
 }
 
 // describeOnlineClients describes up to ten online clients of a server.

@@ -16,8 +16,9 @@ import (
 // Rollcall.
 func TestFaults(t *testing.T) {
 	env := requireCluster(t)
-	env.installDefaultChart(t)
+	env.installDefaultChart(t, "--set", "server.http.enabled=true")
 	env.startClientsAndWatchers(t)
+	env.lookups = env.newLookupBackEnd(t)
 	for _, c := range []struct {
 		name  string
 		fault func(*testing.T, *faultScenario)
@@ -108,12 +109,12 @@ func (env *testEnv) installedImage(t *testing.T) string {
 }
 
 // installDefaultChart installs the chart with its default values and records how long it takes. When the test
-// ends, it uninstalls the chart. Only the flags -image and -set change values.
-func (env *testEnv) installDefaultChart(t *testing.T) {
+// ends, it uninstalls the chart. Only values, and the flags -image and -set, change the defaults.
+func (env *testEnv) installDefaultChart(t *testing.T, values ...string) {
 	t.Helper()
 	began := time.Now()
-	took := env.installChart(t)
-	text := fmt.Sprintf("`helm install` with no values: %s; everything Ready, nodes and servers counted: %s.\n", formatSeconds(took), formatSeconds(time.Since(began)))
+	took := env.installChart(t, values...)
+	text := fmt.Sprintf("`helm install` with the values %q: %s; everything Ready, nodes and servers counted: %s.\n", values, formatSeconds(took), formatSeconds(time.Since(began)))
 	publishResults(t, "install", text, "")
 	if out, err := env.runCommand(t.Context(), "", env.helm, "test", releaseName, "--namespace", rollcallNamespace); err != nil {
 		t.Errorf("helm test: %v\n%s", err, out)
