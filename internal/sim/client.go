@@ -34,6 +34,7 @@ type clientConfig struct {
 	serverAvoidDuration           time.Duration // how long a client avoids a server that it has left
 	minBackoff, maxBackoff        time.Duration
 	leaseDuration                 time.Duration // how long a client may be silent before its server declares it offline
+	keepsLateConn                 bool          // see ClusterConfig.KeepLateConnections
 }
 
 func (c *clientConfig) setLeaseDuration(grace time.Duration) {
@@ -57,8 +58,9 @@ type simClient struct {
 	state clientState
 	// stateVersion changes with state, so that events for an earlier state can be ignored.
 	stateVersion            uint32
-	serverIndex             int32 // index of the current or most recent server, or -1 if there was none
-	connectedServerInstance int   // ID of the server process that the client connected to; see simCluster.serverOfInstance
+	highestStateVersion     uint32 // differs from stateVersion after the client has returned to its lateConn
+	serverIndex             int32  // index of the current or most recent server, or -1 if there was none
+	connectedServerInstance int    // ID of the server process that the client connected to; see simCluster.serverOfInstance
 	connectedAt             time.Duration
 	disconnectReason        disconnectReason
 
@@ -76,7 +78,9 @@ type simClient struct {
 	unackedHeartbeatTimes []time.Duration // send times of the unacknowledged heartbeats, oldest first
 	ackDeadline           time.Duration   // when the next answer counts as late. 0: no answer is expected
 	missedAcks            int
-	hasIgnoredMissedAck   bool // true if one missed acknowledgement was ignored because the client itself had been paused
+	hasIgnoredMissedAck   bool      // true if one missed acknowledgement was ignored because the client itself had been paused
+	lateConn              *lateConn // nil unless the client searches for another server
+	searchBudget          searchBudget
 
 	// The next fields hold what the servers and etcd know about the client.
 	sessionServerInstance    int           // ID of the server process that holds the client's session, or 0 if none does
@@ -117,7 +121,7 @@ const (
 )
 
 func (c *simClient) handle(kind int, arg int64) {
-	if uint32(arg) != c.stateVersion {
+	if uint32(arg) != c.stateVersion && (kind != eventClientHeartbeat || uint32(arg) != c.connVersion()) {
 		return
 	}
 	if c.agentProcess != nil && !c.agentProcess.canRunElseDefer(c, kind, arg) {
@@ -151,23 +155,24 @@ func (c *simClient) lastDialedServer() int32 { return c.triedServers[len(c.tried
 
 func (c *simClient) scheduleHeartbeat() {
 	share := 1 + c.cfg.heartbeatJitter*(2*c.cluster.rnd.Float64()-1)
-	c.cluster.scheduleAt(c.cluster.now+time.Duration(float64(c.cfg.heartbeatInterval)*share), c, eventClientHeartbeat, int64(c.stateVersion))
+	c.cluster.scheduleAt(c.cluster.now+time.Duration(float64(c.cfg.heartbeatInterval)*share), c, eventClientHeartbeat, int64(c.connVersion()))
 }
 
 // sendHeartbeat sends a heartbeat. If the server and the network are healthy, the acknowledgement is handled
 // at once, so that the simulation needs fewer events.
 func (c *simClient) sendHeartbeat() {
 	s, cl := c.cluster.servers[c.serverIndex], c.cluster
-	if len(c.unackedHeartbeatTimes) == 0 && cl.net.isLossless() && s.instanceID == c.connectedServerInstance && s.isResponsive() && c.sessionServerInstance == s.instanceID && s.tryProcessImmediately(pingCPUTime) {
+	if len(c.unackedHeartbeatTimes) == 0 && c.lateConn == nil && cl.net.isLossless() && s.instanceID == c.connectedServerInstance && s.isResponsive() && c.sessionServerInstance == s.instanceID && s.tryProcessImmediately(pingCPUTime) {
 		c.lastHeartbeatAt = cl.now
+		c.searchBudget.noteAnswer(cl.now, true)
 		c.missedAcks, c.hasIgnoredMissedAck = 0, false
 		return
 	}
 	c.unackedHeartbeatTimes = append(c.unackedHeartbeatTimes, cl.now)
-	if c.ackDeadline == 0 {
+	if c.ackDeadline == 0 && c.lateConn == nil {
 		c.setAckDeadline(cl.now + c.cfg.ackTimeout)
 	}
-	version, instance := c.stateVersion, c.connectedServerInstance
+	version, instance := c.connVersion(), c.connectedServerInstance
 	cl.sendTCP(c.networkLocation, s.networkLocation, nil, func() { s.handleHeartbeat(c, version, instance) }) // the kernel sends the heartbeat even if the client closes the connection
 }
 
@@ -184,13 +189,15 @@ func (s *simServer) handleHeartbeat(c *simClient, version uint32, instance int) 
 	case s.instanceID != instance || c.sessionServerInstance != s.instanceID:
 		if c.stateVersion == version {
 			c.resetConnection(s)
+		} else if c.connVersion() == version {
+			c.lateConn = nil
 		}
-	case c.stateVersion != version: // the client has closed the connection in the meantime, but the heartbeat still renews its session
+	case c.connVersion() != version: // the client has closed the connection in the meantime, but the heartbeat still renews its session
 		c.lastHeartbeatAt = s.cluster.now
 	default:
-		s.processPacket(pingCPUTime, func() bool { return c.stateVersion == version }, func() {
+		s.processPacket(pingCPUTime, func() bool { return c.connVersion() == version }, func() {
 			c.lastHeartbeatAt = s.cluster.now
-			s.cluster.sendTCP(s.networkLocation, c.networkLocation, func() bool { return c.stateVersion == version }, func() { c.handleHeartbeatAck(version) })
+			s.cluster.sendTCP(s.networkLocation, c.networkLocation, func() bool { return c.connVersion() == version }, func() { c.handleHeartbeatAck(version) })
 		})
 	}
 }
@@ -198,15 +205,19 @@ func (s *simServer) handleHeartbeat(c *simClient, version uint32, instance int) 
 // handleHeartbeatAck handles the acknowledgement of a heartbeat. Only an acknowledgement that arrives in time
 // resets missedAcks.
 func (c *simClient) handleHeartbeatAck(version uint32) {
-	if c.stateVersion != version || c.state != clientOnline || len(c.unackedHeartbeatTimes) == 0 || c.deferIfAgentSuspended(func() { c.handleHeartbeatAck(version) }) {
+	if c.connVersion() != version || len(c.unackedHeartbeatTimes) == 0 || c.deferIfAgentSuspended(func() { c.handleHeartbeatAck(version) }) {
 		return
 	}
-	if c.cluster.now-c.unackedHeartbeatTimes[0] <= c.cfg.ackTimeout {
+	isTimely := c.cluster.now-c.unackedHeartbeatTimes[0] <= c.cfg.ackTimeout
+	c.searchBudget.noteAnswer(c.cluster.now, isTimely)
+	if isTimely {
 		c.missedAcks, c.hasIgnoredMissedAck = 0, false
 	}
 	c.unackedHeartbeatTimes = c.unackedHeartbeatTimes[1:]
 	c.ackDeadline = 0
-	if len(c.unackedHeartbeatTimes) > 0 {
+	if c.lateConn != nil {
+		c.handleAnswerOnLateConn(isTimely)
+	} else if len(c.unackedHeartbeatTimes) > 0 {
 		c.setAckDeadline(c.unackedHeartbeatTimes[0] + c.cfg.ackTimeout)
 	}
 }
@@ -225,7 +236,7 @@ func (c *simClient) handleAckTimeout() {
 	c.missedAcks++
 	c.ackDeadline = 0
 	if c.missedAcks >= c.cfg.maxMissedAcks {
-		c.leaveServer(disconnectAckTimeout)
+		c.searchOrLeave()
 		return
 	}
 	c.sendHeartbeat()
@@ -301,9 +312,12 @@ func (c *simClient) backoff() time.Duration {
 }
 
 func (c *simClient) setState(s clientState) {
-	c.stateVersion++
-	c.state = s
-	c.unackedHeartbeatTimes, c.ackDeadline, c.missedAcks, c.hasIgnoredMissedAck, c.dialingServers = nil, 0, 0, false, nil
+	c.highestStateVersion = max(c.highestStateVersion, c.stateVersion) + 1
+	c.stateVersion, c.state = c.highestStateVersion, s
+	if s == clientOnline || s == clientDead || c.lateConn == nil {
+		c.lateConn, c.unackedHeartbeatTimes = nil, nil
+	}
+	c.ackDeadline, c.missedAcks, c.hasIgnoredMissedAck, c.dialingServers = 0, 0, false, nil
 }
 
 // detachSession removes the session from the server that has it.
@@ -322,6 +336,10 @@ func (c *simClient) detachSession() {
 // dialNextServer dials the next candidate server. If no candidate is left and no dial is in progress, the
 // client backs off and then starts over.
 func (c *simClient) dialNextServer() {
+	if c.lateConn != nil && c.lateConn.isStaying {
+		c.stay()
+		return
+	}
 	if len(c.dialingServers) == maxParallelDials {
 		return
 	}
@@ -382,11 +400,7 @@ func (c *simClient) sendSYN(s *simServer, version uint32, rto time.Duration) {
 				c.resetConnection(s)
 				return
 			}
-			s.handshake(func() {
-				if !cl.cfg.TLS || slices.Contains(c.dialingServers, int32(s.id)) { // with TLS, a client that has given up never sends its CONNECT
-					s.handleConnect(c, version)
-				}
-			}, func() { c.handleConnBroken(int32(s.id), version) })
+			s.handshake(func() { c.sendConnect(s, version) }, func() { c.handleConnBroken(int32(s.id), version) })
 		})
 	})
 }

@@ -92,6 +92,7 @@ func newRecordedSimCluster(cfg ClusterConfig, seed uint64, rollcall bool, record
 	cl.agentConfig = cl.clientConfig
 	cl.agentConfig.heartbeatInterval, cl.agentConfig.ackTimeout, cl.agentConfig.maxMissedAcks = 500*time.Millisecond, 500*time.Millisecond, 2
 	cl.agentConfig.setLeaseDuration(orphans.AgentReconnectGrace)
+	cl.clientConfig.keepsLateConn = cfg.KeepLateConnections
 
 	for i := range cfg.Servers {
 		cl.servers = append(cl.servers, cl.newServer(i))

@@ -13,6 +13,7 @@ const (
 // pendingHandshake is a new connection that waits for the server's only handshake slot.
 type pendingHandshake struct {
 	onDone, onDropped func()
+	arrivedAt         time.Duration
 	hasEnded          bool // the handshake has begun, or the server has closed the connection
 }
 
@@ -23,6 +24,17 @@ type handshakeQueue struct {
 	isRunning bool
 }
 
+// longestWait returns how long the oldest connection has been waiting, or 0 if none waits.
+func (q *handshakeQueue) longestWait(now time.Duration) time.Duration {
+	for len(q.waiting) > 0 && q.waiting[0].hasEnded {
+		q.waiting = q.waiting[1:]
+	}
+	if len(q.waiting) == 0 {
+		return 0
+	}
+	return now - q.waiting[0].arrivedAt
+}
+
 // handshake calls onDone when a new connection can carry a CONNECT, which is at once without TLS. It calls
 // onDropped instead if the server closes the connection because it has waited too long.
 func (s *simServer) handshake(onDone, onDropped func()) {
@@ -30,7 +42,7 @@ func (s *simServer) handshake(onDone, onDropped func()) {
 		onDone()
 		return
 	}
-	h, instance := &pendingHandshake{onDone: onDone, onDropped: onDropped}, s.instanceID
+	h, instance := &pendingHandshake{onDone: onDone, onDropped: onDropped, arrivedAt: s.cluster.now}, s.instanceID
 	s.handshakes.waiting = append(s.handshakes.waiting, h)
 	s.cluster.scheduleAfter(handshakeSlotTimeout, func() {
 		if !h.hasEnded && s.instanceID == instance {
@@ -54,6 +66,7 @@ func (s *simServer) runNextHandshake() {
 			continue
 		}
 		h.hasEnded, q.isRunning = true, true
+		s.noteWait(s.cluster.now - h.arrivedAt)
 		took := time.Duration(float64(handshakeCPUTime) * s.cpuTimeMultiplier)
 		if s.isPacketProcessingScheduled {
 			took *= 2

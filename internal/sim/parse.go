@@ -136,7 +136,7 @@ func (s *ClusterConfig) setField(key, value string) (err error) {
 	fields := map[string]any{
 		"servers": &s.Servers, "nodes": &s.Nodes, "zones": &s.Zones, "clients": &s.Clients, "controllers": &s.Controllers,
 		"capacity": &s.MaxClientsPerServer, "processors": &s.SharedCPUCount, "cgroups": &s.ReportCPUThrottling, "tls": &s.TLS,
-		"interval": &s.HeartbeatInterval, "ack": &s.AckTimeout, "misses": &s.MaxMissedAcks, "grace": &s.ClientOfflineGrace,
+		"interval": &s.HeartbeatInterval, "ack": &s.AckTimeout, "misses": &s.MaxMissedAcks, "keep": &s.KeepLateConnections, "grace": &s.ClientOfflineGrace,
 		"answerTime": &s.OverloadAnswerTime, "mode": &s.FailoverMode, "rate": &s.ClientMovesPerSecond,
 	}
 	switch f := fields[key].(type) {

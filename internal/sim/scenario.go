@@ -53,6 +53,9 @@ type ClusterConfig struct {
 	// answers in a row take longer than AckTimeout.
 	HeartbeatInterval, AckTimeout time.Duration
 	MaxMissedAcks                 int
+	// KeepLateConnections makes clients keep their connection until another server has accepted them, as the Go
+	// SDK does. Otherwise they hang up first, as other MQTT libraries do.
+	KeepLateConnections bool
 	// ClientOfflineGrace is spec.clients.grace in the clients' Presence.
 	ClientOfflineGrace time.Duration
 	// OverloadAnswerTime, FailoverMode and ClientMovesPerSecond set overload.answerTime, failover.mode and

@@ -32,6 +32,7 @@ type simServer struct {
 	connectLimiter            tokenBucket
 	takeoversByPreviousServer map[string]record.TakeoverCounts
 	resumedAt                 time.Duration // when the server last resumed after a suspension. No session expires for one lease duration after that.
+	lateUntil                 time.Duration // when the server last made a client wait for latenessThreshold
 
 	// The next fields are used to write the server's record to etcd.
 	answerTimes            vitals.ResponseTimes

@@ -55,6 +55,7 @@ func (s *simServer) buildRecord() record.Server {
 func (s *simServer) observeAnswerTime(d time.Duration) {
 	s.answerTimes.Advance(s.currentTick())
 	s.answerTimes.Observe(d)
+	s.noteWait(d)
 	s.scheduleRecordWrite()
 }
 

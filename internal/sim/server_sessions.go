@@ -164,7 +164,7 @@ func (s *simServer) expireSession(id, connectCount int32) {
 	if c.connectCount != connectCount || c.sessionServerInstance != s.instanceID || c.serverInstanceInEtcd != s.instanceID {
 		return
 	}
-	due := max(c.lastHeartbeatAt, s.resumedAt) + c.cfg.leaseDuration
+	due := s.leaseStart(c) + c.cfg.leaseDuration
 	switch {
 	case s.hung:
 		s.scheduleExpiry(s.cluster.now+time.Second, c)

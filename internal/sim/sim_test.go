@@ -22,7 +22,7 @@ func mustLoadScenario(t testing.TB, name string) *Scenario {
 }
 
 // quickScenarios take a few seconds. `make sim` runs all scenarios.
-var quickScenarios = []string{"demo_stop", "demo_kill", "demo_slow", "node_3", "oneway", "partition", "clocks", "starved", "etcd_away", "leader_change", "observers", "unrelated", "spreading", "node_with_clients", "slow_handshakes"}
+var quickScenarios = []string{"demo_stop", "demo_kill", "demo_slow", "node_3", "oneway", "partition", "clocks", "starved", "etcd_away", "leader_change", "observers", "unrelated", "spreading", "node_with_clients", "slow_handshakes", "all_late"}
 
 func TestLibraryScenariosStayWithinLimits(t *testing.T) {
 	for _, name := range quickScenarios {
@@ -36,6 +36,14 @@ func TestLibraryScenariosStayWithinLimits(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestClientsThatHangUpOnLateServersCauseStorm(t *testing.T) {
+	sc := mustLoadScenario(t, "all_late")
+	sc.RunCount, sc.Cluster.KeepLateConnections = 1, false
+	if m := Run(sc, 7, false).Metrics; m["moves.max"] <= 2 {
+		t.Errorf("no client changed its server more than twice: %v", m)
 	}
 }
 
