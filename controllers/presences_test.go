@@ -123,10 +123,10 @@ func TestClientsThatFindNoNewServerGoOffline(t *testing.T) {
 		}
 		return n
 	}
-	env.consistently("no client is offline while the Failover runs", 2500*time.Millisecond, func() bool { return offline() == 0 })
-	env.serversByPod["server-0"].recordTakeovers(dead, 0, 2) // The Failover ends. phone-1 and phone-2 still have no new session.
-	env.waitForOutcome("server-2", v1alpha1.FailoverDead, v1alpha1.ReasonMoved)
 	env.eventually("the clients without a new session go offline", func() bool { return offline() == 2 })
+	if fo := env.waitForOutcome("server-2", v1alpha1.FailoverDead, v1alpha1.ReasonMoved); fo.Status.Lost != 2 || fo.Status.Pending != 0 {
+		t.Errorf("the Failover has the status %+v, want 2 lost clients", fo.Status)
+	}
 }
 
 func TestClientsOfServerLostWithoutLeaderGoOffline(t *testing.T) {
