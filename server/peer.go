@@ -287,7 +287,7 @@ func (p *clientPeer) renewLease(m transport.ReadInfo) {
 		return
 	}
 	p.connectMayBeStale = false
-	if recorderNeedsPacket && !p.isProbeOrSubscribeOnly {
+	if recorderNeedsPacket && !p.isProbeOrSubscribeOnly && !m.Last { // a client that has hung up may be at another server by now
 		p.server.sessionRecorder.ObservePacket(p.sessionKey(), m.Revision, m.Stamp.Gaps)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
+	"github.com/rollcall-dev/rollcall/server/recorder"
 	"github.com/rollcall-dev/rollcall/server/session"
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
@@ -82,3 +83,29 @@ func BenchmarkFeed(b *testing.B) {
 		p.Feed(mqtt.PingReq, m)
 	}
 }
+
+// A late server may read a heartbeat after the client has hung up and another server has recorded it. If that
+// counted as proof, this server would take the client back, and later mark it offline.
+func TestHeartbeatOfClientThatHungUpProvesNothing(t *testing.T) {
+	t.Parallel()
+	for _, hungUp := range []bool{false, true} {
+		p, _ := newConnectedPeer(t)
+		var err error
+		if p.server.sessionRecorder, err = recorder.New(recorder.Config{
+			Server: "im/self", Incarnation: "self.1", Store: idleStore{}, GapCount: func() uint32 { return 0 }, Logger: slog.New(slog.DiscardHandler),
+			SetPacketForwarding: p.server.forwardPacketsToRecorder, OnSessionLost: p.server.dropLostSession,
+		}); err != nil {
+			t.Fatal(err)
+		}
+		p.server.sessionRecorder.RecordOnline(recorder.ConnectEvent{Key: p.sessionKey(), ArrivalNumber: 1})
+		p.Feed(mqtt.PingReq, transport.ReadInfo{Stamp: session.Stamp{Tick: 1}, Revision: 10, Trusted: true, Last: hungUp})
+		if isRecorded := p.server.sessionRecorder.PendingWrites() > 0; isRecorded == hungUp {
+			t.Errorf("the client has hung up: %t, is recorded: %t", hungUp, isRecorded)
+		}
+	}
+}
+
+// idleStore is enough for a Recorder that doesn't run.
+type idleStore struct{ recorder.Store }
+
+func (idleStore) DataLossCount() uint32 { return 0 }
