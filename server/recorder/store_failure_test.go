@@ -139,6 +139,27 @@ func TestUnprovenClientWithLongIntervalMustReconnect(t *testing.T) {
 	}
 }
 
+// A server that pauses again and again can't record a client that reconnects either. The handshakes would only
+// make it later.
+func TestServerThatKeepsPausingForcesNoReconnect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &flakyStore{rev: 10}
+		lostAt := make(chan time.Time, 1)
+		r := startRecorder(t, s, func(record.SessionKey, uint64, LossReason) { lostAt <- time.Now() })
+		r.RecordOnline(ConnectEvent{Key: sessionKey("c"), ArrivalNumber: 1, Session: record.Session{HeartbeatIntervalMillis: time.Minute.Milliseconds()}})
+		for range 10 {
+			time.Sleep(2 * time.Second)
+			s.mu.Lock()
+			s.gaps++
+			s.mu.Unlock()
+		}
+		lastPause := time.Now()
+		if got := (<-lostAt).Sub(lastPause).Round(time.Second); got != clientPacketTimeout {
+			t.Errorf("the client had to reconnect %v after the last pause, want %v", got, clientPacketTimeout)
+		}
+	})
+}
+
 func TestResumedServerIsBehindUntilNextWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &flakyStore{rev: 10}

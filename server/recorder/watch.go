@@ -228,6 +228,7 @@ func (r *Recorder) pauseWritesAfterGap() {
 	r.lastHandledGapCount, r.writesPaused = gaps, true
 	r.metrics.pausesAndLeaseLosses.Inc()
 	r.cfg.Logger.Warn("This process was suspended, or cut off from etcd. It writes nothing until it has read what changed there")
+	clear(r.awaitingPacketSince) // start the wait again, because a reconnect proves nothing to a process that keeps pausing
 	for c := range r.clientEntries.compactEntries.all() {
 		c.lastPacketRevision = 0
 	}
