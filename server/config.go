@@ -114,6 +114,7 @@ type Config struct {
 
 	// GapAfter is the longest pause of this process that the server ignores. After a longer pause, packets
 	// that arrived earlier no longer prove that their clients are connected. It defaults to session.GapAfter.
+	// A server that makes clients wait for half as long is late, and ends sessions later (session.Excuses).
 	// Tests on a busy machine need a higher value.
 	GapAfter time.Duration
 	// Faults injects delays, for demonstrations and tests; nil: none.

@@ -334,7 +334,7 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal
 	byDatagram := p.canUseDatagrams(c)
 	attached, err := s.sessions.Attach(session.Arrival[clientPeer]{
 		Class: class, Client: e.key.Client, Principal: e.principal.Name, Lease: lease, Rights: uint8(p.rights),
-		Link: p, Now: tick, WallClock: now.UnixMilli(), Datagrams: byDatagram,
+		Link: p, Now: tick, WallClock: now.UnixMilli(), Datagrams: byDatagram, Excusable: p.isExcusable(),
 	})
 	if err != nil {
 		p.flushConnack() // nothing can be waiting for CONNACK, because no other goroutine has seen this peer yet

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -58,6 +59,21 @@ func applyWatchUpdate[V, W any](m *map[string]W, u record.WatchUpdate[string, V]
 	for _, k := range u.Deleted {
 		delete(*m, k)
 	}
+}
+
+// isAnotherServerLate reports whether another server answers later than threshold, or can't record its clients
+// yet. Servers that the controller drains don't count, because they get no new clients. So a single slow
+// server doesn't postpone expiry everywhere for as long as it is slow.
+func (d *serverDirectory) isAnotherServerLate(threshold time.Duration) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for name, s := range d.servers {
+		isLate := s.CatchingUpWithEtcd || int64(s.QueueDelayMillis) >= threshold.Milliseconds()
+		if isLate && name != d.localServerName && d.drainingIncarnations[name] != s.Incarnation {
+			return true
+		}
+	}
+	return false
 }
 
 // mqttServerHints returns the other servers that accept clients, with the least loaded server first. The

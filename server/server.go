@@ -369,12 +369,13 @@ func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, loss rec
 }
 
 // runSessionExpiry ends the sessions of clients that were silent for too long. It checks once per tick, until
-// the context ends.
+// the context ends. While servers are late, clients get more time (lateness.go).
 func (s *Server) runSessionExpiry(ctx context.Context) error {
 	tick := time.NewTicker(session.TickLength)
 	defer tick.Stop()
 	var silent []session.View[clientPeer]
 	gaps, sampledAt := s.clock.Gaps(), s.clock.Stamp().Tick
+	lateness := newLatenessTracker(s.cfg.GapAfter, sampledAt)
 	for {
 		select {
 		case <-ctx.Done():
@@ -384,14 +385,14 @@ func (s *Server) runSessionExpiry(ctx context.Context) error {
 		now := s.clock.Advance()
 		if now.Gaps != gaps {
 			gaps = now.Gaps
-			s.log.Warn("This process was suspended, or cut off from etcd. Its clients have their whole time again to send a heartbeat")
+			s.log.Warn("This process was suspended, or cut off from etcd. Its clients have more time to send a heartbeat")
 		}
 		s.responseTimes.Advance(now.Tick)
 		if now.Tick-sampledAt >= vitals.Second {
 			sampledAt = now.Tick
 			s.schedulerMonitor.Sample()
 		}
-		silent = s.sessions.ExpireSilent(now.Tick, s.clock.LastGapEnd(), silent)
+		silent = s.sessions.ExpireUnexcused(now.Tick, s.excusesAt(now.Tick, lateness), silent)
 		at := time.Now()
 		for _, v := range silent {
 			s.expireSession(v, at, now.Tick)

@@ -14,9 +14,14 @@ const (
 //
 // Call ExpireSilent every tick. Then no session ends too early, or more than a tick too late.
 func (t *Table[L]) ExpireSilent(now, notBefore Tick, into []View[L]) []View[L] {
+	return t.ExpireUnexcused(now, Excuses{SuspendedUntil: notBefore, GapUntil: notBefore}, into)
+}
+
+// ExpireUnexcused is like ExpireSilent, but knows more reasons why silence doesn't count.
+func (t *Table[L]) ExpireUnexcused(now Tick, excuses Excuses, into []View[L]) []View[L] {
 	into = into[:0]
 	for i := range t.shards {
-		into = t.expireSilentInShard(&t.shards[i], now, notBefore, into)
+		into = t.expireSilentInShard(&t.shards[i], now, excuses, into)
 	}
 	return into
 }
@@ -24,7 +29,7 @@ func (t *Table[L]) ExpireSilent(now, notBefore Tick, into []View[L]) []View[L] {
 // expireSilentInShard removes the expired sessions of one shard and appends them to into. It skips chunks in
 // which no session can have missed a heartbeat yet, so a chunk of healthy clients is scanned only every few
 // seconds.
-func (t *Table[L]) expireSilentInShard(sh *tableShard[L], now, notBefore Tick, into []View[L]) []View[L] {
+func (t *Table[L]) expireSilentInShard(sh *tableShard[L], now Tick, excuses Excuses, into []View[L]) []View[L] {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for c, scanAt := range sh.nextExpiryScanByChunk {
@@ -37,7 +42,10 @@ func (t *Table[L]) expireSilentInShard(sh *tableShard[L], now, notBefore Tick, i
 			if !s.isLive {
 				continue
 			}
-			late, offline := s.deadlines(notBefore)
+			late, offline := s.deadlines(excuses.GapUntil)
+			if last := Tick(s.lastHeartbeatTick.Load()); s.isExcusable && excuses.coverSilenceSince(last) {
+				offline = excuses.leaseStart(last, sh.sessionChunks[c][i].clientConn != nil) + s.offlineAfter + 1
+			}
 			if !isTickBefore(now, offline) {
 				into = append(into, t.endSession(sh, &sh.sessionChunks[c][i]))
 				continue
@@ -61,6 +69,13 @@ func minTick(a, b Tick) Tick {
 		return a
 	}
 	return b
+}
+
+func maxTick(a, b Tick) Tick {
+	if isTickBefore(a, b) {
+		return b
+	}
+	return a
 }
 
 // updateLateCount counts a session that has become late, or has stopped being late.

@@ -99,6 +99,7 @@ type heartbeatState struct {
 	lateAfter, offlineAfter Tick          // how long the client may be silent
 	isLive                  bool
 	isLate                  bool
+	isExcusable             bool // see Arrival.Excusable
 }
 
 // The flags of a session. All but flagNotifyRecorder are reset each time the client connects, under the

@@ -146,6 +146,8 @@ type Arrival[L any] struct {
 	Datagrams bool
 	// Rights is an opaque value that the table stores for the caller.
 	Rights uint8
+	// Excusable lets the session last longer while servers are late (see Excuses).
+	Excusable bool
 }
 
 // Attached is the result of Table.Attach.
@@ -176,7 +178,7 @@ func (t *Table[L]) Attach(a Arrival[L]) (Attached[L], error) {
 			return Attached[L]{}, ErrPrincipal
 		}
 		previousLink := s.clientConn
-		s.clientConn = a.Link
+		s.clientConn, s.isExcusable = a.Link, a.Excusable
 		s.refCount++
 		s.connectSeq = sh.nextConnectSeq()
 		s.lastHeartbeatTick.Store(uint32(a.Now))
@@ -189,7 +191,7 @@ func (t *Table[L]) Attach(a Arrival[L]) (Attached[L], error) {
 	s.flags.Store(0)
 	s.resetForNewConnection(a.Datagrams, a.Rights)
 	s.owner, s.clientID, s.clientConn, s.startedAtMillis = a.Class.ownerFor(a.Principal), a.Client, a.Link, a.WallClock
-	s.isLive, s.isLate, s.refCount = true, false, 1
+	s.isLive, s.isLate, s.isExcusable, s.refCount = true, false, a.Excusable, 1
 	sh.setLease(s, a.Lease)
 	sh.sessionIndexByKey.Put(s.indexInShard, hash, t.hashFunc(sh))
 	a.Class.liveCount.Add(1)

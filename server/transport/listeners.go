@@ -223,6 +223,11 @@ func (l *Listeners) Busy(now time.Time) time.Duration {
 	return worst
 }
 
+// HandshakeWait returns how long the oldest TLS handshake has been waiting for a processor, or 0 if none waits.
+func (l *Listeners) HandshakeWait(now time.Time) time.Duration {
+	return l.handshakeLimiter.LongestWait(now)
+}
+
 // Connections returns how many connections are open.
 func (l *Listeners) Connections() int { return int(l.limits.openCount.Load()) }
 

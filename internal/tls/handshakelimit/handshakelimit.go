@@ -8,6 +8,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 )
 
 // Limiter is a semaphore that serves its waiters last in, first out, because the peer of a handshake that has
@@ -15,7 +16,12 @@ import (
 type Limiter struct {
 	mu        sync.Mutex
 	freeSlots int
-	waiters   []chan struct{}
+	waiters   []waiter // the oldest first
+}
+
+type waiter struct {
+	granted chan struct{}
+	since   time.Time
 }
 
 // New returns a Limiter with n slots.
@@ -30,7 +36,7 @@ func (l *Limiter) Acquire(ctx context.Context) error {
 		return nil
 	}
 	granted := make(chan struct{})
-	l.waiters = append(l.waiters, granted)
+	l.waiters = append(l.waiters, waiter{granted, time.Now()})
 	l.mu.Unlock()
 	select {
 	case <-granted:
@@ -39,7 +45,7 @@ func (l *Limiter) Acquire(ctx context.Context) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	i := slices.Index(l.waiters, granted)
+	i := slices.IndexFunc(l.waiters, func(w waiter) bool { return w.granted == granted })
 	if i < 0 {
 		return nil // the slot was granted at the same moment
 	}
@@ -56,8 +62,18 @@ func (l *Limiter) Release() {
 		l.freeSlots++
 		return
 	}
-	close(l.waiters[last])
+	close(l.waiters[last].granted)
 	l.waiters = l.waiters[:last]
+}
+
+// LongestWait returns how long the oldest caller of Acquire has been waiting, or 0 if none waits.
+func (l *Limiter) LongestWait(now time.Time) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.waiters) == 0 {
+		return 0
+	}
+	return now.Sub(l.waiters[0].since)
 }
 
 // Stats returns how many slots are free, and how many callers of Acquire are waiting.

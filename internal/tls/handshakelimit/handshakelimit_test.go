@@ -50,3 +50,19 @@ func TestLastToComeIsServedFirst(l *testing.T) {
 		}
 	})
 }
+
+func TestLongestWaitIsThatOfTheOldestWaiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limiter := New(0)
+		for range 2 {
+			go func() { _ = limiter.Acquire(t.Context()) }()
+			time.Sleep(time.Second)
+		}
+		for released, want := range []time.Duration{2 * time.Second, 2 * time.Second, 0} {
+			if got := limiter.LongestWait(time.Now()); got != want {
+				t.Errorf("the longest wait after %d releases is %v, want %v", released, got, want)
+			}
+			limiter.Release()
+		}
+	})
+}
