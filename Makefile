@@ -175,6 +175,11 @@ bench-watched: ## Compare the answers of a server with one worker with those of 
 	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" \
 		go test ./test/watched -count 1 -v -timeout 30m -args -for 10m -o $(CURDIR)/docs/contributing/benchmarks.md $(ARGS)
 
+.PHONY: bench-busy
+bench-busy: ## Check that 2,000 TLS clients stay online while all servers are late for 60 s. Takes 7 minutes.
+	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" \
+		go test ./test/busy -count 1 -v -timeout 30m -args -for 60s -o $(CURDIR)/docs/contributing/benchmarks.md $(ARGS)
+
 .PHONY: bench-adaptive
 bench-adaptive: ## Measure adaptive heartbeats on simulated networks, for docs/contributing/benchmarks.md.
 	go run ./hack/bench-adaptive -o docs/contributing/benchmarks.md

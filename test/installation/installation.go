@@ -42,6 +42,9 @@ type Config struct {
 	// EtcdEndpointFor returns the etcd endpoint that the named component should use, for example that of a
 	// proxy. If it is nil, all components connect to etcd directly.
 	EtcdEndpointFor func(part, endpoint string) string
+	// EditArgs returns the arguments with which a component starts, for example to turn on TLS. args begins
+	// with the subcommand. Optional.
+	EditArgs func(args []string) []string
 	// OnStartupStep is called at each step of the start, and OnWaiting every 3 s while WaitFor waits.
 	// Both are optional.
 	OnStartupStep, OnWaiting func(what string)

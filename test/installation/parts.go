@@ -151,6 +151,9 @@ func (w *Installation) Spawn(name string, stdout io.Writer, args ...string) erro
 	if binary == "" {
 		binary = filepath.Join(w.repoRoot, "bin", "rollcall")
 	}
+	if w.cfg.EditArgs != nil {
+		args = w.cfg.EditArgs(args)
+	}
 	return w.spawn(name, stdout, exec.Command(binary, append(args, "--log-format", "text")...))
 }
 
