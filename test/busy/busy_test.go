@@ -97,6 +97,7 @@ func runScenario(t *testing.T, s schedule, misses int) result {
 	killed, frozen := env.startCrowd("killed", dyingCount, misses), env.startCrowd("frozen", dyingCount, misses)
 	env.waitFor("all clients to be online", func() bool { return env.tracker.areOnline(*clientCount + 2*dyingCount) })
 
+	env.tracker.forgetMoves()
 	began := time.Now()
 	recovered := env.makeServersLate(s, *lateFor)
 	env.waitUntil(began.Add(dieAfter))

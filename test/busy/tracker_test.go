@@ -31,7 +31,7 @@ type clientHistory struct {
 	isOnline, isOnlineForWatcher bool
 	lastOfflineAt                time.Time // zero if etcd never had the client as offline
 	wasOfflineForWatcher         bool
-	moves                        int
+	moveReasons                  []string
 }
 
 // result is the outcome of a scenario. Fields are about running clients unless their name says otherwise.
@@ -40,6 +40,7 @@ type result struct {
 	offlineBySecond            map[int]int // by the tens of seconds after the clients died
 	moves, mostMoves           int
 	reconnects                 map[string]int
+	clientsByMoves             map[string]int // by the reasons of all their moves
 	deadStillOnline            int
 	deadOfflineAfter           time.Duration // of the last dead client
 }
@@ -120,7 +121,7 @@ func (k *tracker) crowdOutput(t *testing.T) io.Writer {
 			}
 			k.update(l.Client, func(h *clientHistory) {
 				if l.Kind == client.Moved {
-					h.moves++
+					h.moveReasons = append(h.moveReasons, l.Reason)
 				}
 				if l.From != "" && (l.Kind == client.Moved || l.Kind == client.Connected) {
 					k.reconnects[l.Reason]++
@@ -143,14 +144,25 @@ func (k *tracker) areOnline(n int) bool {
 	return n == 0
 }
 
+// forgetMoves leaves out the moves so far. On a small machine, the first handshakes can make a server late too.
+func (k *tracker) forgetMoves() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	clear(k.reconnects)
+	for _, h := range k.clients {
+		h.moveReasons = nil
+	}
+}
+
 func (k *tracker) result(diedAt time.Time) result {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	r := result{reconnects: maps.Clone(k.reconnects), offlineBySecond: map[int]int{}}
+	r := result{reconnects: maps.Clone(k.reconnects), offlineBySecond: map[int]int{}, clientsByMoves: map[string]int{}}
 	for id, h := range k.clients {
 		switch {
 		case strings.HasPrefix(id, runningPrefix):
-			r.moves, r.mostMoves = r.moves+h.moves, max(r.mostMoves, h.moves)
+			r.moves, r.mostMoves = r.moves+len(h.moveReasons), max(r.mostMoves, len(h.moveReasons))
+			r.clientsByMoves[strings.Join(h.moveReasons, "+")]++
 			if !h.lastOfflineAt.IsZero() {
 				r.offline++
 				r.offlineBySecond[int(h.lastOfflineAt.Sub(diedAt).Seconds())/10*10]++
