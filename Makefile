@@ -176,7 +176,7 @@ bench-watched: ## Compare the answers of a server with one worker with those of 
 		go test ./test/watched -count 1 -v -timeout 30m -args -for 10m -o $(CURDIR)/docs/contributing/benchmarks.md $(ARGS)
 
 .PHONY: bench-busy
-bench-busy: ## Check that 2,000 TLS clients stay online while all servers are late for 60 s. Takes 7 minutes.
+bench-busy: ## Check that 2,000 TLS clients stay online while all servers are late for 60 s. Takes 8 minutes.
 	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" \
 		go test ./test/busy -count 1 -v -timeout 30m -args -for 60s -o $(CURDIR)/docs/contributing/benchmarks.md $(ARGS)
 
