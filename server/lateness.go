@@ -36,7 +36,7 @@ func (s *Server) excusesAt(now session.Tick, l *latenessTracker) session.Excuses
 	if s.serverDirectory.isAnotherServerLate(l.threshold) {
 		l.excuses.OthersLateUntil = now
 	}
-	l.excuses.GapUntil, l.excuses.SuspendedUntil = s.clock.LastGapEnd(), s.clock.LastSuspensionEnd()
+	l.excuses.GapUntil = s.clock.LastGapEnd()
 	return l.excuses
 }
 

@@ -385,7 +385,7 @@ func (s *Server) runSessionExpiry(ctx context.Context) error {
 		now := s.clock.Advance()
 		if now.Gaps != gaps {
 			gaps = now.Gaps
-			s.log.Warn("This process was suspended, or cut off from etcd. Its clients have more time to send a heartbeat")
+			s.log.Warn("This process was suspended, or cut off from etcd. Its clients have their whole time again to send a heartbeat")
 		}
 		s.responseTimes.Advance(now.Tick)
 		if now.Tick-sampledAt >= vitals.Second {

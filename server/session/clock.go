@@ -17,10 +17,6 @@ const TickLength = 100 * time.Millisecond
 // arrived before the end of a gap may be stale, so they don't prove that their clients are still connected.
 const GapAfter = time.Second
 
-// SuspendedAfter is the length from which a gap counts as a suspension. It equals the server's lease in etcd:
-// a server that is paused for longer has failed, and isn't merely late.
-const SuspendedAfter = 5 * time.Second
-
 // Ticks returns how many ticks d takes, rounded up.
 func Ticks(d time.Duration) Tick { return Tick((d + TickLength - 1) / TickLength) }
 
@@ -39,8 +35,6 @@ type Clock struct {
 	pauseCount atomic.Uint32
 	// lastPauseEndTick is the Tick at which this process last resumed from a pause.
 	lastPauseEndTick atomic.Uint32
-	// lastSuspensionEndTick is the same for pauses that were longer than SuspendedAfter.
-	lastSuspensionEndTick atomic.Uint32
 }
 
 // Stamp is a time, and the number of gaps (pauses of this process) before it.
@@ -92,12 +86,8 @@ func (c *Clock) ForceGap() { c.recordProcessPause(c.now(), true) }
 func (c *Clock) recordProcessPause(now time.Duration, force bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	pause := now - time.Duration(c.lastRunningNanos.Load())
-	if !force && pause <= c.minPauseToRecord {
+	if !force && now-time.Duration(c.lastRunningNanos.Load()) <= c.minPauseToRecord {
 		return // another goroutine has recorded the gap
-	}
-	if pause > SuspendedAfter {
-		c.lastSuspensionEndTick.Store(uint32(now / TickLength))
 	}
 	c.lastPauseEndTick.Store(uint32(now / TickLength))
 	c.pauseCount.Add(1)
@@ -110,6 +100,3 @@ func (c *Clock) Gaps() uint32 { return c.pauseCount.Load() }
 // LastGapEnd returns when this process last resumed from a pause, or 0 if it was never paused. Silence before
 // that time doesn't count against clients, because the process may have missed their heartbeats.
 func (c *Clock) LastGapEnd() Tick { return Tick(c.lastPauseEndTick.Load()) }
-
-// LastSuspensionEnd is like LastGapEnd, but only for pauses that were longer than SuspendedAfter.
-func (c *Clock) LastSuspensionEnd() Tick { return Tick(c.lastSuspensionEndTick.Load()) }

@@ -9,11 +9,8 @@ const MaxPostponement = time.Minute
 // Excuses are the ends of the last periods in which a running client may have been silent through no fault of
 // its own. The client's lease starts again at the end of such a period. Zero means that there was none.
 type Excuses struct {
-	// SuspendedUntil is Clock.LastSuspensionEnd. MaxPostponement doesn't limit it, because the process has
-	// seen nothing of its clients during that time.
-	SuspendedUntil Tick
-	// GapUntil is Clock.LastGapEnd. It is the only excuse for sessions that aren't Arrival.Excusable, and for
-	// those it has no limit.
+	// GapUntil is Clock.LastGapEnd. It is the only excuse for sessions that aren't Arrival.Excusable.
+	// MaxPostponement doesn't limit it, because a server that keeps pausing can't tell which clients run.
 	GapUntil Tick
 	// LateUntil is when this server last made clients wait. Their heartbeats may be unread, or they may have
 	// hung up and be waiting for a handshake.
@@ -25,12 +22,12 @@ type Excuses struct {
 
 // leaseStart returns the time from which the lease of an excusable session counts.
 func (e Excuses) leaseStart(lastHeartbeat Tick, isConnected bool) Tick {
-	excusedUntil := maxTick(e.GapUntil, e.LateUntil)
+	excusedUntil := e.LateUntil
 	if !isConnected {
 		excusedUntil = maxTick(excusedUntil, e.OthersLateUntil)
 	}
 	excusedUntil = minTick(excusedUntil, lastHeartbeat+Ticks(MaxPostponement))
-	return maxTick(lastHeartbeat, maxTick(excusedUntil, e.SuspendedUntil))
+	return maxTick(lastHeartbeat, maxTick(excusedUntil, e.GapUntil))
 }
 
 // coverSilenceSince reports whether any excuse has ended after a heartbeat.

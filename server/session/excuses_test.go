@@ -8,7 +8,6 @@ import (
 func TestExcusesPostponeExpiryWithinALimit(t *testing.T) {
 	const lease = 10 * time.Second
 	paused := func(e *Excuses, now Tick) { e.GapUntil = now }
-	suspended := func(e *Excuses, now Tick) { e.GapUntil, e.SuspendedUntil = now, now }
 	late := func(e *Excuses, now Tick) { e.LateUntil = now }
 	othersLate := func(e *Excuses, now Tick) { e.OthersLateUntil = now }
 	for _, c := range []struct {
@@ -20,8 +19,7 @@ func TestExcusesPostponeExpiryWithinALimit(t *testing.T) {
 	}{
 		{name: "the lease starts again when the server is no longer late", excuse: late, lasts: 30 * time.Second, want: 30*time.Second + lease},
 		{name: "a server that stays late ends the session at the limit", excuse: late, lasts: time.Hour, want: MaxPostponement + lease},
-		{name: "a server that keeps pausing ends the session at the limit", excuse: paused, lasts: time.Hour, want: MaxPostponement + lease},
-		{name: "a suspension has no limit", excuse: suspended, lasts: time.Hour, want: time.Hour + lease},
+		{name: "pauses have no limit", excuse: paused, lasts: time.Hour, want: time.Hour + lease},
 		{name: "a client that hung up may be at another late server", excuse: othersLate, lasts: 30 * time.Second, hungUp: true, want: 30*time.Second + lease},
 		{name: "another server that stays late has the same limit", excuse: othersLate, lasts: time.Hour, hungUp: true, want: MaxPostponement + lease},
 		{name: "another late server doesn't excuse a connected client", excuse: othersLate, lasts: time.Hour, want: lease},
@@ -51,20 +49,5 @@ func TestExcusesPostponeExpiryWithinALimit(t *testing.T) {
 				t.Errorf("the session ended after %v, want a tick after %v", got, c.want)
 			}
 		})
-	}
-}
-
-func TestOnlyLongPausesAreSuspensions(t *testing.T) {
-	now := time.Second
-	clock := NewClock(func() time.Duration { return now })
-	now += SuspendedAfter
-	clock.Advance()
-	clock.ForceGap()
-	if gaps, end := clock.Gaps(), clock.LastSuspensionEnd(); gaps != 2 || end != 0 {
-		t.Errorf("a short pause and a lost lease are %d gaps and a suspension until %d, want 2 gaps and no suspension", gaps, end)
-	}
-	now += SuspendedAfter + TickLength
-	if s := clock.Advance(); clock.LastSuspensionEnd() != s.Tick {
-		t.Errorf("the suspension ended at %d, want %d", clock.LastSuspensionEnd(), s.Tick)
 	}
 }

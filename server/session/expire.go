@@ -14,7 +14,7 @@ const (
 //
 // Call ExpireSilent every tick. Then no session ends too early, or more than a tick too late.
 func (t *Table[L]) ExpireSilent(now, notBefore Tick, into []View[L]) []View[L] {
-	return t.ExpireUnexcused(now, Excuses{SuspendedUntil: notBefore, GapUntil: notBefore}, into)
+	return t.ExpireUnexcused(now, Excuses{GapUntil: notBefore}, into)
 }
 
 // ExpireUnexcused is like ExpireSilent, but knows more reasons why silence doesn't count.
