@@ -43,7 +43,8 @@ func (f *fleetState) nextHistory(now time.Time, m DecisionHistory, brake verdict
 		}
 	}
 	rebalanced := m.LastRebalanceAt
-	if f.closesExcessConnections && len(active) > 0 {
+	movesClients := func(a ActiveFailover) bool { return a.Reason == ReasonRebalance || a.PendingClients > 0 }
+	if f.closesExcessConnections && slices.ContainsFunc(active, movesClients) {
 		rebalanced = now
 	}
 	// An attempt doesn't go on after other moves, or after a long interruption.
