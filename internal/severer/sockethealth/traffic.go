@@ -26,17 +26,21 @@ const (
 type BusyCounter struct {
 	previous, current map[uint64]connTraffic
 	// hasNewConns is true if the last scan found a connection in use that the scan before didn't.
-	// hadNewConns is the same for the scan before.
+	// hadNewConns is the same for the scan before. Scans within minBusyPeriod of newConnsCheckedAt count as
+	// one, because they are too close to show which connections are busy.
 	hasNewConns, hadNewConns bool
-	count, reportedCount     int
-	reportChangedAt          time.Time
+	newConnsCheckedAt        time.Time
+	// hasUnjudgedConns is true if a connection in use is too young to tell whether it is busy.
+	hasUnjudgedConns     bool
+	count, reportedCount int
+	reportChangedAt      time.Time
 }
 
 // connTraffic holds the counters of a connection at the start of a period of observation.
 type connTraffic struct {
 	since                          time.Time
 	segmentsReceived, segmentsSent uint32
-	isBusy                         bool
+	isBusy, isJudged               bool
 }
 
 // StartScan starts a scan. Call AddConnection for each connection of a client, and then FinishScan.
@@ -54,7 +58,7 @@ func (b *BusyCounter) AddConnection(now time.Time, id uint64, segmentsReceived, 
 		period := now.Sub(last.since)
 		exchanges := int64(min(segmentsReceived-last.segmentsReceived, segmentsSent-last.segmentsSent))
 		next.isBusy = period >= minBusyPeriod && exchanges >= minBusyExchanges && exchanges-1 > int64(period/maxBusyExchangeInterval)
-		if !next.isBusy && period < maxBusyPeriod {
+		if next.isJudged = next.isBusy || period >= maxBusyPeriod; !next.isJudged {
 			next = last // too early to tell
 		}
 	}
@@ -68,13 +72,19 @@ func (b *BusyCounter) FinishScan(now time.Time, isUrgent bool) int {
 	if len(b.current) > wire.MaxFewConnections {
 		b.current = nil
 	}
-	b.count, b.hadNewConns, b.hasNewConns = 0, b.hasNewConns, false
+	b.count, b.hasUnjudgedConns = 0, false
+	if now.Sub(b.newConnsCheckedAt) >= minBusyPeriod {
+		b.hadNewConns, b.hasNewConns, b.newConnsCheckedAt = b.hasNewConns, false, now
+	}
 	for id, c := range b.current {
 		if c.isBusy {
 			b.count++
 		}
 		if _, known := b.previous[id]; !known && c.segmentsReceived > 0 {
 			b.hasNewConns = true
+		}
+		if !c.isJudged && c.segmentsReceived > 0 {
+			b.hasUnjudgedConns = true
 		}
 	}
 	b.previous, b.current = b.current, nil
@@ -90,4 +100,4 @@ func (b *BusyCounter) FinishScan(now time.Time, isUrgent bool) int {
 func (b *BusyCounter) NeedsEarlyScan() bool { return b.hasNewConns && !b.hadNewConns }
 
 // IsSettled reports whether another scan of the same connections would probably lead to the same report.
-func (b *BusyCounter) IsSettled() bool { return !b.hasNewConns && b.count == b.reportedCount }
+func (b *BusyCounter) IsSettled() bool { return !b.hasUnjudgedConns && b.count == b.reportedCount }

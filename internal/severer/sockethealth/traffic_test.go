@@ -56,13 +56,14 @@ func TestSmallChangesOfBusyConnectionsAreReportedLate(t *testing.T) {
 		wantEarly, isSettled bool
 	}{
 		{"new connections need a second scan", 0, 12, false, 0, true, false},
+		{"a scan right afterwards doesn't replace that one", 1, 12, false, 0, true, false},
 		{"they are reported at once", 5, 12, false, 12, false, true},
 		{"a small change waits", 10, 11, false, 12, false, false},
 		{"but not while clients move", 12, 11, true, 11, false, true},
 		{"a large change waits only briefly", 17, 8, false, 8, false, true},
 		{"a small change is reported after 30 s", 47, 7, false, 7, false, true},
 		{"one more is new", 50, 8, false, 7, true, false},
-		{"new ones in each scan cause no more early scans", 51, 9, false, 7, false, false},
+		{"new ones in each scan cause no more early scans", 55, 9, false, 7, false, false},
 	} {
 		now := time.Unix(1000+int64(step.second), 0)
 		b.StartScan()
