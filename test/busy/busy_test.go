@@ -112,6 +112,7 @@ func runScenario(t *testing.T, s schedule, misses int) result {
 
 	r := env.tracker.result(diedAt)
 	t.Logf("%+v", r)
+	t.Log("\n" + env.Kubectl(t.Context(), "get", "failovers,events", "--all-namespaces"))
 	env.logServerMetrics()
 	return r
 }
