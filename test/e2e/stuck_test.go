@@ -64,12 +64,14 @@ func TestStuck(t *testing.T) {
 
 // runGroup runs cases at the same time. t.Parallel would run only one for each core.
 func (s *stuckSuite) runGroup(t *testing.T, cases []stuckCase) {
-	var starting, running sync.WaitGroup
+	var starting, measuring, running sync.WaitGroup
 	starting.Add(len(cases))
+	measuring.Add(len(cases))
 	for _, c := range cases {
 		running.Go(func() {
-			started := sync.OnceFunc(starting.Done)
-			defer started() // The case may fail early, or not be selected.
+			started, measured := sync.OnceFunc(starting.Done), sync.OnceFunc(measuring.Done)
+			end := func() { started(); measured() }
+			defer end() // The case may not be selected.
 			t.Run(c.name, func(t *testing.T) {
 				r := s.newStuckRun(t, c.name)
 				r.waitForGroup = func() {
@@ -77,6 +79,9 @@ func (s *stuckSuite) runGroup(t *testing.T, cases []stuckCase) {
 					starting.Wait()
 					mustSleep(t, stuckSettleDuration)
 				}
+				// Deleting pods takes so much CPU time that the clients of other cases would wait for seconds.
+				defer measuring.Wait()
+				defer end()
 				defer s.addRow(c, r)
 				c.run(r)
 			})
