@@ -91,8 +91,13 @@ func TestAnyServerLooksUpClientsOfAllServers(t *testing.T) {
 	if want := []string{"left offline true", "a offline false", oddID + " online true", "left offline true"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := lookUp(t, b, "eve", "im/phone", lookupBody(numberedClientIDs(1000)...)); len(got.Clients) != 1000 {
-		t.Errorf("got status %d and %d states, want 1000", got.status, len(got.Clients))
+	var largest lookupResult
+	eventually(t, "etcd answers the largest request in time", func() bool {
+		largest = lookUp(t, b, "eve", "im/phone", lookupBody(numberedClientIDs(1000)...))
+		return largest.status != http.StatusServiceUnavailable
+	})
+	if len(largest.Clients) != 1000 {
+		t.Errorf("got status %d and %d states, want 1000", largest.status, len(largest.Clients))
 	}
 }
 
