@@ -130,6 +130,10 @@ func TestClientStaysIfLateServerAnswersFirst(t *testing.T) {
 		if e := s.nextConnection(); e.Kind != Connected || e.Address != addrA {
 			t.Fatalf("got %+v, want to stay", e)
 		}
+		// The late answers that are still on their way can start a second search.
+		if counts := s.countEventsFor(5 * time.Second); counts[Moved]+counts[Offline] != 0 {
+			t.Errorf("events during the last late answers: %v", counts)
+		}
 		if counts := s.countEventsFor(time.Minute); counts[Moved]+counts[Connected]+counts[Offline] != 0 {
 			t.Errorf("later events: %v", counts)
 		}
