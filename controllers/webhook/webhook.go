@@ -70,7 +70,7 @@ func allowWithWarning(cause any) admission.Response {
 }
 
 // MarkOutOfService returns a copy of the slice in which the pods listed in the installation's annotation are
-// terminating and not ready, like pods in a rolling update. The condition Serving is unchanged.
+// terminating and not ready, like pods in a rolling update.
 //
 // It marks no pod unless another endpoint of the slice is ready. So a Service keeps its last endpoint, even
 // if no controller removes the annotation.

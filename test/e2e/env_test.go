@@ -56,7 +56,7 @@ type testEnv struct {
 	timeline         *timeline
 	heartbeatClients *heartbeatClients
 	sessions         *sessionWatcher
-	lookups          *lookupBackEnd // nil if the tests don't ask who is online
+	lookups          *lookupBackEnd // nil if the tests look up no clients
 	report           *faultReport
 }
 

@@ -39,7 +39,7 @@ curl --cacert "$d/ca.crt" -H "Authorization: Bearer $(cat "$d/token")" \
 	-sS --noproxy '*' --connect-timeout 2 --max-time 5 -w '\n%{http_code} %{time_total}' "$@" ||
 	printf '\n000 0'`
 
-// lookupBackEnd asks the heartbeat servers who is online. It runs curl on the clients' node, where the
+// lookupBackEnd asks the heartbeat servers for the states of clients. It runs curl on the clients' node, where the
 // Service's address answers.
 type lookupBackEnd struct {
 	env                             *testEnv

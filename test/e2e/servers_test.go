@@ -27,7 +27,7 @@ const kubeProxySyncDelay = 3 * time.Second
 const serversPresence, nodesPresence = "servers", "nodes"
 
 // testServerStopped suspends a server's process. The kernel still accepts its connections. Meanwhile a
-// back end asks who is online.
+// back end looks up the states of clients.
 func testServerStopped(t *testing.T, s *faultScenario) {
 	s.requireFaultInjector(t)
 	victim := s.victimServer(t)

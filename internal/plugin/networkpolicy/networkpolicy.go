@@ -81,7 +81,7 @@ func NewPlan(s State) (Plan, error) {
 	return p, nil
 }
 
-// ingressPolicy is an existing policy that restricts who may connect to the pods that it selects.
+// ingressPolicy is an existing policy that restricts connections to the pods that it selects.
 type ingressPolicy struct {
 	*networkingv1.NetworkPolicy
 	selector labels.Selector
