@@ -161,8 +161,8 @@ func (k *KubeCluster) snapshotFromCaches(ctx context.Context) (*clusterSnapshot,
 	var groups []presenceWithPods
 	wanted := map[podSelection]bool{}
 	for i := range presences.Items {
-		p := &presences.Items[i]
-		if p.Spec.Servers == nil || !k.installation.Owns(p) {
+		p := presences.Items[i].Resolved()
+		if p.Spec.Servers == nil || !k.installation.Owns(p) || p.ServiceProblem() != "" {
 			continue // the Presence has no servers, or another installation probes them
 		}
 		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)

@@ -1,8 +1,6 @@
 package kube
 
 import (
-	"cmp"
-	"strings"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -12,10 +10,5 @@ import (
 // created before this field existed.
 const DefaultWindow = time.Second
 
-// Older compares Presences by age, for sorting the oldest first. If several Presences select a pod, the
-// oldest one wins, as in the controller.
-func Older(a, b v1alpha1.Presence) int {
-	return cmp.Or(
-		a.CreationTimestamp.Compare(b.CreationTimestamp.Time),
-		strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
-}
+// Older compares Presences, for sorting first the one that wins if several select a pod.
+func Older(a, b v1alpha1.Presence) int { return v1alpha1.ComparePrecedence(&a, &b) }

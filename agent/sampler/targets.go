@@ -61,8 +61,8 @@ func findTargets(presences []v1alpha1.Presence, localPods []corev1.Pod, installa
 	var all []Target
 	claimedPods := map[types.UID]bool{}
 	for i := range presences {
-		p := &presences[i]
-		if p.Spec.Servers == nil || !installation.Owns(p) {
+		p := presences[i].Resolved()
+		if p.Spec.Servers == nil || !installation.Owns(p) || p.ServiceProblem() != "" {
 			continue
 		}
 		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)

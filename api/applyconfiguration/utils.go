@@ -34,6 +34,10 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.FailoverTargetApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("GRPCProbe"):
 		return &apiv1alpha1.GRPCProbeApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("Hang"):
+		return &apiv1alpha1.HangApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("HangCause"):
+		return &apiv1alpha1.HangCauseApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("HTTPHeader"):
 		return &apiv1alpha1.HTTPHeaderApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("HTTPHeadersFrom"):
@@ -84,6 +88,8 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.RestartPolicyApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("ServersSpec"):
 		return &apiv1alpha1.ServersSpecApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("ServiceSettings"):
+		return &apiv1alpha1.ServiceSettingsApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("Severed"):
 		return &apiv1alpha1.SeveredApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("SeverOrder"):

@@ -23,6 +23,7 @@ import (
 // +kubebuilder:printcolumn:name="Severed",type=integer,priority=1,JSONPath=`.status.severed.connections`
 // +kubebuilder:printcolumn:name="State",type=string,JSONPath=`.status.conditions[?(@.type=="Processing")].reason`
 // +kubebuilder:printcolumn:name="Age",type=date,JSONPath=`.metadata.creationTimestamp`
+// +kubebuilder:printcolumn:name="Cause",type=string,priority=1,JSONPath=`.status.cause.reason`
 type Failover struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -197,6 +198,9 @@ type FailoverStatus struct {
 	// Only if spec.scope is Node: the endpoints and connections of the node's pods.
 	// +optional
 	Node *NodeFailoverStatus `json:"node,omitempty"`
+	// Why the pod hangs. Only if spec.reason is Overloaded or Stuck.
+	// +optional
+	Cause *HangCause `json:"cause,omitempty"`
 	// The conditions Processing, Succeeded and Severing.
 	// +listType=map
 	// +listMapKey=type

@@ -16,7 +16,7 @@ const (
 	msgOperator       = ".selector.matchExpressions: the operator must be In or NotIn with values, or Exists or DoesNotExist without"
 	msgPort           = "servers.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
 	msgTCP            = "probe.tcp needs a preset, such as {preset: postgresql}, or both send and expect"
-	msgProbe          = "exactly one kind of probe must be set: one of mqtt, http, grpc and tcp, such as servers.probe: {http: {path: /healthz}}"
+	msgProbe          = "exactly one kind of probe must be set: one of mqtt, http, grpc, tcp and kernel, such as servers.probe: {http: {path: /healthz}}"
 	msgAnswerTime     = "overload.answerTime must be a duration from 10ms to 60s, such as 500ms"
 	msgWindow         = "overload.window must be a duration from 200ms to 5m, such as 1s"
 	msgRecovery       = "overload.recovery must be a duration from 1s to 1h, such as 5s"

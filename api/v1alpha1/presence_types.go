@@ -79,20 +79,22 @@ const (
 
 // ServersSpec selects servers, and sets when they are overloaded and what Rollcall does then.
 //
-// +kubebuilder:validation:XValidation:rule="!has(self.failover) || !has(self.failover.divert) || self.failover.divert == 'Label' || has(self.probe) && !has(self.probe.mqtt)",message="failover.divert must be Label for heartbeat servers (probe.mqtt), which their Service selects by their label: EndpointSlice, ReadinessGate and None are for servers probed by http, grpc or tcp",fieldPath=".failover.divert"
-// +kubebuilder:validation:XValidation:rule="!has(self.rebalance) || has(self.probe) && !has(self.probe.mqtt)",message="servers.rebalance is for servers probed by http, grpc or tcp: remove it, because heartbeat servers (probe.mqtt) always even their load",fieldPath=".rebalance"
+// +kubebuilder:validation:XValidation:rule="!has(self.failover) || !has(self.failover.divert) || self.failover.divert == 'Label' || has(self.service) || has(self.probe) && !has(self.probe.mqtt)",message="failover.divert must be Label for heartbeat servers (probe.mqtt), which their Service selects by their label: EndpointSlice, ReadinessGate and None are for servers probed by http, grpc or tcp",fieldPath=".failover.divert"
+// +kubebuilder:validation:XValidation:rule="!has(self.rebalance) || has(self.service) || has(self.probe) && !has(self.probe.mqtt)",message="servers.rebalance is for servers probed by http, grpc or tcp: remove it, because heartbeat servers (probe.mqtt) always even their load",fieldPath=".rebalance"
+// +kubebuilder:validation:XValidation:rule="has(self.service) != has(self.selector)",message="set either servers.service, such as service: web, or servers.selector",fieldPath=".selector"
+// +kubebuilder:validation:XValidation:rule="has(self.service) || has(self.port)",message="servers.port is required with servers.selector: name the container port that clients use",fieldPath=".port"
 type ServersSpec struct {
-	// Selects pods by label in the Presence's namespace. Must not be empty.
+	// Selects pods by label in the Presence's namespace. Set it and servers.port, or servers.service.
 	// +kubebuilder:validation:XValidation:rule="has(self.matchLabels) && self.matchLabels.size() > 0 || has(self.matchExpressions) && self.matchExpressions.size() > 0",message="servers.selector must not be empty: name a label of the server pods, such as matchLabels: {app: broker}"
 	// +kubebuilder:validation:XValidation:rule="!has(self.matchExpressions) || self.matchExpressions.all(e, e.operator == 'In' || e.operator == 'NotIn' ? has(e.values) && e.values.size() > 0 : (e.operator == 'Exists' || e.operator == 'DoesNotExist') && (!has(e.values) || e.values.size() == 0))",message="servers.selector.matchExpressions: the operator must be In or NotIn with values, or Exists or DoesNotExist without"
-	// +required
-	Selector metav1.LabelSelector `json:"selector"`
+	// +optional
+	Selector metav1.LabelSelector `json:"selector,omitempty,omitzero"`
 	// The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the other
 	// ports that its Services route to.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 65535 : self.matches('^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$') && self.matches('[a-z]')",message="servers.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
-	// +required
-	Port intstr.IntOrString `json:"port"`
+	// +optional
+	Port intstr.IntOrString `json:"port,omitempty,omitzero"`
 	// How agents probe the servers. Set exactly one kind of probe. You can add probe.progress to any kind
 	// except probe.mqtt.
 	// +kubebuilder:default={mqtt: {}}
@@ -110,6 +112,12 @@ type ServersSpec struct {
 	// heartbeat servers, which always rebalance.
 	// +optional
 	Rebalance *RebalancePolicy `json:"rebalance,omitempty"`
+	// A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
+	// the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored.
+	// +kubebuilder:validation:MaxLength=63
+	// +kubebuilder:validation:XValidation:rule="self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')",message="servers.service must be the name of a Service in the Presence's namespace, such as web"
+	// +optional
+	Service string `json:"service,omitempty"`
 }
 
 // ProbePort returns the port of the health check.
@@ -170,6 +178,8 @@ const (
 	MaxOtherPorts = 128
 	// MaxRestarts is the maximum number of entries in status.restarts.
 	MaxRestarts = 100
+	// MaxHangs is the maximum number of entries in status.hangs.
+	MaxHangs = 16
 )
 
 // PresenceStatus is the state of the members as counts, conditions and a short list of failures.
@@ -228,6 +238,14 @@ type PresenceStatus struct {
 	// +kubebuilder:validation:MaxItems=100
 	// +optional
 	Restarts []Restart `json:"restarts,omitempty"`
+	// The settings that Rollcall has taken from servers.service and its pods.
+	// +optional
+	FromService *ServiceSettings `json:"fromService,omitempty"`
+	// The last 16 hangs of servers, the oldest first.
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=16
+	// +optional
+	Hangs []Hang `json:"hangs,omitempty"`
 	// The conditions of the Presence.
 	// +listType=map
 	// +listMapKey=type

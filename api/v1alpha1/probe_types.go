@@ -1,14 +1,19 @@
 package v1alpha1
 
-import "k8s.io/apimachinery/pkg/util/intstr"
+import (
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+)
 
 // ProbeSpec sets how agents check the servers. For Rollcall's own heartbeat servers, set only
 // probe.mqtt. For other servers, set one health check (probe.http, probe.grpc or probe.tcp), or
-// probe.progress, or both.
+// probe.progress, or both. If a server has neither, set probe.kernel.
 //
-// +kubebuilder:validation:XValidation:rule="[has(self.mqtt), has(self.http), has(self.grpc), has(self.tcp)].filter(x, x).size() in (has(self.progress) ? [0, 1] : [1])",message="exactly one kind of probe must be set: one of mqtt, http, grpc and tcp, such as servers.probe: {http: {path: /healthz}}"
+// +kubebuilder:validation:XValidation:rule="[has(self.mqtt), has(self.http), has(self.grpc), has(self.tcp), has(self.kernel)].filter(x, x).size() in (has(self.progress) ? [0, 1] : [1])",message="exactly one kind of probe must be set: one of mqtt, http, grpc, tcp and kernel, such as servers.probe: {http: {path: /healthz}}"
 // +kubebuilder:validation:XValidation:rule="!has(self.mqtt) || !has(self.progress)",message="probe.progress is for other servers than Rollcall's heartbeat servers: remove probe.mqtt"
 // +kubebuilder:validation:XValidation:rule="!has(self.port) || has(self.http) || has(self.grpc) || has(self.tcp)",message="probe.port is the port of a health check: set probe.http, probe.grpc or probe.tcp, or remove it"
+// +kubebuilder:validation:XValidation:rule="!has(self.kernel) || !has(self.progress)",message="probe.kernel is for servers that get no requests: remove it, or probe.progress"
+// +kubebuilder:validation:XValidation:rule="!has(self.interval) || has(self.http) || has(self.grpc) || has(self.tcp)",message="probe.interval is the interval of a health check: set probe.http, probe.grpc or probe.tcp, or remove it"
 type ProbeSpec struct {
 	// Keeps an MQTT session on the server and pings it. Only for Rollcall's own heartbeat
 	// servers.
@@ -32,11 +37,21 @@ type ProbeSpec struct {
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 65535 : self.matches('^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$') && self.matches('[a-z]')",message="probe.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
 	// +optional
 	Port *intstr.IntOrString `json:"port,omitempty"`
+	// Sends no requests, and relies on what the kernel of the pod's node shows. Needs the severer.
+	// +optional
+	Kernel *KernelProbe `json:"kernel,omitempty"`
+	// The time between two health checks of a healthy pod, by all agents together. A suspect pod gets six a
+	// second. Absent: every pod does.
+	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('1s') && duration(self) <= duration('1m')",message="probe.interval must be a duration from 1s to 1m, such as 5s"
+	// +optional
+	Interval *metav1.Duration `json:"interval,omitempty"`
 }
 
 // Heartbeats reports whether the servers are Rollcall's own heartbeat servers. Only these record
 // their clients and can tell them to leave.
-func (p *ProbeSpec) Heartbeats() bool { return !p.hasHealthCheck() && p.Progress == nil }
+func (p *ProbeSpec) Heartbeats() bool {
+	return !p.hasHealthCheck() && p.Progress == nil && p.Kernel == nil
+}
 
 // OnlyProgress reports whether the progress probe, which reads the servers' Prometheus metrics, is the only
 // probe that is set.
@@ -46,6 +61,9 @@ func (p *ProbeSpec) hasHealthCheck() bool { return p.HTTP != nil || p.GRPC != ni
 
 // MQTTProbe has no settings yet.
 type MQTTProbe struct{}
+
+// KernelProbe has no settings yet.
+type KernelProbe struct{}
 
 // ProbeTLS sets how probes use TLS.
 //

@@ -55,6 +55,12 @@ const (
 	// ReasonInvalidSelector (Accepted=False, Ready=False): the selector has a label key or
 	// value that Kubernetes doesn't allow. Correct it.
 	ReasonInvalidSelector = "InvalidSelector"
+	// ReasonServiceUnusable (Accepted=False, Ready=False): Rollcall can't take the pods and the port from
+	// servers.service. The message says why.
+	ReasonServiceUnusable = "ServiceUnusable"
+	// ReasonTooManyPresences (Accepted=False, Ready=False): the installation has 1,000 other Presences of
+	// servers. Delete some, or use a second installation.
+	ReasonTooManyPresences = "TooManyPresences"
 )
 
 // These are the reasons of a Presence's Ready condition.
@@ -123,6 +129,9 @@ const (
 	// has capacity left, or the load would be above servers.failover.maxLoad, so clients stay. Add
 	// servers.
 	ReasonNoHeadroom = "NoHeadroom"
+	// ReasonSharedPeer (Frozen=True): a hung pod waits for a peer, such as a database, that the other pods
+	// use too. Check the peer that the message names.
+	ReasonSharedPeer = "SharedPeer"
 )
 
 // These are the reasons of a Presence's Calibrating condition.
@@ -254,6 +263,9 @@ const (
 	// ReasonProgressUnknown (ProbeAccepted=False): a server's metrics don't show whether it makes progress,
 	// so only its health check is used. The message names the setting to change.
 	ReasonProgressUnknown = "ProgressUnknown"
+	// ReasonKernelOnly (ProbeAccepted=True): the servers get no probes, so Rollcall notices only those that
+	// stop reading requests. Set servers.probe to notice more.
+	ReasonKernelOnly = "KernelOnly"
 )
 
 // These are the reasons of a Presence's Balanced condition.

@@ -359,6 +359,10 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.cause.reason
+      name: Cause
+      priority: 1
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -526,6 +530,23 @@ spec:
           status:
             description: FailoverStatus shows the progress and result of the move.
             properties:
+              cause:
+                description: Why the pod hangs. Only if spec.reason is Overloaded or
+                  Stuck.
+                properties:
+                  message:
+                    description: 'One sentence, such as: The pod waits for postgres.shop:5432.'
+                    maxLength: 512
+                    type: string
+                  reason:
+                    description: BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer
+                      or Unknown. Later releases may add reasons.
+                    maxLength: 64
+                    type: string
+                required:
+                - message
+                - reason
+                type: object
               completedAt:
                 description: When the condition Processing became False.
                 format: date-time
@@ -1626,6 +1647,21 @@ spec:
                             the Secret could go to another server'
                           rule: '!has(self.headersFrom) || has(self.tls) && has(self.tls.serverName)
                             && size(self.tls.serverName) > 0'
+                      interval:
+                        description: |-
+                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets six a
+                          second. Absent: every pod does.
+                        type: string
+                        x-kubernetes-validations:
+                        - message: probe.interval must be a duration from 1s to 1m,
+                            such as 5s
+                          rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
+                            && duration(self) >= duration('1s') && duration(self) <=
+                            duration('1m')
+                      kernel:
+                        description: Sends no requests, and relies on what the kernel
+                          of the pod's node shows. Needs the severer.
+                        type: object
                       mqtt:
                         description: |-
                           Keeps an MQTT session on the server and pings it. Only for Rollcall's own heartbeat
@@ -1871,9 +1907,11 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - message: 'exactly one kind of probe must be set: one of mqtt,
-                        http, grpc and tcp, such as servers.probe: {http: {path: /healthz}}'
-                      rule: '[has(self.mqtt), has(self.http), has(self.grpc), has(self.tcp)].filter(x,
-                        x).size() in (has(self.progress) ? [0, 1] : [1])'
+                        http, grpc, tcp and kernel, such as servers.probe: {http: {path:
+                        /healthz}}'
+                      rule: '[has(self.mqtt), has(self.http), has(self.grpc), has(self.tcp),
+                        has(self.kernel)].filter(x, x).size() in (has(self.progress)
+                        ? [0, 1] : [1])'
                     - message: 'probe.progress is for other servers than Rollcall''s
                         heartbeat servers: remove probe.mqtt'
                       rule: '!has(self.mqtt) || !has(self.progress)'
@@ -1881,6 +1919,13 @@ spec:
                         probe.grpc or probe.tcp, or remove it'
                       rule: '!has(self.port) || has(self.http) || has(self.grpc) ||
                         has(self.tcp)'
+                    - message: 'probe.kernel is for servers that get no requests: remove
+                        it, or probe.progress'
+                      rule: '!has(self.kernel) || !has(self.progress)'
+                    - message: 'probe.interval is the interval of a health check: set
+                        probe.http, probe.grpc or probe.tcp, or remove it'
+                      rule: '!has(self.interval) || has(self.http) || has(self.grpc)
+                        || has(self.tcp)'
                   rebalance:
                     description: |-
                       Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
@@ -1909,7 +1954,7 @@ spec:
                     type: object
                   selector:
                     description: Selects pods by label in the Presence's namespace.
-                      Must not be empty.
+                      Set it and servers.port, or servers.service.
                     properties:
                       matchExpressions:
                         description: matchExpressions is a list of label selector requirements.
@@ -1967,9 +2012,16 @@ spec:
                         && e.values.size() > 0 : (e.operator == ''Exists'' || e.operator
                         == ''DoesNotExist'') && (!has(e.values) || e.values.size() ==
                         0))'
-                required:
-                - port
-                - selector
+                  service:
+                    description: |-
+                      A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
+                      the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored.
+                    maxLength: 63
+                    type: string
+                    x-kubernetes-validations:
+                    - message: servers.service must be the name of a Service in the
+                        Presence's namespace, such as web
+                      rule: self.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
                 type: object
                 x-kubernetes-validations:
                 - fieldPath: .failover.divert
@@ -1977,12 +2029,20 @@ spec:
                     which their Service selects by their label: EndpointSlice, ReadinessGate
                     and None are for servers probed by http, grpc or tcp'
                   rule: '!has(self.failover) || !has(self.failover.divert) || self.failover.divert
-                    == ''Label'' || has(self.probe) && !has(self.probe.mqtt)'
+                    == ''Label'' || has(self.service) || has(self.probe) && !has(self.probe.mqtt)'
                 - fieldPath: .rebalance
                   message: 'servers.rebalance is for servers probed by http, grpc or
                     tcp: remove it, because heartbeat servers (probe.mqtt) always even
                     their load'
-                  rule: '!has(self.rebalance) || has(self.probe) && !has(self.probe.mqtt)'
+                  rule: '!has(self.rebalance) || has(self.service) || has(self.probe)
+                    && !has(self.probe.mqtt)'
+                - fieldPath: .selector
+                  message: 'set either servers.service, such as service: web, or servers.selector'
+                  rule: has(self.service) != has(self.selector)
+                - fieldPath: .port
+                  message: 'servers.port is required with servers.selector: name the
+                    container port that clients use'
+                  rule: has(self.service) || has(self.port)
             type: object
             x-kubernetes-validations:
             - message: 'exactly one of spec.nodes, spec.servers and spec.clients must
@@ -2173,6 +2233,545 @@ spec:
                 x-kubernetes-list-map-keys:
                 - node
                 x-kubernetes-list-type: map
+              fromService:
+                description: The settings that Rollcall has taken from servers.service
+                  and its pods.
+                properties:
+                  message:
+                    description: Why Rollcall can't use the Service, or the readiness
+                      probe.
+                    maxLength: 1024
+                    type: string
+                  port:
+                    anyOf:
+                    - type: integer
+                    - type: string
+                    description: The container port that clients use.
+                    x-kubernetes-int-or-string: true
+                  probe:
+                    description: The pods' readiness probe, or probe.kernel if agents
+                      can't send it.
+                    properties:
+                      grpc:
+                        description: Calls grpc.health.v1.Health/Check, which must answer
+                          SERVING.
+                        properties:
+                          service:
+                            description: 'The gRPC service to check. Empty: the whole
+                              server.'
+                            maxLength: 253
+                            type: string
+                          tls:
+                            description: 'Uses TLS. Absent: plain text.'
+                            properties:
+                              caBundle:
+                                description: |-
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
+                                maxLength: 65536
+                                type: string
+                              serverName:
+                                description: |-
+                                  The name that the server's certificate must be valid for. Empty: the certificate isn't
+                                  checked, as in the kubelet's probes.
+                                maxLength: 253
+                                type: string
+                                x-kubernetes-validations:
+                                - message: tls.serverName must be the DNS name that
+                                    the server's certificate is for
+                                  rule: self == '' || self.matches('^[a-zA-Z0-9*]([-a-zA-Z0-9.]*[a-zA-Z0-9])?$')
+                            type: object
+                            x-kubernetes-validations:
+                            - message: 'tls.caBundle needs tls.serverName, the DNS name
+                                that the server''s certificate is for: without it no
+                                certificate is verified'
+                              rule: '!has(self.caBundle) || size(self.caBundle) == 0
+                                || has(self.serverName) && size(self.serverName) > 0'
+                        type: object
+                      http:
+                        description: Sends GET requests, each on a new connection.
+                        properties:
+                          codes:
+                            default:
+                            - 200-399
+                            description: Status codes of a good answer, or ranges of
+                              them. Other codes of 500 or above count as failures.
+                            items:
+                              maxLength: 7
+                              x-kubernetes-int-or-string: true
+                            maxItems: 16
+                            minItems: 1
+                            type: array
+                            x-kubernetes-list-type: set
+                            x-kubernetes-validations:
+                            - message: 'probe.http.codes: put each code in quotes, such
+                                as "200", because YAML reads it as a number otherwise'
+                              rule: self.all(c, type(c) == string)
+                            - message: probe.http.codes must be status codes or ranges
+                                of them, such as 200 or 200-399
+                              rule: self.all(c, type(c) != string || c.matches('^[1-5][0-9][0-9](-[1-5][0-9][0-9])?$'))
+                          headers:
+                            description: Additional request headers.
+                            items:
+                              description: HTTPHeader is one header of a request.
+                              properties:
+                                name:
+                                  description: The header's name.
+                                  maxLength: 256
+                                  type: string
+                                  x-kubernetes-validations:
+                                  - message: probe.http.headers.name must be the name
+                                      of a header, and none of Host (use probe.http.host),
+                                      Connection, Content-Length and Transfer-Encoding
+                                    rule: self.matches('^[-A-Za-z0-9_]+$') && !(self.lowerAscii()
+                                      in ['host', 'connection', 'content-length', 'transfer-encoding'])
+                                value:
+                                  description: The header's value. All readers of the
+                                    Presence can see it.
+                                  maxLength: 4096
+                                  x-kubernetes-int-or-string: true
+                                  x-kubernetes-validations:
+                                  - message: 'probe.http.headers.value: put the number
+                                      in quotes, such as "1"'
+                                    rule: type(self) == string
+                                  - message: probe.http.headers.value must be printable
+                                    rule: type(self) != string || self.matches('^[ -~]*$')
+                              required:
+                              - name
+                              - value
+                              type: object
+                            maxItems: 16
+                            type: array
+                            x-kubernetes-list-map-keys:
+                            - name
+                            x-kubernetes-list-type: map
+                          headersFrom:
+                            description: Headers from a Secret.
+                            properties:
+                              secretRef:
+                                description: |-
+                                  A Secret in the Presence's namespace. Each key is the name of a header, such as
+                                  Authorization. The agents need a Role that lets them get the Secret.
+                                properties:
+                                  name:
+                                    description: |-
+                                      The name of a Secret in the Presence's namespace. Each of its keys is a header, such as
+                                      Authorization. The agents need a Role that lets them get it.
+                                    maxLength: 253
+                                    minLength: 1
+                                    type: string
+                                    x-kubernetes-validations:
+                                    - message: probe.http.headersFrom.secretRef.name
+                                        must be the name of a Secret in the Presence's
+                                        namespace
+                                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                                required:
+                                - name
+                                type: object
+                            required:
+                            - secretRef
+                            type: object
+                          host:
+                            description: 'The Host header. Empty: the pod''s address.'
+                            maxLength: 253
+                            type: string
+                            x-kubernetes-validations:
+                            - message: probe.http.host must be a host name, with a port
+                                if need be
+                              rule: self.matches('^[!-~]*$')
+                          path:
+                            default: /
+                            description: Path and query of the request. The probe uses
+                              HEAD if the server accepts only HEAD.
+                            maxLength: 1024
+                            type: string
+                            x-kubernetes-validations:
+                            - message: probe.http.path must begin with / and hold no
+                                spaces, such as /healthz
+                              rule: self.matches('^/[!-~]*$')
+                          tls:
+                            description: 'Uses HTTPS. Absent: HTTP.'
+                            properties:
+                              caBundle:
+                                description: |-
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
+                                maxLength: 65536
+                                type: string
+                              serverName:
+                                description: |-
+                                  The name that the server's certificate must be valid for. Empty: the certificate isn't
+                                  checked, as in the kubelet's probes.
+                                maxLength: 253
+                                type: string
+                                x-kubernetes-validations:
+                                - message: tls.serverName must be the DNS name that
+                                    the server's certificate is for
+                                  rule: self == '' || self.matches('^[a-zA-Z0-9*]([-a-zA-Z0-9.]*[a-zA-Z0-9])?$')
+                            type: object
+                            x-kubernetes-validations:
+                            - message: 'tls.caBundle needs tls.serverName, the DNS name
+                                that the server''s certificate is for: without it no
+                                certificate is verified'
+                              rule: '!has(self.caBundle) || size(self.caBundle) == 0
+                                || has(self.serverName) && size(self.serverName) > 0'
+                        type: object
+                        x-kubernetes-validations:
+                        - message: 'probe.http.headersFrom needs probe.http.tls.serverName:
+                            without it the server''s certificate isn''t checked, and
+                            the Secret could go to another server'
+                          rule: '!has(self.headersFrom) || has(self.tls) && has(self.tls.serverName)
+                            && size(self.tls.serverName) > 0'
+                      interval:
+                        description: |-
+                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets six a
+                          second. Absent: every pod does.
+                        type: string
+                        x-kubernetes-validations:
+                        - message: probe.interval must be a duration from 1s to 1m,
+                            such as 5s
+                          rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
+                            && duration(self) >= duration('1s') && duration(self) <=
+                            duration('1m')
+                      kernel:
+                        description: Sends no requests, and relies on what the kernel
+                          of the pod's node shows. Needs the severer.
+                        type: object
+                      mqtt:
+                        description: |-
+                          Keeps an MQTT session on the server and pings it. Only for Rollcall's own heartbeat
+                          servers.
+                        type: object
+                      port:
+                        anyOf:
+                        - type: integer
+                        - type: string
+                        description: 'The container port of the health check, by name
+                          or number. Absent: servers.port.'
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: 'probe.port must be a container port: its name (at
+                            most 15 of a-z, 0-9 and -, with a letter) or its number,
+                            from 1 to 65535'
+                          rule: 'type(self) == int ? self >= 1 && self <= 65535 : self.matches(''^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$'')
+                            && self.matches(''[a-z]'')'
+                      progress:
+                        description: |-
+                          Reads the pod's own Prometheus metrics. They distinguish a hung server from a busy one. Use it
+                          alone, or with probe.http, probe.grpc or probe.tcp.
+                        properties:
+                          done:
+                            description: Counters that increase while work gets done.
+                              Exclude the probes' own requests.
+                            items:
+                              maxLength: 512
+                              type: string
+                            maxItems: 8
+                            minItems: 1
+                            type: array
+                            x-kubernetes-list-type: set
+                            x-kubernetes-validations:
+                            - message: probe.progress.done must be names of metrics,
+                                with labels if need be, such as requests_total{path!="/health"}
+                              rule: self.all(s, s.matches('^ *([a-zA-Z_:][a-zA-Z0-9_:]*
+                                *([{].*[}])?|[{].+[}]) *$'))
+                          headersFrom:
+                            description: Headers from a Secret, such as a token. Needs
+                              tls.serverName.
+                            properties:
+                              secretRef:
+                                description: |-
+                                  A Secret in the Presence's namespace. Each key is the name of a header, such as
+                                  Authorization. The agents need a Role that lets them get the Secret.
+                                properties:
+                                  name:
+                                    description: |-
+                                      The name of a Secret in the Presence's namespace. Each of its keys is a header, such as
+                                      Authorization. The agents need a Role that lets them get it.
+                                    maxLength: 253
+                                    minLength: 1
+                                    type: string
+                                    x-kubernetes-validations:
+                                    - message: probe.http.headersFrom.secretRef.name
+                                        must be the name of a Secret in the Presence's
+                                        namespace
+                                      rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
+                                required:
+                                - name
+                                type: object
+                            required:
+                            - secretRef
+                            type: object
+                          path:
+                            description: 'Path and query of the metrics. Absent: the
+                              preset''s path, or /metrics.'
+                            maxLength: 1024
+                            type: string
+                            x-kubernetes-validations:
+                            - message: probe.progress.path must begin with / and hold
+                                no spaces, such as /metrics
+                              rule: self.matches('^/[!-~]*$')
+                          port:
+                            anyOf:
+                            - type: integer
+                            - type: string
+                            description: 'The container port of the metrics, by name
+                              or number. Absent: the preset''s port, or servers.port.'
+                            x-kubernetes-int-or-string: true
+                            x-kubernetes-validations:
+                            - message: 'probe.progress.port must be a container port:
+                                its name (at most 15 of a-z, 0-9 and -, with a letter)
+                                or its number, from 1 to 65535'
+                              rule: 'type(self) == int ? self >= 1 && self <= 65535
+                                : self.matches(''^[a-z0-9]([-a-z0-9]{0,13}[a-z0-9])?$'')
+                                && self.matches(''[a-z]'')'
+                          preset:
+                            description: |-
+                              The kind of server. It sets defaults for the metrics' names, port and path. The other fields
+                              override them.
+                            enum:
+                            - vllm
+                            - sglang
+                            - tgi
+                            - triton
+                            - nats
+                            - envoy
+                            - caddy
+                            - etcd
+                            - spring-boot
+                            - postgresql
+                            type: string
+                          stalledAfter:
+                            description: |-
+                              How long the server may complete no work while requests wait. Choose more than the server ever needs
+                              for one piece of work. Absent: the preset's value, or 30s.
+                            type: string
+                            x-kubernetes-validations:
+                            - message: probe.progress.stalledAfter must be a duration
+                                from 10s to 1h, such as 30s
+                              rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
+                                && duration(self) >= duration('10s') && duration(self)
+                                <= duration('1h')
+                          tls:
+                            description: 'Uses HTTPS. Absent: HTTP.'
+                            properties:
+                              caBundle:
+                                description: |-
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
+                                maxLength: 65536
+                                type: string
+                              serverName:
+                                description: |-
+                                  The name that the server's certificate must be valid for. Empty: the certificate isn't
+                                  checked, as in the kubelet's probes.
+                                maxLength: 253
+                                type: string
+                                x-kubernetes-validations:
+                                - message: tls.serverName must be the DNS name that
+                                    the server's certificate is for
+                                  rule: self == '' || self.matches('^[a-zA-Z0-9*]([-a-zA-Z0-9.]*[a-zA-Z0-9])?$')
+                            type: object
+                            x-kubernetes-validations:
+                            - message: 'tls.caBundle needs tls.serverName, the DNS name
+                                that the server''s certificate is for: without it no
+                                certificate is verified'
+                              rule: '!has(self.caBundle) || size(self.caBundle) == 0
+                                || has(self.serverName) && size(self.serverName) > 0'
+                          waiting:
+                            description: |-
+                              Gauges of the requests that wait or are being served, written as in PromQL, such as
+                              requests_in_flight{handler!="/metrics"}. Requests count as waiting if any gauge is above 0.
+                            items:
+                              maxLength: 512
+                              type: string
+                            maxItems: 8
+                            minItems: 1
+                            type: array
+                            x-kubernetes-list-type: set
+                            x-kubernetes-validations:
+                            - message: probe.progress.waiting must be names of metrics,
+                                with labels if need be, such as requests_waiting{model="a"}
+                              rule: self.all(s, s.matches('^ *([a-zA-Z_:][a-zA-Z0-9_:]*
+                                *([{].*[}])?|[{].+[}]) *$'))
+                        type: object
+                        x-kubernetes-validations:
+                        - message: 'probe.progress.headersFrom needs probe.progress.tls.serverName:
+                            without it the server''s certificate isn''t checked, and
+                            the Secret could go to another server'
+                          rule: '!has(self.headersFrom) || has(self.tls) && has(self.tls.serverName)
+                            && size(self.tls.serverName) > 0'
+                        - message: 'probe.progress needs a preset, such as {preset:
+                            vllm}, or both waiting and done'
+                          rule: has(self.preset) || has(self.waiting) && has(self.done)
+                        - message: 'probe.progress.waiting and probe.progress.done must
+                            name different metrics: a gauge of the requests that wait,
+                            and a counter of the work that is done'
+                          rule: '!has(self.waiting) || !has(self.done) || self.waiting.all(w,
+                            !(w in self.done))'
+                      tcp:
+                        description: Sends bytes, and waits for the expected answer.
+                        properties:
+                          expect:
+                            description: |-
+                              What the answer must contain, with the same escapes as tcp.send. Choose text that the server sends
+                              only after a request.
+                            maxLength: 1024
+                            minLength: 1
+                            type: string
+                            x-kubernetes-validations:
+                            - message: 'probe.tcp.expect: after a backslash comes one
+                                of r, n, t, \ and xNN (a byte in hexadecimal), such
+                                as +PONG'
+                              rule: self.matches('^([^\\\\]|\\\\[rnt\\\\]|\\\\x[0-9a-fA-F]{2})*$')
+                          once:
+                            description: 'Has no effect: every probe uses a new connection.'
+                            type: boolean
+                          preset:
+                            description: |-
+                              The kind of database: postgresql, mysql (also MariaDB) or redis (also Valkey). Set it instead of
+                              tcp.send and tcp.expect.
+                            enum:
+                            - postgresql
+                            - mysql
+                            - redis
+                            type: string
+                          send:
+                            description: What the probe sends. \r, \n, \t, \\ and \xNN
+                              stand for those bytes.
+                            maxLength: 1024
+                            minLength: 1
+                            type: string
+                            x-kubernetes-validations:
+                            - message: 'probe.tcp.send: after a backslash comes one
+                                of r, n, t, \ and xNN (a byte in hexadecimal), such
+                                as PING\r\n'
+                              rule: self.matches('^([^\\\\]|\\\\[rnt\\\\]|\\\\x[0-9a-fA-F]{2})*$')
+                          tls:
+                            description: 'Uses TLS. Absent: plain TCP.'
+                            properties:
+                              caBundle:
+                                description: |-
+                                  PEM certificates of the authorities that may sign the certificate. Empty: those that the agents'
+                                  image trusts. Needs tls.serverName.
+                                maxLength: 65536
+                                type: string
+                              serverName:
+                                description: |-
+                                  The name that the server's certificate must be valid for. Empty: the certificate isn't
+                                  checked, as in the kubelet's probes.
+                                maxLength: 253
+                                type: string
+                                x-kubernetes-validations:
+                                - message: tls.serverName must be the DNS name that
+                                    the server's certificate is for
+                                  rule: self == '' || self.matches('^[a-zA-Z0-9*]([-a-zA-Z0-9.]*[a-zA-Z0-9])?$')
+                            type: object
+                            x-kubernetes-validations:
+                            - message: 'tls.caBundle needs tls.serverName, the DNS name
+                                that the server''s certificate is for: without it no
+                                certificate is verified'
+                              rule: '!has(self.caBundle) || size(self.caBundle) == 0
+                                || has(self.serverName) && size(self.serverName) > 0'
+                        type: object
+                        x-kubernetes-validations:
+                        - message: 'probe.tcp needs a preset, such as {preset: postgresql},
+                            or both send and expect'
+                          rule: 'has(self.preset) ? !has(self.send) && !has(self.expect)
+                            : has(self.send) && has(self.expect)'
+                    type: object
+                    x-kubernetes-validations:
+                    - message: 'exactly one kind of probe must be set: one of mqtt,
+                        http, grpc, tcp and kernel, such as servers.probe: {http: {path:
+                        /healthz}}'
+                      rule: '[has(self.mqtt), has(self.http), has(self.grpc), has(self.tcp),
+                        has(self.kernel)].filter(x, x).size() in (has(self.progress)
+                        ? [0, 1] : [1])'
+                    - message: 'probe.progress is for other servers than Rollcall''s
+                        heartbeat servers: remove probe.mqtt'
+                      rule: '!has(self.mqtt) || !has(self.progress)'
+                    - message: 'probe.port is the port of a health check: set probe.http,
+                        probe.grpc or probe.tcp, or remove it'
+                      rule: '!has(self.port) || has(self.http) || has(self.grpc) ||
+                        has(self.tcp)'
+                    - message: 'probe.kernel is for servers that get no requests: remove
+                        it, or probe.progress'
+                      rule: '!has(self.kernel) || !has(self.progress)'
+                    - message: 'probe.interval is the interval of a health check: set
+                        probe.http, probe.grpc or probe.tcp, or remove it'
+                      rule: '!has(self.interval) || has(self.http) || has(self.grpc)
+                        || has(self.tcp)'
+                  selector:
+                    additionalProperties:
+                      type: string
+                    description: 'The Service''s selector. Absent: Rollcall can''t use
+                      the Service.'
+                    type: object
+                  service:
+                    description: The Service that the settings come from.
+                    maxLength: 63
+                    type: string
+                  timeout:
+                    description: The timeout of the readiness probe. It replaces a shorter
+                      servers.overload.answerTime.
+                    type: string
+                required:
+                - service
+                type: object
+              hangs:
+                description: The last 16 hangs of servers, the oldest first.
+                items:
+                  description: Hang is a time in which a server, or one of its processes,
+                    didn't answer its clients.
+                  properties:
+                    cause:
+                      description: Why the pod hung.
+                      properties:
+                        message:
+                          description: 'One sentence, such as: The pod waits for postgres.shop:5432.'
+                          maxLength: 512
+                          type: string
+                        reason:
+                          description: BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer
+                            or Unknown. Later releases may add reasons.
+                          maxLength: 64
+                          type: string
+                      required:
+                      - message
+                      - reason
+                      type: object
+                    endedAt:
+                      description: 'When the pod answered again, or ended. Absent: it
+                        still hangs.'
+                      format: date-time
+                      type: string
+                    outcome:
+                      description: |-
+                        What Rollcall did: Moved, Advised (in mode Automatic, it would have moved the clients), or the reason
+                        why it moves none, such as TooManyLost.
+                      maxLength: 64
+                      type: string
+                    server:
+                      description: The pod, in the Presence's namespace.
+                      maxLength: 253
+                      type: string
+                    startedAt:
+                      description: When the first evidence of the hang was seen.
+                      format: date-time
+                      type: string
+                    waitingClients:
+                      description: 'The most client connections that waited for the
+                        pod at one time. Absent: no severer counted them.'
+                      format: int32
+                      minimum: 0
+                      type: integer
+                  required:
+                  - server
+                  - startedAt
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-list-type: atomic
               mode:
                 description: |-
                   For servers: servers.failover.mode. For nodes: nodes.onDead.mode, but Automatic if

@@ -66,6 +66,9 @@ type Observation struct {
 	// OtherPortConnections is the number of clients on the other ports that the server's Services route to.
 	// Connections doesn't include them.
 	OtherPortConnections int `json:"otherPorts,omitempty"`
+	// WaitingConnections is the number of client connections, on all ports, with a request that the server
+	// doesn't read, or that it doesn't accept. Only the severer reports it, and only for a suspect server.
+	WaitingConnections int `json:"waiting,omitempty"`
 	// Stuck describes the connections that wait for one hung process of the server. Only the severer on the
 	// server's node reports it.
 	Stuck StuckConnections `json:"stuck,omitzero"`

@@ -32,6 +32,8 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: network
       type:
         scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.CauseReason
+  scalar: string
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.ClientsSpec
   map:
     fields:
@@ -199,6 +201,9 @@ var schemaYAML = typed.YAMLObject(`types:
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverStatus
   map:
     fields:
+    - name: cause
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.HangCause
     - name: completedAt
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
@@ -333,6 +338,36 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: name
       type:
         scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.Hang
+  map:
+    fields:
+    - name: cause
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.HangCause
+    - name: endedAt
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
+    - name: outcome
+      type:
+        scalar: string
+    - name: server
+      type:
+        scalar: string
+    - name: startedAt
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
+    - name: waitingClients
+      type:
+        scalar: numeric
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.HangCause
+  map:
+    fields:
+    - name: message
+      type:
+        scalar: string
+    - name: reason
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.CauseReason
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.IntervalBounds
   map:
     fields:
@@ -365,6 +400,18 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: region
       type:
         scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.KernelProbe
+  map:
+    elementType:
+      scalar: untyped
+      list:
+        elementType:
+          namedType: __untyped_atomic_
+        elementRelationship: atomic
+      map:
+        elementType:
+          namedType: __untyped_deduced_
+        elementRelationship: separable
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.MQTTProbe
   map:
     elementType:
@@ -583,6 +630,15 @@ var schemaYAML = typed.YAMLObject(`types:
           elementRelationship: associative
           keys:
           - node
+    - name: fromService
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.ServiceSettings
+    - name: hangs
+      type:
+        list:
+          elementType:
+            namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.Hang
+          elementRelationship: atomic
     - name: mode
       type:
         scalar: string
@@ -627,6 +683,12 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: http
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.HTTPProbe
+    - name: interval
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
+    - name: kernel
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.KernelProbe
     - name: mqtt
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.MQTTProbe
@@ -737,6 +799,32 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: selector
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.LabelSelector
+    - name: service
+      type:
+        scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.ServiceSettings
+  map:
+    fields:
+    - name: message
+      type:
+        scalar: string
+    - name: port
+      type:
+        namedType: io.k8s.apimachinery.pkg.util.intstr.IntOrString
+    - name: probe
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.ProbeSpec
+    - name: selector
+      type:
+        map:
+          elementType:
+            scalar: string
+    - name: service
+      type:
+        scalar: string
+    - name: timeout
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverMode
   scalar: untyped
   list:

@@ -47,6 +47,10 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.cause.reason
+      name: Cause
+      priority: 1
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -215,6 +219,23 @@ spec:
           status:
             description: FailoverStatus shows the progress and result of the move.
             properties:
+              cause:
+                description: Why the pod hangs. Only if spec.reason is Overloaded
+                  or Stuck.
+                properties:
+                  message:
+                    description: 'One sentence, such as: The pod waits for postgres.shop:5432.'
+                    maxLength: 512
+                    type: string
+                  reason:
+                    description: BurnsCPU, Throttled, MemoryLimit, Idle, WaitsForPeer
+                      or Unknown. Later releases may add reasons.
+                    maxLength: 64
+                    type: string
+                required:
+                - message
+                - reason
+                type: object
               completedAt:
                 description: When the condition Processing became False.
                 format: date-time

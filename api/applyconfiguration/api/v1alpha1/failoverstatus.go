@@ -40,6 +40,8 @@ type FailoverStatusApplyConfiguration struct {
 	Severed *SeveredApplyConfiguration `json:"severed,omitempty"`
 	// Only if spec.scope is Node: the endpoints and connections of the node's pods.
 	Node *NodeFailoverStatusApplyConfiguration `json:"node,omitempty"`
+	// Why the pod hangs. Only if spec.reason is Overloaded or Stuck.
+	Cause *HangCauseApplyConfiguration `json:"cause,omitempty"`
 	// The conditions Processing, Succeeded and Severing.
 	Conditions []metav1.ConditionApplyConfiguration `json:"conditions,omitempty"`
 }
@@ -151,6 +153,14 @@ func (b *FailoverStatusApplyConfiguration) WithSevered(value *SeveredApplyConfig
 // If called multiple times, the Node field is set to the value of the last call.
 func (b *FailoverStatusApplyConfiguration) WithNode(value *NodeFailoverStatusApplyConfiguration) *FailoverStatusApplyConfiguration {
 	b.Node = value
+	return b
+}
+
+// WithCause sets the Cause field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Cause field is set to the value of the last call.
+func (b *FailoverStatusApplyConfiguration) WithCause(value *HangCauseApplyConfiguration) *FailoverStatusApplyConfiguration {
+	b.Cause = value
 	return b
 }
 

@@ -38,6 +38,10 @@ type PresenceStatusApplyConfiguration struct {
 	OtherPorts []int32 `json:"otherPorts,omitempty"`
 	// The evictions of the last hour that count toward servers.failover.restart.maxPerHour.
 	Restarts []RestartApplyConfiguration `json:"restarts,omitempty"`
+	// The settings that Rollcall has taken from servers.service and its pods.
+	FromService *ServiceSettingsApplyConfiguration `json:"fromService,omitempty"`
+	// The last 16 hangs of servers, the oldest first.
+	Hangs []HangApplyConfiguration `json:"hangs,omitempty"`
 	// The conditions of the Presence.
 	Conditions []v1.ConditionApplyConfiguration `json:"conditions,omitempty"`
 }
@@ -154,6 +158,27 @@ func (b *PresenceStatusApplyConfiguration) WithRestarts(values ...*RestartApplyC
 			panic("nil value passed to WithRestarts")
 		}
 		b.Restarts = append(b.Restarts, *values[i])
+	}
+	return b
+}
+
+// WithFromService sets the FromService field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the FromService field is set to the value of the last call.
+func (b *PresenceStatusApplyConfiguration) WithFromService(value *ServiceSettingsApplyConfiguration) *PresenceStatusApplyConfiguration {
+	b.FromService = value
+	return b
+}
+
+// WithHangs adds the given value to the Hangs field in the declarative configuration
+// and returns the receiver, so that objects can be build by chaining "With" function invocations.
+// If called multiple times, values provided by each call will be appended to the Hangs field.
+func (b *PresenceStatusApplyConfiguration) WithHangs(values ...*HangApplyConfiguration) *PresenceStatusApplyConfiguration {
+	for i := range values {
+		if values[i] == nil {
+			panic("nil value passed to WithHangs")
+		}
+		b.Hangs = append(b.Hangs, *values[i])
 	}
 	return b
 }

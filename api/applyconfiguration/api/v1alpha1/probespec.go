@@ -4,6 +4,7 @@ package v1alpha1
 
 import (
 	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
+	v1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	intstr "k8s.io/apimachinery/pkg/util/intstr"
 )
 
@@ -12,7 +13,7 @@ import (
 //
 // ProbeSpec sets how agents check the servers. For Rollcall's own heartbeat servers, set only
 // probe.mqtt. For other servers, set one health check (probe.http, probe.grpc or probe.tcp), or
-// probe.progress, or both.
+// probe.progress, or both. If a server has neither, set probe.kernel.
 type ProbeSpecApplyConfiguration struct {
 	// Keeps an MQTT session on the server and pings it. Only for Rollcall's own heartbeat
 	// servers.
@@ -28,6 +29,11 @@ type ProbeSpecApplyConfiguration struct {
 	Progress *ProgressProbeApplyConfiguration `json:"progress,omitempty"`
 	// The container port of the health check, by name or number. Absent: servers.port.
 	Port *intstr.IntOrString `json:"port,omitempty"`
+	// Sends no requests, and relies on what the kernel of the pod's node shows. Needs the severer.
+	Kernel *apiv1alpha1.KernelProbe `json:"kernel,omitempty"`
+	// The time between two health checks of a healthy pod, by all agents together. A suspect pod gets six a
+	// second. Absent: every pod does.
+	Interval *v1.Duration `json:"interval,omitempty"`
 }
 
 // ProbeSpecApplyConfiguration constructs a declarative configuration of the ProbeSpec type for use with
@@ -81,5 +87,21 @@ func (b *ProbeSpecApplyConfiguration) WithProgress(value *ProgressProbeApplyConf
 // If called multiple times, the Port field is set to the value of the last call.
 func (b *ProbeSpecApplyConfiguration) WithPort(value intstr.IntOrString) *ProbeSpecApplyConfiguration {
 	b.Port = &value
+	return b
+}
+
+// WithKernel sets the Kernel field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Kernel field is set to the value of the last call.
+func (b *ProbeSpecApplyConfiguration) WithKernel(value apiv1alpha1.KernelProbe) *ProbeSpecApplyConfiguration {
+	b.Kernel = &value
+	return b
+}
+
+// WithInterval sets the Interval field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Interval field is set to the value of the last call.
+func (b *ProbeSpecApplyConfiguration) WithInterval(value v1.Duration) *ProbeSpecApplyConfiguration {
+	b.Interval = &value
 	return b
 }

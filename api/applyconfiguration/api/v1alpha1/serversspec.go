@@ -12,7 +12,7 @@ import (
 //
 // ServersSpec selects servers, and sets when they are overloaded and what Rollcall does then.
 type ServersSpecApplyConfiguration struct {
-	// Selects pods by label in the Presence's namespace. Must not be empty.
+	// Selects pods by label in the Presence's namespace. Set it and servers.port, or servers.service.
 	Selector *v1.LabelSelectorApplyConfiguration `json:"selector,omitempty"`
 	// The container port that clients use, by name or number. If a pod hangs, Rollcall also closes the other
 	// ports that its Services route to.
@@ -27,6 +27,9 @@ type ServersSpecApplyConfiguration struct {
 	// Spreads connections evenly across servers, for example when a new one starts. Absent: Off. Not for
 	// heartbeat servers, which always rebalance.
 	Rebalance *RebalancePolicyApplyConfiguration `json:"rebalance,omitempty"`
+	// A Service in the Presence's namespace. Rollcall watches its pods, and takes the port and the probe from
+	// the Service and their readiness probe, unless you set them. The default probe.mqtt is then ignored.
+	Service *string `json:"service,omitempty"`
 }
 
 // ServersSpecApplyConfiguration constructs a declarative configuration of the ServersSpec type for use with
@@ -80,5 +83,13 @@ func (b *ServersSpecApplyConfiguration) WithFailover(value *FailoverPolicyApplyC
 // If called multiple times, the Rebalance field is set to the value of the last call.
 func (b *ServersSpecApplyConfiguration) WithRebalance(value *RebalancePolicyApplyConfiguration) *ServersSpecApplyConfiguration {
 	b.Rebalance = value
+	return b
+}
+
+// WithService sets the Service field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Service field is set to the value of the last call.
+func (b *ServersSpecApplyConfiguration) WithService(value string) *ServersSpecApplyConfiguration {
+	b.Service = &value
 	return b
 }

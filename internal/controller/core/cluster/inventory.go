@@ -80,11 +80,17 @@ func BuildInventory(o *ObjectCache, installation v1alpha1.Installation, admissio
 	for _, p := range o.presences {
 		all = append(all, p)
 	}
-	slices.SortFunc(all, compareByAge)
-	index := newLabelIndex(o)
+	slices.SortFunc(all, v1alpha1.ComparePrecedence)
+	index, serverPresences := newLabelIndex(o), 0
 	for _, p := range all {
-		s := r.selectMembers(index, p, installation, admission)
 		isOwned := installation.Owns(p)
+		if isOwned && p.Spec.Servers != nil {
+			if serverPresences++; serverPresences > v1alpha1.MaxServerPresences {
+				r.Presences = append(r.Presences, beyondLimit(p))
+				continue
+			}
+		}
+		s := r.selectMembers(index, p, installation, admission)
 		for _, pod := range s.Pods {
 			r.PresenceByPod[pod.Name] = p.Namespace + "/" + p.Name
 			if isOwned {
@@ -99,11 +105,12 @@ func BuildInventory(o *ObjectCache, installation v1alpha1.Installation, admissio
 	return r
 }
 
-// compareByAge orders Presences by age. If two select the same servers, the older one gets them.
-func compareByAge(a, b *v1alpha1.Presence) int {
-	return cmp.Or(
-		a.CreationTimestamp.Compare(b.CreationTimestamp.Time),
-		strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
+// beyondLimit rejects a Presence because the installation has too many.
+func beyondLimit(p *v1alpha1.Presence) PresenceSelection {
+	return PresenceSelection{
+		Presence: p, MemberKind: v1alpha1.SubjectServers, RejectReason: v1alpha1.ReasonTooManyPresences,
+		RejectMessage: fmt.Sprintf("An installation watches at most %d Presences of servers. Delete others, or give this one to a second installation.", v1alpha1.MaxServerPresences),
+	}
 }
 
 // selectMembers finds the pods or nodes that a Presence selects. It rejects the Presence if inv.PresenceByPod
@@ -126,6 +133,10 @@ func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, ins
 		slices.Sort(s.Nodes)
 		s.Diversion.ModeUnavailable = !admission.HasEndpointSliceAdmission
 	case v1alpha1.SubjectServers:
+		if problem := p.ServiceProblem(); problem != "" {
+			s.RejectReason, s.RejectMessage = v1alpha1.ReasonServiceUnusable, problem
+			return s
+		}
 		found := index.matchingPods(p.Namespace, s.parseSelector(&p.Spec.Servers.Selector))
 		slices.SortFunc(found, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
 		found = slices.DeleteFunc(found, pods.IsFinished)

@@ -40,9 +40,10 @@ func (o *ObjectCache) Put(object metav1.Object) bool {
 	case *v1alpha1.Presence:
 		key := KeyOf(updated)
 		old := o.presences[key]
-		o.presences[key] = updated
+		o.presences[key] = updated.Resolved()
 		return old == nil || old.UID != updated.UID || old.Generation != updated.Generation ||
-			!maps.Equal(old.Annotations, updated.Annotations) || v1alpha1.InstallationOf(old) != v1alpha1.InstallationOf(updated)
+			!maps.Equal(old.Annotations, updated.Annotations) || v1alpha1.InstallationOf(old) != v1alpha1.InstallationOf(updated) ||
+			old.IsDerived() != updated.IsDerived() || !equality.Semantic.DeepEqual(old.Status.FromService, updated.Status.FromService)
 	case *corev1.Node:
 		old := o.nodes[updated.Name]
 		o.nodes[updated.Name] = updated

@@ -29,20 +29,29 @@ func StripUnusedFields(o any) (any, error) {
 	case *discoveryv1.EndpointSlice:
 		return slimEndpointSlice(o), nil
 	case *v1alpha1.Presence:
-		slim := *o
-		slim.Annotations, slim.ManagedFields = pickKeys(o.Annotations, v1alpha1.PausedAnnotation), slimManagedFields(o.ManagedFields)
-		if o.Spec.Servers != nil {
-			servers := *o.Spec.Servers
-			servers.Probe = WithoutPasswords(servers.Probe)
-			slim.Spec.Servers = &servers
-		}
-		return &slim, nil
+		return slimPresence(o), nil
 	case *v1alpha1.Failover:
 		slim := *o
 		slim.Annotations, slim.ManagedFields = nil, nil
 		return &slim, nil
 	}
 	return o, nil
+}
+
+func slimPresence(p *v1alpha1.Presence) *v1alpha1.Presence {
+	slim := *p
+	slim.Annotations, slim.ManagedFields = pickKeys(p.Annotations, v1alpha1.PausedAnnotation), slimManagedFields(p.ManagedFields)
+	if p.Spec.Servers != nil {
+		servers := *p.Spec.Servers
+		servers.Probe = WithoutPasswords(servers.Probe)
+		slim.Spec.Servers = &servers
+	}
+	if p.Status.FromService != nil {
+		settings := *p.Status.FromService
+		settings.Probe = WithoutPasswords(settings.Probe)
+		slim.Status.FromService = &settings
+	}
+	return &slim
 }
 
 // redactedValue is the placeholder for probe fields that may contain a password.

@@ -1,0 +1,97 @@
+package v1alpha1
+
+import (
+	"cmp"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+)
+
+const (
+	// DerivedLabel is "true" on the Presences that Rollcall creates for Services.
+	DerivedLabel = "rollcall.dev/derived"
+	// ModeLabel on a Service or its namespace sets the mode of the Service's derived Presence: Automatic or
+	// Advise. With Off, the Service gets no Presence. The label of the Service wins.
+	ModeLabel = "rollcall.dev/mode"
+	// MaxServerPresences is the maximum number of Presences of servers in one installation.
+	MaxServerPresences = 1000
+)
+
+// ServiceSettings are the settings that Rollcall takes from a Service and the readiness probe of its pods.
+type ServiceSettings struct {
+	// The Service that the settings come from.
+	// +kubebuilder:validation:MaxLength=63
+	Service string `json:"service"`
+	// The Service's selector. Absent: Rollcall can't use the Service.
+	// +optional
+	Selector map[string]string `json:"selector,omitempty"`
+	// The container port that clients use.
+	// +kubebuilder:validation:XIntOrString
+	// +optional
+	Port intstr.IntOrString `json:"port,omitempty,omitzero"`
+	// The pods' readiness probe, or probe.kernel if agents can't send it.
+	// +optional
+	Probe ProbeSpec `json:"probe,omitempty,omitzero"`
+	// The timeout of the readiness probe. It replaces a shorter servers.overload.answerTime.
+	// +optional
+	Timeout metav1.Duration `json:"timeout,omitempty,omitzero"`
+	// Why Rollcall can't use the Service, or the readiness probe.
+	// +kubebuilder:validation:MaxLength=1024
+	// +optional
+	Message string `json:"message,omitempty"`
+}
+
+// IsDerived reports whether Rollcall has created the Presence for a Service.
+func (p *Presence) IsDerived() bool { return p.Labels[DerivedLabel] == "true" }
+
+// ComparePrecedence orders Presences by their claim to a pod that several of them select. Users' Presences
+// come before derived ones, and older ones before newer ones.
+func ComparePrecedence(a, b *Presence) int {
+	if a.IsDerived() != b.IsDerived() {
+		if a.IsDerived() {
+			return 1
+		}
+		return -1
+	}
+	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
+}
+
+// ServiceProblem says why a Presence with servers.service selects no pods. It returns "" if Rollcall can use
+// the Service, and for all other Presences.
+func (p *Presence) ServiceProblem() string {
+	if p.Spec.Servers == nil || p.Spec.Servers.Service == "" {
+		return ""
+	}
+	switch from := p.Status.FromService; {
+	case from == nil || from.Service != p.Spec.Servers.Service:
+		return "Rollcall hasn't read the Service " + p.Spec.Servers.Service + " yet."
+	case len(from.Selector) == 0:
+		return cmp.Or(from.Message, "The Service "+from.Service+" has no selector.")
+	}
+	return ""
+}
+
+// Resolved returns the Presence with the settings that are in effect. For servers.service, that is a copy
+// with the selector, the port and the probe of status.fromService. Otherwise it is p. Don't write the result
+// to the API server.
+//
+// The selector stays empty while there is a ServiceProblem. The Presence then selects no pods.
+func (p *Presence) Resolved() *Presence {
+	if p.Spec.Servers == nil || p.Spec.Servers.Service == "" {
+		return p
+	}
+	from := p.Status.FromService
+	if p.ServiceProblem() != "" {
+		from = &ServiceSettings{Probe: ProbeSpec{Kernel: &KernelProbe{}}}
+	}
+	resolved, servers := *p, *p.Spec.Servers
+	resolved.Spec.Servers = &servers
+	servers.Selector = metav1.LabelSelector{MatchLabels: from.Selector}
+	servers.Port = cmp.Or(servers.Port, from.Port)
+	if servers.Probe.Heartbeats() { // the default, so the user has set no probe
+		servers.Probe = from.Probe
+		servers.Overload.AnswerTime.Duration = max(servers.Overload.AnswerTime.Duration, from.Timeout.Duration)
+	}
+	return &resolved
+}
