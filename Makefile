@@ -236,6 +236,10 @@ e2e-harm: ## Check that Rollcall harms no working service, and compare it with H
 e2e-stuck: ## Check that no client stays stuck behind a second port, a sidecar, one hung process or a database replica.
 	hack/e2e '^TestStuck$$' $(ARGS)
 
+.PHONY: e2e-watch-all
+e2e-watch-all: ## Watch eight stock servers without a Presence: 20 minutes of rollouts, then a pod of each stops.
+	hack/e2e '^TestWatchAll$$' $(ARGS)
+
 .PHONY: e2e-causes
 e2e-causes: ## Run the end-to-end tests that tell unrelated failures from those with a common cause.
 	hack/e2e '^TestCauses$$' $(ARGS)

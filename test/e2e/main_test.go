@@ -27,6 +27,7 @@ var (
 	unrelatedFailureGap      = flag.Duration("apart", 10*time.Minute, "time between the two unrelated failures of TestCauses")
 	dependencyOutageDuration = flag.Duration("outage", 7*time.Minute, "how long the shared dependency of TestCauses is down")
 	engineSlowDuration       = flag.Duration("busy", 5*time.Minute, "how long the inference engines of TestEngines are slow")
+	normalLoadDuration       = flag.Duration("normal", 20*time.Minute, "how long TestWatchAll runs normal load and rollouts")
 	powerOffRounds           = flag.Int("rounds", 0, "how many times TestPower and TestDeadNodes power a node off")
 	deadNodeWatchDuration    = flag.Duration("watch", time.Minute, "how long TestDeadNodes watches the clients of a failed node")
 	outputDir                = flag.String("o", "../../bin/e2e", "`directory` for the results: a file for each fault, and the tables")

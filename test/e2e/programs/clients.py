@@ -1,7 +1,7 @@
-"""Clients that use http.client, redis-py or psycopg at its default settings. They print the lines that
+"""Clients that use http.client, redis-py, psycopg or pymemcache at its default settings. They print the lines that
 service.ParseRequests reads.
 
-    clients.py http|redis|psycopg IP:PORT COUNT [SECONDS BETWEEN REQUESTS]
+    clients.py http|redis|psycopg|memcached IP:PORT COUNT [SECONDS BETWEEN REQUESTS]
 """
 
 import os
@@ -44,6 +44,13 @@ def connect_psycopg(host: str, port: int) -> Question:
     return lambda: str(connection.execute(query).fetchall()[0][0])
 
 
+def connect_memcached(host: str, port: int) -> Question:
+    from pymemcache.client.base import Client
+
+    client = Client((host, port))
+    return lambda: str(client.get("pod").decode())
+
+
 def describe(error: Exception) -> str:
     return f"!{type(error).__name__}: {' '.join(str(error).split())}"
 
@@ -68,7 +75,7 @@ def run(client: int, connect: Callable[[str, int], Question], host: str, port: i
 
 
 def main(library: str, address: str, count: str, interval: str = "1") -> None:
-    connect = {"http": connect_http, "redis": connect_redis, "psycopg": connect_psycopg}[library]
+    connect = {"http": connect_http, "redis": connect_redis, "psycopg": connect_psycopg, "memcached": connect_memcached}[library]
     host, _, port = address.rpartition(":")
     threads = [
         threading.Thread(target=run, args=(client, connect, host, int(port), float(interval))) for client in range(int(count))
