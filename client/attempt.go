@@ -172,6 +172,9 @@ func (c *Client) connectPacket(password string, action dialAction) *paho.Connect
 	if action.previousServerAndReason != "" {
 		p.Properties.User.Add(wire.PropPreviousServer, action.previousServerAndReason)
 	}
+	if action.recentMoves > 0 {
+		p.Properties.User.Add(wire.PropRecentMoves, strconv.Itoa(action.recentMoves))
+	}
 	for _, prop := range c.currentPlace().userProperties() {
 		p.Properties.User.Add(prop.Name, prop.Value)
 	}

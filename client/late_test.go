@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/eclipse/paho.golang/packets"
+	"github.com/eclipse/paho.golang/paho"
 
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -333,9 +334,10 @@ func TestClientThatHasMovedTwiceStillLeaves(t *testing.T) {
 	for name, test := range map[string]struct {
 		hangs       bool
 		least, most time.Duration
+		wantMoves   string
 	}{
-		"a server that stops answering, after 12 s":  {true, 11 * time.Second, 16 * time.Second},
-		"a server that stays late, after 2 to 4 min": {false, 2*time.Minute - 10*time.Second, 4 * time.Minute},
+		"a server that stops answering, after 12 s":  {true, 11 * time.Second, 16 * time.Second, "2"},
+		"a server that stays late, after 2 to 4 min": {false, 2*time.Minute - 10*time.Second, 4 * time.Minute, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, func(t *testing.T) {
@@ -350,6 +352,10 @@ func TestClientThatHasMovedTwiceStillLeaves(t *testing.T) {
 				one.withLock(func() { one.ignorePackets = test.hangs })
 				if e := s.nextConnection(); e.Address != addrB || e.At.Sub(since) < test.least || e.At.Sub(since) > test.most {
 					t.Errorf("%s at %s after %v, want a move after %v to %v", e.Kind, e.Address, e.At.Sub(since), test.least, test.most)
+				}
+				connects, _, _ := two.receivedPackets()
+				if got := paho.UserPropertiesFromPacketUser(connects[len(connects)-1].Properties.User).Get(wire.PropRecentMoves); got != test.wantMoves {
+					t.Errorf("the client reports %q recent moves, want %q", got, test.wantMoves)
 				}
 				s.mustClose()
 			})

@@ -15,15 +15,19 @@ type rttEstimator struct {
 	// smoothedRTT and rttVariation are SRTT and RTTVAR of RFC 6298. smoothedRTT is zero before the first
 	// answer.
 	smoothedRTT, rttVariation time.Duration
+	// fastestRTT and lastRTT are zero before the first answer.
+	fastestRTT, lastRTT time.Duration
 }
 
 // observe records how long an answer took.
 func (r *rttEstimator) observe(d time.Duration) {
 	d = max(d, 1)
+	r.lastRTT = d
 	if r.smoothedRTT == 0 {
-		r.smoothedRTT, r.rttVariation = d, d/2
+		r.smoothedRTT, r.rttVariation, r.fastestRTT = d, d/2, d
 		return
 	}
+	r.fastestRTT = min(r.fastestRTT, d)
 	r.rttVariation += ((r.smoothedRTT - d).Abs() - r.rttVariation) / 4
 	r.smoothedRTT += (d - r.smoothedRTT) / 8
 }
@@ -35,3 +39,7 @@ func (r *rttEstimator) timeout() time.Duration {
 	}
 	return min(max(r.smoothedRTT+max(rttGranularity, 4*r.rttVariation), r.minTimeout), r.maxTimeout)
 }
+
+// wasLastAnswerSlow reports whether the last answer has waited somewhere for more than a quarter of the
+// shortest timeout. The fastest answer shows how much of the time is only distance.
+func (r *rttEstimator) wasLastAnswerSlow() bool { return r.lastRTT-r.fastestRTT > r.minTimeout/4 }

@@ -78,6 +78,7 @@ type stateMachine struct {
 	// a server that still answers. A timely answer after latePeriodEnd resets both.
 	searchCount                 int
 	nextSearchAt, latePeriodEnd time.Time
+	moves                       moveHistory
 
 	// disconnectReason and disconnectErr explain why the client left the last server. The client sends the reason to
 	// the next server. Both are empty while connected, and before the first connection.
@@ -220,6 +221,13 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
 // isAnswerOverdue reports whether the deadline for the answer to a heartbeat has passed. If so, the caller
 // must fill in the fields of the next tickEvent.
 func (m *stateMachine) isAnswerOverdue(now time.Time) bool {
@@ -230,7 +238,7 @@ func (m *stateMachine) tickWhileOnline(now time.Time, e tickEvent) []any {
 	if now.Sub(m.connectedAt) >= m.cfg.AvoidFor { // The connection has been stable, so restore the normal limit of late answers.
 		m.consecutiveSlowServers, m.heartbeats.maxMisses = 0, m.cfg.Misses
 	}
-	m.heartbeats.stayUntil = m.nextSearchAt
+	m.heartbeats.stayUntil = later(m.nextSearchAt, m.moves.stayUntil())
 	m.heartbeats.waitForUnreadAnswers(now, e.hasUnreadData)
 	decision := m.heartbeats.tick(now, m.rnd, e.ackState)
 	switch decision {
@@ -305,6 +313,7 @@ func (m *stateMachine) dialNextServer(now time.Time) []any {
 		m.nextAttemptAt = now.Add(stagger)
 	}
 	d := dialAction{attemptID: m.lastAttemptID, address: address, timeout: maxParallelDials * stagger, keepAliveSeconds: m.intervalPolicy.chooseConnectKeepAlive()}
+	d.recentMoves = m.moves.recentCount(now)
 	if m.canWaitFor(address) {
 		d.minTimeoutAfterHandshake = m.silenceLimit()
 	}
@@ -364,6 +373,7 @@ func (m *stateMachine) handleConnectAccepted(now time.Time, e connectAcceptedEve
 	kind, previous, reason, cause := Connected, m.serverNameOrAddress(), m.disconnectReason, m.disconnectErr
 	if m.address != "" && !m.isSameServer(e) {
 		kind = Moved
+		m.moves.recordMove(now)
 	}
 	m.address, m.serverName, m.connectedAt = e.address, e.serverName, now
 	m.recordOnline(now)

@@ -70,7 +70,5 @@ func (m *stateMachine) forgetAttempt(id int) {
 
 // expectOwnTakeover records that a server may yet read old packets of this client, and take the session over.
 func (m *stateMachine) expectOwnTakeover(until time.Time) {
-	if until.After(m.duplicateConnectWindowEnd) {
-		m.duplicateConnectWindowEnd = until
-	}
+	m.duplicateConnectWindowEnd = later(m.duplicateConnectWindowEnd, until)
 }

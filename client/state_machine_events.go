@@ -86,6 +86,7 @@ type (
 		timeout                  time.Duration // limits dialing with the TLS handshake, and then the wait for CONNACK
 		minTimeoutAfterHandshake time.Duration // the shortest wait for CONNACK after a TLS handshake
 		previousServerAndReason  string        // sent in CONNECT as wire.PropPreviousServer, unless empty
+		recentMoves              int           // sent in CONNECT as wire.PropRecentMoves, unless zero
 		keepAliveSeconds         uint16        // the interval to ask for, in seconds
 	}
 	// activateSessionAction makes the newly accepted connection the active one. discardSessionAction closes

@@ -155,6 +155,9 @@ func (m *stateMachine) closeLateConn() []any {
 // recordAnswer records a packet from the server, and reports whether it came in time.
 func (m *stateMachine) recordAnswer(now time.Time, e packetReceivedEvent) (isTimely bool) {
 	isTimely = m.heartbeats.recordReceive(now, e.isPingResp, m.rnd)
+	if !isTimely || e.isPingResp && m.heartbeats.rtt.wasLastAnswerSlow() {
+		m.moves.lastSlowAnswerAt = now
+	}
 	switch {
 	case !isTimely:
 		// A missing answer may come from one hung server. A late one shows overload, which comes and goes, so
@@ -167,7 +170,5 @@ func (m *stateMachine) recordAnswer(now time.Time, e packetReceivedEvent) (isTim
 }
 
 func (m *stateMachine) extendLatePeriod(until time.Time) {
-	if until.After(m.latePeriodEnd) {
-		m.latePeriodEnd = until
-	}
+	m.latePeriodEnd = later(m.latePeriodEnd, until)
 }

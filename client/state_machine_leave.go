@@ -107,7 +107,7 @@ func (m *stateMachine) handleSessionLost(now time.Time) []any {
 // work now.
 func (m *stateMachine) handleNetworkChange(now time.Time, network string) []any {
 	m.intervalPolicy.onNetworkChanged(now, network)
-	m.searchCount, m.nextSearchAt = 0, time.Time{}
+	m.searchCount, m.nextSearchAt, m.moves.lastSlowAnswerAt = 0, time.Time{}, time.Time{}
 	switch m.phase {
 	case phaseOnline:
 		return m.reconnectToSameServer(now, ReasonNetwork, ErrNetworkChanged)

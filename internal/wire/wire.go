@@ -30,6 +30,9 @@ const (
 	// PropPreviousServer (CONNECT) is the address of the server that the client has just left, a space, and
 	// the reason: LeaveReasonTimedOut, LeaveReasonConnectionLost or LeaveReasonRedirected.
 	PropPreviousServer = "rollcall-left"
+	// PropRecentMoves (CONNECT) is how often the client has changed its server in the two minutes before this
+	// connection. To even the load, a server picks the clients that have moved least.
+	PropRecentMoves = "rollcall-moves"
 	// PropProbeSession (CONNECT) marks the session as a health probe if its value is "1". The server doesn't
 	// count, record, move or refuse such sessions. The client needs the permission to send reports.
 	PropProbeSession = "rollcall-probe"
