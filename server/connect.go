@@ -359,6 +359,7 @@ func (p *clientPeer) startSession(c mqtt.Connect, m transport.ReadInfo) *refusal
 			Key: e.key, ArrivalNumber: attached.Arrival, ProvenRevision: m.Proof(), GapCount: m.Stamp.Gaps, LeaveReason: leaveReasonFromProperties(c.UserProperties), IsAgent: p.rights.Has(auth.Report),
 			Session: record.Session{Principal: e.principal.Name, Since: attached.Began, HeartbeatIntervalMillis: interval.Milliseconds(), Will: e.willPayload},
 		})
+		s.recentMoves.recordArrival(tick, attached.Arrival, moveCountFromProperties(c.UserProperties))
 		s.recordOfflineIfEnded(e.key, attached, now)
 	}
 	p.logDebug("Client connected", "presence", class, "probe", p.isProbeOrSubscribeOnly, "viewer", p.isSubscribeOnly, "resumed", !attached.New)

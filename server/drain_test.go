@@ -225,3 +225,22 @@ func TestDrainWithUnreachableTargetKeepsClientsOnline(t *testing.T) {
 		}
 	}
 }
+
+func TestPartialDrainSparesClientsThatHaveMoved(t *testing.T) {
+	t.Parallel()
+	etcd := storetest.Start(t)
+	a := startServer(t, etcd.Endpoints(), "a")
+	left := withUserProperty(wire.PropPreviousServer, "b:8883 "+wire.LeaveReasonTimedOut)
+	for i := range 20 {
+		mustConnect(t, a.addr(), withClientID(fmt.Sprint("twice", i)), left, withUserProperty(wire.PropRecentMoves, "1"))
+	}
+	once, never := mustConnect(t, a.addr(), withClientID("once"), left), mustConnect(t, a.addr(), withClientID("never"))
+	putDirective(t, becomeLeader(t, a.store), a, record.Directive{
+		Failover: "im/back", ClientsToMove: 2, ClientsPerSecond: 1000, Targets: []record.MoveTarget{{Server: "rollcall-system/b", Address: "b:8883", Weight: 1}},
+	})
+	for _, c := range []*mqtt5Client{never, once} {
+		if d := c.awaitDisconnect(t); d.ReasonCode != 0x9c {
+			t.Errorf("got DISCONNECT %#x, want use another server", d.ReasonCode)
+		}
+	}
+}

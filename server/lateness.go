@@ -32,6 +32,7 @@ func (s *Server) excusesAt(now session.Tick, l *latenessTracker) session.Excuses
 			s.log.Warn("The server makes clients wait, so silent clients go offline up to a minute later. Give it more CPU time, or add servers", "wait", wait)
 		}
 		l.excuses.LateUntil = now
+		s.recentMoves.recordLateness(now)
 	}
 	if s.serverDirectory.isAnotherServerLate(l.threshold) {
 		l.excuses.OthersLateUntil = now

@@ -59,15 +59,42 @@ func (s *Server) applyOwnDirective(ctx context.Context, u record.WatchUpdate[str
 func (s *Server) runDrain(ctx context.Context) error {
 	tick := time.NewTicker(drain.MoveEvery)
 	defer tick.Stop()
+	var pause pauseGuard
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-s.drain.Wake:
+			pause = pauseGuard{} // the directive is fresh
 		case <-tick.C:
+			s.recentMoves.forgetOld(s.clock.Stamp().Tick)
 		}
-		s.redirectClients(s.drain.Next(time.Now(), s.movableClients))
+		if now := time.Now(); !pause.shouldWait(now) {
+			s.redirectClients(s.drain.Next(now, s.movableClients))
+		}
 	}
+}
+
+// minRedirectPause is the shortest time between two batches of redirects that counts as a pause of the process.
+const minRedirectPause = 10 * drain.MoveEvery
+
+// pauseGuard delays the first redirects after a pause of this process, so that the watch can catch up. The
+// controller may have stopped the move meanwhile, for example because the other servers are late too. The
+// server would otherwise redirect a whole second's worth of clients before it learns that.
+type pauseGuard struct{ lastCallAt, waitUntil time.Time }
+
+// shouldWait reports whether the next batch must wait. It never waits twice in a row, so that a server that
+// keeps pausing still sends its clients away.
+func (g *pauseGuard) shouldWait(now time.Time) bool {
+	if g.waitUntil.IsZero() && !g.lastCallAt.IsZero() && now.Sub(g.lastCallAt) >= minRedirectPause {
+		g.waitUntil = now.Add(drain.MoveEvery)
+	}
+	g.lastCallAt = now
+	if now.Before(g.waitUntil) {
+		return true
+	}
+	g.waitUntil = time.Time{}
+	return false
 }
 
 // redirectClients tells clients to move to other servers. A connected client gets a DISCONNECT with the new
@@ -108,7 +135,7 @@ func (s *Server) redirectServerHints(m drain.Move) []wire.ServerHint {
 }
 
 // movableClients returns the clients that can be redirected. Node agents and subscribe-only clients are
-// included only if includeAll is true.
+// included only if includeAll is true. Otherwise only some clients have to move, and recentMoves chooses them.
 func (s *Server) movableClients(includeAll bool) []drain.Client {
 	var l []drain.Client
 	s.sessions.Each(func(v session.View[clientPeer]) bool {
@@ -125,7 +152,10 @@ func (s *Server) movableClients(includeAll bool) []drain.Client {
 		l = append(l, c)
 		return true
 	})
-	return l
+	if includeAll {
+		return l
+	}
+	return s.recentMoves.leastMovedFirst(l)
 }
 
 // canRedirect reports whether the server can redirect a client, and hasn't done so yet.

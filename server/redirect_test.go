@@ -3,7 +3,9 @@ package server
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -57,6 +59,28 @@ func TestWithdrawnDirectiveIsIgnored(t *testing.T) {
 		}
 		if got := hear(); got != want {
 			t.Errorf("the server follows %q after directive %s, want %q", got, now.Failover, want)
+		}
+	}
+}
+
+func TestRedirectsWaitOnceAfterPause(t *testing.T) {
+	for _, c := range []struct {
+		name                string
+		callsAt, wantWaitAt []int // in milliseconds
+	}{
+		{"a running server never waits", []int{0, 50, 100, 400}, nil},
+		{"a resumed server waits for one batch", []int{0, 1500, 1510, 1560, 1610}, []int{1500, 1510}},
+		{"a server that keeps pausing sends every second batch", []int{0, 600, 1200, 1800, 2400}, []int{600, 1800}},
+	} {
+		var g pauseGuard
+		var got []int
+		for _, ms := range c.callsAt {
+			if g.shouldWait(time.UnixMilli(int64(ms))) {
+				got = append(got, ms)
+			}
+		}
+		if !slices.Equal(got, c.wantWaitAt) {
+			t.Errorf("%s: waits at %v, want at %v", c.name, got, c.wantWaitAt)
 		}
 	}
 }

@@ -63,6 +63,7 @@ type Server struct {
 	sessionRecorder *recorder.Recorder
 	watchHub        *watch.Hub
 	drain           *drain.Drain
+	recentMoves     recentMoves
 
 	responseTimes           vitals.ResponseTimes
 	schedulerMonitor        *vitals.Scheduler

@@ -1,0 +1,111 @@
+package server
+
+import (
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/mqtt"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+	"github.com/rollcall-dev/rollcall/server/drain"
+	"github.com/rollcall-dev/rollcall/server/session"
+)
+
+const (
+	// moveMemory is how long a client's arrival, or this server's lateness, counts as recent.
+	moveMemory = 2 * time.Minute
+	// manyMoves is the highest count of moves that the server tells apart.
+	manyMoves = 2
+	// maxRecentArrivals limits the list of arrivals to 4 MiB.
+	maxRecentArrivals = 1 << 18
+)
+
+// recentMoves remembers which clients have changed their server lately, so that other clients move when the
+// controller evens the load. It keeps its own list, because a field in each session would cost memory for all
+// clients, all the time. The zero value is ready, and safe for concurrent use.
+type recentMoves struct {
+	mu       sync.Mutex
+	arrivals []movedClient // the oldest first
+	lateAt   session.Tick  // when this server was last late; 0: not recently
+}
+
+// movedClient is the connection of a client that has moved.
+type movedClient struct {
+	arrival   uint64 // see session.View.Arrival
+	arrivedAt session.Tick
+	moveCount uint8
+}
+
+// moveCountFromProperties returns how often a connecting client has moved lately, including its move to this
+// server. It returns at most manyMoves.
+func moveCountFromProperties(users []mqtt.UserProperty) uint8 {
+	var count uint64
+	if value := userProperty(users, wire.PropRecentMoves); value != "" {
+		count, _ = strconv.ParseUint(value, 10, 8) // 0 if the value isn't a number, and 255 if it is too large
+	}
+	if leaveReasonFromProperties(users) != "" {
+		count++
+	}
+	return uint8(min(count, manyMoves))
+}
+
+func (r *recentMoves) recordArrival(now session.Tick, arrival uint64, moveCount uint8) {
+	if moveCount == 0 {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.arrivals) == maxRecentArrivals {
+		r.arrivals = r.arrivals[1:]
+	}
+	r.arrivals = append(r.arrivals, movedClient{arrival, now, moveCount})
+}
+
+func (r *recentMoves) recordLateness(now session.Tick) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lateAt = now
+}
+
+// forgetOld drops everything that is older than moveMemory.
+func (r *recentMoves) forgetOld(now session.Tick) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	isOld := func(at session.Tick) bool { return time.Duration(int32(now-at))*session.TickLength >= moveMemory }
+	for len(r.arrivals) > 0 && isOld(r.arrivals[0].arrivedAt) {
+		r.arrivals = r.arrivals[1:]
+	}
+	if len(r.arrivals) == 0 {
+		r.arrivals = nil // frees the array
+	}
+	if isOld(r.lateAt) {
+		r.lateAt = 0
+	}
+}
+
+// leastMovedFirst orders clients by how often they have moved lately.
+//
+// If this server has been late too, it leaves out the clients with manyMoves. They have then fled from overload
+// on all servers, which may return. After a rollout, or the failure of other servers, an even load matters more.
+func (r *recentMoves) leastMovedFirst(clients []drain.Client) []drain.Client {
+	r.mu.Lock()
+	arrivals, wasLate := r.arrivals, r.lateAt != 0 // no copy is needed, because entries never change
+	r.mu.Unlock()
+	if len(arrivals) == 0 {
+		return clients
+	}
+	moveCounts := make(map[uint64]uint8, len(arrivals))
+	for _, a := range arrivals {
+		moveCounts[a.arrival] = a.moveCount
+	}
+	var byCount [manyMoves + 1][]drain.Client
+	for _, c := range clients {
+		count := moveCounts[c.Arrival]
+		byCount[count] = append(byCount[count], c)
+	}
+	if wasLate {
+		byCount[manyMoves] = nil
+	}
+	return slices.Concat(byCount[:]...)
+}
