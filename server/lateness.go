@@ -17,10 +17,14 @@ type latenessTracker struct {
 	excuses   session.Excuses
 }
 
-// newLatenessTracker sets the threshold to half of Config.GapAfter. By default that is 500 ms, half of the
-// time after which the most impatient SDK clients leave.
 func newLatenessTracker(gapAfter time.Duration, now session.Tick) *latenessTracker {
-	return &latenessTracker{threshold: cmp.Or(gapAfter, session.GapAfter) / 2, lastCheck: now}
+	return &latenessTracker{threshold: latenessThreshold(gapAfter), lastCheck: now}
+}
+
+// latenessThreshold returns half of Config.GapAfter. By default that is 500 ms, half of the time after which
+// the most impatient SDK clients leave.
+func latenessThreshold(gapAfter time.Duration) time.Duration {
+	return cmp.Or(gapAfter, session.GapAfter) / 2
 }
 
 // excusesAt returns what excuses the silence of clients. Call it every tick.
