@@ -97,8 +97,8 @@ type Config struct {
 	// The client keeps the late connection until another server has accepted it, and stays if the late server
 	// answers first. After two such searches without a healthy period in between, it searches only
 	// every 2 to 4 minutes, or when the server has been silent for 12 s (12 × AckTimeout, if that is less).
-	// A client that has changed its server twice in two minutes, and gets slow answers, also waits that long
-	// for a silent server, and stays on a late one. Zero: DefaultMisses.
+	// A client that has changed its server twice in two minutes, and has had a slow answer in that time,
+	// also leaves only after such a silence. Zero: DefaultMisses.
 	Misses int
 	// AvoidFor is how long the client avoids a server that it has left. The client still connects to that
 	// server if no other is available, or if another server redirects it there. Servers are also recognized
