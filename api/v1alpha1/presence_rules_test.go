@@ -41,6 +41,13 @@ const (
 	msgMaxSkew        = "clients.signedBeats.maxSkew must be a duration from 1s to 10m, such as 30s"
 )
 
+// The messages of the validation rules for servers.service.
+const (
+	msgServiceOrSelector = "set either servers.service, such as service: web, or servers.selector"
+	msgPortRequired      = "servers.port is required with servers.selector: name the container port that clients use"
+	msgService           = "servers.service must be the name of a Service in the Presence's namespace, such as web"
+)
+
 // The messages of the validation rules for the progress probe.
 const (
 	msgProgress       = "probe.progress is for other servers than Rollcall's heartbeat servers: remove probe.mqtt"
@@ -65,8 +72,13 @@ var presenceCreateCases = []struct {
 	{"two subjects are refused", `{nodes: {}, clients: {}}`, []validationError{{"spec", msgOneSubject}}},
 	{"three subjects are refused", `{nodes: {}, clients: {}, servers: {selector: {matchLabels: {a: b}}, port: mqtt}}`, []validationError{{"spec", msgOneSubject}}},
 
-	{"servers without a selector are refused", `servers: {port: mqtt}`, []validationError{{"spec.servers.selector", "Required value"}}},
-	{"servers without a port are refused", `servers: {selector: {matchLabels: {a: b}}}`, []validationError{{"spec.servers.port", "Required value"}}},
+	{"servers without a selector are refused", `servers: {port: mqtt}`, []validationError{{"spec.servers.selector", msgServiceOrSelector}}},
+	{"servers without a port are refused", `servers: {selector: {matchLabels: {a: b}}}`, []validationError{{"spec.servers.port", msgPortRequired}}},
+	{"a Service alone is enough", `servers: {service: web}`, nil},
+	{"a Service with a port and a probe", `servers: {service: web, port: 8080, probe: {tcp: {preset: redis}}}`, nil},
+	{"a Service allows what heartbeat servers don't", `servers: {service: web, failover: {divert: EndpointSlice}, rebalance: {}}`, nil},
+	{"a Service with a selector is refused", `servers: {service: web, selector: {matchLabels: {a: b}}}`, []validationError{{"spec.servers.selector", msgServiceOrSelector}}},
+	{"a Service of another namespace is refused", `servers: {service: shop/web}`, []validationError{{"spec.servers.service", msgService}}},
 	{"a selector of every pod is refused", `servers: {selector: {}, port: mqtt}`, []validationError{{"spec.servers.selector", msgSelector}}},
 	{"a selector with empty fields is refused", `servers: {selector: {matchLabels: {}, matchExpressions: []}, port: mqtt}`, []validationError{{"spec.servers.selector", msgSelector}}},
 	{"a selector may be an expression", `servers: {selector: {matchExpressions: [{key: a, operator: Exists}]}, port: mqtt}`, nil},

@@ -18,6 +18,9 @@ const (
 	msgCABundle       = "tls.caBundle needs tls.serverName, the DNS name that the server's certificate is for: without it no certificate is verified"
 	msgProbePort      = "probe.port must be a container port: its name (at most 15 of a-z, 0-9 and -, with a letter) or its number, from 1 to 65535"
 	msgProbePortAlone = "probe.port is the port of a health check: set probe.http, probe.grpc or probe.tcp, or remove it"
+	msgKernel         = "probe.kernel is for servers that get no requests: remove it, or probe.progress"
+	msgInterval       = "probe.interval must be a duration from 1s to 1m, such as 5s"
+	msgIntervalAlone  = "probe.interval is the interval of a health check: set probe.http, probe.grpc or probe.tcp, or remove it"
 	msgSend           = `probe.tcp.send: after a backslash comes one of r, n, t, \ and xNN (a byte in hexadecimal), such as PING\r\n`
 	msgExpect         = `probe.tcp.expect: after a backslash comes one of r, n, t, \ and xNN (a byte in hexadecimal), such as +PONG`
 )
@@ -55,6 +58,13 @@ var probeCreateCases = []struct {
 	{"a health port's number in quotes is refused", `{grpc: {}, port: "8081"}`, []validationError{{"spec.servers.probe.port", msgProbePort}}},
 	{"a health port with only a progress probe is refused", `{progress: {preset: vllm}, port: 8081}`, []validationError{{"spec.servers.probe", msgProbePortAlone}}},
 	{"a health port for heartbeat servers is refused", `{mqtt: {}, port: 8081}`, []validationError{{"spec.servers.probe", msgProbePortAlone}}},
+	{"the kernel alone is enough", `kernel: {}`, nil},
+	{"the kernel with a health check is refused", `{kernel: {}, http: {}}`, []validationError{{"spec.servers.probe", msgProbe}}},
+	{"the kernel with a progress probe is refused", `{kernel: {}, progress: {preset: vllm}}`, []validationError{{"spec.servers.probe", msgKernel}}},
+	{"the longest interval, as Go writes it", `{http: {}, interval: 1m0s}`, nil},
+	{"an interval below a second is refused", `{http: {}, interval: 500ms}`, []validationError{{"spec.servers.probe.interval", msgInterval}}},
+	{"an interval above a minute is refused", `{grpc: {}, interval: 61s}`, []validationError{{"spec.servers.probe.interval", msgInterval}}},
+	{"an interval without a health check is refused", `{kernel: {}, interval: 5s}`, []validationError{{"spec.servers.probe", msgIntervalAlone}}},
 	{"an unknown escape is refused", `tcp: {send: '\q', expect: a}`, []validationError{{"spec.servers.probe.tcp.send", msgSend}}},
 	{"half a byte is refused", `tcp: {send: a, expect: '\x1'}`, []validationError{{"spec.servers.probe.tcp.expect", msgExpect}}},
 }

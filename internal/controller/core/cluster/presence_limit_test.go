@@ -1,0 +1,53 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+func TestPresencesBeyondTheLimitAreRejected(t *testing.T) {
+	presence := func(name string, created int64, labels map[string]string) *v1alpha1.Presence {
+		return &v1alpha1.Presence{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, CreationTimestamp: metav1.Unix(created, 0), Labels: labels},
+			Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+				Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": name}}, Port: intstr.FromInt32(80),
+			}},
+		}
+	}
+	clients := presence("clients", 1, nil)
+	clients.Spec = v1alpha1.PresenceSpec{Clients: &v1alpha1.ClientsSpec{}}
+	for _, tt := range []struct {
+		name     string
+		further  *v1alpha1.Presence
+		rejected string
+	}{
+		{"the newest is rejected", presence("newest", 3, nil), "newest"},
+		{"a derived one is rejected before newer ones", presence("web.derived", 1, map[string]string{v1alpha1.DerivedLabel: "true"}), "web.derived"},
+		{"those of another installation don't count", presence("theirs", 1, map[string]string{v1alpha1.InstallationLabel: "other"}), ""},
+		{"those of clients don't count", clients, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			objects := NewObjectCache()
+			for i := range v1alpha1.MaxServerPresences {
+				objects.Put(presence(fmt.Sprint("app-", i), 2, nil))
+			}
+			objects.Put(tt.further)
+			got, want := map[string]string{}, map[string]string{tt.rejected: v1alpha1.ReasonTooManyPresences}
+			delete(want, "")
+			for _, s := range BuildInventory(objects, v1alpha1.Installation{Namespace: "rc"}, AdmissionFeatures{}).Presences {
+				if s.RejectReason != "" {
+					got[s.Presence.Name] = s.RejectReason
+				}
+			}
+			if !maps.Equal(got, want) {
+				t.Errorf("rejected: %v, want %v", got, want)
+			}
+		})
+	}
+}
