@@ -24,7 +24,7 @@ func StripUnusedFields(o any) (any, error) {
 	case *corev1.Service:
 		return slimService(o), nil
 	case *corev1.Namespace:
-		meta := metav1.ObjectMeta{Name: o.Name, ResourceVersion: o.ResourceVersion, Labels: pickKeys(o.Labels, v1alpha1.FailoverLabel)}
+		meta := metav1.ObjectMeta{Name: o.Name, ResourceVersion: o.ResourceVersion, Labels: pickKeys(o.Labels, v1alpha1.FailoverLabel, v1alpha1.ModeLabel, v1alpha1.InstallationLabel)}
 		return &corev1.Namespace{TypeMeta: o.TypeMeta, ObjectMeta: meta}, nil
 	case *discoveryv1.EndpointSlice:
 		return slimEndpointSlice(o), nil
@@ -92,6 +92,7 @@ func slimService(s *corev1.Service) *corev1.Service {
 	slim.Spec.Selector, slim.Spec.Ports, slim.Spec.ClusterIP = s.Spec.Selector, s.Spec.Ports, s.Spec.ClusterIP
 	slim.Spec.PublishNotReadyAddresses, slim.Spec.SessionAffinity = s.Spec.PublishNotReadyAddresses, s.Spec.SessionAffinity
 	slim.Spec.InternalTrafficPolicy, slim.Spec.ClusterIPs = s.Spec.InternalTrafficPolicy, s.Spec.ClusterIPs
+	slim.Spec.Type = s.Spec.Type
 	return slim
 }
 

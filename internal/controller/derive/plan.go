@@ -1,0 +1,126 @@
+package derive
+
+import (
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+)
+
+// Plan is what differs in one namespace. Until the Planner learns of a change, the next plan has it too, except
+// for notices.
+type Plan struct {
+	// Delete, Create and Update are derived Presences. Update has the UID, and the wanted owner and mode.
+	Delete, Create, Update []*v1alpha1.Presence
+	// Read names the pods to read from the API server, for PutSpec. The statuses that depend on them follow
+	// in the next plan.
+	Read     []string
+	Statuses []Status
+	Notices  []Notice
+}
+
+// Status is the wanted status.fromService of a Presence.
+type Status struct {
+	Presence *v1alpha1.Presence
+	Settings *v1alpha1.ServiceSettings // nil: remove the field
+}
+
+// Plan returns the changes that a namespace needs.
+func (p *Planner) Plan(name string) (plan Plan) {
+	ns := p.namespaces[name]
+	if ns == nil {
+		return plan
+	}
+	selected := ns.pods.selectCohorts(p.selectors(ns))
+	p.planPresences(&plan, name, selected)
+	exists := map[types.UID]bool{}
+	for _, key := range slices.Sorted(maps.Keys(ns.presences)) {
+		presence := ns.presences[key]
+		if exists[presence.UID] = true; p.cfg.Installation.Owns(presence) && !slices.Contains(plan.Delete, presence) {
+			ns.planStatus(&plan, presence, selected[serviceSelector(presence.Spec.Servers.Service)])
+		}
+	}
+	maps.DeleteFunc(ns.written, func(uid types.UID, _ *v1alpha1.ServiceSettings) bool { return !exists[uid] })
+	slices.Sort(plan.Read)
+	plan.Read = slices.Compact(plan.Read)
+	return plan
+}
+
+func serviceSelector(service string) string { return "service/" + service }
+
+// presenceSelector returns the name of the selector that finds the pods of a Presence.
+func presenceSelector(p *v1alpha1.Presence) string {
+	if p.Spec.Servers.Service != "" {
+		return serviceSelector(p.Spec.Servers.Service)
+	}
+	return "presence/" + p.Name
+}
+
+// selectors returns the selectors that a plan needs, by name. There are none in a namespace where no Presence
+// names a Service and no Service may get a Presence.
+func (p *Planner) selectors(ns *namespace) map[string]metav1.LabelSelector {
+	all := map[string]metav1.LabelSelector{}
+	addService := func(s *corev1.Service) {
+		if s != nil && hasPods(s) {
+			all[serviceSelector(s.Name)] = metav1.LabelSelector{MatchLabels: podLabels(s)}
+		}
+	}
+	derives := len(p.candidates(ns)) > 0
+	for _, presence := range ns.presences {
+		switch servers := presence.Spec.Servers; {
+		case servers.Service != "" && p.cfg.Installation.Owns(presence):
+			addService(ns.services[servers.Service])
+		case servers.Service == "" && derives:
+			all[presenceSelector(presence)] = servers.Selector
+		}
+	}
+	if derives {
+		for _, s := range ns.services {
+			addService(s)
+		}
+	}
+	return all
+}
+
+// planStatus adds the status of one Presence to the plan if it differs, or the pods to read before.
+func (ns *namespace) planStatus(plan *Plan, presence *v1alpha1.Presence, cohorts []*cohort) {
+	var wanted *v1alpha1.ServiceSettings
+	if servers := presence.Spec.Servers; servers.Service != "" {
+		var specs []*podSpec
+		for _, c := range cohorts {
+			if c.spec == nil {
+				plan.Read = append(plan.Read, c.anyPod().Name)
+			} else {
+				specs = append(specs, c.spec)
+			}
+		}
+		if len(specs) < len(cohorts) {
+			return
+		}
+		wanted = settingsOf(servers, ns.services[servers.Service], specs)
+	}
+	if !ns.isWritten(presence, wanted) {
+		plan.Statuses = append(plan.Statuses, Status{presence, wanted})
+	}
+}
+
+// isWritten reports whether a Presence has the settings. It can't see the values of headers, so it reports
+// false for settings with headers until this Planner has had them written.
+func (ns *namespace) isWritten(presence *v1alpha1.Presence, wanted *v1alpha1.ServiceSettings) bool {
+	written, hasWritten := ns.written[presence.UID]
+	if hasWritten && !equality.Semantic.DeepEqual(written, wanted) {
+		return false // the cached Presence may be older than that write
+	}
+	if wanted == nil || wanted.Probe.HTTP == nil || len(wanted.Probe.HTTP.Headers) == 0 {
+		return equality.Semantic.DeepEqual(presence.Status.FromService, wanted)
+	}
+	hidden := *wanted
+	hidden.Probe = cluster.WithoutPasswords(wanted.Probe)
+	return hasWritten && equality.Semantic.DeepEqual(presence.Status.FromService, &hidden)
+}

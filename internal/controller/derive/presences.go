@@ -1,0 +1,210 @@
+package derive
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// nameSuffix ends the name of each derived Presence. The name of a Service has no dot, so a Presence that a
+// user names after a Service never has the same name.
+const nameSuffix = ".derived"
+
+// PresenceName returns the name of the derived Presence of a Service.
+func PresenceName(service string) string {
+	room := validation.DNS1123LabelMaxLength - len(nameSuffix)
+	if len(service) > room {
+		sum := sha256.Sum256([]byte(service))
+		hash := fmt.Sprintf("-%x", sum[:4])
+		service = service[:room-len(hash)] + hash
+	}
+	return service + nameSuffix
+}
+
+// IsDerivedName reports whether a Presence has the kind of name that Rollcall gives to derived ones.
+func IsDerivedName(name string) bool { return strings.HasSuffix(name, nameSuffix) }
+
+// IsManaged reports whether Rollcall may change and delete a Presence. The label isn't enough, because a
+// user's copy of a derived Presence has it too.
+func IsManaged(p *v1alpha1.Presence) bool { return p.IsDerived() && IsDerivedName(p.Name) }
+
+// candidate is a Service that gets a derived Presence, unless its pods or the last place are taken.
+type candidate struct {
+	*corev1.Service
+	existing *v1alpha1.Presence // its derived Presence, or nil
+	cohorts  []*cohort
+}
+
+// candidates returns the Services of this installation that Rollcall can use, and that no label turns off.
+func (p *Planner) candidates(ns *namespace) (all []candidate) {
+	if !p.cfg.WatchServices || ns.object == nil {
+		return nil
+	}
+	for _, s := range ns.services {
+		mode, _ := labelledMode(s, ns.object)
+		if mode != v1alpha1.ModeOff && s.DeletionTimestamp == nil && serviceProblem(s.Name, s) == "" && p.cfg.Installation.OwnsName(installationOf(s, ns.object)) {
+			all = append(all, candidate{Service: s})
+		}
+	}
+	return all
+}
+
+// installationOf returns the value of InstallationLabel that applies to a Service.
+func installationOf(s *corev1.Service, ns *corev1.Namespace) string {
+	return cmp.Or(v1alpha1.InstallationOf(s), v1alpha1.InstallationOf(ns))
+}
+
+// planPresences adds the changes of derived Presences to a plan. selected are the cohorts by selector.
+func (p *Planner) planPresences(plan *Plan, name string, selected map[string][]*cohort) {
+	ns := p.namespaces[name]
+	if p.cfg.WatchServices && ns.object == nil {
+		return // the labels of the namespace decide, and haven't arrived yet
+	}
+	unwanted := map[string]*v1alpha1.Presence{} // by name
+	for _, presence := range ns.presences {
+		if IsManaged(presence) && p.cfg.Installation.Owns(presence) {
+			unwanted[presence.Name] = presence
+		}
+	}
+	claims, beyondLimit := p.claimsOfOthers(ns, selected), p.beyondLimit()
+	var notices []Notice
+	var waiting *corev1.Service
+	for _, c := range p.rankedCandidates(ns, selected, unwanted) {
+		if !claims.tryClaim(c) {
+			continue
+		}
+		mode, notice := claims.modeOf(c, ns.object)
+		wanted := newPresence(c.Service, installationOf(c.Service, ns.object), mode)
+		switch {
+		case c.existing != nil && !slices.Contains(beyondLimit, c.existing):
+			if delete(unwanted, wanted.Name); !isUpToDate(c.existing, wanted) {
+				wanted.UID = c.existing.UID
+				plan.Update = append(plan.Update, wanted)
+			}
+		case c.existing != nil || len(p.counted)+len(plan.Create) >= v1alpha1.MaxServerPresences:
+			waiting = cmp.Or(waiting, c.Service)
+			continue
+		case ns.presences[wanted.Name] == nil:
+			plan.Create = append(plan.Create, wanted)
+		}
+		notices = append(notices, notice...)
+	}
+	for _, key := range slices.Sorted(maps.Keys(unwanted)) {
+		plan.Delete = append(plan.Delete, unwanted[key])
+	}
+	plan.Notices = append(ns.unreported(notices), p.limitNotice(name, waiting)...)
+}
+
+// rankedCandidates returns the candidates in the order of their claim to pods that several of them select.
+// A Service gets its Presence with its first pod, and keeps it without pods. Otherwise a second Service for
+// the same pods would get a Presence each time that they are scaled to zero.
+func (p *Planner) rankedCandidates(ns *namespace, selected map[string][]*cohort, derived map[string]*v1alpha1.Presence) []candidate {
+	all := p.candidates(ns)
+	for i := range all {
+		c := &all[i]
+		c.cohorts = selected[serviceSelector(c.Name)]
+		if existing := derived[PresenceName(c.Name)]; existing != nil && existing.Spec.Servers.Service == c.Name {
+			c.existing = existing
+		}
+	}
+	all = slices.DeleteFunc(all, func(c candidate) bool { return c.existing == nil && len(c.cohorts) == 0 })
+	slices.SortFunc(all, func(a, b candidate) int {
+		return cmp.Or(
+			trueFirst(a.Labels[v1alpha1.ModeLabel] != "", b.Labels[v1alpha1.ModeLabel] != ""),
+			trueFirst(servesClients(a.Service), servesClients(b.Service)),
+			trueFirst(a.Spec.ClusterIP != corev1.ClusterIPNone, b.Spec.ClusterIP != corev1.ClusterIPNone),
+			trueFirst(a.existing != nil, b.existing != nil),
+			cmp.Compare(len(podLabels(a.Service)), len(podLabels(b.Service))), // the wider selector covers more pods
+			a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
+	})
+	return all
+}
+
+func trueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}
+
+// podClaims says, by the name of a selector, what the selector means for the pods that it matches.
+type podClaims struct {
+	taken map[string]bool // no further Presence may select the pods
+	// takenElsewhere are the derived Presences of other installations. They only prevent new Presences. If
+	// they also ended existing ones, two installations could delete and create theirs in turn.
+	takenElsewhere map[string]bool
+	optedOut       map[string]bool // Services that opt out of node failover
+}
+
+func (p *Planner) claimsOfOthers(ns *namespace, selected map[string][]*cohort) podClaims {
+	claims := podClaims{taken: map[string]bool{}, takenElsewhere: map[string]bool{}, optedOut: map[string]bool{}}
+	for _, presence := range ns.presences {
+		if !IsManaged(presence) {
+			claims.taken[presenceSelector(presence)] = true
+		} else if !p.cfg.Installation.Owns(presence) {
+			claims.takenElsewhere[presenceSelector(presence)] = true
+		}
+	}
+	for _, s := range ns.services {
+		name := serviceSelector(s.Name)
+		claims.optedOut[name] = v1alpha1.OptsOut(s.Labels)
+		// The labels of one Service speak for its pods, whichever other Services select them.
+		mode, _ := parseMode(s.Labels[v1alpha1.ModeLabel])
+		isForeign := v1alpha1.InstallationOf(s) != "" && !p.cfg.Installation.Owns(s)
+		if mode == v1alpha1.ModeOff || isForeign || slices.ContainsFunc(selected[name], isRollcall) {
+			claims.taken[name] = true
+		}
+	}
+	return claims
+}
+
+// isRollcall reports whether the pods are a part of any installation of Rollcall.
+func isRollcall(c *cohort) bool { return c.anyPod().Labels["app.kubernetes.io/name"] == "rollcall" }
+
+// tryClaim gives a candidate its pods, unless one of them is taken.
+func (claims podClaims) tryClaim(c candidate) bool {
+	if c.overlaps(claims.taken) || c.existing == nil && c.overlaps(claims.takenElsewhere) {
+		return false
+	}
+	claims.taken[serviceSelector(c.Name)] = true
+	return true
+}
+
+// overlaps reports whether one of the selectors is the candidate's own, or matches one of its pods.
+func (c candidate) overlaps(selectors map[string]bool) bool {
+	return selectors[serviceSelector(c.Name)] || slices.ContainsFunc(c.cohorts, func(pods *cohort) bool {
+		return slices.ContainsFunc(pods.selectors, func(name string) bool { return selectors[name] })
+	})
+}
+
+func newPresence(s *corev1.Service, installation string, mode v1alpha1.FailoverMode) *v1alpha1.Presence {
+	p := &v1alpha1.Presence{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: s.Namespace, Name: PresenceName(s.Name), Labels: map[string]string{v1alpha1.DerivedLabel: "true"},
+			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: s.Name, UID: s.UID}},
+		},
+		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: s.Name, Failover: v1alpha1.FailoverPolicy{Mode: mode}}},
+	}
+	if installation != "" {
+		p.Labels[v1alpha1.InstallationLabel] = installation
+	}
+	return p
+}
+
+// isUpToDate compares only the fields that Rollcall sets. Users may change the others.
+func isUpToDate(actual, wanted *v1alpha1.Presence) bool {
+	return actual.Spec.Servers.Failover.Mode == wanted.Spec.Servers.Failover.Mode &&
+		slices.ContainsFunc(actual.OwnerReferences, func(o metav1.OwnerReference) bool { return o.UID == wanted.OwnerReferences[0].UID })
+}
