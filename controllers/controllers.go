@@ -33,6 +33,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/defaults"
+	"github.com/rollcall-dev/rollcall/controllers/derive"
 	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
@@ -79,6 +80,8 @@ type Config struct {
 	// NodeFailover enables automatic failover in the default Presence that tracks nodes, when that Presence
 	// is created. An existing Presence isn't changed.
 	NodeFailover bool
+	// WatchServices gives each Service a derived Presence. Without it, the leader deletes the derived ones.
+	WatchServices bool
 	// ID names this replica in the election, such as its pod's name.
 	ID     string
 	Logger *slog.Logger
@@ -131,6 +134,7 @@ type Controllers struct {
 	explainHandler              *explain.Handler
 	newTermsForDefaultPresences chan *lead.Term // receives each new leadership term, for ensureDefaultPresences
 	newTermsForFallbackObserver chan *lead.Term // receives each new leadership term, for runFallbackObserver
+	newTermsForServices         chan *lead.Term // receives each new leadership term, for deriveFromServices
 }
 
 // New returns a replica of the controller. It sends no requests.
@@ -139,6 +143,7 @@ func New(cfg Config) (*Controllers, error) {
 		return nil, err
 	}
 	c := &Controllers{cfg: cfg, newTermsForDefaultPresences: make(chan *lead.Term, 1), newTermsForFallbackObserver: make(chan *lead.Term, 1)}
+	c.newTermsForServices = make(chan *lead.Term, 1)
 	if err := c.initComponents(); err != nil {
 		return nil, fmt.Errorf("controllers: %w", err)
 	}
@@ -279,6 +284,7 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 		g.Go(func() error { return c.elector.Run(groupCtx) })
 		g.Go(func() error { return c.ensureDefaultPresences(groupCtx) })
 		g.Go(func() error { return c.runFallbackObserver(groupCtx) })
+		g.Go(func() error { return c.deriveFromServices(groupCtx) })
 		g.Go(func() error {
 			return pollNodeLeases(groupCtx, leases.Leases(corev1.NamespaceNodeLease), c.loop, c.cfg.Logger)
 		})
@@ -319,6 +325,25 @@ func (c *Controllers) ensureDefaultPresences(ctx context.Context) error {
 	}
 }
 
+// deriveFromServices keeps status.fromService and the derived Presences up to date while this replica leads.
+func (c *Controllers) deriveFromServices(ctx context.Context) error {
+	cfg := derive.Config{
+		Installation: v1alpha1.Installation{Namespace: c.cfg.Namespace, LabelledOnly: c.cfg.LabelledOnly}, WatchServices: c.cfg.WatchServices,
+		Cache: c.manager.GetCache(), API: c.manager.GetClient(), Live: c.manager.GetAPIReader(),
+		Recorder: c.manager.GetEventRecorder("rollcall-controller"), Logger: c.cfg.Logger,
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case t := <-c.newTermsForServices:
+			if err := derive.Run(t.Context, cfg); err != nil && t.Context.Err() == nil {
+				return fmt.Errorf("deriving Presences: %w", err)
+			}
+		}
+	}
+}
+
 // runFallbackObserver lets this replica observe servers while it leads and too few agents can observe them.
 func (c *Controllers) runFallbackObserver(ctx context.Context) error {
 	for {
@@ -350,7 +375,7 @@ func (c *Controllers) Changed(t *lead.Term) {
 		return
 	}
 	c.loop.Enqueue(core.LeadershipChange{Term: t.Term()})
-	for _, terms := range []chan *lead.Term{c.newTermsForDefaultPresences, c.newTermsForFallbackObserver} {
+	for _, terms := range []chan *lead.Term{c.newTermsForDefaultPresences, c.newTermsForFallbackObserver, c.newTermsForServices} {
 		select {
 		case <-terms: // discard an unread earlier leadership term, because it has already ended
 		default:

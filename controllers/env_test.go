@@ -44,6 +44,8 @@ type testEnv struct {
 	serversByPod  map[string]*fakeServer
 	// divertsInSlices is Config.HasEndpointSliceAdmission of the controllers.
 	divertsInSlices bool
+	// watchesServices is Config.WatchServices of the controllers that start next.
+	watchesServices bool
 
 	mu                sync.Mutex
 	directives        map[string]record.Directive
@@ -307,6 +309,7 @@ func (env *testEnv) startControllerAs(id string, config *rest.Config) (c *Contro
 	}
 	c, err := New(Config{
 		Store: env.openStore(), RestConfig: config, Namespace: env.namespace, ID: id, DivertsInSlices: env.divertsInSlices,
+		WatchServices: env.watchesServices,
 		RecordingTime: 30 * time.Second, RecordingMemory: 1 << 30, // with a RecordingTime of 30 s, a segment lasts 5 s
 		Logger:     slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("replica", id),
 		Registerer: prometheus.NewRegistry(),

@@ -31,6 +31,7 @@ func controllerCommand() *cobra.Command {
 		newPodsGetReadinessGate bool
 		divertViaEndpointSlices bool
 		enableNodeFailover      bool
+		watchServices           bool
 	}
 	cmd := &cobra.Command{
 		Use:   "controller",
@@ -76,7 +77,7 @@ func controllerCommand() *cobra.Command {
 						Store: etcdStore, RestConfig: config, Namespace: o.namespace, LabelledOnly: !o.isDefaultInstallation, GossipOnNodes: o.gossipUsesHostNetwork,
 						GatesNewPods: o.newPodsGetReadinessGate, DivertsInSlices: o.divertViaEndpointSlices, NodeFailover: o.enableNodeFailover,
 						ID: o.replicaID, Witness: observer, RecordingTime: o.recordingOptions.retention, RecordingMemory: o.recordingOptions.maxMemoryBytes(),
-						Logger: log, Registerer: metrics,
+						WatchServices: o.watchServices, Logger: log, Registerer: metrics,
 					})
 					if err != nil {
 						return err
@@ -98,6 +99,7 @@ func controllerCommand() *cobra.Command {
 	f.BoolVar(&o.newPodsGetReadinessGate, "gate-new-pods", false, "set it if a MutatingAdmissionPolicy adds the readiness gate rollcall.dev/accepting to new pods, like the chart's")
 	f.BoolVar(&o.divertViaEndpointSlices, "divert-in-slices", false, "take pods out of service in their EndpointSlices. It needs the chart's MutatingAdmissionPolicy or its webhook (--webhook-listen)")
 	f.BoolVar(&o.enableNodeFailover, "node-failover", false, "create the Presence nodes with nodes.failover.mode Automatic. It doesn't change a Presence that exists")
+	f.BoolVar(&o.watchServices, "watch-services", false, "derive a Presence from each Service. It advises, unless the label rollcall.dev/mode of the Service or its namespace is Automatic or Off")
 	f.StringVar(&o.replicaID, "id", hostname, "`name` of this replica in the election of the leader")
 	o.installationOptions.addFlags(f)
 	o.fallbackObserverOptions.addFlags(f, "")

@@ -1,6 +1,6 @@
 // Package uninstall undoes the controllers' changes in the cluster when Rollcall is uninstalled.
-// It removes their taints from nodes, puts pods back in service, and sets the status of every
-// Presence to "not running".
+// It removes their taints from nodes, puts pods back in service, deletes the derived Presences, and
+// sets the status of the others to "not running".
 //
 // Normally the controllers clean up themselves (see Around). Charts up to 0.1.0 have a Job
 // instead, which stops the controllers first (see Run).
@@ -31,6 +31,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/controllers/derive"
 	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/controllers/readiness"
 	"github.com/rollcall-dev/rollcall/controllers/taint"
@@ -95,7 +96,7 @@ func undoClusterChanges(ctx context.Context, api client.Client, cfg Config) erro
 		func() error { return restorePods(ctx, api, cfg, presences) },
 		func() error { return removeNodeTaints(ctx, api, cfg) },
 		func() error { return newNodeTainter(api, cfg).Unmark(ctx) },
-		func() error { return markPresencesNotRunning(ctx, api, presences) },
+		func() error { return retirePresences(ctx, api, presences) },
 	}
 	return errors.Join(err, forEachParallel(steps, func(step *func() error) error { return (*step)() }))
 }
@@ -217,9 +218,14 @@ func listOwnedPresences(ctx context.Context, api client.Client, cfg Config) ([]v
 	return slices.DeleteFunc(all.Items, func(p v1alpha1.Presence) bool { return !cfg.Installation.Owns(&p) }), nil
 }
 
-// markPresencesNotRunning writes into the status of the Presences that Rollcall is no longer running.
-func markPresencesNotRunning(ctx context.Context, api client.Client, presences []v1alpha1.Presence) error {
+// retirePresences deletes the derived Presences, and writes into the status of the others that Rollcall is no
+// longer running.
+func retirePresences(ctx context.Context, api client.Client, presences []v1alpha1.Presence) error {
 	return forEachParallel(presences, func(p *v1alpha1.Presence) error {
+		if derive.IsManaged(p) {
+			_, err := derive.Delete(ctx, api, p)
+			return err
+		}
 		_, err := execute.WritePresence(ctx, api, effect.WritePresenceStatus{Presence: client.ObjectKeyFromObject(p), UID: p.UID, Status: presence.UninstalledStatus(p, time.Now())})
 		if client.IgnoreNotFound(err) != nil {
 			return fmt.Errorf("writing the status of Presence %s/%s: %w", p.Namespace, p.Name, err)
@@ -232,10 +238,10 @@ func markPresencesNotRunning(ctx context.Context, api client.Client, presences [
 func restorePods(ctx context.Context, api client.Client, cfg Config, presences []v1alpha1.Presence) error {
 	readiness := readiness.Pods{API: api, Live: api}
 	return forEachParallel(presences, func(p *v1alpha1.Presence) error {
-		if p.Spec.Servers == nil {
+		if p.Spec.Servers == nil || p.ServiceProblem() != "" {
 			return nil
 		}
-		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)
+		selector, err := metav1.LabelSelectorAsSelector(&p.Resolved().Spec.Servers.Selector)
 		if err != nil {
 			return nil //nolint:nilerr // An invalid selector never selected a pod.
 		}

@@ -108,6 +108,41 @@ func newTestCluster(t *testing.T) testCluster {
 	return testCluster{t, api}
 }
 
+func TestUninstallDeletesDerivedPresencesAndFollowsServices(t *testing.T) {
+	c, cp := newTestCluster(t), controlplane.ForTest(t)
+	home, tenant := cp.CreateNamespace(t, "home"), cp.CreateNamespace(t, "tenant")
+	create := func(name, installation, derived string, settings *v1alpha1.ServiceSettings) *v1alpha1.Presence {
+		p := &v1alpha1.Presence{
+			ObjectMeta: metav1.ObjectMeta{Namespace: tenant, Name: name, Labels: map[string]string{v1alpha1.InstallationLabel: installation, v1alpha1.DerivedLabel: derived}},
+			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "chat"}},
+		}
+		c.mustCreate(p, func() { p.Status.FromService = settings })
+		return p
+	}
+	derived := create("chat.derived", home, "true", &v1alpha1.ServiceSettings{Service: "chat", Selector: map[string]string{"app": "chat"}})
+	theirs, unresolved := create("other.derived", otherInstallation, "true", nil), create("chat", home, "", &v1alpha1.ServiceSettings{Service: "chat"})
+	out, unselected := c.createOutOfServicePod(tenant, "chat-0", "chat"), c.createOutOfServicePod(tenant, "web-0", "web")
+
+	err := Run(t.Context(), Config{
+		RestConfig: cp.AdminConfig(), Installation: v1alpha1.Installation{Namespace: home, LabelledOnly: true}, Deployment: "none", Logger: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Get(t.Context(), client.ObjectKeyFromObject(derived), derived); !apierrors.IsNotFound(err) {
+		t.Errorf("the derived Presence still exists: %v", err)
+	}
+	for _, o := range []client.Object{theirs, unresolved, out, unselected} {
+		c.mustGet(o)
+	}
+	if unresolved.Status.Reason != v1alpha1.ReasonNotRunning || unresolved.Status.FromService == nil {
+		t.Errorf("the user's Presence has the status %+v, want NotRunning and the settings of its Service", unresolved.Status)
+	}
+	if got := out.Labels[v1alpha1.AcceptingLabel] + " " + unselected.Labels[v1alpha1.AcceptingLabel]; got != "true false" {
+		t.Errorf("the Service's pod and another pod have the labels %q, want only the first back in service", got)
+	}
+}
+
 func TestUninstallRevertsOnlyOwnChanges(t *testing.T) {
 	c, config := newTestCluster(t), controlplane.ForTest(t).AdminConfig()
 	home, tenant, foreign := controlplane.ForTest(t).CreateNamespace(t, "home"), controlplane.ForTest(t).CreateNamespace(t, "tenant"), controlplane.ForTest(t).CreateNamespace(t, "foreign")

@@ -1,0 +1,186 @@
+package derive
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	ac "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/controllers/readiness"
+	"github.com/rollcall-dev/rollcall/internal/controller/derive"
+)
+
+// +kubebuilder:rbac:groups=rollcall.dev,resources=presences,verbs=create;patch;delete
+// +kubebuilder:rbac:groups=rollcall.dev,resources=presences/status,verbs=patch
+
+const (
+	// fieldOwner differs from the core's field manager. With server-side apply, each keeps the other's fields.
+	fieldOwner = client.FieldOwner("rollcall-derive")
+	// requestTimeout keeps one request from holding up all namespaces.
+	requestTimeout = 10 * time.Second
+)
+
+// errPodsUnread means that pods came or went during a reconciliation. That is normal in a rollout.
+var errPodsUnread = errors.New("some pods aren't read yet")
+
+// reconcile carries out the plan for a namespace. New Presences need pods to be read, and statuses need those
+// pods, so it plans again after each of these steps. An error doesn't stop the other changes.
+func (d *deriver) reconcile(ctx context.Context, namespace string) error {
+	plan := d.plan(namespace)
+	errs := []error{forEach(ctx, plan.Delete, d.deletePresence), forEach(ctx, plan.Update, d.updatePresence)}
+	if len(plan.Create) > 0 {
+		errs = append(errs, forEach(ctx, plan.Create, d.createPresence))
+		plan = d.plan(namespace)
+	}
+	if len(plan.Read) > 0 {
+		errs = append(errs, forEach(ctx, plan.Read, func(ctx context.Context, pod string) error {
+			return d.readPod(ctx, client.ObjectKey{Namespace: namespace, Name: pod})
+		}))
+		plan = d.plan(namespace)
+	}
+	err := errors.Join(append(errs, forEach(ctx, plan.Statuses, d.writeStatus))...)
+	if err == nil && len(plan.Read) > 0 {
+		return errPodsUnread
+	}
+	return err
+}
+
+// plan returns the plan for a namespace, and announces its notices.
+func (d *deriver) plan(namespace string) (plan derive.Plan) {
+	d.update(func(p *derive.Planner) { plan = p.Plan(namespace) })
+	for _, n := range plan.Notices {
+		d.Logger.Warn("A Service isn't watched as its labels ask", "service", namespace+"/"+n.Service.Name, "reason", n.Reason, "message", n.Message)
+		d.Recorder.Eventf(n.Service, nil, corev1.EventTypeWarning, n.Reason, "Derive", "%s", n.Message)
+	}
+	return plan
+}
+
+// forEach sends a request for each item. It returns the first error, because the others usually have the same
+// cause.
+func forEach[T any](ctx context.Context, items []T, request func(context.Context, T) error) (first error) {
+	for _, item := range items {
+		requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+		if err := request(requestCtx, item); first == nil {
+			first = err
+		}
+		cancel()
+	}
+	return first
+}
+
+func (d *deriver) createPresence(ctx context.Context, p *v1alpha1.Presence) error {
+	switch err := d.API.Create(ctx, p, fieldOwner); {
+	case apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
+		return nil
+	case err != nil:
+		return fmt.Errorf("creating Presence %s: %w", p.Name, err)
+	}
+	d.update(func(planner *derive.Planner) { planner.Put(p) }) // it counts toward the limit before the watch shows it
+	d.Logger.Info("Presence derived", "presence", p.Namespace+"/"+p.Name, "mode", string(p.Spec.Servers.Failover.Mode))
+	return nil
+}
+
+// updatePresence sets the owner and the mode. With the UID, the patch fails if the Presence was recreated.
+func (d *deriver) updatePresence(ctx context.Context, p *v1alpha1.Presence) error {
+	type fields = map[string]any
+	mode := p.Spec.Servers.Failover.Mode
+	patch, err := json.Marshal(fields{
+		"metadata": fields{"uid": p.UID, "ownerReferences": p.OwnerReferences},
+		"spec":     fields{"servers": fields{"failover": fields{"mode": mode}}},
+	})
+	if err != nil {
+		return err
+	}
+	if err := d.API.Patch(ctx, p, client.RawPatch(types.MergePatchType, patch), fieldOwner); client.IgnoreNotFound(err) != nil {
+		return fmt.Errorf("changing Presence %s: %w", p.Name, err)
+	}
+	d.Logger.Info("Derived Presence changed", "presence", p.Namespace+"/"+p.Name, "mode", string(mode))
+	return nil
+}
+
+func (d *deriver) deletePresence(ctx context.Context, p *v1alpha1.Presence) error {
+	deleted, err := Delete(ctx, d.API, p)
+	if !deleted {
+		return err
+	}
+	d.Logger.Info("Derived Presence deleted", "presence", p.Namespace+"/"+p.Name)
+	return d.restoreLabels(ctx, p)
+}
+
+// restoreLabels puts the pods of a deleted Presence back in service if AcceptingLabel keeps them out. The core
+// restores EndpointSlices and readiness gates without a Presence, but not that label.
+func (d *deriver) restoreLabels(ctx context.Context, p *v1alpha1.Presence) error {
+	if p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic || p.Spec.Servers.Service == "" || p.ServiceProblem() != "" {
+		return nil
+	}
+	selector := client.MatchingLabels(labels.Merge(p.Status.FromService.Selector, labels.Set{v1alpha1.AcceptingLabel: "false"}))
+	var all corev1.PodList
+	err := d.Live.List(ctx, &all, client.InNamespace(p.Namespace), selector)
+	for _, pod := range all.Items {
+		err = errors.Join(err, readiness.Pods{API: d.API, Live: d.Live}.SetLabel(ctx, p.Namespace+"/"+pod.Name, pod.UID, "true"))
+	}
+	if err != nil {
+		return fmt.Errorf("setting the label %s to true on the pods of Presence %s: %w", v1alpha1.AcceptingLabel, p.Name, err)
+	}
+	return nil
+}
+
+// IsManaged reports whether Rollcall has created a Presence for a Service, and so may delete it.
+func IsManaged(p *v1alpha1.Presence) bool { return derive.IsManaged(p) }
+
+// Delete deletes a derived Presence, but no newer one with the same name. It reports whether the Presence
+// still existed.
+func Delete(ctx context.Context, api client.Writer, p *v1alpha1.Presence) (deleted bool, err error) {
+	object := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name}}
+	switch err := api.Delete(ctx, object, client.Preconditions{UID: &p.UID}); {
+	case apierrors.IsNotFound(err), apierrors.IsConflict(err):
+		return false, nil
+	case err != nil:
+		return false, fmt.Errorf("deleting Presence %s/%s: %w", p.Namespace, p.Name, err)
+	}
+	return true, nil
+}
+
+func (d *deriver) readPod(ctx context.Context, key client.ObjectKey) error {
+	var pod corev1.Pod
+	switch err := d.Live.Get(ctx, key, &pod); {
+	case apierrors.IsNotFound(err):
+		return nil
+	case err != nil:
+		return fmt.Errorf("reading pod %s: %w", key.Name, err)
+	}
+	d.update(func(p *derive.Planner) { p.PutSpec(&pod) })
+	return nil
+}
+
+// writeStatus writes status.fromService by server-side apply.
+func (d *deriver) writeStatus(ctx context.Context, s derive.Status) error {
+	status := ac.PresenceStatus()
+	raw, err := json.Marshal(s.Settings) // an apply configuration has the same JSON
+	if err == nil {
+		err = json.Unmarshal(raw, &status.FromService)
+	}
+	if err == nil {
+		config := ac.Presence(s.Presence.Name, s.Presence.Namespace).WithUID(s.Presence.UID).WithStatus(status)
+		err = d.API.Status().Apply(ctx, config, fieldOwner, client.ForceOwnership)
+	}
+	switch {
+	case apierrors.IsNotFound(err):
+		d.update(func(p *derive.Planner) { p.Delete(s.Presence) })
+	case err != nil:
+		return fmt.Errorf("writing the status of Presence %s: %w", s.Presence.Name, err)
+	default:
+		d.update(func(p *derive.Planner) { p.MarkWritten(s) })
+	}
+	return nil
+}

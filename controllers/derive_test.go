@@ -1,0 +1,157 @@
+package controllers
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	eventsv1 "k8s.io/api/events/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// createProbedPod creates a pod of the Service web. Its readiness probe has a secret header.
+func (env *testEnv) createProbedPod(name, path, secret string) *corev1.Pod {
+	env.t.Helper()
+	pod := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: name, Labels: map[string]string{"app": "web"}},
+		Spec: corev1.PodSpec{Containers: []corev1.Container{{
+			Name: "web", Image: "none", Ports: []corev1.ContainerPort{{Name: "web", ContainerPort: 8080}, {Name: "health", ContainerPort: 8081}},
+			ReadinessProbe: &corev1.Probe{PeriodSeconds: 600, TimeoutSeconds: 3, ProbeHandler: corev1.ProbeHandler{HTTPGet: &corev1.HTTPGetAction{
+				Path: path, Port: namedPort("health"), Scheme: corev1.URISchemeHTTPS, HTTPHeaders: []corev1.HTTPHeader{{Name: "X-Token", Value: secret}, {Name: "X-Empty"}},
+			}}},
+		}}},
+	}
+	env.create(pod)
+	return pod
+}
+
+func (env *testEnv) mustDelete(o client.Object) {
+	env.t.Helper()
+	if err := env.api.Delete(env.t.Context(), o, deleteNow); err != nil {
+		env.t.Fatal(err)
+	}
+}
+
+func (env *testEnv) setLabel(o client.Object, key, value string) {
+	env.t.Helper()
+	patch := fmt.Appendf(nil, `{"metadata": {"labels": {%q: %q}}}`, key, value)
+	if err := env.api.Patch(env.t.Context(), o, client.RawPatch(types.MergePatchType, patch)); err != nil {
+		env.t.Fatal(err)
+	}
+}
+
+// waitForProbe waits until the core has accepted a Presence, and agents would send the probe: "PATH SECRET", or
+// "kernel".
+func (env *testEnv) waitForProbe(presence, want string) (p *v1alpha1.Presence) {
+	env.t.Helper()
+	env.eventually(presence+" has the probe "+want, func() bool {
+		if p = env.getPresence(presence); !hasCondition(p, v1alpha1.ConditionAccepted, "True", v1alpha1.ReasonHonoured) {
+			return false
+		}
+		probe := p.Resolved().Spec.Servers.Probe
+		return probe.Kernel != nil && want == "kernel" || probe.HTTP != nil && probe.HTTP.Path+" "+probe.HTTP.Headers[0].Value == want
+	})
+	return p
+}
+
+func TestServicesAreWatchedWithoutAPresence(t *testing.T) {
+	const derived = "web.derived"
+	env := newTestEnv(t, 0)
+	env.watchesServices = true
+	// The label keeps the other tests' controllers from deleting the derived Presence.
+	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: env.namespace}}
+	env.setLabel(namespace, v1alpha1.InstallationLabel, env.namespace)
+	service := &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
+		Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: namedPort("web")}}},
+	}
+	env.create(service)
+	old := env.createProbedPod("web-old", "ready", "secret-1")
+	first, stopFirst := env.startController("first")
+	p := env.waitForProbe(derived, "/ready secret-1")
+	uid, servers := p.UID, p.Resolved().Spec.Servers
+	if got := fmt.Sprintln(servers.Failover.Mode, &servers.Port, servers.Probe.Port, servers.Probe.Interval.Duration, servers.Overload.AnswerTime.Duration); got != "Advise web 8081 1m0s 3s\n" {
+		t.Errorf("mode, port, probe's port, interval and answer time: %s", got)
+	}
+	if len(p.OwnerReferences) != 1 || p.OwnerReferences[0].UID != service.UID {
+		t.Errorf("the owners are %+v, want the Service", p.OwnerReferences)
+	}
+
+	t.Log("The two writers of the status come to rest")
+	env.eventually("the core is ready", func() bool {
+		p = env.getPresence(derived)
+		return hasCondition(p, v1alpha1.ConditionReady, "True", v1alpha1.ReasonJudging)
+	})
+	env.consistently("the settings stay", time.Second, func() bool { return env.getPresence(derived).Status.FromService != nil })
+	if writers := slices.DeleteFunc(p.ManagedFields, func(f metav1.ManagedFieldsEntry) bool { return f.Subresource != "status" }); len(writers) != 2 {
+		t.Errorf("the status has the field managers %+v, want two", writers)
+	}
+
+	t.Log("A rollout changes the probe")
+	current := env.createProbedPod("web-new", "/readyz", "secret-2")
+	env.waitForProbe(derived, "kernel")
+	env.mustDelete(old)
+	env.waitForProbe(derived, "/readyz secret-2")
+	recorded, err := first.loop.recording.Since(time.Time{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var lines bytes.Buffer
+	if err := recorded.Write(&lines); err != nil || bytes.Contains(lines.Bytes(), []byte("secret-")) || !bytes.Contains(lines.Bytes(), []byte("X-Token")) {
+		t.Errorf("the recording must have the header without its value (error: %v)", err)
+	}
+
+	t.Log("Only the secret changes, while no controller runs")
+	stopFirst()
+	env.mustDelete(current)
+	current = env.createProbedPod("web-newer", "/readyz", "secret-3")
+	_, stopSecond := env.startController("second")
+	env.waitForProbe(derived, "/readyz secret-3")
+
+	t.Log("Labels set the mode")
+	env.setLabel(namespace, v1alpha1.ModeLabel, "automatic")
+	env.eventually("the mode is Automatic", func() bool { return env.getPresence(derived).Status.Mode == "Automatic" })
+	env.setLabel(service, v1alpha1.ModeLabel, "on")
+	env.eventually("an unknown mode is reported, and advises", func() bool {
+		var events eventsv1.EventList
+		return env.api.List(t.Context(), &events, client.InNamespace(env.namespace)) == nil && env.getPresence(derived).Status.Mode == "Advise" &&
+			slices.ContainsFunc(events.Items, func(e eventsv1.Event) bool { return e.Reason == "UnknownMode" && e.Regarding.UID == service.UID })
+	})
+	if env.getPresence(derived).UID != uid {
+		t.Error("the derived Presence was recreated, and has lost its history")
+	}
+
+	t.Log("A user's Presence wins while it exists")
+	own := &v1alpha1.Presence{
+		ObjectMeta: metav1.ObjectMeta{Namespace: env.namespace, Name: "web"},
+		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web"}},
+	}
+	env.create(own)
+	env.waitForProbe("web", "/readyz secret-3")
+	env.eventually("the derived Presence is gone", func() bool { return env.getPresence(derived).UID == "" })
+	change := `{"spec": {"servers": {"service": null, "port": 80, "selector": {"matchLabels": {"app": "other"}}}}}`
+	if err := env.api.Patch(t.Context(), own, client.RawPatch(types.MergePatchType, []byte(change))); err != nil {
+		t.Fatal(err)
+	}
+	env.eventually("a Presence with a selector has no settings", func() bool { return env.getPresence("web").Status.FromService == nil })
+	env.waitForProbe(derived, "/readyz secret-3")
+
+	t.Log("Turning the switch off deletes the Presence, and leaves no pod out of service")
+	env.setLabel(service, v1alpha1.ModeLabel, "Automatic")
+	env.eventually("the mode is Automatic", func() bool { return env.getPresence(derived).Status.Mode == "Automatic" })
+	stopSecond()
+	env.setLabel(current, v1alpha1.AcceptingLabel, "false")
+	env.watchesServices = false
+	env.startController("third")
+	env.eventually("the derived Presence is gone", func() bool { return env.getPresence(derived).UID == "" && env.acceptingLabel(current.Name) == "true" })
+	if env.getPresence("web").UID != own.UID {
+		t.Error("the user's Presence is gone")
+	}
+}
