@@ -60,6 +60,8 @@ crds:
 controller:
   # -- Number of controllers. One leads, and the others are ready to take over.
   replicas: 2
+  # -- Derive a Presence from each Service. It advises, unless the label `rollcall.dev/mode` of the Service or its namespace is `Automatic` or `Off`.
+  watchServices: false
   # -- Allow the controllers to patch nodes. `onDead: {mode: Taint}` of a Presence of nodes needs it.
   taintNodes: false
   # -- Allow the controllers to write the condition rollcall.dev/Dead to the status of nodes. Other tools can use it to fence dead nodes.

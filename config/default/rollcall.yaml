@@ -2947,6 +2947,7 @@ rules:
     - list
     - watch
     - create
+    - delete
   - apiGroups:
     - rollcall.dev
     resources:
@@ -4773,6 +4774,35 @@ spec:
       message: "of a pod Rollcall's controller may change the label rollcall.dev/accepting only"
       reason: Forbidden
 ---
+# Source: rollcall/templates/controller/derived.yaml
+# RBAC can't tell derived Presences from users' own. This policy does: a controller can only change and
+# delete derived ones. It doesn't apply to the status.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: rollcall-deriver.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: deriver
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [rollcall.dev]
+        apiVersions: ["*"]
+        resources: [presences]
+        operations: [UPDATE, DELETE]
+  matchConditions:
+    - name: by-the-controller
+      expression: request.userInfo.username == 'system:serviceaccount:rollcall-system:rollcall-controller'
+  validations:
+    - expression: "oldObject.metadata.?labels[?'rollcall.dev/derived'].orValue('') == 'true'"
+      message: Rollcall's controller may only change and delete derived Presences
+      reason: Forbidden
+---
 # Source: rollcall/templates/endpointslices/restriction.yaml
 # RBAC can't restrict fields. This policy does: a controller can only change one annotation and one
 # label of an EndpointSlice. With permission to change addresses, it could receive any Service's traffic.
@@ -4907,6 +4937,21 @@ metadata:
     helm.sh/chart: rollcall-0.1.0
 spec:
   policyName: rollcall-controller.rollcall-system
+  validationActions: [Deny]
+---
+# Source: rollcall/templates/controller/derived.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: rollcall-deriver.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: deriver
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  policyName: rollcall-deriver.rollcall-system
   validationActions: [Deny]
 ---
 # Source: rollcall/templates/endpointslices/restriction.yaml

@@ -7,7 +7,9 @@ metadata:
 rules:
   - apiGroups: [rollcall.dev]
     resources: [presences]
-    verbs: [get, list, watch, create] # create: the default Presences, at the first start
+    # create: the default Presences, and derived ones. delete: derived ones, also after --watch-services is
+    # turned off. The chart's ValidatingAdmissionPolicy protects the others.
+    verbs: [get, list, watch, create, delete]
   - apiGroups: [rollcall.dev]
     resources: [failovers]
     verbs: [get, list, watch, create, delete] # delete: old Failovers, beyond the history limit
@@ -21,7 +23,7 @@ rules:
     resources: [nodes, services] # Services: whether they select that label
     verbs: [get, list, watch]
   - apiGroups: [""]
-    resources: [namespaces] # their label rollcall.dev/failover
+    resources: [namespaces] # their labels rollcall.dev/failover, /mode and /installation
     verbs: [get, list, watch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices] # which Services route to a pod, and whether it is out of service
@@ -53,6 +55,16 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [patch] # the annotation out-of-service.rollcall.dev/NAMESPACE, and the label rollcall.dev/resync
+---
+# For the controller, with --watch-services.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-deriver
+rules:
+  - apiGroups: [rollcall.dev]
+    resources: [presences]
+    verbs: [patch] # the mode and the owner of derived Presences
 ---
 # For the controller, if a Presence of nodes has onDead: {mode: Taint}.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -154,6 +154,7 @@ func TestPresenceBelongsToInstallationOfItsNamespace(t *testing.T) {
 func TestExtraControllerPermissionsAreOptIn(t *testing.T) {
 	for _, tt := range []struct{ value, role, resource, verb string }{
 		{"taintNodes", "rollcall-tainter", "nodes", "patch"},
+		{"watchServices", "rollcall-deriver", "presences", "patch"},
 		{"nodeCondition", "rollcall-marker", "nodes/status", "patch"},
 		{"evictServers", "rollcall-evicter", "pods/eviction", "create"},
 		{"readinessGates", "rollcall-gatekeeper", "pods/status", "patch"},
@@ -165,7 +166,7 @@ func TestExtraControllerPermissionsAreOptIn(t *testing.T) {
 				for _, rule := range rules {
 					resources, _, _ := unstructured.NestedStringSlice(rule.(map[string]any), "resources")
 					verbs, _, _ := unstructured.NestedStringSlice(rule.(map[string]any), "verbs")
-					if slices.Contains(resources, tt.resource) && slices.Contains(verbs, tt.verb) && (!want || o.GetName() != tt.role+"."+releaseNamespace) {
+					if slices.Contains(resources, tt.resource) && slices.Contains(verbs, tt.verb) && o.GetName() != "rollcall-edit."+releaseNamespace && (!want || o.GetName() != tt.role+"."+releaseNamespace) {
 						t.Errorf("controller.%s=%s: %s has the permission to %s %s", tt.value, set, o.GetName(), tt.verb, tt.resource)
 					}
 				}

@@ -48,7 +48,7 @@ func TestComponentsHaveOnlyNeededPermissions(t *testing.T) {
 		"create /pods " + releaseNamespace, "delete /pods", "create /pods/exec", "create /pods/eviction", "patch /pods/status", "get /nodes/proxy", "patch /nodes",
 		"patch apps/deployments " + releaseNamespace, "patch apps/statefulsets", "patch apps/daemonsets " + releaseNamespace,
 		"create rbac.authorization.k8s.io/rolebindings", "escalate rbac.authorization.k8s.io/clusterroles", "impersonate /users",
-		"patch rollcall.dev/presences", "delete rollcall.dev/presences", "impersonate rollcall.dev/presences/clients",
+		"patch rollcall.dev/presences", "deletecollection rollcall.dev/presences", "impersonate rollcall.dev/presences/clients",
 	}
 	for _, tt := range []struct {
 		component string
@@ -64,6 +64,9 @@ func TestComponentsHaveOnlyNeededPermissions(t *testing.T) {
 		t.Run(tt.component, func(t *testing.T) {
 			for _, permission := range tt.needs {
 				harness.Eventually(t, "the part has the permission to "+permission, func() bool { return isAllowed(tt.component, permission) })
+			}
+			if tt.component != "controller" { // see TestControllerCanChangeOnlyDerivedPresences
+				tt.refused = append(tt.refused, "delete rollcall.dev/presences")
 			}
 			for _, permission := range append(tt.refused, forbiddenForAll...) {
 				if isAllowed(tt.component, permission) {

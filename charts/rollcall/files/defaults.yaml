@@ -10,6 +10,7 @@ controller.nodeCondition: false
 controller.recording:
   memory: 64Mi
   time: 1h
+controller.watchServices: false
 endpointSlices:
   admission: auto
   webhookPort: 9443

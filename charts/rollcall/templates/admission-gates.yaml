@@ -70,8 +70,14 @@ spec:
     # A Presence without "divert" uses EndpointSlices if the installation can.
     - name: by-readiness-gate
       expression: >-
-        has(params.spec.servers) && !has(params.spec.servers.probe.mqtt)
+        has(params.spec.servers) && (has(params.spec.servers.service) || !has(params.spec.servers.probe.mqtt))
         && params.spec.servers.?failover.?divert.orValue('{{ if include "rollcall.slices.admission" . }}EndpointSlice{{ else }}ReadinessGate{{ end }}') == 'ReadinessGate'
+    # The controller copies the selector of servers.service into the status.
+    - name: selected-by-the-service
+      expression: >-
+        !params.spec.?servers.?service.hasValue()
+        || params.?status.?fromService.?service == params.spec.servers.?service && has(params.status.fromService.selector)
+        && params.status.fromService.selector.all(k, object.metadata.?labels[?k] == optional.of(params.status.fromService.selector[k]))
     - name: has-the-labels
       expression: >-
         params.spec.?servers.?selector.?matchLabels.orValue({}).all(k,
@@ -108,8 +114,12 @@ metadata:
   {{- include "rollcall.clusterMetadata" $part | nindent 2 }}
 spec:
   policyName: {{ include "rollcall.clusterName" $part }}
-  # The Presences of the pod's own namespace.
-  paramRef: {selector: {}, parameterNotFoundAction: Allow}
+  # The Presences of the pod's own namespace. Derived ones change no workload.
+  paramRef:
+    selector:
+      matchExpressions:
+        - {key: rollcall.dev/derived, operator: NotIn, values: ["true"]}
+    parameterNotFoundAction: Allow
 {{- end }}
 {{- if or (include "rollcall.gatesNewPods" .) (and (include "rollcall.gates" .) .Values.admissionPolicy.enabled (include "rollcall.hasMutatingPolicies" .)) }}
 {{- $part := list . "open-gates" }}

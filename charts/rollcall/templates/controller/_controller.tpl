@@ -20,6 +20,9 @@ the same pod already has a port called "http". */}}
     {{- if .Values.agent.gossip.hostNetwork }}
     - --gossip-on-nodes
     {{- end }}
+    {{- if .Values.controller.watchServices }}
+    - --watch-services
+    {{- end }}
     {{- if include "rollcall.gatesNewPods" . }}
     - --gate-new-pods
     {{- end }}

@@ -153,6 +153,7 @@ func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, ins
 			}
 		}
 		if installation.Owns(p) && !p.Spec.Servers.Probe.Heartbeats() {
+			admission.InjectsReadinessGate = admission.InjectsReadinessGate && !p.IsDerived() // the policy ignores derived Presences
 			s.Diversion = chooseOutOfServiceMethod(p.Spec.Servers, admission, found, index.candidateServices(p.Namespace, found))
 		}
 	}
