@@ -50,12 +50,18 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	return m, nil
 }
 
+// onlyObserves reports whether a Presence is derived and doesn't act. A stop of its failover changes nothing,
+// and is normal for some Services, such as one with standby pods. So it must not raise an alert.
+func onlyObserves(p *v1alpha1.Presence) bool {
+	return p != nil && p.IsDerived() && p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic
+}
+
 func (m *metrics) observeJudgement(r *judge.Result, took time.Duration) {
 	m.judgementDuration.Observe(took.Seconds())
 	frozen, unbalanced := map[string]int{}, map[string]int{}
 	for _, p := range r.Groups {
 		unbalanced[p.PlanDecision.Balance.Reason]++
-		if b := p.FailoverBrake(r); p.MemberKind != v1alpha1.SubjectClients && p.RejectReason == "" && b.FailoverStopped {
+		if b := p.FailoverBrake(r); p.MemberKind != v1alpha1.SubjectClients && p.RejectReason == "" && b.FailoverStopped && !onlyObserves(p.Presence) {
 			frozen[b.Reason]++
 		}
 	}

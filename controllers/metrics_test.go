@@ -30,6 +30,16 @@ func TestTheMetricSaysWhyFailoverIsStopped(t *testing.T) {
 			}
 		}
 	}
+	derived := func(mode v1alpha1.FailoverMode) *judge.MemberGroup {
+		g := newGroup(v1alpha1.SubjectServers, verdict.BrakeTooManyLost)
+		g.Presence = &v1alpha1.Presence{Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: mode}}}}
+		g.Presence.Labels = map[string]string{v1alpha1.DerivedLabel: "true"}
+		return g
+	}
+	m.observeJudgement(&judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{
+		{Name: "advises"}: derived(v1alpha1.ModeAdvise), {Name: "acts"}: derived(v1alpha1.ModeAutomatic),
+	}}, time.Millisecond)
+	expectGauges(map[string]float64{verdict.BrakeTooManyLost: 1})
 	r := &judge.Result{Groups: map[types.NamespacedName]*judge.MemberGroup{
 		{Name: "a"}: newGroup(v1alpha1.SubjectServers, verdict.BrakeTooFewHealthy),
 		{Name: "b"}: newGroup(v1alpha1.SubjectServers, ""),

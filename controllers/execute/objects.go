@@ -17,6 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
+	"github.com/rollcall-dev/rollcall/internal/controller/derive"
 )
 
 const fieldOwner = client.FieldOwner(effect.FieldManager)
@@ -92,8 +93,9 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 		updated.ResourceVersion = *config.ResourceVersion
 	}
 	// Don't count node Failovers with the outcome Advised. That outcome raises a critical alert, but node
-	// failures are routine, and by default Rollcall only advises on them.
-	if outcome := failover.ProcessingReason(updated); failover.IsFinished(updated) && !e.FailoverAlreadyEnded && (!updated.OfNode() || outcome != v1alpha1.ReasonAdvised) {
+	// failures are routine, and by default Rollcall only advises on them. The same holds for derived Presences.
+	isRoutine := updated.OfNode() || derive.IsDerivedName(updated.Spec.Presence)
+	if outcome := failover.ProcessingReason(updated); failover.IsFinished(updated) && !e.FailoverAlreadyEnded && (!isRoutine || outcome != v1alpha1.ReasonAdvised) {
 		x.metrics.failoversFinished.WithLabelValues(outcome).Inc()
 	}
 	if e.IsUrgentChange {

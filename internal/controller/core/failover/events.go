@@ -8,6 +8,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/derive"
 )
 
 // maxEventNoteLength is how much of a message an Event quotes, in characters.
@@ -39,6 +40,14 @@ func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly
 	}
 	e.Note = fmt.Sprintf("%s: Failover %s %s %s of %s", fo.Spec.Reason, fo.Name, verb, object, fo.Spec.Server)
 	return e
+}
+
+// advisedMessageOf says why a Failover has moved no clients, and how to change that.
+func advisedMessageOf(fo *v1alpha1.Failover) string {
+	if derive.IsDerivedName(fo.Spec.Presence) {
+		return "The mode of the Presence is Advise, so Rollcall moved no clients. To have them moved, give the Service the label " + v1alpha1.ModeLabel + "=Automatic."
+	}
+	return advisedMessage
 }
 
 // endedEvents returns the Kubernetes Event about the outcome of a Failover. In Advise mode it returns

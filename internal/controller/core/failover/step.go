@@ -228,7 +228,7 @@ func (s Step) startMove(fo *v1alpha1.Failover, in StepInput) Step {
 	case in.CancelReason != "":
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, in.CancelReason)
 	case isCreatedByController(fo) && in.FailoverMode == v1alpha1.ModeAdvise:
-		return s.finish(fo, in, v1alpha1.ReasonAdvised, advisedMessage)
+		return s.finish(fo, in, v1alpha1.ReasonAdvised, advisedMessageOf(fo))
 	case isCreatedByController(fo) && in.FailoverMode == v1alpha1.ModeOff:
 		return s.finish(fo, in, v1alpha1.ReasonCancelled, "The mode of the Presence is Off, so Rollcall moves no clients.")
 	case !in.Server.RecordEverSeen:

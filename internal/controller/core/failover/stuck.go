@@ -33,7 +33,7 @@ func (s SeverInput) stuckAfter() time.Duration {
 // trackStuckConnections reconciles a Failover with the reason Stuck. The server stays in service, so there is
 // no directive, and no other server has to be free.
 func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
-	if reason, message := s.stuckFailoverRefusal(in); reason != "" {
+	if reason, message := s.stuckFailoverRefusal(fo, in); reason != "" {
 		return s.finish(fo, in, reason, message)
 	}
 	closed, left := in.severedConnections(), in.Stuck.Count
@@ -82,12 +82,12 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 
 // stuckFailoverRefusal returns the reason and the message with which a Failover with the reason Stuck must
 // end. Both are empty if it may go on.
-func (s Step) stuckFailoverRefusal(in StepInput) (reason, message string) {
+func (s Step) stuckFailoverRefusal(fo *v1alpha1.Failover, in StepInput) (reason, message string) {
 	switch {
 	case in.CancelReason != "":
 		return v1alpha1.ReasonCancelled, in.CancelReason
 	case in.FailoverMode == v1alpha1.ModeAdvise:
-		return v1alpha1.ReasonAdvised, advisedMessage
+		return v1alpha1.ReasonAdvised, advisedMessageOf(fo)
 	case in.FailoverMode != v1alpha1.ModeAutomatic || !in.Sever.Policy.Severs():
 		return v1alpha1.ReasonCancelled, "The Presence doesn't allow Rollcall to close connections."
 	case in.Connections == nil:

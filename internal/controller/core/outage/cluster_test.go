@@ -193,6 +193,18 @@ func (w *testCluster) createAppPresence(app string, policy v1alpha1.FailoverPoli
 	w.createPresence("shop", app, v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, policy)
 }
 
+// deriveWebPresence creates the derived Presence of the Service web, in mode Advise.
+func (w *testCluster) deriveWebPresence() {
+	p := &v1alpha1.Presence{ObjectMeta: objectMeta("shop", "web.derived"), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
+		Service: "web", Overload: v1alpha1.OverloadSpec{Observers: 2}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise},
+	}}}
+	p.Labels = map[string]string{v1alpha1.DerivedLabel: "true"}
+	p.Status.FromService = &v1alpha1.ServiceSettings{
+		Service: "web", Selector: map[string]string{"app": "web"}, Port: intstr.FromInt32(8080), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
+	}
+	w.apply(core.ObjectUpdate{Presence: p})
+}
+
 // createPod creates the pod APP-N. Its address is 10.0.NODE.COUNT.
 func (w *testCluster) createPod(namespace, app string, n int, node string, changes ...func(*corev1.Pod)) {
 	ip := fmt.Sprintf("10.0.%s.%d", node[len(node)-1:], len(w.pods))

@@ -193,6 +193,11 @@ func TestWhichPodsAreMoved(t *testing.T) {
 			w.apply(core.ObjectUpdate{Presence: w.nodesPresence, Deleted: true})
 			w.createAppPresence("web", automaticPolicy)
 		}},
+		"a derived Presence that advises changes nothing": {wantOutOfService: []string{"web/web-2"}, wantSwept: []string{"web-2"}, prepare: (*testCluster).deriveWebPresence},
+		"a derived Presence that advises doesn't override a label": {prepare: func(w *testCluster) {
+			w.createService("web", map[string]string{"app": "web"}, func(s *corev1.Service) { s.Labels = optOutLabels })
+			w.deriveWebPresence()
+		}},
 		"a Presence is Off": {prepare: func(w *testCluster) { w.createAppPresence("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeOff}) }},
 		"a Presence leaves connections open": {wantOutOfService: []string{"web/web-2"}, prepare: func(w *testCluster) {
 			w.createAppPresence("web", v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic, Sever: v1alpha1.SeverPolicy{Mode: v1alpha1.SeverOff}})

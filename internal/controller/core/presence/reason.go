@@ -166,6 +166,9 @@ func noMembersMessage(group *judge.MemberGroup) string {
 	if group.MemberKind == v1alpha1.SubjectNodes {
 		return "No node has the labels of nodes.selector, so Rollcall watches none. List the labels: kubectl get nodes --show-labels"
 	}
+	if service := group.Presence.Spec.Servers.Service; service != "" {
+		return fmt.Sprintf("No pod has the labels that the Service %s selects, so Rollcall watches none. That is normal if it is scaled to zero.", service)
+	}
 	return fmt.Sprintf("No pod in namespace %s has the labels of servers.selector, so Rollcall watches none. List the labels: kubectl get pods -n %s --show-labels",
 		group.Presence.Namespace, group.Presence.Namespace)
 }
