@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/derive"
 )
 
 // statusReasonAdvice returns the problem and the next step for a status.reason that no condition explains.
@@ -28,6 +29,29 @@ func statusReasonAdvice(p *v1alpha1.Presence, reason string) (problem, nextStep 
 			"Find out why the pods hang. To allow more restarts, raise servers.failover.restart.maxPerHour: " + edit
 	}
 	return "", ""
+}
+
+// automaticModeStep says how to switch a Presence of servers to the mode Automatic. The controller would undo
+// an edit of a derived Presence's mode, so that takes a label on its Service.
+func automaticModeStep(namespace, presence, derivedFrom string) string {
+	if derivedFrom != "" {
+		return fmt.Sprintf("label the Service: kubectl label --overwrite service %s -n %s %s=Automatic", derivedFrom, namespace, v1alpha1.ModeLabel)
+	}
+	return fmt.Sprintf("set servers.failover.mode to Automatic: kubectl edit presence %s -n %s", presence, namespace)
+}
+
+// derivedFrom returns the Service of a derived Presence, and "" for other Presences.
+func derivedFrom(p *v1alpha1.Presence) string {
+	if !derive.IsManaged(p) || p.Spec.Servers == nil {
+		return ""
+	}
+	return p.Spec.Servers.Service
+}
+
+// isRoutineForDerived reports whether a derived Presence only advises, or has no pods. Both are normal, and
+// would fill the list of issues with one entry for each Service.
+func isRoutineForDerived(p *v1alpha1.Presence) bool {
+	return derivedFrom(p) != "" && (p.Status.Reason == v1alpha1.ReasonModeAdvise || p.Status.Reason == v1alpha1.ReasonNoMembers)
 }
 
 // otherPortCondition returns the condition Diverted if it says that a Service for another port would go on

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -56,5 +57,30 @@ func TestStuckFailoverMovesOnlySomeClients(t *testing.T) {
 	fo := newFailover("web-1-x", v1alpha1.FailoverStuck, testNow, v1alpha1.FailoverStatus{Moved: 3, Pending: 4, Conditions: failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")})
 	if got := describeFailoverProgress(&fo); !strings.Contains(got, "wait for a hung process: 3 have left, 4 still wait. The pod stays in service.") {
 		t.Error(got)
+	}
+}
+
+func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
+	presence := func(name, derived string, from *v1alpha1.ServiceSettings) v1alpha1.Presence {
+		return v1alpha1.Presence{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: name, Labels: map[string]string{v1alpha1.DerivedLabel: derived}},
+			Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Service: "web", Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAdvise}}},
+			Status: v1alpha1.PresenceStatus{
+				FromService: from, Reason: v1alpha1.ReasonModeAdvise, Conditions: []metav1.Condition{{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue}},
+			},
+		}
+	}
+	settings := &v1alpha1.ServiceSettings{Service: "web", Selector: map[string]string{"app": "web"}}
+	all := serverPresences(&v1alpha1.PresenceList{Items: []v1alpha1.Presence{presence("a.derived", "true", settings), presence("unread", "", nil), presence("web", "", settings)}})
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: settings.Selector}}
+	if p := presenceForPod(all, pod); p == nil || p.Name != "web" || presenceForPod(all, &corev1.Pod{}) != nil {
+		t.Errorf("got %+v, want the user's Presence, and only for the pods of the Service", p)
+	}
+	if issues := findIssues(all, nil, nil); len(issues) != 1 || issues[0].PresenceName != "shop/web" {
+		t.Errorf("got the issues %+v, want only that of the user's Presence", issues)
+	}
+	const want = "To have it act, label the Service: kubectl label --overwrite service web -n shop rollcall.dev/mode=Automatic"
+	if got := failoverBlockedIssue(&all[1]).NextStep; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

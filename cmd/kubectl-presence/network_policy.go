@@ -116,7 +116,12 @@ func (p *plugin) readProbeEndpoints(ctx context.Context, c *clusterClient, name 
 		return c.wrapAPIError("reading presence/"+name, err)
 	case s.Presence.Spec.Servers == nil:
 		return commandErrorf("presence/%s has no spec.servers, so agents probe no pods for it. Name a Presence of servers", name)
+	case s.Presence.ServiceProblem() != "":
+		return commandErrorf("agents probe no pods for presence/%s. %s", name, strings.TrimSuffix(s.Presence.ServiceProblem(), "."))
+	case s.Presence.Resolved().Spec.Servers.Probe.Kernel != nil:
+		return commandErrorf("presence/%s relies on the kernel's evidence. Agents send it no probes, so it needs no NetworkPolicy", name)
 	}
+	s.Presence = s.Presence.Resolved()
 	var servers, agents corev1.PodList
 	if err := c.listInNamespace(ctx, "pods", c.namespace, &servers); err != nil {
 		return err

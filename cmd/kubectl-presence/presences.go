@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -13,12 +12,14 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// serverPresences returns the Presences that have spec.servers, the oldest first.
+// serverPresences returns the Presences that select servers, in the order of their claim to a pod. They are
+// resolved, so don't write them back.
 func serverPresences(all *v1alpha1.PresenceList) []v1alpha1.Presence {
-	servers := slices.DeleteFunc(all.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil })
-	slices.SortFunc(servers, func(a, b v1alpha1.Presence) int {
-		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
-	})
+	servers := slices.DeleteFunc(all.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil || p.ServiceProblem() != "" })
+	for i := range servers {
+		servers[i] = *servers[i].Resolved()
+	}
+	slices.SortFunc(servers, func(a, b v1alpha1.Presence) int { return v1alpha1.ComparePrecedence(&a, &b) })
 	return servers
 }
 

@@ -20,7 +20,7 @@ import (
 type serverKubeObjects struct {
 	client.ObjectKey
 	pod       *corev1.Pod         // nil if the pod doesn't exist
-	presences []v1alpha1.Presence // all Presences of servers in the namespace, the oldest first
+	presences []v1alpha1.Presence // the result of serverPresences for the namespace
 	failovers []v1alpha1.Failover // the server's Failovers, the newest first
 	// removedFromServices are the Services that Rollcall has taken the pod out of.
 	removedFromServices []string

@@ -50,7 +50,7 @@ func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, la
 				inactive = &presenceIssue{Problem: "There is no controller.", NextStep: checkControllerHint}
 			}
 			issues = append(issues, unhealthyIssue(p, healthy, inactive, failovers))
-		case inactive != nil:
+		case inactive != nil && !isRoutineForDerived(p):
 			issues = append(issues, *inactive)
 		}
 	}
@@ -78,11 +78,10 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		c.Problem, c.NextStep = splitProblemAndNextStep(obstacle)
 		return c
 	}
-	setting := "servers.failover.mode"
+	enableHint := "To have it act, " + automaticModeStep(p.Namespace, p.Name, derivedFrom(p))
 	if p.Spec.Nodes != nil {
-		setting = "nodes.failover.mode"
+		enableHint = fmt.Sprintf("To have it act, set nodes.failover.mode to Automatic: kubectl edit presence %s -n %s", p.Name, p.Namespace)
 	}
-	enableHint := fmt.Sprintf("To have it act, set %s to Automatic: kubectl edit presence %s -n %s", setting, p.Name, p.Namespace)
 	switch r := cmp.Or(reason, remainingReason(p)); r {
 	case "":
 		return nil
@@ -152,7 +151,7 @@ var nodeNextStepByReason = map[string]string{
 // nextStepPattern matches the part of a condition's message that tells the user what to do. A condition has no
 // separate field for this, so an instruction is recognized by its first word.
 // TestInstructionsInMessagesAreRecognized finds first words that are missing here.
-var nextStepPattern = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|List|Look|Recreate|Remove|Restart|Run|Set|To)\b.*)$`)
+var nextStepPattern = regexp.MustCompile(`(?:^|\. )((?:Add|Change|Check|Create|Delete|List|Look|Recreate|Remove|Restart|Run|Set|To)\b.*)$`)
 
 // splitProblemAndNextStep splits a condition's message into the problem and the instruction for the user.
 func splitProblemAndNextStep(message string) (problem, nextStep string) {

@@ -58,6 +58,8 @@ type serverReport struct {
 	ServerName   string `json:"server"`
 	PresenceName string `json:"presence,omitempty"`
 	FailoverMode string `json:"mode,omitempty"`
+	// DerivedFrom is the Service that the Presence is derived from. It is empty for a user's Presence.
+	DerivedFrom string `json:"derivedFrom,omitempty"`
 	// StateFromPresence is the server's state according to the status of its Presence. It is nil if that couldn't be
 	// read.
 	StateFromPresence *reportedServerState `json:"status,omitempty"`
@@ -181,6 +183,7 @@ func (r *serverReport) fillFromKubeObjects(s *serverKubeObjects) *v1alpha1.Prese
 		return nil
 	}
 	r.PresenceName, r.FailoverMode = presence.Namespace+"/"+presence.Name, string(presence.Spec.Servers.Failover.Mode)
+	r.DerivedFrom = derivedFrom(presence)
 	r.StateFromPresence = serverStateFromPresence(presence, s.Name)
 	if _, ok := presence.Annotations[v1alpha1.PausedAnnotation]; ok {
 		r.PausedObjects = append(r.PausedObjects, "presence/"+presence.Name)

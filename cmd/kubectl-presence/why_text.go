@@ -186,8 +186,8 @@ func (r *serverReport) describeFailoverPolicy() string {
 		}
 		return fmt.Sprintf("Presence %s has the mode Automatic: Rollcall moves clients off a server that is Overloaded or Dead.", presence)
 	case v1alpha1.ModeAdvise:
-		return fmt.Sprintf("Presence %s has the mode Advise: Rollcall records what it would do, and moves no clients. To have them moved, set servers.failover.mode to Automatic: kubectl edit presence %s -n %s",
-			presence, presence, namespace)
+		return fmt.Sprintf("Presence %s has the mode Advise: Rollcall records what it would do, and moves no clients. To have them moved, %s",
+			presence, automaticModeStep(namespace, presence, r.DerivedFrom))
 	case v1alpha1.ModeOff:
 		return fmt.Sprintf("Presence %s has the mode Off: Rollcall moves no clients.", presence)
 	}

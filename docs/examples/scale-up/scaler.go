@@ -96,10 +96,10 @@ func (s *scaler) statefulSetOf(ctx context.Context, namespace, presence string) 
 	if err := s.Get(ctx, client.ObjectKey{Namespace: namespace, Name: presence}, &p); err != nil {
 		return nil, err
 	}
-	if p.Spec.Servers == nil {
+	if p.Spec.Servers == nil || p.ServiceProblem() != "" {
 		return nil, fmt.Errorf("presence %s/%s doesn't select servers", namespace, presence)
 	}
-	selector, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)
+	selector, err := metav1.LabelSelectorAsSelector(&p.Resolved().Spec.Servers.Selector)
 	if err != nil {
 		return nil, err
 	}

@@ -31,6 +31,7 @@ func (r *Recording) prepareSettings(change func(*v1alpha1.Presence) error) (*cha
 		if err := s.applyTo(changed); err != nil {
 			return nil, err
 		}
+		p, changed = p.Resolved(), changed.Resolved()
 		if l := (probeLimitChange{probeLimits(p.Spec.Servers.Overload), probeLimits(changed.Spec.Servers.Overload)}); l.recorded != l.changed {
 			byPresence[p.Namespace+"/"+p.Name] = l
 		}
@@ -70,6 +71,8 @@ func (s *changedSettings) applyTo(p *v1alpha1.Presence) error {
 			s.addCaveat(fmt.Sprintf("The replay keeps servers.%s of Presence %s, because the recording doesn't have what other probes would have seen.", field, key))
 		}
 	}
+	keep("service", changed.Service == original.Servers.Service)
+	changed.Service = original.Servers.Service
 	keep("selector", equality.Semantic.DeepEqual(changed.Selector, original.Servers.Selector))
 	keep("port", changed.Port == original.Servers.Port)
 	keep("probe", equality.Semantic.DeepEqual(cluster.WithoutPasswords(changed.Probe), cluster.WithoutPasswords(original.Servers.Probe)))

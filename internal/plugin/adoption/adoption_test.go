@@ -76,6 +76,9 @@ func TestPlansMatchGoldenFiles(t *testing.T) {
 		{"a-liveness-probe-and-another-problem", replaceProbe, withLivenessProbe(deploymentState(), withRestart, func(p *v1alpha1.Presence) { p.Status.Reason = "NotGated" }), nil},
 		{"a-liveness-probe-and-no-controller", replaceProbe, withLivenessProbe(deploymentState(), withRestart, func(p *v1alpha1.Presence) { p.Generation = 2 }), nil},
 		{"a-liveness-probe-in-mode-advise", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Mode = v1alpha1.ModeAdvise }), nil},
+		{"a-liveness-probe-and-a-derived-presence", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) {
+			p.Labels, p.Spec.Servers.Service = map[string]string{v1alpha1.DerivedLabel: "true"}, "web"
+		}), nil},
 		{"a-liveness-probe-without-a-presence", replaceProbe, deploymentState(), nil},
 		{"a-liveness-probe-of-one-pod", replaceProbe, withLivenessProbe(deploymentState()), func(s *State) { s.Pods = s.Pods[:1] }},
 		{"a-liveness-probe-with-divert-none", replaceProbe, withLivenessProbe(deploymentState(), func(p *v1alpha1.Presence) { p.Spec.Servers.Failover.Divert = v1alpha1.DivertNone }), nil},

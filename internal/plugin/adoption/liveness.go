@@ -142,11 +142,20 @@ func (p *planner) planLivenessProbeRemoval() error {
 	return nil
 }
 
+// errDerivedPresence refuses to let restarts depend on a derived Presence. A label or a Helm value can delete
+// it, and nothing would then restart a hung pod.
+func errDerivedPresence(presence *v1alpha1.Presence) error {
+	return fmt.Errorf("presence/%s is derived and may disappear, so it can't replace a liveness probe. Create a Presence with servers.service: %s, and run this command again",
+		presence.Name, presence.Spec.Servers.Service)
+}
+
 // checkCanRestartHungPods returns an error if Rollcall wouldn't restart a hung pod.
 func (p *planner) checkCanRestartHungPods(presence *v1alpha1.Presence) error {
 	switch {
 	case presence == nil:
 		return fmt.Errorf("no Presence selects the pods of service/%s, so Rollcall wouldn't restart them. Create one first", p.Service.Name)
+	case presence.IsDerived():
+		return errDerivedPresence(presence)
 	case presence.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:
 		return fmt.Errorf("presence/%s has failover.mode: %s, so Rollcall wouldn't restart a hung pod. Set the mode to %s, and run this command again",
 			presence.Name, presence.Spec.Servers.Failover.Mode, v1alpha1.ModeAutomatic)
@@ -258,6 +267,12 @@ func presenceRef(presence *v1alpha1.Presence) ObjectRef {
 func (p *planner) addLivenessProbePatches(patches []ManifestPatch) ([]ManifestPatch, error) {
 	presence := p.findPresence()
 	if presence == nil {
+		return patches, nil
+	}
+	if presence.IsDerived() && !p.Undo {
+		if p.ReplaceLivenessProbe {
+			return nil, errDerivedPresence(presence)
+		}
 		return patches, nil
 	}
 	restartAfter := time.Duration(0)
