@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/rollcall-dev/rollcall/server/session"
 )
 
 // Go uses Multipath TCP by default. Older kernels reject options of the event loops on such
@@ -19,5 +21,22 @@ func TestListenersDoNotUseMultipathTCP(t *testing.T) {
 	}
 	if err != nil || protocol != unix.IPPROTO_TCP {
 		t.Errorf("The listener's protocol is %d (%v), want TCP, %d", protocol, err, unix.IPPROTO_TCP)
+	}
+}
+
+func TestLoopsAcceptConnectionsWhenTheirFirstBytesArrive(t *testing.T) {
+	listeners := New(testConfig(session.NewClock(nil)))
+	listener, err := listeners.listen(Plain, "127.0.0.1:0", Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	loops, err := listeners.listenPlain(listener)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer loops.Close()
+	seconds, err := unix.GetsockoptInt(loops.(*eventLoopGroup).listenFD, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT)
+	if err != nil || seconds != 1 {
+		t.Errorf("The kernel holds a silent connection back for %d s (%v), want 1 s", seconds, err)
 	}
 }

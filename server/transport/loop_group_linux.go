@@ -70,6 +70,9 @@ func (g *eventLoopGroup) takeOverListenerFD() error {
 		if g.listenFD, setErr = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0); setErr != nil {
 			return
 		}
+		// The kernel holds a new connection back until its first bytes arrive, or for about a second. So a loop
+		// wakes once for a connect instead of twice. The server also works without this option.
+		_ = unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1)
 		setErr = errors.Join(
 			unix.SetsockoptInt(g.listenFD, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
 			unix.SetsockoptInt(g.listenFD, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1),
