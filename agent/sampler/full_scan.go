@@ -45,6 +45,7 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) (socketh
 	}
 	w.onFullScan()
 	w.busyConns.StartScan()
+	w.waitingConns.startScan()
 	scan := w.healthTracker.StartScan(now)
 	// List the listening sockets first, which is fast, to learn which IP versions the server uses. Listing
 	// connections costs one search per IP version, and most servers use only one.
@@ -94,6 +95,7 @@ func (w *serverWatcher) scanConns(ctx context.Context, scan *sockethealth.Scan, 
 		case slices.Contains(w.target.OtherPorts, c.Port):
 			w.clients.onOtherPorts++
 		}
+		w.waitingConns.considerConn(c)
 		w.stuckFinder.considerConn(c)
 		if c.Local.Port() != w.target.Port {
 			return

@@ -117,7 +117,7 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 func suspectServers(presences []v1alpha1.Presence) map[string]bool {
 	all := map[string]bool{}
 	for i := range presences {
-		p := &presences[i]
+		p := presences[i].Resolved()
 		if p.Spec.Servers == nil || p.Spec.Servers.Probe.Heartbeats() {
 			continue
 		}

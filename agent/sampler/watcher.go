@@ -118,6 +118,7 @@ type serverWatcher struct {
 	lastReportedObservation wire.Observation
 	connCountChangedAt      time.Time
 	busyConns               sockethealth.BusyCounter
+	waitingConns            waitingConnCounter
 }
 
 // run observes the server until ctx ends.
@@ -282,6 +283,7 @@ func (w *serverWatcher) reportScanResult(result sockethealth.ScanResult, now tim
 	}
 	counts := w.clientCountsToReport(now)
 	o.Connections, o.OtherPortConnections = &counts.onMainPort, counts.onOtherPorts
+	o.WaitingConnections = w.waitingConns.finishScan(now, w.isServerSuspect() || o.Result == wire.ProbeInputUnread || o.Result == wire.ProbeAcceptQueueFull)
 	o.BusyConnections = w.busyConns.FinishScan(now, w.isMovingClients())
 	w.reportObservation(o, now)
 }

@@ -23,6 +23,7 @@ type reportEntry struct {
 	responseMicros, queueDelayMicros int64
 	serverConnectionCount            int // -1 if unknown
 	busyConnectionCount              int
+	waitingConnectionCount           int
 	serverLoadPercent                int
 	resourcePressure                 string
 	workProgress                     wire.WorkProgress
@@ -82,7 +83,7 @@ func observationEntry(o record.Observation) reportEntry {
 	}
 	return reportEntry{
 		agentBootTime: o.ObserverBootTime, reportSeq: o.Seq, reportedState: string(o.Result), stateChangedAt: o.Since, observerNode: o.Node, observerZone: o.Zone,
-		serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.ObserverUnhealthyScore > 0,
+		waitingConnectionCount: o.WaitingConnections, serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.ObserverUnhealthyScore > 0,
 		responseMicros: o.AnswerTimeMicros, queueDelayMicros: o.QueueDelayMicros, serverConnectionCount: connections, serverLoadPercent: o.Load, resourcePressure: o.Pressure.Kind, workProgress: o.Progress,
 		busyConnectionCount: o.BusyConnections, otherPortConnectionCount: o.OtherPortConnections, stuckConnections: o.Stuck,
 	}

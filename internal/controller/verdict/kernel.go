@@ -34,6 +34,9 @@ type KernelObservation struct {
 	CannotCloseDetail string `snapshot:"CannotCloseDetail"`
 	// OtherPortConnections is the number of client connections on the other ports that Services route to.
 	OtherPortConnections int `snapshot:"OtherPortConnections"`
+	// WaitingConnections is the number of client connections, on all ports, that a suspect or failed server
+	// doesn't accept or read.
+	WaitingConnections int `snapshot:"WaitingConnections"`
 	// BusyConnections is how many connections of the main port are long-lived and carry requests all the time.
 	BusyConnections int `snapshot:"BusyConnections"`
 	// Stuck describes the connections that wait for one hung process of the server.

@@ -219,6 +219,7 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 	}
 	if report.Connections != nil {
 		k.Connections, k.BusyConnections = *report.Connections, report.BusyConnections
+		k.WaitingConnections = report.WaitingConnections
 	}
 	return k
 }
