@@ -79,6 +79,9 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 		order.After, order.StuckAfter, order.OtherPorts = o.After, o.StuckAfter, o.OtherPorts
 		status.WithSever(order)
 	}
+	if c := s.Cause; c != nil {
+		status.WithCause(ac.HangCause().WithReason(c.Reason).WithMessage(c.Message))
+	}
 	if s.Node != nil {
 		status.WithNode(nodeStatusApplyConfig(s.Node))
 	}

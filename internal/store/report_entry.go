@@ -30,6 +30,7 @@ type reportEntry struct {
 	otherPortConnectionCount         int
 	stuckConnections                 wire.StuckConnections
 	severSweepReport                 wire.SweepReport
+	hangFindings                     wire.HangFindings
 }
 
 // differsFrom reports whether e has changed enough to replace old in etcd. It compares times and counts
@@ -83,7 +84,7 @@ func observationEntry(o record.Observation) reportEntry {
 	}
 	return reportEntry{
 		agentBootTime: o.ObserverBootTime, reportSeq: o.Seq, reportedState: string(o.Result), stateChangedAt: o.Since, observerNode: o.Node, observerZone: o.Zone,
-		waitingConnectionCount: o.WaitingConnections, serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.ObserverUnhealthyScore > 0,
+		waitingConnectionCount: o.WaitingConnections, serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.ObserverUnhealthyScore > 0, hangFindings: o.Hang,
 		responseMicros: o.AnswerTimeMicros, queueDelayMicros: o.QueueDelayMicros, serverConnectionCount: connections, serverLoadPercent: o.Load, resourcePressure: o.Pressure.Kind, workProgress: o.Progress,
 		busyConnectionCount: o.BusyConnections, otherPortConnectionCount: o.OtherPortConnections, stuckConnections: o.Stuck,
 	}

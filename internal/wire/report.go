@@ -72,6 +72,8 @@ type Observation struct {
 	// Stuck describes the connections that wait for one hung process of the server. Only the severer on the
 	// server's node reports it.
 	Stuck StuckConnections `json:"stuck,omitzero"`
+	// Hang is what the severer on the server's node has found out about the cause of a hang.
+	Hang HangFindings `json:"hang,omitzero"`
 	// Detail explains Result, for example "oldest unanswered ping 1.42s old, acknowledged by the kernel".
 	Detail string `json:"detail,omitempty"`
 }

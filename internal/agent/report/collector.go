@@ -140,7 +140,7 @@ func (c *Collector) TakeReport(r *wire.AgentReport) (changedServers map[string]b
 // evaluate other limits. A change of Detail is significant only if the detail is shown to users.
 func hasSignificantChange(a, b wire.Observation, latencyLimit time.Duration) bool {
 	limitMicros := latencyLimit.Microseconds()
-	return a.Result != b.Result || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Pressure.Kind != b.Pressure.Kind || a.Progress != b.Progress || a.Load != b.Load ||
+	return a.Hang != b.Hang || a.Result != b.Result || a.Address != b.Address || a.Incarnation != b.Incarnation || a.Pressure.Kind != b.Pressure.Kind || a.Progress != b.Progress || a.Load != b.Load ||
 		(b.Result == wire.ProbeSocketsUnreadable || b.Result == wire.ProbeMisconfigured) && a.Detail != b.Detail ||
 		(wire.ErrorResponseOf(a.Result, a.Detail) == "") != (wire.ErrorResponseOf(b.Result, b.Detail) == "") ||
 		a.Stuck != b.Stuck || a.BusyConnections != b.BusyConnections || a.OtherPortConnections != b.OtherPortConnections ||

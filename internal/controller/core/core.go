@@ -147,7 +147,7 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 	r := c.judge.Evaluate(judge.Input{
 		Now: now, IsLeader: c.leaderTerm != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory,
 		PodStatusWriteForbidden: c.permissions.isDenied(podStatusPermission), AdmissionProblem: c.admission.failureMessage(), WorkloadsRequiringLabel: c.workloadSelectors.workloadsRequiringLabel(),
-		RecentRestarts: c.evictions.RecentRestarts(now, c.objects),
+		RecentRestarts: c.evictions.RecentRestarts(now, c.objects), FindPeer: c.objects.FindPeer,
 	})
 	c.lastJudgeResult = r
 	wanted, next := c.desiredEffects(r)
@@ -181,6 +181,7 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 	for _, group := range r.Groups {
 		for _, m := range group.PlanDecision.Moves {
 			c.failovers.QueueCreation(now, group.Presence, m, clientCountsAtMoveStart(r, m))
+			c.failovers.NoteCause(m.Server, group.Hangs[m.Server].Cause)
 		}
 	}
 	var outages outage.Decision
@@ -190,7 +191,8 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 	}
 	add(c.failovers.PendingCreationEffects(now), time.Time{})
 	for _, fo := range r.Failovers {
-		if failover.IsFinished(fo) {
+		cause, recheckAt := c.judge.NewCause(r, fo)
+		if add(nil, recheckAt); failover.IsFinished(fo) && cause == nil {
 			continue
 		}
 		if input, known := c.judge.StepInput(r, fo); known {

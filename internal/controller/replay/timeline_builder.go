@@ -222,7 +222,7 @@ func (t *timelineBuilder) addFailoverChanges(r *judge.Result) {
 			f.ClientsToMove = int(*fo.Spec.Count)
 		}
 		if c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing); c != nil {
-			f.State, f.Message = c.Reason, c.Message
+			f.State, f.Message = c.Reason, failover.WithCause(c.Message, fo.Status.Cause)
 		}
 		f.DepartedClients = f.ArrivedClients + f.LostClients
 		if d := r.Servers[f.Server].Record.Drain; d != nil && d.Failover == f.Name {

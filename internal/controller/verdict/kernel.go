@@ -32,6 +32,8 @@ type KernelObservation struct {
 	CPULoadPercent int `snapshot:"Load"`
 	// CannotCloseDetail is the cause of CannotCloseConnections, if it isn't a missing feature of the kernel.
 	CannotCloseDetail string `snapshot:"CannotCloseDetail"`
+	// Hang is what the severer has found out about the cause of a hang.
+	Hang wire.HangFindings `snapshot:"Hang"`
 	// OtherPortConnections is the number of client connections on the other ports that Services route to.
 	OtherPortConnections int `snapshot:"OtherPortConnections"`
 	// WaitingConnections is the number of client connections, on all ports, that a suspect or failed server

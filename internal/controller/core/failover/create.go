@@ -38,6 +38,7 @@ type pendingCreation struct {
 	expiresAt    time.Time           `snapshot:"until"`
 	createFailed bool                `snapshot:"failed"`
 	adviseOnly   bool                `snapshot:"advise"`
+	cause        *v1alpha1.HangCause `snapshot:"cause"`
 }
 
 // QueueCreation queues the creation of a Failover that moves clients off a server. base holds the server's
@@ -89,7 +90,9 @@ func (t *Tracker) HandleCreateResult(now time.Time, r effect.Result, request eff
 	delete(t.pendingCreations, server)
 	t.entries[key].runState.receivers = &c.receivers
 	if p := t.objects.Presence(types.NamespacedName{Namespace: key.Namespace, Name: r.Failover.Spec.Presence}); p != nil {
-		return []effect.Effect{createdEvent(p, r.Failover, c.adviseOnly)}
+		event := createdEvent(p, r.Failover, c.adviseOnly)
+		event.Note = WithCause(event.Note, c.cause)
+		return []effect.Effect{event}
 	}
 	return nil
 }

@@ -67,6 +67,6 @@ func endedEvents(fo *v1alpha1.Failover) []effect.Effect {
 		e.Note = fmt.Sprintf("%s, node %s: %s", c.Reason, fo.Spec.Server, truncate(c.Message, maxEventNoteLength))
 		return []effect.Effect{e}
 	}
-	e.Note = fmt.Sprintf("%s, server %s, %d moved: %s", c.Reason, fo.Spec.Server, fo.Status.Moved, c.Message)
+	e.Note = WithCause(fmt.Sprintf("%s, server %s, %d moved: %s", c.Reason, fo.Spec.Server, fo.Status.Moved, c.Message), fo.Status.Cause)
 	return []effect.Effect{e}
 }

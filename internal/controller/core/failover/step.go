@@ -67,6 +67,8 @@ type StepInput struct {
 	SurplusConnections RebalanceProgress
 	// Stuck is only set if the Failover closes the connections of one hung process.
 	Stuck StuckConnections
+	// Cause is the cause of the hang, or nil if there is nothing to add to the status.
+	Cause *v1alpha1.HangCause
 	// Sever determines whether the severer on the server's node may close the server's connections.
 	Sever SeverInput
 	// SevererReport is the severer's latest report from the Failover's status.severed, or nil. It is more
@@ -187,6 +189,7 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 	s := Step{Status: *fo.Status.DeepCopy(), Progress: progress}
 	s.Status.ObservedGeneration = fo.Generation
 	s.Status.DetectedAt = fo.Spec.DetectedAt
+	s.setCause(in.Cause)
 	if IsFinished(fo) {
 		return s
 	}

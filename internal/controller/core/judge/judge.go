@@ -4,6 +4,7 @@ package judge
 
 import (
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -84,6 +85,8 @@ type Input struct {
 	// StoreUnavailableFor is how long etcd hasn't answered.
 	StoreUnavailableFor time.Duration
 	Inventory           *cluster.Inventory
+	// FindPeer returns what is behind an address. If it is nil, peers are named by their addresses.
+	FindPeer func(netip.AddrPort) cluster.Peer
 	// PodStatusWriteForbidden is true if the controller may not write the status of pods.
 	PodStatusWriteForbidden bool
 	// AdmissionProblem explains why EndpointSlices can't take pods out of service. It is empty if no problem

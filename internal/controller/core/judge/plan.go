@@ -92,6 +92,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 		ServiceLacksAcceptingLabel: e.IsApplicationServer && !group.Diversion.CanDivertFrom(p),
 		QueueDelay:                 queueDelay(s), AnswerTime: medianAnswerTime(e.Observations), Load: loadPercent(&e),
 	}
+	server.Verdict.FailureProven = v.FailureProven && !group.Hangs[p.Name].holdsClients() // package plan acts only on proven failures
 	server.Terminating, server.WhyNotReplaced = p.Terminating, whyNotReplaced(p)
 	server.MayRejectOnlyProbes = v.State == verdict.Dead && p.Ready && !e.Kernel.ShowsPortClosed(r.Controller.Now)
 	if e.NodeFailed {

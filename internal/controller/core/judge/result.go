@@ -81,6 +81,9 @@ type MemberGroup struct {
 	StuckServers       []StuckServer `snapshot:"StuckServers"`
 	StuckBlockedReason string        `snapshot:"StuckBlocked"`
 
+	// Hangs has the servers that are Overloaded or have a hung process.
+	Hangs map[string]Hang `snapshot:"HangCauses"`
+
 	// ImpairedSeverers are the severers that would be unable to close the connections to a failed node. It is
 	// only set for Presences of nodes.
 	ImpairedSeverers []failover.SevererReport `snapshot:"UnableSeverers"`

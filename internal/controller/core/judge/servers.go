@@ -59,7 +59,9 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		}
 	}
 	j.updateAnswerTimeBaseline(group, all, w.Now)
+	j.explainHangs(in, group)
 	j.planMoves(r, group, all, failovers)
+	group.readmitServersWithSharedPeer()
 }
 
 // gatherEvidence collects everything that is known about one server.

@@ -24,6 +24,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 	in = failover.StepInput{
 		Now: r.Controller.Now, Server: r.Servers[server], TakeoversFromIncarnation: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
 	}
+	in.Cause, _ = j.NewCause(r, fo)
 	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
 		in.Directive = &d
 	}
@@ -76,6 +77,8 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 		in.CancelReason = "The server is paused. To end this, run: kubectl presence resume pod/" + fo.Spec.Server + " -n " + fo.Namespace
 	case !exists && !isMoving:
 		in.CancelReason = "The Presence selects no pod of this name."
+	case failover.IsForHang(fo) && group.Hangs[server].IsPeerShared:
+		in.CancelReason = group.sharedPeerMessage(server)
 	case fo.Trims() && in.Connections == nil:
 		in.CancelReason = "spec.keep doesn't work for heartbeat servers. Remove it."
 	case fo.Trims() && fo.Spec.Reason == v1alpha1.FailoverRebalance && (rebalance == nil || rebalance.Mode != v1alpha1.ModeAutomatic):

@@ -126,6 +126,8 @@ func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set condi
 	switch {
 	case group.MemberKind == v1alpha1.SubjectClients:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
+	case group.SharedPeerMessage() != "" && (!brake.FailoverStopped || brake.Reason == verdict.BrakeTooManyLost || brake.Reason == verdict.BrakeTooFewHealthy):
+		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonSharedPeer, strings.TrimSpace(brake.Message+" "+group.SharedPeerMessage())) // the peer explains why many servers have failed
 	case brake.FailoverStopped:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, brake.Reason, "Failover is stopped. "+brake.Message)
 	case group.PlanDecision.BlockedByCapacity:

@@ -12,6 +12,8 @@ func stuckMessage(group *judge.MemberGroup) string {
 	switch {
 	case server.Count == 0:
 		action = "Restart the pod if the process doesn't recover."
+	case group.Hangs[server.Name].IsPeerShared:
+		action = "Rollcall doesn't close them. " + group.SharedPeerMessage()
 	case policy.Mode != v1alpha1.ModeAutomatic && group.Presence.IsDerived():
 		action = "To have them closed, give the Service the label " + v1alpha1.ModeLabel + "=Automatic."
 	case policy.Mode != v1alpha1.ModeAutomatic || !policy.Sever.Severs():

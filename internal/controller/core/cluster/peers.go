@@ -1,0 +1,77 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/rollcall-dev/rollcall/internal/pods"
+)
+
+// Peer is a server that a pod connects to, such as a database.
+type Peer struct {
+	// Name is for users: "postgres.shop:5432", "pod postgres-0.shop:5432", or the address.
+	Name string `snapshot:"PeerName"`
+	// IsPerNode is true if the address leads to another server on each node.
+	IsPerNode bool `snapshot:"PerNode"`
+}
+
+// FindPeer returns what is behind an address. It searches all Services and pods, so call it once for each hang.
+func (o *ObjectCache) FindPeer(address netip.AddrPort) Peer {
+	ip := address.Addr().WithZone("")
+	hasIP := func(text string) bool { a, err := netip.ParseAddr(text); return err == nil && a.Unmap() == ip }
+	for _, services := range o.services {
+		for _, s := range services {
+			if hasIP(s.Spec.ClusterIP) || slices.ContainsFunc(s.Spec.ClusterIPs, hasIP) {
+				policy := s.Spec.InternalTrafficPolicy
+				return Peer{Name: hostAndPort(s.Name, s.Namespace, int32(address.Port())), IsPerNode: policy != nil && *policy == corev1.ServiceInternalTrafficPolicyLocal}
+			}
+		}
+	}
+	var found *corev1.Pod
+	for p := range o.Pods {
+		// A pod that is being deleted may have passed its address on already.
+		if !p.Spec.HostNetwork && !pods.IsFinished(p) && slices.Contains(pods.AddressesOf(p), ip) && (found == nil || isNewer(p, found)) {
+			found = p
+		}
+	}
+	if found != nil {
+		return Peer{Name: o.nameOfPodPort(found, address.Port())}
+	}
+	return Peer{Name: netip.AddrPortFrom(ip, address.Port()).String(), IsPerNode: ip.IsLinkLocalUnicast()}
+}
+
+func isNewer(a, b *corev1.Pod) bool {
+	if !a.CreationTimestamp.Equal(&b.CreationTimestamp) {
+		return b.CreationTimestamp.Before(&a.CreationTimestamp)
+	}
+	return pods.NamespacedName(a) < pods.NamespacedName(b)
+}
+
+// nameOfPodPort names the Service that routes to a port of a pod, or else the pod. The shortest name wins.
+func (o *ObjectCache) nameOfPodPort(pod *corev1.Pod, port uint16) string {
+	var names []string
+	for s := range o.Services(pod.Namespace) {
+		if len(s.Spec.Selector) == 0 || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(pod.Labels)) {
+			continue
+		}
+		for _, p := range s.Spec.Ports {
+			if pods.ServiceRoutesTo(&corev1.Service{Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{p}}}, pod, intstr.FromInt32(int32(port))) {
+				names = append(names, hostAndPort(s.Name, s.Namespace, p.Port))
+			}
+		}
+	}
+	if len(names) == 0 {
+		return "pod " + hostAndPort(pod.Name, pod.Namespace, int32(port))
+	}
+	return slices.MinFunc(names, func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) })
+}
+
+func hostAndPort(name, namespace string, port int32) string {
+	return fmt.Sprintf("%s.%s:%d", name, namespace, port)
+}
