@@ -155,6 +155,7 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 	for _, r := range s.Restarts {
 		status.WithRestarts(ac.Restart().WithServer(r.Server).WithEvictedAt(r.EvictedAt))
 	}
+	status.WithHangs(hangApplyConfigs(s.Hangs)...)
 	for _, m := range s.NotAlive {
 		status.WithNotAlive(ac.MemberStatus().WithName(m.Name).WithState(m.State).WithSince(m.Since).WithMessage(m.Message))
 	}

@@ -8,8 +8,8 @@
 //   - judge finds the state of nodes and servers, and plans which clients to move.
 //   - failover carries the moves out, serving takes servers out of service, outage moves the clients
 //     of failed nodes, nodes taints dead nodes, and orphans finds clients that are offline.
-//   - presence writes all of this into the statuses of Presences, and checkpoint stores what the
-//     next leader must know.
+//   - presence writes all of this into the statuses of Presences, hangs keeps their list of hangs,
+//     and checkpoint stores what the next leader must know.
 package core
 
 import (

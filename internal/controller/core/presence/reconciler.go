@@ -12,6 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/hangs"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/nodes"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/serving"
@@ -50,6 +51,7 @@ type statusWriter struct {
 	inflightStatus       *v1alpha1.PresenceStatus `snapshot:"writing"`
 	inflightLeaderTerm   int64                    `snapshot:"leading"`
 	overwrittenByManager string                   `snapshot:"by"`
+	hangLog              hangs.Log                `snapshot:"hangLog"`
 }
 
 // lastStatusWrite describes this controller's last write of a Presence's status.
@@ -123,6 +125,7 @@ func (sw *statusWriter) decideWrite(in Input, key types.NamespacedName, object *
 		last = object.Status
 	}
 	status := sw.desiredStatus(in, key, last, group)
+	status.Hangs = sw.hangLog.Update(hangs.Input{Result: in.Result, Group: group, Presence: object, LeaderTerm: in.LeaderTerm, Conditions: status.Conditions})
 	after, unchanged := writeDelay(last, status)
 	sw.observeCounts(now, group, status.Counts, !unchanged)
 	if sw.inflightStatus != nil {

@@ -1,0 +1,160 @@
+package hangs
+
+import (
+	"slices"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/plan"
+)
+
+// These outcomes of a hang aren't the reason of any condition. All others are.
+const (
+	// OutcomeRestarted means that Rollcall has evicted a pod that it couldn't take out of service.
+	OutcomeRestarted = "Restarted"
+	// OutcomeDrained means that a user had taken the pod out of service already.
+	OutcomeDrained = "Drained"
+	// OutcomeMayStillAnswer means that the hung process has read its requests, so Rollcall closes no connection.
+	OutcomeMayStillAnswer = "MayStillAnswer"
+	// OutcomeSeverOff means that servers.failover.sever.mode forbids closing the connections of a hung process.
+	OutcomeSeverOff = "SeverOff"
+)
+
+// isAction reports whether an outcome says that Rollcall has acted, or would have.
+func isAction(outcome string) bool {
+	return outcome == v1alpha1.ReasonMoved || outcome == v1alpha1.ReasonAdvised || outcome == OutcomeRestarted
+}
+
+// nextOutcome returns the outcome of an open hang. A later obstacle doesn't undo an action, and a known obstacle
+// says more than Pending. A shared peer does undo advice, because moving the clients wouldn't have helped.
+func nextOutcome(last, current string) string {
+	switch {
+	case current == v1alpha1.ReasonMoved, current == v1alpha1.ReasonSharedPeer && last == v1alpha1.ReasonAdvised:
+		return current
+	case isAction(last), current == v1alpha1.ReasonPending && last != "" && last != v1alpha1.ReasonRecovered:
+		return last
+	}
+	return current
+}
+
+// finalOutcome returns the outcome of a hang that ends now.
+func finalOutcome(in Input, h *v1alpha1.Hang) string {
+	wasEvicted := slices.ContainsFunc(in.Group.RecentRestarts, func(r v1alpha1.Restart) bool {
+		return r.Server == h.Server && r.EvictedAt.Unix() >= h.StartedAt.Unix()
+	})
+	switch {
+	case wasEvicted:
+		return OutcomeRestarted
+	case h.Outcome != v1alpha1.ReasonPending:
+		return h.Outcome
+	case wereStuckConnectionsClosed(in, h):
+		return v1alpha1.ReasonMoved
+	}
+	return v1alpha1.ReasonRecovered
+}
+
+// wereStuckConnectionsClosed reports whether a severer has closed the connections of a hung process during a
+// hang. The severer's report on the pod can arrive before its count is in the Failover's status.moved.
+func wereStuckConnectionsClosed(in Input, h *v1alpha1.Hang) bool {
+	return slices.ContainsFunc(in.Result.Failovers, func(fo *v1alpha1.Failover) bool {
+		s := &fo.Status
+		return fo.ClosesStuckConnections() && fo.Namespace == in.Presence.Namespace && fo.Spec.Server == h.Server &&
+			(s.CompletedAt == nil || s.CompletedAt.After(h.StartedAt.Time)) && (s.Moved > 0 || s.Severed != nil && s.Severed.Connections > 0)
+	})
+}
+
+// outcome returns what Rollcall does now about a server that hangs, or why it does nothing.
+func (s server) outcome(h *v1alpha1.Hang) string {
+	switch {
+	case s.state.Drained:
+		return OutcomeDrained
+	case s.state.ExemptFromFailover:
+		return v1alpha1.ReasonPaused
+	case s.waitsForSharedPeer():
+		return v1alpha1.ReasonSharedPeer
+	case s.stuck != nil:
+		return s.stuckOutcome(h)
+	}
+	return s.overloadOutcome()
+}
+
+// overloadOutcome names a lasting obstacle before a brake. The only pod of a Service always sets off the brake,
+// but the user needs a second pod.
+func (s server) overloadOutcome() string {
+	g := s.Group
+	isPlanned := slices.ContainsFunc(g.PlanDecision.Moves, func(m plan.ClientMove) bool { return m.Server == s.pod.Name })
+	hasFailover := slices.ContainsFunc(g.ActiveFailovers, func(a plan.ActiveFailover) bool { return a.Server == s.pod.Name })
+	diverted := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionDiverted)
+	switch {
+	case s.state.OutOfService:
+		return v1alpha1.ReasonMoved
+	case s.mode() == v1alpha1.ModeAdvise && (isPlanned || s.state.HasAdvisoryFailover):
+		return v1alpha1.ReasonAdvised
+	case isPlanned:
+		return v1alpha1.ReasonPending
+	case s.isOnlyServer():
+		return v1alpha1.ReasonOnlyServer
+	case s.state.ServiceLacksAcceptingLabel && diverted != nil:
+		return diverted.Reason
+	case s.frozenReason() != "":
+		return s.frozenReason()
+	case s.mode() == v1alpha1.ModeOff:
+		return v1alpha1.ReasonModeOff
+	case !hasFailover && g.PlanDecision.BlockedMessage != "":
+		return v1alpha1.ReasonNoHeadroom // too many servers are out of service, or no other server can take the clients
+	}
+	return v1alpha1.ReasonPending
+}
+
+// stuckOutcome doesn't rely on the plan, because that advises only once in ten minutes for each pod.
+func (s server) stuckOutcome(h *v1alpha1.Hang) string {
+	g := s.Group
+	switch brake := g.FailoverBrake(s.Result); {
+	case wereStuckConnectionsClosed(s.Input, h):
+		return v1alpha1.ReasonMoved
+	case s.stuck.Count == 0:
+		return v1alpha1.ReasonPending // nothing is left to close, so the outcome stays as it is
+	case !s.stuck.CanClose:
+		return OutcomeMayStillAnswer
+	case g.Evidence[s.pod.Name].Kernel.CannotCloseConnections:
+		return v1alpha1.ReasonCannotClose
+	case !g.Presence.Spec.Servers.Failover.Sever.Severs():
+		return OutcomeSeverOff
+	case brake.FailoverStopped:
+		return brake.Reason
+	case g.StuckBlockedReason != "":
+		return v1alpha1.ReasonTooManyLost
+	case s.mode() == v1alpha1.ModeOff:
+		return v1alpha1.ReasonModeOff
+	case s.mode() == v1alpha1.ModeAdvise:
+		return v1alpha1.ReasonAdvised
+	}
+	return v1alpha1.ReasonPending
+}
+
+func (s server) mode() v1alpha1.FailoverMode { return s.Group.Presence.Spec.Servers.Failover.Mode }
+
+func (s server) waitsForSharedPeer() bool {
+	cause := s.Result.HangCause(s.pod.Name)
+	return cause != nil && cause.Reason == v1alpha1.CauseWaitsForPeer && s.frozenReason() == v1alpha1.ReasonSharedPeer
+}
+
+// isOnlyServer reports whether no other pod of the Presence runs.
+func (s server) isOnlyServer() bool {
+	for i := range s.Group.PlanServerStates {
+		if other := &s.Group.PlanServerStates[i]; other != s.state && isRunning(other) {
+			return false
+		}
+	}
+	return true
+}
+
+// frozenReason returns why failover is stopped, or "".
+func (s server) frozenReason() string {
+	if c := meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue {
+		return c.Reason
+	}
+	return ""
+}
