@@ -11,9 +11,7 @@ import (
 	"testing"
 	"time"
 
-	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -35,27 +33,7 @@ func (w *testEnv) newUIHandler(kubeconfig, server string) *uiHandler {
 func TestThePageNamesMissingPermissionsAndShowsTheRest(t *testing.T) {
 	w := newTestEnv(t)
 	w.createPresence("servers", map[string]string{"app": "broker"})
-	bob, err := w.controlPlane.WriteKubeconfig("bob-of-" + w.namespace)
-	if err != nil {
-		t.Fatal(err)
-	}
-	api, err := kubernetes.NewForConfig(w.controlPlane.AdminConfig())
-	if err != nil {
-		t.Fatal(err)
-	}
-	meta := metav1.ObjectMeta{Name: "reader"}
-	role := &rbacv1.Role{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{{APIGroups: []string{"rollcall.dev"}, Resources: []string{"presences"}, Verbs: []string{"list"}}}}
-	if _, err := api.RbacV1().Roles(w.namespace).Create(t.Context(), role, metav1.CreateOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	binding := &rbacv1.RoleBinding{
-		ObjectMeta: meta, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: "reader"},
-		Subjects: []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: "bob-of-" + w.namespace}},
-	}
-	if _, err := api.RbacV1().RoleBindings(w.namespace).Create(t.Context(), binding, metav1.CreateOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	s, err := w.newUIHandler(bob, "").readSnapshot(t.Context())
+	s, err := w.newUIHandler(w.presenceLister(), "").readSnapshot(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

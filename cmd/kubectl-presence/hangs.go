@@ -1,0 +1,195 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// hangsOptions are the flags and the argument of kubectl presence hangs.
+type hangsOptions struct {
+	outputOptions
+	presenceName, since string
+	allNamespaces       bool
+}
+
+func (p *plugin) hangsCommand() *cobra.Command {
+	var o hangsOptions
+	cmd := &cobra.Command{
+		Use:   "hangs [PRESENCE]",
+		Short: "List the pods that have hung, and say whether the mode Automatic would have helped",
+		Long: `List the last 16 hangs of each Presence: which pod hung and for how long, how many
+clients waited, why, and what Rollcall did. If the mode Automatic would have moved the
+clients, print the command that sets it.
+
+WAITING is the most connections with a request that the pod didn't read. Requests that it
+had read aren't counted. PRESENCE can also be the name of a Service.
+
+You need only the permission to list Presences.`,
+		Example: `  kubectl presence hangs -A --since 7d
+  kubectl presence hangs web -n shop -o wide`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 1 {
+				return fmt.Errorf("expected at most one Presence, got %d arguments (see --help)", len(args))
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 {
+				o.presenceName = strings.TrimPrefix(args[0], "presence/")
+			}
+			return p.printHangs(cmd.Context(), o)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVarP(&o.format, "output", "o", "", "wide, json or yaml; empty: a text for people")
+	f.BoolVarP(&o.allNamespaces, "all-namespaces", "A", false, "List the hangs in all namespaces")
+	f.StringVar(&o.since, "since", "", "Leave out hangs that ended more than this `duration` ago, such as 24h or 7d")
+	return cmd
+}
+
+func (p *plugin) printHangs(ctx context.Context, o hangsOptions) error {
+	now := p.now()
+	since, err := parseSince(o.since, now)
+	switch {
+	case err != nil:
+		return err
+	case !slices.Contains([]string{"", "wide", "json", "yaml"}, o.format):
+		return fmt.Errorf("--output %q is not supported: use wide, json or yaml", o.format)
+	case o.allNamespaces && o.presenceName != "":
+		return errors.New("a Presence can't be found by name in all namespaces: replace -A by -n NAMESPACE")
+	}
+	c, err := p.newClusterClient()
+	if err != nil {
+		return err
+	}
+	presences, scope, err := o.listPresences(ctx, c)
+	if err != nil {
+		return err
+	}
+	report := buildHangReport(presences, since, now)
+	if o.format == "json" || o.format == "yaml" {
+		return o.print(p.stdout, report)
+	}
+	if o.since != "" && report.WatchingPresences+report.OtherPresences > 0 {
+		scope += " in the last " + o.since
+	}
+	fmt.Fprint(p.stdout, o.formatReport(report, scope))
+	return nil
+}
+
+// parseSince returns the time that --since names, or zero if it isn't set. It also accepts days, which Go's
+// durations lack.
+func parseSince(text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	d, err := time.ParseDuration(text)
+	if number, isDays := strings.CutSuffix(text, "d"); isDays {
+		d, err = time.ParseDuration(number + "h")
+		d = min(d, math.MaxInt64/24) * 24
+		if strings.Trim(number, "0123456789.") != "" {
+			d = 0
+		}
+	}
+	if err != nil || d <= 0 {
+		return time.Time{}, fmt.Errorf("--since %q is not a positive duration: write 30m, 24h or 7d", truncateForError(text))
+	}
+	return now.Add(-d), nil
+}
+
+// listPresences returns the Presences of servers that the user asks for, and words that name them.
+func (o *hangsOptions) listPresences(ctx context.Context, c *clusterClient) (presences []v1alpha1.Presence, scope string, err error) {
+	var list v1alpha1.PresenceList
+	if o.allNamespaces {
+		err, scope = c.wrapAPIError("listing the Presences of all namespaces", c.List(ctx, &list)), "the cluster"
+	} else {
+		err, scope = c.listInNamespace(ctx, "Presences", c.namespace, &list), "namespace "+c.namespace
+	}
+	presences = slices.DeleteFunc(list.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil })
+	if err != nil || o.presenceName == "" {
+		return presences, scope, err
+	}
+	presences = slices.DeleteFunc(presences, func(p v1alpha1.Presence) bool {
+		return p.Name != o.presenceName && p.Spec.Servers.Service != o.presenceName
+	})
+	if len(presences) == 0 {
+		return nil, "", commandErrorf("there is no Presence of servers for %q in %s. Choose the namespace with -n, or list all hangs: kubectl presence hangs -A", truncateForError(o.presenceName), scope)
+	}
+	return presences, c.namespace + "/" + o.presenceName, nil
+}
+
+// formatReport returns one table for each Presence with hangs. scope says where the user has looked.
+func (o *hangsOptions) formatReport(r *hangReport, scope string) string {
+	if r.WatchingPresences+r.OtherPresences == 0 {
+		if o.allNamespaces {
+			return "The cluster has no Presence of servers, so Rollcall notices no hangs. To write one, see: kubectl explain presence.spec.servers\n"
+		}
+		return "There is no Presence of servers in " + escapeToSingleLine(scope) + ". To look everywhere: kubectl presence hangs -A\n"
+	}
+	var b strings.Builder
+	if len(r.Presences) == 0 {
+		fmt.Fprintf(&b, "Rollcall has seen no hang in %s.\n", escapeToSingleLine(scope))
+	}
+	for i := range r.Presences {
+		p := &r.Presences[i]
+		fmt.Fprintf(&b, "%s (%s): %s\n", escapeToSingleLine(p.Presence), escapeToSingleLine(p.Mode), p.Summary)
+		b.WriteString(formatTable("  ", o.tableRows(p.Hangs, r.At)...))
+		notes := p.Notes
+		if j := slices.IndexFunc(p.Hangs, hangRow.hasKnownCause); j >= 0 && o.format != "wide" {
+			notes = append([]string{"The last known cause: " + p.Hangs[j].Cause.Message}, notes...)
+		}
+		for _, note := range notes {
+			fmt.Fprintf(&b, "  %s\n", asSentence(note))
+		}
+		if p.Command != "" {
+			fmt.Fprintf(&b, "  To switch to Automatic:\n    %s\n", escapeToSingleLine(p.Command))
+		}
+		b.WriteString("\n")
+	}
+	return b.String() + strings.Join(r.Coverage, "\n") + "\n"
+}
+
+func (o *hangsOptions) tableRows(all []hangRow, now time.Time) [][]string {
+	rows := [][]string{{"STARTED", "POD", "DURATION", "WAITING", "CAUSE", "ROLLCALL"}}
+	if o.format == "wide" {
+		rows[0] = append(rows[0], "MESSAGE")
+	}
+	for _, h := range all {
+		row := []string{formatAge(h.StartedAt.Time, now) + " ago", h.Server, "unknown", "-", "-", h.Action}
+		switch {
+		case h.EndedAt != nil:
+			row[2] = formatHangDuration(h.EndedAt.Sub(h.StartedAt.Time))
+		case h.StillHangs:
+			row[2] = "still hangs"
+		}
+		if h.WaitingClients != nil {
+			row[3] = strconv.Itoa(int(*h.WaitingClients))
+		}
+		message := "-"
+		if h.Cause != nil {
+			row[4], message = string(h.Cause.Reason), h.Cause.Message
+		}
+		if o.format == "wide" {
+			row[0] = h.StartedAt.UTC().Format(time.RFC3339)
+			row = append(row, message)
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// formatHangDuration formats a duration as kubectl does, but never as zero.
+func formatHangDuration(d time.Duration) string {
+	return duration.HumanDuration(max(d.Round(time.Second), time.Second))
+}
