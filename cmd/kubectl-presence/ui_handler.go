@@ -67,6 +67,7 @@ func (d *uiHandler) newMux() http.Handler {
 		v, err := d.previewAction(r.Context(), uiAction{q.Get("verb"), q.Get("kind"), q.Get("namespace"), q.Get("name")})
 		writeJSONResponse(w, v, err)
 	})
+	mux.HandleFunc("GET /hangs", d.handleHangs)
 	mux.HandleFunc("POST /act", d.handleAction)
 	return mux
 }
@@ -128,6 +129,8 @@ type clusterSnapshot struct {
 	Warnings []string `json:"missing"`
 	// AllMembersAlive is true if all members are known to be alive now.
 	AllMembersAlive bool `json:"alive"`
+	// HangCount is the number of entries in status.hangs of all Presences.
+	HangCount int `json:"hangs"`
 }
 
 func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) {
@@ -171,6 +174,8 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 		}
 	}
 	s.Issues = findIssues(s.Presences, s.Failovers, func(p *v1alpha1.Presence) bool { return slices.Contains(withoutController, d.systemNamespaceOf(p)) })
+	s.adaptToDerivedPresences()
+	s.replaceHangsByCount()
 	s.AllMembersAlive = s.areAllMembersAlive()
 	return s, nil
 }
@@ -179,7 +184,7 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 // because the conditions of a Presence that isn't Ready can be stale.
 func (s *clusterSnapshot) areAllMembersAlive() bool {
 	return len(s.Warnings) == 0 && !slices.ContainsFunc(s.Presences, func(p v1alpha1.Presence) bool {
-		return !meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionReady) || !meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionHealthy)
+		return !isDerivedWithoutPods(&p) && (!isPresenceReady(&p) || !meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionHealthy))
 	})
 }
 

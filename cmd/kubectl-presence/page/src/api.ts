@@ -5,7 +5,7 @@ export interface Condition { type: string; status: string; reason: string; messa
 export interface Member { name: string; state: string; since?: string; message?: string }
 
 export interface Presence {
-  metadata: { namespace: string; name: string; annotations?: Record<string, string> }
+  metadata: { namespace: string; name: string; labels?: Record<string, string>; annotations?: Record<string, string> }
   spec: { nodes?: object; servers?: object; clients?: object }
   status?: {
     subject?: string
@@ -74,7 +74,22 @@ export interface Situation {
   overviews: Overview[]
   missing: string[]
   alive: boolean
+  hangs: number
 }
+
+export interface Hang {
+  server: string
+  startedAt: string
+  endedAt?: string
+  stillHangs: boolean
+  waitingClients?: number
+  action: string
+  cause?: { reason: string; message: string }
+}
+
+export interface PresenceHangs { presence: string; mode: string; summary: string; hangs: Hang[]; truncated: boolean; notes: string[]; command?: string }
+
+export interface HangReport { at: string; coverage: string[]; presences: PresenceHangs[]; missing?: string }
 
 export interface Observer {
   name: string

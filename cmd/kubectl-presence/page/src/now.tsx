@@ -1,11 +1,11 @@
 // What is wrong, what Rollcall does about it, and what to do. Then all servers and nodes.
 
-import { useMemo } from 'preact/hooks'
+import { useMemo, useState } from 'preact/hooks'
 import type { Action, Concern, Failover, Member, Presence, Server, Situation, Zone } from './api'
 import { inProgress } from './failover'
 import { Advice, Command, levelOf, Sign, usePages, type Level } from './parts'
 import { Servers } from './servers'
-import { count, many, span, split, stop } from './text'
+import { count, many, matches, span, split, stop } from './text'
 
 type Run = (a: Action) => void
 
@@ -16,10 +16,13 @@ export function Now({ now, run }: { now: Situation; run: Run }) {
   const idle = now.concerns.filter(c => c.level === 'idle')
   const moving = (now.failovers ?? []).filter(inProgress)
   const others = moving.filter(f => !urgent.some(c => concerns(c, f)))
+  const [urgentShown, moreUrgent] = usePages(urgent, 10)
+  const [idleShown, moreIdle] = usePages(idle, 5)
   return (
     <>
       <Headline now={now} urgent={urgent} idle={idle} servers={servers} zones={zones} />
-      {urgent.map(c => <Problem key={c.presence} concern={c} run={run} lone={urgent.length === 1} at={now.at} moving={moving.filter(f => concerns(c, f))} />)}
+      {urgentShown.map(c => <Problem key={c.presence} concern={c} run={run} lone={urgent.length === 1} at={now.at} moving={moving.filter(f => concerns(c, f))} />)}
+      {moreUrgent}
       {others.length > 0 &&
         <section>
           <h2>Clients on the move</h2>
@@ -29,7 +32,8 @@ export function Now({ now, run }: { now: Situation; run: Run }) {
       {idle.length > 0 &&
         <section>
           <h2>What keeps Rollcall from acting</h2>
-          <ul class="idle">{idle.map(c => <Idle key={c.presence} concern={c} run={run} />)}</ul>
+          <ul class="idle">{idleShown.map(c => <Idle key={c.presence} concern={c} run={run} />)}</ul>
+          {moreIdle}
         </section>}
       {servers.length > 0 && <Servers servers={servers} at={now.at} />}
       {zones.length > 0 && <Zones zones={zones} at={now.at} />}
@@ -51,6 +55,7 @@ function Headline({ now, urgent, idle, servers, zones }: { now: Situation; urgen
   const watched = [servers.length > 0 && many(servers.length, 'server'), nodes > 0 && many(nodes, 'node')].filter(Boolean).join(' and ')
   const facts = watched && `Rollcall watches ${watched}. ${clients > 0 ? `${many(clients, 'client')} ${clients === 1 ? 'is' : 'are'} connected.` : ''}`
   const dead = zones.flatMap(z => z.notAlive ?? []).filter(m => levelOf(m.state) === 'failed').length // perhaps no Presence selects them
+  const advising = (now.presences ?? []).filter(p => isDerived(p) && p.status?.mode === 'Advise' && p.status.counts?.members).length
   let level: Level = 'idle'
   let text = 'The state is unknown'
   if (urgent.length > 0) [level, text] = [urgent[0]!.level, urgent.length === 1 ? urgent[0]!.what : `${urgent.length} things are wrong`]
@@ -62,6 +67,8 @@ function Headline({ now, urgent, idle, servers, zones }: { now: Situation; urgen
     <header class="headline" aria-live="polite">
       <h1 tabIndex={-1}><Sign level={level} />{text}</h1>
       {urgent.length === 0 && <p>{facts} {!!now.presences?.length && !now.alive && 'Part of the state is unknown or old. The reasons are below.'} {idle.length > 0 && "Rollcall wouldn't act on every failure."}</p>}
+      {urgent.length === 0 && (advising > 0 || now.hangs > 0) &&
+        <p>{advising > 0 && `For ${many(advising, 'Service')}, Rollcall only says what it would do.`} {now.hangs > 0 && <a href="#/hangs">See {many(now.hangs, 'hang')}</a>}</p>}
       {now.presences?.length === 0 && <><p>Create one that selects your servers. Rollcall then moves their clients when a server fails. This explains the fields:</p><Command text="kubectl explain presence.spec.servers" /></>}
     </header>
   )
@@ -146,24 +153,44 @@ function OneZone({ zone: z, at }: { zone: Zone; at: string }) {
 
 export const isPaused = (p: Presence): boolean => 'rollcall.dev/paused' in (p.metadata.annotations ?? {})
 
-const Presences = ({ all, run }: { all: Presence[]; run: Run }) => (
-  <section>
-    <h2 id="presences">Presences</h2>
-    <table aria-labelledby="presences">
-      <thead><tr><th scope="col">Presence</th><th scope="col">Watches</th><th scope="col" class="wide">Mode</th><th scope="col"><span class="hidden">Actions</span></th></tr></thead>
-      <tbody>
-        {all.map(p => {
-          const { namespace, name } = p.metadata
-          const counts = p.status?.counts
-          return (
-            <tr key={`${namespace}/${name}`}>
-              <th scope="row">{name} <span class="quiet">{namespace}</span></th>
-              <td>{counts ? many(counts.members, (p.status?.subject ?? 'members').toLowerCase().replace(/s$/, '')) : '–'}</td>
-              <td class="wide">{isPaused(p) ? 'Paused' : p.status?.mode ?? '–'}</td>
-              <td class="number">{!p.spec.clients && <button type="button" onClick={() => run({ verb: isPaused(p) ? 'resume' : 'pause', kind: 'presence', namespace, name })}>{isPaused(p) ? 'Resume' : 'Pause'} …</button>}</td>
-            </tr>)
-        })}
-      </tbody>
-    </table>
-  </section>
-)
+/** Reports whether Rollcall has created a Presence for a Service. */
+const isDerived = (p: Presence): boolean => p.metadata.labels?.['rollcall.dev/derived'] === 'true'
+
+const modeOf = (p: Presence): string => isPaused(p) ? 'Paused' : p.status?.mode ?? '–'
+
+/** The table of all Presences. Those that users have written come first. */
+function Presences({ all, run }: { all: Presence[]; run: Run }) {
+  const [filter, setFilter] = useState('')
+  const found = useMemo(() => all
+    .filter(p => matches(`${p.metadata.namespace}/${p.metadata.name} ${modeOf(p)}`, filter))
+    .sort((a, b) => Number(isDerived(a)) - Number(isDerived(b))), [all, filter])
+  const [shown, more] = usePages(found, 20)
+  return (
+    <section>
+      <div class="title">
+        <h2 id="presences">Presences</h2>
+        {all.length > 10 &&
+          <input type="search" placeholder="Name, namespace or mode" aria-label="Filter the Presences" value={filter} onInput={e => setFilter(e.currentTarget.value)} />}
+      </div>
+      {all.some(isDerived) && <p class="quiet">The label rollcall.dev/mode of a Service, or of its namespace, sets the mode of its derived Presence.</p>}
+      <table aria-labelledby="presences">
+        <thead><tr><th scope="col">Presence</th><th scope="col">Watches</th><th scope="col" class="wide">Mode</th><th scope="col"><span class="hidden">Actions</span></th></tr></thead>
+        <tbody>
+          {shown.map(p => {
+            const { namespace, name } = p.metadata
+            const counts = p.status?.counts
+            return (
+              <tr key={`${namespace}/${name}`}>
+                <th scope="row">{name} <span class="quiet">{namespace}</span></th>
+                <td>{counts ? many(counts.members, (p.status?.subject ?? 'members').toLowerCase().replace(/s$/, '')) : '–'}</td>
+                <td class="wide">{modeOf(p)}</td>
+                <td class="number">{!p.spec.clients && <button type="button" onClick={() => run({ verb: isPaused(p) ? 'resume' : 'pause', kind: 'presence', namespace, name })}>{isPaused(p) ? 'Resume' : 'Pause'} …</button>}</td>
+              </tr>)
+          })}
+        </tbody>
+      </table>
+      {found.length === 0 && <p>No Presence matches "{filter}".</p>}
+      {more}
+    </section>
+  )
+}

@@ -5,6 +5,7 @@ import { useEffect, useErrorBoundary, useRef, useState } from 'preact/hooks'
 import { get, type Action, type Situation } from './api'
 import { Confirm } from './confirm'
 import { Failover } from './failover'
+import { Hangs } from './hangs'
 import { History } from './history'
 import { useLive, useRoute } from './live'
 import { Now } from './now'
@@ -34,6 +35,7 @@ function Page() {
         <strong>Rollcall</strong>
         {now.data && !file && <>
           <a href="#/" aria-current={view ? undefined : 'page'}>Now</a>
+          <a href="#/hangs" aria-current={view === 'hangs' ? 'page' : undefined}>Hangs</a>
           <a href="#/history" aria-current={view === 'history' ? 'page' : undefined}>The last hour</a>
         </>}
         <span class="cluster">{now.data?.cluster}</span>
@@ -42,6 +44,7 @@ function Page() {
       <main id="main" ref={main} tabIndex={-1}>
         {now.fault && <p class="notice" role="alert">{now.fault.message}{now.data && ' Below is the last known state.'}</p>}
         <View key={route}>{now.data && (file || view === 'history') ? <History file={file} />
+          : view === 'hangs' ? <Hangs run={run} />
           : view === 'server' ? <Server name={name} run={run} />
           : now.data && view === 'failover' ? <Failover name={name} now={now.data} samples={samples} run={run} />
           : now.data ? <Now now={now.data} run={run} />

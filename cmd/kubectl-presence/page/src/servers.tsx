@@ -3,7 +3,7 @@
 import { useMemo, useState } from 'preact/hooks'
 import type { Server } from './api'
 import { Bar, levelOf, State, usePages } from './parts'
-import { milliseconds, span, split, took } from './text'
+import { matches, milliseconds, span, split, took } from './text'
 
 /** What is special about a server, besides its state. */
 const remarks = (s: Server, at: string): string => [
@@ -15,9 +15,8 @@ const severity = ['failed', 'suspect', 'idle', 'well']
 export function Servers({ servers, at, then }: { servers: Server[]; at: string; then?: string }) {
   const [filter, setFilter] = useState('')
   const found = useMemo(() => {
-    const words = filter.toLowerCase().split(/\s+/)
     return servers
-      .filter(s => { const text = `${s.name} ${s.state} ${s.zone} ${s.node} ${s.presence}`.toLowerCase(); return words.every(w => text.includes(w)) })
+      .filter(s => matches(`${s.name} ${s.state} ${s.zone} ${s.node} ${s.presence}`, filter))
       .sort((a, b) => severity.indexOf(levelOf(a.state)) - severity.indexOf(levelOf(b.state)) || b.clients - a.clients || (a.name < b.name ? -1 : 1))
   }, [servers, filter])
   const several = new Set(servers.map(s => split(s.name)[0])).size > 1

@@ -31,6 +31,12 @@ export function took(ms: number): string {
   return ms < 1000 ? `${Math.round(ms)} ms` : `${(ms / 1000).toFixed(1)} s`
 }
 
+/** Reports whether a text has all words of a filter. */
+export function matches(text: string, filter: string): boolean {
+  const lower = text.toLowerCase()
+  return filter.toLowerCase().split(/\s+/).every(w => lower.includes(w))
+}
+
 /** Splits NAMESPACE/NAME. */
 export function split(key: string): [namespace: string, name: string] {
   const at = key.indexOf('/')
@@ -52,6 +58,9 @@ const period = new Intl.DateTimeFormat(undefined, { dateStyle: 'medium', timeSty
 
 /** The dates and times of a beginning and an end. */
 export const between = (from: string, to: string): string => period.formatRange(Date.parse(from), Date.parse(to))
+
+/** A date and its time of day. */
+export const moment = (at: string): string => period.format(Date.parse(at))
 
 /** Adds a full stop to a sentence that has none. */
 export const stop = (s: string): string => /[.!?…]$/.test(s) ? s : s + '.'
