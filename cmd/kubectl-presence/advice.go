@@ -35,9 +35,13 @@ func statusReasonAdvice(p *v1alpha1.Presence, reason string) (problem, nextStep 
 // an edit of a derived Presence's mode, so that takes a label on its Service.
 func automaticModeStep(namespace, presence, derivedFrom string) string {
 	if derivedFrom != "" {
-		return fmt.Sprintf("label the Service: kubectl label --overwrite service %s -n %s %s=Automatic", derivedFrom, namespace, v1alpha1.ModeLabel)
+		return "label the Service: " + automaticLabelCommand(namespace, derivedFrom)
 	}
 	return fmt.Sprintf("set servers.failover.mode to Automatic: kubectl edit presence %s -n %s", presence, namespace)
+}
+
+func automaticLabelCommand(namespace, service string) string {
+	return fmt.Sprintf("kubectl label service %s %s=Automatic --overwrite -n %s", service, v1alpha1.ModeLabel, namespace)
 }
 
 // derivedFrom returns the Service of a derived Presence, and "" for other Presences.
@@ -46,12 +50,6 @@ func derivedFrom(p *v1alpha1.Presence) string {
 		return ""
 	}
 	return p.Spec.Servers.Service
-}
-
-// isRoutineForDerived reports whether a derived Presence only advises, or has no pods. Both are normal, and
-// would fill the list of issues with one entry for each Service.
-func isRoutineForDerived(p *v1alpha1.Presence) bool {
-	return derivedFrom(p) != "" && (p.Status.Reason == v1alpha1.ReasonModeAdvise || p.Status.Reason == v1alpha1.ReasonNoMembers)
 }
 
 // otherPortCondition returns the condition Diverted if it says that a Service for another port would go on

@@ -79,7 +79,7 @@ func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 	if issues := findIssues(all, nil, nil); len(issues) != 1 || issues[0].PresenceName != "shop/web" {
 		t.Errorf("got the issues %+v, want only that of the user's Presence", issues)
 	}
-	const want = "To have it act, label the Service: kubectl label --overwrite service web -n shop rollcall.dev/mode=Automatic"
+	const want = "To have it act, label the Service: kubectl label service web rollcall.dev/mode=Automatic --overwrite -n shop"
 	if got := failoverBlockedIssue(&all[1]).NextStep; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

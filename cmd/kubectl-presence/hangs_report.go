@@ -195,8 +195,8 @@ func (p *presenceHangs) addNotes(presence *v1alpha1.Presence) {
 // automaticModeCommand returns the command that sets the mode of a Presence of servers to Automatic. The
 // controller would undo a change to the spec of a derived Presence, so the command labels its Service.
 func automaticModeCommand(p *v1alpha1.Presence) string {
-	if p.IsDerived() {
-		return fmt.Sprintf("kubectl label service %s %s=Automatic --overwrite -n %s", p.Spec.Servers.Service, v1alpha1.ModeLabel, p.Namespace)
+	if service := derivedFrom(p); service != "" {
+		return automaticLabelCommand(p.Namespace, service)
 	}
 	return fmt.Sprintf(`kubectl patch presence %s -n %s --type=merge -p '{"spec":{"servers":{"failover":{"mode":"Automatic"}}}}'`, p.Name, p.Namespace)
 }

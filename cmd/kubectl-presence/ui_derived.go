@@ -11,19 +11,15 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// adaptToDerivedPresences changes the issues of the Presences that Rollcall has created for Services. A cluster
-// has hundreds of them, and their users can't edit them.
+// adaptToDerivedPresences changes the advice in the issues of the Presences that Rollcall has created for
+// Services.
 func (s *clusterSnapshot) adaptToDerivedPresences() {
 	derived := map[string]*v1alpha1.Presence{}
 	for i := range s.Presences {
-		if p := &s.Presences[i]; p.IsDerived() && p.Spec.Servers != nil {
+		if p := &s.Presences[i]; derivedFrom(p) != "" {
 			derived[p.Namespace+"/"+p.Name] = p
 		}
 	}
-	s.Issues = slices.DeleteFunc(s.Issues, func(c presenceIssue) bool {
-		p := derived[c.PresenceName]
-		return p != nil && c.Severity == severityFailoverBlocked && isUsualForDerived(p)
-	})
 	for i := range s.Issues {
 		if c := &s.Issues[i]; derived[c.PresenceName] != nil {
 			c.NextStep = nextStepForDerived(derived[c.PresenceName], c.NextStep)
@@ -31,13 +27,15 @@ func (s *clusterSnapshot) adaptToDerivedPresences() {
 	}
 }
 
-// isUsualForDerived reports whether a derived Presence works as well as its user can expect. In the mode Advise,
-// it only has to notice hangs. The report of hangs says whether something would have kept Rollcall from acting.
+// isUsualForDerived reports whether a Presence is derived, and works as well as its user can expect. A cluster
+// has hundreds of them, which must not fill the list of issues. In the mode Advise, one only has to notice
+// hangs. The report of hangs says whether something would have kept Rollcall from acting.
 func isUsualForDerived(p *v1alpha1.Presence) bool {
-	if p.Spec.Servers.Failover.Mode == v1alpha1.ModeAutomatic {
+	if derivedFrom(p) == "" {
 		return false
 	}
-	return isDerivedWithoutPods(p) || slices.Contains([]string{v1alpha1.ReasonModeAdvise, v1alpha1.ReasonOnlyServer, v1alpha1.ReasonNoHeadroom}, p.Status.Reason)
+	usual := []string{v1alpha1.ReasonModeAdvise, v1alpha1.ReasonKernelOnly, v1alpha1.ReasonOnlyServer, v1alpha1.ReasonNoHeadroom}
+	return isDerivedWithoutPods(p) || p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic && slices.Contains(usual, p.Status.Reason)
 }
 
 // isDerivedWithoutPods reports whether a derived Presence has nothing to watch, because its Service has no pods,
@@ -51,7 +49,8 @@ func isDerivedWithoutPods(p *v1alpha1.Presence) bool {
 		healthy != nil && healthy.Reason == v1alpha1.ReasonNoMembers
 }
 
-// nextStepForDerived rewrites advice to edit a Presence, because the controller would undo such a change.
+// nextStepForDerived rewrites advice to edit a Presence. The controller would undo a change of the mode, and
+// other changes would be lost with the Presence.
 func nextStepForDerived(p *v1alpha1.Presence, nextStep string) string {
 	switch {
 	case strings.Contains(nextStep, "servers.failover.mode to Automatic") && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:

@@ -50,7 +50,7 @@ func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, la
 				inactive = &presenceIssue{Problem: "There is no controller.", NextStep: checkControllerHint}
 			}
 			issues = append(issues, unhealthyIssue(p, healthy, inactive, failovers))
-		case inactive != nil && !isRoutineForDerived(p):
+		case inactive != nil && !isUsualForDerived(p):
 			issues = append(issues, *inactive)
 		}
 	}
