@@ -135,6 +135,7 @@ type Controllers struct {
 	newTermsForDefaultPresences chan *lead.Term // receives each new leadership term, for ensureDefaultPresences
 	newTermsForFallbackObserver chan *lead.Term // receives each new leadership term, for runFallbackObserver
 	newTermsForServices         chan *lead.Term // receives each new leadership term, for deriveFromServices
+	newTermsForProbeLists       chan *lead.Term // receives each new leadership term, for publishProbeLists
 }
 
 // New returns a replica of the controller. It sends no requests.
@@ -144,6 +145,7 @@ func New(cfg Config) (*Controllers, error) {
 	}
 	c := &Controllers{cfg: cfg, newTermsForDefaultPresences: make(chan *lead.Term, 1), newTermsForFallbackObserver: make(chan *lead.Term, 1)}
 	c.newTermsForServices = make(chan *lead.Term, 1)
+	c.newTermsForProbeLists = make(chan *lead.Term, 1)
 	if err := c.initComponents(); err != nil {
 		return nil, fmt.Errorf("controllers: %w", err)
 	}
@@ -169,6 +171,9 @@ func (c *Controllers) initComponents() (err error) {
 		return err
 	}
 	if c.apiRetrier, err = retry.New(cfg.Logger, cfg.Registerer, retry.Operations...); err != nil {
+		return err
+	}
+	if c.loop.probeLists, err = c.newProbeListPublisher(); err != nil {
 		return err
 	}
 	api, apiReader := c.manager.GetClient(), c.manager.GetAPIReader()
@@ -282,6 +287,7 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 		}
 		c.pauseReconciler.Read(groupCtx)
 		g.Go(func() error { return c.elector.Run(groupCtx) })
+		g.Go(func() error { return c.publishProbeLists(groupCtx) })
 		g.Go(func() error { return c.ensureDefaultPresences(groupCtx) })
 		g.Go(func() error { return c.runFallbackObserver(groupCtx) })
 		g.Go(func() error { return c.deriveFromServices(groupCtx) })
@@ -375,7 +381,7 @@ func (c *Controllers) Changed(t *lead.Term) {
 		return
 	}
 	c.loop.Enqueue(core.LeadershipChange{Term: t.Term()})
-	for _, terms := range []chan *lead.Term{c.newTermsForDefaultPresences, c.newTermsForFallbackObserver, c.newTermsForServices} {
+	for _, terms := range []chan *lead.Term{c.newTermsForDefaultPresences, c.newTermsForFallbackObserver, c.newTermsForServices, c.newTermsForProbeLists} {
 		select {
 		case <-terms: // discard an unread earlier leadership term, because it has already ended
 		default:

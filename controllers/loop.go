@@ -10,6 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
 	"github.com/rollcall-dev/rollcall/controllers/pause"
+	"github.com/rollcall-dev/rollcall/controllers/probelists"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
@@ -25,6 +26,7 @@ type controlLoop struct {
 	store           *store.Store
 	elector         *lead.Elector
 	pauseReconciler *pause.Reconciler
+	probeLists      *probelists.Publisher
 	executor        *execute.Executor
 	metrics         *metrics
 	logger          *slog.Logger
@@ -105,6 +107,7 @@ func (l *controlLoop) decideAndExecute(ctx context.Context, now time.Time) {
 	}
 	l.metrics.observeJudgement(d.JudgeResult, time.Since(now))
 	l.latestJudgement.Store(d.JudgeResult)
+	l.probeLists.Notify()
 	t := l.elector.CurrentTerm()
 	l.executor.Dispatch(ctx, t, d.EffectsToStart, d.EffectKeysToStop)
 	if t != nil {

@@ -117,6 +117,11 @@ rules:
     resources: [configmaps]
     resourceNames: [rollcall-installation]
     verbs: [get, patch] # annotations: the pause, and which pods have etcd's data
+  # The lists of pods that agents probe, one for each node. The chart's ValidatingAdmissionPolicy
+  # restricts the names.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [list, watch, create, update, delete]
 ---
 # For the controller, likewise, if etcd's members have no volumes.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -157,10 +162,20 @@ metadata:
 rules:
   - apiGroups: [rollcall.dev]
     resources: [presences]
-    verbs: [get, list, watch] # the servers to probe
+    verbs: [get, list, watch] # how to probe servers
   - apiGroups: [""]
-    resources: [pods, nodes]
-    verbs: [get, list, watch] # their addresses, and the other agents
+    resources: [pods, nodes] # pods of other namespaces: for agents of earlier releases, during an upgrade
+    verbs: [get, list, watch] # the heartbeat servers, and the other agents
+---
+# For agents, through a RoleBinding in the installation's namespace.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-prober
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [list, watch] # the list of pods that the agent probes
 ---
 # For the severer (docs/operations.md). The chart's ValidatingAdmissionPolicy restricts what it can
 # write to a status.

@@ -28,7 +28,7 @@ const (
 var Operations = []string{
 	"createFailover", "failoverStatus", "pruneFailovers", "putDirective", "deleteDirective", "countSessions", "label", "gate", "mayGate",
 	"evict", "mayEvict", "presenceStatus", "presenceRepair", "taint", "mayTaint", "markNode", "mayMarkNodes", "defaultPresence", "watch", "keep", "keepPause",
-	"unseat", "readWorkload", "endpointSlice",
+	"unseat", "readWorkload", "endpointSlice", "probeList",
 }
 
 // Retrier retries failed calls with exponential backoff and jitter.

@@ -44,7 +44,7 @@ func TestComponentsHaveOnlyNeededPermissions(t *testing.T) {
 		return review.Status.Allowed
 	}
 	forbiddenForAll := []string{
-		"get /secrets " + releaseNamespace, "list /secrets", "create /serviceaccounts/token " + releaseNamespace, "get /configmaps kube-system",
+		"get /secrets " + releaseNamespace, "list /secrets", "create /serviceaccounts/token " + releaseNamespace, "get /configmaps kube-system", "list /configmaps",
 		"create /pods " + releaseNamespace, "delete /pods", "create /pods/exec", "create /pods/eviction", "patch /pods/status", "get /nodes/proxy", "patch /nodes",
 		"patch apps/deployments " + releaseNamespace, "patch apps/statefulsets", "patch apps/daemonsets " + releaseNamespace,
 		"create rbac.authorization.k8s.io/rolebindings", "escalate rbac.authorization.k8s.io/clusterroles", "impersonate /users",
@@ -55,10 +55,10 @@ func TestComponentsHaveOnlyNeededPermissions(t *testing.T) {
 		needs     []string
 		refused   []string
 	}{
-		{"controller", []string{"patch rollcall.dev/presences/status", "create rollcall.dev/failovers", "patch /pods", "watch discovery.k8s.io/endpointslices", "patch discovery.k8s.io/endpointslices"},
+		{"controller", []string{"patch rollcall.dev/presences/status", "create rollcall.dev/failovers", "patch /pods", "watch discovery.k8s.io/endpointslices", "patch discovery.k8s.io/endpointslices", "update /configmaps " + releaseNamespace},
 			[]string{"patch rollcall.dev/failovers", "patch /services", "create discovery.k8s.io/endpointslices", "delete discovery.k8s.io/endpointslices"}},
 		{"server", []string{"watch rollcall.dev/presences", "create authorization.k8s.io/subjectaccessreviews"}, []string{"list /pods", "list /nodes", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},
-		{"agent", []string{"watch rollcall.dev/presences", "watch /pods"}, []string{"patch /pods", "list /services", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},
+		{"agent", []string{"watch rollcall.dev/presences", "watch /pods", "watch /configmaps " + releaseNamespace}, []string{"patch /pods", "update /configmaps " + releaseNamespace, "list /services", "patch rollcall.dev/presences/status", "list rollcall.dev/failovers"}},
 		{"sever", []string{"watch rollcall.dev/failovers", "patch rollcall.dev/failovers/status"}, []string{"patch /pods", "create rollcall.dev/failovers", "patch rollcall.dev/presences/status"}},
 	} {
 		t.Run(tt.component, func(t *testing.T) {

@@ -32,6 +32,9 @@ const (
 // user with the same name as its role, and has no other permissions.
 var rbacRoles = []string{"rollcall-controller", "rollcall-server", "rollcall-agent"}
 
+// namespacedRoles maps the roles that are bound only in the installation's namespace to their users.
+var namespacedRoles = map[string]string{"rollcall-keeper": "rollcall-controller", "rollcall-prober": "rollcall-agent"}
+
 // createRBAC creates the ClusterRoles in the file path, and binds each to its user.
 func createRBAC(ctx context.Context, api client.Client, path string) error {
 	raw, err := os.ReadFile(path)
@@ -55,6 +58,16 @@ func createRBAC(ctx context.Context, api client.Client, path string) error {
 		}
 		if err := api.Create(ctx, binding); err != nil {
 			return fmt.Errorf("binding ClusterRole %s: %w", name, err)
+		}
+	}
+	for role, user := range namespacedRoles {
+		binding := &rbacv1.RoleBinding{
+			ObjectMeta: metav1.ObjectMeta{Namespace: Namespace, Name: role},
+			RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role},
+			Subjects:   []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: user}},
+		}
+		if err := api.Create(ctx, binding); err != nil {
+			return fmt.Errorf("binding ClusterRole %s in %s: %w", role, Namespace, err)
 		}
 	}
 	return nil

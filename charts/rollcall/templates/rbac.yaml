@@ -61,7 +61,7 @@ subjects:
   {{- range $part := concat (list "agent" "server" "controller") (ternary (list "sever") list (and (include "rollcall.severs" . | eq "true") .Values.agent.sever.askKernel)) }}
   - {kind: ServiceAccount, name: {{ include "rollcall.name" (list $ $part) }}, namespace: {{ $.Release.Namespace }}}
   {{- end }}
-{{- range $role := concat (list "keeper") (ternary (list "member") list (include "rollcall.small" . | eq "true")) }}
+{{- range $role := concat (list "keeper" "prober") (ternary (list "member") list (include "rollcall.small" . | eq "true")) }}
 {{- $part := list $ $role }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -71,7 +71,7 @@ metadata:
   {{- include "rollcall.beforeAll" $ | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "rollcall.clusterName" $part }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ include "rollcall.name" (list $ "controller") }}, namespace: {{ $.Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ include "rollcall.name" (list $ (ternary "agent" "controller" (eq $role "prober"))) }}, namespace: {{ $.Release.Namespace }}}
 {{- end }}
 {{- if .Values.rbac.aggregate }}
 {{- $view := list . "view" }}

@@ -1,0 +1,48 @@
+package controllers
+
+import (
+	"context"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/kubernetes"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/controllers/probelists"
+)
+
+// newProbeListPublisher returns the component that tells agents which pods to probe.
+func (c *Controllers) newProbeListPublisher() (*probelists.Publisher, error) {
+	clientset, err := kubernetes.NewForConfigAndClient(c.manager.GetConfig(), c.manager.GetHTTPClient())
+	if err != nil {
+		return nil, err
+	}
+	return probelists.New(probelists.Config{
+		Client: clientset, Namespace: c.cfg.Namespace, Judgement: c.loop.loadLatestJudgement, FindPod: c.findCachedPod,
+		Retrier: c.apiRetrier, Logger: c.cfg.Logger,
+	}), nil
+}
+
+// findCachedPod returns the pod "namespace/name" from the cache, or nil.
+func (c *Controllers) findCachedPod(ctx context.Context, server string) *corev1.Pod {
+	namespace, name, _ := strings.Cut(server, "/")
+	var pod corev1.Pod
+	if c.manager.GetCache().Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &pod) != nil {
+		return nil
+	}
+	return &pod
+}
+
+// publishProbeLists keeps the agents' lists up to date while this replica leads.
+func (c *Controllers) publishProbeLists(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case t := <-c.newTermsForProbeLists:
+			if err := c.loop.probeLists.Run(t.Context); err != nil {
+				return err
+			}
+		}
+	}
+}
