@@ -2,8 +2,9 @@
 // servers and pings the agents that are assigned to it, and reports the results to the heartbeat servers. The
 // controller makes the decisions.
 //
-// Package verdict computes from the Kubernetes API which agent observes which server or node. Agents and the
-// controller use the same data, so they agree without messages.
+// Package verdict computes which agent observes which server or node. For nodes, and for the servers in the
+// installation's namespace, agents and the controller use the same data, so they agree without messages. For all
+// other servers, the controller publishes the result: see package probelist.
 package agent
 
 import (
@@ -70,6 +71,10 @@ type Target struct {
 	prober.Target
 	Node     string // Node is the node on which the server runs.
 	Presence string // Presence is the "namespace/name" of the server's Presence.
+
+	// assignedTurn is this agent's place among the server's observers, if the controller has chosen them. If it
+	// is zero, the agent computes the observers.
+	assignedTurn metricsScrapeTurn
 }
 
 // Config configures an Agent. It needs Node, Cluster, Presence, Logger and Registerer.
@@ -176,7 +181,7 @@ func New(cfg Config) (*Agent, error) {
 			IntervalOffset: a.probeTimeOffset, PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
 		OnObservation: func(t prober.Target, o wire.Observation) {
-			a.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, withProbePortAdvice(t, o))
+			a.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, withPodUID(t, withProbePortAdvice(t, o)))
 		},
 		OnServerRemoved: a.reportCollector.RemoveServer,
 		ProtocolFor:     func(t prober.Target) prober.Protocol { return probeProtocolFor(t, a.secretCache) },
@@ -229,6 +234,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	group.Go(func() error { return a.monitorOwnHealth(ctx) })
 	group.Go(func() error { return a.applyAssignments(ctx) })
 	group.Go(func() error { return a.secretCache.run(ctx) })
+	if k, ok := a.cfg.Cluster.(*KubeCluster); ok {
+		group.Go(func() error { return k.watchProbeList(ctx, a.cfg.Node) })
+	}
 	return group.Wait()
 }
 

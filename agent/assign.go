@@ -19,63 +19,115 @@ const observersPerNode = 3
 // observerAssignment lists the servers and nodes that one agent observes, and the peers and servers that it
 // talks to.
 type observerAssignment struct {
+	*nodeAssignment
 	serversToProbe      []Target
-	nodesToPing         []peers.Target
 	reportEndpoints     []report.ServerEndpoint
-	gossipPeers         []gossip.Peer
 	scrapeTurnsByServer map[string]metricsScrapeTurn
 }
 
-// computeAssignment returns the servers and nodes that the agent on localNode observes. Nodes whose agent
-// disappeared recently are included, so that an agent's restart doesn't change the assignments.
-// isKnownToGossip reports whether gossip still remembers a node's agent. The controller computes the same
-// assignments from the agents' sessions, and remembers a missing agent for as long as gossip does.
-func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip func(node string) bool) observerAssignment {
-	a := observerAssignment{scrapeTurnsByServer: map[string]metricsScrapeTurn{}}
-	agents := map[string]Peer{}
-	for _, p := range c.Agents() {
-		if _, other := agents[p.Node]; !other || !p.Ending {
-			agents[p.Node] = p
-		}
-		a.gossipPeers = append(a.gossipPeers, gossip.Peer{Node: p.Node, Address: p.GossipAddress})
+// nodeAssignment is the part of an observerAssignment that doesn't depend on servers. It is immutable.
+type nodeAssignment struct {
+	nodesToPing []peers.Target
+	gossipPeers []gossip.Peer
+	pool        *verdict.ObserverPool
+
+	// nodes, agents and isRemembered are the inputs. isRemembered says, for each node without an agent, whether
+	// gossip still knew of one.
+	nodes        []Node
+	agents       []Peer
+	isRemembered map[string]bool
+}
+
+// assigner computes the assignments of one agent.
+type assigner struct {
+	localNode, namespace string
+	// isKnownToGossip reports whether gossip still remembers a node's agent.
+	isKnownToGossip func(node string) bool
+	// lastNodes is reused while its inputs stay the same, because computing it takes 200 ms with 5,000 nodes.
+	lastNodes *nodeAssignment
+}
+
+// compute returns the servers and nodes that the agent observes.
+func (r *assigner) compute(c Cluster) observerAssignment {
+	if nodes, agents := c.Nodes(), c.Agents(); !r.canReuseNodes(nodes, agents) {
+		r.lastNodes = r.assignNodes(nodes, agents)
 	}
-	var agentNodes []Node
-	var candidates []verdict.ObserverCandidate
-	for _, n := range c.Nodes() {
-		if _, listed := agents[n.Name]; listed || isKnownToGossip(n.Name) {
-			agentNodes = append(agentNodes, n)
-			candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: n.Name, Zone: n.Zone}})
-		}
-	}
-	pool := verdict.NewObserverPool(candidates)
-	ownIndex := func(assigned []verdict.Observer) int {
-		return slices.IndexFunc(assigned, func(o verdict.Observer) bool { return o.Name == localNode })
-	}
-	for _, n := range agentNodes {
-		if n.Name != localNode && ownIndex(pool.Assign(n.Name, n.Name, observersPerNode)) >= 0 {
-			a.nodesToPing = append(a.nodesToPing, peers.Target{
-				Node: n.Name, Agent: agents[n.Name].GossipAddress, Ending: agents[n.Name].Ending, Address: n.Address,
-			})
-		}
-	}
+	a := observerAssignment{nodeAssignment: r.lastNodes, scrapeTurnsByServer: map[string]metricsScrapeTurn{}}
 	for _, s := range c.Servers() {
-		isOwnInstallation := strings.HasPrefix(s.Presence, namespace+"/")
+		isOwnInstallation := strings.HasPrefix(s.Presence, r.namespace+"/")
 		if isOwnInstallation && s.Question == "" {
-			a.reportEndpoints = append(a.reportEndpoints, report.ServerEndpoint{Server: s.Server, Address: s.Address, IsOnLocalNode: s.Node == localNode})
+			a.reportEndpoints = append(a.reportEndpoints, report.ServerEndpoint{Server: s.Server, Address: s.Address, IsOnLocalNode: s.Node == r.localNode})
 		}
-		assign := pool.Assign
-		if s.Question != "" {
-			assign = pool.AssignWithLocalFallback
-		}
-		observers := assign(s.Server, s.Node, s.Observers)
-		n := ownIndex(observers)
-		if n < 0 {
+		turn := r.turnFor(&s, a.pool)
+		if turn.observerIndex < 0 {
 			continue
 		}
 		s.Foreign = !isOwnInstallation
 		a.serversToProbe = append(a.serversToProbe, s)
 		if s.Metrics != "" {
-			a.scrapeTurnsByServer[s.Server] = metricsScrapeTurn{n, len(observers)}
+			a.scrapeTurnsByServer[s.Server] = turn
+		}
+	}
+	return a
+}
+
+// turnFor returns the agent's place among the observers of a server. The index is negative if it has none.
+func (r *assigner) turnFor(s *Target, pool *verdict.ObserverPool) metricsScrapeTurn {
+	if s.assignedTurn.observerCount > 0 {
+		return s.assignedTurn
+	}
+	assign := pool.Assign
+	if s.Question != "" {
+		assign = pool.AssignWithLocalFallback
+	}
+	observers := assign(s.Server, s.Node, s.Observers)
+	return metricsScrapeTurn{r.ownIndex(observers), len(observers)}
+}
+
+func (r *assigner) ownIndex(observers []verdict.Observer) int {
+	return slices.IndexFunc(observers, func(o verdict.Observer) bool { return o.Name == r.localNode })
+}
+
+func (r *assigner) canReuseNodes(nodes []Node, agents []Peer) bool {
+	if r.lastNodes == nil || !slices.Equal(r.lastNodes.nodes, nodes) || !slices.Equal(r.lastNodes.agents, agents) {
+		return false
+	}
+	for node, isRemembered := range r.lastNodes.isRemembered {
+		if r.isKnownToGossip(node) != isRemembered {
+			return false
+		}
+	}
+	return true
+}
+
+// assignNodes returns the nodes that the agent observes. Nodes that have lost their agent recently are included,
+// so that an agent's restart doesn't change the assignments. The controller computes the same assignments from
+// the agents' sessions, and remembers a missing agent for as long as gossip does.
+func (r *assigner) assignNodes(nodes []Node, agents []Peer) *nodeAssignment {
+	a := &nodeAssignment{nodes: nodes, agents: agents, isRemembered: map[string]bool{}}
+	agentByNode := map[string]Peer{}
+	for _, p := range agents {
+		if _, other := agentByNode[p.Node]; !other || !p.Ending {
+			agentByNode[p.Node] = p
+		}
+		a.gossipPeers = append(a.gossipPeers, gossip.Peer{Node: p.Node, Address: p.GossipAddress})
+	}
+	var agentNodes []Node
+	var candidates []verdict.ObserverCandidate
+	for _, n := range nodes {
+		if _, listed := agentByNode[n.Name]; !listed {
+			if a.isRemembered[n.Name] = r.isKnownToGossip(n.Name); !a.isRemembered[n.Name] {
+				continue
+			}
+		}
+		agentNodes = append(agentNodes, n)
+		candidates = append(candidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: n.Name, Zone: n.Zone}})
+	}
+	a.pool = verdict.NewObserverPool(candidates)
+	for _, n := range agentNodes {
+		if n.Name != r.localNode && r.ownIndex(a.pool.Assign(n.Name, n.Name, observersPerNode)) >= 0 {
+			p := agentByNode[n.Name]
+			a.nodesToPing = append(a.nodesToPing, peers.Target{Node: n.Name, Agent: p.GossipAddress, Ending: p.Ending, Address: n.Address})
 		}
 	}
 	return a
@@ -89,15 +141,19 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	r := assigner{localNode: a.cfg.Node, namespace: namespace, isKnownToGossip: func(node string) bool {
+		_, ok := a.gossip.Member(node)
+		return ok
+	}}
 	for {
-		current := computeAssignment(a.cfg.Node, namespace, a.cfg.Cluster, func(node string) bool {
-			_, ok := a.gossip.Member(node)
-			return ok
-		})
+		lastNodes := r.lastNodes
+		current := r.compute(a.cfg.Cluster)
 		a.reportEndpoints.Store(&current.reportEndpoints)
 		a.scrapeTurnsByServer.Store(&current.scrapeTurnsByServer)
-		a.gossip.SetPeers(current.gossipPeers)
-		a.nodeObserver.SetTargets(current.nodesToPing)
+		if current.nodeAssignment != lastNodes {
+			a.gossip.SetPeers(current.gossipPeers)
+			a.nodeObserver.SetTargets(current.nodesToPing)
+		}
 		targets := make([]prober.Target, len(current.serversToProbe))
 		for i, s := range current.serversToProbe {
 			targets[i] = s.Target

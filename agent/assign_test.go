@@ -19,6 +19,34 @@ func (f *fakeCluster) Agents() []Peer           { return f.agents }
 func (f *fakeCluster) Servers() []Target        { return f.servers }
 func (f *fakeCluster) Changed() <-chan struct{} { return f.changed }
 
+// computeAssignment returns the first assignment of an agent.
+func computeAssignment(localNode, namespace string, c Cluster, isKnownToGossip func(node string) bool) observerAssignment {
+	return (&assigner{localNode: localNode, namespace: namespace, isKnownToGossip: isKnownToGossip}).compute(c)
+}
+
+func TestNodesAreAssignedAgainOnlyIfTheirInputsChange(t *testing.T) {
+	c, isRemembered := &fakeCluster{}, true
+	c.nodes, c.agents = []Node{{Name: "n0"}, {Name: "n1"}}, []Peer{{Node: "n0"}}
+	r := assigner{localNode: "n0", namespace: "rc", isKnownToGossip: func(string) bool { return isRemembered }}
+	for _, tt := range []struct {
+		name       string
+		change     func()
+		wantReused bool
+		wantPings  int
+	}{
+		{"a new server", func() { c.servers = []Target{{Presence: "shop/web"}} }, true, 1},
+		{"gossip forgets an agent", func() { isRemembered = false }, false, 0},
+		{"a new agent", func() { c.agents = []Peer{{Node: "n0"}, {Node: "n1"}} }, false, 1},
+		{"a deleted node", func() { c.nodes = c.nodes[:1] }, false, 0},
+	} {
+		before := r.compute(c).nodeAssignment
+		tt.change()
+		if after := r.compute(c).nodeAssignment; (after == before) != tt.wantReused || len(after.nodesToPing) != tt.wantPings {
+			t.Errorf("%s: reused: %v, pings %v, want %v and %d", tt.name, after == before, after.nodesToPing, tt.wantReused, tt.wantPings)
+		}
+	}
+}
+
 func TestAssign(t *testing.T) {
 	c := &fakeCluster{}
 	for i := range 9 {

@@ -1,17 +1,16 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
@@ -20,42 +19,41 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/kube"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/probelist"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 // +kubebuilder:rbac:groups=rollcall.dev,resources=presences,verbs=get;list;watch
 // +kubebuilder:rbac:groups="",resources=pods;nodes,verbs=get;list;watch
+// +kubebuilder:rbac:groups="",resources=configmaps,verbs=list;watch
 
 // GossipPort is the name of the container port on which agents gossip.
 const GossipPort = "gossip"
 
-// KubeCluster implements Cluster with the Kubernetes API. It watches nodes, Presences and the agents' pods.
-// Of all other pods, it watches only those that a Presence selects as servers, because a watch of all pods
-// from every agent would be too expensive.
+// KubeCluster implements Cluster with the Kubernetes API. It has four watches, however many Presences there are:
+// of nodes, of Presences, of the pods in the installation's namespace, and of the list in which the controller
+// names the other pods to probe (see package probelist). Agent.Run starts the last one, because it knows the node.
 type KubeCluster struct {
 	installation v1alpha1.Installation
 	log          *slog.Logger
 	api          *kube.API
 
-	clusterCache         cache.Cache // caches all objects except the servers' pods
-	serverPodCaches      map[podSelection]*podCache
-	informerChangeSignal kube.Changes // signals changes of any cache
+	clusterCache cache.Cache
+	cacheChanges kube.Changes
+	// listedPods is the last valid list from the controller. listedPresences are the Presences of these pods.
+	listedPods      atomic.Pointer[[]probelist.Pod]
+	listedPresences atomic.Pointer[map[types.NamespacedName]bool]
+
+	// Each part of the snapshot is computed again only if an object that it depends on has changed. Only
+	// refreshSnapshot uses ownServers, which are those in the installation's namespace, and listedServers.
+	nodesFreshness, agentsFreshness, ownServersFreshness, listedServersFreshness kube.Freshness
+	ownServers, listedServers                                                    []Target
 
 	currentSnapshot atomic.Pointer[clusterSnapshot]
 	changed         chan struct{}
 }
 
 var _ Cluster = (*KubeCluster)(nil)
-
-// podSelection identifies the pods of a namespace that match a selector.
-type podSelection struct{ namespace, selector string }
-
-type podCache struct {
-	cache     cache.Cache
-	hasSynced atomic.Bool
-	stop      context.CancelFunc
-	done      chan struct{}
-}
 
 // NewCluster returns a KubeCluster for the agents and Presences of one installation. It sends no request
 // before Run.
@@ -64,18 +62,17 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, log *sl
 	if err != nil {
 		return nil, err
 	}
-	k := &KubeCluster{
-		installation: installation, log: log, api: api, serverPodCaches: map[podSelection]*podCache{},
-		informerChangeSignal: make(kube.Changes, 1), changed: make(chan struct{}, 1),
-	}
+	k := &KubeCluster{installation: installation, log: log, api: api, cacheChanges: make(kube.Changes, 1), changed: make(chan struct{}, 1)}
 	k.currentSnapshot.Store(&clusterSnapshot{})
+	k.listedPods.Store(&[]probelist.Pod{})
+	k.listedPresences.Store(&map[types.NamespacedName]bool{})
 	k.clusterCache, err = api.Cache(map[client.Object]cache.ByObject{
 		&corev1.Node{}:       {Transform: stripNode},
-		&v1alpha1.Presence{}: {},
+		&v1alpha1.Presence{}: {Transform: kube.StripPresence},
 		&corev1.Pod{}: {
 			Namespaces: map[string]cache.Config{installation.Namespace: {}},
-			Label:      labels.SelectorFromSet(labels.Set{pods.ComponentLabel: pods.AgentComponent}),
-			Transform:  stripAgentPod,
+			Label:      pods.AllButSeverers(),
+			Transform:  stripPod,
 		},
 	})
 	return k, err
@@ -87,7 +84,8 @@ func (k *KubeCluster) Nodes() []Node { return k.currentSnapshot.Load().nodes }
 // Agents returns the agents of all nodes.
 func (k *KubeCluster) Agents() []Peer { return k.currentSnapshot.Load().agents }
 
-// Servers returns the servers of all Presences.
+// Servers returns all servers in the installation's namespace, and the others that the controller has assigned
+// to this agent.
 func (k *KubeCluster) Servers() []Target { return k.currentSnapshot.Load().servers }
 
 // Changed returns a channel that signals when the nodes, agents or servers have changed.
@@ -108,20 +106,18 @@ func (k *KubeCluster) Secret(ctx context.Context, name types.NamespacedName) (ma
 func (k *KubeCluster) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if err := k.informerChangeSignal.Add(ctx, k.clusterCache, nil, &corev1.Node{}, &v1alpha1.Presence{}, &corev1.Pod{}); err != nil {
+	err := errors.Join(
+		kube.OnChange(ctx, k.clusterCache, func(_, _ *corev1.Node) { k.cacheChanges.Invalidate(&k.nodesFreshness) }),
+		kube.OnChange(ctx, k.clusterCache, func(_, _ *corev1.Pod) { k.cacheChanges.Invalidate(&k.agentsFreshness, &k.ownServersFreshness) }),
+		kube.OnChange(ctx, k.clusterCache, k.onPresenceChange))
+	if err != nil {
 		return err
 	}
 	done := make(chan error, 1)
 	go func() { done <- k.clusterCache.Start(ctx) }()
-	defer func() {
-		for _, p := range k.serverPodCaches {
-			p.stop()
-			<-p.done
-		}
-	}()
 	if k.clusterCache.WaitForCacheSync(ctx) {
 		k.log.Info("Read the state of the cluster")
-		if err := k.informerChangeSignal.Follow(ctx, k.refreshSnapshot); err != nil {
+		if err := k.cacheChanges.Follow(ctx, k.refreshSnapshot); err != nil {
 			cancel()
 			return errors.Join(err, <-done)
 		}
@@ -133,112 +129,133 @@ func (k *KubeCluster) Run(ctx context.Context) error {
 	return nil
 }
 
-// refreshSnapshot rebuilds the snapshot, and signals Changed if it differs.
-func (k *KubeCluster) refreshSnapshot(ctx context.Context) error {
-	next, err := k.snapshotFromCaches(ctx)
+// onPresenceChange ignores the Presences of pods that only other agents probe.
+func (k *KubeCluster) onPresenceChange(before, after *v1alpha1.Presence) {
+	switch p := cmp.Or(after, before); {
+	case p.Namespace == k.installation.Namespace:
+		k.cacheChanges.Invalidate(&k.ownServersFreshness)
+	case (*k.listedPresences.Load())[client.ObjectKeyFromObject(p)]:
+		k.cacheChanges.Invalidate(&k.listedServersFreshness)
+	}
+}
+
+// watchProbeList follows the controller's list for a node until ctx ends. It has a cache of its own, so that the
+// agent works even if it may not read the list.
+func (k *KubeCluster) watchProbeList(ctx context.Context, node string) error {
+	c, err := k.api.Cache(map[client.Object]cache.ByObject{&corev1.ConfigMap{}: {
+		Namespaces: map[string]cache.Config{k.installation.Namespace: {}},
+		Field:      fields.OneTermEqualSelector("metadata.name", probelist.Name(node)),
+	}})
 	if err != nil {
 		return err
 	}
+	if err := kube.OnChange(ctx, c, func(_, list *corev1.ConfigMap) { k.setProbeList(list) }); err != nil {
+		return err
+	}
+	if err := c.Start(ctx); err != nil {
+		return fmt.Errorf("watch the list of pods to probe: %w", err)
+	}
+	return nil
+}
+
+// setProbeList applies the controller's list. list is nil if the agent has no pods to probe.
+func (k *KubeCluster) setProbeList(list *corev1.ConfigMap) {
+	var listed []probelist.Pod
+	if list != nil {
+		var err error
+		if listed, err = probelist.Decode(list.Data); err != nil {
+			k.log.Warn("Can't read the list of pods to probe. The agent keeps the last one", "configMap", list.Name, "error", err)
+			return
+		}
+	}
+	// Servers in the installation's namespace receive the agent's credential, so no list may name them.
+	listed = slices.DeleteFunc(listed, func(p probelist.Pod) bool { return p.Namespace == k.installation.Namespace })
+	presences := map[types.NamespacedName]bool{}
+	for i := range listed {
+		presences[presenceOf(&listed[i])] = true
+	}
+	k.listedPresences.Store(&presences)
+	k.listedPods.Store(&listed)
+	k.cacheChanges.Invalidate(&k.listedServersFreshness)
+}
+
+func presenceOf(p *probelist.Pod) types.NamespacedName {
+	return types.NamespacedName{Namespace: p.Namespace, Name: p.Presence}
+}
+
+// refreshSnapshot computes the stale parts of the snapshot, and signals Changed if it differs.
+func (k *KubeCluster) refreshSnapshot(ctx context.Context) (err error) {
+	next := *k.currentSnapshot.Load()
+	if k.nodesFreshness.Renew() {
+		var nodes corev1.NodeList
+		if err := k.clusterCache.List(ctx, &nodes, client.UnsafeDisableDeepCopy); err != nil {
+			return fmt.Errorf("list nodes: %w", err)
+		}
+		next.nodes = nodesOf(nodes.Items)
+	}
+	if k.agentsFreshness.Renew() {
+		var agents corev1.PodList
+		if err := k.clusterCache.List(ctx, &agents, client.MatchingLabels{pods.ComponentLabel: pods.AgentComponent}, client.UnsafeDisableDeepCopy); err != nil {
+			return fmt.Errorf("list agents: %w", err)
+		}
+		next.agents = peersOf(agents.Items)
+	}
+	if k.ownServersFreshness.Renew() {
+		if k.ownServers, err = k.readOwnServers(ctx); err != nil {
+			return err
+		}
+	}
+	if k.listedServersFreshness.Renew() {
+		if k.listedServers, err = k.readListedServers(ctx); err != nil {
+			return err
+		}
+	}
+	next.servers = sortServers(slices.Concat(k.ownServers, k.listedServers))
 	if !next.equal(k.currentSnapshot.Load()) {
-		k.currentSnapshot.Store(next)
+		k.currentSnapshot.Store(&next)
 		timing.Wake(k.changed)
 	}
 	return nil
 }
 
-// snapshotFromCaches builds a snapshot from the caches. It also starts and stops pod watches when the
-// Presences have changed.
-func (k *KubeCluster) snapshotFromCaches(ctx context.Context) (*clusterSnapshot, error) {
-	var nodes corev1.NodeList
-	var agents corev1.PodList
+// readOwnServers returns the servers in the installation's namespace.
+func (k *KubeCluster) readOwnServers(ctx context.Context) ([]Target, error) {
 	var presences v1alpha1.PresenceList
-	for _, list := range []client.ObjectList{&nodes, &agents, &presences} {
-		if err := k.clusterCache.List(ctx, list, client.UnsafeDisableDeepCopy); err != nil {
-			return nil, fmt.Errorf("list %T: %w", list, err)
-		}
+	if err := k.clusterCache.List(ctx, &presences, client.InNamespace(k.installation.Namespace), client.UnsafeDisableDeepCopy); err != nil {
+		return nil, fmt.Errorf("list Presences: %w", err)
 	}
 	slices.SortFunc(presences.Items, kube.Older)
 	var groups []presenceWithPods
-	wanted := map[podSelection]bool{}
 	for i := range presences.Items {
 		p := presences.Items[i].Resolved()
-		if p.Spec.Servers == nil || !k.installation.Owns(p) || p.ServiceProblem() != "" {
-			continue // the Presence has no servers, or another installation probes them
-		}
-		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)
-		if err != nil {
-			k.log.Warn("Ignoring a Presence with an invalid selector", "presence", p.Namespace+"/"+p.Name, "error", err)
+		selector, ok := kube.ServerSelector(p, k.installation)
+		if !ok {
 			continue
 		}
-		s := podSelection{p.Namespace, selector.String()}
-		wanted[s] = true
-		pods, err := k.listSelectedPods(ctx, s, selector)
-		if err != nil {
-			return nil, err
+		var selected corev1.PodList
+		if err := k.clusterCache.List(ctx, &selected, client.MatchingLabelsSelector{Selector: selector}, client.UnsafeDisableDeepCopy); err != nil {
+			return nil, fmt.Errorf("list the pods of Presence %s: %w", p.Name, err)
 		}
-		groups = append(groups, presenceWithPods{p, pods})
+		groups = append(groups, presenceWithPods{p, selected.Items})
 	}
-	for s, p := range k.serverPodCaches {
-		if !wanted[s] {
-			p.stop()
-			<-p.done
-			delete(k.serverPodCaches, s)
-		}
-	}
-	return buildSnapshot(nodes.Items, agents.Items, groups), nil
+	return targetsOf(groups), nil
 }
 
-// listSelectedPods returns the cached pods that match a namespace and selector. The result is empty until the
-// cache has synced.
-func (k *KubeCluster) listSelectedPods(ctx context.Context, s podSelection, selector labels.Selector) ([]corev1.Pod, error) {
-	p, ok := k.serverPodCaches[s]
-	if !ok {
-		var err error
-		if p, err = k.watchPods(ctx, s, selector); err != nil {
-			return nil, err
+// readListedServers returns the servers in the controller's list. It leaves out the pods of a Presence that is
+// gone, or that now belongs to another installation.
+func (k *KubeCluster) readListedServers(ctx context.Context) ([]Target, error) {
+	var targets []Target
+	for _, pod := range *k.listedPods.Load() {
+		var p v1alpha1.Presence
+		if err := k.clusterCache.Get(ctx, presenceOf(&pod), &p, client.UnsafeDisableDeepCopy); client.IgnoreNotFound(err) != nil {
+			return nil, fmt.Errorf("get Presence %s: %w", presenceOf(&pod), err)
 		}
-		k.serverPodCaches[s] = p
-	}
-	if !p.hasSynced.Load() {
-		return nil, nil
-	}
-	var pods corev1.PodList
-	if err := p.cache.List(ctx, &pods, client.UnsafeDisableDeepCopy); err != nil {
-		return nil, fmt.Errorf("list the pods of %s: %w", s.namespace, err)
-	}
-	return pods.Items, nil
-}
-
-func (k *KubeCluster) watchPods(ctx context.Context, s podSelection, selector labels.Selector) (*podCache, error) {
-	c, err := k.api.Cache(map[client.Object]cache.ByObject{&corev1.Pod{}: {
-		Namespaces: map[string]cache.Config{s.namespace: {}},
-		Label:      selector,
-		Transform:  pods.StripUnusedFields,
-	}})
-	if err != nil {
-		return nil, err
-	}
-	ctx, stop := context.WithCancel(ctx)
-	p := &podCache{cache: c, stop: stop, done: make(chan struct{})}
-	if err := k.informerChangeSignal.Add(ctx, c, nil, &corev1.Pod{}); err != nil {
-		stop()
-		return nil, err
-	}
-	var watches sync.WaitGroup
-	watches.Go(func() {
-		if err := c.Start(ctx); err != nil {
-			k.log.Error("Watch of pods ended", "namespace", s.namespace, "selector", s.selector, "error", err)
+		if !kube.HasServers(&p, k.installation) {
+			continue
 		}
-	})
-	watches.Go(func() {
-		if c.WaitForCacheSync(ctx) {
-			p.hasSynced.Store(true)
-			timing.Wake(k.informerChangeSignal)
+		if t, ok := targetForPod(p.Resolved(), &pod); ok {
+			targets = append(targets, t)
 		}
-	})
-	go func() {
-		watches.Wait()
-		close(p.done)
-	}()
-	return p, nil
+	}
+	return targets, nil
 }

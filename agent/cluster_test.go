@@ -124,7 +124,7 @@ func TestClusterFollowsNodesPodsAndPresences(t *testing.T) {
 	waitUntil("a server", func() bool { return len(k.Servers()) == 1 })
 	want := Target{
 		Target: prober.Target{
-			Server: namespace + "/s-0", Address: "10.2.0.0:1883", Observers: 3,
+			Server: namespace + "/s-0", PodUID: string(s0.UID), Address: "10.2.0.0:1883", Observers: 3,
 			Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second},
 		},
 		Node: node.Name, Presence: namespace + "/servers",

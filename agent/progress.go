@@ -7,14 +7,13 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"
+	"github.com/rollcall-dev/rollcall/internal/probelist"
 )
 
 // metricsScrapeTurn is this agent's zero-based position among a server's observers, and the number of observers. The
@@ -23,7 +22,7 @@ type metricsScrapeTurn struct{ observerIndex, observerCount int }
 
 // metricsAddress returns the address of a pod's metrics. It is empty if there is no progress probe, or if
 // the pod has no such port.
-func metricsAddress(spec *v1alpha1.ServersSpec, pod *corev1.Pod) string {
+func metricsAddress(spec *v1alpha1.ServersSpec, pod *probelist.Pod) string {
 	if spec.Probe.Progress == nil {
 		return ""
 	}
@@ -34,7 +33,7 @@ func metricsAddress(spec *v1alpha1.ServersSpec, pod *corev1.Pod) string {
 	if spec.Probe.Progress.Port != nil {
 		port = *spec.Probe.Progress.Port
 	}
-	address, _ := pods.AddressOf(pod, port)
+	address, _ := pod.Address(port)
 	return address
 }
 

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"
+	"github.com/rollcall-dev/rollcall/internal/probelist"
 )
 
 func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
@@ -21,10 +21,7 @@ func TestProgressProbeUsesPresetAndOverrides(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pod := &corev1.Pod{
-		Spec:   corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "http", ContainerPort: 80}, {Name: "metrics", ContainerPort: 9090}}}}},
-		Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.0.0.1"},
-	}
+	pod := &probelist.Pod{IP: "10.0.0.1", Ports: map[string]int32{"http": 80, "metrics": 9090}}
 	port := func(p intstr.IntOrString) *intstr.IntOrString { return &p }
 	for name, c := range map[string]struct {
 		spec        v1alpha1.ProgressProbe

@@ -52,6 +52,16 @@ func withProbePortAdvice(t prober.Target, o wire.Observation) wire.Observation {
 	return o
 }
 
+// withPodUID returns the observation with the UID of the probed pod, unless that is a heartbeat server, which
+// names its incarnation itself. The agent's list may be out of date, and the controller must not hold the result
+// against a newer pod with the same name.
+func withPodUID(t prober.Target, o wire.Observation) wire.Observation {
+	if t.Question != "" {
+		o.Incarnation = t.PodUID
+	}
+	return o
+}
+
 func buildProbeProtocol(t prober.Target, secrets *secretCache) (prober.Protocol, error) {
 	var spec v1alpha1.ProbeSpec
 	if err := json.Unmarshal([]byte(t.Question), &spec); err != nil {

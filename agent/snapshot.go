@@ -15,6 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/probelist"
 )
 
 // clusterSnapshot is the state of the Kubernetes API at one moment, sorted by name. It is immutable.
@@ -34,19 +35,32 @@ type presenceWithPods struct {
 	pods     []corev1.Pod
 }
 
-// buildSnapshot builds a clusterSnapshot. groups must be sorted by the age of their Presences. If two
-// Presences select the same pod, the newer Presence is ignored.
-func buildSnapshot(nodes []corev1.Node, agents []corev1.Pod, groups []presenceWithPods) *clusterSnapshot {
-	s := &clusterSnapshot{}
+// nodesOf converts nodes, and sorts them by name.
+func nodesOf(nodes []corev1.Node) (all []Node) {
 	for i := range nodes {
-		s.nodes = append(s.nodes, Node{Name: nodes[i].Name, Zone: nodes[i].Labels[corev1.LabelTopologyZone], Address: nodeAddress(&nodes[i])})
+		all = append(all, Node{Name: nodes[i].Name, Zone: nodes[i].Labels[corev1.LabelTopologyZone], Address: nodeAddress(&nodes[i])})
 	}
+	slices.SortFunc(all, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
+	return all
+}
+
+// peersOf returns the agents that can be reached, sorted by node.
+func peersOf(agents []corev1.Pod) (all []Peer) {
 	for i := range agents {
 		p := &agents[i]
 		if address, ok := pods.AddressOf(p, intstr.FromString(GossipPort)); ok && p.Spec.NodeName != "" {
-			s.agents = append(s.agents, Peer{Node: p.Spec.NodeName, GossipAddress: address, Ending: p.DeletionTimestamp != nil})
+			all = append(all, Peer{Node: p.Spec.NodeName, GossipAddress: address, Ending: p.DeletionTimestamp != nil})
 		}
 	}
+	slices.SortFunc(all, func(a, b Peer) int {
+		return cmp.Or(strings.Compare(a.Node, b.Node), strings.Compare(a.GossipAddress, b.GossipAddress))
+	})
+	return all
+}
+
+// targetsOf returns the servers of Presences. groups must be sorted by the precedence of their Presences. If two
+// Presences select the same pod, the second one is ignored.
+func targetsOf(groups []presenceWithPods) (all []Target) {
 	claimedPods := map[string]bool{}
 	for _, group := range groups {
 		active := slices.DeleteFunc(slices.Clone(group.pods), func(p corev1.Pod) bool { return pods.IsFinished(&p) })
@@ -55,33 +69,35 @@ func buildSnapshot(nodes []corev1.Node, agents []corev1.Pod, groups []presenceWi
 		}
 		for i := range active {
 			claimedPods[pods.NamespacedName(&active[i])] = true
-			if t, ok := targetForPod(group.presence, &active[i]); ok {
-				s.servers = append(s.servers, t)
+			pod, isReachable := probelist.PodOf(&active[i], group.presence.Name)
+			if t, ok := targetForPod(group.presence, &pod); ok && isReachable {
+				all = append(all, t)
 			}
 		}
 	}
-	slices.SortFunc(s.nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
-	slices.SortFunc(s.agents, func(a, b Peer) int {
-		return cmp.Or(strings.Compare(a.Node, b.Node), strings.Compare(a.GossipAddress, b.GossipAddress))
-	})
-	slices.SortFunc(s.servers, func(a, b Target) int { return strings.Compare(a.Server, b.Server) })
-	return s
+	return all
 }
 
-// targetForPod returns the Target for a pod. It returns false if the pod can't be reached.
-func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
-	address, ok := pods.AddressOf(pod, p.Spec.Servers.Port)
+// sortServers sorts servers by name, and returns them.
+func sortServers(all []Target) []Target {
+	slices.SortFunc(all, func(a, b Target) int { return strings.Compare(a.Server, b.Server) })
+	return all
+}
+
+// targetForPod returns the Target for a pod. It returns false if the pod lacks the port that clients use.
+func targetForPod(p *v1alpha1.Presence, pod *probelist.Pod) (Target, bool) {
+	address, ok := pod.Address(p.Spec.Servers.Port)
 	if !ok {
 		return Target{}, false
 	}
-	probeAddress, hasProbePort := pods.AddressOf(pod, p.Spec.Servers.ProbePort())
+	probeAddress, hasProbePort := pod.Address(p.Spec.Servers.ProbePort())
 	if hasProbePort {
 		address = probeAddress
 	}
 	o := p.Spec.Servers.Overload
 	return Target{
 		Target: prober.Target{
-			Server: pods.NamespacedName(pod), Address: address, Question: encodeProbeSpec(p.Spec.Servers.Probe),
+			Server: pod.Server(), PodUID: string(pod.UID), Address: address, Question: encodeProbeSpec(p.Spec.Servers.Probe),
 			Metrics: metricsAddress(p.Spec.Servers, pod), LacksProbePort: !hasProbePort,
 			Limits: probe.Limits{
 				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
@@ -89,7 +105,8 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 			},
 			Observers: cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
 		},
-		Node: pod.Spec.NodeName, Presence: p.Namespace + "/" + p.Name,
+		Node: pod.Node, Presence: p.Namespace + "/" + p.Name,
+		assignedTurn: metricsScrapeTurn{pod.ObserverIndex, pod.ObserverCount},
 	}, true
 }
 
@@ -105,9 +122,9 @@ func nodeAddress(n *corev1.Node) string {
 	return ""
 }
 
-// stripAgentPod is the cache transform for agent pods. It keeps the same fields as pods.StripUnusedFields,
+// stripPod is the cache transform for pods. It keeps the same fields as pods.StripUnusedFields,
 // and whether the pod is being deleted.
-func stripAgentPod(o any) (any, error) {
+func stripPod(o any) (any, error) {
 	result, err := pods.StripUnusedFields(o)
 	original, ok := o.(*corev1.Pod)
 	if pod, stripped := result.(*corev1.Pod); ok && stripped {
@@ -116,7 +133,7 @@ func stripAgentPod(o any) (any, error) {
 	return result, err
 }
 
-// stripNode keeps only the fields of a node that buildSnapshot needs. Every agent caches all nodes, and there
+// stripNode keeps only the fields of a node that nodesOf needs. Every agent caches all nodes, and there
 // may be thousands.
 func stripNode(o any) (any, error) {
 	n, ok := o.(*corev1.Node)

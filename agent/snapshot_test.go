@@ -13,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/probelist"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -39,6 +40,10 @@ func serverPresence(namespace, name string, port intstr.IntOrString) *v1alpha1.P
 			Window:     metav1.Duration{Duration: 2 * time.Second}, Observers: 5,
 		}}},
 	}
+}
+
+func buildSnapshot(nodes []corev1.Node, agents []corev1.Pod, groups []presenceWithPods) *clusterSnapshot {
+	return &clusterSnapshot{nodesOf(nodes), peersOf(agents), sortServers(targetsOf(groups))}
 }
 
 func TestSnapshotListsNodesAgentsAndServers(t *testing.T) {
@@ -76,9 +81,9 @@ func TestSnapshotListsNodesAgentsAndServers(t *testing.T) {
 		nodes:  []Node{{"n1", "z1", "10.0.0.1"}, {"n2", "z2", "1.2.3.4"}, {"n3", "", ""}},
 		agents: []Peer{{Node: "n1", GossipAddress: "[fd00::1]:7946"}, {Node: "n2", GossipAddress: "10.1.0.2:7946"}},
 		servers: []Target{
-			{prober.Target{Server: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}, Observers: 3}, "n3", "im/chat"},
-			{prober.Target{Server: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{AnswerTime: 300 * time.Millisecond, Window: 2 * time.Second}, Observers: 5}, "n1", "rc/servers"},
-			{prober.Target{Server: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{AnswerTime: 300 * time.Millisecond, Window: 2 * time.Second}, Observers: 5}, "n2", "rc/servers"},
+			{Target: prober.Target{Server: "im/chat-0", Address: "10.2.0.7:9000", Limits: probe.Limits{AnswerTime: 500 * time.Millisecond, Window: time.Second}, Observers: 3}, Node: "n3", Presence: "im/chat"},
+			{Target: prober.Target{Server: "rc/s-0", Address: "10.2.0.0:1883", Limits: probe.Limits{AnswerTime: 300 * time.Millisecond, Window: 2 * time.Second}, Observers: 5}, Node: "n1", Presence: "rc/servers"},
+			{Target: prober.Target{Server: "rc/s-1", Address: "10.2.0.1:1883", Limits: probe.Limits{AnswerTime: 300 * time.Millisecond, Window: 2 * time.Second}, Observers: 5}, Node: "n2", Presence: "rc/servers"},
 		},
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -128,7 +133,8 @@ func TestHealthCheckUsesItsOwnPort(t *testing.T) {
 	} {
 		p := serverPresence("im", "web", intstr.FromInt32(8080))
 		p.Spec.Servers.Probe = v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}, Progress: &v1alpha1.ProgressProbe{Preset: "vllm"}, Port: c.port}
-		target, ok := targetForPod(p, &pod)
+		entry, _ := probelist.PodOf(&pod, p.Name)
+		target, ok := targetForPod(p, &entry)
 		if !ok || target.Address != c.wantAddress || target.Metrics != "10.2.0.1:8080" {
 			t.Errorf("%s: got %+v, want the health check at %s, and the metrics at servers.port", name, target, c.wantAddress)
 		}

@@ -46,6 +46,7 @@ func New(config *rest.Config) (*API, error) {
 	for _, list := range []string{"", "List"} { // caches also look up the list kinds
 		mapper.Add(corev1.SchemeGroupVersion.WithKind("Node"+list), meta.RESTScopeRoot)
 		mapper.Add(corev1.SchemeGroupVersion.WithKind("Pod"+list), meta.RESTScopeNamespace)
+		mapper.Add(corev1.SchemeGroupVersion.WithKind("ConfigMap"+list), meta.RESTScopeNamespace)
 		mapper.Add(corev1.SchemeGroupVersion.WithKind("Service"+list), meta.RESTScopeNamespace)
 		mapper.Add(discoveryv1.SchemeGroupVersion.WithKind("EndpointSlice"+list), meta.RESTScopeNamespace)
 		mapper.Add(v1alpha1.GroupVersion.WithKind("Presence"+list), meta.RESTScopeNamespace)

@@ -3,6 +3,9 @@ package kube
 import (
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
@@ -12,3 +15,41 @@ const DefaultWindow = time.Second
 
 // Older compares Presences, for sorting first the one that wins if several select a pod.
 func Older(a, b v1alpha1.Presence) int { return v1alpha1.ComparePrecedence(&a, &b) }
+
+// HasServers reports whether a Presence selects servers for this installation.
+func HasServers(p *v1alpha1.Presence, installation v1alpha1.Installation) bool {
+	return p.Spec.Servers != nil && installation.Owns(p) && p.ServiceProblem() == ""
+}
+
+// ServerSelector returns the selector of a Presence's servers. It returns false if the Presence selects none for
+// this installation, or if the selector is invalid, which the controller reports in the Presence's status.
+func ServerSelector(p *v1alpha1.Presence, installation v1alpha1.Installation) (labels.Selector, bool) {
+	if !HasServers(p, installation) {
+		return nil, false
+	}
+	selector, err := metav1.LabelSelectorAsSelector(&p.Resolved().Spec.Servers.Selector)
+	return selector, err == nil
+}
+
+// StripPresence is the cache transform for Presences. It keeps what agents and severers read. Each of them caches
+// all Presences, and most changes of a status don't concern them.
+func StripPresence(o any) (any, error) {
+	p, ok := o.(*v1alpha1.Presence)
+	if !ok {
+		return o, nil
+	}
+	stripped := &v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{
+		Namespace: p.Namespace, Name: p.Name, UID: p.UID, ResourceVersion: p.ResourceVersion, Generation: p.Generation,
+		CreationTimestamp: p.CreationTimestamp, Labels: p.Labels,
+	}}
+	if p.Spec.Servers == nil {
+		return stripped, nil
+	}
+	stripped.Spec.Servers = p.Spec.Servers
+	stripped.Status.OtherPorts, stripped.Status.FromService = p.Status.OtherPorts, p.Status.FromService
+	for _, m := range p.Status.NotAlive {
+		m.Message = ""
+		stripped.Status.NotAlive = append(stripped.Status.NotAlive, m)
+	}
+	return stripped, nil
+}

@@ -16,6 +16,8 @@ import (
 type Target struct {
 	// Server is the server's name, as "namespace/pod". Address is the "host:port" of its health check.
 	Server, Address string
+	// PodUID tells a pod from an earlier one with the same name and address. It may be empty.
+	PodUID string
 	// Limits come from the server's Presence.
 	Limits probe.Limits
 	// Question describes the probe. GroupConfig.ProtocolFor turns it into a Protocol. It is empty for
