@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"reflect"
 	"slices"
 	"sync/atomic"
 
@@ -40,6 +41,12 @@ type KubeCluster struct {
 	cacheChanges                     kube.Changes
 	changed                          chan struct{}
 
+	// Each result is computed again only if an object that it depends on has changed.
+	observersFreshness, failoversFreshness, localPresencesFreshness, targetsFreshness kube.Freshness
+	// localPresences are the Presences that select a pod of this node. A change of another Presence's status is
+	// ignored.
+	localPresences atomic.Pointer[map[types.NamespacedName]bool]
+
 	targets                atomic.Pointer[[]Target]
 	observerAddresses      atomic.Pointer[map[netip.Addr]bool]
 	presencesMovingClients atomic.Pointer[map[types.NamespacedName]bool]
@@ -53,6 +60,7 @@ var _ Cluster = (*KubeCluster)(nil)
 func NewCluster(config *rest.Config, installation v1alpha1.Installation, node string) (*KubeCluster, error) {
 	k := &KubeCluster{installation: installation, node: node, cacheChanges: make(kube.Changes, 1), changed: make(chan struct{}, 1)}
 	k.targets.Store(&[]Target{})
+	k.localPresences.Store(&map[types.NamespacedName]bool{})
 	k.observerAddresses.Store(&map[netip.Addr]bool{})
 	k.presencesMovingClients.Store(&map[types.NamespacedName]bool{})
 	k.suspectServers.Store(&map[string]bool{})
@@ -65,7 +73,7 @@ func NewCluster(config *rest.Config, installation v1alpha1.Installation, node st
 		return nil, fmt.Errorf("sampler: %w", err)
 	}
 	k.nodeLocalCache, err = api.Cache(map[client.Object]cache.ByObject{
-		&v1alpha1.Presence{}: {},
+		&v1alpha1.Presence{}: {Transform: kube.StripPresence},
 		&v1alpha1.Failover{}: {Transform: stripFailover},
 		&corev1.Pod{}:        {Field: fields.OneTermEqualSelector("spec.nodeName", node), Transform: pods.StripUnusedFields},
 	})
@@ -89,7 +97,7 @@ func (k *KubeCluster) Moving(presence types.NamespacedName) bool {
 	return (*k.presencesMovingClients.Load())[presence]
 }
 
-// Doubted reports whether the status of a server is Suspect or worse.
+// Doubted reports whether the status of a server on this node is Suspect or worse.
 func (k *KubeCluster) Doubted(server string) bool { return (*k.suspectServers.Load())[server] }
 
 // Awaited reports whether the controller needs this sampler's socket scans to decide a server's state,
@@ -104,8 +112,10 @@ func (k *KubeCluster) Changed() <-chan struct{} { return k.changed }
 // Run watches the API until ctx ends.
 func (k *KubeCluster) Run(ctx context.Context) error {
 	err := errors.Join(
-		k.cacheChanges.Add(ctx, k.nodeLocalCache, hasSameConditions, &v1alpha1.Presence{}, &v1alpha1.Failover{}, &corev1.Pod{}),
-		k.cacheChanges.Add(ctx, k.observerPodCache, nil, &corev1.Pod{}))
+		kube.OnChange(ctx, k.nodeLocalCache, k.onPresenceChange),
+		kube.OnChange(ctx, k.nodeLocalCache, k.onLocalPodChange),
+		kube.OnChange(ctx, k.nodeLocalCache, func(_, _ *v1alpha1.Failover) { k.cacheChanges.Invalidate(&k.failoversFreshness) }),
+		kube.OnChange(ctx, k.observerPodCache, func(_, _ *corev1.Pod) { k.cacheChanges.Invalidate(&k.observersFreshness) }))
 	if err != nil {
 		return fmt.Errorf("sampler: %w", err)
 	}
@@ -128,41 +138,123 @@ func (k *KubeCluster) refreshOnCacheChanges(ctx context.Context) error {
 	return k.cacheChanges.Follow(ctx, k.refreshFromCaches)
 }
 
+func (k *KubeCluster) onPresenceChange(before, after *v1alpha1.Presence) {
+	switch {
+	case before == nil || after == nil || !selectsSamePods(before, after):
+		k.cacheChanges.Invalidate(&k.localPresencesFreshness)
+	case (*k.localPresences.Load())[client.ObjectKeyFromObject(after)]:
+		k.cacheChanges.Invalidate(&k.targetsFreshness)
+	}
+}
+
+// selectsSamePods reports whether two versions of a Presence are sure to select the same pods.
+func selectsSamePods(a, b *v1alpha1.Presence) bool {
+	return a.UID == b.UID && a.Generation == b.Generation && maps.Equal(a.Labels, b.Labels) && reflect.DeepEqual(a.Status.FromService, b.Status.FromService)
+}
+
+func (k *KubeCluster) onLocalPodChange(before, after *corev1.Pod) {
+	if before == nil || after == nil || !maps.Equal(before.Labels, after.Labels) {
+		k.cacheChanges.Invalidate(&k.localPresencesFreshness)
+		return
+	}
+	k.cacheChanges.Invalidate(&k.targetsFreshness)
+}
+
+// refreshFromCaches computes the results that are stale.
 func (k *KubeCluster) refreshFromCaches(ctx context.Context) error {
-	var presences v1alpha1.PresenceList
-	var failovers v1alpha1.FailoverList
-	var localPods, observers corev1.PodList
-	for _, read := range []struct {
-		from cache.Cache
-		list client.ObjectList
-	}{{k.nodeLocalCache, &presences}, {k.nodeLocalCache, &failovers}, {k.nodeLocalCache, &localPods}, {k.observerPodCache, &observers}} {
-		if err := read.from.List(ctx, read.list, client.UnsafeDisableDeepCopy); err != nil {
-			return fmt.Errorf("list %T: %w", read.list, err)
+	if k.failoversFreshness.Renew() {
+		var failovers v1alpha1.FailoverList
+		if err := k.nodeLocalCache.List(ctx, &failovers, client.UnsafeDisableDeepCopy); err != nil {
+			return fmt.Errorf("list Failovers: %w", err)
+		}
+		k.presencesMovingClients.Store(new(presencesMovingClients(failovers.Items)))
+	}
+	if k.observersFreshness.Renew() {
+		if err := k.refreshObservers(ctx); err != nil {
+			return err
 		}
 	}
-	moving := presencesMovingClients(failovers.Items)
-	k.presencesMovingClients.Store(&moving)
-	suspects := suspectServers(presences.Items)
-	suspectsChanged := !maps.Equal(suspects, *k.suspectServers.Load())
-	k.suspectServers.Store(&suspects)
+	if mustSelect, isStale := k.localPresencesFreshness.Renew(), k.targetsFreshness.Renew(); mustSelect || isStale {
+		return k.refreshTargets(ctx, mustSelect)
+	}
+	return nil
+}
+
+func (k *KubeCluster) refreshObservers(ctx context.Context) error {
+	var observers corev1.PodList
+	if err := k.observerPodCache.List(ctx, &observers, client.UnsafeDisableDeepCopy); err != nil {
+		return fmt.Errorf("list observers: %w", err)
+	}
 	addresses, isOnlyAgentNode := map[netip.Addr]bool{}, true
 	for i := range observers.Items {
 		o := &observers.Items[i]
 		isOnlyAgentNode = isOnlyAgentNode && (!pods.IsAgent(o) || o.Spec.NodeName == k.node || pods.IsFinished(o))
-		for _, a := range pods.AddressesOf(&observers.Items[i]) {
+		for _, a := range pods.AddressesOf(o) {
 			addresses[a] = true
 		}
-	}
-	if k.isOnlyAgentNode.Store(isOnlyAgentNode); isOnlyAgentNode && suspectsChanged {
-		timing.Wake(k.changed)
 	}
 	if !maps.Equal(addresses, *k.observerAddresses.Load()) {
 		k.observerAddresses.Store(&addresses)
 	}
-	if targets := findTargets(presences.Items, localPods.Items, k.installation, k.node); !slices.EqualFunc(targets, *k.targets.Load(), Target.equal) {
+	if k.isOnlyAgentNode.Swap(isOnlyAgentNode) != isOnlyAgentNode {
+		timing.Wake(k.changed)
+	}
+	return nil
+}
+
+// refreshTargets computes the targets and the suspect servers. With mustSelect, it first finds the Presences that
+// select a pod of this node.
+func (k *KubeCluster) refreshTargets(ctx context.Context, mustSelect bool) error {
+	var localPods corev1.PodList
+	if err := k.nodeLocalCache.List(ctx, &localPods, client.UnsafeDisableDeepCopy); err != nil {
+		return fmt.Errorf("list pods: %w", err)
+	}
+	if mustSelect {
+		if err := k.findLocalPresences(ctx, localPods.Items); err != nil {
+			return err
+		}
+	}
+	// Read the Presences after localPresences is stored, because onPresenceChange has ignored them until then.
+	var presences []v1alpha1.Presence
+	for key := range *k.localPresences.Load() {
+		var p v1alpha1.Presence
+		if err := k.nodeLocalCache.Get(ctx, key, &p, client.UnsafeDisableDeepCopy); client.IgnoreNotFound(err) != nil {
+			return fmt.Errorf("get Presence %s: %w", key, err)
+		}
+		presences = append(presences, *p.Resolved()) // a deleted Presence is empty, and selects nothing
+	}
+	suspects := suspectServers(presences)
+	if last := k.suspectServers.Swap(&suspects); k.isOnlyAgentNode.Load() && !maps.Equal(suspects, *last) {
+		timing.Wake(k.changed)
+	}
+	if targets := findTargets(presences, localPods.Items, k.installation, k.node); !slices.EqualFunc(targets, *k.targets.Load(), Target.equal) {
 		k.targets.Store(&targets)
 		timing.Wake(k.changed)
 	}
+	return nil
+}
+
+// findLocalPresences sets localPresences. It only looks at the namespaces that have a pod on this node.
+func (k *KubeCluster) findLocalPresences(ctx context.Context, localPods []corev1.Pod) error {
+	labelsByNamespace := map[string][]labels.Labels{}
+	for i := range localPods {
+		pod := &localPods[i]
+		labelsByNamespace[pod.Namespace] = append(labelsByNamespace[pod.Namespace], labels.Set(pod.Labels))
+	}
+	found := map[types.NamespacedName]bool{}
+	for namespace, podLabels := range labelsByNamespace {
+		var presences v1alpha1.PresenceList
+		if err := k.nodeLocalCache.List(ctx, &presences, client.InNamespace(namespace), client.UnsafeDisableDeepCopy); err != nil {
+			return fmt.Errorf("list the Presences of %s: %w", namespace, err)
+		}
+		for i := range presences.Items {
+			p := &presences.Items[i]
+			if selector, ok := kube.ServerSelector(p, k.installation); ok && slices.ContainsFunc(podLabels, selector.Matches) {
+				found[client.ObjectKeyFromObject(p)] = true
+			}
+		}
+	}
+	k.localPresences.Store(&found)
 	return nil
 }
 
@@ -179,15 +271,4 @@ func stripFailover(o any) (any, error) {
 		stripped.Status.Conditions = []metav1.Condition{{Type: c.Type, Status: c.Status, Reason: c.Reason}}
 	}
 	return stripped, nil
-}
-
-// hasSameConditions reports whether two versions of a Failover have the same conditions, so that the update
-// can be ignored. The sampler doesn't use the counters in the status, which change constantly.
-func hasSameConditions(before, after any) bool {
-	a, ok := before.(*v1alpha1.Failover)
-	if !ok {
-		return false
-	}
-	b, ok := after.(*v1alpha1.Failover)
-	return ok && a.UID == b.UID && slices.Equal(a.Status.Conditions, b.Status.Conditions)
 }

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/rollcall-dev/rollcall/agent/kube"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
@@ -92,6 +93,21 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 	if o := k.Observers(); len(o) != 1 || !o[netip.MustParseAddr("10.7.0.99")] {
 		t.Errorf("got observers at %v, want 10.7.0.99", o)
 	}
+	p.Status.OtherPorts, p.Status.NotAlive = []int32{9090}, []v1alpha1.MemberStatus{{Name: "web-0", State: "Suspect"}}
+	if err := api.Status().Update(t.Context(), &p); err != nil {
+		t.Fatal(err)
+	}
+	waitUntil("the Presence's status applies", func() bool { return len(k.Targets()[0].OtherPorts) == 1 && k.Doubted(shop+"/web-0") })
+	for _, step := range []struct {
+		app     string
+		targets int
+	}{{"other", 0}, {"web", 1}} {
+		pod.Labels = map[string]string{"app": step.app}
+		if err := api.Update(t.Context(), pod); err != nil {
+			t.Fatal(err)
+		}
+		waitUntil("the pod's label "+step.app+" applies", func() bool { return len(k.Targets()) == step.targets })
+	}
 	fo := v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{Namespace: shop, Name: "web-9"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "web", Server: "web-9"},
@@ -116,4 +132,30 @@ func TestClusterFindsServersOnNodeAndObservers(t *testing.T) {
 		t.Fatal(err)
 	}
 	waitUntil("the deleted pod is no target", func() bool { return len(k.Targets()) == 0 })
+}
+
+func TestSamplerIgnoresTheStatusOfPresencesWithoutLocalPods(t *testing.T) {
+	suspect := func(p *v1alpha1.Presence) { p.Status.NotAlive = []v1alpha1.MemberStatus{{Name: "a"}} }
+	for _, tt := range []struct {
+		name, presence          string
+		change                  func(*v1alpha1.Presence)
+		wantSelect, wantTargets bool
+	}{
+		{"the status of another node's Presence", "remote", suspect, false, false},
+		{"the status of a local Presence", "local", suspect, false, true},
+		{"a new spec", "remote", func(p *v1alpha1.Presence) { p.Generation++ }, true, false},
+		{"new settings from a Service", "remote", func(p *v1alpha1.Presence) { p.Status.FromService = &v1alpha1.ServiceSettings{} }, true, false},
+		{"another installation", "remote", func(p *v1alpha1.Presence) { p.Labels = map[string]string{v1alpha1.InstallationLabel: "b"} }, true, false},
+	} {
+		k := &KubeCluster{cacheChanges: make(kube.Changes, 1)}
+		k.localPresences.Store(&map[types.NamespacedName]bool{{Namespace: "shop", Name: "local"}: true})
+		k.localPresencesFreshness.Renew()
+		k.targetsFreshness.Renew()
+		before, after := newTestPresence(tt.presence, 0), newTestPresence(tt.presence, 0)
+		tt.change(&after)
+		k.onPresenceChange(&before, &after)
+		if selects, targets := k.localPresencesFreshness.Renew(), k.targetsFreshness.Renew(); selects != tt.wantSelect || targets != tt.wantTargets {
+			t.Errorf("%s: selects Presences again: %v, computes only targets: %v, want %v and %v", tt.name, selects, targets, tt.wantSelect, tt.wantTargets)
+		}
+	}
 }

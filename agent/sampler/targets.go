@@ -62,12 +62,9 @@ func findTargets(presences []v1alpha1.Presence, localPods []corev1.Pod, installa
 	claimedPods := map[types.UID]bool{}
 	for i := range presences {
 		p := presences[i].Resolved()
-		if p.Spec.Servers == nil || !installation.Owns(p) || p.ServiceProblem() != "" {
+		selector, ok := kube.ServerSelector(p, installation)
+		if !ok {
 			continue
-		}
-		selector, err := metav1.LabelSelectorAsSelector(&p.Spec.Servers.Selector)
-		if err != nil {
-			continue // the controller reports this in the Presence's status
 		}
 		for j := range localPods {
 			pod := &localPods[j]
