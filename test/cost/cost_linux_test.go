@@ -31,8 +31,8 @@ const (
 	measureDuration = time.Minute
 	waitTimeout     = 2 * time.Minute
 
-	// otherInstallation is the name of a second installation, to which the pods belong, so that the agents
-	// don't probe them. In this benchmark, only the pods' own node can reach them.
+	// otherInstallation is the name of a second installation, to which the measured node's pods belong, so that
+	// the agents don't probe them. In this benchmark, only the pods' own node can reach them.
 	otherInstallation = "cost"
 	// binaryEnvVar is the environment variable with the path of the rollcall to measure. The default
 	// is bin/rollcall.
@@ -144,7 +144,7 @@ func BenchmarkIdleNode(b *testing.B) {
 }
 
 // BenchmarkBusyNode measures the agent and the sampler (which runs in the severer) of a node with
-// 100 observed pods and 10,000 connections. It needs root.
+// 100 observed pods and 10,000 connections. The agent probes 300 pods of other nodes. It needs root.
 func BenchmarkBusyNode(b *testing.B) {
 	if os.Geteuid() != 0 {
 		b.Skip("creating network namespaces needs root")
@@ -153,6 +153,7 @@ func BenchmarkBusyNode(b *testing.B) {
 	dir := startPodNetworks(ctx, b)
 	inst := startInstallation(ctx, b)
 	createPodsAndPresence(ctx, b, inst)
+	startProbedPods(ctx, b, inst)
 	metricsAddress := freeAddress(b)
 	err := inst.Spawn("severer", nil, "sever", "--node", installation.NodeName(0), "--zone", "zone-1", "--namespace", otherInstallation,
 		"--netns", dir, "--presence", installation.Namespace+"/nodes", "--servers", strings.Join(inst.ServerAddresses(), ","),
