@@ -26,6 +26,7 @@ type fakePodSockets struct {
 	// Refresh.
 	bytesReceived, bytesRead uint64
 	refreshedConns           int
+	passiveOpens             int64
 	failCountInUse           bool
 	info                     sockets.TCPInfo
 	// changeSocket makes a connection differ from the others, if it is set.
@@ -63,6 +64,8 @@ func (p *fakePodSockets) Refresh(_ context.Context, connections []sockets.Socket
 
 func (p *fakePodSockets) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
 func (p *fakePodSockets) NamespaceInode() (uint64, error)                  { return 1, nil }
+
+func (p *fakePodSockets) PassiveOpens() (int64, error) { return p.passiveOpens, nil }
 
 func (p *fakePodSockets) InUse() (int, error) {
 	if p.failCountInUse {

@@ -46,6 +46,7 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) (socketh
 	w.onFullScan()
 	w.busyConns.StartScan()
 	w.waitingConns.startScan()
+	w.stallFinder.beginFullScan(w.podSockets, now)
 	scan := w.healthTracker.StartScan(now)
 	// List the listening sockets first, which is fast, to learn which IP versions the server uses. Listing
 	// connections costs one search per IP version, and most servers use only one.
@@ -54,6 +55,7 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) (socketh
 		if !slices.Contains(families, s.Family()) {
 			families = append(families, s.Family())
 		}
+		w.stallFinder.addSocket(s)
 		q := s.AcceptQueue()
 		scan.AddSocket(sockethealth.Socket{IsListening: true, ID: s.Cookie, LocalAddress: s.Local, AcceptQueueLength: q.Length, AcceptQueueLimit: q.Limit})
 		return nil
@@ -69,7 +71,7 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) (socketh
 			return sockethealth.ScanResult{}, err
 		}
 	}
-	return scan.Finish(), nil
+	return w.addStall(scan.Finish()), nil
 }
 
 // scanConns adds the server's connections to a full scan.
@@ -103,6 +105,7 @@ func (w *serverWatcher) scanConns(ctx context.Context, scan *sockethealth.Scan, 
 		if c.TCPInfo != nil {
 			w.quickScanner.considerForSample(c.Socket, isObserver)
 		}
+		w.stallFinder.addSocket(c.Socket)
 		scan.AddSocket(toSocketHealthInput(c.Socket))
 	})
 }

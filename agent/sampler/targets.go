@@ -21,6 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
 )
 
 // maxProbeArrivalDelay is how much later than scheduled an observer's probe request may reach the server.
@@ -43,6 +44,8 @@ type Target struct {
 	Window time.Duration
 	// Silence is how long an observer's probe request must stay unanswered before the sampler reports it.
 	Silence time.Duration
+	// Stall is set if the server gets few probes or none, so that the sampler must notice a hang first.
+	Stall sockethealth.StallConfig
 	// Refused explains why the sampler can't read this server's sockets, and how to fix that. It is empty if
 	// the sampler can read them.
 	Refused string
@@ -50,7 +53,7 @@ type Target struct {
 
 func (t Target) equal(o Target) bool {
 	return t.Server == o.Server && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
-		t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
+		t.Stall == o.Stall && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
 
 // findTargets finds the servers among the pods of a node. If several Presences select a pod, the oldest wins.
@@ -90,6 +93,7 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 		// probe requests on a persistent connection.
 		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceProbeInterval(int(p.Spec.Servers.Overload.Observers))+maxProbeArrivalDelay),
 	}
+	t.Stall = stallConfigFor(p.Spec.Servers, t.Window)
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
 		return t, false
 	}

@@ -63,6 +63,7 @@ type podSockets interface {
 	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	InUse() (int, error)
+	PassiveOpens() (int64, error)
 	Close() error
 }
 
@@ -108,6 +109,7 @@ type serverWatcher struct {
 	quickScanner      sampledSocketScanner
 	connLister        podconns.Lister
 	stuckFinder       stuckConnFinder
+	stallFinder       stallFinder
 	// clients counts the client connections at the last full scan.
 	clients clientCounts
 	// probeUnansweredFor is how long an observer's probe request had waited at the last full scan, or zero if
@@ -155,7 +157,7 @@ func roundDownWakeupTime(t time.Time) time.Time {
 }
 
 func (w *serverWatcher) resetHealthTracker() {
-	w.healthTracker = sockethealth.NewTracker(w.target.Window)
+	w.healthTracker, w.stallFinder = sockethealth.NewTracker(w.target.Window), newStallFinder(w.target.Stall)
 }
 
 // runDueScans reads the cgroups and sockets as needed, reports changes, and returns the wait until the next
@@ -191,6 +193,9 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 		if err == nil {
 			err = w.spotCheckConns(ctx)
 		}
+		if err == nil {
+			wait, err = w.checkBeyondSample(ctx, now, wait, len(w.quickScanner.sampledConns) < sampledBefore)
+		}
 		if err != nil {
 			return w.handleScanError(ctx, err, now)
 		}
@@ -220,7 +225,7 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 	case result.State == sockethealth.StatePortClosed && now.Sub(w.namespaceOpenedAt) >= namespaceReopenDelay:
 		w.closeNamespace()
 	case w.pendingFullScans > 0, isEvidenceNeeded:
-		return backlogFullScanInterval
+		return w.stallFinder.waitAfterFullScan(backlogFullScanInterval)
 	}
 	return quickScanInterval
 }

@@ -15,6 +15,8 @@
 //   - A server without requests is idle.
 //   - Some servers only handle a few connections at a time. If such a server reads from these while
 //     new ones wait, it works.
+//
+// StallDetector has its own rules, for servers that get few probes or none.
 package sockethealth
 
 import (

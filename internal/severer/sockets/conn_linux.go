@@ -22,6 +22,8 @@ type DiagConn struct {
 	// sockstatFiles are the open /proc files sockstat and sockstat6, which count the network namespace's IPv4
 	// and IPv6 sockets. Without IPv6, there is only one file.
 	sockstatFiles []*os.File
+	// snmpFile is the open /proc file snmp, which has the counters of the namespace. It is nil if there is none.
+	snmpFile *os.File
 }
 
 // Open opens a sock_diag connection in the network namespace ns. A nil ns means the namespace of the caller.
@@ -37,6 +39,7 @@ func Open(ns *os.File) (*DiagConn, error) {
 				c.sockstatFiles = append(c.sockstatFiles, f)
 			}
 		}
+		c.snmpFile, _ = os.Open("/proc/thread-self/net/snmp") // without this file, PassiveOpens fails
 		return nil
 	}
 	return c, RunInNamespace(ns, open)
@@ -46,6 +49,9 @@ func Open(ns *os.File) (*DiagConn, error) {
 func (c *DiagConn) Close() error {
 	for _, f := range c.sockstatFiles {
 		_ = f.Close() // ignore the error, because nothing was written to the file
+	}
+	if c.snmpFile != nil {
+		c.snmpFile.Close()
 	}
 	return c.close()
 }

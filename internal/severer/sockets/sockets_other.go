@@ -21,6 +21,9 @@ func (*DiagConn) Close() error { return ErrUnsupported }
 // InUse returns ErrUnsupported.
 func (*DiagConn) InUse() (int, error) { return 0, ErrUnsupported }
 
+// PassiveOpens returns ErrUnsupported.
+func (*DiagConn) PassiveOpens() (int64, error) { return 0, ErrUnsupported }
+
 // FamiliesInUse returns nil.
 func (*DiagConn) FamiliesInUse() []Family { return nil }
 
