@@ -44,7 +44,9 @@ func (f evidenceChangeFormatter) describeStateAfterRecovery(at time.Time, state 
 func (f evidenceChangeFormatter) describeRestrictions() []string {
 	var sentences []string
 	v, e := f.explanation.Verdict, f.explanation.Evidence
-	if len(e.AssignedObservers) == 0 {
+	if e.IsKernelOnly {
+		sentences = append(sentences, "It gets no probes, so only the kernel of its node can show that it hangs or has recovered.")
+	} else if len(e.AssignedObservers) == 0 {
 		sentences = append(sentences, "No agent can observe it. Run an agent on at least one other node.")
 	}
 	if v.Reason == verdict.ReasonNeverAnswered {

@@ -14,6 +14,12 @@ const (
 	// ReasonNotAnswering means that the server's kernel acknowledges requests, but the process doesn't
 	// answer them.
 	ReasonNotAnswering = "NotAnswering"
+	// ReasonReading and ReasonNotReading are for servers that get no probes. Their kernel shows no hang, or
+	// shows that they don't accept connections or read requests.
+	ReasonReading    = "Reading"
+	ReasonNotReading = "NotReading"
+	// ReasonNotReady means that the server answers its readiness probe with errors.
+	ReasonNotReady = "NotReady"
 	// ReasonStalled means that the server's metrics show waiting requests and no completed work, even if its
 	// health check passes.
 	ReasonStalled = "Stalled"

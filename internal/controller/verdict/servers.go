@@ -43,7 +43,7 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 		last, known := prev[e.Name]
 		v := judge.judge(e, last, known)
 		j.Verdicts[e.Name] = v
-		if countAgents(e.AssignedObservers) < p.ObserversPerServer {
+		if !e.IsKernelOnly && countAgents(e.AssignedObservers) < p.ObserversPerServer {
 			j.ServersLackingObservers = append(j.ServersLackingObservers, e.Name)
 		}
 		if until := v.RecoveringSince.Add(p.RecoveryPeriod); !v.RecoveringSince.IsZero() {
@@ -108,6 +108,8 @@ type serverJudge struct {
 
 func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict {
 	j.tallyEvidence(j.controller.Now, e)
+	unreadyResponse := j.excuseUnreadiness(e)
+	j.dropOutdatedFailures(e)
 	if k := e.Kernel; k.ObserverOnline && k.ObserverHealthy && isWarmingUp(j.controller.Now, k.ObserverStartedAt) {
 		j.recheckAt = timing.Earliest(j.recheckAt, k.ObserverStartedAt.Add(ObserverWarmup))
 	}
@@ -126,7 +128,9 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 		prevState = last.StateWithoutExemption
 	}
 	v.RefusalsContradicted = j.areRefusalsContradicted(e, last)
-	if e.LacksProbe && len(j.ok) == 0 {
+	if e.IsKernelOnly {
+		j.judgeByKernel(&v, e, prevState, last)
+	} else if e.LacksProbe && len(j.ok) == 0 {
 		v.State, v.Reason = Unknown, ReasonCannotProbe
 		v.Message = "It isn't one of Rollcall's heartbeat servers, so the probe mqtt can't judge it. Set servers.probe"
 	} else if !j.tryProveFailure(&v, e) {
@@ -135,6 +139,7 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 		}
 	}
 	v.explainDoubtfulStall()
+	v.explainUnreadiness(unreadyResponse)
 	j.applyExemption(&v, e, prevState, last.State)
 	j.trackBlocked(&v, e, last)
 	j.trackStall(&v, e, last)
@@ -367,7 +372,7 @@ func (j *serverJudge) setNonFailedState(v *Verdict, e *ServerEvidence) {
 	}
 	// Ignore unread input while most observers get answers. The server then reads new connections and only
 	// neglects old ones, which isn't evidence of a failure.
-	if readsNewConns := len(j.ok) >= j.quorum() && j.failureCount() == 0 && e.Kernel.Result == string(wire.ProbeInputUnread); e.Kernel.showsHang(j.controller.Now) && !readsNewConns {
+	if readsNewConns := len(j.ok) >= j.quorum() && j.failureCount() == 0 && e.Kernel.Result == string(wire.ProbeInputUnread); e.Kernel.showsHang(j.controller.Now) && (!readsNewConns || !j.areAnswersCurrent(e)) {
 		sources = append(sources, sourceKernel)
 	}
 	if j.failureCount() > 0 && e.Kernel.showsResourcePressure(j.controller.Now) {

@@ -98,7 +98,7 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 
 // isDoubtful reports whether a vote for a hang rests only on gauges that may be stale.
 func (e *ServerEvidence) isDoubtful(h vote) bool {
-	return usableObservation(h.Name, e).Progress.GaugesMayBeStale
+	return !e.IsKernelOnly && usableObservation(h.Name, e).Progress.GaugesMayBeStale
 }
 
 // trackClients lets the stall count once the server has had clients for stalledAfter. It returns when that

@@ -27,6 +27,7 @@
 //   - The agent on a service's own node observes it only if fewer than two agents on other nodes can.
 //   - A server that fails again and again stays out of service for some time (see penalty.go). A
 //     service's short pauses don't count (see pause.go).
+//   - If a server gets no probes, its kernel alone decides (see kernel_only.go).
 //
 // Some evidence proves nothing alone, but confirms what observers in one failure domain report:
 //
@@ -255,6 +256,13 @@ type ServerEvidence struct {
 	IsApplicationServer bool `snapshot:"Service"`
 	// ProbesOtherPort is true if observers may probe another port than the one that Kernel is about.
 	ProbesOtherPort bool `snapshot:"ProbesOtherPort"`
+	// IsKernelOnly is true if the server gets no probes, so that Kernel alone decides (see kernel_only.go).
+	IsKernelOnly bool `snapshot:"KernelOnly"`
+	// ProbeInterval is the time between two probes of a healthy server (see rare_probes.go). Zero: observers
+	// always probe quickly.
+	ProbeInterval time.Duration `snapshot:"ProbeInterval"`
+	// UsesReadinessProbe is true if observers send the pod's own readiness probe.
+	UsesReadinessProbe bool `snapshot:"ReadinessProbe"`
 	// LacksProbe is true for a pod that observers probe as a heartbeat server, although it isn't one.
 	LacksProbe bool `snapshot:"LacksProbe"`
 	// AssignedObservers are the observers that should probe the server.

@@ -35,7 +35,8 @@ func (j *Judge) markHiddenSockets(now time.Time, spec *v1alpha1.ServersSpec, p c
 		isConnected := o.Result == string(wire.ProbeOK) || o.Result == string(wire.ProbeHung)
 		return isConnected && o.ObserverOnline && o.ObserverHealthy && now.Sub(o.FirstSeenAt) >= minContradictionTime
 	})
-	if hasConnected && !p.Terminating && now.Sub(k.FirstSeenAt) >= minContradictionTime && (probesMainPort || p.RuntimeClass != "" && p.Ready) {
+	round := probeInterval(spec) * time.Duration(len(e.AssignedObservers)) // a rare answer may be older than the kernel's report
+	if hasConnected && !p.Terminating && now.Sub(k.FirstSeenAt) >= minContradictionTime+round && (probesMainPort || p.RuntimeClass != "" && p.Ready) {
 		if j.podsWithHiddenSockets == nil {
 			j.podsWithHiddenSockets = map[types.UID]bool{}
 		}

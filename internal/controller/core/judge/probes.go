@@ -1,10 +1,12 @@
 package judge
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
@@ -23,12 +25,23 @@ func (j *Judge) markProbeLimits(now time.Time, group *MemberGroup, all []verdict
 	// The user's own gauges may count the jobs of a queue. With a health check and no restart, the pod more
 	// likely serves requests, and would only be out of service for nothing.
 	hasOwnGauges := spec.Probe.Progress != nil && len(spec.Probe.Progress.Waiting) > 0
+	from := group.Presence.Status.FromService
+	usesReadinessProbe := spec.Service != "" && from != nil && reflect.DeepEqual(spec.Probe, from.Probe)
 	for i := range all {
+		all[i].IsKernelOnly, all[i].ProbeInterval, all[i].UsesReadinessProbe = spec.Probe.Kernel != nil, probeInterval(spec), usesReadinessProbe
 		all[i].MayWorkWithoutClients = hasOwnGauges && (spec.Probe.OnlyProgress() || spec.Failover.Restart != nil)
 		all[i].IsDatabase = spec.Probe.TCP != nil && spec.Probe.TCP.Preset != ""
 		all[i].ProbesOtherPort = spec.ProbePort() != spec.Port || spec.Probe.OnlyProgress()
 		all[i].LacksProbe = lacksProbe && !all[i].Starting
 	}
+}
+
+// probeInterval returns probe.interval, or zero if agents always probe quickly.
+func probeInterval(spec *v1alpha1.ServersSpec) time.Duration {
+	if spec.Probe.Interval == nil {
+		return 0
+	}
+	return spec.Probe.Interval.Duration
 }
 
 // LacksProbe reports whether the Presence has the probe for heartbeat servers, but selects other pods.

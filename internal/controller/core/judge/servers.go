@@ -75,8 +75,11 @@ func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, 
 	if zone == "" {
 		zone = server.Record.Zone
 	}
-	assigned := j.observers.forServer(p.Name, node, wanted, service)
-	if len(assigned) < wanted {
+	var assigned []verdict.Observer
+	if spec.Probe.Kernel == nil {
+		assigned = j.observers.forServer(p.Name, node, wanted, service)
+	}
+	if spec.Probe.Kernel == nil && len(assigned) < wanted {
 		r.FallbackAssignments[p.Name] = j.chooseFallbackObservers(r, p, spec, assigned)
 		assigned = j.withFallbackObservers(p.Name, assigned, wanted)
 	}

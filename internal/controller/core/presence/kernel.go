@@ -16,7 +16,7 @@ import (
 
 // setKernelAskedCondition sets the number of connections, and the KernelAsked condition, which shows whether
 // the severers can inspect the servers' sockets. A Presence of heartbeat servers has neither.
-func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.KernelObservation, set conditionSetter) {
+func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.KernelObservation, hasProbes bool, set conditionSetter) {
 	if len(all) == 0 {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
 		return
@@ -46,7 +46,10 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 		n := clampInt32(connections)
 		s.Counts.Connections = &n
 	}
-	const consequence = "Rollcall judges them by probes alone, and can't count or close their connections."
+	consequence := "Rollcall judges them by probes alone, and can't count or close their connections."
+	if !hasProbes {
+		consequence = "Rollcall sends them no probes, so it can't tell whether they hang."
+	}
 	switch {
 	case len(unreadable) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonKernelBlind,
@@ -76,7 +79,11 @@ func setDivertedCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, 
 		setHeartbeatProbeCondition(s, group, set)
 		return
 	}
-	setProbeCondition(s, probeProblemsOf(group), set)
+	if isKernelOnly(group.Presence) {
+		setKernelOnlyCondition(group.Presence, set)
+	} else {
+		setProbeCondition(s, probeProblemsOf(group), set)
+	}
 	canDivert, reason, message := group.Diversion.DivertedCondition()
 	status := metav1.ConditionFalse
 	if canDivert {

@@ -40,7 +40,7 @@ func TestKernelAskedConditionNamesServersWithProblem(t *testing.T) {
 			var s v1alpha1.PresenceStatus
 			var status metav1.ConditionStatus
 			var reason, message string
-			setKernelAskedCondition(&s, tt.all, func(kind string, st metav1.ConditionStatus, r, m string) {
+			setKernelAskedCondition(&s, tt.all, true, func(kind string, st metav1.ConditionStatus, r, m string) {
 				if kind != v1alpha1.ConditionKernelAsked {
 					t.Errorf("got the unexpected condition %s", kind)
 				}

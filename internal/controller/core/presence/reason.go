@@ -1,6 +1,7 @@
 package presence
 
 import (
+	"cmp"
 	"fmt"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -50,7 +51,7 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 		return probe.Reason // a refused probe may be why the servers' state isn't known
 	}
 	if healthy != nil && healthy.Status != metav1.ConditionTrue {
-		return healthy.Reason
+		return cmp.Or(missingKernelReason(p, conditions), healthy.Reason)
 	}
 	if c := find(v1alpha1.ConditionFrozen); c != nil && c.Status == metav1.ConditionTrue && isModeEnabled(p) {
 		return c.Reason
@@ -71,6 +72,9 @@ func summaryReason(p *v1alpha1.Presence, conditions []metav1.Condition, outlook 
 	}
 	if c := find(v1alpha1.ConditionBalanced); c != nil && needsUserAction(c.Reason) {
 		return c.Reason
+	}
+	if probe != nil && probe.Reason == v1alpha1.ReasonKernelOnly && isModeEnabled(p) {
+		return probe.Reason
 	}
 	return inactiveModeReason(p)
 }
@@ -126,6 +130,8 @@ func setObserversCondition(group *judge.MemberGroup, coverage judge.ObserverCove
 		return
 	}
 	switch {
+	case isKernelOnly(group.Presence):
+		set(v1alpha1.ConditionFewObservers, metav1.ConditionFalse, v1alpha1.ReasonEnough, "The servers get no probes, so they need no agents.")
 	case len(coverage.ServersLackingEvidence) > 0 && coverage.AgentsOnExampleServer == 0:
 		set(v1alpha1.ConditionFewObservers, metav1.ConditionTrue, v1alpha1.ReasonOneSource, fmt.Sprintf(
 			"No agent observes %d of %d servers, for example %s, so Rollcall can't tell whether they hang. %s", len(coverage.ServersLackingEvidence), len(group.Members), coverage.ServersLackingEvidence[0], checkAgentsHint))

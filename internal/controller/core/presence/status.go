@@ -76,7 +76,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 		if group.MemberKind == v1alpha1.SubjectNodes {
 			setNodeFailoverConditions(&s, r, group, set)
 		} else {
-			setKernelAskedCondition(&s, group.KernelReports(), set)
+			setKernelAskedCondition(&s, group.KernelReports(), !isKernelOnly(group.Presence), set)
 		}
 		setBalancedCondition(&s, group, set)
 	}
@@ -143,7 +143,7 @@ func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set condi
 
 // setCalibratingCondition sets the condition Calibrating. Servers without a health check don't have it.
 func setCalibratingCondition(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set conditionSetter) {
-	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.OnlyProgress() {
+	if group.MemberKind != v1alpha1.SubjectServers || group.Presence.Spec.Servers.Probe.OnlyProgress() || isKernelOnly(group.Presence) {
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionCalibrating)
 		return
 	}

@@ -1,0 +1,63 @@
+package verdict
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// KernelConfirmationTime is how long the kernel must show a hang before a server without probes is Overloaded.
+// It takes the place of the observers' wait for an answer.
+const KernelConfirmationTime = 1500 * time.Millisecond
+
+// judgeByKernel sets the state of a server that gets no probes. The severer's report is its only vote.
+func (j *serverJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState State, last Verdict) {
+	now, k := j.controller.Now, e.Kernel
+	cast := vote{Observer: Observer{Name: sourceKernel}, firstSeenAt: k.FirstSeenAt}
+	switch {
+	case k.showsHang(now):
+		j.hung = append(j.hung, cast)
+		v.EvidenceSources, v.Message = []string{sourceKernel}, "Its kernel says that "+k.Detail
+		if k.showsResourcePressure(now) {
+			v.Message += "; " + j.describeSource(sourcePressure, e)
+		}
+		if confirmedAt := k.FirstSeenAt.Add(KernelConfirmationTime); now.Before(confirmedAt) {
+			j.recheckAt = timing.Earliest(j.recheckAt, confirmedAt)
+			if v.State, v.Reason = Suspect, ReasonInsufficientEvidence; prevState.IsFailed() {
+				v.State, v.Reason = prevState, ReasonNotRecovered
+			}
+			return
+		}
+		v.State, v.Reason, v.FailureProven = Overloaded, ReasonNotReading, true
+	case k.showsServing(now):
+		j.ok = append(j.ok, cast)
+		if prevState.IsFailed() && !j.trackRecovery(v, e, prevState, last) {
+			v.Message = fmt.Sprintf("Its kernel no longer shows a hang. It has recovered once that has lasted for %v", j.policy.RecoveryPeriod)
+			return
+		}
+		v.State, v.Reason, v.Message = Alive, ReasonReading, "Its kernel shows no hang"
+	case last.State == Alive && k.ObserverOnline && k.Result == string(wire.ProbeOK):
+		// A severer is often held up for a moment on a busy node. That says nothing against its servers.
+		v.State, v.Reason, v.Message = Alive, ReasonReading, last.Message
+	case prevState.IsFailed():
+		v.State, v.Reason = prevState, ReasonNoUsableReports
+		v.Message = fmt.Sprintf("It was %s when last seen, and Rollcall takes no new action. %s", prevState, k.describeMissingEvidence(now))
+	default:
+		v.State, v.Reason, v.Message = Unknown, ReasonNoUsableReports, k.describeMissingEvidence(now)
+	}
+}
+
+// describeMissingEvidence says why the kernel shows neither a hang nor a working server.
+func (k KernelObservation) describeMissingEvidence(now time.Time) string {
+	switch {
+	case !k.ObserverOnline || k.Result == "":
+		return "It gets no probes, and no severer reports on it. Run the severer on its node (Helm value agent.sever.enabled=true), or set servers.probe"
+	case !k.isUsable(now):
+		return "It gets no probes, and the severer on its node has just started or was held up"
+	case k.Result == string(wire.ProbePortClosed):
+		return "Nothing listens on servers.port, as far as the node's kernel sees. That isn't a hang"
+	}
+	return "It gets no probes, and the severer can't read its connections: " + k.Detail
+}

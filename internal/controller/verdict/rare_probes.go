@@ -1,0 +1,79 @@
+package verdict
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// HurryDelay is how long observers that probe rarely may need to learn that a server is Suspect, and to
+	// report the result of a new request. It doesn't include their wait for the answer.
+	HurryDelay = 3 * time.Second
+	// MaxHurry is how long observers probe quickly after a change. It equals probe.MaxHurry.
+	MaxHurry = 30 * time.Second
+)
+
+// areAnswersCurrent reports whether the observers have checked their answers since the kernel's report.
+// Observers that probe rarely do so only after the server has become Suspect.
+func (j *serverJudge) areAnswersCurrent(e *ServerEvidence) bool {
+	if e.ProbeInterval == 0 {
+		return true
+	}
+	reportedAt := timing.Latest(e.Kernel.FirstSeenAt, e.Kernel.ObserverStartedAt.Add(ObserverWarmup))
+	checkedAt := reportedAt.Add(max(HungAfter, j.policy.MaxAnswerTime) + HurryDelay)
+	if j.controller.Now.Before(checkedAt) {
+		j.recheckAt = timing.Earliest(j.recheckAt, checkedAt)
+		return false
+	}
+	return true
+}
+
+// dropOutdatedFailures removes the failures that observers haven't checked since another observer began to get
+// answers. An observer probes rarely if a failure is old, or if the server has never answered it. Without this
+// rule, the refusals of a starting server would prove its death as soon as it answers the first observer.
+func (j *serverJudge) dropOutdatedFailures(e *ServerEvidence) {
+	if e.ProbeInterval == 0 || len(j.ok) == 0 {
+		return
+	}
+	answersSince := j.nthVoteTime(j.ok, len(j.ok))
+	checkedAt := answersSince.Add(e.ProbeInterval*time.Duration(len(e.AssignedObservers)) + HurryDelay)
+	if !j.controller.Now.Before(checkedAt) {
+		return
+	}
+	isOutdated := func(v vote) bool {
+		if v.firstSeenAt.After(answersSince) || usableObservation(v.Name, e).ServerHasAnswered && answersSince.Sub(v.firstSeenAt) < MaxHurry {
+			return false
+		}
+		j.recheckAt = timing.Earliest(j.recheckAt, checkedAt)
+		return true
+	}
+	j.slow, j.refused, j.unreachable = slices.DeleteFunc(j.slow, isOutdated), slices.DeleteFunc(j.refused, isOutdated), slices.DeleteFunc(j.unreachable, isOutdated)
+	j.rejectedCount, j.onlyNewConnectionsFailCount = min(j.rejectedCount, len(j.refused)), min(j.onlyNewConnectionsFailCount, len(j.unreachable))
+}
+
+// excuseUnreadiness keeps errors of a readiness probe from counting as failures. With them, a pod asks
+// Kubernetes for no clients, for example as a standby, or while it warms up or drains. It returns one of these
+// errors, or "".
+func (j *serverJudge) excuseUnreadiness(e *ServerEvidence) (response string) {
+	if !e.UsesReadinessProbe {
+		return ""
+	}
+	j.slow = slices.DeleteFunc(j.slow, func(v vote) bool {
+		if v.errorResponse != "" {
+			response, j.cannotProbeVotes = v.errorResponse, append(j.cannotProbeVotes, v)
+		}
+		return v.errorResponse != ""
+	})
+	return response
+}
+
+// explainUnreadiness corrects the reason of a server that answers its readiness probe only with errors.
+func (v *Verdict) explainUnreadiness(response string) {
+	if response != "" && v.Reason == ReasonCannotProbe {
+		v.Reason = ReasonNotReady
+		v.Message = fmt.Sprintf("It answers %s to its readiness probe. That isn't a hang, so Rollcall leaves it to the kubelet", response)
+	}
+}
