@@ -64,7 +64,7 @@ func (r *assigner) compute(c Cluster) observerAssignment {
 		}
 		s.Foreign = !isOwnInstallation
 		a.serversToProbe = append(a.serversToProbe, s)
-		if s.Metrics != "" {
+		if s.Metrics != "" || s.RareInterval > 0 {
 			a.scrapeTurnsByServer[s.Server] = turn
 		}
 	}

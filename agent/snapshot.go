@@ -84,10 +84,11 @@ func sortServers(all []Target) []Target {
 	return all
 }
 
-// targetForPod returns the Target for a pod. It returns false if the pod lacks the port that clients use.
+// targetForPod returns the Target for a pod. It returns false if the pod lacks the port that clients use, or
+// gets no probes.
 func targetForPod(p *v1alpha1.Presence, pod *probelist.Pod) (Target, bool) {
 	address, ok := pod.Address(p.Spec.Servers.Port)
-	if !ok {
+	if !ok || p.Spec.Servers.Probe.Kernel != nil {
 		return Target{}, false
 	}
 	probeAddress, hasProbePort := pod.Address(p.Spec.Servers.ProbePort())
@@ -103,7 +104,8 @@ func targetForPod(p *v1alpha1.Presence, pod *probelist.Pod) (Target, bool) {
 				AnswerTime: cmp.Or(o.AnswerTime.Duration, verdict.DefaultMaxAnswerTime),
 				Window:     cmp.Or(o.Window.Duration, kube.DefaultWindow),
 			},
-			Observers: cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
+			Observers:    cmp.Or(int(o.Observers), verdict.DefaultObserverCount),
+			RareInterval: rareProbeInterval(p), Suspicion: suspicionOf(p, pod.Name),
 		},
 		Node: pod.Node, Presence: p.Namespace + "/" + p.Name,
 		assignedTurn: metricsScrapeTurn{pod.ObserverIndex, pod.ObserverCount},

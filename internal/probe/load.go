@@ -57,6 +57,9 @@ type loadSample struct {
 // LoadPercent returns the estimated load of the server in percent, as smoothed by wire.LoadToReport.
 func (m *LoadMeter) LoadPercent() int { return m.loadPercent }
 
+// SampleCount returns the number of answers that the estimate is based on.
+func (m *LoadMeter) SampleCount() int { return len(m.samples) }
+
 // AddSample records a successful answer on a new connection, and updates the load estimate. handshake is the
 // duration of the TCP handshake, and took is the latency of the answer after the handshake.
 func (m *LoadMeter) AddSample(now time.Time, handshake, took time.Duration) {

@@ -33,6 +33,12 @@ type Target struct {
 	// LacksProbePort is true if the pod has no port with the name that the health check asks for. Address then
 	// has the port that clients use.
 	LacksProbePort bool
+	// RareInterval is the time between two health checks of a healthy server, by all observers together. Zero:
+	// they always probe quickly.
+	RareInterval time.Duration
+	// Suspicion names the server's state and its start, if the controller has it as Suspect or worse. A change
+	// raises the pace of a rare probe, and doesn't restart it.
+	Suspicion string
 }
 
 // GroupConfig configures a Group.
@@ -67,9 +73,17 @@ type Group struct {
 }
 
 type runningProbe struct {
-	target Target
-	cancel context.CancelFunc
-	done   chan struct{}
+	target  Target
+	probers []*Prober
+	cancel  context.CancelFunc
+	done    chan struct{}
+}
+
+func (r *runningProbe) setSuspicion(suspicion string) {
+	r.target.Suspicion = suspicion
+	for _, p := range r.probers {
+		p.SetSuspected(suspicion != "")
+	}
 }
 
 // NewGroup returns a Group that probes no server yet.
@@ -85,6 +99,9 @@ func (g *Group) SetTargets(ctx context.Context, targets []Target) {
 		wanted[t.Server] = t
 	}
 	for name, r := range g.runningByServer {
+		if suspicion := wanted[name].Suspicion; suspicion != r.target.Suspicion {
+			r.setSuspicion(suspicion)
+		}
 		if wanted[name] == r.target {
 			continue
 		}
@@ -113,7 +130,10 @@ func (g *Group) startProbe(ctx context.Context, t Target) {
 		return
 	}
 	ctx, stop := context.WithCancel(ctx)
-	r := &runningProbe{target: t, cancel: stop, done: make(chan struct{})}
+	r := &runningProbe{target: t, probers: probers, cancel: stop, done: make(chan struct{})}
+	if t.Suspicion != "" {
+		r.setSuspicion(t.Suspicion)
+	}
 	g.runningByServer[t.Server] = r
 	go func() {
 		defer close(r.done)
@@ -165,6 +185,7 @@ func (g *Group) newProbers(t Target) ([]*Prober, error) {
 		probers, cfg.OnObservation = append(probers, p), m.onHealthObservation
 	}
 	if cfg.Protocol != nil {
+		cfg.Rare = RareSchedule{Interval: t.RareInterval, ObserverIndex: func() (int, int) { return g.cfg.ObserverIndex(t.Server) }}
 		p, err := New(cfg)
 		if err != nil {
 			return nil, err

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/probe"
@@ -33,6 +34,8 @@ type Config struct {
 	// requests per Interval: see ServiceProbeInterval.
 	Protocol Protocol
 	Interval time.Duration
+	// Rare lowers that rate while the server is healthy.
+	Rare RareSchedule
 
 	// ClientID returns the client ID of session n with a heartbeat server. Sessions that exist
 	// at the same time need different IDs.
@@ -54,8 +57,8 @@ type Config struct {
 	// it overrides Interval and IntervalOffset.
 	NextRequestAt func(now time.Time) time.Time
 
-	// OnObservation is called with the current probe result whenever a request is due, and immediately when
-	// the result changes. All calls come from one goroutine. It must not block.
+	// OnObservation is called with the current probe result whenever a request is due (with Rare: has
+	// ended), and immediately when the result changes. All calls come from one goroutine. It must not block.
 	OnObservation func(wire.Observation)
 	// PauseDetector is shared by all loops of the process.
 	PauseDetector *pausedetector.Detector
@@ -90,6 +93,8 @@ type Prober struct {
 	loopCallbacks chan func(now time.Time) // callbacks that connections queue for the loop
 	loopDone      chan struct{}            // closed when the loop ends
 	wg            sync.WaitGroup
+	statusChanged chan struct{} // signals a call of SetSuspected
+	isSuspected   atomic.Bool
 
 	// Only the goroutine of Run uses the fields below.
 
@@ -98,6 +103,8 @@ type Prober struct {
 	judgement          probe.Judgement
 	observation        wire.Observation
 	observationChanged bool // true if the observation has changed since OnObservation was last called
+	pace               probe.Pace
+	isRequestWanted    bool // true if the controller suspects the server, and no request has been scheduled for that
 }
 
 // requestDriver decides when to connect and to send requests. There is one implementation for heartbeat
@@ -109,6 +116,8 @@ type requestDriver interface {
 	nextWakeup() time.Time
 	// tick starts the dials and requests that are due. It reports whether a request was due.
 	tick(ctx context.Context, now time.Time) bool
+	// adjustPace moves the next request, if the last judgement calls for another pace.
+	adjustPace(now time.Time)
 	closeAll()
 }
 
@@ -117,7 +126,7 @@ func New(cfg Config) (*Prober, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	p := &Prober{cfg: cfg, loopCallbacks: make(chan func(time.Time), 16), loopDone: make(chan struct{})}
+	p := &Prober{cfg: cfg, loopCallbacks: make(chan func(time.Time), 16), loopDone: make(chan struct{}), statusChanged: make(chan struct{}, 1)}
 	if cfg.Protocol == nil {
 		p.driver = &mqttProbeDriver{Prober: p, connsByID: map[int]*mqttConn{}}
 	} else {
@@ -151,6 +160,8 @@ func (p *Prober) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case event = <-p.loopCallbacks:
+		case <-p.statusChanged:
+			event = p.handleStatusChange
 		case <-timer.C:
 		}
 		now := time.Now()
@@ -162,6 +173,7 @@ func (p *Prober) Run(ctx context.Context) error {
 			event(now)
 		}
 		p.judgeAndReport(now, p.driver.tick(ctx, now))
+		p.driver.adjustPace(now)
 	}
 }
 
@@ -180,16 +192,17 @@ func (p *Prober) judgeAndReport(now time.Time, wasRequestDue bool) {
 	before := p.judgement
 	p.judgement = p.evidence.Judge(p.cfg.Limits, p.judgement, now)
 	j := p.judgement
+	p.pace.RecordJudgement(j, now)
 	if j.Result != before.Result {
 		p.cfg.Metrics.probeResultChanges.WithLabelValues(string(j.Result)).Inc()
 		p.cfg.Logger.Info("Probe band changed", "server", p.cfg.Server, "from", before.Result, "to", j.Result, "detail", j.Detail)
 	}
-	if j.Result == "" || !wasRequestDue && !p.observationChanged && j.Result == before.Result && j.Detail == before.Detail {
+	if j.Result == "" || (!wasRequestDue || p.probesRarely()) && !p.observationChanged && j.Result == before.Result && j.Detail == before.Detail {
 		return
 	}
 	p.observationChanged = false
 	p.observation.Result, p.observation.Since, p.observation.Detail, p.observation.Address = j.Result, j.Since, j.Detail, p.cfg.Address
 	p.observation.ServerHasAnswered = p.cfg.Protocol != nil && p.evidence.HasAnsweredInTime()
-	p.observation.AnswerTimeMicros = p.evidence.MedianLatency(max(p.cfg.Limits.Window, 2*p.cfg.Interval, time.Second), now).Microseconds()
+	p.observation.AnswerTimeMicros = p.evidence.MedianLatency(p.latencyWindow(now), now).Microseconds()
 	p.cfg.OnObservation(p.observation)
 }

@@ -44,7 +44,7 @@ var serviceDialer = net.Dialer{Timeout: probe.DialTimeout, KeepAliveConfig: tcpK
 // serviceProbeDriver probes a server that isn't a heartbeat server. Like a new client, it opens a connection
 // for each request and closes it after the answer, because in many servers an open connection occupies a
 // worker. If the Protocol multiplexes requests, the driver also keeps one persistent connection, which
-// carries half of the requests.
+// carries half of the requests, unless it has a RareSchedule.
 //
 // While a request is unanswered, the driver normally sends no other, because more connections would fill the
 // server's accept queue and keep clients out.
@@ -61,6 +61,8 @@ type serviceProbeDriver struct {
 	requestTimeout              time.Duration // how long to wait for an answer before a second request is sent in parallel
 	consecutiveUnansweredCloses int
 	loadMeter                   probe.LoadMeter
+	lastDialAt                  time.Time
+	isHurried                   bool // the driver has a RareSchedule, but now probes quickly
 }
 
 // serviceConn is one connection of a serviceProbeDriver. Its I/O happens in runConn, on a goroutine of its own.
@@ -81,16 +83,23 @@ func (d *serviceProbeDriver) start(_ context.Context, now time.Time) {
 	if d.nextNewConnAt = now.Add(d.cfg.IntervalOffset % d.dialInterval()); d.cfg.NextRequestAt != nil {
 		d.nextNewConnAt = d.cfg.NextRequestAt(now)
 	}
-	if d.cfg.Protocol.Multiplexes() {
+	if d.probesRarely() {
+		d.nextNewConnAt = d.nextTurnAt(now)
+	}
+	if d.keepsConnection() {
 		d.nextPersistentRequestAt = now.Add((d.cfg.IntervalOffset + d.cfg.Interval/2) % d.cfg.Interval)
 	}
 }
 
 func (d *serviceProbeDriver) closeAll() { d.persistentConn, d.singleRequestConns = nil, nil } // Cancelling the context of Run closes the connections.
 
+func (d *serviceProbeDriver) keepsConnection() bool {
+	return d.cfg.Protocol.Multiplexes() && !d.probesRarely()
+}
+
 // dialInterval returns the time between two new connections.
 func (d *serviceProbeDriver) dialInterval() time.Duration {
-	if d.cfg.Protocol.Multiplexes() {
+	if d.keepsConnection() {
 		return d.cfg.Interval
 	}
 	return d.cfg.Interval / 2
@@ -143,6 +152,10 @@ func (d *serviceProbeDriver) scheduleNewConn(now time.Time) {
 		d.nextNewConnAt = d.cfg.NextRequestAt(now)
 		return
 	}
+	if d.isResting() { // The margin skips the present turn, even if the wall clock is slightly behind the timer.
+		d.nextNewConnAt = d.nextTurnAt(now.Add(d.cfg.Rare.Interval / 2))
+		return
+	}
 	tick := nextTickAfter(d.nextNewConnAt.Add(-d.newConnJitter), now, d.dialInterval())
 	d.newConnJitter = rand.N(maxRequestJitter)
 	d.nextNewConnAt = tick.Add(d.newConnJitter)
@@ -190,7 +203,10 @@ func (d *serviceProbeDriver) recordRequest(sc *serviceConn, now time.Time) bool 
 
 // dial starts a goroutine that opens a connection and sends a request on it.
 func (d *serviceProbeDriver) dial(ctx context.Context, now time.Time) *serviceConn {
-	d.dialCount++
+	if d.probesRarely() && now.Sub(d.lastDialAt) > d.cfg.Interval {
+		d.evidence.RecordBreak(now)
+	}
+	d.dialCount, d.lastDialAt = d.dialCount+1, now
 	ctx, stop := context.WithCancel(ctx)
 	sc := &serviceConn{id: d.dialCount, dialedAt: now, cancel: stop, sendRequestSignal: make(chan struct{}, 1), isAwaitingServer: true}
 	d.wg.Go(func() { d.runConn(ctx, sc) })
@@ -257,6 +273,7 @@ func (d *serviceProbeDriver) handleDialError(sc *serviceConn, err error, now tim
 	} else {
 		d.evidence.RecordDial(0, sc.dialedAt, now, result, probe.TCPStats{})
 	}
+	d.pace.RecordOutcome(probe.RequestNotConnected, now)
 	d.untrackConn(sc)
 }
 
@@ -295,6 +312,7 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 	default:
 		d.cfg.Logger.Debug("Probe failed", "server", d.cfg.Server, "error", err)
 	}
+	d.recordOutcome(sc, serverAnswered && !isServerErr, endedAt)
 	if serverAnswered {
 		sc.hasServerAnswered, d.consecutiveUnansweredCloses = true, 0
 	}
@@ -302,7 +320,7 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 		d.dropConn(sc, now)
 	}
 	d.requestTimeout = d.baseRequestTimeout()
-	if d.isNewConnPostponed && len(d.singleRequestConns) == 0 && d.cfg.NextRequestAt == nil {
+	if d.isNewConnPostponed && len(d.singleRequestConns) == 0 && d.cfg.NextRequestAt == nil && !d.isResting() {
 		d.isNewConnPostponed, d.nextNewConnAt, d.newConnJitter = false, now, 0
 	}
 	if !serverAnswered || sc == d.persistentConn {
@@ -321,13 +339,15 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 
 // updateLoad adds the latency of a successful answer to the load estimate. It skips requests on the
 // persistent connection, whose latency isn't comparable to that on new connections, and metrics scrapes,
-// whose duration varies.
+// whose duration varies. Hurried requests would outweigh the rare ones for minutes.
 func (d *serviceProbeDriver) updateLoad(sc *serviceConn, took time.Duration, at time.Time) {
-	if sc == d.persistentConn || d.cfg.NextRequestAt != nil || sc.dialedAt.Before(d.cfg.PauseDetector.LastPauseEnd()) {
+	if sc == d.persistentConn || d.cfg.NextRequestAt != nil || d.isHurried || sc.dialedAt.Before(d.cfg.PauseDetector.LastPauseEnd()) {
 		return
 	}
 	d.loadMeter.AddSample(at, sc.lastRequestAt.Sub(sc.dialedAt), took)
-	d.observation.Load = d.loadMeter.LoadPercent()
+	if d.observation.Load = d.loadMeter.LoadPercent(); d.probesRarely() && d.loadMeter.SampleCount() < minRareLoadSamples {
+		d.observation.Load = 0
+	}
 }
 
 // handleUnansweredClose handles a connection that was closed before the server answered. If the server was
