@@ -95,6 +95,8 @@ func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, 
 	}
 	if service {
 		e.Incarnation = string(p.UID)
+		// An agent with an outdated list may still report on an earlier pod of this name.
+		e.Observations = slices.DeleteFunc(e.Observations, func(o verdict.Observation) bool { return o.Incarnation != "" && o.Incarnation != e.Incarnation })
 		e.Observations = j.observers.markAnswered(p.Name, e.Incarnation, e.Observations)
 		j.markHiddenSockets(r.Controller.Now, spec, p, &e)
 	}
