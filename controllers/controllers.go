@@ -32,8 +32,6 @@ import (
 	metricsserver "sigs.k8s.io/controller-runtime/pkg/metrics/server"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/controllers/defaults"
-	"github.com/rollcall-dev/rollcall/controllers/derive"
 	"github.com/rollcall-dev/rollcall/controllers/execute"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/controllers/lead"
@@ -125,17 +123,14 @@ func (c *Config) validate() error {
 
 // Controllers is one replica of the controller.
 type Controllers struct {
-	cfg                         Config
-	manager                     manager.Manager
-	loop                        *controlLoop
-	elector                     *lead.Elector
-	pauseReconciler             *pause.Reconciler
-	apiRetrier                  *retry.Retrier
-	explainHandler              *explain.Handler
-	newTermsForDefaultPresences chan *lead.Term // receives each new leadership term, for ensureDefaultPresences
-	newTermsForFallbackObserver chan *lead.Term // receives each new leadership term, for runFallbackObserver
-	newTermsForServices         chan *lead.Term // receives each new leadership term, for deriveFromServices
-	newTermsForProbeLists       chan *lead.Term // receives each new leadership term, for publishProbeLists
+	cfg             Config
+	manager         manager.Manager
+	loop            *controlLoop
+	elector         *lead.Elector
+	pauseReconciler *pause.Reconciler
+	apiRetrier      *retry.Retrier
+	explainHandler  *explain.Handler
+	leaderTasks     []leaderTask
 }
 
 // New returns a replica of the controller. It sends no requests.
@@ -143,9 +138,8 @@ func New(cfg Config) (*Controllers, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	c := &Controllers{cfg: cfg, newTermsForDefaultPresences: make(chan *lead.Term, 1), newTermsForFallbackObserver: make(chan *lead.Term, 1)}
-	c.newTermsForServices = make(chan *lead.Term, 1)
-	c.newTermsForProbeLists = make(chan *lead.Term, 1)
+	c := &Controllers{cfg: cfg}
+	c.leaderTasks = c.newLeaderTasks()
 	if err := c.initComponents(); err != nil {
 		return nil, fmt.Errorf("controllers: %w", err)
 	}
@@ -287,10 +281,9 @@ func (c *Controllers) runComponents(ctx context.Context) error {
 		}
 		c.pauseReconciler.Read(groupCtx)
 		g.Go(func() error { return c.elector.Run(groupCtx) })
-		g.Go(func() error { return c.publishProbeLists(groupCtx) })
-		g.Go(func() error { return c.ensureDefaultPresences(groupCtx) })
-		g.Go(func() error { return c.runFallbackObserver(groupCtx) })
-		g.Go(func() error { return c.deriveFromServices(groupCtx) })
+		for _, task := range c.leaderTasks {
+			g.Go(func() error { return task.run(groupCtx) })
+		}
 		g.Go(func() error {
 			return pollNodeLeases(groupCtx, leases.Leases(corev1.NamespaceNodeLease), c.loop, c.cfg.Logger)
 		})
@@ -312,61 +305,6 @@ func (c *Controllers) kindsToWatch() []client.Object {
 	return all
 }
 
-// ensureDefaultPresences creates the default Presences each time this replica becomes the leader.
-func (c *Controllers) ensureDefaultPresences(ctx context.Context) error {
-	ensure := defaults.Ensure
-	if c.cfg.NodeFailover {
-		ensure = defaults.EnsureWithNodeFailover
-	}
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case t := <-c.newTermsForDefaultPresences:
-			err := ensure(t.Context, c.manager.GetClient(), c.apiRetrier, c.cfg.Logger, c.cfg.Namespace)
-			if err != nil && t.Context.Err() == nil {
-				c.cfg.Logger.Error("The default Presences could not be created", "error", err)
-			}
-		}
-	}
-}
-
-// deriveFromServices keeps status.fromService and the derived Presences up to date while this replica leads.
-func (c *Controllers) deriveFromServices(ctx context.Context) error {
-	cfg := derive.Config{
-		Installation: v1alpha1.Installation{Namespace: c.cfg.Namespace, LabelledOnly: c.cfg.LabelledOnly}, WatchServices: c.cfg.WatchServices,
-		Cache: c.manager.GetCache(), API: c.manager.GetClient(), Live: c.manager.GetAPIReader(),
-		Recorder: c.manager.GetEventRecorder("rollcall-controller"), Logger: c.cfg.Logger,
-	}
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case t := <-c.newTermsForServices:
-			if err := derive.Run(t.Context, cfg); err != nil && t.Context.Err() == nil {
-				return fmt.Errorf("deriving Presences: %w", err)
-			}
-		}
-	}
-}
-
-// runFallbackObserver lets this replica observe servers while it leads and too few agents can observe them.
-func (c *Controllers) runFallbackObserver(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case t := <-c.newTermsForFallbackObserver:
-			if c.cfg.Witness == nil {
-				continue
-			}
-			if err := c.cfg.Witness.Run(t.Context); err != nil {
-				return fmt.Errorf("observing servers: %w", err)
-			}
-		}
-	}
-}
-
 // Begin is called when this replica has won the leader election, before it acts as the leader. It implements
 // lead.LeaderCallbacks.
 func (c *Controllers) Begin(ctx context.Context, l *store.Leadership) {
@@ -381,12 +319,8 @@ func (c *Controllers) Changed(t *lead.Term) {
 		return
 	}
 	c.loop.Enqueue(core.LeadershipChange{Term: t.Term()})
-	for _, terms := range []chan *lead.Term{c.newTermsForDefaultPresences, c.newTermsForFallbackObserver, c.newTermsForServices, c.newTermsForProbeLists} {
-		select {
-		case <-terms: // discard an unread earlier leadership term, because it has already ended
-		default:
-		}
-		terms <- t
+	for _, task := range c.leaderTasks {
+		task.begin(t)
 	}
 }
 

@@ -32,17 +32,3 @@ func (c *Controllers) findCachedPod(ctx context.Context, server string) *corev1.
 	}
 	return &pod
 }
-
-// publishProbeLists keeps the agents' lists up to date while this replica leads.
-func (c *Controllers) publishProbeLists(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case t := <-c.newTermsForProbeLists:
-			if err := c.loop.probeLists.Run(t.Context); err != nil {
-				return err
-			}
-		}
-	}
-}

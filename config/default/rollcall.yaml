@@ -3075,6 +3075,16 @@ rules:
     verbs:
     - get
     - patch
+  - apiGroups:
+    - ""
+    resources:
+    - configmaps
+    verbs:
+    - list
+    - watch
+    - create
+    - update
+    - delete
 ---
 # Source: rollcall/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -3153,6 +3163,27 @@ rules:
     - nodes
     verbs:
     - get
+    - list
+    - watch
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: rollcall-prober.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: prober
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+rules:
+  - apiGroups:
+    - ""
+    resources:
+    - configmaps
+    verbs:
     - list
     - watch
 ---
@@ -3511,6 +3542,23 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-keeper.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-controller, namespace: rollcall-system}
+---
+# Source: rollcall/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: rollcall-prober
+  namespace: rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: prober
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+  annotations: {argocd.argoproj.io/sync-wave: "-1"}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-prober.rollcall-system}
+subjects:
+  - {kind: ServiceAccount, name: rollcall-agent, namespace: rollcall-system}
 ---
 # Source: rollcall/templates/endpointslices/webhook.yaml
 # The ready controllers.
@@ -4803,6 +4851,38 @@ spec:
       message: Rollcall's controller may only change and delete derived Presences
       reason: Forbidden
 ---
+# Source: rollcall/templates/controller/probe-lists.yaml
+# RBAC can't restrict a name to a prefix. This policy does: a controller can only write the lists of
+# pods that agents probe, and update the installation's ConfigMap.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: rollcall-keeper.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "rollcall-system"}
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: [v1]
+        resources: [configmaps]
+        operations: [CREATE, UPDATE, DELETE]
+  matchConditions:
+    - name: by-the-controller
+      expression: request.userInfo.username == 'system:serviceaccount:rollcall-system:rollcall-controller'
+  validations:
+    - expression: >-
+        request.name.matches('^rollcall-probes[.-]') || request.name == 'rollcall-installation' && request.operation == 'UPDATE'
+      message: "Rollcall's controller may write only the ConfigMaps rollcall-probes.NODE, and update rollcall-installation"
+      reason: Forbidden
+---
 # Source: rollcall/templates/endpointslices/restriction.yaml
 # RBAC can't restrict fields. This policy does: a controller can only change one annotation and one
 # label of an EndpointSlice. With permission to change addresses, it could receive any Service's traffic.
@@ -4952,6 +5032,21 @@ metadata:
     helm.sh/chart: rollcall-0.1.0
 spec:
   policyName: rollcall-deriver.rollcall-system
+  validationActions: [Deny]
+---
+# Source: rollcall/templates/controller/probe-lists.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: rollcall-keeper.rollcall-system
+  labels:
+    app.kubernetes.io/name: rollcall
+    app.kubernetes.io/instance: rollcall
+    app.kubernetes.io/component: keeper
+    app.kubernetes.io/version: "0.1.0"
+    helm.sh/chart: rollcall-0.1.0
+spec:
+  policyName: rollcall-keeper.rollcall-system
   validationActions: [Deny]
 ---
 # Source: rollcall/templates/endpointslices/restriction.yaml
