@@ -48,6 +48,7 @@ type KubeCluster struct {
 	localPresences atomic.Pointer[map[types.NamespacedName]bool]
 
 	targets                atomic.Pointer[[]Target]
+	hangRoles              atomic.Pointer[map[string]HangRole]
 	observerAddresses      atomic.Pointer[map[netip.Addr]bool]
 	presencesMovingClients atomic.Pointer[map[types.NamespacedName]bool]
 	suspectServers         atomic.Pointer[map[string]bool]
@@ -231,6 +232,7 @@ func (k *KubeCluster) refreshTargets(ctx context.Context, mustSelect bool) error
 		k.targets.Store(&targets)
 		timing.Wake(k.changed)
 	}
+	k.refreshHangRoles(presences.Items)
 	return nil
 }
 

@@ -2,7 +2,8 @@
 // It enters the network namespaces of their pods, counts their connections, and checks whether the servers
 // accept and read them (internal/severer/sockethealth). The pods' cgroups show what keeps them from running,
 // such as a CPU limit, and how much of that limit they use (internal/severer/cgroup). If connections wait in a
-// pod with several processes, it checks whether one of them hangs (internal/severer/hungprocess).
+// pod with several processes, it checks whether one of them hangs (internal/severer/hungprocess). While a
+// server may hang, it looks for the cause (internal/severer/hangcause).
 //
 // The sampler reports changes to the heartbeat servers, as agents do, under a separate observer name for the
 // node's kernel. It changes nothing in any pod. It runs in the process of the severer, which has the
@@ -94,6 +95,8 @@ type Cluster interface {
 	// Observers returns the addresses of the pods that probe servers. Their connections don't count
 	// as clients.
 	Observers() map[netip.Addr]bool
+	// HangRole returns the part that a server plays in a possible hang. Changed signals when it changes.
+	HangRole(server string) HangRole
 	// Moving reports whether clients are currently being moved off any server of a Presence.
 	Moving(presence types.NamespacedName) bool
 	// Doubted reports whether the status of a server is Suspect or worse.
@@ -238,7 +241,7 @@ func (s *Sampler) syncWatchers(ctx context.Context) error {
 			wanted[t.Server] = true
 			if r, ok := watchers[t.Server]; ok {
 				if r.target.equal(t) {
-					if s.cfg.Cluster.Awaited(t.Server) {
+					if s.cfg.Cluster.Awaited(t.Server) || s.cfg.Cluster.HangRole(t.Server) != (HangRole{}) {
 						timing.Wake(r.wake)
 					}
 					continue
@@ -277,6 +280,7 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause,
 		publish: func(o wire.Observation) { s.publishObservation(t.Server, o) },
 	}
+	w.causeFinder = s.newCauseFinder(t)
 	if s.nodeProcesses != nil {
 		w.findProcesses = s.nodeProcesses.InNamespace
 	}

@@ -51,6 +51,7 @@ func (f *fakeCluster) Moving(types.NamespacedName) bool { return false }
 func (f *fakeCluster) Doubted(string) bool              { return false }
 func (f *fakeCluster) Awaited(string) bool              { return false }
 func (f *fakeCluster) Changed() <-chan struct{}         { return f.changed }
+func (f *fakeCluster) HangRole(string) HangRole         { return HangRole{} }
 func (f *fakeCluster) setTargets(targets ...Target) {
 	f.mu.Lock()
 	f.targets = targets

@@ -50,6 +50,7 @@ type stuckConnFinder struct {
 	hasWarned                              bool
 	nextCheckAt                            time.Time
 	found                                  wire.StuckConnections
+	hungProcess                            int // the ID of the process that found describes
 }
 
 // beginFullScan discards the sample. Call considerConn for each connection afterwards.
@@ -127,6 +128,7 @@ func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod
 	f.hasSuspect, f.found = r.WaitingConns > 0 || r.Description != "", wire.StuckConnections{}
 	if r.Description != "" {
 		f.found = wire.StuckConnections{Count: r.WaitingConns, CanClose: r.IsProven, Process: r.Description}
+		f.hungProcess = r.ProcessID
 	}
 	wait := max(idleCheckInterval, time.Duration(f.offeredConns)*idleRestPerConn)
 	if r.WaitingConns > 0 {

@@ -110,6 +110,7 @@ type serverWatcher struct {
 	connLister        podconns.Lister
 	stuckFinder       stuckConnFinder
 	stallFinder       stallFinder
+	causeFinder       causeFinder
 	// clients counts the client connections at the last full scan.
 	clients clientCounts
 	// probeUnansweredFor is how long an observer's probe request had waited at the last full scan, or zero if
@@ -170,7 +171,7 @@ func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Dur
 	if wait := w.nextSocketScanAt.Sub(now); cgroupWait == waitForever && !w.stuckFinder.hasSuspect || wait < quickScanInterval/4 {
 		w.nextSocketScanAt = now.Add(w.scanSockets(ctx, now))
 	}
-	processWait := w.findStuckConns(ctx, now)
+	processWait := min(w.findStuckConns(ctx, now), w.findHangCause(ctx, now))
 	if last := w.lastReportedObservation; last.Result != "" && (last.Pressure.Kind != string(w.cgroups.pressure.Kind) || last.Load != w.cgroups.cpuLoadPercent || last.Stuck != w.stuckFinder.found) {
 		w.reportObservation(last, now)
 	}
@@ -348,6 +349,7 @@ func (w *serverWatcher) reportObservation(o wire.Observation, now time.Time) {
 	if o.Stuck.Process != "" && o.Stuck.Process != w.lastReportedObservation.Stuck.Process {
 		w.log.Info("Connections wait for a hung process", "server", w.target.Server, "connections", o.Stuck.Count, "detail", o.Stuck.Process)
 	}
+	o.Hang = w.causeFinder.findings()
 	if s := w.cgroups.pressure; s.Kind != "" {
 		o.Pressure = wire.ResourcePressure{Kind: string(s.Kind), Detail: s.String()}
 	}

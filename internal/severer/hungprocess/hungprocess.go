@@ -46,6 +46,8 @@ type Result struct {
 	WaitingConns int
 	// Description names a hung process for users. It is empty if no process has hung for long enough.
 	Description string
+	// ProcessID is the ID of that process on the node.
+	ProcessID int
 	// IsProven is true if enough requests still wait for a hung process that a new Detector would find it, too.
 	IsProven bool
 	// Closable are the connections of hung processes. It leaves out those on which a running process has read
@@ -124,7 +126,7 @@ func (d *Detector) result(scan *socketScan, hungAfter time.Duration) (r Result) 
 			continue
 		}
 		if r.Description == "" {
-			r.Description = w.describe()
+			r.Description, r.ProcessID = w.describe(), w.ID
 		}
 		r.IsProven = r.IsProven || w.hasEnoughEvidence()
 		r.Closable = append(r.Closable, w.closable...)

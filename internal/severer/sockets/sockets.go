@@ -53,6 +53,7 @@ const (
 	SynSent     State = 2
 	FinWait1    State = 4
 	FinWait2    State = 5
+	TimeWait    State = 6
 	CloseWait   State = 8
 	Listen      State = 10
 )
@@ -67,6 +68,8 @@ func (s State) String() string {
 		return "fin-wait-1"
 	case FinWait2:
 		return "fin-wait-2"
+	case TimeWait:
+		return "time-wait"
 	case CloseWait:
 		return "close-wait"
 	case Listen:

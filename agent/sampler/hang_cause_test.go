@@ -1,0 +1,80 @@
+package sampler
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// rolesInPresence returns the roles of the pods web-0, web-1 and so on, while web-0 has the given state.
+func rolesInPresence(pods int, state string) map[string]HangRole {
+	p := v1alpha1.Presence{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}, Status: v1alpha1.PresenceStatus{
+		Counts:     v1alpha1.PresenceCounts{Members: int32(pods)},
+		Conditions: []metav1.Condition{{Type: v1alpha1.ConditionHealthy, Status: metav1.ConditionFalse, Reason: state}},
+		NotAlive:   []v1alpha1.MemberStatus{{Name: "web-0", State: state, Since: metav1.NewMicroTime(time.Unix(100, 0))}},
+	}}
+	targets := []Target{{Server: "shop/cart-0", Presence: types.NamespacedName{Namespace: "shop", Name: "cart"}}}
+	for i := range pods {
+		targets = append(targets, Target{Server: fmt.Sprint("shop/web-", i), UID: types.UID(fmt.Sprint("uid-", i)), Presence: types.NamespacedName{Namespace: "shop", Name: "web"}})
+	}
+	return hangRoles([]v1alpha1.Presence{p}, targets)
+}
+
+func TestOnlyPodsOfAPresenceWithAPossibleHangGetARole(t *testing.T) {
+	for _, c := range []struct {
+		state                  string
+		roles                  int
+		isSuspect, isConfirmed bool
+	}{{"Suspect", 3, true, false}, {"Overloaded", 3, true, true}, {v1alpha1.ReasonStuckConnections, 3, false, true}, {"Dead", 0, false, false}} {
+		roles := rolesInPresence(3, c.state)
+		if own := roles["shop/web-0"]; len(roles) != c.roles || own.IsSuspect != c.isSuspect || own.IsConfirmed != c.isConfirmed || roles["shop/web-1"].IsSuspect {
+			t.Errorf("%s: got %+v", c.state, roles)
+		}
+	}
+}
+
+func TestOnlyAFewPodsOfALargePresenceListTheirPeers(t *testing.T) {
+	if roles := rolesInPresence(1000, "Overloaded"); len(roles) < 4 || len(roles) > 2*comparedPods || !roles["shop/web-0"].IsSuspect {
+		t.Errorf("%d pods have a role, and the hung one has %+v", len(roles), roles["shop/web-0"])
+	}
+}
+
+func TestLooksAreRareAndEndWithTheHang(t *testing.T) {
+	for _, c := range []struct {
+		name               string
+		role               HangRole
+		minLooks, maxLooks int
+		hasLooked          bool
+	}{
+		{name: "all servers are healthy"},
+		{name: "the server stays Suspect", role: HangRole{IsSuspect: true}, minLooks: 5, maxLooks: 20},
+		{name: "the server hangs", role: HangRole{IsSuspect: true, IsConfirmed: true}, minLooks: 20, maxLooks: 50, hasLooked: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			pod, role := &fakePodSockets{}, c.role
+			w, reported := newTestWatcher(pod)
+			w.causeFinder.role = func() HangRole { return role }
+			now := time.Now()
+			for end := now.Add(10 * time.Minute); now.Before(end); {
+				now = now.Add(w.runDueScans(t.Context(), now))
+			}
+			looks := len(slices.DeleteFunc(pod.queries, func(q sockets.Query) bool { return !slices.Contains(q.States, sockets.TimeWait) }))
+			if last := (*reported)[len(*reported)-1].Hang; looks < c.minLooks || looks > c.maxLooks || last.HasLooked != c.hasLooked {
+				t.Errorf("got %d looks and %+v", looks, last)
+			}
+			role = HangRole{}
+			w.runDueScans(t.Context(), now)
+			if last := (*reported)[len(*reported)-1].Hang; last != (wire.HangFindings{CanLook: true}) {
+				t.Errorf("after the hang, got %+v", last)
+			}
+		})
+	}
+}

@@ -1,0 +1,158 @@
+package hangcause
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+const (
+	// minWait is how long a request must have waited before it counts. minSilence is how long a pod must have sent no
+	// answer before it counts as answering nothing.
+	minWait, minSilence = 500 * time.Millisecond, time.Second
+	// maxRequestAge keeps forgotten connections from moving the start of a hang far back.
+	maxRequestAge = 30 * time.Second
+	// A hang begins between the last answer and the first request without one. Without a known answer,
+	// defaultOnsetSpan is the length of that time. maxOnsetSpan limits it, and onsetSlack widens it.
+	defaultOnsetSpan, maxOnsetSpan, onsetSlack = time.Second, 10 * time.Second, 300 * time.Millisecond
+	// reactionTime is how soon a working server reads a request, or passes it on to a peer.
+	reactionTime = 50 * time.Millisecond
+
+	never time.Duration = math.MaxInt64
+)
+
+type process = hungprocess.ProcessThreads
+
+// scene is a Look, and what follows from it. All durations are ages: the time from an event to the look.
+type scene struct {
+	Look
+	// subject begins a sentence about what hangs.
+	subject string
+	holders map[uint32][]*process
+	// servers are the processes that hold sockets on the server's ports, or the only hung one.
+	servers []*process
+	// requests are the incoming connections that wait for an answer.
+	requests      []sockets.Socket
+	lastAnswerAge time.Duration
+	// The hang began at least minHangAge and at most maxHangAge ago. Both are zero if no request waits.
+	minHangAge, maxHangAge time.Duration
+}
+
+// newScene interprets a look. before is the previous one, or nil.
+func newScene(l Look, before *scene) *scene {
+	s := &scene{Look: l, subject: "The pod", holders: l.holdersByInode(), lastAnswerAge: never}
+	isServer := map[*process]bool{}
+	for _, c := range slices.Concat(l.Sockets.listeners, l.Sockets.incoming) {
+		for _, p := range s.holders[c.Inode] {
+			if !isServer[p] && (l.HungProcess == 0 || p.ID == l.HungProcess) {
+				isServer[p], s.servers = true, append(s.servers, p)
+			}
+		}
+	}
+	if l.HungProcess != 0 && len(s.servers) > 0 {
+		s.subject = describe(s.servers[0])
+	}
+	for _, c := range l.Sockets.incoming {
+		if l.HungProcess != 0 && s.serverOf(c) == nil {
+			continue
+		}
+		if c.TCPInfo.DataSegmentsSent > 0 {
+			s.lastAnswerAge = min(s.lastAnswerAge, c.TCPInfo.TimeSinceLastSend)
+		}
+		if hasRequest(c) {
+			s.requests = append(s.requests, c)
+		}
+	}
+	s.findOnset(before)
+	return s
+}
+
+func (l Look) holdersByInode() map[uint32][]*process {
+	holders := map[uint32][]*process{}
+	for i := range l.Processes {
+		for _, inode := range l.Processes[i].SocketInodes {
+			holders[inode] = append(holders[inode], &l.Processes[i])
+		}
+	}
+	return holders
+}
+
+// serverOf returns the process among the servers that holds a socket, or nil.
+func (s *scene) serverOf(c sockets.Socket) *process {
+	for _, p := range s.holders[c.Inode] {
+		if slices.Contains(s.servers, p) {
+			return p
+		}
+	}
+	return nil
+}
+
+func describe(p *process) string { return fmt.Sprintf("Process %d (%q)", p.IDInContainer, p.Name) }
+
+// findOnset sets minHangAge and maxHangAge. An observer's probe shows the start best, because a client's request
+// may be a long poll.
+func (s *scene) findOnset(before *scene) {
+	if before != nil && before.minHangAge >= minWait && len(s.requests) > 0 {
+		// Clients give up and ask again, so keep the start while the pod answers nothing.
+		if elapsed := s.At.Sub(before.At); s.lastAnswerAge >= before.minHangAge+elapsed-onsetSlack {
+			s.minHangAge, s.maxHangAge = before.minHangAge+elapsed, before.maxHangAge+elapsed
+			return
+		}
+	}
+	var probeAge, requestAge time.Duration
+	for _, c := range s.requests {
+		switch age := c.TCPInfo.TimeSinceLastReceive; {
+		case age > maxRequestAge:
+		case s.Sockets.pod.Observers[c.Remote.Addr().WithZone("")]:
+			probeAge = max(probeAge, age)
+		case s.lastAnswerAge < minWait || age-reactionTime <= s.lastAnswerAge:
+			requestAge = max(requestAge, age)
+		}
+	}
+	if s.minHangAge = probeAge; probeAge < minWait {
+		s.minHangAge = requestAge
+	}
+	switch {
+	case s.minHangAge == 0:
+	case s.lastAnswerAge == never || s.lastAnswerAge < s.minHangAge:
+		s.maxHangAge = s.minHangAge + defaultOnsetSpan
+	default:
+		s.maxHangAge = min(s.lastAnswerAge, s.minHangAge+maxOnsetSpan) + onsetSlack
+	}
+}
+
+// silence returns how long requests have waited while the pod answered none.
+func (s *scene) silence() time.Duration { return min(s.minHangAge, s.lastAnswerAge) }
+
+// readsRequests reports whether the pod has read all requests since the hang began. Its event loop then works.
+func (s *scene) readsRequests() bool {
+	return !slices.ContainsFunc(s.requests, func(c sockets.Socket) bool {
+		age := c.TCPInfo.TimeSinceLastReceive
+		return hasUnreadData(c) && age > reactionTime && age <= s.maxHangAge
+	})
+}
+
+// stoppedProcess describes a server that is stopped, and reports whether all are.
+func (s *scene) stoppedProcess() (description string, all bool) {
+	stopped := 0
+	for _, p := range s.servers {
+		if hasThread(p, hungprocess.Stopped) {
+			description, stopped = describe(p), stopped+1
+		}
+	}
+	return description, stopped > 0 && stopped == len(s.servers)
+}
+
+func hasThread(p *process, state hungprocess.ThreadState) bool {
+	return slices.ContainsFunc(p.Threads, func(t hungprocess.Thread) bool { return t.State == state })
+}
+
+// blocksWithRequest reports whether a process has read a request, and its only thread blocks on a socket.
+func (s *scene) blocksWithRequest(p *process) bool {
+	return p != nil && len(p.Threads) == 1 && hasThread(p, hungprocess.InSocketCall) &&
+		slices.ContainsFunc(s.requests, func(c sockets.Socket) bool { return !hasUnreadData(c) && s.serverOf(c) == p })
+}
