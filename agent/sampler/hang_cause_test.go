@@ -3,6 +3,7 @@ package sampler
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -76,5 +78,22 @@ func TestLooksAreRareAndEndWithTheHang(t *testing.T) {
 				t.Errorf("after the hang, got %+v", last)
 			}
 		})
+	}
+}
+
+func TestAHungProcessGetsACauseWhileItsPodIsAlive(t *testing.T) {
+	w, _ := newTestWatcher(&fakePodSockets{clients: []string{"10.0.2.2:1000"}, bytesReceived: 10})
+	now := time.Now()
+	w.runDueScans(t.Context(), now)
+	w.stuckFinder.found, w.stuckFinder.hungProcess = wire.StuckConnections{Count: 1, Process: "process 8 is stopped"}, 101
+	w.causeFinder = causeFinder{role: func() HangRole { return HangRole{} }, readThreads: func(uint64, time.Duration) ([]hungprocess.ProcessThreads, error) {
+		return []hungprocess.ProcessThreads{
+			{Process: hungprocess.Process{ID: 100, SocketInodes: []uint32{listenerInode}}, Threads: []hungprocess.Thread{{ID: 100}}},
+			{Process: hungprocess.Process{ID: 101, IDInContainer: 8, Name: "node", SocketInodes: []uint32{1}}, Threads: []hungprocess.Thread{{ID: 101, State: hungprocess.Stopped}}},
+		}, nil
+	}}
+	w.findHangCause(t.Context(), now)
+	if got := w.lastReportedObservation.Hang; got.Reason != "Idle" || !strings.HasPrefix(got.Message, `Process 8 ("node") is stopped`) {
+		t.Errorf("got %+v, want the stopped process", got)
 	}
 }

@@ -47,6 +47,8 @@ func longPoll(at time.Duration) outgoing {
 // fakePod has answered last 100 ms before its hang. A probe arrived at the start, and a client's request 200 ms later.
 type fakePod struct {
 	readsNothing, keepsAnswering bool
+	// hasTwoProbes makes the second request a probe, too.
+	hasTwoProbes bool
 	// threads are those of the server. The default is one that sleeps. The first uses cpu of a core.
 	threads                      []hungprocess.ThreadState
 	cpu, sidecarCPU              float64
@@ -69,7 +71,11 @@ func (p fakePod) look(now time.Duration) Look {
 		l.Sockets.Add(s)
 	}
 	add(sockets.Socket{State: sockets.Listen}, "0.0.0.0:8080", "0.0.0.0:0", true)
-	for i, from := range []string{"10.0.9.9:1000", "10.0.2.2:1000"} {
+	senders := []string{"10.0.9.9:1000", "10.0.2.2:1000"}
+	if p.hasTwoProbes {
+		senders[1] = "10.0.9.9:1001"
+	}
+	for i, from := range senders {
 		s := sockets.Socket{State: sockets.Established, TCPInfo: &sockets.TCPInfo{
 			TimeSinceLastReceive: now - time.Duration(i)*200*ms, TimeSinceLastSend: now + 100*ms, DataSegmentsReceived: 10, DataSegmentsSent: 9,
 		}}
@@ -122,7 +128,7 @@ func TestCauses(t *testing.T) {
 	running, stopped, blocked := threads(hungprocess.Running), threads(hungprocess.Stopped), threads(hungprocess.InSocketCall)
 	oneBlocked := threads(hungprocess.Sleeping, hungprocess.InSocketCall)
 	conns := func(all ...outgoing) []outgoing { return all }
-	connecting := outgoing{isConnecting: true}
+	connecting, answered := outgoing{isConnecting: true}, outgoing{received: 900 * ms, sent: 890 * ms, segmentsIn: 9, segmentsOut: 9}
 	for _, c := range []struct {
 		name  string
 		pod   fakePod
@@ -174,7 +180,9 @@ func TestCauses(t *testing.T) {
 		{"it has a watch, and waits for a query", fakePod{conns: conns(query(2*ms), outgoing{to: "10.96.0.1:443", received: -time.Minute, sent: -time.Minute + ms, segmentsIn: 5, segmentsOut: 5})}, WaitsForPeer, postgres},
 		{"attempts to connect pile up", fakePod{conns: conns(connecting, connecting)}, WaitsForPeer, postgres},
 		{"one attempt to connect may be in the background", fakePod{conns: conns(connecting)}, Unknown, ""},
-		{"the peer answers on another connection", fakePod{conns: conns(query(2*ms), outgoing{received: 900 * ms, sent: 890 * ms, segmentsIn: 9, segmentsOut: 9})}, Unknown, ""},
+		{"the peer answers on another connection", fakePod{conns: conns(query(2*ms), answered)}, Unknown, ""},
+		{"a lock in the peer holds up every probe", fakePod{hasTwoProbes: true, keepsAnswering: true, conns: conns(query(2*ms), query(202*ms), answered)}, WaitsForPeer, postgres},
+		{"a slow query follows only one probe", fakePod{hasTwoProbes: true, keepsAnswering: true, conns: conns(query(2*ms), answered)}, Unknown, ""},
 		{"its pool has waited since long before the hang", fakePod{conns: conns(longPoll(-20*time.Second), longPoll(-19*time.Second))}, Unknown, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

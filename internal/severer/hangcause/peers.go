@@ -17,6 +17,8 @@ const (
 	streamSegmentRatio = 4
 	// minSendSpread tells requests that piled up one after the other from long polls that began together.
 	minSendSpread = 20 * time.Millisecond
+	// clockSkew is how much the ages of two sockets can be off, because listing them takes time.
+	clockSkew = 10 * time.Millisecond
 )
 
 // peerWaits sums up the connections to one peer.
@@ -40,6 +42,8 @@ type peerWaits struct {
 //   - The request was sent at about the start of the hang, and the peer has sent nothing since on any connection.
 //   - A process of the server holds the connection. It still reads requests, or one of its threads blocks on a socket.
 //   - The request followed that of a client at once, or the process can do nothing else, or requests pile up.
+//
+// A peer that answers on other connections, as a database with a lock does, counts only if it holds up every probe.
 func (s *scene) findAwaitedPeer() (peer netip.AddrPort, isDoubtful bool) {
 	if s.minHangAge < minWait {
 		return peer, false
@@ -49,17 +53,37 @@ func (s *scene) findAwaitedPeer() (peer netip.AddrPort, isDoubtful bool) {
 		w := all[address]
 		waiting := len(w.recent) + len(w.connecting)
 		isDoubtful = isDoubtful || w.isSuspicious || waiting > 0 && !w.hasAnswered || waiting+w.older > 1
-		if waiting > most && !w.hasAnswered && !s.Sockets.isInPod(address) && s.isProof(w) {
+		if waiting > most && (!w.hasAnswered || s.holdsUpProbes(w)) && !s.Sockets.isInPod(address) && s.isProof(w) {
 			peer, most = address, waiting
 		}
 	}
 	return peer, isDoubtful
 }
 
-// stillWaitsFor reports whether a peer that was the cause has stayed silent. The pod may have opened new connections.
+// stillWaitsFor reports whether a peer that was the cause still holds the pod up, on the same or on new connections.
 func (s *scene) stillWaitsFor(peer netip.AddrPort) bool {
 	w := s.waitsByPeer()[peer]
-	return len(s.requests) > 0 && w != nil && !w.hasAnswered && len(w.recent)+len(w.connecting)+w.older > 0
+	if len(s.requests) == 0 || w == nil {
+		return false
+	}
+	waitsSinceStart := func(c sockets.Socket) bool {
+		return c.TCPInfo.TimeSinceLastSend >= max(minWait, s.minHangAge-onsetSlack)
+	}
+	return !w.hasAnswered && len(w.recent)+len(w.connecting)+w.older > 0 || slices.ContainsFunc(w.recent, waitsSinceStart)
+}
+
+// holdsUpProbes reports whether several probes wait, and an unanswered request to the peer has followed each.
+func (s *scene) holdsUpProbes(w *peerWaits) bool {
+	probes := 0
+	for _, r := range s.requests {
+		if age := r.TCPInfo.TimeSinceLastReceive; !s.isProbe(r) || age < minWait || age > s.maxHangAge {
+			continue
+		}
+		if probes++; !slices.ContainsFunc(w.recent, func(c sockets.Socket) bool { return follows(c, r) }) {
+			return false
+		}
+	}
+	return probes > 1
 }
 
 func (s *scene) waitsByPeer() map[netip.AddrPort]*peerWaits {
@@ -120,14 +144,13 @@ func (s *scene) isStream(c sockets.Socket) bool {
 
 // followsRequest reports whether the pod last sent on a connection just after it got a request that still waits.
 func (s *scene) followsRequest(c sockets.Socket) bool {
-	return slices.ContainsFunc(s.requests, func(r sockets.Socket) bool {
-		delay := r.TCPInfo.TimeSinceLastReceive - c.TCPInfo.TimeSinceLastSend
-		return !hasUnreadData(r) && delay >= -clockSkew && delay <= reactionTime
-	})
+	return slices.ContainsFunc(s.requests, func(r sockets.Socket) bool { return follows(c, r) })
 }
 
-// clockSkew is how much the ages of two sockets can be off, because listing them takes time.
-const clockSkew = 10 * time.Millisecond
+func follows(outgoing, request sockets.Socket) bool {
+	delay := request.TCPInfo.TimeSinceLastReceive - outgoing.TCPInfo.TimeSinceLastSend
+	return !hasUnreadData(request) && delay >= -clockSkew && delay <= reactionTime
+}
 
 // isProof reports whether the waits for a silent peer explain the hang.
 func (s *scene) isProof(w *peerWaits) bool {

@@ -107,7 +107,7 @@ func (s *scene) findOnset(before *scene) {
 	for _, c := range s.requests {
 		switch age := c.TCPInfo.TimeSinceLastReceive; {
 		case age > maxRequestAge:
-		case s.Sockets.pod.Observers[c.Remote.Addr().WithZone("")]:
+		case s.isProbe(c):
 			probeAge = max(probeAge, age)
 		case s.lastAnswerAge < minWait || age-reactionTime <= s.lastAnswerAge:
 			requestAge = max(requestAge, age)
@@ -123,6 +123,10 @@ func (s *scene) findOnset(before *scene) {
 	default:
 		s.maxHangAge = min(s.lastAnswerAge, s.minHangAge+maxOnsetSpan) + onsetSlack
 	}
+}
+
+func (s *scene) isProbe(c sockets.Socket) bool {
+	return s.Sockets.pod.Observers[c.Remote.Addr().WithZone("")]
 }
 
 // silence returns how long requests have waited while the pod answered none.
