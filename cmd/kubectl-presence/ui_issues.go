@@ -132,6 +132,7 @@ const checkControllerHint = "Check that a controller runs: kubectl get pods -A -
 var nextStepByReason = map[string]string{
 	v1alpha1.ReasonTooManyLost:   "Look for a common cause, such as a zone, a switch or a rollout.",
 	v1alpha1.ReasonTooFewHealthy: "Look for overload, or for something that all servers need.",
+	v1alpha1.ReasonSharedPeer:    "Check the server that the pod waits for.",
 	v1alpha1.ReasonNoHeadroom:    "Add servers.",
 	v1alpha1.ReasonStoreAway:     "Look at Rollcall's etcd: kubectl get pods -A -l " + rollcallSelector,
 	v1alpha1.ReasonWarmingUp:     "Wait a few seconds.",
@@ -204,7 +205,7 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 func (c *presenceIssue) fillFromStuckConnections(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *presenceIssue, failovers []v1alpha1.Failover) {
 	c.Severity = severityFailed
 	c.Problem, c.NextStep = splitProblemAndNextStep(healthy.Message)
-	c.NextStep = cmp.Or(c.NextStep, nextStepByReason[healthy.Reason])
+	c.NextStep = cmp.Or(strings.TrimSpace(causeOfStuckProcess(p, healthy.Message, failovers)+" "+c.NextStep), nextStepByReason[healthy.Reason])
 	isClosing := slices.ContainsFunc(failovers, func(fo v1alpha1.Failover) bool {
 		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.ClosesStuckConnections() && isFailoverInProgress(&fo)
 	})
@@ -282,7 +283,8 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 	if len(failedMembers) > 1 {
 		possessive, noun = "their", "the servers"
 	}
-	nextStep := ""
+	cause := causeOfFailure(p, failedMembers, failovers)
+	nextStep := cause
 	switch {
 	case p.Spec.Clients != nil:
 		c.RollcallAction = "The Presence of their servers says whether Rollcall moves them."
@@ -290,11 +292,11 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 		c.RollcallAction = fmt.Sprintf("Rollcall is moving %s clients to other servers.", possessive)
 	case moved > 0 && moved >= len(failedMembers):
 		c.RollcallAction = fmt.Sprintf("%s clients have moved to other servers. Clients come back once %s can serve them again.", capitalize(possessive), noun)
-		nextStep = fmt.Sprintf("Find out why %s failed. If this lasts, restart the pod.", noun)
+		nextStep = cmp.Or(cause, fmt.Sprintf("Find out why %s failed. If this lasts, restart the pod.", noun))
 	case presence.RestartMessage(p.Status.Conditions) != "":
 		c.RollcallAction = presence.RestartMessage(p.Status.Conditions)
 	case inactive != nil:
-		c.RollcallAction, nextStep = "Nothing.", inactive.NextStep
+		c.RollcallAction, nextStep = "Nothing.", strings.TrimSpace(cause+" "+inactive.NextStep)
 		if inactive.Problem != c.Problem {
 			c.RollcallAction += " " + inactive.Problem
 		}

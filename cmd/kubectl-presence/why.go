@@ -154,7 +154,10 @@ func (p *plugin) buildServerReport(ctx context.Context, c *clusterClient, key cl
 		r.ControllerError, r.NoControllerFound = err.Error(), errors.As(err, new(noControllerError))
 		return r, nil
 	}
-	r.ControllerJudgement, r.PresenceName, r.FailoverMode, r.FailoverFreeze, r.IsFreezeStateKnown = j, j.Presence, j.Mode, j.Frozen, true
+	if f := r.FailoverFreeze; f == nil || f.Reason != v1alpha1.ReasonSharedPeer { // only the Presence names a shared peer
+		r.FailoverFreeze = j.Frozen
+	}
+	r.ControllerJudgement, r.PresenceName, r.FailoverMode, r.IsFreezeStateKnown = j, j.Presence, j.Mode, true
 	return r, nil
 }
 

@@ -24,6 +24,7 @@ func (r *serverReport) formatText(now time.Time) string {
 	if s := r.stalenessWarning(now); s != "" {
 		fmt.Fprintln(&b, s)
 	}
+	r.writeCause(&b, now)
 	writeHeading(&b, "Evidence")
 	if r.ControllerJudgement != nil {
 		writeEvidence(&b, r.ControllerJudgement)

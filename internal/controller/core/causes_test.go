@@ -224,3 +224,17 @@ func TestCauseKeepsToTheLimitOfTheAPI(t *testing.T) {
 		t.Errorf("got a message of %d bytes", len(got))
 	}
 }
+
+func TestEventNamesACauseThatIsKnownInTime(t *testing.T) {
+	w := newExplainingCluster(t, v1alpha1.ModeAdvise)
+	w.reportFindings(burnsCPU, 0)
+	w.report(w.running[0], wire.ProbeHung)
+	w.runFor(250 * time.Millisecond)
+	effects := w.core.Decide(w.now, 0).EffectsToStart
+	if !slices.ContainsFunc(effects, func(e effect.Effect) bool {
+		event, _ := e.(effect.Event)
+		return event.Reason == "FailoverCreated" && strings.HasSuffix(event.Note, "of app-0. The pod burns CPU.")
+	}) {
+		t.Errorf("got %+v, want the Event FailoverCreated with the cause", effects)
+	}
+}
