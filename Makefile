@@ -240,6 +240,10 @@ e2e-stuck: ## Check that no client stays stuck behind a second port, a sidecar, 
 e2e-watch-all: ## Watch eight stock servers without a Presence: 20 minutes of rollouts, then a pod of each stops.
 	hack/e2e '^TestWatchAll$$' $(ARGS)
 
+.PHONY: e2e-hang-causes
+e2e-hang-causes: ## Plant ten faults in real programs, and check the causes that Rollcall names.
+	hack/e2e '^TestHangCauses$$' $(ARGS)
+
 .PHONY: e2e-causes
 e2e-causes: ## Run the end-to-end tests that tell unrelated failures from those with a common cause.
 	hack/e2e '^TestCauses$$' $(ARGS)

@@ -38,6 +38,8 @@ type workload struct {
 	DependencyAddress string
 	// CPU is the CPU limit of a pod, such as "200m". If it is empty, there is no limit.
 	CPU string
+	// Memory is the memory limit of a pod, such as "96Mi". It applies only without CPU.
+	Memory string
 	// Probes is a line of YAML with the probes of the container.
 	Probes string
 	// RequestInterval is the time between two requests of a client. The default is 1 s.
@@ -90,6 +92,8 @@ spec:
           {{- end}}
           {{- with .CPU}}
           resources: {limits: {cpu: {{.}}}}
+          {{- else with .Memory}}
+          resources: {limits: {memory: {{.}}}}
           {{- end}}
           {{.Probes}}
 {{- if not .WithoutService}}
