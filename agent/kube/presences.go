@@ -3,6 +3,7 @@ package kube
 import (
 	"time"
 
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -47,6 +48,10 @@ func StripPresence(o any) (any, error) {
 	}
 	stripped.Spec.Servers = p.Spec.Servers
 	stripped.Status.OtherPorts, stripped.Status.FromService = p.Status.OtherPorts, p.Status.FromService
+	if c := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy); c != nil && c.Status == metav1.ConditionFalse {
+		stripped.Status.Conditions = []metav1.Condition{{Type: c.Type, Status: c.Status, Reason: c.Reason, LastTransitionTime: c.LastTransitionTime}}
+		stripped.Status.Counts.Members = p.Status.Counts.Members
+	}
 	for _, m := range p.Status.NotAlive {
 		m.Message = ""
 		stripped.Status.NotAlive = append(stripped.Status.NotAlive, m)

@@ -232,7 +232,7 @@ func (k *KubeCluster) refreshTargets(ctx context.Context, mustSelect bool) error
 		k.targets.Store(&targets)
 		timing.Wake(k.changed)
 	}
-	k.refreshHangRoles(presences.Items)
+	k.refreshHangRoles(presences)
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/agent/kube"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -27,7 +28,9 @@ func rolesInPresence(pods int, state string) map[string]HangRole {
 	for i := range pods {
 		targets = append(targets, Target{Server: fmt.Sprint("shop/web-", i), UID: types.UID(fmt.Sprint("uid-", i)), Presence: types.NamespacedName{Namespace: "shop", Name: "web"}})
 	}
-	return hangRoles([]v1alpha1.Presence{p}, targets)
+	p.Spec.Servers = &v1alpha1.ServersSpec{}
+	cached, _ := kube.StripPresence(&p) // it never fails
+	return hangRoles([]v1alpha1.Presence{*cached.(*v1alpha1.Presence)}, targets)
 }
 
 func TestOnlyPodsOfAPresenceWithAPossibleHangGetARole(t *testing.T) {
