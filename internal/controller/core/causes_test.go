@@ -93,7 +93,7 @@ func TestFailoverWaitsOnlyAsLongAsAPeerMayBeShared(t *testing.T) {
 }
 
 func TestNobodyMovesOrRestartsWhileThePeerIsShared(t *testing.T) {
-	for name, hung := range map[string]int{"one pod hangs": 1, "all pods hang": 3} {
+	for name, hung := range map[string]int{"two pods hang": 2, "all pods hang": 3} {
 		t.Run(name, func(t *testing.T) {
 			w := newExplainingCluster(t, v1alpha1.ModeAutomatic)
 			w.changePolicy(func(p *v1alpha1.FailoverPolicy) {
@@ -113,6 +113,19 @@ func TestNobodyMovesOrRestartsWhileThePeerIsShared(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPodThatWaitsAloneForASharedPeerLosesItsClientsAfterAMinute(t *testing.T) {
+	w := newExplainingCluster(t, v1alpha1.ModeAutomatic)
+	w.reportFindings(usesPostgres, 1, 2)
+	w.report(w.running[0], wire.ProbeHung)
+	w.reportFindings(waitsForPostgres, 0)
+	w.runFor(55 * time.Second)
+	w.wantSharedPeer()
+	w.wantFailover("", "")
+	w.runFor(10 * time.Second)
+	w.wantFailover(v1alpha1.ReasonMoving, "")
+	w.wantCause(v1alpha1.CauseWaitsForPeer, "postgres.shop:5432")
 }
 
 func TestAnotherHungPodStillLosesItsClientsWhileThePeerIsShared(t *testing.T) {
@@ -135,6 +148,7 @@ func TestDiversionEndsIfThePeerTurnsOutToBeShared(t *testing.T) {
 			w := newExplainingCluster(t, v1alpha1.ModeAutomatic)
 			w.report(w.running[0], wire.ProbeHung)
 			w.runFor(after)
+			w.report(w.running[1], wire.ProbeHung)
 			w.reportFindings(waitsForPostgres, 0)
 			w.reportFindings(usesPostgres, 1, 2)
 			effects := w.core.Decide(w.now, 0).EffectsToStart

@@ -21,6 +21,9 @@ const (
 	// enoughOtherPods is how many other pods show whether a peer is shared. In a large Presence, severers look
 	// only at a few pods.
 	enoughOtherPods = 4
+	// loneWaitLimit is how long a pod may wait for a peer while all other pods answer. After that, the cause is
+	// probably the pod's own connection, and only a failover or a restart helps.
+	loneWaitLimit = time.Minute
 )
 
 // checkForSharedPeer sets IsPeerShared and IsUndecided of a server's hang. It returns when to check again.
@@ -42,11 +45,27 @@ func (g *MemberGroup) checkForSharedPeer(now time.Time, server string, h *Hang) 
 		}
 	}
 	v := g.Judgement.Verdicts[server]
+	if h.IsPeerShared && v.State == verdict.Overloaded && g.hangsAlone(server) {
+		until := v.Since.Add(loneWaitLimit)
+		if h.IsPeerShared = now.Before(until); h.IsPeerShared {
+			return until
+		}
+	}
 	if until := v.Since.Add(wait); v.State == verdict.Overloaded && now.Before(until) {
 		h.IsUndecided = true
 		return until
 	}
 	return time.Time{}
+}
+
+// hangsAlone reports whether no other server of the group is Overloaded.
+func (g *MemberGroup) hangsAlone(server string) bool {
+	for name, v := range g.Judgement.Verdicts {
+		if name != server && v.State == verdict.Overloaded {
+			return false
+		}
+	}
+	return true
 }
 
 // countPeerUsers counts the other pods that use the peer of a hang, those that a severer has looked at, and
