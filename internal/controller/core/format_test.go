@@ -35,7 +35,9 @@ func visitStructs(t reflect.Type, seen map[reflect.Type]bool, visit func(reflect
 		}
 		visit(t)
 		for f := range t.Fields() {
-			visitStructs(f.Type, seen, visit)
+			if !snapshot.IsCache(f) {
+				visitStructs(f.Type, seen, visit)
+			}
 		}
 	}
 }
@@ -46,7 +48,7 @@ func TestEveryFieldOfSnapshotsHasUniqueFixedName(t *testing.T) {
 		names := map[string]bool{}
 		for f := range owner.Fields() {
 			name := strings.ToLower(snapshot.FieldName(owner, f))
-			if f.Type.Kind() != reflect.Func && (name == "" || names[name]) {
+			if f.Type.Kind() != reflect.Func && !snapshot.IsCache(f) && (name == "" || names[name]) {
 				t.Errorf("%s.%s needs a tag `snapshot` or `json` with a name of its own", owner, f.Name)
 			}
 			names[name] = true
@@ -108,7 +110,7 @@ func storedNames() []string {
 		first := ""
 		for f := range owner.Fields() {
 			jsonName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-			if name := strings.Trim(f.Tag.Get("snapshot")+"/"+jsonName, "/"); name != "" {
+			if name := strings.Trim(f.Tag.Get("snapshot")+"/"+jsonName, "/"); name != "" && !snapshot.IsCache(f) {
 				first = cmp.Or(first, name)
 				all = append(all, first+" "+name)
 			}

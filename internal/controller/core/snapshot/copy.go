@@ -7,7 +7,7 @@ import (
 
 // Copy returns a deep copy of *v. For speed, the copy shares immutable values with the original.
 func Copy[T any](c Codec, v *T) *T {
-	x := deepCopier{Codec: c, isImmutableByType: map[reflect.Type]bool{}, copies: map[referenceKey]reflect.Value{}}
+	x := deepCopier{Codec: c, isImmutableByType: map[reflect.Type]bool{}, cacheFieldsByType: map[reflect.Type][]int{}, copies: map[referenceKey]reflect.Value{}}
 	for _, t := range c.ImmutableTypes {
 		x.isImmutableByType[t] = true
 	}
@@ -17,7 +17,22 @@ func Copy[T any](c Codec, v *T) *T {
 type deepCopier struct {
 	Codec
 	isImmutableByType map[reflect.Type]bool // caches whether values of a type can be shared instead of copied
+	cacheFieldsByType map[reflect.Type][]int
 	copies            map[referenceKey]reflect.Value
+}
+
+// cacheFields returns the indexes of the fields of a struct that a copy leaves out.
+func (x *deepCopier) cacheFields(t reflect.Type) []int {
+	indexes, known := x.cacheFieldsByType[t]
+	if !known {
+		for i := range t.NumField() {
+			if IsCache(t.Field(i)) {
+				indexes = append(indexes, i)
+			}
+		}
+		x.cacheFieldsByType[t] = indexes
+	}
+	return indexes
 }
 
 func (x *deepCopier) isImmutable(t reflect.Type) bool {
@@ -37,7 +52,7 @@ func (x *deepCopier) isImmutable(t reflect.Type) bool {
 		if !shareable {
 			shareable = true
 			for i := range t.NumField() {
-				shareable = shareable && x.isImmutable(t.Field(i).Type)
+				shareable = shareable && !IsCache(t.Field(i)) && x.isImmutable(t.Field(i).Type)
 			}
 		}
 	default:
@@ -120,6 +135,9 @@ func (x *deepCopier) copyInPlace(v reflect.Value) {
 	switch {
 	case x.isImmutable(v.Type()):
 	case v.Kind() == reflect.Struct:
+		for _, i := range x.cacheFields(v.Type()) {
+			makeAccessible(v.Field(i)).SetZero()
+		}
 		for i := range v.NumField() {
 			if field := v.Field(i); !x.isImmutable(field.Type()) {
 				x.copyInPlace(makeAccessible(field))

@@ -4,6 +4,9 @@
 // The format preserves shared references. The first reference to a value has a number, as in
 // [7, {"Name": "node-a"}], and later references are that number alone. Fields with their zero value are
 // left out.
+//
+// A field with the tag `snapshot:"-"` is a cache. Copy and Write leave it out, so its owner must be able to
+// rebuild it.
 package snapshot
 
 import (
@@ -53,6 +56,9 @@ func FieldName(owner reflect.Type, f reflect.StructField) string {
 	jsonName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 	return cmp.Or(f.Tag.Get("snapshot"), jsonName)
 }
+
+// IsCache reports whether snapshots leave a field out.
+func IsCache(f reflect.StructField) bool { return f.Tag.Get("snapshot") == "-" }
 
 var timeType = reflect.TypeFor[time.Time]()
 

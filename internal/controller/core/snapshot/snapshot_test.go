@@ -142,3 +142,18 @@ func TestFieldWithoutTagIsRefused(t *testing.T) {
 		t.Errorf("got error %v, want one that asks for a tag", err)
 	}
 }
+
+func TestCopyAndWriteLeaveCachesOut(t *testing.T) {
+	type withCache struct {
+		kept   int `snapshot:"kept"`
+		cached int `snapshot:"-"`
+	}
+	original := &withCache{kept: 1, cached: 2}
+	var written strings.Builder
+	if err := Write(Codec{}, &written, original); err != nil || written.String() != `{"kept":1}` {
+		t.Errorf("wrote %s, error: %v", written.String(), err)
+	}
+	if copied := Copy(Codec{}, original); *copied != (withCache{kept: 1}) || original.cached != 2 {
+		t.Errorf("got the copy %+v of %+v", copied, original)
+	}
+}

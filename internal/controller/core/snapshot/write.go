@@ -42,7 +42,7 @@ func (w *writer) structFields(t reflect.Type) ([]structField, error) {
 	}
 	for i := range t.NumField() {
 		f := t.Field(i)
-		if f.Type.Kind() == reflect.Func {
+		if f.Type.Kind() == reflect.Func || IsCache(f) {
 			continue
 		}
 		name := FieldName(t, f)
