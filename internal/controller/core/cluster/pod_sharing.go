@@ -1,0 +1,59 @@
+package cluster
+
+import (
+	"maps"
+	"reflect"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// maxSharedTemplates limits the workloads that a PodSlimmer remembers. It then forgets all, which only makes
+// later pods share less.
+const maxSharedTemplates = 10_000
+
+// PodSlimmer is StripUnusedFields for a cache of pods. It also lets the pods of a workload share their labels,
+// owners and containers, which saves a third of their memory. The zero value is ready, and safe for concurrent
+// use.
+type PodSlimmer struct {
+	mu        sync.Mutex
+	templates map[types.UID]podTemplate // by workload
+}
+
+// podTemplate has the fields of the last pod of a workload that its other pods usually have too.
+type podTemplate struct {
+	labels     map[string]string
+	owners     []metav1.OwnerReference
+	containers []corev1.Container
+}
+
+// Transform returns the slim version of an object.
+func (s *PodSlimmer) Transform(object any) (any, error) {
+	slim, err := StripUnusedFields(object)
+	if pod, isPod := slim.(*corev1.Pod); isPod && len(pod.OwnerReferences) > 0 {
+		s.share(pod)
+	}
+	return slim, err
+}
+
+func (s *PodSlimmer) share(pod *corev1.Pod) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	workload := pod.OwnerReferences[0].UID
+	if t, known := s.templates[workload]; known {
+		if maps.Equal(pod.Labels, t.labels) {
+			pod.Labels = t.labels
+		}
+		if reflect.DeepEqual(pod.OwnerReferences, t.owners) {
+			pod.OwnerReferences = t.owners
+		}
+		if reflect.DeepEqual(pod.Spec.Containers, t.containers) {
+			pod.Spec.Containers = t.containers
+		}
+	} else if s.templates == nil || len(s.templates) >= maxSharedTemplates {
+		s.templates = map[types.UID]podTemplate{}
+	}
+	s.templates[workload] = podTemplate{pod.Labels, pod.OwnerReferences, pod.Spec.Containers}
+}
