@@ -23,9 +23,11 @@ func (c *Controllers) Explain(server string) (explain.Explanation, bool) {
 	}
 	for key, p := range r.Groups {
 		if e, ok := p.Evidence[server]; ok {
+			world := p.ControllerState
+			world.Now = r.Controller.Now // a quiet group may come from an earlier result
 			return explain.Explanation{
 				Presence: key.String(), Mode: string(p.Presence.Spec.Servers.Failover.Mode),
-				World: p.ControllerState, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[server],
+				World: world, Policy: p.Policy, Evidence: e, Verdict: p.Judgement.Verdicts[server],
 				Brake: p.FailoverBrake(r),
 			}, true
 		}

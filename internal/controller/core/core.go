@@ -79,7 +79,7 @@ type Core struct {
 	evidence          *evidence.Cache         `snapshot:"book"`
 	objects           *cluster.ObjectCache    `snapshot:"objects"`
 	endpoints         *cluster.EndpointSlices `snapshot:"endpoints"`
-	inventory         *cluster.Inventory      `snapshot:"roster"` // nil if it must be rebuilt, because objects have changed
+	inventory         *cluster.Inventory      `snapshot:"roster"` // that of the last decision
 	failovers         *failover.Tracker       `snapshot:"failovers"`
 	judge             *judge.Judge            `snapshot:"judge"`
 	servingReconciler serving.Reconciler      `snapshot:"serving"`
@@ -98,7 +98,11 @@ type Core struct {
 	workloadSelectors selectorCache         `snapshot:"workloads"`
 	duplicateIDEvents duplicateIDEventTimes `snapshot:"duplicates"`
 	inflightEffects   effectTracker         `snapshot:"agenda"`
-	pendingEvents     []effect.Effect       `snapshot:"events"` // Kubernetes Events about finished effects, to be sent with the next decision
+	pendingEvents     []effect.Effect       `snapshot:"events"`  // Kubernetes Events about finished effects, to be sent with the next decision
+	objectsChanged    bool                  `snapshot:"changed"` // an object has changed since the last decision, watched or not
+
+	builder      *cluster.InventoryBuilder `snapshot:"-"` // see inventoryBuilder
+	skipsNothing bool                      `snapshot:"-"` // see judge.Input.SkipsNothing
 }
 
 // New returns the Core of a controller that starts now.
@@ -141,11 +145,10 @@ func (c *Core) minDecisionInterval() time.Duration {
 // Decide computes the state of all nodes and servers, and returns the effects to start and to stop.
 // storeUnavailableFor is how long etcd has been unreachable.
 func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision {
-	if c.inventory == nil {
-		c.inventory = cluster.BuildInventory(c.objects, c.cfg.Installation, cluster.AdmissionFeatures{HasEndpointSliceAdmission: c.cfg.HasEndpointSliceAdmission, InjectsReadinessGate: c.cfg.InjectsReadinessGate})
-	}
+	objectsChanged := c.objectsChanged || c.inventory == nil
+	c.inventory, c.objectsChanged = c.inventoryBuilder().Inventory(), false
 	r := c.judge.Evaluate(judge.Input{
-		Now: now, IsLeader: c.leaderTerm != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory,
+		Now: now, IsLeader: c.leaderTerm != 0, StoreUnavailableFor: storeUnavailableFor, Inventory: c.inventory, ObjectsChanged: objectsChanged, SkipsNothing: c.skipsNothing,
 		PodStatusWriteForbidden: c.permissions.isDenied(podStatusPermission), AdmissionProblem: c.admission.failureMessage(), WorkloadsRequiringLabel: c.workloadSelectors.workloadsRequiringLabel(),
 		RecentRestarts: c.evictions.RecentRestarts(now, c.objects), FindPeer: c.objects.FindPeer,
 	})
@@ -158,6 +161,15 @@ func (c *Core) Decide(now time.Time, storeUnavailableFor time.Duration) Decision
 	}
 	c.lastDecisionAt, c.nextDecisionAt = now, timing.Latest(next, now.Add(c.minDecisionInterval()))
 	return Decision{JudgeResult: r, EffectsToStart: start, EffectKeysToStop: stop}
+}
+
+// inventoryBuilder returns the builder, through which all changes of objects must pass. Snapshots leave it out.
+func (c *Core) inventoryBuilder() *cluster.InventoryBuilder {
+	if c.builder == nil {
+		admission := cluster.AdmissionFeatures{HasEndpointSliceAdmission: c.cfg.HasEndpointSliceAdmission, InjectsReadinessGate: c.cfg.InjectsReadinessGate}
+		c.builder = cluster.NewInventoryBuilder(c.objects, c.cfg.Installation, admission)
+	}
+	return c.builder
 }
 
 // desiredEffects collects everything that should be done now. If two effects have the same key, only the
@@ -292,8 +304,8 @@ func (c *Core) preemptDeadLeader(r *judge.Result) (wanted []effect.Effect) {
 	if !r.Controller.WarmedUp || r.NodeJudgement.Brake.FailoverStopped {
 		return nil
 	}
-	for name, v := range r.NodeJudgement.Verdicts {
-		if v.State != verdict.Dead || !v.FailureProven || r.Controller.Now.Sub(v.Since) > leaderPreemptionWindow {
+	for name := range r.OutagesByNode {
+		if v := r.NodeJudgement.Verdicts[name]; v.State != verdict.Dead || !v.FailureProven || r.Controller.Now.Sub(v.Since) > leaderPreemptionWindow {
 			continue
 		}
 		if pods := c.objects.PodNamesOnNode(c.cfg.Installation.Namespace, name); len(pods) > 0 {

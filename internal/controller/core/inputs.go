@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -132,6 +133,8 @@ func (in EffectDone) apply(c *Core, now time.Time) decisionUrgency {
 }
 
 func (in EndpointSliceUpdate) apply(c *Core, _ time.Time) decisionUrgency {
+	key := cluster.KeyOf(in.Slice)
+	wasAnnotated := c.endpoints.WithOutOfServicePods()[key] != nil
 	if in.Deleted {
 		c.endpoints.Delete(in.Slice)
 	} else {
@@ -140,7 +143,10 @@ func (in EndpointSliceUpdate) apply(c *Core, _ time.Time) decisionUrgency {
 	if len(c.evidence.Directives()) == 0 && len(c.endpoints.WithOutOfServicePods()) == 0 { // no pod is out of service, so the change needs no reaction
 		return decideLater
 	}
-	return decideSoon
+	if wasAnnotated || c.endpoints.WithOutOfServicePods()[key] != nil || c.outages.HasPodsIn(key.Namespace) || c.inventoryBuilder().IsSliceWatched(in.Slice) {
+		return decideSoon
+	}
+	return decideLater
 }
 
 func (in ObjectUpdate) apply(c *Core, now time.Time) decisionUrgency {
@@ -155,17 +161,11 @@ func (in ObjectUpdate) apply(c *Core, now time.Time) decisionUrgency {
 		c.failovers.Put(now, in.Failover)
 		return decideSoon
 	}
-	object := in.object()
-	if in.Deleted {
-		c.objects.Delete(object)
-		c.inventory = nil
-		return decideSoon
-	}
-	if c.objects.Put(object) {
-		c.inventory = nil
-		return decideSoon
-	}
-	if in.Presence != nil && !c.presence.IsOwnWrite(in.Presence) { // another program may have overwritten the status
+	change := c.inventoryBuilder().Apply(in.object(), in.Deleted)
+	c.objectsChanged = c.objectsChanged || change != cluster.NoChange
+	concernsOutage := change != cluster.NoChange && c.outages.NoteChange(in.object())
+	mayBeOverwritten := in.Presence != nil && !c.presence.IsOwnWrite(in.Presence) // another program may have written the status
+	if change == cluster.InventoryChange || concernsOutage || mayBeOverwritten {
 		return decideSoon
 	}
 	return decideLater

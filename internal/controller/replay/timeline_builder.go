@@ -159,7 +159,7 @@ func (t *timelineBuilder) addServerChanges(r *judge.Result, key types.Namespaced
 		old := t.servers[name]
 		s := ServerState{
 			Name: name, Presence: presence, Node: e.Node, Zone: e.Zone,
-			State: string(v.State), Reason: v.Reason, Message: v.Message, Clients: r.Servers[name].Record.TotalSessions(),
+			State: string(v.State), Reason: v.Reason, Message: v.Message, Clients: r.Server(name).Record.TotalSessions(),
 		}
 		if isSimilarCount(s.Clients, old.Clients) {
 			s.Clients = old.Clients

@@ -84,7 +84,7 @@ func deleteFinishedFailbacks(r *judge.Result, stored map[string]record.PendingFa
 func syncFlapPenalties(r *judge.Result, stored map[string]record.FlapPenalty) (effects []effect.Effect) {
 	expired := maps.Clone(stored)
 	for _, p := range r.Groups {
-		if p.MemberKind != v1alpha1.SubjectServers {
+		if p.MemberKind != v1alpha1.SubjectServers || !p.MayHavePenalties() {
 			continue
 		}
 		for server, v := range p.Judgement.Verdicts {

@@ -24,6 +24,8 @@ type EndpointSlices struct {
 	// withOutOfServicePods are the slices that have an out-of-service annotation from any Rollcall
 	// installation.
 	withOutOfServicePods map[types.NamespacedName]*discoveryv1.EndpointSlice `snapshot:"annotated"`
+	// changedServices is what TakeChangedServices returns next. It is nil before the first call.
+	changedServices map[types.NamespacedName]bool `snapshot:"-"`
 }
 
 // NewEndpointSlices returns an empty collection.
@@ -55,10 +57,21 @@ func (e *EndpointSlices) Put(s *discoveryv1.EndpointSlice) {
 // Delete removes a slice.
 func (e *EndpointSlices) Delete(s *discoveryv1.EndpointSlice) {
 	service := serviceOf(s)
+	if e.changedServices != nil {
+		e.changedServices[service] = true
+	}
 	if delete(e.byService[service], s.Name); len(e.byService[service]) == 0 {
 		delete(e.byService, service)
 	}
 	delete(e.withOutOfServicePods, KeyOf(s))
+}
+
+// TakeChangedServices returns the Services with a slice that has changed since the last call. The first call
+// returns none.
+func (e *EndpointSlices) TakeChangedServices() map[types.NamespacedName]bool {
+	changed := e.changedServices
+	e.changedServices = map[types.NamespacedName]bool{}
+	return changed
 }
 
 func serviceOf(s *discoveryv1.EndpointSlice) types.NamespacedName {

@@ -1,12 +1,9 @@
 package cluster
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
@@ -34,6 +31,17 @@ type Inventory struct {
 	Workloads map[types.UID]Workload `snapshot:"Workloads"`
 	// AgentProblemByNode explains why the agent of a node doesn't work, by node.
 	AgentProblemByNode map[string]string `snapshot:"Ailing"`
+	// NodeGeneration differs from that of the previous inventory if a node has changed.
+	NodeGeneration int `snapshot:"-"`
+
+	// original is the last inventory in which more than statuses had changed.
+	original *Inventory `snapshot:"-"`
+}
+
+// DiffersOnlyInStatuses reports whether two inventories are the same but for the statuses of Presences. other
+// can be nil.
+func (inv *Inventory) DiffersOnlyInStatuses(other *Inventory) bool {
+	return inv == other || other != nil && inv.original != nil && inv.original == other.original
 }
 
 // PresenceSelection is a Presence together with the pods or nodes that it selects.
@@ -47,6 +55,15 @@ type PresenceSelection struct {
 	Pods          []Pod     `snapshot:"Pods"`  // for a Presence of servers, sorted by name
 	Nodes         []string  `snapshot:"Nodes"` // for a Presence of nodes, sorted by name
 	Diversion     Diversion `snapshot:"Diversion"`
+
+	// original is the selection from which this one was copied. It identifies one version of the selection.
+	original *PresenceSelection `snapshot:"-"`
+}
+
+// IsSameVersion reports whether two selections are copies of the same one, so that nothing has changed in
+// between.
+func (s *PresenceSelection) IsSameVersion(other *PresenceSelection) bool {
+	return s.original != nil && s.original == other.original
 }
 
 // MemberKindOf returns the kind of members of a Presence (servers, nodes or clients), as status.subject names
@@ -64,45 +81,7 @@ func MemberKindOf(p *v1alpha1.Presence) string {
 
 // BuildInventory computes the inventory of an installation from the cached objects.
 func BuildInventory(o *ObjectCache, installation v1alpha1.Installation, admission AdmissionFeatures) *Inventory {
-	r := &Inventory{Nodes: make(map[string]Node, len(o.nodes)), SelectedPods: map[string]bool{}, PresenceByPod: map[string]string{}, Workloads: map[types.UID]Workload{}}
-	for _, n := range o.nodes {
-		if !canRunAgent(n) {
-			continue
-		}
-		zone := n.Labels[corev1.LabelTopologyZone]
-		r.Nodes[n.Name] = Node{n.Name, zone, NodeMarkersOf(n), n.Labels, blockingTaints(n)}
-		r.ObserverCandidates = append(r.ObserverCandidates, verdict.ObserverCandidate{Observer: verdict.Observer{Name: n.Name, Zone: zone}})
-	}
-	slices.SortFunc(r.ObserverCandidates, func(a, b verdict.ObserverCandidate) int { return cmp.Compare(a.Name, b.Name) })
-	r.AgentProblemByNode = agentProblems(r.Nodes, installation.Namespace, o.pods[installation.Namespace])
-
-	all := make([]*v1alpha1.Presence, 0, len(o.presences))
-	for _, p := range o.presences {
-		all = append(all, p)
-	}
-	slices.SortFunc(all, v1alpha1.ComparePrecedence)
-	index, serverPresences := newLabelIndex(o), 0
-	for _, p := range all {
-		isOwned := installation.Owns(p)
-		if isOwned && p.Spec.Servers != nil {
-			if serverPresences++; serverPresences > v1alpha1.MaxServerPresences {
-				r.Presences = append(r.Presences, beyondLimit(p))
-				continue
-			}
-		}
-		s := r.selectMembers(index, p, installation, admission)
-		for _, pod := range s.Pods {
-			r.PresenceByPod[pod.Name] = p.Namespace + "/" + p.Name
-			if isOwned {
-				r.SelectedPods[pod.Name] = true
-			}
-		}
-		if isOwned {
-			r.addLabelModeWorkloads(&s)
-			r.Presences = append(r.Presences, s)
-		}
-	}
-	return r
+	return NewInventoryBuilder(o, installation, admission).Inventory()
 }
 
 // beyondLimit rejects a Presence because the installation has too many.
@@ -113,51 +92,61 @@ func beyondLimit(p *v1alpha1.Presence) PresenceSelection {
 	}
 }
 
-// selectMembers finds the pods or nodes that a Presence selects. It rejects the Presence if inv.PresenceByPod
-// shows that an older Presence selects one of the same pods.
-func (inv *Inventory) selectMembers(index *labelIndex, p *v1alpha1.Presence, installation v1alpha1.Installation, admission AdmissionFeatures) PresenceSelection {
-	s := PresenceSelection{Presence: p, MemberKind: MemberKindOf(p)}
-	switch s.MemberKind {
-	case v1alpha1.SubjectNodes:
-		if p.Namespace != installation.Namespace {
-			s.RejectReason = v1alpha1.ReasonForeign
-			s.RejectMessage = fmt.Sprintf("spec.nodes works only in Rollcall's own namespace. Create this Presence in namespace %s.", installation.Namespace)
-			return s
-		}
-		selector := s.parseSelector(&p.Spec.Nodes.Selector)
-		for _, n := range inv.Nodes {
-			if selector.Matches(n.labels) {
-				s.Nodes = append(s.Nodes, n.Name)
-			}
-		}
-		slices.Sort(s.Nodes)
-		s.Diversion.ModeUnavailable = !admission.HasEndpointSliceAdmission
-	case v1alpha1.SubjectServers:
-		if problem := p.ServiceProblem(); problem != "" {
-			s.RejectReason, s.RejectMessage = v1alpha1.ReasonServiceUnusable, problem
-			return s
-		}
-		found := index.matchingPods(p.Namespace, s.parseSelector(&p.Spec.Servers.Selector))
-		slices.SortFunc(found, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) })
-		found = slices.DeleteFunc(found, pods.IsFinished)
-		for _, pod := range found {
-			server := PodOf(pod)
-			server.ProbeAddress, _ = pods.AddressOf(pod, p.Spec.Servers.ProbePort())
-			s.Pods = append(s.Pods, server)
-		}
-		for _, pod := range s.Pods {
-			if owner := inv.PresenceByPod[pod.Name]; owner != "" {
-				s.RejectReason, s.Pods = v1alpha1.ReasonConflict, nil
-				s.RejectMessage = fmt.Sprintf("Presence %s is older and selects the same servers, for example %s. Change one of the selectors.", owner, pod.Name)
-				return s
-			}
-		}
-		if installation.Owns(p) && !p.Spec.Servers.Probe.Heartbeats() {
-			admission.InjectsReadinessGate = admission.InjectsReadinessGate && !p.IsDerived() // the policy ignores derived Presences
-			s.Diversion = chooseOutOfServiceMethod(p.Spec.Servers, admission, found, index.candidateServices(p.Namespace, found))
+// selectNodes finds the nodes that a Presence of nodes selects.
+func (b *InventoryBuilder) selectNodes(inv *Inventory, p *v1alpha1.Presence) PresenceSelection {
+	s := PresenceSelection{Presence: p, MemberKind: v1alpha1.SubjectNodes}
+	if p.Namespace != b.installation.Namespace {
+		s.RejectReason = v1alpha1.ReasonForeign
+		s.RejectMessage = fmt.Sprintf("spec.nodes works only in Rollcall's own namespace. Create this Presence in namespace %s.", b.installation.Namespace)
+		return s
+	}
+	selector := s.parseSelector(&p.Spec.Nodes.Selector)
+	for _, c := range inv.ObserverCandidates {
+		if selector.Empty() || selector.Matches(inv.Nodes[c.Name].labels) {
+			s.Nodes = append(s.Nodes, c.Name)
 		}
 	}
+	s.Diversion.ModeUnavailable = !b.admission.HasEndpointSliceAdmission
 	return s
+}
+
+// selectServers finds the pods that a Presence of servers selects, whether or not another Presence selects
+// them too.
+func (b *InventoryBuilder) selectServers(e *presenceEntry) PresenceSelection {
+	p := e.presence
+	s := PresenceSelection{Presence: p, MemberKind: v1alpha1.SubjectServers}
+	if problem := p.ServiceProblem(); problem != "" {
+		s.RejectReason, s.RejectMessage = v1alpha1.ReasonServiceUnusable, problem
+		return s
+	}
+	if selector := s.parseSelector(&p.Spec.Servers.Selector); e.selector == nil {
+		e.selector = selector
+		for _, pod := range b.index.matchingPods(p.Namespace, selector) {
+			e.podNames = append(e.podNames, pod.Name)
+		}
+		slices.Sort(e.podNames)
+	}
+	found := slices.DeleteFunc(slices.Collect(b.matchingPods(e)), pods.IsFinished)
+	s.Pods = slices.Grow(s.Pods, len(found))
+	for _, pod := range found {
+		server := PodOf(pod)
+		server.ProbeAddress, _ = pods.AddressOf(pod, p.Spec.Servers.ProbePort())
+		s.Pods = append(s.Pods, server)
+	}
+	if b.installation.Owns(p) && !p.Spec.Servers.Probe.Heartbeats() {
+		s.Diversion = chooseOutOfServiceMethod(p.Spec.Servers, b.admission, found, b.index.candidateServices(p.Namespace, found))
+	}
+	return s
+}
+
+// conflictMessage explains that an older Presence has claimed one of the pods. It returns "" if none has.
+func (inv *Inventory) conflictMessage(selected []Pod) string {
+	for i := range selected {
+		if owner := inv.PresenceByPod[selected[i].Name]; owner != "" {
+			return fmt.Sprintf("Presence %s is older and selects the same servers, for example %s. Change one of the selectors.", owner, selected[i].Name)
+		}
+	}
+	return ""
 }
 
 // parseSelector parses a label selector. An invalid selector selects nothing, and rejects the Presence.

@@ -13,7 +13,8 @@ import (
 // many lookups, an index by label is built, because it is faster.
 const maxUnindexedLookups = 8
 
-// labelIndex finds pods and Services by their labels. Each call of BuildInventory uses a new one.
+// labelIndex finds pods and Services by their labels. Its owner must call forgetPods after pods have
+// changed, and forgetServices after Services have.
 type labelIndex struct {
 	objects    *ObjectCache
 	namespaces map[string]*namespaceIndex
@@ -45,6 +46,14 @@ func (idx *labelIndex) forNamespace(namespace string) *namespaceIndex {
 	}
 	return n
 }
+
+func (idx *labelIndex) forgetPods() {
+	for _, n := range idx.namespaces {
+		n.podLookupCount, n.podsByLabel = 0, nil
+	}
+}
+
+func (idx *labelIndex) forgetServices(namespace string) { delete(idx.namespaces, namespace) }
 
 // matchingPods returns the pods of a namespace that a selector matches, in no order.
 func (idx *labelIndex) matchingPods(namespace string, selector labels.Selector) []*corev1.Pod {

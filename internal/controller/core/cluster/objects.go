@@ -24,6 +24,7 @@ type ObjectCache struct {
 	pods               map[string]map[string]*corev1.Pod           `snapshot:"pods"` // by namespace and name
 	services           map[string]map[string]*corev1.Service       `snapshot:"services"`
 	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // namespaces that have opted out of node failover with a label
+	podIndex           *podIndex                                   `snapshot:"-"`        // nil until a lookup needs it
 }
 
 // NewObjectCache returns an empty ObjectCache.
@@ -51,7 +52,9 @@ func (o *ObjectCache) Put(object metav1.Object) bool {
 			!equality.Semantic.DeepEqual(old.Spec.Taints, updated.Spec.Taints)
 	case *corev1.Pod:
 		old := putNamespaced(o.pods, updated.Namespace, updated.Name, updated)
+		o.podIndex.replace(old, updated)
 		return old == nil || PodOf(old) != PodOf(updated) || old.Status.Phase != updated.Status.Phase || !maps.Equal(old.Labels, updated.Labels) ||
+			!maps.Equal(old.Annotations, updated.Annotations) || !slices.Equal(old.Status.PodIPs, updated.Status.PodIPs) ||
 			pods.IsAgent(updated) && notRunningReason(old) != notRunningReason(updated)
 	case *corev1.Namespace:
 		if delete(o.optedOutNamespaces, updated.Name); v1alpha1.OptsOut(updated.Labels) {
@@ -72,6 +75,7 @@ func (o *ObjectCache) Delete(object metav1.Object) {
 	case *corev1.Node:
 		delete(o.nodes, deleted.Name)
 	case *corev1.Pod:
+		o.podIndex.replace(o.Pod(deleted.Namespace, deleted.Name), nil)
 		delete(o.pods[deleted.Namespace], deleted.Name)
 	case *corev1.Namespace:
 		delete(o.optedOutNamespaces, deleted.Name)
@@ -135,9 +139,9 @@ func (o *ObjectCache) Pods(yield func(*corev1.Pod) bool) {
 // PodNamesOnNode returns the sorted names of a namespace's pods on a node.
 func (o *ObjectCache) PodNamesOnNode(namespace, node string) []string {
 	var names []string
-	for name, p := range o.pods[namespace] {
-		if p.Spec.NodeName == node {
-			names = append(names, name)
+	for _, p := range o.PodsOnNode(node) {
+		if p.Namespace == namespace {
+			names = append(names, p.Name)
 		}
 	}
 	slices.Sort(names)

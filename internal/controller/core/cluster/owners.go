@@ -6,16 +6,17 @@ type Workload struct {
 	OwnerRef  `snapshot:"Owner"`
 }
 
-// addLabelModeWorkloads records the workloads that own the pods of a Presence in Label mode. The controller
+// labelModeWorkloads returns the workloads that own the pods of a Presence in Label mode. The controller
 // must read their selectors, because changing AcceptingLabel would orphan a pod whose workload selects that
 // label.
-func (inv *Inventory) addLabelModeWorkloads(s *PresenceSelection) {
+func (s *PresenceSelection) labelModeWorkloads() (all []Workload) {
 	if !s.Diversion.UsesAcceptingLabel() {
-		return
+		return nil
 	}
-	for _, p := range s.Pods {
-		if p.Owner.UID != "" {
-			inv.Workloads[p.Owner.UID] = Workload{s.Presence.Namespace, p.Owner}
+	for i := range s.Pods {
+		if owner := s.Pods[i].Owner; owner.UID != "" && (len(all) == 0 || all[len(all)-1].OwnerRef != owner) {
+			all = append(all, Workload{s.Presence.Namespace, owner})
 		}
 	}
+	return all
 }

@@ -98,6 +98,7 @@ func (c *Cache) removeAgentSession(node, client string) {
 	}
 	if len(c.sessionsByNode[node]) == 1 {
 		delete(c.sessionsByNode, node)
+		c.areObserversPruned = false
 		c.agentSetGeneration++
 		return
 	}

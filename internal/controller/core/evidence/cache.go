@@ -52,6 +52,11 @@ type Cache struct {
 	pendingFailbacks    map[string]record.PendingFailback         `snapshot:"due"`
 	flapPenalties       map[string]record.FlapPenalty             `snapshot:"penalties"`
 	failoverPause       *record.FailoverPause                     `snapshot:"pause"`
+
+	// changes is what TakeChanges returns next. It is nil before the first call.
+	changes *Changes `snapshot:"-"`
+	// areObserversPruned is true if Prune would find no process to remove.
+	areObserversPruned bool `snapshot:"-"`
 }
 
 // New returns an empty Cache.
@@ -119,7 +124,8 @@ func (c *Cache) trackObserverProcess(observer string, bootTime int64, now time.T
 	if !isInitialSync {
 		a.firstReportAt = now
 	}
-	c.observerProcesses[observer] = a
+	c.observerProcesses[observer], c.areObserversPruned = a, false
+	c.changes.noteObserver(observer)
 }
 
 // cachedObservation is what one observer reports about one server.
@@ -130,6 +136,7 @@ type cachedObservation struct {
 
 // Apply applies a record.WatchUpdate. It ignores kinds of records that the controller doesn't read.
 func (c *Cache) Apply(now time.Time, update any) {
+	c.changes.note(update)
 	switch u := update.(type) {
 	case record.WatchUpdate[string, record.Server]:
 		c.UpdateServers(now, u)

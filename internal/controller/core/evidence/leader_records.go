@@ -21,6 +21,7 @@ func (c *Cache) UpdateDirectives(now time.Time, u record.WatchUpdate[string, rec
 // agents.
 func (c *Cache) UpdateFallbackAssignments(now time.Time, u record.WatchUpdate[string, record.FallbackProbeAssignment]) {
 	applyUpdate(c.fallbackAssignments, u, identityConvert)
+	c.areObserversPruned = false
 	c.markSynced(now, watchFallbackAssignments, u.Reset)
 }
 

@@ -302,13 +302,20 @@ func (c *Cache) Prune(now time.Time, hasPod func(server string) bool) {
 	maps.DeleteFunc(c.servers, func(name string, s *cachedServer) bool {
 		return !s.hasLiveRecord && !hasPod(name) && now.Sub(s.livenessChangedAt) > lostServerRetention
 	})
+	if c.areObserversPruned {
+		return
+	}
+	c.areObserversPruned = true
 	fallbackObservers := map[string]bool{}
 	for _, a := range c.fallbackAssignments {
 		for _, s := range a.Observers {
 			fallbackObservers[s.Name] = true
 		}
 	}
-	maps.DeleteFunc(c.observerProcesses, func(observer string, _ observerProcess) bool {
-		return c.sessionsByNode[observer] == nil && !fallbackObservers[observer]
-	})
+	for observer := range c.observerProcesses {
+		if c.sessionsByNode[observer] == nil && !fallbackObservers[observer] {
+			delete(c.observerProcesses, observer)
+			c.changes.noteObserver(observer)
+		}
+	}
 }

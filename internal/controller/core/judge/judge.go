@@ -1,5 +1,9 @@
 // Package judge turns evidence into the states of nodes and servers, and plans which clients to move. The
 // rules are in packages verdict and plan. This package gathers their input, and remembers their last results.
+//
+// Most nodes and groups of servers are quiet: healthy, settled, and without new input. The Judge reuses their
+// last results, and judges all others in full. A rule about a healthy server that depends on the time must
+// therefore set Judgement.RecheckAt, and a new kind of input must appear in collectChanges.
 package judge
 
 import (
@@ -62,6 +66,10 @@ type Judge struct {
 	storeRecoveredAt time.Time `snapshot:"back"`
 	// podsWithHiddenSockets are the pods that answer on a port on which the node's kernel sees no socket.
 	podsWithHiddenSockets map[types.UID]bool `snapshot:"hiddenSockets"`
+
+	shortcuts            *shortcuts `snapshot:"-"`
+	assignmentGeneration int        `snapshot:"-"`
+	nodeGeneration       int        `snapshot:"-"`
 }
 
 // New returns a Judge for a controller that starts now.
@@ -87,6 +95,10 @@ type Input struct {
 	Inventory           *cluster.Inventory
 	// FindPeer returns what is behind an address. If it is nil, peers are named by their addresses.
 	FindPeer func(netip.AddrPort) cluster.Peer
+	// ObjectsChanged is true if any pod, node, Service or Presence has changed since the last call.
+	ObjectsChanged bool
+	// SkipsNothing makes the Judge treat no member as quiet. Tests compare the results with and without it.
+	SkipsNothing bool
 	// PodStatusWriteForbidden is true if the controller may not write the status of pods.
 	PodStatusWriteForbidden bool
 	// AdmissionProblem explains why EndpointSlices can't take pods out of service. It is empty if no problem
@@ -100,8 +112,7 @@ type Input struct {
 
 // Evaluate computes the current state of all nodes and servers, and plans which clients to move.
 func (j *Judge) Evaluate(in Input) *Result {
-	if j.inventory != in.Inventory {
-		j.inventory = in.Inventory
+	if in.ObjectsChanged {
 		j.cfg.Evidence.Prune(in.Now, func(server string) bool { return in.Inventory.SelectedPods[server] })
 	}
 	r := &Result{
@@ -117,9 +128,12 @@ func (j *Judge) Evaluate(in Input) *Result {
 		verdicts:             map[string]verdict.Verdict{},
 		stalledServersByNode: map[string][]stalledServer{},
 	}
-	j.observers.refreshPool(in.Inventory, j.cfg.Evidence)
-	j.nodeJudgement = j.judgeNodes(r.Controller)
-	r.NodeJudgement = j.nodeJudgement
+	if in.SkipsNothing {
+		j.shortcuts, j.observers.pool = nil, nil
+	}
+	changed := j.collectChanges(r)
+	nodes, judgedNodes := j.judgeNodes(r.Controller, changed)
+	j.nodeJudgement, r.NodeJudgement, r.NodeGeneration, r.AssignmentGeneration = nodes, nodes, j.nodeGeneration, j.assignmentGeneration
 	for _, fo := range j.cfg.Failovers.OwnedFailovers(in.Now) {
 		if fo.OfNode() {
 			r.NodeFailovers = append(r.NodeFailovers, fo)
@@ -128,18 +142,24 @@ func (j *Judge) Evaluate(in Input) *Result {
 		}
 	}
 	failoversByPresence := groupByPresence(r.Failovers)
+	j.reuseQuietGroups(r, in, changed, failoversByPresence)
+	var judgedGroups []*MemberGroup
 	for i := range in.Inventory.Presences {
 		selection := &in.Inventory.Presences[i]
-		group := &MemberGroup{PresenceSelection: *selection, RecentRestarts: in.RecentRestarts[selection.Presence.UID]}
 		key := selection.Key()
-		r.Groups[key] = group
+		if r.Groups[key] != nil {
+			continue
+		}
+		group := &MemberGroup{PresenceSelection: *selection, RecentRestarts: in.RecentRestarts[selection.Presence.UID]}
+		r.Groups[key], judgedGroups = group, append(judgedGroups, group)
 		if group.RejectReason != "" {
 			continue
 		}
 		switch group.MemberKind {
 		case v1alpha1.SubjectNodes:
 			group.Members = group.Nodes
-			group.Judgement = filterJudgement(r.NodeJudgement, group.Nodes)
+			group.noteJudgedNodes(judgedNodes)
+			group.Judgement = j.selectNodeVerdicts(r, group)
 			group.Diversion.AdmissionProblem = in.AdmissionProblem
 			r.appendTimeUntilTaint(group)
 		case v1alpha1.SubjectServers:
@@ -159,13 +179,18 @@ func (j *Judge) Evaluate(in Input) *Result {
 			maps.Copy(r.verdicts, group.Judgement.Verdicts)
 		}
 	}
-	j.judgeOutages(r)
-	for key, group := range r.Groups {
-		switch group.MemberKind {
+	j.judgeOutages(r, judgedNodes)
+	j.rememberRestlessNodes(r, judgedNodes, changed)
+	for _, group := range judgedGroups {
+		switch key := group.Key(); group.MemberKind {
+		case v1alpha1.SubjectServers:
+			if !in.SkipsNothing {
+				j.rememberIfQuiet(r, group, failoversByPresence[key])
+			}
 		case v1alpha1.SubjectClients:
 			group.ClientCounts, group.AdvisedHeartbeatIntervals = countClients(r, key.String()), advisedHeartbeatIntervals(r, key.String())
 		case v1alpha1.SubjectNodes:
-			group.ImpairedSeverers = j.impairedSeverers(r)
+			group.ImpairedSeverers = j.shortcuts.impairedSeverers
 		}
 	}
 	j.pruneDeleted(r)
@@ -175,18 +200,33 @@ func (j *Judge) Evaluate(in Input) *Result {
 
 // pruneDeleted removes the Judge's state about Presences and pods that no longer exist.
 func (j *Judge) pruneDeleted(r *Result) {
-	present := make(map[types.UID]bool, len(r.pods))
-	for _, p := range r.pods {
-		present[p.UID] = true
+	if j.lastResult == nil {
+		return
 	}
-	maps.DeleteFunc(j.startedPods, func(uid types.UID, _ bool) bool { return !present[uid] })
-	maps.DeleteFunc(j.podsWithHiddenSockets, func(uid types.UID, _ bool) bool { return !present[uid] })
-	maps.DeleteFunc(j.lastAliveAt, func(server string, _ time.Time) bool { _, ok := r.pods[server]; return !ok })
-	maps.DeleteFunc(j.restartCountWhenLastAlive, func(server string, _ int32) bool { _, ok := r.pods[server]; return !ok })
-	maps.DeleteFunc(j.serverJudgements, func(key types.NamespacedName, _ verdict.Judgement) bool { return r.Groups[key] == nil })
-	maps.DeleteFunc(j.answerTimeBaselines, func(key types.NamespacedName, _ verdict.AnswerTimeBaseline) bool { return r.Groups[key] == nil })
-	maps.DeleteFunc(j.planHistories, func(key types.NamespacedName, _ plan.DecisionHistory) bool { return r.Groups[key] == nil })
-	maps.DeleteFunc(j.expectedServerPauses, func(key types.NamespacedName, _ verdict.ExpectedPause) bool { return r.Groups[key] == nil })
+	for key, before := range j.lastResult.Groups {
+		if r.Groups[key] == before {
+			continue
+		}
+		for i := range before.Pods {
+			old := &before.Pods[i]
+			current, isSelected := r.pods[old.Name]
+			if current.UID != old.UID || !isSelected {
+				delete(j.startedPods, old.UID)
+				delete(j.podsWithHiddenSockets, old.UID)
+			}
+			if !isSelected {
+				delete(j.lastAliveAt, old.Name)
+				delete(j.restartCountWhenLastAlive, old.Name)
+			}
+		}
+		if r.Groups[key] == nil {
+			delete(j.serverJudgements, key)
+			delete(j.answerTimeBaselines, key)
+			delete(j.planHistories, key)
+			delete(j.expectedServerPauses, key)
+			delete(j.shortcuts.nodeSelections, key)
+		}
+	}
 }
 
 // controllerState returns the controller's own situation, for example whether etcd answers.
@@ -212,10 +252,11 @@ func (j *Judge) lastServerState(server string) verdict.State {
 	if j.lastResult == nil {
 		return verdict.Unknown
 	}
-	if v := j.lastResult.verdicts[server]; v.StateWithoutExemption.IsFailed() {
+	v := j.lastResult.ServerVerdict(server)
+	if v.StateWithoutExemption.IsFailed() {
 		return v.StateWithoutExemption
 	}
-	return j.lastResult.ServerState(server)
+	return v.State
 }
 
 // isServerFailing reports whether the previous call of Evaluate found a server suspect or failed. It returns

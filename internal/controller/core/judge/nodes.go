@@ -1,13 +1,12 @@
 package judge
 
 import (
-	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -15,29 +14,32 @@ import (
 
 const reportersPerNode = 3
 
-// judgeNodes computes the state of all nodes. It includes a deleted node one last time, so that the node's
-// state becomes Left.
-func (j *Judge) judgeNodes(controller verdict.ControllerState) verdict.Judgement {
-	cache, servers := j.cfg.Evidence, j.observationsByNode(controller.Now)
-	all := make([]verdict.NodeEvidence, 0, len(j.inventory.Nodes))
-	add := func(n cluster.Node, deleted bool) {
-		reporters := j.observers.forNode(n.Name)
+// judgeNodes computes the state of all nodes, and returns the evidence on those that it had to judge. It includes
+// a deleted node one last time, so that the node's state becomes Left.
+func (j *Judge) judgeNodes(controller verdict.ControllerState, ch *changes) (verdict.Judgement, []verdict.NodeEvidence) {
+	cache, names, quietCount := j.cfg.Evidence, j.nodesToJudge(ch), len(j.inventory.Nodes)
+	var servers map[string][]verdict.Observation
+	if len(names) > 0 {
+		servers = j.observationsByNode(controller.Now)
+	}
+	all := make([]verdict.NodeEvidence, 0, len(names))
+	for _, name := range names {
+		n, exists := j.inventory.Nodes[name]
+		if exists {
+			quietCount--
+		} else if v, known := j.nodeJudgement.Verdicts[name]; !known || v.State == verdict.Left {
+			continue
+		}
+		reporters := j.observers.forNode(name)
 		all = append(all, verdict.NodeEvidence{
-			Name: n.Name, Zone: n.Zone, Deleted: deleted, Reporters: reporters,
-			AgentSessions: cache.AgentSessions(controller.Now, n.Name, j.lastServerState),
-			Reports:       append(cache.NodeReports(controller.Now, n.Name, reporters, j.isServerFailing), j.indirectNodeReports(controller.Now, n.Name, servers[n.Name])...),
+			Name: name, Zone: n.Zone, Deleted: !exists, Reporters: reporters,
+			AgentSessions: cache.AgentSessions(controller.Now, name, j.lastServerState),
+			Reports:       append(cache.NodeReports(controller.Now, name, reporters, j.isServerFailing), j.indirectNodeReports(controller.Now, name, servers[name])...),
 		})
 	}
-	for _, n := range j.inventory.Nodes {
-		add(n, false)
-	}
-	for name, v := range j.nodeJudgement.Verdicts {
-		if _, exists := j.inventory.Nodes[name]; !exists && v.State != verdict.Left {
-			add(cluster.Node{Name: name}, true)
-		}
-	}
-	slices.SortFunc(all, func(a, b verdict.NodeEvidence) int { return cmp.Compare(a.Name, b.Name) })
-	return verdict.JudgeNodes(controller, all, j.nodeJudgement.Verdicts, j.nodeJudgement.Brake)
+	judgement := verdict.JudgeSomeNodes(controller, all, quietCount, j.nodeJudgement.Verdicts, j.nodeJudgement.Brake)
+	judgement.Verdicts = j.mergeNodeVerdicts(names, judgement.Verdicts, ch)
+	return judgement, all
 }
 
 // indirectNodeReports returns evidence about a node's health from sources other than the agents on other
@@ -132,10 +134,18 @@ func (r *Result) appendTimeUntilTaint(group *MemberGroup) {
 	if _, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; paused || policy.Mode != v1alpha1.OnDeadTaint {
 		return
 	}
-	for _, name := range group.Members {
-		v, n := group.Judgement.Verdicts[name], r.Inventory.Nodes[name]
-		if v.State != verdict.Dead || n.HasDeadNodeTaint || n.HasPausedAnnotation {
+	isCopy := false
+	names, _ := group.MembersInDoubt()
+	for _, name := range names {
+		if group.Judgement.Verdicts[name].State != verdict.Dead {
 			continue
+		}
+		v, n := group.Judgement.Verdicts[name], r.Inventory.Nodes[name]
+		if n.HasDeadNodeTaint || n.HasPausedAnnotation {
+			continue
+		}
+		if !isCopy { // other results share the verdicts
+			group.Judgement.Verdicts, isCopy = maps.Clone(group.Judgement.Verdicts), true
 		}
 		remaining := policy.TaintAfter() - r.NodeDeadFor(name)
 		switch {

@@ -12,6 +12,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
+// minEntriesToPrune is how many entries about servers that are gone a cache may always keep.
+const minEntriesToPrune = 16
+
 // observerAssigner chooses which agents probe each server and each node. It caches its choices, because
 // computing one takes 40 µs in a large cluster, and every call of Evaluate needs them for all servers and
 // nodes.
@@ -22,8 +25,7 @@ type observerAssigner struct {
 	agentSetGeneration int                                  `snapshot:"crew"`
 	assignments        map[assignmentKey][]verdict.Observer `snapshot:"assigned"`
 	// answeredObserversByServer records, for each pod behind a Service, the observers whose probes the pod
-	// has ever answered. poolGeneration counts the rebuilds of pool. Entries that are unused for more than
-	// two rebuilds are removed.
+	// has ever answered. poolGeneration counts the rebuilds of pool.
 	answeredObserversByServer map[string]*answeredObservers `snapshot:"answered"`
 	poolGeneration            int                           `snapshot:"round"`
 }
@@ -42,11 +44,15 @@ type answeredObservers struct {
 	lastUsedGeneration int             `snapshot:"round"`
 }
 
-// refreshPool rebuilds the pool of available agents if the inventory or the set of agents has changed. It then
-// drops the cached assignments of agents to servers and nodes.
-func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evidence.Cache) {
-	if o.pool != nil && o.inventory == inventory && o.agentSetGeneration == cache.AgentSetGeneration() {
-		return
+// refreshPool rebuilds the pool of available agents if the nodes or the set of agents have changed. It drops the
+// cached assignments that may differ in the new pool, and returns their servers and nodes.
+func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evidence.Cache) (reassigned []string) {
+	last := o.inventory
+	if o.inventory = inventory; last != inventory {
+		o.pruneUnselected()
+	}
+	if o.pool != nil && o.agentSetGeneration == cache.AgentSetGeneration() && (last == inventory || slices.Equal(last.ObserverCandidates, inventory.ObserverCandidates)) {
+		return nil
 	}
 	var all []verdict.ObserverCandidate
 	for _, c := range inventory.ObserverCandidates {
@@ -54,9 +60,44 @@ func (o *observerAssigner) refreshPool(inventory *cluster.Inventory, cache *evid
 			all = append(all, c)
 		}
 	}
-	o.pool, o.inventory, o.agentSetGeneration, o.assignments = verdict.NewObserverPool(all), inventory, cache.AgentSetGeneration(), map[assignmentKey][]verdict.Observer{}
+	pool := verdict.NewObserverPool(all)
+	if o.pool == nil || o.assignments == nil {
+		o.assignments = map[assignmentKey][]verdict.Observer{}
+	} else if change := pool.ChangeFrom(o.pool); !change.IsEmpty() {
+		for key, assigned := range o.assignments {
+			if !change.Keeps(assigned, key.observedName, key.node, key.observerCount) {
+				delete(o.assignments, key)
+				reassigned = append(reassigned, key.observedName)
+			}
+		}
+	}
+	o.pool, o.agentSetGeneration = pool, cache.AgentSetGeneration()
 	o.poolGeneration++
-	maps.DeleteFunc(o.answeredObserversByServer, func(_ string, a *answeredObservers) bool { return a.lastUsedGeneration < o.poolGeneration-2 })
+	return reassigned
+}
+
+// pruneUnselected forgets the servers and nodes that are gone. It waits until they are a large share, so that
+// the cost for each is constant.
+func (o *observerAssigner) pruneUnselected() {
+	inv := o.inventory
+	if len(o.answeredObserversByServer) > 2*len(inv.SelectedPods)+minEntriesToPrune {
+		maps.DeleteFunc(o.answeredObserversByServer, func(server string, _ *answeredObservers) bool { return !inv.SelectedPods[server] })
+	}
+	if len(o.assignments) > 2*(len(inv.SelectedPods)+len(inv.Nodes))+minEntriesToPrune {
+		current := make(map[string]string, len(inv.SelectedPods)+len(inv.Nodes)) // the node of each server and node
+		for name := range inv.Nodes {
+			current[name] = name
+		}
+		for i := range inv.Presences {
+			for _, p := range inv.Presences[i].Pods {
+				current[p.Name] = p.Node
+			}
+		}
+		maps.DeleteFunc(o.assignments, func(key assignmentKey, _ []verdict.Observer) bool {
+			node, exists := current[key.observedName]
+			return !exists || node != key.node
+		})
+	}
 }
 
 // forNode returns the agents that report on a node.

@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -14,19 +15,20 @@ import (
 const severerStartupGrace = 10 * time.Second
 
 // judgeOutages finds the nodes that have failed in a way that leaves the clients of their pods waiting. It
-// must run after the states of nodes and servers have been computed.
-func (j *Judge) judgeOutages(r *Result) {
+// must run after the states of nodes and servers have been computed. judged are the nodes that aren't quiet.
+func (j *Judge) judgeOutages(r *Result, judged []verdict.NodeEvidence) {
 	now, before := r.Controller.Now, j.previousOutages(r)
 	r.OutagesByNode = map[string]verdict.Outage{}
-	var servers map[string][]verdict.Verdict // by node; built only when needed
-	for name, v := range r.NodeJudgement.Verdicts {
-		last, known := before[name]
-		if _, exists := r.Inventory.Nodes[name]; !exists || v.State == verdict.Alive && !known {
-			continue
+	doubtful := map[string]bool{}
+	for i := range judged {
+		name := judged[i].Name
+		if _, known := before[name]; !judged[i].Deleted && (known || r.NodeJudgement.Verdicts[name].State != verdict.Alive) {
+			doubtful[name] = true
 		}
-		if servers == nil {
-			servers = r.verdictsByNode()
-		}
+	}
+	servers := r.verdictsByNode(doubtful)
+	for name := range doubtful {
+		v, last := r.NodeJudgement.Verdicts[name], before[name]
 		e := verdict.OutageEvidence{Node: v, Servers: servers[name], AgentDownCauseKnown: r.Inventory.AgentProblemByNode[name] != ""}
 		online, ended := j.severerSessionState(now, name)
 		e.SevererSilent, e.SevererSessionEndedAt = !online && j.cfg.Evidence.HasAgent(wire.KernelObserverName(name)), ended
@@ -64,10 +66,18 @@ func (j *Judge) previousOutages(r *Result) map[string]verdict.Outage {
 	return known
 }
 
-func (r *Result) verdictsByNode() map[string][]verdict.Verdict {
+// verdictsByNode returns the verdicts on the servers of the given nodes.
+func (r *Result) verdictsByNode(nodes map[string]bool) map[string][]verdict.Verdict {
+	if len(nodes) == 0 {
+		return nil
+	}
 	byNode := map[string][]verdict.Verdict{}
-	for name, pod := range r.pods {
-		byNode[pod.Node] = append(byNode[pod.Node], r.verdicts[name])
+	for _, group := range r.Groups {
+		for i := range group.Pods {
+			if pod := &group.Pods[i]; nodes[pod.Node] {
+				byNode[pod.Node] = append(byNode[pod.Node], group.Judgement.Verdicts[pod.Name])
+			}
+		}
 	}
 	return byNode
 }
@@ -84,17 +94,17 @@ func (j *Judge) hasNodeFailed(r *Result, node string) bool {
 func (j *Judge) SevererReports(r *Result, subjectNode string) []failover.SevererReport {
 	all := make([]failover.SevererReport, 0, len(r.Inventory.ObserverCandidates))
 	for _, c := range r.Inventory.ObserverCandidates {
-		if _, failed := r.OutagesByNode[c.Name]; failed {
-			continue
+		if _, failed := r.OutagesByNode[c.Name]; !failed {
+			all = append(all, j.severerReport(r, c.Name, cmp.Or(subjectNode, c.Name)))
 		}
-		s, node := failover.SevererReport{Node: c.Name}, subjectNode
-		if subjectNode == "" {
-			node = c.Name
-		}
-		s.SweepReport, s.IsReporting = j.cfg.Evidence.SweepReport(r.Controller.Now, node, c.Name)
-		all = append(all, s)
 	}
 	return all
+}
+
+func (j *Judge) severerReport(r *Result, severerNode, subjectNode string) failover.SevererReport {
+	s := failover.SevererReport{Node: severerNode}
+	s.SweepReport, s.IsReporting = j.cfg.Evidence.SweepReport(r.Controller.Now, subjectNode, severerNode)
+	return s
 }
 
 // HasSeverers reports whether any severer is online and has sent a report.
@@ -105,15 +115,17 @@ func (j *Judge) HasSeverers(r *Result) bool {
 	})
 }
 
-// impairedSeverers returns the severers that couldn't close all connections if another node died. It skips
-// severers on nodes that aren't Alive, because there the node is the problem, and severers that may still be
-// starting.
-func (j *Judge) impairedSeverers(r *Result) []failover.SevererReport {
-	return slices.DeleteFunc(j.SevererReports(r, ""), func(s failover.SevererReport) bool {
-		node := r.NodeJudgement.Verdicts[s.Node]
-		starting := !s.IsReporting && r.Controller.Now.Sub(node.Since) < severerStartupGrace
-		return s.IsReporting && s.SweepFailureReason == "" || node.State != verdict.Alive || starting
-	})
+// severerHealth returns a severer's report about its own node. isImpaired is true if the severer couldn't close
+// all connections if another node died. That is false on a node that isn't Alive, because there the node is the
+// problem, and while the severer may still be starting.
+func (j *Judge) severerHealth(r *Result, node string) (s failover.SevererReport, isImpaired, isStarting bool) {
+	v := r.NodeJudgement.Verdicts[node]
+	if _, failed := r.OutagesByNode[node]; failed || v.State != verdict.Alive {
+		return s, false, false
+	}
+	s = j.severerReport(r, node, node)
+	isStarting = !s.IsReporting && r.Controller.Now.Sub(v.Since) < severerStartupGrace
+	return s, !isStarting && (!s.IsReporting || s.SweepFailureReason != ""), isStarting
 }
 
 // severerSessionState reports whether a node's severer is connected to a healthy heartbeat server. For a

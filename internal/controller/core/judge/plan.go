@@ -20,6 +20,7 @@ const failbackWindow = 10 * time.Minute
 func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvidence, failovers []*v1alpha1.Failover) {
 	newest, last := newestRevision(group.Pods), r.lastEndpoints(&group.Diversion)
 	isOutOfService := group.Diversion.OutOfServiceFunc(j.cfg.Endpoints)
+	group.PlanServerStates = slices.Grow(group.PlanServerStates, len(group.Pods))
 	for i, p := range group.Pods {
 		server := j.toPlanServer(r, group, p, all[i], failovers)
 		server.IsNewestRevision = p.TemplateRevision == newest

@@ -26,7 +26,8 @@ type Result struct {
 	// NodeJudgement holds the states of all nodes, whether or not a Presence selects them.
 	NodeJudgement verdict.Judgement                     `snapshot:"Nodes"`
 	Groups        map[types.NamespacedName]*MemberGroup `snapshot:"Populations"` // by Presence
-	Servers       map[string]evidence.ServerInfo        `snapshot:"Servers"`
+	// Servers has the heartbeat servers, and the pods of the groups that weren't reused. Server finds all.
+	Servers map[string]evidence.ServerInfo `snapshot:"Servers"`
 	// OutagesByNode describes the failure of each node that is dead, frozen or cut off. NodeFailoverBrake
 	// determines whether failover is currently stopped for the clients of these nodes.
 	OutagesByNode     map[string]verdict.Outage `snapshot:"Outages"`
@@ -42,8 +43,14 @@ type Result struct {
 	Directives map[string]record.Directive `snapshot:"Directives"`
 	// DuplicateClients are the client IDs that several devices use.
 	DuplicateClients []record.DuplicateClientID `snapshot:"Duplicates"`
+	// AssignmentGeneration is the same in two results of one Judge if they have the same nodes, Presences and
+	// pods, and the same agents observe these. NodeGeneration is the same if they have the same nodes,
+	// and the same verdicts on them. Neither is zero, unless the result comes from a snapshot.
+	AssignmentGeneration int `snapshot:"-"`
+	NodeGeneration       int `snapshot:"-"`
 
-	pods                 map[string]cluster.Pod     `snapshot:"pods"` // the servers of all accepted Presences
+	// pods and verdicts lack the servers of reused groups. Pod and ServerVerdict find all.
+	pods                 map[string]cluster.Pod     `snapshot:"pods"`
 	verdicts             map[string]verdict.Verdict `snapshot:"verdicts"`
 	stalledServersByNode map[string][]stalledServer `snapshot:"stalls"`
 }
@@ -56,6 +63,7 @@ type MemberGroup struct {
 	Judgement verdict.Judgement `snapshot:"Judgement"`
 
 	// Evidence, ControllerState and Policy are the inputs from which the servers' states were computed.
+	// In a group that was reused, ControllerState has the time of an earlier result.
 	// AnswerTimeBaseline is how long the servers usually take to answer a probe. PlanDecision holds the moves
 	// and other actions that package plan has chosen.
 	Evidence           map[string]verdict.ServerEvidence `snapshot:"Evidence"`
@@ -93,6 +101,14 @@ type MemberGroup struct {
 	// AdvisedHeartbeatIntervals holds, for each kind of network, the longest heartbeat interval that keeps
 	// the clients' connections open, as reported by the clients.
 	AdvisedHeartbeatIntervals map[string]time.Duration `snapshot:"Advised"`
+
+	// hasReadinessGates and hasPenalties are only set if isQuiet is true.
+	isQuiet           bool `snapshot:"quiet"`
+	hasReadinessGates bool `snapshot:"gated"`
+	hasPenalties      bool `snapshot:"penalized"`
+	// judgedNodes are the members that aren't quiet nodes, and quietNodeCount is the number of the others.
+	judgedNodes    []string `snapshot:"-"`
+	quietNodeCount int      `snapshot:"-"`
 }
 
 // ClientCounts holds the number of clients of one Presence in each state.
@@ -122,29 +138,57 @@ func (r *Result) Group(namespace, name string) *MemberGroup {
 
 // GroupOfServer returns the member group of a server. It returns nil if no Presence of this installation
 // selects the server.
-func (r *Result) GroupOfServer(server string) *MemberGroup {
+func (r *Result) GroupOfServer(server string) *MemberGroup { return r.Groups[r.presenceOf(server)] }
+
+func (r *Result) presenceOf(server string) types.NamespacedName {
 	namespace, name, _ := strings.Cut(r.Inventory.PresenceByPod[server], "/")
-	return r.Group(namespace, name)
+	return types.NamespacedName{Namespace: namespace, Name: name}
+}
+
+// quietGroupOf returns the group of a server if it is quiet, and otherwise nil.
+func (r *Result) quietGroupOf(server string) *MemberGroup {
+	if r.Inventory == nil {
+		return nil
+	}
+	if group := r.GroupOfServer(server); group != nil && group.isQuiet {
+		return group
+	}
+	return nil
 }
 
 // Pod finds a server that a Presence of this installation selects.
 func (r *Result) Pod(server string) (cluster.Pod, bool) {
-	p, ok := r.pods[server]
-	return p, ok
+	if p, ok := r.pods[server]; ok {
+		return p, true
+	}
+	if group := r.quietGroupOf(server); group != nil {
+		if i, found := slices.BinarySearch(group.Members, server); found {
+			return group.Pods[i], true
+		}
+	}
+	return cluster.Pod{}, false
+}
+
+// Server returns what is known about a heartbeat server or a selected pod.
+func (r *Result) Server(name string) evidence.ServerInfo {
+	s, known := r.Servers[name]
+	if group := r.quietGroupOf(name); !known && group != nil {
+		pod, _ := r.Pod(name)
+		return serverInfoFromConnections(group.Key().String(), pod, group.Evidence[name].Kernel)
+	}
+	return s
 }
 
 // ServerState returns the state of a server, and Unknown if no Presence selects it.
-func (r *Result) ServerState(server string) verdict.State {
-	if v, judged := r.verdicts[server]; judged {
-		return v.State
-	}
-	return verdict.Unknown
-}
+func (r *Result) ServerState(server string) verdict.State { return r.ServerVerdict(server).State }
 
 // ServerVerdict returns the verdict on a server. Its state is Unknown if no Presence selects the server.
 func (r *Result) ServerVerdict(server string) verdict.Verdict {
 	if v, judged := r.verdicts[server]; judged {
 		return v
+	}
+	if group := r.quietGroupOf(server); group != nil {
+		return group.Judgement.Verdicts[server]
 	}
 	return verdict.Verdict{State: verdict.Unknown}
 }

@@ -22,7 +22,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server
 	in = failover.StepInput{
-		Now: r.Controller.Now, Server: r.Servers[server], TakeoversFromIncarnation: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
+		Now: r.Controller.Now, Server: r.Server(server), TakeoversFromIncarnation: j.cfg.Evidence.Takeovers, ServerState: verdict.Unknown, SevererReport: fo.Status.Severed,
 	}
 	in.Cause, _ = j.NewCause(r, fo)
 	if d, ok := j.cfg.Evidence.Directives()[server]; ok && !d.RefuseNewClients {
@@ -119,7 +119,7 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 	server := fo.Namespace + "/" + fo.Spec.Server
 	clients := int(fo.Spec.Clients)
 	if clients == 0 {
-		clients = r.Servers[server].Record.TotalSessions()
+		clients = r.Server(server).Record.TotalSessions()
 	}
 	if fo.Spec.Count != nil {
 		clients = int(*fo.Spec.Count)
@@ -130,7 +130,7 @@ func chooseReceivers(r *Result, group *MemberGroup, fo *v1alpha1.Failover) failo
 	}
 	for _, t := range fo.Spec.Targets {
 		name := fo.Namespace + "/" + t.Server
-		if s := r.Servers[name]; s.AcceptsClients() && t.Weight > 0 {
+		if s := r.Server(name); s.AcceptsClients() && t.Weight > 0 {
 			fromSpec.Targets = append(fromSpec.Targets, plan.MoveTarget{Server: name, Address: s.Record.Address, Weight: int(t.Weight)})
 		}
 	}

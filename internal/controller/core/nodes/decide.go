@@ -55,6 +55,11 @@ func MaxTaintedNodes(nodes int) int { return max(1, verdict.MaxFailedPercent*nod
 
 // DecideTaints decides which nodes of the cluster get or lose the taint.
 func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintDecision {
+	return decideTaintsOfSome(now, nodes, len(nodes), brake)
+}
+
+// decideTaintsOfSome is DecideTaints for a cluster of total nodes. The other nodes are neither dead nor marked.
+func decideTaintsOfSome(now time.Time, nodes []TaintInput, total int, brake verdict.Brake) TaintDecision {
 	var d TaintDecision
 	if brake.FailoverStopped || now.Before(brake.DelayFailoverUntil) {
 		return d
@@ -74,7 +79,7 @@ func DecideTaints(now time.Time, nodes []TaintInput, brake verdict.Brake) TaintD
 	for _, n := range nodes {
 		switch {
 		case n.Tainted || n.ExemptFromTainting || !n.TaintEnabled || n.Verdict.State != verdict.Dead || !n.Verdict.FailureProven || n.DeadFor < n.TaintAfter:
-		case tainted >= MaxTaintedNodes(len(nodes)):
+		case tainted >= MaxTaintedNodes(total):
 			d.NodesOverTaintLimit = append(d.NodesOverTaintLimit, n.Name)
 		default:
 			tainted++

@@ -49,6 +49,7 @@ type Reconciler struct {
 	nodesOverTaintLimit   []string                      `snapshot:"held"`
 	taintPermissionDenied bool                          `snapshot:"refused"`
 	taintEnabled          map[types.NamespacedName]bool `snapshot:"wants"` // by Presence
+	affected              affectedNodes                 `snapshot:"-"`
 }
 
 // trackedEvacuation is the Evacuation of one tainted node, together with the data needed to send a Kubernetes
@@ -61,39 +62,32 @@ type trackedEvacuation struct {
 }
 
 // WantsTaints reports whether a Presence wants dead nodes tainted.
-func WantsTaints(r *judge.Result) bool { return len(presenceByNode(r, isTaintMode)) > 0 }
+func WantsTaints(r *judge.Result) bool {
+	for _, group := range r.Groups {
+		if hasMode(group, isTaintMode) && len(group.Members) > 0 {
+			return true
+		}
+	}
+	return false
+}
 
 func isTaintMode(m v1alpha1.OnDeadMode) bool   { return m == v1alpha1.OnDeadTaint }
 func isEnabledMode(m v1alpha1.OnDeadMode) bool { return m != v1alpha1.OnDeadOff }
-
-// presenceByNode returns the Presence that selects each node. It only considers Presences for whose
-// onDead.mode acceptMode returns true. If several select a node, the first by name wins.
-func presenceByNode(r *judge.Result, acceptMode func(v1alpha1.OnDeadMode) bool) map[string]*v1alpha1.Presence {
-	all := map[string]*v1alpha1.Presence{}
-	for _, group := range r.Groups {
-		if group.MemberKind != v1alpha1.SubjectNodes || group.RejectReason != "" || !acceptMode(group.Presence.Spec.Nodes.OnDead.Mode) {
-			continue
-		}
-		for _, n := range group.Members {
-			if other := all[n]; other == nil || group.Presence.Name < other.Name {
-				all[n] = group.Presence
-			}
-		}
-	}
-	return all
-}
 
 // Decide returns the effects that update the taints and conditions of nodes, and the time at which to call
 // Decide again.
 func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time) {
 	r := in.Result
-	wanted := presenceByNode(r, isTaintMode)
+	affected := rec.affected.of(r)
+	wanted := presenceByNode(r, affected, isTaintMode)
 	rec.taintEnabled = map[types.NamespacedName]bool{}
 	for key, group := range r.Groups {
-		rec.taintEnabled[key] = group.MemberKind == v1alpha1.SubjectNodes && group.RejectReason == "" && isTaintMode(group.Presence.Spec.Nodes.OnDead.Mode)
+		if hasMode(group, isTaintMode) {
+			rec.taintEnabled[key] = true
+		}
 	}
-	nodes := make([]TaintInput, 0, len(r.Inventory.Nodes))
-	for name, n := range r.Inventory.Nodes {
+	nodes := make([]TaintInput, 0, len(affected))
+	for name, n := range affected {
 		input := TaintInput{
 			Name: name, Verdict: r.NodeJudgement.Verdicts[name], DeadFor: r.NodeDeadFor(name), ExemptFromTainting: n.HasPausedAnnotation,
 			Tainted: n.HasDeadNodeTaint, TaintedByUs: n.IsTaintedBy(rec.InstallationNamespace), AnnotatedByUs: n.TaintedBy == rec.InstallationNamespace,
@@ -103,8 +97,8 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		}
 		nodes = append(nodes, input)
 	}
-	d := DecideTaints(r.Controller.Now, nodes, r.NodeJudgement.Brake)
-	if len(wanted) > 0 && !in.CanTaint {
+	d := decideTaintsOfSome(r.Controller.Now, nodes, len(r.Inventory.Nodes), r.NodeJudgement.Brake)
+	if !in.CanTaint && WantsTaints(r) {
 		d = TaintDecision{}
 	}
 	rec.nodesOverTaintLimit, rec.taintPermissionDenied = d.NodesOverTaintLimit, in.TaintPermissionDenied
@@ -145,9 +139,10 @@ func (rec *Reconciler) NeedsConditionUpdates(r *judge.Result) bool {
 // those tools have their own. The condition is added when a node first dies, and becomes False when the node
 // recovers.
 func (rec *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Effect) {
-	watched := presenceByNode(r, isEnabledMode)
-	nodes := make([]TaintInput, 0, len(r.Inventory.Nodes))
-	for name, n := range r.Inventory.Nodes {
+	affected := rec.affected.of(r)
+	watched := presenceByNode(r, affected, isEnabledMode)
+	nodes := make([]TaintInput, 0, len(affected))
+	for name, n := range affected {
 		p := watched[name]
 		nodes = append(nodes, TaintInput{
 			Name: name, Verdict: r.NodeJudgement.Verdicts[name], TaintEnabled: p != nil,
@@ -155,7 +150,7 @@ func (rec *Reconciler) syncDeadConditions(r *judge.Result) (effects []effect.Eff
 			Tainted:            n.MarkedDeadBy != "", TaintedByUs: n.MarkedDeadBy == rec.InstallationNamespace,
 		})
 	}
-	d := DecideTaints(r.Controller.Now, nodes, r.NodeJudgement.Brake)
+	d := decideTaintsOfSome(r.Controller.Now, nodes, len(r.Inventory.Nodes), r.NodeJudgement.Brake)
 	for _, n := range d.NodesToTaint {
 		v := r.NodeJudgement.Verdicts[n]
 		effects = append(effects, effect.SetNodeCondition{Node: n, Dead: true, Reason: v.Reason, Message: cluster.NodeDeadMessagePrefix(rec.InstallationNamespace) + v.Message})
@@ -176,13 +171,10 @@ func (rec *Reconciler) countReplacedPods(in Input, wanted map[string]*v1alpha1.P
 	if rec.leaderTerm != in.LeaderTerm || rec.evacuations == nil {
 		rec.leaderTerm, rec.evacuations = in.LeaderTerm, map[string]*trackedEvacuation{}
 	}
-	for name, n := range in.Result.Inventory.Nodes {
+	for name, n := range rec.affected.of(in.Result) {
 		e, p := rec.evacuations[name], wanted[name]
 		switch {
-		case !n.IsTaintedBy(rec.InstallationNamespace):
-			delete(rec.evacuations, name)
-			continue
-		case e == nil && p == nil:
+		case !n.IsTaintedBy(rec.InstallationNamespace), e == nil && p == nil:
 			continue
 		case e == nil:
 			e = &trackedEvacuation{Evacuation: NewEvacuation(name, n.TaintedAt)}
@@ -193,7 +185,7 @@ func (rec *Reconciler) countReplacedPods(in Input, wanted map[string]*v1alpha1.P
 		}
 	}
 	for name := range rec.evacuations {
-		if _, exists := in.Result.Inventory.Nodes[name]; !exists {
+		if !in.Result.Inventory.Nodes[name].IsTaintedBy(rec.InstallationNamespace) {
 			delete(rec.evacuations, name)
 		}
 	}

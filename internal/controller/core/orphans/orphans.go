@@ -104,7 +104,7 @@ func (rec *Reconciler) Decide(in Input) ([]effect.Effect, time.Time) {
 		}
 	}
 	for l, f := range rec.serverInstances {
-		server, pod, v := in.Result.Servers[l.Server], in.LookupPod(l.Server), in.Result.ServerVerdict(l.Server)
+		server, pod, v := in.Result.Server(l.Server), in.LookupPod(l.Server), in.Result.ServerVerdict(l.Server)
 		since, unregistered := instanceLostAt(l, f.firstSeenAt, server, pod, v)
 		if unregistered {
 			rec.unregisteredServerSeenAt = now

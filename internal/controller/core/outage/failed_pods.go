@@ -2,8 +2,10 @@ package outage
 
 import (
 	"maps"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -14,7 +16,7 @@ import (
 // too, because their clients may still be waiting on dead connections.
 type failedNodePods struct {
 	// inventory is the cluster.Inventory from which the other fields were computed. They are recomputed when
-	// the inventory changes.
+	// the inventory changes. It is nil after a change of a pod that concerns the node.
 	inventory *cluster.Inventory `snapshot:"roster"`
 	// presence is the last Presence that selected the node. It is kept so that the failover settings are
 	// still known after the Node is deleted.
@@ -35,12 +37,10 @@ type failedPod struct {
 }
 
 // TrackPods records the pods of failed nodes. Standby controllers call it too, so that they know about
-// deleted pods if they become the leader. It scans all pods of the cluster, but only during an outage and
-// after pods have changed.
+// deleted pods if they become the leader.
 func (rec *Reconciler) TrackPods(in Input) {
 	r := in.Result
 	maps.DeleteFunc(rec.podsByNode, func(node string, _ *failedNodePods) bool { return r.OutagesByNode[node].Cause == "" })
-	stale := false
 	for node := range r.OutagesByNode {
 		if rec.podsByNode == nil {
 			rec.podsByNode = map[string]*failedNodePods{}
@@ -48,47 +48,71 @@ func (rec *Reconciler) TrackPods(in Input) {
 		if rec.podsByNode[node] == nil {
 			rec.podsByNode[node] = &failedNodePods{pods: map[types.UID]*failedPod{}}
 		}
-		stale = stale || rec.podsByNode[node].inventory != r.Inventory
-	}
-	if !stale {
-		return
-	}
-	for node, all := range rec.podsByNode {
-		if _, exists := r.Inventory.Nodes[node]; exists || all.presence == nil {
-			all.presence = nodePresence(in, node)
-		}
-		all.inventory, all.reusedIPs = r.Inventory, map[string]bool{}
-		for _, entry := range all.pods {
-			entry.deleted = true
+		if all := rec.podsByNode[node]; !r.Inventory.DiffersOnlyInStatuses(all.inventory) {
+			all.refresh(in, node)
 		}
 	}
-	for pod := range in.Objects.Pods {
-		if all := rec.podsByNode[pod.Spec.NodeName]; all != nil && !cluster.IsPodFinished(pod) && pod.Status.PodIP != "" {
+}
+
+// refresh reads the pods of the node, and finds which of their addresses now belong to pods on other nodes.
+func (all *failedNodePods) refresh(in Input, node string) {
+	if _, exists := in.Result.Inventory.Nodes[node]; exists || all.presence == nil {
+		all.presence = nodePresence(in, node)
+	}
+	all.inventory, all.reusedIPs = in.Result.Inventory, map[string]bool{}
+	for _, entry := range all.pods {
+		entry.deleted = true
+	}
+	for _, pod := range in.Objects.PodsOnNode(node) {
+		if !cluster.IsPodFinished(pod) && pod.Status.PodIP != "" {
 			all.pods[pod.UID] = &failedPod{pod: pod, presence: podPresence(in, pod)}
 		}
 	}
-	rec.findReusedIPs(in)
+	isElsewhere := func(p *corev1.Pod) bool { return p.Spec.NodeName != node && !cluster.IsPodFinished(p) }
+	for _, entry := range all.pods {
+		for _, ip := range entry.pod.Status.PodIPs {
+			if slices.ContainsFunc(in.Objects.PodsWithIP(ip.IP), isElsewhere) {
+				all.reusedIPs[ip.IP] = true
+			}
+		}
+	}
 }
 
-// findReusedIPs records which addresses of the failed nodes' pods now belong to pods on other nodes.
-func (rec *Reconciler) findReusedIPs(in Input) {
-	nodes := map[string][]string{} // by address
+// NoteChange takes note of a changed or deleted object. It reports whether the object may concern a failed node.
+func (rec *Reconciler) NoteChange(object metav1.Object) (concernsOutage bool) {
+	pod, isPod := object.(*corev1.Pod)
+	if !isPod {
+		return rec.HasPodsIn(object.GetNamespace())
+	}
 	for node, all := range rec.podsByNode {
+		if node == pod.Spec.NodeName || all.mayDependOn(pod) {
+			all.inventory, concernsOutage = nil, true
+		}
+	}
+	return concernsOutage
+}
+
+// mayDependOn reports whether a pod elsewhere replaces one of the node's pods, has its address, or may have had it.
+func (all *failedNodePods) mayDependOn(pod *corev1.Pod) bool {
+	for _, entry := range all.pods {
+		if entry.pod.Name == pod.Name && entry.pod.Namespace == pod.Namespace ||
+			slices.ContainsFunc(pod.Status.PodIPs, func(ip corev1.PodIP) bool { return slices.Contains(entry.pod.Status.PodIPs, ip) }) {
+			return true
+		}
+	}
+	return len(all.reusedIPs) > 0
+}
+
+// HasPodsIn reports whether a failed node has had a pod in a namespace.
+func (rec *Reconciler) HasPodsIn(namespace string) bool {
+	for _, all := range rec.podsByNode {
 		for _, entry := range all.pods {
-			for _, ip := range entry.pod.Status.PodIPs {
-				nodes[ip.IP] = append(nodes[ip.IP], node)
+			if entry.pod.Namespace == namespace {
+				return true
 			}
 		}
 	}
-	for pod := range in.Objects.Pods {
-		for _, ip := range pod.Status.PodIPs {
-			for _, node := range nodes[ip.IP] {
-				if node != pod.Spec.NodeName && !cluster.IsPodFinished(pod) {
-					rec.podsByNode[node].reusedIPs[ip.IP] = true
-				}
-			}
-		}
-	}
+	return false
 }
 
 // podPresence returns the Presence of this installation that selects a pod, or nil.

@@ -68,8 +68,9 @@ func (rec *Reconciler) Decide(in Input) Decision {
 			open[fo.Spec.Server] = append(open[fo.Spec.Server], fo)
 		}
 	}
+	services := serviceIndex{}
 	for node, failovers := range open {
-		survey := rec.surveyNode(in, node)
+		survey := rec.surveyNode(in, node, services)
 		for _, fo := range failovers {
 			d.stepFailover(in, fo, survey)
 		}

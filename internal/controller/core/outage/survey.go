@@ -38,7 +38,7 @@ type podRouting struct {
 
 // surveyNode chooses the pods of a node whose clients should move, and examines their Services. If the node
 // has no outage, the survey has no pods.
-func (rec *Reconciler) surveyNode(in Input, node string) failedNodeSurvey {
+func (rec *Reconciler) surveyNode(in Input, node string, services serviceIndex) failedNodeSurvey {
 	r, all := in.Result, rec.podsByNode[node]
 	survey := failedNodeSurvey{node: node, NodeStepInput: failover.NodeStepInput{Now: r.Controller.Now, Outage: r.OutagesByNode[node], Brake: r.NodeFailoverBrake}}
 	if all == nil {
@@ -53,21 +53,22 @@ func (rec *Reconciler) surveyNode(in Input, node string) failedNodeSurvey {
 	case r.Inventory.Nodes[node].HasPausedAnnotation:
 		survey.CancelReason = "The node is paused. To end this, run: kubectl annotate node " + node + " " + v1alpha1.PausedAnnotation + "-"
 	}
-	chosen, namespaces := map[types.UID]*failedPod{}, map[string]bool{}
+	chosen, affected := map[types.UID]*failedPod{}, map[*corev1.Service]bool{}
 	for uid, entry := range all.pods {
 		switch failoverModeOf(in, entry, all.presence) {
 		case v1alpha1.ModeAutomatic:
-			chosen[uid], namespaces[entry.pod.Namespace] = entry, true
+			chosen[uid] = entry
+			for _, service := range services.of(in, entry.pod) {
+				affected[service] = true
+			}
 			entry.serviceOptedOut = entry.serviceOptedOut && entry.deleted
 		case v1alpha1.ModeAdvise:
 			survey.AdviseModePodCount++
 		}
 	}
 	routed := map[types.UID]podRouting{}
-	for namespace := range namespaces {
-		for service := range in.Objects.Services(namespace) {
-			survey.addService(in, service, chosen, routed)
-		}
+	for service := range affected {
+		survey.addService(in, service, chosen, routed)
 	}
 	for _, uid := range slices.Sorted(maps.Keys(chosen)) {
 		survey.addPod(in, chosen[uid], routed[uid], all.reusedIPs)
@@ -75,6 +76,28 @@ func (rec *Reconciler) surveyNode(in Input, node string) failedNodeSurvey {
 	slices.Sort(survey.ServicesUnableToReroute)
 	slices.Sort(survey.ExemptClusterIPs)
 	return survey
+}
+
+// serviceIndex has the Services with an endpoint for each pod, by namespace. The surveys of one decision share
+// it, so that many failed nodes don't read the same EndpointSlices again and again.
+type serviceIndex map[string]map[types.UID][]*corev1.Service
+
+func (idx serviceIndex) of(in Input, pod *corev1.Pod) []*corev1.Service {
+	byPod := idx[pod.Namespace]
+	if byPod == nil {
+		byPod = map[types.UID][]*corev1.Service{}
+		idx[pod.Namespace] = byPod
+		for service := range in.Objects.Services(pod.Namespace) {
+			for _, slice := range in.Endpoints.ForService(service.Namespace, service.Name) {
+				for i := range slice.Endpoints {
+					if ref := slice.Endpoints[i].TargetRef; ref != nil {
+						byPod[ref.UID] = append(byPod[ref.UID], service)
+					}
+				}
+			}
+		}
+	}
+	return byPod[pod.UID]
 }
 
 func isPaused(o metav1.Object) bool {

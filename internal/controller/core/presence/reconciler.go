@@ -52,6 +52,19 @@ type statusWriter struct {
 	inflightLeaderTerm   int64                    `snapshot:"leading"`
 	overwrittenByManager string                   `snapshot:"by"`
 	hangLog              hangs.Log                `snapshot:"hangLog"`
+
+	// idleWith are the inputs with which decideWrite last found nothing to write before idleUntil. Zero: ever.
+	idleWith  statusInputs `snapshot:"-"`
+	idleUntil time.Time    `snapshot:"-"`
+}
+
+// statusInputs identifies everything that the status of a quiet group depends on.
+type statusInputs struct {
+	group                    *judge.MemberGroup
+	object                   *v1alpha1.Presence
+	leaderTerm               int64
+	evictionRefusal          string
+	evictionPermissionDenied bool
 }
 
 // lastStatusWrite describes this controller's last write of a Presence's status.
@@ -95,12 +108,12 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 			g = &statusWriter{}
 			rec.writers[key] = g
 		}
-		write, writeAt := g.decideWrite(in, key, object, group)
+		write, writeAt := g.decideWriteIfChanged(in, key, object, group)
 		if write {
 			effects = append(effects, effect.WritePresenceStatus{Presence: key, UID: object.UID, Status: *g.inflightStatus, OverwrittenByManager: g.overwrittenByManager})
 		}
 		next = timing.Earliest(next, writeAt)
-		if rec.lastResultForEvents != nil && in.Result.Controller.WarmedUp {
+		if rec.lastResultForEvents != nil && rec.lastResultForEvents.Groups[key] != group && in.Result.Controller.WarmedUp {
 			effects = append(effects, stateChanges(rec.lastResultForEvents, in.Result, group)...)
 		}
 	}
@@ -109,6 +122,19 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		rec.lastResultForEvents = in.Result
 	}
 	return effects, next
+}
+
+// decideWriteIfChanged is decideWrite, but doesn't compute the status again from the same inputs.
+func (sw *statusWriter) decideWriteIfChanged(in Input, key types.NamespacedName, object *v1alpha1.Presence, group *judge.MemberGroup) (write bool, next time.Time) {
+	inputs := statusInputs{group, object, in.LeaderTerm, in.Evictions.Refusal(object.UID), in.EvictionPermissionDenied}
+	if sw.idleWith == inputs && (sw.idleUntil.IsZero() || in.Result.Controller.Now.Before(sw.idleUntil)) {
+		return false, sw.idleUntil
+	}
+	write, next = sw.decideWrite(in, key, object, group)
+	if sw.idleWith = (statusInputs{}); !write && group.IsQuiet() {
+		sw.idleWith, sw.idleUntil = inputs, next
+	}
+	return write, next
 }
 
 // decideWrite reports whether to write inflightStatus now. Otherwise it returns when to decide again.

@@ -186,7 +186,9 @@ func setHealthStatus(s *v1alpha1.PresenceStatus, group *judge.MemberGroup, set c
 		return
 	}
 	countByState := map[verdict.State]int{}
-	for _, name := range group.Members {
+	names, aliveCount := group.MembersInDoubt()
+	s.Counts.Members, s.Counts.Alive = clampInt32(aliveCount), clampInt32(aliveCount)
+	for _, name := range names {
 		v := group.Judgement.Verdicts[name]
 		if v.State == "" {
 			v.State = verdict.Unknown

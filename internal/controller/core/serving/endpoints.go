@@ -55,6 +55,9 @@ func (in Input) desiredAnnotations(drained, aboutToDrain map[string]bool) map[ty
 		all[cluster.KeyOf(slice)] = sliceAnnotation{slice, pods}
 	}
 	for _, group := range in.Result.Groups {
+		if group.IsQuiet() && len(drained)+len(aboutToDrain) == 0 {
+			continue
+		}
 		if d := &group.Diversion; d.DivertMode == v1alpha1.DivertEndpointSlice && !d.ModeUnavailable {
 			for _, pod := range group.Pods {
 				switch {

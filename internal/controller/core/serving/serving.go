@@ -57,7 +57,7 @@ type Reconciler struct {
 // is set to ReadinessGate, and keep it afterwards.
 func NeedsReadinessGates(r *judge.Result) bool {
 	for _, group := range r.Groups {
-		if group.Diversion.DivertMode == v1alpha1.DivertReadinessGate || slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.HasReadinessGate }) {
+		if group.Diversion.DivertMode == v1alpha1.DivertReadinessGate || group.HasReadinessGates() {
 			return true
 		}
 	}
@@ -78,6 +78,9 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 	retainedByPresence := map[types.NamespacedName][]string{}
 	effects, lastEndpoints := in.syncEndpointSlices(drained, aboutToDrain)
 	for key, group := range r.Groups {
+		if group.IsQuiet() && len(drained)+len(aboutToDrain)+len(lastEndpoints) == 0 {
+			continue
+		}
 		effects = append(effects, syncAcceptingLabels(group, drained, aboutToDrain, in.Workloads)...)
 		var changes []effect.Effect
 		var retained []string

@@ -1,0 +1,222 @@
+package core_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+var seeds = flag.Int("seeds", 3, "how many random histories TestSkippedJudgementsEqualFullOnes tries")
+
+func TestSkippedJudgementsEqualFullOnes(t *testing.T) {
+	for seed := range *seeds {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { compareWithFullJudgement(t, uint64(seed)) })
+	}
+}
+
+// compareWithFullJudgement gives one random history to two cores, of which one skips nothing.
+func compareWithFullJudgement(t *testing.T, seed uint64) {
+	const steps, maxFaults = 1000, 3
+	full := core.New(fleetConfig, fleetStart)
+	f := &faultyFleet{size: fleetSize{nodes: 12, unwatchedPods: 12, apps: []int{1, 2, 3, 4, 6, 3}}, rand: rand.New(rand.NewPCG(seed, 0)), term: 1}
+	f.fleet = newFleet(f.size, func(in core.Input) { full.Apply(fleetStart, in) })
+	f.onInput = func(in core.Input) { full.Apply(f.now, in) }
+	var undos []func()
+	var last *judge.Result
+	reused := 0
+	for step := range steps {
+		f.now = f.now.Add(pick(f, 0, 20*time.Millisecond, 300*time.Millisecond, time.Second, time.Second, 4*time.Second))
+		switch n := f.rand.IntN(200); {
+		case n < 20 && len(undos) < maxFaults:
+			undos = append(undos, f.startFault())
+		case n < 50 && len(undos) > 0:
+			undos[0]()
+			undos = undos[1:]
+		case n == 50:
+			f.now = f.now.Add(pick(f, time.Minute, time.Hour, 8*24*time.Hour))
+		case n == 51:
+			f.core = throughRecording(t, f.core)
+		}
+		var storeUnavailableFor time.Duration
+		if !f.storeLostAt.IsZero() {
+			storeUnavailableFor = f.now.Sub(f.storeLostAt)
+		}
+		got, want := f.core.Decide(f.now, storeUnavailableFor), full.DecideFromScratch(f.now, storeUnavailableFor)
+		wantSame := func(what string, got, want any) {
+			if !reflect.DeepEqual(got, want) {
+				t.Fatalf("step %d, %s:\ngot  %+v\nwant %+v", step, what, got, want)
+			}
+		}
+		wantSame("effects", encodeDecision(t, got), encodeDecision(t, want))
+		wantSame("next decision", f.core.NextDecisionAt(), full.NextDecisionAt())
+		compareResults(got.JudgeResult, want.JudgeResult, wantSame)
+		reused, last = reused+reusedGroups(last, got.JudgeResult), got.JudgeResult
+		f.execute(got)
+	}
+	if reused < steps {
+		t.Errorf("only %d groups were reused, so the test proves little", reused)
+	}
+}
+
+func compareResults(got, want *judge.Result, wantSame func(what string, got, want any)) {
+	wantSame("nodes", got.NodeJudgement, want.NodeJudgement)
+	wantSame("outages", []any{got.OutagesByNode, got.NodeFailoverBrake}, []any{want.OutagesByNode, want.NodeFailoverBrake})
+	wantSame("fallback observers", got.FallbackAssignments, want.FallbackAssignments)
+	inventory := func(r *judge.Result) []any {
+		inv := r.Inventory
+		return []any{inv.Nodes, inv.ObserverCandidates, inv.SelectedPods, inv.PresenceByPod, inv.Workloads, inv.AgentProblemByNode, len(r.Groups)}
+	}
+	wantSame("inventory", inventory(got), inventory(want))
+	for key := range want.Groups {
+		group := func(r *judge.Result) []any {
+			g := r.Groups[key]
+			return []any{g.RejectMessage, g.Pods, g.Members, g.Diversion, g.Judgement, g.Evidence, g.PlanDecision, g.PlanServerStates, g.ActiveFailovers,
+				g.AnswerTimeBaseline, g.ExpectedServerPause, g.StuckServers, g.ImpairedSeverers, g.Outlook(r.Controller.Now)}
+		}
+		wanted := group(want)
+		for i, part := range group(got) {
+			wantSame(key.Name, part, wanted[i])
+		}
+	}
+	for name := range want.Inventory.PresenceByPod {
+		server := func(r *judge.Result) []any {
+			pod, _ := r.Pod(name)
+			return []any{pod, r.Server(name), r.ServerVerdict(name)}
+		}
+		wantSame(name, server(got), server(want))
+	}
+}
+
+func reusedGroups(before, after *judge.Result) (count int) {
+	for key, group := range after.Groups {
+		if before != nil && before.Groups[key] == group {
+			count++
+		}
+	}
+	return count
+}
+
+func encodeDecision(t *testing.T, d core.Decision) string {
+	var b bytes.Buffer
+	if err := core.NewRecorder(&b).WriteDecision(time.Time{}, 0, d); err != nil {
+		t.Fatal(err)
+	}
+	return b.String()
+}
+
+// throughRecording returns the core that a recording which begins now would restore.
+func throughRecording(t *testing.T, c *core.Core) *core.Core {
+	var recording bytes.Buffer
+	var header struct{ Snapshot json.RawMessage }
+	err := errors.Join(core.NewRecorder(&recording).WriteHeader(time.Time{}, c.Snapshot()), json.Unmarshal(recording.Bytes(), &header))
+	if err == nil {
+		c, err = core.Restore(header.Snapshot)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestChangeAffectsOnlyItsPart(t *testing.T) {
+	makeUnready := func(p *corev1.Pod) { p.Status.Conditions[0].Status = corev1.ConditionFalse }
+	failNode := func(f *fleet) {
+		f.connect("node-7", false)
+		f.connect(wire.KernelObserverName("node-7"), false)
+		f.reportNode("node-7", wire.NodeDead)
+	}
+	hang := func(f *fleet) { f.reportPod(f.pods["app1-0"], 3, wire.Observation{Result: wire.ProbeHung}) }
+	for _, tt := range []struct {
+		name                           string
+		prepare, change                func(*fleet)
+		decides, rebuilds, mayReassign bool
+		judged                         []string // the applications that are judged again
+	}{
+		{name: "an unwatched pod changes", change: func(f *fleet) { f.changePod("other-0", makeUnready) }},
+		{name: "an unwatched pod is created", change: func(f *fleet) { f.createPod("shop", "other", 99, "node-3") }},
+		{name: "an unwatched pod is deleted", change: func(f *fleet) { f.apply(core.ObjectUpdate{Pod: f.pods["other-0"], Deleted: true}) }},
+		{name: "an unwatched Service is created", change: func(f *fleet) { f.putService("shop", "other", false) }},
+		{name: "a kubelet renews the status of its node", change: func(f *fleet) { f.changeNode("node-3", func(n *corev1.Node) { n.ResourceVersion = "99" }) }},
+		{name: "an unwatched slice changes while a pod is out of service", prepare: hang, change: func(f *fleet) { f.syncSlice("shop", "other", nil) }, judged: []string{"app1"}},
+		{name: "a watched slice changes while a pod is out of service", prepare: hang, change: func(f *fleet) { f.syncSlice("shop", "app1", nil) }, decides: true, judged: []string{"app1"}},
+		{name: "an unwatched pod changes while another node is dead", prepare: failNode, change: func(f *fleet) { f.changePod("other-0", makeUnready) }},
+		{name: "an unwatched pod of a dead node changes", prepare: failNode, change: func(f *fleet) { f.changePod("other-7", makeUnready) }, decides: true},
+		{name: "an unwatched pod takes an address of a dead node", prepare: failNode, decides: true, change: func(f *fleet) {
+			f.changePod("other-0", func(p *corev1.Pod) { p.Status.PodIPs = f.pods["other-7"].Status.PodIPs })
+		}},
+		{name: "an observer reports on a pod", change: func(f *fleet) { f.reportPod(f.pods["app0-0"], 1, goodAnswer) }, decides: true, judged: []string{"app0"}},
+		{name: "a watched pod changes", change: func(f *fleet) { f.changePod("app0-0", makeUnready) }, decides: true, rebuilds: true, mayReassign: true, judged: []string{"app0"}},
+		{name: "a pod gets a watched label", decides: true, rebuilds: true, mayReassign: true, judged: []string{"app1"}, change: func(f *fleet) {
+			f.changePod("other-0", func(p *corev1.Pod) { p.Labels["app"] = "app1" })
+		}},
+		{name: "a node gets a label", decides: true, rebuilds: true, mayReassign: true, change: func(f *fleet) { f.changeNode("node-3", func(n *corev1.Node) { n.Labels["a"] = "b" }) }},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			f := newFleet(fleetSize{nodes: 12, unwatchedPods: 12, apps: []int{3, 3}}, nil)
+			before := f.settle()
+			if tt.prepare != nil {
+				tt.prepare(f)
+				before = f.settle()
+			}
+			f.core.Decide(f.now, 0)
+			due := f.core.NextDecisionAt()
+			tt.change(f)
+			if decides := f.core.NextDecisionAt().Before(due); decides != tt.decides {
+				t.Errorf("the change causes a decision: %v, want %v", decides, tt.decides)
+			}
+			after := f.decide()
+			if rebuilds := after.Inventory != before.Inventory; rebuilds != tt.rebuilds {
+				t.Errorf("the inventory is new: %v, want %v", rebuilds, tt.rebuilds)
+			}
+			if differs := after.AssignmentGeneration != before.AssignmentGeneration; differs != tt.mayReassign {
+				t.Errorf("the generation of assignments differs: %v, want %v", differs, tt.mayReassign)
+			}
+			judged := slices.DeleteFunc([]string{"app0", "app1"}, func(app string) bool { return before.Group("shop", app) == after.Group("shop", app) })
+			if !slices.Equal(judged, tt.judged) {
+				t.Errorf("judged %v again, want %v", judged, tt.judged)
+			}
+		})
+	}
+}
+
+// BenchmarkLargeCluster measures the decision after one change, with 5,000 nodes, a Presence with 1,000 pods,
+// 900 with 10 pods each, and 50,000 unwatched pods.
+func BenchmarkLargeCluster(b *testing.B) {
+	f := newFleet(fleetSize{nodes: 5000, unwatchedPods: 50_000, apps: append([]int{1000}, slices.Repeat([]int{10}, 900)...)}, nil)
+	relabel := func(labels map[string]string) { labels["version"] = f.nextVersion() }
+	for _, bb := range []struct {
+		name   string
+		change func()
+	}{
+		{"nothing", func() {}},
+		{"unwatched pod", func() { f.changePod("other-0", func(p *corev1.Pod) { relabel(p.Labels) }) }},
+		{"report", func() { f.reportPod(f.pods["app1-0"], 1, goodAnswer) }},
+		{"pod of a small Presence", func() { f.changePod("app1-0", func(p *corev1.Pod) { relabel(p.Labels) }) }},
+		{"pod of the large Presence", func() { f.changePod("app0-0", func(p *corev1.Pod) { relabel(p.Labels) }) }},
+		{"session of an agent", func() { f.connect("node-4000", true) }},
+		{"label of a node", func() { f.changeNode("node-9", func(n *corev1.Node) { relabel(n.Labels) }) }},
+		{"new node", func() { f.putNode("node-new-"+f.nextVersion(), "zone-0") }},
+	} {
+		b.Run(bb.name, func(b *testing.B) {
+			f.settle()
+			b.ReportAllocs()
+			for b.Loop() {
+				bb.change()
+				f.decide()
+			}
+		})
+	}
+}
