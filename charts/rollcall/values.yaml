@@ -70,10 +70,10 @@ controller:
   evictServers: false
   # -- Allow the controllers to write the status of pods. `failover: {divert: ReadinessGate}` of a Presence of servers needs it, and so do all pods with the readiness gate. `auto`: true with `profile: small`, and after an upgrade from it; otherwise false.
   readinessGates: auto
-  # -- Requests and limits. The limit suffices for 5,000 nodes and 1,000 watched pods. In such a cluster, request 200m and 256Mi.
+  # -- Requests and limits. The limit suffices for 5,000 nodes and 60,000 pods. In such a cluster, request 200m and 640Mi.
   resources:
     requests: {cpu: 50m, memory: 96Mi}
-    limits: {memory: 512Mi}
+    limits: {memory: 1Gi}
   recording:
     # -- How much of what it has seen and decided each controller keeps in memory, for `kubectl presence record`. 0: nothing.
     time: 1h

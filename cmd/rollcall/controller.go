@@ -11,6 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/controllers"
 	"github.com/rollcall-dev/rollcall/controllers/uninstall"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 )
 
 // etcdStartupTimeout is how long a starting controller waits for etcd. After that, it sets the readiness
@@ -52,6 +53,7 @@ func controllerCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			memtrim.FitContainer()
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				log, metrics := o.newLogger(), newMetricsRegistry()
 				httpServer := o.startStatusServer(ctx, group, metrics)

@@ -3977,7 +3977,7 @@ spec:
             failureThreshold: 3
           resources:
             limits:
-              memory: 512Mi
+              memory: 1Gi
             requests:
               cpu: 50m
               memory: 96Mi

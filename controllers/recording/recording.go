@@ -23,8 +23,8 @@ import (
 const targetSegmentCount = 6
 
 // maxPendingEntries is how many entries may wait until they are written. It is enough for all objects of a cluster with 5,000
-// nodes and 30,000 pods, which arrive at once when a controller starts.
-const maxPendingEntries = 1 << 16
+// nodes and 150,000 pods, which arrive at once when a controller starts.
+const maxPendingEntries = 1 << 18
 
 // Config configures a Recording.
 type Config struct {
