@@ -165,10 +165,10 @@ bench-million: ## Measure the load of a million sessions on etcd, for docs/contr
 		KUBEBUILDER_ASSETS="$$dir" exec $(BIN)/bench -sessions 1000000 -o docs/contributing/benchmarks.md $(ARGS)
 
 .PHONY: bench-scale
-bench-scale: ## Measure the controller and etcd with 5,000 nodes and 1,000 watched pods, for docs/contributing/benchmarks.md.
+bench-scale: ## Measure the controller and etcd with 5,000 nodes, 2,000 watched pods and 50,000 others, for docs/contributing/benchmarks.md.
 	@dir=$$($(ASSETS)) && \
 		$(BUILD) -what "Rollcall and what measures" -o $(BIN)/ ./cmd/rollcall ./hack/bench && \
-		KUBEBUILDER_ASSETS="$$dir" exec $(BIN)/bench -nodes 5000 -pods 1000 -o docs/contributing/benchmarks.md $(ARGS)
+		KUBEBUILDER_ASSETS="$$dir" exec $(BIN)/bench -nodes 5000 -o docs/contributing/benchmarks.md $(ARGS)
 
 .PHONY: bench-watched
 bench-watched: ## Compare the answers of a server with one worker with those of another one that Rollcall doesn't watch.

@@ -20,6 +20,9 @@ var connImbalanceReasons = []string{
 	v1alpha1.ReasonClientsReturn, v1alpha1.ReasonSessionAffinity, v1alpha1.ReasonConnectionsUnknown,
 }
 
+// judgementBuckets are finest around 10 ms, which 99 % of the decisions should stay below.
+var judgementBuckets = []float64{0.0001, 0.0004, 0.0016, 0.0032, 0.0064, 0.01, 0.016, 0.0256, 0.0512, 0.1024, 0.2048, 0.4096, 1.6384}
+
 type metrics struct {
 	judgementDuration   prometheus.Histogram
 	frozenPresences     *prometheus.GaugeVec
@@ -31,7 +34,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 		judgementDuration: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "rollcall_judgement_seconds",
 			Help:    "How long it takes to evaluate all states once.",
-			Buckets: prometheus.ExponentialBuckets(0.0001, 4, 8),
+			Buckets: judgementBuckets,
 		}),
 		frozenPresences: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "rollcall_frozen_presences",

@@ -16,18 +16,23 @@ import (
 
 // residentMemoryBytes returns the resident memory of a process in bytes. It excludes file-backed pages, which
 // are mostly the binary, because the kernel can evict and reload them at any time.
-func residentMemoryBytes(pid int) (int64, error) {
+func residentMemoryBytes(pid int) (int64, error) { return statusBytes(pid, "RssAnon") }
+
+// peakMemoryBytes returns the most resident memory that a process has had, with its file-backed pages.
+func peakMemoryBytes(pid int) (int64, error) { return statusBytes(pid, "VmHWM") }
+
+func statusBytes(pid int, field string) (int64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
 	for line := range bytes.Lines(b) {
-		if kb, ok := strings.CutPrefix(string(line), "RssAnon:"); ok {
+		if kb, ok := strings.CutPrefix(string(line), field+":"); ok {
 			n, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(kb), "kB")), 10, 64)
 			return n << 10, err
 		}
 	}
-	return 0, fmt.Errorf("process %d has no RssAnon", pid)
+	return 0, fmt.Errorf("process %d has no %s", pid, field)
 }
 
 // processCPUTime returns the CPU time of all threads of a process.

@@ -43,6 +43,8 @@ type fakeFleet struct {
 	servers       []*fakeServer
 	probeTargets  []probeTarget // the heartbeat servers and the pods of the Service
 	agents        []*fakeAgent  // the agents of all nodes, followed by the severers
+	pool          *verdict.ObserverPool
+	agentsByName  map[string]*fakeAgent
 	hasZoneFailed *atomic.Bool
 }
 
@@ -73,7 +75,7 @@ type agentSession struct {
 }
 
 func newFakeFleet(ctx context.Context, etcd *controlplane.Etcd, o *clusterObjects) (*fakeFleet, error) {
-	f := &fakeFleet{clusterSize: o.clusterSize, probeTargets: o.probeTargets, hasZoneFailed: new(atomic.Bool)}
+	f := &fakeFleet{clusterSize: o.clusterSize, probeTargets: o.probeTargets, agentsByName: map[string]*fakeAgent{}, hasZoneFailed: new(atomic.Bool)}
 	for _, t := range f.probeTargets {
 		if t.isServicePod {
 			continue
@@ -85,6 +87,11 @@ func newFakeFleet(ctx context.Context, etcd *controlplane.Etcd, o *clusterObject
 		f.servers = append(f.servers, s)
 	}
 	f.connectAgents()
+	candidates := make([]verdict.ObserverCandidate, f.nodes)
+	for i := range candidates {
+		candidates[i].Observer = verdict.Observer{Name: nodeName(i), Zone: zoneName(i)}
+	}
+	f.pool = verdict.NewObserverPool(candidates)
 	if err := f.reportAllHealthy(ctx); err != nil {
 		return nil, errors.Join(err, f.close())
 	}
@@ -107,7 +114,7 @@ func (f *fakeFleet) connectAgents() {
 			a.nodeIndex = i - f.nodes
 			a.name = wire.KernelObserverName(nodeName(a.nodeIndex))
 		}
-		f.agents = append(f.agents, a)
+		f.agents, f.agentsByName[a.name] = append(f.agents, a), a
 		first := rand.IntN(len(f.servers))
 		for n, s := range []int{first, (first + 1 + rand.IntN(len(f.servers)-1)) % len(f.servers)} {
 			h := &a.sessions[n]
@@ -132,17 +139,18 @@ func (f *fakeFleet) reportAllHealthy(ctx context.Context) error {
 			Node: a.name, Zone: zoneName(a.nodeIndex), BootTime: now.UnixNano(),
 			Observations: map[string]wire.Observation{}, NodeSuspicions: map[string]wire.Suspicion{},
 		}
+		if a.name != nodeName(a.nodeIndex) { // a severer says that it can close connections
+			a.report.NodeSuspicions[nodeName(a.nodeIndex)] = wire.Suspicion{State: wire.NodeAlive, Since: now}
+		}
 	}
 	f.forEachObserverAssignment(func(a *fakeAgent, node int) {
 		a.report.NodeSuspicions[nodeName(node)] = wire.Suspicion{State: wire.NodeAlive, Since: now}
 	}, func(a *fakeAgent, t probeTarget) {
-		a.report.Observations[t.name] = wire.Observation{Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, AnswerTimeMicros: 900, ServerHasAnswered: t.isServicePod}
+		a.report.Observations[t.name] = t.healthyProbe(now)
 	})
 	for _, t := range f.probeTargets {
 		if t.isServicePod {
-			f.agents[f.nodes+t.nodeIndex].report.Observations[t.name] = wire.Observation{
-				Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, Connections: new(connectionsPerPod),
-			}
+			f.agents[f.nodes+t.nodeIndex].report.Observations[t.name] = t.healthySockets(now)
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
@@ -152,15 +160,41 @@ func (f *fakeFleet) reportAllHealthy(ctx context.Context) error {
 	return group.Wait()
 }
 
+func (t probeTarget) healthyProbe(now time.Time) wire.Observation {
+	return wire.Observation{Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, AnswerTimeMicros: 900, ServerHasAnswered: t.isServicePod}
+}
+
+func (t probeTarget) healthySockets(now time.Time) wire.Observation {
+	return wire.Observation{Result: wire.ProbeOK, Since: now, Address: t.address, Incarnation: t.incarnation, Connections: new(connectionsPerPod)}
+}
+
+// reportPod makes the agents and the severer of a pod report that it is healthy, or stop reporting on it.
+func (f *fakeFleet) reportPod(ctx context.Context, t probeTarget, exists bool) error {
+	now := time.Now()
+	reports := map[*fakeAgent]wire.Observation{f.agents[f.nodes+t.nodeIndex]: t.healthySockets(now)}
+	for _, observer := range f.pool.Assign(t.name, nodeName(t.nodeIndex), observersPerTarget) {
+		reports[f.agentsByName[observer.Name]] = t.healthyProbe(now)
+	}
+	var group errgroup.Group
+	for a, o := range reports {
+		group.Go(func() error {
+			return a.updateReport(ctx, func(r *wire.AgentReport) {
+				if r.Observations[t.name] = o; !exists {
+					delete(r.Observations, t.name)
+				}
+			})
+		})
+	}
+	if err := group.Wait(); !f.hasZoneFailed.Load() {
+		return err
+	}
+	return nil // a server that has just failed couldn't write the report
+}
+
 // forEachObserverAssignment calls onNode for each pair of an agent and a node that it observes, and onServer
 // for each pair of an agent and a server that it observes.
 func (f *fakeFleet) forEachObserverAssignment(onNode func(a *fakeAgent, node int), onServer func(*fakeAgent, probeTarget)) {
-	candidates, agents := make([]verdict.ObserverCandidate, f.nodes), map[string]*fakeAgent{}
-	for i := range candidates {
-		candidates[i].Observer = verdict.Observer{Name: nodeName(i), Zone: zoneName(i)}
-		agents[nodeName(i)] = f.agents[i]
-	}
-	pool := verdict.NewObserverPool(candidates)
+	pool, agents := f.pool, f.agentsByName
 	for i := range f.nodes {
 		for _, observer := range pool.Assign(nodeName(i), nodeName(i), observersPerTarget) {
 			onNode(agents[observer.Name], i)
@@ -283,7 +317,9 @@ func (f *fakeFleet) zoneFailureEvents() (all []scheduledEvent) {
 			case !inFailedZone(a.nodeIndex) && serverFailed:
 				to := f.randomSurvivingServer()
 				if i == 0 {
+					a.mu.Lock()
 					a.relayServer = to
+					a.mu.Unlock()
 				}
 				all = append(all, scheduledEvent{agentReconnectDelay + rand.N(agentHeartbeatInterval), func(context.Context) error {
 					h.connect(to)

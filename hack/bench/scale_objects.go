@@ -7,25 +7,25 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/go-logr/logr"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/apimachinery/pkg/util/uuid"
 	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/controllers/defaults"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/installation"
@@ -41,49 +41,25 @@ const (
 	nodeStatusInterval = 5 * time.Minute
 	// heartbeatServerCount is the number of heartbeat servers. They are spread over the zones.
 	heartbeatServerCount = 2 * zoneCount
-	// appNamespace is the namespace of the Service whose pods are watched, and appName the name of its
-	// Presence.
+	// appNamespace is the namespace of the large workload, and appName the name of its Presence.
 	appNamespace, appName = "shop", "web"
 )
 
 func zoneName(i int) string { return fmt.Sprintf("zone-%d", i%zoneCount+1) }
 func nodeName(i int) string { return fmt.Sprintf("node-%d", i) }
 
-// podTemplate describes a kind of pod. Each node has at most one pod of each kind.
-type podTemplate struct {
-	namespace, name string
-	labels          map[string]string
-	port            corev1.ContainerPort
-	subnetOctet     int // the second byte of the pods' IP addresses
-}
-
-func (k podTemplate) podIP(nodeIndex int) string {
-	return fmt.Sprintf("10.%d.%d.%d", k.subnetOctet, nodeIndex>>8, nodeIndex&255)
-}
-
-func rollcallPodTemplate(component, port string, number int32, network int) podTemplate {
-	return podTemplate{
-		rollcallNamespace, component, map[string]string{"app.kubernetes.io/name": "rollcall", "app.kubernetes.io/component": component, v1alpha1.AcceptingLabel: "true"},
-		corev1.ContainerPort{Name: port, ContainerPort: number}, network,
-	}
-}
-
-var (
-	agentPodTemplate  = rollcallPodTemplate("agent", "gossip", 7946, 1)
-	serverPodTemplate = rollcallPodTemplate("server", "mqtt", 1883, 2)
-	webPodTemplate    = podTemplate{appNamespace, appName, map[string]string{"app": appName, v1alpha1.AcceptingLabel: "true"}, corev1.ContainerPort{Name: "http", ContainerPort: 8080}, 3}
-)
-
-// clusterObjects holds the Kubernetes objects of an installation: the nodes, the pods of the agents and
-// heartbeat servers, and the pods and Presence of one monitored Service. For each kind of pod, pod i runs on
-// node i.
+// clusterObjects holds the Kubernetes objects of a cluster: the nodes, the pods of the agents and heartbeat
+// servers, and the applications. The pods take the nodes in turn.
 type clusterObjects struct {
 	clusterSize
 	api          kube.Client
+	registry     registry
+	apps         []*workload // the large one, the other watched ones, and the unwatched ones
+	podCount     int
 	probeTargets []probeTarget
 }
 
-func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane, s clusterSize) (*clusterObjects, error) {
+func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane, etcd *clientv3.Client, s clusterSize) (*clusterObjects, error) {
 	root, err := assets.RepoRoot()
 	if err != nil {
 		return nil, err
@@ -96,87 +72,112 @@ func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane,
 	if err := errors.Join(clientgoscheme.AddToScheme(scheme), v1alpha1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
-	api, err := kube.New(plane.AdminConfig(), kube.Options{Scheme: scheme})
+	config := plane.AdminConfig()
+	config.QPS = -1
+	api, err := kube.New(config, kube.Options{Scheme: scheme})
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range []string{rollcallNamespace, appNamespace, corev1.NamespaceNodeLease} {
-		err := api.Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
-		if err != nil && !apierrors.IsAlreadyExists(err) {
-			return nil, err
-		}
+	o := &clusterObjects{clusterSize: s, api: api, registry: registry{etcd}}
+	agents := o.newWorkload(rollcallNamespace, "agent", s.nodes)
+	agents.labels, agents.port = rollcallLabels("agent"), corev1.ContainerPort{Name: "gossip", ContainerPort: 7946}
+	servers := o.newWorkload(rollcallNamespace, "server", heartbeatServerCount)
+	servers.labels, servers.port, servers.isWatched = rollcallLabels("server"), corev1.ContainerPort{Name: "mqtt", ContainerPort: 1883}, true
+	o.apps = append(o.apps, o.newWorkload(appNamespace, appName, s.pods))
+	for i := range s.presences + s.unwatchedPods/podsPerWorkload {
+		o.apps = append(o.apps, o.newWorkload(fmt.Sprint("team-", i%max(1, (s.presences+s.unwatchedPods/podsPerWorkload)/workloadsPerNamespace)), fmt.Sprint("app-", i), podsPerWorkload))
 	}
-	presence := &v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Namespace: appNamespace, Name: appName},
-		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
-			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": appName}}, Port: intstr.FromString(webPodTemplate.port.Name),
-			Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
-		}},
+	for _, w := range o.apps[:1+s.presences] {
+		w.isWatched = true
 	}
-	service := &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Namespace: appNamespace, Name: appName},
-		Spec:       corev1.ServiceSpec{Selector: webPodTemplate.labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromString(webPodTemplate.port.Name)}}},
-	}
-	if err := errors.Join(api.Create(ctx, presence), api.Create(ctx, service)); err != nil {
+	if err := o.writeObjects(ctx, append([]*workload{agents, servers}, o.apps...)); err != nil {
 		return nil, err
 	}
-	o := &clusterObjects{clusterSize: s, api: api, probeTargets: make([]probeTarget, heartbeatServerCount+s.pods)}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentAPIRequests)
-	for i := range s.nodes {
-		group.Go(func() error { return o.createNode(ctx, i) })
-		group.Go(func() error {
-			_, err := o.createPod(ctx, agentPodTemplate, i)
-			return err
-		})
-	}
-	for i := range o.probeTargets {
-		group.Go(func() (err error) {
-			if i < heartbeatServerCount {
-				o.probeTargets[i], err = o.createPod(ctx, serverPodTemplate, i)
-				o.probeTargets[i].incarnation += ".1" // the suffix identifies the first server process that runs in the pod
-				return err
-			}
-			o.probeTargets[i], err = o.createPod(ctx, webPodTemplate, i-heartbeatServerCount)
-			o.probeTargets[i].isServicePod = true
-			return err
-		})
+	for _, w := range o.apps[:1+s.presences] {
+		group.Go(func() error { return api.Create(ctx, w.presence()) })
 	}
 	return o, group.Wait()
 }
 
-func (o *clusterObjects) createNode(ctx context.Context, i int) error {
+func (o *clusterObjects) newWorkload(namespace, name string, pods int) *workload {
+	w := &workload{namespace: namespace, name: name, labels: appLabels(name), port: corev1.ContainerPort{Name: "http", ContainerPort: 8080}, firstPod: o.podCount}
+	for range pods {
+		w.podUIDs = append(w.podUIDs, uuid.NewUUID())
+	}
+	o.podCount += pods
+	return w
+}
+
+func (o *clusterObjects) nodeOf(w *workload, pod int) int { return (w.firstPod + pod) % o.nodes }
+
+func (o *clusterObjects) runningPod(w *workload, i int) *corev1.Pod {
+	return w.runningPod(i, nodeName(o.nodeOf(w, i)))
+}
+
+func (o *clusterObjects) probeTarget(w *workload, i int) probeTarget {
+	t := probeTarget{
+		name: w.namespace + "/" + w.podName(i), address: fmt.Sprintf("%s:%d", w.podIP(i), w.port.ContainerPort), incarnation: string(w.podUIDs[i]),
+		nodeIndex: o.nodeOf(w, i), isServicePod: w.namespace != rollcallNamespace,
+	}
+	if !t.isServicePod {
+		t.incarnation += ".1" // the suffix identifies the first server process that runs in the pod
+	}
+	return t
+}
+
+// writeObjects writes the nodes, and the objects of the workloads.
+func (o *clusterObjects) writeObjects(ctx context.Context, workloads []*workload) error {
+	var pending []kube.Object
+	for i := range o.nodes {
+		pending = append(pending, newNode(i), newNodeLease(i))
+	}
+	namespaces := map[string]bool{}
+	for _, w := range workloads {
+		if !namespaces[w.namespace] {
+			namespaces[w.namespace] = true
+			pending = append(pending, &corev1.Namespace{ObjectMeta: newObjectMeta("", w.namespace, nil)})
+		}
+		if pending = append(pending, w.service()); w.isWatched {
+			pending = append(pending, w.replicaSet())
+		}
+		for i := range w.podUIDs {
+			if pending = append(pending, o.runningPod(w, i)); i%endpointsPerSlice == 0 {
+				pending = append(pending, w.slice(i, true))
+			}
+			if w.isWatched {
+				o.probeTargets = append(o.probeTargets, o.probeTarget(w, i))
+			}
+		}
+		if len(pending) >= 10*objectsPerTransaction {
+			if err := o.registry.put(ctx, pending...); err != nil {
+				return err
+			}
+			pending = nil
+		}
+	}
+	return o.registry.put(ctx, pending...)
+}
+
+func newNode(i int) *corev1.Node {
 	now := metav1.Now()
-	node := &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: nodeName(i), Labels: map[string]string{corev1.LabelTopologyZone: zoneName(i), corev1.LabelHostname: nodeName(i)}},
+	return &corev1.Node{
+		ObjectMeta: newObjectMeta("", nodeName(i), map[string]string{
+			corev1.LabelTopologyZone: zoneName(i), corev1.LabelTopologyRegion: "region-1", corev1.LabelHostname: nodeName(i),
+			corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64", corev1.LabelInstanceTypeStable: "standard-16",
+		}),
 		Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{
 			Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady", LastHeartbeatTime: now, LastTransitionTime: now,
 		}}},
 	}
-	if err := o.api.Create(ctx, node); err != nil {
-		return err
-	}
-	return o.api.Create(ctx, &coordinationv1.Lease{
-		ObjectMeta: metav1.ObjectMeta{Namespace: corev1.NamespaceNodeLease, Name: nodeName(i)},
-		Spec: coordinationv1.LeaseSpec{
-			HolderIdentity: new(nodeName(i)), LeaseDurationSeconds: new(int32(40)), RenewTime: new(metav1.NowMicro()),
-		},
-	})
 }
 
-// createPod creates a running pod on a node.
-func (o *clusterObjects) createPod(ctx context.Context, k podTemplate, nodeIndex int) (probeTarget, error) {
-	pod := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: k.namespace, Name: fmt.Sprintf("%s-%d", k.name, nodeIndex), Labels: k.labels},
-		Spec: corev1.PodSpec{
-			NodeName:   nodeName(nodeIndex),
-			Containers: []corev1.Container{{Name: k.name, Image: k.name, Ports: []corev1.ContainerPort{k.port}}},
-		},
+func newNodeLease(i int) *coordinationv1.Lease {
+	return &coordinationv1.Lease{
+		ObjectMeta: newObjectMeta(corev1.NamespaceNodeLease, nodeName(i), nil),
+		Spec:       coordinationv1.LeaseSpec{HolderIdentity: new(nodeName(i)), LeaseDurationSeconds: new(int32(40)), RenewTime: new(metav1.NowMicro())},
 	}
-	err := installation.CreateRunningPod(ctx, o.api, pod, k.podIP(nodeIndex))
-	return probeTarget{
-		name: k.namespace + "/" + pod.Name, address: fmt.Sprintf("%s:%d", k.podIP(nodeIndex), k.port.ContainerPort), incarnation: string(pod.UID), nodeIndex: nodeIndex,
-	}, err
 }
 
 // runKubeletHeartbeats updates the status of one Node after the other, as kubelets do, until ctx ends. It
@@ -202,17 +203,23 @@ func (o *clusterObjects) runKubeletHeartbeats(ctx context.Context, failed *atomi
 	}
 }
 
-// areNodesAndPodsAlive reports whether the controller counts all nodes, heartbeat servers and pods as alive.
-func (o *clusterObjects) areNodesAndPodsAlive(ctx context.Context) bool {
-	for _, of := range []struct {
-		namespace, name string
-		want            int
-	}{{rollcallNamespace, defaults.Nodes, o.nodes}, {rollcallNamespace, defaults.Servers, heartbeatServerCount}, {appNamespace, appName, o.pods}} {
-		if p, ok := o.getPresence(ctx, of.namespace, of.name); !ok || int(p.Status.Counts.Alive) != of.want {
-			return false
+// isSettled reports whether the controller counts all nodes, heartbeat servers and pods as alive, and has
+// measured their answer times.
+func (o *clusterObjects) isSettled(ctx context.Context) bool {
+	if p, ok := o.getPresence(ctx, appNamespace, appName); !ok || !meta.IsStatusConditionFalse(p.Status.Conditions, v1alpha1.ConditionCalibrating) {
+		return false // don't list all Presences yet
+	}
+	var all v1alpha1.PresenceList
+	if o.api.List(ctx, &all) != nil {
+		return false
+	}
+	alive := 0
+	for _, p := range all.Items {
+		if !meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionCalibrating) {
+			alive += int(p.Status.Counts.Alive)
 		}
 	}
-	return true
+	return alive == o.nodes+len(o.probeTargets)
 }
 
 // isFailoverStopped reports whether the Presence of the pods has the condition Frozen.
@@ -224,8 +231,8 @@ func (o *clusterObjects) isFailoverStopped(ctx context.Context) bool {
 // countFailovers returns the number of Failover objects for the monitored pods.
 func (o *clusterObjects) countFailovers(ctx context.Context) (int, error) {
 	var all v1alpha1.FailoverList
-	err := o.api.List(ctx, &all, kube.InNamespace(appNamespace))
-	return len(all.Items), err
+	err := o.api.List(ctx, &all)
+	return len(slices.DeleteFunc(all.Items, func(fo v1alpha1.Failover) bool { return fo.Namespace == rollcallNamespace })), err
 }
 
 func (o *clusterObjects) getPresence(ctx context.Context, namespace, name string) (p v1alpha1.Presence, ok bool) {

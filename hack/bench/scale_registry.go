@@ -1,0 +1,77 @@
+//go:build linux
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"path"
+	"slices"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	appsv1 "k8s.io/api/apps/v1"
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/runtime/serializer/protobuf"
+	clientgoscheme "k8s.io/client-go/kubernetes/scheme"
+	kube "sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+// objectsPerTransaction keeps a transaction below etcd's limits of 128 operations and 1.5 MiB.
+const objectsPerTransaction = 100
+
+// registry writes objects straight into the etcd of the API server, which then serves them like any others. That
+// is far quicker than creating them one by one. Nothing validates them.
+type registry struct{ etcd *clientv3.Client }
+
+// registryKey returns the key under which the API server stores an object.
+func registryKey(o kube.Object) string {
+	var directory string
+	switch o.(type) {
+	case *corev1.Pod:
+		directory = "pods"
+	case *corev1.Node:
+		directory = "minions"
+	case *corev1.Service:
+		directory = "services/specs"
+	case *corev1.Namespace:
+		directory = "namespaces"
+	case *appsv1.ReplicaSet:
+		directory = "replicasets"
+	case *coordinationv1.Lease:
+		directory = "leases"
+	case *discoveryv1.EndpointSlice:
+		directory = "endpointslices"
+	}
+	return path.Join("/registry", directory, o.GetNamespace(), o.GetName())
+}
+
+func (r registry) put(ctx context.Context, objects ...kube.Object) error {
+	encoder := protobuf.NewSerializer(clientgoscheme.Scheme, clientgoscheme.Scheme)
+	for batch := range slices.Chunk(objects, objectsPerTransaction) {
+		var puts []clientv3.Op
+		for _, o := range batch {
+			kinds, _, err := clientgoscheme.Scheme.ObjectKinds(o)
+			if err != nil {
+				return err
+			}
+			o.GetObjectKind().SetGroupVersionKind(kinds[0])
+			var value bytes.Buffer
+			if err := encoder.Encode(o, &value); err != nil {
+				return err
+			}
+			puts = append(puts, clientv3.OpPut(registryKey(o), value.String()))
+		}
+		if _, err := r.etcd.Txn(ctx).Then(puts...).Commit(); err != nil {
+			return fmt.Errorf("writing %s: %w", registryKey(batch[0]), err)
+		}
+	}
+	return nil
+}
+
+func (r registry) delete(ctx context.Context, o kube.Object) error {
+	_, err := r.etcd.Delete(ctx, registryKey(o))
+	return err
+}
