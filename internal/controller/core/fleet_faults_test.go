@@ -79,7 +79,7 @@ func (f *faultyFleet) podFault() (undo func()) {
 		f.apply(core.ObjectUpdate{Pod: p, Deleted: true})
 	}
 	f.changePod(name, pick(f,
-		func(p *corev1.Pod) { p.DeletionTimestamp = new(metav1.NewTime(f.now)) },
+		func(p *corev1.Pod) { p.DeletionTimestamp = new(f.apiTime()) },
 		func(p *corev1.Pod) { p.Status.Conditions[0].Status = corev1.ConditionFalse },
 		func(p *corev1.Pod) { p.Status.Phase = corev1.PodFailed },
 		func(p *corev1.Pod) { p.Status.PodIPs = f.somePod().Status.PodIPs },

@@ -115,6 +115,9 @@ func (f *fleet) apply(inputs ...core.Input) {
 	}
 }
 
+// apiTime returns the time in whole seconds, as the API server and recordings store it.
+func (f *fleet) apiTime() metav1.Time { return metav1.NewTime(f.now.Truncate(time.Second)) }
+
 func (f *fleet) nextVersion() string {
 	f.version++
 	return strconv.Itoa(f.version)
@@ -122,7 +125,7 @@ func (f *fleet) nextVersion() string {
 
 func (f *fleet) newObject(namespace, name string) metav1.ObjectMeta {
 	version := f.nextVersion()
-	return metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID("uid-" + version), ResourceVersion: version, CreationTimestamp: metav1.NewTime(f.now)}
+	return metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID("uid-" + version), ResourceVersion: version, CreationTimestamp: f.apiTime()}
 }
 
 func (f *fleet) putNode(name, zone string) {
@@ -327,7 +330,7 @@ func (f *fleet) execute(d core.Decision) {
 
 func (f *fleet) setTaint(n *corev1.Node, isTainted bool) {
 	if n.Spec.Taints, n.Annotations = nil, nil; isTainted {
-		n.Spec.Taints = []corev1.Taint{{Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute, TimeAdded: new(metav1.NewTime(f.now))}}
+		n.Spec.Taints = []corev1.Taint{{Key: v1alpha1.UnreachableTaint, Effect: corev1.TaintEffectNoExecute, TimeAdded: new(f.apiTime())}}
 		n.Annotations = map[string]string{v1alpha1.TaintedByAnnotation: fleetNamespace}
 	}
 }
