@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/hack/docs/section"
 	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
+	"github.com/rollcall-dev/rollcall/test/controlplane/registry"
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
@@ -101,7 +101,7 @@ func (p benchConfig) measureInstallation(ctx context.Context, s clusterSize, mem
 	}
 	defer func() { err = errors.Join(err, etcd.Stop()) }()
 
-	registryClient, err := clientv3.New(clientv3.Config{Endpoints: []string{plane.Etcd.Endpoint()}})
+	registryClient, err := registry.Open(plane.Etcd.Endpoint())
 	if err != nil {
 		return nil, err
 	}

@@ -76,11 +76,11 @@ func (c *podChurn) run(ctx context.Context) error {
 func (c *podChurn) terminate(ctx context.Context, r replacement) error {
 	pod := c.objects.runningPod(r.workload, r.pod)
 	pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = new(metav1.Now()), new(int64(30))
-	return c.objects.registry.put(ctx, pod, r.workload.slice(r.pod, false))
+	return c.objects.registry.Put(ctx, pod, r.workload.slice(r.pod, false))
 }
 
 func (c *podChurn) delete(ctx context.Context, r replacement) error {
-	if err := c.objects.registry.delete(ctx, c.objects.runningPod(r.workload, r.pod)); err != nil || !r.workload.isWatched {
+	if err := c.objects.registry.Delete(ctx, c.objects.runningPod(r.workload, r.pod)); err != nil || !r.workload.isWatched {
 		return err
 	}
 	return c.fleet.reportPod(ctx, c.objects.probeTarget(r.workload, r.pod), false)
@@ -90,11 +90,11 @@ func (c *podChurn) create(ctx context.Context, r replacement) error {
 	r.workload.podUIDs[r.pod] = uuid.NewUUID()
 	pod := c.objects.runningPod(r.workload, r.pod)
 	pod.Status = corev1.PodStatus{Phase: corev1.PodPending}
-	return c.objects.registry.put(ctx, pod)
+	return c.objects.registry.Put(ctx, pod)
 }
 
 func (c *podChurn) start(ctx context.Context, r replacement) error {
-	if err := c.objects.registry.put(ctx, c.objects.runningPod(r.workload, r.pod), r.workload.slice(r.pod, true)); err != nil || !r.workload.isWatched {
+	if err := c.objects.registry.Put(ctx, c.objects.runningPod(r.workload, r.pod), r.workload.slice(r.pod, true)); err != nil || !r.workload.isWatched {
 		return err
 	}
 	return c.fleet.reportPod(ctx, c.objects.probeTarget(r.workload, r.pod), true)

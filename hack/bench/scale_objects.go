@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/go-logr/logr"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -28,6 +27,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
+	"github.com/rollcall-dev/rollcall/test/controlplane/registry"
 	"github.com/rollcall-dev/rollcall/test/installation"
 )
 
@@ -37,6 +37,8 @@ const (
 	zoneCount = 3
 	// maxConcurrentAPIRequests is how many requests to the API server are in flight.
 	maxConcurrentAPIRequests = 32
+	// maxPendingObjects is how many objects the benchmark builds before it writes them.
+	maxPendingObjects = 1000
 	// nodeStatusInterval is how often a kubelet updates its Node when nothing has changed.
 	nodeStatusInterval = 5 * time.Minute
 	// heartbeatServerCount is the number of heartbeat servers. They are spread over the zones.
@@ -53,13 +55,13 @@ func nodeName(i int) string { return fmt.Sprintf("node-%d", i) }
 type clusterObjects struct {
 	clusterSize
 	api          kube.Client
-	registry     registry
+	registry     *registry.Registry
 	apps         []*workload // the large one, the other watched ones, and the unwatched ones
 	podCount     int
 	probeTargets []probeTarget
 }
 
-func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane, etcd *clientv3.Client, s clusterSize) (*clusterObjects, error) {
+func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane, stored *registry.Registry, s clusterSize) (*clusterObjects, error) {
 	root, err := assets.RepoRoot()
 	if err != nil {
 		return nil, err
@@ -78,14 +80,16 @@ func createClusterObjects(ctx context.Context, plane *controlplane.ControlPlane,
 	if err != nil {
 		return nil, err
 	}
-	o := &clusterObjects{clusterSize: s, api: api, registry: registry{etcd}}
+	o := &clusterObjects{clusterSize: s, api: api, registry: stored}
 	agents := o.newWorkload(rollcallNamespace, "agent", s.nodes)
 	agents.labels, agents.port = rollcallLabels("agent"), corev1.ContainerPort{Name: "gossip", ContainerPort: 7946}
 	servers := o.newWorkload(rollcallNamespace, "server", heartbeatServerCount)
 	servers.labels, servers.port, servers.isWatched = rollcallLabels("server"), corev1.ContainerPort{Name: "mqtt", ContainerPort: 1883}, true
 	o.apps = append(o.apps, o.newWorkload(appNamespace, appName, s.pods))
-	for i := range s.presences + s.unwatchedPods/podsPerWorkload {
-		o.apps = append(o.apps, o.newWorkload(fmt.Sprint("team-", i%max(1, (s.presences+s.unwatchedPods/podsPerWorkload)/workloadsPerNamespace)), fmt.Sprint("app-", i), podsPerWorkload))
+	workloads := s.presences + s.unwatchedPods/podsPerWorkload
+	for i := range workloads {
+		namespace := fmt.Sprint("team-", i%max(1, workloads/workloadsPerNamespace))
+		o.apps = append(o.apps, o.newWorkload(namespace, fmt.Sprint("app-", i), podsPerWorkload))
 	}
 	for _, w := range o.apps[:1+s.presences] {
 		w.isWatched = true
@@ -150,14 +154,14 @@ func (o *clusterObjects) writeObjects(ctx context.Context, workloads []*workload
 				o.probeTargets = append(o.probeTargets, o.probeTarget(w, i))
 			}
 		}
-		if len(pending) >= 10*objectsPerTransaction {
-			if err := o.registry.put(ctx, pending...); err != nil {
+		if len(pending) >= maxPendingObjects {
+			if err := o.registry.Put(ctx, pending...); err != nil {
 				return err
 			}
 			pending = nil
 		}
 	}
-	return o.registry.put(ctx, pending...)
+	return o.registry.Put(ctx, pending...)
 }
 
 func newNode(i int) *corev1.Node {

@@ -1,6 +1,6 @@
-//go:build linux
-
-package main
+// Package registry writes objects straight into the etcd of an API server, which then serves them like any
+// others. That is far quicker than creating them one by one. Nothing validates them.
+package registry
 
 import (
 	"bytes"
@@ -22,12 +22,20 @@ import (
 // objectsPerTransaction keeps a transaction below etcd's limits of 128 operations and 1.5 MiB.
 const objectsPerTransaction = 100
 
-// registry writes objects straight into the etcd of the API server, which then serves them like any others. That
-// is far quicker than creating them one by one. Nothing validates them.
-type registry struct{ etcd *clientv3.Client }
+// Registry is a connection to the etcd of an API server.
+type Registry struct{ etcd *clientv3.Client }
 
-// registryKey returns the key under which the API server stores an object.
-func registryKey(o kube.Object) string {
+// Open connects to etcd.
+func Open(endpoint string) (*Registry, error) {
+	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{endpoint}})
+	return &Registry{etcd}, err
+}
+
+// Close closes the connection.
+func (r *Registry) Close() error { return r.etcd.Close() }
+
+// keyOf returns the key under which the API server stores an object.
+func keyOf(o kube.Object) string {
 	var directory string
 	switch o.(type) {
 	case *corev1.Pod:
@@ -48,7 +56,8 @@ func registryKey(o kube.Object) string {
 	return path.Join("/registry", directory, o.GetNamespace(), o.GetName())
 }
 
-func (r registry) put(ctx context.Context, objects ...kube.Object) error {
+// Put creates or replaces objects of the kinds that keyOf knows.
+func (r *Registry) Put(ctx context.Context, objects ...kube.Object) error {
 	encoder := protobuf.NewSerializer(clientgoscheme.Scheme, clientgoscheme.Scheme)
 	for batch := range slices.Chunk(objects, objectsPerTransaction) {
 		var puts []clientv3.Op
@@ -62,16 +71,17 @@ func (r registry) put(ctx context.Context, objects ...kube.Object) error {
 			if err := encoder.Encode(o, &value); err != nil {
 				return err
 			}
-			puts = append(puts, clientv3.OpPut(registryKey(o), value.String()))
+			puts = append(puts, clientv3.OpPut(keyOf(o), value.String()))
 		}
 		if _, err := r.etcd.Txn(ctx).Then(puts...).Commit(); err != nil {
-			return fmt.Errorf("writing %s: %w", registryKey(batch[0]), err)
+			return fmt.Errorf("writing %s: %w", keyOf(batch[0]), err)
 		}
 	}
 	return nil
 }
 
-func (r registry) delete(ctx context.Context, o kube.Object) error {
-	_, err := r.etcd.Delete(ctx, registryKey(o))
+// Delete removes an object at once.
+func (r *Registry) Delete(ctx context.Context, o kube.Object) error {
+	_, err := r.etcd.Delete(ctx, keyOf(o))
 	return err
 }
