@@ -99,7 +99,7 @@ func (f *faultyFleet) podFault() (undo func()) {
 
 func (f *faultyFleet) agentFault() (undo func()) {
 	agent, node, server := f.someAgent(), f.someNode(), f.rand.IntN(2)
-	switch f.rand.IntN(6) {
+	switch f.rand.IntN(7) {
 	case 0:
 		f.connect(agent, false)
 	case 1:
@@ -114,9 +114,9 @@ func (f *faultyFleet) agentFault() (undo func()) {
 	case 4:
 		f.apply(core.ServerUpdate{Deleted: []string{fleetServer(server)}})
 		f.connect(agent, pick(f, true, false))
-	case 5:
-		f.apply(core.AgentSessionUpdate{Put: map[record.SessionKey]record.Session{fleetSession(agent, server): {Server: pick(f, fleetServer(server), "system/gone"), Incarnation: "0"}}})
-		f.setSession(agent, 1-server, false)
+	default: // the sessions are on a server instance that has ended
+		stale := record.Session{Server: pick(f, fleetServer(server), "system/gone"), Incarnation: "0"}
+		f.apply(core.AgentSessionUpdate{Put: map[record.SessionKey]record.Session{fleetSession(agent, 0): stale, fleetSession(agent, 1): stale}})
 	}
 	return func() {
 		f.registerServer(server)
