@@ -134,7 +134,9 @@ func (b *InventoryBuilder) selectServers(e *presenceEntry) PresenceSelection {
 		s.Pods = append(s.Pods, server)
 	}
 	if b.installation.Owns(p) && !p.Spec.Servers.Probe.Heartbeats() {
-		s.Diversion = chooseOutOfServiceMethod(p.Spec.Servers, b.admission, found, b.index.candidateServices(p.Namespace, found))
+		admission := b.admission
+		admission.InjectsReadinessGate = admission.InjectsReadinessGate && !p.IsDerived() // the policy ignores derived Presences
+		s.Diversion = chooseOutOfServiceMethod(p.Spec.Servers, admission, found, b.index.candidateServices(p.Namespace, found))
 	}
 	return s
 }
