@@ -74,6 +74,7 @@ var CommandPages = []CommandPage{
 	{Path: "docs/runbooks/RollcallEtcdFragmented.md"},
 	{Path: "docs/runbooks/RollcallEtcdFull.md"},
 	{"docs/runbooks/RollcallEtcdSlowDisk.md", map[string]string{"FAST": "lab-local"}},
+	{Path: "docs/all-services.md"},
 	{Path: "docs/operations.md"},
 }
 
