@@ -225,7 +225,7 @@ func newManager(restConfig *rest.Config, log *slog.Logger, metricsAddress, healt
 			CacheSyncTimeout:   cacheSyncTimeout,
 		},
 		Cache: cache.Options{ByObject: map[client.Object]cache.ByObject{
-			&corev1.Pod{}: {Transform: new(cluster.PodSlimmer).Transform}, &corev1.Node{}: {Transform: cluster.StripUnusedFields}, &corev1.Service{}: {Transform: cluster.StripUnusedFields},
+			&corev1.Pod{}: {Transform: new(podSlimmer).Transform}, &corev1.Node{}: {Transform: cluster.StripUnusedFields}, &corev1.Service{}: {Transform: cluster.StripUnusedFields},
 			&v1alpha1.Presence{}: {Transform: cluster.StripUnusedFields}, &v1alpha1.Failover{}: {Transform: cluster.StripUnusedFields},
 			&discoveryv1.EndpointSlice{}: {Transform: cluster.StripUnusedFields}, &corev1.Namespace{}: {Transform: cluster.StripUnusedFields},
 		}},

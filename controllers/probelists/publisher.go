@@ -95,7 +95,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		case <-p.wake:
 		}
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // the end of a term is no error
+			return nil
 		}
 	}
 }

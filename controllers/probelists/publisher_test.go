@@ -23,7 +23,7 @@ import (
 // These tests measure time, so they use fake time, and therefore a fake API server.
 
 func newFakeFixture(t *testing.T) (*fixture, *fake.Clientset) {
-	api := fake.NewSimpleClientset(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "rc", Name: ownerName, UID: "owner"}}) //nolint:staticcheck // field management isn't needed, and is slow
+	api := fake.NewSimpleClientset(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "rc", Name: ownerName, UID: "owner"}})
 	return &fixture{t: t, api: api, namespace: "rc"}, api
 }
 

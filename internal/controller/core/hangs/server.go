@@ -121,8 +121,8 @@ func (s server) addEvidence(h *v1alpha1.Hang) {
 // All clients of such a server wait for it, because they keep sending heartbeats.
 func (s server) waitingClients() (n int32, isCounted bool) {
 	e := s.Group.Evidence[s.pod.Name]
-	k, waiting := e.Kernel, 0
-	switch {
+	var waiting int
+	switch k := e.Kernel; {
 	case !e.IsApplicationServer:
 		waiting = max(e.SessionsWhenLastHealthy, s.state.Sessions)
 	case !k.ObserverOnline || k.Result == "" || k.Result == string(wire.ProbeSocketsUnreadable):

@@ -1,4 +1,4 @@
-package cluster
+package controllers
 
 import (
 	"reflect"
@@ -6,17 +6,19 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 )
 
 func TestPodsOfWorkloadShareOnlyEqualFields(t *testing.T) {
-	var slimmer PodSlimmer
+	var slimmer podSlimmer
 	slim := func(version string) *corev1.Pod {
 		pod := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"version": version}, OwnerReferences: []metav1.OwnerReference{{UID: "web"}}},
 			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Image: "web", Ports: []corev1.ContainerPort{{Name: version}}}}},
 		}
 		got, err := slimmer.Transform(pod)
-		if want := slimPod(pod); err != nil || !reflect.DeepEqual(got, want) {
+		if want, _ := cluster.StripUnusedFields(pod); err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("got %v and the error %v, want %v", got, err, want)
 		}
 		return got.(*corev1.Pod)

@@ -1,4 +1,4 @@
-package cluster
+package controllers
 
 import (
 	"maps"
@@ -8,16 +8,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 )
 
-// maxSharedTemplates limits the workloads that a PodSlimmer remembers. It then forgets all, which only makes
+// maxSharedTemplates limits the workloads that a podSlimmer remembers. It then forgets all, which only makes
 // later pods share less.
 const maxSharedTemplates = 10_000
 
-// PodSlimmer is StripUnusedFields for a cache of pods. It also lets the pods of a workload share their labels,
+// podSlimmer is cluster.StripUnusedFields for a cache of pods. It also lets the pods of a workload share their labels,
 // owners and containers, which saves a third of their memory. The zero value is ready, and safe for concurrent
 // use.
-type PodSlimmer struct {
+type podSlimmer struct {
 	mu        sync.Mutex
 	templates map[types.UID]podTemplate // by workload
 }
@@ -30,15 +32,15 @@ type podTemplate struct {
 }
 
 // Transform returns the slim version of an object.
-func (s *PodSlimmer) Transform(object any) (any, error) {
-	slim, err := StripUnusedFields(object)
+func (s *podSlimmer) Transform(object any) (any, error) {
+	slim, err := cluster.StripUnusedFields(object)
 	if pod, isPod := slim.(*corev1.Pod); isPod && len(pod.OwnerReferences) > 0 {
 		s.share(pod)
 	}
 	return slim, err
 }
 
-func (s *PodSlimmer) share(pod *corev1.Pod) {
+func (s *podSlimmer) share(pod *corev1.Pod) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	workload := pod.OwnerReferences[0].UID
