@@ -36,7 +36,8 @@ func JudgeSomeNodes(controller ControllerState, ev []NodeEvidence, aliveCount in
 		c.total++
 		if v.State == Dead {
 			failures = append(failures, memberFailure{name: e.Name, failedAt: v.FailedAt})
-		} else if v.State == Suspect && judge.twoSourcesReportNodeGone() {
+		} else if (v.State == Suspect || v.Reason == ReasonGossipLost) && judge.twoSourcesReportNodeGone() {
+			// A dead node seems to have lost only its gossip until etcd has the end of its sessions.
 			missingSince = append(missingSince, v.DetectedAt)
 		}
 	}

@@ -44,6 +44,7 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		policy.MaxFailed = func(total int) int { return scaleIntOrPercent(maxFailed, total, false) }
 	}
 	group.Judgement = verdict.JudgeServers(w, policy, all, last.Verdicts, last.Brake)
+	group.waitForOtherNodes(r.NodeJudgement.Brake, all)
 	group.ControllerState, group.Policy, group.Evidence = w, policy, make(map[string]verdict.ServerEvidence, len(all))
 	for _, e := range all {
 		group.Evidence[e.Name] = e
@@ -62,6 +63,18 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 	j.explainHangs(in, group)
 	j.planMoves(r, group, all, failovers)
 	group.readmitServersWithSharedPeer()
+}
+
+// waitForOtherNodes delays the failover of a pod on a failed node while so many other nodes seem to be gone that
+// failover may stop. The Failover of the node waits as long. A small group can't see the common cause by itself,
+// because the reports on its few other pods may be late.
+func (g *MemberGroup) waitForOtherNodes(nodes verdict.Brake, all []verdict.ServerEvidence) {
+	for i := range all {
+		if e := &all[i]; e.IsApplicationServer && e.NodeFailed && g.Judgement.Verdicts[e.Name].State.IsFailed() {
+			g.Judgement.Brake.DelayFailoverUntil = timing.Latest(g.Judgement.Brake.DelayFailoverUntil, nodes.DelayFailoverUntil)
+			return
+		}
+	}
 }
 
 // gatherEvidence collects everything that is known about one server.
