@@ -3,6 +3,7 @@ package evidence
 import (
 	"maps"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -147,17 +148,16 @@ type ServerFailingFunc func(server, agent string) bool
 // failing servers are ignored too. The exception is an agent that itself reports the server's failure: that
 // agent works, and is about to connect to another server.
 func (c *Cache) isAgentOnline(now time.Time, node string, isFailing ServerFailingFunc) bool {
-	timedOut := false
+	timedOut, holders := false, make([]string, 0, 2) // the servers with an online session
 	for _, s := range c.sessionsByNode[node] {
-		timedOut = timedOut || s.timedOut
-	}
-	for _, s := range c.sessionsByNode[node] {
-		lostAt := c.serverLostAt(s)
-		if s.online && (lostAt.IsZero() || now.Sub(lostAt) < agentReconnectGrace) && (!timedOut || !isFailing(s.server, node)) {
-			return true
+		if timedOut = timedOut || s.timedOut; !s.online {
+			continue
+		}
+		if lostAt := c.serverLostAt(s); lostAt.IsZero() || now.Sub(lostAt) < agentReconnectGrace {
+			holders = append(holders, s.server)
 		}
 	}
-	return false
+	return slices.ContainsFunc(holders, func(server string) bool { return !timedOut || !isFailing(server, node) })
 }
 
 // serverLostAt returns when the server that holds an agent's session was lost. It returns zero if that server

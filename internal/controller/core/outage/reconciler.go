@@ -68,13 +68,17 @@ func (rec *Reconciler) Decide(in Input) Decision {
 			open[fo.Spec.Server] = append(open[fo.Spec.Server], fo)
 		}
 	}
-	services := serviceIndex{}
+	services, optOuts := serviceIndex{}, optOutIndex{}
 	for node, failovers := range open {
+		canCreate := d.canCreateFailover(in, node)
+		if len(failovers) == 0 && !canCreate && !optOuts.concerns(in, rec.podsByNode[node]) {
+			continue // nothing would use the survey, and a failed zone has thousands of such nodes
+		}
 		survey := rec.surveyNode(in, node, services)
 		for _, fo := range failovers {
 			d.stepFailover(in, fo, survey)
 		}
-		if d.canCreateFailover(in, node) {
+		if canCreate {
 			queueNodeFailover(in, survey, failovers)
 		}
 	}

@@ -100,6 +100,31 @@ func (idx serviceIndex) of(in Input, pod *corev1.Pod) []*corev1.Service {
 	return byPod[pod.UID]
 }
 
+// optOutIndex says for each namespace whether one of its Services has the opt-out label. It lasts for one decision.
+type optOutIndex map[string]bool
+
+// concerns reports whether a survey may change failedPod.serviceOptedOut for the pods of a node. The survey must
+// then run even without a Failover, because the pods may be deleted before one begins.
+func (idx optOutIndex) concerns(in Input, all *failedNodePods) bool {
+	if all == nil {
+		return false
+	}
+	for _, entry := range all.pods {
+		namespace := entry.pod.Namespace
+		hasOptOut, known := idx[namespace]
+		if !known {
+			for service := range in.Objects.Services(namespace) {
+				hasOptOut = hasOptOut || v1alpha1.OptsOut(service.Labels)
+			}
+			idx[namespace] = hasOptOut
+		}
+		if hasOptOut || entry.serviceOptedOut {
+			return true
+		}
+	}
+	return false
+}
+
 func isPaused(o metav1.Object) bool {
 	_, paused := o.GetAnnotations()[v1alpha1.PausedAnnotation]
 	return paused

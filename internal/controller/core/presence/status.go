@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -262,8 +263,8 @@ func heartbeatIntervalsForStatus(advised map[string]time.Duration) []v1alpha1.Ad
 func clampInt32(n int) int32 { return int32(min(max(n, 0), math.MaxInt32)) }
 
 func truncateMessage(s string) string {
-	if r := []rune(s); len(r) > maxMessageLength {
-		return string(r[:maxMessageLength-1]) + "…"
+	if len(s) > maxMessageLength && utf8.RuneCountInString(s) > maxMessageLength {
+		return string([]rune(s)[:maxMessageLength-1]) + "…"
 	}
 	return s
 }

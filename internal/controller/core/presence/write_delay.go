@@ -1,6 +1,7 @@
 package presence
 
 import (
+	"reflect"
 	"slices"
 	"time"
 
@@ -72,4 +73,7 @@ func changedSignificantly(old, updated, total int32) bool {
 	return d > 0 && d*significantChangeDivisor >= total
 }
 
-func sameStatus(a, b v1alpha1.PresenceStatus) bool { return equality.Semantic.DeepEqual(a, b) }
+// sameStatus tries the plain comparison first. It is several times faster, and most statuses are unchanged.
+func sameStatus(a, b v1alpha1.PresenceStatus) bool {
+	return reflect.DeepEqual(&a, &b) || equality.Semantic.DeepEqual(a, b)
+}
