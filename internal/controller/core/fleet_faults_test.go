@@ -47,7 +47,7 @@ func (f *faultyFleet) reportAllHealthy() {
 
 // startFault makes something happen, and returns what undoes it.
 func (f *faultyFleet) startFault() (undo func()) {
-	return pick(f, f.reportFault, f.reportFault, f.podFault, f.agentFault, f.nodeFault, f.settingsFault, f.controllerFault)()
+	return pick(f, f.reportFault, f.reportFault, f.hangFault, f.podFault, f.agentFault, f.nodeFault, f.settingsFault, f.controllerFault)()
 }
 
 func (f *faultyFleet) reportFault() (undo func()) {
@@ -67,6 +67,61 @@ func (f *faultyFleet) reportFault() (undo func()) {
 	return func() {
 		f.reportPod(p, 3, goodAnswer)
 		f.reportKernel(p, wire.Observation{Result: wire.ProbeOK, Connections: new(10)})
+	}
+}
+
+// hangFault lets a pod hang, and lets the severers of all pods of its application look for the cause.
+func (f *faultyFleet) hangFault() (undo func()) {
+	const peer = "10.9.9.9:5432"
+	hung := f.somePod()
+	var all []*corev1.Pod
+	for _, name := range f.podNames() {
+		if p := f.pods[name]; p.Labels["app"] == hung.Labels["app"] {
+			all = append(all, p)
+			findings := wire.HangFindings{CanLook: true, HasLooked: f.rand.IntN(4) > 0, Peers: pick(f, peer, peer, "")}
+			f.reportKernel(p, wire.Observation{Result: wire.ProbeOK, Connections: new(10), Hang: findings})
+		}
+	}
+	f.reportPod(hung, pick(f, 0, 1, 3, 3), wire.Observation{Result: wire.ProbeHung})
+	f.reportKernel(hung, wire.Observation{Result: pick(f, wire.ProbeInputUnread, wire.ProbeInputUnread, wire.ProbeOK), Connections: new(10), Hang: pick(f,
+		wire.HangFindings{CanLook: true},
+		wire.HangFindings{CanLook: true, HasLooked: true, AwaitedPeer: peer},
+		wire.HangFindings{CanLook: true, HasLooked: true, AwaitedPeer: peer, Reason: string(v1alpha1.CauseWaitsForPeer)},
+		wire.HangFindings{CanLook: true, HasLooked: true, Reason: string(v1alpha1.CauseUnknown), Message: "The cause is unknown."},
+	)})
+	return func() {
+		f.reportPod(hung, 3, goodAnswer)
+		for _, p := range all {
+			f.reportKernel(p, wire.Observation{Result: wire.ProbeOK, Connections: new(10), Hang: wire.HangFindings{CanLook: true}})
+		}
+	}
+}
+
+// someProbe returns the probe of the kernel, a rare probe, or a frequent one.
+func (f *faultyFleet) someProbe() v1alpha1.ProbeSpec {
+	return pick(f,
+		v1alpha1.ProbeSpec{Kernel: &v1alpha1.KernelProbe{}},
+		v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}, Interval: &metav1.Duration{Duration: 5 * time.Second}},
+		v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
+	)
+}
+
+// putSomePresence replaces the Presence of an application. The new one has some probe, or names the Service.
+func (f *faultyFleet) putSomePresence(app string) {
+	spec := fleetSpec(app)
+	if spec.Servers.Probe = f.someProbe(); f.rand.IntN(3) == 0 {
+		spec.Servers.Service, spec.Servers.Selector, spec.Servers.Probe = app, metav1.LabelSelector{}, v1alpha1.ProbeSpec{MQTT: &v1alpha1.MQTTProbe{}}
+	}
+	f.putPresence("shop", app, spec)
+	f.changePresence(app, f.readService)
+}
+
+// readService writes status.fromService, which changes without a new generation.
+func (f *faultyFleet) readService(p *v1alpha1.Presence) {
+	if s := p.Spec.Servers; s.Service != "" {
+		p.Status.FromService = &v1alpha1.ServiceSettings{
+			Service: s.Service, Selector: map[string]string{"app": s.Service}, Port: s.Port, Probe: f.someProbe(), Timeout: metav1.Duration{Duration: pick(f, time.Second, 3*time.Second)},
+		}
 	}
 }
 
@@ -177,6 +232,9 @@ func (f *faultyFleet) settingsFault() (undo func()) {
 		f.apply(core.EndpointSliceUpdate{Slice: f.slices[app], Deleted: true})
 	default:
 		f.changePresence(app, pick(f,
+			f.readService,
+			func(p *v1alpha1.Presence) { p.Status.FromService = nil },
+			func(p *v1alpha1.Presence) { p.Labels = map[string]string{v1alpha1.InstallationLabel: "other"} },
 			func(p *v1alpha1.Presence) { p.Status.Reason = "Overwritten" },
 			func(p *v1alpha1.Presence) { p.Annotations = map[string]string{v1alpha1.PausedAnnotation: ""} },
 			func(p *v1alpha1.Presence) { p.Generation++; p.Spec.Servers.Failover.Mode = v1alpha1.ModeAdvise },
@@ -184,7 +242,10 @@ func (f *faultyFleet) settingsFault() (undo func()) {
 				p.Generation++
 				p.Spec.Servers.Failover.Divert = v1alpha1.DivertReadinessGate
 			},
-			func(p *v1alpha1.Presence) { p.Generation++; p.Spec.Servers.Selector.MatchLabels["app"] = f.someApp() },
+			func(p *v1alpha1.Presence) {
+				p.Generation++
+				p.Spec.Servers.Selector = fleetSpec(f.someApp()).Servers.Selector
+			},
 			func(p *v1alpha1.Presence) {
 				p.Generation++
 				p.Spec.Servers.Rebalance = &v1alpha1.RebalancePolicy{Mode: v1alpha1.ModeAutomatic}
@@ -197,8 +258,8 @@ func (f *faultyFleet) settingsFault() (undo func()) {
 	}
 	return func() {
 		f.putService("shop", app, pick(f, true, false))
-		if p := f.presences[app]; p == nil || p.Annotations != nil || f.rand.IntN(3) == 0 {
-			f.putPresence("shop", app, fleetSpec(app))
+		if p := f.presences[app]; p == nil || p.Annotations != nil || p.Labels != nil || p.ServiceProblem() != "" || f.rand.IntN(3) == 0 {
+			f.putSomePresence(app)
 		}
 	}
 }

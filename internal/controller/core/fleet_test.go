@@ -312,7 +312,10 @@ func (f *fleet) execute(d core.Decision) {
 		case effect.WriteFailoverStatus:
 			r.Failover = f.api.Update(e.Failover)
 		case effect.WritePresenceStatus:
-			f.changePresence(e.Presence.Name, func(p *v1alpha1.Presence) { p.Status, r.ResourceVersion = e.Status, p.ResourceVersion })
+			f.changePresence(e.Presence.Name, func(p *v1alpha1.Presence) {
+				e.Status.FromService = p.Status.FromService // another field manager owns it
+				p.Status, r.ResourceVersion = e.Status, p.ResourceVersion
+			})
 		case effect.SetOutOfService:
 			f.syncSlice(e.Slice.Namespace, e.Slice.Name, e.Pods)
 		case effect.SetAcceptingLabel:

@@ -34,6 +34,9 @@ func compareWithFullJudgement(t *testing.T, seed uint64) {
 	f := &faultyFleet{size: fleetSize{nodes: 12, unwatchedPods: 12, apps: []int{1, 2, 3, 4, 6, 3}}, rand: rand.New(rand.NewPCG(seed, 0)), term: 1}
 	f.fleet = newFleet(f.size, func(in core.Input) { full.Apply(fleetStart, in) })
 	f.onInput = func(in core.Input) { full.Apply(f.now, in) }
+	for i := range f.size.apps {
+		f.putSomePresence(fleetApp(i))
+	}
 	var undos []func()
 	var last *judge.Result
 	reused := 0
@@ -74,6 +77,7 @@ func compareWithFullJudgement(t *testing.T, seed uint64) {
 func compareResults(got, want *judge.Result, wantSame func(what string, got, want any)) {
 	wantSame("nodes", got.NodeJudgement, want.NodeJudgement)
 	wantSame("outages", []any{got.OutagesByNode, got.NodeFailoverBrake}, []any{want.OutagesByNode, want.NodeFailoverBrake})
+	wantSame("Failovers", []any{len(got.Failovers), len(got.NodeFailovers)}, []any{len(want.Failovers), len(want.NodeFailovers)})
 	wantSame("fallback observers", got.FallbackAssignments, want.FallbackAssignments)
 	inventory := func(r *judge.Result) []any {
 		inv := r.Inventory
@@ -84,7 +88,7 @@ func compareResults(got, want *judge.Result, wantSame func(what string, got, wan
 		group := func(r *judge.Result) []any {
 			g := r.Groups[key]
 			return []any{g.RejectMessage, g.Pods, g.Members, g.Diversion, g.Judgement, g.Evidence, g.PlanDecision, g.PlanServerStates, g.ActiveFailovers,
-				g.AnswerTimeBaseline, g.ExpectedServerPause, g.StuckServers, g.ImpairedSeverers, g.Outlook(r.Controller.Now)}
+				g.AnswerTimeBaseline, g.ExpectedServerPause, g.StuckServers, g.Hangs, g.ImpairedSeverers, g.Outlook(r.Controller.Now)}
 		}
 		wanted := group(want)
 		for i, part := range group(got) {
