@@ -202,7 +202,7 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 		add(outages.Effects, outages.RequeueAt)
 	}
 	add(c.failovers.PendingCreationEffects(now), time.Time{})
-	for _, fo := range r.Failovers {
+	for _, fo := range r.RecentFailovers {
 		cause, recheckAt := c.judge.NewCause(r, fo)
 		if add(nil, recheckAt); failover.IsFinished(fo) && cause == nil {
 			continue
@@ -245,10 +245,7 @@ func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wan
 	})...)
 	wanted = append(wanted, c.admission.dueTestEffects(now, r.Inventory, c.endpoints)...)
 	wanted = append(wanted, c.checkpoints.Decide(r, c.leaderTerm, c.evidence)...)
-	wanted = append(wanted, c.failovers.Prune(r.Failovers, func(fo *v1alpha1.Failover) bool {
-		return c.evidence.Directives()[fo.Namespace+"/"+fo.Spec.Server].Failover == fo.Namespace+"/"+fo.Name
-	})...)
-	wanted = append(wanted, c.failovers.Prune(r.NodeFailovers, func(fo *v1alpha1.Failover) bool { return !failover.IsNodeBackInService(fo) })...)
+	wanted = append(wanted, c.failovers.Owned(now).Prune(c.keepsPodsOut)...)
 	s := nodes.Input{Result: r, LeaderTerm: c.leaderTerm, Pods: c.objects.Pods}
 	if nodes.WantsTaints(r) {
 		s.CanTaint = c.permissions.checkAllowed(now, patchNodesPermission, &wanted)
@@ -262,6 +259,14 @@ func (c *Core) effectsAfterWarmup(r *judge.Result, outages outage.Decision) (wan
 		Result: r, LeaderTerm: c.leaderTerm, StoreDataLostAt: c.storeDataLostAt, LookupPod: c.lookupPod, LastTakeoverAt: c.evidence.LastTakeoverAt,
 	})
 	return slices.Concat(wanted, effects, orphanEffects), timing.Earliest(next, requeueAt)
+}
+
+// keepsPodsOut reports whether pods are still out of service because of a finished Failover.
+func (c *Core) keepsPodsOut(fo *v1alpha1.Failover) bool {
+	if fo.OfNode() {
+		return !failover.IsNodeBackInService(fo)
+	}
+	return c.evidence.Directives()[fo.Namespace+"/"+fo.Spec.Server].Failover == fo.Namespace+"/"+fo.Name
 }
 
 // wantsEvictions reports whether any Presence wants pods to be evicted.

@@ -162,6 +162,9 @@ func (in ObjectUpdate) apply(c *Core, now time.Time) decisionUrgency {
 		return decideSoon
 	}
 	change := c.inventoryBuilder().Apply(in.object(), in.Deleted)
+	if in.Presence != nil && change != cluster.NoChange {
+		c.failovers.ForgetOwned()
+	}
 	c.objectsChanged = c.objectsChanged || change != cluster.NoChange
 	concernsOutage := change != cluster.NoChange && c.outages.NoteChange(in.object())
 	mayBeOverwritten := in.Presence != nil && !c.presence.IsOwnWrite(in.Presence) // another program may have written the status

@@ -82,7 +82,7 @@ func (t *Tracker) HandleCreateResult(now time.Time, r effect.Result, request eff
 	}
 	key := cluster.KeyOf(r.Failover)
 	if e := t.entries[key]; e == nil || e.object.UID != r.Failover.UID {
-		t.entries[key] = &trackedFailover{object: r.Failover, createdAt: now, firstSeenAt: now}
+		t.entries[key], t.owned = &trackedFailover{object: r.Failover, createdAt: now, firstSeenAt: now}, nil
 	}
 	if c == nil || c.object.Name != r.Failover.Name {
 		return nil

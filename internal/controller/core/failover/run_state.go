@@ -215,7 +215,7 @@ func (t *Tracker) HandleStatusResult(r effect.Result, request effect.WriteFailov
 			updated.Status.Conditions = slices.Clone(updated.Status.Conditions)
 			meta.SetStatusCondition(&updated.Status.Conditions, *c)
 		}
-		e.object = &updated
+		e.object, t.owned = &updated, nil
 	}
 	if IsFinished(r.Failover) && !meta.IsStatusConditionFalse(before.Conditions, v1alpha1.ConditionProcessing) {
 		return endedEvents(r.Failover)

@@ -5,7 +5,6 @@
 package failover
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strconv"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 )
 
@@ -38,6 +36,8 @@ type Tracker struct {
 	entries      map[types.NamespacedName]*trackedFailover `snapshot:"all"`
 	// pendingCreations are the Failovers that are queued for creation in the API server, by server.
 	pendingCreations map[string]*pendingCreation `snapshot:"creations"`
+	// owned is the last result of Owned. Each change of an entry's object must reset it.
+	owned *Owned `snapshot:"-"`
 }
 
 type trackedFailover struct {
@@ -63,6 +63,7 @@ func New(installation v1alpha1.Installation, objects *cluster.ObjectCache) *Trac
 func (t *Tracker) Put(now time.Time, fo *v1alpha1.Failover) {
 	key := cluster.KeyOf(fo)
 	e := t.entries[key]
+	t.owned = nil
 	switch {
 	case e == nil || e.object.UID != fo.UID:
 		t.entries[key] = &trackedFailover{object: fo, firstSeenAt: now}
@@ -74,7 +75,10 @@ func (t *Tracker) Put(now time.Time, fo *v1alpha1.Failover) {
 }
 
 // Delete removes an object.
-func (t *Tracker) Delete(fo *v1alpha1.Failover) { delete(t.entries, cluster.KeyOf(fo)) }
+func (t *Tracker) Delete(fo *v1alpha1.Failover) {
+	delete(t.entries, cluster.KeyOf(fo))
+	t.owned = nil
+}
 
 // resourceVersion returns the resource version as a number, to order the versions of one object.
 func resourceVersion(fo *v1alpha1.Failover) uint64 {
@@ -98,29 +102,10 @@ func (t *Tracker) All(yield func(*v1alpha1.Failover) bool) {
 // installation.
 func (t *Tracker) Exists(key types.NamespacedName) bool { return t.entries[key] != nil }
 
-// OwnedFailovers returns the Failovers of this installation, sorted by name.
-func (t *Tracker) OwnedFailovers(now time.Time) []*v1alpha1.Failover {
-	maps.DeleteFunc(t.entries, func(_ types.NamespacedName, e *trackedFailover) bool {
-		return !e.createdAt.IsZero() && now.Sub(e.createdAt) > cacheSyncTimeout
-	})
-	owned := make([]*v1alpha1.Failover, 0, len(t.entries))
-	for _, e := range t.entries {
-		if t.owns(e.object) {
-			owned = append(owned, e.object)
-		}
-	}
-	slices.SortFunc(owned, compareByName)
-	return owned
-}
-
-func compareByName(a, b *v1alpha1.Failover) int {
-	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
-}
-
 // owns reports whether a Failover belongs to this Rollcall installation. A Failover belongs to the
 // installation of its Presence. If the Presence was deleted, the Failover's own installation label decides.
 func (t *Tracker) owns(fo *v1alpha1.Failover) bool {
-	if p := t.objects.Presence(types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}); p != nil {
+	if p := t.objects.Presence(presenceOf(fo)); p != nil {
 		return t.installation.Owns(p)
 	}
 	return t.installation.Owns(fo)
@@ -144,28 +129,4 @@ func (t *Tracker) PendingCreations() []plan.ActiveFailover {
 		}
 	}
 	return all
-}
-
-// Prune returns effects that delete the oldest finished Failovers of each Presence. Failovers that still keep
-// pods out of service aren't deleted, because they show users why the pods are out.
-func (t *Tracker) Prune(owned []*v1alpha1.Failover, keepsPodsOut func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
-	finished := map[types.NamespacedName][]*v1alpha1.Failover{}
-	for _, fo := range owned {
-		if IsFinished(fo) && fo.Status.CompletedAt != nil {
-			presence := types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}
-			finished[presence] = append(finished[presence], fo)
-		}
-	}
-	for _, group := range finished {
-		if len(group) <= FinishedFailoverLimit {
-			continue
-		}
-		slices.SortStableFunc(group, func(a, b *v1alpha1.Failover) int { return b.Status.CompletedAt.Compare(a.Status.CompletedAt.Time) })
-		for _, fo := range group[FinishedFailoverLimit:] {
-			if !keepsPodsOut(fo) {
-				effects = append(effects, effect.DeleteFailover{Failover: cluster.KeyOf(fo), UID: fo.UID})
-			}
-		}
-	}
-	return effects
 }

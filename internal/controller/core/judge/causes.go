@@ -14,8 +14,8 @@ import (
 
 const (
 	// causeWait is how long a Failover has no cause while the severer looks for one. It then gets the cause
-	// Unknown, which a known cause replaces until lateCauseWindow has passed.
-	causeWait, lateCauseWindow = 5 * time.Second, time.Minute
+	// Unknown, which a known cause replaces until failover.LateCauseWindow has passed.
+	causeWait = 5 * time.Second
 	// maxCauseReasonLength is the API's limit for the reason of a cause.
 	maxCauseReasonLength = 64
 )
@@ -113,7 +113,7 @@ func (j *Judge) findPeer(in Input, server string, address netip.AddrPort) cluste
 // recheckAt is when the result may change without a new input.
 func (j *Judge) NewCause(r *Result, fo *v1alpha1.Failover) (cause *v1alpha1.HangCause, recheckAt time.Time) {
 	stored, now := fo.Status.Cause, r.Controller.Now
-	if !failover.IsForHang(fo) || stored != nil && stored.Reason != v1alpha1.CauseUnknown || failover.IsFinished(fo) && now.Sub(fo.CreationTimestamp.Time) > lateCauseWindow {
+	if !failover.IsForHang(fo) || stored != nil && stored.Reason != v1alpha1.CauseUnknown || failover.IsFinished(fo) && now.Sub(fo.CreationTimestamp.Time) > failover.LateCauseWindow {
 		return nil, time.Time{}
 	}
 	server := fo.Namespace + "/" + fo.Spec.Server

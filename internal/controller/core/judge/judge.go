@@ -130,18 +130,14 @@ func (j *Judge) Evaluate(in Input) *Result {
 	}
 	if in.SkipsNothing {
 		j.shortcuts, j.observers.pool = nil, nil
+		j.cfg.Failovers.ForgetOwned()
 	}
 	changed := j.collectChanges(r)
 	nodes, judgedNodes := j.judgeNodes(r.Controller, changed)
 	j.nodeJudgement, r.NodeJudgement, r.NodeGeneration, r.AssignmentGeneration = nodes, nodes, j.nodeGeneration, j.assignmentGeneration
-	for _, fo := range j.cfg.Failovers.OwnedFailovers(in.Now) {
-		if fo.OfNode() {
-			r.NodeFailovers = append(r.NodeFailovers, fo)
-		} else {
-			r.Failovers = append(r.Failovers, fo)
-		}
-	}
-	failoversByPresence := groupByPresence(r.Failovers)
+	owned := j.cfg.Failovers.Owned(in.Now)
+	r.Failovers, r.NodeFailovers, r.RecentFailovers = owned.OfPods, owned.OfNodes, owned.Recent
+	failoversByPresence := owned.ByPresence
 	j.reuseQuietGroups(r, in, changed, failoversByPresence)
 	var judgedGroups []*MemberGroup
 	for i := range in.Inventory.Presences {
@@ -278,16 +274,6 @@ func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
 		j.startedPods[p.UID] = true
 	}
 	return j.startedPods[p.UID]
-}
-
-// groupByPresence groups Failovers by the Presence of their servers.
-func groupByPresence(failovers []*v1alpha1.Failover) map[types.NamespacedName][]*v1alpha1.Failover {
-	groups := map[types.NamespacedName][]*v1alpha1.Failover{}
-	for _, fo := range failovers {
-		key := types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}
-		groups[key] = append(groups[key], fo)
-	}
-	return groups
 }
 
 // filterJudgement returns a copy of j with only the verdicts on the given nodes or servers.

@@ -35,6 +35,8 @@ type Result struct {
 	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
 	Failovers     []*v1alpha1.Failover `snapshot:"Failovers"`
 	NodeFailovers []*v1alpha1.Failover `snapshot:"NodeFailovers"`
+	// RecentFailovers is failover.Owned.Recent. A result from a snapshot lacks it.
+	RecentFailovers []*v1alpha1.Failover `snapshot:"-"`
 	// FallbackAssignments are the fallback observers that should replace missing agents, by server.
 	FallbackAssignments map[string]record.FallbackProbeAssignment `snapshot:"Assignments"`
 	// FailoverPause is set while a user has stopped all actions with `rollcall pause`.
@@ -191,6 +193,16 @@ func (r *Result) ServerVerdict(server string) verdict.Verdict {
 		return group.Judgement.Verdicts[server]
 	}
 	return verdict.Verdict{State: verdict.Unknown}
+}
+
+// Failover finds one of Failovers by its "namespace/name". It returns nil if there is none.
+func (r *Result) Failover(key string) *v1alpha1.Failover {
+	var wanted v1alpha1.Failover
+	wanted.Namespace, wanted.Name, _ = strings.Cut(key, "/")
+	if i, found := slices.BinarySearchFunc(r.Failovers, &wanted, failover.CompareByName); found {
+		return r.Failovers[i]
+	}
+	return nil
 }
 
 // ClientPresences returns the Presences for clients, as "namespace/name", sorted.

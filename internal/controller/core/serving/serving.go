@@ -131,7 +131,7 @@ func (in Input) drainedServers() map[string]bool {
 // serversAboutToDrain returns the servers that a Failover is about to take out of service.
 func (in Input) serversAboutToDrain() map[string]bool {
 	aboutToDrain := map[string]bool{}
-	for _, fo := range in.Result.Failovers {
+	for _, fo := range in.Result.RecentFailovers {
 		if failover.DrainsServer(fo) && !failover.IsFinished(fo) {
 			aboutToDrain[fo.Namespace+"/"+fo.Spec.Server] = true
 		}
@@ -230,15 +230,11 @@ func (in Input) canEvict(d cluster.Diversion, pod cluster.Pod, drained bool) boo
 // deleteStaleDirectives returns effects that delete the directives whose pod or whose Failover no longer
 // exists. This is how deleting a Failover cancels it.
 func (in Input) deleteStaleDirectives() (effects []effect.Effect) {
-	failoversByName := map[string]*v1alpha1.Failover{}
-	for _, fo := range in.Result.Failovers {
-		failoversByName[fo.Namespace+"/"+fo.Name] = fo
-	}
 	for server, d := range in.Directives {
 		if d.RefuseNewClients {
 			continue // skip directives that only refuse new clients, because they don't belong to a Failover
 		}
-		fo := failoversByName[d.Failover]
+		fo := in.Result.Failover(d.Failover)
 		pod, selected := in.Result.Pod(server)
 		switch {
 		case fo == nil:

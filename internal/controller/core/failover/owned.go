@@ -1,0 +1,104 @@
+package failover
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
+)
+
+// LateCauseWindow is how long after its creation a finished Failover can still get a cause.
+const LateCauseWindow = time.Minute
+
+// Owned holds the Failovers of this installation, each list sorted by CompareByName. It never changes. Decisions
+// share it until a Failover changes, so that thousands of finished Failovers cost nothing at rest.
+type Owned struct {
+	OfPods, OfNodes []*v1alpha1.Failover
+	// Recent has all of OfPods that are unfinished or within LateCauseWindow, and may have others.
+	Recent []*v1alpha1.Failover
+	// ByPresence groups OfPods by the Presence of their servers.
+	ByPresence map[types.NamespacedName][]*v1alpha1.Failover
+
+	aboveLimit []*v1alpha1.Failover // the oldest finished ones, above FinishedFailoverLimit
+	// awaitsInformer is true if a Failover is missing from the informer cache, and may therefore expire.
+	awaitsInformer bool
+}
+
+// Owned returns the Failovers of this installation.
+func (t *Tracker) Owned(now time.Time) *Owned {
+	if t.owned != nil && !t.owned.awaitsInformer {
+		return t.owned
+	}
+	maps.DeleteFunc(t.entries, func(_ types.NamespacedName, e *trackedFailover) bool {
+		return !e.createdAt.IsZero() && now.Sub(e.createdAt) > cacheSyncTimeout
+	})
+	o := &Owned{ByPresence: map[types.NamespacedName][]*v1alpha1.Failover{}}
+	for _, e := range t.entries {
+		o.awaitsInformer = o.awaitsInformer || !e.createdAt.IsZero()
+		switch {
+		case !t.owns(e.object):
+		case e.object.OfNode():
+			o.OfNodes = append(o.OfNodes, e.object)
+		default:
+			o.OfPods = append(o.OfPods, e.object)
+		}
+	}
+	slices.SortFunc(o.OfPods, CompareByName)
+	slices.SortFunc(o.OfNodes, CompareByName)
+	for _, fo := range o.OfPods {
+		o.ByPresence[presenceOf(fo)] = append(o.ByPresence[presenceOf(fo)], fo)
+		if !IsFinished(fo) || now.Sub(fo.CreationTimestamp.Time) <= LateCauseWindow {
+			o.Recent = append(o.Recent, fo)
+		}
+	}
+	o.aboveLimit = slices.Concat(oldestFinished(o.OfPods), oldestFinished(o.OfNodes))
+	t.owned = o
+	return o
+}
+
+// ForgetOwned makes the next call of Owned look at all Failovers. Call it when a Presence has changed, because
+// its Failovers may now belong to another installation.
+func (t *Tracker) ForgetOwned() { t.owned = nil }
+
+// CompareByName orders Failovers by namespace and name.
+func CompareByName(a, b *v1alpha1.Failover) int {
+	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+}
+
+func presenceOf(fo *v1alpha1.Failover) types.NamespacedName {
+	return types.NamespacedName{Namespace: fo.Namespace, Name: fo.Spec.Presence}
+}
+
+// oldestFinished returns the finished Failovers that each Presence has above FinishedFailoverLimit.
+func oldestFinished(all []*v1alpha1.Failover) (oldest []*v1alpha1.Failover) {
+	finished := map[types.NamespacedName][]*v1alpha1.Failover{}
+	for _, fo := range all {
+		if IsFinished(fo) && fo.Status.CompletedAt != nil {
+			finished[presenceOf(fo)] = append(finished[presenceOf(fo)], fo)
+		}
+	}
+	for _, group := range finished {
+		if len(group) > FinishedFailoverLimit {
+			slices.SortStableFunc(group, func(a, b *v1alpha1.Failover) int { return b.Status.CompletedAt.Compare(a.Status.CompletedAt.Time) })
+			oldest = append(oldest, group[FinishedFailoverLimit:]...)
+		}
+	}
+	return oldest
+}
+
+// Prune returns effects that delete the oldest finished Failovers of each Presence. Failovers that still keep
+// pods out of service aren't deleted, because they show users why the pods are out.
+func (o *Owned) Prune(keepsPodsOut func(fo *v1alpha1.Failover) bool) (effects []effect.Effect) {
+	for _, fo := range o.aboveLimit {
+		if !keepsPodsOut(fo) {
+			effects = append(effects, effect.DeleteFailover{Failover: cluster.KeyOf(fo), UID: fo.UID})
+		}
+	}
+	return effects
+}
