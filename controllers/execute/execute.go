@@ -52,6 +52,7 @@ type Executor struct {
 	endpointSlices readiness.Slices
 	nodeTainter    taint.Nodes
 	metrics        *metrics
+	statusWrites   writeQueue
 	loggedWarnings sync.Map // keys of the warnings that are logged only once
 
 	wg                    sync.WaitGroup

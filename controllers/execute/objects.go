@@ -126,6 +126,10 @@ func (x *Executor) applyPresenceStatus(ctx context.Context, e effect.WritePresen
 		x.cfg.Retrier.Count("presenceRepair")
 		x.cfg.Logger.Warn("Another program has overwritten the status of a Presence. The controller writes it again", "presence", e.Presence.String(), "program", e.OverwrittenByManager)
 	}
+	if err := x.statusWrites.enter(ctx, statusRank(e.Status)); err != nil {
+		return r, err
+	}
+	defer x.statusWrites.leave()
 	r.ResourceVersion, err = WritePresence(ctx, x.cfg.Client, e)
 	return r, err
 }
