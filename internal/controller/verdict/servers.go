@@ -103,6 +103,7 @@ type serverJudge struct {
 	policy                    ServerPolicy
 	leasesAreReliable         bool // a missing lease means that its server is gone
 	mostUnderResourcePressure bool // most servers are under resource pressure
+	lastAnswering             answeringMessage
 	voteTally
 }
 
@@ -405,7 +406,7 @@ func (j *serverJudge) setNonFailedState(v *Verdict, e *ServerEvidence) {
 		v.Message = fmt.Sprintf("None of its %d observers has sent a usable report", j.assignedObserverCount)
 	case j.failureCount() == 0 && len(sources) == 0:
 		v.State, v.Reason = Alive, ReasonAnswering
-		v.Message = fmt.Sprintf("%d of %d observers get answers in time", len(j.ok)-j.slowButWorkingVoteCount, j.assignedObserverCount)
+		v.Message = j.lastAnswering.describe(len(j.ok)-j.slowButWorkingVoteCount, j.assignedObserverCount)
 		if j.slowButWorkingVoteCount > 0 {
 			v.Message += fmt.Sprintf(". The others (%d) get late answers, but its metrics show that it gets work done", j.slowButWorkingVoteCount)
 		}

@@ -269,6 +269,19 @@ func describeVoters(g []vote, total int, noun, singularVerb, pluralVerb string) 
 	return b.String()
 }
 
+// answeringMessage is the message of a healthy server. It keeps the last text, because most servers get the same.
+type answeringMessage struct {
+	answered, assigned int
+	text               string
+}
+
+func (m *answeringMessage) describe(answered, assigned int) string {
+	if m.text == "" || m.answered != answered || m.assigned != assigned {
+		*m = answeringMessage{answered, assigned, strconv.Itoa(answered) + " of " + strconv.Itoa(assigned) + " observers get answers in time"}
+	}
+	return m.text
+}
+
 // reportsNoProgress reports whether an observer reads in the server's metrics that the server gets no work
 // done.
 func (v *voteTally) reportsNoProgress() bool {

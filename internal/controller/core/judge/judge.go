@@ -124,8 +124,6 @@ func (j *Judge) Evaluate(in Input) *Result {
 		FailoverPause:        j.cfg.Evidence.Paused(),
 		DuplicateClients:     j.cfg.Evidence.DuplicateClients(),
 		Directives:           maps.Clone(j.cfg.Evidence.Directives()),
-		pods:                 map[string]cluster.Pod{},
-		verdicts:             map[string]verdict.Verdict{},
 		stalledServersByNode: map[string][]stalledServer{},
 	}
 	if in.SkipsNothing {
@@ -139,6 +137,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 	r.Failovers, r.NodeFailovers, r.RecentFailovers = owned.OfPods, owned.OfNodes, owned.Recent
 	failoversByPresence := owned.ByPresence
 	j.reuseQuietGroups(r, in, changed, failoversByPresence)
+	r.makeRoomForJudgedServers()
 	var judgedGroups []*MemberGroup
 	for i := range in.Inventory.Presences {
 		selection := &in.Inventory.Presences[i]
@@ -164,6 +163,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 			}
 			group.Diversion.AdmissionProblem = in.AdmissionProblem
 			group.Diversion.SetPodsWithPinnedLabel(in.WorkloadsRequiringLabel)
+			group.Members = slices.Grow(group.Members, len(group.Pods))
 			for _, pod := range group.Pods {
 				group.Members = append(group.Members, pod.Name)
 				r.pods[pod.Name] = pod
@@ -192,6 +192,20 @@ func (j *Judge) Evaluate(in Input) *Result {
 	j.pruneDeleted(r)
 	j.lastResult = r
 	return r
+}
+
+// makeRoomForJudgedServers creates the maps for the servers of the groups that weren't reused. Growing them would
+// cost more than filling them.
+func (r *Result) makeRoomForJudgedServers() {
+	count := 0
+	for i := range r.Inventory.Presences {
+		if s := &r.Inventory.Presences[i]; r.Groups[s.Key()] == nil {
+			count += len(s.Pods)
+		}
+	}
+	servers := make(map[string]evidence.ServerInfo, len(r.Servers)+count)
+	maps.Copy(servers, r.Servers)
+	r.Servers, r.pods, r.verdicts = servers, make(map[string]cluster.Pod, count), make(map[string]verdict.Verdict, count)
 }
 
 // pruneDeleted removes the Judge's state about Presences and pods that no longer exist.

@@ -131,8 +131,9 @@ func (j *Judge) isGroupQuiet(r *Result, group *MemberGroup, failovers []*v1alpha
 		slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool { return !failover.IsFinished(fo) }) {
 		return false
 	}
+	var scratch verdict.Verdict
 	for _, name := range group.Members {
-		if before.Judgement.Verdicts[name].State != verdict.Alive || !isPlainlyAlive(group.Judgement.Verdicts[name]) {
+		if scratch = group.Judgement.Verdicts[name]; before.Judgement.Verdicts[name].State != verdict.Alive || !isPlainlyAlive(&scratch) {
 			return false
 		}
 	}
@@ -152,14 +153,14 @@ func isPlanIdle(d plan.Decision) bool {
 	return reflect.ValueOf(&d).Elem().IsZero()
 }
 
-// isPlainlyAlive reports whether a verdict is Alive, and tracks nothing but past failures.
-func isPlainlyAlive(v verdict.Verdict) bool {
+// isPlainlyAlive reports whether a verdict is Alive, and tracks nothing but past failures. It overwrites v.
+func isPlainlyAlive(v *verdict.Verdict) bool {
 	if v.State != verdict.Alive {
 		return false
 	}
 	v.State, v.Since, v.Reason, v.Message, v.Incarnation, v.HasAnsweredProbe = "", time.Time{}, "", "", "", false
 	v.FlapPenalty, v.PenaltyUpdatedAt = 0, time.Time{}
-	return reflect.ValueOf(&v).Elem().IsZero()
+	return reflect.ValueOf(v).Elem().IsZero()
 }
 
 // isEvidenceQuiet reports whether a pod is in service, and no report on it hints at a problem.

@@ -21,12 +21,12 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 	if _, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; paused {
 		w.FailoverPaused = true
 	}
-	all := make([]verdict.ServerEvidence, 0, len(group.Pods))
+	all, presence := make([]verdict.ServerEvidence, 0, len(group.Pods)), group.Key().String()
 	for _, p := range group.Pods {
 		all = append(all, j.gatherEvidence(r, in, spec, p))
 		e := &all[len(all)-1]
 		if e.IsApplicationServer {
-			r.Servers[p.Name] = serverInfoFromConnections(group.Key().String(), p, e.Kernel)
+			r.Servers[p.Name] = serverInfoFromConnections(presence, p, e.Kernel)
 		}
 		e.ClientsMoved = j.wereClientsMoved(failovers, p.Name, e.Incarnation)
 		e.IsBehindService = len(group.Diversion.DivertableServices)+len(group.Diversion.UndivertableServices) > 0
@@ -155,7 +155,7 @@ func (j *Judge) updateAnswerTimeBaseline(group *MemberGroup, all []verdict.Serve
 
 // medianAnswerTime is the median of the answer times that healthy observers report. It is zero if none does.
 func medianAnswerTime(all []verdict.Observation) time.Duration {
-	var times []time.Duration
+	times := make([]time.Duration, 0, verdict.DefaultObserverCount) // a constant size keeps it on the stack
 	for _, o := range all {
 		if o.ObserverOnline && o.ObserverHealthy && o.AnswerTime > 0 {
 			times = append(times, o.AnswerTime)
