@@ -156,6 +156,9 @@ func (p benchConfig) measureInstallation(ctx context.Context, s clusterSize, mem
 	if err != nil {
 		return nil, err
 	}
+	if changing.podFailovers, err = objects.countFailovers(ctx); err != nil {
+		return nil, err
+	}
 	logStep("measuring it while a zone fails")
 	var unwritten int
 	stopped := fmt.Sprintf("more than %v", zoneFailureDuration)
@@ -181,6 +184,7 @@ func (p benchConfig) measureInstallation(ctx context.Context, s clusterSize, mem
 	if failing.podFailovers, err = objects.countFailovers(ctx); err != nil {
 		return nil, err
 	}
+	failing.podFailovers -= changing.podFailovers
 	return []resourceUsage{changing, failing}, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -232,11 +233,17 @@ func (o *clusterObjects) isFailoverStopped(ctx context.Context) bool {
 	return ok && meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionFrozen)
 }
 
-// countFailovers returns the number of Failover objects for the monitored pods.
+// countFailovers returns the number of Failover objects for the monitored pods. It prints each one, because
+// there should be none.
 func (o *clusterObjects) countFailovers(ctx context.Context) (int, error) {
 	var all v1alpha1.FailoverList
 	err := o.api.List(ctx, &all)
-	return len(slices.DeleteFunc(all.Items, func(fo v1alpha1.Failover) bool { return fo.Namespace == rollcallNamespace })), err
+	ofPods := slices.DeleteFunc(all.Items, func(fo v1alpha1.Failover) bool { return fo.Namespace == rollcallNamespace })
+	for i := range ofPods {
+		fo := &ofPods[i]
+		fmt.Fprintf(os.Stderr, "%s  Failover %s/%s: %s\n", fo.CreationTimestamp.Format(time.TimeOnly), fo.Namespace, fo.Name, fo.Spec.Evidence)
+	}
+	return len(ofPods), err
 }
 
 func (o *clusterObjects) getPresence(ctx context.Context, namespace, name string) (p v1alpha1.Presence, ok bool) {
