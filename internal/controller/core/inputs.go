@@ -1,6 +1,7 @@
 package core
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -168,10 +169,17 @@ func (in ObjectUpdate) apply(c *Core, now time.Time) decisionUrgency {
 	c.objectsChanged = c.objectsChanged || change != cluster.NoChange
 	concernsOutage := change != cluster.NoChange && c.outages.NoteChange(in.object())
 	mayBeOverwritten := in.Presence != nil && !c.presence.IsOwnWrite(in.Presence) // another program may have written the status
-	if change == cluster.InventoryChange || concernsOutage || mayBeOverwritten {
+	if change == cluster.InventoryChange || concernsOutage && c.mayActOnFailedNodes() || mayBeOverwritten {
 		return decideSoon
 	}
 	return decideLater
+}
+
+// mayActOnFailedNodes is false while failover is stopped and no Failover of a node is open. The pods of a failed
+// zone change all the time, and a decision for each change would fill a core.
+func (c *Core) mayActOnFailedNodes() bool {
+	r := c.lastJudgeResult
+	return r == nil || !r.NodeFailoverBrake.FailoverStopped || slices.ContainsFunc(r.NodeFailovers, c.keepsPodsOut)
 }
 
 func (in ObjectUpdate) object() metav1.Object {

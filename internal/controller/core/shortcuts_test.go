@@ -137,11 +137,13 @@ func throughRecording(t *testing.T, c *core.Core) *core.Core {
 
 func TestChangeAffectsOnlyItsPart(t *testing.T) {
 	makeUnready := func(p *corev1.Pod) { p.Status.Conditions[0].Status = corev1.ConditionFalse }
-	failNode := func(f *fleet) {
-		f.connect("node-7", false)
-		f.connect(wire.KernelObserverName("node-7"), false)
-		f.reportNode("node-7", wire.NodeDead)
+	failNodes := func(nodes ...string) func(*fleet) {
+		return func(f *fleet) {
+			f.endHeartbeats(nodes)
+			f.reportNodes(nodes, wire.NodeDead)
+		}
 	}
+	failNode, failZone := failNodes("node-7"), failNodes("node-2", "node-5", "node-8", "node-11")
 	hang := func(f *fleet) { f.reportPod(f.pods["app1-0"], 3, wire.Observation{Result: wire.ProbeHung}) }
 	for _, tt := range []struct {
 		name                           string
@@ -158,6 +160,7 @@ func TestChangeAffectsOnlyItsPart(t *testing.T) {
 		{name: "a watched slice changes while a pod is out of service", prepare: hang, change: func(f *fleet) { f.syncSlice("shop", "app1", nil) }, decides: true, judged: []string{"app1"}},
 		{name: "an unwatched pod changes while another node is dead", prepare: failNode, change: func(f *fleet) { f.changePod("other-0", makeUnready) }},
 		{name: "an unwatched pod of a dead node changes", prepare: failNode, change: func(f *fleet) { f.changePod("other-7", makeUnready) }, decides: true},
+		{name: "an unwatched pod of a dead zone changes", prepare: failZone, change: func(f *fleet) { f.changePod("other-8", makeUnready) }, judged: []string{"app0", "app1"}},
 		{name: "an unwatched pod takes an address of a dead node", prepare: failNode, decides: true, change: func(f *fleet) {
 			f.changePod("other-0", func(p *corev1.Pod) { p.Status.PodIPs = f.pods["other-7"].Status.PodIPs })
 		}},
