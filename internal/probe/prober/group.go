@@ -185,7 +185,10 @@ func (g *Group) newProbers(t Target) ([]*Prober, error) {
 		probers, cfg.OnObservation = append(probers, p), m.onHealthObservation
 	}
 	if cfg.Protocol != nil {
-		cfg.Rare = RareSchedule{Interval: t.RareInterval, ObserverIndex: func() (int, int) { return g.cfg.ObserverIndex(t.Server) }}
+		cfg.Rare = RareSchedule{
+			Interval: t.RareInterval, ObserverIndex: func() (int, int) { return g.cfg.ObserverIndex(t.Server) },
+			BatchOffset: g.cfg.IntervalOffsetFor("", rareBatchInterval), // the same for all servers
+		}
 		p, err := New(cfg)
 		if err != nil {
 			return nil, err

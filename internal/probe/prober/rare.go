@@ -14,6 +14,9 @@ const (
 	minRareLoadSamples = 50
 	// rareLatencyRounds is how many of an observer's rare answers its median answer time covers.
 	rareLatencyRounds = 3
+	// rareBatchInterval is the time between two batches of rare requests. Waking up for each request would cost
+	// an agent more CPU time than the request itself.
+	rareBatchInterval = time.Second
 )
 
 // RareSchedule makes a Prober probe a healthy server rarely. It uses Config.Interval only while it has a doubt:
@@ -25,6 +28,9 @@ type RareSchedule struct {
 	// ObserverIndex returns this observer's zero-based index among the observers of the server, and their
 	// number.
 	ObserverIndex func() (index, total int)
+	// BatchOffset is when this process sends its requests within each rareBatchInterval. It differs between
+	// agents, so that the pods of a cluster don't all get a probe at the same moment.
+	BatchOffset time.Duration
 }
 
 func (p *Prober) probesRarely() bool { return p.cfg.Rare.Interval > 0 }
@@ -60,7 +66,8 @@ func (p *Prober) nextTurnAt(after time.Time) time.Time {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(p.cfg.Server)) // Write of a hash never fails
 	index, total := p.cfg.Rare.ObserverIndex()
-	return probe.NextTurnAt(after, p.cfg.Rare.Interval, time.Duration(h.Sum64()%uint64(p.cfg.Rare.Interval)), index, total)
+	offset := time.Duration(h.Sum64() % uint64(p.cfg.Rare.Interval)).Truncate(rareBatchInterval)
+	return probe.NextTurnAt(after, p.cfg.Rare.Interval, offset+p.cfg.Rare.BatchOffset, index, total)
 }
 
 // adjustPace moves the next request if the prober has begun or ceased to hurry.

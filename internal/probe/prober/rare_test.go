@@ -1,8 +1,11 @@
 package prober
 
 import (
+	"fmt"
 	"log/slog"
+	"maps"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"time"
 
@@ -59,5 +62,18 @@ func TestHealthyServerGetsOneRequestInEachTurn(t *testing.T) {
 				t.Errorf("%s: the next request follows after %v", name, d.nextWakeup().Sub(turn))
 			}
 		}
+	}
+}
+
+func TestRareRequestsGoOutInBatches(t *testing.T) {
+	rare := RareSchedule{Interval: 5 * time.Second, ObserverIndex: func() (int, int) { return 0, 1 }, BatchOffset: 300 * time.Millisecond}
+	batches := map[int64]bool{}
+	for i := range 100 {
+		p := &Prober{cfg: Config{Server: fmt.Sprint("ns/web-", i), Rare: rare}}
+		batches[p.nextTurnAt(time.Unix(1000, 0)).UnixMilli()] = true
+	}
+	want := []int64{1000_300, 1001_300, 1002_300, 1003_300, 1004_300}
+	if got := slices.Sorted(maps.Keys(batches)); !slices.Equal(got, want) {
+		t.Errorf("the requests go out at %v ms, want %v", got, want)
 	}
 }
