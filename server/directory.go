@@ -68,7 +68,7 @@ func (d *serverDirectory) isAnotherServerLate(threshold time.Duration) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for name, s := range d.servers {
-		isLate := s.CatchingUpWithEtcd || s.HandshakesWait || int64(s.QueueDelayMillis) >= threshold.Milliseconds()
+		isLate := s.CatchingUpWithEtcd || s.NewClientsWait || int64(s.QueueDelayMillis) >= threshold.Milliseconds()
 		if isLate && name != d.localServerName && d.drainingIncarnations[name] != s.Incarnation {
 			return true
 		}

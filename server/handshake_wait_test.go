@@ -30,7 +30,7 @@ func TestServerRecordShowsWaitingHandshakes(t *testing.T) {
 		conn := tls.Client(dialRaw(t, a.AddrTLS().String()).conn, &tls.Config{MinVersion: tls.VersionTLS12, ServerName: "rollcall"})
 		go func() { _ = conn.HandshakeContext(t.Context()) }()
 	}
-	eventually(t, "the record shows that handshakes wait", func() bool { return readServerRecord(t, a.store, a.name).HandshakesWait })
+	eventually(t, "the record shows that handshakes wait", func() bool { return readServerRecord(t, a.store, a.name).NewClientsWait })
 	release()
-	eventually(t, "the record shows that none waits", func() bool { return !readServerRecord(t, a.store, a.name).HandshakesWait })
+	eventually(t, "the record shows that none waits", func() bool { return !readServerRecord(t, a.store, a.name).NewClientsWait })
 }

@@ -45,6 +45,11 @@ func (s *Server) excusesAt(now session.Tick, l *latenessTracker) session.Excuses
 	return l.excuses
 }
 
+// doNewClientsWait reports whether clients may have come to this server that etcd doesn't know of yet.
+func (s *Server) doNewClientsWait(now time.Time) bool {
+	return s.listeners.HandshakeWait(now) >= latenessThreshold(s.cfg.GapAfter) || s.sessionRecorder.DoWritesFail(now)
+}
+
 // isExcusable reports whether the client's session may last longer while servers are late. Those of node agents
 // and probes may not, because the controller needs their end as evidence.
 func (p *clientPeer) isExcusable() bool {

@@ -33,7 +33,7 @@ func TestLateServersExcuseSilentClients(t *testing.T) {
 		{name: "this server had no processor for less than a gap", sinceLastTick: 7, want: session.Excuses{LateUntil: now}},
 		{name: "another server answers late", servers: map[string]record.Server{"im/other": {Incarnation: "other.1", QueueDelayMillis: 512}}, want: session.Excuses{OthersLateUntil: now}},
 		{name: "another server can't record its clients", servers: map[string]record.Server{"im/other": {Incarnation: "other.1", CatchingUpWithEtcd: true}}, want: session.Excuses{OthersLateUntil: now}},
-		{name: "handshakes wait at another server", servers: map[string]record.Server{"im/other": {Incarnation: "other.1", HandshakesWait: true}}, want: session.Excuses{OthersLateUntil: now}},
+		{name: "new clients wait at another server", servers: map[string]record.Server{"im/other": {Incarnation: "other.1", NewClientsWait: true}}, want: session.Excuses{OthersLateUntil: now}},
 		{name: "a late server that is drained excuses nothing", servers: map[string]record.Server{"im/drained": {Incarnation: "drained.1", QueueDelayMillis: 512}}},
 		{name: "this server's own record excuses nothing", servers: map[string]record.Server{"im/self": {Incarnation: "self.1", QueueDelayMillis: 512}}},
 	} {
@@ -64,7 +64,7 @@ func TestMostClientsVanishTogether(t *testing.T) {
 		want  time.Duration
 	}{
 		{"they go offline after their lease if all servers are healthy", record.Server{Incarnation: "other.1"}, lease},
-		{"they get more time while handshakes wait at another server", record.Server{Incarnation: "other.1", HandshakesWait: true}, lease + session.MaxPostponement},
+		{"they get more time while handshakes wait at another server", record.Server{Incarnation: "other.1", NewClientsWait: true}, lease + session.MaxPostponement},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, table := serverThatKnows(map[string]record.Server{"im/other": c.other}), session.NewTable[clientPeer]()

@@ -35,9 +35,9 @@ type Server struct {
 	// CatchingUpWithEtcd means that the server was suspended or cut off, and is still reading what changed
 	// in etcd since then. It can't record new clients yet, so none are sent there.
 	CatchingUpWithEtcd bool `json:"behind,omitempty"`
-	// HandshakesWait means that TLS handshakes wait long for a processor. A client that has hung up on another
-	// server may be among them. QueueDelayMillis doesn't show this, because connected clients come first.
-	HandshakesWait bool `json:"handshakesWait,omitempty"`
+	// NewClientsWait means that TLS handshakes wait long for a processor, or that writes of sessions fail. A
+	// client that has left another server may be here without a record. QueueDelayMillis doesn't show this.
+	NewClientsWait bool `json:"newClientsWait,omitempty"`
 	// EndedSessions counts the clients that went offline on this server since it started, whether they
 	// disconnected or fell silent. Agents don't count.
 	EndedSessions int `json:"ended,omitempty"`

@@ -317,3 +317,25 @@ func TestFailedBatchDelaysOfflineRecords(t *testing.T) {
 		})
 	}
 }
+
+func TestRecorderSaysWhileItsWritesFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &flakyStore{rev: 10, failsWrites: true}
+		r := startRecorder(t, s, ignoreLoss)
+		if r.DoWritesFail(time.Now()) {
+			t.Error("writes fail before the first one")
+		}
+		r.RecordOnline(ConnectEvent{Key: sessionKey("moved"), ArrivalNumber: 1, ProvenRevision: 10, Session: record.Session{HeartbeatIntervalMillis: 60_000}})
+		for range 20 {
+			if time.Sleep(time.Second); !r.DoWritesFail(time.Now()) {
+				t.Fatal("the Recorder doesn't say that its writes fail")
+			}
+		}
+		s.mu.Lock()
+		s.failsWrites = false
+		s.mu.Unlock()
+		if time.Sleep(10 * time.Second); r.DoWritesFail(time.Now()) {
+			t.Error("the Recorder still says that its writes fail")
+		}
+	})
+}

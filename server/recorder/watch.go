@@ -199,6 +199,14 @@ func (r *Recorder) noteBatchFailure(now time.Time) {
 	r.lastBatchFailedAt = now
 }
 
+// DoWritesFail reports whether a batch has just failed. An etcd member without a leader lets the writes of one
+// server time out, while those of the others succeed.
+func (r *Recorder) DoWritesFail(now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return now.Before(r.lastBatchFailedAt.Add(2 * storeRequestTimeout)) // the next attempt has ended by then
+}
+
 // mustDelayOfflineWrite reports whether it is too soon after a store outage or a failed batch to record a
 // client as offline. During the outage, the client may have moved to another server, which needs time to get
 // a heartbeat and to record it. A failed batch alone doesn't delay the record of a silent node agent, because
