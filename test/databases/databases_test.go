@@ -202,7 +202,8 @@ func findGalera(t *testing.T) string {
 func startMariaDB(t *testing.T, flags ...string) *databaseServer {
 	t.Helper()
 	dir, mariadbd := t.TempDir(), findProgram(t, "mariadbd")
-	runSetupCommand(t, findProgram(t, "mariadb-install-db"), "--no-defaults", "--user=root", "--datadir="+filepath.Join(dir, "data"))
+	// A starting server deletes the temporary tables in its tmpdir, also those of other servers.
+	runSetupCommand(t, findProgram(t, "mariadb-install-db"), "--no-defaults", "--user=root", "--datadir="+filepath.Join(dir, "data"), "--tmpdir="+dir)
 	return startMySQL(t, dir, mariadbd, flags...)
 }
 
@@ -222,7 +223,7 @@ func startMySQL(t *testing.T, dir, program string, flags ...string) *databaseSer
 	port := freePort(t)
 	d := startDatabase(t, port, append([]string{
 		program, "--no-defaults", "--user=root", "--datadir=" + filepath.Join(dir, "data"), "--socket=" + filepath.Join(dir, "socket"),
-		"--bind-address=127.0.0.1", "--port=" + port, "--init-file=" + create,
+		"--bind-address=127.0.0.1", "--port=" + port, "--init-file=" + create, "--tmpdir=" + dir,
 	}, flags...)...)
 	d.dataDir = filepath.Join(dir, "data")
 	return d
