@@ -91,8 +91,7 @@ func (a *assignments) needsLists(g *judge.MemberGroup) bool {
 	if g == nil || g.MemberKind != v1alpha1.SubjectServers || g.RejectReason != "" || g.Presence.Namespace == a.namespace {
 		return false
 	}
-	probe := &g.Presence.Spec.Servers.Probe
-	return probe.Kernel == nil || probe.Progress != nil
+	return g.Presence.Spec.Servers.Probe.Kernel == nil
 }
 
 func (a *assignments) updateGroup(g *assignedGroup, judged *judge.MemberGroup) {
