@@ -142,7 +142,7 @@ func TestTheHangReportSaysWhatHelpsAndWhatItLacks(t *testing.T) {
 		{"an obstacle needs its own fix", undiverted, time.Time{}, "NotFollowing: Service web strays.", "To switch"},
 		{"a full list may lack hangs", servicePresence("web", v1alpha1.ModeAutomatic, full...), timeAgo(24 * time.Hour), "keeps only 16 hangs", "To switch"},
 		{"a full list lacks none of a later time", servicePresence("web", v1alpha1.ModeAutomatic, full...), timeAgo(10 * time.Hour), "6 hangs of 6 pods, 6m in total.", "keeps only"},
-		{"nobody knows whether an unwatched pod still hangs", uninstalled, time.Time{}, "doesn't watch these pods now (NotRunning)", "still hangs"},
+		{"the report doesn't claim that an unwatched pod still hangs", uninstalled, time.Time{}, "doesn't watch these pods now (NotRunning)", "still hangs"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			text := new(hangsOptions).formatReport(buildHangReport([]v1alpha1.Presence{*c.presence}, c.since, testNow), "")

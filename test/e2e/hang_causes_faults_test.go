@@ -26,7 +26,7 @@ const (
 	causeClients = 12
 	// causeTimeout is how long a Failover may have no cause, or the cause Unknown.
 	causeTimeout = 15 * time.Second
-	// sharedPeerWatch is how long the test checks that Rollcall moves nobody.
+	// sharedPeerWatch is how long the test checks that Rollcall moves no clients.
 	sharedPeerWatch = 10 * time.Second
 )
 
@@ -140,7 +140,7 @@ func (r *causeRun) plantSharedPeer() {
 		return frozen.Reason == v1alpha1.ReasonSharedPeer
 	})
 	r.cause = v1alpha1.HangCause{Reason: v1alpha1.CauseWaitsForPeer, Message: "The pod " + regexp.MustCompile(`waits for \S+:\d+`).FindString(message) + "."}
-	r.action = "moved nobody: `SharedPeer` after " + formatSeconds(time.Since(began))
+	r.action = "moved no clients: `SharedPeer` after " + formatSeconds(time.Since(began))
 	for ; time.Since(began) < sharedPeerWatch; mustSleep(r.t, 250*time.Millisecond) {
 		r.must(r.protected.checkPodsInService(r.ctx))
 	}

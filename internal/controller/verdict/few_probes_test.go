@@ -61,7 +61,7 @@ func TestKernelAloneDecidesWithoutProbes(t *testing.T) {
 		"the severer is blind":          {{kernelReports(wire.ProbeSocketsUnreadable), 0, verdict.Unknown, "it is so"}},
 		"no severer is no recovery":     {hangs, {kernelReports(""), time.Minute, verdict.Overloaded, "no new action"}},
 		"a late severer proves nothing": {{unread, 0, verdict.Suspect, ""}, {heldUp, time.Minute, verdict.Unknown, "held up"}},
-		"a late severer accuses nobody": {{ok, 0, verdict.Alive, ""}, {heldUp, time.Second, verdict.Alive, ""}},
+		"a late severer leaves the pod Alive": {{ok, 0, verdict.Alive, ""}, {heldUp, time.Second, verdict.Alive, ""}},
 		"a starting pod is exempt": {
 			{func(e *verdict.ServerEvidence, _ time.Time) { e.Starting = true }, 0, verdict.Unknown, ""}, {unread, time.Minute, verdict.Suspect, "never been ready"},
 		},

@@ -337,9 +337,9 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 	}
 }
 
-// updateLoad adds the latency of a successful answer to the load estimate. It skips requests on the
-// persistent connection, whose latency isn't comparable to that on new connections, and metrics scrapes,
-// whose duration varies. Hurried requests would outweigh the rare ones for minutes.
+// updateLoad adds the latency of a successful answer to the load estimate. It skips three kinds of requests.
+// Those on the persistent connection have another latency than those on new ones. Scrapes of metrics take
+// varying times. Hurried requests would outweigh the rare ones for minutes.
 func (d *serviceProbeDriver) updateLoad(sc *serviceConn, took time.Duration, at time.Time) {
 	if sc == d.persistentConn || d.cfg.NextRequestAt != nil || d.isHurried || sc.dialedAt.Before(d.cfg.PauseDetector.LastPauseEnd()) {
 		return
