@@ -52,15 +52,15 @@ func TestKernelAloneDecidesWithoutProbes(t *testing.T) {
 	heldUp := func(e *verdict.ServerEvidence, _ time.Time) { e.Kernel.ObserverHealthy = false }
 	hangs := reportStep{unread, verdict.KernelConfirmationTime, verdict.Overloaded, "kernel says that it is so"}
 	for name, steps := range map[string][]reportStep{
-		"a hang and a recovery":         {{ok, 0, verdict.Alive, ""}, hangs, {ok, 4 * time.Second, verdict.Overloaded, "no longer"}, {nil, time.Second, verdict.Alive, ""}},
-		"a pause is only a suspicion":   {{unread, time.Second, verdict.Suspect, ""}, {ok, 0, verdict.Alive, ""}},
-		"a relapse ends the recovery":   {hangs, {ok, 4 * time.Second, verdict.Overloaded, ""}, {unread, time.Second, verdict.Overloaded, ""}, {ok, 4 * time.Second, verdict.Overloaded, ""}},
-		"busy workers are no hang":      {{kernelReports(wire.ProbeWorkersBusy), time.Minute, verdict.Alive, ""}},
-		"a closed port is no hang":      {{ok, 0, verdict.Alive, ""}, {kernelReports(wire.ProbePortClosed), time.Minute, verdict.Unknown, "Nothing listens"}},
-		"there is no severer":           {{ok, 0, verdict.Alive, ""}, {kernelReports(""), 0, verdict.Unknown, "no severer"}},
-		"the severer is blind":          {{kernelReports(wire.ProbeSocketsUnreadable), 0, verdict.Unknown, "it is so"}},
-		"no severer is no recovery":     {hangs, {kernelReports(""), time.Minute, verdict.Overloaded, "no new action"}},
-		"a late severer proves nothing": {{unread, 0, verdict.Suspect, ""}, {heldUp, time.Minute, verdict.Unknown, "held up"}},
+		"a hang and a recovery":               {{ok, 0, verdict.Alive, ""}, hangs, {ok, 4 * time.Second, verdict.Overloaded, "no longer"}, {nil, time.Second, verdict.Alive, ""}},
+		"a pause is only a suspicion":         {{unread, time.Second, verdict.Suspect, ""}, {ok, 0, verdict.Alive, ""}},
+		"a relapse ends the recovery":         {hangs, {ok, 4 * time.Second, verdict.Overloaded, ""}, {unread, time.Second, verdict.Overloaded, ""}, {ok, 4 * time.Second, verdict.Overloaded, ""}},
+		"busy workers are no hang":            {{kernelReports(wire.ProbeWorkersBusy), time.Minute, verdict.Alive, ""}},
+		"a closed port is no hang":            {{ok, 0, verdict.Alive, ""}, {kernelReports(wire.ProbePortClosed), time.Minute, verdict.Unknown, "Nothing listens"}},
+		"there is no severer":                 {{ok, 0, verdict.Alive, ""}, {kernelReports(""), 0, verdict.Unknown, "no severer"}},
+		"the severer is blind":                {{kernelReports(wire.ProbeSocketsUnreadable), 0, verdict.Unknown, "it is so"}},
+		"no severer is no recovery":           {hangs, {kernelReports(""), time.Minute, verdict.Overloaded, "no new action"}},
+		"a late severer proves nothing":       {{unread, 0, verdict.Suspect, ""}, {heldUp, time.Minute, verdict.Unknown, "held up"}},
 		"a late severer leaves the pod Alive": {{ok, 0, verdict.Alive, ""}, {heldUp, time.Second, verdict.Alive, ""}},
 		"a starting pod is exempt": {
 			{func(e *verdict.ServerEvidence, _ time.Time) { e.Starting = true }, 0, verdict.Unknown, ""}, {unread, time.Minute, verdict.Suspect, "never been ready"},
