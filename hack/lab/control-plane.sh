@@ -9,7 +9,7 @@ daemon() {
 	echo $! >"$state/run/$1.pid"
 }
 
-daemon_in_lab() { daemon "$1" nsenter --net=/run/netns/lab "${@:2}"; }
+daemon_in_lab() { daemon "$1" nsenter --net="/run/netns/$lab" "${@:2}"; }
 
 # write_kubeconfig FILE TOKEN SERVER
 write_kubeconfig() {
@@ -47,7 +47,7 @@ write_credentials() {
 }
 
 start_api_server() {
-	daemon_in_lab etcd "$bin/etcd" --data-dir "$state/etcd" --log-level warn \
+	daemon_in_lab etcd "$bin/etcd" --data-dir "$state/etcd" --log-level warn --unsafe-no-fsync \
 		--listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380
 	daemon_in_lab apiserver "$bin/kube-apiserver" --etcd-servers http://127.0.0.1:2379 --bind-address 10.77.0.1 --advertise-address 10.77.0.1 \
 		--tls-cert-file "$pki/apiserver.crt" --tls-private-key-file "$pki/apiserver.key" --service-cluster-ip-range 10.96.0.0/16 \
@@ -64,14 +64,14 @@ start_api_server() {
 }
 
 start_control_plane() {
-	ip netns add lab
-	in_network lab ip -batch - <<-END
+	ip netns add "$lab"
+	in_network "$lab" ip -batch - <<-END
 		link set lo up
 		link add br0 type bridge
 		addr add 10.77.0.1/24 dev br0
 		link set br0 up
 	END
-	in_network lab sysctl -qw net.ipv4.ip_forward=1
+	in_network "$lab" sysctl -qw net.ipv4.ip_forward=1
 	write_credentials
 	start_api_server
 	daemon_in_lab controller-manager "$bin/kube-controller-manager" --kubeconfig "$pki/controller-manager.kubeconfig" --leader-elect=false \

@@ -4,7 +4,7 @@ nodes() { ls "$state/nodes" 2>/dev/null | sort -V; }
 init_pid() { cat "$state/nodes/$1/init.pid"; }
 is_up() { grep -qsF "$state" "/proc/$(init_pid "$1")/cmdline"; }
 address_of() { echo "10.77.0.$((10 + ${1#node}))"; }
-set_link() { in_network lab ip link set "port${1#node}" "$2"; }
+set_link() { in_network "$lab" ip link set "port${1#node}" "$2"; }
 pod_cidr_of() { kubectl get node "$1" -o jsonpath='{.spec.podCIDR}' 2>/dev/null | grep .; }
 
 run_on_node() {
@@ -17,20 +17,20 @@ start_node() {
 	if [ ! -d "$dir" ]; then
 		mkdir -p "$dir"/{kubelet,containerd,cni,cnistate,volumes,pods}
 		write_kubeconfig "$dir/kubeconfig" "$node" $api_server
-		ip netns add "lab-$node"
-		ip link add "$port" netns lab type veth peer name eth0 netns "lab-$node"
-		in_network lab ip link set "$port" master br0
-		in_network "lab-$node" ip -batch - <<-END
+		ip netns add "$lab-$node"
+		ip link add "$port" netns "$lab" type veth peer name eth0 netns "$lab-$node"
+		in_network "$lab" ip link set "$port" master br0
+		in_network "$lab-$node" ip -batch - <<-END
 			link set lo up
 			addr add $(address_of "$node")/24 dev eth0
 			link set eth0 up
 			route add default via 10.77.0.1
 		END
-		in_network "lab-$node" sysctl -qw net.ipv4.ip_forward=1
+		in_network "$lab-$node" sysctl -qw net.ipv4.ip_forward=1
 	fi
 	set_link "$node" up
-	setsid nohup nsenter --net="/run/netns/lab-$node" unshare --mount --uts --pid --fork --kill-child --propagation slave \
-		bash "$here/node-init" "$node" "$(address_of "$node")" "$state" "$bin" >>"$state/log/$node.log" 2>&1 </dev/null &
+	setsid nohup nsenter --net="/run/netns/$lab-$node" unshare --mount --uts --pid --fork --kill-child --propagation slave \
+		bash "$here/node-init" "$node" "$(address_of "$node")" "$state" "$bin" "$lab-$node" >>"$state/log/$node.log" 2>&1 </dev/null &
 	retry 5 pgrep -P $! >"$dir/init.pid" || die "$node doesn't start: see $state/log/$node.log"
 }
 
@@ -47,9 +47,9 @@ connect_pod_networks() {
 			  {"type": "portmap", "capabilities": {"portMappings": true}}]}
 		END
 		mv "$state/nodes/$node/cni/draft" "$state/nodes/$node/cni/10-lab.conflist" # containerd notices only renames within this directory
-		in_network lab ip route replace "$cidr" via "$(address_of "$node")"
+		in_network "$lab" ip route replace "$cidr" via "$(address_of "$node")"
 		for other in $(nodes); do
-			[ "$other" = "$node" ] || in_network "lab-$other" ip route replace "$cidr" via "$(address_of "$node")"
+			[ "$other" = "$node" ] || in_network "$lab-$other" ip route replace "$cidr" via "$(address_of "$node")"
 		done
 	done
 }
@@ -81,7 +81,7 @@ drop_packets() {
 	{
 		echo "table inet $2; delete table inet $2"
 		[ -z "${3:-}" ] || echo "table inet $2 { chain prerouting { type filter hook prerouting priority -300; iifname eth0 $3 drop; }; }"
-	} | in_network "lab-$1" nft -f -
+	} | in_network "$lab-$1" nft -f -
 }
 
 split() {
