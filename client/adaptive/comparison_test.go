@@ -8,7 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/client/nat"
 )
 
-// `make bench-adaptive` runs the complete comparison.
+// `make measure NAME=adaptive` runs the complete comparison.
 func TestBisectOutperformsMars(t *testing.T) {
 	const least, most = 210 * time.Second, 580 * time.Second
 	for _, test := range []struct {

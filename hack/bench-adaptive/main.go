@@ -1,5 +1,5 @@
 // Command bench-adaptive runs the strategies of client/adaptive on the same simulated
-// networks, and prints how they compare. With -o it updates the summary in a page. Seeds
+// networks, and prints how they compare. With -o it updates the summary in a file. Seeds
 // are fixed: a second run prints the same.
 //
 // Each group has 40 networks, each simulated for 28 days. Loss is the probability that a
@@ -18,20 +18,18 @@ import (
 	"flag"
 	"fmt"
 	"os"
-
-	"github.com/rollcall-dev/rollcall/hack/docs/section"
 )
 
 func main() {
-	page := flag.String("o", "", "Markdown `file` whose section \"adaptive\" is replaced")
+	file := flag.String("o", "", "`file` for the table, as Markdown")
 	flag.Parse()
-	if err := run(*page); err != nil {
+	if err := run(*file); err != nil {
 		fmt.Fprintln(os.Stderr, "bench-adaptive:", err)
 		os.Exit(1)
 	}
 }
 
-func run(page string) error {
+func run(file string) error {
 	var results []groupResult
 	for _, g := range allNetworkGroups() {
 		fmt.Fprintln(os.Stderr, "Simulating", g.name)
@@ -42,8 +40,8 @@ func run(page string) error {
 		results = append(results, r)
 	}
 	fmt.Print(formatFullReport(results))
-	if page == "" {
+	if file == "" {
 		return nil
 	}
-	return section.Write(page, "adaptive", formatDocsTable(results))
+	return os.WriteFile(file, []byte(formatDocsTable(results)), 0o644)
 }

@@ -16,8 +16,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/hack/docs/section"
 )
 
 // benchConfig holds the settings of a run.
@@ -60,7 +58,7 @@ func main() {
 	flag.IntVar(&p.clusterSize.presences, "presences", 180, "its other Presences, with 10 pods each")
 	flag.IntVar(&p.clusterSize.unwatchedPods, "unwatched", 50_000, "its `pods` without a Presence")
 	flag.StringVar(&p.rollcallBinary, "rollcall", "bin/rollcall", "the `program` whose controller is measured with -nodes")
-	flag.StringVar(&p.markdownOutputPath, "o", "", "Markdown `file` whose table is replaced")
+	flag.StringVar(&p.markdownOutputPath, "o", "", "`file` for the table, as Markdown")
 	flag.StringVar(&p.mochiBinary, "mochi", "bin/bench-mochi", "the `program` of hack/bench/mochi")
 	flag.StringVar(&only, "only", "", "the servers to measure, such as Rollcall,Mosquitto-TLS; empty: all")
 	flag.StringVar(&serve, "serve", "", "for itself: be this server")
@@ -123,7 +121,7 @@ func (p benchConfig) compareServers(ctx context.Context, only string) error {
 	if p.markdownOutputPath == "" {
 		return nil
 	}
-	return section.Write(p.markdownOutputPath, "bench-server", p.formatMarkdown(measured))
+	return os.WriteFile(p.markdownOutputPath, []byte(p.formatMarkdown(measured)), 0o644)
 }
 
 // measureServer starts a server, measures it and ends it.

@@ -7,10 +7,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"time"
-
-	"github.com/rollcall-dev/rollcall/hack/docs/section"
 )
 
 // migrationResult is the cost of moving many clients from one server to another at once.
@@ -53,7 +52,7 @@ func (p benchConfig) measureMigration(ctx context.Context) error {
 	if p.markdownOutputPath == "" {
 		return nil
 	}
-	return section.Write(p.markdownOutputPath, "bench-change", b.String())
+	return os.WriteFile(p.markdownOutputPath, []byte(b.String()), 0o644)
 }
 
 // measureMigrationOnce measures one migration. The source server keeps its connections open, as a hung server

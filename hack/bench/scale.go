@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +14,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/hack/docs/section"
 	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/controlplane/registry"
@@ -83,7 +83,7 @@ func (p benchConfig) measureScale(ctx context.Context, full clusterSize) error {
 	if p.markdownOutputPath == "" {
 		return nil
 	}
-	return section.Write(p.markdownOutputPath, "bench-scale", table)
+	return os.WriteFile(p.markdownOutputPath, []byte(table), 0o644)
 }
 
 // measureInstallation measures one installation while pods change, and while one of its zones fails.
@@ -292,7 +292,7 @@ func formatScaleTable(all []resourceUsage, memoryLimit int64) string {
 		{"p99 of that time", func(e resourceUsage) string { return fmt.Sprintf("at most %.1f ms", 1000*e.p99EvaluationSeconds) }},
 		{"writes to etcd per second", func(e resourceUsage) string { return fmt.Sprintf("%.1f", e.etcdWritesPerSecond) }},
 		{"etcd's CPU", func(e resourceUsage) string { return fmt.Sprintf("%.1f %% of a core", 100*e.etcdCores) }},
-		{"time until failover is stopped", func(e resourceUsage) string { return e.timeUntilFailoverStopped }},
+		{"time until failover is stopped", func(e resourceUsage) string { return cmp.Or(e.timeUntilFailoverStopped, "no zone fails") }},
 		{"pods whose clients were moved", func(e resourceUsage) string { return fmt.Sprint(e.podFailovers) }},
 		{"changes that etcd hadn't confirmed at the end", func(e resourceUsage) string { return fmt.Sprint(e.unconfirmedEtcdWrites) }},
 	} {

@@ -17,7 +17,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/rollcall-dev/rollcall/controllers"
-	"github.com/rollcall-dev/rollcall/hack/docs/section"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
@@ -76,7 +75,7 @@ func (p benchConfig) measureSessions(ctx context.Context, n int) (err error) {
 	if p.markdownOutputPath == "" {
 		return nil
 	}
-	return section.Write(p.markdownOutputPath, "bench-million", table)
+	return os.WriteFile(p.markdownOutputPath, []byte(table), 0o644)
 }
 
 // sendRequest begins or ends a session. If the server is busy, it tries again.

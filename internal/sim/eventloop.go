@@ -4,7 +4,7 @@ import "time"
 
 const (
 	// pingCPUTime and connectCPUTime are the CPU time that a server needs for a PINGREQ, and for a CONNECT
-	// including authentication and session setup. Both were measured with `make bench-server`.
+	// including authentication and session setup. Both were measured with `make measure NAME=server`.
 	pingCPUTime    = 15 * time.Microsecond
 	connectCPUTime = 76 * time.Microsecond
 	// closedConnPacketCPUTime is the CPU time that a server needs for a queued packet whose connection has

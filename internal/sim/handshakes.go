@@ -4,7 +4,7 @@ import "time"
 
 const (
 	// handshakeCPUTime is the CPU time that a server needs for a full TLS handshake: the difference between
-	// a connect with and without TLS in `make bench-server`.
+	// a connect with and without TLS in `make measure NAME=server`.
 	handshakeCPUTime = 650 * time.Microsecond
 	// handshakeSlotTimeout is how long a connection waits for its handshake, as in package transport.
 	handshakeSlotTimeout = 15 * time.Second

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/hack/docs/section"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/installation"
@@ -20,7 +20,7 @@ var (
 	interval      = flag.Duration("interval", 5*time.Second, "time between two heartbeats of a client")
 	binary        = flag.String("rollcall", "", "`file` of the program rollcall; empty: build it")
 	clientsBinary = flag.String("clients", "", "`file` of the program rollcall that runs the clients; empty: as -rollcall")
-	outputPage    = flag.String("o", "", "`page` of the docs to update")
+	outputFile    = flag.String("o", "", "`file` for the table, as Markdown")
 )
 
 const (
@@ -46,7 +46,7 @@ var paused = schedule{{stopped: 1500 * time.Millisecond, running: 200 * time.Mil
 
 func TestClientsStayOnlineWhileAllServersAreLate(t *testing.T) {
 	if *lateFor == 0 {
-		t.Skip("takes minutes: run make bench-busy")
+		t.Skip("takes minutes: run make measure NAME=busy")
 	}
 	if *binary == "" {
 		*binary = harness.Build(t, "cmd/rollcall")
@@ -82,8 +82,8 @@ func TestClientsStayOnlineWhileAllServersAreLate(t *testing.T) {
 	}
 	text := strings.Join(table, "\n") + "\n"
 	t.Log("\n" + text)
-	if *outputPage != "" {
-		if err := section.Write(*outputPage, "busy", text); err != nil {
+	if *outputFile != "" {
+		if err := os.WriteFile(*outputFile, []byte(text), 0o644); err != nil {
 			t.Error(err)
 		}
 	}

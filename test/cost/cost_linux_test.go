@@ -123,7 +123,7 @@ func startInstallation(ctx context.Context, b *testing.B) *installation.Installa
 	})
 	b.Cleanup(inst.Close)
 	if err != nil {
-		b.Fatalf("%v (make bench-agent builds all that this needs)\nLogs:\n%s", err, inst.LogTails())
+		b.Fatalf("%v (make measure NAME=node builds all that this needs)\nLogs:\n%s", err, inst.LogTails())
 	}
 	return inst
 }

@@ -1,3 +1,3 @@
 // Package watched measures what Rollcall costs the clients of a server that handles one connection at a
-// time. `make bench-watched` runs it.
+// time. `make measure NAME=watched` runs it.
 package watched

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -16,14 +17,13 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/hack/docs/section"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/installation"
 )
 
 var (
 	measureDuration = flag.Duration("for", 0, "how long to measure")
-	outputPage      = flag.String("o", "", "`page` of the docs to update")
+	outputFile      = flag.String("o", "", "`file` for the table, as Markdown")
 )
 
 const (
@@ -36,7 +36,7 @@ const (
 // send requests at the same time, so a busy machine slows down both.
 func TestWatched(t *testing.T) {
 	if *measureDuration == 0 {
-		t.Skip("the flag -for is 0. Run `make bench-watched`")
+		t.Skip("the flag -for is 0. Run `make measure NAME=watched`")
 	}
 	inst, err := installation.Start(t.Context(), installation.Config{
 		Servers: 2, Agents: 3, Controllers: 1, MaxSessionsPerServer: 1000, BinaryPath: harness.Build(t, "cmd/rollcall"),
@@ -70,8 +70,8 @@ func TestWatched(t *testing.T) {
 		text += fmt.Sprintf("| %s | %d | %v | %v | %v |\n", label, n, quantile(0.5), quantile(0.99), quantile(0.999))
 	}
 	t.Log("\n" + text)
-	if *outputPage != "" {
-		if err := section.Write(*outputPage, "watched", text); err != nil {
+	if *outputFile != "" {
+		if err := os.WriteFile(*outputFile, []byte(text), 0o644); err != nil {
 			t.Error(err)
 		}
 	}

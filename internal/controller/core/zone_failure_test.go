@@ -99,7 +99,7 @@ func TestLateReportsOfZoneFailureMoveNobody(t *testing.T) {
 }
 
 // BenchmarkZoneFailure measures a decision after a third of 5,000 nodes has failed, with the pods of
-// make bench-scale.
+// make measure NAME=scale.
 func BenchmarkZoneFailure(b *testing.B) {
 	size := fleetSize{nodes: 5000, unwatchedPods: 50_000, apps: append([]int{200}, slices.Repeat([]int{10}, 180)...)}
 	f := newFleet(size, nil)
