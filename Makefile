@@ -22,12 +22,10 @@ BUILD  = go run ./hack/build
 ENGINE ?= docker
 # The image that the chart installs by default.
 IMAGE  ?= ghcr.io/rollcall-dev/rollcall:$(shell sed -n 's/^appVersion: //p' charts/rollcall/Chart.yaml)
-# Arguments for `make demo`.
+# Arguments for `make demo`, `make measure` and `make sim`.
 ARGS   ?=
 # How long `make failstatic` stops each part.
 FOR    ?= 5m
-# How often `make e2e-power` powers off a node.
-ROUNDS ?= 30
 
 .DEFAULT_GOAL := help
 
@@ -157,49 +155,9 @@ failstatic: ## Stop each part of an installation for 5 minutes (FOR=20s is quick
 bench: build ## Run all Go benchmarks. Takes 11 minutes.
 	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" go test -run '^$$' -bench . -benchmem ./...
 
-.PHONY: bench-server
-bench-server: ## Compare the heartbeat server with every Mosquitto and FlashMQ in PATH, and with mochi-mqtt, for docs/contributing/benchmarks.md. ARGS="-rounds 1" is quick.
-	@dir=$$($(ASSETS)) && \
-		$(BUILD) -what "what measures" -o $(BIN)/ ./hack/bench && \
-		$(BUILD) -what "mochi-mqtt" -C hack/bench/mochi -o $(BIN)/bench-mochi . && \
-		KUBEBUILDER_ASSETS="$$dir" exec $(BIN)/bench -o docs/contributing/benchmarks.md $(ARGS)
-
-.PHONY: bench-agent
-bench-agent: ## Measure what Rollcall uses on a node, idle and with 100 pods. Needs root, takes 4 minutes.
-	@dir=$$($(ASSETS)) && \
-		$(BUILD) -what Rollcall -o $(BIN)/ ./cmd/rollcall && \
-		KUBEBUILDER_ASSETS="$$dir" go test ./test/cost -count 1 -run '^$$' -bench . -benchtime 1x -v -timeout 30m $(ARGS)
-
-.PHONY: bench-million
-bench-million: ## Measure the load of a million sessions on etcd, for docs/contributing/benchmarks.md. ARGS="-sessions 10000" is quick.
-	@dir=$$($(ASSETS)) && \
-		$(BUILD) -what "what measures" -o $(BIN)/ ./hack/bench && \
-		KUBEBUILDER_ASSETS="$$dir" exec $(BIN)/bench -sessions 1000000 -o docs/contributing/benchmarks.md $(ARGS)
-
-.PHONY: bench-scale
-bench-scale: ## Measure the controller and etcd with 5,000 nodes, 2,000 watched pods and 50,000 others, for docs/contributing/benchmarks.md.
-	@dir=$$($(ASSETS)) && \
-		$(BUILD) -what "Rollcall and what measures" -o $(BIN)/ ./cmd/rollcall ./hack/bench && \
-		KUBEBUILDER_ASSETS="$$dir" exec $(BIN)/bench -nodes 5000 -o docs/contributing/benchmarks.md $(ARGS)
-
-.PHONY: bench-watched
-bench-watched: ## Compare the answers of a server with one worker with those of another one that Rollcall doesn't watch.
-	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" \
-		go test ./test/watched -count 1 -v -timeout 30m -args -for 10m -o $(CURDIR)/docs/contributing/benchmarks.md $(ARGS)
-
-.PHONY: bench-busy
-bench-busy: ## Check that 2,000 TLS clients stay online while all servers are late for 60 s. Takes 8 minutes.
-	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" \
-		go test ./test/busy -count 1 -v -timeout 30m -args -for 60s -o $(CURDIR)/docs/contributing/benchmarks.md $(ARGS)
-
-.PHONY: bench-adaptive
-bench-adaptive: ## Measure adaptive heartbeats on simulated networks, for docs/contributing/benchmarks.md.
-	go run ./hack/bench-adaptive -o docs/contributing/benchmarks.md
-
-.PHONY: bench-leaving
-bench-leaving: ## Measure how 10,000 clients reach other servers when theirs stops or is drained.
-	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" \
-		go test ./client -run '^$$' -bench Leaving -benchtime 1x -v
+.PHONY: measure
+measure: ## Run the benchmark NAME, and replace its table in test/results. Without NAME, list them.
+	@go run ./hack/measure $(NAME) $(ARGS)
 
 .PHONY: sim
 sim: ## Run the simulator's scenarios, and 1,000 random ones.
@@ -233,49 +191,12 @@ publish: $(TOOLS)/helm $(TOOLS)/crane ## Push the images and the chart in dist/ 
 	@hack/publish $(REGISTRY)
 
 .PHONY: e2e
-e2e: ## Run the end-to-end tests on the cluster of KUBECONFIG, which they break, or on a lab (docs/contributing/testing.md).
-	hack/e2e '^TestFaults$$' $(ARGS)
+e2e: ## Check in a real cluster that Rollcall helps, and does no harm. Needs root, takes under 20 minutes.
+	hack/e2e quick
 
-.PHONY: e2e-services
-e2e-services: ## Run the end-to-end tests for HTTP, gRPC and WebSocket services whose pods hang.
-	hack/e2e '^TestServices$$' $(ARGS)
-
-.PHONY: e2e-harm
-e2e-harm: ## Check that Rollcall harms no working service, and compare it with HAProxy and a liveness probe.
-	hack/e2e '^Test(Harm|Pauses)$$' $(ARGS)
-
-.PHONY: e2e-stuck
-e2e-stuck: ## Check that no client stays stuck behind a second port, a sidecar, one hung process or a database replica.
-	hack/e2e '^TestStuck$$' $(ARGS)
-
-.PHONY: e2e-watch-all
-e2e-watch-all: ## Watch eight stock servers without a Presence: 20 minutes of rollouts, then a pod of each stops.
-	hack/e2e '^TestWatchAll$$' $(ARGS)
-
-.PHONY: e2e-hang-causes
-e2e-hang-causes: ## Plant ten faults in real programs, and check the causes that Rollcall names.
-	hack/e2e '^TestHangCauses$$' $(ARGS)
-
-.PHONY: e2e-causes
-e2e-causes: ## Run the end-to-end tests that tell unrelated failures from those with a common cause.
-	hack/e2e '^TestCauses$$' $(ARGS)
-
-.PHONY: e2e-engines
-e2e-engines: ## Run the end-to-end tests with inference engines that are busy, or hang.
-	hack/e2e '^TestEngines$$' $(ARGS)
-
-.PHONY: e2e-rebalance
-e2e-rebalance: ## Run the end-to-end tests in which long-lived connections become even.
-	hack/e2e '^TestRebalance$$' $(ARGS)
-
-.PHONY: e2e-power
-e2e-power: ## Power off nodes 30 times (ROUNDS), and list how soon Rollcall reports each as Dead.
-	hack/e2e '^TestPower$$' -rounds $(ROUNDS) $(ARGS)
-
-.PHONY: e2e-nodes
-e2e-nodes: ROUNDS = 10
-e2e-nodes: ## Power off, split and freeze nodes, and list how soon the clients of real libraries are served again.
-	hack/e2e '^TestDeadNodes$$' -rounds $(ROUNDS) $(ARGS)
+.PHONY: e2e-all
+e2e-all: ## Run all end-to-end tests, and replace their tables in test/results. Run it again to resume.
+	hack/e2e all
 
 .PHONY: clean
 clean: ## Remove all that was built, except the tools, etcd and kube-apiserver.

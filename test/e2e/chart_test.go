@@ -99,10 +99,7 @@ func (env *testEnv) uninstallChart(t *testing.T) {
 	}); err != nil || len(left) > 0 {
 		t.Errorf("helm uninstall left these objects: %q (error: %v)", left, err)
 	}
-	claims := 3
-	if env.isSmallProfile {
-		claims = 0
-	}
+	const claims = 3
 	volumes := "--selector=app.kubernetes.io/instance=" + releaseName + ",app.kubernetes.io/component=etcd"
 	if out, err := env.runCommand(ctx, "", env.kubectl, "get", "pvc", "--namespace", rollcallNamespace, volumes, "--output=name"); err != nil || strings.Count(out, "persistentvolumeclaim/") != claims {
 		t.Errorf("helm uninstall must keep etcd's %d volumes, but these remain: %q (error: %v)", claims, out, err)

@@ -1,33 +1,24 @@
-// Package e2e contains the end-to-end tests. They install Rollcall's chart in a real cluster,
-// connect clients, and make nodes, servers and networks fail. `make e2e` runs them. Without a
-// cluster they are skipped. The tests write their results into bin/e2e.
+// Package e2e tests the heartbeat servers and the commands of the docs in a real cluster. The tests install the
+// full profile, connect clients, and make nodes, servers and networks fail. hack/e2e runs them, and they write their
+// logs into bin/e2e. The cases of ordinary Services are in ./cases.
 //
-// The lab is a program that starts a test cluster and can break its nodes. ROLLCALL_LAB names the
-// program. With it, hack/e2e builds all images. For another cluster, set these variables to images
-// that the nodes can pull:
+// On the lab (hack/lab), hack/e2e builds all images. For another cluster, set KUBECONFIG, and these variables to
+// images that the nodes can pull:
 //
 //   - IMAGE: Rollcall. With kind, `kind load docker-image` is enough.
 //   - SERVICE: an image with the program service/cmd as its entry point.
 //   - MOSQUITTO: an image with mosquitto_sub and a shell. Default: eclipse-mosquitto:2.
 //
-// TestHarm, TestPauses, TestDeadNodes and TestStuck need the lab. Their pods run this machine's programs, such as Node,
-// Java, nginx and PostgreSQL, through a hostPath volume. programs/build installs these, and builds the servers and clients.
+// Flags, as in hack/e2e test '^TestFaults$' -loss 20s:
 //
-// Flags, as in make e2e ARGS="-loss 20s":
-//
+//   - -quick: make only the main faults.
 //   - -loss: how long the network loses packets.
 //   - -away: how long the API server is stopped.
-//   - -apart: the time between two unrelated failures.
-//   - -outage: how long a dependency of several pods is down.
-//   - -busy: how long inference engines are slow.
-//   - -rounds: how many times a node is powered off.
-//   - -watch: how long TestDeadNodes watches the clients of a failed node.
+//   - -rounds: how many times TestPower powers a node off.
 //   - -set: more values for each installation, such as endpointSlices.admission=Webhook.
-//   - -installed: use the release rollcall in rollcall-system, and leave it installed. It must have the
-//     profile that the test would install. TestReadme can't use it.
+//   - -installed: use the release rollcall in rollcall-system, and leave it installed.
 //   - -keep: after a failure, don't uninstall anything.
-//   - -docs: update the tables in docs/contributing/benchmarks.md.
-//   - -bystander: how long to watch the healthy service at least.
+//   - -publish: replace the tables in test/results.
 //
 // To break nodes and networks of another cluster, write a script with the commands of the lab,
 // and set ROLLCALL_LAB to it. With ROLLCALL_LAB=none, these tests are skipped. The commands, with

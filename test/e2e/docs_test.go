@@ -21,7 +21,7 @@ import (
 var trailingGrepPattern = regexp.MustCompile(`\| grep [^|]+\n?$`)
 
 // TestDocs installs Rollcall, and runs the commands in the docs exactly as written. To test a single
-// page, run for example: hack/e2e '^TestDocs$/operations'
+// page, run for example: hack/e2e test '^TestDocs$/operations'
 func TestDocs(t *testing.T) {
 	env := requireCluster(t)
 	env.installDefaultChart(t)

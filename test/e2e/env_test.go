@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -41,17 +40,10 @@ type testEnv struct {
 	api           client.WithWatch
 	helm, kubectl string
 	spawner       *process.Spawner
-	// isSmallProfile is true if the chart's profile is small. Then the heartbeat server, the controller and etcd
-	// share each of three pods.
-	isSmallProfile bool
 
 	// faults is nil if the tests can't break nodes in this cluster. Then noFaultsReason says why.
 	faults         fault.Injector
 	noFaultsReason error
-
-	// faultMu is locked while a test makes a fault, or creates or deletes pods. The tests of several
-	// services run in parallel, and this keeps them from changing each other's measurements.
-	faultMu sync.Mutex
 
 	timeline         *timeline
 	heartbeatClients *heartbeatClients
@@ -112,11 +104,15 @@ func findTool(root, name string) (string, error) {
 	return "", fmt.Errorf("%s is not installed. Put it on the PATH", name)
 }
 
-// requireFaultInjector skips the test if it can't break nodes in this cluster.
+// requireFaultInjector ends the test if it can't break nodes in this cluster. It skips the test only on request, so
+// that no run passes by accident.
 func (env *testEnv) requireFaultInjector(t *testing.T) {
 	t.Helper()
+	if os.Getenv(fault.LabEnvVar) == "none" {
+		t.Skipf("SKIPPED, because %s is none", fault.LabEnvVar)
+	}
 	if env.faults == nil {
-		t.Skipf("SKIPPED, because this test can't break nodes here: %v (see test/e2e/doc.go)", env.noFaultsReason)
+		t.Fatalf("this test can't break nodes here: %v (see test/e2e/doc.go)", env.noFaultsReason)
 	}
 }
 
@@ -139,9 +135,6 @@ func (env *testEnv) applyManifest(ctx context.Context, manifest string) error {
 
 // componentPods lists the pods of a component, such as "server".
 func (env *testEnv) componentPods(ctx context.Context, component string) ([]corev1.Pod, error) {
-	if env.isSmallProfile && (component == "controller" || component == "etcd") {
-		component = "server"
-	}
 	pods, err := env.kube.CoreV1().Pods(rollcallNamespace).List(ctx, metav1.ListOptions{
 		LabelSelector: "app.kubernetes.io/instance=" + releaseName + ",app.kubernetes.io/component=" + component,
 	})
@@ -181,14 +174,6 @@ func containerID(pod *corev1.Pod) (string, error) {
 	return id, nil
 }
 
-// lockFaults locks faultMu, and returns a function that unlocks it. The end of the test unlocks it, too.
-func (env *testEnv) lockFaults(t *testing.T) (unlock func()) {
-	env.faultMu.Lock()
-	unlock = sync.OnceFunc(env.faultMu.Unlock)
-	t.Cleanup(unlock)
-	return unlock
-}
-
 // signalPod sends a signal to a pod's process.
 func (env *testEnv) signalPod(t *testing.T, pod *corev1.Pod, signal string) {
 	t.Helper()
@@ -206,9 +191,6 @@ func (env *testEnv) leaderPod(ctx context.Context, component string) (*corev1.Po
 		return nil, err
 	}
 	port, metric := 8080, "rollcall_controller_leading"
-	if env.isSmallProfile {
-		port = 8090
-	}
 	if component == "etcd" {
 		port, metric = 2381, "etcd_server_is_leader"
 	}

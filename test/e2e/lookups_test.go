@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/internal/wire"
+	"github.com/rollcall-dev/rollcall/test/results"
 )
 
 const (
@@ -242,7 +243,7 @@ func (s *faultScenario) publishLookups(all ...*lookupSeries) {
 		slices.Sort(l.seconds)
 		quantile := func(share float64) string {
 			if len(l.seconds) == 0 {
-				return "-"
+				return "no answer"
 			}
 			return fmt.Sprintf("%.0f ms", 1000*l.seconds[int(math.Ceil(share*float64(len(l.seconds))))-1])
 		}
@@ -250,5 +251,5 @@ func (s *faultScenario) publishLookups(all ...*lookupSeries) {
 			fmt.Sprint(l.size), fmt.Sprint(len(l.seconds)), fmt.Sprint(len(l.errors)), quantile(0.5), quantile(0.99), fmt.Sprint(l.repeated), formatSeconds(l.longestWait),
 		})
 	}
-	publishResults(s.t, "lookups", markdownTable(rows), markdownTable(rows))
+	publishResults(s.t, "lookups", "make e2e-all", results.Table(rows))
 }

@@ -16,25 +16,18 @@ const enableEnvVar = "ROLLCALL_E2E"
 
 var (
 	rollcallImage      = flag.String("image", "", "Rollcall's image, `repository:tag` (default: the image that the chart names)")
-	chartProfile       = flag.String("profile", "full", "the chart's `profile` for TestServices: full or small")
 	extraHelmValues    = flag.String("set", "", "more `values` for each installation, as for helm's --set")
 	useExistingInstall = flag.Bool("installed", false, "use the installation that exists, and don't uninstall it")
 	mosquittoImage     = flag.String("mosquitto", "eclipse-mosquitto:2", "`image` with mosquitto_sub and a shell")
 	serviceImage       = flag.String("service", "", "`image` with the program of test/e2e/service/cmd as its entry point")
 
-	packetLossDuration       = flag.Duration("loss", 2*time.Minute, "how long the network loses packets")
-	apiServerPauseDuration   = flag.Duration("away", time.Minute, "how long the API server is stopped")
-	unrelatedFailureGap      = flag.Duration("apart", 10*time.Minute, "time between the two unrelated failures of TestCauses")
-	dependencyOutageDuration = flag.Duration("outage", 7*time.Minute, "how long the shared dependency of TestCauses is down")
-	engineSlowDuration       = flag.Duration("busy", 5*time.Minute, "how long the inference engines of TestEngines are slow")
-	normalLoadDuration       = flag.Duration("normal", 20*time.Minute, "how long TestWatchAll runs normal load and rollouts")
-	powerOffRounds           = flag.Int("rounds", 0, "how many times TestPower and TestDeadNodes power a node off")
-	deadNodeWatchDuration    = flag.Duration("watch", time.Minute, "how long TestDeadNodes watches the clients of a failed node")
-	outputDir                = flag.String("o", "../../bin/e2e", "`directory` for the results: a file for each fault, and the tables")
-	updateDocs               = flag.Bool("docs", false, "update the tables in docs/contributing/benchmarks.md")
-	keepOnFailure            = flag.Bool("keep", false, "don't uninstall anything after a failure")
-
-	minBystanderDuration = flag.Duration("bystander", 0, "how long TestServices watches the healthy service at least")
+	onlyMainFaults         = flag.Bool("quick", false, "make only the main faults of TestFaults")
+	packetLossDuration     = flag.Duration("loss", 2*time.Minute, "how long the network loses packets")
+	apiServerPauseDuration = flag.Duration("away", time.Minute, "how long the API server is stopped")
+	powerOffRounds         = flag.Int("rounds", 0, "how many times TestPower powers a node off")
+	outputDir              = flag.String("o", "../../bin/e2e", "`directory` for the results: a file for each fault, and the tables")
+	publishes              = flag.Bool("publish", false, "replace the tables in test/results")
+	keepOnFailure          = flag.Bool("keep", false, "don't uninstall anything after a failure")
 )
 
 func TestMain(m *testing.M) {
@@ -61,14 +54,6 @@ func requireCluster(t *testing.T) *testEnv {
 	return env
 }
 
-// requireServiceImage ends a test that uses the program of test/e2e/service/cmd if the cluster can't run it.
-func requireServiceImage(t *testing.T) {
-	t.Helper()
-	if *serviceImage == "" {
-		t.Fatal("-service must name an image that the cluster can pull, with the program of test/e2e/service/cmd as its entry point")
-	}
-}
-
 // cleanupContext returns a context for cleaning up. It remains valid after the test's own context ends.
 func cleanupContext(t *testing.T) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Minute)
@@ -83,14 +68,6 @@ func sleep(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	case <-timer.C:
 		return nil
-	}
-}
-
-// mustSleep waits for d. If the test is cancelled before that, it fails.
-func mustSleep(t *testing.T, d time.Duration) {
-	t.Helper()
-	if err := sleep(t.Context(), d); err != nil {
-		t.Fatal(err)
 	}
 }
 

@@ -69,7 +69,7 @@ func (s *faultScenario) watchForDeadNodes(t *testing.T) <-chan deadNodesEvent {
 // TestPower powers off one node after the other, and lists how long it takes until each is Dead.
 func TestPower(t *testing.T) {
 	if *powerOffRounds == 0 {
-		t.Skip("the flag -rounds is 0. Run `make e2e-power`")
+		t.Skip("the flag -rounds is 0. Run `make measure NAME=power`")
 	}
 	env := requireCluster(t)
 	env.requireFaultInjector(t)
@@ -119,10 +119,9 @@ func TestPower(t *testing.T) {
 		if p.kubeletPortBlocked {
 			port = "closed"
 		}
-		fmt.Fprintf(&b, "| %d | %s | %s | %s | %.2f s%s |\n", p.round, p.node, p.leadersOnNode, port, p.detectedAfter.Seconds(), verdict)
+		fmt.Fprintf(&b, "| %d | %s | %s | %s | %.2f s%s |\n", p.round, p.node, cmp.Or(p.leadersOnNode, "no"), port, p.detectedAfter.Seconds(), verdict)
 	}
-	fmt.Fprintf(&b, "\n%d power-offs, %d of them Dead within 3 s.\n", len(all), len(all)-missed)
-	publishResults(t, "power", b.String(), summarizePowerOffs(all, len(all)-missed))
+	publishResults(t, "power", "make measure NAME=power", summarizePowerOffs(all, len(all)-missed)+"\n\n"+b.String())
 	if len(all) < *powerOffRounds {
 		t.Errorf("the test ended after %d of %d power-offs", len(all), *powerOffRounds)
 	}

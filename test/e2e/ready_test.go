@@ -46,9 +46,6 @@ func (env *testEnv) checkNodesReady(ctx context.Context) error {
 
 func (env *testEnv) checkPodsReady(ctx context.Context) error {
 	counts := map[string]int{"controller": 2, "server": 3, "etcd": 3, "agent": 0}
-	if env.isSmallProfile {
-		counts = map[string]int{"server": 3, "agent": 0}
-	}
 	for component, count := range counts {
 		pods, err := env.componentPods(ctx, component)
 		if err != nil {

@@ -1,14 +1,15 @@
 package e2e
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/hack/docs/section"
+	"github.com/rollcall-dev/rollcall/test/results"
 )
 
 // faultResult is a row of the table of faults.
@@ -37,63 +38,39 @@ func (l *faultResult) addKubernetesReaction(format string, args ...any) {
 }
 
 func (l faultResult) cells() []string {
+	join := func(parts []string) string {
+		return cmp.Or(strings.TrimSpace(strings.Join(parts, "; ")), "not recorded")
+	}
 	return []string{
-		l.Fault, strings.Join(l.Observations, "; "), strings.Join(l.Failovers, "; "), fmt.Sprint(l.WronglyOffline), strings.TrimSpace(l.ReadyAgainAfter + " " + l.FailureMessage), strings.Join(l.KubernetesReactions, "; "),
+		l.Fault, join(l.Observations), join(l.Failovers), fmt.Sprint(l.WronglyOffline), join([]string{l.ReadyAgainAfter + " " + l.FailureMessage}), join(l.KubernetesReactions),
 	}
 }
 
 func (l faultResult) text() string { return strings.Join(l.cells(), " | ") }
 
-// benchmarksPage is the page in the documentation that has the results.
-const benchmarksPage = "../../docs/contributing/benchmarks.md"
-
 // faultReport is the table of all faults.
 type faultReport struct{ results []faultResult }
 
-// publish writes the table of all faults. The documentation only gets the faults that Rollcall had to detect.
+// publish writes the table of all faults.
 func (r *faultReport) publish(t *testing.T) {
 	t.Helper()
-	if len(r.results) == 0 {
-		return
-	}
 	all := [][]string{{"fault", "what `kubectl get presence` said, and when", "Failovers", "wrongly Offline", "all Ready again, after it was mended", "plain Kubernetes meanwhile"}}
 	for _, l := range r.results {
 		all = append(all, l.cells())
 	}
-	publishResults(t, "faults", markdownTable(all), r.docsTable())
+	publishResults(t, "heartbeat-faults", "make e2e-all", results.Table(all))
 }
 
-var (
-	detectedAfterPattern = regexp.MustCompile(`(?:OVERLOADED 1|DEAD 1|Dead) after ([0-9.]+ s)`)
-	clientsMovedPattern  = regexp.MustCompile(`(?:all clients moved|all clients online again) after ([0-9.]+ s)`)
-)
-
-func (r *faultReport) docsTable() string {
-	rows := [][]string{{"fault", "detected after", "clients moved after", "plain Kubernetes"}}
-	offline := 0
-	for _, l := range r.results {
-		offline += l.WronglyOffline
-		observations := strings.Join(l.Observations, "; ")
-		found, moved := detectedAfterPattern.FindStringSubmatch(observations), clientsMovedPattern.FindStringSubmatch(observations)
-		if found != nil && moved != nil {
-			rows = append(rows, []string{l.Fault, found[1], moved[1], strings.Join(l.KubernetesReactions, "; ")})
-		}
-	}
-	return markdownTable(rows) + fmt.Sprintf("\nClients wrongly marked offline in all %d faults: %d.\n", len(r.results), offline)
-}
-
-// publishResults writes fullText into a file. With the flag -docs, it also writes docsText into the section
-// of the documentation with the same name, unless docsText is empty.
-func publishResults(t *testing.T, name, fullText, docsText string) {
+// publishResults writes a table into the directory of the logs. With the flag -publish, it also replaces the one in
+// test/results. command is what a reader runs for that.
+func publishResults(t *testing.T, name, command, text string) {
 	t.Helper()
-	t.Log("\n" + fullText)
-	if err := os.WriteFile(filepath.Join(*outputDir, name+".md"), []byte(fullText), 0o644); err != nil {
-		t.Error(err)
+	t.Log("\n" + text)
+	err := os.WriteFile(filepath.Join(*outputDir, name+".md"), []byte(text), 0o644)
+	if *publishes {
+		err = errors.Join(err, results.Write(name, command, text))
 	}
-	if !*updateDocs || docsText == "" {
-		return
-	}
-	if err := section.Write(benchmarksPage, name, docsText); err != nil {
+	if err != nil {
 		t.Error(err)
 	}
 }

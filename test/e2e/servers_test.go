@@ -47,7 +47,9 @@ func testServerStopped(t *testing.T, s *faultScenario) {
 // after a minute. So the severer has to close their connections.
 func testServerStoppedWithSevering(t *testing.T, s *faultScenario) {
 	s.requireFaultInjector(t)
-	requireServiceImage(t)
+	if *serviceImage == "" {
+		t.Fatal("-service must name an image that the cluster can pull, with the program of test/e2e/service/cmd as its entry point")
+	}
 	s.must(s.upgradeRelease("agent.sever.enabled=true", "--wait"))
 	s.must(s.updateFailoverPolicy(t.Context(), func(f *v1alpha1.FailoverPolicy) { f.Sever.Mode = v1alpha1.SeverPaced }))
 	// All clients have the same IP address here, as behind a gateway. docs/operations.md describes this.

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"context"
-	"fmt"
 	"path/filepath"
 	"testing"
 	"time"
@@ -20,30 +19,30 @@ func TestFaults(t *testing.T) {
 	env.startClientsAndWatchers(t)
 	env.lookups = env.newLookupBackEnd(t)
 	for _, c := range []struct {
-		name  string
-		fault func(*testing.T, *faultScenario)
+		name   string
+		isMain bool
+		fault  func(*testing.T, *faultScenario)
 	}{
-		{"a server is stopped", testServerStopped},
-		{"a server is killed", testServerKilled},
-		{"a server is starved by its CPU quota", testServerCPUStarved},
-		{"the leader is killed in the middle of a failover", testLeaderKilled},
-		{"etcd loses one member, then all", testEtcdLost},
-		{"the API server is stopped", testAPIServerPaused},
-		{"servers are upgraded with 1000 clients", testServersUpgraded},
-		{"a node is unplugged, then plugged in again", testNodeUnplugged},
-		{"a node is split from the others", testNodePartitioned},
-		{"30 % of the packets to a node are lost", testPacketLoss},
-		{"a node is powered off", testNodePoweredOff},
-		{"a node is powered off, and tainted", testNodeTainted},
-		{"a node is powered off together with its agent's server", testNodeDiesWithAgentsServer},
-		{"an agent is stopped where port 10250 is closed", testAgentStopped},
+		{"a server is stopped", true, testServerStopped},
+		{"a server is killed", true, testServerKilled},
+		{"a server is starved by its CPU quota", false, testServerCPUStarved},
+		{"the leader is killed in the middle of a failover", true, testLeaderKilled},
+		{"etcd loses one member, then all", true, testEtcdLost},
+		{"the API server is stopped", false, testAPIServerPaused},
+		{"servers are upgraded with 1000 clients", false, testServersUpgraded},
+		{"a node is unplugged, then plugged in again", false, testNodeUnplugged},
+		{"a node is split from the others", false, testNodePartitioned},
+		{"30 % of the packets to a node are lost", false, testPacketLoss},
+		{"a node is powered off", false, testNodePoweredOff},
+		{"a node is powered off, and tainted", false, testNodeTainted},
+		{"a node is powered off together with its agent's server", false, testNodeDiesWithAgentsServer},
+		{"an agent is stopped where port 10250 is closed", false, testAgentStopped},
 	} {
-		env.runScenario(t, c.name, c.fault)
-		if t.Context().Err() != nil {
-			break
+		if t.Context().Err() == nil && (c.isMain || !*onlyMainFaults) {
+			env.runScenario(t, c.name, c.fault)
 		}
 	}
-	if t.Context().Err() == nil {
+	if t.Context().Err() == nil && !*onlyMainFaults {
 		env.heartbeatClients.deletePods(t)
 		env.runScenario(t, "a server is stopped, with severing", testServerStoppedWithSevering)
 	}
@@ -114,8 +113,7 @@ func (env *testEnv) installDefaultChart(t *testing.T, values ...string) {
 	t.Helper()
 	began := time.Now()
 	took := env.installChart(t, values...)
-	text := fmt.Sprintf("`helm install` with the values %q: %s; everything Ready, nodes and servers counted: %s.\n", values, formatSeconds(took), formatSeconds(time.Since(began)))
-	publishResults(t, "install", text, "")
+	t.Logf("helm install with the values %q took %s. Everything was Ready after %s", values, formatSeconds(took), formatSeconds(time.Since(began)))
 	if out, err := env.runCommand(t.Context(), "", env.helm, "test", releaseName, "--namespace", rollcallNamespace); err != nil {
 		t.Errorf("helm test: %v\n%s", err, out)
 	}

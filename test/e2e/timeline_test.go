@@ -58,8 +58,6 @@ type timeline struct {
 	columnsByKind map[string][]string // in kubectl's order
 	currentRows   map[timelineKey]tableRow
 	changes       []rowChange
-	// extraPodNamespaces are further namespaces whose pods are recorded.
-	extraPodNamespaces []string
 	// apiDownSince is when the API server stopped answering, or zero while it answers.
 	apiDownSince time.Time
 }
@@ -182,29 +180,12 @@ func (l *timeline) readPods(ctx context.Context, seen map[timelineKey]tableRow) 
 	if err != nil {
 		return err
 	}
-	l.mu.Lock()
-	namespaces := slices.Clone(l.extraPodNamespaces)
-	l.mu.Unlock()
-	for _, ns := range namespaces {
-		list, err := l.env.kube.CoreV1().Pods(ns).List(ctx, metav1.ListOptions{})
-		if err != nil {
-			return err
-		}
-		pods = append(pods, list.Items...)
-	}
 	for i := range pods {
 		seen[timelineKey{kindPod, pods[i].Name}] = tableRow{
 			"Node": pods[i].Spec.NodeName, "Ready": fmt.Sprint(isPodReady(&pods[i])), "Restarts": fmt.Sprint(restartCount(&pods[i])),
 		}
 	}
 	return nil
-}
-
-// addPodNamespace adds the pods of a namespace to the timeline.
-func (l *timeline) addPodNamespace(namespace string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.extraPodNamespaces = append(l.extraPodNamespaces, namespace)
 }
 
 func isPodReady(p *corev1.Pod) bool {

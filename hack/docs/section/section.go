@@ -4,7 +4,6 @@ package section
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 )
@@ -31,17 +30,4 @@ func Replace(page, name, text string) (string, error) {
 		return "", fmt.Errorf("the page has no section %q: it needs the lines %q and %q", name, strings.TrimSpace(beginMarker(name)), endMarker)
 	}
 	return before + beginMarker(name) + "\n" + strings.TrimSpace(text) + "\n\n" + endMarker + after, nil
-}
-
-// Write replaces a section in a file.
-func Write(path, name, text string) error {
-	page, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	updated, err := Replace(string(page), name, text)
-	if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	return os.WriteFile(path, []byte(updated), 0o644)
 }

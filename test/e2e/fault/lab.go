@@ -14,7 +14,7 @@ import (
 )
 
 // LabEnvVar is the environment variable with the path of the lab, a program that runs a test cluster and
-// injects faults into it. The default is ../shared/lab/lab, relative to the repository. The value "none"
+// injects faults into it. The default is hack/lab/lab. The value "none"
 // disables fault injection.
 const LabEnvVar = "ROLLCALL_LAB"
 
@@ -38,7 +38,7 @@ func FindLab(ctx context.Context, root, kubeconfig string) (*Lab, error) {
 	case "none":
 		return nil, fmt.Errorf("%w: %s is none", ErrNoLab, LabEnvVar)
 	case "":
-		program = filepath.Join(root, "..", "shared", "lab", "lab")
+		program = filepath.Join(root, "hack", "lab", "lab")
 	}
 	l := &Lab{binaryPath: program}
 	out, err := l.output(ctx, "env")

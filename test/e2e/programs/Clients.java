@@ -6,7 +6,7 @@ import java.net.http.HttpResponse.BodyHandlers;
 import java.util.concurrent.ThreadLocalRandom;
 
 /**
- * Clients that use Java's HttpClient at its default settings. They print the lines that service.ParseRequests reads.
+ * Clients that use Java's HttpClient at its default settings. README.md explains what they print.
  *
  * <p>The arguments are the server's IP:PORT and the number of clients.
  */
@@ -14,8 +14,12 @@ public final class Clients {
   public static void main(String[] args) {
     for (int i = 0; i < Integer.parseInt(args[1]); i++) {
       int id = i;
-      new Thread(() -> run(id, URI.create("http://" + args[0] + "/connection/" + id))).start();
+      new Thread(() -> run(id, URI.create("http://" + args[0] + "/client/" + id))).start();
     }
+  }
+
+  private static void note(int id, String event) {
+    System.out.println(System.currentTimeMillis() + " " + id + " " + event);
   }
 
   private static void run(int id, URI uri) {
@@ -24,15 +28,14 @@ public final class Clients {
     try {
       Thread.sleep(ThreadLocalRandom.current().nextLong(1000));
       while (true) {
-        long start = System.currentTimeMillis();
-        String result;
+        note(id, "asks");
         try {
-          result = client.send(request, BodyHandlers.ofString()).body();
+          note(id, "gets " + client.send(request, BodyHandlers.ofString()).body());
+          Thread.sleep(1000);
         } catch (IOException e) {
-          result = "!" + e;
+          note(id, "fails " + e);
+          Thread.sleep(100);
         }
-        System.out.println(id + " " + start + " " + System.currentTimeMillis() + " " + result);
-        Thread.sleep(result.startsWith("!") ? 100 : 1000);
       }
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();

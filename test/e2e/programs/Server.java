@@ -2,21 +2,21 @@ import com.sun.management.OperatingSystemMXBean;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
-import java.lang.management.GarbageCollectorMXBean;
 import java.lang.management.ManagementFactory;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
-import java.time.Instant;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.SplittableRandom;
 import java.util.concurrent.Executors;
 
 /**
- * A Java server for the harm suite. Each answer is the name of its pod.
+ * A Java server. README.md explains its answers.
  *
  * <p>The argument is the CPU time of a full garbage collection, in milliseconds. The server fills its heap until a
- * collection takes about that long. On port 8081, PUT /collect starts one, and returns how long it stopped the JVM.
+ * collection takes about that long. Each fault starts one.
  */
 public final class Server {
   /** An entry of the cache. References to random entries make a collection slow with little memory. */
@@ -26,16 +26,19 @@ public final class Server {
   private static final int CORRECTIONS = 2;
   private static final List<Entry> cache = new ArrayList<>(List.of(new Entry(null, null)));
 
-  public static void main(String[] args) throws IOException {
+  public static void main(String[] args) throws IOException, InterruptedException {
     fillHeap(Long.parseLong(args[0]));
     String name = System.getenv("HOSTNAME");
-    HttpServer control = HttpServer.create(new InetSocketAddress(8081), 0);
-    control.createContext("/collect", exchange -> answer(exchange, collect()));
-    control.start();
     HttpServer server = HttpServer.create(new InetSocketAddress(8080), 1024);
     server.createContext("/", exchange -> answer(exchange, name));
     server.setExecutor(Executors.newFixedThreadPool(4));
     server.start();
+    while (true) {
+      if (Files.deleteIfExists(Path.of(System.getenv("FAULTS"), name))) {
+        System.gc();
+      }
+      Thread.sleep(100);
+    }
   }
 
   private static void answer(HttpExchange exchange, String text) throws IOException {
@@ -65,20 +68,5 @@ public final class Server {
       cache.add(new Entry(cache.get(random.nextInt(cache.size())), cache.get(random.nextInt(cache.size()))));
     }
     cache.subList(entries, cache.size()).clear();
-  }
-
-  private static String collect() {
-    Instant began = Instant.now();
-    long before = collectionMillis();
-    System.gc();
-    return "{\"began\": \"" + began + "\", \"milliseconds\": " + (collectionMillis() - before) + "}";
-  }
-
-  private static long collectionMillis() {
-    long sum = 0;
-    for (GarbageCollectorMXBean collector : ManagementFactory.getGarbageCollectorMXBeans()) {
-      sum += collector.getCollectionTime();
-    }
-    return sum;
   }
 }

@@ -1,7 +1,7 @@
-"""Clients that use http.client, redis-py, psycopg or pymemcache at its default settings. They print the lines that
-service.ParseRequests reads.
+"""Clients that use http.client, redis-py, psycopg or pymemcache at its default settings. README.md explains what they
+print.
 
-    clients.py http|redis|psycopg|memcached IP:PORT COUNT [SECONDS BETWEEN REQUESTS]
+    clients.py http|redis|psycopg|memcached IP:PORT COUNT SECONDS-BETWEEN-REQUESTS
 """
 
 import os
@@ -26,22 +26,21 @@ def post(connection: HTTPConnection, path: str, body: bytes | Iterator[bytes]) -
 
 def connect_http(host: str, port: int) -> Question:
     connection = HTTPConnection(host, port)
-    return lambda: post(connection, "/", b"order")
+    return lambda: post(connection, "/work", b"order")
 
 
 def connect_redis(host: str, port: int) -> Question:
     import redis
 
     client = redis.Redis(host, port)
-    return lambda: f"{client.config_get('dbfilename')['dbfilename']} {client.client_id()}"
+    return lambda: str(client.config_get("dbfilename")["dbfilename"])
 
 
 def connect_psycopg(host: str, port: int) -> Question:
     import psycopg
 
     connection = psycopg.connect(host=host, port=port, user="postgres", autocommit=True)
-    query = "SELECT current_setting('cluster_name') || ' ' || pg_backend_pid()"
-    return lambda: str(connection.execute(query).fetchall()[0][0])
+    return lambda: str(connection.execute("SHOW cluster_name").fetchall()[0][0])
 
 
 def connect_memcached(host: str, port: int) -> Question:
@@ -52,29 +51,29 @@ def connect_memcached(host: str, port: int) -> Question:
 
 
 def describe(error: Exception) -> str:
-    return f"!{type(error).__name__}: {' '.join(str(error).split())}"
+    return f"fails {type(error).__name__}: {' '.join(str(error).split())}"
 
 
-def note(client: int, start: float, result: str) -> None:
+def note(client: int, event: str) -> None:
     # One write keeps the lines of the threads apart.
-    os.write(sys.stdout.fileno(), f"{client} {start * 1000:.0f} {time.time() * 1000:.0f} {result}\n".encode())
+    os.write(sys.stdout.fileno(), f"{time.time() * 1000:.0f} {client} {event}\n".encode())
 
 
-def run(client: int, connect: Callable[[str, int], Question], host: str, port: int, interval: float = 1) -> None:
+def run(client: int, connect: Callable[[str, int], Question], host: str, port: int, interval: float) -> None:
     ask: Question | None = None
     time.sleep(random.random())
     while True:
-        start = time.time()
+        note(client, "asks")
         try:
             ask = ask or connect(host, port)
-            result = ask()
-        except Exception as error:  # The test reports whatever the library raises.
-            ask, result = None, describe(error)
-        note(client, start, result)
+            note(client, f"gets {ask()}")
+        except Exception as error:  # The case reports whatever the library raises.
+            ask = None
+            note(client, describe(error))
         time.sleep(interval if ask else 0.1)
 
 
-def main(library: str, address: str, count: str, interval: str = "1") -> None:
+def main(library: str, address: str, count: str, interval: str) -> None:
     connect = {"http": connect_http, "redis": connect_redis, "psycopg": connect_psycopg, "memcached": connect_memcached}[library]
     host, _, port = address.rpartition(":")
     threads = [

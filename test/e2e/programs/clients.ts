@@ -1,35 +1,39 @@
-// Clients of chat.ts that use ws at its default settings. They print the lines that service.ParseRequests reads.
+// WebSocket clients that use ws at its default settings. README.md explains what they print.
 //
-//	node clients.js ask|listen IP:PORT COUNT
+//	node clients.js ask|listen IP:PORT COUNT SECONDS-BETWEEN-REQUESTS
 import { WebSocket } from "ws";
 
-const [mode, address, count] = process.argv.slice(2);
+const [mode, address, count, seconds] = process.argv.slice(2);
+const interval = Number(seconds) * 1000;
 
 function connect(id: number): void {
   const socket = new WebSocket(`ws://${address}/${mode}`);
-  let start = Date.now();
   let failure: string | undefined;
   let next: NodeJS.Timeout | undefined;
-  const note = (result: string): void => console.log(`${id} ${start} ${Date.now()} ${result}`);
-  const ask = (): void => {
-    start = Date.now();
+  const note = (event: string): void => console.log(`${Date.now()} ${id} ${event}`);
+  const send = (): void => {
     if (mode === "ask") {
       socket.send("?");
     }
   };
-  socket.on("open", ask);
+  note("asks");
+  socket.on("open", send);
   socket.on("message", (message) => {
-    note(message.toString());
-    next = setTimeout(ask, 1000);
+    note(`gets ${message.toString()}`);
+    clearTimeout(next);
+    next = setTimeout(() => {
+      note("asks");
+      send();
+    }, interval);
   });
   socket.on("error", (error) => (failure = error.message));
   socket.on("close", (code) => {
-    note(`!${failure ?? `close event with code ${code}`}`);
+    note(`fails ${failure ?? `close event with code ${code}`}`);
     clearTimeout(next);
     setTimeout(connect, 100, id);
   });
 }
 
 for (let id = 0; id < Number(count); id++) {
-  setTimeout(connect, Math.random() * 1000, id);
+  setTimeout(connect, Math.random() * interval, id);
 }

@@ -1,4 +1,4 @@
-"""A worker for TestStuck. Like a consumer of a queue, it has no clients, and a thread of its own serves its metrics.
+"""A worker. Like a consumer of a queue, it has no clients, and a thread of its own serves its metrics.
 
 Its queue is never empty. SIGUSR2 makes the current job hang.
 """

@@ -1,38 +1,94 @@
-// A Node server for the harm suite. Each answer is the name of its pod. Below /connection/, the client's port follows.
+// A Node server for HTTP and WebSocket. README.md explains its answers and its faults.
 //
-//	node server.js PORT CONTROL-PORT MILLISECONDS
+//	PROCESSES  With more than one, it runs as a Node cluster.
+//	COST       How many milliseconds each POST occupies the event loop.
+//	LONG_POLL  The address of a Redis on which it keeps a BLPOP open.
 //
-// Each POST occupies the event loop for MILLISECONDS. On the control port, PUT /pause/N stops the event loop for
-// N milliseconds. Its answer comes first, and says when the pause begins.
-import { createServer } from "node:http";
+// The ports 9090 and 9091 serve the same as 8080. Port 9092 appends lines to the file $SCRATCH/stored.
+import cluster from "node:cluster";
+import { appendFileSync, existsSync, readFileSync, watch } from "node:fs";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
+import { connect, createServer as createTCPServer } from "node:net";
 import { hostname } from "node:os";
+import { createInterface } from "node:readline";
+import { WebSocketServer } from "ws";
 
-const [port = 8080, controlPort = 8081, cost = 0] = process.argv.slice(2).map(Number);
-const name = hostname();
-const neverNotified = new Int32Array(new SharedArrayBuffer(4));
+const { FAULTS = "", SCRATCH = "", PROCESSES = "1", COST = "0", LONG_POLL } = process.env;
+const name = Number(PROCESSES) > 1 ? `${hostname()}/${process.pid}` : hostname();
+const delays: Record<string, number> = { "/poll": 20_000, "/unread": 15_000 };
+let isDraining = false;
+// A cold server is slow at first, as a JVM is.
+let coldRequests = existsSync(`${SCRATCH}/cold`) ? 400 : 0;
 
 // Blocks like a synchronous call. It uses no CPU time, so that many busy pods fit on one machine.
 function blockEventLoop(milliseconds: number): void {
-  Atomics.wait(neverNotified, 0, 0, milliseconds);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds);
 }
 
-const server = createServer((request, response) => {
-  request.resume().on("end", () => {
-    if (request.method === "POST") {
-      blockEventLoop(cost);
-    }
-    response.end(request.url?.startsWith("/connection/") ? `${name} ${request.socket.remotePort}` : name);
-  });
-});
-// By default, Node closes idle connections after 5 s. The tests would count that as a failure.
-server.keepAliveTimeout = 0;
-server.listen(port);
+function applyFault(text: string): void {
+  const [fault, milliseconds] = text.split(" ");
+  isDraining = fault === "draining";
+  if (fault === "pause" || fault === "deadlock") {
+    blockEventLoop(Number(milliseconds ?? Infinity));
+  }
+  while (fault === "spin") {
+    Math.random();
+  }
+}
 
-createServer((request, response) => {
-  const milliseconds = Number(/^\/pause\/(\d+)(\?|$)/.exec(request.url ?? "")?.[1]);
-  if (request.method !== "PUT" || Number.isNaN(milliseconds)) {
-    response.writeHead(404).end("use PUT /pause/MILLISECONDS");
+// Calls send now, and then once a second until the connection closes.
+function push(connection: NodeJS.EventEmitter, send: () => void): void {
+  send();
+  const timer = setInterval(send, 1000);
+  connection.on("close", () => clearInterval(timer));
+}
+
+function serve(request: IncomingMessage, response: ServerResponse): void {
+  if (request.url === "/events") {
+    push(response, () => response.write(`${name}\n`));
     return;
   }
-  response.end(JSON.stringify({ began: new Date(), milliseconds }), () => blockEventLoop(milliseconds));
-}).listen(controlPort);
+  const answer = (): void => {
+    if (request.method === "POST") {
+      blockEventLoop(coldRequests-- > 0 ? 80 : Number(COST));
+    }
+    response.statusCode = isDraining && request.url === "/" ? 503 : 200;
+    response.end(name);
+  };
+  setTimeout(() => request.resume().on("end", answer), delays[request.url ?? ""] ?? 0);
+}
+
+function listen(): void {
+  for (const port of [9091, 9090, 8080]) {
+    // By default, Node closes idle connections after 5 s. The cases would count them as broken.
+    const server = createServer({ keepAliveTimeout: 0 }, serve).listen(port);
+    new WebSocketServer({ server }).on("connection", (socket, request) => {
+      socket.on("message", () => socket.send(name)).on("error", console.error);
+      if (request.url === "/listen") {
+        push(socket, () => socket.send(name));
+      }
+    });
+  }
+  createTCPServer((socket) => {
+    socket.write(`${name}\n`);
+    createInterface(socket)
+      .on("line", (line) => appendFileSync(`${SCRATCH}/stored`, `${line}\n`))
+      .on("error", console.error);
+  }).listen(9092);
+}
+
+if (Number(PROCESSES) > 1 && cluster.isPrimary) {
+  for (let i = 0; i < Number(PROCESSES); i++) {
+    cluster.fork();
+  }
+} else {
+  watch(FAULTS, (_event, file) => {
+    if (file === name.replace("/", "@")) {
+      applyFault(readFileSync(`${FAULTS}/${file}`, "utf8"));
+    }
+  });
+  if (LONG_POLL) {
+    connect(8080, LONG_POLL).write("BLPOP jobs 0\r\n");
+  }
+  listen();
+}

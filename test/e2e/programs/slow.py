@@ -1,5 +1,4 @@
-"""Clients with slow requests, which Rollcall must not take for stuck ones. They print the lines that
-service.ParseRequests reads.
+"""Clients with slow requests, which Rollcall must not take for stuck ones. README.md explains what they print.
 
     slow.py http|redis|psycopg IP:PORT VICTIM
 
@@ -32,7 +31,7 @@ def trickle() -> Iterator[bytes]:
 
 def http_session(path: str, body: Callable[[], bytes | Iterator[bytes]], host: str, port: int) -> Session:
     with closing(HTTPConnection(host, port)) as connection:
-        yield post(connection, "/", b"order")
+        yield post(connection, "/work", b"order")
         while True:
             yield post(connection, path, body())
 
@@ -62,7 +61,7 @@ def psycopg_session(host: str, port: int) -> Session:
 
 SESSIONS: dict[str, list[Callable[[str, int], Session]]] = {
     "http": [
-        partial(http_session, "/", trickle),
+        partial(http_session, "/work", trickle),
         partial(http_session, "/unread", lambda: bytes(1 << 20)),
         partial(http_session, "/poll", lambda: b""),
     ],
@@ -71,23 +70,22 @@ SESSIONS: dict[str, list[Callable[[str, int], Session]]] = {
 }
 
 
-def is_beside(victim: str, answer: str) -> bool:
-    server = answer.split()[0]
+def is_beside(victim: str, server: str) -> bool:
     pod, slash, _ = victim.partition("/")
     return server != victim and (not slash or server.startswith(pod + slash))
 
 
 def run(client: int, connect: Callable[[], Session], victim: str) -> None:
-    start = time.time()
+    note(client, "asks")
     try:
         while not is_beside(victim, answer := next(session := connect())):
             session.close()
         while True:
-            note(client, start, answer)
-            start = time.time()
+            note(client, f"gets {answer}")
+            note(client, "asks")
             answer = next(session)
-    except Exception as error:  # The test reports whatever the library raises.
-        note(client, start, describe(error))
+    except Exception as error:  # The case reports whatever the library raises.
+        note(client, describe(error))
 
 
 def main(library: str, address: str, victim: str) -> None:

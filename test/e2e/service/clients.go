@@ -2,173 +2,92 @@ package service
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
+	"io"
+	"log"
 	"math/rand/v2"
-	"net"
-	"net/http"
 	"sync"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-const (
-	// maxReconnectJitter limits the random time that a client waits before it reconnects.
-	maxReconnectJitter = time.Second
-	// dialTimeout is the same as the default of net/http.
-	dialTimeout = 30 * time.Second
-)
-
-// ClientsConfig configures the clients of a service.
+// ClientsConfig configures RunClients.
 type ClientsConfig struct {
-	Protocol Protocol
-	// Address is the host:port of the service.
-	Address string
-	// Count is the number of clients. StartsPerSecond is how many of them start each second.
-	Count, StartsPerSecond int
-	// RequestInterval is the time between two requests of a client. A slow answer delays the next request.
-	RequestInterval time.Duration
-	// WorkUnitsPerAnswer is the amount of CPU work that the server does for each HTTP answer. Zero selects
-	// the default.
-	WorkUnitsPerAnswer int
-	// ControlListener is a listener for HTTP. The path /clients returns what the clients have recorded.
-	ControlListener net.Listener
+	// Kind is a key of clientKinds. Address is the ip:port of the server.
+	Kind, Address string
+	// Path is the path of the kinds post and fresh.
+	Path  string
+	Count int
+	// Interval is the mean time between two requests of a client. With 0, each client sends one request at once.
+	Interval time.Duration
+	// Backoff is how long a client waits after a failure.
+	Backoff time.Duration
 }
 
-func (c *ClientsConfig) validate() error {
-	switch {
-	case c.Address == "" || c.ControlListener == nil:
-		return errors.New("address and control are required")
-	case c.Count <= 0 || c.StartsPerSecond <= 0 || c.RequestInterval <= 0:
-		return fmt.Errorf("count is %d, perSecond %d and every %s: all must be above 0", c.Count, c.StartsPerSecond, c.RequestInterval)
-	case c.WorkUnitsPerAnswer < 0 || c.WorkUnitsPerAnswer > 0 && c.Protocol != HTTP:
-		return fmt.Errorf("units is %d: it must not be negative, and only %s supports it", c.WorkUnitsPerAnswer, HTTP)
-	}
-	return c.Protocol.validate()
+// clientKinds are the ways to use a server. Each function serves one client until an error, or until ctx ends.
+var clientKinds = map[string]func(*client, context.Context) error{
+	"post": (*client).postOnOneConnection, "fresh": (*client).postOnNewConnections, "events": (*client).readEvents, "write": (*client).writeRecords,
+	"http": (*client).useNetHTTP, "grpc": (*client).useGRPC, "dns": (*client).lookUpOnNewSockets, "dns-socket": (*client).lookUpOnOneSocket,
 }
 
-// protocolClient is a client for one of the protocols.
-type protocolClient interface {
-	openSession(ctx context.Context) (clientSession, error)
-	close()
-}
-
-// clientSession is a series of requests. For gRPC and WebSocket, it is one stream to one server.
-type clientSession interface {
-	// sendRequest sends a request, and returns the name of the pod that answered.
-	sendRequest(ctx context.Context) (pod string, err error)
-	// done returns a channel that is closed when the server ends the session. The channel is nil if the
-	// client can detect that only by sending a request.
-	done() <-chan struct{}
-	end()
-}
-
-// RunClients runs the clients until ctx ends. Then it closes the control listener.
-func RunClients(ctx context.Context, c ClientsConfig) error {
-	if err := c.validate(); err != nil {
-		return err
+// RunClients runs clients until ctx ends. It prints their events to out, as programs/README.md describes.
+func RunClients(ctx context.Context, out io.Writer, cfg ClientsConfig) error {
+	use, ok := clientKinds[cfg.Kind]
+	if !ok {
+		return fmt.Errorf("there is no kind of client %q", cfg.Kind)
 	}
-	if c.WorkUnitsPerAnswer == 0 {
-		c.WorkUnitsPerAnswer = defaultWorkUnits
-	}
-	recorders, clients := make([]*clientRecorder, c.Count), make([]protocolClient, c.Count)
-	for i := range recorders {
-		recorders[i] = newClientRecorder(i)
-		var err error
-		if clients[i], err = c.newClient(&trackingDialer{dialer: net.Dialer{Timeout: dialTimeout}, recorder: recorders[i]}); err != nil {
-			return err
-		}
-	}
-	return runUntilFirstExit(ctx, func(ctx context.Context) error { return serveHTTP(ctx, c.ControlListener, clientsHandler(recorders)) }, func(ctx context.Context) error {
-		var wg sync.WaitGroup
-		for i, r := range recorders {
-			wg.Go(func() {
-				if sleep(ctx, time.Duration(i)*time.Second/time.Duration(c.StartsPerSecond)) == nil {
-					r.runClient(ctx, clients[i], c.RequestInterval)
+	logger := log.New(out, "", 0)
+	var all sync.WaitGroup
+	for id := range cfg.Count {
+		c := &client{ClientsConfig: cfg, id: id, log: logger}
+		all.Go(func() {
+			for wait := rand.N(cfg.Interval + 1); timing.Sleep(ctx, wait) == nil; wait = cfg.Backoff {
+				if err := use(c, ctx); err != nil && ctx.Err() == nil {
+					c.note("fails", err)
 				}
-			})
-		}
-		wg.Wait()
-		return nil
-	})
-}
-
-func (c *ClientsConfig) newClient(dialer *trackingDialer) (protocolClient, error) {
-	switch c.Protocol {
-	case GRPC:
-		return newGRPCStreamClient(dialer, c.Address)
-	case WebSocket:
-		return newWebSocketClient(dialer, c.Address), nil
-	default:
-		return newHTTPGetClient(dialer, c.Address, c.WorkUnitsPerAnswer), nil
+				if cfg.Interval == 0 {
+					return
+				}
+			}
+		})
 	}
+	all.Wait()
+	return nil
 }
 
-// clientsHandler serves the clients' records at /clients.
-func clientsHandler(recorders []*clientRecorder) http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /clients", func(rw http.ResponseWriter, _ *http.Request) {
-		all := make([]ClientRecord, len(recorders))
-		for i, r := range recorders {
-			all[i] = r.snapshot()
-		}
-		rw.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(rw).Encode(all)
-	})
-	return mux
+type client struct {
+	ClientsConfig
+	id  int
+	log *log.Logger
+	// records counts the records that the client has written.
+	records int
 }
 
-// runClient runs one client until ctx ends. After a failure, the client starts a new session.
-func (r *clientRecorder) runClient(ctx context.Context, s protocolClient, interval time.Duration) {
-	defer s.close()
+func (c *client) note(event ...any) {
+	c.log.Println(append([]any{time.Now().UnixMilli(), c.id}, event...)...)
+}
+
+// nextDelay returns the time until the next request.
+func (c *client) nextDelay() time.Duration { return c.Interval/2 + rand.N(c.Interval+1) }
+
+// repeat sends requests until ctx ends. ask returns the name of the server.
+func (c *client) repeat(ctx context.Context, ask func() (string, error)) error {
 	for {
-		err := r.runSession(ctx, s, interval)
-		if ctx.Err() != nil {
-			return
+		c.note("asks")
+		server, err := ask()
+		wait := c.nextDelay()
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil:
+			c.note("fails", err)
+			wait = c.Backoff
+		default:
+			c.note("gets", server)
 		}
-		r.recordFailure(time.Now(), err)
-		if sleep(ctx, rand.N(maxReconnectJitter)) != nil {
-			return
+		if c.Interval == 0 || timing.Sleep(ctx, wait) != nil {
+			return ctx.Err()
 		}
-	}
-}
-
-// runSession sends requests until one fails.
-func (r *clientRecorder) runSession(ctx context.Context, s protocolClient, interval time.Duration) error {
-	r.recordRequest(time.Now())
-	c, err := s.openSession(ctx)
-	if err != nil {
-		return err
-	}
-	defer c.end()
-	for {
-		began := time.Now()
-		r.recordRequest(began)
-		pod, err := c.sendRequest(ctx)
-		if err != nil {
-			return err
-		}
-		r.recordAnswer(time.Now(), pod)
-		next := time.NewTimer(interval - time.Since(began))
-		select {
-		case <-ctx.Done():
-		case <-c.done():
-		case <-next.C:
-		}
-		next.Stop()
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
 	}
 }

@@ -18,7 +18,7 @@ type upstreamService struct {
 func newUpstreamService(address string) *upstreamService {
 	return &upstreamService{
 		client: http.Client{Timeout: time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 64}},
-		url:    "http://" + address + "/?units=0",
+		url:    "http://" + address + "/",
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 const (
@@ -17,7 +19,7 @@ const (
 	maxBatchSize = 4
 	// healthCheckDuration is how long the health check takes.
 	healthCheckDuration = 150 * time.Millisecond
-	// slowdownFactor is how many times longer everything takes in ModeSlow.
+	// slowdownFactor is how many times longer everything takes during FaultSlow.
 	slowdownFactor = 10
 )
 
@@ -40,20 +42,20 @@ type inferenceRequest struct {
 }
 
 // run generates tokens until ctx ends.
-func (e *inferenceEngine) run(ctx context.Context) error {
+func (e *inferenceEngine) run(ctx context.Context) {
 	for {
-		mode, changed := e.worker.currentMode()
+		fault, changed := e.worker.currentFault()
 		interval := tokenInterval
-		if mode == ModeSlow {
+		if fault == FaultSlow {
 			interval *= slowdownFactor
 		}
 		tick := time.After(interval)
-		if mode == ModeDeadlocked {
+		if fault == FaultDeadlock {
 			tick = nil
 		}
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-changed:
 		case <-tick:
 			e.generateTokens()
@@ -87,7 +89,7 @@ func (e *inferenceEngine) generateTokens() {
 // handler serves the requests, the health check and the metrics.
 func (e *inferenceEngine) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", func(rw http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("POST /work", func(rw http.ResponseWriter, r *http.Request) {
 		g := &inferenceRequest{ctx: r.Context(), remainingTokens: tokensPerAnswer, done: make(chan struct{})}
 		e.mu.Lock()
 		e.queue = append(e.queue, g)
@@ -99,12 +101,12 @@ func (e *inferenceEngine) handler() http.Handler {
 			panic(http.ErrAbortHandler)
 		}
 	})
-	mux.HandleFunc("GET /health", func(_ http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("GET /{$}", func(_ http.ResponseWriter, r *http.Request) {
 		duration := healthCheckDuration
-		if mode, _ := e.worker.currentMode(); mode == ModeSlow {
+		if fault, _ := e.worker.currentFault(); fault == FaultSlow {
 			duration *= slowdownFactor
 		}
-		_ = sleep(r.Context(), duration)
+		_ = timing.Sleep(r.Context(), duration)
 	})
 	mux.HandleFunc("GET /metrics", func(rw http.ResponseWriter, _ *http.Request) {
 		e.mu.Lock()

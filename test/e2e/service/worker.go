@@ -3,168 +3,122 @@ package service
 import (
 	"context"
 	"crypto/sha256"
-	"fmt"
 	"net"
-	"runtime"
+	"os"
 	"sync"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// ServerMode is how a server behaves.
-type ServerMode string
-
-// The modes of a server.
+// The faults of a server.
 const (
-	// ModeHealthy answers everything.
-	ModeHealthy ServerMode = "well"
-	// ModeDeadlocked accepts connections and requests, but never answers.
-	ModeDeadlocked ServerMode = "deadlocked"
-	// ModeNotAccepting accepts no new connections. The existing ones still work.
-	ModeNotAccepting ServerMode = "not-accepting"
-	// ModeSlow answers everything late.
-	ModeSlow ServerMode = "slow"
+	// FaultDeadlock reads requests and health checks, and answers none.
+	FaultDeadlock = "deadlock"
+	// FaultLocked is the same, but the health check passes.
+	FaultLocked = "locked"
+	// FaultNotAccepting accepts no new connections. The existing ones still work.
+	FaultNotAccepting = "not-accepting"
+	// FaultSlow answers everything after slowAnswerDelay.
+	FaultSlow = "slow"
+	// FaultHeavy needs heavyWorkTime of CPU time for each answer.
+	FaultHeavy = "heavy"
 )
 
-// worker does the CPU work for every answer, including answers to probes. Depending on the mode, it also
-// delays or blocks answers to simulate a faulty server.
+const slowAnswerDelay, heavyWorkTime = 5 * time.Second, 5 * time.Millisecond
+
+// worker makes each answer wait as the current fault demands.
 type worker struct {
-	slowAnswerDelay time.Duration
-	hashInput       []byte // One unit of work computes the hash of this data.
-	// upstream is called for each request before the server answers. It is nil if the server has no upstream
-	// service.
+	// upstream must answer before the server does. It may be nil.
 	upstream *upstreamService
+	// heavyHashes is how many hashes take heavyWorkTime.
+	heavyHashes int
 
-	mu          sync.Mutex
-	mode        ServerMode
-	modeChanged chan struct{} // closed when mode changes
-	workFactor  int           // multiplies the work for each answer
+	mu      sync.Mutex
+	fault   string
+	changed chan struct{} // closed when fault changes
 }
 
-func newWorker(slow time.Duration) *worker {
-	return &worker{slowAnswerDelay: slow, hashInput: make([]byte, 64<<10), mode: ModeHealthy, modeChanged: make(chan struct{}), workFactor: 1}
-}
+var hashInput = make([]byte, 64<<10)
 
-func (w *worker) currentMode() (ServerMode, <-chan struct{}) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.mode, w.modeChanged
-}
-
-func (w *worker) setMode(m ServerMode) error {
-	switch m {
-	case ModeHealthy, ModeDeadlocked, ModeNotAccepting, ModeSlow:
-	default:
-		return fmt.Errorf("the mode %q is unknown: use %s, %s, %s or %s", m, ModeHealthy, ModeDeadlocked, ModeNotAccepting, ModeSlow)
+func newWorker() *worker {
+	quickest := time.Hour
+	for range 50 {
+		began := time.Now()
+		_ = sha256.Sum256(hashInput)
+		quickest = min(quickest, time.Since(began))
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.mode = m
-	close(w.modeChanged)
-	w.modeChanged = make(chan struct{})
-	return nil
+	return &worker{heavyHashes: int(heavyWorkTime / max(quickest, time.Microsecond)), changed: make(chan struct{})}
 }
 
-const maxWorkFactor = 1000
-
-// setWorkFactor sets the factor by which the work for each answer is multiplied.
-func (w *worker) setWorkFactor(times int) error {
-	if times < 1 || times > maxWorkFactor {
-		return fmt.Errorf("times is %d: it must be from 1 to %d", times, maxWorkFactor)
-	}
+func (w *worker) currentFault() (string, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.workFactor = times
-	return nil
+	return w.fault, w.changed
 }
 
-func (w *worker) currentWorkFactor() int {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.workFactor
-}
-
-// doWork does the given units of work, and returns when the mode allows the server to send the answer.
-func (w *worker) doWork(ctx context.Context, units int) error {
-	late := time.NewTimer(w.slowAnswerDelay)
-	defer late.Stop()
-	for range units * w.currentWorkFactor() {
-		if err := ctx.Err(); err != nil {
-			return err
+// followFaultFile applies the fault that a file names, until ctx ends.
+func (w *worker) followFaultFile(ctx context.Context, path string) {
+	for timing.Sleep(ctx, 100*time.Millisecond) == nil {
+		fault, _ := os.ReadFile(path) // without the file, there is no fault
+		w.mu.Lock()
+		if string(fault) != w.fault {
+			close(w.changed)
+			w.fault, w.changed = string(fault), make(chan struct{})
 		}
-		_ = sha256.Sum256(w.hashInput)
+		w.mu.Unlock()
 	}
+}
+
+func (w *worker) checkHealth(ctx context.Context) error {
+	if fault, _ := w.currentFault(); fault == FaultLocked {
+		return nil
+	}
+	return w.work(ctx)
+}
+
+// work returns when the server may answer.
+func (w *worker) work(ctx context.Context) error {
 	if err := w.upstream.waitForAnswer(ctx); err != nil {
 		return err
 	}
 	for {
-		mode, changed := w.currentMode()
-		var delayed <-chan time.Time
-		switch mode {
-		case ModeDeadlocked:
-		case ModeSlow:
-			delayed = late.C
+		switch fault, changed := w.currentFault(); fault {
+		case FaultDeadlock, FaultLocked:
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-changed:
+			}
+		case FaultSlow:
+			return timing.Sleep(ctx, slowAnswerDelay)
+		case FaultHeavy:
+			for i := 0; i < w.heavyHashes && ctx.Err() == nil; i++ {
+				_ = sha256.Sum256(hashInput)
+			}
+			return ctx.Err()
 		default:
 			return nil
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-delayed:
-			return nil
-		case <-changed:
-		}
 	}
 }
 
-// maxCPUBurstDuration is the longest burst of CPU load.
-const maxCPUBurstDuration = 10 * time.Second
-
-// burnCPU uses all CPUs of the process for the given time, so answers become slower.
-func (w *worker) burnCPU(ctx context.Context, duration time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, duration)
-	defer cancel()
-	var wg sync.WaitGroup
-	for range runtime.GOMAXPROCS(0) {
-		wg.Go(func() {
-			for ctx.Err() == nil {
-				_ = sha256.Sum256(w.hashInput)
-			}
-		})
-	}
-	wg.Wait()
-}
-
-// gatedListener is a listener that returns no connections in ModeNotAccepting.
+// gatedListener returns no connections during FaultNotAccepting.
 type gatedListener struct {
 	net.Listener
-	worker    *worker
-	closeOnce sync.Once
-	closed    chan struct{}
+	worker *worker
+	done   <-chan struct{}
 }
 
-// Accept waits for a connection. If the mode is ModeNotAccepting when one arrives, Accept keeps it until the mode
-// changes.
-func (g *gatedListener) Accept() (net.Conn, error) {
+// Accept waits for a connection, and keeps it for as long as the fault lasts.
+func (g gatedListener) Accept() (net.Conn, error) {
 	conn, err := g.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	for {
-		mode, changed := g.worker.currentMode()
-		if mode != ModeNotAccepting {
-			return conn, nil
-		}
+	for fault, changed := g.worker.currentFault(); err == nil && fault == FaultNotAccepting; fault, changed = g.worker.currentFault() {
 		select {
-		case <-g.closed:
-			conn.Close()
-			return nil, net.ErrClosed
+		case <-g.done:
+			return conn, nil
 		case <-changed:
 		}
 	}
-}
-
-// Close closes the listener and ends a waiting Accept.
-func (g *gatedListener) Close() error {
-	g.closeOnce.Do(func() { close(g.closed) })
-	return g.Listener.Close()
+	return conn, err
 }

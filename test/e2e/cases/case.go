@@ -1,0 +1,74 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// testCase is a program, its clients, a fault, and what the clients may see. It runs in a namespace that Rollcall
+// watches, and at the same time in a twin that Rollcall ignores.
+type testCase struct {
+	name string
+	// isQuick is true for the cases of `make e2e`.
+	isQuick bool
+	// isHeavy is true if the case would take the processors from others, or is sensitive to their load.
+	isHeavy bool
+	needs   installation
+	// server is the Deployment web. others start before it, and have no Presence of the case.
+	server server
+	others []server
+	// presence is how Rollcall watches web. The zero value is the README's Presence.
+	presence protection
+	clients  []clients
+	// rivals are more copies, which something else than Rollcall protects.
+	rivals []rival
+	// prepare changes the cluster before the pods start. prelude happens after the clients have started, and
+	// isn't scored. Both may be nil.
+	prepare func(context.Context, *attempt) error
+	prelude step
+	fault   fault
+	// watch is how long the clients are scored after the fault's steps have ended.
+	watch time.Duration
+	// extraTime is about how long the prelude and the fault's steps take, if that is long. It only plans the batches.
+	extraTime time.Duration
+	// spareFailovers is how many Failovers the pods without a fault may get.
+	spareFailovers int
+	want           []expectation
+}
+
+// allCases returns the table.
+func allCases() []testCase {
+	return slices.Concat(installationCases, workingPodCases, hungPodCases, hungProcessCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
+}
+
+// runsAlone reports whether a case needs the whole cluster.
+func (c *testCase) runsAlone() bool {
+	return c.isHeavy || c.prepare != nil || c.fault.chooseNode != nil || c.needs.isChangedByCase()
+}
+
+// expectations returns those of the case, and the one that all cases have.
+func (c *testCase) expectations() []expectation {
+	return append([]expectation{noNeedlessFailover(c.spareFailovers)}, c.want...)
+}
+
+// A rival is another way to protect a Service.
+type rival struct {
+	name, text string
+	change     func(*testCase)
+}
+
+var (
+	haproxyRival = rival{"haproxy", "HAProxy, check every 1 s, `fall 2`, `shutdown-sessions`", func(c *testCase) {
+		c.clients = slices.Clone(c.clients)
+		for i := range c.clients {
+			c.clients[i].route = throughStrictHAProxy
+		}
+	}}
+	livenessRival = rival{"liveness", "liveness probe with its defaults", func(c *testCase) {
+		c.server = c.server.with(`livenessProbe: {httpGet: {port: app}}`)
+	}}
+	fastLivenessRival = rival{"fast-liveness", "liveness probe every 1 s, 2 failures", func(c *testCase) {
+		c.server = c.server.with(`livenessProbe: {httpGet: {port: app}, periodSeconds: 1, failureThreshold: 2}`)
+	}}
+)

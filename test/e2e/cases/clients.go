@@ -1,0 +1,119 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+)
+
+// clients is a group of clients of the same kind.
+type clients struct {
+	// text names the kind in the tables.
+	text string
+	// script starts the group. It gets $ADDRESS, $COUNT and $EVERY, in seconds.
+	script string
+	count  int
+	// every is the mean time between two requests of a client. The default is a second.
+	every time.Duration
+	// serverName is the server that they use. The default is web, on port 8080.
+	serverName string
+	port       int
+	route      route
+	// keepsConnection is true if each client has one connection for all its requests.
+	keepsConnection bool
+	// isStream is true if the server sends without being asked.
+	isStream bool
+	// isSlow is true if the requests are meant to take long. Their waits aren't scored.
+	isSlow bool
+	// startsWithFault is true for clients that need to know the victim. They get $VICTIM and $VICTIM_IP.
+	startsWithFault bool
+}
+
+// route is how clients reach their server. The zero value is the Service's cluster IP.
+type route int
+
+const (
+	// throughNodePort is from outside the nodes.
+	throughNodePort route = iota + 1
+	// throughNginx leads to the Service. Both kinds of HAProxy connect straight to the pods.
+	throughNginx
+	throughHAProxy
+	throughStrictHAProxy
+	straightToVictim
+)
+
+func (c clients) interval() time.Duration { return cmp.Or(c.every, time.Second) }
+
+func (c clients) each(interval time.Duration) clients { c.every = interval; return c }
+func (c clients) of(serverName string) clients        { c.serverName = serverName; return c }
+func (c clients) onPort(port int) clients             { c.port = port; return c }
+
+func (c clients) through(r route, text string) clients {
+	c.route, c.text = r, c.text+" through "+text
+	return c
+}
+
+// withFlags adds flags of `service ask`.
+func (c clients) withFlags(flags string) clients { c.script += " " + flags; return c }
+
+func goClients(text, kind string, count int) clients {
+	return clients{text: text, count: count, script: `"$PROGRAMS/service" ask -address "$ADDRESS" -count "$COUNT" -every "${EVERY}s" -kind ` + kind}
+}
+
+func (c clients) keeping() clients   { c.keepsConnection = true; return c }
+func (c clients) streaming() clients { c.keepsConnection, c.isStream = true, true; return c }
+
+func keptAlive(count int) clients { return goClients("kept-alive POSTs", "post", count).keeping() }
+func fresh(count int) clients     { return goClients("POSTs on new connections", "fresh", count) }
+func events(count int) clients    { return goClients("streams of events", "events", count).streaming() }
+func netHTTP(count int) clients   { return goClients("Go `net/http`", "http", count).keeping() }
+func grpcGo(count int) clients    { return goClients("grpc-go", "grpc", count).keeping() }
+func dns(count int) clients       { return goClients("DNS, a socket for each lookup", "dns", count) }
+func dnsSocket(count int) clients { return goClients("DNS, one socket", "dns-socket", count) }
+
+// writers send records that the server doesn't confirm. They need a Node server that serves port 9092.
+func writers(count int) clients {
+	return goClients("unconfirmed writes", "write", count).streaming().onPort(9092).each(200 * time.Millisecond)
+}
+
+// reports are requests that occupy a Python worker for 3 s.
+func reports(count int) clients {
+	c := goClients("POSTs of 3 s", "fresh -path /block/3", count).each(12 * time.Second)
+	c.isSlow = true
+	return c
+}
+
+// longRequests reach the victim when the fault begins. Each occupies a Python worker for the given time.
+func longRequests(count int, duration time.Duration) clients {
+	c := goClients(fmt.Sprintf("one POST of %.0f s", duration.Seconds()), fmt.Sprintf("fresh -path /block/%g -every 0s", duration.Seconds()), count)
+	c.route, c.isSlow, c.startsWithFault = straightToVictim, true, true
+	return c
+}
+
+func webSockets(count int) clients {
+	return clients{text: "Node `ws`", count: count, script: `node "$PROGRAMS/clients.js" ask "$ADDRESS" "$COUNT" "$EVERY"`}.keeping()
+}
+
+func listeningWebSockets(count int) clients {
+	return clients{text: "Node `ws`, only listening", count: count, script: `node "$PROGRAMS/clients.js" listen "$ADDRESS" "$COUNT" "$EVERY"`}.streaming()
+}
+
+func javaHTTP(count int) clients {
+	const java = "java -XX:-UseContainerSupport -XX:-UsePerfData -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
+	return clients{text: "Java `HttpClient`", count: count, script: java + ` -cp "$PROGRAMS" Clients "$ADDRESS" "$COUNT"`}.keeping()
+}
+
+// python returns clients of a library that programs/clients.py knows.
+func python(library string, count int) clients {
+	return clients{text: "Python " + library, count: count, script: `/usr/bin/python3 "$PROGRAMS/clients.py" ` + library + ` "$ADDRESS" "$COUNT" "$EVERY"`}.keeping()
+}
+
+// pythonPools returns clients that share the pools of a library.
+func pythonPools(library string, count int) clients {
+	return clients{text: "pools of Python " + library, count: count, script: `/usr/bin/python3 "$PROGRAMS/pools.py" ` + library + ` "$ADDRESS" "$COUNT" "$EVERY"`}
+}
+
+// slowNeighbours upload slowly or poll, on a working server next to the victim. Rollcall must not take them for stuck.
+func slowNeighbours(library string) clients {
+	return clients{text: "slow requests", script: `/usr/bin/python3 "$PROGRAMS/slow.py" ` + library + ` "$ADDRESS" "$VICTIM"`, isSlow: true, startsWithFault: true}.keeping()
+}

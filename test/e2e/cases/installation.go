@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// installation is how Rollcall is installed.
+type installation string
+
+const (
+	asInReadme   installation = ""
+	notInstalled installation = "none"
+	// withExtras are the Helm values with which Rollcall may restart pods, and watches all Services.
+	withExtras installation = "controller.evictServers=true,controller.watchServices=true"
+	// lastRelease is the chart and the image that hack/e2e has built in bin/e2e-release.
+	lastRelease installation = "released"
+	// unknownInstallation must be replaced before the next case.
+	unknownInstallation installation = "unknown"
+)
+
+// rank is the order in which the installations get their turn.
+func (i installation) rank() int {
+	return slices.Index([]installation{notInstalled, asInReadme, withExtras, lastRelease}, i)
+}
+
+// isChangedByCase reports whether the cases that begin with this installation install or upgrade Rollcall.
+func (i installation) isChangedByCase() bool { return i == notInstalled || i == lastRelease }
+
+// install replaces the installation if it isn't the wanted one. It uses the README's command.
+func (c *cluster) install(ctx context.Context, want installation) error {
+	if c.installed == want {
+		return nil
+	}
+	if c.installed != notInstalled {
+		if err := c.run(ctx, "helm uninstall rollcall -n %[1]s --wait && kubectl delete namespace %[1]s && kubectl delete crd presences.rollcall.dev failovers.rollcall.dev", systemNamespace); err != nil {
+			return err
+		}
+	}
+	if c.installed = want; want == notInstalled {
+		return nil
+	}
+	command, err := c.codeOnPage("README.md", "helm install ")
+	if err != nil {
+		return err
+	}
+	if want == lastRelease {
+		return c.run(ctx, "cd bin/e2e-release && %s --set image.tag=released", command)
+	}
+	for _, values := range []string{string(want), c.helmValues} {
+		if values != "" {
+			command += " --set " + quote(values)
+		}
+	}
+	return c.run(ctx, "%s", command)
+}
+
+// startUpgrade begins to upgrade the last release to this checkout. It doesn't wait for the new pods.
+func startUpgrade(ctx context.Context, s *side) error {
+	s.installed = unknownInstallation
+	return s.run(ctx, "helm upgrade rollcall charts/rollcall -n %s --set profile=small", systemNamespace)
+}
+
+// waitForUpgrade waits until all of Rollcall's pods are new.
+func waitForUpgrade(ctx context.Context, s *side) error {
+	return s.run(ctx, "kubectl rollout status statefulsets,daemonsets -n %s --timeout %v", systemNamespace, startLimit)
+}
+
+// waitUntilHealthy waits until Rollcall could act on any fault, and is done with earlier ones.
+func (c *cluster) waitUntilHealthy(ctx context.Context) error {
+	return await(ctx, "Rollcall to be healthy", startLimit, func() error {
+		var presences v1alpha1.PresenceList
+		var pods corev1.PodList
+		if err := errors.Join(c.api.List(ctx, &presences, client.InNamespace(systemNamespace)), c.api.List(ctx, &pods, client.InNamespace(systemNamespace))); err != nil {
+			return err
+		}
+		errs := []error{unless(len(presences.Items) == 2, "there are %d Presences", len(presences.Items))}
+		for _, p := range presences.Items {
+			errs = append(errs, unless(meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionHealthy) && p.Status.Reason == "", "Presence %s has the reason %s", p.Name, p.Status.Reason))
+		}
+		for _, p := range pods.Items {
+			errs = append(errs, unless(isReady(&p) || p.Status.Phase == corev1.PodSucceeded, "pod %s isn't ready", p.Name))
+		}
+		return errors.Join(errs...)
+	})
+}

@@ -1,0 +1,112 @@
+// Command cases judges Rollcall by what real clients see. hack/e2e starts it on the lab.
+//
+// A case is a program, its clients, a fault and expectations: see the files table_*.go. It runs in a namespace that
+// Rollcall watches, and at the same time in a twin that Rollcall ignores. Light cases share the cluster.
+//
+// known_failures.txt lists the expectations that don't hold today. The run fails if another one doesn't hold, or if
+// a listed one does. A case that the machine has disturbed is repeated, and never passes.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
+	"github.com/rollcall-dev/rollcall/test/results"
+)
+
+var (
+	onlyQuick  = flag.Bool("quick", false, "run only the cases of `make e2e`")
+	list       = flag.Bool("list", false, "only list the cases")
+	outputDir  = flag.String("o", "bin/e2e/cases", "`directory` for the results, and for the logs of failed cases")
+	resume     = flag.Bool("resume", false, "keep the results in that directory, and run only the missing cases")
+	maxPods    = flag.Int("pods", 40, "how many pods the light cases may have that run at the same time")
+	helmValues = flag.String("set", "", "more Helm `values` for each installation")
+	installed  = flag.Bool("installed", false, "use the installation that exists for all cases, and leave it there")
+)
+
+func main() {
+	flag.Usage = func() {
+		fmt.Fprintln(os.Stderr, "usage: cases [FLAG...] [PATTERN...]\nA pattern, such as pause*, selects cases by name.")
+		flag.PrintDefaults()
+	}
+	flag.Parse()
+	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx)
+	if cancel(); err != nil {
+		fmt.Fprintln(os.Stderr, "cases:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context) error {
+	selected, err := selectCases(flag.Args())
+	if err != nil || *list {
+		for _, c := range selected {
+			fmt.Printf("%-26s %s: %s\n", c.name, c.server.text, c.fault.text)
+		}
+		return err
+	}
+	root, err := assets.RepoRoot()
+	if err != nil {
+		return err
+	}
+	c, err := connect(ctx, root)
+	if err != nil {
+		return err
+	}
+	c.helmValues = *helmValues
+	if !*installed && c.run(ctx, "helm status rollcall -n %s", systemNamespace) == nil {
+		c.installed = unknownInstallation
+	}
+	reports, err := c.runCases(ctx, selected)
+	if !*installed {
+		err = errors.Join(err, c.install(context.WithoutCancel(ctx), notInstalled))
+	}
+	err = errors.Join(err, c.run(context.WithoutCancel(ctx), "kubectl delete namespaces -l %s --wait=false", sideLabel))
+	if reports == nil {
+		return err
+	}
+	return errors.Join(err, publish(selected, reports))
+}
+
+func selectCases(patterns []string) ([]testCase, error) {
+	matches := func(pattern string, c testCase) bool { ok, _ := path.Match(pattern, c.name); return ok }
+	all := allCases()
+	for _, pattern := range patterns {
+		if !slices.ContainsFunc(all, func(c testCase) bool { return matches(pattern, c) }) {
+			return nil, fmt.Errorf("no case is named %s. The flag -list shows all", pattern)
+		}
+	}
+	return slices.DeleteFunc(all, func(c testCase) bool {
+		return *onlyQuick && !c.isQuick || *installed && c.needs.isChangedByCase() ||
+			len(patterns) > 0 && !slices.ContainsFunc(patterns, func(pattern string) bool { return matches(pattern, c) })
+	}), nil
+}
+
+// publish writes the tables. Only a run of all cases with the README's settings replaces those in the repository.
+func publish(selected []testCase, reports []report) error {
+	var errs []error
+	for name, text := range formatTables(reports) {
+		errs = append(errs, os.WriteFile(filepath.Join(*outputDir, name+".md"), []byte(text), 0o644))
+		if len(selected) == len(allCases()) && *helmValues == "" {
+			errs = append(errs, results.Write(name, "make e2e-all", text))
+		}
+	}
+	var red []string
+	for i, r := range reports {
+		if r.Verdict.failsRun() {
+			red = append(red, selected[i].name)
+		}
+	}
+	return errors.Join(append(errs, unless(len(red) == 0, "%d of %d cases fail the run: %s. Their logs are in %s", len(red), len(reports), strings.Join(red, ", "), *outputDir))...)
+}

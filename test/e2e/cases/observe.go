@@ -1,0 +1,121 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/watch"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// observations are what Rollcall has said and done on the watched side.
+type observations struct {
+	// reasons are the values of the Presence's column REASON, and the reasons why failover was stopped.
+	reasons []string
+	// suspectsNode is true if a pod has stalled together with one of another Presence.
+	suspectsNode bool
+	// status is the Presence's last status.
+	status v1alpha1.PresenceStatus
+	// failovers are the new Failovers of the side's pods and of nodes, in their last state.
+	failovers []*observedFailover
+	// These count the ready endpoints of the Service web, and how often that number has grown.
+	firstEndpoints, fewestEndpoints, lastEndpoints, endpointReturns int
+}
+
+type observedFailover struct {
+	*v1alpha1.Failover
+	seenAt time.Time
+}
+
+// observer collects observations in the background.
+type observer struct {
+	side    *side
+	began   time.Time
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	mu sync.Mutex
+	observations
+}
+
+func observe(ctx context.Context, s *side) *observer {
+	o := &observer{side: s, began: time.Now().Truncate(time.Second)}
+	ctx, o.cancel = context.WithCancel(ctx)
+	inNamespace := client.InNamespace(s.namespace)
+	o.running.Go(func() { o.follow(ctx, &v1alpha1.PresenceList{}, inNamespace) })
+	o.running.Go(func() { o.follow(ctx, &v1alpha1.FailoverList{}) })
+	o.running.Go(func() {
+		o.follow(ctx, &discoveryv1.EndpointSliceList{}, inNamespace, client.MatchingLabels{discoveryv1.LabelServiceName: "web"})
+	})
+	return o
+}
+
+func (o *observer) stop() observations {
+	o.cancel()
+	o.running.Wait()
+	return o.observations
+}
+
+// follow watches objects until ctx ends. It tries again after an error, because the CRDs may not exist yet.
+func (o *observer) follow(ctx context.Context, kind client.ObjectList, options ...client.ListOption) {
+	for delay := time.Duration(0); timing.Sleep(ctx, delay) == nil; delay = time.Second {
+		if w, err := o.side.api.Watch(ctx, kind, options...); err == nil {
+			for e := range w.ResultChan() {
+				if e.Type != watch.Deleted {
+					o.note(e.Object)
+				}
+			}
+		}
+	}
+}
+
+func (o *observer) note(object any) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch object := object.(type) {
+	case *v1alpha1.Presence:
+		if object.Name == o.side.spec.presence.objectName() {
+			o.notePresence(object.Status)
+		}
+	case *v1alpha1.Failover:
+		if i := slices.IndexFunc(o.failovers, func(f *observedFailover) bool { return f.UID == object.UID }); i >= 0 {
+			o.failovers[i].Failover = object
+		} else if (object.Namespace == o.side.namespace || object.OfNode()) && !object.CreationTimestamp.Time.Before(o.began) {
+			o.failovers = append(o.failovers, &observedFailover{object, time.Now()})
+		}
+	case *discoveryv1.EndpointSlice: // the Services of the cases have only one
+		n := countReadyEndpoints(*object)
+		if o.firstEndpoints == 0 {
+			o.firstEndpoints, o.fewestEndpoints = n, n
+		} else if n > o.lastEndpoints {
+			o.endpointReturns++
+		}
+		o.fewestEndpoints, o.lastEndpoints = min(o.fewestEndpoints, n), n
+	}
+}
+
+func (o *observer) notePresence(status v1alpha1.PresenceStatus) {
+	o.status = status
+	o.suspectsNode = o.suspectsNode || slices.ContainsFunc(status.NotAlive, func(m v1alpha1.MemberStatus) bool {
+		return strings.Contains(m.Message, "Pods of other Presences")
+	})
+	reasons := []string{status.Reason}
+	for _, c := range status.Conditions {
+		if c.Type == v1alpha1.ConditionFrozen && c.Status == metav1.ConditionTrue {
+			reasons = append(reasons, c.Reason)
+		}
+	}
+	for _, reason := range reasons {
+		if reason != "" && !slices.Contains(o.reasons, reason) {
+			o.reasons = append(o.reasons, reason)
+		}
+	}
+}

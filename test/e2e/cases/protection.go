@@ -1,0 +1,86 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/yaml"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// protection is how Rollcall watches the server web.
+type protection struct {
+	// page is the page or the file of the manual that has the Presence. The default is the README.
+	page string
+	// changes are fields that replace those of its spec.servers, as YAML.
+	changes string
+	// derivedMode is the mode of a Presence that Rollcall derives from the Service. Without it, the case writes one.
+	derivedMode v1alpha1.FailoverMode
+	isNone      bool
+}
+
+var noPresence = protection{isNone: true}
+
+func presenceWith(changes ...string) protection {
+	return protection{changes: "{" + strings.Join(changes, ", ") + "}"}
+}
+
+func (p protection) objectName() string {
+	if p.derivedMode != "" {
+		return "web.derived"
+	}
+	return "web"
+}
+
+// protect creates the Presence, for the pods and the port of the case.
+func protect(p protection) step {
+	return func(ctx context.Context, s *side) error {
+		if p.isNone || p.derivedMode != "" {
+			return nil
+		}
+		manifest, err := s.codeOnPage(cmp.Or(p.page, "README.md"), "apiVersion: rollcall.dev/")
+		if strings.HasSuffix(p.page, ".yaml") {
+			var file []byte
+			file, err = os.ReadFile(filepath.Join(s.root, p.page))
+			manifest = string(file)
+		}
+		var object unstructured.Unstructured
+		changes := map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "web"}}, "port": 8080}
+		if err := errors.Join(err, yaml.Unmarshal([]byte(manifest), &object), yaml.Unmarshal([]byte(cmp.Or(p.changes, "{}")), &changes)); err != nil {
+			return err
+		}
+		maps.Copy(object.Object["spec"].(map[string]any)["servers"].(map[string]any), changes)
+		object.SetName("web")
+		object.SetNamespace(s.namespace)
+		return s.api.Create(ctx, &object)
+	}
+}
+
+// waitUntilInService waits until all pods of web get clients, and Rollcall has all evidence about them.
+func waitUntilInService(ctx context.Context, s *side) error {
+	if err := s.waitForEndpoints(ctx, s.spec.server, startLimit); err != nil || !s.isWatched() || s.spec.presence.isNone {
+		return err
+	}
+	return s.waitUntilWatched(ctx)
+}
+
+func (s *side) waitUntilWatched(ctx context.Context) error {
+	return await(ctx, "Rollcall to watch all pods", startLimit, func() error {
+		var p v1alpha1.Presence
+		if err := s.api.Get(ctx, client.ObjectKey{Namespace: s.namespace, Name: s.spec.presence.objectName()}, &p); err != nil {
+			return err
+		}
+		isTrue := func(kind string) bool { return meta.IsStatusConditionTrue(p.Status.Conditions, kind) }
+		isWatched := isTrue(v1alpha1.ConditionReady) && isTrue(v1alpha1.ConditionKernelAsked) && int(p.Status.Counts.Alive) == s.spec.server.podCount()
+		return unless(isWatched, "the Presence has the reason %q, and %d pods are alive: %+v", p.Status.Reason, p.Status.Counts.Alive, p.Status.NotAlive)
+	})
+}

@@ -1,0 +1,117 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// batches groups the cases that run at the same time. A batch lasts as long as its longest case, so it gets cases of
+// similar length.
+func batches(cases []*testCase, maxPods int) (all [][]*testCase) {
+	length := func(c *testCase) time.Duration {
+		if c.runsAlone() {
+			return never
+		}
+		return c.watch + c.extraTime
+	}
+	for _, c := range slices.SortedStableFunc(slices.Values(cases), func(a, b *testCase) int {
+		return cmp.Or(a.needs.rank()-b.needs.rank(), cmp.Compare(length(a), length(b)))
+	}) {
+		if last := len(all) - 1; last >= 0 && countPods(all[last]...)+countPods(c) <= maxPods && all[last][0].needs == c.needs && !c.runsAlone() {
+			all[last] = append(all[last], c)
+		} else {
+			all = append(all, []*testCase{c})
+		}
+	}
+	return all
+}
+
+// countPods counts the pods of all sides.
+func countPods(cases ...*testCase) (total int) {
+	for _, c := range cases {
+		pods := c.server.podCount() + 1
+		for _, other := range c.others {
+			pods += other.podCount()
+		}
+		total += pods * (2 + len(c.rivals))
+	}
+	return total
+}
+
+// runCases returns the reports in the order of the cases. A case that must be repeated runs alone.
+func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, error) {
+	known, err := readKnownFailures(filepath.Join(c.root, "test", "e2e", "cases"))
+	if err != nil {
+		return nil, err
+	}
+	done, began := map[string]report{}, time.Now()
+	finish := func(tc *testCase, r report) {
+		done[tc.name] = r
+		fmt.Printf("%2d/%d %6v %-24s %-13s %s (%s, attempt %d)\n", len(done), len(selected), time.Since(began).Round(time.Second), tc.name, r.Verdict, r.summary(), r.Disturbance, r.Attempts)
+		for _, name := range slices.Sorted(maps.Keys(r.Violations)) {
+			fmt.Printf("               %s: %s\n", name, strings.ReplaceAll(r.Violations[name], "\n", "; "))
+		}
+	}
+	var missing []*testCase
+	for i := range selected {
+		tc := &selected[i]
+		if r, err := loadReport(tc); *resume && err == nil {
+			finish(tc, r)
+		} else if err := errors.Join(os.RemoveAll(artifactDir(tc)), os.RemoveAll(reportFile(tc))); err != nil {
+			return nil, err
+		} else {
+			missing = append(missing, tc)
+		}
+	}
+	for _, batch := range batches(missing, *maxPods) {
+		if *installed {
+			c.installed = batch[0].needs
+		}
+		for i, first := range c.try(ctx, batch...) {
+			tc := batch[i]
+			r := settle(known[tc.name], first, func() report {
+				waitForQuietMachine(ctx)
+				return c.try(ctx, tc)[0]
+			})
+			if ctx.Err() != nil {
+				return nil, errors.New("interrupted")
+			}
+			if err := saveReport(tc, r); err != nil {
+				return nil, err
+			}
+			finish(tc, r)
+		}
+	}
+	reports := make([]report, len(selected))
+	for i := range selected {
+		reports[i] = done[selected[i].name]
+	}
+	return reports, nil
+}
+
+// artifactDir is for the logs and objects of a case that has failed.
+func artifactDir(tc *testCase) string { return filepath.Join(*outputDir, tc.name) }
+
+func reportFile(tc *testCase) string { return artifactDir(tc) + ".json" }
+
+func loadReport(tc *testCase) (r report, err error) {
+	saved, err := os.ReadFile(reportFile(tc))
+	if err == nil {
+		err = json.Unmarshal(saved, &r)
+	}
+	return r, err
+}
+
+func saveReport(tc *testCase, r report) error {
+	saved, err := json.Marshal(r)
+	return errors.Join(err, os.MkdirAll(*outputDir, 0o755), os.WriteFile(reportFile(tc), saved, 0o644))
+}

@@ -1,0 +1,28 @@
+package main
+
+import "testing"
+
+func TestBatchesHaveEachCaseOnceAndKeepHeavyOnesApart(t *testing.T) {
+	var cases []*testCase
+	for _, c := range allCases() {
+		cases = append(cases, &c)
+	}
+	const maxPods = 24
+	all, runs := batches(cases, maxPods), map[string]int{}
+	for _, batch := range all {
+		for _, c := range batch {
+			runs[c.name]++
+			if len(batch) > 1 && (c.runsAlone() || countPods(batch...) > maxPods) || c.needs != batch[0].needs {
+				t.Errorf("%s is in a batch of %d with %s", c.name, len(batch), batch[0].name)
+			}
+		}
+	}
+	for _, c := range cases {
+		if runs[c.name] != 1 {
+			t.Errorf("%s runs %d times", c.name, runs[c.name])
+		}
+	}
+	if len(all) == len(cases) {
+		t.Error("No cases share the cluster")
+	}
+}

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+const (
+	clientsPodName = "clients"
+	// clientNodeAddress is the address of clientNode in the lab.
+	clientNodeAddress = "10.77.0.11"
+)
+
+// proxyAddresses are where the proxies of programs/ listen, in the clients' pod.
+var proxyAddresses = map[route]string{throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083"}
+
+// startClients starts all groups in one pod, and waits until each client has had an answer.
+func startClients(ctx context.Context, s *side) error {
+	if len(s.spec.clients) == 0 {
+		return nil
+	}
+	script, err := s.proxiesScript(ctx)
+	if err != nil {
+		return err
+	}
+	for i, group := range s.spec.clients {
+		address, err := s.addressFor(ctx, group)
+		if err != nil {
+			return err
+		}
+		command := fmt.Sprintf("ADDRESS=%s COUNT=%d EVERY=%g\nexec %s >>\"$SCRATCH/%s\"", address, group.count, group.interval().Seconds(), group.script, logName(i))
+		switch {
+		case group.route == throughNodePort:
+			err = s.startOutsideNodes(ctx, command)
+		case group.startsWithFault:
+			script += "{ until [ -s victim ]; do sleep 0.1; done; read VICTIM VICTIM_IP <victim\n" + command + "; } &\n"
+		default:
+			script += "{ " + command + "; } &\n"
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := s.apply(ctx, server{name: clientsPodName, script: script + "wait", replicas: 1, hasNoService: true}, ""); err != nil {
+		return err
+	}
+	return s.waitForAnswers(ctx)
+}
+
+// proxiesScript returns the commands that start the proxies that the clients need.
+func (s *side) proxiesScript(ctx context.Context) (string, error) {
+	uses := func(routes ...route) bool {
+		return slices.ContainsFunc(s.spec.clients, func(c clients) bool { return slices.Contains(routes, c.route) })
+	}
+	var script strings.Builder
+	script.WriteString("cd \"$SCRATCH\"\n")
+	if uses(throughNginx) {
+		script.WriteString(`for id in $(seq 0 99); do echo "upstream client$id { server $WEB_SERVICE_HOST:8080; keepalive 1; }"; done >upstreams.conf
+cp "$PROGRAMS/nginx-proxy.conf" .
+nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
+`)
+	}
+	if uses(throughHAProxy, throughStrictHAProxy) {
+		pods, err := s.pods(ctx, "web")
+		if err != nil {
+			return "", err
+		}
+		for i := range pods {
+			fmt.Fprintf(&script, "SERVER_%d=%s:8080 ", i, pods[i].Status.PodIP)
+		}
+		script.WriteString("haproxy -db -f \"$PROGRAMS/haproxy.cfg\" &\n")
+	}
+	return script.String(), nil
+}
+
+// addressFor returns the ip:port that a group uses. It is no name, because the pods have the name servers of this
+// machine.
+func (s *side) addressFor(ctx context.Context, group clients) (string, error) {
+	if address, ok := proxyAddresses[group.route]; ok {
+		return address, nil
+	}
+	if group.route == straightToVictim {
+		return "$VICTIM_IP:8080", nil
+	}
+	var service corev1.Service
+	if err := s.api.Get(ctx, client.ObjectKey{Namespace: s.namespace, Name: cmp.Or(group.serverName, "web")}, &service); err != nil {
+		return "", err
+	}
+	if group.route == throughNodePort {
+		return fmt.Sprintf("%s:%d", clientNodeAddress, service.Spec.Ports[0].NodePort), nil
+	}
+	return fmt.Sprintf("%s:%d", service.Spec.ClusterIP, cmp.Or(group.port, 8080)), nil
+}
+
+func (s *side) startOutsideNodes(ctx context.Context, script string) error {
+	cmd := s.lab.CommandOutsideNodes(ctx, "/bin/sh", "-c", s.environment()+script)
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	s.atEnd(func(context.Context) error {
+		_, _ = cmd.Process.Kill(), cmd.Wait() // it ends with an error, or has ended with ctx
+		return nil
+	})
+	return nil
+}
+
+func (s *side) waitForAnswers(ctx context.Context) error {
+	return await(ctx, "the clients of "+s.namespace+" to get answers", 2*time.Minute, func() error {
+		var errs []error
+		for i, group := range s.spec.clients {
+			all, err := s.events(i)
+			served := len(lastServers(all))
+			errs = append(errs, err, unless(group.startsWithFault || served == group.count, "%s: %d of %d do", group.text, served, group.count))
+		}
+		return errors.Join(errs...)
+	})
+}

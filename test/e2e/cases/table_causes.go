@@ -1,0 +1,39 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// causeCases plant faults whose cause Rollcall must name.
+func causeCases() []testCase {
+	worker, ownRedis := syncGunicorn(1), []server{redis.named("redis").times(1)}
+	hang := func(name string, sv server, others []server, f fault, reason v1alpha1.CauseReason, words string) testCase {
+		return testCase{name: "cause-" + name, server: sv, others: others, clients: []clients{python("http", 12)}, fault: f, watch: hangWatch, want: []expectation{namesCause(reason, words)}}
+	}
+	spin, deadlock, stopRedis := toVictim(plant("spin")), toVictim(plant("deadlock")), toAllOf("redis", sendSignal("STOP"))
+	thrashing := hang("thrashing", worker.exporting(`DATA="$SCRATCH/data"`).limitedTo("memory: 96Mi"), nil,
+		ofPod("a pod thrashes at its memory limit", toVictim(plant("thrash"))), v1alpha1.CauseMemoryLimit, "memory limit")
+	thrashing.prelude = func(ctx context.Context, s *side) error {
+		return s.run(ctx, "dd if=/dev/urandom of=%s/data bs=1M count=256 conv=fsync", quote(s.dir))
+	}
+	heavy := func(c testCase) testCase { c.isHeavy = true; return c }
+	return []testCase{
+		heavy(hang("loop", node, nil, ofPod("an endless loop", spin), v1alpha1.CauseBurnsCPU, "burns CPU")),
+		heavy(hang("limited-loop", worker.limitedTo("cpu: 400m"), nil, ofPod("an endless loop under a CPU limit", spin), v1alpha1.CauseBurnsCPU, "burns CPU")),
+		hang("stopped", nginx(3), nil, stopped, v1alpha1.CauseIdle, "is stopped"),
+		hang("stopped-poll", node.exporting("LONG_POLL=$REDIS_SERVICE_HOST"), ownRedis, ofPod("a pod with an open `BLPOP` is stopped", stop), v1alpha1.CauseIdle, "is stopped"),
+		hang("deadlock", node, nil, ofPod("the event loop blocks for good", deadlock), v1alpha1.CauseIdle, "deadlock"),
+		hang("deadlock-poll", gthread.exporting("LONG_POLL=$REDIS_SERVICE_HOST"), ownRedis, ofPod("a deadlock, with an open `BLPOP`", deadlock), v1alpha1.CauseIdle, "deadlock"),
+		hang("quota", worker.exporting("WORK_MS=10"), nil, ofPod("a pod has 1 % of a CPU", toVictim(limitCPU(1))), v1alpha1.CauseThrottled, "throttled"),
+		hang("own-peer", worker.exporting("OWN_REDIS=$REDIS_SERVICE_HOST"), ownRedis,
+			ofPod("a Redis that only one pod uses is stopped", toVictim(plant("own-peer")), wait(time.Second), stopRedis), v1alpha1.CauseWaitsForPeer, "redis."),
+		heavy(thrashing),
+		{
+			name: "cause-shared-peer", server: gthread.exporting("REDIS=$REDIS_SERVICE_HOST"), others: ownRedis, clients: []clients{python("http", 12)},
+			fault: noFault("a Redis that all pods use is stopped", stopRedis), watch: hangWatch, want: []expectation{says(v1alpha1.ReasonSharedPeer), staysInService, harmless},
+		},
+	}
+}

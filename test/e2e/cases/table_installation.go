@@ -1,0 +1,75 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// installationCases set Rollcall up while clients use the Service.
+var installationCases = []testCase{
+	{
+		name: "readme", isQuick: true, needs: notInstalled, server: node.with(tcpReadiness), presence: noPresence, clients: []clients{webSockets(30), fresh(5)},
+		fault: noFault("the README's commands, and `kubectl presence check`", onlyWatched(followReadme)), watch: 3 * time.Second,
+		want: []expectation{harmless, staysInService},
+	},
+	{
+		name: "upgrade", needs: lastRelease, server: node, others: []server{node.named("other")}, clients: []clients{keptAlive(45), keptAlive(15).of("other"), fresh(10).of("other")},
+		fault: ofPod("a pod is stopped during `helm upgrade` from the last release", onlyWatched(startUpgrade, wait(10*time.Second)), stop, onlyWatched(waitForUpgrade)), watch: hangWatch,
+		want: []expectation{rescued(20 * time.Second), onlyVictimsFail, leavesService},
+	},
+	{
+		name: "adopt", extraTime: 20 * time.Second, server: node.with(tcpReadiness), clients: []clients{keptAlive(30), fresh(10)},
+		fault: noFault("`kubectl presence adopt`, and the old manifests are applied again", onlyWatched(kubectl("presence adopt web --yes"), wait(5*time.Second), reapply)), watch: 5 * time.Second,
+		want: []expectation{harmless, staysInService},
+	},
+	{
+		name: "network-policy", server: node, presence: noPresence, clients: []clients{keptAlive(12)},
+		fault: noFault("a NetworkPolicy blocks the agents (imitated)", onlyWatched(blockAgents, protect(protection{}), applyPolicyForAgents)), watch: 30 * time.Second,
+		want: []expectation{harmless, staysInService, says(v1alpha1.ReasonProbeBlocked)},
+	},
+}
+
+// followReadme runs the README's commands as they are written.
+func followReadme(ctx context.Context, s *side) error {
+	presence, presenceErr := s.codeOnPage("README.md", "apiVersion: rollcall.dev/")
+	apply, applyErr := s.codeOnPage("README.md", "kubectl apply ")
+	check, checkErr := s.codeOnPage("README.md", "kubectl presence check")
+	if err := errors.Join(presenceErr, applyErr, checkErr, s.writeFile("web.yaml", presence), s.install(ctx, asInReadme)); err != nil {
+		return err
+	}
+	return errors.Join(s.run(ctx, "cd %s && %s && %s", quote(s.dir), apply, check), s.waitUntilWatched(ctx))
+}
+
+// reapply deploys the manifests as a user does who forgets the label at first, and adds it later.
+func reapply(ctx context.Context, s *side) error {
+	const serverSide = "--server-side --force-conflicts"
+	labelled := s.spec.server
+	labelled.hasLabel = true
+	return errors.Join(s.apply(ctx, s.spec.server, ""), s.apply(ctx, s.spec.server, serverSide), s.apply(ctx, labelled, serverSide))
+}
+
+// applyPolicyForAgents creates the NetworkPolicy that blockAgents imitates, and the one that the plugin suggests.
+func applyPolicyForAgents(ctx context.Context, s *side) error {
+	denyAll := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "deny-all"}}
+	return errors.Join(s.api.Create(ctx, denyAll), s.kubectl(ctx, "presence network-policy web -n %s | kubectl apply -f -", s.namespace))
+}
+
+// blockAgents drops the packets from Rollcall's pods to those of web. The lab doesn't enforce NetworkPolicies.
+func blockAgents(ctx context.Context, s *side) error {
+	agents, agentsErr := s.ownPods(ctx, "agent")
+	servers, serversErr := s.ownPods(ctx, "server")
+	var addresses []string
+	for _, p := range append(agents, servers...) {
+		addresses = append(addresses, p.Status.PodIP)
+	}
+	return errors.Join(agentsErr, serversErr, toAllOf("web", func(ctx context.Context, s *side, v victim) error {
+		return s.filter(ctx, v.pod.Spec.NodeName, "ip saddr {"+strings.Join(addresses, ",")+"} ip daddr "+v.pod.Status.PodIP+" drop")
+	})(ctx, s))
+}

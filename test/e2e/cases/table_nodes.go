@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"time"
+)
+
+// clientsPerLibrary is enough for each of three pods to get some.
+const clientsPerLibrary = 15
+
+var (
+	poweredOff = ofNode("a node loses its power", powerOff)
+	// httpLibraries and otherLibraries have their default settings.
+	httpLibraries = []clients{
+		netHTTP(clientsPerLibrary), webSockets(clientsPerLibrary), listeningWebSockets(clientsPerLibrary), javaHTTP(clientsPerLibrary),
+		netHTTP(clientsPerLibrary).through(throughNginx, "nginx"), netHTTP(clientsPerLibrary).through(throughHAProxy, "HAProxy"),
+		netHTTP(clientsPerLibrary).through(throughNodePort, "a NodePort"),
+	}
+	otherServers   = []server{redis.named("redis"), postgres.named("postgres"), coreDNS.named("dns")}
+	otherLibraries = []clients{
+		grpcGo(clientsPerLibrary), python("redis", clientsPerLibrary).of("redis"), python("psycopg", clientsPerLibrary).of("postgres"),
+		dns(clientsPerLibrary).of("dns"), dnsSocket(clientsPerLibrary).of("dns"),
+	}
+)
+
+// nodeCases have a node that fails. Most have no Presence, because the README's installation acts without one.
+var nodeCases = []testCase{
+	{name: "dead-node", isQuick: true, server: node, clients: []clients{webSockets(30), keptAlive(30)}, fault: poweredOff, watch: hangWatch, want: freedAndOut},
+	{name: "dead-node-http", server: node, presence: noPresence, clients: httpLibraries, fault: poweredOff, watch: 40 * time.Second, want: []expectation{rescued(hangLimit), leavesService}},
+	{
+		name: "dead-node-protocols", server: goGRPC, others: otherServers, presence: noPresence, clients: otherLibraries,
+		fault: poweredOff, watch: 20 * time.Second, want: []expectation{rescued(hangLimit), leavesService},
+	},
+	{
+		name: "dead-leader", server: node, presence: noPresence, clients: posts,
+		fault: ofLeadersNode("the node of the leading controller loses its power", powerOff), watch: hangWatch, want: []expectation{rescued(10 * time.Second), counted},
+	},
+	{name: "two-on-a-node", server: node.times(6), clients: []clients{keptAlive(60)}, fault: poweredOff, watch: hangWatch, want: freedAndOut},
+	{
+		name: "node-cut-off", server: node, presence: noPresence, clients: posts,
+		fault: ofNode("a node reaches only the control plane", cutOff), watch: 25 * time.Second, want: []expectation{rescued(20 * time.Second)},
+	},
+	{
+		name: "node-frozen", server: node, presence: noPresence, clients: posts,
+		fault: ofNode("all processes of a node are stopped", freeze), watch: 30 * time.Second, want: []expectation{rescued(25 * time.Second)},
+	},
+	{
+		name: "node-blip", server: node, presence: noPresence, clients: posts,
+		fault: ofNode("a node is unplugged for 3 s", unplug(3*time.Second)), watch: hangWatch, want: []expectation{harmless, bites(2 * time.Second)},
+	},
+	{
+		name: "paused-machine", server: node, presence: noPresence, clients: posts,
+		fault: ofNode("a node is unplugged for 6 s", unplug(6*time.Second)), watch: 20 * time.Second, want: []expectation{harmless, bites(5 * time.Second)},
+	},
+	{
+		name: "orderly-shutdown", server: node, presence: noPresence, clients: posts,
+		fault: ofNode("a node shuts down without a drain", terminateAgent, wait(500*time.Millisecond), powerOff), watch: 20 * time.Second, want: []expectation{rescued(15 * time.Second)},
+	},
+	{name: "windows-node", prepare: addWindowsNode, server: node, presence: noPresence, clients: posts, fault: poweredOff, watch: 20 * time.Second, want: []expectation{rescued(15 * time.Second), counted}},
+	{
+		name: "new-pod-after-dead-node", server: node, clients: []clients{keptAlive(30)},
+		fault: ofLeadersNode("a node loses its power, and then the Deployment grows", powerOff, waitUntilNodeNotReady, kubectl("scale deployment/web --replicas 4"),
+			func(ctx context.Context, s *side) error {
+				return s.waitForEndpoints(ctx, s.spec.server, 30*time.Second)
+			}),
+		want: []expectation{rescued(10 * time.Second)},
+	},
+	{name: "node-upgrade", prepare: upgradeNodes, server: node, presence: noPresence, clients: posts, fault: poweredOff, watch: 20 * time.Second, want: []expectation{rescued(15 * time.Second)}},
+}

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/rollcall-dev/rollcall/test/results"
+)
+
+// The names of the tables in test/results.
+const casesTable, rivalsTable, librariesTable = "cases", "rivals", "libraries"
+
+// minLibraries is the number of kinds of clients from which a case compares libraries.
+const minLibraries = 4
+
+// addressPattern matches the addresses in Go's errors.
+var addressPattern = regexp.MustCompile(` [\d.:]+->[\d.:]+`)
+
+var scoreColumns = []string{"failed requests", "broken connections", "lost records", "seconds waited", "served again after", "restarts"}
+
+const scoreLegend = "A wait lasts from a request to the client's next answer, and counts from 1.5 s on. " +
+	"*Served again* is the time from the fault until 90 % of the clients that waited had an answer. *Never* means not while the case ran."
+
+func scoreCells(o sideOutcome) []string {
+	return []string{fmt.Sprintf("%d of %d", o.failed, o.requests), fmt.Sprint(o.broken), fmt.Sprint(o.lost), fmt.Sprintf("%.0f", o.waited.Seconds()), servedText(o.score), fmt.Sprint(o.restarts)}
+}
+
+func servedText(s score) string {
+	if s.waited == 0 {
+		return "no wait"
+	}
+	return seconds(s.servedAfter)
+}
+
+// rowsOf returns the rows of a case in each table. o is nil if the case didn't run to its end.
+func rowsOf(c *testCase, o *outcome) map[string][][]string {
+	programs, kinds := []string{c.server.text}, []string{}
+	for _, s := range c.others {
+		programs = append(programs, s.text)
+	}
+	for _, group := range c.clients {
+		kinds = append(kinds, group.text)
+	}
+	row := []string{c.name, c.fault.text, strings.Join(slices.Compact(programs), ", "), cmp.Or(strings.Join(slices.Compact(kinds), "; "), "none")}
+	if o == nil {
+		return map[string][][]string{casesTable: {append(row, slices.Repeat([]string{"not measured"}, len(scoreColumns)+2)...)}}
+	}
+	watched, twin := scoreCells(o.watched), scoreCells(o.twin)
+	for i := range watched {
+		row = append(row, "**"+watched[i]+"** / "+twin[i])
+	}
+	rows := map[string][][]string{casesTable: {append(row, fmt.Sprint(len(o.failovers)), cmp.Or(strings.Join(o.reasons, ", "), "nothing"))}}
+	addRival := func(text string, cells []string) {
+		rows[rivalsTable] = append(rows[rivalsTable], append([]string{c.fault.text, text}, cells...))
+	}
+	if len(c.rivals) > 0 {
+		addRival("**Rollcall**", watched)
+		for i, r := range c.rivals {
+			addRival(r.text, scoreCells(o.rivals[i]))
+		}
+		addRival("nothing", twin)
+	}
+	for i, g := range o.watched.groups {
+		if len(c.clients) >= minLibraries && c.fault.chooseNode != nil {
+			rows[librariesTable] = append(rows[librariesTable], []string{g.text, servedText(g.score), servedText(o.twin.groups[i].score), cmp.Or(addressPattern.ReplaceAllString(g.firstError, ""), "none")})
+		}
+	}
+	return rows
+}
+
+// summary describes a report in one line.
+func (r report) summary() string {
+	row := r.Rows[casesTable][0][4:]
+	return strings.ReplaceAll(fmt.Sprintf("failed %s, broken %s, served again %s, Failovers %s", row[0], row[1], row[4], row[6]), "**", "")
+}
+
+// verdictText returns the verdict, with the expectations that don't hold.
+func (r report) verdictText() string {
+	if len(r.Violations) == 0 {
+		return string(r.Verdict)
+	}
+	return string(r.Verdict) + ": " + strings.Join(slices.Sorted(maps.Keys(r.Violations)), ", ")
+}
+
+// formatTables returns the Markdown of each table, by its name.
+func formatTables(reports []report) map[string]string {
+	rows := map[string][][]string{
+		casesTable:     {slices.Concat([]string{"case", "fault", "programs", "clients"}, scoreColumns, []string{"Failovers", "the Presence said", "machine", "attempts", "result"})},
+		rivalsTable:    {append([]string{"fault", "protected by"}, scoreColumns...)},
+		librariesTable: {{"client", "served again after", "in the twin", "first error"}},
+	}
+	counts := map[verdict]int{}
+	for _, r := range reports {
+		counts[r.Verdict]++
+		rows[casesTable] = append(rows[casesTable], slices.Concat(r.Rows[casesTable][0], []string{r.Disturbance.String(), fmt.Sprint(r.Attempts), r.verdictText()}))
+		for _, name := range []string{rivalsTable, librariesTable} {
+			rows[name] = append(rows[name], r.Rows[name]...)
+		}
+	}
+	totals := fmt.Sprintf("%d cases: %d passed, %d known failures, %d others.", len(reports), counts[passed], counts[knownFailure], len(reports)-counts[passed]-counts[knownFailure])
+	return map[string]string{
+		casesTable:     totals + " Each pair of figures is **with Rollcall** / in the twin. " + scoreLegend + "\n\n" + results.Table(rows[casesTable]),
+		rivalsTable:    "Each fault happens in all copies at the same time. " + scoreLegend + "\n\n" + results.Table(rows[rivalsTable]),
+		librariesTable: "A node loses its power. The libraries have their default settings. " + scoreLegend + "\n\n" + results.Table(rows[librariesTable]),
+	}
+}
