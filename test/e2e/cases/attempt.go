@@ -83,6 +83,7 @@ func (a *attempt) judge(ctx context.Context) error {
 			a.report.Violations[e.name] = err.Error()
 		}
 	}
+	a.report.Disturbance.IsBusyOnPurpose = a.testCase.weight == saturating
 	a.report.Disturbance.ByOtherCase = a.hasNeighbours && o.suspectsNode
 	a.report.Rows = rowsOf(a.testCase, o)
 	return nil

@@ -12,8 +12,7 @@ type testCase struct {
 	name string
 	// isQuick is true for the cases of `make e2e`.
 	isQuick bool
-	// isHeavy is true if the case would take the processors from others, or is sensitive to their load.
-	isHeavy bool
+	weight  weight
 	needs   installation
 	// server is the Deployment web. others start before it, and have no Presence of the case.
 	server server
@@ -37,6 +36,18 @@ type testCase struct {
 	want           []expectation
 }
 
+// weight says how much of the machine a case needs.
+type weight int
+
+const (
+	// light cases can share the cluster.
+	light weight = iota
+	// heavy cases would take processor time from others, or are sensitive to their load.
+	heavy
+	// saturating cases fill the processors on purpose.
+	saturating
+)
+
 // allCases returns the table.
 func allCases() []testCase {
 	return slices.Concat(installationCases, workingPodCases, hungPodCases, hungProcessCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
@@ -44,7 +55,7 @@ func allCases() []testCase {
 
 // runsAlone reports whether a case needs the whole cluster.
 func (c *testCase) runsAlone() bool {
-	return c.isHeavy || c.prepare != nil || c.fault.chooseNode != nil || c.needs.isChangedByCase()
+	return c.weight != light || c.prepare != nil || c.fault.chooseNode != nil || c.needs.isChangedByCase()
 }
 
 // expectations returns those of the case, and the one that all cases have.

@@ -19,7 +19,8 @@ type disturbance struct {
 	StolenShare float64
 	// BusyShare is the share of the CPU time that was stolen, or used at normal priority. Without spare time,
 	// pods without a fault answer late, too.
-	BusyShare float64
+	BusyShare       float64
+	IsBusyOnPurpose bool
 	// LongestPause is the longest time for which this program couldn't run.
 	LongestPause time.Duration
 	// ByOtherCase is true if the fault of another case has changed Rollcall's decision.
@@ -27,7 +28,7 @@ type disturbance struct {
 }
 
 func (d disturbance) isTooLarge() bool {
-	return d.StolenShare > maxStolenShare || d.BusyShare > maxBusyShare || d.LongestPause > maxPause || d.ByOtherCase
+	return d.StolenShare > maxStolenShare || d.BusyShare > maxBusyShare && !d.IsBusyOnPurpose || d.LongestPause > maxPause || d.ByOtherCase
 }
 
 // String formats the figures for a table.

@@ -19,10 +19,10 @@ func causeCases() []testCase {
 	thrashing.prelude = func(ctx context.Context, s *side) error {
 		return s.run(ctx, "dd if=/dev/urandom of=%s/data bs=1M count=256 conv=fsync", quote(s.dir))
 	}
-	heavy := func(c testCase) testCase { c.isHeavy = true; return c }
+	burning := func(c testCase) testCase { c.weight = saturating; return c }
 	return []testCase{
-		heavy(hang("loop", node, nil, ofPod("an endless loop", spin), v1alpha1.CauseBurnsCPU, "burns CPU")),
-		heavy(hang("limited-loop", worker.limitedTo("cpu: 400m"), nil, ofPod("an endless loop under a CPU limit", spin), v1alpha1.CauseBurnsCPU, "burns CPU")),
+		burning(hang("loop", node, nil, ofPod("an endless loop", spin), v1alpha1.CauseBurnsCPU, "burns CPU")),
+		burning(hang("limited-loop", worker.limitedTo("cpu: 400m"), nil, ofPod("an endless loop under a CPU limit", spin), v1alpha1.CauseBurnsCPU, "burns CPU")),
 		hang("stopped", nginx(3), nil, stopped, v1alpha1.CauseIdle, "is stopped"),
 		hang("stopped-poll", node.exporting("LONG_POLL=$REDIS_SERVICE_HOST"), ownRedis, ofPod("a pod with an open `BLPOP` is stopped", stop), v1alpha1.CauseIdle, "is stopped"),
 		hang("deadlock", node, nil, ofPod("the event loop blocks for good", deadlock), v1alpha1.CauseIdle, "deadlock"),
@@ -30,7 +30,7 @@ func causeCases() []testCase {
 		hang("quota", worker.exporting("WORK_MS=10"), nil, ofPod("a pod has 1 % of a CPU", toVictim(limitCPU(1))), v1alpha1.CauseThrottled, "throttled"),
 		hang("own-peer", worker.exporting("OWN_REDIS=$REDIS_SERVICE_HOST"), ownRedis,
 			ofPod("a Redis that only one pod uses is stopped", toVictim(plant("own-peer")), wait(time.Second), stopRedis), v1alpha1.CauseWaitsForPeer, "redis."),
-		heavy(thrashing),
+		burning(thrashing),
 		{
 			name: "cause-shared-peer", server: gthread.exporting("REDIS=$REDIS_SERVICE_HOST"), others: ownRedis, clients: []clients{python("http", 12)},
 			fault: noFault("a Redis that all pods use is stopped", stopRedis), watch: hangWatch, want: []expectation{says(v1alpha1.ReasonSharedPeer), staysInService, harmless},

@@ -42,7 +42,7 @@ func derivedCases() (all []testCase) {
 		}
 	}
 	for group := range slices.Chunk(stockServers, 4) {
-		c := testCase{needs: withExtras, isHeavy: true, server: group[0].named("web"), presence: advise, clients: []clients{group[0].clients()}, watch: 10 * time.Second}
+		c := testCase{needs: withExtras, weight: saturating, server: group[0].named("web"), presence: advise, clients: []clients{group[0].clients()}, watch: 10 * time.Second}
 		steps, names := []step{rollOut("web")}, []string{group[0].name}
 		for _, s := range group[1:] {
 			c.others, c.clients, steps, names = append(c.others, s.server), append(c.clients, s.clients().of(s.name)), append(steps, rollOut(s.name)), append(names, s.name)

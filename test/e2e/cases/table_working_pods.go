@@ -76,7 +76,7 @@ var workingPodCases = []testCase{
 		fault: noFault("two pods at 60 % load"), watch: 90 * time.Second, want: []expectation{harmless},
 	},
 	{
-		name: "sixty-percent-pause", extraTime: 10 * time.Second, server: busyNode, clients: []clients{keptAlive(30).each(2 * time.Second), fresh(30).each(2 * time.Second)},
+		name: "sixty-percent-pause", weight: heavy, server: busyNode, clients: []clients{keptAlive(30).each(2 * time.Second), fresh(30).each(2 * time.Second)},
 		fault: ofPod("one of two pods at 60 % load pauses for 8 s", pause(8*time.Second)), watch: 15 * time.Second,
 		want: []expectation{harmless, bites(7 * time.Second)},
 	},
@@ -88,7 +88,7 @@ var workingPodCases = []testCase{
 	},
 	{
 		// With its CPU limit, a collection takes about 2 s.
-		name: "jvm-collections", isHeavy: true, server: jvm(400).limitedTo("cpu: 200m"), clients: []clients{keptAlive(15), fresh(6)},
+		name: "jvm-collections", weight: heavy, server: jvm(400).limitedTo("cpu: 200m"), clients: []clients{keptAlive(15), fresh(6)},
 		fault: ofPod("three full garbage collections", repeated(3, toVictim(plant("collect")), wait(3*time.Second), recovery)), watch: 3 * time.Second,
 		want: []expectation{harmless, bites(minStall)},
 	},
@@ -113,7 +113,7 @@ var workingPodCases = []testCase{
 		want: []expectation{harmless, bites(minStall)},
 	},
 	{
-		name: "rollouts", isHeavy: true, server: node.with(tcpReadiness), clients: []clients{fresh(15), webSockets(30)},
+		name: "rollouts", weight: heavy, server: node.with(tcpReadiness), clients: []clients{fresh(15), webSockets(30)},
 		fault: noFault("pauses of 0.3 s, and three rolling updates", repeated(3, repeated(8, toAllOf("web", plant("pause 300")), wait(2*time.Second)), rollOut("web"))), watch: 5 * time.Second,
 	},
 	{
@@ -128,7 +128,7 @@ var workingPodCases = []testCase{
 		want: []expectation{harmless, staysInService, bites(minStall)},
 	},
 	{
-		name: "busy-zone", extraTime: 90 * time.Second, server: node.exporting("COST=50").times(6), clients: []clients{fresh(26)},
+		name: "busy-zone", weight: heavy, server: node.exporting("COST=50").times(6), clients: []clients{fresh(26)},
 		prelude: inOrder(kubectl(`patch service web -p '{"spec": {"trafficDistribution": "PreferSameZone"}}'`), wait(90*time.Second)),
 		fault:   noFault("the two pods of the clients' zone have 65 % load"), watch: 10 * time.Second,
 		want: []expectation{harmless, says(v1alpha1.ReasonNoHeadroom)},
