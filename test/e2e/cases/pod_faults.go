@@ -16,11 +16,13 @@ import (
 // podAction does something to a pod or to one of its processes.
 type podAction func(context.Context, *side, victim) error
 
-// toVictim applies an action to the latest victim. The time to recover counts from its beginning.
+// toVictim applies an action to the latest victim. The time to recover counts from its end, because
+// finding a process can take a second.
 func toVictim(action podAction) step {
 	return func(ctx context.Context, s *side) error {
+		err := action(ctx, s, s.victims[len(s.victims)-1])
 		s.faultAt = time.Now()
-		return action(ctx, s, s.victims[len(s.victims)-1])
+		return err
 	}
 }
 
@@ -99,6 +101,11 @@ var (
 // pause blocks the event loop of a Node victim, as a garbage collection does, and waits until that is over.
 func pause(d time.Duration) step {
 	return inOrder(toVictim(plant(fmt.Sprint("pause ", d.Milliseconds()))), wait(d))
+}
+
+// stopFor stops the victim, and lets it continue.
+func stopFor(d time.Duration) step {
+	return inOrder(toVictim(suspend(d)), func(_ context.Context, s *side) error { s.faultAt = s.faultAt.Add(-d); return nil })
 }
 
 // recovery waits until the watched victim is in service again, and gets new connections.

@@ -83,7 +83,7 @@ var workingPodCases = []testCase{
 	{
 		// The backoff keeps a client from reconnecting to a pod that is about to reload.
 		name: "nginx-reload", extraTime: 10 * time.Second, server: nginx(1), clients: []clients{keptAlive(15).withFlags("-backoff 5s"), fresh(6)},
-		fault: ofPod("all pods reload, then one is stopped for 3 s", toAllOf("web", signalFirstProcess("HUP")), wait(8*time.Second), toVictim(suspend(3*time.Second))), watch: 6 * time.Second,
+		fault: ofPod("all pods reload, then one is stopped for 3 s", toAllOf("web", signalFirstProcess("HUP")), wait(8*time.Second), stopFor(3*time.Second)), watch: 6 * time.Second,
 		want: []expectation{harmless, bites(2 * time.Second)},
 	},
 	{
