@@ -19,6 +19,8 @@ type clients struct {
 	serverName string
 	port       int
 	route      route
+	// ownLimit is how soon the clients must be served again, if a timer of their own makes that later than for others.
+	ownLimit time.Duration
 	// keepsConnection is true if each client has one connection for all its requests.
 	keepsConnection bool
 	// isStream is true if the server sends without being asked.
@@ -46,6 +48,7 @@ func (c clients) interval() time.Duration { return cmp.Or(c.every, time.Second) 
 
 func (c clients) each(interval time.Duration) clients { c.every = interval; return c }
 func (c clients) of(serverName string) clients        { c.serverName = serverName; return c }
+func (c clients) within(limit time.Duration) clients  { c.ownLimit = limit; return c }
 func (c clients) onPort(port int) clients             { c.port = port; return c }
 
 func (c clients) through(r route, text string) clients {

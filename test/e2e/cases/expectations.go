@@ -96,10 +96,6 @@ func longRequestsFinish(spare int) expectation {
 	}}
 }
 
-// outsideLimit is how soon the clients of a NodePort must be served again. Rollcall can't reach their sockets, so
-// they wait until they send again: with a retransmission, or with Go's keepalive after 30 s.
-const outsideLimit = 35 * time.Second
-
 // rescued demands that the clients of the victim are served again in time, that those of the twin aren't, and that
 // no other client notices.
 func rescued(limit time.Duration) expectation {
@@ -109,9 +105,8 @@ func rescued(limit time.Duration) expectation {
 			unless(o.watched.collateral == 0, "%d connections to working servers were closed", o.watched.collateral),
 		}
 		for _, g := range o.watched.groups {
-			if g.route != throughNodePort || g.servedAfter > outsideLimit {
-				errs = append(errs, unless(g.servedAfter <= limit, "%s: not served again within %s (%s)", g.text, seconds(limit), seconds(g.servedAfter)))
-			}
+			own := max(limit, g.ownLimit)
+			errs = append(errs, unless(g.servedAfter <= own, "%s: not served again within %s (%s)", g.text, seconds(own), seconds(g.servedAfter)))
 		}
 		return errors.Join(errs...)
 	}}

@@ -13,13 +13,17 @@ var (
 	// httpLibraries and otherLibraries have their default settings.
 	httpLibraries = []clients{
 		netHTTP(clientsPerLibrary), webSockets(clientsPerLibrary), listeningWebSockets(clientsPerLibrary), javaHTTP(clientsPerLibrary),
-		netHTTP(clientsPerLibrary).through(throughNginx, "nginx"), netHTTP(clientsPerLibrary).through(throughHAProxy, "HAProxy"),
-		netHTTP(clientsPerLibrary).through(throughNodePort, "a NodePort"),
+		netHTTP(clientsPerLibrary).through(throughNginx, "nginx"),
+		// HAProxy ignores EndpointSlices, so a new connection may wait a second for the dead pod.
+		netHTTP(clientsPerLibrary).through(throughHAProxy, "HAProxy").within(hangLimit + time.Second),
+		// Rollcall can't reach these sockets. They wait for a retransmission, or for Go's keepalive after 30 s.
+		netHTTP(clientsPerLibrary).through(throughNodePort, "a NodePort").within(35 * time.Second),
 	}
 	otherServers   = []server{redis.named("redis"), postgres.named("postgres"), coreDNS.named("dns")}
 	otherLibraries = []clients{
 		grpcGo(clientsPerLibrary), python("redis", clientsPerLibrary).of("redis"), python("psycopg", clientsPerLibrary).of("postgres"),
-		dns(clientsPerLibrary).of("dns"), dnsSocket(clientsPerLibrary).of("dns"),
+		// The endpoint must be gone after 4 s. The resolver repeats a lookup that was lost before that after 5 s.
+		dns(clientsPerLibrary).of("dns").within(9 * time.Second), dnsSocket(clientsPerLibrary).of("dns"),
 	}
 )
 
