@@ -87,7 +87,10 @@ var clusterCommandPattern = regexp.MustCompile(`(?m)^(kubectl|helm|ctl) `)
 
 // skippedCommandPattern matches texts that only name a command or show its syntax. It also matches the command that
 // serves a web page, because that command doesn't end by itself.
-var skippedCommandPattern = regexp.MustCompile(`^(helm \w+( --\S+)*|kubectl presence( adopt( SERVICE)?| who( CLIENT)?| why| ui.*)?|.* \\\| .*)\n$`)
+var skippedCommandPattern = regexp.MustCompile(`^(helm \w+( --\S+)*|kubectl presence( adopt( SERVICE)?| who( CLIENT)?| why| network-policy| ui.*)?|.* \\\| .*)\n$`)
+
+// optionalArgumentPattern matches an argument that a reader may leave out.
+var optionalArgumentPattern = regexp.MustCompile(` \[[A-Z]+\]`)
 
 // Commands returns the page's commands from all blocks, with the placeholders replaced.
 func (p CommandPage) Commands(blocks []CodeBlock) (all []string) {
@@ -95,7 +98,7 @@ func (p CommandPage) Commands(blocks []CodeBlock) (all []string) {
 		if b.Page != p.Path || b.Language != "sh" || !clusterCommandPattern.MatchString(b.Code) || strings.HasPrefix(b.Code, "ctl() {") || skippedCommandPattern.MatchString(b.Code) {
 			continue
 		}
-		code := b.Code
+		code := optionalArgumentPattern.ReplaceAllString(b.Code, "")
 		for _, placeholders := range []map[string]string{p.Placeholders, commonPlaceholders} {
 			for placeholder, replacement := range placeholders {
 				code = regexp.MustCompile(`\b`+placeholder+`\b`).ReplaceAllLiteralString(code, replacement)
