@@ -4,9 +4,11 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"io"
 	"maps"
 	"net"
-	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -40,19 +42,13 @@ const (
 )
 
 // fakeEngine is a server in this process, with a pod in the Kubernetes API.
-type fakeEngine struct{ name, controlAddress string }
+type fakeEngine struct{ name, faultFile string }
 
-func (e *fakeEngine) setMode(t *testing.T, m service.ServerMode) {
+func (e *fakeEngine) setFault(t *testing.T, fault string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+e.controlAddress+"/mode/"+string(m), http.NoBody)
-	if err != nil {
+	if err := os.WriteFile(e.faultFile, []byte(fault), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	resp, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp.Body.Close()
 }
 
 func TestEngines(t *testing.T) {
@@ -100,7 +96,7 @@ func TestEngines(t *testing.T) {
 	})
 
 	for _, e := range engines {
-		e.setMode(t, service.ModeSlow)
+		e.setFault(t, service.FaultSlow)
 	}
 	until := time.Now().Add(*busyDuration)
 	wait("the busy time to end", func() bool {
@@ -112,7 +108,7 @@ func TestEngines(t *testing.T) {
 		return time.Now().After(until)
 	})
 	for _, e := range engines {
-		e.setMode(t, service.ModeHealthy)
+		e.setFault(t, "")
 	}
 	wait("all engines to be alive", func() bool { return int(getPresence().Status.Counts.Alive) == *engineCount })
 
@@ -140,7 +136,7 @@ func TestEngines(t *testing.T) {
 	wait("all hangs to be found", func() bool {
 		if i := len(hungAt); i < len(engines) {
 			hungAt[engines[i].name] = time.Now()
-			engines[i].setMode(t, service.ModeDeadlocked)
+			engines[i].setFault(t, service.FaultDeadlock)
 		}
 		for _, m := range getPresence().Status.NotAlive {
 			if began, ok := hungAt[m.Name]; ok && detectedAfter[m.Name] == 0 && verdict.State(m.State).IsFailed() {
@@ -168,22 +164,18 @@ const enginePort = 18000
 // startEngine starts an engine with some clients, and creates its pod. It runs until the test ends.
 func startEngine(t *testing.T, api client.Client, i int) *fakeEngine {
 	t.Helper()
-	ctx, stop := context.WithCancel(context.Background())
 	name, ip := fmt.Sprintf("llm-%d", i), fmt.Sprintf("127.200.0.%d", i+1)
-	listen := func(address string) net.Listener {
-		l, err := net.Listen("tcp", address)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return l
-	}
 	address := fmt.Sprintf("%s:%d", ip, enginePort)
-	control := listen("127.0.0.1:0")
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 2)
-	server := service.ServerConfig{Name: name, Protocol: service.InferenceEngine, Listener: listen(address), ControlListener: control, SlowAnswerDelay: time.Second}
-	clients := service.ClientsConfig{Protocol: service.InferenceEngine, Address: address, Count: 3, StartsPerSecond: 100, RequestInterval: 10 * time.Millisecond, ControlListener: listen("127.0.0.1:0")}
+	server := service.ServerConfig{Name: name, Protocol: "engine", Listener: listener, FaultFile: filepath.Join(t.TempDir(), "fault")}
+	clients := service.ClientsConfig{Kind: "post", Address: address, Path: "/work", Count: 3, Interval: 10 * time.Millisecond, Backoff: time.Second}
 	go func() { ended <- service.Serve(ctx, server) }()
-	go func() { ended <- service.RunClients(ctx, clients) }()
+	go func() { ended <- service.RunClients(ctx, io.Discard, clients) }()
 	t.Cleanup(func() {
 		stop()
 		for range 2 {
@@ -199,5 +191,5 @@ func startEngine(t *testing.T, api client.Client, i int) *fakeEngine {
 	if err := installation.CreateRunningPod(t.Context(), api, pod, ip); err != nil {
 		t.Fatal(err)
 	}
-	return &fakeEngine{name, control.Addr().String()}
+	return &fakeEngine{name, server.FaultFile}
 }
