@@ -27,7 +27,7 @@ type fault struct {
 type target int
 
 const (
-	nobody target = iota
+	noVictim target = iota
 	// onePod and oneProcess are those with the most clients.
 	onePod
 	oneProcess
@@ -93,7 +93,7 @@ func kubectl(args string) step {
 // chooseVictims chooses the victims, unless a prelude has.
 func chooseVictims(ctx context.Context, s *side) error {
 	if s.node == "" {
-		if s.spec.fault.target == nobody || len(s.victims) > 0 {
+		if s.spec.fault.target == noVictim || len(s.victims) > 0 {
 			return nil
 		}
 		return chooseAnotherVictim(ctx, s)

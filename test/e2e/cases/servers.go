@@ -99,7 +99,7 @@ func nginx(workers int) server {
 	return server{text: "nginx", script: fmt.Sprintf(`exec nginx -e stderr -c "$PROGRAMS/nginx.conf" -g "pid $SCRATCH/$HOSTNAME.pid; worker_processes %d;"`, workers)}
 }
 
-// jvm returns a Java server whose full garbage collection takes the given CPU time.
+// jvm returns a Java server. A full garbage collection takes the given CPU time.
 func jvm(collectionMilliseconds int) server {
 	// In a chroot, the JVM can't find its cgroup, and all pods share /tmp. Without nodelay, each answer on a
 	// kept-alive connection waits for an acknowledgement. The server would close idle connections after 30 s.
@@ -107,7 +107,7 @@ func jvm(collectionMilliseconds int) server {
 	return server{text: "JVM", script: fmt.Sprintf(`exec java %s -cp "$PROGRAMS" Server %d`, flags, collectionMilliseconds)}
 }
 
-// postgresWithData returns a PostgreSQL server whose data the commands createData write. Its clients ask for the
+// postgresWithData returns a PostgreSQL server. The commands createData write its data. Its clients ask for the
 // setting cluster_name. It uses no socket file and no POSIX shared memory, because all pods share /run and /dev/shm.
 func postgresWithData(text, createData string) server {
 	return server{text: text, script: `set -e
@@ -120,7 +120,7 @@ as="setpriv --reuid postgres --regid postgres --clear-groups"
 exec $as ./postgres -p 8080 -h 0.0.0.0 -k '' -F -c dynamic_shared_memory_type=sysv -c cluster_name="$HOSTNAME"`}
 }
 
-// nodeBehindSidecar returns a Node server whose connections a rule redirects to a proxy in its pod. The proxy
+// nodeBehindSidecar returns a Node server. A rule redirects its connections to a proxy in its pod. The proxy
 // connects from the address source.
 func nodeBehindSidecar(mesh, source string) server {
 	return server{text: "Node behind an imitation of " + mesh, script: `set -e

@@ -7,7 +7,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
-// causeCases plant faults whose cause Rollcall must name.
+// causeCases plant faults, and Rollcall must name their causes.
 func causeCases() []testCase {
 	worker, ownRedis := syncGunicorn(1), []server{redis.named("redis").times(1)}
 	hang := func(name string, sv server, others []server, f fault, reason v1alpha1.CauseReason, words string) testCase {
