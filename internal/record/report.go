@@ -9,7 +9,7 @@ import (
 // Observation is the latest report of one observer about one server. Its key in etcd contains the names of
 // both.
 type Observation struct {
-	wire.Observation       `snapshot:"Observation"`
+	wire.Observation
 	Node                   string `json:"node"`
 	Zone                   string `json:"zone,omitempty"`
 	ObserverBootTime       int64  `json:"boot"`
@@ -20,7 +20,7 @@ type Observation struct {
 // Suspicion is the latest report of one agent about another node. Its key in etcd contains the names of both
 // nodes.
 type Suspicion struct {
-	wire.Suspicion         `snapshot:"Suspicion"`
+	wire.Suspicion
 	Zone                   string `json:"zone,omitempty"`
 	ReporterBootTime       int64  `json:"boot"`
 	Seq                    int64  `json:"seq"`

@@ -27,11 +27,11 @@ const (
 // endpoint as not ready when Rollcall names the pod in an EndpointSlice's annotation. This reveals problems
 // before an incident.
 type admissionTester struct {
-	nextTestAt          time.Time `snapshot:"due"`
-	consecutiveFailures int       `snapshot:"failures"`
-	lastError           string    `snapshot:"err"` // the error with which the API server rejected the last test; empty if it accepted the request
+	nextTestAt          time.Time
+	consecutiveFailures int
+	lastError           string // the error with which the API server rejected the last test; empty if it accepted the request
 	// testedSlice is the slice of the last failed test. A cluster may exempt some namespaces from webhooks.
-	testedSlice types.NamespacedName `snapshot:"testedSlice"`
+	testedSlice types.NamespacedName
 }
 
 // dueTestEffects returns the effect that tests the EndpointSlice admission policy or webhook. It returns nil

@@ -25,8 +25,8 @@ const permissionTTL = 30 * time.Second
 type permissionCache map[effect.CheckPermission]permissionEntry
 
 type permissionEntry struct {
-	checkedAt time.Time `snapshot:"asked"` // the zero time forces a new permission check
-	allowed   bool      `snapshot:"allowed"`
+	checkedAt time.Time // the zero time forces a new permission check
+	allowed   bool
 }
 
 // checkAllowed reports whether the controller is known to have a permission. If the last result has expired,
@@ -71,8 +71,8 @@ const (
 type selectorCache map[types.UID]selectorEntry
 
 type selectorEntry struct {
-	requiresAcceptingLabel bool      `snapshot:"binds"`
-	expiresAt              time.Time `snapshot:"until"` // zero if the entry never expires
+	requiresAcceptingLabel bool
+	expiresAt              time.Time // zero if the entry never expires
 }
 
 // refreshEffects returns effects that read the workload selectors that are missing from the cache or have

@@ -73,35 +73,35 @@ type Config struct {
 
 // Core is the state machine that makes all decisions of the controller. It isn't safe for concurrent use.
 type Core struct {
-	cfg            Config    `snapshot:"cfg"`
-	startedAt      time.Time `snapshot:"started"`
-	lastDecisionAt time.Time `snapshot:"decided"`
-	nextDecisionAt time.Time `snapshot:"due"`
+	cfg            Config
+	startedAt      time.Time
+	lastDecisionAt time.Time
+	nextDecisionAt time.Time
 
-	evidence          *evidence.Cache         `snapshot:"book"`
-	objects           *cluster.ObjectCache    `snapshot:"objects"`
-	endpoints         *cluster.EndpointSlices `snapshot:"endpoints"`
-	inventory         *cluster.Inventory      `snapshot:"roster"` // that of the last decision
-	failovers         *failover.Tracker       `snapshot:"failovers"`
-	judge             *judge.Judge            `snapshot:"judge"`
-	servingReconciler serving.Reconciler      `snapshot:"serving"`
-	evictions         serving.Evictions       `snapshot:"evictions"`
-	nodes             nodes.Reconciler        `snapshot:"nodes"`
-	outages           outage.Reconciler       `snapshot:"outages"`
-	checkpoints       checkpoint.Reconciler   `snapshot:"kept"`
-	orphans           orphans.Reconciler      `snapshot:"orphans"`
-	presence          presence.Reconciler     `snapshot:"presence"`
+	evidence          *evidence.Cache
+	objects           *cluster.ObjectCache
+	endpoints         *cluster.EndpointSlices
+	inventory         *cluster.Inventory // that of the last decision
+	failovers         *failover.Tracker
+	judge             *judge.Judge
+	servingReconciler serving.Reconciler
+	evictions         serving.Evictions
+	nodes             nodes.Reconciler
+	outages           outage.Reconciler
+	checkpoints       checkpoint.Reconciler
+	orphans           orphans.Reconciler
+	presence          presence.Reconciler
 
-	leaderTerm        int64                 `snapshot:"term"`    // the leadership term; zero while this controller isn't the leader
-	storeDataLostAt   time.Time             `snapshot:"rewound"` // when the controller last noticed that etcd had lost data
-	lastJudgeResult   *judge.Result         `snapshot:"last"`
-	permissions       permissionCache       `snapshot:"rights"`
-	admission         admissionTester       `snapshot:"admission"`
-	workloadSelectors selectorCache         `snapshot:"workloads"`
-	duplicateIDEvents duplicateIDEventTimes `snapshot:"duplicates"`
-	inflightEffects   effectTracker         `snapshot:"agenda"`
-	pendingEvents     []effect.Effect       `snapshot:"events"`  // Kubernetes Events about finished effects, to be sent with the next decision
-	objectsChanged    bool                  `snapshot:"changed"` // an object has changed since the last decision, watched or not
+	leaderTerm        int64     // the leadership term; zero while this controller isn't the leader
+	storeDataLostAt   time.Time // when the controller last noticed that etcd had lost data
+	lastJudgeResult   *judge.Result
+	permissions       permissionCache
+	admission         admissionTester
+	workloadSelectors selectorCache
+	duplicateIDEvents duplicateIDEventTimes
+	inflightEffects   effectTracker
+	pendingEvents     []effect.Effect // Kubernetes Events about finished effects, to be sent with the next decision
+	objectsChanged    bool            // an object has changed since the last decision, watched or not
 
 	builder      *cluster.InventoryBuilder `snapshot:"-"` // see inventoryBuilder
 	skipsNothing bool                      `snapshot:"-"` // see judge.Input.SkipsNothing

@@ -29,8 +29,8 @@ const (
 type duplicateIDEventTimes map[duplicateClientKey]time.Time
 
 type duplicateClientKey struct {
-	presence string `snapshot:"presence"`
-	client   string `snapshot:"client"`
+	presence string
+	client   string
 }
 
 // dueEvents returns Kubernetes Events about client IDs that several devices share. It rate-limits the Events

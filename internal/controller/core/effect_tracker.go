@@ -19,10 +19,10 @@ const effectRepeatDelay = 2 * time.Second
 type effectTracker map[string]*trackedEffect
 
 type trackedEffect struct {
-	effect effect.Effect `snapshot:"of"`
+	effect effect.Effect
 	// earliestRepeatAt is when the same effect may begin again. It is zero while the effect is in progress.
-	earliestRepeatAt time.Time `snapshot:"until"`
-	stopRequested    bool      `snapshot:"stopped"`
+	earliestRepeatAt time.Time
+	stopRequested    bool
 }
 
 // diff compares the wanted effects with the effects in progress. It returns the effects to start, and the

@@ -48,8 +48,8 @@ func TestEveryFieldOfSnapshotsHasUniqueFixedName(t *testing.T) {
 		names := map[string]bool{}
 		for f := range owner.Fields() {
 			name := strings.ToLower(snapshot.FieldName(owner, f))
-			if f.Type.Kind() != reflect.Func && !snapshot.IsCache(f) && (name == "" || names[name]) {
-				t.Errorf("%s.%s needs a tag `snapshot` or `json` with a name of its own", owner, f.Name)
+			if f.Type.Kind() != reflect.Func && !snapshot.IsCache(f) && names[name] {
+				t.Errorf("%s.%s needs a name of its own in snapshot/stored_names.go", owner, f.Name)
 			}
 			names[name] = true
 		}
@@ -101,19 +101,21 @@ func TestRecordingOfVersion1ReplaysWithSameEffects(t *testing.T) {
 	}
 }
 
-// storedNames returns the names that recordings can contain: the kinds of inputs and effects, and the tags of all
-// fields. The tags of a struct's first field identify the struct, so the result doesn't depend on Go names.
+// storedNames returns the names that recordings can contain: the kinds of inputs and effects, and the names of all
+// fields. The name of a struct's first field identifies the struct, so the result doesn't depend on Go names.
 func storedNames() []string {
 	var all []string
 	seen := map[reflect.Type]bool{}
 	addFields := func(owner reflect.Type) {
 		first := ""
 		for f := range owner.Fields() {
-			jsonName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-			if name := strings.Trim(f.Tag.Get("snapshot")+"/"+jsonName, "/"); name != "" && !snapshot.IsCache(f) {
+			if name := snapshot.FieldName(owner, f); f.Type.Kind() != reflect.Func && !snapshot.IsCache(f) {
 				first = cmp.Or(first, name)
-				all = append(all, first+" "+name)
+				all = append(all, strings.ToLower(first+" "+name))
 			}
+		}
+		for _, name := range snapshot.RemovedFields[owner.String()] {
+			all = append(all, strings.ToLower(first+" "+name))
 		}
 	}
 	visitStructs(reflect.TypeFor[Core](), seen, addFields)
@@ -138,7 +140,7 @@ func TestStoredNamesNeverChange(t *testing.T) {
 	current := storedNames()
 	for line := range strings.Lines(string(text)) {
 		if name := strings.TrimSuffix(line, "\n"); !slices.Contains(current, name) {
-			t.Fatalf("%q is gone, but older recordings contain it. Keep its tag, and keep the first field of its struct first", name)
+			t.Fatalf("%q is gone, but older recordings contain it. Add it to snapshot/stored_names.go, and keep the first field of its struct first", name)
 		}
 	}
 	if want := strings.Join(current, "\n") + "\n"; *rewrite {

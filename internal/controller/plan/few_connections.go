@@ -31,12 +31,12 @@ const (
 // RebalanceRounds is the state of an attempt to even few connections. It is zero between attempts.
 type RebalanceRounds struct {
 	// Count is how many rounds have started.
-	Count int `snapshot:"Count"`
+	Count int
 	// BusyBefore is the number of busy connections of each server before the last round. It is never changed
 	// in place.
-	BusyBefore map[string]int `snapshot:"BusyBefore"`
+	BusyBefore map[string]int
 	// ClosesWithoutEffect is how many connections the rounds were to close since BusyBefore last differed.
-	ClosesWithoutEffect int `snapshot:"ClosesWithoutEffect"`
+	ClosesWithoutEffect int
 }
 
 // busyLoad is how the busy connections are spread over the available servers. It is zero if the servers have

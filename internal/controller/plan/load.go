@@ -19,9 +19,9 @@ const (
 
 // FleetLoad is the load of the servers that are in service and haven't failed.
 type FleetLoad struct {
-	ServerCount int `snapshot:"Servers"`
+	ServerCount int
 	// LoadPercentSum is the sum of the servers' loads.
-	LoadPercentSum int `snapshot:"Total"`
+	LoadPercentSum int
 }
 
 // loadForecast predicts how busy the working servers will be if the failed servers go out of service. A

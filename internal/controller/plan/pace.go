@@ -28,22 +28,22 @@ const (
 // that started the move.
 type MovePace struct {
 	// Rate is how many clients move per second. Zero: the move pauses.
-	Rate    float64      `snapshot:"Rate"`
-	Targets []MoveTarget `snapshot:"Targets"`
+	Rate    float64
+	Targets []MoveTarget
 	// PauseReason is empty unless the move pauses.
-	PauseReason string `snapshot:"Held"`
+	PauseReason string
 	// NextAdjustAt is when to call AdjustPace again.
-	NextAdjustAt time.Time `snapshot:"Next"`
+	NextAdjustAt time.Time
 
 	// The remaining fields of MovePace are inputs of the next call of AdjustPace, so the caller must pass
 	// them back unchanged.
 
 	// DesiredRate is the rate that the move would have if it weren't paused. The move resumes at this rate.
-	DesiredRate float64 `snapshot:"Want"`
+	DesiredRate float64
 	// AdjustedAt is when the pace was last adjusted. ReceiverWasSlow is true if a receiver was slow at that
 	// time.
-	AdjustedAt      time.Time `snapshot:"At"`
-	ReceiverWasSlow bool      `snapshot:"Slow"`
+	AdjustedAt      time.Time
+	ReceiverWasSlow bool
 }
 
 // AdjustPace returns the next pace of the move m, at most once in PaceAdjustInterval. active are all moves in

@@ -43,39 +43,39 @@ const (
 
 // Policy has the settings for moves.
 type Policy struct {
-	Mode FailoverMode `snapshot:"Mode"`
+	Mode FailoverMode
 	// MaxOutOfService returns how many of all servers may be out of service at once, not counting servers
 	// that failed long ago. One server may always be out of service. Nil: 10 %.
 	MaxOutOfService func(total int) int
 	// Rate is how many clients move per second at the beginning, in all moves together. Zero:
 	// DefaultMoveRate.
-	Rate float64 `snapshot:"Rate"`
+	Rate float64
 	// MaxAnswerTime is the longest time in which a healthy server answers. Zero: verdict.DefaultMaxAnswerTime. A
 	// receiver that takes half of this time counts as slow.
-	MaxAnswerTime time.Duration `snapshot:"AnswerTime"`
+	MaxAnswerTime time.Duration
 	// CannotRedirectClients is true if healthy servers can't ask their clients to move. Then clients only leave
 	// failed servers: none move to a server that is back in service, or to even the load.
-	CannotRedirectClients bool `snapshot:"Stay"`
+	CannotRedirectClients bool
 	// ConnectionRebalance configures how the load is evened by closing connections. It applies only if
 	// CannotRedirectClients is true.
-	ConnectionRebalance ConnectionRebalancePolicy `snapshot:"Spread"`
+	ConnectionRebalance ConnectionRebalancePolicy
 	// MaxLoadPercent is the highest ServerState.Load, in percent, that the other servers may reach if an Overloaded
 	// server goes out of service. It only applies if CannotRedirectClients is true. Zero: DefaultMaxLoadPercent.
-	MaxLoadPercent int `snapshot:"MaxLoad"`
+	MaxLoadPercent int
 	// RestartOverloadedAfter is how long a server must have been Overloaded until its process is restarted.
 	// Zero: never.
-	RestartOverloadedAfter time.Duration `snapshot:"RestartAfter"`
+	RestartOverloadedAfter time.Duration
 	// MaxRestarts is how many servers that can't be taken out of service may be restarted within RestartWindow.
 	// Zero: DefaultMaxRestarts. RecentRestarts are the times of such restarts, the oldest first.
-	MaxRestarts    int         `snapshot:"MaxRestarts"`
-	RecentRestarts []time.Time `snapshot:"Restarts"`
+	MaxRestarts    int
+	RecentRestarts []time.Time
 	// NodesStopFailover is true while the brake of the nodes holds. The combined brake doesn't show that if
 	// the brake of the servers holds, too.
-	NodesStopFailover bool `snapshot:"NodesFrozen"`
+	NodesStopFailover bool
 	// MinHealthy is the same as in verdict.ServerPolicy. Only Forecast uses it. Nil: no limit.
 	MinHealthy func(total int) int
 	// History is the state that the previous call of Decide returned in Decision.History.
-	History DecisionHistory `snapshot:"Memory"`
+	History DecisionHistory
 }
 
 // DecisionHistory is the state that one decision passes on to the next.
@@ -83,32 +83,32 @@ type DecisionHistory struct {
 	// LoadUnevenSince and LoadEvenSince are when the load became uneven or even. At most one of them is set,
 	// and neither while a server has failed. LastRebalanceAt is when clients last moved to even the load, or
 	// zero if they never did. With Policy.ConnectionRebalance, every move of clients updates LastRebalanceAt.
-	LoadUnevenSince time.Time `snapshot:"Uneven"`
-	LoadEvenSince   time.Time `snapshot:"Even"`
-	LastRebalanceAt time.Time `snapshot:"Rebalanced"`
+	LoadUnevenSince time.Time
+	LoadEvenSince   time.Time
+	LastRebalanceAt time.Time
 	// RebalanceAttempts is the number of consecutive attempts to rebalance by closing connections that had
 	// little effect. LastImbalance is how far the busiest server was above the mean at the last attempt, as a
 	// fraction of the mean.
-	RebalanceAttempts int     `snapshot:"Attempts"`
-	LastImbalance     float64 `snapshot:"Over"`
+	RebalanceAttempts int
+	LastImbalance     float64
 	// Rounds is the state of the attempt in progress, if the servers have few connections.
-	Rounds RebalanceRounds `snapshot:"Rounds"`
+	Rounds RebalanceRounds
 	// ServerWithSurplus has had too many busy connections since LoadUnevenSince. Empty: other connections count.
-	ServerWithSurplus string `snapshot:"ServerWithSurplus"`
+	ServerWithSurplus string
 	// AnswersSlowSince is since when slow answers would keep the servers from taking over from each other.
-	AnswersSlowSince time.Time `snapshot:"AnswersSlowSince"`
+	AnswersSlowSince time.Time
 	// LastFailbackAt is when clients last moved to a server that was back in service. Zero: never.
-	LastFailbackAt time.Time `snapshot:"Returning"`
+	LastFailbackAt time.Time
 	// UnevenAfterFailure becomes true when a server fails or failover is stopped, and stays true until the
 	// load is even again.
-	UnevenAfterFailure bool `snapshot:"Shaken"`
+	UnevenAfterFailure bool
 	// ReturnedToServiceAt maps each server that still awaits its share of clients to the time when it
 	// returned to service. The time is zero while the server is still out of service. Each decision creates a
 	// new map.
-	ReturnedToServiceAt map[string]time.Time `snapshot:"Came"`
+	ReturnedToServiceAt map[string]time.Time
 	// LoadWhenFailoverBlocked is the load that the working servers had the last time they were too busy to
 	// take over from a failed server.
-	LoadWhenFailoverBlocked FleetLoad `snapshot:"Busy"`
+	LoadWhenFailoverBlocked FleetLoad
 }
 
 func (p Policy) withDefaults() Policy {
@@ -129,147 +129,147 @@ func (p Policy) withDefaults() Policy {
 
 // ServerState is what the plan needs to know about one server.
 type ServerState struct {
-	Name        string          `snapshot:"Name"` // "namespace/pod"
-	Incarnation string          `snapshot:"Incarnation"`
-	Address     string          `snapshot:"Address"`  // where clients connect. Empty: not known, so the server can't receive clients.
-	Sessions    int             `snapshot:"Sessions"` // the number of clients
-	Capacity    int             `snapshot:"Capacity"` // the highest number of clients. Zero: not known.
-	Load        int             `snapshot:"Load"`     // how busy the server is, in percent. Zero: low, or not known.
-	Verdict     verdict.Verdict `snapshot:"Verdict"`
+	Name        string // "namespace/pod"
+	Incarnation string
+	Address     string // where clients connect. Empty: not known, so the server can't receive clients.
+	Sessions    int    // the number of clients
+	Capacity    int    // the highest number of clients. Zero: not known.
+	Load        int    // how busy the server is, in percent. Zero: low, or not known.
+	Verdict     verdict.Verdict
 	// BusyConnections is how many of the server's few connections are long-lived and carry requests all the
 	// time. Zero: none, or not known.
-	BusyConnections int `snapshot:"BusyConnections"`
+	BusyConnections int
 	// RoutingNode and RoutingZone are the server's node and zone, if its Services keep clients there while they
 	// can. Otherwise they are empty.
-	RoutingNode string `snapshot:"RoutingNode"`
-	RoutingZone string `snapshot:"RoutingZone"`
+	RoutingNode string
+	RoutingZone string
 	// FailedNode is the name of the server's node, if the node is dead, cut off or frozen. All servers on
 	// that node count as one for Policy.MaxOutOfService.
-	FailedNode string `snapshot:"FailedNode"`
+	FailedNode string
 	// ExemptFromFailover is true if the server is starting, terminating, or exempt by annotation. No clients move
 	// from or to it.
-	ExemptFromFailover bool `snapshot:"Exempt"`
+	ExemptFromFailover bool
 	// ServiceLacksAcceptingLabel is true if the server's Service doesn't select the label
 	// rollcall.dev/accepting. Rollcall then can't remove the pod from the Service. It moves no clients off
 	// the server, because they would reconnect to it.
-	ServiceLacksAcceptingLabel bool `snapshot:"Astray"`
+	ServiceLacksAcceptingLabel bool
 	// OutOfService is true if a Failover has taken the server out of service, and it isn't back yet.
-	OutOfService bool `snapshot:"Out"`
+	OutOfService bool
 	// Drained is true if an operator has taken the server out of service, and that Failover still exists.
 	// Then only the operator puts it back.
-	Drained bool `snapshot:"Drained"`
+	Drained bool
 	// FailbackPending is true if the server is back in service after a Failover, and hasn't got its share of
 	// clients yet.
-	FailbackPending bool `snapshot:"Returned"`
+	FailbackPending bool
 	// HasAdvisoryFailover is true if the mode is Advise and a Failover for the present failure exists already.
-	HasAdvisoryFailover bool `snapshot:"Advised"`
+	HasAdvisoryFailover bool
 	// QueueDelay is how long the server's work queue delays requests, according to the server. AnswerTime is
 	// the median answer time that observers measure. Zero: not known.
-	QueueDelay time.Duration `snapshot:"QueueDelay"`
-	AnswerTime time.Duration `snapshot:"Answer"`
+	QueueDelay time.Duration
+	AnswerTime time.Duration
 	// RefusingNewClients is true while the server has the order to refuse new clients.
-	RefusingNewClients bool `snapshot:"Shedding"`
+	RefusingNewClients bool
 	// IsNewestRevision is true if the pod has the newest revision. During a rollout, clients move to these pods
 	// first, because the others will be replaced soon.
-	IsNewestRevision bool `snapshot:"Newest"`
+	IsNewestRevision bool
 	// ProcessNotRestarted is true if the process runs and hasn't restarted since the server was last Alive.
-	ProcessNotRestarted bool `snapshot:"Runs"`
+	ProcessNotRestarted bool
 	// BeingReplaced is true while the server starts for the first time, or is about to end.
-	BeingReplaced bool `snapshot:"Replacing"`
+	BeingReplaced bool
 	// Terminating is true if the pod is being deleted, however long that takes.
-	Terminating bool `snapshot:"Terminating"`
+	Terminating bool
 	// IsLastEndpoint is true if a Service keeps routing to the server after a Failover, usually because it has
 	// no other pod.
-	IsLastEndpoint bool `snapshot:"LastEndpoint"`
+	IsLastEndpoint bool
 	// WhyNotReplaced explains why no new pod would follow an eviction. Empty: one would.
-	WhyNotReplaced string `snapshot:"NotReplaced"`
+	WhyNotReplaced string
 	// MayRejectOnlyProbes is true if the server is Dead, but neither its kernel nor its readiness confirms that.
 	// A NetworkPolicy that rejects the agents looks the same.
-	MayRejectOnlyProbes bool `snapshot:"RejectsOnlyProbes"`
+	MayRejectOnlyProbes bool
 }
 
 // ActiveFailover is a Failover that is in progress.
 type ActiveFailover struct {
-	Name   string `snapshot:"Name"`   // the name of the Failover
-	Server string `snapshot:"Server"` // the server that clients leave
-	Reason string `snapshot:"Reason"`
+	Name   string // the name of the Failover
+	Server string // the server that clients leave
+	Reason string
 	// StartedAt is when this controller created or first saw the Failover.
-	StartedAt time.Time `snapshot:"Started"`
+	StartedAt time.Time
 	// WaitingToStart is true if no client has moved yet, because the receivers are full or failover is stopped.
-	WaitingToStart bool `snapshot:"Waits"`
+	WaitingToStart bool
 	// PendingClients is how many clients are still to arrive at Targets. Zero: not known.
-	PendingClients int          `snapshot:"Pending"`
-	Targets        []MoveTarget `snapshot:"Targets"`
+	PendingClients int
+	Targets        []MoveTarget
 	// Pace is the result of the last call of AdjustPace.
-	Pace MovePace `snapshot:"Pace"`
+	Pace MovePace
 }
 
 // MoveTarget is a server that receives moved clients, in proportion to its Weight.
 type MoveTarget struct {
-	Server  string `snapshot:"Server"`
-	Address string `snapshot:"Address"`
-	Weight  int    `snapshot:"Weight"`
+	Server  string
+	Address string
+	Weight  int
 }
 
 // ClientMove is a decision to move clients away from a server. It becomes a Failover.
 type ClientMove struct {
-	Server       string `snapshot:"Server"`
-	Incarnation  string `snapshot:"Incarnation"`
-	Reason       string `snapshot:"Reason"`   // a FailoverReason of the API
-	Evidence     string `snapshot:"Evidence"` // why the clients move, as a message for users
-	TotalClients int    `snapshot:"Clients"`  // how many clients the server has
+	Server       string
+	Incarnation  string
+	Reason       string // a FailoverReason of the API
+	Evidence     string // why the clients move, as a message for users
+	TotalClients int    // how many clients the server has
 	// ClientsToMove is how many clients move. Zero: all of them, and the server goes out of service.
-	ClientsToMove int `snapshot:"Count"`
+	ClientsToMove int
 	// ConnectionsToKeep is the number of connections that the server keeps when the severer on its node
 	// closes the excess. ClientsToMove is then the most that the severer may close. If it is zero, no
 	// connections are closed, and the server asks its clients to move.
-	ConnectionsToKeep int          `snapshot:"Keep"`
-	Targets           []MoveTarget `snapshot:"Targets"`
+	ConnectionsToKeep int
+	Targets           []MoveTarget
 	// Rate is how many clients move per second, and FirstWaveSize how many move at once at the beginning.
-	Rate          float64   `snapshot:"Rate"`
-	FirstWaveSize int       `snapshot:"FirstWave"`
-	DetectedAt    time.Time `snapshot:"Detected"` // when the first evidence of the failure was seen
+	Rate          float64
+	FirstWaveSize int
+	DetectedAt    time.Time // when the first evidence of the failure was seen
 	// AdviseOnly is true if the Failover only records what Rollcall would do, and moves no clients.
-	AdviseOnly bool `snapshot:"AdviseOnly"`
+	AdviseOnly bool
 }
 
 // Decision is the result of Decide: which clients to move, and which servers to readmit or restart.
 type Decision struct {
-	Moves []ClientMove `snapshot:"Moves"`
+	Moves []ClientMove
 	// ServersToReadmit are the servers to put back in service.
-	ServersToReadmit []string `snapshot:"Readmit"`
+	ServersToReadmit []string
 	// FailedServersToKeepServing are failed servers that must still get clients, although a Failover takes
 	// them out of service, because no working server is left.
-	FailedServersToKeepServing []string `snapshot:"Relief"`
+	FailedServersToKeepServing []string
 	// ServerToRestart is the server to restart now. Empty: none.
-	ServerToRestart string `snapshot:"Restart"`
+	ServerToRestart string
 	// InServiceRestart is the next restart that counts toward Policy.MaxRestarts. It is due if its server is
 	// ServerToRestart.
-	InServiceRestart InServiceRestart `snapshot:"InServiceRestart"`
+	InServiceRestart InServiceRestart
 	// DependsOnRestart is true if restarts are enabled, and a server can't be taken out of service.
-	DependsOnRestart bool `snapshot:"DependsOnRestart"`
+	DependsOnRestart bool
 	// BlockedMessage explains which action is blocked now, and why. Empty: nothing is blocked.
-	BlockedMessage string `snapshot:"Blocked"`
+	BlockedMessage string
 	// BlockedByCapacity is true if clients of a failed server stay there, because the receivers don't have
 	// enough free capacity, or would be busier than Policy.MaxLoadPercent.
-	BlockedByCapacity bool `snapshot:"NoHeadroom"`
+	BlockedByCapacity bool
 	// ShedOrders are the servers that should refuse new clients now. All others should accept them.
-	ShedOrders []ShedOrder `snapshot:"Shed"`
+	ShedOrders []ShedOrder
 	// Balance has the reason and the message for the condition Balanced. It is empty unless
 	// Policy.ConnectionRebalance is enabled.
-	Balance BalanceStatus `snapshot:"Balance"`
+	Balance BalanceStatus
 	// History must be passed to the next decision as Policy.History.
-	History DecisionHistory `snapshot:"Memory"`
+	History DecisionHistory
 	// NextDecisionAt is when to decide again if nothing changes before. Zero: never.
-	NextDecisionAt time.Time `snapshot:"Next"`
+	NextDecisionAt time.Time
 }
 
 // ShedOrder makes a server refuse new clients and keep the ones it has.
 type ShedOrder struct {
-	Server      string `snapshot:"Server"`
-	Incarnation string `snapshot:"Incarnation"`
+	Server      string
+	Incarnation string
 	// RetryAfter is the shortest time after which a refused client may connect again. Each client gets a
 	// random time of up to twice that, so that the clients don't all reconnect at once.
-	RetryAfter time.Duration `snapshot:"RetryAfter"`
-	Reason     string        `snapshot:"Why"`
+	RetryAfter time.Duration
+	Reason     string
 }

@@ -19,11 +19,11 @@ const (
 // InServiceRestart is the next restart of a hung server that can't be taken out of service. The zero value
 // means that there is none.
 type InServiceRestart struct {
-	Server string `snapshot:"InService"`
+	Server string
 	// DueAt is when the server will have hung for Policy.RestartOverloadedAfter.
-	DueAt time.Time `snapshot:"Due"`
+	DueAt time.Time
 	// WaitsFor is a server that must finish starting or ending first. Empty: none.
-	WaitsFor string `snapshot:"WaitsFor"`
+	WaitsFor string
 }
 
 // planRestart chooses a server to restart, because it has hung for Policy.RestartOverloadedAfter. Only one

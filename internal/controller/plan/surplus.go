@@ -20,21 +20,21 @@ import (
 type ConnectionRebalancePolicy struct {
 	// Mode selects whether Rollcall closes connections (ModeAutomatic) or only reports what it would do
 	// (ModeAdvise). ModeOff or empty: neither.
-	Mode FailoverMode `snapshot:"Mode"`
+	Mode FailoverMode
 	// Rate is how many connections are closed per second, on all servers together. Each busy server
 	// loses at least one per second.
-	Rate float64 `snapshot:"Rate"`
+	Rate float64
 	// PermanentBlocker says why connections can never be closed in this cluster, and TemporaryBlocker why
 	// they can't be closed at the moment. Each is empty if there is no such obstacle.
-	PermanentBlocker BalanceStatus `snapshot:"Barred"`
-	TemporaryBlocker BalanceStatus `snapshot:"Busy"`
+	PermanentBlocker BalanceStatus
+	TemporaryBlocker BalanceStatus
 }
 
 // BalanceStatus describes whether connections are spread evenly over the servers, or why Rollcall doesn't
 // rebalance them.
 type BalanceStatus struct {
-	Reason  string `snapshot:"Reason"` // reason of the condition Balanced in the API
-	Message string `snapshot:"Message"`
+	Reason  string // reason of the condition Balanced in the API
+	Message string
 }
 
 // The values of BalanceStatus.Reason.

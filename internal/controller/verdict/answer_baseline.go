@@ -18,11 +18,11 @@ const (
 // AnswerTimeBaseline measures how long the healthy servers of a Presence usually take to answer.
 type AnswerTimeBaseline struct {
 	// UsualAnswerTime is zero until the first AnswerTimeSettlePeriod has passed.
-	UsualAnswerTime time.Duration `snapshot:"Usual"`
+	UsualAnswerTime time.Duration
 	// pendingAnswerTime is an answer time that differs from UsualAnswerTime and has been measured since
 	// pendingSince. It replaces UsualAnswerTime if it lasts for AnswerTimeSettlePeriod.
-	pendingAnswerTime time.Duration `snapshot:"candidate"`
-	pendingSince      time.Time     `snapshot:"from"`
+	pendingAnswerTime time.Duration
+	pendingSince      time.Time
 }
 
 // Observe returns the baseline updated with one measurement. answer is the answer time of the slowest healthy

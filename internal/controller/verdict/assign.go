@@ -3,14 +3,14 @@ package verdict
 // ObserverPool holds the candidates from which observers are assigned. It is immutable. With 5,000 nodes, one
 // assignment takes about 40 µs.
 type ObserverPool struct {
-	candidates []hashedCandidate `snapshot:"voters"`
-	zoneCount  int               `snapshot:"zones"`
+	candidates []hashedCandidate
+	zoneCount  int
 }
 
 type hashedCandidate struct {
-	*ObserverCandidate `snapshot:"Candidate"`
-	nameHash           uint64 `snapshot:"hash"`
-	zoneIndex          int    `snapshot:"zone"` // index of the candidate's zone, starting at 0
+	*ObserverCandidate
+	nameHash  uint64
+	zoneIndex int // index of the candidate's zone, starting at 0
 }
 
 // NewObserverPool returns an ObserverPool with these candidates. The caller must not change them

@@ -11,38 +11,38 @@ import (
 type KernelObservation struct {
 	// Result is the state of the server's sockets, as one of the wire.ProbeResult values that severers
 	// report.
-	Result string `snapshot:"Band"`
+	Result string
 	// FirstSeenAt, ObserverStartedAt, ObserverHealthy and ObserverOnline have the same meaning as in
 	// Observation. The observer is the severer on the server's node.
-	FirstSeenAt       time.Time `snapshot:"Seen"`
-	ObserverStartedAt time.Time `snapshot:"Booted"`
-	ObserverHealthy   bool      `snapshot:"Healthy"`
-	ObserverOnline    bool      `snapshot:"Online"`
+	FirstSeenAt       time.Time
+	ObserverStartedAt time.Time
+	ObserverHealthy   bool
+	ObserverOnline    bool
 	// Connections is the number of client connections on the main port. Negative: not counted.
-	Connections int    `snapshot:"Connections"`
-	Detail      string `snapshot:"Detail"`
+	Connections int
+	Detail      string
 	// PressureKind is the kind of resource shortage that keeps the pod from running (wire.ResourcePressure),
 	// or empty if none is known. PressureDetail describes the shortage, and follows the words "its pod was"
 	// in messages.
-	PressureKind   string `snapshot:"Strain"`
-	PressureDetail string `snapshot:"StrainDetail"`
+	PressureKind   string
+	PressureDetail string
 	// CannotCloseConnections is true if the severer can't close connections on this node.
-	CannotCloseConnections bool `snapshot:"CannotClose"`
+	CannotCloseConnections bool
 	// CPULoadPercent is how much of its CPU limit the pod uses, in percent. Zero: little, or not known.
-	CPULoadPercent int `snapshot:"Load"`
+	CPULoadPercent int
 	// CannotCloseDetail is the cause of CannotCloseConnections, if it isn't a missing feature of the kernel.
-	CannotCloseDetail string `snapshot:"CannotCloseDetail"`
+	CannotCloseDetail string
 	// Hang is what the severer has found out about the cause of a hang.
-	Hang wire.HangFindings `snapshot:"Hang"`
+	Hang wire.HangFindings
 	// OtherPortConnections is the number of client connections on the other ports that Services route to.
-	OtherPortConnections int `snapshot:"OtherPortConnections"`
+	OtherPortConnections int
 	// WaitingConnections is the number of client connections, on all ports, that a suspect or failed server
 	// doesn't accept or read.
-	WaitingConnections int `snapshot:"WaitingConnections"`
+	WaitingConnections int
 	// BusyConnections is how many connections of the main port are long-lived and carry requests all the time.
-	BusyConnections int `snapshot:"BusyConnections"`
+	BusyConnections int
 	// Stuck describes the connections that wait for one hung process of the server.
-	Stuck wire.StuckConnections `snapshot:"Stuck"`
+	Stuck wire.StuckConnections
 }
 
 // AllConnections returns the number of client connections on all ports. Negative: not counted.

@@ -40,18 +40,18 @@ const (
 // Outage is a time in which the pods of a node don't serve their clients. It lasts until the node has worked
 // for NodeRecoveryPeriod.
 type Outage struct {
-	Cause OutageCause `snapshot:"Cause"`
+	Cause OutageCause
 	// Since is when the node last stopped answering. The real time may be earlier.
-	Since time.Time `snapshot:"Since"`
+	Since time.Time
 	// Proven is true if the current evidence proves the outage. ProvenAt is the last time at which Proven was
 	// true.
-	Proven   bool      `snapshot:"Proven"`
-	ProvenAt time.Time `snapshot:"ProvenAt"`
+	Proven   bool
+	ProvenAt time.Time
 	// AnsweredSinceProof is true if the node has given a sign of life since ProvenAt.
-	AnsweredSinceProof bool   `snapshot:"Answered"`
-	Message            string `snapshot:"Message"`
+	AnsweredSinceProof bool
+	Message            string
 	// IsPlanned is true if the node was retiring. Its outage then says nothing about the rest of the cluster.
-	IsPlanned bool `snapshot:"IsPlanned"`
+	IsPlanned bool
 }
 
 // OutageEvidence is the input of JudgeOutage. It has the facts needed to tell a frozen node from a working

@@ -27,9 +27,9 @@ const (
 // ExpectedPause is the longest pause, such as for garbage collection, that Rollcall expects from a Presence's
 // servers, based on earlier pauses. The zero value means that no pause was longer than DefaultExpectedPause.
 type ExpectedPause struct {
-	Length time.Duration `snapshot:"Length"`
+	Length time.Duration
 	// LastObservedAt is when a server last recovered from a pause of nearly this length.
-	LastObservedAt time.Time `snapshot:"LearnedAt"`
+	LastObservedAt time.Time
 }
 
 // Learn returns the expected pause after a server has recovered from a pause by itself. It assumes that the

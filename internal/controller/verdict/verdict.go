@@ -177,10 +177,10 @@ const (
 // servers and the controller are observers, too.
 type Observer struct {
 	// Name is the name of the agent's node, of the server, or of the controller.
-	Name string `snapshot:"Name"`
-	Zone string `snapshot:"Zone"`
+	Name string
+	Zone string
 	// Node is the node that the observer runs on. Empty for agents, because their Name is that node.
-	Node string `snapshot:"Node"`
+	Node string
 }
 
 // nodeName returns the name of the node that the observer runs on.
@@ -196,137 +196,137 @@ func (o Observer) IsAgent() bool { return o.nodeName() == o.Name }
 
 // ObserverCandidate is an Observer that can be assigned to a server or a node.
 type ObserverCandidate struct {
-	Observer `snapshot:"Observer"`
+	Observer
 }
 
 // Observation is the latest report of one observer on one server.
 type Observation struct {
-	Observer Observer `snapshot:"Observer"`
+	Observer Observer
 	// Result is a wire.ProbeResult, such as "ok" or "hung".
-	Result string `snapshot:"Band"`
+	Result string
 	// FirstSeenAt is when the controller first saw this Result.
-	FirstSeenAt time.Time `snapshot:"Seen"`
+	FirstSeenAt time.Time
 	// ObserverStartedAt is when the controller first heard of the observer's process. The observer's reports
 	// count from ObserverWarmup after that. Zero: before the controller started.
-	ObserverStartedAt time.Time `snapshot:"Booted"`
+	ObserverStartedAt time.Time
 	// Incarnation is the server's incarnation that last answered the observer. Empty: none has.
-	Incarnation string `snapshot:"Incarnation"`
+	Incarnation string
 	// ServerHasAnswered is true if the server has answered this observer in time before. It is only set if
 	// ServerEvidence.IsApplicationServer is true.
-	ServerHasAnswered bool `snapshot:"Answered"`
+	ServerHasAnswered bool
 	// The observation is ignored unless ObserverOnline and ObserverHealthy are both true. An observer is
 	// healthy if its own process and network work.
-	ObserverHealthy bool `snapshot:"Healthy"`
-	ObserverOnline  bool `snapshot:"Online"`
+	ObserverHealthy bool
+	ObserverOnline  bool
 	// AnswerTime is the median answer time. QueueDelay is how long the server's work queue delays
 	// requests, according to the server. Zero: not known.
-	AnswerTime time.Duration `snapshot:"Answer"`
-	QueueDelay time.Duration `snapshot:"QueueDelay"`
-	Detail     string        `snapshot:"Detail"`
+	AnswerTime time.Duration
+	QueueDelay time.Duration
+	Detail     string
 	// Progress shows whether the server completes requests, according to its metrics. Result already takes
 	// Progress into account.
-	Progress wire.WorkProgress `snapshot:"Progress"`
+	Progress wire.WorkProgress
 	// LoadPercent is how busy the server is, in percent, estimated from the probes that had to wait. Zero: the load
 	// is low, or not known.
-	LoadPercent int `snapshot:"Load"`
+	LoadPercent int
 }
 
 // ServerEvidence is everything that the controller knows about one server.
 type ServerEvidence struct {
-	Name        string `snapshot:"Name"` // "namespace/pod"
-	Incarnation string `snapshot:"Incarnation"`
+	Name        string // "namespace/pod"
+	Incarnation string
 	// RegisteredAt is when the controller first heard of this incarnation. Zero: before the controller
 	// started. An older observation may be about the previous incarnation. If such an observation names no
 	// incarnation, it is ignored until ObserverWarmup after RegisteredAt.
-	RegisteredAt time.Time `snapshot:"Registered"`
-	Zone         string    `snapshot:"Zone"`
-	Node         string    `snapshot:"Node"`
+	RegisteredAt time.Time
+	Zone         string
+	Node         string
 	// Starting is true for a pod that has never been Ready, Terminating for a pod that is being deleted, and
 	// ExemptFromFailover for a pod whose annotation exempts it from failover. The controller never moves clients away
 	// from these servers, unless HasLongTerminationGrace is true.
-	Starting           bool `snapshot:"Starting"`
-	Terminating        bool `snapshot:"Terminating"`
-	ExemptFromFailover bool `snapshot:"Paused"`
+	Starting           bool
+	Terminating        bool
+	ExemptFromFailover bool
 	// HasLongTerminationGrace is true for a pod that is being deleted with a long grace period. The
 	// controller moves the clients of such a pod if it hangs, but not if it only refuses connections or
 	// answers with errors.
-	HasLongTerminationGrace bool `snapshot:"Lingers"`
+	HasLongTerminationGrace bool
 	// IsApplicationServer is true for a server of a user's application, and false for one of Rollcall's
 	// heartbeat servers. An application server has no lease in etcd. Because its probe may be misconfigured,
 	// missing answers count only if the observer has had an answer before.
-	IsApplicationServer bool `snapshot:"Service"`
+	IsApplicationServer bool
 	// ProbesOtherPort is true if observers may probe another port than the one that Kernel is about.
-	ProbesOtherPort bool `snapshot:"ProbesOtherPort"`
+	ProbesOtherPort bool
 	// IsKernelOnly is true if the server gets no probes, so that Kernel alone decides (see kernel_only.go).
-	IsKernelOnly bool `snapshot:"KernelOnly"`
+	IsKernelOnly bool
 	// ProbeInterval is the time between two probes of a healthy server (see rare_probes.go). Zero: observers
 	// always probe quickly.
-	ProbeInterval time.Duration `snapshot:"ProbeInterval"`
+	ProbeInterval time.Duration
 	// UsesReadinessProbe is true if observers send the pod's own readiness probe.
-	UsesReadinessProbe bool `snapshot:"ReadinessProbe"`
+	UsesReadinessProbe bool
 	// LacksProbe is true for a pod that observers probe as a heartbeat server, although it isn't one.
-	LacksProbe bool `snapshot:"LacksProbe"`
+	LacksProbe bool
 	// AssignedObservers are the observers that should probe the server.
-	AssignedObservers []Observer    `snapshot:"Assigned"`
-	Observations      []Observation `snapshot:"Observations"`
-	Lease             LeaseState    `snapshot:"Lease"`
+	AssignedObservers []Observer
+	Observations      []Observation
+	Lease             LeaseState
 	// NodeState is the verdict on the server's node.
-	NodeState State `snapshot:"NodeState"`
+	NodeState State
 	// NodeFailed is true if the server's node is dead, cut off or frozen. All servers on that node then count
 	// as one failure.
-	NodeFailed bool `snapshot:"NodeFailed"`
+	NodeFailed bool
 	// TimedOutClients is the number of clients that recently left this server because it answered late. Each
 	// client reports that reason to its new server.
-	TimedOutClients int `snapshot:"LeftLate"`
+	TimedOutClients int
 	// DisconnectedClients counts the clients that recently left because their connection broke. The cause can
 	// also be the client's own network.
-	DisconnectedClients int `snapshot:"LeftBroken"`
+	DisconnectedClients int
 	// SessionsWhenLastHealthy is the number of clients when the server was last healthy. Zero: not known.
 	// TimedOutClients and DisconnectedClients are evidence only if they are at least MinLeavingPercent of
 	// this number.
-	SessionsWhenLastHealthy int `snapshot:"Sessions"`
+	SessionsWhenLastHealthy int
 	// QueueDelay is how long the server's work queue delays requests, according to the server's
 	// record in etcd. Zero: not known. If an Observation has a higher value, that one is used.
-	QueueDelay time.Duration     `snapshot:"QueueDelay"`
-	Kernel     KernelObservation `snapshot:"Kernel"`
+	QueueDelay time.Duration
+	Kernel     KernelObservation
 	// ClientsMoved is true if a Failover has taken the server out of service and has ended.
-	ClientsMoved bool `snapshot:"Moved"`
+	ClientsMoved bool
 	// NeighborStallTimes holds the times at which the Overloaded servers of other Presences on the same node
 	// stopped answering.
-	NeighborStallTimes []time.Time `snapshot:"NodeStalls"`
+	NeighborStallTimes []time.Time
 	// StoredPenalty is the penalty for repeated failures that the previous leader stored in etcd, or the zero
 	// value.
-	StoredPenalty PenaltyCheckpoint `snapshot:"Past"`
+	StoredPenalty PenaltyCheckpoint
 	// IsBehindService is true if clients reach the server through a Service. Other servers, such as queue
 	// workers, have work to do without any client connection.
-	IsBehindService bool `snapshot:"BehindService"`
+	IsBehindService bool
 	// MayWorkWithoutClients is true if a stall counts although the server has no client connection. A queue
 	// worker can have a Service just for its metrics.
-	MayWorkWithoutClients bool `snapshot:"WorksWithoutClients"`
+	MayWorkWithoutClients bool
 	// IsDatabase is true if the probe speaks the protocol of a database, so that its errors have a known meaning.
-	IsDatabase bool `snapshot:"Database"`
+	IsDatabase bool
 }
 
 // PenaltyCheckpoint is what the previous leader stored about a server's failures. It is used until
 // ControllerState.WarmedUp is true.
 type PenaltyCheckpoint struct {
-	Incarnation string `snapshot:"Incarnation"`
+	Incarnation string
 	// Penalty, PenaltyUpdatedAt and SuppressedUntil are copies of the flap penalty fields in the server's
 	// Verdict.
-	Penalty          float64   `snapshot:"Penalty"`
-	PenaltyUpdatedAt time.Time `snapshot:"At"`
-	SuppressedUntil  time.Time `snapshot:"Suppressed"`
+	Penalty          float64
+	PenaltyUpdatedAt time.Time
+	SuppressedUntil  time.Time
 }
 
 // ServerPolicy has the settings for the verdicts on servers.
 type ServerPolicy struct {
 	// MaxAnswerTime is the longest time in which a healthy server answers. Zero: DefaultMaxAnswerTime.
-	MaxAnswerTime time.Duration `snapshot:"AnswerTime"`
+	MaxAnswerTime time.Duration
 	// RecoveryPeriod is how long a server that failed must answer in time until it counts as recovered.
 	// Zero: DefaultRecoveryPeriod.
-	RecoveryPeriod time.Duration `snapshot:"Recovery"`
+	RecoveryPeriod time.Duration
 	// ObserversPerServer is how many agents should observe each server. Zero: DefaultObserverCount.
-	ObserversPerServer int `snapshot:"Observers"`
+	ObserversPerServer int
 	// MaxFailed returns how many of all servers may fail at once. If more fail, failover stops. One
 	// server may always fail. Nil: MaxFailedPercent.
 	MaxFailed func(total int) int
@@ -387,20 +387,20 @@ type NodeReport struct {
 
 // ControllerState is what the controller knows about itself and about etcd.
 type ControllerState struct {
-	Now time.Time `snapshot:"Now"`
+	Now time.Time
 	// StartedAt is when this controller started. No decision uses it.
-	StartedAt time.Time `snapshot:"Started"`
+	StartedAt time.Time
 	// WarmedUp is false until the controller's caches have synced and all observers have had time to report.
-	WarmedUp bool `snapshot:"Warm"`
+	WarmedUp bool
 	// StoreUnavailableFor is how long etcd hasn't answered. StoreRecoveredAt is when etcd last came back after more
 	// than StoreOutageLimit.
-	StoreUnavailableFor time.Duration `snapshot:"StoreAway"`
-	StoreRecoveredAt    time.Time     `snapshot:"StoreBack"`
+	StoreUnavailableFor time.Duration
+	StoreRecoveredAt    time.Time
 	// FailoverPaused is true if a person has stopped failover.
-	FailoverPaused bool `snapshot:"Paused"`
+	FailoverPaused bool
 	// GossipOnHostNetwork is true if gossip uses the network of the nodes, and heartbeats that of the pods. If only
 	// one of them fails, messages can then name the network that failed.
-	GossipOnHostNetwork bool `snapshot:"Apart"`
+	GossipOnHostNetwork bool
 }
 
 // Brake is a circuit breaker that stops all failovers, for example when too many servers fail at once.
@@ -432,10 +432,10 @@ type Brake struct {
 
 // Judgement holds the verdicts on all servers of a Presence, or on all nodes, and the resulting Brake.
 type Judgement struct {
-	Verdicts map[string]Verdict `snapshot:"Verdicts"`
-	Brake    Brake              `snapshot:"Brake"`
+	Verdicts map[string]Verdict
+	Brake    Brake
 	// ServersLackingObservers names the servers with fewer agents as observers than the policy requires.
-	ServersLackingObservers []string `snapshot:"FewObservers"`
+	ServersLackingObservers []string
 	// RecheckAt is when to judge again if the evidence doesn't change before. Zero: never.
-	RecheckAt time.Time `snapshot:"Next"`
+	RecheckAt time.Time
 }

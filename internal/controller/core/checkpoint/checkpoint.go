@@ -20,8 +20,8 @@ const missingAgentGracePeriod = 5 * time.Second
 
 // Reconciler maintains the etcd records that the next leader needs after a change of leadership.
 type Reconciler struct {
-	tooFewObserversSince map[string]time.Time `snapshot:"few"` // for each server, the time since which too few agents have been probing it
-	leaderTerm           int64                `snapshot:"term"`
+	tooFewObserversSince map[string]time.Time // for each server, the time since which too few agents have been probing it
+	leaderTerm           int64
 }
 
 // Decide returns the effects that write or delete checkpoint records in etcd.

@@ -17,11 +17,11 @@ const MinNodesForFailover = 3
 // CrowdedNode is a node that runs so many of Rollcall's own pods that its failure would stop Rollcall. The zero
 // value means that there is none.
 type CrowdedNode struct {
-	Node string `snapshot:"Node"`
+	Node string
 	// Component is the value of pods.ComponentLabel on these pods. The node has PodCount of TotalPods.
-	Component string `snapshot:"Component"`
-	PodCount  int    `snapshot:"PodCount"`
-	TotalPods int    `snapshot:"TotalPods"`
+	Component string
+	PodCount  int
+	TotalPods int
 }
 
 // spreadComponents are the components whose replicas must be on different nodes. In the small profile, the

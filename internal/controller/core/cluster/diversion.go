@@ -20,71 +20,71 @@ import (
 // other pods. It is empty for Rollcall's own heartbeat servers. Its lists of Services contain names in the
 // Presence's namespace.
 type Diversion struct {
-	Namespace string `snapshot:"Namespace"`
+	Namespace string
 	// DivertMode is the value of failover.divert in the Presence, or the mode that chooseOutOfServiceMethod has picked
 	// if that field is unset. An empty value means the Label mode.
-	DivertMode v1alpha1.DivertMode `snapshot:"Mode"`
+	DivertMode v1alpha1.DivertMode
 	// InjectsReadinessGate is true if new pods of the Presence get the readiness gate from an admission
 	// policy.
-	InjectsReadinessGate bool `snapshot:"Gating"`
+	InjectsReadinessGate bool
 	// PodCount is the number of selected pods. PodsMissingLabelOrGate names the pods that lack AcceptingLabel
 	// or, in ReadinessGate mode, lack the readiness gate.
-	PodCount               int      `snapshot:"Pods"`
-	PodsMissingLabelOrGate []string `snapshot:"Lacking"`
+	PodCount               int
+	PodsMissingLabelOrGate []string
 	// UnknownPortName is the port name in servers.port if no pod has a port with this name.
-	UnknownPortName string `snapshot:"Portless"`
+	UnknownPortName string
 	// ServicesWithoutEndpoints are the Services that match none of the pods only because their selector
 	// requires AcceptingLabel, which the pods lack.
-	ServicesWithoutEndpoints []string `snapshot:"Emptied"`
+	ServicesWithoutEndpoints []string
 	// DivertableServices are the Services that stop routing to a pod when Rollcall takes it out of service.
 	// UndivertableServices are the Services that keep routing to such a pod.
-	DivertableServices   []string `snapshot:"Following"`
-	UndivertableServices []string `snapshot:"Straying"`
+	DivertableServices   []string
+	UndivertableServices []string
 	// HeadlessServices are headless Services that keep routing to a server that is out of service. Their
 	// clients find the pods by DNS, and reconnect to a failed pod as long as it exists. Rollcall still moves
 	// the clients of other Services.
-	HeadlessServices []string `snapshot:"Headless"`
+	HeadlessServices []string
 	// SessionAffinityServices are the Services with sessionAffinity ClientIP, which send a reconnecting
 	// client to the same pod.
-	SessionAffinityServices []string `snapshot:"Affine"`
+	SessionAffinityServices []string
 	// TopologyAwareService is the first Service that keeps clients in their zone, or empty. PrefersSameNode is
 	// true if a Service keeps them on their node, too.
-	TopologyAwareService string `snapshot:"TopologyAwareService"`
-	PrefersSameNode      bool   `snapshot:"PrefersSameNode"`
+	TopologyAwareService string
+	PrefersSameNode      bool
 	// NodeLocalServices are the Services with internalTrafficPolicy Local, which Rollcall can't divert.
 	// UsesIstioAmbient is true if the pods are in Istio's ambient mode. Both are only set in EndpointSlice mode.
-	NodeLocalServices []string `snapshot:"NodeLocal"`
-	UsesIstioAmbient  bool     `snapshot:"Ambient"`
+	NodeLocalServices []string
+	UsesIstioAmbient  bool
 	// UsesAWSLoadBalancer and UsesGKELoadBalancer are true if such a load balancer routes straight to the pods.
-	UsesAWSLoadBalancer bool `snapshot:"AWS"`
-	UsesGKELoadBalancer bool `snapshot:"UsesGKELoadBalancer"`
+	UsesAWSLoadBalancer bool
+	UsesGKELoadBalancer bool
 	// PodsByService has the pods ("namespace/pod") that each Service routes to while they are ready. It is
 	// only set with the modes EndpointSlice and ReadinessGate. Services for other ports are included, because
 	// they can lose their last endpoint, too.
-	PodsByService map[string][]string `snapshot:"Ready"`
+	PodsByService map[string][]string
 	// ModeUnavailable is true if this installation can't use DivertMode, because the controller may not write
 	// the status of pods, or because no admission policy or webhook handles EndpointSlices.
-	ModeUnavailable bool `snapshot:"Forbidden"`
+	ModeUnavailable bool
 	// AdmissionProblem explains why the last tests of admission for EndpointSlices have failed. Rollcall
 	// still tries to take pods out of service.
-	AdmissionProblem string `snapshot:"AdmissionProblem"`
+	AdmissionProblem string
 	// PodsWithPinnedLabel are the pods ("namespace/pod") whose label must not change, because the selector of
 	// their workload requires it. The value is the name of the workload, such as "Deployment web".
-	PodsWithPinnedLabel map[string]string `snapshot:"Held"`
+	PodsWithPinnedLabel map[string]string
 	// OtherPorts are the sorted TCP ports besides servers.port that Services route to.
 	// UndivertableOtherServices are the Services that keep routing to these ports of a pod that is out of service.
-	OtherPorts                []int32  `snapshot:"OtherPorts"`
-	UndivertableOtherServices []string `snapshot:"UndivertableOther"`
+	OtherPorts                []int32
+	UndivertableOtherServices []string
 
-	workloads map[types.UID]*workloadPods `snapshot:"workloads"`
+	workloads map[types.UID]*workloadPods
 }
 
 // workloadPods is a workload and those of its pods that the Presence selects. kind and name are the ones that
 // users know, for example of the Deployment and not of its ReplicaSet.
 type workloadPods struct {
-	kind string   `snapshot:"kind"`
-	name string   `snapshot:"name"`
-	pods []string `snapshot:"pods"`
+	kind string
+	name string
+	pods []string
 }
 
 // CanDivert reports whether the Services allow Rollcall to route clients away from a failed pod.

@@ -20,10 +20,10 @@ const endpointSliceManager = "endpointslice-controller.k8s.io"
 // EndpointSlices holds the slices that the controller has seen. They are shared with its informer cache, so
 // they must not be changed.
 type EndpointSlices struct {
-	byService map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice `snapshot:"byService"`
+	byService map[types.NamespacedName]map[string]*discoveryv1.EndpointSlice
 	// withOutOfServicePods are the slices that have an out-of-service annotation from any Rollcall
 	// installation.
-	withOutOfServicePods map[types.NamespacedName]*discoveryv1.EndpointSlice `snapshot:"annotated"`
+	withOutOfServicePods map[types.NamespacedName]*discoveryv1.EndpointSlice
 	// changedServices is what TakeChangedServices returns next. It is nil before the first call.
 	changedServices map[types.NamespacedName]bool `snapshot:"-"`
 }

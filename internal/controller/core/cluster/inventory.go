@@ -18,21 +18,21 @@ import (
 
 // Inventory lists the nodes of the cluster, and the members that each Presence selects. It is immutable.
 type Inventory struct {
-	Nodes map[string]Node `snapshot:"Nodes"`
+	Nodes map[string]Node
 	// ObserverCandidates are the nodes that may observe servers and other nodes, sorted by name.
-	ObserverCandidates []verdict.ObserverCandidate `snapshot:"Candidates"`
+	ObserverCandidates []verdict.ObserverCandidate
 	// Presences are the Presences of this installation, the oldest first.
-	Presences []PresenceSelection `snapshot:"Presences"`
+	Presences []PresenceSelection
 	// SelectedPods are the pods that this installation's Presences select. PresenceByPod maps each selected
 	// pod to its Presence, and also covers other Rollcall installations.
-	SelectedPods  map[string]bool   `snapshot:"Selected"`
-	PresenceByPod map[string]string `snapshot:"Taken"`
+	SelectedPods  map[string]bool
+	PresenceByPod map[string]string
 	// Workloads are the owners of the pods whose AcceptingLabel Rollcall may change, by UID.
-	Workloads map[types.UID]Workload `snapshot:"Workloads"`
+	Workloads map[types.UID]Workload
 	// AgentProblemByNode explains why the agent of a node doesn't work, by node.
-	AgentProblemByNode map[string]string `snapshot:"Ailing"`
+	AgentProblemByNode map[string]string
 	// CrowdedNode is the node whose failure would stop Rollcall.
-	CrowdedNode CrowdedNode `snapshot:"CrowdedNode"`
+	CrowdedNode CrowdedNode
 	// NodeGeneration differs from that of the previous inventory if a node has changed.
 	NodeGeneration int `snapshot:"-"`
 
@@ -48,15 +48,15 @@ func (inv *Inventory) DiffersOnlyInStatuses(other *Inventory) bool {
 
 // PresenceSelection is a Presence together with the pods or nodes that it selects.
 type PresenceSelection struct {
-	Presence   *v1alpha1.Presence `snapshot:"Presence"`
-	MemberKind string             `snapshot:"Subject"` // the value of status.subject
+	Presence   *v1alpha1.Presence
+	MemberKind string // the value of status.subject
 	// RejectReason and RejectMessage are the reason and the message of Accepted=False. Both are empty if
 	// Rollcall applies the Presence.
-	RejectReason  string    `snapshot:"Refused"`
-	RejectMessage string    `snapshot:"Why"`
-	Pods          []Pod     `snapshot:"Pods"`  // for a Presence of servers, sorted by name
-	Nodes         []string  `snapshot:"Nodes"` // for a Presence of nodes, sorted by name
-	Diversion     Diversion `snapshot:"Diversion"`
+	RejectReason  string
+	RejectMessage string
+	Pods          []Pod    // for a Presence of servers, sorted by name
+	Nodes         []string // for a Presence of nodes, sorted by name
+	Diversion     Diversion
 
 	// original is the selection from which this one was copied. It identifies one version of the selection.
 	original *PresenceSelection `snapshot:"-"`

@@ -15,11 +15,11 @@ import (
 
 // Node is a node that can run an agent.
 type Node struct {
-	Name           string `snapshot:"Name"`
-	Zone           string `snapshot:"Zone"`
-	NodeMarkers    `snapshot:"Marks"`
-	labels         labels.Set `snapshot:"labels"`
-	blockingTaints []string   `snapshot:"repels"`
+	Name string
+	Zone string
+	NodeMarkers
+	labels         labels.Set
+	blockingTaints []string
 }
 
 // NodeMarkers are the taint, the condition and the annotations that users and Rollcall have set on a Node.
@@ -27,14 +27,14 @@ type NodeMarkers struct {
 	// HasDeadNodeTaint is true if the node has the NoExecute taint for unreachable nodes. TaintedAt is when
 	// the taint was added, or zero if that is unknown. TaintedBy is the Rollcall installation that the node's
 	// TaintedByAnnotation names.
-	HasDeadNodeTaint bool      `snapshot:"HasTaint"`
-	TaintedAt        time.Time `snapshot:"Tainted"`
-	TaintedBy        string    `snapshot:"TaintedBy"`
+	HasDeadNodeTaint bool
+	TaintedAt        time.Time
+	TaintedBy        string
 	// MarkedDeadBy is the installation that has set the condition v1alpha1.NodeDead to True. It is
 	// empty if none has.
-	MarkedDeadBy string `snapshot:"DeadBy"`
+	MarkedDeadBy string
 	// HasPausedAnnotation is true if a user has annotated the node so that Rollcall takes no action on it.
-	HasPausedAnnotation bool `snapshot:"Paused"`
+	HasPausedAnnotation bool
 }
 
 // IsTaintedBy reports whether an installation has added the taint. The annotation alone doesn't prove it: a

@@ -19,12 +19,12 @@ import (
 // ObjectCache holds the Kubernetes objects that the controller has seen. They are shared with its informer
 // cache, so they must not be changed.
 type ObjectCache struct {
-	presences          map[types.NamespacedName]*v1alpha1.Presence `snapshot:"presences"`
-	nodes              map[string]*corev1.Node                     `snapshot:"nodes"`
-	pods               map[string]map[string]*corev1.Pod           `snapshot:"pods"` // by namespace and name
-	services           map[string]map[string]*corev1.Service       `snapshot:"services"`
-	optedOutNamespaces map[string]bool                             `snapshot:"optedOut"` // namespaces that have opted out of node failover with a label
-	podIndex           *podIndex                                   `snapshot:"-"`        // nil until a lookup needs it
+	presences          map[types.NamespacedName]*v1alpha1.Presence
+	nodes              map[string]*corev1.Node
+	pods               map[string]map[string]*corev1.Pod // by namespace and name
+	services           map[string]map[string]*corev1.Service
+	optedOutNamespaces map[string]bool // namespaces that have opted out of node failover with a label
+	podIndex           *podIndex       `snapshot:"-"` // nil until a lookup needs it
 }
 
 // NewObjectCache returns an empty ObjectCache.

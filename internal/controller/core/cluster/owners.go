@@ -3,7 +3,7 @@ package cluster
 // Workload is the owner of pods in a namespace.
 type Workload struct {
 	Namespace string `json:"namespace"`
-	OwnerRef  `snapshot:"Owner"`
+	OwnerRef
 }
 
 // labelModeWorkloads returns the workloads that own the pods of a Presence in Label mode. The controller

@@ -16,9 +16,9 @@ import (
 // Peer is a server that a pod connects to, such as a database.
 type Peer struct {
 	// Name is for users: "postgres.shop:5432", "pod postgres-0.shop:5432", or the address.
-	Name string `snapshot:"PeerName"`
+	Name string
 	// IsPerNode is true if the address leads to another server on each node.
-	IsPerNode bool `snapshot:"PerNode"`
+	IsPerNode bool
 }
 
 // FindPeer returns what is behind an address. It searches all Services and pods, so call it once for each hang.

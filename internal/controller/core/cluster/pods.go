@@ -19,39 +19,39 @@ const longGracePeriodThreshold = time.Minute
 
 // Pod holds the fields of a server's Kubernetes pod that the controller uses.
 type Pod struct {
-	Name string    `snapshot:"Name"` // "namespace/pod"
-	UID  types.UID `snapshot:"UID"`
-	Node string    `snapshot:"Node"`
+	Name string // "namespace/pod"
+	UID  types.UID
+	Node string
 	// IP is the pod's address, and ProbeAddress is the host:port that Rollcall probes. Each is empty if it isn't
 	// known, or can't be reached.
-	IP           string `snapshot:"IP"`
-	ProbeAddress string `snapshot:"Address"`
+	IP           string
+	ProbeAddress string
 	// AcceptingLabelValue is the value of AcceptingLabel, and HasAcceptingLabel reports whether the pod has the label.
-	AcceptingLabelValue string `snapshot:"Accepting"`
-	HasAcceptingLabel   bool   `snapshot:"Labelled"`
+	AcceptingLabelValue string
+	HasAcceptingLabel   bool
 	// ReadinessGateStatus is the status of the condition AcceptingGate, and empty if the condition isn't set. HasReadinessGate
 	// is true if the pod has the readiness gate.
-	ReadinessGateStatus corev1.ConditionStatus `snapshot:"Gate"`
-	HasReadinessGate    bool                   `snapshot:"Gated"`
-	Ready               bool                   `snapshot:"Ready"`
+	ReadinessGateStatus corev1.ConditionStatus
+	HasReadinessGate    bool
+	Ready               bool
 	// WasEverReady reports whether the pod was ready at least once since its containers started.
-	WasEverReady bool `snapshot:"Begun"`
+	WasEverReady bool
 	// Running reports whether all containers run. Restarts is how often they were restarted.
-	Running             bool  `snapshot:"Running"`
-	Restarts            int32 `snapshot:"Restarts"`
-	Terminating         bool  `snapshot:"Terminating"`
-	HasPausedAnnotation bool  `snapshot:"Paused"`
+	Running             bool
+	Restarts            int32
+	Terminating         bool
+	HasPausedAnnotation bool
 	// HasLongGracePeriod is true if the pod is terminating and can keep its clients for longer than
 	// longGracePeriodThreshold.
-	HasLongGracePeriod bool `snapshot:"Lingers"`
+	HasLongGracePeriod bool
 	// TemplateRevision is the revision hash of the pod template. CreatedUnix is the pod's creation time in
 	// Unix seconds. It comes from the API server's clock, so it is only compared between pods.
-	TemplateRevision string `snapshot:"Revision"`
-	CreatedUnix      int64  `snapshot:"Created"`
+	TemplateRevision string
+	CreatedUnix      int64
 	// Owner is the workload that controls the pod. Its UID is empty if there is none.
-	Owner OwnerRef `snapshot:"Owner"`
+	Owner OwnerRef
 	// RuntimeClass is empty if the pod uses the node's default runtime.
-	RuntimeClass string `snapshot:"RuntimeClass"`
+	RuntimeClass string
 }
 
 // OwnerRef is a workload that controls pods, such as a ReplicaSet.

@@ -149,7 +149,7 @@ type ExpireOrphans struct {
 
 // ClientPolicy defines when a client of a Presence counts as offline.
 type ClientPolicy struct {
-	verdict.ClientPolicy `snapshot:"ClientPolicy"`
+	verdict.ClientPolicy
 	// OfflineRetention is how long etcd keeps the record of an offline client.
 	OfflineRetention time.Duration `json:"Retention"`
 }
@@ -289,7 +289,7 @@ type CheckPermission struct {
 
 // ReadWorkloadSelector reads whether the selector of a workload requires the label AcceptingLabel.
 type ReadWorkloadSelector struct {
-	cluster.Workload `snapshot:"Workload"`
+	cluster.Workload
 }
 
 // StateChanged logs that the state of a server has changed.

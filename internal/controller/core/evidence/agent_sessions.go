@@ -28,14 +28,14 @@ func IsAgentSession(namespace string, key record.SessionKey) bool {
 
 // agentSession is one of the two sessions that an agent has on heartbeat servers.
 type agentSession struct {
-	online          bool      `snapshot:"online"`
-	timedOut        bool      `snapshot:"silent"` // the server has ended the session because the agent was silent
-	onlineChangedAt time.Time `snapshot:"seen"`
+	online          bool
+	timedOut        bool // the server has ended the session because the agent was silent
+	onlineChangedAt time.Time
 	// server ("namespace/name") and incarnation identify the server instance that holds the session.
 	// acquiredByServerAt is when the session moved to that instance.
-	server             string    `snapshot:"server"`
-	incarnation        string    `snapshot:"incarnation"`
-	acquiredByServerAt time.Time `snapshot:"held"`
+	server             string
+	incarnation        string
+	acquiredByServerAt time.Time
 }
 
 // agentSessions are the sessions of one agent, by client ID. The map is copied on write, so a snapshot

@@ -35,23 +35,23 @@ const (
 // Cache holds the latest etcd records and kubelet Leases from which the controller derives the health of
 // servers and nodes. It isn't safe for concurrent use. Callers must not change the maps that it returns.
 type Cache struct {
-	syncedWatches watchMask `snapshot:"filled"`
-	syncedAt      time.Time `snapshot:"filledAt"` // when all etcd watches had delivered their initial contents; zero until then
+	syncedWatches watchMask
+	syncedAt      time.Time // when all etcd watches had delivered their initial contents; zero until then
 
-	servers            map[string]*cachedServer                    `snapshot:"servers"` // by "namespace/pod"
-	takeoverHistories  map[string]*takeoverHistory                 `snapshot:"origins"` // by incarnation
-	observations       map[record.ObservationKey]cachedObservation `snapshot:"observations"`
-	nodeReports        map[record.SuspicionKey]cachedNodeReport    `snapshot:"words"`
-	sessionsByNode     map[string]agentSessions                    `snapshot:"beats"`
-	agentSetGeneration int                                         `snapshot:"crew"`     // changes whenever a node is added to sessionsByNode or removed
-	observerProcesses  map[string]observerProcess                  `snapshot:"authors"`  // by observer
-	kubeletLeases      map[string]leaseHistory                     `snapshot:"kubelets"` // by node
+	servers            map[string]*cachedServer    // by "namespace/pod"
+	takeoverHistories  map[string]*takeoverHistory // by incarnation
+	observations       map[record.ObservationKey]cachedObservation
+	nodeReports        map[record.SuspicionKey]cachedNodeReport
+	sessionsByNode     map[string]agentSessions
+	agentSetGeneration int                        // changes whenever a node is added to sessionsByNode or removed
+	observerProcesses  map[string]observerProcess // by observer
+	kubeletLeases      map[string]leaseHistory    // by node
 
-	directives          map[string]record.Directive               `snapshot:"directives"` // directives, fallbackAssignments, pendingFailbacks and flapPenalties are keyed by server
-	fallbackAssignments map[string]record.FallbackProbeAssignment `snapshot:"assignments"`
-	pendingFailbacks    map[string]record.PendingFailback         `snapshot:"due"`
-	flapPenalties       map[string]record.FlapPenalty             `snapshot:"penalties"`
-	failoverPause       *record.FailoverPause                     `snapshot:"pause"`
+	directives          map[string]record.Directive // directives, fallbackAssignments, pendingFailbacks and flapPenalties are keyed by server
+	fallbackAssignments map[string]record.FallbackProbeAssignment
+	pendingFailbacks    map[string]record.PendingFailback
+	flapPenalties       map[string]record.FlapPenalty
+	failoverPause       *record.FailoverPause
 
 	// changes is what TakeChanges returns next. It is nil before the first call.
 	changes *Changes `snapshot:"-"`
@@ -108,10 +108,10 @@ func applyUpdate[K comparable, V, H any](cached map[K]H, u record.WatchUpdate[K,
 // observerProcess identifies the running process of an agent, heartbeat server or controller that probes
 // servers. The controller uses it to detect restarts.
 type observerProcess struct {
-	bootTime int64 `snapshot:"boot"`
+	bootTime int64
 	// firstReportAt is when the controller first received a report from this process. It is zero if the
 	// report was already in etcd when the controller started.
-	firstReportAt time.Time `snapshot:"since"`
+	firstReportAt time.Time
 }
 
 // trackObserverProcess records which process of an observer has sent a report. bootTime identifies the
@@ -130,8 +130,8 @@ func (c *Cache) trackObserverProcess(observer string, bootTime int64, now time.T
 
 // cachedObservation is what one observer reports about one server.
 type cachedObservation struct {
-	record.Observation `snapshot:"Observation"`
-	firstSeenAt        time.Time `snapshot:"seen"` // when the observer first reported this probe result for this incarnation
+	record.Observation
+	firstSeenAt time.Time // when the observer first reported this probe result for this incarnation
 }
 
 // Apply applies a record.WatchUpdate. It ignores kinds of records that the controller doesn't read.
@@ -238,8 +238,8 @@ func assumeServerNotFailing(string, string) bool { return false }
 
 // cachedNodeReport is what one agent reports about another node.
 type cachedNodeReport struct {
-	record.Suspicion `snapshot:"Suspicion"`
-	firstSeenAt      time.Time `snapshot:"seen"`
+	record.Suspicion
+	firstSeenAt time.Time
 }
 
 // UpdateSuspicions updates the cache with new and deleted reports that agents have written about the health

@@ -28,15 +28,15 @@ type KubeletLease struct {
 
 // leaseHistory tracks the renewals of one kubelet's Lease across repeated reads.
 type leaseHistory struct {
-	lastRead KubeletLease `snapshot:"last"`
+	lastRead KubeletLease
 	// watchedSince is when the controller began to poll the Lease. It is reset if two reads are more than
 	// maxLeaseReadAge apart.
-	watchedSince time.Time `snapshot:"since"`
+	watchedSince time.Time
 	// renewalLowerBound is the earliest time at which the kubelet's last renewal can have happened.
 	// renewalNoticedAt is the start of the read that first showed that renewal. Both are zero if no renewal
 	// was seen.
-	renewalLowerBound time.Time `snapshot:"renewed"`
-	renewalNoticedAt  time.Time `snapshot:"noticed"`
+	renewalLowerBound time.Time
+	renewalNoticedAt  time.Time
 }
 
 // UpdateKubeletLease stores a freshly read Lease. It reports whether the kubelet has renewed the Lease since

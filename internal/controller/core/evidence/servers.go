@@ -26,38 +26,38 @@ const (
 
 // cachedServer is the last known record of a server.
 type cachedServer struct {
-	record record.Server `snapshot:"record"`
+	record record.Server
 	// hasLiveRecord is true while the server's record exists in etcd.
-	hasLiveRecord     bool      `snapshot:"live"`
-	livenessChangedAt time.Time `snapshot:"changed"`
+	hasLiveRecord     bool
+	livenessChangedAt time.Time
 	// registeredAt is when this instance of the server first appeared in etcd. It is zero if the instance was
 	// already there when the controller started.
-	registeredAt           time.Time      `snapshot:"registered"`
-	recordWrittenAt        time.Time      `snapshot:"written"`
-	recordWriteCount       int            `snapshot:"writes"`
-	takeoversAtRecordWrite int            `snapshot:"takenOver"` // how many clients had moved to other servers when this server last wrote its record
-	clientsWhenLastHealthy ClientBaseline `snapshot:"well"`
-	writeCountWhenHealthy  int            `snapshot:"wellFrom"` // the value of recordWriteCount when clientsWhenLastHealthy.ClientCount was set
+	registeredAt           time.Time
+	recordWrittenAt        time.Time
+	recordWriteCount       int
+	takeoversAtRecordWrite int // how many clients had moved to other servers when this server last wrote its record
+	clientsWhenLastHealthy ClientBaseline
+	writeCountWhenHealthy  int // the value of recordWriteCount when clientsWhenLastHealthy.ClientCount was set
 }
 
 // ClientBaseline holds the client counts of a server at the time when it was last healthy.
 type ClientBaseline struct {
-	ClientCount int `snapshot:"Clients"`
+	ClientCount int
 	// TakenOverClients is the number of clients that had already moved from this server to other servers when
 	// the baseline was taken.
-	TakenOverClients record.TakeoverCounts `snapshot:"TakenOver"`
+	TakenOverClients record.TakeoverCounts
 }
 
 // takeoverHistory counts, over time, the clients that have moved from one server instance to other servers.
 type takeoverHistory struct {
-	total          record.TakeoverCounts `snapshot:"total"`
-	samples        []takeoverSample      `snapshot:"growth"` // the totals after each recent change, oldest first
-	lastReportedAt time.Time             `snapshot:"last"`
+	total          record.TakeoverCounts
+	samples        []takeoverSample // the totals after each recent change, oldest first
+	lastReportedAt time.Time
 }
 
 type takeoverSample struct {
-	at    time.Time             `snapshot:"at"`
-	total record.TakeoverCounts `snapshot:"total"`
+	at    time.Time
+	total record.TakeoverCounts
 }
 
 // totalAt returns how many clients had moved to other servers by the given time.
@@ -185,35 +185,35 @@ func (c *Cache) LastTakeoverAt(incarnation string) time.Time {
 
 // ServerInfo is what is known about one server.
 type ServerInfo struct {
-	Record record.Server `snapshot:"Record"`
+	Record record.Server
 	// RecordEverSeen is true if the controller has ever seen the server's record in etcd. HasLiveRecord is
 	// true if the record still exists.
-	RecordEverSeen bool `snapshot:"Known"`
-	HasLiveRecord  bool `snapshot:"Live"`
+	RecordEverSeen bool
+	HasLiveRecord  bool
 	// RegisteredAt is when the current instance of the server first appeared in etcd. It is zero if that was
 	// before this controller started.
-	RegisteredAt time.Time `snapshot:"Registered"`
+	RegisteredAt time.Time
 	// LivenessChangedAt is when HasLiveRecord last changed, and RecordWrittenAt when the record was last written.
-	LivenessChangedAt time.Time `snapshot:"Changed"`
-	RecordWrittenAt   time.Time `snapshot:"Written"`
+	LivenessChangedAt time.Time
+	RecordWrittenAt   time.Time
 	// ClientsWhenLastHealthy has the server's client counts at the time when it was last healthy.
-	ClientsWhenLastHealthy ClientBaseline `snapshot:"Well"`
+	ClientsWhenLastHealthy ClientBaseline
 	// TakenOverClients counts the clients that have moved from the current instance of this server to other
 	// servers.
-	TakenOverClients record.TakeoverCounts `snapshot:"TakenOver"`
+	TakenOverClients record.TakeoverCounts
 	// TakeoversSinceRecordWrite is the number of clients that have moved to other servers since this server
 	// last wrote its record. The record still counts these clients.
-	TakeoversSinceRecordWrite int `snapshot:"Left"`
+	TakeoversSinceRecordWrite int
 	// RecentlyMovedClients is the number of clients that have moved from this server to other servers within
 	// RecentTakeoverWindow. ClientsLeftOnTimeout counts those that left because the server answered late, and
 	// ClientsLeftOnDisconnect those whose connection broke.
-	RecentlyMovedClients    int `snapshot:"Moved"`
-	ClientsLeftOnTimeout    int `snapshot:"LeftLate"`
-	ClientsLeftOnDisconnect int `snapshot:"LeftBroken"`
+	RecentlyMovedClients    int
+	ClientsLeftOnTimeout    int
+	ClientsLeftOnDisconnect int
 	// IsServiceBackend is true for an ordinary pod behind a Service, as opposed to one of Rollcall's
 	// heartbeat servers. Such a pod has no record in etcd, so package judge builds a record from the pod and
 	// its connections.
-	IsServiceBackend bool `snapshot:"Service"`
+	IsServiceBackend bool
 }
 
 // LeaseState returns whether the server's record in etcd exists, has expired, or was never seen.

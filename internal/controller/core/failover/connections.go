@@ -39,18 +39,18 @@ type ConnectionCounts struct {
 // memory between two reconciliations.
 type ConnectionProgress struct {
 	// Initialized reports whether the other fields are set.
-	Initialized bool `snapshot:"Known"`
+	Initialized bool
 	// InitialCountOnOtherServers is the number of connections that the other servers had before the Failover.
 	// LowestCountOnSource is the lowest number of connections seen so far on the server whose clients are
 	// being moved.
-	InitialCountOnOtherServers int `snapshot:"Elsewhere"`
-	LowestCountOnSource        int `snapshot:"Least"`
+	InitialCountOnOtherServers int
+	LowestCountOnSource        int
 	// NoConnectionsSince is when the server lost its last connection, or zero while it has connections.
 	// LastProgressAt is when LowestCountOnSource last decreased. To prevent a timeout, LastProgressAt also
 	// advances while the Failover is paused, while the order to close connections has expired, and while
 	// Rollcall leaves connections open on purpose.
-	NoConnectionsSince time.Time `snapshot:"Emptied"`
-	LastProgressAt     time.Time `snapshot:"Progress"`
+	NoConnectionsSince time.Time
+	LastProgressAt     time.Time
 }
 
 func (in StepInput) severedConnections() int {

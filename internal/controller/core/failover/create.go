@@ -32,13 +32,13 @@ const (
 // pendingCreation is a Failover that the controller has decided to create, but that doesn't exist in the API
 // server yet.
 type pendingCreation struct {
-	object       *v1alpha1.Failover  `snapshot:"object"`
-	receivers    ReceiverChoice      `snapshot:"choice"`
-	move         plan.ActiveFailover `snapshot:"active"` // the planned move, which package plan must treat as already in progress
-	expiresAt    time.Time           `snapshot:"until"`
-	createFailed bool                `snapshot:"failed"`
-	adviseOnly   bool                `snapshot:"advise"`
-	cause        *v1alpha1.HangCause `snapshot:"cause"`
+	object       *v1alpha1.Failover
+	receivers    ReceiverChoice
+	move         plan.ActiveFailover // the planned move, which package plan must treat as already in progress
+	expiresAt    time.Time
+	createFailed bool
+	adviseOnly   bool
+	cause        *v1alpha1.HangCause
 }
 
 // QueueCreation queues the creation of a Failover that moves clients off a server. base holds the server's

@@ -31,23 +31,23 @@ const (
 
 // failoverRunState is the leader's in-memory state of a Failover that it carries out.
 type failoverRunState struct {
-	leaderTerm int64         `snapshot:"term"` // the leadership term in which this state was built; zero before the first reconciliation
-	progress   Progress      `snapshot:"memory"`
-	sweep      sweepProgress `snapshot:"sweep"` // used instead of progress in the Failover of a node
+	leaderTerm int64 // the leadership term in which this state was built; zero before the first reconciliation
+	progress   Progress
+	sweep      sweepProgress // used instead of progress in the Failover of a node
 	// status is the latest computed status. writtenStatus is the status that the API server has stored.
 	// inflightStatus is the status that is currently being written, or nil.
-	status                 v1alpha1.FailoverStatus  `snapshot:"status"`
-	writtenStatus          v1alpha1.FailoverStatus  `snapshot:"written"`
-	inflightStatus         *v1alpha1.FailoverStatus `snapshot:"writing"`
-	inflightStatusIsUrgent bool                     `snapshot:"news"`  // true if inflightStatus changes more than the client counts
-	lastStatusWriteAt      time.Time                `snapshot:"wrote"` // when the last write began
+	status                 v1alpha1.FailoverStatus
+	writtenStatus          v1alpha1.FailoverStatus
+	inflightStatus         *v1alpha1.FailoverStatus
+	inflightStatusIsUrgent bool      // true if inflightStatus changes more than the client counts
+	lastStatusWriteAt      time.Time // when the last write began
 	// receivers are the servers that were chosen to receive the clients. It is nil if another leader or a
 	// user created the Failover.
-	receivers *ReceiverChoice `snapshot:"choice"`
+	receivers *ReceiverChoice
 	// pendingStep is a computed step that takes effect only after its directive has been written to etcd, or
 	// deleted there.
-	pendingStep      *Step     `snapshot:"pending"`
-	stepPendingSince time.Time `snapshot:"since"`
+	pendingStep      *Step
+	stepPendingSince time.Time
 }
 
 // Step reconciles a Failover once and returns the resulting effects. next is when to call Step again, even if

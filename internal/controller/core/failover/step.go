@@ -93,69 +93,69 @@ type PlanInput struct {
 
 // ReceiverChoice lists the servers that receive the clients, and the rate of the move.
 type ReceiverChoice struct {
-	Targets          []plan.MoveTarget `snapshot:"Targets"`
-	ClientsPerSecond float64           `snapshot:"Rate"`
-	FirstWaveSize    int               `snapshot:"FirstWave"`
+	Targets          []plan.MoveTarget
+	ClientsPerSecond float64
+	FirstWaveSize    int
 	// BlockedReason explains why no server can receive clients. It is empty if there are Targets.
-	BlockedReason string `snapshot:"Blocked"`
+	BlockedReason string
 }
 
 // Progress is the in-memory state that the leader keeps for a Failover between two reconciliations. A new
 // leader reconstructs it approximately with RestoreProgress.
 type Progress struct {
 	// Incarnation is the server instance whose clients move.
-	Incarnation   string `snapshot:"Incarnation"`
-	ClientsToMove int    `snapshot:"Clients"`
+	Incarnation   string
+	ClientsToMove int
 	// InitialTakeovers counts the clients that had already left the server instance before the Failover
 	// began.
-	InitialTakeovers record.TakeoverCounts `snapshot:"Base"`
+	InitialTakeovers record.TakeoverCounts
 	// LastClientMovedAt is when a client last arrived at another server. DirectiveWrittenAt is when the
 	// directive was last written to etcd. StartedAt is when the directive was first written, or when this
 	// leader took over the Failover.
-	LastClientMovedAt  time.Time `snapshot:"Grown"`
-	DirectiveWrittenAt time.Time `snapshot:"Put"`
-	StartedAt          time.Time `snapshot:"Began"`
+	LastClientMovedAt  time.Time
+	DirectiveWrittenAt time.Time
+	StartedAt          time.Time
 	// Pace holds the current move rate and target servers. SlowestMoveRate is the lowest rate used so far, in
 	// clients per second, or 0 if no rate was set yet. TotalPausedTime is how long the Failover has been
 	// paused in total.
-	Pace            plan.MovePace `snapshot:"Pace"`
-	SlowestMoveRate float64       `snapshot:"Slowest"`
-	TotalPausedTime time.Duration `snapshot:"Stood"`
+	Pace            plan.MovePace
+	SlowestMoveRate float64
+	TotalPausedTime time.Duration
 	// InitialOfflineSessions is the number of sessions that the server had declared offline when this leader
 	// began to run the Failover. It is -1 until the server's record is known. InitialLostClients is the value
 	// of status.lost at that time.
-	InitialOfflineSessions int `snapshot:"Ended"`
-	InitialLostClients     int `snapshot:"Lost"`
+	InitialOfflineSessions int
+	InitialLostClients     int
 	// DisconnectedClients is the number of clients that the server has asked to reconnect. In a rebalance, it
 	// is the number of connections closed on all servers together. LastDisconnectAt is when the number last
 	// increased.
-	DisconnectedClients int       `snapshot:"Told"`
-	LastDisconnectAt    time.Time `snapshot:"Acted"`
+	DisconnectedClients int
+	LastDisconnectAt    time.Time
 	// RemainingSessions is the number of client sessions that etcd still lists for the server. The controller
 	// only counts them once clients have stopped arriving at other servers. Until then the value is -1.
-	RemainingSessions int                `snapshot:"Remaining"`
-	Connections       ConnectionProgress `snapshot:"Counts"`
+	RemainingSessions int
+	Connections       ConnectionProgress
 	// ExpiredOrphans is the number of the server's clients that this leader has marked offline.
-	ExpiredOrphans int `snapshot:"Expired"`
+	ExpiredOrphans int
 }
 
 // Step is the outcome of one step of a Failover: its new status and progress, and the change to its
 // directive.
 type Step struct {
-	Status   v1alpha1.FailoverStatus `snapshot:"Status"`
-	Progress Progress                `snapshot:"Memory"`
+	Status   v1alpha1.FailoverStatus
+	Progress Progress
 	// PutDirective is the directive to write to etcd, or nil. OnlyRateOrTargetsChanged is true if it differs
 	// from the existing directive only in the move rate or the target servers.
-	PutDirective             *record.Directive `snapshot:"Put"`
-	OnlyRateOrTargetsChanged bool              `snapshot:"Paced"`
+	PutDirective             *record.Directive
+	OnlyRateOrTargetsChanged bool
 	// DeleteDirective deletes the directive. The server then accepts clients again.
-	DeleteDirective bool `snapshot:"Withdraw"`
+	DeleteDirective bool
 	// NeedsSessionCount is true if no client has arrived at another server for a while. The controller then
 	// counts the sessions that remain in etcd.
-	NeedsSessionCount bool `snapshot:"Stalled"`
+	NeedsSessionCount bool
 	// RequeueAfter is the time after which the Failover must be reconciled again, even if nothing changes.
 	// Zero means that no requeue is needed.
-	RequeueAfter time.Duration `snapshot:"After"`
+	RequeueAfter time.Duration
 }
 
 // DrainsServer reports whether a Failover moves all clients, and so takes its server out of service.

@@ -31,10 +31,10 @@ const (
 
 // SevererReport is the last report of one node's severer.
 type SevererReport struct {
-	Node string `snapshot:"Node"`
+	Node string
 	// IsReporting is true if the severer is connected and has sent a report about the node in question.
-	IsReporting      bool `snapshot:"Reports"`
-	wire.SweepReport `snapshot:"Sweep"`
+	IsReporting bool
+	wire.SweepReport
 }
 
 // sweepProgress is the leader's in-memory state of closing the connections to a failed node. It isn't
@@ -42,20 +42,20 @@ type SevererReport struct {
 type sweepProgress struct {
 	// Round is the number of the latest round of closing connections. The next five fields describe that
 	// round. LastFlowFoundAt is when a severer last found a conntrack entry for the failed node's pods.
-	Round            int32     `snapshot:"Round"`
-	PodAddresses     []string  `snapshot:"Addresses"`
-	ExemptClusterIPs []string  `snapshot:"Except"`
-	StartedAt        time.Time `snapshot:"Began"`
-	LastFlowFoundAt  time.Time `snapshot:"Found"`
-	RoundDone        bool      `snapshot:"Done"`
+	Round            int32
+	PodAddresses     []string
+	ExemptClusterIPs []string
+	StartedAt        time.Time
+	LastFlowFoundAt  time.Time
+	RoundDone        bool
 	// MissedConnectionsMessage explains which connections may still be open after the last finished round.
-	MissedConnectionsMessage string `snapshot:"Gaps"`
+	MissedConnectionsMessage string
 	// SweptPods has an entry for each pod whose connections must be closed. The value becomes true once they
 	// have been closed.
-	SweptPods map[types.UID]bool `snapshot:"Swept"`
+	SweptPods map[types.UID]bool
 	// SeveredByNode holds the highest number of closed connections and deleted conntrack entries that each
 	// node's severer has reported.
-	SeveredByNode map[string]v1alpha1.NodeSevered `snapshot:"Severed"`
+	SeveredByNode map[string]v1alpha1.NodeSevered
 }
 
 // setPods sets the pods whose connections are to be closed, and keeps the progress of known pods.

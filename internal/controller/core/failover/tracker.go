@@ -31,11 +31,11 @@ const (
 
 // Tracker holds all Failovers that this controller knows, and their progress.
 type Tracker struct {
-	installation v1alpha1.Installation                     `snapshot:"ours"`
-	objects      *cluster.ObjectCache                      `snapshot:"objects"`
-	entries      map[types.NamespacedName]*trackedFailover `snapshot:"all"`
+	installation v1alpha1.Installation
+	objects      *cluster.ObjectCache
+	entries      map[types.NamespacedName]*trackedFailover
 	// pendingCreations are the Failovers that are queued for creation in the API server, by server.
-	pendingCreations map[string]*pendingCreation `snapshot:"creations"`
+	pendingCreations map[string]*pendingCreation
 	// owned is the last result of Owned. Each change of an entry's object must reset it.
 	owned *Owned `snapshot:"-"`
 }
@@ -43,13 +43,13 @@ type Tracker struct {
 type trackedFailover struct {
 	// object is the newest known version of the Failover. It is shared with the informer cache, so it must
 	// not be modified.
-	object *v1alpha1.Failover `snapshot:"object"`
+	object *v1alpha1.Failover
 	// createdAt is when this controller created the Failover. It is reset to zero once the Failover appears
 	// in the informer cache.
-	createdAt time.Time `snapshot:"made"`
+	createdAt time.Time
 	// firstSeenAt is when this controller first knew of the Failover.
-	firstSeenAt time.Time        `snapshot:"seen"`
-	runState    failoverRunState `snapshot:"life"`
+	firstSeenAt time.Time
+	runState    failoverRunState
 }
 
 // New returns an empty Tracker for an installation. The Presences in objects determine which Failovers belong

@@ -29,18 +29,18 @@ const maxBreak = verdict.DefaultRecoveryPeriod
 // once. The zero value is ready to use.
 type Log struct {
 	// hangs is sorted by start. Statuses share its memory, so only a copy may be changed.
-	hangs []v1alpha1.Hang `snapshot:"hangs"`
+	hangs []v1alpha1.Hang
 	// presenceUID and leaderTerm say for which object, and in which term, the Log has read the status.
-	presenceUID types.UID `snapshot:"presenceUID"`
-	leaderTerm  int64     `snapshot:"leaderTerm"`
+	presenceUID types.UID
+	leaderTerm  int64
 	// runs says, by pod name, which run of the pod its last hang belongs to, if that hang can still go on.
-	runs map[string]podRun `snapshot:"runs"`
+	runs map[string]podRun
 }
 
 // podRun is the time between two restarts of a pod's containers.
 type podRun struct {
-	uid      types.UID `snapshot:"podUID"`
-	restarts int32     `snapshot:"restarts"`
+	uid      types.UID
+	restarts int32
 }
 
 // Input holds the arguments of Log.Update.

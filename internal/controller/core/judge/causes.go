@@ -23,14 +23,14 @@ const (
 // Hang is what the controller knows about the cause of a server's present hang.
 type Hang struct {
 	// Cause is nil while the severer is still looking.
-	Cause *v1alpha1.HangCause `snapshot:"HangCause"`
+	Cause *v1alpha1.HangCause
 	// PeerAddress is the "ip:port" that the pod waits for, or may wait for. Peer is what is behind it.
-	PeerAddress string       `snapshot:"PeerAddress"`
-	Peer        cluster.Peer `snapshot:"Peer"`
+	PeerAddress string
+	Peer        cluster.Peer
 	// IsPeerShared is true if the pod waits for the peer, and the other pods use it too.
-	IsPeerShared bool `snapshot:"PeerShared"`
+	IsPeerShared bool
 	// IsUndecided is true while clients stay for a moment, because the severers may yet report a shared peer.
-	IsUndecided bool `snapshot:"Undecided"`
+	IsUndecided bool
 }
 
 // HangCause returns why a server ("namespace/pod"), or one of its processes, hangs now. It returns nil if that

@@ -31,41 +31,41 @@ const WarmupPeriod = 2 * time.Second
 
 // Config configures a Judge. Evidence, Endpoints, Failovers and Installation are required.
 type Config struct {
-	Evidence     *evidence.Cache         `snapshot:"Evidence"`
-	Endpoints    *cluster.EndpointSlices `snapshot:"Endpoints"`
-	Failovers    *failover.Tracker       `snapshot:"Failovers"`
-	Installation v1alpha1.Installation   `snapshot:"Installation"`
+	Evidence     *evidence.Cache
+	Endpoints    *cluster.EndpointSlices
+	Failovers    *failover.Tracker
+	Installation v1alpha1.Installation
 	// GossipOnHostNetwork is true if agents gossip over the nodes' network and send heartbeats over the pod
 	// network.
-	GossipOnHostNetwork bool `snapshot:"Apart"`
+	GossipOnHostNetwork bool
 	// FallbackObserver identifies this controller when it probes servers in place of a missing agent. It is
 	// nil if the controller can't probe servers.
-	FallbackObserver *record.FallbackObserver `snapshot:"StandIn"`
+	FallbackObserver *record.FallbackObserver
 }
 
 // Judge computes the states of nodes and servers, and remembers the last result.
 type Judge struct {
-	cfg       Config    `snapshot:"cfg"`
-	startedAt time.Time `snapshot:"started"`
+	cfg       Config
+	startedAt time.Time
 
-	inventory            *cluster.Inventory                                  `snapshot:"roster"`
-	observers            observerAssigner                                    `snapshot:"observers"`
-	nodeJudgement        verdict.Judgement                                   `snapshot:"nodes"`
-	serverJudgements     map[types.NamespacedName]verdict.Judgement          `snapshot:"servers"` // serverJudgements, answerTimeBaselines, planHistories and expectedServerPauses are keyed by Presence
-	answerTimeBaselines  map[types.NamespacedName]verdict.AnswerTimeBaseline `snapshot:"usual"`
-	planHistories        map[types.NamespacedName]plan.DecisionHistory       `snapshot:"memory"`
-	expectedServerPauses map[types.NamespacedName]verdict.ExpectedPause      `snapshot:"pauses"`
-	lastResult           *Result                                             `snapshot:"last"`
+	inventory            *cluster.Inventory
+	observers            observerAssigner
+	nodeJudgement        verdict.Judgement
+	serverJudgements     map[types.NamespacedName]verdict.Judgement // serverJudgements, answerTimeBaselines, planHistories and expectedServerPauses are keyed by Presence
+	answerTimeBaselines  map[types.NamespacedName]verdict.AnswerTimeBaseline
+	planHistories        map[types.NamespacedName]plan.DecisionHistory
+	expectedServerPauses map[types.NamespacedName]verdict.ExpectedPause
+	lastResult           *Result
 
-	startedPods               map[types.UID]bool   `snapshot:"begun"` // pods that were ready or had a record in etcd at least once
-	lastAliveAt               map[string]time.Time `snapshot:"alive"` // when each server was last Alive
-	restartCountWhenLastAlive map[string]int32     `snapshot:"runs"`  // the container restart count of each server's pod when the server was last Alive
+	startedPods               map[types.UID]bool   // pods that were ready or had a record in etcd at least once
+	lastAliveAt               map[string]time.Time // when each server was last Alive
+	restartCountWhenLastAlive map[string]int32     // the container restart count of each server's pod when the server was last Alive
 	// storeUnavailable is true if etcd was unreachable during the last call of Evaluate. storeRecoveredAt is
 	// when etcd last became reachable again.
-	storeUnavailable bool      `snapshot:"away"`
-	storeRecoveredAt time.Time `snapshot:"back"`
+	storeUnavailable bool
+	storeRecoveredAt time.Time
 	// podsWithHiddenSockets are the pods that answer on a port on which the node's kernel sees no socket.
-	podsWithHiddenSockets map[types.UID]bool `snapshot:"hiddenSockets"`
+	podsWithHiddenSockets map[types.UID]bool
 
 	shortcuts            *shortcuts `snapshot:"-"`
 	assignmentGeneration int        `snapshot:"-"`

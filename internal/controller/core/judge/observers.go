@@ -19,29 +19,29 @@ const minEntriesToPrune = 16
 // computing one takes 40 µs in a large cluster, and every call of Evaluate needs them for all servers and
 // nodes.
 type observerAssigner struct {
-	pool *verdict.ObserverPool `snapshot:"voters"`
+	pool *verdict.ObserverPool
 	// inventory and agentSetGeneration are the inputs from which pool was built.
-	inventory          *cluster.Inventory                   `snapshot:"from"`
-	agentSetGeneration int                                  `snapshot:"crew"`
-	assignments        map[assignmentKey][]verdict.Observer `snapshot:"assigned"`
+	inventory          *cluster.Inventory
+	agentSetGeneration int
+	assignments        map[assignmentKey][]verdict.Observer
 	// answeredObserversByServer records, for each pod behind a Service, the observers whose probes the pod
 	// has ever answered. poolGeneration counts the rebuilds of pool.
-	answeredObserversByServer map[string]*answeredObservers `snapshot:"answered"`
-	poolGeneration            int                           `snapshot:"round"`
+	answeredObserversByServer map[string]*answeredObservers
+	poolGeneration            int
 }
 
 type assignmentKey struct {
-	observedName     string `snapshot:"name"`
-	node             string `snapshot:"node"`
-	observerCount    int    `snapshot:"observers"`
-	isServiceBackend bool   `snapshot:"service"`
+	observedName     string
+	node             string
+	observerCount    int
+	isServiceBackend bool
 }
 
 // answeredObservers are the observers whose probes one server instance has answered.
 type answeredObservers struct {
-	incarnation        string          `snapshot:"incarnation"`
-	observers          map[string]bool `snapshot:"by"`
-	lastUsedGeneration int             `snapshot:"round"`
+	incarnation        string
+	observers          map[string]bool
+	lastUsedGeneration int
 }
 
 // refreshPool rebuilds the pool of available agents if the nodes or the set of agents have changed. It drops the

@@ -9,8 +9,8 @@ import (
 
 // stalledServer is an Overloaded server that answers no probes.
 type stalledServer struct {
-	presence     *v1alpha1.Presence `snapshot:"presence"`
-	stalledSince time.Time          `snapshot:"since"`
+	presence     *v1alpha1.Presence
+	stalledSince time.Time
 }
 
 // recordStalledServers saves which servers of a Presence have stopped answering probes. The next call of

@@ -21,30 +21,30 @@ import (
 // Result holds the states of all nodes and servers that one call of Evaluate has computed. It is immutable,
 // so any goroutine may read it.
 type Result struct {
-	Controller verdict.ControllerState `snapshot:"World"`
-	Inventory  *cluster.Inventory      `snapshot:"Roster"`
+	Controller verdict.ControllerState
+	Inventory  *cluster.Inventory
 	// NodeJudgement holds the states of all nodes, whether or not a Presence selects them.
-	NodeJudgement verdict.Judgement                     `snapshot:"Nodes"`
-	Groups        map[types.NamespacedName]*MemberGroup `snapshot:"Populations"` // by Presence
+	NodeJudgement verdict.Judgement
+	Groups        map[types.NamespacedName]*MemberGroup // by Presence
 	// Servers has the heartbeat servers, and the pods of the groups that weren't reused. Server finds all.
-	Servers map[string]evidence.ServerInfo `snapshot:"Servers"`
+	Servers map[string]evidence.ServerInfo
 	// OutagesByNode describes the failure of each node that is dead, frozen or cut off. NodeFailoverBrake
 	// determines whether failover is currently stopped for the clients of these nodes.
-	OutagesByNode     map[string]verdict.Outage `snapshot:"Outages"`
-	NodeFailoverBrake verdict.Brake             `snapshot:"OutageBrake"`
+	OutagesByNode     map[string]verdict.Outage
+	NodeFailoverBrake verdict.Brake
 	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
-	Failovers     []*v1alpha1.Failover `snapshot:"Failovers"`
-	NodeFailovers []*v1alpha1.Failover `snapshot:"NodeFailovers"`
+	Failovers     []*v1alpha1.Failover
+	NodeFailovers []*v1alpha1.Failover
 	// RecentFailovers is failover.Owned.Recent. A result from a snapshot lacks it.
 	RecentFailovers []*v1alpha1.Failover `snapshot:"-"`
 	// FallbackAssignments are the fallback observers that should replace missing agents, by server.
-	FallbackAssignments map[string]record.FallbackProbeAssignment `snapshot:"Assignments"`
+	FallbackAssignments map[string]record.FallbackProbeAssignment
 	// FailoverPause is set while a user has stopped all actions with `rollcall pause`.
-	FailoverPause *record.FailoverPause `snapshot:"Pause"`
+	FailoverPause *record.FailoverPause
 	// Directives are the directives in etcd, by server.
-	Directives map[string]record.Directive `snapshot:"Directives"`
+	Directives map[string]record.Directive
 	// DuplicateClients are the client IDs that several devices use.
-	DuplicateClients []record.DuplicateClientID `snapshot:"Duplicates"`
+	DuplicateClients []record.DuplicateClientID
 	// AssignmentGeneration is the same in two results of one Judge if they have the same nodes, Presences and
 	// pods, and the same agents observe these. NodeGeneration is the same if they have the same nodes,
 	// and the same verdicts on them. Neither is zero, unless the result comes from a snapshot.
@@ -52,62 +52,62 @@ type Result struct {
 	NodeGeneration       int `snapshot:"-"`
 
 	// pods and verdicts lack the servers of reused groups. Pod and ServerVerdict find all.
-	pods                 map[string]cluster.Pod     `snapshot:"pods"`
-	verdicts             map[string]verdict.Verdict `snapshot:"verdicts"`
-	stalledServersByNode map[string][]stalledServer `snapshot:"stalls"`
+	pods                 map[string]cluster.Pod
+	verdicts             map[string]verdict.Verdict
+	stalledServersByNode map[string][]stalledServer
 }
 
 // MemberGroup holds a Presence, the servers, nodes or clients that it covers, and their current states.
 type MemberGroup struct {
-	cluster.PresenceSelection `snapshot:"Selection"`
+	cluster.PresenceSelection
 	// Members are the names of nodes, or of servers ("namespace/pod").
-	Members   []string          `snapshot:"Members"`
-	Judgement verdict.Judgement `snapshot:"Judgement"`
+	Members   []string
+	Judgement verdict.Judgement
 
 	// Evidence, ControllerState and Policy are the inputs from which the servers' states were computed.
 	// In a group that was reused, ControllerState has the time of an earlier result.
 	// AnswerTimeBaseline is how long the servers usually take to answer a probe. PlanDecision holds the moves
 	// and other actions that package plan has chosen.
-	Evidence           map[string]verdict.ServerEvidence `snapshot:"Evidence"`
-	ControllerState    verdict.ControllerState           `snapshot:"World"`
-	Policy             verdict.ServerPolicy              `snapshot:"Policy"`
-	AnswerTimeBaseline verdict.AnswerTimeBaseline        `snapshot:"Calibration"`
-	PlanDecision       plan.Decision                     `snapshot:"Decision"`
+	Evidence           map[string]verdict.ServerEvidence
+	ControllerState    verdict.ControllerState
+	Policy             verdict.ServerPolicy
+	AnswerTimeBaseline verdict.AnswerTimeBaseline
+	PlanDecision       plan.Decision
 	// ExpectedServerPause is the learned estimate of how long these servers can stall and still recover on
 	// their own.
-	ExpectedServerPause verdict.ExpectedPause `snapshot:"ExpectedPause"`
+	ExpectedServerPause verdict.ExpectedPause
 	// ServersDoneWithFailback are the recovered servers that no longer wait for clients to be moved back,
 	// because the move has happened or the time for it has passed.
-	ServersDoneWithFailback []string `snapshot:"Paid"`
+	ServersDoneWithFailback []string
 	// planPolicy, PlanServerStates and ActiveFailovers are the arguments with which plan.Decide was called.
-	planPolicy       plan.Policy           `snapshot:"plans"`
-	PlanServerStates []plan.ServerState    `snapshot:"Fleet"`
-	ActiveFailovers  []plan.ActiveFailover `snapshot:"Active"`
+	planPolicy       plan.Policy
+	PlanServerStates []plan.ServerState
+	ActiveFailovers  []plan.ActiveFailover
 	// RecentRestarts are the evictions that count toward failover.restart.maxPerHour, the oldest first.
-	RecentRestarts []v1alpha1.Restart `snapshot:"Restarts"`
+	RecentRestarts []v1alpha1.Restart
 
 	// StuckServers are the working servers in which one process hangs, those with the most waiting connections
 	// first. StuckBlockedReason says why these connections must not be closed now, and is otherwise empty.
-	StuckServers       []StuckServer `snapshot:"StuckServers"`
-	StuckBlockedReason string        `snapshot:"StuckBlocked"`
+	StuckServers       []StuckServer
+	StuckBlockedReason string
 
 	// Hangs has the servers that are Overloaded or have a hung process.
-	Hangs map[string]Hang `snapshot:"HangCauses"`
+	Hangs map[string]Hang
 
 	// ImpairedSeverers are the severers that would be unable to close the connections to a failed node. It is
 	// only set for Presences of nodes.
-	ImpairedSeverers []failover.SevererReport `snapshot:"UnableSeverers"`
+	ImpairedSeverers []failover.SevererReport
 
 	// ClientCounts is set for Presences of clients.
-	ClientCounts ClientCounts `snapshot:"Counts"`
+	ClientCounts ClientCounts
 	// AdvisedHeartbeatIntervals holds, for each kind of network, the longest heartbeat interval that keeps
 	// the clients' connections open, as reported by the clients.
-	AdvisedHeartbeatIntervals map[string]time.Duration `snapshot:"Advised"`
+	AdvisedHeartbeatIntervals map[string]time.Duration
 
 	// hasReadinessGates and hasPenalties are only set if isQuiet is true.
-	isQuiet           bool `snapshot:"quiet"`
-	hasReadinessGates bool `snapshot:"gated"`
-	hasPenalties      bool `snapshot:"penalized"`
+	isQuiet           bool
+	hasReadinessGates bool
+	hasPenalties      bool
 	// judgedNodes are the members that aren't quiet nodes, and quietNodeCount is the number of the others.
 	judgedNodes    []string `snapshot:"-"`
 	quietNodeCount int      `snapshot:"-"`
@@ -115,12 +115,12 @@ type MemberGroup struct {
 
 // ClientCounts holds the number of clients of one Presence in each state.
 type ClientCounts struct {
-	Online   int `snapshot:"Online"`
-	Late     int `snapshot:"Late"`
-	Orphaned int `snapshot:"Orphaned"`
+	Online   int
+	Late     int
+	Orphaned int
 	// RecentlyMoved is how many clients of all Presences have changed servers in the last seconds. Both the
 	// old and the new server may still count such a client.
-	RecentlyMoved int `snapshot:"Moved"`
+	RecentlyMoved int
 }
 
 // RequeueAt returns when Evaluate must be called again, even if nothing changes. It returns zero if no such

@@ -18,8 +18,8 @@ const stuckRetryDelay, failedStuckRetryDelay, advisedStuckRetryDelay = 2 * time.
 
 // StuckServer is a working server in which one process hangs.
 type StuckServer struct {
-	Name                  string `snapshot:"StuckServer"`
-	wire.StuckConnections `snapshot:"Stuck"`
+	Name string
+	wire.StuckConnections
 }
 
 // Describe explains the server's state to users.

@@ -19,29 +19,29 @@ const (
 // ManagedPod is a pod whose controller recreates it on another node after an eviction. DaemonSet pods and
 // pods without a controller are not ManagedPods.
 type ManagedPod struct {
-	UID  string `snapshot:"UID"`
-	Name string `snapshot:"Name"` // "namespace/name"
+	UID  string
+	Name string // "namespace/name"
 	// OwnerUID and OwnerKind identify the pod's workload.
-	OwnerUID    string `snapshot:"Owner"`
-	OwnerKind   string `snapshot:"OwnerKind"`
-	Node        string `snapshot:"Node"`
-	Ready       bool   `snapshot:"Ready"`
-	Terminating bool   `snapshot:"Terminating"`
+	OwnerUID    string
+	OwnerKind   string
+	Node        string
+	Ready       bool
+	Terminating bool
 	// CreatedAt is in whole seconds, by the API server's clock.
-	CreatedAt time.Time `snapshot:"Created"`
+	CreatedAt time.Time
 }
 
 // Evacuation tracks how many of the pods evicted from one tainted node have been replaced on other nodes.
 type Evacuation struct {
-	Node      string    `snapshot:"Node"`
-	TaintedAt time.Time `snapshot:"Since"`
+	Node      string
+	TaintedAt time.Time
 
 	// evictedPods are the pods that were deleted because of the taint.
-	evictedPods    map[string]ManagedPod `snapshot:"evicted"`
-	replacedCount  int                   `snapshot:"elsewhere"`
-	unreplacedPods []string              `snapshot:"waiting"`
+	evictedPods    map[string]ManagedPod
+	replacedCount  int
+	unreplacedPods []string
 	// lastReplacedAt is when replacedCount last changed.
-	lastReplacedAt time.Time `snapshot:"reached"`
+	lastReplacedAt time.Time
 }
 
 // NewEvacuation returns an Evacuation for a node that was tainted at the given time.

@@ -41,24 +41,24 @@ type Input struct {
 // Reconciler taints dead nodes and sets their condition. It remembers the pods of tainted nodes.
 type Reconciler struct {
 	// InstallationNamespace is the namespace of this installation.
-	InstallationNamespace string `snapshot:"Installation"`
+	InstallationNamespace string
 
-	leaderTerm            int64                         `snapshot:"term"`
-	evacuations           map[string]*trackedEvacuation `snapshot:"evacuations"` // by node
-	lastPodCountAt        time.Time                     `snapshot:"counted"`
-	nodesOverTaintLimit   []string                      `snapshot:"held"`
-	taintPermissionDenied bool                          `snapshot:"refused"`
-	taintEnabled          map[types.NamespacedName]bool `snapshot:"wants"` // by Presence
+	leaderTerm            int64
+	evacuations           map[string]*trackedEvacuation // by node
+	lastPodCountAt        time.Time
+	nodesOverTaintLimit   []string
+	taintPermissionDenied bool
+	taintEnabled          map[types.NamespacedName]bool // by Presence
 	affected              affectedNodes                 `snapshot:"-"`
 }
 
 // trackedEvacuation is the Evacuation of one tainted node, together with the data needed to send a Kubernetes
 // Event when all its pods are replaced.
 type trackedEvacuation struct {
-	*Evacuation         `snapshot:"Evacuation"`
-	presence            effect.ObjectRef `snapshot:"presence"`
-	podsCountedOnce     bool             `snapshot:"counted"`
-	completionEventSent bool             `snapshot:"told"`
+	*Evacuation
+	presence            effect.ObjectRef
+	podsCountedOnce     bool
+	completionEventSent bool
 }
 
 // WantsTaints reports whether a Presence wants dead nodes tainted.

@@ -58,30 +58,30 @@ type Input struct {
 // Reconciler decides when to expire the clients of lost servers. It remembers the server instances that may
 // still have client sessions in etcd.
 type Reconciler struct {
-	serverInstances map[record.ServerInstance]*instanceState `snapshot:"lives"`
-	lastCheckAt     time.Time                                `snapshot:"looked"`
+	serverInstances map[record.ServerInstance]*instanceState
+	lastCheckAt     time.Time
 	// instancesListedAt is when the server instances with client sessions were last listed from etcd. The
 	// Reconciler resets its whole state when leaderTerm or storeDataLostAt changes.
-	instancesListedAt time.Time `snapshot:"read"`
-	leaderTerm        int64     `snapshot:"term"`
-	storeDataLostAt   time.Time `snapshot:"rewound"`
+	instancesListedAt time.Time
+	leaderTerm        int64
+	storeDataLostAt   time.Time
 	// unregisteredServerSeenAt is the last time at which some server had no record in etcd, but may still
 	// have been serving clients.
-	unregisteredServerSeenAt time.Time       `snapshot:"mute"`
-	effects                  []effect.Effect `snapshot:"effects"`
+	unregisteredServerSeenAt time.Time
+	effects                  []effect.Effect
 	// serversFullAt is the last time at which no server had room for more clients.
-	serversFullAt time.Time `snapshot:"full"`
+	serversFullAt time.Time
 }
 
 // instanceState is what is known of one server instance.
 type instanceState struct {
-	firstSeenAt time.Time `snapshot:"noticed"`
-	lostAt      time.Time `snapshot:"lost"` // zero while the instance isn't lost
-	nextCheckAt time.Time `snapshot:"next"` // when to check next whether the instance's clients are offline; zero if no check is needed
+	firstSeenAt time.Time
+	lostAt      time.Time // zero while the instance isn't lost
+	nextCheckAt time.Time // when to check next whether the instance's clients are offline; zero if no check is needed
 	// failoverWasStopped is true if failover was stopped when the controller last checked the instance's clients.
-	failoverWasStopped bool `snapshot:"frozen"`
+	failoverWasStopped bool
 	// goneAt is since when the instance is lost and can't hold connections any more. It is zero otherwise.
-	goneAt time.Time `snapshot:"gone"`
+	goneAt time.Time
 }
 
 // Decide returns the effects that mark the clients of lost servers as offline, and the time at which to call

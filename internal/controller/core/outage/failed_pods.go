@@ -17,23 +17,23 @@ import (
 type failedNodePods struct {
 	// inventory is the cluster.Inventory from which the other fields were computed. They are recomputed when
 	// the inventory changes. It is nil after a change of a pod that concerns the node.
-	inventory *cluster.Inventory `snapshot:"roster"`
+	inventory *cluster.Inventory
 	// presence is the last Presence that selected the node. It is kept so that the failover settings are
 	// still known after the Node is deleted.
-	presence *v1alpha1.Presence       `snapshot:"presence"`
-	pods     map[types.UID]*failedPod `snapshot:"pods"`
+	presence *v1alpha1.Presence
+	pods     map[types.UID]*failedPod
 	// reusedIPs are the addresses of the failed node's pods that now belong to a pod on another node.
-	reusedIPs map[string]bool `snapshot:"reused"`
+	reusedIPs map[string]bool
 }
 
 // failedPod is one pod of a failed node.
 type failedPod struct {
-	pod     *corev1.Pod `snapshot:"pod"`
-	deleted bool        `snapshot:"gone"`
+	pod     *corev1.Pod
+	deleted bool
 	// presence is the last Presence of servers that selected the pod, or nil.
-	presence *v1alpha1.Presence `snapshot:"presence"`
+	presence *v1alpha1.Presence
 	// serviceOptedOut is true if one of the pod's Services had the opt-out label when the pod last existed.
-	serviceOptedOut bool `snapshot:"optedOut"`
+	serviceOptedOut bool
 }
 
 // TrackPods records the pods of failed nodes. Standby controllers call it too, so that they know about

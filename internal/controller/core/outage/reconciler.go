@@ -50,7 +50,7 @@ type Decision struct {
 
 // Reconciler creates and reconciles the Failovers of failed nodes. It remembers the pods of those nodes.
 type Reconciler struct {
-	podsByNode map[string]*failedNodePods `snapshot:"residents"`
+	podsByNode map[string]*failedNodePods
 }
 
 // Decide reconciles the existing Failovers of nodes, and queues a new Failover for each failed node that

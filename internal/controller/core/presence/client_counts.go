@@ -25,10 +25,10 @@ func subtractDoubleCounted(c v1alpha1.PresenceCounts, before int32, moved int) v
 type clientCountState struct {
 	// lastStableClientCount is the number of clients at the last time when no clients were moving between
 	// servers.
-	lastStableClientCount int32 `snapshot:"settled"`
+	lastStableClientCount int32
 	// statusOutdatedSince is when the counts began to differ from those in the written status. It is zero while they
 	// are equal.
-	statusOutdatedSince time.Time `snapshot:"differs"`
+	statusOutdatedSince time.Time
 }
 
 // observeCounts records the current client counts of a Presence. differ is true if the current status differs

@@ -37,23 +37,23 @@ type Input struct {
 // Reconciler keeps the statuses of Presences up to date. It remembers the statuses that this controller has
 // written.
 type Reconciler struct {
-	writers             map[types.NamespacedName]*statusWriter `snapshot:"all"`
-	lastResultForEvents *judge.Result                          `snapshot:"told"` // the previous result, which is compared with the current one to find state changes
+	writers             map[types.NamespacedName]*statusWriter
+	lastResultForEvents *judge.Result // the previous result, which is compared with the current one to find state changes
 	// hasReportedOutage is true from the moment this controller reports that etcd is down, until etcd is back.
-	hasReportedOutage bool `snapshot:"hasReportedOutage"`
+	hasReportedOutage bool
 }
 
 // statusWriter decides when to write the status of one Presence.
 type statusWriter struct {
-	lastStatusWrite  `snapshot:"written"`
-	clientCountState `snapshot:"crowd"`
+	lastStatusWrite
+	clientCountState
 	// inflightStatus is the status that is currently being written, and inflightLeaderTerm is the leadership
 	// term in which that write began. overwrittenByManager names the program that has overwritten the
 	// previously written status, if any.
-	inflightStatus       *v1alpha1.PresenceStatus `snapshot:"writing"`
-	inflightLeaderTerm   int64                    `snapshot:"leading"`
-	overwrittenByManager string                   `snapshot:"by"`
-	hangLog              hangs.Log                `snapshot:"hangLog"`
+	inflightStatus       *v1alpha1.PresenceStatus
+	inflightLeaderTerm   int64
+	overwrittenByManager string
+	hangLog              hangs.Log
 
 	// idleWith are the inputs with which decideWrite last found nothing to write before idleUntil. Zero: ever.
 	idleWith  statusInputs `snapshot:"-"`
@@ -71,19 +71,19 @@ type statusInputs struct {
 
 // lastStatusWrite describes this controller's last write of a Presence's status.
 type lastStatusWrite struct {
-	uid        types.UID               `snapshot:"uid"`
-	leaderTerm int64                   `snapshot:"term"` // zero before the first write
-	status     v1alpha1.PresenceStatus `snapshot:"status"`
-	writtenAt  time.Time               `snapshot:"at"`
+	uid        types.UID
+	leaderTerm int64 // zero before the first write
+	status     v1alpha1.PresenceStatus
+	writtenAt  time.Time
 	// resourceVersion is the resource version of the object after the write. It is empty if that isn't
 	// known.
-	resourceVersion string              `snapshot:"version"`
-	repairs         statusRepairBackoff `snapshot:"repairs"`
+	resourceVersion string
+	repairs         statusRepairBackoff
 	// clientsWereMoving is true if clients were moving between servers at the time of the write, so the
 	// written counts may be inexact.
-	clientsWereMoving bool `snapshot:"moving"`
+	clientsWereMoving bool
 	// reportsOutage is true while a controller that hasn't led has yet to write that etcd is down.
-	reportsOutage bool `snapshot:"reportsOutage"`
+	reportsOutage bool
 }
 
 // Decide returns the statuses to write and the Events to send, and when to decide again.

@@ -26,8 +26,8 @@ const (
 // statusRepairBackoff is the exponential backoff for rewriting a status that another program keeps
 // overwriting.
 type statusRepairBackoff struct {
-	repairCount  int       `snapshot:"times"`
-	lastRepairAt time.Time `snapshot:"last"`
+	repairCount  int
+	lastRepairAt time.Time
 }
 
 // remainingDelay returns how long to wait before an overwritten status may be rewritten. A result of 0 or

@@ -29,19 +29,19 @@ const (
 // Evictions remembers which pods Rollcall has evicted, and which evictions the API server refuses. The zero
 // value is ready to use.
 type Evictions struct {
-	byPresence map[types.UID]*evictionHistory `snapshot:"evictions"`
+	byPresence map[types.UID]*evictionHistory
 }
 
 // evictionHistory is what Evictions knows about one Presence.
 type evictionHistory struct {
 	// restarts are the evictions that count toward the limit per hour, the oldest first. The slice is
 	// replaced and never changed, because results and statuses share it.
-	restarts []v1alpha1.Restart `snapshot:"restarts"`
+	restarts []v1alpha1.Restart
 	// lastEvictedPod keeps a repeated eviction from counting twice.
-	lastEvictedPod types.UID `snapshot:"evicted"`
+	lastEvictedPod types.UID
 	// refusal is why the API server refused the last eviction or dry run, at answeredAt. Empty: it didn't.
-	refusal    string    `snapshot:"refusal"`
-	answeredAt time.Time `snapshot:"answered"`
+	refusal    string
+	answeredAt time.Time
 }
 
 func (ev *Evictions) history(presence types.UID) *evictionHistory {

@@ -50,7 +50,7 @@ type Input struct {
 // Reconciler takes servers out of service and puts them back. It remembers which failed pods stay in service
 // because their Service has no others.
 type Reconciler struct {
-	failedPodsKeptInService map[types.NamespacedName][]string `snapshot:"stay"` // by Presence
+	failedPodsKeptInService map[types.NamespacedName][]string // by Presence
 }
 
 // NeedsReadinessGates reports whether any Presence uses readiness gates. Pods can have the gate before failover.divert

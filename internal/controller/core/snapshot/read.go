@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -119,8 +120,8 @@ func (r *reader) readStruct(v reflect.Value) error {
 	if !known {
 		fields = map[string]int{}
 		for i := range v.NumField() {
-			if name := FieldName(v.Type(), v.Type().Field(i)); name != "" {
-				fields[strings.ToLower(name)] = i
+			if f := v.Type().Field(i); !IsCache(f) {
+				fields[strings.ToLower(FieldName(v.Type(), f))] = i
 			}
 		}
 		r.fieldIndexes[v.Type()] = fields
@@ -131,10 +132,15 @@ func (r *reader) readStruct(v reflect.Value) error {
 			return err
 		}
 		i, known := fields[strings.ToLower(name.(string))] // the decoder only returns strings as keys
-		if !known {
-			return fmt.Errorf("%s has no field %s", v.Type(), name)
+		switch {
+		case known:
+			err = r.readValue(makeAccessible(v.Field(i)))
+		case slices.Contains(RemovedFields[v.Type().String()], name.(string)):
+			err = r.decoder.Decode(new(json.RawMessage))
+		default:
+			err = fmt.Errorf("%s has no field %s", v.Type(), name)
 		}
-		if err := r.readValue(makeAccessible(v.Field(i))); err != nil {
+		if err != nil {
 			return err
 		}
 	}

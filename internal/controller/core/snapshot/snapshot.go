@@ -46,15 +46,16 @@ func (r TypeRegistry) NameOf(t reflect.Type) (string, error) {
 	return "", fmt.Errorf("the type %s has no name in recordings", t)
 }
 
-// FieldName returns the name of a field in snapshots: its tag `snapshot`, or else the name in its tag
-// `json`. Readers ignore the case, as encoding/json does. The public types of Kubernetes and Rollcall
-// use their Go names, because those never change. The name is empty if the field lacks a tag.
+// FieldName returns the name of a field in snapshots: the one in storedNames, or in its tag `json`, or else its
+// Go name. Readers ignore the case, as encoding/json does. The public types of Kubernetes and Rollcall always use
+// their Go names, because those never change.
 func FieldName(owner reflect.Type, f reflect.StructField) string {
 	if path := owner.PkgPath(); path != "" && !strings.Contains(path, "/internal/") {
 		return f.Name
 	}
+	typeName, _, _ := strings.Cut(owner.String(), "[")
 	jsonName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-	return cmp.Or(f.Tag.Get("snapshot"), jsonName)
+	return cmp.Or(storedNames[typeName][f.Name], jsonName, f.Name)
 }
 
 // IsCache reports whether snapshots leave a field out.

@@ -2,7 +2,6 @@ package snapshot
 
 import (
 	"bytes"
-	"io"
 	"math"
 	"reflect"
 	"strings"
@@ -13,29 +12,29 @@ import (
 type shape interface{ Sides() int }
 
 type square struct {
-	size float64 `snapshot:"size"`
+	size float64
 }
 
 func (square) Sides() int { return 4 }
 
 type node struct {
-	name      string              `snapshot:"name"`
-	next      *node               `snapshot:"next"`
-	tags      map[tagKey][]string `snapshot:"tags"`
-	seenAt    time.Time           `snapshot:"seen"`
-	shape     shape               `snapshot:"form"`
-	immutable *immutableValue     `snapshot:"fixed"`
+	name      string
+	next      *node
+	tags      map[tagKey][]string
+	seenAt    time.Time
+	shape     shape
+	immutable *immutableValue
 	callback  func()
-	array     [2]int8 `snapshot:"list"`
+	array     [2]int8
 }
 
 type tagKey struct {
-	a string `snapshot:"a"`
-	b uint8  `snapshot:"b"`
+	a string
+	b uint8
 }
 
 type immutableValue struct {
-	text string `snapshot:"text"`
+	text string
 }
 
 var testCodec = Codec{
@@ -102,12 +101,12 @@ func TestInvalidSnapshotIsRefused(t *testing.T) {
 		`{"name":7}`:                 "isn't a string",
 		`{"name":"x"`:                "EOF",
 		`{"next":5}`:                 "isn't a *snapshot.node",
-		`{"form":["circle",{}]}`:     "isn't a snapshot.shape",
-		`{"list":[1,2,3]}`:           "too many",
-		`{"list":[1,2,[3]]}`:         "too many",
+		`{"shape":["circle",{}]}`:    "isn't a snapshot.shape",
+		`{"array":[1,2,3]}`:          "too many",
+		`{"array":[1,2,[3]]}`:        "too many",
 		`{"tags":[1,{}]}`:            "{ isn't the beginning of a list",
-		`{"seen":"yesterday"}`:       "yesterday",
-		`{"list":[1000,1]}`:          "out of range",
+		`{"seenAt":"yesterday"}`:     "yesterday",
+		`{"array":[1000,1]}`:         "out of range",
 		`[]`:                         "isn't a snapshot.node",
 		`{"next":[1,{"name":true}]}`: "isn't a string",
 	} {
@@ -117,17 +116,19 @@ func TestInvalidSnapshotIsRefused(t *testing.T) {
 	}
 }
 
-func TestRenamedFieldReadsOlderSnapshot(t *testing.T) {
+func TestOlderSnapshotOpensAfterFieldsWereRenamedAndRemoved(t *testing.T) {
+	storedNames["snapshot.after"], RemovedFields["snapshot.after"] = map[string]string{"cache": "book"}, []string{"gone"}
 	type before struct {
-		book  string `snapshot:"book"`
-		Count int    `json:"count,omitempty"`
+		book  string
+		Count int `json:"count,omitempty"`
+		gone  tagKey
 	}
 	type after struct {
-		cache string `snapshot:"book"`
-		Total int    `json:"Count"`
+		cache string
+		Total int `json:"Count"`
 	}
 	var text bytes.Buffer
-	if err := Write(testCodec, &text, &before{"a", 7}); err != nil {
+	if err := Write(testCodec, &text, &before{"a", 7, tagKey{"b", 1}}); err != nil {
 		t.Fatal(err)
 	}
 	var got after
@@ -136,16 +137,9 @@ func TestRenamedFieldReadsOlderSnapshot(t *testing.T) {
 	}
 }
 
-func TestFieldWithoutTagIsRefused(t *testing.T) {
-	type untagged struct{ size int }
-	if err := Write(testCodec, io.Discard, &untagged{1}); err == nil || !strings.Contains(err.Error(), "needs the tag") {
-		t.Errorf("got error %v, want one that asks for a tag", err)
-	}
-}
-
 func TestCopyAndWriteLeaveCachesOut(t *testing.T) {
 	type withCache struct {
-		kept   int `snapshot:"kept"`
+		kept   int
 		cached int `snapshot:"-"`
 	}
 	original := &withCache{kept: 1, cached: 2}

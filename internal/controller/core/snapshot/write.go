@@ -35,24 +35,20 @@ type structField struct {
 	jsonKey string // the field name with quotes and a colon, ready to be written as a JSON object key
 }
 
-func (w *writer) structFields(t reflect.Type) ([]structField, error) {
+func (w *writer) structFields(t reflect.Type) []structField {
 	all, known := w.fieldsByType[t]
 	if known {
-		return all, nil
+		return all
 	}
 	for i := range t.NumField() {
 		f := t.Field(i)
 		if f.Type.Kind() == reflect.Func || IsCache(f) {
 			continue
 		}
-		name := FieldName(t, f)
-		if name == "" {
-			return nil, fmt.Errorf("snapshot: the field %s of %s needs the tag snapshot or json", f.Name, t)
-		}
-		all = append(all, structField{i, strconv.Quote(name) + ":"})
+		all = append(all, structField{i, strconv.Quote(FieldName(t, f)) + ":"})
 	}
 	w.fieldsByType[t] = all
-	return all, nil
+	return all
 }
 
 func (w *writer) writeRaw(s string) { _, _ = w.out.WriteString(s) } // the error is ignored here, because Flush returns it
@@ -120,10 +116,7 @@ func (w *writer) writeStruct(v reflect.Value) error {
 	if replace := w.WriteTransforms[v.Type()]; replace != nil {
 		v = addressable(reflect.ValueOf(replace(v.Interface())))
 	}
-	fields, err := w.structFields(v.Type())
-	if err != nil {
-		return err
-	}
+	fields := w.structFields(v.Type())
 	separator := "{"
 	for _, f := range fields {
 		value := v.Field(f.index)
