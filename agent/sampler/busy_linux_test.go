@@ -27,7 +27,7 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer worker.Close()
-	go func() { _, _ = io.Copy(io.Discard, worker) }() // until the connection is closed
+	go func() { _, _ = io.Copy(worker, worker) }() // until the connection is closed
 
 	reported := make(chan wire.Observation, 100)
 	w := &serverWatcher{
@@ -36,7 +36,7 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 		observerAddresses: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true} },
 		isMovingClients:   func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
 		publish: func(o wire.Observation) { reported <- o },
-		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
+		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, shareWorkedAt: func(time.Time) {}, onWakeup: func(time.Time, time.Time) {},
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -79,7 +79,6 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer next.Close()
-	go func() { _, _ = io.Copy(io.Discard, next) }()
+	next.Close()
 	waitUntil(wire.ProbeOK)
 }

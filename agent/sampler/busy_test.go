@@ -14,7 +14,7 @@ func TestBusyConnectionsAreReportedSoonAfterTheyOpen(t *testing.T) {
 	now := time.Unix(1, 0)
 	simulate := func(d time.Duration) {
 		for end := now.Add(d); now.Before(end); {
-			p.bytesReceived, p.bytesRead = p.bytesReceived+1, p.bytesRead+1
+			p.bytesReceived, p.bytesRead, p.clock, p.answeredAt = p.bytesReceived+1, p.bytesRead+1, &now, now
 			p.info.DataSegmentsReceived, p.info.DataSegmentsSent = p.info.DataSegmentsReceived+5, p.info.DataSegmentsSent+5
 			now = now.Add(w.runDueScans(t.Context(), now))
 		}

@@ -29,6 +29,9 @@ type fakePodSockets struct {
 	passiveOpens             int64
 	failCountInUse           bool
 	info                     sockets.TCPInfo
+	// If clock is set, the server has answered all that it has read, most recently at answeredAt.
+	clock      *time.Time
+	answeredAt time.Time
 	// changeSocket makes a connection differ from the others, if it is set.
 	changeSocket func(*sockets.Socket)
 }
@@ -82,6 +85,9 @@ func (p *fakePodSockets) socket(remote string) sockets.Socket {
 		Inode: 1, Cookie: uint64(binary.BigEndian.Uint32(address[12:]))<<16 | uint64(from.Port()), TCPInfo: new(p.info),
 	}
 	s.TCPInfo.BytesReceived = p.bytesReceived
+	if p.clock != nil {
+		s.TCPInfo.BytesAcked, s.TCPInfo.TimeSinceLastSend = p.bytesRead, p.clock.Sub(p.answeredAt)
+	}
 	s.ReadQueue = uint32(p.bytesReceived - p.bytesRead)
 	if p.changeSocket != nil {
 		p.changeSocket(&s)
@@ -107,8 +113,7 @@ func newTestWatcher(p *fakePodSockets) (w *serverWatcher, reported *[]wire.Obser
 		observerAddresses: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.0.9.9"): true} },
 		isMovingClients:   func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
 		publish: func(o wire.Observation) { *reported = append(*reported, o) },
-		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
+		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, shareWorkedAt: func(time.Time) {}, onWakeup: func(time.Time, time.Time) {},
 	}
-	w.resetHealthTracker()
 	return w, reported
 }

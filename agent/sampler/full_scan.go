@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
-	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -14,7 +14,7 @@ import (
 type clientCounts struct{ onMainPort, onOtherPorts int }
 
 func (w *serverWatcher) pod() podconns.Pod {
-	return podconns.Pod{Addresses: w.target.Addresses, Port: w.target.Port, OtherPorts: w.target.OtherPorts, Observers: w.observerAddresses()}
+	return podconns.Pod{Addresses: w.target.Addresses, Port: w.target.Port, OtherPorts: w.target.OtherPorts, Observers: w.observerAddresses(), NodeAddress: w.target.nodeAddress}
 }
 
 // enterPod opens the network namespace of the server's pod.
@@ -35,53 +35,49 @@ func (w *serverWatcher) enterPod(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// runFullScan counts the server's clients, and judges the sockets of its main port. It opens the network
+// runFullScan counts the server's clients, and measures how long those of its main port wait. It opens the network
 // namespace if needed.
-func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) (sockethealth.ScanResult, error) {
+func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) error {
 	if w.podSockets == nil {
 		if err := w.enterPod(ctx, now); err != nil {
-			return sockethealth.ScanResult{}, err
+			return err
 		}
 	}
 	w.onFullScan()
-	w.busyConns.StartScan()
-	w.waitingConns.startScan()
-	w.stallFinder.beginFullScan(w.podSockets, now)
-	scan := w.healthTracker.StartScan(now)
-	// List the listening sockets first, which is fast, to learn which IP versions the server uses. Listing
-	// connections costs one search per IP version, and most servers use only one.
-	var families []sockets.Family
-	err := w.podSockets.List(ctx, sockets.Query{LocalPort: w.target.Port, States: []sockets.State{sockets.Listen}}, func(s sockets.Socket) error {
-		if !slices.Contains(families, s.Family()) {
-			families = append(families, s.Family())
-		}
-		w.stallFinder.addSocket(s, w.source)
-		q := s.AcceptQueue()
-		scan.AddSocket(sockethealth.Socket{IsListening: true, ID: s.Cookie, LocalAddress: s.Local, AcceptQueueLength: q.Length, AcceptQueueLimit: q.Limit})
-		return nil
-	})
+	opened, err := w.podSockets.PassiveOpens()
 	if err != nil {
-		return sockethealth.ScanResult{}, err
+		opened = 0 // the meter then learns only from connections that it sees
 	}
-	w.quickScanner, w.clients, w.probeUnansweredFor = sampledSocketScanner{listenerIPFamilies: families}, clientCounts{}, 0
-	w.stuckFinder.beginFullScan()
+	listeners, err := podconns.ListListeners(ctx, w.podSockets, w.target.Port, nil)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(listeners.Inodes, func(inode uint32) bool { return slices.Contains(w.listeners.Inodes, inode) }) {
+		w.meter = policy.Meter{} // another process listens
+	}
+	w.listeners, w.clients, w.probeUnansweredFor = listeners, clientCounts{}, 0
+	w.sample = connSample{active: w.sample.active[:0], spare: w.sample.spare[:0]}
+	w.busyConns.StartScan()
+	w.meter.Begin(now)
 	// A server that has closed its listening socket may keep its clients. They only matter if it has failed.
-	if len(families) > 0 || w.isServerSuspect() {
-		if err := w.scanConns(ctx, scan, families, now); err != nil {
-			return sockethealth.ScanResult{}, err
+	if len(listeners.Inodes) > 0 || w.isServerSuspect() {
+		if err := w.scanConns(ctx, now); err != nil {
+			return err
 		}
 	}
-	return w.addStall(scan.Finish()), nil
+	w.waits = w.endMeasurement(opened, now)
+	return nil
 }
 
-// scanConns adds the server's connections to a full scan.
-func (w *serverWatcher) scanConns(ctx context.Context, scan *sockethealth.Scan, families []sockets.Family, now time.Time) error {
+// scanConns adds the server's connections to a full scan. Each IP version costs a search, so it skips one that
+// the server doesn't listen on.
+func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 	pod, probePort := w.pod(), w.target.Port
 	if w.target.ProbePort != 0 && w.doesControllerNeedScans() {
 		probePort = w.target.ProbePort
 		pod.OtherPorts = append(slices.Clip(pod.OtherPorts), probePort)
 	}
-	q := sockets.Query{Families: families, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
+	q := sockets.Query{Families: w.listeners.Families, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 	return w.connLister.List(ctx, w.podSockets, pod, q, now, func(c podconns.Conn) {
 		isObserver := c.Peer == podconns.Observer
 		if info := c.TCPInfo; info != nil && isObserver && c.Port == probePort && (info.BytesAcked == 0 || info.TimeSinceLastSend >= info.TimeSinceLastReceive) {
@@ -97,30 +93,12 @@ func (w *serverWatcher) scanConns(ctx context.Context, scan *sockethealth.Scan, 
 		case slices.Contains(w.target.OtherPorts, c.Port):
 			w.clients.onOtherPorts++
 		}
-		w.waitingConns.considerConn(c)
-		w.stuckFinder.considerConn(c, w.source)
-		if c.Local.Port() != w.target.Port {
-			return
+		if c.Port == w.target.Port {
+			w.meter.Add(pod.Measure(c))
 		}
-		if c.TCPInfo != nil {
-			w.quickScanner.considerForSample(c.Socket, isObserver)
+		if !isObserver && !c.EndsAtSidecar && c.State == sockets.Established && c.TCPInfo != nil {
+			w.stuckFinder.noteIfNeglected(c.Socket)
+			w.sample.add(c.Socket, w.source)
 		}
-		w.stallFinder.addSocket(c.Socket, w.source)
-		scan.AddSocket(toSocketHealthInput(c.Socket))
 	})
-}
-
-// toSocketHealthInput converts a kernel socket to a sockethealth.Socket.
-func toSocketHealthInput(s sockets.Socket) sockethealth.Socket {
-	o := sockethealth.Socket{ID: s.Cookie, IsAccepted: s.Inode != 0}
-	if s.TCPInfo == nil { // without TCP counters, it is unknown how many bytes the server has read
-		return o
-	}
-	o.BytesReceived, o.BytesUnread, o.TimeSinceLastReceive = s.TCPInfo.BytesReceived, s.ReadQueue, s.TCPInfo.TimeSinceLastReceive
-	if s.State == sockets.CloseWait && o.BytesUnread > 0 {
-		// The kernel counts the client's FIN as one received byte. Ignore that byte: a healthy server may
-		// never read it, because some keep connections that they no longer need.
-		o.BytesReceived, o.BytesUnread = o.BytesReceived-min(o.BytesReceived, 1), o.BytesUnread-1
-	}
-	return o
 }

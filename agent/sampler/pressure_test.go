@@ -135,7 +135,7 @@ func TestReadingCgroupsDoesNotAddSocketReads(t *testing.T) {
 	w, _, _ := newTestWatcherWithCgroups(p, c)
 	now := time.Unix(1, 0)
 	for end := now.Add(time.Minute); now.Before(end); {
-		p.bytesReceived, p.bytesRead = p.bytesReceived+1, p.bytesRead+1
+		p.bytesReceived, p.bytesRead, p.clock, p.answeredAt = p.bytesReceived+1, p.bytesRead+1, &now, now
 		now = now.Add(w.runDueScans(t.Context(), now))
 	}
 	if c.readCalls != 120 || p.refreshedConns < 50 || p.refreshedConns > 60 {
@@ -153,7 +153,7 @@ func TestConnectionsOfSuspectServerAreCountedAtOnce(t *testing.T) {
 	now := time.Unix(1, 0)
 	simulate := func(d time.Duration) {
 		for end := now.Add(d); now.Before(end); {
-			p.bytesReceived, p.bytesRead = p.bytesReceived+1, p.bytesRead+1
+			p.bytesReceived, p.bytesRead, p.clock, p.answeredAt = p.bytesReceived+1, p.bytesRead+1, &now, now
 			now = now.Add(w.runDueScans(t.Context(), now))
 		}
 	}

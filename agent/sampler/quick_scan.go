@@ -1,117 +1,105 @@
 package sampler
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// sampledSocketScanner checks a server's accept queue and a small sample of its connections, which is much
-// cheaper than listing all connections. The sample prefers connections on which new data is likely to arrive.
-type sampledSocketScanner struct {
-	listenerIPFamilies []sockets.Family // the IP versions on which the server listens
-	sampledConns       []sampledConn
-	socketsToRefresh   []sockets.Socket // the sockets of sampledConns; each scan reuses the slice
-	// hadConnsInAcceptQueue is true if connections were waiting to be accepted at the last quick scan.
-	hadConnsInAcceptQueue bool
-	lastServerReadAt      time.Time
+// A quick scan looks at activeConns of the most recently used connections. If those show no work, it also looks
+// at the next spareConnsPerScan of up to maxSpareConns random ones. A client's pool may use any of them next.
+const activeConns, spareConnsPerScan, maxSpareConns = 8, 16, 96
+
+// connSample is a sample of a server's connections, from the last full scan.
+type connSample struct {
+	active, spare []sockets.Socket
+	// offered counts the connections that the sample was drawn from. nextSpare is an index into spare.
+	offered, nextSpare int
+	// hasShrunk is true if a sampled connection has ended.
+	hasShrunk bool
+	// hadInput is true if the last quick scan found something that the server had yet to take.
+	hadInput bool
+	// lastSendAt is when the server last sent on a sampled connection.
+	lastSendAt time.Time
 }
 
-// sampledConn is one connection in the sample of a sampledSocketScanner.
-type sampledConn struct {
-	socket         sockets.Socket
-	isFromObserver bool
-	bytesRead      uint64 // bytes that the server has read
-	hasUnreadData  bool
-}
-
-// considerForSample adds a connection to the sample if it ranks high enough. Long-lived connections of observers
-// (gRPC) rank first, because data arrives on them every second. Next are the connections with the most recent
-// data. Connections with unread data are ignored, because the server may never read it.
-func (qs *sampledSocketScanner) considerForSample(s sockets.Socket, isObserver bool) {
-	if s.ReadQueue > 0 || s.Inode == 0 || s.State != sockets.Established {
+func (s *connSample) add(c sockets.Socket, random *timing.Source) {
+	s.offered++
+	i, _ := slices.BinarySearchFunc(s.active, c, func(a, b sockets.Socket) int {
+		return cmp.Compare(a.TCPInfo.TimeSinceLastReceive, b.TCPInfo.TimeSinceLastReceive)
+	})
+	if s.active = slices.Insert(s.active, i, c); len(s.active) <= activeConns {
 		return
 	}
-	candidate := sampledConn{socket: s, isFromObserver: isObserver, bytesRead: s.TCPInfo.BytesReceived}
-	better := func(than sampledConn) bool {
-		if candidate.isFromObserver != than.isFromObserver {
-			return candidate.isFromObserver
-		}
-		return s.TCPInfo.TimeSinceLastReceive < than.socket.TCPInfo.TimeSinceLastReceive
+	c, s.active = s.active[activeConns], s.active[:activeConns]
+	if c.TCPInfo = nil; len(s.spare) < maxSpareConns {
+		s.spare = append(s.spare, c)
+	} else if i := random.IntN(s.offered - activeConns); i < maxSpareConns {
+		s.spare[i] = c
 	}
-	index := len(qs.sampledConns)
-	for index > 0 && better(qs.sampledConns[index-1]) {
-		index--
-	}
-	if index == maxSampledConns {
-		return
-	}
-	if len(qs.sampledConns) == maxSampledConns {
-		qs.sampledConns = qs.sampledConns[:maxSampledConns-1]
-	}
-	qs.sampledConns = slices.Insert(qs.sampledConns, index, candidate)
 }
 
-// scanSockets checks the accept queue and the sampled connections, and returns the wait until the next quick
-// scan. Zero means that connections or data are waiting for the server, and that a full scan should follow
-// now.
-func (qs *sampledSocketScanner) scanSockets(ctx context.Context, ns podSockets, port uint16, at time.Time) (time.Duration, error) {
-	var waiting, limit uint64
-	listeners := 0
-	q := sockets.Query{LocalPort: port, Families: qs.listenerIPFamilies, States: []sockets.State{sockets.Listen}}
-	err := ns.List(ctx, q, func(s sockets.Socket) error {
-		listeners++
-		waiting, limit = waiting+uint64(s.AcceptQueue().Length), max(limit, uint64(s.AcceptQueue().Limit))
-		return nil
-	})
-	if err != nil {
+// nextSpares returns the spare connections in turn.
+func (s *connSample) nextSpares() []sockets.Socket {
+	if s.nextSpare >= len(s.spare) {
+		s.nextSpare = 0
+	}
+	next := s.spare[s.nextSpare:min(s.nextSpare+spareConnsPerScan, len(s.spare))]
+	s.nextSpare += len(next)
+	return next
+}
+
+// runQuickScan looks at the accept queue and the sample, and returns the wait until the next scan. Zero means
+// that clients may wait, and that a full scan should follow now.
+func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (time.Duration, error) {
+	listeners, err := podconns.ListListeners(ctx, w.podSockets, w.target.Port, w.listeners.Families)
+	if err != nil || len(listeners.Inodes) == 0 {
 		return 0, err
 	}
-	wasQueued := qs.hadConnsInAcceptQueue
-	qs.hadConnsInAcceptQueue = waiting > 0
-	// A server with few connections may have one worker per connection, so that new connections must wait for
-	// a free worker. Request a full scan to detect this, before observers whose probes are waiting report the
-	// server as hung.
-	if listeners == 0 || waiting > 0 && (wasQueued || waiting > limit || len(qs.sampledConns) <= sockethealth.MaxBusyWorkers) {
-		return 0, nil
+	s, sinceFullScan := &w.sample, now.Sub(w.lastFullScanAt)
+	hasInput, hasNewWait := listeners.Queued > 0, false
+	look := func(conns []sockets.Socket) error {
+		found := 0
+		err := w.podSockets.Refresh(ctx, conns, func(socket sockets.Socket) {
+			found++
+			w.stuckFinder.noteIfNeglected(socket)
+			c := podconns.Counters(socket)
+			if c.Written > 0 {
+				s.lastSendAt = timing.Latest(s.lastSendAt, now.Add(-c.SinceSend))
+			}
+			if c.SinceReceive < sinceFullScan+policy.MinWait { // the last full scan has judged older ones
+				hasInput = hasInput || c.HasInput()
+				hasNewWait = hasNewWait || c.HasInput() && c.SinceReceive >= policy.PromptTime || c.State() == policy.Running && c.SinceReceive >= policy.MinWait
+			}
+		})
+		s.hasShrunk = s.hasShrunk || found < len(conns)
+		return err
 	}
-	qs.socketsToRefresh = qs.socketsToRefresh[:0]
-	for _, c := range qs.sampledConns {
-		qs.socketsToRefresh = append(qs.socketsToRefresh, c.socket)
+	err = look(s.active)
+	works := now.Sub(s.lastSendAt) < policy.MinWait
+	if err == nil && (!works || w.stuckFinder.hasSeveralProcesses()) {
+		if err = look(s.nextSpares()); sinceFullScan >= minConnCountInterval && w.hasMoreSockets() || sinceFullScan >= shortConnRecountDelay && s.hasShrunk {
+			return 0, err
+		}
 	}
-	// Refresh returns the connections in the given order, and omits those that have ended.
-	var unread, stuck, read bool
-	pending, stillOpen := qs.sampledConns, qs.sampledConns[:0]
-	err = ns.Refresh(ctx, qs.socketsToRefresh, func(s sockets.Socket) {
-		for len(pending) > 0 && pending[0].socket.Cookie != s.Cookie {
-			pending = pending[1:]
-		}
-		if len(pending) == 0 || s.TCPInfo == nil {
-			return
-		}
-		c := pending[0]
-		bytesRead := s.TCPInfo.BytesReceived - min(s.TCPInfo.BytesReceived, uint64(s.ReadQueue))
-		read = read || bytesRead > c.bytesRead
-		unread = unread || s.ReadQueue > 0
-		stuck = stuck || s.ReadQueue > 0 && c.hasUnreadData && bytesRead <= c.bytesRead
-		c.bytesRead, c.hasUnreadData = bytesRead, s.ReadQueue > 0
-		pending, stillOpen = pending[1:], append(stillOpen, c)
-	})
-	if err != nil {
+	hadInput := s.hadInput
+	switch s.hadInput = hasInput; {
+	case hasInput && (hadInput || hasNewWait), hasNewWait && (!works || sinceFullScan >= minConnCountInterval):
 		return 0, err
+	case hasInput:
+		return policy.PromptTime + wakeupGranularity, err
 	}
-	qs.sampledConns = stillOpen
-	if read {
-		qs.lastServerReadAt = at
-	}
-	switch {
-	case stuck && !read:
-		return 0, nil
-	case unread && !stuck:
-		return unreadDataRescanDelay, nil
-	}
-	return quickScanInterval, nil
+	return quickScanInterval, err
+}
+
+// hasMoreSockets reports whether the pod has clearly more sockets than at the last full scan. Requests on new
+// connections pile up like that if the server answers none.
+func (w *serverWatcher) hasMoreSockets() bool {
+	return w.lastSocketCount >= 0 && (w.socketCount()-w.lastSocketCount)*largeCountChangeDivisor > w.lastSocketCount
 }

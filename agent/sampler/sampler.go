@@ -1,6 +1,6 @@
 // Package sampler reads what the kernel of this node knows about the servers on it, except heartbeat servers.
-// It enters the network namespaces of their pods, counts their connections, and checks whether the servers
-// accept and read them (internal/severer/sockethealth). The pods' cgroups show what keeps them from running,
+// It enters the network namespaces of their pods, counts their connections, and measures how long their
+// clients wait (internal/policy). The pods' cgroups show what keeps them from running,
 // such as a CPU limit, and how much of that limit they use (internal/severer/cgroup). If connections wait in a
 // pod with several processes, it checks whether one of them hangs (internal/severer/hungprocess). While a
 // server may hang, it looks for the cause (internal/severer/hangcause).
@@ -125,6 +125,7 @@ type Sampler struct {
 
 	mu               sync.Mutex
 	lastObservations map[string]wire.Observation // keyed by server name
+	workedAtByPod    map[types.UID]time.Time
 }
 
 // processReader reads the processes of the node: see hungprocess.NodeProcesses.
@@ -178,7 +179,7 @@ func New(cfg Config) (*Sampler, error) {
 // newSampler returns a Sampler without a reporter.
 func newSampler(cfg Config) *Sampler {
 	return &Sampler{
-		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{},
+		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{}, workedAtByPod: map[types.UID]time.Time{},
 		openNamespace: func(ctx context.Context, addresses []netip.Addr) (podSockets, error) {
 			conn, err := sever.Enter(ctx, cfg.Namespaces, addresses)
 			if err != nil {
@@ -206,6 +207,21 @@ func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {
 
 // ForgetSweep removes the result that ReportSweep recorded for a node from future reports.
 func (s *Sampler) ForgetSweep(node string) { s.collector.RemoveNode(node) }
+
+// WorkedAt returns when a pod last did something for a client. It is zero unless clients have waited since.
+func (s *Sampler) WorkedAt(pod types.UID) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.workedAtByPod[pod]
+}
+
+func (s *Sampler) setWorkedAt(pod types.UID, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.workedAtByPod[pod] = at; at.IsZero() {
+		delete(s.workedAtByPod, pod)
+	}
+}
 
 // Run observes and reports until ctx ends.
 func (s *Sampler) Run(ctx context.Context) error {
@@ -294,7 +310,8 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
 		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
 		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause,
-		publish: func(o wire.Observation) { s.publishObservation(t.Server, o) },
+		publish:       func(o wire.Observation) { s.publishObservation(t.Server, o) },
+		shareWorkedAt: func(at time.Time) { s.setWorkedAt(t.UID, at) },
 	}
 	w.causeFinder = s.newCauseFinder(t)
 	if s.nodeProcesses != nil {

@@ -20,7 +20,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/agent/sever"
 	"github.com/rollcall-dev/rollcall/internal/agent/agenttest"
-	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -211,19 +212,17 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ns.Close()
-	// TimeSinceLastReceive and ID differ in each run.
-	waitUntil := func(what string, want sockethealth.Socket) {
+	waitUntil := func(what string, want policy.Conn) {
 		t.Helper()
-		var all []sockethealth.Socket
+		var all []policy.Conn
 		again := time.NewTicker(20 * time.Millisecond)
 		defer again.Stop()
 		for end := time.Now().Add(waitTimeout); time.Now().Before(end); <-again.C {
 			all = nil
 			q := sockets.Query{LocalPort: 8080, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 			if err := ns.List(t.Context(), q, func(s sockets.Socket) error {
-				o := toSocketHealthInput(s)
-				o.ID, o.TimeSinceLastReceive = 0, 0
-				all = append(all, o)
+				c := podconns.Counters(s)
+				all = append(all, policy.Conn{Read: c.Read, Unread: c.Unread, IsQueued: c.IsQueued, HasPeerLeft: c.HasPeerLeft})
 				return nil
 			}); err != nil {
 				t.Fatal(err)
@@ -237,21 +236,21 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	if _, err := client.Write([]byte("abc")); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("the connection waits to be accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3})
+	waitUntil("the connection waits to be accepted", policy.Conn{Unread: 3, IsQueued: true})
 	if err := client.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("the client has closed its side", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3})
+	waitUntil("the client has closed its side", policy.Conn{Unread: 3, IsQueued: true, HasPeerLeft: true})
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	waitUntil("the connection is accepted", sockethealth.Socket{BytesReceived: 3, BytesUnread: 3, IsAccepted: true})
+	waitUntil("the connection is accepted", policy.Conn{Unread: 3, HasPeerLeft: true})
 	if _, err := io.ReadAll(c); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("everything was read, up to the end", sockethealth.Socket{BytesReceived: 4, IsAccepted: true})
+	waitUntil("everything was read, up to the end", policy.Conn{Read: 3, HasPeerLeft: true})
 }
 
 // BenchmarkNode measures the CPU time for half a minute on a node with 100 healthy pods of 90
@@ -280,9 +279,8 @@ func BenchmarkNode(b *testing.B) {
 			target:            Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
 			openNamespace:     func(ctx context.Context, a []netip.Addr) (podSockets, error) { return sever.Enter(ctx, sub, a) },
 			observerAddresses: func() map[netip.Addr]bool { return nil }, isMovingClients: func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false }, publish: func(wire.Observation) {},
-			log: slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
+			log: slog.New(slog.DiscardHandler), onFullScan: func() {}, shareWorkedAt: func(time.Time) {}, onWakeup: func(time.Time, time.Time) {},
 		}
-		w.resetHealthTracker()
 		defer w.closeNamespace()
 		watches = append(watches, w)
 	}

@@ -23,12 +23,12 @@ func Simulate(host simhost.Host, localObjects, observerPods client.Reader) simho
 	s.openNamespace = func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
 		return host.Kernel.Enter(addresses)
 	}
-	return &simulatedSampler{sampler: s, cluster: k, running: map[string]runningWatcher{}}
+	return &simulatedSampler{Sampler: s, cluster: k, running: map[string]runningWatcher{}}
 }
 
 // simulatedSampler takes the place of the goroutines of a Sampler and its KubeCluster.
 type simulatedSampler struct {
-	sampler  *Sampler
+	*Sampler
 	cluster  *KubeCluster
 	running  map[string]runningWatcher
 	watchers []*simulatedWatcher // in the order of their start
@@ -47,7 +47,7 @@ func (s *simulatedSampler) ReadAPI(ctx context.Context) error {
 
 func (s *simulatedSampler) Step(ctx context.Context) (next time.Time) {
 	if timing.TakeWake(s.cluster.changed) {
-		s.sampler.updateWatchers(s.running, s.startWatcher)
+		s.updateWatchers(s.running, s.startWatcher)
 	}
 	for _, w := range s.watchers {
 		if isWoken := timing.TakeWake(w.wake); !w.due.IsZero() && (isWoken || !w.source.Now().Before(w.due)) {

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -19,9 +18,8 @@ func TestRealServerWithShortConnectionsHangsAndRecovers(t *testing.T) {
 	pod := namespacetest.New(t, "10.0.0.1/32", "10.0.0.2/32")
 	listener := namespacetest.Listen(t, pod, "tcp", "[::]:8080")
 	w, reported := newTestWatcher(nil)
-	w.target.Stall = sockethealth.StallConfig{Timeout: time.Second, IsOnlyEvidence: true}
+	w.target.Stall = StallConfig{Timeout: time.Second, IsOnlyEvidence: true}
 	w.openNamespace = func(context.Context, []netip.Addr) (podSockets, error) { return sockets.Open(pod) }
-	w.resetHealthTracker()
 	defer w.closeNamespace()
 	scanUntil := func(what string, isDone func(wire.Observation) bool) {
 		t.Helper()

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
-	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -50,7 +50,6 @@ func (p *modelPod) restartWatcher(probe v1alpha1.ProbeSpec) {
 	w.openNamespace = func(context.Context, []netip.Addr) (podSockets, error) { return p, nil }
 	w.findProcesses = func(uint64) hungprocess.Processes { return modelProcesses{p} }
 	w.onFullScan = func() { p.fullScans++ }
-	w.resetHealthTracker()
 	p.watcher, p.reported, p.nextScanAt = w, reported, p.now
 }
 
@@ -136,7 +135,7 @@ func (p *modelPod) socket(c *modelConn) sockets.Socket {
 	s := sockets.Socket{
 		State: sockets.Established, Local: netip.MustParseAddrPort("10.0.0.1:8080"), Remote: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.7"), uint16(c.id)),
 		Cookie: uint64(c.id), Inode: c.id, ReadQueue: c.unread,
-		TCPInfo: &sockets.TCPInfo{BytesReceived: uint64(c.received), DataSegmentsSent: c.sent, TimeSinceLastReceive: p.now.Sub(c.receivedAt), TimeSinceLastSend: p.now.Sub(c.sentAt)},
+		TCPInfo: &sockets.TCPInfo{BytesReceived: uint64(c.received), BytesAcked: 100 * uint64(c.sent), DataSegmentsSent: c.sent, TimeSinceLastReceive: p.now.Sub(c.receivedAt), TimeSinceLastSend: p.now.Sub(c.sentAt)},
 	}
 	if c.isQueued {
 		s.Inode = 0
@@ -259,13 +258,12 @@ func TestWaitingThatHealthyServersCauseIsNoHangWithoutProbes(t *testing.T) {
 			ignore(p, 100, conns...)
 			return p.requestOnNewConn
 		}},
-		{"all workers have long requests", func(p *modelPod, _ []*modelConn) func() { ignore(p, 100, p.connect(5)...); return nil }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newModelPod(kernelOnly)
 			conns := p.connect(3)
 			p.run(t, 20*time.Second, p.keepAlive(conns))
-			if after := p.run(t, sockethealth.BusyWorkersTimeout-time.Second, tt.start(p, conns)); after > 0 {
+			if after := p.run(t, 30*time.Second, tt.start(p, conns)); after > 0 {
 				t.Errorf("a hang was reported after %v", after)
 			}
 		})
@@ -306,7 +304,7 @@ func TestHangOutlastsSeveredConnections(t *testing.T) {
 			}
 			p.watcher.isServerSuspect = func() bool { return true }
 			before := len(*p.reported)
-			p.run(t, sockethealth.StallMemory-time.Second, nil)
+			p.run(t, policy.StallMemory-time.Second, nil)
 			if slices.ContainsFunc((*p.reported)[before:], func(o wire.Observation) bool { return o.Result != wire.ProbeInputUnread }) {
 				t.Fatal("the hang has ended with its connections")
 			}

@@ -2,13 +2,12 @@ package sampler
 
 import (
 	"context"
-	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
-	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -24,10 +23,6 @@ const (
 	// minPodProcesses is the smallest pod in which one process can hang while another works. The pod's sandbox
 	// is a process, too.
 	minPodProcesses = 3
-	// The sampler keeps a random sample of maxSpotCheckConns connections, and looks at spotChecksPerScan of
-	// them with each quick scan. If one of 16 workers hangs and all clients send, that takes about two
-	// seconds to notice. Otherwise the next full scan notices it.
-	maxSpotCheckConns, spotChecksPerScan = 96, 12
 	// The processes are checked every suspectCheckInterval while connections wait for one that may hang, and
 	// otherwise at most every idleCheckInterval. A check takes about 10 µs for each connection, so the times
 	// grow with their number.
@@ -40,10 +35,6 @@ const (
 type stuckConnFinder struct {
 	processes hungprocess.Processes // nil if they can't be read
 	detector  hungprocess.Detector
-	// sample holds the connections to look at, from offeredConns at the last full scan. nextSpotCheck is the
-	// index of the next one. endedConns counts those that have ended since.
-	sample                                  []sockets.Socket
-	offeredConns, nextSpotCheck, endedConns int
 	// needsCheck is true after unread data was seen, and hasLongRequest after an unanswered request. Long
 	// requests are normal, so they cause a check only if a process is stopped.
 	needsCheck, hasLongRequest, hasSuspect bool
@@ -53,25 +44,6 @@ type stuckConnFinder struct {
 	hungProcess                            int // the ID of the process that found describes
 }
 
-// beginFullScan discards the sample. Call considerConn for each connection afterwards.
-func (f *stuckConnFinder) beginFullScan() {
-	f.sample, f.offeredConns, f.nextSpotCheck, f.endedConns = f.sample[:0], 0, 0, 0
-}
-
-// considerConn adds a connection of a full scan to the sample, with the same chance for each.
-func (f *stuckConnFinder) considerConn(c podconns.Conn, random *timing.Source) {
-	if f.processes == nil || c.Peer == podconns.Observer || c.EndsAtSidecar || c.State != sockets.Established {
-		return
-	}
-	f.noteIfNeglected(c.Socket)
-	c.TCPInfo = nil
-	if f.offeredConns++; len(f.sample) < maxSpotCheckConns {
-		f.sample = append(f.sample, c.Socket)
-	} else if i := random.IntN(f.offeredConns); i < maxSpotCheckConns {
-		f.sample[i] = c.Socket
-	}
-}
-
 func (f *stuckConnFinder) noteIfNeglected(s sockets.Socket) {
 	switch {
 	case s.TCPInfo == nil:
@@ -79,7 +51,7 @@ func (f *stuckConnFinder) noteIfNeglected(s sockets.Socket) {
 		// If a client keeps sending, its newest data is young. A working server reads that at once.
 		keepsSending := s.TCPInfo.TimeSinceLastSend >= minNeglectTime && (s.TCPInfo.TimeSinceLastReceive >= maxPromptReadTime || s.ReadQueue >= minBacklogBytes)
 		f.needsCheck = f.needsCheck || s.TCPInfo.TimeSinceLastReceive >= minNeglectTime || keepsSending
-	case hungprocess.LooksUnanswered(s):
+	case podconns.Counters(s).State() == policy.Running:
 		f.hasLongRequest = f.hasLongRequest || s.TCPInfo.TimeSinceLastReceive >= minNeglectTime
 	}
 }
@@ -88,30 +60,8 @@ func (f *stuckConnFinder) hasSeveralProcesses() bool {
 	return f.processes != nil && f.processes.Count() >= minPodProcesses
 }
 
-// spotCheck looks at the next few connections of the sample.
-func (f *stuckConnFinder) spotCheck(ctx context.Context, ns podSockets) error {
-	if f.nextSpotCheck >= len(f.sample) {
-		f.nextSpotCheck = 0
-	}
-	from, to := f.nextSpotCheck, min(f.nextSpotCheck+spotChecksPerScan, len(f.sample))
-	f.nextSpotCheck = from
-	// Refresh omits the connections that have ended, and keeps the order of the others.
-	err := ns.Refresh(ctx, f.sample[from:to], func(s sockets.Socket) {
-		f.noteIfNeglected(s)
-		s.TCPInfo = nil
-		f.sample[f.nextSpotCheck] = s
-		f.nextSpotCheck++
-	})
-	f.endedConns += to - f.nextSpotCheck
-	f.sample = slices.Delete(f.sample, f.nextSpotCheck, to)
-	return err
-}
-
-// isSampleStale reports whether most connections of the sample have ended.
-func (f *stuckConnFinder) isSampleStale() bool { return f.endedConns > len(f.sample) }
-
 // checkProcesses updates found, if a check is needed and due. It returns the wait until the next check.
-func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod podconns.Pod, now time.Time) (time.Duration, error) {
+func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod podconns.Pod, conns int, now time.Time) (time.Duration, error) {
 	switch {
 	case !f.hasSuspect && (!f.needsCheck && !f.hasLongRequest || !f.hasSeveralProcesses()):
 		f.needsCheck, f.hasLongRequest = false, false
@@ -122,7 +72,7 @@ func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod
 	var r hungprocess.Result
 	var err error
 	if f.hasSuspect || f.needsCheck || f.processes.IsAnyStopped() {
-		r, err = f.detector.Check(ctx, ns, f.processes, pod, stuckReportDelay, now)
+		r, err = f.detector.Check(ctx, ns, f.processes, pod, policy.Limits{Patience: stuckReportDelay}, now)
 	}
 	f.needsCheck, f.hasLongRequest = false, false
 	f.hasSuspect, f.found = r.WaitingConns > 0 || r.Description != "", wire.StuckConnections{}
@@ -130,9 +80,9 @@ func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod
 		f.found = wire.StuckConnections{Count: r.WaitingConns, CanClose: r.IsProven, Process: r.Description}
 		f.hungProcess = r.ProcessID
 	}
-	wait := max(idleCheckInterval, time.Duration(f.offeredConns)*idleRestPerConn)
+	wait := max(idleCheckInterval, time.Duration(conns)*idleRestPerConn)
 	if r.WaitingConns > 0 {
-		wait = max(suspectCheckInterval, time.Duration(f.offeredConns)*suspectRestPerConn)
+		wait = max(suspectCheckInterval, time.Duration(conns)*suspectRestPerConn)
 	}
 	if f.nextCheckAt = now.Add(wait); !f.hasSuspect {
 		f.detector = hungprocess.Detector{}
@@ -146,23 +96,10 @@ func (w *serverWatcher) findStuckConns(ctx context.Context, now time.Time) time.
 	if w.podSockets == nil {
 		return waitForever
 	}
-	wait, err := w.stuckFinder.checkProcesses(ctx, w.podSockets, w.pod(), now)
+	wait, err := w.stuckFinder.checkProcesses(ctx, w.podSockets, w.pod(), w.sample.offered, now)
 	if err != nil && ctx.Err() == nil && !w.stuckFinder.hasWarned {
 		w.stuckFinder.hasWarned = true
 		w.log.Warn("Can't check whether a process of a server hangs", "server", w.target.Server, "error", err)
 	}
 	return wait
-}
-
-// spotCheckConns looks at a few random connections of a pod with several processes. It brings the next full
-// scan forward if the sample lacks many of the pod's connections.
-func (w *serverWatcher) spotCheckConns(ctx context.Context) error {
-	if !w.stuckFinder.hasSeveralProcesses() {
-		return nil
-	}
-	hasGrown := w.lastSocketCount >= 0 && (w.socketCount()-w.lastSocketCount)*largeCountChangeDivisor > max(w.lastSocketCount, largeCountChangeDivisor)
-	if soon := w.lastFullScanAt.Add(shortConnRecountDelay); (hasGrown || w.stuckFinder.isSampleStale()) && soon.Before(w.nextConnCountAt) {
-		w.nextConnCountAt = soon
-	}
-	return w.stuckFinder.spotCheck(ctx, w.podSockets)
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
-	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
 )
 
 // maxProbeArrivalDelay is how much later than scheduled an observer's probe request may reach the server.
@@ -45,15 +45,37 @@ type Target struct {
 	// Silence is how long an observer's probe request must stay unanswered before the sampler reports it.
 	Silence time.Duration
 	// Stall is set if the server gets few probes or none, so that the sampler must notice a hang first.
-	Stall sockethealth.StallConfig
+	Stall StallConfig
 	// Refused explains why the sampler can't read this server's sockets, and how to fix that. It is empty if
 	// the sampler can read them.
 	Refused string
+
+	nodeAddress            netip.Addr
+	kubeletProbesPerSecond float64
+	runningLimit           time.Duration
+}
+
+// StallConfig is the zero value if the agents probe a server often enough to notice a hang themselves.
+type StallConfig struct {
+	// Timeout is how long requests may be unread while the server does nothing.
+	Timeout time.Duration
+	// IsOnlyEvidence is true if the server gets no probes at all.
+	IsOnlyEvidence bool
+}
+
+func stallConfigFor(spec *v1alpha1.ServersSpec, window time.Duration) StallConfig {
+	switch timeout := window + readGracePeriod; {
+	case spec.Probe.Kernel != nil:
+		return StallConfig{Timeout: max(timeout, spec.Overload.AnswerTime.Duration), IsOnlyEvidence: true}
+	case spec.Probe.Interval != nil:
+		return StallConfig{Timeout: timeout}
+	}
+	return StallConfig{}
 }
 
 func (t Target) equal(o Target) bool {
 	return t.Server == o.Server && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
-		t.Stall == o.Stall && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
+		t.Stall == o.Stall && t.runningLimit == o.runningLimit && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
 
 // findTargets finds the servers among the pods of a node. If several Presences select a pod, the oldest wins.
@@ -93,7 +115,9 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 		// probe requests on a persistent connection.
 		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceProbeInterval(int(p.Spec.Servers.Overload.Observers))+maxProbeArrivalDelay),
 	}
-	t.Stall = stallConfigFor(p.Spec.Servers, t.Window)
+	t.Stall, t.kubeletProbesPerSecond = stallConfigFor(p.Spec.Servers, t.Window), pods.KubeletProbesPerSecond(pod)
+	t.runningLimit = cmp.Or(p.Spec.Servers.Failover.Sever.RunningRequestsAfter, &metav1.Duration{Duration: policy.DefaultRunningLimit}).Duration
+	t.nodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
 		return t, false
 	}

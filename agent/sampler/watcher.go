@@ -3,7 +3,6 @@ package sampler
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math"
 	"net"
@@ -11,9 +10,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
-	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -25,23 +24,20 @@ const (
 	// scans run at the start, when a quick scan finds waiting connections or data, and now and then to count
 	// connections.
 	//
-	// quickScanInterval is the time between two quick scans. If one finds unread data, the next follows after
-	// unreadDataRescanDelay, because the server may read the data at once. backlogFullScanInterval is the time between
-	// full scans while connections or data are waiting for the server.
-	quickScanInterval, unreadDataRescanDelay, backlogFullScanInterval = time.Second, 200 * time.Millisecond, 500 * time.Millisecond
+	// quickScanInterval is the time between two quick scans. While clients wait, full scans follow after
+	// minConnCountInterval, or after backlogFullScanInterval if that may change a decision.
+	quickScanInterval, backlogFullScanInterval = time.Second, 500 * time.Millisecond
 	// The sampler counts a server's connections with full scans. The interval between them starts at
-	// minConnCountInterval and doubles up to maxConnCountInterval. If all connections in the quick scan's
-	// sample have closed, the next full scan runs after shortConnRecountDelay.
+	// minConnCountInterval and doubles up to maxConnCountInterval. If the quick scan's sample shows no work
+	// and has lost connections, the next full scan runs after shortConnRecountDelay.
 	minConnCountInterval, shortConnRecountDelay, maxConnCountInterval = 2 * time.Second, 5 * time.Second, 30 * time.Second
 	// The next count of a server's connections is postponed if the number of sockets in its namespace has
-	// changed by less than a tenth, and the server has read data within recentServerReadWindow. Each
+	// changed by less than a tenth, and the server has sent data within recentWorkWindow. Each
 	// postponement lasts shortConnRecountDelay, until the last count is maxConnCountAge old.
-	maxConnCountAge, recentServerReadWindow = 5 * time.Minute, 15 * time.Second
+	maxConnCountAge, recentWorkWindow = 5 * time.Minute, 15 * time.Second
 	// Watchers wake up only at multiples of wakeupGranularity, because waking several at the same time costs
 	// less CPU.
 	wakeupGranularity = 100 * time.Millisecond
-	// maxSampledConns is the number of connections that a quick scan checks.
-	maxSampledConns = 8
 	// namespaceReopenDelay is the wait before the next attempt to find a pod's network namespace. It also
 	// applies if nothing listens in the namespace, because the pod may have a new one.
 	namespaceReopenDelay = 10 * time.Second
@@ -86,6 +82,7 @@ type serverWatcher struct {
 	// findProcesses returns the processes in a network namespace. It is nil if they can't be read.
 	findProcesses func(namespaceInode uint64) hungprocess.Processes
 	publish       func(wire.Observation)
+	shareWorkedAt func(time.Time)
 	log           *slog.Logger
 	onFullScan    func() // counts a full scan in the metrics
 	// onWakeup is called whenever the watcher wakes up. due is the scheduled time.
@@ -96,23 +93,21 @@ type serverWatcher struct {
 	nextSocketScanAt    time.Time
 	podSockets          podSockets // nil if the namespace isn't open
 	namespaceOpenedAt   time.Time
-	healthTracker       *sockethealth.Tracker
-	// pendingFullScans is the number of full scans that must still run because connections or data are
-	// waiting for the server. A quick scan requests two, because the first full scan still sees reads from
-	// before the server stopped. nextConnCountAt is the deadline for the next full scan, which is
-	// connCountInterval after the last one.
-	pendingFullScans  int
+	// nextConnCountAt is the deadline for the next full scan, which is connCountInterval after the last one.
 	nextConnCountAt   time.Time
 	connCountInterval time.Duration
 	lastFullScanAt    time.Time
 	lastSocketCount   int // sockets in the namespace at the last full scan; negative if unknown
-	quickScanner      sampledSocketScanner
+	sample            connSample
 	connLister        podconns.Lister
 	stuckFinder       stuckConnFinder
-	stallFinder       stallFinder
+	meter             policy.Meter
+	stopCheck         hungprocess.StopCheck
 	causeFinder       causeFinder
-	// clients counts the client connections at the last full scan.
-	clients clientCounts
+	// listeners, waits and clients are from the last full scan.
+	listeners podconns.Listeners
+	waits     policy.Waits
+	clients   clientCounts
 	// probeUnansweredFor is how long an observer's probe request had waited at the last full scan, or zero if
 	// none was waiting.
 	probeUnansweredFor time.Duration
@@ -120,8 +115,8 @@ type serverWatcher struct {
 	// changed.
 	lastReportedObservation wire.Observation
 	connCountChangedAt      time.Time
-	busyConns               sockethealth.BusyCounter
-	waitingConns            waitingConnCounter
+	busyConns               podconns.BusyCounter
+	waitReport              waitReport
 }
 
 // run observes the server until ctx ends.
@@ -150,7 +145,6 @@ func (w *serverWatcher) run(ctx context.Context) {
 
 // start returns when the first step is due. That time is random, to spread the scans of the servers.
 func (w *serverWatcher) start() time.Time {
-	w.resetHealthTracker()
 	return roundDownWakeupTime(w.source.Now().Add(wakeupGranularity + w.source.DurationN(quickScanInterval)))
 }
 
@@ -172,10 +166,6 @@ func (w *serverWatcher) step(ctx context.Context, due time.Time, isWoken bool) t
 // roundDownWakeupTime rounds t down to a multiple of wakeupGranularity.
 func roundDownWakeupTime(t time.Time) time.Time {
 	return t.Add(-time.Duration(t.UnixNano() % int64(wakeupGranularity)))
-}
-
-func (w *serverWatcher) resetHealthTracker() {
-	w.healthTracker, w.stallFinder = sockethealth.NewTracker(w.target.Window), newStallFinder(w.target.Stall)
 }
 
 // runDueScans reads the cgroups and sockets as needed, reports changes, and returns the wait until the next
@@ -205,34 +195,23 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 		w.nextConnCountAt = now.Add(shortConnRecountDelay)
 	}
 	isEvidenceNeeded := w.doesControllerNeedScans()
-	if w.podSockets != nil && !isEvidenceNeeded && w.pendingFullScans == 0 && now.Before(w.nextConnCountAt) && (now.Sub(w.lastFullScanAt) < minConnCountInterval || !w.needsFrequentConnCounts(now)) {
-		sampledBefore := len(w.quickScanner.sampledConns)
-		wait, err := w.quickScanner.scanSockets(ctx, w.podSockets, w.target.Port, now)
-		if err == nil {
-			err = w.spotCheckConns(ctx)
-		}
-		if err == nil {
-			wait, err = w.checkBeyondSample(ctx, now, wait, len(w.quickScanner.sampledConns) < sampledBefore)
-		}
-		if err != nil {
+	isRecheckDue := now.Sub(w.lastFullScanAt) >= minConnCountInterval-quickScanInterval/2 && (w.waits.NeedsWatch || w.waitReport.count > 0 || w.needsFrequentConnCounts(now))
+	if w.podSockets != nil && !isEvidenceNeeded && !w.waits.IsUrgent && !isRecheckDue && now.Before(w.nextConnCountAt) {
+		switch wait, err := w.runQuickScan(ctx, now); {
+		case err != nil:
 			return w.handleScanError(ctx, err, now)
-		}
-		if soon := now.Add(shortConnRecountDelay); sampledBefore > 0 && len(w.quickScanner.sampledConns) == 0 && soon.Before(w.nextConnCountAt) {
-			w.nextConnCountAt = soon
-		}
-		if wait > 0 {
+		case wait > 0:
 			return wait
 		}
-		w.pendingFullScans = 2
 	}
-	result, err := w.runFullScan(ctx, now)
-	if err != nil {
+	if err := w.runFullScan(ctx, now); err != nil {
 		return w.handleScanError(ctx, err, now)
 	}
-	w.reportScanResult(result, now)
-	if w.pendingFullScans = max(w.pendingFullScans-1, 0); result.NeedsRecheck {
-		w.pendingFullScans = max(w.pendingFullScans, 1)
+	w.reportScanResult(now)
+	if !w.waits.NeedsWatch {
+		w.meter.Rest()
 	}
+	w.shareWorkedAt(w.meter.WorkedAt())
 	w.lastFullScanAt, w.lastSocketCount = now, w.socketCount()
 	w.connCountInterval = min(max(2*w.connCountInterval, minConnCountInterval), maxConnCountInterval)
 	w.nextConnCountAt = now.Add(w.connCountInterval)
@@ -240,17 +219,17 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 		w.nextConnCountAt = now.Add(min(w.connCountInterval, shortConnRecountDelay))
 	}
 	switch {
-	case result.State == sockethealth.StatePortClosed && now.Sub(w.namespaceOpenedAt) >= namespaceReopenDelay:
+	case len(w.listeners.Inodes) == 0 && now.Sub(w.namespaceOpenedAt) >= namespaceReopenDelay:
 		w.closeNamespace()
-	case w.pendingFullScans > 0, isEvidenceNeeded:
-		return w.stallFinder.waitAfterFullScan(backlogFullScanInterval)
+	case w.waits.IsUrgent, isEvidenceNeeded:
+		return backlogFullScanInterval
 	}
 	return quickScanInterval
 }
 
 // canSkipConnCount reports whether counting the connections again would probably give nearly the same number.
 func (w *serverWatcher) canSkipConnCount(now time.Time) bool {
-	if w.connCountInterval < maxConnCountInterval || now.Sub(w.lastFullScanAt) >= maxConnCountAge || now.Sub(w.quickScanner.lastServerReadAt) > recentServerReadWindow || w.lastSocketCount < 0 || !w.busyConns.IsSettled() {
+	if w.connCountInterval < maxConnCountInterval || now.Sub(w.lastFullScanAt) >= maxConnCountAge || now.Sub(w.sample.lastSendAt) > recentWorkWindow || w.lastSocketCount < 0 || !w.busyConns.IsSettled() {
 		return false
 	}
 	if w.stuckFinder.hasSeveralProcesses() { // the scan may also find a connection that waits for a hung process
@@ -288,25 +267,15 @@ func (w *serverWatcher) closeNamespace() {
 		_ = w.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
 	w.podSockets, w.connLister, w.stuckFinder = nil, podconns.Lister{}, stuckConnFinder{}
-	w.resetHealthTracker() // the next namespace may hold another server process, so drop the history
+	w.listeners, w.waits = podconns.Listeners{}, policy.Waits{} // the next namespace may hold another process
+	w.shareWorkedAt(time.Time{})
 }
 
-// probeResultByState maps socket health to probe results. Idle and reading servers are both healthy, and
-// switch between the two states all the time.
-var probeResultByState = map[sockethealth.State]wire.ProbeResult{
-	sockethealth.StateIdle: wire.ProbeOK, sockethealth.StateReading: wire.ProbeOK,
-	sockethealth.StateWorkersBusy: wire.ProbeWorkersBusy, sockethealth.StateAcceptQueueFull: wire.ProbeAcceptQueueFull, sockethealth.StateInputUnread: wire.ProbeInputUnread, sockethealth.StatePortClosed: wire.ProbePortClosed,
-}
-
-func (w *serverWatcher) reportScanResult(result sockethealth.ScanResult, now time.Time) {
-	o := w.newObservation(probeResultByState[result.State], result.Detail)
-	if o.Result == wire.ProbeOK && w.probeUnansweredFor >= w.target.Silence && w.doesControllerNeedScans() {
-		o.Result = wire.ProbeUnanswered
-		o.Detail = fmt.Sprintf("the server has sent nothing since a probe arrived %v ago", w.probeUnansweredFor.Round(100*time.Millisecond))
-	}
+func (w *serverWatcher) reportScanResult(now time.Time) {
+	o := w.newObservation(w.describeScan())
 	counts := w.clientCountsToReport(now)
 	o.Connections, o.OtherPortConnections = &counts.onMainPort, counts.onOtherPorts
-	o.WaitingConnections = w.waitingConns.finishScan(now, w.isServerSuspect() || o.Result == wire.ProbeInputUnread || o.Result == wire.ProbeAcceptQueueFull)
+	o.WaitingConnections, o.Waits = w.waitReport.update(w.waits, now)
 	o.BusyConnections = w.busyConns.FinishScan(now, w.isMovingClients())
 	w.reportObservation(o, now)
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/severer/sockethealth"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -63,31 +63,6 @@ func TestFullQueueIsCheckedSooner(t *testing.T) {
 	last := (*reported)[len(*reported)-1]
 	if (*reported)[0].Result != wire.ProbeOK || last.Result != wire.ProbeAcceptQueueFull || !last.Since.Equal(time.Unix(2, 0)) || last.Detail == "" {
 		t.Errorf("got reports %+v", *reported)
-	}
-}
-
-// If a client has closed its side, the kernel counts this as an unread byte, which the server doesn't have to
-// read.
-func TestConnectionCloseIsNotCountedAsData(t *testing.T) {
-	for _, tt := range []struct {
-		name   string
-		socket sockets.Socket
-		want   sockethealth.Socket
-	}{
-		{"an established connection with unread bytes", sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: 3, TCPInfo: &sockets.TCPInfo{BytesReceived: 5, TimeSinceLastReceive: time.Second}},
-			sockethealth.Socket{BytesReceived: 5, BytesUnread: 3, TimeSinceLastReceive: time.Second, IsAccepted: true}},
-		{"a connection that waits to be accepted", sockets.Socket{State: sockets.Established, TCPInfo: &sockets.TCPInfo{}}, sockethealth.Socket{}},
-		{"closed by the client, and only the end is unread", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 1, TCPInfo: &sockets.TCPInfo{BytesReceived: 6}},
-			sockethealth.Socket{BytesReceived: 5, IsAccepted: true}},
-		{"closed by the client with unread bytes", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4, TCPInfo: &sockets.TCPInfo{BytesReceived: 6}},
-			sockethealth.Socket{BytesReceived: 5, BytesUnread: 3, IsAccepted: true}},
-		{"closed by the client, and everything was read", sockets.Socket{State: sockets.CloseWait, Inode: 1, TCPInfo: &sockets.TCPInfo{BytesReceived: 6}},
-			sockethealth.Socket{BytesReceived: 6, IsAccepted: true}},
-		{"without details from the kernel", sockets.Socket{State: sockets.CloseWait, Inode: 1, ReadQueue: 4}, sockethealth.Socket{IsAccepted: true}},
-	} {
-		if got := toSocketHealthInput(tt.socket); got != tt.want {
-			t.Errorf("%s: %+v, want %+v", tt.name, got, tt.want)
-		}
 	}
 }
 
@@ -206,19 +181,20 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 		}
 		return wait
 	}
-	readAll := func() { p.bytesReceived += 5; p.bytesRead = p.bytesReceived }
+	p.clock = &now
+	readAll := func() { p.bytesReceived += 5; p.bytesRead, p.answeredAt = p.bytesReceived, now }
 	simulate(600, readAll)
 	if n := p.fullScanCount(); n < 6 || n > 8 {
 		t.Errorf("in 10 minutes without a change, all connections were listed %d times, want 6 to 8", n)
 	}
-	if p.refreshedConns < 3*500 {
-		t.Errorf("single connections were checked %d times, want at least 1500", p.refreshedConns)
+	if p.refreshedConns < 2*500 {
+		t.Errorf("single connections were checked %d times, want at least 1000", p.refreshedConns)
 	}
 	// There is unread data for a moment, but the server reads it before the next scan.
 	before := p.fullScanCount()
 	simulate(60, func() {
 		p.bytesReceived += 5
-		p.bytesRead = p.bytesReceived - p.bytesReceived%2*5
+		p.bytesRead, p.answeredAt = p.bytesReceived-p.bytesReceived%2*5, now
 	})
 	if n := p.fullScanCount() - before; n > 4 {
 		t.Errorf("because of bytes that were unread for a moment, all connections were listed %d times, want at most 4", n)
@@ -232,7 +208,7 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	for now.Sub(began) < 5*time.Second && (*reported)[len(*reported)-1].Result != wire.ProbeInputUnread {
 		simulate(1, func() { p.bytesReceived++ })
 	}
-	if took := now.Sub(began); took > quickScanInterval+unreadDataRescanDelay+w.target.Window+sockethealth.ReadGracePeriod+2*backlogFullScanInterval {
+	if took := now.Sub(began); took > quickScanInterval+policy.PromptTime+w.target.Window+readGracePeriod+2*backlogFullScanInterval {
 		t.Errorf("unread bytes weren't reported within %v, the last report is %+v", took, (*reported)[len(*reported)-1])
 	}
 	if wait := simulate(1, func() { p.bytesReceived++ }); wait != backlogFullScanInterval {
@@ -241,22 +217,6 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	simulate(3, readAll)
 	if o, wait := (*reported)[len(*reported)-1], simulate(1, readAll); o.Result != wire.ProbeOK || wait != quickScanInterval {
 		t.Errorf("after the server reads again: got report %+v and the next check in %v, want OK and calm", o, wait)
-	}
-}
-
-func TestQuickScanPrefersObserversAndRecentData(t *testing.T) {
-	var qs sampledSocketScanner
-	for n := range 20 {
-		qs.considerForSample(sockets.Socket{State: sockets.Established, Inode: 1, ReadQueue: uint32(n % 2), TCPInfo: &sockets.TCPInfo{TimeSinceLastReceive: time.Duration(20-n) * time.Second}}, n == 4 || n == 5)
-	}
-	qs.considerForSample(sockets.Socket{State: sockets.Established, TCPInfo: &sockets.TCPInfo{}}, true)         // still in the accept queue
-	qs.considerForSample(sockets.Socket{State: sockets.CloseWait, Inode: 1, TCPInfo: &sockets.TCPInfo{}}, true) // the client has closed its side
-	var got []int
-	for _, c := range qs.sampledConns {
-		got = append(got, 20-int(c.socket.TCPInfo.TimeSinceLastReceive/time.Second))
-	}
-	if fmt.Sprint(got) != "[4 18 16 14 12 10 8 6]" {
-		t.Errorf("chose %v, want the connections that were silent for longest", got)
 	}
 }
 
@@ -293,8 +253,9 @@ func TestConnectionsAreRecountedAfterChangeOrSilence(t *testing.T) {
 				before := p.fullScanCount()
 				for end := now.Add(d); now.Before(end); {
 					if !quiet {
-						p.bytesReceived, p.bytesRead = p.bytesReceived+1, p.bytesRead+1
+						p.bytesReceived, p.bytesRead, p.answeredAt = p.bytesReceived+1, p.bytesRead+1, now
 					}
+					p.clock, p.info.TimeSinceLastReceive = &now, now.Sub(p.answeredAt)
 					now = now.Add(w.runDueScans(t.Context(), now))
 				}
 				return p.fullScanCount() - before
@@ -322,7 +283,7 @@ func TestEndedSampleConnectionsAreReplacedSoon(t *testing.T) {
 	now := time.Unix(1, 0)
 	simulate := func(d time.Duration) {
 		for end := now.Add(d); now.Before(end); {
-			p.bytesReceived, p.bytesRead = p.bytesReceived+1, p.bytesRead+1
+			p.bytesReceived, p.bytesRead, p.clock, p.answeredAt = p.bytesReceived+1, p.bytesRead+1, &now, now
 			now = now.Add(w.runDueScans(t.Context(), now))
 		}
 	}
@@ -333,8 +294,8 @@ func TestEndedSampleConnectionsAreReplacedSoon(t *testing.T) {
 	before := p.fullScanCount()
 	p.clients = []string{"10.0.0.7:2", "10.0.0.8:2"}
 	simulate(shortConnRecountDelay + 2*quickScanInterval)
-	if n := p.fullScanCount() - before; n != 1 || len(w.quickScanner.sampledConns) != 2 {
-		t.Errorf("all connections were listed %d times, and %d are checked singly; want 1 and 2", n, len(w.quickScanner.sampledConns))
+	if n := p.fullScanCount() - before; n != 1 || len(w.sample.active) != 2 {
+		t.Errorf("all connections were listed %d times, and %d are checked singly; want 1 and 2", n, len(w.sample.active))
 	}
 	p.clients = nil
 	before = p.fullScanCount()
@@ -422,3 +383,25 @@ func TestUnansweredAgentProbeIsReported(t *testing.T) {
 
 func (podSocketsFunc) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
 func (podSocketsFunc) NamespaceInode() (uint64, error)                  { return 1, nil }
+
+func TestSampleHasTheMostRecentConnectionsAndSomeOthers(t *testing.T) {
+	var s connSample
+	for n := range 200 {
+		s.add(sockets.Socket{Cookie: uint64(n), TCPInfo: &sockets.TCPInfo{TimeSinceLastReceive: time.Duration(200-n) * time.Second}}, nil)
+	}
+	if len(s.active) != activeConns || s.active[0].Cookie != 199 || s.active[activeConns-1].Cookie != 200-activeConns || len(s.spare) != maxSpareConns {
+		t.Errorf("got %+v and %d spare connections", s.active, len(s.spare))
+	}
+}
+
+func TestGrowingNumberOfWaitingClientsCausesFewReports(t *testing.T) {
+	var r waitReport
+	reports := map[string]bool{}
+	for scan := range 120 {
+		age := time.Duration(scan) * backlogFullScanInterval
+		reports[fmt.Sprint(r.update(policy.Waits{Count: scan + 1, Longest: age, Silence: age, IsUrgent: true}, time.Unix(1, 0).Add(age)))] = true
+	}
+	if len(reports) > 30 || r.count < 96 {
+		t.Errorf("got %d reports in a minute, the last with %d of 120 clients", len(reports), r.count)
+	}
+}

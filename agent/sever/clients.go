@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -19,15 +20,15 @@ import (
 
 // keptConns counts the client connections that stay open when the others are closed.
 type keptConns struct {
-	// onWorkingPorts are those of other ports on which the server makes progress. It leaves out the ports of a
-	// separate program that works, such as Redis Sentinel: its clients don't wait, and needn't move.
-	onWorkingPorts int
+	// byFate leaves out the ports of a separate program that works, such as Redis Sentinel: its clients don't
+	// wait, and needn't move.
+	byFate [policy.Begun + 1]int
 	// onRoutedPorts are those of other ports that a Service still routes to, by port.
 	onRoutedPorts map[uint16]int
 }
 
 func (k keptConns) total() int {
-	n := k.onWorkingPorts
+	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun]
 	for _, conns := range k.onRoutedPorts {
 		n += conns
 	}
@@ -47,55 +48,58 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	}
 	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns), random: j.severer.source}, nil
 	j.keptConns = keptConns{onRoutedPorts: map[uint16]int{}}
-	j.serverProgress.beginScan(now)
-	j.slowServerDrain.beginScan(order, j.severer.source, now)
-	observerConns, workingPorts := 0, j.workingOtherPorts(order, now)
-	if len(workingPorts) > 0 && j.separatePorts == nil {
-		j.separatePorts = j.findSeparatePorts(ctx)
-	}
-	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: checksProgress}, now, func(c podconns.Conn) {
-		if c.Peer == podconns.Local {
-			return
-		}
-		reused := j.serverProgress.observeConnection(c, now)
+	var undecided []podconns.Conn // their fates depend on the whole scan
+	observerConns := 0
+	visit := func(c podconns.Conn) {
 		switch {
-		case c.Peer == podconns.Sidecar:
+		case c.State != sockets.Established:
 		case c.Peer == podconns.Observer:
 			observerConns++
-		case slices.Contains(workingPorts, c.Port) && j.separatePorts[c.Port]:
-		case j.target.servicesByRoutedPort[c.Port] != "":
-			j.keptConns.onRoutedPorts[c.Port]++
-		case slices.Contains(workingPorts, c.Port):
-			j.keptConns.onWorkingPorts++
-			j.slowServerDrain.addIfClosable(c.Socket, reused, now)
-		case j.recentlyClosedAddresses.contains(c.Remote):
-			j.reconnectedConns = append(j.reconnectedConns, c.Socket)
+		case c.Peer != podconns.Client:
+		case !checksProgress:
+			j.sortClient(ctx, c, order)
+		case len(undecided) < maxSampledConns:
+			undecided = append(undecided, c)
 		default:
-			j.sampledClientConns.offer(c.Socket)
-			j.slowServerDrain.addIfClosable(c.Socket, reused, now)
+			j.keptConns.byFate[policy.TooEarly]++
 		}
-	})
+	}
+	var err error
+	if checksProgress {
+		err = j.measure(ctx, order, now, visit)
+	} else {
+		err = j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{}, now, visit)
+	}
 	if err != nil {
 		return err
 	}
-	if len(j.workingOtherPorts(order, now)) > len(workingPorts) {
-		j.sampledClientConns.items = nil // the sample may have connections of a port that has just made progress
+	for _, c := range undecided {
+		j.sortClient(ctx, c, order)
 	}
 	j.connsListedAt = now
 	if j.sampledClientConns.offeredCount == 0 {
-		j.reportNothingToClose(observerConns)
+		j.reportNothingToClose(order, observerConns)
 	}
 	return nil
 }
 
-// workingOtherPorts returns the ports besides the main one on which the server makes progress.
-func (j *severJob) workingOtherPorts(order *v1alpha1.SeverOrder, now time.Time) (ports []uint16) {
-	for _, port := range j.target.OtherPorts {
-		if j.isPortProgressing(port, order, now) {
-			ports = append(ports, port)
-		}
+// sortClient adds a client's connection to those that are to be closed, or to keptConns.
+func (j *severJob) sortClient(ctx context.Context, c podconns.Conn, order *v1alpha1.SeverOrder) {
+	fate := j.fateOf(c, order)
+	if fate == policy.Served && c.Port != j.target.Port && j.separatePorts == nil {
+		j.separatePorts = j.findSeparatePorts(ctx)
 	}
-	return ports
+	switch {
+	case fate == policy.NoClient, fate == policy.Served && j.separatePorts[c.Port]:
+	case j.target.servicesByRoutedPort[c.Port] != "":
+		j.keptConns.onRoutedPorts[c.Port]++
+	case fate != policy.Close:
+		j.keptConns.byFate[fate]++
+	case j.recentlyClosedAddresses.contains(c.Remote):
+		j.reconnectedConns = append(j.reconnectedConns, c.Socket)
+	default:
+		j.sampledClientConns.offer(c.Socket)
+	}
 }
 
 // findSeparatePorts returns the ports that another program serves than the main port. It finds none if it can't
@@ -121,20 +125,29 @@ func (j *severJob) findSeparatePorts(ctx context.Context) map[uint16]bool {
 }
 
 // reportNothingToClose explains in the condition Severing why the severer closes no connections.
-func (j *severJob) reportNothingToClose(observerConns int) {
+func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConns int) {
 	c := severCondition{status: metav1.ConditionFalse}
 	switch routed := slices.Sorted(maps.Keys(j.keptConns.onRoutedPorts)); {
 	case len(routed) > 0:
 		c.reason = v1alpha1.ReasonNotDiverted
 		c.message = fmt.Sprintf("Service %s still routes to port %d of the pod, so its clients would reconnect to the pod.", j.target.servicesByRoutedPort[routed[0]], routed[0])
-	case j.keptConns.onWorkingPorts > 0:
-		c.reason, c.message = v1alpha1.ReasonServerProgresses, "The server makes progress on another port, so requests in progress there stay open."
+	case j.keptConns.byFate[policy.Served] > 0:
+		c.reason, c.message = v1alpha1.ReasonServerProgresses, "The server still answers clients, so their connections stay open."
+	case j.keptConns.byFate[policy.TooEarly] > 0:
+		c.reason, c.message = v1alpha1.ReasonWaiting, "The severer watches whether the server answers its clients."
+	case j.keptConns.byFate[policy.Begun] > 0:
+		c = requestsRunning(order)
 	case j.statusReporter.hasReason(v1alpha1.ReasonNoneLeft):
 		return // set the message only once, because the number of connected observers changes all the time
 	default:
 		c.reason, c.message = v1alpha1.ReasonNoneLeft, noClientsLeftMessage(j.target.Pod, observerConns)
 	}
 	j.statusReporter.setCondition(c)
+}
+
+func requestsRunning(order *v1alpha1.SeverOrder) severCondition {
+	return severCondition{metav1.ConditionFalse, v1alpha1.ReasonRequestsRunning,
+		fmt.Sprintf("The server began the remaining requests before it stalled. They get %v (failover.sever.runningRequestsAfter).", limitsOf(order).Running)}
 }
 
 // noClientsLeftMessage returns the message of the Severing condition for a pod without clients. The message

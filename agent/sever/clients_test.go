@@ -60,8 +60,8 @@ func TestAllPortsOfAHungPodAreClosed(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:1883", "10.1.0.1:2 10.0.0.1:9090", "10.1.0.1:3 10.0.0.1:9187", "10.1.0.1:4 10.0.0.1:7946")
 				s.otherPorts, s.routedPorts = []uint16{9090, 9187}, c.routedPorts
-				s.renewWatchingOrder(0, 0, 3, answerOnPort(c.workingPort))
-				s.renewWatchingOrder(100, 0, 5, answerOnPort(c.workingPort))
+				s.renewWatchingOrder(0, 3, answerOnPort(c.workingPort))
+				s.renewWatchingOrder(100, 5, answerOnPort(c.workingPort))
 				if got := s.openPorts(); !slices.Equal(got, c.wantOpen) || s.severed.Remaining != c.remaining || s.lastCondition().reason != c.reason {
 					t.Errorf("the ports %v are open, and the severer reports %+v and %+v", got, s.severed, s.lastCondition())
 				}
@@ -84,8 +84,11 @@ func TestClientsOfASidecarAreClosedIfTheApplicationHangs(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:15006", "10.0.0.99:2 10.0.0.1:15006", "127.0.0.6:3 10.0.0.1:1883", "127.0.0.6:4 10.0.0.1:1883")
 				s.redirects = []sockets.ConntrackEntry{{Source: s.clients[0].Remote, Destination: s.clients[2].Local, Backend: s.clients[0].Local}}
-				s.renewWatchingOrder(0, 0, 3, answerOnPort(c.workingPorts...))
-				s.renewWatchingOrder(100, 0, 5, answerOnPort(c.workingPorts...))
+				if slices.Contains(c.workingPorts, 1883) {
+					s.updateConns(func(_ int, c *sockets.Socket) { c.ReadQueue, c.TCPInfo.TimeSinceLastReceive = 0, time.Hour })
+				}
+				s.renewWatchingOrder(0, 3, answerOnPort(c.workingPorts...))
+				s.renewWatchingOrder(100, 5, answerOnPort(c.workingPorts...))
 				if s.closedCount() != c.wantClosed || int(s.severed.Remaining) != 1-c.wantClosed {
 					t.Errorf("the severer reports %+v, want %d of one client closed", s.severed, c.wantClosed)
 				}
@@ -115,8 +118,8 @@ func TestClientsOfASeparateProgramStayWhileItWorks(t *testing.T) {
 				answerRequest(i, c)
 			}
 		}
-		s.renewWatchingOrder(0, 0, 3, answer)
-		s.renewWatchingOrder(100, 10, 60, answer)
+		s.renewWatchingOrder(0, 3, answer)
+		s.renewWatchingOrder(100, 60, answer)
 		if s.closedCount() != 1 || s.severed.Remaining != 0 {
 			t.Errorf("the severer reports %+v, want only the client of the hung program closed, and none waiting", s.severed)
 		}
@@ -130,7 +133,6 @@ func TestOnlyTheConnectionsOfAHungProcessAreClosed(t *testing.T) {
 				s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:1883", "10.1.0.1:2 10.0.0.1:1883", "10.1.0.1:3 10.0.0.1:1883")
 				s.severer.findProcesses = func(uint64) hungprocess.Processes { return fakeProcesses{} }
 				s.failover.Spec.Reason = reason
-				s.updateConns(func(i int, c *sockets.Socket) { c.ReadQueue = []uint32{50, 0, 0}[i] })
 				runFor := func(seconds int) {
 					for range seconds {
 						s.renewOrder(100, 0)

@@ -148,6 +148,7 @@ func targetForPod(pod *corev1.Pod, exists bool, order *v1alpha1.SeverOrder, node
 		return t, cannotSeverError{v1alpha1.ReasonNoSuchPort, fmt.Sprintf("No container of the pod has a port called %q.", order.Port.String())}
 	}
 	t.Port, t.OtherPorts, t.Addresses = port, pods.PortsExcept(order.OtherPorts, port), pods.AddressesOf(pod)
+	t.NodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet
 	if len(t.Addresses) == 0 {
 		return t, cannotSeverError{v1alpha1.ReasonNoSuchPod, "The pod has no address."}
 	}

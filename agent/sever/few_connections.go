@@ -6,12 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
 // maxIdleConnWait is how long the severer waits for busy connections to be between two requests. Some never
 // look idle, such as those of gRPC. Each busy connection has had a request by then.
-const maxIdleConnWait = minKeepaliveInterval
+const maxIdleConnWait = 5 * time.Second
 
 // closePriority orders surplus connections. Those with a lower value are closed first.
 type closePriority int
@@ -77,4 +78,12 @@ func (p *fewConnPicker) priority(s sockets.Socket) closePriority {
 		return unusedAndAnswered
 	}
 	return unusedWithRequest
+}
+
+// isConnectionIdle reports whether a connection is between two requests: the last data came from the server,
+// and the connection has been quiet since. If both sides sent data within the same tick of the kernel's
+// clock, it returns false, because the order is unknown.
+func isConnectionIdle(s sockets.Socket) bool {
+	return s.TCPInfo != nil && s.ReadQueue == 0 && s.WriteQueue == 0 && s.TCPInfo.BytesAcked > 0 &&
+		s.TCPInfo.TimeSinceLastSend >= policy.PromptTime && s.TCPInfo.TimeSinceLastSend < s.TCPInfo.TimeSinceLastReceive
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -90,8 +91,7 @@ type severJob struct {
 	connsListedAt           time.Time
 	surplus                 surplusConnState
 	stuck                   stuckConnState
-	serverProgress          progressTracker
-	slowServerDrain         slowServerDrain
+	stall                   stallState
 	retryAt                 time.Time // after an error, the job does nothing before this time
 	statusReporter          statusReporter
 }
@@ -103,6 +103,7 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 		severer: s, failoverUID: fo.UID, stop: func() { cancel(errFailoverEnded) }, wake: make(chan struct{}, 1), failover: fo, hasReceivedOrder: s.hasUnfinishedSevering(fo),
 		log:            s.cfg.Logger.With("failover", fo.Namespace+"/"+fo.Name, "server", fo.Namespace+"/"+fo.Spec.Server),
 		statusReporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
+		stall:          stallState{metersByPort: map[uint16]*policy.Meter{}},
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
 		j.statusReporter.desiredStatus.Severed = *d.DeepCopy()
@@ -162,7 +163,6 @@ func (j *severJob) closeNamespace() {
 	if j.podSockets != nil {
 		_ = j.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
-	j.serverProgress = progressTracker{lastProgressByPort: j.serverProgress.lastProgressByPort}
 	j.connLister, j.stuck, j.separatePorts = podconns.Lister{}, stuckConnState{}, nil
 	j.podSockets, j.sampledClientConns, j.lastPodCheckPassedAt, j.lastPodCheckAttemptAt, j.connsListedAt = nil, reservoirSample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
 }
@@ -215,16 +215,19 @@ func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.Se
 	if err := j.listClients(ctx, order, now); err != nil {
 		return 0, err
 	}
-	rest := sleepToListTimeRatio * j.severer.source.Since(now)
-	closeConns, pause := j.closeConnectionBatch, minCloseBatchInterval
-	onlyWorkingPortsLeft := j.sampledClientConns.offeredCount+len(j.reconnectedConns) == 0 && j.keptConns.onWorkingPorts > 0
-	if !j.canCloseActiveConns(order, now) || onlyWorkingPortsLeft {
-		closeConns, pause = j.closeConnsBetweenRequests, progressCheckInterval
-	}
+	pause := minCloseBatchInterval
 	if order.After != nil {
-		pause = max(pause, rest)
+		pause = max(pause, sleepToListTimeRatio*j.severer.source.Since(now))
 	}
-	return pause, closeConns(ctx, order, now)
+	if j.sampledClientConns.offeredCount+len(j.reconnectedConns) > 0 || j.keptConns.total() == 0 {
+		return pause, j.closeConnectionBatch(ctx, order, now)
+	}
+	closed := j.closeStuckConnsOfFailedPod(ctx, order, now)
+	j.recordConnectionCounts(closed, max(0, j.keptConns.total()-closed), now)
+	if order.ClientsPerSecond == 0 { // this can last for hours, and a new order ends the wait
+		return max(pause, maxConnListAge), nil
+	}
+	return max(pause, progressCheckInterval), nil
 }
 
 // refreshTarget checks the pod and opens its network namespace, unless the last check is recent. It reports
@@ -271,6 +274,7 @@ func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.Sev
 		switch err := j.podSockets.Destroy(ctx, s); {
 		case err == nil:
 			closed++
+			j.stall.forget(s)
 		case !errors.Is(err, sockets.ErrSocketGone):
 			return err
 		}
@@ -302,6 +306,7 @@ func (j *severJob) closeConnections(ctx context.Context, list *[]sockets.Socket,
 		switch {
 		case err == nil:
 			closed++
+			j.stall.forget(s)
 			j.recentlyClosedAddresses.add(s.Remote, now)
 		case errors.Is(err, sockets.ErrSocketGone):
 			gone++

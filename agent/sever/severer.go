@@ -2,7 +2,7 @@
 // controller writes an order into the status of a Failover, and renews it for as long as it applies. The
 // severer acts only on pods of its own node. It enters the pod's network namespace and makes the kernel reset
 // connections to the given ports, at the given rate. This works whatever the server's process does. If the
-// order requests it, the severer checks before each wave that the server still makes no progress. If only one
+// order requests it, package policy chooses the connections before each wave. If only one
 // process of a pod hangs, it closes only the connections of that process.
 //
 // The severer doesn't end MQTT sessions: these last until their lease expires. It runs in a separate process,
@@ -17,6 +17,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -47,9 +48,17 @@ type Config struct {
 	// connections of a single hung process.
 	ProcDir string
 	// Sweeper receives the Failovers of nodes. If it is nil, the severer ignores them.
-	Sweeper    Sweeper
+	Sweeper Sweeper
+	// History may be nil. The severer then takes all requests that are older than its order for begun.
+	History    History
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
+}
+
+// History knows what a pod did before the severer got an order for it. A sampler.Sampler is one.
+type History interface {
+	// WorkedAt returns when the pod last did something for a client, or zero if that isn't known.
+	WorkedAt(pod types.UID) time.Time
 }
 
 // Sweeper closes the connections of this node's clients to the pods of a failed node. Its methods must not

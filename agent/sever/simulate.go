@@ -21,12 +21,12 @@ import (
 
 // Simulate returns a severer for Rollcall's own simulator. Other programs can't use it. The severer only
 // reads from api. Its jobs end with ctx.
-func Simulate(ctx context.Context, host simhost.Host, api client.Client) (simhost.Severer, error) {
+func Simulate(ctx context.Context, host simhost.Host, api client.Client, history History) (simhost.Severer, error) {
 	observers, err := labels.Parse(pods.ObserverSelector)
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
-	cfg := Config{Node: host.Node, Namespace: host.Installation.Namespace, Logger: host.Logger, Registerer: prometheus.NewRegistry()}
+	cfg := Config{Node: host.Node, Namespace: host.Installation.Namespace, History: history, Logger: host.Logger, Registerer: prometheus.NewRegistry()}
 	k := &kubeCluster{namespace: cfg.Namespace, node: cfg.Node, api: &kube.API{Client: api}, observerSelector: observers}
 	s, err := newSeverer(cfg, simulatedCluster{k, host}, func(_ context.Context, addresses []netip.Addr) (podSockets, error) {
 		return host.Kernel.Enter(addresses)

@@ -25,7 +25,7 @@ const (
 
 // inProgressConditionReasons are the reasons for the condition Severing=False that only apply while the Failover is in
 // progress.
-var inProgressConditionReasons = []string{v1alpha1.ReasonNoneLeft, v1alpha1.ReasonWaiting, v1alpha1.ReasonServerProgresses}
+var inProgressConditionReasons = []string{v1alpha1.ReasonNoneLeft, v1alpha1.ReasonWaiting, v1alpha1.ReasonServerProgresses, v1alpha1.ReasonRequestsRunning}
 
 // severStatus is the severer's part of a Failover's status.
 type severStatus struct {

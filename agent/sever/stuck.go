@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 )
 
@@ -43,7 +44,7 @@ func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrd
 	case found.WaitingConns == 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, "No connection waits for a hung process."})
 	case found.Description != "" && len(found.Closable) == 0:
-		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The process has read the remaining requests and may still answer them, so their connections stay open."})
+		j.statusReporter.setCondition(requestsRunning(order))
 	default:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, fmt.Sprintf("The severer closes the connections that wait for a process if it hangs for %v.", order.StuckAfter.Duration)})
 	}
@@ -86,7 +87,7 @@ func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha
 		return found, 0, err
 	}
 	began := j.severer.source.Now()
-	found, err = s.detector.Check(ctx, j.podSockets, processes, j.target.Pod, order.StuckAfter.Duration, now)
+	found, err = s.detector.Check(ctx, j.podSockets, processes, j.target.Pod, policy.Limits{Patience: order.StuckAfter.Duration, Running: limitsOf(order).Running}, now)
 	s.nextCheckAt = now.Add(max(minProcessCheckInterval, restToProcessCheckRatio*j.severer.source.Since(began)))
 	if err != nil {
 		return found, 0, err

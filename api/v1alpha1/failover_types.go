@@ -259,8 +259,11 @@ type SeverOrder struct {
 	// severer doesn't check.
 	// +optional
 	After *metav1.Duration `json:"after,omitempty"`
-	// Long-lived connections to close per second if the server is slow but makes progress. Idle
-	// connections come first. Absent: they stay open.
+	// How long a request may go on that the server began before it stalled. Absent: 60s.
+	// +optional
+	RunningRequestsAfter *metav1.Duration `json:"runningRequestsAfter,omitempty"`
+	// Connections to close per second although the server makes progress. Only those of a hung process
+	// qualify. Absent: they stay open.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	GentlePerSecond int32 `json:"gentlePerSecond,omitempty"`

@@ -29,8 +29,9 @@ type NodeFailoverPolicy struct {
 	// always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`
-	// How long the node must be silent before connections are closed. Absent: 4s, or 8s for a frozen node.
-	// For pods with their own Presence, Rollcall waits at least its servers.failover.sever.after.
+	// How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
+	// Presence in mode Automatic get its status.sever.after instead, and at least 8s on a frozen node.
+	// Rollcall always waits for servers.failover.sever.after.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="nodes.failover.severAfter must be a duration from 0s to 5m, such as 4s"

@@ -41,7 +41,7 @@ type FailoverPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.minHealthy must be a number from 1 to 1000, or a share from 1% to 100%, such as 50%"
 	// +optional
 	MinHealthy intstr.IntOrString `json:"minHealthy,omitempty,omitzero"`
-	// The highest load, in percent, that the other servers may reach by taking an overloaded server's
+	// How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
 	// clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
 	// which report their capacity.
 	// +kubebuilder:validation:XValidation:rule="self >= 10 && self <= 1000",message="failover.maxLoad must be a number from 10 to 1000, such as 90"
@@ -95,8 +95,7 @@ type RestartPolicy struct {
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) >= duration('10s') && duration(self) <= duration('24h')",message="failover.restart.after must be a duration from 10s to 24h, such as 60s"
 	// +required
 	After metav1.Duration `json:"after"`
-	// How many pods Rollcall may evict per hour if it can't move their clients: the only pod, or workers
-	// without a Service. Absent: 3.
+	// How many pods Rollcall may evict per hour. Absent: 3. Not for heartbeat servers.
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100
 	// +optional
@@ -125,14 +124,21 @@ type SeverPolicy struct {
 	// the chart. Off leaves them open. Absent: Paced.
 	// +optional
 	Mode SeverMode `json:"mode,omitempty"`
-	// How long a server may make no progress before its connections are closed. Absent: 4s, and
-	// up to 15s if the servers have recovered from longer pauses (status.sever). Heartbeat
-	// servers: 0s.
+	// How long a server may answer no client before its connections are closed. A server that runs a request
+	// gets up to 8s more. Absent: 4s, and up to 30s if the servers have recovered from longer stalls
+	// (status.sever). Heartbeat servers: 0s.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="failover.sever.after must be a duration from 0s to 5m, such as 4s"
 	// +optional
 	After *metav1.Duration `json:"after,omitempty"`
+	// How long a request may go on that the server began before it stalled. Absent: 60s. Not for heartbeat
+	// servers.
+	// +kubebuilder:validation:Type=string
+	// +kubebuilder:validation:MaxLength=68
+	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('1h')",message="failover.sever.runningRequestsAfter must be a duration from 0s to 1h, such as 60s"
+	// +optional
+	RunningRequestsAfter *metav1.Duration `json:"runningRequestsAfter,omitempty"`
 	// The most connections to close per second, if below the Failover's rate. Absent: that rate.
 	// +kubebuilder:validation:Minimum=1
 	// +kubebuilder:validation:Maximum=100000

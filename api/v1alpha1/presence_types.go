@@ -300,7 +300,7 @@ type SeverStatus struct {
 	LearnedAt *metav1.Time `json:"learnedAt,omitempty"`
 }
 
-// Restart is the eviction of a hung pod that Rollcall couldn't take out of service.
+// Restart is the eviction of a hung pod.
 type Restart struct {
 	// The pod, in the Presence's namespace.
 	// +kubebuilder:validation:MaxLength=253

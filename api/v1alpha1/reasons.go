@@ -15,9 +15,11 @@ const (
 	// ReasonWaiting (Severing=False): the severer monitors the connections, and waits for the controller's
 	// order to close them.
 	ReasonWaiting = "Waiting"
-	// ReasonServerProgresses (Severing=False): the server is still completing requests, so connections with a
-	// request in progress stay open.
+	// ReasonServerProgresses (Severing=False): the server still answers clients, so their connections stay open.
 	ReasonServerProgresses = "ServerProgresses"
+	// ReasonRequestsRunning (Severing=False): only requests that the server began before it stalled are left. They
+	// get failover.sever.runningRequestsAfter.
+	ReasonRequestsRunning = "RequestsRunning"
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
 	ReasonSeveringEnded = "SeveringEnded"
 	// ReasonHostNetwork (Severing=False): the pod uses hostNetwork, so the severer can't identify the pod's

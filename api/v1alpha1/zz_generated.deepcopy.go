@@ -1042,6 +1042,11 @@ func (in *SeverOrder) DeepCopyInto(out *SeverOrder) {
 		*out = new(v1.Duration)
 		**out = **in
 	}
+	if in.RunningRequestsAfter != nil {
+		in, out := &in.RunningRequestsAfter, &out.RunningRequestsAfter
+		*out = new(v1.Duration)
+		**out = **in
+	}
 	if in.StuckAfter != nil {
 		in, out := &in.StuckAfter, &out.StuckAfter
 		*out = new(v1.Duration)
@@ -1065,6 +1070,11 @@ func (in *SeverPolicy) DeepCopyInto(out *SeverPolicy) {
 	*out = *in
 	if in.After != nil {
 		in, out := &in.After, &out.After
+		*out = new(v1.Duration)
+		**out = **in
+	}
+	if in.RunningRequestsAfter != nil {
+		in, out := &in.RunningRequestsAfter, &out.RunningRequestsAfter
 		*out = new(v1.Duration)
 		**out = **in
 	}

@@ -42,7 +42,7 @@ interrupted, run it again to continue.
 
 With --replace-liveness-probe, Rollcall restarts the pods that hang, in place of their
 liveness probe. Pods that hang together stay, because they probably have a common cause.
-The only pod of a Service is restarted at most failover.restart.maxPerHour times per hour.
+The pods of a Presence are restarted at most failover.restart.maxPerHour times per hour.
 This sets failover.restart in the Presence, and restarts all pods once. --undo restores
 the probe. With both flags, it restores only that.
 

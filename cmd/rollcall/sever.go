@@ -82,6 +82,7 @@ func severCommand() *cobra.Command {
 				}
 				// The kubelet sets this variable. Where it holds a name, as on AKS, the address stays empty.
 				sweepConfig.APIServerClusterIP, _ = netip.ParseAddr(os.Getenv("KUBERNETES_PORT_443_TCP_ADDR"))
+				var history sever.History
 				if len(o.serverAddresses) > 0 {
 					cluster, err := sampler.NewCluster(config, o.installation(), o.node)
 					if err != nil {
@@ -97,14 +98,14 @@ func severCommand() *cobra.Command {
 					}
 					group.Go(func() error { return cluster.Run(ctx) })
 					group.Go(func() error { return kernel.Run(ctx) })
-					sweepConfig.Reporter, sweepConfig.ObserverAddresses = kernel, cluster.Observers
+					sweepConfig.Reporter, sweepConfig.ObserverAddresses, history = kernel, cluster.Observers, kernel
 				}
 				sweeper, err := sweep.New(sweepConfig)
 				if err != nil {
 					return err
 				}
 				s, err := sever.New(sever.Config{
-					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, ProcDir: o.procDir, Sweeper: sweeper, Logger: log, Registerer: metrics,
+					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, ProcDir: o.procDir, Sweeper: sweeper, History: history, Logger: log, Registerer: metrics,
 				})
 				if err != nil {
 					return err

@@ -76,7 +76,7 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 		if o.GentlePerSecond > 0 {
 			order.WithGentlePerSecond(o.GentlePerSecond)
 		}
-		order.After, order.StuckAfter, order.OtherPorts = o.After, o.StuckAfter, o.OtherPorts
+		order.After, order.StuckAfter, order.RunningRequestsAfter, order.OtherPorts = o.After, o.StuckAfter, o.RunningRequestsAfter, o.OtherPorts
 		status.WithSever(order)
 	}
 	if c := s.Cause; c != nil {

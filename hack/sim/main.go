@@ -35,7 +35,7 @@ func main() {
 	flag.IntVar(&o.worlds, "worlds", 0, "compare this `number` of random worlds with their twins, from -seed on")
 	flag.StringVar(&o.scene, "scene", "", "compare the scene with this `name` with its twin, or all")
 	flag.BoolVar(&o.rebalance, "rebalance", false, "measure how Rollcall evens long-lived connections")
-	flag.BoolVar(&o.verbose, "v", false, "print the timeline of the world of -seed, or of -scene")
+	flag.BoolVar(&o.verbose, "v", false, "print the timeline of the world of -seed, or of -scene. With -worlds, list those that miss a target")
 	flag.BoolVar(&o.write, "write", false, "write the table to test/results")
 	flag.Parse()
 	if err := run(o); err != nil {
@@ -46,7 +46,7 @@ func main() {
 
 func run(o options) error {
 	modes := map[bool]int{}
-	for _, isChosen := range []bool{o.only != "", o.worlds != 0, o.rebalance, o.verbose || o.scene != ""} {
+	for _, isChosen := range []bool{o.only != "", o.worlds != 0, o.rebalance, o.verbose && o.worlds == 0 || o.scene != ""} {
 		modes[isChosen]++
 	}
 	switch {
@@ -54,7 +54,7 @@ func run(o options) error {
 		return fmt.Errorf("unexpected argument %q: see -help", flag.Arg(0))
 	case modes[true] > 1:
 		return errors.New("choose one of -only, -worlds, -rebalance, and -v or -scene")
-	case o.write && (o.only != "" || o.verbose || o.scene != ""):
+	case o.write && (o.only != "" || o.verbose && o.worlds == 0 || o.scene != ""):
 		return errors.New("-write needs a whole table: leave out -only, -scene and -v")
 	case o.rebalance:
 		return runRebalance(o)
@@ -64,7 +64,7 @@ func run(o options) error {
 		table, err := sceneTable()
 		fmt.Print(table)
 		return err
-	case o.verbose || o.scene != "":
+	case o.verbose && o.worlds == 0 || o.scene != "":
 		return showWorld(o)
 	}
 	return runHeartbeats(o)

@@ -80,6 +80,11 @@ func runWorlds(o options) error {
 	if err != nil {
 		return err
 	}
+	for _, c := range all {
+		if end := c.With.HangEndedForRestAfter; o.verbose && (c.LostBegun+c.ClosedServed > 0 || end > hangLimit) {
+			fmt.Printf("seed %d: %d Failovers, %d begun lost, %d served closed, hang of %.0f s: %s\n", c.Seed, c.Failovers, c.LostBegun, c.ClosedServed, min(end, c.Duration).Seconds(), c.World)
+		}
+	}
 	text := fmt.Sprintf("%d random worlds, from seed %d on, took %v. Each ran with Rollcall, and as a twin without it. "+
 		"A world is worse if a single request or stream fails that finishes in the twin, or if its clients wait clearly longer.\n\n%s\n%s\n"+
 		"The worst worlds. `go run ./hack/sim -seed N -v` prints the timeline of one.\n\n%s",
@@ -175,6 +180,11 @@ func factTable(all []comparison) string {
 			fmt.Sprintf("of these, ended for nine of ten clients within %.0f s", hangLimit.Seconds()),
 			share(hangs, func(c comparison) bool { return c.With.HangEndedAfter <= hangLimit }),
 			share(twinHangs, func(c comparison) bool { return c.Twin.HangEndedAfter <= hangLimit }),
+		},
+		{
+			"the same, without the requests that the server had begun",
+			share(hangs, func(c comparison) bool { return c.With.HangEndedForRestAfter <= hangLimit }),
+			share(twinHangs, func(c comparison) bool { return c.Twin.HangEndedForRestAfter <= hangLimit }),
 		},
 	})
 }

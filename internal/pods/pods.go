@@ -111,7 +111,7 @@ func StripUnusedFields(o any) (any, error) {
 			Containers: stripContainers(p.Spec.Containers), InitContainers: stripContainers(p.Spec.InitContainers),
 		},
 		Status: corev1.PodStatus{
-			Phase: p.Status.Phase, PodIP: p.Status.PodIP, PodIPs: p.Status.PodIPs,
+			Phase: p.Status.Phase, PodIP: p.Status.PodIP, PodIPs: p.Status.PodIPs, HostIP: p.Status.HostIP,
 			ContainerStatuses: stripContainerStatuses(p.Status.ContainerStatuses), InitContainerStatuses: stripContainerStatuses(p.Status.InitContainerStatuses),
 		},
 	}, nil
@@ -131,9 +131,29 @@ func stripContainerStatuses(statuses []corev1.ContainerStatus) []corev1.Containe
 func stripContainers(containers []corev1.Container) []corev1.Container {
 	var stripped []corev1.Container
 	for _, c := range containers {
-		if len(c.Ports) > 0 {
-			stripped = append(stripped, corev1.Container{Name: c.Name, Ports: c.Ports})
+		readiness, liveness := stripProbe(c.ReadinessProbe), stripProbe(c.LivenessProbe)
+		if len(c.Ports) > 0 || readiness != nil || liveness != nil {
+			stripped = append(stripped, corev1.Container{Name: c.Name, Ports: c.Ports, ReadinessProbe: readiness, LivenessProbe: liveness})
 		}
 	}
 	return stripped
+}
+
+func stripProbe(p *corev1.Probe) *corev1.Probe {
+	if p == nil {
+		return nil
+	}
+	return &corev1.Probe{PeriodSeconds: p.PeriodSeconds}
+}
+
+// KubeletProbesPerSecond returns how often the kubelet probes a pod that has started.
+func KubeletProbesPerSecond(pod *corev1.Pod) (rate float64) {
+	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
+		for _, p := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe} {
+			if p != nil {
+				rate += 1 / float64(max(1, p.PeriodSeconds))
+			}
+		}
+	}
+	return rate
 }

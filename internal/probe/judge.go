@@ -74,7 +74,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 		return withResult(wire.ProbeHung, "the oldest %s has been unanswered for %.2fs, although the kernel acknowledged it", wait.oldestRequestKind, wait.maxAgeWithoutPacketLoss.Seconds())
 	case e.consecutiveBlockedDials >= blockedDialsUntilUnreachable && !hasLoss:
 		// Either the server's accept queue is full, or a new firewall rule blocks connections. Only the
-		// server's own node can tell which (see internal/severer/sockethealth).
+		// server's own node can tell which (see internal/policy).
 		return withResult(wire.ProbeUnreachable, wire.DetailOnlyNewConnections)
 	case e.isRefusingConns && len(e.conns) == 0:
 		if e.consecutiveUnansweredCloses >= 2 {

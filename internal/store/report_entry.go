@@ -24,6 +24,7 @@ type reportEntry struct {
 	serverConnectionCount            int // -1 if unknown
 	busyConnectionCount              int
 	waitingConnectionCount           int
+	clientWaits                      wire.ClientWaits
 	serverLoadPercent                int
 	resourcePressure                 string
 	workProgress                     wire.WorkProgress
@@ -86,7 +87,7 @@ func observationEntry(o record.Observation) reportEntry {
 		agentBootTime: o.ObserverBootTime, reportSeq: o.Seq, reportedState: string(o.Result), stateChangedAt: o.Since, observerNode: o.Node, observerZone: o.Zone,
 		waitingConnectionCount: o.WaitingConnections, serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.ObserverUnhealthyScore > 0, hangFindings: o.Hang,
 		responseMicros: o.AnswerTimeMicros, queueDelayMicros: o.QueueDelayMicros, serverConnectionCount: connections, serverLoadPercent: o.Load, resourcePressure: o.Pressure.Kind, workProgress: o.Progress,
-		busyConnectionCount: o.BusyConnections, otherPortConnectionCount: o.OtherPortConnections, stuckConnections: o.Stuck,
+		busyConnectionCount: o.BusyConnections, otherPortConnectionCount: o.OtherPortConnections, stuckConnections: o.Stuck, clientWaits: o.Waits,
 	}
 }
 

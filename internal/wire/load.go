@@ -7,7 +7,7 @@ const (
 	minLoadChange = 10
 )
 
-// LoadToReport returns the value for Observation.LoadPercent, from the last reported value and the current estimate.
+// LoadToReport returns the value for Observation.Load, from the last reported value and the current estimate.
 // It ignores low loads and small changes, because each change is written to etcd.
 func LoadToReport(reported, current int) int {
 	switch {

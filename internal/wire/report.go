@@ -48,9 +48,7 @@ type Observation struct {
 	// BusyConnections is how many of those connections are long-lived and carry requests all the time. It is
 	// 0 if the server has more than MaxFewConnections.
 	BusyConnections int `json:"busyConnections,omitempty"`
-	// Load is how busy the server is, in percent (see LoadToReport). A severer reports how much of its CPU
-	// limit the pod uses. Other observers report the share of probes that had to wait. It is 0 if the load is
-	// low or unknown, and always for heartbeat servers.
+	// Load is how much of its CPU limit the pod uses, in percent (see LoadToReport). Only the severer reports it.
 	Load int `json:"load,omitempty"`
 	// Pressure names the resource that the server's processes are short of, if any. Only the severer on the
 	// server's node reports it.
@@ -66,9 +64,10 @@ type Observation struct {
 	// OtherPortConnections is the number of clients on the other ports that the server's Services route to.
 	// Connections doesn't include them.
 	OtherPortConnections int `json:"otherPorts,omitempty"`
-	// WaitingConnections is the number of client connections, on all ports, with a request that the server
-	// doesn't read, or that it doesn't accept. Only the severer reports it, and only for a suspect server.
-	WaitingConnections int `json:"waiting,omitempty"`
+	// WaitingConnections is the number of clients that have waited for a second or more, and Waits says how long.
+	// Only the severer reports them.
+	WaitingConnections int         `json:"waiting,omitempty"`
+	Waits              ClientWaits `json:"waits,omitzero"`
 	// Stuck describes the connections that wait for one hung process of the server. Only the severer on the
 	// server's node reports it.
 	Stuck StuckConnections `json:"stuck,omitzero"`
@@ -76,6 +75,18 @@ type Observation struct {
 	Hang HangFindings `json:"hang,omitzero"`
 	// Detail explains Result, for example "oldest unanswered ping 1.42s old, acknowledged by the kernel".
 	Detail string `json:"detail,omitempty"`
+}
+
+// ClientWaits has the rounded fields of policy.Waits.
+type ClientWaits struct {
+	// IsMeasured is false in the reports of older severers.
+	IsMeasured   bool          `json:"measured"`
+	Longest      time.Duration `json:"longest,omitempty"`
+	Silence      time.Duration `json:"silence,omitempty"`
+	UsualSilence time.Duration `json:"usualSilence,omitempty"`
+	Unanswered   int           `json:"unanswered,omitempty"`
+	IsRemembered bool          `json:"remembered,omitempty"`
+	HasTraffic   bool          `json:"traffic,omitempty"`
 }
 
 // ProbeResult is the outcome of an observer's recent probes of one server.
@@ -110,8 +121,7 @@ const (
 	ProbeAcceptQueueFull ProbeResult = "queueFull"
 	// ProbeInputUnread means that the server has input and doesn't read it.
 	ProbeInputUnread ProbeResult = "unread"
-	// ProbeWorkersBusy means that new connections have to wait, because all of the server's few workers are
-	// busy serving other clients.
+	// ProbeWorkersBusy means that the server answers clients, while probes or new connections wait for their turn.
 	ProbeWorkersBusy ProbeResult = "busy"
 	// ProbePortClosed means that nothing listens on the port.
 	ProbePortClosed ProbeResult = "closed"

@@ -138,7 +138,7 @@ var layerRules = []layerRule{
 	},
 	{
 		name:             "pure packages do no I/O",
-		packages:         []string{modulePath + "/internal/controller/verdict", modulePath + "/internal/controller/plan", modulePath + "/internal/record", modulePath + "/internal/severer/sockethealth", modulePath + "/internal/mqtt"},
+		packages:         []string{modulePath + "/internal/controller/verdict", modulePath + "/internal/controller/plan", modulePath + "/internal/record", modulePath + "/internal/policy", modulePath + "/internal/mqtt"},
 		exemptPackages:   []string{scenarioPackage},
 		forbiddenImports: ioPackages, allowedImports: []string{"net/netip", "net/url"},
 	},

@@ -874,6 +874,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: renewedAt
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
+    - name: runningRequestsAfter
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
     - name: stuckAfter
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
@@ -889,6 +892,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: mode
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverMode
+    - name: runningRequestsAfter
+      type:
+        namedType: io.k8s.apimachinery.pkg.apis.meta.v1.Duration
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.SeverStatus
   map:
     fields:

@@ -506,8 +506,8 @@ spec:
                     type: integer
                   gentlePerSecond:
                     description: |-
-                      Long-lived connections to close per second if the server is slow but makes progress. Idle
-                      connections come first. Absent: they stay open.
+                      Connections to close per second although the server makes progress. Only those of a hung process
+                      qualify. Absent: they stay open.
                     format: int32
                     minimum: 0
                     type: integer
@@ -540,6 +540,10 @@ spec:
                     description: When the controller last renewed this order. It is
                       valid for 5 s.
                     format: date-time
+                    type: string
+                  runningRequestsAfter:
+                    description: 'How long a request may go on that the server began
+                      before it stalled. Absent: 60s.'
                     type: string
                   stuckAfter:
                     description: |-

@@ -95,9 +95,9 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	f := newFleetState(p, servers, active)
 	d := Decision{History: f.nextHistory(now, p.History, brake, active)}
 	failed := f.failedServers(p.Mode)
-	readmit, flapping := f.recoveredServers(p.Mode)
+	readmit, flapping := f.recoveredServers(now, p.Mode)
 	if p.CannotRedirectClients {
-		d.FailedServersToKeepServing = f.failedServersToKeepServing()
+		d.followTrial(now, p.History.Trial, f)
 		d.DependsOnRestart = p.RestartOverloadedAfter > 0 && slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && f.mustStayInService(s) })
 		d.trackSlowAnswers(now, p, f)
 	}
@@ -119,7 +119,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	if len(failed) > 0 && now.Before(brake.DelayFailoverUntil) {
 		d.recheckAt(brake.DelayFailoverUntil)
 	} else {
-		stuck = d.planFailovers(now, p, f, failed)
+		stuck = d.planFailovers(p, f, failed)
 	}
 	d.planRestart(now, p, brake, f)
 	d.renewShedOrders(p.Mode, f)
@@ -161,6 +161,7 @@ type fleetState struct {
 	slowAnswerThreshold     time.Duration   // a server with this answer time is too slow to receive clients
 	servers                 []*ServerState  // sorted by name; read-only
 	leavingService          map[string]bool // the servers that a Failover takes out of service
+	withOnlyBegunRequests   []string        // the servers that a Failover has taken all other clients from
 	overloadedKeptInService []*ServerState  // the Overloaded servers that stay in service because of Policy.MaxLoadPercent
 	outOfServiceCount       int             // includes servers that will soon be out of service
 	countedFailedNodes      map[string]bool // the failed nodes that outOfServiceCount includes
@@ -185,6 +186,9 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 			// Other waiting Failovers do, because they all start at once when failover resumes.
 			waitingDrains[a.Server] = a.WaitingToStart && a.Reason == ReasonDrain
 		}
+		if a.HasOnlyBegunRequests {
+			f.withOnlyBegunRequests = append(f.withOnlyBegunRequests, a.Server)
+		}
 		weights := 0
 		for _, t := range a.Targets {
 			weights += max(t.Weight, 0)
@@ -202,7 +206,7 @@ func newFleetState(p Policy, servers []ServerState, active []ActiveFailover) *fl
 		}
 	}
 	f.reachableCount = f.count(isReachable)
-	f.receiverCount = f.count(func(s *ServerState) bool { return f.isAvailable(s) && !f.isSlow(s) })
+	f.receiverCount = f.count(f.canReceive)
 	return f
 }
 
@@ -244,10 +248,11 @@ func movesAllClients(reason string) bool {
 //
 // Servers come back in every mode. Otherwise a server that Rollcall has taken out of service would stay out
 // when failover is switched off.
-func (f *fleetState) recoveredServers(m FailoverMode) (stable []string, flapping []*ServerState) {
+func (f *fleetState) recoveredServers(now time.Time, m FailoverMode) (stable []string, flapping []*ServerState) {
 	for _, s := range f.servers {
+		isOnlyBlocked := s.Verdict.State == verdict.Suspect && s.Verdict.IsProbeBlocked(now) // it can't become Alive
 		switch {
-		case !s.OutOfService || s.Verdict.State != verdict.Alive || s.ExemptFromFailover || s.Drained || f.leavingService[s.Name]:
+		case !s.OutOfService || s.Verdict.State != verdict.Alive && !isOnlyBlocked || s.ExemptFromFailover || s.Drained || f.leavingService[s.Name]:
 		case m == ModeAutomatic && isFlapping(s):
 			flapping = append(flapping, s)
 		default:
@@ -289,7 +294,7 @@ func (f *fleetState) hasHealthyServer() bool {
 
 // planFailovers plans a move for each failed server, as far as the limits allow. stuck is true if the clients of a
 // failed server can't move, and one more server in service could help.
-func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed []*ServerState) (stuck bool) {
+func (d *Decision) planFailovers(p Policy, f *fleetState, failed []*ServerState) (stuck bool) {
 	allowed := max(1, p.MaxOutOfService(len(f.servers)))
 	r := f.receivers()
 	for _, s := range failed {
@@ -309,11 +314,9 @@ func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed 
 			continue
 		}
 		if p.CannotRedirectClients && s.Verdict.State == verdict.Overloaded {
-			expected := f.forecastLoad(now, p.Mode, f.receivingArea(s), d.Moves).withEarlierPeakLoad(p.History.LoadWhenFailoverBlocked, s.Verdict.Since, now)
-			if why := expected.overloadMessage(p.MaxLoadPercent); why != "" {
-				stuck, d.BlockedByCapacity, f.overloadedKeptInService, d.History.LoadWhenFailoverBlocked = true, true, append(f.overloadedKeptInService, s), expected.FleetLoad
+			if why := f.forecastLoad(p.Mode, f.receivingArea(s), d.Moves).overloadMessage(p.MaxLoadPercent); why != "" {
+				stuck, d.BlockedByCapacity, f.overloadedKeptInService = true, true, append(f.overloadedKeptInService, s)
 				d.addBlockedReason("%s stays in service: %s", s.Name, why)
-				d.recheckAt(expected.nextChangeAt)
 				continue
 			}
 		}

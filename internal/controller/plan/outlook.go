@@ -101,7 +101,7 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 	if since := p.History.AnswersSlowSince; !since.IsZero() && now.Sub(since) >= verdict.AnswerTimeSettlePeriod && f.areAnswersSlow() {
 		return Obstacle{ObstacleSlowAnswers, fmt.Sprintf("the other servers take %v or more to answer, so they would receive no clients. Set a longer servers.overload.answerTime.", f.slowAnswerThreshold)}
 	}
-	if why := f.overloadAfterAnyFailure(now, p); why != "" && p.RestartOverloadedAfter <= 0 {
+	if why := f.overloadAfterAnyFailure(p); why != "" && p.RestartOverloadedAfter <= 0 {
 		return Obstacle{ObstacleNoHeadroom, why + "."}
 	}
 	return Obstacle{}

@@ -170,7 +170,9 @@ func (f *fleetState) targetStats(targets []MoveTarget) (worst time.Duration, kno
 		if s == nil || t.Weight <= 0 {
 			continue
 		}
-		worst, known = max(worst, s.QueueDelay, s.AnswerTime), known && s.AnswerTime > 0
+		if known = known && s.AnswerTime > 0; !s.AreWaitsMeasured {
+			worst = max(worst, s.QueueDelay, s.AnswerTime)
+		}
 		if s.Capacity == 0 {
 			room = math.MaxInt32
 		} else if room < math.MaxInt32 {

@@ -21,13 +21,14 @@
 //     been uneven for RebalanceDelay. Servers that can't redirect their clients lose their surplus
 //     connections instead, if Policy.ConnectionRebalance allows it.
 //   - A server that keeps hanging is restarted after its clients have moved. If it can't be taken out of
-//     service, it is restarted only if it serves no client, and at most Policy.MaxRestarts times per hour.
+//     service, it is restarted only if it serves no client. Policy.MaxRestarts limits both.
 package plan
 
 import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // FailoverMode selects whether Rollcall moves clients (ModeAutomatic), only records what it would do (ModeAdvise), or
@@ -65,7 +66,7 @@ type Policy struct {
 	// RestartOverloadedAfter is how long a server must have been Overloaded until its process is restarted.
 	// Zero: never.
 	RestartOverloadedAfter time.Duration
-	// MaxRestarts is how many servers that can't be taken out of service may be restarted within RestartWindow.
+	// MaxRestarts is how many of an application's servers may be restarted within RestartWindow.
 	// Zero: DefaultMaxRestarts. RecentRestarts are the times of such restarts, the oldest first.
 	MaxRestarts    int
 	RecentRestarts []time.Time
@@ -106,9 +107,8 @@ type DecisionHistory struct {
 	// returned to service. The time is zero while the server is still out of service. Each decision creates a
 	// new map.
 	ReturnedToServiceAt map[string]time.Time
-	// LoadWhenFailoverBlocked is the load that the working servers had the last time they were too busy to
-	// take over from a failed server.
-	LoadWhenFailoverBlocked FleetLoad
+	// Trial watches how the servers do without those that have failed.
+	Trial policy.Trial
 }
 
 func (p Policy) withDefaults() Policy {
@@ -134,8 +134,12 @@ type ServerState struct {
 	Address     string // where clients connect. Empty: not known, so the server can't receive clients.
 	Sessions    int    // the number of clients
 	Capacity    int    // the highest number of clients. Zero: not known.
-	Load        int    // how busy the server is, in percent. Zero: low, or not known.
+	Load        int    // how much of its CPU limit it uses, in percent. Zero: low, or not known.
 	Verdict     verdict.Verdict
+	// WaitingClients is how many clients wait for the server, if AreWaitsMeasured. Then a trial shows whether it
+	// can take more clients, and its AnswerTime doesn't matter for a failover.
+	WaitingClients   int
+	AreWaitsMeasured bool
 	// BusyConnections is how many of the server's few connections are long-lived and carry requests all the
 	// time. Zero: none, or not known.
 	BusyConnections int
@@ -200,6 +204,8 @@ type ActiveFailover struct {
 	// PendingClients is how many clients are still to arrive at Targets. Zero: not known.
 	PendingClients int
 	Targets        []MoveTarget
+	// HasOnlyBegunRequests is true if the severer has closed all other connections.
+	HasOnlyBegunRequests bool
 	// Pace is the result of the last call of AdjustPace.
 	Pace MovePace
 }
@@ -239,11 +245,11 @@ type Decision struct {
 	// ServersToReadmit are the servers to put back in service.
 	ServersToReadmit []string
 	// FailedServersToKeepServing are failed servers that must still get clients, although a Failover takes
-	// them out of service, because no working server is left.
+	// them out of service, because the others have become worse.
 	FailedServersToKeepServing []string
 	// ServerToRestart is the server to restart now. Empty: none.
 	ServerToRestart string
-	// InServiceRestart is the next restart that counts toward Policy.MaxRestarts. It is due if its server is
+	// InServiceRestart is the next restart of a server that stays in service. It is due if its server is
 	// ServerToRestart.
 	InServiceRestart InServiceRestart
 	// DependsOnRestart is true if restarts are enabled, and a server can't be taken out of service.

@@ -24,7 +24,7 @@ func (f *fleetState) receivers() receiverList {
 	var r, flapping receiverList
 	for _, s := range f.servers {
 		switch one := (receiver{s, s.Sessions + f.incomingClients[s.Name]}); {
-		case !f.isAvailable(s) || f.isSlow(s):
+		case !f.canReceive(s):
 		case isFlapping(s):
 			flapping = append(flapping, one)
 		default:
@@ -41,6 +41,10 @@ func (f *fleetState) receivers() receiverList {
 // clients.
 func (f *fleetState) isAvailable(s *ServerState) bool {
 	return s.Verdict.State == verdict.Alive && !s.ExemptFromFailover && !s.OutOfService && !f.leavingService[s.Name] && s.Address != ""
+}
+
+func (f *fleetState) canReceive(s *ServerState) bool {
+	return f.isAvailable(s) && (s.AreWaitsMeasured || !f.isSlow(s))
 }
 
 // isSlow reports whether a server is too slow to receive clients.

@@ -39,8 +39,12 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 	var first time.Time
 	for _, s := range f.servers {
 		evidence := &s.Verdict.RestartEvidence
-		if !hangs(s) || s.ExemptFromFailover || s.Drained || evidence.IsDatabaseRecovering {
+		if !hangs(s) || s.ExemptFromFailover || s.Drained || evidence.IsDatabaseRecovering || evidence.IsRemembered {
 			continue
+		}
+		if until := p.restartsUsedUpUntil(now); !until.IsZero() {
+			d.recheckAt(until)
+			return
 		}
 		at := timing.Latest(s.Verdict.Since, evidence.DoubtEndedAt).Add(p.RestartOverloadedAfter)
 		switch {
@@ -50,10 +54,6 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 			// An endless script is the exception, because the server then does nothing for any client.
 			uselessSince := timing.Earliest(s.Verdict.StalledSince, evidence.EndlessScriptSince)
 			if uselessSince.IsZero() || evidence.MayBeIdle || s.MayRejectOnlyProbes || s.WhyNotReplaced != "" || s.FailedNode != "" || s.Terminating {
-				continue
-			}
-			if until := p.restartsUsedUpUntil(now); !until.IsZero() {
-				d.recheckAt(until)
 				continue
 			}
 			at = timing.Latest(at, uselessSince.Add(p.RestartOverloadedAfter), brake.DelayFailoverUntil)
@@ -85,7 +85,7 @@ func hangs(s *ServerState) bool {
 func (d *Decision) isRestartableAfterFailover(f *fleetState, s *ServerState) bool {
 	needed := slices.Contains(f.overloadedKeptInService, s) && !s.Verdict.StalledSince.IsZero()
 	out := s.OutOfService && !slices.Contains(d.FailedServersToKeepServing, s.Name)
-	return (out || needed) && !f.leavingService[s.Name]
+	return (out || needed) && (!f.leavingService[s.Name] || slices.Contains(f.withOnlyBegunRequests, s.Name))
 }
 
 // isStoppedByOnlyServer reports whether failover is stopped just because the only server isn't healthy. That

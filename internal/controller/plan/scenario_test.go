@@ -258,6 +258,8 @@ func applyServerArg(now time.Time, s *plan.ServerState, a scenario.Arg) (err err
 		s.Sessions, err = strconv.Atoi(a.Value)
 	case "capacity":
 		s.Capacity, err = strconv.Atoi(a.Value)
+	case "waiting":
+		s.WaitingClients, err = strconv.Atoi(a.Value)
 	case "load":
 		s.Load, err = strconv.Atoi(a.Value)
 	case "zone":

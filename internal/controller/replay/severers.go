@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"cmp"
 	"maps"
 	"time"
 
@@ -120,7 +119,7 @@ func (s *severerModel) closeConnections(now time.Time, api *fake.APIServer, dire
 			continue
 		}
 		s.nextCloseAt = now.Add(clientMoveInterval)
-		o.allowedCloses += float64(cmp.Or(o.ClientsPerSecond, o.GentlePerSecond)) * now.Sub(o.updatedAt).Seconds()
+		o.allowedCloses += float64(o.ClientsPerSecond) * now.Sub(o.updatedAt).Seconds()
 		o.updatedAt = now
 		server, keep := fo.Namespace+"/"+fo.Spec.Server, 0
 		if fo.Spec.Keep != nil {

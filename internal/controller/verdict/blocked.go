@@ -14,7 +14,7 @@ const BlockedAfter = 10 * time.Second
 
 // IsProbeBlocked reports whether the network keeps observers from probing the server, although it runs.
 func (v Verdict) IsProbeBlocked(now time.Time) bool {
-	return !v.BlockedSince.IsZero() && !now.Before(v.BlockedSince.Add(BlockedAfter))
+	return !v.BlockedSince.IsZero() && v.Reason != ReasonUnreachable && !now.Before(v.BlockedSince.Add(BlockedAfter))
 }
 
 // AreMetricsRefused reports whether the observer is refused a connection to the port of the metrics.
@@ -71,9 +71,7 @@ func (j *serverJudge) trackBlocked(v *Verdict, e *ServerEvidence, last Verdict) 
 	case j.slowOrHungCount() > 0:
 	case j.coversRemoteObservers(e, dropped+rejected), j.coversRemoteObservers(e, j.metricsUnreachableCount):
 		v.BlockedSince = timing.Earliest(last.BlockedSince, now)
-		if !v.IsProbeBlocked(now) {
-			j.recheckAt = timing.Earliest(j.recheckAt, v.BlockedSince.Add(BlockedAfter))
-		} else if v.State != Alive {
+		if j.hasCome(v.BlockedSince.Add(BlockedAfter)) && v.IsProbeBlocked(now) && v.State != Alive {
 			v.Message += ". " + describeBlock(knowsSockets, rejected > 0)
 		}
 	case v.State == Alive:

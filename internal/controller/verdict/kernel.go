@@ -36,9 +36,9 @@ type KernelObservation struct {
 	Hang wire.HangFindings
 	// OtherPortConnections is the number of client connections on the other ports that Services route to.
 	OtherPortConnections int
-	// WaitingConnections is the number of client connections, on all ports, that a suspect or failed server
-	// doesn't accept or read.
+	// WaitingConnections is the number of clients that wait for the server, and Waits says how long.
 	WaitingConnections int
+	Waits              wire.ClientWaits
 	// BusyConnections is how many connections of the main port are long-lived and carry requests all the time.
 	BusyConnections int
 	// Stuck describes the connections that wait for one hung process of the server.
@@ -69,11 +69,6 @@ func (k KernelObservation) isUsable(now time.Time) bool {
 // data.
 func (k KernelObservation) showsHang(now time.Time) bool {
 	return k.isUsable(now) && (k.Result == string(wire.ProbeAcceptQueueFull) || k.Result == string(wire.ProbeInputUnread))
-}
-
-// showsBusyWorkers reports whether the server has few workers, and all of them are busy with clients.
-func (k KernelObservation) showsBusyWorkers(now time.Time) bool {
-	return k.isUsable(now) && k.Result == string(wire.ProbeWorkersBusy)
 }
 
 // showsResult reports whether the kernel observation is usable and has the given result.

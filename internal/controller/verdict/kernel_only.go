@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -23,8 +22,7 @@ func (j *serverJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState Sta
 		if k.showsResourcePressure(now) {
 			v.Message += "; " + j.describeSource(sourcePressure, e)
 		}
-		if confirmedAt := k.FirstSeenAt.Add(KernelConfirmationTime); now.Before(confirmedAt) {
-			j.recheckAt = timing.Earliest(j.recheckAt, confirmedAt)
+		if !j.hasCome(k.FirstSeenAt.Add(KernelConfirmationTime)) {
 			if v.State, v.Reason = Suspect, ReasonInsufficientEvidence; prevState.IsFailed() {
 				v.State, v.Reason = prevState, ReasonNotRecovered
 			}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -16,10 +17,10 @@ const (
 	freezeCorrelationWindow = 5 * time.Second
 	// These constants are used to estimate when a node stopped answering. The node has been silent for at
 	// least minSilenceAtDetection when the first evidence arrives (eight unanswered pings take 700 ms), and
-	// for at least minSilenceAtProof when the failure is proven (fifteen take 1.5 s). PauseMeasurementError
+	// for at least minSilenceAtProof when the failure is proven (fifteen take 1.5 s). policy.MeasurementError
 	// is subtracted as a safety margin. Both are needed, because reports can be late while etcd elects a
 	// leader.
-	minSilenceAtDetection, minSilenceAtProof = 700*time.Millisecond - PauseMeasurementError, 1500*time.Millisecond - PauseMeasurementError
+	minSilenceAtDetection, minSilenceAtProof = 700*time.Millisecond - policy.MeasurementError, 1500*time.Millisecond - policy.MeasurementError
 	// maxOutageEvidenceAge is the maximum age of evidence that is used to date the start of a node outage.
 	// Older evidence belongs to an earlier problem on the node, such as a failed agent.
 	maxOutageEvidenceAge = 10 * time.Second

@@ -115,30 +115,3 @@ func TestOnlyLongFailuresOfAServiceKeepItOutOfService(t *testing.T) {
 		}
 	}
 }
-
-func TestTheExpectedPauseIsLearnedWithinABound(t *testing.T) {
-	const second, day = time.Second, 24 * time.Hour
-	now, expected := epoch, verdict.ExpectedPause{}
-	for _, step := range []struct {
-		name               string
-		later, pause, want time.Duration
-	}{
-		{"a pause that the default covers", 0, 4 * second, 4 * second},
-		{"a longer pause", 0, 8 * second, 10 * second},
-		{"a shorter one changes nothing", day, 6 * second, 10 * second},
-		{"a hang teaches nothing", day, time.Minute, 10 * second},
-		{"the same pause renews the time", 4 * day, 8 * second, 10 * second},
-		{"it is remembered for a week", 6 * day, 0, 10 * second},
-		{"then it is forgotten", day, 0, 4 * second},
-		{"the bound", 0, 14 * second, 15 * second},
-	} {
-		now = now.Add(step.later)
-		expected = expected.Merge(now, verdict.ExpectedPause{}).Learn(now, step.pause)
-		if got := expected.StallTimeout(verdict.Verdict{}); got != step.want {
-			t.Errorf("%s: got %v, want %v", step.name, got, step.want)
-		}
-	}
-	if got := (verdict.ExpectedPause{}).StallTimeout(verdict.Verdict{StallCausedByNode: true}); got != 8*second {
-		t.Errorf("together with its node: got %v, want 8s", got)
-	}
-}

@@ -28,6 +28,8 @@ const (
 	// MaxFlapPenalty is the upper limit of a server's penalty. It decays to FlapReuseThreshold in one hour,
 	// so flapping keeps a server out of service for an hour at most.
 	MaxFlapPenalty = FlapReuseThreshold << 4
+	// maxPenaltyDelay is the longest failure of a service that earns no penalty.
+	maxPenaltyDelay = 15 * time.Second
 )
 
 // updateFlapPenalty updates the penalty of a server, and explains it in the message. prevState is the State
@@ -40,7 +42,7 @@ const (
 // failed at that moment, the stored penalties may already include this failure, so none is added.
 //
 // An Overloaded service may only pause, which costs its clients little. Its penalty is added once the failure
-// has lasted for MaxExpectedPause, and never if its node is the cause.
+// has lasted for maxPenaltyDelay, and never if its node is the cause.
 func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State, last Verdict, e *ServerEvidence) {
 	now, stored := controller.Now, e.StoredPenalty
 	if !controller.WarmedUp && !stored.PenaltyUpdatedAt.IsZero() {
@@ -55,7 +57,7 @@ func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State,
 		v.FlapPenalty, v.PenaltyUpdatedAt, penaltyPending = decayedPenalty(v.FlapPenalty, now.Sub(v.PenaltyUpdatedAt)), now, true
 	}
 	v.PenaltyDeferred = penaltyPending && e.IsApplicationServer && v.State == Overloaded &&
-		(now.Sub(v.PenaltyUpdatedAt) < MaxExpectedPause || v.Reason == ReasonRecovering || v.StallCausedByNode)
+		(now.Sub(v.PenaltyUpdatedAt) < maxPenaltyDelay || v.Reason == ReasonRecovering || v.StallCausedByNode)
 	if penaltyPending && !v.PenaltyDeferred {
 		v.FlapPenalty = min(v.FlapPenalty+FlapPenalty, MaxFlapPenalty)
 		if v.FlapPenalty >= FlapSuppressThreshold || !v.FlapSuppressedUntil.IsZero() {
@@ -79,7 +81,7 @@ func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State,
 // penaltyDeferredUntil returns when the server's current failure will have lasted too long for a harmless
 // pause, so that it earns a flap penalty. It returns zero if no such time lies in the future.
 func (v *Verdict) penaltyDeferredUntil(now time.Time) time.Time {
-	if until := v.PenaltyUpdatedAt.Add(MaxExpectedPause); v.PenaltyDeferred && until.After(now) {
+	if until := v.PenaltyUpdatedAt.Add(maxPenaltyDelay); v.PenaltyDeferred && until.After(now) {
 		return until
 	}
 	return time.Time{}

@@ -23,12 +23,7 @@ func (j *serverJudge) areAnswersCurrent(e *ServerEvidence) bool {
 		return true
 	}
 	reportedAt := timing.Latest(e.Kernel.FirstSeenAt, e.Kernel.ObserverStartedAt.Add(ObserverWarmup))
-	checkedAt := reportedAt.Add(max(HungAfter, j.policy.MaxAnswerTime) + HurryDelay)
-	if j.controller.Now.Before(checkedAt) {
-		j.recheckAt = timing.Earliest(j.recheckAt, checkedAt)
-		return false
-	}
-	return true
+	return j.hasCome(reportedAt.Add(max(HungAfter, j.policy.MaxAnswerTime) + HurryDelay))
 }
 
 // dropOutdatedFailures removes the failures that observers haven't checked since another observer began to get

@@ -18,6 +18,10 @@ const (
 	// shows that they don't accept connections or read requests.
 	ReasonReading    = "Reading"
 	ReasonNotReading = "NotReading"
+	// ReasonClientsUnanswered means that the server answers no client while its peers do, whatever its probes say.
+	ReasonClientsUnanswered = "ClientsUnanswered"
+	// ReasonUsualStall means that the server fails its probes in a way that its Service has recovered from before.
+	ReasonUsualStall = "UsualStall"
 	// ReasonNotReady means that the server answers its readiness probe with errors.
 	ReasonNotReady = "NotReady"
 	// ReasonStalled means that the server's metrics show waiting requests and no completed work, even if its
@@ -30,7 +34,7 @@ const (
 	// ReasonRefused means that connections are refused or reset, because the process is gone.
 	ReasonRefused = "Refused"
 	// ReasonUnreachable means that not even the server's kernel answers, and that the server's lease or
-	// its node is gone, too.
+	// its node is gone, too, or that its peers are reachable.
 	ReasonUnreachable = "Unreachable"
 	// ReasonInsufficientEvidence means that there is evidence of a failure, but not enough.
 	ReasonInsufficientEvidence = "FewWitnesses"

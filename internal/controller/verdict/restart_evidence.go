@@ -21,6 +21,8 @@ type RestartEvidence struct {
 	DoubtEndedAt time.Time `json:"DoubtEnded"`
 	// EndlessScriptSince is since when Redis has refused all commands because a script runs, or zero.
 	EndlessScriptSince time.Time `json:"EndlessScript"`
+	// IsRemembered is true if only connections that have gone showed the failure.
+	IsRemembered bool `json:"Remembered,omitempty"`
 }
 
 // trackRestartEvidence sets v.RestartEvidence.
@@ -29,6 +31,7 @@ func (j *serverJudge) trackRestartEvidence(v *Verdict, e *ServerEvidence, last V
 		return
 	}
 	r, now := &v.RestartEvidence, j.controller.Now
+	r.IsRemembered = e.Kernel.Waits.IsRemembered && (v.Reason == ReasonNotReading || v.Reason == ReasonClientsUnanswered)
 	var before RestartEvidence
 	if v.Incarnation == last.Incarnation {
 		before = last.RestartEvidence

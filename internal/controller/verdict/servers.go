@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -13,8 +14,8 @@ import (
 // JudgeServers judges all servers of one Presence. prev and prevBrake are the results of the last judgement.
 // For the first one, pass nil and the zero value.
 //
-// Each verdict depends on the server's own evidence, its last verdict, and whether most servers are under
-// resource pressure (see KernelObservation.PressureKind). The brake depends on all servers. If the time and the
+// Each verdict depends on the server's own evidence, its last verdict, and how its peers do.
+// The brake depends on all servers. If the time and the
 // evidence are the same, a second judgement has the same result.
 func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidence, prev map[string]Verdict, prevBrake Brake) Judgement {
 	if p.MaxAnswerTime <= 0 {
@@ -38,6 +39,10 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 	var suspectedSince, unreachableSince []time.Time
 	failedNodes := map[string]bool{} // failed nodes that have been counted already
 	judge := serverJudge{controller: controller, policy: p, leasesAreReliable: controller.areStoreRecordsReliable(), mostUnderResourcePressure: mostServersUnderPressure(controller.Now, ev)}
+	judge.service.Patience = p.Patience
+	for i := range ev {
+		judge.service.Add(podOf(&ev[i], prev[ev[i].Name]))
+	}
 	for i := range ev {
 		e := &ev[i]
 		last, known := prev[e.Name]
@@ -68,7 +73,7 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 		}
 		if !v.FailedAt.IsZero() {
 			failures = append(failures, memberFailure{name: e.Name, failedAt: v.FailedAt, clientsMoved: e.ClientsMoved, unreachable: v.Reason == ReasonUnreachable})
-		} else if v.State == Alive || v.State == Suspect && len(judge.ok) >= judge.quorum() || v.Reason == ReasonCannotProbe {
+		} else if v.State == Alive || v.State == Suspect && len(judge.ok) >= judge.quorum() || v.Reason == ReasonCannotProbe || v.Reason == ReasonUsualStall {
 			// A server that observers can't probe (ReasonCannotProbe) counts as healthy, because the problem
 			// lies with the probe.
 			c.healthy++
@@ -103,12 +108,13 @@ type serverJudge struct {
 	policy                    ServerPolicy
 	leasesAreReliable         bool // a missing lease means that its server is gone
 	mostUnderResourcePressure bool // most servers are under resource pressure
+	service                   policy.Service
 	lastAnswering             answeringMessage
 	voteTally
 }
 
 func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict {
-	j.tallyEvidence(j.controller.Now, e)
+	j.tallyEvidence(j.controller.Now, e, j.excusesLateProbes(e, last))
 	unreadyResponse := j.excuseUnreadiness(e)
 	j.dropOutdatedFailures(e)
 	if k := e.Kernel; k.ObserverOnline && k.ObserverHealthy && isWarmingUp(j.controller.Now, k.ObserverStartedAt) {
@@ -129,15 +135,19 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 		prevState = last.StateWithoutExemption
 	}
 	v.RefusalsContradicted = j.areRefusalsContradicted(e, last)
-	if e.IsKernelOnly {
+	switch {
+	case j.tryProveByPeers(&v, e, last):
+	case e.IsKernelOnly:
 		j.judgeByKernel(&v, e, prevState, last)
-	} else if e.LacksProbe && len(j.ok) == 0 {
+	case e.LacksProbe && len(j.ok) == 0:
 		v.State, v.Reason = Unknown, ReasonCannotProbe
 		v.Message = "It isn't one of Rollcall's heartbeat servers, so the probe mqtt can't judge it. Set servers.probe"
-	} else if !j.tryProveFailure(&v, e) {
-		if !prevState.IsFailed() || j.trackRecovery(&v, e, prevState, last) {
-			j.setNonFailedState(&v, e)
-		}
+	case j.tryProveFailure(&v, e):
+	case !prevState.IsFailed() || j.trackRecovery(&v, e, prevState, last):
+		j.setNonFailedState(&v, e)
+	}
+	if !prevState.IsFailed() {
+		j.applyPatience(&v, e)
 	}
 	v.explainDoubtfulStall()
 	v.explainUnreadiness(unreadyResponse)
@@ -237,7 +247,7 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 		switch {
 		case j.reportsNoProgress():
 			reason = ReasonStalled
-		case len(j.hung) > 0:
+		case len(j.hung) > 0 && !e.Kernel.showsBacklog():
 			reason = ReasonNotAnswering
 		case j.answersWithErrors():
 			reason = ReasonAnswersErrors
@@ -273,45 +283,6 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 	return false
 }
 
-// Names of the evidence sources that can confirm a failure reported by observers. They appear in
-// Verdict.EvidenceSources.
-const (
-	sourceKernel            = "kernel"
-	sourcePressure          = "cgroup"
-	sourceMetrics           = "metrics"
-	sourceQueueDelay        = "vitals"
-	sourceClientTimeouts    = "clients"
-	sourceBrokenConnections = "clients' connections"
-	sourceLease             = "lease"
-	sourceNode              = "node"
-)
-
-// describeSource describes the evidence from a source, for a message.
-func (j *serverJudge) describeSource(source string, e *ServerEvidence) string {
-	switch source {
-	case sourceKernel:
-		return "its kernel says that " + e.Kernel.Detail
-	case sourcePressure:
-		return "its pod was " + e.Kernel.PressureDetail
-	case sourceMetrics:
-		return "its own metrics say so"
-	case sourceQueueDelay:
-		return fmt.Sprintf("its own work queue delays requests by more than %v", j.policy.MaxAnswerTime)
-	case sourceClientTimeouts:
-		return "clients leave it because its answers are late"
-	case sourceBrokenConnections:
-		return "clients leave it because their connection broke"
-	case sourceLease:
-		return "its record in etcd has expired"
-	}
-	return "its node " + e.Node + " is dead or cut off"
-}
-
-// isSignificantClientLoss reports whether so many clients have left a server that this counts as evidence.
-func isSignificantClientLoss(clients int, e *ServerEvidence) bool {
-	return clients >= max(MinLeavingClients, (e.SessionsWhenLastHealthy*MinLeavingPercent+99)/100)
-}
-
 // trackRecovery reports whether a server that was Overloaded or Dead has recovered: most observers have had
 // answers in time for ServerPolicy.RecoveryPeriod, without a break. Otherwise it sets v to prevState.
 func (j *serverJudge) trackRecovery(v *Verdict, e *ServerEvidence, prevState State, last Verdict) bool {
@@ -322,6 +293,9 @@ func (j *serverJudge) trackRecovery(v *Verdict, e *ServerEvidence, prevState Sta
 	}
 	if prevState == Dead && v.RefusalsContradicted && j.failureCount() == j.rejectedCount {
 		healthy = slices.Concat(j.ok, j.refused) // the process listens again, and a firewall must not keep it out of service
+	}
+	if prevState == Dead && e.Kernel.MeasuresWaits() && !last.BlockedSince.IsZero() && !j.service.ArePeersReachable(podOf(e, last)) {
+		healthy = slices.Concat(healthy, j.unreachable) // a NetworkPolicy has reached this pod before its peers
 	}
 	switch {
 	case len(healthy) >= j.quorum():

@@ -22,11 +22,10 @@
 //     controller that has just started assumes that it has.
 //   - If a service has never answered an observer, missing answers to this observer aren't evidence.
 //     The probe may be wrong for this service.
-//   - If a server has few workers and all of them are busy with clients, observers that wait aren't
-//     evidence of a failure.
+//   - If a severer measures how long clients wait, that can excuse or overrule the probes (see client_waits.go).
 //   - The agent on a service's own node observes it only if fewer than two agents on other nodes can.
 //   - A server that fails again and again stays out of service for some time (see penalty.go). A
-//     service's short pauses don't count (see pause.go).
+//     service's short pauses don't count.
 //   - If a server gets no probes, its kernel alone decides (see kernel_only.go).
 //
 // Some evidence proves nothing alone, but confirms what observers in one failure domain report:
@@ -63,6 +62,7 @@ package verdict
 import (
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -226,9 +226,6 @@ type Observation struct {
 	// Progress shows whether the server completes requests, according to its metrics. Result already takes
 	// Progress into account.
 	Progress wire.WorkProgress
-	// LoadPercent is how busy the server is, in percent, estimated from the probes that had to wait. Zero: the load
-	// is low, or not known.
-	LoadPercent int
 }
 
 // ServerEvidence is everything that the controller knows about one server.
@@ -305,6 +302,10 @@ type ServerEvidence struct {
 	MayWorkWithoutClients bool
 	// IsDatabase is true if the probe speaks the protocol of a database, so that its errors have a known meaning.
 	IsDatabase bool
+	// HasProgressProbe is true if observers read from the server's metrics whether it works.
+	HasProgressProbe bool
+	// IsUnready is true if the pod isn't Ready now.
+	IsUnready bool
 }
 
 // PenaltyCheckpoint is what the previous leader stored about a server's failures. It is used until
@@ -333,6 +334,8 @@ type ServerPolicy struct {
 	// MinHealthy returns how many of all servers must be healthy. With fewer, failover stops. Nil:
 	// half of them, rounded up.
 	MinHealthy func(total int) int
+	// Patience is what the servers have recovered from by themselves.
+	Patience policy.Patience
 }
 
 // FailureLimit returns how many of all servers may fail at once.

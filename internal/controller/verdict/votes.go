@@ -57,14 +57,14 @@ type voteTally struct {
 	recheckAt time.Time
 }
 
-// tallyEvidence resets v, and groups the observers' reports on a server by their result.
-func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence) {
+// tallyEvidence resets v, and groups the observers' reports on a server by their result. If the server is busy with
+// clients, observers that wait don't count.
+func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence, busy bool) {
 	*v = voteTally{
 		assignedObserverCount: len(e.AssignedObservers), multiZone: spansZones(e.AssignedObservers), queueDelay: e.QueueDelay,
 		ok: v.ok[:0], slow: v.slow[:0], hung: v.hung[:0], refused: v.refused[:0], unreachable: v.unreachable[:0],
 		neverAnsweredVotes: v.neverAnsweredVotes[:0], cannotProbeVotes: v.cannotProbeVotes[:0],
 	}
-	busy := e.Kernel.showsBusyWorkers(now)
 	v.localAgentIsOnlyObserver = len(e.AssignedObservers) == 1 && e.isLocalAgent(e.AssignedObservers[0])
 	for _, observer := range e.AssignedObservers {
 		o := usableObservation(observer.Name, e)

@@ -9,9 +9,6 @@ import (
 )
 
 const (
-	// minRareLoadSamples is how many rare answers a load estimate needs. An estimate from fewer would be too
-	// random, and would last for minutes.
-	minRareLoadSamples = 50
 	// rareLatencyRounds is how many of an observer's rare answers its median answer time covers.
 	rareLatencyRounds = 3
 	// rareBatchInterval is the time between two batches of rare requests. Waking up for each request would cost

@@ -62,7 +62,6 @@ type serviceProbeDriver struct {
 	isNewConnPostponed          bool          // a new connection was due while a request was still unanswered
 	requestTimeout              time.Duration // how long to wait for an answer before a second request is sent in parallel
 	consecutiveUnansweredCloses int
-	loadMeter                   probe.LoadMeter
 	lastDialAt                  time.Time
 	isHurried                   bool // the driver has a RareSchedule, but now probes quickly
 }
@@ -309,7 +308,6 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 	case err == nil:
 		if took, ok := d.evidence.RecordAnswer(sc.id, probe.KindServiceRequest, 0, d.cfg.Limits.AnswerTime, endedAt); ok {
 			d.cfg.Metrics.answerSeconds.Observe(took.Seconds())
-			d.updateLoad(sc, took, endedAt)
 		}
 	case isServerErr:
 		d.evidence.RecordServerError(sc.id, probe.KindServiceRequest, serverErr.Status, endedAt)
@@ -346,19 +344,6 @@ func (d *serviceProbeDriver) handleResult(sc *serviceConn, err error, endedAt, n
 	}
 	if persistent := d.persistentConn; persistent != nil && persistent.isAwaitingServer && persistent.lastRequestAt.Before(sc.lastRequestAt) && now.Sub(persistent.lastRequestAt) >= d.baseRequestTimeout() {
 		d.dropConn(persistent, now)
-	}
-}
-
-// updateLoad adds the latency of a successful answer to the load estimate. It skips three kinds of requests.
-// Those on the persistent connection have another latency than those on new ones. Scrapes of metrics take
-// varying times. Hurried requests would outweigh the rare ones for minutes.
-func (d *serviceProbeDriver) updateLoad(sc *serviceConn, took time.Duration, at time.Time) {
-	if sc == d.persistentConn || d.cfg.NextRequestAt != nil || d.isHurried || sc.dialedAt.Before(d.cfg.PauseDetector.LastPauseEnd()) {
-		return
-	}
-	d.loadMeter.AddSample(at, sc.lastRequestAt.Sub(sc.dialedAt), took)
-	if d.observation.Load = d.loadMeter.LoadPercent(); d.probesRarely() && d.loadMeter.SampleCount() < minRareLoadSamples {
-		d.observation.Load = 0
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -50,8 +51,8 @@ type Result struct {
 	ProcessID int
 	// IsProven is true if enough requests still wait for a hung process that a new Detector would find it, too.
 	IsProven bool
-	// Closable are the connections of hung processes. It leaves out those on which a running process has read
-	// everything and answered nothing, because the process may still work on the request.
+	// Closable are the connections of hung processes. It leaves out the requests that a process has begun, until
+	// they have had their time.
 	Closable []sockets.Socket
 }
 
@@ -62,8 +63,8 @@ type Detector struct {
 }
 
 // Check reads the pod's processes and sockets. A process counts as hung if its connections have waited for
-// hungAfter. The Detector must have watched it for half of that time: the kernel's timestamps give the rest.
-func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes, pod podconns.Pod, hungAfter time.Duration, now time.Time) (Result, error) {
+// the Patience. The Detector must have watched it for half of that time: the kernel's timestamps give the rest.
+func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes, pod podconns.Pod, limits policy.Limits, now time.Time) (Result, error) {
 	all, err := processes.List()
 	if err != nil || len(all) < 2 {
 		*d = Detector{}
@@ -85,7 +86,7 @@ func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes,
 	for _, w := range d.workers {
 		w.updateSuspicion(processes, now)
 	}
-	return d.result(scan, hungAfter), nil
+	return d.result(scan, limits), nil
 }
 
 // updateWorkers starts a check of the given processes. It returns the holders of each socket.
@@ -107,7 +108,7 @@ func (d *Detector) updateWorkers(all []Process, now time.Time) map[uint32][]*wor
 	return holders
 }
 
-func (d *Detector) result(scan *socketScan, hungAfter time.Duration) (r Result) {
+func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 	var suspects []*worker
 	hasWorkingProcess := false
 	for _, id := range slices.Sorted(maps.Keys(d.workers)) {
@@ -122,21 +123,23 @@ func (d *Detector) result(scan *socketScan, hungAfter time.Duration) (r Result) 
 	}
 	for _, w := range suspects {
 		r.WaitingConns += w.waitingConns
-		if w.hungFor(scan.now) < hungAfter {
+		if w.hungFor(scan.now) < limits.Patience {
 			continue
 		}
 		if r.Description == "" {
 			r.Description, r.ProcessID = w.describe(), w.ID
 		}
 		r.IsProven = r.IsProven || w.hasEnoughEvidence()
-		r.Closable = append(r.Closable, w.closable...)
+		r.Closable = append(r.Closable, slices.DeleteFunc(w.closable, func(s sockets.Socket) bool {
+			return podconns.Counters(s).State().IsBegun() && w.hungFor(scan.now) < limits.Running
+		})...)
 	}
 	for _, c := range scan.unclaimed {
 		waited := scan.now.Sub(c.unreadSince)
 		if !scan.mayWaitForSuspect(c) || waited < minUnclaimedWait && c.socket.Inode != 0 {
 			continue
 		}
-		if r.WaitingConns++; r.Description != "" && waited >= hungAfter {
+		if r.WaitingConns++; r.Description != "" && waited >= limits.Patience {
 			r.Closable = append(r.Closable, c.socket)
 		}
 	}

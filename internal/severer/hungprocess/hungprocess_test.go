@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -108,7 +109,7 @@ func (p *fakePod) checkFor(t *testing.T, d time.Duration, step func()) (r Result
 			step()
 		}
 		var err error
-		if r, err = p.detector.Check(t.Context(), fakeNamespace{p}, p, testPod, hungAfter, p.now); err != nil {
+		if r, err = p.detector.Check(t.Context(), fakeNamespace{p}, p, testPod, policy.Limits{Patience: hungAfter, Running: policy.DefaultRunningLimit}, p.now); err != nil {
 			t.Fatal(err)
 		}
 		for _, s := range p.sockets {
@@ -130,10 +131,11 @@ func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
 		prepare func(p *fakePod) (closable conns, step func())
 		waiting int
 	}{
-		{"a stopped worker loses all its connections", func(p *fakePod) (conns, func()) {
+		{"a stopped worker keeps only the request that it has read", func(p *fakePod) (conns, func()) {
 			p.processes[testedWorker].IsStopped = true
 			p.unanswered(goodWorker)
-			return conns{p.unread(testedWorker), p.unanswered(testedWorker), p.idle(testedWorker)}, nil
+			p.unanswered(testedWorker)
+			return conns{p.unread(testedWorker), p.idle(testedWorker)}, nil
 		}, 2},
 		{"a blocked worker keeps the request that it works on", func(p *fakePod) (conns, func()) {
 			p.unanswered(testedWorker)
@@ -158,7 +160,8 @@ func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
 		}, 1},
 		{"a stopped worker has read its only request", func(p *fakePod) (conns, func()) {
 			p.processes[testedWorker].IsStopped = true
-			return conns{p.unanswered(testedWorker)}, nil
+			p.unanswered(testedWorker)
+			return nil, nil
 		}, 1},
 		{"a blocked worker has an accept queue of its own", func(p *fakePod) (conns, func()) {
 			p.listen(testedWorker)
@@ -241,11 +244,11 @@ func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
 			}
 			r := p.checkFor(t, 0, step)
 			isClosable := func(s sockets.Socket, want *sockets.Socket) bool { return s.Cookie == want.Cookie }
-			if !slices.EqualFunc(r.Closable, closable, isClosable) || r.WaitingConns != c.waiting || (r.Description != "") != (len(closable) > 0) {
+			if !slices.EqualFunc(r.Closable, closable, isClosable) || r.WaitingConns != c.waiting || (r.Description != "") != (c.waiting > 0) {
 				t.Errorf("got %+v, want %d closable and %d waiting connections", r, len(closable), c.waiting)
 			}
-			if r := p.checkFor(t, time.Minute, step); len(r.Closable) != len(closable) {
-				t.Errorf("a minute later, got %+v", r)
+			if r := p.checkFor(t, 45*time.Second, step); len(r.Closable) != len(closable) {
+				t.Errorf("45 s later, got %+v", r)
 			}
 		})
 	}
@@ -272,8 +275,11 @@ func TestAProcessStaysHungUntilItWorks(t *testing.T) {
 		t.Fatalf("got %+v, want a proven hang", r)
 	}
 	p.sockets = p.sockets[:2] // the severer has closed them
-	if r := p.checkFor(t, time.Minute, nil); r.Description == "" || r.WaitingConns != 1 || r.IsProven || len(r.Closable) > 0 {
+	if r := p.checkFor(t, 45*time.Second, nil); r.Description == "" || r.WaitingConns != 1 || r.IsProven || len(r.Closable) > 0 {
 		t.Errorf("got %+v, want one waiting connection that stays open", r)
+	}
+	if r := p.checkFor(t, 15*time.Second, nil); len(r.Closable) != 1 {
+		t.Errorf("after a minute, got %+v, want the request closed", r)
 	}
 	request.TCPInfo.BytesAcked += 100
 	if r := p.checkFor(t, 0, nil); r.WaitingConns > 0 || r.Description != "" {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -31,24 +33,15 @@ type workerScan struct {
 	closable      []sockets.Socket
 }
 
-// LooksUnanswered reports whether the server has read a request on a connection, and has sent nothing since. A
-// fast server answers within one tick of the kernel's clock, so equal times count as answered.
-func LooksUnanswered(s sockets.Socket) bool {
-	info := s.TCPInfo
-	return info.BytesReceived > uint64(s.ReadQueue) && (info.BytesAcked+uint64(s.WriteQueue) == 0 || info.TimeSinceLastSend > info.TimeSinceLastReceive)
-}
-
 // addConn adds a connection that only this process holds.
 func (w *worker) addConn(s sockets.Socket, c connState, now time.Time) {
 	w.hasReadData = w.hasReadData || c.bytesRead > 0
-	switch {
-	case s.ReadQueue > 0:
+	if s.ReadQueue > 0 {
 		w.waitingConns, w.evidenceSince = w.waitingConns+1, append(w.evidenceSince, c.unreadSince)
-	case LooksUnanswered(s) && w.IsStopped:
-		w.waitingConns, w.evidenceSince = w.waitingConns+1, append(w.evidenceSince, now.Add(-s.TCPInfo.TimeSinceLastReceive))
-	case LooksUnanswered(s):
-		w.waitingConns++
-		return // the process may still work on the request
+	} else if podconns.Counters(s).State() == policy.Running {
+		if w.waitingConns++; w.IsStopped {
+			w.evidenceSince = append(w.evidenceSince, now.Add(-s.TCPInfo.TimeSinceLastReceive))
+		}
 	}
 	if w.isSuspect() && len(w.closable) < maxClosableConns {
 		w.closable = append(w.closable, s)

@@ -37,6 +37,8 @@ type Pod struct {
 	OtherPorts []uint16
 	// Observers are the addresses of the pods that probe servers.
 	Observers map[netip.Addr]bool
+	// NodeAddress is the address of the pod's node, if it is known.
+	NodeAddress netip.Addr
 }
 
 // HasPort reports whether clients connect to a port.
@@ -137,6 +139,9 @@ func (l *Lister) List(ctx context.Context, ns Namespace, pod Pod, q sockets.Quer
 		visit(c)
 	})
 }
+
+// HasSidecar reports whether List has found a sidecar.
+func (l *Lister) HasSidecar() bool { return len(l.sidecarPorts) > 0 }
 
 // internalPeer returns the kind of a peer inside the pod. If the redirect to a sidecar isn't visible, the
 // sidecar's connections stand for its clients.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/agent/report"
@@ -63,6 +64,8 @@ type Sampler interface {
 	Stepper
 	// ReadAPI reads the objects of the Kubernetes API again.
 	ReadAPI(ctx context.Context) error
+	// WorkedAt implements sever.History.
+	WorkedAt(pod types.UID) time.Time
 }
 
 // Severer is the severer of a Host.

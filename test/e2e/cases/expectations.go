@@ -8,9 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/api/meta"
-
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 )
 
 // outcome is what one attempt has measured.
@@ -85,16 +84,13 @@ func bites(wait time.Duration) expectation {
 	}}
 }
 
-// longRequestsFinish allows the given number of the slow requests to fail.
-func longRequestsFinish(spare int) expectation {
-	return expectation{"long requests finish", func(o *outcome) error {
-		var errs []error
-		for _, g := range o.watched.groups {
-			errs = append(errs, unless(!g.isSlow || g.failed <= spare && g.requests >= g.count, "of %d long requests, %d ended and %d failed", g.count, g.requests, g.failed))
-		}
-		return errors.Join(errs...)
-	}}
-}
+var longRequestsFinish = expectation{"long requests finish", func(o *outcome) error {
+	var errs []error
+	for _, g := range o.watched.groups {
+		errs = append(errs, unless(!g.isSlow || g.failed == 0 && g.requests >= g.count, "of %d long requests, %d ended and %d failed", g.count, g.requests, g.failed))
+	}
+	return errors.Join(errs...)
+}}
 
 // rescued demands that the clients of the victim are served again in time, that those of the twin aren't, and that
 // no other client notices.
@@ -145,12 +141,17 @@ func reportedWithin(limit time.Duration) expectation {
 	}}
 }
 
-// counted demands that the victim's Failovers have ended as Moved, and have counted its clients.
+// counted demands that the victim's Failovers have counted its clients. They must have ended as Moved, or only wait
+// for requests that the server has begun.
 var counted = expectation{"counted", func(o *outcome) error {
 	moved, errs := 0, []error{}
 	for _, f := range o.failovers {
-		if state := meta.FindStatusCondition(f.Status.Conditions, v1alpha1.ConditionProcessing); o.isVictim(f.Spec.Server) {
-			moved, errs = moved+int(f.Status.Moved), append(errs, unless(state != nil && state.Reason == v1alpha1.ReasonMoved, "Failover %s isn't Moved: %+v", f.Name, state))
+		switch state := failover.ProcessingReason(f.Failover); {
+		case !o.isVictim(f.Spec.Server):
+		case failover.SeveringReason(f.Failover) == v1alpha1.ReasonRequestsRunning:
+			moved += int(f.Status.Moved + f.Status.Pending)
+		default:
+			moved, errs = moved+int(f.Status.Moved), append(errs, unless(state == v1alpha1.ReasonMoved, "Failover %s isn't Moved: %+v", f.Name, f.Status.Conditions))
 		}
 	}
 	return errors.Join(append(errs, unless(moved >= max(1, o.watched.victimClients), "the Failovers count %d of %d clients", moved, o.watched.victimClients))...)
@@ -182,6 +183,9 @@ var (
 	// leavesService also demands that the pod doesn't look recovered once its clients are gone.
 	leavesService = expectation{"leaves its Service", func(o *outcome) error {
 		return unless(o.lastEndpoints < o.firstEndpoints && o.endpointReturns == 0, "the Service has %d of %d endpoints, and %d have returned", o.lastEndpoints, o.firstEndpoints, o.endpointReturns)
+	}}
+	returnsToService = expectation{"returns to its Service", func(o *outcome) error {
+		return unless(o.endpointReturns == 1 && o.lastEndpoints == o.firstEndpoints, "the Service has %d of %d endpoints, and %d have returned", o.lastEndpoints, o.firstEndpoints, o.endpointReturns)
 	}}
 	restartedOnce = expectation{"restarted", func(o *outcome) error {
 		return unless(o.watched.restarts == 1 && len(o.status.Restarts) == 1, "%d pods have ended, and the status lists %d restarts", o.watched.restarts, len(o.status.Restarts))

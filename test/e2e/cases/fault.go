@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -133,5 +134,16 @@ func chooseAnotherVictim(ctx context.Context, s *side) error {
 		}
 	}
 	s.victims = append(s.victims, best)
+	return nil
+}
+
+// chooseLocalVictim chooses a pod on the clients' node.
+func chooseLocalVictim(ctx context.Context, s *side) error {
+	pods, err := s.pods(ctx, "web")
+	i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return p.Spec.NodeName == clientNode })
+	if i < 0 {
+		return errors.Join(err, fmt.Errorf("%s has no pod on %s", s.namespace, clientNode))
+	}
+	s.victims = append(s.victims, victim{&pods[i], pods[i].Name})
 	return nil
 }

@@ -13,6 +13,8 @@ import (
 const (
 	// hangLimit is how soon the clients of a hung pod must be served again. The README says about 6 seconds.
 	hangLimit = 7 * time.Second
+	// silenceLimit is the same for a pod that reads requests, and may only be slow.
+	silenceLimit = 20 * time.Second
 	// hangWatch is long enough for the Failover to end.
 	hangWatch = 15 * time.Second
 )
@@ -23,6 +25,8 @@ var (
 	redisProbe      = "probe: {tcp: {preset: redis}}"
 	restartAfter10s = "failover: {mode: Automatic, restart: {after: 10s}}"
 	secondPort      = `{name: second, port: 9090}`
+	// The first request of a deadlock gets a minute. With manyPosts, it is never a tenth of a pod's clients.
+	manyPosts = []clients{keptAlive(90).each(2 * time.Second)}
 )
 
 // hungPodCases have a pod that doesn't recover.
@@ -53,13 +57,14 @@ var hungPodCases = []testCase{
 	{name: "sidecar-istio", server: nodeBehindSidecar("Istio", "127.0.0.6"), clients: []clients{python("http", 24)}, fault: applicationStopped, watch: hangWatch, want: freed},
 	{name: "sidecar-linkerd", server: nodeBehindSidecar("Linkerd", "0.0.0.0"), clients: []clients{python("http", 24)}, fault: applicationStopped, watch: hangWatch, want: freed},
 	{
-		name: "go-deadlock", server: goHTTP, clients: []clients{keptAlive(45)},
-		fault: ofPod("a pod reads requests and health checks, and answers none", toVictim(plant(service.FaultDeadlock))), watch: hangWatch, want: freedAndOut,
+		name: "go-deadlock", server: goHTTP, clients: manyPosts,
+		fault: ofPod("a pod reads requests and health checks, and answers none", toVictim(plant(service.FaultDeadlock))), watch: 25 * time.Second,
+		want: []expectation{rescued(silenceLimit), counted, leavesService},
 	},
 	{
-		name: "deadlock", server: goHTTP.with(httpReadiness), clients: []clients{keptAlive(45)},
+		name: "deadlock", server: goHTTP.with(httpReadiness), clients: manyPosts,
 		fault: ofPod("a pod reads requests, and answers only its health check", toVictim(plant(service.FaultLocked))), watch: 25 * time.Second,
-		want: []expectation{rescued(20 * time.Second)},
+		want: []expectation{rescued(silenceLimit), counted, leavesService},
 	},
 	{
 		name: "pod-network", server: node.with(httpReadiness), clients: []clients{keptAlive(45)},

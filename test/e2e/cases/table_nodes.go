@@ -8,6 +8,13 @@ import (
 // clientsPerLibrary is enough for each of three pods to get some.
 const clientsPerLibrary = 15
 
+const (
+	// unwatchedLimit is hangLimit for pods without a Presence, which get 10 s instead of 4.
+	unwatchedLimit = hangLimit + 6*time.Second
+	// nodeWatch is long enough for the Failover of a node to end.
+	nodeWatch = hangWatch + 7*time.Second
+)
+
 var (
 	poweredOff = ofNode("a node loses its power", powerOff)
 	// httpLibraries and otherLibraries have their default settings.
@@ -15,31 +22,30 @@ var (
 		netHTTP(clientsPerLibrary), webSockets(clientsPerLibrary), listeningWebSockets(clientsPerLibrary), javaHTTP(clientsPerLibrary),
 		netHTTP(clientsPerLibrary).through(throughNginx, "nginx"),
 		// HAProxy ignores EndpointSlices, so a new connection may wait a second for the dead pod.
-		netHTTP(clientsPerLibrary).through(throughHAProxy, "HAProxy").within(hangLimit + time.Second),
+		netHTTP(clientsPerLibrary).through(throughHAProxy, "HAProxy").within(unwatchedLimit + time.Second),
 		// Rollcall can't reach these sockets. They wait for a retransmission, or for Go's keepalive after 30 s.
 		netHTTP(clientsPerLibrary).through(throughNodePort, "a NodePort").within(35 * time.Second),
 	}
 	otherServers   = []server{redis.named("redis"), postgres.named("postgres"), coreDNS.named("dns")}
 	otherLibraries = []clients{
 		grpcGo(clientsPerLibrary), python("redis", clientsPerLibrary).of("redis"), python("psycopg", clientsPerLibrary).of("postgres"),
-		// The endpoint must be gone after 4 s. The resolver repeats a lookup that was lost before that after 5 s.
-		dns(clientsPerLibrary).of("dns").within(9 * time.Second), dnsSocket(clientsPerLibrary).of("dns"),
+		dns(clientsPerLibrary).of("dns"), dnsSocket(clientsPerLibrary).of("dns"),
 	}
 )
 
 // nodeCases have a node that fails. Most have no Presence, because the README's installation acts without one.
 var nodeCases = []testCase{
-	{name: "dead-node", isQuick: true, server: node, clients: []clients{webSockets(30), keptAlive(30)}, fault: poweredOff, watch: hangWatch, want: freedAndOut},
-	{name: "dead-node-http", server: node, presence: noPresence, clients: httpLibraries, fault: poweredOff, watch: 40 * time.Second, want: []expectation{rescued(hangLimit), leavesService}},
+	{name: "dead-node", isQuick: true, server: node, clients: []clients{webSockets(30), keptAlive(30)}, fault: poweredOff, watch: nodeWatch, want: freedAndOut},
+	{name: "dead-node-http", server: node, presence: noPresence, clients: httpLibraries, fault: poweredOff, watch: 40 * time.Second, want: []expectation{rescued(unwatchedLimit), leavesService}},
 	{
 		name: "dead-node-protocols", server: goGRPC, others: otherServers, presence: noPresence, clients: otherLibraries,
-		fault: poweredOff, watch: 20 * time.Second, want: []expectation{rescued(hangLimit), leavesService},
+		fault: poweredOff, watch: 20 * time.Second, want: []expectation{rescued(unwatchedLimit), leavesService},
 	},
 	{
 		name: "dead-leader", server: node, presence: noPresence, clients: posts,
-		fault: ofLeadersNode("the node of the leading controller loses its power", powerOff), watch: hangWatch, want: []expectation{rescued(10 * time.Second), counted},
+		fault: ofLeadersNode("the node of the leading controller loses its power", powerOff), watch: nodeWatch, want: []expectation{rescued(unwatchedLimit + 3*time.Second), counted},
 	},
-	{name: "two-on-a-node", server: node.times(6), clients: []clients{keptAlive(60)}, fault: poweredOff, watch: hangWatch, want: freedAndOut},
+	{name: "two-on-a-node", server: node.times(6), clients: []clients{keptAlive(60)}, fault: poweredOff, watch: nodeWatch, want: freedAndOut},
 	{
 		name: "node-cut-off", server: node, presence: noPresence, clients: posts,
 		fault: ofNode("a node reaches only the control plane", cutOff), watch: 25 * time.Second, want: []expectation{rescued(20 * time.Second)},
@@ -60,7 +66,7 @@ var nodeCases = []testCase{
 		name: "orderly-shutdown", server: node, presence: noPresence, clients: posts,
 		fault: ofNode("a node shuts down without a drain", terminateAgent, wait(500*time.Millisecond), powerOff), watch: 20 * time.Second, want: []expectation{rescued(15 * time.Second)},
 	},
-	{name: "windows-node", prepare: addWindowsNode, server: node, presence: noPresence, clients: posts, fault: poweredOff, watch: 20 * time.Second, want: []expectation{rescued(15 * time.Second), counted}},
+	{name: "windows-node", prepare: addWindowsNode, server: node, presence: noPresence, clients: posts, fault: poweredOff, watch: nodeWatch, want: []expectation{rescued(15 * time.Second), counted}},
 	{
 		name: "new-pod-after-dead-node", server: node, clients: []clients{keptAlive(30)},
 		fault: ofLeadersNode("a node loses its power, and then the Deployment grows", powerOff, waitUntilNodeNotReady, kubectl("scale deployment/web --replicas 4"),

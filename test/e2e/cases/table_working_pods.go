@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
@@ -28,7 +27,7 @@ var workingPodCases = []testCase{
 	{
 		name: "long-request", isQuick: true, server: uvicorn.with(httpReadiness), clients: []clients{keptAlive(30), longRequests(1, 20*time.Second)},
 		fault: ofPod("one request blocks the event loop for 20 s"), watch: 24 * time.Second,
-		want: []expectation{longRequestsFinish(0), harmless, bites(15 * time.Second)},
+		want: []expectation{longRequestsFinish, harmless, bites(15 * time.Second)},
 	},
 	{
 		name: "pause-4s", server: node, clients: posts, rivals: []rival{haproxyRival, livenessRival},
@@ -54,7 +53,7 @@ var workingPodCases = []testCase{
 	{
 		name: "burst", server: syncGunicorn(5).with(usersReadiness), clients: []clients{fresh(10), longRequests(6, 10*time.Second)},
 		fault: ofPod("six requests of 10 s reach one pod"), watch: 25 * time.Second,
-		want: []expectation{longRequestsFinish(1), harmless, bites(5 * time.Second)},
+		want: []expectation{longRequestsFinish, harmless, bites(5 * time.Second)},
 	},
 	{
 		name: "draining", server: node.with(httpReadiness), clients: []clients{events(30)},
@@ -128,9 +127,9 @@ var workingPodCases = []testCase{
 		want: []expectation{harmless, staysInService, bites(minStall)},
 	},
 	{
-		name: "busy-zone", weight: heavy, server: node.exporting("COST=50").times(6), clients: []clients{fresh(26)},
-		prelude: inOrder(kubectl(`patch service web -p '{"spec": {"trafficDistribution": "PreferSameZone"}}'`), wait(90*time.Second)),
-		fault:   noFault("the two pods of the clients' zone have 65 % load"), watch: 10 * time.Second,
-		want: []expectation{harmless, says(v1alpha1.ReasonNoHeadroom)},
+		name: "busy-zone", weight: heavy, server: node.exporting("COST=50").times(6), clients: []clients{fresh(140).each(5 * time.Second)},
+		prelude: inOrder(kubectl(`patch service web -p '{"spec": {"trafficDistribution": "PreferSameZone"}}'`), wait(8*time.Second), chooseLocalVictim),
+		fault:   ofPod("the clients' zone has two pods at 70 % load, and one says 503", toVictim(plant("draining"))), watch: 30 * time.Second,
+		want: []expectation{harmless, returnsToService},
 	},
 }

@@ -35,7 +35,7 @@ func newSeverer(in *installation, node int) (s *severer, err error) {
 	}
 	isLocal := func(p *corev1.Pod) bool { return p.Spec.NodeName == host.Node }
 	s.sampler = sampler.Simulate(host, apiReader{api: in.api, hasPod: isLocal}, apiReader{api: in.api, hasPod: pods.IsAgent})
-	s.severer, err = sever.Simulate(in.ctx, host, apiReader{api: in.api})
+	s.severer, err = sever.Simulate(in.ctx, host, apiReader{api: in.api}, s.sampler)
 	return s, err
 }
 

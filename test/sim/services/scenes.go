@@ -49,7 +49,7 @@ func Scenes(seed uint64) []Scene {
 			Fault: Fault{Kind: Draining, At: 13 * s, Length: 40 * s}, Duration: 53 * s,
 		}},
 		{"deadlock", "a Go server answers only its health check", World{
-			Server: goServer, Readiness: httpReadiness, Clients: everySecond(KeptAlive, 45),
+			Server: goServer, Readiness: httpReadiness, Clients: []Clients{{Kind: KeptAlive, Count: 90, Every: 2 * s, Compute: quickRequest}},
 			Fault: Fault{Kind: Deadlock, At: 20 * s, Length: Forever}, Duration: 95 * s,
 		}},
 		{"sixty-percent", "two Node pods have 60 % load, and one pauses for 8 s", sixtyPercent(0)},

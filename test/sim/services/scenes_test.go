@@ -33,12 +33,13 @@ func TestScenesEndAsOnARealCluster(t *testing.T) {
 		scene, want string
 		holds       func(Result) bool
 	}{
-		{"long-request", "the long request is destroyed", func(r Result) bool { return r.LostBegun == 1 && r.Verdict() == Worse }},
-		{"burst", "the five begun requests are destroyed, and the sixth too", func(r Result) bool { return r.LostBegun == 5 && r.Harmed >= 6 }},
-		{"draining", "10 of 10 streams are closed", func(r Result) bool { return r.With.BrokenStreams == 10 && r.Harmed == 10 && r.ClosedServed == 10 }},
-		{"deadlock", "Rollcall does nothing, and clients wait for ever", func(r Result) bool {
-			return r.Failovers == 0 && r.With.StillWaiting > 0 && r.With.HangEndedAfter == Forever && r.Verdict() == Equal
+		{"long-request", "only unread requests fail", func(r Result) bool { return r.LostBegun == 0 && r.With.Failed > 0 }},
+		{"burst", "no request fails", func(r Result) bool { return r.With.Errors() == 0 }},
+		{"draining", "no stream is closed", func(r Result) bool { return r.With.Errors() == 0 && r.ClosedServed == 0 }},
+		{"deadlock", "clients are served again within 20 s", func(r Result) bool {
+			return r.With.HangEndedAfter <= 20*time.Second && r.With.StillWaiting == 0 && r.Verdict() == Better
 		}},
+		{"sixty-percent-crowded", "no begun request fails", func(r Result) bool { return r.LostBegun+r.ClosedServed == 0 }},
 		{"stopped", "clients are served again after 4 to 7 s", func(r Result) bool {
 			return r.With.HangEndedAfter > 4*time.Second && r.With.HangEndedAfter <= 7*time.Second && r.Twin.HangEndedAfter == Forever && r.Verdict() == Better
 		}},
@@ -55,42 +56,37 @@ func TestScenesEndAsOnARealCluster(t *testing.T) {
 	}
 }
 
-func TestBurstLosesAllSixLongRequests(t *testing.T) {
-	s := withRollcall(t, scene(t, "burst", 1))
-	s.run()
-	for _, c := range s.clients[len(s.clients)-6:] {
-		if r := c.sent[0]; r.kind != longRequest || r.outcome != wasReset {
-			t.Errorf("client %d has the outcome %q", c.index, r.outcome)
-		}
-	}
-}
-
-func TestDeadlockedPodCountsAsHealthy(t *testing.T) {
-	s := withRollcall(t, scene(t, "deadlock", 1))
-	s.run()
-	if status := s.rollcall.api.presence.Status; status.Counts.Alive != 3 || status.Reason != "" {
-		t.Errorf("got %+v", status)
-	}
-}
-
-// Rollcall leaves the pod in service only if it knows that the other one lacks room. Late agents hide the load.
-func TestPauseAtSixtyPercentFailsRequestsIfTheLoadIsUnknown(t *testing.T) {
+func TestSlowRequestsOfSyncWorkersCauseOneFailoverAtMost(t *testing.T) {
 	t.Parallel()
-	const seeds = 8
-	harmful := map[string]int{}
-	for _, name := range []string{"sixty-percent", "sixty-percent-crowded"} {
-		for seed := range uint64(seeds) {
-			r := compare(t, scene(t, name, seed))
-			if r.Twin.Errors() > 0 || (r.Failovers > 0) != (r.With.Failed > 0) {
-				t.Errorf("%s, seed %d: want errors exactly if there is a Failover:\n%s", name, seed, r)
-			}
-			if r.Harmed > 0 {
-				harmful[name]++
-			}
+	for seed := range uint64(5) {
+		w := scene(t, "burst", seed)
+		w.Server.Workers, w.Fault, w.Duration = 2, Fault{Kind: NoFault}, 3*time.Minute
+		w.Clients = append(w.Clients, Clients{Kind: Fresh, Count: 8, Every: 12 * time.Second, Wait: 3 * time.Second})
+		if r := compare(t, w); r.Failovers > 1 || r.With.Errors() > 0 {
+			t.Errorf("seed %d:\n%s", seed, r)
 		}
 	}
-	if harmful["sixty-percent"] >= seeds/2 || harmful["sixty-percent-crowded"] <= seeds/2 {
-		t.Errorf("of %d seeds, these fail requests: %v. Want few on an idle machine, and most on a crowded one", seeds, harmful)
+}
+
+func TestLongPollsAreNoHang(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(12) {
+		w := scene(t, "deadlock", seed)
+		w.Fault, w.Duration = Fault{Kind: NoFault}, 3*time.Minute
+		w.Clients = []Clients{{Kind: []ClientKind{Fresh, KeptAlive}[seed%2], Count: 6 + 2*int(seed), Every: 5 * time.Second, Wait: 14 * time.Second}}
+		if r := compare(t, w); r.Failovers+r.With.Errors() > 0 {
+			t.Errorf("seed %d:\n%s", seed, r)
+		}
+	}
+}
+
+func TestDiversionIsUndoneIfThePeerCannotCarryTheLoad(t *testing.T) {
+	w := scene(t, "sixty-percent", 1)
+	w.Clients = []Clients{{Kind: Fresh, Count: 170, Every: 5 * time.Second, Compute: 40 * time.Millisecond}}
+	w.Fault, w.Duration = Fault{Kind: Draining, At: 15 * time.Second, Length: Forever}, time.Minute
+	var timeline strings.Builder
+	if r, err := Compare(t.Context(), w, &timeline); err != nil || r.With.Errors() > 0 || !strings.Contains(timeline.String(), "routes to [web-0 web-1]") {
+		t.Errorf("want that the pod returns: %v\n%s%s", err, &timeline, r)
 	}
 }
 

@@ -24,7 +24,8 @@ type Score struct {
 	Waited, LongestWait time.Duration
 	// HangEndedAfter is the time from the start of a real hang until nine of ten clients that it held up were
 	// served again. It is Forever if they never were, and zero if there was no such hang or no such client.
-	HangEndedAfter time.Duration
+	// HangEndedForRestAfter leaves out the requests that the server had begun, which get a minute on purpose.
+	HangEndedAfter, HangEndedForRestAfter time.Duration
 }
 
 // Errors returns how often a client got an error.
@@ -61,7 +62,8 @@ func (s *simulation) finish() (score Score) {
 			score.add(r)
 		}
 	}
-	score.HangEndedAfter = s.hangEndedAfter()
+	score.HangEndedAfter = s.hangEndedAfter(func(r *request) bool { return r.kind == longRequest }) // it is the stall's cause
+	score.HangEndedForRestAfter = s.hangEndedAfter(func(r *request) bool { return r.kind == longRequest || s.wasBegun(r) })
 	return score
 }
 
@@ -81,14 +83,14 @@ func (s *Score) add(r *request) {
 	}
 }
 
-func (s *simulation) hangEndedAfter() time.Duration {
+func (s *simulation) hangEndedAfter(isExempt func(*request) bool) time.Duration {
 	f := s.world.Fault
 	if !f.isStall() || f.Length < longestStall {
 		return 0
 	}
 	var times []time.Duration
 	for _, c := range s.clients {
-		if at, wasHeldUp := c.servedAgainAt(); wasHeldUp {
+		if at, wasHeldUp := c.servedAgainAt(isExempt); wasHeldUp {
 			times = append(times, at)
 		}
 	}
@@ -102,12 +104,11 @@ func (s *simulation) hangEndedAfter() time.Duration {
 	return Forever
 }
 
-// servedAgainAt returns when a client got its first answer after the last of its requests that a stall held
-// up. A long request is the stall's cause, and doesn't count.
-func (c *client) servedAgainAt() (at time.Duration, wasHeldUp bool) {
+// servedAgainAt returns when a client got its first answer after the last of its requests that a stall held up.
+func (c *client) servedAgainAt(isExempt func(*request) bool) (at time.Duration, wasHeldUp bool) {
 	var heldUntil time.Duration
 	for _, r := range c.sent {
-		if r.wasStalled && r.kind != longRequest {
+		if r.wasStalled && !isExempt(r) {
 			heldUntil = max(heldUntil, r.endedAt)
 		}
 	}
@@ -151,13 +152,18 @@ func (s *simulation) countLostBegun() (lost int) {
 	}
 	for _, c := range s.clients {
 		for _, r := range c.sent {
-			isBegun := r.isRead && (r.kind == longRequest || r.kind == usualRequest && r.readAt <= f.At && r.endedAt > f.At)
-			if isBegun && r.outcome == wasReset {
+			if s.wasBegun(r) && r.outcome == wasReset {
 				lost++
 			}
 		}
 	}
 	return lost
+}
+
+// wasBegun reports whether the server began a request before the fault, or the request is its cause.
+func (s *simulation) wasBegun(r *request) bool {
+	at := s.world.Fault.At
+	return r.isRead && (r.kind == longRequest || r.kind == usualRequest && r.readAt <= at && r.endedAt > at)
 }
 
 // countClosedServed returns how many connections of clients Rollcall has closed although no stall kept their

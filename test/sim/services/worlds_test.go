@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// With the present policy, 69 of the first 300 worlds are worse, and 31 better. The limits leave room for three,
+// With the present policy, 66 of the first 300 worlds are worse, and 48 better. The limits leave room for three,
 // because any change of timing turns a few. Tighten them when the policy gets better.
 const (
 	testedWorlds        = 300
-	maxWorse, minBetter = 72, 28
+	maxWorse, minBetter = 69, 45
 )
 
 func TestMain(m *testing.M) {

@@ -28,7 +28,7 @@ type FailoverPolicyApplyConfiguration struct {
 	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
 	// moves no clients. Servers that refuse the probe count as healthy.
 	MinHealthy *intstr.IntOrString `json:"minHealthy,omitempty"`
-	// The highest load, in percent, that the other servers may reach by taking an overloaded server's
+	// How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
 	// clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
 	// which report their capacity.
 	MaxLoad *int32 `json:"maxLoad,omitempty"`

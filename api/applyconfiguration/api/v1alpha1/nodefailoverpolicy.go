@@ -16,8 +16,9 @@ type NodeFailoverPolicyApplyConfiguration struct {
 	// Advise records what it would do. Off does neither. Pods whose own Presence is in mode Automatic
 	// always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
-	// How long the node must be silent before connections are closed. Absent: 4s, or 8s for a frozen node.
-	// For pods with their own Presence, Rollcall waits at least its servers.failover.sever.after.
+	// How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
+	// Presence in mode Automatic get its status.sever.after instead, and at least 8s on a frozen node.
+	// Rollcall always waits for servers.failover.sever.after.
 	SeverAfter *v1.Duration `json:"severAfter,omitempty"`
 }
 

@@ -9,7 +9,7 @@ import (
 // RestartApplyConfiguration represents a declarative configuration of the Restart type for use
 // with apply.
 //
-// Restart is the eviction of a hung pod that Rollcall couldn't take out of service.
+// Restart is the eviction of a hung pod.
 type RestartApplyConfiguration struct {
 	// The pod, in the Presence's namespace.
 	Server *string `json:"server,omitempty"`

@@ -16,8 +16,7 @@ type RestartPolicyApplyConfiguration struct {
 	// next pod only after this one is replaced. Disruption budgets apply. Needs failover.mode=Automatic,
 	// and controller.evictServers=true in the chart.
 	After *v1.Duration `json:"after,omitempty"`
-	// How many pods Rollcall may evict per hour if it can't move their clients: the only pod, or workers
-	// without a Service. Absent: 3.
+	// How many pods Rollcall may evict per hour. Absent: 3. Not for heartbeat servers.
 	MaxPerHour *int32 `json:"maxPerHour,omitempty"`
 }
 

@@ -36,8 +36,10 @@ type SeverOrderApplyConfiguration struct {
 	// How long the server's sockets must show no progress before the severer closes a batch. Absent: the
 	// severer doesn't check.
 	After *v1.Duration `json:"after,omitempty"`
-	// Long-lived connections to close per second if the server is slow but makes progress. Idle
-	// connections come first. Absent: they stay open.
+	// How long a request may go on that the server began before it stalled. Absent: 60s.
+	RunningRequestsAfter *v1.Duration `json:"runningRequestsAfter,omitempty"`
+	// Connections to close per second although the server makes progress. Only those of a hung process
+	// qualify. Absent: they stay open.
 	GentlePerSecond *int32 `json:"gentlePerSecond,omitempty"`
 	// How long connections must wait for a hung process before the severer closes them, although other
 	// processes of the pod work. Absent: they stay open.
@@ -123,6 +125,14 @@ func (b *SeverOrderApplyConfiguration) WithFirstWave(value int32) *SeverOrderApp
 // If called multiple times, the After field is set to the value of the last call.
 func (b *SeverOrderApplyConfiguration) WithAfter(value v1.Duration) *SeverOrderApplyConfiguration {
 	b.After = &value
+	return b
+}
+
+// WithRunningRequestsAfter sets the RunningRequestsAfter field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the RunningRequestsAfter field is set to the value of the last call.
+func (b *SeverOrderApplyConfiguration) WithRunningRequestsAfter(value v1.Duration) *SeverOrderApplyConfiguration {
+	b.RunningRequestsAfter = &value
 	return b
 }
 

@@ -16,10 +16,13 @@ type SeverPolicyApplyConfiguration struct {
 	// Paced closes the connections of a server that hangs. Needs agent.sever.enabled=true in
 	// the chart. Off leaves them open. Absent: Paced.
 	Mode *apiv1alpha1.SeverMode `json:"mode,omitempty"`
-	// How long a server may make no progress before its connections are closed. Absent: 4s, and
-	// up to 15s if the servers have recovered from longer pauses (status.sever). Heartbeat
-	// servers: 0s.
+	// How long a server may answer no client before its connections are closed. A server that runs a request
+	// gets up to 8s more. Absent: 4s, and up to 30s if the servers have recovered from longer stalls
+	// (status.sever). Heartbeat servers: 0s.
 	After *v1.Duration `json:"after,omitempty"`
+	// How long a request may go on that the server began before it stalled. Absent: 60s. Not for heartbeat
+	// servers.
+	RunningRequestsAfter *v1.Duration `json:"runningRequestsAfter,omitempty"`
 	// The most connections to close per second, if below the Failover's rate. Absent: that rate.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
 }
@@ -43,6 +46,14 @@ func (b *SeverPolicyApplyConfiguration) WithMode(value apiv1alpha1.SeverMode) *S
 // If called multiple times, the After field is set to the value of the last call.
 func (b *SeverPolicyApplyConfiguration) WithAfter(value v1.Duration) *SeverPolicyApplyConfiguration {
 	b.After = &value
+	return b
+}
+
+// WithRunningRequestsAfter sets the RunningRequestsAfter field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the RunningRequestsAfter field is set to the value of the last call.
+func (b *SeverPolicyApplyConfiguration) WithRunningRequestsAfter(value v1.Duration) *SeverPolicyApplyConfiguration {
+	b.RunningRequestsAfter = &value
 	return b
 }
 

@@ -264,8 +264,9 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       severAfter:
                         description: |-
-                          How long the node must be silent before connections are closed. Absent: 4s, or 8s for a frozen node.
-                          For pods with their own Presence, Rollcall waits at least its servers.failover.sever.after.
+                          How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
+                          Presence in mode Automatic get its status.sever.after instead, and at least 8s on a frozen node.
+                          Rollcall always waits for servers.failover.sever.after.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -402,7 +403,7 @@ spec:
                           rule: 'type(self) == int ? self >= 1 && self <= 1000 : self.matches(''^([1-9][0-9]?|100)%$'')'
                       maxLoad:
                         description: |-
-                          The highest load, in percent, that the other servers may reach by taking an overloaded server's
+                          How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
                           clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
                           which report their capacity.
                         format: int32
@@ -467,9 +468,8 @@ spec:
                                 && duration(self) >= duration('10s') && duration(self)
                                 <= duration('24h')
                           maxPerHour:
-                            description: |-
-                              How many pods Rollcall may evict per hour if it can't move their clients: the only pod, or workers
-                              without a Service. Absent: 3.
+                            description: 'How many pods Rollcall may evict per hour.
+                              Absent: 3. Not for heartbeat servers.'
                             format: int32
                             maximum: 100
                             minimum: 1
@@ -483,9 +483,9 @@ spec:
                         properties:
                           after:
                             description: |-
-                              How long a server may make no progress before its connections are closed. Absent: 4s, and
-                              up to 15s if the servers have recovered from longer pauses (status.sever). Heartbeat
-                              servers: 0s.
+                              How long a server may answer no client before its connections are closed. A server that runs a request
+                              gets up to 8s more. Absent: 4s, and up to 30s if the servers have recovered from longer stalls
+                              (status.sever). Heartbeat servers: 0s.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -509,6 +509,17 @@ spec:
                             - Paced
                             - false
                             x-kubernetes-preserve-unknown-fields: true
+                          runningRequestsAfter:
+                            description: |-
+                              How long a request may go on that the server began before it stalled. Absent: 60s. Not for heartbeat
+                              servers.
+                            maxLength: 68
+                            type: string
+                            x-kubernetes-validations:
+                            - message: failover.sever.runningRequestsAfter must be
+                                a duration from 0s to 1h, such as 60s
+                              rule: self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$')
+                                && duration(self) <= duration('1h')
                         type: object
                     type: object
                   overload:
@@ -1972,8 +1983,7 @@ spec:
               restarts:
                 description: The evictions of the last hour that count toward servers.failover.restart.maxPerHour.
                 items:
-                  description: Restart is the eviction of a hung pod that Rollcall
-                    couldn't take out of service.
+                  description: Restart is the eviction of a hung pod.
                   properties:
                     evictedAt:
                       description: When Rollcall evicted the pod.

@@ -191,9 +191,8 @@ type EvictPod struct {
 	Server   string    `json:"Server"`
 	UID      types.UID `json:"UID"`
 	Presence ObjectRef `json:"Presence"`
-	// InService is true if Rollcall can't take the pod out of service. The eviction then counts toward
-	// failover.restart.maxPerHour.
-	InService bool `json:"InService,omitempty"`
+	// IsCounted is true if the eviction counts toward failover.restart.maxPerHour.
+	IsCounted bool `json:"InService,omitempty"`
 }
 
 // TestEviction checks with a dry run whether the API server would evict a pod.

@@ -204,7 +204,6 @@ func (c *Cache) Observations(now time.Time, server string, assigned []verdict.Ob
 			QueueDelay:        time.Duration(report.QueueDelayMicros) * time.Microsecond,
 			Detail:            report.Detail,
 			Progress:          report.Progress,
-			LoadPercent:       report.Load,
 		})
 	}
 	return all
@@ -226,7 +225,7 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 	}
 	if report.Connections != nil {
 		k.Connections, k.BusyConnections = *report.Connections, report.BusyConnections
-		k.WaitingConnections = report.WaitingConnections
+		k.WaitingConnections, k.Waits = report.WaitingConnections, report.Waits
 	}
 	return k
 }

@@ -223,15 +223,13 @@ func TestKernelReportMustMatchNodeAndPod(t *testing.T) {
 	}
 }
 
-func TestLoadsOfObserverAndKernelAreEvidence(t *testing.T) {
+func TestLoadAndWaitsOfTheKernelAreEvidence(t *testing.T) {
 	b, c := newTestCache()
 	b.UpdateObservations(c.now, record.WatchUpdate[record.ObservationKey, record.Observation]{Put: map[record.ObservationKey]record.Observation{
-		{Server: "shop/web-0", Observer: "n2"}:                          {Observation: wire.Observation{Result: wire.ProbeOK, Load: 60}},
-		{Server: "shop/web-0", Observer: wire.KernelObserverName("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40}},
+		{Server: "shop/web-0", Observer: wire.KernelObserverName("n1")}: {Observation: wire.Observation{Result: wire.ProbeOK, Incarnation: "u", Load: 40, Connections: new(9), Waits: wire.ClientWaits{Unanswered: 4}}},
 	}})
-	all, k := b.Observations(c.now, "shop/web-0", []verdict.Observer{{Name: "n2"}}, assumeServerNotFailing), b.KernelReport(c.now, "shop/web-0", "n1", "u")
-	if len(all) != 1 || all[0].LoadPercent != 60 || k.CPULoadPercent != 40 {
-		t.Errorf("got %+v and %+v, want loads of 60 and 40", all, k)
+	if k := b.KernelReport(c.now, "shop/web-0", "n1", "u"); k.CPULoadPercent != 40 || k.Waits.Unanswered != 4 {
+		t.Errorf("got %+v, want a load of 40 and 4 unanswered requests", k)
 	}
 }
 

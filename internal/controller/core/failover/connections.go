@@ -225,7 +225,7 @@ func (in StepInput) notSeveringReason() string {
 		return ": Services still route new connections to the server"
 	case in.SevererReport == nil:
 		return ": no severer has acted on its node (Helm value agent.sever.enabled)"
-	case in.Sever.ServerFinishesRequests:
+	case in.Sever.SeveringReason == v1alpha1.ReasonServerProgresses:
 		return ": the server is slow, but finishes their requests"
 	case in.Sever.SevererMessage != "":
 		return ". " + strings.TrimSuffix(in.Sever.SevererMessage, ".")

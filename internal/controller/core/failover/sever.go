@@ -12,7 +12,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -29,10 +29,6 @@ const (
 	// severOrderRenewInterval is how often the controller renews the order to close connections in a
 	// Failover's status. An order that isn't renewed expires after v1alpha1.SeverOrderGood.
 	severOrderRenewInterval = v1alpha1.SeverOrderGood / 3
-	// A slow server that still finishes requests keeps all its connections until it has been out of service
-	// for slowServerGraceFactor times the sever.after setting. Rollcall then closes its long-lived
-	// connections gradually, at a rate that would close all connections within gradualDisconnectDuration.
-	slowServerGraceFactor, gradualDisconnectDuration = 3, 10 * time.Second
 )
 
 // SeverInput holds the inputs for deciding whether the severer on a server's node may close the server's
@@ -53,14 +49,16 @@ type SeverInput struct {
 	// stop.
 	PodOutOfService bool
 	// SeverAfter is how long the server may be stalled before its connections are closed. StalledSince is
-	// when the server stopped answering probes, or zero while it answers.
+	// when the server stopped answering, or zero while it answers.
 	SeverAfter   time.Duration
 	StalledSince time.Time
 	// MetricsShowStall is true if the server's own metrics show that it finishes no work. The metrics take
 	// precedence over activity on the server's sockets.
 	MetricsShowStall bool
-	// ServerFinishesRequests is true if the severer sees the server finish requests.
-	ServerFinishesRequests bool
+	// HasHungProcess is true if connections wait for one process of the pod, while others work.
+	HasHungProcess bool
+	// SeveringReason is the reason of the severer's condition, or empty.
+	SeveringReason string
 	// SevererMessage is the severer's explanation of why it closes no connections, or empty.
 	SevererMessage string
 	// NodeFailed is true if the server's node has failed. No order to close connections is given then,
@@ -70,10 +68,12 @@ type SeverInput struct {
 	PodRestartEnabled bool
 }
 
-// ServerFinishesRequests reports whether the severer sees the server of a Failover finish requests.
-func ServerFinishesRequests(fo *v1alpha1.Failover) bool {
-	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering)
-	return c != nil && c.Reason == v1alpha1.ReasonServerProgresses
+// SeveringReason returns the reason of a Failover's condition Severing, or "".
+func SeveringReason(fo *v1alpha1.Failover) string {
+	if c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionSevering); c != nil {
+		return c.Reason
+	}
+	return ""
 }
 
 // SevererMessage returns the severer's explanation of why it closes no connections for a Failover, or "".
@@ -84,26 +84,22 @@ func SevererMessage(fo *v1alpha1.Failover) string {
 	return ""
 }
 
-// slowServerGracePeriod returns how long a slow server that still responds keeps all its connections.
-func (s SeverInput) slowServerGracePeriod() time.Duration {
-	return slowServerGraceFactor * max(s.SeverAfter, time.Second)
-}
-
-// closeAllConnectionsAt returns the earliest time at which the severer may close all connections of the
-// server, and how long the server's sockets must have shown no progress by then. A server that still answers
-// probes, late or with errors, gets more time. It isn't exempt, because its request handlers may be stuck.
-func (s Step) closeAllConnectionsAt(in StepInput) (at time.Time, noProgressFor time.Duration) {
-	if in.Sever.StalledSince.IsZero() {
-		return s.Progress.StartedAt.Add(in.Sever.slowServerGracePeriod()), in.Sever.slowServerGracePeriod()
-	}
-	return in.Sever.StalledSince.Add(in.Sever.SeverAfter + verdict.PauseMeasurementError), in.Sever.SeverAfter
+// timeUntilClosing returns how long a stalled server still has to recover.
+func (in StepInput) timeUntilClosing() time.Duration {
+	return in.Sever.StalledSince.Add(in.Sever.SeverAfter + policy.MeasurementError).Sub(in.Now)
 }
 
 // keepsConnectionsOpen reports whether Rollcall leaves connections open on purpose, so that the Failover must
-// not time out. If a slow server is to be restarted, the usual timeout applies.
+// not time out. If a server that answers is to be restarted, the usual timeout applies.
 func (s Step) keepsConnectionsOpen(in StepInput) bool {
-	severAt, _ := s.closeAllConnectionsAt(in)
-	return s.Status.Sever != nil && (in.Now.Before(severAt) || in.Sever.ServerFinishesRequests && !in.Sever.PodRestartEnabled)
+	switch reason := in.Sever.SeveringReason; {
+	case s.Status.Sever == nil:
+		return false
+	case reason == v1alpha1.ReasonServerProgresses, reason == v1alpha1.ReasonWaiting && in.Sever.StalledSince.IsZero():
+		return !in.Sever.PodRestartEnabled
+	default:
+		return reason == v1alpha1.ReasonWaiting || reason == v1alpha1.ReasonRequestsRunning || in.timeUntilClosing() > 0
+	}
 }
 
 // updateSeverOrder gives the severer an order while all of this is true:
@@ -151,24 +147,24 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 }
 
 // limitSeverOrder restricts the order to close the connections of a pod behind a Service, because closing a
-// connection aborts its requests. The severer may close all connections only after closeAllConnectionsAt, and
-// only if the pod's sockets show no progress. If the pod is merely slow, its long-lived connections are
-// closed at a low rate.
+// connection aborts its requests. The severer only watches until the pod has stalled for SeverAfter. Then it
+// chooses the connections itself: see policy.Meter.FateOf.
 func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha1.SeverOrder) Step {
-	severAt, noProgressFor := s.closeAllConnectionsAt(in)
 	if !in.Sever.MetricsShowStall {
-		order.After, order.StuckAfter = &metav1.Duration{Duration: noProgressFor}, &metav1.Duration{Duration: in.Sever.stuckAfter()}
+		order.After, order.StuckAfter = &metav1.Duration{Duration: in.Sever.SeverAfter}, &metav1.Duration{Duration: in.Sever.stuckAfter()}
 	}
-	if !in.Now.Before(s.Progress.StartedAt.Add(in.Sever.slowServerGracePeriod())) {
-		order.GentlePerSecond = min(order.ClientsPerSecond, int32(max(1, float64(s.Progress.ClientsToMove)/gradualDisconnectDuration.Seconds())))
+	if in.Sever.HasHungProcess {
+		order.GentlePerSecond = order.ClientsPerSecond
 	}
-	message := movingMessage
-	if wait := severAt.Sub(in.Now); wait > 0 {
-		order.ClientsPerSecond, order.FirstWave, s.RequeueAfter = 0, 0, min(s.RequeueAfter, wait)
-		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it makes no progress for %v.", noProgressFor)
+	message, wait := movingMessage, in.timeUntilClosing()
+	if wait > 0 {
+		s.RequeueAfter = min(s.RequeueAfter, wait)
 	}
-	if in.Sever.ServerFinishesRequests {
-		message = fmt.Sprintf("The server is out of service, but finishes requests. Rollcall moves its long-lived connections if it stays slow for %v.", in.Sever.slowServerGracePeriod())
+	if wait > 0 || in.Sever.StalledSince.IsZero() {
+		order.ClientsPerSecond, order.FirstWave = 0, 0
+	}
+	if order.ClientsPerSecond == 0 || in.Sever.SeveringReason == v1alpha1.ReasonServerProgresses {
+		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it makes no progress for %v.", in.Sever.SeverAfter)
 	}
 	s.setState(fo, in, v1alpha1.ReasonMoving, message)
 	return s.setSeverOrder(in, order)
@@ -180,6 +176,7 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 func (s Step) setSeverOrder(in StepInput, order v1alpha1.SeverOrder) Step {
 	order.Installation, order.Node, order.PodUID = in.Sever.InstallationNamespace, in.Sever.Node, in.Sever.PodUID
 	order.Port, order.OtherPorts, order.Divert = in.Sever.Port, in.Sever.OtherPorts, in.Sever.DivertMode
+	order.RunningRequestsAfter = in.Sever.Policy.RunningRequestsAfter
 	if last := s.Status.Sever; last != nil && in.Now.Sub(last.RenewedAt.Time) < severOrderRenewInterval && !last.RenewedAt.After(in.Now) {
 		order.RenewedAt = last.RenewedAt
 	} else {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
-	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // stalledServiceFailover returns a Failover of a service with 100 connections, which has been out of service for
@@ -28,11 +28,11 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 	}{
 		{"after 3 s, the severer only watches", 0, nil, 0, 0, 0, true},
 		{"after 4 s, too", time.Second, nil, 0, 0, 0, true},
-		{"a moment later, it closes all connections", time.Second + verdict.PauseMeasurementError, nil, 400, 20, 0, true},
+		{"a moment later, it closes all connections", time.Second + policy.MeasurementError, nil, 400, 20, 0, true},
 		{"with after 0s, it does so at once", 0, func(s *SeverInput) { s.SeverAfter = 0 }, 400, 20, 0, true},
 		{"a learned time counts", 5 * time.Second, func(s *SeverInput) { s.SeverAfter = 10 * time.Second }, 0, 0, 0, true},
-		{"a server that answers late keeps all connections at first", 10 * time.Second, func(s *SeverInput) { s.StalledSince = time.Time{} }, 0, 0, 0, true},
-		{"then it loses a tenth of them per second, or all if its kernel shows no progress", 11 * time.Second, func(s *SeverInput) { s.StalledSince = time.Time{} }, 400, 20, 10, true},
+		{"a server that answers late keeps all connections", 50 * time.Second, func(s *SeverInput) { s.StalledSince = time.Time{} }, 0, 0, 0, true},
+		{"except those of a hung process", 0, func(s *SeverInput) { s.StalledSince, s.HasHungProcess = time.Time{}, true }, 0, 0, 400, true},
 		{"the kernel can't overrule the server's metrics", 2 * time.Second, func(s *SeverInput) { s.MetricsShowStall = true }, 400, 20, 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -48,20 +48,12 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 	}
 }
 
-func TestAServerThatAnswersProbesMustShowNoProgressForLonger(t *testing.T) {
-	fo, m, f := stalledServiceFailover()
-	f.Sever.StalledSince = time.Time{}
-	if o := NextStep(fo, m, f).Status.Sever; o == nil || o.After.Duration != 12*time.Second {
-		t.Errorf("got %+v, want an order that asks for 12s without progress", o)
-	}
-}
-
 func TestTheOrderToCloseIsWrittenWhenTheWaitEnds(t *testing.T) {
 	fo, m, f := stalledServiceFailover()
 	f.Now = f.Now.Add(time.Second)
 	waiting := NextStep(fo, m, f)
-	if waiting.RequeueAfter != verdict.PauseMeasurementError {
-		t.Fatalf("the next step is after %v, want %v", waiting.RequeueAfter, verdict.PauseMeasurementError)
+	if waiting.RequeueAfter != policy.MeasurementError {
+		t.Fatalf("the next step is after %v, want %v", waiting.RequeueAfter, policy.MeasurementError)
 	}
 	fo.Status, f.Now = waiting.Status, f.Now.Add(waiting.RequeueAfter)
 	if _, urgent := compareStatus(waiting.Status, NextStep(fo, waiting.Progress, f).Status); !urgent {
@@ -76,8 +68,9 @@ func TestAFailoverDoesNotTimeOutWhileConnectionsAreSpared(t *testing.T) {
 		outcome string
 	}{
 		{"a long wait for a stalled server", func(s *SeverInput) { s.SeverAfter = 5 * time.Minute }, v1alpha1.ReasonMoving},
-		{"a server that the severer sees finish requests", func(s *SeverInput) { s.ServerFinishesRequests = true }, v1alpha1.ReasonMoving},
-		{"a slow server that is to be restarted", func(s *SeverInput) { s.ServerFinishesRequests, s.PodRestartEnabled = true, true }, v1alpha1.ReasonTimedOut},
+		{"a server that the severer sees finish requests", func(s *SeverInput) { s.SeveringReason = v1alpha1.ReasonServerProgresses }, v1alpha1.ReasonMoving},
+		{"requests that the server has begun", func(s *SeverInput) { s.SeveringReason = v1alpha1.ReasonRequestsRunning }, v1alpha1.ReasonMoving},
+		{"a slow server that is to be restarted", func(s *SeverInput) { s.SeveringReason, s.PodRestartEnabled = v1alpha1.ReasonServerProgresses, true }, v1alpha1.ReasonTimedOut},
 		{"a hung server whose connections can't be closed", func(*SeverInput) {}, v1alpha1.ReasonTimedOut},
 	} {
 		fo, m, f := stalledServiceFailover()

@@ -13,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -95,7 +96,7 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 		return false
 	}
 	if last := status.Sweep; last == nil || s.Now.Sub(last.RenewedAt.Time) >= sweepInterval || !slices.Equal(last.Addresses, addresses) {
-		silence := min(s.Now.Sub(s.Outage.Since), max(after, verdict.DefaultExpectedPause))
+		silence := min(s.Now.Sub(s.Outage.Since), max(after, policy.DefaultPatience))
 		status.Sweep = &v1alpha1.SweepOrder{
 			Round: m.Round, Addresses: addresses, Except: except, Services: s.ReroutedClusterIPs[:min(len(s.ReroutedClusterIPs), maxSweepAddresses)],
 			Frozen:    s.Outage.Cause == verdict.OutageFrozen,

@@ -21,6 +21,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -48,14 +49,14 @@ type Judge struct {
 	cfg       Config
 	startedAt time.Time
 
-	inventory            *cluster.Inventory
-	observers            observerAssigner
-	nodeJudgement        verdict.Judgement
-	serverJudgements     map[types.NamespacedName]verdict.Judgement // serverJudgements, answerTimeBaselines, planHistories and expectedServerPauses are keyed by Presence
-	answerTimeBaselines  map[types.NamespacedName]verdict.AnswerTimeBaseline
-	planHistories        map[types.NamespacedName]plan.DecisionHistory
-	expectedServerPauses map[types.NamespacedName]verdict.ExpectedPause
-	lastResult           *Result
+	inventory           *cluster.Inventory
+	observers           observerAssigner
+	nodeJudgement       verdict.Judgement
+	serverJudgements    map[types.NamespacedName]verdict.Judgement // serverJudgements, answerTimeBaselines, planHistories and patiences are keyed by Presence
+	answerTimeBaselines map[types.NamespacedName]verdict.AnswerTimeBaseline
+	planHistories       map[types.NamespacedName]plan.DecisionHistory
+	patiences           map[types.NamespacedName]policy.Patience
+	lastResult          *Result
 
 	startedPods               map[types.UID]bool   // pods that were ready or had a record in etcd at least once
 	lastAliveAt               map[string]time.Time // when each server was last Alive
@@ -79,7 +80,7 @@ func New(cfg Config, now time.Time) *Judge {
 		serverJudgements:          map[types.NamespacedName]verdict.Judgement{},
 		planHistories:             map[types.NamespacedName]plan.DecisionHistory{},
 		answerTimeBaselines:       map[types.NamespacedName]verdict.AnswerTimeBaseline{},
-		expectedServerPauses:      map[types.NamespacedName]verdict.ExpectedPause{},
+		patiences:                 map[types.NamespacedName]policy.Patience{},
 		startedPods:               map[types.UID]bool{},
 		lastAliveAt:               map[string]time.Time{},
 		restartCountWhenLastAlive: map[string]int32{},
@@ -235,7 +236,7 @@ func (j *Judge) pruneDeleted(r *Result) {
 			delete(j.serverJudgements, key)
 			delete(j.answerTimeBaselines, key)
 			delete(j.planHistories, key)
-			delete(j.expectedServerPauses, key)
+			delete(j.patiences, key)
 			delete(j.shortcuts.nodeSelections, key)
 		}
 	}

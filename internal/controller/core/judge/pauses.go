@@ -5,6 +5,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // stalledServer is an Overloaded server that answers no probes.
@@ -37,20 +38,20 @@ func (j *Judge) otherServerStallTimes(node string, own *v1alpha1.Presence) (all 
 	return all
 }
 
-// updateExpectedServerPause updates the estimate of how long the servers of a Presence can stall and still
+// learnPatience updates the estimate of how long the servers of a Presence can stall and still
 // recover on their own. before holds the verdicts from the previous call of Evaluate. The estimate of
 // previous controllers is read from the status of the Presence.
-func (j *Judge) updateExpectedServerPause(now time.Time, group *MemberGroup, before map[string]verdict.Verdict) {
+func (j *Judge) learnPatience(now time.Time, group *MemberGroup, before map[string]verdict.Verdict) {
 	spec := group.Presence.Spec.Servers
-	if spec.Probe.Heartbeats() || spec.Failover.Sever.After != nil {
-		delete(j.expectedServerPauses, group.Key())
+	if spec.Probe.Heartbeats() {
+		delete(j.patiences, group.Key())
 		return
 	}
-	var stored verdict.ExpectedPause
+	var stored policy.Patience
 	if s := group.Presence.Status.Sever; s != nil && s.LearnedAt != nil {
-		stored = verdict.ExpectedPause{Length: s.After.Duration, LastObservedAt: s.LearnedAt.Time}
+		stored = policy.Patience{Length: s.After.Duration, LearnedAt: s.LearnedAt.Time}
 	}
-	expected := j.expectedServerPauses[group.Key()].Merge(now, stored)
+	expected := j.patiences[group.Key()].Merge(now, stored)
 	for _, pod := range group.Pods {
 		previous, current := before[pod.Name], group.Judgement.Verdicts[pod.Name]
 		restarts, known := j.restartCountWhenLastAlive[pod.Name]
@@ -59,7 +60,7 @@ func (j *Judge) updateExpectedServerPause(now time.Time, group *MemberGroup, bef
 			expected = expected.Learn(now, previous.LongestPause)
 		}
 	}
-	j.expectedServerPauses[group.Key()], group.ExpectedServerPause = expected, expected
+	j.patiences[group.Key()], group.Patience = expected, expected
 }
 
 // SeverAfter returns how long a server may make no progress before its connections are closed.
@@ -70,5 +71,5 @@ func (g *MemberGroup) SeverAfter(v verdict.Verdict) time.Duration {
 	case spec.Probe.Heartbeats(): // no delay is needed, because closing a heartbeat connection aborts no requests
 		return 0
 	}
-	return g.ExpectedServerPause.StallTimeout(v)
+	return g.Patience.CloseAfter(v.StallCausedByNode)
 }

@@ -91,7 +91,10 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity, BusyConnections: e.Kernel.BusyConnections,
 		Verdict: v, ExemptFromFailover: e.Starting || e.Terminating && !v.State.IsFailed() || e.ExemptFromFailover, BeingReplaced: e.Starting || e.Terminating && !e.HasLongTerminationGrace,
 		ServiceLacksAcceptingLabel: e.IsApplicationServer && !group.Diversion.CanDivertFrom(p),
-		QueueDelay:                 queueDelay(s), AnswerTime: medianAnswerTime(e.Observations), Load: loadPercent(&e),
+		QueueDelay:                 queueDelay(s), AnswerTime: medianAnswerTime(e.Observations),
+	}
+	if k := &e.Kernel; k.ObserverOnline {
+		server.Load, server.WaitingClients, server.AreWaitsMeasured = k.CPULoadPercent, k.WaitingConnections, k.MeasuresWaits()
 	}
 	server.Verdict.FailureProven = v.FailureProven && !group.Hangs[p.Name].holdsClients() // package plan acts only on proven failures
 	server.Terminating, server.WhyNotReplaced = p.Terminating, whyNotReplaced(p)
@@ -182,7 +185,7 @@ func toActiveFailover(r *Result, fo *v1alpha1.Failover, firstSeenAt time.Time) p
 	a := plan.ActiveFailover{
 		Name: fo.Name, Server: fo.Namespace + "/" + fo.Spec.Server,
 		Reason: string(fo.Spec.Reason), StartedAt: firstSeenAt,
-		PendingClients: int(fo.Status.Pending),
+		PendingClients: int(fo.Status.Pending), HasOnlyBegunRequests: failover.SeveringReason(fo) == v1alpha1.ReasonRequestsRunning,
 	}
 	switch failover.ProcessingReason(fo) {
 	case "":

@@ -30,6 +30,7 @@ func (j *Judge) markProbeLimits(now time.Time, group *MemberGroup, all []verdict
 	for i := range all {
 		all[i].IsKernelOnly, all[i].ProbeInterval, all[i].UsesReadinessProbe = spec.Probe.Kernel != nil, probeInterval(spec), usesReadinessProbe
 		all[i].MayWorkWithoutClients = hasOwnGauges && (spec.Probe.OnlyProgress() || spec.Failover.Restart != nil)
+		all[i].HasProgressProbe = spec.Probe.Progress != nil
 		all[i].IsDatabase = spec.Probe.TCP != nil && spec.Probe.TCP.Preset != ""
 		all[i].ProbesOtherPort = spec.ProbePort() != spec.Port || spec.Probe.OnlyProgress()
 		all[i].LacksProbe = lacksProbe && !all[i].Starting

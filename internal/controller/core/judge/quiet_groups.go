@@ -14,6 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -111,8 +112,8 @@ func (j *Judge) rememberIfQuiet(r *Result, group *MemberGroup, failovers []*v1al
 	group.isQuiet, group.hasReadinessGates = true, group.HasReadinessGates()
 	group.hasPenalties = slices.ContainsFunc(group.Members, func(name string) bool { return group.Judgement.Verdicts[name].FlapPenalty > 0 })
 	until := timing.Earliest(group.Judgement.RecheckAt, group.PlanDecision.NextDecisionAt)
-	if learnedAt := group.ExpectedServerPause.LastObservedAt; !learnedAt.IsZero() {
-		until = timing.Earliest(until, learnedAt.Add(verdict.LearnedPauseTTL))
+	if learnedAt := group.Patience.LearnedAt; !learnedAt.IsZero() {
+		until = timing.Earliest(until, learnedAt.Add(policy.PatienceTTL))
 	}
 	j.shortcuts.quietGroups[group.Key()] = quietGroup{group, failovers, until}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -73,9 +74,9 @@ type MemberGroup struct {
 	Policy             verdict.ServerPolicy
 	AnswerTimeBaseline verdict.AnswerTimeBaseline
 	PlanDecision       plan.Decision
-	// ExpectedServerPause is the learned estimate of how long these servers can stall and still recover on
+	// Patience is the learned estimate of how long these servers can stall and still recover on
 	// their own.
-	ExpectedServerPause verdict.ExpectedPause
+	Patience policy.Patience
 	// ServersDoneWithFailback are the recovered servers that no longer wait for clients to be moved back,
 	// because the move has happened or the time for it has passed.
 	ServersDoneWithFailback []string

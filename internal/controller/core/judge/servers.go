@@ -37,6 +37,7 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 	policy := verdict.ServerPolicy{
 		MaxAnswerTime:      spec.Overload.AnswerTime.Duration,
 		RecoveryPeriod:     spec.Overload.Recovery.Duration,
+		Patience:           j.patiences[group.Key()],
 		ObserversPerServer: int(spec.Overload.Observers),
 		MinHealthy:         func(total int) int { return scaleIntOrPercent(spec.Failover.MinHealthy, total, true) },
 	}
@@ -50,7 +51,7 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		group.Evidence[e.Name] = e
 	}
 	r.recordStalledServers(group)
-	j.updateExpectedServerPause(w.Now, group, last.Verdicts)
+	j.learnPatience(w.Now, group, last.Verdicts)
 	for name, v := range group.Judgement.Verdicts {
 		if v.State == verdict.Alive {
 			j.lastAliveAt[name], j.restartCountWhenLastAlive[name] = w.Now, r.pods[name].Restarts
@@ -98,8 +99,8 @@ func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, 
 	}
 	e := verdict.ServerEvidence{
 		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.RegisteredAt, Zone: zone, Node: node,
-		IsApplicationServer: service,
-		Starting:            !j.hasPodStarted(p, server), Terminating: p.Terminating, HasLongTerminationGrace: p.HasLongGracePeriod, ExemptFromFailover: p.HasPausedAnnotation,
+		IsApplicationServer: service, IsUnready: !p.Ready,
+		Starting: !j.hasPodStarted(p, server), Terminating: p.Terminating, HasLongTerminationGrace: p.HasLongGracePeriod, ExemptFromFailover: p.HasPausedAnnotation,
 		AssignedObservers: assigned, Observations: j.markUnreliableFallbacks(cache.Observations(r.Controller.Now, p.Name, assigned, j.isServerFailing), in.IsLeader),
 		Lease: server.LeaseState(), NodeState: r.NodeJudgement.Verdicts[node].StateForClients(), NodeFailed: j.hasNodeFailed(r, node),
 		TimedOutClients: server.ClientsLeftOnTimeout, DisconnectedClients: server.ClientsLeftOnDisconnect, SessionsWhenLastHealthy: server.ClientsWhenLastHealthy.ClientCount,

@@ -45,14 +45,14 @@ func (w *testCluster) updateNodesPresence(change func(*v1alpha1.Presence)) {
 
 func TestADeadNodeLosesItsEndpointsThenItsConnectionsAndGetsTheEndpointsBack(t *testing.T) {
 	w := newShopCluster(t, v1alpha1.ModeAutomatic)
-	w.createPod("shop", "job", 0, failingNode) // no Service selects this pod
+	w.createPod("shop", "job", 0, failingNode) // no Service selects this pod, so its clients have nowhere else to go
 	w.powerOff()
 	w.runFor(5 * tickInterval)
 	w.wantOutOfService("web/web-2")
-	w.runFor(2500 * time.Millisecond) // in a real cluster, the failure is proven after 1.5 s at the earliest
+	w.runFor(8500 * time.Millisecond) // in a real cluster, the failure is proven after 1.5 s at the earliest
 	w.wantSwept()
 	w.runFor(10 * tickInterval)
-	w.wantSwept("job-0", "web-2")
+	w.wantSwept("web-2")
 	w.runFor(5 * second)
 	fo := w.wantStates("Moved", "removed 1 endpoint of 2 pods from Services, and closed 10 connections")
 	if want := []v1alpha1.NodeSevered{{Node: "node-0", Connections: 7, Flows: 2}, {Node: "node-1", Connections: 3}}; !slices.Equal(fo.Status.Node.Severed, want) || fo.Status.Node.Sweep != nil {
@@ -325,9 +325,9 @@ func TestNodesThatStillAnswerSomething(t *testing.T) {
 		outAfter, sweptAfter time.Duration
 		cause                string
 	}{
-		"cut off, and its kubelet works": {fail: func(w *testCluster) { w.powerOff(); w.kubeletRenews = true }, outAfter: second, sweptAfter: 5 * second, cause: "dead"},
+		"cut off, and its kubelet works": {fail: func(w *testCluster) { w.powerOff(); w.kubeletRenews = true }, outAfter: second, sweptAfter: 11 * second, cause: "dead"},
 		"frozen":                         {fail: freeze, outAfter: 15 * second, sweptAfter: 15 * second, cause: "frozen"},
-		"frozen, with a watched pod":     {hasPresence: true, fail: freeze, outAfter: second, sweptAfter: 9 * second, cause: "frozen"},
+		"frozen, with a watched pod":     {hasPresence: true, fail: freeze, outAfter: second, sweptAfter: 11 * second, cause: "frozen"},
 		"only Rollcall's pods fail":      {fail: func(w *testCluster) { freeze(w); w.kubeletRenews = true }},
 		"its severer still works":        {fail: func(w *testCluster) { freeze(w); w.setSession(wire.KernelObserverName(failingNode), true) }},
 		"its severer has stopped long before": {fail: func(w *testCluster) {

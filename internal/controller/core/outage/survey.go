@@ -17,6 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // failedNodeSurvey describes the pods of a failed node, and whether their Services can route the clients to
@@ -75,7 +76,12 @@ func (rec *Reconciler) surveyNode(in Input, node string, services serviceIndex) 
 		survey.addService(in, service, chosen, routed)
 	}
 	for _, uid := range slices.Sorted(maps.Keys(chosen)) {
-		survey.addPod(in, chosen[uid], routed[uid], all.reusedIPs)
+		entry, routing := chosen[uid], routed[uid]
+		// Without a Service, the clients of a pod have nowhere else to go. A deleted pod has left its Services.
+		if !entry.deleted && !entry.hasAutomaticFailover() && len(services.of(in, entry.pod)) == 0 {
+			routing.someServiceCannotReroute = true
+		}
+		survey.addPod(in, entry, routing, all.reusedIPs)
 	}
 	slices.Sort(survey.ServicesUnableToReroute)
 	slices.Sort(survey.ExemptClusterIPs)
@@ -151,7 +157,7 @@ func (p *failedPod) isRoutedByPodReadiness() bool {
 // node.
 func failoverModeOf(in Input, entry *failedPod, presence *v1alpha1.Presence) v1alpha1.FailoverMode {
 	if p := entry.presence; p != nil {
-		if policy := p.Spec.Servers.Failover; isPaused(p) || policy.Mode == v1alpha1.ModeOff || policy.Divert == v1alpha1.DivertNone {
+		if spec := p.Spec.Servers.Failover; isPaused(p) || spec.Mode == v1alpha1.ModeOff || spec.Divert == v1alpha1.DivertNone {
 			return v1alpha1.ModeOff
 		}
 	}
@@ -231,7 +237,7 @@ func (n *failedNodeSurvey) addEndpoint(in Input, slice *discoveryv1.EndpointSlic
 }
 
 func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting, reused map[string]bool) {
-	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(entry), NoClientCanMove: routed.someServiceCannotReroute && !routed.someServiceCanReroute, SomeClientsCannotMove: routed.someServiceCannotReroute}
+	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(in, entry), NoClientCanMove: routed.someServiceCannotReroute && !routed.someServiceCanReroute, SomeClientsCannotMove: routed.someServiceCannotReroute}
 	if pod := cluster.PodOf(entry.pod); !in.HasEndpointSliceAdmission && !entry.deleted && pod.Ready && pod.AcceptingLabelValue != "false" {
 		p.NoClientCanMove = true // the controller doesn't watch EndpointSlices, so assume that Services still route to a ready pod
 		n.ServicesUnableToReroute = append(n.ServicesUnableToReroute, "pod "+pod.Name)
@@ -243,8 +249,15 @@ func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting,
 }
 
 // severAfter returns how long the node must be silent before the connections of a pod are closed.
-func (n *failedNodeSurvey) severAfter(entry *failedPod) time.Duration {
-	after := verdict.ExpectedPause{}.StallTimeout(verdict.Verdict{StallCausedByNode: n.Outage.Cause == verdict.OutageFrozen})
+func (n *failedNodeSurvey) severAfter(in Input, entry *failedPod) time.Duration {
+	after := policy.UnwatchedPatience
+	if entry.hasAutomaticFailover() {
+		var patience policy.Patience
+		if group := in.Result.Group(entry.presence.Namespace, entry.presence.Name); group != nil {
+			patience = group.Patience
+		}
+		after = patience.CloseAfter(n.Outage.Cause == verdict.OutageFrozen)
+	}
 	if set := n.presence.Spec.Nodes.Failover.SeverAfter; set != nil {
 		after = set.Duration
 	}

@@ -96,7 +96,7 @@ func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
 		return nil
 	}
 	s := &v1alpha1.SeverStatus{After: metav1.Duration{Duration: group.SeverAfter(verdict.Verdict{})}}
-	if at := group.ExpectedServerPause.LastObservedAt; !at.IsZero() {
+	if at := group.Patience.LearnedAt; !at.IsZero() && group.Presence.Spec.Servers.Failover.Sever.After == nil {
 		s.LearnedAt = new(cluster.APITime(at))
 	}
 	return s

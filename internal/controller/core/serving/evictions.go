@@ -134,7 +134,7 @@ func (ev *Evictions) HandleResult(now time.Time, request effect.EvictPod, r effe
 		return nil
 	}
 	h.lastEvictedPod, h.refusal = request.UID, ""
-	if request.InService {
+	if request.IsCounted {
 		_, name, _ := strings.Cut(request.Server, "/")
 		h.restarts = mergeRestarts(now, h.restarts, []v1alpha1.Restart{{Server: name, EvictedAt: cluster.APITime(now)}})
 	}

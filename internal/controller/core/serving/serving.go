@@ -104,8 +104,8 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect) {
 			}
 		}
 		if pod, ok := r.Pod(group.PlanDecision.ServerToRestart); ok {
-			if inService := group.PlanDecision.InServiceRestart.Server == pod.Name; inService || in.canEvict(group.Diversion, pod, drained[pod.Name]) {
-				effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence), InService: inService})
+			if group.PlanDecision.InServiceRestart.Server == pod.Name || in.canEvict(group.Diversion, pod, drained[pod.Name]) {
+				effects = append(effects, effect.EvictPod{Server: pod.Name, UID: pod.UID, Presence: effect.RefOf("Presence", group.Presence), IsCounted: group.Evidence[pod.Name].IsApplicationServer})
 			}
 		}
 	}

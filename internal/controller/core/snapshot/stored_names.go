@@ -92,12 +92,12 @@ var storedNames = map[string]map[string]string{
 	"judge.Hang":               {"Cause": "HangCause", "IsPeerShared": "PeerShared", "IsUndecided": "Undecided"},
 	"judge.Judge": {
 		"startedAt": "started", "inventory": "roster", "nodeJudgement": "nodes", "serverJudgements": "servers", "answerTimeBaselines": "usual",
-		"planHistories": "memory", "expectedServerPauses": "pauses", "lastResult": "last", "startedPods": "begun", "lastAliveAt": "alive",
+		"planHistories": "memory", "patiences": "pauses", "lastResult": "last", "startedPods": "begun", "lastAliveAt": "alive",
 		"restartCountWhenLastAlive": "runs", "storeUnavailable": "away", "storeRecoveredAt": "back", "podsWithHiddenSockets": "hiddenSockets",
 	},
 	"judge.MemberGroup": {
 		"PresenceSelection": "Selection", "ControllerState": "World", "AnswerTimeBaseline": "Calibration", "PlanDecision": "Decision",
-		"ExpectedServerPause": "ExpectedPause", "ServersDoneWithFailback": "Paid", "planPolicy": "plans", "PlanServerStates": "Fleet",
+		"Patience": "ExpectedPause", "ServersDoneWithFailback": "Paid", "planPolicy": "plans", "PlanServerStates": "Fleet",
 		"ActiveFailovers": "Active", "RecentRestarts": "Restarts", "StuckBlockedReason": "StuckBlocked", "Hangs": "HangCauses",
 		"ImpairedSeverers": "UnableSeverers", "ClientCounts": "Counts", "AdvisedHeartbeatIntervals": "Advised", "isQuiet": "quiet",
 		"hasReadinessGates": "gated", "hasPenalties": "penalized",
@@ -145,9 +145,7 @@ var storedNames = map[string]map[string]string{
 	"plan.DecisionHistory": {
 		"LoadUnevenSince": "Uneven", "LoadEvenSince": "Even", "LastRebalanceAt": "Rebalanced", "RebalanceAttempts": "Attempts",
 		"LastImbalance": "Over", "LastFailbackAt": "Returning", "UnevenAfterFailure": "Shaken", "ReturnedToServiceAt": "Came",
-		"LoadWhenFailoverBlocked": "Busy",
 	},
-	"plan.FleetLoad":        {"ServerCount": "Servers", "LoadPercentSum": "Total"},
 	"plan.InServiceRestart": {"Server": "InService", "DueAt": "Due"},
 	"plan.MovePace":         {"PauseReason": "Held", "NextAdjustAt": "Next", "DesiredRate": "Want", "AdjustedAt": "At", "ReceiverWasSlow": "Slow"},
 	"plan.Policy": {
@@ -177,15 +175,14 @@ var storedNames = map[string]map[string]string{
 		"StartedAt": "Started", "WarmedUp": "Warm", "StoreUnavailableFor": "StoreAway", "StoreRecoveredAt": "StoreBack",
 		"FailoverPaused": "Paused", "GossipOnHostNetwork": "Apart",
 	},
-	"verdict.ExpectedPause": {"LastObservedAt": "LearnedAt"},
-	"verdict.Judgement":     {"ServersLackingObservers": "FewObservers", "RecheckAt": "Next"},
+	"verdict.Judgement": {"ServersLackingObservers": "FewObservers", "RecheckAt": "Next"},
 	"verdict.KernelObservation": {
 		"Result": "Band", "FirstSeenAt": "Seen", "ObserverStartedAt": "Booted", "ObserverHealthy": "Healthy", "ObserverOnline": "Online",
 		"PressureKind": "Strain", "PressureDetail": "StrainDetail", "CannotCloseConnections": "CannotClose", "CPULoadPercent": "Load",
 	},
 	"verdict.Observation": {
 		"Result": "Band", "FirstSeenAt": "Seen", "ObserverStartedAt": "Booted", "ServerHasAnswered": "Answered", "ObserverHealthy": "Healthy",
-		"ObserverOnline": "Online", "AnswerTime": "Answer", "LoadPercent": "Load",
+		"ObserverOnline": "Online", "AnswerTime": "Answer",
 	},
 	"verdict.ObserverPool":      {"candidates": "voters", "zoneCount": "zones"},
 	"verdict.Outage":            {"AnsweredSinceProof": "Answered"},
@@ -202,4 +199,4 @@ var storedNames = map[string]map[string]string{
 
 // RemovedFields has the stored names of the fields that only older recordings contain, by their type. Read skips
 // them, so they must not hold a reference that another field shares.
-var RemovedFields = map[string][]string{}
+var RemovedFields = map[string][]string{"plan.DecisionHistory": {"Busy"}, "verdict.Observation": {"Load"}}

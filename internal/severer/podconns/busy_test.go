@@ -1,4 +1,4 @@
-package sockethealth
+package podconns
 
 import (
 	"testing"

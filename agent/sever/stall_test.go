@@ -1,0 +1,105 @@
+package sever
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+// newUnansweredFixture returns a fixture in which the server has yet to read each client's request.
+func newUnansweredFixture(t *testing.T, clients int) *severFixture {
+	t.Helper()
+	s := newSeverFixture(t, clients)
+	s.updateConns(func(i int, c *sockets.Socket) {
+		c.Cookie, c.Inode, c.ReadQueue = uint64(i+1), 1, 50
+		c.TCPInfo = &sockets.TCPInfo{BytesReceived: 100, BytesAcked: 100, TimeSinceLastSend: time.Minute, TimeSinceLastReceive: time.Second}
+	})
+	s.deliverFailover()
+	return s
+}
+
+// updateConns changes each connection. The severer's copies stay as they are.
+func (s *severFixture) updateConns(do func(i int, c *sockets.Socket)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range s.clients {
+		if c := &s.clients[i]; c.TCPInfo != nil {
+			c.TCPInfo = new(*c.TCPInfo)
+		}
+		do(i, &s.clients[i])
+	}
+}
+
+// renewWatchingOrder renews an order with a progress check for some seconds of synctest's clock. Each second,
+// it changes the connections.
+func (s *severFixture) renewWatchingOrder(rate int32, seconds int, visit func(i int, c *sockets.Socket)) {
+	for range seconds {
+		s.renewOrder(0, 0)
+		order := s.failover.Status.Sever
+		order.ClientsPerSecond, order.After = rate, &metav1.Duration{Duration: 4 * time.Second}
+		s.deliverFailover()
+		if visit != nil {
+			s.updateConns(visit)
+		}
+		time.Sleep(time.Second)
+	}
+	synctest.Wait()
+}
+
+func answerRequest(_ int, c *sockets.Socket) { c.TCPInfo.BytesAcked += 300 }
+
+func TestWavesStopAsSoonAsTheServerWorksAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 1000)
+		if s.renewWatchingOrder(0, 2, nil); s.closedCount() != 0 || s.lastCondition().reason != v1alpha1.ReasonWaiting {
+			t.Fatalf("while it only watches, the severer has closed %d connections, and says %+v", s.closedCount(), s.lastCondition())
+		}
+		s.renewWatchingOrder(100, 2, nil)
+		closed := s.closedCount()
+		if closed < 150 {
+			t.Fatalf("the severer has closed %d connections of a hung server, want about 200", closed)
+		}
+		if s.renewWatchingOrder(100, 10, answerRequest); s.closedCount() != closed || s.lastCondition().reason != v1alpha1.ReasonServerProgresses {
+			t.Fatalf("the severer has closed %d connections of a server that answers, and says %+v", s.closedCount()-closed, s.lastCondition())
+		}
+		if s.renewWatchingOrder(100, 2, nil); s.closedCount() != closed {
+			t.Fatalf("the severer has closed %d connections 3 s after an answer", s.closedCount()-closed)
+		}
+		if s.renewWatchingOrder(100, 3, nil); s.closedCount() == closed {
+			t.Error("the severer closes no connections, although the server hangs again")
+		}
+	})
+}
+
+func TestASevererThatStartsLateWatchesBeforeItCloses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 100)
+		if s.renewWatchingOrder(100, 1, nil); s.closedCount() != 0 {
+			t.Errorf("the severer has closed %d connections in its first second", s.closedCount())
+		}
+		if s.renewWatchingOrder(100, 2, nil); s.closedCount() != 100 {
+			t.Errorf("the severer has closed %d connections of a hung server, want all", s.closedCount())
+		}
+	})
+}
+
+func TestABegunRequestGetsItsTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 10)
+		s.updateConns(func(i int, c *sockets.Socket) { c.ReadQueue = uint32(i) })
+		if s.renewWatchingOrder(100, 10, nil); s.closedCount() != 0 {
+			t.Errorf("the severer has closed %d connections of a server that may only run a long request", s.closedCount())
+		}
+		if s.renewWatchingOrder(100, 45, nil); s.closedCount() != 9 || s.severed.Remaining != 1 || s.lastCondition().reason != v1alpha1.ReasonRequestsRunning {
+			t.Errorf("the severer reports %+v and %+v, want only the begun request left", s.severed, s.lastCondition())
+		}
+		if s.renewWatchingOrder(100, 6, nil); s.closedCount() != 10 {
+			t.Errorf("after a minute, the severer has closed %d connections, want all", s.closedCount())
+		}
+	})
+}

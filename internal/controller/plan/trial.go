@@ -1,0 +1,32 @@
+package plan
+
+import (
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
+)
+
+// followTrial puts the failed servers that still answer back in service, if their diversion has made the others
+// worse. See policy.Trial.
+func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState) {
+	e := policy.TrialEvidence{HaveAllFailed: true}
+	var answering []string
+	for _, s := range f.servers {
+		switch v := &s.Verdict; {
+		case s.ExemptFromFailover || s.Drained:
+		case !s.OutOfService && !f.leavingService[s.Name]:
+			e.Waiting, e.HaveAllFailed = e.Waiting+s.WaitingClients, e.HaveAllFailed && v.State.IsFailed()
+		case s.OutOfService && v.State == verdict.Overloaded && v.MayHaveClients() && (v.Reason != verdict.ReasonAnswersErrors || v.StalledSince.IsZero()):
+			e.HasDiverted, e.CanUndo, answering = true, true, append(answering, s.Name)
+		default:
+			e.HasDiverted = true
+		}
+	}
+	if d.History.Trial = trial.Next(now, e); e.CanUndo && d.History.Trial.IsUndone(now) {
+		d.FailedServersToKeepServing, d.BlockedByCapacity = answering, true
+		d.addBlockedReason("%s is back in service, because the other servers became worse without it. Add pods", strings.Join(answering, ", "))
+		d.recheckAt(d.History.Trial.UndoneUntil)
+	}
+}

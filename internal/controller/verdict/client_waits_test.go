@@ -1,0 +1,100 @@
+package verdict_test
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// podChange sets the reports on a pod.
+type podChange struct {
+	probes, kernel wire.ProbeResult
+	isIdle         bool
+	waiting        int
+	waits          wire.ClientWaits
+}
+
+// measuredService has three pods with a severer.
+type measuredService struct {
+	now      time.Time
+	patience policy.Patience
+	pods     []verdict.ServerEvidence
+	verdicts map[string]verdict.Verdict
+}
+
+// judgeFor applies a change to the first pod, and another to its peers. It returns the first pod's verdict after d.
+func (s *measuredService) judgeFor(d time.Duration, first, peers podChange) verdict.Verdict {
+	s.pods = nil
+	for i, c := range []podChange{first, peers, peers} {
+		pod := newWatchedService()
+		pod.now, c.probes, c.waits.IsMeasured = s.now, cmp.Or(c.probes, wire.ProbeOK), true
+		c.waits.HasTraffic = !c.isIdle
+		pod.setResults(c.probes, c.probes, c.probes)
+		pod.evidence.Name, pod.evidence.NodeState = fmt.Sprint("shop/web-", i), verdict.Alive
+		pod.evidence.Kernel = verdict.KernelObservation{
+			Result: string(cmp.Or(c.kernel, wire.ProbeOK)), FirstSeenAt: s.now, ObserverOnline: true, ObserverHealthy: true, WaitingConnections: c.waiting, Waits: c.waits,
+		}
+		s.pods = append(s.pods, pod.evidence)
+	}
+	for end := s.now.Add(d); !s.now.After(end); s.now = s.now.Add(time.Second) {
+		s.verdicts = verdict.JudgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{Patience: s.patience}, s.pods, s.verdicts, verdict.Brake{}).Verdicts
+	}
+	return s.verdicts["shop/web-0"]
+}
+
+func TestAPodIsComparedWithItsPeersAndItsPast(t *testing.T) {
+	const second = time.Second
+	silent := func(d time.Duration, requests int) podChange {
+		return podChange{waits: wire.ClientWaits{Silence: d, Unanswered: requests}}
+	}
+	slow := podChange{probes: wire.ProbeSlow, kernel: wire.ProbeWorkersBusy, waiting: 10, waits: wire.ClientWaits{Longest: 4 * second}}
+	hung, unreachable := podChange{probes: wire.ProbeHung, kernel: wire.ProbeInputUnread}, podChange{probes: wire.ProbeUnreachable}
+	for _, c := range []struct {
+		name         string
+		pod, peers   podChange
+		hasRecovered bool
+		after        time.Duration
+		want         string
+	}{
+		{name: "it passes its probes, and answers no client", pod: silent(8*second, 4), want: verdict.ReasonClientsUnanswered},
+		{name: "only for a short time", pod: silent(4*second, 4), want: verdict.ReasonAnswering},
+		{name: "only a few long requests", pod: silent(time.Minute, 3), want: verdict.ReasonAnswering},
+		{name: "its peers are silent too", pod: silent(time.Minute, 4), peers: silent(4*second, 1), want: verdict.ReasonAnswering},
+		{name: "its peers are idle", pod: silent(56*second, 4), peers: podChange{isIdle: true}, want: verdict.ReasonAnswering},
+		{name: "its peers are idle, after a minute", pod: silent(time.Minute, 4), peers: podChange{isIdle: true}, want: verdict.ReasonClientsUnanswered},
+		{name: "its peers have had long polls", pod: silent(40*second, 4), peers: podChange{waits: wire.ClientWaits{UsualSilence: 30 * second}}, want: verdict.ReasonAnswering},
+		{name: "it alone is slow", pod: slow, want: verdict.ReasonAnswersLate},
+		{name: "all are slow", pod: slow, peers: slow, want: verdict.ReasonAnswering},
+		{name: "only its probes are slow", pod: podChange{probes: wire.ProbeSlow, kernel: wire.ProbeWorkersBusy}, want: verdict.ReasonAnswering},
+		{name: "it is slow again", pod: slow, hasRecovered: true, after: time.Minute, want: verdict.ReasonUsualStall},
+		{name: "it stays slow", pod: slow, hasRecovered: true, after: 10 * time.Minute, want: verdict.ReasonAnswersLate},
+		{name: "its first stall", pod: hung, want: verdict.ReasonNotAnswering},
+		{name: "another short stall", pod: hung, hasRecovered: true, after: 2 * second, want: verdict.ReasonUsualStall},
+		{name: "a longer stall", pod: hung, hasRecovered: true, after: 3 * second, want: verdict.ReasonNotAnswering},
+		{name: "it is unreachable for a moment", pod: unreachable, after: 3 * second, want: verdict.ReasonInsufficientEvidence},
+		{name: "it alone is unreachable", pod: unreachable, after: time.Minute, want: verdict.ReasonUnreachable},
+		{name: "all are unreachable", pod: unreachable, peers: unreachable, after: time.Minute, want: verdict.ReasonInsufficientEvidence},
+	} {
+		s := measuredService{now: epoch}
+		if s.judgeFor(0, podChange{}, podChange{}); c.hasRecovered {
+			s.patience = s.patience.Learn(epoch, 2*second)
+		}
+		if v := s.judgeFor(c.after, c.pod, c.peers); v.Reason != c.want || v.State.IsFailed() && strings.Contains(v.Message, "NetworkPolicy") {
+			t.Errorf("%s: got %s (%s), want %s", c.name, v.Reason, v.Message, c.want)
+		}
+	}
+}
+
+func TestAPodReturnsIfANetworkPolicyReachesItsPeersLater(t *testing.T) {
+	s, unreachable := measuredService{now: epoch}, podChange{probes: wire.ProbeUnreachable}
+	s.judgeFor(time.Minute, unreachable, podChange{})
+	if v := s.judgeFor(10*time.Second, unreachable, unreachable); v.State.IsFailed() || !v.IsProbeBlocked(s.now) {
+		t.Errorf("got %+v", v)
+	}
+}

@@ -1,0 +1,76 @@
+package policy
+
+import (
+	"testing"
+	"time"
+)
+
+func TestABlockedServerKeepsTheRequestsThatItHasBegun(t *testing.T) {
+	for isStopped, closeAfter := range map[bool]time.Duration{true: DefaultPatience, false: 3 * DefaultPatience} {
+		s := newTestServer(4) // two running requests, an unread one, and an idle connection
+		s.takeRequests(s.conns[:2]...)
+		s.conns[2].send()
+		s.IsStopped = isStopped
+		s.run(closeAfter-2*time.Second, nil)
+		wantFates(t, "before the time", s.conns[2:], TooEarly, TooEarly)
+		s.run(time.Second, nil)
+		wantFates(t, "in time", s.conns, Begun, Begun, Close, Close)
+		s.conns = s.conns[:2]
+		s.run(DefaultRunningLimit-closeAfter-time.Second, nil)
+		wantFates(t, "without the unread request", s.conns, Begun, Begun)
+		s.run(2*time.Second, nil)
+		wantFates(t, "after a minute", s.conns, Close, Close)
+	}
+}
+
+func TestAServerThatReadsOnKeepsTheRequestsUpToTheFirstOfItsSilence(t *testing.T) {
+	s := newTestServer(4)
+	s.takeRequests(s.conns[0])
+	s.conns[3].answer()
+	s.run(scanInterval, nil)
+	s.takeRequests(s.conns[1:3]...)
+	s.run(3*DefaultPatience, nil)
+	wantFates(t, "in the deadlock", s.conns, Begun, Begun, Close, Close)
+	s.conns[1].answer()
+	s.run(scanInterval, nil)
+	wantFates(t, "after an answer", s.conns, Served, Served, Served, Served)
+}
+
+func TestARequestThatFollowsAnAnswerAtOnceIsBegun(t *testing.T) {
+	s := newTestServer(2)
+	s.conns[0].send().read().answer().send().read()
+	s.conns[1].send()
+	s.run(10*time.Second, nil)
+	wantFates(t, "while it blocks the server", s.conns, Begun, Close)
+}
+
+func TestBehindAProxyOnlyWhatTheServerHasReadIsBegun(t *testing.T) {
+	s := newTestServer(4)
+	clients, inner := s.conns[:2], s.conns[2:]
+	for i := range clients {
+		clients[i].EndsAtProxy, inner[i].IsFromProxy = true, true
+	}
+	inner[0].send().read()
+	s.takeRequests(clients[0])
+	inner[1].send()
+	s.takeRequests(clients[1])
+	s.run(3*DefaultPatience, nil)
+	wantFates(t, "while the server is blocked", clients, Begun, Close)
+}
+
+func TestAServerThatAcceptsNoMoreLosesOnlyItsQueue(t *testing.T) {
+	s := newTestServer(2)
+	s.connect().enqueue().send()
+	s.run(4*DefaultPatience, func() { s.conns[0].send().read().answer() })
+	wantFates(t, "after a long wait", s.conns, Served, Served, Close)
+}
+
+func TestAMeterThatWasPausedWatchesAgainBeforeItCloses(t *testing.T) {
+	s := newTestServer(1)
+	s.conns[0].send()
+	s.now = s.now.Add(time.Minute)
+	s.run(time.Second, nil)
+	wantFates(t, "after the pause", s.conns, TooEarly)
+	s.run(time.Second, nil)
+	wantFates(t, "a second later", s.conns, Close)
+}

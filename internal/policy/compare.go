@@ -1,0 +1,83 @@
+package policy
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+const (
+	// MinUnanswered is how many requests in a row must be unanswered, if the probes show nothing.
+	MinUnanswered = 4
+	// A silence must last silenceFactor times as long as those that the Service has recovered from.
+	silenceFactor = 2
+	// A slow pod has a client that has waited for minSlowWait, and slowFactor times the waiting clients of its peers.
+	minSlowWait, slowFactor = 2 * time.Second, 4
+)
+
+// Pod is what the controller knows about the clients of one pod.
+type Pod struct {
+	// IsPeer is true if the pod is ready, and hasn't failed. Other pods are compared with it.
+	IsPeer bool
+	// IsReachable is true if the agents can connect to it.
+	IsReachable bool
+	// Waiting is Waits.Count.
+	Waiting int
+	wire.ClientWaits
+}
+
+// Service sums the pods of a Presence up. Set Patience, and Add each pod.
+type Service struct {
+	Patience     Patience
+	peers        peerCounts
+	usualSilence time.Duration
+}
+
+type peerCounts struct{ all, withoutSilence, answering, reachable, waiting int }
+
+func (c peerCounts) plus(p Pod, sign int) peerCounts {
+	if !p.IsPeer {
+		return c
+	}
+	c.all, c.waiting = c.all+sign, c.waiting+sign*p.Waiting
+	if p.IsMeasured && p.Silence == 0 {
+		if c.withoutSilence += sign; p.HasTraffic {
+			c.answering += sign
+		}
+	}
+	if p.IsReachable {
+		c.reachable += sign
+	}
+	return c
+}
+
+// Add adds a pod.
+func (s *Service) Add(p Pod) {
+	s.peers, s.usualSilence = s.peers.plus(p, 1), max(s.usualSilence, p.UsualSilence)
+}
+
+// IsSilent reports whether a pod answers no client, whatever its probes say. Long polls and a hung dependency look
+// the same, but on its peers too. Idle peers show little, so the pod then gets as long as a running request.
+// A pod that wasSilent gets no more requests, and stays silent until it answers.
+func (s *Service) IsSilent(p Pod, wasSilent bool) bool {
+	if p.Unanswered < MinUnanswered || p.Silence < silenceFactor*max(s.Patience.CloseAfter(false), s.usualSilence) {
+		return false
+	}
+	others := s.peers.plus(p, -1)
+	if p.Silence >= DefaultRunningLimit {
+		others.answering = others.withoutSilence
+	}
+	return wasSilent || !p.IsRemembered && 2*others.answering > others.all
+}
+
+// IsSlow reports whether a pod that answers makes its clients wait much more than its peers do.
+func (s *Service) IsSlow(p Pod) bool {
+	others := s.peers.plus(p, -1)
+	return p.Longest >= max(minSlowWait, s.Patience.Length) && p.Waiting*others.all > slowFactor*others.waiting
+}
+
+// ArePeersReachable reports whether the agents reach most peers of a pod. A NetworkPolicy would block them all.
+func (s *Service) ArePeersReachable(p Pod) bool {
+	others := s.peers.plus(p, -1)
+	return 2*others.reachable > others.all
+}

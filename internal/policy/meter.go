@@ -1,0 +1,291 @@
+package policy
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// MaxScanGap is the longest time between two scans of a watch. After more, the Meter was paused.
+	MaxScanGap = 3 * time.Second
+	// blindTime is how far a new watch trusts the kernel's timestamps. They miss the connections that have ended,
+	// so the Meter assumes that the server worked until then.
+	blindTime = 4 * time.Second
+	// PromptTime is longer than a server without a backlog needs to accept a connection, or to read.
+	PromptTime = 200 * time.Millisecond
+	// A server leaves data unread on purpose if it does other work for neglectTime.
+	neglectTime = time.Second
+	// maxTrackedConns limits the idle connections that a Meter compares. As many again may wait.
+	maxTrackedConns = 4096
+	// probeBurst is how many more connections than usual probes can open by chance.
+	probeBurst = 8
+)
+
+// Port is what a scan shows beside the connections.
+type Port struct {
+	// QueueLength is the length of the accept queue. It includes connections that were reset, which no list shows.
+	QueueLength int
+	// Opened counts the connections that the pod has ever got. Zero: not known. Probes open up to ProbesPerSecond.
+	Opened          int64
+	ProbesPerSecond float64
+	// IsStopped is true if a signal has stopped all processes that listen.
+	IsStopped bool
+	// Closing has the limits of another part of the severer, while that may close connections. Otherwise it is nil.
+	Closing *Limits
+}
+
+// Meter follows the connections of one port from scan to scan. For each scan, call Begin, Add for each connection,
+// and End. The zero value is ready to use.
+type Meter struct {
+	watch
+	now, lastScanAt time.Time
+	port            Port
+	// hasServed is true once the server has read or accepted anything.
+	hasServed   bool
+	firstScanAt time.Time
+	// isFirstScan is true for the first scan of a watch. hadClientsAt is workedAt, but outlasts the watch.
+	isFirstScan  bool
+	hadClientsAt time.Time
+	// usualSilence is the longest silence that has ended by itself, at usualSilenceAt.
+	usualSilence   time.Duration
+	usualSilenceAt time.Time
+}
+
+// watch is the state of a series of scans, until Rest.
+type watch struct {
+	startedAt       time.Time
+	conns, previous map[uint64]trackedConn
+	// workedAt is when the server last did something for a client. activeAt also counts probes and prompt reads,
+	// which a runtime such as Go's does while all handlers hang. lastRequestAt dates the last request that it read.
+	workedAt, activeAt, lastRequestAt time.Time
+	// blockedAt is when a scan last showed that the server doesn't even read. See isBlocked.
+	blockedAt time.Time
+	// queuedSince dates the oldest connection in the accept queue, or is zero. queueMovedAt is when one last left it.
+	queuedSince, queueMovedAt time.Time
+	// seen counts the connections that scans have shown. unseen counts the others, most recently at unseenAt.
+	// unseenSurplus is how many of the recent ones can't have been probes.
+	seen, unseen  int64
+	unseenAt      time.Time
+	unseenSurplus float64
+	// backloggedAt is when the server last worked while a probe or a new connection waited.
+	backloggedAt time.Time
+	silence
+}
+
+// silence is the time since a server last worked for a client.
+type silence struct {
+	// silentSince is when the first request of the silence arrived, or zero. unanswered counts its requests.
+	silentSince time.Time
+	unanswered  int
+	// evidenceAt is when a scan last showed something that waits.
+	evidenceAt time.Time
+	// runsRequests is true if the server has held a Running request.
+	runsRequests bool
+	// isNotReading is Waits.IsNotReading.
+	isNotReading bool
+}
+
+type trackedConn struct {
+	Conn
+	state State
+	// since is when the request arrived. The kernel dates only the newest data.
+	since time.Time
+	// isBegun is true if the server began the request before it stalled. See markBegunRequests.
+	isBegun bool
+}
+
+// Begin starts a scan.
+func (m *Meter) Begin(now time.Time) {
+	m.lastScanAt, m.now, m.firstScanAt = m.now, now, timing.Earliest(m.firstScanAt, now)
+	if now.Sub(m.lastScanAt) > MaxScanGap {
+		m.startedAt = now // the server may have been paused too
+	}
+	if m.isFirstScan = m.conns == nil; m.isFirstScan {
+		m.watch = watch{startedAt: now, workedAt: now.Add(-blindTime), conns: map[uint64]trackedConn{}, previous: map[uint64]trackedConn{}}
+	}
+	m.conns, m.previous = m.previous, m.conns
+	clear(m.conns)
+}
+
+// Inherit gives a new watch the WorkedAt of a Meter that has watched for longer. Call it after Begin.
+func (m *Meter) Inherit(workedAt time.Time) {
+	if m.isFirstScan && !workedAt.IsZero() {
+		m.workedAt = workedAt
+	}
+}
+
+// Add adds a connection to the scan.
+func (m *Meter) Add(c Conn) {
+	t := trackedConn{Conn: c, state: c.State(), since: m.now.Add(-c.SinceReceive)}
+	before, isKnown := m.previous[c.ID]
+	// The kernel doesn't read its counters atomically, so only a shorter queue proves that the server has read.
+	hasTaken := isKnown && (c.Unread < before.Unread || before.IsQueued && !c.IsQueued)
+	if isKnown && t.state == before.state && c.Written == before.Written && (before.HasInput() && !hasTaken || c.SegmentsIn == before.SegmentsIn) {
+		t.since, t.isBegun = before.since, before.isBegun
+	}
+	m.hasServed = m.hasServed || c.Read > 0
+	if !c.EndsAtProxy {
+		m.noteActivity(t)
+		if hasTaken {
+			m.noteTaken(before.since)
+		}
+	}
+	if c.isClient() && (!c.EndsAtProxy || !m.isBlocked()) { // a proxy answers with errors of its own
+		if isKnown && c.hasAnsweredSince(before.Conn) {
+			m.noteWork(timing.Latest(m.lastScanAt, m.now.Add(-c.SinceSend)))
+		} else if !isKnown && c.hasAnswered() {
+			m.noteWork(m.now.Add(-c.SinceSend))
+		}
+		if isKnown && c.isUpload() && c.Read > before.Read {
+			m.noteTaken(time.Time{})
+		}
+	}
+	if count := max(len(m.conns), len(m.previous)); isKnown || count < maxTrackedConns || t.state.Waits() && count < 2*maxTrackedConns {
+		if m.conns[c.ID] = t; !isKnown {
+			m.seen++
+		}
+	}
+}
+
+// End ends a scan.
+func (m *Meter) End(port Port) {
+	if m.port.IsStopped && !port.IsStopped {
+		m.noteTaken(time.Time{})
+	}
+	m.followQueue(port)
+	m.followEndedConns(port)
+	m.followUnseenConns(port)
+	m.port = port
+	if port.IsStopped || m.hasIgnoredInput() {
+		m.blockedAt = m.now
+	}
+	m.followSilence()
+	m.markBegunRequests()
+}
+
+// Rest ends the watch, and frees its memory.
+func (m *Meter) Rest() { m.watch = watch{} }
+
+// Forget drops a connection that the caller has closed, so that its end doesn't count as an answer.
+func (m *Meter) Forget(id uint64) { delete(m.conns, id) }
+
+// WorkedAt returns when the server last did something for a client. It is zero without a watch.
+func (m *Meter) WorkedAt() time.Time { return m.workedAt }
+
+// isBlocked reports whether the server has stopped reading. That outlasts the connections that showed it.
+func (m *Meter) isBlocked() bool { return m.blockedAt.After(m.activeAt) }
+
+func (m *Meter) noteActivity(t trackedConn) {
+	if t.Written > 0 && !t.IsRetransmitting {
+		m.activeAt = timing.Latest(m.activeAt, m.now.Add(-t.SinceSend))
+	}
+	if t.Read > 0 && t.Unread == 0 {
+		m.activeAt, m.lastRequestAt = timing.Latest(m.activeAt, t.since), timing.Latest(m.lastRequestAt, t.since)
+	}
+}
+
+// noteTaken notes that the server has accepted or read something. If that had to wait, a worker has become free.
+func (m *Meter) noteTaken(waitedSince time.Time) {
+	if m.activeAt, m.hasServed = m.now, true; m.lastScanAt.Sub(waitedSince) >= PromptTime {
+		m.noteWork(m.now)
+	}
+}
+
+// noteWork notes that the server has done something for a client. That ends a silence.
+func (m *Meter) noteWork(at time.Time) {
+	if m.hadClientsAt = timing.Latest(m.hadClientsAt, at); !at.After(m.workedAt) {
+		return
+	}
+	if !m.silentSince.IsZero() {
+		m.learnSilence(at.Sub(m.silentSince))
+	}
+	m.workedAt, m.silence = at, silence{}
+}
+
+// followQueue notes whether the server has accepted a connection that the last scan saw in the queue.
+func (m *Meter) followQueue(port Port) {
+	joined, left, oldest := 0, 0, m.now
+	for id, c := range m.conns {
+		if c.IsQueued {
+			if oldest = timing.Earliest(oldest, c.since); !m.previous[id].IsQueued {
+				joined++
+			}
+		}
+	}
+	for id, c := range m.previous {
+		if c.IsQueued && !m.conns[id].IsQueued {
+			left++
+		}
+	}
+	switch before := m.port.QueueLength; {
+	case m.queuedSince.IsZero():
+		m.queuedSince = oldest
+	case port.QueueLength < before, left > 0 && port.QueueLength < before+joined:
+		m.noteTaken(m.queuedSince)
+		m.queuedSince, m.queueMovedAt = oldest, m.now
+	}
+	if port.QueueLength == 0 {
+		m.queuedSince = time.Time{}
+	}
+}
+
+// followEndedConns counts the end of a request's connection as its answer, unless the severer may be the cause.
+func (m *Meter) followEndedConns(port Port) {
+	hasAnswered := false
+	for id, c := range m.previous {
+		if _, isOpen := m.conns[id]; isOpen || c.state != Running || c.HasPeerLeft || !c.isClient() || c.EndsAtProxy && m.isBlocked() {
+			continue
+		}
+		hasAnswered = hasAnswered || port.Closing == nil || c.isBegun && m.runningFor(c) < port.Closing.Running-MaxScanGap
+	}
+	if hasAnswered && !port.IsStopped {
+		m.noteWork(m.now)
+	}
+}
+
+// followUnseenConns counts the connections that began and ended between two scans. If they are more than the
+// probes, the server answers clients.
+func (m *Meter) followUnseenConns(port Port) {
+	unseen, probes := port.Opened-m.seen, port.ProbesPerSecond*m.now.Sub(m.lastScanAt).Seconds()
+	if accepted := port.Opened - m.port.Opened - int64(port.QueueLength); !m.lastScanAt.IsZero() && m.port.QueueLength == 0 && accepted > 0 {
+		if m.hasServed = true; float64(accepted) > probes+probeBurst {
+			m.hadClientsAt = m.now
+		}
+	}
+	if m.isFirstScan || port.Opened == 0 || port.IsStopped || m.queuedFor() >= PromptTime {
+		m.unseen = unseen
+		return
+	}
+	ended := max(0, unseen-m.unseen)
+	m.unseen += ended
+	m.unseenSurplus = max(0, m.unseenSurplus+float64(ended)-probes)
+	if ended > 0 {
+		m.unseenAt = m.now
+	}
+	if m.unseenSurplus > probeBurst {
+		m.unseenSurplus = probeBurst / 2
+		m.noteWork(m.now)
+	}
+}
+
+// queuedFor returns how long the oldest connection in the accept queue has waited.
+func (m *Meter) queuedFor() time.Duration { return m.now.Sub(timing.Earliest(m.queuedSince, m.now)) }
+
+// hasIgnoredInput reports whether a request or a probe is unread, and the server does nothing else.
+func (m *Meter) hasIgnoredInput() bool {
+	for _, c := range m.conns {
+		if m.ignoredFor(c) >= PromptTime {
+			return true
+		}
+	}
+	return min(m.queuedFor(), m.now.Sub(m.activeAt)) >= PromptTime
+}
+
+// ignoredFor returns how long a connection has had input while the server did nothing at all.
+func (m *Meter) ignoredFor(c trackedConn) time.Duration {
+	if !c.HasInput() || c.EndsAtProxy || !c.IsQueued && m.activeAt.Sub(c.since) > neglectTime {
+		return 0
+	}
+	return m.now.Sub(timing.Latest(c.since, m.activeAt))
+}

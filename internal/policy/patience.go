@@ -1,0 +1,76 @@
+package policy
+
+import "time"
+
+// A server that stalls may hang, or only pause, as in a garbage collection. The two look the same until the pause
+// ends. So Rollcall waits for as long as the stalls of a Service usually last.
+const (
+	// DefaultPatience applies until a Service has recovered from a longer stall.
+	DefaultPatience = 4 * time.Second
+	// MaxPatience bounds what Rollcall learns. A longer stall was a hang, even if it has ended.
+	MaxPatience = 30 * time.Second
+	// UnwatchedPatience applies to the pods of a silent node, if no Presence asks for more speed.
+	UnwatchedPatience = 10 * time.Second
+	// PatienceTTL is how long Rollcall remembers a stall.
+	PatienceTTL = 7 * 24 * time.Hour
+	// MeasurementError is the margin for errors in the measured length of a stall.
+	MeasurementError = 400 * time.Millisecond
+	// maxDivertDelay limits how long new clients still reach a stalled pod. Diverting fails no request.
+	maxDivertDelay = 10 * time.Second
+	// slownessTolerance is how long slow pods stay in service after a pod has recovered by itself.
+	slownessTolerance = 10 * time.Minute
+)
+
+// Patience is what a Service has recovered from by itself. The zero value means that none of its pods has failed.
+type Patience struct {
+	Length time.Duration
+	// LearnedAt is when a pod last recovered from a stall of nearly this length. RecoveredAt is for any length.
+	LearnedAt, RecoveredAt time.Time
+}
+
+// Learn returns the patience after a pod has recovered by itself. stall is zero if the pod was only slow. The next
+// stall may be a quarter longer.
+func (p Patience) Learn(now time.Time, stall time.Duration) Patience {
+	if stall > MaxPatience {
+		return p
+	}
+	learned := Patience{DefaultPatience, now.Truncate(time.Second), now}
+	if stall > DefaultPatience+MeasurementError {
+		learned.Length = (stall + stall/4).Round(time.Second)
+	}
+	p.RecoveredAt = now
+	return p.Merge(now, learned)
+}
+
+// Merge returns the longer of two patiences. It ignores one that is older than PatienceTTL.
+func (p Patience) Merge(now time.Time, other Patience) (longest Patience) {
+	for _, e := range [...]Patience{p, other} {
+		e.Length, e.RecoveredAt = min(e.Length, MaxPatience), p.RecoveredAt
+		isLonger := e.Length > longest.Length || e.Length == longest.Length && e.LearnedAt.After(longest.LearnedAt)
+		if isLonger && now.Sub(e.LearnedAt) < PatienceTTL {
+			longest = e
+		}
+	}
+	return longest
+}
+
+// CloseAfter returns how long a pod may stall before its connections are closed. If its node is the cause, the
+// earlier stalls of the Service predict little.
+func (p Patience) CloseAfter(isCausedByNode bool) time.Duration {
+	if isCausedByNode {
+		return max(p.Length, 2*DefaultPatience)
+	}
+	return max(p.Length, DefaultPatience)
+}
+
+// DivertAt returns when a pod that fails its probes may leave its Service. stalledSince is zero if it is only slow.
+// The first such pod leaves at once. If it recovers by itself, that was needless.
+func (p Patience) DivertAt(stalledSince time.Time) time.Time {
+	switch {
+	case p.Length == 0:
+		return time.Time{}
+	case stalledSince.IsZero():
+		return p.RecoveredAt.Add(slownessTolerance)
+	}
+	return stalledSince.Add(min(p.Length, maxDivertDelay))
+}

@@ -1,0 +1,50 @@
+package policy
+
+import "time"
+
+const (
+	// After an undone trial, the next one waits for firstTrialDelay. The delay doubles up to maxTrialDelay.
+	firstTrialDelay, maxTrialDelay = time.Minute, 16 * time.Minute
+	// minExtraWaiting is how many more clients than before can wait by chance.
+	minExtraWaiting = 4
+)
+
+// Trial watches what happens to the peers of a diverted pod. It counts all of them together, so it needn't know to
+// which of them a Service routes.
+//
+// Only a pod that still answers goes back into service. Slow peers are better for clients than a pod that hangs.
+type Trial struct {
+	// WaitingBefore is the number of waiting clients on all pods before the diversion.
+	WaitingBefore int
+	// UndoneUntil is when the next trial may begin, Delay after the last was undone.
+	UndoneUntil time.Time
+	Delay       time.Duration
+}
+
+// TrialEvidence describes the pods that are in service.
+type TrialEvidence struct {
+	// HasDiverted is true if a failed pod is out of service. CanUndo is true if such a pod still answers.
+	HasDiverted, CanUndo bool
+	// Waiting is the number of their waiting clients. HaveAllFailed is true if none of them works.
+	Waiting       int
+	HaveAllFailed bool
+}
+
+// Next returns the state of the trial after new evidence.
+func (t Trial) Next(now time.Time, e TrialEvidence) Trial {
+	isWorse := e.HaveAllFailed || e.Waiting >= t.WaitingBefore+t.WaitingBefore/2+minExtraWaiting
+	switch {
+	case !e.HasDiverted:
+		t.WaitingBefore = e.Waiting
+	case e.CanUndo && isWorse && !t.IsUndone(now):
+		if now.Sub(t.UndoneUntil) > maxTrialDelay {
+			t.Delay = 0
+		}
+		t.Delay = min(max(2*t.Delay, firstTrialDelay), maxTrialDelay)
+		t.UndoneUntil = now.Add(t.Delay)
+	}
+	return t
+}
+
+// IsUndone reports whether failed pods that still answer must be in service.
+func (t Trial) IsUndone(now time.Time) bool { return now.Before(t.UndoneUntil) }

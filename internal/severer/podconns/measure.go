@@ -1,0 +1,70 @@
+package podconns
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+// Measure returns what package policy needs to know about a connection to the pod.
+func (p Pod) Measure(c Conn) policy.Conn {
+	m := Counters(c.Socket)
+	m.IsProbe, m.IsFromNode = c.Peer == Observer || c.Peer == Local, p.isNodeAddress(c.Remote.Addr())
+	m.EndsAtProxy, m.IsFromProxy = c.EndsAtSidecar, c.Peer == Sidecar
+	return m
+}
+
+// Counters is Measure for a socket with an unknown peer.
+func Counters(s sockets.Socket) policy.Conn {
+	c := policy.Conn{ID: s.Cookie, IsQueued: s.Inode == 0, HasPeerLeft: s.State == sockets.CloseWait, IsRetransmitting: s.RetransmitTimeouts > 0}
+	info := s.TCPInfo
+	if info == nil {
+		return c
+	}
+	received := info.BytesReceived
+	if c.Unread = s.ReadQueue; c.HasPeerLeft { // the kernel counts a FIN as one byte
+		received, c.Unread = received-min(received, 1), c.Unread-min(c.Unread, 1)
+	}
+	c.Read, c.Written, c.Unacknowledged = received-min(received, uint64(c.Unread)), info.BytesAcked+uint64(s.WriteQueue), s.WriteQueue
+	c.SegmentsIn, c.SegmentsOut = info.DataSegmentsReceived, info.DataSegmentsSent
+	c.SinceReceive, c.SinceSend, c.RTT = info.TimeSinceLastReceive, info.TimeSinceLastSend, info.RTT
+	return c
+}
+
+// isNodeAddress reports whether the kubelet may connect from an address. Most network plugins use the node's own
+// address, a link-local one, or the first of the pod's subnet.
+func (p Pod) isNodeAddress(a netip.Addr) bool {
+	subnet, _ := a.Prefix(a.BitLen() - 8) // an invalid address gives an empty subnet
+	return a == p.NodeAddress || a.IsLinkLocalUnicast() || a == subnet.Addr().Next() && slices.ContainsFunc(p.Addresses, subnet.Contains)
+}
+
+// Listeners sums up the listening sockets of a port.
+type Listeners struct {
+	Inodes   []uint32
+	Families []sockets.Family
+	// Queued is the number of connections in their accept queues. IsFull is true if no queue of an address has room.
+	Queued int
+	IsFull bool
+}
+
+// ListListeners lists the listening sockets of a port. That is much cheaper than listing connections. Without
+// families, it looks at both IP versions.
+func ListListeners(ctx context.Context, ns Namespace, port uint16, families []sockets.Family) (l Listeners, err error) {
+	room := map[netip.Addr]int{}
+	err = ns.List(ctx, sockets.Query{LocalPort: port, Families: families, States: []sockets.State{sockets.Listen}}, func(s sockets.Socket) error {
+		if !slices.Contains(l.Families, s.Family()) {
+			l.Families = append(l.Families, s.Family())
+		}
+		q := s.AcceptQueue()
+		l.Inodes, l.Queued = append(l.Inodes, s.Inode), l.Queued+int(q.Length)
+		room[s.Local.Addr()] += int(q.Limit) - int(q.Length)
+		return nil
+	})
+	for _, free := range room {
+		l.IsFull = l.IsFull || free < 0 // Linux takes one more than the limit (sk_acceptq_is_full)
+	}
+	return l, err
+}
