@@ -9,7 +9,7 @@ import (
 const (
 	// DefaultRunningLimit is the default of Limits.Running.
 	DefaultRunningLimit = time.Minute
-	// The Meter must have watched for 1/watchDivisor of the patience. The kernel's timestamps give the rest.
+	// A Meter without a history must have watched for 1/watchDivisor of the patience. The kernel's timestamps give the rest.
 	watchDivisor = 3
 )
 
@@ -51,10 +51,14 @@ func (m *Meter) FateOf(c Conn, l Limits) Fate {
 	if !isTracked {
 		t = trackedConn{Conn: c, state: c.State(), isBegun: c.State().IsBegun()}
 	}
+	watchTime := l.Patience / watchDivisor
+	if m.isInherited {
+		watchTime = min(watchTime, minWatchTime)
+	}
 	switch {
 	case !c.isClient():
 		return NoClient
-	case m.now.Sub(m.startedAt) < l.Patience/watchDivisor:
+	case m.now.Sub(m.startedAt) < watchTime:
 		return TooEarly
 	case c.IsQueued && m.queueStuckFor() >= max(l.longPatience(), MinWait):
 		return Close // the server serves only the connections that it has

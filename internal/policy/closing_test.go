@@ -74,3 +74,15 @@ func TestAMeterThatWasPausedWatchesAgainBeforeItCloses(t *testing.T) {
 	s.run(time.Second, nil)
 	wantFates(t, "a second later", s.conns, Close)
 }
+
+func TestAMeterWithAHistoryNeedsOnlyAShortWatch(t *testing.T) {
+	s := newTestServer(1)
+	s.conns[0].send()
+	s.run(DefaultPatience, nil)
+	workedAt := s.meter.WorkedAt()
+	s.meter = Meter{}
+	s.meter.Begin(s.now)
+	s.meter.Inherit(workedAt)
+	s.run(scanInterval, nil)
+	wantFates(t, "after one scan", s.conns, Close)
+}

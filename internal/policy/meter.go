@@ -55,6 +55,7 @@ type Meter struct {
 // watch is the state of a series of scans, until Rest.
 type watch struct {
 	startedAt       time.Time
+	isInherited     bool
 	conns, previous map[uint64]trackedConn
 	// workedAt is when the server last did something for a client. activeAt also counts probes and prompt reads,
 	// which a runtime such as Go's does while all handlers hang. lastRequestAt dates the last request that it read.
@@ -99,7 +100,7 @@ type trackedConn struct {
 func (m *Meter) Begin(now time.Time) {
 	m.lastScanAt, m.now, m.firstScanAt = m.now, now, timing.Earliest(m.firstScanAt, now)
 	if now.Sub(m.lastScanAt) > MaxScanGap {
-		m.startedAt = now // the server may have been paused too
+		m.startedAt, m.isInherited = now, false // the server may have been paused too
 	}
 	if m.isFirstScan = m.conns == nil; m.isFirstScan {
 		m.watch = watch{startedAt: now, workedAt: now.Add(-blindTime), conns: map[uint64]trackedConn{}, previous: map[uint64]trackedConn{}}
@@ -111,7 +112,7 @@ func (m *Meter) Begin(now time.Time) {
 // Inherit gives a new watch the WorkedAt of a Meter that has watched for longer. Call it after Begin.
 func (m *Meter) Inherit(workedAt time.Time) {
 	if m.isFirstScan && !workedAt.IsZero() {
-		m.workedAt = workedAt
+		m.workedAt, m.isInherited = workedAt, true
 	}
 }
 
