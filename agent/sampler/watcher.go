@@ -195,7 +195,7 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 		w.nextConnCountAt = now.Add(shortConnRecountDelay)
 	}
 	isEvidenceNeeded := w.doesControllerNeedScans()
-	isRecheckDue := now.Sub(w.lastFullScanAt) >= minConnCountInterval-quickScanInterval/2 && (w.waits.NeedsWatch || w.waitReport.count > 0 || w.needsFrequentConnCounts(now))
+	isRecheckDue := now.Sub(w.lastFullScanAt) >= minConnCountInterval-quickScanInterval/2 && (w.waits.NeedsWatch || w.isReportOutdated() || w.needsFrequentConnCounts(now))
 	if w.podSockets != nil && !isEvidenceNeeded && !w.waits.IsUrgent && !isRecheckDue && now.Before(w.nextConnCountAt) {
 		switch wait, err := w.runQuickScan(ctx, now); {
 		case err != nil:
@@ -291,6 +291,12 @@ func (w *serverWatcher) clientCountsToReport(now time.Time) clientCounts {
 	}
 	w.connCountChangedAt = now
 	return w.clients
+}
+
+// isReportOutdated reports whether the last report has held a large change back, or still has waiting clients.
+func (w *serverWatcher) isReportOutdated() bool {
+	reported := w.lastReportedObservation.Connections
+	return w.waitReport.count > 0 || reported != nil && shouldReportConnCount(*reported, w.clients.onMainPort, largeConnChangeReportInterval)
 }
 
 // shouldReportConnCount reports whether to report a new number of connections. since is the time since the

@@ -405,3 +405,21 @@ func TestGrowingNumberOfWaitingClientsCausesFewReports(t *testing.T) {
 		t.Errorf("got %d reports in a minute, the last with %d of 120 clients", len(reports), r.count)
 	}
 }
+
+func TestALargeChangeThatWasHeldBackIsReportedSoon(t *testing.T) {
+	now := time.Unix(1, 0)
+	p := &fakePodSockets{queue: sockets.AcceptQueue{Limit: 8}}
+	w, _ := newTestWatcher(p)
+	w.connCountInterval = maxConnCountInterval
+	w.runDueScans(t.Context(), now)
+	for n := range 50 {
+		p.clients = append(p.clients, fmt.Sprint("10.0.0.7:", n+1))
+	}
+	for range 8 {
+		now = now.Add(quickScanInterval)
+		w.runDueScans(t.Context(), now)
+	}
+	if n := *w.lastReportedObservation.Connections; n != 50 {
+		t.Errorf("after 8 s, %d connections are reported, want 50", n)
+	}
+}

@@ -12,7 +12,7 @@ var rebalanceCases = []testCase{
 	},
 	{
 		name: "rebalance-rollout", server: node, presence: rebalancing, clients: []clients{webSockets(2000).each(20 * time.Second)},
-		prelude: inOrder(rollOut("web"), wait(5*time.Second)),
+		prelude: inOrder(rollOut("web"), wait(10*time.Second)), // until the clients of the last old pod are back
 		fault:   noFault("a rolling update has ended"), watch: 150 * time.Second, want: []expectation{balanced(733), disconnectsOnce},
 	},
 	{
