@@ -136,7 +136,7 @@ func keyPaths(prefix string, values map[string]any) (paths []string) {
 // line that is deleted together with its field.
 func storedNames(_ string, text []byte) (names []string, _ error) {
 	for line := range strings.Lines(string(text)) {
-		names = append(names, "stored name "+strings.TrimSpace(line))
+		names = append(names, "stored name "+strings.ToLower(strings.TrimSpace(line))) // readers ignore the case of fields
 	}
 	return names, nil
 }

@@ -44,7 +44,7 @@ func TestEachKindOfNameIsFound(t *testing.T) {
 		"flag rollcall --config",
 		"flag rollcall --log-level",
 		"metric rollcall_controller_leading",
-		"stored name (kind) CreateFailover",
+		"stored name (kind) createfailover",
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%q isn't found", want)
