@@ -86,8 +86,8 @@ var workingPodCases = []testCase{
 		want: []expectation{harmless, bites(2 * time.Second)},
 	},
 	{
-		// With its CPU limit, a collection takes about 2 s.
-		name: "jvm-collections", weight: heavy, server: jvm(400).limitedTo("cpu: 200m"), clients: []clients{keptAlive(15), fresh(6)},
+		// With its CPU limit, a collection takes 2 to 3 s.
+		name: "jvm-collections", weight: heavy, server: jvm(550).limitedTo("cpu: 200m"), clients: []clients{keptAlive(15), fresh(6)},
 		fault: ofPod("three full garbage collections", repeated(3, toVictim(plant("collect")), wait(3*time.Second), recovery)), watch: 3 * time.Second,
 		want: []expectation{harmless, bites(minStall)},
 	},
