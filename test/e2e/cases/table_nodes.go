@@ -29,7 +29,8 @@ var (
 	otherServers   = []server{redis.named("redis"), postgres.named("postgres"), coreDNS.named("dns")}
 	otherLibraries = []clients{
 		grpcGo(clientsPerLibrary), python("redis", clientsPerLibrary).of("redis"), python("psycopg", clientsPerLibrary).of("postgres"),
-		dns(clientsPerLibrary).of("dns"), dnsSocket(clientsPerLibrary).of("dns"),
+		// Until the sweep, a new socket can get the port of an old conntrack entry. The resolver then waits for 5 s.
+		dns(clientsPerLibrary).of("dns").within(unwatchedLimit + 4*time.Second), dnsSocket(clientsPerLibrary).of("dns"),
 	}
 )
 
