@@ -71,7 +71,7 @@ func TestEngines(t *testing.T) {
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "llm"}}, Port: intstr.FromInt32(enginePort),
 			Probe: v1alpha1.ProbeSpec{
-				HTTP:     &v1alpha1.HTTPProbe{Path: "/health"},
+				HTTP:     &v1alpha1.HTTPProbe{Path: "/"},
 				Progress: &v1alpha1.ProgressProbe{Preset: "vllm", StalledAfter: metav1.Duration{Duration: stalledAfter}},
 			},
 		}},
