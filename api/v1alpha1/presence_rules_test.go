@@ -26,6 +26,7 @@ const (
 	msgMinHealthy     = "failover.minHealthy must be a number from 1 to 1000, or a share from 1% to 100%, such as 50%"
 	msgDivert         = "failover.divert must be Label for heartbeat servers (probe.mqtt), which their Service selects by their label: EndpointSlice, ReadinessGate and None are for servers probed by http, grpc or tcp"
 	msgSeverAfter     = "failover.sever.after must be a duration from 0s to 5m, such as 4s"
+	msgRunningAfter   = "failover.sever.runningRequestsAfter must be a duration from 0s to 1h, such as 60s"
 	msgMaxLoad        = "failover.maxLoad must be a number from 10 to 1000, such as 90"
 	msgRebalance      = "servers.rebalance is for servers probed by http, grpc or tcp: remove it, because heartbeat servers (probe.mqtt) always even their load"
 	msgGrace          = "clients.grace must be a duration from 0s to 1h, such as 5s"
@@ -158,6 +159,7 @@ var presenceCreateCases = []struct {
 	{"connections may be severed at once", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: 0s}}}`, nil},
 	{"connections may be severed after five minutes", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: 5m}}}`, nil},
 	{"a longer wait is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: 5m1s}}}`, []validationError{{"spec.servers.failover.sever.after", msgSeverAfter}}},
+	{"more than an hour for a request is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {runningRequestsAfter: 61m}}}`, []validationError{{"spec.servers.failover.sever.runningRequestsAfter", msgRunningAfter}}},
 	{"a negative wait is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: -1s}}}`, []validationError{{"spec.servers.failover.sever.after", msgSeverAfter}}},
 	{"a wait that is no duration is refused", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {sever: {after: soon}}}`, []validationError{{"spec.servers.failover.sever.after", msgSeverAfter}}},
 	{"a load of 1000 % may be allowed", `servers: {selector: {matchLabels: {a: b}}, port: web, failover: {maxLoad: 1000}}`, nil},
