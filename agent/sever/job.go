@@ -27,7 +27,8 @@ const (
 	minConnListInterval, maxConnListAge = 100 * time.Millisecond, time.Second
 	// If the controller asks the severer to check the server's progress, the severer lists the connections
 	// before closing each batch. To limit CPU use, it then sleeps for sleepToListTimeRatio times the duration
-	// of the listing. While active connections must stay open, it lists them every progressCheckInterval.
+	// of the listing. While active connections must stay open, it lists them every progressCheckInterval,
+	// or every maxConnListAge if the order is only to watch.
 	sleepToListTimeRatio, progressCheckInterval = 2, 200 * time.Millisecond
 	// podCheckInterval is how often the severer verifies that the target pod hasn't been replaced, and that
 	// no Service routes to it. While a Service still routes to the pod, the check repeats every

@@ -15,8 +15,8 @@ import (
 // For the first one, pass nil and the zero value.
 //
 // Each verdict depends on the server's own evidence, its last verdict, and how its peers do.
-// The brake depends on all servers. If the time and the
-// evidence are the same, a second judgement has the same result.
+// The brake depends on all servers. If the time and the evidence are the same, a second judgement has the
+// same result.
 func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidence, prev map[string]Verdict, prevBrake Brake) Judgement {
 	if p.MaxAnswerTime <= 0 {
 		p.MaxAnswerTime = DefaultMaxAnswerTime
@@ -75,7 +75,7 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 			failures = append(failures, memberFailure{name: e.Name, failedAt: v.FailedAt, clientsMoved: e.ClientsMoved, unreachable: v.Reason == ReasonUnreachable})
 		} else if v.State == Alive || v.State == Suspect && len(judge.ok) >= judge.quorum() || v.Reason == ReasonCannotProbe || v.Reason == ReasonUsualStall {
 			// A server that observers can't probe (ReasonCannotProbe) counts as healthy, because the problem
-			// lies with the probe.
+			// lies with the probe. A usual stall counts too, or it would stop the failover of a real hang.
 			c.healthy++
 		}
 	}

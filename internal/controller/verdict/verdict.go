@@ -17,7 +17,7 @@
 //     domain, another kind of evidence must confirm it. If a service's kernel shows that it listens and
 //     reads, the refusals prove nothing (see blocked.go).
 //   - A server that observers can't reach is Dead only if its lease or its node is gone, too, and no
-//     observer gets any answer.
+//     observer gets any answer. An application's server is also Dead if they only reach its peers.
 //   - A server is Overloaded only after its present incarnation has answered an observer. A
 //     controller that has just started assumes that it has.
 //   - If a service has never answered an observer, missing answers to this observer aren't evidence.
