@@ -1,0 +1,127 @@
+package httpflow
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+	"sync"
+
+	"golang.org/x/net/http/httpguts"
+)
+
+// MaxHeadSize limits the start line and the headers of a message together.
+const MaxHeadSize = 32 << 10
+
+// The lengths of bodies that have no Content-Length.
+const (
+	Chunked    = -1
+	UntilClose = -2
+)
+
+// ErrNotPlain replaces the errors of net/http, because those quote the message.
+var ErrNotPlain = errors.New("not an unambiguous HTTP/1.x message")
+
+// Kind says which pods can answer a request.
+type Kind uint8
+
+// The kinds of requests.
+const (
+	// ForService is an ordinary request. Every pod of the Service can answer it.
+	ForService Kind = iota + 1
+	// ForPod is an upgrade, or asks about the pod itself, as a scrape of metrics does.
+	ForPod
+	// Probe is a probe of the kubelet.
+	Probe
+)
+
+// Request is what the head of a request says about its handling. It holds none of the client's data.
+type Request struct {
+	BodyLength              int64
+	Kind                    Kind
+	isHead, expectsContinue bool
+}
+
+// Response is the same for a response.
+type Response struct {
+	BodyLength int64
+	// IsInterim is true if another response follows, as it does after 100 Continue.
+	IsInterim bool
+	status    int
+}
+
+var readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
+
+// ParseRequest parses the head of a request that a pod has got at the given address.
+func ParseRequest(head []byte, pod netip.Addr) (Request, error) {
+	in := readers.Get().(*bufio.Reader)
+	defer readers.Put(in)
+	in.Reset(bytes.NewReader(head))
+	r, err := http.ReadRequest(in)
+	if err != nil || r.ProtoMajor != 1 || r.Method == http.MethodConnect || isAmbiguous(head, r.Header, r.TransferEncoding != nil) {
+		return Request{}, ErrNotPlain
+	}
+	return Request{r.ContentLength, kindOf(r, pod), r.Method == http.MethodHead, r.Header["Expect"] != nil}, nil
+}
+
+func kindOf(r *http.Request, pod netip.Addr) Kind {
+	onlyReads := r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions
+	switch {
+	case strings.HasPrefix(r.UserAgent(), "kube-probe/"):
+		return Probe
+	case r.Header["Upgrade"] != nil, onlyReads && (r.Host == "" || (&url.URL{Host: r.Host}).Hostname() == pod.String()):
+		return ForPod
+	}
+	return ForService
+}
+
+// ParseResponse parses the head of a response to the request.
+func (request Request) ParseResponse(head []byte) (Response, error) {
+	in := readers.Get().(*bufio.Reader)
+	defer readers.Put(in)
+	in.Reset(bytes.NewReader(head))
+	r, err := http.ReadResponse(in, nil) //nolint:bodyclose // the reader holds no body
+	if err != nil || r.ProtoMajor != 1 || r.StatusCode == http.StatusSwitchingProtocols || isAmbiguous(head, r.Header, r.TransferEncoding != nil) {
+		return Response{}, ErrNotPlain
+	}
+	response := Response{r.ContentLength, r.StatusCode < http.StatusOK, r.StatusCode}
+	if request.isHead {
+		response.BodyLength = 0
+	} else if r.ContentLength < 0 && r.TransferEncoding == nil {
+		response.BodyLength = UntilClose
+	}
+	return response, nil
+}
+
+// isAmbiguous reports whether two programs may disagree about where a message ends (RFC 9112, section 11.2).
+// net/http accepts some of these messages.
+func isAmbiguous(head []byte, header http.Header, isChunked bool) bool {
+	for name := range header {
+		if !httpguts.ValidHeaderFieldName(name) {
+			return true
+		}
+	}
+	conflicting := "Transfer-Encoding"
+	if isChunked {
+		conflicting = "Content-Length"
+	}
+	for line := range bytes.Lines(head) {
+		if !isPlainLine(line) || line[0] == ' ' || line[0] == '\t' || IsHeader(line, conflicting) {
+			return true
+		}
+	}
+	return false
+}
+
+// isPlainLine reports whether a line ends with CRLF, and has no other CR.
+func isPlainLine(line []byte) bool {
+	return bytes.HasSuffix(line, []byte("\r\n")) && bytes.IndexByte(line, '\r') == len(line)-2
+}
+
+// IsHeader reports whether a line of a head is the header with the given name.
+func IsHeader(line []byte, name string) bool {
+	return len(line) > len(name) && line[len(name)] == ':' && bytes.EqualFold(line[:len(name)], []byte(name))
+}

@@ -1,0 +1,60 @@
+package httpflow
+
+import (
+	"encoding/binary"
+	"net/netip"
+)
+
+// The flags of a TCP segment that matter here.
+const FlagFIN, FlagSYN, FlagRST, FlagACK = 0x01, 0x02, 0x04, 0x10
+
+const (
+	protocolTCP                   = 6
+	minHeaderSize, ipv6HeaderSize = 20, 40 // the minimum is the same for IPv4 and TCP
+	ipv4FragmentMask              = 0x3fff
+)
+
+// Key identifies a connection of a pod.
+type Key struct{ Local, Remote netip.AddrPort }
+
+// Segment is a TCP segment. Data may lack its end.
+type Segment struct {
+	Key
+	IsOutgoing bool
+	Flags      uint8
+	Seq, Ack   uint32
+	Data       []byte
+}
+
+// ParseSegment parses an IP packet without copying it. It refuses fragments and IPv6 extension headers.
+func ParseSegment(packet []byte, isOutgoing bool) (Segment, bool) {
+	from, to, tcp := parseIP(packet)
+	if len(tcp) < minHeaderSize {
+		return Segment{}, false
+	}
+	headerSize := int(tcp[12]>>4) * 4
+	if headerSize < minHeaderSize || headerSize > len(tcp) {
+		return Segment{}, false
+	}
+	order := binary.BigEndian
+	s := Segment{IsOutgoing: isOutgoing, Flags: tcp[13], Seq: order.Uint32(tcp[4:]), Ack: order.Uint32(tcp[8:]), Data: tcp[headerSize:]}
+	if s.Remote, s.Local = netip.AddrPortFrom(from, order.Uint16(tcp)), netip.AddrPortFrom(to, order.Uint16(tcp[2:])); isOutgoing {
+		s.Local, s.Remote = s.Remote, s.Local
+	}
+	return s, true
+}
+
+func parseIP(p []byte) (from, to netip.Addr, tcp []byte) {
+	var start, end int // the end matters, because Ethernet pads short packets
+	switch order := binary.BigEndian; {
+	case len(p) < ipv6HeaderSize:
+	case p[0]>>4 == 4 && p[9] == protocolTCP && order.Uint16(p[6:])&ipv4FragmentMask == 0:
+		from, to = netip.AddrFrom4([4]byte(p[12:])), netip.AddrFrom4([4]byte(p[16:]))
+		start, end = int(p[0]&0xf)*4, int(order.Uint16(p[2:]))
+	case p[0]>>4 == 6 && p[6] == protocolTCP:
+		from, to = netip.AddrFrom16([16]byte(p[8:])), netip.AddrFrom16([16]byte(p[24:]))
+		start, end = ipv6HeaderSize, ipv6HeaderSize+int(order.Uint16(p[4:]))
+	}
+	end = min(end, len(p))
+	return from, to, p[min(start, end):end]
+}

@@ -1,0 +1,105 @@
+package httpflow
+
+import (
+	"bytes"
+	"strconv"
+)
+
+// maxBodyLength keeps the skipped bytes far below 2 GiB, where sequence numbers become ambiguous.
+const maxBodyLength = 1 << 30
+
+// part is the piece of a message that a stream expects next.
+type part uint8
+
+const (
+	head part = iota
+	chunkSize
+	chunkEnd
+	trailer
+)
+
+// stream finds the ends of the messages in one direction of a connection. It skips bodies, so it can miss their
+// packets. It follows chunks itself, because net/http's reader would need all their bytes, and a goroutine.
+type stream struct {
+	// firstSeq is the sequence number of the first byte. next is the offset of the next byte that matters.
+	firstSeq uint32
+	next     uint64
+	expects  part
+	// partial is the beginning of that part, while the rest is on its way.
+	partial []byte
+	// ends are the offsets at which messages end, as long as the other direction hasn't caught up.
+	ends []uint64
+}
+
+// headParser returns the length of the body that follows a head. An interim head doesn't end a message.
+type headParser func(head []byte) (bodyLength int64, isInterim, ok bool)
+
+// add adds a segment. It returns false if the stream can't be followed any more.
+func (s *stream) add(seq uint32, data []byte, parse headParser) bool {
+	behind := int32(s.firstSeq + uint32(s.next) - seq)
+	if behind < 0 || uint64(behind) > s.next {
+		return false
+	}
+	for start := s.next - uint64(behind); s.next-start < uint64(len(data)); {
+		text, isWhole := s.collect(data[s.next-start:])
+		beginsWithLetter := text[0] >= 'A' && text[0] <= 'Z'
+		if len(text) > MaxHeadSize || s.expects == head && !beginsWithLetter || isWhole && !s.advance(text, parse) {
+			return false
+		}
+	}
+	return true
+}
+
+// collect consumes data up to the end of the expected part, and returns what it has of that part.
+func (s *stream) collect(data []byte) (text []byte, isWhole bool) {
+	terminator, known := []byte("\n"), len(s.partial)
+	if s.expects == head {
+		terminator = []byte("\n\r\n")
+	}
+	if text = data; known > 0 {
+		text = append(s.partial, data...)
+	}
+	from := max(0, known-len(terminator))
+	switch i := bytes.Index(text[from:], terminator); {
+	case i >= 0:
+		text, isWhole, s.partial = text[:from+i+len(terminator)], true, nil
+	case known > 0:
+		s.partial = text
+	default:
+		s.partial = bytes.Clone(text)
+	}
+	s.next += uint64(len(text) - known)
+	return text, isWhole
+}
+
+// advance moves past a whole part, and past the bytes of the body that it announces.
+func (s *stream) advance(text []byte, parse headParser) bool {
+	switch s.expects {
+	case head:
+		length, isInterim, ok := parse(text)
+		switch {
+		case !ok, length == UntilClose, length > maxBodyLength:
+			return false
+		case length == Chunked:
+			s.expects = chunkSize
+		case !isInterim:
+			s.next += uint64(length)
+			s.ends = append(s.ends, s.next)
+		}
+		return true
+	case chunkSize: // programs disagree about chunk extensions, so these don't parse
+		size, err := strconv.ParseUint(string(bytes.TrimSuffix(text, []byte("\r\n"))), 16, 64)
+		if s.next, s.expects = s.next+size, chunkEnd; size == 0 {
+			s.expects = trailer
+		}
+		return err == nil && size <= maxBodyLength
+	case chunkEnd:
+		s.expects = chunkSize
+		return string(text) == "\r\n"
+	default:
+		if string(text) == "\r\n" {
+			s.expects, s.ends = head, append(s.ends, s.next)
+		}
+		return isPlainLine(text)
+	}
+}

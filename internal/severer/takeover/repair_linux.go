@@ -1,0 +1,103 @@
+package takeover
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"net/netip"
+	"os"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// These constants are from include/uapi/linux/tcp.h.
+const (
+	receiveQueue, sendQueue                = 1, 2
+	hasTimestamps, hasSACK, hasWindowScale = 1, 2, 4
+	// windowScalesOffset is the place of both scales in struct tcp_info. unix.TCPInfo omits them.
+	windowScalesOffset = 6
+)
+
+// newDeafSocket returns a socket in repair mode, which lets it share the server's port. It drops all packets until
+// its filter is detached.
+func newDeafSocket(newSocket func() (int, error), local netip.AddrPort) (int, error) {
+	fd, err := newSocket()
+	if err != nil {
+		return -1, err
+	}
+	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	err = errors.Join(setRepair(fd, unix.TCP_REPAIR_ON), unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll), unix.Bind(fd, socketAddress(local)))
+	if err != nil {
+		unix.Close(fd)
+		return -1, fmt.Errorf("make a socket with TCP_REPAIR: %w", err)
+	}
+	return fd, nil
+}
+
+// state is what the old socket will know about its connection when its unread bytes are gone.
+type state struct {
+	Point
+	info        *unix.TCPInfo
+	expectedSeq uint32
+}
+
+// prepare sets what the kernel accepts before a socket is connected.
+func (s state) prepare(fd, old int) error {
+	set := func(option, value int) error { return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, option, value) }
+	timestamp, err := unix.GetsockoptInt(old, unix.IPPROTO_TCP, unix.TCP_TIMESTAMP)
+	return os.NewSyscallError("prepare the new socket", errors.Join(err,
+		set(unix.TCP_TIMESTAMP, timestamp+2), // the kernel rounds it down, and uses its lowest bit as a flag
+		set(unix.TCP_REPAIR_QUEUE, receiveQueue), set(unix.TCP_QUEUE_SEQ, int(s.expectedSeq)),
+		set(unix.TCP_REPAIR_QUEUE, sendQueue), set(unix.TCP_QUEUE_SEQ, int(s.WriteSeq)),
+		set(unix.TCP_MAXSEG, int(min(s.info.Snd_mss, math.MaxInt16))), resetOnClose(fd)))
+}
+
+// connect establishes the connection without a handshake, and ends the repair mode.
+func (s state) connect(fd int) error {
+	if err := unix.Connect(fd, socketAddress(s.Remote)); err != nil {
+		return os.NewSyscallError("connect the new socket", err)
+	}
+	// The fields of struct tcp_repair_window are snd_wl1, snd_wnd, max_window, rcv_wnd and rcv_wup.
+	window, err := binary.Append(nil, binary.NativeEndian, []uint32{s.expectedSeq, s.info.Snd_wnd, s.info.Snd_wnd, math.MaxUint16, s.expectedSeq})
+	return os.NewSyscallError("restore the connection", errors.Join(err,
+		unix.SetsockoptTCPRepairOpt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_OPTIONS, negotiatedOptions(s.info)),
+		unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR_WINDOW, string(window)),
+		setRepair(fd, unix.TCP_REPAIR_OFF),
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1))) // otherwise it would keep a restarted server from its port
+}
+
+func setRepair(fd, mode int) error {
+	return unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR, mode)
+}
+
+func negotiatedOptions(info *unix.TCPInfo) []unix.TCPRepairOpt {
+	options := []unix.TCPRepairOpt{{Code: unix.TCPOPT_MAXSEG, Val: info.Snd_mss}}
+	if info.Options&hasWindowScale != 0 {
+		scales := uint32(*(*uint8)(unsafe.Add(unsafe.Pointer(info), windowScalesOffset)))
+		options = append(options, unix.TCPRepairOpt{Code: unix.TCPOPT_WINDOW, Val: scales&0xf | scales>>4<<16})
+	}
+	if info.Options&hasSACK != 0 {
+		options = append(options, unix.TCPRepairOpt{Code: unix.TCPOPT_SACK_PERMITTED})
+	}
+	if info.Options&hasTimestamps != 0 {
+		options = append(options, unix.TCPRepairOpt{Code: unix.TCPOPT_TIMESTAMP})
+	}
+	return options
+}
+
+func socketAddress(a netip.AddrPort) unix.Sockaddr {
+	if a.Addr().Is4() {
+		return &unix.SockaddrInet4{Port: int(a.Port()), Addr: a.Addr().As4()}
+	}
+	return &unix.SockaddrInet6{Port: int(a.Port()), Addr: a.Addr().As16()}
+}
+
+// disconnect ends the connection of a socket for all processes that hold it.
+func disconnect(fd int) {
+	none := unix.RawSockaddr{Family: unix.AF_UNSPEC}
+	if _, _, errno := unix.Syscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&none)), unsafe.Sizeof(none)); errno != 0 {
+		_ = unix.Shutdown(fd, unix.SHUT_RDWR) // some kernels refuse while a thread waits on the socket. This fails only if it is closed
+	}
+}

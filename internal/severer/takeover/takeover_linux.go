@@ -1,0 +1,159 @@
+package takeover
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"net/netip"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// noInterface is an index that no network interface has. A socket that is bound to it gets and sends no packets.
+const noInterface = math.MaxInt32
+
+var (
+	// ErrChanged means that the connection isn't at the given point any more. The server still has it.
+	ErrChanged = errors.New("the connection has moved on")
+	// ErrTorn means that the server has read a part of the bytes between two system calls of Take. Neither side can
+	// serve the connection then, so Take has reset it.
+	ErrTorn = errors.New("the server woke and read a part of the request")
+)
+
+// Point is the state in which a connection may be taken.
+type Point struct {
+	Local, Remote netip.AddrPort
+	// Read and Written count the server's bytes. ReadSeq and WriteSeq are the sequence numbers of the next ones.
+	Read, Written     uint64
+	ReadSeq, WriteSeq uint32
+	// MaxUnread limits the bytes that Take returns.
+	MaxUnread int
+}
+
+// Take moves the connection of the socket old to a new one, and returns the bytes that the server hasn't read. The
+// server sees a reset. newSocket makes a TCP socket in the server's network namespace. Closing the result resets
+// the peer, and so does the end of this process.
+//
+// The old socket never enters repair mode, which would fail the calls of a server that wakes. It only loses its
+// network, and gets it back if the server was quicker.
+func Take(old int, newSocket func() (int, error), at Point) (*net.TCPConn, []byte, error) {
+	replacement, err := newDeafSocket(newSocket, at.Local)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer unix.Close(replacement)
+	shield, err := newDeafSocket(newSocket, at.Local)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer unix.Close(shield)
+	info, size, err := inspect(old, at)
+	boundTo, boundErr := unix.GetsockoptInt(old, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX)
+	if err := errors.Join(err, boundErr); err != nil {
+		return nil, nil, err
+	}
+	unread, next := make([]byte, size), state{at, info, at.ReadSeq + uint32(size)}
+	// For a moment, the connection has no socket. The server's listening socket would answer its packets with a
+	// reset, but the kernel prefers the shield, which is newer and has the exact address.
+	err = inOrder(
+		func() error { return next.prepare(replacement, old) },
+		func() error { return os.NewSyscallError("listen", unix.Listen(shield, 0)) },
+		func() error { return bindToInterface(old, noInterface) },
+		func() error { return next.connect(replacement) },
+		func() error { return os.NewSyscallError("shutdown", unix.Shutdown(shield, unix.SHUT_RD)) },
+		func() error { return claim(old, at, unread) },
+	)
+	if err != nil && !errors.Is(err, ErrTorn) {
+		return nil, nil, errors.Join(err, bindToInterface(old, boundTo), setRepair(replacement, unix.TCP_REPAIR_ON)) // in repair mode, it closes without a packet
+	}
+	disconnect(old)
+	if err := errors.Join(err, unix.SetsockoptInt(replacement, unix.SOL_SOCKET, unix.SO_DETACH_FILTER, 0)); err != nil {
+		return nil, nil, err
+	}
+	conn, err := newConn(replacement)
+	return conn, unread, err
+}
+
+// inOrder runs steps until one fails.
+func inOrder(steps ...func() error) error {
+	for _, step := range steps {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// inspect returns the number of unread bytes, or ErrChanged.
+func inspect(fd int, at Point) (*unix.TCPInfo, int, error) {
+	unacknowledged, outErr := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
+	info, infoErr := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	unread, inErr := unix.IoctlGetInt(fd, unix.SIOCINQ)
+	switch err := errors.Join(outErr, infoErr, inErr); {
+	case err != nil:
+		return nil, 0, fmt.Errorf("read the socket's counters: %w", err)
+	case info.State != unix.BPF_TCP_ESTABLISHED, unacknowledged > 0, info.Bytes_acked != at.Written,
+		unread == 0, unread > at.MaxUnread, info.Bytes_received != at.Read+uint64(unread):
+		return nil, 0, ErrChanged
+	}
+	return info, unread, nil
+}
+
+// claim empties the old socket. One read decides which side gets the request, because the kernel holds the
+// socket's lock during it.
+func claim(old int, at Point, unread []byte) error {
+	if _, size, err := inspect(old, at); err != nil || size != len(unread) {
+		return ErrChanged
+	}
+	switch n, _, _ := unix.Recvfrom(old, unread, unix.MSG_DONTWAIT); { // after an error, n is negative
+	case n <= 0:
+		return ErrChanged
+	case n < len(unread):
+		return ErrTorn
+	}
+	return nil
+}
+
+func bindToInterface(fd, index int) error {
+	return os.NewSyscallError("bind the socket to an interface", unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX, index))
+}
+
+// Accept takes the oldest connection from the queue of another process's listening socket. It returns ErrChanged if
+// there is none. If the socket is a blocking one, and its process is quicker, Accept waits for the next connection.
+func Accept(listener int) (*net.TCPConn, error) {
+	if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}, 0); n <= 0 {
+		return nil, ErrChanged
+	}
+	fd, _, err := unix.Accept4(listener, unix.SOCK_CLOEXEC)
+	if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.ECONNABORTED) {
+		return nil, ErrChanged
+	} else if err != nil {
+		return nil, os.NewSyscallError("accept", err)
+	}
+	defer unix.Close(fd)
+	if err := resetOnClose(fd); err != nil {
+		return nil, err
+	}
+	return newConn(fd)
+}
+
+func resetOnClose(fd int) error {
+	return unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+}
+
+// newConn returns a connection with a copy of the descriptor.
+func newConn(fd int) (*net.TCPConn, error) {
+	copied, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("copy the socket", err)
+	}
+	file := os.NewFile(uintptr(copied), "connection")
+	defer file.Close()
+	conn, err := net.FileConn(file)
+	if err != nil {
+		return nil, err
+	}
+	return conn.(*net.TCPConn), nil
+}
