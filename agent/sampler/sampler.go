@@ -31,6 +31,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/agent/report"
 	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/severer/cgroup"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -55,6 +56,8 @@ type Config struct {
 	// and the fix, unless the kernel lacks the feature.
 	CannotClose       bool
 	CannotCloseDetail string
+	// Handover is for Rollcall's own program, and may be nil. The sampler tells it which pods to follow.
+	Handover *handover.Node
 	// Presence is the "namespace/name" of the Presence that tracks nodes. Servers are the "host:port"
 	// addresses of the heartbeat servers to connect to first.
 	Presence string
@@ -185,6 +188,7 @@ func newSampler(cfg Config) *Sampler {
 			if err != nil {
 				return nil, err
 			}
+			conn.Hide(cfg.Handover.Owns)
 			return conn, nil
 		},
 		fullScansTotal: prometheus.NewCounter(prometheus.CounterOpts{
@@ -279,6 +283,7 @@ func (s *Sampler) syncWatchers(ctx context.Context) error {
 
 // updateWatchers starts, wakes and stops watchers, so that each target has one. watchers is keyed by server.
 func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(*serverWatcher) (stop func())) {
+	s.cfg.Handover.Watch(handoverTargets(s.cfg.Cluster.Targets()))
 	wanted := map[string]bool{}
 	for _, t := range s.cfg.Cluster.Targets() {
 		wanted[t.Server] = true
@@ -305,7 +310,7 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 
 func (s *Sampler) newWatcher(t Target) *serverWatcher {
 	w := &serverWatcher{
-		target: t, source: s.source, openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
+		target: t, source: s.source, handover: s.cfg.Handover, openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
 		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),

@@ -22,6 +22,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 )
 
 // maxProbeArrivalDelay is how much later than scheduled an observer's probe request may reach the server.
@@ -53,6 +54,7 @@ type Target struct {
 	nodeAddress            netip.Addr
 	kubeletProbesPerSecond float64
 	runningLimit           time.Duration
+	handsOver              bool
 }
 
 // StallConfig is the zero value if the agents probe a server often enough to notice a hang themselves.
@@ -75,7 +77,7 @@ func stallConfigFor(spec *v1alpha1.ServersSpec, window time.Duration) StallConfi
 
 func (t Target) equal(o Target) bool {
 	return t.Server == o.Server && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
-		t.Stall == o.Stall && t.runningLimit == o.runningLimit && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
+		t.Stall == o.Stall && t.handsOver == o.handsOver && t.runningLimit == o.runningLimit && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
 
 // findTargets finds the servers among the pods of a node. If several Presences select a pod, the oldest wins.
@@ -117,6 +119,7 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	}
 	t.Stall, t.kubeletProbesPerSecond = stallConfigFor(p.Spec.Servers, t.Window), pods.KubeletProbesPerSecond(pod)
 	t.runningLimit = cmp.Or(p.Spec.Servers.Failover.Sever.RunningRequestsAfter, &metav1.Duration{Duration: policy.DefaultRunningLimit}).Duration
+	t.handsOver = p.Spec.Servers.Failover.HandsOver()
 	t.nodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
 		return t, false
@@ -134,6 +137,17 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 			p.Spec.Servers.Port.String(), p.Name)
 	}
 	return t, true
+}
+
+// handoverTargets returns the pods with failover.handover.
+func handoverTargets(all []Target) map[types.UID]handover.Target {
+	targets := map[types.UID]handover.Target{}
+	for _, t := range all {
+		if t.handsOver && t.Refused == "" {
+			targets[t.UID] = handover.Target{Addresses: t.Addresses, Ports: append([]uint16{t.Port}, t.OtherPorts...)}
+		}
+	}
+	return targets
 }
 
 // suspectServers returns the servers with the status Suspect or worse. A Presence's status may not list all

@@ -25,7 +25,7 @@ const (
 // endMeasurement ends the scan of the meter, and returns how long the server's clients wait.
 func (w *serverWatcher) endMeasurement(opened int64, now time.Time) policy.Waits {
 	t, isSuspect := &w.target, w.isServerSuspect()
-	port := policy.Port{QueueLength: w.listeners.Queued, Opened: opened, ProbesPerSecond: t.kubeletProbesPerSecond}
+	port := policy.Port{QueueLength: w.listeners.Queued, Opened: opened, ProbesPerSecond: t.kubeletProbesPerSecond, DequeuedAt: w.handover.DequeuedAt(t.UID)}
 	switch {
 	case t.Stall.IsOnlyEvidence:
 	case t.Stall.Timeout > 0 && !isSuspect:

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -66,6 +67,7 @@ type podSockets interface {
 type serverWatcher struct {
 	target            Target
 	source            *timing.Source // nil, except in the simulator
+	handover          *handover.Node // may be nil
 	openNamespace     func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
 	observerAddresses func() map[netip.Addr]bool
 	// isMovingClients reports whether clients of the Presence are being moved. Then all connections are
@@ -276,8 +278,21 @@ func (w *serverWatcher) reportScanResult(now time.Time) {
 	counts := w.clientCountsToReport(now)
 	o.Connections, o.OtherPortConnections = &counts.onMainPort, counts.onOtherPorts
 	o.WaitingConnections, o.Waits = w.waitReport.update(w.waits, now)
+	o.CannotHandOver = w.handoverProblem()
 	o.BusyConnections = w.busyConns.FinishScan(now, w.isMovingClients())
 	w.reportObservation(o, now)
+}
+
+// handoverProblem says why failover.handover wouldn't work. It is empty if that works, or is off.
+func (w *serverWatcher) handoverProblem() string {
+	switch err := w.handover.Problem(w.target.UID); {
+	case !w.target.handsOver:
+	case err != nil:
+		return err.Error()
+	case w.connLister.HasSidecar():
+		return "its connections end at the proxy of a service mesh"
+	}
+	return ""
 }
 
 // clientCountsToReport returns the counts of the last full scan, or the reported ones if the change can wait.

@@ -25,10 +25,11 @@ type keptConns struct {
 	byFate [policy.Begun + 1]int
 	// onRoutedPorts are those of other ports that a Service still routes to, by port.
 	onRoutedPorts map[uint16]int
+	forHandover   int
 }
 
 func (k keptConns) total() int {
-	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun]
+	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun] + k.forHandover
 	for _, conns := range k.onRoutedPorts {
 		n += conns
 	}
@@ -68,7 +69,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	if checksProgress {
 		err = j.measure(ctx, order, now, visit)
 	} else {
-		err = j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{}, now, visit)
+		err = j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{WithTCPInfo: j.handover.works}, now, visit)
 	}
 	if err != nil {
 		return err
@@ -95,6 +96,8 @@ func (j *severJob) sortClient(ctx context.Context, c podconns.Conn, order *v1alp
 		j.keptConns.onRoutedPorts[c.Port]++
 	case fate != policy.Close:
 		j.keptConns.byFate[fate]++
+	case j.spares(c.Socket, order):
+		j.keptConns.forHandover++
 	case j.recentlyClosedAddresses.contains(c.Remote):
 		j.reconnectedConns = append(j.reconnectedConns, c.Socket)
 	default:
@@ -137,6 +140,8 @@ func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConn
 		c.reason, c.message = v1alpha1.ReasonWaiting, "The severer watches whether the server answers its clients."
 	case j.keptConns.byFate[policy.Begun] > 0:
 		c = requestsRunning(order)
+	case j.keptConns.forHandover > 0:
+		c = awaitsRequests(order)
 	case j.statusReporter.hasReason(v1alpha1.ReasonNoneLeft):
 		return // set the message only once, because the number of connected observers changes all the time
 	default:

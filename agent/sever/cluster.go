@@ -106,18 +106,26 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 	if err != nil {
 		return t, err
 	}
-	if !fo.Trims() && !fo.ClosesStuckConnections() {
-		if err := checkOutOfService(&pod, order); err != nil {
-			return t, err
-		}
-		var services corev1.ServiceList
+	var services corev1.ServiceList
+	mustBeDiverted := !fo.Trims() && !fo.ClosesStuckConnections()
+	if mustBeDiverted || order.HandoversPerSecond > 0 {
 		if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
 			return t, fmt.Errorf("list Services: %w", err)
+		}
+	}
+	if mustBeDiverted {
+		if err := checkOutOfService(&pod, order); err != nil {
+			return t, err
 		}
 		if err := k.checkNoServiceRoutesToPod(ctx, &pod, services.Items, order); err != nil {
 			return t, err
 		}
 		if t.servicesByRoutedPort, err = k.findRoutedPorts(ctx, &pod, services.Items, t.OtherPorts, order.Divert); err != nil {
+			return t, err
+		}
+	}
+	if order.HandoversPerSecond > 0 {
+		if t.receivers, err = k.findReceivers(ctx, &pod, services.Items); err != nil {
 			return t, err
 		}
 	}
@@ -226,11 +234,16 @@ func (k *kubeCluster) findRoutedPorts(ctx context.Context, pod *corev1.Pod, serv
 }
 
 func (k *kubeCluster) serviceRoutesToPod(ctx context.Context, service string, pod *corev1.Pod, mode v1alpha1.DivertMode) (bool, error) {
-	var endpoints discoveryv1.EndpointSliceList
-	if err := k.api.List(ctx, &endpoints, client.InNamespace(pod.Namespace), client.MatchingLabels{discoveryv1.LabelServiceName: service}); err != nil {
-		return false, fmt.Errorf("list the endpoints of Service %s: %w", service, err)
+	all, err := k.listEndpoints(ctx, pod.Namespace, service)
+	return endpointsRouteTo(all, pod, mode), err
+}
+
+func (k *kubeCluster) listEndpoints(ctx context.Context, namespace, service string) ([]discoveryv1.EndpointSlice, error) {
+	var list discoveryv1.EndpointSliceList
+	if err := k.api.List(ctx, &list, client.InNamespace(namespace), client.MatchingLabels{discoveryv1.LabelServiceName: service}); err != nil {
+		return nil, fmt.Errorf("list the endpoints of Service %s: %w", service, err)
 	}
-	return endpointsRouteTo(endpoints.Items, pod, mode), nil
+	return list.Items, nil
 }
 
 // usesReadyCondition reports whether mode takes a pod out of service by marking its endpoints as not ready,
@@ -290,6 +303,12 @@ func (k *kubeCluster) updateStatus(ctx context.Context, fo *v1alpha1.Failover, s
 	}
 	severed := ac.Severed().WithNode(s.Node).WithPort(s.Port).WithConnections(s.Connections).WithRemaining(s.Remaining)
 	severed.FirstAt, severed.LastAt = s.FirstAt, s.LastAt
+	if s.HandedOver+s.NotHandedOver > 0 {
+		severed.WithHandedOver(s.HandedOver).WithNotHandedOver(s.NotHandedOver)
+	}
+	if s.HandoverProblem != "" {
+		severed.WithHandoverProblem(s.HandoverProblem)
+	}
 	// The UID makes the write fail if another Failover of this name has replaced this one.
 	config := ac.Failover(fo.Name, fo.Namespace).WithUID(fo.UID).WithStatus(ac.FailoverStatus().
 		WithSevered(severed).

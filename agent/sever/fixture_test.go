@@ -30,10 +30,13 @@ type severFixture struct {
 
 	checkDelay time.Duration // how long a check of the pod takes
 	podAddress netip.Addr
+	// handoversPerSecond goes into the orders of renewWatchingOrder.
+	handoversPerSecond int32
 
 	mu               sync.Mutex
 	otherPorts       []uint16
 	routedPorts      map[uint16]string
+	receivers        map[uint16][]netip.AddrPort
 	redirects        []sockets.ConntrackEntry
 	targetErr        error
 	destroyErr       error
@@ -53,7 +56,7 @@ func (s *severFixture) resolveTarget(context.Context, *v1alpha1.Failover, *v1alp
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	pod := podconns.Pod{Addresses: []netip.Addr{s.podAddress}, Port: 1883, OtherPorts: s.otherPorts, Observers: map[netip.Addr]bool{netip.MustParseAddr("10.0.0.99"): true}}
-	return severTarget{Pod: pod, servicesByRoutedPort: s.routedPorts}, s.targetErr
+	return severTarget{Pod: pod, servicesByRoutedPort: s.routedPorts, receivers: s.receivers}, s.targetErr
 }
 
 func (s *severFixture) updateStatus(_ context.Context, _ *v1alpha1.Failover, severed v1alpha1.Severed, c severCondition) error {

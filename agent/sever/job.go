@@ -93,6 +93,7 @@ type severJob struct {
 	surplus                 surplusConnState
 	stuck                   stuckConnState
 	stall                   stallState
+	handover                handoverState
 	retryAt                 time.Time // after an error, the job does nothing before this time
 	statusReporter          statusReporter
 }
@@ -213,6 +214,7 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 // closeConnsOfFailedPod closes one batch of connections of a pod that is out of service, and returns the
 // shortest wait until the next.
 func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (time.Duration, error) {
+	isHandingOver := j.handOver(ctx, order, policy.PromptTime, now)
 	if err := j.listClients(ctx, order, now); err != nil {
 		return 0, err
 	}
@@ -225,7 +227,10 @@ func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.Se
 	}
 	closed := j.closeStuckConnsOfFailedPod(ctx, order, now)
 	j.recordConnectionCounts(closed, max(0, j.keptConns.total()-closed), now)
-	if order.ClientsPerSecond == 0 { // this can last for hours, and a new order ends the wait
+	switch mayHandOver := j.handover.works && j.keptConns.byFate[policy.Served] == 0; {
+	case isHandingOver:
+		return pause, nil
+	case order.ClientsPerSecond == 0 && !mayHandOver: // this can last for hours, and a new order ends the wait
 		return max(pause, maxConnListAge), nil
 	}
 	return max(pause, progressCheckInterval), nil
@@ -276,6 +281,7 @@ func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.Sev
 		case err == nil:
 			closed++
 			j.stall.forget(s)
+			j.noteReset(s)
 		case !errors.Is(err, sockets.ErrSocketGone):
 			return err
 		}
@@ -308,6 +314,7 @@ func (j *severJob) closeConnections(ctx context.Context, list *[]sockets.Socket,
 		case err == nil:
 			closed++
 			j.stall.forget(s)
+			j.noteReset(s)
 			j.recentlyClosedAddresses.add(s.Remote, now)
 		case errors.Is(err, sockets.ErrSocketGone):
 			gone++
@@ -330,18 +337,18 @@ func (j *severJob) recordClosedBatch(closed, remaining int, now time.Time) {
 // recordConnectionCounts adds the closed connections to the metrics and the status, and sets how many remain.
 func (j *severJob) recordConnectionCounts(closed, remaining int, now time.Time) {
 	j.severer.metrics.closedConnsTotal.Add(float64(closed))
-	at := metav1.NewMicroTime(now)
 	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
-		d.Port, d.Remaining = int32(j.target.Port), int32(remaining)
-		if closed == 0 {
-			return
-		}
-		d.Connections += int32(closed)
-		d.LastAt = &at
-		if d.FirstAt == nil {
-			d.FirstAt = &at
+		if d.Port, d.Remaining = int32(j.target.Port), int32(remaining); closed > 0 {
+			addClosed(d, closed, now)
 		}
 	})
+}
+
+func addClosed(d *v1alpha1.Severed, closed int, now time.Time) {
+	d.Connections += int32(closed)
+	if d.LastAt = new(metav1.NewMicroTime(now)); d.FirstAt == nil {
+		d.FirstAt = d.LastAt
+	}
 }
 
 // handleError reports in the condition why no connections are closed, and returns the wait until the next

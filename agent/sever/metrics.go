@@ -6,7 +6,11 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
+// The values of the label "result" of rollcall_sever_handovers_total.
+const resultAnswered, resultFailed, resultUnproven = "answered", "failed", "unproven"
+
 type severMetrics struct {
+	handoversTotal   *prometheus.CounterVec
 	closedConnsTotal prometheus.Counter
 	refusalsTotal    *prometheus.CounterVec
 	activeJobs       prometheus.Gauge
@@ -20,6 +24,9 @@ func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
 		refusalsTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_sever_refusals_total", Help: "How often severing couldn't begin or continue, by reason.",
 		}, []string{"reason"}),
+		handoversTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "rollcall_sever_handovers_total", Help: "Unread requests of hung pods: answered by another pod, failed there, or unproven and reset.",
+		}, []string{"result"}),
 		activeJobs: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "rollcall_sever_followed_failovers", Help: "Failovers in progress that this severer follows.",
 		}),
@@ -30,7 +37,10 @@ func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
 	} {
 		m.refusalsTotal.WithLabelValues(reason)
 	}
-	for _, c := range []prometheus.Collector{m.closedConnsTotal, m.refusalsTotal, m.activeJobs} {
+	for _, result := range []string{resultAnswered, resultFailed, resultUnproven} {
+		m.handoversTotal.WithLabelValues(result)
+	}
+	for _, c := range []prometheus.Collector{m.handoversTotal, m.closedConnsTotal, m.refusalsTotal, m.activeJobs} {
 		if err := r.Register(c); err != nil {
 			return nil, err
 		}
@@ -39,3 +49,11 @@ func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
 }
 
 func (m *severMetrics) countRefusal(reason string) { m.refusalsTotal.WithLabelValues(reason).Inc() }
+
+func (m *severMetrics) countHandover(err error) {
+	result := resultAnswered
+	if err != nil {
+		result = resultFailed
+	}
+	m.handoversTotal.WithLabelValues(result).Inc()
+}

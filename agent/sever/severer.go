@@ -3,7 +3,8 @@
 // severer acts only on pods of its own node. It enters the pod's network namespace and makes the kernel reset
 // connections to the given ports, at the given rate. This works whatever the server's process does. If the
 // order requests it, package policy chooses the connections before each wave. If only one
-// process of a pod hangs, it closes only the connections of that process.
+// process of a pod hangs, it closes only the connections of that process. Package handover can save unread requests
+// from the reset.
 //
 // The severer doesn't end MQTT sessions: these last until their lease expires. It runs in a separate process,
 // because it needs privileges that an agent must not have.
@@ -27,6 +28,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -50,7 +52,9 @@ type Config struct {
 	// Sweeper receives the Failovers of nodes. If it is nil, the severer ignores them.
 	Sweeper Sweeper
 	// History may be nil. The severer then takes all requests that are older than its order for begun.
-	History    History
+	History History
+	// Handover is for Rollcall's own program. If it is nil, no request is handed over.
+	Handover   *handover.Node
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 }
@@ -111,6 +115,8 @@ type severTarget struct {
 	// servicesByRoutedPort names a Service for each of the other ports that one still routes to. Their
 	// connections stay open, because the clients would reconnect to the pod.
 	servicesByRoutedPort map[uint16]string
+	// receivers is set if the order asks for handovers: see findReceivers.
+	receivers map[uint16][]netip.AddrPort
 }
 
 // Severer closes client connections to the pods on one node, when the status of a Failover orders it to.
@@ -121,6 +127,7 @@ type Severer struct {
 	openNamespace func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
 	// findProcesses returns the processes in a network namespace. It is nil if they can't be read.
 	findProcesses func(namespaceInode uint64) hungprocess.Processes
+	taker         requestTaker
 	metrics       *severMetrics
 	// Only the simulator changes source and startJob.
 	source   *timing.Source
@@ -146,6 +153,7 @@ func New(cfg Config) (*Severer, error) {
 		if err != nil {
 			return nil, err
 		}
+		conn.Hide(cfg.Handover.Owns)
 		return conn, nil
 	})
 	if err != nil {
@@ -167,7 +175,7 @@ func newSeverer(cfg Config, c clusterAPI, openNamespace func(context.Context, []
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
-	s := &Severer{cfg: cfg, cluster: c, openNamespace: openNamespace, metrics: m, jobs: map[types.NamespacedName]*severJob{}}
+	s := &Severer{cfg: cfg, cluster: c, openNamespace: openNamespace, taker: cfg.Handover, metrics: m, jobs: map[types.NamespacedName]*severJob{}}
 	s.startJob = func(ctx context.Context, j *severJob) {
 		m.activeJobs.Inc()
 		s.wg.Go(func() {

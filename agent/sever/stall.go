@@ -45,7 +45,7 @@ func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now 
 			processes, _ := j.podProcesses() // without them, the server counts as running
 			isStopped = s.stopCheck.IsStopped(processes, listeners.Inodes, now)
 		}
-		ports[number] = policy.Port{QueueLength: listeners.Queued, IsStopped: isStopped}
+		ports[number] = policy.Port{QueueLength: listeners.Queued, IsStopped: isStopped, DequeuedAt: j.severer.cfg.Handover.DequeuedAt(order.PodUID)}
 	}
 	if history := j.severer.cfg.History; history != nil {
 		s.metersByPort[pod.Port].Inherit(history.WorkedAt(order.PodUID))

@@ -41,7 +41,7 @@ func (s *severFixture) renewWatchingOrder(rate int32, seconds int, visit func(i 
 	for range seconds {
 		s.renewOrder(0, 0)
 		order := s.failover.Status.Sever
-		order.ClientsPerSecond, order.After = rate, &metav1.Duration{Duration: 4 * time.Second}
+		order.ClientsPerSecond, order.HandoversPerSecond, order.After = rate, s.handoversPerSecond, &metav1.Duration{Duration: 4 * time.Second}
 		s.deliverFailover()
 		if visit != nil {
 			s.updateConns(visit)

@@ -3,6 +3,7 @@ package sever
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -10,6 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
 const (
@@ -36,6 +38,10 @@ func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrd
 		return nil
 	}
 	found, closed, err := j.closeConnsOfHungProcesses(ctx, order, now)
+	// The check comes first, because a handover takes its evidence away. The idle connections keep the Failover going.
+	if j.handOver(ctx, order, minUnreadInService, now); order.HandoversPerSecond > 0 {
+		found.WaitingConns = max(found.WaitingConns, found.SuspectConns)
+	}
 	j.recordConnectionCounts(closed, max(0, found.WaitingConns-closed), now)
 	switch {
 	case closed > 0:
@@ -92,6 +98,7 @@ func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha
 	if err != nil {
 		return found, 0, err
 	}
+	found.Closable = slices.DeleteFunc(found.Closable, func(c sockets.Socket) bool { return j.spares(c, order) })
 	allowed := s.limiter.refill(now, float64(max(order.ClientsPerSecond, order.GentlePerSecond)), 0)
 	closed, _, err = j.closeConnections(ctx, &found.Closable, allowed, now)
 	s.limiter.consume(closed)

@@ -271,6 +271,10 @@ type SeverOrder struct {
 	// processes of the pod work. Absent: they stay open.
 	// +optional
 	StuckAfter *metav1.Duration `json:"stuckAfter,omitempty"`
+	// Unread HTTP requests to hand over to other pods per second. Absent: none.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	HandoversPerSecond int32 `json:"handoversPerSecond,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.
 	RenewedAt metav1.MicroTime `json:"renewedAt"`
 }
@@ -290,6 +294,18 @@ type Severed struct {
 	// How many connections the severer has closed.
 	// +kubebuilder:validation:Minimum=0
 	Connections int32 `json:"connections"`
+	// How many of them had a request that went to another pod (failover.handover).
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	HandedOver int32 `json:"handedOver,omitempty"`
+	// How many were reset with unread data, because a handover wasn't proven safe.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	NotHandedOver int32 `json:"notHandedOver,omitempty"`
+	// The last error that kept the severer from handing requests over.
+	// +kubebuilder:validation:MaxLength=256
+	// +optional
+	HandoverProblem string `json:"handoverProblem,omitempty"`
 	// How many client connections were left at the severer's last check.
 	// +kubebuilder:validation:Minimum=0
 	// +optional

@@ -18,6 +18,9 @@ func (m *OnDeadMode) UnmarshalJSON(raw []byte) error { return unmarshalMode(m, r
 // UnmarshalJSON reads false as SeverOff.
 func (m *SeverMode) UnmarshalJSON(raw []byte) error { return unmarshalMode(m, raw, SeverOff) }
 
+// UnmarshalJSON reads false as HandoverOff.
+func (m *HandoverMode) UnmarshalJSON(raw []byte) error { return unmarshalMode(m, raw, HandoverOff) }
+
 func unmarshalMode[M ~string](mode *M, raw []byte, off M) error {
 	if string(raw) == "false" {
 		*mode = off

@@ -60,7 +60,29 @@ type FailoverPolicy struct {
 	// Evicts a server that keeps hanging. Absent: never.
 	// +optional
 	Restart *RestartPolicy `json:"restart,omitempty"`
+	// HTTP passes the plain HTTP/1.x requests that a hung pod hasn't read to another pod, so that they don't fail.
+	// Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
+	// +optional
+	Handover HandoverMode `json:"handover,omitempty"`
 }
+
+// HandoverMode says which requests of a hung pod go to another pod.
+//
+// +kubebuilder:validation:Enum=Off;HTTP;false
+// +kubebuilder:validation:Type=""
+// +kubebuilder:pruning:PreserveUnknownFields
+type HandoverMode string
+
+// The modes of handing requests over.
+const (
+	// HandoverOff hands over none.
+	HandoverOff HandoverMode = "Off"
+	// HandoverHTTP hands over unread HTTP/1.x requests without TLS.
+	HandoverHTTP HandoverMode = "HTTP"
+)
+
+// HandsOver reports whether the policy lets the severer hand requests over.
+func (p FailoverPolicy) HandsOver() bool { return p.Handover == HandoverHTTP && p.Sever.Severs() }
 
 // DivertMode says how a server is taken out of service.
 //

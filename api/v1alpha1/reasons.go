@@ -17,8 +17,8 @@ const (
 	ReasonWaiting = "Waiting"
 	// ReasonServerProgresses (Severing=False): the server still answers clients, so their connections stay open.
 	ReasonServerProgresses = "ServerProgresses"
-	// ReasonRequestsRunning (Severing=False): only requests that the server began before it stalled are left. They
-	// get failover.sever.runningRequestsAfter.
+	// ReasonRequestsRunning (Severing=False): only requests that the server began before it stalled are left, or
+	// connections that wait for a handover. They get failover.sever.runningRequestsAfter.
 	ReasonRequestsRunning = "RequestsRunning"
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
 	ReasonSeveringEnded = "SeveringEnded"
@@ -179,6 +179,9 @@ const (
 	// ReasonCannotClose (KernelAsked=False): a node's kernel can't close connections, or SELinux denies it.
 	// Clients of a hung server there reconnect only after their own timeout.
 	ReasonCannotClose = "CannotClose"
+	// ReasonCannotHandOver (KernelAsked=False): no request can be handed over, so clients get resets. Usually, the
+	// chart lacks agent.sever.handover=true.
+	ReasonCannotHandOver = "CannotHandOver"
 	// ReasonNoConntrack (KernelAsked=False): a severer can't read its node's conntrack table, or Services
 	// bypass it. When another node dies, connections through Services stay open. The message says why.
 	ReasonNoConntrack = "NoConntrack"

@@ -14,6 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/sever"
 	"github.com/rollcall-dev/rollcall/agent/sweep"
 	"github.com/rollcall-dev/rollcall/client"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -23,12 +24,12 @@ func severCommand() *cobra.Command {
 		kubeOptions
 		tlsClientOptions
 		installationOptions
-		node, zone, netnsDir      string
-		cgroupsDir, nodeNetnsFile string
-		procDir                   string
-		presenceName, tokenFile   string
-		serverAddresses           []string
-		checkKernelOnly           bool
+		node, zone, netnsDir       string
+		cgroupsDir, nodeNetnsFile  string
+		procDir                    string
+		presenceName, tokenFile    string
+		serverAddresses            []string
+		checkKernelOnly, handsOver bool
 	}
 	cmd := &cobra.Command{
 		Use:   "sever",
@@ -54,6 +55,9 @@ func severCommand() *cobra.Command {
 			if len(o.serverAddresses) > 0 {
 				c.validateAddresses("servers", o.serverAddresses)
 				c.require("token-file", o.tokenFile)
+			}
+			if o.handsOver {
+				c.require("proc", o.procDir)
 			}
 			if err := c.err(); err != nil {
 				return err
@@ -82,6 +86,13 @@ func severCommand() *cobra.Command {
 				}
 				// The kubelet sets this variable. Where it holds a name, as on AKS, the address stays empty.
 				sweepConfig.APIServerClusterIP, _ = netip.ParseAddr(os.Getenv("KUBERNETES_PORT_443_TCP_ADDR"))
+				var taker *handover.Node
+				if o.handsOver {
+					if taker, err = handover.New(o.netnsDir, o.procDir); err != nil {
+						return err
+					}
+					group.Go(func() error { return taker.Run(ctx) })
+				}
 				var history sever.History
 				if len(o.serverAddresses) > 0 {
 					cluster, err := sampler.NewCluster(config, o.installation(), o.node)
@@ -91,7 +102,7 @@ func severCommand() *cobra.Command {
 					kernel, err := sampler.New(sampler.Config{
 						CannotClose: errors.Is(closeErr, sockets.ErrDestroyUnsupported) || errors.Is(closeErr, sockets.ErrNotPermitted), CannotCloseDetail: denialDetail(closeErr),
 						ProcDir: o.procDir, Node: o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netnsDir, Cgroups: o.cgroupsDir, Presence: o.presenceName, Servers: o.serverAddresses,
-						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Logger: log, Registerer: metrics,
+						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Handover: taker, Logger: log, Registerer: metrics,
 					})
 					if err != nil {
 						return err
@@ -105,7 +116,7 @@ func severCommand() *cobra.Command {
 					return err
 				}
 				s, err := sever.New(sever.Config{
-					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, ProcDir: o.procDir, Sweeper: sweeper, History: history, Logger: log, Registerer: metrics,
+					RestConfig: config, Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, ProcDir: o.procDir, Sweeper: sweeper, History: history, Handover: taker, Logger: log, Registerer: metrics,
 				})
 				if err != nil {
 					return err
@@ -132,6 +143,7 @@ func severCommand() *cobra.Command {
 	f.StringVar(&o.procDir, "proc", "", "`directory` where this node's /proc is mounted. The severer also finds and closes the connections of a single hung process; empty: off")
 	f.StringVar(&o.netnsDir, "netns", "/run/netns", "`directory` where this node's container runtime mounts the network namespaces of pods")
 	f.StringVar(&o.nodeNetnsFile, "node-netns", "", "`file` of this node's own network namespace, such as its /proc/1/ns/net. When another node dies, the conntrack table there shows which connections through Services lead to it; empty: these stay open")
+	f.BoolVar(&o.handsOver, "handover", false, "hand unread HTTP requests to other pods, if a Presence asks for it. Needs --servers, --proc and the node's PID namespace")
 	f.BoolVar(&o.checkKernelOnly, "check-kernel", false, "only print whether this node's kernel can close connections, and exit")
 	return cmd
 }

@@ -821,6 +821,12 @@ spec:
                     format: int32
                     minimum: 0
                     type: integer
+                  handoversPerSecond:
+                    description: 'Unread HTTP requests to hand over to other pods per
+                      second. Absent: none.'
+                    format: int32
+                    minimum: 0
+                    type: integer
                   installation:
                     description: The namespace of the severer's Rollcall installation.
                     maxLength: 63
@@ -880,6 +886,17 @@ spec:
                     description: When the severer closed the first connection.
                     format: date-time
                     type: string
+                  handedOver:
+                    description: How many of them had a request that went to another
+                      pod (failover.handover).
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  handoverProblem:
+                    description: The last error that kept the severer from handing requests
+                      over.
+                    maxLength: 256
+                    type: string
                   lastAt:
                     description: When the severer closed the latest connection.
                     format: date-time
@@ -888,6 +905,12 @@ spec:
                     description: The severer's node.
                     maxLength: 253
                     type: string
+                  notHandedOver:
+                    description: How many were reset with unread data, because a handover
+                      wasn't proven safe.
+                    format: int32
+                    minimum: 0
+                    type: integer
                   port:
                     description: The port on which connections were closed.
                     format: int32
@@ -1308,6 +1331,15 @@ spec:
                         - ReadinessGate
                         - None
                         type: string
+                      handover:
+                        description: |-
+                          HTTP passes the plain HTTP/1.x requests that a hung pod hasn't read to another pod, so that they don't fail.
+                          Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
+                        enum:
+                        - "Off"
+                        - HTTP
+                        - false
+                        x-kubernetes-preserve-unknown-fields: true
                       maxFailed:
                         anyOf:
                         - type: integer

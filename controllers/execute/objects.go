@@ -76,6 +76,9 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 		if o.GentlePerSecond > 0 {
 			order.WithGentlePerSecond(o.GentlePerSecond)
 		}
+		if o.HandoversPerSecond > 0 {
+			order.WithHandoversPerSecond(o.HandoversPerSecond)
+		}
 		order.After, order.StuckAfter, order.RunningRequestsAfter, order.OtherPorts = o.After, o.StuckAfter, o.RunningRequestsAfter, o.OtherPorts
 		status.WithSever(order)
 	}

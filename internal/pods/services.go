@@ -21,11 +21,17 @@ func ServiceRoutesTo(s *corev1.Service, pod *corev1.Pod, port intstr.IntOrString
 // ServiceTargetPorts returns the TCP ports of a pod that a Service targets. It ignores the selector.
 func ServiceTargetPorts(s *corev1.Service, pod *corev1.Pod) (ports []uint16) {
 	for _, p := range s.Spec.Ports {
-		if number, ok := targetPortOf(p, pod); ok && (p.Protocol == "" || p.Protocol == corev1.ProtocolTCP) {
+		if number, ok := TCPTargetPort(p, pod); ok {
 			ports = append(ports, number)
 		}
 	}
 	return ports
+}
+
+// TCPTargetPort returns the port of a pod that a port of a Service targets. It returns false for other protocols.
+func TCPTargetPort(p corev1.ServicePort, pod *corev1.Pod) (uint16, bool) {
+	number, ok := targetPortOf(p, pod)
+	return number, ok && (p.Protocol == "" || p.Protocol == corev1.ProtocolTCP)
 }
 
 func targetPortOf(p corev1.ServicePort, pod *corev1.Pod) (uint16, bool) {

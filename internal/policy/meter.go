@@ -33,6 +33,8 @@ type Port struct {
 	IsStopped bool
 	// Closing has the limits of another part of the severer, while that may close connections. Otherwise it is nil.
 	Closing *Limits
+	// DequeuedAt is when the severer last took connections from the accept queue. That isn't the server's work.
+	DequeuedAt time.Time
 }
 
 // Meter follows the connections of one port from scan to scan. For each scan, call Begin, Add for each connection,
@@ -220,7 +222,7 @@ func (m *Meter) followQueue(port Port) {
 		}
 	}
 	switch before := m.port.QueueLength; {
-	case m.queuedSince.IsZero():
+	case m.queuedSince.IsZero(), port.DequeuedAt.After(m.lastScanAt):
 		m.queuedSince = oldest
 	case port.QueueLength < before, left > 0 && port.QueueLength < before+joined:
 		m.noteTaken(m.queuedSince)
@@ -254,7 +256,7 @@ func (m *Meter) followUnseenConns(port Port) {
 			m.hadClientsAt = m.now
 		}
 	}
-	if m.isFirstScan || port.Opened == 0 || port.IsStopped || m.queuedFor() >= PromptTime {
+	if m.isFirstScan || port.Opened == 0 || port.IsStopped || m.queuedFor() >= PromptTime || port.DequeuedAt.After(m.lastScanAt) {
 		m.unseen = unseen
 		return
 	}

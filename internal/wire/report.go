@@ -61,6 +61,8 @@ type Observation struct {
 	CannotCloseConnections bool `json:"cannotClose,omitempty"`
 	// CannotCloseDetail is the cause, if it isn't a missing feature of the kernel.
 	CannotCloseDetail string `json:"cannotCloseDetail,omitempty"`
+	// CannotHandOver says why the server's requests can't be handed over, if its Presence asks for that.
+	CannotHandOver string `json:"cannotHandOver,omitempty"`
 	// OtherPortConnections is the number of clients on the other ports that the server's Services route to.
 	// Connections doesn't include them.
 	OtherPortConnections int `json:"otherPorts,omitempty"`

@@ -124,6 +124,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: divert
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.DivertMode
+    - name: handover
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.HandoverMode
     - name: maxFailed
       type:
         namedType: io.k8s.apimachinery.pkg.util.intstr.IntOrString
@@ -338,6 +341,16 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: name
       type:
         scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.HandoverMode
+  scalar: untyped
+  list:
+    elementType:
+      namedType: __untyped_atomic_
+    elementRelationship: atomic
+  map:
+    elementType:
+      namedType: __untyped_deduced_
+    elementRelationship: separable
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.Hang
   map:
     fields:
@@ -853,6 +866,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: gentlePerSecond
       type:
         scalar: numeric
+    - name: handoversPerSecond
+      type:
+        scalar: numeric
     - name: installation
       type:
         scalar: string
@@ -913,12 +929,21 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: firstAt
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
+    - name: handedOver
+      type:
+        scalar: numeric
+    - name: handoverProblem
+      type:
+        scalar: string
     - name: lastAt
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
     - name: node
       type:
         scalar: string
+    - name: notHandedOver
+      type:
+        scalar: numeric
     - name: port
       type:
         scalar: numeric

@@ -270,5 +270,5 @@ spec:
 {{/* The capabilities of the severer, as a list. */}}
 {{- define "rollcall.sever.capabilities" -}}
 {{- $sever := .Values.agent.sever -}}
-[NET_ADMIN, SYS_ADMIN{{ if or $sever.nodeNamespaces $sever.processes }}, SYS_PTRACE{{ end }}{{ if $sever.processes }}, DAC_READ_SEARCH{{ end }}]
+[NET_ADMIN, SYS_ADMIN{{ if or $sever.nodeNamespaces $sever.processes }}, SYS_PTRACE{{ end }}{{ if $sever.processes }}, DAC_READ_SEARCH{{ end }}{{ if $sever.handover }}, NET_RAW, NET_BIND_SERVICE{{ end }}]
 {{- end -}}

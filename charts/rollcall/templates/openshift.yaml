@@ -17,7 +17,7 @@ allowPrivilegeEscalation: false
 allowHostDirVolumePlugin: true
 allowHostIPC: false
 allowHostNetwork: false
-allowHostPID: false
+allowHostPID: {{ .Values.agent.sever.handover | default false }}
 allowHostPorts: false
 allowedCapabilities: {{ include "rollcall.sever.capabilities" . }}
 readOnlyRootFilesystem: true

@@ -186,3 +186,17 @@ func (c *checker) printNodeFailover(ctx context.Context) {
 		c.printLine(markOK, name, fmt.Sprintf("all %d are alive, and the status names no obstacle to their failover (not tried)", p.Status.Counts.Alive))
 	}
 }
+
+func (c *checker) explainNotHandedOver(ctx context.Context) error {
+	var failovers v1alpha1.FailoverList
+	if err := c.API.List(ctx, &failovers, client.InNamespace(c.Namespace)); err != nil {
+		return fmt.Errorf("listing the Failovers of namespace %s: %w", c.Namespace, err)
+	}
+	cause := "the severer hasn't seen the packets of its connection"
+	for i := range failovers.Items {
+		if d := failovers.Items[i].Status.Severed; d != nil && d.HandoverProblem != "" {
+			cause = d.HandoverProblem
+		}
+	}
+	return faultFromMessage("The client's request failed: "+cause+".", "Compare the node with the requirements in docs/handover.md.")
+}

@@ -69,6 +69,9 @@ func Run(ctx context.Context, cfg Config) error {
 		{"installed", c.readInstallation}, {"started", c.startService}, {"watched", c.waitUntilWatched},
 		{"detected", c.hangAndDetect}, {"diverted", c.waitUntilDiverted}, {"closed", c.waitUntilClosed}, {"served again", c.checkServedAgain},
 	})
+	if err == nil && c.clientResult.ServedAfter > 0 && c.installation.handsOver() {
+		err = c.runSteps(ctx, []step{{"handed over", c.checkHandedOver}})
+	}
 	if ctx.Err() != nil {
 		err = errors.New("interrupted")
 	} else if c.installation.agents != nil {

@@ -37,6 +37,11 @@ func (in installation) hasFlag(name string) bool {
 	return isSet
 }
 
+// handsOver reports whether the severers may hand requests over.
+func (in installation) handsOver() bool {
+	return in.severers != nil && slices.ContainsFunc(in.severers.Spec.Template.Spec.Containers, func(c corev1.Container) bool { return slices.Contains(c.Args, "--handover") })
+}
+
 // listOwn lists Rollcall's own objects of one kind.
 func (c *checker) listOwn(ctx context.Context, into client.ObjectList) error {
 	if err := c.API.List(ctx, into, client.InNamespace(c.SystemNamespace), client.MatchingLabels{pods.NameLabel: pods.RollcallName}); err != nil {

@@ -79,6 +79,9 @@ func (c *checker) newPresence() *v1alpha1.Presence {
 		Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 	}}}
 	p.Labels = map[string]string{v1alpha1.InstallationLabel: c.SystemNamespace}
+	if c.installation.handsOver() {
+		p.Spec.Servers.Failover.Handover = v1alpha1.HandoverHTTP
+	}
 	if c.installation.hasFlag("observe-only") {
 		p.Spec.Servers.Failover.Mode = v1alpha1.ModeOff
 	}

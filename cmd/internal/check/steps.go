@@ -171,6 +171,9 @@ func (c *checker) waitUntilClosed(ctx context.Context) (string, error) {
 	if c.clientResult.ClosedAfter == 0 {
 		return "", c.explainNotClosed(ctx)
 	}
+	if c.clientResult.IsHandedOver {
+		return "the client's connection ended after an answer", nil
+	}
 	return fmt.Sprintf("the client's connection was reset %.1f s after the hang", c.clientResult.ClosedAfter.Seconds()), nil
 }
 
@@ -182,6 +185,13 @@ func (c *checker) checkServedAgain(context.Context) (string, error) {
 		}
 	}
 	return fmt.Sprintf("%s answered the client %.1f s after the hang", workingPod, c.clientResult.ServedAfter.Seconds()), nil
+}
+
+func (c *checker) checkHandedOver(ctx context.Context) (string, error) {
+	if !c.clientResult.IsHandedOver {
+		return "", c.explainNotHandedOver(ctx)
+	}
+	return fmt.Sprintf("%s answered the POST that %s hadn't read", workingPod, hungPod), nil
 }
 
 // readClientResult sets clientResult if the client has ended.

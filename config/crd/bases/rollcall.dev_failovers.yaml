@@ -511,6 +511,12 @@ spec:
                     format: int32
                     minimum: 0
                     type: integer
+                  handoversPerSecond:
+                    description: 'Unread HTTP requests to hand over to other pods
+                      per second. Absent: none.'
+                    format: int32
+                    minimum: 0
+                    type: integer
                   installation:
                     description: The namespace of the severer's Rollcall installation.
                     maxLength: 63
@@ -570,6 +576,17 @@ spec:
                     description: When the severer closed the first connection.
                     format: date-time
                     type: string
+                  handedOver:
+                    description: How many of them had a request that went to another
+                      pod (failover.handover).
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  handoverProblem:
+                    description: The last error that kept the severer from handing
+                      requests over.
+                    maxLength: 256
+                    type: string
                   lastAt:
                     description: When the severer closed the latest connection.
                     format: date-time
@@ -578,6 +595,12 @@ spec:
                     description: The severer's node.
                     maxLength: 253
                     type: string
+                  notHandedOver:
+                    description: How many were reset with unread data, because a handover
+                      wasn't proven safe.
+                    format: int32
+                    minimum: 0
+                    type: integer
                   port:
                     description: The port on which connections were closed.
                     format: int32

@@ -78,6 +78,9 @@ func (j *serverJudge) applyPatience(v *Verdict, e *ServerEvidence) {
 	} else if !since.IsZero() { // a probe can wait in a queue that moves
 		since = timing.Latest(since, e.Kernel.FirstSeenAt.Add(-kernelReportDelay))
 	}
+	if j.policy.HandsOver && e.Kernel.CannotHandOver == "" && !since.IsZero() {
+		return // its requests are served sooner elsewhere, and resets still wait for the patience
+	}
 	if !j.hasCome(j.service.Patience.DivertAt(since)) {
 		v.State, v.Reason, v.FailureProven = Suspect, ReasonUsualStall, false
 		v.Message += ". Pods of this Presence have recovered from that by themselves, so Rollcall waits"

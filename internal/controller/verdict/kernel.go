@@ -32,6 +32,8 @@ type KernelObservation struct {
 	CPULoadPercent int
 	// CannotCloseDetail is the cause of CannotCloseConnections, if it isn't a missing feature of the kernel.
 	CannotCloseDetail string
+	// CannotHandOver says why failover.handover doesn't work for this server, or is empty.
+	CannotHandOver string
 	// Hang is what the severer has found out about the cause of a hang.
 	Hang wire.HangFindings
 	// OtherPortConnections is the number of client connections on the other ports that Services route to.

@@ -336,6 +336,8 @@ type ServerPolicy struct {
 	MinHealthy func(total int) int
 	// Patience is what the servers have recovered from by themselves.
 	Patience policy.Patience
+	// HandsOver is true if the Presence has failover.handover.
+	HandsOver bool
 }
 
 // FailureLimit returns how many of all servers may fail at once.

@@ -45,6 +45,8 @@ type Result struct {
 	// WaitingConns is the number of connections with a request that waits for a process that hangs, or that
 	// will count as hung if nothing changes.
 	WaitingConns int
+	// SuspectConns counts all connections of these processes, also the idle ones.
+	SuspectConns int
 	// Description names a hung process for users. It is empty if no process has hung for long enough.
 	Description string
 	// ProcessID is the ID of that process on the node.
@@ -122,7 +124,7 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 		return r
 	}
 	for _, w := range suspects {
-		r.WaitingConns += w.waitingConns
+		r.WaitingConns, r.SuspectConns = r.WaitingConns+w.waitingConns, r.SuspectConns+len(w.closable)
 		if w.hungFor(scan.now) < limits.Patience {
 			continue
 		}

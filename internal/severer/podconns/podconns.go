@@ -59,6 +59,11 @@ func (p Pod) isOwnAddress(a netip.Addr) bool {
 	return a.IsLoopback() || slices.Contains(p.Addresses, a.WithZone(""))
 }
 
+// IsClient reports whether the peer of a socket is outside the pod, and no observer.
+func (p Pod) IsClient(s sockets.Socket) bool {
+	return !p.isOwnAddress(s.Remote.Addr()) && p.externalPeer(s) == Client
+}
+
 // externalPeer returns the kind of a peer outside the pod.
 func (p Pod) externalPeer(s sockets.Socket) Peer {
 	if p.Observers[s.Remote.Addr().WithZone("")] {

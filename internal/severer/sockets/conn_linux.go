@@ -24,6 +24,7 @@ type DiagConn struct {
 	sockstatFiles []*os.File
 	// snmpFile is the open /proc file snmp, which has the counters of the namespace. It is nil if there is none.
 	snmpFile *os.File
+	isHidden func(cookie uint64) bool
 }
 
 // Open opens a sock_diag connection in the network namespace ns. A nil ns means the namespace of the caller.
@@ -44,6 +45,9 @@ func Open(ns *os.File) (*DiagConn, error) {
 	}
 	return c, RunInNamespace(ns, open)
 }
+
+// Hide makes List skip some sockets. Call it before any other method.
+func (c *DiagConn) Hide(isHidden func(cookie uint64) bool) { c.isHidden = isHidden }
 
 // Close closes the connection to the kernel.
 func (c *DiagConn) Close() error {
@@ -153,7 +157,7 @@ func (c *DiagConn) readListResponse(ctx context.Context, q Query, visit func(Soc
 				return err
 			}
 			// Old kernels don't filter by port.
-			if stopErr == nil && (q.LocalPort == 0 || s.Local.Port() == q.LocalPort) {
+			if stopErr == nil && (q.LocalPort == 0 || s.Local.Port() == q.LocalPort) && (c.isHidden == nil || !c.isHidden(s.Cookie)) {
 				stopErr = visit(s)
 			}
 			return nil

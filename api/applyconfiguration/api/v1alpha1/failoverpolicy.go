@@ -42,6 +42,9 @@ type FailoverPolicyApplyConfiguration struct {
 	Sever *SeverPolicyApplyConfiguration `json:"sever,omitempty"`
 	// Evicts a server that keeps hanging. Absent: never.
 	Restart *RestartPolicyApplyConfiguration `json:"restart,omitempty"`
+	// HTTP passes the plain HTTP/1.x requests that a hung pod hasn't read to another pod, so that they don't fail.
+	// Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
+	Handover *apiv1alpha1.HandoverMode `json:"handover,omitempty"`
 }
 
 // FailoverPolicyApplyConfiguration constructs a declarative configuration of the FailoverPolicy type for use with
@@ -119,5 +122,13 @@ func (b *FailoverPolicyApplyConfiguration) WithSever(value *SeverPolicyApplyConf
 // If called multiple times, the Restart field is set to the value of the last call.
 func (b *FailoverPolicyApplyConfiguration) WithRestart(value *RestartPolicyApplyConfiguration) *FailoverPolicyApplyConfiguration {
 	b.Restart = value
+	return b
+}
+
+// WithHandover sets the Handover field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Handover field is set to the value of the last call.
+func (b *FailoverPolicyApplyConfiguration) WithHandover(value apiv1alpha1.HandoverMode) *FailoverPolicyApplyConfiguration {
+	b.Handover = &value
 	return b
 }

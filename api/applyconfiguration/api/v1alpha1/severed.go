@@ -17,6 +17,12 @@ type SeveredApplyConfiguration struct {
 	Port *int32 `json:"port,omitempty"`
 	// How many connections the severer has closed.
 	Connections *int32 `json:"connections,omitempty"`
+	// How many of them had a request that went to another pod (failover.handover).
+	HandedOver *int32 `json:"handedOver,omitempty"`
+	// How many were reset with unread data, because a handover wasn't proven safe.
+	NotHandedOver *int32 `json:"notHandedOver,omitempty"`
+	// The last error that kept the severer from handing requests over.
+	HandoverProblem *string `json:"handoverProblem,omitempty"`
 	// How many client connections were left at the severer's last check.
 	Remaining *int32 `json:"remaining,omitempty"`
 	// When the severer closed the first connection.
@@ -52,6 +58,30 @@ func (b *SeveredApplyConfiguration) WithPort(value int32) *SeveredApplyConfigura
 // If called multiple times, the Connections field is set to the value of the last call.
 func (b *SeveredApplyConfiguration) WithConnections(value int32) *SeveredApplyConfiguration {
 	b.Connections = &value
+	return b
+}
+
+// WithHandedOver sets the HandedOver field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the HandedOver field is set to the value of the last call.
+func (b *SeveredApplyConfiguration) WithHandedOver(value int32) *SeveredApplyConfiguration {
+	b.HandedOver = &value
+	return b
+}
+
+// WithNotHandedOver sets the NotHandedOver field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the NotHandedOver field is set to the value of the last call.
+func (b *SeveredApplyConfiguration) WithNotHandedOver(value int32) *SeveredApplyConfiguration {
+	b.NotHandedOver = &value
+	return b
+}
+
+// WithHandoverProblem sets the HandoverProblem field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the HandoverProblem field is set to the value of the last call.
+func (b *SeveredApplyConfiguration) WithHandoverProblem(value string) *SeveredApplyConfiguration {
+	b.HandoverProblem = &value
 	return b
 }
 

@@ -44,6 +44,8 @@ type SeverOrderApplyConfiguration struct {
 	// How long connections must wait for a hung process before the severer closes them, although other
 	// processes of the pod work. Absent: they stay open.
 	StuckAfter *v1.Duration `json:"stuckAfter,omitempty"`
+	// Unread HTTP requests to hand over to other pods per second. Absent: none.
+	HandoversPerSecond *int32 `json:"handoversPerSecond,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.
 	RenewedAt *v1.MicroTime `json:"renewedAt,omitempty"`
 }
@@ -149,6 +151,14 @@ func (b *SeverOrderApplyConfiguration) WithGentlePerSecond(value int32) *SeverOr
 // If called multiple times, the StuckAfter field is set to the value of the last call.
 func (b *SeverOrderApplyConfiguration) WithStuckAfter(value v1.Duration) *SeverOrderApplyConfiguration {
 	b.StuckAfter = &value
+	return b
+}
+
+// WithHandoversPerSecond sets the HandoversPerSecond field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the HandoversPerSecond field is set to the value of the last call.
+func (b *SeverOrderApplyConfiguration) WithHandoversPerSecond(value int32) *SeverOrderApplyConfiguration {
+	b.HandoversPerSecond = &value
 	return b
 }
 

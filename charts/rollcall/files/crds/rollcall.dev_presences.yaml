@@ -387,6 +387,15 @@ spec:
                         - ReadinessGate
                         - None
                         type: string
+                      handover:
+                        description: |-
+                          HTTP passes the plain HTTP/1.x requests that a hung pod hasn't read to another pod, so that they don't fail.
+                          Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
+                        enum:
+                        - "Off"
+                        - HTTP
+                        - false
+                        x-kubernetes-preserve-unknown-fields: true
                       maxFailed:
                         anyOf:
                         - type: integer

@@ -21,6 +21,10 @@ spec:
     spec:
       {{- include "rollcall.podSpec" $part | nindent 6 }}
       terminationGracePeriodSeconds: 10
+      {{- if .Values.agent.sever.handover }}
+      # The severer can copy a socket only from a process of its own PID namespace.
+      hostPID: true
+      {{- end }}
       containers:
         - name: sever
           image: {{ include "rollcall.rollcallImage" . | quote }}
@@ -47,6 +51,7 @@ spec:
               # NET_ADMIN: make the kernel close a connection there.
               # SYS_PTRACE: open the node's own network namespace, for its conntrack table.
               # SYS_PTRACE and DAC_READ_SEARCH: see which process of a pod holds a connection.
+              # NET_RAW and NET_BIND_SERVICE: follow a connection, and take it over.
               add: {{ include "rollcall.sever.capabilities" . }}
           args:
             - sever
@@ -60,6 +65,9 @@ spec:
             {{- end }}
             {{- if .Values.agent.sever.processes }}
             - --proc=/host/proc
+            {{- end }}
+            {{- if .Values.agent.sever.handover }}
+            - --handover
             {{- end }}
             {{- if .Values.agent.sever.askKernel }}
             - --servers={{ include "rollcall.server.clientAddress" . }}

@@ -33,6 +33,8 @@ type Result struct {
 	HasHung     bool          `json:"hasHung"`
 	ClosedAfter time.Duration `json:"closedAfter"`
 	ServedAfter time.Duration `json:"servedAfter"`
+	// IsHandedOver is true if another server has answered the request to the hung one.
+	IsHandedOver bool `json:"isHandedOver,omitempty"`
 	// Error is why the client has stopped early.
 	Error string `json:"error,omitempty"`
 }
@@ -71,6 +73,8 @@ func (c client) run(ctx context.Context, victim string, r *Result) error {
 		return errors.New("the server hasn't stopped")
 	case errors.Is(err, context.DeadlineExceeded), ctx.Err() != nil:
 		return fmt.Errorf("the connection is still open after %v", waitLimit)
+	case err == nil:
+		r.IsHandedOver = true
 	}
 	r.ClosedAfter = time.Since(hungAt)
 	var firstAnswerAt time.Time

@@ -30,6 +30,7 @@ export interface Failover {
     decidedAt?: string
     firstMovedAt?: string
     completedAt?: string
+    severed?: { handedOver?: number; notHandedOver?: number; handoverProblem?: string }
     sever?: { clientsPerSecond: number }
     node?: { severed?: { node: string; connections: number; flows: number }[]; returnedAt?: string }
     conditions?: Condition[]

@@ -33,6 +33,9 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
           <p class="big"><strong>{count(s?.moved ?? 0)}</strong> of {many(all, 'client')} {all === 1 ? 'has' : 'have'} {stuck ? 'left the hung process' : 'reached other servers'}</p>
           <progress value={s?.moved ?? 0} max={all || 1} aria-label="Clients that have moved" />
           <p class="quiet">{count(s?.pending ?? 0)} left{!!s?.lost && `, ${count(s.lost)} went offline instead`}</p>
+          {!!s?.severed?.handedOver && <p>{many(s.severed.handedOver, 'unread request')} went to other pods.</p>}
+          {!!s?.severed?.notHandedOver && <p>{many(s.severed.notHandedOver, 'unread request')} got a reset, because a handover wasn't proven safe.</p>}
+          {s?.severed?.handoverProblem && <p>A handover has failed: {stop(s.severed.handoverProblem)}</p>}
         </>}
         {processing?.message && <p><Advice text={processing.message} run={run} /></p>}
       </section>

@@ -221,7 +221,7 @@ func (c *Cache) KernelReport(now time.Time, server, node, incarnation string) ve
 		Result: string(report.Result), FirstSeenAt: report.firstSeenAt, ObserverStartedAt: c.observerProcesses[severer].firstReportAt, ObserverHealthy: report.ObserverUnhealthyScore == 0, ObserverOnline: c.isAgentOnline(now, severer, assumeServerNotFailing),
 		Connections: -1, Detail: report.Detail, PressureKind: report.Pressure.Kind, PressureDetail: report.Pressure.Detail, Hang: report.Hang,
 		CannotCloseConnections: report.CannotCloseConnections, CannotCloseDetail: report.CannotCloseDetail, CPULoadPercent: report.Load,
-		OtherPortConnections: report.OtherPortConnections, Stuck: report.Stuck,
+		OtherPortConnections: report.OtherPortConnections, Stuck: report.Stuck, CannotHandOver: report.CannotHandOver,
 	}
 	if report.Connections != nil {
 		k.Connections, k.BusyConnections = *report.Connections, report.BusyConnections

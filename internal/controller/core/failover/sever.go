@@ -12,6 +12,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -66,6 +67,8 @@ type SeverInput struct {
 	NodeFailed bool
 	// PodRestartEnabled is true if a server that stays Overloaded is evicted after its Failover has ended.
 	PodRestartEnabled bool
+	// HandsOver is true if unread requests go to other pods. That fails none, so it doesn't wait for SeverAfter.
+	HandsOver bool
 }
 
 // SeveringReason returns the reason of a Failover's condition Severing, or "".
@@ -152,6 +155,9 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha1.SeverOrder) Step {
 	if !in.Sever.MetricsShowStall {
 		order.After, order.StuckAfter = &metav1.Duration{Duration: in.Sever.SeverAfter}, &metav1.Duration{Duration: in.Sever.stuckAfter()}
+	}
+	if in.Sever.HandsOver && in.ServerState == verdict.Overloaded { // no request reaches a pod without a network
+		order.HandoversPerSecond = order.ClientsPerSecond
 	}
 	if in.Sever.HasHungProcess {
 		order.GentlePerSecond = order.ClientsPerSecond

@@ -418,6 +418,9 @@ func (s Step) finish(fo *v1alpha1.Failover, in StepInput, reason, message string
 	if fo.Spec.Reason == v1alpha1.FailoverDrain && DrainsServer(fo) && reason != v1alpha1.ReasonCancelled {
 		message += fmt.Sprintf(" The server stays out of service. To put it back: kubectl delete failover %s -n %s", fo.Name, fo.Namespace)
 	}
+	if d := in.SevererReport; d != nil && d.HandedOver > 0 {
+		message += fmt.Sprintf(" Requests handed over to other pods: %d.", d.HandedOver)
+	}
 	s.setState(fo, in, reason, message)
 	s.Status.CompletedAt = new(cluster.APIMicroTime(in.Now))
 	s.Status.Sever = nil

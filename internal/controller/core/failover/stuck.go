@@ -77,6 +77,9 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	if limit := in.Sever.Policy.ClientsPerSecond; limit != nil {
 		order.ClientsPerSecond = min(order.ClientsPerSecond, *limit)
 	}
+	if in.Sever.HandsOver {
+		order.HandoversPerSecond = order.ClientsPerSecond
+	}
 	return s.setSeverOrder(in, order)
 }
 

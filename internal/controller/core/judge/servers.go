@@ -38,6 +38,7 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		MaxAnswerTime:      spec.Overload.AnswerTime.Duration,
 		RecoveryPeriod:     spec.Overload.Recovery.Duration,
 		Patience:           j.patiences[group.Key()],
+		HandsOver:          spec.Failover.HandsOver(),
 		ObserversPerServer: int(spec.Overload.Observers),
 		MinHealthy:         func(total int) int { return scaleIntOrPercent(spec.Failover.MinHealthy, total, true) },
 	}

@@ -61,7 +61,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 			SevererMessage: failover.SevererMessage(fo),
 		}
 		if !fo.Trims() { // peers may use the other ports, and they don't reconnect to other pods
-			in.Sever.OtherPorts = group.Diversion.OtherPorts
+			in.Sever.OtherPorts, in.Sever.HandsOver = group.Diversion.OtherPorts, policy.HandsOver()
 		}
 	}
 	if fo.ClosesStuckConnections() {

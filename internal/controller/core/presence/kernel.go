@@ -21,7 +21,7 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionKernelAsked)
 		return
 	}
-	var unreported, unreadable, portClosed, cannotClose []string
+	var unreported, unreadable, portClosed, cannotClose, cannotHandOver []string
 	counted, connections := false, 0
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		k := all[name]
@@ -36,6 +36,9 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 		}
 		if k.CannotCloseConnections {
 			cannotClose = append(cannotClose, name)
+		}
+		if k.CannotHandOver != "" {
+			cannotHandOver = append(cannotHandOver, name)
 		}
 		if k.Connections >= 0 {
 			counted = true
@@ -66,6 +69,9 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 	case len(portClosed) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionTrue, v1alpha1.ReasonPortClosed,
 			fmt.Sprintf("Nothing listens on servers.port of %d of %d servers, for example %s.", len(portClosed), len(all), portClosed[0]))
+	case len(cannotHandOver) > 0:
+		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonCannotHandOver, truncateMessage(
+			fmt.Sprintf("The requests of %d of %d servers can't be handed over, so their clients would get resets. For example %s: %s.", len(cannotHandOver), len(all), cannotHandOver[0], all[cannotHandOver[0]].CannotHandOver)))
 	default:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionTrue, v1alpha1.ReasonKernelAsked, "The severer on every server's node reports its connections.")
 	}

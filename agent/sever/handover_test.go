@@ -1,0 +1,86 @@
+package sever
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"sigs.k8s.io/controller-runtime/pkg/client/fake"
+
+	"github.com/rollcall-dev/rollcall/agent/kube"
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+// fakeTaker has a proof for all connections but the first three.
+type fakeTaker struct{ err error }
+
+func (f fakeTaker) Round(context.Context, handover.Order) (int, error) { return 0, f.err }
+
+func (fakeTaker) Prospect(_ types.UID, s sockets.Socket) handover.Prospect {
+	if s.Cookie <= 3 {
+		return handover.None
+	}
+	return handover.Idle
+}
+
+func TestOnlyAWorkingHandoverDelaysAReset(t *testing.T) {
+	peer := map[uint16][]netip.AddrPort{1883: {netip.MustParseAddrPort("10.0.0.2:1883")}}
+	for name, c := range map[string]struct {
+		taker       fakeTaker
+		receivers   map[uint16][]netip.AddrPort
+		wantClosed  int
+		wantProblem string
+	}{
+		"it works":      {fakeTaker{}, peer, 3, ""},
+		"it fails":      {fakeTaker{errors.New("no route")}, peer, 10, "no route"},
+		"no pod is fit": {fakeTaker{}, nil, 10, errNoReceiver.Error()},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newUnansweredFixture(t, 10)
+			s.severer.taker, s.receivers, s.handoversPerSecond = c.taker, c.receivers, 100
+			if s.renewWatchingOrder(100, 4, nil); s.closedCount() != c.wantClosed || int(s.severed.Remaining) != 10-c.wantClosed || s.severed.HandoverProblem != c.wantProblem {
+				t.Errorf("%s: the severer reports %+v, want %d closed connections and the problem %q", name, s.severed, c.wantClosed, c.wantProblem)
+			}
+			if s.renewWatchingOrder(100, 60, nil); s.closedCount() != 10 {
+				t.Errorf("%s: after a minute, the severer has closed %d connections, want all", name, s.closedCount())
+			}
+		})
+	}
+}
+
+func TestAReceiverIsReadyInAllServicesOfThePort(t *testing.T) {
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "1", UID: "1", Labels: map[string]string{"app": "web", v1alpha1.AcceptingLabel: "false"}}}
+	var services []corev1.Service
+	api := fake.NewClientBuilder()
+	add := func(name, app string, port int32, pods ...string) {
+		services = append(services, corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
+			Selector: map[string]string{"app": app, v1alpha1.AcceptingLabel: "true"}, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(port)}},
+		}})
+		slice := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{discoveryv1.LabelServiceName: name}}, Ports: []discoveryv1.EndpointPort{{Port: &port}}}
+		for _, p := range pods {
+			slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
+				Addresses: []string{"10.0.0." + p}, TargetRef: &corev1.ObjectReference{Name: p, UID: types.UID(p)},
+				Conditions: discoveryv1.EndpointConditions{Ready: new(p != "4"), Serving: new(p != "5"), Terminating: new(p == "6")},
+			})
+		}
+		api.WithObjects(slice)
+	}
+	add("all", "web", 8080, "1", "2", "3", "4", "5", "6")
+	add("canary", "web", 8080, "1", "3", "4", "5", "6")
+	add("primary", "web", 9090, "1")
+	add("other", "shop", 8080, "7")
+	got, err := (&kubeCluster{api: &kube.API{Client: api.Build()}}).findReceivers(t.Context(), pod, services)
+	if want := "map[8080:[10.0.0.3:8080]]"; err != nil || fmt.Sprint(got) != want {
+		t.Errorf("got %v and %v, want %s", got, err, want)
+	}
+}

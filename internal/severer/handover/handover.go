@@ -1,0 +1,67 @@
+// Package handover passes the unread HTTP requests of a hung pod to a pod that works. Such a request has had no
+// effect yet, so this is safe for every method.
+//
+// Package httpflow proves that the unread bytes begin a request, from the packets that this package captures.
+// Package takeover takes the connection from the server. This package then relays one request and its answer. It
+// takes a connection only when a request waits on it, and a receiver is connected. Until then, the server keeps it.
+//
+// No error of this package quotes a message. It doesn't decide which pod hangs.
+package handover
+
+import (
+	"errors"
+	"net/netip"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+)
+
+// The limits are for the whole node. docs/handover.md lists them.
+const (
+	maxRelays = 512
+	// maxUnreadBytes limits what the severer has taken from sockets, and not passed on yet.
+	maxUnreadBytes = 16 << 20
+	// maxProofBytes is enough for 32,768 connections.
+	maxProofBytes = 16 << 20
+	maxRelayTime  = time.Hour
+)
+
+// ErrNotGranted is the Problem of a nil Node.
+var ErrNotGranted = errors.New("the severer lacks the privileges. Set the Helm value agent.sever.handover=true")
+
+// Target is a pod with requests that may have to be handed over.
+type Target struct {
+	Addresses []netip.Addr
+	Ports     []uint16
+}
+
+// Order asks for one round of handovers.
+type Order struct {
+	UID types.UID
+	Pod podconns.Pod
+	// Receivers are the ready endpoints of other pods, by the port of this pod.
+	Receivers map[uint16][]netip.AddrPort
+	// Limit is how many requests the round may begin. Each must have been unread for MinWait.
+	Limit   int
+	MinWait time.Duration
+	// MaxSilence is how long a client and its receiver may both send nothing. Then both get a reset.
+	MaxSilence time.Duration
+	// OnTaken is called for each request that a receiver gets, and OnEnd when that has ended. Other goroutines call them.
+	OnTaken func()
+	OnEnd   func(error)
+}
+
+// Prospect says whether a connection can be saved.
+type Prospect uint8
+
+// The prospects of a connection.
+const (
+	// None means that there is no proof, that the server has begun a request, or that the request is for this pod.
+	None Prospect = iota
+	// Idle means that the next request can be handed over.
+	Idle
+	// Waiting means that a request waits for its handover.
+	Waiting
+)

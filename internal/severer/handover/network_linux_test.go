@@ -1,0 +1,215 @@
+package handover
+
+import (
+	"bufio"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	podUID                                      = "hung"
+	podAddress, podAddressIPv6, receiverAddress = "10.0.0.1:80", "[fd00::1]:80", "10.0.0.2:80"
+	// roleEnv makes the test program a server or a severer. patience only ends tests that have failed.
+	roleEnv  = "ROLLCALL_TEST_ROLE"
+	patience = time.Minute
+)
+
+var podAddresses = []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")}
+
+func TestMain(m *testing.M) {
+	switch os.Getenv(roleEnv) {
+	case "server":
+		panic(runServer(os.Args[1], os.Args[2]))
+	case "severer":
+		panic(runSeverer(os.Args[1]))
+	}
+	namespacetest.Main(m)
+}
+
+// runServer logs the path of each request before it reads the body. It answers with its name and a digest.
+func runServer(name, logFile string) error {
+	log, logErr := os.OpenFile(logFile, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	l, err := net.Listen("tcp", ":80")
+	if err := errors.Join(logErr, err); err != nil {
+		return err
+	}
+	fmt.Println("ready")
+	return http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintln(log, r.URL.Path)
+		body, _ := io.ReadAll(r.Body)
+		w.Header().Set("Server", name)
+		io.WriteString(w, digest(r.URL.Path, body))
+	}))
+}
+
+func digest(path string, body []byte) string { return fmt.Sprintf("%s %x", path, sha256.Sum256(body)) }
+
+// runSeverer follows the pod. After a line of input, it also hands requests over.
+func runSeverer(namespacesDir string) error {
+	ctx := context.Background()
+	n, err := newFollowingNode(ctx, namespacesDir, "/proc")
+	if err != nil {
+		return err
+	}
+	go n.Run(ctx)
+	fmt.Println("ready")
+	fmt.Scanln()
+	for err == nil {
+		_, err = n.Round(ctx, newOrder())
+		timing.Sleep(ctx, 100*time.Millisecond)
+	}
+	return err
+}
+
+func newFollowingNode(ctx context.Context, namespacesDir, procDir string) (*Node, error) {
+	n, err := New(namespacesDir, procDir)
+	if err != nil {
+		return nil, err
+	}
+	n.Watch(map[types.UID]Target{podUID: {podAddresses, []uint16{80}}})
+	n.syncPods(ctx)
+	return n, n.Problem(podUID)
+}
+
+func newOrder() Order {
+	return Order{
+		UID: podUID, Pod: podconns.Pod{Addresses: podAddresses, Port: 80}, Receivers: map[uint16][]netip.AddrPort{80: {netip.MustParseAddrPort(receiverAddress)}},
+		Limit: maxRelays, MaxSilence: patience, OnTaken: func() {}, OnEnd: func(error) {},
+	}
+}
+
+// network is a pod, and a host outside it with the clients and the receiver.
+type network struct {
+	testing.TB
+	pod, outside  *os.File
+	namespacesDir string
+}
+
+func newNetwork(t testing.TB) *network {
+	n := &network{t, namespacetest.New(t), namespacetest.New(t), t.TempDir()}
+	namespacetest.BindMount(t, n.pod, n.namespacesDir, "pod")
+	link := netlink.NewVeth(netlink.NewLinkAttrs())
+	link.Name, link.PeerName, link.PeerNamespace = "eth0", "eth0", netlink.NsFd(n.outside.Fd())
+	n.must(sockets.RunInNamespace(n.pod, func() error { return netlink.LinkAdd(link) }))
+	for i, ns := range []*os.File{n.pod, n.outside} {
+		n.must(sockets.RunInNamespace(ns, func() error {
+			link, err := netlink.LinkByName("eth0")
+			for _, format := range []string{"10.0.0.%d/24", "fd00::%d/64"} {
+				address, _ := netlink.ParseAddr(fmt.Sprintf(format, i+1))
+				address.Flags = unix.IFA_F_NODAD
+				err = errors.Join(err, netlink.AddrAdd(link, address))
+			}
+			return errors.Join(err, netlink.LinkSetUp(link))
+		}))
+	}
+	return n
+}
+
+func (n *network) must(err error) {
+	if n.Helper(); err != nil {
+		n.Fatal(err)
+	}
+}
+
+func (n *network) startNode(procDir string) *Node {
+	node, err := newFollowingNode(n.Context(), n.namespacesDir, procDir)
+	n.must(err)
+	var done sync.WaitGroup
+	done.Go(func() { node.Run(n.Context()) })
+	n.Cleanup(done.Wait)
+	return node
+}
+
+// child is the test program in another role.
+type child struct {
+	*exec.Cmd
+	input io.Writer
+}
+
+func (n *network) start(ns *os.File, role string, args ...string) child {
+	cmd := exec.CommandContext(n.Context(), "/proc/self/exe", args...)
+	cmd.Env, cmd.Stderr = append(os.Environ(), roleEnv+"="+role, "GOMAXPROCS=1"), os.Stderr
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	n.must(errors.Join(inErr, outErr, sockets.RunInNamespace(ns, cmd.Start)))
+	n.Cleanup(func() { cmd.Wait() })
+	_, err := bufio.NewReader(out).ReadString('\n')
+	n.must(err)
+	return child{cmd, in}
+}
+
+// stop returns when all threads have stopped.
+func (c child) stop() error {
+	return errors.Join(c.Process.Signal(syscall.SIGSTOP), unix.Waitid(unix.P_PID, c.Process.Pid, &unix.Siginfo{}, unix.WSTOPPED, nil))
+}
+
+// peer is one end of a connection.
+type peer struct {
+	n *network
+	net.Conn
+}
+
+func (n *network) connect(address string) peer {
+	c := namespacetest.Dial(n, n.outside, "", address)
+	c.SetDeadline(time.Now().Add(patience))
+	return peer{n, c}
+}
+
+func (n *network) accept(l *net.TCPListener) peer {
+	n.Helper()
+	l.SetDeadline(time.Now().Add(patience))
+	c, err := l.Accept()
+	n.must(err)
+	n.Cleanup(func() { c.Close() })
+	c.SetDeadline(time.Now().Add(patience))
+	return peer{n, c}
+}
+
+func (p peer) send(text string) {
+	p.n.Helper()
+	_, err := io.WriteString(p, text)
+	p.n.must(err)
+}
+
+func (p peer) expect(want string) {
+	p.n.Helper()
+	got := make([]byte, len(want))
+	if n, err := io.ReadFull(p, got); string(got) != want {
+		p.n.Fatalf("got %.200q (%v), want %.200q", got[:n], err, want)
+	}
+}
+
+func (p peer) expectEnd(want error) {
+	p.n.Helper()
+	if n, err := p.Read(make([]byte, 100)); !errors.Is(err, want) {
+		p.n.Fatalf("got %d bytes and %v, want %v", n, err, want)
+	}
+}
+
+// tell sends text, and checks that it arrives unchanged.
+func (p peer) tell(other peer, text string) {
+	p.n.Helper()
+	go io.WriteString(p, text)
+	other.expect(text)
+}

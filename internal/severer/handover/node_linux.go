@@ -1,0 +1,170 @@
+package handover
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
+	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// upkeepInterval is the time between two attempts to enter a pod, and between two searches for ended connections.
+	upkeepInterval = 10 * time.Second
+	// shutdownGrace is how long relays may go on when the severer stops. Its pod gets 10 s.
+	shutdownGrace = 5 * time.Second
+	// maxListAge is longer than a caller of Owns works on a list of sockets.
+	maxListAge = 10 * time.Second
+)
+
+// Node hands over the requests of the pods on one node. A nil Node hands over nothing, and needs no Run. The methods
+// may be called concurrently.
+type Node struct {
+	namespacesDir, procDir string
+	// problem is why nothing can be handed over on this node.
+	problem            error
+	capture            *capture
+	slots, unreadBytes *semaphore.Weighted
+	targetsChanged     chan struct{}
+	// owned has the cookies of the sockets that Owns reports.
+	owned sync.Map
+
+	mu       sync.Mutex
+	targets  map[types.UID]Target
+	pods     map[types.UID]*pod
+	problems map[types.UID]error
+}
+
+// New returns a Node. The directories have the network namespaces of the pods, and the node's /proc. A missing
+// privilege is no error here, but the Problem of each pod.
+func New(namespacesDir, procDir string) (*Node, error) {
+	c, err := newCapture(httpflow.Budget(maxProofBytes))
+	if err != nil {
+		return nil, fmt.Errorf("handover: %w", err)
+	}
+	return &Node{
+		namespacesDir: namespacesDir, procDir: procDir, problem: takeover.Check(procDir), capture: c,
+		slots: semaphore.NewWeighted(maxRelays), unreadBytes: semaphore.NewWeighted(maxUnreadBytes), targetsChanged: make(chan struct{}, 1),
+		pods: map[types.UID]*pod{}, problems: map[types.UID]error{},
+	}, nil
+}
+
+// Run follows the connections of the targets until ctx ends.
+func (n *Node) Run(ctx context.Context) error {
+	var reader sync.WaitGroup
+	reader.Go(func() { n.capture.run(ctx) })
+	upkeep := time.NewTicker(upkeepInterval)
+	defer upkeep.Stop()
+	for ctx.Err() == nil {
+		n.syncPods(ctx)
+		select {
+		case <-ctx.Done():
+		case <-n.targetsChanged:
+		case <-upkeep.C:
+		}
+	}
+	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownGrace)
+	defer cancel()
+	_ = n.slots.Acquire(grace, maxRelays) // the relays that are left get a reset
+	for uid := range n.pods {
+		n.setPod(uid, nil, nil)
+	}
+	reader.Wait()
+	return n.capture.close()
+}
+
+// Watch sets the pods to follow. Only connections that begin afterwards can be handed over.
+func (n *Node) Watch(targets map[types.UID]Target) {
+	if n == nil || n.problem != nil {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.targets = targets
+	timing.Wake(n.targetsChanged)
+}
+
+// syncPods enters and leaves pods. Only its goroutine changes pods and problems.
+func (n *Node) syncPods(ctx context.Context) {
+	n.mu.Lock()
+	targets := n.targets
+	n.mu.Unlock()
+	for uid, p := range n.pods {
+		if t, isWanted := targets[uid]; !isWanted && p.isUnused() || isWanted && p.update(ctx, t) != nil {
+			n.setPod(uid, nil, nil)
+		}
+	}
+	for uid := range n.problems {
+		if _, isWanted := targets[uid]; !isWanted {
+			n.setPod(uid, nil, nil)
+		}
+	}
+	for uid, t := range targets {
+		if n.pods[uid] == nil {
+			p, err := n.enterPod(ctx, t)
+			n.setPod(uid, p, err)
+		}
+	}
+}
+
+func (n *Node) setPod(uid types.UID, p *pod, problem error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if old := n.pods[uid]; old != nil {
+		old.leave()
+	}
+	delete(n.pods, uid)
+	delete(n.problems, uid)
+	if p != nil {
+		n.pods[uid] = p
+	} else if problem != nil {
+		n.problems[uid] = problem
+	}
+}
+
+// findPod returns nil without an error if the pod hasn't been entered yet.
+func (n *Node) findPod(uid types.UID) (*pod, error) {
+	if n == nil {
+		return nil, ErrNotGranted
+	} else if n.problem != nil {
+		return nil, n.problem
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.pods[uid], n.problems[uid]
+}
+
+// Problem returns why no request of a target can be handed over, or nil.
+func (n *Node) Problem(uid types.UID) error {
+	_, err := n.findPod(uid)
+	return err
+}
+
+// Owns reports whether the severer uses a socket in a pod. What happens on it isn't the server's work.
+func (n *Node) Owns(cookie uint64) bool {
+	if n == nil {
+		return false
+	}
+	_, isOwned := n.owned.Load(cookie)
+	return isOwned
+}
+
+// DequeuedAt returns when the severer last took a connection from a pod's accept queue.
+func (n *Node) DequeuedAt(uid types.UID) time.Time {
+	p, _ := n.findPod(uid) // a pod with a problem has kept its connections
+	if p == nil {
+		return time.Time{}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isDequeuing {
+		return time.Now()
+	}
+	return p.dequeuedAt
+}

@@ -1,0 +1,160 @@
+package handover
+
+import (
+	"net"
+	"net/netip"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
+)
+
+// queue is the connections that a server hasn't accepted on one port.
+//
+// The kernel gives them out in order, and takes none back. So a client that can't be handed over blocks the queue
+// until the server accepts it, or it gets its usual reset. Probes don't: the severer connects them to the server again.
+type queue struct {
+	port      uint16
+	listeners []sockets.Socket
+	// cookies are those of all connections. requests has those that can be handed over.
+	cookies          []uint64
+	requests         map[uint64]httpflow.Request
+	isDue, isBlocked bool
+}
+
+func (q *queue) add(o Order, r request, prospect Prospect) {
+	if r.State == sockets.Listen {
+		q.listeners = append(q.listeners, r.Socket)
+		return
+	}
+	q.cookies = append(q.cookies, r.Cookie)
+	switch {
+	case !o.Pod.IsClient(r.Socket), r.Next.Kind == httpflow.Probe, r.State != sockets.Established:
+	case prospect == Waiting:
+		q.requests[r.Cookie], q.isDue = r.Next, q.isDue || time.Since(r.Since) >= o.MinWait
+	default:
+		q.isBlocked = true
+	}
+}
+
+// beginQueues starts to empty one of the queues, unless that is under way. It returns the number of its requests.
+func (p *pod) beginQueues(o Order, queues []*queue) int {
+	if len(queues) == 0 || o.Limit == 0 || !p.setDequeuing(true) {
+		return 0
+	}
+	q := queues[0]
+	lengths := map[heldSocket]int{}
+	for _, l := range q.listeners {
+		if held, err := p.copySocket(l.Inode); err != nil {
+			p.noteResult(err)
+		} else {
+			lengths[held] = int(l.AcceptQueue().Length)
+		}
+	}
+	d := &dequeuer{pod: p, order: o, queue: q, left: min(o.Limit, len(q.requests)), hidden: map[uint64]bool{}}
+	count := d.left
+	go d.run(lengths)
+	return count
+}
+
+// setDequeuing reports whether the value has changed.
+func (p *pod) setDequeuing(is bool) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	was := p.isDequeuing
+	p.isDequeuing, p.dequeuedAt = is, time.Now()
+	return was != is
+}
+
+// dequeuer accepts the connections of a queue, until it has found a number of requests.
+type dequeuer struct {
+	*pod
+	order Order
+	queue *queue
+	left  int
+	// receiver is connected for the next request.
+	receiver *net.TCPConn
+	// hidden are the connections that Owns reports in advance, because any of them may be the next.
+	hidden map[uint64]bool
+}
+
+func (d *dequeuer) run(lengths map[heldSocket]int) {
+	defer d.setDequeuing(false)
+	for listener, length := range lengths {
+		for ; length > 0 && d.left > 0; length-- {
+			if err := d.acceptNext(listener); err != nil {
+				d.noteResult(err)
+				break
+			}
+		}
+		unix.Close(listener.fd)
+	}
+	for cookie := range d.hidden {
+		d.node.owned.Delete(cookie)
+	}
+	if d.receiver != nil {
+		_ = d.receiver.Close() // it has got nothing
+	}
+}
+
+func (d *dequeuer) acceptNext(listener heldSocket) error {
+	slot := d.takeSlot(0, 0)
+	if slot == nil {
+		return errStandstill
+	}
+	client, err := d.accept(listener.fd)
+	if err != nil {
+		slot.release()
+		return err
+	}
+	cookie, x := cookieOf(client), &exchange{client: client, maxSilence: d.order.MaxSilence}
+	delete(d.hidden, cookie)
+	slot.own(cookie)
+	r, isRequest := d.queue.requests[cookie]
+	if isRequest {
+		x.server, d.receiver, d.left = d.receiver, nil, d.left-1
+		slot.own(cookieOf(x.server))
+		d.noteResult(nil)
+	}
+	go func() {
+		defer slot.release()
+		if !isRequest {
+			d.giveBack(listener, x, slot)
+			return
+		}
+		d.order.OnTaken()
+		d.order.OnEnd(x.relay(listener.lifetime, r))
+	}()
+	return nil
+}
+
+// accept connects to a receiver, and only then takes a connection from the server.
+func (d *dequeuer) accept(listener int) (client *net.TCPConn, err error) {
+	if d.receiver == nil {
+		if d.receiver, err = d.dialReceiver(d.order.Receivers[d.queue.port]); err != nil {
+			return nil, err
+		}
+	}
+	for _, cookie := range d.queue.cookies {
+		d.hidden[cookie] = true
+		d.node.owned.Store(cookie, true)
+	}
+	d.queue.cookies = nil
+	return takeover.Accept(listener)
+}
+
+// giveBack connects an accepted connection to its own server. It resets the connection if that fails.
+func (p *pod) giveBack(listener heldSocket, x *exchange, slot *slot) {
+	if local := x.client.LocalAddr().(*net.TCPAddr).AddrPort(); x.client.RemoteAddr() != nil { // otherwise it was reset, and its request must not run
+		x.server, _ = p.dial(netip.AddrPortFrom(local.Addr().Unmap(), local.Port()))
+	}
+	if x.server == nil {
+		_ = x.client.Close()
+		return
+	}
+	slot.own(cookieOf(x.server))
+	x.pipe(listener.lifetime)
+}
