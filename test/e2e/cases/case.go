@@ -50,7 +50,7 @@ const (
 
 // allCases returns the table.
 func allCases() []testCase {
-	return slices.Concat(installationCases, workingPodCases, hungPodCases, hungProcessCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
+	return slices.Concat(installationCases, workingPodCases, hungPodCases, hungProcessCases, handoverCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
 }
 
 // runsAlone reports whether a case needs the whole cluster.

@@ -37,10 +37,11 @@ type route int
 const (
 	// throughNodePort is from outside the nodes.
 	throughNodePort route = iota + 1
-	// throughNginx leads to the Service. Both kinds of HAProxy connect straight to the pods.
+	// throughNginx leads to the Service. The next two connect straight to the pods.
 	throughNginx
 	throughHAProxy
 	throughStrictHAProxy
+	throughHAProxyToService
 	straightToVictim
 )
 

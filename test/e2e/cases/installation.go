@@ -18,8 +18,8 @@ type installation string
 const (
 	asInReadme   installation = ""
 	notInstalled installation = "none"
-	// withExtras are the Helm values with which Rollcall may restart pods, and watches all Services.
-	withExtras installation = "controller.evictServers=true,controller.watchServices=true"
+	// withExtras are the Helm values with which Rollcall may restart pods and hand requests over, and watches all Services.
+	withExtras installation = "controller.evictServers=true,controller.watchServices=true,agent.sever.handover=true"
 	// lastRelease is the chart and the image that hack/e2e has built in bin/e2e-release.
 	lastRelease installation = "released"
 	// unknownInstallation must be replaced before the next case.

@@ -26,6 +26,7 @@ import (
 
 var (
 	onlyQuick  = flag.Bool("quick", false, "run only the cases of `make e2e`")
+	compare    = flag.Bool("handover", false, "run the cases that compare the handover with its rivals instead")
 	list       = flag.Bool("list", false, "only list the cases")
 	outputDir  = flag.String("o", "bin/e2e/cases", "`directory` for the results, and for the logs of failed cases")
 	resume     = flag.Bool("resume", false, "keep the results in that directory, and run only the missing cases")
@@ -82,6 +83,9 @@ func run(ctx context.Context) error {
 func selectCases(patterns []string) ([]testCase, error) {
 	matches := func(pattern string, c testCase) bool { ok, _ := path.Match(pattern, c.name); return ok }
 	all := allCases()
+	if *compare {
+		all = comparisonCases()
+	}
 	for _, pattern := range patterns {
 		if !slices.ContainsFunc(all, func(c testCase) bool { return matches(pattern, c) }) {
 			return nil, fmt.Errorf("no case is named %s. The flag -list shows all", pattern)
@@ -101,6 +105,9 @@ func publish(selected []testCase, reports []report) error {
 		if len(selected) == len(allCases()) && *helmValues == "" {
 			errs = append(errs, results.Write(name, "make e2e-all", text))
 		}
+	}
+	if *compare && len(selected) == len(comparisonCases()) {
+		errs = append(errs, results.Write(handoverTable, "make measure NAME=handover", formatComparison(selected, reports)))
 	}
 	var red []string
 	for i, r := range reports {

@@ -59,7 +59,7 @@ func (a *attempt) newSides() (all []*side) {
 	return all
 }
 
-func (s *side) isWatched() bool { return s.role == "watched" }
+func (s *side) isWatched() bool { return s.role == "watched" || s.role == resetRival.name }
 
 // isVictim reports whether a server that has answered a client has the fault.
 func (s *side) isVictim(server string) bool {

@@ -20,7 +20,7 @@ const (
 )
 
 // proxyAddresses are where the proxies of programs/ listen, in the clients' pod.
-var proxyAddresses = map[route]string{throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083"}
+var proxyAddresses = map[route]string{throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083", throughHAProxyToService: "127.0.0.1:8084"}
 
 // startClients starts all groups in one pod, and waits until each client has had an answer.
 func startClients(ctx context.Context, s *side) error {
@@ -68,7 +68,7 @@ cp "$PROGRAMS/nginx-proxy.conf" .
 nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 `)
 	}
-	if uses(throughHAProxy, throughStrictHAProxy) {
+	if uses(throughHAProxy, throughStrictHAProxy, throughHAProxyToService) {
 		pods, err := s.pods(ctx, "web")
 		if err != nil {
 			return "", err

@@ -36,7 +36,6 @@ var hungPodCases = []testCase{
 		name: "hang-and-rivals", server: node, clients: posts, rivals: []rival{haproxyRival, livenessRival, fastLivenessRival},
 		fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: 45 * time.Second, want: freedAndOut,
 	},
-	{name: "lossless-hang", server: node, clients: []clients{keptAlive(90)}, fault: stopped, watch: hangWatch, want: []expectation{rescued(hangLimit), lossless}},
 	{name: "guide", server: node, presence: protection{page: "docs/services.md"}, clients: []clients{webSockets(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},
 	{name: "two-replicas", server: node.times(2), clients: []clients{webSockets(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},
 	{name: "grpc", server: goGRPC, presence: presenceWith("probe: {grpc: {}}"), clients: []clients{grpcGo(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},

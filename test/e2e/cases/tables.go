@@ -57,6 +57,9 @@ func rowsOf(c *testCase, o *outcome) map[string][][]string {
 	addRival := func(text string, cells []string) {
 		rows[rivalsTable] = append(rows[rivalsTable], append([]string{c.fault.text, text}, cells...))
 	}
+	if *compare {
+		rows[handoverTable] = [][]string{comparisonRow(c, o)}
+	}
 	if len(c.rivals) > 0 {
 		addRival("**Rollcall**", watched)
 		for i, r := range c.rivals {

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/test/results"
+)
+
+// handoverLimit is how soon the unread requests of a stopped pod must have their answers.
+const handoverLimit = 3500 * time.Millisecond
+
+const handoverTable = "handover"
+
+var withHandover = presenceWith("failover: {mode: Automatic, handover: HTTP}")
+
+// handoverCases repeat the cases in which a reset fails requests.
+var handoverCases = []testCase{
+	{
+		name: "lossless-hang", isQuick: true, needs: withExtras, server: node, presence: withHandover, clients: []clients{keptAlive(90), fresh(10)},
+		fault: stopped, watch: hangWatch, want: []expectation{rescued(handoverLimit), lossless, handsOver, leavesService},
+	},
+	{
+		name: "lossless-long-request", needs: withExtras, server: uvicorn.with(httpReadiness), presence: withHandover, clients: []clients{keptAlive(30), longRequests(1, 20*time.Second)},
+		fault: ofPod("one request blocks the event loop for 20 s"), watch: 24 * time.Second, want: []expectation{longRequestsFinish, harmless, handsOver},
+	},
+	{
+		name: "lossless-burst", needs: withExtras, server: syncGunicorn(5).with(usersReadiness), presence: withHandover, clients: []clients{fresh(10), longRequests(6, 10*time.Second)},
+		fault: ofPod("six requests of 10 s reach one pod"), watch: 25 * time.Second, want: []expectation{longRequestsFinish, harmless, handsOver},
+	},
+	{
+		name: "lossless-process", needs: withExtras, server: nginx(3), presence: withHandover, clients: []clients{keptAlive(45).each(2 * time.Second)},
+		fault: ofProcess("one process of three is stopped", stop), watch: 22 * time.Second, want: []expectation{rescued(12 * time.Second), lossless, handsOver, staysInService},
+	},
+	{
+		name: "lossless-beside-websockets", needs: withExtras, server: node, presence: withHandover, clients: []clients{keptAlive(30), webSockets(30)},
+		fault: stopped, watch: hangWatch, want: []expectation{rescued(hangLimit), handsOver, leavesService},
+	},
+	{
+		name: "lossless-check", weight: heavy, needs: withExtras, server: node.times(1), presence: noPresence,
+		fault: noFault("`kubectl presence check` tries a handover", onlyWatched(func(ctx context.Context, s *side) error {
+			return s.run(ctx, "kubectl presence check | tee /dev/stderr | grep '^ok *handed over'")
+		})),
+	},
+}
+
+// handovers returns how many unread requests the Failovers have handed over, and how many lacked the proof.
+func (o *outcome) handovers() (done, unproven int32) {
+	for _, f := range o.failovers {
+		if d := f.Status.Severed; d != nil {
+			done, unproven = done+d.HandedOver, unproven+d.NotHandedOver
+		}
+	}
+	return done, unproven
+}
+
+var handsOver = expectation{"handed over", func(o *outcome) error {
+	done, _ := o.handovers()
+	return unless(done > 0, "no Failover counts a request that was handed over")
+}}
+
+// resetRival is Rollcall with the README's Presence.
+var resetRival = rival{"reset", "Rollcall without handover", func(c *testCase) { c.presence = protection{} }}
+
+// comparisonCases are the cases of `make measure NAME=handover`.
+func comparisonCases() (all []testCase) {
+	groups := []clients{keptAlive(12), fresh(3), keptAlive(9).through(throughNginx, "nginx"), keptAlive(9).through(throughHAProxyToService, "HAProxy")}
+	// If pods of two Presences stall within a second, Rollcall suspects their node.
+	inTurn := func(ctx context.Context, s *side) error {
+		if s.role != resetRival.name {
+			return nil
+		}
+		return wait(stagger/2)(ctx, s)
+	}
+	for _, sv := range []server{node.named("node"), uvicorn.named("uvicorn"), gthread.named("gunicorn"), jvm(10).named("jvm"), goHTTP.named("go")} {
+		for _, length := range []time.Duration{2 * time.Second, 8 * time.Second, 20 * time.Second, 0} {
+			c := testCase{
+				name: fmt.Sprintf("%s-%v", sv.name, length), needs: withExtras, server: sv.named(""), presence: withHandover, clients: groups, rivals: []rival{resetRival, haproxyRival},
+				fault: ofPod(fmt.Sprintf("a pause of %.0f s", length.Seconds()), inTurn, stopFor(length)), extraTime: length, watch: 3 * time.Second, want: []expectation{lossless},
+			}
+			if length == 0 {
+				c.name, c.fault, c.watch = sv.name+"-hang", ofPod("a hang", inTurn, stop), hangWatch
+			}
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// comparisonRow returns the row of a case of comparisonCases.
+func comparisonRow(c *testCase, o *outcome) []string {
+	cell := func(s score) string {
+		if s.longestWait == 0 {
+			return fmt.Sprintf("%d, no wait", s.failed)
+		}
+		return fmt.Sprintf("%d, %s", s.failed, seconds(s.longestWait))
+	}
+	done, unproven := o.handovers()
+	g := o.watched.groups
+	return []string{
+		c.server.text, c.fault.text, "**" + cell(o.watched.score) + "**", cell(g[2].score), cell(g[3].score),
+		cell(o.rivals[0].score), cell(o.rivals[1].score), cell(o.twin.score), fmt.Sprintf("%d of %d", unproven, done+unproven),
+	}
+}
+
+func formatComparison(selected []testCase, reports []report) string {
+	rows := [][]string{{"server", "fault", "with handover", "of these, behind nginx", "of these, behind HAProxy", "without handover", "HAProxy's checks", "nothing", "not proven safe", "result"}}
+	for i, r := range reports {
+		row := append([]string{selected[i].server.text, selected[i].fault.text}, slices.Repeat([]string{"not measured"}, len(rows[0])-3)...)
+		if measured := r.Rows[handoverTable]; measured != nil {
+			row = measured[0]
+		}
+		rows = append(rows, append(row, r.verdictText()))
+	}
+	return "Each cell has the failed POSTs, and the longest wait from 1.5 s on. A signal stops one pod of three. 33 clients send one POST a second each, and never repeat one. " +
+		"Nine are behind nginx, and nine behind HAProxy. *HAProxy's checks* puts all behind this instead: " + haproxyRival.text + ". A hang is watched for about 16 s.\n\n" + results.Table(rows)
+}
