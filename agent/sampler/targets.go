@@ -55,6 +55,7 @@ type Target struct {
 	kubeletProbesPerSecond float64
 	runningLimit           time.Duration
 	handsOver              bool
+	hostname               string
 }
 
 // StallConfig is the zero value if the agents probe a server often enough to notice a hang themselves.
@@ -119,7 +120,7 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	}
 	t.Stall, t.kubeletProbesPerSecond = stallConfigFor(p.Spec.Servers, t.Window), pods.KubeletProbesPerSecond(pod)
 	t.runningLimit = cmp.Or(p.Spec.Servers.Failover.Sever.RunningRequestsAfter, &metav1.Duration{Duration: policy.DefaultRunningLimit}).Duration
-	t.handsOver = p.Spec.Servers.Failover.HandsOver()
+	t.handsOver, t.hostname = p.Spec.Servers.Failover.HandsOver(), pod.Spec.Hostname
 	t.nodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
 		return t, false
@@ -144,7 +145,7 @@ func handoverTargets(all []Target) map[types.UID]handover.Target {
 	targets := map[types.UID]handover.Target{}
 	for _, t := range all {
 		if t.handsOver && t.Refused == "" {
-			targets[t.UID] = handover.Target{Addresses: t.Addresses, Ports: append([]uint16{t.Port}, t.OtherPorts...)}
+			targets[t.UID] = handover.Target{Addresses: t.Addresses, Ports: append([]uint16{t.Port}, t.OtherPorts...), Hostname: t.hostname}
 		}
 	}
 	return targets

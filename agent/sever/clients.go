@@ -26,12 +26,17 @@ type keptConns struct {
 	// onRoutedPorts are those of other ports that a Service still routes to, by port.
 	onRoutedPorts map[uint16]int
 	forHandover   int
+	// awaitsAnswers is true while requests that were handed over still need the pod's network.
+	awaitsAnswers bool
 }
 
 func (k keptConns) total() int {
 	n := k.byFate[policy.Served] + k.byFate[policy.TooEarly] + k.byFate[policy.Begun] + k.forHandover
 	for _, conns := range k.onRoutedPorts {
 		n += conns
+	}
+	if k.awaitsAnswers {
+		return max(n, 1)
 	}
 	return n
 }
@@ -48,7 +53,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 		size += int(order.FirstWave)
 	}
 	j.sampledClientConns, j.reconnectedConns = reservoirSample[sockets.Socket]{capacity: min(size, maxSampledConns), random: j.severer.source}, nil
-	j.keptConns = keptConns{onRoutedPorts: map[uint16]int{}}
+	j.keptConns = keptConns{onRoutedPorts: map[uint16]int{}, awaitsAnswers: j.awaitsAnswers(order, now)}
 	var undecided []podconns.Conn // their fates depend on the whole scan
 	observerConns := 0
 	visit := func(c podconns.Conn) {
@@ -96,7 +101,7 @@ func (j *severJob) sortClient(ctx context.Context, c podconns.Conn, order *v1alp
 		j.keptConns.onRoutedPorts[c.Port]++
 	case fate != policy.Close:
 		j.keptConns.byFate[fate]++
-	case j.spares(c.Socket, order):
+	case j.spares(c.Socket, order, order.After != nil && j.stall.metersByPort[c.Port].ReadsOn(limitsOf(order))):
 		j.keptConns.forHandover++
 	case j.recentlyClosedAddresses.contains(c.Remote):
 		j.reconnectedConns = append(j.reconnectedConns, c.Socket)
@@ -138,6 +143,8 @@ func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConn
 		c.reason, c.message = v1alpha1.ReasonServerProgresses, "The server still answers clients, so their connections stay open."
 	case j.keptConns.byFate[policy.TooEarly] > 0:
 		c.reason, c.message = v1alpha1.ReasonWaiting, "The severer watches whether the server answers its clients."
+	case j.keptConns.awaitsAnswers:
+		c.reason, c.message = v1alpha1.ReasonWaiting, "Requests that were handed over wait for their answers."
 	case j.keptConns.byFate[policy.Begun] > 0:
 		c = requestsRunning(order)
 	case j.keptConns.forHandover > 0:

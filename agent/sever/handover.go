@@ -3,6 +3,7 @@ package sever
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 const (
@@ -19,6 +21,8 @@ const (
 	minUnreadInService = time.Second
 	// firstHandoverWave is the share of a second's handovers that may begin at once.
 	firstHandoverWave = 0.5
+	// maxOverdue is how much later than usual a request gets its reset, if the handovers stand still.
+	maxOverdue = time.Second
 	// maxProblemLength is the limit of status.severed.handoverProblem.
 	maxProblemLength = 256
 )
@@ -32,23 +36,31 @@ type requestTaker interface {
 // handoverState is the part of a job that passes unread requests to other pods.
 type handoverState struct {
 	limiter tokenBucket
+	minWait time.Duration
 	// works is true if the last round had no error.
 	works bool
 	// sparingSince is when a connection first stayed open only for its handover.
 	sparingSince time.Time
+	// Since overdueSince, requests that are due for a reset have waited without any handover, most recently at overdueAt.
+	overdueSince, overdueAt time.Time
+	// running counts the requests that wait for their receivers. The last began at begunAt.
+	running atomic.Int32
+	begunAt time.Time
 }
 
 // handOver runs one round, if the order asks for it. It reports whether that has begun to hand a request over.
 func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, minWait time.Duration, now time.Time) bool {
 	h, rate := &j.handover, float64(order.HandoversPerSecond)
-	if h.works = false; rate == 0 {
+	if h.works, h.minWait = false, minWait; rate == 0 {
 		return false
 	}
 	begun, err := j.severer.taker.Round(ctx, handover.Order{
 		UID: order.PodUID, Pod: j.target.Pod, Receivers: j.target.receivers, Limit: h.limiter.refill(now, rate, int(rate*firstHandoverWave)),
-		MinWait: minWait, MaxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit), OnTaken: j.countHandover, OnEnd: j.severer.metrics.countHandover,
+		MinWait: minWait, MaxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit), OnTaken: j.countHandover, OnEnd: j.endHandover,
 	})
-	h.limiter.consume(begun)
+	if h.limiter.consume(begun); begun > 0 {
+		h.begunAt, h.overdueSince = now, now
+	}
 	if h.works = err == nil; h.works && len(j.target.receivers) == 0 {
 		err = errNoReceiver
 	}
@@ -58,29 +70,45 @@ func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, min
 	return begun > 0
 }
 
-// countHandover may be called by any goroutine.
+// countHandover and endHandover may be called by any goroutine.
 func (j *severJob) countHandover() {
+	j.handover.running.Add(1)
 	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
 		d.HandedOver++
 		addClosed(d, 1, j.severer.source.Now())
 	})
 }
 
-// canHandOver reports whether a round can save the present or the next request of a connection.
-func (j *severJob) canHandOver(s sockets.Socket, order *v1alpha1.SeverOrder) bool {
-	return j.handover.works && len(j.target.receivers[s.Local.Port()]) > 0 && j.severer.taker.Prospect(order.PodUID, s) != handover.None
+func (j *severJob) endHandover(err error) {
+	j.handover.running.Add(-1)
+	j.severer.metrics.countHandover(err)
+}
+
+// awaitsAnswers reports whether handovers keep the Failover going. An eviction of the pod would cut them off.
+func (j *severJob) awaitsAnswers(order *v1alpha1.SeverOrder, now time.Time) bool {
+	return j.handover.running.Load() > 0 && now.Sub(j.handover.begunAt) < limitsOf(order).Running
 }
 
 // spares reports whether a connection that is due for a reset stays open for its handover. It gets as long as a
-// request that the server has begun.
-func (j *severJob) spares(s sockets.Socket, order *v1alpha1.SeverOrder) bool {
-	if !j.canHandOver(s, order) {
+// request that the server has begun. If the server reads on, no request would stay unread.
+func (j *severJob) spares(s sockets.Socket, order *v1alpha1.SeverOrder, readsOn bool) bool {
+	h, now := &j.handover, j.severer.source.Now()
+	if !h.works || len(j.target.receivers[s.Local.Port()]) == 0 {
 		return false
 	}
-	if j.handover.sparingSince.IsZero() {
-		j.handover.sparingSince = j.severer.source.Now()
+	switch prospect := j.severer.taker.Prospect(order.PodUID, s); {
+	case prospect == handover.None, prospect == handover.Idle && readsOn:
+		return false
+	case prospect == handover.Waiting:
+		if now.Sub(h.overdueAt) > maxOverdue {
+			h.overdueSince = now
+		}
+		if h.overdueAt = now; now.Sub(h.overdueSince) > h.minWait+maxOverdue {
+			return false
+		}
 	}
-	return j.severer.source.Since(j.handover.sparingSince) < limitsOf(order).Running
+	h.sparingSince = timing.Earliest(h.sparingSince, now)
+	return now.Sub(h.sparingSince) < limitsOf(order).Running
 }
 
 // noteReset counts a connection that was reset with an unread request, although handovers work.

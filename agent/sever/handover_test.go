@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -22,15 +23,18 @@ import (
 )
 
 // fakeTaker has a proof for all connections but the first three.
-type fakeTaker struct{ err error }
+type fakeTaker struct {
+	prospect handover.Prospect
+	err      error
+}
 
 func (f fakeTaker) Round(context.Context, handover.Order) (int, error) { return 0, f.err }
 
-func (fakeTaker) Prospect(_ types.UID, s sockets.Socket) handover.Prospect {
+func (f fakeTaker) Prospect(_ types.UID, s sockets.Socket) handover.Prospect {
 	if s.Cookie <= 3 {
 		return handover.None
 	}
-	return handover.Idle
+	return f.prospect
 }
 
 func TestOnlyAWorkingHandoverDelaysAReset(t *testing.T) {
@@ -41,9 +45,10 @@ func TestOnlyAWorkingHandoverDelaysAReset(t *testing.T) {
 		wantClosed  int
 		wantProblem string
 	}{
-		"it works":      {fakeTaker{}, peer, 3, ""},
-		"it fails":      {fakeTaker{errors.New("no route")}, peer, 10, "no route"},
-		"no pod is fit": {fakeTaker{}, nil, 10, errNoReceiver.Error()},
+		"it works":        {fakeTaker{handover.Idle, nil}, peer, 3, ""},
+		"it stands still": {fakeTaker{handover.Waiting, nil}, peer, 10, ""},
+		"it fails":        {fakeTaker{handover.Idle, errors.New("no route")}, peer, 10, "no route"},
+		"no pod is fit":   {fakeTaker{handover.Idle, nil}, nil, 10, errNoReceiver.Error()},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newUnansweredFixture(t, 10)
@@ -83,4 +88,19 @@ func TestAReceiverIsReadyInAllServicesOfThePort(t *testing.T) {
 	if want := "map[8080:[10.0.0.3:8080]]"; err != nil || fmt.Sprint(got) != want {
 		t.Errorf("got %v and %v, want %s", got, err, want)
 	}
+}
+
+func TestIdleConnectionsOfAServerThatReadsOnGetTheirReset(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 10)
+		s.severer.taker, s.receivers, s.handoversPerSecond = fakeTaker{prospect: handover.Idle}, map[uint16][]netip.AddrPort{1883: {{}}}, 100
+		s.updateConns(func(i int, c *sockets.Socket) {
+			if c.ReadQueue = 0; i > 0 { // the server has just read a request on the first
+				c.TCPInfo.TimeSinceLastReceive = time.Hour
+			}
+		})
+		if s.renewWatchingOrder(100, 15, nil); s.closedCount() != 9 {
+			t.Errorf("the severer has closed %d connections, want the 9 idle ones", s.closedCount())
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -64,7 +65,8 @@ func readyPeers(all []discoveryv1.EndpointSlice, portName string, pod *corev1.Po
 			if i < 0 || !isReady || len(e.Addresses) == 0 || e.TargetRef == nil || e.TargetRef.UID == pod.UID {
 				continue
 			}
-			if address, err := netip.ParseAddr(e.Addresses[0]); err == nil {
+			address, err := netip.ParseAddr(e.Addresses[0])
+			if isPrimaryFamily := address.Is6() == strings.Contains(pod.Status.PodIP, ":"); err == nil && (isPrimaryFamily || !peers[e.TargetRef.Name].IsValid()) {
 				peers[e.TargetRef.Name] = netip.AddrPortFrom(address, uint16(*s.Ports[i].Port))
 			}
 		}

@@ -98,7 +98,7 @@ func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha
 	if err != nil {
 		return found, 0, err
 	}
-	found.Closable = slices.DeleteFunc(found.Closable, func(c sockets.Socket) bool { return j.spares(c, order) })
+	found.Closable = slices.DeleteFunc(found.Closable, func(c sockets.Socket) bool { return j.spares(c, order, false) })
 	allowed := s.limiter.refill(now, float64(max(order.ClientsPerSecond, order.GentlePerSecond)), 0)
 	closed, _, err = j.closeConnections(ctx, &found.Closable, allowed, now)
 	s.limiter.consume(closed)

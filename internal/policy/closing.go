@@ -45,6 +45,9 @@ func (m *Meter) Works(l Limits) bool {
 	return m.workedAt.After(m.startedAt) && m.now.Sub(m.workedAt) < max(l.Patience, MinWait)
 }
 
+// ReadsOn reports whether the server has read or sent anything within the patience, as Go's does in a deadlock.
+func (m *Meter) ReadsOn(l Limits) bool { return !m.isBlocked() && m.now.Sub(m.activeAt) < l.Patience }
+
 // FateOf decides on a connection of the last scan. Ask only for a pod that has stalled, and is out of service.
 func (m *Meter) FateOf(c Conn, l Limits) Fate {
 	t, isTracked := m.conns[c.ID]

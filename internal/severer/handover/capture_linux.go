@@ -82,16 +82,16 @@ func (c *capture) run(ctx context.Context) {
 }
 
 // addTap begins to capture on a new packet socket. It closes the socket after an error.
-func (c *capture) addTap(fd int, ports []uint16) (*tap, error) {
+func (c *capture) addTap(fd int, t Target) (*tap, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, tapBufferSize/2) // the kernel doubles it. In a user namespace, the default stays
 	allProtocols := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ALL))
-	if err := errors.Join(attachFilter(fd, ports), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: allProtocols}), c.register(fd)); err != nil {
+	if err := errors.Join(attachFilter(fd, t.Ports), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: allProtocols}), c.register(fd)); err != nil {
 		unix.Close(fd)
 		return nil, fmt.Errorf("capture the pod's packets: %w", err)
 	}
-	c.taps[int32(fd)] = &tap{fd, httpflow.NewTable(&c.budget)}
+	c.taps[int32(fd)] = &tap{fd, httpflow.NewTable(httpflow.NamesOf(t.Hostname, t.Addresses), &c.budget)}
 	return c.taps[int32(fd)], nil
 }
 

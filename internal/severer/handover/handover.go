@@ -35,6 +35,8 @@ var ErrNotGranted = errors.New("the severer lacks the privileges. Set the Helm v
 type Target struct {
 	Addresses []netip.Addr
 	Ports     []uint16
+	// Hostname is the pod's spec.hostname, which gives it a DNS name.
+	Hostname string
 }
 
 // Order asks for one round of handovers.
@@ -48,7 +50,7 @@ type Order struct {
 	MinWait time.Duration
 	// MaxSilence is how long a client and its receiver may both send nothing. Then both get a reset.
 	MaxSilence time.Duration
-	// OnTaken is called for each request that a receiver gets, and OnEnd when that has ended. Other goroutines call them.
+	// OnTaken is called for each request that the server loses, and OnEnd when that has ended. Other goroutines call them.
 	OnTaken func()
 	OnEnd   func(error)
 }

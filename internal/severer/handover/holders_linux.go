@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
 )
@@ -23,12 +23,13 @@ type holders struct {
 	processes map[int]*takeover.Process
 }
 
-type descriptor struct{ process, number int }
+// descriptor is an open file of a process. mainProcess is the first process of its container.
+type descriptor struct{ process, mainProcess, number int }
 
 // heldSocket is a copy of a server's socket.
 type heldSocket struct {
 	fd int
-	// lifetime ends with the server's process. The pod may lose its network soon after that, so its clients must
+	// lifetime ends with the server's container. The pod may lose its network soon after that, so its clients must
 	// get their resets first.
 	lifetime context.Context
 }
@@ -53,36 +54,52 @@ func (h *holders) copyKnown(ctx context.Context, inode uint32) (heldSocket, erro
 	if !isKnown {
 		return heldSocket{}, takeover.ErrChanged
 	}
-	if h.processes[d.process] == nil {
-		opened, err := takeover.OpenProcess(ctx, d.process)
-		if err != nil {
-			return heldSocket{}, err
+	for _, id := range []int{d.process, d.mainProcess} {
+		if h.processes[id] == nil {
+			opened, err := takeover.OpenProcess(ctx, id)
+			if err != nil {
+				return heldSocket{}, err
+			}
+			h.processes[id] = opened
 		}
-		h.processes[d.process] = opened
 	}
 	fd, err := h.processes[d.process].Socket(d.number, inode)
-	return heldSocket{fd, h.processes[d.process].Lifetime}, err
+	return heldSocket{fd, h.processes[d.mainProcess].Lifetime}, err
 }
 
-// scan reads the descriptors of the processes in a network namespace. Of several holders, it takes the one with
-// the lowest ID. That is usually the primary process, which outlives its workers.
+// scan reads the descriptors of the processes in a network namespace.
 func (h *holders) scan(namespace uint64) {
 	h.byInode, h.isFresh = map[uint32]descriptor{}, true
 	maps.DeleteFunc(h.processes, func(_ int, p *takeover.Process) bool { return p.Lifetime.Err() != nil })
-	for _, id := range slices.Backward(numbersIn(h.procDir)) {
-		dir := filepath.Join(h.procDir, strconv.Itoa(id))
-		if inodeOf(dir+"/ns/net", "net") != namespace {
+	isInPod := func(id int) bool { return inodeOf(fmt.Sprint(h.procDir, "/", id, "/ns/net"), "net") == namespace }
+	for _, id := range numbersIn(h.procDir) {
+		if !isInPod(id) {
 			continue
 		}
-		for _, number := range numbersIn(dir + "/fd") {
-			if inode := inodeOf(fmt.Sprint(dir, "/fd/", number), "socket"); inode != 0 {
-				h.byInode[uint32(inode)] = descriptor{id, number}
+		dir, mainProcess := fmt.Sprint(h.procDir, "/", id, "/fd/"), id
+		for parent := h.parentOf(id); isInPod(parent); parent = h.parentOf(parent) {
+			mainProcess = parent
+		}
+		for _, number := range numbersIn(dir) {
+			if inode := inodeOf(dir+strconv.Itoa(number), "socket"); inode != 0 {
+				h.byInode[uint32(inode)] = descriptor{id, mainProcess, number}
 			}
 		}
 	}
 }
 
-// numbersIn returns the sorted numbers that name the entries of a directory. A process that has ended has none.
+// parentOf returns 0 for a process that has ended.
+func (h *holders) parentOf(id int) int {
+	if fs, err := procfs.NewFS(h.procDir); err == nil {
+		if process, err := fs.Proc(id); err == nil {
+			stat, _ := process.Stat()
+			return stat.PPID
+		}
+	}
+	return 0
+}
+
+// numbersIn returns the numbers that name the entries of a directory. A process that has ended has none.
 func numbersIn(dir string) (numbers []int) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
@@ -90,7 +107,6 @@ func numbersIn(dir string) (numbers []int) {
 			numbers = append(numbers, n)
 		}
 	}
-	slices.Sort(numbers)
 	return numbers
 }
 

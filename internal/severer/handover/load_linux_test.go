@@ -61,7 +61,7 @@ func TestEachRequestRunsOnceWhileServersStopAndWake(t *testing.T) {
 			for random := rand.New(rand.NewPCG(1, uint64(i))); ctx.Err() == nil; stops.Add(1) {
 				for _, signal := range []os.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
 					server.Process.Signal(signal)
-					timing.Sleep(ctx, time.Duration(random.Int64N(int64(20*time.Millisecond))))
+					timing.Sleep(ctx, time.Duration(random.Int64N(int64(40*time.Millisecond))))
 				}
 			}
 		})

@@ -87,7 +87,7 @@ func newFollowingNode(ctx context.Context, namespacesDir, procDir string) (*Node
 	if err != nil {
 		return nil, err
 	}
-	n.Watch(map[types.UID]Target{podUID: {podAddresses, []uint16{80}}})
+	n.Watch(map[types.UID]Target{podUID: {Addresses: podAddresses, Ports: []uint16{80}}})
 	n.syncPods(ctx)
 	return n, n.Problem(podUID)
 }

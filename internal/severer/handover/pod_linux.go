@@ -69,7 +69,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 	p.diag.Hide(n.Owns)
 	fd, err := p.newSocket(unix.AF_PACKET, unix.SOCK_DGRAM)
 	if err == nil {
-		p.tap, err = n.capture.addTap(fd, t.Ports)
+		p.tap, err = n.capture.addTap(fd, t)
 	} else {
 		err = fmt.Errorf("a packet socket needs CAP_NET_RAW: %w", err)
 	}

@@ -111,8 +111,13 @@ func (d *dequeuer) acceptNext(listener heldSocket) error {
 		return err
 	}
 	cookie, x := cookieOf(client), &exchange{client: client, maxSilence: d.order.MaxSilence}
+	isSurveyed := d.hidden[cookie]
 	delete(d.hidden, cookie)
 	slot.own(cookie)
+	if client.RemoteAddr() == nil { // it was reset, so its request must not run
+		slot.release()
+		return client.Close()
+	}
 	r, isRequest := d.queue.requests[cookie]
 	if isRequest {
 		x.server, d.receiver, d.left = d.receiver, nil, d.left-1
@@ -128,6 +133,9 @@ func (d *dequeuer) acceptNext(listener heldSocket) error {
 		d.order.OnTaken()
 		d.order.OnEnd(x.relay(listener.lifetime, r))
 	}()
+	if !isSurveyed { // the server accepts connections, too
+		return takeover.ErrChanged
+	}
 	return nil
 }
 
@@ -148,10 +156,9 @@ func (d *dequeuer) accept(listener int) (client *net.TCPConn, err error) {
 
 // giveBack connects an accepted connection to its own server. It resets the connection if that fails.
 func (p *pod) giveBack(listener heldSocket, x *exchange, slot *slot) {
-	if local := x.client.LocalAddr().(*net.TCPAddr).AddrPort(); x.client.RemoteAddr() != nil { // otherwise it was reset, and its request must not run
-		x.server, _ = p.dial(netip.AddrPortFrom(local.Addr().Unmap(), local.Port()))
-	}
-	if x.server == nil {
+	var err error
+	local := x.client.LocalAddr().(*net.TCPAddr).AddrPort()
+	if x.server, err = p.dial(netip.AddrPortFrom(local.Addr().Unmap(), local.Port())); err != nil {
 		_ = x.client.Close()
 		return
 	}

@@ -133,8 +133,8 @@ func (x *exchange) returnAnswer(r httpflow.Request) error {
 			return err
 		}
 		answer, err := r.ParseResponse(head)
-		if err != nil {
-			return err
+		if err != nil { // the request has run, and its client may understand the answer
+			answer.BodyLength = httpflow.UntilClose
 		}
 		if !answer.IsInterim {
 			return copyMessage(x.client, withConnectionClose(head), in, answer.BodyLength)
@@ -152,7 +152,7 @@ func readHead(in *bufio.Reader) (head []byte, err error) {
 		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			return nil, err
 		}
-		if head = append(head, line...); string(head) == "\r\n" || bytes.HasSuffix(head, []byte("\n\r\n")) {
+		if head = append(head, line...); string(head) == "\r\n" || bytes.HasSuffix(head, []byte("\n\r\n")) || bytes.HasSuffix(head, []byte("\n\n")) {
 			return head, nil
 		}
 	}
@@ -160,8 +160,8 @@ func readHead(in *bufio.Reader) (head []byte, err error) {
 }
 
 func withConnectionClose(head []byte) (changed []byte) {
-	for line := range bytes.Lines(bytes.TrimSuffix(head, []byte("\r\n"))) {
-		if !httpflow.IsHeader(line, "Connection") && !httpflow.IsHeader(line, "Keep-Alive") {
+	for line := range bytes.Lines(head) {
+		if len(bytes.TrimSpace(line)) > 0 && !httpflow.IsHeader(line, "Connection") && !httpflow.IsHeader(line, "Keep-Alive") {
 			changed = append(changed, line...)
 		}
 	}

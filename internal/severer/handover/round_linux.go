@@ -136,6 +136,7 @@ func (p *pod) beginRequest(o Order, r request) bool {
 			o.OnTaken()
 			o.OnEnd(x.relay(held.lifetime, r.Next))
 		} else if errors.Is(err, takeover.ErrTorn) {
+			o.OnTaken()
 			o.OnEnd(err)
 		}
 	}()
@@ -152,16 +153,16 @@ func (p *pod) takeRequest(o Order, r request, old int, slot *slot) (*exchange, e
 	if err != nil {
 		return nil, err
 	}
-	newSocket := func() (int, error) {
-		fd, err := p.newTCPSocket(r.Remote)
-		if err == nil {
-			slot.own(socketCookie(fd))
+	var spare [2]int
+	for i := range spare {
+		if spare[i], err = p.newTCPSocket(r.Remote); err != nil {
+			return nil, errors.Join(err, receiver.Close())
 		}
-		return fd, err
+		defer unix.Close(spare[i])
 	}
-	slot.own(cookieOf(receiver))
+	slot.own(cookieOf(receiver), socketCookie(spare[0]), socketCookie(spare[1]))
 	p.node.owned.Store(r.Cookie, true)
-	client, unread, err := takeover.Take(old, newSocket, takeover.Point{
+	client, unread, err := takeover.Take(old, spare[0], spare[1], takeover.Point{
 		Local: r.Local, Remote: r.Remote, Read: r.Read, Written: r.Written, ReadSeq: r.ClientSeq, WriteSeq: r.ServerSeq, MaxUnread: slot.bytes,
 	})
 	if err != nil {

@@ -10,7 +10,6 @@ package httpflow
 
 import (
 	"net/http"
-	"net/netip"
 	"slices"
 	"time"
 )
@@ -50,12 +49,12 @@ func (f *flow) boundary() Boundary {
 }
 
 // add adds a segment with data. It returns false if the proof is lost.
-func (f *flow) add(s Segment, now time.Time) (ok bool) {
+func (f *flow) add(s Segment, pod Names, now time.Time) (ok bool) {
 	if s.IsOutgoing {
 		ok = f.out.add(s.Seq, s.Data, f.addResponse)
 	} else {
 		f.last.ReceivedAt = now
-		ok = f.in.add(s.Seq, s.Data, func(head []byte) (int64, bool, bool) { return f.addRequest(head, s.Local.Addr(), now) })
+		ok = f.in.add(s.Seq, s.Data, func(head []byte) (int64, bool, bool) { return f.addRequest(head, pod, now) })
 	}
 	if n := min(len(f.in.ends), len(f.out.ends)); n > 0 {
 		f.last.Read, f.last.Written = f.in.ends[n-1], f.out.ends[n-1]
@@ -64,7 +63,7 @@ func (f *flow) add(s Segment, now time.Time) (ok bool) {
 	return ok
 }
 
-func (f *flow) addRequest(head []byte, pod netip.Addr, now time.Time) (bodyLength int64, isInterim, ok bool) {
+func (f *flow) addRequest(head []byte, pod Names, now time.Time) (bodyLength int64, isInterim, ok bool) {
 	r, err := ParseRequest(head, pod)
 	if f.unanswered = append(f.unanswered, r); len(f.unanswered) == 1 {
 		f.last.Since = now

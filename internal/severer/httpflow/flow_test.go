@@ -32,7 +32,7 @@ type wire struct {
 const firstSeq = math.MaxUint32 - 10
 
 func newWire(budget Budget) wire {
-	w := wire{NewTable(&budget), map[bool]int{}}
+	w := wire{NewTable(nil, &budget), map[bool]int{}}
 	w.Add(Segment{Key: testKey, IsOutgoing: true, Flags: FlagSYN | FlagACK, Seq: firstSeq - 1, Ack: firstSeq}, time.Time{})
 	return w
 }
@@ -115,10 +115,12 @@ func TestRequestsAboutThePodStayWithIt(t *testing.T) {
 		"OPTIONS / HTTP/1.0":                                         ForPod,
 		post + "Upgrade: websocket":                                  ForPod,
 		"GET / HTTP/1.1\r\nHost: web\r\nUser-Agent: kube-probe/1.36": Probe,
-		"POST / HTTP/1.1\r\nHost: 10.0.0.1:80":                       ForService,
+		"POST / HTTP/1.1\r\nHost: 10.0.0.1:80":                       ForPod,
+		"PUT / HTTP/1.1\r\nHost: DB-0.db.shop":                       ForPod,
+		"PUT / HTTP/1.1\r\nHost: 10-0-0-1.shop.pod":                  ForPod,
 		"GET / HTTP/1.1\r\nHost: 10.96.0.7":                          ForService,
 	} {
-		if r, err := ParseRequest([]byte(head+"\r\n\r\n"), testKey.Local.Addr()); r.Kind != want {
+		if r, err := ParseRequest([]byte(head+"\r\n\r\n"), NamesOf("db-0", []netip.Addr{testKey.Local.Addr()})); r.Kind != want {
 			t.Errorf("%q has the kind %d (%v), want %d", head, r.Kind, err, want)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 
@@ -32,7 +33,7 @@ type Kind uint8
 const (
 	// ForService is an ordinary request. Every pod of the Service can answer it.
 	ForService Kind = iota + 1
-	// ForPod is an upgrade, or asks about the pod itself, as a scrape of metrics does.
+	// ForPod is an upgrade, or has the pod itself as its Host, as a scrape of metrics does.
 	ForPod
 	// Probe is a probe of the kubelet.
 	Probe
@@ -55,8 +56,8 @@ type Response struct {
 
 var readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
 
-// ParseRequest parses the head of a request that a pod has got at the given address.
-func ParseRequest(head []byte, pod netip.Addr) (Request, error) {
+// ParseRequest parses the head of a request to a pod.
+func ParseRequest(head []byte, pod Names) (Request, error) {
 	in := readers.Get().(*bufio.Reader)
 	defer readers.Put(in)
 	in.Reset(bytes.NewReader(head))
@@ -67,12 +68,24 @@ func ParseRequest(head []byte, pod netip.Addr) (Request, error) {
 	return Request{r.ContentLength, kindOf(r, pod), r.Method == http.MethodHead, r.Header["Expect"] != nil}, nil
 }
 
-func kindOf(r *http.Request, pod netip.Addr) Kind {
-	onlyReads := r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions
-	switch {
+// Names are the addresses of a pod, and the first labels of its DNS names.
+type Names []string
+
+// NamesOf returns the names of a pod with a hostname, which may be empty.
+func NamesOf(hostname string, addresses []netip.Addr) Names {
+	names := Names{hostname, ""} // health checks of proxies have no Host
+	for _, a := range addresses {
+		names = append(names, a.String(), strings.NewReplacer(".", "-", ":", "-").Replace(a.String()))
+	}
+	return names
+}
+
+func kindOf(r *http.Request, pod Names) Kind {
+	host := strings.ToLower((&url.URL{Host: r.Host}).Hostname())
+	switch label, _, _ := strings.Cut(host, "."); {
 	case strings.HasPrefix(r.UserAgent(), "kube-probe/"):
 		return Probe
-	case r.Header["Upgrade"] != nil, onlyReads && (r.Host == "" || (&url.URL{Host: r.Host}).Hostname() == pod.String()):
+	case r.Header["Upgrade"] != nil, slices.Contains(pod, host), slices.Contains(pod, label):
 		return ForPod
 	}
 	return ForService

@@ -11,11 +11,12 @@ type Budget int
 // Table follows the connections of one pod. Tables with the same Budget need the same lock.
 type Table struct {
 	flows  map[Key]*flow
+	pod    Names
 	budget *Budget
 }
 
 // NewTable returns an empty table.
-func NewTable(budget *Budget) *Table { return &Table{map[Key]*flow{}, budget} }
+func NewTable(pod Names, budget *Budget) *Table { return &Table{map[Key]*flow{}, pod, budget} }
 
 // Add adds a segment that the pod has sent or received.
 func (t *Table) Add(s Segment, now time.Time) {
@@ -30,7 +31,7 @@ func (t *Table) Add(s Segment, now time.Time) {
 		t.Forget(s.Key)
 	case len(s.Data) > 0:
 		before := f.size()
-		ok := f.add(s, now)
+		ok := f.add(s, t.pod, now)
 		if *t.budget -= f.size() - before; !ok || *t.budget < 0 {
 			t.Forget(s.Key)
 		}

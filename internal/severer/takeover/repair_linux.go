@@ -3,7 +3,6 @@ package takeover
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"math"
 	"net/netip"
 	"os"
@@ -20,20 +19,12 @@ const (
 	windowScalesOffset = 6
 )
 
-// newDeafSocket returns a socket in repair mode, which lets it share the server's port. It drops all packets until
-// its filter is detached.
-func newDeafSocket(newSocket func() (int, error), local netip.AddrPort) (int, error) {
-	fd, err := newSocket()
-	if err != nil {
-		return -1, err
-	}
+// bindDeaf puts a socket into repair mode, which lets it share the server's port. It drops all packets until its
+// filter is detached.
+func bindDeaf(fd int, local netip.AddrPort) error {
 	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
-	err = errors.Join(setRepair(fd, unix.TCP_REPAIR_ON), unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll), unix.Bind(fd, socketAddress(local)))
-	if err != nil {
-		unix.Close(fd)
-		return -1, fmt.Errorf("make a socket with TCP_REPAIR: %w", err)
-	}
-	return fd, nil
+	return os.NewSyscallError("bind a socket with TCP_REPAIR", errors.Join(
+		setRepair(fd, unix.TCP_REPAIR_ON), unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll), unix.Bind(fd, socketAddress(local))))
 }
 
 // state is what the old socket will know about its connection when its unread bytes are gone.

@@ -33,22 +33,15 @@ type Point struct {
 }
 
 // Take moves the connection of the socket old to a new one, and returns the bytes that the server hasn't read. The
-// server sees a reset. newSocket makes a TCP socket in the server's network namespace. Closing the result resets
-// the peer, and so does the end of this process.
+// server sees a reset. Closing the result resets the peer, and so does the end of this process. replacement and
+// shield are new TCP sockets in the server's network namespace. The caller closes all three descriptors at once.
 //
 // The old socket never enters repair mode, which would fail the calls of a server that wakes. It only loses its
 // network, and gets it back if the server was quicker.
-func Take(old int, newSocket func() (int, error), at Point) (*net.TCPConn, []byte, error) {
-	replacement, err := newDeafSocket(newSocket, at.Local)
-	if err != nil {
+func Take(old, replacement, shield int, at Point) (*net.TCPConn, []byte, error) {
+	if err := errors.Join(bindDeaf(replacement, at.Local), bindDeaf(shield, at.Local)); err != nil {
 		return nil, nil, err
 	}
-	defer unix.Close(replacement)
-	shield, err := newDeafSocket(newSocket, at.Local)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer unix.Close(shield)
 	info, size, err := inspect(old, at)
 	boundTo, boundErr := unix.GetsockoptInt(old, unix.SOL_SOCKET, unix.SO_BINDTOIFINDEX)
 	if err := errors.Join(err, boundErr); err != nil {

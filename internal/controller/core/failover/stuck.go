@@ -42,7 +42,7 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		left = max(left, int(in.SevererReport.Remaining))
 	}
 	c := &s.Progress.Connections
-	if !c.Initialized || closed > int(s.Status.Moved) || in.Stuck.BlockedReason != "" || in.Stuck.Count > 0 && in.Sever.SeveringReason == v1alpha1.ReasonRequestsRunning {
+	if !c.Initialized || closed > int(s.Status.Moved) || in.Stuck.BlockedReason != "" || in.Stuck.Count >= 0 && left > 0 && in.Sever.SeveringReason == v1alpha1.ReasonRequestsRunning {
 		c.Initialized, c.LastProgressAt = true, in.Now
 	}
 	isCounted := in.Stuck.Count >= 0
