@@ -7,6 +7,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server/drain"
 	"github.com/rollcall-dev/rollcall/server/presences"
@@ -57,16 +58,19 @@ func (s *Server) applyOwnDirective(ctx context.Context, u record.WatchUpdate[str
 
 // runDrain redirects clients to other servers as the current directive requires, until the context ends.
 func (s *Server) runDrain(ctx context.Context) error {
-	tick := time.NewTicker(drain.MoveEvery)
-	defer tick.Stop()
+	var tick timing.Ticker
 	var pause pauseGuard
 	for {
+		interval := session.TickLength // the server wakes then anyway
+		if s.drain.MovesClients() {
+			interval = drain.MoveEvery
+		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-s.drain.Wake:
 			pause = pauseGuard{} // the directive is fresh
-		case <-tick.C:
+		case <-tick.Next(interval):
 			s.recentMoves.forgetOld(s.clock.Stamp().Tick)
 		}
 		if now := time.Now(); !pause.shouldWait(now) {

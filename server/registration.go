@@ -10,6 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/server/presences"
 	"github.com/rollcall-dev/rollcall/server/transport"
 )
@@ -60,15 +61,14 @@ func (s *Server) registeredIncarnation(ctx context.Context) string {
 // updateRecordWhileRegistered writes the server's record whenever it changes. It returns true when the registration
 // is lost, and false when the context ends.
 func (s *Server) updateRecordWhileRegistered(ctx context.Context, r *store.ServerRegistration, written record.Server) (lost bool) {
-	tick := time.NewTicker(serverRecordUpdateInterval)
-	defer tick.Stop()
+	var tick timing.Ticker
 	for {
 		select {
 		case <-ctx.Done():
 			return false
 		case <-r.Lost():
 			return true
-		case <-tick.C:
+		case <-tick.Next(serverRecordUpdateInterval):
 		}
 		if current := s.buildServerRecord(); !reflect.DeepEqual(current, written) && r.Update(ctx, current) == nil {
 			written = current

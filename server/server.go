@@ -33,6 +33,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/record"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/drain"
 	"github.com/rollcall-dev/rollcall/server/presences"
@@ -372,8 +373,7 @@ func (s *Server) dropLostSession(key record.SessionKey, arrival uint64, loss rec
 // runSessionExpiry ends the sessions of clients that were silent for too long. It checks once per tick, until
 // the context ends. While servers are late, clients get more time (lateness.go).
 func (s *Server) runSessionExpiry(ctx context.Context) error {
-	tick := time.NewTicker(session.TickLength)
-	defer tick.Stop()
+	var tick timing.Ticker
 	var silent []session.View[clientPeer]
 	gaps, sampledAt := s.clock.Gaps(), s.clock.Stamp().Tick
 	lateness := newLatenessTracker(s.cfg.GapAfter, sampledAt)
@@ -381,7 +381,7 @@ func (s *Server) runSessionExpiry(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-tick.Next(session.TickLength):
 		}
 		now := s.clock.Advance()
 		if now.Gaps != gaps {

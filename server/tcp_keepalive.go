@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/server/presences"
 	"github.com/rollcall-dev/rollcall/server/session"
 	"github.com/rollcall-dev/rollcall/server/transport"
@@ -128,13 +129,12 @@ func (t *tcpKeepAliveTracker) stop() {
 
 // runTCPKeepAliveChecks extends the sessions of all tracked clients until the context ends.
 func (s *Server) runTCPKeepAliveChecks(ctx context.Context) error {
-	tick := time.NewTicker(tcpKeepAliveCheckInterval)
-	defer tick.Stop()
+	var tick timing.Ticker
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
+		case <-tick.Next(tcpKeepAliveCheckInterval):
 		}
 		now := s.clock.Stamp().Tick
 		s.tcpKeepAliveTrackers.mu.Lock()

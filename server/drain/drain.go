@@ -135,6 +135,9 @@ func (d *Drain) IsDirectiveActive(number uint16) bool {
 	return number != 0 && uint32(number) == d.activeDirectiveNumber.Load()
 }
 
+// MovesClients reports whether there is a directive that moves clients.
+func (d *Drain) MovesClients() bool { return d.activeDirectiveNumber.Load() != 0 }
+
 // RedirectTarget returns the server to which a connecting client should be redirected while this server is
 // being drained of all its clients. It returns false at all other times. The target is empty if the directive
 // names no usable server.

@@ -137,13 +137,12 @@ func (r *Recorder) relistOwnRecords(ctx context.Context) error {
 // monitorPausesAndStore periodically checks whether this process was paused and whether the store is
 // available, until the context ends.
 func (r *Recorder) monitorPausesAndStore(ctx context.Context) error {
-	tick := time.NewTicker(pauseCheckInterval)
-	defer tick.Stop()
+	var tick timing.Ticker
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-tick.C:
+		case <-tick.Next(pauseCheckInterval):
 		}
 		r.mu.Lock()
 		r.updateStoreAvailability(time.Now())

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/server/refusals"
 	"github.com/rollcall-dev/rollcall/server/session"
 )
@@ -51,6 +52,8 @@ type eventLoop struct {
 	acceptSuspended                  bool      // there are no free descriptors, so nothing is accepted until the next deadline check
 	shutdownDeadline                 time.Time // zero unless the loop is shutting down
 
+	quiet         quietWaiter
+	yielder       schedulerYielder
 	batchReadInfo ReadInfo // describes the reads of the current batch of events
 
 	connCount atomic.Int32 // safe for concurrent use
@@ -126,9 +129,9 @@ func (l *eventLoop) closeFDs() {
 func (l *eventLoop) run() error {
 	l.nextDeadlineCheck = time.Now().Add(deadlineCheckInterval)
 	timeout := int(deadlineCheckInterval / time.Millisecond)
-	var y schedulerYielder
+	defer l.quiet.close()
 	for {
-		n, err := unix.EpollWait(l.epollFD, l.events, timeout)
+		n, err := l.waitForEvents(timeout)
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			l.closeAll()
 			return err
@@ -150,9 +153,18 @@ func (l *eventLoop) run() error {
 		if l.checkDeadlines(now) {
 			return nil
 		}
-		y.yieldIfDue(now)
+		if l.quiet.file == nil {
+			l.yielder.yieldIfDue(now)
+		}
 		timeout = l.endEventBatch(now)
 	}
+}
+
+func (l *eventLoop) waitForEvents(timeout int) (int, error) {
+	if l.quiet.countBatch(); timeout > 0 && l.quiet.wait(l.nextDeadlineCheck) {
+		return rawEpollPoll(l.epollFD, l.events)
+	}
+	return unix.EpollWait(l.epollFD, l.events, timeout)
 }
 
 // beginEventBatch records the current time and etcd revision for a batch of epoll events. It runs before the
@@ -237,7 +249,8 @@ func (l *eventLoop) checkDeadlines(now time.Time) (done bool) {
 		return !l.shutdownDeadline.IsZero() && l.connCount.Load() == 0
 	}
 	l.cfg.Observe(now.Sub(l.nextDeadlineCheck)) // the lateness of this check shows how long events have waited
-	l.nextDeadlineCheck = now.Add(deadlineCheckInterval)
+	l.nextDeadlineCheck = timing.NextTick(now, deadlineCheckInterval)
+	l.quiet.endInterval(l.epollFD)
 	l.connectDeadlines = l.expireDeadlines(l.connectDeadlines, now, l.closeIfNotConnected)
 	l.closeDeadlines = l.expireDeadlines(l.closeDeadlines, now, l.closeConn)
 	if l.acceptSuspended && l.shutdownDeadline.IsZero() {

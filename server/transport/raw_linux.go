@@ -73,3 +73,20 @@ func parseSockaddr(a *unix.RawSockaddrAny) netip.AddrPort {
 	}
 	return netip.AddrPort{}
 }
+
+// isReadable is also true after an error, so that the caller's read finds it.
+func isReadable(fd uintptr) bool {
+	request := unix.PollFd{Fd: int32(fd), Events: unix.POLLIN}
+	var noWait unix.Timespec
+	n, _, _ := unix.RawSyscall6(unix.SYS_PPOLL, uintptr(unsafe.Pointer(&request)), 1, uintptr(unsafe.Pointer(&noWait)), 0, 0, 0)
+	return n != 0
+}
+
+// rawEpollPoll is epoll_wait without a wait.
+func rawEpollPoll(fd int, events []unix.EpollEvent) (int, error) {
+	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(events))), uintptr(len(events)), 0, 0, 0)
+	if errno != 0 {
+		return 0, errno
+	}
+	return int(n), nil
+}

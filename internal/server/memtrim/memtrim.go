@@ -12,6 +12,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 // DefaultGCPercent is the default of Config.GCPercent, and equals Go's default. Values of 50 and 200 made no
@@ -61,14 +63,13 @@ func Run(ctx context.Context, c Config) error {
 	if c.MemoryLimit > 0 {
 		debug.SetMemoryLimit(c.MemoryLimit)
 	}
-	tick := time.NewTicker(heapCheckInterval)
-	defer tick.Stop()
+	var tick timing.Ticker
 	k := newTrimmer()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case now := <-tick.C:
+		case now := <-tick.Next(heapCheckInterval):
 			if k.shouldTrim(now) {
 				runtime.GC() // sync.Pools only drop their memory in the second of two collections
 				debug.FreeOSMemory()
