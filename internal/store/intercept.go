@@ -27,7 +27,7 @@ func (s *Store) interceptRequest(ctx context.Context, method string, req, reply 
 		if !isLearnerError(err) {
 			break
 		}
-		s.triggerLearnerCheck()
+		s.triggerMemberCheck()
 		err = invoke(ctx, method, req, reply, cc, opts...)
 	}
 	if cause, ok := ctx.Value(grpcErrorContextKey{}).(*error); ok {
@@ -77,7 +77,7 @@ func (s revisionTrackingStream) RecvMsg(m any) error {
 	case err == nil:
 		s.store.revisionHistory.observeRevision(revisionOf(m), s.historyID)
 	case isLearnerError(err):
-		s.store.triggerLearnerCheck()
+		s.store.triggerMemberCheck()
 	}
 	return err
 }

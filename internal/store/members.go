@@ -16,10 +16,11 @@ import (
 )
 
 // A learner is a new member of etcd that doesn't vote yet. It refuses all of the store's
-// requests, so the store uses only the endpoints of voting members.
+// requests, so the store uses only the endpoints of voting members. It also avoids a member that hangs, because
+// gRPC would give it its share of the requests until a keepalive fails.
 
-// learnerCheckInterval is how often the store asks whether a learner has become a voting member.
-const learnerCheckInterval = 30 * time.Second
+// memberCheckInterval is how often the store asks whether a member that it avoids has become usable.
+const memberCheckInterval = 5 * time.Second
 
 var errMultipleClusters = errors.New("the etcd endpoints belong to different clusters. Name the endpoints of one cluster only, or records get lost")
 
@@ -108,41 +109,48 @@ func votingEndpoints(members []memberStatus) (endpoints []string, learners int) 
 	return endpoints, learners
 }
 
-// useVotingEndpoints makes the client use voting members only, and returns the number of learners.
-func (s *Store) useVotingEndpoints(members []memberStatus) int {
+// useVotingEndpoints makes the client use voting members only.
+func (s *Store) useVotingEndpoints(members []memberStatus) {
 	endpoints, learners := votingEndpoints(members)
 	if !slices.Equal(endpoints, s.client.Endpoints()) {
-		s.log.Info("Using the etcd endpoints of voting members", "endpoints", endpoints, "learners", learners)
+		s.log.Info("Using the etcd endpoints of voting members that answer", "endpoints", endpoints, "learners", learners)
 		s.client.SetEndpoints(endpoints...)
 	}
-	return learners
 }
 
-// triggerLearnerCheck wakes runLearnerChecks.
-func (s *Store) triggerLearnerCheck() {
-	timing.Wake(s.learnerCheckSignal)
+// triggerMemberCheck wakes runMemberChecks.
+func (s *Store) triggerMemberCheck() {
+	timing.Wake(s.memberCheckSignal)
 }
 
-// runLearnerChecks refreshes the list of voting endpoints after a learner has refused a request. It also does
-// so periodically while there is a learner, because the learner may become a voting member.
-func (s *Store) runLearnerChecks() {
-	for learners := s.initialLearnerCount; ; {
+// withoutSilentMembers drops the members that haven't answered, if most have. Otherwise the cause is probably here.
+func withoutSilentMembers(all []memberStatus) []memberStatus {
+	if answering := slices.DeleteFunc(slices.Clone(all), func(m memberStatus) bool { return m.err != nil || m.isLearner }); 2*len(answering) > len(all) {
+		return answering
+	}
+	return all
+}
+
+// runMemberChecks chooses the endpoints again after a request has timed out, or a learner has refused one. It also
+// does so periodically while it avoids a member.
+func (s *Store) runMemberChecks() {
+	for {
 		var recheck <-chan time.Time
-		if learners > 0 {
-			recheck = time.After(learnerCheckInterval)
+		if len(s.client.Endpoints()) < len(s.endpoints) {
+			recheck = time.After(memberCheckInterval)
 		}
 		select {
 		case <-s.ctx.Done():
 			return
-		case <-s.learnerCheckSignal:
+		case <-s.memberCheckSignal:
 		case <-recheck:
 		}
 		all := s.fetchMemberStatuses(s.ctx)
 		if s.ctx.Err() != nil {
 			return
 		}
-		learners = s.useVotingEndpoints(all)
-		if timing.Sleep(s.ctx, memberStatusTimeout) != nil { // limits how often the members are queried
+		s.useVotingEndpoints(withoutSilentMembers(all))
+		if timing.Sleep(s.ctx, requestTimeout) != nil { // each check costs every member a TLS handshake
 			return
 		}
 	}

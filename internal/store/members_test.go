@@ -122,3 +122,18 @@ func TestRequestRefusedByLearnerCanBeRetried(t *testing.T) {
 		t.Errorf("with a learner as the only member, got %v, want this member", all)
 	}
 }
+
+func TestAMemberThatHangsGetsNoRequestsUntilItAnswers(t *testing.T) {
+	t.Parallel()
+	etcd := storetest.Start(t)
+	hung := etcd.NewProxy()
+	s := openStore(t, slices.Concat(etcd.Endpoints(), etcd.NewProxy().Endpoints(), hung.Endpoints()))
+	isUsed := func() bool { return slices.Contains(s.client.Endpoints(), hung.Endpoints()[0]) }
+	for range 30 { // the client connects to all members meanwhile
+		s.mustRead(t, clientKey("a"))
+	}
+	hung.HoldResponses()
+	waitUntil(t, "the store avoids the member", func() bool { s.mustRead(t, clientKey("a")); return !isUsed() })
+	hung.Heal()
+	waitUntil(t, "the store uses the member again", isUsed)
+}

@@ -48,7 +48,7 @@ func (s *Store) connectOnce(ctx context.Context) error {
 	if err := checkSingleCluster(members); err != nil {
 		return err
 	}
-	s.initialLearnerCount = s.useVotingEndpoints(members)
+	s.useVotingEndpoints(members)
 	return s.requestOnce(ctx, opFetchRevision, func(ctx context.Context) error {
 		_, err := s.client.Get(ctx, healthCheckKey, clientv3.WithCountOnly())
 		return err

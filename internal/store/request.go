@@ -42,6 +42,9 @@ func (s *Store) requestOnce(ctx context.Context, op string, f func(context.Conte
 	defer s.etcdElections.cancelAfterElection(rctx, cancel)()
 	startedAt := time.Now()
 	err := f(rctx)
+	if err != nil && grpcCode(err) == codes.DeadlineExceeded && len(s.endpoints) > 2 { // only a majority can show that one hangs
+		s.triggerMemberCheck()
+	}
 	outcome := outcomeOK
 	switch {
 	case err == nil:

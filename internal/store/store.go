@@ -78,10 +78,8 @@ type Store struct {
 
 	// endpoints has all of Config.Endpoints. The etcd client uses only the endpoints of voting members.
 	endpoints []string
-	// learnerCheckSignal is signalled when a non-voting etcd member (a learner) has refused a request.
-	learnerCheckSignal chan struct{}
-	// initialLearnerCount is how many learners Open found.
-	initialLearnerCount int
+	// memberCheckSignal is signalled when a request has timed out, or a learner has refused it.
+	memberCheckSignal chan struct{}
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
@@ -113,7 +111,7 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 		return nil, err
 	}
 	s := &Store{
-		log: cfg.Logger, clock: clock, endpoints: cfg.Endpoints, learnerCheckSignal: make(chan struct{}, 1),
+		log: cfg.Logger, clock: clock, endpoints: cfg.Endpoints, memberCheckSignal: make(chan struct{}, 1),
 		etcdContact: etcdContactTracker{baseTime: clock()}, revisionHistory: revisionHistory{dataLost: make(chan struct{})},
 	}
 	if s.log == nil {
@@ -156,7 +154,7 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 	}
 	s.startGoroutine(s.runHealthChecks)
 	s.startGoroutine(s.runBucketRenewal)
-	s.startGoroutine(s.runLearnerChecks)
+	s.startGoroutine(s.runMemberChecks)
 	return s, nil
 }
 
