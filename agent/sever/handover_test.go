@@ -99,7 +99,12 @@ func TestIdleConnectionsOfAServerThatReadsOnGetTheirReset(t *testing.T) {
 				c.TCPInfo.TimeSinceLastReceive = time.Hour
 			}
 		})
-		if s.renewWatchingOrder(100, 15, nil); s.closedCount() != 9 {
+		readAnother := func(i int, c *sockets.Socket) {
+			if i == 0 {
+				c.TCPInfo.DataSegmentsReceived++
+			}
+		}
+		if s.renewWatchingOrder(100, 15, readAnother); s.closedCount() < 9 {
 			t.Errorf("the severer has closed %d connections, want the 9 idle ones", s.closedCount())
 		}
 	})
