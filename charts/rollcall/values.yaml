@@ -73,7 +73,7 @@ controller:
   evictServers: false
   # -- Allow the controllers to write the status of pods. `failover: {divert: ReadinessGate}` of a Presence of servers needs it, and so do all pods with the readiness gate. `auto`: true with `profile: small`, and after an upgrade from it; otherwise false.
   readinessGates: auto
-  # -- Requests and limits. The limit suffices for 5,000 nodes and 60,000 pods. In such a cluster, request 200m and 640Mi.
+  # -- Requests and limits. The limit suffices for 5,000 nodes and 50,000 pods. In such a cluster, request 200m and 640Mi.
   resources:
     requests: {cpu: 50m, memory: 96Mi}
     limits: {memory: 1Gi}
@@ -98,7 +98,7 @@ controller:
 server:
   # -- Number of heartbeat servers.
   replicas: 3
-  # -- Number of sessions for which one server is sized.
+  # -- Number of sessions for which one server is sized. Above 50,000 with TLS, also raise its memory limit.
   capacity: 100000
   tls:
     # -- Use TLS for all clients and agents, on port 8883. `false`: use port 1883 without TLS, where anyone on the path can read the tokens.
@@ -203,7 +203,7 @@ agent:
     httpPort: 17946
   # -- Requests and limits. An idle agent uses a tenth of its request. The request makes a busy node run the agent soon enough, because reports of late agents don't count. Don't set a CPU limit: it delays the agent.
   resources:
-    requests: {cpu: 100m, memory: 32Mi}
+    requests: {cpu: 100m, memory: 48Mi}
     limits: {memory: 128Mi}
   # -- More flags for `rollcall agent`, by name.
   extraFlags: {}
@@ -239,7 +239,7 @@ agent:
     cgroups: /sys/fs/cgroup
     # -- Requests and limits.
     resources:
-      requests: {cpu: 10m, memory: 32Mi}
+      requests: {cpu: 10m, memory: 48Mi}
       limits: {memory: 128Mi}
     # -- More flags for `rollcall sever`, by name.
     extraFlags: {}

@@ -9,8 +9,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: priority
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 value: 900000000
 preemptionPolicy: Never
 description: Rollcall, which must outlive what it watches
@@ -25,8 +25,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -49,8 +49,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -73,8 +73,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -102,8 +102,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -163,8 +163,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -184,8 +184,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -205,8 +205,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -226,8 +226,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 ---
 # Source: rollcall/templates/etcd/statefulset.yaml
 apiVersion: v1
@@ -239,8 +239,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 automountServiceAccountToken: false
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -253,8 +253,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -267,8 +267,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -281,8 +281,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/installation.yaml
@@ -298,8 +298,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 data:
   release: rollcall
 ---
@@ -315,8 +315,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: crds
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   group: rollcall.dev
   names:
@@ -947,8 +947,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: crds
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   group: rollcall.dev
   names:
@@ -2987,8 +2987,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
@@ -3007,8 +3007,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 rules: []
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -3020,8 +3020,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3128,8 +3128,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3154,8 +3154,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3193,8 +3193,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3242,8 +3242,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3273,8 +3273,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: prober
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3294,8 +3294,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: reporter
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3317,8 +3317,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: client
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3337,8 +3337,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3358,8 +3358,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: view
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -3377,8 +3377,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: edit
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -3397,8 +3397,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: admin
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [rollcall.dev]
@@ -3414,8 +3414,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-certificates.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
@@ -3429,8 +3429,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-controller.rollcall-system}
 subjects:
@@ -3445,8 +3445,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-server.rollcall-system}
 subjects:
@@ -3461,8 +3461,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-agent.rollcall-system}
 subjects:
@@ -3477,8 +3477,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-diverter.rollcall-system}
 subjects:
@@ -3496,8 +3496,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 rules:
   - apiGroups: [rollcall.dev]
     resources: [presences/nodes]
@@ -3513,8 +3513,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 rules:
   # RBAC can't restrict "create" to names.
   - apiGroups: [""]
@@ -3540,8 +3540,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: uninstall
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups: [""]
@@ -3564,8 +3564,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-installation}
 subjects:
   - {kind: ServiceAccount, name: rollcall-installation, namespace: rollcall-system}
@@ -3580,8 +3580,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-certificates}
 subjects:
   - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
@@ -3596,8 +3596,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: uninstall
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-uninstall}
 subjects:
@@ -3615,8 +3615,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: reporter
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-reporter.rollcall-system}
 subjects:
@@ -3634,8 +3634,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-keeper.rollcall-system}
 subjects:
@@ -3651,8 +3651,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: prober
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-prober.rollcall-system}
 subjects:
@@ -3669,8 +3669,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: webhook
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   selector:
     app.kubernetes.io/name: rollcall
@@ -3691,8 +3691,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: webhook-fallback
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -3712,8 +3712,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   clusterIP: None
   # Members must find each other before they are ready.
@@ -3738,8 +3738,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -3764,8 +3764,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -3787,8 +3787,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   selector:
     matchLabels:
@@ -3803,8 +3803,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: agent
-        app.kubernetes.io/version: "0.1.0"
-        helm.sh/chart: rollcall-0.1.0
+        app.kubernetes.io/version: "0.4.0"
+        helm.sh/chart: rollcall-0.4.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -3840,7 +3840,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: "ghcr.io/rollcall-dev/rollcall:0.1.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -3902,7 +3902,7 @@ spec:
               memory: 128Mi
             requests:
               cpu: 100m
-              memory: 32Mi
+              memory: 48Mi
           volumeMounts:
             - {name: token, mountPath: /var/run/secrets/rollcall, readOnly: true}
             - {name: tls, mountPath: /etc/rollcall/tls, readOnly: true}
@@ -3932,8 +3932,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   replicas: 2
   strategy:
@@ -3949,8 +3949,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: controller
-        app.kubernetes.io/version: "0.1.0"
-        helm.sh/chart: rollcall-0.1.0
+        app.kubernetes.io/version: "0.4.0"
+        helm.sh/chart: rollcall-0.4.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4008,7 +4008,7 @@ spec:
                     app.kubernetes.io/component: controller
       containers:
         - name: controller
-          image: "ghcr.io/rollcall-dev/rollcall:0.1.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4114,8 +4114,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   replicas: 3
   serviceName: rollcall-etcd
@@ -4134,8 +4134,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: etcd
-        app.kubernetes.io/version: "0.1.0"
-        helm.sh/chart: rollcall-0.1.0
+        app.kubernetes.io/version: "0.4.0"
+        helm.sh/chart: rollcall-0.4.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4284,8 +4284,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   replicas: 3
   serviceName: rollcall-server
@@ -4302,8 +4302,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: server
-        app.kubernetes.io/version: "0.1.0"
-        helm.sh/chart: rollcall-0.1.0
+        app.kubernetes.io/version: "0.4.0"
+        helm.sh/chart: rollcall-0.4.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4362,7 +4362,7 @@ spec:
       terminationGracePeriodSeconds: 80
       containers:
         - name: server
-          image: "ghcr.io/rollcall-dev/rollcall:0.1.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4469,14 +4469,14 @@ kind: Job
 metadata:
   # The pod template of a Job can't be changed, so a different one needs a Job with another name.
   # The name also has the revision. So each "helm upgrade" creates missing certificates again.
-  name: rollcall-certificates-49dd6c89
+  name: rollcall-certificates-417ff543
   namespace: rollcall-system
   labels:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   backoffLimit: 20
   template:
@@ -4485,8 +4485,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: certificates
-        app.kubernetes.io/version: "0.1.0"
-        helm.sh/chart: rollcall-0.1.0
+        app.kubernetes.io/version: "0.4.0"
+        helm.sh/chart: rollcall-0.4.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4510,7 +4510,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: certificates
-          image: "ghcr.io/rollcall-dev/rollcall:0.1.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4544,8 +4544,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   schedule: "41 */6 * * *"
   concurrencyPolicy: Forbid
@@ -4562,8 +4562,8 @@ spec:
             app.kubernetes.io/name: rollcall
             app.kubernetes.io/instance: rollcall
             app.kubernetes.io/component: certificates
-            app.kubernetes.io/version: "0.1.0"
-            helm.sh/chart: rollcall-0.1.0
+            app.kubernetes.io/version: "0.4.0"
+            helm.sh/chart: rollcall-0.4.0
             istio.io/dataplane-mode: "none"
             kuma.io/sidecar-injection: "disabled"
             sidecar.istio.io/inject: "false"
@@ -4587,7 +4587,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: certificates
-              image: "ghcr.io/rollcall-dev/rollcall:0.1.0"
+              image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
               imagePullPolicy: IfNotPresent
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
@@ -4622,8 +4622,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd-defragmentation
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   schedule: "17 3 * * *"
   concurrencyPolicy: Forbid
@@ -4640,8 +4640,8 @@ spec:
             app.kubernetes.io/name: rollcall
             app.kubernetes.io/instance: rollcall
             app.kubernetes.io/component: etcd-defragmentation
-            app.kubernetes.io/version: "0.1.0"
-            helm.sh/chart: rollcall-0.1.0
+            app.kubernetes.io/version: "0.4.0"
+            helm.sh/chart: rollcall-0.4.0
             istio.io/dataplane-mode: "none"
             kuma.io/sidecar-injection: "disabled"
             sidecar.istio.io/inject: "false"
@@ -4707,8 +4707,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: out-of-service
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
   annotations:
     # Otherwise AKS hides kube-system from the webhook, and CoreDNS on a dead node stays in service.
     admissions.enforcer/disabled: "true"
@@ -4778,8 +4778,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: nodes
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4812,8 +4812,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4847,8 +4847,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4894,8 +4894,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4934,8 +4934,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: deriver
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4963,8 +4963,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4995,8 +4995,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5070,8 +5070,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: nodes
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   policyName: rollcall-nodes.rollcall-system
   validationActions: [Deny]
@@ -5085,8 +5085,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   policyName: rollcall-installation.rollcall-system
   validationActions: [Deny]
@@ -5100,8 +5100,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   policyName: rollcall-certificates.rollcall-system
   validationActions: [Deny]
@@ -5115,8 +5115,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   policyName: rollcall-controller.rollcall-system
   validationActions: [Deny]
@@ -5130,8 +5130,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: deriver
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   policyName: rollcall-deriver.rollcall-system
   validationActions: [Deny]
@@ -5145,8 +5145,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   policyName: rollcall-keeper.rollcall-system
   validationActions: [Deny]
@@ -5160,8 +5160,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.1.0"
-    helm.sh/chart: rollcall-0.1.0
+    app.kubernetes.io/version: "0.4.0"
+    helm.sh/chart: rollcall-0.4.0
 spec:
   policyName: rollcall-diverter.rollcall-system
   validationActions: [Deny]

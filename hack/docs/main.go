@@ -1,5 +1,5 @@
-// Command docs generates sections of the pages in docs/ from the code: fields, conditions, reasons, metrics,
-// commands and limits. The name of a section says what it contains, for example "fields presences
+// Command docs generates sections of the pages in docs/ from the code: fields, conditions, reasons, metrics
+// and commands. The name of a section says what it contains, for example "fields presences
 // spec.nodes". With -check it writes nothing, and fails if a page is out of date.
 package main
 
@@ -18,16 +18,15 @@ import (
 )
 
 // sectionGenerators generate the text of a section. The first word of the section's name selects the
-// generator, and the other words are its arguments. Other programs write sections with other names.
+// generator, and the other words are its arguments.
 var sectionGenerators = map[string]func(root string, args []string) (string, error){
 	"fields":     fieldsTable,
 	"conditions": conditionsTable,
 	"reasons":    reasonsTable,
 	"metrics":    metricsTable,
 	"commands":   commandsTable,
-	"limits":     limitsTable,
-	"costs":      heartbeatCostsTable,
 	"presets":    probePresetsTable,
+	"costs":      heartbeatCostsTable,
 }
 
 func main() {
@@ -68,13 +67,13 @@ func run(check bool) error {
 	return errors.Join(append(stale, err)...)
 }
 
-// regeneratePage generates all sections of a page that have a generator.
+// regeneratePage generates all sections of a page.
 func regeneratePage(root, page string) (string, error) {
 	for _, name := range section.Names(page) {
 		words := strings.Fields(name)
 		generate, ok := sectionGenerators[words[0]]
 		if !ok {
-			continue
+			return "", fmt.Errorf("section %q has no generator", name)
 		}
 		text, err := generate(root, words[1:])
 		if err != nil {

@@ -18,11 +18,8 @@ func TestSectionsAreGeneratedFromSource(t *testing.T) {
 		{"fields failovers spec", "| `server` | required | ", "observedGeneration"},
 		{"fields failovers status -sever -severed", "| `movedBy.directive` | ", "podUID"},
 		{"conditions Frozen", "| `Frozen` | True while", "polarity"},
-		{"reasons amiss Frozen Ready -WarmingUp", "| `TooManyLost` | `Frozen=True` | ", "NotFrozen"},
-		{"reasons Processing", "| `Moved` | `Processing=False` | ", "NoHeadroom"},
+		{"reasons TooManyLost", "| `TooManyLost` | Too many", "NotFrozen"},
 		{"metrics store_away_seconds", "| `rollcall_store_away_seconds` | How long", "revision"},
-		{"limits internal/controller/verdict HungAfter", "| `HungAfter` | 1.4s | How long", "Flap"},
-		{"limits internal/controller/plan RebalanceDelay MaxLoadRatio", "| `MaxLoadRatio` | 1.25 | ", "1m0s"},
 		{"costs", "| the defaults | ", "%!"},
 	} {
 		page, err := regeneratePage(root, "<!-- begin "+c.section+" -->\n<!-- end -->\n")
@@ -42,7 +39,7 @@ func TestInvalidSectionErrorNamesSection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"fields presences spec.nobody", "conditions Nobody", "metrics nobody_total", "limits internal/controller/plan Nobody", "commands"} {
+	for _, name := range []string{"fields presences spec.nobody", "conditions Nobody", "metrics nobody_total", "reasons Nobody", "nothing", "commands"} {
 		if _, err := regeneratePage(root, "<!-- begin "+name+" -->\n<!-- end -->\n"); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: the error is %v", name, err)
 		}

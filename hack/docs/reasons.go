@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -84,45 +83,26 @@ func conditionsTable(root string, args []string) (string, error) {
 // reasonCommentPattern matches the beginning of a reason's comment: the condition and its status, or "status.reason".
 var reasonCommentPattern = regexp.MustCompile(`^\((status\.reason|(?:\w+=\w+(?: on a \w+)?(?:, )?)+)\): (.*)$`)
 
-// reasonsTable returns a table of the reasons of the named conditions. If the first argument is "amiss", the
-// table has only the reasons that indicate a problem. An argument of the form "-NAME" omits the reason NAME.
-func reasonsTable(root string, args []string) (string, error) {
-	conditionNames, onlyAbnormal := args, len(args) > 0 && args[0] == "amiss"
-	if onlyAbnormal {
-		conditionNames = args[1:]
-	}
-	normalStatus := map[string]string{}
-	all, err := parseAPIConstants(root, "Condition")
+// reasonsTable lists the named reasons.
+func reasonsTable(root string, names []string) (string, error) {
+	all, err := parseAPIConstants(root, "Reason")
 	if err != nil {
 		return "", err
 	}
+	meanings := map[string]string{}
 	for _, c := range all {
-		switch m := conditionPolarityPattern.FindStringSubmatch(c.comment); {
-		case m == nil:
-		case m[1] == "Positive":
-			normalStatus[c.value] = "True"
-		default:
-			normalStatus[c.value] = "False"
+		m := reasonCommentPattern.FindStringSubmatch(c.comment)
+		if m == nil {
+			return "", fmt.Errorf("the comment of %s doesn't say of which condition it is the reason: write %s (Ready=False): …", c.name, c.name)
 		}
-	}
-	if all, err = parseAPIConstants(root, "Reason"); err != nil {
-		return "", err
+		meanings[c.value] = commentToMarkdown(m[2])
 	}
 	var rows [][]string
-	for _, condition := range conditionNames {
-		for _, c := range all {
-			m := reasonCommentPattern.FindStringSubmatch(c.comment)
-			if m == nil {
-				return "", fmt.Errorf("the comment of %s doesn't say of which condition it is the reason: write %s (Ready=False): …", c.name, c.name)
-			}
-			first, _, _ := strings.Cut(m[1], ",")
-			first, _, _ = strings.Cut(first, " ")
-			conditionType, status, _ := strings.Cut(first, "=")
-			if conditionType != condition || onlyAbnormal && status != "" && normalStatus[condition] == status || slices.Contains(conditionNames, "-"+c.value) {
-				continue
-			}
-			rows = append(rows, []string{"`" + c.value + "`", "`" + first + "`", commentToMarkdown(m[2])})
+	for _, name := range names {
+		if meanings[name] == "" {
+			return "", fmt.Errorf("there is no reason %s", name)
 		}
+		rows = append(rows, []string{"`" + name + "`", meanings[name]})
 	}
-	return markdownTable([]string{"reason", "condition", "meaning"}, rows), nil
+	return markdownTable([]string{"reason", "meaning"}, rows), nil
 }

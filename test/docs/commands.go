@@ -61,6 +61,7 @@ var CommandPages = []CommandPage{
 	{"docs/reference/cli.md", map[string]string{"NAME": "web -n shop"}},
 	{"docs/troubleshooting.md", map[string]string{"NAME": "servers -n rollcall-system"}},
 	{"docs/runbooks/RollcallNobodyLeads.md", map[string]string{"POD --previous": "deploy/rollcall-controller"}},
+	{Path: "docs/runbooks/RollcallActed.md"},
 	{Path: "docs/runbooks/RollcallPaused.md"},
 	{"docs/runbooks/RollcallFailoverAdvised.md", map[string]string{"NAME": "servers", "SERVER": "rollcall-server-0"}},
 	{"docs/runbooks/RollcallFailoversFail.md", map[string]string{"NAME": "drained"}},
@@ -74,6 +75,7 @@ var CommandPages = []CommandPage{
 	{Path: "docs/runbooks/RollcallEtcdFragmented.md"},
 	{Path: "docs/runbooks/RollcallEtcdFull.md"},
 	{"docs/runbooks/RollcallEtcdSlowDisk.md", map[string]string{"FAST": "lab-local"}},
+	{Path: "docs/handover.md"},
 	{Path: "docs/all-services.md"},
 	{Path: "docs/operations.md"},
 }

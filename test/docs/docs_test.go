@@ -121,3 +121,11 @@ func TestIncompleteCommandsInDocsAreSkipped(t *testing.T) {
 		}
 	}
 }
+
+func TestTheManualIsShort(t *testing.T) {
+	const maxWords = 20000
+	out, err := exec.Command("sh", "-c", "cd ../.. && find README.md SECURITY.md docs -name '*.md' -exec cat {} +").Output()
+	if words := len(strings.Fields(string(out))); err != nil || words > maxWords {
+		t.Errorf("The manual has %d words (%v), want at most %d", words, err, maxWords)
+	}
+}

@@ -39,6 +39,17 @@
         runbook_url: RUNBOOKS/RollcallFailoversFail.md
         summary: A Failover has timed out.
         description: '`kubectl get failovers -A` shows which one. Its conditions show the reason.'
+    - alert: RollcallActed
+      expr: >-
+        sum(increase(rollcall_failover_directed_seconds_count{POD_SELECTOR}[10m])) > 0
+        or sum(increase(rollcall_sweep_connections_total{POD_SELECTOR}[10m])) > 0
+        or sum(increase(rollcall_sever_connections_total{POD_SELECTOR}[10m])) > 0
+        and sum(increase(rollcall_failovers_decided_total{POD_SELECTOR,reason="Stuck"}[10m])) > 0
+      labels: {severity: warning}
+      annotations:
+        runbook_url: RUNBOOKS/RollcallActed.md
+        summary: Rollcall has moved the clients of a failed pod, process or node.
+        description: '`kubectl get failovers -A` shows which one.'
     - alert: RollcallFailoverAdvised
       expr: sum(increase(rollcall_failovers_finished_total{POD_SELECTOR,outcome="Advised"}[15m])) > 0
       labels: {severity: critical}
