@@ -24,6 +24,8 @@ const (
 	dialTimeout, maxDials = 750 * time.Millisecond, 2
 	// maxEndedFlows is how many more connections than it has a pod's table may hold, before they are searched.
 	maxEndedFlows = 64
+	// threadIdleTime is how long a thread stays in a pod without work.
+	threadIdleTime = time.Second
 )
 
 // pod is the network namespace of a target.
@@ -40,6 +42,8 @@ type pod struct {
 	// namespaceMu keeps concurrent relays from starting a thread each.
 	namespaceMu sync.Mutex
 	namespace   *os.File
+	// calls reaches a thread that waits in the namespace.
+	calls chan func()
 	// roundMu is held during a round, and guards holders.
 	roundMu sync.Mutex
 	holders holders
@@ -62,7 +66,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &pod{node: n, target: t, namespace: ns, busy: map[uint64]bool{}}
+	p := &pod{node: n, target: t, namespace: ns, calls: make(chan func()), busy: map[uint64]bool{}}
 	if p.diag, err = sockets.Open(ns); err != nil {
 		return nil, errors.Join(err, ns.Close())
 	}
@@ -121,14 +125,39 @@ func (p *pod) withFlows(use func(*httpflow.Table)) { p.node.capture.withFlows(p.
 
 func keyOf(s sockets.Socket) httpflow.Key { return httpflow.Key{Local: s.Local, Remote: s.Remote} }
 
+// newSocket makes a socket in the pod. It starts a thread there unless one waits, because that costs more than the
+// rest of a handover.
 func (p *pod) newSocket(family, kind int) (fd int, err error) {
 	p.namespaceMu.Lock()
 	defer p.namespaceMu.Unlock()
-	err = sockets.RunInNamespace(p.namespace, func() (err error) {
+	done := make(chan error, 1)
+	open := func() {
+		var err error
 		fd, err = unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
-		return os.NewSyscallError("socket", err)
-	})
+		done <- os.NewSyscallError("socket", err)
+	}
+	select {
+	case p.calls <- open:
+	default:
+		go func() {
+			if err := sockets.RunInNamespace(p.namespace, func() error { p.serveCalls(open); return nil }); err != nil {
+				done <- err
+			}
+		}()
+	}
+	err = <-done
 	return fd, err
+}
+
+func (p *pod) serveCalls(next func()) {
+	for {
+		next()
+		select {
+		case next = <-p.calls:
+		case <-time.After(threadIdleTime):
+			return
+		}
+	}
 }
 
 func (p *pod) newTCPSocket(peer netip.AddrPort) (int, error) {
