@@ -117,3 +117,20 @@ func BenchmarkScanOf1000Connections(b *testing.B) {
 		s.run(scanInterval, nil)
 	}
 }
+
+func TestAQueueThatTheSevererEmptiesIsNoWork(t *testing.T) {
+	for _, bySeverer := range []bool{false, true} {
+		var m Meter
+		for second, length := range []int{5, 5, 0} {
+			now, port := time.Unix(int64(100+second), 0), Port{QueueLength: length}
+			if bySeverer && length == 0 {
+				port.DequeuedAt = now
+			}
+			m.Begin(now)
+			m.End(port)
+		}
+		if m.Works(defaultLimits) == bySeverer {
+			t.Errorf("The severer has emptied the queue: %t. The server works: %t", bySeverer, bySeverer)
+		}
+	}
+}

@@ -248,3 +248,10 @@ func TestSevererCanWriteOnlyItsFailoverStatus(t *testing.T) {
 		t.Errorf("in the end, got status %v, want the fields of both", current.Object["status"])
 	}
 }
+
+func TestTheValueHandoverGrantsItsPrivileges(t *testing.T) {
+	spec := podTemplate(t, renderChart(t, "--set", "profile=small,agent.sever.handover=true").mustFind(t, "DaemonSet", "rollcall-sever")).Spec
+	if c := spec.Containers[0]; !spec.HostPID || !slices.Contains(c.Args, "--handover") || !slices.Equal(c.SecurityContext.Capabilities.Add[4:], []corev1.Capability{"NET_RAW", "NET_BIND_SERVICE"}) {
+		t.Errorf("got the pod %+v for the severer", spec)
+	}
+}

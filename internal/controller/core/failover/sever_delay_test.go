@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
@@ -93,5 +94,15 @@ func TestHeartbeatServersWaitOnlyIfThePresenceSaysSo(t *testing.T) {
 	f.Sever.SeverAfter = 11 * time.Second
 	if o := NextStep(fo, m, f).Status.Sever; o != nil {
 		t.Errorf("got %+v after 10 of 11 s, want no order", o)
+	}
+}
+
+func TestHandoversBeginBeforeTheWaitEnds(t *testing.T) {
+	for state, want := range map[verdict.State]int32{verdict.Overloaded: 400, verdict.Dead: 0} {
+		fo, m, f := stalledServiceFailover()
+		f.Sever.HandsOver, f.ServerState = true, state
+		if o := NextStep(fo, m, f).Status.Sever; o == nil || o.ClientsPerSecond != 0 || o.HandoversPerSecond != want {
+			t.Errorf("%s: got %+v, want no resets and %d handovers a second", state, o, want)
+		}
 	}
 }

@@ -19,6 +19,8 @@ func TestKernelAskedConditionNamesServersWithProblem(t *testing.T) {
 	offline.ObserverOnline = false
 	unable := kernelReport(wire.ProbeOK, 5)
 	unable.CannotCloseConnections = true
+	unprivileged := kernelReport(wire.ProbeOK, 5)
+	unprivileged.CannotHandOver = "it lacks hostPID"
 	for _, tt := range []struct {
 		name        string
 		all         map[string]verdict.KernelObservation
@@ -34,6 +36,7 @@ func TestKernelAskedConditionNamesServersWithProblem(t *testing.T) {
 		{"a severer is offline", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbeOK, 3), "s/b": offline}, "False", v1alpha1.ReasonNoSeverer, "example s/b", 3},
 		{"a severer can't see the connections", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbeOK, 3), "s/b": kernelReport(wire.ProbeSocketsUnreadable, -1), "s/c": offline}, "False", v1alpha1.ReasonKernelBlind, "example s/b: why it is so", 3},
 		{"a kernel that can't close connections", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbeOK, 3), "s/b": unable}, "False", v1alpha1.ReasonCannotClose, "1 of 2 servers, for example s/b", 8},
+		{"a severer that can't hand over", map[string]verdict.KernelObservation{"s/a": unprivileged}, "False", v1alpha1.ReasonCannotHandOver, "s/a: it lacks hostPID", 5},
 		{"a port without a listening process", map[string]verdict.KernelObservation{"s/a": kernelReport(wire.ProbePortClosed, 0), "s/b": kernelReport(wire.ProbeOK, 2)}, "True", v1alpha1.ReasonPortClosed, "example s/a", 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
