@@ -71,7 +71,7 @@ func setKernelAskedCondition(s *v1alpha1.PresenceStatus, all map[string]verdict.
 			fmt.Sprintf("Nothing listens on servers.port of %d of %d servers, for example %s.", len(portClosed), len(all), portClosed[0]))
 	case len(cannotHandOver) > 0:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionFalse, v1alpha1.ReasonCannotHandOver, truncateMessage(
-			fmt.Sprintf("The requests of %d of %d servers can't be handed over, so their clients would get resets. For example %s: %s.", len(cannotHandOver), len(all), cannotHandOver[0], all[cannotHandOver[0]].CannotHandOver)))
+			fmt.Sprintf("The requests of %d of %d servers can't be handed over, so their clients would get resets. The cause for %s: %s.", len(cannotHandOver), len(all), cannotHandOver[0], all[cannotHandOver[0]].CannotHandOver)))
 	default:
 		set(v1alpha1.ConditionKernelAsked, metav1.ConditionTrue, v1alpha1.ReasonKernelAsked, "The severer on every server's node reports its connections.")
 	}
