@@ -1,5 +1,5 @@
 // Package results writes the measured tables into its own directory, one file for each. Every file says which
-// commit and which command produced it, so nobody edits one by hand. README.md explains them.
+// commit and which command produced it. Don't edit one by hand. README.md explains them.
 package results
 
 import (
