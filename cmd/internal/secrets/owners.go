@@ -1,4 +1,4 @@
-package main
+package secrets
 
 import (
 	"context"
@@ -20,20 +20,20 @@ const certManagerNameAnnotation = "cert-manager.io/certificate-name"
 
 var certificateResource = schema.GroupVersionResource{Group: "cert-manager.io", Version: "v1", Resource: "certificates"}
 
-// ownerRefSetter adds owner references to Secrets, so that Kubernetes deletes them together with the
+// OwnerSetter adds owner references to Secrets, so that Kubernetes deletes them together with the
 // installation. An owner also keeps Argo CD from pruning them, although they aren't in the chart.
-type ownerRefSetter struct {
-	issuer         *secretIssuer
-	metadataClient metadata.Interface
-	// ownerConfigMapName is the name of the ConfigMap in namespace that represents the installation.
-	namespace, ownerConfigMapName string
+type OwnerSetter struct {
+	Issuer         *Issuer
+	MetadataClient metadata.Interface
+	// ConfigMapName is the name of the ConfigMap in Namespace that represents the installation.
+	Namespace, ConfigMapName string
 }
 
-// setOwnerOnAllSecrets adds an owner reference to each of Rollcall's Secrets. It waits for cert-manager to
+// SetOnAll adds an owner reference to each of Rollcall's Secrets. It waits for cert-manager to
 // create the Secrets named in certManagerSecrets.
-func (o *ownerRefSetter) setOwnerOnAllSecrets(ctx context.Context, certManagerSecrets []string) error {
+func (o *OwnerSetter) SetOnAll(ctx context.Context, certManagerSecrets []string) error {
 	for _, suffix := range secretSuffixes {
-		if err := o.setOwner(ctx, o.issuer.namePrefix+suffix); err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {
+		if err := o.setOwner(ctx, o.Issuer.NamePrefix+suffix); err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {
 			return err
 		}
 	}
@@ -46,7 +46,7 @@ func (o *ownerRefSetter) setOwnerOnAllSecrets(ctx context.Context, certManagerSe
 			return err == nil, err
 		})
 		if wait.Interrupted(err) && ctx.Err() == nil {
-			return fmt.Errorf("cert-manager hasn't issued Secret %s. Run: kubectl describe certificates -n %s", name, o.namespace)
+			return fmt.Errorf("cert-manager hasn't issued Secret %s. Run: kubectl describe certificates -n %s", name, o.Namespace)
 		}
 		if err != nil {
 			return err
@@ -55,9 +55,9 @@ func (o *ownerRefSetter) setOwnerOnAllSecrets(ctx context.Context, certManagerSe
 	return nil
 }
 
-func (o *ownerRefSetter) setOwner(ctx context.Context, name string) error {
+func (o *OwnerSetter) setOwner(ctx context.Context, name string) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
-		secret, err := o.issuer.secrets.Get(ctx, name, metav1.GetOptions{})
+		secret, err := o.Issuer.Secrets.Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			return err
 		}
@@ -72,19 +72,19 @@ func (o *ownerRefSetter) setOwner(ctx context.Context, name string) error {
 		secret.OwnerReferences = append(slices.DeleteFunc(secret.OwnerReferences, func(r metav1.OwnerReference) bool {
 			return r.Kind == ref.Kind && r.Name == ref.Name
 		}), ref)
-		_, err = o.issuer.secrets.Update(ctx, secret, metav1.UpdateOptions{})
+		_, err = o.Issuer.Secrets.Update(ctx, secret, metav1.UpdateOptions{})
 		return err
 	})
 }
 
 // ownerRefFor returns the owner of a Secret: the Certificate for which cert-manager issued it, or otherwise
 // the installation's ConfigMap.
-func (o *ownerRefSetter) ownerRefFor(ctx context.Context, secret *corev1.Secret) (metav1.OwnerReference, error) {
-	kind, resource, name := "ConfigMap", corev1.SchemeGroupVersion.WithResource("configmaps"), o.ownerConfigMapName
+func (o *OwnerSetter) ownerRefFor(ctx context.Context, secret *corev1.Secret) (metav1.OwnerReference, error) {
+	kind, resource, name := "ConfigMap", corev1.SchemeGroupVersion.WithResource("configmaps"), o.ConfigMapName
 	if certificate := secret.Annotations[certManagerNameAnnotation]; certificate != "" {
 		kind, resource, name = "Certificate", certificateResource, certificate
 	}
-	object, err := o.metadataClient.Resource(resource).Namespace(o.namespace).Get(ctx, name, metav1.GetOptions{})
+	object, err := o.MetadataClient.Resource(resource).Namespace(o.Namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return metav1.OwnerReference{}, fmt.Errorf("%s %s: %w", kind, name, err)
 	}

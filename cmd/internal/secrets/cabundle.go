@@ -1,4 +1,4 @@
-package main
+package secrets
 
 import (
 	"bytes"
@@ -18,10 +18,10 @@ import (
 // that object after the Job that runs this command.
 const webhookConfigWaitTimeout = 2 * time.Minute
 
-// writeCABundle makes the API server trust the webhook's certificate: it writes the CA into all webhooks of
+// WriteCABundle makes the API server trust the webhook's certificate: it writes the CA into all webhooks of
 // the named configuration.
-func (m *secretIssuer) writeCABundle(ctx context.Context, api typedadmissionv1.MutatingWebhookConfigurationInterface, name string) error {
-	secret, err := m.secrets.Get(ctx, m.namePrefix+webhookSecretSuffix, metav1.GetOptions{})
+func (m *Issuer) WriteCABundle(ctx context.Context, api typedadmissionv1.MutatingWebhookConfigurationInterface, name string) error {
+	secret, err := m.Secrets.Get(ctx, m.NamePrefix+webhookSecretSuffix, metav1.GetOptions{})
 	if err != nil {
 		return fmt.Errorf("reading the webhook's authority: %w", err)
 	}
@@ -51,7 +51,7 @@ func (m *secretIssuer) writeCABundle(ctx context.Context, api typedadmissionv1.M
 		if _, err := api.Patch(ctx, name, types.JSONPatchType, patch, metav1.PatchOptions{}); err != nil {
 			return false, err
 		}
-		m.log.Info("Wrote the authority into the webhook's configuration", "configuration", name)
+		m.Log.Info("Wrote the authority into the webhook's configuration", "configuration", name)
 		return true, nil
 	})
 	if wait.Interrupted(err) && ctx.Err() == nil {

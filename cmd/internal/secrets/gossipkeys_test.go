@@ -1,11 +1,8 @@
-package main
+package secrets
 
 import (
 	"bytes"
-	"context"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -52,7 +49,7 @@ func TestGossipKeyRotationSteps(t *testing.T) {
 // to agents with those of the next.
 func TestGossipKeyRotationKeepsAgentsConnected(t *testing.T) {
 	api := fake.NewClientset().CoreV1().Secrets("system")
-	m := secretIssuer{secrets: api, namePrefix: "rollcall", log: slog.New(slog.DiscardHandler), now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}
+	m := Issuer{Secrets: api, NamePrefix: "rollcall", Log: slog.New(slog.DiscardHandler), Now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}
 	read := func() (*corev1.Secret, gossip.Keys) {
 		t.Helper()
 		s, err := api.Get(t.Context(), "rollcall"+gossipSecretSuffix, metav1.GetOptions{})
@@ -81,7 +78,7 @@ func TestGossipKeyRotationKeepsAgentsConnected(t *testing.T) {
 	}
 	before := first
 	for range 3 {
-		m.now = m.now.Add(minRotationStepInterval)
+		m.Now = m.Now.Add(minRotationStepInterval)
 		now := run()
 		if bytes.Equal(nil, now[0]) || !containsKey(before, now[0]) || !containsKey(now, before[0]) {
 			t.Fatalf("agents with the keys of the last step and of this one can't read each other's messages")
@@ -94,7 +91,7 @@ func TestGossipKeyRotationKeepsAgentsConnected(t *testing.T) {
 	if len(before) != 1 || bytes.Equal(before[0], first[0]) {
 		t.Errorf("in the end, got %d keys, the first one is the old key: %v", len(before), bytes.Equal(before[0], first[0]))
 	}
-	m.now = m.now.Add(time.Hour)
+	m.Now = m.Now.Add(time.Hour)
 	if run().Format() != before.Format() {
 		t.Error("one request rotated the key twice")
 	}
@@ -107,40 +104,4 @@ func containsKey(keys gossip.Keys, key []byte) bool {
 		}
 	}
 	return false
-}
-
-func TestAgentsReloadGossipKeyFile(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "key")
-	write := func(text string) {
-		t.Helper()
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	write(gossip.Keys{testKey(1)}.Format())
-	got := make(chan gossip.Keys, 100)
-	last := ""
-	set := func(k gossip.Keys) (bool, error) {
-		if k.Format() == last {
-			return false, nil
-		}
-		last = k.Format()
-		got <- k
-		return true, nil
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- watchGossipKeys(ctx, file, time.Millisecond, set, slog.New(slog.DiscardHandler)) }()
-	if k := <-got; len(k) != 1 {
-		t.Errorf("got %d keys", len(k))
-	}
-	write("rubbish")
-	write(gossip.Keys{testKey(2), testKey(1)}.Format())
-	if k := <-got; len(k) != 2 || k[0][0] != 2 {
-		t.Errorf("%v", k)
-	}
-	stop()
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
 }

@@ -1,4 +1,4 @@
-package main
+package secrets
 
 import (
 	"context"
@@ -90,7 +90,7 @@ func rotationStateFromSecret(s *corev1.Secret) (keyRotationState, error) {
 }
 
 // ensureGossipKeys creates the gossip key, or makes the next step of its rotation.
-func (m *secretIssuer) ensureGossipKeys(ctx context.Context) error {
+func (m *Issuer) ensureGossipKeys(ctx context.Context) error {
 	newKey := make([]byte, 32)
 	_, _ = rand.Read(newKey) // rand.Read never fails
 	return m.createOrUpdateSecret(ctx, gossipSecretSuffix, corev1.SecretTypeOpaque, func(secret *corev1.Secret) error {
@@ -99,7 +99,7 @@ func (m *secretIssuer) ensureGossipKeys(ctx context.Context) error {
 			return err
 		}
 		_, requested := secret.Annotations[rotateRequestAnnotation]
-		next, started := current.nextState(m.now, requested, newKey)
+		next, started := current.nextState(m.Now, requested, newKey)
 		if next.lastRotationStep == current.lastRotationStep && slices.EqualFunc(next.keys, current.keys, slices.Equal) {
 			return nil
 		}

@@ -1,4 +1,4 @@
-package main
+package secrets
 
 import (
 	"bytes"
@@ -22,36 +22,36 @@ import (
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 )
 
-// newTestIssuer returns a secretIssuer for a new namespace of a real API server.
-func newTestIssuer(t *testing.T, prefix string) *secretIssuer {
+// newTestIssuer returns a Issuer for a new namespace of a real API server.
+func newTestIssuer(t *testing.T, prefix string) *Issuer {
 	t.Helper()
 	cp := controlplane.ForTest(t)
 	client, err := kubernetes.NewForConfig(cp.AdminConfig())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &secretIssuer{
-		secrets: client.CoreV1().Secrets(cp.CreateNamespace(t, prefix)), namePrefix: prefix, issueRSACert: true, labels: map[string]string{"a": "b"},
-		log: slog.New(slog.DiscardHandler), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
+	return &Issuer{
+		Secrets: client.CoreV1().Secrets(cp.CreateNamespace(t, prefix)), NamePrefix: prefix, IssueRSACert: true, Labels: map[string]string{"a": "b"},
+		Log: slog.New(slog.DiscardHandler), Now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC),
 	}
 }
 
-func (m *secretIssuer) listSecretData(t *testing.T) map[string]map[string][]byte {
+func (m *Issuer) listSecretData(t *testing.T) map[string]map[string][]byte {
 	t.Helper()
-	list, err := m.secrets.List(t.Context(), metav1.ListOptions{LabelSelector: "a=b"})
+	list, err := m.Secrets.List(t.Context(), metav1.ListOptions{LabelSelector: "a=b"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	all := map[string]map[string][]byte{}
 	for _, s := range list.Items {
-		all[strings.TrimPrefix(s.Name, m.namePrefix)] = s.Data
+		all[strings.TrimPrefix(s.Name, m.NamePrefix)] = s.Data
 	}
 	return all
 }
 
-func (m *secretIssuer) ensureAndList(t *testing.T) map[string]map[string][]byte {
+func (m *Issuer) ensureAndList(t *testing.T) map[string]map[string][]byte {
 	t.Helper()
-	if err := m.ensureAllSecrets(t.Context(), []string{"rollcall.im.svc"}, []string{"etcd.im.svc"}, false); err != nil {
+	if err := m.EnsureAll(t.Context(), []string{"rollcall.im.svc"}, []string{"etcd.im.svc"}, false); err != nil {
 		t.Fatal(err)
 	}
 	return m.listSecretData(t)
@@ -76,7 +76,7 @@ func TestCertificatesAreMadeOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: m.now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err == nil {
+	if _, err := pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: m.Now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}); err == nil {
 		t.Error("the agent's certificate is valid for etcd")
 	}
 	if second := m.ensureAndList(t); !maps.EqualFunc(first, second, secretDataEqual) {
@@ -87,7 +87,7 @@ func TestCertificatesAreMadeOnce(t *testing.T) {
 func TestCertificatesAreRenewedAndTheGossipKeyIsKept(t *testing.T) {
 	m := newTestIssuer(t, "renewed")
 	first := m.ensureAndList(t)
-	m.now = m.now.Add(pki.LeafValidity - 24*time.Hour)
+	m.Now = m.Now.Add(pki.LeafValidity - 24*time.Hour)
 	second := m.ensureAndList(t)
 	for suffix, keep := range map[string]bool{
 		caSecretSuffix: true, rsaCASecretSuffix: true, etcdCASecretSuffix: true, gossipSecretSuffix: true,
@@ -102,15 +102,15 @@ func TestCertificatesAreRenewedAndTheGossipKeyIsKept(t *testing.T) {
 func TestInvalidCASecretIsNotReplaced(t *testing.T) {
 	m := newTestIssuer(t, "broken")
 	first := m.ensureAndList(t)
-	secret, err := m.secrets.Get(t.Context(), m.namePrefix+caSecretSuffix, metav1.GetOptions{})
+	secret, err := m.Secrets.Get(t.Context(), m.NamePrefix+caSecretSuffix, metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	secret.Data[corev1.TLSCertKey] = []byte("x")
-	if _, err := m.secrets.Update(t.Context(), secret, metav1.UpdateOptions{}); err != nil {
+	if _, err := m.Secrets.Update(t.Context(), secret, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	err = m.ensureAllSecrets(t.Context(), []string{"rollcall.im.svc"}, nil, false)
+	err = m.EnsureAll(t.Context(), []string{"rollcall.im.svc"}, nil, false)
 	if err == nil || !strings.Contains(err.Error(), "broken-ca-key: it contains no valid authority. To create a new one, delete the Secret") {
 		t.Errorf("got %v", err)
 	}
@@ -124,7 +124,7 @@ func TestConcurrentRunsCreateSameCertificates(t *testing.T) {
 	failures := make(chan error, 4)
 	for range cap(failures) {
 		go func() {
-			failures <- m.ensureAllSecrets(context.WithoutCancel(t.Context()), []string{"rollcall.im.svc"}, []string{"etcd.im.svc"}, false)
+			failures <- m.EnsureAll(context.WithoutCancel(t.Context()), []string{"rollcall.im.svc"}, []string{"etcd.im.svc"}, false)
 		}()
 	}
 	for range cap(failures) {
@@ -145,7 +145,7 @@ func TestConcurrentRunsCreateSameCertificates(t *testing.T) {
 
 func TestSecretsAreRemoved(t *testing.T) {
 	m := newTestIssuer(t, "removed")
-	if err := m.ensureAllSecrets(t.Context(), nil, nil, true); err != nil {
+	if err := m.EnsureAll(t.Context(), nil, nil, true); err != nil {
 		t.Fatal(err)
 	}
 	if got := fmt.Sprint(slices.Sorted(maps.Keys(m.listSecretData(t)))); got != "[-gossip]" {
@@ -153,12 +153,12 @@ func TestSecretsAreRemoved(t *testing.T) {
 	}
 	m.ensureAndList(t)
 	for _, suffix := range certManagerSecretSuffixes {
-		if _, err := m.secrets.Create(t.Context(), &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: m.namePrefix + suffix, Labels: m.labels}}, metav1.CreateOptions{}); err != nil {
+		if _, err := m.Secrets.Create(t.Context(), &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: m.NamePrefix + suffix, Labels: m.Labels}}, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for range 2 {
-		if err := m.deleteAllSecrets(t.Context()); err != nil {
+		if err := m.DeleteAll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -169,7 +169,7 @@ func TestSecretsAreRemoved(t *testing.T) {
 
 func TestSecretsAreOwnedByInstallation(t *testing.T) {
 	m := newTestIssuer(t, "owned")
-	m.webhookHostnames = []string{"webhook"}
+	m.WebhookHostnames = []string{"webhook"}
 	cp := controlplane.ForTest(t)
 	core, err := kubernetes.NewForConfig(cp.AdminConfig())
 	if err != nil {
@@ -181,14 +181,14 @@ func TestSecretsAreOwnedByInstallation(t *testing.T) {
 	}
 	m.ensureAndList(t)
 	namespace := m.getSecret(t, caSecretSuffix).Namespace
-	o := ownerRefSetter{m, objects, namespace, "installation"}
+	o := OwnerSetter{m, objects, namespace, "installation"}
 	for range 2 { // the second time, the installation has been deleted and installed again
 		installation, err := core.CoreV1().ConfigMaps(namespace).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "installation"}}, metav1.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if err := o.setOwnerOnAllSecrets(t.Context(), nil); err != nil {
+			if err := o.SetOnAll(t.Context(), nil); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -203,9 +203,9 @@ func TestSecretsAreOwnedByInstallation(t *testing.T) {
 	}
 }
 
-func (m *secretIssuer) getSecret(t *testing.T, suffix string) *corev1.Secret {
+func (m *Issuer) getSecret(t *testing.T, suffix string) *corev1.Secret {
 	t.Helper()
-	s, err := m.secrets.Get(t.Context(), m.namePrefix+suffix, metav1.GetOptions{})
+	s, err := m.Secrets.Get(t.Context(), m.NamePrefix+suffix, metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
