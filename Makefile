@@ -120,7 +120,7 @@ test-clients: clients ## Test a heartbeat server with common MQTT and HTTP clien
 
 # Tests mostly wait, for leases and timers, so several packages run at a time. Those that
 # wait longest start first: otherwise the last of them would run alone at the end.
-LONGEST := ./server ./controllers ./test/failstatic ./client ./test/fewnodes ./test/chart ./cmd/rollcall
+LONGEST := ./server ./controllers ./test/failstatic ./client ./test/fewnodes ./test/chart ./cmd/internal/etcdpods ./cmd/rollcall
 
 # Property tests draw the same inputs in every run. `make explore` draws others.
 #

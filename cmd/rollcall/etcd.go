@@ -2,16 +2,14 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
-	"log/slog"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/etcdpods"
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
-	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
 )
 
 func etcdCommand() *cobra.Command {
@@ -56,7 +54,7 @@ their data. The command waits until one of these is possible.`,
 				return err
 			}
 			log := o.newLogger()
-			tlsConfig, err := etcdMemberTLSConfig(etcdConfigYAML, log)
+			tlsConfig, err := etcdpods.MemberTLSConfig(etcdConfigYAML, log)
 			if err != nil {
 				return fmt.Errorf("--settings: client-transport-security: %w", err)
 			}
@@ -67,7 +65,7 @@ their data. The command waits until one of these is possible.`,
 				}
 				return etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
 					MemberSettings: etcdConfigYAML, EtcdConfigPath: o.outputConfigFile, Logger: log,
-					Kubernetes: etcdKubeClient{client.CoreV1(), o.namespace},
+					Kubernetes: etcdpods.Client{API: client.CoreV1(), Namespace: o.namespace},
 					Etcd:       etcdbootstrap.EtcdClient{ClientURLs: o.clientURLs, TLS: tlsConfig},
 				})
 			})
@@ -81,16 +79,4 @@ their data. The command waits until one of these is possible.`,
 	f.StringVar(&o.outputConfigFile, "out", "", "`file` to write, for etcd's --config-file. It must be on the same disk as data-dir")
 	f.StringToStringVar(&o.clientURLs, "client-urls", nil, "URLs at which the members serve clients, as `NAME=URL`, comma separated")
 	return cmd
-}
-
-// etcdMemberTLSConfig returns the TLS config for connections to the other members of the etcd cluster.
-func etcdMemberTLSConfig(s *etcdbootstrap.Settings, log *slog.Logger) (*tls.Config, error) {
-	if s.CertFile == "" && s.CAFile == "" {
-		return nil, nil
-	}
-	files, err := certificate.NewReloader(certificate.Config{CertFile: s.CertFile, KeyFile: s.KeyFile, CAFile: s.CAFile, Logger: log})
-	if err != nil {
-		return nil, err
-	}
-	return files.ClientConfig(""), nil
 }

@@ -1,4 +1,4 @@
-package main
+package etcdpods
 
 import (
 	"context"
@@ -62,7 +62,7 @@ func newFakeStatefulSet(t *testing.T) *fakeStatefulSet {
 	if err != nil {
 		t.Fatal(err)
 	}
-	programs, err := assets.Find("../..")
+	programs, err := assets.Find("../../..")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func newFakeStatefulSet(t *testing.T) *fakeStatefulSet {
 	for i := range etcdbootstrap.MaxMembers {
 		f.ports[podName(i)] = [2]int{freePort(t), freePort(t)}
 	}
-	if f.tlsConfig, err = etcdMemberTLSConfig(&etcdbootstrap.Settings{CertFile: f.tempPath("tls.crt"), KeyFile: f.tempPath("tls.key"), CAFile: f.tempPath("ca.crt")}, slog.New(slog.DiscardHandler)); err != nil {
+	if f.tlsConfig, err = MemberTLSConfig(&etcdbootstrap.Settings{CertFile: f.tempPath("tls.crt"), KeyFile: f.tempPath("tls.key"), CAFile: f.tempPath("ca.crt")}, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -191,7 +191,7 @@ func (f *fakeStatefulSet) runContainers(ctx context.Context, name, disk string, 
 	file := filepath.Join(disk, "etcd.yaml")
 	if err := etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
 		MemberSettings: s, EtcdConfigPath: file, Logger: slog.New(slog.NewTextHandler(f.t.Output(), nil)),
-		Kubernetes: etcdKubeClient{f.coreClient, f.namespace}, Etcd: etcdbootstrap.EtcdClient{ClientURLs: clients, TLS: f.tlsConfig},
+		Kubernetes: Client{f.coreClient, f.namespace}, Etcd: etcdbootstrap.EtcdClient{ClientURLs: clients, TLS: f.tlsConfig},
 	}); err != nil {
 		return
 	}

@@ -1,9 +1,13 @@
-package main
+// Package etcdpods gives access to the pods of an etcd cluster without volumes, in order to repair the cluster.
+// Package etcdbootstrap decides on the repair.
+package etcdpods
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,23 +16,24 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers/pause"
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
+	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
 )
 
 // etcdMembersAnnotation is the annotation on Rollcall's ConfigMap that stores the etcdbootstrap.ClusterState
 // as JSON.
 const etcdMembersAnnotation = "rollcall.dev/etcd-members"
 
-// etcdKubeClient gives package etcdbootstrap access to the pods of etcd's members, and to the cluster state
+// Client gives package etcdbootstrap access to the pods of etcd's members, and to the cluster state
 // in the installation's ConfigMap.
-type etcdKubeClient struct {
-	coreClient typedcorev1.CoreV1Interface
-	namespace  string
+type Client struct {
+	API       typedcorev1.CoreV1Interface
+	Namespace string
 }
 
 // GetState returns the stored state of the etcd cluster, and the resourceVersion of the ConfigMap that holds
 // it.
-func (m etcdKubeClient) GetState(ctx context.Context) (r etcdbootstrap.ClusterState, version string, err error) {
-	held, err := m.coreClient.ConfigMaps(m.namespace).Get(ctx, pause.ConfigMap, metav1.GetOptions{})
+func (m Client) GetState(ctx context.Context) (r etcdbootstrap.ClusterState, version string, err error) {
+	held, err := m.API.ConfigMaps(m.Namespace).Get(ctx, pause.ConfigMap, metav1.GetOptions{})
 	if err != nil {
 		return r, "", err
 	}
@@ -42,7 +47,7 @@ func (m etcdKubeClient) GetState(ctx context.Context) (r etcdbootstrap.ClusterSt
 
 // UpdateState stores the state of the etcd cluster in the ConfigMap. It fails if the ConfigMap's
 // resourceVersion is no longer version.
-func (m etcdKubeClient) UpdateState(ctx context.Context, r etcdbootstrap.ClusterState, version string) error {
+func (m Client) UpdateState(ctx context.Context, r etcdbootstrap.ClusterState, version string) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -53,7 +58,7 @@ func (m etcdKubeClient) UpdateState(ctx context.Context, r etcdbootstrap.Cluster
 	if err != nil {
 		return err
 	}
-	_, err = m.coreClient.ConfigMaps(m.namespace).Patch(ctx, pause.ConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})
+	_, err = m.API.ConfigMaps(m.Namespace).Patch(ctx, pause.ConfigMap, types.MergePatchType, patch, metav1.PatchOptions{})
 	if apierrors.IsConflict(err) {
 		return etcdbootstrap.ErrConflict
 	}
@@ -61,10 +66,10 @@ func (m etcdKubeClient) UpdateState(ctx context.Context, r etcdbootstrap.Cluster
 }
 
 // PodUIDs returns the UIDs of the named pods that exist, by name.
-func (m etcdKubeClient) PodUIDs(ctx context.Context, names []string) (map[string]string, error) {
+func (m Client) PodUIDs(ctx context.Context, names []string) (map[string]string, error) {
 	uids := map[string]string{}
 	for _, name := range names {
-		pod, err := m.coreClient.Pods(m.namespace).Get(ctx, name, metav1.GetOptions{})
+		pod, err := m.API.Pods(m.Namespace).Get(ctx, name, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			continue
 		}
@@ -78,19 +83,31 @@ func (m etcdKubeClient) PodUIDs(ctx context.Context, names []string) (map[string
 
 // DeletePod deletes a pod if it still has the given UID. The grace period is short, because the pod's etcd
 // can't answer its clients any more. A pod that is already terminating keeps its own grace period.
-func (m etcdKubeClient) DeletePod(ctx context.Context, name, uid string) error {
-	pod, err := m.coreClient.Pods(m.namespace).Get(ctx, name, metav1.GetOptions{})
+func (m Client) DeletePod(ctx context.Context, name, uid string) error {
+	pod, err := m.API.Pods(m.Namespace).Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) || err == nil && pod.DeletionTimestamp != nil {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	err = m.coreClient.Pods(m.namespace).Delete(ctx, name, metav1.DeleteOptions{
+	err = m.API.Pods(m.Namespace).Delete(ctx, name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(1)), Preconditions: metav1.NewUIDPreconditions(uid),
 	})
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil
 	}
 	return err
+}
+
+// MemberTLSConfig returns the TLS config for connections to the other members of the etcd cluster.
+func MemberTLSConfig(s *etcdbootstrap.Settings, log *slog.Logger) (*tls.Config, error) {
+	if s.CertFile == "" && s.CAFile == "" {
+		return nil, nil
+	}
+	files, err := certificate.NewReloader(certificate.Config{CertFile: s.CertFile, KeyFile: s.KeyFile, CAFile: s.CAFile, Logger: log})
+	if err != nil {
+		return nil, err
+	}
+	return files.ClientConfig(""), nil
 }
