@@ -2,27 +2,13 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/maintenance"
 	"github.com/rollcall-dev/rollcall/internal/plaintext"
-	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 )
-
-// backupLine is one line of a backup. Exactly one field is set.
-type backupLine struct {
-	FailoverPause *record.FailoverPause `json:"pause,omitempty"`
-	ClientRecord  *store.Tombstone      `json:"client,omitempty"`
-	// TotalClients is the number of clients in the backup. Only the last line has it, which shows that the
-	// backup is complete.
-	TotalClients *int `json:"end,omitempty"`
-}
 
 func backupCommand() *cobra.Command {
 	var o etcdOptions
@@ -36,31 +22,8 @@ Only etcd has these records. Running servers, agents and controllers write all
 others again after etcd has lost its data. Restore the backup with "rollcall restore".`,
 		Example: `  kubectl exec -n rollcall-system deploy/rollcall-controller -- /rollcall backup > rollcall.jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p := newProgressPrinter(cmd.ErrOrStderr())
-			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
-				out := json.NewEncoder(cmd.OutOrStdout())
-				pause, err := readFailoverPause(ctx, s)
-				if err != nil {
-					return err
-				}
-				paused := "Rollcall isn't paused."
-				if pause != nil {
-					paused = "Rollcall is paused, " + formatFailoverPause(pause) + "."
-					if err := out.Encode(backupLine{FailoverPause: pause}); err != nil {
-						return err
-					}
-				}
-				clients := 0
-				onRead := func() { watchdog.reset("The backup is incomplete.") }
-				if err := s.ForEachTombstone(ctx, onRead, func(t store.Tombstone) error {
-					clients++
-					p.printThrottled("Saved %d clients", clients)
-					return out.Encode(backupLine{ClientRecord: &t})
-				}); err != nil {
-					return err
-				}
-				p.printf("Saved %d offline clients. %s", clients, paused)
-				return out.Encode(backupLine{TotalClients: &clients})
+			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *maintenance.Watchdog) error {
+				return maintenance.Backup(ctx, s, watchdog, cmd.OutOrStdout(), cmd.ErrOrStderr())
 			})
 		},
 	}
@@ -80,107 +43,12 @@ pause, Rollcall is paused again. You can restore while Rollcall is running, and 
 the command.`,
 		Example: `  kubectl exec -i -n rollcall-system deploy/rollcall-controller -- /rollcall restore < rollcall.jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r := backupRestorer{decoder: json.NewDecoder(plaintext.NewReader(cmd.InOrStdin())), progress: newProgressPrinter(cmd.ErrOrStderr())}
-			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *etcdWatchdog) error {
-				r.store, r.watchdog = s, watchdog
-				return r.run(ctx)
+			input := plaintext.NewReader(cmd.InOrStdin())
+			return o.runWithStore(cmd.Context(), func(ctx context.Context, s *store.Store, watchdog *maintenance.Watchdog) error {
+				return maintenance.Restore(ctx, s, watchdog, input, cmd.ErrOrStderr())
 			})
 		},
 	}
 	o.addFlags(cmd.Flags())
 	return cmd
-}
-
-// backupRestorer reads a backup and writes it to etcd in batches.
-type backupRestorer struct {
-	decoder                     *json.Decoder
-	store                       *store.Store
-	watchdog                    *etcdWatchdog
-	progress                    *progressPrinter
-	pendingClients              []store.Tombstone
-	clientsRead, clientsWritten int
-}
-
-func (r *backupRestorer) run(ctx context.Context) error {
-	paused := "The backup has no pause."
-	for n := 1; ; n++ {
-		var line backupLine
-		r.watchdog.stop() // waiting for input doesn't count toward the etcd timeout
-		err := r.decoder.Decode(&line)
-		done := r.clientsRead - len(r.pendingClients)
-		r.watchdog.reset(fmt.Sprintf("Processed %d clients. Run the command again to restore the others.", done))
-		switch {
-		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-			if err := r.flushBatch(ctx); err != nil {
-				return err
-			}
-			return fmt.Errorf("the backup is incomplete: its last lines are missing. Restored %d of its %d clients", r.clientsWritten, r.clientsRead)
-		case err != nil:
-			return fmt.Errorf("line %d is not from a backup (%w). Processed the %d clients before it", n, err, done)
-		case line.FailoverPause != nil:
-			if paused, err = r.restoreFailoverPause(ctx, *line.FailoverPause); err != nil {
-				return err
-			}
-		case line.ClientRecord != nil:
-			r.pendingClients, r.clientsRead = append(r.pendingClients, *line.ClientRecord), r.clientsRead+1
-			if len(r.pendingClients) == store.MaxBatchSize {
-				if err := r.flushBatch(ctx); err != nil {
-					return err
-				}
-			}
-		case line.TotalClients != nil:
-			if err := r.flushBatch(ctx); err != nil {
-				return err
-			}
-			others := ""
-			if r.clientsWritten < r.clientsRead {
-				others = " The others have newer records, or have expired."
-			}
-			r.progress.printf("Restored %d of %d clients.%s %s", r.clientsWritten, r.clientsRead, others, paused)
-			return nil
-		default:
-			return fmt.Errorf("line %d is from a newer version of rollcall: restore the backup with the version that made it", n)
-		}
-	}
-}
-
-func (r *backupRestorer) restoreFailoverPause(ctx context.Context, p record.FailoverPause) (string, error) {
-	current, err := readFailoverPause(ctx, r.store)
-	if err != nil {
-		return "", err
-	}
-	if current != nil {
-		return "Rollcall was already paused, " + formatFailoverPause(current) + ".", nil
-	}
-	return "Rollcall is paused again, " + formatFailoverPause(&p) + `. To end the pause, run "rollcall resume".`, r.store.SetPause(ctx, p)
-}
-
-func (r *backupRestorer) flushBatch(ctx context.Context) error {
-	written, err := r.store.RestoreTombstones(ctx, r.pendingClients)
-	if err != nil {
-		return err
-	}
-	r.clientsWritten += written
-	r.pendingClients = r.pendingClients[:0]
-	r.progress.printThrottled("Processed %d clients", r.clientsRead)
-	return nil
-}
-
-// progressPrinter prints the progress of a long command. printThrottled prints at most every two seconds.
-type progressPrinter struct {
-	out           io.Writer
-	lastPrintedAt time.Time
-}
-
-func newProgressPrinter(out io.Writer) *progressPrinter { return &progressPrinter{out, time.Now()} }
-
-func (p *progressPrinter) printf(format string, args ...any) {
-	fmt.Fprintf(p.out, format+"\n", args...)
-}
-
-func (p *progressPrinter) printThrottled(format string, args ...any) {
-	if now := time.Now(); now.Sub(p.lastPrintedAt) >= 2*time.Second {
-		p.lastPrintedAt = now
-		p.printf(format+" …", args...)
-	}
 }
