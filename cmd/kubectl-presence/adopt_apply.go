@@ -80,7 +80,7 @@ func (p *plugin) applyObjectChange(ctx context.Context, c *clusterClient, change
 		return generation, nil
 	case apierrors.IsNotFound(err) && change.Object.Kind.Kind == "Pod":
 		return 0, nil
-	case apierrors.IsNotFound(err) && isObjectNotFound(err):
+	case isObjectNotFound(err):
 		return 0, commandErrorf("%s was deleted in the meantime", change.Object)
 	case errors.As(err, &cmdErr):
 		return 0, cmdErr

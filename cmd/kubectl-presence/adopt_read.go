@@ -40,7 +40,7 @@ func (p *plugin) newAdoptionReader() (*adoptionStateReader, error) {
 func (a *adoptionStateReader) readState(ctx context.Context, name string) (adoption.State, error) {
 	var s adoption.State
 	err := a.Get(ctx, client.ObjectKey{Namespace: a.namespace, Name: name}, &s.Service)
-	if apierrors.IsNotFound(err) && isObjectNotFound(err) {
+	if isObjectNotFound(err) {
 		return s, commandErrorf("there is no Service %s in namespace %s. Choose the namespace with -n, or list its Services: kubectl get services -n %s", name, a.namespace, a.namespace)
 	} else if err != nil {
 		return s, a.wrapAPIError("reading service/"+name, err)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -62,12 +63,6 @@ func faultComparisonRow(d replay.FaultPair) []string {
 	}
 	recordedAfter, recordedMoved := cells(d.AsRecorded)
 	changedAfter, changedMoved := cells(d.WithNewSettings)
-	f, falseAlarm := d.WithNewSettings, "no"
-	if f == nil {
-		f = d.AsRecorded
-	}
-	if f.FalseAlarmReason != "" {
-		falseAlarm = "yes: " + f.FalseAlarmReason
-	}
-	return []string{d.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), recordedAfter, changedAfter, recordedMoved, changedMoved, falseAlarm}
+	f := cmp.Or(d.WithNewSettings, d.AsRecorded)
+	return []string{d.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), recordedAfter, changedAfter, recordedMoved, changedMoved, formatFalseAlarm(f.FalseAlarmReason)}
 }

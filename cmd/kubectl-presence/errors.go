@@ -51,11 +51,11 @@ func (c *clusterClient) wrapAPIError(operation string, err error) error {
 	}
 }
 
-// isObjectNotFound reports whether a "not found" error is about one object, and not about a kind that the
+// isObjectNotFound reports whether an error says that one object doesn't exist. It is false for a kind that the
 // cluster doesn't have.
 func isObjectNotFound(err error) bool {
 	var status apierrors.APIStatus
-	if !errors.As(err, &status) || status.Status().Details == nil {
+	if !apierrors.IsNotFound(err) || !errors.As(err, &status) || status.Status().Details == nil {
 		return false
 	}
 	d := status.Status().Details

@@ -38,12 +38,7 @@ had read aren't counted. PRESENCE can also be the name of a Service.
 You need only the permission to list Presences.`,
 		Example: `  kubectl presence hangs -A --since 7d
   kubectl presence hangs web -n shop -o wide`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 1 {
-				return fmt.Errorf("expected at most one Presence, got %d arguments (see --help)", len(args))
-			}
-			return nil
-		},
+		Args: atMostOneArg("Presence"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				o.presenceName = strings.TrimPrefix(args[0], "presence/")

@@ -136,3 +136,12 @@ func exactlyOneArg(name string) cobra.PositionalArgs {
 		return nil
 	}
 }
+
+func atMostOneArg(name string) cobra.PositionalArgs {
+	return func(_ *cobra.Command, args []string) error {
+		if len(args) > 1 {
+			return fmt.Errorf("expected at most one %s, got %d arguments (see --help)", name, len(args))
+		}
+		return nil
+	}
+}

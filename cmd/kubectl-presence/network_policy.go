@@ -110,7 +110,7 @@ func (p *plugin) printNetworkPolicy(ctx context.Context, arg string, o networkPo
 func (p *plugin) readProbeEndpoints(ctx context.Context, c *clusterClient, name string, s *networkpolicy.State) error {
 	s.Presence = &v1alpha1.Presence{}
 	switch err := c.Get(ctx, client.ObjectKey{Namespace: c.namespace, Name: name}, s.Presence); {
-	case apierrors.IsNotFound(err) && isObjectNotFound(err):
+	case isObjectNotFound(err):
 		return commandErrorf("there is no Presence %s in namespace %s. Choose the namespace with -n, or list all: kubectl get presences -A", name, c.namespace)
 	case err != nil:
 		return c.wrapAPIError("reading presence/"+name, err)

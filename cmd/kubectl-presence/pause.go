@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -80,7 +79,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 	}
 	key := client.ObjectKey{Namespace: c.namespace, Name: name}
 	kindAndName := kind + "/" + name
-	if err := c.Get(ctx, key, object); apierrors.IsNotFound(err) && isObjectNotFound(err) {
+	if err := c.Get(ctx, key, object); isObjectNotFound(err) {
 		return commandErrorf("there is no %s %s in namespace %s. Choose the namespace with -n, or list what is there: kubectl get presences,pods -n %s", kind, name, c.namespace, c.namespace)
 	} else if err != nil {
 		return p.wrapPauseError(c, "reading "+kindAndName, err)

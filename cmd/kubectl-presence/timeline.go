@@ -38,16 +38,20 @@ func writeFaults(b *strings.Builder, s *replay.Timeline) {
 	writeHeading(b, "Failures")
 	rows := [][]string{{"NAME", "BEGAN", "FOUND AFTER", "STATE", "CLIENTS", "ENDED", "FALSE ALARM"}}
 	for _, f := range s.Faults {
-		ended, falseAlarm := "-", "no"
+		ended := "-"
 		if !f.EndedAt.IsZero() {
 			ended = f.EndedAt.UTC().Format(timeOfDayLayout)
 		}
-		if f.FalseAlarmReason != "" {
-			falseAlarm = "yes: " + f.FalseAlarmReason
-		}
-		rows = append(rows, []string{f.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), formatSeconds(f.DetectionLatency()), f.State, fmt.Sprint(f.AffectedClients), ended, falseAlarm})
+		rows = append(rows, []string{f.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), formatSeconds(f.DetectionLatency()), f.State, fmt.Sprint(f.AffectedClients), ended, formatFalseAlarm(f.FalseAlarmReason)})
 	}
 	b.WriteString(formatTable(sectionIndent, rows...))
+}
+
+func formatFalseAlarm(reason string) string {
+	if reason == "" {
+		return "no"
+	}
+	return "yes: " + reason
 }
 
 func formatSeconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }

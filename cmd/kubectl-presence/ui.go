@@ -46,12 +46,7 @@ no cluster.
 Over SSH, the command prints how to reach the page from your computer.`,
 		Example: `  kubectl presence ui
   kubectl presence ui incident.jsonl`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 1 {
-				return fmt.Errorf("expected at most one recording, got %d arguments (see --help)", len(args))
-			}
-			return nil
-		},
+		Args: atMostOneArg("recording"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.port < 0 || o.port > 65535 {
 				return fmt.Errorf("--port %d is not a port: use 1 to 65535, or 0 for a free one", o.port)

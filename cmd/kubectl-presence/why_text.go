@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -235,12 +236,7 @@ func describeFailoverProgress(fo *v1alpha1.Failover) string {
 	}
 }
 
-func dashIfEmpty(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func dashIfEmpty(s string) string { return cmp.Or(s, "-") }
 
 func formatLatency(d time.Duration) string {
 	switch {
