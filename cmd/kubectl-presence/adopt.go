@@ -4,17 +4,20 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/controllers/owners"
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// adoptOptions are the flags of kubectl presence adopt.
-type adoptOptions struct {
+// serviceAdopter adopts Services in the namespace of its client.
+type serviceAdopter struct {
+	*clusterClient
 	adoption.Options
 	skipConfirm, dryRun bool
 	// patchFormat is "yaml" or "kustomize" if the command should only print patches for the user's manifests.
@@ -22,10 +25,17 @@ type adoptOptions struct {
 	patchFormat string
 	// workloadWaitTimeout is how long to wait for Kubernetes to process the change of one workload.
 	workloadWaitTimeout time.Duration
+	// pollInterval is the time between two checks of a workload. changePropagationDelay is how long to wait
+	// after a change if no status field shows when Kubernetes has processed it.
+	pollInterval, changePropagationDelay time.Duration
+	stdin                                io.Reader
+	stdout, stderr                       io.Writer
+
+	ownerSelectorReader *owners.Reader
 }
 
 func (p *plugin) adoptCommand() *cobra.Command {
-	var o adoptOptions
+	o := serviceAdopter{stdin: p.stdin, stdout: p.stdout, stderr: p.stderr, pollInterval: p.pollInterval, changePropagationDelay: p.changePropagationDelay}
 	cmd := &cobra.Command{
 		Use:   "adopt SERVICE",
 		Short: "Prepare a Service, so that Rollcall can take its pods out of service",
@@ -61,7 +71,7 @@ command prints the patches for your manifests, and changes nothing.`,
 			if o.patchFormat != "" && o.patchFormat != "yaml" && o.patchFormat != "kustomize" {
 				return fmt.Errorf("--output %q is not supported: use yaml or kustomize", o.patchFormat)
 			}
-			return p.runAdopt(cmd.Context(), args[0], o)
+			return p.runAdopt(cmd.Context(), args[0], &o)
 		},
 	}
 	f := cmd.Flags()
@@ -76,7 +86,7 @@ command prints the patches for your manifests, and changes nothing.`,
 	return cmd
 }
 
-func (p *plugin) runAdopt(ctx context.Context, arg string, o adoptOptions) error {
+func (p *plugin) runAdopt(ctx context.Context, arg string, a *serviceAdopter) error {
 	kind, name, ok := strings.Cut(arg, "/")
 	if !ok {
 		kind, name = "service", arg
@@ -84,61 +94,70 @@ func (p *plugin) runAdopt(ctx context.Context, arg string, o adoptOptions) error
 	if kind != "service" && kind != "services" && kind != "svc" || name == "" || strings.Contains(name, "/") {
 		return fmt.Errorf("%q isn't the name of a Service: run kubectl presence adopt SERVICE -n NAMESPACE", arg)
 	}
-	c, err := p.newAdoptionReader()
+	c, err := p.newClusterClient()
 	if err != nil {
 		return err
 	}
-	if o.patchFormat != "" {
-		return p.printManifestPatches(ctx, c, name, o.patchFormat, o.Options)
+	a.clusterClient = c
+	return a.run(ctx, name)
+}
+
+// run prints the changes that a Service needs, and makes them after the user has confirmed.
+func (a *serviceAdopter) run(ctx context.Context, name string) (err error) {
+	if a.ownerSelectorReader, err = owners.NewReader(a.restConfig); err != nil {
+		return err
 	}
-	plan, err := c.planAdoption(ctx, name, o.Options)
+	if a.patchFormat != "" {
+		return a.printManifestPatches(ctx, name)
+	}
+	plan, err := a.planAdoption(ctx, name)
 	if err != nil {
 		return err
 	}
 	for _, n := range plan.Notes {
-		fmt.Fprintln(p.stderr, "note: "+n)
+		fmt.Fprintln(a.stderr, "note: "+n)
 	}
 	if len(plan.Steps) == 0 {
-		fmt.Fprintf(p.stdout, "service/%s: nothing to change\n", name)
+		fmt.Fprintf(a.stdout, "service/%s: nothing to change\n", name)
 		return nil
 	}
-	fmt.Fprint(p.stdout, plan.Diff())
-	if o.dryRun {
+	fmt.Fprint(a.stdout, plan.Diff())
+	if a.dryRun {
 		return nil
 	}
-	if !o.skipConfirm {
-		if err := p.confirmChanges(ctx); err != nil {
+	if !a.skipConfirm {
+		if err := a.confirmChanges(ctx); err != nil {
 			return err
 		}
 	}
 	for i, s := range plan.Steps {
-		if err := p.applyAdoptionStep(ctx, c, name, s, o); err != nil {
-			return commandErrorf("%w. %s", err, failedAdoptionHint(plan, i, o.Undo))
+		if err := a.applyAdoptionStep(ctx, name, s); err != nil {
+			return commandErrorf("%w. %s", err, failedAdoptionHint(plan, i, a.Undo))
 		}
 	}
-	if o.ReplaceLivenessProbe && !o.Undo {
-		fmt.Fprintf(p.stdout, "Rollcall now restarts the pods of service/%s that hang. Your next deployment reverses this if your manifests still have the liveness probe. To print the patches for them, add -o yaml (or -o kustomize)\n", name)
+	if a.ReplaceLivenessProbe && !a.Undo {
+		fmt.Fprintf(a.stdout, "Rollcall now restarts the pods of service/%s that hang. Your next deployment reverses this if your manifests still have the liveness probe. To print the patches for them, add -o yaml (or -o kustomize)\n", name)
 	}
 	if !plan.ChangesAcceptingLabel() {
 		return nil
 	}
-	if o.Undo {
-		fmt.Fprintf(p.stdout, "service/%s no longer selects %s. If your manifests have the label, remove it from the Service first, and then from the pod template.\n", name, v1alpha1.AcceptingLabel)
+	if a.Undo {
+		fmt.Fprintf(a.stdout, "service/%s no longer selects %s. If your manifests have the label, remove it from the Service first, and then from the pod template.\n", name, v1alpha1.AcceptingLabel)
 		return nil
 	}
-	fmt.Fprintf(p.stdout, "service/%s now selects %s. Your next deployment reverses this if your manifests don't have it. To print the patches for them: kubectl presence adopt %s -n %s -o yaml (or -o kustomize)\n",
-		name, v1alpha1.AcceptingLabel, name, c.namespace)
+	fmt.Fprintf(a.stdout, "service/%s now selects %s. Your next deployment reverses this if your manifests don't have it. To print the patches for them: kubectl presence adopt %s -n %s -o yaml (or -o kustomize)\n",
+		name, v1alpha1.AcceptingLabel, name, a.namespace)
 	return nil
 }
 
 // planAdoption reads a Service with its pods and workloads, and returns the steps that make the Service
 // select the label rollcall.dev/accepting.
-func (c *adoptionStateReader) planAdoption(ctx context.Context, name string, o adoption.Options) (adoption.Plan, error) {
-	state, err := c.readState(ctx, name)
+func (a *serviceAdopter) planAdoption(ctx context.Context, name string) (adoption.Plan, error) {
+	state, err := a.readState(ctx, name)
 	if err != nil {
 		return adoption.Plan{}, err
 	}
-	plan, err := adoption.NewPlan(state, o)
+	plan, err := adoption.NewPlan(state, a.Options)
 	if err != nil {
 		return adoption.Plan{}, commandErrorf("%w", err)
 	}
@@ -146,13 +165,13 @@ func (c *adoptionStateReader) planAdoption(ctx context.Context, name string, o a
 }
 
 // confirmChanges prompts the user, and returns an error unless the answer is yes.
-func (p *plugin) confirmChanges(ctx context.Context) error {
-	fmt.Fprint(p.stderr, "Make these changes? [y/N] ")
+func (a *serviceAdopter) confirmChanges(ctx context.Context) error {
+	fmt.Fprint(a.stderr, "Make these changes? [y/N] ")
 	// Read stdin in a goroutine, because the read can't be cancelled. The goroutine doesn't leak, because the
 	// process exits after an interrupt.
 	answered := make(chan string, 1)
 	go func() {
-		line, _ := bufio.NewReader(p.stdin).ReadString('\n')
+		line, _ := bufio.NewReader(a.stdin).ReadString('\n')
 		answered <- line
 	}()
 	select {

@@ -17,12 +17,12 @@ import (
 
 // applyAdoptionStep applies the changes of one step of an adoption plan, and waits until Kubernetes has
 // processed them.
-func (p *plugin) applyAdoptionStep(ctx context.Context, c *adoptionStateReader, name string, s adoption.Step, o adoptOptions) error {
+func (a *serviceAdopter) applyAdoptionStep(ctx context.Context, name string, s adoption.Step) error {
 	if s.NeedsPrerequisiteCheck {
-		if err := p.waitForChangePropagation(ctx); err != nil {
+		if err := a.waitForChangePropagation(ctx); err != nil {
 			return err
 		}
-		remaining, err := c.planAdoption(ctx, name, o.Options)
+		remaining, err := a.planAdoption(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -33,15 +33,15 @@ func (p *plugin) applyAdoptionStep(ctx context.Context, c *adoptionStateReader, 
 	generations := make([]int64, len(s.Changes))
 	for i, change := range s.Changes {
 		var err error
-		if generations[i], err = p.applyObjectChange(ctx, c.clusterClient, change); err != nil {
+		if generations[i], err = a.applyObjectChange(ctx, change); err != nil {
 			return err
 		}
 	}
 	if s.WaitFor == adoption.WaitFixedDelay {
-		return p.waitForChangePropagation(ctx)
+		return a.waitForChangePropagation(ctx)
 	}
 	for i, change := range s.Changes {
-		if err := p.waitForCondition(ctx, c.clusterClient, change.Object, s.WaitFor, generations[i], o.workloadWaitTimeout); err != nil {
+		if err := a.waitForCondition(ctx, change.Object, s.WaitFor, generations[i]); err != nil {
 			return err
 		}
 	}
@@ -50,12 +50,12 @@ func (p *plugin) applyAdoptionStep(ctx context.Context, c *adoptionStateReader, 
 
 // applyObjectChange patches one object, unless it already has the change, and returns the object's generation. It
 // skips a deleted pod, even if a new pod has the same name.
-func (p *plugin) applyObjectChange(ctx context.Context, c *clusterClient, change adoption.ObjectChange) (generation int64, err error) {
+func (a *serviceAdopter) applyObjectChange(ctx context.Context, change adoption.ObjectChange) (generation int64, err error) {
 	patched := false
 	err = retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		current := &unstructured.Unstructured{}
 		current.SetGroupVersionKind(change.Object.Kind)
-		if err := c.Get(ctx, client.ObjectKey{Namespace: c.namespace, Name: change.Object.Name}, current); err != nil {
+		if err := a.Get(ctx, client.ObjectKey{Namespace: a.namespace, Name: change.Object.Name}, current); err != nil {
 			return err
 		}
 		if change.Object.Kind.Kind == "Pod" && current.GetUID() != change.Object.UID {
@@ -66,7 +66,7 @@ func (p *plugin) applyObjectChange(ctx context.Context, c *clusterClient, change
 			return commandErrorf("%w", err)
 		}
 		if patched = patch != nil; patched {
-			err = c.Patch(ctx, current, client.RawPatch(types.MergePatchType, patch))
+			err = a.Patch(ctx, current, client.RawPatch(types.MergePatchType, patch))
 		}
 		generation = current.GetGeneration()
 		return err
@@ -74,7 +74,7 @@ func (p *plugin) applyObjectChange(ctx context.Context, c *clusterClient, change
 	var cmdErr commandError
 	switch {
 	case err == nil && patched:
-		fmt.Fprintf(p.stdout, "%s changed\n", change.Object)
+		fmt.Fprintf(a.stdout, "%s changed\n", change.Object)
 		return generation, nil
 	case err == nil:
 		return generation, nil
@@ -85,14 +85,14 @@ func (p *plugin) applyObjectChange(ctx context.Context, c *clusterClient, change
 	case errors.As(err, &cmdErr):
 		return 0, cmdErr
 	default:
-		return 0, c.wrapAPIError("changing "+change.Object.String(), err)
+		return 0, a.wrapAPIError("changing "+change.Object.String(), err)
 	}
 }
 
 // waitForChangePropagation sleeps for a fixed time, so that Kubernetes can react to a change, for example by
 // updating EndpointSlices. It can't poll, because no status field shows when Kubernetes is done.
-func (p *plugin) waitForChangePropagation(ctx context.Context) error {
-	t := time.NewTimer(p.changePropagationDelay)
+func (a *serviceAdopter) waitForChangePropagation(ctx context.Context) error {
+	t := time.NewTimer(a.changePropagationDelay)
 	defer t.Stop()
 	select {
 	case <-ctx.Done():
@@ -103,25 +103,25 @@ func (p *plugin) waitForChangePropagation(ctx context.Context) error {
 }
 
 // waitForCondition polls a changed object until its status meets the condition, or the timeout expires.
-func (p *plugin) waitForCondition(ctx context.Context, c *clusterClient, ref adoption.ObjectRef, condition adoption.WaitCondition, generation int64, timeout time.Duration) error {
+func (a *serviceAdopter) waitForCondition(ctx context.Context, ref adoption.ObjectRef, condition adoption.WaitCondition, generation int64) error {
 	if condition == adoption.NoWait {
 		return nil
 	}
-	waitCtx, cancel := context.WithTimeout(ctx, timeout)
+	waitCtx, cancel := context.WithTimeout(ctx, a.workloadWaitTimeout)
 	defer cancel()
-	tick := time.NewTicker(p.pollInterval)
+	tick := time.NewTicker(a.pollInterval)
 	defer tick.Stop()
 	if condition == adoption.WaitRolledOut {
-		fmt.Fprintf(p.stderr, "note: waiting until %s has restarted its pods\n", ref)
+		fmt.Fprintf(a.stderr, "note: waiting until %s has restarted its pods\n", ref)
 	}
 	for {
 		current := &unstructured.Unstructured{}
 		current.SetGroupVersionKind(ref.Kind)
-		err := c.Get(waitCtx, client.ObjectKey{Namespace: c.namespace, Name: ref.Name}, current)
+		err := a.Get(waitCtx, client.ObjectKey{Namespace: a.namespace, Name: ref.Name}, current)
 		if err == nil && condition.IsMet(current, generation) {
 			return nil
 		}
-		if err = c.wrapAPIError("reading "+ref.String(), err); err != nil && waitCtx.Err() == nil && !errors.As(err, new(apiUnreachableError)) {
+		if err = a.wrapAPIError("reading "+ref.String(), err); err != nil && waitCtx.Err() == nil && !errors.As(err, new(apiUnreachableError)) {
 			return err
 		}
 		select {
@@ -129,9 +129,9 @@ func (p *plugin) waitForCondition(ctx context.Context, c *clusterClient, ref ado
 			return commandErrorf("interrupted")
 		case <-waitCtx.Done():
 			if condition == adoption.WaitRolledOut {
-				return commandErrorf("%s has not restarted its pods within %s. Look at kubectl get pods -n %s, or set a longer --timeout", ref, timeout, c.namespace)
+				return commandErrorf("%s has not restarted its pods within %s. Look at kubectl get pods -n %s, or set a longer --timeout", ref, a.workloadWaitTimeout, a.namespace)
 			}
-			return commandErrorf("Kubernetes has not seen the change of %s within %s. Check that kube-controller-manager runs", ref, timeout)
+			return commandErrorf("Kubernetes has not seen the change of %s within %s. Check that kube-controller-manager runs", ref, a.workloadWaitTimeout)
 		case <-tick.C:
 		}
 	}

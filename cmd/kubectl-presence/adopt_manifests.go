@@ -11,30 +11,30 @@ import (
 )
 
 // printManifestPatches prints the patches for the user's manifests. It changes nothing.
-func (p *plugin) printManifestPatches(ctx context.Context, c *adoptionStateReader, name, format string, o adoption.Options) error {
-	state, err := c.readState(ctx, name)
+func (a *serviceAdopter) printManifestPatches(ctx context.Context, name string) error {
+	state, err := a.readState(ctx, name)
 	if err != nil {
 		return err
 	}
-	patches, notes, err := adoption.ManifestPatches(state, o)
+	patches, notes, err := adoption.ManifestPatches(state, a.Options)
 	if err != nil {
 		return commandErrorf("%w", err)
 	}
 	for _, n := range notes {
-		fmt.Fprintln(p.stderr, "note: "+n)
+		fmt.Fprintln(a.stderr, "note: "+n)
 	}
-	if format == "kustomize" {
-		return printKustomization(p.stdout, patches)
+	if a.patchFormat == "kustomize" {
+		return printKustomization(a.stdout, patches)
 	}
 	for i, m := range patches {
 		if i > 0 {
-			fmt.Fprintln(p.stdout, "---")
+			fmt.Fprintln(a.stdout, "---")
 		}
-		text, err := patchToYAML(m, c.namespace)
+		text, err := patchToYAML(m, a.namespace)
 		if err != nil {
 			return err
 		}
-		fmt.Fprint(p.stdout, text)
+		fmt.Fprint(a.stdout, text)
 	}
 	return nil
 }
@@ -55,7 +55,7 @@ func patchToYAML(m adoption.ManifestPatch, namespace string) (string, error) {
 	}
 	raw, err := yaml.Marshal(object)
 	if err != nil {
-		return "", commandError{err}
+		return "", commandError{Err: err}
 	}
 	return string(raw), nil
 }
@@ -77,5 +77,5 @@ func printKustomization(w io.Writer, patches []adoption.ManifestPatch) error {
 		}
 		file.Patches = append(file.Patches, patch{text, map[string]string{"kind": m.Object.Kind.Kind, "name": m.Object.Name}})
 	}
-	return (&outputOptions{format: "yaml"}).print(w, file)
+	return printData(w, "yaml", file)
 }

@@ -20,24 +20,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
-// adoptionStateReader reads the Kubernetes objects that kubectl presence adopt needs to plan its changes.
-type adoptionStateReader struct {
-	*clusterClient
-	ownerSelectorReader *owners.Reader
-}
-
-func (p *plugin) newAdoptionReader() (*adoptionStateReader, error) {
-	c, err := p.newClusterClient()
-	if err != nil {
-		return nil, err
-	}
-	selectors, err := owners.NewReader(c.restConfig)
-	return &adoptionStateReader{c, selectors}, err
-}
-
 // readState reads a Service, its pods and their workloads. It lists only the kinds of workloads
 // that own one of the pods.
-func (a *adoptionStateReader) readState(ctx context.Context, name string) (adoption.State, error) {
+func (a *serviceAdopter) readState(ctx context.Context, name string) (adoption.State, error) {
 	var s adoption.State
 	err := a.Get(ctx, client.ObjectKey{Namespace: a.namespace, Name: name}, &s.Service)
 	if isObjectNotFound(err) {
@@ -76,7 +61,7 @@ func (a *adoptionStateReader) readState(ctx context.Context, name string) (adopt
 
 // readWorkloads lists the workloads in the namespace and stores them in s. It skips a kind of workload if
 // none of s.Pods is owned by that kind.
-func (a *adoptionStateReader) readWorkloads(ctx context.Context, s *adoption.State) error {
+func (a *serviceAdopter) readWorkloads(ctx context.Context, s *adoption.State) error {
 	var (
 		deployments  appsv1.DeploymentList
 		replicaSets  appsv1.ReplicaSetList
@@ -126,7 +111,7 @@ func isOwnedByRollout(rs appsv1.ReplicaSet) bool {
 // readOtherOwnersAndPolicies reads the remaining objects whose selectors may use the label
 // rollcall.dev/accepting: pod owners outside the apps API group, PodDisruptionBudgets and NetworkPolicies. A
 // missing permission to read them isn't an error.
-func (a *adoptionStateReader) readOtherOwnersAndPolicies(ctx context.Context, s *adoption.State) error {
+func (a *serviceAdopter) readOtherOwnersAndPolicies(ctx context.Context, s *adoption.State) error {
 	s.OtherWorkloadSelectors = map[types.UID]adoption.WorkloadSelector{}
 	for i := range s.Pods {
 		owner := metav1.GetControllerOf(&s.Pods[i])

@@ -257,16 +257,17 @@ func TestAdoptSkipsRecreatedPods(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	a := serviceAdopter{clusterClient: c, stdout: p.stdout}
 	path := []string{"metadata", "labels", v1alpha1.AcceptingLabel}
 	for _, name := range []string{"web-1-a", "web-1-gone"} {
 		podRef := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: name, UID: "of the one before"}
-		if _, err := p.applyObjectChange(t.Context(), c, adoption.ObjectChange{Object: podRef, Edits: []adoption.FieldEdit{{Path: path, NewValue: "true"}}}); err != nil {
+		if _, err := a.applyObjectChange(t.Context(), adoption.ObjectChange{Object: podRef, Edits: []adoption.FieldEdit{{Path: path, NewValue: "true"}}}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	w.checkAdopted(false)
 	serviceRef := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: "web", UID: "of the one before"}
-	if _, err := p.applyObjectChange(t.Context(), c, adoption.ObjectChange{Object: serviceRef}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
+	if _, err := a.applyObjectChange(t.Context(), adoption.ObjectChange{Object: serviceRef}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
 		t.Errorf("another Service with the same name: got error %v", err)
 	}
 }

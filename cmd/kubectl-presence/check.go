@@ -28,8 +28,8 @@ takes up to two minutes, and deletes the namespace, also after Ctrl-C.`,
 			if err != nil {
 				return err
 			}
-			if err := check.Run(cmd.Context(), check.Config{API: api, SystemNamespace: p.systemNamespace, Out: p.stdout}); err != nil {
-				return commandError{err}
+			if err := check.Run(cmd.Context(), check.Config{API: api, SystemNamespace: p.installation.systemNamespace, Out: p.stdout}); err != nil {
+				return commandError{Err: err}
 			}
 			return nil
 		},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/cli-runtime/pkg/genericclioptions"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
@@ -36,11 +38,12 @@ type clusterClient struct {
 	apiServerHost      string
 	clusterDisplayName string // the name of the kubeconfig's context, or else the API server's host
 	namespace          string
+	namespaceFlag      string // empty unless --namespace is set
 }
 
-// newClusterClient returns a client for the cluster of the kubeconfig. It sends no requests yet.
-func (p *plugin) newClusterClient() (*clusterClient, error) {
-	c, err := p.clientFromKubeconfig()
+// newClient returns a client for the cluster of the kubeconfig. It sends no requests yet.
+func newClient(flags *genericclioptions.ConfigFlags, warnings io.Writer) (*clusterClient, error) {
+	c, err := clientFromKubeconfig(flags, warnings)
 	switch {
 	case clientcmd.IsEmptyConfig(err):
 		return nil, errors.New("no cluster is configured: set --kubeconfig or the environment variable KUBECONFIG")
@@ -50,8 +53,8 @@ func (p *plugin) newClusterClient() (*clusterClient, error) {
 	return c, nil
 }
 
-func (p *plugin) clientFromKubeconfig() (*clusterClient, error) {
-	config, err := p.kubeFlags.ToRESTConfig()
+func clientFromKubeconfig(flags *genericclioptions.ConfigFlags, warnings io.Writer) (*clusterClient, error) {
+	config, err := flags.ToRESTConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -61,12 +64,12 @@ func (p *plugin) clientFromKubeconfig() (*clusterClient, error) {
 		config.Timeout = defaultRequestTimeout
 	}
 	config.QPS = -1
-	config.WarningHandler = rest.NewWarningWriter(p.stderr, rest.WarningWriterOptions{Deduplicate: true})
-	c := &clusterClient{restConfig: config, apiServerHost: config.Host}
-	if raw, err := p.kubeFlags.ToRawKubeConfigLoader().RawConfig(); err == nil {
-		c.clusterDisplayName = cmp.Or(*p.kubeFlags.Context, raw.CurrentContext, c.apiServerHost)
+	config.WarningHandler = rest.NewWarningWriter(warnings, rest.WarningWriterOptions{Deduplicate: true})
+	c := &clusterClient{restConfig: config, apiServerHost: config.Host, namespaceFlag: *flags.Namespace}
+	if raw, err := flags.ToRawKubeConfigLoader().RawConfig(); err == nil {
+		c.clusterDisplayName = cmp.Or(*flags.Context, raw.CurrentContext, c.apiServerHost)
 	}
-	if c.namespace, _, err = p.kubeFlags.ToRawKubeConfigLoader().Namespace(); err != nil {
+	if c.namespace, _, err = flags.ToRawKubeConfigLoader().Namespace(); err != nil {
 		return nil, err
 	}
 	scheme := runtime.NewScheme()
@@ -108,7 +111,7 @@ func (c *clusterClient) listInNamespace(ctx context.Context, kindName, namespace
 
 // parseServerArg returns the pod that an argument names: NAME, pod/NAME, or NAMESPACE/NAME as in Rollcall's
 // logs.
-func (c *clusterClient) parseServerArg(p *plugin, arg string) (client.ObjectKey, error) {
+func (c *clusterClient) parseServerArg(arg string) (client.ObjectKey, error) {
 	prefix, name, ok := strings.Cut(arg, "/")
 	switch {
 	case !ok:
@@ -122,8 +125,8 @@ func (c *clusterClient) parseServerArg(p *plugin, arg string) (client.ObjectKey,
 	if prefix == "pod" {
 		return client.ObjectKey{Namespace: c.namespace, Name: name}, nil
 	}
-	if flagNamespace := *p.kubeFlags.Namespace; flagNamespace != "" && flagNamespace != prefix {
-		return client.ObjectKey{}, fmt.Errorf("%q and --namespace %s name different namespaces: leave one out", arg, flagNamespace)
+	if c.namespaceFlag != "" && c.namespaceFlag != prefix {
+		return client.ObjectKey{}, fmt.Errorf("%q and --namespace %s name different namespaces: leave one out", arg, c.namespaceFlag)
 	}
 	return client.ObjectKey{Namespace: prefix, Name: name}, nil
 }

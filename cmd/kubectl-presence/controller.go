@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 )
 
@@ -38,22 +39,39 @@ const (
 	controllerPodSelector = rollcallSelector + "," + componentLabel + " in (controller,server)"
 )
 
+// rollcallInstallation selects the controllers to query.
+type rollcallInstallation struct {
+	// systemNamespace is the namespace of Rollcall. If controllerURL is empty, the plugin finds the
+	// controllers in that namespace, and queries them through the API server.
+	systemNamespace, controllerURL string
+	// hasSystemNamespaceFlag is true if the user has set the flag --system-namespace.
+	hasSystemNamespaceFlag bool
+}
+
+// forPresence returns the installation that a Presence belongs to, unless the user has set --system-namespace.
+func (in rollcallInstallation) forPresence(presence *v1alpha1.Presence) rollcallInstallation {
+	if name := v1alpha1.InstallationOf(presence); name != "" && !in.hasSystemNamespaceFlag {
+		in.systemNamespace = name
+	}
+	return in
+}
+
 // noControllerError means that there is no controller pod.
 type noControllerError struct{ error }
 
 // queryControllers sends an HTTP query to all controller pods, or only to the URL in --controller if that
 // flag is set. It returns all responses. It fails only if no controller responds.
-func (p *plugin) queryControllers(ctx context.Context, c *clusterClient, path string, query url.Values) ([]json.RawMessage, error) {
+func (in rollcallInstallation) queryControllers(ctx context.Context, c *clusterClient, path string, query url.Values) ([]json.RawMessage, error) {
 	ctx, cancel := context.WithTimeout(ctx, controllerQueryTimeout)
 	defer cancel()
-	if p.controllerURL != "" {
-		raw, err := queryControllerAtURL(ctx, p.controllerURL, path, query)
+	if in.controllerURL != "" {
+		raw, err := queryControllerAtURL(ctx, in.controllerURL, path, query)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", p.controllerURL, err)
+			return nil, fmt.Errorf("%s: %w", in.controllerURL, err)
 		}
 		return []json.RawMessage{raw}, nil
 	}
-	pods, err := c.listControllerPods(ctx, p.systemNamespace)
+	pods, err := c.listControllerPods(ctx, in.systemNamespace)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +101,7 @@ func (p *plugin) queryControllers(ctx context.Context, c *clusterClient, path st
 		return nil, errors.New(strings.Join(errs, "; "))
 	}
 	return nil, noControllerError{fmt.Errorf("there is no controller pod in namespace %s. Check: kubectl get pods -n %s -l %s. If Rollcall is installed in another namespace, set --system-namespace",
-		p.systemNamespace, p.systemNamespace, rollcallSelector)}
+		in.systemNamespace, in.systemNamespace, rollcallSelector)}
 }
 
 // controllerPod is a pod that runs a controller.
@@ -181,12 +199,22 @@ func controllerErrorMessage(raw []byte) string {
 
 // fetchServerJudgement asks the controllers which state a server is in, and on what evidence. It returns the
 // leader's response, or another controller's if the leader doesn't answer.
-func (p *plugin) fetchServerJudgement(ctx context.Context, c *clusterClient, server client.ObjectKey) (*explain.Judgement, error) {
-	answers, err := p.queryControllers(ctx, c, explain.JudgementPath, url.Values{"server": {server.String()}})
+func (in rollcallInstallation) fetchServerJudgement(ctx context.Context, c *clusterClient, server client.ObjectKey) (*explain.Judgement, error) {
+	answers, err := in.queryControllers(ctx, c, explain.JudgementPath, url.Values{"server": {server.String()}})
 	if err != nil {
 		return nil, err
 	}
 	return pickLeaderResponse(answers, func(j *explain.Judgement) (bool, time.Time) { return j.Leading, j.At })
+}
+
+// fetchOverview asks the controllers for the state of all servers and nodes. It returns the leader's
+// response, or another controller's if the leader doesn't answer.
+func (in rollcallInstallation) fetchOverview(ctx context.Context, c *clusterClient) (*explain.Overview, error) {
+	answers, err := in.queryControllers(ctx, c, explain.OverviewPath, url.Values{})
+	if err != nil {
+		return nil, err
+	}
+	return pickLeaderResponse(answers, func(o *explain.Overview) (bool, time.Time) { return o.Leading, o.At })
 }
 
 // pickLeaderResponse decodes the controllers' responses, and returns the one from the leader. If the leader

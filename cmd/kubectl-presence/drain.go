@@ -47,15 +47,14 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 	if err != nil {
 		return err
 	}
-	key, err := c.parseServerArg(p, arg)
+	key, err := c.parseServerArg(arg)
 	if err != nil {
 		return err
 	}
-	owner, err := c.checkDrainable(ctx, key, presenceName)
+	owner, err := checkDrainable(ctx, c, key, presenceName)
 	if err != nil {
 		return err
 	}
-	p.useInstallationOf(owner)
 	fo := &v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: key.Name + "-", Namespace: key.Namespace},
 		Spec:       v1alpha1.FailoverSpec{Presence: owner.Name, Server: key.Name, Reason: v1alpha1.FailoverDrain},
@@ -68,17 +67,21 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 	}
 	if o.format != "" {
 		fo.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind("Failover"))
-		return o.print(p.stdout, fo)
+		return printData(p.stdout, o.format, fo)
 	}
 	fmt.Fprintf(p.stdout, "failover.rollcall.dev/%s created\n", fo.Name)
 	if !wait {
 		return nil
 	}
-	return p.followFailoverProgress(ctx, c, fo)
+	progress := progressPrinter{
+		stdout: p.stdout, stderr: p.stderr, now: p.now, pollInterval: p.pollInterval, noProgressHintDelay: p.noProgressHintDelay,
+		systemNamespace: p.installation.forPresence(owner).systemNamespace,
+	}
+	return progress.followFailoverProgress(ctx, c, fo)
 }
 
 // checkDrainable returns the Presence of a server. It returns an error if the server can't be drained.
-func (c *clusterClient) checkDrainable(ctx context.Context, key client.ObjectKey, presenceName string) (*v1alpha1.Presence, error) {
+func checkDrainable(ctx context.Context, c *clusterClient, key client.ObjectKey, presenceName string) (*v1alpha1.Presence, error) {
 	s, err := c.readServerObjects(ctx, key)
 	if err != nil {
 		return nil, err

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -14,12 +15,29 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
+// progressPrinter prints the progress of a Failover, and skips repeated lines.
+type progressPrinter struct {
+	stdout, stderr io.Writer
+	now            func() time.Time
+	pollInterval   time.Duration
+	// noProgressHintDelay is how long to wait for a controller before advising a look at systemNamespace.
+	noProgressHintDelay time.Duration
+	systemNamespace     string
+
+	startedAt time.Time
+	// lastRowChangeAt is when the printed row last changed.
+	lastRowChangeAt time.Time
+	lastRow         []string
+	// lastNote is the last message printed to stderr.
+	lastNote string
+}
+
 // followFailoverProgress prints a line each time a Failover changes, until the Failover ends. It polls
 // instead of watching, so that it survives an outage of the API server, as the drain itself does.
-func (p *plugin) followFailoverProgress(ctx context.Context, c *clusterClient, fo *v1alpha1.Failover) error {
-	tick := time.NewTicker(p.pollInterval)
+func (v *progressPrinter) followFailoverProgress(ctx context.Context, c *clusterClient, fo *v1alpha1.Failover) error {
+	tick := time.NewTicker(v.pollInterval)
 	defer tick.Stop()
-	v := progressPrinter{plugin: p, startedAt: p.now(), lastRowChangeAt: p.now()}
+	v.startedAt, v.lastRowChangeAt = v.now(), v.now()
 	key := client.ObjectKeyFromObject(fo)
 	for {
 		done, err := v.printProgress(fo)
@@ -45,34 +63,23 @@ func (p *plugin) followFailoverProgress(ctx context.Context, c *clusterClient, f
 	}
 }
 
-// progressPrinter prints the progress of a Failover, and skips repeated lines.
-type progressPrinter struct {
-	plugin    *plugin
-	startedAt time.Time
-	// lastRowChangeAt is when the printed row last changed.
-	lastRowChangeAt time.Time
-	lastRow         []string
-	// lastNote is the last message printed to stderr.
-	lastNote string
-}
-
 // printProgress prints a line if the Failover has changed. It returns true when the Failover has ended.
 func (v *progressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err error) {
-	row := failoverRow(fo, v.plugin.now())[2:7]
+	row := failoverRow(fo, v.now())[2:7]
 	if row[4] == "" {
 		row[4] = "Waiting"
 	}
 	processing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 	if !slices.Equal(row, v.lastRow) {
 		v.printRow(row)
-		v.lastRow, v.lastRowChangeAt = row, v.plugin.now()
+		v.lastRow, v.lastRowChangeAt = row, v.now()
 		if processing != nil && processing.Reason == v1alpha1.ReasonNoHeadroom {
 			v.printNote(asSentence("the other servers have no capacity left, so the clients stay connected to this one: " + processing.Message))
 		}
 	}
 	switch {
 	case !isFailoverInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
-		fmt.Fprintln(v.plugin.stdout, asSentence(processing.Message+undrainHint(fo, processing.Message)))
+		fmt.Fprintln(v.stdout, asSentence(processing.Message+undrainHint(fo, processing.Message)))
 		return true, nil
 	case failoverState(fo) == v1alpha1.ReasonNotCounted:
 		return true, commandErrorf("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message+undrainHint(fo, processing.Message))
@@ -80,8 +87,8 @@ func (v *progressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err e
 		return true, commandErrorf("the drain was cancelled: %s", processing.Message)
 	case !isFailoverInProgress(fo):
 		return true, commandErrorf("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message+undrainHint(fo, processing.Message))
-	case processing == nil && v.plugin.now().Sub(v.lastRowChangeAt) >= v.plugin.noProgressHintDelay:
-		v.printNote(fmt.Sprintf("no controller has started the drain yet. Check that one runs: kubectl get pods -n %s", v.plugin.systemNamespace))
+	case processing == nil && v.now().Sub(v.lastRowChangeAt) >= v.noProgressHintDelay:
+		v.printNote(fmt.Sprintf("no controller has started the drain yet. Check that one runs: kubectl get pods -n %s", v.systemNamespace))
 	}
 	return false, nil
 }
@@ -98,16 +105,16 @@ func undrainHint(fo *v1alpha1.Failover, message string) string {
 func (v *progressPrinter) printRow(row []string) {
 	const columns = "%-6s%-8s%-10s%-7s%-13s%s\n"
 	if v.lastRow == nil {
-		fmt.Fprintf(v.plugin.stdout, columns, "TO", "MOVED", "PENDING", "LOST", "STATE", "AFTER")
+		fmt.Fprintf(v.stdout, columns, "TO", "MOVED", "PENDING", "LOST", "STATE", "AFTER")
 	}
-	after := v.plugin.now().Sub(v.startedAt).Round(100 * time.Millisecond)
-	fmt.Fprintf(v.plugin.stdout, columns, dashIfEmpty(row[0]), dashIfEmpty(row[1]), dashIfEmpty(row[2]), dashIfEmpty(row[3]), row[4], after)
+	after := v.now().Sub(v.startedAt).Round(100 * time.Millisecond)
+	fmt.Fprintf(v.stdout, columns, dashIfEmpty(row[0]), dashIfEmpty(row[1]), dashIfEmpty(row[2]), dashIfEmpty(row[3]), row[4], after)
 }
 
 // printNote prints a message for the user, but not twice in a row.
 func (v *progressPrinter) printNote(note string) {
 	if note != v.lastNote {
-		fmt.Fprintln(v.plugin.stderr, "note: "+note)
+		fmt.Fprintln(v.stderr, "note: "+note)
 		v.lastNote = note
 	}
 }
@@ -121,6 +128,6 @@ func (v *progressPrinter) printAPIUnavailableNote(err error) {
 func (v *progressPrinter) printAPIRecoveredNote() {
 	if strings.HasPrefix(v.lastNote, apiUnavailableNotePrefix) {
 		v.lastNote = ""
-		fmt.Fprintln(v.plugin.stderr, "note: the Kubernetes API answers again")
+		fmt.Fprintln(v.stderr, "note: the Kubernetes API answers again")
 	}
 }

@@ -18,7 +18,7 @@ type timedStatus struct {
 }
 
 func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
-	status := func(moved, pending int32, processing metav1.ConditionStatus, reason, message string) v1alpha1.FailoverStatus {
+	newStatus := func(moved, pending int32, processing metav1.ConditionStatus, reason, message string) v1alpha1.FailoverStatus {
 		s := v1alpha1.FailoverStatus{Moved: moved, Pending: pending, Conditions: failoverConditions(processing, reason, message)}
 		if reason != v1alpha1.ReasonNoHeadroom {
 			s.Receivers = 2
@@ -26,9 +26,9 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 		return s
 	}
 	waiting := v1alpha1.FailoverStatus{}
-	noHeadroom := status(0, 16021, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, "server-1 and server-3 have less than 20 % of their capacity left")
-	first := status(802, 15219, metav1.ConditionTrue, v1alpha1.ReasonMoving, "The directive is written.")
-	second := status(9120, 6901, metav1.ConditionTrue, v1alpha1.ReasonMoving, "The directive is written.")
+	noHeadroom := newStatus(0, 16021, metav1.ConditionTrue, v1alpha1.ReasonNoHeadroom, "server-1 and server-3 have less than 20 % of their capacity left")
+	first := newStatus(802, 15219, metav1.ConditionTrue, v1alpha1.ReasonMoving, "The directive is written.")
+	second := newStatus(9120, 6901, metav1.ConditionTrue, v1alpha1.ReasonMoving, "The directive is written.")
 	for _, tt := range []struct {
 		name  string
 		steps []timedStatus
@@ -39,25 +39,26 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 			{500 * time.Millisecond, first},
 			{time.Second, first},
 			{1500 * time.Millisecond, second},
-			{33 * time.Second, status(16021, 0, metav1.ConditionFalse, v1alpha1.ReasonMoved, "All 16021 clients are elsewhere, or gone.")},
+			{33 * time.Second, newStatus(16021, 0, metav1.ConditionFalse, v1alpha1.ReasonMoved, "All 16021 clients are elsewhere, or gone.")},
 		}, false},
 		{"no-room-then-cancelled", []timedStatus{
 			{0, noHeadroom},
 			{time.Second, noHeadroom},
-			{9 * time.Second, status(0, 16021, metav1.ConditionFalse, v1alpha1.ReasonCancelled, "Rollcall is paused by ann: new switches.")},
+			{9 * time.Second, newStatus(0, 16021, metav1.ConditionFalse, v1alpha1.ReasonCancelled, "Rollcall is paused by ann: new switches.")},
 		}, true},
 		{"not-counted", []timedStatus{
-			{0, status(0, 0, metav1.ConditionTrue, v1alpha1.ReasonMoving, "Clients are being moved.")},
-			{10 * time.Second, status(0, 0, metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "The server gets no new connections. How many it still has is unknown.")},
+			{0, newStatus(0, 0, metav1.ConditionTrue, v1alpha1.ReasonMoving, "Clients are being moved.")},
+			{10 * time.Second, newStatus(0, 0, metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "The server gets no new connections. How many it still has is unknown.")},
 		}, true},
 		{"nobody-takes-it-up", []timedStatus{{0, waiting}, {9 * time.Second, waiting}, {11 * time.Second, waiting}, {20 * time.Second, waiting}}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var b bytes.Buffer
-			p := newPlugin(&b, &b)
 			now := testNow
-			p.now = func() time.Time { return now }
-			v := progressPrinter{plugin: p, startedAt: now, lastRowChangeAt: now}
+			v := progressPrinter{
+				stdout: &b, stderr: &b, now: func() time.Time { return now }, noProgressHintDelay: 10 * time.Second, systemNamespace: "rollcall-system",
+				startedAt: now, lastRowChangeAt: now,
+			}
 			var failed error
 			for _, s := range tt.steps {
 				now = testNow.Add(s.elapsed)

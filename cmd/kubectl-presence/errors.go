@@ -15,13 +15,14 @@ import (
 )
 
 // commandError is an error in the execution of a command. All other errors are usage errors.
-type commandError struct{ error }
+type commandError struct{ Err error }
 
-func (f commandError) Unwrap() error { return f.error }
+func (f commandError) Error() string { return f.Err.Error() }
+func (f commandError) Unwrap() error { return f.Err }
 
 // commandErrorf returns a commandError. The message should tell the user how to solve the problem.
 func commandErrorf(format string, args ...any) error {
-	return commandError{fmt.Errorf(format, args...)}
+	return commandError{Err: fmt.Errorf(format, args...)}
 }
 
 // wrapAPIError wraps an error from the Kubernetes API with an explanation and advice for the user. It has no

@@ -72,14 +72,14 @@ func (p *plugin) printHangs(ctx context.Context, o hangsOptions) error {
 	if err != nil {
 		return err
 	}
-	report := buildHangReport(presences, since, now)
+	found := buildHangReport(presences, since, now)
 	if o.format == "json" || o.format == "yaml" {
-		return o.print(p.stdout, report)
+		return printData(p.stdout, o.format, found)
 	}
-	if o.since != "" && report.WatchingPresences+report.OtherPresences > 0 {
+	if o.since != "" && found.WatchingPresences+found.OtherPresences > 0 {
 		scope += " in the last " + o.since
 	}
-	fmt.Fprint(p.stdout, o.formatReport(report, scope))
+	fmt.Fprint(p.stdout, hangFormat{isWide: o.format == "wide", allNamespaces: o.allNamespaces}.formatReport(found, scope))
 	return nil
 }
 
@@ -124,8 +124,11 @@ func (o *hangsOptions) listPresences(ctx context.Context, c *clusterClient) (pre
 	return presences, c.namespace + "/" + o.presenceName, nil
 }
 
+// hangFormat says how to print a report of hangs.
+type hangFormat struct{ isWide, allNamespaces bool }
+
 // formatReport returns one table for each Presence with hangs. scope says where the user has looked.
-func (o *hangsOptions) formatReport(r *hangReport, scope string) string {
+func (o hangFormat) formatReport(r *hangReport, scope string) string {
 	if r.WatchingPresences+r.OtherPresences == 0 {
 		if o.allNamespaces {
 			return "The cluster has no Presence of servers, so Rollcall notices no hangs. To write one, see: kubectl explain presence.spec.servers\n"
@@ -141,7 +144,7 @@ func (o *hangsOptions) formatReport(r *hangReport, scope string) string {
 		fmt.Fprintf(&b, "%s (%s): %s\n", escapeToSingleLine(p.Presence), escapeToSingleLine(p.Mode), p.Summary)
 		b.WriteString(formatTable("  ", o.tableRows(p.Hangs, r.At)...))
 		notes := p.Notes
-		if j := slices.IndexFunc(p.Hangs, hangRow.hasKnownCause); j >= 0 && o.format != "wide" {
+		if j := slices.IndexFunc(p.Hangs, hangRow.hasKnownCause); j >= 0 && !o.isWide {
 			notes = append([]string{"The last known cause: " + p.Hangs[j].Cause.Message}, notes...)
 		}
 		for _, note := range notes {
@@ -155,9 +158,9 @@ func (o *hangsOptions) formatReport(r *hangReport, scope string) string {
 	return b.String() + strings.Join(r.Coverage, "\n") + "\n"
 }
 
-func (o *hangsOptions) tableRows(all []hangRow, now time.Time) [][]string {
+func (o hangFormat) tableRows(all []hangRow, now time.Time) [][]string {
 	rows := [][]string{{"STARTED", "POD", "DURATION", "WAITING", "CAUSE", "ROLLCALL"}}
-	if o.format == "wide" {
+	if o.isWide {
 		rows[0] = append(rows[0], "MESSAGE")
 	}
 	for _, h := range all {
@@ -175,7 +178,7 @@ func (o *hangsOptions) tableRows(all []hangRow, now time.Time) [][]string {
 		if h.Cause != nil {
 			row[4], message = string(h.Cause.Reason), h.Cause.Message
 		}
-		if o.format == "wide" {
+		if o.isWide {
 			row[0] = h.StartedAt.UTC().Format(time.RFC3339)
 			row = append(row, message)
 		}

@@ -105,11 +105,11 @@ func TestHangsWithRealAPIServer(t *testing.T) {
 
 	lister := w.presenceLister()
 	status, stdout, _ := w.runCommand(lister, "hangs", "web", "-o", "json")
-	var report hangReport
-	if err := json.Unmarshal([]byte(stdout), &report); status != 0 || err != nil {
+	var found hangReport
+	if err := json.Unmarshal([]byte(stdout), &found); status != 0 || err != nil {
 		t.Fatalf("status %d, %v: %s", status, err, stdout)
 	}
-	patch := strings.Split(report.Presences[0].Command, "'")[1]
+	patch := strings.Split(found.Presences[0].Command, "'")[1]
 	if err := w.kubeClient.Patch(t.Context(), web, client.RawPatch(types.MergePatchType, []byte(patch))); err != nil || web.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic {
 		t.Errorf("the patch %s gives %+v and %v", patch, web.Spec.Servers.Failover, err)
 	}
@@ -145,7 +145,7 @@ func TestTheHangReportSaysWhatHelpsAndWhatItLacks(t *testing.T) {
 		{"the report doesn't claim that an unwatched pod still hangs", uninstalled, time.Time{}, "doesn't watch these pods now (NotRunning)", "still hangs"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			text := new(hangsOptions).formatReport(buildHangReport([]v1alpha1.Presence{*c.presence}, c.since, testNow), "")
+			text := hangFormat{}.formatReport(buildHangReport([]v1alpha1.Presence{*c.presence}, c.since, testNow), "")
 			if !strings.Contains(text, c.want) || strings.Contains(text, c.absent) {
 				t.Errorf("want %q and not %q in\n%s", c.want, c.absent, text)
 			}

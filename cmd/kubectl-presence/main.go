@@ -19,7 +19,6 @@ import (
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	_ "k8s.io/client-go/plugin/pkg/client/auth" // supports auth-provider in a kubeconfig
 
-	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/version"
 )
 
@@ -40,11 +39,7 @@ func main() {
 
 // run executes a command line and returns the exit status.
 func run(ctx context.Context, args []string, p *plugin) int {
-	root := p.rootCommand()
-	root.SetArgs(args)
-	root.SetOut(p.stdout)
-	root.SetErr(p.stderr)
-	err := root.ExecuteContext(ctx)
+	err := p.execute(ctx, args)
 	if err == nil {
 		return 0
 	}
@@ -63,14 +58,10 @@ type plugin struct {
 	rawStdout io.Writer
 	// stdin is where the plugin reads the user's confirmations. It also reads a recording from here if the
 	// file name is "-".
-	stdin     io.Reader
-	kubeFlags *genericclioptions.ConfigFlags
-	// systemNamespace is the namespace of Rollcall. If controllerURL is empty, the plugin finds the
-	// controllers in that namespace, and queries them through the API server.
-	systemNamespace, controllerURL string
-	// hasSystemNamespaceFlag is true if the user has set the flag --system-namespace.
-	hasSystemNamespaceFlag bool
-	now                    func() time.Time
+	stdin        io.Reader
+	kubeFlags    *genericclioptions.ConfigFlags
+	installation rollcallInstallation
+	now          func() time.Time
 	// pollInterval is the time between two checks of a drain or a workload. noProgressHintDelay is how long the plugin
 	// waits for progress before it prints what may be wrong.
 	pollInterval, noProgressHintDelay time.Duration
@@ -81,9 +72,17 @@ type plugin struct {
 
 func newPlugin(out, err io.Writer) *plugin {
 	return &plugin{
-		stdout: terminalSafeWriter{out}, stderr: terminalSafeWriter{err}, rawStdout: out, kubeFlags: genericclioptions.NewConfigFlags(true), systemNamespace: defaultSystemNamespace,
+		stdout: terminalSafeWriter{Writer: out}, stderr: terminalSafeWriter{Writer: err}, rawStdout: out, kubeFlags: genericclioptions.NewConfigFlags(true), installation: rollcallInstallation{systemNamespace: defaultSystemNamespace},
 		stdin: os.Stdin, now: time.Now, pollInterval: 500 * time.Millisecond, noProgressHintDelay: 10 * time.Second, changePropagationDelay: 5 * time.Second,
 	}
+}
+
+func (p *plugin) execute(ctx context.Context, args []string) error {
+	root := p.rootCommand()
+	root.SetArgs(args)
+	root.SetOut(p.stdout)
+	root.SetErr(p.stderr)
+	return root.ExecuteContext(ctx)
 }
 
 func (p *plugin) rootCommand() *cobra.Command {
@@ -105,12 +104,12 @@ single servers. The command ui shows all of this on a web page.`,
 	root.CompletionOptions.DisableDefaultCmd = true
 	f := root.PersistentFlags()
 	p.kubeFlags.AddFlags(f)
-	f.StringVar(&p.systemNamespace, "system-namespace", p.systemNamespace, "The `namespace` that Rollcall is installed in. Unless set, a Presence that names its installation takes precedence")
-	f.StringVar(&p.controllerURL, "controller", "", "`URL` of a controller's --http address. The plugin then asks this controller directly and not through the API server")
+	f.StringVar(&p.installation.systemNamespace, "system-namespace", p.installation.systemNamespace, "The `namespace` that Rollcall is installed in. Unless set, a Presence that names its installation takes precedence")
+	f.StringVar(&p.installation.controllerURL, "controller", "", "`URL` of a controller's --http address. The plugin then asks this controller directly and not through the API server")
 	root.PersistentPreRunE = func(*cobra.Command, []string) error {
-		p.hasSystemNamespaceFlag = f.Changed("system-namespace")
-		if u, err := url.Parse(p.controllerURL); p.controllerURL != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
-			return fmt.Errorf("--controller %q is not a URL: write http://host:port", p.controllerURL)
+		p.installation.hasSystemNamespaceFlag = f.Changed("system-namespace")
+		if u, err := url.Parse(p.installation.controllerURL); p.installation.controllerURL != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
+			return fmt.Errorf("--controller %q is not a URL: write http://host:port", p.installation.controllerURL)
 		}
 		return nil
 	}
@@ -118,13 +117,7 @@ single servers. The command ui shows all of this on a web page.`,
 	return root
 }
 
-// useInstallationOf makes the plugin query the Rollcall installation that a Presence belongs to, unless the
-// user has set --system-namespace.
-func (p *plugin) useInstallationOf(presence *v1alpha1.Presence) {
-	if name := v1alpha1.InstallationOf(presence); name != "" && !p.hasSystemNamespaceFlag {
-		p.systemNamespace = name
-	}
-}
+func (p *plugin) newClusterClient() (*clusterClient, error) { return newClient(p.kubeFlags, p.stderr) }
 
 // exactlyOneArg returns a cobra validator that requires exactly one argument. name is what the error message
 // calls the argument.

@@ -76,14 +76,14 @@ func (p *plugin) printNetworkPolicy(ctx context.Context, arg string, o networkPo
 	s.Policies = policies.Items
 	plan, err := networkpolicy.NewPlan(s)
 	if err != nil {
-		return commandError{err}
+		return commandError{Err: err}
 	}
 	for _, n := range plan.Notes {
 		fmt.Fprintln(p.stderr, "note: "+n)
 	}
 	text, err := formatPolicies(plan.Policies)
 	if err != nil {
-		return commandError{err}
+		return commandError{Err: err}
 	}
 	if !plan.BlocksClients {
 		fmt.Fprint(p.stdout, text)
@@ -126,16 +126,16 @@ func (p *plugin) readProbeEndpoints(ctx context.Context, c *clusterClient, name 
 	if err := c.listInNamespace(ctx, "pods", c.namespace, &servers); err != nil {
 		return err
 	}
-	p.useInstallationOf(s.Presence)
-	switch err := c.listInNamespace(ctx, "agents", p.systemNamespace, &agents, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: rollcallSelector + "," + pods.AgentSelector}}); {
+	p.installation = p.installation.forPresence(s.Presence)
+	switch err := c.listInNamespace(ctx, "agents", p.installation.systemNamespace, &agents, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: rollcallSelector + "," + pods.AgentSelector}}); {
 	case apierrors.IsForbidden(err):
-		fmt.Fprintf(p.stderr, "note: You may not list the agents in namespace %s. If they run in another one, set --system-namespace. If they use hostNetwork, set --node-cidr.\n", p.systemNamespace)
+		fmt.Fprintf(p.stderr, "note: You may not list the agents in namespace %s. If they run in another one, set --system-namespace. If they use hostNetwork, set --node-cidr.\n", p.installation.systemNamespace)
 	case err != nil:
 		return err
 	case len(agents.Items) == 0:
-		fmt.Fprintf(p.stderr, "note: There is no agent in namespace %s. If Rollcall is installed in another namespace, set --system-namespace.\n", p.systemNamespace)
+		fmt.Fprintf(p.stderr, "note: There is no agent in namespace %s. If Rollcall is installed in another namespace, set --system-namespace.\n", p.installation.systemNamespace)
 	}
-	s.Pods, s.Agents, s.SystemNamespace = servers.Items, agents.Items, p.systemNamespace
+	s.Pods, s.Agents, s.SystemNamespace = servers.Items, agents.Items, p.installation.systemNamespace
 	return nil
 }
 

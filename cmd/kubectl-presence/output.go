@@ -29,9 +29,10 @@ func (o *outputOptions) addFlag(cmd *cobra.Command) {
 	}
 }
 
-func (o *outputOptions) print(w io.Writer, v any) error {
+// printData writes v as JSON if format is "json", and otherwise as YAML.
+func printData(w io.Writer, format string, v any) error {
 	raw, err := yaml.Marshal(v)
-	if o.format == "json" {
+	if format == "json" {
 		var b bytes.Buffer
 		e := json.NewEncoder(&b)
 		e.SetEscapeHTML(false)
@@ -43,7 +44,7 @@ func (o *outputOptions) print(w io.Writer, v any) error {
 		_, err = w.Write(raw)
 	}
 	if err != nil {
-		return commandError{err}
+		return commandError{Err: err}
 	}
 	return nil
 }

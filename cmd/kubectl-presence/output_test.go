@@ -39,7 +39,7 @@ func TestTableEscapesLineBreaks(t *testing.T) {
 func TestJSONStaysValidWhenItIsEscaped(t *testing.T) {
 	var b bytes.Buffer
 	client := "a\u009b\u202e\U000e0041\x7f"
-	if err := (&outputOptions{format: "json"}).print(terminalSafeWriter{&b}, explain.Sessions{Client: client}); err != nil {
+	if err := printData(terminalSafeWriter{Writer: &b}, "json", explain.Sessions{Client: client}); err != nil {
 		t.Fatal(err)
 	}
 	var read explain.Sessions

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -101,7 +102,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 		"annotations": map[string]any{v1alpha1.PausedAnnotation: value},
 	}})
 	if err != nil {
-		return commandError{err}
+		return commandError{Err: err}
 	}
 	if err := c.Patch(ctx, object, client.RawPatch(types.MergePatchType, patch)); err != nil {
 		return p.wrapPauseError(c, "annotating "+kindAndName, err)
@@ -111,7 +112,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 		return nil
 	}
 	fmt.Fprintf(p.stdout, "%s paused: Rollcall takes no action on it. To resume: kubectl presence resume %s -n %s\n", kindAndName, strings.TrimPrefix(kindAndName, "presence/"), c.namespace)
-	p.printCancelledFailovers(ctx, c, object)
+	printCancelledFailovers(ctx, p.stderr, c, object)
 	return nil
 }
 
@@ -127,21 +128,21 @@ func (p *plugin) wrapPauseError(c *clusterClient, operation string, err error) e
 
 // printCancelledFailovers lists the running Failovers that are cancelled by pausing the given Presence or
 // pod.
-func (p *plugin) printCancelledFailovers(ctx context.Context, c *clusterClient, object client.Object) {
+func printCancelledFailovers(ctx context.Context, w io.Writer, c *clusterClient, object client.Object) {
 	presence, ok := object.(*v1alpha1.Presence)
 	if ok && presence.Spec.Servers == nil {
-		fmt.Fprintf(p.stderr, "note: Presence %s doesn't watch servers, so Rollcall moves no clients because of it anyway\n", presence.Name)
+		fmt.Fprintf(w, "note: Presence %s doesn't watch servers, so Rollcall moves no clients because of it anyway\n", presence.Name)
 		return
 	}
 	var all v1alpha1.FailoverList
 	if err := c.List(ctx, &all, client.InNamespace(object.GetNamespace())); err != nil {
-		fmt.Fprintf(p.stderr, "note: this cancels Failovers in progress. They can't be listed: %v\n", c.wrapAPIError("listing", err))
+		fmt.Fprintf(w, "note: this cancels Failovers in progress. They can't be listed: %v\n", c.wrapAPIError("listing", err))
 		return
 	}
 	for i := range all.Items {
 		fo := &all.Items[i]
 		if affected := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); affected && isFailoverInProgress(fo) {
-			fmt.Fprintf(p.stderr, "note: this cancels Failover %s, which is in progress\n", fo.Name)
+			fmt.Fprintf(w, "note: this cancels Failover %s, which is in progress\n", fo.Name)
 		}
 	}
 }

@@ -43,13 +43,6 @@ type downloadOptions struct {
 	controllerPodName string
 }
 
-func (o *downloadOptions) validate() error {
-	if o.lookback < 0 {
-		return fmt.Errorf("--since %v is negative: write a duration like 30m", o.lookback)
-	}
-	return nil
-}
-
 func (p *plugin) recordCommand() *cobra.Command {
 	var o downloadOptions
 	var hashClients bool
@@ -69,8 +62,8 @@ Presences stay, and so do IP addresses.`,
   kubectl presence record --since 30m --hash-clients > incident.jsonl`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := o.validate(); err != nil {
-				return err
+			if o.lookback < 0 {
+				return fmt.Errorf("--since %v is negative: write a duration like 30m", o.lookback)
 			}
 			if f, ok := p.rawStdout.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 				return errors.New("a recording is too long for a terminal. Write it to a file: kubectl presence record > incident.jsonl")
@@ -115,16 +108,9 @@ func newClientIDHasher() func(client string) string {
 }
 
 // downloadRecording starts to download a controller's recording. It returns a stream of JSON lines, and a
-// description of that controller.
-func (p *plugin) downloadRecording(ctx context.Context, o downloadOptions) (io.ReadCloser, *recordingSource, error) {
-	var c *clusterClient
-	if p.controllerURL == "" {
-		var err error
-		if c, err = p.newClusterClient(); err != nil {
-			return nil, nil, err
-		}
-	}
-	origin, err := p.findRecordingController(ctx, c, o.controllerPodName)
+// description of that controller. c is nil if controllerURL is set.
+func (in rollcallInstallation) downloadRecording(ctx context.Context, c *clusterClient, o downloadOptions) (io.ReadCloser, *recordingSource, error) {
+	origin, err := in.findRecordingController(ctx, c, o.controllerPodName)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -134,9 +120,9 @@ func (p *plugin) downloadRecording(ctx context.Context, o downloadOptions) (io.R
 	}
 	var body io.ReadCloser
 	if c == nil {
-		body, err = p.streamRecordingFromURL(ctx, query)
+		body, err = in.streamRecordingFromURL(ctx, query)
 	} else {
-		body, err = c.streamRecordingViaProxy(ctx, p.systemNamespace, origin.Controller, query)
+		body, err = c.streamRecordingViaProxy(ctx, in.systemNamespace, origin.Controller, query)
 	}
 	if err != nil {
 		return nil, nil, commandErrorf("controller %s doesn't send its recording: %w", origin.Controller, unwrapURLError(err))
@@ -150,8 +136,8 @@ func (p *plugin) downloadRecording(ctx context.Context, o downloadOptions) (io.R
 }
 
 // streamRecordingFromURL downloads a recording directly from the URL in the --controller flag.
-func (p *plugin) streamRecordingFromURL(ctx context.Context, query url.Values) (io.ReadCloser, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(p.controllerURL, "/")+recording.Path+"?"+query.Encode(), nil)
+func (in rollcallInstallation) streamRecordingFromURL(ctx context.Context, query url.Values) (io.ReadCloser, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(in.controllerURL, "/")+recording.Path+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -239,8 +225,8 @@ func (r *recordingSource) downloadSummary(o downloadOptions) string {
 
 // findRecordingController returns the controller with the given name, or else the leader. Without a leader, it returns
 // the controller with the longest recording.
-func (p *plugin) findRecordingController(ctx context.Context, c *clusterClient, name string) (*recordingSource, error) {
-	answers, err := p.queryControllers(ctx, c, recording.StatePath, nil)
+func (in rollcallInstallation) findRecordingController(ctx context.Context, c *clusterClient, name string) (*recordingSource, error) {
+	answers, err := in.queryControllers(ctx, c, recording.StatePath, nil)
 	if err != nil {
 		return nil, commandErrorf("no controller has a recording for you: %w", err)
 	}
@@ -270,4 +256,16 @@ func (p *plugin) findRecordingController(ctx context.Context, c *clusterClient, 
 		return nil, commandErrorf("no controller %s has answered. Set --replica to one of: %s", escapeToSingleLine(name), strings.Join(names, ", "))
 	}
 	return &recordingSource{*best, longest}, nil
+}
+
+// downloadRecording starts a download. With --controller, it needs no kubeconfig.
+func (p *plugin) downloadRecording(ctx context.Context, o downloadOptions) (io.ReadCloser, *recordingSource, error) {
+	var c *clusterClient
+	if p.installation.controllerURL == "" {
+		var err error
+		if c, err = p.newClusterClient(); err != nil {
+			return nil, nil, err
+		}
+	}
+	return p.installation.downloadRecording(ctx, c, o)
 }

@@ -63,7 +63,10 @@ If all servers have the mode Automatic already, it prints what happened.`,
 	}
 	cmd.Flags().BoolVar(&fromCluster, "now", false, "Replay the last hour of the cluster")
 	o.addFlag(cmd)
-	overrides.addFlags(cmd)
+	f := cmd.Flags()
+	f.StringArrayVar(&overrides.fieldAssignments, "set", nil, "A `FIELD=VALUE` of the Presence's spec, such as servers.overload.answerTime=300ms. Repeat it for more fields")
+	f.StringVarP(&overrides.presenceFile, "filename", "f", "", "A `file` with the Presence to try, as YAML or JSON")
+	f.StringVar(&overrides.presenceName, "presence", "", "`NAMESPACE/NAME` of the Presence that --set changes. Default: the only one that has the field")
 	return cmd
 }
 
@@ -75,11 +78,11 @@ func (p *plugin) printReplay(r *replay.Recording, overrides *settingsOverrides, 
 	case err != nil:
 		return err
 	case c != nil && o.format != "":
-		return o.print(p.stdout, c)
+		return printData(p.stdout, o.format, c)
 	case c != nil:
 		fmt.Fprint(p.stdout, formatComparison(c, overrides.String()))
 	case o.format != "":
-		return o.print(p.stdout, r.Timeline())
+		return printData(p.stdout, o.format, r.Timeline())
 	default:
 		fmt.Fprint(p.stdout, formatReplayReport(r.Timeline()))
 	}

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 	"github.com/rollcall-dev/rollcall/internal/plugin/settings"
@@ -24,13 +22,6 @@ type settingsOverrides struct {
 
 func (n *settingsOverrides) isEmpty() bool {
 	return n.presenceFile == "" && len(n.fieldAssignments) == 0 && n.presenceName == ""
-}
-
-func (n *settingsOverrides) addFlags(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.StringArrayVar(&n.fieldAssignments, "set", nil, "A `FIELD=VALUE` of the Presence's spec, such as servers.overload.answerTime=300ms. Repeat it for more fields")
-	f.StringVarP(&n.presenceFile, "filename", "f", "", "A `file` with the Presence to try, as YAML or JSON")
-	f.StringVar(&n.presenceName, "presence", "", "`NAMESPACE/NAME` of the Presence that --set changes. Default: the only one that has the field")
 }
 
 // String describes the overrides for the heading of a comparison report.

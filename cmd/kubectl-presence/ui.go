@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -11,20 +12,22 @@ import (
 	"os/user"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"k8s.io/cli-runtime/pkg/genericclioptions"
 
 	"github.com/rollcall-dev/rollcall/cmd/kubectl-presence/page"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
-// uiOptions are the flags of kubectl presence ui.
+// uiOptions serves the page on loopback.
 type uiOptions struct {
-	port      int
+	port      int // 0: a free one
 	noBrowser bool
 }
 
@@ -51,7 +54,7 @@ Over SSH, the command prints how to reach the page from your computer.`,
 			if o.port < 0 || o.port > 65535 {
 				return fmt.Errorf("--port %d is not a port: use 1 to 65535, or 0 for a free one", o.port)
 			}
-			d := &uiHandler{plugin: p, clusterFlags: inheritedFlags(cmd)}
+			d := p.newUIHandler(inheritedFlags(cmd))
 			var err error
 			if len(args) == 1 {
 				var r *replay.Recording
@@ -64,12 +67,22 @@ Over SSH, the command prints how to reach the page from your computer.`,
 			if err != nil {
 				return err
 			}
-			return p.serveUI(cmd.Context(), o, d.newMux())
+			return o.serve(cmd.Context(), d.newMux(), p.stdout, p.stderr)
 		},
 	}
 	cmd.Flags().IntVar(&o.port, "port", 0, "The port on this machine. 0: a free one")
 	cmd.Flags().BoolVar(&o.noBrowser, "no-browser", false, "Don't open a browser, only print the address")
 	return cmd
+}
+
+// newUIHandler returns a back end for the page that runs commands with these flags, each on a copy of the plugin.
+func (p *plugin) newUIHandler(clusterFlags []string) *uiHandler {
+	runCommand := func(ctx context.Context, args []string, out, err io.Writer) error {
+		q := *p
+		q.kubeFlags, q.stdout, q.stderr, q.stdin = genericclioptions.NewConfigFlags(true), out, err, strings.NewReader("")
+		return q.execute(ctx, slices.Concat(args, clusterFlags))
+	}
+	return &uiHandler{installation: p.installation, now: p.now, runCommand: runCommand, clusterFlags: clusterFlags}
 }
 
 // inheritedFlags returns the global flags that the user has set, such as --context. The web UI passes them on
@@ -91,8 +104,8 @@ func inheritedFlags(cmd *cobra.Command) []string {
 	return flags
 }
 
-// serveUI serves the page until the user ends the command.
-func (p *plugin) serveUI(ctx context.Context, o uiOptions, api http.Handler) error {
+// serve serves the page until the user ends the command.
+func (o uiOptions) serve(ctx context.Context, api http.Handler, stdout, stderr io.Writer) error {
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(o.port)))
 	if err != nil {
 		return commandErrorf("can't serve the page: %w. Choose another --port, or leave it out", err)
@@ -103,16 +116,16 @@ func (p *plugin) serveUI(ctx context.Context, o uiOptions, api http.Handler) err
 	go func() { stopped <- server.Serve(l) }()
 
 	host := l.Addr().String()
-	fmt.Fprintf(p.stdout, "The page is at %s\n", web.URL(host))
+	fmt.Fprintf(stdout, "The page is at %s\n", web.URL(host))
 	switch sshConnection := os.Getenv("SSH_CONNECTION"); {
 	case sshConnection != "":
-		fmt.Fprintf(p.stdout, "You are logged in over SSH. Run this on your own computer, and open the address there:\n  %s\n", sshTunnelCommand(sshConnection, host))
+		fmt.Fprintf(stdout, "You are logged in over SSH. Run this on your own computer, and open the address there:\n  %s\n", sshTunnelCommand(sshConnection, host))
 	case !o.noBrowser:
 		if err := openBrowser(ctx, web.OnceURL(host)); err != nil {
-			fmt.Fprintf(p.stderr, "note: no browser was opened (%v). Open the address yourself\n", err)
+			fmt.Fprintf(stderr, "note: no browser was opened (%v). Open the address yourself\n", err)
 		}
 	}
-	fmt.Fprintln(p.stdout, "Press Ctrl-C to end.")
+	fmt.Fprintln(stdout, "Press Ctrl-C to end.")
 	select {
 	case <-ctx.Done():
 		return server.Close()

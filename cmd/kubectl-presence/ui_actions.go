@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"regexp"
 	"slices"
@@ -13,7 +12,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/validation"
-	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -82,13 +80,12 @@ func (d *uiHandler) previewAction(ctx context.Context, a uiAction) (*actionPrevi
 
 // describeDrainConsequences returns the consequences of draining a server, as sentences.
 func (d *uiHandler) describeDrainConsequences(ctx context.Context, key client.ObjectKey) ([]string, error) {
-	presence, err := d.kubeClient.checkDrainable(ctx, key, "")
+	presence, err := checkDrainable(ctx, d.kubeClient, key, "")
 	if err != nil {
 		return nil, err
 	}
-	q, clients := d.clonePlugin(), "Its clients"
-	q.useInstallationOf(presence)
-	if o, err := q.fetchOverview(ctx, d.kubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
+	clients := "Its clients"
+	if o, err := d.installation.forPresence(presence).fetchOverview(ctx, d.kubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
 		for _, s := range o.Servers {
 			if s.Name == key.String() && s.Clients > 1 {
 				clients = fmt.Sprintf("Its %d clients", s.Clients)
@@ -114,9 +111,7 @@ func (d *uiHandler) describePauseConsequences(ctx context.Context, kind string, 
 		return nil, d.kubeClient.wrapAPIError("reading "+kind+" "+key.Name, err)
 	}
 	var notes bytes.Buffer
-	q := d.clonePlugin()
-	q.stderr = &notes
-	q.printCancelledFailovers(ctx, d.kubeClient, object)
+	printCancelledFailovers(ctx, &notes, d.kubeClient, object)
 	return append([]string{
 		fmt.Sprintf("Rollcall still reports the state of %s, and takes no action on it.", key.Name),
 		"This lasts until somebody resumes it.",
@@ -145,17 +140,6 @@ func (d *uiHandler) shellCommand(args []string) string {
 		}
 	}
 	return strings.Join(words, " ")
-}
-
-// runCommand runs a command as if the user had typed it.
-func (d *uiHandler) runCommand(ctx context.Context, args []string, out, err io.Writer) error {
-	q := d.clonePlugin()
-	q.kubeFlags, q.stdout, q.stderr, q.stdin = genericclioptions.NewConfigFlags(true), out, err, strings.NewReader("")
-	root := q.rootCommand()
-	root.SetArgs(append(slices.Clone(args), d.clusterFlags...))
-	root.SetOut(out)
-	root.SetErr(err)
-	return root.ExecuteContext(ctx)
 }
 
 // handleAction runs the subcommand that the web UI requests, and streams its output as JSON lines of the form

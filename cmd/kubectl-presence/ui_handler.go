@@ -1,10 +1,10 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -24,7 +24,10 @@ import (
 
 // uiHandler serves the JSON API of the web page.
 type uiHandler struct {
-	*plugin
+	installation rollcallInstallation
+	now          func() time.Time
+	// runCommand runs a subcommand of the plugin as if the user had typed it.
+	runCommand func(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	// kubeClient is nil if the web UI shows a recording from a file instead of a live cluster.
 	kubeClient    *clusterClient
 	recordingFile string
@@ -51,7 +54,7 @@ func (d *uiHandler) newMux() http.Handler {
 	}
 	mux.HandleFunc("GET /server", func(w http.ResponseWriter, r *http.Request) {
 		namespace, name, _ := strings.Cut(r.URL.Query().Get("name"), "/")
-		found, err := d.clonePlugin().buildServerReport(r.Context(), d.kubeClient, client.ObjectKey{Namespace: namespace, Name: name})
+		found, err := buildServerReport(r.Context(), d.kubeClient, d.installation, client.ObjectKey{Namespace: namespace, Name: name})
 		if err != nil {
 			writeJSONResponse(w, nil, err)
 			return
@@ -84,13 +87,6 @@ func (d *uiHandler) recordingHandler(respond func(*replay.Recording, url.Values)
 		}
 		writeJSONResponse(w, v, err)
 	}
-}
-
-// clonePlugin returns a copy of the plugin, so that one request can select another installation without
-// affecting other requests.
-func (d *uiHandler) clonePlugin() *plugin {
-	q := *d.plugin
-	return &q
 }
 
 // writeJSONResponse writes v as a JSON object. If err isn't nil, it writes {"error": SENTENCE} instead.
@@ -148,7 +144,7 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 	wg.Go(func() { errs[1] = d.kubeClient.listAllNamespaces(ctx, "Failovers", &failovers) })
 	wg.Wait()
 	for _, err := range errs {
-		if errors.As(err, new(apiUnreachableError)) && d.controllerURL == "" {
+		if errors.As(err, new(apiUnreachableError)) && d.installation.controllerURL == "" {
 			return nil, err
 		}
 		if err != nil {
@@ -159,7 +155,7 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 	slices.SortFunc(s.Failovers, func(a, b v1alpha1.Failover) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) })
 	var withoutController []string
 	for _, system := range d.systemNamespaces(s.Presences) {
-		q := d.clonePlugin()
+		q := d.installation
 		q.systemNamespace = system
 		o, err := q.fetchOverview(ctx, d.kubeClient)
 		if err != nil {
@@ -170,7 +166,7 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 			continue
 		}
 		s.ControllerOverviews = append(s.ControllerOverviews, *o)
-		if warning := controllerStalenessWarning(o.Controller, o.Leading || d.controllerURL != "", o.At, s.ReadAt); warning != "" {
+		if warning := controllerStalenessWarning(o.Controller, o.Leading || d.installation.controllerURL != "", o.At, s.ReadAt); warning != "" {
 			s.Warnings = append(s.Warnings, warning)
 		}
 	}
@@ -207,7 +203,7 @@ func (c *clusterClient) listAllNamespaces(ctx context.Context, kindName string, 
 // systemNamespaces returns the namespaces of the installations that watch these Presences.
 func (d *uiHandler) systemNamespaces(presences []v1alpha1.Presence) []string {
 	if len(presences) == 0 {
-		return []string{d.systemNamespace}
+		return []string{d.installation.systemNamespace}
 	}
 	var all []string
 	for i := range presences {
@@ -219,18 +215,8 @@ func (d *uiHandler) systemNamespaces(presences []v1alpha1.Presence) []string {
 
 // systemNamespaceOf returns the namespace of the installation that watches a Presence.
 func (d *uiHandler) systemNamespaceOf(p *v1alpha1.Presence) string {
-	if d.hasSystemNamespaceFlag || d.controllerURL != "" {
-		return d.systemNamespace
+	if d.installation.controllerURL != "" {
+		return d.installation.systemNamespace
 	}
-	return cmp.Or(v1alpha1.InstallationOf(p), d.systemNamespace)
-}
-
-// fetchOverview asks the controllers for the state of all servers and nodes. It returns the leader's
-// response, or another controller's if the leader doesn't answer.
-func (p *plugin) fetchOverview(ctx context.Context, c *clusterClient) (*explain.Overview, error) {
-	answers, err := p.queryControllers(ctx, c, explain.OverviewPath, url.Values{})
-	if err != nil {
-		return nil, err
-	}
-	return pickLeaderResponse(answers, func(o *explain.Overview) (bool, time.Time) { return o.Leading, o.At })
+	return d.installation.forPresence(p).systemNamespace
 }

@@ -22,12 +22,15 @@ import (
 func (w *testEnv) newUIHandler(kubeconfig, server string) *uiHandler {
 	w.t.Helper()
 	p := newPlugin(&bytes.Buffer{}, &bytes.Buffer{})
-	p.kubeFlags.KubeConfig, p.kubeFlags.Namespace, p.kubeFlags.APIServer, p.systemNamespace, p.hasSystemNamespaceFlag = &kubeconfig, &w.namespace, &server, w.systemNamespace, true
+	p.kubeFlags.KubeConfig, p.kubeFlags.Namespace, p.kubeFlags.APIServer, p.installation.systemNamespace, p.installation.hasSystemNamespaceFlag = &kubeconfig, &w.namespace, &server, w.systemNamespace, true
 	c, err := p.newClusterClient()
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	return &uiHandler{plugin: p, kubeClient: c, clusterFlags: []string{"--kubeconfig=" + kubeconfig}}
+	p.changePropagationDelay = 0
+	d := p.newUIHandler([]string{"--kubeconfig=" + kubeconfig})
+	d.kubeClient = c
+	return d
 }
 
 func TestThePageNamesMissingPermissionsAndShowsTheRest(t *testing.T) {
@@ -48,7 +51,7 @@ func TestThePageNamesMissingPermissionsAndShowsTheRest(t *testing.T) {
 }
 
 // postAction sends an action to the page's API, and returns the output.
-func (d *uiHandler) postAction(t *testing.T, a uiAction) string {
+func postAction(t *testing.T, d *uiHandler, a uiAction) string {
 	t.Helper()
 	body, err := json.Marshal(a)
 	if err != nil {
@@ -62,14 +65,13 @@ func (d *uiHandler) postAction(t *testing.T, a uiAction) string {
 func TestThePageAdoptsAService(t *testing.T) {
 	w := newAdoptEnv(t)
 	defer w.startFakeControllers(nil)()
-	d, a := w.newUIHandler(w.controlPlane.AdminKubeconfig(), ""), uiAction{"adopt", "service", w.namespace, "web"}
-	d.changePropagationDelay = 0
+	d, a := w.newUIHandler(w.controlPlane.AdminKubeconfig(), ""), uiAction{Verb: "adopt", Kind: "service", Namespace: w.namespace, Name: "web"}
 	v, err := d.previewAction(t.Context(), a)
 	if err != nil || !strings.Contains(v.AdoptionDiff, v1alpha1.AcceptingLabel) {
 		t.Fatalf("%+v, %v", v, err)
 	}
 	w.checkAdopted(false)
-	if output := d.postAction(t, a); !strings.Contains(output, "service/web now selects") || strings.Contains(output, `"error"`) {
+	if output := postAction(t, d, a); !strings.Contains(output, "service/web now selects") || strings.Contains(output, `"error"`) {
 		t.Error(output)
 	}
 	w.checkAdopted(true)
@@ -80,7 +82,7 @@ func TestThePageRunsTheCommandThatItShows(t *testing.T) {
 	presence := w.createPresence("servers", map[string]string{"app": "broker"})
 	d := w.newUIHandler(w.controlPlane.AdminKubeconfig(), "")
 	for _, verb := range []string{"pause", "resume"} {
-		a := uiAction{verb, "presence", w.namespace, "servers"}
+		a := uiAction{Verb: verb, Kind: "presence", Namespace: w.namespace, Name: "servers"}
 		v, err := d.previewAction(t.Context(), a)
 		if err != nil {
 			t.Fatal(err)
@@ -88,7 +90,7 @@ func TestThePageRunsTheCommandThatItShows(t *testing.T) {
 		if want := "kubectl presence " + verb + " servers -n " + w.namespace; !strings.HasPrefix(v.ShellCommand, want) || len(v.Consequences) == 0 {
 			t.Errorf("%+v, want %s", v, want)
 		}
-		if output := d.postAction(t, a); !strings.Contains(output, `presence/servers `+verb+`d`) || strings.Contains(output, `"error"`) {
+		if output := postAction(t, d, a); !strings.Contains(output, `presence/servers `+verb+`d`) || strings.Contains(output, `"error"`) {
 			t.Error(output)
 		}
 		var current v1alpha1.Presence
@@ -99,7 +101,7 @@ func TestThePageRunsTheCommandThatItShows(t *testing.T) {
 			t.Errorf("after %s, the annotations are %v", verb, current.Annotations)
 		}
 	}
-	if _, err := d.previewAction(t.Context(), uiAction{"drain", "pod", w.namespace, "server-9"}); err == nil || !strings.Contains(err.Error(), "there is no pod server-9") {
+	if _, err := d.previewAction(t.Context(), uiAction{Verb: "drain", Kind: "pod", Namespace: w.namespace, Name: "server-9"}); err == nil || !strings.Contains(err.Error(), "there is no pod server-9") {
 		t.Errorf("draining a pod that doesn't exist: %v", err)
 	}
 }
@@ -127,7 +129,7 @@ func TestPageReportsHealthOnlyWithRunningController(t *testing.T) {
 				p.Status.Conditions[i].LastTransitionTime = metav1.Now()
 			}
 			w.updateStatus(p)
-			d.controllerURL, d.now = tt.controller, func() time.Time { return w.fixedNow.Add(tt.responseAge) }
+			d.installation.controllerURL, d.now = tt.controller, func() time.Time { return w.fixedNow.Add(tt.responseAge) }
 			s, err := d.readSnapshot(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -146,7 +148,7 @@ func TestThePageExplainsServersOfAllNamespaces(t *testing.T) {
 	w.createPod(w.namespace, "server-1", map[string]string{"app": "broker"})
 	w.createPresence("servers", map[string]string{"app": "broker"})
 	d := w.newUIHandler(w.controlPlane.AdminKubeconfig(), "")
-	d.plugin.kubeFlags.Namespace = new("default") // as with -n
+	d.kubeClient.namespace = "default" // as with -n
 	answer := httptest.NewRecorder()
 	d.newMux().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/server?name="+w.namespace+"/server-1", nil))
 	if answer.Code != http.StatusOK || !strings.Contains(answer.Body.String(), "has the mode Automatic") {

@@ -18,7 +18,7 @@ func TestARecordingIsShownWithoutACluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &uiHandler{plugin: p, recordingFile: "incident.jsonl", recordingCache: &recordingCache{load: func(context.Context) (*replay.Recording, error) { return r, nil }}}
+	d := &uiHandler{now: p.now, recordingFile: "incident.jsonl", recordingCache: &recordingCache{load: func(context.Context) (*replay.Recording, error) { return r, nil }}}
 	ask := func(path string, into any) (status int) {
 		t.Helper()
 		w := httptest.NewRecorder()

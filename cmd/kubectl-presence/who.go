@@ -41,7 +41,7 @@ namespace) or at --controller. Only the client's server knows whether a heartbea
 				return err
 			}
 			if o.format != "" {
-				return o.print(p.stdout, s)
+				return printData(p.stdout, o.format, s)
 			}
 			fmt.Fprint(p.stdout, formatSessions(s, p.now()))
 			return nil
@@ -71,11 +71,11 @@ func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explai
 		query.Set("presence", presence)
 		var object v1alpha1.Presence
 		namespace, name, _ := strings.Cut(presence, "/")
-		if p.controllerURL == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &object) == nil { // if Get fails, query the default installation: it gives a clearer error
-			p.useInstallationOf(&object)
+		if p.installation.controllerURL == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &object) == nil { // if Get fails, query the default installation: it gives a clearer error
+			p.installation = p.installation.forPresence(&object)
 		}
 	}
-	answers, err := p.queryControllers(ctx, c, explain.SessionsPath, query)
+	answers, err := p.installation.queryControllers(ctx, c, explain.SessionsPath, query)
 	if err != nil {
 		return nil, commandErrorf("only a controller can find clients, and none has answered: %w", err)
 	}

@@ -41,7 +41,7 @@ what the Kubernetes API says.`,
 				return err
 			}
 			if o.format != "" {
-				return o.print(p.stdout, r)
+				return printData(p.stdout, o.format, r)
 			}
 			fmt.Fprint(p.stdout, r.formatText(p.now()))
 			return nil
@@ -124,29 +124,28 @@ func (p *plugin) explainServer(ctx context.Context, arg string) (*serverReport, 
 	if err != nil {
 		return nil, err
 	}
-	key, err := c.parseServerArg(p, arg)
+	key, err := c.parseServerArg(arg)
 	if err != nil {
 		return nil, err
 	}
-	return p.buildServerReport(ctx, c, key)
+	return buildServerReport(ctx, c, p.installation, key)
 }
 
-// buildServerReport collects the data that kubectl presence why prints for a server. As a side effect, it
-// points the plugin at the Rollcall installation that watches the server.
-func (p *plugin) buildServerReport(ctx context.Context, c *clusterClient, key client.ObjectKey) (*serverReport, error) {
-	r := &serverReport{ServerName: key.String(), hasControllerFlag: p.controllerURL != ""}
+// buildServerReport collects the data that kubectl presence why prints for a server.
+func buildServerReport(ctx context.Context, c *clusterClient, in rollcallInstallation, key client.ObjectKey) (*serverReport, error) {
+	r := &serverReport{ServerName: key.String(), hasControllerFlag: in.controllerURL != ""}
 	s, apiErr := c.readServerObjects(ctx, key)
 	if apiErr != nil {
 		r.APIError = apiErr.Error()
-		if p.controllerURL == "" {
+		if in.controllerURL == "" {
 			return nil, fmt.Errorf("%w. To ask a controller without it, set --controller", apiErr)
 		}
 	} else if presence := r.fillFromKubeObjects(s); presence != nil {
-		p.useInstallationOf(presence)
+		in = in.forPresence(presence)
 	} else {
 		return nil, c.unknownServerError(ctx, s)
 	}
-	j, err := p.fetchServerJudgement(ctx, c, key)
+	j, err := in.fetchServerJudgement(ctx, c, key)
 	if err != nil {
 		if apiErr != nil {
 			return nil, commandErrorf("neither the Kubernetes API nor a controller answers: %s. %w", apiErr, err)
