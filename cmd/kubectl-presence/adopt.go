@@ -11,13 +11,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/controllers/owners"
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
 // serviceAdopter adopts Services in the namespace of its client.
 type serviceAdopter struct {
-	*clusterClient
+	*cluster.Client
 	adoption.Options
 	skipConfirm, dryRun bool
 	// patchFormat is "yaml" or "kustomize" if the command should only print patches for the user's manifests.
@@ -98,13 +100,13 @@ func (p *plugin) runAdopt(ctx context.Context, arg string, a *serviceAdopter) er
 	if err != nil {
 		return err
 	}
-	a.clusterClient = c
+	a.Client = c
 	return a.run(ctx, name)
 }
 
 // run prints the changes that a Service needs, and makes them after the user has confirmed.
 func (a *serviceAdopter) run(ctx context.Context, name string) (err error) {
-	if a.ownerSelectorReader, err = owners.NewReader(a.restConfig); err != nil {
+	if a.ownerSelectorReader, err = owners.NewReader(a.RESTConfig); err != nil {
 		return err
 	}
 	if a.patchFormat != "" {
@@ -132,7 +134,7 @@ func (a *serviceAdopter) run(ctx context.Context, name string) (err error) {
 	}
 	for i, s := range plan.Steps {
 		if err := a.applyAdoptionStep(ctx, name, s); err != nil {
-			return commandErrorf("%w. %s", err, failedAdoptionHint(plan, i, a.Undo))
+			return exit.Failuref("%w. %s", err, failedAdoptionHint(plan, i, a.Undo))
 		}
 	}
 	if a.ReplaceLivenessProbe && !a.Undo {
@@ -146,7 +148,7 @@ func (a *serviceAdopter) run(ctx context.Context, name string) (err error) {
 		return nil
 	}
 	fmt.Fprintf(a.stdout, "service/%s now selects %s. Your next deployment reverses this if your manifests don't have it. To print the patches for them: kubectl presence adopt %s -n %s -o yaml (or -o kustomize)\n",
-		name, v1alpha1.AcceptingLabel, name, a.namespace)
+		name, v1alpha1.AcceptingLabel, name, a.Namespace)
 	return nil
 }
 
@@ -159,7 +161,7 @@ func (a *serviceAdopter) planAdoption(ctx context.Context, name string) (adoptio
 	}
 	plan, err := adoption.NewPlan(state, a.Options)
 	if err != nil {
-		return adoption.Plan{}, commandErrorf("%w", err)
+		return adoption.Plan{}, exit.Failuref("%w", err)
 	}
 	return plan, nil
 }
@@ -176,13 +178,13 @@ func (a *serviceAdopter) confirmChanges(ctx context.Context) error {
 	}()
 	select {
 	case <-ctx.Done():
-		return commandErrorf("interrupted, nothing was changed")
+		return exit.Failuref("interrupted, nothing was changed")
 	case line := <-answered:
 		switch strings.ToLower(strings.TrimSpace(line)) {
 		case "y", "yes":
 			return nil
 		}
-		return commandErrorf("nothing was changed. Answer y, or add --yes")
+		return exit.Failuref("nothing was changed. Answer y, or add --yes")
 	}
 }
 

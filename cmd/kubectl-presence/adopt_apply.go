@@ -12,6 +12,8 @@ import (
 	"k8s.io/client-go/util/retry"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
@@ -27,7 +29,7 @@ func (a *serviceAdopter) applyAdoptionStep(ctx context.Context, name string, s a
 			return err
 		}
 		if err := remaining.CheckPrerequisites(); err != nil {
-			return commandErrorf("service/%s was not changed, because it would lose pods: %w", name, err)
+			return exit.Failuref("service/%s was not changed, because it would lose pods: %w", name, err)
 		}
 	}
 	generations := make([]int64, len(s.Changes))
@@ -55,7 +57,7 @@ func (a *serviceAdopter) applyObjectChange(ctx context.Context, change adoption.
 	err = retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		current := &unstructured.Unstructured{}
 		current.SetGroupVersionKind(change.Object.Kind)
-		if err := a.Get(ctx, client.ObjectKey{Namespace: a.namespace, Name: change.Object.Name}, current); err != nil {
+		if err := a.Get(ctx, client.ObjectKey{Namespace: a.Namespace, Name: change.Object.Name}, current); err != nil {
 			return err
 		}
 		if change.Object.Kind.Kind == "Pod" && current.GetUID() != change.Object.UID {
@@ -63,7 +65,7 @@ func (a *serviceAdopter) applyObjectChange(ctx context.Context, change adoption.
 		}
 		patch, err := change.MergePatch(current)
 		if err != nil {
-			return commandErrorf("%w", err)
+			return exit.Failuref("%w", err)
 		}
 		if patched = patch != nil; patched {
 			err = a.Patch(ctx, current, client.RawPatch(types.MergePatchType, patch))
@@ -71,7 +73,7 @@ func (a *serviceAdopter) applyObjectChange(ctx context.Context, change adoption.
 		generation = current.GetGeneration()
 		return err
 	})
-	var cmdErr commandError
+	var cmdErr exit.Failure
 	switch {
 	case err == nil && patched:
 		fmt.Fprintf(a.stdout, "%s changed\n", change.Object)
@@ -80,12 +82,12 @@ func (a *serviceAdopter) applyObjectChange(ctx context.Context, change adoption.
 		return generation, nil
 	case apierrors.IsNotFound(err) && change.Object.Kind.Kind == "Pod":
 		return 0, nil
-	case isObjectNotFound(err):
-		return 0, commandErrorf("%s was deleted in the meantime", change.Object)
+	case cluster.IsObjectNotFound(err):
+		return 0, exit.Failuref("%s was deleted in the meantime", change.Object)
 	case errors.As(err, &cmdErr):
 		return 0, cmdErr
 	default:
-		return 0, a.wrapAPIError("changing "+change.Object.String(), err)
+		return 0, a.WrapAPIError("changing "+change.Object.String(), err)
 	}
 }
 
@@ -96,7 +98,7 @@ func (a *serviceAdopter) waitForChangePropagation(ctx context.Context) error {
 	defer t.Stop()
 	select {
 	case <-ctx.Done():
-		return commandErrorf("interrupted")
+		return exit.Failuref("interrupted")
 	case <-t.C:
 		return nil
 	}
@@ -117,21 +119,21 @@ func (a *serviceAdopter) waitForCondition(ctx context.Context, ref adoption.Obje
 	for {
 		current := &unstructured.Unstructured{}
 		current.SetGroupVersionKind(ref.Kind)
-		err := a.Get(waitCtx, client.ObjectKey{Namespace: a.namespace, Name: ref.Name}, current)
+		err := a.Get(waitCtx, client.ObjectKey{Namespace: a.Namespace, Name: ref.Name}, current)
 		if err == nil && condition.IsMet(current, generation) {
 			return nil
 		}
-		if err = a.wrapAPIError("reading "+ref.String(), err); err != nil && waitCtx.Err() == nil && !errors.As(err, new(apiUnreachableError)) {
+		if err = a.WrapAPIError("reading "+ref.String(), err); err != nil && waitCtx.Err() == nil && !errors.As(err, new(cluster.UnreachableError)) {
 			return err
 		}
 		select {
 		case <-ctx.Done():
-			return commandErrorf("interrupted")
+			return exit.Failuref("interrupted")
 		case <-waitCtx.Done():
 			if condition == adoption.WaitRolledOut {
-				return commandErrorf("%s has not restarted its pods within %s. Look at kubectl get pods -n %s, or set a longer --timeout", ref, a.workloadWaitTimeout, a.namespace)
+				return exit.Failuref("%s has not restarted its pods within %s. Look at kubectl get pods -n %s, or set a longer --timeout", ref, a.workloadWaitTimeout, a.Namespace)
 			}
-			return commandErrorf("Kubernetes has not seen the change of %s within %s. Check that kube-controller-manager runs", ref, a.workloadWaitTimeout)
+			return exit.Failuref("Kubernetes has not seen the change of %s within %s. Check that kube-controller-manager runs", ref, a.workloadWaitTimeout)
 		case <-tick.C:
 		}
 	}

@@ -7,6 +7,8 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
@@ -18,7 +20,7 @@ func (a *serviceAdopter) printManifestPatches(ctx context.Context, name string) 
 	}
 	patches, notes, err := adoption.ManifestPatches(state, a.Options)
 	if err != nil {
-		return commandErrorf("%w", err)
+		return exit.Failuref("%w", err)
 	}
 	for _, n := range notes {
 		fmt.Fprintln(a.stderr, "note: "+n)
@@ -30,7 +32,7 @@ func (a *serviceAdopter) printManifestPatches(ctx context.Context, name string) 
 		if i > 0 {
 			fmt.Fprintln(a.stdout, "---")
 		}
-		text, err := patchToYAML(m, a.namespace)
+		text, err := patchToYAML(m, a.Namespace)
 		if err != nil {
 			return err
 		}
@@ -55,7 +57,7 @@ func patchToYAML(m adoption.ManifestPatch, namespace string) (string, error) {
 	}
 	raw, err := yaml.Marshal(object)
 	if err != nil {
-		return "", commandError{Err: err}
+		return "", exit.Failure{Err: err}
 	}
 	return string(raw), nil
 }
@@ -77,5 +79,5 @@ func printKustomization(w io.Writer, patches []adoption.ManifestPatch) error {
 		}
 		file.Patches = append(file.Patches, patch{text, map[string]string{"kind": m.Object.Kind.Kind, "name": m.Object.Name}})
 	}
-	return printData(w, "yaml", file)
+	return output.Print(w, "yaml", file)
 }

@@ -16,6 +16,9 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/controllers/owners"
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
@@ -24,14 +27,14 @@ import (
 // that own one of the pods.
 func (a *serviceAdopter) readState(ctx context.Context, name string) (adoption.State, error) {
 	var s adoption.State
-	err := a.Get(ctx, client.ObjectKey{Namespace: a.namespace, Name: name}, &s.Service)
-	if isObjectNotFound(err) {
-		return s, commandErrorf("there is no Service %s in namespace %s. Choose the namespace with -n, or list its Services: kubectl get services -n %s", name, a.namespace, a.namespace)
+	err := a.Get(ctx, client.ObjectKey{Namespace: a.Namespace, Name: name}, &s.Service)
+	if cluster.IsObjectNotFound(err) {
+		return s, exit.Failuref("there is no Service %s in namespace %s. Choose the namespace with -n, or list its Services: kubectl get services -n %s", name, a.Namespace, a.Namespace)
 	} else if err != nil {
-		return s, a.wrapAPIError("reading service/"+name, err)
+		return s, a.WrapAPIError("reading service/"+name, err)
 	}
 	var services corev1.ServiceList
-	if err := a.listInNamespace(ctx, "Services", a.namespace, &services); err != nil {
+	if err := a.ListInNamespace(ctx, "Services", a.Namespace, &services); err != nil {
 		return s, err
 	}
 	s.NamespaceServices = services.Items
@@ -40,7 +43,7 @@ func (a *serviceAdopter) readState(ctx context.Context, name string) (adoption.S
 		return s, nil
 	}
 	var pods corev1.PodList
-	if err := a.listInNamespace(ctx, "pods", a.namespace, &pods, client.MatchingLabels(selector)); err != nil {
+	if err := a.ListInNamespace(ctx, "pods", a.Namespace, &pods, client.MatchingLabels(selector)); err != nil {
 		return s, err
 	}
 	s.Pods = pods.Items
@@ -51,12 +54,12 @@ func (a *serviceAdopter) readState(ctx context.Context, name string) (adoption.S
 		return s, err
 	}
 	var presences v1alpha1.PresenceList
-	err = a.List(ctx, &presences, client.InNamespace(a.namespace))
-	if apierrors.IsNotFound(err) && !isObjectNotFound(err) {
+	err = a.List(ctx, &presences, client.InNamespace(a.Namespace))
+	if apierrors.IsNotFound(err) && !cluster.IsObjectNotFound(err) {
 		return s, nil // the Presence CRD is missing: Rollcall may be installed later
 	}
-	s.Presences = serverPresences(&presences)
-	return s, a.wrapAPIError("listing the Presences in namespace "+a.namespace, err)
+	s.Presences = status.ServerPresences(&presences)
+	return s, a.WrapAPIError("listing the Presences in namespace "+a.Namespace, err)
 }
 
 // readWorkloads lists the workloads in the namespace and stores them in s. It skips a kind of workload if
@@ -86,14 +89,14 @@ func (a *serviceAdopter) readWorkloads(ctx context.Context, s *adoption.State) e
 		{kinds["DaemonSet"], "DaemonSets", &daemonSets},
 	} {
 		if l.shouldList {
-			if err := a.listInNamespace(ctx, l.kindName, a.namespace, l.list); err != nil {
+			if err := a.ListInNamespace(ctx, l.kindName, a.Namespace, l.list); err != nil {
 				return err
 			}
 		}
 	}
 	if slices.ContainsFunc(replicaSets.Items, isOwnedByRollout) {
 		rollouts.SetGroupVersionKind(adoption.RolloutKind)
-		if err := a.listInNamespace(ctx, "Rollouts", a.namespace, &rollouts); err != nil {
+		if err := a.ListInNamespace(ctx, "Rollouts", a.Namespace, &rollouts); err != nil {
 			return err
 		}
 	}
@@ -121,7 +124,7 @@ func (a *serviceAdopter) readOtherOwnersAndPolicies(ctx context.Context, s *adop
 		if _, done := s.OtherWorkloadSelectors[owner.UID]; done {
 			continue
 		}
-		selector, _, err := a.ownerSelectorReader.Selector(ctx, a.namespace, *owner)
+		selector, _, err := a.ownerSelectorReader.Selector(ctx, a.Namespace, *owner)
 		b := adoption.WorkloadSelector{Selector: selector}
 		if err != nil {
 			b.ReadError = owners.DescribeError(*owner, err)
@@ -131,8 +134,8 @@ func (a *serviceAdopter) readOtherOwnersAndPolicies(ctx context.Context, s *adop
 	var budgets policyv1.PodDisruptionBudgetList
 	var policies networkingv1.NetworkPolicyList
 	for kindName, list := range map[string]client.ObjectList{"PodDisruptionBudgets": &budgets, "NetworkPolicies": &policies} {
-		if err := a.List(ctx, list, client.InNamespace(a.namespace)); err != nil && !apierrors.IsForbidden(err) {
-			return a.wrapAPIError("listing the "+kindName+" in namespace "+a.namespace, err)
+		if err := a.List(ctx, list, client.InNamespace(a.Namespace)); err != nil && !apierrors.IsForbidden(err) {
+			return a.WrapAPIError("listing the "+kindName+" in namespace "+a.Namespace, err)
 		}
 	}
 	s.DisruptionBudgets, s.NetworkPolicies = budgets.Items, policies.Items

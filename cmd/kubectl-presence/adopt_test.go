@@ -257,7 +257,7 @@ func TestAdoptSkipsRecreatedPods(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := serviceAdopter{clusterClient: c, stdout: p.stdout}
+	a := serviceAdopter{Client: c, stdout: p.stdout}
 	path := []string{"metadata", "labels", v1alpha1.AcceptingLabel}
 	for _, name := range []string{"web-1-a", "web-1-gone"} {
 		podRef := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: name, UID: "of the one before"}

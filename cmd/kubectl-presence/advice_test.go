@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
 func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
@@ -71,9 +72,9 @@ func TestDerivedPresencesAreResolvedAndAdviseQuietly(t *testing.T) {
 		}
 	}
 	settings := &v1alpha1.ServiceSettings{Service: "web", Selector: map[string]string{"app": "web"}}
-	all := serverPresences(&v1alpha1.PresenceList{Items: []v1alpha1.Presence{presence("a.derived", "true", settings), presence("unread", "", nil), presence("web", "", settings)}})
+	all := status.ServerPresences(&v1alpha1.PresenceList{Items: []v1alpha1.Presence{presence("a.derived", "true", settings), presence("unread", "", nil), presence("web", "", settings)}})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: settings.Selector}}
-	if p := presenceForPod(all, pod); p == nil || p.Name != "web" || presenceForPod(all, &corev1.Pod{}) != nil {
+	if p := status.PresenceForPod(all, pod); p == nil || p.Name != "web" || status.PresenceForPod(all, &corev1.Pod{}) != nil {
 		t.Errorf("got %+v, want the user's Presence, and only for the pods of the Service", p)
 	}
 	if issues := findIssues(all, nil, nil); len(issues) != 1 || issues[0].PresenceName != "shop/web" {

@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/check"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 )
 
 func (p *plugin) checkCommand() *cobra.Command {
@@ -24,12 +25,12 @@ takes up to two minutes, and deletes the namespace, also after Ctrl-C.`,
 			if err != nil {
 				return err
 			}
-			api, err := check.NewClient(c.restConfig)
+			api, err := check.NewClient(c.RESTConfig)
 			if err != nil {
 				return err
 			}
-			if err := check.Run(cmd.Context(), check.Config{API: api, SystemNamespace: p.installation.systemNamespace, Out: p.stdout}); err != nil {
-				return commandError{Err: err}
+			if err := check.Run(cmd.Context(), check.Config{API: api, SystemNamespace: p.installation.Namespace, Out: p.stdout}); err != nil {
+				return exit.Failure{Err: err}
 			}
 			return nil
 		},

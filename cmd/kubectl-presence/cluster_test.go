@@ -20,6 +20,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
@@ -311,9 +312,9 @@ func TestDrainWaitsUntilFailoverEnds(t *testing.T) {
 			for e := range watch.ResultChan() {
 				fo, ok := e.Object.(*v1alpha1.Failover)
 				switch {
-				case !ok || !isFailoverInProgress(fo):
+				case !ok || !status.IsFailoverInProgress(fo):
 					continue
-				case failoverState(fo) == "":
+				case status.FailoverState(fo) == "":
 					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Pending: 7, Conditions: failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")}
 				default:
 					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Moved: 7, Conditions: failoverConditions(metav1.ConditionFalse, endReasons[0], "That was all.")}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
@@ -14,11 +15,11 @@ import (
 func formatComparison(c *replay.Comparison, settings string) string {
 	var b strings.Builder
 	s := c.Timeline
-	fmt.Fprintln(&b, escapeToSingleLine(c.Conclusion))
-	fmt.Fprintf(&b, "\nNew settings: %s\nRecorded from %s to %s UTC.\n", escapeToSingleLine(settings), s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
+	fmt.Fprintln(&b, output.SingleLine(c.Conclusion))
+	fmt.Fprintf(&b, "\nNew settings: %s\nRecorded from %s to %s UTC.\n", output.SingleLine(settings), s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
 	for _, caveat := range append([]string{s.TruncationNote}, s.Caveats...) {
 		if caveat != "" {
-			fmt.Fprintln(&b, asSentence(caveat))
+			fmt.Fprintln(&b, output.Sentence(caveat))
 		}
 	}
 	fmt.Fprintln(&b)
@@ -26,7 +27,7 @@ func formatComparison(c *replay.Comparison, settings string) string {
 	row := func(what string, recorded, changed any) []string {
 		return []string{what, fmt.Sprint(recorded), fmt.Sprint(changed)}
 	}
-	b.WriteString(formatTable(sectionIndent,
+	b.WriteString(output.Table(sectionIndent,
 		[]string{"", "RECORDED", "NEW SETTINGS"},
 		row("failures found", recorded.Faults, changed.Faults),
 		row("false alarms", recorded.FalseAlarms, changed.FalseAlarms),
@@ -41,7 +42,7 @@ func formatComparison(c *replay.Comparison, settings string) string {
 		for _, d := range c.Faults {
 			rows = append(rows, faultComparisonRow(d))
 		}
-		b.WriteString(formatTable(sectionIndent, rows...))
+		b.WriteString(output.Table(sectionIndent, rows...))
 	}
 	writeTimeline(&b, "What would have happened", s)
 	return b.String()

@@ -12,6 +12,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
 func (p *plugin) drainCommand() *cobra.Command {
@@ -47,7 +51,7 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 	if err != nil {
 		return err
 	}
-	key, err := c.parseServerArg(arg)
+	key, err := c.ParseServerArg(arg)
 	if err != nil {
 		return err
 	}
@@ -63,11 +67,11 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 		fo.Labels = map[string]string{v1alpha1.InstallationLabel: name} // this label identifies the installation even after the Presence is deleted
 	}
 	if err := c.Create(ctx, fo); err != nil {
-		return c.wrapAPIError("creating a Failover in namespace "+key.Namespace, err)
+		return c.WrapAPIError("creating a Failover in namespace "+key.Namespace, err)
 	}
 	if o.format != "" {
 		fo.SetGroupVersionKind(v1alpha1.GroupVersion.WithKind("Failover"))
-		return printData(p.stdout, o.format, fo)
+		return output.Print(p.stdout, o.format, fo)
 	}
 	fmt.Fprintf(p.stdout, "failover.rollcall.dev/%s created\n", fo.Name)
 	if !wait {
@@ -75,26 +79,26 @@ func (p *plugin) runDrain(ctx context.Context, arg, presenceName string, wait bo
 	}
 	progress := progressPrinter{
 		stdout: p.stdout, stderr: p.stderr, now: p.now, pollInterval: p.pollInterval, noProgressHintDelay: p.noProgressHintDelay,
-		systemNamespace: p.installation.forPresence(owner).systemNamespace,
+		systemNamespace: p.installation.ForPresence(owner).Namespace,
 	}
 	return progress.followFailoverProgress(ctx, c, fo)
 }
 
 // checkDrainable returns the Presence of a server. It returns an error if the server can't be drained.
-func checkDrainable(ctx context.Context, c *clusterClient, key client.ObjectKey, presenceName string) (*v1alpha1.Presence, error) {
-	s, err := c.readServerObjects(ctx, key)
+func checkDrainable(ctx context.Context, c *cluster.Client, key client.ObjectKey, presenceName string) (*v1alpha1.Presence, error) {
+	s, err := c.ReadServerObjects(ctx, key)
 	if err != nil {
 		return nil, err
 	}
-	if s.pod == nil {
-		return nil, c.unknownServerError(ctx, s)
+	if s.Pod == nil {
+		return nil, c.UnknownServerError(ctx, s)
 	}
-	owner, reason := choosePresence(s.presences, s.pod, presenceName)
+	owner, reason := choosePresence(s.Presences, s.Pod, presenceName)
 	if reason == "" {
 		reason = drainBlockedReason(owner, s)
 	}
 	if reason != "" {
-		return nil, commandErrorf("can't drain pod %s: %s", key.Name, reason)
+		return nil, exit.Failuref("can't drain pod %s: %s", key.Name, reason)
 	}
 	return owner, nil
 }
@@ -102,13 +106,13 @@ func checkDrainable(ctx context.Context, c *clusterClient, key client.ObjectKey,
 // choosePresence returns the Presence that manages a pod. If there is none, or if name is set and differs
 // from that Presence's name, it returns an explanation instead.
 func choosePresence(presences []v1alpha1.Presence, pod *corev1.Pod, name string) (presence *v1alpha1.Presence, reason string) {
-	presence = presenceForPod(presences, pod)
+	presence = status.PresenceForPod(presences, pod)
 	if name != "" && (presence == nil || presence.Name != name) {
 		i := slices.IndexFunc(presences, func(p v1alpha1.Presence) bool { return p.Name == name })
 		switch {
 		case i < 0:
 			return nil, fmt.Sprintf("namespace %s has no Presence %s of servers. Leave out --presence, or list them: kubectl get presences -n %s", pod.Namespace, name, pod.Namespace)
-		case !selectsPod(&presences[i], pod):
+		case !status.SelectsPod(&presences[i], pod):
 			return nil, fmt.Sprintf("Presence %s doesn't select it. Leave out --presence, or change spec.servers.selector", name)
 		}
 		return nil, fmt.Sprintf("the older Presence %s selects it too, and only that one applies. Leave out --presence", presence.Name)
@@ -121,8 +125,8 @@ func choosePresence(presences []v1alpha1.Presence, pod *corev1.Pod, name string)
 
 // drainBlockedReason explains why draining a server would have no effect, and how the user can fix that. It
 // returns "" if nothing blocks the drain.
-func drainBlockedReason(presence *v1alpha1.Presence, s *serverKubeObjects) string {
-	pod, failovers := s.pod, s.failovers
+func drainBlockedReason(presence *v1alpha1.Presence, s *cluster.ServerObjects) string {
+	pod, failovers := s.Pod, s.Failovers
 	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionAccepted); c != nil && c.Status == metav1.ConditionFalse {
 		return fmt.Sprintf("Rollcall doesn't apply its Presence %s (%s): %s", presence.Name, c.Reason, c.Message)
 	}
@@ -130,15 +134,15 @@ func drainBlockedReason(presence *v1alpha1.Presence, s *serverKubeObjects) strin
 		return "it has ended and has no clients"
 	}
 	for i := range failovers {
-		if fo := &failovers[i]; fo.Spec.Count == nil && isFailoverInProgress(fo) {
+		if fo := &failovers[i]; fo.Spec.Count == nil && status.IsFailoverInProgress(fo) {
 			return fmt.Sprintf("Failover %s is already moving its clients. To follow it: kubectl get failover %s -n %s -w", fo.Name, fo.Name, fo.Namespace)
 		}
 	}
-	if fo := activeDrainFailover(s); fo != nil {
-		return fmt.Sprintf("Failover %s has drained it already. To put the server back in service: %s", fo.Name, undrainCommand(fo))
+	if fo := cluster.ActiveDrainFailover(s); fo != nil {
+		return fmt.Sprintf("Failover %s has drained it already. To put the server back in service: %s", fo.Name, status.UndrainCommand(fo))
 	}
-	if c := blockingDivertCondition(presence, pod); c != nil {
-		return fmt.Sprintf("Services would keep sending clients to it (%s): %s", c.Reason, trimDivertedMessagePrefix(c.Message))
+	if c := status.BlockingDivertCondition(presence, pod); c != nil {
+		return fmt.Sprintf("Services would keep sending clients to it (%s): %s", c.Reason, status.TrimDivertedMessagePrefix(c.Message))
 	}
 	if _, ok := presence.Annotations[v1alpha1.PausedAnnotation]; ok {
 		return fmt.Sprintf("its Presence is paused. To resume: kubectl presence resume %s -n %s", presence.Name, presence.Namespace)

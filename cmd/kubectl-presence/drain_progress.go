@@ -13,6 +13,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
 // progressPrinter prints the progress of a Failover, and skips repeated lines.
@@ -34,7 +38,7 @@ type progressPrinter struct {
 
 // followFailoverProgress prints a line each time a Failover changes, until the Failover ends. It polls
 // instead of watching, so that it survives an outage of the API server, as the drain itself does.
-func (v *progressPrinter) followFailoverProgress(ctx context.Context, c *clusterClient, fo *v1alpha1.Failover) error {
+func (v *progressPrinter) followFailoverProgress(ctx context.Context, c *cluster.Client, fo *v1alpha1.Failover) error {
 	tick := time.NewTicker(v.pollInterval)
 	defer tick.Stop()
 	v.startedAt, v.lastRowChangeAt = v.now(), v.now()
@@ -46,7 +50,7 @@ func (v *progressPrinter) followFailoverProgress(ctx context.Context, c *cluster
 		}
 		select {
 		case <-ctx.Done():
-			return commandErrorf("interrupted. The drain continues. To cancel it: %s", undrainCommand(fo))
+			return exit.Failuref("interrupted. The drain continues. To cancel it: %s", status.UndrainCommand(fo))
 		case <-tick.C:
 		}
 		var current v1alpha1.Failover
@@ -56,16 +60,16 @@ func (v *progressPrinter) followFailoverProgress(ctx context.Context, c *cluster
 			fo = &current
 			v.printAPIRecoveredNote()
 		case err == nil || apierrors.IsNotFound(err):
-			return commandErrorf("Failover %s was deleted. This cancels the drain and puts the server back in service", key.Name)
+			return exit.Failuref("Failover %s was deleted. This cancels the drain and puts the server back in service", key.Name)
 		case ctx.Err() == nil:
-			v.printAPIUnavailableNote(c.wrapAPIError("reading Failover "+key.Name, err))
+			v.printAPIUnavailableNote(c.WrapAPIError("reading Failover "+key.Name, err))
 		}
 	}
 }
 
 // printProgress prints a line if the Failover has changed. It returns true when the Failover has ended.
 func (v *progressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err error) {
-	row := failoverRow(fo, v.now())[2:7]
+	row := status.FailoverRow(fo, v.now())[2:7]
 	if row[4] == "" {
 		row[4] = "Waiting"
 	}
@@ -74,19 +78,19 @@ func (v *progressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err e
 		v.printRow(row)
 		v.lastRow, v.lastRowChangeAt = row, v.now()
 		if processing != nil && processing.Reason == v1alpha1.ReasonNoHeadroom {
-			v.printNote(asSentence("the other servers have no capacity left, so the clients stay connected to this one: " + processing.Message))
+			v.printNote(output.Sentence("the other servers have no capacity left, so the clients stay connected to this one: " + processing.Message))
 		}
 	}
 	switch {
-	case !isFailoverInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
-		fmt.Fprintln(v.stdout, asSentence(processing.Message+undrainHint(fo, processing.Message)))
+	case !status.IsFailoverInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
+		fmt.Fprintln(v.stdout, output.Sentence(processing.Message+undrainHint(fo, processing.Message)))
 		return true, nil
-	case failoverState(fo) == v1alpha1.ReasonNotCounted:
-		return true, commandErrorf("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message+undrainHint(fo, processing.Message))
-	case !isFailoverInProgress(fo) && processing.Reason == v1alpha1.ReasonCancelled:
-		return true, commandErrorf("the drain was cancelled: %s", processing.Message)
-	case !isFailoverInProgress(fo):
-		return true, commandErrorf("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message+undrainHint(fo, processing.Message))
+	case status.FailoverState(fo) == v1alpha1.ReasonNotCounted:
+		return true, exit.Failuref("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message+undrainHint(fo, processing.Message))
+	case !status.IsFailoverInProgress(fo) && processing.Reason == v1alpha1.ReasonCancelled:
+		return true, exit.Failuref("the drain was cancelled: %s", processing.Message)
+	case !status.IsFailoverInProgress(fo):
+		return true, exit.Failuref("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message+undrainHint(fo, processing.Message))
 	case processing == nil && v.now().Sub(v.lastRowChangeAt) >= v.noProgressHintDelay:
 		v.printNote(fmt.Sprintf("no controller has started the drain yet. Check that one runs: kubectl get pods -n %s", v.systemNamespace))
 	}
@@ -98,7 +102,7 @@ func undrainHint(fo *v1alpha1.Failover, message string) string {
 	if strings.Contains(message, "kubectl delete failover") {
 		return ""
 	}
-	return " The server stays out of service. To put it back: " + undrainCommand(fo)
+	return " The server stays out of service. To put it back: " + status.UndrainCommand(fo)
 }
 
 // printRow prints a row of the table, and the header before the first row.
@@ -108,7 +112,7 @@ func (v *progressPrinter) printRow(row []string) {
 		fmt.Fprintf(v.stdout, columns, "TO", "MOVED", "PENDING", "LOST", "STATE", "AFTER")
 	}
 	after := v.now().Sub(v.startedAt).Round(100 * time.Millisecond)
-	fmt.Fprintf(v.stdout, columns, dashIfEmpty(row[0]), dashIfEmpty(row[1]), dashIfEmpty(row[2]), dashIfEmpty(row[3]), row[4], after)
+	fmt.Fprintf(v.stdout, columns, output.DashIfEmpty(row[0]), output.DashIfEmpty(row[1]), output.DashIfEmpty(row[2]), output.DashIfEmpty(row[3]), row[4], after)
 }
 
 // printNote prints a message for the user, but not twice in a row.

@@ -9,6 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
 // timedStatus is the status of a Failover at a certain time after the start.
@@ -64,12 +66,12 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 				now = testNow.Add(s.elapsed)
 				fo := newFailover("server-2-x7k4q", v1alpha1.FailoverDrain, testNow, s.status)
 				done, err := v.printProgress(&fo)
-				if last := !isFailoverInProgress(&fo); done != last {
+				if last := !status.IsFailoverInProgress(&fo); done != last {
 					t.Errorf("done %v after %v", done, s.elapsed)
 				}
 				failed = err
 			}
-			if tt.fails != errors.As(failed, new(commandError)) {
+			if tt.fails != errors.As(failed, new(exit.Failure)) {
 				t.Errorf("ended with %v", failed)
 			}
 			if failed != nil {

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 )
 
 func newPresence(name string, labels map[string]string) v1alpha1.Presence {
@@ -116,7 +117,7 @@ func TestDrainIsRefusedWithReason(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			presence, pod := newPresence("brokers", nil), newPod(nil)
 			tt.change(&presence, pod)
-			if reason := drainBlockedReason(&presence, &serverKubeObjects{pod: pod, failovers: tt.failovers}); !strings.Contains(reason, tt.wantReason) || (reason == "") != (tt.wantReason == "") {
+			if reason := drainBlockedReason(&presence, &cluster.ServerObjects{Pod: pod, Failovers: tt.failovers}); !strings.Contains(reason, tt.wantReason) || (reason == "") != (tt.wantReason == "") {
 				t.Errorf("%q, want %q", reason, tt.wantReason)
 			}
 		})

@@ -14,6 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 )
 
 // hangsOptions are the flags and the argument of kubectl presence hangs.
@@ -74,7 +77,7 @@ func (p *plugin) printHangs(ctx context.Context, o hangsOptions) error {
 	}
 	found := buildHangReport(presences, since, now)
 	if o.format == "json" || o.format == "yaml" {
-		return printData(p.stdout, o.format, found)
+		return output.Print(p.stdout, o.format, found)
 	}
 	if o.since != "" && found.WatchingPresences+found.OtherPresences > 0 {
 		scope += " in the last " + o.since
@@ -104,12 +107,12 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 }
 
 // listPresences returns the Presences of servers that the user asks for, and words that name them.
-func (o *hangsOptions) listPresences(ctx context.Context, c *clusterClient) (presences []v1alpha1.Presence, scope string, err error) {
+func (o *hangsOptions) listPresences(ctx context.Context, c *cluster.Client) (presences []v1alpha1.Presence, scope string, err error) {
 	var list v1alpha1.PresenceList
 	if o.allNamespaces {
-		err, scope = c.wrapAPIError("listing the Presences of all namespaces", c.List(ctx, &list)), "the cluster"
+		err, scope = c.WrapAPIError("listing the Presences of all namespaces", c.List(ctx, &list)), "the cluster"
 	} else {
-		err, scope = c.listInNamespace(ctx, "Presences", c.namespace, &list), "namespace "+c.namespace
+		err, scope = c.ListInNamespace(ctx, "Presences", c.Namespace, &list), "namespace "+c.Namespace
 	}
 	presences = slices.DeleteFunc(list.Items, func(p v1alpha1.Presence) bool { return p.Spec.Servers == nil })
 	if err != nil || o.presenceName == "" {
@@ -119,9 +122,9 @@ func (o *hangsOptions) listPresences(ctx context.Context, c *clusterClient) (pre
 		return p.Name != o.presenceName && p.Spec.Servers.Service != o.presenceName
 	})
 	if len(presences) == 0 {
-		return nil, "", commandErrorf("there is no Presence of servers for %q in %s. Choose the namespace with -n, or list all hangs: kubectl presence hangs -A", truncateForError(o.presenceName), scope)
+		return nil, "", exit.Failuref("there is no Presence of servers for %q in %s. Choose the namespace with -n, or list all hangs: kubectl presence hangs -A", truncateForError(o.presenceName), scope)
 	}
-	return presences, c.namespace + "/" + o.presenceName, nil
+	return presences, c.Namespace + "/" + o.presenceName, nil
 }
 
 // hangFormat says how to print a report of hangs.
@@ -133,25 +136,25 @@ func (o hangFormat) formatReport(r *hangReport, scope string) string {
 		if o.allNamespaces {
 			return "The cluster has no Presence of servers, so Rollcall notices no hangs. To write one, see: kubectl explain presence.spec.servers\n"
 		}
-		return "There is no Presence of servers in " + escapeToSingleLine(scope) + ". To look everywhere: kubectl presence hangs -A\n"
+		return "There is no Presence of servers in " + output.SingleLine(scope) + ". To look everywhere: kubectl presence hangs -A\n"
 	}
 	var b strings.Builder
 	if len(r.Presences) == 0 {
-		fmt.Fprintf(&b, "Rollcall has seen no hang in %s.\n", escapeToSingleLine(scope))
+		fmt.Fprintf(&b, "Rollcall has seen no hang in %s.\n", output.SingleLine(scope))
 	}
 	for i := range r.Presences {
 		p := &r.Presences[i]
-		fmt.Fprintf(&b, "%s (%s): %s\n", escapeToSingleLine(p.Presence), escapeToSingleLine(p.Mode), p.Summary)
-		b.WriteString(formatTable("  ", o.tableRows(p.Hangs, r.At)...))
+		fmt.Fprintf(&b, "%s (%s): %s\n", output.SingleLine(p.Presence), output.SingleLine(p.Mode), p.Summary)
+		b.WriteString(output.Table("  ", o.tableRows(p.Hangs, r.At)...))
 		notes := p.Notes
 		if j := slices.IndexFunc(p.Hangs, hangRow.hasKnownCause); j >= 0 && !o.isWide {
 			notes = append([]string{"The last known cause: " + p.Hangs[j].Cause.Message}, notes...)
 		}
 		for _, note := range notes {
-			fmt.Fprintf(&b, "  %s\n", asSentence(note))
+			fmt.Fprintf(&b, "  %s\n", output.Sentence(note))
 		}
 		if p.Command != "" {
-			fmt.Fprintf(&b, "  To switch to Automatic:\n    %s\n", escapeToSingleLine(p.Command))
+			fmt.Fprintf(&b, "  To switch to Automatic:\n    %s\n", output.SingleLine(p.Command))
 		}
 		b.WriteString("\n")
 	}
@@ -164,7 +167,7 @@ func (o hangFormat) tableRows(all []hangRow, now time.Time) [][]string {
 		rows[0] = append(rows[0], "MESSAGE")
 	}
 	for _, h := range all {
-		row := []string{formatAge(h.StartedAt.Time, now) + " ago", h.Server, "unknown", "-", "-", h.Action}
+		row := []string{output.Age(h.StartedAt.Time, now) + " ago", h.Server, "unknown", "-", "-", h.Action}
 		switch {
 		case h.EndedAt != nil:
 			row[2] = formatHangDuration(h.EndedAt.Sub(h.StartedAt.Time))

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/hangs"
 )
 
@@ -86,7 +87,7 @@ func buildHangReport(presences []v1alpha1.Presence, since, now time.Time) *hangR
 		if p.Spec.Servers == nil {
 			continue
 		}
-		if isPresenceReady(p) {
+		if status.IsPresenceReady(p) {
 			r.WatchingPresences++
 			r.WatchedPods += int(p.Status.Counts.Members)
 		} else {
@@ -108,15 +109,11 @@ func buildHangReport(presences []v1alpha1.Presence, since, now time.Time) *hangR
 	return r
 }
 
-func isPresenceReady(p *v1alpha1.Presence) bool {
-	return meta.IsStatusConditionTrue(p.Status.Conditions, v1alpha1.ConditionReady)
-}
-
 func hangsOf(p *v1alpha1.Presence, since time.Time) presenceHangs {
 	found := presenceHangs{Presence: p.Namespace + "/" + p.Name, Mode: string(p.Spec.Servers.Failover.Mode), Notes: []string{}}
 	for _, h := range slices.Backward(p.Status.Hangs) {
 		if h.EndedAt == nil || !h.EndedAt.Time.Before(since) {
-			found.Hangs = append(found.Hangs, hangRow{Hang: h, StillHangs: h.EndedAt == nil && isPresenceReady(p), Action: cmp.Or(actionByOutcome[h.Outcome], "none: "+h.Outcome)})
+			found.Hangs = append(found.Hangs, hangRow{Hang: h, StillHangs: h.EndedAt == nil && status.IsPresenceReady(p), Action: cmp.Or(actionByOutcome[h.Outcome], "none: "+h.Outcome)})
 		}
 	}
 	found.IsTruncated = len(found.Hangs) >= v1alpha1.MaxHangs
@@ -165,7 +162,7 @@ func (p *presenceHangs) addNotes(presence *v1alpha1.Presence) {
 	if p.IsTruncated {
 		p.Notes = append(p.Notes, fmt.Sprintf("A Presence keeps only %d hangs, so there may have been more.", v1alpha1.MaxHangs))
 	}
-	if !isPresenceReady(presence) {
+	if !status.IsPresenceReady(presence) {
 		p.Notes = append(p.Notes, fmt.Sprintf("Rollcall doesn't watch these pods now (%s), so the list may be out of date.", cmp.Or(presence.Status.Reason, v1alpha1.ReasonUnknown)))
 	}
 	for _, h := range p.Hangs {
@@ -174,7 +171,7 @@ func (p *presenceHangs) addNotes(presence *v1alpha1.Presence) {
 		}
 		describe := fmt.Sprintf("For the reason, see: kubectl describe presence %s -n %s", presence.Name, presence.Namespace)
 		if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionDiverted); c != nil && c.Reason == h.Outcome {
-			describe = trimDivertedMessagePrefix(c.Message)
+			describe = status.TrimDivertedMessagePrefix(c.Message)
 		}
 		if note := h.Outcome + ": " + cmp.Or(adviceByOutcome[h.Outcome], describe); !slices.Contains(p.Notes, note) {
 			p.Notes = append(p.Notes, note)
@@ -186,19 +183,10 @@ func (p *presenceHangs) addNotes(presence *v1alpha1.Presence) {
 	switch advised := p.count(func(h hangRow) bool { return h.Outcome == v1alpha1.ReasonAdvised }); {
 	case advised > 0:
 		p.Notes = append(p.Notes, fmt.Sprintf("In the mode Automatic, Rollcall would have moved the clients in %d of %s.", advised, countOf(len(p.Hangs), "hang")))
-		p.Command = automaticModeCommand(presence)
+		p.Command = status.AutomaticModeCommand(presence)
 	case p.count(func(h hangRow) bool { return actionByOutcome[h.Outcome] != "" || h.Outcome == v1alpha1.ReasonModeOff }) == 0:
 		p.Notes = append(p.Notes, "The mode Automatic wouldn't have moved any clients.")
 	}
-}
-
-// automaticModeCommand returns the command that sets the mode of a Presence of servers to Automatic. The
-// controller would undo a change to the spec of a derived Presence, so the command labels its Service.
-func automaticModeCommand(p *v1alpha1.Presence) string {
-	if service := derivedFrom(p); service != "" {
-		return automaticLabelCommand(p.Namespace, service)
-	}
-	return fmt.Sprintf(`kubectl patch presence %s -n %s --type=merge -p '{"spec":{"servers":{"failover":{"mode":"Automatic"}}}}'`, p.Name, p.Namespace)
 }
 
 // countOf returns a number and its noun, such as "1 pod" or "3 pods".

@@ -19,6 +19,9 @@ import (
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	_ "k8s.io/client-go/plugin/pkg/client/auth" // supports auth-provider in a kubeconfig
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/internal/version"
 )
 
@@ -43,8 +46,8 @@ func run(ctx context.Context, args []string, p *plugin) int {
 	if err == nil {
 		return 0
 	}
-	fmt.Fprintln(p.stderr, "error: "+escapeToSingleLine(strings.Join(strings.Fields(err.Error()), " ")))
-	if errors.As(err, new(commandError)) {
+	fmt.Fprintln(p.stderr, "error: "+output.SingleLine(strings.Join(strings.Fields(err.Error()), " ")))
+	if errors.As(err, new(exit.Failure)) {
 		return exitFailed
 	}
 	return exitUsage
@@ -60,7 +63,7 @@ type plugin struct {
 	// file name is "-".
 	stdin        io.Reader
 	kubeFlags    *genericclioptions.ConfigFlags
-	installation rollcallInstallation
+	installation cluster.Installation
 	now          func() time.Time
 	// pollInterval is the time between two checks of a drain or a workload. noProgressHintDelay is how long the plugin
 	// waits for progress before it prints what may be wrong.
@@ -72,7 +75,7 @@ type plugin struct {
 
 func newPlugin(out, err io.Writer) *plugin {
 	return &plugin{
-		stdout: terminalSafeWriter{Writer: out}, stderr: terminalSafeWriter{Writer: err}, rawStdout: out, kubeFlags: genericclioptions.NewConfigFlags(true), installation: rollcallInstallation{systemNamespace: defaultSystemNamespace},
+		stdout: output.TerminalSafeWriter{Writer: out}, stderr: output.TerminalSafeWriter{Writer: err}, rawStdout: out, kubeFlags: genericclioptions.NewConfigFlags(true), installation: cluster.Installation{Namespace: defaultSystemNamespace},
 		stdin: os.Stdin, now: time.Now, pollInterval: 500 * time.Millisecond, noProgressHintDelay: 10 * time.Second, changePropagationDelay: 5 * time.Second,
 	}
 }
@@ -104,12 +107,12 @@ single servers. The command ui shows all of this on a web page.`,
 	root.CompletionOptions.DisableDefaultCmd = true
 	f := root.PersistentFlags()
 	p.kubeFlags.AddFlags(f)
-	f.StringVar(&p.installation.systemNamespace, "system-namespace", p.installation.systemNamespace, "The `namespace` that Rollcall is installed in. Unless set, a Presence that names its installation takes precedence")
-	f.StringVar(&p.installation.controllerURL, "controller", "", "`URL` of a controller's --http address. The plugin then asks this controller directly and not through the API server")
+	f.StringVar(&p.installation.Namespace, "system-namespace", p.installation.Namespace, "The `namespace` that Rollcall is installed in. Unless set, a Presence that names its installation takes precedence")
+	f.StringVar(&p.installation.ControllerURL, "controller", "", "`URL` of a controller's --http address. The plugin then asks this controller directly and not through the API server")
 	root.PersistentPreRunE = func(*cobra.Command, []string) error {
-		p.installation.hasSystemNamespaceFlag = f.Changed("system-namespace")
-		if u, err := url.Parse(p.installation.controllerURL); p.installation.controllerURL != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
-			return fmt.Errorf("--controller %q is not a URL: write http://host:port", p.installation.controllerURL)
+		p.installation.HasNamespaceFlag = f.Changed("system-namespace")
+		if u, err := url.Parse(p.installation.ControllerURL); p.installation.ControllerURL != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
+			return fmt.Errorf("--controller %q is not a URL: write http://host:port", p.installation.ControllerURL)
 		}
 		return nil
 	}
@@ -117,7 +120,9 @@ single servers. The command ui shows all of this on a web page.`,
 	return root
 }
 
-func (p *plugin) newClusterClient() (*clusterClient, error) { return newClient(p.kubeFlags, p.stderr) }
+func (p *plugin) newClusterClient() (*cluster.Client, error) {
+	return cluster.NewClient(p.kubeFlags, p.stderr)
+}
 
 // exactlyOneArg returns a cobra validator that requires exactly one argument. name is what the error message
 // calls the argument.
@@ -134,6 +139,19 @@ func atMostOneArg(name string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) > 1 {
 			return fmt.Errorf("expected at most one %s, got %d arguments (see --help)", name, len(args))
+		}
+		return nil
+	}
+}
+
+// outputOptions holds the value of the flag -o.
+type outputOptions struct{ format string }
+
+func (o *outputOptions) addFlag(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&o.format, "output", "o", "", "json or yaml; empty: a text for people")
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if o.format != "" && o.format != "json" && o.format != "yaml" {
+			return fmt.Errorf("--output %q is not supported: use json or yaml", o.format)
 		}
 		return nil
 	}

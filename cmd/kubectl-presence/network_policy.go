@@ -16,6 +16,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/internal/plugin/networkpolicy"
 	"github.com/rollcall-dev/rollcall/internal/pods"
 )
@@ -69,30 +71,30 @@ func (p *plugin) printNetworkPolicy(ctx context.Context, arg string, o networkPo
 		return err
 	}
 	var policies networkingv1.NetworkPolicyList
-	listErr := c.listInNamespace(ctx, "NetworkPolicies", c.namespace, &policies)
+	listErr := c.ListInNamespace(ctx, "NetworkPolicies", c.Namespace, &policies)
 	if listErr != nil && !apierrors.IsForbidden(listErr) {
 		return listErr
 	}
 	s.Policies = policies.Items
 	plan, err := networkpolicy.NewPlan(s)
 	if err != nil {
-		return commandError{Err: err}
+		return exit.Failure{Err: err}
 	}
 	for _, n := range plan.Notes {
 		fmt.Fprintln(p.stderr, "note: "+n)
 	}
 	text, err := formatPolicies(plan.Policies)
 	if err != nil {
-		return commandError{Err: err}
+		return exit.Failure{Err: err}
 	}
 	if !plan.BlocksClients {
 		fmt.Fprint(p.stdout, text)
 		return nil
 	}
 	risk := fmt.Sprintf("no NetworkPolicy in namespace %s restricts connections to the pods of presence/%s, so this one would lock out their clients. "+
-		"If the agents are blocked, look for egress policies in namespace %s, policies of your network plugin, or a firewall", c.namespace, name, s.SystemNamespace)
+		"If the agents are blocked, look for egress policies in namespace %s, policies of your network plugin, or a firewall", c.Namespace, name, s.SystemNamespace)
 	if listErr != nil {
-		risk = fmt.Sprintf("you may not list the NetworkPolicies in namespace %s. Unless one of them selects the pods of presence/%s, this one would lock out their clients", c.namespace, name)
+		risk = fmt.Sprintf("you may not list the NetworkPolicies in namespace %s. Unless one of them selects the pods of presence/%s, this one would lock out their clients", c.Namespace, name)
 	}
 	if o.force {
 		fmt.Fprintln(p.stderr, "warning: "+risk)
@@ -102,40 +104,40 @@ func (p *plugin) printNetworkPolicy(ctx context.Context, arg string, o networkPo
 	for line := range strings.Lines(text) {
 		fmt.Fprint(p.stdout, "# "+strings.TrimPrefix(line, "# "))
 	}
-	return commandErrorf("the policy is commented out, because %s. To print it anyway, add --force", risk)
+	return exit.Failuref("the policy is commented out, because %s. To print it anyway, add --force", risk)
 }
 
 // readProbeEndpoints reads both ends of the probes into s: a Presence with its pods, and the agents of its
 // installation.
-func (p *plugin) readProbeEndpoints(ctx context.Context, c *clusterClient, name string, s *networkpolicy.State) error {
+func (p *plugin) readProbeEndpoints(ctx context.Context, c *cluster.Client, name string, s *networkpolicy.State) error {
 	s.Presence = &v1alpha1.Presence{}
-	switch err := c.Get(ctx, client.ObjectKey{Namespace: c.namespace, Name: name}, s.Presence); {
-	case isObjectNotFound(err):
-		return commandErrorf("there is no Presence %s in namespace %s. Choose the namespace with -n, or list all: kubectl get presences -A", name, c.namespace)
+	switch err := c.Get(ctx, client.ObjectKey{Namespace: c.Namespace, Name: name}, s.Presence); {
+	case cluster.IsObjectNotFound(err):
+		return exit.Failuref("there is no Presence %s in namespace %s. Choose the namespace with -n, or list all: kubectl get presences -A", name, c.Namespace)
 	case err != nil:
-		return c.wrapAPIError("reading presence/"+name, err)
+		return c.WrapAPIError("reading presence/"+name, err)
 	case s.Presence.Spec.Servers == nil:
-		return commandErrorf("presence/%s has no spec.servers, so agents probe no pods for it. Name a Presence of servers", name)
+		return exit.Failuref("presence/%s has no spec.servers, so agents probe no pods for it. Name a Presence of servers", name)
 	case s.Presence.ServiceProblem() != "":
-		return commandErrorf("agents probe no pods for presence/%s. %s", name, strings.TrimSuffix(s.Presence.ServiceProblem(), "."))
+		return exit.Failuref("agents probe no pods for presence/%s. %s", name, strings.TrimSuffix(s.Presence.ServiceProblem(), "."))
 	case s.Presence.Resolved().Spec.Servers.Probe.Kernel != nil:
-		return commandErrorf("presence/%s relies on the kernel's evidence. Agents send it no probes, so it needs no NetworkPolicy", name)
+		return exit.Failuref("presence/%s relies on the kernel's evidence. Agents send it no probes, so it needs no NetworkPolicy", name)
 	}
 	s.Presence = s.Presence.Resolved()
 	var servers, agents corev1.PodList
-	if err := c.listInNamespace(ctx, "pods", c.namespace, &servers); err != nil {
+	if err := c.ListInNamespace(ctx, "pods", c.Namespace, &servers); err != nil {
 		return err
 	}
-	p.installation = p.installation.forPresence(s.Presence)
-	switch err := c.listInNamespace(ctx, "agents", p.installation.systemNamespace, &agents, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: rollcallSelector + "," + pods.AgentSelector}}); {
+	p.installation = p.installation.ForPresence(s.Presence)
+	switch err := c.ListInNamespace(ctx, "agents", p.installation.Namespace, &agents, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: cluster.RollcallSelector + "," + pods.AgentSelector}}); {
 	case apierrors.IsForbidden(err):
-		fmt.Fprintf(p.stderr, "note: You may not list the agents in namespace %s. If they run in another one, set --system-namespace. If they use hostNetwork, set --node-cidr.\n", p.installation.systemNamespace)
+		fmt.Fprintf(p.stderr, "note: You may not list the agents in namespace %s. If they run in another one, set --system-namespace. If they use hostNetwork, set --node-cidr.\n", p.installation.Namespace)
 	case err != nil:
 		return err
 	case len(agents.Items) == 0:
-		fmt.Fprintf(p.stderr, "note: There is no agent in namespace %s. If Rollcall is installed in another namespace, set --system-namespace.\n", p.installation.systemNamespace)
+		fmt.Fprintf(p.stderr, "note: There is no agent in namespace %s. If Rollcall is installed in another namespace, set --system-namespace.\n", p.installation.Namespace)
 	}
-	s.Pods, s.Agents, s.SystemNamespace = servers.Items, agents.Items, p.installation.systemNamespace
+	s.Pods, s.Agents, s.SystemNamespace = servers.Items, agents.Items, p.installation.Namespace
 	return nil
 }
 

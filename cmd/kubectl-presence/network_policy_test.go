@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 )
 
 func TestNetworkPolicyIsOnlyPrintedIfItIsSafe(t *testing.T) {
@@ -26,7 +27,7 @@ func TestNetworkPolicyIsOnlyPrintedIfItIsSafe(t *testing.T) {
 	web, admin := map[string]string{"app": "web"}, w.controlPlane.AdminKubeconfig()
 	named := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Namespace: w.namespace, Name: name} }
 	w.createPod(w.namespace, "web-0", web)
-	w.createPod(w.systemNamespace, "agent-0", map[string]string{"app.kubernetes.io/name": "rollcall", componentLabel: "agent"})
+	w.createPod(w.systemNamespace, "agent-0", map[string]string{"app.kubernetes.io/name": "rollcall", cluster.ComponentLabel: "agent"})
 	w.create(&v1alpha1.Presence{ObjectMeta: named("web"), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 		Selector: metav1.LabelSelector{MatchLabels: web}, Port: intstr.FromInt32(8080), Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
 	}}})
@@ -46,7 +47,7 @@ func TestNetworkPolicyIsOnlyPrintedIfItIsSafe(t *testing.T) {
 
 	w.create(&networkingv1.NetworkPolicy{ObjectMeta: named("deny-all")})
 	policy := printed(admin, 0, "", "presence/web")
-	if from := policy.Spec.Ingress[0].From; len(from) != 1 || from[0].NamespaceSelector.MatchLabels[corev1.LabelMetadataName] != "system" || from[0].PodSelector.MatchLabels[componentLabel] != "agent" {
+	if from := policy.Spec.Ingress[0].From; len(from) != 1 || from[0].NamespaceSelector.MatchLabels[corev1.LabelMetadataName] != "system" || from[0].PodSelector.MatchLabels[cluster.ComponentLabel] != "agent" {
 		t.Errorf("the policy allows %+v, want only the agents", from)
 	}
 	policy.Namespace = w.namespace

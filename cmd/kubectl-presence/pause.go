@@ -15,6 +15,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
 const pauseWithoutAPIHelp = `
@@ -78,17 +82,17 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 	if object == nil || name == "" || strings.Contains(name, "/") {
 		return fmt.Errorf("%q is neither a Presence nor a pod: write PRESENCE or pod/NAME, and set the namespace with -n", arg)
 	}
-	key := client.ObjectKey{Namespace: c.namespace, Name: name}
+	key := client.ObjectKey{Namespace: c.Namespace, Name: name}
 	kindAndName := kind + "/" + name
-	if err := c.Get(ctx, key, object); isObjectNotFound(err) {
-		return commandErrorf("there is no %s %s in namespace %s. Choose the namespace with -n, or list what is there: kubectl get presences,pods -n %s", kind, name, c.namespace, c.namespace)
+	if err := c.Get(ctx, key, object); cluster.IsObjectNotFound(err) {
+		return exit.Failuref("there is no %s %s in namespace %s. Choose the namespace with -n, or list what is there: kubectl get presences,pods -n %s", kind, name, c.Namespace, c.Namespace)
 	} else if err != nil {
 		return p.wrapPauseError(c, "reading "+kindAndName, err)
 	}
 	oldValue, paused := object.GetAnnotations()[v1alpha1.PausedAnnotation]
 	reason := ""
 	if oldValue != "" && oldValue != "true" {
-		reason = " (" + escapeToSingleLine(oldValue) + ")"
+		reason = " (" + output.SingleLine(oldValue) + ")"
 	}
 	switch {
 	case paused && value != nil:
@@ -102,7 +106,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 		"annotations": map[string]any{v1alpha1.PausedAnnotation: value},
 	}})
 	if err != nil {
-		return commandError{Err: err}
+		return exit.Failure{Err: err}
 	}
 	if err := c.Patch(ctx, object, client.RawPatch(types.MergePatchType, patch)); err != nil {
 		return p.wrapPauseError(c, "annotating "+kindAndName, err)
@@ -111,24 +115,24 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 		fmt.Fprintf(p.stdout, "%s resumed%s\n", kindAndName, reason)
 		return nil
 	}
-	fmt.Fprintf(p.stdout, "%s paused: Rollcall takes no action on it. To resume: kubectl presence resume %s -n %s\n", kindAndName, strings.TrimPrefix(kindAndName, "presence/"), c.namespace)
+	fmt.Fprintf(p.stdout, "%s paused: Rollcall takes no action on it. To resume: kubectl presence resume %s -n %s\n", kindAndName, strings.TrimPrefix(kindAndName, "presence/"), c.Namespace)
 	printCancelledFailovers(ctx, p.stderr, c, object)
 	return nil
 }
 
-// wrapPauseError is wrapAPIError for pause and resume. If the Kubernetes API is unreachable, it adds how to
+// wrapPauseError is WrapAPIError for pause and resume. If the Kubernetes API is unreachable, it adds how to
 // pause Rollcall without the API.
-func (p *plugin) wrapPauseError(c *clusterClient, operation string, err error) error {
-	err = c.wrapAPIError(operation, err)
-	if errors.As(err, new(apiUnreachableError)) {
-		return commandErrorf(`%w. To stop everything without the Kubernetes API, run "rollcall pause" in a controller pod`, err)
+func (p *plugin) wrapPauseError(c *cluster.Client, operation string, err error) error {
+	err = c.WrapAPIError(operation, err)
+	if errors.As(err, new(cluster.UnreachableError)) {
+		return exit.Failuref(`%w. To stop everything without the Kubernetes API, run "rollcall pause" in a controller pod`, err)
 	}
 	return err
 }
 
 // printCancelledFailovers lists the running Failovers that are cancelled by pausing the given Presence or
 // pod.
-func printCancelledFailovers(ctx context.Context, w io.Writer, c *clusterClient, object client.Object) {
+func printCancelledFailovers(ctx context.Context, w io.Writer, c *cluster.Client, object client.Object) {
 	presence, ok := object.(*v1alpha1.Presence)
 	if ok && presence.Spec.Servers == nil {
 		fmt.Fprintf(w, "note: Presence %s doesn't watch servers, so Rollcall moves no clients because of it anyway\n", presence.Name)
@@ -136,12 +140,12 @@ func printCancelledFailovers(ctx context.Context, w io.Writer, c *clusterClient,
 	}
 	var all v1alpha1.FailoverList
 	if err := c.List(ctx, &all, client.InNamespace(object.GetNamespace())); err != nil {
-		fmt.Fprintf(w, "note: this cancels Failovers in progress. They can't be listed: %v\n", c.wrapAPIError("listing", err))
+		fmt.Fprintf(w, "note: this cancels Failovers in progress. They can't be listed: %v\n", c.WrapAPIError("listing", err))
 		return
 	}
 	for i := range all.Items {
 		fo := &all.Items[i]
-		if affected := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); affected && isFailoverInProgress(fo) {
+		if affected := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); affected && status.IsFailoverInProgress(fo) {
 			fmt.Fprintf(w, "note: this cancels Failover %s, which is in progress\n", fo.Name)
 		}
 	}

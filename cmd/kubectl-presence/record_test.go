@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/controllers/recording"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -52,7 +53,7 @@ func startFakeAPIProxy(t *testing.T, controllers map[string]http.Handler) (kubec
 	api.HandleFunc("GET /api/v1/namespaces/system/pods", func(w http.ResponseWriter, _ *http.Request) {
 		list := corev1.PodList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "PodList"}}
 		for name := range controllers {
-			list.Items = append(list.Items, corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "system", Name: name, Labels: map[string]string{componentLabel: "controller"}}})
+			list.Items = append(list.Items, corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "system", Name: name, Labels: map[string]string{cluster.ComponentLabel: "controller"}}})
 		}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(list)
@@ -114,29 +115,6 @@ func TestRecordSavesRecordingOfController(t *testing.T) {
 				t.Errorf("%d decisions can be replayed, want about %d: %v", decisions, c.decisions, err)
 			}
 		})
-	}
-}
-
-func TestRecordSuggestsReplicaWithLongerRecording(t *testing.T) {
-	noon := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	restarted := recordingSource{
-		recording.State{Controller: "one", Leading: true, From: noon.Add(-10 * time.Minute), Until: noon}, recording.State{Controller: "two", From: noon.Add(-time.Hour)},
-	}
-	const hint = "--replica two\n"
-	for _, c := range []struct {
-		downloadOptions
-		from  string
-		hints bool
-	}{
-		{downloadOptions{}, "11:50:00", true},
-		{downloadOptions{lookback: 30 * time.Minute}, "11:50:00", true},
-		{downloadOptions{lookback: 5 * time.Minute}, "11:55:00", false},
-		{downloadOptions{controllerPodName: "one"}, "11:50:00", false},
-	} {
-		text := restarted.downloadSummary(c.downloadOptions)
-		if !strings.Contains(text, "one recorded this from 2030-01-01 "+c.from+" to 2030-01-01 12:00:00 UTC.\n") || strings.HasSuffix(text, hint) != c.hints {
-			t.Errorf("%+v: %s", c.downloadOptions, text)
-		}
 	}
 }
 

@@ -9,6 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
@@ -78,11 +81,11 @@ func (p *plugin) printReplay(r *replay.Recording, overrides *settingsOverrides, 
 	case err != nil:
 		return err
 	case c != nil && o.format != "":
-		return printData(p.stdout, o.format, c)
+		return output.Print(p.stdout, o.format, c)
 	case c != nil:
 		fmt.Fprint(p.stdout, formatComparison(c, overrides.String()))
 	case o.format != "":
-		return printData(p.stdout, o.format, r.Timeline())
+		return output.Print(p.stdout, o.format, r.Timeline())
 	default:
 		fmt.Fprint(p.stdout, formatReplayReport(r.Timeline()))
 	}
@@ -91,14 +94,14 @@ func (p *plugin) printReplay(r *replay.Recording, overrides *settingsOverrides, 
 
 // downloadRecentRecording downloads and parses the last hour of the leading controller's recording.
 func (p *plugin) downloadRecentRecording(ctx context.Context) (*replay.Recording, error) {
-	lines, origin, err := p.downloadRecording(ctx, downloadOptions{lookback: time.Hour})
+	lines, origin, err := p.downloadRecording(ctx, cluster.DownloadOptions{Lookback: time.Hour})
 	if err != nil {
 		return nil, err
 	}
 	defer lines.Close()
 	r, err := replay.Read(lines)
 	if err != nil {
-		return nil, commandErrorf("the recording of controller %s can't be replayed: %w", origin.Controller, err)
+		return nil, exit.Failuref("the recording of controller %s can't be replayed: %w", origin.Controller, err)
 	}
 	return r, nil
 }
@@ -109,7 +112,7 @@ func (p *plugin) readRecording(name string) (*replay.Recording, error) {
 	if name != "-" {
 		file, err := os.Open(name)
 		if err != nil {
-			return nil, commandErrorf("the recording can't be opened: %w", err)
+			return nil, exit.Failuref("the recording can't be opened: %w", err)
 		}
 		defer file.Close()
 		input = file
@@ -118,9 +121,9 @@ func (p *plugin) readRecording(name string) (*replay.Recording, error) {
 	}
 	r, err := replay.Read(input)
 	if pathErr := (*os.PathError)(nil); errors.As(err, &pathErr) { // the error already names the file
-		return nil, commandErrorf("the recording can't be read: %w", pathErr)
+		return nil, exit.Failuref("the recording can't be read: %w", pathErr)
 	} else if err != nil {
-		return nil, commandErrorf("%s: %w", name, err)
+		return nil, exit.Failuref("%s: %w", name, err)
 	}
 	return r, nil
 }

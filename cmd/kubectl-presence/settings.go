@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 	"github.com/rollcall-dev/rollcall/internal/plugin/settings"
 )
@@ -62,7 +63,7 @@ func (n *settingsOverrides) presenceMutator(r *replay.Recording) (func(*v1alpha1
 	if n.presenceFile != "" {
 		text, err := os.ReadFile(n.presenceFile)
 		if err != nil {
-			return nil, commandErrorf("the Presence can't be read: %w", err)
+			return nil, exit.Failuref("the Presence can't be read: %w", err)
 		}
 		replacement, err := settings.ParsePresence(text)
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
@@ -16,7 +17,7 @@ func formatReplayReport(s *replay.Timeline) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Recorded from %s to %s UTC.\n", s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
 	if s.TruncationNote != "" {
-		fmt.Fprintln(&b, asSentence(s.TruncationNote))
+		fmt.Fprintln(&b, output.Sentence(s.TruncationNote))
 	}
 	writeFaults(&b, s)
 	writeTimeline(&b, "What happened", s)
@@ -26,7 +27,7 @@ func formatReplayReport(s *replay.Timeline) string {
 func writeTimeline(b *strings.Builder, title string, s *replay.Timeline) {
 	if lines := timelineRows(s); len(lines) > 0 {
 		writeHeading(b, title)
-		b.WriteString(formatTable(sectionIndent, lines...))
+		b.WriteString(output.Table(sectionIndent, lines...))
 	}
 }
 
@@ -44,7 +45,7 @@ func writeFaults(b *strings.Builder, s *replay.Timeline) {
 		}
 		rows = append(rows, []string{f.Subject, f.BeganAt.UTC().Format(timeOfDayLayout), formatSeconds(f.DetectionLatency()), f.State, fmt.Sprint(f.AffectedClients), ended, formatFalseAlarm(f.FalseAlarmReason)})
 	}
-	b.WriteString(formatTable(sectionIndent, rows...))
+	b.WriteString(output.Table(sectionIndent, rows...))
 }
 
 func formatFalseAlarm(reason string) string {

@@ -21,6 +21,7 @@ import (
 	"github.com/spf13/pflag"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/cmd/kubectl-presence/page"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
@@ -108,7 +109,7 @@ func inheritedFlags(cmd *cobra.Command) []string {
 func (o uiOptions) serve(ctx context.Context, api http.Handler, stdout, stderr io.Writer) error {
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(o.port)))
 	if err != nil {
-		return commandErrorf("can't serve the page: %w. Choose another --port, or leave it out", err)
+		return exit.Failuref("can't serve the page: %w. Choose another --port, or leave it out", err)
 	}
 	web := page.New(api)
 	server := &http.Server{Handler: web, ReadHeaderTimeout: 10 * time.Second, BaseContext: func(net.Listener) context.Context { return ctx }}
@@ -130,7 +131,7 @@ func (o uiOptions) serve(ctx context.Context, api http.Handler, stdout, stderr i
 	case <-ctx.Done():
 		return server.Close()
 	case err := <-stopped:
-		return commandErrorf("the page has ended: %w", err)
+		return exit.Failuref("the page has ended: %w", err)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 )
 
 // uiAction is a request from the web UI to run a kubectl presence subcommand on one object.
@@ -85,7 +86,7 @@ func (d *uiHandler) describeDrainConsequences(ctx context.Context, key client.Ob
 		return nil, err
 	}
 	clients := "Its clients"
-	if o, err := d.installation.forPresence(presence).fetchOverview(ctx, d.kubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
+	if o, err := d.installation.ForPresence(presence).FetchOverview(ctx, d.kubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
 		for _, s := range o.Servers {
 			if s.Name == key.String() && s.Clients > 1 {
 				clients = fmt.Sprintf("Its %d clients", s.Clients)
@@ -108,7 +109,7 @@ func (d *uiHandler) describePauseConsequences(ctx context.Context, kind string, 
 		object = &corev1.Pod{}
 	}
 	if err := d.kubeClient.Get(ctx, key, object); err != nil {
-		return nil, d.kubeClient.wrapAPIError("reading "+kind+" "+key.Name, err)
+		return nil, d.kubeClient.WrapAPIError("reading "+kind+" "+key.Name, err)
 	}
 	var notes bytes.Buffer
 	printCancelledFailovers(ctx, &notes, d.kubeClient, object)
@@ -122,7 +123,7 @@ func (d *uiHandler) describePauseConsequences(ctx context.Context, kind string, 
 func parseNoteLines(printed string) []string {
 	var sentences []string
 	for line := range strings.Lines(printed) {
-		sentences = append(sentences, asSentence(capitalize(strings.TrimPrefix(strings.TrimSpace(line), "note: "))))
+		sentences = append(sentences, output.Sentence(output.Capitalize(strings.TrimPrefix(strings.TrimSpace(line), "note: "))))
 	}
 	return sentences
 }
@@ -171,7 +172,7 @@ func (d *uiHandler) handleAction(w http.ResponseWriter, r *http.Request) {
 type jsonLinesWriter struct{ w http.ResponseWriter }
 
 func (l jsonLinesWriter) Write(b []byte) (int, error) {
-	l.writeLine("text", escapeInvisible(string(b), "\n\t"))
+	l.writeLine("text", output.EscapeInvisible(string(b), "\n\t"))
 	return len(b), nil
 }
 

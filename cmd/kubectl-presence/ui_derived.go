@@ -9,6 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
 // adaptToDerivedPresences changes the advice in the issues of the Presences that Rollcall has created for
@@ -16,7 +18,7 @@ import (
 func (s *clusterSnapshot) adaptToDerivedPresences() {
 	derived := map[string]*v1alpha1.Presence{}
 	for i := range s.Presences {
-		if p := &s.Presences[i]; derivedFrom(p) != "" {
+		if p := &s.Presences[i]; status.DerivedFrom(p) != "" {
 			derived[p.Namespace+"/"+p.Name] = p
 		}
 	}
@@ -31,7 +33,7 @@ func (s *clusterSnapshot) adaptToDerivedPresences() {
 // has hundreds of them, which must not fill the list of issues. In the mode Advise, one only has to notice
 // hangs. The report of hangs says whether something would have kept Rollcall from acting.
 func isUsualForDerived(p *v1alpha1.Presence) bool {
-	if derivedFrom(p) == "" {
+	if status.DerivedFrom(p) == "" {
 		return false
 	}
 	usual := []string{v1alpha1.ReasonModeAdvise, v1alpha1.ReasonObserveOnly, v1alpha1.ReasonKernelOnly, v1alpha1.ReasonOnlyServer, v1alpha1.ReasonNoHeadroom}
@@ -54,10 +56,10 @@ func isDerivedWithoutPods(p *v1alpha1.Presence) bool {
 func nextStepForDerived(p *v1alpha1.Presence, nextStep string) string {
 	switch {
 	case strings.Contains(nextStep, "servers.failover.mode to Automatic") && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic:
-		return "To have Rollcall act, label the Service: " + automaticModeCommand(p)
+		return "To have Rollcall act, label the Service: " + status.AutomaticModeCommand(p)
 	case specFieldPattern.MatchString(nextStep):
 		advice, _, _ := strings.Cut(nextStep, ": kubectl edit presence ")
-		return fmt.Sprintf("%s Rollcall manages this Presence. To change a setting, write your own with servers.service: %s.", asSentence(advice), p.Spec.Servers.Service)
+		return fmt.Sprintf("%s Rollcall manages this Presence. To change a setting, write your own with servers.service: %s.", output.Sentence(advice), p.Spec.Servers.Service)
 	}
 	return nextStep
 }

@@ -12,24 +12,26 @@ import (
 	"sync"
 	"time"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
 // uiHandler serves the JSON API of the web page.
 type uiHandler struct {
-	installation rollcallInstallation
+	installation cluster.Installation
 	now          func() time.Time
 	// runCommand runs a subcommand of the plugin as if the user had typed it.
 	runCommand func(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	// kubeClient is nil if the web UI shows a recording from a file instead of a live cluster.
-	kubeClient    *clusterClient
+	kubeClient    *cluster.Client
 	recordingFile string
 	// clusterFlags are the flags of the command line that select the cluster.
 	clusterFlags   []string
@@ -103,9 +105,9 @@ func writeJSONResponse(w http.ResponseWriter, v any, err error) {
 func formatErrorAsSentence(err error) string {
 	text := err.Error()
 	if first, _, _ := strings.Cut(text, " "); !strings.Contains(first, ".") {
-		text = capitalize(text)
+		text = output.Capitalize(text)
 	}
-	return asSentence(text)
+	return output.Sentence(text)
 }
 
 // clusterSnapshot is the current state of the cluster, as the page shows it.
@@ -135,16 +137,16 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 	if d.kubeClient == nil {
 		return s, nil
 	}
-	s.ClusterName = d.kubeClient.clusterDisplayName
+	s.ClusterName = d.kubeClient.DisplayName
 	var presences v1alpha1.PresenceList
 	var failovers v1alpha1.FailoverList
 	var wg sync.WaitGroup
 	var errs [2]error
-	wg.Go(func() { errs[0] = d.kubeClient.listAllNamespaces(ctx, "Presences", &presences) })
-	wg.Go(func() { errs[1] = d.kubeClient.listAllNamespaces(ctx, "Failovers", &failovers) })
+	wg.Go(func() { errs[0] = d.kubeClient.ListAllNamespaces(ctx, "Presences", &presences) })
+	wg.Go(func() { errs[1] = d.kubeClient.ListAllNamespaces(ctx, "Failovers", &failovers) })
 	wg.Wait()
 	for _, err := range errs {
-		if errors.As(err, new(apiUnreachableError)) && d.installation.controllerURL == "" {
+		if errors.As(err, new(cluster.UnreachableError)) && d.installation.ControllerURL == "" {
 			return nil, err
 		}
 		if err != nil {
@@ -156,17 +158,17 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 	var withoutController []string
 	for _, system := range d.systemNamespaces(s.Presences) {
 		q := d.installation
-		q.systemNamespace = system
-		o, err := q.fetchOverview(ctx, d.kubeClient)
+		q.Namespace = system
+		o, err := q.FetchOverview(ctx, d.kubeClient)
 		if err != nil {
-			s.Warnings = append(s.Warnings, asSentence("Only part of the state is known: "+err.Error()))
-			if errors.As(err, new(noControllerError)) {
+			s.Warnings = append(s.Warnings, output.Sentence("Only part of the state is known: "+err.Error()))
+			if errors.As(err, new(cluster.NoControllerError)) {
 				withoutController = append(withoutController, system)
 			}
 			continue
 		}
 		s.ControllerOverviews = append(s.ControllerOverviews, *o)
-		if warning := controllerStalenessWarning(o.Controller, o.Leading || d.installation.controllerURL != "", o.At, s.ReadAt); warning != "" {
+		if warning := controllerStalenessWarning(o.Controller, o.Leading || d.installation.ControllerURL != "", o.At, s.ReadAt); warning != "" {
 			s.Warnings = append(s.Warnings, warning)
 		}
 	}
@@ -183,27 +185,14 @@ func (s *clusterSnapshot) areAllMembersAlive() bool {
 	return len(s.Warnings) == 0 && !slices.ContainsFunc(s.Presences, func(p v1alpha1.Presence) bool {
 		healthy := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
 		isAlive := healthy != nil && (healthy.Status == metav1.ConditionTrue || healthy.Reason == v1alpha1.ReasonCannotAct)
-		return !isDerivedWithoutPods(&p) && (!isPresenceReady(&p) || !isAlive)
+		return !isDerivedWithoutPods(&p) && (!status.IsPresenceReady(&p) || !isAlive)
 	})
-}
-
-// listAllNamespaces lists objects in all namespaces. If that is forbidden, it lists only the user's
-// namespace, and returns an error saying that the list is incomplete.
-func (c *clusterClient) listAllNamespaces(ctx context.Context, kindName string, into client.ObjectList) error {
-	err := c.List(ctx, into)
-	if !apierrors.IsForbidden(err) {
-		return c.wrapAPIError("listing the "+kindName+" of all namespaces", err)
-	}
-	if c.listInNamespace(ctx, kindName, c.namespace, into) == nil {
-		return commandErrorf("you see only the %s of namespace %s. You need the permission to list them in all namespaces (%w)", kindName, c.namespace, err)
-	}
-	return c.wrapAPIError("listing the "+kindName, err)
 }
 
 // systemNamespaces returns the namespaces of the installations that watch these Presences.
 func (d *uiHandler) systemNamespaces(presences []v1alpha1.Presence) []string {
 	if len(presences) == 0 {
-		return []string{d.installation.systemNamespace}
+		return []string{d.installation.Namespace}
 	}
 	var all []string
 	for i := range presences {
@@ -215,8 +204,8 @@ func (d *uiHandler) systemNamespaces(presences []v1alpha1.Presence) []string {
 
 // systemNamespaceOf returns the namespace of the installation that watches a Presence.
 func (d *uiHandler) systemNamespaceOf(p *v1alpha1.Presence) string {
-	if d.installation.controllerURL != "" {
-		return d.installation.systemNamespace
+	if d.installation.ControllerURL != "" {
+		return d.installation.Namespace
 	}
-	return d.installation.forPresence(p).systemNamespace
+	return d.installation.ForPresence(p).Namespace
 }

@@ -22,7 +22,7 @@ import (
 func (w *testEnv) newUIHandler(kubeconfig, server string) *uiHandler {
 	w.t.Helper()
 	p := newPlugin(&bytes.Buffer{}, &bytes.Buffer{})
-	p.kubeFlags.KubeConfig, p.kubeFlags.Namespace, p.kubeFlags.APIServer, p.installation.systemNamespace, p.installation.hasSystemNamespaceFlag = &kubeconfig, &w.namespace, &server, w.systemNamespace, true
+	p.kubeFlags.KubeConfig, p.kubeFlags.Namespace, p.kubeFlags.APIServer, p.installation.Namespace, p.installation.HasNamespaceFlag = &kubeconfig, &w.namespace, &server, w.systemNamespace, true
 	c, err := p.newClusterClient()
 	if err != nil {
 		w.t.Fatal(err)
@@ -129,7 +129,7 @@ func TestPageReportsHealthOnlyWithRunningController(t *testing.T) {
 				p.Status.Conditions[i].LastTransitionTime = metav1.Now()
 			}
 			w.updateStatus(p)
-			d.installation.controllerURL, d.now = tt.controller, func() time.Time { return w.fixedNow.Add(tt.responseAge) }
+			d.installation.ControllerURL, d.now = tt.controller, func() time.Time { return w.fixedNow.Add(tt.responseAge) }
 			s, err := d.readSnapshot(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -148,7 +148,7 @@ func TestThePageExplainsServersOfAllNamespaces(t *testing.T) {
 	w.createPod(w.namespace, "server-1", map[string]string{"app": "broker"})
 	w.createPresence("servers", map[string]string{"app": "broker"})
 	d := w.newUIHandler(w.controlPlane.AdminKubeconfig(), "")
-	d.kubeClient.namespace = "default" // as with -n
+	d.kubeClient.Namespace = "default" // as with -n
 	answer := httptest.NewRecorder()
 	d.newMux().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/server?name="+w.namespace+"/server-1", nil))
 	if answer.Code != http.StatusOK || !strings.Contains(answer.Body.String(), "has the mode Automatic") {

@@ -11,7 +11,7 @@ import (
 func (d *uiHandler) handleHangs(w http.ResponseWriter, r *http.Request) {
 	var list v1alpha1.PresenceList
 	warning := ""
-	if err := d.kubeClient.listAllNamespaces(r.Context(), "Presences", &list); err != nil {
+	if err := d.kubeClient.ListAllNamespaces(r.Context(), "Presences", &list); err != nil {
 		if len(list.Items) == 0 {
 			writeJSONResponse(w, nil, err)
 			return

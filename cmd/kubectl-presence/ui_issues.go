@@ -12,6 +12,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/presence"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
@@ -45,7 +48,7 @@ func findIssues(presences []v1alpha1.Presence, failovers []v1alpha1.Failover, la
 		healthy := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
 		inactive := failoverBlockedIssue(p)
 		switch {
-		case healthy != nil && healthy.Status == metav1.ConditionFalse && isPresenceAccepted(p):
+		case healthy != nil && healthy.Status == metav1.ConditionFalse && status.IsPresenceAccepted(p):
 			if lacksController(p) {
 				inactive = &presenceIssue{Problem: "There is no controller.", NextStep: checkControllerHint}
 			}
@@ -78,7 +81,7 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 		c.Problem, c.NextStep = splitProblemAndNextStep(obstacle)
 		return c
 	}
-	enableHint := "To have it act, " + automaticModeStep(p.Namespace, p.Name, derivedFrom(p))
+	enableHint := "To have it act, " + status.AutomaticModeStep(p.Namespace, p.Name, status.DerivedFrom(p))
 	if p.Spec.Nodes != nil {
 		enableHint = fmt.Sprintf("To have it act, set nodes.failover.mode to Automatic: kubectl edit presence %s -n %s", p.Name, p.Namespace)
 	}
@@ -102,7 +105,7 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 	default:
 		i := slices.IndexFunc(others, func(c metav1.Condition) bool { return c.Reason == r })
 		if i < 0 {
-			c.Problem, c.NextStep = statusReasonAdvice(p, r)
+			c.Problem, c.NextStep = status.StatusReasonAdvice(p, r)
 			c.Problem = cmp.Or(c.Problem, "Rollcall reports "+r+".")
 			break
 		}
@@ -121,16 +124,16 @@ func failoverBlockedIssue(p *v1alpha1.Presence) *presenceIssue {
 
 // remainingReason returns a reason that the user should know of although the conditions allow failover, or "".
 func remainingReason(p *v1alpha1.Presence) string {
-	if problem, _ := statusReasonAdvice(p, p.Status.Reason); problem != "" {
+	if problem, _ := status.StatusReasonAdvice(p, p.Status.Reason); problem != "" {
 		return p.Status.Reason
 	}
-	if c := partlyDivertedCondition(p); c != nil {
+	if c := status.PartlyDivertedCondition(p); c != nil {
 		return c.Reason
 	}
 	return ""
 }
 
-const checkControllerHint = "Check that a controller runs: kubectl get pods -A -l " + rollcallSelector
+const checkControllerHint = "Check that a controller runs: kubectl get pods -A -l " + cluster.RollcallSelector
 
 // nextStepByReason maps the reason of a condition to advice for the user. It is for conditions whose message
 // contains no instruction.
@@ -139,7 +142,7 @@ var nextStepByReason = map[string]string{
 	v1alpha1.ReasonTooFewHealthy: "Look for overload, or for something that all servers need.",
 	v1alpha1.ReasonSharedPeer:    "Check the server that the pod waits for.",
 	v1alpha1.ReasonNoHeadroom:    "Add servers.",
-	v1alpha1.ReasonStoreAway:     "Look at Rollcall's etcd: kubectl get pods -A -l " + rollcallSelector,
+	v1alpha1.ReasonStoreAway:     "Look at Rollcall's etcd: kubectl get pods -A -l " + cluster.RollcallSelector,
 	v1alpha1.ReasonWarmingUp:     "Wait a few seconds.",
 
 	v1alpha1.ReasonStuckConnections:     "Find out why the process hangs. If this lasts, restart the pod.",
@@ -149,7 +152,7 @@ var nextStepByReason = map[string]string{
 // nodeNextStepByReason holds advice for the user about nodes that are running, but that Rollcall doesn't
 // count as alive. The keys are reasons of the condition Healthy.
 var nodeNextStepByReason = map[string]string{
-	v1alpha1.ReasonAgentDown: "Look at the agent's pod: kubectl get pods -A -o wide -l " + rollcallSelector + "," + componentLabel + "=agent",
+	v1alpha1.ReasonAgentDown: "Look at the agent's pod: kubectl get pods -A -o wide -l " + cluster.RollcallSelector + "," + cluster.ComponentLabel + "=agent",
 	v1alpha1.ReasonIsolated:  "Open port 7946 between the nodes, for UDP and TCP.",
 	v1alpha1.ReasonSilent:    "Check the pod network on the node.",
 }
@@ -210,9 +213,9 @@ func unhealthyIssue(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *p
 func (c *presenceIssue) fillFromStuckConnections(p *v1alpha1.Presence, healthy *metav1.Condition, inactive *presenceIssue, failovers []v1alpha1.Failover) {
 	c.Severity = severityFailed
 	c.Problem, c.NextStep = splitProblemAndNextStep(healthy.Message)
-	c.NextStep = cmp.Or(strings.TrimSpace(causeOfStuckProcess(p, healthy.Message, failovers)+" "+c.NextStep), nextStepByReason[healthy.Reason])
+	c.NextStep = cmp.Or(strings.TrimSpace(status.CauseOfStuckProcess(p, healthy.Message, failovers)+" "+c.NextStep), nextStepByReason[healthy.Reason])
 	isClosing := slices.ContainsFunc(failovers, func(fo v1alpha1.Failover) bool {
-		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.ClosesStuckConnections() && isFailoverInProgress(&fo)
+		return fo.Namespace == p.Namespace && fo.Spec.Presence == p.Name && fo.ClosesStuckConnections() && status.IsFailoverInProgress(&fo)
 	})
 	switch {
 	case isClosing:
@@ -266,7 +269,7 @@ func describeMemberState(kind string, m v1alpha1.MemberStatus) string {
 	case verdict.AgentDown:
 		predicate = "runs, but its agent doesn't work"
 	}
-	return fmt.Sprintf("%s %s %s", capitalize(kind), m.Name, predicate)
+	return fmt.Sprintf("%s %s %s", output.Capitalize(kind), m.Name, predicate)
 }
 
 // setActionAndNextStep fills in what Rollcall does about the failed servers or nodes, and what the user
@@ -278,7 +281,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 		failed := slices.IndexFunc(failedMembers, func(m v1alpha1.MemberStatus) bool { return m.Name == fo.Spec.Server })
 		switch {
 		case fo.Namespace != p.Namespace || fo.Spec.Presence != p.Name || failed < 0 || fo.ClosesStuckConnections():
-		case isFailoverInProgress(fo):
+		case status.IsFailoverInProgress(fo):
 			moving++
 		case meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded) && !fo.CreationTimestamp.Time.Before(failedMembers[failed].Since.Truncate(time.Second)):
 			moved++
@@ -288,7 +291,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 	if len(failedMembers) > 1 {
 		possessive, noun = "their", "the servers"
 	}
-	cause := causeOfFailure(p, failedMembers, failovers)
+	cause := status.CauseOfFailure(p, failedMembers, failovers)
 	nextStep := cause
 	switch {
 	case p.Spec.Clients != nil:
@@ -296,7 +299,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 	case moving > 0:
 		c.RollcallAction = fmt.Sprintf("Rollcall is moving %s clients to other servers.", possessive)
 	case moved > 0 && moved >= len(failedMembers):
-		c.RollcallAction = fmt.Sprintf("%s clients have moved to other servers. Clients come back once %s can serve them again.", capitalize(possessive), noun)
+		c.RollcallAction = fmt.Sprintf("%s clients have moved to other servers. Clients come back once %s can serve them again.", output.Capitalize(possessive), noun)
 		nextStep = cmp.Or(cause, fmt.Sprintf("Find out why %s failed. If this lasts, restart the pod.", noun))
 	case presence.RestartMessage(p.Status.Conditions) != "":
 		c.RollcallAction = presence.RestartMessage(p.Status.Conditions)

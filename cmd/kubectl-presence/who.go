@@ -12,6 +12,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -41,7 +43,7 @@ namespace) or at --controller. Only the client's server knows whether a heartbea
 				return err
 			}
 			if o.format != "" {
-				return printData(p.stdout, o.format, s)
+				return output.Print(p.stdout, o.format, s)
 			}
 			fmt.Fprint(p.stdout, formatSessions(s, p.now()))
 			return nil
@@ -63,7 +65,7 @@ func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explai
 	query := url.Values{"client": {id}}
 	if presence != "" {
 		if !strings.Contains(presence, "/") {
-			presence = c.namespace + "/" + presence
+			presence = c.Namespace + "/" + presence
 		}
 		if _, _, err := wire.ParseUserName(presence); err != nil {
 			return nil, fmt.Errorf("--presence %q is not NAMESPACE/NAME", presence)
@@ -71,24 +73,24 @@ func (p *plugin) findSessions(ctx context.Context, id, presence string) (*explai
 		query.Set("presence", presence)
 		var object v1alpha1.Presence
 		namespace, name, _ := strings.Cut(presence, "/")
-		if p.installation.controllerURL == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &object) == nil { // if Get fails, query the default installation: it gives a clearer error
-			p.installation = p.installation.forPresence(&object)
+		if p.installation.ControllerURL == "" && c.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, &object) == nil { // if Get fails, query the default installation: it gives a clearer error
+			p.installation = p.installation.ForPresence(&object)
 		}
 	}
-	answers, err := p.installation.queryControllers(ctx, c, explain.SessionsPath, query)
+	answers, err := p.installation.QueryControllers(ctx, c, explain.SessionsPath, query)
 	if err != nil {
-		return nil, commandErrorf("only a controller can find clients, and none has answered: %w", err)
+		return nil, exit.Failuref("only a controller can find clients, and none has answered: %w", err)
 	}
 	var s explain.Sessions
 	if err := json.Unmarshal(answers[0], &s); err != nil {
-		return nil, commandErrorf("the controller's answer is unreadable. Use the plugin of the same version as Rollcall (%w)", err)
+		return nil, exit.Failuref("the controller's answer is unreadable. Use the plugin of the same version as Rollcall (%w)", err)
 	}
 	if len(s.Sessions) == 0 {
 		scope := "the cluster"
 		if presence != "" {
 			scope = "Presence " + presence
 		}
-		return nil, commandErrorf("%s has no client %s. Check the ID. Clients that have been offline for longer than clients.retention are forgotten", scope, escapeToSingleLine(id))
+		return nil, exit.Failuref("%s has no client %s. Check the ID. Clients that have been offline for longer than clients.retention are forgotten", scope, output.SingleLine(id))
 	}
 	return &s, nil
 }
@@ -100,15 +102,15 @@ func formatSessions(all *explain.Sessions, now time.Time) string {
 	for _, s := range all.Sessions {
 		seen := "-"
 		if !s.LastSeen.IsZero() {
-			seen = formatAge(s.LastSeen, now) + " ago"
+			seen = output.Age(s.LastSeen, now) + " ago"
 		}
 		interval := "-"
 		if s.Interval.Duration > 0 {
 			interval = s.Interval.Duration.String()
 		}
-		rows = append(rows, []string{s.Presence, clientState(s), s.Server, dashIfEmpty(s.ServerState), dashIfEmpty(formatAge(s.Since, now)), seen, interval})
+		rows = append(rows, []string{s.Presence, clientState(s), s.Server, output.DashIfEmpty(s.ServerState), output.DashIfEmpty(output.Age(s.Since, now)), seen, interval})
 	}
-	text := formatTable("", rows...)
+	text := output.Table("", rows...)
 	for _, s := range all.Sessions {
 		if len(s.SharedBy) > 0 {
 			text += fmt.Sprintf("\nSeveral devices use the client ID %q in %s and disconnect each other. They connect from %s. Give each device an ID of its own.\n",

@@ -14,6 +14,10 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 )
 
@@ -41,7 +45,7 @@ what the Kubernetes API says.`,
 				return err
 			}
 			if o.format != "" {
-				return printData(p.stdout, o.format, r)
+				return output.Print(p.stdout, o.format, r)
 			}
 			fmt.Fprint(p.stdout, r.formatText(p.now()))
 			return nil
@@ -124,7 +128,7 @@ func (p *plugin) explainServer(ctx context.Context, arg string) (*serverReport, 
 	if err != nil {
 		return nil, err
 	}
-	key, err := c.parseServerArg(arg)
+	key, err := c.ParseServerArg(arg)
 	if err != nil {
 		return nil, err
 	}
@@ -132,25 +136,25 @@ func (p *plugin) explainServer(ctx context.Context, arg string) (*serverReport, 
 }
 
 // buildServerReport collects the data that kubectl presence why prints for a server.
-func buildServerReport(ctx context.Context, c *clusterClient, in rollcallInstallation, key client.ObjectKey) (*serverReport, error) {
-	r := &serverReport{ServerName: key.String(), hasControllerFlag: in.controllerURL != ""}
-	s, apiErr := c.readServerObjects(ctx, key)
+func buildServerReport(ctx context.Context, c *cluster.Client, in cluster.Installation, key client.ObjectKey) (*serverReport, error) {
+	r := &serverReport{ServerName: key.String(), hasControllerFlag: in.ControllerURL != ""}
+	s, apiErr := c.ReadServerObjects(ctx, key)
 	if apiErr != nil {
 		r.APIError = apiErr.Error()
-		if in.controllerURL == "" {
+		if in.ControllerURL == "" {
 			return nil, fmt.Errorf("%w. To ask a controller without it, set --controller", apiErr)
 		}
 	} else if presence := r.fillFromKubeObjects(s); presence != nil {
-		in = in.forPresence(presence)
+		in = in.ForPresence(presence)
 	} else {
-		return nil, c.unknownServerError(ctx, s)
+		return nil, c.UnknownServerError(ctx, s)
 	}
-	j, err := in.fetchServerJudgement(ctx, c, key)
+	j, err := in.FetchServerJudgement(ctx, c, key)
 	if err != nil {
 		if apiErr != nil {
-			return nil, commandErrorf("neither the Kubernetes API nor a controller answers: %s. %w", apiErr, err)
+			return nil, exit.Failuref("neither the Kubernetes API nor a controller answers: %s. %w", apiErr, err)
 		}
-		r.ControllerError, r.NoControllerFound = err.Error(), errors.As(err, new(noControllerError))
+		r.ControllerError, r.NoControllerFound = err.Error(), errors.As(err, new(cluster.NoControllerError))
 		return r, nil
 	}
 	if f := r.FailoverFreeze; f == nil || f.Reason != v1alpha1.ReasonSharedPeer { // only the Presence names a shared peer
@@ -162,35 +166,35 @@ func buildServerReport(ctx context.Context, c *clusterClient, in rollcallInstall
 
 // fillFromKubeObjects fills in the parts of the report that come from the Kubernetes API. It returns the Presence
 // of the server, or nil.
-func (r *serverReport) fillFromKubeObjects(s *serverKubeObjects) *v1alpha1.Presence {
-	r.Failovers = slices.Clip(recentFailovers(slices.Clone(s.failovers)))
+func (r *serverReport) fillFromKubeObjects(s *cluster.ServerObjects) *v1alpha1.Presence {
+	r.Failovers = slices.Clip(recentFailovers(slices.Clone(s.Failovers)))
 	pod := &corev1.Pod{}
 	var presence *v1alpha1.Presence
-	if s.pod != nil {
-		pod, presence = s.pod, presenceForPod(s.presences, s.pod)
-		r.Pod = &podState{AcceptingLabelValue: pod.Labels[v1alpha1.AcceptingLabel], ReadinessGateStatus: v1alpha1.GateOf(pod), RemovedFromServices: s.removedFromServices, Terminating: pod.DeletionTimestamp != nil}
+	if s.Pod != nil {
+		pod, presence = s.Pod, status.PresenceForPod(s.Presences, s.Pod)
+		r.Pod = &podState{AcceptingLabelValue: pod.Labels[v1alpha1.AcceptingLabel], ReadinessGateStatus: v1alpha1.GateOf(pod), RemovedFromServices: s.RemovedFromServices, Terminating: pod.DeletionTimestamp != nil}
 		if _, ok := pod.Annotations[v1alpha1.PausedAnnotation]; ok {
 			r.PausedObjects = append(r.PausedObjects, "pod/"+pod.Name)
 		}
-		if fo := activeDrainFailover(s); fo != nil {
+		if fo := cluster.ActiveDrainFailover(s); fo != nil {
 			r.Pod.DrainFailoverName = fo.Name
 		}
 	}
-	for i := range s.presences { // the status of a Presence can still list a deleted pod
-		if presence == nil && findNotAliveMember(&s.presences[i], s.Name) != nil {
-			presence = &s.presences[i]
+	for i := range s.Presences { // the status of a Presence can still list a deleted pod
+		if presence == nil && findNotAliveMember(&s.Presences[i], s.Name) != nil {
+			presence = &s.Presences[i]
 		}
 	}
 	if presence == nil {
 		return nil
 	}
 	r.PresenceName, r.FailoverMode = presence.Namespace+"/"+presence.Name, string(presence.Spec.Servers.Failover.Mode)
-	r.DerivedFrom = derivedFrom(presence)
+	r.DerivedFrom = status.DerivedFrom(presence)
 	r.StateFromPresence = serverStateFromPresence(presence, s.Name)
 	if _, ok := presence.Annotations[v1alpha1.PausedAnnotation]; ok {
 		r.PausedObjects = append(r.PausedObjects, "presence/"+presence.Name)
 	}
-	if c := blockingDivertCondition(presence, pod); c != nil && s.pod != nil {
+	if c := status.BlockingDivertCondition(presence, pod); c != nil && s.Pod != nil {
 		r.DivertBlockedReason = &conditionSummary{Reason: c.Reason, Message: c.Message}
 	}
 	if c := meta.FindStatusCondition(presence.Status.Conditions, v1alpha1.ConditionBalanced); c != nil && c.Status == metav1.ConditionFalse {
@@ -210,7 +214,7 @@ func (r *serverReport) fillFromKubeObjects(s *serverKubeObjects) *v1alpha1.Prese
 func recentFailovers(all []v1alpha1.Failover) []v1alpha1.Failover {
 	finished := 0
 	return slices.DeleteFunc(all, func(fo v1alpha1.Failover) bool {
-		if isFailoverInProgress(&fo) {
+		if status.IsFailoverInProgress(&fo) {
 			return false
 		}
 		finished++

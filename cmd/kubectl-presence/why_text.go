@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -10,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 )
 
@@ -18,9 +19,9 @@ const sectionIndent = "  "
 func (r *serverReport) formatText(now time.Time) string {
 	var b strings.Builder
 	if j := r.ControllerJudgement; j != nil {
-		writeHeadline(&b, j.Server, j.State, formatAge(j.Since, j.At), j.Message)
+		writeHeadline(&b, j.Server, j.State, output.Age(j.Since, j.At), j.Message)
 	} else {
-		writeHeadline(&b, r.ServerName, r.StateFromPresence.State, formatAge(r.StateFromPresence.Since, now), r.StateFromPresence.Message)
+		writeHeadline(&b, r.ServerName, r.StateFromPresence.State, output.Age(r.StateFromPresence.Since, now), r.StateFromPresence.Message)
 	}
 	if s := r.stalenessWarning(now); s != "" {
 		fmt.Fprintln(&b, s)
@@ -30,7 +31,7 @@ func (r *serverReport) formatText(now time.Time) string {
 	if r.ControllerJudgement != nil {
 		writeEvidence(&b, r.ControllerJudgement)
 	} else {
-		fmt.Fprintln(&b, sectionIndent+"Not available. "+asSentence(capitalize(r.ControllerError)))
+		fmt.Fprintln(&b, sectionIndent+"Not available. "+output.Sentence(output.Capitalize(r.ControllerError)))
 		fmt.Fprintln(&b, sectionIndent+"This report uses the Kubernetes API only. If no controller runs, it is as old as the last status change.")
 	}
 	writeHeading(&b, "What Rollcall does")
@@ -39,11 +40,11 @@ func (r *serverReport) formatText(now time.Time) string {
 	}
 	if len(r.Failovers) > 0 {
 		writeHeading(&b, "Failovers of its clients")
-		rows := [][]string{failoverTableHeader}
+		rows := [][]string{status.FailoverTableHeader}
 		for i := range r.Failovers {
-			rows = append(rows, failoverRow(&r.Failovers[i], now))
+			rows = append(rows, status.FailoverRow(&r.Failovers[i], now))
 		}
-		b.WriteString(formatTable(sectionIndent, rows...))
+		b.WriteString(output.Table(sectionIndent, rows...))
 	}
 	return b.String()
 }
@@ -51,11 +52,11 @@ func (r *serverReport) formatText(now time.Time) string {
 func writeHeading(b *strings.Builder, s string) { fmt.Fprintf(b, "\n%s:\n", s) }
 
 func writeHeadline(b *strings.Builder, server, state, since, message string) {
-	fmt.Fprintf(b, "Server %s is %s", escapeToSingleLine(server), escapeToSingleLine(state))
+	fmt.Fprintf(b, "Server %s is %s", output.SingleLine(server), output.SingleLine(state))
 	if since != "" {
 		fmt.Fprintf(b, ", for %s", since)
 	}
-	fmt.Fprintf(b, ".\n%s\n", asSentence(message))
+	fmt.Fprintf(b, ".\n%s\n", output.Sentence(message))
 }
 
 // writeEvidence prints the evidence that a controller has about a server, and which events would change the
@@ -69,9 +70,9 @@ func writeEvidence(b *strings.Builder, j *explain.Judgement) {
 			if o.Ignored != "" {
 				counts = "no: " + o.Ignored
 			}
-			rows = append(rows, []string{o.Name, dashIfEmpty(o.Zone), dashIfEmpty(o.Says), dashIfEmpty(formatAge(o.Since, j.At)), formatLatency(o.Answer.Duration), counts, o.Detail})
+			rows = append(rows, []string{o.Name, output.DashIfEmpty(o.Zone), output.DashIfEmpty(o.Says), output.DashIfEmpty(output.Age(o.Since, j.At)), formatLatency(o.Answer.Duration), counts, o.Detail})
 		}
-		fmt.Fprintln(b, formatTable(sectionIndent, rows...))
+		fmt.Fprintln(b, output.Table(sectionIndent, rows...))
 	}
 	left := fmt.Sprintf("%d in the last seconds (%d or more are evidence)", e.LeftLate, e.LeftLateLimit)
 	if e.LeftLate == 0 {
@@ -81,7 +82,7 @@ func writeEvidence(b *strings.Builder, j *explain.Judgement) {
 	if e.QueueDelay.Duration > 0 {
 		queue = fmt.Sprintf("%v (limit %v)", e.QueueDelay.Duration, e.AnswerTime.Duration)
 	}
-	node := dashIfEmpty(e.Node)
+	node := output.DashIfEmpty(e.Node)
 	if e.NodeState != "" {
 		node += ", which is " + e.NodeState
 	}
@@ -89,14 +90,14 @@ func writeEvidence(b *strings.Builder, j *explain.Judgement) {
 	if e.Sessions > 0 {
 		sessionCount = strconv.Itoa(e.Sessions)
 	}
-	b.WriteString(formatTable(sectionIndent, []string{"clients that left because of late answers", left},
+	b.WriteString(output.Table(sectionIndent, []string{"clients that left because of late answers", left},
 		[]string{"delay of the server's work queue", queue}, []string{"record in etcd", e.Record},
 		[]string{"node", node}, []string{"clients when last healthy", sessionCount}))
 
 	if len(j.Changes) > 0 {
 		writeHeading(b, "What would change it")
 		for _, s := range j.Changes {
-			fmt.Fprintln(b, sectionIndent+escapeToSingleLine(s))
+			fmt.Fprintln(b, sectionIndent+output.SingleLine(s))
 		}
 	}
 }
@@ -106,16 +107,16 @@ func (r *serverReport) stalenessWarning(now time.Time) string {
 	if j := r.ControllerJudgement; j != nil {
 		return controllerStalenessWarning(j.Controller, j.Leading || r.hasControllerFlag, j.At, now)
 	}
-	return asSentence(r.StateFromPresence.StaleReason)
+	return output.Sentence(r.StateFromPresence.StaleReason)
 }
 
 // controllerStalenessWarning returns why a controller's response may be out of date, or "" if it is current.
 func controllerStalenessWarning(controller string, isLeader bool, at, now time.Time) string {
 	switch {
 	case !isLeader:
-		return fmt.Sprintf("This comes from controller %s, which isn't the leader. The leader didn't answer.", escapeToSingleLine(controller))
+		return fmt.Sprintf("This comes from controller %s, which isn't the leader. The leader didn't answer.", output.SingleLine(controller))
 	case now.Sub(at) > 10*time.Second:
-		return fmt.Sprintf("Controller %s determined this %s ago. It may hang, or your clock and its clock differ.", escapeToSingleLine(controller), formatAge(at, now))
+		return fmt.Sprintf("Controller %s determined this %s ago. It may hang, or your clock and its clock differ.", output.SingleLine(controller), output.Age(at, now))
 	}
 	return ""
 }
@@ -130,21 +131,21 @@ func (r *serverReport) describeActions(now time.Time) []string {
 	sentences := []string{r.describeFailoverPolicy()}
 	if f := r.FailoverFreeze; f != nil {
 		since := ""
-		if s := formatAge(f.Since, at); s != "" {
+		if s := output.Age(f.Since, at); s != "" {
 			since = ", for " + s
 		}
-		sentences = append(sentences, asSentence(fmt.Sprintf("Failover is stopped (%s%s): %s", f.Reason, since, f.Message)))
+		sentences = append(sentences, output.Sentence(fmt.Sprintf("Failover is stopped (%s%s): %s", f.Reason, since, f.Message)))
 	} else if !r.IsFreezeStateKnown && r.ControllerJudgement == nil && !r.NoControllerFound {
 		sentences = append(sentences, "Whether failover is stopped is unknown.")
 	}
 	if r.DivertBlockedReason != nil {
-		sentences = append(sentences, asSentence(fmt.Sprintf("Rollcall can't move clients off this server (%s): %s", r.DivertBlockedReason.Reason, trimDivertedMessagePrefix(r.DivertBlockedReason.Message))))
+		sentences = append(sentences, output.Sentence(fmt.Sprintf("Rollcall can't move clients off this server (%s): %s", r.DivertBlockedReason.Reason, status.TrimDivertedMessagePrefix(r.DivertBlockedReason.Message))))
 	}
 	if r.UnbalancedReason != nil {
-		sentences = append(sentences, asSentence(fmt.Sprintf("The connections aren't balanced (%s): %s", r.UnbalancedReason.Reason, r.UnbalancedReason.Message)))
+		sentences = append(sentences, output.Sentence(fmt.Sprintf("The connections aren't balanced (%s): %s", r.UnbalancedReason.Reason, r.UnbalancedReason.Message)))
 	}
 	for _, w := range r.Warnings { // no full stop is added, because a message may end in a command
-		sentences = append(sentences, fmt.Sprintf("The Presence reports %s: %s", w.Reason, escapeToSingleLine(w.Message)))
+		sentences = append(sentences, fmt.Sprintf("The Presence reports %s: %s", w.Reason, output.SingleLine(w.Message)))
 	}
 	namespace, _, _ := strings.Cut(r.ServerName, "/")
 	for _, object := range r.PausedObjects {
@@ -155,14 +156,14 @@ func (r *serverReport) describeActions(now time.Time) []string {
 	}
 	moving := false
 	for i := range r.Failovers {
-		if fo := &r.Failovers[i]; isFailoverInProgress(fo) {
+		if fo := &r.Failovers[i]; status.IsFailoverInProgress(fo) {
 			moving = true
 			sentences = append(sentences, describeFailoverProgress(fo))
 		}
 	}
 	switch {
 	case r.APIError != "":
-		return append(sentences, "The Failovers and the pod are unknown: "+asSentence(r.APIError))
+		return append(sentences, "The Failovers and the pod are unknown: "+output.Sentence(r.APIError))
 	case !moving:
 		sentences = append(sentences, "No Failover is moving its clients now.")
 	}
@@ -189,7 +190,7 @@ func (r *serverReport) describeFailoverPolicy() string {
 		return fmt.Sprintf("Presence %s has the mode Automatic: Rollcall moves clients off a server that is Overloaded or Dead.", presence)
 	case v1alpha1.ModeAdvise:
 		return fmt.Sprintf("Presence %s has the mode Advise: Rollcall records what it would do, and moves no clients. To have them moved, %s",
-			presence, automaticModeStep(namespace, presence, r.DerivedFrom))
+			presence, status.AutomaticModeStep(namespace, presence, r.DerivedFrom))
 	case v1alpha1.ModeOff:
 		return fmt.Sprintf("Presence %s has the mode Off: Rollcall moves no clients.", presence)
 	}
@@ -225,18 +226,16 @@ func describeFailoverProgress(fo *v1alpha1.Failover) string {
 	switch {
 	case fo.ClosesStuckConnections():
 		return fmt.Sprintf("Failover %s closes only the connections that wait for a hung process: %d have left, %d still wait. The pod stays in service.", fo.Name, fo.Status.Moved, fo.Status.Pending)
-	case failoverState(fo) == v1alpha1.ReasonMoving && clientCountsMayBeUnknown(fo):
+	case status.FailoverState(fo) == v1alpha1.ReasonMoving && status.ClientCountsMayBeUnknown(fo):
 		return fmt.Sprintf("Failover %s is moving its clients. Nobody has counted them yet.", fo.Name)
-	case failoverState(fo) == v1alpha1.ReasonMoving:
+	case status.FailoverState(fo) == v1alpha1.ReasonMoving:
 		return fmt.Sprintf("Failover %s is moving its clients: %d have moved, %d are left.", fo.Name, fo.Status.Moved, fo.Status.Pending)
-	case failoverState(fo) == v1alpha1.ReasonNoHeadroom:
+	case status.FailoverState(fo) == v1alpha1.ReasonNoHeadroom:
 		return fmt.Sprintf("Failover %s waits: the other servers have no capacity left. The clients stay connected to this server.", fo.Name)
 	default:
 		return fmt.Sprintf("Failover %s hasn't moved any clients yet.", fo.Name)
 	}
 }
-
-func dashIfEmpty(s string) string { return cmp.Or(s, "-") }
 
 func formatLatency(d time.Duration) string {
 	switch {

@@ -1,7 +1,9 @@
-package main
+// Package output formats tables, sentences, JSON and YAML for a terminal, and escapes untrusted text.
+package output
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -10,27 +12,15 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/cli-runtime/pkg/printers"
 	"sigs.k8s.io/yaml"
+
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 )
 
-// outputOptions holds the value of the flag -o.
-type outputOptions struct{ format string }
-
-func (o *outputOptions) addFlag(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&o.format, "output", "o", "", "json or yaml; empty: a text for people")
-	cmd.PreRunE = func(*cobra.Command, []string) error {
-		if o.format != "" && o.format != "json" && o.format != "yaml" {
-			return fmt.Errorf("--output %q is not supported: use json or yaml", o.format)
-		}
-		return nil
-	}
-}
-
-// printData writes v as JSON if format is "json", and otherwise as YAML.
-func printData(w io.Writer, format string, v any) error {
+// Print writes v as JSON if format is "json", and otherwise as YAML.
+func Print(w io.Writer, format string, v any) error {
 	raw, err := yaml.Marshal(v)
 	if format == "json" {
 		var b bytes.Buffer
@@ -44,19 +34,19 @@ func printData(w io.Writer, format string, v any) error {
 		_, err = w.Write(raw)
 	}
 	if err != nil {
-		return commandError{Err: err}
+		return exit.Failure{Err: err}
 	}
 	return nil
 }
 
-// formatTable returns rows in aligned columns, as kubectl prints them. Each line starts with indent.
-func formatTable(indent string, rows ...[]string) string {
+// Table returns rows in aligned columns, as kubectl prints them. Each line starts with indent.
+func Table(indent string, rows ...[]string) string {
 	var text, out strings.Builder
 	t := printers.GetNewTabWriter(&text)
 	for _, r := range rows {
 		cells := make([]string, len(r))
 		for i, cell := range r {
-			cells[i] = escapeToSingleLine(cell)
+			cells[i] = SingleLine(cell)
 		}
 		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
@@ -67,18 +57,18 @@ func formatTable(indent string, rows ...[]string) string {
 	return out.String()
 }
 
-// formatAge returns how long ago something was, in the format of kubectl.
-func formatAge(at, now time.Time) string {
+// Age returns how long ago something was, in the format of kubectl.
+func Age(at, now time.Time) string {
 	if at.IsZero() {
 		return ""
 	}
 	return duration.HumanDuration(max(0, now.Sub(at)))
 }
 
-// asSentence escapes control characters in s and appends a period. It omits the period after a kubectl
+// Sentence escapes control characters in s and appends a period. It omits the period after a kubectl
 // command, so that the user can copy the command.
-func asSentence(s string) string {
-	s = escapeToSingleLine(s)
+func Sentence(s string) string {
+	s = SingleLine(s)
 	if s == "" || strings.ContainsAny(s[len(s)-1:], ".!?…") || endsWithKubectlCommand(s) {
 		return s
 	}
@@ -90,7 +80,8 @@ func endsWithKubectlCommand(s string) bool {
 	return i >= 0 && !strings.Contains(s[i:], ". ")
 }
 
-func capitalize(s string) string {
+// Capitalize turns a leading ASCII letter into upper case.
+func Capitalize(s string) string {
 	if s != "" && s[0] >= 'a' && s[0] <= 'z' {
 		return string(s[0]-'a'+'A') + s[1:]
 	}
@@ -100,22 +91,22 @@ func capitalize(s string) string {
 // Names, messages and client IDs are untrusted input. Printed unchanged, their control characters could
 // manipulate the terminal.
 
-// escapeToSingleLine escapes a text so that it stays on one line and can't control the terminal.
-func escapeToSingleLine(s string) string { return escapeInvisible(s, "") }
+// SingleLine escapes a text so that it stays on one line and can't control the terminal.
+func SingleLine(s string) string { return EscapeInvisible(s, "") }
 
-// terminalSafeWriter escapes control characters other than newline and tab, so that output can't manipulate the
+// TerminalSafeWriter escapes control characters other than newline and tab, so that output can't manipulate the
 // terminal.
-type terminalSafeWriter struct{ io.Writer }
+type TerminalSafeWriter struct{ io.Writer }
 
-func (t terminalSafeWriter) Write(b []byte) (int, error) {
-	if _, err := io.WriteString(t.Writer, escapeInvisible(string(b), "\n\t")); err != nil {
+func (t TerminalSafeWriter) Write(b []byte) (int, error) {
+	if _, err := io.WriteString(t.Writer, EscapeInvisible(string(b), "\n\t")); err != nil {
 		return 0, err
 	}
 	return len(b), nil
 }
 
-// escapeInvisible replaces all invisible characters, except those in allowed, with escape sequences of JSON.
-func escapeInvisible(s, allowed string) string {
+// EscapeInvisible replaces all invisible characters, except those in allowed, with escape sequences of JSON.
+func EscapeInvisible(s, allowed string) string {
 	visible := func(r rune) bool { return unicode.IsGraphic(r) || strings.ContainsRune(allowed, r) }
 	if utf8.ValidString(s) && strings.IndexFunc(s, func(r rune) bool { return !visible(r) }) < 0 {
 		return s
@@ -139,3 +130,6 @@ func escapeInvisible(s, allowed string) string {
 	}
 	return b.String()
 }
+
+// DashIfEmpty returns the text of a table's cell.
+func DashIfEmpty(s string) string { return cmp.Or(s, "-") }

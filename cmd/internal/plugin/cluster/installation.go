@@ -1,4 +1,4 @@
-package main
+package cluster
 
 import (
 	"context"
@@ -32,46 +32,46 @@ const (
 	// with a heartbeat server.
 	colocatedControllerPortName = "controller-http"
 
-	rollcallSelector = "app.kubernetes.io/name=rollcall"
-	componentLabel   = "app.kubernetes.io/component"
+	RollcallSelector = "app.kubernetes.io/name=rollcall"
+	ComponentLabel   = "app.kubernetes.io/component"
 	// controllerPodSelector selects all pods that may run a controller. It includes the heartbeat servers,
 	// because the Helm chart's small profile runs the controller in their pods.
-	controllerPodSelector = rollcallSelector + "," + componentLabel + " in (controller,server)"
+	controllerPodSelector = RollcallSelector + "," + ComponentLabel + " in (controller,server)"
 )
 
-// rollcallInstallation selects the controllers to query.
-type rollcallInstallation struct {
-	// systemNamespace is the namespace of Rollcall. If controllerURL is empty, the plugin finds the
+// Installation selects the controllers to query.
+type Installation struct {
+	// Namespace is the namespace of Rollcall. If ControllerURL is empty, the plugin finds the
 	// controllers in that namespace, and queries them through the API server.
-	systemNamespace, controllerURL string
-	// hasSystemNamespaceFlag is true if the user has set the flag --system-namespace.
-	hasSystemNamespaceFlag bool
+	Namespace, ControllerURL string
+	// HasNamespaceFlag is true if the user has set the flag --system-namespace.
+	HasNamespaceFlag bool
 }
 
-// forPresence returns the installation that a Presence belongs to, unless the user has set --system-namespace.
-func (in rollcallInstallation) forPresence(presence *v1alpha1.Presence) rollcallInstallation {
-	if name := v1alpha1.InstallationOf(presence); name != "" && !in.hasSystemNamespaceFlag {
-		in.systemNamespace = name
+// ForPresence returns the installation that a Presence belongs to, unless the user has set --system-namespace.
+func (in Installation) ForPresence(presence *v1alpha1.Presence) Installation {
+	if name := v1alpha1.InstallationOf(presence); name != "" && !in.HasNamespaceFlag {
+		in.Namespace = name
 	}
 	return in
 }
 
-// noControllerError means that there is no controller pod.
-type noControllerError struct{ error }
+// NoControllerError means that there is no controller pod.
+type NoControllerError struct{ error }
 
-// queryControllers sends an HTTP query to all controller pods, or only to the URL in --controller if that
+// QueryControllers sends an HTTP query to all controller pods, or only to the URL in --controller if that
 // flag is set. It returns all responses. It fails only if no controller responds.
-func (in rollcallInstallation) queryControllers(ctx context.Context, c *clusterClient, path string, query url.Values) ([]json.RawMessage, error) {
+func (in Installation) QueryControllers(ctx context.Context, c *Client, path string, query url.Values) ([]json.RawMessage, error) {
 	ctx, cancel := context.WithTimeout(ctx, controllerQueryTimeout)
 	defer cancel()
-	if in.controllerURL != "" {
-		raw, err := queryControllerAtURL(ctx, in.controllerURL, path, query)
+	if in.ControllerURL != "" {
+		raw, err := queryControllerAtURL(ctx, in.ControllerURL, path, query)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", in.controllerURL, err)
+			return nil, fmt.Errorf("%s: %w", in.ControllerURL, err)
 		}
 		return []json.RawMessage{raw}, nil
 	}
-	pods, err := c.listControllerPods(ctx, in.systemNamespace)
+	pods, err := c.listControllerPods(ctx, in.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -100,8 +100,8 @@ func (in rollcallInstallation) queryControllers(ctx context.Context, c *clusterC
 	case len(errs) > 0:
 		return nil, errors.New(strings.Join(errs, "; "))
 	}
-	return nil, noControllerError{fmt.Errorf("there is no controller pod in namespace %s. Check: kubectl get pods -n %s -l %s. If Rollcall is installed in another namespace, set --system-namespace",
-		in.systemNamespace, in.systemNamespace, rollcallSelector)}
+	return nil, NoControllerError{fmt.Errorf("there is no controller pod in namespace %s. Check: kubectl get pods -n %s -l %s. If Rollcall is installed in another namespace, set --system-namespace",
+		in.Namespace, in.Namespace, RollcallSelector)}
 }
 
 // controllerPod is a pod that runs a controller.
@@ -110,9 +110,9 @@ type controllerPod struct {
 	port            int // the port of the controller's HTTP server
 }
 
-func (c *clusterClient) listControllerPods(ctx context.Context, namespace string) (all []controllerPod, err error) {
+func (c *Client) listControllerPods(ctx context.Context, namespace string) (all []controllerPod, err error) {
 	var pods corev1.PodList
-	if err := c.listInNamespace(ctx, "controllers", namespace, &pods, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: controllerPodSelector}}); err != nil {
+	if err := c.ListInNamespace(ctx, "controllers", namespace, &pods, &client.ListOptions{Raw: &metav1.ListOptions{LabelSelector: controllerPodSelector}}); err != nil {
 		return nil, err
 	}
 	for _, pod := range pods.Items {
@@ -124,7 +124,7 @@ func (c *clusterClient) listControllerPods(ctx context.Context, namespace string
 }
 
 // queryControllerViaProxy queries one controller pod through the API server's pod proxy.
-func (c *clusterClient) queryControllerViaProxy(ctx context.Context, pod controllerPod, path string, query url.Values) (json.RawMessage, error) {
+func (c *Client) queryControllerViaProxy(ctx context.Context, pod controllerPod, path string, query url.Values) (json.RawMessage, error) {
 	params := map[string]string{}
 	for k := range query {
 		params[k] = query.Get(k)
@@ -142,14 +142,14 @@ func (c *clusterClient) queryControllerViaProxy(ctx context.Context, pod control
 	case apierrors.IsNotFound(err):
 		return nil, errors.New("it doesn't know the question. Use the plugin of the same version as Rollcall")
 	default:
-		return nil, fmt.Errorf("the Kubernetes API can't reach it (%w)", unwrapURLError(err))
+		return nil, fmt.Errorf("the Kubernetes API can't reach it (%w)", UnwrapURLError(err))
 	}
 }
 
 // controllerPort returns the port of the controller in a pod. It returns false if the pod runs no
 // controller.
 func controllerPort(pod *corev1.Pod) (port int, ok bool) {
-	isDedicated := pod.Labels[componentLabel] == "controller"
+	isDedicated := pod.Labels[ComponentLabel] == "controller"
 	name := colocatedControllerPortName
 	if isDedicated {
 		name = httpPortName
@@ -172,7 +172,7 @@ func queryControllerAtURL(ctx context.Context, base, path string, query url.Valu
 	}
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
-		return nil, fmt.Errorf("no answer (%w)", unwrapURLError(err))
+		return nil, fmt.Errorf("no answer (%w)", UnwrapURLError(err))
 	}
 	defer response.Body.Close()
 	raw, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
@@ -197,20 +197,20 @@ func controllerErrorMessage(raw []byte) string {
 	return r.Refused
 }
 
-// fetchServerJudgement asks the controllers which state a server is in, and on what evidence. It returns the
+// FetchServerJudgement asks the controllers which state a server is in, and on what evidence. It returns the
 // leader's response, or another controller's if the leader doesn't answer.
-func (in rollcallInstallation) fetchServerJudgement(ctx context.Context, c *clusterClient, server client.ObjectKey) (*explain.Judgement, error) {
-	answers, err := in.queryControllers(ctx, c, explain.JudgementPath, url.Values{"server": {server.String()}})
+func (in Installation) FetchServerJudgement(ctx context.Context, c *Client, server client.ObjectKey) (*explain.Judgement, error) {
+	answers, err := in.QueryControllers(ctx, c, explain.JudgementPath, url.Values{"server": {server.String()}})
 	if err != nil {
 		return nil, err
 	}
 	return pickLeaderResponse(answers, func(j *explain.Judgement) (bool, time.Time) { return j.Leading, j.At })
 }
 
-// fetchOverview asks the controllers for the state of all servers and nodes. It returns the leader's
+// FetchOverview asks the controllers for the state of all servers and nodes. It returns the leader's
 // response, or another controller's if the leader doesn't answer.
-func (in rollcallInstallation) fetchOverview(ctx context.Context, c *clusterClient) (*explain.Overview, error) {
-	answers, err := in.queryControllers(ctx, c, explain.OverviewPath, url.Values{})
+func (in Installation) FetchOverview(ctx context.Context, c *Client) (*explain.Overview, error) {
+	answers, err := in.QueryControllers(ctx, c, explain.OverviewPath, url.Values{})
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,6 @@
-package main
+// Package cluster is the plugin's client for the Kubernetes API and for Rollcall's controllers. Its errors tell
+// the user what to do.
+package cluster
 
 import (
 	"cmp"
@@ -14,6 +16,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -24,25 +27,26 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
 // defaultRequestTimeout applies if --request-timeout isn't set.
 const defaultRequestTimeout = 10 * time.Second
 
-// clusterClient is a client for the Kubernetes API that the kubeconfig selects.
-type clusterClient struct {
+// Client is a client for the Kubernetes API that the kubeconfig selects.
+type Client struct {
 	client.Client
-	podsGetter         typedcorev1.PodsGetter
-	restConfig         *rest.Config
-	apiServerHost      string
-	clusterDisplayName string // the name of the kubeconfig's context, or else the API server's host
-	namespace          string
-	namespaceFlag      string // empty unless --namespace is set
+	podsGetter    typedcorev1.PodsGetter
+	RESTConfig    *rest.Config
+	apiServerHost string
+	DisplayName   string // the name of the kubeconfig's context, or else the API server's host
+	Namespace     string
+	namespaceFlag string // empty unless --namespace is set
 }
 
-// newClient returns a client for the cluster of the kubeconfig. It sends no requests yet.
-func newClient(flags *genericclioptions.ConfigFlags, warnings io.Writer) (*clusterClient, error) {
+// NewClient returns a client for the cluster of the kubeconfig. It sends no requests yet.
+func NewClient(flags *genericclioptions.ConfigFlags, warnings io.Writer) (*Client, error) {
 	c, err := clientFromKubeconfig(flags, warnings)
 	switch {
 	case clientcmd.IsEmptyConfig(err):
@@ -53,7 +57,7 @@ func newClient(flags *genericclioptions.ConfigFlags, warnings io.Writer) (*clust
 	return c, nil
 }
 
-func clientFromKubeconfig(flags *genericclioptions.ConfigFlags, warnings io.Writer) (*clusterClient, error) {
+func clientFromKubeconfig(flags *genericclioptions.ConfigFlags, warnings io.Writer) (*Client, error) {
 	config, err := flags.ToRESTConfig()
 	if err != nil {
 		return nil, err
@@ -65,11 +69,11 @@ func clientFromKubeconfig(flags *genericclioptions.ConfigFlags, warnings io.Writ
 	}
 	config.QPS = -1
 	config.WarningHandler = rest.NewWarningWriter(warnings, rest.WarningWriterOptions{Deduplicate: true})
-	c := &clusterClient{restConfig: config, apiServerHost: config.Host, namespaceFlag: *flags.Namespace}
+	c := &Client{RESTConfig: config, apiServerHost: config.Host, namespaceFlag: *flags.Namespace}
 	if raw, err := flags.ToRawKubeConfigLoader().RawConfig(); err == nil {
-		c.clusterDisplayName = cmp.Or(*flags.Context, raw.CurrentContext, c.apiServerHost)
+		c.DisplayName = cmp.Or(*flags.Context, raw.CurrentContext, c.apiServerHost)
 	}
-	if c.namespace, _, err = flags.ToRawKubeConfigLoader().Namespace(); err != nil {
+	if c.Namespace, _, err = flags.ToRawKubeConfigLoader().Namespace(); err != nil {
 		return nil, err
 	}
 	scheme := runtime.NewScheme()
@@ -104,14 +108,14 @@ func staticRESTMapper() meta.RESTMapper {
 	return m
 }
 
-// listInNamespace lists objects in a namespace. kindName names their kind in error messages.
-func (c *clusterClient) listInNamespace(ctx context.Context, kindName, namespace string, into client.ObjectList, o ...client.ListOption) error {
-	return c.wrapAPIError("listing the "+kindName+" in namespace "+namespace, c.List(ctx, into, append(o, client.InNamespace(namespace))...))
+// ListInNamespace lists objects in a namespace. kindName names their kind in error messages.
+func (c *Client) ListInNamespace(ctx context.Context, kindName, namespace string, into client.ObjectList, o ...client.ListOption) error {
+	return c.WrapAPIError("listing the "+kindName+" in namespace "+namespace, c.List(ctx, into, append(o, client.InNamespace(namespace))...))
 }
 
-// parseServerArg returns the pod that an argument names: NAME, pod/NAME, or NAMESPACE/NAME as in Rollcall's
+// ParseServerArg returns the pod that an argument names: NAME, pod/NAME, or NAMESPACE/NAME as in Rollcall's
 // logs.
-func (c *clusterClient) parseServerArg(arg string) (client.ObjectKey, error) {
+func (c *Client) ParseServerArg(arg string) (client.ObjectKey, error) {
 	prefix, name, ok := strings.Cut(arg, "/")
 	switch {
 	case !ok:
@@ -123,10 +127,23 @@ func (c *clusterClient) parseServerArg(arg string) (client.ObjectKey, error) {
 		return client.ObjectKey{}, fmt.Errorf("%q is not a server: write the name of its pod, or NAMESPACE/NAME", arg)
 	}
 	if prefix == "pod" {
-		return client.ObjectKey{Namespace: c.namespace, Name: name}, nil
+		return client.ObjectKey{Namespace: c.Namespace, Name: name}, nil
 	}
 	if c.namespaceFlag != "" && c.namespaceFlag != prefix {
 		return client.ObjectKey{}, fmt.Errorf("%q and --namespace %s name different namespaces: leave one out", arg, c.namespaceFlag)
 	}
 	return client.ObjectKey{Namespace: prefix, Name: name}, nil
+}
+
+// ListAllNamespaces lists objects in all namespaces. If that is forbidden, it lists only the user's
+// namespace, and returns an error saying that the list is incomplete.
+func (c *Client) ListAllNamespaces(ctx context.Context, kindName string, into client.ObjectList) error {
+	err := c.List(ctx, into)
+	if !apierrors.IsForbidden(err) {
+		return c.WrapAPIError("listing the "+kindName+" of all namespaces", err)
+	}
+	if c.ListInNamespace(ctx, kindName, c.Namespace, into) == nil {
+		return exit.Failuref("you see only the %s of namespace %s. You need the permission to list them in all namespaces (%w)", kindName, c.Namespace, err)
+	}
+	return c.WrapAPIError("listing the "+kindName, err)
 }

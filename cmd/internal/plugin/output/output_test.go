@@ -1,4 +1,4 @@
-package main
+package output
 
 import (
 	"bytes"
@@ -22,7 +22,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 		{"bytes that aren't UTF-8", "a\xffb", `a\u00ffb`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := escapeToSingleLine(c.text); got != c.want {
+			if got := SingleLine(c.text); got != c.want {
 				t.Errorf("%q, want %q", got, c.want)
 			}
 		})
@@ -30,7 +30,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 }
 
 func TestTableEscapesLineBreaks(t *testing.T) {
-	text := formatTable("", []string{"im/a", "im/\x1b[2Jserver\n-1"}, []string{"im/b", ""})
+	text := Table("", []string{"im/a", "im/\x1b[2Jserver\n-1"}, []string{"im/b", ""})
 	if strings.Count(text, "\n") != 2 || strings.ContainsRune(text, 0x1b) {
 		t.Errorf("%q", text)
 	}
@@ -39,7 +39,7 @@ func TestTableEscapesLineBreaks(t *testing.T) {
 func TestJSONStaysValidWhenItIsEscaped(t *testing.T) {
 	var b bytes.Buffer
 	client := "a\u009b\u202e\U000e0041\x7f"
-	if err := printData(terminalSafeWriter{Writer: &b}, "json", explain.Sessions{Client: client}); err != nil {
+	if err := Print(TerminalSafeWriter{Writer: &b}, "json", explain.Sessions{Client: client}); err != nil {
 		t.Fatal(err)
 	}
 	var read explain.Sessions
@@ -53,8 +53,8 @@ func FuzzPlain(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		if once := escapeToSingleLine(s); escapeToSingleLine(once) != once {
-			t.Errorf("%q becomes %q, and that %q", s, once, escapeToSingleLine(once))
+		if once := SingleLine(s); SingleLine(once) != once {
+			t.Errorf("%q becomes %q, and that %q", s, once, SingleLine(once))
 		}
 	})
 }
