@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
 
@@ -203,7 +204,7 @@ func TestAdoptCanBeUndone(t *testing.T) {
 	if now := w.checkAdopted(false); now != before {
 		t.Error("the second --undo changed something")
 	}
-	checkGolden(t, "adopt", b.String())
+	plugintest.CheckGolden(t, "adopt", b.String())
 }
 
 func TestAdoptKeepsServiceIfNewPodLacksLabel(t *testing.T) {

@@ -9,12 +9,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
 func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 	const command = "kubectl presence network-policy web -n shop"
-	alive := newCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "")
+	alive := plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "")
 	for _, tt := range []struct {
 		reason                    string
 		conditions                []metav1.Condition
@@ -24,14 +26,14 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 		{v1alpha1.ReasonNotRestartable, []metav1.Condition{alive}, "no workload would replace", "kubectl get poddisruptionbudgets -n shop"},
 		{v1alpha1.ReasonRestartsUsedUp, []metav1.Condition{alive}, "used up its restarts", "maxPerHour"},
 		{v1alpha1.ReasonOtherPortNotDiverted, []metav1.Condition{
-			alive, newCondition(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonOtherPortNotDiverted, "Service admin would go on routing to it. Run: kubectl presence adopt admin -n shop"),
+			alive, plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionTrue, v1alpha1.ReasonOtherPortNotDiverted, "Service admin would go on routing to it. Run: kubectl presence adopt admin -n shop"),
 		}, "Service admin", "adopt admin"},
 		{v1alpha1.ReasonStuckConnections, []metav1.Condition{
-			newCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonStuckConnections, "7 connections wait for a hung process of web-1."),
+			plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonStuckConnections, "7 connections wait for a hung process of web-1."),
 		}, "7 connections wait", "restart the pod"},
 		{v1alpha1.ReasonProbeBlocked, []metav1.Condition{
-			newCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonSuspect, ""),
-			newCondition(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeBlocked, "The likely cause is a NetworkPolicy. To print the policy: "+command),
+			plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonSuspect, ""),
+			plugintest.NewCondition(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeBlocked, "The likely cause is a NetworkPolicy. To print the policy: "+command),
 		}, "NetworkPolicy", command},
 	} {
 		t.Run(tt.reason, func(t *testing.T) {
@@ -39,25 +41,18 @@ func TestPageAndWhyAdviseOnEachReason(t *testing.T) {
 				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"},
 				Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic}, Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}}},
 				Status: v1alpha1.PresenceStatus{
-					Reason: tt.reason, Conditions: append(tt.conditions, newCondition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "")),
+					Reason: tt.reason, Conditions: append(tt.conditions, plugintest.NewCondition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, "")),
 				},
 			}
 			all := findIssues([]v1alpha1.Presence{p}, nil, func(*v1alpha1.Presence) bool { return false })
 			if len(all) != 1 || !strings.Contains(all[0].Problem+all[0].RollcallAction, tt.wantProblem) || !strings.Contains(all[0].NextStep, tt.wantNextStep) {
 				t.Errorf("the page shows %+v", all)
 			}
-			r := serverReport{ServerName: "shop/web-1", Warnings: presenceWarnings(&p)}
-			if sentences := r.describeActions(testNow); !slices.ContainsFunc(sentences, func(s string) bool { return strings.Contains(s, tt.reason) && strings.Contains(s, tt.wantProblem) }) {
+			r := report.Server{ServerName: "shop/web-1", Warnings: report.PresenceWarnings(&p)}
+			if sentences := r.DescribeActions(plugintest.Now); !slices.ContainsFunc(sentences, func(s string) bool { return strings.Contains(s, tt.reason) && strings.Contains(s, tt.wantProblem) }) {
 				t.Errorf("why prints %q", sentences)
 			}
 		})
-	}
-}
-
-func TestStuckFailoverMovesOnlySomeClients(t *testing.T) {
-	fo := newFailover("web-1-x", v1alpha1.FailoverStuck, testNow, v1alpha1.FailoverStatus{Moved: 3, Pending: 4, Conditions: failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")})
-	if got := describeFailoverProgress(&fo); !strings.Contains(got, "wait for a hung process: 3 have left, 4 still wait. The pod stays in service.") {
-		t.Error(got)
 	}
 }
 

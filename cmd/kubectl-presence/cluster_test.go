@@ -20,6 +20,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
@@ -244,7 +245,7 @@ func TestCommandsWithRealAPIServer(t *testing.T) {
 	b.WriteString(w.runAsAdmin("pause", "servers"))
 	b.WriteString(w.runAsAdmin("pause", "brokers"))
 	b.WriteString(w.runAsAdmin("resume", "servers"))
-	checkGolden(t, "apiserver", b.String())
+	plugintest.CheckGolden(t, "apiserver", b.String())
 }
 
 func TestControllerIsQueriedThroughAPIServer(t *testing.T) {
@@ -271,7 +272,7 @@ func TestControllerIsQueriedThroughAPIServer(t *testing.T) {
 			b.WriteString(w.runAsAdmin("who", "phone-1"))
 			b.WriteString(w.runAsAdmin("who", "phone-1", "-o", "json"))
 			b.WriteString(w.runAsAdmin("who", "phone-2", "--presence", "android"))
-			checkGolden(t, "proxied", regexp.MustCompile(`"since": ".*"`).ReplaceAllString(b.String(), `"since": "TIME"`))
+			plugintest.CheckGolden(t, "proxied", regexp.MustCompile(`"since": ".*"`).ReplaceAllString(b.String(), `"since": "TIME"`))
 			if yaml := w.runAsAdmin("why", "server-2", "-o", "yaml"); !strings.Contains(yaml, "state: Overloaded") || !strings.Contains(yaml, "failovers: []") {
 				t.Error(yaml)
 			}
@@ -315,9 +316,9 @@ func TestDrainWaitsUntilFailoverEnds(t *testing.T) {
 				case !ok || !status.IsFailoverInProgress(fo):
 					continue
 				case status.FailoverState(fo) == "":
-					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Pending: 7, Conditions: failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")}
+					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Pending: 7, Conditions: plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")}
 				default:
-					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Moved: 7, Conditions: failoverConditions(metav1.ConditionFalse, endReasons[0], "That was all.")}
+					fo.Status = v1alpha1.FailoverStatus{Receivers: 1, Moved: 7, Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, endReasons[0], "That was all.")}
 					endReasons = endReasons[1:]
 				}
 				if err := w.kubeClient.Status().Update(context.WithoutCancel(t.Context()), fo); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
@@ -21,7 +22,7 @@ type timedStatus struct {
 
 func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 	newStatus := func(moved, pending int32, processing metav1.ConditionStatus, reason, message string) v1alpha1.FailoverStatus {
-		s := v1alpha1.FailoverStatus{Moved: moved, Pending: pending, Conditions: failoverConditions(processing, reason, message)}
+		s := v1alpha1.FailoverStatus{Moved: moved, Pending: pending, Conditions: plugintest.FailoverConditions(processing, reason, message)}
 		if reason != v1alpha1.ReasonNoHeadroom {
 			s.Receivers = 2
 		}
@@ -56,15 +57,15 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var b bytes.Buffer
-			now := testNow
+			now := plugintest.Now
 			v := progressPrinter{
 				stdout: &b, stderr: &b, now: func() time.Time { return now }, noProgressHintDelay: 10 * time.Second, systemNamespace: "rollcall-system",
 				startedAt: now, lastRowChangeAt: now,
 			}
 			var failed error
 			for _, s := range tt.steps {
-				now = testNow.Add(s.elapsed)
-				fo := newFailover("server-2-x7k4q", v1alpha1.FailoverDrain, testNow, s.status)
+				now = plugintest.Now.Add(s.elapsed)
+				fo := plugintest.NewFailover("server-2-x7k4q", v1alpha1.FailoverDrain, plugintest.Now, s.status)
 				done, err := v.printProgress(&fo)
 				if last := !status.IsFailoverInProgress(&fo); done != last {
 					t.Errorf("done %v after %v", done, s.elapsed)
@@ -77,7 +78,7 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 			if failed != nil {
 				b.WriteString("error: " + failed.Error() + "\n")
 			}
-			checkGolden(t, "drain-"+tt.name, b.String())
+			plugintest.CheckGolden(t, "drain-"+tt.name, b.String())
 		})
 	}
 }

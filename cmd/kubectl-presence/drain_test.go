@@ -10,24 +10,18 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 )
 
-func newPresence(name string, labels map[string]string) v1alpha1.Presence {
-	return v1alpha1.Presence{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "im"},
-		Spec:       v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{Selector: metav1.LabelSelector{MatchLabels: labels}}},
-	}
-}
-
 func newPod(labels map[string]string) *corev1.Pod {
-	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "server-2", Namespace: "im", Labels: labels, CreationTimestamp: metav1.NewTime(timeAgo(time.Hour))}}
+	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "server-2", Namespace: "im", Labels: labels, CreationTimestamp: metav1.NewTime(plugintest.Ago(time.Hour))}}
 }
 
 func TestDrainChoosesPresenceThatSelectsServer(t *testing.T) {
 	broker := map[string]string{"app": "broker"}
-	refused := newPresence("newer", broker)
+	refused := plugintest.NewPresence("newer", broker)
 	refused.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonConflict}}
-	all := []v1alpha1.Presence{newPresence("web", map[string]string{"app": "web"}), refused, newPresence("brokers", broker)}
+	all := []v1alpha1.Presence{plugintest.NewPresence("web", map[string]string{"app": "web"}), refused, plugintest.NewPresence("brokers", broker)}
 	for _, tt := range []struct{ name, requested, presence, reason string }{
 		{"the accepted Presence", "", "brokers", ""},
 		{"the Presence in the command", "brokers", "brokers", ""},
@@ -57,10 +51,10 @@ func notDivertedConditions(reason string) []metav1.Condition {
 
 func TestDrainIsRefusedWithReason(t *testing.T) {
 	paused := map[string]string{v1alpha1.PausedAnnotation: "true"}
-	moving := newFailover("f-1", v1alpha1.FailoverOverloaded, timeAgo(time.Minute), v1alpha1.FailoverStatus{Conditions: failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")})
-	drained := newFailover("f-2", v1alpha1.FailoverDrain, timeAgo(time.Minute), v1alpha1.FailoverStatus{Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, "")})
-	uncounted := newFailover("f-3", v1alpha1.FailoverDrain, timeAgo(time.Minute), v1alpha1.FailoverStatus{Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "")})
-	cancelled := newFailover("f-4", v1alpha1.FailoverDrain, timeAgo(time.Minute), v1alpha1.FailoverStatus{Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonCancelled, "")})
+	moving := plugintest.NewFailover("f-1", v1alpha1.FailoverOverloaded, plugintest.Ago(time.Minute), v1alpha1.FailoverStatus{Conditions: plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")})
+	drained := plugintest.NewFailover("f-2", v1alpha1.FailoverDrain, plugintest.Ago(time.Minute), v1alpha1.FailoverStatus{Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, "")})
+	uncounted := plugintest.NewFailover("f-3", v1alpha1.FailoverDrain, plugintest.Ago(time.Minute), v1alpha1.FailoverStatus{Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "")})
+	cancelled := plugintest.NewFailover("f-4", v1alpha1.FailoverDrain, plugintest.Ago(time.Minute), v1alpha1.FailoverStatus{Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonCancelled, "")})
 	partial := moving
 	partial.Spec.Count = new(int32(5))
 	for _, tt := range []struct {
@@ -115,45 +109,10 @@ func TestDrainIsRefusedWithReason(t *testing.T) {
 		}, nil, "Rollcall doesn't apply its Presence brokers (SelectedByAnother)"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			presence, pod := newPresence("brokers", nil), newPod(nil)
+			presence, pod := plugintest.NewPresence("brokers", nil), newPod(nil)
 			tt.change(&presence, pod)
 			if reason := drainBlockedReason(&presence, &cluster.ServerObjects{Pod: pod, Failovers: tt.failovers}); !strings.Contains(reason, tt.wantReason) || (reason == "") != (tt.wantReason == "") {
 				t.Errorf("%q, want %q", reason, tt.wantReason)
-			}
-		})
-	}
-}
-
-func TestServerStateComesFromPresenceStatus(t *testing.T) {
-	judging := metav1.Condition{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonJudging}
-	full := make([]v1alpha1.MemberStatus, v1alpha1.MaxNotAlive)
-	for _, tt := range []struct {
-		name        string
-		status      v1alpha1.PresenceStatus
-		state       string
-		wantMessage string
-		stale       bool
-	}{
-		{"no status yet", v1alpha1.PresenceStatus{}, "Unknown", "has no status yet", false},
-		{"not listed", v1alpha1.PresenceStatus{Conditions: []metav1.Condition{judging}}, "Alive", "doesn't list it", false},
-		{"not listed, and the list is full", v1alpha1.PresenceStatus{Conditions: []metav1.Condition{judging}, NotAlive: full}, "Unknown", "lists only the first 32 servers", false},
-		{"listed", v1alpha1.PresenceStatus{
-			Conditions: []metav1.Condition{judging},
-			NotAlive:   []v1alpha1.MemberStatus{{Name: "server-2", State: "Overloaded", Message: "so"}},
-		}, "Overloaded", "so", false},
-		{"not ready", v1alpha1.PresenceStatus{
-			Conditions: []metav1.Condition{{Type: v1alpha1.ConditionReady, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonStoreAway}},
-		}, "Alive", "", true},
-		{"the Presence isn't accepted", v1alpha1.PresenceStatus{
-			Conditions: []metav1.Condition{judging, {Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonConflict}},
-		}, "Unknown", "SelectedByAnother", false},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			presence := newPresence("brokers", nil)
-			presence.Status = tt.status
-			s := serverStateFromPresence(&presence, "server-2")
-			if s.State != tt.state || !strings.Contains(s.Message, tt.wantMessage) || (s.StaleReason != "") != tt.stale {
-				t.Errorf("%+v", s)
 			}
 		})
 	}

@@ -6,17 +6,16 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 )
 
 // hangsOptions are the flags and the argument of kubectl presence hangs.
@@ -75,14 +74,14 @@ func (p *plugin) printHangs(ctx context.Context, o hangsOptions) error {
 	if err != nil {
 		return err
 	}
-	found := buildHangReport(presences, since, now)
+	found := report.ForHangs(presences, since, now)
 	if o.format == "json" || o.format == "yaml" {
 		return output.Print(p.stdout, o.format, found)
 	}
 	if o.since != "" && found.WatchingPresences+found.OtherPresences > 0 {
 		scope += " in the last " + o.since
 	}
-	fmt.Fprint(p.stdout, hangFormat{isWide: o.format == "wide", allNamespaces: o.allNamespaces}.formatReport(found, scope))
+	fmt.Fprint(p.stdout, report.HangFormat{IsWide: o.format == "wide", AllNamespaces: o.allNamespaces}.Text(found, scope))
 	return nil
 }
 
@@ -125,72 +124,4 @@ func (o *hangsOptions) listPresences(ctx context.Context, c *cluster.Client) (pr
 		return nil, "", exit.Failuref("there is no Presence of servers for %q in %s. Choose the namespace with -n, or list all hangs: kubectl presence hangs -A", truncateForError(o.presenceName), scope)
 	}
 	return presences, c.Namespace + "/" + o.presenceName, nil
-}
-
-// hangFormat says how to print a report of hangs.
-type hangFormat struct{ isWide, allNamespaces bool }
-
-// formatReport returns one table for each Presence with hangs. scope says where the user has looked.
-func (o hangFormat) formatReport(r *hangReport, scope string) string {
-	if r.WatchingPresences+r.OtherPresences == 0 {
-		if o.allNamespaces {
-			return "The cluster has no Presence of servers, so Rollcall notices no hangs. To write one, see: kubectl explain presence.spec.servers\n"
-		}
-		return "There is no Presence of servers in " + output.SingleLine(scope) + ". To look everywhere: kubectl presence hangs -A\n"
-	}
-	var b strings.Builder
-	if len(r.Presences) == 0 {
-		fmt.Fprintf(&b, "Rollcall has seen no hang in %s.\n", output.SingleLine(scope))
-	}
-	for i := range r.Presences {
-		p := &r.Presences[i]
-		fmt.Fprintf(&b, "%s (%s): %s\n", output.SingleLine(p.Presence), output.SingleLine(p.Mode), p.Summary)
-		b.WriteString(output.Table("  ", o.tableRows(p.Hangs, r.At)...))
-		notes := p.Notes
-		if j := slices.IndexFunc(p.Hangs, hangRow.hasKnownCause); j >= 0 && !o.isWide {
-			notes = append([]string{"The last known cause: " + p.Hangs[j].Cause.Message}, notes...)
-		}
-		for _, note := range notes {
-			fmt.Fprintf(&b, "  %s\n", output.Sentence(note))
-		}
-		if p.Command != "" {
-			fmt.Fprintf(&b, "  To switch to Automatic:\n    %s\n", output.SingleLine(p.Command))
-		}
-		b.WriteString("\n")
-	}
-	return b.String() + strings.Join(r.Coverage, "\n") + "\n"
-}
-
-func (o hangFormat) tableRows(all []hangRow, now time.Time) [][]string {
-	rows := [][]string{{"STARTED", "POD", "DURATION", "WAITING", "CAUSE", "ROLLCALL"}}
-	if o.isWide {
-		rows[0] = append(rows[0], "MESSAGE")
-	}
-	for _, h := range all {
-		row := []string{output.Age(h.StartedAt.Time, now) + " ago", h.Server, "unknown", "-", "-", h.Action}
-		switch {
-		case h.EndedAt != nil:
-			row[2] = formatHangDuration(h.EndedAt.Sub(h.StartedAt.Time))
-		case h.StillHangs:
-			row[2] = "still hangs"
-		}
-		if h.WaitingClients != nil {
-			row[3] = strconv.Itoa(int(*h.WaitingClients))
-		}
-		message := "-"
-		if h.Cause != nil {
-			row[4], message = string(h.Cause.Reason), h.Cause.Message
-		}
-		if o.isWide {
-			row[0] = h.StartedAt.UTC().Format(time.RFC3339)
-			row = append(row, message)
-		}
-		rows = append(rows, row)
-	}
-	return rows
-}
-
-// formatHangDuration formats a duration as kubectl does, but never as zero.
-func formatHangDuration(d time.Duration) string {
-	return duration.HumanDuration(max(d.Round(time.Second), time.Second))
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,7 +17,7 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
-	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 )
 
 const pauseWithoutAPIHelp = `
@@ -116,7 +115,7 @@ func (p *plugin) setPausedAnnotation(ctx context.Context, arg string, value *str
 		return nil
 	}
 	fmt.Fprintf(p.stdout, "%s paused: Rollcall takes no action on it. To resume: kubectl presence resume %s -n %s\n", kindAndName, strings.TrimPrefix(kindAndName, "presence/"), c.Namespace)
-	printCancelledFailovers(ctx, p.stderr, c, object)
+	report.PrintCancelledFailovers(ctx, p.stderr, c, object)
 	return nil
 }
 
@@ -128,25 +127,4 @@ func (p *plugin) wrapPauseError(c *cluster.Client, operation string, err error) 
 		return exit.Failuref(`%w. To stop everything without the Kubernetes API, run "rollcall pause" in a controller pod`, err)
 	}
 	return err
-}
-
-// printCancelledFailovers lists the running Failovers that are cancelled by pausing the given Presence or
-// pod.
-func printCancelledFailovers(ctx context.Context, w io.Writer, c *cluster.Client, object client.Object) {
-	presence, ok := object.(*v1alpha1.Presence)
-	if ok && presence.Spec.Servers == nil {
-		fmt.Fprintf(w, "note: Presence %s doesn't watch servers, so Rollcall moves no clients because of it anyway\n", presence.Name)
-		return
-	}
-	var all v1alpha1.FailoverList
-	if err := c.List(ctx, &all, client.InNamespace(object.GetNamespace())); err != nil {
-		fmt.Fprintf(w, "note: this cancels Failovers in progress. They can't be listed: %v\n", c.WrapAPIError("listing", err))
-		return
-	}
-	for i := range all.Items {
-		fo := &all.Items[i]
-		if affected := ok && fo.Spec.Presence == object.GetName() || !ok && fo.Spec.Server == object.GetName(); affected && status.IsFailoverInProgress(fo) {
-			fmt.Fprintf(w, "note: this cancels Failover %s, which is in progress\n", fo.Name)
-		}
-	}
 }

@@ -12,12 +12,13 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/exit"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
 func (p *plugin) replayCommand() *cobra.Command {
 	var o outputOptions
-	var overrides settingsOverrides
+	var overrides report.Overrides
 	fromCluster := false
 	cmd := &cobra.Command{
 		Use:   "replay FILE | replay --now",
@@ -60,34 +61,34 @@ If all servers have the mode Automatic already, it prints what happened.`,
 			if err != nil {
 				return err
 			}
-			overrides.forceAutomaticMode = overrides.isEmpty() && hasNonAutomaticMode(r.Presences())
+			overrides.ForceAutomaticMode = overrides.IsEmpty() && report.HasNonAutomaticMode(r.Presences())
 			return p.printReplay(r, &overrides, &o)
 		},
 	}
 	cmd.Flags().BoolVar(&fromCluster, "now", false, "Replay the last hour of the cluster")
 	o.addFlag(cmd)
 	f := cmd.Flags()
-	f.StringArrayVar(&overrides.fieldAssignments, "set", nil, "A `FIELD=VALUE` of the Presence's spec, such as servers.overload.answerTime=300ms. Repeat it for more fields")
-	f.StringVarP(&overrides.presenceFile, "filename", "f", "", "A `file` with the Presence to try, as YAML or JSON")
-	f.StringVar(&overrides.presenceName, "presence", "", "`NAMESPACE/NAME` of the Presence that --set changes. Default: the only one that has the field")
+	f.StringArrayVar(&overrides.FieldAssignments, "set", nil, "A `FIELD=VALUE` of the Presence's spec, such as servers.overload.answerTime=300ms. Repeat it for more fields")
+	f.StringVarP(&overrides.PresenceFile, "filename", "f", "", "A `file` with the Presence to try, as YAML or JSON")
+	f.StringVar(&overrides.PresenceName, "presence", "", "`NAMESPACE/NAME` of the Presence that --set changes. Default: the only one that has the field")
 	return cmd
 }
 
 // printReplay replays a recording and prints its events. If overrides are set, it prints how those settings
 // would have changed the outcome.
-func (p *plugin) printReplay(r *replay.Recording, overrides *settingsOverrides, o *outputOptions) error {
-	c, err := overrides.replayAndCompare(r)
+func (p *plugin) printReplay(r *replay.Recording, overrides *report.Overrides, o *outputOptions) error {
+	c, err := overrides.ReplayAndCompare(r)
 	switch {
 	case err != nil:
 		return err
 	case c != nil && o.format != "":
 		return output.Print(p.stdout, o.format, c)
 	case c != nil:
-		fmt.Fprint(p.stdout, formatComparison(c, overrides.String()))
+		fmt.Fprint(p.stdout, report.FormatComparison(c, overrides.String()))
 	case o.format != "":
 		return output.Print(p.stdout, o.format, r.Timeline())
 	default:
-		fmt.Fprint(p.stdout, formatReplayReport(r.Timeline()))
+		fmt.Fprint(p.stdout, report.FormatTimeline(r.Timeline()))
 	}
 	return nil
 }

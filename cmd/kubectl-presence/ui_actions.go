@@ -16,6 +16,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 )
 
 // uiAction is a request from the web UI to run a kubectl presence subcommand on one object.
@@ -112,7 +113,7 @@ func (d *uiHandler) describePauseConsequences(ctx context.Context, kind string, 
 		return nil, d.kubeClient.WrapAPIError("reading "+kind+" "+key.Name, err)
 	}
 	var notes bytes.Buffer
-	printCancelledFailovers(ctx, &notes, d.kubeClient, object)
+	report.PrintCancelledFailovers(ctx, &notes, d.kubeClient, object)
 	return append([]string{
 		fmt.Sprintf("Rollcall still reports the state of %s, and takes no action on it.", key.Name),
 		"This lasts until somebody resumes it.",

@@ -8,11 +8,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 )
 
 func TestThePageNeverAdvisesToEditADerivedPresence(t *testing.T) {
 	healthy := func(status metav1.ConditionStatus, reason, message string) metav1.Condition {
-		return newCondition(v1alpha1.ConditionHealthy, status, reason, message)
+		return plugintest.NewCondition(v1alpha1.ConditionHealthy, status, reason, message)
 	}
 	alive := healthy(metav1.ConditionTrue, v1alpha1.ReasonAllAlive, "")
 	for _, c := range []struct {
@@ -31,7 +32,7 @@ func TestThePageNeverAdvisesToEditADerivedPresence(t *testing.T) {
 		{"a setting needs a Presence of the user", v1alpha1.ReasonOnlyServer, v1alpha1.ModeAutomatic, alive, "write your own with servers.service: web", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := servicePresence("web.derived", c.mode)
+			p := plugintest.ServicePresence("web.derived", c.mode)
 			p.Status.Reason = c.reason
 			meta.SetStatusCondition(&p.Status.Conditions, c.condition)
 			s := clusterSnapshot{Presences: []v1alpha1.Presence{*p}}

@@ -19,6 +19,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/cluster"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
@@ -46,7 +47,7 @@ func (d *uiHandler) newMux() http.Handler {
 	})
 	mux.HandleFunc("GET /story", d.recordingHandler(func(r *replay.Recording, _ url.Values) (any, error) { return r.Timeline(), nil }))
 	mux.HandleFunc("GET /comparison", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
-		return (&settingsOverrides{fieldAssignments: q["set"], presenceName: q.Get("presence")}).replayAndCompare(r)
+		return (&report.Overrides{FieldAssignments: q["set"], PresenceName: q.Get("presence")}).ReplayAndCompare(r)
 	}))
 	mux.HandleFunc("GET /answers", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
 		return serverLatencies(r.Timeline(), q.Get("server")), nil
@@ -56,17 +57,17 @@ func (d *uiHandler) newMux() http.Handler {
 	}
 	mux.HandleFunc("GET /server", func(w http.ResponseWriter, r *http.Request) {
 		namespace, name, _ := strings.Cut(r.URL.Query().Get("name"), "/")
-		found, err := buildServerReport(r.Context(), d.kubeClient, d.installation, client.ObjectKey{Namespace: namespace, Name: name})
+		found, err := report.ForServer(r.Context(), d.kubeClient, d.installation, client.ObjectKey{Namespace: namespace, Name: name})
 		if err != nil {
 			writeJSONResponse(w, nil, err)
 			return
 		}
 		writeJSONResponse(w, struct {
-			*serverReport
+			*report.Server
 			RollcallActions []string `json:"doing"`
 			// StalenessWarning is the reason why the state may not be current.
 			StalenessWarning string `json:"outdated,omitempty"`
-		}{found, found.describeActions(d.now()), found.stalenessWarning(d.now())}, nil)
+		}{found, found.DescribeActions(d.now()), found.StalenessWarning(d.now())}, nil)
 	})
 	mux.HandleFunc("GET /preview", func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
@@ -168,7 +169,7 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 			continue
 		}
 		s.ControllerOverviews = append(s.ControllerOverviews, *o)
-		if warning := controllerStalenessWarning(o.Controller, o.Leading || d.installation.ControllerURL != "", o.At, s.ReadAt); warning != "" {
+		if warning := report.ControllerStalenessWarning(o.Controller, o.Leading || d.installation.ControllerURL != "", o.At, s.ReadAt); warning != "" {
 			s.Warnings = append(s.Warnings, warning)
 		}
 	}

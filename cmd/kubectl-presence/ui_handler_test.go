@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 )
 
 // newUIHandler returns a uiHandler for the user of a kubeconfig. If server isn't empty, it replaces the
@@ -124,7 +125,7 @@ func TestPageReportsHealthOnlyWithRunningController(t *testing.T) {
 		{"there is no evidence", metav1.ConditionUnknown, metav1.ConditionTrue, controllerURL, 0, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			p.Status.Conditions = []metav1.Condition{newCondition(v1alpha1.ConditionHealthy, tt.healthy, "Some", ""), newCondition(v1alpha1.ConditionReady, tt.ready, "Some", "")}
+			p.Status.Conditions = []metav1.Condition{plugintest.NewCondition(v1alpha1.ConditionHealthy, tt.healthy, "Some", ""), plugintest.NewCondition(v1alpha1.ConditionReady, tt.ready, "Some", "")}
 			for i := range p.Status.Conditions {
 				p.Status.Conditions[i].LastTransitionTime = metav1.Now()
 			}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 )
 
 // handleHangs serves the report of kubectl presence hangs, for all Presences that the user may list.
@@ -19,9 +20,9 @@ func (d *uiHandler) handleHangs(w http.ResponseWriter, r *http.Request) {
 		warning = formatErrorAsSentence(err)
 	}
 	writeJSONResponse(w, struct {
-		*hangReport
+		*report.Hangs
 		Warning string `json:"missing,omitempty"`
-	}{buildHangReport(list.Items, time.Time{}, d.now()), warning}, nil)
+	}{report.ForHangs(list.Items, time.Time{}, d.now()), warning}, nil)
 }
 
 // replaceHangsByCount removes the bulk of each Presence, because the page asks for a snapshot every 1.5 s.

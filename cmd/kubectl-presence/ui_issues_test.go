@@ -16,22 +16,19 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 )
-
-func newCondition(kind string, status metav1.ConditionStatus, reason, message string) metav1.Condition {
-	return metav1.Condition{Type: kind, Status: status, Reason: reason, Message: message}
-}
 
 func TestConcernsIncludeNextStep(t *testing.T) {
 	const adopt = "Run: kubectl presence adopt web -n shop"
 	healthy := []metav1.Condition{
-		newCondition(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, ""),
-		newCondition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, ""),
-		newCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, ""),
+		plugintest.NewCondition(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, ""),
+		plugintest.NewCondition(v1alpha1.ConditionReady, metav1.ConditionTrue, v1alpha1.ReasonJudging, ""),
+		plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionTrue, v1alpha1.ReasonAllAlive, ""),
 	}
 	withHealth := func(c metav1.Condition) []metav1.Condition { return append(healthy[:2:2], c) }
-	overloaded := newCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded, "web-1 doesn't answer")
-	stuck := newCondition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing, "Not moving clients: Service shop/web doesn't select the label. "+adopt)
+	overloaded := plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonOverloaded, "web-1 doesn't answer")
+	stuck := plugintest.NewCondition(v1alpha1.ConditionDiverted, metav1.ConditionFalse, v1alpha1.ReasonNotFollowing, "Not moving clients: Service shop/web doesn't select the label. "+adopt)
 	failedAt := time.Date(2026, 3, 1, 12, 0, 0, 5e8, time.UTC)
 	failover := func(conditions []metav1.Condition, moved, pending int32) []v1alpha1.Failover {
 		return []v1alpha1.Failover{{
@@ -52,16 +49,16 @@ func TestConcernsIncludeNextStep(t *testing.T) {
 		{"everything is healthy", v1alpha1.ModeAutomatic, healthy, nil, false, "", "", "", ""},
 		{"the mode is Advise", v1alpha1.ModeAdvise, healthy, nil, false, severityFailoverBlocked, "Advise", "would only say", "kubectl edit presence web -n shop"},
 		{"a Service doesn't select the label", v1alpha1.ModeAutomatic, append(healthy[:3:3], stuck), nil, false, severityFailoverBlocked, "doesn't select the label.", "wouldn't act", adopt},
-		{"connections can't be rebalanced", v1alpha1.ModeAutomatic, append(healthy[:3:3], newCondition(v1alpha1.ConditionBalanced, metav1.ConditionFalse, v1alpha1.ReasonSessionAffinity, "Service shop/web sends clients back. To have connections rebalanced, remove its sessionAffinity.")), nil, false,
+		{"connections can't be rebalanced", v1alpha1.ModeAutomatic, append(healthy[:3:3], plugintest.NewCondition(v1alpha1.ConditionBalanced, metav1.ConditionFalse, v1alpha1.ReasonSessionAffinity, "Service shop/web sends clients back. To have connections rebalanced, remove its sessionAffinity.")), nil, false,
 			severityFailoverBlocked, "sends clients back.", "", "To have connections rebalanced"},
-		{"there is only one pod", v1alpha1.ModeAutomatic, append(healthy[:3:3], newCondition(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall can't handle a hang: no other pod. Add a replica.")), nil, false,
+		{"there is only one pod", v1alpha1.ModeAutomatic, append(healthy[:3:3], plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall can't handle a hang: no other pod. Add a replica.")), nil, false,
 			severityFailoverBlocked, "no other pod.", "wouldn't act", "Add a replica."},
-		{"a restart is due", v1alpha1.ModeAutomatic, append(withHealth(overloaded), newCondition(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonTooFewHealthy, "Rollcall restarts shop/web-1 at noon.")), nil, false,
+		{"a restart is due", v1alpha1.ModeAutomatic, append(withHealth(overloaded), plugintest.NewCondition(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonTooFewHealthy, "Rollcall restarts shop/web-1 at noon.")), nil, false,
 			severityFailed, "doesn't answer in time", "Rollcall restarts shop/web-1", ""},
 		{"no controller has seen it", v1alpha1.ModeAutomatic, nil, nil, false, severityFailoverBlocked, "doesn't watch", "", "kubectl get pods"},
-		{"clients move", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""), 3, 4), false, severityFailed,
+		{"clients move", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""), 3, 4), false, severityFailed,
 			"Server web-1 doesn't answer in time", "is moving its clients", ""},
-		{"clients have moved", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, ""), 7, 0), false, severityFailed,
+		{"clients have moved", v1alpha1.ModeAutomatic, withHealth(overloaded), failover(plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, ""), 7, 0), false, severityFailed,
 			"Server web-1 doesn't answer in time", "Its clients have moved", "Find out why"},
 		{"clients can't move", v1alpha1.ModeAutomatic, append(withHealth(overloaded), stuck), nil, false, severityFailed, "Server web-1 doesn't answer in time", "Nothing. Not moving clients", adopt},
 		{"clients can't move without a controller", v1alpha1.ModeAutomatic, withHealth(overloaded), nil, true, severityFailed, "Server web-1 doesn't answer in time", "Nothing. There is no controller.", "kubectl get pods"},
@@ -101,8 +98,8 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 		Status: v1alpha1.PresenceStatus{
 			Subject: v1alpha1.SubjectNodes, NotAlive: []v1alpha1.MemberStatus{{Name: "node-2", State: "AgentDown"}},
 			Conditions: []metav1.Condition{
-				newCondition(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, ""),
-				newCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, ""),
+				plugintest.NewCondition(v1alpha1.ConditionAccepted, metav1.ConditionTrue, v1alpha1.ReasonHonoured, ""),
+				plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, ""),
 			},
 		},
 	}
@@ -110,7 +107,7 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 	frozen := v1alpha1.Failover{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "rollcall-system", Name: "node-2-x"},
 		Spec:       v1alpha1.FailoverSpec{Presence: "nodes", Server: "node-2", Scope: v1alpha1.ScopeNode, Evidence: "The node is frozen: Its heartbeats stopped"},
-		Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Pods: 5}, Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, summary)},
+		Status:     v1alpha1.FailoverStatus{Node: &v1alpha1.NodeFailoverStatus{Pods: 5}, Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, summary)},
 	}
 	firstIssue := func() presenceIssue {
 		return findIssues([]v1alpha1.Presence{nodes}, []v1alpha1.Failover{frozen}, func(*v1alpha1.Presence) bool { return false })[0]
@@ -178,7 +175,7 @@ func TestConcernsBlameAgentIfNodeRuns(t *testing.T) {
 		Status: v1alpha1.PresenceStatus{
 			Subject: v1alpha1.SubjectNodes, Counts: v1alpha1.PresenceCounts{Members: 3, Alive: 2, Suspect: 1},
 			NotAlive:   []v1alpha1.MemberStatus{{Name: "node-1", State: v1alpha1.ReasonAgentDown}},
-			Conditions: []metav1.Condition{newCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, "")},
+			Conditions: []metav1.Condition{plugintest.NewCondition(v1alpha1.ConditionHealthy, metav1.ConditionFalse, v1alpha1.ReasonAgentDown, "")},
 		},
 	}
 	c := findIssues([]v1alpha1.Presence{p}, nil, func(*v1alpha1.Presence) bool { return false })[0]

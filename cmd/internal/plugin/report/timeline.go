@@ -1,4 +1,4 @@
-package main
+package report
 
 import (
 	"fmt"
@@ -12,8 +12,8 @@ import (
 // timeOfDayLayout is the format of times in a recording's output.
 const timeOfDayLayout = "15:04:05.000"
 
-// formatReplayReport formats a replayed recording: the faults first, then all events in chronological order.
-func formatReplayReport(s *replay.Timeline) string {
+// FormatTimeline formats a replayed recording: the faults first, then all events in chronological order.
+func FormatTimeline(s *replay.Timeline) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Recorded from %s to %s UTC.\n", s.StartedAt.UTC().Format(time.DateTime), s.EndedAt.UTC().Format(time.DateTime))
 	if s.TruncationNote != "" {

@@ -1,4 +1,4 @@
-package main
+package report
 
 import (
 	"errors"
@@ -13,32 +13,33 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/plugin/settings"
 )
 
-// settingsOverrides holds the flags with which a user replays a recording under different Presence settings.
-type settingsOverrides struct {
-	fieldAssignments           []string
-	presenceFile, presenceName string
-	// forceAutomaticMode sets the failover mode of all servers to Automatic.
-	forceAutomaticMode bool
+// Overrides holds the flags with which a user replays a recording under different Presence settings.
+type Overrides struct {
+	FieldAssignments           []string
+	PresenceFile, PresenceName string
+	// ForceAutomaticMode sets the failover mode of all servers to Automatic.
+	ForceAutomaticMode bool
 }
 
-func (n *settingsOverrides) isEmpty() bool {
-	return n.presenceFile == "" && len(n.fieldAssignments) == 0 && n.presenceName == ""
+// IsEmpty reports whether the user has set none of the flags.
+func (n *Overrides) IsEmpty() bool {
+	return n.PresenceFile == "" && len(n.FieldAssignments) == 0 && n.PresenceName == ""
 }
 
 // String describes the overrides for the heading of a comparison report.
-func (n *settingsOverrides) String() string {
+func (n *Overrides) String() string {
 	switch {
-	case n.forceAutomaticMode:
+	case n.ForceAutomaticMode:
 		return "servers.failover.mode=Automatic for all servers"
-	case n.presenceFile != "":
-		return n.presenceFile
+	case n.PresenceFile != "":
+		return n.PresenceFile
 	}
-	return strings.Join(n.fieldAssignments, ", ")
+	return strings.Join(n.FieldAssignments, ", ")
 }
 
-// replayAndCompare replays a recording with the overrides, and returns the differences. It returns nil if there are no
+// ReplayAndCompare replays a recording with the overrides, and returns the differences. It returns nil if there are no
 // overrides.
-func (n *settingsOverrides) replayAndCompare(r *replay.Recording) (*replay.Comparison, error) {
+func (n *Overrides) ReplayAndCompare(r *replay.Recording) (*replay.Comparison, error) {
 	mutate, err := n.presenceMutator(r)
 	if err != nil || mutate == nil {
 		return nil, err
@@ -48,42 +49,42 @@ func (n *settingsOverrides) replayAndCompare(r *replay.Recording) (*replay.Compa
 
 // presenceMutator returns a function that applies the overrides to a recorded Presence, or nil if there are no
 // overrides.
-func (n *settingsOverrides) presenceMutator(r *replay.Recording) (func(*v1alpha1.Presence) error, error) {
+func (n *Overrides) presenceMutator(r *replay.Recording) (func(*v1alpha1.Presence) error, error) {
 	switch {
-	case n.presenceFile != "" && len(n.fieldAssignments) > 0:
+	case n.PresenceFile != "" && len(n.FieldAssignments) > 0:
 		return nil, errors.New("use either --set or --filename")
-	case len(n.fieldAssignments) == 0 && n.presenceName != "":
+	case len(n.FieldAssignments) == 0 && n.PresenceName != "":
 		return nil, errors.New("--presence needs --set: it says which Presence to change")
-	case n.forceAutomaticMode:
+	case n.ForceAutomaticMode:
 		return setAutomaticMode, nil
-	case n.isEmpty():
+	case n.IsEmpty():
 		return nil, nil
 	}
 	presences := r.Presences()
-	if n.presenceFile != "" {
-		text, err := os.ReadFile(n.presenceFile)
+	if n.PresenceFile != "" {
+		text, err := os.ReadFile(n.PresenceFile)
 		if err != nil {
 			return nil, exit.Failuref("the Presence can't be read: %w", err)
 		}
 		replacement, err := settings.ParsePresence(text)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", n.presenceFile, err)
+			return nil, fmt.Errorf("%s: %w", n.PresenceFile, err)
 		}
 		return settings.ReplaceSpec(presences, replacement)
 	}
 	var all []settings.FieldAssignment
-	for _, s := range n.fieldAssignments {
+	for _, s := range n.FieldAssignments {
 		assignment, err := settings.ParseAssignment(s)
 		if err != nil {
 			return nil, fmt.Errorf("--set: %w", err)
 		}
 		all = append(all, assignment)
 	}
-	return settings.SetFields(presences, all, n.presenceName)
+	return settings.SetFields(presences, all, n.PresenceName)
 }
 
-// hasNonAutomaticMode reports whether any servers have a failover mode other than Automatic.
-func hasNonAutomaticMode(presences []*v1alpha1.Presence) bool {
+// HasNonAutomaticMode reports whether any servers have a failover mode other than Automatic.
+func HasNonAutomaticMode(presences []*v1alpha1.Presence) bool {
 	return slices.ContainsFunc(presences, func(p *v1alpha1.Presence) bool {
 		return p.Spec.Servers != nil && p.Spec.Servers.Failover.Mode != v1alpha1.ModeAutomatic
 	})

@@ -1,56 +1,29 @@
-package main
+package report
 
 import (
-	"flag"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 	"github.com/rollcall-dev/rollcall/controllers/explain"
 )
-
-var rewriteGolden = flag.Bool("rewrite", false, "write what is printed into testdata")
-
-// checkGolden compares text with a file in testdata.
-func checkGolden(t *testing.T, name, got string) {
-	t.Helper()
-	path := filepath.Join("testdata", name+".txt")
-	if *rewriteGolden {
-		if err := os.WriteFile(path, []byte(got), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	want, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if d := cmp.Diff(string(want), got); d != "" {
-		t.Errorf("%s (-rewrite renews it): %s", path, d)
-	}
-}
-
-var testNow = time.Date(2026, 3, 1, 3, 12, 7, 0, time.UTC)
-
-func timeAgo(d time.Duration) time.Time { return testNow.Add(-d) }
 
 func hungJudgement() *explain.Judgement {
 	dur := func(d time.Duration) metav1.Duration { return metav1.Duration{Duration: d} }
 	return &explain.Judgement{
-		Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", At: timeAgo(40 * time.Millisecond), Controller: "controller-0", Leading: true,
-		State: "Overloaded", Since: timeAgo(12 * time.Second), Reason: "NotAnswering", Proven: true,
+		Server: "im/server-2", Presence: "im/servers", Mode: "Automatic", At: plugintest.Ago(40 * time.Millisecond), Controller: "controller-0", Leading: true,
+		State: "Overloaded", Since: plugintest.Ago(12 * time.Second), Reason: "NotAnswering", Proven: true,
 		Message: "2 of 3 observers (node-4 in a, node-5 in b) wait 1.4s for an answer, although the kernel has the request",
 		Evidence: explain.Evidence{
 			Observers: []explain.Observer{
-				{Name: "node-4", Zone: "a", Says: "hung", Since: timeAgo(13 * time.Second), Detail: "oldest unanswered ping 14.1s old, acknowledged by the kernel"},
-				{Name: "node-5", Zone: "b", Says: "hung", Since: timeAgo(12 * time.Second), Detail: "oldest unanswered ping 13.9s old, acknowledged by the kernel"},
-				{Name: "node-6", Zone: "c", Says: "ok", Since: timeAgo(26 * time.Hour), Answer: dur(3120 * time.Microsecond), Ignored: "the observer itself is unhealthy"},
+				{Name: "node-4", Zone: "a", Says: "hung", Since: plugintest.Ago(13 * time.Second), Detail: "oldest unanswered ping 14.1s old, acknowledged by the kernel"},
+				{Name: "node-5", Zone: "b", Says: "hung", Since: plugintest.Ago(12 * time.Second), Detail: "oldest unanswered ping 13.9s old, acknowledged by the kernel"},
+				{Name: "node-6", Zone: "c", Says: "ok", Since: plugintest.Ago(26 * time.Hour), Answer: dur(3120 * time.Microsecond), Ignored: "the observer itself is unhealthy"},
 			},
 			Incarnation: "u.1", Record: "live", Node: "node-2", NodeState: "Alive", Zone: "a",
 			QueueDelay: dur(0), LeftLate: 184, LeftLateLimit: 161, Sessions: 16021, AnswerTime: dur(500 * time.Millisecond), Recovery: dur(5 * time.Second),
@@ -62,45 +35,24 @@ func hungJudgement() *explain.Judgement {
 	}
 }
 
-func newFailover(name string, reason v1alpha1.FailoverReason, created time.Time, s v1alpha1.FailoverStatus) v1alpha1.Failover {
-	return v1alpha1.Failover{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "im", CreationTimestamp: metav1.NewTime(created)},
-		Spec:       v1alpha1.FailoverSpec{Presence: "servers", Server: "server-2", Reason: reason}, Status: s,
-	}
-}
-
-func failoverConditions(processing metav1.ConditionStatus, reason, message string) []metav1.Condition {
-	succeeded := metav1.ConditionUnknown
-	if processing == metav1.ConditionFalse {
-		succeeded = metav1.ConditionFalse
-		if reason == v1alpha1.ReasonMoved || reason == v1alpha1.ReasonRecovered {
-			succeeded = metav1.ConditionTrue
-		}
-	}
-	return []metav1.Condition{
-		{Type: v1alpha1.ConditionProcessing, Status: processing, Reason: reason, Message: message, LastTransitionTime: metav1.NewTime(testNow)},
-		{Type: v1alpha1.ConditionSucceeded, Status: succeeded, Reason: reason, Message: message, LastTransitionTime: metav1.NewTime(testNow)},
-	}
-}
-
 func TestWhyReportsMatchGoldenFiles(t *testing.T) {
-	moving := newFailover("server-2-x7k4q", v1alpha1.FailoverOverloaded, timeAgo(11*time.Second), v1alpha1.FailoverStatus{
-		Receivers: 2, Moved: 9120, Pending: 6901, Conditions: failoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""),
+	moving := plugintest.NewFailover("server-2-x7k4q", v1alpha1.FailoverOverloaded, plugintest.Ago(11*time.Second), v1alpha1.FailoverStatus{
+		Receivers: 2, Moved: 9120, Pending: 6901, Conditions: plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, ""),
 	})
-	earlier := newFailover("server-2-9dq2z", v1alpha1.FailoverDrain, timeAgo(75*time.Hour), v1alpha1.FailoverStatus{
-		Receivers: 2, Moved: 15880, Lost: 3, Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, "All are elsewhere."),
+	earlier := plugintest.NewFailover("server-2-9dq2z", v1alpha1.FailoverDrain, plugintest.Ago(75*time.Hour), v1alpha1.FailoverStatus{
+		Receivers: 2, Moved: 15880, Lost: 3, Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonMoved, "All are elsewhere."),
 	})
-	uncounted := newFailover("server-2-9dq2z", v1alpha1.FailoverDrain, timeAgo(time.Minute), v1alpha1.FailoverStatus{
-		Receivers: 2, Conditions: failoverConditions(metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "Nobody counts."),
+	uncounted := plugintest.NewFailover("server-2-9dq2z", v1alpha1.FailoverDrain, plugintest.Ago(time.Minute), v1alpha1.FailoverStatus{
+		Receivers: 2, Conditions: plugintest.FailoverConditions(metav1.ConditionFalse, v1alpha1.ReasonNotCounted, "Nobody counts."),
 	})
-	fresh := newFailover("server-2-new00", v1alpha1.FailoverDrain, timeAgo(time.Second), v1alpha1.FailoverStatus{})
+	fresh := plugintest.NewFailover("server-2-new00", v1alpha1.FailoverDrain, plugintest.Ago(time.Second), v1alpha1.FailoverStatus{})
 
 	standby := hungJudgement()
 	standby.Leading, standby.Exempt = false, "Paused"
 	healthy := hungJudgement()
-	healthy.State, healthy.Since, healthy.Message = "Alive", timeAgo(26*time.Hour), "3 of 3 observers get answers in time"
+	healthy.State, healthy.Since, healthy.Message = "Alive", plugintest.Ago(26*time.Hour), "3 of 3 observers get answers in time"
 	for i, o := range healthy.Evidence.Observers {
-		o.Says, o.Since, o.Detail, o.Ignored = "ok", timeAgo(26*time.Hour), "", ""
+		o.Says, o.Since, o.Detail, o.Ignored = "ok", plugintest.Ago(26*time.Hour), "", ""
 		o.Answer.Duration = time.Duration(i+2) * 700 * time.Microsecond
 		healthy.Evidence.Observers[i] = o
 	}
@@ -111,7 +63,7 @@ func TestWhyReportsMatchGoldenFiles(t *testing.T) {
 	unobserved.State, unobserved.Message, unobserved.Evidence.Observers = "Unknown", "None of its 0 observers has sent a usable report", nil
 	unobserved.Changes = []string{"No agent can observe it. Run an agent on at least one other node."}
 
-	for name, r := range map[string]serverReport{
+	for name, r := range map[string]Server{
 		"overloaded": {
 			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
 			ControllerJudgement: hungJudgement(), Failovers: []v1alpha1.Failover{moving, earlier},
@@ -137,7 +89,7 @@ func TestWhyReportsMatchGoldenFiles(t *testing.T) {
 		},
 		"braked": {
 			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "true"}, ControllerJudgement: hungJudgement(),
-			FailoverFreeze: &explain.Frozen{Reason: "TooManyLost", Message: "2 of 5 servers are lost (im/server-2, im/server-4), and at most 1 may be: nothing is done", Since: timeAgo(9 * time.Second)},
+			FailoverFreeze: &explain.Frozen{Reason: "TooManyLost", Message: "2 of 5 servers are lost (im/server-2, im/server-4), and at most 1 may be: nothing is done", Since: plugintest.Ago(9 * time.Second)},
 		},
 		"exempt-told-by-a-standby": {
 			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{}, ControllerJudgement: standby,
@@ -146,7 +98,7 @@ func TestWhyReportsMatchGoldenFiles(t *testing.T) {
 		"unwatched": {ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Off", ControllerJudgement: unobserved, Failovers: []v1alpha1.Failover{fresh}},
 		"api-alone": {
 			ServerName: "im/server-2", PresenceName: "im/servers", FailoverMode: "Automatic", Pod: &podState{AcceptingLabelValue: "false"},
-			StateFromPresence:  &reportedServerState{State: "Overloaded", Since: timeAgo(12 * time.Second), Message: hungJudgement().Message},
+			StateFromPresence:  &reportedServerState{State: "Overloaded", Since: plugintest.Ago(12 * time.Second), Message: hungJudgement().Message},
 			IsFreezeStateKnown: true,
 			ControllerError:    `controller pod controller-0: you aren't allowed to query it. You need the permission "get pods/proxy" in namespace rollcall-system`, Failovers: []v1alpha1.Failover{moving},
 		},
@@ -165,7 +117,7 @@ func TestWhyReportsMatchGoldenFiles(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			checkGolden(t, "why-"+name, r.formatText(testNow))
+			plugintest.CheckGolden(t, "why-"+name, r.FormatText(plugintest.Now))
 		})
 	}
 }
@@ -174,18 +126,59 @@ func TestReportFromChosenControllerNeedsNoLeader(t *testing.T) {
 	standby := hungJudgement()
 	standby.Leading = false
 	for _, chosen := range []bool{true, false} {
-		r := serverReport{ControllerJudgement: standby, hasControllerFlag: chosen}
-		if warns := strings.Contains(r.formatText(testNow), "The leader didn't answer."); warns == chosen {
+		r := Server{ControllerJudgement: standby, hasControllerFlag: chosen}
+		if warns := strings.Contains(r.FormatText(plugintest.Now), "The leader didn't answer."); warns == chosen {
 			t.Errorf("with --controller: %t, the report says that the leader didn't answer: %t", chosen, warns)
 		}
 	}
 }
 
-func TestWhoOutputMatchesGoldenFile(t *testing.T) {
-	every := metav1.Duration{Duration: 4*time.Minute + 30*time.Second}
-	checkGolden(t, "who", formatSessions(&explain.Sessions{Sessions: []explain.Session{
-		{Presence: "im/android", Server: "im/server-1", Online: true, ServerState: "Alive", Since: timeAgo(50 * time.Minute), Interval: every},
-		{Presence: "im/desktop", Server: "im/server-2", Online: true, ServerState: "Overloaded", Since: timeAgo(3 * time.Hour), Interval: every},
-		{Presence: "im/ios", Server: "im/server-9", Since: timeAgo(2 * time.Hour), LastSeen: timeAgo(123 * time.Minute), Interval: every},
-	}}, testNow))
+func TestStuckFailoverMovesOnlySomeClients(t *testing.T) {
+	fo := plugintest.NewFailover("web-1-x", v1alpha1.FailoverStuck, plugintest.Now, v1alpha1.FailoverStatus{Moved: 3, Pending: 4, Conditions: plugintest.FailoverConditions(metav1.ConditionTrue, v1alpha1.ReasonMoving, "")})
+	if got := describeFailoverProgress(&fo); !strings.Contains(got, "wait for a hung process: 3 have left, 4 still wait. The pod stays in service.") {
+		t.Error(got)
+	}
+}
+
+func TestServerStateComesFromPresenceStatus(t *testing.T) {
+	judging := metav1.Condition{Type: v1alpha1.ConditionReady, Status: metav1.ConditionTrue, Reason: v1alpha1.ReasonJudging}
+	full := make([]v1alpha1.MemberStatus, v1alpha1.MaxNotAlive)
+	for _, tt := range []struct {
+		name        string
+		status      v1alpha1.PresenceStatus
+		state       string
+		wantMessage string
+		stale       bool
+	}{
+		{"no status yet", v1alpha1.PresenceStatus{}, "Unknown", "has no status yet", false},
+		{"not listed", v1alpha1.PresenceStatus{Conditions: []metav1.Condition{judging}}, "Alive", "doesn't list it", false},
+		{"not listed, and the list is full", v1alpha1.PresenceStatus{Conditions: []metav1.Condition{judging}, NotAlive: full}, "Unknown", "lists only the first 32 servers", false},
+		{"listed", v1alpha1.PresenceStatus{
+			Conditions: []metav1.Condition{judging},
+			NotAlive:   []v1alpha1.MemberStatus{{Name: "server-2", State: "Overloaded", Message: "so"}},
+		}, "Overloaded", "so", false},
+		{"not ready", v1alpha1.PresenceStatus{
+			Conditions: []metav1.Condition{{Type: v1alpha1.ConditionReady, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonStoreAway}},
+		}, "Alive", "", true},
+		{"the Presence isn't accepted", v1alpha1.PresenceStatus{
+			Conditions: []metav1.Condition{judging, {Type: v1alpha1.ConditionAccepted, Status: metav1.ConditionFalse, Reason: v1alpha1.ReasonConflict}},
+		}, "Unknown", "SelectedByAnother", false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			presence := plugintest.NewPresence("brokers", nil)
+			presence.Status = tt.status
+			s := serverStateFromPresence(&presence, "server-2")
+			if s.State != tt.state || !strings.Contains(s.Message, tt.wantMessage) || (s.StaleReason != "") != tt.stale {
+				t.Errorf("%+v", s)
+			}
+		})
+	}
+}
+
+func TestWhyShowsTheCauseAsText(t *testing.T) {
+	r := Server{Failovers: []v1alpha1.Failover{plugintest.FailoverWithCause(plugintest.HangBegan, &v1alpha1.HangCause{Reason: v1alpha1.CauseWaitsForPeer, Message: "The pod waits for \x1b[2Jpostgres.shop:5432."})}}
+	var b strings.Builder
+	if r.writeCause(&b, plugintest.HangBegan.Add(time.Minute)); !strings.Contains(b.String(), "postgres.shop:5432. Check that server") || strings.Contains(b.String(), "\x1b") {
+		t.Errorf("got %q, want the cause and advice, without control characters", b.String())
+	}
 }

@@ -1,4 +1,4 @@
-package main
+package report
 
 import (
 	"cmp"
@@ -13,8 +13,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/hangs"
 )
 
-// hangReport is the output of kubectl presence hangs. The web page shows it, too.
-type hangReport struct {
+// Hangs is the output of kubectl presence hangs. The web page shows it, too.
+type Hangs struct {
 	At    time.Time `json:"at"`
 	Since time.Time `json:"since,omitzero"`
 	// WatchingPresences are the Presences of servers that are Ready, and WatchedPods are their pods.
@@ -79,9 +79,9 @@ var adviceByOutcome = map[string]string{
 	hangs.OutcomeSeverOff:        "One process hung, and servers.failover.sever.mode is Off.",
 }
 
-// buildHangReport returns the hangs that lasted until since or longer.
-func buildHangReport(presences []v1alpha1.Presence, since, now time.Time) *hangReport {
-	r := &hangReport{At: now, Since: since, Presences: []presenceHangs{}}
+// ForHangs returns the hangs that lasted until since or longer.
+func ForHangs(presences []v1alpha1.Presence, since, now time.Time) *Hangs {
+	r := &Hangs{At: now, Since: since, Presences: []presenceHangs{}}
 	for i := range presences {
 		p := &presences[i]
 		if p.Spec.Servers == nil {

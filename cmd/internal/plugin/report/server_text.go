@@ -1,4 +1,4 @@
-package main
+package report
 
 import (
 	"fmt"
@@ -16,14 +16,15 @@ import (
 
 const sectionIndent = "  "
 
-func (r *serverReport) formatText(now time.Time) string {
+// FormatText returns the report as a text for people.
+func (r *Server) FormatText(now time.Time) string {
 	var b strings.Builder
 	if j := r.ControllerJudgement; j != nil {
 		writeHeadline(&b, j.Server, j.State, output.Age(j.Since, j.At), j.Message)
 	} else {
 		writeHeadline(&b, r.ServerName, r.StateFromPresence.State, output.Age(r.StateFromPresence.Since, now), r.StateFromPresence.Message)
 	}
-	if s := r.stalenessWarning(now); s != "" {
+	if s := r.StalenessWarning(now); s != "" {
 		fmt.Fprintln(&b, s)
 	}
 	r.writeCause(&b, now)
@@ -35,7 +36,7 @@ func (r *serverReport) formatText(now time.Time) string {
 		fmt.Fprintln(&b, sectionIndent+"This report uses the Kubernetes API only. If no controller runs, it is as old as the last status change.")
 	}
 	writeHeading(&b, "What Rollcall does")
-	for _, s := range r.describeActions(now) {
+	for _, s := range r.DescribeActions(now) {
 		fmt.Fprintln(&b, sectionIndent+s)
 	}
 	if len(r.Failovers) > 0 {
@@ -102,16 +103,16 @@ func writeEvidence(b *strings.Builder, j *explain.Judgement) {
 	}
 }
 
-// stalenessWarning returns why the reported state may be out of date, or "" if it is current.
-func (r *serverReport) stalenessWarning(now time.Time) string {
+// StalenessWarning returns why the reported state may be out of date, or "" if it is current.
+func (r *Server) StalenessWarning(now time.Time) string {
 	if j := r.ControllerJudgement; j != nil {
-		return controllerStalenessWarning(j.Controller, j.Leading || r.hasControllerFlag, j.At, now)
+		return ControllerStalenessWarning(j.Controller, j.Leading || r.hasControllerFlag, j.At, now)
 	}
 	return output.Sentence(r.StateFromPresence.StaleReason)
 }
 
-// controllerStalenessWarning returns why a controller's response may be out of date, or "" if it is current.
-func controllerStalenessWarning(controller string, isLeader bool, at, now time.Time) string {
+// ControllerStalenessWarning returns why a controller's response may be out of date, or "" if it is current.
+func ControllerStalenessWarning(controller string, isLeader bool, at, now time.Time) string {
 	switch {
 	case !isLeader:
 		return fmt.Sprintf("This comes from controller %s, which isn't the leader. The leader didn't answer.", output.SingleLine(controller))
@@ -121,9 +122,9 @@ func controllerStalenessWarning(controller string, isLeader bool, at, now time.T
 	return ""
 }
 
-// describeActions returns sentences about what Rollcall does with the server, and what prevents it from
+// DescribeActions returns sentences about what Rollcall does with the server, and what prevents it from
 // acting.
-func (r *serverReport) describeActions(now time.Time) []string {
+func (r *Server) DescribeActions(now time.Time) []string {
 	at := now
 	if r.ControllerJudgement != nil {
 		at = r.ControllerJudgement.At
@@ -174,7 +175,7 @@ func (r *serverReport) describeActions(now time.Time) []string {
 }
 
 // describeFailoverPolicy returns a sentence about what Rollcall does if the server fails.
-func (r *serverReport) describeFailoverPolicy() string {
+func (r *Server) describeFailoverPolicy() string {
 	namespace, presence, _ := strings.Cut(r.PresenceName, "/")
 	stopped := r.FailoverFreeze != nil || r.DivertBlockedReason != nil || len(r.PausedObjects) > 0 || r.ControllerJudgement != nil && r.ControllerJudgement.Exempt != ""
 	switch v1alpha1.FailoverMode(r.FailoverMode) {
@@ -198,7 +199,7 @@ func (r *serverReport) describeFailoverPolicy() string {
 }
 
 // describeOutOfService returns why the pod gets no new clients, or "" if the pod is in service.
-func (r *serverReport) describeOutOfService() string {
+func (r *Server) describeOutOfService() string {
 	out := "The pod is out of service: its "
 	switch {
 	case r.Pod == nil:
@@ -245,5 +246,13 @@ func formatLatency(d time.Duration) string {
 		return d.Round(time.Microsecond).String()
 	default:
 		return d.Round(time.Millisecond).String()
+	}
+}
+
+// writeCause prints why the server hung, according to its newest Failover that says so.
+func (r *Server) writeCause(b *strings.Builder, now time.Time) {
+	if fo := status.NewestWithCause(r.Failovers, func(*v1alpha1.Failover) bool { return true }); fo != nil {
+		writeHeading(b, fmt.Sprintf("Why it hung (Failover %s, %s ago)", fo.Name, output.Age(fo.CreationTimestamp.Time, now)))
+		fmt.Fprintln(b, sectionIndent+status.DescribeCause(fo.Status.Cause))
 	}
 }

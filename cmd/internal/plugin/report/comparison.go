@@ -1,4 +1,4 @@
-package main
+package report
 
 import (
 	"cmp"
@@ -10,9 +10,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
-// formatComparison formats a report on how different Presence settings would have changed a recorded
+// FormatComparison formats a report on how different Presence settings would have changed a recorded
 // incident. The report has a conclusion, a table of figures and a timeline.
-func formatComparison(c *replay.Comparison, settings string) string {
+func FormatComparison(c *replay.Comparison, settings string) string {
 	var b strings.Builder
 	s := c.Timeline
 	fmt.Fprintln(&b, output.SingleLine(c.Conclusion))
