@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/adopter"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
 	"github.com/rollcall-dev/rollcall/internal/plugin/adoption"
 )
@@ -258,17 +259,17 @@ func TestAdoptSkipsRecreatedPods(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := serviceAdopter{Client: c, stdout: p.stdout}
+	a := adopter.Adopter{Client: c, Stdout: p.stdout}
 	path := []string{"metadata", "labels", v1alpha1.AcceptingLabel}
 	for _, name := range []string{"web-1-a", "web-1-gone"} {
 		podRef := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Pod"), Name: name, UID: "of the one before"}
-		if _, err := a.applyObjectChange(t.Context(), adoption.ObjectChange{Object: podRef, Edits: []adoption.FieldEdit{{Path: path, NewValue: "true"}}}); err != nil {
+		if _, err := a.ApplyObjectChange(t.Context(), adoption.ObjectChange{Object: podRef, Edits: []adoption.FieldEdit{{Path: path, NewValue: "true"}}}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	w.checkAdopted(false)
 	serviceRef := adoption.ObjectRef{Kind: corev1.SchemeGroupVersion.WithKind("Service"), Name: "web", UID: "of the one before"}
-	if _, err := a.applyObjectChange(t.Context(), adoption.ObjectChange{Object: serviceRef}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
+	if _, err := a.ApplyObjectChange(t.Context(), adoption.ObjectChange{Object: serviceRef}); err == nil || !strings.Contains(err.Error(), "recreated in the meantime") {
 		t.Errorf("another Service with the same name: got error %v", err)
 	}
 }

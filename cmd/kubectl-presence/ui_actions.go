@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/drain"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/output"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 )
@@ -82,7 +83,7 @@ func (d *uiHandler) previewAction(ctx context.Context, a uiAction) (*actionPrevi
 
 // describeDrainConsequences returns the consequences of draining a server, as sentences.
 func (d *uiHandler) describeDrainConsequences(ctx context.Context, key client.ObjectKey) ([]string, error) {
-	presence, err := checkDrainable(ctx, d.kubeClient, key, "")
+	presence, err := drain.Check(ctx, d.kubeClient, key, "")
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package main
+package drain
 
 import (
 	"context"
@@ -19,14 +19,14 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/status"
 )
 
-// progressPrinter prints the progress of a Failover, and skips repeated lines.
-type progressPrinter struct {
-	stdout, stderr io.Writer
-	now            func() time.Time
-	pollInterval   time.Duration
-	// noProgressHintDelay is how long to wait for a controller before advising a look at systemNamespace.
-	noProgressHintDelay time.Duration
-	systemNamespace     string
+// ProgressPrinter prints the progress of a Failover, and skips repeated lines.
+type ProgressPrinter struct {
+	Stdout, Stderr io.Writer
+	Now            func() time.Time
+	PollInterval   time.Duration
+	// NoProgressHintDelay is how long to wait for a controller before advising a look at SystemNamespace.
+	NoProgressHintDelay time.Duration
+	SystemNamespace     string
 
 	startedAt time.Time
 	// lastRowChangeAt is when the printed row last changed.
@@ -36,12 +36,12 @@ type progressPrinter struct {
 	lastNote string
 }
 
-// followFailoverProgress prints a line each time a Failover changes, until the Failover ends. It polls
+// Follow prints a line each time a Failover changes, until the Failover ends. It polls
 // instead of watching, so that it survives an outage of the API server, as the drain itself does.
-func (v *progressPrinter) followFailoverProgress(ctx context.Context, c *cluster.Client, fo *v1alpha1.Failover) error {
-	tick := time.NewTicker(v.pollInterval)
+func (v *ProgressPrinter) Follow(ctx context.Context, c *cluster.Client, fo *v1alpha1.Failover) error {
+	tick := time.NewTicker(v.PollInterval)
 	defer tick.Stop()
-	v.startedAt, v.lastRowChangeAt = v.now(), v.now()
+	v.startedAt, v.lastRowChangeAt = v.Now(), v.Now()
 	key := client.ObjectKeyFromObject(fo)
 	for {
 		done, err := v.printProgress(fo)
@@ -68,22 +68,22 @@ func (v *progressPrinter) followFailoverProgress(ctx context.Context, c *cluster
 }
 
 // printProgress prints a line if the Failover has changed. It returns true when the Failover has ended.
-func (v *progressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err error) {
-	row := status.FailoverRow(fo, v.now())[2:7]
+func (v *ProgressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err error) {
+	row := status.FailoverRow(fo, v.Now())[2:7]
 	if row[4] == "" {
 		row[4] = "Waiting"
 	}
 	processing := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 	if !slices.Equal(row, v.lastRow) {
 		v.printRow(row)
-		v.lastRow, v.lastRowChangeAt = row, v.now()
+		v.lastRow, v.lastRowChangeAt = row, v.Now()
 		if processing != nil && processing.Reason == v1alpha1.ReasonNoHeadroom {
 			v.printNote(output.Sentence("the other servers have no capacity left, so the clients stay connected to this one: " + processing.Message))
 		}
 	}
 	switch {
 	case !status.IsFailoverInProgress(fo) && meta.IsStatusConditionTrue(fo.Status.Conditions, v1alpha1.ConditionSucceeded):
-		fmt.Fprintln(v.stdout, output.Sentence(processing.Message+undrainHint(fo, processing.Message)))
+		fmt.Fprintln(v.Stdout, output.Sentence(processing.Message+undrainHint(fo, processing.Message)))
 		return true, nil
 	case status.FailoverState(fo) == v1alpha1.ReasonNotCounted:
 		return true, exit.Failuref("whether clients are left on %s is unknown: %s", fo.Spec.Server, processing.Message+undrainHint(fo, processing.Message))
@@ -91,8 +91,8 @@ func (v *progressPrinter) printProgress(fo *v1alpha1.Failover) (done bool, err e
 		return true, exit.Failuref("the drain was cancelled: %s", processing.Message)
 	case !status.IsFailoverInProgress(fo):
 		return true, exit.Failuref("the drain ended before all clients had moved (%s): %s", processing.Reason, processing.Message+undrainHint(fo, processing.Message))
-	case processing == nil && v.now().Sub(v.lastRowChangeAt) >= v.noProgressHintDelay:
-		v.printNote(fmt.Sprintf("no controller has started the drain yet. Check that one runs: kubectl get pods -n %s", v.systemNamespace))
+	case processing == nil && v.Now().Sub(v.lastRowChangeAt) >= v.NoProgressHintDelay:
+		v.printNote(fmt.Sprintf("no controller has started the drain yet. Check that one runs: kubectl get pods -n %s", v.SystemNamespace))
 	}
 	return false, nil
 }
@@ -106,32 +106,32 @@ func undrainHint(fo *v1alpha1.Failover, message string) string {
 }
 
 // printRow prints a row of the table, and the header before the first row.
-func (v *progressPrinter) printRow(row []string) {
+func (v *ProgressPrinter) printRow(row []string) {
 	const columns = "%-6s%-8s%-10s%-7s%-13s%s\n"
 	if v.lastRow == nil {
-		fmt.Fprintf(v.stdout, columns, "TO", "MOVED", "PENDING", "LOST", "STATE", "AFTER")
+		fmt.Fprintf(v.Stdout, columns, "TO", "MOVED", "PENDING", "LOST", "STATE", "AFTER")
 	}
-	after := v.now().Sub(v.startedAt).Round(100 * time.Millisecond)
-	fmt.Fprintf(v.stdout, columns, output.DashIfEmpty(row[0]), output.DashIfEmpty(row[1]), output.DashIfEmpty(row[2]), output.DashIfEmpty(row[3]), row[4], after)
+	after := v.Now().Sub(v.startedAt).Round(100 * time.Millisecond)
+	fmt.Fprintf(v.Stdout, columns, output.DashIfEmpty(row[0]), output.DashIfEmpty(row[1]), output.DashIfEmpty(row[2]), output.DashIfEmpty(row[3]), row[4], after)
 }
 
 // printNote prints a message for the user, but not twice in a row.
-func (v *progressPrinter) printNote(note string) {
+func (v *ProgressPrinter) printNote(note string) {
 	if note != v.lastNote {
-		fmt.Fprintln(v.stderr, "note: "+note)
+		fmt.Fprintln(v.Stderr, "note: "+note)
 		v.lastNote = note
 	}
 }
 
 const apiUnavailableNotePrefix = "the drain continues, and this command retries: "
 
-func (v *progressPrinter) printAPIUnavailableNote(err error) {
+func (v *ProgressPrinter) printAPIUnavailableNote(err error) {
 	v.printNote(apiUnavailableNotePrefix + err.Error())
 }
 
-func (v *progressPrinter) printAPIRecoveredNote() {
+func (v *ProgressPrinter) printAPIRecoveredNote() {
 	if strings.HasPrefix(v.lastNote, apiUnavailableNotePrefix) {
 		v.lastNote = ""
-		fmt.Fprintln(v.stderr, "note: the Kubernetes API answers again")
+		fmt.Fprintln(v.Stderr, "note: the Kubernetes API answers again")
 	}
 }

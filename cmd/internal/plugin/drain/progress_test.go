@@ -1,4 +1,4 @@
-package main
+package drain
 
 import (
 	"bytes"
@@ -58,8 +58,8 @@ func TestDrainProgressPrintsOneLinePerChange(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			var b bytes.Buffer
 			now := plugintest.Now
-			v := progressPrinter{
-				stdout: &b, stderr: &b, now: func() time.Time { return now }, noProgressHintDelay: 10 * time.Second, systemNamespace: "rollcall-system",
+			v := ProgressPrinter{
+				Stdout: &b, Stderr: &b, Now: func() time.Time { return now }, NoProgressHintDelay: 10 * time.Second, SystemNamespace: "rollcall-system",
 				startedAt: now, lastRowChangeAt: now,
 			}
 			var failed error

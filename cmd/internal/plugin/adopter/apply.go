@@ -1,4 +1,4 @@
-package main
+package adopter
 
 import (
 	"context"
@@ -19,7 +19,7 @@ import (
 
 // applyAdoptionStep applies the changes of one step of an adoption plan, and waits until Kubernetes has
 // processed them.
-func (a *serviceAdopter) applyAdoptionStep(ctx context.Context, name string, s adoption.Step) error {
+func (a *Adopter) applyAdoptionStep(ctx context.Context, name string, s adoption.Step) error {
 	if s.NeedsPrerequisiteCheck {
 		if err := a.waitForChangePropagation(ctx); err != nil {
 			return err
@@ -35,7 +35,7 @@ func (a *serviceAdopter) applyAdoptionStep(ctx context.Context, name string, s a
 	generations := make([]int64, len(s.Changes))
 	for i, change := range s.Changes {
 		var err error
-		if generations[i], err = a.applyObjectChange(ctx, change); err != nil {
+		if generations[i], err = a.ApplyObjectChange(ctx, change); err != nil {
 			return err
 		}
 	}
@@ -50,9 +50,9 @@ func (a *serviceAdopter) applyAdoptionStep(ctx context.Context, name string, s a
 	return nil
 }
 
-// applyObjectChange patches one object, unless it already has the change, and returns the object's generation. It
+// ApplyObjectChange patches one object, unless it already has the change, and returns the object's generation. It
 // skips a deleted pod, even if a new pod has the same name.
-func (a *serviceAdopter) applyObjectChange(ctx context.Context, change adoption.ObjectChange) (generation int64, err error) {
+func (a *Adopter) ApplyObjectChange(ctx context.Context, change adoption.ObjectChange) (generation int64, err error) {
 	patched := false
 	err = retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		current := &unstructured.Unstructured{}
@@ -76,7 +76,7 @@ func (a *serviceAdopter) applyObjectChange(ctx context.Context, change adoption.
 	var cmdErr exit.Failure
 	switch {
 	case err == nil && patched:
-		fmt.Fprintf(a.stdout, "%s changed\n", change.Object)
+		fmt.Fprintf(a.Stdout, "%s changed\n", change.Object)
 		return generation, nil
 	case err == nil:
 		return generation, nil
@@ -93,8 +93,8 @@ func (a *serviceAdopter) applyObjectChange(ctx context.Context, change adoption.
 
 // waitForChangePropagation sleeps for a fixed time, so that Kubernetes can react to a change, for example by
 // updating EndpointSlices. It can't poll, because no status field shows when Kubernetes is done.
-func (a *serviceAdopter) waitForChangePropagation(ctx context.Context) error {
-	t := time.NewTimer(a.changePropagationDelay)
+func (a *Adopter) waitForChangePropagation(ctx context.Context) error {
+	t := time.NewTimer(a.ChangePropagationDelay)
 	defer t.Stop()
 	select {
 	case <-ctx.Done():
@@ -105,16 +105,16 @@ func (a *serviceAdopter) waitForChangePropagation(ctx context.Context) error {
 }
 
 // waitForCondition polls a changed object until its status meets the condition, or the timeout expires.
-func (a *serviceAdopter) waitForCondition(ctx context.Context, ref adoption.ObjectRef, condition adoption.WaitCondition, generation int64) error {
+func (a *Adopter) waitForCondition(ctx context.Context, ref adoption.ObjectRef, condition adoption.WaitCondition, generation int64) error {
 	if condition == adoption.NoWait {
 		return nil
 	}
-	waitCtx, cancel := context.WithTimeout(ctx, a.workloadWaitTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, a.WorkloadWaitTimeout)
 	defer cancel()
-	tick := time.NewTicker(a.pollInterval)
+	tick := time.NewTicker(a.PollInterval)
 	defer tick.Stop()
 	if condition == adoption.WaitRolledOut {
-		fmt.Fprintf(a.stderr, "note: waiting until %s has restarted its pods\n", ref)
+		fmt.Fprintf(a.Stderr, "note: waiting until %s has restarted its pods\n", ref)
 	}
 	for {
 		current := &unstructured.Unstructured{}
@@ -131,9 +131,9 @@ func (a *serviceAdopter) waitForCondition(ctx context.Context, ref adoption.Obje
 			return exit.Failuref("interrupted")
 		case <-waitCtx.Done():
 			if condition == adoption.WaitRolledOut {
-				return exit.Failuref("%s has not restarted its pods within %s. Look at kubectl get pods -n %s, or set a longer --timeout", ref, a.workloadWaitTimeout, a.Namespace)
+				return exit.Failuref("%s has not restarted its pods within %s. Look at kubectl get pods -n %s, or set a longer --timeout", ref, a.WorkloadWaitTimeout, a.Namespace)
 			}
-			return exit.Failuref("Kubernetes has not seen the change of %s within %s. Check that kube-controller-manager runs", ref, a.workloadWaitTimeout)
+			return exit.Failuref("Kubernetes has not seen the change of %s within %s. Check that kube-controller-manager runs", ref, a.WorkloadWaitTimeout)
 		case <-tick.C:
 		}
 	}

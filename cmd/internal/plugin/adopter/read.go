@@ -1,4 +1,4 @@
-package main
+package adopter
 
 import (
 	"context"
@@ -25,7 +25,7 @@ import (
 
 // readState reads a Service, its pods and their workloads. It lists only the kinds of workloads
 // that own one of the pods.
-func (a *serviceAdopter) readState(ctx context.Context, name string) (adoption.State, error) {
+func (a *Adopter) readState(ctx context.Context, name string) (adoption.State, error) {
 	var s adoption.State
 	err := a.Get(ctx, client.ObjectKey{Namespace: a.Namespace, Name: name}, &s.Service)
 	if cluster.IsObjectNotFound(err) {
@@ -64,7 +64,7 @@ func (a *serviceAdopter) readState(ctx context.Context, name string) (adoption.S
 
 // readWorkloads lists the workloads in the namespace and stores them in s. It skips a kind of workload if
 // none of s.Pods is owned by that kind.
-func (a *serviceAdopter) readWorkloads(ctx context.Context, s *adoption.State) error {
+func (a *Adopter) readWorkloads(ctx context.Context, s *adoption.State) error {
 	var (
 		deployments  appsv1.DeploymentList
 		replicaSets  appsv1.ReplicaSetList
@@ -114,7 +114,7 @@ func isOwnedByRollout(rs appsv1.ReplicaSet) bool {
 // readOtherOwnersAndPolicies reads the remaining objects whose selectors may use the label
 // rollcall.dev/accepting: pod owners outside the apps API group, PodDisruptionBudgets and NetworkPolicies. A
 // missing permission to read them isn't an error.
-func (a *serviceAdopter) readOtherOwnersAndPolicies(ctx context.Context, s *adoption.State) error {
+func (a *Adopter) readOtherOwnersAndPolicies(ctx context.Context, s *adoption.State) error {
 	s.OtherWorkloadSelectors = map[types.UID]adoption.WorkloadSelector{}
 	for i := range s.Pods {
 		owner := metav1.GetControllerOf(&s.Pods[i])

@@ -1,4 +1,4 @@
-package main
+package adopter
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 )
 
 // printManifestPatches prints the patches for the user's manifests. It changes nothing.
-func (a *serviceAdopter) printManifestPatches(ctx context.Context, name string) error {
+func (a *Adopter) printManifestPatches(ctx context.Context, name string) error {
 	state, err := a.readState(ctx, name)
 	if err != nil {
 		return err
@@ -23,20 +23,20 @@ func (a *serviceAdopter) printManifestPatches(ctx context.Context, name string) 
 		return exit.Failuref("%w", err)
 	}
 	for _, n := range notes {
-		fmt.Fprintln(a.stderr, "note: "+n)
+		fmt.Fprintln(a.Stderr, "note: "+n)
 	}
-	if a.patchFormat == "kustomize" {
-		return printKustomization(a.stdout, patches)
+	if a.PatchFormat == "kustomize" {
+		return printKustomization(a.Stdout, patches)
 	}
 	for i, m := range patches {
 		if i > 0 {
-			fmt.Fprintln(a.stdout, "---")
+			fmt.Fprintln(a.Stdout, "---")
 		}
 		text, err := patchToYAML(m, a.Namespace)
 		if err != nil {
 			return err
 		}
-		fmt.Fprint(a.stdout, text)
+		fmt.Fprint(a.Stdout, text)
 	}
 	return nil
 }
