@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -16,11 +17,12 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/plugintest"
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/ui"
 )
 
-// newUIHandler returns a uiHandler for the user of a kubeconfig. If server isn't empty, it replaces the
+// newUIHandler returns a ui.Backend for the user of a kubeconfig. If server isn't empty, it replaces the
 // address of the API server.
-func (w *testEnv) newUIHandler(kubeconfig, server string) *uiHandler {
+func (w *testEnv) newUIHandler(kubeconfig, server string) *ui.Backend {
 	w.t.Helper()
 	p := newPlugin(&bytes.Buffer{}, &bytes.Buffer{})
 	p.kubeFlags.KubeConfig, p.kubeFlags.Namespace, p.kubeFlags.APIServer, p.installation.Namespace, p.installation.HasNamespaceFlag = &kubeconfig, &w.namespace, &server, w.systemNamespace, true
@@ -30,14 +32,14 @@ func (w *testEnv) newUIHandler(kubeconfig, server string) *uiHandler {
 	}
 	p.changePropagationDelay = 0
 	d := p.newUIHandler([]string{"--kubeconfig=" + kubeconfig})
-	d.kubeClient = c
+	d.KubeClient = c
 	return d
 }
 
 func TestThePageNamesMissingPermissionsAndShowsTheRest(t *testing.T) {
 	w := newTestEnv(t)
 	w.createPresence("servers", map[string]string{"app": "broker"})
-	s, err := w.newUIHandler(w.presenceLister(), "").readSnapshot(t.Context())
+	s, err := w.newUIHandler(w.presenceLister(), "").ReadSnapshot(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,22 +54,22 @@ func TestThePageNamesMissingPermissionsAndShowsTheRest(t *testing.T) {
 }
 
 // postAction sends an action to the page's API, and returns the output.
-func postAction(t *testing.T, d *uiHandler, a uiAction) string {
+func postAction(t *testing.T, d *ui.Backend, a ui.Action) string {
 	t.Helper()
 	body, err := json.Marshal(a)
 	if err != nil {
 		t.Fatal(err)
 	}
 	answer := httptest.NewRecorder()
-	d.newMux().ServeHTTP(answer, httptest.NewRequest(http.MethodPost, "/act", bytes.NewReader(body)))
+	d.Handler().ServeHTTP(answer, httptest.NewRequest(http.MethodPost, "/act", bytes.NewReader(body)))
 	return answer.Body.String()
 }
 
 func TestThePageAdoptsAService(t *testing.T) {
 	w := newAdoptEnv(t)
 	defer w.startFakeControllers(nil)()
-	d, a := w.newUIHandler(w.controlPlane.AdminKubeconfig(), ""), uiAction{Verb: "adopt", Kind: "service", Namespace: w.namespace, Name: "web"}
-	v, err := d.previewAction(t.Context(), a)
+	d, a := w.newUIHandler(w.controlPlane.AdminKubeconfig(), ""), ui.Action{Verb: "adopt", Kind: "service", Namespace: w.namespace, Name: "web"}
+	v, err := d.PreviewAction(t.Context(), a)
 	if err != nil || !strings.Contains(v.AdoptionDiff, v1alpha1.AcceptingLabel) {
 		t.Fatalf("%+v, %v", v, err)
 	}
@@ -83,8 +85,8 @@ func TestThePageRunsTheCommandThatItShows(t *testing.T) {
 	presence := w.createPresence("servers", map[string]string{"app": "broker"})
 	d := w.newUIHandler(w.controlPlane.AdminKubeconfig(), "")
 	for _, verb := range []string{"pause", "resume"} {
-		a := uiAction{Verb: verb, Kind: "presence", Namespace: w.namespace, Name: "servers"}
-		v, err := d.previewAction(t.Context(), a)
+		a := ui.Action{Verb: verb, Kind: "presence", Namespace: w.namespace, Name: "servers"}
+		v, err := d.PreviewAction(t.Context(), a)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -102,7 +104,7 @@ func TestThePageRunsTheCommandThatItShows(t *testing.T) {
 			t.Errorf("after %s, the annotations are %v", verb, current.Annotations)
 		}
 	}
-	if _, err := d.previewAction(t.Context(), uiAction{Verb: "drain", Kind: "pod", Namespace: w.namespace, Name: "server-9"}); err == nil || !strings.Contains(err.Error(), "there is no pod server-9") {
+	if _, err := d.PreviewAction(t.Context(), ui.Action{Verb: "drain", Kind: "pod", Namespace: w.namespace, Name: "server-9"}); err == nil || !strings.Contains(err.Error(), "there is no pod server-9") {
 		t.Errorf("draining a pod that doesn't exist: %v", err)
 	}
 }
@@ -130,14 +132,14 @@ func TestPageReportsHealthOnlyWithRunningController(t *testing.T) {
 				p.Status.Conditions[i].LastTransitionTime = metav1.Now()
 			}
 			w.updateStatus(p)
-			d.installation.ControllerURL, d.now = tt.controller, func() time.Time { return w.fixedNow.Add(tt.responseAge) }
-			s, err := d.readSnapshot(t.Context())
+			d.Installation.ControllerURL, d.Now = tt.controller, func() time.Time { return w.fixedNow.Add(tt.responseAge) }
+			s, err := d.ReadSnapshot(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
 			// The Presences of other tests are in the same cluster.
 			s.Presences = slices.DeleteFunc(s.Presences, func(p v1alpha1.Presence) bool { return p.Namespace != w.namespace })
-			if s.areAllMembersAlive() != tt.alive {
+			if s.AreAllMembersAlive() != tt.alive {
 				t.Errorf("%t, want %t: %+v", !tt.alive, tt.alive, s)
 			}
 		})
@@ -149,9 +151,9 @@ func TestThePageExplainsServersOfAllNamespaces(t *testing.T) {
 	w.createPod(w.namespace, "server-1", map[string]string{"app": "broker"})
 	w.createPresence("servers", map[string]string{"app": "broker"})
 	d := w.newUIHandler(w.controlPlane.AdminKubeconfig(), "")
-	d.kubeClient.Namespace = "default" // as with -n
+	d.KubeClient.Namespace = "default" // as with -n
 	answer := httptest.NewRecorder()
-	d.newMux().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/server?name="+w.namespace+"/server-1", nil))
+	d.Handler().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/server?name="+w.namespace+"/server-1", nil))
 	if answer.Code != http.StatusOK || !strings.Contains(answer.Body.String(), "has the mode Automatic") {
 		t.Error(answer.Body)
 	}
@@ -160,8 +162,23 @@ func TestThePageExplainsServersOfAllNamespaces(t *testing.T) {
 func TestPageReportsUnreachableAPIServer(t *testing.T) {
 	w := newTestEnv(t)
 	const nowhere = "https://127.0.0.1:1"
-	_, err := w.newUIHandler(w.controlPlane.AdminKubeconfig(), nowhere).readSnapshot(t.Context())
+	_, err := w.newUIHandler(w.controlPlane.AdminKubeconfig(), nowhere).ReadSnapshot(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "can't reach the Kubernetes API at "+nowhere) {
 		t.Errorf("%v", err)
+	}
+}
+
+func TestPageKeepsUserAndContextFlags(t *testing.T) {
+	p := newPlugin(io.Discard, io.Discard)
+	root := p.rootCommand()
+	cmd, _, err := root.Find([]string{"ui"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.ParseFlags([]string{"--context", "prod", "-n", "im", "--as", "ann", "--as-group", "a", "--as-group", "b", "--port", "80"}); err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(inheritedFlags(cmd), " "); got != "--as=ann --as-group=a --as-group=b --context=prod" {
+		t.Error(got)
 	}
 }

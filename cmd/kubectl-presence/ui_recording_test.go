@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/ui"
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
@@ -18,17 +19,17 @@ func TestARecordingIsShownWithoutACluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &uiHandler{now: p.now, recordingFile: "incident.jsonl", recordingCache: &recordingCache{load: func(context.Context) (*replay.Recording, error) { return r, nil }}}
+	d := &ui.Backend{Now: p.now, RecordingFile: "incident.jsonl", RecordingCache: &ui.RecordingCache{Load: func(context.Context) (*replay.Recording, error) { return r, nil }}}
 	ask := func(path string, into any) (status int) {
 		t.Helper()
 		w := httptest.NewRecorder()
-		d.newMux().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		d.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 		if err := json.Unmarshal(w.Body.Bytes(), into); err != nil {
 			t.Fatalf("%s: %v", path, err)
 		}
 		return w.Code
 	}
-	var s clusterSnapshot
+	var s ui.Snapshot
 	if ask("/now", &s); s.RecordingFile != "incident.jsonl" {
 		t.Errorf("%+v", s)
 	}

@@ -1,4 +1,4 @@
-package main
+package ui
 
 import (
 	"strings"
@@ -35,11 +35,11 @@ func TestThePageNeverAdvisesToEditADerivedPresence(t *testing.T) {
 			p := plugintest.ServicePresence("web.derived", c.mode)
 			p.Status.Reason = c.reason
 			meta.SetStatusCondition(&p.Status.Conditions, c.condition)
-			s := clusterSnapshot{Presences: []v1alpha1.Presence{*p}}
+			s := Snapshot{Presences: []v1alpha1.Presence{*p}}
 			s.Issues = findIssues(s.Presences, nil, func(*v1alpha1.Presence) bool { return false })
 			s.adaptToDerivedPresences()
-			if (len(s.Issues) > 0) != (c.wantNextStep != "") || s.areAllMembersAlive() != c.wantAlive {
-				t.Fatalf("got the issues %+v, and alive is %t", s.Issues, s.areAllMembersAlive())
+			if (len(s.Issues) > 0) != (c.wantNextStep != "") || s.AreAllMembersAlive() != c.wantAlive {
+				t.Fatalf("got the issues %+v, and alive is %t", s.Issues, s.AreAllMembersAlive())
 			}
 			for _, issue := range s.Issues {
 				if !strings.Contains(issue.NextStep, c.wantNextStep) || strings.Contains(issue.NextStep, "kubectl edit") {

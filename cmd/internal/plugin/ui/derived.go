@@ -1,4 +1,4 @@
-package main
+package ui
 
 import (
 	"fmt"
@@ -15,7 +15,7 @@ import (
 
 // adaptToDerivedPresences changes the advice in the issues of the Presences that Rollcall has created for
 // Services.
-func (s *clusterSnapshot) adaptToDerivedPresences() {
+func (s *Snapshot) adaptToDerivedPresences() {
 	derived := map[string]*v1alpha1.Presence{}
 	for i := range s.Presences {
 		if p := &s.Presences[i]; status.DerivedFrom(p) != "" {

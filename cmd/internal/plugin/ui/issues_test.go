@@ -1,10 +1,9 @@
-package main
+package ui
 
 import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"io"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -128,9 +127,9 @@ var facts = strings.Fields("Agents All An At But Clients Connections Enough Ever
 
 func TestInstructionsInMessagesAreRecognized(t *testing.T) {
 	sentence := regexp.MustCompile(`(?:^|\. )([A-Z][a-z]+) `)
-	files := []string{"../../internal/controller/verdict/brake.go"}
+	files := []string{"../../../../internal/controller/verdict/brake.go"}
 	for _, dir := range []string{"core/cluster", "core/judge", "core/presence", "plan"} {
-		all, err := filepath.Glob("../../internal/controller/" + dir + "/*.go")
+		all, err := filepath.Glob("../../../../internal/controller/" + dir + "/*.go")
 		if err != nil || len(all) == 0 {
 			t.Fatalf("%s: %v", dir, err)
 		}
@@ -186,17 +185,17 @@ func TestConcernsBlameAgentIfNodeRuns(t *testing.T) {
 
 func TestPageActionsRejectInvalidArguments(t *testing.T) {
 	for _, tt := range []struct {
-		a    uiAction
+		a    Action
 		want string
 	}{
-		{uiAction{"drain", "pod", "im", "server-2"}, "drain server-2 -n im"},
-		{uiAction{"pause", "pod", "im", "server-2"}, "pause pod/server-2 -n im"},
-		{uiAction{"resume", "presence", "im", "servers"}, "resume servers -n im"},
-		{uiAction{"drain", "presence", "im", "servers"}, ""},
-		{uiAction{"why", "pod", "im", "server-2"}, ""},
-		{uiAction{"drain", "pod", "im", "--presence=x"}, ""},
-		{uiAction{"drain", "pod", "--all", "server-2"}, ""},
-		{uiAction{"drain", "pod", "im", "other/server-2"}, ""},
+		{Action{"drain", "pod", "im", "server-2"}, "drain server-2 -n im"},
+		{Action{"pause", "pod", "im", "server-2"}, "pause pod/server-2 -n im"},
+		{Action{"resume", "presence", "im", "servers"}, "resume servers -n im"},
+		{Action{"drain", "presence", "im", "servers"}, ""},
+		{Action{"why", "pod", "im", "server-2"}, ""},
+		{Action{"drain", "pod", "im", "--presence=x"}, ""},
+		{Action{"drain", "pod", "--all", "server-2"}, ""},
+		{Action{"drain", "pod", "im", "other/server-2"}, ""},
 	} {
 		args, err := tt.a.commandArgs()
 		if got := strings.Join(args, " "); got != tt.want || (err == nil) != (tt.want != "") {
@@ -206,24 +205,9 @@ func TestPageActionsRejectInvalidArguments(t *testing.T) {
 }
 
 func TestShownCommandIsQuotedAndHidesToken(t *testing.T) {
-	d := uiHandler{clusterFlags: []string{"--context=my cluster", "--token=abc", "--kubeconfig=/tmp/it's"}}
+	d := Backend{ClusterFlags: []string{"--context=my cluster", "--token=abc", "--kubeconfig=/tmp/it's"}}
 	if got, want := d.shellCommand([]string{"drain", "server-2"}), `kubectl presence drain server-2 '--context=my cluster' '--kubeconfig=/tmp/it'\''s'`; got != want {
 		t.Errorf("%s, want %s", got, want)
-	}
-}
-
-func TestPageKeepsUserAndContextFlags(t *testing.T) {
-	p := newPlugin(io.Discard, io.Discard)
-	root := p.rootCommand()
-	cmd, _, err := root.Find([]string{"ui"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.ParseFlags([]string{"--context", "prod", "-n", "im", "--as", "ann", "--as-group", "a", "--as-group", "b", "--port", "80"}); err != nil {
-		t.Fatal(err)
-	}
-	if got := strings.Join(inheritedFlags(cmd), " "); got != "--as=ann --as-group=a --as-group=b --context=prod" {
-		t.Error(got)
 	}
 }
 

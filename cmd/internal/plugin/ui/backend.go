@@ -1,4 +1,5 @@
-package main
+// Package ui is the back end of kubectl presence ui. Package page has the front end, and controls access.
+package ui
 
 import (
 	"context"
@@ -25,24 +26,25 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/replay"
 )
 
-// uiHandler serves the JSON API of the web page.
-type uiHandler struct {
-	installation cluster.Installation
-	now          func() time.Time
-	// runCommand runs a subcommand of the plugin as if the user had typed it.
-	runCommand func(ctx context.Context, args []string, stdout, stderr io.Writer) error
-	// kubeClient is nil if the web UI shows a recording from a file instead of a live cluster.
-	kubeClient    *cluster.Client
-	recordingFile string
-	// clusterFlags are the flags of the command line that select the cluster.
-	clusterFlags   []string
-	recordingCache *recordingCache
+// Backend serves the JSON API of the web page.
+type Backend struct {
+	Installation cluster.Installation
+	Now          func() time.Time
+	// RunCommand runs a subcommand of the plugin as if the user had typed it.
+	RunCommand func(ctx context.Context, args []string, stdout, stderr io.Writer) error
+	// KubeClient is nil if the web UI shows a recording from a file instead of a live cluster.
+	KubeClient    *cluster.Client
+	RecordingFile string
+	// ClusterFlags are the flags of the command line that select the cluster.
+	ClusterFlags   []string
+	RecordingCache *RecordingCache
 }
 
-func (d *uiHandler) newMux() http.Handler {
+// Handler returns the routes of the API.
+func (d *Backend) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /now", func(w http.ResponseWriter, r *http.Request) {
-		s, err := d.readSnapshot(r.Context())
+		s, err := d.ReadSnapshot(r.Context())
 		writeJSONResponse(w, s, err)
 	})
 	mux.HandleFunc("GET /story", d.recordingHandler(func(r *replay.Recording, _ url.Values) (any, error) { return r.Timeline(), nil }))
@@ -52,12 +54,12 @@ func (d *uiHandler) newMux() http.Handler {
 	mux.HandleFunc("GET /answers", d.recordingHandler(func(r *replay.Recording, q url.Values) (any, error) {
 		return serverLatencies(r.Timeline(), q.Get("server")), nil
 	}))
-	if d.kubeClient == nil {
+	if d.KubeClient == nil {
 		return mux
 	}
 	mux.HandleFunc("GET /server", func(w http.ResponseWriter, r *http.Request) {
 		namespace, name, _ := strings.Cut(r.URL.Query().Get("name"), "/")
-		found, err := report.ForServer(r.Context(), d.kubeClient, d.installation, client.ObjectKey{Namespace: namespace, Name: name})
+		found, err := report.ForServer(r.Context(), d.KubeClient, d.Installation, client.ObjectKey{Namespace: namespace, Name: name})
 		if err != nil {
 			writeJSONResponse(w, nil, err)
 			return
@@ -67,11 +69,11 @@ func (d *uiHandler) newMux() http.Handler {
 			RollcallActions []string `json:"doing"`
 			// StalenessWarning is the reason why the state may not be current.
 			StalenessWarning string `json:"outdated,omitempty"`
-		}{found, found.DescribeActions(d.now()), found.StalenessWarning(d.now())}, nil)
+		}{found, found.DescribeActions(d.Now()), found.StalenessWarning(d.Now())}, nil)
 	})
 	mux.HandleFunc("GET /preview", func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
-		v, err := d.previewAction(r.Context(), uiAction{q.Get("verb"), q.Get("kind"), q.Get("namespace"), q.Get("name")})
+		v, err := d.PreviewAction(r.Context(), Action{q.Get("verb"), q.Get("kind"), q.Get("namespace"), q.Get("name")})
 		writeJSONResponse(w, v, err)
 	})
 	mux.HandleFunc("GET /hangs", d.handleHangs)
@@ -81,10 +83,10 @@ func (d *uiHandler) newMux() http.Handler {
 
 // recordingHandler returns an HTTP handler that loads the recording, and calls respond to compute the
 // response.
-func (d *uiHandler) recordingHandler(respond func(*replay.Recording, url.Values) (any, error)) http.HandlerFunc {
+func (d *Backend) recordingHandler(respond func(*replay.Recording, url.Values) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var v any
-		recording, err := d.recordingCache.get(r.Context(), d.now())
+		recording, err := d.RecordingCache.get(r.Context(), d.Now())
 		if err == nil {
 			v, err = respond(recording, r.URL.Query())
 		}
@@ -111,8 +113,8 @@ func formatErrorAsSentence(err error) string {
 	return output.Sentence(text)
 }
 
-// clusterSnapshot is the current state of the cluster, as the page shows it.
-type clusterSnapshot struct {
+// Snapshot is the current state of the cluster, as the page shows it.
+type Snapshot struct {
 	// ReadAt is when the snapshot was taken. ClusterName is the name of the kubeconfig context.
 	ReadAt      time.Time `json:"at"`
 	ClusterName string    `json:"cluster"`
@@ -133,21 +135,22 @@ type clusterSnapshot struct {
 	HangCount int `json:"hangs"`
 }
 
-func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) {
-	s := &clusterSnapshot{ReadAt: d.now(), RecordingFile: d.recordingFile, Issues: []presenceIssue{}, ControllerOverviews: []explain.Overview{}, Warnings: []string{}}
-	if d.kubeClient == nil {
+// ReadSnapshot reads the state of the cluster. Parts that can't be read become warnings.
+func (d *Backend) ReadSnapshot(ctx context.Context) (*Snapshot, error) {
+	s := &Snapshot{ReadAt: d.Now(), RecordingFile: d.RecordingFile, Issues: []presenceIssue{}, ControllerOverviews: []explain.Overview{}, Warnings: []string{}}
+	if d.KubeClient == nil {
 		return s, nil
 	}
-	s.ClusterName = d.kubeClient.DisplayName
+	s.ClusterName = d.KubeClient.DisplayName
 	var presences v1alpha1.PresenceList
 	var failovers v1alpha1.FailoverList
 	var wg sync.WaitGroup
 	var errs [2]error
-	wg.Go(func() { errs[0] = d.kubeClient.ListAllNamespaces(ctx, "Presences", &presences) })
-	wg.Go(func() { errs[1] = d.kubeClient.ListAllNamespaces(ctx, "Failovers", &failovers) })
+	wg.Go(func() { errs[0] = d.KubeClient.ListAllNamespaces(ctx, "Presences", &presences) })
+	wg.Go(func() { errs[1] = d.KubeClient.ListAllNamespaces(ctx, "Failovers", &failovers) })
 	wg.Wait()
 	for _, err := range errs {
-		if errors.As(err, new(cluster.UnreachableError)) && d.installation.ControllerURL == "" {
+		if errors.As(err, new(cluster.UnreachableError)) && d.Installation.ControllerURL == "" {
 			return nil, err
 		}
 		if err != nil {
@@ -158,9 +161,9 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 	slices.SortFunc(s.Failovers, func(a, b v1alpha1.Failover) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) })
 	var withoutController []string
 	for _, system := range d.systemNamespaces(s.Presences) {
-		q := d.installation
+		q := d.Installation
 		q.Namespace = system
-		o, err := q.FetchOverview(ctx, d.kubeClient)
+		o, err := q.FetchOverview(ctx, d.KubeClient)
 		if err != nil {
 			s.Warnings = append(s.Warnings, output.Sentence("Only part of the state is known: "+err.Error()))
 			if errors.As(err, new(cluster.NoControllerError)) {
@@ -169,20 +172,20 @@ func (d *uiHandler) readSnapshot(ctx context.Context) (*clusterSnapshot, error) 
 			continue
 		}
 		s.ControllerOverviews = append(s.ControllerOverviews, *o)
-		if warning := report.ControllerStalenessWarning(o.Controller, o.Leading || d.installation.ControllerURL != "", o.At, s.ReadAt); warning != "" {
+		if warning := report.ControllerStalenessWarning(o.Controller, o.Leading || d.Installation.ControllerURL != "", o.At, s.ReadAt); warning != "" {
 			s.Warnings = append(s.Warnings, warning)
 		}
 	}
 	s.Issues = findIssues(s.Presences, s.Failovers, func(p *v1alpha1.Presence) bool { return slices.Contains(withoutController, d.systemNamespaceOf(p)) })
 	s.adaptToDerivedPresences()
 	s.replaceHangsByCount()
-	s.AllMembersAlive = s.areAllMembersAlive()
+	s.AllMembersAlive = s.AreAllMembersAlive()
 	return s, nil
 }
 
-// areAllMembersAlive reports whether all members are known to be alive now. It requires Ready as well as Healthy,
+// AreAllMembersAlive reports whether all members are known to be alive now. It requires Ready as well as Healthy,
 // because the conditions of a Presence that isn't Ready can be stale.
-func (s *clusterSnapshot) areAllMembersAlive() bool {
+func (s *Snapshot) AreAllMembersAlive() bool {
 	return len(s.Warnings) == 0 && !slices.ContainsFunc(s.Presences, func(p v1alpha1.Presence) bool {
 		healthy := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionHealthy)
 		isAlive := healthy != nil && (healthy.Status == metav1.ConditionTrue || healthy.Reason == v1alpha1.ReasonCannotAct)
@@ -191,9 +194,9 @@ func (s *clusterSnapshot) areAllMembersAlive() bool {
 }
 
 // systemNamespaces returns the namespaces of the installations that watch these Presences.
-func (d *uiHandler) systemNamespaces(presences []v1alpha1.Presence) []string {
+func (d *Backend) systemNamespaces(presences []v1alpha1.Presence) []string {
 	if len(presences) == 0 {
-		return []string{d.installation.Namespace}
+		return []string{d.Installation.Namespace}
 	}
 	var all []string
 	for i := range presences {
@@ -204,9 +207,35 @@ func (d *uiHandler) systemNamespaces(presences []v1alpha1.Presence) []string {
 }
 
 // systemNamespaceOf returns the namespace of the installation that watches a Presence.
-func (d *uiHandler) systemNamespaceOf(p *v1alpha1.Presence) string {
-	if d.installation.ControllerURL != "" {
-		return d.installation.Namespace
+func (d *Backend) systemNamespaceOf(p *v1alpha1.Presence) string {
+	if d.Installation.ControllerURL != "" {
+		return d.Installation.Namespace
 	}
-	return d.installation.ForPresence(p).Namespace
+	return d.Installation.ForPresence(p).Namespace
+}
+
+// handleHangs serves the report of kubectl presence hangs, for all Presences that the user may list.
+func (d *Backend) handleHangs(w http.ResponseWriter, r *http.Request) {
+	var list v1alpha1.PresenceList
+	warning := ""
+	if err := d.KubeClient.ListAllNamespaces(r.Context(), "Presences", &list); err != nil {
+		if len(list.Items) == 0 {
+			writeJSONResponse(w, nil, err)
+			return
+		}
+		warning = formatErrorAsSentence(err)
+	}
+	writeJSONResponse(w, struct {
+		*report.Hangs
+		Warning string `json:"missing,omitempty"`
+	}{report.ForHangs(list.Items, time.Time{}, d.Now()), warning}, nil)
+}
+
+// replaceHangsByCount removes the bulk of each Presence, because the page asks for a snapshot every 1.5 s.
+func (s *Snapshot) replaceHangsByCount() {
+	for i := range s.Presences {
+		p := &s.Presences[i]
+		s.HangCount += len(p.Status.Hangs)
+		p.Status.Hangs, p.ManagedFields = nil, nil
+	}
 }

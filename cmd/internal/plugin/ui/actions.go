@@ -1,4 +1,4 @@
-package main
+package ui
 
 import (
 	"bytes"
@@ -20,8 +20,8 @@ import (
 	"github.com/rollcall-dev/rollcall/cmd/internal/plugin/report"
 )
 
-// uiAction is a request from the web UI to run a kubectl presence subcommand on one object.
-type uiAction struct {
+// Action is a request from the web UI to run a kubectl presence subcommand on one object.
+type Action struct {
 	// Verb is drain, pause, resume or adopt. Kind is pod, presence or service.
 	Verb      string `json:"verb"`
 	Kind      string `json:"kind"`
@@ -30,7 +30,7 @@ type uiAction struct {
 }
 
 // commandArgs returns the command line for the action. It rejects names that could be read as flags.
-func (a uiAction) commandArgs() ([]string, error) {
+func (a Action) commandArgs() ([]string, error) {
 	if len(validation.ValidateNamespaceName(a.Namespace, false)) > 0 || len(validation.NameIsDNSSubdomain(a.Name, false)) > 0 {
 		return nil, fmt.Errorf("%q in namespace %q can't be the name of an object", a.Name, a.Namespace)
 	}
@@ -45,8 +45,8 @@ func (a uiAction) commandArgs() ([]string, error) {
 	return []string{a.Verb, target, "-n", a.Namespace}, nil
 }
 
-// actionPreview describes what an action will do, so that the user can confirm it.
-type actionPreview struct {
+// ActionPreview describes what an action will do, so that the user can confirm it.
+type ActionPreview struct {
 	// ShellCommand is the command line that would perform the same action in a terminal.
 	ShellCommand string   `json:"command"`
 	Consequences []string `json:"happens"`
@@ -54,12 +54,13 @@ type actionPreview struct {
 	AdoptionDiff string `json:"changes,omitempty"`
 }
 
-func (d *uiHandler) previewAction(ctx context.Context, a uiAction) (*actionPreview, error) {
+// PreviewAction describes what an action would do. It changes nothing.
+func (d *Backend) PreviewAction(ctx context.Context, a Action) (*ActionPreview, error) {
 	args, err := a.commandArgs()
 	if err != nil {
 		return nil, err
 	}
-	preview := &actionPreview{ShellCommand: d.shellCommand(args)}
+	preview := &ActionPreview{ShellCommand: d.shellCommand(args)}
 	key := client.ObjectKey{Namespace: a.Namespace, Name: a.Name}
 	switch a.Verb {
 	case "drain":
@@ -71,7 +72,7 @@ func (d *uiHandler) previewAction(ctx context.Context, a uiAction) (*actionPrevi
 	case "adopt":
 		var notes bytes.Buffer
 		var changes bytes.Buffer
-		err = d.runCommand(ctx, append(args, "--dry-run"), &changes, &notes)
+		err = d.RunCommand(ctx, append(args, "--dry-run"), &changes, &notes)
 		preview.AdoptionDiff = changes.String()
 		preview.Consequences = append([]string{"Rollcall can take the pods of this Service out of service. These are the changes:"}, parseNoteLines(notes.String())...)
 	}
@@ -82,13 +83,13 @@ func (d *uiHandler) previewAction(ctx context.Context, a uiAction) (*actionPrevi
 }
 
 // describeDrainConsequences returns the consequences of draining a server, as sentences.
-func (d *uiHandler) describeDrainConsequences(ctx context.Context, key client.ObjectKey) ([]string, error) {
-	presence, err := drain.Check(ctx, d.kubeClient, key, "")
+func (d *Backend) describeDrainConsequences(ctx context.Context, key client.ObjectKey) ([]string, error) {
+	presence, err := drain.Check(ctx, d.KubeClient, key, "")
 	if err != nil {
 		return nil, err
 	}
 	clients := "Its clients"
-	if o, err := d.installation.ForPresence(presence).FetchOverview(ctx, d.kubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
+	if o, err := d.Installation.ForPresence(presence).FetchOverview(ctx, d.KubeClient); err == nil { // if the controller doesn't answer, the number of clients is left out
 		for _, s := range o.Servers {
 			if s.Name == key.String() && s.Clients > 1 {
 				clients = fmt.Sprintf("Its %d clients", s.Clients)
@@ -105,16 +106,16 @@ func (d *uiHandler) describeDrainConsequences(ctx context.Context, key client.Ob
 }
 
 // describePauseConsequences returns the consequences of pausing a Presence or a pod, as sentences.
-func (d *uiHandler) describePauseConsequences(ctx context.Context, kind string, key client.ObjectKey) ([]string, error) {
+func (d *Backend) describePauseConsequences(ctx context.Context, kind string, key client.ObjectKey) ([]string, error) {
 	var object client.Object = &v1alpha1.Presence{}
 	if kind == "pod" {
 		object = &corev1.Pod{}
 	}
-	if err := d.kubeClient.Get(ctx, key, object); err != nil {
-		return nil, d.kubeClient.WrapAPIError("reading "+kind+" "+key.Name, err)
+	if err := d.KubeClient.Get(ctx, key, object); err != nil {
+		return nil, d.KubeClient.WrapAPIError("reading "+kind+" "+key.Name, err)
 	}
 	var notes bytes.Buffer
-	report.PrintCancelledFailovers(ctx, &notes, d.kubeClient, object)
+	report.PrintCancelledFailovers(ctx, &notes, d.KubeClient, object)
 	return append([]string{
 		fmt.Sprintf("Rollcall still reports the state of %s, and takes no action on it.", key.Name),
 		"This lasts until somebody resumes it.",
@@ -134,8 +135,8 @@ func parseNoteLines(printed string) []string {
 var secretFlagPattern = regexp.MustCompile(`^--(token|password|username|controller)=`)
 
 // shellCommand returns a command line that the user can paste into a shell. It leaves out secret flags.
-func (d *uiHandler) shellCommand(args []string) string {
-	shown := slices.DeleteFunc(slices.Clone(d.clusterFlags), secretFlagPattern.MatchString)
+func (d *Backend) shellCommand(args []string) string {
+	shown := slices.DeleteFunc(slices.Clone(d.ClusterFlags), secretFlagPattern.MatchString)
 	words := append([]string{"kubectl", "presence"}, append(slices.Clone(args), shown...)...)
 	for i, w := range words {
 		if regexp.MustCompile(`[^\w@%+=:,./-]`).MatchString(w) {
@@ -148,8 +149,8 @@ func (d *uiHandler) shellCommand(args []string) string {
 // handleAction runs the subcommand that the web UI requests, and streams its output as JSON lines of the form
 // {"text": "..."}. If the subcommand fails, the last line is {"error": "..."}. The subcommand keeps running
 // if the browser disconnects.
-func (d *uiHandler) handleAction(w http.ResponseWriter, r *http.Request) {
-	var a uiAction
+func (d *Backend) handleAction(w http.ResponseWriter, r *http.Request) {
+	var a Action
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16)).Decode(&a)
 	if err != nil {
 		writeJSONResponse(w, nil, fmt.Errorf("the request is unreadable: %w", err))
@@ -165,7 +166,7 @@ func (d *uiHandler) handleAction(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	out := jsonLinesWriter{w}
-	if err := d.runCommand(context.WithoutCancel(r.Context()), args, out, out); err != nil {
+	if err := d.RunCommand(context.WithoutCancel(r.Context()), args, out, out); err != nil {
 		out.writeLine("error", formatErrorAsSentence(err))
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package ui
 
 import (
 	"context"
@@ -9,26 +9,26 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// recordingCacheTTL is how long the page shows a downloaded recording before it downloads another one.
-const recordingCacheTTL = time.Minute
+// RecordingCacheTTL is how long the page shows a downloaded recording before it downloads another one.
+const RecordingCacheTTL = time.Minute
 
-// recordingCache holds the recording that the page shows.
-type recordingCache struct {
-	// load reads or downloads the recording.
-	load func(context.Context) (*replay.Recording, error)
-	// ttl is how long a loaded recording is reused. 0: forever.
-	ttl time.Duration
+// RecordingCache holds the recording that the page shows.
+type RecordingCache struct {
+	// Load reads or downloads the recording.
+	Load func(context.Context) (*replay.Recording, error)
+	// TTL is how long a loaded recording is reused. 0: forever.
+	TTL time.Duration
 
 	mu        sync.Mutex
 	recording *replay.Recording
 	loadedAt  time.Time
 }
 
-func (h *recordingCache) get(ctx context.Context, now time.Time) (*replay.Recording, error) {
+func (h *RecordingCache) get(ctx context.Context, now time.Time) (*replay.Recording, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.recording == nil || h.ttl > 0 && now.Sub(h.loadedAt) >= h.ttl {
-		r, err := h.load(ctx)
+	if h.recording == nil || h.TTL > 0 && now.Sub(h.loadedAt) >= h.TTL {
+		r, err := h.Load(ctx)
 		if err != nil {
 			return nil, err
 		}
