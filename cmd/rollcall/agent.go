@@ -5,6 +5,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
@@ -12,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent"
 	"github.com/rollcall-dev/rollcall/agent/gossip"
 	"github.com/rollcall-dev/rollcall/client"
+	"github.com/rollcall-dev/rollcall/internal/idle"
 )
 
 func agentCommand() *cobra.Command {
@@ -74,7 +76,7 @@ func agentCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			limitToOneProcessor()
+			idle.LimitToOneProcessor()
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				cluster, err := agent.NewCluster(config, o.installation(), log)
@@ -91,7 +93,7 @@ func agentCommand() *cobra.Command {
 				}
 				group.Go(func() error { return cluster.Run(ctx) })
 				group.Go(func() error { return a.Run(ctx) })
-				group.Go(func() error { return releasePages(ctx, log) })
+				group.Go(func() error { return idle.Run(ctx, 2*time.Second, log) })
 				if o.gossipKeyFile != "" {
 					group.Go(func() error {
 						return watchGossipKeys(ctx, o.gossipKeyFile, gossipKeysReloadInterval, a.SetGossipKeys, log)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers"
 	"github.com/rollcall-dev/rollcall/controllers/uninstall"
+	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 )
@@ -59,6 +60,7 @@ func controllerCommand() *cobra.Command {
 				log, metrics := o.newLogger(), newMetricsRegistry()
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				group.Go(func() error { return o.serveWebhook(ctx, o.namespace, log) })
+				group.Go(func() error { return idle.Run(ctx, time.Second, log) })
 				// Watch for uninstallation before connecting to etcd, because Rollcall may be uninstalled
 				// while etcd is down.
 				return uninstall.Around(ctx, uninstall.Config{RestConfig: config, Installation: o.installation(), Logger: log}, func(ctx context.Context) error {

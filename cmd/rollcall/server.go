@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/server/memtrim"
 	"github.com/rollcall-dev/rollcall/server"
@@ -194,6 +195,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 			ready = func() error { return cmp.Or(s.Ready(), rbac.Ready()) }
 		}
 		group.Go(func() error { return s.Run(ctx) })
+		group.Go(func() error { return idle.Run(ctx, 200*time.Millisecond, log) }) // clients can come in a wave
 		httpServer.Handle("GET /sessions", s.SessionsHandler())
 		httpServer.setReadyCheck(ready)
 		return nil

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
@@ -14,6 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/sever"
 	"github.com/rollcall-dev/rollcall/agent/sweep"
 	"github.com/rollcall-dev/rollcall/client"
+	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -78,7 +80,7 @@ func severCommand() *cobra.Command {
 			if closeErr != nil {
 				log.Warn("The severer can't close connections on this node. It still reports what the kernel counts", "error", closeErr)
 			}
-			limitToOneProcessor()
+			idle.LimitToOneProcessor()
 			return runComponent(cmd.Context(), func(ctx context.Context, group *errgroup.Group) error {
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				sweepConfig := sweep.Config{
@@ -123,7 +125,7 @@ func severCommand() *cobra.Command {
 				}
 				group.Go(func() error { return sweeper.Run(ctx) })
 				group.Go(func() error { return s.Run(ctx) })
-				group.Go(func() error { return releasePages(ctx, log) })
+				group.Go(func() error { return idle.Run(ctx, 2*time.Second, log) })
 				httpServer.setReadyCheck(s.Ready)
 				return nil
 			})

@@ -47,8 +47,8 @@ func (o *commonOptions) startStatusServer(ctx context.Context, group *errgroup.G
 func (e *statusServer) setReadyCheck(check func() error) { e.readyCheck.Store(&check) }
 
 func (e *statusServer) serve(ctx context.Context, address string) error {
-	var config net.ListenConfig
-	config.SetMultipathTCP(false) // disable Multipath TCP, like the heartbeat listeners do
+	config := net.ListenConfig{KeepAlive: -1} // the server has timeouts
+	config.SetMultipathTCP(false)             // disable Multipath TCP, like the heartbeat listeners do
 	listener, err := config.Listen(ctx, "tcp", address)
 	if err != nil {
 		return wrapListenError("http", address, err)

@@ -1,36 +1,17 @@
-package main
+package idle
 
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"fmt"
-	"log/slog"
 	"os"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// memoryReleaseDelay is how long releasePages waits, so that the process has finished starting.
-const memoryReleaseDelay = 10 * time.Second
-
-// releasePages reduces the resident memory of the processes that run on every node. After startup, it tells
-// the kernel to drop the memory pages of the executable, because most of them are never used again. The
-// kernel reloads a page if the process needs it.
-func releasePages(ctx context.Context, log *slog.Logger) error {
-	select {
-	case <-ctx.Done():
-		return nil
-	case <-time.After(memoryReleaseDelay):
-	}
-	if err := dropExecutablePages(); err != nil {
-		log.Debug("Could not release the memory of the start", "error", err)
-	}
-	return nil
-}
-
+// dropExecutablePages lets the kernel drop the pages of the executable. Most are only used while the process starts,
+// and the kernel reloads the others.
 func dropExecutablePages() error {
 	program, err := os.Executable()
 	if err != nil {

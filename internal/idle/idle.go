@@ -1,0 +1,61 @@
+// Package idle makes a process cheap while it has little to do.
+//
+// Such a process spends its CPU time on waking up. For each timer or packet, Go wakes a second thread that looks for
+// work, and its monitor thread then sleeps in steps of 20 µs. With one processor and less exact timers, most of these
+// wake-ups disappear.
+package idle
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"runtime"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// timerSlack is how late the timers of an idle process may fire.
+	timerSlack = 4 * time.Millisecond
+	// startupTime is how long a process takes to start. It sizes its pools by its processors meanwhile.
+	startupTime = 10 * time.Second
+)
+
+// LimitToOneProcessor is for the processes on every node, which never need more. The variable GOMAXPROCS overrides it.
+func LimitToOneProcessor() {
+	if os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(1)
+	}
+}
+
+// Run measures the load of this process in each interval, until ctx ends. An idle process gets one processor, unless
+// the variable GOMAXPROCS is set. Call Run once, when the process has all its parts.
+func Run(ctx context.Context, interval time.Duration, log *slog.Logger) error {
+	if runtime.GOOS != "linux" || timing.Sleep(ctx, startupTime) != nil {
+		return nil
+	}
+	if err := dropExecutablePages(); err != nil {
+		log.Debug("Could not release the memory of the start", "error", err)
+	}
+	setsProcessors := os.Getenv("GOMAXPROCS") == "" && runtime.GOMAXPROCS(0) > 1
+	l := load{at: time.Now(), used: cpuTime()}
+	for {
+		due := timing.NextTick(time.Now(), interval)
+		if timing.Sleep(ctx, time.Until(due)) != nil {
+			return nil
+		}
+		wasIdle := l.isIdle
+		if l.record(due, time.Now(), cpuTime()); l.isIdle == wasIdle {
+			continue
+		}
+		if err := loosenTimers(l.isIdle); err != nil {
+			log.Debug("Could not set the timer slack", "error", err)
+		}
+		if setsProcessors && l.isIdle {
+			runtime.GOMAXPROCS(1)
+		} else if setsProcessors {
+			runtime.SetDefaultGOMAXPROCS()
+		}
+	}
+}
