@@ -214,9 +214,11 @@ func (s *Store) runBucketRenewal() {
 // renewBuckets renews each of this Store's session leases once, and stops tracking the leases that have
 // expired.
 func (s *Store) renewBuckets(ctx context.Context) error {
+	r := renewer{store: s}
+	defer r.close()
 	for _, id := range s.renewedBuckets.ids() {
 		err := s.retryRequest(ctx, opRenewLease, func(ctx context.Context) error {
-			_, err := s.renewLease(ctx, clientv3.LeaseID(id))
+			_, err := r.renew(ctx, clientv3.LeaseID(id))
 			return err
 		})
 		switch {

@@ -13,8 +13,8 @@ import (
 
 const (
 	// healthCheckInterval is how often the store checks that etcd answers. The response to any other request
-	// counts as a check.
-	healthCheckInterval = time.Second
+	// counts as a check. It is a little longer than the time between the renewals of a server's lease.
+	healthCheckInterval = 1100 * time.Millisecond
 	// etcdUnavailableAfter is how long etcd may go without responding before it counts as unavailable.
 	etcdUnavailableAfter = 1500 * time.Millisecond
 	// etcdOutageLogDelay is how long etcd must be unavailable before the store logs a warning.

@@ -3,12 +3,10 @@ package store
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -23,36 +21,6 @@ func (s *Store) grantLease(ctx context.Context, ttl time.Duration) (clientv3.Lea
 		return 0, 0, err
 	}
 	return got.ID, time.Duration(got.TTL) * time.Second, nil
-}
-
-// renewLease renews a lease once. If the lease no longer exists, it returns ErrLeaseLost.
-//
-// The etcd client's own methods don't fit. KeepAlive sends all renewals over one stream, which
-// stays at a hung etcd member for 12 s. KeepAliveOnce uses a whole processor while it can't
-// connect.
-func (s *Store) renewLease(ctx context.Context, id clientv3.LeaseID) (time.Duration, error) {
-	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
-	defer cancel() // ends the stream
-	requestedAt := s.clock()
-	stream, err := pb.NewLeaseClient(s.client.ActiveConnection()).LeaseKeepAlive(ctx)
-	if err != nil {
-		return 0, err
-	}
-	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)}); err != nil {
-		return 0, err
-	}
-	got, err := stream.Recv()
-	if err != nil {
-		if errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseNotFound) {
-			return 0, ErrLeaseLost
-		}
-		return 0, err
-	}
-	s.etcdContact.recordContact(requestedAt) // a renewal proves that etcd has a quorum
-	if got.TTL <= 0 {
-		return 0, ErrLeaseLost
-	}
-	return time.Duration(got.TTL) * time.Second, nil
 }
 
 // revokeLease ends a lease and removes its records. It does nothing if the lease has already ended.
@@ -138,7 +106,9 @@ func (l *renewedLease) runRenewals(ttl time.Duration) {
 	defer l.markLost()
 	ctx := l.ctx
 	var wait retryBackoff
-	delay := jitteredRenewInterval(ttl)
+	r := renewer{store: l.store}
+	defer r.close()
+	delay := l.renewalDelay(ttl)
 	for {
 		if timing.Sleep(ctx, min(delay, max(l.remainingTTL(l.store.clock()), 0))) != nil {
 			return
@@ -153,7 +123,7 @@ func (l *renewedLease) runRenewals(ttl time.Duration) {
 		err := l.store.requestOnce(ctx, opRenewLease, func(ctx context.Context) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, min(remaining, ttl/3))
 			defer cancel()
-			renewedTTL, err = l.store.renewLease(ctx, l.id)
+			renewedTTL, err = r.renew(ctx, l.id)
 			return err
 		})
 		switch {
@@ -171,7 +141,8 @@ func (l *renewedLease) runRenewals(ttl time.Duration) {
 		default:
 			wait = retryBackoff{}
 			l.setDeadline(requestedAt.Add(renewedTTL))
-			delay = jitteredRenewInterval(renewedTTL)
+			r.leaveFollower(ctx)
+			delay = l.renewalDelay(renewedTTL)
 		}
 	}
 }
@@ -182,10 +153,10 @@ func (l *renewedLease) recordLoss(reason string) {
 	l.store.log.Warn("A lease was lost", "kind", l.kindLabel, "lease", int64(l.id), "reason", reason)
 }
 
-// jitteredRenewInterval returns a fifth of the TTL, shortened by up to a tenth at random, so that processes don't
-// renew their leases at the same moment.
-func jitteredRenewInterval(ttl time.Duration) time.Duration {
-	return ttl/5 - rand.N(max(ttl/50, 1))
+// renewalDelay returns the time until the next renewal. There are five within the TTL.
+func (l *renewedLease) renewalDelay(ttl time.Duration) time.Duration {
+	now := l.store.clock()
+	return timing.NextTick(now, ttl/5).Sub(now)
 }
 
 // revoke ends the lease, which removes its records at once.

@@ -44,6 +44,8 @@ const (
 	// because, if the machine of an etcd member loses power, the reports about that machine must reach
 	// another member within 2 s.
 	dialKeepAliveTimeout = time.Second
+	// flowWindow is how many bytes etcd may send ahead. Without a fixed size, gRPC sends a ping after every answer.
+	flowWindow = 4 << 20
 )
 
 // dialBackoff replaces gRPC's default reconnect backoff. With gRPC's maximum of 120 s, Rollcall could notice
@@ -54,7 +56,7 @@ var dialBackoff = grpcbackoff.Config{BaseDelay: 100 * time.Millisecond, Multipli
 type Config struct {
 	// Endpoints of etcd, as host:port or URL. At least one is required.
 	Endpoints []string
-	// TLS returns the TLS settings for each new connection. If it is nil, the store connects without TLS.
+	// TLS returns the TLS settings for each new connection. If it is nil, only https endpoints get TLS.
 	TLS func() *tls.Config
 	// Logger is optional. If it is nil, nothing is logged.
 	Logger *slog.Logger
@@ -123,10 +125,9 @@ func openWithClock(ctx context.Context, cfg Config, clock func() time.Time) (*St
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: dialBackoff, MinConnectTimeout: requestTimeout}),
 		grpc.WithChainUnaryInterceptor(s.interceptRequest),
 		grpc.WithChainStreamInterceptor(s.interceptStream),
+		grpc.WithInitialWindowSize(flowWindow), grpc.WithInitialConnWindowSize(flowWindow),
 		grpc.WithStatsHandler(&s.restoreDetector),
-	}
-	if cfg.TLS != nil {
-		options = append(options, grpc.WithTransportCredentials(newReloadingCredentials(cfg.TLS)))
+		grpc.WithTransportCredentials(handshaker{cfg.credentials(), cfg}),
 	}
 	client, err := clientv3.New(clientv3.Config{
 		Context:              s.ctx,

@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 )
 
 // Server is an etcd server that a test can stop and start again, with the same address.
@@ -30,6 +31,7 @@ type Server struct {
 	// empty if the server starts its own cluster.
 	clusterMembersToJoin string
 	proxies              []*Proxy // Endpoints returns the address of the first proxy
+	options              []grpc.ServerOption
 }
 
 // StartEtcd starts an etcd server and returns its endpoints. It stops with the test.
@@ -39,9 +41,9 @@ func StartEtcd(t testing.TB) []string {
 }
 
 // Start starts an etcd server that the test can stop and restart.
-func Start(t testing.TB) *Server {
+func Start(t testing.TB, options ...grpc.ServerOption) *Server {
 	t.Helper()
-	s := &Server{t: t, name: "test", dataDir: t.TempDir(), clientURL: reserveLoopbackURL(t), peerURL: reserveLoopbackURL(t)}
+	s := &Server{t: t, name: "test", options: options, dataDir: t.TempDir(), clientURL: reserveLoopbackURL(t), peerURL: reserveLoopbackURL(t)}
 	s.Restart()
 	t.Cleanup(s.Stop)
 	s.NewProxy()
@@ -74,6 +76,7 @@ func (s *Server) Restart() {
 	cfg := embed.NewConfig()
 	cfg.Dir = s.dataDir
 	cfg.Name = s.name
+	cfg.GRPCAdditionalServerOptions = s.options
 	cfg.UnsafeNoFsync = true
 	cfg.LogLevel = "fatal"
 	cfg.LogOutputs = []string{"/dev/null"}
