@@ -29,7 +29,7 @@ max-request-bytes: 1572864
 log-level: warn
 {{- end -}}
 
-{{/* The same settings as in etcd's configuration file, as JSON. */}}
+{{/* etcd's configuration file in the small profile, as JSON. */}}
 {{- define "rollcall.etcd.file" -}}
 {{- $file := dict "client-transport-security" dict "peer-transport-security" dict -}}
 {{- range $name, $value := include "rollcall.etcd.settings" . | fromYaml -}}
@@ -42,7 +42,8 @@ log-level: warn
 {{- $_ := set $file $name $value -}}
 {{- end -}}
 {{- end -}}
-{{- toJson $file -}}
+{{- /* These save wake-ups. An election still starts after a second, and each write reaches the log at once. */ -}}
+{{- merge $file (dict "heartbeat-interval" 200 "backend-batch-interval" 2000000000) | toJson -}}
 {{- end -}}
 
 {{/* Prepares a member without a volume: it continues with the data in its pod, joins the other
@@ -101,6 +102,10 @@ other containers and ends after them. */}}
   env:
     - name: POD_NAME
       valueFrom: {fieldRef: {fieldPath: metadata.name}}
+    {{- if include "rollcall.small" . }}
+    # With more processors, Go wakes a second thread for each timer and packet.
+    - {name: GOMAXPROCS, value: "1"}
+    {{- end }}
   ports:
     - {name: client, containerPort: 2379}
     - {name: peer, containerPort: 2380}
