@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
@@ -27,7 +26,6 @@ import (
 	"github.com/rollcall-dev/rollcall/agent/internal/reporter"
 	"github.com/rollcall-dev/rollcall/agent/peers"
 	"github.com/rollcall-dev/rollcall/internal/agent/report"
-	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"
@@ -150,9 +148,6 @@ type Agent struct {
 	nodeObserver    *peers.Reporter
 	reporter        *reporter.Reporter
 
-	// probeTimeOffset is the offset within each probe interval at which the agent probes servers and checks its
-	// own health.
-	probeTimeOffset     time.Duration
 	reportEndpoints     atomic.Pointer[[]report.ServerEndpoint]
 	scrapeTurnsByServer atomic.Pointer[map[string]metricsScrapeTurn]
 	probers             *prober.Group // used only by the goroutine that runs applyAssignments
@@ -164,7 +159,7 @@ func New(cfg Config) (*Agent, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	a := &Agent{cfg: cfg, reportCollector: report.NewCollector(), probeTimeOffset: rand.N(probe.RequestInterval)}
+	a := &Agent{cfg: cfg, reportCollector: report.NewCollector()}
 	a.reportEndpoints.Store(&[]report.ServerEndpoint{})
 	a.scrapeTurnsByServer.Store(&map[string]metricsScrapeTurn{})
 	metrics, err := prober.NewMetrics(cfg.Registerer)
@@ -178,7 +173,7 @@ func New(cfg Config) (*Agent, error) {
 		BaseConfig: prober.Config{
 			ClientID: func(index int) string { return probeClientID(cfg.Node, index) },
 			User:     cfg.Presence, Token: cfg.Token, TLS: cfg.TLS,
-			IntervalOffset: a.probeTimeOffset, PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
+			PauseDetector: &a.pauseDetector, Logger: cfg.Logger, Metrics: metrics,
 		},
 		OnObservation: func(t prober.Target, o wire.Observation) {
 			a.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, withPodUID(t, withProbePortAdvice(t, o)))

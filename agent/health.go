@@ -6,6 +6,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 const (
@@ -21,7 +22,7 @@ const (
 // agent's observations while the agent is unhealthy, and for a short time afterwards.
 func (a *Agent) monitorOwnHealth(ctx context.Context) error {
 	var network networkHealth
-	nextCheckAt := probe.NextRequestTime(time.Now().Add(healthCheckInterval), a.probeTimeOffset)
+	nextCheckAt := timing.NextTick(time.Now().Add(healthCheckInterval), healthCheckInterval)
 	timer := time.NewTimer(time.Until(nextCheckAt))
 	defer timer.Stop()
 	isUnhealthy := false
@@ -33,7 +34,7 @@ func (a *Agent) monitorOwnHealth(ctx context.Context) error {
 		}
 		now := time.Now()
 		a.pauseDetector.CheckForPause(nextCheckAt, now)
-		nextCheckAt = probe.NextRequestTime(now.Add(healthCheckInterval-probe.RequestInterval/2), a.probeTimeOffset)
+		nextCheckAt = timing.NextTick(now, healthCheckInterval)
 		timer.Reset(time.Until(nextCheckAt))
 		pauseScore, score, isolationScore := a.pauseDetector.RecentPausePenalty(now), a.gossip.Health(), a.gossipIsolationScore()
 		networkScore := network.recordScore(now, max(score-maxHealthyGossipScore, isolationScore))

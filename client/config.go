@@ -57,6 +57,9 @@ type Config struct {
 	// spreads out the heartbeats of clients that connected together. Jitter must be below 1. Zero means
 	// DefaultJitter, or no jitter if Heartbeat is set. A negative value turns jitter off.
 	Jitter float64
+	// AlignTo puts the heartbeats at whole intervals from this time, in place of Jitter. Clients on one machine then
+	// wake it up together. Give each machine another time. It is ignored if it is zero, or if Heartbeat is set.
+	AlignTo time.Time
 	// Heartbeat is a strategy that finds the longest interval that the network allows, for clients on
 	// batteries and behind NATs: adaptive.NewBisect or adaptive.NewMars. Nil: the client uses Interval and
 	// BackgroundInterval.

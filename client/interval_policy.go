@@ -13,6 +13,7 @@ import (
 type intervalPolicy struct {
 	foregroundInterval, backgroundInterval time.Duration
 	jitterFraction                         float64 // from Config.Jitter
+	alignTo                                time.Time
 	isBackground                           bool
 
 	strategy         adaptive.Strategy // nil: the interval is fixed
@@ -31,7 +32,7 @@ type intervalPolicy struct {
 
 func newIntervalPolicy(c Config) intervalPolicy {
 	r := intervalPolicy{
-		foregroundInterval: c.Interval, backgroundInterval: c.BackgroundInterval, jitterFraction: c.Jitter,
+		foregroundInterval: c.Interval, backgroundInterval: c.BackgroundInterval, jitterFraction: c.Jitter, alignTo: c.AlignTo,
 		strategy: c.Heartbeat, strategyState: c.HeartbeatState, networkName: c.Network,
 	}
 	// An adaptive strategy assumes at first that the program is in the background.
@@ -72,6 +73,9 @@ func (p *intervalPolicy) secondHeartbeatAt(now time.Time, rnd *rand.Rand) time.T
 
 // nextHeartbeatAt returns when to send the next heartbeat, with jitter.
 func (p *intervalPolicy) nextHeartbeatAt(lastSentAt time.Time, rnd *rand.Rand) time.Time {
+	if interval := p.currentInterval(); !p.alignTo.IsZero() && !p.isAdaptive() {
+		return lastSentAt.Add(interval - (lastSentAt.Sub(p.alignTo)%interval+interval)%interval)
+	}
 	return lastSentAt.Add(time.Duration((1 - p.jitterFraction*rnd.Float64()) * float64(p.currentInterval())))
 }
 

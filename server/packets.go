@@ -162,6 +162,9 @@ func (p *clientPeer) appendPuback(pub mqtt.Publish, reason mqtt.ReasonCode, text
 				{Name: wire.PropQueueDelay, Value: strconv.FormatInt(p.server.queueDelay().Microseconds(), 10)},
 				{Name: wire.PropSessionCount, Value: strconv.Itoa(p.server.sessions.Live())},
 			}
+			if p.isProbeOrSubscribeOnly && !p.server.hasHadClients.Load() {
+				a.UserProperties = append(a.UserProperties, mqtt.UserProperty{Name: wire.PropUnused, Value: "1"})
+			}
 		}
 	}
 	if pub.QoS == 2 {

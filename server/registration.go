@@ -98,7 +98,11 @@ func (s *Server) buildServerRecord() record.Server {
 	}
 	r.HTTPAddress, r.WebSocketAddress = s.advertisedHTTPAddress(r.Address), s.cfg.AdvertiseWebSocket
 	for _, c := range s.sessions.Classes() {
-		if presence, _ := s.cfg.Presences.Lookup(c.Namespace, c.Presence); c.Probe || presence.Kind == presences.Nodes {
+		presence, _ := s.cfg.Presences.Lookup(c.Namespace, c.Presence)
+		if presence.Kind == presences.Clients {
+			s.hasHadClients.Store(true)
+		}
+		if c.Probe || presence.Kind == presences.Nodes {
 			continue // probes and agents don't count as clients
 		}
 		r.Sessions = putNonZero(r.Sessions, c.Name(), c.Live())

@@ -86,6 +86,7 @@ type Server struct {
 
 	runContext         atomic.Pointer[context.Context]
 	isReady            atomic.Bool
+	hasHadClients      atomic.Bool // agents and probes are none
 	isShuttingDown     atomic.Bool // the server is draining before its shutdown, and accepts no clients
 	isDisconnectingAll atomic.Bool // the server is closing all remaining connections, as the last step of its shutdown
 }

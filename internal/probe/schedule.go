@@ -5,6 +5,9 @@ import "time"
 const (
 	// RequestInterval is the time between two requests on one session.
 	RequestInterval = 200 * time.Millisecond
+	// UnusedServerInterval replaces it while a heartbeat server without clients answers at once. It is as long as the
+	// time between the pings of a node, because a dead node's verdict also waits for the probes of its server.
+	UnusedServerInterval = 4 * RequestInterval
 	// SessionLifetime is how long a session with a heartbeat server lasts before a new one replaces it.
 	SessionLifetime = 30 * time.Second
 	// DialTimeout limits an attempt to connect. It is long enough for two SYN packets, because the kernel
@@ -14,15 +17,3 @@ const (
 	// kernel sends three of them.
 	TCPKeepAliveIdle = 5 * time.Second
 )
-
-// NextRequestTime returns the next time after now at which probes send a request. phase is the offset of
-// these times within each RequestInterval. Other periodic work of the process uses the same times, so that
-// the process wakes up less often.
-func NextRequestTime(now time.Time, phase time.Duration) time.Time {
-	offset := time.Duration(now.UnixNano() % int64(RequestInterval))
-	at := now.Add(phase - offset) // Time.Truncate isn't used, because it would drop the monotonic clock reading.
-	if !at.After(now) {
-		at = at.Add(RequestInterval)
-	}
-	return at
-}

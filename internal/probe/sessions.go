@@ -1,6 +1,10 @@
 package probe
 
-import "time"
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
 
 const (
 	// TCPAckTimeout is how long the kernel of the server's machine may leave a request unacknowledged. After
@@ -56,6 +60,7 @@ type SessionManager struct {
 	consecutiveConnectFailures         int // reset when the server answers on a new session
 
 	nextRequestAt, nextDialAt, replaceSessionAt time.Time
+	isResting                                   bool // Rest has postponed the next request
 }
 
 type sessionState struct {
@@ -95,20 +100,29 @@ func (s *SessionManager) Tick(now, recheckAt time.Time) bool {
 		s.forEachSession(func(x *sessionState) { s.Transport.SampleTCPStats(x.id, now) })
 	}
 	if isRequestDue {
-		if s.nextRequestAt = s.nextRequestAt.Add(RequestInterval); !s.nextRequestAt.After(now) {
-			s.nextRequestAt = now.Add(RequestInterval)
+		if s.isResting {
+			s.Evidence.RecordBreak(now)
 		}
+		s.nextRequestAt = now.Add(RequestInterval - now.Sub(s.nextRequestAt)%RequestInterval)
 		s.forEachSession(func(x *sessionState) {
 			if x.isAccepted && (now.Sub(x.lastRequestAt) >= minTimeBetweenRequests || s.Evidence.OldestRequestAge(x.id, now) == 0) {
 				s.sendNextRequest(x, now)
 			}
 		})
+		s.isResting = false
 		s.maybeDialReplacement(now)
 	}
 	if s.needsSession() && !now.Before(s.nextDialAt) {
 		s.dial(now)
 	}
 	return isRequestDue
+}
+
+// Rest postpones the next request to a server without clients, unless its last answer was slow.
+func (s *SessionManager) Rest(now time.Time) {
+	if x := s.currentSession; x != nil && s.replacementSession == nil && s.Evidence.consecutiveLateAnswers == 0 && s.Evidence.OldestRequestAge(x.id, now) == 0 {
+		s.nextRequestAt, s.isResting = timing.NextTick(now, UnusedServerInterval), true
+	}
 }
 
 func (s *SessionManager) forEachSession(do func(*sessionState)) {
@@ -140,11 +154,11 @@ func (s *SessionManager) dial(now time.Time) {
 	s.Transport.Dial(s.dialCount, now)
 }
 
-// sendNextRequest alternates between a PINGREQ and a heartbeat.
+// sendNextRequest alternates between a PINGREQ and a heartbeat. Only the answer to a heartbeat can continue a rest.
 func (s *SessionManager) sendNextRequest(x *sessionState, now time.Time) {
 	x.lastRequestAt = now
 	x.requestCount++
-	if x.requestCount%2 == 1 {
+	if x.requestCount%2 == 1 && !s.isResting {
 		s.sendRequest(x, KindPing, 0, now)
 		return
 	}

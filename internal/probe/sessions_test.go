@@ -83,3 +83,28 @@ func TestDisconnectIsSentOnlyOnAcceptedSessions(t *testing.T) {
 		})
 	}
 }
+
+func TestUnusedServerGetsFewerRequestsOnlyWhileItAnswers(t *testing.T) {
+	now := time.Unix(1000, 0)
+	a := newFakeTransport(now)
+	a.Tick(now, time.Time{})
+	a.HandleAnswer(1, KindConnect, 0, now, now)
+	a.HandleAnswer(1, KindPing, 0, now, now)
+	next := func(want time.Duration) {
+		t.Helper()
+		a.Rest(now.Add(ms))
+		if got := a.NextWakeup().Sub(now); got != want {
+			t.Fatalf("the next request follows after %v, want %v", got, want)
+		}
+		now = now.Add(want)
+		a.Tick(now, time.Time{})
+	}
+	for packetID := range uint16(3) {
+		next(UnusedServerInterval)
+		if _, ok := a.HandleAnswer(1, KindHeartbeat, packetID+1, now, now); !ok {
+			t.Fatal("the request after a rest was no heartbeat")
+		}
+	}
+	next(UnusedServerInterval) // this one gets no answer
+	next(RequestInterval)
+}

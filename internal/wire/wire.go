@@ -45,6 +45,8 @@ const (
 	PropQueueDelay = "rollcall-queue-delay"
 	// PropSessionCount (PUBACK of a heartbeat) is the number of the server's sessions.
 	PropSessionCount = "rollcall-sessions"
+	// PropUnused (PUBACK of a probe's heartbeat) is "1" while the server has had no clients but Rollcall's own.
+	PropUnused = "rollcall-unused"
 	// PropUDPHeartbeats (CONNECT, CONNACK) negotiates heartbeats over UDP. The client requests them with the
 	// value "1". The server answers with the UDP address and key (see datagram.ParseGrant), but only over
 	// TLS.

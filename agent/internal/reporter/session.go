@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/agent/report"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/tls/certificate"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 const (
@@ -60,6 +63,7 @@ func newReportSession(cfg Config, n int, exclude func(address string) bool) (*re
 		ClientID:   fmt.Sprintf("%s:%d", cfg.Node, n),
 		Token:      cfg.Token,
 		Interval:   heartbeatInterval,
+		AlignTo:    heartbeatPhase(cfg.Node),
 		AckTimeout: heartbeatAckTimeout,
 		Misses:     maxMissedHeartbeatAcks,
 		Exclude:    avoid,
@@ -90,6 +94,13 @@ func newReportSession(cfg Config, n int, exclude func(address string) bool) (*re
 	}
 	s.client = c
 	return s, nil
+}
+
+// heartbeatPhase is the same for the four sessions of a node's agent and severer, so that the node wakes up once for
+// them. It is one of the ticks at which the servers are awake anyway.
+func heartbeatPhase(observer string) time.Time {
+	node := strings.TrimPrefix(observer, wire.KernelObserverName(""))
+	return time.UnixMilli(100 * int64(crc32.ChecksumIEEE([]byte(node))))
 }
 
 func (s *reportSession) handleEvent(_ *client.Client, e client.Event) {

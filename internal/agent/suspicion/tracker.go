@@ -17,6 +17,8 @@ const (
 	// pings, so a shorter interval costs noticeably more.
 	PingInterval     = 800 * time.Millisecond
 	FastPingInterval = 80 * time.Millisecond
+	// gossipAckWait lets a probe of memberlist replace a ping that is due at the same moment.
+	gossipAckWait = 10 * time.Millisecond
 	// MissedPingsBeforeSuspect is how many pings in a row must stay unanswered before the node is suspect. If 30 %
 	// of packets are lost, half of the pings fail, and 8 in a row fail by chance once in 250 times.
 	MissedPingsBeforeSuspect = 8
@@ -177,7 +179,7 @@ func (s *NodeTracker) RecordGossipAck(sent, now time.Time) {
 	s.RecordPingResult(true, sent, now)
 	if sent.After(s.lastPingAt) {
 		s.lastPingAt = sent
-		s.nextPingAt = sent.Add(PingInterval)
+		s.nextPingAt = sent.Add(PingInterval + gossipAckWait)
 	}
 }
 

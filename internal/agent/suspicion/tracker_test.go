@@ -179,9 +179,9 @@ func TestMemberlistProbeReplacesPing(t *testing.T) {
 		wantUnanswered int
 		wantNext       int // in ms
 	}{
-		{"an answer replaces the next ping", 0, 500, 0, 1300},
+		{"an answer replaces the next ping", 0, 500, 0, 1310},
 		{"an answer to a question before the last ping doesn't replace one", 0, -1, 0, 800},
-		{"an answer ends an earlier doubt", 100, 101, 0, 901},
+		{"an answer ends an earlier doubt", 100, 101, 0, 911},
 		{"a doubt that is younger stays", 100, 99, 1, 200},
 	} {
 		t.Run(c.name, func(t *testing.T) {

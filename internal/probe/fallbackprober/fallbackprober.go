@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"log/slog"
-	"math/rand/v2"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,11 +21,12 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 const (
-	pauseCheckInterval = 500 * time.Millisecond
+	pauseCheckInterval = 2 * probe.RequestInterval
 	// reportWriteTimeout limits how long an Observer waits for a report to be written.
 	reportWriteTimeout = 2 * time.Second
 )
@@ -83,12 +83,11 @@ func (c *Config) probeClientID(n int) string {
 // Observer probes the servers that the leader has assigned to this process when there are too few agents, and
 // writes the results to the store.
 type Observer struct {
-	cfg                 Config
-	pauseDetector       pausedetector.Detector
-	reportCollector     *report.Collector
-	metrics             *prober.Metrics
-	probeIntervalOffset time.Duration
-	lastReportSeq       int64
+	cfg             Config
+	pauseDetector   pausedetector.Detector
+	reportCollector *report.Collector
+	metrics         *prober.Metrics
+	lastReportSeq   int64
 }
 
 // New validates cfg and returns an Observer. The Observer doesn't connect until Run is called.
@@ -100,7 +99,7 @@ func New(cfg Config) (*Observer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("fallback prober: %w", err)
 	}
-	return &Observer{cfg: cfg, reportCollector: report.NewCollector(), metrics: metrics, probeIntervalOffset: rand.N(probe.RequestInterval)}, nil
+	return &Observer{cfg: cfg, reportCollector: report.NewCollector(), metrics: metrics}, nil
 }
 
 // Identity returns the record that identifies this observer in a FallbackProbeAssignment.
@@ -124,7 +123,7 @@ func (f *Observer) probeAssignedServers(ctx context.Context) error {
 	probers := prober.NewGroup(prober.GroupConfig{
 		BaseConfig: prober.Config{
 			ClientID: f.cfg.probeClientID, User: f.cfg.Presence, Token: f.cfg.Token, TLS: f.cfg.TLS,
-			IntervalOffset: f.probeIntervalOffset, PauseDetector: &f.pauseDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
+			PauseDetector: &f.pauseDetector, Logger: f.cfg.Logger, Metrics: f.metrics,
 		},
 		OnObservation: func(t prober.Target, o wire.Observation) {
 			f.reportCollector.SetObservation(t.Server, t.Limits.AnswerTime, o)
@@ -171,20 +170,14 @@ func (f *Observer) isAssignedToSelf(a record.FallbackProbeAssignment) bool {
 
 // watchForPauses records whether a recent pause of this process makes the observations unreliable.
 func (f *Observer) watchForPauses(ctx context.Context) error {
-	tick := time.NewTimer(pauseCheckInterval)
-	defer tick.Stop()
-	scheduledAt := time.Now().Add(pauseCheckInterval)
 	for {
-		select {
-		case <-ctx.Done():
+		scheduledAt := timing.NextTick(time.Now(), pauseCheckInterval)
+		if timing.Sleep(ctx, time.Until(scheduledAt)) != nil {
 			return nil
-		case <-tick.C:
 		}
 		now := time.Now()
 		f.pauseDetector.CheckForPause(scheduledAt, now)
 		f.reportCollector.SetObserverHealthScore(f.pauseDetector.RecentPausePenalty(now))
-		scheduledAt = now.Add(pauseCheckInterval)
-		tick.Reset(pauseCheckInterval)
 	}
 }
 

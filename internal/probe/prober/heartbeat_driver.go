@@ -12,6 +12,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/mqtt"
 	"github.com/rollcall-dev/rollcall/internal/probe"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // writeTimeout is how long a write may block on a full send buffer before the probe closes the connection.
@@ -31,7 +33,7 @@ func (h *mqttProbeDriver) start(ctx context.Context, now time.Time) {
 	h.sessions = probe.SessionManager{
 		Evidence: h.evidence, Limits: h.cfg.Limits, Transport: mqttTransport{ctx, h}, SessionLifetime: h.cfg.SessionLifetime, RandFloat: rand.Float64,
 	}
-	h.sessions.Start(now, probe.NextRequestTime(now, h.cfg.IntervalOffset))
+	h.sessions.Start(now, timing.NextTick(now, probe.RequestInterval))
 }
 
 func (h *mqttProbeDriver) nextWakeup() time.Time { return h.sessions.NextWakeup() }
@@ -76,6 +78,7 @@ func (c mqttTransport) SendRequest(id int, kind probe.RequestKind, packetID uint
 	}
 	s.tcpConn.SetWriteDeadline(now.Add(writeTimeout))
 	_, err := s.conn.Write(b)
+	s.tcpConn.SetWriteDeadline(time.Time{}) // its timer would wake the process
 	c.evidence.RecordBytesWritten(id, s.tcpConn.bytesWritten.Load())
 	switch {
 	case err == nil:
@@ -190,6 +193,9 @@ func (h *mqttProbeDriver) handlePacket(id int, pkt *answerPacket, receivedAt, no
 		return
 	}
 	h.cfg.Metrics.answerSeconds.Observe(took.Seconds())
+	if pkt.isServerUnused && h.judgement.Result == wire.ProbeOK {
+		h.sessions.Rest(now)
+	}
 	if pkt.serverQueueDelay >= 0 {
 		h.observation.QueueDelayMicros, h.observationChanged = pkt.serverQueueDelay.Microseconds(), true
 	}

@@ -35,6 +35,7 @@ type answerPacket struct {
 	packetID          uint16
 	reasonCode        byte
 	isDisconnect      bool
+	isServerUnused    bool
 	serverIncarnation string        // ID of the server process, from a CONNACK; may be empty
 	retryAfter        time.Duration // in a CONNACK that refuses the session
 	serverQueueDelay  time.Duration // from a PUBACK; negative if the packet doesn't include it
@@ -143,6 +144,8 @@ func parseAnswerPacket(b []byte) (*answerPacket, error) {
 			if us, err := strconv.ParseUint(u.Val, 10, 40); err == nil {
 				p.serverQueueDelay = time.Duration(us) * time.Microsecond
 			}
+		case wire.PropUnused:
+			p.isServerUnused = true
 		case wire.PropRetryAfter:
 			if ms, err := strconv.ParseUint(u.Val, 10, 32); err == nil {
 				p.retryAfter = time.Duration(ms) * time.Millisecond

@@ -49,9 +49,8 @@ type Config struct {
 	// SessionLifetime defaults to probe.SessionLifetime. Only tests set it.
 	SessionLifetime time.Duration
 
-	// IntervalOffset is the offset within each interval at which requests are sent. All probers of heartbeat
-	// servers in a process use the same offset, so that the process wakes up only once for all of them.
-	// Different observers of one server should use different offsets.
+	// IntervalOffset is the offset of the requests within each Interval. Each observer of a server should have
+	// its own. Heartbeat servers have none: they wake up once for all observers, at timing.NextTick.
 	IntervalOffset time.Duration
 	// NextRequestAt returns when to send the next request, for observers that must take turns. If it is set,
 	// it overrides Interval and IntervalOffset.

@@ -98,5 +98,5 @@ func (d *serviceProbeDriver) recordOutcome(sc *serviceConn, hasServerAnswered bo
 	d.observationChanged = true // the next request is too far away to report the answer time then
 }
 
-// adjustPace does nothing, because heartbeat servers always get the same pace.
+// adjustPace does nothing, because the answers of a heartbeat server set the pace.
 func (d *mqttProbeDriver) adjustPace(time.Time) {}
