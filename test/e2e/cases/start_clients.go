@@ -76,6 +76,9 @@ nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 		for i := range pods {
 			fmt.Fprintf(&script, "SERVER_%d=%s:8080 ", i, pods[i].Status.PodIP)
 		}
+		if uses(throughStrictHAProxy) {
+			script.WriteString("STRICT=1 ")
+		}
 		script.WriteString("haproxy -db -f \"$PROGRAMS/haproxy.cfg\" &\n")
 	}
 	return script.String(), nil
