@@ -22,6 +22,8 @@ import (
 const (
 	// dialTimeout is for one receiver. A request tries maxDials of them.
 	dialTimeout, maxDials = 750 * time.Millisecond, 2
+	// giveBackTimeout outlasts two lost SYNs, because that client gets no other attempt.
+	giveBackTimeout = 4 * time.Second
 	// maxEndedFlows is how many more connections than it has a pod's table may hold, before they are searched.
 	maxEndedFlows = 64
 	// threadIdleTime is how long a thread stays in a pod without work.
@@ -168,14 +170,14 @@ func (p *pod) newTCPSocket(peer netip.AddrPort) (int, error) {
 }
 
 // dial connects from the pod's namespace, so the pod's NetworkPolicies apply.
-func (p *pod) dial(to netip.AddrPort) (*net.TCPConn, error) {
+func (p *pod) dial(to netip.AddrPort, timeout time.Duration) (*net.TCPConn, error) {
 	inPod, err := p.newTCPSocket(to)
 	if err != nil {
 		return nil, err
 	}
 	defer unix.Close(inPod)
 	// Swapping the socket spares each connection a thread in the namespace while it waits.
-	d := net.Dialer{Timeout: dialTimeout, Control: func(_, _ string, c syscall.RawConn) (err error) {
+	d := net.Dialer{Timeout: timeout, Control: func(_, _ string, c syscall.RawConn) (err error) {
 		controlErr := c.Control(func(fd uintptr) { err = unix.Dup3(inPod, int(fd), unix.O_CLOEXEC) })
 		return errors.Join(controlErr, err)
 	}}
@@ -193,7 +195,7 @@ func (p *pod) dialReceiver(receivers []netip.AddrPort) (conn *net.TCPConn, err e
 	turn := p.turn
 	p.mu.Unlock()
 	for i := range maxDials {
-		if conn, err = p.dial(receivers[(turn+i)%len(receivers)]); err == nil {
+		if conn, err = p.dial(receivers[(turn+i)%len(receivers)], dialTimeout); err == nil {
 			return conn, nil
 		}
 	}

@@ -158,7 +158,7 @@ func (d *dequeuer) accept(listener int) (client *net.TCPConn, err error) {
 func (p *pod) giveBack(listener heldSocket, x *exchange, slot *slot) {
 	var err error
 	local := x.client.LocalAddr().(*net.TCPAddr).AddrPort()
-	if x.server, err = p.dial(netip.AddrPortFrom(local.Addr().Unmap(), local.Port())); err != nil {
+	if x.server, err = p.dial(netip.AddrPortFrom(local.Addr().Unmap(), local.Port()), giveBackTimeout); err != nil {
 		_ = x.client.Close()
 		return
 	}
