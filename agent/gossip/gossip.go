@@ -162,12 +162,21 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if len(g.cfg.Key) == 0 {
 		g.cfg.Logger.Warn("Gossip isn't encrypted: anyone who can reach the port can send false messages", "port", g.cfg.BindPort)
 	}
-	// Memberlist starts its tickers now. They should share their wake-ups with the rest of the agent.
+	// Memberlist starts its tickers next. They should share their wake-ups with the rest of the agent.
 	_ = timing.Sleep(ctx, time.Until(timing.NextTick(time.Now(), min(g.cfg.Interval, DefaultInterval))))
-	list, err := memberlist.Create(g.memberlistConfig())
+	address := net.JoinHostPort(g.cfg.BindAddr, strconv.Itoa(g.cfg.BindPort))
+	sockets, err := listen(address)
 	if err != nil {
-		return fmt.Errorf("listen for gossip on %s: %w", net.JoinHostPort(g.cfg.BindAddr, strconv.Itoa(g.cfg.BindPort)), err)
+		return fmt.Errorf("listen for gossip on %s: %w", address, err)
 	}
+	config := g.memberlistConfig()
+	config.Transport = sockets
+	list, err := memberlist.Create(config)
+	if err != nil {
+		_ = sockets.Shutdown() // memberlist may have done that
+		return fmt.Errorf("start gossip on %s: %w", address, err)
+	}
+	sockets.start()
 	g.memberlist.Store(list)
 	defer g.leaveAndShutdown(list)
 

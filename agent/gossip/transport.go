@@ -1,0 +1,104 @@
+package gossip
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"math"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-sockaddr"
+	"github.com/hashicorp/memberlist"
+)
+
+// socketRetryDelay is the wait after an error of a socket, such as a lack of file descriptors.
+const socketRetryDelay = 100 * time.Millisecond
+
+// transport implements memberlist.Transport. Memberlist's own allocates 64 KiB for each packet. Collecting those took a
+// fifth of an idle agent's CPU time.
+type transport struct {
+	udp     *net.UDPConn
+	tcp     net.Listener
+	packets chan *memberlist.Packet
+	streams chan net.Conn
+	readers sync.WaitGroup
+}
+
+func listen(address string) (*transport, error) {
+	tcp, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	udp, err := net.ListenPacket("udp", address)
+	if err != nil {
+		return nil, errors.Join(err, tcp.Close())
+	}
+	t := &transport{udp: udp.(*net.UDPConn), tcp: tcp, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn)}
+	_ = t.udp.SetReadBuffer(2 << 20) // for the gossip after a zone has failed; the default works too
+	return t, nil
+}
+
+// start reads until Shutdown. Memberlist must be running, and takes everything until then.
+func (t *transport) start() {
+	buf := make([]byte, math.MaxUint16)
+	t.repeat(func() error {
+		n, from, err := t.udp.ReadFrom(buf)
+		if n > 0 {
+			t.packets <- &memberlist.Packet{Buf: bytes.Clone(buf[:n]), From: from, Timestamp: time.Now()}
+		}
+		return err
+	})
+	t.repeat(func() error {
+		conn, err := t.tcp.Accept()
+		if err == nil {
+			t.streams <- conn
+		}
+		return err
+	})
+}
+
+func (t *transport) repeat(read func() error) {
+	t.readers.Go(func() {
+		for err := read(); !errors.Is(err, net.ErrClosed); err = read() {
+			if err != nil {
+				<-time.After(socketRetryDelay)
+			}
+		}
+	})
+}
+
+func (t *transport) FinalAdvertiseAddr(ip string, port int) (_ net.IP, _ int, err error) {
+	if bound := t.tcp.Addr().(*net.TCPAddr); ip == "" {
+		if ip, port = bound.IP.String(), bound.Port; bound.IP.IsUnspecified() {
+			ip, err = sockaddr.GetPrivateIP()
+		}
+	}
+	address, invalid := netip.ParseAddr(ip)
+	if invalid != nil {
+		return nil, 0, cmp.Or(err, errors.New("this machine has no private IP address: name one to advertise"))
+	}
+	return address.Unmap().AsSlice(), port, nil
+}
+
+func (t *transport) WriteTo(b []byte, address string) (time.Time, error) {
+	to, err := netip.ParseAddrPort(address)
+	if err == nil {
+		_, err = t.udp.WriteToUDPAddrPort(b, to)
+	}
+	return time.Now(), err
+}
+
+func (t *transport) DialTimeout(address string, timeout time.Duration) (net.Conn, error) {
+	return net.DialTimeout("tcp", address, timeout)
+}
+
+func (t *transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
+func (t *transport) StreamCh() <-chan net.Conn           { return t.streams }
+
+func (t *transport) Shutdown() error {
+	defer t.readers.Wait()
+	return errors.Join(t.udp.Close(), t.tcp.Close())
+}
