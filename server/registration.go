@@ -63,12 +63,16 @@ func (s *Server) registeredIncarnation(ctx context.Context) string {
 func (s *Server) updateRecordWhileRegistered(ctx context.Context, r *store.ServerRegistration, written record.Server) (lost bool) {
 	var tick timing.Ticker
 	for {
+		interval := serverRecordUpdateInterval
+		if !s.hasHadClients.Load() {
+			interval *= 4
+		}
 		select {
 		case <-ctx.Done():
 			return false
 		case <-r.Lost():
 			return true
-		case <-tick.Next(serverRecordUpdateInterval):
+		case <-tick.Next(interval):
 		}
 		if current := s.buildServerRecord(); !reflect.DeepEqual(current, written) && r.Update(ctx, current) == nil {
 			written = current

@@ -195,7 +195,7 @@ func (o *serverOptions) run(ctx context.Context) error {
 			ready = func() error { return cmp.Or(s.Ready(), rbac.Ready()) }
 		}
 		group.Go(func() error { return s.Run(ctx) })
-		group.Go(func() error { return idle.Run(ctx, 200*time.Millisecond, log) }) // clients can come in a wave
+		group.Go(func() error { return idle.Run(ctx, 400*time.Millisecond, log) }) // clients can come in a wave
 		httpServer.Handle("GET /sessions", s.SessionsHandler())
 		httpServer.setReadyCheck(ready)
 		return nil

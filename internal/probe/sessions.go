@@ -118,10 +118,11 @@ func (s *SessionManager) Tick(now, recheckAt time.Time) bool {
 	return isRequestDue
 }
 
-// Rest postpones the next request to a server without clients, unless its last answer was slow.
+// Rest postpones the next request and the next session for a server without clients, unless its last answer was slow.
 func (s *SessionManager) Rest(now time.Time) {
 	if x := s.currentSession; x != nil && s.replacementSession == nil && s.Evidence.consecutiveLateAnswers == 0 && s.Evidence.OldestRequestAge(x.id, now) == 0 {
 		s.nextRequestAt, s.isResting = timing.NextTick(now, UnusedServerInterval), true
+		s.replaceSessionAt = s.replaceSessionAt.Add(UnusedServerInterval - RequestInterval)
 	}
 }
 

@@ -61,7 +61,9 @@ func (s *Store) campaignOnce(ctx context.Context, id string, timeout *growingTim
 		return nil, err
 	}
 	held := s.startRenewingLease(lease, kindLeader, requestedAt, ttl)
+	held.isCandidate.Store(true)
 	l, err := s.waitUntilElected(ctx, id, held)
+	held.isCandidate.Store(false)
 	if err != nil {
 		held.markLost()
 		s.withdrawCandidacy(ctx, lease)

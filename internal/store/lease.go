@@ -61,6 +61,7 @@ type renewedLease struct {
 	kindLabel string // for logs and metrics
 
 	deadlineNanos atomic.Int64 // in nanoseconds since etcdContactTracker.baseTime
+	isCandidate   atomic.Bool  // its controller waits to be elected
 	lost          chan struct{}
 	closeLostOnce sync.Once
 	ctx           context.Context // ends when the lease is lost
@@ -153,10 +154,14 @@ func (l *renewedLease) recordLoss(reason string) {
 	l.store.log.Warn("A lease was lost", "kind", l.kindLabel, "lease", int64(l.id), "reason", reason)
 }
 
-// renewalDelay returns the time until the next renewal. There are five within the TTL.
+// renewalDelay returns the time until the next renewal. There are five within the TTL. A candidate needs half as many,
+// because it only campaigns again if its lease ends.
 func (l *renewedLease) renewalDelay(ttl time.Duration) time.Duration {
-	now := l.store.clock()
-	return timing.NextTick(now, ttl/5).Sub(now)
+	now, interval := l.store.clock(), ttl/5
+	if l.isCandidate.Load() {
+		interval *= 2
+	}
+	return timing.NextTick(now, interval).Sub(now)
 }
 
 // revoke ends the lease, which removes its records at once.

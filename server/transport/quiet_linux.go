@@ -11,6 +11,9 @@ import (
 // maxQuietBatches is the most batches of events that a quiet loop handles between two checks of its deadlines.
 const maxQuietBatches = 16
 
+// quietCheckInterval is the time between those checks, while a quiet loop has no deadlines.
+const quietCheckInterval = 4 * deadlineCheckInterval
+
 // quietWaiter lets an event loop with little work wait in Go's network poller.
 //
 // A thread that blocks in epoll_wait keeps its processor. The runtime's monitor thread then wakes dozens of times to
