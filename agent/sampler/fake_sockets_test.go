@@ -57,7 +57,9 @@ func (p *fakePodSockets) List(_ context.Context, q sockets.Query, visit func(soc
 
 func (p *fakePodSockets) Refresh(_ context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error {
 	for _, s := range connections {
-		p.refreshedConns++
+		if s.State != sockets.Listen {
+			p.refreshedConns++
+		}
 		if slices.Contains(p.clients, s.Remote.String()) {
 			visit(p.socket(s.Remote.String()))
 		}

@@ -55,15 +55,14 @@ func (s *connSample) nextSpares() []sockets.Socket {
 	return next
 }
 
-// runQuickScan looks at the accept queue and the sample, and returns the wait until the next scan. Zero means
-// that clients may wait, and that a full scan should follow now.
-func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (time.Duration, error) {
-	listeners, err := podconns.ListListeners(ctx, w.podSockets, w.target.Port, w.listeners.Families)
+// runQuickScan looks at the accept queue and the sample.
+func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNeed, error) {
+	listeners, err := w.refreshListeners(ctx)
 	if err != nil || len(listeners.Inodes) == 0 {
-		return 0, err
+		return requiredScan, err
 	}
 	s, sinceFullScan := &w.sample, now.Sub(w.lastFullScanAt)
-	hasInput, hasNewWait := listeners.Queued > 0, false
+	hasInput, hasOldInput, hasNewWait := listeners.Queued > 0, false, false
 	look := func(conns []sockets.Socket) error {
 		found := 0
 		err := w.podSockets.Refresh(ctx, conns, func(socket sockets.Socket) {
@@ -75,7 +74,8 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (time.D
 			}
 			if c.SinceReceive < sinceFullScan+policy.MinWait { // the last full scan has judged older ones
 				hasInput = hasInput || c.HasInput()
-				hasNewWait = hasNewWait || c.HasInput() && c.SinceReceive >= policy.PromptTime || c.State() == policy.Running && c.SinceReceive >= policy.MinWait
+				hasOldInput = hasOldInput || c.HasInput() && c.SinceReceive >= policy.PromptTime
+				hasNewWait = hasNewWait || c.State() == policy.Running && c.SinceReceive >= policy.MinWait
 			}
 		})
 		s.hasShrunk = s.hasShrunk || found < len(conns)
@@ -83,19 +83,29 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (time.D
 	}
 	err = look(s.active)
 	works := now.Sub(s.lastSendAt) < policy.MinWait
-	if err == nil && (!works || w.stuckFinder.hasSeveralProcesses()) {
-		if err = look(s.nextSpares()); sinceFullScan >= minConnCountInterval && w.hasMoreSockets() || sinceFullScan >= shortConnRecountDelay && s.hasShrunk {
-			return 0, err
-		}
+	isDoubtful := !works || w.stuckFinder.hasSeveralProcesses()
+	if err == nil && isDoubtful {
+		err = look(s.nextSpares())
 	}
-	hadInput := s.hadInput
+	hadInput, isRecheckDue := s.hadInput, sinceFullScan >= minConnCountInterval
 	switch s.hadInput = hasInput; {
-	case hasInput && (hadInput || hasNewWait), hasNewWait && (!works || sinceFullScan >= minConnCountInterval):
-		return 0, err
-	case hasInput:
-		return policy.PromptTime + wakeupGranularity, err
+	case hasOldInput, hasInput && hadInput:
+		return requiredScan, err
+	case hasNewWait && !works, isDoubtful && isRecheckDue && w.hasMoreSockets():
+		return silenceScan, err
+	case hasNewWait && (hasInput || isRecheckDue), isDoubtful && sinceFullScan >= shortConnRecountDelay && s.hasShrunk:
+		return routineScan, err
 	}
-	return quickScanInterval, err
+	return noScan, err
+}
+
+// refreshListeners looks the known listeners up, which is much cheaper than a list. That finds only one of the
+// sockets that share a port, so these need the list.
+func (w *serverWatcher) refreshListeners(ctx context.Context) (l podconns.Listeners, err error) {
+	if err = w.podSockets.Refresh(ctx, w.listeners.Sockets, l.Add); err == nil && len(l.Sockets) == max(len(w.listeners.Sockets), 1) {
+		return l, nil
+	}
+	return podconns.ListListeners(ctx, w.podSockets, w.target.Port, w.listeners.Families)
 }
 
 // hasMoreSockets reports whether the pod has clearly more sockets than at the last full scan. Requests on new

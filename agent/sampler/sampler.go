@@ -24,6 +24,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/agent/internal/reporter"
@@ -122,6 +123,7 @@ type Sampler struct {
 	nodeProcesses        processReader  // nil if they can't be read
 	source               *timing.Source // nil, except in the simulator
 	pauseDetector        pausedetector.Detector
+	scanLimiter          *rate.Limiter
 	fullScansTotal       prometheus.Counter
 	serversByProbeResult *prometheus.GaugeVec
 	serversByPressure    *prometheus.GaugeVec
@@ -191,6 +193,7 @@ func newSampler(cfg Config) *Sampler {
 			conn.Hide(cfg.Handover.Owns)
 			return conn, nil
 		},
+		scanLimiter: rate.NewLimiter(nodeScansPerSecond, nodeScanBurst),
 		fullScansTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_kernel_looks_total", Help: "How often the severer has looked at the connections of servers on its node.",
 		}),
@@ -314,7 +317,7 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
 		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
-		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause,
+		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause, budget: newScanBudget(s.scanLimiter),
 		publish:       func(o wire.Observation) { s.publishObservation(t.Server, o) },
 		shareWorkedAt: func(at time.Time) { s.setWorkedAt(t.UID, at) },
 	}

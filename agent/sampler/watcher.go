@@ -100,6 +100,7 @@ type serverWatcher struct {
 	connCountInterval time.Duration
 	lastFullScanAt    time.Time
 	lastSocketCount   int // sockets in the namespace at the last full scan; negative if unknown
+	budget            scanBudget
 	sample            connSample
 	connLister        podconns.Lister
 	stuckFinder       stuckConnFinder
@@ -196,14 +197,15 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 	if w.podSockets != nil && !now.Before(w.nextConnCountAt) && w.canSkipConnCount(now) {
 		w.nextConnCountAt = now.Add(shortConnRecountDelay)
 	}
-	isEvidenceNeeded := w.doesControllerNeedScans()
-	isRecheckDue := now.Sub(w.lastFullScanAt) >= minConnCountInterval-quickScanInterval/2 && (w.waits.NeedsWatch || w.isReportOutdated() || w.needsFrequentConnCounts(now))
-	if w.podSockets != nil && !isEvidenceNeeded && !w.waits.IsUrgent && !isRecheckDue && now.Before(w.nextConnCountAt) {
-		switch wait, err := w.runQuickScan(ctx, now); {
+	if !w.mayScan(w.scanNeed(now), now) {
+		switch need, err := w.runQuickScan(ctx, now); {
 		case err != nil:
 			return w.handleScanError(ctx, err, now)
-		case wait > 0:
-			return wait
+		case w.mayScan(need, now):
+		case w.sample.hadInput:
+			return policy.PromptTime + wakeupGranularity
+		default:
+			return quickScanInterval
 		}
 	}
 	if err := w.runFullScan(ctx, now); err != nil {
@@ -223,7 +225,7 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 	switch {
 	case len(w.listeners.Inodes) == 0 && now.Sub(w.namespaceOpenedAt) >= namespaceReopenDelay:
 		w.closeNamespace()
-	case w.waits.IsUrgent, isEvidenceNeeded:
+	case w.waits.IsUrgent, w.doesControllerNeedScans():
 		return backlogFullScanInterval
 	}
 	return quickScanInterval

@@ -49,8 +49,8 @@ type Waits struct {
 	// QueueStuckFor is how long the server has left its accept queue alone.
 	QueueStuckFor time.Duration
 	// NeedsWatch is true if something waits, so that the next scan should follow within MaxScanGap.
-	// IsUrgent is true if that scan may change a decision.
-	NeedsWatch, IsUrgent bool
+	// IsUrgent is true if that scan may change a decision. HasBacklog is true if unread input makes it urgent.
+	NeedsWatch, IsUrgent, HasBacklog bool
 }
 
 // Reading says when unread requests prove that a server doesn't read.
@@ -119,7 +119,8 @@ func (m *Meter) Waits(r Reading) Waits {
 	}
 	w.HasTraffic = m.now.Sub(m.hadClientsAt) < trafficMemory
 	w.IsBacklogged = hasClients && m.now.Sub(m.backloggedAt) < backlogMemory && m.now.Sub(m.workedAt) < r.Timeout
-	w.IsUrgent = w.IsBacklogged || w.IsNotReading || hasUnread || m.port.QueueLength > 0 || w.Unanswered == MinUnanswered && w.Silence > w.UsualSilence
+	w.HasBacklog = w.IsBacklogged || w.IsNotReading || hasUnread || m.port.QueueLength > 0
+	w.IsUrgent = w.HasBacklog || w.Unanswered == MinUnanswered && w.Silence > w.UsualSilence
 	w.NeedsWatch = w.IsUrgent || w.Count > 0 || w.Silence >= PromptTime
 	return w
 }

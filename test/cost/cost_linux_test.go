@@ -144,13 +144,19 @@ func BenchmarkIdleNode(b *testing.B) {
 }
 
 // BenchmarkBusyNode measures the agent and the sampler (which runs in the severer) of a node with
-// 100 observed pods and 10,000 connections. The agent probes 300 pods of other nodes. It needs root.
+// 100 observed pods, with the settings of watchServices. The agent probes 300 pods of other nodes. It needs root.
 func BenchmarkBusyNode(b *testing.B) {
 	if os.Geteuid() != 0 {
 		b.Skip("creating network namespaces needs root")
 	}
+	b.Run("10,000 connections", func(b *testing.B) { measureBusyNode(b, podGroup{ConnectionsPerPod: 100}) })
+	b.Run("100,000 connections", func(b *testing.B) { measureBusyNode(b, podGroup{ConnectionsPerPod: 1000}) })
+	b.Run("10,000 without answers", func(b *testing.B) { measureBusyNode(b, podGroup{ConnectionsPerPod: 100, Silent: true}) })
+}
+
+func measureBusyNode(b *testing.B, pods podGroup) {
 	ctx := b.Context()
-	dir := startPodNetworks(ctx, b)
+	dir := startPodNetworks(b, pods)
 	inst := startInstallation(ctx, b)
 	createPodsAndPresence(ctx, b, inst)
 	startProbedPods(ctx, b, inst)
@@ -202,7 +208,7 @@ func createPodsAndPresence(ctx context.Context, b *testing.B, inst *installation
 		ObjectMeta: metav1.ObjectMeta{Namespace: otherInstallation, Name: "web", Labels: map[string]string{v1alpha1.InstallationLabel: otherInstallation}},
 		Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 			Selector: metav1.LabelSelector{MatchLabels: label}, Port: intstr.FromString("web"),
-			Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}},
+			Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}, Interval: &metav1.Duration{Duration: probeInterval}},
 		}},
 	})
 	if err != nil {

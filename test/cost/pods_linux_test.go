@@ -2,7 +2,8 @@ package cost
 
 import (
 	"bufio"
-	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -18,70 +20,96 @@ import (
 )
 
 const (
-	// The measured node has podCount pods. Each of their connections carries one byte per sendInterval.
-	podCount, connectionsPerPod = 100, 100
-	sendInterval                = 10 * time.Second
-	podPort                     = 8080
+	// The measured node has podCount pods. Each of their connections carries one request per sendInterval.
+	podCount     = 100
+	sendInterval = 10 * time.Second
+	podPort      = 8080
 
-	// If serveEnvVar names a directory, this test binary is the server in all network namespaces
-	// there. The servers need a process of their own, because each connection takes a file at
-	// both ends, and a process can open only 20,000.
-	serveEnvVar = "ROLLCALL_TEST_SERVE"
+	// If serveEnvVar holds a podGroup, this test binary is its servers and clients. A process can open only 20,000
+	// files, so a group has podsPerGroup pods.
+	serveEnvVar  = "ROLLCALL_TEST_SERVE"
+	podsPerGroup = 5
 )
 
-func TestMain(m *testing.M) {
-	if dir := os.Getenv(serveEnvVar); dir != "" {
-		if err := serveInNamespaces(dir); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		return
-	}
-	os.Exit(m.Run())
+// podGroup describes some of the pods. Servers that are Silent read their requests, and never answer.
+type podGroup struct {
+	Dir                      string
+	First, ConnectionsPerPod int
+	Silent                   bool
 }
 
-// serveInNamespaces listens in every namespace of dir, and reads from all connections until its standard
-// input is closed.
-func serveInNamespaces(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return err
+func TestMain(m *testing.M) {
+	text := os.Getenv(serveEnvVar)
+	if text == "" {
+		os.Exit(m.Run())
 	}
-	for _, entry := range entries {
-		ns, err := sockets.OpenNamespace(filepath.Join(dir, entry.Name()))
+	var g podGroup
+	err := json.Unmarshal([]byte(text), &g)
+	if err == nil {
+		err = g.run()
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+// run connects, and then sends requests until the standard input is closed.
+func (g podGroup) run() error {
+	all := make([]net.Conn, podsPerGroup*g.ConnectionsPerPod)
+	for i := range podsPerGroup {
+		ns, err := sockets.OpenNamespace(filepath.Join(g.Dir, namespaceName(g.First+i)))
 		if err != nil {
 			return err
 		}
-		var l net.Listener
-		err = sockets.RunInNamespace(ns, func() (err error) {
-			l, err = net.Listen("tcp", fmt.Sprintf("[::]:%d", podPort))
+		err = sockets.RunInNamespace(ns, func() error {
+			server, clients := podAddresses(g.First + i)
+			l, err := net.Listen("tcp", fmt.Sprintf("[::]:%d", podPort))
+			if err == nil {
+				go g.serve(l)
+			}
+			d := net.Dialer{LocalAddr: &net.TCPAddr{IP: clients.AsSlice()}}
+			for n := i; n < len(all) && err == nil; n += podsPerGroup {
+				all[n], err = d.Dial("tcp", netip.AddrPortFrom(server, podPort).String())
+			}
 			return err
 		})
-		if err != nil {
+		if err := errors.Join(err, ns.Close()); err != nil {
 			return err
 		}
-		ns.Close()
-		go func() {
-			for {
-				c, err := l.Accept()
-				if err != nil {
-					return
-				}
-				go func() {
-					defer c.Close()
-					for b := make([]byte, 16); ; {
-						if _, err := c.Read(b); err != nil {
-							return
-						}
-					}
-				}()
-			}
-		}()
 	}
-	fmt.Println("listening")
-	_, err = io.Copy(io.Discard, os.Stdin)
-	return err
+	fmt.Println("connected")
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		os.Exit(0)
+	}()
+	const batches = 100
+	for tick := time.Tick(sendInterval / batches); ; {
+		for batch := range slices.Chunk(all, len(all)/batches) {
+			<-tick
+			for _, c := range batch { // the answers fit into the kernel's buffers
+				if _, err := c.Write([]byte("?")); err != nil {
+					return err
+				}
+			}
+		}
+	}
 }
+
+func (g podGroup) serve(l net.Listener) {
+	for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+		go func(c net.Conn) {
+			b := make([]byte, 16)
+			for _, err := c.Read(b); err == nil; _, err = c.Read(b) {
+				if !g.Silent {
+					_, _ = c.Write(b) // the client notices a broken connection
+				}
+			}
+		}(c)
+	}
+}
+
+func namespaceName(pod int) string { return fmt.Sprintf("cni-%03d", pod) }
 
 // podAddresses returns the address of a pod and that of its clients. Nothing else on this machine
 // uses these networks.
@@ -91,17 +119,25 @@ func podAddresses(pod int) (server, clients netip.Addr) {
 
 // startPodNetworks creates a network namespace with connections for each pod, and returns the directory of
 // the namespaces. Clients send on the connections until the benchmark ends.
-func startPodNetworks(ctx context.Context, b *testing.B) string {
-	dir := b.TempDir()
-	var namespaces []*os.File
+func startPodNetworks(b *testing.B, g podGroup) string {
+	g.Dir = b.TempDir()
 	for pod := range podCount {
 		server, clients := podAddresses(pod)
-		ns := namespacetest.New(b, server.String()+"/32", clients.String()+"/32")
-		namespacetest.BindMount(b, ns, dir, fmt.Sprintf("cni-%03d", pod))
-		namespaces = append(namespaces, ns)
+		namespacetest.BindMount(b, namespacetest.New(b, server.String()+"/32", clients.String()+"/32"), g.Dir, namespaceName(pod))
+	}
+	for ; g.First < podCount; g.First += podsPerGroup {
+		g.start(b)
+	}
+	return g.Dir
+}
+
+func (g podGroup) start(b *testing.B) {
+	text, err := json.Marshal(g)
+	if err != nil {
+		b.Fatal(err)
 	}
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), serveEnvVar+"="+dir)
+	cmd.Env = append(os.Environ(), serveEnvVar+"="+string(text), "GOMAXPROCS=1")
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -123,37 +159,4 @@ func startPodNetworks(ctx context.Context, b *testing.B) string {
 	if line, err := bufio.NewReader(stdout).ReadString('\n'); err != nil {
 		b.Fatalf("the servers didn't start: %v (printed: %q)", err, line)
 	}
-	var all []*net.TCPConn
-	for pod, ns := range namespaces {
-		server, clients := podAddresses(pod)
-		for range connectionsPerPod {
-			all = append(all, namespacetest.Dial(b, ns, clients.String(), netip.AddrPortFrom(server, podPort).String()))
-		}
-	}
-	ended := make(chan struct{})
-	ctx, stop := context.WithCancel(ctx)
-	b.Cleanup(func() {
-		stop()
-		<-ended
-	})
-	go func() {
-		defer close(ended)
-		const batchSize = 10
-		tick := time.NewTicker(sendInterval * batchSize / time.Duration(len(all)))
-		defer tick.Stop()
-		for next := 0; ; next += batchSize {
-			select {
-			case <-ctx.Done():
-				return
-			case <-tick.C:
-			}
-			for i := range batchSize {
-				if _, err := all[(next+i)%len(all)].Write([]byte("?")); err != nil {
-					b.Errorf("writing to a pod: %v", err)
-					return
-				}
-			}
-		}
-	}()
-	return dir
 }

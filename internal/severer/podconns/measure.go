@@ -43,6 +43,7 @@ func (p Pod) isNodeAddress(a netip.Addr) bool {
 
 // Listeners sums up the listening sockets of a port.
 type Listeners struct {
+	Sockets  []sockets.Socket
 	Inodes   []uint32
 	Families []sockets.Family
 	// Queued is the number of connections in their accept queues. IsFull is true if no queue of an address has room.
@@ -50,16 +51,21 @@ type Listeners struct {
 	IsFull bool
 }
 
+// Add adds a listening socket. It leaves IsFull alone.
+func (l *Listeners) Add(s sockets.Socket) {
+	if !slices.Contains(l.Families, s.Family()) {
+		l.Families = append(l.Families, s.Family())
+	}
+	l.Sockets, l.Inodes, l.Queued = append(l.Sockets, s), append(l.Inodes, s.Inode), l.Queued+int(s.AcceptQueue().Length)
+}
+
 // ListListeners lists the listening sockets of a port. That is much cheaper than listing connections. Without
 // families, it looks at both IP versions.
 func ListListeners(ctx context.Context, ns Namespace, port uint16, families []sockets.Family) (l Listeners, err error) {
 	room := map[netip.Addr]int{}
 	err = ns.List(ctx, sockets.Query{LocalPort: port, Families: families, States: []sockets.State{sockets.Listen}}, func(s sockets.Socket) error {
-		if !slices.Contains(l.Families, s.Family()) {
-			l.Families = append(l.Families, s.Family())
-		}
+		l.Add(s)
 		q := s.AcceptQueue()
-		l.Inodes, l.Queued = append(l.Inodes, s.Inode), l.Queued+int(q.Length)
 		room[s.Local.Addr()] += int(q.Limit) - int(q.Length)
 		return nil
 	})

@@ -171,7 +171,7 @@ func (c *DiagConn) readListResponse(ctx context.Context, q Query, visit func(Soc
 	}
 }
 
-// Refresh calls visit with the current state of each given connection that is still established, in the given
+// Refresh calls visit with the current state of each given socket that is still established or listens, in the given
 // order. It is much cheaper than List. visit must not use the DiagConn.
 func (c *DiagConn) Refresh(ctx context.Context, connections []Socket, visit func(Socket)) error {
 	if err := ctx.Err(); err != nil {
@@ -220,7 +220,7 @@ func (c *DiagConn) refreshBatch(connections []Socket, visit func(Socket)) error 
 				return err
 			case unix.SOCK_DIAG_BY_FAMILY:
 				s, err := parseSocket(m.body)
-				if err == nil && s.State == Established {
+				if err == nil && (s.State == Established || s.State == Listen) {
 					visit(s)
 				}
 				return err

@@ -136,6 +136,12 @@ func TestConnectionsOfAllKindsAreListedAndEnded(t *testing.T) {
 			}
 
 			conn := mustOpen(t, ns)
+			listeners := mustList(t, conn, sockets.Query{LocalPort: 1884, States: []sockets.State{sockets.Listen}})
+			namespacetest.Dial(t, ns, c.from, bystander.RemoteAddr().String())
+			harness.Eventually(t, "the lookup of a listener to show its queue", func() bool {
+				got := mustRefresh(t, conn, listeners...)
+				return len(got) == 1 && got[0].AcceptQueue().Length == 1
+			})
 			var found []sockets.Socket
 			harness.Eventually(t, "six bytes to be unread", func() bool {
 				found = mustList(t, conn, sockets.Query{LocalPort: 1883, WithTCPInfo: true})

@@ -87,6 +87,9 @@ func (n namespace) List(_ context.Context, q sockets.Query, visit func(sockets.S
 
 func (n namespace) Refresh(_ context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error {
 	for _, s := range connections {
+		if s.State == sockets.Listen {
+			continue // as if it shared its port
+		}
 		if c := n.connOf(s); c.isOpen && stateOf(c) == sockets.Established {
 			visit(socketOf(c, true))
 		}
