@@ -65,6 +65,10 @@ func (l *controlLoop) Enqueue(in core.Input) {
 // loadLatestJudgement returns the core's latest verdicts and plans, or nil before its first decision.
 func (l *controlLoop) loadLatestJudgement() *judge.Result { return l.latestJudgement.Load() }
 
+// While a zone is down, each decision judges thousands of members, and the brake lets it move none. The loop then
+// rests restRatio times as long as a decision took.
+const restRatio, maxRest = 4, time.Second
+
 // run asks the core for a decision soon after each input, and whenever the passing of time could change a
 // decision.
 func (l *controlLoop) run(ctx context.Context) error {
@@ -80,6 +84,9 @@ func (l *controlLoop) run(ctx context.Context) error {
 		l.feedPendingInputsToCore()
 		if now := l.clock.now(); !now.Before(l.core.NextDecisionAt()) {
 			l.decideAndExecute(ctx, now)
+			if l.loadLatestJudgement().NodeJudgement.Brake.FailoverStopped {
+				_ = timing.Sleep(ctx, min(restRatio*time.Since(now), maxRest))
+			}
 		}
 		timer.Reset(time.Until(l.core.NextDecisionAt()))
 	}

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"reflect"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -216,8 +217,17 @@ func BenchmarkLargeCluster(b *testing.B) {
 		{"session of an agent", func() { f.connect("node-4000", true) }},
 		{"label of a node", func() { f.changeNode("node-9", func(n *corev1.Node) { relabel(n.Labels) }) }},
 		{"new node", func() { f.putNode("node-new-"+f.nextVersion(), "zone-0") }},
+		{"zone is down", sync.OnceFunc(func() { // it stays down, so this comes last
+			var zone []string
+			for i := 2; i < 5000; i += 3 {
+				zone = append(zone, fmt.Sprint("node-", i))
+			}
+			f.endHeartbeats(zone)
+			f.reportNodes(zone, wire.NodeDead)
+		})},
 	} {
 		b.Run(bb.name, func(b *testing.B) {
+			bb.change()
 			f.settle()
 			b.ReportAllocs()
 			for b.Loop() {
