@@ -12,9 +12,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// A quick scan looks at activeConns of the most recently used connections. If those show no work, it also looks
-// at the next spareConnsPerScan of up to maxSpareConns random ones. A client's pool may use any of them next.
-const activeConns, spareConnsPerScan, maxSpareConns = 8, 16, 96
+// A quick scan looks at activeConns of the most recently used connections. Until one shows work, it goes on with up
+// to spareConnsPerScan of maxSpareConns random ones. A client's pool may use any of them next.
+const activeConns, spareConnsPerLook, spareConnsPerScan, maxSpareConns = 8, 4, 16, 96
 
 // connSample is a sample of a server's connections, from the last full scan.
 type connSample struct {
@@ -50,7 +50,7 @@ func (s *connSample) nextSpares() []sockets.Socket {
 	if s.nextSpare >= len(s.spare) {
 		s.nextSpare = 0
 	}
-	next := s.spare[s.nextSpare:min(s.nextSpare+spareConnsPerScan, len(s.spare))]
+	next := s.spare[s.nextSpare:min(s.nextSpare+spareConnsPerLook, len(s.spare))]
 	s.nextSpare += len(next)
 	return next
 }
@@ -82,18 +82,18 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNe
 		return err
 	}
 	err = look(s.active)
-	works := now.Sub(s.lastSendAt) < policy.MinWait
-	isDoubtful := !works || w.stuckFinder.hasSeveralProcesses()
-	if err == nil && isDoubtful {
+	works := func() bool { return now.Sub(s.lastSendAt) < policy.MinWait }
+	isDoubtful := func() bool { return !works() || w.stuckFinder.hasSeveralProcesses() }
+	for looked := 0; err == nil && looked < min(spareConnsPerScan, len(s.spare)) && isDoubtful(); looked += spareConnsPerLook {
 		err = look(s.nextSpares())
 	}
 	hadInput, isRecheckDue := s.hadInput, sinceFullScan >= minConnCountInterval
 	switch s.hadInput = hasInput; {
 	case hasOldInput, hasInput && hadInput:
 		return requiredScan, err
-	case hasNewWait && !works, isDoubtful && isRecheckDue && w.hasMoreSockets():
+	case hasNewWait && !works(), isDoubtful() && isRecheckDue && w.hasMoreSockets():
 		return silenceScan, err
-	case hasNewWait && (hasInput || isRecheckDue), isDoubtful && sinceFullScan >= shortConnRecountDelay && s.hasShrunk:
+	case hasNewWait && (hasInput || isRecheckDue), isDoubtful() && sinceFullScan >= shortConnRecountDelay && s.hasShrunk:
 		return routineScan, err
 	}
 	return noScan, err
