@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // A full scan takes milliseconds. Long polls would ask for one every 2 s, on every pod. So the pods of a node share
@@ -50,12 +52,27 @@ func (w *serverWatcher) scanNeed(now time.Time) scanNeed {
 		return requiredScan
 	case !isCountDue && !w.waits.IsUrgent && (!isRecheckDue || !w.waits.NeedsWatch && !w.isReportOutdated()):
 		return noScan
-	case w.waits.Silence > w.waits.UsualSilence:
+	}
+	return w.needOfSilence(w.waits.Silence)
+}
+
+// needOfSilence keeps the reserve for a silence that is unusual, and not the server's nature.
+func (w *serverWatcher) needOfSilence(length time.Duration) scanNeed {
+	if length > max(w.waits.UsualSilence, policy.MinWait) && w.waits.Silence < maxReportedTime {
 		return silenceScan
 	}
 	return routineScan
 }
 
+// mayScan asks the budget. A pod that can't look at its silence reports one, so that it isn't the answering peer
+// that proves another pod's failure.
 func (w *serverWatcher) mayScan(need scanNeed, now time.Time) bool {
-	return need != noScan && w.isServerSuspect() || w.budget.take(need, w.lastFullScanAt, now)
+	if need != noScan && w.isServerSuspect() || w.budget.take(need, w.lastFullScanAt, now) {
+		return true
+	}
+	if o := w.lastReportedObservation; need == silenceScan && now.Sub(w.lastFullScanAt) >= silenceStep && o.Waits.Silence == 0 {
+		o.Waits.Silence = silenceStep
+		w.reportObservation(o, now)
+	}
+	return false
 }

@@ -3,6 +3,10 @@ package sampler
 import (
 	"testing"
 	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 func TestLongPollsOfNeighboursCostLittleAndHideNoDeadlock(t *testing.T) {
@@ -39,6 +43,18 @@ func TestLongPollsOfNeighboursCostLittleAndHideNoDeadlock(t *testing.T) {
 	} {
 		if others, got := minute(c.need); got != c.want || others != 60*nodeScansPerSecond {
 			t.Errorf("%s: %d scans, want %d. The other pods had %d", c.name, got, c.want, others)
+		}
+	}
+}
+
+func TestAPodThatCannotLookAtItsSilenceIsNoAnsweringPeer(t *testing.T) {
+	var reported wire.Observation
+	empty := rate.NewLimiter(0, 0)
+	w := serverWatcher{budget: scanBudget{empty, empty}, isServerSuspect: func() bool { return false }, publish: func(o wire.Observation) { reported = o }}
+	w.waits.UsualSilence = 30 * time.Second
+	for _, silence := range []time.Duration{20 * time.Second, 40 * time.Second} {
+		if w.mayScan(w.needOfSilence(silence), time.Unix(1000, 0)) || (reported.Waits.Silence > 0) != (silence > w.waits.UsualSilence) || reported.Waits.Unanswered > 0 {
+			t.Errorf("after a silence of %v, it reports %+v", silence, reported.Waits)
 		}
 	}
 }

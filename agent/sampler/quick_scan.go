@@ -92,7 +92,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNe
 	case hasOldInput, hasInput && hadInput:
 		return requiredScan, err
 	case hasNewWait && !works(), isDoubtful() && isRecheckDue && w.hasMoreSockets():
-		return silenceScan, err
+		return w.needOfSilence(now.Sub(s.lastSendAt)), err
 	case hasNewWait && (hasInput || isRecheckDue), isDoubtful() && sinceFullScan >= shortConnRecountDelay && s.hasShrunk:
 		return routineScan, err
 	}

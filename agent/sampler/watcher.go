@@ -313,7 +313,7 @@ func (w *serverWatcher) clientCountsToReport(now time.Time) clientCounts {
 // isReportOutdated reports whether the last report has held a large change back, or still has waiting clients.
 func (w *serverWatcher) isReportOutdated() bool {
 	reported := w.lastReportedObservation.Connections
-	return w.waitReport.count > 0 || reported != nil && shouldReportConnCount(*reported, w.clients.onMainPort, largeConnChangeReportInterval)
+	return w.waitReport.count > 0 || w.lastReportedObservation.Waits.Silence > 0 || reported != nil && shouldReportConnCount(*reported, w.clients.onMainPort, largeConnChangeReportInterval)
 }
 
 // shouldReportConnCount reports whether to report a new number of connections. since is the time since the

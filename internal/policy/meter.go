@@ -200,8 +200,12 @@ func (m *Meter) noteWork(at time.Time) {
 	if m.hadClientsAt = timing.Latest(m.hadClientsAt, at); !at.After(m.workedAt) {
 		return
 	}
+	endedAt := at
+	if m.now.Sub(m.lastScanAt) > 2*MaxScanGap {
+		endedAt = m.lastScanAt // the kernel dates only the last of the answers since then
+	}
 	if !m.silentSince.IsZero() {
-		m.learnSilence(at.Sub(m.silentSince))
+		m.learnSilence(endedAt.Sub(m.silentSince))
 	}
 	m.workedAt, m.silence = at, silence{}
 }

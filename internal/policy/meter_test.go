@@ -134,3 +134,15 @@ func TestAQueueThatTheSevererEmptiesIsNoWork(t *testing.T) {
 		}
 	}
 }
+
+func TestAGapBetweenScansIsNoUsualSilence(t *testing.T) {
+	var m Meter
+	for i, c := range []Conn{{Read: 100, SegmentsIn: 1, SinceReceive: time.Second}, {Read: 900, Written: 900, SegmentsIn: 9, SegmentsOut: 9}} {
+		m.Begin(time.Unix(1000+40*int64(i), 0))
+		m.Add(c)
+		m.End(Port{})
+	}
+	if got := m.Waits(Reading{}).UsualSilence; got != time.Second {
+		t.Errorf("the usual silence is %v, want the second that the scans have shown", got)
+	}
+}
