@@ -11,7 +11,8 @@ import (
 )
 
 // memberKeepAlive ends a connection within 2 s if the member's machine has lost its power. A watch sends nothing, so
-// it would otherwise miss the reports about that very machine. The kernel's keepalives wake no process.
+// it would otherwise miss the reports about that very machine. The kernel's keepalives wake no process. One that
+// is lost costs a new connection, on which the watches resume.
 var memberKeepAlive = net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 1}
 
 // handshaker prepares each new connection to etcd. It gets the current TLS settings each time, so a renewed

@@ -11,8 +11,12 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// leaderLookupTimeout is short, because the next renewal waits for it.
-const leaderLookupTimeout = 100 * time.Millisecond
+const (
+	// leaderLookupTimeout is short, because the next renewal waits for it.
+	leaderLookupTimeout = 100 * time.Millisecond
+	// After maxStreamAge, the renewals visit the other members. A timeout there makes the store avoid one that hangs.
+	maxStreamAge = 30 * time.Second
+)
 
 // renewer sends the renewals of leases. Only one goroutine may use it.
 //
@@ -25,6 +29,7 @@ type renewer struct {
 	store     *Store
 	stream    pb.Lease_LeaseKeepAliveClient
 	endStream context.CancelFunc
+	openedAt  time.Time
 	// answeredBy is the header of the last answer. leader has led etcd in raftTerm.
 	answeredBy       *pb.ResponseHeader
 	leader, raftTerm uint64
@@ -54,6 +59,7 @@ func (r *renewer) renew(ctx context.Context, id clientv3.LeaseID) (time.Duration
 func (r *renewer) exchange(ctx context.Context, id clientv3.LeaseID) (_ *pb.LeaseKeepAliveResponse, err error) {
 	var streamCtx context.Context
 	if r.stream == nil {
+		r.openedAt = r.store.clock()
 		streamCtx, r.endStream = context.WithCancel(clientv3.WithRequireLeader(r.store.ctx))
 	}
 	defer context.AfterFunc(ctx, r.endStream)()
@@ -68,7 +74,7 @@ func (r *renewer) exchange(ctx context.Context, id clientv3.LeaseID) (_ *pb.Leas
 	return r.stream.Recv()
 }
 
-// leaveFollower ends the stream, unless etcd's leader has answered the last renewal.
+// leaveFollower ends the stream, unless it is young and etcd's leader has answered the last renewal.
 func (r *renewer) leaveFollower(ctx context.Context) {
 	if r.answeredBy.GetRaftTerm() != r.raftTerm {
 		ctx, cancel := context.WithTimeout(ctx, leaderLookupTimeout)
@@ -78,7 +84,7 @@ func (r *renewer) leaveFollower(ctx context.Context) {
 			r.raftTerm = status.RaftTerm
 		}
 	}
-	if r.answeredBy.GetMemberId() != r.leader {
+	if r.answeredBy.GetMemberId() != r.leader || r.store.clock().Sub(r.openedAt) > maxStreamAge {
 		r.close()
 	}
 }

@@ -21,7 +21,7 @@ func TestNewCAOfEtcdIsTrustedWithoutRestart(t *testing.T) {
 	}
 	before, after := authority("before"), authority("after")
 	trusted := before
-	creds := newReloadingCredentials(func() *tls.Config { return loadCertificates(t, certificate.Config{CAFile: trusted}).ClientConfig("") }).Clone()
+	creds := handshaker{cfg: Config{TLS: func() *tls.Config { return loadCertificates(t, certificate.Config{CAFile: trusted}).ClientConfig("") }}}.Clone()
 
 	pair, err := tls.LoadX509KeyPair(after+".crt", after+".key")
 	if err != nil {
