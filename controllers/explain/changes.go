@@ -143,7 +143,7 @@ func (x Explanation) observerReportChange(observer verdict.Observer, kind eviden
 			if e.Observations[i].Observer.Name != observer.Name {
 				continue
 			}
-			if o := &e.Observations[i]; observationIgnoreReason(o, e) == "" && o.Result == string(result) {
+			if o := &e.Observations[i]; observationIgnoreReason(o, e, x.Verdict.State) == "" && o.Result == string(result) {
 				return // The observer already reports this result. Keep the old report, because the verdict depends on its age.
 			}
 			observation.ServerHasAnswered = observation.ServerHasAnswered || e.Observations[i].ServerHasAnswered

@@ -209,6 +209,10 @@ func TestReportsExplainWhyObserversWait(t *testing.T) {
 	if got, want := ignoreReasons(), waits+"|"+waits+"|"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
+	x.Evidence.Kernel.Waits.IsMeasured, x.Verdict.State = true, verdict.Overloaded
+	if got := Of(x).Evidence.Observers[0].Ignored; got != "" {
+		t.Errorf("a probe of a pod that is much slower than its peers is ignored: %s", got)
+	}
 }
 
 type fakeController struct {

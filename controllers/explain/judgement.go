@@ -154,7 +154,7 @@ func Of(x Explanation) Judgement {
 	}
 	for _, a := range e.AssignedObservers {
 		o := findObservation(a.Name, &e)
-		observer := Observer{Name: a.Name, Zone: a.Zone, Ignored: observationIgnoreReason(o, &e)}
+		observer := Observer{Name: a.Name, Zone: a.Zone, Ignored: observationIgnoreReason(o, &e, x.Verdict.State)}
 		if o != nil {
 			observer.Says, observer.Since, observer.Detail = o.Result, o.FirstSeenAt, o.Detail
 			observer.Answer.Duration = o.AnswerTime
@@ -188,7 +188,7 @@ func findObservation(name string, e *verdict.ServerEvidence) *verdict.Observatio
 }
 
 // observationIgnoreReason returns why package verdict ignores an observer's report, or "" if the report is used.
-func observationIgnoreReason(o *verdict.Observation, e *verdict.ServerEvidence) string {
+func observationIgnoreReason(o *verdict.Observation, e *verdict.ServerEvidence, state verdict.State) string {
 	switch {
 	case o == nil:
 		return "it hasn't reported anything"
@@ -200,9 +200,10 @@ func observationIgnoreReason(o *verdict.Observation, e *verdict.ServerEvidence) 
 		return "it observed another process of this server"
 	}
 	result := wire.ProbeResult(o.Result)
+	isExcused := e.Kernel.ObserverOnline && e.Kernel.ObserverHealthy && e.Kernel.Result == string(wire.ProbeWorkersBusy) && (!e.Kernel.MeasuresWaits() || !state.IsFailed())
 	isWaiting := (result == wire.ProbeHung || result == wire.ProbeSlow) && wire.ErrorResponseOf(result, o.Detail) == ""
 	switch {
-	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && e.Kernel.ObserverOnline && e.Kernel.ObserverHealthy && e.Kernel.Result == string(wire.ProbeWorkersBusy):
+	case (isWaiting && o.Progress.State != wire.ProgressStalled || result == wire.ProbeUnreachable) && isExcused:
 		return "the server's workers are all busy, so it has to wait"
 	case isWaiting && e.IsApplicationServer && !o.ServerHasAnswered:
 		return "the server has never answered this observer in time"
@@ -241,7 +242,7 @@ func describeLease(l verdict.LeaseState) string {
 func maxQueueDelay(e *verdict.ServerEvidence) time.Duration {
 	d := e.QueueDelay
 	for i := range e.Observations {
-		if o := &e.Observations[i]; observationIgnoreReason(o, e) == "" {
+		if o := &e.Observations[i]; observationIgnoreReason(o, e, verdict.Unknown) == "" {
 			d = max(d, o.QueueDelay)
 		}
 	}
