@@ -63,15 +63,16 @@ type resourceUsage struct {
 	timeUntilFailoverStopped string
 }
 
-// measureScale measures the controller and etcd of an installation, and of one with a tenth of its
-// nodes and watched pods. Both have the same unwatched pods.
+// measureScale measures the controller and etcd of an installation, of one with a tenth of its nodes and watched
+// pods, and of one with five times its watched pods. All have the same unwatched pods.
 func (p benchConfig) measureScale(ctx context.Context, full clusterSize) error {
 	memoryLimit, err := chartMemoryLimit()
 	if err != nil {
 		return err
 	}
 	var all []resourceUsage
-	for _, s := range []clusterSize{{max(full.nodes/10, zoneCount), max(full.pods/10, zoneCount), full.presences / 10, full.unwatchedPods}, full} {
+	small := clusterSize{max(full.nodes/10, zoneCount), max(full.pods/10, zoneCount), full.presences / 10, full.unwatchedPods}
+	for _, s := range []clusterSize{small, full, {full.nodes, 5 * full.pods, 5 * full.presences, full.unwatchedPods}} {
 		measured, err := p.measureInstallation(ctx, s, memoryLimit)
 		if err != nil {
 			return fmt.Errorf("%v: %w", s, err)
