@@ -109,3 +109,31 @@ func TestIdleConnectionsOfAServerThatReadsOnGetTheirReset(t *testing.T) {
 		}
 	})
 }
+
+// slowTaker hands one request over, which never gets its answer.
+type slowTaker struct {
+	fakeTaker
+	hasTaken bool
+}
+
+func (f *slowTaker) Round(_ context.Context, o handover.Order) (int, error) {
+	if f.hasTaken {
+		return 0, nil
+	}
+	f.hasTaken = true
+	o.OnTaken()
+	return 1, nil
+}
+
+func TestAFailoverWaitsAMinuteForTheAnswersOfItsHandovers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 3)
+		s.severer.taker, s.receivers, s.handoversPerSecond = &slowTaker{}, map[uint16][]netip.AddrPort{1883: {{}}}, 100
+		if s.renewWatchingOrder(100, 10, nil); s.closedCount() != 3 || s.severed.Remaining != 1 {
+			t.Errorf("the severer reports %+v, want one remaining request", s.severed)
+		}
+		if s.renewWatchingOrder(100, 60, nil); s.severed.Remaining != 0 {
+			t.Errorf("after a minute, the severer reports %+v", s.severed)
+		}
+	})
+}

@@ -246,3 +246,16 @@ func TestTheEndOfTheSevererOrTheServerResetsTheClient(t *testing.T) {
 		}
 	}
 }
+
+// The request has run, so a reset would lose its answer.
+func TestAnAmbiguousAnswerReachesTheClient(t *testing.T) {
+	const head, body = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 3\r\n", "\r\nyes"
+	s := newScript(t)
+	client, _ := s.keptAlive(podAddress)
+	client.send(post)
+	receiver := s.handOver(post)
+	receiver.send(head + body)
+	receiver.Close()
+	client.expect(head + "Connection: close\r\n" + body)
+	client.expectEnd(io.EOF)
+}
