@@ -55,7 +55,7 @@ func (e *Evidence) Judge(l Limits, prev Judgement, now time.Time) Judgement {
 	}
 	unchanged := func() Judgement { return withResult(prev.Result, "") }
 
-	wait := e.longestUnansweredRequest(l.HungAfter(), now, recheckAt)
+	wait := e.longestUnansweredRequest(l, now, recheckAt)
 	suspectSince := e.unreachableSince()
 	isUnreachable := !suspectSince.IsZero() && now.Sub(timing.Latest(suspectSince, e.lastHeardFromServerAt, e.processPauseEndedAt)) >= MinHangTimeout
 	if !suspectSince.IsZero() {
@@ -152,7 +152,7 @@ type unansweredRequestAges struct {
 	oldestRequestKind                             string
 }
 
-func (e *Evidence) longestUnansweredRequest(limit time.Duration, now time.Time, recheckAt func(time.Time)) unansweredRequestAges {
+func (e *Evidence) longestUnansweredRequest(l Limits, now time.Time, recheckAt func(time.Time)) unansweredRequestAges {
 	var s unansweredRequestAges
 	for _, conn := range e.conns {
 		if len(conn.pendingRequests) == 0 {
@@ -160,7 +160,10 @@ func (e *Evidence) longestUnansweredRequest(limit time.Duration, now time.Time, 
 		}
 		req := conn.pendingRequests[0]
 		since := timing.Latest(req.sentAt, e.processPauseEndedAt)
-		age := now.Sub(since)
+		age, limit := now.Sub(since), l.HungAfter()
+		if since.Equal(e.restEndedAt) {
+			limit = max(unusedHangTimeout, l.AnswerTime)
+		}
 		recheckAt(since.Add(limit))
 		if age < limit {
 			continue

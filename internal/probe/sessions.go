@@ -102,6 +102,7 @@ func (s *SessionManager) Tick(now, recheckAt time.Time) bool {
 	if isRequestDue {
 		if s.isResting {
 			s.Evidence.RecordBreak(now)
+			s.Evidence.restEndedAt = now
 		}
 		s.nextRequestAt = now.Add(RequestInterval - now.Sub(s.nextRequestAt)%RequestInterval)
 		s.forEachSession(func(x *sessionState) {

@@ -3,6 +3,8 @@ package probe
 import (
 	"testing"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // fakeTransport is a SessionTransport whose dials always succeed. It counts requests, and records how
@@ -106,5 +108,11 @@ func TestUnusedServerGetsFewerRequestsOnlyWhileItAnswers(t *testing.T) {
 		}
 	}
 	next(UnusedServerInterval) // this one gets no answer
+	hungAt := now.Add(unusedHangTimeout)
 	next(RequestInterval)
+	for at, want := range map[time.Time]wire.ProbeResult{hungAt.Add(-ms): wire.ProbeOK, hungAt: wire.ProbeHung} {
+		if got := a.Evidence.Judge(testLimits, Judgement{Result: wire.ProbeOK}, at).Result; got != want {
+			t.Errorf("%v before the timeout, the server is %s, want %s", hungAt.Sub(at), got, want)
+		}
+	}
 }
