@@ -16,6 +16,9 @@ import (
 // to spareConnsPerScan of maxSpareConns random ones. A client's pool may use any of them next.
 const activeConns, spareConnsPerLook, spareConnsPerScan, maxSpareConns = 8, 4, 16, 96
 
+// recentWork is the age of a send that ends a quick scan. A longer one would delay the report of a stall.
+const recentWork = 1500 * time.Millisecond
+
 // connSample is a sample of a server's connections, from the last full scan.
 type connSample struct {
 	active, spare []sockets.Socket
@@ -82,8 +85,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNe
 		return err
 	}
 	err = look(s.active)
-	works := func() bool { return now.Sub(s.lastSendAt) < policy.MinWait }
-	isDoubtful := func() bool { return !works() || w.stuckFinder.hasSeveralProcesses() }
+	isDoubtful := func() bool { return now.Sub(s.lastSendAt) >= recentWork || w.stuckFinder.hasSeveralProcesses() }
 	for looked := 0; err == nil && looked < min(spareConnsPerScan, len(s.spare)) && isDoubtful(); looked += spareConnsPerLook {
 		err = look(s.nextSpares())
 	}
@@ -91,7 +93,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNe
 	switch s.hadInput = hasInput; {
 	case hasOldInput, hasInput && hadInput:
 		return requiredScan, err
-	case hasNewWait && !works(), isDoubtful() && isRecheckDue && w.hasMoreSockets():
+	case hasNewWait && now.Sub(s.lastSendAt) >= policy.MinWait, isDoubtful() && isRecheckDue && w.hasMoreSockets():
 		return w.needOfSilence(now.Sub(s.lastSendAt)), err
 	case hasNewWait && (hasInput || isRecheckDue), isDoubtful() && sinceFullScan >= shortConnRecountDelay && s.hasShrunk:
 		return routineScan, err
