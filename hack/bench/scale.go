@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"strings"
@@ -290,7 +291,12 @@ func formatScaleTable(all []resourceUsage, memoryLimit int64) string {
 		{fmt.Sprintf("its peak since the start, with the binary (limit: %d MiB)", memoryLimit>>20), func(e resourceUsage) string { return fmt.Sprintf("%d MiB", e.peakMemoryBytes>>20) }},
 		{"decisions per second", func(e resourceUsage) string { return fmt.Sprintf("%.1f", e.evaluationsPerSecond) }},
 		{"mean time of a decision", func(e resourceUsage) string { return fmt.Sprintf("%.1f ms", float64(e.meanEvaluationTime)/1e6) }},
-		{"p99 of that time", func(e resourceUsage) string { return fmt.Sprintf("at most %.1f ms", 1000*e.p99EvaluationSeconds) }},
+		{"p99 of that time", func(e resourceUsage) string {
+			if math.IsInf(e.p99EvaluationSeconds, 1) {
+				return "beyond the metric's buckets"
+			}
+			return fmt.Sprintf("at most %.1f ms", 1000*e.p99EvaluationSeconds)
+		}},
 		{"writes to etcd per second", func(e resourceUsage) string { return fmt.Sprintf("%.1f", e.etcdWritesPerSecond) }},
 		{"etcd's CPU", func(e resourceUsage) string { return fmt.Sprintf("%.1f %% of a core", 100*e.etcdCores) }},
 		{"time until failover is stopped", func(e resourceUsage) string { return cmp.Or(e.timeUntilFailoverStopped, "no zone fails") }},
