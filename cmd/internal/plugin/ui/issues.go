@@ -299,7 +299,7 @@ func (c *presenceIssue) setActionAndNextStep(p *v1alpha1.Presence, failedMembers
 	case moving > 0:
 		c.RollcallAction = fmt.Sprintf("Rollcall is moving %s clients to other servers.", possessive)
 	case moved > 0 && moved >= len(failedMembers):
-		c.RollcallAction = fmt.Sprintf("%s clients have moved to other servers. Clients come back once %s can serve them again.", output.Capitalize(possessive), noun)
+		c.RollcallAction = fmt.Sprintf("%s clients have moved to other servers. Once %s can answer again, new clients can go there.", output.Capitalize(possessive), noun)
 		nextStep = cmp.Or(cause, fmt.Sprintf("Find out why %s failed. If this lasts, restart the pod.", noun))
 	case presence.RestartMessage(p.Status.Conditions) != "":
 		c.RollcallAction = presence.RestartMessage(p.Status.Conditions)
