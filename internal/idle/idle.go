@@ -32,8 +32,13 @@ func LimitToOneProcessor() {
 // Run measures the load of this process in each interval, until ctx ends. An idle process gets one processor, unless
 // the variable GOMAXPROCS is set. Call Run once, when the process has all its parts.
 func Run(ctx context.Context, interval time.Duration, log *slog.Logger) error {
-	if runtime.GOOS != "linux" || timing.Sleep(ctx, startupTime) != nil {
+	if runtime.GOOS != "linux" {
 		return nil
+	}
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-time.After(startupTime):
 	}
 	if err := dropExecutablePages(); err != nil {
 		log.Debug("Could not release the memory of the start", "error", err)
@@ -42,8 +47,10 @@ func Run(ctx context.Context, interval time.Duration, log *slog.Logger) error {
 	l := load{at: time.Now(), used: cpuTime()}
 	for {
 		due := timing.NextTick(time.Now(), interval)
-		if timing.Sleep(ctx, time.Until(due)) != nil {
+		select {
+		case <-ctx.Done():
 			return nil
+		case <-time.After(time.Until(due)):
 		}
 		wasIdle := l.isIdle
 		if l.record(due, time.Now(), cpuTime()); l.isIdle == wasIdle {

@@ -172,8 +172,10 @@ func (f *Observer) isAssignedToSelf(a record.FallbackProbeAssignment) bool {
 func (f *Observer) watchForPauses(ctx context.Context) error {
 	for {
 		scheduledAt := timing.NextTick(time.Now(), pauseCheckInterval)
-		if timing.Sleep(ctx, time.Until(scheduledAt)) != nil {
+		select {
+		case <-ctx.Done():
 			return nil
+		case <-time.After(time.Until(scheduledAt)):
 		}
 		now := time.Now()
 		f.pauseDetector.CheckForPause(scheduledAt, now)
