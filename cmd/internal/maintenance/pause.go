@@ -23,7 +23,7 @@ func ReadPause(ctx context.Context, s *store.Store) (*record.FailoverPause, erro
 	return nil, errors.New("could not read from etcd whether Rollcall is paused")
 }
 
-// FormatPause describes when, by whom and why failover was paused, for example "since 2026-03-01
+// FormatPause gives the time, the author and the reason of a pause, for example "since 2026-03-01
 // 03:12:07 UTC by ann: network maintenance".
 func FormatPause(p *record.FailoverPause) string {
 	s := "since " + p.Since.UTC().Format("2006-01-02 15:04:05 UTC")

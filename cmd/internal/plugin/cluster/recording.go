@@ -135,7 +135,7 @@ func (r readCloser) Close() error { return r.closeFunc() }
 // RecordingSource is the controller that a recording comes from.
 type RecordingSource struct {
 	recording.State
-	// longestRecording is the state of the controller whose recording begins earliest.
+	// longestRecording is the state of the controller with the earliest recording.
 	longestRecording recording.State
 }
 
