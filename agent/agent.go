@@ -23,9 +23,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/agent/gossip"
-	"github.com/rollcall-dev/rollcall/agent/internal/reporter"
 	"github.com/rollcall-dev/rollcall/agent/peers"
 	"github.com/rollcall-dev/rollcall/internal/agent/report"
+	"github.com/rollcall-dev/rollcall/internal/agent/reporter"
 	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/probe/progress"

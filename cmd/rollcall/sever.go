@@ -11,13 +11,13 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/rollcall-dev/rollcall/agent/sampler"
-	"github.com/rollcall-dev/rollcall/agent/sever"
-	"github.com/rollcall-dev/rollcall/agent/sweep"
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/sampler"
+	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sweep"
 )
 
 func severCommand() *cobra.Command {

@@ -131,6 +131,9 @@ var ioPackages = []string{"os", "net", "syscall", "log", "k8s.io", "sigs.k8s.io"
 // scenarioPackage is the package that reads scenario files for tests.
 const scenarioPackage = modulePath + "/internal/controller/verdict/scenario"
 
+// severerShells are the parts of the severer that talk to Kubernetes and to the heartbeat servers.
+var severerShells = []string{modulePath + "/internal/severer/sampler", modulePath + "/internal/severer/sever", modulePath + "/internal/agent/reporter"}
+
 var layerRules = []layerRule{
 	{
 		name: "api imports nothing of ours", packages: []string{modulePath + "/api"},
@@ -148,11 +151,12 @@ var layerRules = []layerRule{
 	},
 	{
 		name: "internal packages import neither the SDK nor the server", packages: []string{modulePath + "/internal"},
-		exemptPackages:   []string{modulePath + "/internal/client", modulePath + "/internal/sim"}, // these run the real SDK and server, for tests
+		exemptPackages:   append([]string{modulePath + "/internal/client", modulePath + "/internal/sim"}, severerShells...), // the first two run the real SDK and server, for tests
 		forbiddenImports: []string{modulePath + "/client", modulePath + "/server"},
 	},
 	{
-		name: "nothing under internal knows the Kubernetes client", packages: []string{modulePath + "/internal"},
+		name: "under internal, only the severer's shells know the Kubernetes client", packages: []string{modulePath + "/internal"},
+		exemptPackages:   severerShells,
 		forbiddenImports: []string{"k8s.io/client-go", "sigs.k8s.io/controller-runtime"},
 	},
 	{

@@ -5,9 +5,9 @@
 // This code is real, and runs in simulated time:
 //
 //   - The controller's core (internal/controller/core), and the admission that marks endpoints (controllers/webhook).
-//   - The sampler (agent/sampler) with policy, hungprocess, hangcause and podconns: what it reads from
+//   - The sampler (internal/severer/sampler) with policy, hungprocess, hangcause and podconns: what it reads from
 //     the API, when it scans, and what it reports.
-//   - The severer (agent/sever): its checks of the pod and the Service, and which connections it closes when.
+//   - The severer (internal/severer/sever): its checks of the pod and the Service, and which connections it closes when.
 //   - The agents' prober (internal/probe/prober) with Evidence and Judge: when it probes, and its result.
 //   - The collector that decides which changes are reported, and the defaults of the Presence's CRD.
 //

@@ -5,10 +5,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/rollcall-dev/rollcall/agent/sampler"
-	"github.com/rollcall-dev/rollcall/agent/sever"
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/severer/sampler"
+	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/severer/simhost"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"

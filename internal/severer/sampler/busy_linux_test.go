@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/agent/sever"
+	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )

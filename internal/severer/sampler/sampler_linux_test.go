@@ -18,10 +18,10 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/rollcall-dev/rollcall/agent/sever"
 	"github.com/rollcall-dev/rollcall/internal/agent/agenttest"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/timing"

@@ -19,7 +19,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Simulate returns a severer for Rollcall's own simulator. Other programs can't use it. The severer only
+// Simulate returns a severer for the simulator. The severer only
 // reads from api. Its jobs end with ctx.
 func Simulate(ctx context.Context, host simhost.Host, api client.Client, history History) (simhost.Severer, error) {
 	observers, err := labels.Parse(pods.ObserverSelector)

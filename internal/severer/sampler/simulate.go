@@ -13,7 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// Simulate returns a sampler for Rollcall's own simulator. Other programs can't use it. localObjects has the
+// Simulate returns a sampler for the simulator. localObjects has the
 // Presences, the Failovers and the node's pods. observerPods has the pods that probe servers.
 func Simulate(host simhost.Host, localObjects, observerPods client.Reader) simhost.Sampler {
 	k := newKubeCluster(host.Installation, host.Node)

@@ -1,0 +1,378 @@
+// Package sampler reads what the kernel of this node knows about the servers on it, except heartbeat servers.
+// It enters the network namespaces of their pods, counts their connections, and measures how long their
+// clients wait (internal/policy). The pods' cgroups show what keeps them from running,
+// such as a CPU limit, and how much of that limit they use (internal/severer/cgroup). If connections wait in a
+// pod with several processes, it checks whether one of them hangs (internal/severer/hungprocess). While a
+// server may hang, it looks for the cause (internal/severer/hangcause).
+//
+// The sampler reports changes to the heartbeat servers, as agents do, under a separate observer name for the
+// node's kernel. It changes nothing in any pod. It runs in the process of the severer, which has the
+// privileges.
+package sampler
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/netip"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/internal/agent/report"
+	"github.com/rollcall-dev/rollcall/internal/agent/reporter"
+	"github.com/rollcall-dev/rollcall/internal/probe/pausedetector"
+	"github.com/rollcall-dev/rollcall/internal/severer/cgroup"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/sever"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// Config configures a Sampler. All fields are needed except TLS, Zone, Namespaces, Cgroups and ProcDir.
+type Config struct {
+	// Node is the node on which the sampler runs, and Zone its failure domain.
+	Node, Zone string
+	// Cluster knows the servers on the node.
+	Cluster Cluster
+	// Namespaces is the directory where the container runtime mounts the network namespaces of
+	// pods. Its default is /run/netns.
+	Namespaces string
+	// Cgroups is the directory where the node's cgroups (v1 or v2) are mounted. If it is empty, the sampler
+	// doesn't read cgroups.
+	Cgroups string
+	// ProcDir is the directory where the node's /proc is mounted. If it is empty, the sampler doesn't notice
+	// that a single process of a server hangs.
+	ProcDir string
+	// CannotClose means that the severer can't close connections on this node. CannotCloseDetail is the cause
+	// and the fix, unless the kernel lacks the feature.
+	CannotClose       bool
+	CannotCloseDetail string
+	// Handover is for Rollcall's own program, and may be nil. The sampler tells it which pods to follow.
+	Handover *handover.Node
+	// Presence is the "namespace/name" of the Presence that tracks nodes. Servers are the "host:port"
+	// addresses of the heartbeat servers to connect to first.
+	Presence string
+	Servers  []string
+	// Token returns the credential for each connection to a heartbeat server. The credential must be issued
+	// for Node, and must allow sending reports.
+	Token func(context.Context) (string, error)
+	// TLS returns the settings for each connection to a heartbeat server. Nil means plain TCP.
+	TLS func() *tls.Config
+
+	Logger     *slog.Logger
+	Registerer prometheus.Registerer
+}
+
+func (c *Config) validate() error {
+	switch {
+	case c.Node == "":
+		return errors.New("sampler: Node is needed: the name of the node that it runs on")
+	case c.Cluster == nil || c.Token == nil || c.Logger == nil || c.Registerer == nil:
+		return errors.New("sampler: Cluster, Token, Logger and Registerer are needed")
+	case len(c.Servers) == 0:
+		return errors.New("sampler: Servers is needed: an address of the heartbeat servers, host:port")
+	}
+	if _, _, err := wire.ParseUserName(c.Presence); err != nil {
+		return fmt.Errorf("sampler: Presence: %w", err)
+	}
+	if c.Namespaces == "" {
+		c.Namespaces = "/run/netns"
+	}
+	return nil
+}
+
+// Cluster provides the state that the sampler needs from the Kubernetes API. It keeps the last known state
+// while the API is down. Its methods don't block, and callers must not modify the results.
+type Cluster interface {
+	// Targets returns the servers on this node, sorted by name.
+	Targets() []Target
+	// Observers returns the addresses of the pods that probe servers. Their connections don't count
+	// as clients.
+	Observers() map[netip.Addr]bool
+	// HangRole returns the part that a server plays in a possible hang. Changed signals when it changes.
+	HangRole(server string) HangRole
+	// Moving reports whether clients are currently being moved off any server of a Presence.
+	Moving(presence types.NamespacedName) bool
+	// Doubted reports whether the status of a server is Suspect or worse.
+	Doubted(server string) bool
+	// Awaited reports whether the controller needs this sampler's evidence to judge a server: the server is
+	// Suspect or worse, and no agent on another node can probe it.
+	Awaited(server string) bool
+	// Changed returns a channel that signals when the results of Targets or Awaited have changed. Several
+	// changes may cause one signal. Only one goroutine may read the channel.
+	Changed() <-chan struct{}
+}
+
+// Sampler observes the servers on one node.
+type Sampler struct {
+	cfg                  Config
+	collector            *report.Collector
+	reporter             *reporter.Reporter
+	openNamespace        func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
+	cgroupFS             fs.FS          // nil if the cgroups can't be read
+	nodeProcesses        processReader  // nil if they can't be read
+	source               *timing.Source // nil, except in the simulator
+	pauseDetector        pausedetector.Detector
+	scanLimiter          *rate.Limiter
+	fullScansTotal       prometheus.Counter
+	serversByProbeResult *prometheus.GaugeVec
+	serversByPressure    *prometheus.GaugeVec
+
+	mu               sync.Mutex
+	lastObservations map[string]wire.Observation // keyed by server name
+	workedAtByPod    map[types.UID]time.Time
+}
+
+// processReader reads the processes of the node: see hungprocess.NodeProcesses.
+type processReader interface {
+	InNamespace(inode uint64) hungprocess.Processes
+	ReadThreads(namespaceInode uint64, maxListAge time.Duration) ([]hungprocess.ProcessThreads, error)
+}
+
+// probeResultLabelValues are the values of the label "word" of the metric rollcall_kernel_servers.
+var probeResultLabelValues = []wire.ProbeResult{wire.ProbeOK, wire.ProbeWorkersBusy, wire.ProbeAcceptQueueFull, wire.ProbeInputUnread, wire.ProbeUnanswered, wire.ProbePortClosed, wire.ProbeSocketsUnreadable}
+
+// New validates cfg and returns a Sampler. It starts nothing before Run.
+func New(cfg Config) (*Sampler, error) {
+	if err := cfg.validate(); err != nil {
+		return nil, err
+	}
+	s := newSampler(cfg)
+	for _, result := range probeResultLabelValues {
+		s.serversByProbeResult.WithLabelValues(string(result))
+	}
+	for _, kind := range cgroup.PressureKinds {
+		s.serversByPressure.WithLabelValues(string(kind))
+	}
+	pausesTotal := prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "rollcall_kernel_stalls_total",
+		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
+	}, func() float64 { return float64(s.pauseDetector.PauseCount()) })
+	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, pausesTotal} {
+		if err := cfg.Registerer.Register(c); err != nil {
+			return nil, fmt.Errorf("sampler: %w", err)
+		}
+	}
+	var err error
+	if cfg.ProcDir != "" {
+		if s.nodeProcesses, err = hungprocess.OpenNodeProcesses(cfg.ProcDir); err != nil {
+			return nil, fmt.Errorf("sampler: %w", err)
+		}
+	}
+	s.reporter, err = reporter.New(reporter.Config{
+		Node: wire.KernelObserverName(cfg.Node), Zone: func() string { return cfg.Zone }, BootTime: time.Now().UnixNano(),
+		Presence: cfg.Presence, Servers: cfg.Servers, Token: cfg.Token, TLS: cfg.TLS,
+		Collector: s.collector, Endpoints: func() []report.ServerEndpoint { return nil },
+		Logger: cfg.Logger, Registerer: cfg.Registerer,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("sampler: %w", err)
+	}
+	return s, nil
+}
+
+// newSampler returns a Sampler without a reporter.
+func newSampler(cfg Config) *Sampler {
+	return &Sampler{
+		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{}, workedAtByPod: map[types.UID]time.Time{},
+		openNamespace: func(ctx context.Context, addresses []netip.Addr) (podSockets, error) {
+			conn, err := sever.Enter(ctx, cfg.Namespaces, addresses)
+			if err != nil {
+				return nil, err
+			}
+			conn.Hide(cfg.Handover.Owns)
+			return conn, nil
+		},
+		scanLimiter: rate.NewLimiter(nodeScansPerSecond, nodeScanBurst),
+		fullScansTotal: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "rollcall_kernel_looks_total", Help: "How often the severer has looked at the connections of servers on its node.",
+		}),
+		serversByProbeResult: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "rollcall_kernel_servers", Help: "Servers on this node, by what the kernel reports.",
+		}, []string{"word"}),
+		serversByPressure: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "rollcall_kernel_strained_servers", Help: "Servers on this node that are kept from running, by cause.",
+		}, []string{"kind"}),
+	}
+}
+
+// ReportSweep reports the result of a sweep, which closes local clients' connections to the pods of a failed
+// node. If node is the severer's own node, the report instead shows whether this node is able to sweep.
+func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {
+	s.collector.SetSuspicion(node, wire.Suspicion{State: wire.NodeSweepReportOnly, Sweep: sweep})
+}
+
+// ForgetSweep removes the result that ReportSweep recorded for a node from future reports.
+func (s *Sampler) ForgetSweep(node string) { s.collector.RemoveNode(node) }
+
+// WorkedAt returns when a pod last did something for a client. It is zero unless clients have waited since.
+func (s *Sampler) WorkedAt(pod types.UID) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.workedAtByPod[pod]
+}
+
+func (s *Sampler) setWorkedAt(pod types.UID, at time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.workedAtByPod[pod] = at; at.IsZero() {
+		delete(s.workedAtByPod, pod)
+	}
+}
+
+// Run observes and reports until ctx ends.
+func (s *Sampler) Run(ctx context.Context) error {
+	if _, err := os.ReadDir(s.cfg.Namespaces); err != nil {
+		s.cfg.Logger.Warn("Can't read the network namespaces of pods, so connections on this node aren't counted",
+			"directory", s.cfg.Namespaces, "error", err)
+	}
+	if s.cfg.Cgroups != "" {
+		s.cgroupFS = os.DirFS(s.cfg.Cgroups)
+		if err := cgroup.CheckMounted(s.cgroupFS); err != nil {
+			s.cgroupFS = nil
+			s.cfg.Logger.Warn("Can't read the cgroups of pods, so Rollcall doesn't notice what keeps servers on this node from running",
+				"directory", s.cfg.Cgroups, "error", err)
+		}
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return s.reporter.Run(ctx) })
+	group.Go(func() error { return s.syncWatchers(ctx) })
+	return group.Wait()
+}
+
+// runningWatcher is a serverWatcher that has started. stop returns when it has ended.
+type runningWatcher struct {
+	target Target
+	wake   chan<- struct{}
+	stop   func()
+}
+
+// syncWatchers keeps one serverWatcher running for each target, until ctx ends.
+func (s *Sampler) syncWatchers(ctx context.Context) error {
+	watchers := map[string]runningWatcher{}
+	defer func() {
+		for _, r := range watchers {
+			r.stop()
+		}
+	}()
+	start := func(w *serverWatcher) (stop func()) {
+		watchCtx, cancel := context.WithCancel(ctx)
+		var done sync.WaitGroup
+		done.Go(func() { w.run(watchCtx) })
+		return func() {
+			cancel()
+			done.Wait()
+		}
+	}
+	for {
+		s.updateWatchers(watchers, start)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.cfg.Cluster.Changed():
+		}
+	}
+}
+
+// updateWatchers starts, wakes and stops watchers, so that each target has one. watchers is keyed by server.
+func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(*serverWatcher) (stop func())) {
+	s.cfg.Handover.Watch(handoverTargets(s.cfg.Cluster.Targets()))
+	wanted := map[string]bool{}
+	for _, t := range s.cfg.Cluster.Targets() {
+		wanted[t.Server] = true
+		if r, ok := watchers[t.Server]; ok {
+			if r.target.equal(t) {
+				if s.cfg.Cluster.Awaited(t.Server) || s.cfg.Cluster.HangRole(t.Server) != (HangRole{}) {
+					timing.Wake(r.wake)
+				}
+				continue
+			}
+			r.stop()
+		}
+		w := s.newWatcher(t)
+		watchers[t.Server] = runningWatcher{target: t, wake: w.wake, stop: start(w)}
+	}
+	for server, r := range watchers {
+		if !wanted[server] {
+			r.stop()
+			delete(watchers, server)
+			s.removeServer(server)
+		}
+	}
+}
+
+func (s *Sampler) newWatcher(t Target) *serverWatcher {
+	w := &serverWatcher{
+		target: t, source: s.source, handover: s.cfg.Handover, openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
+		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
+		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
+		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
+		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause, budget: newScanBudget(s.scanLimiter),
+		publish:       func(o wire.Observation) { s.publishObservation(t.Server, o) },
+		shareWorkedAt: func(at time.Time) { s.setWorkedAt(t.UID, at) },
+	}
+	w.causeFinder = s.newCauseFinder(t)
+	if s.nodeProcesses != nil {
+		w.findProcesses = s.nodeProcesses.InNamespace
+	}
+	if s.cgroupFS != nil {
+		w.openCgroups = func(t Target) (cgroupReader, error) {
+			pod, err := cgroup.Open(s.cgroupFS, string(t.UID), t.Containers)
+			if err != nil {
+				return nil, err
+			}
+			return pod, nil
+		}
+	}
+	return w
+}
+
+// checkForProcessPause checks for a pause of this process, and updates the health score in the reports. The
+// controller ignores the reports for pausedetector.UnreliableAfterPause after a pause. Each watcher calls
+// checkForProcessPause before it scans, and often enough to notice the end of that period.
+func (s *Sampler) checkForProcessPause(due, now time.Time) {
+	s.mu.Lock() // hold the lock, so that an older health score can't overwrite a newer one
+	defer s.mu.Unlock()
+	s.pauseDetector.CheckForPause(due, now)
+	s.collector.SetObserverHealthScore(s.pauseDetector.RecentPausePenalty(now))
+}
+
+func (s *Sampler) publishObservation(server string, o wire.Observation) {
+	o.CannotCloseConnections, o.CannotCloseDetail = s.cfg.CannotClose, s.cfg.CannotCloseDetail
+	s.collector.SetObservation(server, 0, o)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if previous, known := s.lastObservations[server]; known {
+		s.addToServerGauges(previous, -1)
+	}
+	s.addToServerGauges(o, 1)
+	s.lastObservations[server] = o
+}
+
+func (s *Sampler) removeServer(server string) {
+	s.collector.RemoveServer(server)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if previous, known := s.lastObservations[server]; known {
+		s.addToServerGauges(previous, -1)
+		delete(s.lastObservations, server)
+	}
+}
+
+// addToServerGauges adds delta to the gauges that count servers with this observation.
+func (s *Sampler) addToServerGauges(o wire.Observation, delta float64) {
+	s.serversByProbeResult.WithLabelValues(string(o.Result)).Add(delta)
+	if o.Pressure.Kind != "" {
+		s.serversByPressure.WithLabelValues(o.Pressure.Kind).Add(delta)
+	}
+}
