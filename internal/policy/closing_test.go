@@ -65,6 +65,19 @@ func TestAServerThatAcceptsNoMoreLosesOnlyItsQueue(t *testing.T) {
 	wantFates(t, "after a long wait", s.conns, Served, Served, Close)
 }
 
+func TestASlowEventLoopKeepsItsQueue(t *testing.T) {
+	s := newTestServer(40)
+	for _, c := range s.conns {
+		c.send()
+	}
+	queued, next := s.connect().enqueue().send(), 0
+	s.run(4*DefaultPatience, func() {
+		s.conns[next].read().answer()
+		next++
+	})
+	wantFates(t, "while it works through its connections", []*testConn{queued}, Served)
+}
+
 func TestAMeterThatWasPausedWatchesAgainBeforeItCloses(t *testing.T) {
 	s := newTestServer(1)
 	s.conns[0].send()

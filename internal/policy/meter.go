@@ -64,7 +64,7 @@ type watch struct {
 	workedAt, activeAt, lastRequestAt time.Time
 	// blockedAt is when a scan last showed that the server doesn't even read. See isBlocked.
 	blockedAt time.Time
-	// queuedSince dates the oldest connection in the accept queue, or is zero. queueMovedAt is when one last left it.
+	// queuedSince dates the oldest connection in the accept queue, or is zero. queueMovedAt is when its turn last came closer.
 	queuedSince, queueMovedAt time.Time
 	// seen counts the connections that scans have shown. unseen counts the others, most recently at unseenAt.
 	// unseenSurplus is how many of the recent ones can't have been probes.
@@ -132,6 +132,9 @@ func (m *Meter) Add(c Conn) {
 		m.noteActivity(t)
 		if hasTaken {
 			m.noteTaken(before.since)
+			if m.lastScanAt.Sub(before.since) >= MinWait {
+				m.queueMovedAt = m.now // a slow event loop reads all its connections before it accepts more
+			}
 		}
 	}
 	if c.isClient() && (!c.EndsAtProxy || !m.isBlocked()) { // a proxy answers with errors of its own

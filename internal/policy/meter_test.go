@@ -68,6 +68,23 @@ func TestABurstCountsAsOneRequest(t *testing.T) {
 	}
 }
 
+func TestTheRequestsOfABusyPoolCountForItsSilence(t *testing.T) {
+	for wait, want := range map[time.Duration]int{0: MinUnanswered, MinWait: 1} {
+		s := newTestServer(1 + MinUnanswered)
+		for _, c := range s.conns {
+			c.send().read()
+			s.now = s.now.Add(burstTime)
+		}
+		s.now = s.now.Add(wait)
+		s.conns[0].answer()
+		s.now = s.now.Add(burstTime)
+		s.conns[0].send().read()
+		if s.run(10*time.Second, nil); s.waits.Unanswered != want {
+			t.Errorf("the last answer came %v after the requests: got %+v, want %d unanswered", wait, s.waits, want)
+		}
+	}
+}
+
 func TestAQueueThatMovesIsABacklog(t *testing.T) {
 	s := newTestServer(0)
 	for range 5 {

@@ -62,7 +62,8 @@ type Reading struct {
 	IsSuspect bool
 }
 
-// followSilence counts the requests that have arrived since the server last worked.
+// followSilence counts the requests that have arrived since the server last worked, or within MinWait before. Most
+// connections of a busy pool have a request at that moment, and can send no other.
 func (m *Meter) followSilence() {
 	requests, bursts := 0, map[int64]bool{}
 	for _, c := range m.conns {
@@ -73,17 +74,22 @@ func (m *Meter) followSilence() {
 		if (c.IsProbe || c.IsQueued) && !c.HasPeerLeft && m.workedAt.Sub(c.since) >= minBacklogWait {
 			m.backloggedAt = m.workedAt
 		}
-		if c.isClient() && (c.IsQueued || !c.since.Before(m.workedAt)) {
+		if !c.isClient() || !c.IsQueued && m.workedAt.Sub(c.since) >= MinWait {
+			continue
+		}
+		if c.IsQueued || !c.since.Before(m.workedAt) {
 			m.silentSince, m.evidenceAt = timing.Earliest(m.silentSince, timing.Latest(c.since, m.workedAt)), m.now
-			if requests++; len(bursts) < MinUnanswered {
-				bursts[int64(c.since.Sub(m.workedAt)/burstTime)] = true
-			}
+		}
+		if requests++; len(bursts) < MinUnanswered {
+			bursts[int64(c.since.Sub(m.workedAt)/burstTime)] = true
 		}
 	}
 	if m.now.Sub(m.silentSince) < DefaultRunningLimit {
 		requests /= burstSize
 	}
-	m.unanswered = min(MinUnanswered, max(m.unanswered, len(bursts), requests))
+	if !m.silentSince.IsZero() {
+		m.unanswered = min(MinUnanswered, max(m.unanswered, len(bursts), requests))
+	}
 	if m.blockedAt.Equal(m.now) {
 		m.evidenceAt = m.now
 	}
