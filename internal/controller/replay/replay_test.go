@@ -95,15 +95,18 @@ func TestCompressedAndTruncatedRecordingsArePlayed(t *testing.T) {
 	}
 }
 
-// The recording is from the first version that had recordings. It must stay readable, so never replace it.
-func TestTheFirstRecordingsStayReadable(t *testing.T) {
-	first, err := os.ReadFile("testdata/first.jsonl.gz")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, s := range map[string]*Timeline{"as recorded": readTimeline(t, first), "with another answer time": replayWith(t, first, setAnswerTime(time.Second))} {
-		if len(s.Faults) != 1 || s.Faults[0].MovedClients == 0 || s.TruncationNote != "" {
-			t.Errorf("%s: %+v, missing: %q", name, s.Faults, s.TruncationNote)
+// The first recording is from the first version that had recordings. Release 0.3.0 wrote the second on a real
+// cluster, while one request blocked a pod of a Service. Never replace them.
+func TestReleasedRecordingsStayReadable(t *testing.T) {
+	for _, path := range []string{"testdata/first.jsonl.gz", "testdata/0.3.0.jsonl.gz"} {
+		recording, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, s := range map[string]*Timeline{"as recorded": readTimeline(t, recording), "with another answer time": replayWith(t, recording, setAnswerTime(time.Second))} {
+			if len(s.Faults) != 1 || s.Faults[0].MovedClients == 0 || s.TruncationNote != "" {
+				t.Errorf("%s, %s: %+v, missing: %q", path, name, s.Faults, s.TruncationNote)
+			}
 		}
 	}
 }
