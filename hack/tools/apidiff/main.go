@@ -74,15 +74,24 @@ func compareAliasedTypes(old, current *apidiff.Module) {
 			if oldType == nil || named == nil || named.Obj().Pkg() == p {
 				continue
 			}
-			currentMembers := members(named)
-			for member, signature := range members(types.Unalias(oldType.Type())) {
-				path := "." + strings.TrimPrefix(p.Path(), current.Path) + "." + name + "." + member
-				if now, exists := currentMembers[member]; !exists {
-					fmt.Printf("%s: removed\n", path)
-				} else if now != signature {
-					fmt.Printf("%s: changed from %s to %s\n", path, signature, now)
-				}
-			}
+			compareMembers("."+strings.TrimPrefix(p.Path(), current.Path)+"."+name, types.Unalias(oldType.Type()), named)
+		}
+	}
+}
+
+// compareMembers also prints the new methods of an interface, which break its implementations.
+func compareMembers(path string, old, current types.Type) {
+	oldMembers, currentMembers := members(old), members(current)
+	for member, signature := range oldMembers {
+		if now, exists := currentMembers[member]; !exists {
+			fmt.Printf("%s.%s: removed\n", path, member)
+		} else if now != signature {
+			fmt.Printf("%s.%s: changed from %s to %s\n", path, member, signature, now)
+		}
+	}
+	for member := range currentMembers {
+		if oldMembers[member] == "" && types.IsInterface(old) {
+			fmt.Printf("%s.%s: added\n", path, member)
 		}
 	}
 }
