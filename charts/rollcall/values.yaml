@@ -10,7 +10,7 @@ clusterDomain: cluster.local
 # -- `full`: heartbeat servers, controllers and etcd each have their own pods, and etcd has volumes. `small`: each pod runs all three and needs no volume. `helm upgrade` switches both ways.
 profile: full
 
-# -- Only record what Rollcall would do, whatever the modes of Presences say. It then takes none of your pods out of service, closes none of their connections, and marks no node.
+# -- Only record what Rollcall would do, whatever the modes of Presences say. It then takes none of your pods out of service, closes none of their connections, and marks no node. Your own drains still work.
 observeOnly: false
 
 small:
@@ -201,7 +201,7 @@ agent:
     port: 7946
     # -- With `hostNetwork`: the port on each node for metrics and health.
     httpPort: 17946
-  # -- Requests and limits. An idle agent uses a tenth of its request. The request makes a busy node run the agent soon enough, because reports of late agents don't count. Don't set a CPU limit: it delays the agent.
+  # -- Requests and limits. An idle agent uses far less CPU time than it requests. The request makes a busy node run the agent soon enough, because reports of late agents don't count. Don't set a CPU limit: it delays the agent.
   resources:
     requests: {cpu: 100m, memory: 48Mi}
     limits: {memory: 128Mi}
