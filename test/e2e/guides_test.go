@@ -1,0 +1,155 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/test/docs"
+)
+
+// A guideStep is something that a new user does.
+type guideStep struct {
+	// code begins a block on a page in docs/. Without a page, it is a script for what the guides say in words.
+	page, code string
+	// want is a pattern for the output. If the last line is `kubectl get`, it is repeated until that matches.
+	want string
+}
+
+// createShop creates the user's own workload: the example of the guide, with a liveness probe.
+const createShop = `sed 's/rollcall-try/shop/; /readinessProbe/{p;s/readiness/liveness/}' docs/examples/hang.yaml | kubectl apply -f -
+kubectl delete -n shop presence/web deployment/clients
+kubectl rollout status -n shop deployment/web`
+
+// awaitRollcall waits for what `helm upgrade` and `kubectl apply` have started.
+var awaitRollcall = guideStep{
+	code: `kubectl rollout status -n rollcall-system statefulsets,daemonsets
+kubectl get presence -n rollcall-system -o 'jsonpath={..conditions[?(@.type=="Healthy")].status}'`,
+	want: "True True",
+}
+
+var guideSteps = []guideStep{
+	{"install.md", "helm install rollcall", ""},
+	{code: createShop},
+	{"install.md", "kubectl presence check", `ok +detected(?s:.*)observe only`},
+	{"install.md", "kubectl get events", ""},
+	{"install.md", "kubectl label namespace", ""},
+	{"all-services.md", "helm upgrade", ""},
+	{code: "kubectl get presence -n shop", want: `web\.derived`},
+	{"install.md", "helm upgrade", ""},
+	awaitRollcall,
+	{"install.md", "helm test", `ok +served again`},
+	{"all-services.md", "kubectl label", ""},
+	{"services.md", "kubectl apply -f web.yaml", `web .*True`},
+	{"services.md", "kubectl apply -f docs/", "Moved"},
+	{"liveness-probes.md", "helm upgrade", ""},
+	{code: "kubectl get -n shop deployment/web presence/web -o 'jsonpath=probe={..livenessProbe} after={..restart.after}'", want: `probe= after=\d`},
+	{"nodes.md", "helm upgrade", ""},
+	{"nodes.md", "kubectl label", ""},
+	{"services.md", "kubectl delete namespace", ""},
+	awaitRollcall,
+	{"operations.md", "job=new-authorities", ""},
+	{"install.md", "kubectl presence check", `ok +served again`},
+	{"install.md", "helm uninstall", ""},
+	{"install.md", "kubectl delete pvc", ""},
+	{code: "kubectl delete namespace shop --wait=false && kubectl delete namespace rollcall-system && kubectl create namespace rollcall-system"},
+	{"install.md", "helm template rollcall charts/rollcall -n rollcall-system --set profile=small,observeOnly=true ", ""},
+	awaitRollcall,
+	{"install.md", "kubectl create configmap", `NotRunning(?s:.*)NotRunning`},
+	{"install.md", "helm template rollcall charts/rollcall -n rollcall-system --set profile=small,observeOnly=true,crds", ""},
+}
+
+func (s guideStep) runs(b docs.CodeBlock) bool {
+	return b.Page == "docs/"+s.page && strings.HasPrefix(b.Code, s.code) && !onlyNamedPattern.MatchString(b.Code)
+}
+
+// onlyNamedPattern matches the commands that a sentence only names.
+var onlyNamedPattern = regexp.MustCompile(`^(helm \w+|kubectl presence)\n$`)
+
+func TestEachCommandOfTheGuidesHasAStep(t *testing.T) {
+	// hack/e2e builds the image and the plugin itself. The taint is Kubernetes' own, for a machine that is off.
+	leftOut := regexp.MustCompile(`^(make image|go install|kubectl taint) `)
+	guides := regexp.MustCompile(`^docs/(install|all-services|services|liveness-probes|nodes)\.md$`)
+	blocks, err := docs.ReadCodeBlocks("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, b := range blocks {
+		needsStep := guides.MatchString(b.Page) && b.Language == "sh" && !leftOut.MatchString(b.Code) && !onlyNamedPattern.MatchString(b.Code)
+		if needsStep && !slices.ContainsFunc(guideSteps, func(s guideStep) bool { return s.runs(b) }) {
+			t.Errorf("%s: add this to guideSteps:\n%s", b.Page, b.Code)
+		}
+	}
+	for _, s := range guideSteps {
+		if s.page != "" && !slices.ContainsFunc(blocks, s.runs) {
+			t.Errorf("%s has no command that begins with %q", s.page, s.code)
+		}
+	}
+}
+
+// TestGuides follows the guides as a new user does, from the installation of the small profile to its removal.
+// The nodes must have the chart's image, as on the lab.
+func TestGuides(t *testing.T) {
+	env, dir := requireCluster(t), t.TempDir()
+	blocks, blocksErr := docs.ReadCodeBlocks(env.repoRoot)
+	version, versionErr := env.kube.Discovery().ServerVersion()
+	if err := errors.Join(blocksErr, versionErr); err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("Kubernetes %s", version)
+	presence := blocks[slices.IndexFunc(blocks, guideStep{page: "services.md", code: "apiVersion:"}.runs)]
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "web.yaml"), []byte(presence.Code), 0o644),
+		os.Symlink(filepath.Join(env.repoRoot, "charts"), filepath.Join(dir, "charts")),
+		os.Symlink(filepath.Join(env.repoRoot, "docs"), filepath.Join(dir, "docs"))); err != nil {
+		t.Fatal(err)
+	}
+	changes := []string{" --watch", ""} // the step repeats such a command instead
+	if version.Minor < "36" {
+		changes = append(changes, "--api-versions admissionregistration.k8s.io/v1/MutatingAdmissionPolicy", "") // as install.md says
+	}
+	for _, s := range guideSteps {
+		if s.page == "" {
+			followGuide(t, dir, s.code, s.want)
+		}
+		for _, b := range blocks {
+			if s.runs(b) {
+				followGuide(t, dir, strings.NewReplacer(changes...).Replace(b.Code), s.want)
+			}
+		}
+	}
+}
+
+// followGuide runs the commands of a step, and answers a question with yes.
+func followGuide(t *testing.T, dir, commands, want string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	defer cancel()
+	began, pattern, out := time.Now(), regexp.MustCompile(want), []byte(nil)
+	run := func(script string) (isWanted bool, err error) {
+		cmd := exec.CommandContext(ctx, "bash", "-eo", "pipefail", "-c", script)
+		cmd.Dir, cmd.Stdin, cmd.WaitDelay = dir, strings.NewReader("y\n"), time.Second
+		out, err = cmd.CombinedOutput()
+		return err == nil && pattern.Match(out), err
+	}
+	commands = strings.TrimSpace(commands)
+	isWanted, err := run(commands)
+	switch last := commands[strings.LastIndex(commands, "\n")+1:]; {
+	case isWanted || err != nil:
+	case strings.HasPrefix(last, "kubectl get "):
+		err = poll(ctx, "the output "+want, time.Minute, func() (bool, error) { return run(last) })
+	default:
+		err = fmt.Errorf("the output doesn't match %s", want)
+	}
+	t.Logf("%s$ %s\n%s", formatSeconds(time.Since(began)), commands, out)
+	if err != nil {
+		t.Error(err)
+	}
+}
