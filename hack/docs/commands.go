@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -16,8 +15,7 @@ var (
 	usageLinePattern  = regexp.MustCompile(`(?m)^Usage:\n  (.*?)(?: \[flags\])?$`)
 )
 
-// commandsTable returns a table of the subcommands of a program in cmd/. An argument of the form "-NAME"
-// omits the subcommand NAME.
+// commandsTable returns a table of the subcommands of a program in cmd/.
 func commandsTable(root string, args []string) (string, error) {
 	if len(args) == 0 {
 		return "", fmt.Errorf("a program is needed")
@@ -49,7 +47,7 @@ func commandsTable(root string, args []string) (string, error) {
 	overview, _, _ = strings.Cut(overview, "\nFlags:\n")
 	var rows [][]string
 	for _, m := range subcommandPattern.FindAllStringSubmatch(overview, -1) {
-		if m[1] == "help" || slices.Contains(args, "-"+m[1]) {
+		if m[1] == "help" {
 			continue
 		}
 		text, err := help(m[1])
