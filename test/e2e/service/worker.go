@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"time"
 
@@ -33,6 +34,9 @@ type worker struct {
 	upstream *upstreamService
 	// heavyHashes is how many hashes take heavyWorkTime.
 	heavyHashes int
+	// heavyTurn makes heavy requests run in the order of their arrival. With Go's own order, the longest wait is a
+	// matter of chance, and can't be compared with a twin's.
+	heavyTurn chan struct{}
 
 	mu      sync.Mutex
 	fault   string
@@ -48,7 +52,7 @@ func newWorker() *worker {
 		_ = sha256.Sum256(hashInput)
 		quickest = min(quickest, time.Since(began))
 	}
-	return &worker{heavyHashes: int(heavyWorkTime / max(quickest, time.Microsecond)), changed: make(chan struct{})}
+	return &worker{heavyHashes: int(heavyWorkTime / max(quickest, time.Microsecond)), heavyTurn: make(chan struct{}, 1), changed: make(chan struct{})}
 }
 
 func (w *worker) currentFault() (string, <-chan struct{}) {
@@ -93,9 +97,12 @@ func (w *worker) work(ctx context.Context) error {
 		case FaultSlow:
 			return timing.Sleep(ctx, slowAnswerDelay)
 		case FaultHeavy:
+			w.heavyTurn <- struct{}{}
 			for i := 0; i < w.heavyHashes && ctx.Err() == nil; i++ {
 				_ = sha256.Sum256(hashInput)
+				runtime.Gosched() // new requests must get to their place in the queue
 			}
+			<-w.heavyTurn
 			return ctx.Err()
 		default:
 			return nil
