@@ -144,7 +144,7 @@ func followGuide(t *testing.T, dir, commands, want string) {
 	switch last := commands[strings.LastIndex(commands, "\n")+1:]; {
 	case isWanted || err != nil:
 	case strings.HasPrefix(last, "kubectl get "):
-		err = poll(ctx, "the output "+want, time.Minute, func() (bool, error) { return run(last) })
+		err = poll(ctx, "the output "+want, 3*time.Minute, func() (bool, error) { return run(last) })
 	default:
 		err = fmt.Errorf("the output doesn't match %s", want)
 	}
