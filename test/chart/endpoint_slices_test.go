@@ -144,7 +144,10 @@ func newSliceAdmissionFixture(t *testing.T, admission string) *sliceAdmissionFix
 	probe := d.createSlice(t, endpointsFromLetters("RR"))
 	harness.Eventually(t, "the admission of the last test has ended", func() bool { return d.dryRunAnnotate(t, probe) == "RR" })
 	d.applyNamedObjects(t, d.objects, "rollcall-installation", sliceAdmissionName, "rollcall-diverter."+releaseNamespace)
-	harness.Eventually(t, "the API server applies the admission", func() bool { return d.dryRunAnnotate(t, probe) == "TR" })
+	// The new RoleBinding revives the last test's policy, until the API server notices that it is deleted.
+	harness.Eventually(t, "the API server applies the admission", func() bool {
+		return d.dryRunAnnotate(t, probe) == "TR" && (admission != "Webhook" || d.webhookCalls[0].Load() > 0)
+	})
 	harness.Eventually(t, "the API server restricts the controller", func() bool {
 		_, err := d.controllerSlices.Patch(t.Context(), probe.Name, types.MergePatchType, []byte(`{"metadata": {"labels": {"a": "b"}}}`), dryRunPatchOptions)
 		return err != nil && strings.Contains(err.Error(), "may change only")
