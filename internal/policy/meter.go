@@ -64,7 +64,8 @@ type watch struct {
 	workedAt, activeAt, lastRequestAt time.Time
 	// blockedAt is when a scan last showed that the server doesn't even read. See isBlocked.
 	blockedAt time.Time
-	// queuedSince dates the oldest connection in the accept queue, or is zero. queueMovedAt is when its turn last came closer.
+	// queuedSince dates the oldest connection in the accept queue, or is zero. queueMovedAt is when the server last
+	// accepted one, or read a request that had waited.
 	queuedSince, queueMovedAt time.Time
 	// seen counts the connections that scans have shown. unseen counts the others, most recently at unseenAt.
 	// unseenSurplus is how many of the recent ones can't have been probes.

@@ -19,7 +19,7 @@ import (
 const podDialTimeout = 100 * time.Millisecond
 
 // clientAndListenerQuery selects the TCP states in which a client may be waiting for a pod. It also selects
-// listening sockets, whose ports are needed to distinguish accepted connections from outgoing ones.
+// listening sockets. Their ports distinguish accepted connections from outgoing ones.
 var clientAndListenerQuery = sockets.Query{
 	States: []sockets.State{sockets.Listen, sockets.SynSent, sockets.Established, sockets.FinWait1, sockets.FinWait2}, WithTCPInfo: true,
 }
