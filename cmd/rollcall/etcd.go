@@ -3,13 +3,22 @@ package main
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/etcdpods"
+	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
+)
+
+const (
+	// etcdLauncher is the file name under which this program only starts etcdProgram, with less exact timers.
+	etcdLauncher = "start-etcd"
+	// etcdProgram is a path in etcd's image.
+	etcdProgram = "/usr/local/bin/etcd"
 )
 
 func etcdCommand() *cobra.Command {
@@ -27,7 +36,10 @@ runs this in an init container.
 
 The command writes etcd's configuration file. With it, etcd continues with the data in
 the pod, joins the other members, or starts a new cluster if most of them have lost
-their data. The command waits until one of these is possible.`,
+their data. The command waits until one of these is possible.
+
+Beside that file, it puts the program start-etcd, which runs etcd with less exact timers.
+An idle etcd then wakes less often.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var c flagValidator
 			o.commonOptions.validate(&c)
@@ -62,6 +74,10 @@ their data. The command waits until one of these is possible.`,
 				client, err := kubernetes.NewForConfig(config)
 				if err != nil {
 					return err
+				}
+				launcher := filepath.Join(filepath.Dir(o.outputConfigFile), etcdLauncher)
+				if err := idle.InstallLauncher(ctx, launcher, etcdProgram, []string{"version"}, log); err != nil {
+					return fmt.Errorf("installing etcd's launcher: %w", err)
 				}
 				return etcdbootstrap.Prepare(ctx, etcdbootstrap.Config{
 					MemberSettings: etcdConfigYAML, EtcdConfigPath: o.outputConfigFile, Logger: log,

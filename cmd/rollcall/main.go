@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"syscall"
 
 	"github.com/spf13/cobra"
 	_ "golang.org/x/crypto/x509roots/fallback" // public certificate authorities, because the image has no file with them
 
+	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/version"
 )
 
@@ -23,6 +25,11 @@ const (
 )
 
 func main() {
+	if filepath.Base(os.Args[0]) == etcdLauncher {
+		err := idle.Exec(etcdProgram, os.Args[1:])
+		fmt.Fprintf(os.Stderr, "rollcall: starting %s: %v\n", etcdProgram, err)
+		os.Exit(exitFailed)
+	}
 	runtime.MemProfileRate = 0 // nothing reads heap profiles, and Go's table for them takes up to 1.4 MB
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -10,3 +10,6 @@ import (
 func cpuTime() time.Duration     { return 0 }
 func loosenTimers(bool) error    { return errors.ErrUnsupported }
 func dropExecutablePages() error { return errors.ErrUnsupported }
+
+// Exec needs Linux.
+func Exec(string, []string) error { return errors.ErrUnsupported }
