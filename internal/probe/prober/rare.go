@@ -49,6 +49,9 @@ func (p *Prober) handleStatusChange(now time.Time) {
 // latencyWindow returns the period that the reported answer time covers.
 func (p *Prober) latencyWindow(now time.Time) time.Duration {
 	window := max(p.cfg.Limits.Window, 2*p.cfg.Interval, time.Second)
+	if p.cfg.Protocol != nil {
+		window += p.evidence.Backoff(p.judgement.Result)
+	}
 	if !p.probesRarely() {
 		return window
 	}

@@ -46,7 +46,7 @@ var serviceDialer = net.Dialer{Timeout: probe.DialTimeout, KeepAliveConfig: tcpK
 // carries half of the requests, unless it has a RareSchedule.
 //
 // While a request is unanswered, the driver normally sends no other, because more connections would fill the
-// server's accept queue and keep clients out.
+// server's accept queue and keep clients out. A slow server gets fewer requests: see probe.Evidence.Backoff.
 type serviceProbeDriver struct {
 	*Prober
 	// Only the simulator changes source and startConn. startConn sets the connection's cancel.
@@ -59,7 +59,7 @@ type serviceProbeDriver struct {
 	nextPersistentRequestAt     time.Time
 	nextNewConnAt               time.Time
 	newConnJitter               time.Duration // the random part of nextNewConnAt
-	isNewConnPostponed          bool          // a new connection was due while a request was still unanswered
+	isNewConnPostponed          bool          // a new connection was due during a backoff or an unanswered request
 	requestTimeout              time.Duration // how long to wait for an answer before a second request is sent in parallel
 	consecutiveUnansweredCloses int
 	lastDialAt                  time.Time
@@ -128,9 +128,11 @@ func (d *serviceProbeDriver) tick(ctx context.Context, now time.Time) bool {
 		}
 	}
 	isRequestDue := false
+	isBackingOff := d.cfg.NextRequestAt == nil && d.evidence.IsBackingOff(d.judgement.Result, now)
 	if !d.nextPersistentRequestAt.IsZero() && !now.Before(d.nextPersistentRequestAt) {
 		isRequestDue, d.nextPersistentRequestAt = true, nextTickAfter(d.nextPersistentRequestAt, now, d.cfg.Interval)
 		switch {
+		case isBackingOff:
 		case d.persistentConn == nil:
 			d.persistentConn = d.dial(ctx, now)
 		case !d.persistentConn.isAwaitingServer:
@@ -140,7 +142,7 @@ func (d *serviceProbeDriver) tick(ctx context.Context, now time.Time) bool {
 	if !now.Before(d.nextNewConnAt) {
 		isRequestDue = true
 		d.scheduleNewConn(now)
-		if d.isNewConnPostponed = !d.makeRoomForNewConn(now); !d.isNewConnPostponed {
+		if d.isNewConnPostponed = isBackingOff || !d.makeRoomForNewConn(now); !d.isNewConnPostponed {
 			d.singleRequestConns = append(d.singleRequestConns, d.dial(ctx, now))
 		}
 	}
