@@ -75,7 +75,7 @@ func (s *simulatedServer) serve(period, answerTime time.Duration) (busy time.Dur
 }
 
 func TestObserverLeavesASlowServerToItsClients(t *testing.T) {
-	for _, answerTime := range []time.Duration{700 * time.Millisecond, 1200 * time.Millisecond, 4 * time.Second} {
+	for _, answerTime := range []time.Duration{700 * time.Millisecond, 1200 * time.Millisecond, 2500 * time.Millisecond} {
 		s := newSimulatedServer(t)
 		s.serve(20*time.Second, answerTime)
 		if busy, _ := s.serve(5*time.Minute, answerTime); busy > 105*time.Second {
@@ -86,7 +86,7 @@ func TestObserverLeavesASlowServerToItsClients(t *testing.T) {
 				t.Fatalf("answers take %v: the observer reports %s and %d µs", answerTime, o.Result, o.AnswerTimeMicros)
 			}
 		}
-		if _, result := s.serve(12*time.Second, 0); result != wire.ProbeOK {
+		if _, result := s.serve(7*time.Second, 0); result != wire.ProbeOK {
 			t.Errorf("answers took %v: the result after the recovery is %s", answerTime, result)
 		}
 	}

@@ -128,7 +128,7 @@ func (d *serviceProbeDriver) tick(ctx context.Context, now time.Time) bool {
 		}
 	}
 	isRequestDue := false
-	isBackingOff := d.cfg.NextRequestAt == nil && d.evidence.IsBackingOff(d.judgement.Result, now)
+	isBackingOff := d.cfg.NextRequestAt == nil && !d.isResting() && d.evidence.IsBackingOff(d.judgement.Result, now)
 	if !d.nextPersistentRequestAt.IsZero() && !now.Before(d.nextPersistentRequestAt) {
 		isRequestDue, d.nextPersistentRequestAt = true, nextTickAfter(d.nextPersistentRequestAt, now, d.cfg.Interval)
 		switch {
