@@ -24,6 +24,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
+	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server"
@@ -234,7 +235,7 @@ func TestAgentsReportHungServersAndLostNodes(t *testing.T) {
 	for i := range 7 {
 		n := fmt.Sprintf("n%d", i)
 		c.nodes = append(c.nodes, Node{Name: n, Zone: fmt.Sprintf("z%d", i%3), Address: fmt.Sprintf("127.0.0.%d", i+1)})
-		c.agents = append(c.agents, Peer{Node: n, GossipAddress: fmt.Sprintf("127.0.0.%d:%d", i+1, freePort(t, fmt.Sprintf("127.0.0.%d", i+1)))})
+		c.agents = append(c.agents, Peer{Node: n, GossipAddress: fmt.Sprintf("127.0.0.%d:%d", i+1, testport.For(t))})
 	}
 	c.servers[0].Observers = 6 // every agent except the one on the server's node; n5 and n6 run no agent
 	var end []func()
@@ -370,17 +371,6 @@ func stackFunctions(trace string) string {
 		}
 	}
 	return names.String()
-}
-
-// freePort returns a free port.
-func freePort(t *testing.T, address string) int {
-	t.Helper()
-	l, err := net.Listen("tcp", net.JoinHostPort(address, "0"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
 }
 
 func TestConfigIsChecked(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
+	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
@@ -48,7 +49,7 @@ var startedAgents atomic.Int32
 func startAgentAt(t *testing.T, address, node string, key []byte) *testAgent {
 	t.Helper()
 	g, err := New(Config{
-		Node: node, BindAddr: address, AdvertiseAddr: address, BindPort: freePort(t), Key: key,
+		Node: node, BindAddr: address, AdvertiseAddr: address, BindPort: testport.For(t), Key: key,
 		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
 	})
 	if err != nil {
@@ -88,22 +89,6 @@ func (a *testAgent) waitForState(node string, want State) Member {
 			a.t.Fatalf("%s has %s as %q (known: %v), want %q", a.cfg.Node, node, m.State, ok, want)
 		}
 	}
-}
-
-func freePort(t *testing.T) int {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	port := l.Addr().(*net.TCPAddr).Port
-	u, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
-	if err != nil {
-		return freePort(t)
-	}
-	u.Close()
-	return port
 }
 
 func TestAgentsDetectLostAndReturnedMembers(t *testing.T) {

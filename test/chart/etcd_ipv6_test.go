@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/test/controlplane"
+	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -45,7 +45,7 @@ func TestEtcdAnswersByIPv6(t *testing.T) {
 	}
 	_ = l.Close()
 	for host := range hosts {
-		client, peer := freePort(t), freePort(t)
+		client, peer := testport.For(t), testport.For(t)
 		cmd := exec.CommandContext(t.Context(), filepath.Join(dir, "etcd"), "--data-dir", t.TempDir(), "--log-level", "error",
 			fmt.Sprintf("--listen-client-urls=http://%s:%d", host, client), fmt.Sprintf("--advertise-client-urls=http://[::1]:%d", client),
 			fmt.Sprintf("--listen-peer-urls=http://%s:%d", host, peer), fmt.Sprintf("--initial-advertise-peer-urls=http://[::1]:%d", peer),
@@ -65,14 +65,4 @@ func TestEtcdAnswersByIPv6(t *testing.T) {
 			return resp.StatusCode == http.StatusOK
 		})
 	}
-}
-
-// freePort returns a port that no other test's connection gets by chance.
-func freePort(t *testing.T) int {
-	t.Helper()
-	port, err := controlplane.FreePort()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return port
 }

@@ -183,26 +183,3 @@ func TestConfigIsChecked(t *testing.T) {
 		})
 	}
 }
-
-func TestNextPortIsTriedIfPortIsTaken(t *testing.T) {
-	var tried []int
-	err := startOnFreePort(0, func(port int) error {
-		tried = append(tried, port)
-		if len(tried) < 3 {
-			return fmt.Errorf("starting: %w", errPortTaken)
-		}
-		return nil
-	})
-	if err != nil || len(tried) != 3 {
-		t.Errorf("tried %v, got %v", tried, err)
-	}
-	for _, port := range tried {
-		if port < minListenPort || port >= maxListenPort {
-			t.Errorf("port %d is out of range", port)
-		}
-	}
-	failure := errors.New("no such file")
-	if err := startOnFreePort(0, func(int) error { return failure }); !errors.Is(err, failure) {
-		t.Errorf("another error: got %v, want it without a second attempt", err)
-	}
-}

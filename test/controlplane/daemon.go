@@ -15,8 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
-// errPortTaken is returned if another process listens on the port. startOnFreePort then tries
-// another one.
+// errPortTaken is returned if another process listens on the port.
 var errPortTaken = errors.New("the port is in use")
 
 // Daemon is a running etcd or kube-apiserver. You can pause and kill it, and restart it with
@@ -59,8 +58,8 @@ func (d *Daemon) Restart(ctx context.Context) error {
 
 func (d *Daemon) start(ctx context.Context) error {
 	// If another server listened on this port, the readiness check below could mistake it for this daemon.
-	if err := checkPortFree(d.port); err != nil {
-		return fmt.Errorf("starting %s on %s: %w (%w)", d.name, loopbackAddress(d.port), errPortTaken, err)
+	if hasListener(d.port) {
+		return fmt.Errorf("starting %s on %s: %w", d.name, loopbackAddress(d.port), errPortTaken)
 	}
 	log, err := os.OpenFile(d.logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {

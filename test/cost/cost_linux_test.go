@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -19,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/test/installation"
 	"github.com/rollcall-dev/rollcall/test/process"
 )
@@ -160,7 +160,7 @@ func measureBusyNode(b *testing.B, pods podGroup) {
 	inst := startInstallation(ctx, b)
 	createPodsAndPresence(ctx, b, inst)
 	startProbedPods(ctx, b, inst)
-	metricsAddress := freeAddress(b)
+	metricsAddress := fmt.Sprint("127.0.0.1:", testport.For(b))
 	err := inst.Spawn("severer", nil, "sever", "--node", installation.NodeName(0), "--zone", "zone-1", "--namespace", otherInstallation,
 		"--netns", dir, "--presence", installation.Namespace+"/nodes", "--servers", strings.Join(inst.ServerAddresses(), ","),
 		"--token-file", filepath.Join(inst.Dir(), hex.EncodeToString([]byte(installation.NodeName(0)))+".token"),
@@ -214,16 +214,6 @@ func createPodsAndPresence(ctx context.Context, b *testing.B, inst *installation
 	if err != nil {
 		b.Fatal(err)
 	}
-}
-
-// freeAddress returns a free address on the loopback interface.
-func freeAddress(b *testing.B) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // healthyPodCount returns the number of pods whose sockets the sampler reports as healthy.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rollcall-dev/rollcall/test/controlplane"
+	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/harness"
 	"github.com/rollcall-dev/rollcall/test/process"
@@ -106,9 +106,5 @@ func (d *databaseServer) readLog(t *testing.T) string {
 
 func freePort(t *testing.T) string {
 	t.Helper()
-	port, err := controlplane.FreePort()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return strconv.Itoa(port)
+	return strconv.Itoa(testport.For(t))
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"os/exec"
 	"strings"
 	"sync"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/store"
+	"github.com/rollcall-dev/rollcall/internal/testport"
 )
 
 // sessionWatcher watches the clients' sessions in etcd: which server each client is connected to, and which
@@ -57,7 +57,7 @@ func (env *testEnv) watchSessions(ctx context.Context) (*sessionWatcher, error) 
 	opening, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for i := range members {
-		port, err := freePort()
+		port, err := testport.Reserve()
 		if err != nil {
 			watcher.close()
 			return nil, err
@@ -97,15 +97,6 @@ func (env *testEnv) etcdTLSConfig(ctx context.Context) (*tls.Config, error) {
 		return nil, fmt.Errorf("secret %s has no certificate in ca.crt", secret.Name)
 	}
 	return &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: roots, MinVersion: tls.VersionTLS12}, nil
-}
-
-func freePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port, nil
 }
 
 // runPortForward forwards a local port to a member of etcd until ctx ends.

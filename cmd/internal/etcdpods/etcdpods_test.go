@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,6 +24,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/controllers/pause"
 	"github.com/rollcall-dev/rollcall/internal/store/etcdbootstrap"
+	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/internal/tls/certificate/certificatetest"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
@@ -77,7 +76,7 @@ func newFakeStatefulSet(t *testing.T) *fakeStatefulSet {
 	authority.Issue("etcd", f.tempPath("tls.crt"), f.tempPath("tls.key"))
 	authority.WriteCACert(f.tempPath("ca.crt"))
 	for i := range etcdbootstrap.MaxMembers {
-		f.ports[podName(i)] = [2]int{freePort(t), freePort(t)}
+		f.ports[podName(i)] = [2]int{testport.For(t), testport.For(t)}
 	}
 	if f.tlsConfig, err = MemberTLSConfig(&etcdbootstrap.Settings{CertFile: f.tempPath("tls.crt"), KeyFile: f.tempPath("tls.key"), CAFile: f.tempPath("ca.crt")}, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
@@ -88,27 +87,6 @@ func newFakeStatefulSet(t *testing.T) *fakeStatefulSet {
 		f.spawner.Close()
 	})
 	return f
-}
-
-// freePort returns a port that the kernel doesn't assign to others while etcd is stopped.
-func freePort(t *testing.T) int {
-	for range 100 {
-		port := 10_000 + rand.IntN(20_000)
-		held, err := net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", port))
-		if err != nil {
-			continue
-		}
-		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
-		if err != nil {
-			held.Close()
-			continue
-		}
-		l.Close()
-		t.Cleanup(func() { held.Close() })
-		return port
-	}
-	t.Fatal("no free port")
-	return 0
 }
 
 func podName(i int) string { return fmt.Sprint("rollcall-server-", i) }

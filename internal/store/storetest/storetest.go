@@ -6,8 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"net/url"
 	"os"
 	"testing"
@@ -17,6 +15,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+
+	"github.com/rollcall-dev/rollcall/internal/testport"
 )
 
 // Server is an etcd server that a test can stop and start again, with the same address.
@@ -205,27 +205,7 @@ func (s *Server) Client() *clientv3.Client {
 	return c
 }
 
-// reserveLoopbackURL returns an address that stays free while the server is stopped. The port is below those that the
-// kernel assigns (32768 and higher). A UDP socket with the same number reserves it, so that other tests don't
-// use it.
 func reserveLoopbackURL(t testing.TB) url.URL {
 	t.Helper()
-	var err error
-	for range 100 {
-		address := fmt.Sprint("127.0.0.1:", 10_000+rand.N(20_000))
-		var held net.PacketConn
-		if held, err = net.ListenPacket("udp", address); err != nil {
-			continue
-		}
-		var l net.Listener
-		if l, err = net.Listen("tcp", address); err != nil {
-			_ = held.Close()
-			continue
-		}
-		_ = l.Close()
-		t.Cleanup(func() { _ = held.Close() })
-		return url.URL{Scheme: "http", Host: address}
-	}
-	t.Fatalf("find a free port: %v", err)
-	return url.URL{}
+	return url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", testport.For(t))}
 }

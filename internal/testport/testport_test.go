@@ -1,0 +1,51 @@
+package testport
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os/exec"
+	"sync"
+	"syscall"
+	"testing"
+)
+
+func listenAndClose(t *testing.T, port int) {
+	t.Helper()
+	l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.Close()
+}
+
+func TestPortStaysReservedWhileItsServerIsDown(t *testing.T) {
+	port := For(t)
+	listenAndClose(t, port)
+	if _, err := reserve(port); !errors.Is(err, syscall.EADDRINUSE) {
+		t.Errorf("a second reservation: got %v, want EADDRINUSE", err)
+	}
+}
+
+func TestReservedPortRefusesConnections(t *testing.T) {
+	if _, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", For(t))); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("got %v, want ECONNREFUSED", err)
+	}
+}
+
+// Between fork and exec, a child has all sockets of its parent.
+func TestServerCanListenWhileChildProcessesStart(t *testing.T) {
+	var children sync.WaitGroup
+	t.Cleanup(children.Wait)
+	children.Go(func() {
+		for t.Context().Err() == nil {
+			if err := exec.Command("true").Run(); err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	})
+	for range 500 {
+		listenAndClose(t, For(t))
+	}
+}
