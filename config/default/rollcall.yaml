@@ -1724,8 +1724,8 @@ spec:
                             && size(self.tls.serverName) > 0'
                       interval:
                         description: |-
-                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets six a
-                          second. Absent: every pod does.
+                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
+                          six a second. Absent: every pod does.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -2509,8 +2509,8 @@ spec:
                             && size(self.tls.serverName) > 0'
                       interval:
                         description: |-
-                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets six a
-                          second. Absent: every pod does.
+                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
+                          six a second. Absent: every pod does.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:

@@ -31,8 +31,8 @@ type ProbeSpecApplyConfiguration struct {
 	Port *intstr.IntOrString `json:"port,omitempty"`
 	// Sends no requests, and relies on what the kernel of the pod's node shows. Needs the severer.
 	Kernel *apiv1alpha1.KernelProbe `json:"kernel,omitempty"`
-	// The time between two health checks of a healthy pod, by all agents together. A suspect pod gets six a
-	// second. Absent: every pod does.
+	// The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
+	// six a second. Absent: every pod does.
 	Interval *v1.Duration `json:"interval,omitempty"`
 }
 

@@ -785,8 +785,8 @@ spec:
                             && size(self.tls.serverName) > 0'
                       interval:
                         description: |-
-                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets six a
-                          second. Absent: every pod does.
+                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
+                          six a second. Absent: every pod does.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -1576,8 +1576,8 @@ spec:
                             && size(self.tls.serverName) > 0'
                       interval:
                         description: |-
-                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets six a
-                          second. Absent: every pod does.
+                          The time between two health checks of a healthy pod, by all agents together. A suspect pod gets up to
+                          six a second. Absent: every pod does.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
