@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"slices"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -92,9 +93,9 @@ func (m *Meter) runningFor(c trackedConn) time.Duration {
 // markBegunRequests finds the requests that the server began before it stalled. One of them may be the cause.
 //
 // A blocked server began all that it has read. A server that reads on, or a proxy, also takes later requests. Then
-// the stall began with the first request that followed the last answer.
+// the stall began with the first request that followed the last answer, or with the one that took the last worker.
 func (m *Meter) markBegunRequests() {
-	until := timing.Latest(m.workedAt, m.silentSince)
+	until := timing.Latest(timing.Latest(m.workedAt, m.silentSince), m.lastWorkerTakenAt())
 	if m.isBlocked() {
 		until = m.lastRequestAt
 	}
@@ -104,6 +105,22 @@ func (m *Meter) markBegunRequests() {
 			m.conns[id] = c
 		}
 	}
+}
+
+// lastWorkerTakenAt dates the newest request that a busy worker may have. Workers take requests in the order of
+// arrival. Those before the last answer don't count, because they may be long polls to another server.
+func (m *Meter) lastWorkerTakenAt() time.Time {
+	if m.port.BusyWorkers == 0 {
+		return time.Time{}
+	}
+	arrivals := []time.Time{{}} // the first request gets the index 1
+	for _, c := range m.conns {
+		if c.state == Running && c.isClient() && !c.HasPeerLeft && c.since.After(m.workedAt) {
+			arrivals = append(arrivals, c.since)
+		}
+	}
+	slices.SortFunc(arrivals, time.Time.Compare)
+	return arrivals[min(m.port.BusyWorkers, len(arrivals)-1)]
 }
 
 // mayHoldRequest reports whether the last data of an Unclear connection may be a request that followed an answer

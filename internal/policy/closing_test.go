@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"fmt"
 	"testing"
 	"time"
 )
@@ -56,6 +57,31 @@ func TestBehindAProxyOnlyWhatTheServerHasReadIsBegun(t *testing.T) {
 	s.takeRequests(clients[1])
 	s.run(3*DefaultPatience, nil)
 	wantFates(t, "while the server is blocked", clients, Begun, Close)
+}
+
+func TestEachBusyWorkerBehindAProxyKeepsARequest(t *testing.T) {
+	for workers, want := range map[int][]Fate{
+		0: {Begun, Close, Close, Close},
+		2: {Begun, Begun, Close, Close},
+		9: {Begun, Begun, Begun, Close},
+	} {
+		s := newTestServer(4) // the last connection stays idle
+		s.takeRequests(s.conns[:3]...)
+		s.BusyWorkers = workers
+		s.run(3*DefaultPatience, nil)
+		wantFates(t, fmt.Sprint(workers, " workers"), s.conns, want...)
+	}
+}
+
+func TestLongPollsDoNotTakeThePlacesOfBusyWorkers(t *testing.T) {
+	s := newTestServer(5)
+	s.takeRequests(s.conns[:2]...)
+	s.conns[4].answer()
+	s.run(scanInterval, nil)
+	s.takeRequests(s.conns[2:]...)
+	s.BusyWorkers = 2
+	s.run(3*DefaultPatience, nil)
+	wantFates(t, "beside two long polls", s.conns, Begun, Begun, Begun, Begun, Close)
 }
 
 func TestAServerThatAcceptsNoMoreLosesOnlyItsQueue(t *testing.T) {

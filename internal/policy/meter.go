@@ -31,6 +31,8 @@ type Port struct {
 	ProbesPerSecond float64
 	// IsStopped is true if a signal has stopped all processes that listen.
 	IsStopped bool
+	// BusyWorkers is how many requests a server behind a proxy in the pod has begun, while others wait for it.
+	BusyWorkers int
 	// Closing has the limits of another part of the severer, while that may close connections. Otherwise it is nil.
 	Closing *Limits
 	// DequeuedAt is when the severer last took connections from the accept queue. That isn't the server's work.

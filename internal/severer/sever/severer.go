@@ -92,7 +92,7 @@ func (c *Config) validate() error {
 
 // podSockets gives access to the sockets in the network namespace of a pod.
 type podSockets interface {
-	podconns.Namespace
+	podconns.UnixNamespace
 	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	Destroy(ctx context.Context, s sockets.Socket) error

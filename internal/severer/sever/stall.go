@@ -11,11 +11,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
+// workerCountInterval is the shortest time between two counts of a pod's busy workers.
+const workerCountInterval = time.Second
+
 // stallState has what the severer has measured in a pod that is out of service. It outlasts a break of the order,
 // because the connections that showed the stall may be closed by then.
 type stallState struct {
-	metersByPort map[uint16]*policy.Meter
-	stopCheck    hungprocess.StopCheck
+	metersByPort     map[uint16]*policy.Meter
+	stopCheck        hungprocess.StopCheck
+	busyWorkers      int
+	workersCountedAt time.Time
+	hasCountFailed   bool
 }
 
 // limitsOf returns the limits of an order. Only the Patience needs order.After.
@@ -60,9 +66,23 @@ func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now 
 		return err
 	}
 	for number, port := range ports {
+		port.BusyWorkers = j.countBusyWorkers(ctx, now)
 		s.metersByPort[number].End(port)
 	}
 	return nil
+}
+
+// countBusyWorkers returns policy.Port.BusyWorkers. All ports get the same number, because any may lead to the workers.
+func (j *severJob) countBusyWorkers(ctx context.Context, now time.Time) int {
+	s := &j.stall
+	if now.Sub(s.workersCountedAt) >= workerCountInterval {
+		busy, err := podconns.CountBusyWorkers(ctx, j.podSockets, j.target.Pod)
+		if err != nil && !s.hasCountFailed {
+			j.log.Warn("Can't tell which requests a server behind a proxy has begun", "error", err)
+		}
+		s.busyWorkers, s.workersCountedAt, s.hasCountFailed = busy, now, err != nil
+	}
+	return s.busyWorkers
 }
 
 // fateOf decides on a client's connection. Work on the main port protects the connections of all ports. Work on

@@ -103,3 +103,16 @@ func TestABegunRequestGetsItsTime(t *testing.T) {
 		}
 	})
 }
+
+func TestTheRequestsOfWorkersBehindAProxyGetTheirTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 10)
+		s.unixServers = map[string]sockets.UnixServer{"/run/app": {Accepted: 3, Queued: 7}}
+		s.updateConns(func(i int, c *sockets.Socket) {
+			c.ReadQueue, c.TCPInfo.TimeSinceLastReceive = 0, time.Duration(i)*100*time.Millisecond
+		})
+		if s.renewWatchingOrder(100, 30, nil); s.closedCount() != 7 {
+			t.Errorf("the severer has closed %d connections, want the 7 that no worker has begun", s.closedCount())
+		}
+	})
+}

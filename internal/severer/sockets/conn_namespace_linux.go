@@ -38,6 +38,25 @@ func (c *DiagConn) ListConntrack(visit func(ConntrackEntry)) error {
 	return errors.Join(table.List(visit), table.Close())
 }
 
+// UnixServers returns the Unix stream sockets of the connection's network namespace, by their paths.
+func (c *DiagConn) UnixServers() (servers map[string]UnixServer, err error) {
+	ns, err := c.openNamespace()
+	if err != nil {
+		return nil, err
+	}
+	defer closeFiles(ns)
+	err = RunInNamespace(ns, func() error {
+		table, err := os.Open("/proc/thread-self/net/unix")
+		if err != nil {
+			return err
+		}
+		defer closeFiles(table)
+		servers, err = parseUnixTable(table)
+		return err
+	})
+	return servers, err
+}
+
 func (c *DiagConn) openNamespace() (*os.File, error) {
 	c.lock()
 	defer c.unlock()

@@ -42,6 +42,9 @@ func (*DiagConn) NamespaceInode() (uint64, error) { return 0, ErrUnsupported }
 // ListConntrack returns ErrUnsupported.
 func (*DiagConn) ListConntrack(func(ConntrackEntry)) error { return ErrUnsupported }
 
+// UnixServers returns ErrUnsupported.
+func (*DiagConn) UnixServers() (map[string]UnixServer, error) { return nil, ErrUnsupported }
+
 // CanDestroy returns ErrUnsupported.
 func (*DiagConn) CanDestroy() error { return ErrUnsupported }
 

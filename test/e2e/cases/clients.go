@@ -29,6 +29,8 @@ type clients struct {
 	isSlow bool
 	// startsWithFault is true for clients that need to know the victim. They get $VICTIM and $VICTIM_IP.
 	startsWithFault bool
+	// delay is how long after the fault's start these clients begin.
+	delay time.Duration
 }
 
 // route is how clients reach their server. The zero value is the Service's cluster IP.
@@ -50,6 +52,7 @@ func (c clients) interval() time.Duration { return cmp.Or(c.every, time.Second) 
 func (c clients) each(interval time.Duration) clients { c.every = interval; return c }
 func (c clients) of(serverName string) clients        { c.serverName = serverName; return c }
 func (c clients) within(limit time.Duration) clients  { c.ownLimit = limit; return c }
+func (c clients) after(delay time.Duration) clients   { c.delay = delay; return c }
 func (c clients) onPort(port int) clients             { c.port = port; return c }
 
 func (c clients) through(r route, text string) clients {

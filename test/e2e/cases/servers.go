@@ -56,6 +56,7 @@ func (s server) serving(port string) server {
 const (
 	httpReadiness = `readinessProbe: {httpGet: {port: app}}`
 	tcpReadiness  = `readinessProbe: {tcpSocket: {port: app}, periodSeconds: 2}`
+	httpStartup   = `startupProbe: {httpGet: {port: app}, periodSeconds: 1, failureThreshold: 300}`
 )
 
 func execReadiness(command string) string {
@@ -95,6 +96,15 @@ func syncGunicorn(workers int) server {
 	return gunicorn(fmt.Sprintf("gunicorn, sync workers: %d", workers), fmt.Sprint("--workers ", workers))
 }
 
+// gunicornBehindNginx has both programs in one pod. nginx reaches five sync workers at the address backend.
+func gunicornBehindNginx(backend string) server {
+	return server{text: "gunicorn behind nginx in its pod", script: `set -e
+cd "$SCRATCH"
+sed "s|BACKEND|` + backend + `|" "$PROGRAMS/nginx-front.conf" >"$HOSTNAME.conf"
+nginx -e stderr -c "$PWD/$HOSTNAME.conf" -g "pid $PWD/$HOSTNAME.pid;" &
+exec gunicorn --pythonpath "$PROGRAMS" --bind "` + backend + `" --workers 5 --timeout 120 --worker-tmp-dir /dev/shm app:wsgi`}.with(httpStartup)
+}
+
 func nginx(workers int) server {
 	return server{text: "nginx", script: fmt.Sprintf(`exec nginx -e stderr -c "$PROGRAMS/nginx.conf" -g "pid $SCRATCH/$HOSTNAME.pid; worker_processes %d;"`, workers)}
 }
@@ -126,5 +136,5 @@ func nodeBehindSidecar(mesh, source string) server {
 	return server{text: "Node behind an imitation of " + mesh, script: `set -e
 nft 'add table ip mesh; add chain ip mesh inbound { type nat hook prerouting priority dstnat; }; add rule ip mesh inbound iifname != "lo" tcp dport 8080 redirect to :15006'
 SOURCE=` + source + ` haproxy -db -f "$PROGRAMS/haproxy-sidecar.cfg" &
-` + node.script}.with(`securityContext: {capabilities: {add: [NET_ADMIN]}}`, `startupProbe: {httpGet: {port: app}, periodSeconds: 1, failureThreshold: 300}`)
+` + node.script}.with(`securityContext: {capabilities: {add: [NET_ADMIN]}}`, httpStartup)
 }

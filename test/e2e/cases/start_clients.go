@@ -41,7 +41,7 @@ func startClients(ctx context.Context, s *side) error {
 		case group.route == throughNodePort:
 			err = s.startOutsideNodes(ctx, command)
 		case group.startsWithFault:
-			script += "{ until [ -s victim ]; do sleep 0.1; done; read VICTIM VICTIM_IP <victim\n" + command + "; } &\n"
+			script += fmt.Sprintf("{ until [ -s victim ]; do sleep 0.1; done; read VICTIM VICTIM_IP <victim; sleep %g\n%s; } &\n", group.delay.Seconds(), command)
 		default:
 			script += "{ " + command + "; } &\n"
 		}

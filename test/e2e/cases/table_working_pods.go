@@ -55,6 +55,8 @@ var workingPodCases = []testCase{
 		fault: ofPod("six requests of 10 s reach one pod"), watch: 25 * time.Second,
 		want: []expectation{longRequestsFinish, harmless, bites(5 * time.Second)},
 	},
+	burstBehindNginx("burst-behind-nginx", "127.0.0.1:9000"),
+	burstBehindNginx("burst-behind-nginx-unix", "unix:$HOSTNAME.sock"),
 	{
 		name: "draining", server: node.with(httpReadiness), clients: []clients{events(30)},
 		fault: ofPod("the health check says 503 on purpose", toVictim(plant("draining"))), watch: 40 * time.Second,
@@ -132,4 +134,14 @@ var workingPodCases = []testCase{
 		fault:   ofPod("the clients' zone has two pods at 70 % load, and one says 503", toVictim(plant("draining"))), watch: 30 * time.Second,
 		want: []expectation{harmless, returnsToService},
 	},
+}
+
+// burstBehindNginx occupies all workers. nginx reads on, so its sockets don't show which requests they have begun.
+func burstBehindNginx(name, backend string) testCase {
+	return testCase{
+		name: name, server: gunicornBehindNginx(backend).with(usersReadiness),
+		clients: []clients{longRequests(1, 20*time.Second), longRequests(4, 20*time.Second).after(300 * time.Millisecond)},
+		fault:   ofPod("five requests of 20 s reach one pod"), watch: 25 * time.Second,
+		want: []expectation{longRequestsFinish, harmless, reportedWithin(8 * time.Second)},
+	}
 }
