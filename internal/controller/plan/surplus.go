@@ -58,6 +58,8 @@ const (
 	// mean. Some variation is normal, because a Service picks servers at random. With a mean of 100
 	// connections, a server may have 130.
 	SurplusStdDevs = 3
+	// maxUnreportedShare is how much a server's connections can grow before its severer hurries to report that.
+	maxUnreportedShare = 0.1
 	// MaxServersRebalancedAtOnce is how many servers lose surplus connections at the same time, at most.
 	MaxServersRebalancedAtOnce = 100
 	// MaxImbalanceAfterRebalance is the largest fraction of the original imbalance that may remain for a
@@ -239,9 +241,11 @@ func excessConnectionMoves(available []*ServerState, mean float64) (moves []Clie
 			targets = append(targets, MoveTarget{Server: s.Name, Address: s.Address, Weight: max(1, int(keep)-s.Sessions)})
 		}
 	}
+	// A severer stops when its server is down to keep, so the count is only a limit. Chance decides how many clients
+	// return to a server, and also how many must reconnect until the other servers are full.
+	stdDev := math.Sqrt(returning + returning/float64(len(available)-k))
 	for _, s := range available[:k] {
-		// Allow a margin, because more clients than expected may happen to reconnect to this server.
-		count := float64(s.Sessions) + returning - keep + SurplusStdDevs*math.Sqrt(returning)
+		count := (1+maxUnreportedShare)*float64(s.Sessions) + returning - keep + SurplusStdDevs*stdDev
 		moves = append(moves, ClientMove{
 			Server: s.Name, Incarnation: s.Incarnation, Reason: ReasonRebalance, TotalClients: s.Sessions,
 			ClientsToMove: min(s.Sessions, int(math.Ceil(count))), ConnectionsToKeep: int(keep), Targets: slices.Clone(targets),

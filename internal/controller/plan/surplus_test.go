@@ -41,6 +41,23 @@ func TestRebalancingEvensOutConnections(t *testing.T) {
 	}
 }
 
+// The severers report small changes late, so the servers can have more connections than the controller knows.
+func TestRebalancingAllowsForChanceAndLateCounts(t *testing.T) {
+	known, actual := []int{671, 651, 653, 0}, []int{685, 662, 653, 0}
+	p := plan.Policy{CannotRedirectClients: true, ConnectionRebalance: plan.ConnectionRebalancePolicy{Mode: plan.ModeAutomatic, Rate: 50}}
+	p.History = plan.Decide(epoch, p, verdict.Brake{}, serversWithConnections(known), nil).History
+	moves := plan.Decide(epoch.Add(time.Minute), p, verdict.Brake{}, serversWithConnections(known), nil).Moves
+	for seed := range uint64(300) {
+		servers := serversWithConnections(actual)
+		closeSurplus(servers, slices.Clone(moves), rand.New(rand.NewPCG(seed, 0)))
+		for _, s := range servers {
+			if s.Sessions > 550 {
+				t.Errorf("seed %d: %s keeps %d connections, want at most 1.1 times the mean", seed, s.Name, s.Sessions)
+			}
+		}
+	}
+}
+
 // serversWithConnections returns healthy servers with these numbers of connections.
 func serversWithConnections(loads []int) (servers []plan.ServerState) {
 	for i, n := range loads {
