@@ -19,6 +19,19 @@ const warmUp = 12 * time.Second
 // a second, Rollcall suspects their node, and waits longer.
 const stagger = 2500 * time.Millisecond
 
+// derivedProbeInterval is how late Rollcall can date a stall of a derived Presence. It takes the time of a probe.
+const derivedProbeInterval = 5 * time.Second
+
+// delayAfter returns how long a fault must wait for those of the cases that begin before it.
+func delayAfter(earlier []*testCase) (delay time.Duration) {
+	for _, c := range earlier {
+		if delay += stagger; c.presence.derivedMode != "" {
+			delay += derivedProbeInterval
+		}
+	}
+	return delay
+}
+
 // completion is the name under which a report has the error of a case that didn't run to its end.
 const completion = "runs to its end"
 
@@ -48,7 +61,7 @@ func (c *cluster) try(ctx context.Context, cases ...*testCase) (reports []report
 	var all []*attempt
 	for i, tc := range cases {
 		all = append(all, &attempt{
-			cluster: c, testCase: tc, delay: time.Duration(len(cases)-1-i) * stagger, hasNeighbours: len(cases) > 1,
+			cluster: c, testCase: tc, delay: delayAfter(cases[i+1:]), hasNeighbours: len(cases) > 1,
 			err: err, report: report{Violations: map[string]string{}, Rows: rowsOf(tc, nil)},
 		})
 	}
