@@ -18,7 +18,8 @@ const (
 type Limits struct {
 	// Patience is how long a server may work for no client.
 	Patience time.Duration
-	// Running is the time for a request that the server began before it stalled.
+	// Running is the time for a request that the server began before it stalled. Only the time under an order counts:
+	// the kernel dates the request, which can be much older than the stall.
 	Running time.Duration
 }
 
@@ -70,7 +71,7 @@ func (m *Meter) FateOf(c Conn, l Limits) Fate {
 		return Served
 	case m.now.Sub(m.workedAt) < max(l.Patience, MinWait):
 		return TooEarly
-	case t.isBegun && m.runningFor(t) < l.Running:
+	case t.isBegun && min(m.runningFor(t), m.now.Sub(m.firstScanAt)) < l.Running:
 		return Begun
 	case m.runsRequests && !m.port.IsStopped && m.now.Sub(m.stalledSince()) < l.longPatience():
 		return TooEarly

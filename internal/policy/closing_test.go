@@ -118,10 +118,19 @@ func TestAMeterWithAHistoryNeedsOnlyAShortWatch(t *testing.T) {
 	s := newTestServer(1)
 	s.conns[0].send()
 	s.run(DefaultPatience, nil)
-	workedAt := s.meter.WorkedAt()
-	s.meter = Meter{}
-	s.meter.Begin(s.now)
-	s.meter.Inherit(workedAt)
+	s.receiveOrder()
 	s.run(scanInterval, nil)
 	wantFates(t, "after one scan", s.conns, Close)
+}
+
+func TestAnOldRequestOnAQuietServerGetsItsWholeTime(t *testing.T) {
+	s := newTestServer(1)
+	s.takeRequests(s.conns[0])
+	s.run(2*DefaultRunningLimit, nil)
+	s.IsStopped = true
+	s.receiveOrder()
+	s.run(DefaultRunningLimit-time.Second, nil)
+	wantFates(t, "in a pause of under a minute", s.conns, Begun)
+	s.run(time.Second, nil)
+	wantFates(t, "after a minute", s.conns, Close)
 }

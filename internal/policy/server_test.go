@@ -92,6 +92,14 @@ func (s *testServer) run(d time.Duration, step func()) {
 	}
 }
 
+// receiveOrder starts a new Meter, as the severer does when a pod has left its Services.
+func (s *testServer) receiveOrder() {
+	workedAt := s.meter.WorkedAt()
+	s.meter = Meter{}
+	s.meter.Begin(s.now)
+	s.meter.Inherit(workedAt)
+}
+
 // takeRequests lets the server read one request on each connection, a scan apart.
 func (s *testServer) takeRequests(conns ...*testConn) {
 	for _, c := range conns {

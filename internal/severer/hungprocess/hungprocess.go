@@ -133,7 +133,7 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 		}
 		r.IsProven = r.IsProven || w.hasEnoughEvidence()
 		r.Closable = append(r.Closable, slices.DeleteFunc(w.closable, func(s sockets.Socket) bool {
-			return podconns.Counters(s).State().IsBegun() && w.hungFor(scan.now) < limits.Running
+			return podconns.Counters(s).State().IsBegun() && scan.now.Sub(w.suspectedAt) < limits.Running
 		})...)
 	}
 	for _, c := range scan.unclaimed {

@@ -297,3 +297,16 @@ func TestAPortOfASeparateProgramIsFound(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOldRequestOfAStoppedProcessGetsItsWholeTime(t *testing.T) {
+	p := newFakePod()
+	p.unanswered(testedWorker)
+	p.checkFor(t, 2*policy.DefaultRunningLimit, nil)
+	p.processes[testedWorker].IsStopped = true
+	if r := p.checkFor(t, policy.DefaultRunningLimit-time.Second, nil); len(r.Closable) != 0 {
+		t.Errorf("a pause of under a minute closes %d connections", len(r.Closable))
+	}
+	if r := p.checkFor(t, time.Second, nil); len(r.Closable) != 1 {
+		t.Errorf("after a minute, %d connections close, want 1", len(r.Closable))
+	}
+}

@@ -17,8 +17,10 @@ type worker struct {
 	// neglectedSince is when enough connections began to wait. It stays set after they have ended, until the
 	// process makes progress.
 	neglectedSince time.Time
-	wakeups        uint64
-	hasWakeups     bool
+	// suspectedAt is when a check noticed that. A begun request can be much older than the hang.
+	suspectedAt time.Time
+	wakeups     uint64
+	hasWakeups  bool
 	workerScan
 }
 
@@ -52,7 +54,7 @@ func (w *worker) addConn(s sockets.Socket, c connState, now time.Time) {
 func (w *worker) updateSuspicion(processes Processes, now time.Time) {
 	if !w.isSuspect() && w.hasEnoughEvidence() {
 		slices.SortFunc(w.evidenceSince, time.Time.Compare)
-		w.neglectedSince = w.evidenceSince[w.minEvidence()-1]
+		w.neglectedSince, w.suspectedAt = w.evidenceSince[w.minEvidence()-1], now
 	}
 	if w.hasProgressed || w.isSuspect() && !w.IsStopped && w.waitsForNetwork(processes) {
 		w.lastProgressAt, w.neglectedSince = now, time.Time{}
