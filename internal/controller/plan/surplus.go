@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 // ConnectionRebalancePolicy configures rebalancing for servers that can't ask their clients to move
@@ -59,7 +60,7 @@ const (
 	// connections, a server may have 130.
 	SurplusStdDevs = 3
 	// maxUnreportedShare is how much a server's connections can grow before its severer hurries to report that.
-	maxUnreportedShare = 0.1
+	maxUnreportedShare = 1.0 / wire.LargeCountChangeDivisor
 	// MaxServersRebalancedAtOnce is how many servers lose surplus connections at the same time, at most.
 	MaxServersRebalancedAtOnce = 100
 	// MaxImbalanceAfterRebalance is the largest fraction of the original imbalance that may remain for a

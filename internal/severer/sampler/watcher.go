@@ -47,7 +47,7 @@ const (
 	// A change in a server's connection count is large if it is at least minLargeConnCountChange and at least
 	// 1/largeCountChangeDivisor of the reported count. Large changes are reported at most every
 	// largeConnChangeReportInterval, and others at most every smallConnChangeReportInterval.
-	largeCountChangeDivisor, minLargeConnCountChange             = 10, 10
+	largeCountChangeDivisor, minLargeConnCountChange             = wire.LargeCountChangeDivisor, 10
 	largeConnChangeReportInterval, smallConnChangeReportInterval = 5 * time.Second, 30 * time.Second
 
 	waitForever time.Duration = math.MaxInt64
