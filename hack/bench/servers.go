@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/process"
 )
@@ -155,10 +156,6 @@ func startServerProcess(ctx context.Context, cmd *exec.Cmd, address string, onEx
 
 // freeAddress returns a free loopback address that wasn't used before.
 func freeAddress() (string, int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", 0, err
-	}
-	defer l.Close()
-	return l.Addr().String(), l.Addr().(*net.TCPAddr).Port, nil
+	port, err := testport.Reserve()
+	return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), port, err
 }

@@ -10,8 +10,10 @@ package testport
 import (
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // The kernel assigns ports from 32768 on. Below that, no UDP socket gets a reserved number by chance.
@@ -32,6 +34,15 @@ func For(t testing.TB) int {
 func Reserve() (int, error) {
 	port, _, err := reserveAny()
 	return port, err
+}
+
+// HasListener connects to a loopback address to find out. It is for a server that needs a certain port.
+func HasListener(address string) bool {
+	conn, err := net.DialTimeout("tcp", address, time.Second)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
 }
 
 func reserveAny() (port int, release func(), err error) {

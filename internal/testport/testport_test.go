@@ -33,6 +33,21 @@ func TestReservedPortRefusesConnections(t *testing.T) {
 	}
 }
 
+func TestHasListenerSeesOnlyAServer(t *testing.T) {
+	address := fmt.Sprint("127.0.0.1:", For(t))
+	if HasListener(address) {
+		t.Error("a reservation counts as a listener")
+	}
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if !HasListener(address) {
+		t.Error("a server doesn't count as a listener")
+	}
+}
+
 // Between fork and exec, a child has all sockets of its parent.
 func TestServerCanListenWhileChildProcessesStart(t *testing.T) {
 	var children sync.WaitGroup

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/docs"
 )
@@ -140,12 +141,7 @@ func freeLoopbackAddress(t *testing.T, ports ...string) string {
 	for _, last := range "123456789" {
 		address, free := "127.88.83."+string(last), true
 		for _, port := range ports {
-			l, err := net.Listen("tcp", net.JoinHostPort(address, port))
-			if err != nil {
-				free = false
-				break
-			}
-			l.Close()
+			free = free && !testport.HasListener(net.JoinHostPort(address, port))
 		}
 		if free {
 			return address

@@ -12,6 +12,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/wait"
 
+	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/test/process"
 )
 
@@ -58,7 +59,7 @@ func (d *Daemon) Restart(ctx context.Context) error {
 
 func (d *Daemon) start(ctx context.Context) error {
 	// If another server listened on this port, the readiness check below could mistake it for this daemon.
-	if hasListener(d.port) {
+	if testport.HasListener(loopbackAddress(d.port)) {
 		return fmt.Errorf("starting %s on %s: %w", d.name, loopbackAddress(d.port), errPortTaken)
 	}
 	log, err := os.OpenFile(d.logPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)

@@ -68,25 +68,25 @@ func (e *Etcd) Stop() error {
 }
 
 func startEtcd(ctx context.Context, spawner *process.Spawner, config EtcdConfig, dir string) (*Etcd, error) {
-	etcd := &Etcd{}
-	err := startOnFreePort(config.Port, func(port int) error {
-		etcd.endpoint = "http://" + loopbackAddress(port)
-		etcd.Daemon = &Daemon{
-			name: "etcd", port: port, path: filepath.Join(config.AssetsDir, "etcd"),
-			logPath: filepath.Join(dir, "etcd.log"), startTimeout: config.StartTimeout, spawner: spawner,
-			checkReady: func(ctx context.Context) error {
-				return checkHTTPStatus(ctx, http.DefaultClient, etcd.endpoint+"/health")
-			},
-			args: []string{
-				"--name=default", "--data-dir=" + filepath.Join(dir, "etcd"), "--log-level=warn", "--unsafe-no-fsync",
-				"--listen-client-urls=" + etcd.endpoint, "--advertise-client-urls=" + etcd.endpoint,
-				// There are no other members, but etcd doesn't start without an address for them.
-				"--listen-peer-urls=http://127.0.0.1:0",
-			},
-		}
-		return etcd.start(ctx)
-	})
+	port, err := portOrFree(config.Port)
 	if err != nil {
+		return nil, err
+	}
+	etcd := &Etcd{endpoint: "http://" + loopbackAddress(port)}
+	etcd.Daemon = &Daemon{
+		name: "etcd", port: port, path: filepath.Join(config.AssetsDir, "etcd"),
+		logPath: filepath.Join(dir, "etcd.log"), startTimeout: config.StartTimeout, spawner: spawner,
+		checkReady: func(ctx context.Context) error {
+			return checkHTTPStatus(ctx, http.DefaultClient, etcd.endpoint+"/health")
+		},
+		args: []string{
+			"--name=default", "--data-dir=" + filepath.Join(dir, "etcd"), "--log-level=warn", "--unsafe-no-fsync",
+			"--listen-client-urls=" + etcd.endpoint, "--advertise-client-urls=" + etcd.endpoint,
+			// There are no other members, but etcd doesn't start without an address for them.
+			"--listen-peer-urls=http://127.0.0.1:0",
+		},
+	}
+	if err := etcd.start(ctx); err != nil {
 		return nil, err
 	}
 	return etcd, nil

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+
+	"github.com/rollcall-dev/rollcall/internal/testport"
 )
 
 // loopbackNetwork is the network 127.X.0.0/16, where X is secondOctet. Every pod and node gets its own
@@ -50,11 +52,9 @@ func (b loopbackNetwork) checkPortsFree(servers, agents, controllers int) error 
 		addresses = append(addresses, fmt.Sprintf("%s:%d", b.controllerIP(i), b.httpPort))
 	}
 	for _, a := range addresses {
-		l, err := net.Listen("tcp", a)
-		if err != nil {
-			return err
+		if testport.HasListener(a) {
+			return fmt.Errorf("%s is in use", a)
 		}
-		_ = l.Close()
 	}
 	for i := range agents {
 		p, err := net.ListenPacket("udp", fmt.Sprintf("%s:%d", b.agentIP(i), b.gossipPort))
