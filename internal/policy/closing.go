@@ -18,8 +18,8 @@ const (
 type Limits struct {
 	// Patience is how long a server may work for no client.
 	Patience time.Duration
-	// Running is the time for a request that the server began before it stalled. Only the time under an order counts:
-	// the kernel dates the request, which can be much older than the stall.
+	// Running is the time for a request that the server began before it stalled. The kernel dates only the request,
+	// which can be much older than the stall. So the time counts from the first scan or NoStallBefore at the earliest.
 	Running time.Duration
 }
 
@@ -50,6 +50,9 @@ func (m *Meter) Works(l Limits) bool {
 // ReadsOn reports whether the server has read or sent anything within the patience, as Go's does in a deadlock.
 func (m *Meter) ReadsOn(l Limits) bool { return !m.isBlocked() && m.now.Sub(m.activeAt) < l.Patience }
 
+// NoStallBefore notes that the server had not stalled at a time. The sockets of a quiet server don't show that.
+func (m *Meter) NoStallBefore(at time.Time) { m.noStallBefore = at }
+
 // FateOf decides on a connection of the last scan. Ask only for a pod that has stalled, and is out of service.
 func (m *Meter) FateOf(c Conn, l Limits) Fate {
 	t, isTracked := m.conns[c.ID]
@@ -71,7 +74,7 @@ func (m *Meter) FateOf(c Conn, l Limits) Fate {
 		return Served
 	case m.now.Sub(m.workedAt) < max(l.Patience, MinWait):
 		return TooEarly
-	case t.isBegun && min(m.runningFor(t), m.now.Sub(m.firstScanAt)) < l.Running:
+	case t.isBegun && min(m.runningFor(t), m.now.Sub(m.firstScanAt), m.now.Sub(m.noStallBefore)) < l.Running:
 		return Begun
 	case m.runsRequests && !m.port.IsStopped && m.now.Sub(m.stalledSince()) < l.longPatience():
 		return TooEarly

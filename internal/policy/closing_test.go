@@ -134,3 +134,16 @@ func TestAnOldRequestOnAQuietServerGetsItsWholeTime(t *testing.T) {
 	s.run(time.Second, nil)
 	wantFates(t, "after a minute", s.conns, Close)
 }
+
+func TestARequestGetsItsWholeTimeIfThePodStallsLongAfterItsOrder(t *testing.T) {
+	s := newTestServer(1)
+	s.takeRequests(s.conns[0])
+	s.receiveOrder()
+	s.run(2*DefaultRunningLimit, nil)
+	s.meter.NoStallBefore(s.now)
+	s.IsStopped = true
+	s.run(DefaultRunningLimit-time.Second, nil)
+	wantFates(t, "in a pause of under a minute", s.conns, Begun)
+	s.run(time.Second, nil)
+	wantFates(t, "after a minute", s.conns, Close)
+}

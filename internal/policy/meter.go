@@ -46,8 +46,9 @@ type Meter struct {
 	now, lastScanAt time.Time
 	port            Port
 	// hasServed is true once the server has read or accepted anything.
-	hasServed   bool
-	firstScanAt time.Time
+	hasServed bool
+	// firstScanAt and noStallBefore outlast the watch. See Limits.Running.
+	firstScanAt, noStallBefore time.Time
 	// isFirstScan is true for the first scan of a watch. hadClientsAt is workedAt, but outlasts the watch.
 	isFirstScan  bool
 	hadClientsAt time.Time

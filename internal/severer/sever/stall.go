@@ -22,6 +22,8 @@ type stallState struct {
 	busyWorkers      int
 	workersCountedAt time.Time
 	hasCountFailed   bool
+	// hadRate is about the order of the last scan. An order gets a rate once a stall has lasted for the patience.
+	hadRate bool
 }
 
 // limitsOf returns the limits of an order. Only the Patience needs order.After.
@@ -68,7 +70,11 @@ func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now 
 	for number, port := range ports {
 		port.BusyWorkers = j.countBusyWorkers(ctx, now)
 		s.metersByPort[number].End(port)
+		if !s.hadRate {
+			s.metersByPort[number].NoStallBefore(now.Add(-limitsOf(order).Patience))
+		}
 	}
+	s.hadRate = order.ClientsPerSecond > 0
 	return nil
 }
 
