@@ -104,6 +104,20 @@ func TestABegunRequestGetsItsTime(t *testing.T) {
 	})
 }
 
+func TestTheTimeOutOfServiceBeforeAStallDoesNotCountForABegunRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 1)
+		s.updateConns(func(_ int, c *sockets.Socket) { c.ReadQueue = 0 })
+		s.renewWatchingOrder(0, 120, nil) // the last 4 s are the start of the stall
+		if s.renewWatchingOrder(100, 55, nil); s.closedCount() != 0 {
+			t.Fatal("the severer has closed a begun request in a stall of 59 s")
+		}
+		if s.renewWatchingOrder(100, 2, nil); s.closedCount() != 1 {
+			t.Error("the severer keeps a begun request after a stall of 61 s")
+		}
+	})
+}
+
 func TestTheRequestsOfWorkersBehindAProxyGetTheirTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 10)
