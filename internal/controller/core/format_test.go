@@ -6,6 +6,7 @@ import (
 	"compress/gzip"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"reflect"
 	"slices"
@@ -77,19 +78,37 @@ func TestEveryFieldOfInputsAndEffectsHasFixedName(t *testing.T) {
 	}
 }
 
+func openRecording(t *testing.T, path string) io.Reader {
+	t.Helper()
+	compressed, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	recording, err := gzip.NewReader(bytes.NewReader(compressed))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return recording
+}
+
+// The simulator of commit 825d3fa6 wrote this recording of an ordinary Service. Never replace it. The policy for
+// such Services has changed, so the effects may differ.
+func TestRecordingOfAnEarlierPolicyReplaysToItsEnd(t *testing.T) {
+	const want = 110
+	decisions := 0
+	err := Replay(openRecording(t, "testdata/service-0.3.0.jsonl.gz"), func(time.Time, []byte, []byte) error {
+		decisions++
+		return nil
+	})
+	if err != nil || decisions != want {
+		t.Errorf("replayed %d decisions, want %d; error: %v", decisions, want, err)
+	}
+}
+
 // The simulator of commit a91074b0, which defines version 1 of the format, wrote this recording. Never replace it.
 func TestRecordingOfVersion1ReplaysWithSameEffects(t *testing.T) {
-	file, err := os.Open("testdata/version1.jsonl.gz")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer file.Close()
-	recording, err := gzip.NewReader(file)
-	if err != nil {
-		t.Fatal(err)
-	}
 	effects := 0
-	err = Replay(recording, func(_ time.Time, replayed, recorded []byte) error {
+	err := Replay(openRecording(t, "testdata/version1.jsonl.gz"), func(_ time.Time, replayed, recorded []byte) error {
 		effects += bytes.Count(recorded, []byte(`"kind"`))
 		if !bytes.Equal(replayed, recorded) {
 			return fmt.Errorf("the core decides\n%s\nand the recording has\n%s", replayed, recorded)
