@@ -22,7 +22,8 @@ type stallState struct {
 	busyWorkers      int
 	workersCountedAt time.Time
 	hasCountFailed   bool
-	// hadRate is about the order of the last scan. An order gets a rate once a stall has lasted for the patience.
+	// hadRate is true if the last scan had an order to close. The controller gives that once a stall has lasted for
+	// the patience, so its arrival dates the stall.
 	hadRate bool
 }
 
