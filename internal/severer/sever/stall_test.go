@@ -118,6 +118,22 @@ func TestTheTimeOutOfServiceBeforeAStallDoesNotCountForABegunRequest(t *testing.
 	})
 }
 
+func TestABegunRequestGetsItsTimeInEachStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 1)
+		s.updateConns(func(_ int, c *sockets.Socket) { c.ReadQueue = 0 })
+		for stall := range 2 {
+			s.renewWatchingOrder(0, 7, nil) // the last 4 s are the start of the stall
+			if s.renewWatchingOrder(100, 36, nil); s.closedCount() != 0 {
+				t.Fatalf("the severer has closed a begun request within 40 s of stall %d", stall+1)
+			}
+		}
+		if s.renewWatchingOrder(100, 21, nil); s.closedCount() != 1 {
+			t.Error("the severer keeps a begun request after a second stall of 61 s")
+		}
+	})
+}
+
 func TestTheRequestsOfWorkersBehindAProxyGetTheirTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 10)
