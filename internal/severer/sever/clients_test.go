@@ -135,10 +135,9 @@ func TestOnlyTheConnectionsOfAHungProcessAreClosed(t *testing.T) {
 				s.failover.Spec.Reason = reason
 				runFor := func(seconds int) {
 					for range seconds {
-						s.renewOrder(100, 0)
-						order := s.failover.Status.Sever
-						order.After, order.StuckAfter = &metav1.Duration{Duration: 4 * time.Second}, &metav1.Duration{Duration: 8 * time.Second}
-						s.deliverFailover()
+						s.renewOrder(v1alpha1.SeverOrder{
+							ClientsPerSecond: 100, After: &metav1.Duration{Duration: 4 * time.Second}, StuckAfter: &metav1.Duration{Duration: 8 * time.Second},
+						})
 						s.updateConns(func(i int, c *sockets.Socket) {
 							if c.Inode == 3 {
 								answerRequest(i, c)

@@ -199,19 +199,19 @@ func (s *severFixture) setProcessing(status metav1.ConditionStatus) {
 // deliverFailover sends the current Failover to the severer.
 func (s *severFixture) deliverFailover() { s.severer.onFailoverChanged(s.failover.DeepCopy()) }
 
-// renewOrder renews the order, as the controller does.
-func (s *severFixture) renewOrder(rate, firstWave int32) {
-	s.failover.Status.Sever = &v1alpha1.SeverOrder{
-		Installation: "rollcall", Node: "here", PodUID: "pod-1", Port: intstr.FromString("mqtt"),
-		ClientsPerSecond: rate, FirstWave: firstWave, RenewedAt: metav1.NowMicro(),
-	}
+// renewOrder adds the target and the time to an order, and delivers it. The order must have all its limits,
+// because the severer may act on it at once.
+func (s *severFixture) renewOrder(order v1alpha1.SeverOrder) {
+	order.Installation, order.Node, order.PodUID, order.Port = "rollcall", "here", "pod-1", intstr.FromString("mqtt")
+	order.RenewedAt = metav1.NowMicro()
+	s.failover.Status.Sever = &order
 	s.deliverFailover()
 }
 
 // renewOrderFor keeps renewing the order for a time.
 func (s *severFixture) renewOrderFor(rate, firstWave int32, d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
-		s.renewOrder(rate, firstWave)
+		s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: rate, FirstWave: firstWave})
 		time.Sleep(min(time.Second, time.Until(end)))
 	}
 	synctest.Wait()

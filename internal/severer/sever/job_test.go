@@ -154,7 +154,7 @@ func TestWithdrawnOrderIsNotCarriedOut(t *testing.T) {
 		s := newSeverFixture(t, 500)
 		s.checkDelay = 4 * time.Second
 		s.deliverFailover()
-		s.renewOrder(100, 25)
+		s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: 100, FirstWave: 25})
 		time.Sleep(s.checkDelay / 2)
 		s.failover.Status.Sever = nil
 		s.deliverFailover()
@@ -202,7 +202,7 @@ func TestSeveringStopsWithoutController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSeverFixture(t, 5000)
 		s.deliverFailover()
-		s.renewOrder(100, 0)
+		s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: 100})
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if n := s.closedCount(); n < 300 || n > 100*int(v1alpha1.SeverOrderGood.Seconds())+20 {

@@ -39,10 +39,7 @@ func (s *severFixture) updateConns(do func(i int, c *sockets.Socket)) {
 // it changes the connections.
 func (s *severFixture) renewWatchingOrder(rate int32, seconds int, visit func(i int, c *sockets.Socket)) {
 	for range seconds {
-		s.renewOrder(0, 0)
-		order := s.failover.Status.Sever
-		order.ClientsPerSecond, order.HandoversPerSecond, order.After = rate, s.handoversPerSecond, &metav1.Duration{Duration: 4 * time.Second}
-		s.deliverFailover()
+		s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: rate, HandoversPerSecond: s.handoversPerSecond, After: &metav1.Duration{Duration: 4 * time.Second}})
 		if visit != nil {
 			s.updateConns(visit)
 		}

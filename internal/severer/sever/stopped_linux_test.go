@@ -175,7 +175,7 @@ func TestClientsOfStoppedServerReconnectElsewhere(t *testing.T) {
 	done := make(chan struct{})
 	go func() { all.Wait(); close(done) }()
 	for renew := time.NewTicker(time.Second); ; {
-		fixture.renewOrder(rate, wave)
+		fixture.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: rate, FirstWave: wave})
 		select {
 		case <-renew.C:
 			continue
