@@ -63,6 +63,13 @@ var workingPodCases = []testCase{
 		want: []expectation{harmless},
 	},
 	{
+		// The time of a begun request counts from the stall, and not from the start of the Failover.
+		name: "pause-while-draining", extraTime: 35 * time.Second, server: gthread, clients: []clients{longRequests(1, 38*time.Second)},
+		presence: presenceWith("failover: {mode: Automatic, sever: {runningRequestsAfter: 20s}}"),
+		fault:    ofPod("a pod says 503 for 25 s, then pauses for 10 s", toVictim(plant("draining")), wait(25*time.Second), stopFor(10*time.Second)), watch: 8 * time.Second,
+		want: []expectation{longRequestsFinish, harmless, leavesService},
+	},
+	{
 		name: "slow-requests", server: syncGunicorn(2), clients: []clients{fresh(10), reports(8)},
 		fault: noFault("some requests take 3 s"), watch: 2 * time.Minute, spareFailovers: 1,
 		want: []expectation{harmless, bites(minStall)},

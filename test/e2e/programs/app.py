@@ -86,7 +86,9 @@ def wsgi(environ: dict[str, Any], start_response: Callable[..., object]) -> Iter
     time.sleep(DELAY_SECONDS.get(environ["PATH_INFO"], 0))
     environ["wsgi.input"].read()  # The kernel resets a connection that is closed with unread data.
     answer = work(environ["PATH_INFO"])
-    start_response("200 OK", [("Content-Type", "text/plain"), ("Content-Length", str(len(answer)))])
+    is_draining = environ["PATH_INFO"] == "/" and planted_fault() == "draining"
+    status = "503 Service Unavailable" if is_draining else "200 OK"
+    start_response(status, [("Content-Type", "text/plain"), ("Content-Length", str(len(answer)))])
     return [answer]
 
 
