@@ -42,9 +42,29 @@ const (
 	Begun
 )
 
-// Works reports whether the Meter has seen the server work for a client within the patience.
+// Stall describes a server that serves no client, or one such process of a server.
+type Stall struct {
+	// Length is how long it has lasted. Usual is the longest stall that has ended by itself during the Failover.
+	Length, Usual time.Duration
+	// MayWork is true if the server runs a request, and no signal has stopped it.
+	MayWork bool
+}
+
+// FateIn decides on a connection that has waited for the Patience. begunFor is how long the stall has held its
+// request up. It only counts if the server began that request before it stalled.
+func (l Limits) FateIn(s Stall, isBegun bool, begunFor time.Duration) Fate {
+	switch {
+	case isBegun && begunFor < l.Running:
+		return Begun
+	case s.MayWork && s.Length < max(l.longPatience(), min(silenceFactor*s.Usual, l.Running)):
+		return TooEarly
+	}
+	return Close
+}
+
+// Works reports whether the Meter has seen the server serve a client within the patience.
 func (m *Meter) Works(l Limits) bool {
-	return m.workedAt.After(m.startedAt) && m.now.Sub(m.workedAt) < max(l.Patience, MinWait)
+	return m.servedAt.After(m.startedAt) && m.now.Sub(m.servedAt) < max(l.Patience, MinWait)
 }
 
 // ReadsOn reports whether the server has read or sent anything within the patience, as Go's does in a deadlock.
@@ -63,6 +83,7 @@ func (m *Meter) FateOf(c Conn, l Limits) Fate {
 	if m.isInherited {
 		watchTime = min(watchTime, minWatchTime)
 	}
+	longestStall := m.now.Sub(timing.Latest(m.firstScanAt, m.noStallBefore))
 	switch {
 	case !c.isClient():
 		return NoClient
@@ -70,36 +91,48 @@ func (m *Meter) FateOf(c Conn, l Limits) Fate {
 		return TooEarly
 	case c.IsQueued && m.queueStuckFor() >= max(l.longPatience(), MinWait):
 		return Close // the server serves only the connections that it has
-	case m.Works(l):
+	case m.Works(l) && min(m.ignoredBesideStreamsFor(t), longestStall) > l.Running:
+		return Close
+	case m.Works(l), !m.port.IsStopped && m.now.Sub(m.finishedLateAt) < l.longPatience():
 		return Served
-	case m.now.Sub(m.workedAt) < max(l.Patience, MinWait):
-		return TooEarly
-	case t.isBegun && min(m.runningFor(t), m.now.Sub(m.firstScanAt), m.now.Sub(m.noStallBefore)) < l.Running:
-		return Begun
-	case m.runsRequests && !m.port.IsStopped && m.now.Sub(m.stalledSince()) < l.longPatience():
+	case m.now.Sub(m.servedAt) < max(l.Patience, MinWait):
 		return TooEarly
 	}
-	return Close
+	stall := Stall{Length: m.now.Sub(m.stalledSince(m.servedAt)), Usual: m.usualSilence, MayWork: m.runsRequests && !m.port.IsStopped}
+	return l.FateIn(stall, t.isBegun, min(m.runningFor(t, m.servedAt), longestStall))
 }
 
-// stalledSince returns since when a request has waited without an answer to any client.
-func (m *Meter) stalledSince() time.Time {
-	return timing.Latest(m.workedAt, timing.Earliest(m.silentSince, m.startedAt))
+// ignoredBesideStreamsFor returns how long a client has waited for a server that only sends to others. That may be
+// a deadlock. But the request may also wait for a stream to end, so it gets as long as a begun one.
+func (m *Meter) ignoredBesideStreamsFor(c trackedConn) time.Duration {
+	if m.unanswered < MinUnanswered || !c.state.Waits() {
+		return 0
+	}
+	return min(c.SinceSend, m.now.Sub(timing.Latest(c.since, m.silentSince)))
 }
 
-func (m *Meter) runningFor(c trackedConn) time.Duration {
+// stalledSince returns since when a request has waited, if the server's last progress was at a given time.
+func (m *Meter) stalledSince(progressAt time.Time) time.Time {
+	return timing.Latest(progressAt, timing.Earliest(m.silentSince, m.startedAt))
+}
+
+func (m *Meter) runningFor(c trackedConn, progressAt time.Time) time.Duration {
 	if c.state == Running {
-		return m.now.Sub(timing.Latest(c.since, m.stalledSince()))
+		progressAt = timing.Latest(progressAt, c.since)
 	}
-	return m.now.Sub(m.stalledSince())
+	return m.now.Sub(m.stalledSince(progressAt))
 }
 
 // markBegunRequests finds the requests that the server began before it stalled. One of them may be the cause.
 //
 // A blocked server began all that it has read. A server that reads on, or a proxy, also takes later requests. Then
-// the stall began with the first request that followed the last answer, or with the one that took the last worker.
+// the stall began with the first request that followed the last send, or with the one that took the last worker.
 func (m *Meter) markBegunRequests() {
-	until := timing.Latest(timing.Latest(m.workedAt, m.silentSince), m.lastWorkerTakenAt())
+	causes := m.port.BusyWorkers
+	if m.servedAt.After(m.workedAt) {
+		causes = max(causes, 1) // silentSince only dates the first request after an answer
+	}
+	until := timing.Latest(m.silentSince, m.arrivalAfter(m.servedAt, causes))
 	if m.isBlocked() {
 		until = m.lastRequestAt
 	}
@@ -111,20 +144,20 @@ func (m *Meter) markBegunRequests() {
 	}
 }
 
-// lastWorkerTakenAt dates the newest request that a busy worker may have. Workers take requests in the order of
-// arrival. Those before the last answer don't count, because they may be long polls to another server.
-func (m *Meter) lastWorkerTakenAt() time.Time {
-	if m.port.BusyWorkers == 0 {
-		return time.Time{}
+// arrivalAfter dates the nth running request after a time, or the last if there are fewer. Workers take requests in
+// the order of arrival. Older ones don't count, because they may be long polls to another server.
+func (m *Meter) arrivalAfter(start time.Time, n int) time.Time {
+	if n == 0 {
+		return start
 	}
-	arrivals := []time.Time{{}} // the first request gets the index 1
+	m.arrivals = append(m.arrivals[:0], start) // the first request gets the index 1
 	for _, c := range m.conns {
-		if c.state == Running && c.isClient() && !c.HasPeerLeft && c.since.After(m.workedAt) {
-			arrivals = append(arrivals, c.since)
+		if c.state == Running && c.isClient() && !c.HasPeerLeft && c.since.After(start) {
+			m.arrivals = append(m.arrivals, c.since)
 		}
 	}
-	slices.SortFunc(arrivals, time.Time.Compare)
-	return arrivals[min(m.port.BusyWorkers, len(arrivals)-1)]
+	slices.SortFunc(m.arrivals, time.Time.Compare)
+	return m.arrivals[min(n, len(m.arrivals)-1)]
 }
 
 // mayHoldRequest reports whether the last data of an Unclear connection may be a request that followed an answer

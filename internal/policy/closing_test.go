@@ -2,6 +2,7 @@ package policy
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 )
@@ -35,6 +36,75 @@ func TestAServerThatReadsOnKeepsTheRequestsUpToTheFirstOfItsSilence(t *testing.T
 	s.conns[1].answer()
 	s.run(scanInterval, nil)
 	wantFates(t, "after an answer", s.conns, Served, Served, Served, Served)
+}
+
+func TestBesideStreamsEachRequestGetsAMinute(t *testing.T) {
+	s := newTestServer(3 + MinUnanswered)
+	stream, late := s.conns[0], s.conns[2] // the connection between them stays idle
+	sendEvent := func() { stream.write(5) }
+	stream.send() // the server never reads this ping
+	for _, c := range s.conns[3:] {
+		c.send().read()
+		s.run(scanInterval, sendEvent)
+	}
+	s.run(DefaultRunningLimit-3*time.Second, sendEvent)
+	wantFates(t, "before the time", s.conns[3:], Served, Served, Served, Served)
+	late.send().read()
+	s.run(5*time.Second, sendEvent)
+	wantFates(t, "in time", s.conns, Served, Served, Served, Close, Close, Close, Close)
+}
+
+func TestAFewLongRequestsBesideStreamsStay(t *testing.T) {
+	s := newTestServer(MinUnanswered)
+	s.takeRequests(s.conns[1:]...)
+	s.run(2*DefaultRunningLimit, func() { s.conns[0].write(5) })
+	wantFates(t, "after two minutes", s.conns, Served, Served, Served, Served)
+}
+
+func TestAStallThatStopsTheStreamsKeepsTheRequestsBeforeIt(t *testing.T) {
+	s := newTestServer(5)
+	s.takeRequests(s.conns[1:3]...)
+	s.run(20*time.Second, func() { s.conns[0].write(5) })
+	s.takeRequests(s.conns[3:]...)
+	s.run(3*DefaultPatience, nil)
+	wantFates(t, "in the deadlock", s.conns, Close, Begun, Begun, Begun, Close)
+}
+
+func TestAServerThatWorksForClientsThatHaveLeftIsOnlySlow(t *testing.T) {
+	s := newTestServer(6)
+	s.takeRequests(s.conns...)
+	abandoned, waiting := slices.Clone(s.conns[:5]), slices.Clone(s.conns[5:])
+	for _, c := range abandoned {
+		c.HasPeerLeft = true
+	}
+	for _, c := range abandoned[:4] {
+		s.run(2*DefaultPatience, nil)
+		c.end()
+	}
+	s.run(scanInterval, nil)
+	wantFates(t, "while it finishes their requests", waiting, Served)
+	s.IsStopped = true
+	s.run(scanInterval, nil)
+	wantFates(t, "after a signal has stopped it", waiting, Begun)
+	s.IsStopped = false
+	s.run(DefaultRunningLimit+DefaultPatience, nil)
+	abandoned[4].end()
+	s.run(scanInterval, nil)
+	wantFates(t, "after TCP keepalive has ended an old connection", waiting, Close)
+}
+
+func TestASlowServerGetsTwiceTheStallThatItHasRecoveredFrom(t *testing.T) {
+	s := newTestServer(3)
+	s.takeRequests(s.conns[0])
+	s.conns[1].send()
+	s.run(10*time.Second, nil)
+	s.conns[0].answer()
+	s.conns[1].read()
+	s.conns[2].send()
+	s.run(19*time.Second, nil)
+	wantFates(t, "after 19 s", s.conns[1:], Begun, TooEarly)
+	s.run(4*time.Second, nil)
+	wantFates(t, "after 23 s", s.conns[1:], Begun, Close)
 }
 
 func TestARequestThatFollowsAnAnswerAtOnceIsBegun(t *testing.T) {

@@ -95,16 +95,24 @@ func (c Conn) isClient() bool {
 	return !c.IsProbe && !c.IsFromProxy && !mayBeKubelet
 }
 
-// hasAnsweredSince reports whether the server has written more than a runtime does while all handlers hang.
+// SinceAnswer returns the longest time since the server can have answered. Later data may belong to a stream.
+func (c Conn) SinceAnswer() time.Duration { return max(c.SinceSend, c.SinceReceive) }
+
+// wasAskedSince reports whether the peer has sent something that the server hadn't answered at an earlier scan.
+func (c Conn) wasAskedSince(before Conn) bool {
+	return c.SegmentsIn != before.SegmentsIn || before.SinceReceive <= before.SinceSend
+}
+
+// hasSentSince reports whether the server has written more than a runtime does while all handlers hang.
 // gRPC then still pings after each request, and the client acknowledges the ping.
-func (c Conn) hasAnsweredSince(before Conn) bool {
+func (c Conn) hasSentSince(before Conn) bool {
 	in, out := c.SegmentsIn-before.SegmentsIn, max(1, c.SegmentsOut-before.SegmentsOut)
 	isControl := c.Written-before.Written <= maxControlFrameSize*uint64(out) && in >= 2*out && c.SinceReceive <= c.SinceSend
 	return c.Written > before.Written && !c.IsRetransmitting && !isControl
 }
 
-// hasAnswered reports whether the server has ever written more than a handshake.
-func (c Conn) hasAnswered() bool {
+// hasSent reports whether the server has ever written more than a handshake.
+func (c Conn) hasSent() bool {
 	isHandshake := c.SegmentsOut <= maxHandshakeSegments && c.SegmentsIn > c.SegmentsOut+1 && c.State() != Idle
 	return c.Written > 0 && !c.IsRetransmitting && !isHandshake
 }

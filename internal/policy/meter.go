@@ -62,9 +62,14 @@ type watch struct {
 	startedAt       time.Time
 	isInherited     bool
 	conns, previous map[uint64]trackedConn
-	// workedAt is when the server last did something for a client. activeAt also counts probes and prompt reads,
-	// which a runtime such as Go's does while all handlers hang. lastRequestAt dates the last request that it read.
-	workedAt, activeAt, lastRequestAt time.Time
+	// workedAt is when the server last worked on a client's request. servedAt also counts streams and downloads,
+	// which can go on while all new requests hang.
+	workedAt, servedAt time.Time
+	// finishedLateAt is when the server last finished a request after its client had given up.
+	finishedLateAt time.Time
+	// activeAt also counts probes and prompt reads, which a runtime such as Go's does while all handlers hang.
+	// lastRequestAt dates the last request that the server read.
+	activeAt, lastRequestAt time.Time
 	// blockedAt is when a scan last showed that the server doesn't even read. See isBlocked.
 	blockedAt time.Time
 	// queuedSince dates the oldest connection in the accept queue, or is zero. queueMovedAt is when the server last
@@ -77,10 +82,12 @@ type watch struct {
 	unseenSurplus float64
 	// backloggedAt is when the server last worked while a probe or a new connection waited.
 	backloggedAt time.Time
+	// arrivals is the buffer of arrivalAfter.
+	arrivals []time.Time
 	silence
 }
 
-// silence is the time since a server last worked for a client.
+// silence is the time since a server last worked on a client's request.
 type silence struct {
 	// silentSince is when the first request of the silence arrived, or zero. unanswered counts its requests.
 	silentSince time.Time
@@ -109,7 +116,7 @@ func (m *Meter) Begin(now time.Time) {
 		m.startedAt, m.isInherited = now, false // the server may have been paused too
 	}
 	if m.isFirstScan = m.conns == nil; m.isFirstScan {
-		m.watch = watch{startedAt: now, workedAt: now.Add(-blindTime), conns: map[uint64]trackedConn{}, previous: map[uint64]trackedConn{}}
+		m.watch = watch{startedAt: now, workedAt: now.Add(-blindTime), servedAt: now.Add(-blindTime), conns: map[uint64]trackedConn{}, previous: map[uint64]trackedConn{}}
 	}
 	m.conns, m.previous = m.previous, m.conns
 	clear(m.conns)
@@ -118,7 +125,7 @@ func (m *Meter) Begin(now time.Time) {
 // Inherit gives a new watch the WorkedAt of a Meter that has watched for longer. Call it after Begin.
 func (m *Meter) Inherit(workedAt time.Time) {
 	if m.isFirstScan && !workedAt.IsZero() {
-		m.workedAt, m.isInherited = workedAt, true
+		m.workedAt, m.servedAt, m.isInherited = workedAt, workedAt, true
 	}
 }
 
@@ -142,10 +149,13 @@ func (m *Meter) Add(c Conn) {
 		}
 	}
 	if c.isClient() && (!c.EndsAtProxy || !m.isBlocked()) { // a proxy answers with errors of its own
-		if isKnown && c.hasAnsweredSince(before.Conn) {
-			m.noteWork(timing.Latest(m.lastScanAt, m.now.Add(-c.SinceSend)))
-		} else if !isKnown && c.hasAnswered() {
-			m.noteWork(m.now.Add(-c.SinceSend))
+		if sentAt := m.now.Add(-c.SinceSend); isKnown && c.hasSentSince(before.Conn) {
+			if m.servedAt = timing.Latest(m.servedAt, m.lastScanAt, sentAt); c.wasAskedSince(before.Conn) {
+				m.noteWork(timing.Latest(m.lastScanAt, sentAt))
+			}
+		} else if !isKnown && c.hasSent() {
+			m.servedAt = timing.Latest(m.servedAt, sentAt)
+			m.noteWork(m.now.Add(-c.SinceAnswer()))
 		}
 		if isKnown && c.isUpload() && c.Read > before.Read {
 			m.noteTaken(time.Time{})
@@ -180,7 +190,7 @@ func (m *Meter) Rest() { m.watch = watch{} }
 // Forget drops a connection that the caller has closed, so that its end doesn't count as an answer.
 func (m *Meter) Forget(id uint64) { delete(m.conns, id) }
 
-// WorkedAt returns when the server last did something for a client. It is zero without a watch.
+// WorkedAt returns when the server last worked on a client's request. It is zero without a watch.
 func (m *Meter) WorkedAt() time.Time { return m.workedAt }
 
 // isBlocked reports whether the server has stopped reading. That outlasts the connections that showed it.
@@ -202,7 +212,7 @@ func (m *Meter) noteTaken(waitedSince time.Time) {
 	}
 }
 
-// noteWork notes that the server has done something for a client. That ends a silence.
+// noteWork notes that the server has worked on a client's request. That ends a silence.
 func (m *Meter) noteWork(at time.Time) {
 	if m.hadClientsAt = timing.Latest(m.hadClientsAt, at); !at.After(m.workedAt) {
 		return
@@ -214,7 +224,7 @@ func (m *Meter) noteWork(at time.Time) {
 	if !m.silentSince.IsZero() {
 		m.learnSilence(endedAt.Sub(m.silentSince))
 	}
-	m.workedAt, m.silence = at, silence{}
+	m.workedAt, m.servedAt, m.silence = at, timing.Latest(m.servedAt, at), silence{}
 }
 
 // followQueue notes whether the server has accepted a connection that the last scan saw in the queue.
@@ -246,15 +256,19 @@ func (m *Meter) followQueue(port Port) {
 
 // followEndedConns counts the end of a request's connection as its answer, unless the severer may be the cause.
 func (m *Meter) followEndedConns(port Port) {
-	hasAnswered := false
 	for id, c := range m.previous {
-		if _, isOpen := m.conns[id]; isOpen || c.state != Running || c.HasPeerLeft || !c.isClient() || c.EndsAtProxy && m.isBlocked() {
+		if _, isOpen := m.conns[id]; isOpen || port.IsStopped || c.state != Running || !c.isClient() || c.EndsAtProxy && m.isBlocked() {
 			continue
 		}
-		hasAnswered = hasAnswered || port.Closing == nil || c.isBegun && m.runningFor(c) < port.Closing.Running-MaxScanGap
-	}
-	if hasAnswered && !port.IsStopped {
-		m.noteWork(m.now)
+		switch {
+		case c.HasPeerLeft:
+			// A proxy closes such a connection without the server. After a minute, TCP keepalive does.
+			if !c.EndsAtProxy && m.now.Sub(c.since) < time.Minute {
+				m.finishedLateAt = m.now
+			}
+		case port.Closing == nil, c.isBegun && m.runningFor(c, m.workedAt) < port.Closing.Running-MaxScanGap:
+			m.noteWork(m.now)
+		}
 	}
 }
 

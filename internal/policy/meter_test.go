@@ -21,7 +21,6 @@ func TestOnlyWorkForClientsEndsASilence(t *testing.T) {
 		{"no data gets out", func(_ *testServer, c *testConn) { c.answer().IsRetransmitting = true }, false},
 		{"a client gets answers", func(_ *testServer, c *testConn) { c.send().read().answer() }, true},
 		{"a client gets short answers", func(_ *testServer, c *testConn) { c.send().read().write(5) }, true},
-		{"a stream gets short events", func(_ *testServer, c *testConn) { c.write(5) }, true},
 		{"an upload goes on", func(_ *testServer, c *testConn) { c.send().read().SegmentsIn += 100 }, true},
 		{"clients come and go between two scans", func(s *testServer, _ *testConn) { s.Opened += 5 }, true},
 		{"a request ends with its connection", func(s *testServer, _ *testConn) { s.conns[len(s.conns)-1].end(); s.connect().send().read() }, true},
@@ -33,6 +32,19 @@ func TestOnlyWorkForClientsEndsASilence(t *testing.T) {
 		if isSilent := s.waits.Silence >= 10*time.Second && s.waits.Unanswered == MinUnanswered; isSilent == c.isWork || s.meter.Works(defaultLimits) != c.isWork {
 			t.Errorf("%s: got %+v, want work: %t", c.name, s.waits, c.isWork)
 		}
+	}
+}
+
+func TestStreamsAreServedButDoNotEndASilence(t *testing.T) {
+	s := newTestServer(1 + MinUnanswered)
+	s.takeRequests(s.conns[1:]...)
+	s.run(10*time.Second, func() { s.conns[0].write(5) })
+	if s.waits.Silence < 10*time.Second || s.waits.Unanswered != MinUnanswered || !s.meter.Works(defaultLimits) {
+		t.Errorf("got %+v, want a silence of a server that works", s.waits)
+	}
+	s.conns[1].answer()
+	if s.run(scanInterval, nil); s.waits.Silence != 0 {
+		t.Errorf("after a late answer, got %+v", s.waits)
 	}
 }
 
@@ -122,7 +134,7 @@ func TestASilenceOutlastsTheConnectionsThatTheSevererCloses(t *testing.T) {
 func TestAMeterOfManyConnectionsIsBoundedAndSeesAllWork(t *testing.T) {
 	s := newTestServer(3 * maxTrackedConns)
 	last := s.conns[len(s.conns)-1]
-	if s.run(5*time.Second, func() { last.answer() }); len(s.meter.conns) > 2*maxTrackedConns || !s.meter.Works(defaultLimits) {
+	if s.run(5*time.Second, func() { last.write(5) }); len(s.meter.conns) > 2*maxTrackedConns || !s.meter.Works(defaultLimits) {
 		t.Errorf("the Meter has %d connections, and says %+v", len(s.meter.conns), s.waits)
 	}
 }

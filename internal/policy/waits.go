@@ -71,8 +71,8 @@ func (m *Meter) followSilence() {
 			continue
 		}
 		m.runsRequests = m.runsRequests || c.state == Running && !c.EndsAtProxy && !c.HasPeerLeft && m.now.Sub(c.since) >= PromptTime
-		if (c.IsProbe || c.IsQueued) && !c.HasPeerLeft && m.workedAt.Sub(c.since) >= minBacklogWait {
-			m.backloggedAt = m.workedAt
+		if (c.IsProbe || c.IsQueued) && !c.HasPeerLeft && m.servedAt.Sub(c.since) >= minBacklogWait {
+			m.backloggedAt = m.servedAt
 		}
 		if !c.isClient() || !c.IsQueued && m.workedAt.Sub(c.since) >= MinWait {
 			continue
@@ -124,7 +124,7 @@ func (m *Meter) Waits(r Reading) Waits {
 		}
 	}
 	w.HasTraffic = m.now.Sub(m.hadClientsAt) < trafficMemory
-	w.IsBacklogged = hasClients && m.now.Sub(m.backloggedAt) < backlogMemory && m.now.Sub(m.workedAt) < r.Timeout
+	w.IsBacklogged = hasClients && m.now.Sub(m.backloggedAt) < backlogMemory && m.now.Sub(m.servedAt) < r.Timeout
 	w.HasBacklog = w.IsBacklogged || w.IsNotReading || hasUnread || m.port.QueueLength > 0
 	w.IsUrgent = w.HasBacklog || w.Unanswered == MinUnanswered && w.Silence > w.UsualSilence
 	w.NeedsWatch = w.IsUrgent || w.Count > 0 || w.Silence >= PromptTime

@@ -16,7 +16,7 @@ import (
 // to spareConnsPerScan of maxSpareConns random ones. A client's pool may use any of them next.
 const activeConns, spareConnsPerLook, spareConnsPerScan, maxSpareConns = 8, 4, 16, 96
 
-// recentWork is the age of a send that ends a quick scan. A longer one would delay the report of a stall.
+// recentWork is the age of an answer that ends a quick scan. A longer one would delay the report of a stall.
 const recentWork = 1500 * time.Millisecond
 
 // connSample is a sample of a server's connections, from the last full scan.
@@ -28,8 +28,8 @@ type connSample struct {
 	hasShrunk bool
 	// hadInput is true if the last quick scan found something that the server had yet to take.
 	hadInput bool
-	// lastSendAt is when the server last sent on a sampled connection.
-	lastSendAt time.Time
+	// lastSendAt is when the server last sent on a sampled connection. lastAnswerAt leaves streams out.
+	lastSendAt, lastAnswerAt time.Time
 }
 
 func (s *connSample) add(c sockets.Socket, random *timing.Source) {
@@ -74,6 +74,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNe
 			c := podconns.Counters(socket)
 			if c.Written > 0 {
 				s.lastSendAt = timing.Latest(s.lastSendAt, now.Add(-c.SinceSend))
+				s.lastAnswerAt = timing.Latest(s.lastAnswerAt, now.Add(-c.SinceAnswer()))
 			}
 			if c.SinceReceive < sinceFullScan+policy.MinWait { // the last full scan has judged older ones
 				hasInput = hasInput || c.HasInput()
@@ -85,7 +86,7 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNe
 		return err
 	}
 	err = look(s.active)
-	isDoubtful := func() bool { return now.Sub(s.lastSendAt) >= recentWork || w.stuckFinder.hasSeveralProcesses() }
+	isDoubtful := func() bool { return now.Sub(s.lastAnswerAt) >= recentWork || w.stuckFinder.hasSeveralProcesses() }
 	for looked := 0; err == nil && looked < min(spareConnsPerScan, len(s.spare)) && isDoubtful(); looked += spareConnsPerLook {
 		err = look(s.nextSpares())
 	}
@@ -93,8 +94,8 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNe
 	switch s.hadInput = hasInput; {
 	case hasOldInput, hasInput && hadInput:
 		return requiredScan, err
-	case hasNewWait && now.Sub(s.lastSendAt) >= policy.MinWait, isDoubtful() && isRecheckDue && w.hasMoreSockets():
-		return w.needOfSilence(now.Sub(s.lastSendAt)), err
+	case hasNewWait && now.Sub(s.lastAnswerAt) >= policy.MinWait, isDoubtful() && isRecheckDue && w.hasMoreSockets():
+		return w.needOfSilence(now.Sub(s.lastAnswerAt)), err
 	case hasNewWait && (hasInput || isRecheckDue), isDoubtful() && sinceFullScan >= shortConnRecountDelay && s.hasShrunk:
 		return routineScan, err
 	}

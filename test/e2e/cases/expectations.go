@@ -92,6 +92,14 @@ var longRequestsFinish = expectation{"long requests finish", func(o *outcome) er
 	return errors.Join(errs...)
 }}
 
+var keepsStreams = expectation{"streams go on", func(o *outcome) error {
+	var errs []error
+	for _, g := range o.watched.groups {
+		errs = append(errs, unless(!g.isStream || g.broken == 0 && g.victimClients > 0, "%d streams broke, and the victim had %d", g.broken, g.victimClients))
+	}
+	return errors.Join(errs...)
+}}
+
 // rescued demands that the clients of the victim are served again in time, that those of the twin aren't, and that
 // no other client notices.
 func rescued(limit time.Duration) expectation {

@@ -66,6 +66,12 @@ var hungPodCases = []testCase{
 		want: []expectation{rescued(silenceLimit), counted, leavesService},
 	},
 	{
+		name: "deadlock-beside-streams", server: goHTTP.with(httpReadiness), clients: append([]clients{events(30)}, manyPosts...),
+		presence: presenceWith("failover: {mode: Automatic, sever: {runningRequestsAfter: 15s}}"),
+		fault:    ofPod("a pod answers only its health check, and its streams go on", toVictim(plant(service.FaultLocked))), watch: 35 * time.Second,
+		want: []expectation{reportedWithin(15 * time.Second), rescued(30 * time.Second), leavesService, keepsStreams},
+	},
+	{
 		name: "pod-network", server: node.with(httpReadiness), clients: []clients{keptAlive(45)},
 		fault: ofPod("only its kubelet reaches a pod", toVictim(dropPackets)), watch: 20 * time.Second, want: []expectation{rescued(15 * time.Second)},
 	},

@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 // ServerConfig configures a server.
@@ -55,14 +57,26 @@ func Serve(ctx context.Context, c ServerConfig) error {
 func newHandler(name string, w *worker) http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		work := w.work
-		if r.URL.Path == "/" {
+		switch r.URL.Path {
+		case "/":
 			work = w.checkHealth
+		case "/events":
+			sendEvents(r.Context(), rw, name)
+			return
 		}
 		if _, err := io.Copy(io.Discard, r.Body); err != nil || work(r.Context()) != nil {
 			panic(http.ErrAbortHandler) // a plain return would answer 200
 		}
 		_, _ = io.WriteString(rw, name)
 	})
+}
+
+// sendEvents sends a line each second, whatever the fault is.
+func sendEvents(ctx context.Context, rw http.ResponseWriter, name string) {
+	for err := error(nil); err == nil; err = timing.Sleep(ctx, time.Second) {
+		_, _ = fmt.Fprintln(rw, name) // an error also ends ctx
+		_ = http.NewResponseController(rw).Flush()
+	}
 }
 
 // serveHTTP serves until ctx ends. Then it closes all connections.
