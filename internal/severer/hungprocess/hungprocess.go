@@ -53,9 +53,10 @@ type Result struct {
 	ProcessID int
 	// IsProven is true if enough requests still wait for a hung process that a new Detector would find it, too.
 	IsProven bool
-	// Closable are the connections of hung processes. It leaves out the requests that a process has begun, until
-	// they have had their time.
+	// Closable are the connections of hung processes that package policy lets the severer close.
 	Closable []sockets.Socket
+	// IsTooEarly is true while each hung process may only be busy with a long request.
+	IsTooEarly bool
 }
 
 // Detector compares the checks of one pod. The zero value is ready to use.
@@ -73,7 +74,7 @@ func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes,
 		return Result{}, err
 	}
 	scan := newSocketScan(d.updateWorkers(all, now), d.conns, now)
-	q := pod.Narrow(sockets.Query{States: []sockets.State{sockets.Listen, sockets.Established}, WithTCPInfo: true})
+	q := pod.Narrow(sockets.Query{States: []sockets.State{sockets.Listen, sockets.Established, sockets.CloseWait}, WithTCPInfo: true})
 	err = ns.List(ctx, q, func(s sockets.Socket) error {
 		if pod.HasPort(s.Local.Port()) {
 			scan.addSocket(s, pod.Observers[s.Remote.Addr().WithZone("")])
@@ -129,11 +130,12 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 			continue
 		}
 		if r.Description == "" {
-			r.Description, r.ProcessID = w.describe(), w.ID
+			r.Description, r.ProcessID, r.IsTooEarly = w.describe(), w.ID, true
 		}
 		r.IsProven = r.IsProven || w.hasEnoughEvidence()
+		r.IsTooEarly = r.IsTooEarly && w.fateOf(false, limits, scan.now) == policy.TooEarly
 		r.Closable = append(r.Closable, slices.DeleteFunc(w.closable, func(s sockets.Socket) bool {
-			return podconns.Counters(s).State().IsBegun() && scan.now.Sub(w.suspectedAt) < limits.Running
+			return w.fateOf(podconns.Counters(s).State().IsBegun(), limits, scan.now) != policy.Close
 		})...)
 	}
 	for _, c := range scan.unclaimed {
@@ -141,7 +143,7 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 		if !scan.mayWaitForSuspect(c) || waited < minUnclaimedWait && c.socket.Inode != 0 {
 			continue
 		}
-		if r.WaitingConns++; r.Description != "" && waited >= limits.Patience {
+		if r.WaitingConns++; r.Description != "" && !r.IsTooEarly && waited >= limits.Patience {
 			r.Closable = append(r.Closable, c.socket)
 		}
 	}

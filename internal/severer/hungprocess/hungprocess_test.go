@@ -92,8 +92,11 @@ func (p *fakePod) List() (all []Process, err error) {
 
 type fakeNamespace struct{ *fakePod }
 
-func (n fakeNamespace) List(_ context.Context, _ sockets.Query, visit func(sockets.Socket) error) error {
+func (n fakeNamespace) List(_ context.Context, q sockets.Query, visit func(sockets.Socket) error) error {
 	for _, s := range n.sockets {
+		if !slices.Contains(q.States, s.State) {
+			continue
+		}
 		if err := visit(*s); err != nil {
 			return err
 		}
@@ -137,10 +140,9 @@ func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
 			p.unanswered(testedWorker)
 			return conns{p.unread(testedWorker), p.idle(testedWorker)}, nil
 		}, 2},
-		{"a blocked worker keeps the request that it works on", func(p *fakePod) (conns, func()) {
-			p.unanswered(testedWorker)
+		{"a blocked worker loses its idle connections too", func(p *fakePod) (conns, func()) {
 			return append(twoUnread(p), p.idle(testedWorker)), nil
-		}, 3},
+		}, 2},
 		{"a probe stays", func(p *fakePod) (conns, func()) {
 			p.unread(testedWorker).Remote = netip.AddrPortFrom(agentAddress, 1)
 			return twoUnread(p), nil
@@ -214,6 +216,12 @@ func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
 			download := p.idle(testedWorker)
 			return nil, func() { download.TCPInfo.BytesAcked++ }
 		}, 0},
+		{"a slow worker reads the requests of clients that have left", func(p *fakePod) (conns, func()) {
+			twoUnread(p)
+			abandoned := p.unread(testedWorker)
+			abandoned.State = sockets.CloseWait
+			return nil, func() { abandoned.TCPInfo.BytesReceived++ }
+		}, 0},
 		{"a worker postpones two uploads, and accepts connections", func(p *fakePod) (conns, func()) {
 			twoUnread(p)
 			return nil, func() { p.idle(testedWorker) }
@@ -252,6 +260,26 @@ func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAWorkerThatRunsARequestGetsLongerAndKeepsIt(t *testing.T) {
+	p := newFakePod()
+	request := p.unanswered(testedWorker)
+	p.unread(testedWorker)
+	p.unread(testedWorker)
+	p.neverRead(primary)
+	wantClosedAfter := func(d time.Duration) {
+		t.Helper()
+		if r := p.checkFor(t, d-2*checkInterval, nil); len(r.Closable) > 0 || !r.IsTooEarly {
+			t.Errorf("before %v, got %+v", d, r)
+		}
+		if r := p.checkFor(t, checkInterval, nil); len(r.Closable) != 3 || r.WaitingConns != 4 {
+			t.Errorf("after %v, got %+v, want the three unread requests", d, r)
+		}
+	}
+	wantClosedAfter(2 * hungAfter)
+	request.TCPInfo.BytesReceived++ // it goes on by itself, and stalls again
+	wantClosedAfter(4*hungAfter + 2*checkInterval)
 }
 
 func TestOldDataDoesNotShortenTheWaitByMoreThanHalf(t *testing.T) {

@@ -53,7 +53,7 @@ func (scan *socketScan) addSocket(s sockets.Socket, isObserver bool) {
 		scan.addListener(s, holders)
 	case s.TCPInfo != nil:
 		c := scan.trackProgress(s, holders)
-		if isObserver {
+		if isObserver || s.State == sockets.CloseWait { // no client waits, but work on these is progress too
 			return
 		}
 		if len(holders) == 1 { // a child process may have inherited a connection that it doesn't serve

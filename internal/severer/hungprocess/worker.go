@@ -19,6 +19,10 @@ type worker struct {
 	neglectedSince time.Time
 	// suspectedAt is when a check noticed that. A begun request can be much older than the hang.
 	suspectedAt time.Time
+	// runsRequest is true if the process has held a request since its last progress. usualStall is the longest
+	// time after which it has gone on by itself.
+	runsRequest bool
+	usualStall  time.Duration
 	wakeups     uint64
 	hasWakeups  bool
 	workerScan
@@ -27,7 +31,7 @@ type worker struct {
 // workerScan is what one check has found about a process.
 type workerScan struct {
 	Process
-	servesPorts, hasProgressed, hasReadData bool
+	servesPorts, hasProgressed, hasReadData, hasRunningRequest bool
 	// waitingConns is the number of its connections with a request, read or not. evidenceSince has the time
 	// since which each request waits that counts against the process.
 	waitingConns  int
@@ -41,7 +45,7 @@ func (w *worker) addConn(s sockets.Socket, c connState, now time.Time) {
 	if s.ReadQueue > 0 {
 		w.waitingConns, w.evidenceSince = w.waitingConns+1, append(w.evidenceSince, c.unreadSince)
 	} else if podconns.Counters(s).State() == policy.Running {
-		if w.waitingConns++; w.IsStopped {
+		if w.waitingConns, w.hasRunningRequest = w.waitingConns+1, true; w.IsStopped {
 			w.evidenceSince = append(w.evidenceSince, now.Add(-s.TCPInfo.TimeSinceLastReceive))
 		}
 	}
@@ -57,8 +61,12 @@ func (w *worker) updateSuspicion(processes Processes, now time.Time) {
 		w.neglectedSince, w.suspectedAt = w.evidenceSince[w.minEvidence()-1], now
 	}
 	if w.hasProgressed || w.isSuspect() && !w.IsStopped && w.waitsForNetwork(processes) {
-		w.lastProgressAt, w.neglectedSince = now, time.Time{}
+		if w.isSuspect() {
+			w.usualStall = max(w.usualStall, w.hungFor(now))
+		}
+		w.lastProgressAt, w.neglectedSince, w.runsRequest = now, time.Time{}, false
 	}
+	w.runsRequest = w.runsRequest || w.hasRunningRequest
 }
 
 func (w *worker) isSuspect() bool { return !w.neglectedSince.IsZero() }
@@ -85,6 +93,12 @@ func (w *worker) waitsForNetwork(processes Processes) bool {
 // hungFor returns how long the process has neglected its connections.
 func (w *worker) hungFor(now time.Time) time.Duration {
 	return min(now.Sub(timing.Latest(w.neglectedSince, w.lastProgressAt)), 2*now.Sub(w.firstSeenAt))
+}
+
+// fateOf decides on a connection of a process that has hung for the patience.
+func (w *worker) fateOf(isBegun bool, limits policy.Limits, now time.Time) policy.Fate {
+	stall := policy.Stall{Length: w.hungFor(now), Usual: w.usualStall, MayWork: w.runsRequest && !w.IsStopped}
+	return limits.FateIn(stall, isBegun, now.Sub(w.suspectedAt))
 }
 
 func (w *worker) describe() string {

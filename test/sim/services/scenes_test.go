@@ -80,6 +80,52 @@ func TestLongPollsAreNoHang(t *testing.T) {
 	}
 }
 
+func TestLongPollsBesideStreamsAreNoHang(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(12) {
+		w := scene(t, "deadlock", seed)
+		w.Fault, w.Duration = Fault{Kind: NoFault}, 3*time.Minute
+		w.Clients = []Clients{{Kind: KeptAlive, Count: 6 + 2*int(seed), Every: 5 * time.Second, Wait: 14 * time.Second}, {Kind: Stream, Count: 15, Every: time.Second}}
+		if r := compare(t, w); r.Failovers+r.With.Errors() > 0 {
+			t.Errorf("seed %d:\n%s", seed, r)
+		}
+	}
+}
+
+func TestAHangBesideStreamsEndsAndBreaksNoStream(t *testing.T) {
+	t.Parallel()
+	for seed, kind := range []ClientKind{KeptAlive, Fresh, Pool} {
+		w := scene(t, "deadlock", uint64(seed))
+		w.Fault.Kind, w.Fault.Size, w.Duration = LongRequests, w.Server.Workers, 105*time.Second
+		w.Clients[0].Kind = kind
+		w.Clients = append(w.Clients, Clients{Kind: Stream, Count: 30, Every: time.Second})
+		if r := compare(t, w); r.With.HangEndedAfter == 0 || r.With.HangEndedAfter > 75*time.Second || r.With.BrokenStreams+r.ClosedServed > 0 || r.Failovers != 1 {
+			t.Errorf("%s:\n%s", kind, r)
+		}
+	}
+}
+
+func TestRequestsThatWaitForTheEndOfStreamsFinish(t *testing.T) {
+	t.Parallel()
+	w := scene(t, "deadlock", 1)
+	w.Fault.Kind, w.Fault.Size, w.Fault.Length = LongRequests, w.Server.Workers, 50*time.Second
+	w.Clients = append(w.Clients, Clients{Kind: Stream, Count: 30, Every: time.Second})
+	if r := compare(t, w); r.With.Errors() > 0 || r.With.LongestWait < 45*time.Second {
+		t.Error(r)
+	}
+}
+
+func TestALongRequestInOneOfSeveralProcessesFailsNoOther(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(3) {
+		w := scene(t, "long-request", seed)
+		w.Server.Workers, w.Clients[0].Count, w.Fault.Length = 3, 90, 11*time.Second
+		if r := compare(t, w); r.With.Errors() > 0 || r.With.LongestWait < 10*time.Second {
+			t.Errorf("seed %d:\n%s", seed, r)
+		}
+	}
+}
+
 func TestDiversionIsUndoneIfThePeerCannotCarryTheLoad(t *testing.T) {
 	w := scene(t, "sixty-percent", 1)
 	w.Clients = []Clients{{Kind: Fresh, Count: 170, Every: 5 * time.Second, Compute: 40 * time.Millisecond}}
