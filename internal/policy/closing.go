@@ -16,7 +16,7 @@ const (
 
 // Limits say how long connections may wait before they are closed.
 type Limits struct {
-	// Patience is how long a server may work for no client.
+	// Patience is how long a server may serve no client.
 	Patience time.Duration
 	// Running is the time for a request that the server began before it stalled. The kernel dates only the request,
 	// which can be much older than the stall. So the time counts from the first scan or NoStallBefore at the earliest.

@@ -215,7 +215,7 @@ func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {
 // ForgetSweep removes the result that ReportSweep recorded for a node from future reports.
 func (s *Sampler) ForgetSweep(node string) { s.collector.RemoveNode(node) }
 
-// WorkedAt returns when a pod last did something for a client. It is zero unless clients have waited since.
+// WorkedAt returns when a pod last worked on a client's request. It is zero unless clients have waited since.
 func (s *Sampler) WorkedAt(pod types.UID) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()

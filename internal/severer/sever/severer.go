@@ -61,7 +61,7 @@ type Config struct {
 
 // History knows what a pod did before the severer got an order for it. A sampler.Sampler is one.
 type History interface {
-	// WorkedAt returns when the pod last did something for a client, or zero if that isn't known.
+	// WorkedAt returns when the pod last worked on a client's request, or zero if that isn't known.
 	WorkedAt(pod types.UID) time.Time
 }
 
