@@ -145,14 +145,14 @@ func (m *Meter) markBegunRequests() {
 }
 
 // arrivalAfter dates the nth running request after a time, or the last if there are fewer. Workers take requests in
-// the order of arrival. Older ones don't count, because they may be long polls to another server.
+// the order of arrival, and keep one whose client has left. Older ones may be long polls to another server.
 func (m *Meter) arrivalAfter(start time.Time, n int) time.Time {
 	if n == 0 {
 		return start
 	}
 	m.arrivals = append(m.arrivals[:0], start) // the first request gets the index 1
 	for _, c := range m.conns {
-		if c.state == Running && c.isClient() && !c.HasPeerLeft && c.since.After(start) {
+		if c.state == Running && c.isClient() && c.since.After(start) {
 			m.arrivals = append(m.arrivals, c.since)
 		}
 	}

@@ -143,6 +143,14 @@ func TestEachBusyWorkerBehindAProxyKeepsARequest(t *testing.T) {
 	}
 }
 
+func TestARequestThatTimesOutDoesNotPassItsMinuteOn(t *testing.T) {
+	s := newTestServer(3)
+	s.takeRequests(s.conns...)
+	s.BusyWorkers, s.conns[0].HasPeerLeft = 1, true
+	s.run(3*DefaultPatience, nil)
+	wantFates(t, "while the worker holds it", s.conns[1:], Close, Close)
+}
+
 func TestLongPollsDoNotTakeThePlacesOfBusyWorkers(t *testing.T) {
 	s := newTestServer(5)
 	s.takeRequests(s.conns[:2]...)
