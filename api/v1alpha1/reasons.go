@@ -18,7 +18,8 @@ const (
 	// ReasonServerProgresses (Severing=False): the server still answers clients, so their connections stay open.
 	ReasonServerProgresses = "ServerProgresses"
 	// ReasonRequestsRunning (Severing=False): only requests that the server began before it stalled are left, or
-	// connections that wait for a handover. They get failover.sever.runningRequestsAfter.
+	// connections that wait for a handover, or for a process that runs a request. They get up to
+	// failover.sever.runningRequestsAfter.
 	ReasonRequestsRunning = "RequestsRunning"
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
 	ReasonSeveringEnded = "SeveringEnded"

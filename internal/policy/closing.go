@@ -45,6 +45,7 @@ const (
 // Stall describes a server that serves no client, or one such process of a server.
 type Stall struct {
 	// Length is how long it has lasted. Usual is the longest stall that has ended by itself during the Failover.
+	// From minSlowWait on, it shows that the server is only slow. It doesn't predict how long the next request takes.
 	Length, Usual time.Duration
 	// MayWork is true if the server runs a request, and no signal has stopped it.
 	MayWork bool
@@ -56,7 +57,7 @@ func (l Limits) FateIn(s Stall, isBegun bool, begunFor time.Duration) Fate {
 	switch {
 	case isBegun && begunFor < l.Running:
 		return Begun
-	case s.MayWork && s.Length < max(l.longPatience(), min(silenceFactor*s.Usual, l.Running)):
+	case s.MayWork && (s.Length < l.longPatience() || s.Usual >= minSlowWait && s.Length < l.Running):
 		return TooEarly
 	}
 	return Close

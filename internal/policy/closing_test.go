@@ -93,18 +93,18 @@ func TestAServerThatWorksForClientsThatHaveLeftIsOnlySlow(t *testing.T) {
 	wantFates(t, "after TCP keepalive has ended an old connection", waiting, Close)
 }
 
-func TestASlowServerGetsTwiceTheStallThatItHasRecoveredFrom(t *testing.T) {
+func TestAServerThatHasShownThatItIsOnlySlowGetsAMinute(t *testing.T) {
 	s := newTestServer(3)
 	s.takeRequests(s.conns[0])
 	s.conns[1].send()
-	s.run(10*time.Second, nil)
+	s.run(minSlowWait, nil)
 	s.conns[0].answer()
 	s.conns[1].read()
 	s.conns[2].send()
-	s.run(19*time.Second, nil)
-	wantFates(t, "after 19 s", s.conns[1:], Begun, TooEarly)
+	s.run(DefaultRunningLimit-time.Second, nil)
+	wantFates(t, "before the time", s.conns[1:], Begun, TooEarly)
 	s.run(4*time.Second, nil)
-	wantFates(t, "after 23 s", s.conns[1:], Begun, Close)
+	wantFates(t, "after a minute", s.conns[1:], Close, Close)
 }
 
 func TestARequestThatFollowsAnAnswerAtOnceIsBegun(t *testing.T) {

@@ -268,18 +268,18 @@ func TestAWorkerThatRunsARequestGetsLongerAndKeepsIt(t *testing.T) {
 	p.unread(testedWorker)
 	p.unread(testedWorker)
 	p.neverRead(primary)
-	wantClosedAfter := func(d time.Duration) {
+	wantClosedAfter := func(d time.Duration, want int) {
 		t.Helper()
 		if r := p.checkFor(t, d-2*checkInterval, nil); len(r.Closable) > 0 || !r.IsTooEarly {
 			t.Errorf("before %v, got %+v", d, r)
 		}
-		if r := p.checkFor(t, checkInterval, nil); len(r.Closable) != 3 || r.WaitingConns != 4 {
-			t.Errorf("after %v, got %+v, want the three unread requests", d, r)
+		if r := p.checkFor(t, checkInterval, nil); len(r.Closable) != want || r.WaitingConns != 4 {
+			t.Errorf("after %v, got %+v, want %d closable connections", d, r, want)
 		}
 	}
-	wantClosedAfter(2 * hungAfter)
+	wantClosedAfter(2*hungAfter, 3)
 	request.TCPInfo.BytesReceived++ // it goes on by itself, and stalls again
-	wantClosedAfter(4*hungAfter + 2*checkInterval)
+	wantClosedAfter(policy.DefaultRunningLimit+checkInterval, 4)
 }
 
 func TestOldDataDoesNotShortenTheWaitByMoreThanHalf(t *testing.T) {

@@ -50,7 +50,7 @@ func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrd
 	case found.WaitingConns == 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, "No connection waits for a hung process."})
 	case found.IsTooEarly:
-		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonWaiting, "The process may only be busy with a long request, so the severer waits longer."})
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonRequestsRunning, "The process may only be busy with a long request, so the severer waits longer."})
 	case found.Description != "" && len(found.Closable) == 0:
 		j.statusReporter.setCondition(requestsRunning(order))
 	default:

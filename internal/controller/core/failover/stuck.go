@@ -71,7 +71,7 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		s.Status.Sever = nil
 		return s.waitToStart(fo, in, v1alpha1.ReasonPending, in.Stuck.BlockedReason)
 	}
-	s.setState(fo, in, v1alpha1.ReasonMoving, fmt.Sprintf("One process of the pod hangs. Rollcall closes only its connections, after they have waited for %v.", in.Sever.stuckAfter()))
+	s.setState(fo, in, v1alpha1.ReasonMoving, fmt.Sprintf("One process of the pod hangs. Rollcall closes only its connections, after they have waited for at least %v.", in.Sever.stuckAfter()))
 	s.RequeueAfter = failoverRecheckInterval
 	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(max(1, in.ClientsPerSecond)), StuckAfter: &metav1.Duration{Duration: in.Sever.stuckAfter()}}
 	if limit := in.Sever.Policy.ClientsPerSecond; limit != nil {
