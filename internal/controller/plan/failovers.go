@@ -79,6 +79,7 @@ const (
 //   - The receivers have enough free capacity, after all moves that are in progress or decided before.
 //   - With Policy.CannotRedirectClients, the load of the other servers stays within Policy.MaxLoadPercent. This
 //     doesn't apply to a Dead server, because its clients go to the others anyway.
+//   - If it still answers, the next trial is due (policy.Trial).
 //
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
 // a moment (verdict.Brake.DelayFailoverUntil).
@@ -119,7 +120,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 	if len(failed) > 0 && now.Before(brake.DelayFailoverUntil) {
 		d.recheckAt(brake.DelayFailoverUntil)
 	} else {
-		stuck = d.planFailovers(p, f, failed)
+		stuck = d.planFailovers(now, p, f, failed)
 	}
 	d.planRestart(now, p, brake, f)
 	d.renewShedOrders(p.Mode, f)
@@ -294,13 +295,19 @@ func (f *fleetState) hasHealthyServer() bool {
 
 // planFailovers plans a move for each failed server, as far as the limits allow. stuck is true if the clients of a
 // failed server can't move, and one more server in service could help.
-func (d *Decision) planFailovers(p Policy, f *fleetState, failed []*ServerState) (stuck bool) {
+func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed []*ServerState) (stuck bool) {
 	allowed := max(1, p.MaxOutOfService(len(f.servers)))
 	r := f.receivers()
 	for _, s := range failed {
 		if f.outOfServiceCount >= allowed && !f.countedFailedNodes[s.FailedNode] {
 			stuck = true
 			d.addBlockedReason("%s stays in service: %d of at most %d servers are out of service already", s.Name, f.outOfServiceCount, allowed)
+			continue
+		}
+		if trial := d.History.Trial; trial.IsUndone(now) && stillAnswers(&s.Verdict) {
+			stuck, d.BlockedByCapacity = true, true
+			d.addBlockedReason("%s stays in service, because the other servers became worse when the last one left. Add pods", s.Name)
+			d.recheckAt(trial.UndoneUntil)
 			continue
 		}
 		targets, blocked, full := r.distribute(s.Sessions)

@@ -18,7 +18,8 @@ func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState)
 		case s.ExemptFromFailover || s.Drained:
 		case !s.OutOfService && !f.leavingService[s.Name]:
 			e.Waiting, e.HaveAllFailed = e.Waiting+s.WaitingClients, e.HaveAllFailed && v.State.IsFailed()
-		case s.OutOfService && v.State == verdict.Overloaded && v.MayHaveClients() && (v.Reason != verdict.ReasonAnswersErrors || v.StalledSince.IsZero()):
+		// A server that has recovered keeps its directive for a moment. That must not take it out again.
+		case s.OutOfService && (stillAnswers(v) || v.State == verdict.Alive && trial.IsUndone(now)):
 			e.HasDiverted, e.CanUndo, answering = true, true, append(answering, s.Name)
 		default:
 			e.HasDiverted = true
@@ -29,4 +30,9 @@ func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState)
 		d.addBlockedReason("%s is back in service, because the other servers became worse without it. Add pods", strings.Join(answering, ", "))
 		d.recheckAt(d.History.Trial.UndoneUntil)
 	}
+}
+
+// stillAnswers reports whether a failed server answers, even late or with errors.
+func stillAnswers(v *verdict.Verdict) bool {
+	return v.State == verdict.Overloaded && (v.StalledSince.IsZero() || v.Reason == verdict.ReasonAnswersLate)
 }

@@ -135,12 +135,18 @@ var workingPodCases = []testCase{
 		fault: noFault("all engines are ten times slower", toAllOf("web", plant(service.FaultSlow))), watch: 75 * time.Second,
 		want: []expectation{harmless, staysInService, bites(minStall)},
 	},
-	{
-		name: "busy-zone", weight: heavy, server: node.exporting("COST=50").times(6), clients: []clients{fresh(140).each(5 * time.Second)},
+	busyZone("busy-zone", "says 503", 30*time.Second, toVictim(plant("draining"))),
+	busyZone("busy-zone-recovers", "says 503 for 15 s", 15*time.Second, toVictim(plant("draining")), wait(15*time.Second), toVictim(plant("none"))),
+}
+
+// busyZone lets a pod fail whose peer can't carry its load. The pod must return to its Service once, and stay there.
+func busyZone(name, text string, watch time.Duration, steps ...step) testCase {
+	return testCase{
+		name: name, weight: heavy, server: node.exporting("COST=50").times(6), clients: []clients{fresh(140).each(5 * time.Second)},
 		prelude: inOrder(kubectl(`patch service web -p '{"spec": {"trafficDistribution": "PreferSameZone"}}'`), wait(8*time.Second), chooseLocalVictim),
-		fault:   ofPod("the clients' zone has two pods at 70 % load, and one says 503", toVictim(plant("draining"))), watch: 30 * time.Second,
+		fault:   ofPod("the clients' zone has two pods at 70 % load, and one "+text, steps...), watch: watch,
 		want: []expectation{harmless, returnsToService},
-	},
+	}
 }
 
 // burstBehindNginx occupies all workers. nginx reads on, so its sockets don't show which requests they have begun.

@@ -136,6 +136,16 @@ func TestDiversionIsUndoneIfThePeerCannotCarryTheLoad(t *testing.T) {
 	}
 }
 
+func TestAPodThatIsBackInServiceStaysThereWhileItRecovers(t *testing.T) {
+	w := scene(t, "sixty-percent", 1)
+	w.Clients = []Clients{{Kind: Fresh, Count: 170, Every: 5 * time.Second, Compute: 40 * time.Millisecond}}
+	w.Fault, w.Duration = Fault{Kind: Draining, At: 15 * time.Second, Length: 20 * time.Second}, time.Minute
+	var timeline strings.Builder
+	if r, err := Compare(t.Context(), w, &timeline); err != nil || strings.Count(timeline.String(), "kube-proxy routes") != 2 {
+		t.Errorf("want that the pod leaves once, and returns once: %v\n%s%s", err, &timeline, r)
+	}
+}
+
 func TestADeadlockedPodStaysOutIfItsClientsTimeOut(t *testing.T) {
 	t.Parallel()
 	for _, seed := range []uint64{240, 4784} {
