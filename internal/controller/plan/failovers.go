@@ -304,12 +304,6 @@ func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed 
 			d.addBlockedReason("%s stays in service: %d of at most %d servers are out of service already", s.Name, f.outOfServiceCount, allowed)
 			continue
 		}
-		if trial := d.History.Trial; trial.IsUndone(now) && stillAnswers(&s.Verdict) {
-			stuck, d.BlockedByCapacity = true, true
-			d.addBlockedReason("%s stays in service, because the other servers became worse when the last one left. Add pods", s.Name)
-			d.recheckAt(trial.UndoneUntil)
-			continue
-		}
 		targets, blocked, full := r.distribute(s.Sessions)
 		if blocked != "" {
 			stuck = true
@@ -326,6 +320,12 @@ func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed 
 				d.addBlockedReason("%s stays in service: %s", s.Name, why)
 				continue
 			}
+		}
+		if trial := d.History.Trial; trial.IsUndone(now) && stillAnswers(&s.Verdict) {
+			stuck, d.BlockedByCapacity = true, true
+			d.addBlockedReason("%s stays in service, because the other servers became worse when the last one left. Add pods", s.Name)
+			d.recheckAt(trial.UndoneUntil)
+			continue
 		}
 		f.countOutOfService(s)
 		d.Moves = append(d.Moves, ClientMove{

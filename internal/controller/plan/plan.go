@@ -244,7 +244,7 @@ type Decision struct {
 	Moves []ClientMove
 	// ServersToReadmit are the servers to put back in service.
 	ServersToReadmit []string
-	// FailedServersToKeepServing are failed servers that must still get clients, although a Failover takes
+	// FailedServersToKeepServing are servers that must still get clients, although a Failover takes
 	// them out of service, because the others have become worse.
 	FailedServersToKeepServing []string
 	// ServerToRestart is the server to restart now. Empty: none.

@@ -19,7 +19,7 @@ func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState)
 		case !s.OutOfService && !f.leavingService[s.Name]:
 			e.Waiting, e.HaveAllFailed = e.Waiting+s.WaitingClients, e.HaveAllFailed && v.State.IsFailed()
 		// A server that has recovered keeps its directive for a moment. That must not take it out again.
-		case s.OutOfService && (stillAnswers(v) || v.State == verdict.Alive && trial.IsUndone(now)):
+		case s.OutOfService && (stillAnswers(v) || v.State == verdict.Alive && !isFlapping(s) && trial.IsUndone(now)):
 			e.HasDiverted, e.CanUndo, answering = true, true, append(answering, s.Name)
 		default:
 			e.HasDiverted = true
@@ -32,7 +32,13 @@ func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState)
 	}
 }
 
-// stillAnswers reports whether a failed server answers, even late or with errors.
+// stillAnswers reports whether the reports show that a failed server answers, even late or with errors.
 func stillAnswers(v *verdict.Verdict) bool {
-	return v.State == verdict.Overloaded && (v.StalledSince.IsZero() || v.Reason == verdict.ReasonAnswersLate)
+	switch v.Reason {
+	case verdict.ReasonAnswersLate, verdict.ReasonRecovering:
+		return v.State == verdict.Overloaded
+	case verdict.ReasonAnswersErrors, verdict.ReasonNotRecovered: // a proxy may send the errors, and mixed reports may hide a stall
+		return v.State == verdict.Overloaded && v.StalledSince.IsZero()
+	}
+	return false
 }
