@@ -86,6 +86,9 @@ func (c Conn) HasInput() bool { return c.IsQueued || c.Unread > 0 }
 
 func (c Conn) isOneWay() bool { return c.SegmentsIn/oneWayRatio > c.SegmentsOut }
 
+// isKeptAlive reports whether the connection has stayed open after earlier answers.
+func (c Conn) isKeptAlive() bool { return c.SegmentsOut > maxHandshakeSegments }
+
 // isUpload is also true if the server has read only a part of the first request.
 func (c Conn) isUpload() bool { return c.Read > 0 && (c.isOneWay() || c.Unread > 0 && c.Written == 0) }
 

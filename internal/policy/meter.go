@@ -254,7 +254,8 @@ func (m *Meter) followQueue(port Port) {
 	}
 }
 
-// followEndedConns counts the end of a request's connection as its answer, unless the severer may be the cause.
+// followEndedConns counts the end of a request's connection as its answer, unless the severer or a timeout may
+// be the cause.
 func (m *Meter) followEndedConns(port Port) {
 	for id, c := range m.previous {
 		if _, isOpen := m.conns[id]; isOpen || port.IsStopped || c.state != Running || !c.isClient() || c.EndsAtProxy && m.isBlocked() {
@@ -266,6 +267,8 @@ func (m *Meter) followEndedConns(port Port) {
 			if !c.EndsAtProxy && m.now.Sub(c.since) < time.Minute {
 				m.finishedLateAt = m.now
 			}
+		case port.Closing != nil && c.isKeptAlive() && !m.isBlocked():
+			// It would have outlasted its answer. Node and Go drop a request when its client gives up, even in a deadlock.
 		case port.Closing == nil, c.isBegun && m.runningFor(c, m.workedAt) < port.Closing.Running-MaxScanGap:
 			m.noteWork(m.now)
 		}

@@ -131,6 +131,29 @@ func TestASilenceOutlastsTheConnectionsThatTheSevererCloses(t *testing.T) {
 	}
 }
 
+func TestTheEndOfABegunRequestIsAnAnswerUnlessItsClientMayHaveGivenUp(t *testing.T) {
+	for _, c := range []struct {
+		name                string
+		segmentsOut         uint32
+		isBlocked, isAnswer bool
+	}{
+		{name: "a new connection ends after its answer", segmentsOut: maxHandshakeSegments, isAnswer: true},
+		{name: "a kept-alive one would have stayed open", segmentsOut: 20},
+		{name: "a blocked server must have woken up to close it", segmentsOut: 20, isBlocked: true, isAnswer: true},
+	} {
+		s := newTestServer(MinUnanswered + 1)
+		s.Closing, s.conns[0].SegmentsOut = &defaultLimits, c.segmentsOut
+		if s.takeRequests(s.conns[:MinUnanswered]...); c.isBlocked {
+			s.conns[MinUnanswered].send()
+		}
+		s.run(20*time.Second, nil)
+		s.conns[0].end()
+		if s.run(scanInterval, nil); (s.waits.Silence == 0) != c.isAnswer || (s.waits.UsualSilence > 0) != c.isAnswer {
+			t.Errorf("%s: got %+v", c.name, s.waits)
+		}
+	}
+}
+
 func TestAMeterOfManyConnectionsIsBoundedAndSeesAllWork(t *testing.T) {
 	s := newTestServer(3 * maxTrackedConns)
 	last := s.conns[len(s.conns)-1]

@@ -66,6 +66,11 @@ var hungPodCases = []testCase{
 		want: []expectation{rescued(silenceLimit), counted, leavesService},
 	},
 	{
+		name: "deadlock-with-timeouts", server: goHTTP.with(httpReadiness), clients: []clients{keptAlive(90).withFlags("-timeout 22s")},
+		fault: ofPod("a pod answers only its health check, and drops requests that time out", toVictim(plant(service.FaultLocked))), watch: 35 * time.Second,
+		want: []expectation{rescued(silenceLimit), leavesService},
+	},
+	{
 		name: "deadlock-beside-streams", server: goHTTP.with(httpReadiness), clients: append([]clients{events(30)}, manyPosts...),
 		presence: presenceWith("failover: {mode: Automatic, sever: {runningRequestsAfter: 15s}}"),
 		fault:    ofPod("a pod answers only its health check, and its streams go on", toVictim(plant(service.FaultLocked))), watch: 35 * time.Second,

@@ -23,6 +23,8 @@ type ClientsConfig struct {
 	Interval time.Duration
 	// Backoff is how long a client waits after a failure.
 	Backoff time.Duration
+	// Timeout is how long the kinds post and fresh wait for an answer. Zero: for ever.
+	Timeout time.Duration
 }
 
 // clientKinds are the ways to use a server. Each function serves one client until an error, or until ctx ends.

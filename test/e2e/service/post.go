@@ -21,6 +21,8 @@ type connection struct {
 	net.Conn
 	reader *bufio.Reader
 	stop   func() bool
+	// timeout is ClientsConfig.Timeout.
+	timeout time.Duration
 }
 
 func (c *client) connect(ctx context.Context) (*connection, error) {
@@ -28,7 +30,7 @@ func (c *client) connect(ctx context.Context) (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &connection{conn, bufio.NewReader(conn), context.AfterFunc(ctx, func() { conn.Close() })}, nil
+	return &connection{conn, bufio.NewReader(conn), context.AfterFunc(ctx, func() { conn.Close() }), c.Timeout}, nil
 }
 
 func (c *connection) close() {
@@ -55,6 +57,9 @@ func (c *connection) send(method, path string, isLast bool) (*http.Response, err
 
 // post returns the name of the server. isOver is true if either side has announced that it closes the connection.
 func (c *connection) post(path string, isLast bool) (server string, isOver bool, err error) {
+	if c.timeout > 0 {
+		c.SetReadDeadline(time.Now().Add(c.timeout))
+	}
 	response, err := c.send(http.MethodPost, path, isLast)
 	if err != nil {
 		return "", true, err

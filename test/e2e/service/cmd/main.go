@@ -63,6 +63,7 @@ func runClients(ctx context.Context, flags *flag.FlagSet, args []string) error {
 	flags.IntVar(&c.Count, "count", 1, "number of clients")
 	flags.DurationVar(&c.Interval, "every", time.Second, "mean time between two requests of a client. With 0s, it sends only one")
 	flags.DurationVar(&c.Backoff, "backoff", 100*time.Millisecond, "how long a client waits after a failure")
+	flags.DurationVar(&c.Timeout, "timeout", 0, "how long a POST waits for its answer. With 0s, it waits for ever")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
