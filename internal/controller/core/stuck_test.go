@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core"
@@ -128,6 +129,19 @@ func TestStuckFailoverEndsAsMovedOnlyIfNoClientWaits(t *testing.T) {
 				t.Errorf("got %s with the order %+v, want %s without one", w.failover.Name, w.failover.Status.Sever, first)
 			}
 		})
+	}
+}
+
+func TestStuckFailoverDoesNotTimeOutWhileRequestsRun(t *testing.T) {
+	for reason, state := range map[string]string{v1alpha1.ReasonRequestsRunning: v1alpha1.ReasonMoving, v1alpha1.ReasonWaiting: v1alpha1.ReasonTimedOut} {
+		w := newSeveringCluster(t, 3, v1alpha1.ModeAutomatic)
+		w.reportKernel(w.running[0], wire.Observation{Stuck: hungWorker})
+		w.runFor(2 * time.Second)
+		w.failover = w.failover.DeepCopy()
+		meta.SetStatusCondition(&w.failover.Status.Conditions, metav1.Condition{Type: v1alpha1.ConditionSevering, Status: metav1.ConditionFalse, Reason: reason})
+		w.reportSevered(0, 4)
+		w.runFor(80 * time.Second)
+		w.wantFailover(state, "")
 	}
 }
 

@@ -157,3 +157,27 @@ func TestOnlyTheConnectionsOfAHungProcessAreClosed(t *testing.T) {
 		})
 	}
 }
+
+// busyProcesses are a running worker with the first three connections of a fixture, and another with the fourth.
+type busyProcesses struct{ fakeProcesses }
+
+func (busyProcesses) IsAnyStopped() bool { return false }
+func (busyProcesses) List() ([]hungprocess.Process, error) {
+	return []hungprocess.Process{{ID: 1, SocketInodes: []uint32{1, 2, 3}}, {ID: 2, SocketInodes: []uint32{4}}}, nil
+}
+
+// With another reason, the controller would end the Failover before the process has had its time.
+func TestTheWaitForABusyProcessIsReportedAsRequestsRunning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:1883", "10.1.0.1:2 10.0.0.1:1883", "10.1.0.1:3 10.0.0.1:1883", "10.1.0.1:4 10.0.0.1:1883")
+		s.severer.findProcesses = func(uint64) hungprocess.Processes { return busyProcesses{} }
+		s.failover.Spec.Reason, s.clients[0].ReadQueue = v1alpha1.FailoverStuck, 0
+		for range 12 {
+			s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: 100, StuckAfter: &metav1.Duration{Duration: 8 * time.Second}})
+			time.Sleep(time.Second)
+		}
+		if synctest.Wait(); s.closedCount() != 0 || s.lastCondition().reason != v1alpha1.ReasonRequestsRunning {
+			t.Errorf("the severer has closed %d connections and says %+v, want none and RequestsRunning", s.closedCount(), s.lastCondition())
+		}
+	})
+}
