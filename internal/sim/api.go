@@ -167,7 +167,7 @@ func (a *simAPIServer) createFailover(fo *v1alpha1.Failover) *v1alpha1.Failover 
 }
 
 func (a *simAPIServer) updateFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
-	updated := a.Update(fo)
+	updated := a.UpdateAsController(fo)
 	if updated == nil {
 		return fo
 	}

@@ -310,7 +310,7 @@ func (f *fleet) execute(d core.Decision) {
 		case effect.CreateFailover:
 			r.Failover = f.api.Create(f.now, e.Failover)
 		case effect.WriteFailoverStatus:
-			r.Failover = f.api.Update(e.Failover)
+			r.Failover = f.api.UpdateAsController(e.Failover)
 		case effect.WritePresenceStatus:
 			f.changePresence(e.Presence.Name, func(p *v1alpha1.Presence) {
 				e.Status.FromService = p.Status.FromService // another field manager owns it

@@ -208,13 +208,7 @@ func (w *restartCluster) execute(e effect.Effect) {
 	case effect.CreateFailover:
 		r.Failover = w.api.Create(w.now, e.Failover)
 	case effect.WriteFailoverStatus:
-		// The severer owns a field and a condition, and server-side apply keeps them.
-		fo, stored := e.Failover.DeepCopy(), w.api.Failovers[e.Failover.UID].Status
-		fo.Status.Severed = stored.Severed
-		if c := meta.FindStatusCondition(stored.Conditions, v1alpha1.ConditionSevering); c != nil {
-			meta.SetStatusCondition(&fo.Status.Conditions, *c)
-		}
-		r.Failover = w.api.Update(fo)
+		r.Failover = w.api.UpdateAsController(e.Failover)
 	case effect.PutDirective:
 		w.apply(core.DirectiveUpdate{Put: map[string]record.Directive{e.Server: e.Directive}})
 	case effect.WritePresenceStatus:

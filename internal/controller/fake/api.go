@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"time"
 
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -43,6 +44,21 @@ func (a *APIServer) Update(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	}
 	stored := a.withNextVersion(fo)
 	a.Failovers[stored.UID] = stored
+	return stored
+}
+
+// UpdateAsController is like Update, but keeps the severer's part of the status, as server-side apply does.
+func (a *APIServer) UpdateAsController(fo *v1alpha1.Failover) *v1alpha1.Failover {
+	before := a.Failovers[fo.UID]
+	if before == nil {
+		return nil
+	}
+	stored := a.Update(fo)
+	stored.Status.Severed = before.Status.Severed.DeepCopy()
+	meta.RemoveStatusCondition(&stored.Status.Conditions, v1alpha1.ConditionSevering)
+	if c := meta.FindStatusCondition(before.Status.Conditions, v1alpha1.ConditionSevering); c != nil {
+		stored.Status.Conditions = append(stored.Status.Conditions, *c)
+	}
 	return stored
 }
 

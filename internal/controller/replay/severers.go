@@ -87,14 +87,8 @@ func (s *severerModel) simulatedReport(server string) connectionReport {
 	return c
 }
 
-// applyOrder starts, updates or stops the simulated closing of connections, according to the Failover's
-// status. before is the previous version of the Failover. The status fields that the severer owns are copied
-// from it, because the controller doesn't write them.
-func (s *severerModel) applyOrder(now time.Time, fo, before *v1alpha1.Failover) {
-	fo.Status.Severed = before.Status.Severed
-	if c := meta.FindStatusCondition(before.Status.Conditions, v1alpha1.ConditionSevering); c != nil {
-		meta.SetStatusCondition(&fo.Status.Conditions, *c)
-	}
+// applyOrder starts, updates or stops the simulated closing of connections, according to the Failover's status.
+func (s *severerModel) applyOrder(now time.Time, fo *v1alpha1.Failover) {
 	if fo.Status.Sever == nil || failover.IsFinished(fo) {
 		delete(s.orders, fo.UID)
 		return

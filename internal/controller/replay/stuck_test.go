@@ -45,7 +45,7 @@ func TestSimulatedSevererClosesOnlyStuckConnections(t *testing.T) {
 	fo.Status.Sever = &v1alpha1.SeverOrder{FirstWave: 100, ClientsPerSecond: 100}
 	api := &fake.APIServer{Failovers: map[types.UID]*v1alpha1.Failover{fo.UID: fo}}
 	s.adaptRecordedReports(map[record.ObservationKey]record.Observation{{Server: "shop/web-1"}: {Observation: wire.Observation{Connections: new(30)}}})
-	s.applyOrder(now, fo, stuckFailover())
+	s.applyOrder(now, fo)
 	for i := range 3 {
 		s.closeConnections(now.Add(time.Duration(i)*time.Second), api, nil)
 	}

@@ -224,12 +224,11 @@ func (x *whatIfRun) applyEffect(eff effect.Effect) (r effect.Result) {
 		r.Failover = x.api.Create(x.now, eff.Failover)
 		x.deliverInputs([]core.Input{core.ObjectUpdate{Failover: r.Failover}})
 	case effect.WriteFailoverStatus:
-		before := x.api.Failovers[eff.Failover.UID]
-		if r.Failover = x.api.Update(eff.Failover); r.Failover == nil {
+		if r.Failover = x.api.UpdateAsController(eff.Failover); r.Failover == nil {
 			return effect.Result{Error: "the Failover doesn't exist", IsPermanentError: true}
 		}
 		if x.isApplicationServer(r.Failover.Namespace + "/" + r.Failover.Spec.Server) {
-			x.severers.applyOrder(x.now, r.Failover, before)
+			x.severers.applyOrder(x.now, r.Failover)
 		}
 		x.deliverInputs([]core.Input{core.ObjectUpdate{Failover: r.Failover}})
 		x.deliverInputs(x.sweepReports.reportsFor(r.Failover, x.lastResult))

@@ -134,41 +134,36 @@ func (a *apiServer) createFailover(fo *v1alpha1.Failover) *v1alpha1.Failover {
 	return created
 }
 
-// changeFailover changes the status of a Failover, and returns the new version. It is empty if the Failover is gone.
-func (a *apiServer) changeFailover(uid types.UID, change func(*v1alpha1.FailoverStatus)) (version string) {
-	old := a.failoverStore.Failovers[uid]
+// writeControllerStatus returns the Failover's new version. It is empty if the Failover is gone.
+func (a *apiServer) writeControllerStatus(fo *v1alpha1.Failover) (version string) {
+	old := a.failoverStore.Failovers[fo.UID]
 	if old == nil {
 		return ""
 	}
+	next := a.failoverStore.UpdateAsController(fo)
+	a.publishChange(old, next)
+	return next.ResourceVersion
+}
+
+func (a *apiServer) writeSevererStatus(fo *v1alpha1.Failover, severed v1alpha1.Severed, severing metav1.Condition) {
+	old := a.failoverStore.Failovers[fo.UID]
+	if old == nil {
+		return
+	}
 	next := old.DeepCopy()
-	change(&next.Status)
+	next.Status.Severed = &severed
+	meta.SetStatusCondition(&next.Status.Conditions, severing)
+	a.publishChange(old, a.failoverStore.Update(next))
+}
+
+// publishChange publishes a Failover, and notes its changed conditions in the timeline.
+func (a *apiServer) publishChange(old, next *v1alpha1.Failover) {
 	for _, c := range next.Status.Conditions {
 		if was := meta.FindStatusCondition(old.Status.Conditions, c.Type); was == nil || was.Reason != c.Reason {
 			a.in.sim.note("Failover %s: %s=%s, %s: %s", next.Name, c.Type, c.Status, c.Reason, c.Message)
 		}
 	}
-	next = a.failoverStore.Update(next)
 	a.publish(core.ObjectUpdate{Failover: next})
-	return next.ResourceVersion
-}
-
-// writeControllerStatus writes the fields of a Failover's status that the severer doesn't own.
-func (a *apiServer) writeControllerStatus(fo *v1alpha1.Failover) (version string) {
-	return a.changeFailover(fo.UID, func(s *v1alpha1.FailoverStatus) {
-		severed, severing := s.Severed, meta.FindStatusCondition(s.Conditions, v1alpha1.ConditionSevering)
-		*s = *fo.Status.DeepCopy()
-		meta.RemoveStatusCondition(&s.Conditions, v1alpha1.ConditionSevering)
-		if s.Severed = severed; severing != nil {
-			s.Conditions = append(s.Conditions, *severing)
-		}
-	})
-}
-
-func (a *apiServer) writeSevererStatus(fo *v1alpha1.Failover, severed v1alpha1.Severed, severing metav1.Condition) {
-	a.changeFailover(fo.UID, func(s *v1alpha1.FailoverStatus) {
-		s.Severed = &severed
-		meta.SetStatusCondition(&s.Conditions, severing)
-	})
 }
 
 func (a *apiServer) deleteFailover(uid types.UID) {

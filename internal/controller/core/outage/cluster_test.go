@@ -331,7 +331,7 @@ func (w *testCluster) execute(e effect.Effect) {
 	case effect.CreateFailover:
 		result.Failover = w.api.Create(w.now, e.Failover)
 	case effect.WriteFailoverStatus:
-		result.Failover = w.api.Update(e.Failover)
+		result.Failover = w.api.UpdateAsController(e.Failover)
 		w.simulateSweep(e.Failover)
 	case effect.SetOutOfService:
 		w.annotatedPods[e.Slice.Name] = e.Pods
