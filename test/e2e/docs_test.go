@@ -62,6 +62,7 @@ func TestDocs(t *testing.T) {
 				if !ran[commands] { // some commands are on several pages
 					ran[commands] = true
 					env.runDocCommands(t, "kubectl rollout status -n rollcall-system statefulset/rollcall-etcd --timeout 3m >/dev/null\n"+prelude, commands)
+					env.checkEtcdHasNotCrashed(t)
 				}
 			}
 			// Put drained servers back in service, but keep the Failover that the next pages expect.
@@ -72,6 +73,24 @@ func TestDocs(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+// checkEtcdHasNotCrashed finds the commands that succeed only because the kubelet restarts a member.
+func (env *testEnv) checkEtcdHasNotCrashed(t *testing.T) {
+	t.Helper()
+	members, err := env.componentPods(t.Context(), "etcd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range members {
+		if m := &members[i]; restartCount(m) > 0 {
+			log, err := env.runCommand(t.Context(), "", env.kubectl, "logs", "-n", m.Namespace, m.Name, "--previous", "--tail=5")
+			if err != nil {
+				t.Log(err)
+			}
+			t.Fatalf("%s has crashed:\n%s", m.Name, log)
+		}
 	}
 }
 
