@@ -77,6 +77,12 @@ var hungPodCases = []testCase{
 		want: []expectation{reportedWithin(15 * time.Second), rescued(30 * time.Second), leavesService, keepsStreams},
 	},
 	{
+		// Each thread has begun a request, so its client waits for the default of runningRequestsAfter.
+		name: "deadlock-of-threads", server: gthread, clients: []clients{python("http", 24)},
+		fault: ofPod("all threads of a pod wait for a lock", toVictim(plant("deadlock"))), watch: 80 * time.Second,
+		want: []expectation{rescued(75 * time.Second), leavesService},
+	},
+	{
 		name: "pod-network", server: node.with(httpReadiness), clients: []clients{keptAlive(45)},
 		fault: ofPod("only its kubelet reaches a pod", toVictim(dropPackets)), watch: 20 * time.Second, want: []expectation{rescued(15 * time.Second)},
 	},
