@@ -40,12 +40,10 @@ func (j *serverJudge) excusesLateProbes(e *ServerEvidence, last Verdict) bool {
 
 // tryProveByPeers proves the failures that only a comparison with the server's peers shows.
 func (j *serverJudge) tryProveByPeers(v *Verdict, e *ServerEvidence, last Verdict) bool {
-	now, k, pod := j.controller.Now, e.Kernel, podOf(e, last)
 	switch {
-	case !k.MeasuresWaits():
+	case !e.Kernel.MeasuresWaits():
 		return false
-	// The server's metrics, its unread requests and a single hung process each say more than a silence.
-	case !e.HasProgressProbe && k.Stuck.Process == "" && len(j.hung)+len(j.refused) < j.quorum() && (!e.IsKernelOnly || !k.showsHang(now)) && j.service.IsSilent(pod, last.Reason == ReasonClientsUnanswered):
+	case j.isSilent(e, last):
 		v.State, v.Reason, v.EvidenceSources = Overloaded, ReasonClientsUnanswered, []string{sourceKernel}
 		v.Message = "Its kernel says that clients wait, and that it answers none of them. Its peers answer theirs"
 	case j.isCutOff(v, e, last):
@@ -56,6 +54,18 @@ func (j *serverJudge) tryProveByPeers(v *Verdict, e *ServerEvidence, last Verdic
 	}
 	v.FailureProven = true
 	return true
+}
+
+// isSilent reports whether the server has failed because it answers no client.
+func (j *serverJudge) isSilent(e *ServerEvidence, last Verdict) bool {
+	now, k, wasSilent := j.controller.Now, e.Kernel, last.Reason == ReasonClientsUnanswered
+	switch {
+	case e.HasProgressProbe, k.Stuck.Process != "", len(j.hung)+len(j.refused) >= j.quorum(), e.IsKernelOnly && k.showsHang(now):
+		return false // each of these says more than a silence
+	case !wasSilent && !k.isUsable(now):
+		return false // the server may have been paused together with its severer
+	}
+	return j.service.IsSilent(podOf(e, last), wasSilent)
 }
 
 // isCutOff reports whether observers once reached a running server, and now only reach its peers.

@@ -16,6 +16,7 @@ import (
 type podChange struct {
 	probes, kernel wire.ProbeResult
 	isIdle         bool
+	wasNodePaused  bool
 	waiting        int
 	waits          wire.ClientWaits
 }
@@ -38,7 +39,7 @@ func (s *measuredService) judgeFor(d time.Duration, first, peers podChange) verd
 		pod.setResults(c.probes, c.probes, c.probes)
 		pod.evidence.Name, pod.evidence.NodeState = fmt.Sprint("shop/web-", i), verdict.Alive
 		pod.evidence.Kernel = verdict.KernelObservation{
-			Result: string(cmp.Or(c.kernel, wire.ProbeOK)), FirstSeenAt: s.now, ObserverOnline: true, ObserverHealthy: true, WaitingConnections: c.waiting, Waits: c.waits,
+			Result: string(cmp.Or(c.kernel, wire.ProbeOK)), FirstSeenAt: s.now, ObserverOnline: true, ObserverHealthy: !c.wasNodePaused, WaitingConnections: c.waiting, Waits: c.waits,
 		}
 		s.pods = append(s.pods, pod.evidence)
 	}
@@ -87,6 +88,20 @@ func TestAPodIsComparedWithItsPeersAndItsPast(t *testing.T) {
 		}
 		if v := s.judgeFor(c.after, c.pod, c.peers); v.Reason != c.want || v.State.IsFailed() && strings.Contains(v.Message, "NetworkPolicy") {
 			t.Errorf("%s: got %s (%s), want %s", c.name, v.Reason, v.Message, c.want)
+		}
+	}
+}
+
+func TestAPauseOfTheNodeNeitherProvesASilenceNorEndsIt(t *testing.T) {
+	s := measuredService{now: epoch}
+	s.judgeFor(0, podChange{}, podChange{})
+	for i, step := range []struct {
+		wasNodePaused bool
+		want          verdict.State
+	}{{true, verdict.Alive}, {false, verdict.Overloaded}, {true, verdict.Overloaded}} {
+		silent := podChange{wasNodePaused: step.wasNodePaused, waits: wire.ClientWaits{Silence: 8 * time.Second, Unanswered: policy.MinUnanswered}}
+		if v := s.judgeFor(2*verdict.DefaultRecoveryPeriod, silent, podChange{}); v.State != step.want {
+			t.Errorf("step %d: got %s (%s), want %s", i, v.State, v.Message, step.want)
 		}
 	}
 }
