@@ -95,7 +95,8 @@ func inspect(fd int, at Point) (*unix.TCPInfo, int, error) {
 }
 
 // claim empties the old socket. One read decides which side gets the request, because the kernel holds the
-// socket's lock during it.
+// socket's lock during it. Repair mode can't replace that read: it doesn't stop a thread that is already in recv, so
+// the request could run twice.
 func claim(old int, at Point, unread []byte) error {
 	if _, size, err := inspect(old, at); err != nil || size != len(unread) {
 		return ErrChanged
