@@ -28,11 +28,11 @@ func listen(t testing.TB) net.Listener {
 }
 
 // copySocket returns another descriptor of a connection, as the severer has one.
-func copySocket(c net.Conn) int {
-	fd := -1
-	if raw, err := c.(*net.TCPConn).SyscallConn(); err == nil {
-		raw.Control(func(own uintptr) { fd, _ = unix.Dup(int(own)) })
-	}
+func copySocket(t testing.TB, c net.Conn) (fd int) {
+	raw, err := c.(*net.TCPConn).SyscallConn()
+	must(t, err)
+	must(t, raw.Control(func(own uintptr) { fd, err = unix.Dup(int(own)) }))
+	must(t, err)
 	return fd
 }
 
@@ -45,7 +45,7 @@ func TestAServerThatHasBegunToReadKeepsTheRest(t *testing.T) {
 	server, err := l.Accept()
 	must(t, err)
 	defer server.Close()
-	old := copySocket(server)
+	old := copySocket(t, server)
 	defer unix.Close(old)
 	_, err = io.WriteString(client, request)
 	must(t, err)
@@ -70,7 +70,7 @@ func BenchmarkClaimAgainstAReadingServer(b *testing.B) {
 }
 
 func raceWithServer(b *testing.B, bodySize int) {
-	l, accepted := listen(b), make(chan int)
+	l, accepted := listen(b), make(chan net.Conn)
 	server := http.Server{
 		Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			if _, err := io.Copy(io.Discard, r.Body); err != nil {
@@ -79,7 +79,7 @@ func raceWithServer(b *testing.B, bodySize int) {
 		}),
 		ConnState: func(c net.Conn, state http.ConnState) {
 			if state == http.StateNew {
-				accepted <- copySocket(c)
+				accepted <- c
 			}
 		},
 	}
@@ -90,7 +90,7 @@ func raceWithServer(b *testing.B, bodySize int) {
 	for b.Loop() {
 		client, err := net.Dial("tcp", l.Addr().String())
 		must(b, err)
-		old := <-accepted
+		old := copySocket(b, <-accepted)
 		_, err = client.Write(request)
 		must(b, errors.Join(err, client.(*net.TCPConn).SetLinger(0)))
 		for until := time.Now().Add(time.Duration(random.IntN(50_000))); time.Now().Before(until); {
