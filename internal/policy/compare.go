@@ -56,10 +56,10 @@ func (s *Service) Add(p Pod) {
 	s.peers, s.usualSilence = s.peers.plus(p, 1), max(s.usualSilence, p.UsualSilence)
 }
 
-// IsSilent reports whether a pod answers no client, whatever its probes say. Long polls and a hung dependency look
+// isSilent reports whether a pod answers no client, whatever its probes say. Long polls and a hung dependency look
 // the same, but on its peers too. Idle peers show little, so the pod then gets as long as a running request.
 // A pod that wasSilent gets no more requests, and stays silent until it answers.
-func (s *Service) IsSilent(p Pod, wasSilent bool) bool {
+func (s *Service) isSilent(p Pod, wasSilent bool) bool {
 	if p.Unanswered < MinUnanswered || p.Silence < silenceFactor*max(s.Patience.CloseAfter(false), s.usualSilence) {
 		return false
 	}
@@ -70,14 +70,14 @@ func (s *Service) IsSilent(p Pod, wasSilent bool) bool {
 	return wasSilent || !p.IsRemembered && 2*others.answering > others.all
 }
 
-// IsSlow reports whether a pod that answers makes its clients wait much more than its peers do.
-func (s *Service) IsSlow(p Pod) bool {
+// isSlow reports whether a pod that answers makes its clients wait much more than its peers do.
+func (s *Service) isSlow(p Pod) bool {
 	others := s.peers.plus(p, -1)
 	return p.Longest >= max(minSlowWait, s.Patience.Length) && p.Waiting*others.all > slowFactor*others.waiting
 }
 
-// ArePeersReachable reports whether the agents reach most peers of a pod. A NetworkPolicy would block them all.
-func (s *Service) ArePeersReachable(p Pod) bool {
+// arePeersReachable reports whether the agents reach most peers of a pod. A NetworkPolicy would block them all.
+func (s *Service) arePeersReachable(p Pod) bool {
 	others := s.peers.plus(p, -1)
 	return 2*others.reachable > others.all
 }

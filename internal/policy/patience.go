@@ -1,6 +1,9 @@
 package policy
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A server that stalls may hang, or only pause, as in a garbage collection. The two look the same until the pause
 // ends. So Rollcall waits for as long as the stalls of a Service usually last.
@@ -15,10 +18,8 @@ const (
 	PatienceTTL = 7 * 24 * time.Hour
 	// MeasurementError is the margin for errors in the measured length of a stall.
 	MeasurementError = 400 * time.Millisecond
-	// maxDivertDelay limits how long new clients still reach a stalled pod. Diverting fails no request.
-	maxDivertDelay = 10 * time.Second
-	// slownessTolerance is how long slow pods stay in service after a pod has recovered by itself.
-	slownessTolerance = 10 * time.Minute
+	// stallCorrelationWindow is the longest time between the stalls of two pods that have a common cause.
+	stallCorrelationWindow = time.Second
 )
 
 // Patience is what a Service has recovered from by itself. The zero value means that none of its pods has failed.
@@ -63,14 +64,9 @@ func (p Patience) CloseAfter(isCausedByNode bool) time.Duration {
 	return max(p.Length, DefaultPatience)
 }
 
-// DivertAt returns when a pod that fails its probes may leave its Service. stalledSince is zero if it is only slow.
-// The first such pod leaves at once. If it recovers by itself, that was needless.
-func (p Patience) DivertAt(stalledSince time.Time) time.Time {
-	switch {
-	case p.Length == 0:
-		return time.Time{}
-	case stalledSince.IsZero():
-		return p.RecoveredAt.Add(slownessTolerance)
-	}
-	return stalledSince.Add(min(p.Length, maxDivertDelay))
+// IsCausedByNode reports whether a pod stalled together with a pod of another Presence on its node.
+func IsCausedByNode(stalledSince time.Time, neighborsStalledSince []time.Time) bool {
+	return !stalledSince.IsZero() && slices.ContainsFunc(neighborsStalledSince, func(at time.Time) bool {
+		return at.Sub(stalledSince).Abs() <= stallCorrelationWindow
+	})
 }

@@ -8,11 +8,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// This file applies package policy to an application's servers. Without a severer that measures how long the
-// clients wait, the probes decide alone.
-
-// kernelReportDelay is how long a server has done nothing by the time that its severer reports so.
-const kernelReportDelay = 2 * time.Second
+// This file describes a server to package policy, and turns the answers into verdicts.
 
 // MeasuresWaits reports whether a severer measures how long the server's clients wait.
 func (k KernelObservation) MeasuresWaits() bool { return k.ObserverOnline && k.Waits.IsMeasured }
@@ -30,68 +26,53 @@ func podOf(e *ServerEvidence, last Verdict) policy.Pod {
 	return p
 }
 
-// excusesLateProbes reports whether late probes just wait for their turn among clients that the server answers.
-func (j *serverJudge) excusesLateProbes(e *ServerEvidence, last Verdict) bool {
-	if !e.Kernel.MeasuresWaits() {
-		return e.Kernel.showsResult(j.controller.Now, wire.ProbeWorkersBusy)
+// describePod sets j.pod, except for its Probes.
+func (j *serverJudge) describePod(e *ServerEvidence, last Verdict) {
+	now, k := j.controller.Now, &e.Kernel
+	j.pod = policy.Evidence{
+		Pod: podOf(e, last), HasFailed: last.State.IsFailed(), WasSilent: last.Reason == ReasonClientsUnanswered,
+		HandsOver: j.policy.HandsOver && k.CannotHandOver == "",
+		Kernel: policy.Kernel{
+			IsCurrent: k.isUsable(now), ShowsHang: k.showsHang(now), Since: k.FirstSeenAt,
+			ShowsBacklog: k.Result == string(wire.ProbeWorkersBusy), ShowsHungProcess: k.Stuck.Process != "",
+		},
 	}
-	return e.Kernel.showsBacklog() && !last.State.IsFailed() && !j.service.IsSlow(podOf(e, last))
 }
 
-// tryProveByPeers proves the failures that only a comparison with the server's peers shows.
-func (j *serverJudge) tryProveByPeers(v *Verdict, e *ServerEvidence, last Verdict) bool {
+// describeProbes sets j.pod.Probes from the votes.
+func (j *serverJudge) describeProbes(v *Verdict, e *ServerEvidence, last Verdict) {
+	j.pod.Probes = policy.Probes{
+		AreOff: e.IsKernelOnly, ReadProgress: e.HasProgressProbe, AreUnanswered: len(j.hung)+len(j.refused) >= j.quorum(),
+		Round: e.ProbeInterval * time.Duration(len(e.AssignedObservers)),
+	}
+	if len(j.unreachable) > 0 && v.HasAnsweredProbe && !e.NodeFailed && j.coversRemoteObservers(e, len(j.unreachable)) {
+		j.pod.Probes.LostSince = last.BlockedSince
+	}
+}
+
+// tryJudgeByPolicy sets v if package policy finds a failure. Otherwise it returns false.
+func (j *serverJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState State) bool {
+	failure, provenAt := j.service.Judge(&j.pod)
+	v.FailureProven = failure != policy.NoFailure && j.hasCome(provenAt)
 	switch {
-	case !e.Kernel.MeasuresWaits():
+	case failure == policy.NotReading:
+		j.setNotReading(v, e, prevState)
+	case !v.FailureProven:
 		return false
-	case j.isSilent(e, last):
+	case failure == policy.Silent:
 		v.State, v.Reason, v.EvidenceSources = Overloaded, ReasonClientsUnanswered, []string{sourceKernel}
 		v.Message = "Its kernel says that clients wait, and that it answers none of them. Its peers answer theirs"
-	case j.isCutOff(v, e, last):
+	case failure == policy.CutOff:
 		v.State, v.Reason, v.EvidenceSources = Dead, ReasonUnreachable, voterNames(j.unreachable)
 		v.Message = j.describeFailures(j.policy.MaxAnswerTime) + "; its node is alive, and they reach its peers. Check the network of this pod"
-	default:
-		return false
 	}
-	v.FailureProven = true
 	return true
 }
 
-// isSilent reports whether the server has failed because it answers no client.
-func (j *serverJudge) isSilent(e *ServerEvidence, last Verdict) bool {
-	now, k, wasSilent := j.controller.Now, e.Kernel, last.Reason == ReasonClientsUnanswered
-	switch {
-	case e.HasProgressProbe, k.Stuck.Process != "", len(j.hung)+len(j.refused) >= j.quorum(), e.IsKernelOnly && k.showsHang(now):
-		return false // each of these says more than a silence
-	case !wasSilent && !k.isUsable(now):
-		return false // the server may have been paused together with its severer
-	}
-	return j.service.IsSilent(podOf(e, last), wasSilent)
-}
-
-// isCutOff reports whether observers once reached a running server, and now only reach its peers.
-func (j *serverJudge) isCutOff(v *Verdict, e *ServerEvidence, last Verdict) bool {
-	if last.BlockedSince.IsZero() || !v.HasAnsweredProbe || e.NodeFailed || !j.coversRemoteObservers(e, len(j.unreachable)) || !j.service.ArePeersReachable(podOf(e, last)) {
-		return false
-	}
-	// Rare probes need a whole round to show that the peers are still reachable.
-	return j.hasCome(last.BlockedSince.Add(j.service.Patience.CloseAfter(false) + e.ProbeInterval*time.Duration(len(e.AssignedObservers))))
-}
-
 // applyPatience keeps a server Suspect that has just failed its probes, if its Service usually recovers from that.
-func (j *serverJudge) applyPatience(v *Verdict, e *ServerEvidence) {
-	if !e.Kernel.MeasuresWaits() || v.Reason != ReasonNotAnswering && v.Reason != ReasonNotReading && v.Reason != ReasonAnswersLate {
-		return
-	}
-	since := j.stalledSince(time.Time{})
-	if e.Kernel.showsBacklog() {
-		since = time.Time{}
-	} else if !since.IsZero() { // a probe can wait in a queue that moves
-		since = timing.Latest(since, e.Kernel.FirstSeenAt.Add(-kernelReportDelay))
-	}
-	if j.policy.HandsOver && e.Kernel.CannotHandOver == "" && !since.IsZero() {
-		return // its requests are served sooner elsewhere, and resets still wait for the patience
-	}
-	if !j.hasCome(j.service.Patience.DivertAt(since)) {
+func (j *serverJudge) applyPatience(v *Verdict) {
+	isLate := v.Reason == ReasonNotAnswering || v.Reason == ReasonNotReading || v.Reason == ReasonAnswersLate
+	if isLate && !j.hasCome(j.service.DivertAt(&j.pod, j.stalledSince(time.Time{}))) {
 		v.State, v.Reason, v.FailureProven = Suspect, ReasonUsualStall, false
 		v.Message += ". Pods of this Presence have recovered from that by themselves, so Rollcall waits"
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -50,7 +51,7 @@ func kernelReports(result wire.ProbeResult) func(*verdict.ServerEvidence, time.T
 func TestKernelAloneDecidesWithoutProbes(t *testing.T) {
 	ok, unread := kernelReports(wire.ProbeOK), kernelReports(wire.ProbeInputUnread)
 	heldUp := func(e *verdict.ServerEvidence, _ time.Time) { e.Kernel.ObserverHealthy = false }
-	hangs := reportStep{unread, verdict.KernelConfirmationTime, verdict.Overloaded, "kernel says that it is so"}
+	hangs := reportStep{unread, policy.KernelConfirmationTime, verdict.Overloaded, "kernel says that it is so"}
 	for name, steps := range map[string][]reportStep{
 		"a hang and a recovery":               {{ok, 0, verdict.Alive, ""}, hangs, {ok, 4 * time.Second, verdict.Overloaded, "no longer"}, {nil, time.Second, verdict.Alive, ""}},
 		"a pause is only a suspicion":         {{unread, time.Second, verdict.Suspect, ""}, {ok, 0, verdict.Alive, ""}},

@@ -7,30 +7,34 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// KernelConfirmationTime is how long the kernel must show a hang before a server without probes is Overloaded.
-// It takes the place of the observers' wait for an answer.
-const KernelConfirmationTime = 1500 * time.Millisecond
+// vote returns the only vote on a server that gets no probes.
+func (k KernelObservation) vote() vote {
+	return vote{Observer: Observer{Name: sourceKernel}, firstSeenAt: k.FirstSeenAt}
+}
 
-// judgeByKernel sets the state of a server that gets no probes. The severer's report is its only vote.
+// setNotReading sets the state of a server that gets no probes, and whose kernel shows a hang.
+func (j *serverJudge) setNotReading(v *Verdict, e *ServerEvidence, prevState State) {
+	j.hung = append(j.hung, e.Kernel.vote())
+	v.EvidenceSources, v.Message = []string{sourceKernel}, "Its kernel says that "+e.Kernel.Detail
+	if e.Kernel.showsResourcePressure(j.controller.Now) {
+		v.Message += "; " + j.describeSource(sourcePressure, e)
+	}
+	switch {
+	case v.FailureProven:
+		v.State, v.Reason = Overloaded, ReasonNotReading
+	case prevState.IsFailed():
+		v.State, v.Reason = prevState, ReasonNotRecovered
+	default:
+		v.State, v.Reason = Suspect, ReasonInsufficientEvidence
+	}
+}
+
+// judgeByKernel sets the state of a server that gets no probes, and whose kernel shows no hang.
 func (j *serverJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState State, last Verdict) {
 	now, k := j.controller.Now, e.Kernel
-	cast := vote{Observer: Observer{Name: sourceKernel}, firstSeenAt: k.FirstSeenAt}
 	switch {
-	case k.showsHang(now):
-		j.hung = append(j.hung, cast)
-		v.EvidenceSources, v.Message = []string{sourceKernel}, "Its kernel says that "+k.Detail
-		if k.showsResourcePressure(now) {
-			v.Message += "; " + j.describeSource(sourcePressure, e)
-		}
-		if !j.hasCome(k.FirstSeenAt.Add(KernelConfirmationTime)) {
-			if v.State, v.Reason = Suspect, ReasonInsufficientEvidence; prevState.IsFailed() {
-				v.State, v.Reason = prevState, ReasonNotRecovered
-			}
-			return
-		}
-		v.State, v.Reason, v.FailureProven = Overloaded, ReasonNotReading, true
 	case k.showsServing(now):
-		j.ok = append(j.ok, cast)
+		j.ok = append(j.ok, k.vote())
 		if prevState.IsFailed() && !j.trackRecovery(v, e, prevState, last) {
 			v.Message = fmt.Sprintf("Its kernel no longer shows a hang. It has recovered once that has lasted for %v", j.policy.RecoveryPeriod)
 			return

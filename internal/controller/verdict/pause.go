@@ -5,11 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
-
-// stallCorrelationWindow is the longest time between the stalls of two servers that have a common cause.
-const stallCorrelationWindow = time.Second
 
 // trackStall sets StalledSince, LongestPause and StallCausedByNode of a failed server.
 func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
@@ -20,7 +18,7 @@ func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	case v.Reason == ReasonClientsUnanswered:
 		v.StalledSince = cmp.Or(last.StalledSince, j.controller.Now.Add(-k.Waits.Silence))
 	case v.Reason == ReasonAnswersErrors && k.MeasuresWaits() && k.showsHang(j.controller.Now): // a proxy answers in its place
-		v.StalledSince = cmp.Or(last.StalledSince, k.FirstSeenAt.Add(-kernelReportDelay))
+		v.StalledSince = cmp.Or(last.StalledSince, j.pod.Kernel.StalledSince())
 	default:
 		v.StalledSince = j.stalledSince(last.StalledSince)
 	}
@@ -31,8 +29,7 @@ func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	if last.State == Overloaded && last.Reason != ReasonAnswersLate && !last.StalledSince.IsZero() && !v.StalledSince.Equal(last.StalledSince) {
 		v.LongestPause = max(v.LongestPause, j.controller.Now.Sub(last.StalledSince))
 	}
-	v.StallCausedByNode = last.StallCausedByNode || e.IsApplicationServer && !v.StalledSince.IsZero() &&
-		slices.ContainsFunc(e.NeighborStallTimes, func(at time.Time) bool { return at.Sub(v.StalledSince).Abs() <= stallCorrelationWindow })
+	v.StallCausedByNode = last.StallCausedByNode || e.IsApplicationServer && policy.IsCausedByNode(v.StalledSince, e.NeighborStallTimes)
 	if v.StallCausedByNode {
 		v.Message += ". Pods of other Presences on " + e.Node + " stalled at the same time, so the cause is probably the node"
 	}

@@ -109,12 +109,14 @@ type serverJudge struct {
 	leasesAreReliable         bool // a missing lease means that its server is gone
 	mostUnderResourcePressure bool // most servers are under resource pressure
 	service                   policy.Service
+	pod                       policy.Evidence // the current server
 	lastAnswering             answeringMessage
 	voteTally
 }
 
 func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict {
-	j.tallyEvidence(j.controller.Now, e, j.excusesLateProbes(e, last))
+	j.describePod(e, last)
+	j.tallyEvidence(j.controller.Now, e, j.service.ExcusesLateProbes(&j.pod))
 	unreadyResponse := j.excuseUnreadiness(e)
 	j.dropOutdatedFailures(e)
 	if k := e.Kernel; k.ObserverOnline && k.ObserverHealthy && isWarmingUp(j.controller.Now, k.ObserverStartedAt) {
@@ -135,8 +137,9 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 		prevState = last.StateWithoutExemption
 	}
 	v.RefusalsContradicted = j.areRefusalsContradicted(e, last)
+	j.describeProbes(&v, e, last)
 	switch {
-	case j.tryProveByPeers(&v, e, last):
+	case j.tryJudgeByPolicy(&v, e, prevState):
 	case e.IsKernelOnly:
 		j.judgeByKernel(&v, e, prevState, last)
 	case e.LacksProbe && len(j.ok) == 0:
@@ -147,7 +150,7 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 		j.setNonFailedState(&v, e)
 	}
 	if !prevState.IsFailed() {
-		j.applyPatience(&v, e)
+		j.applyPatience(&v)
 	}
 	v.explainDoubtfulStall()
 	v.explainUnreadiness(unreadyResponse)
@@ -294,8 +297,8 @@ func (j *serverJudge) trackRecovery(v *Verdict, e *ServerEvidence, prevState Sta
 	if prevState == Dead && v.RefusalsContradicted && j.failureCount() == j.rejectedCount {
 		healthy = slices.Concat(j.ok, j.refused) // the process listens again, and a firewall must not keep it out of service
 	}
-	if prevState == Dead && e.Kernel.MeasuresWaits() && !last.BlockedSince.IsZero() && !j.service.ArePeersReachable(podOf(e, last)) {
-		healthy = slices.Concat(healthy, j.unreachable) // a NetworkPolicy has reached this pod before its peers
+	if prevState == Dead && !last.BlockedSince.IsZero() && j.service.ExcusesLostProbes(&j.pod) {
+		healthy = slices.Concat(healthy, j.unreachable)
 	}
 	switch {
 	case len(healthy) >= j.quorum():

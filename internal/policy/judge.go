@@ -1,0 +1,125 @@
+package policy
+
+import (
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+const (
+	// KernelConfirmationTime is how long the kernel must show a hang before a pod without probes has failed. It
+	// takes the place of the agents' wait for an answer.
+	KernelConfirmationTime = 1500 * time.Millisecond
+	// kernelReportDelay is how long a server has done nothing by the time that its severer reports so.
+	kernelReportDelay = 2 * time.Second
+	// maxDivertDelay limits how long new clients still reach a stalled pod. Diverting fails no request.
+	maxDivertDelay = 10 * time.Second
+	// slownessTolerance is how long slow pods stay in service after a pod has recovered by itself.
+	slownessTolerance = 10 * time.Minute
+)
+
+// Evidence is what the policy needs to judge one pod. Unless the Pod IsMeasured, its probes decide alone.
+type Evidence struct {
+	Pod
+	Kernel Kernel
+	Probes Probes
+	// HasFailed and WasSilent are from the last judgement.
+	HasFailed, WasSilent bool
+	// HandsOver is true if the severer can hand the pod's unread requests over.
+	HandsOver bool
+}
+
+// Kernel is the severer's report on a pod's sockets.
+type Kernel struct {
+	// IsCurrent is false if the severer is offline, has just started, or was held up.
+	IsCurrent bool
+	// ShowsHang is true if a current report shows that the server doesn't accept or read. Since dates that report.
+	ShowsHang bool
+	Since     time.Time
+	// ShowsBacklog is Waits.IsBacklogged.
+	ShowsBacklog     bool
+	ShowsHungProcess bool
+}
+
+// Probes sums the agents' reports on a pod up.
+type Probes struct {
+	// AreOff is true for probe.kernel. ReadProgress is true for a progress probe.
+	AreOff, ReadProgress bool
+	// AreUnanswered is true if most agents wait for an answer, or are refused.
+	AreUnanswered bool
+	// LostSince is since when the agents can't reach a pod that they once reached, while its node works. Zero: they can.
+	LostSince time.Time
+	// Round is the time in which each agent probes a healthy pod once.
+	Round time.Duration
+}
+
+// Failure is a kind of failure that the probes alone can't prove.
+type Failure uint8
+
+// With NoFailure, the probes decide.
+const (
+	NoFailure Failure = iota
+	// Silent means that the pod answers no client, while its peers do.
+	Silent
+	// CutOff means that the agents only reach the pod's peers.
+	CutOff
+	// NotReading means that a pod without probes leaves requests unread.
+	NotReading
+)
+
+// Judge returns the failure that the evidence shows. It is proven if the evidence lasts until provenAt.
+func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
+	switch {
+	case e.Probes.AreOff && e.Kernel.ShowsHang:
+		return NotReading, e.Kernel.Since.Add(KernelConfirmationTime)
+	case !e.IsMeasured:
+	case e.doesSilenceCount() && s.isSilent(e.Pod, e.WasSilent):
+		return Silent, time.Time{}
+	case !e.Probes.LostSince.IsZero() && s.arePeersReachable(e.Pod):
+		// Rare probes need a whole round to show that the peers are still reachable.
+		return CutOff, e.Probes.LostSince.Add(s.Patience.CloseAfter(false) + e.Probes.Round)
+	}
+	return NoFailure, time.Time{}
+}
+
+func (e *Evidence) doesSilenceCount() bool {
+	if e.Probes.ReadProgress || e.Probes.AreUnanswered || e.Kernel.ShowsHungProcess {
+		return false // each of these says more than a silence
+	}
+	return e.WasSilent || e.Kernel.IsCurrent // the server may have been paused together with its severer
+}
+
+// ExcusesLateProbes reports whether late probes just wait for their turn among clients that the pod answers. It
+// doesn't read e.Probes, so the caller can ask before it counts them.
+func (s *Service) ExcusesLateProbes(e *Evidence) bool {
+	if !e.IsMeasured { // the severer of an older release reports only the backlog
+		return e.Kernel.ShowsBacklog && e.Kernel.IsCurrent
+	}
+	return e.Kernel.ShowsBacklog && !e.HasFailed && !s.isSlow(e.Pod)
+}
+
+// ExcusesLostProbes reports whether the agents can't reach the pod's peers either. A NetworkPolicy can apply to one
+// pod before the others, and must not keep that pod out of service.
+func (s *Service) ExcusesLostProbes(e *Evidence) bool {
+	return e.IsMeasured && !s.arePeersReachable(e.Pod)
+}
+
+// DivertAt returns when a pod that is late or stalls may leave its Service. Zero: at once. probesStalledSince is
+// zero if the probes get answers.
+//
+// The first such pod leaves at once. If it recovers by itself, that was needless, so the next one waits.
+func (s *Service) DivertAt(e *Evidence, probesStalledSince time.Time) time.Time {
+	switch {
+	case !e.IsMeasured, s.Patience.Length == 0:
+		return time.Time{}
+	case probesStalledSince.IsZero(), e.Kernel.ShowsBacklog:
+		return s.Patience.RecoveredAt.Add(slownessTolerance)
+	case e.HandsOver:
+		return time.Time{} // its requests are served sooner elsewhere, and resets still wait for the patience
+	}
+	since := timing.Latest(probesStalledSince, e.Kernel.StalledSince()) // a probe can wait in a queue that moves
+	return since.Add(min(s.Patience.Length, maxDivertDelay))
+}
+
+// StalledSince returns the earliest time at which the report lets a stall begin.
+func (k Kernel) StalledSince() time.Time { return k.Since.Add(-kernelReportDelay) }
