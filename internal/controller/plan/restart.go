@@ -39,21 +39,18 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 	var first time.Time
 	for _, s := range f.servers {
 		evidence := &s.Verdict.RestartEvidence
-		if !hangs(s) || s.ExemptFromFailover || s.Drained || evidence.IsDatabaseRecovering || evidence.IsRemembered {
+		if !hangs(s) || s.ExemptFromFailover || s.Drained || !evidence.AllowsRestart() {
 			continue
 		}
 		if until := p.restartsUsedUpUntil(now); !until.IsZero() {
 			d.recheckAt(until)
 			return
 		}
-		at := timing.Latest(s.Verdict.Since, evidence.DoubtEndedAt).Add(p.RestartOverloadedAfter)
+		at := evidence.CountsFrom(s.Verdict.Since).Add(p.RestartOverloadedAfter)
 		switch {
 		case p.CannotRedirectClients && f.hasNoWayOut(s):
-			// A server that answers, even late or with errors, is still of some use to its clients. It may
-			// also wait for a dependency or load its data, and a restart would only make that take longer.
-			// An endless script is the exception, because the server then does nothing for any client.
-			uselessSince := timing.Earliest(s.Verdict.StalledSince, evidence.EndlessScriptSince)
-			if uselessSince.IsZero() || evidence.MayBeIdle || s.MayRejectOnlyProbes || s.WhyNotReplaced != "" || s.FailedNode != "" || s.Terminating {
+			uselessSince := evidence.UselessSince(s.Verdict.StalledSince)
+			if uselessSince.IsZero() || s.MayRejectOnlyProbes || s.WhyNotReplaced != "" || s.FailedNode != "" || s.Terminating {
 				continue
 			}
 			at = timing.Latest(at, uselessSince.Add(p.RestartOverloadedAfter), brake.DelayFailoverUntil)

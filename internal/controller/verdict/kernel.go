@@ -55,6 +55,14 @@ func (k KernelObservation) AllConnections() int {
 	return k.Connections + k.OtherPortConnections
 }
 
+// connectionsIfReading returns AllConnections if a usable report shows that the server reads, and otherwise -1.
+func (k KernelObservation) connectionsIfReading(now time.Time) int {
+	if !k.showsResult(now, wire.ProbeOK) {
+		return -1
+	}
+	return k.AllConnections()
+}
+
 // StuckConnections returns Stuck if the report can be trusted, and otherwise the zero value.
 func (k KernelObservation) StuckConnections(now time.Time) wire.StuckConnections {
 	if !k.isUsable(now) {

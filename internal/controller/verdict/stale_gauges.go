@@ -5,48 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
-	"github.com/rollcall-dev/rollcall/internal/wire"
 )
-
-// Some servers update their gauges only while they work. If clients abort the last requests, the gauges stay
-// above 0, and the idle server has the same metrics as a hung one. Only a client's request tells the two apart:
-// an idle server then does work. So the kernel's count of client connections decides:
-//
-//   - A stall doesn't count while the server has no client, unless ServerEvidence.MayWorkWithoutClients is true.
-//   - It counts at once if clients are connected when observers report it, or if the connections aren't counted.
-//     If clients come later, it counts once they have been connected for stalledAfter in total.
-//   - A server that is out of service gets no request, so it returns on trial. A hung server makes some clients
-//     wait during each trial, so the time between two trials grows quickly.
-const (
-	// firstTrialFactor times stalledAfter is how long a server stays out before its first trial. That is
-	// usually longer than failover.restart.after, and a restart helps in both cases.
-	firstTrialFactor = 10
-	// trialBackoffFactor is how much longer a server stays out after each failed trial, up to maxTimeUntilTrial.
-	trialBackoffFactor = 6
-	maxTimeUntilTrial  = 24 * time.Hour
-	// MaxMonitoringConnections is how many connections to a server that is out of service may come from
-	// monitoring. With more, clients still wait for the server, and a trial has nothing to add.
-	MaxMonitoringConnections = 2
-)
-
-// DoubtfulStall is the history of a stall that only gauges show, which may be stale. It ends when the server
-// does work. The zero value means that there is no such stall.
-type DoubtfulStall struct {
-	// IsIgnored is true while the server counts as idle. Otherwise the stall counts, and NextTrialAt is when the
-	// server returns to service, if it is out.
-	IsIgnored   bool      `json:"Ignored"`
-	NextTrialAt time.Time `json:"NextTrial"`
-	// TrialCount is how often the server has returned on trial.
-	TrialCount int `json:"Trials"`
-	// MonitoringConnections is how many connections the server had while it was out of service. They don't
-	// count as clients.
-	MonitoringConnections int `json:"Monitoring"`
-	// HasClientsSince is zero while the server has no client. TimeWithClients is the sum of the earlier periods
-	// with clients, since the stall has been ignored.
-	HasClientsSince time.Time     `json:"ClientsSince"`
-	TimeWithClients time.Duration `json:"WithClients"`
-}
 
 // weighDoubtfulStall sets v.DoubtfulStall. If the server counts as idle, it turns the votes for a stall into
 // votes for the server.
@@ -58,34 +19,16 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 	first := slices.IndexFunc(j.hung, e.isDoubtful)
 	if first < 0 || !e.IsBehindService {
 		if len(j.ok) >= j.quorum() {
-			*s = DoubtfulStall{}
+			*s = policy.DoubtfulStall{}
 		}
 		return
 	}
-	stalledAfter := time.Duration(usableObservation(j.hung[first].Name, e).Progress.StalledAfterMillis) * time.Millisecond
-	connections := -1
-	if e.Kernel.showsResult(now, wire.ProbeOK) {
-		connections = e.Kernel.AllConnections()
+	gauges := policy.GaugeEvidence{
+		StalledAfter: time.Duration(usableObservation(j.hung[first].Name, e).Progress.StalledAfterMillis) * time.Millisecond,
+		Connections:  e.Kernel.connectionsIfReading(now), MayWorkWithoutClients: e.MayWorkWithoutClients,
+		HasFailed: last.State.IsFailed(), IsOut: e.ClientsMoved,
 	}
-
-	switch {
-	case s.IsIgnored:
-	case s.NextTrialAt.IsZero() && connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !last.State.IsFailed():
-		s.IsIgnored = true
-	case s.NextTrialAt.IsZero():
-		s.count(now, stalledAfter)
-	case !now.Before(s.NextTrialAt) && e.ClientsMoved && connections <= MaxMonitoringConnections:
-		*s = DoubtfulStall{IsIgnored: true, TrialCount: s.TrialCount + 1, MonitoringConnections: max(0, connections)}
-	}
-	if s.IsIgnored {
-		// If no count can tell, assume that work comes as soon as the server is back in service.
-		hasClients := connections > s.MonitoringConnections || (connections < 0 || e.MayWorkWithoutClients) && !e.ClientsMoved
-		j.recheckAt = timing.Earliest(j.recheckAt, s.trackClients(now, hasClients, stalledAfter))
-	}
-	if !s.IsIgnored {
-		if now.Before(s.NextTrialAt) {
-			j.recheckAt = timing.Earliest(j.recheckAt, s.NextTrialAt)
-		}
+	if j.recheckAt = timing.Earliest(j.recheckAt, s.Follow(now, gauges)); !s.IsIgnored {
 		return
 	}
 	for _, h := range j.hung {
@@ -99,35 +42,6 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 // isDoubtful reports whether a vote for a hang rests only on gauges that may be stale.
 func (e *ServerEvidence) isDoubtful(h vote) bool {
 	return !e.IsKernelOnly && usableObservation(h.Name, e).Progress.GaugesMayBeStale
-}
-
-// trackClients lets the stall count once the server has had clients for stalledAfter. It returns when that
-// will be, or zero.
-func (s *DoubtfulStall) trackClients(now time.Time, hasClients bool, stalledAfter time.Duration) time.Time {
-	switch {
-	case hasClients && s.HasClientsSince.IsZero():
-		s.HasClientsSince = now
-	case !hasClients && !s.HasClientsSince.IsZero():
-		s.TimeWithClients += now.Sub(s.HasClientsSince)
-		s.HasClientsSince = time.Time{}
-	}
-	if !hasClients {
-		return time.Time{}
-	}
-	if at := s.HasClientsSince.Add(stalledAfter - s.TimeWithClients); now.Before(at) {
-		return at
-	}
-	s.count(now, stalledAfter)
-	return time.Time{}
-}
-
-// count lets the stall count as a failure, and schedules the next trial.
-func (s *DoubtfulStall) count(now time.Time, stalledAfter time.Duration) {
-	wait := firstTrialFactor * stalledAfter
-	for range s.TrialCount {
-		wait = min(wait*trialBackoffFactor, maxTimeUntilTrial)
-	}
-	*s = DoubtfulStall{NextTrialAt: now.Add(wait), TrialCount: s.TrialCount}
 }
 
 // explainDoubtfulStall adds to the message why a stall doesn't count.

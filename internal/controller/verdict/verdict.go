@@ -147,10 +147,10 @@ type Verdict struct {
 	LongestPause time.Duration `json:"LongestPause"`
 	// StallCausedByNode is true if servers of other Presences on the same node stalled at the same time.
 	StallCausedByNode bool `json:"StalledWithNode"`
-	// DoubtfulStall is set while only gauges that may be stale show a stall. See stale_gauges.go.
-	DoubtfulStall DoubtfulStall `json:"DoubtfulStall,omitzero"`
+	// DoubtfulStall is set while only gauges that may be stale show a stall.
+	DoubtfulStall policy.DoubtfulStall `json:"DoubtfulStall,omitzero"`
 	// RestartEvidence says whether a restart would help a failed server.
-	RestartEvidence RestartEvidence `json:"RestartEvidence,omitzero"`
+	RestartEvidence policy.RestartEvidence `json:"RestartEvidence,omitzero"`
 }
 
 // IsFailed reports whether the state is Overloaded or Dead, the states in which the controller moves clients

@@ -12,6 +12,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -157,7 +158,7 @@ func (g *MemberGroup) connectionCounts(server string) *failover.ConnectionCounts
 			s.OnSourceServer = e.Kernel.AllConnections()
 			// Prometheus keeps a connection to each pod, also to one that is out of service. It doesn't keep a
 			// drain from ending.
-			if !g.Judgement.Verdicts[name].State.IsFailed() && e.Kernel.OtherPortConnections <= verdict.MaxMonitoringConnections {
+			if !g.Judgement.Verdicts[name].State.IsFailed() && e.Kernel.OtherPortConnections <= policy.MaxMonitoringConnections {
 				s.OnSourceServer = e.Kernel.Connections
 			}
 			if e.Kernel.Result == string(wire.ProbeSocketsUnreadable) {

@@ -1,0 +1,105 @@
+package policy
+
+import "time"
+
+// Some servers update their gauges only while they work. If clients abort the last requests, the gauges stay
+// above 0, and the idle server has the same metrics as a hung one. Only a client's request tells the two apart:
+// an idle server then does work. So the kernel's count of client connections decides:
+//
+//   - A stall doesn't count while the server has no client, unless it may work without clients.
+//   - It counts at once if clients are connected when agents report it, or if the connections aren't counted.
+//     If clients come later, it counts once they have been connected for stalledAfter in total.
+//   - A server that is out of service gets no request, so it returns on trial. A hung server makes some clients
+//     wait during each trial, so the time between two trials grows quickly.
+const (
+	// firstTrialFactor times stalledAfter is how long a server stays out before its first trial. That is
+	// usually longer than failover.restart.after, and a restart helps in both cases.
+	firstTrialFactor = 10
+	// trialBackoffFactor is how much longer a server stays out after each failed trial, up to maxTimeUntilTrial.
+	trialBackoffFactor = 6
+	maxTimeUntilTrial  = 24 * time.Hour
+	// MaxMonitoringConnections is how many connections to a server that is out of service may come from
+	// monitoring. With more, clients still wait for the server, and a trial has nothing to add.
+	MaxMonitoringConnections = 2
+)
+
+// DoubtfulStall is the history of a stall that only gauges show, which may be stale. It ends when the server
+// does work. The zero value means that there is no such stall.
+type DoubtfulStall struct {
+	// IsIgnored is true while the server counts as idle. Otherwise the stall counts, and NextTrialAt is when the
+	// server returns to service, if it is out.
+	IsIgnored   bool      `json:"Ignored"`
+	NextTrialAt time.Time `json:"NextTrial"`
+	// TrialCount is how often the server has returned on trial.
+	TrialCount int `json:"Trials"`
+	// MonitoringConnections is how many connections the server had while it was out of service. They don't
+	// count as clients.
+	MonitoringConnections int `json:"Monitoring"`
+	// HasClientsSince is zero while the server has no client. TimeWithClients is the sum of the earlier periods
+	// with clients, since the stall has been ignored.
+	HasClientsSince time.Time     `json:"ClientsSince"`
+	TimeWithClients time.Duration `json:"WithClients"`
+}
+
+// GaugeEvidence describes a pod whose gauges show a stall.
+type GaugeEvidence struct {
+	// StalledAfter is the setting of the progress probe.
+	StalledAfter time.Duration
+	// Connections counts the pod's client connections. Negative: not counted.
+	Connections int
+	// MayWorkWithoutClients is true for a server such as a queue worker.
+	MayWorkWithoutClients bool
+	// HasFailed is from the last judgement. IsOut is true if a Failover has taken the pod out of service, and has ended.
+	HasFailed, IsOut bool
+}
+
+// Follow decides whether the stall IsIgnored. It returns when to call it again, or zero.
+func (s *DoubtfulStall) Follow(now time.Time, e GaugeEvidence) (recheckAt time.Time) {
+	switch {
+	case s.IsIgnored:
+	case s.NextTrialAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.IsOut && !e.HasFailed:
+		s.IsIgnored = true
+	case s.NextTrialAt.IsZero():
+		s.count(now, e.StalledAfter)
+	case !now.Before(s.NextTrialAt) && e.IsOut && e.Connections <= MaxMonitoringConnections:
+		*s = DoubtfulStall{IsIgnored: true, TrialCount: s.TrialCount + 1, MonitoringConnections: max(0, e.Connections)}
+	}
+	if s.IsIgnored {
+		// If no count can tell, assume that work comes as soon as the server is back in service.
+		hasClients := e.Connections > s.MonitoringConnections || (e.Connections < 0 || e.MayWorkWithoutClients) && !e.IsOut
+		recheckAt = s.trackClients(now, hasClients, e.StalledAfter)
+	}
+	if now.Before(s.NextTrialAt) {
+		return s.NextTrialAt
+	}
+	return recheckAt
+}
+
+// trackClients lets the stall count once the server has had clients for stalledAfter. It returns when that
+// will be, or zero.
+func (s *DoubtfulStall) trackClients(now time.Time, hasClients bool, stalledAfter time.Duration) time.Time {
+	switch {
+	case hasClients && s.HasClientsSince.IsZero():
+		s.HasClientsSince = now
+	case !hasClients && !s.HasClientsSince.IsZero():
+		s.TimeWithClients += now.Sub(s.HasClientsSince)
+		s.HasClientsSince = time.Time{}
+	}
+	if !hasClients {
+		return time.Time{}
+	}
+	if at := s.HasClientsSince.Add(stalledAfter - s.TimeWithClients); now.Before(at) {
+		return at
+	}
+	s.count(now, stalledAfter)
+	return time.Time{}
+}
+
+// count lets the stall count as a failure, and schedules the next trial.
+func (s *DoubtfulStall) count(now time.Time, stalledAfter time.Duration) {
+	wait := firstTrialFactor * stalledAfter
+	for range s.TrialCount {
+		wait = min(wait*trialBackoffFactor, maxTimeUntilTrial)
+	}
+	*s = DoubtfulStall{NextTrialAt: now.Add(wait), TrialCount: s.TrialCount}
+}
