@@ -9,21 +9,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
-)
-
-const (
-	// firstLookWait is the longest delay of a failover until the severer has looked at the hung pod. It starts to
-	// look when the pod becomes Suspect, so its report often arrives before the verdict.
-	firstLookWait = 400 * time.Millisecond
-	// peerCheckWait is the longest delay if that look shows that the pod may wait for a peer. The severer has to
-	// confirm it, and the severers of other pods have to list their peers.
-	peerCheckWait = 2 * time.Second
-	// enoughOtherPods is how many other pods show whether a peer is shared. In a large Presence, severers look
-	// only at a few pods.
-	enoughOtherPods = 4
-	// loneWaitLimit is how long a pod may wait for a peer while all other pods answer. After that, the cause is
-	// probably the pod's own connection, and only a failover or a restart helps.
-	loneWaitLimit = time.Minute
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // checkForSharedPeer sets IsPeerShared and IsUndecided of a server's hang. It returns when to check again.
@@ -31,31 +17,21 @@ func (g *MemberGroup) checkForSharedPeer(now time.Time, server string, h *Hang) 
 	if len(g.Pods) < 2 {
 		return time.Time{}
 	}
-	var wait time.Duration
+	d := policy.Dependency{HasLooked: g.Evidence[server].Kernel.Hang.HasLooked}
 	switch {
-	case !g.Evidence[server].Kernel.Hang.HasLooked:
-		wait = firstLookWait
 	case h.PeerAddress == "":
 	case h.Cause == nil:
-		wait = peerCheckWait
+		d.IsUnconfirmed = true
 	case h.Cause.Reason == v1alpha1.CauseWaitsForPeer:
-		users, looked, watched := g.countPeerUsers(server, h)
-		if h.IsPeerShared = users > 0 && 2*users >= looked; !h.IsPeerShared && looked < min(watched, enoughOtherPods) {
-			wait = peerCheckWait
-		}
+		d.Users, d.Seen, d.Watched = g.countPeerUsers(server, h)
+		d.HangsAlone = g.hangsAlone(server)
 	}
-	v := g.Judgement.Verdicts[server]
-	if h.IsPeerShared && v.State == verdict.Overloaded && g.hangsAlone(server) {
-		until := v.Since.Add(loneWaitLimit)
-		if h.IsPeerShared = now.Before(until); h.IsPeerShared {
-			return until
-		}
+	if v := g.Judgement.Verdicts[server]; v.State == verdict.Overloaded {
+		d.OverloadedSince = v.Since
 	}
-	if until := v.Since.Add(wait); v.State == verdict.Overloaded && now.Before(until) {
-		h.IsUndecided = true
-		return until
-	}
-	return time.Time{}
+	hold, until := d.Hold(now)
+	h.IsPeerShared, h.IsUndecided = hold == policy.Shared, hold == policy.Undecided
+	return until
 }
 
 // hangsAlone reports whether no other server of the group is Overloaded.

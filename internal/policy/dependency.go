@@ -1,0 +1,61 @@
+package policy
+
+import "time"
+
+const (
+	// firstLookWait is the longest delay of a failover until the severer has looked at the hung pod. It starts to
+	// look when the pod becomes Suspect, so its report often arrives before the verdict.
+	firstLookWait = 400 * time.Millisecond
+	// dependencyCheckWait is the longest delay if that look shows that the pod may wait for a dependency. The
+	// severer has to confirm it, and the severers of other pods have to list their dependencies.
+	dependencyCheckWait = 2 * time.Second
+	// enoughOtherPods is how many other pods show whether a dependency is shared. In a large Presence, severers
+	// look only at a few pods.
+	enoughOtherPods = 4
+	// loneWaitLimit is how long a pod may wait for a dependency while all other pods answer. After that, the cause
+	// is probably the pod's own connection, and only a failover or a restart helps.
+	loneWaitLimit = time.Minute
+)
+
+// Dependency is what the severers know about something that a hung pod waits for, such as a database. If the other
+// pods use it too, the pod's clients stay: they would hang there as well. The API calls that a SharedPeer.
+type Dependency struct {
+	// HasLooked is true once the severer has looked at the pod. IsUnconfirmed is true while it checks a dependency.
+	HasLooked, IsUnconfirmed bool
+	// For a confirmed dependency, severers can look at Watched other pods. They have looked at Seen, and found Users.
+	Watched, Seen, Users int
+	// OverloadedSince is zero unless the pod is Overloaded. HangsAlone is true if no other pod is.
+	OverloadedSince time.Time
+	HangsAlone      bool
+}
+
+// Hold says whether the clients of a hung pod must stay.
+type Hold uint8
+
+// Only NoHold lets the clients move.
+const (
+	NoHold Hold = iota
+	// Undecided means that the severers may yet report a shared dependency.
+	Undecided
+	// Shared means that at least half of the other pods use the dependency.
+	Shared
+)
+
+// Hold decides on the pod's clients. until is when the hold ends by itself, or zero.
+func (d Dependency) Hold(now time.Time) (_ Hold, until time.Time) {
+	hold, limit := Undecided, dependencyCheckWait
+	switch isShared := d.Users > 0 && 2*d.Users >= d.Seen; {
+	case !d.HasLooked:
+		limit = firstLookWait
+	case isShared && (d.OverloadedSince.IsZero() || !d.HangsAlone):
+		return Shared, time.Time{}
+	case isShared:
+		hold, limit = Shared, loneWaitLimit
+	case !d.IsUnconfirmed && d.Seen >= min(d.Watched, enoughOtherPods):
+		return NoHold, time.Time{}
+	}
+	if until = d.OverloadedSince.Add(limit); now.Before(until) {
+		return hold, until
+	}
+	return NoHold, time.Time{}
+}
