@@ -42,22 +42,22 @@ const (
 	Begun
 )
 
-// Stall describes a server that serves no client, or one such process of a server.
-type Stall struct {
-	// Length is how long it has lasted. Usual is the longest stall that has ended by itself during the Failover.
+// stall describes a server that serves no client, or one such process of a server.
+type stall struct {
+	// length is how long it has lasted. usual is the longest stall that has ended by itself during the Failover.
 	// From minSlowWait on, it shows that the server is only slow. It doesn't predict how long the next request takes.
-	Length, Usual time.Duration
-	// MayWork is true if the server runs a request, and no signal has stopped it.
-	MayWork bool
+	length, usual time.Duration
+	// mayWork is true if the server runs a request, and no signal has stopped it.
+	mayWork bool
 }
 
-// FateIn decides on a connection that has waited for the Patience. begunFor is how long the stall has held its
+// fateIn decides on a connection that has waited for the Patience. begunFor is how long the stall has held its
 // request up. It only counts if the server began that request before it stalled.
-func (l Limits) FateIn(s Stall, isBegun bool, begunFor time.Duration) Fate {
+func (l Limits) fateIn(s stall, isBegun bool, begunFor time.Duration) Fate {
 	switch {
 	case isBegun && begunFor < l.Running:
 		return Begun
-	case s.MayWork && (s.Length < l.longPatience() || s.Usual >= minSlowWait && s.Length < l.Running):
+	case s.mayWork && (s.length < l.longPatience() || s.usual >= minSlowWait && s.length < l.Running):
 		return TooEarly
 	}
 	return Close
@@ -99,8 +99,8 @@ func (m *Meter) FateOf(c Conn, l Limits) Fate {
 	case m.now.Sub(m.servedAt) < max(l.Patience, MinWait):
 		return TooEarly
 	}
-	stall := Stall{Length: m.now.Sub(m.stalledSince(m.servedAt)), Usual: m.usualSilence, MayWork: m.runsRequests && !m.port.IsStopped}
-	return l.FateIn(stall, t.isBegun, min(m.runningFor(t, m.servedAt), longestStall))
+	s := stall{length: m.now.Sub(m.stalledSince(m.servedAt)), usual: m.usualSilence, mayWork: m.runsRequests && !m.port.IsStopped}
+	return l.fateIn(s, t.isBegun, min(m.runningFor(t, m.servedAt), longestStall))
 }
 
 // ignoredBesideStreamsFor returns how long a client has waited for a server that only sends to others. That may be

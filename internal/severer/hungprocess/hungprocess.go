@@ -2,14 +2,8 @@
 // the pod work. Servers such as Node.js, nginx and gunicorn divide their connections among worker processes,
 // so a health check still passes if one of them hangs.
 //
-// Unread data alone proves nothing, because a server may postpone reading an upload or a pipelined query. A
-// process counts as hung only if all of this is true:
-//
-//   - Data waits unread on two of its connections. If a signal has stopped the process, one request is enough,
-//     whether it was read or not.
-//   - It reads and writes on none of its connections, and accepts no new one.
-//   - It doesn't wait for the network. If it did, it would leave the data unread on purpose.
-//   - Another process serves one of the pod's ports, and is neither hung nor stopped.
+// The package finds out which process holds each connection, and policy.Process decides whether that process
+// hangs. It only counts if another process serves one of the pod's ports, and is neither hung nor stopped.
 //
 // The package closes no connections, and doesn't detect a single hung thread.
 package hungprocess
@@ -26,9 +20,6 @@ import (
 )
 
 const (
-	// minUnreadConns is how many connections must have unread data before a running process is a suspect. A
-	// process with a single connection may work on a long query.
-	minUnreadConns = 2
 	// minUnclaimedWait is longer than a working process needs to begin reading a new connection.
 	minUnclaimedWait = time.Second
 	// maxClosableConns limits the connections that one check returns for each process.
@@ -66,7 +57,7 @@ type Detector struct {
 }
 
 // Check reads the pod's processes and sockets. A process counts as hung if its connections have waited for
-// the Patience. The Detector must have watched it for half of that time: the kernel's timestamps give the rest.
+// the Patience.
 func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes, pod podconns.Pod, limits policy.Limits, now time.Time) (Result, error) {
 	all, err := processes.List()
 	if err != nil || len(all) < 2 {
@@ -87,7 +78,7 @@ func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes,
 	d.conns = scan.current
 	scan.blameQueuedConns()
 	for _, w := range d.workers {
-		w.updateSuspicion(processes, now)
+		w.history.Follow(now, &w.check, func() bool { return w.waitsForNetwork(processes) })
 	}
 	return d.result(scan, limits), nil
 }
@@ -98,14 +89,14 @@ func (d *Detector) updateWorkers(all []Process, now time.Time) map[uint32][]*wor
 	for _, p := range all {
 		w := d.workers[p.ID]
 		if w == nil {
-			w = &worker{firstSeenAt: now}
+			w = &worker{history: policy.Process{FirstSeenAt: now}}
 		}
 		workers[p.ID] = w
 		for _, inode := range p.SocketInodes {
 			holders[inode] = appendOnce(holders[inode], w)
 		}
 		p.SocketInodes = nil
-		w.workerScan = workerScan{Process: p}
+		w.workerScan = workerScan{Process: p, check: policy.ProcessCheck{IsStopped: p.IsStopped}}
 	}
 	d.workers = workers
 	return holders
@@ -126,16 +117,16 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 	}
 	for _, w := range suspects {
 		r.WaitingConns, r.SuspectConns = r.WaitingConns+w.waitingConns, r.SuspectConns+len(w.closable)
-		if w.hungFor(scan.now) < limits.Patience {
+		if w.history.HungFor(scan.now) < limits.Patience {
 			continue
 		}
 		if r.Description == "" {
 			r.Description, r.ProcessID, r.IsTooEarly = w.describe(), w.ID, true
 		}
-		r.IsProven = r.IsProven || w.hasEnoughEvidence()
-		r.IsTooEarly = r.IsTooEarly && w.fateOf(false, limits, scan.now) == policy.TooEarly
+		r.IsProven = r.IsProven || w.check.ShowsNeglect()
+		r.IsTooEarly = r.IsTooEarly && w.history.FateOf(scan.now, false, limits) == policy.TooEarly
 		r.Closable = append(r.Closable, slices.DeleteFunc(w.closable, func(s sockets.Socket) bool {
-			return w.fateOf(podconns.Counters(s).State().IsBegun(), limits, scan.now) != policy.Close
+			return w.history.FateOf(scan.now, podconns.Counters(s).State().IsBegun(), limits) != policy.Close
 		})...)
 	}
 	for _, c := range scan.unclaimed {

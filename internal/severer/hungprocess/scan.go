@@ -90,10 +90,10 @@ func (scan *socketScan) trackProgress(s sockets.Socket, holders []*worker) connS
 	scan.current[s.Cookie] = c
 	for _, w := range holders {
 		switch {
-		case w.firstSeenAt.Equal(scan.now):
-			w.lastProgressAt = timing.Latest(w.lastProgressAt, lastKnownProgress(s, scan.now))
+		case w.history.FirstSeenAt.Equal(scan.now):
+			w.history.LastProgressAt = timing.Latest(w.history.LastProgressAt, lastKnownProgress(s, scan.now))
 		case !known || hasRead || c.bytesWritten > before.bytesWritten:
-			w.hasProgressed = true
+			w.check.HasProgressed = true
 		}
 	}
 	return c
@@ -122,7 +122,7 @@ func (scan *socketScan) blameQueuedConns() {
 		areAllStopped := !slices.ContainsFunc(q.holders, func(w *worker) bool { return !w.IsStopped })
 		for _, w := range q.holders {
 			if len(q.holders) == 1 || areAllStopped || q.isPerWorker && w.IsStopped {
-				w.evidenceSince = append(w.evidenceSince, c.unreadSince)
+				w.check.AddUnread(c.unreadSince)
 			}
 		}
 	}

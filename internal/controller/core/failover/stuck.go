@@ -9,11 +9,8 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
-
-// Connections wait for a single hung process stuckDelayFactor times as long as for a hung pod, and at least
-// minStuckDelay. The evidence is weaker, because no probe confirms it.
-const stuckDelayFactor, minStuckDelay = 2, 4 * time.Second
 
 // StuckConnections is what the controller knows about the connections that wait for one hung process of a
 // server.
@@ -26,9 +23,7 @@ type StuckConnections struct {
 }
 
 // stuckAfter returns how long connections must wait for a hung process before they are closed.
-func (s SeverInput) stuckAfter() time.Duration {
-	return max(stuckDelayFactor*s.SeverAfter, minStuckDelay)
-}
+func (s SeverInput) stuckAfter() time.Duration { return policy.ProcessPatience(s.SeverAfter) }
 
 // trackStuckConnections reconciles a Failover with the reason Stuck. The server stays in service, so there is
 // no directive, and no other server has to be free.
