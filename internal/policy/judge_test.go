@@ -1,0 +1,76 @@
+package policy
+
+import (
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+// atSecond returns a time of a test.
+func atSecond(n float64) time.Time {
+	return time.Unix(1000, 0).Add(time.Duration(n * float64(time.Second)))
+}
+
+func workingPod() Pod {
+	return Pod{IsPeer: true, IsReachable: true, ClientWaits: wire.ClientWaits{IsMeasured: true, HasTraffic: true}}
+}
+
+func TestAPodIsJudgedBesideItsPeers(t *testing.T) {
+	working, silent, lost := workingPod(), workingPod(), workingPod()
+	silent.Unanswered, silent.Silence, lost.IsReachable = MinUnanswered, 8*time.Second, false
+	current, hang := Kernel{IsCurrent: true}, Kernel{IsCurrent: true, ShowsHang: true, Since: atSecond(0)}
+	lostProbes := Probes{LostSince: atSecond(0), Round: 3 * time.Second}
+	for _, c := range []struct {
+		name     string
+		e        Evidence
+		peer     Pod
+		want     Failure
+		provenAt time.Time
+	}{
+		{name: "it alone is silent", e: Evidence{Pod: silent, Kernel: current}, peer: working, want: Silent},
+		{name: "its peer is silent too", e: Evidence{Pod: silent, Kernel: current}, peer: silent},
+		{name: "a late severer begins no failure", e: Evidence{Pod: silent}, peer: working},
+		{name: "a late severer ends no failure", e: Evidence{Pod: silent, WasSilent: true}, peer: working, want: Silent},
+		{name: "a progress probe outranks a silence", e: Evidence{Pod: silent, Kernel: current, Probes: Probes{ReadProgress: true}}, peer: working},
+		{name: "unanswered probes outrank a silence", e: Evidence{Pod: silent, Kernel: current, Probes: Probes{AreUnanswered: true}}, peer: working},
+		{name: "a hung process outranks a silence", e: Evidence{Pod: silent, Kernel: Kernel{IsCurrent: true, ShowsHungProcess: true}}, peer: working},
+		{name: "the kernel alone fails no pod with probes", e: Evidence{Pod: working, Kernel: hang}, peer: working},
+		{name: "it gets no probes and doesn't read", e: Evidence{Pod: silent, Kernel: hang, Probes: Probes{AreOff: true}}, peer: working, want: NotReading, provenAt: atSecond(1.5)},
+		{name: "it alone is unreachable", e: Evidence{Pod: lost, Probes: lostProbes}, peer: working, want: CutOff, provenAt: atSecond(7)},
+		{name: "its peer is unreachable too", e: Evidence{Pod: lost, Probes: lostProbes}, peer: lost},
+		{name: "it is unreachable and has no severer", e: Evidence{Probes: lostProbes}, peer: working},
+	} {
+		var s Service
+		s.Add(c.e.Pod)
+		s.Add(c.peer)
+		if got, at := s.Judge(&c.e); got != c.want || !at.Equal(c.provenAt) {
+			t.Errorf("%s: got failure %d at %v, want %d at %v", c.name, got, at, c.want, c.provenAt)
+		}
+	}
+}
+
+func TestARecoveryDelaysTheNextDiversion(t *testing.T) {
+	var never, atOnce time.Time
+	pod, stalledAt := workingPod(), atSecond(100)
+	for _, c := range []struct {
+		name               string
+		patience           time.Duration
+		e                  Evidence
+		stalledSince, want time.Time
+	}{
+		{"the first stall", 0, Evidence{Pod: pod}, stalledAt, atOnce},
+		{"the next stall", DefaultPatience, Evidence{Pod: pod}, stalledAt, atSecond(104)},
+		{"the delay has a limit", MaxPatience, Evidence{Pod: pod}, stalledAt, atSecond(110)},
+		{"the kernel dates the stall later", DefaultPatience, Evidence{Pod: pod, Kernel: Kernel{Since: atSecond(105)}}, stalledAt, atSecond(107)},
+		{"no severer", DefaultPatience, Evidence{}, stalledAt, atOnce},
+		{"a stall with handover", DefaultPatience, Evidence{Pod: pod, HandsOver: true}, stalledAt, atOnce},
+		{"a slow pod with handover", DefaultPatience, Evidence{Pod: pod, HandsOver: true}, never, atSecond(600)},
+		{"probes wait in a backlog", DefaultPatience, Evidence{Pod: pod, Kernel: Kernel{ShowsBacklog: true}}, stalledAt, atSecond(600)},
+	} {
+		s := Service{Patience: Patience{Length: c.patience, RecoveredAt: atSecond(0)}}
+		if got := s.DivertAt(&c.e, c.stalledSince); !got.Equal(c.want) {
+			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
+		}
+	}
+}
