@@ -14,6 +14,29 @@ const (
 	watchDivisor = 3
 )
 
+// FailedPod is what the controller knows about a pod that is out of service. It says when the severer may begin to
+// close connections.
+type FailedPod struct {
+	// StalledSince is zero while the pod answers, even late or with errors.
+	StalledSince     time.Time
+	Patience         time.Duration
+	MetricsShowStall bool
+}
+
+// TimeToRecover returns what is left of the patience.
+func (p FailedPod) TimeToRecover(now time.Time) time.Duration {
+	return p.StalledSince.Add(p.Patience + MeasurementError).Sub(now)
+}
+
+// MayLoseConns reports whether the pod has stalled for the patience.
+func (p FailedPod) MayLoseConns(now time.Time) bool {
+	return !p.StalledSince.IsZero() && p.TimeToRecover(now) <= 0
+}
+
+// LosesAllConns reports whether the severer closes them without asking Meter.FateOf. If a pod's own metrics show
+// that it finishes no work, activity on its sockets means nothing.
+func (p FailedPod) LosesAllConns() bool { return p.MetricsShowStall }
+
 // Limits say how long connections may wait before they are closed.
 type Limits struct {
 	// Patience is how long a server may serve no client.
@@ -101,6 +124,15 @@ func (m *Meter) FateOf(c Conn, l Limits) Fate {
 	}
 	s := stall{length: m.now.Sub(m.stalledSince(m.servedAt)), usual: m.usualSilence, mayWork: m.runsRequests && !m.port.IsStopped}
 	return l.fateIn(s, t.isBegun, min(m.runningFor(t, m.servedAt), longestStall))
+}
+
+// FateBeside is FateOf for a pod with several ports. Work on the main port protects the connections of all ports.
+// Work on another port, such as that of an exporter, protects only that port.
+func (m *Meter) FateBeside(mainPort *Meter, c Conn, l Limits) Fate {
+	if m != mainPort && mainPort.Works(l) {
+		return Served
+	}
+	return m.FateOf(c, l)
 }
 
 // ignoredBesideStreamsFor returns how long a client has waited for a server that only sends to others. That may be

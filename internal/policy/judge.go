@@ -117,9 +117,18 @@ func (s *Service) DivertAt(e *Evidence, probesStalledSince time.Time) time.Time 
 	case e.HandsOver:
 		return time.Time{} // its requests are served sooner elsewhere, and resets still wait for the patience
 	}
-	since := timing.Latest(probesStalledSince, e.Kernel.StalledSince()) // a probe can wait in a queue that moves
+	since := timing.Latest(probesStalledSince, e.Kernel.stalledSince()) // a probe can wait in a queue that moves
 	return since.Add(min(s.Patience.Length, maxDivertDelay))
 }
 
-// StalledSince returns the earliest time at which the report lets a stall begin.
-func (k Kernel) StalledSince() time.Time { return k.Since.Add(-kernelReportDelay) }
+// HiddenStall dates the stall of a failed pod whose probes get answers. Either it is Silent, or a proxy in the pod
+// answers with errors in its place. Any other pod that answers hasn't stalled, and keeps its connections.
+func (e *Evidence) HiddenStall(now time.Time, isSilent, answersErrors bool) (since time.Time, hasStalled bool) {
+	if isSilent {
+		return now.Add(-e.Silence), true
+	}
+	return e.Kernel.stalledSince(), answersErrors && e.IsMeasured && e.Kernel.ShowsHang
+}
+
+// stalledSince estimates when a stall began.
+func (k Kernel) stalledSince() time.Time { return k.Since.Add(-kernelReportDelay) }

@@ -12,8 +12,8 @@ const (
 	DefaultPatience = 4 * time.Second
 	// MaxPatience bounds what Rollcall learns. A longer stall was a hang, even if it has ended.
 	MaxPatience = 30 * time.Second
-	// UnwatchedPatience applies to the pods of a silent node, if no Presence asks for more speed.
-	UnwatchedPatience = 10 * time.Second
+	// unwatchedPatience applies to the pods of a silent node, if no Presence asks for more speed.
+	unwatchedPatience = 10 * time.Second
 	// PatienceTTL is how long Rollcall remembers a stall.
 	PatienceTTL = 7 * 24 * time.Hour
 	// MeasurementError is the margin for errors in the measured length of a stall.
@@ -29,15 +29,22 @@ type Patience struct {
 	LearnedAt, RecoveredAt time.Time
 }
 
-// Learn returns the patience after a pod has recovered by itself. stall is zero if the pod was only slow. The next
-// stall may be a quarter longer.
-func (p Patience) Learn(now time.Time, stall time.Duration) Patience {
-	if stall > MaxPatience {
+// Recovery describes an Overloaded pod that works again.
+type Recovery struct {
+	// Stall is zero if the pod was only slow.
+	Stall                            time.Duration
+	MayHaveRestarted, IsCausedByNode bool
+}
+
+// Learn returns the patience after a recovery. Only the Service's own stalls count, if they end by themselves. The
+// next stall may be a quarter longer.
+func (p Patience) Learn(now time.Time, r Recovery) Patience {
+	if r.Stall > MaxPatience || r.MayHaveRestarted || r.IsCausedByNode {
 		return p
 	}
 	learned := Patience{DefaultPatience, now.Truncate(time.Second), now}
-	if stall > DefaultPatience+MeasurementError {
-		learned.Length = (stall + stall/4).Round(time.Second)
+	if r.Stall > DefaultPatience+MeasurementError {
+		learned.Length = (r.Stall + r.Stall/4).Round(time.Second)
 	}
 	p.RecoveredAt = now
 	return p.Merge(now, learned)
@@ -62,6 +69,14 @@ func (p Patience) CloseAfter(isCausedByNode bool) time.Duration {
 		return max(p.Length, 2*DefaultPatience)
 	}
 	return max(p.Length, DefaultPatience)
+}
+
+// OnSilentNode is CloseAfter for a pod whose node is silent. isAutomatic is true if its Presence has that mode.
+func (p Patience) OnSilentNode(isAutomatic, isNodeFrozen bool) time.Duration {
+	if !isAutomatic {
+		return unwatchedPatience
+	}
+	return p.CloseAfter(isNodeFrozen)
 }
 
 // IsCausedByNode reports whether a pod stalled together with a pod of another Presence on its node.

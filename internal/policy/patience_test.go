@@ -22,7 +22,7 @@ func TestPatienceIsLearnedWithinABound(t *testing.T) {
 		{"the bound", 0, 29 * second, 30 * second},
 	} {
 		now = now.Add(step.later)
-		if p = p.Merge(now, Patience{}).Learn(now, step.stall); p.Length != step.want || p.CloseAfter(false) != max(step.want, 4*second) || p.CloseAfter(true) != max(step.want, 8*second) {
+		if p = p.Merge(now, Patience{}).Learn(now, Recovery{Stall: step.stall}); p.Length != step.want || p.CloseAfter(false) != max(step.want, 4*second) || p.CloseAfter(true) != max(step.want, 8*second) {
 			t.Errorf("%s: got %+v, want %v", step.name, p, step.want)
 		}
 	}

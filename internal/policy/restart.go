@@ -23,16 +23,33 @@ type RestartEvidence struct {
 	IsRemembered bool `json:"Remembered,omitempty"`
 }
 
-// Following returns r, with the times that it takes over from the evidence of the last judgement.
-func (r RestartEvidence) Following(before RestartEvidence, now time.Time) RestartEvidence {
-	if !r.EndlessScriptSince.IsZero() {
-		r.EndlessScriptSince = timing.Earliest(before.EndlessScriptSince, r.EndlessScriptSince)
+// RestartFindings is what the current reports show about a failed pod.
+type RestartFindings struct {
+	// The first two have the same meaning as in RestartEvidence. RunsScript is true if Redis tells most agents so.
+	IsDatabaseRecovering, IsRemembered, RunsScript bool
+	// RestsOnGauges is true if gauges that may be stale show the stall, and the pod has no work without clients.
+	RestsOnGauges bool
+	// KnowsSockets is true if a severer reports on them. Connections is as in GaugeEvidence.
+	KnowsSockets bool
+	Connections  int
+}
+
+// Next returns the evidence after new findings.
+func (r RestartEvidence) Next(now time.Time, f RestartFindings) RestartEvidence {
+	next := RestartEvidence{IsDatabaseRecovering: f.IsDatabaseRecovering, IsRemembered: f.IsRemembered, DoubtEndedAt: r.DoubtEndedAt}
+	if f.RunsScript {
+		next.EndlessScriptSince = timing.Earliest(r.EndlessScriptSince, now)
 	}
-	r.DoubtEndedAt = before.DoubtEndedAt
-	if before.IsDatabaseRecovering && !r.IsDatabaseRecovering || before.MayBeIdle && !r.MayBeIdle {
-		r.DoubtEndedAt = now
+	if f.RestsOnGauges {
+		next.MayBeIdle = r.MayBeIdle // the last count stays valid, or an upgrade of the severer would evict idle pods
+		if f.KnowsSockets {
+			next.MayBeIdle = f.Connections >= 0 && f.Connections <= MaxMonitoringConnections
+		}
 	}
-	return r
+	if r.IsDatabaseRecovering && !next.IsDatabaseRecovering || r.MayBeIdle && !next.MayBeIdle {
+		next.DoubtEndedAt = now
+	}
+	return next
 }
 
 // AllowsRestart reports whether Rollcall still sees a failure that a restart may end.

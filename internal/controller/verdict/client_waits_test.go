@@ -84,7 +84,7 @@ func TestAPodIsComparedWithItsPeersAndItsPast(t *testing.T) {
 	} {
 		s := measuredService{now: epoch}
 		if s.judgeFor(0, podChange{}, podChange{}); c.hasRecovered {
-			s.patience = s.patience.Learn(epoch, 2*second)
+			s.patience = s.patience.Learn(epoch, policy.Recovery{Stall: 2 * second})
 		}
 		if v := s.judgeFor(c.after, c.pod, c.peers); v.Reason != c.want || v.State.IsFailed() && strings.Contains(v.Message, "NetworkPolicy") {
 			t.Errorf("%s: got %s (%s), want %s", c.name, v.Reason, v.Message, c.want)

@@ -14,12 +14,9 @@ func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	if !v.State.IsFailed() {
 		return
 	}
-	switch k := e.Kernel; {
-	case v.Reason == ReasonClientsUnanswered:
-		v.StalledSince = cmp.Or(last.StalledSince, j.controller.Now.Add(-k.Waits.Silence))
-	case v.Reason == ReasonAnswersErrors && k.MeasuresWaits() && k.showsHang(j.controller.Now): // a proxy answers in its place
-		v.StalledSince = cmp.Or(last.StalledSince, j.pod.Kernel.StalledSince())
-	default:
+	if since, ok := j.pod.HiddenStall(j.controller.Now, v.Reason == ReasonClientsUnanswered, v.Reason == ReasonAnswersErrors); ok {
+		v.StalledSince = cmp.Or(last.StalledSince, since)
+	} else {
 		v.StalledSince = j.stalledSince(last.StalledSince)
 	}
 	if v.State != Overloaded {

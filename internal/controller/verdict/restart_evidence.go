@@ -12,11 +12,11 @@ func (j *serverJudge) trackRestartEvidence(v *Verdict, e *ServerEvidence, last V
 	if !v.State.IsFailed() {
 		return
 	}
-	r, now := &v.RestartEvidence, j.controller.Now
-	r.IsRemembered = e.Kernel.Waits.IsRemembered && (v.Reason == ReasonNotReading || v.Reason == ReasonClientsUnanswered)
-	var before policy.RestartEvidence
-	if v.Incarnation == last.Incarnation {
-		before = last.RestartEvidence
+	now := j.controller.Now
+	f := policy.RestartFindings{
+		IsRemembered:  e.Kernel.Waits.IsRemembered && (v.Reason == ReasonNotReading || v.Reason == ReasonClientsUnanswered),
+		RestsOnGauges: !e.MayWorkWithoutClients && slices.ContainsFunc(j.hung, e.isDoubtful),
+		KnowsSockets:  e.Kernel.knowsSockets(now), Connections: e.Kernel.connectionsIfReading(now),
 	}
 	if e.IsDatabase {
 		busy := 0
@@ -24,18 +24,13 @@ func (j *serverJudge) trackRestartEvidence(v *Verdict, e *ServerEvidence, last V
 			if s.errorResponse == wire.RedisBusyError {
 				busy++
 			} else if s.errorResponse != "" {
-				r.IsDatabaseRecovering = true
+				f.IsDatabaseRecovering = true
 			}
 		}
-		if busy >= j.quorum() {
-			r.EndlessScriptSince = now
-		}
+		f.RunsScript = busy >= j.quorum()
 	}
-	if !e.MayWorkWithoutClients && slices.ContainsFunc(j.hung, e.isDoubtful) {
-		r.MayBeIdle = before.MayBeIdle // the last count stays valid, or an upgrade of the severer would evict idle pods
-		if n := e.Kernel.connectionsIfReading(now); e.Kernel.knowsSockets(now) {
-			r.MayBeIdle = n >= 0 && n <= policy.MaxMonitoringConnections
-		}
+	if v.Incarnation == last.Incarnation {
+		v.RestartEvidence = last.RestartEvidence
 	}
-	*r = r.Following(before, now)
+	v.RestartEvidence = v.RestartEvidence.Next(now, f)
 }

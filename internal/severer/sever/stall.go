@@ -92,16 +92,11 @@ func (j *severJob) countBusyWorkers(ctx context.Context, now time.Time) int {
 	return s.busyWorkers
 }
 
-// fateOf decides on a client's connection. Work on the main port protects the connections of all ports. Work on
-// another port, such as that of an exporter, protects only that port.
+// fateOf decides on a client's connection.
 func (j *severJob) fateOf(c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fate {
 	fate, meters := policy.Close, j.stall.metersByPort
-	switch {
-	case order.After == nil:
-	case c.Port != j.target.Port && meters[j.target.Port].Works(limitsOf(order)):
-		fate = policy.Served
-	default:
-		fate = meters[c.Port].FateOf(j.target.Measure(c), limitsOf(order))
+	if order.After != nil {
+		fate = meters[c.Port].FateBeside(meters[j.target.Port], j.target.Measure(c), limitsOf(order))
 	}
 	if (fate == policy.Close || fate == policy.Begun) && order.ClientsPerSecond == 0 {
 		return policy.TooEarly

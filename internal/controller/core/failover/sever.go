@@ -53,8 +53,7 @@ type SeverInput struct {
 	// when the server stopped answering, or zero while it answers.
 	SeverAfter   time.Duration
 	StalledSince time.Time
-	// MetricsShowStall is true if the server's own metrics show that it finishes no work. The metrics take
-	// precedence over activity on the server's sockets.
+	// MetricsShowStall is true if the server's own metrics show that it finishes no work.
 	MetricsShowStall bool
 	// HasHungProcess is true if connections wait for one process of the pod, while others work.
 	HasHungProcess bool
@@ -87,9 +86,8 @@ func SevererMessage(fo *v1alpha1.Failover) string {
 	return ""
 }
 
-// timeUntilClosing returns how long a stalled server still has to recover.
-func (in StepInput) timeUntilClosing() time.Duration {
-	return in.Sever.StalledSince.Add(in.Sever.SeverAfter + policy.MeasurementError).Sub(in.Now)
+func (s SeverInput) pod() policy.FailedPod {
+	return policy.FailedPod{StalledSince: s.StalledSince, Patience: s.SeverAfter, MetricsShowStall: s.MetricsShowStall}
 }
 
 // keepsConnectionsOpen reports whether Rollcall leaves connections open on purpose, so that the Failover must
@@ -101,7 +99,7 @@ func (s Step) keepsConnectionsOpen(in StepInput) bool {
 	case reason == v1alpha1.ReasonServerProgresses, reason == v1alpha1.ReasonWaiting && in.Sever.StalledSince.IsZero():
 		return !in.Sever.PodRestartEnabled
 	default:
-		return reason == v1alpha1.ReasonWaiting || reason == v1alpha1.ReasonRequestsRunning || in.timeUntilClosing() > 0
+		return reason == v1alpha1.ReasonWaiting || reason == v1alpha1.ReasonRequestsRunning || in.Sever.pod().TimeToRecover(in.Now) > 0
 	}
 }
 
@@ -153,7 +151,8 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 // connection aborts its requests. The severer only watches until the pod has stalled for SeverAfter. Then it
 // chooses the connections itself: see policy.Meter.FateOf.
 func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha1.SeverOrder) Step {
-	if !in.Sever.MetricsShowStall {
+	pod := in.Sever.pod()
+	if !pod.LosesAllConns() {
 		order.After, order.StuckAfter = &metav1.Duration{Duration: in.Sever.SeverAfter}, &metav1.Duration{Duration: in.Sever.stuckAfter()}
 	}
 	if in.Sever.HandsOver && in.ServerState == verdict.Overloaded { // no request reaches a pod without a network
@@ -162,11 +161,11 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	if in.Sever.HasHungProcess {
 		order.GentlePerSecond = order.ClientsPerSecond
 	}
-	message, wait := movingMessage, in.timeUntilClosing()
+	message, wait := movingMessage, pod.TimeToRecover(in.Now)
 	if wait > 0 {
 		s.RequeueAfter = min(s.RequeueAfter, wait)
 	}
-	if wait > 0 || in.Sever.StalledSince.IsZero() {
+	if !pod.MayLoseConns(in.Now) {
 		order.ClientsPerSecond, order.FirstWave = 0, 0
 	}
 	if order.ClientsPerSecond == 0 || in.Sever.SeveringReason == v1alpha1.ReasonServerProgresses {

@@ -55,9 +55,9 @@ func (j *Judge) learnPatience(now time.Time, group *MemberGroup, before map[stri
 	for _, pod := range group.Pods {
 		previous, current := before[pod.Name], group.Judgement.Verdicts[pod.Name]
 		restarts, known := j.restartCountWhenLastAlive[pod.Name]
-		notRestarted := current.Incarnation == previous.Incarnation && known && restarts == pod.Restarts
-		if previous.State == verdict.Overloaded && !current.State.IsFailed() && !current.StateWithoutExemption.IsFailed() && notRestarted && !previous.StallCausedByNode {
-			expected = expected.Learn(now, previous.LongestPause)
+		mayHaveRestarted := current.Incarnation != previous.Incarnation || !known || restarts != pod.Restarts
+		if previous.State == verdict.Overloaded && !current.State.IsFailed() && !current.StateWithoutExemption.IsFailed() {
+			expected = expected.Learn(now, policy.Recovery{Stall: previous.LongestPause, MayHaveRestarted: mayHaveRestarted, IsCausedByNode: previous.StallCausedByNode})
 		}
 	}
 	j.patiences[group.Key()], group.Patience = expected, expected

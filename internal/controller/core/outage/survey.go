@@ -250,14 +250,13 @@ func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting,
 
 // severAfter returns how long the node must be silent before the connections of a pod are closed.
 func (n *failedNodeSurvey) severAfter(in Input, entry *failedPod) time.Duration {
-	after := policy.UnwatchedPatience
-	if entry.hasAutomaticFailover() {
-		var patience policy.Patience
+	var patience policy.Patience
+	if entry.presence != nil {
 		if group := in.Result.Group(entry.presence.Namespace, entry.presence.Name); group != nil {
 			patience = group.Patience
 		}
-		after = patience.CloseAfter(n.Outage.Cause == verdict.OutageFrozen)
 	}
+	after := patience.OnSilentNode(entry.hasAutomaticFailover(), n.Outage.Cause == verdict.OutageFrozen)
 	if set := n.presence.Spec.Nodes.Failover.SeverAfter; set != nil {
 		after = set.Duration
 	}
