@@ -22,8 +22,9 @@ const (
 type Dependency struct {
 	// HasLooked is true once the severer has looked at the pod. IsUnconfirmed is true while it checks a dependency.
 	HasLooked, IsUnconfirmed bool
-	// For a confirmed dependency, severers can look at Watched other pods. They have looked at Seen, and found Users.
-	Watched, Seen, Users int
+	// These count the other pods for a confirmed dependency: those that severers can look at, those that they
+	// have looked at, and those of them that use it.
+	Inspectable, Inspected, Users int
 	// OverloadedSince is zero unless the pod is Overloaded. HangsAlone is true if no other pod is.
 	OverloadedSince time.Time
 	HangsAlone      bool
@@ -35,26 +36,26 @@ type Hold uint8
 // Only NoHold lets the clients move.
 const (
 	NoHold Hold = iota
-	// Undecided means that the severers may yet report a shared dependency.
-	Undecided
-	// Shared means that at least half of the other pods use the dependency.
-	Shared
+	// HoldUndecided means that the severers may yet report a shared dependency.
+	HoldUndecided
+	// HoldShared means that at least half of the inspected pods use the dependency.
+	HoldShared
 )
 
 // Hold decides on the pod's clients. until is when the hold ends by itself, or zero.
 func (d Dependency) Hold(now time.Time) (_ Hold, until time.Time) {
-	hold, limit := Undecided, dependencyCheckWait
-	switch isShared := d.Users > 0 && 2*d.Users >= d.Seen; {
+	hold, limit := HoldUndecided, dependencyCheckWait
+	switch isShared := d.Users > 0 && 2*d.Users >= d.Inspected; {
 	case !d.HasLooked:
 		limit = firstLookWait
 	case isShared && (d.OverloadedSince.IsZero() || !d.HangsAlone):
-		return Shared, time.Time{}
+		return HoldShared, time.Time{}
 	case isShared:
-		hold, limit = Shared, loneWaitLimit
-	case !d.IsUnconfirmed && d.Seen >= min(d.Watched, enoughOtherPods):
+		hold, limit = HoldShared, loneWaitLimit
+	case !d.IsUnconfirmed && d.Inspected >= min(d.Inspectable, enoughOtherPods):
 		return NoHold, time.Time{}
 	}
-	if until = d.OverloadedSince.Add(limit); now.Before(until) {
+	if until = d.OverloadedSince.Add(limit); !d.OverloadedSince.IsZero() && now.Before(until) {
 		return hold, until
 	}
 	return NoHold, time.Time{}

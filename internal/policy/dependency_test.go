@@ -13,13 +13,13 @@ func TestASharedDependencyHoldsTheClients(t *testing.T) {
 		want  Hold
 		until time.Time
 	}{
-		{"the severer hasn't looked", Dependency{}, Undecided, atSecond(0.4)},
+		{"the severer hasn't looked", Dependency{}, HoldUndecided, atSecond(0.4)},
 		{"it finds none", Dependency{HasLooked: true}, NoHold, time.Time{}},
-		{"it checks one", Dependency{HasLooked: true, IsUnconfirmed: true}, Undecided, atSecond(2)},
-		{"too few other pods are known", Dependency{HasLooked: true, Watched: 9, Seen: 3}, Undecided, atSecond(2)},
-		{"few of them use it", Dependency{HasLooked: true, Watched: 9, Seen: 4, Users: 1}, NoHold, time.Time{}},
-		{"half of them use it", Dependency{HasLooked: true, Watched: 9, Seen: 4, Users: 2}, Shared, time.Time{}},
-		{"they use it and work", Dependency{HasLooked: true, Watched: 9, Seen: 4, Users: 2, HangsAlone: true}, Shared, atSecond(60)},
+		{"it checks one", Dependency{HasLooked: true, IsUnconfirmed: true}, HoldUndecided, atSecond(2)},
+		{"too few other pods are known", Dependency{HasLooked: true, Inspectable: 9, Inspected: 3}, HoldUndecided, atSecond(2)},
+		{"few of them use it", Dependency{HasLooked: true, Inspectable: 9, Inspected: 4, Users: 1}, NoHold, time.Time{}},
+		{"half of them use it", Dependency{HasLooked: true, Inspectable: 9, Inspected: 4, Users: 2}, HoldShared, time.Time{}},
+		{"they use it and work", Dependency{HasLooked: true, Inspectable: 9, Inspected: 4, Users: 2, HangsAlone: true}, HoldShared, atSecond(60)},
 	} {
 		c.d.OverloadedSince = now
 		if got, until := c.d.Hold(now); got != c.want || !until.Equal(c.until) {

@@ -1,15 +1,27 @@
-// Package policy decides when a pod of an ordinary Service has failed, and which of its connections may be closed.
-// docs/policy.md states the same rules for users. The package has no clock and no I/O.
+// Package policy decides when a pod of an ordinary Service has failed, when it leaves the Service, and which of its
+// connections may be closed. docs/policy.md states the policy for users. The package has no clock and no I/O.
 //
-// Read it in this order:
+// Read the decisions first:
+//
+//   - judge.go finds the failures that probes miss, excuses those that clients don't feel, and says when a pod leaves.
+//   - compare.go compares a pod with its peers.
+//   - patience.go learns how long the stalls of a Service last.
+//   - trial.go puts a pod back in service if its peers become worse.
+//   - closing.go chooses the connections to close, and process.go does so for one hung process.
+//   - dependency.go keeps the clients of a pod that waits for a shared dependency.
+//   - stale_gauges.go tells an idle pod from a hung one, if their metrics look the same.
+//   - restart.go says when a restart wouldn't help.
+//
+// They rest on one measurement:
 //
 //   - conn.go says what the kernel's counters show about one connection.
 //   - meter.go follows the connections of a port, and notes when the server last worked for a client.
 //   - waits.go sums that up for the controller.
-//   - compare.go compares a pod with its peers.
-//   - patience.go learns how long the stalls of a Service last.
-//   - trial.go undoes a diversion that makes the peers worse.
-//   - closing.go chooses the connections to close.
 //
-// Package verdict counts the probes, which are the second source. Package plan applies the limits of a Presence.
+// The callers collect the evidence, and keep the safeguards:
+//
+//   - Package verdict decides when the agents' probes prove a failure or a recovery, as it does for heartbeat
+//     servers. It also has the brake.
+//   - Packages judge and plan apply the settings and limits of a Presence, and choose the pod to restart.
+//   - Package hungprocess finds out which connections wait for which process, and whether another could serve them.
 package policy

@@ -18,7 +18,7 @@ const (
 	slownessTolerance = 10 * time.Minute
 )
 
-// Evidence is what the policy needs to judge one pod. Unless the Pod IsMeasured, its probes decide alone.
+// Evidence is what the policy needs to judge one pod.
 type Evidence struct {
 	Pod
 	Kernel Kernel
@@ -33,21 +33,24 @@ type Evidence struct {
 type Kernel struct {
 	// IsCurrent is false if the severer is offline, has just started, or was held up.
 	IsCurrent bool
-	// ShowsHang is true if a current report shows that the server doesn't accept or read. Since dates that report.
+	// ShowsHang is true if a current report shows that the server doesn't accept or read.
 	ShowsHang bool
-	Since     time.Time
-	// ShowsBacklog is Waits.IsBacklogged.
-	ShowsBacklog     bool
+	// Since is when the controller first saw the report's current result.
+	Since time.Time
+	// ShowsBacklog is true if the server answers clients, while probes or new connections wait for their turn.
+	ShowsBacklog bool
+	// ShowsHungProcess is true if one process of the pod hangs, while another works.
 	ShowsHungProcess bool
 }
 
-// Probes sums the agents' reports on a pod up.
+// Probes summarizes the agents' reports on a pod.
 type Probes struct {
-	// AreOff is true for probe.kernel. ReadProgress is true for a progress probe.
-	AreOff, ReadProgress bool
+	// AreOff is true for probe.kernel. IncludeProgress is true for a progress probe.
+	AreOff, IncludeProgress bool
 	// AreUnanswered is true if most agents wait for an answer, or are refused.
 	AreUnanswered bool
-	// LostSince is since when the agents can't reach a pod that they once reached, while its node works. Zero: they can.
+	// LostSince is since when the agents can't reach a pod that they once reached, while its node works.
+	// Otherwise it is zero.
 	LostSince time.Time
 	// Round is the time in which each agent probes a healthy pod once.
 	Round time.Duration
@@ -67,7 +70,7 @@ const (
 	NotReading
 )
 
-// Judge returns the failure that the evidence shows. It is proven if the evidence lasts until provenAt.
+// Judge returns the failure that the evidence shows. It is proven if the evidence lasts until provenAt. Zero: at once.
 func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 	switch {
 	case e.Probes.AreOff && e.Kernel.ShowsHang:
@@ -83,7 +86,7 @@ func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 }
 
 func (e *Evidence) doesSilenceCount() bool {
-	if e.Probes.ReadProgress || e.Probes.AreUnanswered || e.Kernel.ShowsHungProcess {
+	if e.Probes.IncludeProgress || e.Probes.AreUnanswered || e.Kernel.ShowsHungProcess {
 		return false // each of these says more than a silence
 	}
 	return e.WasSilent || e.Kernel.IsCurrent // the server may have been paused together with its severer

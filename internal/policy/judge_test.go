@@ -32,7 +32,7 @@ func TestAPodIsJudgedBesideItsPeers(t *testing.T) {
 		{name: "its peer is silent too", e: Evidence{Pod: silent, Kernel: current}, peer: silent},
 		{name: "a late severer begins no failure", e: Evidence{Pod: silent}, peer: working},
 		{name: "a late severer ends no failure", e: Evidence{Pod: silent, WasSilent: true}, peer: working, want: Silent},
-		{name: "a progress probe outranks a silence", e: Evidence{Pod: silent, Kernel: current, Probes: Probes{ReadProgress: true}}, peer: working},
+		{name: "a progress probe outranks a silence", e: Evidence{Pod: silent, Kernel: current, Probes: Probes{IncludeProgress: true}}, peer: working},
 		{name: "unanswered probes outrank a silence", e: Evidence{Pod: silent, Kernel: current, Probes: Probes{AreUnanswered: true}}, peer: working},
 		{name: "a hung process outranks a silence", e: Evidence{Pod: silent, Kernel: Kernel{IsCurrent: true, ShowsHungProcess: true}}, peer: working},
 		{name: "the kernel alone fails no pod with probes", e: Evidence{Pod: working, Kernel: hang}, peer: working},

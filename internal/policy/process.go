@@ -14,7 +14,13 @@ func ProcessPatience(forPod time.Duration) time.Duration { return max(2*forPod, 
 // Process follows one of several processes of a server from check to check. The caller sets the exported fields at
 // the first check, and calls Follow after each.
 //
-// Unread data alone proves nothing, because a server may postpone reading an upload or a pipelined query.
+// Unread data alone proves nothing, because a server may postpone reading an upload or a pipelined query. A
+// process is a suspect only if all of this is true:
+//
+//   - Data waits unread on two of its connections. If a signal has stopped the process, one request is enough,
+//     whether it was read or not.
+//   - It reads and writes on none of its connections, and accepts no new one.
+//   - It doesn't wait for the network. If it did, it would leave the data unread on purpose.
 type Process struct {
 	FirstSeenAt, LastProgressAt time.Time
 	// neglectedSince is when enough connections began to wait. It stays set after they have ended, until the
@@ -37,13 +43,13 @@ type ProcessCheck struct {
 	ignoredSince []time.Time
 }
 
-// AddUnread adds a request that only this process can read.
+// AddUnread adds a request that waits for this process to read it.
 func (c *ProcessCheck) AddUnread(since time.Time) { c.ignoredSince = append(c.ignoredSince, since) }
 
 // AddRunning adds a request that the process has read. It counts only against a stopped process.
 func (c *ProcessCheck) AddRunning(since time.Time) {
 	if c.runsRequest = true; c.IsStopped {
-		c.AddUnread(since)
+		c.ignoredSince = append(c.ignoredSince, since)
 	}
 }
 
@@ -57,8 +63,7 @@ func (c *ProcessCheck) minIgnored() int {
 	return minUnreadRequests
 }
 
-// Follow decides whether the process is a suspect. One that waits for the network leaves data unread on purpose.
-// That is expensive to find out, so Follow asks only for a suspect.
+// Follow decides whether the process is a suspect. It calls waitsForNetwork only for a suspect, because that is expensive.
 func (p *Process) Follow(now time.Time, c *ProcessCheck, waitsForNetwork func() bool) {
 	if !p.IsSuspect() && c.ShowsNeglect() {
 		slices.SortFunc(c.ignoredSince, time.Time.Compare)

@@ -55,13 +55,13 @@ func (r RestartEvidence) Next(now time.Time, f RestartFindings) RestartEvidence 
 // AllowsRestart reports whether Rollcall still sees a failure that a restart may end.
 func (r RestartEvidence) AllowsRestart() bool { return !r.IsDatabaseRecovering && !r.IsRemembered }
 
-// CountsFrom returns when the time until the restart begins.
-func (r RestartEvidence) CountsFrom(failedSince time.Time) time.Time {
+// DelayStartsAt returns when the time until the restart begins.
+func (r RestartEvidence) DelayStartsAt(failedSince time.Time) time.Time {
 	return timing.Latest(failedSince, r.DoubtEndedAt)
 }
 
-// UselessSince returns since when a pod has done nothing for any client, or zero. Only such a pod is restarted
-// while it is in service.
+// UselessSince returns since when a pod has done nothing for any client, or zero. A pod that can't leave its
+// Service is only restarted then.
 //
 // A server that answers, even late or with errors, is still of some use. It may also wait for a dependency or load
 // its data, and a restart would only make that take longer. An endless script is the exception.

@@ -45,28 +45,28 @@ type DoubtfulStall struct {
 type GaugeEvidence struct {
 	// StalledAfter is the setting of the progress probe.
 	StalledAfter time.Duration
-	// Connections counts the pod's client connections. Negative: not counted.
+	// Connections counts those of clients and of monitoring. It is negative unless the kernel shows that the pod reads.
 	Connections int
 	// MayWorkWithoutClients is true for a server such as a queue worker.
 	MayWorkWithoutClients bool
-	// HasFailed is from the last judgement. IsOut is true if a Failover has taken the pod out of service, and has ended.
-	HasFailed, IsOut bool
+	// HasFailed is from the last judgement. ClientsMoved is true if a Failover has taken the pod out of service, and has ended.
+	HasFailed, ClientsMoved bool
 }
 
 // Follow decides whether the stall IsIgnored. It returns when to call it again, or zero.
 func (s *DoubtfulStall) Follow(now time.Time, e GaugeEvidence) (recheckAt time.Time) {
 	switch {
 	case s.IsIgnored:
-	case s.NextTrialAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.IsOut && !e.HasFailed:
+	case s.NextTrialAt.IsZero() && e.Connections == 0 && !e.MayWorkWithoutClients && !e.ClientsMoved && !e.HasFailed:
 		s.IsIgnored = true
 	case s.NextTrialAt.IsZero():
 		s.count(now, e.StalledAfter)
-	case !now.Before(s.NextTrialAt) && e.IsOut && e.Connections <= MaxMonitoringConnections:
+	case !now.Before(s.NextTrialAt) && e.ClientsMoved && e.Connections <= MaxMonitoringConnections:
 		*s = DoubtfulStall{IsIgnored: true, TrialCount: s.TrialCount + 1, MonitoringConnections: max(0, e.Connections)}
 	}
 	if s.IsIgnored {
 		// If no count can tell, assume that work comes as soon as the server is back in service.
-		hasClients := e.Connections > s.MonitoringConnections || (e.Connections < 0 || e.MayWorkWithoutClients) && !e.IsOut
+		hasClients := e.Connections > s.MonitoringConnections || (e.Connections < 0 || e.MayWorkWithoutClients) && !e.ClientsMoved
 		recheckAt = s.trackClients(now, hasClients, e.StalledAfter)
 	}
 	if now.Before(s.NextTrialAt) {

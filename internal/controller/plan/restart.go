@@ -46,7 +46,7 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 			d.recheckAt(until)
 			return
 		}
-		at := evidence.CountsFrom(s.Verdict.Since).Add(p.RestartOverloadedAfter)
+		at := evidence.DelayStartsAt(s.Verdict.Since).Add(p.RestartOverloadedAfter)
 		switch {
 		case p.CannotRedirectClients && f.hasNoWayOut(s):
 			uselessSince := evidence.UselessSince(s.Verdict.StalledSince)

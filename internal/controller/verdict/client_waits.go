@@ -42,7 +42,7 @@ func (j *serverJudge) describePod(e *ServerEvidence, last Verdict) {
 // describeProbes sets j.pod.Probes from the votes.
 func (j *serverJudge) describeProbes(v *Verdict, e *ServerEvidence, last Verdict) {
 	j.pod.Probes = policy.Probes{
-		AreOff: e.IsKernelOnly, ReadProgress: e.HasProgressProbe, AreUnanswered: len(j.hung)+len(j.refused) >= j.quorum(),
+		AreOff: e.IsKernelOnly, IncludeProgress: e.HasProgressProbe, AreUnanswered: len(j.hung)+len(j.refused) >= j.quorum(),
 		Round: e.ProbeInterval * time.Duration(len(e.AssignedObservers)),
 	}
 	if len(j.unreachable) > 0 && v.HasAnsweredProbe && !e.NodeFailed && j.coversRemoteObservers(e, len(j.unreachable)) {
@@ -50,7 +50,8 @@ func (j *serverJudge) describeProbes(v *Verdict, e *ServerEvidence, last Verdict
 	}
 }
 
-// tryJudgeByPolicy sets v if package policy finds a failure. Otherwise it returns false.
+// tryJudgeByPolicy sets v if package policy proves a failure, or suspects a server that gets no probes. Otherwise
+// it returns false.
 func (j *serverJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState State) bool {
 	failure, provenAt := j.service.Judge(&j.pod)
 	v.FailureProven = failure != policy.NoFailure && j.hasCome(provenAt)

@@ -26,7 +26,7 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 	gauges := policy.GaugeEvidence{
 		StalledAfter: time.Duration(usableObservation(j.hung[first].Name, e).Progress.StalledAfterMillis) * time.Millisecond,
 		Connections:  e.Kernel.connectionsIfReading(now), MayWorkWithoutClients: e.MayWorkWithoutClients,
-		HasFailed: last.State.IsFailed(), IsOut: e.ClientsMoved,
+		HasFailed: last.State.IsFailed(), ClientsMoved: e.ClientsMoved,
 	}
 	if j.recheckAt = timing.Earliest(j.recheckAt, s.Follow(now, gauges)); !s.IsIgnored {
 		return

@@ -22,7 +22,7 @@
 //     controller that has just started assumes that it has.
 //   - If a service has never answered an observer, missing answers to this observer aren't evidence.
 //     The probe may be wrong for this service.
-//   - If a severer measures how long clients wait, that can excuse or overrule the probes (see client_waits.go).
+//   - If a severer measures how long clients wait, package policy can excuse or overrule the probes.
 //   - The agent on a service's own node observes it only if fewer than two agents on other nodes can.
 //   - A server that fails again and again stays out of service for some time (see penalty.go). A
 //     service's short pauses don't count.

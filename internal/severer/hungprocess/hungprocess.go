@@ -3,7 +3,7 @@
 // so a health check still passes if one of them hangs.
 //
 // The package finds out which process holds each connection, and policy.Process decides whether that process
-// hangs. It only counts if another process serves one of the pod's ports, and is neither hung nor stopped.
+// hangs. A hang only counts if another process serves one of the pod's ports, and is neither hung nor stopped.
 //
 // The package closes no connections, and doesn't detect a single hung thread.
 package hungprocess

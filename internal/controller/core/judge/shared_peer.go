@@ -23,14 +23,14 @@ func (g *MemberGroup) checkForSharedPeer(now time.Time, server string, h *Hang) 
 	case h.Cause == nil:
 		d.IsUnconfirmed = true
 	case h.Cause.Reason == v1alpha1.CauseWaitsForPeer:
-		d.Users, d.Seen, d.Watched = g.countPeerUsers(server, h)
+		d.Users, d.Inspected, d.Inspectable = g.countPeerUsers(server, h)
 		d.HangsAlone = g.hangsAlone(server)
 	}
 	if v := g.Judgement.Verdicts[server]; v.State == verdict.Overloaded {
 		d.OverloadedSince = v.Since
 	}
 	hold, until := d.Hold(now)
-	h.IsPeerShared, h.IsUndecided = hold == policy.Shared, hold == policy.Undecided
+	h.IsPeerShared, h.IsUndecided = hold == policy.HoldShared, hold == policy.HoldUndecided
 	return until
 }
 
