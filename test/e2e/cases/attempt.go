@@ -162,6 +162,9 @@ func (a *attempt) measure(ctx context.Context) (*outcome, error) {
 	if err := errors.Join(a.onAllSides(ctx, beginScoring), tc.fault.inject(ctx, a), timing.Sleep(ctx, tc.watch)); err != nil {
 		return nil, err
 	}
+	if slices.ContainsFunc(tc.want, func(e expectation) bool { return e.name == counted.name }) {
+		observer.waitUntilSettled(ctx) // the scores include this time
+	}
 	until, all := time.Now(), make([]sideOutcome, len(a.sides))
 	o := &outcome{observations: observer.stop(), faultAt: watched.faultAt, isVictim: watched.isAffected}
 	for i, s := range a.sides {

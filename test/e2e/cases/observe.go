@@ -64,6 +64,29 @@ func (o *observer) stop() observations {
 	return o.observations
 }
 
+// maxSettleTime is how long a Failover may go on once no client is left. For 10 s, conntrack still routes the source
+// ports of reset connections to the pod. The Failover ends 5 s after the last such connection.
+const maxSettleTime = 15 * time.Second
+
+// waitUntilSettled waits for the end of the Failovers that have moved all their clients, at most for maxSettleTime.
+func (o *observer) waitUntilSettled(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, maxSettleTime)
+	defer cancel()
+	for o.isSettling() {
+		if timing.Sleep(ctx, time.Second) != nil {
+			return
+		}
+	}
+}
+
+func (o *observer) isSettling() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.ContainsFunc(o.failovers, func(f *observedFailover) bool {
+		return f.Status.Moved > 0 && f.Status.Pending == 0 && f.Status.CompletedAt == nil
+	})
+}
+
 // follow watches objects until ctx ends. It tries again after an error, because the CRDs may not exist yet.
 func (o *observer) follow(ctx context.Context, kind client.ObjectList, options ...client.ListOption) {
 	for delay := time.Duration(0); timing.Sleep(ctx, delay) == nil; delay = time.Second {

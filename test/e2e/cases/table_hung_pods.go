@@ -15,7 +15,7 @@ const (
 	hangLimit = 7 * time.Second
 	// silenceLimit is the same for a pod that reads requests, and may only be slow.
 	silenceLimit = 20 * time.Second
-	// hangWatch is long enough for the Failover to end.
+	// hangWatch is long enough for the Failover to move all clients.
 	hangWatch = 15 * time.Second
 )
 
