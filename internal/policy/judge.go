@@ -124,8 +124,8 @@ func (s *Service) DivertAt(e *Evidence, probesStalledSince time.Time) time.Time 
 	return since.Add(min(s.Patience.Length, maxDivertDelay))
 }
 
-// HiddenStall dates the stall of a failed pod whose probes get answers. Either it is Silent, or a proxy in the pod
-// answers with errors in its place. Any other pod that answers hasn't stalled, and keeps its connections.
+// HiddenStall dates a stall that the probes don't show. A Silent pod still answers them, and a proxy can answer with
+// errors for a hung server. Any other pod that answers hasn't stalled, and keeps its connections.
 func (e *Evidence) HiddenStall(now time.Time, isSilent, answersErrors bool) (since time.Time, hasStalled bool) {
 	if isSilent {
 		return now.Add(-e.Silence), true

@@ -71,7 +71,8 @@ func (p Patience) CloseAfter(isCausedByNode bool) time.Duration {
 	return max(p.Length, DefaultPatience)
 }
 
-// OnSilentNode is CloseAfter for a pod whose node is silent. isAutomatic is true if its Presence has that mode.
+// OnSilentNode returns how long a node may be silent before the connections to a pod close. isAutomatic is true if
+// the pod has a Presence in mode Automatic.
 func (p Patience) OnSilentNode(isAutomatic, isNodeFrozen bool) time.Duration {
 	if !isAutomatic {
 		return unwatchedPatience

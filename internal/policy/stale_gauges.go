@@ -41,7 +41,7 @@ type DoubtfulStall struct {
 	TimeWithClients time.Duration `json:"WithClients"`
 }
 
-// GaugeEvidence describes a pod whose gauges show a stall.
+// GaugeEvidence describes a pod while its gauges show a stall.
 type GaugeEvidence struct {
 	// StalledAfter is the setting of the progress probe.
 	StalledAfter time.Duration

@@ -12,7 +12,7 @@ func (k KernelObservation) vote() vote {
 	return vote{Observer: Observer{Name: sourceKernel}, firstSeenAt: k.FirstSeenAt}
 }
 
-// setNotReading sets the state of a server that gets no probes, and whose kernel shows a hang.
+// setNotReading sets the state of a server without probes while the kernel shows a hang.
 func (j *serverJudge) setNotReading(v *Verdict, e *ServerEvidence, prevState State) {
 	j.hung = append(j.hung, e.Kernel.vote())
 	v.EvidenceSources, v.Message = []string{sourceKernel}, "Its kernel says that "+e.Kernel.Detail
@@ -29,7 +29,7 @@ func (j *serverJudge) setNotReading(v *Verdict, e *ServerEvidence, prevState Sta
 	}
 }
 
-// judgeByKernel sets the state of a server that gets no probes, and whose kernel shows no hang.
+// judgeByKernel sets the state of a server without probes while the kernel shows no hang.
 func (j *serverJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState State, last Verdict) {
 	now, k := j.controller.Now, e.Kernel
 	switch {
