@@ -25,11 +25,11 @@ type RestartEvidence struct {
 
 // RestartFindings is what the current reports show about a failed pod.
 type RestartFindings struct {
-	// The first two have the same meaning as in RestartEvidence. RunsScript is true if Redis tells most agents so.
+	// RunsScript is true if Redis answers BUSY to most agents. RestartEvidence explains the other two fields.
 	IsDatabaseRecovering, IsRemembered, RunsScript bool
 	// RestsOnGauges is true if gauges that may be stale show the stall, and the pod has no work without clients.
 	RestsOnGauges bool
-	// KnowsSockets is true if a severer reports on them. Connections is as in GaugeEvidence.
+	// KnowsSockets is true if a severer reports on the pod's sockets. Connections is as in GaugeEvidence.
 	KnowsSockets bool
 	Connections  int
 }
