@@ -27,3 +27,11 @@ func TestPatienceIsLearnedWithinABound(t *testing.T) {
 		}
 	}
 }
+
+func TestRestartsAndStallsOfANodeTeachNothing(t *testing.T) {
+	for _, r := range []Recovery{{Stall: 8 * time.Second, MayHaveRestarted: true}, {Stall: 8 * time.Second, IsCausedByNode: true}} {
+		if p := (Patience{}).Learn(atSecond(0), r); p != (Patience{}) {
+			t.Errorf("%+v taught %+v", r, p)
+		}
+	}
+}
