@@ -1,32 +1,41 @@
-// Command released compares the working tree with each released commit. It fails if something that users rely
-// on has changed incompatibly, unless breaks.txt lists the change. It also fails if breaks.txt lists a change
-// that isn't there. `make verify-api` runs it.
+// Command released fails if the working tree has changed something incompatibly that users of a release rely on.
+// `make verify-api` runs it.
 //
-// hack/tools/apidiff compares the Go API, which includes the constants for labels, conditions and reasons.
-// This command compares the other names: see releasedNames.
+// It compares the working tree with the baseline release and each later one. Only harmless.txt can excuse a
+// difference. It compares the earlier releases with the baseline, and breaks.txt records what broke between them.
+// Those commits never change, so breaks.txt can't grow. The baseline protects all that is left of their API.
+//
+// hack/tools/apidiff compares the Go API, which includes the constants for labels, conditions and reasons, and the
+// internal types that an outside program can reach. This command compares the other names: see releasedNames.
 package main
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 )
 
-// releasedCommits are the commits of all releases. Never remove one.
-var releasedCommits = []string{
-	"7de05001f4f93dd1146bf9aa448a5a58ed48978f",
-	"a91074b0a579e8979681c9e1efc8646e6eb71bfc",
-	"825d3fa63eb7963a759cd973bc4e0d126d14658b",
+type release struct {
+	version string
+	commit  string
 }
 
-const breaksPath = "hack/released/breaks.txt"
+// releasedCommits are all releases, oldest first. Never remove one. hack/e2e upgrades from the last commit in this
+// file.
+var releasedCommits = []release{
+	{"0.1.0", "7de05001f4f93dd1146bf9aa448a5a58ed48978f"},
+	{"0.2.0", "a91074b0a579e8979681c9e1efc8646e6eb71bfc"},
+	{"0.3.0", "825d3fa63eb7963a759cd973bc4e0d126d14658b"},
+	{"0.4.0", "ff3efd5943c5447a12122e586f0b3c5c93449a07"},
+}
+
+// baseline is the last release that broke an earlier one. Never raise it.
+const baseline = "0.4.0"
 
 func main() {
 	if err := run(); err != nil {
@@ -40,36 +49,49 @@ func run() error {
 	if err != nil {
 		return err
 	}
+	breaks, err := readList(os.DirFS(root), breaksPath)
+	if err != nil {
+		return err
+	}
+	harmless, err := readList(os.DirFS(root), harmlessPath)
+	if err != nil {
+		return err
+	}
 	tempDir, err := os.MkdirTemp("", "rollcall-released-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(tempDir) }()
-	var releaseDirs []string
-	for _, commit := range releasedCommits {
-		dir := filepath.Join(tempDir, commit)
-		if err := extractCommit(root, commit, dir); err != nil {
+	dirs := map[string]string{workingTree: root}
+	for _, r := range releasedCommits {
+		dirs[r.version] = filepath.Join(tempDir, r.version)
+		if err := extractCommit(root, r.commit, dirs[r.version]); err != nil {
 			return err
 		}
-		releaseDirs = append(releaseDirs, dir)
 	}
+	found, err := findChanges(releasedCommits, func(old, current string) ([]string, error) {
+		return compareDirs(root, dirs[old], dirs[current])
+	})
+	if err != nil {
+		return err
+	}
+	return found.check(breaks, harmless)
+}
 
-	breaks, err := removedNames(root, releaseDirs)
+// compareDirs returns the incompatible changes between two versions of the repository.
+func compareDirs(root, old, current string) ([]string, error) {
+	lines, err := removedNames(old, current)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	out, err := commandOutput(root, nil, filepath.Join(root, "bin", "tools", "apidiff"), append([]string{root}, releaseDirs...)...)
+	out, err := commandOutput(root, nil, filepath.Join(root, "bin", "tools", "apidiff"), current, old)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for line := range strings.Lines(string(out)) {
-		breaks = append(breaks, strings.ReplaceAll(strings.TrimSpace(line), "github.com/rollcall-dev/rollcall/", ""))
+		lines = append(lines, strings.ReplaceAll(strings.TrimSpace(line), "github.com/rollcall-dev/rollcall/", ""))
 	}
-	list, err := os.ReadFile(filepath.Join(root, breaksPath))
-	if err != nil {
-		return err
-	}
-	return compareBreaks(breaks, string(list))
+	return lines, nil
 }
 
 // extractCommit writes the files of a commit into a new directory.
@@ -94,40 +116,4 @@ func commandOutput(dir string, input []byte, name string, args ...string) ([]byt
 		return nil, fmt.Errorf("running %s: %w: %s", filepath.Base(name), err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return out, nil
-}
-
-// compareBreaks fails unless the list has exactly these breaks. Each paragraph of the list must begin with a
-// comment, which gives the reason.
-func compareBreaks(breaks []string, list string) error {
-	var listed, withoutReason []string
-	hasReason := false
-	for line := range strings.Lines(list) {
-		switch line = strings.TrimSpace(line); {
-		case line == "" || line[0] == '#':
-			hasReason = line != ""
-		case hasReason:
-			listed = append(listed, line)
-		default:
-			listed, withoutReason = append(listed, line), append(withoutReason, line)
-		}
-	}
-	return errors.Join(
-		errorWithLines("these changes break a release. Undo them. If no outside program can be affected, add them to "+breaksPath+" with the reason", difference(breaks, listed)),
-		errorWithLines("these changes aren't there any more. Remove them from "+breaksPath, difference(listed, breaks)),
-		errorWithLines("these lines of "+breaksPath+" need a comment above them with the reason", withoutReason),
-	)
-}
-
-// difference returns the elements of a that aren't in b, sorted and each once.
-func difference(a, b []string) []string {
-	rest := slices.DeleteFunc(slices.Clone(a), func(s string) bool { return slices.Contains(b, s) })
-	slices.Sort(rest)
-	return slices.Compact(rest)
-}
-
-func errorWithLines(message string, lines []string) error {
-	if len(lines) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%s:\n%s", message, strings.Join(lines, "\n"))
 }

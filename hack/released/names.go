@@ -25,21 +25,19 @@ var (
 	flagNamePattern   = regexp.MustCompile(`^[a-z][a-z0-9-]+$`)
 )
 
-// removedNames returns a line for each name that a release has and the working tree doesn't.
-func removedNames(root string, releaseDirs []string) ([]string, error) {
-	current, err := releasedNames(os.DirFS(root))
+// removedNames returns a line for each name that the old directory has and the current one doesn't.
+func removedNames(oldDir, currentDir string) ([]string, error) {
+	old, err := releasedNames(os.DirFS(oldDir))
+	if err != nil {
+		return nil, err
+	}
+	current, err := releasedNames(os.DirFS(currentDir))
 	if err != nil {
 		return nil, err
 	}
 	var removed []string
-	for _, dir := range releaseDirs {
-		old, err := releasedNames(os.DirFS(dir))
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", dir, err)
-		}
-		for _, name := range difference(old, current) {
-			removed = append(removed, name+": removed")
-		}
+	for _, name := range difference(old, current) {
+		removed = append(removed, name+": removed")
 	}
 	return removed, nil
 }
