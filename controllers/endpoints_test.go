@@ -78,11 +78,11 @@ func TestConnectionsAreClosedOnlyAfterTheEndpointIsOut(t *testing.T) {
 	})
 }
 
-func TestALearnedPauseSurvivesARestart(t *testing.T) {
+func TestTheStatusShowsTheDeadline(t *testing.T) {
 	env := newTestEnv(t, 0)
-	pods, _ := env.createPlainService()
+	env.createPlainService()
 	env.createWebPresence(func(p *v1alpha1.FailoverPolicy) { p.Mode = v1alpha1.ModeAdvise })
-	c, stop := env.startController("one")
+	c, _ := env.startController("one")
 	env.waitUntilReady(c)
 	after := func() time.Duration {
 		if s := env.getPresence("web").Status.Sever; s != nil {
@@ -90,27 +90,12 @@ func TestALearnedPauseSurvivesARestart(t *testing.T) {
 		}
 		return -1
 	}
-	env.eventually("the status shows the default", func() bool { return after() == 4*time.Second })
-	env.reportFromZones(pods[1], wire.ProbeHung, agentZones...)
-	env.eventually("the pod is Overloaded", func() bool { return len(env.listFailovers()) == 1 })
-	env.consistently("nothing is learned before the pause ends", 4*time.Second, func() bool { return after() == 4*time.Second })
-	env.reportFromZones(pods[1], wire.ProbeOK, agentZones...)
-	env.eventually("the status shows a longer time", func() bool { return after() >= 7*time.Second })
-	learned := after()
-
-	stop()
-	c, _ = env.startController("two")
-	env.waitUntilReady(c)
-	env.reportFromZones(pods[2], wire.ProbeHung, "a")
-	env.eventually("the next controller has written the status", func() bool { return env.getPresence("web").Status.Counts.Suspect == 1 })
-	if after() != learned {
-		t.Errorf("the next controller waits for %v, want %v", after(), learned)
-	}
+	env.eventually("the status shows the default", func() bool { return after() == 30*time.Second })
 	patch := []byte(`{"spec": {"servers": {"failover": {"sever": {"after": "2s"}}}}}`)
 	if err := env.api.Patch(t.Context(), env.getPresence("web"), client.RawPatch("application/merge-patch+json", patch)); err != nil {
 		t.Fatal(err)
 	}
-	env.eventually("the spec replaces what was learned", func() bool {
+	env.eventually("the spec replaces the default", func() bool {
 		return after() == 2*time.Second && env.getPresence("web").Status.Sever.LearnedAt == nil
 	})
 }

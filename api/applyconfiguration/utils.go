@@ -34,6 +34,10 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.FailoverTargetApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("GRPCProbe"):
 		return &apiv1alpha1.GRPCProbeApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("HandoverOrder"):
+		return &apiv1alpha1.HandoverOrderApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("HandoverStatus"):
+		return &apiv1alpha1.HandoverStatusApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("Hang"):
 		return &apiv1alpha1.HangApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("HangCause"):

@@ -37,10 +37,7 @@ func TestPresenceDefaults(t *testing.T) {
 			},
 			Failover: v1alpha1.FailoverPolicy{
 				Mode:             v1alpha1.ModeAdvise,
-				MaxServers:       intstr.FromString("10%"),
 				ClientsPerSecond: 500,
-				MaxFailed:        intstr.FromString("15%"),
-				MinHealthy:       intstr.FromString("50%"),
 			},
 		}},
 	}, {
@@ -65,8 +62,6 @@ func TestPresenceDefaults(t *testing.T) {
 				Mode:             v1alpha1.ModeAutomatic,
 				MaxServers:       intstr.FromInt32(2),
 				ClientsPerSecond: 500,
-				MaxFailed:        intstr.FromString("15%"),
-				MinHealthy:       intstr.FromString("50%"),
 			},
 		}},
 	}, {

@@ -195,6 +195,9 @@ type FailoverStatus struct {
 	// What the severer has done. Only the severer writes it.
 	// +optional
 	Severed *Severed `json:"severed,omitempty"`
+	// Which pod gets the unread requests, or why none does. Only with failover.handover.
+	// +optional
+	Handover HandoverStatus `json:"handover,omitempty,omitzero"`
 	// Only if spec.scope is Node: the endpoints and connections of the node's pods.
 	// +optional
 	Node *NodeFailoverStatus `json:"node,omitempty"`
@@ -206,6 +209,37 @@ type FailoverStatus struct {
 	// +listMapKey=type
 	// +optional
 	Conditions []metav1.Condition `json:"conditions,omitempty"`
+}
+
+// HandoverStatus is the state of the handovers of a Presence. All its running Failovers share one receiver.
+type HandoverStatus struct {
+	// The pod that gets the requests.
+	// +kubebuilder:validation:MaxLength=253
+	// +optional
+	Receiver string `json:"receiver,omitempty"`
+	// The receiver's UID.
+	// +optional
+	ReceiverUID types.UID `json:"receiverUID,omitempty"`
+	// How often the receiver's containers had restarted when it was chosen.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	ReceiverRestarts int32 `json:"receiverRestarts,omitempty"`
+	// True if the receiver has stalled or ended. That ends all handovers of the Presence until its pods recover.
+	// +optional
+	ReceiverFailed bool `json:"receiverFailed,omitempty"`
+	// Why no request is handed over. Absent: the controller allows it.
+	// +kubebuilder:validation:MaxLength=1024
+	// +optional
+	Message string `json:"message,omitempty"`
+}
+
+// HandoverOrder asks the severer to hand unread HTTP requests to one other pod.
+type HandoverOrder struct {
+	// The UID of the only pod that may get them.
+	ReceiverUID types.UID `json:"receiverUID"`
+	// Requests to hand over per second.
+	// +kubebuilder:validation:Minimum=0
+	RequestsPerSecond int32 `json:"requestsPerSecond"`
 }
 
 // MovedBy counts the moved clients by what made them leave.
@@ -259,7 +293,7 @@ type SeverOrder struct {
 	// severer doesn't check.
 	// +optional
 	After *metav1.Duration `json:"after,omitempty"`
-	// How long a request may go on that the server began before it stalled. Absent: 60s.
+	// The same for a request that the server has read. Absent: 60s.
 	// +optional
 	RunningRequestsAfter *metav1.Duration `json:"runningRequestsAfter,omitempty"`
 	// Connections to close per second although the server makes progress. Only those of a hung process
@@ -271,7 +305,11 @@ type SeverOrder struct {
 	// processes of the pod work. Absent: they stay open.
 	// +optional
 	StuckAfter *metav1.Duration `json:"stuckAfter,omitempty"`
-	// Unread HTTP requests to hand over to other pods per second. Absent: none.
+	// Which pod gets the unread HTTP requests, and how fast. Absent: none does.
+	// +optional
+	Handover HandoverOrder `json:"handover,omitempty,omitzero"`
+	// Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
+	// nothing over.
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	HandoversPerSecond int32 `json:"handoversPerSecond,omitempty"`

@@ -30,8 +30,8 @@ type NodeFailoverPolicy struct {
 	// +optional
 	Mode FailoverMode `json:"mode,omitempty"`
 	// How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
-	// Presence in mode Automatic get its status.sever.after instead, and at least 8s on a frozen node.
-	// Rollcall always waits for servers.failover.sever.after.
+	// Presence in mode Automatic get 4s instead, or 8s on a frozen node. If a pod's Presence sets a longer
+	// servers.failover.sever.after, that time applies.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="nodes.failover.severAfter must be a duration from 0s to 5m, such as 4s"

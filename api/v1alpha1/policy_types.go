@@ -15,7 +15,7 @@ type FailoverPolicy struct {
 	// How many servers may be out of service at once, as a number or a percentage. One is
 	// always allowed. A hung server doesn't count once its clients have moved and no other
 	// server has failed for a minute.
-	// +kubebuilder:default="10%"
+	// Absent: 10%, and no limit for an application's pods that answer no client.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.maxServers must be a number from 1 to 1000, or a share from 1% to 100%, such as 10%"
 	// +optional
@@ -23,7 +23,7 @@ type FailoverPolicy struct {
 	// How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
 	// common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
 	// or less if its clients have moved.
-	// +kubebuilder:default="15%"
+	// Absent: 15%, and an application's pods that answer no client don't count.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.maxFailed must be a number from 1 to 1000, or a share from 1% to 100%, such as 15%"
 	// +optional
@@ -36,14 +36,15 @@ type FailoverPolicy struct {
 	ClientsPerSecond int32 `json:"clientsPerSecond,omitempty"`
 	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
 	// moves no clients. Servers that refuse the probe count as healthy.
-	// +kubebuilder:default="50%"
+	// Absent: 50%. If failover.maxFailed is absent too, an application's pods that answer no client leave as long
+	// as half of the pods answer, even late.
 	// +kubebuilder:validation:XIntOrString
 	// +kubebuilder:validation:XValidation:rule="type(self) == int ? self >= 1 && self <= 1000 : self.matches('^([1-9][0-9]?|100)%$')",message="failover.minHealthy must be a number from 1 to 1000, or a share from 1% to 100%, such as 50%"
 	// +optional
 	MinHealthy intstr.IntOrString `json:"minHealthy,omitempty,omitzero"`
 	// How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
-	// clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
-	// which report their capacity.
+	// clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that answers
+	// no client. Not for heartbeat servers, which report their capacity.
 	// +kubebuilder:validation:XValidation:rule="self >= 10 && self <= 1000",message="failover.maxLoad must be a number from 10 to 1000, such as 90"
 	// +optional
 	MaxLoad int32 `json:"maxLoad,omitempty"`
@@ -146,16 +147,15 @@ type SeverPolicy struct {
 	// the chart. Off leaves them open. Absent: Paced.
 	// +optional
 	Mode SeverMode `json:"mode,omitempty"`
-	// How long a server may answer no client before its connections are closed. A server that runs a request
-	// gets up to 8s more. Absent: 4s, and up to 30s if the servers have recovered from longer stalls
-	// (status.sever). Heartbeat servers: 0s.
+	// The deadline: how long a pod, or one of its processes, may answer no client before its connections are
+	// reset. A pod also stays that long in a Service with sessionAffinity. Absent: 30s. Heartbeat servers: 0s.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('5m')",message="failover.sever.after must be a duration from 0s to 5m, such as 4s"
 	// +optional
 	After *metav1.Duration `json:"after,omitempty"`
-	// How long a request may go on that the server began before it stalled. Absent: 60s. Not for heartbeat
-	// servers.
+	// The deadline for requests that the server has read, if it is longer than sever.after. Absent: 60s. Not for
+	// heartbeat servers.
 	// +kubebuilder:validation:Type=string
 	// +kubebuilder:validation:MaxLength=68
 	// +kubebuilder:validation:XValidation:rule="self.matches('^([0-9]{1,5}([.][0-9]{1,9})?(h|m|s|ms)){1,4}$') && duration(self) <= duration('1h')",message="failover.sever.runningRequestsAfter must be a duration from 0s to 1h, such as 60s"

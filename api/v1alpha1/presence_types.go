@@ -292,10 +292,9 @@ type PresenceCounts struct {
 
 // SeverStatus shows how long a server may pause without losing its connections.
 type SeverStatus struct {
-	// How long a server may make no progress before its connections are closed.
+	// How long a server may answer no client before its connections are closed.
 	After metav1.Duration `json:"after"`
-	// When Rollcall learned sever.after from a server that paused and recovered. The learned value expires
-	// after a week. Absent: sever.after is the default, or comes from the spec.
+	// Always absent, because Rollcall learns no deadline.
 	// +optional
 	LearnedAt *metav1.Time `json:"learnedAt,omitempty"`
 }

@@ -17,9 +17,8 @@ const (
 	ReasonWaiting = "Waiting"
 	// ReasonServerProgresses (Severing=False): the server still answers clients, so their connections stay open.
 	ReasonServerProgresses = "ServerProgresses"
-	// ReasonRequestsRunning (Severing=False): only requests that the server began before it stalled are left, or
-	// connections that wait for a handover, or for a process that runs a request. They get up to
-	// failover.sever.runningRequestsAfter.
+	// ReasonRequestsRunning (Severing=False): only requests that the server has read are left, or
+	// connections that wait for a handover. They get up to failover.sever.runningRequestsAfter.
 	ReasonRequestsRunning = "RequestsRunning"
 	// ReasonSeveringEnded (Severing=False): the controller no longer asks the severer to close connections.
 	ReasonSeveringEnded = "SeveringEnded"
@@ -181,8 +180,11 @@ const (
 	// Clients of a hung server there reconnect only after their own timeout.
 	ReasonCannotClose = "CannotClose"
 	// ReasonCannotHandOver (KernelAsked=False): no request can be handed over, so clients get resets. Usually, the
-	// chart lacks agent.sever.handover=true.
+	// chart lacks agent.sever.handover=true, or the Presence has fewer than three pods.
 	ReasonCannotHandOver = "CannotHandOver"
+	// ReasonHandoverStopped (KernelAsked=False): the pod that got a hung pod's requests has stalled or ended, too.
+	// The requests may be the cause, so none is handed over until the pods have recovered.
+	ReasonHandoverStopped = "HandoverStopped"
 	// ReasonNoConntrack (KernelAsked=False): a severer can't read its node's conntrack table, or Services
 	// bypass it. When another node dies, connections through Services stay open. The message says why.
 	ReasonNoConntrack = "NoConntrack"
@@ -266,8 +268,8 @@ const (
 	// ReasonCancelled (Processing=False, Succeeded=False): the Presence has changed, the
 	// server is gone, or a user paused it.
 	ReasonCancelled = "Cancelled"
-	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the server at the
-	// deadline.
+	// ReasonTimedOut (Processing=False, Succeeded=False): some clients were still on the server when
+	// the Failover's time ran out.
 	ReasonTimedOut = "TimedOut"
 	// ReasonNotCounted (Processing=False, Succeeded=False): a severer didn't report, or couldn't
 	// see the connections, so Rollcall can't tell whether clients are left.

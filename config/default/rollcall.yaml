@@ -9,8 +9,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: priority
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 value: 900000000
 preemptionPolicy: Never
 description: Rollcall, which must outlive what it watches
@@ -25,8 +25,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -35,9 +35,9 @@ spec:
       app.kubernetes.io/component: controller
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: http}]
+    - ports: [{port: 8080}]
     # No selector matches the API server. The webhook only computes an answer from the request.
-    - ports: [{port: webhook}]
+    - ports: [{port: 10250}]
 ---
 # Source: rollcall/templates/networkpolicies.yaml
 apiVersion: networking.k8s.io/v1
@@ -49,8 +49,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -60,8 +60,8 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports:
-        - {port: mqtt}
-    - ports: [{port: http}]
+        - {port: 8883}
+    - ports: [{port: 8080}]
 ---
 # Source: rollcall/templates/networkpolicies.yaml
 apiVersion: networking.k8s.io/v1
@@ -73,8 +73,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -83,14 +83,14 @@ spec:
       app.kubernetes.io/component: agent
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: gossip}, {port: gossip-udp, protocol: UDP}]
+    - ports: [{port: 7946}, {port: 7946, protocol: UDP}]
       from:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: rollcall
               app.kubernetes.io/instance: rollcall
               app.kubernetes.io/component: agent
-    - ports: [{port: http}]
+    - ports: [{port: 8080}]
 ---
 # Source: rollcall/templates/networkpolicies.yaml
 apiVersion: networking.k8s.io/v1
@@ -102,8 +102,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -112,7 +112,8 @@ spec:
       app.kubernetes.io/component: etcd
   policyTypes: [Ingress, Egress]
   ingress:
-    - ports: [{port: client}]
+    # Clients.
+    - ports: [{port: 2379}]
       from:
         - podSelector:
             matchLabels:
@@ -134,14 +135,16 @@ spec:
               app.kubernetes.io/name: rollcall
               app.kubernetes.io/instance: rollcall
               app.kubernetes.io/component: etcd
-    - ports: [{port: peer}]
+    # Other members.
+    - ports: [{port: 2380}]
       from:
         - podSelector:
             matchLabels:
               app.kubernetes.io/name: rollcall
               app.kubernetes.io/instance: rollcall
               app.kubernetes.io/component: etcd
-    - ports: [{port: metrics}]
+    # Metrics and health.
+    - ports: [{port: 2381}]
   egress:
     - ports: [{port: 2379}, {port: 2380}]
       to:
@@ -163,8 +166,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -184,8 +187,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -205,8 +208,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -226,8 +229,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 ---
 # Source: rollcall/templates/etcd/statefulset.yaml
 apiVersion: v1
@@ -239,8 +242,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 automountServiceAccountToken: false
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -253,8 +256,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -267,8 +270,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -281,8 +284,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 ---
 # Source: rollcall/templates/installation.yaml
@@ -298,8 +301,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 data:
   release: rollcall
 ---
@@ -315,8 +318,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: crds
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   group: rollcall.dev
   names:
@@ -623,6 +626,33 @@ spec:
                 description: When the first client was known to have moved.
                 format: date-time
                 type: string
+              handover:
+                description: Which pod gets the unread requests, or why none does. Only
+                  with failover.handover.
+                properties:
+                  message:
+                    description: 'Why no request is handed over. Absent: the controller
+                      allows it.'
+                    maxLength: 1024
+                    type: string
+                  receiver:
+                    description: The pod that gets the requests.
+                    maxLength: 253
+                    type: string
+                  receiverFailed:
+                    description: True if the receiver has stalled or ended. That ends
+                      all handovers of the Presence until its pods recover.
+                    type: boolean
+                  receiverRestarts:
+                    description: How often the receiver's containers had restarted when
+                      it was chosen.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  receiverUID:
+                    description: The receiver's UID.
+                    type: string
+                type: object
               lost:
                 description: |-
                   How many clients went Offline instead of moving. Always 0 with spec.count, and for servers that
@@ -821,9 +851,26 @@ spec:
                     format: int32
                     minimum: 0
                     type: integer
+                  handover:
+                    description: 'Which pod gets the unread HTTP requests, and how fast.
+                      Absent: none does.'
+                    properties:
+                      receiverUID:
+                        description: The UID of the only pod that may get them.
+                        type: string
+                      requestsPerSecond:
+                        description: Requests to hand over per second.
+                        format: int32
+                        minimum: 0
+                        type: integer
+                    required:
+                    - receiverUID
+                    - requestsPerSecond
+                    type: object
                   handoversPerSecond:
-                    description: 'Unread HTTP requests to hand over to other pods per
-                      second. Absent: none.'
+                    description: |-
+                      Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
+                      nothing over.
                     format: int32
                     minimum: 0
                     type: integer
@@ -858,8 +905,8 @@ spec:
                     format: date-time
                     type: string
                   runningRequestsAfter:
-                    description: 'How long a request may go on that the server began
-                      before it stalled. Absent: 60s.'
+                    description: 'The same for a request that the server has read. Absent:
+                      60s.'
                     type: string
                   stuckAfter:
                     description: |-
@@ -947,8 +994,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: crds
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   group: rollcall.dev
   names:
@@ -1209,8 +1256,8 @@ spec:
                       severAfter:
                         description: |-
                           How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
-                          Presence in mode Automatic get its status.sever.after instead, and at least 8s on a frozen node.
-                          Rollcall always waits for servers.failover.sever.after.
+                          Presence in mode Automatic get 4s instead, or 8s on a frozen node. If a pod's Presence sets a longer
+                          servers.failover.sever.after, that time applies.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -1344,11 +1391,11 @@ spec:
                         anyOf:
                         - type: integer
                         - type: string
-                        default: 15%
                         description: |-
                           How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
                           common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
                           or less if its clients have moved.
+                          Absent: 15%, and an application's pods that answer no client don't count.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxFailed must be a number from 1 to 1000,
@@ -1357,8 +1404,8 @@ spec:
                       maxLoad:
                         description: |-
                           How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
-                          clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
-                          which report their capacity.
+                          clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that answers
+                          no client. Not for heartbeat servers, which report their capacity.
                         format: int32
                         type: integer
                         x-kubernetes-validations:
@@ -1369,11 +1416,11 @@ spec:
                         anyOf:
                         - type: integer
                         - type: string
-                        default: 10%
                         description: |-
                           How many servers may be out of service at once, as a number or a percentage. One is
                           always allowed. A hung server doesn't count once its clients have moved and no other
                           server has failed for a minute.
+                          Absent: 10%, and no limit for an application's pods that answer no client.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxServers must be a number from 1 to 1000,
@@ -1383,10 +1430,11 @@ spec:
                         anyOf:
                         - type: integer
                         - type: string
-                        default: 50%
                         description: |-
                           How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
                           moves no clients. Servers that refuse the probe count as healthy.
+                          Absent: 50%. If failover.maxFailed is absent too, an application's pods that answer no client leave as long
+                          as half of the pods answer, even late.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.minHealthy must be a number from 1 to 1000,
@@ -1435,9 +1483,8 @@ spec:
                         properties:
                           after:
                             description: |-
-                              How long a server may answer no client before its connections are closed. A server that runs a request
-                              gets up to 8s more. Absent: 4s, and up to 30s if the servers have recovered from longer stalls
-                              (status.sever). Heartbeat servers: 0s.
+                              The deadline: how long a pod, or one of its processes, may answer no client before its connections are
+                              reset. A pod also stays that long in a Service with sessionAffinity. Absent: 30s. Heartbeat servers: 0s.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -1463,8 +1510,8 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                           runningRequestsAfter:
                             description: |-
-                              How long a request may go on that the server began before it stalled. Absent: 60s. Not for heartbeat
-                              servers.
+                              The deadline for requests that the server has read, if it is longer than sever.after. Absent: 60s. Not for
+                              heartbeat servers.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -2945,13 +2992,11 @@ spec:
                   failover.sever.mode is Off.
                 properties:
                   after:
-                    description: How long a server may make no progress before its connections
+                    description: How long a server may answer no client before its connections
                       are closed.
                     type: string
                   learnedAt:
-                    description: |-
-                      When Rollcall learned sever.after from a server that paused and recovered. The learned value expires
-                      after a week. Absent: sever.after is the default, or comes from the spec.
+                    description: Always absent, because Rollcall learns no deadline.
                     format: date-time
                     type: string
                 required:
@@ -2987,8 +3032,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
@@ -3007,8 +3052,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 rules: []
 ---
 # Source: rollcall/templates/rbac.yaml
@@ -3020,8 +3065,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3128,8 +3173,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3154,8 +3199,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3193,8 +3238,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3242,8 +3287,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3273,8 +3318,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: prober
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3294,8 +3339,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: reporter
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3317,8 +3362,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: client
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3337,8 +3382,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: gateway
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups:
@@ -3358,8 +3403,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: view
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -3377,8 +3422,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: edit
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -3397,8 +3442,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: admin
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [rollcall.dev]
@@ -3414,8 +3459,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-certificates.rollcall-system}
 subjects:
   - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
@@ -3429,8 +3474,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-controller.rollcall-system}
 subjects:
@@ -3445,8 +3490,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-server.rollcall-system}
 subjects:
@@ -3461,8 +3506,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-agent.rollcall-system}
 subjects:
@@ -3477,8 +3522,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-diverter.rollcall-system}
 subjects:
@@ -3496,8 +3541,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 rules:
   - apiGroups: [rollcall.dev]
     resources: [presences/nodes]
@@ -3513,8 +3558,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 rules:
   # RBAC can't restrict "create" to names.
   - apiGroups: [""]
@@ -3540,8 +3585,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: uninstall
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 rules:
   - apiGroups: [""]
@@ -3564,8 +3609,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-installation}
 subjects:
   - {kind: ServiceAccount, name: rollcall-installation, namespace: rollcall-system}
@@ -3580,8 +3625,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-certificates}
 subjects:
   - {kind: ServiceAccount, name: rollcall-certificates, namespace: rollcall-system}
@@ -3596,8 +3641,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: uninstall
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: rollcall-uninstall}
 subjects:
@@ -3615,8 +3660,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: reporter
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-reporter.rollcall-system}
 subjects:
@@ -3634,8 +3679,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-keeper.rollcall-system}
 subjects:
@@ -3651,8 +3696,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: prober
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations: {argocd.argoproj.io/sync-wave: "-1"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: rollcall-prober.rollcall-system}
 subjects:
@@ -3669,8 +3714,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: webhook
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   selector:
     app.kubernetes.io/name: rollcall
@@ -3691,8 +3736,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: webhook-fallback
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -3712,8 +3757,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   clusterIP: None
   # Members must find each other before they are ready.
@@ -3738,8 +3783,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -3764,8 +3809,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -3787,8 +3832,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: agent
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   selector:
     matchLabels:
@@ -3803,8 +3848,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: agent
-        app.kubernetes.io/version: "0.4.0"
-        helm.sh/chart: rollcall-0.4.0
+        app.kubernetes.io/version: "0.5.0"
+        helm.sh/chart: rollcall-0.5.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -3840,7 +3885,7 @@ spec:
       terminationGracePeriodSeconds: 10
       containers:
         - name: agent
-          image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -3932,8 +3977,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   replicas: 2
   strategy:
@@ -3949,8 +3994,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: controller
-        app.kubernetes.io/version: "0.4.0"
-        helm.sh/chart: rollcall-0.4.0
+        app.kubernetes.io/version: "0.5.0"
+        helm.sh/chart: rollcall-0.5.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4008,7 +4053,7 @@ spec:
                     app.kubernetes.io/component: controller
       containers:
         - name: controller
-          image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4114,8 +4159,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   replicas: 3
   serviceName: rollcall-etcd
@@ -4134,8 +4179,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: etcd
-        app.kubernetes.io/version: "0.4.0"
-        helm.sh/chart: rollcall-0.4.0
+        app.kubernetes.io/version: "0.5.0"
+        helm.sh/chart: rollcall-0.5.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4284,8 +4329,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: server
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   replicas: 3
   serviceName: rollcall-server
@@ -4302,8 +4347,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: server
-        app.kubernetes.io/version: "0.4.0"
-        helm.sh/chart: rollcall-0.4.0
+        app.kubernetes.io/version: "0.5.0"
+        helm.sh/chart: rollcall-0.5.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4362,7 +4407,7 @@ spec:
       terminationGracePeriodSeconds: 80
       containers:
         - name: server
-          image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4469,14 +4514,14 @@ kind: Job
 metadata:
   # The pod template of a Job can't be changed, so a different one needs a Job with another name.
   # The name also has the revision. So each "helm upgrade" creates missing certificates again.
-  name: rollcall-certificates-417ff543
+  name: rollcall-certificates-58f4e783
   namespace: rollcall-system
   labels:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   backoffLimit: 20
   template:
@@ -4485,8 +4530,8 @@ spec:
         app.kubernetes.io/name: rollcall
         app.kubernetes.io/instance: rollcall
         app.kubernetes.io/component: certificates
-        app.kubernetes.io/version: "0.4.0"
-        helm.sh/chart: rollcall-0.4.0
+        app.kubernetes.io/version: "0.5.0"
+        helm.sh/chart: rollcall-0.5.0
         istio.io/dataplane-mode: "none"
         kuma.io/sidecar-injection: "disabled"
         sidecar.istio.io/inject: "false"
@@ -4510,7 +4555,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: certificates
-          image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
+          image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -4544,8 +4589,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   schedule: "41 */6 * * *"
   concurrencyPolicy: Forbid
@@ -4562,8 +4607,8 @@ spec:
             app.kubernetes.io/name: rollcall
             app.kubernetes.io/instance: rollcall
             app.kubernetes.io/component: certificates
-            app.kubernetes.io/version: "0.4.0"
-            helm.sh/chart: rollcall-0.4.0
+            app.kubernetes.io/version: "0.5.0"
+            helm.sh/chart: rollcall-0.5.0
             istio.io/dataplane-mode: "none"
             kuma.io/sidecar-injection: "disabled"
             sidecar.istio.io/inject: "false"
@@ -4587,7 +4632,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: certificates
-              image: "ghcr.io/rollcall-dev/rollcall:0.4.0"
+              image: "ghcr.io/rollcall-dev/rollcall:0.5.0"
               imagePullPolicy: IfNotPresent
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
@@ -4622,8 +4667,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: etcd-defragmentation
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   schedule: "17 3 * * *"
   concurrencyPolicy: Forbid
@@ -4640,8 +4685,8 @@ spec:
             app.kubernetes.io/name: rollcall
             app.kubernetes.io/instance: rollcall
             app.kubernetes.io/component: etcd-defragmentation
-            app.kubernetes.io/version: "0.4.0"
-            helm.sh/chart: rollcall-0.4.0
+            app.kubernetes.io/version: "0.5.0"
+            helm.sh/chart: rollcall-0.5.0
             istio.io/dataplane-mode: "none"
             kuma.io/sidecar-injection: "disabled"
             sidecar.istio.io/inject: "false"
@@ -4707,8 +4752,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: out-of-service
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
   annotations:
     # Otherwise AKS hides kube-system from the webhook, and CoreDNS on a dead node stays in service.
     admissions.enforcer/disabled: "true"
@@ -4778,8 +4823,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: nodes
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4812,8 +4857,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4847,8 +4892,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4894,8 +4939,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4934,8 +4979,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: deriver
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4963,8 +5008,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -4995,8 +5040,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   failurePolicy: Fail
   matchConstraints:
@@ -5070,8 +5115,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: nodes
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   policyName: rollcall-nodes.rollcall-system
   validationActions: [Deny]
@@ -5085,8 +5130,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: installation
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   policyName: rollcall-installation.rollcall-system
   validationActions: [Deny]
@@ -5100,8 +5145,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: certificates
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   policyName: rollcall-certificates.rollcall-system
   validationActions: [Deny]
@@ -5115,8 +5160,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: controller
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   policyName: rollcall-controller.rollcall-system
   validationActions: [Deny]
@@ -5130,8 +5175,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: deriver
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   policyName: rollcall-deriver.rollcall-system
   validationActions: [Deny]
@@ -5145,8 +5190,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: keeper
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   policyName: rollcall-keeper.rollcall-system
   validationActions: [Deny]
@@ -5160,8 +5205,8 @@ metadata:
     app.kubernetes.io/name: rollcall
     app.kubernetes.io/instance: rollcall
     app.kubernetes.io/component: diverter
-    app.kubernetes.io/version: "0.4.0"
-    helm.sh/chart: rollcall-0.4.0
+    app.kubernetes.io/version: "0.5.0"
+    helm.sh/chart: rollcall-0.5.0
 spec:
   policyName: rollcall-diverter.rollcall-system
   validationActions: [Deny]

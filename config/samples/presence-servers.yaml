@@ -21,7 +21,4 @@ spec:
       observers: 3
     failover:
       mode: Automatic
-      maxServers: 10%
-      maxFailed: 15%
       clientsPerSecond: 500
-      minHealthy: 50%

@@ -21,7 +21,7 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 			Name: "rollcall_failovers_decided_total", Help: "Failovers that this controller has created, by reason.",
 		}, []string{"reason"}),
 		failoversFinished: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "rollcall_failovers_finished_total", Help: "Failovers that have ended, by outcome. Failovers of nodes that only advise are left out.",
+			Name: "rollcall_failovers_finished_total", Help: "Failovers that have ended, by outcome. The outcome Advised isn't counted for nodes or for derived Presences.",
 		}, []string{"outcome"}),
 		firstDirectiveLatency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "rollcall_failover_directed_seconds",

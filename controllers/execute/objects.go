@@ -76,12 +76,13 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 		if o.GentlePerSecond > 0 {
 			order.WithGentlePerSecond(o.GentlePerSecond)
 		}
-		if o.HandoversPerSecond > 0 {
-			order.WithHandoversPerSecond(o.HandoversPerSecond)
+		if h := o.Handover; h.RequestsPerSecond > 0 {
+			order.Handover = &ac.HandoverOrderApplyConfiguration{ReceiverUID: &h.ReceiverUID, RequestsPerSecond: &h.RequestsPerSecond}
 		}
 		order.After, order.StuckAfter, order.RunningRequestsAfter, order.OtherPorts = o.After, o.StuckAfter, o.RunningRequestsAfter, o.OtherPorts
 		status.WithSever(order)
 	}
+	status.Handover = handoverApplyConfig(s.Handover)
 	if c := s.Cause; c != nil {
 		status.WithCause(ac.HangCause().WithReason(c.Reason).WithMessage(c.Message))
 	}
@@ -109,6 +110,21 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 			"moved", s.Moved, "pending", s.Pending, "lost", s.Lost)
 	}
 	return effect.Result{Failover: updated}, nil
+}
+
+func handoverApplyConfig(h v1alpha1.HandoverStatus) *ac.HandoverStatusApplyConfiguration {
+	if h == (v1alpha1.HandoverStatus{}) {
+		return nil
+	}
+	config := &ac.HandoverStatusApplyConfiguration{}
+	if h.Receiver != "" {
+		config.Receiver, config.ReceiverUID = &h.Receiver, &h.ReceiverUID
+		config.ReceiverRestarts, config.ReceiverFailed = &h.ReceiverRestarts, &h.ReceiverFailed
+	}
+	if h.Message != "" {
+		config.Message = &h.Message
+	}
+	return config
 }
 
 func nodeStatusApplyConfig(s *v1alpha1.NodeFailoverStatus) *ac.NodeFailoverStatusApplyConfiguration {
@@ -154,9 +170,7 @@ func WritePresence(ctx context.Context, api client.Client, e effect.WritePresenc
 		status.WithReason(s.Reason)
 	}
 	if s.Sever != nil {
-		sever := ac.SeverStatus().WithAfter(s.Sever.After)
-		sever.LearnedAt = s.Sever.LearnedAt
-		status.WithSever(sever)
+		status.WithSever(ac.SeverStatus().WithAfter(s.Sever.After))
 	}
 	status.WithOtherPorts(s.OtherPorts...)
 	for _, r := range s.Restarts {

@@ -21,8 +21,8 @@ const (
 	worstCount = 10
 	// sceneSeeds is how often each scene runs.
 	sceneSeeds = 100
-	// A real hang should end for its clients within hangLimit.
-	hangLimit = 20 * time.Second
+	// A real hang should end for its clients within hangLimit, or readHangLimit if the server has read their requests.
+	hangLimit, readHangLimit = 45 * time.Second, 75 * time.Second
 )
 
 // comparison is a world with its result.
@@ -31,9 +31,17 @@ type comparison struct {
 	services.Result
 }
 
+// world returns the random world of a seed.
+func (o options) world(seed uint64) services.World {
+	if o.recurring {
+		return services.RecurringWorld(seed)
+	}
+	return services.RandomWorld(seed)
+}
+
 // showWorld prints one random world or one scene, with its timeline.
 func showWorld(o options) error {
-	w := services.RandomWorld(o.seed)
+	w := o.world(o.seed)
 	if o.scene != "" {
 		var names []string
 		scenes := services.Scenes(o.seed)
@@ -76,13 +84,14 @@ func runWorlds(o options) error {
 		return errors.New("-worlds must be above 0")
 	}
 	began := time.Now()
-	all, err := compareAll(o.worlds, func(i int) services.World { return services.RandomWorld(o.seed + uint64(i)) })
+	all, err := compareAll(o.worlds, func(i int) services.World { return o.world(o.seed + uint64(i)) })
 	if err != nil {
 		return err
 	}
 	for _, c := range all {
-		if end := c.With.HangEndedForRestAfter; o.verbose && (c.LostBegun+c.ClosedServed > 0 || end > hangLimit) {
-			fmt.Printf("seed %d: %d Failovers, %d begun lost, %d served closed, hang of %.0f s: %s\n", c.Seed, c.Failovers, c.LostBegun, c.ClosedServed, min(end, c.Duration).Seconds(), c.World)
+		if o.verbose && (c.Verdict() == services.Worse || c.EarlyResets+c.LostBegun+c.ClosedServed > 0 || c.With.HangEndedAfter > readHangLimit) {
+			fmt.Printf("seed %d: %s, %d harmed, %d Failovers, %d early resets, %d begun lost, %d served closed, hang of %.0f s: %s\n",
+				c.Seed, c.Verdict(), c.Harmed, c.Failovers, c.EarlyResets, c.LostBegun, c.ClosedServed, min(c.With.HangEndedAfter, c.Duration).Seconds(), c.World)
 		}
 	}
 	text := fmt.Sprintf("%d random worlds, from seed %d on, took %v. Each ran with Rollcall, and as a twin without it. "+
@@ -106,8 +115,11 @@ func groupsOf(w services.World) []string {
 	switch {
 	case w.Fault.Length == services.Forever:
 		fault += ", for ever"
-	case w.Fault.Kind != services.NoFault:
-		fault += ", under 60 s"
+	case w.Fault.Kind == services.NoFault:
+	case w.Fault.Length < w.Deadline():
+		fault += ", under 30 s"
+	default:
+		fault += ", 30 to 60 s"
 	}
 	if w.Load() >= 0.7 {
 		load = "6 load: 70 to 110 %"
@@ -167,7 +179,8 @@ func factTable(all []comparison) string {
 	return results.Table([][]string{
 		{"fact", "with Rollcall", "twin"},
 		{"requests and streams that fail, but finish in the twin", total(func(c comparison) int { return c.Harmed }), "0"},
-		{"requests lost that the server began before a stall under 60 s", total(func(c comparison) int { return c.LostBegun }), "0"},
+		{"resets in a stall that was shorter than the deadline", total(func(c comparison) int { return c.EarlyResets }), "0"},
+		{"requests that the server had read, reset in a stall under 60 s", total(func(c comparison) int { return c.LostBegun }), "0"},
 		{"served connections that were closed", total(func(c comparison) int { return c.ClosedServed }), "0"},
 		{"Failovers", total(func(c comparison) int { return c.Failovers }), "0"},
 		{"failed requests", total(func(c comparison) int { return c.With.Failed }), total(func(c comparison) int { return c.Twin.Failed })},
@@ -182,9 +195,9 @@ func factTable(all []comparison) string {
 			share(twinHangs, func(c comparison) bool { return c.Twin.HangEndedAfter <= hangLimit }),
 		},
 		{
-			"the same, without the requests that the server had begun",
-			share(hangs, func(c comparison) bool { return c.With.HangEndedForRestAfter <= hangLimit }),
-			share(twinHangs, func(c comparison) bool { return c.Twin.HangEndedForRestAfter <= hangLimit }),
+			fmt.Sprintf("the same within %.0f s", readHangLimit.Seconds()),
+			share(hangs, func(c comparison) bool { return c.With.HangEndedAfter <= readHangLimit }),
+			share(twinHangs, func(c comparison) bool { return c.Twin.HangEndedAfter <= readHangLimit }),
 		},
 	})
 }

@@ -1,38 +1,37 @@
 package policy
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 	"time"
 )
 
 func TestABlockedServerKeepsTheRequestsThatItHasBegun(t *testing.T) {
-	for isStopped, closeAfter := range map[bool]time.Duration{true: DefaultPatience, false: 3 * DefaultPatience} {
+	for isStopped, deadline := range map[bool]time.Duration{true: quickDeadline, false: DefaultDeadline} {
 		s := newTestServer(4) // two running requests, an unread one, and an idle connection
 		s.takeRequests(s.conns[:2]...)
 		s.conns[2].send()
-		s.IsStopped = isStopped
-		s.run(closeAfter-2*time.Second, nil)
+		s.IsStopped, s.limits.Deadline = isStopped, deadline
+		s.run(deadline-2*time.Second, nil)
 		wantFates(t, "before the time", s.conns[2:], TooEarly, TooEarly)
 		s.run(time.Second, nil)
 		wantFates(t, "in time", s.conns, Begun, Begun, Close, Close)
 		s.conns = s.conns[:2]
-		s.run(DefaultRunningLimit-closeAfter-time.Second, nil)
+		s.run(DefaultRunningLimit-deadline-time.Second, nil)
 		wantFates(t, "without the unread request", s.conns, Begun, Begun)
 		s.run(2*time.Second, nil)
 		wantFates(t, "after a minute", s.conns, Close, Close)
 	}
 }
 
-func TestAServerThatReadsOnKeepsTheRequestsUpToTheFirstOfItsSilence(t *testing.T) {
+func TestAServerThatReadsOnKeepsAllRequests(t *testing.T) {
 	s := newTestServer(4)
 	s.takeRequests(s.conns[0])
 	s.conns[3].answer()
 	s.run(scanInterval, nil)
 	s.takeRequests(s.conns[1:3]...)
-	s.run(3*DefaultPatience, nil)
-	wantFates(t, "in the deadlock", s.conns, Begun, Begun, Close, Close)
+	s.run(3*quickDeadline, nil)
+	wantFates(t, "in the deadlock", s.conns, Begun, Begun, Begun, Close)
 	s.conns[1].answer()
 	s.run(scanInterval, nil)
 	wantFates(t, "after an answer", s.conns, Served, Served, Served, Served)
@@ -61,13 +60,13 @@ func TestAFewLongRequestsBesideStreamsStay(t *testing.T) {
 	wantFates(t, "after two minutes", s.conns, Served, Served, Served, Served)
 }
 
-func TestAStallThatStopsTheStreamsKeepsTheRequestsBeforeIt(t *testing.T) {
+func TestAStallThatStopsTheStreamsClosesThemFirst(t *testing.T) {
 	s := newTestServer(5)
 	s.takeRequests(s.conns[1:3]...)
 	s.run(20*time.Second, func() { s.conns[0].write(5) })
 	s.takeRequests(s.conns[3:]...)
-	s.run(3*DefaultPatience, nil)
-	wantFates(t, "in the deadlock", s.conns, Close, Begun, Begun, Begun, Close)
+	s.run(3*quickDeadline, nil)
+	wantFates(t, "in the deadlock", s.conns, Close, Begun, Begun, Begun, Begun)
 }
 
 func TestAServerThatWorksForClientsThatHaveLeftIsOnlySlow(t *testing.T) {
@@ -78,7 +77,7 @@ func TestAServerThatWorksForClientsThatHaveLeftIsOnlySlow(t *testing.T) {
 		c.HasPeerLeft = true
 	}
 	for _, c := range abandoned[:4] {
-		s.run(2*DefaultPatience, nil)
+		s.run(2*quickDeadline, nil)
 		c.end()
 	}
 	s.run(scanInterval, nil)
@@ -87,24 +86,10 @@ func TestAServerThatWorksForClientsThatHaveLeftIsOnlySlow(t *testing.T) {
 	s.run(scanInterval, nil)
 	wantFates(t, "after a signal has stopped it", waiting, Begun)
 	s.IsStopped = false
-	s.run(DefaultRunningLimit+DefaultPatience, nil)
+	s.run(DefaultRunningLimit+quickDeadline, nil)
 	abandoned[4].end()
 	s.run(scanInterval, nil)
 	wantFates(t, "after TCP keepalive has ended an old connection", waiting, Close)
-}
-
-func TestAServerThatHasShownThatItIsOnlySlowGetsAMinute(t *testing.T) {
-	s := newTestServer(3)
-	s.takeRequests(s.conns[0])
-	s.conns[1].send()
-	s.run(minSlowWait, nil)
-	s.conns[0].answer()
-	s.conns[1].read()
-	s.conns[2].send()
-	s.run(DefaultRunningLimit-time.Second, nil)
-	wantFates(t, "before the time", s.conns[1:], Begun, TooEarly)
-	s.run(4*time.Second, nil)
-	wantFates(t, "after a minute", s.conns[1:], Close, Close)
 }
 
 func TestARequestThatFollowsAnAnswerAtOnceIsBegun(t *testing.T) {
@@ -125,47 +110,14 @@ func TestBehindAProxyOnlyWhatTheServerHasReadIsBegun(t *testing.T) {
 	s.takeRequests(clients[0])
 	inner[1].send()
 	s.takeRequests(clients[1])
-	s.run(3*DefaultPatience, nil)
+	s.run(3*quickDeadline, nil)
 	wantFates(t, "while the server is blocked", clients, Begun, Close)
-}
-
-func TestEachBusyWorkerBehindAProxyKeepsARequest(t *testing.T) {
-	for workers, want := range map[int][]Fate{
-		0: {Begun, Close, Close, Close},
-		2: {Begun, Begun, Close, Close},
-		9: {Begun, Begun, Begun, Close},
-	} {
-		s := newTestServer(4) // the last connection stays idle
-		s.takeRequests(s.conns[:3]...)
-		s.BusyWorkers = workers
-		s.run(3*DefaultPatience, nil)
-		wantFates(t, fmt.Sprint(workers, " workers"), s.conns, want...)
-	}
-}
-
-func TestARequestThatTimesOutDoesNotPassItsMinuteOn(t *testing.T) {
-	s := newTestServer(3)
-	s.takeRequests(s.conns...)
-	s.BusyWorkers, s.conns[0].HasPeerLeft = 1, true
-	s.run(3*DefaultPatience, nil)
-	wantFates(t, "while the worker holds it", s.conns[1:], Close, Close)
-}
-
-func TestLongPollsDoNotTakeThePlacesOfBusyWorkers(t *testing.T) {
-	s := newTestServer(5)
-	s.takeRequests(s.conns[:2]...)
-	s.conns[4].answer()
-	s.run(scanInterval, nil)
-	s.takeRequests(s.conns[2:]...)
-	s.BusyWorkers = 2
-	s.run(3*DefaultPatience, nil)
-	wantFates(t, "beside two long polls", s.conns, Begun, Begun, Begun, Begun, Close)
 }
 
 func TestAServerThatAcceptsNoMoreLosesOnlyItsQueue(t *testing.T) {
 	s := newTestServer(2)
 	s.connect().enqueue().send()
-	s.run(4*DefaultPatience, func() { s.conns[0].send().read().answer() })
+	s.run(4*quickDeadline, func() { s.conns[0].send().read().answer() })
 	wantFates(t, "after a long wait", s.conns, Served, Served, Close)
 }
 
@@ -175,7 +127,7 @@ func TestASlowEventLoopKeepsItsQueue(t *testing.T) {
 		c.send()
 	}
 	queued, next := s.connect().enqueue().send(), 0
-	s.run(4*DefaultPatience, func() {
+	s.run(4*quickDeadline, func() {
 		s.conns[next].read().answer()
 		next++
 	})
@@ -195,7 +147,7 @@ func TestAMeterThatWasPausedWatchesAgainBeforeItCloses(t *testing.T) {
 func TestAMeterWithAHistoryNeedsOnlyAShortWatch(t *testing.T) {
 	s := newTestServer(1)
 	s.conns[0].send()
-	s.run(DefaultPatience, nil)
+	s.run(quickDeadline, nil)
 	s.receiveOrder()
 	s.run(scanInterval, nil)
 	wantFates(t, "after one scan", s.conns, Close)
@@ -224,4 +176,19 @@ func TestARequestGetsItsWholeTimeIfThePodStallsLongAfterItsOrder(t *testing.T) {
 	wantFates(t, "in a pause of under a minute", s.conns, Begun)
 	s.run(time.Second, nil)
 	wantFates(t, "after a minute", s.conns, Close)
+}
+
+func TestACallThatOnlyGotAPingIsBegun(t *testing.T) {
+	s := newTestServer(2)
+	s.conns[0].send().read().write(17).send().read()
+	s.run(2*quickDeadline, nil)
+	wantFates(t, "while the server answers no call", s.conns, Begun, Close)
+}
+
+func TestNoRequestFailsBeforeADeadlineThatIsLongerThanItsOwnLimit(t *testing.T) {
+	s := newTestServer(1 + MinUnanswered)
+	s.limits.Deadline = 2 * DefaultRunningLimit
+	s.takeRequests(s.conns[1:]...)
+	s.run(s.limits.Deadline-5*time.Second, func() { s.conns[0].write(5) })
+	wantFates(t, "beside a stream", s.conns[1:], Served, Served, Served, Served)
 }

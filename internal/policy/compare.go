@@ -3,14 +3,15 @@ package policy
 import (
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
 const (
 	// MinUnanswered is how many requests in a row must be unanswered, if the probes show nothing.
 	MinUnanswered = 4
-	// A silence must last silenceFactor times as long as those that the Service has recovered from.
-	silenceFactor = 2
+	// A silence must last for minSilence, and silenceFactor times as long as those that the Service has recovered from.
+	minSilence, silenceFactor = 8 * time.Second, 2
 	// A slow pod has a client that has waited for minSlowWait, and slowFactor times the waiting clients of its peers.
 	minSlowWait, slowFactor = 2 * time.Second, 4
 )
@@ -23,14 +24,16 @@ type Pod struct {
 	IsReachable bool
 	// Waiting is Waits.Count.
 	Waiting int
+	// PauseEndedAt is when the pod last began to answer again after it had left in vain, or zero.
+	PauseEndedAt time.Time
 	wire.ClientWaits
 }
 
-// Service sums the pods of a Presence up. Set Patience, and Add each pod.
+// Service sums the pods of a Presence up. Add each pod.
 type Service struct {
-	Patience     Patience
 	peers        peerCounts
 	usualSilence time.Duration
+	pauseEndedAt time.Time
 }
 
 type peerCounts struct{ all, withoutSilence, answering, reachable, waiting int }
@@ -54,13 +57,14 @@ func (c peerCounts) plus(p Pod, sign int) peerCounts {
 // Add adds a pod.
 func (s *Service) Add(p Pod) {
 	s.peers, s.usualSilence = s.peers.plus(p, 1), max(s.usualSilence, p.UsualSilence)
+	s.pauseEndedAt = timing.Latest(s.pauseEndedAt, p.PauseEndedAt)
 }
 
 // isSilent reports whether a pod answers no client, whatever its probes say. Long polls and a hung dependency look
 // the same, but on its peers too. Idle peers show little, so the pod then gets as long as a running request.
 // A pod that wasSilent gets no more requests, and stays silent until it answers.
 func (s *Service) isSilent(p Pod, wasSilent bool) bool {
-	if p.Unanswered < MinUnanswered || p.Silence < silenceFactor*max(s.Patience.CloseAfter(false), s.usualSilence) {
+	if p.Unanswered < MinUnanswered || p.Silence < max(minSilence, silenceFactor*s.usualSilence) {
 		return false
 	}
 	others := s.peers.plus(p, -1)
@@ -73,7 +77,7 @@ func (s *Service) isSilent(p Pod, wasSilent bool) bool {
 // isSlow reports whether a pod that answers makes its clients wait much more than its peers do.
 func (s *Service) isSlow(p Pod) bool {
 	others := s.peers.plus(p, -1)
-	return p.Longest >= max(minSlowWait, s.Patience.Length) && p.Waiting*others.all > slowFactor*others.waiting
+	return p.Longest >= minSlowWait && p.Waiting*others.all > slowFactor*others.waiting
 }
 
 // arePeersReachable reports whether the agents reach most peers of a pod. A NetworkPolicy would block them all.

@@ -89,6 +89,11 @@ func (c Conn) isOneWay() bool { return c.SegmentsIn/oneWayRatio > c.SegmentsOut 
 // isKeptAlive reports whether the connection has stayed open after earlier answers.
 func (c Conn) isKeptAlive() bool { return c.SegmentsOut > maxHandshakeSegments }
 
+// lacksOneAnswer reports whether the peer has sent last, and once more than the server.
+func (c Conn) lacksOneAnswer() bool {
+	return c.SegmentsIn == c.SegmentsOut+1 && c.SinceSend >= c.SinceReceive
+}
+
 // isUpload is also true if the server has read only a part of the first request.
 func (c Conn) isUpload() bool { return c.Read > 0 && (c.isOneWay() || c.Unread > 0 && c.Written == 0) }
 

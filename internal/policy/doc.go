@@ -1,11 +1,13 @@
 // Package policy decides when a pod of an ordinary Service has failed, when it leaves the Service, and which of its
-// connections may be closed. docs/policy.md states the policy for users. The package has no clock and no I/O.
+// connections may be closed. docs/policy.md and docs/detection.md state that for users. The package has no
+// clock and no I/O.
 //
 // Read the decisions first:
 //
-//   - judge.go finds the failures that probes miss, excuses those that clients don't feel, and says when a pod leaves.
+//   - judge.go finds the failures that probes miss, and excuses those that clients don't feel.
 //   - compare.go compares a pod with its peers.
-//   - patience.go learns how long the stalls of a Service last.
+//   - deadline.go says how long Rollcall waits before it does what can fail a request.
+//   - repeated_stalls.go keeps the pods of a Service in service if they pause all the time.
 //   - trial.go puts a pod back in service if its peers become worse.
 //   - closing.go chooses the connections to close, and process.go does so for one hung process.
 //   - dependency.go keeps the clients of a pod that waits for a shared dependency.

@@ -1,10 +1,6 @@
 package policy
 
-import (
-	"time"
-
-	"github.com/rollcall-dev/rollcall/internal/timing"
-)
+import "time"
 
 const (
 	// KernelConfirmationTime is how long the kernel must show a hang before a pod without probes has failed. It
@@ -12,10 +8,8 @@ const (
 	KernelConfirmationTime = 1500 * time.Millisecond
 	// kernelReportDelay is how long a server has done nothing by the time that its severer reports so.
 	kernelReportDelay = 2 * time.Second
-	// maxDivertDelay limits how long new clients still reach a stalled pod. Diverting fails no request.
-	maxDivertDelay = 10 * time.Second
-	// slownessTolerance is how long slow pods stay in service after a pod has recovered by itself.
-	slownessTolerance = 10 * time.Minute
+	// minCutOffTime is how long the agents must reach only the peers of a pod.
+	minCutOffTime = 4 * time.Second
 )
 
 // Evidence is what the policy needs to judge one pod.
@@ -80,7 +74,7 @@ func (s *Service) Judge(e *Evidence) (_ Failure, provenAt time.Time) {
 		return Silent, time.Time{}
 	case !e.Probes.LostSince.IsZero() && s.arePeersReachable(e.Pod):
 		// Rare probes need a whole round to show that the peers are still reachable.
-		return CutOff, e.Probes.LostSince.Add(s.Patience.CloseAfter(false) + e.Probes.Round)
+		return CutOff, e.Probes.LostSince.Add(minCutOffTime + e.Probes.Round)
 	}
 	return NoFailure, time.Time{}
 }
@@ -105,23 +99,6 @@ func (s *Service) ExcusesLateProbes(e *Evidence) bool {
 // pod before the others, and must not keep that pod out of service.
 func (s *Service) ExcusesLostProbes(e *Evidence) bool {
 	return e.IsMeasured && !s.arePeersReachable(e.Pod)
-}
-
-// DivertAt returns when a pod that is late or stalls may leave its Service. Zero: at once. probesStalledSince is
-// zero if the probes get answers.
-//
-// The first such pod leaves at once. If it recovers by itself, that was needless, so the next one waits.
-func (s *Service) DivertAt(e *Evidence, probesStalledSince time.Time) time.Time {
-	switch {
-	case !e.IsMeasured, s.Patience.Length == 0:
-		return time.Time{}
-	case probesStalledSince.IsZero(), e.Kernel.ShowsBacklog:
-		return s.Patience.RecoveredAt.Add(slownessTolerance)
-	case e.HandsOver:
-		return time.Time{} // its requests are served sooner elsewhere, and resets still wait for the patience
-	}
-	since := timing.Latest(probesStalledSince, e.Kernel.stalledSince()) // a probe can wait in a queue that moves
-	return since.Add(min(s.Patience.Length, maxDivertDelay))
 }
 
 // HiddenStall dates a stall that the probes don't show. A Silent pod still answers them, and a proxy can answer with

@@ -49,28 +49,3 @@ func TestAPodIsJudgedBesideItsPeers(t *testing.T) {
 		}
 	}
 }
-
-func TestARecoveryDelaysTheNextDiversion(t *testing.T) {
-	var never, atOnce time.Time
-	pod, stalledAt := workingPod(), atSecond(100)
-	for _, c := range []struct {
-		name               string
-		patience           time.Duration
-		e                  Evidence
-		stalledSince, want time.Time
-	}{
-		{"the first stall", 0, Evidence{Pod: pod}, stalledAt, atOnce},
-		{"the next stall", DefaultPatience, Evidence{Pod: pod}, stalledAt, atSecond(104)},
-		{"the delay has a limit", MaxPatience, Evidence{Pod: pod}, stalledAt, atSecond(110)},
-		{"the kernel dates the stall later", DefaultPatience, Evidence{Pod: pod, Kernel: Kernel{Since: atSecond(105)}}, stalledAt, atSecond(107)},
-		{"no severer", DefaultPatience, Evidence{}, stalledAt, atOnce},
-		{"a stall with handover", DefaultPatience, Evidence{Pod: pod, HandsOver: true}, stalledAt, atOnce},
-		{"a slow pod with handover", DefaultPatience, Evidence{Pod: pod, HandsOver: true}, never, atSecond(600)},
-		{"probes wait in a backlog", DefaultPatience, Evidence{Pod: pod, Kernel: Kernel{ShowsBacklog: true}}, stalledAt, atSecond(600)},
-	} {
-		s := Service{Patience: Patience{Length: c.patience, RecoveredAt: atSecond(0)}}
-		if got := s.DivertAt(&c.e, c.stalledSince); !got.Equal(c.want) {
-			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
-		}
-	}
-}

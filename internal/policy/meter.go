@@ -31,8 +31,6 @@ type Port struct {
 	ProbesPerSecond float64
 	// IsStopped is true if a signal has stopped all processes that listen.
 	IsStopped bool
-	// BusyWorkers is how many requests a server behind a proxy in the pod has begun, while others wait for it.
-	BusyWorkers int
 	// Closing has the limits of another part of the severer, while that may close connections. Otherwise it is nil.
 	Closing *Limits
 	// DequeuedAt is when the severer last took connections from the accept queue. That isn't the server's work.
@@ -47,7 +45,7 @@ type Meter struct {
 	port            Port
 	// hasServed is true once the server has read or accepted anything.
 	hasServed bool
-	// firstScanAt and noStallBefore outlast the watch. See Limits.Running.
+	// firstScanAt and noStallBefore outlast the watch.
 	firstScanAt, noStallBefore time.Time
 	// isFirstScan is true for the first scan of a watch. hadClientsAt is workedAt, but outlasts the watch.
 	isFirstScan  bool
@@ -82,8 +80,6 @@ type watch struct {
 	unseenSurplus float64
 	// backloggedAt is when the server last worked while a probe or a new connection waited.
 	backloggedAt time.Time
-	// arrivals is the buffer of arrivalAfter.
-	arrivals []time.Time
 	silence
 }
 
@@ -94,8 +90,6 @@ type silence struct {
 	unanswered  int
 	// evidenceAt is when a scan last showed something that waits.
 	evidenceAt time.Time
-	// runsRequests is true if the server has held a Running request.
-	runsRequests bool
 	// isNotReading is Waits.IsNotReading.
 	isNotReading bool
 }
@@ -105,8 +99,6 @@ type trackedConn struct {
 	state State
 	// since is when the request arrived. The kernel dates only the newest data.
 	since time.Time
-	// isBegun is true if the server began the request before it stalled. See markBegunRequests.
-	isBegun bool
 }
 
 // Begin starts a scan.
@@ -131,12 +123,12 @@ func (m *Meter) Inherit(workedAt time.Time) {
 
 // Add adds a connection to the scan.
 func (m *Meter) Add(c Conn) {
-	t := trackedConn{Conn: c, state: c.State(), since: m.now.Add(-c.SinceReceive)}
+	t := m.track(c)
 	before, isKnown := m.previous[c.ID]
 	// The kernel doesn't read its counters atomically, so only a shorter queue proves that the server has read.
 	hasTaken := isKnown && (c.Unread < before.Unread || before.IsQueued && !c.IsQueued)
 	if isKnown && t.state == before.state && c.Written == before.Written && (before.HasInput() && !hasTaken || c.SegmentsIn == before.SegmentsIn) {
-		t.since, t.isBegun = before.since, before.isBegun
+		t.since = before.since
 	}
 	m.hasServed = m.hasServed || c.Read > 0
 	if !c.EndsAtProxy {
@@ -168,6 +160,10 @@ func (m *Meter) Add(c Conn) {
 	}
 }
 
+func (m *Meter) track(c Conn) trackedConn {
+	return trackedConn{Conn: c, state: c.State(), since: m.now.Add(-c.SinceReceive)}
+}
+
 // End ends a scan.
 func (m *Meter) End(port Port) {
 	if m.port.IsStopped && !port.IsStopped {
@@ -181,7 +177,6 @@ func (m *Meter) End(port Port) {
 		m.blockedAt = m.now
 	}
 	m.followSilence()
-	m.markBegunRequests()
 }
 
 // Rest ends the watch, and frees its memory.
@@ -269,7 +264,7 @@ func (m *Meter) followEndedConns(port Port) {
 			}
 		case port.Closing != nil && c.isKeptAlive() && !m.isBlocked():
 			// It would have outlasted its answer. Node and Go drop a request when its client gives up, even in a deadlock.
-		case port.Closing == nil, c.isBegun && m.runningFor(c, m.workedAt) < port.Closing.Running-MaxScanGap:
+		case port.Closing == nil, m.now.Sub(timing.Latest(m.workedAt, m.silentSince)) < port.Closing.Running-MaxScanGap:
 			m.noteWork(m.now)
 		}
 	}

@@ -29,7 +29,7 @@ func TestOnlyWorkForClientsEndsASilence(t *testing.T) {
 		s.ProbesPerSecond = 6
 		s.takeRequests(s.conns[1:]...)
 		s.run(10*time.Second, func() { c.step(s, s.conns[0]) })
-		if isSilent := s.waits.Silence >= 10*time.Second && s.waits.Unanswered == MinUnanswered; isSilent == c.isWork || s.meter.Works(defaultLimits) != c.isWork {
+		if isSilent := s.waits.Silence >= 10*time.Second && s.waits.Unanswered == MinUnanswered; isSilent == c.isWork || s.meter.Works(quickLimits) != c.isWork {
 			t.Errorf("%s: got %+v, want work: %t", c.name, s.waits, c.isWork)
 		}
 	}
@@ -39,7 +39,7 @@ func TestStreamsAreServedButDoNotEndASilence(t *testing.T) {
 	s := newTestServer(1 + MinUnanswered)
 	s.takeRequests(s.conns[1:]...)
 	s.run(10*time.Second, func() { s.conns[0].write(5) })
-	if s.waits.Silence < 10*time.Second || s.waits.Unanswered != MinUnanswered || !s.meter.Works(defaultLimits) {
+	if s.waits.Silence < 10*time.Second || s.waits.Unanswered != MinUnanswered || !s.meter.Works(quickLimits) {
 		t.Errorf("got %+v, want a silence of a server that works", s.waits)
 	}
 	s.conns[1].answer()
@@ -118,9 +118,9 @@ func TestAQueueThatMovesIsABacklog(t *testing.T) {
 func TestASilenceOutlastsTheConnectionsThatTheSevererCloses(t *testing.T) {
 	s := newTestServer(MinUnanswered)
 	s.takeRequests(s.conns...)
-	s.Closing, s.conns = &defaultLimits, s.conns[:1]
+	s.Closing = &quickLimits
 	if s.run(DefaultRunningLimit, nil); s.waits.Silence < DefaultRunningLimit || s.waits.IsRemembered {
-		t.Errorf("while the first request waits, got %+v", s.waits)
+		t.Errorf("while the requests wait, got %+v", s.waits)
 	}
 	s.conns = nil
 	if s.run(StallMemory-time.Second, nil); s.waits.Silence < DefaultRunningLimit || !s.waits.IsRemembered {
@@ -142,7 +142,7 @@ func TestTheEndOfABegunRequestIsAnAnswerUnlessItsClientMayHaveGivenUp(t *testing
 		{name: "a blocked server must have woken up to close it", segmentsOut: 20, isBlocked: true, isAnswer: true},
 	} {
 		s := newTestServer(MinUnanswered + 1)
-		s.Closing, s.conns[0].SegmentsOut = &defaultLimits, c.segmentsOut
+		s.Closing, s.conns[0].SegmentsOut = &quickLimits, c.segmentsOut
 		if s.takeRequests(s.conns[:MinUnanswered]...); c.isBlocked {
 			s.conns[MinUnanswered].send()
 		}
@@ -157,7 +157,7 @@ func TestTheEndOfABegunRequestIsAnAnswerUnlessItsClientMayHaveGivenUp(t *testing
 func TestAMeterOfManyConnectionsIsBoundedAndSeesAllWork(t *testing.T) {
 	s := newTestServer(3 * maxTrackedConns)
 	last := s.conns[len(s.conns)-1]
-	if s.run(5*time.Second, func() { last.write(5) }); len(s.meter.conns) > 2*maxTrackedConns || !s.meter.Works(defaultLimits) {
+	if s.run(5*time.Second, func() { last.write(5) }); len(s.meter.conns) > 2*maxTrackedConns || !s.meter.Works(quickLimits) {
 		t.Errorf("the Meter has %d connections, and says %+v", len(s.meter.conns), s.waits)
 	}
 }
@@ -181,7 +181,7 @@ func TestAQueueThatTheSevererEmptiesIsNoWork(t *testing.T) {
 			m.Begin(now)
 			m.End(port)
 		}
-		if m.Works(defaultLimits) == bySeverer {
+		if m.Works(quickLimits) == bySeverer {
 			t.Errorf("The severer has emptied the queue: %t. The server works: %t", bySeverer, bySeverer)
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// ProcessPatience returns how long connections wait for one hung process, given the time for a whole pod. The
-// evidence is weaker, because no probe confirms it.
-func ProcessPatience(forPod time.Duration) time.Duration { return max(2*forPod, DefaultPatience) }
+// maxUnwatchedHang is how much of a hang before the first check counts. The kernel dates only the requests, and
+// these can be older than the hang.
+const maxUnwatchedHang = 1500 * time.Millisecond
 
 // Process follows one of several processes of a server from check to check. The caller sets the exported fields at
 // the first check, and calls Follow after each.
@@ -26,19 +26,13 @@ type Process struct {
 	// neglectedSince is when enough connections began to wait. It stays set after they have ended, until the
 	// process makes progress.
 	neglectedSince time.Time
-	// suspectedAt is when a check noticed that. A begun request can be much older than the hang.
-	suspectedAt time.Time
-	// runsRequest is true if the process has held a request since its last progress. usualStall is the longest
-	// time after which it has gone on by itself.
-	runsRequest, isStopped bool
-	usualStall             time.Duration
+	checkedAt      time.Time
 }
 
 // ProcessCheck is what one check has found about a process.
 type ProcessCheck struct {
 	// IsStopped is true if a signal has stopped it. HasProgressed is true if it has accepted, read or written anything.
 	IsStopped, HasProgressed bool
-	runsRequest              bool
 	// ignoredSince dates the requests that count against the process.
 	ignoredSince []time.Time
 }
@@ -48,7 +42,7 @@ func (c *ProcessCheck) AddUnread(since time.Time) { c.ignoredSince = append(c.ig
 
 // AddRunning adds a request that the process has read. It counts only against a stopped process.
 func (c *ProcessCheck) AddRunning(since time.Time) {
-	if c.runsRequest = true; c.IsStopped {
+	if c.IsStopped {
 		c.ignoredSince = append(c.ignoredSince, since)
 	}
 }
@@ -67,28 +61,30 @@ func (c *ProcessCheck) minIgnored() int {
 func (p *Process) Follow(now time.Time, c *ProcessCheck, waitsForNetwork func() bool) {
 	if !p.IsSuspect() && c.ShowsNeglect() {
 		slices.SortFunc(c.ignoredSince, time.Time.Compare)
-		p.neglectedSince, p.suspectedAt = c.ignoredSince[c.minIgnored()-1], now
+		p.neglectedSince = timing.Latest(c.ignoredSince[c.minIgnored()-1], p.checkedAt)
 	}
 	if c.HasProgressed || p.IsSuspect() && !c.IsStopped && waitsForNetwork() {
-		if p.IsSuspect() {
-			p.usualStall = max(p.usualStall, p.HungFor(now))
-		}
-		p.LastProgressAt, p.neglectedSince, p.runsRequest = now, time.Time{}, false
+		p.LastProgressAt, p.neglectedSince = now, time.Time{}
 	}
-	p.runsRequest, p.isStopped = p.runsRequest || c.runsRequest, c.IsStopped
+	p.checkedAt = now
 }
 
 // IsSuspect reports whether the process neglects its connections.
 func (p *Process) IsSuspect() bool { return !p.neglectedSince.IsZero() }
 
-// HungFor returns how long a suspect has neglected its connections. Checks must have shown half of that time. The
-// kernel's timestamps give the rest.
+// HungFor returns how long a suspect has neglected its connections.
 func (p *Process) HungFor(now time.Time) time.Duration {
-	return min(now.Sub(timing.Latest(p.neglectedSince, p.LastProgressAt)), 2*now.Sub(p.FirstSeenAt))
+	return now.Sub(timing.Latest(p.neglectedSince, p.LastProgressAt, p.FirstSeenAt.Add(-maxUnwatchedHang)))
 }
 
-// FateOf decides on a connection of a process that has hung for the patience.
-func (p *Process) FateOf(now time.Time, isBegun bool, l Limits) Fate {
-	s := stall{length: p.HungFor(now), usual: p.usualStall, mayWork: p.runsRequest && !p.isStopped}
-	return l.fateIn(s, isBegun, now.Sub(p.suspectedAt))
+// FateOf decides on a connection of a suspect.
+func (p *Process) FateOf(now time.Time, c Conn, l Limits) Fate {
+	hasReadRequest := c.State().IsBegun() || c.State() == Unclear && c.lacksOneAnswer()
+	switch hungFor := p.HungFor(now); {
+	case hungFor < l.Deadline:
+		return TooEarly
+	case hungFor < l.Running && hasReadRequest:
+		return Begun
+	}
+	return Close
 }

@@ -8,15 +8,18 @@ import (
 
 const scanInterval = 500 * time.Millisecond
 
-var defaultLimits = Limits{Patience: DefaultPatience, Running: DefaultRunningLimit}
+const quickDeadline = 4 * time.Second
+
+var quickLimits = Limits{Deadline: quickDeadline, Running: DefaultRunningLimit}
 
 // testServer is a server with a Meter. A test does all its work by hand.
 type testServer struct {
 	Port
-	meter Meter
-	now   time.Time
-	conns []*testConn
-	waits Waits
+	meter  Meter
+	limits Limits
+	now    time.Time
+	conns  []*testConn
+	waits  Waits
 }
 
 type testConn struct {
@@ -27,7 +30,7 @@ type testConn struct {
 
 // newTestServer returns a server that has just answered a request on each of its connections.
 func newTestServer(conns int) *testServer {
-	s := &testServer{now: time.Unix(1000, 0)}
+	s := &testServer{now: time.Unix(1000, 0), limits: quickLimits}
 	for range conns {
 		s.connect().send().read()
 	}
@@ -73,7 +76,7 @@ func (c *testConn) end() {
 	c.server.conns = slices.DeleteFunc(c.server.conns, func(other *testConn) bool { return other == c })
 }
 
-func (c *testConn) fate() Fate { return c.server.meter.FateOf(c.Conn, defaultLimits) }
+func (c *testConn) fate() Fate { return c.server.meter.FateOf(c.Conn, c.server.limits) }
 
 // run scans for some time. step may be nil. It runs between two scans.
 func (s *testServer) run(d time.Duration, step func()) {
@@ -98,6 +101,7 @@ func (s *testServer) receiveOrder() {
 	s.meter = Meter{}
 	s.meter.Begin(s.now)
 	s.meter.Inherit(workedAt)
+	s.meter.NoStallBefore(s.now)
 }
 
 // takeRequests lets the server read one request on each connection, a scan apart.

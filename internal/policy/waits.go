@@ -70,7 +70,6 @@ func (m *Meter) followSilence() {
 		if !c.state.Waits() || m.now.Sub(c.since) > maxWait {
 			continue
 		}
-		m.runsRequests = m.runsRequests || c.state == Running && !c.EndsAtProxy && !c.HasPeerLeft && m.now.Sub(c.since) >= PromptTime
 		if (c.IsProbe || c.IsQueued) && !c.HasPeerLeft && m.servedAt.Sub(c.since) >= minBacklogWait {
 			m.backloggedAt = m.servedAt
 		}
@@ -95,7 +94,7 @@ func (m *Meter) followSilence() {
 	}
 	wasStall := m.isNotReading || m.unanswered == MinUnanswered
 	if age := m.now.Sub(m.evidenceAt); !m.evidenceAt.IsZero() && (age >= StallMemory || age > 0 && !wasStall) {
-		m.silence = silence{runsRequests: m.runsRequests}
+		m.silence = silence{}
 	}
 }
 

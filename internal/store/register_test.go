@@ -117,6 +117,22 @@ func TestALeaseIsLostWhenEtcdStopsAndNotBefore(t *testing.T) {
 
 func TestShortEtcdOutageKeepsLease(t *testing.T) {
 	t.Parallel()
+	for range 5 { // on a busy machine, an outage can last too long
+		outage, isKept := interruptLeaseRenewal(t)
+		if isKept {
+			return
+		}
+		if outage <= ServerTTL/2 {
+			t.Fatalf("the lease was lost in an outage of %v", outage)
+		}
+		t.Logf("the outage took %v", outage)
+	}
+	t.Error("the lease was lost in every attempt")
+}
+
+// interruptLeaseRenewal registers a server, and disconnects it from etcd until one renewal has failed.
+func interruptLeaseRenewal(t *testing.T) (outage time.Duration, isLeaseKept bool) {
+	t.Helper()
 	etcd := storetest.Start(t)
 	proxy := etcd.NewProxy()
 	s := openStore(t, proxy.Endpoints())
@@ -131,12 +147,7 @@ func TestShortEtcdOutageKeepsLease(t *testing.T) {
 	waitUntil(t, "the lease is renewed again or lost", func() bool {
 		return s.requestCount(opRenewLease, outcomeOK) > before || !r.IsValid(time.Now())
 	})
-	if away := time.Since(cut); away > ServerTTL/2 {
-		t.Skipf("this machine is too slow for a short outage: %v", away)
-	}
-	if !r.IsValid(time.Now()) {
-		t.Error("the lease was lost in a short outage")
-	}
+	return time.Since(cut), r.IsValid(time.Now())
 }
 
 func TestNothingIsWrittenToEtcdWithoutChanges(t *testing.T) {

@@ -130,18 +130,15 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: maxFailed
       type:
         namedType: io.k8s.apimachinery.pkg.util.intstr.IntOrString
-      default: 15%
     - name: maxLoad
       type:
         scalar: numeric
     - name: maxServers
       type:
         namedType: io.k8s.apimachinery.pkg.util.intstr.IntOrString
-      default: 10%
     - name: minHealthy
       type:
         namedType: io.k8s.apimachinery.pkg.util.intstr.IntOrString
-      default: 50%
     - name: mode
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverMode
@@ -227,6 +224,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: firstMovedAt
       type:
         namedType: io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime
+    - name: handover
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.HandoverStatus
     - name: lost
       type:
         scalar: numeric
@@ -351,6 +351,33 @@ var schemaYAML = typed.YAMLObject(`types:
     elementType:
       namedType: __untyped_deduced_
     elementRelationship: separable
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.HandoverOrder
+  map:
+    fields:
+    - name: receiverUID
+      type:
+        namedType: io.k8s.apimachinery.pkg.types.UID
+    - name: requestsPerSecond
+      type:
+        scalar: numeric
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.HandoverStatus
+  map:
+    fields:
+    - name: message
+      type:
+        scalar: string
+    - name: receiver
+      type:
+        scalar: string
+    - name: receiverFailed
+      type:
+        scalar: boolean
+    - name: receiverRestarts
+      type:
+        scalar: numeric
+    - name: receiverUID
+      type:
+        namedType: io.k8s.apimachinery.pkg.types.UID
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.Hang
   map:
     fields:
@@ -866,6 +893,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: gentlePerSecond
       type:
         scalar: numeric
+    - name: handover
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.HandoverOrder
     - name: handoversPerSecond
       type:
         scalar: numeric

@@ -32,7 +32,7 @@ func noSevererFault(consequence string) *fault {
 	return &fault{cause: "The severer isn't installed. " + consequence, fix: "Set the Helm value agent.sever.enabled=true.", isDisabled: true}
 }
 
-// explainNotWatched says why Rollcall doesn't know that two working pods are alive.
+// explainNotWatched says why Rollcall doesn't know that the working pods are alive.
 func (c *checker) explainNotWatched(ctx context.Context, p *v1alpha1.Presence) error {
 	conditions := p.Status.Conditions
 	if len(conditions) == 0 {
@@ -196,6 +196,9 @@ func (c *checker) explainNotHandedOver(ctx context.Context) error {
 	for i := range failovers.Items {
 		if d := failovers.Items[i].Status.Severed; d != nil && d.HandoverProblem != "" {
 			cause = d.HandoverProblem
+		}
+		if message := failovers.Items[i].Status.Handover.Message; message != "" {
+			return &fault{cause: "The client's request failed. " + message, fix: "Check that the nodes aren't overloaded, and run the check again."}
 		}
 	}
 	return faultFromMessage("The client's request failed: "+cause+".", "Compare the node with the requirements in docs/handover.md.")

@@ -1,4 +1,4 @@
-// Package check proves that an installation handles a hang. It starts a Service with two pods and a client in a
+// Package check proves that an installation handles a hang. It starts a Service with some pods and a client in a
 // namespace of its own, lets one pod hang, and prints whether each step of the failover works. For a step that
 // doesn't, it prints the cause and the fix.
 //

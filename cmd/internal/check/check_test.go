@@ -233,3 +233,14 @@ func TestANamespaceWithoutTheLabelIsNotUsed(t *testing.T) {
 		t.Errorf("got %v: %s", err, out)
 	}
 }
+
+func TestTheCheckOfAHandoverHasASparePod(t *testing.T) {
+	f := newWorkingCluster()
+	f.severers.Spec.Template.Spec.Containers[0].Args = []string{"--handover"}
+	f.before.Counts = v1alpha1.PresenceCounts{Members: 3, Alive: 3}
+	f.clientResult.IsHandedOver = true
+	out, err := f.run(t, Config{})
+	if err != nil || !strings.Contains(out, "with three pods") || !strings.Contains(out, "ok handed over") {
+		t.Errorf("got %v and %q, want a handover among three pods", err, out)
+	}
+}

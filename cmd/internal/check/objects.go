@@ -3,6 +3,7 @@ package check
 import (
 	"maps"
 	"slices"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -26,6 +27,10 @@ const (
 	appName = "web"
 	// hungPod is the server that hangs, and workingPod the one that takes its client.
 	hungPod, workingPod, clientPod = "web-0", "web-1", "client"
+	// sparePod lets Rollcall hand a request over, which it never does to the last pod that works.
+	sparePod = "web-2"
+	// severAfter keeps the check short.
+	severAfter = 4 * time.Second
 	// podLifetimeSeconds ends the pods of a check that was killed before it could remove them.
 	podLifetimeSeconds = 600
 )
@@ -63,6 +68,19 @@ func (c *checker) objectMeta(name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: c.Namespace, Name: name}
 }
 
+// serverSet is the pods of the check's Service, with the words that the report uses for them.
+type serverSet struct {
+	names                 []string
+	count, all, answering string
+}
+
+func (c *checker) servers() serverSet {
+	if c.installation.handsOver() {
+		return serverSet{names: []string{hungPod, workingPod, sparePod}, count: "three", all: "all three", answering: "another pod"}
+	}
+	return serverSet{names: []string{hungPod, workingPod}, count: "two", all: "both", answering: workingPod}
+}
+
 func podLabels(component string) map[string]string {
 	return map[string]string{pods.NameLabel: "rollcall-check", pods.ComponentLabel: component}
 }
@@ -71,14 +89,15 @@ func (c *checker) newService() *corev1.Service {
 	return &corev1.Service{ObjectMeta: c.objectMeta(appName), Spec: corev1.ServiceSpec{Selector: podLabels(appName), Ports: []corev1.ServicePort{{Port: testapp.Port}}}}
 }
 
-// newPresence returns the README's Presence. In an installation that only observes, its mode is Off, because
-// advice raises an alert.
+// newPresence returns the README's Presence with a short deadline. In an installation that only observes, its mode is
+// Off, because advice raises an alert.
 func (c *checker) newPresence() *v1alpha1.Presence {
 	p := &v1alpha1.Presence{ObjectMeta: c.objectMeta(appName), Spec: v1alpha1.PresenceSpec{Servers: &v1alpha1.ServersSpec{
 		Selector: metav1.LabelSelector{MatchLabels: podLabels(appName)}, Port: intstr.FromInt32(testapp.Port),
 		Probe: v1alpha1.ProbeSpec{HTTP: &v1alpha1.HTTPProbe{}}, Failover: v1alpha1.FailoverPolicy{Mode: v1alpha1.ModeAutomatic},
 	}}}
 	p.Labels = map[string]string{v1alpha1.InstallationLabel: c.SystemNamespace}
+	p.Spec.Servers.Failover.Sever.After = &metav1.Duration{Duration: severAfter}
 	if c.installation.handsOver() {
 		p.Spec.Servers.Failover.Handover = v1alpha1.HandoverHTTP
 	}

@@ -49,12 +49,17 @@ func (c *checker) startService(ctx context.Context) (string, error) {
 	}
 	service := c.newService()
 	account := &corev1.ServiceAccount{ObjectMeta: c.objectMeta(appName)} // the default one may not exist yet
-	if err := c.create(ctx, account, service, c.newPod(hungPod, appName), c.newPod(workingPod, appName)); err != nil {
+	objects := []client.Object{account, service}
+	for _, name := range c.servers().names {
+		objects = append(objects, c.newPod(name, appName))
+	}
+	if err := c.create(ctx, objects...); err != nil {
 		return "", err
 	}
 	c.serviceIP = service.Spec.ClusterIP
-	nodes, err := c.waitForPods(ctx, isReady, hungPod, workingPod)
-	return fmt.Sprintf("Service %s/%s, with two pods on %s", c.Namespace, appName, strings.Join(slices.Compact(nodes), " and ")), err
+	nodes, err := c.waitForPods(ctx, isReady, c.servers().names...)
+	slices.Sort(nodes)
+	return fmt.Sprintf("Service %s/%s, with %s pods on %s", c.Namespace, appName, c.servers().count, strings.Join(slices.Compact(nodes), " and ")), err
 }
 
 // waitForPods waits until each of the pods has reached a state, and returns their nodes.
@@ -96,17 +101,17 @@ func (c *checker) waitUntilWatched(ctx context.Context) (string, error) {
 		return "", err
 	}
 	p, _, err := c.waitForPresence(ctx, watchLimit, func(s *v1alpha1.PresenceStatus) bool {
-		return s.Counts.Alive == 2 || s.Reason == v1alpha1.ReasonProbeBlocked
+		return int(s.Counts.Alive) == len(c.servers().names) || s.Reason == v1alpha1.ReasonProbeBlocked
 	})
 	if err != nil {
 		return "", err
 	}
-	if p.Status.Counts.Alive != 2 {
+	if int(p.Status.Counts.Alive) != len(c.servers().names) {
 		return "", c.explainNotWatched(ctx, p)
 	}
 	// A warning that stays belongs to a later step, which names it if it matters.
 	_, _, err = c.waitForPresence(ctx, warningGrace, func(s *v1alpha1.PresenceStatus) bool { return s.Reason == "" || s.Reason == v1alpha1.ReasonModeOff })
-	return "the agents reach both pods", err
+	return "the agents reach " + c.servers().all + " pods", err
 }
 
 func (c *checker) hangAndDetect(ctx context.Context) (string, error) {
@@ -184,14 +189,14 @@ func (c *checker) checkServedAgain(context.Context) (string, error) {
 			fix:   "Check that kube-proxy or its replacement runs on every node, and follows EndpointSlices.",
 		}
 	}
-	return fmt.Sprintf("%s answered the client %.1f s after the hang", workingPod, c.clientResult.ServedAfter.Seconds()), nil
+	return fmt.Sprintf("%s answered the client %.1f s after the hang", c.servers().answering, c.clientResult.ServedAfter.Seconds()), nil
 }
 
 func (c *checker) checkHandedOver(ctx context.Context) (string, error) {
 	if !c.clientResult.IsHandedOver {
 		return "", c.explainNotHandedOver(ctx)
 	}
-	return fmt.Sprintf("%s answered the POST that %s hadn't read", workingPod, hungPod), nil
+	return fmt.Sprintf("%s answered the POST that %s hadn't read", c.servers().answering, hungPod), nil
 }
 
 // readClientResult sets clientResult if the client has ended.

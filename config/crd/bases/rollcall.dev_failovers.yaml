@@ -312,6 +312,33 @@ spec:
                 description: When the first client was known to have moved.
                 format: date-time
                 type: string
+              handover:
+                description: Which pod gets the unread requests, or why none does.
+                  Only with failover.handover.
+                properties:
+                  message:
+                    description: 'Why no request is handed over. Absent: the controller
+                      allows it.'
+                    maxLength: 1024
+                    type: string
+                  receiver:
+                    description: The pod that gets the requests.
+                    maxLength: 253
+                    type: string
+                  receiverFailed:
+                    description: True if the receiver has stalled or ended. That ends
+                      all handovers of the Presence until its pods recover.
+                    type: boolean
+                  receiverRestarts:
+                    description: How often the receiver's containers had restarted
+                      when it was chosen.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  receiverUID:
+                    description: The receiver's UID.
+                    type: string
+                type: object
               lost:
                 description: |-
                   How many clients went Offline instead of moving. Always 0 with spec.count, and for servers that
@@ -511,9 +538,26 @@ spec:
                     format: int32
                     minimum: 0
                     type: integer
+                  handover:
+                    description: 'Which pod gets the unread HTTP requests, and how
+                      fast. Absent: none does.'
+                    properties:
+                      receiverUID:
+                        description: The UID of the only pod that may get them.
+                        type: string
+                      requestsPerSecond:
+                        description: Requests to hand over per second.
+                        format: int32
+                        minimum: 0
+                        type: integer
+                    required:
+                    - receiverUID
+                    - requestsPerSecond
+                    type: object
                   handoversPerSecond:
-                    description: 'Unread HTTP requests to hand over to other pods
-                      per second. Absent: none.'
+                    description: |-
+                      Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
+                      nothing over.
                     format: int32
                     minimum: 0
                     type: integer
@@ -548,8 +592,8 @@ spec:
                     format: date-time
                     type: string
                   runningRequestsAfter:
-                    description: 'How long a request may go on that the server began
-                      before it stalled. Absent: 60s.'
+                    description: 'The same for a request that the server has read.
+                      Absent: 60s.'
                     type: string
                   stuckAfter:
                     description: |-

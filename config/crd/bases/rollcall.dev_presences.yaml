@@ -265,8 +265,8 @@ spec:
                       severAfter:
                         description: |-
                           How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
-                          Presence in mode Automatic get its status.sever.after instead, and at least 8s on a frozen node.
-                          Rollcall always waits for servers.failover.sever.after.
+                          Presence in mode Automatic get 4s instead, or 8s on a frozen node. If a pod's Presence sets a longer
+                          servers.failover.sever.after, that time applies.
                         maxLength: 68
                         type: string
                         x-kubernetes-validations:
@@ -400,11 +400,11 @@ spec:
                         anyOf:
                         - type: integer
                         - type: string
-                        default: 15%
                         description: |-
                           How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
                           common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
                           or less if its clients have moved.
+                          Absent: 15%, and an application's pods that answer no client don't count.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxFailed must be a number from 1 to 1000,
@@ -413,8 +413,8 @@ spec:
                       maxLoad:
                         description: |-
                           How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
-                          clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
-                          which report their capacity.
+                          clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that answers
+                          no client. Not for heartbeat servers, which report their capacity.
                         format: int32
                         type: integer
                         x-kubernetes-validations:
@@ -425,11 +425,11 @@ spec:
                         anyOf:
                         - type: integer
                         - type: string
-                        default: 10%
                         description: |-
                           How many servers may be out of service at once, as a number or a percentage. One is
                           always allowed. A hung server doesn't count once its clients have moved and no other
                           server has failed for a minute.
+                          Absent: 10%, and no limit for an application's pods that answer no client.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.maxServers must be a number from 1 to
@@ -439,10 +439,11 @@ spec:
                         anyOf:
                         - type: integer
                         - type: string
-                        default: 50%
                         description: |-
                           How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
                           moves no clients. Servers that refuse the probe count as healthy.
+                          Absent: 50%. If failover.maxFailed is absent too, an application's pods that answer no client leave as long
+                          as half of the pods answer, even late.
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: failover.minHealthy must be a number from 1 to
@@ -492,9 +493,8 @@ spec:
                         properties:
                           after:
                             description: |-
-                              How long a server may answer no client before its connections are closed. A server that runs a request
-                              gets up to 8s more. Absent: 4s, and up to 30s if the servers have recovered from longer stalls
-                              (status.sever). Heartbeat servers: 0s.
+                              The deadline: how long a pod, or one of its processes, may answer no client before its connections are
+                              reset. A pod also stays that long in a Service with sessionAffinity. Absent: 30s. Heartbeat servers: 0s.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -520,8 +520,8 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                           runningRequestsAfter:
                             description: |-
-                              How long a request may go on that the server began before it stalled. Absent: 60s. Not for heartbeat
-                              servers.
+                              The deadline for requests that the server has read, if it is longer than sever.after. Absent: 60s. Not for
+                              heartbeat servers.
                             maxLength: 68
                             type: string
                             x-kubernetes-validations:
@@ -2015,13 +2015,11 @@ spec:
                   failover.sever.mode is Off.
                 properties:
                   after:
-                    description: How long a server may make no progress before its
+                    description: How long a server may answer no client before its
                       connections are closed.
                     type: string
                   learnedAt:
-                    description: |-
-                      When Rollcall learned sever.after from a server that paused and recovered. The learned value expires
-                      after a week. Absent: sever.after is the default, or comes from the spec.
+                    description: Always absent, because Rollcall learns no deadline.
                     format: date-time
                     type: string
                 required:

@@ -213,6 +213,7 @@ func (c *Core) desiredEffects(r *judge.Result) (wanted []effect.Effect, next tim
 			add(c.failovers.Step(fo, c.leaderTerm, input))
 		}
 	}
+	add(c.failovers.FinalStatusWrites(c.leaderTerm, now), time.Time{})
 	if r.Controller.WarmedUp {
 		add(c.effectsAfterWarmup(r, outages))
 	}

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/effect"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/judge"
 	"github.com/rollcall-dev/rollcall/internal/record"
@@ -20,7 +21,7 @@ const (
 	// maxDuplicateIDEvents limits how many client IDs of one Presence get an Event within
 	// duplicateIDEventInterval.
 	maxDuplicateIDEvents   = 5
-	duplicateIDEventReason = "DuplicateClientID"
+	duplicateIDEventReason = v1alpha1.EventDuplicateClientID
 	maxQuotedClientIDBytes = 600
 )
 

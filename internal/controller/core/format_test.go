@@ -91,17 +91,21 @@ func openRecording(t *testing.T, path string) io.Reader {
 	return recording
 }
 
-// The simulator of commit 825d3fa6 wrote this recording of an ordinary Service. Never replace it. The policy for
-// such Services has changed, so the effects may differ.
+// The simulator of each release wrote a recording of an ordinary Service. That of 0.4.0 begins during the Failover of
+// a deadlocked pod. Never replace them. The policy for such Services changes, so the effects may differ.
 func TestRecordingOfAnEarlierPolicyReplaysToItsEnd(t *testing.T) {
-	const want = 110
-	decisions := 0
-	err := Replay(openRecording(t, "testdata/service-0.3.0.jsonl.gz"), func(time.Time, []byte, []byte) error {
-		decisions++
-		return nil
-	})
-	if err != nil || decisions != want {
-		t.Errorf("replayed %d decisions, want %d; error: %v", decisions, want, err)
+	for path, want := range map[string]int{
+		"testdata/service-0.3.0.jsonl.gz": 110,
+		"testdata/service-0.4.0.jsonl.gz": 319,
+	} {
+		decisions := 0
+		err := Replay(openRecording(t, path), func(time.Time, []byte, []byte) error {
+			decisions++
+			return nil
+		})
+		if err != nil || decisions != want {
+			t.Errorf("%s: replayed %d decisions, want %d; error: %v", path, decisions, want, err)
+		}
 	}
 }
 

@@ -96,7 +96,7 @@ type EndpointSliceUpdate struct {
 type LeaseUpdate struct{ evidence.KubeletLease }
 
 // KubeletLeasePollInterval is how often the Leases of nodes that may be dead must be read.
-const KubeletLeasePollInterval = 2 * time.Second
+const KubeletLeasePollInterval = time.Second
 
 // LeadershipChange is an Input that reports that this controller has become the leader in the given term.
 // Term 0 means that it isn't the leader.

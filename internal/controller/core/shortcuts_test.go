@@ -89,7 +89,7 @@ func compareResults(got, want *judge.Result, wantSame func(what string, got, wan
 		group := func(r *judge.Result) []any {
 			g := r.Groups[key]
 			return []any{g.RejectMessage, g.Pods, g.Members, g.Diversion, g.Judgement, g.Evidence, g.PlanDecision, g.PlanServerStates, g.ActiveFailovers,
-				g.AnswerTimeBaseline, g.Patience, g.StuckServers, g.Hangs, g.ImpairedSeverers, g.Outlook(r.Controller.Now)}
+				g.AnswerTimeBaseline, g.StuckServers, g.Hangs, g.ImpairedSeverers, g.Outlook(r.Controller.Now)}
 		}
 		wanted := group(want)
 		for i, part := range group(got) {

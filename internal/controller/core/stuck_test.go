@@ -22,7 +22,7 @@ var hungWorker = wire.StuckConnections{Count: 4, CanClose: true, Process: `proce
 // newSeveringCluster returns a cluster with severers, in which each pod has ten connections.
 func newSeveringCluster(t *testing.T, pods int, mode v1alpha1.FailoverMode) *restartCluster {
 	w := newRestartCluster(t, restartSetup{pods: pods, change: func(p *v1alpha1.FailoverPolicy) {
-		p.Mode, p.Restart, p.Sever, p.ClientsPerSecond = mode, nil, v1alpha1.SeverPolicy{}, 500
+		p.Mode, p.Restart, p.Sever, p.ClientsPerSecond = mode, nil, v1alpha1.SeverPolicy{After: &metav1.Duration{Duration: 8 * time.Second}}, 500
 	}})
 	for _, p := range w.running {
 		session := record.SessionKey{Namespace: "system", Presence: "nodes", Client: wire.KernelObserverName(p.Spec.NodeName) + ":0"}

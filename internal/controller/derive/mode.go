@@ -22,12 +22,6 @@ type noticeKey struct {
 	message string
 }
 
-// The reasons of notices, besides v1alpha1.ReasonTooManyPresences.
-const (
-	reasonUnknownMode = "UnknownMode"
-	reasonOptedOut    = "FailoverOff"
-)
-
 // parseMode reads a value of ModeLabel. An empty or unknown value means Advise. YAML reads Off as false, so
 // it accepts that too.
 func parseMode(value string) (mode v1alpha1.FailoverMode, known bool) {
@@ -56,11 +50,11 @@ func (claims podClaims) modeOf(c candidate, ns *corev1.Namespace) (v1alpha1.Fail
 	mode, unknown := labelledMode(c.Service, ns)
 	switch {
 	case unknown != "":
-		return mode, []Notice{{c.Service, reasonUnknownMode, fmt.Sprintf(
+		return mode, []Notice{{c.Service, v1alpha1.EventUnknownMode, fmt.Sprintf(
 			"Rollcall only advises, because it doesn't know the mode %q. Set the label %s of the Service or its namespace to Automatic, Advise or Off.", unknown, v1alpha1.ModeLabel)}}
 	case mode == v1alpha1.ModeAutomatic && (v1alpha1.OptsOut(ns.Labels) || c.overlaps(claims.optedOut)):
 		// In mode Automatic, a Presence would move the clients of a failed node in spite of the label.
-		return v1alpha1.ModeAdvise, []Notice{{c.Service, reasonOptedOut, fmt.Sprintf(
+		return v1alpha1.ModeAdvise, []Notice{{c.Service, v1alpha1.EventFailoverOff, fmt.Sprintf(
 			"Rollcall only advises, because the namespace or a Service of these pods has the label %s=Off. To have clients moved, remove that label.", v1alpha1.FailoverLabel)}}
 	}
 	return mode, nil
@@ -90,7 +84,7 @@ func (p *Planner) limitNotice(namespace string, waiting *corev1.Service) []Notic
 	if p.waitingForPlace[namespace] = true; !isFirst {
 		return nil
 	}
-	return []Notice{{waiting, v1alpha1.ReasonTooManyPresences, fmt.Sprintf(
+	return []Notice{{waiting, v1alpha1.EventTooManyPresences, fmt.Sprintf(
 		"Rollcall doesn't watch this Service and maybe others, because an installation has at most %d Presences of servers. Label unimportant Services or namespaces with %s=Off.",
 		v1alpha1.MaxServerPresences, v1alpha1.ModeLabel)}}
 }

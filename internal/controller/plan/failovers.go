@@ -80,11 +80,13 @@ const (
 //   - With Policy.CannotRedirectClients, the load of the other servers stays within Policy.MaxLoadPercent. This
 //     doesn't apply to a Dead server, because its clients go to the others anyway.
 //   - If it still answers, the next trial is due (policy.Trial).
+//   - ServerState.KeepsSessionsUntil has passed.
 //
 // If so many servers have just become Suspect that the failures may have a common cause, clients stay for
 // a moment (verdict.Brake.DelayFailoverUntil).
 //
-// While failover is stopped, Decide does nothing, with two exceptions. With Policy.CannotRedirectClients, a healthy
+// While failover is stopped, Decide does nothing, with three exceptions. The brake may exempt unresponsive servers.
+// With Policy.CannotRedirectClients, a healthy
 // server comes back in service if too many servers have failed. The servers in service can't refuse
 // clients, so they could fail as well if they had to serve its clients, too. And the only server is
 // restarted, although too few servers are healthy.
@@ -107,8 +109,11 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 		if n := len(failed) + len(readmit); n > 0 {
 			d.BlockedMessage = fmt.Sprintf("failover is stopped (%s): %s", brake.Reason, brake.Message)
 		}
-		if p.CannotRedirectClients && (brake.Reason == verdict.BrakeTooManyLost || brake.Reason == verdict.BrakeTooFewHealthy) {
+		if p.CannotRedirectClients && brake.IsStoppedByLimit() {
 			d.ServersToReadmit = readmit
+		}
+		if brake.ExemptsUnresponsive {
+			d.planFailovers(now, p, brake, f, failed)
 		}
 		d.planRestart(now, p, brake, f)
 		d.renewShedOrders(p.Mode, f)
@@ -116,12 +121,7 @@ func Decide(now time.Time, p Policy, brake verdict.Brake, servers []ServerState,
 		return d
 	}
 	d.ServersToReadmit = readmit
-	stuck := false
-	if len(failed) > 0 && now.Before(brake.DelayFailoverUntil) {
-		d.recheckAt(brake.DelayFailoverUntil)
-	} else {
-		stuck = d.planFailovers(now, p, f, failed)
-	}
+	stuck := d.planFailovers(now, p, brake, f, failed)
 	d.planRestart(now, p, brake, f)
 	d.renewShedOrders(p.Mode, f)
 	d.readmitFlapping(f, flapping, stuck)
@@ -295,13 +295,24 @@ func (f *fleetState) hasHealthyServer() bool {
 
 // planFailovers plans a move for each failed server, as far as the limits allow. stuck is true if the clients of a
 // failed server can't move, and one more server in service could help.
-func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed []*ServerState) (stuck bool) {
-	allowed := max(1, p.MaxOutOfService(len(f.servers)))
+func (d *Decision) planFailovers(now time.Time, p Policy, brake verdict.Brake, f *fleetState, failed []*ServerState) (stuck bool) {
+	if len(failed) > 0 && now.Before(brake.DelayFailoverUntil) {
+		d.recheckAt(brake.DelayFailoverUntil)
+		return false
+	}
 	r := f.receivers()
 	for _, s := range failed {
-		if f.outOfServiceCount >= allowed && !f.countedFailedNodes[s.FailedNode] {
+		if brake.Stops(&s.Verdict) {
+			continue
+		}
+		if now.Before(s.KeepsSessionsUntil) {
+			d.addBlockedReason("%s stays in service until its deadline (servers.failover.sever.after), because its Service has sessionAffinity", s.Name)
+			d.recheckAt(s.KeepsSessionsUntil)
+			continue
+		}
+		if why := f.whyTooManyAreOut(p, s); why != "" {
 			stuck = true
-			d.addBlockedReason("%s stays in service: %d of at most %d servers are out of service already", s.Name, f.outOfServiceCount, allowed)
+			d.addBlockedReason("%s stays in service: %s", s.Name, why)
 			continue
 		}
 		targets, blocked, full := r.distribute(s.Sessions)
@@ -314,12 +325,10 @@ func (d *Decision) planFailovers(now time.Time, p Policy, f *fleetState, failed 
 			d.addBlockedReason("%s keeps its clients: %s", s.Name, blocked)
 			continue
 		}
-		if p.CannotRedirectClients && s.Verdict.State == verdict.Overloaded {
-			if why := f.forecastLoad(p.Mode, f.receivingArea(s), d.Moves).overloadMessage(p.MaxLoadPercent); why != "" {
-				stuck, d.BlockedByCapacity, f.overloadedKeptInService = true, true, append(f.overloadedKeptInService, s)
-				d.addBlockedReason("%s stays in service: %s", s.Name, why)
-				continue
-			}
+		if why := f.whyOthersAreTooBusy(p, s, d.Moves); why != "" {
+			stuck, d.BlockedByCapacity, f.overloadedKeptInService = true, true, append(f.overloadedKeptInService, s)
+			d.addBlockedReason("%s stays in service: %s", s.Name, why)
+			continue
 		}
 		if trial := d.History.Trial; trial.IsUndone(now) && stillAnswers(&s.Verdict) {
 			stuck, d.BlockedByCapacity = true, true

@@ -95,13 +95,16 @@ func (f *fleetState) limitObstacle(now time.Time, p Policy) Obstacle {
 	if !slices.ContainsFunc(f.servers, func(s *ServerState) bool { return isManaged(s) && !f.mustStayInService(s) }) {
 		return Obstacle{} // the remaining limits apply only to moves
 	}
-	if allowed := max(1, p.MaxOutOfService(len(f.servers))); f.outOfServiceCount >= allowed {
+	if allowed := p.maxOutOfService(len(f.servers)); p.MaxOutOfService != nil && f.outOfServiceCount >= allowed {
 		return Obstacle{ObstacleNoHeadroom, fmt.Sprintf("%d of at most %d servers are out of service already. Remove the Failover of a drain, or raise servers.failover.maxServers.", f.outOfServiceCount, allowed)}
 	}
 	if since := p.History.AnswersSlowSince; !since.IsZero() && now.Sub(since) >= verdict.AnswerTimeSettlePeriod && f.areAnswersSlow() {
 		return Obstacle{ObstacleSlowAnswers, fmt.Sprintf("the other servers take %v or more to answer, so they would receive no clients. Set a longer servers.overload.answerTime.", f.slowAnswerThreshold)}
 	}
-	if why := f.overloadAfterAnyFailure(p); why != "" && p.RestartOverloadedAfter <= 0 {
+	if p.MaxLoadPercent == 0 || p.RestartOverloadedAfter > 0 {
+		return Obstacle{}
+	}
+	if why := f.overloadAfterAnyFailure(p); why != "" {
 		return Obstacle{ObstacleNoHeadroom, why + "."}
 	}
 	return Obstacle{}

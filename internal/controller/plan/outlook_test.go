@@ -36,12 +36,13 @@ func TestForecastNamesWhatWouldLeaveAHangUnhandled(t *testing.T) {
 		{"all servers must be healthy", "", []string{"", ""}, 2, plan.ObstacleTooFewHealthy},
 		{"all workers must be healthy", "restart=10s", []string{"astray", "astray"}, 2, plan.ObstacleTooFewHealthy},
 		{"a server is paused", "", []string{"", "", "exempt"}, 1, plan.ObstaclePaused},
-		{"a drain uses up maxServers", "", []string{"", "", "out drained"}, 1, plan.ObstacleNoHeadroom},
+		{"by default, neither a drain nor load holds a hung server", "", []string{"load=60", "load=60", "out drained"}, 1, ""},
+		{"a drain uses up maxServers", "maxServers=1", []string{"", "", "out drained"}, 1, plan.ObstacleNoHeadroom},
 		{"maxServers has room besides a drain", "maxServers=2", []string{"", "", "out drained"}, 1, ""},
 		{"all servers are too slow to receive clients", "", []string{"answer=300ms", "answer=300ms"}, 1, plan.ObstacleSlowAnswers},
-		{"one server couldn't carry the load", "", []string{"load=60", "load=60"}, 1, plan.ObstacleNoHeadroom},
-		{"two servers could carry the load", "", []string{"load=60", "load=60", "load=60"}, 1, ""},
-		{"a restart helps if the load is too high", "restart=10s", []string{"load=60", "load=60"}, 1, ""},
+		{"one server couldn't carry the load", "maxLoad=90", []string{"load=60", "load=60"}, 1, plan.ObstacleNoHeadroom},
+		{"two servers could carry the load", "maxLoad=90", []string{"load=60", "load=60", "load=60"}, 1, ""},
+		{"a restart helps if the load is too high", "maxLoad=90 restart=10s", []string{"load=60", "load=60"}, 1, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			j := &scenarioJudge{
@@ -64,7 +65,7 @@ func TestForecastNamesWhatWouldLeaveAHangUnhandled(t *testing.T) {
 }
 
 func TestSlowMomentHidesNoOtherObstacle(t *testing.T) {
-	p, servers := plan.Policy{Mode: plan.ModeAutomatic, CannotRedirectClients: true}, serversWithConnections([]int{1, 1})
+	p, servers := plan.Policy{Mode: plan.ModeAutomatic, CannotRedirectClients: true, MaxLoadPercent: 90}, serversWithConnections([]int{1, 1})
 	for i := range servers {
 		servers[i].AnswerTime, servers[i].Load = 260*time.Millisecond, 60
 	}

@@ -92,7 +92,7 @@ func AdjustPace(now time.Time, p Policy, brake verdict.Brake, m ActiveFailover, 
 		blocker = f.rebalanceBlocker(p, brake)
 	}
 	switch {
-	case brake.FailoverStopped && m.Reason != ReasonDrain:
+	case IsStopped(brake, m.Server, servers) && m.Reason != ReasonDrain:
 		next.PauseReason = "failover is stopped: " + brake.Reason
 	case blocker.Reason != "":
 		next.PauseReason = blocker.Message

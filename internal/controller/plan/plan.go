@@ -46,7 +46,8 @@ const (
 type Policy struct {
 	Mode FailoverMode
 	// MaxOutOfService returns how many of all servers may be out of service at once, not counting servers
-	// that failed long ago. One server may always be out of service. Nil: 10 %.
+	// that failed long ago. One server may always be out of service. Nil: 10 %, and no limit for a server that
+	// is unresponsive.
 	MaxOutOfService func(total int) int
 	// Rate is how many clients move per second at the beginning, in all moves together. Zero:
 	// DefaultMoveRate.
@@ -61,7 +62,8 @@ type Policy struct {
 	// CannotRedirectClients is true.
 	ConnectionRebalance ConnectionRebalancePolicy
 	// MaxLoadPercent is the highest ServerState.Load, in percent, that the other servers may reach if an Overloaded
-	// server goes out of service. It only applies if CannotRedirectClients is true. Zero: DefaultMaxLoadPercent.
+	// server goes out of service. It only applies if CannotRedirectClients is true. Zero: DefaultMaxLoadPercent,
+	// and no limit for a server that is unresponsive.
 	MaxLoadPercent int
 	// RestartOverloadedAfter is how long a server must have been Overloaded until its process is restarted.
 	// Zero: never.
@@ -117,12 +119,6 @@ func (p Policy) withDefaults() Policy {
 	}
 	if p.MaxAnswerTime <= 0 {
 		p.MaxAnswerTime = verdict.DefaultMaxAnswerTime
-	}
-	if p.MaxLoadPercent <= 0 {
-		p.MaxLoadPercent = DefaultMaxLoadPercent
-	}
-	if p.MaxOutOfService == nil {
-		p.MaxOutOfService = func(total int) int { return total / 10 }
 	}
 	return p
 }
@@ -185,6 +181,8 @@ type ServerState struct {
 	// IsLastEndpoint is true if a Service keeps routing to the server after a Failover, usually because it has
 	// no other pod.
 	IsLastEndpoint bool
+	// KeepsSessionsUntil is when a failed server may leave its Service with sessionAffinity. Zero: at once.
+	KeepsSessionsUntil time.Time
 	// WhyNotReplaced explains why no new pod would follow an eviction. Empty: one would.
 	WhyNotReplaced string
 	// MayRejectOnlyProbes is true if the server is Dead, but neither its kernel nor its readiness confirms that.

@@ -12,7 +12,7 @@ import (
 // Combine merges the servers' brake b with the nodes' brake, other. The result stops failover if either of
 // the two does.
 func (b Brake) Combine(other Brake) Brake {
-	if b.FailoverStopped || !other.FailoverStopped {
+	if b.FailoverStopped && !b.ExemptsUnresponsive || !other.FailoverStopped {
 		b.ChangedAt = timing.Latest(b.ChangedAt, other.ChangedAt)
 		return b
 	}
@@ -46,23 +46,27 @@ type memberCounts struct {
 	failed         []memberFailure // excludes old failures (Verdict.IsOldFailure)
 	maxFailed      int             // how many members may fail at once
 	minHealthy     int             // how many members must be healthy
+	// countsOnlyCapacity is true if failed members without capacity don't count toward maxFailed.
+	countsOnlyCapacity bool
 }
 
 // brakeReason returns a reason and a message if too many members have failed or too few are healthy, so that
 // failover must stop. Otherwise it returns empty strings.
 func (c *memberCounts) brakeReason() (reason, message string) {
-	switch {
-	case len(c.failed) > max(1, c.maxFailed):
-		names := make([]string, len(c.failed))
-		for i := range c.failed {
-			names[i] = c.failed[i].name
+	var names []string
+	for _, failure := range c.failed {
+		if !failure.hasNoCapacity || !c.countsOnlyCapacity {
+			names = append(names, failure.name)
 		}
+	}
+	switch failed := len(names); {
+	case failed > max(1, c.maxFailed):
 		slices.Sort(names)
 		if len(names) > 5 {
 			names = append(names[:5], "…")
 		}
 		return BrakeTooManyLost, fmt.Sprintf("%d of %d %s have failed (%s). The limit is %d.",
-			len(c.failed), c.total, c.memberKind, strings.Join(names, ", "), max(1, c.maxFailed))
+			failed, c.total, c.memberKind, strings.Join(names, ", "), max(1, c.maxFailed))
 	case c.total > 0 && c.healthy < c.minHealthy:
 		return BrakeTooFewHealthy, fmt.Sprintf("%d of %d %s are healthy. At least %d must be.",
 			c.healthy, c.total, c.memberKind, c.minHealthy)

@@ -20,6 +20,7 @@ func (k KernelObservation) showsBacklog() bool {
 // podOf describes a server for package policy. last is its previous verdict.
 func podOf(e *ServerEvidence, last Verdict) policy.Pod {
 	p := policy.Pod{IsPeer: !e.Starting && !e.Terminating && !e.IsUnready && !last.State.IsFailed(), IsReachable: last.State == Alive && last.BlockedSince.IsZero()}
+	p.PauseEndedAt = last.PauseEndedAt
 	if e.Kernel.MeasuresWaits() {
 		p.Waiting, p.ClientWaits = e.Kernel.WaitingConnections, e.Kernel.Waits
 	}
@@ -70,13 +71,22 @@ func (j *serverJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState 
 	return true
 }
 
-// applyPatience keeps a server Suspect that has just failed its probes, if its Service usually recovers from that.
-func (j *serverJudge) applyPatience(v *Verdict) {
+// excuseRepeatedStall keeps a server Suspect that has just failed its probes, if another has recently left in vain.
+func (j *serverJudge) excuseRepeatedStall(v *Verdict) {
 	isLate := v.Reason == ReasonNotAnswering || v.Reason == ReasonNotReading || v.Reason == ReasonAnswersLate
 	if isLate && !j.hasCome(j.service.DivertAt(&j.pod, j.stalledSince(time.Time{}))) {
 		v.State, v.Reason, v.FailureProven = Suspect, ReasonUsualStall, false
-		v.Message += ". Pods of this Presence have recovered from that by themselves, so Rollcall waits"
+		v.Message += ". A pod of this Presence has just recovered from that by itself, so Rollcall waits"
 	}
+}
+
+// pauseEndedAt returns Verdict.PauseEndedAt.
+func pauseEndedAt(v *Verdict, e *ServerEvidence, last Verdict) time.Time {
+	answersAgain := v.State == Overloaded && v.Reason == ReasonRecovering && v.Incarnation == last.Incarnation
+	if answersAgain && e.IsApplicationServer && policy.HasLeftInVain(v.RecoveringSince.Sub(last.FailedAt)) {
+		return v.RecoveringSince
+	}
+	return last.PauseEndedAt
 }
 
 // hasCome reports whether a time has come. Otherwise it asks for another judgement then.

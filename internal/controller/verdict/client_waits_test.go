@@ -24,7 +24,6 @@ type podChange struct {
 // measuredService has three pods with a severer.
 type measuredService struct {
 	now      time.Time
-	patience policy.Patience
 	pods     []verdict.ServerEvidence
 	verdicts map[string]verdict.Verdict
 }
@@ -44,12 +43,12 @@ func (s *measuredService) judgeFor(d time.Duration, first, peers podChange) verd
 		s.pods = append(s.pods, pod.evidence)
 	}
 	for end := s.now.Add(d); !s.now.After(end); s.now = s.now.Add(time.Second) {
-		s.verdicts = verdict.JudgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{Patience: s.patience}, s.pods, s.verdicts, verdict.Brake{}).Verdicts
+		s.verdicts = verdict.JudgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{}, s.pods, s.verdicts, verdict.Brake{}).Verdicts
 	}
 	return s.verdicts["shop/web-0"]
 }
 
-func TestAPodIsComparedWithItsPeersAndItsPast(t *testing.T) {
+func TestAPodIsComparedWithItsPeers(t *testing.T) {
 	const second = time.Second
 	silent := func(d time.Duration, requests int) podChange {
 		return podChange{waits: wire.ClientWaits{Silence: d, Unanswered: requests}}
@@ -57,11 +56,10 @@ func TestAPodIsComparedWithItsPeersAndItsPast(t *testing.T) {
 	slow := podChange{probes: wire.ProbeSlow, kernel: wire.ProbeWorkersBusy, waiting: 10, waits: wire.ClientWaits{Longest: 4 * second}}
 	hung, unreachable := podChange{probes: wire.ProbeHung, kernel: wire.ProbeInputUnread}, podChange{probes: wire.ProbeUnreachable}
 	for _, c := range []struct {
-		name         string
-		pod, peers   podChange
-		hasRecovered bool
-		after        time.Duration
-		want         string
+		name       string
+		pod, peers podChange
+		after      time.Duration
+		want       string
 	}{
 		{name: "it passes its probes, and answers no client", pod: silent(8*second, 4), want: verdict.ReasonClientsUnanswered},
 		{name: "only for a short time", pod: silent(4*second, 4), want: verdict.ReasonAnswering},
@@ -73,20 +71,35 @@ func TestAPodIsComparedWithItsPeersAndItsPast(t *testing.T) {
 		{name: "it alone is slow", pod: slow, want: verdict.ReasonAnswersLate},
 		{name: "all are slow", pod: slow, peers: slow, want: verdict.ReasonAnswering},
 		{name: "only its probes are slow", pod: podChange{probes: wire.ProbeSlow, kernel: wire.ProbeWorkersBusy}, want: verdict.ReasonAnswering},
-		{name: "it is slow again", pod: slow, hasRecovered: true, after: time.Minute, want: verdict.ReasonUsualStall},
-		{name: "it stays slow", pod: slow, hasRecovered: true, after: 10 * time.Minute, want: verdict.ReasonAnswersLate},
-		{name: "its first stall", pod: hung, want: verdict.ReasonNotAnswering},
-		{name: "another short stall", pod: hung, hasRecovered: true, after: 2 * second, want: verdict.ReasonUsualStall},
-		{name: "a longer stall", pod: hung, hasRecovered: true, after: 3 * second, want: verdict.ReasonNotAnswering},
+		{name: "it stalls", pod: hung, want: verdict.ReasonNotAnswering},
 		{name: "it is unreachable for a moment", pod: unreachable, after: 3 * second, want: verdict.ReasonInsufficientEvidence},
 		{name: "it alone is unreachable", pod: unreachable, after: time.Minute, want: verdict.ReasonUnreachable},
 		{name: "all are unreachable", pod: unreachable, peers: unreachable, after: time.Minute, want: verdict.ReasonInsufficientEvidence},
 	} {
 		s := measuredService{now: epoch}
-		if s.judgeFor(0, podChange{}, podChange{}); c.hasRecovered {
-			s.patience = s.patience.Learn(epoch, policy.Recovery{Stall: 2 * second})
-		}
+		s.judgeFor(0, podChange{}, podChange{})
 		if v := s.judgeFor(c.after, c.pod, c.peers); v.Reason != c.want || v.State.IsFailed() && strings.Contains(v.Message, "NetworkPolicy") {
+			t.Errorf("%s: got %s (%s), want %s", c.name, v.Reason, v.Message, c.want)
+		}
+	}
+}
+
+func TestOnlyARecentPauseDelaysTheNextFailure(t *testing.T) {
+	hung := podChange{probes: wire.ProbeHung, kernel: wire.ProbeInputUnread}
+	for _, c := range []struct {
+		name               string
+		first, gap, second time.Duration
+		want               string
+	}{
+		{"another short stall", time.Second, time.Minute, 2 * time.Second, verdict.ReasonUsualStall},
+		{"a longer one", 20 * time.Second, time.Minute, 3 * time.Second, verdict.ReasonNotAnswering},
+		{"the first was a hang", time.Minute, time.Minute, 0, verdict.ReasonNotAnswering},
+		{"the first was long ago", time.Second, 11 * time.Minute, 0, verdict.ReasonNotAnswering},
+	} {
+		s := measuredService{now: epoch}
+		s.judgeFor(c.first, hung, podChange{})
+		s.judgeFor(c.gap, podChange{}, podChange{})
+		if v := s.judgeFor(c.second, hung, podChange{}); v.Reason != c.want {
 			t.Errorf("%s: got %s (%s), want %s", c.name, v.Reason, v.Message, c.want)
 		}
 	}

@@ -64,7 +64,7 @@ func TestKernelAloneDecidesWithoutProbes(t *testing.T) {
 		"a late severer proves nothing":       {{unread, 0, verdict.Suspect, ""}, {heldUp, time.Minute, verdict.Unknown, "held up"}},
 		"a late severer leaves the pod Alive": {{ok, 0, verdict.Alive, ""}, {heldUp, time.Second, verdict.Alive, ""}},
 		"a starting pod is exempt": {
-			{func(e *verdict.ServerEvidence, _ time.Time) { e.Starting = true }, 0, verdict.Unknown, ""}, {unread, time.Minute, verdict.Suspect, "never been ready"},
+			{func(e *verdict.ServerEvidence, _ time.Time) { e.Starting = true }, 0, verdict.Unknown, ""}, {unread, time.Minute, verdict.Suspect, "hasn't been ready"},
 		},
 		"a pod that drains for long is exempt": {
 			{func(e *verdict.ServerEvidence, _ time.Time) { e.Terminating, e.HasLongTerminationGrace = true, true }, 0, verdict.Unknown, ""}, {unread, time.Minute, verdict.Suspect, "being deleted"},

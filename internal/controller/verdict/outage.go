@@ -144,12 +144,13 @@ func (e OutageEvidence) hasRecovered(now, provenAt time.Time) bool {
 
 // OutageBrake decides whether the failover of whole nodes must stop because too many nodes have an outage. It
 // extends the Brake nodes, which counts only dead nodes, by also counting frozen and cut-off nodes. total is
-// the number of nodes.
-func OutageBrake(now time.Time, nodes Brake, outages map[string]Outage, total int) Brake {
-	c, since := memberCounts{memberKind: "nodes", total: total, maxFailed: defaultMaxFailed(total)}, time.Time{}
+// the number of nodes. The dead nodes of a lost minority don't count.
+func OutageBrake(now time.Time, nodes Brake, outages map[string]Outage, total int, hasLostMinority bool) Brake {
+	c, since := memberCounts{memberKind: "nodes", total: total, maxFailed: defaultMaxFailed(total), countsOnlyCapacity: hasLostMinority}, time.Time{}
 	for name, o := range outages {
 		if o.Proven && !o.IsPlanned && now.Sub(o.Since) < FailureTTL {
-			c.failed, since = append(c.failed, memberFailure{name: name}), timing.Latest(since, o.Since)
+			c.failed = append(c.failed, memberFailure{name: name, hasNoCapacity: o.Cause == OutageDead})
+			since = timing.Latest(since, o.Since)
 		}
 	}
 	if reason, message := c.brakeReason(); reason != "" && !nodes.FailoverStopped {

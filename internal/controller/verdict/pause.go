@@ -5,12 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// trackStall sets StalledSince, LongestPause and StallCausedByNode of a failed server.
-func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
+// trackStall sets StalledSince of a failed server.
+func (j *serverJudge) trackStall(v *Verdict, last Verdict) {
 	if !v.State.IsFailed() {
 		return
 	}
@@ -18,17 +17,6 @@ func (j *serverJudge) trackStall(v *Verdict, e *ServerEvidence, last Verdict) {
 		v.StalledSince = cmp.Or(last.StalledSince, since)
 	} else {
 		v.StalledSince = j.stalledSince(last.StalledSince)
-	}
-	if v.State != Overloaded {
-		return // the process has ended, so the stall was not a pause
-	}
-	v.LongestPause = last.LongestPause
-	if last.State == Overloaded && last.Reason != ReasonAnswersLate && !last.StalledSince.IsZero() && !v.StalledSince.Equal(last.StalledSince) {
-		v.LongestPause = max(v.LongestPause, j.controller.Now.Sub(last.StalledSince))
-	}
-	v.StallCausedByNode = last.StallCausedByNode || e.IsApplicationServer && policy.IsCausedByNode(v.StalledSince, e.NeighborStallTimes)
-	if v.StallCausedByNode {
-		v.Message += ". Pods of other Presences on " + e.Node + " stalled at the same time, so the cause is probably the node"
 	}
 }
 

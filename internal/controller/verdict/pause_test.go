@@ -1,7 +1,6 @@
 package verdict_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -77,17 +76,6 @@ func TestAServerIsStalledWhileMostObserversGetNoAnswer(t *testing.T) {
 	}
 }
 
-func TestTheLengthOfAPauseIsMeasured(t *testing.T) {
-	s := newWatchedService()
-	if s.stallFor(8 * time.Second); s.LongestPause != 8*time.Second {
-		t.Errorf("got %v, want 8s", s.LongestPause)
-	}
-	s.setResults(wire.ProbeRefused, wire.ProbeRefused, wire.ProbeRefused)
-	if s.LongestPause != 0 {
-		t.Errorf("the process has ended, and the pause is still %v", s.LongestPause)
-	}
-}
-
 func TestOnlyLongFailuresOfAServiceKeepItOutOfService(t *testing.T) {
 	for _, c := range []struct {
 		name       string
@@ -98,17 +86,14 @@ func TestOnlyLongFailuresOfAServiceKeepItOutOfService(t *testing.T) {
 		{"pauses of 2 s", 2 * time.Second, false, false},
 		{"pauses of 14 s", 14 * time.Second, false, false},
 		{"hangs of 30 s", 30 * time.Second, false, true},
-		{"hangs of 30 s together with other pods on the node", 30 * time.Second, true, false},
+		{"hangs of 30 s of the whole node", 30 * time.Second, true, false},
 	} {
 		s := newWatchedService()
+		s.evidence.NodeFailed = c.withNode
 		for range 20 {
-			if s.advance(time.Minute - c.stall); c.withNode {
-				s.evidence.NeighborStallTimes = []time.Time{s.now}
-			}
+			s.advance(time.Minute - c.stall)
 			s.stallFor(c.stall)
-			if s.advance(time.Second); strings.Contains(s.Message, "the cause is probably the node") != c.withNode {
-				t.Fatalf("%s: the message is %q", c.name, s.Message)
-			}
+			s.advance(time.Second)
 		}
 		if suppressed := !s.FlapSuppressedUntil.IsZero(); suppressed != c.suppressed {
 			t.Errorf("%s, once a minute: suppressed is %t, with the penalty %.0f", c.name, suppressed, s.FlapPenalty)

@@ -57,7 +57,7 @@ func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State,
 		v.FlapPenalty, v.PenaltyUpdatedAt, penaltyPending = decayedPenalty(v.FlapPenalty, now.Sub(v.PenaltyUpdatedAt)), now, true
 	}
 	v.PenaltyDeferred = penaltyPending && e.IsApplicationServer && v.State == Overloaded &&
-		(now.Sub(v.PenaltyUpdatedAt) < maxPenaltyDelay || v.Reason == ReasonRecovering || v.StallCausedByNode)
+		(now.Sub(v.PenaltyUpdatedAt) < maxPenaltyDelay || v.Reason == ReasonRecovering || e.NodeFailed)
 	if penaltyPending && !v.PenaltyDeferred {
 		v.FlapPenalty = min(v.FlapPenalty+FlapPenalty, MaxFlapPenalty)
 		if v.FlapPenalty >= FlapSuppressThreshold || !v.FlapSuppressedUntil.IsZero() {

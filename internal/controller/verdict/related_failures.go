@@ -14,6 +14,8 @@ type memberFailure struct {
 	failedAt     time.Time
 	clientsMoved bool
 	unreachable  bool
+	// hasNoCapacity is true if the member certainly serves no client.
+	hasNoCapacity bool
 }
 
 // relatedFailures returns the failures that may have a common cause. Only these count toward the limits on

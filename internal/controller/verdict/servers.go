@@ -27,19 +27,13 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 	if p.ObserversPerServer <= 0 {
 		p.ObserversPerServer = DefaultObserverCount
 	}
-	if p.MaxFailed == nil {
-		p.MaxFailed = defaultMaxFailed
-	}
-	if p.MinHealthy == nil {
-		p.MinHealthy = func(total int) int { return (total + 1) / 2 }
-	}
 
 	j := Judgement{Verdicts: make(map[string]Verdict, len(ev))}
 	c, failures := memberCounts{memberKind: "servers"}, []memberFailure(nil)
 	var suspectedSince, unreachableSince []time.Time
+	slow, hasUnresponsive := 0, false
 	failedNodes := map[string]bool{} // failed nodes that have been counted already
 	judge := serverJudge{controller: controller, policy: p, leasesAreReliable: controller.areStoreRecordsReliable(), mostUnderResourcePressure: mostServersUnderPressure(controller.Now, ev)}
-	judge.service.Patience = p.Patience
 	for i := range ev {
 		judge.service.Add(podOf(&ev[i], prev[ev[i].Name]))
 	}
@@ -65,6 +59,10 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 			failedNodes[e.Node] = true
 		}
 		c.total++
+		hasUnresponsive = hasUnresponsive || v.IsUnresponsive
+		if v.isOnlySlow() {
+			slow++
+		}
 		if v.State == Suspect && judge.failureCount() > 0 {
 			suspectedSince = append(suspectedSince, v.DetectedAt)
 		}
@@ -72,7 +70,10 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 			unreachableSince = append(unreachableSince, v.DetectedAt)
 		}
 		if !v.FailedAt.IsZero() {
-			failures = append(failures, memberFailure{name: e.Name, failedAt: v.FailedAt, clientsMoved: e.ClientsMoved, unreachable: v.Reason == ReasonUnreachable})
+			failures = append(failures, memberFailure{
+				name: e.Name, failedAt: v.FailedAt, clientsMoved: e.ClientsMoved, unreachable: v.Reason == ReasonUnreachable,
+				hasNoCapacity: v.IsUnresponsive,
+			})
 		} else if v.State == Alive || v.State == Suspect && len(judge.ok) >= judge.quorum() || v.Reason == ReasonCannotProbe || v.Reason == ReasonUsualStall {
 			// A server that observers can't probe (ReasonCannotProbe) counts as healthy, because the problem
 			// lies with the probe. A usual stall counts too, or it would stop the failover of a real hang.
@@ -81,8 +82,13 @@ func JudgeServers(controller ControllerState, p ServerPolicy, ev []ServerEvidenc
 	}
 	slices.Sort(j.ServersLackingObservers)
 
-	c.maxFailed, c.minHealthy = p.MaxFailed(c.total), p.MinHealthy(c.total)
+	c.maxFailed, c.minHealthy = p.FailureLimit(c.total), p.HealthyLimit(c.total)
+	doHalfAnswer := 2*(c.healthy+slow) >= c.total
+	c.countsOnlyCapacity = doHalfAnswer && p.MaxFailed == nil
 	j.updateBrake(controller, prevBrake, &c, failures)
+	if hasUnresponsive {
+		j.Brake.applyToUnresponsive(p, doHalfAnswer)
+	}
 	// Delay failover while many servers are Suspect. If a whole zone fails, some of its servers are proven
 	// Dead seconds before the others.
 	j.Brake.DelayFailoverUntil = timing.Latest(c.failoverDelayedUntil(suspectedSince, c.failed, MassSuspectFailoverDelay), c.failoverDelayedUntil(unreachableSince, c.unreachableFailures(), MassUnreachableDelay))
@@ -150,13 +156,15 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 		j.setNonFailedState(&v, e)
 	}
 	if !prevState.IsFailed() {
-		j.applyPatience(&v)
+		j.excuseRepeatedStall(&v)
 	}
+	v.PauseEndedAt = pauseEndedAt(&v, e, last)
 	v.explainDoubtfulStall()
 	v.explainUnreadiness(unreadyResponse)
 	j.applyExemption(&v, e, prevState, last.State)
 	j.trackBlocked(&v, e, last)
-	j.trackStall(&v, e, last)
+	j.trackStall(&v, last)
+	v.IsUnresponsive = j.isUnresponsive(&v, e, last)
 	j.trackRestartEvidence(&v, e, last)
 	v.updateFlapPenalty(j.controller, prevState, last, e)
 
@@ -432,7 +440,7 @@ func (j *serverJudge) applyExemption(v *Verdict, e *ServerEvidence, prevState, l
 	var why string
 	switch {
 	case e.Starting:
-		v.Reason, why = ReasonStarting, "Its pod has never been ready"
+		v.Reason, why = ReasonStarting, "Its pod hasn't been ready since it started"
 	case e.ExemptFromFailover:
 		v.Reason, why = ReasonExempt, "It is exempt by annotation"
 	case e.Terminating && (!e.HasLongTerminationGrace || v.Reason != ReasonNotAnswering && !last.IsFailed()):

@@ -56,7 +56,7 @@
 //
 // If too many members fail at once, Brake stops failover. It counts a Suspect server as healthy while
 // most observers get answers. It ignores servers that start or terminate. The servers of a failed node
-// count as one, because the cause is known.
+// count as one, because the cause is known. unresponsive.go and lost_minority.go say which failures it lets pass.
 package verdict
 
 import (
@@ -141,11 +141,15 @@ type Verdict struct {
 	BlockedSince         time.Time `json:"BlockedSince,omitzero"`
 	RefusalsContradicted bool      `json:"RefusalsContradicted,omitempty"`
 	// StalledSince is the time by which a failed server had stopped answering. It is zero if observers get
-	// answers, even late or wrong ones. LongestPause is the length of the longest completed stall during the
-	// current failure.
-	StalledSince time.Time     `json:"Stalled"`
+	// answers, even late or wrong ones.
+	StalledSince time.Time `json:"Stalled"`
+	// IsUnresponsive is true if an application's server answered no client when its failure was last proven.
+	IsUnresponsive bool `json:"IsUnresponsive,omitempty"`
+	// PauseEndedAt is policy.Pod.PauseEndedAt.
+	PauseEndedAt time.Time `json:"PauseEndedAt,omitzero"`
+	// Deprecated: LongestPause is always zero.
 	LongestPause time.Duration `json:"LongestPause"`
-	// StallCausedByNode is true if servers of other Presences on the same node stalled at the same time.
+	// Deprecated: StallCausedByNode is always false.
 	StallCausedByNode bool `json:"StalledWithNode"`
 	// DoubtfulStall is set while only gauges that may be stale show a stall.
 	DoubtfulStall policy.DoubtfulStall `json:"DoubtfulStall,omitzero"`
@@ -238,7 +242,8 @@ type ServerEvidence struct {
 	RegisteredAt time.Time
 	Zone         string
 	Node         string
-	// Starting is true for a pod that has never been Ready, Terminating for a pod that is being deleted, and
+	// Starting is true for a pod that has never been Ready, or has a container that starts again.
+	// Terminating is true for a pod that is being deleted, and
 	// ExemptFromFailover for a pod whose annotation exempts it from failover. The controller never moves clients away
 	// from these servers, unless HasLongTerminationGrace is true.
 	Starting           bool
@@ -272,6 +277,8 @@ type ServerEvidence struct {
 	// NodeFailed is true if the server's node is dead, cut off or frozen. All servers on that node then count
 	// as one failure.
 	NodeFailed bool
+	// IsNodeCutOff is true if the node is Dead for the other nodes, although its machine runs.
+	IsNodeCutOff bool
 	// TimedOutClients is the number of clients that recently left this server because it answered late. Each
 	// client reports that reason to its new server.
 	TimedOutClients int
@@ -288,8 +295,7 @@ type ServerEvidence struct {
 	Kernel     KernelObservation
 	// ClientsMoved is true if a Failover has taken the server out of service and has ended.
 	ClientsMoved bool
-	// NeighborStallTimes holds the times at which the Overloaded servers of other Presences on the same node
-	// stopped answering.
+	// Deprecated: NeighborStallTimes is always empty.
 	NeighborStallTimes []time.Time
 	// StoredPenalty is the penalty for repeated failures that the previous leader stored in etcd, or the zero
 	// value.
@@ -329,12 +335,12 @@ type ServerPolicy struct {
 	// ObserversPerServer is how many agents should observe each server. Zero: DefaultObserverCount.
 	ObserversPerServer int
 	// MaxFailed returns how many of all servers may fail at once. If more fail, failover stops. One
-	// server may always fail. Nil: MaxFailedPercent.
+	// server may always fail. Nil: MaxFailedPercent, and unresponsive servers don't count while half answer.
 	MaxFailed func(total int) int
 	// MinHealthy returns how many of all servers must be healthy. With fewer, failover stops. Nil:
 	// half of them, rounded up.
 	MinHealthy func(total int) int
-	// Patience is what the servers have recovered from by themselves.
+	// Deprecated: Patience is always zero.
 	Patience policy.Patience
 	// HandsOver is true if the Presence has failover.handover.
 	HandsOver bool
@@ -346,6 +352,14 @@ func (p ServerPolicy) FailureLimit(total int) int {
 		return max(1, defaultMaxFailed(total))
 	}
 	return max(1, p.MaxFailed(total))
+}
+
+// HealthyLimit returns how many of all servers must be healthy.
+func (p ServerPolicy) HealthyLimit(total int) int {
+	if p.MinHealthy == nil {
+		return (total + 1) / 2
+	}
+	return p.MinHealthy(total)
 }
 
 // NodeEvidence is everything that the controller knows about one node.
@@ -414,6 +428,8 @@ type Brake struct {
 	FailoverStopped bool   `json:"Frozen"`
 	Reason          string `json:"Reason"` // why failover is stopped; used as the reason of the API's condition Frozen
 	Message         string `json:"Message"`
+	// ExemptsUnresponsive is true if the stop doesn't apply to servers that answer no client.
+	ExemptsUnresponsive bool `json:"ExemptsUnresponsive,omitempty"`
 	// ChangedAt is when FailoverStopped last changed, or zero if it never has.
 	ChangedAt time.Time `json:"Since"`
 	// DelayFailoverUntil is the time before which no new failover should begin, and no taint or condition of

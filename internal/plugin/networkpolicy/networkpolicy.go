@@ -60,6 +60,7 @@ func NewPlan(s State) (Plan, error) {
 	}
 	var p Plan
 	rule := networkingv1.NetworkPolicyIngressRule{From: p.agentPeers(s), Ports: probedPorts(s.Presence.Spec.Servers)}
+	rule.Ports = append(rule.Ports, sidecarPortNumbers(rule.Ports, s.Pods, selector)...)
 	existing := ingressPolicies(s.Policies)
 	if slices.ContainsFunc(existing, func(e ingressPolicy) bool { return implies(selector, e.selector) }) {
 		p.Policies = append(p.Policies, newPolicy(s.Presence, "", *own, rule))
@@ -148,6 +149,31 @@ func probedPorts(spec *v1alpha1.ServersSpec) (ports []networkingv1.NetworkPolicy
 		ports = append(ports, networkingv1.NetworkPolicyPort{Protocol: new(corev1.ProtocolTCP), Port: &port})
 	}
 	return ports
+}
+
+// sidecarPortNumbers returns the numbers of the named ports that belong to sidecars of the selected pods.
+// Cilium doesn't resolve these names.
+func sidecarPortNumbers(ports []networkingv1.NetworkPolicyPort, all []corev1.Pod, selector labels.Selector) (numbered []networkingv1.NetworkPolicyPort) {
+	var declared []corev1.ContainerPort
+	for _, pod := range all {
+		if selector.Matches(labels.Set(pod.Labels)) {
+			for _, sidecar := range pod.Spec.InitContainers {
+				declared = append(declared, sidecar.Ports...)
+			}
+		}
+	}
+	numbers := map[int32]bool{}
+	for _, d := range declared {
+		for _, p := range ports {
+			if *p.Port == intstr.FromString(d.Name) {
+				numbers[d.ContainerPort] = true
+			}
+		}
+	}
+	for _, number := range slices.Sorted(maps.Keys(numbers)) {
+		numbered = append(numbered, networkingv1.NetworkPolicyPort{Protocol: new(corev1.ProtocolTCP), Port: new(intstr.FromInt32(number))})
+	}
+	return numbered
 }
 
 // agentPeers returns the sources of the probes.

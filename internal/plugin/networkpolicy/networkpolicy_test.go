@@ -86,6 +86,12 @@ func TestRuleAllowsTheAgentsOnTheProbedPorts(t *testing.T) {
 		{"the probe uses the port of the clients", func(*State) {}, "8080"},
 		{"health check and metrics have their own ports", probe(v1alpha1.ProbeSpec{HTTP: http, Port: new(intstr.FromString("health")), Progress: metrics}), "health 9090"},
 		{"health check and metrics share a port", probe(v1alpha1.ProbeSpec{HTTP: http, Progress: &v1alpha1.ProgressProbe{}}), "8080"},
+		{"the named port of a sidecar also gets its number", func(s *State) {
+			s.Presence.Spec.Servers.Port = intstr.FromString("proxy")
+			for i := range s.Pods {
+				s.Pods[i].Spec.InitContainers = []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "proxy", ContainerPort: 8443}, {ContainerPort: 9901}}}}
+			}
+		}, "proxy 8443"},
 		{"there is no health check", probe(v1alpha1.ProbeSpec{Progress: metrics}), "9090"},
 		{"the agents use hostNetwork", hostAgent, "8080 192.0.2.1/32 2001:db8::1/128"},
 		{"the user names the network of the nodes", func(s *State) {

@@ -37,7 +37,7 @@ const serveEnv = "ROLLCALL_TEST_SERVE"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(serveEnv) != "" {
-		m.Run() // runs TestServe
+		m.Run() // runs serveUntilInputEnds
 		return
 	}
 	_ = flag.Set("test.parallel", "16") // the tests mostly wait, so many can run in parallel
@@ -285,19 +285,20 @@ func TestProbeOfAMachineThatIsSilent(t *testing.T) {
 	assertNotTooEarly(t, w.waitForResult(wire.ProbeUnreachable), begun, probe.MinHangTimeout)
 }
 
-// TestServe is the server for TestProbeOfAProcessThatIsStopped.
-func TestServe(t *testing.T) {
-	if os.Getenv(serveEnv) == "" {
-		t.Skip("only for TestProbeOfAProcessThatIsStopped")
-	}
+// serveUntilInputEnds is the process that TestProbeOfAProcessThatIsStopped stops.
+func serveUntilInputEnds(t *testing.T) {
 	s := agenttest.NewServer(t, "ns/server-0")
 	fmt.Println("listening", s.Address)
 	_, _ = os.Stdin.Read(make([]byte, 1)) // until the other process ends
 }
 
 func TestProbeOfAProcessThatIsStopped(t *testing.T) {
+	if os.Getenv(serveEnv) != "" {
+		serveUntilInputEnds(t)
+		return
+	}
 	t.Parallel()
-	cmd := exec.Command(os.Args[0], "-test.run=^TestServe$", "-test.v")
+	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
 	cmd.Env = append(os.Environ(), serveEnv+"=1")
 	stdin, err := cmd.StdinPipe()
 	if err != nil {

@@ -101,7 +101,7 @@ func TestKernelShowsWhatKeepsAServerFromRunning(t *testing.T) {
 		}, ""},
 		{"another program takes the processor", func(p realPod) {
 			if pressure, _ := fs.ReadFile(p.FS, "cpu.pressure"); !bytes.Contains(pressure, pressureFullLinePrefix) {
-				p.t.Skip("the test needs cgroups of version 2 with PSI, and Linux 5.13: run hack/kernel-tests")
+				p.t.Skip("the test needs cgroups of version 2 with PSI, and Linux 5.13: run make test-kernel")
 			}
 			p.server.Set("cpu.weight", "1")
 			p.spinIn(p.server)

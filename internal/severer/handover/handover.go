@@ -43,6 +43,8 @@ type Target struct {
 type Order struct {
 	UID types.UID
 	Pod podconns.Pod
+	// TrustedObservers are the observers with an address of their own. Clients of a NodePort can have a node's.
+	TrustedObservers map[netip.Addr]bool
 	// Receivers are the ready endpoints of other pods, by the port of this pod.
 	Receivers map[uint16][]netip.AddrPort
 	// Limit is how many requests the round may begin. Each must have been unread for MinWait.

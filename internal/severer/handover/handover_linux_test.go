@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -179,13 +180,14 @@ func TestOnlyTheFirstOfPipelinedRequestsRuns(t *testing.T) {
 }
 
 func TestTheAcceptQueueKeepsWhatIsForThePod(t *testing.T) {
-	const tlsHello, probe = "\x16\x03\x01", "GET / HTTP/1.1\r\nUser-Agent: kube-probe/1.36\r\n\r\n"
+	const tlsHello = "\x16\x03\x01"
 	s := newScript(t)
+	s.order.TrustedObservers = map[netip.Addr]bool{netip.MustParseAddr("fd00::2"): true}
 	s.connect(podAddress).send(tlsHello)
-	gone, kubelet, client := s.connect(podAddress), s.connect(podAddress), s.connect(podAddress)
+	gone, agent, client := s.connect(podAddress), s.connect(podAddressIPv6), s.connect(podAddress)
 	gone.send(post)
 	s.must(errors.Join(gone.Conn.(*net.TCPConn).SetLinger(0), gone.Close()))
-	kubelet.send(probe)
+	agent.send(probe)
 	client.send(post)
 	s.expectNoHandover(3)
 	s.accept(s.hung).expect(tlsHello)
@@ -194,7 +196,7 @@ func TestTheAcceptQueueKeepsWhatIsForThePod(t *testing.T) {
 	client.expect(closedAnswer)
 	woken := s.accept(s.hung)
 	woken.expect(probe)
-	woken.tell(kubelet, answer)
+	woken.tell(agent, answer)
 	if s.node.DequeuedAt(podUID).IsZero() {
 		t.Error("The shorter queue would count as the server's work")
 	}

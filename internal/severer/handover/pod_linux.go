@@ -40,6 +40,7 @@ type pod struct {
 	target Target
 	diag   *sockets.DiagConn
 	tap    *tap
+	names  httpflow.Names
 
 	// namespaceMu keeps concurrent relays from starting a thread each.
 	namespaceMu sync.Mutex
@@ -69,6 +70,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 		return nil, err
 	}
 	p := &pod{node: n, target: t, namespace: ns, calls: make(chan func()), busy: map[uint64]bool{}}
+	p.names = httpflow.NamesOf(t.Hostname, t.Addresses)
 	if p.diag, err = sockets.Open(ns); err != nil {
 		return nil, errors.Join(err, ns.Close())
 	}

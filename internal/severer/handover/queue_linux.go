@@ -2,7 +2,6 @@ package handover
 
 import (
 	"net"
-	"net/netip"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -10,12 +9,17 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
+
+// maxProbeDelay is how long the kubelet may take between connecting and sending its probe.
+const maxProbeDelay = 250 * time.Millisecond
 
 // queue is the connections that a server hasn't accepted on one port.
 //
 // The kernel gives them out in order, and takes none back. So a client that can't be handed over blocks the queue
-// until the server accepts it, or it gets its usual reset. Probes don't: the severer connects them to the server again.
+// until the server accepts it, or it gets its usual reset. Any client can pose as the kubelet, so a probe also blocks
+// the requests behind it, until it gives up. Only the peers of Order.mayLookLocal get connected to the server again.
 type queue struct {
 	port      uint16
 	listeners []sockets.Socket
@@ -23,6 +27,9 @@ type queue struct {
 	cookies          []uint64
 	requests         map[uint64]httpflow.Request
 	isDue, isBlocked bool
+	// arrivals has the time of each request. probedAt is that of the oldest probe that still waits.
+	arrivals []time.Time
+	probedAt time.Time
 }
 
 func (q *queue) add(o Order, r request, prospect Prospect) {
@@ -32,12 +39,25 @@ func (q *queue) add(o Order, r request, prospect Prospect) {
 	}
 	q.cookies = append(q.cookies, r.Cookie)
 	switch {
-	case !o.Pod.IsClient(r.Socket), r.Next.Kind == httpflow.Probe, r.State != sockets.Established:
-	case prospect == Waiting:
+	case o.mayLookLocal(r.Remote.Addr()), r.State != sockets.Established:
+	case r.Next.Kind == httpflow.Probe:
+		q.probedAt = timing.Earliest(q.probedAt, r.Since)
+	case prospect == Waiting && o.Pod.IsClient(r.Socket):
+		q.arrivals = append(q.arrivals, r.Since)
 		q.requests[r.Cookie], q.isDue = r.Next, q.isDue || time.Since(r.Since) >= o.MinWait
 	default:
 		q.isBlocked = true
 	}
+}
+
+// reachableRequests counts the requests that are ahead of all waiting probes.
+func (q *queue) reachableRequests() (count int) {
+	for _, at := range q.arrivals {
+		if q.probedAt.IsZero() || q.probedAt.Sub(at) > maxProbeDelay {
+			count++
+		}
+	}
+	return count
 }
 
 // beginQueues starts to empty one of the queues, unless that is under way. It returns the number of its requests.
@@ -54,7 +74,7 @@ func (p *pod) beginQueues(o Order, queues []*queue) int {
 			lengths[held] = int(l.AcceptQueue().Length)
 		}
 	}
-	d := &dequeuer{pod: p, order: o, queue: q, left: min(o.Limit, len(q.requests)), hidden: map[uint64]bool{}}
+	d := &dequeuer{pod: p, order: o, queue: q, left: min(o.Limit, q.reachableRequests()), hidden: map[uint64]bool{}}
 	count := d.left
 	go d.run(lengths)
 	return count
@@ -114,20 +134,23 @@ func (d *dequeuer) acceptNext(listener heldSocket) error {
 	isSurveyed := d.hidden[cookie]
 	delete(d.hidden, cookie)
 	slot.own(cookie)
+	r, isRequest := d.queue.requests[cookie]
+	if isRequest {
+		d.left--
+	}
 	if client.RemoteAddr() == nil { // it was reset, so its request must not run
 		slot.release()
 		return client.Close()
 	}
-	r, isRequest := d.queue.requests[cookie]
 	if isRequest {
-		x.server, d.receiver, d.left = d.receiver, nil, d.left-1
+		x.server, d.receiver = d.receiver, nil
 		slot.own(cookieOf(x.server))
 		d.noteResult(nil)
 	}
 	go func() {
 		defer slot.release()
 		if !isRequest {
-			d.giveBack(listener, x, slot)
+			d.placeStray(listener, x, slot)
 			return
 		}
 		d.order.OnTaken()
@@ -152,16 +175,4 @@ func (d *dequeuer) accept(listener int) (client *net.TCPConn, err error) {
 	}
 	d.queue.cookies = nil
 	return takeover.Accept(listener)
-}
-
-// giveBack connects an accepted connection to its own server. It resets the connection if that fails.
-func (p *pod) giveBack(listener heldSocket, x *exchange, slot *slot) {
-	var err error
-	local := x.client.LocalAddr().(*net.TCPAddr).AddrPort()
-	if x.server, err = p.dial(netip.AddrPortFrom(local.Addr().Unmap(), local.Port()), giveBackTimeout); err != nil {
-		_ = x.client.Close()
-		return
-	}
-	slot.own(cookieOf(x.server))
-	x.pipe(listener.lifetime)
 }

@@ -108,7 +108,7 @@ func (p *pod) survey(ctx context.Context, o Order) (requests []request, queues [
 		}
 	})
 	for _, q := range byPort {
-		if q.isDue && !q.isBlocked {
+		if q.isDue && !q.isBlocked && q.reachableRequests() > 0 {
 			queues = append(queues, q)
 		}
 	}

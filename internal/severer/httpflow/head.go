@@ -35,7 +35,7 @@ const (
 	ForService Kind = iota + 1
 	// ForPod is an upgrade, or has the pod itself as its Host, as a scrape of metrics does.
 	ForPod
-	// Probe is a probe of the kubelet.
+	// Probe calls itself a probe of the kubelet. Any client can do that.
 	Probe
 )
 

@@ -46,8 +46,6 @@ type Result struct {
 	IsProven bool
 	// Closable are the connections of hung processes that package policy lets the severer close.
 	Closable []sockets.Socket
-	// IsTooEarly is true while each hung process may only be busy with a long request.
-	IsTooEarly bool
 }
 
 // Detector compares the checks of one pod. The zero value is ready to use.
@@ -57,7 +55,7 @@ type Detector struct {
 }
 
 // Check reads the pod's processes and sockets. A process counts as hung if its connections have waited for
-// the Patience.
+// the Deadline.
 func (d *Detector) Check(ctx context.Context, ns Namespace, processes Processes, pod podconns.Pod, limits policy.Limits, now time.Time) (Result, error) {
 	all, err := processes.List()
 	if err != nil || len(all) < 2 {
@@ -117,16 +115,15 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 	}
 	for _, w := range suspects {
 		r.WaitingConns, r.SuspectConns = r.WaitingConns+w.waitingConns, r.SuspectConns+len(w.closable)
-		if w.history.HungFor(scan.now) < limits.Patience {
+		if w.history.HungFor(scan.now) < limits.Deadline {
 			continue
 		}
 		if r.Description == "" {
-			r.Description, r.ProcessID, r.IsTooEarly = w.describe(), w.ID, true
+			r.Description, r.ProcessID = w.describe(), w.ID
 		}
 		r.IsProven = r.IsProven || w.check.ShowsNeglect()
-		r.IsTooEarly = r.IsTooEarly && w.history.FateOf(scan.now, false, limits) == policy.TooEarly
 		r.Closable = append(r.Closable, slices.DeleteFunc(w.closable, func(s sockets.Socket) bool {
-			return w.history.FateOf(scan.now, podconns.Counters(s).State().IsBegun(), limits) != policy.Close
+			return w.history.FateOf(scan.now, podconns.Counters(s), limits) != policy.Close
 		})...)
 	}
 	for _, c := range scan.unclaimed {
@@ -134,7 +131,7 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 		if !scan.mayWaitForSuspect(c) || waited < minUnclaimedWait && c.socket.Inode != 0 {
 			continue
 		}
-		if r.WaitingConns++; r.Description != "" && !r.IsTooEarly && waited >= limits.Patience {
+		if r.WaitingConns++; r.Description != "" && waited >= limits.Deadline {
 			r.Closable = append(r.Closable, c.socket)
 		}
 	}

@@ -112,7 +112,7 @@ func (p *fakePod) checkFor(t *testing.T, d time.Duration, step func()) (r Result
 			step()
 		}
 		var err error
-		if r, err = p.detector.Check(t.Context(), fakeNamespace{p}, p, testPod, policy.Limits{Patience: hungAfter, Running: policy.DefaultRunningLimit}, p.now); err != nil {
+		if r, err = p.detector.Check(t.Context(), fakeNamespace{p}, p, testPod, policy.Limits{Deadline: hungAfter, Running: policy.DefaultRunningLimit}, p.now); err != nil {
 			t.Fatal(err)
 		}
 		for _, s := range p.sockets {
@@ -262,7 +262,7 @@ func TestOnlyConnectionsOfAHungProcessAreClosable(t *testing.T) {
 	}
 }
 
-func TestAWorkerThatRunsARequestGetsLongerAndKeepsIt(t *testing.T) {
+func TestAWorkerThatRunsARequestKeepsItAtEachDeadline(t *testing.T) {
 	p := newFakePod()
 	request := p.unanswered(testedWorker)
 	p.unread(testedWorker)
@@ -270,23 +270,23 @@ func TestAWorkerThatRunsARequestGetsLongerAndKeepsIt(t *testing.T) {
 	p.neverRead(primary)
 	wantClosedAfter := func(d time.Duration, want int) {
 		t.Helper()
-		if r := p.checkFor(t, d-2*checkInterval, nil); len(r.Closable) > 0 || !r.IsTooEarly {
+		if r := p.checkFor(t, d-2*checkInterval, nil); len(r.Closable) > 0 {
 			t.Errorf("before %v, got %+v", d, r)
 		}
 		if r := p.checkFor(t, checkInterval, nil); len(r.Closable) != want || r.WaitingConns != 4 {
 			t.Errorf("after %v, got %+v, want %d closable connections", d, r, want)
 		}
 	}
-	wantClosedAfter(2*hungAfter, 3)
+	wantClosedAfter(hungAfter, 3)
 	request.TCPInfo.BytesReceived++ // it goes on by itself, and stalls again
-	wantClosedAfter(policy.DefaultRunningLimit+checkInterval, 4)
+	wantClosedAfter(hungAfter+checkInterval, 3)
 }
 
-func TestOldDataDoesNotShortenTheWaitByMoreThanHalf(t *testing.T) {
+func TestOldDataHardlyShortensTheWait(t *testing.T) {
 	p := newFakePod()
 	p.processes[testedWorker].IsStopped = true
 	p.unread(testedWorker).TCPInfo.TimeSinceLastReceive = time.Hour
-	if r := p.checkFor(t, hungAfter/2-checkInterval, nil); len(r.Closable) > 0 {
+	if r := p.checkFor(t, hungAfter-2*time.Second, nil); len(r.Closable) > 0 {
 		t.Errorf("got %+v too early", r)
 	}
 	if r := p.checkFor(t, 0, nil); len(r.Closable) != 1 || r.Description != `process 3 ("node") is stopped` {

@@ -123,7 +123,7 @@ func TestKernelShowsWhichProcessHangs(t *testing.T) {
 			now := time.Now()
 			harness.Eventually(t, "only the connections of the hung worker are closable", func() bool {
 				now = now.Add(time.Second)
-				r, err := d.Check(t.Context(), ns, node.InNamespace(inode), podconns.Pod{Port: 80}, policy.Limits{Patience: 2 * time.Second}, now)
+				r, err := d.Check(t.Context(), ns, node.InNamespace(inode), podconns.Pod{Port: 80}, policy.Limits{Deadline: 2 * time.Second}, now)
 				if err != nil {
 					t.Fatal(err)
 				}

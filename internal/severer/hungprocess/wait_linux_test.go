@@ -112,7 +112,7 @@ func TestAFrozenEventLoopIsNotIdle(t *testing.T) {
 	pod.AddProcess(worker.Pid)
 	expectWait(t, worker, epollWait)
 	if wchan, _ := os.ReadFile(fmt.Sprintf("/proc/%d/wchan", worker.Pid)); string(wchan) == "0" {
-		t.Skip("only wchan shows that a thread is frozen, and this kernel hides it")
+		t.Skip("only wchan shows that a thread is frozen, and this kernel hides it: run make test-kernel")
 	}
 	pod.Set("cgroup.freeze", "1")
 	expectWait(t, worker, otherWait)

@@ -17,7 +17,7 @@ func TestMain(m *testing.M) { namespacetest.Main(m) }
 // The application listens for both IP versions, so the kernel shows the sidecar as ::ffff:127.0.0.6.
 func TestKernelShowsTheRedirectToASidecar(t *testing.T) {
 	if _, err := exec.LookPath("nft"); err != nil {
-		t.Skip("SKIPPED: install nftables, which redirects the connections of this test")
+		t.Skip("nft is missing: run hack/test-packages as root")
 	}
 	pod := namespacetest.New(t, "10.0.0.1/32", "10.1.0.1/32")
 	const rules = "add table ip mesh; add chain ip mesh inbound { type nat hook output priority -100; }; add rule ip mesh inbound ip saddr 10.1.0.1 tcp dport 80 dnat to 10.0.0.1:15006"

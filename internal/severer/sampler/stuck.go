@@ -72,7 +72,7 @@ func (f *stuckConnFinder) checkProcesses(ctx context.Context, ns podSockets, pod
 	var r hungprocess.Result
 	var err error
 	if f.hasSuspect || f.needsCheck || f.processes.IsAnyStopped() {
-		r, err = f.detector.Check(ctx, ns, f.processes, pod, policy.Limits{Patience: stuckReportDelay}, now)
+		r, err = f.detector.Check(ctx, ns, f.processes, pod, policy.Limits{Deadline: stuckReportDelay}, now)
 	}
 	f.needsCheck, f.hasLongRequest = false, false
 	f.hasSuspect, f.found = r.WaitingConns > 0 || r.Description != "", wire.StuckConnections{}

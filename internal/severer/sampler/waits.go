@@ -18,6 +18,8 @@ const (
 	largeWaitingChangeInterval, smallWaitingChangeInterval = 2 * time.Second, 30 * time.Second
 	// Times are reported in steps of silenceStep, up to maxReportedTime.
 	silenceStep, maxReportedTime = 4 * time.Second, 132 * time.Second
+	// maxReportedWait limits the longest wait in a report.
+	maxReportedWait = 30 * time.Second
 	// sandboxAndListener are the processes of a pod that hold no connection, if each connection has its own.
 	sandboxAndListener = 2
 )
@@ -77,7 +79,7 @@ type waitReport struct {
 // update returns the values for an observation.
 func (r *waitReport) update(w policy.Waits, now time.Time) (count int, waits wire.ClientWaits) {
 	change, since := max(w.Count-r.count, r.count-w.Count), now.Sub(r.changedAt)
-	longest := min(w.Longest, policy.MaxPatience).Truncate(time.Second)
+	longest := min(w.Longest, maxReportedWait).Truncate(time.Second)
 	isLarge := (w.IsUrgent || change >= largeWaitingChangeDivisor) && change*largeWaitingChangeDivisor >= r.count || w.IsUrgent && longest >= 2*r.longest || w.Count == 0
 	if (change > 0 || longest != r.longest) && (since >= smallWaitingChangeInterval || since >= largeWaitingChangeInterval && isLarge) {
 		*r = waitReport{w.Count, longest, now}

@@ -159,7 +159,7 @@ func (j *severJob) reportNothingToClose(order *v1alpha1.SeverOrder, observerConn
 
 func requestsRunning(order *v1alpha1.SeverOrder) severCondition {
 	return severCondition{metav1.ConditionFalse, v1alpha1.ReasonRequestsRunning,
-		fmt.Sprintf("The server began the remaining requests before it stalled. They get %v (failover.sever.runningRequestsAfter).", limitsOf(order).Running)}
+		fmt.Sprintf("The server has read the remaining requests. They get %v (failover.sever.runningRequestsAfter).", limitsOf(order).Running)}
 }
 
 // noClientsLeftMessage returns the message of the Severing condition for a pod without clients. The message

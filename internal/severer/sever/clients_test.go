@@ -167,7 +167,7 @@ func (busyProcesses) List() ([]hungprocess.Process, error) {
 }
 
 // With another reason, the controller would end the Failover before the process has had its time.
-func TestTheWaitForABusyProcessIsReportedAsRequestsRunning(t *testing.T) {
+func TestTheRequestOfABusyProcessIsReportedAsRequestsRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:1883", "10.1.0.1:2 10.0.0.1:1883", "10.1.0.1:3 10.0.0.1:1883", "10.1.0.1:4 10.0.0.1:1883")
 		s.severer.findProcesses = func(uint64) hungprocess.Processes { return busyProcesses{} }
@@ -176,8 +176,30 @@ func TestTheWaitForABusyProcessIsReportedAsRequestsRunning(t *testing.T) {
 			s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: 100, StuckAfter: &metav1.Duration{Duration: 8 * time.Second}})
 			time.Sleep(time.Second)
 		}
-		if synctest.Wait(); s.closedCount() != 0 || s.lastCondition().reason != v1alpha1.ReasonRequestsRunning {
-			t.Errorf("the severer has closed %d connections and says %+v, want none and RequestsRunning", s.closedCount(), s.lastCondition())
+		if synctest.Wait(); s.closedCount() != 2 || s.lastCondition().reason != v1alpha1.ReasonRequestsRunning {
+			t.Errorf("the severer has closed %d connections and says %+v, want the two unread ones and RequestsRunning", s.closedCount(), s.lastCondition())
+		}
+	})
+}
+
+// If none remained, the controller would end the Failover before the deadline.
+func TestIdleClientsOfAHungProcessRemainAfterTheWaitingOnesHaveLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFixtureWithConns(t, "10.1.0.1:1 10.0.0.1:1883", "10.1.0.1:2 10.0.0.1:1883", "10.1.0.1:3 10.0.0.1:1883")
+		s.severer.findProcesses = func(uint64) hungprocess.Processes { return fakeProcesses{} }
+		s.failover.Spec.Reason = v1alpha1.FailoverStuck
+		s.clients[1].ReadQueue, s.clients[1].TCPInfo = 0, &sockets.TCPInfo{}
+		for second := range 20 {
+			if second == 10 {
+				s.mu.Lock()
+				s.clients = s.clients[1:]
+				s.mu.Unlock()
+			}
+			s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: 100, StuckAfter: &metav1.Duration{Duration: 30 * time.Second}})
+			time.Sleep(time.Second)
+		}
+		if synctest.Wait(); s.closedCount() != 0 || s.severed.Remaining != 1 {
+			t.Errorf("the severer reports %+v, want the idle connection remaining", s.severed)
 		}
 	})
 }

@@ -108,7 +108,7 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 	}
 	var services corev1.ServiceList
 	mustBeDiverted := !fo.Trims() && !fo.ClosesStuckConnections()
-	if mustBeDiverted || order.HandoversPerSecond > 0 {
+	if mustBeDiverted || order.Handover.RequestsPerSecond > 0 {
 		if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
 			return t, fmt.Errorf("list Services: %w", err)
 		}
@@ -124,8 +124,9 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 			return t, err
 		}
 	}
-	if order.HandoversPerSecond > 0 {
-		if t.receivers, err = k.findReceivers(ctx, &pod, services.Items); err != nil {
+	if order.Handover.RequestsPerSecond > 0 {
+		t.receiverUID = order.Handover.ReceiverUID
+		if t.receivers, err = k.findReceivers(ctx, &pod, services.Items, t.receiverUID); err != nil {
 			return t, err
 		}
 	}
@@ -138,7 +139,23 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 			t.Observers[a] = true
 		}
 	}
+	t.trustedObservers = exclusiveAddresses(list.Items)
 	return t, nil
+}
+
+// exclusiveAddresses returns the addresses that only the given pods can have. A pod that ends passes its address on.
+func exclusiveAddresses(all []corev1.Pod) map[netip.Addr]bool {
+	addresses := map[netip.Addr]bool{}
+	for i := range all {
+		pod := &all[i]
+		if pod.Spec.HostNetwork || pod.Status.Phase != corev1.PodRunning || pod.DeletionTimestamp != nil {
+			continue
+		}
+		for _, a := range pods.AddressesOf(pod) {
+			addresses[a] = true
+		}
+	}
+	return addresses
 }
 
 // targetForPod checks whether connections of a pod may be closed, and returns its addresses and ports.
@@ -319,6 +336,6 @@ func (k *kubeCluster) updateStatus(ctx context.Context, fo *v1alpha1.Failover, s
 }
 
 func (k *kubeCluster) emitSeveredEvent(fo *v1alpha1.Failover, connections int) {
-	k.recorder.Eventf(fo, nil, corev1.EventTypeNormal, "ClientsSevered", "Sever",
+	k.recorder.Eventf(fo, nil, corev1.EventTypeNormal, v1alpha1.EventClientsSevered, "Sever",
 		"Closed %d client connections of %s on node %s", connections, fo.Spec.Server, k.node)
 }

@@ -38,7 +38,6 @@ type severFixture struct {
 	routedPorts      map[uint16]string
 	receivers        map[uint16][]netip.AddrPort
 	redirects        []sockets.ConntrackEntry
-	unixServers      map[string]sockets.UnixServer
 	targetErr        error
 	destroyErr       error
 	clients          []sockets.Socket
@@ -107,10 +106,6 @@ func (p fakePodSockets) ListConntrack(visit func(sockets.ConntrackEntry)) error 
 		visit(e)
 	}
 	return nil
-}
-
-func (p fakePodSockets) UnixServers() (map[string]sockets.UnixServer, error) {
-	return p.unixServers, nil
 }
 
 func (p fakePodSockets) NamespaceInode() (uint64, error) { return 1, nil }

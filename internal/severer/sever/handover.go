@@ -50,13 +50,18 @@ type handoverState struct {
 
 // handOver runs one round, if the order asks for it. It reports whether that has begun to hand a request over.
 func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, minWait time.Duration, now time.Time) bool {
-	h, rate := &j.handover, float64(order.HandoversPerSecond)
-	if h.works, h.minWait = false, minWait; rate == 0 {
+	h, rate := &j.handover, float64(order.Handover.RequestsPerSecond)
+	h.works, h.minWait = false, minWait
+	if rate == 0 && order.HandoversPerSecond > 0 {
+		j.reportHandoverProblem(errOldController)
+	}
+	if rate == 0 || j.target.receiverUID != order.Handover.ReceiverUID { // the next check of the pod finds a new receiver
 		return false
 	}
 	begun, err := j.severer.taker.Round(ctx, handover.Order{
 		UID: order.PodUID, Pod: j.target.Pod, Receivers: j.target.receivers, Limit: h.limiter.refill(now, rate, int(rate*firstHandoverWave)),
 		MinWait: minWait, MaxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit), OnTaken: j.countHandover, OnEnd: j.endHandover,
+		TrustedObservers: j.target.trustedObservers,
 	})
 	if h.limiter.consume(begun); begun > 0 {
 		h.begunAt, h.overdueSince = now, now
@@ -65,9 +70,13 @@ func (j *severJob) handOver(ctx context.Context, order *v1alpha1.SeverOrder, min
 		err = errNoReceiver
 	}
 	if err != nil && ctx.Err() == nil {
-		j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.HandoverProblem = fmt.Sprintf("%.*s", maxProblemLength, err) })
+		j.reportHandoverProblem(err)
 	}
 	return begun > 0
+}
+
+func (j *severJob) reportHandoverProblem(err error) {
+	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.HandoverProblem = fmt.Sprintf("%.*s", maxProblemLength, err) })
 }
 
 // countHandover and endHandover may be called by any goroutine.

@@ -80,14 +80,30 @@ func TestAReceiverIsReadyInAllServicesOfThePort(t *testing.T) {
 		}
 		api.WithObjects(slice)
 	}
-	add("all", "web", 8080, "1", "2", "3", "4", "5", "6")
-	add("canary", "web", 8080, "1", "3", "4", "5", "6")
-	add("primary", "web", 9090, "1")
+	add("all", "web", 8080, "1", "2", "3", "4", "5", "6", "8", "9")
+	add("canary", "web", 8080, "1", "3", "4", "5", "6", "8", "9")
+	add("primary", "web", 9090, "1", "9")
 	add("other", "shop", 8080, "7")
-	got, err := (&kubeCluster{api: &kube.API{Client: api.Build()}}).findReceivers(t.Context(), pod, services)
-	if want := "map[8080:[10.0.0.3:8080]]"; err != nil || fmt.Sprint(got) != want {
-		t.Errorf("got %v and %v, want %s", got, err, want)
+	k := &kubeCluster{api: &kube.API{Client: api.Build()}}
+	const none = "map[]"
+	for receiver, want := range map[types.UID]string{"3": "map[8080:[10.0.0.3:8080]]", "1": none, "2": none, "4": none, "5": none, "6": none, "7": none, "9": none} {
+		if got, err := k.findReceivers(t.Context(), pod, services, receiver); err != nil || fmt.Sprint(got) != want {
+			t.Errorf("receiver %s: got %v and %v, want %s", receiver, got, err, want)
+		}
 	}
+}
+
+func TestAnOrderOfAnOlderControllerHandsNothingOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newUnansweredFixture(t, 3)
+		s.severer.taker, s.receivers = &slowTaker{}, map[uint16][]netip.AddrPort{1883: {{}}}
+		s.renewOrder(v1alpha1.SeverOrder{HandoversPerSecond: 100})
+		synctest.Wait()
+		s.renewWatchingOrder(0, 2, nil)
+		if s.severed.HandedOver != 0 || s.severed.HandoverProblem != errOldController.Error() {
+			t.Errorf("the severer reports %+v, want no handover and the cause", s.severed)
+		}
+	})
 }
 
 func TestIdleConnectionsOfAServerThatReadsOnGetTheirReset(t *testing.T) {
@@ -136,4 +152,16 @@ func TestAFailoverWaitsAMinuteForTheAnswersOfItsHandovers(t *testing.T) {
 			t.Errorf("after a minute, the severer reports %+v", s.severed)
 		}
 	})
+}
+
+func TestOnlyObserversWithTheirOwnAddressAreTrusted(t *testing.T) {
+	observer := func(ip string, phase corev1.PodPhase, hostNetwork bool) corev1.Pod {
+		return corev1.Pod{Spec: corev1.PodSpec{HostNetwork: hostNetwork}, Status: corev1.PodStatus{Phase: phase, PodIP: ip, PodIPs: []corev1.PodIP{{IP: ip}}}}
+	}
+	got := exclusiveAddresses([]corev1.Pod{
+		observer("10.0.0.1", corev1.PodRunning, false), observer("10.0.0.2", corev1.PodRunning, true), observer("10.0.0.3", corev1.PodFailed, false),
+	})
+	if want := "map[10.0.0.1:true]"; fmt.Sprint(got) != want {
+		t.Errorf("got %v, want %s", got, want)
+	}
 }

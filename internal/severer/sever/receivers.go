@@ -3,7 +3,6 @@ package sever
 import (
 	"context"
 	"errors"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -11,18 +10,24 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/pods"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
-var errNoReceiver = errors.New("no other pod is ready in all Services of this pod")
+var (
+	errNoReceiver    = errors.New("the receiver and one more pod must be ready in each Service of this pod")
+	errOldController = errors.New("the controller names no receiver, because it is older than the severer")
+)
 
-// findReceivers returns the endpoints that may get a pod's requests, by the pod's port. The severer can't see which
-// Service a client has used. So a receiver must be ready in all Services that route to that port.
-func (k *kubeCluster) findReceivers(ctx context.Context, pod *corev1.Pod, services []corev1.Service) (map[uint16][]netip.AddrPort, error) {
-	byPort := map[uint16]map[string]netip.AddrPort{}
+// findReceivers returns the receiver's endpoint for each port of a pod that it may serve. The severer can't see which
+// Service a client has used. So the receiver must be ready in all Services that route to that port, and must not be
+// the last ready pod of any of the pod's Services.
+func (k *kubeCluster) findReceivers(ctx context.Context, pod *corev1.Pod, services []corev1.Service, receiver types.UID) (map[uint16][]netip.AddrPort, error) {
+	byPort := map[uint16]netip.AddrPort{}
 	inService := labels.Merge(pod.Labels, labels.Set{v1alpha1.AcceptingLabel: "true"})
 	for _, s := range services {
 		if len(s.Spec.Selector) == 0 || !labels.SelectorFromSet(s.Spec.Selector).Matches(inService) {
@@ -38,25 +43,29 @@ func (k *kubeCluster) findReceivers(ctx context.Context, pod *corev1.Pod, servic
 				continue
 			}
 			ready := readyPeers(all, servicePort.Name, pod)
-			if before, isShared := byPort[port]; isShared {
-				maps.DeleteFunc(ready, func(name string, a netip.AddrPort) bool { return before[name].Port() != a.Port() })
+			address, isReady := ready[receiver]
+			if isReady && len(ready) < policy.MinHandoverPeers { // a request on another port can block it, too
+				return map[uint16][]netip.AddrPort{}, nil
 			}
-			byPort[port] = ready
+			if before, isShared := byPort[port]; isShared && before.Port() != address.Port() {
+				address = netip.AddrPort{}
+			}
+			byPort[port] = address
 		}
 	}
 	receivers := map[uint16][]netip.AddrPort{}
-	for port, ready := range byPort {
-		if len(ready) > 0 {
-			receivers[port] = slices.SortedFunc(maps.Values(ready), netip.AddrPort.Compare)
+	for port, address := range byPort {
+		if address.IsValid() {
+			receivers[port] = []netip.AddrPort{address}
 		}
 	}
 	return receivers, nil
 }
 
-// readyPeers returns an address for each other pod that serves a port of a Service, by the pod's name. It checks all
+// readyPeers returns an address for each other pod that serves a port of a Service, by the pod's UID. It checks all
 // conditions, because publishNotReadyAddresses makes every endpoint ready.
-func readyPeers(all []discoveryv1.EndpointSlice, portName string, pod *corev1.Pod) map[string]netip.AddrPort {
-	peers := map[string]netip.AddrPort{}
+func readyPeers(all []discoveryv1.EndpointSlice, portName string, pod *corev1.Pod) map[types.UID]netip.AddrPort {
+	peers := map[types.UID]netip.AddrPort{}
 	for _, s := range all {
 		i := slices.IndexFunc(s.Ports, func(p discoveryv1.EndpointPort) bool { return p.Port != nil && ptr.Deref(p.Name, "") == portName })
 		for _, e := range s.Endpoints {
@@ -66,8 +75,8 @@ func readyPeers(all []discoveryv1.EndpointSlice, portName string, pod *corev1.Po
 				continue
 			}
 			address, err := netip.ParseAddr(e.Addresses[0])
-			if isPrimaryFamily := address.Is6() == strings.Contains(pod.Status.PodIP, ":"); err == nil && (isPrimaryFamily || !peers[e.TargetRef.Name].IsValid()) {
-				peers[e.TargetRef.Name] = netip.AddrPortFrom(address, uint16(*s.Ports[i].Port))
+			if isPrimaryFamily := address.Is6() == strings.Contains(pod.Status.PodIP, ":"); err == nil && (isPrimaryFamily || !peers[e.TargetRef.UID].IsValid()) {
+				peers[e.TargetRef.UID] = netip.AddrPortFrom(address, uint16(*s.Ports[i].Port))
 			}
 		}
 	}

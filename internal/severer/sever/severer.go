@@ -92,7 +92,7 @@ func (c *Config) validate() error {
 
 // podSockets gives access to the sockets in the network namespace of a pod.
 type podSockets interface {
-	podconns.UnixNamespace
+	podconns.Namespace
 	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	Destroy(ctx context.Context, s sockets.Socket) error
@@ -116,7 +116,10 @@ type severTarget struct {
 	// connections stay open, because the clients would reconnect to the pod.
 	servicesByRoutedPort map[uint16]string
 	// receivers is set if the order asks for handovers: see findReceivers.
-	receivers map[uint16][]netip.AddrPort
+	receivers   map[uint16][]netip.AddrPort
+	receiverUID types.UID
+	// trustedObservers is handover.Order.TrustedObservers.
+	trustedObservers map[netip.Addr]bool
 }
 
 // Severer closes client connections to the pods on one node, when the status of a Failover orders it to.

@@ -11,29 +11,23 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// workerCountInterval is the shortest time between two counts of a pod's busy workers.
-const workerCountInterval = time.Second
-
 // stallState has what the severer has measured in a pod that is out of service. It outlasts a break of the order,
 // because the connections that showed the stall may be closed by then.
 type stallState struct {
-	metersByPort     map[uint16]*policy.Meter
-	stopCheck        hungprocess.StopCheck
-	busyWorkers      int
-	workersCountedAt time.Time
-	hasCountFailed   bool
+	metersByPort map[uint16]*policy.Meter
+	stopCheck    hungprocess.StopCheck
 	// hadRate is true if the last scan had an order to close. The controller gives that once a stall has lasted for
-	// the patience, so its arrival dates the stall.
+	// the deadline, so its arrival dates the stall.
 	hadRate bool
 }
 
-// limitsOf returns the limits of an order. Only the Patience needs order.After.
+// limitsOf returns the limits of an order. Only the Deadline needs order.After.
 func limitsOf(order *v1alpha1.SeverOrder) (l policy.Limits) {
 	if l.Running = policy.DefaultRunningLimit; order.RunningRequestsAfter != nil {
 		l.Running = order.RunningRequestsAfter.Duration
 	}
 	if order.After != nil {
-		l.Patience = order.After.Duration
+		l.Deadline = order.After.Duration
 	}
 	return l
 }
@@ -69,27 +63,13 @@ func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now 
 		return err
 	}
 	for number, port := range ports {
-		port.BusyWorkers = j.countBusyWorkers(ctx, now)
 		s.metersByPort[number].End(port)
 		if !s.hadRate {
-			s.metersByPort[number].NoStallBefore(now.Add(-limitsOf(order).Patience))
+			s.metersByPort[number].NoStallBefore(now.Add(-limitsOf(order).Deadline))
 		}
 	}
 	s.hadRate = order.ClientsPerSecond > 0
 	return nil
-}
-
-// countBusyWorkers returns policy.Port.BusyWorkers. All ports get the same number, because any may lead to the workers.
-func (j *severJob) countBusyWorkers(ctx context.Context, now time.Time) int {
-	s := &j.stall
-	if now.Sub(s.workersCountedAt) >= workerCountInterval {
-		busy, err := podconns.CountBusyWorkers(ctx, j.podSockets, j.target.Pod)
-		if err != nil && !s.hasCountFailed {
-			j.log.Warn("Can't tell which requests a server behind a proxy has begun", "error", err)
-		}
-		s.busyWorkers, s.workersCountedAt, s.hasCountFailed = busy, now, err != nil
-	}
-	return s.busyWorkers
 }
 
 // fateOf decides on a client's connection.

@@ -39,7 +39,7 @@ func (s *severFixture) updateConns(do func(i int, c *sockets.Socket)) {
 // it changes the connections.
 func (s *severFixture) renewWatchingOrder(rate int32, seconds int, visit func(i int, c *sockets.Socket)) {
 	for range seconds {
-		s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: rate, HandoversPerSecond: s.handoversPerSecond, After: &metav1.Duration{Duration: 4 * time.Second}})
+		s.renewOrder(v1alpha1.SeverOrder{ClientsPerSecond: rate, Handover: v1alpha1.HandoverOrder{RequestsPerSecond: s.handoversPerSecond}, After: &metav1.Duration{Duration: 4 * time.Second}})
 		if visit != nil {
 			s.updateConns(visit)
 		}
@@ -89,10 +89,7 @@ func TestABegunRequestGetsItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newUnansweredFixture(t, 10)
 		s.updateConns(func(i int, c *sockets.Socket) { c.ReadQueue = uint32(i) })
-		if s.renewWatchingOrder(100, 10, nil); s.closedCount() != 0 {
-			t.Errorf("the severer has closed %d connections of a server that may only run a long request", s.closedCount())
-		}
-		if s.renewWatchingOrder(100, 45, nil); s.closedCount() != 9 || s.severed.Remaining != 1 || s.lastCondition().reason != v1alpha1.ReasonRequestsRunning {
+		if s.renewWatchingOrder(100, 55, nil); s.closedCount() != 9 || s.severed.Remaining != 1 || s.lastCondition().reason != v1alpha1.ReasonRequestsRunning {
 			t.Errorf("the severer reports %+v and %+v, want only the begun request left", s.severed, s.lastCondition())
 		}
 		if s.renewWatchingOrder(100, 6, nil); s.closedCount() != 10 {
@@ -127,19 +124,6 @@ func TestABegunRequestGetsItsTimeInEachStall(t *testing.T) {
 		}
 		if s.renewWatchingOrder(100, 21, nil); s.closedCount() != 1 {
 			t.Error("the severer keeps a begun request after a second stall of 61 s")
-		}
-	})
-}
-
-func TestTheRequestsOfWorkersBehindAProxyGetTheirTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newUnansweredFixture(t, 10)
-		s.unixServers = map[string]sockets.UnixServer{"/run/app": {Accepted: 3, Queued: 7}}
-		s.updateConns(func(i int, c *sockets.Socket) {
-			c.ReadQueue, c.TCPInfo.TimeSinceLastReceive = 0, time.Duration(i)*100*time.Millisecond
-		})
-		if s.renewWatchingOrder(100, 30, nil); s.closedCount() != 7 {
-			t.Errorf("the severer has closed %d connections, want the 7 that no worker has begun", s.closedCount())
 		}
 	})
 }

@@ -38,10 +38,9 @@ func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrd
 		return nil
 	}
 	found, closed, err := j.closeConnsOfHungProcesses(ctx, order, now)
-	// The check comes first, because a handover takes its evidence away. The idle connections keep the Failover going.
-	if j.handOver(ctx, order, minUnreadInService, now); order.HandoversPerSecond > 0 {
-		found.WaitingConns = max(found.WaitingConns, found.SuspectConns)
-	}
+	j.handOver(ctx, order, minUnreadInService, now) // after the check, because it takes the evidence away
+	// The waiting clients may be gone before the deadline. The idle ones then keep the Failover going.
+	found.WaitingConns = max(found.WaitingConns, found.SuspectConns)
 	j.recordConnectionCounts(closed, max(0, found.WaitingConns-closed), now)
 	switch {
 	case closed > 0:
@@ -49,8 +48,6 @@ func (j *severJob) closeStuckConns(ctx context.Context, order *v1alpha1.SeverOrd
 	case err != nil:
 	case found.WaitingConns == 0:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoneLeft, "No connection waits for a hung process."})
-	case found.IsTooEarly:
-		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonRequestsRunning, "The process may only be busy with a long request, so the severer waits longer."})
 	case found.Description != "" && len(found.Closable) == 0:
 		j.statusReporter.setCondition(requestsRunning(order))
 	default:
@@ -95,7 +92,7 @@ func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha
 		return found, 0, err
 	}
 	began := j.severer.source.Now()
-	found, err = s.detector.Check(ctx, j.podSockets, processes, j.target.Pod, policy.Limits{Patience: order.StuckAfter.Duration, Running: limitsOf(order).Running}, now)
+	found, err = s.detector.Check(ctx, j.podSockets, processes, j.target.Pod, policy.Limits{Deadline: order.StuckAfter.Duration, Running: limitsOf(order).Running}, now)
 	s.nextCheckAt = now.Add(max(minProcessCheckInterval, restToProcessCheckRatio*j.severer.source.Since(began)))
 	if err != nil {
 		return found, 0, err

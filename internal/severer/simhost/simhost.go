@@ -43,7 +43,7 @@ type Kernel interface {
 
 // Namespace is the network namespace of a pod. Its methods are those of sockets.DiagConn.
 type Namespace interface {
-	podconns.UnixNamespace
+	podconns.Namespace
 	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	InUse() (int, error)

@@ -38,7 +38,8 @@ func (c *DiagConn) ListConntrack(visit func(ConntrackEntry)) error {
 	return errors.Join(table.List(visit), table.Close())
 }
 
-// UnixServers returns the Unix stream sockets of the connection's network namespace, by their paths.
+// UnixServers returns the Unix stream sockets of the connection's network namespace, by their paths. Rollcall
+// doesn't call it, but outside programs can, through the result of agent/sever.Enter.
 func (c *DiagConn) UnixServers() (servers map[string]UnixServer, err error) {
 	ns, err := c.openNamespace()
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -27,6 +28,7 @@ func TestServicesThatBypassConntrackAreReportedBeforehandAndInASweep(t *testing.
 			order.Services, n.sweeper.cfg.APIServerClusterIP = []string{"10.96.0.2"}, netip.MustParseAddr("10.96.0.2")
 			want := ""
 			if bypassesConntrack {
+				namespacetest.RequireRealRoot(t, "rewrite packets with nftables")
 				n.routeWithoutConntrack()
 				want = v1alpha1.ReasonNoConntrack
 			}

@@ -42,7 +42,7 @@ func newIPVSNetwork(t *testing.T) ipvsNetwork {
 	t.Helper()
 	n := ipvsNetwork{newTestNetwork(t)}
 	if err := sockets.RunInNamespace(n.node, exec.Command("ipvsadm", "--list", "--numeric").Run); err != nil {
-		t.Skipf("the test needs ipvsadm and a kernel with IPVS: run hack/kernel-tests (%v)", err)
+		t.Skipf("the test needs ipvsadm and a kernel with IPVS: run make test-kernel (%v)", err)
 	}
 	n.applyNftRules(n.node, ipvsMasqueradeRules)
 	n.runIn(n.node, func() error {

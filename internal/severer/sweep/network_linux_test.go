@@ -59,7 +59,7 @@ type testNetwork struct {
 func newTestNetwork(t testing.TB) *testNetwork {
 	t.Helper()
 	if _, err := exec.LookPath("nft"); err != nil {
-		t.Skip("SKIPPED: install nftables, which routes the Services of this test")
+		t.Skip("nft is missing: run hack/test-packages as root")
 	}
 	n := &testNetwork{t: t, node: namespacetest.New(t), hosts: map[int]*os.File{}}
 	n.runIn(n.node, func() error {

@@ -126,7 +126,7 @@ func TestServerNameSelectsOwnOrPublicCertificate(t *testing.T) {
 func TestClientsThatSupportOnlyRSACanConnect(t *testing.T) {
 	openssl, err := exec.LookPath("openssl")
 	if err != nil {
-		t.Skipf("SKIPPED: %v", err)
+		t.Skip("openssl is missing: run hack/test-packages as root")
 	}
 	own, rsa := writeCertFiles(t, pki.ECDSA, "own", "localhost"), writeCertFiles(t, pki.RSA, "rsa", "localhost")
 	ask := func(at, ca string, args ...string) string {

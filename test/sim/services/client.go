@@ -88,7 +88,7 @@ func (c *client) onRequestDue() {
 		return
 	}
 	c.dueCount++
-	r := &request{client: c, number: c.dueCount, route: c.requestRandom.Uint64(), compute: c.Compute, wait: c.Wait, closesConn: c.Kind == Fresh}
+	r := &request{client: c, kind: usualRequest, number: c.dueCount, route: c.requestRandom.Uint64(), compute: c.Compute, wait: c.Wait, closesConn: c.Kind == Fresh}
 	if c.Varies {
 		r.compute, r.wait = scale(c.Compute, c.requestRandom.ExpFloat64()), scale(c.Wait, c.requestRandom.ExpFloat64())
 	}

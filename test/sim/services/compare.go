@@ -13,8 +13,9 @@ type Result struct {
 	Failovers  int
 	// Harmed counts the requests and streams that fail or never end with Rollcall, but finish in the twin.
 	Harmed int
-	// LostBegun counts the requests that were reset although the server had begun them before a stall of less
-	// than a minute.
+	// EarlyResets counts the connections that were reset before a stall had lasted for the deadline.
+	EarlyResets int
+	// LostBegun counts the requests that the server had read, and that were reset before a stall had lasted for a minute.
 	LostBegun int
 	// ClosedServed counts the connections that Rollcall has closed while their server served them.
 	ClosedServed int
@@ -32,7 +33,9 @@ func Compare(ctx context.Context, w World, timeline io.Writer) (r Result, err er
 	twin.note("THE TWIN")
 	twin.run()
 	r.With, r.Twin, r.Failovers = with.finish(), twin.finish(), with.rollcall.api.failoversCreated
-	r.Harmed, r.LostBegun, r.ClosedServed = countHarmed(with, twin), with.countLostBegun(), with.countClosedServed()
+	r.Harmed, r.LostBegun = countHarmed(with, twin), with.countLostBegun()
+	r.EarlyResets = with.countResets(func(c *conn) bool { return c.stallAtReset < w.Deadline() })
+	r.ClosedServed = with.countResets(func(c *conn) bool { return !c.wasStalled })
 	return r, with.rollcall.err
 }
 
@@ -64,6 +67,6 @@ func (r Result) Verdict() Verdict {
 }
 
 func (r Result) String() string {
-	return fmt.Sprintf("with Rollcall: %s\ntwin:          %s\n%s: %d harmed, %d Failovers, %d begun requests lost, %d served connections closed",
-		r.With, r.Twin, r.Verdict(), r.Harmed, r.Failovers, r.LostBegun, r.ClosedServed)
+	return fmt.Sprintf("with Rollcall: %s\ntwin:          %s\n%s: %d harmed, %d Failovers, %d early resets, %d begun requests lost, %d served connections closed",
+		r.With, r.Twin, r.Verdict(), r.Harmed, r.Failovers, r.EarlyResets, r.LostBegun, r.ClosedServed)
 }

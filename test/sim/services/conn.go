@@ -44,6 +44,8 @@ type conn struct {
 	// wasStalled is true if the connection was reset while a fault kept its server from serving it.
 	wasStalled         bool
 	isClosedByRollcall bool
+	// stallAtReset is how long the stall had lasted then.
+	stallAtReset time.Duration
 
 	owner *process // nil in the accept queue
 	// unread is the request that the server has yet to read, and serving the one that it works on.
@@ -141,7 +143,7 @@ func (c *conn) close() {
 
 // reset aborts the connection. As on Linux, the server can still read a request that has arrived.
 func (c *conn) reset() {
-	c.wasStalled = c.pod.isStalledFor(c)
+	c.wasStalled, c.stallAtReset = c.pod.isStalledFor(c), c.pod.stalledFor(c)
 	c.close()
 	c.pod.sim.after(roundTrip, func() {
 		if !c.hasPeerLeft {

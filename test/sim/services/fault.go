@@ -9,14 +9,31 @@ func (s *simulation) scheduleFault() {
 	if f.Kind == NoFault {
 		return
 	}
-	s.after(f.At, func() {
-		s.note("fault of %s: %s", s.victim(), f)
-		s.victim().setFault(f, true)
-	})
-	s.after(f.At+f.Length, func() {
-		s.note("the fault ends")
-		s.victim().setFault(f, false)
-	})
+	for i := range time.Duration(f.Repeats + 1) {
+		at := f.At + i*f.Every
+		s.after(at, func() {
+			s.note("fault of %s: %s", s.victim(), f)
+			s.victim().setFault(f, true)
+		})
+		s.after(at+f.Length, func() {
+			s.note("the fault ends")
+			s.victim().setFault(f, false)
+		})
+	}
+}
+
+// stalledFor returns the longest time for which a stall can have kept the server from serving a connection.
+// Rollcall can't see this.
+func (p *pod) stalledFor(c *conn) time.Duration {
+	f, now := p.sim.world.Fault, p.sim.now
+	beganAt := f.At
+	if f.Repeats > 0 && f.isStall() && f.Kind != LongRequests {
+		beganAt += min((now-f.At)/f.Every, time.Duration(f.Repeats)) * f.Every
+	}
+	if c.owner == nil {
+		return now - max(beganAt, p.acceptedAt)
+	}
+	return now - max(beganAt, c.owner.answeredAt)
 }
 
 // setFault begins or ends a fault.

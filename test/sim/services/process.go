@@ -15,6 +15,8 @@ type process struct {
 	overdue []func()
 	// isInLongRequest is true while one of the fault's long requests occupies the process.
 	isInLongRequest bool
+	// answeredAt is when it last answered a client that still waited.
+	answeredAt time.Duration
 
 	// computing is the number of threads that use a processor. cpuTime is counted up to cpuCountedAt.
 	computing             int

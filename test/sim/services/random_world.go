@@ -12,7 +12,7 @@ const (
 	maxRequestRate = 80.0
 	// A world goes on for afterFault when its fault has ended. One that never ends is watched for afterHang,
 	// which is longer than longestStall.
-	afterFault, afterHang = 20 * time.Second, 75 * time.Second
+	afterFault, afterHang = 20 * time.Second, 120 * time.Second
 )
 
 // RandomWorld returns the world of a seed. A change of this function changes all worlds, and so the recorded
@@ -32,6 +32,22 @@ func RandomWorld(seed uint64) World {
 	} else if w.Fault.Kind == LongRequests && w.Fault.Size > w.Server.Workers {
 		w.Duration += w.Fault.Length
 	}
+	return w
+}
+
+// RecurringWorld returns the Service of a RandomWorld with a stall that comes back, or with long requests that arrive
+// one after another.
+func RecurringWorld(seed uint64) World {
+	w, d := RandomWorld(seed), dice{newRandom(seed, forWorld, 1)}
+	for w.Fault.Length == Forever || !w.Fault.isStall() {
+		w.Fault = d.fault(w.Server)
+	}
+	f := &w.Fault
+	f.Repeats, f.Every = 1+d.IntN(5), f.Length+d.duration(time.Second, 30*time.Second)
+	if f.Kind == LongRequests {
+		f.Size, f.Every = 1, d.duration(200*time.Millisecond, 2*f.Length)
+	}
+	w.Duration = f.At + time.Duration(f.Repeats)*max(f.Every, f.Length) + f.Length + afterFault
 	return w
 }
 

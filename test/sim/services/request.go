@@ -41,7 +41,6 @@ type request struct {
 	sentAt, endedAt time.Duration
 	// isRead is true if the server has read the request while its client still waited.
 	isRead bool
-	readAt time.Duration
 	// isRefusedByServer is true if the answer is 503.
 	isRefusedByServer bool
 	// wasStalled is true if the request failed while a fault kept its server from serving it.

@@ -45,7 +45,7 @@ func newAPIServer(in *installation) (a *apiServer, err error) {
 	for i := range in.sim.world.Nodes {
 		a.nodes, a.pods = append(a.nodes, nodeObject(i)), append(a.pods, agentPodObject(i))
 	}
-	a.presence, err = presenceObject(in.sim.world.Presence)
+	a.presence, err = presenceObject(in.sim.world)
 	return a, err
 }
 

@@ -55,12 +55,11 @@ func (k kernel) ReadThreads(inode uint64, _ time.Duration) (all []hungprocess.Pr
 // namespace shows the sockets of a pod.
 type namespace struct{ pod *pod }
 
-func (n namespace) UnixServers() (map[string]sockets.UnixServer, error) { return nil, nil }
-func (n namespace) NamespaceInode() (uint64, error)                     { return uint64(n.pod.index), nil }
-func (n namespace) InUse() (int, error)                                 { return len(n.pod.conns) + 1, nil }
-func (n namespace) PassiveOpens() (int64, error)                        { return n.pod.passiveOpens, nil }
-func (n namespace) ListConntrack(func(sockets.ConntrackEntry)) error    { return nil }
-func (n namespace) Close() error                                        { return nil }
+func (n namespace) NamespaceInode() (uint64, error)                  { return uint64(n.pod.index), nil }
+func (n namespace) InUse() (int, error)                              { return len(n.pod.conns) + 1, nil }
+func (n namespace) PassiveOpens() (int64, error)                     { return n.pod.passiveOpens, nil }
+func (n namespace) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
+func (n namespace) Close() error                                     { return nil }
 
 func (n namespace) List(_ context.Context, q sockets.Query, visit func(sockets.Socket) error) error {
 	p := n.pod

@@ -98,13 +98,13 @@ func endpointSliceObject(members []*pod) *discoveryv1.EndpointSlice {
 }
 
 // presenceObject returns the Presence of World.Presence, with the defaults that the API server adds.
-func presenceObject(servers string) (*v1alpha1.Presence, error) {
+func presenceObject(w World) (*v1alpha1.Presence, error) {
 	schema, err := serversSchema()
 	if err != nil {
 		return nil, err
 	}
 	var fields map[string]any
-	if err := yaml.Unmarshal([]byte(servers), &fields); err != nil {
+	if err := yaml.Unmarshal([]byte(w.Presence), &fields); err != nil {
 		return nil, fmt.Errorf("read the Presence: %w", err)
 	}
 	if err := addDefaults(fields, schema); err != nil {
@@ -115,6 +115,9 @@ func presenceObject(servers string) (*v1alpha1.Presence, error) {
 		return nil, err
 	}
 	spec := &v1alpha1.ServersSpec{Selector: metav1.LabelSelector{MatchLabels: map[string]string{"app": appName}}, Port: intstr.FromInt32(serverPort)}
+	if w.SeverAfter > 0 {
+		spec.Failover.Sever.After = &metav1.Duration{Duration: w.SeverAfter}
+	}
 	return &v1alpha1.Presence{ObjectMeta: objectMeta(appNamespace, appName, nil), Spec: v1alpha1.PresenceSpec{Servers: spec}}, json.Unmarshal(text, spec)
 }
 

@@ -54,9 +54,9 @@ func Scenes(seed uint64) []Scene {
 		}},
 		{"sixty-percent", "two Node pods have 60 % load, and one pauses for 8 s", sixtyPercent(0)},
 		{"sixty-percent-crowded", "the same, while agents wait 10 ms for a processor", sixtyPercent(10 * time.Millisecond)},
-		{"stopped", "a Node pod is stopped", World{
+		{"stopped", "a Node pod is stopped, with `sever.after: 4s`", World{
 			Server: nodeJS, Readiness: tcpReadiness, Clients: everySecond(KeptAlive, 60),
-			Fault: Fault{Kind: Stop, At: 15 * s, Length: Forever}, Duration: 45 * s,
+			Fault: Fault{Kind: Stop, At: 15 * s, Length: Forever}, Duration: 45 * s, SeverAfter: 4 * s,
 		}},
 		{"pause", "a Node pod pauses for 2 s", World{
 			Server: nodeJS, Readiness: tcpReadiness, Clients: everySecond(KeptAlive, 90),

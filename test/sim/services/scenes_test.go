@@ -26,20 +26,20 @@ func scene(t *testing.T, name string, seed uint64) World {
 	return all[i].World
 }
 
-// These are the results on a real cluster, harm included. A new policy changes them, and this table with them.
+// These are the results on a real cluster. A new policy changes them, and this table with them.
 func TestScenesEndAsOnARealCluster(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		scene, want string
 		holds       func(Result) bool
 	}{
-		{"long-request", "only unread requests fail", func(r Result) bool { return r.LostBegun == 0 && r.With.Failed > 0 }},
+		{"long-request", "no request fails", func(r Result) bool { return r.With.Errors() == 0 }},
 		{"burst", "no request fails", func(r Result) bool { return r.With.Errors() == 0 }},
 		{"draining", "no stream is closed", func(r Result) bool { return r.With.Errors() == 0 && r.ClosedServed == 0 }},
-		{"deadlock", "clients are served again within 20 s", func(r Result) bool {
-			return r.With.HangEndedAfter <= 20*time.Second && r.With.StillWaiting == 0 && r.Verdict() == Better
+		{"deadlock", "clients are served again within 70 s", func(r Result) bool {
+			return r.With.HangEndedAfter <= 70*time.Second && r.With.StillWaiting == 0 && r.Verdict() == Better
 		}},
-		{"sixty-percent-crowded", "no begun request fails", func(r Result) bool { return r.LostBegun+r.ClosedServed == 0 }},
+		{"sixty-percent-crowded", "no request fails", func(r Result) bool { return r.With.Errors() == 0 }},
 		{"stopped", "clients are served again after 4 to 7 s", func(r Result) bool {
 			return r.With.HangEndedAfter > 4*time.Second && r.With.HangEndedAfter <= 7*time.Second && r.Twin.HangEndedAfter == Forever && r.Verdict() == Better
 		}},
@@ -149,7 +149,7 @@ func TestAPodThatIsBackInServiceStaysThereWhileItRecovers(t *testing.T) {
 func TestADeadlockedPodStaysOutIfItsClientsTimeOut(t *testing.T) {
 	t.Parallel()
 	for _, seed := range []uint64{240, 4784} {
-		if r := compare(t, RandomWorld(seed)); r.Failovers != 1 || r.With.HangEndedAfter == 0 || r.With.HangEndedAfter > 20*time.Second {
+		if r := compare(t, RandomWorld(seed)); r.Failovers != 1 || r.With.HangEndedAfter == 0 || r.With.HangEndedAfter > 45*time.Second {
 			t.Errorf("seed %d:\n%s", seed, r)
 		}
 	}

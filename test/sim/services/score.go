@@ -24,8 +24,7 @@ type Score struct {
 	Waited, LongestWait time.Duration
 	// HangEndedAfter is the time from the start of a real hang until nine of ten clients that it held up were
 	// served again. It is Forever if they never were, and zero if there was no such hang or no such client.
-	// HangEndedForRestAfter leaves out the requests that the server had begun, which get a minute on purpose.
-	HangEndedAfter, HangEndedForRestAfter time.Duration
+	HangEndedAfter time.Duration
 }
 
 // Errors returns how often a client got an error.
@@ -62,8 +61,7 @@ func (s *simulation) finish() (score Score) {
 			score.add(r)
 		}
 	}
-	score.HangEndedAfter = s.hangEndedAfter(func(r *request) bool { return r.kind == longRequest }) // it is the stall's cause
-	score.HangEndedForRestAfter = s.hangEndedAfter(func(r *request) bool { return r.kind == longRequest || s.wasBegun(r) })
+	score.HangEndedAfter = s.hangEndedAfter()
 	return score
 }
 
@@ -83,14 +81,14 @@ func (s *Score) add(r *request) {
 	}
 }
 
-func (s *simulation) hangEndedAfter(isExempt func(*request) bool) time.Duration {
+func (s *simulation) hangEndedAfter() time.Duration {
 	f := s.world.Fault
 	if !f.isStall() || f.Length < longestStall {
 		return 0
 	}
 	var times []time.Duration
 	for _, c := range s.clients {
-		if at, wasHeldUp := c.servedAgainAt(isExempt); wasHeldUp {
+		if at, wasHeldUp := c.servedAgainAt(); wasHeldUp {
 			times = append(times, at)
 		}
 	}
@@ -105,10 +103,10 @@ func (s *simulation) hangEndedAfter(isExempt func(*request) bool) time.Duration 
 }
 
 // servedAgainAt returns when a client got its first answer after the last of its requests that a stall held up.
-func (c *client) servedAgainAt(isExempt func(*request) bool) (at time.Duration, wasHeldUp bool) {
+func (c *client) servedAgainAt() (at time.Duration, wasHeldUp bool) {
 	var heldUntil time.Duration
 	for _, r := range c.sent {
-		if r.wasStalled && !isExempt(r) {
+		if r.wasStalled && r.kind != longRequest { // a long request is the stall's cause
 			heldUntil = max(heldUntil, r.endedAt)
 		}
 	}
@@ -143,36 +141,25 @@ func (c *client) hasFinished(number int) bool {
 	return i >= 0 && c.sent[i].outcome == answered
 }
 
-// countLostBegun returns how many requests were reset that the server had begun before a stall of less than
-// longestStall, or that were its cause. Streams don't count, because a server never finishes them.
-func (s *simulation) countLostBegun() (lost int) {
-	f := s.world.Fault
-	if !f.isStall() || f.Length >= longestStall {
-		return 0
+// countResets returns how many connections of clients Rollcall has reset that match.
+func (s *simulation) countResets(matches func(*conn) bool) (resets int) {
+	for _, c := range s.conns {
+		if _, isClient := c.peer.(*client); isClient && c.isClosedByRollcall && matches(c) {
+			resets++
+		}
 	}
+	return resets
+}
+
+// countLostBegun returns how many requests that the server had read were reset in a stall of less than longestStall.
+// Streams don't count, because a server never finishes them.
+func (s *simulation) countLostBegun() (lost int) {
 	for _, c := range s.clients {
 		for _, r := range c.sent {
-			if s.wasBegun(r) && r.outcome == wasReset {
+			if r.isRead && r.kind != streamRequest && r.outcome == wasReset && r.conn.stallAtReset < longestStall {
 				lost++
 			}
 		}
 	}
 	return lost
-}
-
-// wasBegun reports whether the server began a request before the fault, or the request is its cause.
-func (s *simulation) wasBegun(r *request) bool {
-	at := s.world.Fault.At
-	return r.isRead && (r.kind == longRequest || r.kind == usualRequest && r.readAt <= at && r.endedAt > at)
-}
-
-// countClosedServed returns how many connections of clients Rollcall has closed although no stall kept their
-// server from serving them.
-func (s *simulation) countClosedServed() (closed int) {
-	for _, c := range s.conns {
-		if _, isClient := c.peer.(*client); isClient && c.isClosedByRollcall && !c.wasStalled {
-			closed++
-		}
-	}
-	return closed
 }

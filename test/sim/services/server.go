@@ -13,6 +13,8 @@ type server struct {
 	workers []*process
 	// primary holds the listening socket and serves nothing. It is nil if the server is a single process.
 	primary *process
+	// acceptedAt is when a worker last accepted a connection.
+	acceptedAt time.Duration
 
 	// These are only for Goroutines. takenSlots counts the requests that compute, and longInSlots the long ones
 	// among them.
@@ -70,6 +72,7 @@ func (p *pod) offerConnsTo(w *process) {
 		}
 		c := p.acceptQueue[0]
 		p.acceptQueue, c.owner = p.acceptQueue[1:], w
+		p.acceptedAt = p.sim.now
 		w.enqueue(func() { p.read(c) })
 		p.offerConnsTo(w)
 	})
@@ -87,7 +90,7 @@ func (p *pod) read(c *conn) {
 	}
 	c.serving = r
 	if r.outcome == unanswered {
-		r.isRead, r.readAt = true, p.sim.now
+		r.isRead = true
 	}
 	p.handle(c, r)
 }
@@ -171,6 +174,9 @@ func (p *pod) waitAndAnswer(c *conn, r *request) {
 func (p *pod) answer(c *conn, r *request) {
 	r.isRefusedByServer = r.kind == healthCheck && p.isDraining
 	c.write(r, answerSize)
+	if r.kind != healthCheck && r.outcome == unanswered {
+		c.owner.answeredAt = p.sim.now
+	}
 	if r.kind == streamRequest {
 		p.scheduleEvent(c, r)
 		return

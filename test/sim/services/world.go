@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -24,6 +25,8 @@ type World struct {
 	Duration time.Duration
 	// Presence is spec.servers of the Presence as YAML, without the selector and the port.
 	Presence string
+	// SeverAfter is added to the Presence as failover.sever.after. Zero: the default.
+	SeverAfter time.Duration
 }
 
 // The Presences of the worlds. The first is that of the README.
@@ -31,6 +34,12 @@ const (
 	probedPresence = "{probe: {http: {path: /}}, failover: {mode: Automatic}}"
 	kernelPresence = "{probe: {kernel: {}}, failover: {mode: Automatic}}"
 )
+
+// defaultDeadline is what the manual promises.
+const defaultDeadline = 30 * time.Second
+
+// Deadline returns how long a stall may last without a reset.
+func (w World) Deadline() time.Duration { return cmp.Or(w.SeverAfter, defaultDeadline) }
 
 // ServerKind is how a server divides its work.
 type ServerKind string
@@ -137,6 +146,9 @@ type Fault struct {
 	HitsOneWorker bool
 	// Size is the number of LongRequests, or the factor of Slow.
 	Size int
+	// The fault begins again Repeats times, Every apart. Only LongRequests may overlap.
+	Repeats int
+	Every   time.Duration
 }
 
 // isStall reports whether the fault keeps a server from answering at all.
@@ -157,7 +169,11 @@ func (f Fault) String() string {
 	if f.Length == Forever {
 		return text + " for ever"
 	}
-	return fmt.Sprintf("%s for %.1f s", text, f.Length.Seconds())
+	text = fmt.Sprintf("%s for %.1f s", text, f.Length.Seconds())
+	if f.Repeats > 0 {
+		text += fmt.Sprintf(", %d times, every %.1f s", f.Repeats+1, f.Every.Seconds())
+	}
+	return text
 }
 
 // Load returns the share of the workers' time that the clients ask for. Above 1, the Service is saturated.

@@ -6,13 +6,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 )
 
-// With the present policy, 66 of the first 300 worlds are worse, and 48 better. The limits leave room for three,
+// With the present policy, 37 of the first 300 worlds are worse, and 48 better. The limits leave room for three,
 // because any change of timing turns a few. Tighten them when the policy gets better.
 const (
 	testedWorlds        = 300
-	maxWorse, minBetter = 69, 45
+	maxWorse, minBetter = 40, 45
 )
 
 func TestMain(m *testing.M) {
@@ -48,18 +49,39 @@ func TestRollcallIsNoWorseThanRecorded(t *testing.T) {
 	}
 }
 
-// checkInvariants checks what holds for any policy.
+func TestEachDeadlineHoldsWhenStallsRecur(t *testing.T) {
+	for i, deadline := range []time.Duration{4 * time.Second, 12 * time.Second, defaultDeadline} {
+		t.Run(deadline.String(), func(t *testing.T) {
+			t.Parallel()
+			harmed := 0
+			for seed := range uint64(30) {
+				w := RecurringWorld(100*uint64(i) + seed)
+				w.SeverAfter = deadline
+				r := compare(t, w)
+				checkInvariants(t, w, r)
+				harmed += r.Harmed
+			}
+			if harmed == 0 {
+				t.Error("no stall has outlasted the deadline, so the worlds have tested nothing")
+			}
+		})
+	}
+}
+
+// checkInvariants checks what holds in every world.
 func checkInvariants(t *testing.T, w World, r Result) {
 	t.Helper()
 	hasTimeouts, canLoseEndpoints := w.Clients[0].Timeout > 0, w.Readiness.Period > 0
 	for what, isTrue := range map[string]bool{
-		"clients send nothing":                                r.Twin.Requests == 0 || r.With.Requests == 0,
-		"a stream breaks in the twin":                         r.Twin.BrokenStreams > 0,
-		"a request fails in the twin without a cause":         r.Twin.Failed > 0 && !hasTimeouts && !canLoseEndpoints && w.Fault.Length != Forever,
-		"a client of the twin still waits without a cause":    r.Twin.StillWaiting > 0 && w.Fault.Length != Forever && w.Load() < 0.3,
-		"connections are closed without a Failover":           r.Failovers == 0 && r.With.BrokenStreams+r.LostBegun+r.ClosedServed > 0,
-		"a hang is measured although the fault ends":          r.With.HangEndedAfter+r.Twin.HangEndedAfter > 0 && w.Fault.Length != Forever,
-		"a calm world without a Failover isn't like its twin": r.Failovers == 0 && w.Fault.Kind == NoFault && w.Load() < 0.3 && r.Verdict() != Equal,
+		"clients send nothing": r.Twin.Requests == 0 || r.With.Requests == 0,
+		"a stall that is shorter than the deadline causes a reset":    r.EarlyResets > 0,
+		"a request that the server has read is reset within a minute": r.LostBegun > 0,
+		"a stream breaks in the twin":                                 r.Twin.BrokenStreams > 0,
+		"a request fails in the twin without a cause":                 r.Twin.Failed > 0 && !hasTimeouts && !canLoseEndpoints && w.Fault.Length != Forever,
+		"a client of the twin still waits without a cause":            r.Twin.StillWaiting > 0 && w.Fault.Length != Forever && w.Load() < 0.3,
+		"connections are closed without a Failover":                   r.Failovers == 0 && r.With.BrokenStreams+r.LostBegun+r.ClosedServed > 0,
+		"a hang is measured although the fault ends":                  r.With.HangEndedAfter+r.Twin.HangEndedAfter > 0 && w.Fault.Length != Forever,
+		"a calm world without a Failover isn't like its twin":         r.Failovers == 0 && w.Fault.Kind == NoFault && w.Load() < 0.3 && r.Verdict() != Equal,
 	} {
 		if isTrue {
 			t.Errorf("seed %d: %s: %s\n%s", w.Seed, what, w, r)

@@ -18,19 +18,23 @@ type FailoverPolicyApplyConfiguration struct {
 	// How many servers may be out of service at once, as a number or a percentage. One is
 	// always allowed. A hung server doesn't count once its clients have moved and no other
 	// server has failed for a minute.
+	// Absent: 10%, and no limit for an application's pods that answer no client.
 	MaxServers *intstr.IntOrString `json:"maxServers,omitempty"`
 	// How many servers may fail at once, as a number or a percentage. If more fail, they probably have a
 	// common cause, and Rollcall moves no clients. One is always allowed. A failure counts for 10 minutes,
 	// or less if its clients have moved.
+	// Absent: 15%, and an application's pods that answer no client don't count.
 	MaxFailed *intstr.IntOrString `json:"maxFailed,omitempty"`
 	// How many clients move per second at first.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`
 	// How many servers must be healthy, as a number or a percentage. With fewer, Rollcall
 	// moves no clients. Servers that refuse the probe count as healthy.
+	// Absent: 50%. If failover.maxFailed is absent too, an application's pods that answer no client leave as long
+	// as half of the pods answer, even late.
 	MinHealthy *intstr.IntOrString `json:"minHealthy,omitempty"`
 	// How much of their CPU limit, in percent, the other servers may need to take an overloaded server's
-	// clients. Above it, the overloaded server stays in service. Absent: 90. Not for heartbeat servers,
-	// which report their capacity.
+	// clients. Above it, the overloaded server stays in service. Absent: 90, and no limit for a pod that answers
+	// no client. Not for heartbeat servers, which report their capacity.
 	MaxLoad *int32 `json:"maxLoad,omitempty"`
 	// How a failed pod is taken out of service. EndpointSlice marks its endpoints as
 	// terminating. Label changes its label rollcall.dev/accepting. ReadinessGate makes it not

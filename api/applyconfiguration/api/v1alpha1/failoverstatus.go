@@ -38,6 +38,8 @@ type FailoverStatusApplyConfiguration struct {
 	Sever *SeverOrderApplyConfiguration `json:"sever,omitempty"`
 	// What the severer has done. Only the severer writes it.
 	Severed *SeveredApplyConfiguration `json:"severed,omitempty"`
+	// Which pod gets the unread requests, or why none does. Only with failover.handover.
+	Handover *HandoverStatusApplyConfiguration `json:"handover,omitempty"`
 	// Only if spec.scope is Node: the endpoints and connections of the node's pods.
 	Node *NodeFailoverStatusApplyConfiguration `json:"node,omitempty"`
 	// Why the pod hangs. Only if spec.reason is Overloaded or Stuck.
@@ -145,6 +147,14 @@ func (b *FailoverStatusApplyConfiguration) WithSever(value *SeverOrderApplyConfi
 // If called multiple times, the Severed field is set to the value of the last call.
 func (b *FailoverStatusApplyConfiguration) WithSevered(value *SeveredApplyConfiguration) *FailoverStatusApplyConfiguration {
 	b.Severed = value
+	return b
+}
+
+// WithHandover sets the Handover field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Handover field is set to the value of the last call.
+func (b *FailoverStatusApplyConfiguration) WithHandover(value *HandoverStatusApplyConfiguration) *FailoverStatusApplyConfiguration {
+	b.Handover = value
 	return b
 }
 

@@ -17,8 +17,8 @@ type NodeFailoverPolicyApplyConfiguration struct {
 	// always fail over. Absent: Advise, or Off if nodes.onDead.mode is Off.
 	Mode *apiv1alpha1.FailoverMode `json:"mode,omitempty"`
 	// How long the node must be silent before connections are closed. Absent: 10s. Pods with their own
-	// Presence in mode Automatic get its status.sever.after instead, and at least 8s on a frozen node.
-	// Rollcall always waits for servers.failover.sever.after.
+	// Presence in mode Automatic get 4s instead, or 8s on a frozen node. If a pod's Presence sets a longer
+	// servers.failover.sever.after, that time applies.
 	SeverAfter *v1.Duration `json:"severAfter,omitempty"`
 }
 

@@ -36,7 +36,7 @@ type SeverOrderApplyConfiguration struct {
 	// How long the server's sockets must show no progress before the severer closes a batch. Absent: the
 	// severer doesn't check.
 	After *v1.Duration `json:"after,omitempty"`
-	// How long a request may go on that the server began before it stalled. Absent: 60s.
+	// The same for a request that the server has read. Absent: 60s.
 	RunningRequestsAfter *v1.Duration `json:"runningRequestsAfter,omitempty"`
 	// Connections to close per second although the server makes progress. Only those of a hung process
 	// qualify. Absent: they stay open.
@@ -44,7 +44,10 @@ type SeverOrderApplyConfiguration struct {
 	// How long connections must wait for a hung process before the severer closes them, although other
 	// processes of the pod work. Absent: they stay open.
 	StuckAfter *v1.Duration `json:"stuckAfter,omitempty"`
-	// Unread HTTP requests to hand over to other pods per second. Absent: none.
+	// Which pod gets the unread HTTP requests, and how fast. Absent: none does.
+	Handover *HandoverOrderApplyConfiguration `json:"handover,omitempty"`
+	// Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
+	// nothing over.
 	HandoversPerSecond *int32 `json:"handoversPerSecond,omitempty"`
 	// When the controller last renewed this order. It is valid for 5 s.
 	RenewedAt *v1.MicroTime `json:"renewedAt,omitempty"`
@@ -151,6 +154,14 @@ func (b *SeverOrderApplyConfiguration) WithGentlePerSecond(value int32) *SeverOr
 // If called multiple times, the StuckAfter field is set to the value of the last call.
 func (b *SeverOrderApplyConfiguration) WithStuckAfter(value v1.Duration) *SeverOrderApplyConfiguration {
 	b.StuckAfter = &value
+	return b
+}
+
+// WithHandover sets the Handover field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Handover field is set to the value of the last call.
+func (b *SeverOrderApplyConfiguration) WithHandover(value *HandoverOrderApplyConfiguration) *SeverOrderApplyConfiguration {
+	b.Handover = value
 	return b
 }
 

@@ -16,12 +16,11 @@ type SeverPolicyApplyConfiguration struct {
 	// Paced closes the connections of a server that hangs. Needs agent.sever.enabled=true in
 	// the chart. Off leaves them open. Absent: Paced.
 	Mode *apiv1alpha1.SeverMode `json:"mode,omitempty"`
-	// How long a server may answer no client before its connections are closed. A server that runs a request
-	// gets up to 8s more. Absent: 4s, and up to 30s if the servers have recovered from longer stalls
-	// (status.sever). Heartbeat servers: 0s.
+	// The deadline: how long a pod, or one of its processes, may answer no client before its connections are
+	// reset. A pod also stays that long in a Service with sessionAffinity. Absent: 30s. Heartbeat servers: 0s.
 	After *v1.Duration `json:"after,omitempty"`
-	// How long a request may go on that the server began before it stalled. Absent: 60s. Not for heartbeat
-	// servers.
+	// The deadline for requests that the server has read, if it is longer than sever.after. Absent: 60s. Not for
+	// heartbeat servers.
 	RunningRequestsAfter *v1.Duration `json:"runningRequestsAfter,omitempty"`
 	// The most connections to close per second, if below the Failover's rate. Absent: that rate.
 	ClientsPerSecond *int32 `json:"clientsPerSecond,omitempty"`

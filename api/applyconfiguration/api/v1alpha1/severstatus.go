@@ -11,10 +11,9 @@ import (
 //
 // SeverStatus shows how long a server may pause without losing its connections.
 type SeverStatusApplyConfiguration struct {
-	// How long a server may make no progress before its connections are closed.
+	// How long a server may answer no client before its connections are closed.
 	After *v1.Duration `json:"after,omitempty"`
-	// When Rollcall learned sever.after from a server that paused and recovered. The learned value expires
-	// after a week. Absent: sever.after is the default, or comes from the spec.
+	// Always absent, because Rollcall learns no deadline.
 	LearnedAt *v1.Time `json:"learnedAt,omitempty"`
 }
 

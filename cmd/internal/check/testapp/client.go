@@ -20,9 +20,9 @@ const (
 	// stopDelay gives the server time to stop, so that it doesn't read the next request.
 	stopDelay     = 200 * time.Millisecond
 	retryInterval = 50 * time.Millisecond
-	// newConnections is how many connections must reach a working pod. If the Service still routed to both pods,
-	// that would happen once in a thousand runs.
-	newConnections = 10
+	// newConnections is how many connections must reach a working pod. If the Service still routed to all of three
+	// pods, that would happen once in a thousand runs.
+	newConnections = 17
 
 	// MaxClientRuntime is more than the client needs after the hang, unless many answers are slow.
 	MaxClientRuntime = waitLimit + 3*answerLimit

@@ -84,7 +84,7 @@ func TestClientReportsWhatItSees(t *testing.T) {
 	}{
 		"the failover works":        {&fakeService{closeAfter: closeAfter, isDiverted: true}, "hung", Result{HasHung: true, ClosedAfter: closeAfter, ServedAfter: closeAfter}},
 		"the connection stays open": {&fakeService{isDiverted: true}, "hung", Result{HasHung: true, Error: "still open"}},
-		"the Service still routes":  {&fakeService{closeAfter: closeAfter}, "hung", Result{HasHung: true, ClosedAfter: closeAfter, Error: "connection 2 of 10"}},
+		"the Service still routes":  {&fakeService{closeAfter: closeAfter}, "hung", Result{HasHung: true, ClosedAfter: closeAfter, Error: "connection 2 of 17"}},
 		"the pod is never reached":  {&fakeService{}, "other", Result{Error: "never other"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -122,8 +122,8 @@ func TestConcernsTellWhatTheFailoverOfANodeDoes(t *testing.T) {
 
 // facts are the first words of sentences that state a fact and not an
 // instruction.
-var facts = strings.Fields("Agents All An At But Clients Connections Enough Every Everything Failover Healthy Heartbeat If In It Its Measuring Moving Namespace New No Node Not Nothing " +
-	"Only Or Otherwise Pods Presence Processes Rollcall Service Services Severers Somebody That The This With")
+var facts = strings.Fields("Agents All An At But Clients Connections Enough Every Everything Failover Fewer Handovers Healthy Heartbeat If In It Its Measuring Moving Namespace New No Node Not Nothing " +
+	"Only Or Otherwise Pod Pods Presence Processes Rollcall Service Services Severers Somebody That The This With")
 
 func TestInstructionsInMessagesAreRecognized(t *testing.T) {
 	sentence := regexp.MustCompile(`(?:^|\. )([A-Z][a-z]+) `)

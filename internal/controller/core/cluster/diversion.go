@@ -47,6 +47,8 @@ type Diversion struct {
 	// SessionAffinityServices are the Services with sessionAffinity ClientIP, which send a reconnecting
 	// client to the same pod.
 	SessionAffinityServices []string
+	// AffinityService is the first Service with sessionAffinity that a failed pod would leave, on any port, or empty.
+	AffinityService string
 	// TopologyAwareService is the first Service that keeps clients in their zone, or empty. PrefersSameNode is
 	// true if a Service keeps them on their node, too.
 	TopologyAwareService string
@@ -245,6 +247,9 @@ func diversionForMode(mode v1alpha1.DivertMode, servers []*corev1.Pod, services 
 				continue
 			}
 			canDivert := d.canDivertService(s, pod)
+			if canDivert {
+				d.detectSessionAffinity(s)
+			}
 			if canDivert && !d.UsesAcceptingLabel() {
 				d.PodsByService[s.Name] = append(d.PodsByService[s.Name], pod.Namespace+"/"+pod.Name)
 			}

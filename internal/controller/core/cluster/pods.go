@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -41,6 +42,10 @@ type Pod struct {
 	Restarts            int32
 	Terminating         bool
 	HasPausedAnnotation bool
+	// AwaitsStartupProbe is true if a container runs, and hasn't passed its startupProbe. IsUnreadyAfterRestart is
+	// true if a container that was restarted runs, and isn't ready.
+	AwaitsStartupProbe    bool
+	IsUnreadyAfterRestart bool
 	// HasLongGracePeriod is true if the pod is terminating and can keep its clients for longer than
 	// longGracePeriodThreshold.
 	HasLongGracePeriod bool
@@ -92,11 +97,22 @@ func PodOf(p *corev1.Pod) Pod {
 	for i := range p.Status.ContainerStatuses {
 		c := &p.Status.ContainerStatuses[i]
 		s.Running, s.Restarts = s.Running && c.State.Running != nil, s.Restarts+c.RestartCount
+		if c.State.Running != nil && !s.Ready {
+			s.IsUnreadyAfterRestart = s.IsUnreadyAfterRestart || c.RestartCount > 0 && !c.Ready
+		}
+	}
+	if !s.Ready { // a sidecar is an init container, and can restart at any time
+		s.AwaitsStartupProbe = slices.ContainsFunc(p.Status.ContainerStatuses, awaitsStartupProbe) ||
+			slices.ContainsFunc(p.Status.InitContainerStatuses, awaitsStartupProbe)
 	}
 	if owner := metav1.GetControllerOfNoCopy(p); owner != nil {
 		s.Owner = OwnerRef{owner.APIVersion, owner.Kind, owner.Name, owner.UID}
 	}
 	return s
+}
+
+func awaitsStartupProbe(c corev1.ContainerStatus) bool {
+	return c.State.Running != nil && c.Started != nil && !*c.Started
 }
 
 // containersRunningBefore reports whether all containers of a pod are running and started before the given

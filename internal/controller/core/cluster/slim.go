@@ -152,13 +152,22 @@ func slimPod(p *corev1.Pod) *corev1.Pod {
 		}
 	}
 	for _, c := range p.Status.ContainerStatuses {
-		s := corev1.ContainerStatus{RestartCount: c.RestartCount, State: corev1.ContainerState{Running: c.State.Running}}
+		s := slimContainerStatus(&c)
 		if agent {
 			s.State.Waiting = c.State.Waiting
 		}
 		slim.Status.ContainerStatuses = append(slim.Status.ContainerStatuses, s)
 	}
+	for _, c := range p.Status.InitContainerStatuses {
+		if c.State.Running != nil {
+			slim.Status.InitContainerStatuses = append(slim.Status.InitContainerStatuses, slimContainerStatus(&c))
+		}
+	}
 	return slim
+}
+
+func slimContainerStatus(c *corev1.ContainerStatus) corev1.ContainerStatus {
+	return corev1.ContainerStatus{RestartCount: c.RestartCount, Started: c.Started, Ready: c.Ready, State: corev1.ContainerState{Running: c.State.Running}}
 }
 
 // pickKeys returns the entries with the given keys, or nil if there are none.

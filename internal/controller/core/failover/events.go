@@ -19,7 +19,7 @@ const maxEventNoteLength = 700
 func createdEvent(presence *v1alpha1.Presence, fo *v1alpha1.Failover, adviseOnly bool) effect.Event {
 	e := effect.Event{
 		Regarding: effect.RefOf("Presence", presence), Related: effect.RefOf("Failover", fo),
-		Type: corev1.EventTypeNormal, Reason: "FailoverCreated", Action: "Failover",
+		Type: corev1.EventTypeNormal, Reason: v1alpha1.EventFailoverCreated, Action: "Failover",
 	}
 	if isForFailedServer(fo) || fo.ClosesStuckConnections() {
 		e.Type = corev1.EventTypeWarning
@@ -62,9 +62,9 @@ func endedEvents(fo *v1alpha1.Failover) []effect.Effect {
 	case v1alpha1.ReasonAdvised:
 		return nil
 	case v1alpha1.ReasonMoved, v1alpha1.ReasonRecovered:
-		e.Type, e.Reason = corev1.EventTypeNormal, "FailoverSucceeded"
+		e.Type, e.Reason = corev1.EventTypeNormal, v1alpha1.EventFailoverSucceeded
 	default:
-		e.Type, e.Reason = corev1.EventTypeWarning, "FailoverFailed"
+		e.Type, e.Reason = corev1.EventTypeWarning, v1alpha1.EventFailoverFailed
 	}
 	c := meta.FindStatusCondition(fo.Status.Conditions, v1alpha1.ConditionProcessing)
 	if fo.OfNode() {

@@ -191,6 +191,21 @@ func (run *failoverRunState) statusWriteEffect(fo *v1alpha1.Failover, now time.T
 	return &effect.WriteFailoverStatus{Failover: object, IsUrgentChange: run.inflightStatusIsUrgent, FailoverAlreadyEnded: meta.IsStatusConditionFalse(run.writtenStatus.Conditions, v1alpha1.ConditionProcessing)}, time.Time{}
 }
 
+// FinalStatusWrites returns the writes that have ended a Failover, and whose result is still to come. The watch can
+// show the end first. If the write were cancelled then, the Event and the metric for the end would be lost.
+func (t *Tracker) FinalStatusWrites(term int64, now time.Time) (writes []effect.Effect) {
+	for _, e := range t.entries {
+		run := &e.runState
+		if run.inflightStatus == nil || run.leaderTerm != term || !IsFinished(e.object) {
+			continue
+		}
+		if write, _ := run.statusWriteEffect(e.object, now); write != nil && IsFinished(write.Failover) {
+			writes = append(writes, *write)
+		}
+	}
+	return writes
+}
+
 // HandleStatusResult applies the result of WriteFailoverStatus. If the write has ended the Failover, it
 // returns the Event that announces the end.
 func (t *Tracker) HandleStatusResult(r effect.Result, request effect.WriteFailoverStatus) []effect.Effect {
@@ -228,7 +243,7 @@ func compareStatus(old, updated v1alpha1.FailoverStatus) (same, urgent bool) {
 	if equality.Semantic.DeepEqual(old, updated) {
 		return true, false
 	}
-	if (old.FirstMovedAt == nil) != (updated.FirstMovedAt == nil) || (old.Sever == nil) != (updated.Sever == nil) {
+	if (old.FirstMovedAt == nil) != (updated.FirstMovedAt == nil) || (old.Sever == nil) != (updated.Sever == nil) || changesHandover(old, updated) {
 		return false, true
 	}
 	if old.Sever != nil && updated.Sever.ClientsPerSecond < old.Sever.ClientsPerSecond {

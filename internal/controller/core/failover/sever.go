@@ -66,8 +66,8 @@ type SeverInput struct {
 	NodeFailed bool
 	// PodRestartEnabled is true if a server that stays Overloaded is evicted after its Failover has ended.
 	PodRestartEnabled bool
-	// HandsOver is true if unread requests go to other pods. That fails none, so it doesn't wait for SeverAfter.
-	HandsOver bool
+	// Handover says which pod gets the unread requests. That fails none, so it doesn't wait for SeverAfter.
+	Handover v1alpha1.HandoverStatus
 }
 
 // SeveringReason returns the reason of a Failover's condition Severing, or "".
@@ -87,7 +87,32 @@ func SevererMessage(fo *v1alpha1.Failover) string {
 }
 
 func (s SeverInput) pod() policy.FailedPod {
-	return policy.FailedPod{StalledSince: s.StalledSince, Patience: s.SeverAfter, MetricsShowStall: s.MetricsShowStall}
+	limits := policy.Limits{Deadline: s.SeverAfter, Running: policy.DefaultRunningLimit}
+	if set := s.Policy.RunningRequestsAfter; set != nil {
+		limits.Running = set.Duration
+	}
+	return policy.FailedPod{Limits: limits, StalledSince: s.StalledSince, MetricsShowStall: s.MetricsShowStall}
+}
+
+// handoverOrder returns the order for handovers, if they are allowed. SeverOrder.HandoversPerSecond must stay zero,
+// because an older severer would send the requests to all pods.
+func (s SeverInput) handoverOrder(rate int32) v1alpha1.HandoverOrder {
+	if s.Handover.ReceiverUID == "" || s.Handover.Message != "" {
+		return v1alpha1.HandoverOrder{}
+	}
+	return v1alpha1.HandoverOrder{ReceiverUID: s.Handover.ReceiverUID, RequestsPerSecond: rate}
+}
+
+// recordHandover updates status.handover. It keeps the last value if the pod is gone.
+func (s *Step) recordHandover(h v1alpha1.HandoverStatus) {
+	if h != (v1alpha1.HandoverStatus{}) {
+		s.Status.Handover = h
+	}
+}
+
+// changesHandover reports whether handovers begin or end. Each delay sends more requests to a stalled receiver.
+func changesHandover(old, updated v1alpha1.FailoverStatus) bool {
+	return old.Handover != updated.Handover
 }
 
 // keepsConnectionsOpen reports whether Rollcall leaves connections open on purpose, so that the Failover must
@@ -152,11 +177,11 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 // chooses the connections itself: see policy.Meter.FateOf.
 func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha1.SeverOrder) Step {
 	pod := in.Sever.pod()
-	if !pod.LosesAllConns() {
-		order.After, order.StuckAfter = &metav1.Duration{Duration: in.Sever.SeverAfter}, &metav1.Duration{Duration: in.Sever.stuckAfter()}
+	if !pod.LosesAllConns(in.Now) {
+		order.After, order.StuckAfter = &metav1.Duration{Duration: in.Sever.SeverAfter}, &metav1.Duration{Duration: in.Sever.SeverAfter}
 	}
-	if in.Sever.HandsOver && in.ServerState == verdict.Overloaded { // no request reaches a pod without a network
-		order.HandoversPerSecond = order.ClientsPerSecond
+	if in.ServerState == verdict.Overloaded { // no request reaches a pod without a network
+		order.Handover = in.Sever.handoverOrder(order.ClientsPerSecond)
 	}
 	if in.Sever.HasHungProcess {
 		order.GentlePerSecond = order.ClientsPerSecond
@@ -169,7 +194,7 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 		order.ClientsPerSecond, order.FirstWave = 0, 0
 	}
 	if order.ClientsPerSecond == 0 || in.Sever.SeveringReason == v1alpha1.ReasonServerProgresses {
-		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it makes no progress for %v.", in.Sever.SeverAfter)
+		message = fmt.Sprintf("The server is out of service. Rollcall closes its connections if it answers no client for %v.", in.Sever.SeverAfter)
 	}
 	s.setState(fo, in, v1alpha1.ReasonMoving, message)
 	return s.setSeverOrder(in, order)

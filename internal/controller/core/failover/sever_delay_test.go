@@ -31,10 +31,11 @@ func TestAServiceKeepsItsConnectionsUntilItHasStalledForLong(t *testing.T) {
 		{"after 4 s, too", time.Second, nil, 0, 0, 0, true},
 		{"a moment later, it closes all connections", time.Second + policy.MeasurementError, nil, 400, 20, 0, true},
 		{"with after 0s, it does so at once", 0, func(s *SeverInput) { s.SeverAfter = 0 }, 400, 20, 0, true},
-		{"a learned time counts", 5 * time.Second, func(s *SeverInput) { s.SeverAfter = 10 * time.Second }, 0, 0, 0, true},
+		{"a later deadline counts", 5 * time.Second, func(s *SeverInput) { s.SeverAfter = 10 * time.Second }, 0, 0, 0, true},
 		{"a server that answers late keeps all connections", 50 * time.Second, func(s *SeverInput) { s.StalledSince = time.Time{} }, 0, 0, 0, true},
 		{"except those of a hung process", 0, func(s *SeverInput) { s.StalledSince, s.HasHungProcess = time.Time{}, true }, 0, 0, 400, true},
-		{"the kernel can't overrule the server's metrics", 2 * time.Second, func(s *SeverInput) { s.MetricsShowStall = true }, 400, 20, 0, false},
+		{"read requests get their time, whatever the metrics say", 2 * time.Second, func(s *SeverInput) { s.MetricsShowStall = true }, 400, 20, 0, true},
+		{"then the kernel can't overrule the metrics", 57 * time.Second, func(s *SeverInput) { s.MetricsShowStall = true }, 400, 20, 0, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fo, m, f := stalledServiceFailover()
@@ -100,9 +101,17 @@ func TestHeartbeatServersWaitOnlyIfThePresenceSaysSo(t *testing.T) {
 func TestHandoversBeginBeforeTheWaitEnds(t *testing.T) {
 	for state, want := range map[verdict.State]int32{verdict.Overloaded: 400, verdict.Dead: 0} {
 		fo, m, f := stalledServiceFailover()
-		f.Sever.HandsOver, f.ServerState = true, state
-		if o := NextStep(fo, m, f).Status.Sever; o == nil || o.ClientsPerSecond != 0 || o.HandoversPerSecond != want {
+		f.Sever.Handover.ReceiverUID, f.ServerState = "receiver", state
+		if o := NextStep(fo, m, f).Status.Sever; o == nil || o.ClientsPerSecond != 0 || o.HandoversPerSecond != 0 || o.Handover.RequestsPerSecond != want {
 			t.Errorf("%s: got %+v, want no resets and %d handovers a second", state, o, want)
 		}
+	}
+}
+
+func TestAFailedReceiverEndsTheHandovers(t *testing.T) {
+	fo, m, f := stalledServiceFailover()
+	f.Sever.Handover = v1alpha1.HandoverStatus{ReceiverUID: "receiver", ReceiverFailed: true, Message: "It has stalled."}
+	if s := NextStep(fo, m, f).Status; s.Sever.Handover.RequestsPerSecond != 0 || s.Handover != f.Sever.Handover {
+		t.Errorf("got the order %+v and the status %+v, want no handovers and the cause", s.Sever, s.Handover)
 	}
 }

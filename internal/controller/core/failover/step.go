@@ -194,6 +194,7 @@ func NextStep(fo *v1alpha1.Failover, progress Progress, in StepInput) Step {
 	if IsFinished(fo) {
 		return s
 	}
+	s.recordHandover(in.Sever.Handover)
 	if s.Status.DecidedAt == nil {
 		s.Status.DecidedAt = new(cluster.APIMicroTime(in.Now))
 	}
@@ -286,7 +287,7 @@ func (in StepInput) serverFollowsDirective(fo *v1alpha1.Failover) bool {
 // isBlockedByBrake reports whether a Failover must wait because automatic failover is currently stopped.
 // Failovers that users have created never wait for this reason.
 func (in StepInput) isBlockedByBrake(fo *v1alpha1.Failover) bool {
-	return isCreatedByController(fo) && in.Plan.Brake.FailoverStopped
+	return isCreatedByController(fo) && plan.IsStopped(in.Plan.Brake, fo.Namespace+"/"+fo.Spec.Server, in.Plan.Servers)
 }
 
 // continueMove reconciles a Failover that is already moving clients. It cancels the Failover if it must not

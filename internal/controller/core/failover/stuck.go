@@ -3,13 +3,11 @@ package failover
 import (
 	"cmp"
 	"fmt"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
-	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // StuckConnections is what the controller knows about the connections that wait for one hung process of a
@@ -21,9 +19,6 @@ type StuckConnections struct {
 	// BlockedReason says why they must not be closed now. It is empty if they may be.
 	BlockedReason string
 }
-
-// stuckAfter returns how long connections must wait for a hung process before they are closed.
-func (s SeverInput) stuckAfter() time.Duration { return policy.ProcessPatience(s.SeverAfter) }
 
 // trackStuckConnections reconciles a Failover with the reason Stuck. The server stays in service, so there is
 // no directive, and no other server has to be free.
@@ -50,7 +45,7 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 	s.Status.Moved, s.Status.MovedBy.Severed, s.Status.Pending = int32(closed), int32(closed), int32(left)
 
 	isSettled := in.Now.Sub(c.NoConnectionsSince) >= minTimeWithoutConnections
-	isOverdue := in.Now.Sub(c.LastProgressAt) >= in.Sever.stuckAfter()+MinMoveTimeout
+	isOverdue := in.Now.Sub(c.LastProgressAt) >= in.Sever.SeverAfter+MinMoveTimeout
 	switch {
 	case isSettled && closed > 0:
 		return s.finish(fo, in, v1alpha1.ReasonMoved, fmt.Sprintf("The severer closed %d connections of a hung process, and no other waits for it. The pod stays in service.", closed))
@@ -66,15 +61,13 @@ func (s Step) trackStuckConnections(fo *v1alpha1.Failover, in StepInput) Step {
 		s.Status.Sever = nil
 		return s.waitToStart(fo, in, v1alpha1.ReasonPending, in.Stuck.BlockedReason)
 	}
-	s.setState(fo, in, v1alpha1.ReasonMoving, fmt.Sprintf("One process of the pod hangs. Rollcall closes only its connections, after they have waited for at least %v.", in.Sever.stuckAfter()))
+	s.setState(fo, in, v1alpha1.ReasonMoving, fmt.Sprintf("One process of the pod hangs. Rollcall closes only its connections, after they have waited for at least %v.", in.Sever.SeverAfter))
 	s.RequeueAfter = failoverRecheckInterval
-	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(max(1, in.ClientsPerSecond)), StuckAfter: &metav1.Duration{Duration: in.Sever.stuckAfter()}}
+	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(max(1, in.ClientsPerSecond)), StuckAfter: &metav1.Duration{Duration: in.Sever.SeverAfter}}
 	if limit := in.Sever.Policy.ClientsPerSecond; limit != nil {
 		order.ClientsPerSecond = min(order.ClientsPerSecond, *limit)
 	}
-	if in.Sever.HandsOver {
-		order.HandoversPerSecond = order.ClientsPerSecond
-	}
+	order.Handover = in.Sever.handoverOrder(order.ClientsPerSecond)
 	return s.setSeverOrder(in, order)
 }
 

@@ -96,7 +96,7 @@ func (s *nodeStep) runSweep(pods []NodePod) bool {
 		return false
 	}
 	if last := status.Sweep; last == nil || s.Now.Sub(last.RenewedAt.Time) >= sweepInterval || !slices.Equal(last.Addresses, addresses) {
-		silence := min(s.Now.Sub(s.Outage.Since), max(after, policy.DefaultPatience))
+		silence := min(s.Now.Sub(s.Outage.Since), max(after, policy.DeadNodeDeadline))
 		status.Sweep = &v1alpha1.SweepOrder{
 			Round: m.Round, Addresses: addresses, Except: except, Services: s.ReroutedClusterIPs[:min(len(s.ReroutedClusterIPs), maxSweepAddresses)],
 			Frozen:    s.Outage.Cause == verdict.OutageFrozen,

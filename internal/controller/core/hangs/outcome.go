@@ -102,6 +102,8 @@ func (s server) overloadOutcome() string {
 		return s.frozenReason()
 	case s.mode() == v1alpha1.ModeOff:
 		return v1alpha1.ReasonModeOff
+	case s.Result.Controller.Now.Before(s.state.KeepsSessionsUntil):
+		return v1alpha1.ReasonPending
 	case !hasFailover && g.PlanDecision.BlockedMessage != "":
 		return v1alpha1.ReasonNoHeadroom // too many servers are out of service, or no other server can take the clients
 	}

@@ -42,6 +42,7 @@ type sessionHolder struct {
 type groupConditions struct {
 	controller                        verdict.ControllerState // without the time
 	nodeBrake                         verdict.Brake
+	hasLostMinority                   bool
 	isLeader, podStatusWriteForbidden bool
 	admissionProblem                  string
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
-	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -52,10 +51,9 @@ type Judge struct {
 	inventory           *cluster.Inventory
 	observers           observerAssigner
 	nodeJudgement       verdict.Judgement
-	serverJudgements    map[types.NamespacedName]verdict.Judgement // serverJudgements, answerTimeBaselines, planHistories and patiences are keyed by Presence
+	serverJudgements    map[types.NamespacedName]verdict.Judgement // serverJudgements, answerTimeBaselines and planHistories are keyed by Presence
 	answerTimeBaselines map[types.NamespacedName]verdict.AnswerTimeBaseline
 	planHistories       map[types.NamespacedName]plan.DecisionHistory
-	patiences           map[types.NamespacedName]policy.Patience
 	lastResult          *Result
 
 	startedPods               map[types.UID]bool   // pods that were ready or had a record in etcd at least once
@@ -80,7 +78,6 @@ func New(cfg Config, now time.Time) *Judge {
 		serverJudgements:          map[types.NamespacedName]verdict.Judgement{},
 		planHistories:             map[types.NamespacedName]plan.DecisionHistory{},
 		answerTimeBaselines:       map[types.NamespacedName]verdict.AnswerTimeBaseline{},
-		patiences:                 map[types.NamespacedName]policy.Patience{},
 		startedPods:               map[types.UID]bool{},
 		lastAliveAt:               map[string]time.Time{},
 		restartCountWhenLastAlive: map[string]int32{},
@@ -119,15 +116,14 @@ func (j *Judge) Evaluate(in Input) *Result {
 		j.cfg.Evidence.Prune(in.Now, func(server string) bool { return in.Inventory.SelectedPods[server] })
 	}
 	r := &Result{
-		Controller:           j.controllerState(in),
-		Inventory:            in.Inventory,
-		Groups:               make(map[types.NamespacedName]*MemberGroup, len(in.Inventory.Presences)),
-		Servers:              j.cfg.Evidence.Servers(in.Now),
-		FallbackAssignments:  map[string]record.FallbackProbeAssignment{},
-		FailoverPause:        j.cfg.Evidence.Paused(),
-		DuplicateClients:     j.cfg.Evidence.DuplicateClients(),
-		Directives:           maps.Clone(j.cfg.Evidence.Directives()),
-		stalledServersByNode: map[string][]stalledServer{},
+		Controller:          j.controllerState(in),
+		Inventory:           in.Inventory,
+		Groups:              make(map[types.NamespacedName]*MemberGroup, len(in.Inventory.Presences)),
+		Servers:             j.cfg.Evidence.Servers(in.Now),
+		FallbackAssignments: map[string]record.FallbackProbeAssignment{},
+		FailoverPause:       j.cfg.Evidence.Paused(),
+		DuplicateClients:    j.cfg.Evidence.DuplicateClients(),
+		Directives:          maps.Clone(j.cfg.Evidence.Directives()),
 	}
 	if in.SkipsNothing {
 		j.shortcuts, j.observers.pool = nil, nil
@@ -136,6 +132,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 	changed := j.collectChanges(r)
 	nodes, judgedNodes := j.judgeNodes(r.Controller, changed, in.IsNodeRetiring)
 	j.nodeJudgement, r.NodeJudgement, r.NodeGeneration, r.AssignmentGeneration = nodes, nodes, j.nodeGeneration, j.assignmentGeneration
+	r.HasLostMinority = j.hasLostMinority(r)
 	owned := j.cfg.Failovers.Owned(in.Now)
 	r.Failovers, r.NodeFailovers, r.RecentFailovers = owned.OfPods, owned.OfNodes, owned.Recent
 	failoversByPresence := owned.ByPresence
@@ -174,6 +171,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 			stuck, others := splitStuckFailovers(failoversByPresence[key])
 			j.judgeServers(r, in, group, others)
 			group.planStuckFailovers(r, stuck)
+			j.planHandovers(r, group, failoversByPresence[key], in.IsLeader)
 			j.serverJudgements[key] = group.Judgement
 			maps.Copy(r.verdicts, group.Judgement.Verdicts)
 		}
@@ -236,7 +234,6 @@ func (j *Judge) pruneDeleted(r *Result) {
 			delete(j.serverJudgements, key)
 			delete(j.answerTimeBaselines, key)
 			delete(j.planHistories, key)
-			delete(j.patiences, key)
 			delete(j.shortcuts.nodeSelections, key)
 		}
 	}
@@ -291,6 +288,13 @@ func (j *Judge) hasPodStarted(p cluster.Pod, s evidence.ServerInfo) bool {
 		j.startedPods[p.UID] = true
 	}
 	return j.startedPods[p.UID]
+}
+
+// isRestarting reports whether a container of a pod starts again. Without a startupProbe, its start lasts until the
+// container is ready, or the server has answered.
+func (j *Judge) isRestarting(p cluster.Pod) bool {
+	restarts, wasAlive := j.restartCountWhenLastAlive[p.Name]
+	return p.AwaitsStartupProbe || p.IsUnreadyAfterRestart && wasAlive && p.Restarts != restarts
 }
 
 // filterJudgement returns a copy of j with only the verdicts on the given nodes or servers.

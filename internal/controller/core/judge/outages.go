@@ -36,7 +36,7 @@ func (j *Judge) judgeOutages(r *Result, judged []verdict.NodeEvidence) {
 			r.OutagesByNode[name] = o
 		}
 	}
-	r.NodeFailoverBrake = verdict.OutageBrake(now, r.NodeJudgement.Brake, r.OutagesByNode, len(r.Inventory.Nodes))
+	r.NodeFailoverBrake = verdict.OutageBrake(now, r.nodeBrakeForClients(), r.OutagesByNode, len(r.Inventory.Nodes), r.HasLostMinority)
 	// Keep the outage of a deleted Node until its Failover has finished. Cloud providers soon delete the Node
 	// of a dead machine, while its clients are still waiting. The outage needn't last longer, because
 	// Kubernetes itself removes the endpoints of pods without a Node.
@@ -47,6 +47,27 @@ func (j *Judge) judgeOutages(r *Result, judged []verdict.NodeEvidence) {
 			r.OutagesByNode[fo.Spec.Server] = o
 		}
 	}
+}
+
+// hasLostMinority returns Result.HasLostMinority.
+func (j *Judge) hasLostMinority(r *Result) bool {
+	if !r.NodeJudgement.Brake.FailoverStopped {
+		return false
+	}
+	var loss verdict.NodeLoss
+	for name, v := range r.NodeJudgement.Verdicts {
+		_, silentFor := j.cfg.Evidence.LastKubeletLeaseRenewal(r.Controller.Now, name)
+		loss.Add(v, silentFor)
+	}
+	return loss.IsMinority(r.NodeJudgement.Brake, j.lastResult != nil && j.lastResult.HasLostMinority)
+}
+
+// nodeBrakeForClients returns the brake of the nodes, as it applies to the clients of Services.
+func (r *Result) nodeBrakeForClients() verdict.Brake {
+	if r.HasLostMinority {
+		return verdict.Brake{ChangedAt: r.NodeJudgement.Brake.ChangedAt}
+	}
+	return r.NodeJudgement.Brake
 }
 
 // previousOutages returns the node outages from the previous call of Evaluate. A controller that has just

@@ -36,7 +36,7 @@ func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvi
 	}
 	group.planPolicy = policyOf(group.Presence.Spec.Servers)
 	group.planPolicy.ConnectionRebalance, group.planPolicy.History = group.rebalancePolicy(), j.planHistories[group.Key()]
-	group.planPolicy.RecentRestarts, group.planPolicy.NodesStopFailover = restartTimes(group.RecentRestarts), r.NodeJudgement.Brake.FailoverStopped
+	group.planPolicy.RecentRestarts, group.planPolicy.NodesStopFailover = restartTimes(group.RecentRestarts), r.nodeBrakeForClients().FailoverStopped
 	group.planPolicy.MinHealthy = group.Policy.MinHealthy
 	for _, fo := range failovers {
 		seen := j.cfg.Failovers.FirstSeenAt(fo)
@@ -60,7 +60,7 @@ func hasSeveredConnections(fo *v1alpha1.Failover) bool {
 func policyOf(spec *v1alpha1.ServersSpec) plan.Policy {
 	p := plan.Policy{
 		Mode:                  plan.FailoverMode(spec.Failover.Mode),
-		MaxOutOfService:       func(total int) int { return scaleIntOrPercent(spec.Failover.MaxServers, total, false) },
+		MaxOutOfService:       limitOf(spec.Failover.MaxServers, false),
 		Rate:                  float64(spec.Failover.ClientsPerSecond),
 		MaxAnswerTime:         spec.Overload.AnswerTime.Duration,
 		MaxLoadPercent:        int(spec.Failover.MaxLoad),
@@ -99,6 +99,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	server.Verdict.FailureProven = v.FailureProven && !group.Hangs[p.Name].holdsClients() // package plan acts only on proven failures
 	server.Terminating, server.WhyNotReplaced = p.Terminating, whyNotReplaced(p)
 	server.MayRejectOnlyProbes = v.State == verdict.Dead && p.Ready && !e.Kernel.ShowsPortClosed(r.Controller.Now)
+	server.KeepsSessionsUntil = group.keepsSessionsUntil(&v, &e)
 	if group.Diversion.PrefersSameNode {
 		server.RoutingNode = p.Node
 	}

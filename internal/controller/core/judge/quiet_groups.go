@@ -14,7 +14,6 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/plan"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
-	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -44,7 +43,7 @@ func (g *MemberGroup) MayHavePenalties() bool { return !g.isQuiet || g.hasPenalt
 // reuseQuietGroups adds the groups to r that were quiet, and have had no input since.
 func (j *Judge) reuseQuietGroups(r *Result, in Input, ch *changes, failovers map[types.NamespacedName][]*v1alpha1.Failover) {
 	s, now := j.shortcuts, r.Controller.Now
-	conditions := groupConditions{r.Controller, r.NodeJudgement.Brake, in.IsLeader, in.PodStatusWriteForbidden, in.AdmissionProblem}
+	conditions := groupConditions{r.Controller, r.NodeJudgement.Brake, r.HasLostMinority, in.IsLeader, in.PodStatusWriteForbidden, in.AdmissionProblem}
 	conditions.controller.Now = time.Time{}
 	if ch.allGroups || conditions != s.conditions || !maps.Equal(in.WorkloadsRequiringLabel, s.requiringLabel) {
 		s.conditions, s.requiringLabel = conditions, in.WorkloadsRequiringLabel
@@ -78,12 +77,9 @@ func (j *Judge) reuseQuietGroups(r *Result, in Input, ch *changes, failovers map
 	}
 }
 
-// addIndirectChanges adds the inputs of a group that come from other groups, from outages and from Failovers.
+// addIndirectChanges adds the inputs of a group that come from outages and from Failovers.
 func (j *Judge) addIndirectChanges(ch *changes) {
 	for node := range j.lastResult.OutagesByNode {
-		ch.hosts[node] = true
-	}
-	for node := range j.lastResult.stalledServersByNode {
 		ch.hosts[node] = true
 	}
 	for _, move := range j.cfg.Failovers.PendingCreations() {
@@ -112,9 +108,6 @@ func (j *Judge) rememberIfQuiet(r *Result, group *MemberGroup, failovers []*v1al
 	group.isQuiet, group.hasReadinessGates = true, group.HasReadinessGates()
 	group.hasPenalties = slices.ContainsFunc(group.Members, func(name string) bool { return group.Judgement.Verdicts[name].FlapPenalty > 0 })
 	until := timing.Earliest(group.Judgement.RecheckAt, group.PlanDecision.NextDecisionAt)
-	if learnedAt := group.Patience.LearnedAt; !learnedAt.IsZero() {
-		until = timing.Earliest(until, learnedAt.Add(policy.PatienceTTL))
-	}
 	j.shortcuts.quietGroups[group.Key()] = quietGroup{group, failovers, until}
 }
 
@@ -170,7 +163,7 @@ func (j *Judge) isEvidenceQuiet(r *Result, p *cluster.Pod, e verdict.ServerEvide
 	_, hasDirective := r.Directives[p.Name]
 	_, needsFallback := r.FallbackAssignments[p.Name]
 	if hasDirective || needsFallback || p.AcceptingLabelValue == "false" || p.ReadinessGateStatus == corev1.ConditionFalse ||
-		e.Lease != verdict.LeaseUnknown || e.NodeFailed || e.ClientsMoved || len(e.NeighborStallTimes) > 0 || e.Kernel.Stuck != (wire.StuckConnections{}) {
+		e.Lease != verdict.LeaseUnknown || e.NodeFailed || e.ClientsMoved || e.Kernel.Stuck != (wire.StuckConnections{}) {
 		return false
 	}
 	if k := wire.ProbeResult(e.Kernel.Result); k != "" && k != wire.ProbeOK && k != wire.ProbeSocketsUnreadable {

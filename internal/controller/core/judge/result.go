@@ -33,6 +33,8 @@ type Result struct {
 	// determines whether failover is currently stopped for the clients of these nodes.
 	OutagesByNode     map[string]verdict.Outage
 	NodeFailoverBrake verdict.Brake
+	// HasLostMinority is true if clients move although the brake in NodeJudgement holds. See verdict.NodeLoss.
+	HasLostMinority bool
 	// Failovers are this installation's Failovers of pods, and NodeFailovers those of nodes.
 	Failovers     []*v1alpha1.Failover
 	NodeFailovers []*v1alpha1.Failover
@@ -53,9 +55,8 @@ type Result struct {
 	NodeGeneration       int `snapshot:"-"`
 
 	// pods and verdicts lack the servers of reused groups. Pod and ServerVerdict find all.
-	pods                 map[string]cluster.Pod
-	verdicts             map[string]verdict.Verdict
-	stalledServersByNode map[string][]stalledServer
+	pods     map[string]cluster.Pod
+	verdicts map[string]verdict.Verdict
 }
 
 // MemberGroup holds a Presence, the servers, nodes or clients that it covers, and their current states.
@@ -74,9 +75,6 @@ type MemberGroup struct {
 	Policy             verdict.ServerPolicy
 	AnswerTimeBaseline verdict.AnswerTimeBaseline
 	PlanDecision       plan.Decision
-	// Patience is the learned estimate of how long these servers can stall and still recover on
-	// their own.
-	Patience policy.Patience
 	// ServersDoneWithFailback are the recovered servers that no longer wait for clients to be moved back,
 	// because the move has happened or the time for it has passed.
 	ServersDoneWithFailback []string
@@ -94,6 +92,8 @@ type MemberGroup struct {
 
 	// Hangs has the servers that are Overloaded or have a hung process.
 	Hangs map[string]Hang
+	// Handovers says which pod gets their unread requests. Only the leader sets it.
+	Handovers policy.Handovers
 
 	// ImpairedSeverers are the severers that would be unable to close the connections to a failed node. It is
 	// only set for Presences of nodes.
@@ -222,6 +222,9 @@ func (r *Result) ClientPresences() (all []string) {
 func (g *MemberGroup) FailoverBrake(r *Result) verdict.Brake {
 	if g.MemberKind == v1alpha1.SubjectNodes {
 		return r.NodeFailoverBrake
+	}
+	if g.planPolicy.CannotRedirectClients {
+		return g.Judgement.Brake.Combine(r.nodeBrakeForClients())
 	}
 	return g.Judgement.Brake.Combine(r.NodeJudgement.Brake)
 }

@@ -30,20 +30,16 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		}
 		e.ClientsMoved = j.wereClientsMoved(failovers, p.Name, e.Incarnation)
 		e.IsBehindService = len(group.Diversion.DivertableServices)+len(group.Diversion.UndivertableServices) > 0
-		e.NeighborStallTimes = j.otherServerStallTimes(e.Node, group.Presence)
 	}
 	j.markProbeLimits(w.Now, group, all)
 	last := j.serverJudgements[group.Key()]
 	policy := verdict.ServerPolicy{
 		MaxAnswerTime:      spec.Overload.AnswerTime.Duration,
 		RecoveryPeriod:     spec.Overload.Recovery.Duration,
-		Patience:           j.patiences[group.Key()],
 		HandsOver:          spec.Failover.HandsOver(),
 		ObserversPerServer: int(spec.Overload.Observers),
-		MinHealthy:         func(total int) int { return scaleIntOrPercent(spec.Failover.MinHealthy, total, true) },
-	}
-	if maxFailed := spec.Failover.MaxFailed; maxFailed != (intstr.IntOrString{}) {
-		policy.MaxFailed = func(total int) int { return scaleIntOrPercent(maxFailed, total, false) }
+		MinHealthy:         limitOf(spec.Failover.MinHealthy, true),
+		MaxFailed:          limitOf(spec.Failover.MaxFailed, false),
 	}
 	group.Judgement = verdict.JudgeServers(w, policy, all, last.Verdicts, last.Brake)
 	group.waitForOtherNodes(r.NodeJudgement.Brake, all)
@@ -51,8 +47,6 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 	for _, e := range all {
 		group.Evidence[e.Name] = e
 	}
-	r.recordStalledServers(group)
-	j.learnPatience(w.Now, group, last.Verdicts)
 	for name, v := range group.Judgement.Verdicts {
 		if v.State == verdict.Alive {
 			j.lastAliveAt[name], j.restartCountWhenLastAlive[name] = w.Now, r.pods[name].Restarts
@@ -110,6 +104,8 @@ func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, 
 	}
 	if service {
 		e.Incarnation = string(p.UID)
+		e.Starting = e.Starting || j.isRestarting(p)
+		e.IsNodeCutOff = r.NodeJudgement.Verdicts[node].Reason == verdict.ReasonCutOff
 		// An agent with an outdated list may still report on an earlier pod of this name.
 		e.Observations = slices.DeleteFunc(e.Observations, func(o verdict.Observation) bool { return o.Incarnation != "" && o.Incarnation != e.Incarnation })
 		e.Observations = j.observers.markAnswered(p.Name, e.Incarnation, e.Observations)
@@ -174,12 +170,14 @@ func queueDelay(s evidence.ServerInfo) time.Duration {
 	return time.Duration(s.Record.QueueDelayMillis) * time.Millisecond
 }
 
-// scaleIntOrPercent returns v as an absolute number. A percentage refers to total. Errors are ignored,
-// because the API server has validated v.
-func scaleIntOrPercent(v intstr.IntOrString, total int, roundUp bool) int {
-	n, err := intstr.GetScaledValueFromIntOrPercent(&v, total, roundUp)
-	if err != nil {
-		return 0
+// limitOf returns a function that turns a number or a percentage into a number of servers. It returns nil if the
+// Presence doesn't set the limit.
+func limitOf(limit intstr.IntOrString, roundUp bool) func(total int) int {
+	if limit == (intstr.IntOrString{}) {
+		return nil
 	}
-	return n
+	return func(total int) int {
+		n, _ := intstr.GetScaledValueFromIntOrPercent(new(limit), total, roundUp) // the API server has validated it
+		return n
+	}
 }

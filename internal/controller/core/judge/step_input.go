@@ -57,13 +57,14 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 		in.Sever = failover.SeverInput{
 			Policy: policy.Sever, InstallationNamespace: j.cfg.Installation.Namespace, Port: group.Presence.Spec.Servers.Port,
 			Node: pod.Node, PodUID: pod.UID, DivertMode: group.Diversion.DivertMode, PodOutOfService: outOfService,
-			SeverAfter: group.SeverAfter(v), StalledSince: v.StalledSince, MetricsShowStall: v.Reason == verdict.ReasonStalled, PodRestartEnabled: policy.Restart != nil,
+			SeverAfter: group.SeverAfter(), StalledSince: v.StalledSince, MetricsShowStall: v.Reason == verdict.ReasonStalled, PodRestartEnabled: policy.Restart != nil,
 			SeveringReason: failover.SeveringReason(fo), HasHungProcess: group.Evidence[server].Kernel.Stuck.CanClose, NodeFailed: r.OutagesByNode[pod.Node].Cause != "",
 			SevererMessage: failover.SevererMessage(fo),
 		}
 		if !fo.Trims() { // peers may use the other ports, and they don't reconnect to other pods
-			in.Sever.OtherPorts, in.Sever.HandsOver = group.Diversion.OtherPorts, policy.HandsOver()
+			in.Sever.OtherPorts = group.Diversion.OtherPorts
 		}
+		in.Sever.Handover = group.handoverStatus(fo)
 	}
 	if fo.ClosesStuckConnections() {
 		in.Stuck = group.stuckConnections(r, server)

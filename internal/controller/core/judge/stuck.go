@@ -44,7 +44,7 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 		return
 	}
 	slices.SortStableFunc(g.StuckServers, func(a, b StuckServer) int { return b.Count - a.Count })
-	switch brake, limit := g.FailoverBrake(r), g.Policy.FailureLimit(len(g.Pods)); {
+	switch brake, limit := g.FailoverBrake(r), g.maxStuckServers(); {
 	case brake.FailoverStopped:
 		g.StuckBlockedReason = stoppedMessage(brake)
 	case closable > limit:
@@ -65,6 +65,15 @@ func (g *MemberGroup) planStuckFailovers(r *Result, failovers []*v1alpha1.Failov
 			})
 		}
 	}
+}
+
+// maxStuckServers returns how many servers may have a hung process at once. Like a hung pod, such a process has no
+// capacity for a limit to protect.
+func (g *MemberGroup) maxStuckServers() int {
+	if g.Policy.MaxFailed == nil {
+		return max(1, len(g.Pods)/2)
+	}
+	return g.Policy.FailureLimit(len(g.Pods))
 }
 
 // delaysNextStuckFailover reports whether a Failover with the reason Stuck runs, or has ended too recently for

@@ -18,10 +18,10 @@ func TaintEvents(e effect.UpdateTaint) []effect.Effect {
 	case e.Presence.Name == "":
 		return nil
 	case e.Op == effect.TaintAdd:
-		event.Type, event.Reason, event.Action = corev1.EventTypeWarning, "NodeTainted", "Taint"
+		event.Type, event.Reason, event.Action = corev1.EventTypeWarning, v1alpha1.EventNodeTainted, "Taint"
 		event.Note = fmt.Sprintf("%s is dead and was tainted %s:NoExecute: %s", e.Node, v1alpha1.UnreachableTaint, truncate(e.Verdict.Message))
 	case e.Op == effect.TaintRemove:
-		event.Type, event.Reason, event.Action = corev1.EventTypeNormal, "NodeUntainted", "Untaint"
+		event.Type, event.Reason, event.Action = corev1.EventTypeNormal, v1alpha1.EventNodeUntainted, "Untaint"
 		event.Note = fmt.Sprintf("%s is %s again, and its taint was removed: %s", e.Node, e.Verdict.State, truncate(e.Verdict.Message))
 	default:
 		return nil
@@ -38,7 +38,7 @@ func podsReplacedEvent(presence effect.ObjectRef, node string, pods int, took ti
 	}
 	return effect.Event{
 		Regarding: presence, Related: effect.ObjectRef{Kind: "Node", Name: node},
-		Type: corev1.EventTypeNormal, Reason: "PodsElsewhere", Action: "Taint",
+		Type: corev1.EventTypeNormal, Reason: v1alpha1.EventPodsElsewhere, Action: "Taint",
 		Note: fmt.Sprintf("%s of %s ready on other nodes %v after it was tainted", text, node, took.Round(time.Millisecond)),
 	}
 }

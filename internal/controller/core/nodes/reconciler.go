@@ -98,6 +98,12 @@ func (rec *Reconciler) Decide(in Input) (effects []effect.Effect, next time.Time
 		nodes = append(nodes, input)
 	}
 	d := decideTaintsOfSome(r.Controller.Now, nodes, len(r.Inventory.Nodes), r.NodeJudgement.Brake)
+	for _, n := range nodes {
+		if r.HasLostMinority && n.TaintEnabled && !n.Tainted && n.Verdict.State == verdict.Dead {
+			d.NodesOverTaintLimit = append(d.NodesOverTaintLimit, n.Name) // clients move, so no other status explains this
+		}
+	}
+	slices.Sort(d.NodesOverTaintLimit)
 	if !in.CanTaint && WantsTaints(r) {
 		d = TaintDecision{}
 	}
@@ -260,7 +266,7 @@ func (rec *Reconciler) EvacuationStatus(now time.Time, presence types.Namespaced
 	case rec.taintPermissionDenied:
 		return all, v1alpha1.ReasonMayNotTaint, "Dead nodes aren't tainted, because the controller isn't allowed to patch nodes. Set the Helm value controller.taintNodes=true."
 	case len(rec.nodesOverTaintLimit) > 0:
-		return all, verdict.BrakeTooManyLost, fmt.Sprintf("%s isn't tainted, because too many nodes are tainted already.", strings.Join(rec.nodesOverTaintLimit[:min(len(rec.nodesOverTaintLimit), 5)], ", "))
+		return all, verdict.BrakeTooManyLost, fmt.Sprintf("%s isn't tainted, because too many nodes have failed or are tainted already.", strings.Join(rec.nodesOverTaintLimit[:min(len(rec.nodesOverTaintLimit), 5)], ", "))
 	}
 	return all, "", ""
 }

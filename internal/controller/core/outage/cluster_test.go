@@ -55,6 +55,8 @@ type testCluster struct {
 	observeOnly    bool
 	storeDownSince time.Time
 
+	// observers are the nodes with an agent that reports.
+	observers     []string
 	nodesPresence *v1alpha1.Presence
 	pods          map[string]*corev1.Pod
 	services      map[string]*corev1.Service
@@ -72,7 +74,7 @@ type testCluster struct {
 
 func newTestCluster(t *testing.T, mode v1alpha1.FailoverMode) *testCluster {
 	w := &testCluster{
-		t: t, now: time.Unix(1_700_000_000, 0), api: fake.NewAPIServer(), etcd: fake.NewEtcd(), kubeletRenews: true,
+		t: t, now: time.Unix(1_700_000_000, 0), api: fake.NewAPIServer(), etcd: fake.NewEtcd(), kubeletRenews: true, observers: nodeNames,
 		pods: map[string]*corev1.Pod{}, services: map[string]*corev1.Service{}, annotatedPods: map[string][]types.UID{},
 		slices: map[string]*discoveryv1.EndpointSlice{}, statuses: map[string]v1alpha1.PresenceStatus{},
 		severerReports: map[string]wire.SweepReport{"node-0": {ClosedConnections: 7, DeletedConntrackEntries: 2}, "node-1": {ClosedConnections: 3}},
@@ -151,7 +153,7 @@ func (w *testCluster) reportNode(node, reporter string, s wire.Suspicion) {
 func (w *testCluster) setNodeState(node string, online bool, state wire.NodeState) {
 	w.setSession(node, online)
 	w.setSession(wire.KernelObserverName(node), online)
-	for _, other := range nodeNames {
+	for _, other := range w.observers {
 		if other != node {
 			w.reportNode(node, other, wire.Suspicion{State: state})
 		}
@@ -169,7 +171,7 @@ func (w *testCluster) setSession(client string, online bool) {
 func (w *testCluster) setProbeResults(node string, result wire.ProbeResult) {
 	put := map[record.ObservationKey]record.Observation{}
 	for _, p := range w.pods {
-		for _, by := range nodeNames {
+		for _, by := range w.observers {
 			if p.Spec.NodeName == node {
 				put[record.ObservationKey{Server: p.Namespace + "/" + p.Name, Observer: by}] = record.Observation{
 					Observation: wire.Observation{Result: result, ServerHasAnswered: true, AnswerTimeMicros: 900}, Node: by, ObserverBootTime: 1,

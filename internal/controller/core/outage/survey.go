@@ -237,7 +237,7 @@ func (n *failedNodeSurvey) addEndpoint(in Input, slice *discoveryv1.EndpointSlic
 }
 
 func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting, reused map[string]bool) {
-	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(in, entry), NoClientCanMove: routed.someServiceCannotReroute && !routed.someServiceCanReroute, SomeClientsCannotMove: routed.someServiceCannotReroute}
+	p := failover.NodePod{UID: entry.pod.UID, SeverAfter: n.severAfter(entry), NoClientCanMove: routed.someServiceCannotReroute && !routed.someServiceCanReroute, SomeClientsCannotMove: routed.someServiceCannotReroute}
 	if pod := cluster.PodOf(entry.pod); !in.HasEndpointSliceAdmission && !entry.deleted && pod.Ready && pod.AcceptingLabelValue != "false" {
 		p.NoClientCanMove = true // the controller doesn't watch EndpointSlices, so assume that Services still route to a ready pod
 		n.ServicesUnableToReroute = append(n.ServicesUnableToReroute, "pod "+pod.Name)
@@ -249,14 +249,8 @@ func (n *failedNodeSurvey) addPod(in Input, entry *failedPod, routed podRouting,
 }
 
 // severAfter returns how long the node must be silent before the connections of a pod are closed.
-func (n *failedNodeSurvey) severAfter(in Input, entry *failedPod) time.Duration {
-	var patience policy.Patience
-	if entry.presence != nil {
-		if group := in.Result.Group(entry.presence.Namespace, entry.presence.Name); group != nil {
-			patience = group.Patience
-		}
-	}
-	after := patience.OnSilentNode(entry.hasAutomaticFailover(), n.Outage.Cause == verdict.OutageFrozen)
+func (n *failedNodeSurvey) severAfter(entry *failedPod) time.Duration {
+	after := policy.NodeDeadline(entry.hasAutomaticFailover(), n.Outage.Cause == verdict.OutageFrozen)
 	if set := n.presence.Spec.Nodes.Failover.SeverAfter; set != nil {
 		after = set.Duration
 	}

@@ -46,11 +46,11 @@ func stateChangeEvent(presence *v1alpha1.Presence, pod effect.ObjectRef, previou
 	var phrase string
 	switch {
 	case v.State == verdict.Overloaded:
-		e.Reason, phrase = "ServerOverloaded", "is overloaded"
+		e.Reason, phrase = v1alpha1.EventServerOverloaded, "is overloaded"
 	case v.State == verdict.Dead:
-		e.Reason, phrase = "ServerDead", "is dead"
+		e.Reason, phrase = v1alpha1.EventServerDead, "is dead"
 	case v.State == verdict.Alive && previous.State.IsFailed():
-		e.Type, e.Reason, phrase = corev1.EventTypeNormal, "ServerRecovered", "answers again"
+		e.Type, e.Reason, phrase = corev1.EventTypeNormal, v1alpha1.EventServerRecovered, "answers again"
 	default:
 		return nil
 	}

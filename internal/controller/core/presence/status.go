@@ -78,7 +78,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 			setNodeFailoverConditions(&s, group, set)
 			setSpreadCondition(&s, r.Inventory, group, set)
 		} else {
-			setKernelAskedCondition(&s, group.KernelReports(), !isKernelOnly(group.Presence), set)
+			setKernelAskedCondition(&s, group.KernelReports(), !isKernelOnly(group.Presence), withHandoverProblem(group, set))
 		}
 		setBalancedCondition(&s, group, set)
 	}
@@ -95,11 +95,7 @@ func severStatus(group *judge.MemberGroup) *v1alpha1.SeverStatus {
 	if spec := group.Presence.Spec.Servers; spec == nil || spec.Probe.Heartbeats() || !spec.Failover.Sever.Severs() {
 		return nil
 	}
-	s := &v1alpha1.SeverStatus{After: metav1.Duration{Duration: group.SeverAfter(verdict.Verdict{})}}
-	if at := group.Patience.LearnedAt; !at.IsZero() && group.Presence.Spec.Servers.Failover.Sever.After == nil {
-		s.LearnedAt = new(cluster.APITime(at))
-	}
-	return s
+	return &v1alpha1.SeverStatus{After: metav1.Duration{Duration: group.SeverAfter()}}
 }
 
 type conditionSetter = func(kind string, status metav1.ConditionStatus, reason, message string)
@@ -130,7 +126,7 @@ func setFrozenCondition(group *judge.MemberGroup, brake verdict.Brake, set condi
 	switch {
 	case group.MemberKind == v1alpha1.SubjectClients:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionFalse, v1alpha1.ReasonNotFrozen, "Rollcall takes no action on a Presence of clients. The Presence of their servers says whether clients are moved.")
-	case group.SharedPeerMessage() != "" && (!brake.FailoverStopped || brake.Reason == verdict.BrakeTooManyLost || brake.Reason == verdict.BrakeTooFewHealthy):
+	case group.SharedPeerMessage() != "" && (!brake.FailoverStopped || brake.IsStoppedByLimit()):
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, v1alpha1.ReasonSharedPeer, strings.TrimSpace(brake.Message+" "+group.SharedPeerMessage())) // the peer explains why many servers have failed
 	case brake.FailoverStopped:
 		set(v1alpha1.ConditionFrozen, metav1.ConditionTrue, brake.Reason, "Failover is stopped. "+brake.Message)

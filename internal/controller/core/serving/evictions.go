@@ -154,7 +154,7 @@ func evictedEvent(e effect.EvictPod) effect.Event {
 	namespace, name, _ := strings.Cut(e.Server, "/")
 	return effect.Event{
 		Regarding: e.Presence, Related: effect.ObjectRef{Kind: "Pod", Namespace: namespace, Name: name, UID: e.UID},
-		Type: corev1.EventTypeWarning, Reason: "ServerEvicted", Action: "Restart",
+		Type: corev1.EventTypeWarning, Reason: v1alpha1.EventServerEvicted, Action: "Restart",
 		Note: name + " was evicted: it hung for failover.restart.after",
 	}
 }

@@ -208,7 +208,7 @@ func hasOtherEndpoints(services map[string][]string, pod string, inService map[s
 // keptInServiceEvent returns the Event that announces that failed pods stay in service.
 func keptInServiceEvent(presence *v1alpha1.Presence, retained []string) effect.Event {
 	return effect.Event{
-		Regarding: effect.RefOf("Presence", presence), Type: corev1.EventTypeWarning, Reason: "ServerStays", Action: "Divert",
+		Regarding: effect.RefOf("Presence", presence), Type: corev1.EventTypeWarning, Reason: v1alpha1.EventServerStays, Action: "Divert",
 		Note: "Failed, but still in service, because one of their Services or EndpointSlices has no other ready pod: " + strings.Join(retained[:min(len(retained), 5)], ", "),
 	}
 }

@@ -92,12 +92,12 @@ var storedNames = map[string]map[string]string{
 	"judge.Hang":               {"Cause": "HangCause", "IsPeerShared": "PeerShared", "IsUndecided": "Undecided"},
 	"judge.Judge": {
 		"startedAt": "started", "inventory": "roster", "nodeJudgement": "nodes", "serverJudgements": "servers", "answerTimeBaselines": "usual",
-		"planHistories": "memory", "patiences": "pauses", "lastResult": "last", "startedPods": "begun", "lastAliveAt": "alive",
+		"planHistories": "memory", "lastResult": "last", "startedPods": "begun", "lastAliveAt": "alive",
 		"restartCountWhenLastAlive": "runs", "storeUnavailable": "away", "storeRecoveredAt": "back", "podsWithHiddenSockets": "hiddenSockets",
 	},
 	"judge.MemberGroup": {
 		"PresenceSelection": "Selection", "ControllerState": "World", "AnswerTimeBaseline": "Calibration", "PlanDecision": "Decision",
-		"Patience": "ExpectedPause", "ServersDoneWithFailback": "Paid", "planPolicy": "plans", "PlanServerStates": "Fleet",
+		"ServersDoneWithFailback": "Paid", "planPolicy": "plans", "PlanServerStates": "Fleet",
 		"ActiveFailovers": "Active", "RecentRestarts": "Restarts", "StuckBlockedReason": "StuckBlocked", "Hangs": "HangCauses",
 		"ImpairedSeverers": "UnableSeverers", "ClientCounts": "Counts", "AdvisedHeartbeatIntervals": "Advised", "isQuiet": "quiet",
 		"hasReadinessGates": "gated", "hasPenalties": "penalized",
@@ -105,7 +105,6 @@ var storedNames = map[string]map[string]string{
 	"judge.Result": {
 		"Controller": "World", "Inventory": "Roster", "NodeJudgement": "Nodes", "Groups": "Populations", "OutagesByNode": "Outages",
 		"NodeFailoverBrake": "OutageBrake", "FallbackAssignments": "Assignments", "FailoverPause": "Pause", "DuplicateClients": "Duplicates",
-		"stalledServersByNode": "stalls",
 	},
 	"judge.StuckServer":       {"Name": "StuckServer", "StuckConnections": "Stuck"},
 	"judge.answeredObservers": {"observers": "by", "lastUsedGeneration": "round"},
@@ -114,7 +113,6 @@ var storedNames = map[string]map[string]string{
 		"pool": "voters", "inventory": "from", "agentSetGeneration": "crew", "assignments": "assigned", "answeredObserversByServer": "answered",
 		"poolGeneration": "round",
 	},
-	"judge.stalledServer": {"stalledSince": "since"},
 	"nodes.Evacuation": {
 		"TaintedAt": "Since", "evictedPods": "evicted", "replacedCount": "elsewhere", "unreplacedPods": "waiting", "lastReplacedAt": "reached",
 	},
@@ -199,4 +197,10 @@ var storedNames = map[string]map[string]string{
 
 // RemovedFields has the stored names of the fields that only older recordings contain, by their type. Read skips
 // them, so they must not hold a reference that another field shares.
-var RemovedFields = map[string][]string{"plan.DecisionHistory": {"Busy"}, "verdict.Observation": {"Load"}}
+var RemovedFields = map[string][]string{
+	"judge.Judge":          {"pauses"},
+	"judge.MemberGroup":    {"ExpectedPause"},
+	"judge.Result":         {"stalls"},
+	"plan.DecisionHistory": {"Busy"},
+	"verdict.Observation":  {"Load"},
+}

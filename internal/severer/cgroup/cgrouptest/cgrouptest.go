@@ -68,7 +68,7 @@ func (p Pod) NewContainer(id string) Cgroup {
 func (c Cgroup) RequireV2() {
 	c.t.Helper()
 	if !c.isV2 {
-		c.t.Skip("the test needs cgroups of version 2: run hack/kernel-tests")
+		c.t.Skip("the test needs cgroups of version 2: run make test-kernel")
 	}
 }
 
@@ -163,7 +163,8 @@ func create(t testing.TB, dir string) error {
 func createOrSkip(t testing.TB, dir string) {
 	t.Helper()
 	if err := create(t, dir); err != nil {
-		t.Skipf("this process may not create a cgroup: %v", err)
+		t.Log(err)
+		t.Skip("this process may not create a cgroup: run the tests as root")
 	}
 }
 

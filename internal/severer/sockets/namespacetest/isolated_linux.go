@@ -22,9 +22,9 @@ const isolatedNetworkEnv = "ROLLCALL_TEST_NETWORK"
 func RerunInIsolatedNetwork(t *testing.T) bool {
 	t.Helper()
 	if os.Getenv(isolatedNetworkEnv) != "" {
-		lo, err := netlink.LinkByName("lo")
-		if err == nil {
-			err = netlink.LinkSetUp(lo)
+		err := setLoopbackUp()
+		if errors.Is(err, unix.EPERM) { // see statusNoPrivileges
+			t.Skip(err)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -40,9 +40,12 @@ func RerunInIsolatedNetwork(t *testing.T) bool {
 	}
 	out, err := cmd.CombinedOutput()
 	if _, ran := errors.AsType[*exec.ExitError](err); err != nil && !ran {
-		t.Skipf("SKIPPED: this machine allows no network of one's own: %v", err)
+		t.Skipf("this process may not make a network namespace: %v", err)
 	}
 	t.Log(strings.TrimSpace(string(out)))
+	if err == nil && strings.Contains(string(out), "--- SKIP: ") {
+		t.Skip("the test can't run in a network namespace of its own: run the tests as root")
+	}
 	if err != nil || !strings.Contains(string(out), "PASS: "+t.Name()) {
 		t.Errorf("inside: %v", err)
 	}

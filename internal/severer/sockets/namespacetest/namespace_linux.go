@@ -23,10 +23,20 @@ import (
 // userNamespaceEnv is set in the environment of the process that Main starts in a user namespace.
 const userNamespaceEnv = "ROLLCALL_TEST_USER_NAMESPACE"
 
+// statusNoPrivileges is the exit status of that process if it may not configure its network. AppArmor can
+// allow a user namespace, but no privileges in it.
+const statusNoPrivileges = 77
+
 // Main runs the tests of a package. Without root privileges, it runs them in a user namespace, where they can
 // create network namespaces. If the system doesn't allow that, New skips the tests.
 func Main(m *testing.M) {
-	if os.Geteuid() == 0 || os.Getenv(userNamespaceEnv) != "" {
+	if os.Getenv(userNamespaceEnv) != "" {
+		if err := setLoopbackUp(); err != nil {
+			fmt.Fprintln(os.Stderr, "the user namespace has no network:", err)
+			os.Exit(statusNoPrivileges)
+		}
+	}
+	if os.Geteuid() == 0 { // also in the user namespace
 		os.Exit(m.Run())
 	}
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
@@ -45,11 +55,29 @@ func Main(m *testing.M) {
 	switch err := cmd.Wait(); {
 	case err == nil:
 		os.Exit(0)
+	case errors.As(err, &exit) && exit.ExitCode() == statusNoPrivileges:
+		os.Exit(m.Run())
 	case errors.As(err, &exit) && exit.ExitCode() > 0:
 		os.Exit(exit.ExitCode())
 	default:
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
+	}
+}
+
+func setLoopbackUp() error {
+	lo, err := netlink.LinkByName("lo")
+	if err != nil {
+		return err
+	}
+	return netlink.LinkSetUp(lo)
+}
+
+// RequireRealRoot skips the test in the user namespace of Main, where the kernel refuses some operations.
+func RequireRealRoot(t testing.TB, operation string) {
+	t.Helper()
+	if os.Getenv(userNamespaceEnv) != "" {
+		t.Skipf("this process may not %s: run the tests as root", operation)
 	}
 }
 

@@ -1,0 +1,49 @@
+package v1alpha1
+
+// These are the reasons of the Kubernetes Events that Rollcall records. Each comment begins with the Event's type,
+// and the kind of object that the Event is about.
+const (
+	// EventServerOverloaded (Warning on a Presence): a server hangs, is too slow, or answers its probe with
+	// errors. The message has the evidence.
+	EventServerOverloaded = "ServerOverloaded"
+	// EventServerDead (Warning on a Presence): the process or the node of a server is gone.
+	EventServerDead = "ServerDead"
+	// EventServerRecovered (Normal on a Presence): a server that had failed answers again.
+	EventServerRecovered = "ServerRecovered"
+	// EventFailoverCreated (Warning or Normal on a Presence): the controller has created a Failover. The type is
+	// Warning after a failure, and Normal for rebalancing. If Rollcall only advises, the message says "would move".
+	EventFailoverCreated = "FailoverCreated"
+	// EventFailoverSucceeded (Normal on a Failover): the Failover has ended as Moved or Recovered.
+	EventFailoverSucceeded = "FailoverSucceeded"
+	// EventFailoverFailed (Warning on a Failover): the Failover has ended as TimedOut, NotCounted or Cancelled.
+	// Clients may still wait for the server.
+	EventFailoverFailed = "FailoverFailed"
+	// EventClientsSevered (Normal on a Failover): the severer has finished closing the connections of a pod. The
+	// message says how many it has closed.
+	EventClientsSevered = "ClientsSevered"
+	// EventServerStays (Warning on a Presence): a failed pod stays in service, because one of its Services or
+	// EndpointSlices has no other ready pod.
+	EventServerStays = "ServerStays"
+	// EventServerEvicted (Warning on a Presence): Rollcall has evicted a pod that hung for
+	// servers.failover.restart.after.
+	EventServerEvicted = "ServerEvicted"
+	// EventNodeTainted (Warning on a Presence): Rollcall has given a dead node the taint rollcall.dev/unreachable.
+	EventNodeTainted = "NodeTainted"
+	// EventNodeUntainted (Normal on a Presence): Rollcall has removed its taint from a node.
+	EventNodeUntainted = "NodeUntainted"
+	// EventPodsElsewhere (Normal on a Presence): the replacements for all pods of a tainted node are ready on other
+	// nodes.
+	EventPodsElsewhere = "PodsElsewhere"
+	// EventDuplicateClientID (Warning on a Presence): several devices use the same MQTT client ID, and disconnect
+	// each other. Give each device its own ID.
+	EventDuplicateClientID = "DuplicateClientID"
+	// EventUnknownMode (Warning on a Service): Rollcall only advises, because the label rollcall.dev/mode has an
+	// unknown value. Set it to Automatic, Advise or Off.
+	EventUnknownMode = "UnknownMode"
+	// EventFailoverOff (Warning on a Service): Rollcall only advises, because the label rollcall.dev/failover is Off
+	// on the namespace, or on a Service of the same pods.
+	EventFailoverOff = "FailoverOff"
+	// EventTooManyPresences (Warning on a Service): the Service gets no derived Presence, because the installation
+	// has reached its limit of Presences.
+	EventTooManyPresences = "TooManyPresences"
+)

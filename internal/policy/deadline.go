@@ -1,0 +1,81 @@
+package policy
+
+import "time"
+
+// A server that stalls may hang, or only pause. The two look the same until the pause ends, so Rollcall doesn't
+// guess. Whatever can fail a request waits for a deadline that the user knows.
+const (
+	// DefaultDeadline is the default of failover.sever.after.
+	DefaultDeadline = 30 * time.Second
+	// DefaultRunningLimit is the default of failover.sever.runningRequestsAfter.
+	DefaultRunningLimit = time.Minute
+	// MeasurementError is the margin for errors in the measured length of a stall.
+	MeasurementError = 400 * time.Millisecond
+)
+
+// The defaults of nodes.failover.severAfter. A node that answers nothing at all rarely comes back soon.
+const (
+	// DeadNodeDeadline and frozenNodeDeadline apply to pods with a Presence in mode Automatic.
+	DeadNodeDeadline   = 4 * time.Second
+	frozenNodeDeadline = 8 * time.Second
+	// unwatchedNodeDeadline applies to all other pods.
+	unwatchedNodeDeadline = 10 * time.Second
+)
+
+// NodeDeadline returns how long a node may be silent before the connections to a pod close. isAutomatic is true if
+// the pod has a Presence in mode Automatic.
+func NodeDeadline(isAutomatic, isNodeFrozen bool) time.Duration {
+	switch {
+	case !isAutomatic:
+		return unwatchedNodeDeadline
+	case isNodeFrozen:
+		return frozenNodeDeadline
+	}
+	return DeadNodeDeadline
+}
+
+// Limits say how long a pod, or one of its processes, may stall before it loses connections.
+type Limits struct {
+	// Deadline applies to all connections.
+	Deadline time.Duration
+	// Running also applies to those with a request that the server has read.
+	Running time.Duration
+}
+
+// forReadRequest returns how long a stall must last before a request fails that the server has read.
+func (l Limits) forReadRequest() time.Duration { return max(l.Deadline, l.Running) }
+
+// FailedPod is what the controller knows about a pod that has failed. It says when Rollcall may do what can fail a
+// request.
+type FailedPod struct {
+	Limits
+	FailedAt time.Time
+	// StalledSince is zero while the pod answers, even late or with errors.
+	StalledSince     time.Time
+	MetricsShowStall bool
+}
+
+// TimeToRecover returns the time until the deadline.
+func (p FailedPod) TimeToRecover(now time.Time) time.Duration {
+	return p.StalledSince.Add(p.Deadline + MeasurementError).Sub(now)
+}
+
+// MayLoseConns reports whether the pod has stalled until its deadline.
+func (p FailedPod) MayLoseConns(now time.Time) bool {
+	return !p.StalledSince.IsZero() && p.TimeToRecover(now) <= 0
+}
+
+// LosesAllConns reports whether the severer closes without asking Meter.FateOf. If a pod's own metrics show that it
+// finishes no work, activity on its sockets means nothing.
+func (p FailedPod) LosesAllConns(now time.Time) bool {
+	return p.MetricsShowStall && p.MayLoseConns(now) && now.Sub(p.StalledSince) >= p.forReadRequest()
+}
+
+// LosesSessionsAt returns when the pod may leave a Service with sessionAffinity. That Service then binds the pod's
+// clients to other pods for good, which lack their sessions.
+func (p FailedPod) LosesSessionsAt() time.Time {
+	if p.StalledSince.IsZero() {
+		return p.FailedAt.Add(p.Deadline)
+	}
+	return p.StalledSince.Add(p.Deadline + MeasurementError)
+}

@@ -1,0 +1,105 @@
+package policy
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+const (
+	// MinHandoverPeers is how many pods must work for a handover: the receiver, and one that it can't harm.
+	MinHandoverPeers = 2
+	// ReceiverWatch is how long a pod stays the receiver after the last handover. A stall takes seconds to show.
+	ReceiverWatch = 10 * time.Second
+)
+
+// PodRun identifies a pod between two restarts of its containers.
+type PodRun struct {
+	PodName  string
+	UID      string
+	Restarts int32
+}
+
+// HandoverPod is a pod of a Presence with handover.
+type HandoverPod struct {
+	PodRun
+	// Works is true if the pod is in service, and nothing hints at a stall.
+	Works bool
+	// HasFailed is true if the pod, or one of its processes, hangs or is dead.
+	HasFailed bool
+	// IsSource is true while a Failover for a hang of this pod runs.
+	IsSource bool
+	// SharedServices counts its Services that also have a source.
+	SharedServices int
+	Connections    int
+}
+
+func (p HandoverPod) canReceive() bool { return p.Works && !p.HasFailed && !p.IsSource }
+
+// HandoverObstacle says why a Presence hands no request over.
+type HandoverObstacle string
+
+// The obstacles to a handover.
+const (
+	// ReceiverFailed lasts until no pod has failed for ReceiverWatch.
+	ReceiverFailed HandoverObstacle = "ReceiverFailed"
+	// ReceiverInDoubt means that the receiver isn't known to work, or to have failed.
+	ReceiverInDoubt HandoverObstacle = "ReceiverInDoubt"
+	// NoSparePod means that fewer than MinHandoverPeers pods work.
+	NoSparePod HandoverObstacle = "NoSparePod"
+)
+
+// Handovers is the state of the handovers of one Presence. A request may be what has blocked its pod. So all
+// requests go to one receiver, which is never the last pod that works, and no other pod replaces it if it fails.
+// The zero value means that no pod hangs.
+type Handovers struct {
+	Receiver PodRun
+	Obstacle HandoverObstacle
+	// EndsAt is when the state is forgotten. It is zero while it is needed.
+	EndsAt time.Time
+}
+
+// Next returns the state for the present pods.
+func (h Handovers) Next(now time.Time, pods []HandoverPod) Handovers {
+	if !h.EndsAt.IsZero() && !now.Before(h.EndsAt) {
+		h = Handovers{}
+	}
+	hasSource := slices.ContainsFunc(pods, func(p HandoverPod) bool { return p.IsSource })
+	hasFailure := slices.ContainsFunc(pods, func(p HandoverPod) bool { return p.HasFailed })
+	candidates := slices.DeleteFunc(slices.Clone(pods), func(p HandoverPod) bool { return !p.canReceive() })
+	switch {
+	case h.Receiver != PodRun{}:
+	case !hasSource:
+		return Handovers{}
+	case len(candidates) < MinHandoverPeers:
+		return Handovers{Obstacle: NoSparePod}
+	default:
+		h.Receiver = slices.MinFunc(candidates, compareReceivers).PodRun
+	}
+	h.Obstacle = h.findObstacle(pods, len(candidates))
+	if hasSource || hasFailure && h.Obstacle == ReceiverFailed {
+		h.EndsAt = time.Time{}
+	} else if h.EndsAt.IsZero() {
+		h.EndsAt = now.Add(ReceiverWatch)
+	}
+	return h
+}
+
+// findObstacle assumes that the receiver has got requests, because the severers' counts arrive late.
+func (h Handovers) findObstacle(pods []HandoverPod, working int) HandoverObstacle {
+	i := slices.IndexFunc(pods, func(p HandoverPod) bool { return p.PodRun == h.Receiver })
+	switch {
+	case h.Obstacle == ReceiverFailed, i < 0, pods[i].HasFailed, pods[i].IsSource:
+		return ReceiverFailed
+	case !pods[i].Works:
+		return ReceiverInDoubt
+	case working < MinHandoverPeers:
+		return NoSparePod
+	}
+	return ""
+}
+
+// compareReceivers prefers the pod that can serve the most requests, and then the one with the fewest clients at risk.
+func compareReceivers(a, b HandoverPod) int {
+	return cmp.Or(cmp.Compare(b.SharedServices, a.SharedServices), cmp.Compare(a.Connections, b.Connections), cmp.Compare(a.PodName, b.PodName))
+}

@@ -1,0 +1,62 @@
+package policy
+
+import (
+	"testing"
+	"time"
+)
+
+// handoverPods returns the pods a, b, c and so on. A pod works (.), is a source (S), has failed (F), is in doubt (?),
+// has restarted (r), or is gone (-).
+func handoverPods(states string) (pods []HandoverPod) {
+	for i, s := range states {
+		p := HandoverPod{PodRun: PodRun{PodName: string(rune('a' + i))}, Works: s == '.' || s == 'r', HasFailed: s == 'F' || s == 'S', IsSource: s == 'S'}
+		if s == 'r' {
+			p.Restarts = 1
+		}
+		if s != '-' {
+			pods = append(pods, p)
+		}
+	}
+	return pods
+}
+
+func TestAHandoverRisksOnePodAndNeverTheLast(t *testing.T) {
+	for name, c := range map[string]struct {
+		steps    []string // two steps are longer than ReceiverWatch
+		receiver string
+		obstacle HandoverObstacle
+	}{
+		"nothing hangs":         {[]string{"..."}, "", ""},
+		"two pods":              {[]string{"S."}, "", NoSparePod},
+		"three pods":            {[]string{"S.."}, "b", ""},
+		"the receiver stays":    {[]string{"S?...", "S...S"}, "c", ""},
+		"the spare fails":       {[]string{"S..", "S.F"}, "b", NoSparePod},
+		"a doubt":               {[]string{"S...", "S?.."}, "b", ReceiverInDoubt},
+		"a doubt passes":        {[]string{"S...", "S?..", "S..."}, "b", ""},
+		"the receiver stalls":   {[]string{"S...", "SF.."}, "b", ReceiverFailed},
+		"it stalls afterwards":  {[]string{"S...", "....", ".S.."}, "b", ReceiverFailed},
+		"it restarts":           {[]string{"S...", "Sr.."}, "b", ReceiverFailed},
+		"it is gone":            {[]string{"S...", "S-.."}, "b", ReceiverFailed},
+		"only it recovers":      {[]string{"S...", "SF..", "F...", "F...", "F..."}, "b", ReceiverFailed},
+		"a hang after recovery": {[]string{"S...", "SF..", "....", "....", ".S.."}, "a", ""},
+	} {
+		var h Handovers
+		now := time.Unix(100, 0)
+		for _, step := range c.steps {
+			now = now.Add(ReceiverWatch * 2 / 3)
+			h = h.Next(now, handoverPods(step))
+		}
+		if h.Receiver.PodName != c.receiver || h.Obstacle != c.obstacle {
+			t.Errorf("%s: got %+v, want the receiver %q and the obstacle %q", name, h, c.receiver, c.obstacle)
+		}
+	}
+}
+
+func TestTheReceiverSharesTheServicesAndHasFewClients(t *testing.T) {
+	pods := handoverPods("S...")
+	pods[2].SharedServices, pods[2].Connections = 1, 9
+	pods[3].SharedServices, pods[3].Connections = 1, 5
+	if h := (Handovers{}).Next(time.Unix(100, 0), pods); h.Receiver.PodName != "d" {
+		t.Errorf("got %+v, want the receiver d", h)
+	}
+}
