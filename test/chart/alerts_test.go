@@ -45,6 +45,35 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 	}
 }
 
+func TestObserveOnlyRaisesOnlyWarnings(t *testing.T) {
+	acting := alertSeverities(t, "observeOnly=false")
+	if got := acting["RollcallFailoverAdvised"]; got != "critical" {
+		t.Errorf("without observeOnly, RollcallFailoverAdvised has the severity %q, want critical", got)
+	}
+	observing := alertSeverities(t, "observeOnly=true")
+	for name := range acting {
+		if got := observing[name]; got != "warning" {
+			t.Errorf("with observeOnly, %s has the severity %q, want warning", name, got)
+		}
+	}
+}
+
+// alertSeverities returns the severity of each alert, by its name.
+func alertSeverities(t *testing.T, set string) map[string]string {
+	t.Helper()
+	r := renderChart(t, "--api-versions", "monitoring.coreos.com/v1", "--set", set)
+	groups, _, _ := unstructured.NestedSlice(r.mustFind(t, "PrometheusRule", "rollcall-alerts").Object, "spec", "groups")
+	severities := map[string]string{}
+	for _, g := range groups {
+		rules, _, _ := unstructured.NestedSlice(g.(map[string]any), "rules")
+		for _, rule := range rules {
+			name, _, _ := unstructured.NestedString(rule.(map[string]any), "alert")
+			severities[name], _, _ = unstructured.NestedString(rule.(map[string]any), "labels", "severity")
+		}
+	}
+	return severities
+}
+
 // The alerts, the dashboard and the docs name only metrics that exist in the code.
 func TestMentionedMetricsExist(t *testing.T) {
 	literals := map[string]bool{}

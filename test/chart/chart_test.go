@@ -13,7 +13,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/test/chart/helm"
 )
@@ -37,34 +36,6 @@ func requireHelm(t *testing.T) *helm.Helm {
 }
 
 type renderedObjects []*unstructured.Unstructured
-
-// renderChart runs `helm template` with additional arguments, and parses the output.
-func renderChart(t *testing.T, args ...string) renderedObjects {
-	t.Helper()
-	out, err := requireHelm(t).Template(t.Context(), args...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return parseManifests(t, out)
-}
-
-func parseManifests(t *testing.T, text string) renderedObjects {
-	t.Helper()
-	var all renderedObjects
-	for _, document := range strings.Split("\n"+text, "\n---\n") {
-		object := &unstructured.Unstructured{}
-		if err := yaml.UnmarshalStrict([]byte(document), &object.Object); err != nil {
-			t.Fatalf("%v in\n%s", err, document)
-		}
-		if len(object.Object) > 0 {
-			all = append(all, object)
-		}
-	}
-	if len(all) == 0 {
-		t.Fatal("found no objects")
-	}
-	return all
-}
 
 func (r renderedObjects) mustFind(t *testing.T, kind, name string) *unstructured.Unstructured {
 	t.Helper()
@@ -103,15 +74,7 @@ func podTemplate(t *testing.T, o *unstructured.Unstructured) *corev1.PodTemplate
 	if !ok {
 		return nil
 	}
-	text, err := yaml.Marshal(raw)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &corev1.PodTemplateSpec{}
-	if err := yaml.Unmarshal(text, template); err != nil {
-		t.Fatal(err)
-	}
-	return template
+	return decodeObject[corev1.PodTemplateSpec](t, &unstructured.Unstructured{Object: raw})
 }
 
 // containerArgs returns the arguments of the first container in a workload's pods.

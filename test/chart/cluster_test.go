@@ -166,15 +166,23 @@ etcd: {defragmentation: {enabled: false}}
 func TestAPIServerAcceptsRenderedChart(t *testing.T) {
 	c := newTestCluster(t)
 	c.createRestrictedNamespace(t, releaseNamespace)
-	c.installOperatorCRDs(t)
+	c.installCRDs(t, prometheusCRDs)
+	c.installCRDs(t, certManagerCRDs)
+	// Most objects are the same with all values. The API server checks each variant once.
+	accepted := map[string]bool{}
 	for name, values := range valueSets {
 		for _, provider := range []string{"job", "certManager"} {
 			t.Run(name+" with certificates by "+provider, func(t *testing.T) {
 				for _, o := range renderChart(t, "--values", writeValuesFile(t, values), "--set", "certificates.provider="+provider,
 					"--api-versions", "monitoring.coreos.com/v1", "--api-versions", "cert-manager.io/v1") {
-					if err := c.apply(t, o, metav1.DryRunAll); err != nil {
+					content, err := o.MarshalJSON()
+					if err == nil && !accepted[string(content)] {
+						err = c.apply(t, o, metav1.DryRunAll)
+					}
+					if err != nil {
 						t.Errorf("%s: %v", objectKey(o), err)
 					}
+					accepted[string(content)] = err == nil
 				}
 			})
 		}

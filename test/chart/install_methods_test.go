@@ -40,8 +40,18 @@ func TestHelmInstallRendersHooks(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := parseManifests(t, out)
+	for _, name := range []string{"rollcall-check", "rollcall-test"} {
+		list, err := r.mustFind(t, "List", name).ToList()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range list.Items {
+			r = append(r, &list.Items[i])
+		}
+	}
 	want := []string{
-		"pre-delete: ConfigMap rollcall-uninstall", "test: Namespace rollcall-check-helm-34fb37d6",
+		"pre-delete: ConfigMap rollcall-uninstall",
+		"test: List rollcall-check", "test: List rollcall-test", "test: Namespace rollcall-check-helm-34fb37d6",
 		"test: Pod rollcall-check", "test: Pod rollcall-test", "test: Presence rollcall-test",
 		"test: Role rollcall-check", "test: Role rollcall-check", "test: Role rollcall-test",
 		"test: RoleBinding rollcall-check", "test: RoleBinding rollcall-check", "test: RoleBinding rollcall-test",

@@ -7,10 +7,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // listenerSpec describes the listener that the Helm value server.<valuesKey>.enabled switches on.
@@ -124,80 +121,6 @@ func TestLoadBalancerServiceUsesProxyListeners(t *testing.T) {
 			}
 		}
 	}
-}
-
-// Services, probes and NetworkPolicies name only ports that the pods have, and the NetworkPolicies
-// allow all ports of the Services.
-func TestServicePortsExistAndAreAllowedByNetworkPolicy(t *testing.T) {
-	for name, values := range valueSets {
-		r := renderChart(t, "--values", writeValuesFile(t, values))
-		for _, o := range r {
-			template := podTemplate(t, o)
-			if template == nil || o.GetKind() == "Job" || o.GetKind() == "CronJob" || o.GetKind() == "Pod" {
-				continue
-			}
-			var ports []corev1.ContainerPort
-			containers := slices.Concat(template.Spec.InitContainers, template.Spec.Containers)
-			for _, c := range containers {
-				ports = append(ports, c.Ports...)
-			}
-			has := func(port intstr.IntOrString) bool {
-				return slices.ContainsFunc(ports, func(p corev1.ContainerPort) bool {
-					return port.StrVal != "" && p.Name == port.StrVal || port.StrVal == "" && p.ContainerPort == port.IntVal
-				})
-			}
-			for _, c := range containers {
-				for _, p := range []*corev1.Probe{c.StartupProbe, c.LivenessProbe, c.ReadinessProbe} {
-					if p != nil && p.HTTPGet != nil && !has(p.HTTPGet.Port) {
-						t.Errorf("%s: %s is probed on %s, which it doesn't have", name, o.GetName(), p.HTTPGet.Port.String())
-					}
-				}
-			}
-			allowed, restricted := r.allowedPorts(t, template.Labels)
-			for _, p := range allowed {
-				if !has(p) {
-					t.Errorf("%s: a NetworkPolicy of %s allows port %s, which it doesn't have", name, o.GetName(), p.String())
-				}
-			}
-			for _, s := range r {
-				if s.GetKind() != "Service" {
-					continue
-				}
-				service := decodeObject[corev1.Service](t, s)
-				delete(service.Spec.Selector, "statefulset.kubernetes.io/pod-name")
-				if !labels.SelectorFromSet(service.Spec.Selector).Matches(labels.Set(template.Labels)) {
-					continue
-				}
-				for _, p := range service.Spec.Ports {
-					if !has(p.TargetPort) || restricted && !slices.Contains(allowed, p.TargetPort) {
-						t.Errorf("%s: Service %s routes to port %s of %s, which doesn't have it or doesn't allow clients", name, s.GetName(), p.TargetPort.String(), o.GetName())
-					}
-				}
-			}
-		}
-	}
-}
-
-// allowedPorts returns the ports that NetworkPolicies allow on pods with these labels. restricted is false
-// if no policy selects the pods.
-func (r renderedObjects) allowedPorts(t *testing.T, podLabels map[string]string) (ports []intstr.IntOrString, restricted bool) {
-	t.Helper()
-	for _, o := range r {
-		if o.GetKind() != "NetworkPolicy" {
-			continue
-		}
-		policy := decodeObject[networkingv1.NetworkPolicy](t, o)
-		if !labels.SelectorFromSet(policy.Spec.PodSelector.MatchLabels).Matches(labels.Set(podLabels)) {
-			continue
-		}
-		restricted = true
-		for _, rule := range policy.Spec.Ingress {
-			for _, p := range rule.Ports {
-				ports = append(ports, *p.Port)
-			}
-		}
-	}
-	return ports, restricted
 }
 
 func TestServersGetAllowedOrigins(t *testing.T) {

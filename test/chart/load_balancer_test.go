@@ -26,7 +26,7 @@ func TestLoadBalancerGetsItsOwnListener(t *testing.T) {
 	}
 	policy := decodeObject[networkingv1.NetworkPolicy](t, r.mustFind(t, "NetworkPolicy", "rollcall-server"))
 	if !slices.ContainsFunc(policy.Spec.Ingress, func(i networkingv1.NetworkPolicyIngressRule) bool {
-		return i.Ports[0].Port.StrVal == "mqtt-balanced" && len(i.From) == 2 && i.From[0].IPBlock.CIDR == "10.1.0.0/24"
+		return i.Ports[0].Port.IntVal == 8885 && len(i.From) == 2 && i.From[0].IPBlock.CIDR == "10.1.0.0/24"
 	}) {
 		t.Errorf("the NetworkPolicy doesn't allow the load balancers: %+v", policy.Spec.Ingress)
 	}
@@ -39,7 +39,7 @@ func TestLoadBalancerMayPreserveClientAddresses(t *testing.T) {
 	}
 	policy := decodeObject[networkingv1.NetworkPolicy](t, r.mustFind(t, "NetworkPolicy", "rollcall-server"))
 	if !slices.ContainsFunc(policy.Spec.Ingress, func(i networkingv1.NetworkPolicyIngressRule) bool {
-		return i.Ports[0].Port.StrVal == "mqtt-balanced" && len(i.From) == 0
+		return i.Ports[0].Port.IntVal == 8885 && len(i.From) == 0
 	}) {
 		t.Errorf("Clients aren't let in under their own addresses: %+v", policy.Spec.Ingress)
 	}

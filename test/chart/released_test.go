@@ -142,8 +142,9 @@ admissionPolicy: {readinessGates: true}
 `,
 	"with a webhook, and all Services": `
 endpointSlices: {admission: Webhook, webhookPort: 8444}
+observeOnly: true
 controller: {watchServices: true}
-agent: {sever: {enabled: true, nodeNamespaces: /proc/2/ns, processes: /host/proc, seLinuxType: super_t}}
+agent: {sever: {enabled: true, handover: true, nodeNamespaces: /proc/2/ns, processes: /host/proc, seLinuxType: super_t}}
 priorityClass: {preemptionPolicy: PreemptLowerPriority}
 `,
 	"with an etcd elsewhere": `

@@ -16,7 +16,7 @@ import (
 func TestIngressAndGatewayExamplesAreValid(t *testing.T) {
 	c := newTestCluster(t)
 	c.createRestrictedNamespace(t, releaseNamespace)
-	c.installOperatorCRDs(t)
+	c.installCRDs(t, gatewayCRDs)
 	r := renderChart(t, "--set", "server.webSocket.enabled=true,server.http.enabled=true")
 	service := decodeObject[corev1.Service](t, r.mustFind(t, "Service", "rollcall"))
 	backend := regexp.MustCompile(`name: rollcall, port: (?:\{name: )?([a-z0-9-]+)`)

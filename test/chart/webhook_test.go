@@ -63,7 +63,7 @@ func TestAPIServerCanReachAndTrustTheWebhook(t *testing.T) {
 					t.Errorf("the controller has the ports %v and the flags %v", controller.Ports, controller.Args)
 				}
 				ingress, _, _ := unstructured.NestedSlice(r.mustFind(t, "NetworkPolicy", "rollcall-controller").Object, "spec", "ingress")
-				if !strings.Contains(fmt.Sprint(ingress), "map[ports:[map[port:webhook]]]") {
+				if !strings.Contains(fmt.Sprint(ingress), "map[ports:[map[port:10250]]]") {
 					t.Errorf("the NetworkPolicy allows only %v", ingress)
 				}
 

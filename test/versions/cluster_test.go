@@ -22,6 +22,7 @@ const releaseNamespace = "rollcall-system"
 type cluster struct {
 	controlPlane *controlplane.ControlPlane
 	clientset    kubernetes.Interface
+	helmProgram  *helm.Helm
 }
 
 func startCluster(t *testing.T, apiServerPath string) *cluster {
@@ -36,17 +37,22 @@ func startCluster(t *testing.T, apiServerPath string) *cluster {
 	t.Cleanup(func() { cp.Stop() })
 	clientset, err := kubernetes.NewForConfig(cp.AdminConfig())
 	requireNoError(t, err)
-	return &cluster{cp, clientset}
+	h, err := helm.Find(t.Context())
+	requireNoError(t, err)
+	return &cluster{cp, clientset, h}
 }
 
 // helm runs Helm in the release's namespace, and returns its output.
 func (c *cluster) helm(t *testing.T, args ...string) string {
 	t.Helper()
-	h, err := helm.Find(t.Context())
-	requireNoError(t, err)
-	out, err := h.Run(t.Context(), append(args, "--kubeconfig", c.controlPlane.AdminKubeconfig(), "--namespace", releaseNamespace)...)
+	out, err := c.tryHelm(t, args...)
 	requireNoError(t, err)
 	return out
+}
+
+func (c *cluster) tryHelm(t *testing.T, args ...string) (string, error) {
+	args = append(args, "--kubeconfig", c.controlPlane.AdminKubeconfig(), "--namespace", releaseNamespace)
+	return c.helmProgram.Run(t.Context(), args...)
 }
 
 // tryApply applies manifests in a dry run.

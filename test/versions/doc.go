@@ -1,4 +1,4 @@
 // Package versions tests that each Kubernetes version that the chart supports accepts the chart and the
-// examples. It uses bare API servers, so no pod runs. `make test-versions` tests all versions, and `go test`
-// only the newest.
+// examples, and that the documented commands work with older versions of Helm. It uses bare API servers, so
+// no pod runs. `make test-versions` tests all versions, and `go test` only the newest.
 package versions

@@ -25,7 +25,7 @@ import (
 
 const repoRoot = "../.."
 
-var withOlder = flag.Bool("older", false, "also test the older versions that `hack/assets -older` has installed")
+var withOlder = flag.Bool("older", false, "also test older versions of Helm, and those of Kubernetes that `hack/assets -older` has installed")
 
 func TestChartInstallsOnEachVersion(t *testing.T) {
 	if testing.Short() {

@@ -56,7 +56,7 @@
       annotations:
         runbook_url: RUNBOOKS/RollcallFailoverAdvised.md
         summary: A server has failed, and its clients wait for you to move them.
-        description: 'Its Presence has the mode Advise. `kubectl get failovers -A` shows the server.'
+        description: 'Its Presence has the mode Advise, or Rollcall only observes. `kubectl get failovers -A` shows the server.'
     - alert: RollcallFrozen
       expr: max by (reason) (rollcall_frozen_presences{POD_SELECTOR,reason!="Paused"}) > 0
       for: 5m

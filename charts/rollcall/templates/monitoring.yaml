@@ -54,10 +54,15 @@ metadata:
 spec:
   groups:
     {{- $pods := printf "namespace=\"%s\",pod=~\"%s-.*\"" .Release.Namespace (include "rollcall.fullname" .) }}
-    {{- .Files.Get "files/alerts.yaml" | replace "POD_SELECTOR" $pods | replace "RUNBOOKS" $m.runbooks | nindent 4 }}
+    {{- $groups := .Files.Get "files/alerts.yaml" }}
     {{- if include "rollcall.etcd.own" . }}
-    {{- .Files.Get "files/alerts-etcd.yaml" | replace "POD_SELECTOR" $pods | replace "RUNBOOKS" $m.runbooks | nindent 4 }}
+    {{- $groups = print $groups (.Files.Get "files/alerts-etcd.yaml") }}
     {{- end }}
+    {{- /* Your Services don't rely on an installation that only observes, so it must not page you. */}}
+    {{- if .Values.observeOnly }}
+    {{- $groups = replace "severity: critical" "severity: warning" $groups }}
+    {{- end }}
+    {{- $groups | replace "POD_SELECTOR" $pods | replace "RUNBOOKS" $m.runbooks | nindent 4 }}
 {{- end }}
 {{- if $m.dashboard.enabled }}
 {{- $part := list . "dashboard" }}

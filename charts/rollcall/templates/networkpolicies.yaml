@@ -1,3 +1,5 @@
+{{- /* All ports are numbers. Network plugins differ in which names they resolve: Cilium doesn't find those
+of a sidecar, such as etcd in the small profile. */}}
 {{- if .Values.networkPolicies.enabled }}
 {{- $controller := list . "controller" }}
 {{- $server := list . "server" }}
@@ -13,14 +15,14 @@ spec:
       {{- include "rollcall.podSelector" $controller | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: {{ include "rollcall.controller.httpName" . }}}]
+    - ports: [{port: {{ include "rollcall.httpPort" $controller }}}]
       {{- with .Values.networkPolicies.http }}
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- if include "rollcall.webhook" . }}
     # No selector matches the API server. The webhook only computes an answer from the request.
-    - ports: [{port: webhook}]
+    - ports: [{port: {{ int .Values.endpointSlices.webhookPort }}}]
     {{- end }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -34,9 +36,9 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports:
-        - {port: mqtt}
+        - {port: {{ include "rollcall.server.port" . }}}
         {{- range $listeners }}
-        - {port: {{ .name }}, protocol: {{ .protocol }}}
+        - {port: {{ .port }}, protocol: {{ .protocol }}}
         {{- end }}
       {{- with .Values.networkPolicies.clients }}
       from:
@@ -50,7 +52,7 @@ spec:
     {{- with .Values.server.balanced }}
     {{- if .enabled }}
     - ports:
-        - {port: mqtt-balanced}
+        - {port: 8885}
         {{- range $listeners }}
         {{- if .balanced }}
         - {port: {{ .balanced }}}
@@ -64,7 +66,7 @@ spec:
       {{- end }}
     {{- end }}
     {{- end }}
-    - ports: [{port: http}]
+    - ports: [{port: {{ include "rollcall.httpPort" $server }}}]
       {{- with .Values.networkPolicies.http }}
       from:
         {{- toYaml . | nindent 8 }}
@@ -80,12 +82,13 @@ spec:
       {{- include "rollcall.selector" $agent | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: gossip}, {port: gossip-udp, protocol: UDP}]
+    {{- $gossip := int .Values.agent.gossip.port }}
+    - ports: [{port: {{ $gossip }}}, {port: {{ $gossip }}, protocol: UDP}]
       from:
         - podSelector:
             matchLabels:
               {{- include "rollcall.selector" $agent | nindent 14 }}
-    - ports: [{port: http}]
+    - ports: [{port: {{ include "rollcall.httpPort" $agent }}}]
       {{- with .Values.networkPolicies.http }}
       from:
         {{- toYaml . | nindent 8 }}
@@ -103,19 +106,22 @@ spec:
       {{- include "rollcall.podSelector" $etcd | nindent 6 }}
   policyTypes: [Ingress{{ if not (include "rollcall.small" .) }}, Egress{{ end }}]
   ingress:
-    - ports: [{port: client}]
+    # Clients.
+    - ports: [{port: 2379}]
       from:
         {{- range list "controller" "server" "etcd-defragmentation" "etcd" }}
         - podSelector:
             matchLabels:
               {{- include "rollcall.selector" (list $ .) | nindent 14 }}
         {{- end }}
-    - ports: [{port: peer}]
+    # Other members.
+    - ports: [{port: 2380}]
       from:
         - podSelector:
             matchLabels:
               {{- include "rollcall.podSelector" $etcd | nindent 14 }}
-    - ports: [{port: metrics}]
+    # Metrics and health.
+    - ports: [{port: 2381}]
       {{- with .Values.networkPolicies.http }}
       from:
         {{- toYaml . | nindent 8 }}

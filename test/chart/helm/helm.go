@@ -48,6 +48,11 @@ func Find(ctx context.Context) (*Helm, error) {
 	})
 }
 
+// WithBinary returns a Helm that runs another helm binary.
+func (h *Helm) WithBinary(path string) *Helm {
+	return &Helm{binaryPath: path, chartDir: h.chartDir}
+}
+
 // ChartDir returns the directory of Rollcall's chart.
 func (h *Helm) ChartDir() string { return h.chartDir }
 
@@ -61,6 +66,8 @@ func (h *Helm) Run(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, h.binaryPath, args...)
 	// The user's plugins and clusters must not change the result.
 	cmd.Env = append(os.Environ(), "KUBECONFIG=/dev/null", "HELM_PLUGINS=/dev/null")
+	// Helm ends soon, so collecting its garbage would only cost time.
+	cmd.Env = append(cmd.Env, "GOGC=off", "GOMEMLIMIT=400MiB")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

@@ -134,7 +134,7 @@ spec:
       {{- include "rollcall.selector" $part | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: http}]
+    - ports: [{port: 8080}]
       {{- with .Values.networkPolicies.http }}
       from:
         {{- toYaml . | nindent 8 }}

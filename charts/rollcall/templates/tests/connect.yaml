@@ -2,45 +2,44 @@
 {{- $part := list . "test" }}
 {{- $name := include "rollcall.name" $part }}
 # Connects a client and waits until its Presence counts it.
-apiVersion: rollcall.dev/v1alpha1
-kind: Presence
-metadata:
-  {{- include "rollcall.metadata" $part | nindent 2 }}
-    rollcall.dev/installation: {{ .Release.Namespace }}
-  {{- include "rollcall.testHook" -10 | nindent 2 }}
-spec:
-  clients:
-    interval: {min: 1s, max: 1m}
----
-apiVersion: v1
-kind: ServiceAccount
-metadata:
-  {{- include "rollcall.metadata" $part | nindent 2 }}
-  {{- include "rollcall.testHook" -10 | nindent 2 }}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  {{- include "rollcall.metadata" $part | nindent 2 }}
-  {{- include "rollcall.testHook" -10 | nindent 2 }}
-rules:
-  - apiGroups: [rollcall.dev]
-    resources: [presences]
-    resourceNames: [{{ $name }}]
-    verbs: [get]
-  - apiGroups: [rollcall.dev]
-    resources: [presences/clients]
-    resourceNames: [{{ $name }}]
-    verbs: [connect]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  {{- include "rollcall.metadata" $part | nindent 2 }}
-  {{- include "rollcall.testHook" -10 | nindent 2 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
-subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+{{ include "rollcall.testList" (list $name -10) }}
+items:
+  - apiVersion: rollcall.dev/v1alpha1
+    kind: Presence
+    metadata:
+      {{- include "rollcall.metadata" $part | nindent 6 }}
+        rollcall.dev/installation: {{ .Release.Namespace }}
+      {{- include "rollcall.testHook" -10 | nindent 6 }}
+    spec:
+      clients:
+        interval: {min: 1s, max: 1m}
+  - apiVersion: v1
+    kind: ServiceAccount
+    metadata:
+      {{- include "rollcall.metadata" $part | nindent 6 }}
+      {{- include "rollcall.testHook" -10 | nindent 6 }}
+  - apiVersion: rbac.authorization.k8s.io/v1
+    kind: Role
+    metadata:
+      {{- include "rollcall.metadata" $part | nindent 6 }}
+      {{- include "rollcall.testHook" -10 | nindent 6 }}
+    rules:
+      - apiGroups: [rollcall.dev]
+        resources: [presences]
+        resourceNames: [{{ $name }}]
+        verbs: [get]
+      - apiGroups: [rollcall.dev]
+        resources: [presences/clients]
+        resourceNames: [{{ $name }}]
+        verbs: [connect]
+  - apiVersion: rbac.authorization.k8s.io/v1
+    kind: RoleBinding
+    metadata:
+      {{- include "rollcall.metadata" $part | nindent 6 }}
+      {{- include "rollcall.testHook" -10 | nindent 6 }}
+    roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+    subjects:
+      - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
 ---
 apiVersion: v1
 kind: Pod
@@ -49,7 +48,7 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "rollcall.podLabels" (list . "test" dict) | nindent 4 }}
-  {{- include "rollcall.testHook" 0 | nindent 2 }}
+  {{- include "rollcall.testPodHook" (list . 0) | nindent 2 }}
     {{- include "rollcall.podAnnotations" dict | nindent 4 }}
 spec:
   restartPolicy: Never
