@@ -1,7 +1,6 @@
 # To build and try Rollcall, you need Go, make, git and a POSIX shell. `make test` also needs
-# a C compiler for the race detector, and Node.js. As root, it installs the MQTT clients and
-# databases that it runs (hack/clients, hack/databases). Everything else is written into this
-# directory and Go's caches.
+# a C compiler for the race detector, and Node.js. It writes into this directory, and into the
+# caches of Go, npm and micromamba. Only the commands that need root install Debian packages.
 
 ifeq ($(shell command -v go 2>/dev/null),)
 $(error Go isn't on the PATH. Install Go 1.26 or newer: https://go.dev/dl)
@@ -10,6 +9,9 @@ endif
 # Only the race detector needs cgo. With the same setting everywhere else, Go compiles each
 # package once.
 export CGO_ENABLED := 0
+# The images, the lab's programs and `make verify-api` need -trimpath. With the same flag,
+# everything else shares their packages in Go's cache.
+export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 
 BIN   := bin
 TOOLS := $(BIN)/tools
@@ -18,6 +20,9 @@ TOOLS := $(BIN)/tools
 ASSETS = echo "Looking for etcd and kube-apiserver" >&2 && go run ./hack/assets
 # Runs `go build` and shows its progress.
 BUILD  = go run ./hack/build
+# Runs `go test`, and lists the skipped tests. With CI=true, they fail the run. Property tests
+# draw the same inputs in every run: `make explore` draws others. nft is in /usr/sbin.
+TEST   = dir=$$($(ASSETS)) && KUBEBUILDER_ASSETS="$$dir" RAPID_SEED=1 PATH="$$PATH:/usr/sbin" go run ./hack/testrun
 # The container engine that `make image` uses.
 ENGINE ?= docker
 # The image that the chart installs by default.
@@ -68,6 +73,7 @@ verify-chart: $(TOOLS)/helm ## Check that `make chart` changes nothing.
 
 .PHONY: verify-api
 verify-api: $(TOOLS)/apidiff ## Check that the Go API, CRD fields, chart values, flags and metrics of all releases still exist.
+	go test -C hack/tools ./apidiff
 	go run ./hack/released
 
 .PHONY: page
@@ -107,29 +113,23 @@ compiler:
 		{ echo "make test: the race detector needs a C compiler. Install gcc, or set CC." >&2; exit 1; }
 
 .PHONY: clients
-clients: ## Install the MQTT and HTTP clients that the tests run. Needs root if some are missing.
+clients: ## Install MQTT.js for the tests, into bin/clients.
 	@hack/clients
 
 .PHONY: databases
-databases: ## Install the databases that the tests probe.
+databases: ## Install the databases that the tests probe, into bin/databases.
 	@hack/databases
 
 .PHONY: test-clients
-test-clients: clients ## Test a heartbeat server with common MQTT and HTTP clients, and with those in the docs.
-	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" go test ./test/clients -count 1 -timeout 5m
+test-clients: compiler clients ## Test a heartbeat server with common MQTT and HTTP clients, and with those in the docs.
+	@$(TEST) ./test/clients
 
-# Tests mostly wait, for leases and timers, so several packages run at a time. Those that
-# wait longest start first: otherwise the last of them would run alone at the end.
-LONGEST := ./server ./controllers ./test/failstatic ./client ./test/fewnodes ./test/chart ./cmd/internal/etcdpods ./cmd/rollcall
+.PHONY: verify
+verify: lint verify-generated verify-chart verify-api verify-page ## Run the linters, and check the generated files and the released API.
 
-# Property tests draw the same inputs in every run. `make explore` draws others.
-#
-# `go list -export` compiles everything first, so that the tests have the machine for
-# themselves. Unlike `go build`, it doesn't link programs. `make lint` includes go vet.
 .PHONY: test
-test: compiler clients databases lint verify-generated verify-chart verify-api verify-page ## Run all checks and tests, with the race detector and a real etcd and kube-apiserver.
-	@CGO_ENABLED=1 go list -race -test -export ./... >/dev/null
-	@dir=$$($(ASSETS)) && set -x && KUBEBUILDER_ASSETS="$$dir" RAPID_SEED=1 CGO_ENABLED=1 go test -race -vet=off -p 4 -timeout 20m $(LONGEST) ./...
+test: compiler clients databases verify ## Run all checks and tests, with a real etcd and kube-apiserver, and list what was left out.
+	@$(TEST)
 
 .PHONY: test-versions
 test-versions: $(TOOLS)/helm ## Install the chart on an API server of each Kubernetes version that it supports.
@@ -211,7 +211,7 @@ clean-all: ## Remove bin/ and dist/.
 $(TOOLS)/controller-gen: hack/tools/go.mod hack/tools/go.sum
 	@$(BUILD) -what controller-gen -C hack/tools -o $@ sigs.k8s.io/controller-tools/cmd/controller-gen
 
-$(TOOLS)/apidiff: hack/tools/go.mod hack/tools/go.sum hack/tools/apidiff/main.go
+$(TOOLS)/apidiff: hack/tools/go.mod hack/tools/go.sum $(wildcard hack/tools/apidiff/*.go)
 	@$(BUILD) -what apidiff -C hack/tools -o $@ ./apidiff
 
 $(TOOLS)/helm: hack/helm/go.mod hack/helm/go.sum

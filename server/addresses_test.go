@@ -41,7 +41,7 @@ func TestWebSocketClientsMoveToWebSocketAddresses(t *testing.T) {
 func TestServerWorksWithIPv6Only(t *testing.T) {
 	t.Parallel()
 	if l, err := net.Listen("tcp", "[::1]:0"); err != nil {
-		t.Skipf("SKIPPED: %v", err)
+		t.Skipf("this machine has no IPv6: %v", err)
 	} else {
 		l.Close()
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
+	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
 var (
@@ -67,7 +68,7 @@ func TestIdleClientsNeedNoGoroutine(t *testing.T) {
 		t.Fatalf("paho.mqtt.golang: %v", token.Error())
 	}
 	three.Disconnect(0)
-	publishWithMosquitto(t, a.addr())
+	t.Run("mosquitto_pub connects", func(t *testing.T) { publishWithMosquitto(t, a.addr()) })
 	for i, c := range idle {
 		if _, err := c.Write(pingreqPacket); err != nil {
 			t.Fatalf("client %d: %v", i, err)
@@ -78,14 +79,10 @@ func TestIdleClientsNeedNoGoroutine(t *testing.T) {
 	}
 }
 
-// publishWithMosquitto publishes a heartbeat with Debian's mosquitto_pub, if it is installed.
+// publishWithMosquitto publishes a heartbeat with Debian's mosquitto_pub.
 func publishWithMosquitto(t *testing.T, addr string) {
 	t.Helper()
-	pub, err := exec.LookPath("mosquitto_pub")
-	if err != nil {
-		t.Log("mosquitto_pub is not tried: apt-get install mosquitto-clients")
-		return
-	}
+	pub := harness.RequireProgram(t, "mosquitto_pub")
 	host, port, _ := net.SplitHostPort(addr)
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()

@@ -11,15 +11,13 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/store/storetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
+	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
 // runClientProgram runs a Mosquitto client until it or the test ends, and returns its output.
 func runClientProgram(t *testing.T, addr, program string, args ...string) (lines <-chan string) {
 	t.Helper()
-	path, err := exec.LookPath(program)
-	if err != nil {
-		t.Skipf("SKIPPED: %s is not installed: apt-get install mosquitto-clients", program)
-	}
+	path := harness.RequireProgram(t, program)
 	host, port, _ := strings.Cut(addr, ":")
 	cmd := exec.CommandContext(t.Context(), path, append([]string{"-h", host, "-p", port}, args...)...)
 	out, err := cmd.StdoutPipe()

@@ -34,7 +34,7 @@ type fetchResult struct {
 func fetchFromPage(t *testing.T, origin string, to *testServer) []fetchResult {
 	t.Helper()
 	if _, err := exec.LookPath("node"); err != nil {
-		t.Skipf("SKIPPED: %v", err)
+		t.Skip("node is missing: install Node.js")
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

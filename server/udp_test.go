@@ -338,8 +338,9 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 	var clients []*datagramClient
 	// This client has a key, but sends no datagrams. The server doesn't wait for it.
 	connectForDatagrams(t, files, a.AddrTLS().String(), withClientID("mute"), withKeepAlive(60))
+	// The clients send no heartbeat while the test waits for etcd, so their leases must outlast that.
 	for i := range 4 {
-		clients = append(clients, connectForDatagrams(t, files, a.AddrTLS().String(), withClientID(fmt.Sprint("c", i))))
+		clients = append(clients, connectForDatagrams(t, files, a.AddrTLS().String(), withClientID(fmt.Sprint("c", i)), withKeepAlive(60)))
 	}
 	draining := func() (n int) {
 		for _, p := range clients {
@@ -393,7 +394,7 @@ func TestDrainMovesDatagramClients(t *testing.T) {
 	go func() { defer close(stopped); a.stop() }()
 	for i, p := range clients {
 		p.heartbeatUntil(datagram.KindDraining)
-		to := connectForDatagrams(t, files, b.AddrTLS().String(), withClientID(fmt.Sprint("c", i)))
+		to := connectForDatagrams(t, files, b.AddrTLS().String(), withClientID(fmt.Sprint("c", i)), withKeepAlive(60))
 		eventually(t, "server b has taken over the client", func() bool {
 			s, _ := readSession(t, b.store, "phone", fmt.Sprint("c", i))
 			return to.roundTrip(datagram.KindHeartbeat).Kind == datagram.KindOK && s.Incarnation == b.config.Incarnation

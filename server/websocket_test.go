@@ -18,6 +18,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/transport"
+	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
 func withWebSocketListener(c *server.Config) { c.ListenWebSocket = "127.0.0.1:0" }
@@ -145,13 +146,9 @@ func TestWebSocketWithoutMQTTIsRefused(t *testing.T) {
 	}
 }
 
-// This test needs MQTT.js: npm install -g mqtt, and NODE_PATH=$(npm root -g).
 func TestMQTTJSConnectsOverWebSocket(t *testing.T) {
 	t.Parallel()
-	if out, err := exec.Command("node", "-e", "require('mqtt')").CombinedOutput(); err != nil {
-		reason, _, _ := strings.Cut(string(out), "\n")
-		t.Skipf("SKIPPED: node has no MQTT.js (npm install -g mqtt, NODE_PATH=$(npm root -g)): %v %s", err, reason)
-	}
+	modules := harness.RequireMQTTJS(t)
 	a := startServer(t, storetest.StartEtcd(t), "a", withWebSocketListener, withWatchAuthenticator)
 	host, port, _ := net.SplitHostPort(a.AddrOf(transport.WebSocket).String())
 	for _, version := range []int{4, 5} {
@@ -161,10 +158,13 @@ func TestMQTTJSConnectsOverWebSocket(t *testing.T) {
 			c.on('connect', () => c.subscribe('$rollcall/presence/im/phone/+', {qos: 1}));
 			c.on('message', (topic, payload) => {
 				if (!topic.endsWith('$current')) return;
-				c.publish('$rollcall/beat', '{"attributes":{"by":"js"}}', {qos: 1}, e => { console.log(e || 'ok'); c.end(); });
+				// After c.end(), MQTT.js would fail to acknowledge the change that this heartbeat causes.
+				c.publish('$rollcall/beat', '{"attributes":{"by":"js"}}', {qos: 1}, e => { console.log(e || 'ok'); process.exit() });
 			});`, host, port, version, version)
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-		out, err := exec.CommandContext(ctx, "node", "-e", script).CombinedOutput()
+		node := exec.CommandContext(ctx, "node", "-e", script)
+		node.Env = append(node.Environ(), "NODE_PATH="+modules)
+		out, err := node.CombinedOutput()
 		cancel()
 		if err != nil || strings.TrimSpace(string(out)) != "ok" {
 			t.Errorf("version %d: %v: %s", version, err, out)

@@ -9,10 +9,20 @@ on:
 permissions:
   contents: read
 
+# A newer commit cancels the run for the same branch or pull request. Each tag has its own group.
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: true
+
+defaults:
+  run:
+    shell: bash # with pipefail, so that tee hides no failure
+
 jobs:
-  test:
+  # The checks that need neither root nor an API server, for an early answer.
+  quick:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 40
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -20,10 +30,55 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: "1.26"
-      # Root, because the end-to-end suite starts a cluster on this machine. No part of it can be skipped.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+          cache-dependency-path: "**/go.sum"
+      - run: make verify
+      - run: make test-fast
+
+  # Releases include programs for these systems.
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: "1.26"
+      - run: GOOS=windows go build ./cmd/...
+      - run: GOOS=darwin go build ./cmd/...
+
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 100
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0 # make verify-api reads the released commits
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: "1.26"
+          cache-dependency-path: "**/go.sum"
+      - name: Install micromamba, for the databases and the older API servers
+        uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
+        with:
+          init-shell: none
+          post-cleanup: none
+      - name: Install the browser, the clients, MariaDB and nftables
+        run: sudo hack/test-packages
+      # Root, because the end-to-end suite starts a cluster on this machine.
+      - name: Run all tests
+        timeout-minutes: 90 # less than the job's limit, so that a run that hangs keeps its logs
+        run: |
+          mkdir -p bin
+          sudo --preserve-env env "PATH=$PATH" .ci/run 2>&1 | tee bin/ci.log
       - name: Show the table of the cases
         if: always()
         run: if [ -f bin/e2e/cases/cases.md ]; then cat bin/e2e/cases/cases.md >>"$GITHUB_STEP_SUMMARY"; fi
-      # Releases include programs for these systems.
-      - run: sudo --preserve-env env "PATH=$PATH" sh -c 'GOOS=windows go build ./cmd/... && GOOS=darwin go build ./cmd/...'
+      - name: Pack the logs, which belong to root
+        if: failure()
+        run: sudo tar --create --gzip --file logs.tar.gz --ignore-failed-read bin/ci.log bin/test.log bin/e2e /var/lib/lab/log
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        if: failure()
+        with:
+          name: logs-${{ github.run_attempt }}
+          path: logs.tar.gz
+          retention-days: 14

@@ -14,7 +14,7 @@ jobs:
   publish:
     needs: test
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     permissions:
       contents: write # the release on GitHub
       packages: write # the images and the chart
@@ -24,13 +24,18 @@ jobs:
       REGISTRY: ghcr.io/${{ github.repository_owner }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0 # make verify-release clones this checkout, and installs from the clone
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
           go-version: "1.26"
           check-latest: true
       - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
 
+      - name: Take the notes from the changelog
+        run: hack/release/notes "$GITHUB_REF_NAME" >"$RUNNER_TEMP/notes.md"
       - run: make release
+      - run: make verify-release
       - name: Push the images and the chart, and sign them
         id: push
         env:
@@ -52,6 +57,6 @@ jobs:
           push-to-registry: true
           create-storage-record: false
 
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes --prerelease=${{ contains(github.ref_name, '-') }} dist/*
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file "$RUNNER_TEMP/notes.md" --prerelease=${{ contains(github.ref_name, '-') }} dist/*
         env:
           GH_TOKEN: ${{ github.token }}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/server/transport"
+	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
 const heartbeatTopic = "$rollcall/beat"
@@ -27,6 +28,7 @@ func TestMosquittoPubCanUseAnyClientID(t *testing.T) {
 
 // Rollcall drops what is published to the topics of another broker, and logs a warning.
 func TestPublishToOtherTopicKeepsConnection(t *testing.T) {
+	harness.RequireProgram(t, "mosquitto_pub")
 	r := startServer(t)
 	for _, c := range []struct {
 		name string
@@ -143,6 +145,9 @@ requests.put(sys.argv[1], auth=("im/app", "secret")).raise_for_status()`, "%s"}}
 		{"fetch/of node", []string{"node", "-e", `fetch(process.argv[1], { method: 'POST', body: '{}', headers: { authorization: 'Bearer secret' } }).then((r) => process.exit(r.ok ? 0 : 1))`, "%s"}},
 	} {
 		t.Run(c.client, func(t *testing.T) {
+			if c.command[0] == "/usr/bin/python3" {
+				harness.RequirePython(t, "requests")
+			}
 			args := append([]string(nil), c.command[1:]...)
 			args[len(args)-1] = baseURL + url.PathEscape(c.client)
 			startProgram(t, nil, c.command[0], args...).waitForLine("^it ended well")

@@ -3,6 +3,7 @@ package clients
 import (
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/testport"
 	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/docs"
+	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
 // clientCodePattern matches code blocks that connect to a heartbeat server.
@@ -57,12 +59,13 @@ func TestClientExamplesInDocsWork(t *testing.T) {
 		run            func(t *testing.T, code string, w podSandbox) *programOutput
 	}{
 		{"docs/mqtt-clients.md", "python", "worker", "worker-1", `^worker-1 online`, func(t *testing.T, code string, w podSandbox) *programOutput {
-			return w.startProgram(t, "/usr/bin/python3", "-c", code)
+			return w.startProgram(t, harness.RequirePython(t, pahoModule), "-c", code)
 		}},
 		{"docs/mqtt-clients.md", "js", "worker", "worker-2", `^worker-2 online`, func(t *testing.T, code string, w podSandbox) *programOutput {
 			return w.startProgram(t, "node", writeNodeScript(t, code))
 		}},
 		{"docs/mqtt-clients.md", "sh", "worker", "worker-3", `^\{"client":"worker-6d9f7c5b8-q8v7n","state":"offline"`, func(t *testing.T, code string, w podSandbox) *programOutput {
+			harness.RequireProgram(t, "mosquitto_sub")
 			return w.startProgram(t, "sh", "-c", code)
 		}},
 		{"docs/go-sdk.md", "go", "worker", "worker-7d4f-x2x", `^worker-7d4f-x2x true \d+`, func(t *testing.T, code string, w podSandbox) *programOutput {
@@ -73,22 +76,27 @@ func TestClientExamplesInDocsWork(t *testing.T) {
 			return w.startProgram(t, buildSDKProgram(t, goProgram))
 		}},
 		{"docs/reference/mqtt.md", "sh", "app", "phone-1", `"server":"rollcall-system/server-0"`, func(t *testing.T, code string, w podSandbox) *programOutput {
+			harness.RequireProgram(t, "curl")
 			return w.startProgram(t, "sh", "-c", "cd /run/rollcall && TOKEN=secret && "+code)
 		}},
 	} {
+		var examples []string
+		all = slices.DeleteFunc(all, func(b docs.CodeBlock) bool {
+			isExample := b.Page == x.page && b.Language == x.language && clientCodePattern.MatchString(b.Code)
+			if isExample {
+				examples = append(examples, b.Code)
+			}
+			return isExample
+		})
 		t.Run(x.page+" "+x.language, func(t *testing.T) {
 			w := c.newPodSandbox(t, x.account, x.podName)
 			ran := 0
-			all = slices.DeleteFunc(all, func(b docs.CodeBlock) bool {
-				if b.Page != x.page || b.Language != x.language || !clientCodePattern.MatchString(b.Code) {
-					return false
-				}
-				if o := x.run(t, b.Code, w); o != nil {
+			for _, code := range examples {
+				if o := x.run(t, code, w); o != nil {
 					o.waitForLine(x.wantOutput)
 					ran++
 				}
-				return true
-			})
+			}
 			if ran == 0 {
 				t.Error("the page has no such example any more: take it out of this test")
 			}
@@ -132,7 +140,16 @@ const enterSandboxScript = `mount -t tmpfs tmpfs /run && mkdir /run/rollcall && 
 
 func (w podSandbox) startProgram(t *testing.T, program string, args ...string) *programOutput {
 	t.Helper()
-	return startProgram(t, w.env, "unshare", append([]string{"--mount", "sh", "-c", enterSandboxScript, "sh", program}, args...)...)
+	flags := []string{"--mount"}
+	if os.Geteuid() != 0 {
+		flags = append(flags, "--map-root-user")
+	}
+	trial := exec.CommandContext(t.Context(), "unshare", append(flags, "true")...)
+	if out, err := trial.CombinedOutput(); err != nil {
+		t.Skipf("this process may not make a mount namespace: %v: %s", err, out)
+	}
+	shell := []string{"sh", "-c", enterSandboxScript, "sh", harness.RequireProgram(t, program)}
+	return startProgram(t, w.env, "unshare", slices.Concat(flags, shell, args)...)
 }
 
 // freeLoopbackAddress returns a loopback address on which the ports are free.

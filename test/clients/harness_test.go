@@ -24,7 +24,6 @@ import (
 	"github.com/rollcall-dev/rollcall/server"
 	"github.com/rollcall-dev/rollcall/server/auth"
 	"github.com/rollcall-dev/rollcall/server/presences"
-	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
 
@@ -57,7 +56,7 @@ type testServer struct {
 func startServer(t *testing.T, options ...func(*server.Config)) *testServer {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("needs etcd and the clients that hack/clients installs, and -short asks for none")
+		t.Skip("runs etcd and other programs")
 	}
 	r := &testServer{registry: prometheus.NewRegistry(), log: &logBuffer{}}
 	logger := slog.New(slog.NewTextHandler(r.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -204,10 +203,7 @@ func (o *programOutput) waitForLine(pattern string) string {
 // startProgram starts a program, which is killed when the test ends.
 func startProgram(t *testing.T, env []string, program string, args ...string) *programOutput {
 	t.Helper()
-	path, err := exec.LookPath(program)
-	if err != nil {
-		t.Fatalf("%s is missing: run hack/clients", program)
-	}
+	path := harness.RequireProgram(t, program)
 	o := newProgramOutput(t)
 	cmd := exec.CommandContext(t.Context(), path, args...)
 	cmd.Env = append(os.Environ(), env...)
@@ -241,10 +237,12 @@ func startProgram(t *testing.T, env []string, program string, args ...string) *p
 	return o
 }
 
-// startPython runs a script with Debian's Python, which has the libraries from hack/clients.
+const pahoModule = "paho.mqtt.client"
+
+// startPython runs a script that can import Paho.
 func startPython(t *testing.T, script string, args ...string) *programOutput {
 	t.Helper()
-	return startProgram(t, []string{"PYTHONUNBUFFERED=1"}, "/usr/bin/python3", append([]string{"-c", script}, args...)...)
+	return startProgram(t, []string{"PYTHONUNBUFFERED=1"}, harness.RequirePython(t, pahoModule), append([]string{"-c", script}, args...)...)
 }
 
 // startNodeJS runs a script that can import MQTT.js.
@@ -256,14 +254,7 @@ func startNodeJS(t *testing.T, env []string, script string, args ...string) *pro
 // writeNodeScript writes a script to a directory where it can import MQTT.js.
 func writeNodeScript(t *testing.T, script string) string {
 	t.Helper()
-	root, err := assets.RepoRoot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	modules := filepath.Join(root, "bin", "clients", "node_modules")
-	if _, err := os.Stat(filepath.Join(modules, "mqtt")); err != nil {
-		t.Fatal("MQTT.js is missing: run hack/clients")
-	}
+	modules := harness.RequireMQTTJS(t)
 	dir := t.TempDir()
 	if err := os.Symlink(modules, filepath.Join(dir, "node_modules")); err != nil {
 		t.Fatal(err)

@@ -194,7 +194,7 @@ func findGalera(t *testing.T) string {
 	t.Helper()
 	const path = "/usr/lib/galera/libgalera_smm.so"
 	if _, err := os.Stat(path); err != nil {
-		t.Skip("Galera is missing: run hack/databases")
+		t.Skip("Galera is missing: run hack/test-packages as root")
 	}
 	return path
 }
@@ -203,7 +203,11 @@ func startMariaDB(t *testing.T, flags ...string) *databaseServer {
 	t.Helper()
 	dir, mariadbd := t.TempDir(), findProgram(t, "mariadbd")
 	// A starting server deletes the temporary tables in its tmpdir, also those of other servers.
-	runSetupCommand(t, findProgram(t, "mariadb-install-db"), "--no-defaults", "--user=root", "--datadir="+filepath.Join(dir, "data"), "--tmpdir="+dir)
+	install := []string{findProgram(t, "mariadb-install-db"), "--no-defaults", "--datadir=" + filepath.Join(dir, "data"), "--tmpdir=" + dir}
+	if os.Getuid() == 0 {
+		install = append(install, "--user=root")
+	}
+	runSetupCommand(t, install...)
 	return startMySQL(t, dir, mariadbd, flags...)
 }
 

@@ -44,7 +44,10 @@ func findProgram(t *testing.T, name string) string {
 			return path
 		}
 	}
-	t.Skipf("%s is missing: run hack/databases", name)
+	if strings.HasPrefix(name, "mariadb") {
+		t.Skip("MariaDB is missing: run hack/test-packages as root")
+	}
+	t.Skipf("%s is missing: see the output of make databases", name)
 	return ""
 }
 

@@ -43,7 +43,7 @@ func newBrowserSession(t testing.TB) *browserSession {
 		}
 	}
 	if program == "" {
-		t.Skip("Chromium is missing, and the web page can't be tested. Install it: apt-get install chromium")
+		t.Skip("Chromium is missing: run hack/test-packages as root")
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.NoSandbox, chromedp.WSURLReadTimeout(waitTimeout))
 	ctx, cancel := chromedp.NewExecAllocator(t.Context(), options...)

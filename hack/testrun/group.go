@@ -1,0 +1,126 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+)
+
+const modulePrefix = "github.com/rollcall-dev/rollcall/"
+
+// longestPackages start first. Otherwise the last of them would run alone at the end.
+var longestPackages = []string{
+	"./controllers", "./test/failstatic", "./test/chart", "./server", "./client", "./test/fewnodes",
+	"./cmd/internal/etcdpods", "./cmd/rollcall", "./internal/sim", "./test/sim/services",
+}
+
+// sequentialTrees hold simulations and decisions that start no goroutine, which a test checks. The race
+// detector would only make them several times slower.
+var sequentialTrees = []string{
+	"client/adaptive",
+	"internal/controller/core",
+	"internal/controller/plan",
+	"internal/controller/verdict",
+	"internal/policy",
+	"internal/sim",
+	"test/sim",
+}
+
+// A group holds packages that one `go test` runs.
+type group struct {
+	packages     []string
+	detectsRaces bool
+}
+
+// groupPackages divides the packages into those that need the race detector, and the others.
+func groupPackages(patterns []string) ([]group, error) {
+	cmd := exec.Command("go", append([]string{"list"}, patterns...)...)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("listing the packages: %w", err)
+	}
+	if len(out) == 0 {
+		return nil, fmt.Errorf("no package matches %s", strings.Join(patterns, " "))
+	}
+	concurrent, sequential := group{detectsRaces: true}, group{}
+	for _, name := range strings.Fields(string(out)) {
+		if slices.ContainsFunc(sequentialTrees, func(tree string) bool { return isWithin(name, tree) }) {
+			sequential.packages = append(sequential.packages, name)
+		} else {
+			concurrent.packages = append(concurrent.packages, name)
+		}
+	}
+	return slices.DeleteFunc([]group{concurrent, sequential}, func(g group) bool { return len(g.packages) == 0 }), nil
+}
+
+// isWithin reports whether a package is in a directory of the repository, or below it.
+func isWithin(importPath, tree string) bool {
+	return strings.HasPrefix(importPath+"/", modulePrefix+tree+"/")
+}
+
+// compile fills Go's cache. Unlike `go build`, `go list -export` links nothing.
+func (g group) compile() error {
+	if err := g.command("list", "-test", "-export").Run(); err != nil {
+		return fmt.Errorf("compiling the tests: %w", err)
+	}
+	return nil
+}
+
+// test runs the tests, and adds their results to the report.
+func (g group) test(r *report) error {
+	const withoutCache = "-count=1"
+	if r.isCI {
+		return g.runGoTest(r.add, withoutCache)
+	}
+	// Go's cache doesn't notice that you have installed a program, or have become root.
+	again := group{detectsRaces: g.detectsRaces}
+	err := g.runGoTest(func(p *packageResult) {
+		if p.isCached() && slices.ContainsFunc(p.skips, skip.isLeftOut) {
+			again.packages = append(again.packages, p.name)
+		} else {
+			r.add(p)
+		}
+	})
+	if len(again.packages) == 0 {
+		return err
+	}
+	return errors.Join(err, again.runGoTest(r.add, withoutCache))
+}
+
+func (g group) runGoTest(onResult func(*packageResult), flags ...string) error {
+	flags = append(flags, "-json", "-vet=off", "-timeout=45m") // `make lint` includes go vet
+	if g.detectsRaces {
+		flags = append(flags, "-p=4") // these tests mostly wait, for leases and timers
+	}
+	cmd := g.command("test", flags...)
+	events, err := cmd.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("starting go test: %w", err)
+	}
+	readErr := readResults(events, onResult)
+	_ = events.Close() // after an error, go test must not block on the pipe
+	if err := errors.Join(readErr, cmd.Wait()); err != nil {
+		return fmt.Errorf("go test: %w", err)
+	}
+	return nil
+}
+
+// command returns a go command for the packages of the group.
+func (g group) command(verb string, flags ...string) *exec.Cmd {
+	// Sequential tests have no time limits. With nice, they use the processors while the others wait.
+	words, cgo := []string{"nice", "-n", "19", "go", verb}, "CGO_ENABLED=0"
+	if g.detectsRaces {
+		words, cgo = []string{"go", verb, "-race"}, "CGO_ENABLED=1"
+	}
+	cmd := exec.Command(words[0], slices.Concat(words[1:], flags, g.packages)...)
+	cmd.Env = append(os.Environ(), cgo)
+	cmd.Stderr = os.Stderr
+	return cmd
+}

@@ -1,0 +1,70 @@
+// Testrun runs the tests of `make test`, and lists those that were left out.
+//
+//	go run ./hack/testrun [PACKAGE...]
+//
+// It prints the result of each package as `go test` does, and writes the output of all tests to bin/test.log.
+// With CI=true, a skipped test fails the run, unless another make target runs that test.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+)
+
+const logPath = "bin/test.log"
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "FAIL:", err)
+		os.Exit(1)
+	}
+}
+
+func run(patterns []string) error {
+	if len(patterns) == 0 {
+		patterns = append(longestPackages, "./...")
+	}
+	groups, err := groupPackages(patterns)
+	if err != nil {
+		return err
+	}
+	// The tests have time limits, so they must not share the machine with the compiler.
+	fmt.Println("Compiling the tests")
+	for _, g := range groups {
+		if err := g.compile(); err != nil {
+			return err
+		}
+	}
+	if err := os.MkdirAll(filepath.Dir(logPath), 0o755); err != nil {
+		return err
+	}
+	log, err := os.Create(logPath)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+
+	isCI, _ := strconv.ParseBool(os.Getenv("CI")) // any other value means no
+	r := &report{console: os.Stdout, log: log, isCI: isCI}
+	began := time.Now()
+	err = testAll(groups, r)
+	fmt.Printf("\nThe tests took %s. Their output is in %s.\n", time.Since(began).Round(time.Second), logPath)
+	return errors.Join(err, r.finish())
+}
+
+// testAll tests the groups at the same time.
+func testAll(groups []group, r *report) error {
+	results := make(chan error)
+	for _, g := range groups {
+		go func() { results <- g.test(r) }()
+	}
+	var err error
+	for range groups {
+		err = errors.Join(err, <-results)
+	}
+	return err
+}
