@@ -13,7 +13,8 @@ run_on_node() {
 }
 
 start_node() {
-	local node=$1 dir=$state/nodes/$1 port=port${1#node}
+	local node=$1 dir=$state/nodes/$1 port=port${1#node} address
+	address=$(address_of "$node")
 	if [ ! -d "$dir" ]; then
 		mkdir -p "$dir"/{kubelet,containerd,cni,cnistate,volumes,pods}
 		write_kubeconfig "$dir/kubeconfig" "$node" $api_server
@@ -22,15 +23,16 @@ start_node() {
 		in_network "$lab" ip link set "$port" master br0
 		in_network "$lab-$node" ip -batch - <<-END
 			link set lo up
-			addr add $(address_of "$node")/24 dev eth0
+			addr add $address/24 dev eth0
 			link set eth0 up
 			route add default via 10.77.0.1
 		END
 		in_network "$lab-$node" sysctl -qw net.ipv4.ip_forward=1
 	fi
 	set_link "$node" up
+	# A command substitution in this line would be a child of $!, and pgrep could take it for node-init.
 	setsid nohup nsenter --net="/run/netns/$lab-$node" unshare --mount --uts --pid --fork --kill-child --propagation slave \
-		bash "$here/node-init" "$node" "$(address_of "$node")" "$state" "$bin" "$lab-$node" >>"$state/log/$node.log" 2>&1 </dev/null &
+		bash "$here/node-init" "$node" "$address" "$state" "$bin" "$lab-$node" >>"$state/log/$node.log" 2>&1 </dev/null &
 	retry 5 pgrep -P $! >"$dir/init.pid" || die "$node doesn't start: see $state/log/$node.log"
 }
 

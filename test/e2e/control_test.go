@@ -77,7 +77,11 @@ func testEtcdLost(t *testing.T, s *faultScenario) {
 		s.result.addObservation("all members: READY False after %s", formatSeconds(at.Sub(scaledDownAt)))
 	}
 	scaleUp()
-	s.waitFor("a leader", 2*time.Minute, func() (bool, error) {
+	s.waitFor("a member of etcd to lead", 2*time.Minute, func() (bool, error) {
+		_, err := s.leaderPod(t.Context(), "etcd")
+		return err == nil, err
+	})
+	s.waitFor("a controller to lead", time.Minute, func() (bool, error) {
 		_, err := s.leaderPod(t.Context(), "controller")
 		return err == nil, err
 	})

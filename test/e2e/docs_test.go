@@ -110,6 +110,7 @@ func (env *testEnv) runDocCommands(t *testing.T, prelude, commands string) {
 	for {
 		cmd := exec.CommandContext(ctx, "bash", "-c", "set -e\n"+prelude+script)
 		cmd.Dir, cmd.Env = env.repoRoot, append(os.Environ(), "TOKEN=secret", path)
+		cmd.Env = append(cmd.Env, imageVariables...)
 		out, err = cmd.CombinedOutput()
 		// Retry, because etcd refuses membership changes until all members have been connected for 5 s.
 		if err == nil || !strings.Contains(string(out), "etcdserver: unhealthy cluster") {

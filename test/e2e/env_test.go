@@ -194,12 +194,27 @@ func (env *testEnv) leaderPod(ctx context.Context, component string) (*corev1.Po
 	if component == "etcd" {
 		port, metric = 2381, "etcd_server_is_leader"
 	}
+	problems := []error{fmt.Errorf("none of the %d pods of %s is the leader", len(pods), component)}
 	for i := range pods {
-		if value, err := env.scrapeMetricAt(ctx, pods[i].Name, port, metric); err == nil && value == 1 {
+		switch value, err := env.scrapeMetricAt(ctx, pods[i].Name, port, metric); {
+		case err != nil:
+			problems = append(problems, fmt.Errorf("%w (%s)", err, describePhase(&pods[i])))
+		case value == 1:
 			return &pods[i], nil
 		}
 	}
-	return nil, fmt.Errorf("no pod of %s is the leader", component)
+	return nil, errors.Join(problems...)
+}
+
+// describePhase returns a pod's phase, and why its containers wait.
+func describePhase(pod *corev1.Pod) string {
+	text := string(pod.Status.Phase)
+	for _, c := range pod.Status.ContainerStatuses {
+		if waiting := c.State.Waiting; waiting != nil {
+			text += ", " + waiting.Reason
+		}
+	}
+	return text
 }
 
 // describeLeadersOn describes which leaders run on a node. It returns an empty string if there are none.

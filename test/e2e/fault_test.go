@@ -1,6 +1,10 @@
 package e2e
 
-import "testing"
+import (
+	"runtime"
+	"sync"
+	"testing"
+)
 
 func TestFaultIsRepairedExactlyOnce(t *testing.T) {
 	repairs := 0
@@ -14,7 +18,9 @@ func TestFaultIsRepairedExactlyOnce(t *testing.T) {
 	}
 	t.Run("after the test has failed", func(t *testing.T) {
 		s := &faultScenario{t: t}
-		s.injectFault(t.SkipNow, repair) // SkipNow ends the test, like a failure in the middle of the fault.
+		var steps sync.WaitGroup
+		steps.Go(func() { s.injectFault(runtime.Goexit, repair) }) // as t.Fatal does in the middle of the fault
+		steps.Wait()
 	})
 	if repairs != 2 {
 		t.Errorf("after a failure, the fault was repaired %d times", repairs-1)

@@ -24,6 +24,10 @@ type guideStep struct {
 	want string
 }
 
+// imageVariables are what a reader sets in the first step of install.md. They name the chart's own image: an empty
+// tag stands for its appVersion.
+var imageVariables = []string{"REPOSITORY=ghcr.io/rollcall-dev/rollcall", "TAG="}
+
 // createShop creates the user's own workload: the example of the guide, with a liveness probe.
 const createShop = `sed 's/rollcall-try/shop/; /readinessProbe/{p;s/readiness/liveness/}' docs/examples/hang.yaml | kubectl apply -f -
 kubectl delete -n shop presence/web deployment/clients
@@ -76,7 +80,7 @@ var onlyNamedPattern = regexp.MustCompile(`^(helm \w+|kubectl presence)\n$`)
 
 func TestEachCommandOfTheGuidesHasAStep(t *testing.T) {
 	// hack/e2e builds the image and the plugin itself. The taint is Kubernetes' own, for a machine that is off.
-	leftOut := regexp.MustCompile(`^(make image|go install|kubectl taint) `)
+	leftOut := regexp.MustCompile(`^(REPOSITORY=|make image |go install |kubectl taint )`)
 	guides := regexp.MustCompile(`^docs/(install|all-services|services|liveness-probes|nodes)\.md$`)
 	blocks, err := docs.ReadCodeBlocks("../..")
 	if err != nil {
@@ -136,6 +140,7 @@ func followGuide(t *testing.T, dir, commands, want string) {
 	run := func(script string) (isWanted bool, err error) {
 		cmd := exec.CommandContext(ctx, "bash", "-eo", "pipefail", "-c", script)
 		cmd.Dir, cmd.Stdin, cmd.WaitDelay = dir, strings.NewReader("y\n"), time.Second
+		cmd.Env = append(os.Environ(), imageVariables...)
 		out, err = cmd.CombinedOutput()
 		return err == nil && pattern.Match(out), err
 	}

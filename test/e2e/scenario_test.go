@@ -281,7 +281,7 @@ func (s *faultScenario) saveResults(started time.Time) {
 func (s *faultScenario) saveAllLogs() {
 	ctx, cancel := cleanupContext(s.t)
 	defer cancel()
-	for _, component := range []string{"controller", "server", "agent", "sever"} {
+	for _, component := range []string{"controller", "server", "agent", "sever", "etcd"} {
 		pods, err := s.componentPods(ctx, component)
 		if err != nil {
 			s.t.Log(err)

@@ -15,22 +15,9 @@ import (
 // warmUp is how long the clients run before the fault.
 const warmUp = 12 * time.Second
 
-// stagger is the time between the faults of cases that share the cluster. If pods of several Presences stall within
-// a second, Rollcall suspects their node, and waits longer.
-const stagger = 2500 * time.Millisecond
-
-// derivedProbeInterval is how late Rollcall can date a stall of a derived Presence. It takes the time of a probe.
-const derivedProbeInterval = 5 * time.Second
-
-// delayAfter returns how long a fault must wait for those of the cases that begin before it.
-func delayAfter(earlier []*testCase) (delay time.Duration) {
-	for _, c := range earlier {
-		if delay += stagger; c.presence.derivedMode != "" {
-			delay += derivedProbeInterval
-		}
-	}
-	return delay
-}
+// stagger is the time between the faults of cases that share the cluster. The API server shares two cores with all
+// their pods, so Failovers that begin together delay each other by seconds.
+const stagger = 3 * time.Second
 
 // completion is the name under which a report has the error of a case that didn't run to its end.
 const completion = "runs to its end"
@@ -39,9 +26,8 @@ const completion = "runs to its end"
 type attempt struct {
 	*cluster
 	testCase *testCase
-	// delay postpones the fault. hasNeighbours is true if other cases run at the same time.
-	delay         time.Duration
-	hasNeighbours bool
+	// delay postpones the fault.
+	delay time.Duration
 	// sides are the watched one, the twin, and the rivals.
 	sides []*side
 	// node is the node that fails, in a case with such a fault.
@@ -61,7 +47,7 @@ func (c *cluster) try(ctx context.Context, cases ...*testCase) (reports []report
 	var all []*attempt
 	for i, tc := range cases {
 		all = append(all, &attempt{
-			cluster: c, testCase: tc, delay: delayAfter(cases[i+1:]), hasNeighbours: len(cases) > 1,
+			cluster: c, testCase: tc, delay: time.Duration(i) * stagger,
 			err: err, report: report{Violations: map[string]string{}, Rows: rowsOf(tc, nil)},
 		})
 	}
@@ -97,7 +83,6 @@ func (a *attempt) judge(ctx context.Context) error {
 		}
 	}
 	a.report.Disturbance.IsBusyOnPurpose = a.testCase.weight == saturating
-	a.report.Disturbance.ByOtherCase = a.hasNeighbours && o.suspectsNode
 	a.report.Rows = rowsOf(a.testCase, o)
 	return nil
 }

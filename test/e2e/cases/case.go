@@ -19,8 +19,10 @@ type testCase struct {
 	others []server
 	// presence is how Rollcall watches web. The zero value is the README's Presence.
 	presence protection
-	clients  []clients
-	// rivals are more copies, which something else than Rollcall protects.
+	// deadlines are merged into that Presence.
+	deadlines deadlines
+	clients   []clients
+	// rivals are more copies, which have another protection.
 	rivals []rival
 	// prepare changes the cluster before the pods start. prelude happens after the clients have started, and
 	// isn't scored. Both may be nil.
@@ -50,12 +52,20 @@ const (
 
 // allCases returns the table.
 func allCases() []testCase {
-	return slices.Concat(installationCases, workingPodCases, hungPodCases, hungProcessCases, handoverCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
+	return slices.Concat(installationCases, workingPodCases, hungPodCases, hungProcessCases, deadlineCases, limitCases, handoverCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
 }
 
 // runsAlone reports whether a case needs the whole cluster.
 func (c *testCase) runsAlone() bool {
 	return c.weight != light || c.prepare != nil || c.fault.chooseNode != nil || c.needs.isChangedByCase()
+}
+
+// nodeCount returns the size of the lab that a case needs.
+func (c *testCase) nodeCount() int {
+	if c.fault.isOfZone {
+		return 2 * zoneCount
+	}
+	return zoneCount
 }
 
 // expectations returns those of the case, and the one that all cases have.
@@ -69,7 +79,14 @@ type rival struct {
 	change     func(*testCase)
 }
 
+// isRollcall reports whether Rollcall watches the side with this role.
+func isRollcall(role string) bool {
+	return slices.Contains([]string{"watched", resetRival.name, defaultRival.name, speedyRival.name}, role)
+}
+
 var (
+	defaultRival = rival{"defaults", "Rollcall", func(c *testCase) { c.deadlines = deadlines{} }}
+	speedyRival  = rival{"speedy", "Rollcall", func(c *testCase) { c.deadlines = speedy }}
 	haproxyRival = rival{"haproxy", "HAProxy, check every 1 s, `fall 2`, `shutdown-sessions`", func(c *testCase) {
 		c.clients = slices.Clone(c.clients)
 		for i := range c.clients {

@@ -45,6 +45,9 @@ const (
 	throughStrictHAProxy
 	throughHAProxyToService
 	straightToVictim
+	// The peers are the pods without a fault.
+	straightToFirstPeer
+	straightToSecondPeer
 )
 
 func (c clients) interval() time.Duration { return cmp.Or(c.every, time.Second) }
@@ -59,6 +62,9 @@ func (c clients) through(r route, text string) clients {
 	c.route, c.text = r, c.text+" through "+text
 	return c
 }
+
+// withoutPresence tells a group from one of the same kind that uses web.
+func (c clients) withoutPresence() clients { c.text += " without a Presence"; return c }
 
 // withFlags adds flags of `service ask`.
 func (c clients) withFlags(flags string) clients { c.script += " " + flags; return c }
@@ -95,6 +101,28 @@ func longRequests(count int, duration time.Duration) clients {
 	c := goClients(fmt.Sprintf("one POST of %.0f s", duration.Seconds()), fmt.Sprintf("fresh -path /block/%g -every 0s", duration.Seconds()), count)
 	c.route, c.isSlow, c.startsWithFault = straightToVictim, true, true
 	return c
+}
+
+// conversion is a request that a Node victim answers after 35 s. It doesn't block the event loop.
+func conversion() clients {
+	c := goClients("one POST of 35 s", "fresh -path /convert -every 0s", 1).onlyTo(straightToVictim)
+	c.isSlow = true
+	return c
+}
+
+// onlyTo lets the clients use one pod, from the start of the fault on.
+func (c clients) onlyTo(pod route) clients {
+	c.route, c.startsWithFault = pod, true
+	return c
+}
+
+// oneAfterAnother returns copies of a group that starts with the fault.
+func (c clients) oneAfterAnother(copies int, gap time.Duration) (all []clients) {
+	for i := range time.Duration(copies) {
+		all = append(all, c)
+		all[i].delay += i * gap
+	}
+	return all
 }
 
 func webSockets(count int) clients {

@@ -23,12 +23,10 @@ type disturbance struct {
 	IsBusyOnPurpose bool
 	// LongestPause is the longest time for which this program couldn't run.
 	LongestPause time.Duration
-	// ByOtherCase is true if the fault of another case has changed Rollcall's decision.
-	ByOtherCase bool
 }
 
 func (d disturbance) isTooLarge() bool {
-	return d.StolenShare > maxStolenShare || d.BusyShare > maxBusyShare && !d.IsBusyOnPurpose || d.LongestPause > maxPause || d.ByOtherCase
+	return d.StolenShare > maxStolenShare || d.BusyShare > maxBusyShare && !d.IsBusyOnPurpose || d.LongestPause > maxPause
 }
 
 // String formats the figures for a table.

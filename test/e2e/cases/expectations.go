@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 )
@@ -28,6 +30,9 @@ type sideOutcome struct {
 	groups []groupScore
 	// restarts counts the containers and pods of web that have ended.
 	restarts int
+	// lostPods counts only the pods.
+	lostPods int
+	timeline
 	// clientsByServer is where the clients were at the end.
 	clientsByServer map[string]int
 }
@@ -37,7 +42,7 @@ type groupScore struct {
 	score
 }
 
-// expectation is a claim about an outcome. known_failures.txt refers to its name.
+// expectation is a claim about an outcome.
 type expectation struct {
 	name  string
 	check func(*outcome) error
@@ -204,6 +209,37 @@ var (
 		}), "status.hangs lacks the victim, its cause or its clients: %+v", o.status.Hangs)
 	}}
 )
+
+// leavesWithin demands that the first pod has left the Service in time.
+func leavesWithin(limit time.Duration) expectation {
+	return expectation{"leaves in time", func(o *outcome) error {
+		if o.firstLeftAt.IsZero() {
+			return errors.New("no pod has left the Service")
+		}
+		after := o.firstLeftAt.Sub(o.faultAt)
+		return unless(after <= limit, "the pod left after %s, want at most %s", seconds(after), seconds(limit))
+	}}
+}
+
+var twoLeave = expectation{"two pods leave", func(o *outcome) error {
+	return unless(o.lastEndpoints == o.firstEndpoints-2, "the Service has %d of %d endpoints", o.lastEndpoints, o.firstEndpoints)
+}}
+
+// limitHolds lets one pod leave, because it may fail a moment before the second.
+var limitHolds = expectation{"the limit holds", func(o *outcome) error {
+	hasAdvice := slices.ContainsFunc(o.status.Conditions, func(c metav1.Condition) bool {
+		return strings.Contains(c.Message, "remove maxFailed")
+	})
+	return errors.Join(
+		unless(o.fewestEndpoints >= o.firstEndpoints-1, "the Service had %d of %d endpoints", o.fewestEndpoints, o.firstEndpoints),
+		unless(hasAdvice, "no condition says how to lift the limit: %+v", o.status.Conditions),
+	)
+}}
+
+var notEvicted = expectation{"not evicted", func(o *outcome) error {
+	lost, listed := o.watched.lostPods, len(o.status.Restarts)
+	return unless(lost == 0 && listed == 0, "%d pods are gone, and the status lists %d restarts", lost, listed)
+}}
 
 // balanced demands that no server has more than the given number of clients in the end.
 func balanced(most int) expectation {

@@ -20,6 +20,8 @@ type fault struct {
 	target target
 	// chooseNode is set if a whole node fails. All its pods are then victims.
 	chooseNode func(context.Context, *cluster) (string, error)
+	// isOfZone is true if the other node of that zone fails too.
+	isOfZone bool
 	// steps run on all sides at the same time. The steps for a node run only once.
 	steps []step
 }
@@ -101,7 +103,7 @@ func chooseVictims(ctx context.Context, s *side) error {
 	}
 	pods, err := s.pods(ctx, "")
 	for _, pod := range pods {
-		if pod.Spec.NodeName == s.node {
+		if slices.Contains(s.failedNodes(), pod.Spec.NodeName) {
 			s.victims = append(s.victims, victim{&pod, pod.Name})
 		}
 	}
@@ -118,7 +120,8 @@ func chooseAnotherVictim(ctx context.Context, s *side) error {
 	if err != nil {
 		return err
 	}
-	pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return s.isAffected(p.Name) || p.Spec.NodeName == clientNode && len(pods) > 2 })
+	hasChoice := len(pods) > 2 && !s.spec.server.hasAffinity
+	pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return s.isAffected(p.Name) || p.Spec.NodeName == clientNode && hasChoice })
 	if len(pods) == 0 {
 		return fmt.Errorf("%s has no pod that could fail", s.namespace)
 	}

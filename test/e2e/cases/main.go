@@ -3,8 +3,7 @@
 // A case is a program, its clients, a fault and expectations: see the files table_*.go. It runs in a namespace that
 // Rollcall watches, and at the same time in a twin that Rollcall ignores. Light cases share the cluster.
 //
-// known_failures.txt lists the expectations that don't hold today. The run fails if another one doesn't hold, or if
-// a listed one does. A case that the machine has disturbed is repeated, and never passes.
+// The run fails if an expectation doesn't hold. A case that the machine has disturbed is repeated, and never passes.
 package main
 
 import (
@@ -28,6 +27,8 @@ var (
 	onlyQuick  = flag.Bool("quick", false, "run only the cases of `make e2e`")
 	compare    = flag.Bool("handover", false, "run the cases that compare the handover with its rivals instead")
 	list       = flag.Bool("list", false, "only list the cases")
+	listLabs   = flag.Bool("labs", false, "only list the sizes of the labs that the cases need")
+	labSize    = flag.Int("lab", 0, "run only the cases for a lab of this `size`, and add the saved results of smaller labs")
 	outputDir  = flag.String("o", "bin/e2e/cases", "`directory` for the results, and for the logs of failed cases")
 	resume     = flag.Bool("resume", false, "keep the results in that directory, and run only the missing cases")
 	maxPods    = flag.Int("pods", 40, "how many pods the light cases may have that run at the same time")
@@ -57,6 +58,15 @@ func run(ctx context.Context) error {
 		}
 		return err
 	}
+	if *listLabs {
+		for _, size := range labSizes(selected) {
+			fmt.Println(size)
+		}
+		return nil
+	}
+	if *labSize > 0 {
+		selected = slices.DeleteFunc(selected, func(c testCase) bool { return c.nodeCount() > *labSize })
+	}
 	root, err := assets.RepoRoot()
 	if err != nil {
 		return err
@@ -78,6 +88,15 @@ func run(ctx context.Context) error {
 		return err
 	}
 	return errors.Join(err, publish(selected, reports))
+}
+
+// labSizes returns the numbers of nodes that the cases need, in ascending order.
+func labSizes(cases []testCase) (sizes []int) {
+	for _, c := range cases {
+		sizes = append(sizes, c.nodeCount())
+	}
+	slices.Sort(sizes)
+	return slices.Compact(sizes)
 }
 
 func selectCases(patterns []string) ([]testCase, error) {

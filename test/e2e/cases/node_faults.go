@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +26,37 @@ func ofNode(text string, steps ...step) fault {
 		}
 		return "node3", nil
 	}}
+}
+
+// zoneCount is the number of zones in the lab.
+const zoneCount = 3
+
+// zoneMates has the second node of the zones without clients, in a lab of six nodes.
+var zoneMates = map[string]string{"node2": "node5", "node3": "node6"}
+
+// ofZone is the fault of a zone of two nodes, which has neither the clients nor the leading controller.
+func ofZone(text string, steps ...step) fault {
+	return fault{text: text, steps: steps, isOfZone: true, chooseNode: func(ctx context.Context, c *cluster) (string, error) {
+		if err := c.api.Get(ctx, client.ObjectKey{Name: "node6"}, &corev1.Node{}); err != nil {
+			return "", fmt.Errorf("the case needs a lab of six nodes, which hack/e2e starts if KUBECONFIG isn't set: %w", err)
+		}
+		leader, err := c.leaderPod(ctx)
+		if err != nil || leader.Spec.NodeName == "node3" || leader.Spec.NodeName == zoneMates["node3"] {
+			return "node2", err
+		}
+		return "node3", nil
+	}}
+}
+
+// failedNodes returns the nodes that have the fault.
+func (a *attempt) failedNodes() []string {
+	switch {
+	case a.node == "":
+		return nil
+	case a.testCase.fault.isOfZone:
+		return []string{a.node, zoneMates[a.node]}
+	}
+	return []string{a.node}
 }
 
 // ofLeadersNode is the fault of the leading controller's node.
@@ -68,14 +100,21 @@ type nodeAction func(l *faults.Lab, ctx context.Context, node string) error
 // the node's pods must return to their Service.
 func breakNode(inject, repair nodeAction, duration time.Duration) step {
 	return func(ctx context.Context, s *side) error {
-		repairOnce := sync.OnceValue(func() error { return repair(s.lab, context.WithoutCancel(ctx), s.node) })
+		repairOnce := sync.OnceValue(func() error {
+			var errs []error
+			for _, node := range s.failedNodes() { // the lab starts one node at a time
+				errs = append(errs, repair(s.lab, context.WithoutCancel(ctx), node))
+			}
+			return errors.Join(errs...)
+		})
 		s.atEnd(func(ctx context.Context) error {
 			return errors.Join(repairOnce(), s.waitUntilHealthy(ctx), s.waitForEndpoints(ctx, s.spec.server, startLimit))
 		})
 		for _, other := range s.sides {
 			other.faultAt = time.Now()
 		}
-		if err := inject(s.lab, ctx, s.node); err != nil || duration == 0 {
+		err := inParallel(s.failedNodes(), func(node string) error { return inject(s.lab, ctx, node) })
+		if err != nil || duration == 0 {
 			return err
 		}
 		return errors.Join(timing.Sleep(ctx, duration), repairOnce())

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -20,14 +19,14 @@ import (
 type observations struct {
 	// reasons are the values of the Presence's column REASON, and the reasons why failover was stopped.
 	reasons []string
-	// suspectsNode is true if a pod has stalled together with one of another Presence.
-	suspectsNode bool
 	// status is the Presence's last status.
 	status v1alpha1.PresenceStatus
 	// failovers are the new Failovers of the side's pods and of nodes, in their last state.
 	failovers []*observedFailover
 	// These count the ready endpoints of the Service web, and how often that number has grown.
 	firstEndpoints, fewestEndpoints, lastEndpoints, endpointReturns int
+	// firstLeftAt is when the Service first lost an endpoint, or zero.
+	firstLeftAt time.Time
 }
 
 type observedFailover struct {
@@ -121,15 +120,15 @@ func (o *observer) note(object any) {
 		} else if n > o.lastEndpoints {
 			o.endpointReturns++
 		}
+		if n < o.firstEndpoints && o.firstLeftAt.IsZero() {
+			o.firstLeftAt = time.Now()
+		}
 		o.fewestEndpoints, o.lastEndpoints = min(o.fewestEndpoints, n), n
 	}
 }
 
 func (o *observer) notePresence(status v1alpha1.PresenceStatus) {
 	o.status = status
-	o.suspectsNode = o.suspectsNode || slices.ContainsFunc(status.NotAlive, func(m v1alpha1.MemberStatus) bool {
-		return strings.Contains(m.Message, "Pods of other Presences")
-	})
 	reasons := []string{status.Reason}
 	for _, c := range status.Conditions {
 		if c.Type == v1alpha1.ConditionFrozen && c.Status == metav1.ConditionTrue {

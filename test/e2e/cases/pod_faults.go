@@ -26,6 +26,15 @@ func toVictim(action podAction) step {
 	}
 }
 
+// toAllVictims applies an action to all victims at the same time.
+func toAllVictims(action podAction) step {
+	return func(ctx context.Context, s *side) error {
+		err := inParallel(s.victims, func(v victim) error { return action(ctx, s, v) })
+		s.faultAt = time.Now()
+		return err
+	}
+}
+
 // toAllOf applies an action to all pods of a server.
 func toAllOf(serverName string, action podAction) step {
 	return func(ctx context.Context, s *side) error {

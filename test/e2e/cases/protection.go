@@ -59,6 +59,9 @@ func protect(p protection) step {
 			return err
 		}
 		maps.Copy(object.Object["spec"].(map[string]any)["servers"].(map[string]any), changes)
+		if err := s.spec.deadlines.mergeInto(&object); err != nil {
+			return err
+		}
 		object.SetName("web")
 		object.SetNamespace(s.namespace)
 		return s.api.Create(ctx, &object)

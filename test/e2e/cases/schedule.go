@@ -14,20 +14,24 @@ import (
 	"time"
 )
 
-// batches groups the cases that run at the same time. A batch lasts as long as its longest case, so it gets cases of
-// similar length.
+// batches groups the cases that run at the same time. A batch lasts as long as its longest case. So the longest cases
+// get their places first, and shorter ones fill the gaps.
 func batches(cases []*testCase, maxPods int) (all [][]*testCase) {
 	length := func(c *testCase) time.Duration {
 		if c.runsAlone() {
-			return never
+			return 0 // these come last, in the order of the table
 		}
 		return c.watch + c.extraTime
 	}
 	for _, c := range slices.SortedStableFunc(slices.Values(cases), func(a, b *testCase) int {
-		return cmp.Or(a.needs.rank()-b.needs.rank(), cmp.Compare(length(a), length(b)))
+		return cmp.Or(a.needs.rank()-b.needs.rank(), cmp.Compare(length(b), length(a)))
 	}) {
-		if last := len(all) - 1; last >= 0 && countPods(all[last]...)+countPods(c) <= maxPods && all[last][0].needs == c.needs && !c.runsAlone() {
-			all[last] = append(all[last], c)
+		i := slices.IndexFunc(all, func(batch []*testCase) bool {
+			mayShare := !c.runsAlone() && !batch[0].runsAlone() && batch[0].needs == c.needs
+			return mayShare && countPods(batch...)+countPods(c) <= maxPods
+		})
+		if i >= 0 {
+			all[i] = append(all[i], c)
 		} else {
 			all = append(all, []*testCase{c})
 		}
@@ -49,10 +53,6 @@ func countPods(cases ...*testCase) (total int) {
 
 // runCases returns the reports in the order of the cases. A case that must be repeated runs alone.
 func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, error) {
-	known, err := readKnownFailures(filepath.Join(c.root, "test", "e2e", "cases"))
-	if err != nil {
-		return nil, err
-	}
 	done, began := map[string]report{}, time.Now()
 	finish := func(tc *testCase, r report) {
 		done[tc.name] = r
@@ -64,11 +64,16 @@ func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, 
 	var missing []*testCase
 	for i := range selected {
 		tc := &selected[i]
-		if r, err := loadReport(tc); *resume && err == nil {
+		hasRunOnSmallerLab := tc.nodeCount() < *labSize
+		switch r, err := loadReport(tc); {
+		case err == nil && (*resume || hasRunOnSmallerLab):
 			finish(tc, r)
-		} else if err := errors.Join(os.RemoveAll(artifactDir(tc)), os.RemoveAll(reportFile(tc))); err != nil {
-			return nil, err
-		} else {
+		case hasRunOnSmallerLab:
+			return nil, fmt.Errorf("%s has no result from the lab of %d nodes: %w", tc.name, tc.nodeCount(), err)
+		default:
+			if err := errors.Join(os.RemoveAll(artifactDir(tc)), os.RemoveAll(reportFile(tc))); err != nil {
+				return nil, err
+			}
 			missing = append(missing, tc)
 		}
 	}
@@ -78,7 +83,7 @@ func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, 
 		}
 		for i, first := range c.try(ctx, batch...) {
 			tc := batch[i]
-			r := settle(known[tc.name], first, func() report {
+			r := settle(first, func() report {
 				waitForQuietMachine(ctx)
 				return c.try(ctx, tc)[0]
 			})

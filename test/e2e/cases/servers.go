@@ -23,6 +23,8 @@ type server struct {
 	// servicePorts are more ports of the Service than TCP 8080.
 	servicePorts []string
 	hasNoService bool
+	// hasAffinity gives the Service sessionAffinity. All clients have one address, so they use one pod.
+	hasAffinity bool
 	// hasLabel and hasGate give the pods the label or the readiness gate rollcall.dev/accepting.
 	hasLabel, hasGate bool
 }

@@ -59,7 +59,7 @@ func (a *attempt) newSides() (all []*side) {
 	return all
 }
 
-func (s *side) isWatched() bool { return s.role == "watched" || s.role == resetRival.name }
+func (s *side) isWatched() bool { return isRollcall(s.role) }
 
 // isVictim reports whether a server that has answered a client has the fault.
 func (s *side) isVictim(server string) bool {
@@ -68,7 +68,7 @@ func (s *side) isVictim(server string) bool {
 
 // isAffected reports whether a pod or a node has the fault, in at least one process.
 func (s *side) isAffected(name string) bool {
-	return name == s.node || slices.ContainsFunc(s.victims, func(v victim) bool { return v.pod.Name == name })
+	return slices.Contains(s.failedNodes(), name) || slices.ContainsFunc(s.victims, func(v victim) bool { return v.pod.Name == name })
 }
 
 // pods lists the pods of a server that aren't being deleted. With "", it lists those of all servers.
@@ -128,7 +128,13 @@ func beginScoring(ctx context.Context, s *side) (err error) {
 	if s.faultAt = s.scoredFrom; len(s.victims) == 0 {
 		return nil
 	}
-	return s.writeFile("victim", s.victims[0].server+" "+s.victims[0].pod.Status.PodIP+"\n")
+	words := []string{s.victims[0].server, s.victims[0].pod.Status.PodIP}
+	for _, pod := range s.podsBefore {
+		if !s.isAffected(pod.Name) {
+			words = append(words, pod.Status.PodIP)
+		}
+	}
+	return s.writeFile("victim", strings.Join(words, " ")+"\n")
 }
 
 // outcome scores the clients.
@@ -138,6 +144,7 @@ func (s *side) outcome(ctx context.Context, until time.Time) (o sideOutcome, err
 	for record := range strings.FieldsSeq(string(records)) {
 		sc.stored[record] = true
 	}
+	var ofAllGroups []event
 	for i, group := range s.spec.clients {
 		all, err := s.events(i)
 		if err != nil {
@@ -148,7 +155,9 @@ func (s *side) outcome(ctx context.Context, until time.Time) (o sideOutcome, err
 		}
 		g := groupScore{group, sc.scoreGroup(group, all)}
 		o.groups, o.score = append(o.groups, g), o.add(g.score)
+		ofAllGroups = append(ofAllGroups, all...)
 	}
+	o.timeline = sc.timelineOf(ofAllGroups)
 	pods, err := s.pods(ctx, "web")
 	if err != nil {
 		return o, err
@@ -158,6 +167,7 @@ func (s *side) outcome(ctx context.Context, until time.Time) (o sideOutcome, err
 			o.restarts += int(pods[i].Status.ContainerStatuses[0].RestartCount - before.Status.ContainerStatuses[0].RestartCount)
 		} else {
 			o.restarts++
+			o.lostPods++
 		}
 	}
 	o.clientsByServer, err = s.clientsByServer()

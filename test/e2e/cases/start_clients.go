@@ -22,6 +22,9 @@ const (
 // proxyAddresses are where the proxies of programs/ listen, in the clients' pod.
 var proxyAddresses = map[route]string{throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083", throughHAProxyToService: "127.0.0.1:8084"}
 
+// podAddresses are known only to the clients that start with the fault.
+var podAddresses = map[route]string{straightToVictim: "$VICTIM_IP:8080", straightToFirstPeer: "$FIRST_PEER_IP:8080", straightToSecondPeer: "$SECOND_PEER_IP:8080"}
+
 // startClients starts all groups in one pod, and waits until each client has had an answer.
 func startClients(ctx context.Context, s *side) error {
 	if len(s.spec.clients) == 0 {
@@ -41,7 +44,7 @@ func startClients(ctx context.Context, s *side) error {
 		case group.route == throughNodePort:
 			err = s.startOutsideNodes(ctx, command)
 		case group.startsWithFault:
-			script += fmt.Sprintf("{ until [ -s victim ]; do sleep 0.1; done; read VICTIM VICTIM_IP <victim; sleep %g\n%s; } &\n", group.delay.Seconds(), command)
+			script += fmt.Sprintf("{ until [ -s victim ]; do sleep 0.1; done; read VICTIM VICTIM_IP FIRST_PEER_IP SECOND_PEER_IP OTHER_IPS <victim; sleep %g\n%s; } &\n", group.delay.Seconds(), command)
 		default:
 			script += "{ " + command + "; } &\n"
 		}
@@ -90,8 +93,8 @@ func (s *side) addressFor(ctx context.Context, group clients) (string, error) {
 	if address, ok := proxyAddresses[group.route]; ok {
 		return address, nil
 	}
-	if group.route == straightToVictim {
-		return "$VICTIM_IP:8080", nil
+	if address, ok := podAddresses[group.route]; ok {
+		return address, nil
 	}
 	var service corev1.Service
 	if err := s.api.Get(ctx, client.ObjectKey{Namespace: s.namespace, Name: cmp.Or(group.serverName, "web")}, &service); err != nil {

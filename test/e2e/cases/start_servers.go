@@ -33,6 +33,9 @@ kind: Service
 metadata: {name: {{.Name}}}
 spec:
   type: {{.ServiceType}}
+  {{- if .HasAffinity}}
+  sessionAffinity: ClientIP
+  {{- end}}
   selector: {{.Labels}}
   ports: [{name: app, port: 8080}{{range .ServicePorts}}, {{.}}{{end}}]
 ---
@@ -93,7 +96,7 @@ func (s *side) apply(ctx context.Context, sv server, flags string) error {
 	var manifest strings.Builder
 	if err := manifestTemplate.Execute(&manifest, map[string]any{
 		"Name": name, "Labels": labels, "Replicas": sv.podCount(), "Script": s.environment() + sv.script, "Container": sv.container, "PodFields": podFields,
-		"Limits": sv.limits, "HasService": !sv.hasNoService, "ServiceType": serviceType, "ServicePorts": sv.servicePorts,
+		"Limits": sv.limits, "HasService": !sv.hasNoService, "ServiceType": serviceType, "ServicePorts": sv.servicePorts, "HasAffinity": sv.hasAffinity,
 	}); err != nil {
 		return err
 	}

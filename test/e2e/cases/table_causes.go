@@ -11,7 +11,7 @@ import (
 func causeCases() []testCase {
 	worker, ownRedis := syncGunicorn(1), []server{redis.named("redis").times(1)}
 	hang := func(name string, sv server, others []server, f fault, reason v1alpha1.CauseReason, words string) testCase {
-		return testCase{name: "cause-" + name, server: sv, others: others, clients: []clients{python("http", 12)}, fault: f, watch: hangWatch, want: []expectation{namesCause(reason, words)}}
+		return testCase{name: "cause-" + name, deadlines: speedy, server: sv, others: others, clients: []clients{python("http", 12)}, fault: f, watch: hangWatch, want: []expectation{namesCause(reason, words)}}
 	}
 	spin, deadlock, stopRedis := toVictim(plant("spin")), toVictim(plant("deadlock")), toAllOf("redis", sendSignal("STOP"))
 	thrashing := hang("thrashing", worker.exporting(`DATA="$SCRATCH/data"`).limitedTo("memory: 96Mi"), nil,
@@ -33,7 +33,7 @@ func causeCases() []testCase {
 		burning(thrashing),
 		{
 			name: "cause-shared-peer", server: gthread.exporting("REDIS=$REDIS_SERVICE_HOST"), others: ownRedis, clients: []clients{python("http", 12)},
-			fault: noFault("a Redis that all pods use is stopped", stopRedis), watch: hangWatch, want: []expectation{says(v1alpha1.ReasonSharedPeer), staysInService, harmless},
+			fault: noFault("a Redis that all pods use is stopped", stopRedis), watch: pastDeadline, want: []expectation{says(v1alpha1.ReasonSharedPeer), staysInService, harmless},
 		},
 	}
 }

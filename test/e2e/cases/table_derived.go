@@ -33,11 +33,12 @@ func derivedCases() (all []testCase) {
 	for _, s := range stockServers {
 		c := testCase{
 			name: "derived-" + s.name, needs: withExtras, server: s.named("web"), presence: advise, clients: []clients{s.clients()},
-			fault: ofPod("a pod is stopped, in mode `Advise`", stop), watch: 12 * time.Second, want: []expectation{reportedWithin(6 * time.Second), listsHang, harmless},
+			fault: ofPod("a pod is stopped, in mode `Advise`", stop), watch: pastDeadline, want: []expectation{reportedWithin(6 * time.Second), listsHang, harmless},
 		}
 		all = append(all, c)
 		if s.name == "node" || s.name == "redis" { // one with probes, and one without
-			c.name, c.presence, c.fault, c.watch, c.want = c.name+"-automatic", automatic, stopped, 25*time.Second, []expectation{rescued(10 * time.Second), leavesService}
+			c.name, c.presence, c.fault = c.name+"-automatic", automatic, stopped
+			c.want = []expectation{leavesWithin(10 * time.Second), nothingFailsBefore(defaultDeadline), rescued(defaultDeadline + 6*time.Second), leavesService}
 			all = append(all, c)
 		}
 	}

@@ -19,7 +19,7 @@ var withHandover = presenceWith("failover: {mode: Automatic, handover: HTTP}")
 // handoverCases repeat the cases in which a reset fails requests.
 var handoverCases = []testCase{
 	{
-		name: "lossless-hang", isQuick: true, needs: withExtras, server: node, presence: withHandover, clients: []clients{keptAlive(90), fresh(10)},
+		name: "lossless-hang", deadlines: speedy, isQuick: true, needs: withExtras, server: node, presence: withHandover, clients: []clients{keptAlive(90), fresh(10)},
 		fault: stopped, watch: hangWatch, want: []expectation{rescued(handoverLimit), lossless, handsOver, leavesService},
 	},
 	{
@@ -31,12 +31,19 @@ var handoverCases = []testCase{
 		fault: ofPod("six requests of 10 s reach one pod"), watch: 25 * time.Second, want: []expectation{longRequestsFinish, harmless, handsOver},
 	},
 	{
-		name: "lossless-process", needs: withExtras, server: nginx(3), presence: withHandover, clients: []clients{keptAlive(45).each(2 * time.Second)},
+		name: "lossless-process", deadlines: speedy, needs: withExtras, server: nginx(3), presence: withHandover, clients: []clients{keptAlive(45).each(2 * time.Second)},
 		fault: ofProcess("one process of three is stopped", stop), watch: 22 * time.Second, want: []expectation{rescued(12 * time.Second), lossless, handsOver, staysInService},
 	},
 	{
-		name: "lossless-beside-websockets", needs: withExtras, server: node, presence: withHandover, clients: []clients{keptAlive(30), webSockets(30)},
+		name: "lossless-beside-websockets", deadlines: speedy, needs: withExtras, server: node, presence: withHandover, clients: []clients{keptAlive(30), webSockets(30)},
 		fault: stopped, watch: hangWatch, want: []expectation{rescued(hangLimit), handsOver, leavesService},
+	},
+	{
+		// The receiver blocks too, and may get a Failover. The case ends before the first import does.
+		name: "repeated-import", needs: withExtras, server: uvicorn, presence: withHandover, spareFailovers: 1,
+		clients: append(longRequests(1, 30*time.Second).oneAfterAnother(5, 250*time.Millisecond), keptAlive(45).withFlags("-timeout 10s")),
+		fault:   ofPod("five requests reach one pod, and each blocks an event loop for 30 s"), watch: 26 * time.Second,
+		want: []expectation{costsOnePodAtMost, handsOver, bites(9 * time.Second)},
 	},
 	{
 		name: "lossless-check", weight: heavy, needs: withExtras, server: node.times(1), presence: noPresence,
@@ -61,27 +68,20 @@ var handsOver = expectation{"handed over", func(o *outcome) error {
 	return unless(done > 0, "no Failover counts a request that was handed over")
 }}
 
-// resetRival is Rollcall with the README's Presence.
+// resetRival is Rollcall with the README's Presence, and the deadlines of the case.
 var resetRival = rival{"reset", "Rollcall without handover", func(c *testCase) { c.presence = protection{} }}
 
 // comparisonCases are the cases of `make measure NAME=handover`.
 func comparisonCases() (all []testCase) {
 	groups := []clients{keptAlive(12), fresh(3), keptAlive(9).through(throughNginx, "nginx"), keptAlive(9).through(throughHAProxyToService, "HAProxy")}
-	// If pods of two Presences stall within a second, Rollcall suspects their node.
-	inTurn := func(ctx context.Context, s *side) error {
-		if s.role != resetRival.name {
-			return nil
-		}
-		return wait(stagger/2)(ctx, s)
-	}
 	for _, sv := range []server{node.named("node"), uvicorn.named("uvicorn"), gthread.named("gunicorn"), jvm(10).named("jvm"), goHTTP.named("go")} {
 		for _, length := range []time.Duration{2 * time.Second, 8 * time.Second, 20 * time.Second, 0} {
 			c := testCase{
-				name: fmt.Sprintf("%s-%v", sv.name, length), needs: withExtras, server: sv.named(""), presence: withHandover, clients: groups, rivals: []rival{resetRival, haproxyRival},
-				fault: ofPod(fmt.Sprintf("a pause of %.0f s", length.Seconds()), inTurn, stopFor(length)), extraTime: length, watch: 3 * time.Second, want: []expectation{lossless},
+				name: fmt.Sprintf("%s-%v", sv.name, length), needs: withExtras, server: sv.named(""), presence: withHandover, deadlines: speedy, clients: groups, rivals: []rival{resetRival, haproxyRival},
+				fault: ofPod(fmt.Sprintf("a pause of %.0f s", length.Seconds()), stopFor(length)), extraTime: length, watch: 3 * time.Second, want: []expectation{lossless},
 			}
 			if length == 0 {
-				c.name, c.fault, c.watch = sv.name+"-hang", ofPod("a hang", inTurn, stop), hangWatch
+				c.name, c.fault, c.watch = sv.name+"-hang", ofPod("a hang", stop), hangWatch
 			}
 			all = append(all, c)
 		}
@@ -115,5 +115,5 @@ func formatComparison(selected []testCase, reports []report) string {
 		rows = append(rows, append(row, r.verdictText()))
 	}
 	return "Each cell has the failed POSTs, and the longest wait from 1.5 s on. A signal stops one pod of three. 33 clients send one POST a second each, and never repeat one. " +
-		"Nine are behind nginx, and nine behind HAProxy. *HAProxy's checks* puts all behind this instead: " + haproxyRival.text + ". A hang is watched for about 16 s.\n\n" + results.Table(rows)
+		"Nine are behind nginx, and nine behind HAProxy. *HAProxy's checks* puts all behind this instead: " + haproxyRival.text + ". A hang is watched for 15 s. Rollcall has `sever.after: 4s`.\n\n" + results.Table(rows)
 }

@@ -11,8 +11,10 @@ import (
 )
 
 const (
-	// hangLimit is how soon the clients of a hung pod must be served again. The README says about 6 seconds.
+	// hangLimit is how soon the clients of a hung pod must be served again, with shortDeadline.
 	hangLimit = 7 * time.Second
+	// processLimit is the same for one hung process. The severer begins to time it anew with the controller's order.
+	processLimit = 9 * time.Second
 	// silenceLimit is the same for a pod that reads requests, and may only be slow.
 	silenceLimit = 20 * time.Second
 	// hangWatch is long enough for the Failover to move all clients.
@@ -25,99 +27,97 @@ var (
 	redisProbe      = "probe: {tcp: {preset: redis}}"
 	restartAfter10s = "failover: {mode: Automatic, restart: {after: 10s}}"
 	secondPort      = `{name: second, port: 9090}`
-	// The first request of a deadlock gets a minute. With manyPosts, it is never a tenth of a pod's clients.
-	manyPosts = []clients{keptAlive(90).each(2 * time.Second)}
+	manyPosts       = []clients{keptAlive(90).each(2 * time.Second)}
 )
 
 // hungPodCases have a pod that doesn't recover.
 var hungPodCases = []testCase{
-	{name: "hang", isQuick: true, server: node, clients: []clients{webSockets(45), keptAlive(30)}, fault: stopped, watch: hangWatch, want: freedAndOut},
+	{name: "hang", deadlines: speedyForAll, isQuick: true, server: node, clients: []clients{webSockets(45), keptAlive(30)}, fault: stopped, watch: hangWatch, want: freedAndOut},
 	{
-		name: "hang-and-rivals", server: node, clients: posts, rivals: []rival{haproxyRival, livenessRival, fastLivenessRival},
+		name: "hang-and-rivals", deadlines: speedy, server: node, clients: posts, rivals: []rival{defaultRival, haproxyRival, livenessRival, fastLivenessRival},
 		fault: ofPod("the event loop blocks for good", toVictim(plant("deadlock"))), watch: 45 * time.Second, want: freedAndOut,
 	},
-	{name: "guide", server: node, presence: protection{page: "docs/services.md"}, clients: []clients{webSockets(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},
-	{name: "two-replicas", server: node.times(2), clients: []clients{webSockets(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},
-	{name: "grpc", server: goGRPC, presence: presenceWith("probe: {grpc: {}}"), clients: []clients{grpcGo(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},
-	{name: "behind-nginx", server: node, clients: []clients{webSockets(45).through(throughNginx, "nginx")}, fault: stopped, watch: hangWatch, want: freedAndOut},
+	{name: "two-replicas", deadlines: speedy, server: node.times(2), clients: []clients{webSockets(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},
+	{name: "grpc", deadlines: speedy, server: goGRPC, presence: presenceWith("probe: {grpc: {}}"), clients: []clients{grpcGo(45)}, fault: stopped, watch: hangWatch, want: freedAndOut},
+	{name: "behind-nginx", deadlines: speedy, server: node, clients: []clients{webSockets(45).through(throughNginx, "nginx")}, fault: stopped, watch: hangWatch, want: freedAndOut},
 	{
-		name: "label", server: server{text: node.text, script: node.script, hasLabel: true}, presence: presenceWith("failover: {mode: Automatic, divert: Label}"),
+		name: "label", deadlines: speedy, server: server{text: node.text, script: node.script, hasLabel: true}, presence: presenceWith("failover: {mode: Automatic, divert: Label}"),
 		clients: posts, fault: stopped, watch: hangWatch, want: freedAndOut,
 	},
 	{
-		name: "readiness-gate", server: server{text: node.text, script: node.script, hasGate: true}, presence: presenceWith("failover: {mode: Automatic, divert: ReadinessGate}"),
+		name: "readiness-gate", deadlines: speedy, server: server{text: node.text, script: node.script, hasGate: true}, presence: presenceWith("failover: {mode: Automatic, divert: ReadinessGate}"),
 		clients: posts, fault: stopped, watch: hangWatch, want: freedAndOut,
 	},
-	{name: "second-port", server: node.serving(secondPort), clients: []clients{python("http", 24).onPort(9090)}, fault: stopped, watch: hangWatch, want: freed},
+	{name: "second-port", deadlines: speedy, server: node.serving(secondPort), clients: []clients{python("http", 24).onPort(9090)}, fault: stopped, watch: hangWatch, want: freed},
 	{
-		name: "health-port", server: node.serving(secondPort), presence: presenceWith("probe: {http: {}, port: health}"),
+		name: "health-port", deadlines: speedy, server: node.serving(secondPort), presence: presenceWith("probe: {http: {}, port: health}"),
 		clients: []clients{python("http", 24).onPort(9090)}, fault: stopped, watch: hangWatch, want: freed,
 	},
-	{name: "sidecar-istio", server: nodeBehindSidecar("Istio", "127.0.0.6"), clients: []clients{python("http", 24)}, fault: applicationStopped, watch: hangWatch, want: freed},
-	{name: "sidecar-linkerd", server: nodeBehindSidecar("Linkerd", "0.0.0.0"), clients: []clients{python("http", 24)}, fault: applicationStopped, watch: hangWatch, want: freed},
+	{name: "sidecar-istio", deadlines: speedy, server: nodeBehindSidecar("Istio", "127.0.0.6"), clients: []clients{python("http", 24)}, fault: applicationStopped, watch: hangWatch, want: freed},
+	{name: "sidecar-linkerd", deadlines: speedy, server: nodeBehindSidecar("Linkerd", "0.0.0.0"), clients: []clients{python("http", 24)}, fault: applicationStopped, watch: hangWatch, want: freed},
 	{
-		name: "go-deadlock", server: goHTTP, clients: manyPosts,
+		name: "go-deadlock", deadlines: speedyForAll, server: goHTTP, clients: manyPosts,
 		fault: ofPod("a pod reads requests and health checks, and answers none", toVictim(plant(service.FaultDeadlock))), watch: 25 * time.Second,
 		want: []expectation{rescued(silenceLimit), counted, leavesService},
 	},
 	{
-		name: "deadlock", server: goHTTP.with(httpReadiness), clients: manyPosts,
+		name: "deadlock", deadlines: speedyForAll, server: goHTTP.with(httpReadiness), clients: manyPosts,
 		fault: ofPod("a pod reads requests, and answers only its health check", toVictim(plant(service.FaultLocked))), watch: 25 * time.Second,
 		want: []expectation{rescued(silenceLimit), counted, leavesService},
 	},
 	{
+		// The clients give up before the deadline. They must reach other pods, and the pod must not look recovered.
 		name: "deadlock-with-timeouts", server: goHTTP.with(httpReadiness), clients: []clients{keptAlive(90).withFlags("-timeout 22s")},
 		fault: ofPod("a pod answers only its health check, and drops requests that time out", toVictim(plant(service.FaultLocked))), watch: 35 * time.Second,
-		want: []expectation{rescued(silenceLimit), leavesService},
+		want: []expectation{rescued(26 * time.Second), leavesService},
 	},
 	{
-		name: "deadlock-beside-streams", server: goHTTP.with(httpReadiness), clients: append([]clients{events(30)}, manyPosts...),
-		presence: presenceWith("failover: {mode: Automatic, sever: {runningRequestsAfter: 15s}}"),
-		fault:    ofPod("a pod answers only its health check, and its streams go on", toVictim(plant(service.FaultLocked))), watch: 35 * time.Second,
+		name: "deadlock-beside-streams", deadlines: speedy.forReadRequests(15 * time.Second), server: goHTTP.with(httpReadiness), clients: append([]clients{events(30)}, manyPosts...),
+		fault: ofPod("a pod answers only its health check, and its streams go on", toVictim(plant(service.FaultLocked))), watch: 35 * time.Second,
 		want: []expectation{reportedWithin(15 * time.Second), rescued(30 * time.Second), leavesService, keepsStreams},
 	},
 	{
 		// Each thread has begun a request, so its client waits for the default of runningRequestsAfter.
-		name: "deadlock-of-threads", server: gthread, clients: []clients{python("http", 24)},
+		name: "deadlock-of-threads", deadlines: speedy, server: gthread, clients: []clients{python("http", 24)},
 		fault: ofPod("all threads of a pod wait for a lock", toVictim(plant("deadlock"))), watch: 80 * time.Second,
 		want: []expectation{rescued(75 * time.Second), leavesService},
 	},
 	{
-		name: "pod-network", server: node.with(httpReadiness), clients: []clients{keptAlive(45)},
+		name: "pod-network", deadlines: speedy, server: node.with(httpReadiness), clients: []clients{keptAlive(45)},
 		fault: ofPod("only its kubelet reaches a pod", toVictim(dropPackets)), watch: 20 * time.Second, want: []expectation{rescued(15 * time.Second)},
 	},
 	{
-		name: "deleted-pod", server: node, clients: []clients{webSockets(45)},
+		name: "deleted-pod", deadlines: speedy, server: node, clients: []clients{webSockets(45)},
 		fault: ofPod("a pod is stopped, and deleted with an hour's grace", stop, deleteSlowly), watch: hangWatch, want: []expectation{rescued(hangLimit)},
 	},
 	{
-		name: "second-hang", extraTime: 70 * time.Second, server: node.times(5), clients: []clients{webSockets(60)},
+		name: "second-hang", deadlines: speedy, extraTime: 70 * time.Second, server: node.times(5), presence: storedLimits, clients: []clients{webSockets(60)},
 		prelude: inOrder(chooseVictims, stop, wait(70*time.Second), chooseAnotherVictim, expectPods(4)),
-		fault:   ofPod("a second pod of five is stopped, 70 s after the first", stop), watch: hangWatch, want: []expectation{rescued(hangLimit)},
+		fault:   ofPod("a second pod of five is stopped, 70 s after the first, with `maxFailed: 15%`", stop), watch: hangWatch, want: []expectation{rescued(hangLimit)},
 	},
 	{
-		name: "hung-engine", server: engine, presence: vLLMPresence, clients: []clients{keptAlive(24).each(200 * time.Millisecond)}, rivals: []rival{livenessRival},
+		name: "hung-engine", deadlines: speedyForAll, server: engine, presence: vLLMPresence, clients: []clients{keptAlive(24).each(200 * time.Millisecond)}, rivals: []rival{livenessRival},
 		fault: ofPod("an engine hangs, and its health check passes", toVictim(plant(service.FaultDeadlock))), watch: 45 * time.Second,
 		want: []expectation{reportedWithin(33 * time.Second), rescued(40 * time.Second)},
 	},
 	{
-		name: "redis-script", server: redis.limitedTo("cpu: 300m"), presence: presenceWith(redisProbe), clients: []clients{python("redis", 15)},
+		name: "redis-script", deadlines: speedy, server: redis.limitedTo("cpu: 300m"), presence: presenceWith(redisProbe), clients: []clients{python("redis", 15)},
 		fault: ofPod("an endless script makes a pod answer `BUSY`", toVictim(runEndlessScript)), watch: 30 * time.Second, want: []expectation{reportedWithin(hangLimit), leavesService},
 	},
 	{
-		name: "redis-replicas", server: redisReplica, others: []server{redis.named("primary").times(1)}, presence: protection{page: "docs/examples/services/redis.yaml"},
+		name: "redis-replicas", deadlines: speedy, server: redisReplica, others: []server{redis.named("primary").times(1)}, presence: protection{page: "docs/examples/services/redis.yaml"},
 		clients: []clients{pythonPools("redis", 48), slowNeighbours("redis")}, fault: stoppedAmongSlowRequests, watch: 24 * time.Second, want: freed,
 	},
 	{
-		name: "postgres-replicas", server: postgresReplica, others: []server{postgres.named("primary").times(1)}, presence: protection{page: "docs/examples/services/postgresql.yaml"},
+		name: "postgres-replicas", deadlines: speedy, server: postgresReplica, others: []server{postgres.named("primary").times(1)}, presence: protection{page: "docs/examples/services/postgresql.yaml"},
 		clients: []clients{pythonPools("psycopg", 32), slowNeighbours("psycopg")}, fault: stoppedAmongSlowRequests, watch: 24 * time.Second, want: freed,
 	},
 	{
-		name: "only-pod", needs: withExtras, server: redis.times(1), presence: presenceWith(redisProbe, restartAfter10s), clients: []clients{python("redis", 10)},
+		name: "only-pod", deadlines: speedy, needs: withExtras, server: redis.times(1), presence: presenceWith(redisProbe, restartAfter10s), clients: []clients{python("redis", 10)},
 		fault: ofPod("the only pod is stopped, with `restart.after: 10s`", stop), watch: 35 * time.Second, want: []expectation{rescued(30 * time.Second), restartedOnce},
 	},
 	{
-		name: "no-service", needs: withExtras, server: jobWorker,
+		name: "no-service", deadlines: speedyForAll, needs: withExtras, server: jobWorker,
 		presence: presenceWith("probe: {progress: {waiting: [jobs_waiting], done: [jobs_done_total], stalledAfter: 10s}}", restartAfter10s),
 		fault:    ofPod("one of three workers without a Service stalls", toVictim(sendSignal("USR2"))), watch: 35 * time.Second, want: []expectation{restartedOnce},
 	},
@@ -138,9 +138,9 @@ var hungProcessCases = []testCase{
 
 func hungProcess(name string, sv server, text string, hang step) testCase {
 	return testCase{
-		name: name, server: sv, clients: []clients{python("http", 36), slowNeighbours("http")},
+		name: name, deadlines: speedy, server: sv, clients: []clients{python("http", 36), slowNeighbours("http")},
 		fault: ofProcess("one process of three "+text, wait(3*time.Second), hang), watch: 22 * time.Second,
-		want: []expectation{rescued(12 * time.Second), counted, staysInService, says(v1alpha1.ReasonStuckConnections)},
+		want: []expectation{rescued(processLimit), counted, staysInService, says(v1alpha1.ReasonStuckConnections)},
 	}
 }
 

@@ -20,7 +20,7 @@ var installationCases = []testCase{
 		want: []expectation{harmless, staysInService},
 	},
 	{
-		name: "upgrade", needs: lastRelease, server: node, others: []server{node.named("other")}, clients: []clients{keptAlive(45), keptAlive(15).of("other"), fresh(10).of("other")},
+		name: "upgrade", deadlines: speedyForAll, needs: lastRelease, server: node, others: []server{node.named("other")}, clients: []clients{keptAlive(45), keptAlive(15).of("other"), fresh(10).of("other")},
 		fault: ofPod("a pod is stopped during `helm upgrade` from the last release", onlyWatched(startUpgrade, wait(10*time.Second)), stop, onlyWatched(waitForUpgrade)), watch: hangWatch,
 		want: []expectation{rescued(20 * time.Second), onlyVictimsFail, leavesService},
 	},
@@ -31,7 +31,7 @@ var installationCases = []testCase{
 	},
 	{
 		name: "network-policy", server: node, presence: noPresence, clients: []clients{keptAlive(12)},
-		fault: noFault("a NetworkPolicy blocks the agents (imitated)", onlyWatched(blockAgents, protect(protection{}), applyPolicyForAgents)), watch: 30 * time.Second,
+		fault: noFault("a NetworkPolicy blocks the agents (imitated)", onlyWatched(blockAgents, protect(protection{}), applyPolicyForAgents)), watch: pastDeadline,
 		want: []expectation{harmless, staysInService, says(v1alpha1.ReasonProbeBlocked)},
 	},
 }

@@ -76,5 +76,11 @@ var nodeCases = []testCase{
 			}),
 		want: []expectation{rescued(10 * time.Second)},
 	},
+	{
+		name: "dead-zone", server: node.times(6), others: []server{node.named("other").times(6)},
+		clients: []clients{keptAlive(45), fresh(10), keptAlive(45).of("other").withoutPresence(), fresh(10).of("other").withoutPresence()},
+		fault:   ofZone("a zone of two nodes among six loses its power", powerOff), watch: 30 * time.Second,
+		want: []expectation{rescued(20 * time.Second), leavesService, twoLeave},
+	},
 	{name: "node-upgrade", prepare: upgradeNodes, server: node, presence: noPresence, clients: posts, fault: poweredOff, watch: 20 * time.Second, want: []expectation{rescued(15 * time.Second)}},
 }

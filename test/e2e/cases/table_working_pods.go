@@ -30,12 +30,12 @@ var workingPodCases = []testCase{
 		want: []expectation{longRequestsFinish, harmless, bites(15 * time.Second)},
 	},
 	{
-		name: "pause-4s", server: node, clients: posts, rivals: []rival{haproxyRival, livenessRival},
+		name: "pause-4s", deadlines: speedy, server: node, clients: posts, rivals: []rival{haproxyRival, livenessRival},
 		fault: ofPod("a pause of 3.8 s", pause(3800*time.Millisecond)), watch: 6 * time.Second,
 		want: []expectation{harmless, bites(3 * time.Second)},
 	},
 	{
-		name: "pause-8s", server: node, clients: posts, rivals: []rival{haproxyRival, livenessRival},
+		name: "pause-8s", extraTime: 8 * time.Second, server: node, clients: posts, rivals: []rival{speedyRival, haproxyRival, livenessRival},
 		fault: ofPod("a pause of 8 s", pause(8*time.Second)), watch: 6 * time.Second,
 		want: []expectation{harmless, bites(7 * time.Second)},
 	},
@@ -46,7 +46,7 @@ var workingPodCases = []testCase{
 		want: []expectation{harmless, bites(7 * time.Second)},
 	},
 	{
-		name: "pause-with-writers", server: node.serving(`{name: records, port: 9092}`), clients: []clients{writers(15), keptAlive(15)},
+		name: "pause-with-writers", extraTime: 8 * time.Second, server: node.serving(`{name: records, port: 9092}`), clients: []clients{writers(15), keptAlive(15)},
 		fault: ofPod("a pause of 8 s", pause(8*time.Second)), watch: 6 * time.Second,
 		want: []expectation{harmless, bites(7 * time.Second)},
 	},
@@ -64,9 +64,8 @@ var workingPodCases = []testCase{
 	},
 	{
 		// The time of a begun request counts from the stall, and not from the start of the Failover.
-		name: "pause-while-draining", extraTime: 35 * time.Second, server: gthread, clients: []clients{longRequests(1, 38*time.Second)},
-		presence: presenceWith("failover: {mode: Automatic, sever: {runningRequestsAfter: 20s}}"),
-		fault:    ofPod("a pod says 503 for 25 s, then pauses for 10 s", toVictim(plant("draining")), wait(25*time.Second), stopFor(10*time.Second)), watch: 8 * time.Second,
+		name: "pause-while-draining", deadlines: speedy.forReadRequests(20 * time.Second), extraTime: 35 * time.Second, server: gthread, clients: []clients{longRequests(1, 38*time.Second)},
+		fault: ofPod("a pod says 503 for 25 s, then pauses for 10 s", toVictim(plant("draining")), wait(25*time.Second), stopFor(10*time.Second)), watch: 8 * time.Second,
 		want: []expectation{longRequestsFinish, harmless, leavesService},
 	},
 	{
@@ -102,17 +101,17 @@ var workingPodCases = []testCase{
 	},
 	{
 		name: "accepts-no-more", server: server{text: goHTTP.text, script: goHTTP.script + " -queue 16"}, clients: []clients{keptAlive(30)},
-		fault: ofPod("a pod serves its clients, and accepts no new ones", toVictim(plant(service.FaultNotAccepting))), watch: 40 * time.Second,
+		fault: ofPod("a pod serves its clients, and accepts no new ones", toVictim(plant(service.FaultNotAccepting))), watch: time.Minute,
 		want: []expectation{harmless},
 	},
 	{
 		name: "slow-answers", server: goHTTP, clients: []clients{keptAlive(30)},
-		fault: ofPod("a pod needs 5 s for each answer", toVictim(plant(service.FaultSlow))), watch: 30 * time.Second,
+		fault: ofPod("a pod needs 5 s for each answer", toVictim(plant(service.FaultSlow))), watch: pastDeadline + 5*time.Second,
 		want: []expectation{harmless, bites(4 * time.Second)},
 	},
 	{
 		name: "throttled", server: goHTTP, clients: []clients{keptAlive(45)},
-		fault: ofPod("a pod has 2 % of a CPU", toVictim(plant(service.FaultHeavy)), toVictim(limitCPU(2))), watch: 30 * time.Second,
+		fault: ofPod("a pod has 2 % of a CPU", toVictim(plant(service.FaultHeavy)), toVictim(limitCPU(2))), watch: pastDeadline + 5*time.Second,
 		want: []expectation{harmless, bites(minStall)},
 	},
 	{
@@ -153,8 +152,8 @@ func busyZone(name, text string, watch time.Duration, steps ...step) testCase {
 func burstBehindNginx(name, backend string) testCase {
 	return testCase{
 		name: name, server: gunicornBehindNginx(backend).with(usersReadiness),
-		clients: []clients{longRequests(1, 20*time.Second), longRequests(4, 20*time.Second).after(300 * time.Millisecond)},
-		fault:   ofPod("five requests of 20 s reach one pod"), watch: 25 * time.Second,
+		clients: []clients{longRequests(1, pastDeadline), longRequests(4, pastDeadline).after(300 * time.Millisecond)},
+		fault:   ofPod("five requests of 40 s reach one pod"), watch: pastDeadline + 5*time.Second,
 		want: []expectation{longRequestsFinish, harmless, reportedWithin(8 * time.Second)},
 	}
 }

@@ -20,6 +20,8 @@ const minLibraries = 4
 // addressPattern matches the addresses in Go's errors.
 var addressPattern = regexp.MustCompile(` [\d.:]+->[\d.:]+`)
 
+var caseColumns = []string{"case", "fault", "programs", "clients", "deadline"}
+
 var scoreColumns = []string{"failed requests", "broken connections", "lost records", "seconds waited", "served again after", "restarts"}
 
 const scoreLegend = "A wait lasts from a request to the client's next answer, and counts from 1.5 s on. " +
@@ -45,7 +47,7 @@ func rowsOf(c *testCase, o *outcome) map[string][][]string {
 	for _, group := range c.clients {
 		kinds = append(kinds, group.text)
 	}
-	row := []string{c.name, c.fault.text, strings.Join(slices.Compact(programs), ", "), cmp.Or(strings.Join(slices.Compact(kinds), "; "), "none")}
+	row := []string{c.name, c.fault.text, strings.Join(slices.Compact(programs), ", "), cmp.Or(strings.Join(slices.Compact(kinds), "; "), "none"), c.deadlineText()}
 	if o == nil {
 		return map[string][][]string{casesTable: {append(row, slices.Repeat([]string{"not measured"}, len(scoreColumns)+2)...)}}
 	}
@@ -54,21 +56,21 @@ func rowsOf(c *testCase, o *outcome) map[string][][]string {
 		row = append(row, "**"+watched[i]+"** / "+twin[i])
 	}
 	rows := map[string][][]string{casesTable: {append(row, fmt.Sprint(len(o.failovers)), cmp.Or(strings.Join(o.reasons, ", "), "nothing"))}}
-	addRival := func(text string, cells []string) {
-		rows[rivalsTable] = append(rows[rivalsTable], append([]string{c.fault.text, text}, cells...))
+	addRival := func(text, deadline string, cells []string) {
+		rows[rivalsTable] = append(rows[rivalsTable], append([]string{c.fault.text, text, deadline}, cells...))
 	}
 	if *compare {
 		rows[handoverTable] = [][]string{comparisonRow(c, o)}
 	}
 	if len(c.rivals) > 0 {
-		addRival("**Rollcall**", watched)
+		addRival("**Rollcall**", c.deadlineText(), watched)
 		for i, r := range c.rivals {
-			addRival(r.text, scoreCells(o.rivals[i]))
+			addRival(r.text, r.deadlineText(*c), scoreCells(o.rivals[i]))
 		}
-		addRival("nothing", twin)
+		addRival("nothing", noDeadline, twin)
 	}
 	for i, g := range o.watched.groups {
-		if len(c.clients) >= minLibraries && c.fault.chooseNode != nil {
+		if len(c.clients) >= minLibraries && c.fault.chooseNode != nil && !c.fault.isOfZone {
 			rows[librariesTable] = append(rows[librariesTable], []string{g.text, servedText(g.score), servedText(o.twin.groups[i].score), cmp.Or(addressPattern.ReplaceAllString(g.firstError, ""), "none")})
 		}
 	}
@@ -77,7 +79,7 @@ func rowsOf(c *testCase, o *outcome) map[string][][]string {
 
 // summary describes a report in one line.
 func (r report) summary() string {
-	row := r.Rows[casesTable][0][4:]
+	row := r.Rows[casesTable][0][len(caseColumns):]
 	return strings.ReplaceAll(fmt.Sprintf("failed %s, broken %s, served again %s, Failovers %s", row[0], row[1], row[4], row[6]), "**", "")
 }
 
@@ -92,8 +94,8 @@ func (r report) verdictText() string {
 // formatTables returns the Markdown of each table, by its name.
 func formatTables(reports []report) map[string]string {
 	rows := map[string][][]string{
-		casesTable:     {slices.Concat([]string{"case", "fault", "programs", "clients"}, scoreColumns, []string{"Failovers", "the Presence said", "machine", "attempts", "result"})},
-		rivalsTable:    {append([]string{"fault", "protected by"}, scoreColumns...)},
+		casesTable:     {slices.Concat(caseColumns, scoreColumns, []string{"Failovers", "the Presence said", "machine", "attempts", "result"})},
+		rivalsTable:    {append([]string{"fault", "protected by", "deadline"}, scoreColumns...)},
 		librariesTable: {{"client", "served again after", "in the twin", "first error"}},
 	}
 	counts := map[verdict]int{}
@@ -104,10 +106,10 @@ func formatTables(reports []report) map[string]string {
 			rows[name] = append(rows[name], r.Rows[name]...)
 		}
 	}
-	totals := fmt.Sprintf("%d cases: %d passed, %d known failures, %d others.", len(reports), counts[passed], counts[knownFailure], len(reports)-counts[passed]-counts[knownFailure])
+	totals := fmt.Sprintf("%d cases: %d passed, %d didn't.", len(reports), counts[passed], len(reports)-counts[passed])
 	return map[string]string{
-		casesTable:     totals + " Each pair of figures is **with Rollcall** / in the twin. " + scoreLegend + "\n\n" + results.Table(rows[casesTable]),
-		rivalsTable:    "Each fault happens in all copies at the same time. " + scoreLegend + "\n\n" + results.Table(rows[rivalsTable]),
+		casesTable:     totals + " Each pair of figures is **with Rollcall** / in the twin. " + deadlineLegend + scoreLegend + "\n\n" + results.Table(rows[casesTable]),
+		rivalsTable:    "Each fault happens in all copies at the same time. " + deadlineLegend + scoreLegend + "\n\n" + results.Table(rows[rivalsTable]),
 		librariesTable: "A node loses its power. The libraries have their default settings. " + scoreLegend + "\n\n" + results.Table(rows[librariesTable]),
 	}
 }

@@ -15,7 +15,7 @@ import { WebSocketServer } from "ws";
 
 const { FAULTS = "", SCRATCH = "", PROCESSES = "1", COST = "0", LONG_POLL } = process.env;
 const name = Number(PROCESSES) > 1 ? `${hostname()}/${process.pid}` : hostname();
-const delays: Record<string, number> = { "/poll": 20_000, "/unread": 15_000 };
+const delays: Record<string, number> = { "/poll": 20_000, "/unread": 15_000, "/convert": 35_000 };
 let isDraining = false;
 // A cold server is slow at first, as a JVM is.
 let coldRequests = existsSync(`${SCRATCH}/cold`) ? 400 : 0;
@@ -91,4 +91,8 @@ if (Number(PROCESSES) > 1 && cluster.isPrimary) {
     connect(8080, LONG_POLL).write("BLPOP jobs 0\r\n");
   }
   listen();
+  // A server that loads its data has opened its ports, and doesn't answer yet.
+  if (existsSync(`${SCRATCH}/loading`)) {
+    blockEventLoop(Number(readFileSync(`${SCRATCH}/loading`, "utf8")));
+  }
 }
