@@ -11,7 +11,7 @@ spec:
     selector: {matchLabels: {app: web}}
     port: 8080
     probe: {http: {path: /}}
-    failover: {mode: Automatic}
+    failover: {mode: Automatic, sever: {after: 4s}}
 ---
 apiVersion: v1
 kind: Service

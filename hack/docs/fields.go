@@ -3,24 +3,9 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
-
-	"sigs.k8s.io/yaml"
 )
-
-// crdSchema is the part of a CRD's schema that is used here.
-type crdSchema struct {
-	Description string               `json:"description"`
-	Default     any                  `json:"default"`
-	Properties  map[string]crdSchema `json:"properties"`
-	Items       *crdSchema           `json:"items"`
-	Type        string               `json:"type"`
-	Required    []string             `json:"required"`
-	MapType     string               `json:"x-kubernetes-map-type"`
-}
 
 // fieldsTable returns a table of a CRD's fields. For example, the arguments "presences spec.servers" select
 // the fields below spec.servers of a Presence. An argument of the form "-PATH" omits that field and its
@@ -29,30 +14,13 @@ func fieldsTable(root string, args []string) (string, error) {
 	if len(args) < 2 {
 		return "", fmt.Errorf("a kind and a path are needed")
 	}
-	text, err := os.ReadFile(filepath.Join(root, "config", "crd", "bases", "rollcall.dev_"+args[0]+".yaml"))
+	crd, err := readCRD(root, args[0])
 	if err != nil {
 		return "", err
 	}
-	var crd struct {
-		Spec struct {
-			Versions []struct {
-				Schema struct {
-					OpenAPIV3Schema crdSchema `json:"openAPIV3Schema"`
-				} `json:"schema"`
-			} `json:"versions"`
-		} `json:"spec"`
-	}
-	if err := yaml.Unmarshal(text, &crd); err != nil {
+	current, required, err := crd.field(args[1])
+	if err != nil {
 		return "", err
-	}
-	current := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
-	required := false
-	for _, name := range strings.Split(args[1], ".") {
-		child, ok := current.Properties[name]
-		if !ok {
-			return "", fmt.Errorf("%s has no field %s", args[0], args[1])
-		}
-		current, required = child, slices.Contains(current.Required, name)
 	}
 	_, path, _ := strings.Cut(args[1], ".") // strip the leading "spec." or "status."
 	rows := current.fieldRows(path, required, args[2:])

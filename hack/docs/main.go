@@ -1,5 +1,5 @@
-// Command docs generates sections of the pages in docs/ from the code: fields, conditions, reasons, metrics
-// and commands. The name of a section says what it contains, for example "fields presences
+// Command docs generates sections of the pages in docs/ from the code: fields, columns, conditions, reasons,
+// Events, metrics and commands. The name of a section says what it contains, for example "fields presences
 // spec.nodes". With -check it writes nothing, and fails if a page is out of date.
 package main
 
@@ -20,13 +20,17 @@ import (
 // sectionGenerators generate the text of a section. The first word of the section's name selects the
 // generator, and the other words are its arguments.
 var sectionGenerators = map[string]func(root string, args []string) (string, error){
-	"fields":     fieldsTable,
-	"conditions": conditionsTable,
-	"reasons":    reasonsTable,
-	"metrics":    metricsTable,
-	"commands":   commandsTable,
-	"presets":    probePresetsTable,
-	"costs":      heartbeatCostsTable,
+	"fields":               fieldsTable,
+	"conditions":           conditionsTable,
+	"reasons":              reasonsTable,
+	"status-reasons":       statusReasonsTable,
+	"reasons-by-condition": reasonsByCondition,
+	"events":               eventsTable,
+	"columns":              columnsTable,
+	"metrics":              metricsTable,
+	"commands":             commandsTable,
+	"presets":              probePresetsTable,
+	"costs":                heartbeatCostsTable,
 }
 
 func main() {
@@ -87,7 +91,7 @@ func regeneratePage(root, page string) (string, error) {
 }
 
 // codeSpanPattern matches commands, settings and labels in the text of a comment.
-var codeSpanPattern = regexp.MustCompile(`\b(?:kubectl presence [a-z-]+|rollcall pause|rollcall\.dev/[a-z-]+|[a-z]+(?:\.[a-zA-Z0-9/]+)+(?:=\w+)?|CAP_[A-Z_]+|CONFIG_[A-Z_]+)\b`)
+var codeSpanPattern = regexp.MustCompile(`\b(?:kubectl presence [a-z-]+|kubectl get [a-z]+|rollcall (?:pause|resume)|observeOnly=\w+|rollcall\.dev/[a-z-]+|[a-z]+(?:\.[a-zA-Z0-9/]+)+(?:=\w+)?|CAP_[A-Z_]+|CONFIG_[A-Z_]+)\b`)
 
 // commentToMarkdown converts a comment to Markdown.
 func commentToMarkdown(text string) string {

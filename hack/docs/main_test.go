@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -20,6 +21,11 @@ func TestSectionsAreGeneratedFromSource(t *testing.T) {
 		{"conditions Frozen", "| `Frozen` | True while", "polarity"},
 		{"reasons TooManyLost", "| `TooManyLost` | Too many", "NotFrozen"},
 		{"metrics store_away_seconds", "| `rollcall_store_away_seconds` | How long", "revision"},
+		{"status-reasons", "| `ObserveOnly` | Rollcall is", "TooManyLost"},
+		{"reasons-by-condition", "| `NotRunning` | Unknown | ", "ModeAdvise"},
+		{"events FailoverFailed", "| `FailoverFailed` | Warning | Failover | The Failover", "ServerDead"},
+		{"columns failovers", "| TO | `status.receivers` | How many", "@.type"},
+		{"columns presences", "| READY (wide) | `status.conditions` | The status of the condition [`Ready`]", "MODE (wide)"},
 		{"costs", "| the defaults | ", "%!"},
 	} {
 		page, err := regeneratePage(root, "<!-- begin "+c.section+" -->\n<!-- end -->\n")
@@ -34,12 +40,32 @@ func TestSectionsAreGeneratedFromSource(t *testing.T) {
 	}
 }
 
+// A reason would be missing if its comment named a condition that doesn't exist.
+func TestReferenceListsEveryReason(t *testing.T) {
+	const root = "../.."
+	page, err := os.ReadFile(root + "/docs/reference/reasons.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, prefix := range []string{"Reason", "Event"} {
+		constants, err := parseAPIConstants(root, prefix)
+		if err != nil || len(constants) == 0 {
+			t.Fatalf("found no constants that begin with %s: %v", prefix, err)
+		}
+		for _, c := range constants {
+			if !strings.Contains(string(page), "\n| `"+c.value+"` |") {
+				t.Errorf("the reference lacks %s: check its comment, and run make generate", c.name)
+			}
+		}
+	}
+}
+
 func TestInvalidSectionErrorNamesSection(t *testing.T) {
 	root, err := assets.RepoRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"fields presences spec.nobody", "conditions Nobody", "metrics nobody_total", "reasons Nobody", "nothing", "commands"} {
+	for _, name := range []string{"fields presences spec.nobody", "conditions Nobody", "metrics nobody_total", "reasons Nobody", "nothing", "events Nobody", "columns", "columns nobody", "commands"} {
 		if _, err := regeneratePage(root, "<!-- begin "+name+" -->\n<!-- end -->\n"); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: the error is %v", name, err)
 		}

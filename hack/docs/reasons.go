@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -59,6 +60,11 @@ func parseAPIConstants(root, prefix string) (all []documentedConst, err error) {
 
 var conditionPolarityPattern = regexp.MustCompile(` (Positive|Negative) polarity\.$`)
 
+func conditionMeaning(condition documentedConst) string {
+	text := conditionPolarityPattern.ReplaceAllString(condition.comment, "")
+	return commentToMarkdown(strings.TrimPrefix(text, "is "))
+}
+
 // conditionsTable lists the named conditions.
 func conditionsTable(root string, args []string) (string, error) {
 	all, err := parseAPIConstants(root, "Condition")
@@ -69,8 +75,7 @@ func conditionsTable(root string, args []string) (string, error) {
 	for _, name := range args {
 		for _, c := range all {
 			if c.value == name {
-				text := conditionPolarityPattern.ReplaceAllString(c.comment, "")
-				rows = append(rows, []string{"`" + name + "`", commentToMarkdown(strings.TrimPrefix(text, "is "))})
+				rows = append(rows, []string{"`" + name + "`", conditionMeaning(c)})
 			}
 		}
 	}
@@ -83,26 +88,89 @@ func conditionsTable(root string, args []string) (string, error) {
 // reasonCommentPattern matches the beginning of a reason's comment: the condition and its status, or "status.reason".
 var reasonCommentPattern = regexp.MustCompile(`^\((status\.reason|(?:\w+=\w+(?: on a \w+)?(?:, )?)+)\): (.*)$`)
 
+// conditionStatusPattern matches a condition and its status, such as Ready=False.
+var conditionStatusPattern = regexp.MustCompile(`(\w+)=(\w+)`)
+
+// A reason is a documented reason of conditions, or of a Presence's status.
+type reason struct {
+	name, meaning string
+	// statusByCondition is empty if the reason belongs to no condition.
+	statusByCondition map[string]string
+}
+
+// parseReasons returns all reasons, in the order of the source.
+func parseReasons(root string) ([]reason, error) {
+	constants, err := parseAPIConstants(root, "Reason")
+	if err != nil {
+		return nil, err
+	}
+	var reasons []reason
+	for _, c := range constants {
+		m := reasonCommentPattern.FindStringSubmatch(c.comment)
+		if m == nil {
+			return nil, fmt.Errorf("the comment of %s doesn't say of which condition it is the reason: write %s (Ready=False): …", c.name, c.name)
+		}
+		r := reason{name: c.value, meaning: commentToMarkdown(m[2]), statusByCondition: map[string]string{}}
+		for _, use := range conditionStatusPattern.FindAllStringSubmatch(m[1], -1) {
+			r.statusByCondition[use[1]] = use[2]
+		}
+		reasons = append(reasons, r)
+	}
+	return reasons, nil
+}
+
 // reasonsTable lists the named reasons.
 func reasonsTable(root string, names []string) (string, error) {
-	all, err := parseAPIConstants(root, "Reason")
+	reasons, err := parseReasons(root)
 	if err != nil {
 		return "", err
 	}
-	meanings := map[string]string{}
-	for _, c := range all {
-		m := reasonCommentPattern.FindStringSubmatch(c.comment)
-		if m == nil {
-			return "", fmt.Errorf("the comment of %s doesn't say of which condition it is the reason: write %s (Ready=False): …", c.name, c.name)
-		}
-		meanings[c.value] = commentToMarkdown(m[2])
-	}
 	var rows [][]string
 	for _, name := range names {
-		if meanings[name] == "" {
+		i := slices.IndexFunc(reasons, func(r reason) bool { return r.name == name })
+		if i < 0 {
 			return "", fmt.Errorf("there is no reason %s", name)
 		}
-		rows = append(rows, []string{"`" + name + "`", meanings[name]})
+		rows = append(rows, []string{"`" + name + "`", reasons[i].meaning})
 	}
 	return markdownTable([]string{"reason", "meaning"}, rows), nil
+}
+
+// statusReasonsTable lists the reasons that belong to no condition.
+func statusReasonsTable(root string, _ []string) (string, error) {
+	reasons, err := parseReasons(root)
+	if err != nil {
+		return "", err
+	}
+	var rows [][]string
+	for _, r := range reasons {
+		if len(r.statusByCondition) == 0 {
+			rows = append(rows, []string{"`" + r.name + "`", r.meaning})
+		}
+	}
+	return markdownTable([]string{"reason", "meaning"}, rows), nil
+}
+
+// reasonsByCondition returns a heading for each condition, with its meaning and a table of its reasons.
+func reasonsByCondition(root string, _ []string) (string, error) {
+	conditions, err := parseAPIConstants(root, "Condition")
+	if err != nil {
+		return "", err
+	}
+	reasons, err := parseReasons(root)
+	if err != nil {
+		return "", err
+	}
+	var text strings.Builder
+	for _, condition := range conditions {
+		var rows [][]string
+		for _, r := range reasons {
+			if status, ok := r.statusByCondition[condition.value]; ok {
+				rows = append(rows, []string{"`" + r.name + "`", status, r.meaning})
+			}
+		}
+		table := markdownTable([]string{"reason", "status", "meaning"}, rows)
+		fmt.Fprintf(&text, "### %s\n\n%s\n\n%s\n", condition.value, conditionMeaning(condition), table)
+	}
+	return text.String(), nil
 }

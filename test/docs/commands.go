@@ -57,7 +57,8 @@ type CommandPage struct {
 var CommandPages = []CommandPage{
 	{Path: "docs/reference/access.md"},
 	{Path: "docs/reference/presence.md"},
-	{"docs/reference/failover.md", map[string]string{"NAME": "drained"}},
+	{Path: "docs/reference/failover.md"},
+	{"docs/react-to-failovers.md", map[string]string{"NAME": "drained"}},
 	{"docs/reference/cli.md", map[string]string{"NAME": "web -n shop"}},
 	{"docs/troubleshooting.md", map[string]string{"NAME": "servers -n rollcall-system"}},
 	{"docs/runbooks/RollcallNobodyLeads.md", map[string]string{"POD --previous": "deploy/rollcall-controller"}},

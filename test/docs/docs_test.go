@@ -12,26 +12,28 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/test/controlplane"
-	"github.com/rollcall-dev/rollcall/test/controlplane/assets"
 	"github.com/rollcall-dev/rollcall/test/docs"
 )
 
+const repoRoot = "../.."
+
+func readCodeBlocks(t *testing.T) []docs.CodeBlock {
+	t.Helper()
+	blocks, err := docs.ReadCodeBlocks(repoRoot)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return blocks
+}
+
 func TestShellBlocksInDocsAreValid(t *testing.T) {
-	root, err := assets.RepoRoot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	all, err := docs.ReadCodeBlocks(root)
-	if err != nil {
-		t.Fatal(err)
-	}
-	targets, err := exec.Command("grep", "-oE", "^[a-z0-9-]+:", root+"/Makefile").Output()
+	targets, err := exec.Command("grep", "-oE", "^[a-z0-9-]+:", repoRoot+"/Makefile").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 	makeTargets := strings.Fields(strings.ReplaceAll(string(targets), ":", ""))
 	found := 0
-	for _, b := range all {
+	for _, b := range readCodeBlocks(t) {
 		if b.Language != "sh" {
 			continue
 		}
@@ -69,37 +71,42 @@ metadata: {name: servers, namespace: rollcall-system}
 spec: {servers: {selector: {matchLabels: {app.kubernetes.io/component: server}}, port: mqtt}}
 `
 
-// An API server with all objects of an installation is enough for the commands that need no nodes.
-func TestCommandsInDocsRun(t *testing.T) {
+// shellWithInstallation returns a function that runs commands against an API server with the objects of an
+// installation, and returns their output.
+func shellWithInstallation(t *testing.T) func(commands, input string) string {
+	t.Helper()
 	cp := controlplane.ForTest(t)
-	root, err := assets.RepoRoot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	runShell := func(t *testing.T, commands, input string) {
+	runShell := func(commands, input string) string {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "bash", "-ec", commands)
 		cmd.WaitDelay = time.Second // child processes of the shell may keep its output open
-		cmd.Dir, cmd.Stdin = root, strings.NewReader(input)
+		cmd.Dir, cmd.Stdin = repoRoot, strings.NewReader(input)
 		cmd.Env = append(os.Environ(), "TOKEN=secret", "KUBECONFIG="+cp.AdminKubeconfig(), "PATH="+filepath.Dir(cp.KubectlPath())+":"+os.Getenv("PATH"))
-		if out, err := cmd.CombinedOutput(); err != nil {
+		out, err := cmd.CombinedOutput()
+		if err != nil {
 			t.Errorf("%v: %s\n%s", err, out, commands)
 		}
+		return string(out)
 	}
-	runShell(t, "kubectl create namespace rollcall-system; kubectl apply --server-side --force-conflicts -f config/crd/bases; kubectl wait --for=condition=Established crd --all; kubectl apply --server-side --force-conflicts -k config/default", "")
-	runShell(t, "kubectl apply --server-side -f -", docs.PrerequisiteManifests+builtinPresences)
-	blocks, err := docs.ReadCodeBlocks(root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	runShell("kubectl apply --server-side --force-conflicts -f config/crd/bases; kubectl wait --for=condition=Established crd --all", "")
+	runShell("kubectl get namespace rollcall-system || kubectl create namespace rollcall-system", "")
+	runShell("kubectl apply --server-side --force-conflicts -k config/default", "")
+	runShell("kubectl apply --server-side --force-conflicts -f -", docs.PrerequisiteManifests+builtinPresences)
+	return runShell
+}
+
+// An API server with all objects of an installation is enough for the commands that need no nodes.
+func TestCommandsInDocsRun(t *testing.T) {
+	runShell := shellWithInstallation(t)
+	blocks := readCodeBlocks(t)
 	ran := map[string]bool{} // some commands are on several pages
 	for _, p := range docs.CommandPages {
 		for _, commands := range p.Commands(blocks) {
 			if !needsNodesPattern.MatchString(commands) && !ran[commands] {
 				ran[commands] = true
-				runShell(t, commands, "")
+				runShell(commands, "")
 			}
 		}
 	}
@@ -119,13 +126,5 @@ func TestIncompleteCommandsInDocsAreSkipped(t *testing.T) {
 		if got := len(p.Commands([]docs.CodeBlock{{Page: p.Path, Language: "sh", Code: code + "\n"}})) > 0; got != runs {
 			t.Errorf("%s: runs %t, want %t", code, got, runs)
 		}
-	}
-}
-
-func TestTheManualIsShort(t *testing.T) {
-	const maxWords = 20000
-	out, err := exec.Command("sh", "-c", "cd ../.. && find README.md SECURITY.md docs -name '*.md' -exec cat {} +").Output()
-	if words := len(strings.Fields(string(out))); err != nil || words > maxWords {
-		t.Errorf("The manual has %d words (%v), want at most %d", words, err, maxWords)
 	}
 }

@@ -18,7 +18,8 @@ spec:
       # A client that reconnects signs in again and fetches the messages it missed.
       clientsPerSecond: 50
       sever:
-        mode: Paced
+        # The clients reconnect, so a short deadline costs them little. The default is 30s.
+        after: 4s
     # A new pod gets its share of the open connections.
     rebalance:
       mode: Automatic
