@@ -17,8 +17,8 @@ const noInterface = math.MaxInt32
 var (
 	// ErrChanged means that the connection isn't at the given point any more. The server still has it.
 	ErrChanged = errors.New("the connection has moved on")
-	// ErrTorn means that the server has read a part of the bytes between two system calls of Take. Neither side can
-	// serve the connection then, so Take has reset it.
+	// ErrTorn means that the server and Take have each read a part of the bytes. Neither side can serve the
+	// connection then, so Take has reset it.
 	ErrTorn = errors.New("the server woke and read a part of the request")
 )
 
@@ -36,8 +36,7 @@ type Point struct {
 // server sees a reset. Closing the result resets the peer, and so does the end of this process. replacement and
 // shield are new TCP sockets in the server's network namespace. The caller closes all three descriptors at once.
 //
-// The old socket never enters repair mode, which would fail the calls of a server that wakes. It only loses its
-// network, and gets it back if the server was quicker.
+// The old socket first loses only its network, and gets it back if the server was quicker.
 func Take(old, replacement, shield int, at Point) (*net.TCPConn, []byte, error) {
 	if err := errors.Join(bindDeaf(replacement, at.Local), bindDeaf(shield, at.Local)); err != nil {
 		return nil, nil, err
@@ -92,22 +91,6 @@ func inspect(fd int, at Point) (*unix.TCPInfo, int, error) {
 		return nil, 0, ErrChanged
 	}
 	return info, unread, nil
-}
-
-// claim empties the old socket. One read decides which side gets the request, because the kernel holds the
-// socket's lock during it. Repair mode can't replace that read: it doesn't stop a thread that is already in recv, so
-// the request could run twice.
-func claim(old int, at Point, unread []byte) error {
-	if _, size, err := inspect(old, at); err != nil || size != len(unread) {
-		return ErrChanged
-	}
-	switch n, _, _ := unix.Recvfrom(old, unread, unix.MSG_DONTWAIT); { // after an error, n is negative
-	case n <= 0:
-		return ErrChanged
-	case n < len(unread):
-		return ErrTorn
-	}
-	return nil
 }
 
 func bindToInterface(fd, index int) error {
