@@ -47,7 +47,7 @@ func (m *Meter) FateOf(c Conn, l Limits) Fate {
 		return Close
 	case m.Works(l), !m.port.IsStopped && m.now.Sub(m.finishedLateAt) < deadline:
 		return Served
-	case m.now.Sub(m.servedAt) < deadline:
+	case m.now.Sub(m.servedAt) < deadline+MeasurementError: // the stall began a moment after the last answer
 		return TooEarly
 	case m.hasReadRequest(t) && m.now.Sub(timing.Latest(m.servedAt, m.noStallBefore)) < l.Running:
 		return Begun
@@ -105,7 +105,8 @@ func (m *Meter) hasReadRequest(c trackedConn) bool {
 // The server's data at the same time is then a handshake, a ping, or the answer to an earlier request.
 func (m *Meter) endsWithRequest(c trackedConn) bool {
 	if !m.isBlocked() {
-		return c.since.Sub(m.servedAt) > reactionTime // the server has answered no client since
+		hasAnsweredNoneSince := c.since.Sub(m.servedAt) > reactionTime
+		return hasAnsweredNoneSince || c.lacksOneAnswer()
 	}
 	age := m.lastRequestAt.Sub(c.since)
 	mayHaveBlockedServer := age < tick && !m.port.IsStopped

@@ -30,10 +30,15 @@ func (p *pod) stalledFor(c *conn) time.Duration {
 	if f.Repeats > 0 && f.isStall() && f.Kind != LongRequests {
 		beganAt += min((now-f.At)/f.Every, time.Duration(f.Repeats)) * f.Every
 	}
-	if c.owner == nil {
-		return now - max(beganAt, p.acceptedAt)
+	if c.owner != nil {
+		return now - max(beganAt, c.owner.answeredAt)
 	}
-	return now - max(beganAt, c.owner.answeredAt)
+	// A connection in the accept queue is stalled if the queue stands still, or if the whole pod answers no client.
+	var answeredAt time.Duration
+	for _, w := range p.workers {
+		answeredAt = max(answeredAt, w.answeredAt)
+	}
+	return now - max(beganAt, min(p.acceptedAt, answeredAt))
 }
 
 // setFault begins or ends a fault.

@@ -68,6 +68,19 @@ func TestEachDeadlineHoldsWhenStallsRecur(t *testing.T) {
 	}
 }
 
+// These worlds are beyond testedWorlds, and their stalls begin at a rare moment.
+func TestDeadlinesHoldAtTheEdgeOfAStall(t *testing.T) {
+	t.Parallel()
+	for _, seed := range []uint64{
+		3825,             // a busy worker has answered its last request a moment before it stops
+		4634, 5620, 8067, // a request follows an answer at once
+		5648, // a deadlocked pod still accepts connections
+	} {
+		w := RandomWorld(seed)
+		checkInvariants(t, w, compare(t, w))
+	}
+}
+
 // checkInvariants checks what holds in every world.
 func checkInvariants(t *testing.T, w World, r Result) {
 	t.Helper()
