@@ -80,6 +80,10 @@ verify-api: $(TOOLS)/apidiff ## Check that the Go API, CRD fields, chart values,
 page: ## Build the web page of kubectl presence ui from its TypeScript. Needs Node.js.
 	@hack/page
 
+.PHONY: bpf
+bpf: ## Compile the eBPF program that counts requests. Needs clang 19: hack/test-packages installs it.
+	hack/bpf
+
 .PHONY: verify-page
 verify-page: ## Check that `make page` changes nothing.
 	@hack/page -check

@@ -1,0 +1,65 @@
+// These functions count the end of a request.
+
+#pragma once
+
+#include "state.h"
+
+// A client that leaves sooner has cancelled its request, and hasn't timed out.
+#define MIN_TIMEOUT (500 * MILLISECOND)
+
+enum answer { SUCCESS, ERROR, SHED };
+
+// Fibonacci hashing gives neighbouring addresses and ports different groups.
+static __always_inline __u32 group_of(__u32 value)
+{
+	return value * 2654435769U >> (32 - GROUP_BITS);
+}
+
+static __always_inline void tally_request(const struct packet *p, int has_failed)
+{
+	const __u32 *words = p->key.client.words;
+	__u32 address = __builtin_bswap32(words[0] ^ words[1] ^ words[2] ^ words[3]);
+	struct tally *by_address = &p->server->counts.by_address[group_of(address)];
+	struct tally *by_conn = &p->server->counts.by_conn[group_of(address + p->key.client_port)];
+
+	__sync_fetch_and_add(&by_address->ended, 1);
+	__sync_fetch_and_add(&by_conn->ended, 1);
+	if (has_failed) {
+		__sync_fetch_and_add(&by_address->failed, 1);
+		__sync_fetch_and_add(&by_conn->failed, 1);
+	}
+}
+
+static __noinline void count_answer(const struct packet *p, __u64 wait, enum answer answer)
+{
+	struct counts *counts = &p->server->counts;
+	__u64 *bucket = counts->answer_waits;
+
+	for (int i = 0; i < WAIT_BUCKETS - 1 && wait > MILLISECOND << i; i++)
+		bucket++;
+	__sync_fetch_and_add(bucket, 1);
+	__sync_fetch_and_add(&counts->answer_wait_micros, wait / MICROSECOND);
+	__sync_fetch_and_add(answer == SUCCESS ? &counts->answered : answer == ERROR ? &counts->errors : &counts->shed, 1);
+	tally_request(p, answer != SUCCESS && p->server->errors_fail);
+}
+
+static __noinline void count_abandoned(const struct packet *p, __u64 wait)
+{
+	if (wait < MIN_TIMEOUT)
+		return;
+	__sync_fetch_and_add(&p->server->counts.abandoned, 1);
+	__sync_fetch_and_add(&p->server->counts.abandon_wait_micros, wait / MICROSECOND);
+	tally_request(p, 1);
+}
+
+static __noinline void count_dropped(const struct packet *p)
+{
+	__sync_fetch_and_add(&p->server->counts.dropped, 1);
+	tally_request(p, 1);
+}
+
+// Another processor may have dated the request after this one has read the clock.
+static __always_inline __u64 time_since(const struct packet *p, __u64 at)
+{
+	return p->now > at ? p->now - at : 0;
+}

@@ -1,0 +1,177 @@
+// This socket filter counts how each request to a watched pod ends. It passes no packet on to its socket.
+// `make bpf` compiles it. It must load on Linux 5.10.
+
+#include <linux/if_ether.h>
+#include <linux/if_packet.h>
+#include <linux/in.h>
+#include <linux/ip.h>
+#include <linux/ipv6.h>
+#include <linux/tcp.h>
+
+#include "state.h"
+
+#include <bpf/bpf_endian.h>
+
+#include "http2.h"
+#include "turns.h"
+
+#define FRAGMENT_BITS 0x3fff
+
+struct network_header {
+	struct address source, destination;
+	// length includes the header. It is 0 in the largest packets of BIG TCP.
+	__u32 size, length;
+};
+
+// read_network_header returns 0 if TCP follows.
+static __always_inline int read_network_header(struct __sk_buff *skb, struct network_header *h)
+{
+	if (skb->protocol == bpf_htons(ETH_P_IP)) {
+		struct iphdr ip;
+
+		if (bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip)) || ip.protocol != IPPROTO_TCP || ip.frag_off & bpf_htons(FRAGMENT_BITS))
+			return -1;
+		h->source = (struct address){ { 0, 0, bpf_htonl(0xffff), ip.saddr } };
+		h->destination = (struct address){ { 0, 0, bpf_htonl(0xffff), ip.daddr } };
+		h->size = ip.ihl * 4;
+		h->length = bpf_ntohs(ip.tot_len);
+		return 0;
+	}
+	if (skb->protocol == bpf_htons(ETH_P_IPV6)) {
+		struct ipv6hdr ip;
+
+		if (bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip)) || ip.nexthdr != IPPROTO_TCP)
+			return -1;
+		__builtin_memcpy(&h->source, &ip.saddr, sizeof(h->source));
+		__builtin_memcpy(&h->destination, &ip.daddr, sizeof(h->destination));
+		h->size = sizeof(ip);
+		h->length = ip.payload_len ? sizeof(ip) + bpf_ntohs(ip.payload_len) : 0;
+		return 0;
+	}
+	return -1;
+}
+
+// read_packet returns 0 for a segment of a watched server, unless it only acknowledges.
+static __noinline int read_packet(struct __sk_buff *skb, struct packet *p)
+{
+	struct network_header ip;
+	struct server_key server;
+	struct tcphdr tcp;
+	__u32 length;
+
+	if (read_network_header(skb, &ip) || bpf_skb_load_bytes(skb, ip.size, &tcp, sizeof(tcp)))
+		return -1;
+	length = ip.length ? ip.length : skb->len;
+	p->data_offset = ip.size + tcp.doff * 4;
+	p->size = length - p->data_offset;
+	p->is_syn = tcp.syn;
+	p->is_end = tcp.fin | tcp.rst;
+	if (length < p->data_offset || (!p->size && !p->is_syn && !p->is_end))
+		return -1;
+	if (skb->pkt_type == PACKET_HOST) {
+		p->from = CLIENT;
+		server = (struct server_key){ ip.destination, bpf_ntohs(tcp.dest) };
+		p->key = (struct conn_key){ .client_port = bpf_ntohs(tcp.source), .client = ip.source };
+	} else {
+		p->from = SERVER;
+		server = (struct server_key){ ip.source, bpf_ntohs(tcp.source) };
+		p->key = (struct conn_key){ .client_port = bpf_ntohs(tcp.dest), .client = ip.destination };
+	}
+	p->server = bpf_map_lookup_elem(&servers, &server);
+	if (!p->server)
+		return -1;
+	p->key.server_id = p->server->id;
+	p->seq = bpf_ntohl(tcp.seq);
+	p->ack = bpf_ntohl(tcp.ack_seq);
+	p->now = bpf_ktime_get_ns() + clock_offset;
+	return 0;
+}
+
+// This counts in steps of 1.07 s, and spares a division.
+static __always_inline __u64 second_of(const struct packet *p)
+{
+	return p->now >> 30;
+}
+
+// start_conn begins to follow a connection at the server's SYN. Otherwise it begins at the client's next data.
+static __noinline void start_conn(const struct packet *p)
+{
+	struct conn c = { .sent_at = p->now, .is_new = p->is_syn, .checked_in = second_of(p) - 1 };
+
+	c.next_byte[CLIENT] = p->is_syn ? p->ack : p->seq;
+	c.next_byte[SERVER] = p->is_syn ? p->seq + 1 : p->ack;
+	bpf_map_update_elem(&conns, &p->key, &c, BPF_ANY);
+}
+
+// An agent can connect before the severer knows its address, so is_probe looks again each second.
+static __noinline int is_probe(const struct packet *p, struct conn *c)
+{
+	if (c->checked_in != second_of(p)) {
+		struct prefix client = { .bits = 128, .address = p->key.client };
+
+		c->is_probe = bpf_map_lookup_elem(&probers, &client) != NULL;
+		c->checked_in = second_of(p);
+	}
+	return c->is_probe;
+}
+
+static __always_inline void on_data(struct packet *p, struct conn *c)
+{
+	__u32 *next_byte = p->from == SERVER ? &c->next_byte[SERVER] : &c->next_byte[CLIENT];
+
+	if ((__s32)(p->seq + p->size - *next_byte) <= 0)
+		return; // a retransmission
+	*next_byte = p->seq + p->size;
+	if (c->protocol == TAKES_TURNS) {
+		read_data(p, 0, p->head, sizeof(p->head));
+		if (p->from == CLIENT)
+			detect_http2(p, c);
+	}
+	if (c->protocol == HTTP2)
+		follow_frames(p, c);
+	else if (p->from == CLIENT)
+		on_client_data(p, c);
+	else
+		on_server_data(p, c);
+	if (p->from == SERVER)
+		c->is_new = 0;
+}
+
+static __always_inline void follow_conn(struct packet *p, struct conn *c)
+{
+	if (p->size)
+		on_data(p, c);
+	if (p->is_end && p->from == CLIENT)
+		on_client_end(p, c);
+	else if (p->is_end)
+		on_server_end(p, c);
+}
+
+SEC("socket")
+int count_outcomes(struct __sk_buff *skb)
+{
+	struct packet p = { .skb = skb };
+	struct conn *c;
+
+	if (read_packet(skb, &p))
+		return 0;
+	if (p.is_syn) {
+		if (p.from == SERVER)
+			start_conn(&p);
+		return 0;
+	}
+	c = bpf_map_lookup_elem(&conns, &p.key);
+	if (!c && p.from == CLIENT && !p.is_end) {
+		start_conn(&p);
+		c = bpf_map_lookup_elem(&conns, &p.key);
+	}
+	if (!c)
+		return 0;
+	if (c->protocol != CLOSED_BY_SERVER && !is_probe(&p, c))
+		follow_conn(&p, c);
+	if (p.is_end && p.from == CLIENT)
+		bpf_map_delete_elem(&conns, &p.key);
+	else if (p.is_end)
+		c->protocol = CLOSED_BY_SERVER; // the client's data may still be on its way, and must not start it again
+	return 0;
+}

@@ -1,0 +1,156 @@
+// The maps of the program. The Go files of the package have the same layouts.
+
+#pragma once
+
+#include <linux/bpf.h>
+
+#include <bpf/bpf_helpers.h>
+
+#define MICROSECOND 1000ULL
+#define MILLISECOND (1000 * MICROSECOND)
+#define SECOND (1000 * MILLISECOND)
+
+// Bucket i has the waits of up to 2^i milliseconds. The last one has all longer waits.
+#define WAIT_BUCKETS 18
+// Clients share 2^GROUP_BITS groups, so no address leaves the kernel, and memory doesn't grow with their number.
+#define GROUP_BITS 6
+#define GROUPS (1 << GROUP_BITS)
+
+// An IPv4 address has the form ::ffff:a.b.c.d.
+struct address {
+	__u32 words[4];
+};
+
+struct tally {
+	__u32 ended, failed;
+};
+
+struct counts {
+	__u64 answered, abandoned, dropped, errors, shed;
+	__u64 answer_wait_micros, abandon_wait_micros;
+	__u64 answer_waits[WAIT_BUCKETS];
+	struct tally by_address[GROUPS], by_conn[GROUPS];
+};
+
+struct server_key {
+	struct address address;
+	__u32 port;
+};
+
+// A server is one port of one address of a pod.
+struct server {
+	// id differs from that of any earlier pod with this address.
+	__u32 id;
+	// If errors_fail is set, the tallies count 5xx answers as failed.
+	__u32 errors_fail;
+	struct counts counts;
+};
+
+struct conn_key {
+	__u32 server_id;
+	__u32 client_port;
+	struct address client;
+};
+
+enum side { CLIENT, SERVER };
+
+enum protocol { TAKES_TURNS, HTTP2, CLOSED_BY_SERVER };
+
+enum request {
+	// NO_REQUEST means that the server has sent last.
+	NO_REQUEST,
+	REQUEST,
+	// A TLS_HELLO can fail, but its answer isn't counted.
+	TLS_HELLO,
+	// A SHORT_REQUEST may be a goodbye, after which the server rightly closes the connection.
+	SHORT_REQUEST,
+	// A SHORT_REPLY follows the server's data at once. It may be a pong or an acknowledgement, which gets no answer.
+	SHORT_REPLY,
+	// HELD_ANSWER means that the server has sent either the answer or a TLS session ticket.
+	HELD_ANSWER,
+};
+
+struct conn {
+	// asked_at dates the request. sent_at is when the server last sent data, or accepted the handshake.
+	__u64 asked_at, sent_at;
+	// lost_at is when the program last missed HTTP/2 frames of the server.
+	__u64 lost_at;
+	// These are sequence numbers, by side.
+	__u32 next_byte[2], next_frame[2];
+	// ticket_size is the size of the server's last packet, if that may have been the first of two session tickets.
+	__u16 ticket_size;
+	__u8 protocol, request;
+	// is_new is set from the handshake until the server sends data.
+	__u8 is_new;
+	// is_one_way is set for good once the client has gone on sending without an answer.
+	__u8 is_one_way;
+	__u8 awaits_tickets;
+	// is_probe was true or false in the second checked_in.
+	__u8 is_probe;
+	__u64 checked_in;
+};
+
+struct stream_key {
+	struct conn_key conn;
+	__u32 id;
+};
+
+struct prefix {
+	__u32 bits;
+	struct address address;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__uint(max_entries, 4096);
+	__type(key, struct server_key);
+	__type(value, struct server);
+} servers SEC(".maps");
+
+// A full map forgets the connection or stream that was quiet for longest. Its request then isn't counted at all.
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 32768);
+	__type(key, struct conn_key);
+	__type(value, struct conn);
+} conns SEC(".maps");
+
+// streams has the time of each HTTP/2 request that waits.
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 16384);
+	__type(key, struct stream_key);
+	__type(value, __u64);
+} streams SEC(".maps");
+
+// probers has the addresses of agents and of the kubelet.
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__uint(max_entries, 32768);
+	__type(key, struct prefix);
+	__type(value, __u8);
+} probers SEC(".maps");
+
+// Tests move the clock with this.
+volatile __u64 clock_offset;
+
+// A packet is a TCP segment of a watched server.
+struct packet {
+	struct __sk_buff *skb;
+	struct server *server;
+	struct conn_key key;
+	__u64 now;
+	enum side from;
+	__u32 seq, ack, data_offset, size;
+	__u8 is_syn, is_end;
+	// head is the start of the data. It is all zeros if the data is shorter.
+	__u8 head[12];
+};
+
+// read_data returns 0 if the packet has that much data.
+static __always_inline long read_data(const struct packet *p, __u32 at, void *to, __u32 size)
+{
+	return at + size > p->size ? -1 : bpf_skb_load_bytes(p->skb, p->data_offset + at, to, size);
+}

@@ -1,0 +1,157 @@
+package outcomes
+
+import (
+	"bytes"
+	_ "embed"
+	"errors"
+	"fmt"
+	"net/netip"
+	"sync"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/rlimit"
+)
+
+//go:embed bpf/outcomes.o
+var object []byte
+
+// These types have the layouts of bpf/state.h.
+type (
+	serverKey struct {
+		Address [16]byte
+		Port    uint32
+	}
+	server struct {
+		ID, DoErrorsFail uint32
+		Counts           Counts
+	}
+	prefixKey struct {
+		Bits    uint32
+		Address [16]byte
+	}
+)
+
+// Counter is the kernel's program with its maps. One serves all pods of a node. A nil Counter counts nothing.
+type Counter struct {
+	// problem is why the program isn't loaded.
+	problem error
+	kernel  struct {
+		Program *ebpf.Program `ebpf:"count_outcomes"`
+		Servers *ebpf.Map     `ebpf:"servers"`
+		Conns   *ebpf.Map     `ebpf:"conns"`
+		Streams *ebpf.Map     `ebpf:"streams"`
+		Probers *ebpf.Map     `ebpf:"probers"`
+		// ClockOffset is for tests.
+		ClockOffset *ebpf.Variable `ebpf:"clock_offset"`
+	}
+
+	mu     sync.Mutex
+	lastID uint32
+	// owners has the tap that reads a server. A new pod can get an address before the tap of the last one is closed.
+	owners map[serverKey]*tap
+	// The map Probers has both of these sets.
+	observers        map[netip.Addr]bool
+	kubeletAddresses map[netip.Prefix]bool
+}
+
+// Load loads the program. If the kernel refuses, the Counter has a Problem.
+func Load() *Counter {
+	c := &Counter{owners: map[serverKey]*tap{}, kubeletAddresses: map[netip.Prefix]bool{}}
+	limitErr := rlimit.RemoveMemlock() // without CAP_SYS_RESOURCE this can fail, and the present limit may still be enough
+	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
+	if err == nil {
+		err = spec.LoadAndAssign(&c.kernel, nil)
+	}
+	switch {
+	case err != nil && limitErr != nil:
+		c.problem = fmt.Errorf("before Linux 5.11, eBPF needs locked memory. Set LimitMEMLOCK=infinity for the container runtime: %w", err)
+	case err != nil:
+		c.problem = fmt.Errorf("the kernel refuses the eBPF program, which needs Linux 5.10: %w", err)
+	}
+	return c
+}
+
+// Problem returns why the Counter can't count, or nil.
+func (c *Counter) Problem() error {
+	if c == nil {
+		return ErrTurnedOff
+	}
+	return c.problem
+}
+
+// Close frees the program and its maps. Close all taps first.
+func (c *Counter) Close() error {
+	if c.Problem() != nil {
+		return nil
+	}
+	k := &c.kernel
+	return errors.Join(k.Program.Close(), k.Servers.Close(), k.Conns.Close(), k.Streams.Close(), k.Probers.Close())
+}
+
+// SetObservers sets the addresses of the pods that probe servers. Their requests aren't counted.
+func (c *Counter) SetObservers(observers map[netip.Addr]bool) error {
+	if c.Problem() != nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var err error
+	for a := range c.observers {
+		if p := netip.PrefixFrom(a, a.BitLen()); !observers[a] && !c.kubeletAddresses[p] {
+			err = errors.Join(err, c.kernel.Probers.Delete(keyOfPrefix(p)))
+		}
+	}
+	for a := range observers {
+		if !c.observers[a] {
+			err = errors.Join(err, c.addProber(netip.PrefixFrom(a, a.BitLen())))
+		}
+	}
+	c.observers = observers
+	return err
+}
+
+func (c *Counter) addProber(p netip.Prefix) error {
+	return c.kernel.Probers.Put(keyOfPrefix(p), uint8(1))
+}
+
+func keyOfPrefix(p netip.Prefix) prefixKey {
+	return prefixKey{Bits: uint32(128 - p.Addr().BitLen() + p.Bits()), Address: p.Addr().As16()}
+}
+
+// addServers makes the program count the requests of a target.
+func (c *Counter) addServers(t *tap, target Target) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, p := range target.KubeletAddresses {
+		if err := c.addProber(p); err != nil {
+			return fmt.Errorf("add the kubelet's address to the eBPF map: %w", err)
+		}
+		c.kubeletAddresses[p] = true
+	}
+	for _, address := range target.Addresses {
+		for _, port := range target.Ports {
+			c.lastID++
+			key, value := serverKey{address.As16(), uint32(port)}, server{ID: c.lastID}
+			if target.DoErrorsFail {
+				value.DoErrorsFail = 1
+			}
+			if err := c.kernel.Servers.Put(key, &value); err != nil {
+				return fmt.Errorf("add port %d to the eBPF map: %w", port, err)
+			}
+			c.owners[key], t.servers[value.ID] = t, key
+		}
+	}
+	return nil
+}
+
+func (c *Counter) removeServers(t *tap) (err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, key := range t.servers {
+		if c.owners[key] == t {
+			delete(c.owners, key)
+			err = errors.Join(err, c.kernel.Servers.Delete(key))
+		}
+	}
+	return err
+}

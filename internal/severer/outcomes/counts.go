@@ -1,0 +1,85 @@
+package outcomes
+
+import (
+	"errors"
+	"net/netip"
+	"time"
+)
+
+const (
+	// WaitBuckets is the size of the histogram of waits. The last bucket has no limit.
+	WaitBuckets = 18
+	// Groups is the number of groups that all clients of a port share.
+	Groups = 64
+)
+
+// ErrTurnedOff is the error of a nil Counter.
+var ErrTurnedOff = errors.New("the Helm value agent.sever.countRequests is false")
+
+// Target is a pod with requests to count.
+type Target struct {
+	Addresses []netip.Addr
+	Ports     []uint16
+	// KubeletAddresses are where the kubelet's probes can come from. Requests from there aren't counted.
+	KubeletAddresses []netip.Prefix
+	// DoErrorsFail is true if a Tally counts 5xx answers as failed.
+	DoErrorsFail bool
+}
+
+// Tap counts the requests of one pod until it is closed.
+type Tap interface {
+	// Read sets counts to the totals of a port. Other goroutines may call it, too.
+	Read(port uint16, counts *Counts) error
+	Close() error
+}
+
+// Counts has the requests that have ended on one port. Its layout is that of struct counts in bpf/state.h.
+type Counts struct {
+	// Shed counts the status 503 and refused HTTP/2 streams. Errors counts the other 5xx. Neither is in Answered.
+	Answered, Abandoned, Dropped, Errors, Shed uint64
+	// AnswerWaitMicros and AnswerWaits cover all answers, with any status.
+	AnswerWaitMicros, AbandonWaitMicros uint64
+	AnswerWaits                         [WaitBuckets]uint64
+	// A hash of the client's address, or of its connection, chooses the group.
+	ByAddress, ByConn [Groups]Tally
+}
+
+// Tally has the requests of one group. Its numbers wrap around.
+type Tally struct{ Ended, Failed uint32 }
+
+// WaitLimit returns the longest wait in a bucket of Counts.AnswerWaits.
+func WaitLimit(bucket int) time.Duration { return time.Millisecond << bucket }
+
+// Ended returns the number of all requests.
+func (c *Counts) Ended() uint64 { return c.Answered + c.Failed() }
+
+// Failed returns the number of requests without a good answer.
+func (c *Counts) Failed() uint64 { return c.Abandoned + c.Dropped + c.Errors + c.Shed }
+
+func (c *Counts) add(other *Counts) { c.addTimes(other, 1) }
+
+func (c *Counts) subtract(other *Counts) { c.addTimes(other, -1) }
+
+// addTimes relies on the numbers wrapping around.
+func (c *Counts) addTimes(other *Counts, factor int) {
+	f := uint64(factor)
+	c.Answered += f * other.Answered
+	c.Abandoned += f * other.Abandoned
+	c.Dropped += f * other.Dropped
+	c.Errors += f * other.Errors
+	c.Shed += f * other.Shed
+	c.AnswerWaitMicros += f * other.AnswerWaitMicros
+	c.AbandonWaitMicros += f * other.AbandonWaitMicros
+	for i := range c.AnswerWaits {
+		c.AnswerWaits[i] += f * other.AnswerWaits[i]
+	}
+	for i := range Groups {
+		c.ByAddress[i].addTimes(other.ByAddress[i], uint32(f))
+		c.ByConn[i].addTimes(other.ByConn[i], uint32(f))
+	}
+}
+
+func (t *Tally) addTimes(other Tally, factor uint32) {
+	t.Ended += factor * other.Ended
+	t.Failed += factor * other.Failed
+}

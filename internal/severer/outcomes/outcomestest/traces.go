@@ -1,0 +1,81 @@
+// Package outcomestest has traces of connections, with the counts that they must give. The kernel's program and the
+// simulator's model of it both run them.
+package outcomestest
+
+import (
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
+)
+
+// Event is what one side of a connection does.
+type Event uint8
+
+// A trace without Accept begins in the middle of its connection.
+const (
+	Accept Event = iota
+	ClientSends
+	ServerSends
+	ClientCloses
+	ServerCloses
+)
+
+// Step is an event that follows the last one after a delay.
+type Step struct {
+	After time.Duration
+	Event Event
+	Data  string
+}
+
+// Result is the part of outcomes.Counts that says how requests have ended.
+type Result struct{ Answered, Abandoned, Dropped, Errors, Shed uint64 }
+
+// ResultOf returns the Result in some counts.
+func ResultOf(c *outcomes.Counts) Result {
+	return Result{c.Answered, c.Abandoned, c.Dropped, c.Errors, c.Shed}
+}
+
+// Trace is the life of one connection.
+type Trace struct {
+	Name  string
+	Steps []Step
+	Want  Result
+}
+
+// Request and Answer are ordinary messages of HTTP/1.1.
+const (
+	Request = "GET /orders HTTP/1.1\r\nHost: shop\r\nAccept: application/json\r\n\r\n"
+	Answer  = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
+)
+
+// Turns returns the traces of protocols in which client and server take turns, without TLS.
+func Turns() []Trace {
+	const ms, s = time.Millisecond, time.Second
+	accept, ask, answer := Step{0, Accept, ""}, Step{ms, ClientSends, Request}, Step{10 * ms, ServerSends, Answer}
+	status := func(code string) Step { return Step{ms, ServerSends, strings.Replace(Answer, "200", code, 1)} }
+	leave := func(after time.Duration) Step { return Step{after, ClientCloses, ""} }
+	drop := func(after time.Duration) Step { return Step{after, ServerCloses, ""} }
+	publish := Step{s, ClientSends, strings.Repeat("21.5 ", 20)}
+	return []Trace{
+		{"a kept-alive client gets two answers", []Step{accept, ask, answer, ask, answer, leave(90 * s)}, Result{Answered: 2}},
+		{"a request and its answer take several packets", []Step{accept, ask, ask, answer, answer, drop(0)}, Result{Answered: 1}},
+		{"a client times out", []Step{accept, ask, answer, ask, leave(5 * s), answer}, Result{Answered: 1, Abandoned: 1}},
+		{"a client cancels, or closes only its sending side", []Step{accept, ask, leave(100 * ms)}, Result{}},
+		{"the server closes instead of answering", []Step{accept, ask, drop(2 * s), leave(0)}, Result{Dropped: 1}},
+		{"the server closes before the request arrives", []Step{accept, drop(0), ask, drop(0)}, Result{Dropped: 1}},
+		{"the server closes a connection that was never used", []Step{accept, drop(60 * s)}, Result{}},
+		{"a load balancer only connects", []Step{accept, leave(ms), drop(0)}, Result{}},
+		{"only 5xx is an error", []Step{accept, ask, status("500"), ask, status("503"), ask, status("404")}, Result{Answered: 1, Errors: 1, Shed: 1}},
+		{"a publisher expects no answer", []Step{accept, ask, answer, publish, publish, leave(s)}, Result{Answered: 1}},
+		{"a publisher stays one after a ping", []Step{accept, publish, publish, answer, publish, leave(s)}, Result{Answered: 1}},
+		{"a listener gets events", []Step{accept, ask, answer, {s, ServerSends, "event"}, leave(9 * s)}, Result{Answered: 1}},
+		{"a pong is no request", []Step{accept, {s, ServerSends, "ping"}, {ms, ClientSends, "pong"}, {30 * s, ServerSends, "ping"}, {ms, ClientSends, "pong"}, leave(9 * s)}, Result{}},
+		{"a request follows a pong", []Step{accept, {s, ServerSends, "ping"}, {ms, ClientSends, "pong"}, {s, ClientSends, Request}, leave(5 * s)}, Result{Abandoned: 1}},
+		{"short commands follow each other", []Step{accept, {0, ClientSends, "GET a"}, answer, {0, ClientSends, "GET b"}, answer}, Result{Answered: 2}},
+		{"a short command times out", []Step{accept, ask, answer, {s, ClientSends, "GET a"}, leave(2 * s)}, Result{Answered: 1, Abandoned: 1}},
+		{"the server closes after a goodbye", []Step{accept, ask, answer, {s, ClientSends, "bye"}, drop(0)}, Result{Answered: 1}},
+		{"a connection is older than the severer", []Step{answer, ask, answer, ask, leave(5 * s)}, Result{Answered: 1, Abandoned: 1}},
+		{"an old connection ends before its next request", []Step{leave(5 * s)}, Result{}},
+	}
+}

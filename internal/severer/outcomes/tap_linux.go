@@ -1,0 +1,113 @@
+package outcomes
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+var errAddressReused = errors.New("another pod has its address now")
+
+type tap struct {
+	counter *Counter
+	// servers has the pod's entries in the map Servers, by ID. It doesn't change after Watch.
+	servers map[uint32]serverKey
+	sockets []int
+
+	// mu guards the buffers of Read, which would otherwise allocate.
+	mu    sync.Mutex
+	key   serverKey
+	value server
+}
+
+// Watch starts to count the requests of a pod. inPod runs a function in the pod's network namespace.
+func (c *Counter) Watch(inPod func(func() error) error, target Target) (Tap, error) {
+	if err := c.Problem(); err != nil {
+		return nil, err
+	}
+	t := &tap{counter: c, servers: map[uint32]serverKey{}}
+	err := c.addServers(t, target)
+	if err == nil {
+		err = inPod(func() error { return t.attachTo(target.Addresses) })
+	}
+	if err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	return t, nil
+}
+
+// attachTo attaches the program to each interface that has one of the addresses. Before Linux 6.15, a packet socket
+// without an interface would slow down the packets of all pods.
+func (t *tap) attachTo(addresses []netip.Addr) error {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return err
+	}
+	for _, i := range interfaces {
+		own, err := i.Addrs()
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(own, func(a net.Addr) bool { return slices.Contains(addresses, addressOf(a)) }) {
+			if err := t.attach(i.Index); err != nil {
+				return fmt.Errorf("attach the eBPF program to %s: %w", i.Name, err)
+			}
+		}
+	}
+	if len(t.sockets) == 0 {
+		return errors.New("no interface of the pod has its address")
+	}
+	return nil
+}
+
+func addressOf(a net.Addr) netip.Addr {
+	prefix, _ := netip.ParsePrefix(a.String()) // an invalid prefix equals no address
+	return prefix.Addr()
+}
+
+func (t *tap) attach(interfaceIndex int) error {
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0) // it gets no packet until it is bound
+	if err != nil {
+		return fmt.Errorf("a packet socket needs CAP_NET_RAW: %w", err)
+	}
+	t.sockets = append(t.sockets, fd)
+	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ATTACH_BPF, t.counter.kernel.Program.FD()); err != nil {
+		return os.NewSyscallError("setsockopt", err)
+	}
+	allProtocols := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ALL))
+	return os.NewSyscallError("bind", unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: allProtocols, Ifindex: interfaceIndex}))
+}
+
+func (t *tap) Read(port uint16, counts *Counts) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	*counts = Counts{}
+	for id, key := range t.servers {
+		if t.key = key; key.Port != uint32(port) {
+			continue
+		}
+		if err := t.counter.kernel.Servers.Lookup(&t.key, &t.value); err != nil {
+			return fmt.Errorf("read the eBPF map: %w", err)
+		}
+		if t.value.ID != id {
+			return errAddressReused
+		}
+		counts.add(&t.value.Counts)
+	}
+	return nil
+}
+
+func (t *tap) Close() error {
+	err := t.counter.removeServers(t)
+	for _, fd := range t.sockets {
+		err = errors.Join(err, unix.Close(fd))
+	}
+	return err
+}

@@ -1,0 +1,95 @@
+package outcomes
+
+import (
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+const (
+	// minOtherRequests must come from other addresses before the worst address counts as one client. With fewer, that
+	// address may be a proxy, and each of its connections counts as a client.
+	minOtherRequests = 5
+	// Long polls often end together, so a Window remembers the waits of answers for one or two peakPeriods.
+	peakPeriod = time.Minute
+)
+
+// Window sums up the requests of the last wire.RequestWindow. The zero value is ready for the Counts of a new Tap.
+type Window struct {
+	// total is the last reading. sum is the sum of the steps, the oldest first.
+	total, sum    Counts
+	steps         []step
+	lastFailureAt time.Time
+	// peaks has the highest values of sum.AnswerWaits since peaksSince, and lastPeaks those of the period before.
+	peaks, lastPeaks [WaitBuckets]uint64
+	peaksSince       time.Time
+}
+
+// step has the requests that ended between two readings.
+type step struct {
+	at time.Time
+	Counts
+}
+
+// Add adds a reading. The severer's own resets look like drops, so ignoreDrops must be true while it may reset.
+func (w *Window) Add(now time.Time, total *Counts, ignoreDrops bool) {
+	for len(w.steps) > 0 && now.Sub(w.steps[0].at) >= wire.RequestWindow {
+		w.sum.subtract(&w.steps[0].Counts)
+		w.steps = slices.Delete(w.steps, 0, 1)
+	}
+	if now.Sub(w.peaksSince) >= peakPeriod {
+		w.peaks, w.lastPeaks, w.peaksSince = w.sum.AnswerWaits, w.peaks, now
+	}
+	if total.Ended() == w.total.Ended() {
+		return
+	}
+	w.steps = append(w.steps, step{now, *total})
+	added := &w.steps[len(w.steps)-1].Counts
+	added.subtract(&w.total)
+	if ignoreDrops {
+		added.Dropped = 0
+	}
+	if added.Failed() > 0 {
+		w.lastFailureAt = now
+	}
+	w.total = *total
+	w.sum.add(added)
+	for bucket, answers := range w.sum.AnswerWaits {
+		w.peaks[bucket] = max(w.peaks[bucket], answers)
+	}
+}
+
+// Sum returns the requests in the window.
+func (w *Window) Sum() wire.RequestCounts {
+	s := &w.sum
+	c := wire.RequestCounts{Ended: int(s.Ended()), Abandoned: int(s.Abandoned), Dropped: int(s.Dropped), Errors: int(s.Errors), Shed: int(s.Shed)}
+	if c.Failed() == 0 {
+		return c
+	}
+	c.LastFailureMillis = w.lastFailureAt.UnixMilli()
+	if c.OthersEnded, c.OthersFailed = withoutWorst(&s.ByAddress); c.OthersEnded < minOtherRequests {
+		c.OthersEnded, c.OthersFailed = withoutWorst(&s.ByConn)
+	}
+	if s.Abandoned > 0 {
+		c.AbandonedAfter = (time.Duration(s.AbandonWaitMicros/s.Abandoned) * time.Microsecond).Round(100 * time.Millisecond)
+		for bucket := range WaitBuckets {
+			if WaitLimit(bucket) > c.AbandonedAfter || bucket == WaitBuckets-1 {
+				c.AnsweredAsLate += int(max(w.peaks[bucket], w.lastPeaks[bucket]))
+			}
+		}
+	}
+	return c
+}
+
+// withoutWorst sums up all groups but the one with the most failures.
+func withoutWorst(groups *[Groups]Tally) (ended, failed int) {
+	var worst Tally
+	for _, g := range groups {
+		ended, failed = ended+int(g.Ended), failed+int(g.Failed)
+		if g.Failed > worst.Failed {
+			worst = g
+		}
+	}
+	return ended - int(worst.Ended), failed - int(worst.Failed)
+}

@@ -1,0 +1,101 @@
+package outcomes
+
+import (
+	"math"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+var start = time.Unix(1000, 0)
+
+func TestTheWindowHasTheLastTenSeconds(t *testing.T) {
+	var w Window
+	var total Counts
+	total.ByAddress[0].Ended = math.MaxUint32 - 50 // it wraps around
+	for second := range 30 {
+		total.Answered += 5
+		total.AnswerWaits[3] += 4
+		total.AnswerWaits[13]++ // up to 8 s
+		total.ByAddress[0].Ended += 5
+		if second >= 25 && second < 28 {
+			total.Abandoned, total.AbandonWaitMicros, total.Dropped = total.Abandoned+1, total.AbandonWaitMicros+5e6, total.Dropped+1
+			total.ByAddress[1].addTimes(Tally{2, 2}, 1)
+		}
+		w.Add(start.Add(time.Duration(second)*time.Second), &total, second == 25)
+	}
+	want := wire.RequestCounts{
+		Ended: 55, Abandoned: 3, Dropped: 2, AbandonedAfter: 5 * time.Second, AnsweredAsLate: 10,
+		OthersEnded: 50, LastFailureMillis: start.Add(27 * time.Second).UnixMilli(),
+	}
+	if got := w.Sum(); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if w.Add(start.Add(39*time.Second), &total, false); w.Sum() != (wire.RequestCounts{}) {
+		t.Errorf("an idle server still has %+v", w.Sum())
+	}
+}
+
+func TestSlowAnswersOutlastTheWindow(t *testing.T) {
+	var w Window
+	total := Counts{Answered: 60, AnswerWaits: [WaitBuckets]uint64{15: 60}}
+	for second := range 150 {
+		total.Abandoned, total.AbandonWaitMicros = total.Abandoned+1, total.AbandonWaitMicros+3e6
+		w.Add(start.Add(time.Duration(second)*time.Second), &total, false)
+		if got := w.Sum().AnsweredAsLate; (got == 60) != (second < 120) {
+			t.Fatalf("after %d s, the window remembers %d slow answers", second, got)
+		}
+	}
+}
+
+func TestBehindAProxyEachConnectionIsAClient(t *testing.T) {
+	total := Counts{Answered: 4, Errors: 30}
+	total.ByAddress[0], total.ByAddress[1] = Tally{30, 30}, Tally{4, 0} // the proxy, and some monitoring
+	total.ByConn[0], total.ByConn[1], total.ByConn[2] = Tally{20, 20}, Tally{10, 10}, Tally{4, 0}
+	var w Window
+	if w.Add(start, &total, false); w.Sum().OthersEnded != 14 || w.Sum().OthersFailed != 10 {
+		t.Errorf("got %+v, want 10 failures of 14 without the worst connection", w.Sum())
+	}
+}
+
+func TestReportsFollowOnlyChangesThatMatter(t *testing.T) {
+	var r Report
+	now := start
+	for _, phase := range []struct {
+		name             string
+		seconds, reports int
+		counts           func(second int) wire.RequestCounts
+	}{
+		{"an idle server", 60, 0, func(int) wire.RequestCounts { return wire.RequestCounts{} }},
+		{"the clients arrive", 5, 1, func(int) wire.RequestCounts { return wire.RequestCounts{Ended: 200} }},
+		{"the load varies, and a few requests fail", 600, 0, func(i int) wire.RequestCounts { return wire.RequestCounts{Ended: 150 + i%100, Errors: i % 3} }},
+		{"many begin to fail", 30, 15, func(i int) wire.RequestCounts { return wire.RequestCounts{Ended: 200 + i, Abandoned: 100} }},
+		{"they go on failing", 300, 10, func(i int) wire.RequestCounts {
+			return wire.RequestCounts{Ended: 230, Abandoned: 100, LastFailureMillis: int64(i)}
+		}},
+		{"the server recovers", 60, 1, func(int) wire.RequestCounts { return wire.RequestCounts{Ended: 200} }},
+	} {
+		reports := 0
+		for second := range phase.seconds {
+			now = now.Add(time.Second)
+			if last := r.counts; r.Update(now, phase.counts(second)) != last {
+				reports++
+			}
+		}
+		if reports != phase.reports {
+			t.Errorf("%s: got %d reports, want %d", phase.name, reports, phase.reports)
+		}
+	}
+}
+
+func BenchmarkWindow(b *testing.B) {
+	var w Window
+	var total Counts
+	b.ReportAllocs()
+	for now := start; b.Loop(); now = now.Add(time.Second) {
+		total.Answered++
+		w.Add(now, &total, false)
+		w.Sum()
+	}
+}
