@@ -3,8 +3,8 @@ package v1alpha1
 // These are the reasons of the Kubernetes Events that Rollcall records. Each comment begins with the Event's type,
 // and the kind of object that the Event is about.
 const (
-	// EventServerOverloaded (Warning on a Presence): a server hangs, is too slow, or answers its probe with
-	// errors. The message has the evidence.
+	// EventServerOverloaded (Warning on a Presence): a server hangs, is too slow, fails more requests than its
+	// peers, or answers its probe with errors. The message has the evidence.
 	EventServerOverloaded = "ServerOverloaded"
 	// EventServerDead (Warning on a Presence): the process or the node of a server is gone.
 	EventServerDead = "ServerDead"

@@ -65,6 +65,10 @@ type FailoverPolicy struct {
 	// Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
 	// +optional
 	Handover HandoverMode `json:"handover,omitempty"`
+	// Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
+	// The severer sees only plain HTTP/1.x statuses. Absent: Rollcall only reports such a pod. Not for heartbeat servers.
+	// +optional
+	OnErrors bool `json:"onErrors,omitempty"`
 }
 
 // HandoverMode says which requests of a hung pod go to another pod.

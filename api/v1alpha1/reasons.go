@@ -89,8 +89,8 @@ const (
 	ReasonNoMembers = "NoMembers"
 	// ReasonDead (Healthy=False): a node or a server is gone.
 	ReasonDead = "Dead"
-	// ReasonOverloaded (Healthy=False): a server hangs or is too slow: it accepts connections and
-	// doesn't answer in time. See kubectl presence why.
+	// ReasonOverloaded (Healthy=False): a server accepts connections, but doesn't answer in time, or fails more
+	// requests than its peers. See kubectl presence why.
 	ReasonOverloaded = "Overloaded"
 	// ReasonOrphaned (Healthy=False): clients of a failed server haven't reached another one
 	// yet.
@@ -170,6 +170,12 @@ const (
 	ReasonKernelAsked = "KernelAsked"
 	// ReasonPortClosed (KernelAsked=True): nothing listens on servers.port of a server.
 	ReasonPortClosed = "PortClosed"
+	// ReasonErrorsIgnored (KernelAsked=True): a pod answers clearly more requests with a 5xx status than its peers
+	// do, and stays in service. Set servers.failover.onErrors to take it out.
+	ReasonErrorsIgnored = "ErrorsIgnored"
+	// ReasonRequestsNotCounted (KernelAsked=True): a severer doesn't count how requests end, because that is off or
+	// its kernel refuses eBPF. Probes and waiting clients still decide.
+	ReasonRequestsNotCounted = "RequestsNotCounted"
 	// ReasonNoSeverer (KernelAsked=False): no severer reports from a node. Set
 	// agent.sever.enabled=true in the chart.
 	ReasonNoSeverer = "NoSeverer"

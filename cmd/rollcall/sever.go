@@ -14,6 +14,7 @@ import (
 	"github.com/rollcall-dev/rollcall/client"
 	"github.com/rollcall-dev/rollcall/internal/idle"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sampler"
 	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -32,6 +33,7 @@ func severCommand() *cobra.Command {
 		presenceName, tokenFile    string
 		serverAddresses            []string
 		checkKernelOnly, handsOver bool
+		countsRequests             bool
 	}
 	cmd := &cobra.Command{
 		Use:   "sever",
@@ -101,10 +103,16 @@ func severCommand() *cobra.Command {
 					if err != nil {
 						return err
 					}
+					var counter *outcomes.Counter // the kernel frees its program when this process ends
+					if o.countsRequests {
+						if counter = outcomes.Load(); counter.Problem() != nil {
+							log.Warn("The severer can't count requests on this node", "error", counter.Problem())
+						}
+					}
 					kernel, err := sampler.New(sampler.Config{
 						CannotClose: errors.Is(closeErr, sockets.ErrDestroyUnsupported) || errors.Is(closeErr, sockets.ErrNotPermitted), CannotCloseDetail: denialDetail(closeErr),
 						ProcDir: o.procDir, Node: o.node, Zone: o.zone, Cluster: cluster, Namespaces: o.netnsDir, Cgroups: o.cgroupsDir, Presence: o.presenceName, Servers: o.serverAddresses,
-						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Handover: taker, Logger: log, Registerer: metrics,
+						Token: client.TokenFile(o.tokenFile), TLS: tlsConfig, Handover: taker, Counter: counter, Logger: log, Registerer: metrics,
 					})
 					if err != nil {
 						return err
@@ -146,6 +154,7 @@ func severCommand() *cobra.Command {
 	f.StringVar(&o.netnsDir, "netns", "/run/netns", "`directory` where this node's container runtime mounts the network namespaces of pods")
 	f.StringVar(&o.nodeNetnsFile, "node-netns", "", "`file` of this node's own network namespace, such as its /proc/1/ns/net. When another node dies, the conntrack table there shows which connections through Services lead to it; empty: these stay open")
 	f.BoolVar(&o.handsOver, "handover", false, "hand unread HTTP requests to other pods, if a Presence asks for it. Needs --servers, --proc and the node's PID namespace")
+	f.BoolVar(&o.countsRequests, "count-requests", false, "count with eBPF how the requests of watched servers end. Needs --servers and CAP_NET_RAW")
 	f.BoolVar(&o.checkKernelOnly, "check-kernel", false, "only print whether this node's kernel can close connections, and exit")
 	return cmd
 }

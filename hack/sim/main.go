@@ -25,7 +25,7 @@ type options struct {
 	seed                      uint64
 	only, scene               string
 	worlds                    int
-	recurring                 bool
+	recurring, impatient      bool
 	rebalance, verbose, write bool
 }
 
@@ -35,6 +35,7 @@ func main() {
 	flag.StringVar(&o.only, "only", "", "run only these `scenarios` with heartbeat servers, separated by commas")
 	flag.IntVar(&o.worlds, "worlds", 0, "compare this `number` of random worlds with their twins, from -seed on")
 	flag.BoolVar(&o.recurring, "recurring", false, "give the random worlds stalls that come back, and long requests one after another")
+	flag.BoolVar(&o.impatient, "impatient", false, "give the random worlds clients with short timeouts, and pods that hang in part")
 	flag.StringVar(&o.scene, "scene", "", "compare the scene with this `name` with its twin, or all")
 	flag.BoolVar(&o.rebalance, "rebalance", false, "measure how Rollcall evens long-lived connections")
 	flag.BoolVar(&o.verbose, "v", false, "print the timeline of the world of -seed, or of -scene. With -worlds, list those that miss a target")
@@ -56,8 +57,8 @@ func run(o options) error {
 		return fmt.Errorf("unexpected argument %q: see -help", flag.Arg(0))
 	case modes[true] > 1:
 		return errors.New("choose one of -only, -worlds, -rebalance, and -v or -scene")
-	case o.write && (o.recurring || o.only != "" || o.verbose && o.worlds == 0 || o.scene != ""):
-		return errors.New("-write needs a whole table: leave out -only, -recurring, -scene and -v")
+	case o.write && (o.recurring || o.impatient || o.only != "" || o.verbose && o.worlds == 0 || o.scene != ""):
+		return errors.New("-write needs a whole table: leave out -only, -recurring, -impatient, -scene and -v")
 	case o.rebalance:
 		return runRebalance(o)
 	case o.worlds != 0:

@@ -33,8 +33,11 @@ type comparison struct {
 
 // world returns the random world of a seed.
 func (o options) world(seed uint64) services.World {
-	if o.recurring {
+	switch {
+	case o.recurring:
 		return services.RecurringWorld(seed)
+	case o.impatient:
+		return services.ImpatientWorld(seed)
 	}
 	return services.RandomWorld(seed)
 }

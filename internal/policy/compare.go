@@ -27,6 +27,7 @@ type Pod struct {
 	// PauseEndedAt is when the pod last began to answer again after it had left in vain, or zero.
 	PauseEndedAt time.Time
 	wire.ClientWaits
+	Requests wire.RequestCounts
 }
 
 // Service sums the pods of a Presence up. Add each pod.
@@ -36,13 +37,23 @@ type Service struct {
 	pauseEndedAt time.Time
 }
 
-type peerCounts struct{ all, withoutSilence, answering, reachable, waiting int }
+type peerCounts struct {
+	all, withoutSilence, answering, reachable, waiting int
+	// full counts the peers that have no room for more clients.
+	full     int
+	requests Tally
+}
 
 func (c peerCounts) plus(p Pod, sign int) peerCounts {
 	if !p.IsPeer {
 		return c
 	}
 	c.all, c.waiting = c.all+sign, c.waiting+sign*p.Waiting
+	c.requests.Ended += sign * p.Requests.Ended
+	c.requests.Failed += sign * p.Requests.Failed()
+	if isFull(p.Requests) {
+		c.full += sign
+	}
 	if p.IsMeasured && p.Silence == 0 {
 		if c.withoutSilence += sign; p.HasTraffic {
 			c.answering += sign

@@ -6,6 +6,7 @@
 //
 //   - judge.go finds the failures that probes miss, and excuses those that clients don't feel.
 //   - compare.go compares a pod with its peers.
+//   - outlier.go fails a pod if clearly more of its requests fail than of its peers', and tally.go says what is clear.
 //   - deadline.go says how long Rollcall waits before it does what can fail a request.
 //   - repeated_stalls.go keeps the pods of a Service in service if they pause all the time.
 //   - trial.go puts a pod back in service if its peers become worse.
@@ -14,7 +15,7 @@
 //   - stale_gauges.go tells an idle pod from a hung one, if their metrics look the same.
 //   - restart.go says when a restart wouldn't help.
 //
-// They rest on one measurement:
+// Package outcomes counts the requests. The other decisions rest on one measurement:
 //
 //   - conn.go says what the kernel's counters show about one connection.
 //   - meter.go follows the connections of a port, and notes when the server last worked for a client.

@@ -3,7 +3,7 @@ package policy
 import "time"
 
 const (
-	// After an undone trial, the next one waits for firstTrialDelay. The delay doubles up to maxTrialDelay.
+	// After a trial has failed, the next one waits for firstTrialDelay. The delay doubles up to maxTrialDelay.
 	firstTrialDelay, maxTrialDelay = time.Minute, 16 * time.Minute
 	// minExtraWaiting is how many more clients than before can wait by chance.
 	minExtraWaiting = 4
@@ -40,10 +40,14 @@ func (t Trial) Next(now time.Time, e TrialEvidence) Trial {
 		if now.Sub(t.UndoneUntil) > maxTrialDelay {
 			t.Delay = 0
 		}
-		t.Delay = min(max(2*t.Delay, firstTrialDelay), maxTrialDelay)
+		t.Delay = nextTrialDelay(t.Delay)
 		t.UndoneUntil = now.Add(t.Delay)
 	}
 	return t
+}
+
+func nextTrialDelay(last time.Duration) time.Duration {
+	return min(max(2*last, firstTrialDelay), maxTrialDelay)
 }
 
 // IsUndone reports whether failed pods that still answer must be in service.

@@ -15,23 +15,25 @@ type reportEntry struct {
 	agentBootTime, reportSeq int64  // order the agent's reports; ignored by differsFrom
 	recordJSON               string // ignored by differsFrom
 
-	reportedState                    string // the probe result of a server, or the reported state of a node
-	stateChangedAt                   time.Time
-	observerNode, observerZone       string
-	serverAddress, serverIncarnation string
-	observerUnhealthy                bool // if true, the entry doesn't count as evidence
-	responseMicros, queueDelayMicros int64
-	serverConnectionCount            int // -1 if unknown
-	busyConnectionCount              int
-	waitingConnectionCount           int
-	clientWaits                      wire.ClientWaits
-	serverLoadPercent                int
-	resourcePressure                 string
-	workProgress                     wire.WorkProgress
-	otherPortConnectionCount         int
-	stuckConnections                 wire.StuckConnections
-	severSweepReport                 wire.SweepReport
-	hangFindings                     wire.HangFindings
+	reportedState                       string // the probe result of a server, or the reported state of a node
+	stateChangedAt                      time.Time
+	observerNode, observerZone          string
+	serverAddress, serverIncarnation    string
+	observerUnhealthy                   bool // if true, the entry doesn't count as evidence
+	responseMicros, queueDelayMicros    int64
+	serverConnectionCount               int // -1 if unknown
+	busyConnectionCount                 int
+	waitingConnectionCount              int
+	clientWaits                         wire.ClientWaits
+	requestCounts                       wire.RequestCounts
+	cannotCountRequests, cannotHandOver string
+	serverLoadPercent                   int
+	resourcePressure                    string
+	workProgress                        wire.WorkProgress
+	otherPortConnectionCount            int
+	stuckConnections                    wire.StuckConnections
+	severSweepReport                    wire.SweepReport
+	hangFindings                        wire.HangFindings
 }
 
 // differsFrom reports whether e has changed enough to replace old in etcd. It compares times and counts
@@ -88,6 +90,7 @@ func observationEntry(o record.Observation) reportEntry {
 		waitingConnectionCount: o.WaitingConnections, serverAddress: o.Address, serverIncarnation: o.Incarnation, observerUnhealthy: o.ObserverUnhealthyScore > 0, hangFindings: o.Hang,
 		responseMicros: o.AnswerTimeMicros, queueDelayMicros: o.QueueDelayMicros, serverConnectionCount: connections, serverLoadPercent: o.Load, resourcePressure: o.Pressure.Kind, workProgress: o.Progress,
 		busyConnectionCount: o.BusyConnections, otherPortConnectionCount: o.OtherPortConnections, stuckConnections: o.Stuck, clientWaits: o.Waits,
+		requestCounts: o.Requests, cannotCountRequests: o.CannotCountRequests, cannotHandOver: o.CannotHandOver,
 	}
 }
 

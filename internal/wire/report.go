@@ -70,6 +70,10 @@ type Observation struct {
 	// Only the severer reports them.
 	WaitingConnections int         `json:"waiting,omitempty"`
 	Waits              ClientWaits `json:"waits,omitzero"`
+	// Requests says how the server's requests have ended. CannotCountRequests says why they aren't counted. Only the
+	// severer reports them.
+	Requests            RequestCounts `json:"requests,omitzero"`
+	CannotCountRequests string        `json:"cannotCountRequests,omitempty"`
 	// Stuck describes the connections that wait for one hung process of the server. Only the severer on the
 	// server's node reports it.
 	Stuck StuckConnections `json:"stuck,omitzero"`

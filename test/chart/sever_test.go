@@ -42,7 +42,7 @@ func TestSevererHasMinimalPrivileges(t *testing.T) {
 	if s.Privileged != nil && *s.Privileged || *s.AllowPrivilegeEscalation || !*s.ReadOnlyRootFilesystem {
 		t.Errorf("the severer has the security context %+v", s)
 	}
-	if !slices.Equal(s.Capabilities.Drop, []corev1.Capability{"ALL"}) || !slices.Equal(s.Capabilities.Add, []corev1.Capability{"NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE", "DAC_READ_SEARCH"}) {
+	if !slices.Equal(s.Capabilities.Drop, []corev1.Capability{"ALL"}) || !slices.Equal(s.Capabilities.Add, []corev1.Capability{"NET_ADMIN", "SYS_ADMIN", "SYS_PTRACE", "DAC_READ_SEARCH", "NET_RAW"}) {
 		t.Errorf("the severer has the capabilities %+v", s.Capabilities)
 	}
 	var volumes []string
@@ -72,9 +72,9 @@ func TestSevererHasMinimalPrivileges(t *testing.T) {
 }
 
 func TestSevererNeedsLessWithoutTheNodesNamespacesAndProcesses(t *testing.T) {
-	r := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.nodeNamespaces=,agent.sever.processes=")
+	r := renderChart(t, "--set", "agent.sever.enabled=true", "--set", "agent.sever.nodeNamespaces=,agent.sever.processes=,agent.sever.countRequests=false")
 	c := podTemplate(t, r.mustFind(t, "DaemonSet", "rollcall-sever")).Spec.Containers[0]
-	if s := c.SecurityContext; s.AppArmorProfile != nil || len(s.Capabilities.Add) != 2 || slices.Contains(c.Args, "--node-netns=/host/ns/net") || slices.Contains(c.Args, "--proc=/host/proc") {
+	if s := c.SecurityContext; s.AppArmorProfile != nil || len(s.Capabilities.Add) != 2 || slices.Contains(c.Args, "--count-requests") || slices.Contains(c.Args, "--node-netns=/host/ns/net") || slices.Contains(c.Args, "--proc=/host/proc") {
 		t.Errorf("the severer has the security context %+v and the flags %q", s, c.Args)
 	}
 }

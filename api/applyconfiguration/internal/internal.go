@@ -143,6 +143,9 @@ var schemaYAML = typed.YAMLObject(`types:
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.FailoverMode
       default: Advise
+    - name: onErrors
+      type:
+        scalar: boolean
     - name: restart
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.RestartPolicy

@@ -3,6 +3,7 @@
 access.idSuffixes: true
 admissionPolicy.readinessGates: auto
 agent.affinity: {}
+agent.sever.countRequests: true
 agent.sever.handover: false
 agent.sever.nodeNamespaces: /proc/1/ns
 agent.sever.processes: /proc

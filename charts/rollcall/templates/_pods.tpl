@@ -270,5 +270,6 @@ spec:
 {{/* The capabilities of the severer, as a list. */}}
 {{- define "rollcall.sever.capabilities" -}}
 {{- $sever := .Values.agent.sever -}}
-[NET_ADMIN, SYS_ADMIN{{ if or $sever.nodeNamespaces $sever.processes }}, SYS_PTRACE{{ end }}{{ if $sever.processes }}, DAC_READ_SEARCH{{ end }}{{ if $sever.handover }}, NET_RAW, NET_BIND_SERVICE{{ end }}]
+{{- $counts := and $sever.askKernel $sever.countRequests -}}
+[NET_ADMIN, SYS_ADMIN{{ if or $sever.nodeNamespaces $sever.processes }}, SYS_PTRACE{{ end }}{{ if $sever.processes }}, DAC_READ_SEARCH{{ end }}{{ if or $counts $sever.handover }}, NET_RAW{{ end }}{{ if $sever.handover }}, NET_BIND_SERVICE{{ end }}]
 {{- end -}}

@@ -37,7 +37,7 @@ func stillAnswers(v *verdict.Verdict) bool {
 	switch v.Reason {
 	case verdict.ReasonAnswersLate, verdict.ReasonRecovering:
 		return v.State == verdict.Overloaded
-	case verdict.ReasonAnswersErrors, verdict.ReasonNotRecovered: // a proxy may send the errors, and mixed reports may hide a stall
+	case verdict.ReasonAnswersErrors, verdict.ReasonRequestsFail, verdict.ReasonNotRecovered: // a proxy may send the errors, and mixed reports may hide a stall
 		return v.State == verdict.Overloaded && v.StalledSince.IsZero()
 	}
 	return false

@@ -22,7 +22,7 @@ func podOf(e *ServerEvidence, last Verdict) policy.Pod {
 	p := policy.Pod{IsPeer: !e.Starting && !e.Terminating && !e.IsUnready && !last.State.IsFailed(), IsReachable: last.State == Alive && last.BlockedSince.IsZero()}
 	p.PauseEndedAt = last.PauseEndedAt
 	if e.Kernel.MeasuresWaits() {
-		p.Waiting, p.ClientWaits = e.Kernel.WaitingConnections, e.Kernel.Waits
+		p.Waiting, p.ClientWaits, p.Requests = e.Kernel.WaitingConnections, e.Kernel.Waits, e.Kernel.Requests
 	}
 	return p
 }

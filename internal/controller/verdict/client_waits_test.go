@@ -19,6 +19,7 @@ type podChange struct {
 	wasNodePaused  bool
 	waiting        int
 	waits          wire.ClientWaits
+	requests       wire.RequestCounts
 }
 
 // measuredService has three pods with a severer.
@@ -26,6 +27,7 @@ type measuredService struct {
 	now      time.Time
 	pods     []verdict.ServerEvidence
 	verdicts map[string]verdict.Verdict
+	policy   verdict.ServerPolicy
 }
 
 // judgeFor applies a change to the first pod, and another to its peers. It returns the first pod's verdict after d.
@@ -39,11 +41,12 @@ func (s *measuredService) judgeFor(d time.Duration, first, peers podChange) verd
 		pod.evidence.Name, pod.evidence.NodeState = fmt.Sprint("shop/web-", i), verdict.Alive
 		pod.evidence.Kernel = verdict.KernelObservation{
 			Result: string(cmp.Or(c.kernel, wire.ProbeOK)), FirstSeenAt: s.now, ObserverOnline: true, ObserverHealthy: !c.wasNodePaused, WaitingConnections: c.waiting, Waits: c.waits,
+			Requests: c.requests,
 		}
 		s.pods = append(s.pods, pod.evidence)
 	}
 	for end := s.now.Add(d); !s.now.After(end); s.now = s.now.Add(time.Second) {
-		s.verdicts = verdict.JudgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{}, s.pods, s.verdicts, verdict.Brake{}).Verdicts
+		s.verdicts = verdict.JudgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, s.policy, s.pods, s.verdicts, verdict.Brake{}).Verdicts
 	}
 	return s.verdicts["shop/web-0"]
 }

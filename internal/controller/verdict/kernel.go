@@ -41,6 +41,9 @@ type KernelObservation struct {
 	// WaitingConnections is the number of clients that wait for the server, and Waits says how long.
 	WaitingConnections int
 	Waits              wire.ClientWaits
+	// Requests says how the server's recent requests have ended. CannotCountRequests says why they aren't counted.
+	Requests            wire.RequestCounts
+	CannotCountRequests string
 	// BusyConnections is how many connections of the main port are long-lived and carry requests all the time.
 	BusyConnections int
 	// Stuck describes the connections that wait for one hung process of the server.

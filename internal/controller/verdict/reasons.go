@@ -20,6 +20,8 @@ const (
 	ReasonNotReading = "NotReading"
 	// ReasonClientsUnanswered means that the server answers no client while its peers do, whatever its probes say.
 	ReasonClientsUnanswered = "ClientsUnanswered"
+	// ReasonRequestsFail means that clearly more of the server's requests fail than of its peers', whatever its probes say.
+	ReasonRequestsFail = "RequestsFail"
 	// ReasonUsualStall means that the server fails its probes in a way that its Service has recovered from before.
 	ReasonUsualStall = "UsualStall"
 	// ReasonNotReady means that the server answers its readiness probe with errors.

@@ -158,6 +158,7 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 	if !prevState.IsFailed() {
 		j.excuseRepeatedStall(&v)
 	}
+	j.judgeByRequests(&v, last)
 	v.PauseEndedAt = pauseEndedAt(&v, e, last)
 	v.explainDoubtfulStall()
 	v.explainUnreadiness(unreadyResponse)

@@ -151,6 +151,10 @@ type Verdict struct {
 	LongestPause time.Duration `json:"LongestPause"`
 	// Deprecated: StallCausedByNode is always false.
 	StallCausedByNode bool `json:"StalledWithNode"`
+	// Outlier is set from the time that the server's requests stand out, until its failures are forgotten.
+	Outlier policy.Outlier `json:"Outlier,omitzero"`
+	// IgnoredErrors describes 5xx answers that would fail the server with ServerPolicy.ActsOnErrors.
+	IgnoredErrors string `json:"IgnoredErrors,omitempty"`
 	// DoubtfulStall is set while only gauges that may be stale show a stall.
 	DoubtfulStall policy.DoubtfulStall `json:"DoubtfulStall,omitzero"`
 	// RestartEvidence says whether a restart would help a failed server.
@@ -164,7 +168,11 @@ func (s State) IsFailed() bool { return s == Overloaded || s == Dead }
 // MayHaveClients reports whether clients may still be connected to the server. That is the case if it is
 // healthy or recovering, or if it still answers, although late or with errors.
 func (v Verdict) MayHaveClients() bool {
-	return v.Reason == ReasonAnswersLate || v.Reason == ReasonAnswersErrors || v.Reason == ReasonRecovering || (v.State == Alive || v.State == Suspect) && !v.StateWithoutExemption.IsFailed()
+	switch v.Reason {
+	case ReasonAnswersLate, ReasonAnswersErrors, ReasonRequestsFail, ReasonRecovering:
+		return true
+	}
+	return (v.State == Alive || v.State == Suspect) && !v.StateWithoutExemption.IsFailed()
 }
 
 // LeaseState is the state of a server's lease in etcd.
@@ -344,6 +352,8 @@ type ServerPolicy struct {
 	Patience policy.Patience
 	// HandsOver is true if the Presence has failover.handover.
 	HandsOver bool
+	// ActsOnErrors is true if the Presence has failover.onErrors.
+	ActsOnErrors bool
 }
 
 // FailureLimit returns how many of all servers may fail at once.

@@ -37,8 +37,25 @@ func Counters(s sockets.Socket) policy.Conn {
 // isNodeAddress reports whether the kubelet may connect from an address. Most network plugins use the node's own
 // address, a link-local one, or the first of the pod's subnet.
 func (p Pod) isNodeAddress(a netip.Addr) bool {
+	return a == p.NodeAddress || a.IsLinkLocalUnicast() || slices.ContainsFunc(p.Addresses, func(own netip.Addr) bool { return a == firstOfSubnet(own) })
+}
+
+// KubeletAddresses returns the addresses that isNodeAddress accepts.
+func (p Pod) KubeletAddresses() []netip.Prefix {
+	all := []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
+	add := func(a netip.Addr) { all = append(all, netip.PrefixFrom(a, a.BitLen())) }
+	if p.NodeAddress.IsValid() {
+		add(p.NodeAddress)
+	}
+	for _, a := range p.Addresses {
+		add(firstOfSubnet(a))
+	}
+	return all
+}
+
+func firstOfSubnet(a netip.Addr) netip.Addr {
 	subnet, _ := a.Prefix(a.BitLen() - 8) // an invalid address gives an empty subnet
-	return a == p.NodeAddress || a.IsLinkLocalUnicast() || a == subnet.Addr().Next() && slices.ContainsFunc(p.Addresses, subnet.Contains)
+	return subnet.Addr().Next()
 }
 
 // Listeners sums up the listening sockets of a port.

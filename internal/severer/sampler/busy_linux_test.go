@@ -31,8 +31,10 @@ func TestBusyServerWithOneWorkerIsReportedAsWorking(t *testing.T) {
 
 	reported := make(chan wire.Observation, 100)
 	w := &serverWatcher{
-		target:            Target{Server: "shop/web-0", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
-		openNamespace:     func(ctx context.Context, a []netip.Addr) (podSockets, error) { return sever.Enter(ctx, dir, a) },
+		target: Target{Server: "shop/web-0", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
+		openNamespace: func(ctx context.Context, a []netip.Addr) (podSockets, error) {
+			return uncounted(sever.Enter(ctx, dir, a))
+		},
 		observerAddresses: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.9.0.99"): true} },
 		isMovingClients:   func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
 		publish: func(o wire.Observation) { reported <- o },

@@ -113,7 +113,7 @@ func (k *KubeCluster) Awaited(server string) bool {
 	return k.isOnlyAgentNode.Load() && k.Doubted(server)
 }
 
-// Changed returns a channel that signals when the results of Targets or Awaited have changed.
+// Changed returns a channel that signals when the results of Targets, Observers or Awaited have changed.
 func (k *KubeCluster) Changed() <-chan struct{} { return k.changed }
 
 // Run watches the API until ctx ends.
@@ -202,6 +202,7 @@ func (k *KubeCluster) refreshObservers(ctx context.Context) error {
 	}
 	if !maps.Equal(addresses, *k.observerAddresses.Load()) {
 		k.observerAddresses.Store(&addresses)
+		timing.Wake(k.changed)
 	}
 	if k.isOnlyAgentNode.Swap(isOnlyAgentNode) != isOnlyAgentNode {
 		timing.Wake(k.changed)

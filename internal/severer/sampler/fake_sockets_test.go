@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -118,4 +119,8 @@ func newTestWatcher(p *fakePodSockets) (w *serverWatcher, reported *[]wire.Obser
 		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, shareWorkedAt: func(time.Time) {}, onWakeup: func(time.Time, time.Time) {},
 	}
 	return w, reported
+}
+
+func (*fakePodSockets) CountRequests(outcomes.Target) (outcomes.Tap, error) {
+	return nil, outcomes.ErrTurnedOff
 }

@@ -24,6 +24,7 @@ func (w *serverWatcher) enterPod(ctx context.Context, now time.Time) error {
 		return err
 	}
 	w.podSockets, w.namespaceOpenedAt = ns, now
+	w.startCounting()
 	if w.findProcesses == nil {
 		return nil
 	}

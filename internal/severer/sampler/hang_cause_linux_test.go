@@ -106,7 +106,7 @@ func (p *realPod) newWatcher() *serverWatcher {
 	w, _ := newTestWatcher(&fakePodSockets{})
 	w.target.Addresses = []netip.Addr{netip.MustParseAddr("10.9.0.1")}
 	w.observerAddresses = (&fakeCluster{}).Observers
-	w.openNamespace = func(context.Context, []netip.Addr) (podSockets, error) { return sockets.Open(p.ns) }
+	w.openNamespace = func(context.Context, []netip.Addr) (podSockets, error) { return uncounted(sockets.Open(p.ns)) }
 	p.t.Cleanup(w.closeNamespace)
 	processes, err := hungprocess.OpenNodeProcesses("/proc")
 	p.must(err)

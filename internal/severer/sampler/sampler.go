@@ -1,6 +1,7 @@
 // Package sampler reads what the kernel of this node knows about the servers on it, except heartbeat servers.
 // It enters the network namespaces of their pods, counts their connections, and measures how long their
-// clients wait (internal/policy). The pods' cgroups show what keeps them from running,
+// clients wait (internal/policy). It reads how their requests end (internal/severer/outcomes).
+// The pods' cgroups show what keeps them from running,
 // such as a CPU limit, and how much of that limit they use (internal/severer/cgroup). If connections wait in a
 // pod with several processes, it checks whether one of them hangs (internal/severer/hungprocess). While a
 // server may hang, it looks for the cause (internal/severer/hangcause).
@@ -33,7 +34,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/cgroup"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sever"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -59,6 +62,8 @@ type Config struct {
 	CannotCloseDetail string
 	// Handover is for Rollcall's own program, and may be nil. The sampler tells it which pods to follow.
 	Handover *handover.Node
+	// Counter is for Rollcall's own program, too. If it is nil, the sampler counts no requests.
+	Counter *outcomes.Counter
 	// Presence is the "namespace/name" of the Presence that tracks nodes. Servers are the "host:port"
 	// addresses of the heartbeat servers to connect to first.
 	Presence string
@@ -108,8 +113,8 @@ type Cluster interface {
 	// Awaited reports whether the controller needs this sampler's evidence to judge a server: the server is
 	// Suspect or worse, and no agent on another node can probe it.
 	Awaited(server string) bool
-	// Changed returns a channel that signals when the results of Targets or Awaited have changed. Several
-	// changes may cause one signal. Only one goroutine may read the channel.
+	// Changed returns a channel that signals when the results of Targets, Observers or Awaited have changed.
+	// Several changes may cause one signal. Only one goroutine may read the channel.
 	Changed() <-chan struct{}
 }
 
@@ -127,6 +132,7 @@ type Sampler struct {
 	fullScansTotal       prometheus.Counter
 	serversByProbeResult *prometheus.GaugeVec
 	serversByPressure    *prometheus.GaugeVec
+	requestMetrics       *requestMetrics // nil in the simulator
 
 	mu               sync.Mutex
 	lastObservations map[string]wire.Observation // keyed by server name
@@ -158,7 +164,8 @@ func New(cfg Config) (*Sampler, error) {
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
 	}, func() float64 { return float64(s.pauseDetector.PauseCount()) })
-	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, pausesTotal} {
+	s.requestMetrics = newRequestMetrics(cfg.Counter, cfg.Logger)
+	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, pausesTotal, s.requestMetrics} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("sampler: %w", err)
 		}
@@ -191,7 +198,7 @@ func newSampler(cfg Config) *Sampler {
 				return nil, err
 			}
 			conn.Hide(cfg.Handover.Owns)
-			return conn, nil
+			return podNamespace{conn, cfg.Counter}, nil
 		},
 		scanLimiter: rate.NewLimiter(nodeScansPerSecond, nodeScanBurst),
 		fullScansTotal: prometheus.NewCounter(prometheus.CounterOpts{
@@ -204,6 +211,16 @@ func newSampler(cfg Config) *Sampler {
 			Name: "rollcall_kernel_strained_servers", Help: "Servers on this node that are kept from running, by cause.",
 		}, []string{"kind"}),
 	}
+}
+
+// podNamespace implements podSockets with the kernel.
+type podNamespace struct {
+	*sockets.DiagConn
+	counter *outcomes.Counter
+}
+
+func (n podNamespace) CountRequests(t outcomes.Target) (outcomes.Tap, error) {
+	return n.counter.Watch(n.RunInNamespace, t)
 }
 
 // ReportSweep reports the result of a sweep, which closes local clients' connections to the pods of a failed
@@ -287,6 +304,9 @@ func (s *Sampler) syncWatchers(ctx context.Context) error {
 // updateWatchers starts, wakes and stops watchers, so that each target has one. watchers is keyed by server.
 func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(*serverWatcher) (stop func())) {
 	s.cfg.Handover.Watch(handoverTargets(s.cfg.Cluster.Targets()))
+	if err := s.cfg.Counter.SetObservers(s.cfg.Cluster.Observers()); err != nil {
+		s.cfg.Logger.Warn("Can't tell the kernel which pods send probes, so some probes count as requests", "error", err)
+	}
 	wanted := map[string]bool{}
 	for _, t := range s.cfg.Cluster.Targets() {
 		wanted[t.Server] = true
@@ -313,7 +333,7 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 
 func (s *Sampler) newWatcher(t Target) *serverWatcher {
 	w := &serverWatcher{
-		target: t, source: s.source, handover: s.cfg.Handover, openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
+		target: t, source: s.source, handover: s.cfg.Handover, requestMetrics: s.requestMetrics, openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
 		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),

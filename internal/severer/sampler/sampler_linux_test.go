@@ -276,8 +276,10 @@ func BenchmarkNode(b *testing.B) {
 		}
 		namespacetest.BindMount(b, pod, sub, "cni")
 		w := &serverWatcher{
-			target:            Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
-			openNamespace:     func(ctx context.Context, a []netip.Addr) (podSockets, error) { return sever.Enter(ctx, sub, a) },
+			target: Target{Server: "shop/web", Port: 8080, Window: time.Second, Addresses: []netip.Addr{netip.MustParseAddr("10.9.0.1")}},
+			openNamespace: func(ctx context.Context, a []netip.Addr) (podSockets, error) {
+				return uncounted(sever.Enter(ctx, sub, a))
+			},
 			observerAddresses: func() map[netip.Addr]bool { return nil }, isMovingClients: func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false }, publish: func(wire.Observation) {},
 			log: slog.New(slog.DiscardHandler), onFullScan: func() {}, shareWorkedAt: func(time.Time) {}, onWakeup: func(time.Time, time.Time) {},
 		}
@@ -310,4 +312,8 @@ func BenchmarkNode(b *testing.B) {
 		}
 	}
 	b.ReportMetric(100*float64(cpu()-began)/float64(b.N)/float64(maxConnCountInterval), "%-of-a-core")
+}
+
+func uncounted(conn *sockets.DiagConn, err error) (podSockets, error) {
+	return podNamespace{DiagConn: conn}, err
 }

@@ -19,7 +19,7 @@ func TestRealServerWithShortConnectionsHangsAndRecovers(t *testing.T) {
 	listener := namespacetest.Listen(t, pod, "tcp", "[::]:8080")
 	w, reported := newTestWatcher(nil)
 	w.target.Stall = StallConfig{Timeout: time.Second, IsOnlyEvidence: true}
-	w.openNamespace = func(context.Context, []netip.Addr) (podSockets, error) { return sockets.Open(pod) }
+	w.openNamespace = func(context.Context, []netip.Addr) (podSockets, error) { return uncounted(sockets.Open(pod)) }
 	defer w.closeNamespace()
 	scanUntil := func(what string, isDone func(wire.Observation) bool) {
 		t.Helper()

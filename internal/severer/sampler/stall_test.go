@@ -10,6 +10,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -330,4 +331,8 @@ func TestHealthyServerWithoutProbesNeedsFewFullScans(t *testing.T) {
 			t.Errorf("%s: %d full scans in 10 minutes", name, p.fullScans)
 		}
 	}
+}
+
+func (*modelPod) CountRequests(outcomes.Target) (outcomes.Tap, error) {
+	return nil, outcomes.ErrTurnedOff
 }

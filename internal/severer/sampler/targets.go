@@ -51,11 +51,11 @@ type Target struct {
 	// the sampler can read them.
 	Refused string
 
-	nodeAddress            netip.Addr
-	kubeletProbesPerSecond float64
-	runningLimit           time.Duration
-	handsOver              bool
-	hostname               string
+	nodeAddress             netip.Addr
+	kubeletProbesPerSecond  float64
+	runningLimit            time.Duration
+	handsOver, actsOnErrors bool
+	hostname                string
 }
 
 // StallConfig is the zero value if the agents probe a server often enough to notice a hang themselves.
@@ -78,8 +78,10 @@ func stallConfigFor(spec *v1alpha1.ServersSpec, window time.Duration) StallConfi
 
 func (t Target) equal(o Target) bool {
 	return t.Server == o.Server && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
-		t.Stall == o.Stall && t.handsOver == o.handsOver && t.runningLimit == o.runningLimit && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
+		t.Stall == o.Stall && t.handsOver == o.handsOver && t.actsOnErrors == o.actsOnErrors && t.runningLimit == o.runningLimit && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
+
+func (t Target) ports() []uint16 { return append([]uint16{t.Port}, t.OtherPorts...) }
 
 // findTargets finds the servers among the pods of a node. If several Presences select a pod, the oldest wins.
 // Heartbeat servers are left out, because they report their connections and their load themselves.
@@ -120,7 +122,7 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 	}
 	t.Stall, t.kubeletProbesPerSecond = stallConfigFor(p.Spec.Servers, t.Window), pods.KubeletProbesPerSecond(pod)
 	t.runningLimit = cmp.Or(p.Spec.Servers.Failover.Sever.RunningRequestsAfter, &metav1.Duration{Duration: policy.DefaultRunningLimit}).Duration
-	t.handsOver, t.hostname = p.Spec.Servers.Failover.HandsOver(), pod.Spec.Hostname
+	t.handsOver, t.actsOnErrors, t.hostname = p.Spec.Servers.Failover.HandsOver(), p.Spec.Servers.Failover.OnErrors, pod.Spec.Hostname
 	t.nodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
 		return t, false
@@ -145,7 +147,7 @@ func handoverTargets(all []Target) map[types.UID]handover.Target {
 	targets := map[types.UID]handover.Target{}
 	for _, t := range all {
 		if t.handsOver && t.Refused == "" {
-			targets[t.UID] = handover.Target{Addresses: t.Addresses, Ports: append([]uint16{t.Port}, t.OtherPorts...), Hostname: t.hostname}
+			targets[t.UID] = handover.Target{Addresses: t.Addresses, Ports: t.ports(), Hostname: t.hostname}
 		}
 	}
 	return targets

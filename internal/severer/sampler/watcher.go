@@ -13,6 +13,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -60,14 +61,16 @@ type podSockets interface {
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	InUse() (int, error)
 	PassiveOpens() (int64, error)
+	CountRequests(outcomes.Target) (outcomes.Tap, error)
 	Close() error
 }
 
 // serverWatcher observes the sockets and cgroups of one server. Only one goroutine uses it.
 type serverWatcher struct {
 	target            Target
-	source            *timing.Source // nil, except in the simulator
-	handover          *handover.Node // may be nil
+	source            *timing.Source  // nil, except in the simulator
+	handover          *handover.Node  // may be nil
+	requestMetrics    *requestMetrics // may be nil
 	openNamespace     func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
 	observerAddresses func() map[netip.Addr]bool
 	// isMovingClients reports whether clients of the Presence are being moved. Then all connections are
@@ -120,6 +123,7 @@ type serverWatcher struct {
 	connCountChangedAt      time.Time
 	busyConns               podconns.BusyCounter
 	waitReport              waitReport
+	requests                requestState
 }
 
 // run observes the server until ctx ends.
@@ -182,10 +186,17 @@ func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Dur
 		w.nextSocketScanAt = now.Add(w.scanSockets(ctx, now))
 	}
 	processWait := min(w.findStuckConns(ctx, now), w.findHangCause(ctx, now))
-	if last := w.lastReportedObservation; last.Result != "" && (last.Pressure.Kind != string(w.cgroups.pressure.Kind) || last.Load != w.cgroups.cpuLoadPercent || last.Stuck != w.stuckFinder.found) {
-		w.reportObservation(last, now)
+	w.readRequests(now)
+	if last := &w.lastReportedObservation; last.Result != "" && w.hasNewsSince(last) {
+		w.reportObservation(*last, now)
 	}
 	return min(cgroupWait, processWait, w.nextSocketScanAt.Sub(now))
+}
+
+// hasNewsSince reports whether the readings of cgroups, processes or requests differ from an observation.
+func (w *serverWatcher) hasNewsSince(o *wire.Observation) bool {
+	return o.Pressure.Kind != string(w.cgroups.pressure.Kind) || o.Load != w.cgroups.cpuLoadPercent || o.Stuck != w.stuckFinder.found ||
+		o.Requests != w.requests.reported || o.CannotCountRequests != w.requests.problem
 }
 
 // scanSockets runs a quick or a full scan, and returns the wait until the next one.
@@ -267,6 +278,7 @@ func (w *serverWatcher) handleScanError(ctx context.Context, err error, now time
 }
 
 func (w *serverWatcher) closeNamespace() {
+	w.stopCounting()
 	if w.podSockets != nil {
 		_ = w.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
@@ -351,14 +363,14 @@ func (w *serverWatcher) newObservation(result wire.ProbeResult, detail string) w
 	return o
 }
 
-// reportObservation adds the readings of cgroups and processes to an observation, publishes it, and logs
+// reportObservation adds the readings of cgroups, processes and requests to an observation, publishes it, and logs
 // changes.
 func (w *serverWatcher) reportObservation(o wire.Observation, now time.Time) {
 	o.Pressure, o.Load, o.Stuck = wire.ResourcePressure{}, w.cgroups.cpuLoadPercent, w.stuckFinder.found
 	if o.Stuck.Process != "" && o.Stuck.Process != w.lastReportedObservation.Stuck.Process {
 		w.log.Info("Connections wait for a hung process", "server", w.target.Server, "connections", o.Stuck.Count, "detail", o.Stuck.Process)
 	}
-	o.Hang = w.causeFinder.findings()
+	o.Hang, o.Requests, o.CannotCountRequests = w.causeFinder.findings(), w.requests.reported, w.requests.problem
 	if s := w.cgroups.pressure; s.Kind != "" {
 		o.Pressure = wire.ResourcePressure{Kind: string(s.Kind), Detail: s.String()}
 	}

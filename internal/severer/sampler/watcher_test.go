@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -422,4 +423,8 @@ func TestALargeChangeThatWasHeldBackIsReportedSoon(t *testing.T) {
 	if n := *w.lastReportedObservation.Connections; n != 50 {
 		t.Errorf("after 8 s, %d connections are reported, want 50", n)
 	}
+}
+
+func (podSocketsFunc) CountRequests(outcomes.Target) (outcomes.Tap, error) {
+	return nil, outcomes.ErrTurnedOff
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/agent/report"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -48,6 +49,8 @@ type Namespace interface {
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	InUse() (int, error)
 	PassiveOpens() (int64, error)
+	// CountRequests is outcomes.Counter.Watch. It must leave the agents' probes out.
+	CountRequests(outcomes.Target) (outcomes.Tap, error)
 	Destroy(ctx context.Context, s sockets.Socket) error
 	Close() error
 }

@@ -41,12 +41,7 @@ func (c *DiagConn) ListConntrack(visit func(ConntrackEntry)) error {
 // UnixServers returns the Unix stream sockets of the connection's network namespace, by their paths. Rollcall
 // doesn't call it, but outside programs can, through the result of agent/sever.Enter.
 func (c *DiagConn) UnixServers() (servers map[string]UnixServer, err error) {
-	ns, err := c.openNamespace()
-	if err != nil {
-		return nil, err
-	}
-	defer closeFiles(ns)
-	err = RunInNamespace(ns, func() error {
+	err = c.RunInNamespace(func() error {
 		table, err := os.Open("/proc/thread-self/net/unix")
 		if err != nil {
 			return err
@@ -56,6 +51,16 @@ func (c *DiagConn) UnixServers() (servers map[string]UnixServer, err error) {
 		return err
 	})
 	return servers, err
+}
+
+// RunInNamespace runs f on a thread in the connection's network namespace.
+func (c *DiagConn) RunInNamespace(f func() error) error {
+	ns, err := c.openNamespace()
+	if err != nil {
+		return err
+	}
+	defer closeFiles(ns)
+	return RunInNamespace(ns, f)
 }
 
 func (c *DiagConn) openNamespace() (*os.File, error) {

@@ -24,6 +24,9 @@ func (*DiagConn) InUse() (int, error) { return 0, ErrUnsupported }
 // PassiveOpens returns ErrUnsupported.
 func (*DiagConn) PassiveOpens() (int64, error) { return 0, ErrUnsupported }
 
+// RunInNamespace returns ErrUnsupported.
+func (*DiagConn) RunInNamespace(func() error) error { return ErrUnsupported }
+
 // FamiliesInUse returns nil.
 func (*DiagConn) FamiliesInUse() []Family { return nil }
 

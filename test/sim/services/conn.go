@@ -1,6 +1,7 @@
 package services
 
 import (
+	"net/http"
 	"net/netip"
 	"time"
 )
@@ -82,6 +83,7 @@ func (c *conn) handshake() {
 		c.isOpen, c.indexInPod, c.lastReceiveAt, c.lastSendAt = true, len(p.conns), s.now, s.now
 		p.conns, p.acceptQueue = append(p.conns, c), append(p.acceptQueue, c)
 		p.passiveOpens++
+		p.tap.onAccept(s.now, c.remote)
 		c.peer.onConnected(c)
 		p.offerConns(c.route)
 	}
@@ -91,6 +93,7 @@ func (c *conn) handshake() {
 func (c *conn) send(r *request) {
 	c.unread, c.lastReceiveAt = r, c.pod.sim.now
 	c.segmentsReceived++
+	c.pod.tap.onClientData(c.pod.sim.now, c.remote, requestSize)
 	c.receive(requestSize)
 }
 
@@ -98,6 +101,7 @@ func (c *conn) send(r *request) {
 func (c *conn) closeWrite() {
 	if c.isOpen && !c.hasFIN {
 		c.hasFIN = true
+		c.pod.tap.onClientEnd(c.pod.sim.now, c.remote)
 		c.receive(1)
 	}
 }
@@ -123,6 +127,7 @@ func (c *conn) write(r *request, size uint64) {
 	}
 	c.bytesSent, c.lastSendAt = c.bytesSent+size, c.pod.sim.now
 	c.segmentsSent++
+	c.pod.tap.onServerData(c.pod.sim.now, c.remote, http.StatusOK)
 	c.pod.sim.after(roundTrip, func() {
 		if !c.hasPeerLeft {
 			c.peer.onAnswer(c, r)
@@ -135,6 +140,7 @@ func (c *conn) close() {
 	if !c.isOpen {
 		return
 	}
+	c.pod.tap.onServerEnd(c.pod.sim.now, c.remote)
 	all := c.pod.conns
 	last := all[len(all)-1]
 	all[c.indexInPod], last.indexInPod = last, c.indexInPod

@@ -59,7 +59,7 @@ func (p *pod) setFault(f Fault, isOn bool) {
 			c := p.sim.addClient(Clients{Kind: Fresh, StartsOnVictim: true})
 			c.send(&request{client: c, kind: longRequest, compute: f.Length, closesConn: true})
 		}
-	case Deadlock:
+	case Deadlock, BrokenRoute:
 		p.isLocked = isOn
 		for _, resume := range p.waitingForLock {
 			resume()

@@ -51,6 +51,22 @@ func RecurringWorld(seed uint64) World {
 	return w
 }
 
+// ImpatientWorld returns a RandomWorld with clients that give up after 1 to 5 s. In half of these worlds, only a part
+// of the pod's requests hangs.
+func ImpatientWorld(seed uint64) World {
+	w, d := RandomWorld(seed), dice{newRandom(seed, forWorld, 2)}
+	timeout := d.duration(time.Second, 5*time.Second)
+	for i := range w.Clients {
+		if w.Clients[i].Kind != Stream {
+			w.Clients[i].Timeout = timeout
+		}
+	}
+	if d.IntN(2) == 0 {
+		w.Fault.Kind, w.Fault.Size, w.Fault.HitsOneWorker = BrokenRoute, oneOf(d, 1, 2, 3), false
+	}
+	return w
+}
+
 type dice struct{ *rand.Rand }
 
 func oneOf[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))] }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/simhost"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -60,6 +61,11 @@ func (n namespace) InUse() (int, error)                              { return le
 func (n namespace) PassiveOpens() (int64, error)                     { return n.pod.passiveOpens, nil }
 func (n namespace) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
 func (n namespace) Close() error                                     { return nil }
+
+func (n namespace) CountRequests(t outcomes.Target) (outcomes.Tap, error) {
+	n.pod.tap = newTap(t)
+	return n.pod.tap, nil
+}
 
 func (n namespace) List(_ context.Context, q sockets.Query, visit func(sockets.Socket) error) error {
 	p := n.pod

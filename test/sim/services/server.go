@@ -99,10 +99,10 @@ func (p *pod) read(c *conn) {
 func (p *pod) handle(c *conn, r *request) {
 	w := c.owner
 	switch {
-	case p.isLocked && r.kind != healthCheck && p.kind() == SyncWorkers:
+	case p.waitsForLock(r) && p.kind() == SyncWorkers:
 		w.isBusy = true
 		p.waitingForLock = append(p.waitingForLock, func() { p.handleAlone(c, r) })
-	case p.isLocked && r.kind != healthCheck:
+	case p.waitsForLock(r):
 		p.waitingForLock = append(p.waitingForLock, func() { w.enqueue(func() { p.handle(c, r) }) })
 	case p.kind() != Goroutines:
 		p.handleAlone(c, r)
@@ -111,6 +111,14 @@ func (p *pod) handle(c *conn, r *request) {
 	default:
 		p.handleInSlot(c, r)
 	}
+}
+
+// waitsForLock reports whether a Deadlock or a BrokenRoute holds a request up. r is nil for an idle connection.
+func (p *pod) waitsForLock(r *request) bool {
+	if f := p.sim.world.Fault; f.Kind == BrokenRoute {
+		return p.isLocked && r != nil && r.kind == usualRequest && mix(r.route)%uint64(f.Size) == 0
+	}
+	return p.isLocked && (r == nil || r.kind != healthCheck)
 }
 
 // handleAlone occupies the process with a request.
@@ -190,7 +198,7 @@ func (p *pod) answer(c *conn, r *request) {
 func (p *pod) scheduleEvent(c *conn, r *request) {
 	var send func()
 	send = func() {
-		if p.isLocked {
+		if p.waitsForLock(r) {
 			p.waitingForLock = append(p.waitingForLock, func() { c.owner.enqueue(send) })
 		} else if c.isOpen {
 			c.write(r, eventSize)
@@ -204,7 +212,7 @@ func (p *pod) scheduleEvent(c *conn, r *request) {
 func (p *pod) isStalledFor(c *conn) bool {
 	canWork := func(w *process) bool { return !w.isPaused() && !w.isInLongRequest }
 	switch r := c.serving; {
-	case p.isLocked, r != nil && r.kind == longRequest:
+	case p.waitsForLock(r), p.isLocked && p.kind() == SyncWorkers, r != nil && r.kind == longRequest:
 		return true
 	case p.longInSlots == p.sim.world.Server.Workers:
 		return r == nil || r.kind != streamRequest

@@ -129,6 +129,8 @@ const (
 	LongRequests FaultKind = "long requests"
 	// Deadlock makes all requests wait for a lock. The health check doesn't take it.
 	Deadlock FaultKind = "deadlock"
+	// BrokenRoute is a Deadlock for one request in Fault.Size, as if they needed a pool that is exhausted.
+	BrokenRoute FaultKind = "broken route"
 	// Slow makes all computing take longer.
 	Slow FaultKind = "slow"
 	// Draining makes the health check say 503, while everything else works.
@@ -144,7 +146,7 @@ type Fault struct {
 	At, Length time.Duration
 	// HitsOneWorker limits Stop and Block to one process.
 	HitsOneWorker bool
-	// Size is the number of LongRequests, or the factor of Slow.
+	// Size is the number of LongRequests, the factor of Slow, or the divisor of BrokenRoute.
 	Size int
 	// The fault begins again Repeats times, Every apart. Only LongRequests may overlap.
 	Repeats int

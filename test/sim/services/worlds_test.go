@@ -68,6 +68,27 @@ func TestEachDeadlineHoldsWhenStallsRecur(t *testing.T) {
 	}
 }
 
+func TestAPodThatHangsInPartLeaves(t *testing.T) {
+	t.Parallel()
+	worlds, helped := 0, 0
+	for seed := uint64(1); worlds < 12; seed++ {
+		w := ImpatientWorld(seed)
+		if w.Fault.Kind != BrokenRoute || w.Fault.Length != Forever || w.Load() > 0.3 {
+			continue
+		}
+		r := compare(t, w)
+		if worlds++; r.EarlyResets+r.LostBegun > 0 || r.With.Failed > r.Twin.Failed {
+			t.Errorf("seed %d: %s\n%s", seed, w, r)
+		}
+		if 2*r.With.Failed < r.Twin.Failed {
+			helped++
+		}
+	}
+	if helped < worlds/2 {
+		t.Errorf("Rollcall has halved the failed requests in only %d of %d worlds", helped, worlds)
+	}
+}
+
 // These worlds are beyond testedWorlds, and their stalls begin at a rare moment.
 func TestDeadlinesHoldAtTheEdgeOfAStall(t *testing.T) {
 	t.Parallel()

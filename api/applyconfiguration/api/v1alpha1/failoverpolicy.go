@@ -49,6 +49,9 @@ type FailoverPolicyApplyConfiguration struct {
 	// HTTP passes the plain HTTP/1.x requests that a hung pod hasn't read to another pod, so that they don't fail.
 	// Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
 	Handover *apiv1alpha1.HandoverMode `json:"handover,omitempty"`
+	// Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
+	// The severer sees only plain HTTP/1.x statuses. Absent: Rollcall only reports such a pod. Not for heartbeat servers.
+	OnErrors *bool `json:"onErrors,omitempty"`
 }
 
 // FailoverPolicyApplyConfiguration constructs a declarative configuration of the FailoverPolicy type for use with
@@ -134,5 +137,13 @@ func (b *FailoverPolicyApplyConfiguration) WithRestart(value *RestartPolicyApply
 // If called multiple times, the Handover field is set to the value of the last call.
 func (b *FailoverPolicyApplyConfiguration) WithHandover(value apiv1alpha1.HandoverMode) *FailoverPolicyApplyConfiguration {
 	b.Handover = &value
+	return b
+}
+
+// WithOnErrors sets the OnErrors field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the OnErrors field is set to the value of the last call.
+func (b *FailoverPolicyApplyConfiguration) WithOnErrors(value bool) *FailoverPolicyApplyConfiguration {
+	b.OnErrors = &value
 	return b
 }

@@ -460,6 +460,11 @@ spec:
                         - "Off"
                         - false
                         x-kubernetes-preserve-unknown-fields: true
+                      onErrors:
+                        description: |-
+                          Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.
+                          The severer sees only plain HTTP/1.x statuses. Absent: Rollcall only reports such a pod. Not for heartbeat servers.
+                        type: boolean
                       restart:
                         description: 'Evicts a server that keeps hanging. Absent:
                           never.'

@@ -52,6 +52,7 @@ spec:
               # SYS_PTRACE: open the node's own network namespace, for its conntrack table.
               # SYS_PTRACE and DAC_READ_SEARCH: see which process of a pod holds a connection.
               # NET_RAW and NET_BIND_SERVICE: follow a connection, and take it over.
+              # NET_RAW: attach the eBPF program that counts requests.
               add: {{ include "rollcall.sever.capabilities" . }}
           args:
             - sever
@@ -72,6 +73,9 @@ spec:
             {{- if .Values.agent.sever.askKernel }}
             - --servers={{ include "rollcall.server.clientAddress" . }}
             - --token-file=/var/run/secrets/rollcall/token
+            {{- if .Values.agent.sever.countRequests }}
+            - --count-requests
+            {{- end }}
             {{- if .Values.agent.sever.cgroups }}
             - --cgroups=/host/cgroup
             {{- end }}

@@ -37,6 +37,7 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		MaxAnswerTime:      spec.Overload.AnswerTime.Duration,
 		RecoveryPeriod:     spec.Overload.Recovery.Duration,
 		HandsOver:          spec.Failover.HandsOver(),
+		ActsOnErrors:       spec.Failover.OnErrors,
 		ObserversPerServer: int(spec.Overload.Observers),
 		MinHealthy:         limitOf(spec.Failover.MinHealthy, true),
 		MaxFailed:          limitOf(spec.Failover.MaxFailed, false),

@@ -21,8 +21,8 @@ func setKernelOnlyCondition(p *v1alpha1.Presence, set conditionSetter) {
 		why = strings.TrimSuffix(from.Message, ".") + ". "
 	}
 	set(v1alpha1.ConditionProbeAccepted, metav1.ConditionTrue, v1alpha1.ReasonKernelOnly, truncateMessage(
-		"The servers get no probes, so Rollcall notices only a pod that stops accepting and reading on servers.port while clients wait. "+
-			"It misses a pod that reads requests and never answers, answers late or with errors, or has no clients. "+why+"Set servers.probe to notice these, too."))
+		"The servers get no probes, so Rollcall notices a pod only if its clients wait or give up on servers.port. "+
+			"It misses a pod that answers late or with errors, or has no clients. "+why+"Set servers.probe to notice these, too."))
 }
 
 // missingKernelReason returns why servers that get no probes have no evidence at all, or "".

@@ -78,7 +78,7 @@ func BuildStatus(last v1alpha1.PresenceStatus, r *judge.Result, group *judge.Mem
 			setNodeFailoverConditions(&s, group, set)
 			setSpreadCondition(&s, r.Inventory, group, set)
 		} else {
-			setKernelAskedCondition(&s, group.KernelReports(), !isKernelOnly(group.Presence), withHandoverProblem(group, set))
+			setKernelAskedCondition(&s, group.KernelReports(), !isKernelOnly(group.Presence), withHandoverProblem(group, withRequestNotes(group, set)))
 		}
 		setBalancedCondition(&s, group, set)
 	}

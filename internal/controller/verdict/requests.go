@@ -1,0 +1,63 @@
+package verdict
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// judgeByRequests fails a server if clearly more of its requests fail than of its peers'. Other proof comes first,
+// because it can also date a stall, and show its end.
+func (j *serverJudge) judgeByRequests(v *Verdict, last Verdict) {
+	now := j.controller.Now
+	if v.Incarnation != last.Incarnation {
+		last.Outlier = policy.Outlier{}
+	}
+	if v.FailureProven {
+		v.Outlier = last.Outlier.End(now)
+		return
+	}
+	v.Outlier = last.Outlier.Next(now, j.service.CompareRequests(j.pod.Pod, j.policy.ActsOnErrors))
+	j.recheckAt = timing.Earliest(j.recheckAt, v.Outlier.RecheckAt(now))
+	if !v.Outlier.HasFailed(now) {
+		v.IgnoredErrors = j.describeIgnoredErrors()
+		return
+	}
+	v.State, v.Reason, v.RecoveringSince = Overloaded, ReasonRequestsFail, time.Time{}
+	v.FailureProven = v.Outlier.IsProven && j.pod.Kernel.IsCurrent
+	v.EvidenceSources, v.Message = []string{sourceKernel}, describeRequests(v.Outlier.Proof)
+	if !v.Outlier.IsProven {
+		v.Message += ". Rollcall tries it again at " + v.Outlier.ReturnAt.UTC().Format("15:04:05 MST")
+	}
+}
+
+// describeIgnoredErrors returns Verdict.IgnoredErrors.
+func (j *serverJudge) describeIgnoredErrors() string {
+	c := j.service.CompareRequests(j.pod.Pod, true)
+	areMostErrors := 2*(c.Own.Errors+c.Own.Shed) > c.Own.Failed()
+	if j.policy.ActsOnErrors || !areMostErrors || !c.IsClearlyWorse() {
+		return ""
+	}
+	return describeRequests(c)
+}
+
+// describeRequests returns a sentence such as "41 of 60 requests were abandoned after 5 s; its peers: 0 of 230".
+func describeRequests(c policy.Comparison) string {
+	var parts []string
+	add := func(count int, outcome string) {
+		switch {
+		case count == 0:
+		case len(parts) == 0:
+			parts = append(parts, fmt.Sprintf("%d of %d requests %s", count, c.Own.Ended, outcome))
+		default:
+			parts = append(parts, fmt.Sprintf("%d %s", count, outcome))
+		}
+	}
+	add(c.Own.Abandoned, fmt.Sprintf("were abandoned after %g s", c.Own.AbandonedAfter.Seconds()))
+	add(c.Own.Dropped, "were dropped without an answer")
+	add(c.Own.Errors+c.Own.Shed, "got a server error")
+	return fmt.Sprintf("%s; its peers: %d of %d", strings.Join(parts, ", "), c.Peers.Failed, c.Peers.Ended)
+}

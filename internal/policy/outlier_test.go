@@ -1,0 +1,135 @@
+package policy
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
+
+type requests = wire.RequestCounts
+
+func compareWith(own, peers requests, countsErrors bool) Comparison {
+	var s Service
+	pod := Pod{IsPeer: true, Requests: own}
+	s.Add(pod)
+	s.Add(Pod{IsPeer: true, Requests: peers})
+	s.Add(Pod{Requests: requests{Ended: 1000, Dropped: 1000}}) // a failed pod is no peer
+	return s.CompareRequests(pod, countsErrors)
+}
+
+// ofManyClients spreads the failures evenly.
+func ofManyClients(r requests) requests {
+	r.OthersEnded, r.OthersFailed = r.Ended, r.Failed()
+	return r
+}
+
+func TestWhichPodsStandOut(t *testing.T) {
+	healthy := requests{Ended: 230}
+	for _, c := range []struct {
+		name               string
+		own, peers         requests
+		countsErrors, want bool
+	}{
+		{"clients time out", ofManyClients(requests{Ended: 60, Abandoned: 41}), healthy, false, true},
+		{"the server drops requests", ofManyClients(requests{Ended: 60, Dropped: 12}), healthy, false, true},
+		{"errors count on request", ofManyClients(requests{Ended: 60, Errors: 60}), healthy, true, true},
+		{"so does 503", ofManyClients(requests{Ended: 60, Shed: 60}), healthy, true, true},
+		{"errors don't count by default", ofManyClients(requests{Ended: 60, Errors: 30, Shed: 30}), healthy, false, false},
+		{"the Service is full", ofManyClients(requests{Ended: 60, Shed: 60}), requests{Ended: 230, Shed: 1}, true, false},
+		{"the peers' clients begin to time out", ofManyClients(requests{Ended: 60, Abandoned: 60}), requests{Ended: 230, Abandoned: 3}, false, false},
+		{"a rare client leaves a peer", ofManyClients(requests{Ended: 60, Abandoned: 60}), requests{Ended: 230, Abandoned: 2}, false, true},
+		{"four requests fail", ofManyClients(requests{Ended: 4, Abandoned: 4}), healthy, false, false},
+		{"a tenth fails", ofManyClients(requests{Ended: 1000, Abandoned: 100}), healthy, false, false},
+		{"the peers fail too", ofManyClients(requests{Ended: 600, Abandoned: 400}), requests{Ended: 2300, Errors: 400}, false, false},
+		{"the peers are idle", ofManyClients(requests{Ended: 60, Abandoned: 60}), requests{}, false, false},
+		{"the peers have had two requests", ofManyClients(requests{Ended: 60, Abandoned: 60}), requests{Ended: 2}, false, false},
+		{"users leave long polls", ofManyClients(requests{Ended: 60, Abandoned: 40, AnsweredAsLate: 10}), healthy, false, false},
+		{"one client has all failures", requests{Ended: 160, Errors: 100, OthersEnded: 60, OthersFailed: 1}, healthy, true, false},
+		{"the only client has one connection", requests{Ended: 100, Errors: 100}, healthy, true, false},
+	} {
+		if got := compareWith(c.own, c.peers, c.countsErrors).standsOut(); got != c.want {
+			t.Errorf("%s: got %t, want %t", c.name, got, c.want)
+		}
+	}
+}
+
+func TestEqualPodsDontStandOutByChance(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 1))
+	draw := func(ended int, share float64) Tally {
+		tally := Tally{Ended: ended}
+		for range ended {
+			if random.Float64() < share {
+				tally.Failed++
+			}
+		}
+		return tally
+	}
+	for range 50000 {
+		ended, share := 5+random.IntN(40), 0.4*random.Float64()
+		if own, peers := draw(ended, share), draw(2*ended, share); own.isClearlyWorseThan(peers) {
+			t.Fatalf("%+v stands out from %+v, although %.2f of all requests fail", own, peers, share)
+		}
+	}
+}
+
+// followedPod has a report for each second.
+type followedPod struct {
+	Outlier
+	now time.Time
+}
+
+// runUntil returns how long it takes until HasFailed is as wanted, or limit.
+func (p *followedPod) runUntil(hasFailed bool, limit time.Duration, report func(now time.Time) Comparison) (took time.Duration) {
+	for ; took < limit; took += time.Second {
+		if p.Outlier = p.Next(p.now, report(p.now)); p.HasFailed(p.now) == hasFailed {
+			break
+		}
+		p.now = p.now.Add(time.Second)
+	}
+	return took
+}
+
+func failing(now time.Time) Comparison {
+	return Comparison{Own: ofManyClients(requests{Ended: 60, Abandoned: 41, LastFailureMillis: now.UnixMilli()}), Peers: Tally{Ended: 230}}
+}
+
+func unused(time.Time) Comparison { return Comparison{Peers: Tally{Ended: 290}} }
+
+func TestAnOutlierReturnsLaterEachTime(t *testing.T) {
+	p := followedPod{now: time.Unix(1000, 0)}
+	for _, minutes := range []time.Duration{1, 2, 4, 8, 16, 16} {
+		failsAfter := p.runUntil(true, time.Hour, failing)
+		if returnsAfter := p.runUntil(false, time.Hour, unused); failsAfter != 3*time.Second || returnsAfter != minutes*time.Minute {
+			t.Errorf("it fails after %v and returns after %v, want 3s and %v", failsAfter, returnsAfter, minutes*time.Minute)
+		}
+	}
+	if p.runUntil(true, 17*time.Minute, unused); p.Outlier != (Outlier{}) {
+		t.Errorf("its failures aren't forgotten: %+v", p.Outlier)
+	}
+}
+
+func TestOneBurstOfFailuresProvesNothing(t *testing.T) {
+	p := followedPod{now: time.Unix(1000, 0)}
+	burst := failing(p.now)
+	if took := p.runUntil(true, time.Minute, func(time.Time) Comparison { return burst }); took < time.Minute {
+		t.Errorf("it fails after %v", took)
+	}
+}
+
+func TestAnOutlierStaysOutWhileItsKeptAliveClientsFail(t *testing.T) {
+	p := followedPod{now: time.Unix(1000, 0)}
+	p.runUntil(true, time.Hour, failing)
+	if took := p.runUntil(false, time.Hour, failing); took < time.Hour || p.Delay != time.Minute {
+		t.Errorf("it returns after %v, with the delay %v", took, p.Delay)
+	}
+}
+
+func TestAnOutlierReturnsAtOnceIfItsPeersBeginToFail(t *testing.T) {
+	p := followedPod{now: time.Unix(1000, 0)}
+	p.runUntil(true, time.Hour, failing)
+	if took := p.runUntil(false, time.Hour, func(time.Time) Comparison { return Comparison{Peers: Tally{290, 90}} }); took > 0 {
+		t.Errorf("it returns after %v", took)
+	}
+}
