@@ -52,7 +52,8 @@ const (
 
 // allCases returns the table.
 func allCases() []testCase {
-	return slices.Concat(installationCases, workingPodCases, hungPodCases, hungProcessCases, deadlineCases, limitCases, handoverCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
+	return slices.Concat(installationCases, workingPodCases, excusedRequestCases, failingRequestCases, hungPodCases, hungProcessCases,
+		deadlineCases, limitCases, handoverCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
 }
 
 // runsAlone reports whether a case needs the whole cluster.
@@ -85,18 +86,24 @@ func isRollcall(role string) bool {
 }
 
 var (
-	defaultRival = rival{"defaults", "Rollcall", func(c *testCase) { c.deadlines = deadlines{} }}
-	speedyRival  = rival{"speedy", "Rollcall", func(c *testCase) { c.deadlines = speedy }}
-	haproxyRival = rival{"haproxy", "HAProxy, check every 1 s, `fall 2`, `shutdown-sessions`", func(c *testCase) {
-		c.clients = slices.Clone(c.clients)
-		for i := range c.clients {
-			c.clients[i].route = throughStrictHAProxy
-		}
-	}}
-	livenessRival = rival{"liveness", "liveness probe with its defaults", func(c *testCase) {
+	defaultRival          = rival{"defaults", "Rollcall", func(c *testCase) { c.deadlines = deadlines{} }}
+	speedyRival           = rival{"speedy", "Rollcall", func(c *testCase) { c.deadlines = speedy }}
+	haproxyRival          = proxyRival("haproxy", "HAProxy, check every 1 s, `fall 2`, `shutdown-sessions`", throughStrictHAProxy)
+	observingHAProxyRival = proxyRival("haproxy-observe", "HAProxy, `observe layer7`, `on-error mark-down`", throughObservingHAProxy)
+	livenessRival         = rival{"liveness", "liveness probe with its defaults", func(c *testCase) {
 		c.server = c.server.with(`livenessProbe: {httpGet: {port: app}}`)
 	}}
 	fastLivenessRival = rival{"fast-liveness", "liveness probe every 1 s, 2 failures", func(c *testCase) {
 		c.server = c.server.with(`livenessProbe: {httpGet: {port: app}, periodSeconds: 1, failureThreshold: 2}`)
 	}}
 )
+
+// proxyRival sends all clients through a proxy.
+func proxyRival(name, text string, through route) rival {
+	return rival{name, text, func(c *testCase) {
+		c.clients = slices.Clone(c.clients)
+		for i := range c.clients {
+			c.clients[i].route = through
+		}
+	}}
+}

@@ -39,10 +39,11 @@ type route int
 const (
 	// throughNodePort is from outside the nodes.
 	throughNodePort route = iota + 1
-	// throughNginx leads to the Service. The next two connect straight to the pods.
+	// throughNginx leads to the Service. The next three connect straight to the pods.
 	throughNginx
 	throughHAProxy
 	throughStrictHAProxy
+	throughObservingHAProxy
 	throughHAProxyToService
 	straightToVictim
 	// The peers are the pods without a fault.
@@ -68,6 +69,12 @@ func (c clients) withoutPresence() clients { c.text += " without a Presence"; re
 
 // withFlags adds flags of `service ask`.
 func (c clients) withFlags(flags string) clients { c.script += " " + flags; return c }
+
+// endingAfter ends the program of the clients, as the end of their pod does.
+func (c clients) endingAfter(d time.Duration) clients {
+	c.script = fmt.Sprintf("timeout -s KILL %g %s", d.Seconds(), c.script)
+	return c
+}
 
 func goClients(text, kind string, count int) clients {
 	return clients{text: text, count: count, script: `"$PROGRAMS/service" ask -address "$ADDRESS" -count "$COUNT" -every "${EVERY}s" -kind ` + kind}

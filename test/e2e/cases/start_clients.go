@@ -20,7 +20,10 @@ const (
 )
 
 // proxyAddresses are where the proxies of programs/ listen, in the clients' pod.
-var proxyAddresses = map[route]string{throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083", throughHAProxyToService: "127.0.0.1:8084"}
+var proxyAddresses = map[route]string{
+	throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083", throughHAProxyToService: "127.0.0.1:8084",
+	throughObservingHAProxy: "127.0.0.1:8085",
+}
 
 // podAddresses are known only to the clients that start with the fault.
 var podAddresses = map[route]string{straightToVictim: "$VICTIM_IP:8080", straightToFirstPeer: "$FIRST_PEER_IP:8080", straightToSecondPeer: "$SECOND_PEER_IP:8080"}
@@ -71,7 +74,7 @@ cp "$PROGRAMS/nginx-proxy.conf" .
 nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 `)
 	}
-	if uses(throughHAProxy, throughStrictHAProxy, throughHAProxyToService) {
+	if uses(throughHAProxy, throughStrictHAProxy, throughObservingHAProxy, throughHAProxyToService) {
 		pods, err := s.pods(ctx, "web")
 		if err != nil {
 			return "", err
@@ -81,6 +84,9 @@ nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 		}
 		if uses(throughStrictHAProxy) {
 			script.WriteString("STRICT=1 ")
+		}
+		if uses(throughObservingHAProxy) {
+			script.WriteString("OBSERVE=1 ")
 		}
 		script.WriteString("haproxy -db -f \"$PROGRAMS/haproxy.cfg\" &\n")
 	}

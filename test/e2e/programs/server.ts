@@ -3,20 +3,24 @@
 //	PROCESSES  With more than one, it runs as a Node cluster.
 //	COST       How many milliseconds each POST occupies the event loop.
 //	LONG_POLL  The address of a Redis on which it keeps a BLPOP open.
+//	TLS        A file with a key and a certificate for port 8080.
 //
 // The ports 9090 and 9091 serve the same as 8080. Port 9092 appends lines to the file $SCRATCH/stored.
 import cluster from "node:cluster";
-import { appendFileSync, existsSync, readFileSync, watch } from "node:fs";
+import { appendFileSync, existsSync, openSync, readFileSync, watch } from "node:fs";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
+import { createServer as createTLSServer } from "node:https";
 import { connect, createServer as createTCPServer } from "node:net";
 import { hostname } from "node:os";
 import { createInterface } from "node:readline";
 import { WebSocketServer } from "ws";
 
-const { FAULTS = "", SCRATCH = "", PROCESSES = "1", COST = "0", LONG_POLL } = process.env;
+const { FAULTS = "", SCRATCH = "", PROCESSES = "1", COST = "0", LONG_POLL, TLS } = process.env;
 const name = Number(PROCESSES) > 1 ? `${hostname()}/${process.pid}` : hostname();
 const delays: Record<string, number> = { "/poll": 20_000, "/unread": 15_000, "/convert": 35_000 };
-let isDraining = false;
+// These are the two words of the last fault.
+let fault = "";
+let amount: string | undefined;
 // A cold server is slow at first, as a JVM is.
 let coldRequests = existsSync(`${SCRATCH}/cold`) ? 400 : 0;
 
@@ -25,11 +29,23 @@ function blockEventLoop(milliseconds: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds);
 }
 
+function leakDescriptors(): void {
+  try {
+    for (;;) {
+      openSync("/dev/null", "r");
+    }
+  } catch {
+    // none is left
+  }
+}
+
 function applyFault(text: string): void {
-  const [fault, milliseconds] = text.split(" ");
-  isDraining = fault === "draining";
+  [fault = "", amount] = text.split(" ");
+  if (fault === "descriptors") {
+    setInterval(leakDescriptors, 10);
+  }
   if (fault === "pause" || fault === "deadlock") {
-    blockEventLoop(Number(milliseconds ?? Infinity));
+    blockEventLoop(Number(amount ?? Infinity));
   }
   while (fault === "spin") {
     Math.random();
@@ -43,16 +59,28 @@ function push(connection: NodeJS.EventEmitter, send: () => void): void {
   connection.on("close", () => clearInterval(timer));
 }
 
+function statusOf({ method, url = "" }: IncomingMessage): number {
+  const isWork = method === "POST";
+  if ((fault === "draining" && url === "/") || (fault === "shed" && isWork && 100 * Math.random() < Number(amount))) {
+    return 503;
+  }
+  return (fault === "errors" && isWork) || (fault === "broken" && url.startsWith("/client/")) ? 500 : 200;
+}
+
 function serve(request: IncomingMessage, response: ServerResponse): void {
   if (request.url === "/events") {
     push(response, () => response.write(`${name}\n`));
+    return;
+  }
+  if (fault === "pool" && request.url === "/orders") {
+    request.resume(); // it waits for a database connection, and gets none
     return;
   }
   const answer = (): void => {
     if (request.method === "POST") {
       blockEventLoop(coldRequests-- > 0 ? 80 : Number(COST));
     }
-    response.statusCode = isDraining && request.url === "/" ? 503 : 200;
+    response.statusCode = statusOf(request);
     response.end(name);
   };
   setTimeout(() => request.resume().on("end", answer), delays[request.url ?? ""] ?? 0);
@@ -61,7 +89,9 @@ function serve(request: IncomingMessage, response: ServerResponse): void {
 function listen(): void {
   for (const port of [9091, 9090, 8080]) {
     // By default, Node closes idle connections after 5 s. The cases would count them as broken.
-    const server = createServer({ keepAliveTimeout: 0 }, serve).listen(port);
+    const options = { keepAliveTimeout: 0 };
+    const pem = port === 8080 && TLS ? readFileSync(TLS) : undefined;
+    const server = (pem ? createTLSServer({ ...options, key: pem, cert: pem }, serve) : createServer(options, serve)).listen(port);
     new WebSocketServer({ server }).on("connection", (socket, request) => {
       socket.on("message", () => socket.send(name)).on("error", console.error);
       if (request.url === "/listen") {

@@ -23,14 +23,17 @@ type ClientsConfig struct {
 	Interval time.Duration
 	// Backoff is how long a client waits after a failure.
 	Backoff time.Duration
-	// Timeout is how long the kinds post and fresh wait for an answer. Zero: for ever.
+	// Timeout is how long the kinds post, fresh and grpc wait for an answer. Zero: for ever.
 	Timeout time.Duration
+	// UsesTLS applies to the kinds post and fresh. They accept any certificate.
+	UsesTLS bool
 }
 
 // clientKinds are the ways to use a server. Each function serves one client until an error, or until ctx ends.
 var clientKinds = map[string]func(*client, context.Context) error{
 	"post": (*client).postOnOneConnection, "fresh": (*client).postOnNewConnections, "events": (*client).readEvents, "write": (*client).writeRecords,
-	"http": (*client).useNetHTTP, "grpc": (*client).useGRPC, "dns": (*client).lookUpOnNewSockets, "dns-socket": (*client).lookUpOnOneSocket,
+	"upload": (*client).uploadForEver,
+	"http":   (*client).useNetHTTP, "grpc": (*client).useGRPC, "dns": (*client).lookUpOnNewSockets, "dns-socket": (*client).lookUpOnOneSocket,
 }
 
 // RunClients runs clients until ctx ends. It prints their events to out, as programs/README.md describes.

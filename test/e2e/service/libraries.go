@@ -49,6 +49,11 @@ func (c *client) useGRPC(ctx context.Context) error {
 	}
 	defer func() { _ = conn.Close() }()
 	return c.repeat(ctx, func() (string, error) {
+		ctx, cancel := ctx, func() {}
+		if c.Timeout > 0 {
+			ctx, cancel = context.WithTimeout(ctx, c.Timeout)
+		}
+		defer cancel()
 		var server wrapperspb.StringValue
 		err := conn.Invoke(ctx, "/"+grpcServiceName+"/"+grpcMethodName, &emptypb.Empty{}, &server)
 		return server.GetValue(), err

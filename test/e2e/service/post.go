@@ -3,6 +3,7 @@ package service
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -29,6 +30,9 @@ func (c *client) connect(ctx context.Context) (*connection, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", c.Address)
 	if err != nil {
 		return nil, err
+	}
+	if c.UsesTLS {
+		conn = tls.Client(conn, &tls.Config{InsecureSkipVerify: true})
 	}
 	return &connection{conn, bufio.NewReader(conn), context.AfterFunc(ctx, func() { conn.Close() }), c.Timeout}, nil
 }
@@ -162,4 +166,19 @@ func (c *client) writeRecords(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// uploadForEver sends a line of one request's body after each delay, and so never gets an answer.
+func (c *client) uploadForEver(ctx context.Context) error {
+	c.note("asks")
+	conn, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.close()
+	_, err = io.WriteString(conn, "POST /upload HTTP/1.1\r\nHost: web\r\nContent-Length: 1000000\r\n\r\n")
+	for err == nil && timing.Sleep(ctx, c.nextDelay()) == nil {
+		_, err = io.WriteString(conn, "21.5\n")
+	}
+	return err
 }

@@ -57,13 +57,14 @@ func serve(ctx context.Context, flags *flag.FlagSet, args []string) (err error) 
 
 func runClients(ctx context.Context, flags *flag.FlagSet, args []string) error {
 	var c service.ClientsConfig
-	flags.StringVar(&c.Kind, "kind", "post", "post, fresh, events, write, http, grpc, dns or dns-socket")
+	flags.StringVar(&c.Kind, "kind", "post", "post, fresh, events, write, upload, http, grpc, dns or dns-socket")
 	flags.StringVar(&c.Address, "address", "", "`ip:port` of the server")
 	flags.StringVar(&c.Path, "path", "/work", "`path` of the POSTs")
 	flags.IntVar(&c.Count, "count", 1, "number of clients")
 	flags.DurationVar(&c.Interval, "every", time.Second, "mean time between two requests of a client. With 0s, it sends only one")
 	flags.DurationVar(&c.Backoff, "backoff", 100*time.Millisecond, "how long a client waits after a failure")
-	flags.DurationVar(&c.Timeout, "timeout", 0, "how long a POST waits for its answer. With 0s, it waits for ever")
+	flags.DurationVar(&c.Timeout, "timeout", 0, "how long a POST or a gRPC call waits for its answer. With 0s, it waits for ever")
+	flags.BoolVar(&c.UsesTLS, "tls", false, "send the POSTs over TLS")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
