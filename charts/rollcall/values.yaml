@@ -225,7 +225,7 @@ agent:
     enabled: auto
     # -- Also read from the node's kernel whether servers accept and read their connections, and how many they have. This applies to servers that aren't heartbeat servers. The severer reports it to a heartbeat server.
     askKernel: true
-    # -- With `askKernel`: count with eBPF how the requests of watched pods end, to find a pod that fails only some. For that the severer gets CAP_NET_RAW. Only counters leave the kernel.
+    # -- With `askKernel`: count with eBPF how the requests of watched pods end, to find a pod that fails only some. For that the severer gets CAP_NET_RAW. No content leaves the kernel, and the severer reports only counters.
     countRequests: true
     # -- Directory where the node's container runtime binds the network namespaces of pods.
     networkNamespaces: /run/netns

@@ -32,9 +32,9 @@ type Pod struct {
 
 // Service sums the pods of a Presence up. Add each pod.
 type Service struct {
-	peers        peerCounts
-	usualSilence time.Duration
-	pauseEndedAt time.Time
+	peers                   peerCounts
+	usualSilence, usualWait time.Duration
+	pauseEndedAt            time.Time
 }
 
 type peerCounts struct {
@@ -51,7 +51,7 @@ func (c peerCounts) plus(p Pod, sign int) peerCounts {
 	c.all, c.waiting = c.all+sign, c.waiting+sign*p.Waiting
 	c.requests.Ended += sign * p.Requests.Ended
 	c.requests.Failed += sign * p.Requests.Failed()
-	if isFull(p.Requests) {
+	if IsFull(p.Requests) {
 		c.full += sign
 	}
 	if p.IsMeasured && p.Silence == 0 {
@@ -68,6 +68,7 @@ func (c peerCounts) plus(p Pod, sign int) peerCounts {
 // Add adds a pod.
 func (s *Service) Add(p Pod) {
 	s.peers, s.usualSilence = s.peers.plus(p, 1), max(s.usualSilence, p.UsualSilence)
+	s.usualWait = max(s.usualWait, p.Requests.UsualWait)
 	s.pauseEndedAt = timing.Latest(s.pauseEndedAt, p.PauseEndedAt)
 }
 

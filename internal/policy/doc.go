@@ -6,7 +6,7 @@
 //
 //   - judge.go finds the failures that probes miss, and excuses those that clients don't feel.
 //   - compare.go compares a pod with its peers.
-//   - outlier.go fails a pod if clearly more of its requests fail than of its peers', and tally.go says what is clear.
+//   - outlier.go fails a pod if its requests fail clearly more often than its peers', and tally.go says what is clear.
 //   - deadline.go says how long Rollcall waits before it does what can fail a request.
 //   - repeated_stalls.go keeps the pods of a Service in service if they pause all the time.
 //   - trial.go puts a pod back in service if its peers become worse.

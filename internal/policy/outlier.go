@@ -18,38 +18,38 @@ const (
 	fullShareDivisor = 100
 )
 
+// IsFull reports whether a pod has no room for more clients.
+func IsFull(r wire.RequestCounts) bool {
+	return r.Shed > 0 || r.Abandoned > 0 && fullShareDivisor*r.Abandoned >= r.Ended
+}
+
 // Comparison is the requests of one pod beside those of its peers.
 type Comparison struct {
 	// Own has only the failures that count against the pod.
 	Own   wire.RequestCounts `json:"Own"`
 	Peers Tally              `json:"Peers"`
-	// ArePeersFull is true if at least half of them have no room for the pod's clients.
-	ArePeersFull bool `json:"ArePeersFull"`
-}
-
-func isFull(r wire.RequestCounts) bool {
-	return r.Shed > 0 || r.Abandoned > 0 && fullShareDivisor*r.Abandoned >= r.Ended
+	// CanPeersHelp is false if there are none, if they share the failure, or if most of them are full.
+	CanPeersHelp bool `json:"CanPeersHelp"`
 }
 
 // CompareRequests compares a pod with its peers. 5xx answers count against the pod only with countsErrors.
 func (s *Service) CompareRequests(p Pod, countsErrors bool) Comparison {
 	peers, own := s.peers.plus(p, -1), p.Requests
-	if patientShareDivisor*own.AnsweredAsLate >= own.Abandoned { // users leave long polls
+	// Users leave long polls. A pod that has just started has answered none yet, but its peers have.
+	if patientShareDivisor*own.AnsweredAsLate >= own.Abandoned || s.usualWait > own.AbandonedAfter {
 		own.Abandoned = 0
 	}
 	if !countsErrors {
 		own.Errors, own.Shed = 0, 0
 	}
-	return Comparison{Own: own, Peers: peers.requests, ArePeersFull: peers.full > 0 && 2*peers.full >= peers.all}
+	canHelp := peers.all > 0 && 2*peers.full <= peers.all && !peers.requests.HasManyFailures()
+	return Comparison{Own: own, Peers: peers.requests, CanPeersHelp: canHelp}
 }
 
-// IsClearlyWorse reports whether clearly more of the pod's requests fail than of its peers', and they could help.
+// IsClearlyWorse reports whether the pod's requests fail clearly more often than those of peers that can help.
 func (c Comparison) IsClearlyWorse() bool {
-	return c.canPeersHelp() && Tally{c.Own.Ended, c.Own.Failed()}.isClearlyWorseThan(c.Peers)
+	return c.CanPeersHelp && Tally{c.Own.Ended, c.Own.Failed()}.isClearlyWorseThan(c.Peers)
 }
-
-// canPeersHelp is false if the peers share the failure, or can't carry the pod's load.
-func (c Comparison) canPeersHelp() bool { return !c.ArePeersFull && !c.Peers.HasManyFailures() }
 
 // standsOut also rules out that one client causes the failures, because it asks only for a broken route.
 func (c Comparison) standsOut() bool {
@@ -70,6 +70,8 @@ type Outlier struct {
 	// ReturnAt is when the pod may return, Delay after its failure was proven.
 	ReturnAt time.Time     `json:"ReturnAt"`
 	Delay    time.Duration `json:"Delay"`
+	// The pod can't stand out before ExcusedUntil.
+	ExcusedUntil time.Time `json:"ExcusedUntil"`
 }
 
 // HasFailed reports whether the pod must be out of service.
@@ -77,12 +79,12 @@ func (o Outlier) HasFailed(now time.Time) bool { return o.IsProven || now.Before
 
 // Next returns the state after a new comparison.
 func (o Outlier) Next(now time.Time, c Comparison) Outlier {
-	if !c.canPeersHelp() {
-		o = o.End(now)
+	if o.HasFailed(now) && !c.CanPeersHelp {
+		o = o.excuse(now, o.Delay) // the peers recover when it returns, and that must not take it out again
 	}
-	if !c.standsOut() {
+	if isExcused := now.Before(o.ExcusedUntil); isExcused || !c.standsOut() {
 		o.StandsOutSince, o.FirstFailureMillis, o.IsProven = time.Time{}, 0, false
-		if now.Sub(o.ReturnAt) > maxTrialDelay {
+		if !isExcused && now.Sub(o.ReturnAt) > maxTrialDelay {
 			return Outlier{}
 		}
 		return o
@@ -102,19 +104,29 @@ func (o Outlier) Next(now time.Time, c Comparison) Outlier {
 	return o
 }
 
-// End lets the pod return early. Call it while other evidence proves a failure, because that also shows its end.
-func (o Outlier) End(now time.Time) Outlier {
-	if o.Delay == 0 {
-		return Outlier{}
+// Yield takes the place of Next while other evidence proves a failure, such as a stall. That evidence also shows
+// when the failure ends. The requests that have failed until then stay in the reports, and must not count again.
+func (o Outlier) Yield(now time.Time, requests wire.RequestCounts) Outlier {
+	if o == (Outlier{}) && requests.Failed() == 0 {
+		return o
 	}
-	return Outlier{ReturnAt: timing.Earliest(o.ReturnAt, now), Delay: o.Delay}
+	return o.excuse(now, wire.RequestWindow+outlierConfirmationTime)
+}
+
+// excuse lets the pod return at once, and ignores its requests for a time.
+func (o Outlier) excuse(now time.Time, d time.Duration) Outlier {
+	next := Outlier{Delay: o.Delay, ExcusedUntil: timing.Latest(o.ExcusedUntil, now.Add(d))}
+	if o.Delay > 0 {
+		next.ReturnAt = timing.Earliest(o.ReturnAt, now)
+	}
+	return next
 }
 
 func (o Outlier) confirmedAt() time.Time { return o.StandsOutSince.Add(outlierConfirmationTime) }
 
 // RecheckAt returns when time alone changes the state, or zero.
 func (o Outlier) RecheckAt(now time.Time) (at time.Time) {
-	for _, t := range [...]time.Time{o.confirmedAt(), o.ReturnAt} {
+	for _, t := range [...]time.Time{o.confirmedAt(), o.ReturnAt, o.ExcusedUntil} {
 		if t.After(now) {
 			at = timing.Earliest(at, t)
 		}

@@ -46,6 +46,7 @@ func TestWhichPodsStandOut(t *testing.T) {
 		{"the peers are idle", ofManyClients(requests{Ended: 60, Abandoned: 60}), requests{}, false, false},
 		{"the peers have had two requests", ofManyClients(requests{Ended: 60, Abandoned: 60}), requests{Ended: 2}, false, false},
 		{"users leave long polls", ofManyClients(requests{Ended: 60, Abandoned: 40, AnsweredAsLate: 10}), healthy, false, false},
+		{"the peers answer long polls", ofManyClients(requests{Ended: 12, Abandoned: 12, AbandonedAfter: 9 * time.Second}), requests{Ended: 2300, UsualWait: 32 * time.Second}, false, false},
 		{"one client has all failures", requests{Ended: 160, Errors: 100, OthersEnded: 60, OthersFailed: 1}, healthy, true, false},
 		{"the only client has one connection", requests{Ended: 100, Errors: 100}, healthy, true, false},
 	} {
@@ -92,10 +93,10 @@ func (p *followedPod) runUntil(hasFailed bool, limit time.Duration, report func(
 }
 
 func failing(now time.Time) Comparison {
-	return Comparison{Own: ofManyClients(requests{Ended: 60, Abandoned: 41, LastFailureMillis: now.UnixMilli()}), Peers: Tally{Ended: 230}}
+	return Comparison{Own: ofManyClients(requests{Ended: 60, Abandoned: 41, LastFailureMillis: now.UnixMilli()}), Peers: Tally{Ended: 230}, CanPeersHelp: true}
 }
 
-func unused(time.Time) Comparison { return Comparison{Peers: Tally{Ended: 290}} }
+func unused(time.Time) Comparison { return Comparison{Peers: Tally{Ended: 290}, CanPeersHelp: true} }
 
 func TestAnOutlierReturnsLaterEachTime(t *testing.T) {
 	p := followedPod{now: time.Unix(1000, 0)}
@@ -126,10 +127,18 @@ func TestAnOutlierStaysOutWhileItsKeptAliveClientsFail(t *testing.T) {
 	}
 }
 
-func TestAnOutlierReturnsAtOnceIfItsPeersBeginToFail(t *testing.T) {
-	p := followedPod{now: time.Unix(1000, 0)}
-	p.runUntil(true, time.Hour, failing)
-	if took := p.runUntil(false, time.Hour, func(time.Time) Comparison { return Comparison{Peers: Tally{290, 90}} }); took > 0 {
-		t.Errorf("it returns after %v", took)
+func TestAnOutlierReturnsAndStaysIfItsPeersCantHelp(t *testing.T) {
+	var alone Service
+	for name, c := range map[string]Comparison{
+		"they fail":      compareWith(requests{}, requests{Ended: 290, Dropped: 90}, false),
+		"they are full":  compareWith(requests{}, requests{Ended: 290, Shed: 1}, false),
+		"they have gone": alone.CompareRequests(Pod{}, false),
+	} {
+		p := followedPod{now: time.Unix(1000, 0)}
+		p.runUntil(true, time.Hour, failing)
+		returnsAfter := p.runUntil(false, time.Hour, func(time.Time) Comparison { return c })
+		if failsAfter := p.runUntil(true, time.Hour, failing); returnsAfter > 0 || failsAfter < time.Minute {
+			t.Errorf("%s: the pod returns after %v, and fails again after %v", name, returnsAfter, failsAfter)
+		}
 	}
 }

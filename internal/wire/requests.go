@@ -20,6 +20,8 @@ type RequestCounts struct {
 	// long or longer, in the window of the last minute or two that had the most.
 	AbandonedAfter time.Duration `json:"abandonedAfter,omitempty"`
 	AnsweredAsLate int           `json:"answeredAsLate,omitempty"`
+	// UsualWait is the time within which nine of ten answers came, rounded up. It is zero up to half a second.
+	UsualWait time.Duration `json:"usualWait,omitempty"`
 	// OthersEnded and OthersFailed leave out the client with the most failures. They count 5xx answers as failed
 	// only with failover.onErrors.
 	OthersEnded  int `json:"othersEnded,omitempty"`

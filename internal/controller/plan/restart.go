@@ -71,9 +71,13 @@ func (d *Decision) planRestart(now time.Time, p Policy, brake verdict.Brake, f *
 }
 
 // hangs reports whether the evidence proves that a server is Overloaded, or that its process runs but doesn't
-// listen any more. If a process has ended, Kubernetes restarts it.
+// listen any more. If a process has ended, Kubernetes restarts it. A server that only fails some requests still
+// answers others, which a restart would fail.
 func hangs(s *ServerState) bool {
 	v := &s.Verdict
+	if v.Reason == verdict.ReasonRequestsFail {
+		return false
+	}
 	return v.FailureProven && (v.State == verdict.Overloaded || v.State == verdict.Dead && v.Reason == verdict.ReasonRefused && s.ProcessNotRestarted)
 }
 

@@ -8,9 +8,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// trackStall sets StalledSince of a failed server.
+// trackStall sets StalledSince of a failed server. Failed requests alone show no stall, and so lead to no reset.
 func (j *serverJudge) trackStall(v *Verdict, last Verdict) {
-	if !v.State.IsFailed() {
+	if !v.State.IsFailed() || v.Reason == ReasonRequestsFail {
 		return
 	}
 	if since, ok := j.pod.HiddenStall(j.controller.Now, v.Reason == ReasonClientsUnanswered, v.Reason == ReasonAnswersErrors); ok {

@@ -42,7 +42,7 @@ const (
 // failed at that moment, the stored penalties may already include this failure, so none is added.
 //
 // An Overloaded service may only pause, which costs its clients little. Its penalty is added once the failure
-// has lasted for maxPenaltyDelay, and never if its node is the cause.
+// has lasted for maxPenaltyDelay, and never if its node is the cause. Failed requests have their own delays.
 func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State, last Verdict, e *ServerEvidence) {
 	now, stored := controller.Now, e.StoredPenalty
 	if !controller.WarmedUp && !stored.PenaltyUpdatedAt.IsZero() {
@@ -57,7 +57,7 @@ func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State,
 		v.FlapPenalty, v.PenaltyUpdatedAt, penaltyPending = decayedPenalty(v.FlapPenalty, now.Sub(v.PenaltyUpdatedAt)), now, true
 	}
 	v.PenaltyDeferred = penaltyPending && e.IsApplicationServer && v.State == Overloaded &&
-		(now.Sub(v.PenaltyUpdatedAt) < maxPenaltyDelay || v.Reason == ReasonRecovering || e.NodeFailed)
+		(now.Sub(v.PenaltyUpdatedAt) < maxPenaltyDelay || v.Reason == ReasonRecovering || v.Reason == ReasonRequestsFail || e.NodeFailed)
 	if penaltyPending && !v.PenaltyDeferred {
 		v.FlapPenalty = min(v.FlapPenalty+FlapPenalty, MaxFlapPenalty)
 		if v.FlapPenalty >= FlapSuppressThreshold || !v.FlapSuppressedUntil.IsZero() {

@@ -20,7 +20,7 @@ const (
 	ReasonNotReading = "NotReading"
 	// ReasonClientsUnanswered means that the server answers no client while its peers do, whatever its probes say.
 	ReasonClientsUnanswered = "ClientsUnanswered"
-	// ReasonRequestsFail means that clearly more of the server's requests fail than of its peers', whatever its probes say.
+	// ReasonRequestsFail means that the server's requests fail clearly more often than those of its peers.
 	ReasonRequestsFail = "RequestsFail"
 	// ReasonUsualStall means that the server fails its probes in a way that its Service has recovered from before.
 	ReasonUsualStall = "UsualStall"

@@ -9,15 +9,15 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// judgeByRequests fails a server if clearly more of its requests fail than of its peers'. Other proof comes first,
-// because it can also date a stall, and show its end.
+// judgeByRequests fails a server if its requests fail clearly more often than those of its peers. Other proof comes
+// first, because it can also date a stall, and show its end.
 func (j *serverJudge) judgeByRequests(v *Verdict, last Verdict) {
 	now := j.controller.Now
 	if v.Incarnation != last.Incarnation {
 		last.Outlier = policy.Outlier{}
 	}
 	if v.FailureProven {
-		v.Outlier = last.Outlier.End(now)
+		v.Outlier = last.Outlier.Yield(now, j.pod.Requests)
 		return
 	}
 	v.Outlier = last.Outlier.Next(now, j.service.CompareRequests(j.pod.Pod, j.policy.ActsOnErrors))
@@ -30,7 +30,7 @@ func (j *serverJudge) judgeByRequests(v *Verdict, last Verdict) {
 	v.FailureProven = v.Outlier.IsProven && j.pod.Kernel.IsCurrent
 	v.EvidenceSources, v.Message = []string{sourceKernel}, describeRequests(v.Outlier.Proof)
 	if !v.Outlier.IsProven {
-		v.Message += ". Rollcall tries it again at " + v.Outlier.ReturnAt.UTC().Format("15:04:05 MST")
+		v.Message += ". It counts as failed until " + v.Outlier.ReturnAt.UTC().Format("15:04:05 MST")
 	}
 }
 

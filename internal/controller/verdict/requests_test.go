@@ -34,10 +34,10 @@ func TestAPodThatFailsRequestsLeavesWithoutAReset(t *testing.T) {
 	if v.Reason != verdict.ReasonRequestsFail || !v.FailureProven || v.Message != want || !v.StalledSince.IsZero() || v.IsUnresponsive {
 		t.Fatalf("got %+v, want a failure without a stall, and the message %q", v, want)
 	}
-	if v = s.judgeFor(55*time.Second, podChange{}, workingPeers); !v.State.IsFailed() || v.FailureProven || !strings.HasPrefix(v.Message, want+". Rollcall tries it again at ") {
+	if v = s.judgeFor(55*time.Second, podChange{}, workingPeers); !v.State.IsFailed() || v.FailureProven || !strings.HasPrefix(v.Message, want+". It counts as failed until ") {
 		t.Errorf("without clients, got %+v", v)
 	}
-	if v = s.judgeFor(10*time.Second, podChange{}, workingPeers); v.State != verdict.Alive || !v.PauseEndedAt.IsZero() {
+	if v = s.judgeFor(10*time.Second, podChange{}, workingPeers); v.State != verdict.Alive || !v.PauseEndedAt.IsZero() || v.FlapPenalty > 0 {
 		t.Errorf("after a minute, got %+v", v)
 	}
 }
@@ -58,8 +58,21 @@ func TestTheTimeoutsOfAPauseDontKeepAPodOut(t *testing.T) {
 	s, timeouts := newMeasuredService(), wire.RequestCounts{Ended: 40, Abandoned: 40}
 	s.failFor(4*time.Second, podChange{requests: timeouts})
 	s.failFor(6*time.Second, podChange{probes: wire.ProbeHung, kernel: wire.ProbeInputUnread, requests: timeouts})
-	timeouts.OthersEnded, timeouts.OthersFailed, timeouts.LastFailureMillis = 40, 40, s.now.UnixMilli()
-	if v := s.judgeFor(9*time.Second, podChange{requests: timeouts}, workingPeers); v.State != verdict.Alive {
+	if v := s.failFor(10*time.Second, podChange{requests: timeouts}); v.State != verdict.Alive { // the reports lag
+		t.Errorf("got %+v", v)
+	}
+}
+
+func TestBlockedProbesDontTurnFailedRequestsIntoAStall(t *testing.T) {
+	s, peers := newMeasuredService(), workingPeers
+	peers.probes = wire.ProbeUnreachable
+	pod := podChange{probes: wire.ProbeUnreachable, requests: wire.RequestCounts{Ended: 60, Dropped: 60, OthersEnded: 50, OthersFailed: 50}}
+	var v verdict.Verdict
+	for range 3 {
+		pod.requests.LastFailureMillis = s.now.UnixMilli()
+		v = s.judgeFor(time.Second, pod, peers)
+	}
+	if v.Reason != verdict.ReasonRequestsFail || !v.StalledSince.IsZero() || v.IsUnresponsive {
 		t.Errorf("got %+v", v)
 	}
 }

@@ -34,9 +34,12 @@ func (r *Report) Update(now time.Time, c wire.RequestCounts) wire.RequestCounts 
 		interval, r.changedAt = quickInterval, now
 	case current.HasManyFailures() && now.Sub(r.changedAt) < slowInterval:
 		interval = quickInterval
-	case hasVolumeChanged(reported.Ended, current.Ended):
+	case policy.IsFull(c) && !policy.IsFull(r.counts):
+		interval = quickInterval
+	case hasVolumeChanged(reported.Ended, current.Ended), c.UsualWait > r.counts.UsualWait:
 		interval = wire.RequestWindow
-	case !current.HasManyFailures() && (current.Failed > 0 || reported.Failed == 0):
+	case current.HasManyFailures(), policy.IsFull(r.counts) && !policy.IsFull(c), 2*c.UsualWait < r.counts.UsualWait:
+	default:
 		return r.counts
 	}
 	if now.Sub(r.reportedAt) >= interval {

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// After maxWait, a client probably expects no answer, or has gone without a packet.
+	// maxWait is MAX_WAIT of bpf/count.h. It also covers a client that has gone without a packet.
 	maxWait = 5 * time.Minute
 	// batchSize is how many entries of a map one system call reads.
 	batchSize = 1024

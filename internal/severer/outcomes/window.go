@@ -64,6 +64,7 @@ func (w *Window) Add(now time.Time, total *Counts, ignoreDrops bool) {
 func (w *Window) Sum() wire.RequestCounts {
 	s := &w.sum
 	c := wire.RequestCounts{Ended: int(s.Ended()), Abandoned: int(s.Abandoned), Dropped: int(s.Dropped), Errors: int(s.Errors), Shed: int(s.Shed)}
+	c.UsualWait = usualWait(&s.AnswerWaits)
 	if c.Failed() == 0 {
 		return c
 	}
@@ -80,6 +81,20 @@ func (w *Window) Sum() wire.RequestCounts {
 		}
 	}
 	return c
+}
+
+// usualWait returns wire.RequestCounts.UsualWait.
+func usualWait(waits *[WaitBuckets]uint64) time.Duration {
+	var all, slower uint64
+	for _, answers := range waits {
+		all += answers
+	}
+	for bucket := WaitBuckets - 1; WaitLimit(bucket) >= time.Second; bucket-- {
+		if slower += waits[bucket]; 10*slower > all {
+			return WaitLimit(bucket)
+		}
+	}
+	return 0
 }
 
 // withoutWorst sums up all groups but the one with the most failures.

@@ -26,7 +26,7 @@ func TestTheWindowHasTheLastTenSeconds(t *testing.T) {
 		w.Add(start.Add(time.Duration(second)*time.Second), &total, second == 25)
 	}
 	want := wire.RequestCounts{
-		Ended: 55, Abandoned: 3, Dropped: 2, AbandonedAfter: 5 * time.Second, AnsweredAsLate: 10,
+		Ended: 55, Abandoned: 3, Dropped: 2, AbandonedAfter: 5 * time.Second, AnsweredAsLate: 10, UsualWait: 8192 * time.Millisecond,
 		OthersEnded: 50, LastFailureMillis: start.Add(27 * time.Second).UnixMilli(),
 	}
 	if got := w.Sum(); got != want {
@@ -70,6 +70,10 @@ func TestReportsFollowOnlyChangesThatMatter(t *testing.T) {
 		{"an idle server", 60, 0, func(int) wire.RequestCounts { return wire.RequestCounts{} }},
 		{"the clients arrive", 5, 1, func(int) wire.RequestCounts { return wire.RequestCounts{Ended: 200} }},
 		{"the load varies, and a few requests fail", 600, 0, func(i int) wire.RequestCounts { return wire.RequestCounts{Ended: 150 + i%100, Errors: i % 3} }},
+		{"a few requests are shed now and then", 60, 3, func(i int) wire.RequestCounts {
+			return wire.RequestCounts{Ended: 200, Shed: (i + 1) % 2 * min(1, max(0, 40-i))}
+		}},
+		{"the server recovers from that", 60, 1, func(int) wire.RequestCounts { return wire.RequestCounts{Ended: 200} }},
 		{"many begin to fail", 30, 15, func(i int) wire.RequestCounts { return wire.RequestCounts{Ended: 200 + i, Abandoned: 100} }},
 		{"they go on failing", 300, 10, func(i int) wire.RequestCounts {
 			return wire.RequestCounts{Ended: 230, Abandoned: 100, LastFailureMillis: int64(i)}

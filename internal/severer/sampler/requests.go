@@ -54,6 +54,11 @@ func (w *serverWatcher) readRequests(now time.Time) {
 		r.problem = err.Error()
 		return
 	}
-	r.window.Add(now, &r.total, w.isMovingClients())
+	r.window.Add(now, &r.total, w.mayGetResets())
 	r.reported = r.report.Update(now, r.window.Sum())
+}
+
+// mayGetResets reports whether a Failover may close the connections of this server now.
+func (w *serverWatcher) mayGetResets() bool {
+	return w.isMovingClients() && (w.isServerSuspect() || w.target.rebalances || w.stuckFinder.found.Process != "")
 }

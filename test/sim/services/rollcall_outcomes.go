@@ -12,6 +12,7 @@ import (
 // TLS. Both pass the traces of package outcomestest.
 const (
 	minTimeout, burstTime = 500 * time.Millisecond, 250 * time.Millisecond
+	maxWait               = 5 * time.Minute
 	shortSize             = 48
 )
 
@@ -27,6 +28,10 @@ type turn struct {
 	askedAt, sentAt                   time.Duration
 	waits, isShort, isReply           bool
 	isNew, isOneWay, isClosedByServer bool
+}
+
+func (c *turn) waitsAt(now time.Duration) bool {
+	return c.waits && !c.isOneWay && now-c.askedAt <= maxWait
 }
 
 func newTap(t outcomes.Target) *tap { return &tap{Target: t, turns: map[netip.AddrPort]*turn{}} }
@@ -86,7 +91,7 @@ func (t *tap) onServerData(now time.Duration, client netip.AddrPort, status int)
 }
 
 func (t *tap) onClientEnd(now time.Duration, client netip.AddrPort) {
-	if c := t.turnOf(client); c != nil && c.waits && !c.isReply && !c.isOneWay && now-c.askedAt >= minTimeout {
+	if c := t.turnOf(client); c != nil && c.waitsAt(now) && !c.isReply && now-c.askedAt >= minTimeout {
 		t.counts.Abandoned++
 		t.counts.AbandonWaitMicros += uint64((now - c.askedAt).Microseconds())
 		t.tally(client, true)
@@ -101,7 +106,7 @@ func (t *tap) onServerEnd(now time.Duration, client netip.AddrPort) {
 	if c == nil {
 		return
 	}
-	if isRefusal := c.isNew && now-c.sentAt < time.Second; !c.isOneWay && (isRefusal || c.waits && !c.isShort) {
+	if isRefusal := c.isNew && now-c.sentAt < time.Second; isRefusal && !c.isOneWay || c.waitsAt(now) && !c.isShort {
 		t.counts.Dropped++
 		t.tally(client, true)
 	}

@@ -263,7 +263,7 @@ func describeMemberState(kind string, m v1alpha1.MemberStatus) string {
 	predicate := "is " + strings.ToLower(m.State)
 	switch verdict.State(m.State) {
 	case verdict.Overloaded:
-		predicate = "doesn't answer in time"
+		predicate = "doesn't answer in time, or fails requests"
 	case verdict.Suspect:
 		predicate = "may have failed"
 	case verdict.AgentDown:

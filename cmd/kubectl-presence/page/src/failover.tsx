@@ -55,7 +55,7 @@ export function Failover({ name, now, samples, run }: { name: string; now: Situa
 }
 
 const reasons: Record<string, string> = {
-  Overloaded: "The server accepts connections and doesn't answer in time.",
+  Overloaded: "The server accepts connections, but doesn't answer in time, or fails more requests than its peers.",
   Dead: 'The server or its node is gone.',
   Stuck: 'One process of the pod hangs. Rollcall closes only the connections that wait for it, and the pod stays in service.',
   Returned: 'Another server is back in service, and gets its share of the clients.',

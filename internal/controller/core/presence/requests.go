@@ -26,7 +26,7 @@ func requestNote(group *judge.MemberGroup) (reason, message string) {
 	var uncounted []string
 	for _, name := range slices.Sorted(slices.Values(group.Members)) {
 		if errors := group.Judgement.Verdicts[name].IgnoredErrors; errors != "" {
-			return v1alpha1.ReasonErrorsIgnored, fmt.Sprintf("On %s, %s. Set servers.failover.onErrors to take such a pod out of service.", name, errors)
+			return v1alpha1.ReasonErrorsIgnored, fmt.Sprintf("The requests of %s fail: %s. Set servers.failover.onErrors to take such a pod out of service.", name, errors)
 		}
 		if group.Evidence[name].Kernel.CannotCountRequests != "" {
 			uncounted = append(uncounted, name)
@@ -36,5 +36,5 @@ func requestNote(group *judge.MemberGroup) (reason, message string) {
 		return "", ""
 	}
 	return v1alpha1.ReasonRequestsNotCounted, fmt.Sprintf("The severer doesn't count the requests of %d of %d servers, so Rollcall misses a pod that fails only some. "+
-		"Probes and waiting clients decide. The cause for %s: %s.", len(uncounted), len(group.Members), uncounted[0], group.Evidence[uncounted[0]].Kernel.CannotCountRequests)
+		"Rollcall judges them by probes and waiting clients. The cause for %s: %s.", len(uncounted), len(group.Members), uncounted[0], group.Evidence[uncounted[0]].Kernel.CannotCountRequests)
 }

@@ -6,6 +6,8 @@
 
 // A client that leaves sooner has cancelled its request, and hasn't timed out.
 #define MIN_TIMEOUT (500 * MILLISECOND)
+// After MAX_WAIT, the client has probably expected no answer.
+#define MAX_WAIT (300 * SECOND)
 
 enum answer { SUCCESS, ERROR, SHED };
 
@@ -45,7 +47,7 @@ static __noinline void count_answer(const struct packet *p, __u64 wait, enum ans
 
 static __noinline void count_abandoned(const struct packet *p, __u64 wait)
 {
-	if (wait < MIN_TIMEOUT)
+	if (wait < MIN_TIMEOUT || wait > MAX_WAIT)
 		return;
 	__sync_fetch_and_add(&p->server->counts.abandoned, 1);
 	__sync_fetch_and_add(&p->server->counts.abandon_wait_micros, wait / MICROSECOND);

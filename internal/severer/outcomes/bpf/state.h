@@ -12,7 +12,7 @@
 
 // Bucket i has the waits of up to 2^i milliseconds. The last one has all longer waits.
 #define WAIT_BUCKETS 18
-// Clients share 2^GROUP_BITS groups, so no address leaves the kernel, and memory doesn't grow with their number.
+// Clients share 2^GROUP_BITS groups, so the counts have no addresses, and memory doesn't grow with their number.
 #define GROUP_BITS 6
 #define GROUPS (1 << GROUP_BITS)
 

@@ -143,8 +143,9 @@ static __always_inline void on_server_end(const struct packet *p, struct conn *c
 {
 	// A server without file descriptors closes a new connection before its request arrives.
 	int is_refusal = c->is_new && time_since(p, c->sent_at) < SECOND;
+	int waits = (c->request == REQUEST || c->request == TLS_HELLO) && time_since(p, c->asked_at) <= MAX_WAIT;
 
 	release_answer(p, c);
-	if (!c->is_one_way && (is_refusal || c->request == REQUEST || c->request == TLS_HELLO))
+	if (!c->is_one_way && (is_refusal || waits))
 		count_dropped(p);
 }

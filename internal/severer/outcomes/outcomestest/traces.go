@@ -69,6 +69,8 @@ func Turns() []Trace {
 		{"only 5xx is an error", []Step{accept, ask, status("500"), ask, status("503"), ask, status("404")}, Result{Answered: 1, Errors: 1, Shed: 1}},
 		{"a publisher expects no answer", []Step{accept, ask, answer, publish, publish, leave(s)}, Result{Answered: 1}},
 		{"a publisher stays one after a ping", []Step{accept, publish, publish, answer, publish, leave(s)}, Result{Answered: 1}},
+		{"a publisher leaves long after its only message", []Step{accept, publish, leave(time.Hour)}, Result{}},
+		{"its server ends instead", []Step{accept, publish, drop(time.Hour)}, Result{}},
 		{"a listener gets events", []Step{accept, ask, answer, {s, ServerSends, "event"}, leave(9 * s)}, Result{Answered: 1}},
 		{"a pong is no request", []Step{accept, {s, ServerSends, "ping"}, {ms, ClientSends, "pong"}, {30 * s, ServerSends, "ping"}, {ms, ClientSends, "pong"}, leave(9 * s)}, Result{}},
 		{"a request follows a pong", []Step{accept, {s, ServerSends, "ping"}, {ms, ClientSends, "pong"}, {s, ClientSends, Request}, leave(5 * s)}, Result{Abandoned: 1}},
