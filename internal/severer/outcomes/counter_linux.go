@@ -79,9 +79,11 @@ func (c *Counter) Problem() error {
 	return c.problem
 }
 
+func (c *Counter) isLoaded() bool { return c != nil && c.problem == nil }
+
 // Close frees the program and its maps. Close all taps first.
 func (c *Counter) Close() error {
-	if c.Problem() != nil {
+	if !c.isLoaded() {
 		return nil
 	}
 	k := &c.kernel
@@ -90,7 +92,7 @@ func (c *Counter) Close() error {
 
 // SetObservers sets the addresses of the pods that probe servers. Their requests aren't counted.
 func (c *Counter) SetObservers(observers map[netip.Addr]bool) error {
-	if c.Problem() != nil {
+	if !c.isLoaded() {
 		return nil
 	}
 	c.mu.Lock()

@@ -52,7 +52,7 @@ func (c *conn) waits() bool {
 // Waiting returns how many requests wait for an answer, by the address of their server. It reads all connections of
 // the node, so call it only for metrics.
 func (c *Counter) Waiting() (map[netip.AddrPort]int, error) {
-	if c.Problem() != nil {
+	if !c.isLoaded() {
 		return map[netip.AddrPort]int{}, nil
 	}
 	var clock unix.Timespec
