@@ -149,7 +149,9 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 	} else {
 		moves, imbalance = excessConnectionMoves(available, mean), float64(busiest.Sessions)/mean-1
 	}
-	if imbalance < MaxImbalanceAfterRebalance*d.History.LastImbalance {
+	// Few busy connections get better and worse by chance. After an attempt in vain, only an even load counts as success.
+	mayBeChance := busy.total > 0 && d.History.RebalanceAttempts > 1
+	if !mayBeChance && imbalance < MaxImbalanceAfterRebalance*d.History.LastImbalance {
 		d.History.RebalanceAttempts = 0
 	}
 	switch ready, isReady := d.trackImbalance(now, p, MinRebalanceInterval<<min(d.History.RebalanceAttempts, MaxBackoffDoublings)); {
@@ -158,10 +160,6 @@ func (d *Decision) planRebalanceByClosing(now time.Time, p Policy, f *fleetState
 			"%s Rollcall would close up to %d connections, and the clients would reconnect through their Service. To allow this, set servers.rebalance.mode to Automatic.", load, clientsToMove(moves))}
 	case isReady:
 		d.startRound(now, p, busy, moves)
-		if busy.total > 0 && d.History.RebalanceAttempts > 0 {
-			// Few connections get better and worse by chance. Only a new best shows that closing helps.
-			imbalance = min(imbalance, d.History.LastImbalance)
-		}
 		d.History.RebalanceAttempts, d.History.LastImbalance = d.History.RebalanceAttempts+1, imbalance
 		d.Balance = closing
 	case !ready.After(d.History.LoadUnevenSince.Add(RebalanceDelay)):
