@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// With the present policy, 37 of the first 300 worlds are worse, and 48 better. The limits leave room for three,
+// With the present policy, 35 of the first 300 worlds are worse, and 62 better. The limits leave room for three,
 // because any change of timing turns a few. Tighten them when the policy gets better.
 const (
 	testedWorlds        = 300
-	maxWorse, minBetter = 40, 45
+	maxWorse, minBetter = 38, 59
 )
 
 func TestMain(m *testing.M) {
