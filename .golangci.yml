@@ -117,7 +117,7 @@ linters:
         pure:
           # They turn data into data: all of it can be replayed and explained.
           # Reading scenario files is for tests alone, which test/rules checks.
-          files: ["**/internal/controller/verdict/**", "**/internal/controller/plan/**", "**/internal/record/**", "**/internal/policy/**", "**/internal/probe/*.go", "**/internal/probe/progress/**", "**/internal/agent/suspicion/**", "**/internal/mqtt/**", "**/internal/server/datagram/**", "**/internal/server/proxyproto/**", "!$test", "!**/internal/controller/verdict/scenario/**"]
+          files: ["**/internal/controller/verdict/**", "**/internal/controller/plan/**", "**/internal/record/**", "**/internal/policy/**", "**/internal/severer/meter/**", "**/internal/probe/*.go", "**/internal/probe/progress/**", "**/internal/agent/suspicion/**", "**/internal/mqtt/**", "**/internal/server/datagram/**", "**/internal/server/proxyproto/**", "!$test", "!**/internal/controller/verdict/scenario/**"]
           deny:
             - {pkg: os, desc: pure packages do no I/O}
             - {pkg: net$, desc: pure packages do no I/O}

@@ -90,9 +90,15 @@ func severCommand() *cobra.Command {
 				}
 				// The kubelet sets this variable. Where it holds a name, as on AKS, the address stays empty.
 				sweepConfig.APIServerClusterIP, _ = netip.ParseAddr(os.Getenv("KUBERNETES_PORT_443_TCP_ADDR"))
+				var counter *outcomes.Counter // the kernel frees its program when this process ends
+				if o.countsRequests {
+					if counter = outcomes.Load(); counter.Problem() != nil {
+						log.Warn("The severer can't count requests on this node", "error", counter.Problem())
+					}
+				}
 				var taker *handover.Node
 				if o.handsOver {
-					if taker, err = handover.New(o.netnsDir, o.procDir); err != nil {
+					if taker, err = handover.New(o.netnsDir, o.procDir, counter); err != nil {
 						return err
 					}
 					group.Go(func() error { return taker.Run(ctx) })
@@ -102,12 +108,6 @@ func severCommand() *cobra.Command {
 					cluster, err := sampler.NewCluster(config, o.installation(), o.node)
 					if err != nil {
 						return err
-					}
-					var counter *outcomes.Counter // the kernel frees its program when this process ends
-					if o.countsRequests {
-						if counter = outcomes.Load(); counter.Problem() != nil {
-							log.Warn("The severer can't count requests on this node", "error", counter.Problem())
-						}
 					}
 					kernel, err := sampler.New(sampler.Config{
 						CannotClose: errors.Is(closeErr, sockets.ErrDestroyUnsupported) || errors.Is(closeErr, sockets.ErrNotPermitted), CannotCloseDetail: denialDetail(closeErr),

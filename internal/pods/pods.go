@@ -145,15 +145,3 @@ func stripProbe(p *corev1.Probe) *corev1.Probe {
 	}
 	return &corev1.Probe{PeriodSeconds: p.PeriodSeconds}
 }
-
-// KubeletProbesPerSecond returns how often the kubelet probes a pod that has started.
-func KubeletProbesPerSecond(pod *corev1.Pod) (rate float64) {
-	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
-		for _, p := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe} {
-			if p != nil {
-				rate += 1 / float64(max(1, p.PeriodSeconds))
-			}
-		}
-	}
-	return rate
-}

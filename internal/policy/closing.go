@@ -1,14 +1,16 @@
 package policy
 
-import (
-	"time"
+import "time"
 
-	"github.com/rollcall-dev/rollcall/internal/timing"
+const (
+	// BlindTime is how far back a new watch of a pod trusts the kernel's timestamps. They miss the connections that have
+	// ended, so the severer assumes that the server worked until then.
+	BlindTime = 4 * time.Second
+	// A watch without a history must last for a third of the deadline, or of BlindTime if that is shorter.
+	watchDivisor = 3
+	// MinWatchTime is how long scans must have shown a stall in any case. The kernel's timestamps give the rest.
+	MinWatchTime = 400 * time.Millisecond
 )
-
-// A Meter without a history must have watched for a third of the deadline, or of blindTime if that is shorter. The
-// kernel's timestamps give the rest.
-const watchDivisor = 3
 
 // Fate is the decision on one connection of a failed pod.
 type Fate uint8
@@ -26,89 +28,78 @@ const (
 	Begun
 )
 
-// FateOf decides on a connection of the last scan. Ask only for a pod that has stalled, and is out of service.
+// Stall is what the severer has measured on one port of a pod that has stalled, and is out of service.
+type Stall struct {
+	// WatchedFor is how long the severer has scanned the port without a break. HasHistory is true if it also knows
+	// what the server did before.
+	WatchedFor time.Duration
+	HasHistory bool
+	// SinceWork is the time since the server last worked for a client, also on a stream.
+	SinceWork time.Duration
+	// MaxLength is the longest that the stall can have lasted. The sockets of a quiet server don't show that: its last
+	// answer, and the request that it runs, can both be much older than the stall.
+	MaxLength time.Duration
+	// QueueStuckFor is how long the server has left its accept queue alone.
+	QueueStuckFor time.Duration
+	// Silence is how long the server has answered no request. It is zero unless at least MinUnanswered have waited.
+	Silence time.Duration
+}
+
+// Conn is what the severer has measured on one connection.
+type Conn struct {
+	// IsClient is false for a probe. IsQueued is true in the accept queue.
+	IsClient, IsQueued bool
+	// IsBegun is true if the server has read a request, and hasn't finished its answer.
+	IsBegun bool
+	// Wait is how long the client has waited for any data. It is zero without a request.
+	Wait time.Duration
+}
+
+// FateOf decides on a connection.
 //
 // The clock is the pod's stall, and not the connection's wait. The listener of a stream never seems to wait, and
 // each new call on an HTTP/2 connection would restart that connection's clock.
-func (m *Meter) FateOf(c Conn, l Limits) Fate {
-	t, isTracked := m.conns[c.ID]
-	if !isTracked {
-		t = m.track(c)
-	}
+func (s Stall) FateOf(c Conn, l Limits) Fate {
 	deadline := max(l.Deadline, MinWait)
 	switch {
-	case !c.isClient():
+	case !c.IsClient:
 		return NoClient
-	case !m.hasWatchedEnough(l):
+	case !s.isWatchedEnough(l):
 		return TooEarly
-	case c.IsQueued && m.queueStuckFor() >= deadline:
+	case c.IsQueued && s.QueueStuckFor >= deadline:
 		return Close // the server serves only the connections that it has
-	case m.Works(l) && m.ignoredBesideStreamsFor(t) > l.forReadRequest():
+	case s.ShowsWork(l) && min(c.Wait, s.Silence, s.MaxLength) > l.forReadRequest():
+		// The server only sends to others. That may be a deadlock. But the request may also wait for a stream to end,
+		// so it gets as long as one that the server has read.
 		return Close
-	case m.Works(l), !m.port.IsStopped && m.now.Sub(m.finishedLateAt) < deadline:
+	case s.ShowsWork(l):
 		return Served
-	case m.now.Sub(m.servedAt) < deadline+MeasurementError: // the stall began a moment after the last answer
+	case s.SinceWork < deadline+MeasurementError: // the stall began a moment after the last answer
 		return TooEarly
-	case m.hasReadRequest(t) && m.now.Sub(timing.Latest(m.servedAt, m.noStallBefore)) < l.Running:
+	case c.IsBegun && min(s.SinceWork, s.MaxLength) < l.Running:
 		return Begun
 	}
 	return Close
 }
 
-// FateBeside is FateOf for a pod with several ports. Work on the main port protects the connections of all ports.
-// Work on another port, such as that of an exporter, protects only that port.
-func (m *Meter) FateBeside(mainPort *Meter, c Conn, l Limits) Fate {
-	if m != mainPort && mainPort.Works(l) {
+// FateBeside is FateOf for another port than the main one. Work on the main port protects the connections of all
+// ports. Work on another port, such as that of an exporter, protects only that port.
+func (s Stall) FateBeside(mainPort Stall, c Conn, l Limits) Fate {
+	if mainPort.ShowsWork(l) {
 		return Served
 	}
-	return m.FateOf(c, l)
+	return s.FateOf(c, l)
 }
 
-// Works reports whether the Meter has seen the server serve a client within the deadline.
-func (m *Meter) Works(l Limits) bool {
-	return m.servedAt.After(m.startedAt) && m.now.Sub(m.servedAt) < max(l.Deadline, MinWait)
+// ShowsWork reports whether the severer has seen the server work for a client within the deadline.
+func (s Stall) ShowsWork(l Limits) bool {
+	return s.SinceWork < min(s.WatchedFor, max(l.Deadline, MinWait))
 }
 
-// ReadsOn reports whether the server has read or sent anything within the deadline, as Go's does in a deadlock.
-func (m *Meter) ReadsOn(l Limits) bool { return !m.isBlocked() && m.now.Sub(m.activeAt) < l.Deadline }
-
-// NoStallBefore notes that the server had not stalled at a time. The sockets of a quiet server don't show that: its
-// last answer, and the request that it runs, can both be much older than the stall.
-func (m *Meter) NoStallBefore(at time.Time) { m.noStallBefore = at }
-
-func (m *Meter) hasWatchedEnough(l Limits) bool {
-	enough := min(l.Deadline, blindTime) / watchDivisor
-	if m.isInherited {
-		enough = min(enough, minWatchTime)
+func (s Stall) isWatchedEnough(l Limits) bool {
+	enough := min(l.Deadline, BlindTime) / watchDivisor
+	if s.HasHistory {
+		enough = min(enough, MinWatchTime)
 	}
-	return m.now.Sub(m.startedAt) >= enough
-}
-
-// ignoredBesideStreamsFor returns how long a client has waited for a server that only sends to others. That may be
-// a deadlock. But the request may also wait for a stream to end, so it gets as long as one that the server has read.
-func (m *Meter) ignoredBesideStreamsFor(c trackedConn) time.Duration {
-	if m.unanswered < MinUnanswered || !c.state.Waits() {
-		return 0
-	}
-	return min(c.SinceSend, m.now.Sub(timing.Latest(c.since, m.silentSince, m.noStallBefore)))
-}
-
-// hasReadRequest reports whether the server has read a request on a connection, and hasn't finished its answer.
-func (m *Meter) hasReadRequest(c trackedConn) bool {
-	if m.isBlocked() && c.since.Sub(m.lastRequestAt) >= tick && c.state != Transfer {
-		return false // it arrived after the server had stopped reading, so only a sidecar can have read it
-	}
-	return c.state.IsBegun() || c.state == Unclear && m.endsWithRequest(c)
-}
-
-// endsWithRequest reports whether the client's last data on an Unclear connection is a request without an answer.
-// The server's data at the same time is then a handshake, a ping, or the answer to an earlier request.
-func (m *Meter) endsWithRequest(c trackedConn) bool {
-	if !m.isBlocked() {
-		hasAnsweredNoneSince := c.since.Sub(m.servedAt) > reactionTime
-		return hasAnsweredNoneSince || c.lacksOneAnswer()
-	}
-	age := m.lastRequestAt.Sub(c.since)
-	mayHaveBlockedServer := age < tick && !m.port.IsStopped
-	return mayHaveBlockedServer || c.lacksOneAnswer() && age < blindTime
+	return s.WatchedFor >= enough
 }

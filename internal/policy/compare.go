@@ -8,6 +8,13 @@ import (
 )
 
 const (
+	// MinWait is the time from which a client counts as waiting. After MaxWait, it probably expects no answer.
+	MinWait, MaxWait = time.Second, 5 * time.Minute
+	// StallMemory is how long a stall outlasts its connections. Without them, a hung server looks like an idle
+	// one, and only new clients can show which it is.
+	StallMemory = time.Minute
+	// MinUnreadRequests must wait for a running process. A single connection may have a problem of its own.
+	MinUnreadRequests = 2
 	// MinUnanswered is how many requests in a row must be unanswered, if the probes show nothing.
 	MinUnanswered = 4
 	// A silence must last for minSilence, and silenceFactor times as long as those that the Service has recovered from.
@@ -22,7 +29,7 @@ type Pod struct {
 	IsPeer bool
 	// IsReachable is true if the agents can connect to it.
 	IsReachable bool
-	// Waiting is Waits.Count.
+	// Waiting is the number of clients that have waited for MinWait.
 	Waiting int
 	// PauseEndedAt is when the pod last began to answer again after it had left in vain, or zero.
 	PauseEndedAt time.Time

@@ -65,7 +65,7 @@ func (p FailedPod) MayLoseConns(now time.Time) bool {
 	return !p.StalledSince.IsZero() && p.TimeToRecover(now) <= 0
 }
 
-// LosesAllConns reports whether the severer closes without asking Meter.FateOf. If a pod's own metrics show that it
+// LosesAllConns reports whether the severer closes without asking Stall.FateOf. If a pod's own metrics show that it
 // finishes no work, activity on its sockets means nothing.
 func (p FailedPod) LosesAllConns(now time.Time) bool {
 	return p.MetricsShowStall && p.MayLoseConns(now) && now.Sub(p.StalledSince) >= p.forReadRequest()

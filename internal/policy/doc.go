@@ -2,8 +2,6 @@
 // connections may be closed. docs/policy.md and docs/detection.md state that for users. The package has no
 // clock and no I/O.
 //
-// Read the decisions first:
-//
 //   - judge.go finds the failures that probes miss, and excuses those that clients don't feel.
 //   - compare.go compares a pod with its peers.
 //   - outlier.go fails a pod if its requests fail clearly more often than its peers', and tally.go says what is clear.
@@ -15,11 +13,7 @@
 //   - stale_gauges.go tells an idle pod from a hung one, if their metrics look the same.
 //   - restart.go says when a restart wouldn't help.
 //
-// Package outcomes counts the requests. The other decisions rest on one measurement:
-//
-//   - conn.go says what the kernel's counters show about one connection.
-//   - meter.go follows the connections of a port, and notes when the server last worked for a client.
-//   - waits.go sums that up for the controller.
+// The severer measures: package outcomes counts the requests, and package meter follows the sockets.
 //
 // The callers collect the evidence, and keep the safeguards:
 //

@@ -54,7 +54,7 @@ func (c *ProcessCheck) minIgnored() int {
 	if c.IsStopped {
 		return 1
 	}
-	return minUnreadRequests
+	return MinUnreadRequests
 }
 
 // Follow decides whether the process is a suspect. It calls waitsForNetwork only for a suspect, because that is expensive.
@@ -77,13 +77,12 @@ func (p *Process) HungFor(now time.Time) time.Duration {
 	return now.Sub(timing.Latest(p.neglectedSince, p.LastProgressAt, p.FirstSeenAt.Add(-maxUnwatchedHang)))
 }
 
-// FateOf decides on a connection of a suspect.
-func (p *Process) FateOf(now time.Time, c Conn, l Limits) Fate {
-	hasReadRequest := c.State().IsBegun() || c.State() == Unclear && c.lacksOneAnswer()
+// FateOf decides on a connection of a suspect. isBegun is Conn.IsBegun.
+func (p *Process) FateOf(now time.Time, isBegun bool, l Limits) Fate {
 	switch hungFor := p.HungFor(now); {
 	case hungFor < l.Deadline:
 		return TooEarly
-	case hungFor < l.Running && hasReadRequest:
+	case hungFor < l.Running && isBegun:
 		return Begun
 	}
 	return Close

@@ -83,16 +83,21 @@ type Observation struct {
 	Detail string `json:"detail,omitempty"`
 }
 
-// ClientWaits has the rounded fields of policy.Waits.
+// ClientWaits says how long the clients of a server wait. Its times are rounded, so that they change rarely.
 type ClientWaits struct {
 	// IsMeasured is false in the reports of older severers.
-	IsMeasured   bool          `json:"measured"`
-	Longest      time.Duration `json:"longest,omitempty"`
+	IsMeasured bool          `json:"measured"`
+	Longest    time.Duration `json:"longest,omitempty"`
+	// Silence is how long clients have waited without an answer to any of them. UsualSilence is the longest recent
+	// silence that ended by itself. Unanswered is policy.MinUnanswered once that many requests have waited in an
+	// unusual silence.
 	Silence      time.Duration `json:"silence,omitempty"`
 	UsualSilence time.Duration `json:"usualSilence,omitempty"`
 	Unanswered   int           `json:"unanswered,omitempty"`
-	IsRemembered bool          `json:"remembered,omitempty"`
-	HasTraffic   bool          `json:"traffic,omitempty"`
+	// IsRemembered is true if the connections that showed a stall have gone.
+	IsRemembered bool `json:"remembered,omitempty"`
+	// HasTraffic is true if the server has worked on a request within the last minutes.
+	HasTraffic bool `json:"traffic,omitempty"`
 }
 
 // ProbeResult is the outcome of an observer's recent probes of one server.

@@ -83,7 +83,7 @@ func runSeverer(namespacesDir string) error {
 }
 
 func newFollowingNode(ctx context.Context, namespacesDir, procDir string) (*Node, error) {
-	n, err := New(namespacesDir, procDir)
+	n, err := New(namespacesDir, procDir, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
@@ -30,6 +31,7 @@ type Node struct {
 	// problem is why nothing can be handed over on this node.
 	problem            error
 	capture            *capture
+	counter            *outcomes.Counter
 	slots, unreadBytes *semaphore.Weighted
 	targetsChanged     chan struct{}
 	// owned has the cookies of the sockets that Owns reports.
@@ -41,15 +43,15 @@ type Node struct {
 	problems map[types.UID]error
 }
 
-// New returns a Node. The directories have the network namespaces of the pods, and the node's /proc. A missing
-// privilege is no error here, but the Problem of each pod.
-func New(namespacesDir, procDir string) (*Node, error) {
+// New returns a Node. The directories have the network namespaces of the pods, and the node's /proc. counter may
+// be nil. A missing privilege is no error here, but the Problem of each pod.
+func New(namespacesDir, procDir string, counter *outcomes.Counter) (*Node, error) {
 	c, err := newCapture(httpflow.Budget(maxProofBytes))
 	if err != nil {
 		return nil, fmt.Errorf("handover: %w", err)
 	}
 	return &Node{
-		namespacesDir: namespacesDir, procDir: procDir, problem: takeover.Check(procDir), capture: c,
+		namespacesDir: namespacesDir, procDir: procDir, problem: takeover.Check(procDir), capture: c, counter: counter,
 		slots: semaphore.NewWeighted(maxRelays), unreadBytes: semaphore.NewWeighted(maxUnreadBytes), targetsChanged: make(chan struct{}, 1),
 		pods: map[types.UID]*pod{}, problems: map[types.UID]error{},
 	}, nil

@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -16,7 +17,7 @@ import (
 type Node struct{}
 
 // New returns errors.ErrUnsupported.
-func New(string, string) (*Node, error) { return nil, errors.ErrUnsupported }
+func New(string, string, *outcomes.Counter) (*Node, error) { return nil, errors.ErrUnsupported }
 
 func (*Node) Run(context.Context) error                   { return nil }
 func (*Node) Watch(map[types.UID]Target)                  {}

@@ -153,8 +153,7 @@ func (d *dequeuer) acceptNext(listener heldSocket) error {
 			d.placeStray(listener, x, slot)
 			return
 		}
-		d.order.OnTaken()
-		d.order.OnEnd(x.relay(listener.lifetime, r))
+		d.relay(listener.lifetime, d.order, x, r)
 	}()
 	if !isSurveyed { // the server accepts connections, too
 		return takeover.ErrChanged

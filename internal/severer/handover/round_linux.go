@@ -133,14 +133,20 @@ func (p *pod) beginRequest(o Order, r request) bool {
 		x, err := p.takeRequest(o, r, held.fd, slot)
 		unix.Close(held.fd)
 		if p.noteResult(err); err == nil {
-			o.OnTaken()
-			o.OnEnd(x.relay(held.lifetime, r.Next))
+			p.relay(held.lifetime, o, x, r.Next)
 		} else if errors.Is(err, takeover.ErrTorn) {
 			o.OnTaken()
 			o.OnEnd(err)
 		}
 	}()
 	return true
+}
+
+// relay passes a taken request to its receiver. The answer must not count as one of this pod.
+func (p *pod) relay(ctx context.Context, o Order, x *exchange, r httpflow.Request) {
+	p.node.counter.Ignore(addressOf(x.client.LocalAddr()), addressOf(x.client.RemoteAddr()))
+	o.OnTaken()
+	o.OnEnd(x.relay(ctx, r))
 }
 
 // takeRequest connects to a receiver, and only then takes the connection from the server.

@@ -52,8 +52,7 @@ func (d *dequeuer) passOn(listener heldSocket, x *exchange, slot *slot) {
 		return
 	}
 	slot.own(cookieOf(x.server))
-	d.order.OnTaken()
-	d.order.OnEnd(x.relay(listener.lifetime, r))
+	d.relay(listener.lifetime, d.order, x, r)
 }
 
 // readFirstRequest parses the head of a new connection's request, and keeps what it has read for the relay.
@@ -74,6 +73,7 @@ func (x *exchange) readFirstRequest(pod httpflow.Names) (httpflow.Request, error
 }
 
 func addressOf(a net.Addr) netip.AddrPort {
-	tcp := a.(*net.TCPAddr).AddrPort()
+	known, _ := a.(*net.TCPAddr) // a connection that was reset has no remote address
+	tcp := known.AddrPort()
 	return netip.AddrPortFrom(tcp.Addr().Unmap(), tcp.Port())
 }

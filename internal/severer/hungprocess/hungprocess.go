@@ -123,7 +123,7 @@ func (d *Detector) result(scan *socketScan, limits policy.Limits) (r Result) {
 		}
 		r.IsProven = r.IsProven || w.check.ShowsNeglect()
 		r.Closable = append(r.Closable, slices.DeleteFunc(w.closable, func(s sockets.Socket) bool {
-			return w.history.FateOf(scan.now, podconns.Counters(s), limits) != policy.Close
+			return w.history.FateOf(scan.now, podconns.Counters(s).HasBegunRequest(), limits) != policy.Close
 		})...)
 	}
 	for _, c := range scan.unclaimed {

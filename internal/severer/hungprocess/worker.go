@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -33,7 +34,7 @@ func (w *worker) addConn(s sockets.Socket, c connState, now time.Time) {
 	if s.ReadQueue > 0 {
 		w.waitingConns++
 		w.check.AddUnread(c.unreadSince)
-	} else if podconns.Counters(s).State() == policy.Running {
+	} else if podconns.Counters(s).State() == meter.Running {
 		w.waitingConns++
 		w.check.AddRunning(now.Add(-s.TCPInfo.TimeSinceLastReceive))
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/netip"
 	"sync"
+	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/rlimit"
@@ -23,6 +24,7 @@ type (
 	}
 	server struct {
 		ID, DoErrorsFail uint32
+		AnsweredAt       time.Duration
 		Counts           Counts
 	}
 	prefixKey struct {
@@ -44,6 +46,8 @@ type Counter struct {
 		// ClockOffset is for tests.
 		ClockOffset *ebpf.Variable `ebpf:"clock_offset"`
 	}
+
+	open openRequests
 
 	mu     sync.Mutex
 	lastID uint32
@@ -110,6 +114,17 @@ func (c *Counter) SetObservers(observers map[netip.Addr]bool) error {
 	}
 	c.observers = observers
 	return err
+}
+
+// Ignore stops counting a connection, because the severer answers on it instead of the server.
+func (c *Counter) Ignore(local, client netip.AddrPort) {
+	if !c.isLoaded() {
+		return
+	}
+	var s server
+	if c.kernel.Servers.Lookup(serverKey{local.Addr().As16(), uint32(local.Port())}, &s) == nil { // otherwise nothing counts it
+		_ = c.kernel.Conns.Put(connKey{s.ID, uint32(client.Port()), client.Addr().As16()}, conn{Protocol: ignored}) // the map always makes room
+	}
 }
 
 func (c *Counter) addProber(p netip.Prefix) error {

@@ -25,5 +25,5 @@ func (*Counter) SetObservers(map[netip.Addr]bool) error { return nil }
 // Watch returns the Problem.
 func (c *Counter) Watch(func(func() error) error, Target) (Tap, error) { return nil, c.Problem() }
 
-// Waiting returns no servers.
-func (*Counter) Waiting() (map[netip.AddrPort]int, error) { return map[netip.AddrPort]int{}, nil }
+// Ignore does nothing.
+func (*Counter) Ignore(_, _ netip.AddrPort) {}

@@ -3,6 +3,7 @@ package outcomes
 import (
 	"errors"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -30,7 +31,38 @@ type Target struct {
 type Tap interface {
 	// Read sets counts to the totals of a port. Other goroutines may call it, too.
 	Read(port uint16, counts *Counts) error
+	// Waits returns the requests that wait on a port. Other goroutines may call it, too.
+	Waits(port uint16) (Waits, error)
 	Close() error
+}
+
+// Waits has the requests that haven't ended on one port.
+type Waits struct {
+	// Open is how long each request had waited Age ago, the shortest first. Callers must not change it.
+	Open []time.Duration
+	Age  time.Duration
+	// Unfinished counts the abandoned requests that the server has neither answered nor closed.
+	Unfinished int
+	// SinceAnswer is the time since the last answer, if HasAnswered. That includes an answer that came too late for its
+	// client. It leaves out TLS records that are as short as a ping.
+	SinceAnswer time.Duration
+	HasAnswered bool
+}
+
+// AnsweredAt dates the last answer, or returns zero.
+func (w Waits) AnsweredAt(now time.Time) time.Time {
+	if !w.HasAnswered {
+		return time.Time{}
+	}
+	return now.Add(-w.SinceAnswer)
+}
+
+// AtLeast returns how many requests have waited for a time, and their longest wait.
+func (w Waits) AtLeast(d time.Duration) (count int, longest time.Duration) {
+	if first, _ := slices.BinarySearch(w.Open, d); first < len(w.Open) {
+		return len(w.Open) - first, w.Open[len(w.Open)-1]
+	}
+	return 0, 0
 }
 
 // Counts has the requests that have ended on one port. Its layout is that of struct counts in bpf/state.h.

@@ -181,9 +181,36 @@ func TestOnlyOpenRequestsWait(t *testing.T) {
 	p.connect("10.0.1.1:5").run(client(0, call(1)+call(3)+call(5)), server(0, headers(1)))
 	p.connect("10.0.1.1:6").run(client(0, call(1)), leave(0))
 
-	waiting, err := p.counter.Waiting()
-	if got := waiting[netip.AddrPortFrom(podAddresses[0], port)]; got != 3 || err != nil {
-		t.Errorf("%d requests wait (%v), want 3", got, err)
+	if w := p.waits(); len(w.Open) != 3 || w.Open[2] < s {
+		t.Errorf("got %+v, want 3 open requests, one of them for a second", w)
+	}
+}
+
+func TestWaitsShowOpenRequestsAndWork(t *testing.T) {
+	ping := record(23, 34)
+	traces := append(outcomestest.Waits(),
+		outcomestest.WaitTrace{Name: "a ping inside TLS is no work", Steps: steps{client(0, record(23, 100)), server(0, ping)}},
+		outcomestest.WaitTrace{Name: "an HTTP/2 answer is", Steps: steps{client(0, call(1)), server(0, headers(1))}, Want: outcomestest.WaitResult{HasAnswered: true}},
+	)
+	c := load(t)
+	for _, trace := range traces {
+		t.Run(trace.Name, func(t *testing.T) {
+			p := newPod(t, c, outcomes.Target{})
+			p.connect("10.0.1.1:40000").run(trace.Steps...)
+			if got := outcomestest.WaitResultOf(p.waits()); got != trace.Want {
+				t.Errorf("got %+v, want %+v", got, trace.Want)
+			}
+		})
+	}
+}
+
+func TestAConnectionThatTheSevererHasTakenIsNotCounted(t *testing.T) {
+	p := newPod(t, load(t), outcomes.Target{})
+	w := p.connect("10.0.1.1:40000").run(accept(), ask)
+	p.counter.Ignore(w.server, w.client)
+	w.run(answer, drop(0))
+	if p.expect(result{}); outcomestest.WaitResultOf(p.waits()) != (outcomestest.WaitResult{}) {
+		t.Errorf("got %+v", p.waits())
 	}
 }
 

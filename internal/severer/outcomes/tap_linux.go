@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -21,7 +22,7 @@ type tap struct {
 	servers map[uint32]serverKey
 	sockets []int
 
-	// mu guards the buffers of Read, which would otherwise allocate.
+	// mu guards the buffers of forEachServer, which would otherwise allocate.
 	mu    sync.Mutex
 	key   serverKey
 	value server
@@ -86,9 +87,42 @@ func (t *tap) attach(interfaceIndex int) error {
 }
 
 func (t *tap) Read(port uint16, counts *Counts) error {
+	*counts = Counts{}
+	return t.forEachServer(port, func(s *server) { counts.add(&s.Counts) })
+}
+
+func (t *tap) Waits(port uint16) (w Waits, err error) {
+	now, err := t.counter.clock()
+	if err != nil {
+		return w, err
+	}
+	open, age, err := t.counter.listOpenRequests(now)
+	if err != nil {
+		return w, err
+	}
+	var answeredAt time.Duration
+	err = t.forEachServer(port, func(s *server) {
+		answeredAt = max(answeredAt, s.AnsweredAt)
+		w.Open, w.Unfinished = mergeSorted(w.Open, open[s.ID].Open), w.Unfinished+open[s.ID].Unfinished
+	})
+	w.Age, w.SinceAnswer, w.HasAnswered = age, max(0, now-answeredAt), answeredAt > 0
+	return w, err
+}
+
+// mergeSorted changes neither list.
+func mergeSorted(a, b []time.Duration) []time.Duration {
+	if len(a) == 0 {
+		return b
+	}
+	merged := slices.Concat(a, b)
+	slices.Sort(merged)
+	return merged
+}
+
+// forEachServer reads a port's entry for each address of the pod.
+func (t *tap) forEachServer(port uint16, visit func(*server)) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	*counts = Counts{}
 	for id, key := range t.servers {
 		if t.key = key; key.Port != uint32(port) {
 			continue
@@ -99,7 +133,7 @@ func (t *tap) Read(port uint16, counts *Counts) error {
 		if t.value.ID != id {
 			return errAddressReused
 		}
-		counts.add(&t.value.Counts)
+		visit(&t.value)
 	}
 	return nil
 }

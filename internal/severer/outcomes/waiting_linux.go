@@ -3,24 +3,23 @@ package outcomes
 import (
 	"errors"
 	"fmt"
-	"net/netip"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
-const (
-	// maxWait is MAX_WAIT of bpf/count.h. It also covers a client that has gone without a packet.
-	maxWait = 5 * time.Minute
-	// batchSize is how many entries of a map one system call reads.
-	batchSize = 1024
-)
+// batchSize is how many entries of a map one system call reads.
+const batchSize = 1024
 
 // These are values of enum protocol and enum request in bpf/state.h.
 const (
-	takesTurns, http2               = 0, 1
-	request, tlsHello, shortRequest = 1, 2, 3
+	takesTurns, http2, abandoned, ignored = 0, 1, 2, 3
+	request, tlsHello, shortRequest       = 1, 2, 3
 )
 
 // These types have the layouts of bpf/state.h.
@@ -49,55 +48,80 @@ func (c *conn) waits() bool {
 	return c.Protocol == takesTurns && hasRequest && c.IsOneWay == 0 && c.IsProbe == 0
 }
 
-// Waiting returns how many requests wait for an answer, by the address of their server. It reads all connections of
-// the node, so call it only for metrics.
-func (c *Counter) Waiting() (map[netip.AddrPort]int, error) {
-	if !c.isLoaded() {
-		return map[netip.AddrPort]int{}, nil
-	}
-	var clock unix.Timespec
-	var offset uint64
-	if err := errors.Join(unix.ClockGettime(unix.CLOCK_MONOTONIC, &clock), c.kernel.ClockOffset.Get(&offset)); err != nil {
-		return nil, fmt.Errorf("read the kernel's clock: %w", err)
-	}
-	isRecent := func(at uint64) bool { return time.Duration(uint64(clock.Nano())+offset-at) < maxWait }
+// openRequests is a list of the requests that wait on the whole node. All taps share it, so its cost doesn't grow with
+// the number of pods.
+type openRequests struct {
+	mu sync.Mutex
+	// listedAt is by the program's clock. byServer has only Open and Unfinished, and never changes.
+	listedAt time.Duration
+	byServer map[uint32]Waits
+	conns    batch[connKey, conn]
+	streams  batch[streamKey, time.Duration]
+}
 
-	byID, lostAt := map[uint32]int{}, map[connKey]uint64{}
-	connsErr := forEachEntry(c.kernel.Conns, func(key *connKey, c *conn) {
+// clock returns the time by the program's clock.
+func (c *Counter) clock() (time.Duration, error) {
+	var monotonic unix.Timespec
+	var offset time.Duration
+	if err := errors.Join(unix.ClockGettime(unix.CLOCK_MONOTONIC, &monotonic), c.kernel.ClockOffset.Get(&offset)); err != nil {
+		return 0, fmt.Errorf("read the kernel's clock: %w", err)
+	}
+	return time.Duration(monotonic.Nano()) + offset, nil
+}
+
+// listOpenRequests returns a list that is less than readingInterval old.
+func (c *Counter) listOpenRequests(now time.Duration) (byServer map[uint32]Waits, age time.Duration, err error) {
+	o := &c.open
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if age = max(0, now-o.listedAt); o.byServer != nil && age < readingInterval {
+		return o.byServer, age, nil
+	}
+	byServer, lostAt := map[uint32]Waits{}, map[connKey]time.Duration{}
+	add := func(serverID uint32, askedAt time.Duration, isAbandoned bool) {
+		w, wait := byServer[serverID], max(0, now-askedAt)
+		switch {
+		case wait > policy.MaxWait: // that also covers a client that has gone without a packet
+		case isAbandoned:
+			w.Unfinished++
+		default:
+			w.Open = append(w.Open, wait)
+		}
+		byServer[serverID] = w
+	}
+	connsErr := o.conns.forEach(c.kernel.Conns, func(key *connKey, c *conn) {
 		if c.Protocol == http2 {
-			lostAt[*key] = c.LostAt
-		} else if c.waits() && isRecent(c.AskedAt) {
-			byID[key.ServerID]++
+			lostAt[*key] = time.Duration(c.LostAt)
+		} else if c.waits() || c.Protocol == abandoned {
+			add(key.ServerID, time.Duration(c.AskedAt), c.Protocol == abandoned)
 		}
 	})
-	streamsErr := forEachEntry(c.kernel.Streams, func(key *streamKey, askedAt *uint64) {
-		if lost, isOpen := lostAt[key.Conn]; isOpen && *askedAt > lost && isRecent(*askedAt) {
-			byID[key.Conn.ServerID]++
+	streamsErr := o.streams.forEach(c.kernel.Streams, func(key *streamKey, askedAt *time.Duration) {
+		if lost, isOpen := lostAt[key.Conn]; isOpen && *askedAt > lost {
+			add(key.Conn.ServerID, *askedAt, false)
 		}
 	})
-	return c.byAddress(byID), errors.Join(connsErr, streamsErr)
-}
-
-func (c *Counter) byAddress(byID map[uint32]int) map[netip.AddrPort]int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	counts := map[netip.AddrPort]int{}
-	for _, t := range c.owners {
-		for id, key := range t.servers {
-			if c.owners[key] == t {
-				counts[netip.AddrPortFrom(netip.AddrFrom16(key.Address).Unmap(), uint16(key.Port))] = byID[id]
-			}
-		}
+	if err := errors.Join(connsErr, streamsErr); err != nil {
+		return nil, 0, err
 	}
-	return counts
+	for _, w := range byServer {
+		slices.Sort(w.Open)
+	}
+	o.listedAt, o.byServer = now, byServer
+	return byServer, 0, nil
 }
 
-func forEachEntry[K, V any](m *ebpf.Map, visit func(*K, *V)) error {
-	keys, values := make([]K, batchSize), make([]V, batchSize)
+// batch has the buffers to list a map.
+type batch[K, V any] struct {
+	keys   [batchSize]K
+	values [batchSize]V
+}
+
+func (b *batch[K, V]) forEach(m *ebpf.Map, visit func(*K, *V)) error {
 	for cursor := new(ebpf.MapBatchCursor); ; {
-		n, err := m.BatchLookup(cursor, keys, values, nil)
+		n, err := m.BatchLookup(cursor, b.keys[:], b.values[:], nil)
 		for i := range n {
-			visit(&keys[i], &values[i])
+			visit(&b.keys[i], &b.values[i])
 		}
 		if errors.Is(err, ebpf.ErrKeyNotExist) {
 			return nil

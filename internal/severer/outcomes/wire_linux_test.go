@@ -62,6 +62,14 @@ func (p *pod) counts() *outcomes.Counts {
 	return &c
 }
 
+// waits moves the clock, so that the last list of open requests is too old.
+func (p *pod) waits() outcomes.Waits {
+	must(p, p.counter.AdvanceClock(2*time.Second))
+	w, err := p.tap.Waits(port)
+	must(p, err)
+	return w
+}
+
 func (p *pod) expect(want outcomestest.Result) {
 	p.Helper()
 	if got := outcomestest.ResultOf(p.counts()); got != want {

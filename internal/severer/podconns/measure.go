@@ -5,12 +5,12 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
-// Measure returns what package policy needs to know about a connection to the pod.
-func (p Pod) Measure(c Conn) policy.Conn {
+// Measure returns what a Meter needs to know about a connection to the pod.
+func (p Pod) Measure(c Conn) meter.Conn {
 	m := Counters(c.Socket)
 	m.IsProbe, m.IsFromNode = c.Peer == Observer || c.Peer == Local, p.isNodeAddress(c.Remote.Addr())
 	m.EndsAtProxy, m.IsFromProxy = c.EndsAtSidecar, c.Peer == Sidecar
@@ -18,8 +18,8 @@ func (p Pod) Measure(c Conn) policy.Conn {
 }
 
 // Counters is Measure for a socket with an unknown peer.
-func Counters(s sockets.Socket) policy.Conn {
-	c := policy.Conn{ID: s.Cookie, IsQueued: s.Inode == 0, HasPeerLeft: s.State == sockets.CloseWait, IsRetransmitting: s.RetransmitTimeouts > 0}
+func Counters(s sockets.Socket) meter.Conn {
+	c := meter.Conn{ID: s.Cookie, IsQueued: s.Inode == 0, HasPeerLeft: s.State == sockets.CloseWait, IsRetransmitting: s.RetransmitTimeouts > 0}
 	info := s.TCPInfo
 	if info == nil {
 		return c

@@ -27,7 +27,6 @@ type fakePodSockets struct {
 	// Refresh.
 	bytesReceived, bytesRead uint64
 	refreshedConns           int
-	passiveOpens             int64
 	failCountInUse           bool
 	info                     sockets.TCPInfo
 	// If clock is set, the server has answered all that it has read, most recently at answeredAt.
@@ -70,8 +69,6 @@ func (p *fakePodSockets) Refresh(_ context.Context, connections []sockets.Socket
 
 func (p *fakePodSockets) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
 func (p *fakePodSockets) NamespaceInode() (uint64, error)                  { return 1, nil }
-
-func (p *fakePodSockets) PassiveOpens() (int64, error) { return p.passiveOpens, nil }
 
 func (p *fakePodSockets) InUse() (int, error) {
 	if p.failCountInUse {
@@ -116,7 +113,7 @@ func newTestWatcher(p *fakePodSockets) (w *serverWatcher, reported *[]wire.Obser
 		observerAddresses: func() map[netip.Addr]bool { return map[netip.Addr]bool{netip.MustParseAddr("10.0.9.9"): true} },
 		isMovingClients:   func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false },
 		publish: func(o wire.Observation) { *reported = append(*reported, o) },
-		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, shareWorkedAt: func(time.Time) {}, onWakeup: func(time.Time, time.Time) {},
+		log:     slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 	}
 	return w, reported
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -15,6 +15,24 @@ type clientCounts struct{ onMainPort, onOtherPorts int }
 
 func (w *serverWatcher) pod() podconns.Pod {
 	return podconns.Pod{Addresses: w.target.Addresses, Port: w.target.Port, OtherPorts: w.target.OtherPorts, Observers: w.observerAddresses(), NodeAddress: w.target.nodeAddress}
+}
+
+// isFullScanDue reports whether the counts, the last full scan or the controller ask for one.
+func (w *serverWatcher) isFullScanDue(now time.Time) bool {
+	switch {
+	case w.podSockets == nil, w.doesControllerNeedScans(), w.waits.IsUrgent, !now.Before(w.nextConnCountAt):
+		return true
+	case w.requests.hasUnusualSilence(now) && !w.requests.isSilenceScanned:
+		return true
+	case now.Sub(w.lastFullScanAt) < minConnCountInterval-quickScanInterval/2:
+		return false
+	}
+	return w.needsWatch() || w.needsFrequentConnCounts(now) || w.isConnCountOutdated()
+}
+
+// needsWatch reports whether the Meter must compare each full scan with the next.
+func (w *serverWatcher) needsWatch() bool {
+	return w.waits.IsUrgent || w.waits.Unread > 0 || w.isServerSuspect() && len(w.requests.waits.Open) > 0
 }
 
 // enterPod opens the network namespace of the server's pod.
@@ -36,7 +54,7 @@ func (w *serverWatcher) enterPod(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// runFullScan counts the server's clients, and measures how long those of its main port wait. It opens the network
+// runFullScan counts the server's clients, and finds the input that waits on its main port. It opens the network
 // namespace if needed.
 func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) error {
 	if w.podSockets == nil {
@@ -45,28 +63,28 @@ func (w *serverWatcher) runFullScan(ctx context.Context, now time.Time) error {
 		}
 	}
 	w.onFullScan()
-	opened, err := w.podSockets.PassiveOpens()
-	if err != nil {
-		opened = 0 // the meter then learns only from connections that it sees
-	}
 	listeners, err := podconns.ListListeners(ctx, w.podSockets, w.target.Port, nil)
 	if err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(listeners.Inodes, func(inode uint32) bool { return slices.Contains(w.listeners.Inodes, inode) }) {
-		w.meter = policy.Meter{} // another process listens
+		w.meter = meter.Meter{} // another process listens
+		w.requests.silence.Forget()
 	}
 	w.listeners, w.clients, w.probeUnansweredFor = listeners, clientCounts{}, 0
 	w.sample = connSample{active: w.sample.active[:0], spare: w.sample.spare[:0]}
 	w.busyConns.StartScan()
-	w.meter.Begin(now)
+	w.meter.Begin(now, time.Time{})
 	// A server that has closed its listening socket may keep its clients. They only matter if it has failed.
 	if len(listeners.Inodes) > 0 || w.isServerSuspect() {
 		if err := w.scanConns(ctx, now); err != nil {
 			return err
 		}
 	}
-	w.waits = w.endMeasurement(opened, now)
+	if w.waits = w.endMeasurement(now); w.waits.HasFreedWorker {
+		w.requests.silence.End(now)
+	}
+	w.requests.isSilenceScanned = w.requests.hasUnusualSilence(now)
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -59,13 +60,13 @@ func (s *connSample) nextSpares() []sockets.Socket {
 }
 
 // runQuickScan looks at the accept queue and the sample.
-func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNeed, error) {
+func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (needsFullScan bool, err error) {
 	listeners, err := w.refreshListeners(ctx)
 	if err != nil || len(listeners.Inodes) == 0 {
-		return requiredScan, err
+		return true, err
 	}
 	s, sinceFullScan := &w.sample, now.Sub(w.lastFullScanAt)
-	hasInput, hasOldInput, hasNewWait := listeners.Queued > 0, false, false
+	hasInput, hasOldInput := listeners.Queued > 0, false
 	look := func(conns []sockets.Socket) error {
 		found := 0
 		err := w.podSockets.Refresh(ctx, conns, func(socket sockets.Socket) {
@@ -78,28 +79,27 @@ func (w *serverWatcher) runQuickScan(ctx context.Context, now time.Time) (scanNe
 			}
 			if c.SinceReceive < sinceFullScan+policy.MinWait { // the last full scan has judged older ones
 				hasInput = hasInput || c.HasInput()
-				hasOldInput = hasOldInput || c.HasInput() && c.SinceReceive >= policy.PromptTime
-				hasNewWait = hasNewWait || c.State() == policy.Running && c.SinceReceive >= policy.MinWait
+				hasOldInput = hasOldInput || c.HasInput() && c.SinceReceive >= meter.PromptTime
 			}
 		})
 		s.hasShrunk = s.hasShrunk || found < len(conns)
 		return err
 	}
 	err = look(s.active)
+	s.lastAnswerAt = timing.Latest(s.lastAnswerAt, w.requests.silence.WorkedAt())
 	isDoubtful := func() bool { return now.Sub(s.lastAnswerAt) >= recentWork || w.stuckFinder.hasSeveralProcesses() }
 	for looked := 0; err == nil && looked < min(spareConnsPerScan, len(s.spare)) && isDoubtful(); looked += spareConnsPerLook {
 		err = look(s.nextSpares())
 	}
-	hadInput, isRecheckDue := s.hadInput, sinceFullScan >= minConnCountInterval
-	switch s.hadInput = hasInput; {
-	case hasOldInput, hasInput && hadInput:
-		return requiredScan, err
-	case hasNewWait && now.Sub(s.lastAnswerAt) >= policy.MinWait, isDoubtful() && isRecheckDue && w.hasMoreSockets():
-		return w.needOfSilence(now.Sub(s.lastAnswerAt)), err
-	case hasNewWait && (hasInput || isRecheckDue), isDoubtful() && sinceFullScan >= shortConnRecountDelay && s.hasShrunk:
-		return routineScan, err
-	}
-	return noScan, err
+	inputWaits := hasOldInput || hasInput && s.hadInput
+	s.hadInput = hasInput
+	mayMissClients := isDoubtful() && (!w.requests.showClients(now) || w.stuckFinder.hasSeveralProcesses())
+	return inputWaits || mayMissClients && w.isSampleOutdated(sinceFullScan), err
+}
+
+// isSampleOutdated reports whether the connections have changed since the last full scan.
+func (w *serverWatcher) isSampleOutdated(age time.Duration) bool {
+	return age >= minConnCountInterval && w.hasMoreSockets() || age >= shortConnRecountDelay && w.sample.hasShrunk
 }
 
 // refreshListeners looks the known listeners up, which is much cheaper than a list. That finds only one of the

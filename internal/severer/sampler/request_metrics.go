@@ -1,8 +1,8 @@
 package sampler
 
 import (
+	"errors"
 	"log/slog"
-	"net/netip"
 	"strconv"
 	"sync"
 
@@ -16,7 +16,6 @@ const waitBucketStep = 2
 
 // requestMetrics reads the kernel's counts when Prometheus asks for them. A nil value ignores all taps.
 type requestMetrics struct {
-	counter               *outcomes.Counter
 	log                   *slog.Logger
 	ended, waiting, waits *prometheus.Desc
 
@@ -25,9 +24,9 @@ type requestMetrics struct {
 	targets map[outcomes.Tap]*Target
 }
 
-func newRequestMetrics(counter *outcomes.Counter, log *slog.Logger) *requestMetrics {
+func newRequestMetrics(log *slog.Logger) *requestMetrics {
 	return &requestMetrics{
-		counter: counter, log: log, targets: map[outcomes.Tap]*Target{},
+		log: log, targets: map[outcomes.Tap]*Target{},
 		ended: prometheus.NewDesc("rollcall_requests_total",
 			"Requests to a watched pod, by how they have ended: answered, abandoned by the client, dropped by the server, error (5xx) or shed (503).",
 			[]string{"presence", "server", "port", "outcome"}, nil),
@@ -63,24 +62,17 @@ func (m *requestMetrics) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector. It logs errors, because returning one would fail all the severer's metrics.
 func (m *requestMetrics) Collect(to chan<- prometheus.Metric) {
-	waitingByAddress, err := m.counter.Waiting()
-	if err != nil {
-		m.log.Warn("Can't count the requests that wait", "error", err)
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for tap, t := range m.targets {
 		for _, port := range t.ports() {
 			var counts outcomes.Counts
-			if err := tap.Read(port, &counts); err != nil {
+			waits, err := tap.Waits(port)
+			if err := errors.Join(err, tap.Read(port, &counts)); err != nil {
 				m.log.Warn("Can't read the requests of a server", "server", t.Server, "error", err)
 				continue
 			}
-			waiting := 0
-			for _, a := range t.Addresses {
-				waiting += waitingByAddress[netip.AddrPortFrom(a, port)]
-			}
-			m.collectPort(to, []string{t.Presence.String(), t.Server, strconv.Itoa(int(port))}, &counts, waiting)
+			m.collectPort(to, []string{t.Presence.String(), t.Server, strconv.Itoa(int(port))}, &counts, len(waits.Open))
 		}
 	}
 }

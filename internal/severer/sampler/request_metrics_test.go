@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"k8s.io/apimachinery/pkg/types"
@@ -18,10 +19,14 @@ func (t *fixedTap) Read(_ uint16, counts *outcomes.Counts) error {
 	return nil
 }
 
+func (*fixedTap) Waits(uint16) (outcomes.Waits, error) {
+	return outcomes.Waits{Open: []time.Duration{0, time.Second}}, nil
+}
+
 func (*fixedTap) Close() error { return nil }
 
 func TestMetricsShowTheRequestsOfEachWatchedPod(t *testing.T) {
-	m := newRequestMetrics(nil, slog.New(slog.DiscardHandler))
+	m := newRequestMetrics(slog.New(slog.DiscardHandler))
 	tap := &fixedTap{outcomes.Counts{Answered: 5, Abandoned: 4, Dropped: 3, Errors: 2, Shed: 1, AnswerWaitMicros: 90e6, AnswerWaits: [...]uint64{0: 3, 1: 4, 17: 1}}}
 	m.add(&Target{Server: "shop/web-0", Presence: types.NamespacedName{Namespace: "shop", Name: "web"}, Port: 80}, tap)
 
@@ -33,6 +38,9 @@ rollcall_requests_total{outcome="abandoned",POD} 4
 rollcall_requests_total{outcome="dropped",POD} 3
 rollcall_requests_total{outcome="error",POD} 2
 rollcall_requests_total{outcome="shed",POD} 1
+# HELP rollcall_requests_waiting Requests that wait for a watched pod's answer.
+# TYPE rollcall_requests_waiting gauge
+rollcall_requests_waiting{POD} 2
 # HELP rollcall_request_wait_seconds Time from a request to the first byte of a watched pod's answer.
 # TYPE rollcall_request_wait_seconds histogram
 rollcall_request_wait_seconds_bucket{POD,le="0.001"} 3
@@ -48,7 +56,7 @@ rollcall_request_wait_seconds_bucket{POD,le="+Inf"} 8
 rollcall_request_wait_seconds_sum{POD} 90
 rollcall_request_wait_seconds_count{POD} 8
 `, "POD", `port="80",presence="shop/web",server="shop/web-0"`)
-	if err := testutil.CollectAndCompare(m, strings.NewReader(want), "rollcall_requests_total", "rollcall_request_wait_seconds"); err != nil {
+	if err := testutil.CollectAndCompare(m, strings.NewReader(want)); err != nil {
 		t.Error(err)
 	}
 	if m.remove(tap); testutil.CollectAndCount(m) > 0 {

@@ -3,11 +3,12 @@ package sampler
 import (
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// requestState follows how the requests of one server end.
+// requestState follows the requests of one server.
 type requestState struct {
 	// tap is nil unless the requests are counted. problem then says why they aren't, or is empty before the first attempt.
 	tap     outcomes.Tap
@@ -15,6 +16,10 @@ type requestState struct {
 	total   outcomes.Counts
 	window  outcomes.Window
 	report  outcomes.Report
+	waits   outcomes.Waits
+	silence outcomes.Silence
+	// isSilenceScanned is true once a full scan has looked for the cause of an unusual silence.
+	isSilenceScanned bool
 	// reported is the result of the last reading.
 	reported wire.RequestCounts
 }
@@ -31,11 +36,13 @@ func (w *serverWatcher) startCounting() {
 	}
 	w.requests = requestState{tap: tap}
 	w.requestMetrics.add(t, tap)
+	w.readRequests(w.namespaceOpenedAt)
 }
 
 func (w *serverWatcher) stopCounting() {
 	if tap := w.requests.tap; tap != nil {
 		w.requestMetrics.remove(tap)
+		w.history.set(w.target.UID, podHistory{})
 		if err := tap.Close(); err != nil {
 			w.log.Warn("Can't stop counting the requests of a server", "server", w.target.Server, "error", err)
 		}
@@ -43,19 +50,38 @@ func (w *serverWatcher) stopCounting() {
 	w.requests = requestState{}
 }
 
-// readRequests updates w.requests.reported.
+// readRequests reads the counts of the main port.
 func (w *serverWatcher) readRequests(now time.Time) {
 	r := &w.requests
 	if r.tap == nil {
 		return
 	}
-	if err := r.tap.Read(w.target.Port, &r.total); err != nil {
+	var err error
+	if r.waits, err = r.tap.Waits(w.target.Port); err == nil {
+		err = r.tap.Read(w.target.Port, &r.total)
+	}
+	if err != nil {
 		w.stopCounting()
 		r.problem = err.Error()
 		return
 	}
 	r.window.Add(now, &r.total, w.mayGetResets())
 	r.reported = r.report.Update(now, r.window.Sum())
+	r.silence.Add(now, &r.total, r.waits)
+	r.isSilenceScanned = r.isSilenceScanned && r.silence.State() != outcomes.Answering
+	if count, _ := r.waits.AtLeast(minNeglectTime); count > 0 {
+		w.stuckFinder.hasLongRequest = true
+	}
+}
+
+// hasUnusualSilence reports whether clients have waited for any answer for longer than they often do.
+func (r *requestState) hasUnusualSilence(now time.Time) bool {
+	return r.silence.Length(now) > max(r.silence.Usual(now), policy.MinWait)
+}
+
+// showClients reports whether the counts would show a stall of the server, because they cover its present clients.
+func (r *requestState) showClients(now time.Time) bool {
+	return len(r.waits.Open) > 0 || now.Sub(r.silence.WorkedAt()) < recentWork
 }
 
 // mayGetResets reports whether a Failover may close the connections of this server now.

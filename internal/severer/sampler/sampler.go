@@ -1,6 +1,6 @@
 // Package sampler reads what the kernel of this node knows about the servers on it, except heartbeat servers.
-// It enters the network namespaces of their pods, counts their connections, and measures how long their
-// clients wait (internal/policy). It reads how their requests end (internal/severer/outcomes).
+// It enters the network namespaces of their pods, counts their connections, and finds input that they don't read
+// (internal/severer/meter). It reads which requests wait, and how the others have ended (internal/severer/outcomes).
 // The pods' cgroups show what keeps them from running,
 // such as a CPU limit, and how much of that limit they use (internal/severer/cgroup). If connections wait in a
 // pod with several processes, it checks whether one of them hangs (internal/severer/hungprocess). While a
@@ -25,7 +25,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/time/rate"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/internal/agent/report"
@@ -120,6 +119,8 @@ type Cluster interface {
 
 // Sampler observes the servers on one node.
 type Sampler struct {
+	*History
+
 	cfg                  Config
 	collector            *report.Collector
 	reporter             *reporter.Reporter
@@ -128,7 +129,6 @@ type Sampler struct {
 	nodeProcesses        processReader  // nil if they can't be read
 	source               *timing.Source // nil, except in the simulator
 	pauseDetector        pausedetector.Detector
-	scanLimiter          *rate.Limiter
 	fullScansTotal       prometheus.Counter
 	serversByProbeResult *prometheus.GaugeVec
 	serversByPressure    *prometheus.GaugeVec
@@ -136,7 +136,6 @@ type Sampler struct {
 
 	mu               sync.Mutex
 	lastObservations map[string]wire.Observation // keyed by server name
-	workedAtByPod    map[types.UID]time.Time
 }
 
 // processReader reads the processes of the node: see hungprocess.NodeProcesses.
@@ -164,7 +163,7 @@ func New(cfg Config) (*Sampler, error) {
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
 	}, func() float64 { return float64(s.pauseDetector.PauseCount()) })
-	s.requestMetrics = newRequestMetrics(cfg.Counter, cfg.Logger)
+	s.requestMetrics = newRequestMetrics(cfg.Logger)
 	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, pausesTotal, s.requestMetrics} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("sampler: %w", err)
@@ -191,7 +190,7 @@ func New(cfg Config) (*Sampler, error) {
 // newSampler returns a Sampler without a reporter.
 func newSampler(cfg Config) *Sampler {
 	return &Sampler{
-		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{}, workedAtByPod: map[types.UID]time.Time{},
+		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{}, History: newHistory(),
 		openNamespace: func(ctx context.Context, addresses []netip.Addr) (podSockets, error) {
 			conn, err := sever.Enter(ctx, cfg.Namespaces, addresses)
 			if err != nil {
@@ -200,7 +199,6 @@ func newSampler(cfg Config) *Sampler {
 			conn.Hide(cfg.Handover.Owns)
 			return podNamespace{conn, cfg.Counter}, nil
 		},
-		scanLimiter: rate.NewLimiter(nodeScansPerSecond, nodeScanBurst),
 		fullScansTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_kernel_looks_total", Help: "How often the severer has looked at the connections of servers on its node.",
 		}),
@@ -231,21 +229,6 @@ func (s *Sampler) ReportSweep(node string, sweep wire.SweepReport) {
 
 // ForgetSweep removes the result that ReportSweep recorded for a node from future reports.
 func (s *Sampler) ForgetSweep(node string) { s.collector.RemoveNode(node) }
-
-// WorkedAt returns when a pod last worked on a client's request. It is zero unless clients have waited since.
-func (s *Sampler) WorkedAt(pod types.UID) time.Time {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.workedAtByPod[pod]
-}
-
-func (s *Sampler) setWorkedAt(pod types.UID, at time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.workedAtByPod[pod] = at; at.IsZero() {
-		delete(s.workedAtByPod, pod)
-	}
-}
 
 // Run observes and reports until ctx ends.
 func (s *Sampler) Run(ctx context.Context) error {
@@ -337,9 +320,8 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
 		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
-		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause, budget: newScanBudget(s.scanLimiter),
-		publish:       func(o wire.Observation) { s.publishObservation(t.Server, o) },
-		shareWorkedAt: func(at time.Time) { s.setWorkedAt(t.UID, at) },
+		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause, history: s.History,
+		publish: func(o wire.Observation) { s.publishObservation(t.Server, o) },
 	}
 	w.causeFinder = s.newCauseFinder(t)
 	if s.nodeProcesses != nil {

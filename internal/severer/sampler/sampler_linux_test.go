@@ -19,7 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/internal/agent/agenttest"
-	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sever"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -212,9 +212,9 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ns.Close()
-	waitUntil := func(what string, want policy.Conn) {
+	waitUntil := func(what string, want meter.Conn) {
 		t.Helper()
-		var all []policy.Conn
+		var all []meter.Conn
 		again := time.NewTicker(20 * time.Millisecond)
 		defer again.Stop()
 		for end := time.Now().Add(waitTimeout); time.Now().Before(end); <-again.C {
@@ -222,7 +222,7 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 			q := sockets.Query{LocalPort: 8080, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
 			if err := ns.List(t.Context(), q, func(s sockets.Socket) error {
 				c := podconns.Counters(s)
-				all = append(all, policy.Conn{Read: c.Read, Unread: c.Unread, IsQueued: c.IsQueued, HasPeerLeft: c.HasPeerLeft})
+				all = append(all, meter.Conn{Read: c.Read, Unread: c.Unread, IsQueued: c.IsQueued, HasPeerLeft: c.HasPeerLeft})
 				return nil
 			}); err != nil {
 				t.Fatal(err)
@@ -236,21 +236,21 @@ func TestKernelReportsUnreadConnectionClose(t *testing.T) {
 	if _, err := client.Write([]byte("abc")); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("the connection waits to be accepted", policy.Conn{Unread: 3, IsQueued: true})
+	waitUntil("the connection waits to be accepted", meter.Conn{Unread: 3, IsQueued: true})
 	if err := client.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("the client has closed its side", policy.Conn{Unread: 3, IsQueued: true, HasPeerLeft: true})
+	waitUntil("the client has closed its side", meter.Conn{Unread: 3, IsQueued: true, HasPeerLeft: true})
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	waitUntil("the connection is accepted", policy.Conn{Unread: 3, HasPeerLeft: true})
+	waitUntil("the connection is accepted", meter.Conn{Unread: 3, HasPeerLeft: true})
 	if _, err := io.ReadAll(c); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil("everything was read, up to the end", policy.Conn{Read: 3, HasPeerLeft: true})
+	waitUntil("everything was read, up to the end", meter.Conn{Read: 3, HasPeerLeft: true})
 }
 
 // BenchmarkNode measures the CPU time for half a minute on a node with 100 healthy pods of 90
@@ -281,7 +281,7 @@ func BenchmarkNode(b *testing.B) {
 				return uncounted(sever.Enter(ctx, sub, a))
 			},
 			observerAddresses: func() map[netip.Addr]bool { return nil }, isMovingClients: func() bool { return false }, isServerSuspect: func() bool { return false }, doesControllerNeedScans: func() bool { return false }, publish: func(wire.Observation) {},
-			log: slog.New(slog.DiscardHandler), onFullScan: func() {}, shareWorkedAt: func(time.Time) {}, onWakeup: func(time.Time, time.Time) {},
+			log: slog.New(slog.DiscardHandler), onFullScan: func() {}, onWakeup: func(time.Time, time.Time) {},
 		}
 		defer w.closeNamespace()
 		watches = append(watches, w)

@@ -11,8 +11,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-// This test uses real sockets. Each connection ends between two scans, so only the kernel's counter shows that
-// the server has ever accepted one.
+// This test uses real sockets, and counts no requests.
 func TestRealServerWithShortConnectionsHangsAndRecovers(t *testing.T) {
 	t.Parallel()
 	pod := namespacetest.New(t, "10.0.0.1/32", "10.0.0.2/32")
@@ -51,7 +50,9 @@ func TestRealServerWithShortConnectionsHangsAndRecovers(t *testing.T) {
 
 	scanUntil("the server listens", isOK)
 	request()
+	scanUntil("a client has connected", func(wire.Observation) bool { return w.clients.onMainPort == 1 })
 	serve()
+	scanUntil("the server has shown that it has started", func(wire.Observation) bool { return w.clients.onMainPort == 0 })
 	began := time.Now()
 	request()
 	request()

@@ -15,7 +15,7 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
-const modelStep = 50 * time.Millisecond
+const modelStep, pollTime = 50 * time.Millisecond, 20 * time.Second
 
 // modelConn is a connection of a modelPod.
 type modelConn struct {
@@ -24,6 +24,8 @@ type modelConn struct {
 	isQueued, isShort          bool
 	// isIgnored is true if the server leaves the connection alone, although it works.
 	isIgnored bool
+	// isPolling is true if the server reads the request, and answers it after pollTime.
+	isPolling bool
 }
 
 // modelPod is a server, its kernel and its processes, with a watcher. A working server answers at once.
@@ -33,6 +35,9 @@ type modelPod struct {
 	opens             uint32
 	resetQueued       uint32 // connections in the accept queue that no list shows any more
 	isHung, isStopped bool
+	isUncounted       bool
+	answers           uint64
+	answeredAt        time.Time
 	processCount      int
 	fullScans         int
 	watcher           *serverWatcher
@@ -121,9 +126,14 @@ func (p *modelPod) serve() {
 		if c.isIgnored {
 			return false
 		}
-		if c.isQueued = false; c.unread > 0 {
-			c.unread, c.sent, c.sentAt = 0, c.sent+1, p.now
+		isDue := c.unread > 0
+		if c.isQueued, c.unread = false, 0; c.isPolling {
+			isDue = p.now.Sub(c.receivedAt) >= pollTime
 		}
+		if !isDue {
+			return false
+		}
+		c.sent, c.sentAt, p.answers, p.answeredAt = c.sent+1, p.now, p.answers+1, p.now
 		return c.isShort
 	})
 }
@@ -172,7 +182,6 @@ func (p *modelPod) Refresh(_ context.Context, wanted []sockets.Socket, visit fun
 func (p *modelPod) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
 func (p *modelPod) NamespaceInode() (uint64, error)                  { return 1, nil }
 func (p *modelPod) InUse() (int, error)                              { return len(p.conns) + 1, nil }
-func (p *modelPod) PassiveOpens() (int64, error)                     { return int64(p.opens), nil }
 func (p *modelPod) Close() error                                     { return nil }
 
 type modelProcesses struct{ pod *modelPod }
@@ -211,10 +220,11 @@ func TestStallIsReportedWithinThreeSeconds(t *testing.T) {
 		{"a deadlocked server with a connection for each request", short, false, 4},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			for healthyFor := 7 * time.Second; healthyFor < 2*time.Minute; healthyFor += 3350 * time.Millisecond {
+			for round := range 34 {
+				healthyFor := 7*time.Second + time.Duration(round)*3350*time.Millisecond
 				p := newModelPod(kernelOnly)
-				p.processCount = tt.processes
-				p.run(t, 40*time.Second, nil) // the clients come between two counts
+				p.processCount, p.isUncounted = tt.processes, round%2 == 0
+				p.run(t, 70*time.Second, nil) // the server has had its time to start, and the clients come between two counts
 				clients := tt.clients(p)
 				if after := p.run(t, healthyFor, clients); after > 0 {
 					t.Fatalf("the healthy server hangs after %v", after)
@@ -324,7 +334,15 @@ func TestHealthyServerWithoutProbesNeedsFewFullScans(t *testing.T) {
 	for name, clients := range map[string]func(*modelPod) func(){
 		"no clients":        func(*modelPod) func() { return nil },
 		"short connections": func(p *modelPod) func() { return p.requestOnNewConn },
-		"a large pool":      func(p *modelPod) func() { return p.keepAlive(p.connect(100)) },
+		"long polls": func(p *modelPod) func() {
+			return func() {
+				if len(p.conns) < 10 {
+					p.requestOnNewConn()
+					p.conns[len(p.conns)-1].isPolling = true
+				}
+			}
+		},
+		"a large pool": func(p *modelPod) func() { return p.keepAlive(p.connect(100)) },
 	} {
 		p := newModelPod(kernelOnly)
 		if p.run(t, 10*time.Minute, clients(p)); p.fullScans > 30 {
@@ -333,6 +351,28 @@ func TestHealthyServerWithoutProbesNeedsFewFullScans(t *testing.T) {
 	}
 }
 
-func (*modelPod) CountRequests(outcomes.Target) (outcomes.Tap, error) {
-	return nil, outcomes.ErrTurnedOff
+func (p *modelPod) CountRequests(outcomes.Target) (outcomes.Tap, error) {
+	if p.isUncounted {
+		return nil, outcomes.ErrTurnedOff
+	}
+	return modelTap{p}, nil
+}
+
+// modelTap counts the requests of a modelPod.
+type modelTap struct{ *modelPod }
+
+func (t modelTap) Read(_ uint16, counts *outcomes.Counts) error {
+	*counts = outcomes.Counts{Answered: t.answers}
+	return nil
+}
+
+func (t modelTap) Waits(uint16) (outcomes.Waits, error) {
+	w := outcomes.Waits{SinceAnswer: t.now.Sub(t.answeredAt), HasAnswered: t.answers > 0}
+	for _, c := range t.conns {
+		if c.unread > 0 || c.isPolling {
+			w.Open = append(w.Open, t.now.Sub(c.receivedAt))
+		}
+	}
+	slices.Sort(w.Open)
+	return w, nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -51,7 +52,7 @@ func (f *stuckConnFinder) noteIfNeglected(s sockets.Socket) {
 		// If a client keeps sending, its newest data is young. A working server reads that at once.
 		keepsSending := s.TCPInfo.TimeSinceLastSend >= minNeglectTime && (s.TCPInfo.TimeSinceLastReceive >= maxPromptReadTime || s.ReadQueue >= minBacklogBytes)
 		f.needsCheck = f.needsCheck || s.TCPInfo.TimeSinceLastReceive >= minNeglectTime || keepsSending
-	case podconns.Counters(s).State() == policy.Running:
+	case podconns.Counters(s).State() == meter.Running:
 		f.hasLongRequest = f.hasLongRequest || s.TCPInfo.TimeSinceLastReceive >= minNeglectTime
 	}
 }

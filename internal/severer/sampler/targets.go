@@ -19,7 +19,6 @@ import (
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/pods"
-	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/probe"
 	"github.com/rollcall-dev/rollcall/internal/probe/prober"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
@@ -52,8 +51,6 @@ type Target struct {
 	Refused string
 
 	nodeAddress             netip.Addr
-	kubeletProbesPerSecond  float64
-	runningLimit            time.Duration
 	handsOver, actsOnErrors bool
 	rebalances              bool
 	hostname                string
@@ -79,7 +76,7 @@ func stallConfigFor(spec *v1alpha1.ServersSpec, window time.Duration) StallConfi
 
 func (t Target) equal(o Target) bool {
 	return t.Server == o.Server && t.Presence == o.Presence && t.UID == o.UID && t.Port == o.Port && t.Window == o.Window && t.Silence == o.Silence && t.Refused == o.Refused &&
-		t.Stall == o.Stall && t.handsOver == o.handsOver && t.actsOnErrors == o.actsOnErrors && t.rebalances == o.rebalances && t.runningLimit == o.runningLimit && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
+		t.Stall == o.Stall && t.handsOver == o.handsOver && t.actsOnErrors == o.actsOnErrors && t.rebalances == o.rebalances && t.ProbePort == o.ProbePort && slices.Equal(t.OtherPorts, o.OtherPorts) && slices.Equal(t.Addresses, o.Addresses) && slices.Equal(t.Containers, o.Containers)
 }
 
 func (t Target) ports() []uint16 { return append([]uint16{t.Port}, t.OtherPorts...) }
@@ -121,8 +118,7 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 		// probe requests on a persistent connection.
 		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceProbeInterval(int(p.Spec.Servers.Overload.Observers))+maxProbeArrivalDelay),
 	}
-	t.Stall, t.kubeletProbesPerSecond = stallConfigFor(p.Spec.Servers, t.Window), pods.KubeletProbesPerSecond(pod)
-	t.runningLimit = cmp.Or(p.Spec.Servers.Failover.Sever.RunningRequestsAfter, &metav1.Duration{Duration: policy.DefaultRunningLimit}).Duration
+	t.Stall = stallConfigFor(p.Spec.Servers, t.Window)
 	t.handsOver, t.actsOnErrors, t.hostname = p.Spec.Servers.Failover.HandsOver(), p.Spec.Servers.Failover.OnErrors, pod.Spec.Hostname
 	t.rebalances = p.Spec.Servers.Rebalance != nil
 	t.nodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet

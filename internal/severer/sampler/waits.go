@@ -5,7 +5,8 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/policy"
-	"github.com/rollcall-dev/rollcall/internal/probe/prober"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -20,29 +21,21 @@ const (
 	silenceStep, maxReportedTime = 4 * time.Second, 132 * time.Second
 	// maxReportedWait limits the longest wait in a report.
 	maxReportedWait = 30 * time.Second
+	// A server has traffic for trafficMemory after it has worked on a request.
+	trafficMemory = 2 * time.Minute
 	// sandboxAndListener are the processes of a pod that hold no connection, if each connection has its own.
 	sandboxAndListener = 2
 )
 
-// endMeasurement ends the scan of the meter, and returns how long the server's clients wait.
-func (w *serverWatcher) endMeasurement(opened int64, now time.Time) policy.Waits {
+// endMeasurement ends the scan of the meter, and returns what waits for the server.
+func (w *serverWatcher) endMeasurement(now time.Time) meter.Waits {
 	t, isSuspect := &w.target, w.isServerSuspect()
-	port := policy.Port{QueueLength: w.listeners.Queued, Opened: opened, ProbesPerSecond: t.kubeletProbesPerSecond, DequeuedAt: w.handover.DequeuedAt(t.UID)}
-	switch {
-	case t.Stall.IsOnlyEvidence:
-	case t.Stall.Timeout > 0 && !isSuspect:
-		port.ProbesPerSecond++ // probe.interval is at least a second
-	default:
-		port.ProbesPerSecond += prober.MaxRequestsPerSecond
+	port := meter.Port{
+		QueueLength: w.listeners.Queued, DequeuedAt: w.handover.DequeuedAt(t.UID),
+		AnsweredAt: w.requests.waits.AnsweredAt(now), HasProxy: w.connLister.HasSidecar(),
 	}
-	if w.connLister.HasSidecar() {
-		port.ProbesPerSecond *= 2
-	}
-	if isSuspect && w.isMovingClients() {
-		port.Closing = &policy.Limits{Running: t.runningLimit}
-	}
-	reading := policy.Reading{Timeout: max(t.Stall.Timeout, t.Window+readGracePeriod), IsSuspect: isSuspect}
-	if processes := w.stuckFinder.processes; processes != nil && (isSuspect || w.waits.NeedsWatch) {
+	reading := meter.Reading{Timeout: max(t.Stall.Timeout, t.Window+readGracePeriod), IsSuspect: isSuspect}
+	if processes := w.stuckFinder.processes; processes != nil && (isSuspect || w.needsWatch()) {
 		port.IsStopped = w.stopCheck.IsStopped(processes, w.listeners.Inodes, now)
 		reading.HasProcessPerConn = processes.Count() >= w.clients.onMainPort+sandboxAndListener
 	}
@@ -69,29 +62,46 @@ func (w *serverWatcher) describeScan() (wire.ProbeResult, string) {
 	return wire.ProbeOK, "it reads what arrives"
 }
 
-// waitReport rounds the waits of a server, so that they change rarely.
+// waitReport has the rounded waits of a server, which change rarely.
 type waitReport struct {
-	count     int
-	longest   time.Duration
+	count int
+	wire.ClientWaits
+	// changedAt is when count or Longest last changed.
 	changedAt time.Time
 }
 
-// update returns the values for an observation.
-func (r *waitReport) update(w policy.Waits, now time.Time) (count int, waits wire.ClientWaits) {
-	change, since := max(w.Count-r.count, r.count-w.Count), now.Sub(r.changedAt)
-	longest := min(w.Longest, maxReportedWait).Truncate(time.Second)
-	isLarge := (w.IsUrgent || change >= largeWaitingChangeDivisor) && change*largeWaitingChangeDivisor >= r.count || w.IsUrgent && longest >= 2*r.longest || w.Count == 0
-	if (change > 0 || longest != r.longest) && (since >= smallWaitingChangeInterval || since >= largeWaitingChangeInterval && isLarge) {
-		*r = waitReport{w.Count, longest, now}
+// updateWaitReport combines the counts of requests with the last full scan. Only that sees the unread requests of a
+// pod without counts, and the clients in the accept queue that wait for a greeting.
+func (w *serverWatcher) updateWaitReport(now time.Time) {
+	r, silence := &w.waitReport, &w.requests.silence
+	isProven := silence.State() >= outcomes.ManyUnanswered && silence.Length(now) > silence.Usual(now)
+	count, longest := w.requests.waits.AtLeast(policy.MinWait)
+	r.setWaiting(now, max(count, w.waits.Unread), max(longest, w.waits.Longest), w.waits.IsUrgent || isProven)
+
+	r.IsMeasured, r.HasTraffic = true, now.Sub(silence.WorkedAt()) < trafficMemory
+	r.IsRemembered = w.waits.IsRemembered || silence.State() == outcomes.Remembered && !w.waits.IsNotReading
+	r.UsualSilence = silence.Usual(now).Round(silenceStep)
+	r.Silence, r.Unanswered = min(silence.Length(now), maxReportedTime).Truncate(silenceStep), policy.MinUnanswered
+	if !isProven || r.Silence == 0 { // its length decides nothing
+		r.Silence, r.Unanswered = min(r.Silence, silenceStep), 0
 	}
-	waits = wire.ClientWaits{
-		IsMeasured: true, Longest: r.longest, IsRemembered: w.IsRemembered, HasTraffic: w.HasTraffic,
-		Silence: min(w.Silence, maxReportedTime).Truncate(silenceStep), UsualSilence: w.UsualSilence.Round(silenceStep),
+}
+
+// setWaiting sets the number of waiting clients and their longest wait, unless the change can wait.
+func (r *waitReport) setWaiting(now time.Time, count int, longest time.Duration, isUrgent bool) {
+	change, since := max(count-r.count, r.count-count), now.Sub(r.changedAt)
+	longest = min(longest, maxReportedWait).Truncate(time.Second)
+	isLarge := (isUrgent || change >= largeWaitingChangeDivisor) && change*largeWaitingChangeDivisor >= r.count || isUrgent && longest >= 2*r.Longest || count == 0
+	if (change > 0 || longest != r.Longest) && (since >= smallWaitingChangeInterval || since >= largeWaitingChangeInterval && isLarge) {
+		r.count, r.Longest, r.changedAt = count, longest, now
 	}
-	if w.Silence <= w.UsualSilence || w.Unanswered < policy.MinUnanswered { // its length decides nothing
-		waits.Silence = min(waits.Silence, silenceStep)
-	} else if waits.Silence > 0 {
-		waits.Unanswered = w.Unanswered
+}
+
+// shareHistory passes on what the severer needs if the pod fails.
+func (w *serverWatcher) shareHistory(now time.Time) {
+	known := podHistory{tap: w.requests.tap, servedAt: w.meter.ServedAt()}
+	if silence := &w.requests.silence; silence.State() >= outcomes.ManyUnanswered {
+		known.silentSince = now.Add(-silence.Length(now))
 	}
-	return r.count, waits
+	w.history.set(w.target.UID, known)
 }

@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
@@ -23,10 +23,10 @@ import (
 const (
 	// A quick scan checks the accept queue and a few connections, which is cheap. A full scan lists all
 	// connections of the server. It is expensive, because the kernel searches a table of the whole node. Full
-	// scans run at the start, when a quick scan finds waiting connections or data, and now and then to count
-	// connections.
+	// scans run at the start, when a quick scan finds waiting connections or data, once in an unusual silence,
+	// and now and then to count connections.
 	//
-	// quickScanInterval is the time between two quick scans. While clients wait, full scans follow after
+	// quickScanInterval is the time between two quick scans. While input waits, full scans follow after
 	// minConnCountInterval, or after backlogFullScanInterval if that may change a decision.
 	quickScanInterval, backlogFullScanInterval = time.Second, 500 * time.Millisecond
 	// The sampler counts a server's connections with full scans. The interval between them starts at
@@ -60,7 +60,6 @@ type podSockets interface {
 	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	InUse() (int, error)
-	PassiveOpens() (int64, error)
 	CountRequests(outcomes.Target) (outcomes.Tap, error)
 	Close() error
 }
@@ -87,7 +86,7 @@ type serverWatcher struct {
 	// findProcesses returns the processes in a network namespace. It is nil if they can't be read.
 	findProcesses func(namespaceInode uint64) hungprocess.Processes
 	publish       func(wire.Observation)
-	shareWorkedAt func(time.Time)
+	history       *History // may be nil
 	log           *slog.Logger
 	onFullScan    func() // counts a full scan in the metrics
 	// onWakeup is called whenever the watcher wakes up. due is the scheduled time.
@@ -103,16 +102,15 @@ type serverWatcher struct {
 	connCountInterval time.Duration
 	lastFullScanAt    time.Time
 	lastSocketCount   int // sockets in the namespace at the last full scan; negative if unknown
-	budget            scanBudget
 	sample            connSample
 	connLister        podconns.Lister
 	stuckFinder       stuckConnFinder
-	meter             policy.Meter
+	meter             meter.Meter
 	stopCheck         hungprocess.StopCheck
 	causeFinder       causeFinder
 	// listeners, waits and clients are from the last full scan.
 	listeners podconns.Listeners
-	waits     policy.Waits
+	waits     meter.Waits
 	clients   clientCounts
 	// probeUnansweredFor is how long an observer's probe request had waited at the last full scan, or zero if
 	// none was waiting.
@@ -179,6 +177,7 @@ func roundDownWakeupTime(t time.Time) time.Time {
 // call.
 func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Duration {
 	cgroupWait := w.readCgroups(now)
+	w.readRequests(now)
 	w.setFailoverLikely(now, w.cgroups.pressure.NeedsRecheck || w.isServerSuspect())
 	// The cgroups and processes may need more frequent readings than the sockets. In that case, skip the sockets
 	// until they are nearly due.
@@ -186,7 +185,10 @@ func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Dur
 		w.nextSocketScanAt = now.Add(w.scanSockets(ctx, now))
 	}
 	processWait := min(w.findStuckConns(ctx, now), w.findHangCause(ctx, now))
-	w.readRequests(now)
+	if w.podSockets != nil {
+		w.updateWaitReport(now)
+		w.shareHistory(now)
+	}
 	if last := &w.lastReportedObservation; last.Result != "" && w.hasNewsSince(last) {
 		w.reportObservation(*last, now)
 	}
@@ -196,7 +198,8 @@ func (w *serverWatcher) runDueScans(ctx context.Context, now time.Time) time.Dur
 // hasNewsSince reports whether the readings of cgroups, processes or requests differ from an observation.
 func (w *serverWatcher) hasNewsSince(o *wire.Observation) bool {
 	return o.Pressure.Kind != string(w.cgroups.pressure.Kind) || o.Load != w.cgroups.cpuLoadPercent || o.Stuck != w.stuckFinder.found ||
-		o.Requests != w.requests.reported || o.CannotCountRequests != w.requests.problem
+		o.Requests != w.requests.reported || o.CannotCountRequests != w.requests.problem ||
+		o.WaitingConnections != w.waitReport.count || o.Waits != w.waitReport.ClientWaits
 }
 
 // scanSockets runs a quick or a full scan, and returns the wait until the next one.
@@ -208,13 +211,13 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 	if w.podSockets != nil && !now.Before(w.nextConnCountAt) && w.canSkipConnCount(now) {
 		w.nextConnCountAt = now.Add(shortConnRecountDelay)
 	}
-	if !w.mayScan(w.scanNeed(now), now) {
-		switch need, err := w.runQuickScan(ctx, now); {
+	if !w.isFullScanDue(now) {
+		switch needsFullScan, err := w.runQuickScan(ctx, now); {
 		case err != nil:
 			return w.handleScanError(ctx, err, now)
-		case w.mayScan(need, now):
+		case needsFullScan:
 		case w.sample.hadInput:
-			return policy.PromptTime + wakeupGranularity
+			return meter.PromptTime + wakeupGranularity
 		default:
 			return quickScanInterval
 		}
@@ -223,10 +226,9 @@ func (w *serverWatcher) scanSockets(ctx context.Context, now time.Time) time.Dur
 		return w.handleScanError(ctx, err, now)
 	}
 	w.reportScanResult(now)
-	if !w.waits.NeedsWatch {
+	if !w.needsWatch() {
 		w.meter.Rest()
 	}
-	w.shareWorkedAt(w.meter.WorkedAt())
 	w.lastFullScanAt, w.lastSocketCount = now, w.socketCount()
 	w.connCountInterval = min(max(2*w.connCountInterval, minConnCountInterval), maxConnCountInterval)
 	w.nextConnCountAt = now.Add(w.connCountInterval)
@@ -283,15 +285,16 @@ func (w *serverWatcher) closeNamespace() {
 		_ = w.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
 	w.podSockets, w.connLister, w.stuckFinder = nil, podconns.Lister{}, stuckConnFinder{}
-	w.listeners, w.waits = podconns.Listeners{}, policy.Waits{} // the next namespace may hold another process
-	w.shareWorkedAt(time.Time{})
+	w.listeners, w.waits = podconns.Listeners{}, meter.Waits{} // the next namespace may hold another process
+	w.waitReport = waitReport{}
+	w.history.set(w.target.UID, podHistory{})
 }
 
 func (w *serverWatcher) reportScanResult(now time.Time) {
 	o := w.newObservation(w.describeScan())
 	counts := w.clientCountsToReport(now)
 	o.Connections, o.OtherPortConnections = &counts.onMainPort, counts.onOtherPorts
-	o.WaitingConnections, o.Waits = w.waitReport.update(w.waits, now)
+	w.updateWaitReport(now)
 	o.CannotHandOver = w.handoverProblem()
 	o.BusyConnections = w.busyConns.FinishScan(now, w.isMovingClients())
 	w.reportObservation(o, now)
@@ -322,10 +325,10 @@ func (w *serverWatcher) clientCountsToReport(now time.Time) clientCounts {
 	return w.clients
 }
 
-// isReportOutdated reports whether the last report has held a large change back, or still has waiting clients.
-func (w *serverWatcher) isReportOutdated() bool {
+// isConnCountOutdated reports whether the last report has held a large change back.
+func (w *serverWatcher) isConnCountOutdated() bool {
 	reported := w.lastReportedObservation.Connections
-	return w.waitReport.count > 0 || w.lastReportedObservation.Waits.Silence > 0 || reported != nil && shouldReportConnCount(*reported, w.clients.onMainPort, largeConnChangeReportInterval)
+	return reported != nil && shouldReportConnCount(*reported, w.clients.onMainPort, largeConnChangeReportInterval)
 }
 
 // shouldReportConnCount reports whether to report a new number of connections. since is the time since the
@@ -370,6 +373,7 @@ func (w *serverWatcher) reportObservation(o wire.Observation, now time.Time) {
 	if o.Stuck.Process != "" && o.Stuck.Process != w.lastReportedObservation.Stuck.Process {
 		w.log.Info("Connections wait for a hung process", "server", w.target.Server, "connections", o.Stuck.Count, "detail", o.Stuck.Process)
 	}
+	o.WaitingConnections, o.Waits = w.waitReport.count, w.waitReport.ClientWaits
 	o.Hang, o.Requests, o.CannotCountRequests = w.causeFinder.findings(), w.requests.reported, w.requests.problem
 	if s := w.cgroups.pressure; s.Kind != "" {
 		o.Pressure = wire.ResourcePressure{Kind: string(s.Kind), Detail: s.String()}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -156,9 +156,8 @@ func (f podSocketsFunc) List(_ context.Context, q sockets.Query, _ func(sockets.
 func (podSocketsFunc) Refresh(context.Context, []sockets.Socket, func(sockets.Socket)) error {
 	return nil
 }
-func (podSocketsFunc) InUse() (int, error)          { return 0, sockets.ErrUnsupported }
-func (podSocketsFunc) PassiveOpens() (int64, error) { return 0, sockets.ErrUnsupported }
-func (podSocketsFunc) Close() error                 { return nil }
+func (podSocketsFunc) InUse() (int, error) { return 0, sockets.ErrUnsupported }
+func (podSocketsFunc) Close() error        { return nil }
 
 func (p *fakePodSockets) fullScanCount() int {
 	n := 0
@@ -209,7 +208,7 @@ func TestAllConnectionsAreCheckedOnlyIfDataWaits(t *testing.T) {
 	for now.Sub(began) < 5*time.Second && (*reported)[len(*reported)-1].Result != wire.ProbeInputUnread {
 		simulate(1, func() { p.bytesReceived++ })
 	}
-	if took := now.Sub(began); took > quickScanInterval+policy.PromptTime+w.target.Window+readGracePeriod+2*backlogFullScanInterval {
+	if took := now.Sub(began); took > quickScanInterval+meter.PromptTime+w.target.Window+readGracePeriod+2*backlogFullScanInterval {
 		t.Errorf("unread bytes weren't reported within %v, the last report is %+v", took, (*reported)[len(*reported)-1])
 	}
 	if wait := simulate(1, func() { p.bytesReceived++ }); wait != backlogFullScanInterval {
@@ -400,7 +399,8 @@ func TestGrowingNumberOfWaitingClientsCausesFewReports(t *testing.T) {
 	reports := map[string]bool{}
 	for scan := range 120 {
 		age := time.Duration(scan) * backlogFullScanInterval
-		reports[fmt.Sprint(r.update(policy.Waits{Count: scan + 1, Longest: age, Silence: age, IsUrgent: true}, time.Unix(1, 0).Add(age)))] = true
+		r.setWaiting(time.Unix(1, 0).Add(age), scan+1, age, true)
+		reports[fmt.Sprint(r.count, r.Longest)] = true
 	}
 	if len(reports) > 30 || r.count < 96 {
 		t.Errorf("got %d reports in a minute, the last with %d of 120 clients", len(reports), r.count)

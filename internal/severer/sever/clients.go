@@ -101,7 +101,7 @@ func (j *severJob) sortClient(ctx context.Context, c podconns.Conn, order *v1alp
 		j.keptConns.onRoutedPorts[c.Port]++
 	case fate != policy.Close:
 		j.keptConns.byFate[fate]++
-	case j.spares(c.Socket, order, order.After != nil && j.stall.metersByPort[c.Port].ReadsOn(limitsOf(order))):
+	case j.spares(c.Socket, order, order.After != nil && j.stall.metersByPort[c.Port].IsActive(limitsOf(order).Deadline)):
 		j.keptConns.forHandover++
 	case j.recentlyClosedAddresses.contains(c.Remote):
 		j.reconnectedConns = append(j.reconnectedConns, c.Socket)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
@@ -85,5 +85,5 @@ func (p *fewConnPicker) priority(s sockets.Socket) closePriority {
 // clock, it returns false, because the order is unknown.
 func isConnectionIdle(s sockets.Socket) bool {
 	return s.TCPInfo != nil && s.ReadQueue == 0 && s.WriteQueue == 0 && s.TCPInfo.BytesAcked > 0 &&
-		s.TCPInfo.TimeSinceLastSend >= policy.PromptTime && s.TCPInfo.TimeSinceLastSend < s.TCPInfo.TimeSinceLastReceive
+		s.TCPInfo.TimeSinceLastSend >= meter.PromptTime && s.TCPInfo.TimeSinceLastSend < s.TCPInfo.TimeSinceLastReceive
 }

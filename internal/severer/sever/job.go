@@ -13,6 +13,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -105,7 +106,7 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 		severer: s, failoverUID: fo.UID, stop: func() { cancel(errFailoverEnded) }, wake: make(chan struct{}, 1), failover: fo, hasReceivedOrder: s.hasUnfinishedSevering(fo),
 		log:            s.cfg.Logger.With("failover", fo.Namespace+"/"+fo.Name, "server", fo.Namespace+"/"+fo.Spec.Server),
 		statusReporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
-		stall:          stallState{metersByPort: map[uint16]*policy.Meter{}},
+		stall:          stallState{metersByPort: map[uint16]*meter.Meter{}},
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
 		j.statusReporter.desiredStatus.Severed = *d.DeepCopy()
@@ -214,7 +215,7 @@ func (j *severJob) runStep(ctx context.Context, now time.Time) time.Duration {
 // closeConnsOfFailedPod closes one batch of connections of a pod that is out of service, and returns the
 // shortest wait until the next.
 func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (time.Duration, error) {
-	isHandingOver := j.handOver(ctx, order, policy.PromptTime, now)
+	isHandingOver := j.handOver(ctx, order, meter.PromptTime, now)
 	if err := j.listClients(ctx, order, now); err != nil {
 		return 0, err
 	}
@@ -280,7 +281,6 @@ func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.Sev
 		switch err := j.podSockets.Destroy(ctx, s); {
 		case err == nil:
 			closed++
-			j.stall.forget(s)
 			j.noteReset(s)
 		case !errors.Is(err, sockets.ErrSocketGone):
 			return err
@@ -313,7 +313,6 @@ func (j *severJob) closeConnections(ctx context.Context, list *[]sockets.Socket,
 		switch {
 		case err == nil:
 			closed++
-			j.stall.forget(s)
 			j.noteReset(s)
 			j.recentlyClosedAddresses.add(s.Remote, now)
 		case errors.Is(err, sockets.ErrSocketGone):

@@ -51,7 +51,7 @@ type Config struct {
 	ProcDir string
 	// Sweeper receives the Failovers of nodes. If it is nil, the severer ignores them.
 	Sweeper Sweeper
-	// History may be nil. The severer then takes all requests that are older than its order for begun.
+	// History may be nil. The severer then knows only the connections that its own scans show.
 	History History
 	// Handover is for Rollcall's own program. If it is nil, no request is handed over.
 	Handover   *handover.Node
@@ -59,10 +59,15 @@ type Config struct {
 	Registerer prometheus.Registerer
 }
 
-// History knows what a pod did before the severer got an order for it. A sampler.Sampler is one.
+// History knows what a pod has done beside the severer's own scans. A sampler.History is one. Each method returns zero
+// if it doesn't know.
 type History interface {
-	// WorkedAt returns when the pod last worked on a client's request, or zero if that isn't known.
-	WorkedAt(pod types.UID) time.Time
+	// ServedAt returns when the pod last worked for a client of its main port, as far as earlier scans have shown.
+	ServedAt(pod types.UID) time.Time
+	// SilentSince returns since when the pod has left several requests to its main port without an answer.
+	SilentSince(pod types.UID) time.Time
+	// AnsweredAt returns when the pod last answered a request on a port.
+	AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time
 }
 
 // Sweeper closes the connections of this node's clients to the pods of a failed node. Its methods must not
@@ -174,6 +179,9 @@ func New(cfg Config) (*Severer, error) {
 }
 
 func newSeverer(cfg Config, c clusterAPI, openNamespace func(context.Context, []netip.Addr) (podSockets, error)) (*Severer, error) {
+	if cfg.History == nil {
+		cfg.History = noHistory{}
+	}
 	m, err := newMetrics(cfg.Registerer)
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)

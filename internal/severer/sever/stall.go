@@ -4,9 +4,12 @@ import (
 	"context"
 	"time"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
@@ -14,11 +17,14 @@ import (
 // stallState has what the severer has measured in a pod that is out of service. It outlasts a break of the order,
 // because the connections that showed the stall may be closed by then.
 type stallState struct {
-	metersByPort map[uint16]*policy.Meter
+	metersByPort map[uint16]*meter.Meter
 	stopCheck    hungprocess.StopCheck
-	// hadRate is true if the last scan had an order to close. The controller gives that once a stall has lasted for
-	// the deadline, so its arrival dates the stall.
-	hadRate bool
+	// noStallBefore is the earliest time at which the stall can have begun. The controller gives an order to close once
+	// a stall has lasted for the deadline, so the arrival of that order dates the stall. hadRate is true after that.
+	noStallBefore time.Time
+	hadRate       bool
+	// byPort is the result of the last scan.
+	byPort map[uint16]policy.Stall
 }
 
 // limitsOf returns the limits of an order. Only the Deadline needs order.After.
@@ -34,27 +40,13 @@ func limitsOf(order *v1alpha1.SeverOrder) (l policy.Limits) {
 
 // measure scans all ports of the pod, and calls visit for each connection.
 func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time, visit func(podconns.Conn)) error {
-	s, pod, ports := &j.stall, j.target.Pod, map[uint16]policy.Port{}
-	isStopped := false
-	for _, number := range append([]uint16{pod.Port}, pod.OtherPorts...) {
-		listeners, err := podconns.ListListeners(ctx, j.podSockets, number, nil)
-		if err != nil {
-			return err
-		}
-		if s.metersByPort[number] == nil {
-			s.metersByPort[number] = &policy.Meter{}
-		}
-		if s.metersByPort[number].Begin(now); number == pod.Port && j.severer.findProcesses != nil {
-			processes, _ := j.podProcesses() // without them, the server counts as running
-			isStopped = s.stopCheck.IsStopped(processes, listeners.Inodes, now)
-		}
-		ports[number] = policy.Port{QueueLength: listeners.Queued, IsStopped: isStopped, DequeuedAt: j.severer.cfg.Handover.DequeuedAt(order.PodUID)}
-	}
-	if history := j.severer.cfg.History; history != nil {
-		s.metersByPort[pod.Port].Inherit(history.WorkedAt(order.PodUID))
+	s, pod := &j.stall, j.target.Pod
+	ports, err := j.beginScan(ctx, order, now)
+	if err != nil {
+		return err
 	}
 	q := sockets.Query{States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
-	err := j.connLister.List(ctx, j.podSockets, pod, q, now, func(c podconns.Conn) {
+	err = j.connLister.List(ctx, j.podSockets, pod, q, now, func(c podconns.Conn) {
 		s.metersByPort[c.Port].Add(pod.Measure(c))
 		visit(c)
 	})
@@ -62,21 +54,58 @@ func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now 
 		clear(s.metersByPort)
 		return err
 	}
-	for number, port := range ports {
-		s.metersByPort[number].End(port)
-		if !s.hadRate {
-			s.metersByPort[number].NoStallBefore(now.Add(-limitsOf(order).Deadline))
-		}
+	if !s.hadRate {
+		s.noStallBefore = now.Add(-limitsOf(order).Deadline)
 	}
-	s.hadRate = order.ClientsPerSecond > 0
+	s.hadRate, s.byPort = order.ClientsPerSecond > 0, map[uint16]policy.Stall{}
+	history := j.severer.cfg.History
+	for number, port := range ports {
+		port.AnsweredAt, port.HasProxy = history.AnsweredAt(order.PodUID, number, now), j.connLister.HasSidecar()
+		s.metersByPort[number].End(port)
+		stall := s.metersByPort[number].Stall()
+		stall.MaxLength = now.Sub(s.noStallBefore)
+		if since := history.SilentSince(order.PodUID); number == pod.Port && !since.IsZero() {
+			stall.Silence = now.Sub(since)
+		}
+		s.byPort[number] = stall
+	}
 	return nil
+}
+
+// beginScan reads the listening sockets, and begins a scan on the Meter of each port.
+func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (map[uint16]meter.Port, error) {
+	s, pod, ports := &j.stall, j.target.Pod, map[uint16]meter.Port{}
+	isStopped, earlierWork := false, j.severer.cfg.History.ServedAt(order.PodUID)
+	for _, number := range append([]uint16{pod.Port}, pod.OtherPorts...) {
+		listeners, err := podconns.ListListeners(ctx, j.podSockets, number, nil)
+		if err != nil {
+			return nil, err
+		}
+		if number != pod.Port {
+			earlierWork = time.Time{}
+		} else if j.severer.findProcesses != nil {
+			processes, _ := j.podProcesses() // without them, the server counts as running
+			isStopped = s.stopCheck.IsStopped(processes, listeners.Inodes, now)
+		}
+		if s.metersByPort[number] == nil {
+			s.metersByPort[number] = &meter.Meter{}
+		}
+		s.metersByPort[number].Begin(now, earlierWork)
+		ports[number] = meter.Port{QueueLength: listeners.Queued, IsStopped: isStopped, DequeuedAt: j.severer.cfg.Handover.DequeuedAt(order.PodUID)}
+	}
+	return ports, nil
 }
 
 // fateOf decides on a client's connection.
 func (j *severJob) fateOf(c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fate {
-	fate, meters := policy.Close, j.stall.metersByPort
+	fate, s := policy.Close, &j.stall
 	if order.After != nil {
-		fate = meters[c.Port].FateBeside(meters[j.target.Port], j.target.Measure(c), limitsOf(order))
+		described := s.metersByPort[c.Port].Describe(j.target.Measure(c))
+		if c.Port == j.target.Port {
+			fate = s.byPort[c.Port].FateOf(described, limitsOf(order))
+		} else {
+			fate = s.byPort[c.Port].FateBeside(s.byPort[j.target.Port], described, limitsOf(order))
+		}
 	}
 	if (fate == policy.Close || fate == policy.Begun) && order.ClientsPerSecond == 0 {
 		return policy.TooEarly
@@ -84,9 +113,9 @@ func (j *severJob) fateOf(c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fa
 	return fate
 }
 
-// forget keeps the end of a closed connection from counting as an answer.
-func (s *stallState) forget(closed sockets.Socket) {
-	for _, m := range s.metersByPort {
-		m.Forget(closed.Cookie)
-	}
-}
+// noHistory knows nothing.
+type noHistory struct{}
+
+func (noHistory) ServedAt(types.UID) time.Time                      { return time.Time{} }
+func (noHistory) SilentSince(types.UID) time.Time                   { return time.Time{} }
+func (noHistory) AnsweredAt(types.UID, uint16, time.Time) time.Time { return time.Time{} }

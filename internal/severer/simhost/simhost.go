@@ -48,7 +48,6 @@ type Namespace interface {
 	NamespaceInode() (uint64, error)
 	Refresh(ctx context.Context, connections []sockets.Socket, visit func(sockets.Socket)) error
 	InUse() (int, error)
-	PassiveOpens() (int64, error)
 	// CountRequests is outcomes.Counter.Watch. It must leave the agents' probes out.
 	CountRequests(outcomes.Target) (outcomes.Tap, error)
 	Destroy(ctx context.Context, s sockets.Socket) error
@@ -67,8 +66,7 @@ type Sampler interface {
 	Stepper
 	// ReadAPI reads the objects of the Kubernetes API again.
 	ReadAPI(ctx context.Context) error
-	// WorkedAt implements sever.History.
-	WorkedAt(pod types.UID) time.Time
+	History
 }
 
 // Severer is the severer of a Host.
@@ -77,4 +75,11 @@ type Severer interface {
 	// Follow receives the current state of a Failover. Forget receives a deleted Failover.
 	Follow(*v1alpha1.Failover)
 	Forget(*v1alpha1.Failover)
+}
+
+// History is sever.History.
+type History interface {
+	ServedAt(pod types.UID) time.Time
+	SilentSince(pod types.UID) time.Time
+	AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time
 }

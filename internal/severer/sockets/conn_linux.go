@@ -22,9 +22,7 @@ type DiagConn struct {
 	// sockstatFiles are the open /proc files sockstat and sockstat6, which count the network namespace's IPv4
 	// and IPv6 sockets. Without IPv6, there is only one file.
 	sockstatFiles []*os.File
-	// snmpFile is the open /proc file snmp, which has the counters of the namespace. It is nil if there is none.
-	snmpFile *os.File
-	isHidden func(cookie uint64) bool
+	isHidden      func(cookie uint64) bool
 }
 
 // Open opens a sock_diag connection in the network namespace ns. A nil ns means the namespace of the caller.
@@ -40,7 +38,6 @@ func Open(ns *os.File) (*DiagConn, error) {
 				c.sockstatFiles = append(c.sockstatFiles, f)
 			}
 		}
-		c.snmpFile, _ = os.Open("/proc/thread-self/net/snmp") // without this file, PassiveOpens fails
 		return nil
 	}
 	return c, RunInNamespace(ns, open)
@@ -53,9 +50,6 @@ func (c *DiagConn) Hide(isHidden func(cookie uint64) bool) { c.isHidden = isHidd
 func (c *DiagConn) Close() error {
 	for _, f := range c.sockstatFiles {
 		_ = f.Close() // ignore the error, because nothing was written to the file
-	}
-	if c.snmpFile != nil {
-		c.snmpFile.Close()
 	}
 	return c.close()
 }

@@ -21,9 +21,6 @@ func (*DiagConn) Close() error { return ErrUnsupported }
 // InUse returns ErrUnsupported.
 func (*DiagConn) InUse() (int, error) { return 0, ErrUnsupported }
 
-// PassiveOpens returns ErrUnsupported.
-func (*DiagConn) PassiveOpens() (int64, error) { return 0, ErrUnsupported }
-
 // RunInNamespace returns ErrUnsupported.
 func (*DiagConn) RunInNamespace(func() error) error { return ErrUnsupported }
 

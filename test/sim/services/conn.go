@@ -82,7 +82,6 @@ func (c *conn) handshake() {
 	default:
 		c.isOpen, c.indexInPod, c.lastReceiveAt, c.lastSendAt = true, len(p.conns), s.now, s.now
 		p.conns, p.acceptQueue = append(p.conns, c), append(p.acceptQueue, c)
-		p.passiveOpens++
 		p.tap.onAccept(s.now, c.remote)
 		c.peer.onConnected(c)
 		p.offerConns(c.route)

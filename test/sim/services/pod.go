@@ -25,7 +25,6 @@ type pod struct {
 
 	// conns are the sockets that the kernel lists. acceptQueue may also hold connections that were reset.
 	conns, acceptQueue []*conn
-	passiveOpens       int64
 	// tap is nil until a severer counts the requests.
 	tap *tap
 

@@ -58,12 +58,11 @@ type namespace struct{ pod *pod }
 
 func (n namespace) NamespaceInode() (uint64, error)                  { return uint64(n.pod.index), nil }
 func (n namespace) InUse() (int, error)                              { return len(n.pod.conns) + 1, nil }
-func (n namespace) PassiveOpens() (int64, error)                     { return n.pod.passiveOpens, nil }
 func (n namespace) ListConntrack(func(sockets.ConntrackEntry)) error { return nil }
 func (n namespace) Close() error                                     { return nil }
 
 func (n namespace) CountRequests(t outcomes.Target) (outcomes.Tap, error) {
-	n.pod.tap = newTap(t)
+	n.pod.tap = newTap(t, &n.pod.sim.now)
 	return n.pod.tap, nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 )
 
@@ -12,7 +13,6 @@ import (
 // TLS. Both pass the traces of package outcomestest.
 const (
 	minTimeout, burstTime = 500 * time.Millisecond, 250 * time.Millisecond
-	maxWait               = 5 * time.Minute
 	shortSize             = 48
 )
 
@@ -21,6 +21,9 @@ type tap struct {
 	outcomes.Target
 	counts outcomes.Counts
 	turns  map[netip.AddrPort]*turn
+	// clock is the time of the simulation. answeredAt is zero before the first answer.
+	clock      *time.Duration
+	answeredAt time.Duration
 }
 
 // turn is the state of one connection.
@@ -28,17 +31,35 @@ type turn struct {
 	askedAt, sentAt                   time.Duration
 	waits, isShort, isReply           bool
 	isNew, isOneWay, isClosedByServer bool
+	// isAbandoned is true if the client has left at askedAt, without its answer.
+	isAbandoned bool
 }
 
 func (c *turn) waitsAt(now time.Duration) bool {
-	return c.waits && !c.isOneWay && now-c.askedAt <= maxWait
+	return c.waits && !c.isOneWay && now-c.askedAt <= policy.MaxWait
 }
 
-func newTap(t outcomes.Target) *tap { return &tap{Target: t, turns: map[netip.AddrPort]*turn{}} }
+func newTap(t outcomes.Target, clock *time.Duration) *tap {
+	return &tap{Target: t, turns: map[netip.AddrPort]*turn{}, clock: clock}
+}
 
 func (t *tap) Read(_ uint16, counts *outcomes.Counts) error {
 	*counts = t.counts
 	return nil
+}
+
+func (t *tap) Waits(uint16) (outcomes.Waits, error) {
+	now := *t.clock
+	w := outcomes.Waits{SinceAnswer: now - t.answeredAt, HasAnswered: t.answeredAt > 0}
+	for _, c := range t.turns {
+		if c.waitsAt(now) && !c.isReply && !c.isClosedByServer {
+			w.Open = append(w.Open, now-c.askedAt)
+		} else if c.isAbandoned && now-c.askedAt <= policy.MaxWait {
+			w.Unfinished++
+		}
+	}
+	slices.Sort(w.Open)
+	return w, nil
 }
 
 func (t *tap) Close() error { return nil }
@@ -84,21 +105,32 @@ func (t *tap) onServerData(now time.Duration, client netip.AddrPort, status int)
 	if c == nil {
 		return
 	}
-	if wait := now - c.askedAt; c.waits && (!c.isReply || wait < time.Second) {
+	switch wait := now - c.askedAt; {
+	case c.isAbandoned:
+		if delete(t.turns, client); wait > burstTime {
+			t.answeredAt = now
+		}
+	case c.waits && (!c.isReply || wait < time.Second):
 		t.countAnswer(client, wait, status)
+		t.answeredAt = now
 	}
 	c.waits, c.isNew, c.sentAt = false, false, now
 }
 
 func (t *tap) onClientEnd(now time.Duration, client netip.AddrPort) {
-	if c := t.turnOf(client); c != nil && c.waitsAt(now) && !c.isReply && now-c.askedAt >= minTimeout {
+	c := t.turnOf(client)
+	if c == nil || !c.waits || c.isOneWay || c.isReply {
+		if t != nil {
+			delete(t.turns, client)
+		}
+		return
+	}
+	if c.waitsAt(now) && now-c.askedAt >= minTimeout {
 		t.counts.Abandoned++
 		t.counts.AbandonWaitMicros += uint64((now - c.askedAt).Microseconds())
 		t.tally(client, true)
 	}
-	if t != nil {
-		delete(t.turns, client)
-	}
+	c.waits, c.isAbandoned, c.askedAt = false, true, now
 }
 
 func (t *tap) onServerEnd(now time.Duration, client netip.AddrPort) {
@@ -110,7 +142,9 @@ func (t *tap) onServerEnd(now time.Duration, client netip.AddrPort) {
 		t.counts.Dropped++
 		t.tally(client, true)
 	}
-	c.isClosedByServer = true
+	if c.isClosedByServer = true; c.isAbandoned {
+		delete(t.turns, client)
+	}
 }
 
 func (t *tap) countAnswer(client netip.AddrPort, wait time.Duration, status int) {

@@ -11,27 +11,36 @@ import (
 )
 
 func TestTheModelCountsAsTheKernelsProgramDoes(t *testing.T) {
-	client := netip.AddrPortFrom(addressOf(clientNetwork, 0), 40000)
 	for _, trace := range outcomestest.Turns() {
-		model, now := newTap(outcomes.Target{}), time.Duration(0)
-		for _, step := range trace.Steps {
-			switch now += step.After; step.Event {
-			case outcomestest.Accept:
-				model.onAccept(now, client)
-			case outcomestest.ClientSends:
-				model.onClientData(now, client, len(step.Data))
-			case outcomestest.ServerSends:
-				status := 0
-				fmt.Sscanf(step.Data, "HTTP/1.1 %d", &status)
-				model.onServerData(now, client, status)
-			case outcomestest.ClientCloses:
-				model.onClientEnd(now, client)
-			case outcomestest.ServerCloses:
-				model.onServerEnd(now, client)
-			}
-		}
-		if got := outcomestest.ResultOf(&model.counts); got != trace.Want {
+		if got := outcomestest.ResultOf(&runTrace(trace.Steps).counts); got != trace.Want {
 			t.Errorf("%s: got %+v, want %+v", trace.Name, got, trace.Want)
 		}
 	}
+	for _, trace := range outcomestest.Waits() {
+		if waits, _ := runTrace(trace.Steps).Waits(serverPort); outcomestest.WaitResultOf(waits) != trace.Want {
+			t.Errorf("%s: got %+v, want %+v", trace.Name, waits, trace.Want)
+		}
+	}
+}
+
+func runTrace(steps []outcomestest.Step) *tap {
+	client, now := netip.AddrPortFrom(addressOf(clientNetwork, 0), 40000), time.Duration(0)
+	model := newTap(outcomes.Target{}, &now)
+	for _, step := range steps {
+		switch now += step.After; step.Event {
+		case outcomestest.Accept:
+			model.onAccept(now, client)
+		case outcomestest.ClientSends:
+			model.onClientData(now, client, len(step.Data))
+		case outcomestest.ServerSends:
+			status := 0
+			fmt.Sscanf(step.Data, "HTTP/1.1 %d", &status)
+			model.onServerData(now, client, status)
+		case outcomestest.ClientCloses:
+			model.onClientEnd(now, client)
+		case outcomestest.ServerCloses:
+			model.onServerEnd(now, client)
+		}
+	}
+	return model
 }

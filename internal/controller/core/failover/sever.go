@@ -174,7 +174,7 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 
 // limitSeverOrder restricts the order to close the connections of a pod behind a Service, because closing a
 // connection aborts its requests. The severer only watches until the pod has stalled for SeverAfter. Then it
-// chooses the connections itself: see policy.Meter.FateOf.
+// chooses the connections itself: see policy.Stall.FateOf.
 func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha1.SeverOrder) Step {
 	pod := in.Sever.pod()
 	if !pod.LosesAllConns(in.Now) {

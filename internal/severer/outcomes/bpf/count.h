@@ -32,6 +32,12 @@ static __always_inline void tally_request(const struct packet *p, int has_failed
 	}
 }
 
+static __always_inline void note_work(const struct packet *p, __u64 at)
+{
+	if (at > p->server->answered_at)
+		p->server->answered_at = at;
+}
+
 static __noinline void count_answer(const struct packet *p, __u64 wait, enum answer answer)
 {
 	struct counts *counts = &p->server->counts;

@@ -84,10 +84,12 @@ static __always_inline void on_frame(const struct packet *p, const struct conn *
 	asked_at = *found;
 	if (bpf_map_delete_elem(&streams, &key))
 		return; // the other side has just ended it
-	if (f->type == HEADERS)
+	if (f->type == HEADERS) {
 		count_answer(p, time_since(p, asked_at), SUCCESS);
-	else if (asked_at > c->lost_at) // otherwise its answer may have been missed
+		note_work(p, p->now);
+	} else if (asked_at > c->lost_at) { // otherwise its answer may have been missed
 		on_reset(p, at, time_since(p, asked_at));
+	}
 }
 
 // After a gap, a split header or too many frames, follow_frames tries the start of each packet.

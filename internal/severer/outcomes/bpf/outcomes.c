@@ -65,6 +65,7 @@ static __noinline int read_packet(struct __sk_buff *skb, struct packet *p)
 	p->data_offset = ip.size + tcp.doff * 4;
 	p->size = length - p->data_offset;
 	p->is_syn = tcp.syn;
+	p->is_reset = tcp.rst;
 	p->is_end = tcp.fin | tcp.rst;
 	if (length < p->data_offset || (!p->size && !p->is_syn && !p->is_end))
 		return -1;
@@ -122,11 +123,15 @@ static __always_inline void on_data(struct packet *p, struct conn *c)
 	if ((__s32)(p->seq + p->size - *next_byte) <= 0)
 		return; // a retransmission
 	*next_byte = p->seq + p->size;
-	if (c->protocol == TAKES_TURNS) {
+	if (c->protocol != HTTP2)
 		read_data(p, 0, p->head, sizeof(p->head));
-		if (p->from == CLIENT)
-			detect_http2(p, c);
+	if (c->protocol == ABANDONED) {
+		if (p->from == SERVER)
+			on_late_data(p, c);
+		return;
 	}
+	if (c->protocol == TAKES_TURNS && p->from == CLIENT)
+		detect_http2(p, c);
 	if (c->protocol == HTTP2)
 		follow_frames(p, c);
 	else if (p->from == CLIENT)
@@ -141,9 +146,11 @@ static __always_inline void follow_conn(struct packet *p, struct conn *c)
 {
 	if (p->size)
 		on_data(p, c);
-	if (p->is_end && p->from == CLIENT)
+	if (!p->is_end || c->protocol == ABANDONED)
+		return;
+	if (p->from == CLIENT)
 		on_client_end(p, c);
-	else if (p->is_end)
+	else
 		on_server_end(p, c);
 }
 
@@ -152,6 +159,7 @@ int count_outcomes(struct __sk_buff *skb)
 {
 	struct packet p = { .skb = skb };
 	struct conn *c;
+	int was_abandoned;
 
 	if (read_packet(skb, &p))
 		return 0;
@@ -167,11 +175,12 @@ int count_outcomes(struct __sk_buff *skb)
 	}
 	if (!c)
 		return 0;
-	if (c->protocol != CLOSED_BY_SERVER && !is_probe(&p, c))
+	was_abandoned = c->protocol == ABANDONED;
+	if (c->protocol != IGNORED && !is_probe(&p, c))
 		follow_conn(&p, c);
-	if (p.is_end && p.from == CLIENT)
+	if (p.from == SERVER ? was_abandoned : p.is_reset || (p.is_end && c->protocol != ABANDONED))
 		bpf_map_delete_elem(&conns, &p.key);
-	else if (p.is_end)
-		c->protocol = CLOSED_BY_SERVER; // the client's data may still be on its way, and must not start it again
+	else if (p.is_end && p.from == SERVER)
+		c->protocol = IGNORED; // the client's data may still be on its way, and must not start it again
 	return 0;
 }

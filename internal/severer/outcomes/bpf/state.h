@@ -43,6 +43,8 @@ struct server {
 	__u32 id;
 	// If errors_fail is set, the tallies count 5xx answers as failed.
 	__u32 errors_fail;
+	// answered_at dates the last answer that shows work, also one that came too late for its client.
+	__u64 answered_at;
 	struct counts counts;
 };
 
@@ -54,7 +56,14 @@ struct conn_key {
 
 enum side { CLIENT, SERVER };
 
-enum protocol { TAKES_TURNS, HTTP2, CLOSED_BY_SERVER };
+enum protocol {
+	TAKES_TURNS,
+	HTTP2,
+	// ABANDONED means that the client has left at asked_at, without its answer.
+	ABANDONED,
+	// IGNORED means that the server has closed the connection, or that the severer has taken it.
+	IGNORED,
+};
 
 enum request {
 	// NO_REQUEST means that the server has sent last.
@@ -144,7 +153,7 @@ struct packet {
 	__u64 now;
 	enum side from;
 	__u32 seq, ack, data_offset, size;
-	__u8 is_syn, is_end;
+	__u8 is_syn, is_end, is_reset;
 	// head is the start of the data. It is all zeros if the data is shorter.
 	__u8 head[12];
 };

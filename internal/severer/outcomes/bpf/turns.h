@@ -9,6 +9,8 @@
 #define BURST_TIME (250 * MILLISECOND)
 // SHORT_SIZE is enough for a TLS record with an HTTP/2 ping.
 #define SHORT_SIZE 48
+// CONTROL_SIZE is enough for a TLS record with an HTTP/2 window update and ping. gRPC sends these while all handlers hang.
+#define CONTROL_SIZE 64
 #define MAX_TICKET_SIZE 4096
 
 // RFC 8446, section 5.1
@@ -47,6 +49,7 @@ static __always_inline void release_answer(const struct packet *p, struct conn *
 	if (c->request != HELD_ANSWER)
 		return;
 	count_answer(p, c->sent_at > c->asked_at ? c->sent_at - c->asked_at : 0, SUCCESS);
+	note_work(p, c->sent_at);
 	c->request = NO_REQUEST;
 	c->ticket_size = 0;
 }
@@ -84,8 +87,11 @@ static __always_inline void on_server_data(const struct packet *p, struct conn *
 		__u64 wait = time_since(p, c->asked_at);
 
 		release_answer(p, c);
-		if (c->request == REQUEST || c->request == SHORT_REQUEST || (c->request == SHORT_REPLY && wait < SECOND))
+		if (c->request == REQUEST || c->request == SHORT_REQUEST || (c->request == SHORT_REPLY && wait < SECOND)) {
 			count_answer(p, wait, answer_of(p));
+			if (record == NOT_TLS || p->size > CONTROL_SIZE)
+				note_work(p, p->now);
+		}
 		c->request = NO_REQUEST;
 		c->ticket_size = 0;
 	}
@@ -105,9 +111,19 @@ static __always_inline enum request request_of(const struct packet *p, const str
 static __always_inline void on_client_end(const struct packet *p, struct conn *c)
 {
 	release_answer(p, c);
-	if (!c->is_one_way && c->request != NO_REQUEST && c->request != SHORT_REPLY)
+	if (!c->is_one_way && c->request != NO_REQUEST && c->request != SHORT_REPLY) {
 		count_abandoned(p, time_since(p, c->asked_at));
+		c->protocol = ABANDONED;
+		c->asked_at = p->now;
+	}
 	c->request = NO_REQUEST;
+}
+
+// A server that finishes an abandoned request is only slow. But an answer at once is the error of a cancelled handler.
+static __always_inline void on_late_data(const struct packet *p, const struct conn *c)
+{
+	if (time_since(p, c->asked_at) > BURST_TIME && first_record(p) != ALERT)
+		note_work(p, p->now);
 }
 
 static __always_inline void on_client_data(const struct packet *p, struct conn *c)

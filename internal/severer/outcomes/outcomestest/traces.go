@@ -43,6 +43,41 @@ type Trace struct {
 	Want  Result
 }
 
+// WaitTrace is the life of one connection up to a reading of its Waits, which follows the last step at once.
+type WaitTrace struct {
+	Name  string
+	Steps []Step
+	Want  WaitResult
+}
+
+// WaitResult is the part of outcomes.Waits that doesn't depend on the clock.
+type WaitResult struct {
+	Open, Unfinished int
+	HasAnswered      bool
+}
+
+// WaitResultOf returns the WaitResult in some waits.
+func WaitResultOf(w outcomes.Waits) WaitResult {
+	return WaitResult{len(w.Open), w.Unfinished, w.HasAnswered}
+}
+
+// Waits returns the traces that show which requests wait, and which answers are work.
+func Waits() []WaitTrace {
+	const ms, s = time.Millisecond, time.Second
+	accept, ask, leave := Step{0, Accept, ""}, Step{ms, ClientSends, Request}, Step{5 * s, ClientCloses, ""}
+	answer := func(after time.Duration) Step { return Step{after, ServerSends, Answer} }
+	return []WaitTrace{
+		{"a request waits", []Step{accept, ask}, WaitResult{Open: 1}},
+		{"it has its answer", []Step{accept, ask, answer(s)}, WaitResult{HasAnswered: true}},
+		{"a publisher doesn't wait", []Step{accept, ask, {s, ClientSends, Request}}, WaitResult{}},
+		{"a pong doesn't wait", []Step{accept, {s, ServerSends, "ping"}, {ms, ClientSends, "pong"}}, WaitResult{}},
+		{"the server keeps an abandoned request", []Step{accept, ask, leave}, WaitResult{Unfinished: 1}},
+		{"it closes one", []Step{accept, ask, leave, {s, ServerCloses, ""}}, WaitResult{}},
+		{"it finishes one", []Step{accept, ask, leave, answer(s)}, WaitResult{HasAnswered: true}},
+		{"a cancelled handler writes an error", []Step{accept, ask, leave, answer(ms)}, WaitResult{}},
+	}
+}
+
 // Request and Answer are ordinary messages of HTTP/1.1.
 const (
 	Request = "GET /orders HTTP/1.1\r\nHost: shop\r\nAccept: application/json\r\n\r\n"
@@ -62,6 +97,7 @@ func Turns() []Trace {
 		{"a request and its answer take several packets", []Step{accept, ask, ask, answer, answer, drop(0)}, Result{Answered: 1}},
 		{"a client times out", []Step{accept, ask, answer, ask, leave(5 * s), answer}, Result{Answered: 1, Abandoned: 1}},
 		{"a client cancels, or closes only its sending side", []Step{accept, ask, leave(100 * ms)}, Result{}},
+		{"the server closes after such a client", []Step{accept, ask, leave(100 * ms), drop(0)}, Result{}},
 		{"the server closes instead of answering", []Step{accept, ask, drop(2 * s), leave(0)}, Result{Dropped: 1}},
 		{"the server closes before the request arrives", []Step{accept, drop(0), ask, drop(0)}, Result{Dropped: 1}},
 		{"the server closes a connection that was never used", []Step{accept, drop(60 * s)}, Result{}},

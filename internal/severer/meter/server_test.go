@@ -1,25 +1,31 @@
-package policy
+package meter
 
 import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 const scanInterval = 500 * time.Millisecond
 
 const quickDeadline = 4 * time.Second
 
-var quickLimits = Limits{Deadline: quickDeadline, Running: DefaultRunningLimit}
+var quickLimits = policy.Limits{Deadline: quickDeadline, Running: policy.DefaultRunningLimit}
 
 // testServer is a server with a Meter. A test does all its work by hand.
 type testServer struct {
 	Port
 	meter  Meter
-	limits Limits
+	limits policy.Limits
 	now    time.Time
 	conns  []*testConn
 	waits  Waits
+	lastID uint64
+	// The severer adds these to what the Meter measures.
+	noStallBefore, silentSince time.Time
 }
 
 type testConn struct {
@@ -43,8 +49,8 @@ func newTestServer(conns int) *testServer {
 }
 
 func (s *testServer) connect() *testConn {
-	s.Opened++
-	c := &testConn{Conn{ID: uint64(s.Opened)}, s, s.now, s.now}
+	s.lastID++
+	c := &testConn{Conn{ID: s.lastID}, s, s.now, s.now}
 	s.conns = append(s.conns, c)
 	return c
 }
@@ -76,7 +82,17 @@ func (c *testConn) end() {
 	c.server.conns = slices.DeleteFunc(c.server.conns, func(other *testConn) bool { return other == c })
 }
 
-func (c *testConn) fate() Fate { return c.server.meter.FateOf(c.Conn, c.server.limits) }
+func (s *testServer) stall() policy.Stall {
+	stall := s.meter.Stall()
+	stall.MaxLength, stall.Silence = s.now.Sub(s.noStallBefore), s.now.Sub(timing.Earliest(s.silentSince, s.now))
+	return stall
+}
+
+func (s *testServer) works() bool { return s.stall().ShowsWork(s.limits) }
+
+func (c *testConn) fate() policy.Fate {
+	return c.server.stall().FateOf(c.server.meter.Describe(c.Conn), c.server.limits)
+}
 
 // run scans for some time. step may be nil. It runs between two scans.
 func (s *testServer) run(d time.Duration, step func()) {
@@ -85,7 +101,7 @@ func (s *testServer) run(d time.Duration, step func()) {
 			step()
 		}
 		s.now = s.now.Add(scanInterval / 2)
-		s.meter.Begin(s.now)
+		s.meter.Begin(s.now, time.Time{})
 		for _, c := range s.conns {
 			c.SinceReceive, c.SinceSend = s.now.Sub(c.receivedAt), s.now.Sub(c.sentAt)
 			s.meter.Add(c.Conn)
@@ -97,11 +113,9 @@ func (s *testServer) run(d time.Duration, step func()) {
 
 // receiveOrder starts a new Meter, as the severer does when a pod has left its Services.
 func (s *testServer) receiveOrder() {
-	workedAt := s.meter.WorkedAt()
-	s.meter = Meter{}
-	s.meter.Begin(s.now)
-	s.meter.Inherit(workedAt)
-	s.meter.NoStallBefore(s.now)
+	servedAt := s.meter.ServedAt()
+	s.meter, s.noStallBefore = Meter{}, s.now
+	s.meter.Begin(s.now, servedAt)
 }
 
 // takeRequests lets the server read one request on each connection, a scan apart.
@@ -112,9 +126,9 @@ func (s *testServer) takeRequests(conns ...*testConn) {
 	}
 }
 
-func wantFates(t *testing.T, when string, conns []*testConn, want ...Fate) {
+func wantFates(t *testing.T, when string, conns []*testConn, want ...policy.Fate) {
 	t.Helper()
-	var got []Fate
+	var got []policy.Fate
 	for _, c := range conns {
 		got = append(got, c.fate())
 	}

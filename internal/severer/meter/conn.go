@@ -1,4 +1,4 @@
-package policy
+package meter
 
 import "time"
 
@@ -78,16 +78,18 @@ func (c Conn) State() State {
 // Waits reports whether the peer waits for the server.
 func (s State) Waits() bool { return s == Unread || s == Running }
 
-// IsBegun reports whether the server has begun a request, and not finished it.
-func (s State) IsBegun() bool { return s == Running || s == Transfer }
+// isBegun reports whether the server has begun a request, and not finished it.
+func (s State) isBegun() bool { return s == Running || s == Transfer }
+
+// HasBegunRequest is like isBegun, for a connection of a process that hangs.
+func (c Conn) HasBegunRequest() bool {
+	return c.State().isBegun() || c.State() == Unclear && c.lacksOneAnswer()
+}
 
 // HasInput reports whether the server has something to accept or to read.
 func (c Conn) HasInput() bool { return c.IsQueued || c.Unread > 0 }
 
 func (c Conn) isOneWay() bool { return c.SegmentsIn/oneWayRatio > c.SegmentsOut }
-
-// isKeptAlive reports whether the connection has stayed open after earlier answers.
-func (c Conn) isKeptAlive() bool { return c.SegmentsOut > maxHandshakeSegments }
 
 // lacksOneAnswer reports whether the peer has sent last, and once more than the server.
 func (c Conn) lacksOneAnswer() bool {
@@ -105,11 +107,6 @@ func (c Conn) isClient() bool {
 
 // SinceAnswer returns the longest time since the server can have answered. Later data may belong to a stream.
 func (c Conn) SinceAnswer() time.Duration { return max(c.SinceSend, c.SinceReceive) }
-
-// wasAskedSince reports whether the peer has sent something that the server hadn't answered at an earlier scan.
-func (c Conn) wasAskedSince(before Conn) bool {
-	return c.SegmentsIn != before.SegmentsIn || before.SinceReceive <= before.SinceSend
-}
 
 // hasSentSince reports whether the server has written more than a runtime does while all handlers hang.
 // gRPC then still pings after each request, and the client acknowledges the ping.

@@ -1,0 +1,60 @@
+package sampler
+
+import (
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
+)
+
+// History is what the watchers know about their pods, for the severer: see sever.History. A nil History keeps nothing.
+type History struct {
+	mu   sync.Mutex
+	pods map[types.UID]podHistory
+}
+
+type podHistory struct {
+	// tap is nil unless the pod's requests are counted.
+	tap                   outcomes.Tap
+	servedAt, silentSince time.Time
+}
+
+func newHistory() *History { return &History{pods: map[types.UID]podHistory{}} }
+
+func (h *History) set(pod types.UID, known podHistory) {
+	if h == nil {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.pods[pod] = known; known == (podHistory{}) {
+		delete(h.pods, pod)
+	}
+}
+
+func (h *History) get(pod types.UID) podHistory {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.pods[pod]
+}
+
+// ServedAt implements sever.History.
+func (h *History) ServedAt(pod types.UID) time.Time { return h.get(pod).servedAt }
+
+// SilentSince implements sever.History.
+func (h *History) SilentSince(pod types.UID) time.Time { return h.get(pod).silentSince }
+
+// AnsweredAt implements sever.History.
+func (h *History) AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time {
+	tap := h.get(pod).tap
+	if tap == nil {
+		return time.Time{}
+	}
+	waits, err := tap.Waits(port)
+	if err != nil {
+		return now // the pod's watcher reports the error. Until then, the server may work
+	}
+	return waits.AnsweredAt(now)
+}
