@@ -3,12 +3,13 @@
 package applyconfiguration
 
 import (
-	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
-	internal "github.com/rollcall-dev/rollcall/api/applyconfiguration/internal"
-	v1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 	runtime "k8s.io/apimachinery/pkg/runtime"
 	schema "k8s.io/apimachinery/pkg/runtime/schema"
 	managedfields "k8s.io/apimachinery/pkg/util/managedfields"
+
+	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/applyconfiguration/api/v1alpha1"
+	internal "github.com/rollcall-dev/rollcall/api/applyconfiguration/internal"
+	v1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
 // ForKind returns an apply configuration type for the given GroupVersionKind, or nil if no
@@ -20,6 +21,8 @@ func ForKind(kind schema.GroupVersionKind) interface{} {
 		return &apiv1alpha1.AdvisedIntervalApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("ClientsSpec"):
 		return &apiv1alpha1.ClientsSpecApplyConfiguration{}
+	case v1alpha1.SchemeGroupVersion.WithKind("DrainOrder"):
+		return &apiv1alpha1.DrainOrderApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("Evacuation"):
 		return &apiv1alpha1.EvacuationApplyConfiguration{}
 	case v1alpha1.SchemeGroupVersion.WithKind("Failover"):

@@ -242,6 +242,17 @@ type HandoverOrder struct {
 	RequestsPerSecond int32 `json:"requestsPerSecond"`
 }
 
+// DrainOrder asks the severer to send the HTTP clients of a pod elsewhere, without failing a request.
+type DrainOrder struct {
+	// Connections to drain per second.
+	// +kubebuilder:validation:Minimum=0
+	ConnectionsPerSecond int32 `json:"connectionsPerSecond"`
+	// True if the pod works. Any ready pod may then get the next request of an HTTP/1.x connection. Absent: only
+	// the receiver of sever.handover may.
+	// +optional
+	ToAnyPod bool `json:"toAnyPod,omitempty"`
+}
+
 // MovedBy counts the moved clients by what made them leave.
 type MovedBy struct {
 	// Clients that the server told to leave.
@@ -308,6 +319,9 @@ type SeverOrder struct {
 	// Which pod gets the unread HTTP requests, and how fast. Absent: none does.
 	// +optional
 	Handover HandoverOrder `json:"handover,omitempty,omitzero"`
+	// How fast the severer drains HTTP connections. Absent: it drains none.
+	// +optional
+	Drain DrainOrder `json:"drain,omitempty,omitzero"`
 	// Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
 	// nothing over.
 	// +kubebuilder:validation:Minimum=0
@@ -336,6 +350,10 @@ type Severed struct {
 	// +kubebuilder:validation:Minimum=0
 	// +optional
 	HandedOver int32 `json:"handedOver,omitempty"`
+	// How many of them were drained instead: their clients were told to send the next requests elsewhere.
+	// +kubebuilder:validation:Minimum=0
+	// +optional
+	Drained int32 `json:"drained,omitempty"`
 	// How many were reset with unread data, because a handover wasn't proven safe.
 	// +kubebuilder:validation:Minimum=0
 	// +optional

@@ -61,7 +61,8 @@ type FailoverPolicy struct {
 	// Evicts a server that keeps hanging. Absent: never.
 	// +optional
 	Restart *RestartPolicy `json:"restart,omitempty"`
-	// HTTP passes the plain HTTP/1.x requests that a hung pod hasn't read to another pod, so that they don't fail.
+	// HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS, and fails none of their requests. It passes the
+	// requests that a hung pod hasn't read to another pod, and drains the connections of a pod that is out of service.
 	// Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
 	// +optional
 	Handover HandoverMode `json:"handover,omitempty"`
@@ -82,7 +83,7 @@ type HandoverMode string
 const (
 	// HandoverOff hands over none.
 	HandoverOff HandoverMode = "Off"
-	// HandoverHTTP hands over unread HTTP/1.x requests without TLS.
+	// HandoverHTTP hands over unread requests, and drains connections. It covers HTTP/1.x and HTTP/2 without TLS.
 	HandoverHTTP HandoverMode = "HTTP"
 )
 

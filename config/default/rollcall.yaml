@@ -839,6 +839,23 @@ spec:
                     - ReadinessGate
                     - None
                     type: string
+                  drain:
+                    description: 'How fast the severer drains HTTP connections. Absent:
+                      it drains none.'
+                    properties:
+                      connectionsPerSecond:
+                        description: Connections to drain per second.
+                        format: int32
+                        minimum: 0
+                        type: integer
+                      toAnyPod:
+                        description: |-
+                          True if the pod works. Any ready pod may then get the next request of an HTTP/1.x connection. Absent: only
+                          the receiver of sever.handover may.
+                        type: boolean
+                    required:
+                    - connectionsPerSecond
+                    type: object
                   firstWave:
                     description: How many connections may be closed in the first batch.
                     format: int32
@@ -926,6 +943,12 @@ spec:
                 properties:
                   connections:
                     description: How many connections the severer has closed.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  drained:
+                    description: 'How many of them were drained instead: their clients
+                      were told to send the next requests elsewhere.'
                     format: int32
                     minimum: 0
                     type: integer
@@ -1380,7 +1403,8 @@ spec:
                         type: string
                       handover:
                         description: |-
-                          HTTP passes the plain HTTP/1.x requests that a hung pod hasn't read to another pod, so that they don't fail.
+                          HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS, and fails none of their requests. It passes the
+                          requests that a hung pod hasn't read to another pod, and drains the connections of a pod that is out of service.
                           Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
                         enum:
                         - "Off"

@@ -79,6 +79,9 @@ func (x *Executor) applyFailoverStatus(ctx context.Context, e effect.WriteFailov
 		if h := o.Handover; h.RequestsPerSecond > 0 {
 			order.Handover = &ac.HandoverOrderApplyConfiguration{ReceiverUID: &h.ReceiverUID, RequestsPerSecond: &h.RequestsPerSecond}
 		}
+		if d := o.Drain; d.ConnectionsPerSecond > 0 {
+			order.WithDrain(ac.DrainOrder().WithConnectionsPerSecond(d.ConnectionsPerSecond).WithToAnyPod(d.ToAnyPod))
+		}
 		order.After, order.StuckAfter, order.RunningRequestsAfter, order.OtherPorts = o.After, o.StuckAfter, o.RunningRequestsAfter, o.OtherPorts
 		status.WithSever(order)
 	}

@@ -62,6 +62,15 @@ var schemaYAML = typed.YAMLObject(`types:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.SignedBeats
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.DivertMode
   scalar: string
+- name: com.github.rollcall-dev.rollcall.api.v1alpha1.DrainOrder
+  map:
+    fields:
+    - name: connectionsPerSecond
+      type:
+        scalar: numeric
+    - name: toAnyPod
+      type:
+        scalar: boolean
 - name: com.github.rollcall-dev.rollcall.api.v1alpha1.Evacuation
   map:
     fields:
@@ -890,6 +899,9 @@ var schemaYAML = typed.YAMLObject(`types:
     - name: divert
       type:
         namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.DivertMode
+    - name: drain
+      type:
+        namedType: com.github.rollcall-dev.rollcall.api.v1alpha1.DrainOrder
     - name: firstWave
       type:
         scalar: numeric
@@ -957,6 +969,9 @@ var schemaYAML = typed.YAMLObject(`types:
   map:
     fields:
     - name: connections
+      type:
+        scalar: numeric
+    - name: drained
       type:
         scalar: numeric
     - name: firstAt

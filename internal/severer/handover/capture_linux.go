@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 	"unsafe"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -30,6 +32,7 @@ const (
 // It has its own epoll instance, because Go's would wake a thread for each packet.
 type capture struct {
 	epoll, stopEvent int
+	counter          *outcomes.Counter
 
 	// mu also guards the taps.
 	mu     sync.Mutex
@@ -40,14 +43,18 @@ type capture struct {
 
 // tap is a packet socket in one pod.
 type tap struct {
-	fd    int
-	flows *httpflow.Table
+	fd int
+	// interfaceIndex is 0 if the pod has its addresses on several interfaces.
+	interfaceIndex int
+	flows          *httpflow.Table
+	// releaseFilter is nil unless the filter is that of package outcomes.
+	releaseFilter func()
 }
 
-func newCapture(budget httpflow.Budget) (*capture, error) {
+func newCapture(budget httpflow.Budget, counter *outcomes.Counter) (*capture, error) {
 	epoll, epollErr := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	stopEvent, eventErr := unix.Eventfd(0, unix.EFD_CLOEXEC)
-	c := &capture{epoll: epoll, stopEvent: stopEvent, taps: map[int32]*tap{}, budget: budget}
+	c := &capture{epoll: epoll, stopEvent: stopEvent, counter: counter, taps: map[int32]*tap{}, budget: budget}
 	return c, errors.Join(epollErr, eventErr, c.register(stopEvent))
 }
 
@@ -68,31 +75,63 @@ func (c *capture) run(ctx context.Context) {
 	for events := make([]unix.EpollEvent, 256); ; {
 		n, _ := unix.EpollWait(c.epoll, events, -1) // only a signal makes it fail
 		began := time.Now()
-		for _, e := range events[:max(n, 0)] {
-			c.mu.Lock()
-			if t := c.taps[e.Fd]; t != nil {
-				c.drain(t, maxPacketsPerPass/n)
-			}
-			c.mu.Unlock()
-		}
+		c.share(events[:max(n, 0)])
 		if timing.Sleep(ctx, min(max(minRest, restRatio*time.Since(began)), maxRest)) != nil {
 			return
 		}
 	}
 }
 
+// share reads one pass. The taps that have more than their share then get what the others have left.
+func (c *capture) share(ready []unix.EpollEvent) {
+	for left := maxPacketsPerPass; len(ready) > 0 && left >= len(ready)*packetsPerRead; {
+		each := left / len(ready)
+		ready = slices.DeleteFunc(ready, func(e unix.EpollEvent) (isEmpty bool) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			read := 0
+			if t := c.taps[e.Fd]; t != nil {
+				read = c.drain(t, each)
+			}
+			left -= read
+			return read < each
+		})
+	}
+}
+
 // addTap begins to capture on a new packet socket. It closes the socket after an error.
-func (c *capture) addTap(fd int, t Target) (*tap, error) {
+func (c *capture) addTap(t *tap, target Target) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, tapBufferSize/2) // the kernel doubles it. In a user namespace, the default stays
+	_ = unix.SetsockoptInt(t.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, tapBufferSize/2) // the kernel doubles it. In a user namespace, the default stays
 	allProtocols := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_ALL))
-	if err := errors.Join(attachFilter(fd, t.Ports), unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: allProtocols}), c.register(fd)); err != nil {
-		unix.Close(fd)
-		return nil, fmt.Errorf("capture the pod's packets: %w", err)
+	address := &unix.SockaddrLinklayer{Protocol: allProtocols, Ifindex: t.interfaceIndex}
+	if err := errors.Join(c.setFilter(t, target), unix.Bind(t.fd, address), c.register(t.fd)); err != nil {
+		t.close()
+		return fmt.Errorf("capture the pod's packets: %w", err)
 	}
-	c.taps[int32(fd)] = &tap{fd, httpflow.NewTable(httpflow.NamesOf(t.Hostname, t.Addresses), &c.budget)}
-	return c.taps[int32(fd)], nil
+	t.flows = httpflow.NewTable(httpflow.NamesOf(target.DNSName, target.Addresses), &c.budget)
+	c.taps[int32(t.fd)] = t
+	return nil
+}
+
+// setFilter prefers the filter of package outcomes, which drops more packets. Only the goroutine of Node.Run calls it.
+func (c *capture) setFilter(t *tap, target Target) (err error) {
+	if t.releaseFilter != nil {
+		defer t.releaseFilter()
+	}
+	if t.releaseFilter = nil; t.interfaceIndex == 0 || c.counter.Problem() != nil {
+		return attachFilter(t.fd, target.Ports)
+	}
+	t.releaseFilter, err = c.counter.FilterCopies(t.fd, target.Addresses, target.Ports)
+	return err
+}
+
+func (t *tap) close() {
+	if unix.Close(t.fd); t.releaseFilter != nil {
+		t.releaseFilter()
+	}
+	t.fd = -1
 }
 
 func (c *capture) removeTap(t *tap) {
@@ -100,8 +139,7 @@ func (c *capture) removeTap(t *tap) {
 	defer c.mu.Unlock()
 	t.flows.Keep(func(httpflow.Key, httpflow.Boundary) bool { return false })
 	delete(c.taps, int32(t.fd))
-	unix.Close(t.fd)
-	t.fd = -1
+	t.close()
 }
 
 // withFlows calls use with a table that includes the packets that have arrived.
@@ -112,10 +150,10 @@ func (c *capture) withFlows(t *tap, use func(*httpflow.Table)) {
 	use(t.flows)
 }
 
-// drain reads about limit packets at most. The caller holds mu.
-func (c *capture) drain(t *tap, limit int) {
+// drain reads about limit packets at most, and returns their number. The caller holds mu.
+func (c *capture) drain(t *tap, limit int) (read int) {
 	b := &c.batch
-	for n := packetsPerRead; n == packetsPerRead && limit > 0; limit -= n {
+	for n := packetsPerRead; n == packetsPerRead && read < limit; read += n {
 		n = b.read(t.fd)
 		now := time.Now()
 		for i := range n {
@@ -124,6 +162,7 @@ func (c *capture) drain(t *tap, limit int) {
 			}
 		}
 	}
+	return read
 }
 
 // packetBatch has the arguments of recvmmsg(2).

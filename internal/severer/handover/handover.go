@@ -5,6 +5,9 @@
 // Package takeover takes the connection from the server. This package then relays one request and its answer. It
 // takes a connection only when a request waits on it, and a receiver is connected. Until then, the server keeps it.
 //
+// It also drains connections, so that their clients go elsewhere with their next requests: see Node.Drain. HTTP/2 gets
+// a GOAWAY, with the proofs of package outcomes. Node.Refuse does the same for calls that the server hasn't read.
+//
 // No error of this package quotes a message. It doesn't decide which pod hangs.
 package handover
 
@@ -31,15 +34,18 @@ const (
 // ErrNotGranted is the Problem of a nil Node.
 var ErrNotGranted = errors.New("the severer lacks the privileges. Set the Helm value agent.sever.handover=true")
 
+// ErrNoRequest is the end of a connection that the severer has held, and whose client has sent no other request.
+var ErrNoRequest = errors.New("the client has sent no request")
+
 // Target is a pod with requests that may have to be handed over.
 type Target struct {
 	Addresses []netip.Addr
 	Ports     []uint16
-	// Hostname is the pod's spec.hostname, which gives it a DNS name.
-	Hostname string
+	// DNSName is the pod's spec.hostname with its spec.subdomain, or empty.
+	DNSName string
 }
 
-// Order asks for one round of handovers.
+// Order asks for one round of handovers or drains.
 type Order struct {
 	UID types.UID
 	Pod podconns.Pod
@@ -69,3 +75,23 @@ const (
 	// Waiting means that a request waits for its handover.
 	Waiting
 )
+
+// Protocol says how a connection can be drained.
+type Protocol uint8
+
+// The protocols of a connection.
+const (
+	// Other can't be drained. That includes HTTP/1.x without a proof, and its requests for this very pod.
+	Other Protocol = iota
+	// Undecided may be HTTP/1.x, but has had no answer yet.
+	Undecided
+	HTTP1
+	HTTP2
+	// DrainingHTTP2 has got its GOAWAY.
+	DrainingHTTP2
+	// UnprovenHTTP2 is older than the severer, or has had a frame that the severer has missed.
+	UnprovenHTTP2
+)
+
+// IsHTTP2 reports whether the severer knows the frames of the connection.
+func (p Protocol) IsHTTP2() bool { return p == HTTP2 || p == DrainingHTTP2 }

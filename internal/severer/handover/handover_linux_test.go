@@ -43,7 +43,7 @@ func newScript(t *testing.T) *script {
 	namespace, err := os.Readlink(fmt.Sprint("/proc/self/fd/", n.pod.Fd()))
 	n.must(errors.Join(err, os.MkdirAll(filepath.Join(proc, id, "ns"), 0o700), os.Symlink(id, proc+"/self"),
 		os.Symlink(namespace, proc+"/self/ns/net"), os.Symlink("/proc/self/fd", proc+"/self/fd")))
-	s := &script{network: n, node: n.startNode(proc), order: newOrder(), hung: namespacetest.Listen(t, n.pod, "tcp", ":80"), receivers: namespacetest.Listen(t, n.outside, "tcp", receiverAddress)}
+	s := &script{network: n, node: n.startNode(proc, nil), order: newOrder(), hung: namespacetest.Listen(t, n.pod, "tcp", ":80"), receivers: namespacetest.Listen(t, n.outside, "tcp", receiverAddress)}
 	s.order.OnTaken = func() { s.taken.Add(1) }
 	return s
 }

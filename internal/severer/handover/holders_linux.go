@@ -18,7 +18,9 @@ import (
 type holders struct {
 	procDir string
 	byInode map[uint32]descriptor
-	// isFresh is true if byInode is from this round.
+	// sharing has all processes that hold a socket.
+	sharing map[uint32][]int
+	// isFresh is true if both maps are from this round.
 	isFresh   bool
 	processes map[int]*takeover.Process
 }
@@ -41,12 +43,22 @@ func (p *pod) copySocket(inode uint32) (heldSocket, error) {
 	if !errors.Is(err, takeover.ErrChanged) || h.isFresh {
 		return held, err
 	}
-	namespace, err := p.diag.NamespaceInode()
-	if err != nil {
+	if err := p.scanHolders(); err != nil {
 		return held, err
 	}
-	h.scan(namespace)
 	return h.copyKnown(p.lifetime, inode)
+}
+
+// scanHolders reads the descriptors of the pod's processes, once in a round. The caller holds roundMu.
+func (p *pod) scanHolders() error {
+	if p.holders.isFresh {
+		return nil
+	}
+	namespace, err := p.diag.NamespaceInode()
+	if err == nil {
+		p.holders.scan(namespace)
+	}
+	return err
 }
 
 func (h *holders) copyKnown(ctx context.Context, inode uint32) (heldSocket, error) {
@@ -69,7 +81,7 @@ func (h *holders) copyKnown(ctx context.Context, inode uint32) (heldSocket, erro
 
 // scan reads the descriptors of the processes in a network namespace.
 func (h *holders) scan(namespace uint64) {
-	h.byInode, h.isFresh = map[uint32]descriptor{}, true
+	h.byInode, h.sharing, h.isFresh = map[uint32]descriptor{}, map[uint32][]int{}, true
 	maps.DeleteFunc(h.processes, func(_ int, p *takeover.Process) bool { return p.Lifetime.Err() != nil })
 	isInPod := func(id int) bool { return inodeOf(fmt.Sprint(h.procDir, "/", id, "/ns/net"), "net") == namespace }
 	for _, id := range numbersIn(h.procDir) {
@@ -83,6 +95,7 @@ func (h *holders) scan(namespace uint64) {
 		for _, number := range numbersIn(dir) {
 			if inode := inodeOf(dir+strconv.Itoa(number), "socket"); inode != 0 {
 				h.byInode[uint32(inode)] = descriptor{id, mainProcess, number}
+				h.sharing[uint32(inode)] = append(h.sharing[uint32(inode)], id)
 			}
 		}
 	}

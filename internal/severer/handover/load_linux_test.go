@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
@@ -52,7 +53,12 @@ func readAnswer(c net.Conn, path string, body []byte) (string, error) {
 // The rounds never pause, and don't wait for a request to be late. So they also race with a server that runs.
 func TestEachRequestRunsOnceWhileServersStopAndWake(t *testing.T) {
 	n, log := newNetwork(t), t.TempDir()+"/log"
-	node := n.startNode("/proc")
+	var node *Node
+	if namespacetest.IsRealRoot() { // the other tests have the filter that needs no eBPF
+		node = n.startCountingNode()
+	} else {
+		node = n.startNode("/proc", nil)
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var background, clients sync.WaitGroup
 	var next, handedOver, stops atomic.Int64

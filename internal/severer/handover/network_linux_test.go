@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
@@ -41,6 +42,8 @@ func TestMain(m *testing.M) {
 	switch os.Getenv(roleEnv) {
 	case "server":
 		panic(runServer(os.Args[1], os.Args[2]))
+	case "grpc":
+		panic(runGRPCServer(os.Args[1], os.Args[2]))
 	case "severer":
 		panic(runSeverer(os.Args[1]))
 	}
@@ -68,7 +71,7 @@ func digest(path string, body []byte) string { return fmt.Sprintf("%s %x", path,
 // runSeverer follows the pod. After a line of input, it also hands requests over.
 func runSeverer(namespacesDir string) error {
 	ctx := context.Background()
-	n, err := newFollowingNode(ctx, namespacesDir, "/proc")
+	n, err := newFollowingNode(ctx, namespacesDir, "/proc", nil)
 	if err != nil {
 		return err
 	}
@@ -82,8 +85,8 @@ func runSeverer(namespacesDir string) error {
 	return err
 }
 
-func newFollowingNode(ctx context.Context, namespacesDir, procDir string) (*Node, error) {
-	n, err := New(namespacesDir, procDir, nil)
+func newFollowingNode(ctx context.Context, namespacesDir, procDir string, counter *outcomes.Counter) (*Node, error) {
+	n, err := New(namespacesDir, procDir, counter)
 	if err != nil {
 		return nil, err
 	}
@@ -132,8 +135,20 @@ func (n *network) must(err error) {
 	}
 }
 
-func (n *network) startNode(procDir string) *Node {
-	node, err := newFollowingNode(n.Context(), n.namespacesDir, procDir)
+// startCountingNode also has the eBPF program, which HTTP/2 needs.
+func (n *network) startCountingNode() *Node {
+	if !namespacetest.IsRealRoot() {
+		n.Skip("this process may not load an eBPF program: run the tests as root")
+	}
+	counter := outcomes.Load()
+	tap, err := counter.Watch(func(f func() error) error { return sockets.RunInNamespace(n.pod, f) }, outcomes.Target{Addresses: podAddresses, Ports: []uint16{80}})
+	n.must(err)
+	n.Cleanup(func() { n.must(errors.Join(tap.Close(), counter.Close())) })
+	return n.startNode("/proc", counter)
+}
+
+func (n *network) startNode(procDir string, counter *outcomes.Counter) *Node {
+	node, err := newFollowingNode(n.Context(), n.namespacesDir, procDir, counter)
 	n.must(err)
 	var done sync.WaitGroup
 	done.Go(func() { node.Run(n.Context()) })

@@ -20,7 +20,7 @@ const (
 	upkeepInterval = 10 * time.Second
 	// shutdownGrace is how long relays may go on when the severer stops. Its pod gets 10 s.
 	shutdownGrace = 5 * time.Second
-	// maxListAge is longer than a caller of Owns works on a list of sockets.
+	// maxListAge is longer than a caller of Conceal works on a list of sockets.
 	maxListAge = 10 * time.Second
 )
 
@@ -29,13 +29,13 @@ const (
 type Node struct {
 	namespacesDir, procDir string
 	// problem is why nothing can be handed over on this node.
-	problem            error
-	capture            *capture
-	counter            *outcomes.Counter
-	slots, unreadBytes *semaphore.Weighted
-	targetsChanged     chan struct{}
-	// owned has the cookies of the sockets that Owns reports.
-	owned sync.Map
+	problem                       error
+	capture                       *capture
+	counter                       *outcomes.Counter
+	slots, heldSlots, unreadBytes *semaphore.Weighted
+	targetsChanged                chan struct{}
+	// owned has the cookies of the sockets that the severer uses. ownWrites has an ownWrite by cookie.
+	owned, ownWrites sync.Map
 
 	mu       sync.Mutex
 	targets  map[types.UID]Target
@@ -46,14 +46,14 @@ type Node struct {
 // New returns a Node. The directories have the network namespaces of the pods, and the node's /proc. counter may
 // be nil. A missing privilege is no error here, but the Problem of each pod.
 func New(namespacesDir, procDir string, counter *outcomes.Counter) (*Node, error) {
-	c, err := newCapture(httpflow.Budget(maxProofBytes))
+	c, err := newCapture(httpflow.Budget(maxProofBytes), counter)
 	if err != nil {
 		return nil, fmt.Errorf("handover: %w", err)
 	}
 	return &Node{
 		namespacesDir: namespacesDir, procDir: procDir, problem: takeover.Check(procDir), capture: c, counter: counter,
-		slots: semaphore.NewWeighted(maxRelays), unreadBytes: semaphore.NewWeighted(maxUnreadBytes), targetsChanged: make(chan struct{}, 1),
-		pods: map[types.UID]*pod{}, problems: map[types.UID]error{},
+		slots: semaphore.NewWeighted(maxRelays), heldSlots: semaphore.NewWeighted(maxHeld), unreadBytes: semaphore.NewWeighted(maxUnreadBytes),
+		targetsChanged: make(chan struct{}, 1), pods: map[types.UID]*pod{}, problems: map[types.UID]error{},
 	}, nil
 }
 
@@ -148,11 +148,8 @@ func (n *Node) Problem(uid types.UID) error {
 	return err
 }
 
-// Owns reports whether the severer uses a socket in a pod. What happens on it isn't the server's work.
-func (n *Node) Owns(cookie uint64) bool {
-	if n == nil {
-		return false
-	}
+// owns reports whether the severer uses a socket in a pod.
+func (n *Node) owns(cookie uint64) bool {
 	_, isOwned := n.owned.Load(cookie)
 	return isOwned
 }

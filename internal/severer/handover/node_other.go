@@ -22,7 +22,16 @@ func New(string, string, *outcomes.Counter) (*Node, error) { return nil, errors.
 func (*Node) Run(context.Context) error                   { return nil }
 func (*Node) Watch(map[types.UID]Target)                  {}
 func (*Node) Problem(types.UID) error                     { return ErrNotGranted }
-func (*Node) Owns(uint64) bool                            { return false }
+func (*Node) Conceal(*sockets.Socket) bool                { return true }
 func (*Node) DequeuedAt(types.UID) time.Time              { return time.Time{} }
 func (*Node) Prospect(types.UID, sockets.Socket) Prospect { return None }
 func (*Node) Round(context.Context, Order) (int, error)   { return 0, ErrNotGranted }
+func (*Node) Protocol(types.UID, sockets.Socket) Protocol { return Other }
+
+func (*Node) Drain(context.Context, Order, []sockets.Socket) ([]uint64, error) {
+	return nil, ErrNotGranted
+}
+
+func (*Node) Refuse(context.Context, Order, sockets.Socket, bool) (bool, error) {
+	return false, ErrNotGranted
+}

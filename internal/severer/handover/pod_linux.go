@@ -47,9 +47,12 @@ type pod struct {
 	namespace   *os.File
 	// calls reaches a thread that waits in the namespace.
 	calls chan func()
-	// roundMu is held during a round, and guards holders.
-	roundMu sync.Mutex
-	holders holders
+	// roundMu is held during a round, and guards holders and the last failure to pause the server.
+	roundMu       sync.Mutex
+	holders       holders
+	pauseFailure  error
+	pauseFailedAt time.Time
+	holding       holding
 
 	mu sync.Mutex
 	// busy has the cookies of the connections with a slot. relays counts the pod's slots.
@@ -70,23 +73,36 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 		return nil, err
 	}
 	p := &pod{node: n, target: t, namespace: ns, calls: make(chan func()), busy: map[uint64]bool{}}
-	p.names = httpflow.NamesOf(t.Hostname, t.Addresses)
+	p.names = httpflow.NamesOf(t.DNSName, t.Addresses)
 	if p.diag, err = sockets.Open(ns); err != nil {
 		return nil, errors.Join(err, ns.Close())
 	}
-	p.diag.Hide(n.Owns)
-	fd, err := p.newSocket(unix.AF_PACKET, unix.SOCK_DGRAM)
-	if err == nil {
-		p.tap, err = n.capture.addTap(fd, t)
-	} else {
-		err = fmt.Errorf("a packet socket needs CAP_NET_RAW: %w", err)
-	}
-	if err != nil {
+	p.holding.reach = map[netip.AddrPort]reach{}
+	p.diag.SetFilter(func(s *sockets.Socket) bool { return !n.owns(s.Cookie) })
+	if p.tap, err = p.openTap(); err != nil {
 		return nil, errors.Join(err, p.diag.Close(), ns.Close())
 	}
 	p.lifetime, p.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	p.holders = holders{procDir: n.procDir, processes: map[int]*takeover.Process{}}
 	return p, nil
+}
+
+func (p *pod) openTap() (*tap, error) {
+	t := &tap{}
+	err := sockets.RunInNamespace(p.namespace, func() error {
+		interfaces, err := sockets.InterfacesWith(p.target.Addresses)
+		if len(interfaces) == 1 {
+			t.interfaceIndex = interfaces[0].Index
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if t.fd, err = p.newSocket(unix.AF_PACKET, unix.SOCK_DGRAM); err != nil {
+		return nil, fmt.Errorf("a packet socket needs CAP_NET_RAW: %w", err)
+	}
+	return t, p.node.capture.addTap(t, p.target)
 }
 
 // update applies a changed target, and drops the connections that have ended unseen. After an error, the pod must
@@ -97,7 +113,7 @@ func (p *pod) update(ctx context.Context, t Target) error {
 	}
 	if !slices.Equal(t.Ports, p.target.Ports) {
 		p.target = t
-		return attachFilter(p.tap.fd, t.Ports)
+		return p.node.capture.setFilter(p.tap, t)
 	}
 	followed := 0
 	p.withFlows(func(flows *httpflow.Table) { followed = flows.Len() })

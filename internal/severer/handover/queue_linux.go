@@ -40,6 +40,7 @@ func (q *queue) add(o Order, r request, prospect Prospect) {
 	q.cookies = append(q.cookies, r.Cookie)
 	switch {
 	case o.mayLookLocal(r.Remote.Addr()), r.State != sockets.Established:
+	case r.ReadQueue == 0 && prospect != Idle: // a pool or a browser has connected in advance
 	case r.Next.Kind == httpflow.Probe:
 		q.probedAt = timing.Earliest(q.probedAt, r.Since)
 	case prospect == Waiting && o.Pod.IsClient(r.Socket):
@@ -97,7 +98,7 @@ type dequeuer struct {
 	left  int
 	// receiver is connected for the next request.
 	receiver *net.TCPConn
-	// hidden are the connections that Owns reports in advance, because any of them may be the next.
+	// hidden are the connections that Conceal hides in advance, because any of them may be the next.
 	hidden map[uint64]bool
 }
 

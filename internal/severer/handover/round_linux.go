@@ -36,6 +36,12 @@ type request struct {
 	httpflow.Boundary
 }
 
+func (r request) point(maxUnread int) takeover.Point {
+	return takeover.Point{
+		Local: r.Local, Remote: r.Remote, Read: r.Read, Written: r.Written, ReadSeq: r.ClientSeq, WriteSeq: r.ServerSeq, MaxUnread: maxUnread,
+	}
+}
+
 // Prospect returns whether a round can save a connection. The socket needs its TCPInfo.
 func (n *Node) Prospect(uid types.UID, s sockets.Socket) (prospect Prospect) {
 	if p, _ := n.findPod(uid); p != nil { // Round returns the error
@@ -62,16 +68,11 @@ func prove(flows *httpflow.Table, s sockets.Socket) (request, Prospect) {
 // Round begins to hand over the requests that wait, and returns their number. It doesn't wait for them. After an
 // error, the caller should close the pod's connections as usual.
 func (n *Node) Round(ctx context.Context, o Order) (begun int, err error) {
-	p, err := n.findPod(o.UID)
-	if p == nil {
-		return 0, cmp.Or(err, errNotFollowed)
+	p, err := n.beginRound(o.UID)
+	if err != nil {
+		return 0, err
 	}
-	p.roundMu.Lock()
 	defer p.roundMu.Unlock()
-	if p.lifetime.Err() != nil {
-		return 0, errNotFollowed
-	}
-	p.holders.isFresh = false
 	requests, queues, err := p.survey(ctx, o)
 	if err != nil {
 		return 0, err
@@ -151,32 +152,45 @@ func (p *pod) relay(ctx context.Context, o Order, x *exchange, r httpflow.Reques
 
 // takeRequest connects to a receiver, and only then takes the connection from the server.
 func (p *pod) takeRequest(o Order, r request, old int, slot *slot) (*exchange, error) {
-	if protocol, _ := unix.GetsockoptInt(old, unix.SOL_SOCKET, unix.SO_PROTOCOL); protocol != unix.IPPROTO_TCP { // Multipath TCP
-		p.withFlows(func(flows *httpflow.Table) { flows.Forget(keyOf(r.Socket)) })
-		return nil, takeover.ErrChanged
-	}
 	receiver, err := p.dialReceiver(o.Receivers[r.Local.Port()])
 	if err != nil {
 		return nil, err
 	}
+	slot.own(cookieOf(receiver))
+	client, unread, err := p.take(r.Socket, old, r.point(slot.bytes), slot)
+	if err != nil {
+		return nil, errors.Join(err, receiver.Close())
+	}
+	return &exchange{client: client, server: receiver, unread: unread, maxSilence: o.MaxSilence}, nil
+}
+
+// take moves a connection from the server's socket old to a new one. It also returns the unread bytes.
+func (p *pod) take(s sockets.Socket, old int, at takeover.Point, slot *slot) (client *net.TCPConn, unread []byte, err error) {
+	if !isPlainTCP(old) {
+		p.withFlows(func(flows *httpflow.Table) { flows.Forget(keyOf(s)) })
+		return nil, nil, takeover.ErrChanged
+	}
 	var spare [2]int
 	for i := range spare {
-		if spare[i], err = p.newTCPSocket(r.Remote); err != nil {
-			return nil, errors.Join(err, receiver.Close())
+		if spare[i], err = p.newTCPSocket(s.Remote); err != nil {
+			return nil, nil, err
 		}
 		defer unix.Close(spare[i])
 	}
-	slot.own(cookieOf(receiver), socketCookie(spare[0]), socketCookie(spare[1]))
-	p.node.owned.Store(r.Cookie, true)
-	client, unread, err := takeover.Take(old, spare[0], spare[1], takeover.Point{
-		Local: r.Local, Remote: r.Remote, Read: r.Read, Written: r.Written, ReadSeq: r.ClientSeq, WriteSeq: r.ServerSeq, MaxUnread: slot.bytes,
-	})
-	if err != nil {
-		p.node.owned.Delete(r.Cookie)
-		return nil, errors.Join(err, receiver.Close())
+	slot.own(socketCookie(spare[0]), socketCookie(spare[1]))
+	p.node.owned.Store(s.Cookie, true)
+	if client, unread, err = takeover.Take(old, spare[0], spare[1], at); err != nil {
+		p.node.owned.Delete(s.Cookie)
+		return nil, nil, err
 	}
-	slot.own(r.Cookie)
-	return &exchange{client: client, server: receiver, unread: unread, maxSilence: o.MaxSilence}, nil
+	slot.own(s.Cookie)
+	return client, unread, nil
+}
+
+// isPlainTCP is false for Multipath TCP.
+func isPlainTCP(fd int) bool {
+	protocol, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PROTOCOL)
+	return protocol == unix.IPPROTO_TCP
 }
 
 // cookieOf returns 0 for a closed connection.

@@ -40,7 +40,7 @@ func (p *pod) takeSlot(cookie uint64, bytes int) *slot {
 	return &slot{pod: p, cookie: cookie, bytes: bytes}
 }
 
-// own makes Owns report sockets until the slot is released.
+// own makes Conceal hide sockets until the slot is released.
 func (s *slot) own(cookies ...uint64) {
 	for _, cookie := range cookies {
 		s.pod.node.owned.Store(cookie, true)

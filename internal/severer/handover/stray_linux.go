@@ -13,6 +13,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
+// strayWait is how long the severer keeps a silent connection from the accept queue.
+const strayWait = 5 * time.Second
+
 // mayLookLocal reports whether a peer may reach the server from the pod's own address, which some servers trust.
 func (o Order) mayLookLocal(peer netip.Addr) bool {
 	peer = peer.Unmap().WithZone("")
@@ -20,7 +23,7 @@ func (o Order) mayLookLocal(peer netip.Addr) bool {
 }
 
 // placeStray finds a server for an accepted connection that the survey hasn't chosen. It is an observer's, or is
-// half-closed, or has arrived after the survey. It gets a reset if no server may have it.
+// half-closed or silent, or has arrived after the survey. It gets a reset if no server may have it.
 func (d *dequeuer) placeStray(listener heldSocket, x *exchange, slot *slot) {
 	defer func() { _ = x.client.Close() }() // a relay has closed it already
 	switch remote := addressOf(x.client.RemoteAddr()); {
@@ -43,7 +46,12 @@ func (d *dequeuer) giveBack(listener heldSocket, x *exchange, slot *slot) {
 
 // passOn hands an ordinary request over. It needs no proof, because the server has never had the connection.
 func (d *dequeuer) passOn(listener heldSocket, x *exchange, slot *slot) {
-	r, err := x.readFirstRequest(d.names)
+	x.unread = make([]byte, 1)
+	if n, _ := readWithin(x.client, x.unread, strayWait); n == 0 {
+		closeGently(x.client)
+		return
+	}
+	r, err := x.readFirstRequest(d.names, firstRequestWait)
 	if err != nil || r.Kind != httpflow.ForService {
 		return
 	}
@@ -55,13 +63,13 @@ func (d *dequeuer) passOn(listener heldSocket, x *exchange, slot *slot) {
 	d.relay(listener.lifetime, d.order, x, r)
 }
 
-// readFirstRequest parses the head of a new connection's request, and keeps what it has read for the relay.
-func (x *exchange) readFirstRequest(pod httpflow.Names) (httpflow.Request, error) {
-	if err := x.client.SetReadDeadline(time.Now().Add(firstRequestWait)); err != nil {
+// readFirstRequest parses the head of a request that begins with x.unread, and adds to that what it reads.
+func (x *exchange) readFirstRequest(pod httpflow.Names, timeout time.Duration) (httpflow.Request, error) {
+	if err := x.client.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return httpflow.Request{}, err
 	}
 	var read bytes.Buffer
-	head, err := readHead(bufio.NewReader(io.TeeReader(x.client, &read)))
+	head, err := readHead(bufio.NewReader(io.TeeReader(io.MultiReader(bytes.NewReader(x.unread), x.client), &read)))
 	if err != nil {
 		return httpflow.Request{}, err
 	}

@@ -27,6 +27,8 @@ type Boundary struct {
 	// connection began.
 	Next  Request
 	Since time.Time
+	// Last is the kind of the last request with a final response, or zero.
+	Last Kind
 	// ReceivedAt is when the client's last data was seen.
 	ReceivedAt time.Time
 }
@@ -84,6 +86,7 @@ func (f *flow) addResponse(head []byte) (bodyLength int64, isInterim, ok bool) {
 	case request.expectsContinue: // the client may now send its body, or the next request
 		return 0, false, false
 	default:
+		f.last.Last = request.Kind
 		f.unanswered = slices.Delete(f.unanswered, 0, 1)
 	}
 	return r.BodyLength, r.IsInterim, err == nil

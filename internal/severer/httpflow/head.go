@@ -33,7 +33,7 @@ type Kind uint8
 const (
 	// ForService is an ordinary request. Every pod of the Service can answer it.
 	ForService Kind = iota + 1
-	// ForPod is an upgrade, or has the pod itself as its Host, as a scrape of metrics does.
+	// ForPod is an upgrade or a health check of Envoy, or has the pod itself as its Host, as a scrape of metrics does.
 	ForPod
 	// Probe calls itself a probe of the kubelet. Any client can do that.
 	Probe
@@ -71,21 +71,28 @@ func ParseRequest(head []byte, pod Names) (Request, error) {
 // Names are the addresses of a pod, and the first labels of its DNS names.
 type Names []string
 
-// NamesOf returns the names of a pod with a hostname, which may be empty.
-func NamesOf(hostname string, addresses []netip.Addr) Names {
-	names := Names{hostname, ""} // health checks of proxies have no Host
+// NamesOf returns the names of a pod. dnsName is its hostname with its subdomain, or empty. The hostname alone could
+// also be the name of its Service.
+func NamesOf(dnsName string, addresses []netip.Addr) Names {
+	names := Names{dnsName, ""} // health checks of proxies have no Host
 	for _, a := range addresses {
 		names = append(names, a.String(), strings.NewReplacer(".", "-", ":", "-").Replace(a.String()))
 	}
 	return names
 }
 
+func (n Names) include(host string) bool {
+	return slices.ContainsFunc(n, func(name string) bool {
+		rest, isPrefix := strings.CutPrefix(host, name)
+		return isPrefix && (rest == "" || rest[0] == '.')
+	})
+}
+
 func kindOf(r *http.Request, pod Names) Kind {
-	host := strings.ToLower((&url.URL{Host: r.Host}).Hostname())
-	switch label, _, _ := strings.Cut(host, "."); {
+	switch host := strings.ToLower((&url.URL{Host: r.Host}).Hostname()); {
 	case strings.HasPrefix(r.UserAgent(), "kube-probe/"):
 		return Probe
-	case r.Header["Upgrade"] != nil, slices.Contains(pod, host), slices.Contains(pod, label):
+	case r.Header["Upgrade"] != nil, pod.include(host), r.UserAgent() == "Envoy/HC":
 		return ForPod
 	}
 	return ForService

@@ -11,6 +11,7 @@ const FlagFIN, FlagSYN, FlagRST, FlagACK = 0x01, 0x02, 0x04, 0x10
 const (
 	protocolTCP                   = 6
 	minHeaderSize, ipv6HeaderSize = 20, 40 // the minimum is the same for IPv4 and TCP
+	maxIPLength                   = 0xffff
 	ipv4FragmentMask              = 0x3fff
 )
 
@@ -55,6 +56,8 @@ func parseIP(p []byte) (from, to netip.Addr, tcp []byte) {
 		from, to = netip.AddrFrom16([16]byte(p[8:])), netip.AddrFrom16([16]byte(p[24:]))
 		start, end = ipv6HeaderSize, ipv6HeaderSize+int(order.Uint16(p[4:]))
 	}
-	end = min(end, len(p))
+	if end = min(end, len(p)); end <= start && start > 0 && len(p) >= maxIPLength {
+		end = len(p) // BIG TCP has the length 0
+	}
 	return from, to, p[min(start, end):end]
 }

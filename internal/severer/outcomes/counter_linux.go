@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"sync"
-	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/rlimit"
@@ -16,33 +15,18 @@ import (
 //go:embed bpf/outcomes.o
 var object []byte
 
-// These types have the layouts of bpf/state.h.
-type (
-	serverKey struct {
-		Address [16]byte
-		Port    uint32
-	}
-	server struct {
-		ID, DoErrorsFail uint32
-		AnsweredAt       time.Duration
-		Counts           Counts
-	}
-	prefixKey struct {
-		Bits    uint32
-		Address [16]byte
-	}
-)
-
 // Counter is the kernel's program with its maps. One serves all pods of a node. A nil Counter counts nothing.
 type Counter struct {
 	// problem is why the program isn't loaded.
 	problem error
 	kernel  struct {
-		Program *ebpf.Program `ebpf:"count_outcomes"`
-		Servers *ebpf.Map     `ebpf:"servers"`
-		Conns   *ebpf.Map     `ebpf:"conns"`
-		Streams *ebpf.Map     `ebpf:"streams"`
-		Probers *ebpf.Map     `ebpf:"probers"`
+		Program    *ebpf.Program `ebpf:"count_outcomes"`
+		CopyFilter *ebpf.Program `ebpf:"copy_http1"`
+		Copied     *ebpf.Map     `ebpf:"copied"`
+		Servers    *ebpf.Map     `ebpf:"servers"`
+		Conns      *ebpf.Map     `ebpf:"conns"`
+		Streams    *ebpf.Map     `ebpf:"streams"`
+		Probers    *ebpf.Map     `ebpf:"probers"`
 		// ClockOffset is for tests.
 		ClockOffset *ebpf.Variable `ebpf:"clock_offset"`
 	}
@@ -53,6 +37,8 @@ type Counter struct {
 	lastID uint32
 	// owners has the tap that reads a server. A new pod can get an address before the tap of the last one is closed.
 	owners map[serverKey]*tap
+	// copiers counts the sockets that need each key of the map Copied.
+	copiers map[serverKey]int
 	// The map Probers has both of these sets.
 	observers        map[netip.Addr]bool
 	kubeletAddresses map[netip.Prefix]bool
@@ -60,7 +46,7 @@ type Counter struct {
 
 // Load loads the program. If the kernel refuses, the Counter has a Problem.
 func Load() *Counter {
-	c := &Counter{owners: map[serverKey]*tap{}, kubeletAddresses: map[netip.Prefix]bool{}}
+	c := &Counter{owners: map[serverKey]*tap{}, copiers: map[serverKey]int{}, kubeletAddresses: map[netip.Prefix]bool{}}
 	limitErr := rlimit.RemoveMemlock() // without CAP_SYS_RESOURCE this can fail, and the present limit may still be enough
 	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
 	if err == nil {
@@ -91,7 +77,7 @@ func (c *Counter) Close() error {
 		return nil
 	}
 	k := &c.kernel
-	return errors.Join(k.Program.Close(), k.Servers.Close(), k.Conns.Close(), k.Streams.Close(), k.Probers.Close())
+	return errors.Join(k.Program.Close(), k.CopyFilter.Close(), k.Copied.Close(), k.Servers.Close(), k.Conns.Close(), k.Streams.Close(), k.Probers.Close())
 }
 
 // SetObservers sets the addresses of the pods that probe servers. Their requests aren't counted.
@@ -114,17 +100,6 @@ func (c *Counter) SetObservers(observers map[netip.Addr]bool) error {
 	}
 	c.observers = observers
 	return err
-}
-
-// Ignore stops counting a connection, because the severer answers on it instead of the server.
-func (c *Counter) Ignore(local, client netip.AddrPort) {
-	if !c.isLoaded() {
-		return
-	}
-	var s server
-	if c.kernel.Servers.Lookup(serverKey{local.Addr().As16(), uint32(local.Port())}, &s) == nil { // otherwise nothing counts it
-		_ = c.kernel.Conns.Put(connKey{s.ID, uint32(client.Port()), client.Addr().As16()}, conn{Protocol: ignored}) // the map always makes room
-	}
 }
 
 func (c *Counter) addProber(p netip.Prefix) error {

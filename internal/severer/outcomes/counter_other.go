@@ -24,6 +24,3 @@ func (*Counter) SetObservers(map[netip.Addr]bool) error { return nil }
 
 // Watch returns the Problem.
 func (c *Counter) Watch(func(func() error) error, Target) (Tap, error) { return nil, c.Problem() }
-
-// Ignore does nothing.
-func (*Counter) Ignore(_, _ netip.AddrPort) {}

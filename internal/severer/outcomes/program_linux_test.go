@@ -95,9 +95,8 @@ func reset(stream uint32, code http2.ErrCode) string {
 }
 
 func TestHTTP2CountsByStream(t *testing.T) {
-	settings := frames(func(f *http2.Framer) error { return f.WriteSettings() })
 	ping := frames(func(f *http2.Framer) error { return f.WritePing(false, [8]byte{}) })
-	start := steps{accept(), server(0, settings), client(0, http2.ClientPreface+settings)}
+	start := steps{accept(), server(0, settings()), client(0, http2.ClientPreface+settings())}
 	cancel := func(stream uint32) outcomestest.Step { return client(5*s, reset(stream, http2.ErrCodeCancel)) }
 	long := data(1, 2000, false) + headers(3)
 	runTraces(t,
@@ -111,7 +110,8 @@ func TestHTTP2CountsByStream(t *testing.T) {
 			client(0, call(1)+call(3)), server(0, reset(1, http2.ErrCodeRefusedStream)+reset(3, http2.ErrCodeInternal)),
 		}),
 		trace("a frame takes two packets", result{Answered: 1}, start, steps{client(0, call(3)), server(0, long[:1000]), server(0, long[1000:]), cancel(3)}),
-		trace("a missed answer is no failure", result{Abandoned: 1}, start, steps{
+		trace("a header takes two packets", result{Answered: 1}, start, steps{client(0, call(1)), server(0, headers(1)[:4]), server(0, headers(1)[4:]), cancel(1)}),
+		trace("an answer that is missed on an old connection is no failure", result{Abandoned: 1}, steps{
 			client(0, call(1)), server(100*ms, headers(1)[:4]), server(0, headers(1)[4:]), server(0, ping), cancel(1), client(0, call(3)), cancel(3),
 		}),
 		trace("the connection is older than the severer", result{Answered: 1, Abandoned: 1}, steps{client(0, call(901)+call(903)), server(0, ping+headers(901)), cancel(903)}),

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -12,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
 
 var errAddressReused = errors.New("another pod has its address now")
@@ -44,33 +45,18 @@ func (c *Counter) Watch(inPod func(func() error) error, target Target) (Tap, err
 	return t, nil
 }
 
-// attachTo attaches the program to each interface that has one of the addresses. Before Linux 6.15, a packet socket
-// without an interface would slow down the packets of all pods.
+// attachTo attaches the program to each interface that has one of the addresses.
 func (t *tap) attachTo(addresses []netip.Addr) error {
-	interfaces, err := net.Interfaces()
+	interfaces, err := sockets.InterfacesWith(addresses)
 	if err != nil {
 		return err
 	}
 	for _, i := range interfaces {
-		own, err := i.Addrs()
-		if err != nil {
-			return err
+		if err := t.attach(i.Index); err != nil {
+			return fmt.Errorf("attach the eBPF program to %s: %w", i.Name, err)
 		}
-		if slices.ContainsFunc(own, func(a net.Addr) bool { return slices.Contains(addresses, addressOf(a)) }) {
-			if err := t.attach(i.Index); err != nil {
-				return fmt.Errorf("attach the eBPF program to %s: %w", i.Name, err)
-			}
-		}
-	}
-	if len(t.sockets) == 0 {
-		return errors.New("no interface of the pod has its address")
 	}
 	return nil
-}
-
-func addressOf(a net.Addr) netip.Addr {
-	prefix, _ := netip.ParsePrefix(a.String()) // an invalid prefix equals no address
-	return prefix.Addr()
 }
 
 func (t *tap) attach(interfaceIndex int) error {

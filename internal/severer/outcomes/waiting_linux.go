@@ -16,36 +16,9 @@ import (
 // batchSize is how many entries of a map one system call reads.
 const batchSize = 1024
 
-// These are values of enum protocol and enum request in bpf/state.h.
-const (
-	takesTurns, http2, abandoned, ignored = 0, 1, 2, 3
-	request, tlsHello, shortRequest       = 1, 2, 3
-)
-
-// These types have the layouts of bpf/state.h.
-type (
-	connKey struct {
-		ServerID, ClientPort uint32
-		Client               [16]byte
-	}
-	conn struct {
-		AskedAt, SentAt, LostAt uint64
-		NextByte, NextFrame     [2]uint32
-		TicketSize              uint16
-		Protocol, Request       uint8
-		IsNew, IsOneWay         uint8
-		AwaitsTickets, IsProbe  uint8
-		CheckedIn               uint64
-	}
-	streamKey struct {
-		Conn connKey
-		ID   uint32
-	}
-)
-
 func (c *conn) waits() bool {
 	hasRequest := c.Request == request || c.Request == tlsHello || c.Request == shortRequest
-	return c.Protocol == takesTurns && hasRequest && c.IsOneWay == 0 && c.IsProbe == 0
+	return c.Protocol == takesTurns && hasRequest && !c.IsOneWay && !c.IsProbe
 }
 
 // openRequests is a list of the requests that wait on the whole node. All taps share it, so its cost doesn't grow with
@@ -56,7 +29,7 @@ type openRequests struct {
 	listedAt time.Duration
 	byServer map[uint32]Waits
 	conns    batch[connKey, conn]
-	streams  batch[streamKey, time.Duration]
+	streams  batch[streamKey, stream]
 }
 
 // clock returns the time by the program's clock.
@@ -91,14 +64,14 @@ func (c *Counter) listOpenRequests(now time.Duration) (byServer map[uint32]Waits
 	}
 	connsErr := o.conns.forEach(c.kernel.Conns, func(key *connKey, c *conn) {
 		if c.Protocol == http2 {
-			lostAt[*key] = time.Duration(c.LostAt)
+			lostAt[*key] = c.LostAt
 		} else if c.waits() || c.Protocol == abandoned {
-			add(key.ServerID, time.Duration(c.AskedAt), c.Protocol == abandoned)
+			add(key.ServerID, c.AskedAt, c.Protocol == abandoned)
 		}
 	})
-	streamsErr := o.streams.forEach(c.kernel.Streams, func(key *streamKey, askedAt *time.Duration) {
-		if lost, isOpen := lostAt[key.Conn]; isOpen && *askedAt > lost {
-			add(key.Conn.ServerID, *askedAt, false)
+	streamsErr := o.streams.forEach(c.kernel.Streams, func(key *streamKey, s *stream) {
+		if lost, isOpen := lostAt[key.Conn]; isOpen && s.AskedAt > lost {
+			add(key.Conn.ServerID, s.AskedAt, false)
 		}
 	})
 	if err := errors.Join(connsErr, streamsErr); err != nil {

@@ -97,6 +97,8 @@ func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 		pod.OtherPorts = append(slices.Clip(pod.OtherPorts), probePort)
 	}
 	q := sockets.Query{Families: w.listeners.Families, States: []sockets.State{sockets.Established, sockets.CloseWait}, WithTCPInfo: true}
+	var movable movableCounts
+	defer func() { w.publishMovable(movable) }()
 	return w.connLister.List(ctx, w.podSockets, pod, q, now, func(c podconns.Conn) {
 		isObserver := c.Peer == podconns.Observer
 		if info := c.TCPInfo; info != nil && isObserver && c.Port == probePort && (info.BytesAcked == 0 || info.TimeSinceLastSend >= info.TimeSinceLastReceive) {
@@ -111,6 +113,9 @@ func (w *serverWatcher) scanConns(ctx context.Context, now time.Time) error {
 			}
 		case slices.Contains(w.target.OtherPorts, c.Port):
 			w.clients.onOtherPorts++
+		}
+		if w.target.handsOver && c.Peer == podconns.Client && c.State == sockets.Established {
+			movable.add(w.handover.Protocol(w.target.UID, c.Socket))
 		}
 		if c.Port == w.target.Port {
 			w.meter.Add(pod.Measure(c))

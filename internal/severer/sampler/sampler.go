@@ -132,7 +132,8 @@ type Sampler struct {
 	fullScansTotal       prometheus.Counter
 	serversByProbeResult *prometheus.GaugeVec
 	serversByPressure    *prometheus.GaugeVec
-	requestMetrics       *requestMetrics // nil in the simulator
+	movable              *prometheus.GaugeVec // nil in the simulator
+	requestMetrics       *requestMetrics      // nil in the simulator
 
 	mu               sync.Mutex
 	lastObservations map[string]wire.Observation // keyed by server name
@@ -163,8 +164,8 @@ func New(cfg Config) (*Sampler, error) {
 		Name: "rollcall_kernel_stalls_total",
 		Help: "How often the severer was held up. Its reports then don't count for 3 s.",
 	}, func() float64 { return float64(s.pauseDetector.PauseCount()) })
-	s.requestMetrics = newRequestMetrics(cfg.Logger)
-	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, pausesTotal, s.requestMetrics} {
+	s.requestMetrics, s.movable = newRequestMetrics(cfg.Logger), newMovableGauge()
+	for _, c := range []prometheus.Collector{s.fullScansTotal, s.serversByProbeResult, s.serversByPressure, pausesTotal, s.requestMetrics, s.movable} {
 		if err := cfg.Registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("sampler: %w", err)
 		}
@@ -196,7 +197,7 @@ func newSampler(cfg Config) *Sampler {
 			if err != nil {
 				return nil, err
 			}
-			conn.Hide(cfg.Handover.Owns)
+			conn.SetFilter(cfg.Handover.Conceal)
 			return podNamespace{conn, cfg.Counter}, nil
 		},
 		fullScansTotal: prometheus.NewCounter(prometheus.CounterOpts{
@@ -316,7 +317,8 @@ func (s *Sampler) updateWatchers(watchers map[string]runningWatcher, start func(
 
 func (s *Sampler) newWatcher(t Target) *serverWatcher {
 	w := &serverWatcher{
-		target: t, source: s.source, handover: s.cfg.Handover, requestMetrics: s.requestMetrics, openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
+		target: t, source: s.source, handover: s.cfg.Handover, requestMetrics: s.requestMetrics, movable: s.movable,
+		openNamespace: s.openNamespace, observerAddresses: s.cfg.Cluster.Observers,
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
 		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),

@@ -53,7 +53,7 @@ type Target struct {
 	nodeAddress             netip.Addr
 	handsOver, actsOnErrors bool
 	rebalances              bool
-	hostname                string
+	dnsName                 string
 }
 
 // StallConfig is the zero value if the agents probe a server often enough to notice a hang themselves.
@@ -119,7 +119,10 @@ func targetForPod(p *v1alpha1.Presence, pod *corev1.Pod) (Target, bool) {
 		Silence: max(probe.MinHangTimeout, p.Spec.Servers.Overload.AnswerTime.Duration, prober.ServiceProbeInterval(int(p.Spec.Servers.Overload.Observers))+maxProbeArrivalDelay),
 	}
 	t.Stall = stallConfigFor(p.Spec.Servers, t.Window)
-	t.handsOver, t.actsOnErrors, t.hostname = p.Spec.Servers.Failover.HandsOver(), p.Spec.Servers.Failover.OnErrors, pod.Spec.Hostname
+	t.handsOver, t.actsOnErrors = p.Spec.Servers.Failover.HandsOver(), p.Spec.Servers.Failover.OnErrors
+	if pod.Spec.Hostname != "" && pod.Spec.Subdomain != "" {
+		t.dnsName = pod.Spec.Hostname + "." + pod.Spec.Subdomain
+	}
 	t.rebalances = p.Spec.Servers.Rebalance != nil
 	t.nodeAddress, _ = netip.ParseAddr(pod.Status.HostIP) // a pod without it has no probes yet
 	if pod.Status.Phase != corev1.PodRunning || len(t.Addresses) == 0 {
@@ -145,7 +148,7 @@ func handoverTargets(all []Target) map[types.UID]handover.Target {
 	targets := map[types.UID]handover.Target{}
 	for _, t := range all {
 		if t.handsOver && t.Refused == "" {
-			targets[t.UID] = handover.Target{Addresses: t.Addresses, Ports: t.ports(), Hostname: t.hostname}
+			targets[t.UID] = handover.Target{Addresses: t.Addresses, Ports: t.ports(), DNSName: t.dnsName}
 		}
 	}
 	return targets

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/hungprocess"
 	"github.com/rollcall-dev/rollcall/internal/severer/meter"
@@ -67,9 +69,10 @@ type podSockets interface {
 // serverWatcher observes the sockets and cgroups of one server. Only one goroutine uses it.
 type serverWatcher struct {
 	target            Target
-	source            *timing.Source  // nil, except in the simulator
-	handover          *handover.Node  // may be nil
-	requestMetrics    *requestMetrics // may be nil
+	source            *timing.Source       // nil, except in the simulator
+	handover          *handover.Node       // may be nil
+	requestMetrics    *requestMetrics      // may be nil
+	movable           *prometheus.GaugeVec // may be nil
 	openNamespace     func(ctx context.Context, addresses []netip.Addr) (podSockets, error)
 	observerAddresses func() map[netip.Addr]bool
 	// isMovingClients reports whether clients of the Presence are being moved. Then all connections are
@@ -281,6 +284,7 @@ func (w *serverWatcher) handleScanError(ctx context.Context, err error, now time
 
 func (w *serverWatcher) closeNamespace() {
 	w.stopCounting()
+	w.forgetMovable()
 	if w.podSockets != nil {
 		_ = w.podSockets.Close() // the error doesn't matter, because nothing was written
 	}

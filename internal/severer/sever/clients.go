@@ -79,6 +79,7 @@ func (j *severJob) listClients(ctx context.Context, order *v1alpha1.SeverOrder, 
 	if err != nil {
 		return err
 	}
+	j.drainClients(ctx, order, undecided, now)
 	for _, c := range undecided {
 		j.sortClient(ctx, c, order)
 	}

@@ -108,7 +108,8 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 	}
 	var services corev1.ServiceList
 	mustBeDiverted := !fo.Trims() && !fo.ClosesStuckConnections()
-	if mustBeDiverted || order.Handover.RequestsPerSecond > 0 {
+	needsReceivers := order.Handover.RequestsPerSecond > 0 || order.Drain.ToAnyPod
+	if mustBeDiverted || needsReceivers {
 		if err := k.api.List(ctx, &services, client.InNamespace(pod.Namespace)); err != nil {
 			return t, fmt.Errorf("list Services: %w", err)
 		}
@@ -124,7 +125,7 @@ func (k *kubeCluster) resolveTarget(ctx context.Context, fo *v1alpha1.Failover, 
 			return t, err
 		}
 	}
-	if order.Handover.RequestsPerSecond > 0 {
+	if needsReceivers {
 		t.receiverUID = order.Handover.ReceiverUID
 		if t.receivers, err = k.findReceivers(ctx, &pod, services.Items, t.receiverUID); err != nil {
 			return t, err
@@ -322,6 +323,9 @@ func (k *kubeCluster) updateStatus(ctx context.Context, fo *v1alpha1.Failover, s
 	severed.FirstAt, severed.LastAt = s.FirstAt, s.LastAt
 	if s.HandedOver+s.NotHandedOver > 0 {
 		severed.WithHandedOver(s.HandedOver).WithNotHandedOver(s.NotHandedOver)
+	}
+	if s.Drained > 0 {
+		severed.WithDrained(s.Drained)
 	}
 	if s.HandoverProblem != "" {
 		severed.WithHandoverProblem(s.HandoverProblem)

@@ -46,7 +46,7 @@ func (p *fewConnPicker) pick(ctx context.Context, pod podSockets, closable *[]so
 		if _, known := p.firstInfoByCookie[s.Cookie]; !known && s.TCPInfo != nil {
 			p.firstInfoByCookie[s.Cookie] = *s.TCPInfo
 		}
-		if p.priority(s) == busyAndIdle || now.Sub(p.firstCheckAt) >= maxIdleConnWait {
+		if p.mayClose(s, now) {
 			ready++
 		}
 		open = append(open, s)
@@ -57,6 +57,15 @@ func (p *fewConnPicker) pick(ctx context.Context, pod podSockets, closable *[]so
 	slices.SortStableFunc(open, func(a, b sockets.Socket) int { return cmp.Compare(p.priority(b), p.priority(a)) })
 	*closable = open
 	return ready, nil
+}
+
+// mayClose and mayDrain take a socket from the last pick. A drain needn't wait for the end of a request.
+func (p *fewConnPicker) mayClose(s sockets.Socket, now time.Time) bool {
+	return p.priority(s) == busyAndIdle || now.Sub(p.firstCheckAt) >= maxIdleConnWait
+}
+
+func (p *fewConnPicker) mayDrain(s sockets.Socket, now time.Time) bool {
+	return p.priority(s) <= busyWithRequest || now.Sub(p.firstCheckAt) >= maxIdleConnWait
 }
 
 func (p *fewConnPicker) priority(s sockets.Socket) closePriority {

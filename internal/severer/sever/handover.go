@@ -2,6 +2,7 @@ package sever
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -31,6 +32,10 @@ const (
 type requestTaker interface {
 	Round(context.Context, handover.Order) (int, error)
 	Prospect(types.UID, sockets.Socket) handover.Prospect
+	Problem(types.UID) error
+	Protocol(types.UID, sockets.Socket) handover.Protocol
+	Drain(context.Context, handover.Order, []sockets.Socket) ([]uint64, error)
+	Refuse(ctx context.Context, o handover.Order, s sockets.Socket, mayFail bool) (bool, error)
 }
 
 // handoverState is the part of a job that passes unread requests to other pods.
@@ -90,7 +95,9 @@ func (j *severJob) countHandover() {
 
 func (j *severJob) endHandover(err error) {
 	j.handover.running.Add(-1)
-	j.severer.metrics.countHandover(err)
+	if !errors.Is(err, handover.ErrNoRequest) {
+		j.severer.metrics.countHandover(err)
+	}
 }
 
 // awaitsAnswers reports whether handovers keep the Failover going. An eviction of the pod would cut them off.

@@ -24,6 +24,7 @@ import (
 
 // fakeTaker has a proof for all connections but the first three.
 type fakeTaker struct {
+	requestTaker
 	prospect handover.Prospect
 	err      error
 }
@@ -45,10 +46,10 @@ func TestOnlyAWorkingHandoverDelaysAReset(t *testing.T) {
 		wantClosed  int
 		wantProblem string
 	}{
-		"it works":        {fakeTaker{handover.Idle, nil}, peer, 3, ""},
-		"it stands still": {fakeTaker{handover.Waiting, nil}, peer, 10, ""},
-		"it fails":        {fakeTaker{handover.Idle, errors.New("no route")}, peer, 10, "no route"},
-		"no pod is fit":   {fakeTaker{handover.Idle, nil}, nil, 10, errNoReceiver.Error()},
+		"it works":        {fakeTaker{nil, handover.Idle, nil}, peer, 3, ""},
+		"it stands still": {fakeTaker{nil, handover.Waiting, nil}, peer, 10, ""},
+		"it fails":        {fakeTaker{nil, handover.Idle, errors.New("no route")}, peer, 10, "no route"},
+		"no pod is fit":   {fakeTaker{nil, handover.Idle, nil}, nil, 10, errNoReceiver.Error()},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newUnansweredFixture(t, 10)

@@ -95,6 +95,7 @@ type severJob struct {
 	stuck                   stuckConnState
 	stall                   stallState
 	handover                handoverState
+	drain                   drainState
 	retryAt                 time.Time // after an error, the job does nothing before this time
 	statusReporter          statusReporter
 }
@@ -106,6 +107,7 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 		severer: s, failoverUID: fo.UID, stop: func() { cancel(errFailoverEnded) }, wake: make(chan struct{}, 1), failover: fo, hasReceivedOrder: s.hasUnfinishedSevering(fo),
 		log:            s.cfg.Logger.With("failover", fo.Namespace+"/"+fo.Name, "server", fo.Namespace+"/"+fo.Spec.Server),
 		statusReporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
+		drain:          drainState{counted: map[uint64]bool{}},
 		stall:          stallState{metersByPort: map[uint16]*meter.Meter{}},
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {
@@ -166,7 +168,7 @@ func (j *severJob) closeNamespace() {
 	if j.podSockets != nil {
 		_ = j.podSockets.Close() // the error doesn't matter, because nothing was written
 	}
-	j.connLister, j.stuck, j.separatePorts = podconns.Lister{}, stuckConnState{}, nil
+	j.connLister, j.stuck, j.separatePorts, j.drain.unroutedSince = podconns.Lister{}, stuckConnState{}, nil, time.Time{}
 	j.podSockets, j.sampledClientConns, j.lastPodCheckPassedAt, j.lastPodCheckAttemptAt, j.connsListedAt = nil, reservoirSample[sockets.Socket]{}, time.Time{}, time.Time{}, time.Time{}
 }
 
@@ -231,7 +233,7 @@ func (j *severJob) closeConnsOfFailedPod(ctx context.Context, order *v1alpha1.Se
 	switch mayHandOver := j.handover.works && j.keptConns.byFate[policy.Served] == 0; {
 	case isHandingOver:
 		return pause, nil
-	case order.ClientsPerSecond == 0 && !mayHandOver: // this can last for hours, and a new order ends the wait
+	case order.ClientsPerSecond == 0 && !mayHandOver && !j.drain.hasWork: // this can last for hours, and a new order ends the wait
 		return max(pause, maxConnListAge), nil
 	}
 	return max(pause, progressCheckInterval), nil
@@ -269,6 +271,7 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 		j.podSockets = ns
 	}
 	j.target, j.lastPodCheckPassedAt = t, j.lastPodCheckAttemptAt
+	j.drain.unroutedSince = timing.Earliest(j.drain.unroutedSince, j.lastPodCheckPassedAt)
 	return true, nil
 }
 
@@ -278,10 +281,9 @@ func (j *severJob) refreshTarget(ctx context.Context, fo *v1alpha1.Failover, ord
 func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) error {
 	closed, gone := 0, 0
 	for _, s := range j.reconnectedConns {
-		switch err := j.podSockets.Destroy(ctx, s); {
+		switch err := j.reset(ctx, order, s); {
 		case err == nil:
 			closed++
-			j.noteReset(s)
 		case !errors.Is(err, sockets.ErrSocketGone):
 			return err
 		}
@@ -297,23 +299,22 @@ func (j *severJob) closeConnectionBatch(ctx context.Context, order *v1alpha1.Sev
 		return nil // don't start the rate limiter yet, so that its initial burst is saved until there are clients to disconnect
 	}
 	allowed := j.closeRateLimiter.refill(now, float64(order.ClientsPerSecond), int(order.FirstWave))
-	closedNow, gone, err := j.closeConnections(ctx, &j.sampledClientConns.items, allowed, now)
+	closedNow, gone, err := j.closeConnections(ctx, order, &j.sampledClientConns.items, allowed, now)
 	closed += closedNow
 	return err
 }
 
 // closeConnections closes up to limit connections, and removes them from the list. gone is how many had ended
 // by themselves.
-func (j *severJob) closeConnections(ctx context.Context, list *[]sockets.Socket, limit int, now time.Time) (closed, gone int, err error) {
+func (j *severJob) closeConnections(ctx context.Context, order *v1alpha1.SeverOrder, list *[]sockets.Socket, limit int, now time.Time) (closed, gone int, err error) {
 	for closed < limit && len(*list) > 0 {
 		last := len(*list) - 1
 		s := (*list)[last]
 		*list = (*list)[:last]
-		err := j.podSockets.Destroy(ctx, s)
+		err := j.reset(ctx, order, s)
 		switch {
 		case err == nil:
 			closed++
-			j.noteReset(s)
 			j.recentlyClosedAddresses.add(s.Remote, now)
 		case errors.Is(err, sockets.ErrSocketGone):
 			gone++

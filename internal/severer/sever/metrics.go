@@ -10,16 +10,22 @@ import (
 const resultAnswered, resultFailed, resultUnproven = "answered", "failed", "unproven"
 
 type severMetrics struct {
-	handoversTotal   *prometheus.CounterVec
-	closedConnsTotal prometheus.Counter
-	refusalsTotal    *prometheus.CounterVec
-	activeJobs       prometheus.Gauge
+	handoversTotal                                         *prometheus.CounterVec
+	closedConnsTotal, drainedConnsTotal, refusedConnsTotal prometheus.Counter
+	refusalsTotal                                          *prometheus.CounterVec
+	activeJobs                                             prometheus.Gauge
 }
 
 func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
 	m := &severMetrics{
 		closedConnsTotal: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "rollcall_sever_connections_total", Help: "Client connections that this severer has closed.",
+		}),
+		drainedConnsTotal: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "rollcall_sever_drained_connections_total", Help: "Connections whose clients this severer has sent elsewhere without a reset.",
+		}),
+		refusedConnsTotal: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "rollcall_sever_refused_connections_total", Help: "HTTP/2 connections that this severer has ended with a GOAWAY that refuses their unread calls.",
 		}),
 		refusalsTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "rollcall_sever_refusals_total", Help: "How often severing couldn't begin or continue, by reason.",
@@ -40,7 +46,7 @@ func newMetrics(r prometheus.Registerer) (*severMetrics, error) {
 	for _, result := range []string{resultAnswered, resultFailed, resultUnproven} {
 		m.handoversTotal.WithLabelValues(result)
 	}
-	for _, c := range []prometheus.Collector{m.handoversTotal, m.closedConnsTotal, m.refusalsTotal, m.activeJobs} {
+	for _, c := range []prometheus.Collector{m.handoversTotal, m.closedConnsTotal, m.drainedConnsTotal, m.refusedConnsTotal, m.refusalsTotal, m.activeJobs} {
 		if err := r.Register(c); err != nil {
 			return nil, err
 		}

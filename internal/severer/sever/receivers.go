@@ -3,6 +3,7 @@ package sever
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -23,11 +24,11 @@ var (
 	errOldController = errors.New("the controller names no receiver, because it is older than the severer")
 )
 
-// findReceivers returns the receiver's endpoint for each port of a pod that it may serve. The severer can't see which
-// Service a client has used. So the receiver must be ready in all Services that route to that port, and must not be
-// the last ready pod of any of the pod's Services.
+// findReceivers returns the endpoints that may get the requests to each port of a pod: those of the receiver, or of
+// any pod if its UID is empty. The severer can't see which Service a client has used. So a pod must be ready in all
+// Services that route to that port. The receiver must not be the last ready pod of any of the pod's Services.
 func (k *kubeCluster) findReceivers(ctx context.Context, pod *corev1.Pod, services []corev1.Service, receiver types.UID) (map[uint16][]netip.AddrPort, error) {
-	byPort := map[uint16]netip.AddrPort{}
+	byPort := map[uint16]map[types.UID]netip.AddrPort{}
 	inService := labels.Merge(pod.Labels, labels.Set{v1alpha1.AcceptingLabel: "true"})
 	for _, s := range services {
 		if len(s.Spec.Selector) == 0 || !labels.SelectorFromSet(s.Spec.Selector).Matches(inService) {
@@ -43,20 +44,20 @@ func (k *kubeCluster) findReceivers(ctx context.Context, pod *corev1.Pod, servic
 				continue
 			}
 			ready := readyPeers(all, servicePort.Name, pod)
-			address, isReady := ready[receiver]
-			if isReady && len(ready) < policy.MinHandoverPeers { // a request on another port can block it, too
+			if _, isReady := ready[receiver]; isReady && len(ready) < policy.MinHandoverPeers { // a request on another port can block it, too
 				return map[uint16][]netip.AddrPort{}, nil
 			}
-			if before, isShared := byPort[port]; isShared && before.Port() != address.Port() {
-				address = netip.AddrPort{}
-			}
-			byPort[port] = address
+			before, isShared := byPort[port]
+			maps.DeleteFunc(ready, func(uid types.UID, address netip.AddrPort) bool {
+				return receiver != "" && uid != receiver || isShared && before[uid].Port() != address.Port()
+			})
+			byPort[port] = ready
 		}
 	}
 	receivers := map[uint16][]netip.AddrPort{}
-	for port, address := range byPort {
-		if address.IsValid() {
-			receivers[port] = []netip.AddrPort{address}
+	for port, ready := range byPort {
+		if len(ready) > 0 {
+			receivers[port] = slices.SortedFunc(maps.Values(ready), netip.AddrPort.Compare)
 		}
 	}
 	return receivers, nil

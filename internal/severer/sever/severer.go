@@ -161,7 +161,7 @@ func New(cfg Config) (*Severer, error) {
 		if err != nil {
 			return nil, err
 		}
-		conn.Hide(cfg.Handover.Owns)
+		conn.SetFilter(cfg.Handover.Conceal)
 		return conn, nil
 	})
 	if err != nil {

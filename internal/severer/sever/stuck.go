@@ -99,7 +99,7 @@ func (j *severJob) closeConnsOfHungProcesses(ctx context.Context, order *v1alpha
 	}
 	found.Closable = slices.DeleteFunc(found.Closable, func(c sockets.Socket) bool { return j.spares(c, order, false) })
 	allowed := s.limiter.refill(now, float64(max(order.ClientsPerSecond, order.GentlePerSecond)), 0)
-	closed, _, err = j.closeConnections(ctx, &found.Closable, allowed, now)
+	closed, _, err = j.closeConnections(ctx, order, &found.Closable, allowed, now)
 	s.limiter.consume(closed)
 	return found, closed, err
 }

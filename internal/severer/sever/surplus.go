@@ -3,11 +3,13 @@ package sever
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
@@ -55,14 +57,22 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 		if err != nil {
 			return err
 		}
-		allowed = min(allowed, ready)
+		if !j.drains(order) {
+			allowed = min(allowed, ready)
+		}
 	}
-	closed, gone, err := j.closeConnections(ctx, &s.closableConns, allowed, now)
-	j.closeRateLimiter.consume(closed)
-	s.openConns, s.closedConns = s.openConns-closed-gone, s.closedConns+closed
+	drained, resettable := 0, &s.closableConns
+	if j.drains(order) {
+		drained, resettable = j.drainSurplus(ctx, order, max(0, allowed), now)
+	}
+	closed, gone, err := j.closeConnections(ctx, order, resettable, allowed-drained, now)
+	j.closeRateLimiter.consume(closed + drained)
+	s.openConns, s.closedConns = s.openConns-closed-drained-gone, s.closedConns+closed+drained
 	j.recordClosedBatch(closed, s.openConns, now)
 	switch {
 	case closed > 0 || err != nil:
+	case drained > 0:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Draining client connections to " + describePorts(j.target.Pod) + "."})
 	case s.openConns <= keep:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("The server has at most %d connections.", keep)})
 	case len(s.closableConns) == 0 || s.closedConns >= count:
@@ -75,6 +85,35 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	return err
 }
 
+// drainSurplus drains up to limit connections, and returns their number. It also removes the connections from
+// closableConns that fill the rest of the limit, and that only a reset can move.
+func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder, limit int, now time.Time) (int, *[]sockets.Socket) {
+	s := &j.surplus
+	count := min(len(s.closableConns), limit*wire.MaxFewConnections)
+	rest, next := s.closableConns[:len(s.closableConns)-count], s.closableConns[len(s.closableConns)-count:]
+	var drainable, resettable, waiting []sockets.Socket
+	for _, c := range slices.Backward(next) {
+		switch protocol := j.severer.taker.Protocol(order.PodUID, c); protocol {
+		case handover.DrainingHTTP2, handover.UnprovenHTTP2: // a reset would fail its calls
+		case handover.HTTP1, handover.HTTP2:
+			if waiting = append(waiting, c); !s.hasFewConns || s.picker.mayDrain(c, now) {
+				drainable = append(drainable, c)
+			}
+		case handover.Other, handover.Undecided:
+			if s.hasFewConns && !s.picker.mayClose(c, now) {
+				waiting = append(waiting, c)
+			} else {
+				resettable = append(resettable, c)
+			}
+		}
+	}
+	drained := len(j.drainSome(ctx, order, drainable, limit, now))
+	resets := min(len(resettable), limit-drained)
+	waiting = slices.DeleteFunc(append(waiting, resettable[resets:]...), func(c sockets.Socket) bool { return j.drain.counted[c.Cookie] })
+	s.closableConns, resettable = append(waiting, rest...), resettable[:resets] // the others get their turn first
+	return drained, &resettable
+}
+
 // recountSurplusConns counts the server's connections. On the first call, it also chooses the connections
 // that may be closed.
 func (j *severJob) recountSurplusConns(ctx context.Context, limit int) error {
@@ -84,7 +123,7 @@ func (j *severJob) recountSurplusConns(ctx context.Context, limit int) error {
 		found.capacity = 0
 	}
 	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{}, j.severer.source.Now(), func(c podconns.Conn) {
-		if c.Peer == podconns.Client {
+		if c.Peer == podconns.Client && !j.drain.counted[c.Cookie] {
 			found.offer(c.Socket)
 		}
 	})

@@ -22,7 +22,8 @@ type DiagConn struct {
 	// sockstatFiles are the open /proc files sockstat and sockstat6, which count the network namespace's IPv4
 	// and IPv6 sockets. Without IPv6, there is only one file.
 	sockstatFiles []*os.File
-	isHidden      func(cookie uint64) bool
+	filter        func(*Socket) bool
+	filtered      Socket
 }
 
 // Open opens a sock_diag connection in the network namespace ns. A nil ns means the namespace of the caller.
@@ -43,8 +44,17 @@ func Open(ns *os.File) (*DiagConn, error) {
 	return c, RunInNamespace(ns, open)
 }
 
-// Hide makes List skip some sockets. Call it before any other method.
-func (c *DiagConn) Hide(isHidden func(cookie uint64) bool) { c.isHidden = isHidden }
+// SetFilter lets a function change each socket before List or Refresh visits it, or skip it by returning false. Call it
+// before any other method.
+func (c *DiagConn) SetFilter(filter func(*Socket) bool) { c.filter = filter }
+
+// passFilter copies the socket to the heap only once for the DiagConn.
+func (c *DiagConn) passFilter(s Socket) (Socket, bool) {
+	if c.filtered = s; c.filter != nil && !c.filter(&c.filtered) {
+		return s, false
+	}
+	return c.filtered, true
+}
 
 // Close closes the connection to the kernel.
 func (c *DiagConn) Close() error {
@@ -151,7 +161,7 @@ func (c *DiagConn) readListResponse(ctx context.Context, q Query, visit func(Soc
 				return err
 			}
 			// Old kernels don't filter by port.
-			if stopErr == nil && (q.LocalPort == 0 || s.Local.Port() == q.LocalPort) && (c.isHidden == nil || !c.isHidden(s.Cookie)) {
+			if s, isShown := c.passFilter(s); isShown && stopErr == nil && (q.LocalPort == 0 || s.Local.Port() == q.LocalPort) {
 				stopErr = visit(s)
 			}
 			return nil
@@ -214,7 +224,7 @@ func (c *DiagConn) refreshBatch(connections []Socket, visit func(Socket)) error 
 				return err
 			case unix.SOCK_DIAG_BY_FAMILY:
 				s, err := parseSocket(m.body)
-				if err == nil && (s.State == Established || s.State == Listen) {
+				if s, isShown := c.passFilter(s); err == nil && isShown && (s.State == Established || s.State == Listen) {
 					visit(s)
 				}
 				return err

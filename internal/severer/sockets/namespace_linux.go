@@ -68,20 +68,20 @@ func FindNamespace(ctx context.Context, dir string, addresses []netip.Addr) (ns 
 	}
 	// One thread checks all namespaces, to save time: there may be a hundred, and a starting severer searches
 	// them for each of its pods.
-	err = runOnDisposableThread(func() (err error) {
+	err = RunOnDisposableThread(func() (err error) {
 		ns, err = findNamespaceOnThread(ctx, dir, addresses)
 		return err
 	})
 	return ns, err
 }
 
-// findNamespaceOnThread implements FindNamespace. Call it only within runOnDisposableThread.
+// findNamespaceOnThread implements FindNamespace. Call it only within RunOnDisposableThread.
 func findNamespaceOnThread(ctx context.Context, dir string, addresses []netip.Addr) (*os.File, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("look for network namespaces: %w", translateKernelError(err))
 	}
-	own, err := os.Stat("/proc/thread-self/ns/net") // use the thread's namespace, because /proc/self may show another one: see runOnDisposableThread
+	own, err := os.Stat("/proc/thread-self/ns/net") // use the thread's namespace, because /proc/self may show another one: see RunOnDisposableThread
 	if err != nil {
 		return nil, fmt.Errorf("look for network namespaces: %w", err)
 	}

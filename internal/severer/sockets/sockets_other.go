@@ -82,5 +82,5 @@ func (*Conntrack) List(func(ConntrackEntry)) error { return ErrUnsupported }
 // Delete returns ErrUnsupported.
 func (*Conntrack) Delete(ConntrackEntry) error { return ErrUnsupported }
 
-// Hide does nothing.
-func (*DiagConn) Hide(func(uint64) bool) {}
+// SetFilter does nothing.
+func (*DiagConn) SetFilter(func(*Socket) bool) {}

@@ -14,7 +14,7 @@ func RunInNamespace(ns *os.File, f func() error) error {
 	if ns == nil {
 		return f()
 	}
-	return runOnDisposableThread(func() error {
+	return RunOnDisposableThread(func() error {
 		if err := enterNamespace(ns); err != nil {
 			return err
 		}
@@ -22,7 +22,7 @@ func RunInNamespace(ns *os.File, f func() error) error {
 	})
 }
 
-// enterNamespace moves the current thread into a namespace. Call it only within runOnDisposableThread.
+// enterNamespace moves the current thread into a namespace. Call it only within RunOnDisposableThread.
 func enterNamespace(ns *os.File) error {
 	if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
 		return fmt.Errorf("enter the network namespace %s: %w", ns.Name(), translateKernelError(err))
@@ -30,8 +30,8 @@ func enterNamespace(ns *os.File) error {
 	return nil
 }
 
-// runOnDisposableThread runs f on a thread that ends afterwards.
-func runOnDisposableThread(f func() error) error {
+// RunOnDisposableThread runs f on a thread that ends afterwards.
+func RunOnDisposableThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		// The thread stays locked, so it ends with this goroutine. No other goroutine ever runs in
@@ -41,7 +41,7 @@ func runOnDisposableThread(f func() error) error {
 			// This is the process's main thread, which never exits. It would stay in the other namespace, and
 			// /proc/self would show that namespace. So keep the main thread locked while another thread runs
 			// f.
-			done <- runOnDisposableThread(f)
+			done <- RunOnDisposableThread(f)
 			runtime.UnlockOSThread()
 			return
 		}

@@ -13,6 +13,10 @@ const usualReadSize = 4 << 10
 // claim empties the old socket. Reading decides which side gets the request, because the kernel gives each byte to
 // one reader. So the request can't run twice.
 func claim(old int, at Point, unread []byte) error {
+	if len(unread) == 0 {
+		_, _, err := inspect(old, at)
+		return err
+	}
 	flags, err := unix.FcntlInt(uintptr(old), unix.F_GETFL, 0)
 	if err != nil {
 		return os.NewSyscallError("fcntl", err)
@@ -31,6 +35,16 @@ func claim(old int, at Point, unread []byte) error {
 		return err
 	}
 	return ErrChanged
+}
+
+// seal proves that the server gets no more bytes. Another processor may have found the old socket for a packet before
+// that lost its network. After shutdown, the kernel delivers no data, and keeps the counters.
+func seal(old int, received uint64) error {
+	shutdownErr := unix.Shutdown(old, unix.SHUT_RDWR)
+	if info, err := unix.GetsockoptTCPInfo(old, unix.IPPROTO_TCP, unix.TCP_INFO); shutdownErr != nil || err != nil || info.Bytes_received != received {
+		return ErrTorn
+	}
+	return nil
 }
 
 // readOnce races with the server. If that reads a part between the check and the read, the request is lost.

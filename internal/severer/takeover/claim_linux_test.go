@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -17,7 +18,13 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 )
 
-func TestMain(m *testing.M) { namespacetest.Main(m) }
+func TestMain(m *testing.M) {
+	if os.Getenv(echoEnv) != "" {
+		runEcho()
+		return
+	}
+	namespacetest.Main(m)
+}
 
 func must(t testing.TB, err error) {
 	t.Helper()

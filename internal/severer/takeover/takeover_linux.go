@@ -28,7 +28,7 @@ type Point struct {
 	// Read and Written count the server's bytes. ReadSeq and WriteSeq are the sequence numbers of the next ones.
 	Read, Written     uint64
 	ReadSeq, WriteSeq uint32
-	// MaxUnread limits the bytes that Take returns.
+	// MaxUnread limits the bytes that Take returns. If it is zero, Take wants an idle connection.
 	MaxUnread int
 }
 
@@ -56,6 +56,7 @@ func Take(old, replacement, shield int, at Point) (*net.TCPConn, []byte, error) 
 		func() error { return next.connect(replacement) },
 		func() error { return os.NewSyscallError("shutdown", unix.Shutdown(shield, unix.SHUT_RD)) },
 		func() error { return claim(old, at, unread) },
+		func() error { return seal(old, at.Read+uint64(size)) },
 	)
 	if err != nil && !errors.Is(err, ErrTorn) {
 		return nil, nil, errors.Join(err, bindToInterface(old, boundTo), setRepair(replacement, unix.TCP_REPAIR_ON)) // in repair mode, it closes without a packet
@@ -87,7 +88,7 @@ func inspect(fd int, at Point) (*unix.TCPInfo, int, error) {
 	case err != nil:
 		return nil, 0, fmt.Errorf("read the socket's counters: %w", err)
 	case info.State != unix.BPF_TCP_ESTABLISHED, unacknowledged > 0, info.Bytes_acked != at.Written,
-		unread == 0, unread > at.MaxUnread, info.Bytes_received != at.Read+uint64(unread):
+		unread == 0 && at.MaxUnread > 0, unread > at.MaxUnread, info.Bytes_received != at.Read+uint64(unread):
 		return nil, 0, ErrChanged
 	}
 	return info, unread, nil

@@ -3,8 +3,9 @@
 package v1alpha1
 
 import (
-	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 	intstr "k8s.io/apimachinery/pkg/util/intstr"
+
+	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
 // FailoverPolicyApplyConfiguration represents a declarative configuration of the FailoverPolicy type for use
@@ -46,7 +47,8 @@ type FailoverPolicyApplyConfiguration struct {
 	Sever *SeverPolicyApplyConfiguration `json:"sever,omitempty"`
 	// Evicts a server that keeps hanging. Absent: never.
 	Restart *RestartPolicyApplyConfiguration `json:"restart,omitempty"`
-	// HTTP passes the plain HTTP/1.x requests that a hung pod hasn't read to another pod, so that they don't fail.
+	// HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS, and fails none of their requests. It passes the
+	// requests that a hung pod hasn't read to another pod, and drains the connections of a pod that is out of service.
 	// Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
 	Handover *apiv1alpha1.HandoverMode `json:"handover,omitempty"`
 	// Also takes a pod out of service if it answers clearly more requests with a 5xx status than its peers do.

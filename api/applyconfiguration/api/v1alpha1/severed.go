@@ -19,6 +19,8 @@ type SeveredApplyConfiguration struct {
 	Connections *int32 `json:"connections,omitempty"`
 	// How many of them had a request that went to another pod (failover.handover).
 	HandedOver *int32 `json:"handedOver,omitempty"`
+	// How many of them were drained instead: their clients were told to send the next requests elsewhere.
+	Drained *int32 `json:"drained,omitempty"`
 	// How many were reset with unread data, because a handover wasn't proven safe.
 	NotHandedOver *int32 `json:"notHandedOver,omitempty"`
 	// The last error that kept the severer from handing requests over.
@@ -66,6 +68,14 @@ func (b *SeveredApplyConfiguration) WithConnections(value int32) *SeveredApplyCo
 // If called multiple times, the HandedOver field is set to the value of the last call.
 func (b *SeveredApplyConfiguration) WithHandedOver(value int32) *SeveredApplyConfiguration {
 	b.HandedOver = &value
+	return b
+}
+
+// WithDrained sets the Drained field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Drained field is set to the value of the last call.
+func (b *SeveredApplyConfiguration) WithDrained(value int32) *SeveredApplyConfiguration {
+	b.Drained = &value
 	return b
 }
 

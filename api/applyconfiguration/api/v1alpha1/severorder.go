@@ -3,10 +3,11 @@
 package v1alpha1
 
 import (
-	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 	v1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	types "k8s.io/apimachinery/pkg/types"
 	intstr "k8s.io/apimachinery/pkg/util/intstr"
+
+	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
 // SeverOrderApplyConfiguration represents a declarative configuration of the SeverOrder type for use
@@ -46,6 +47,8 @@ type SeverOrderApplyConfiguration struct {
 	StuckAfter *v1.Duration `json:"stuckAfter,omitempty"`
 	// Which pod gets the unread HTTP requests, and how fast. Absent: none does.
 	Handover *HandoverOrderApplyConfiguration `json:"handover,omitempty"`
+	// How fast the severer drains HTTP connections. Absent: it drains none.
+	Drain *DrainOrderApplyConfiguration `json:"drain,omitempty"`
 	// Replaced by sever.handover. Only older controllers set it. It names no receiver, so the severer hands
 	// nothing over.
 	HandoversPerSecond *int32 `json:"handoversPerSecond,omitempty"`
@@ -162,6 +165,14 @@ func (b *SeverOrderApplyConfiguration) WithStuckAfter(value v1.Duration) *SeverO
 // If called multiple times, the Handover field is set to the value of the last call.
 func (b *SeverOrderApplyConfiguration) WithHandover(value *HandoverOrderApplyConfiguration) *SeverOrderApplyConfiguration {
 	b.Handover = value
+	return b
+}
+
+// WithDrain sets the Drain field in the declarative configuration to the given value
+// and returns the receiver, so that objects can be built by chaining "With" function invocations.
+// If called multiple times, the Drain field is set to the value of the last call.
+func (b *SeverOrderApplyConfiguration) WithDrain(value *DrainOrderApplyConfiguration) *SeverOrderApplyConfiguration {
+	b.Drain = value
 	return b
 }
 

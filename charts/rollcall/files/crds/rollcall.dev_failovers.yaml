@@ -526,6 +526,23 @@ spec:
                     - ReadinessGate
                     - None
                     type: string
+                  drain:
+                    description: 'How fast the severer drains HTTP connections. Absent:
+                      it drains none.'
+                    properties:
+                      connectionsPerSecond:
+                        description: Connections to drain per second.
+                        format: int32
+                        minimum: 0
+                        type: integer
+                      toAnyPod:
+                        description: |-
+                          True if the pod works. Any ready pod may then get the next request of an HTTP/1.x connection. Absent: only
+                          the receiver of sever.handover may.
+                        type: boolean
+                    required:
+                    - connectionsPerSecond
+                    type: object
                   firstWave:
                     description: How many connections may be closed in the first batch.
                     format: int32
@@ -613,6 +630,12 @@ spec:
                 properties:
                   connections:
                     description: How many connections the severer has closed.
+                    format: int32
+                    minimum: 0
+                    type: integer
+                  drained:
+                    description: 'How many of them were drained instead: their clients
+                      were told to send the next requests elsewhere.'
                     format: int32
                     minimum: 0
                     type: integer

@@ -68,6 +68,8 @@ type SeverInput struct {
 	PodRestartEnabled bool
 	// Handover says which pod gets the unread requests. That fails none, so it doesn't wait for SeverAfter.
 	Handover v1alpha1.HandoverStatus
+	// DrainsConnections is true if the severer may send HTTP clients elsewhere. That fails no request either.
+	DrainsConnections bool
 }
 
 // SeveringReason returns the reason of a Failover's condition Severing, or "".
@@ -119,7 +121,7 @@ func changesHandover(old, updated v1alpha1.FailoverStatus) bool {
 // not time out. If a server that answers is to be restarted, the usual timeout applies.
 func (s Step) keepsConnectionsOpen(in StepInput) bool {
 	switch reason := in.Sever.SeveringReason; {
-	case s.Status.Sever == nil:
+	case s.Status.Sever == nil, s.Status.Sever.Drain.ToAnyPod:
 		return false
 	case reason == v1alpha1.ReasonServerProgresses, reason == v1alpha1.ReasonWaiting && in.Sever.StalledSince.IsZero():
 		return !in.Sever.PodRestartEnabled
@@ -130,7 +132,7 @@ func (s Step) keepsConnectionsOpen(in StepInput) bool {
 
 // updateSeverOrder gives the severer an order while all of this is true:
 //   - The Presence allows it.
-//   - Current evidence proves that the server has failed.
+//   - Current evidence proves that the server has failed, or a user drains a pod that has failover.handover.
 //   - Its directive is in etcd, and the Failover isn't paused.
 //   - No Service routes to it any more, and its node works.
 //   - It has ignored its directive for a while.
@@ -145,8 +147,10 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 	if s.Progress.Pace.AdjustedAt.IsZero() && hasDirective {
 		rate = in.Directive.ClientsPerSecond // read the rate from etcd, because a previous leader wrote the directive
 	}
+	hasFailed := in.ServerStateProven && in.ServerState.IsFailed()
+	onlyDrains := in.Sever.DrainsConnections && !isCreatedByController(fo) && in.ServerState == verdict.Alive
 	canSever := in.Sever.Policy.Severs() && in.Sever.Node != "" && in.Sever.PodUID != "" && in.Sever.PodOutOfService && !in.Sever.NodeFailed &&
-		DrainsServer(fo) && in.ServerStateProven && in.ServerState.IsFailed() && hasDirective && rate > 0 &&
+		DrainsServer(fo) && (hasFailed || onlyDrains) && hasDirective && rate > 0 &&
 		(in.Connections == nil || in.Server.Record.Incarnation == s.Progress.Incarnation)
 	if !canSever {
 		s.Status.Sever = nil
@@ -166,7 +170,11 @@ func (s Step) updateSeverOrder(fo *v1alpha1.Failover, in StepInput) Step {
 		rate = min(rate, float64(*p))
 	}
 	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(max(1, math.Round(rate))), FirstWave: int32(in.Directive.FirstWaveSize)}
-	if in.Connections != nil {
+	switch {
+	case onlyDrains:
+		drain := v1alpha1.DrainOrder{ConnectionsPerSecond: order.ClientsPerSecond, ToAnyPod: true}
+		return s.setSeverOrder(in, v1alpha1.SeverOrder{After: &metav1.Duration{Duration: in.Sever.SeverAfter}, Drain: drain})
+	case in.Connections != nil:
 		return s.limitSeverOrder(fo, in, order)
 	}
 	return s.setSeverOrder(in, order)
@@ -182,6 +190,9 @@ func (s Step) limitSeverOrder(fo *v1alpha1.Failover, in StepInput, order v1alpha
 	}
 	if in.ServerState == verdict.Overloaded { // no request reaches a pod without a network
 		order.Handover = in.Sever.handoverOrder(order.ClientsPerSecond)
+		if in.Sever.DrainsConnections {
+			order.Drain.ConnectionsPerSecond = order.ClientsPerSecond
+		}
 	}
 	if in.Sever.HasHungProcess {
 		order.GentlePerSecond = order.ClientsPerSecond

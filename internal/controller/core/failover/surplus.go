@@ -142,5 +142,9 @@ func (s Step) orderClosingSurplusConns(fo *v1alpha1.Failover, in StepInput) Step
 	if s.Progress.Pace.PauseReason == "" && in.SurplusConnections.AllSeverersReady {
 		rate = max(1, min(s.Progress.Pace.Rate, in.ClientsPerSecond))
 	}
-	return s.setSeverOrder(in, v1alpha1.SeverOrder{ClientsPerSecond: int32(math.Floor(rate))})
+	order := v1alpha1.SeverOrder{ClientsPerSecond: int32(math.Floor(rate))}
+	if in.Sever.DrainsConnections {
+		order.Drain = v1alpha1.DrainOrder{ConnectionsPerSecond: max(1, order.ClientsPerSecond), ToAnyPod: true}
+	}
+	return s.setSeverOrder(in, order)
 }

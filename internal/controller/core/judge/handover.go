@@ -106,6 +106,12 @@ func (g *MemberGroup) mayHandOver(fo *v1alpha1.Failover) bool {
 	return failover.IsForHang(fo) || g.Judgement.Verdicts[fo.Namespace+"/"+fo.Spec.Server].State == verdict.Overloaded
 }
 
+// mayDrain reports whether a Failover may send HTTP clients elsewhere. Those of a Service with sessionAffinity have
+// their sessions in the pod.
+func (g *MemberGroup) mayDrain(fo *v1alpha1.Failover) bool {
+	return g.mayHandOver(fo) || g.HandsOver() && g.serviceWithAffinity() == "" && (fo.Trims() || fo.Spec.Reason == v1alpha1.FailoverDrain)
+}
+
 // serviceWithAffinity returns a Service that binds each client to one pod, or "".
 func (g *MemberGroup) serviceWithAffinity() string {
 	if d := &g.Diversion; d.AffinityService == "" && len(d.SessionAffinityServices) > 0 {

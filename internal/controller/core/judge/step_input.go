@@ -64,7 +64,7 @@ func (j *Judge) StepInput(r *Result, fo *v1alpha1.Failover) (in failover.StepInp
 		if !fo.Trims() { // peers may use the other ports, and they don't reconnect to other pods
 			in.Sever.OtherPorts = group.Diversion.OtherPorts
 		}
-		in.Sever.Handover = group.handoverStatus(fo)
+		in.Sever.Handover, in.Sever.DrainsConnections = group.handoverStatus(fo), group.mayDrain(fo)
 	}
 	if fo.ClosesStuckConnections() {
 		in.Stuck = group.stuckConnections(r, server)

@@ -1,5 +1,5 @@
-// This socket filter counts how each request to a watched pod ends. It passes no packet on to its socket.
-// `make bpf` compiles it. It must load on Linux 5.10.
+// The socket filter count_outcomes counts how each request to a watched pod ends. It passes no packet on to its socket.
+// copy_http1 passes on those that a handover needs. `make bpf` compiles both. They must load on Linux 5.10.
 
 #include <linux/if_ether.h>
 #include <linux/if_packet.h>
@@ -12,10 +12,11 @@
 
 #include <bpf/bpf_endian.h>
 
-#include "http2.h"
+#include "frames.h"
 #include "turns.h"
 
 #define FRAGMENT_BITS 0x3fff
+#define MAX_COPY_SIZE (1 << 16)
 
 struct network_header {
 	struct address source, destination;
@@ -51,11 +52,10 @@ static __always_inline int read_network_header(struct __sk_buff *skb, struct net
 	return -1;
 }
 
-// read_packet returns 0 for a segment of a watched server, unless it only acknowledges.
+// read_packet returns 0 for a TCP segment, unless it only acknowledges.
 static __noinline int read_packet(struct __sk_buff *skb, struct packet *p)
 {
 	struct network_header ip;
-	struct server_key server;
 	struct tcphdr tcp;
 	__u32 length;
 
@@ -71,20 +71,25 @@ static __noinline int read_packet(struct __sk_buff *skb, struct packet *p)
 		return -1;
 	if (skb->pkt_type == PACKET_HOST) {
 		p->from = CLIENT;
-		server = (struct server_key){ ip.destination, bpf_ntohs(tcp.dest) };
+		p->server_key = (struct server_key){ ip.destination, bpf_ntohs(tcp.dest) };
 		p->key = (struct conn_key){ .client_port = bpf_ntohs(tcp.source), .client = ip.source };
 	} else {
 		p->from = SERVER;
-		server = (struct server_key){ ip.source, bpf_ntohs(tcp.source) };
+		p->server_key = (struct server_key){ ip.source, bpf_ntohs(tcp.source) };
 		p->key = (struct conn_key){ .client_port = bpf_ntohs(tcp.dest), .client = ip.destination };
 	}
-	p->server = bpf_map_lookup_elem(&servers, &server);
+	p->seq = bpf_ntohl(tcp.seq);
+	p->ack = bpf_ntohl(tcp.ack_seq);
+	return 0;
+}
+
+// find_server returns 0 if the packet's server is watched.
+static __always_inline int find_server(struct packet *p)
+{
+	p->server = bpf_map_lookup_elem(&servers, &p->server_key);
 	if (!p->server)
 		return -1;
 	p->key.server_id = p->server->id;
-	p->seq = bpf_ntohl(tcp.seq);
-	p->ack = bpf_ntohl(tcp.ack_seq);
-	p->now = bpf_ktime_get_ns() + clock_offset;
 	return 0;
 }
 
@@ -99,8 +104,8 @@ static __noinline void start_conn(const struct packet *p)
 {
 	struct conn c = { .sent_at = p->now, .is_new = p->is_syn, .checked_in = second_of(p) - 1 };
 
-	c.next_byte[CLIENT] = p->is_syn ? p->ack : p->seq;
-	c.next_byte[SERVER] = p->is_syn ? p->seq + 1 : p->ack;
+	c.first_byte[CLIENT] = c.next_byte[CLIENT] = p->is_syn ? p->ack : p->seq;
+	c.first_byte[SERVER] = c.next_byte[SERVER] = p->is_syn ? p->seq + 1 : p->ack;
 	bpf_map_update_elem(&conns, &p->key, &c, BPF_ANY);
 }
 
@@ -123,14 +128,14 @@ static __always_inline void on_data(struct packet *p, struct conn *c)
 	if ((__s32)(p->seq + p->size - *next_byte) <= 0)
 		return; // a retransmission
 	*next_byte = p->seq + p->size;
-	if (c->protocol != HTTP2)
+	if (c->protocol != HTTP2 || (p->from == CLIENT && p->seq == c->first_byte[CLIENT]))
 		read_data(p, 0, p->head, sizeof(p->head));
 	if (c->protocol == ABANDONED) {
 		if (p->from == SERVER)
 			on_late_data(p, c);
 		return;
 	}
-	if (c->protocol == TAKES_TURNS && p->from == CLIENT)
+	if (c->protocol == TAKES_TURNS)
 		detect_http2(p, c);
 	if (c->protocol == HTTP2)
 		follow_frames(p, c);
@@ -161,8 +166,9 @@ int count_outcomes(struct __sk_buff *skb)
 	struct conn *c;
 	int was_abandoned;
 
-	if (read_packet(skb, &p))
+	if (read_packet(skb, &p) || find_server(&p))
 		return 0;
+	p.now = bpf_ktime_get_ns() + clock_offset;
 	if (p.is_syn) {
 		if (p.from == SERVER)
 			start_conn(&p);
@@ -183,4 +189,21 @@ int count_outcomes(struct __sk_buff *skb)
 	else if (p.is_end && p.from == SERVER)
 		c->protocol = IGNORED; // the client's data may still be on its way, and must not start it again
 	return 0;
+}
+
+SEC("socket")
+int copy_http1(struct __sk_buff *skb)
+{
+	struct packet p = { .skb = skb };
+	struct conn *c;
+
+	if (read_packet(skb, &p) || !bpf_map_lookup_elem(&copied, &p.server_key))
+		return 0;
+	if (p.is_syn || p.is_end || find_server(&p))
+		return MAX_COPY_SIZE;
+	c = bpf_map_lookup_elem(&conns, &p.key);
+	if (!c || (!c->has_preface && !c->is_tls))
+		return MAX_COPY_SIZE;
+	// The client's first data tells the reader to forget the connection.
+	return p.from == CLIENT && p.seq == c->first_byte[CLIENT] ? MAX_COPY_SIZE : 0;
 }

@@ -79,13 +79,35 @@ enum request {
 	HELD_ANSWER,
 };
 
+// The first SETTINGS of an HTTP/2 client have these traits.
+enum client_settings { HAS_SETTINGS = 1, SETS_PUSH = 2, SETS_TRUE_BINARY = 4 };
+
+struct frame {
+	__u8 length[3], type, flags, stream[4];
+};
+
+// framing is the position of one side in HTTP/2. Offsets count that side's bytes, and are true only while is_exact.
+struct framing {
+	// boundary is the last offset at which any frame could follow. offset and next_frame are where the next one begins.
+	__u64 boundary, offset;
+	__u32 next_frame;
+	// header has header_size bytes of the next frame's header, if that takes several packets.
+	struct frame header;
+	__u8 header_size, is_exact;
+};
+
 struct conn {
 	// asked_at dates the request. sent_at is when the server last sent data, or accepted the handshake.
 	__u64 asked_at, sent_at;
 	// lost_at is when the program last missed HTTP/2 frames of the server.
 	__u64 lost_at;
+	// is_probe was true or false in the second checked_in.
+	__u64 checked_in;
 	// These are sequence numbers, by side.
-	__u32 next_byte[2], next_frame[2];
+	__u32 first_byte[2], next_byte[2];
+	// The client has opened last_stream last. Neither side has ended open_streams of its streams.
+	__u32 last_stream, open_streams;
+	struct framing framing[2];
 	// ticket_size is the size of the server's last packet, if that may have been the first of two session tickets.
 	__u16 ticket_size;
 	__u8 protocol, request;
@@ -93,15 +115,22 @@ struct conn {
 	__u8 is_new;
 	// is_one_way is set for good once the client has gone on sending without an answer.
 	__u8 is_one_way;
-	__u8 awaits_tickets;
-	// is_probe was true or false in the second checked_in.
-	__u8 is_probe;
-	__u64 checked_in;
+	__u8 awaits_tickets, is_probe;
+	// has_preface is set if the client has begun with the preface of HTTP/2. is_draining is set after a GOAWAY to it.
+	__u8 has_preface, is_draining, client_settings;
+	// is_tls is set if the client has begun with the handshake of TLS.
+	__u8 is_tls;
 };
 
+// first_byte tells a connection from an earlier one with the same ports.
 struct stream_key {
 	struct conn_key conn;
-	__u32 id;
+	__u32 first_byte, id;
+};
+
+struct stream {
+	// asked_at is 0 unless the request waits. offset is where its HEADERS begin.
+	__u64 asked_at, offset;
 };
 
 struct prefix {
@@ -125,13 +154,22 @@ struct {
 	__type(value, struct conn);
 } conns SEC(".maps");
 
-// streams has the time of each HTTP/2 request that waits.
+// streams has the open streams of HTTP/2.
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
 	__uint(max_entries, 16384);
 	__type(key, struct stream_key);
-	__type(value, __u64);
+	__type(value, struct stream);
 } streams SEC(".maps");
+
+// copied has the servers whose HTTP/1.x the severer follows for a handover.
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__uint(max_entries, 4096);
+	__type(key, struct server_key);
+	__type(value, __u8);
+} copied SEC(".maps");
 
 // probers has the addresses of agents and of the kubelet.
 struct {
@@ -148,6 +186,7 @@ volatile __u64 clock_offset;
 // A packet is a TCP segment of a watched server.
 struct packet {
 	struct __sk_buff *skb;
+	struct server_key server_key;
 	struct server *server;
 	struct conn_key key;
 	__u64 now;
@@ -161,5 +200,5 @@ struct packet {
 // read_data returns 0 if the packet has that much data.
 static __always_inline long read_data(const struct packet *p, __u32 at, void *to, __u32 size)
 {
-	return at + size > p->size ? -1 : bpf_skb_load_bytes(p->skb, p->data_offset + at, to, size);
+	return at > p->size || at + size > p->size ? -1 : bpf_skb_load_bytes(p->skb, p->data_offset + at, to, size);
 }

@@ -134,6 +134,8 @@ static __always_inline void on_client_data(const struct packet *p, struct conn *
 		on_client_end(p, c);
 		return;
 	}
+	if (record == HANDSHAKE && c->is_new)
+		c->is_tls = 1;
 	if (record == CHANGE_CIPHER_SPEC) { // the client's Finished follows, and perhaps its first request
 		const __u8 *finished = p->head + CHANGE_CIPHER_SPEC_SIZE;
 

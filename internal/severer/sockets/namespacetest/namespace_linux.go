@@ -27,6 +27,9 @@ const userNamespaceEnv = "ROLLCALL_TEST_USER_NAMESPACE"
 // allow a user namespace, but no privileges in it.
 const statusNoPrivileges = 77
 
+// IsRealRoot reports whether the tests may do what a user namespace doesn't allow, such as loading an eBPF program.
+func IsRealRoot() bool { return os.Geteuid() == 0 && os.Getenv(userNamespaceEnv) == "" }
+
 // Main runs the tests of a package. Without root privileges, it runs them in a user namespace, where they can
 // create network namespaces. If the system doesn't allow that, New skips the tests.
 func Main(m *testing.M) {

@@ -1,0 +1,126 @@
+package handover
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+// Protocol returns how a connection can be moved.
+func (n *Node) Protocol(uid types.UID, s sockets.Socket) Protocol {
+	p, _ := n.findPod(uid) // Drain returns the error
+	if p == nil {
+		return Other
+	}
+	return p.protocolOf(s)
+}
+
+func (p *pod) protocolOf(s sockets.Socket) Protocol {
+	switch h, isHTTP2 := p.node.counter.HTTP2(s.Local, s.Remote); {
+	case isHTTP2 && h.IsDraining:
+		return DrainingHTTP2
+	case isHTTP2 && h.IsProven:
+		return HTTP2
+	case isHTTP2:
+		return UnprovenHTTP2
+	}
+	var b httpflow.Boundary
+	var isFollowed bool
+	p.withFlows(func(flows *httpflow.Table) { b, isFollowed = flows.Boundary(keyOf(s)) })
+	switch {
+	case !isFollowed:
+		return Other
+	case b.Last == 0:
+		return Undecided
+	case b.Last == httpflow.ForService:
+		return HTTP1
+	}
+	return Other
+}
+
+// Drain moves the clients of up to o.Limit connections, and fails none of their requests. It tries them in order, and
+// returns the cookies of those that it has drained. The others may be ready later. It needs a call every few seconds,
+// also without connections, for as long as the severer should hold idle ones.
+func (n *Node) Drain(ctx context.Context, o Order, conns []sockets.Socket) (drained []uint64, err error) {
+	p, err := n.beginRound(o.UID)
+	if err != nil {
+		return nil, err
+	}
+	defer p.roundMu.Unlock()
+	p.holding.renew(o.Receivers)
+	var goAways []goAway
+	for len(conns) > 0 && len(drained)+len(goAways) < o.Limit {
+		var current []sockets.Socket
+		count := min(len(conns), o.Limit-len(drained)-len(goAways))
+		if err := p.diag.Refresh(ctx, conns[:count], func(s sockets.Socket) { current = append(current, s) }); err != nil {
+			return drained, err
+		}
+		conns = conns[count:]
+		for _, s := range current {
+			if g, isReady := p.prepareGoAway(s); isReady {
+				goAways = append(goAways, g)
+			} else if holdErr := p.holdIdle(o, s); holdErr == nil {
+				drained = append(drained, s.Cookie)
+			} else if !errors.Is(holdErr, errNotNow) {
+				err = holdErr
+			}
+		}
+	}
+	sent, sendErr := p.sendGoAways(goAways)
+	return append(drained, sent...), errors.Join(err, sendErr)
+}
+
+// beginRound returns the pod with its roundMu locked.
+func (n *Node) beginRound(uid types.UID) (*pod, error) {
+	p, err := n.findPod(uid)
+	if err != nil {
+		return nil, err
+	} else if p == nil {
+		return nil, errNotFollowed
+	}
+	p.roundMu.Lock()
+	if p.lifetime.Err() != nil {
+		p.roundMu.Unlock()
+		return nil, errNotFollowed
+	}
+	p.holders.isFresh = false
+	return p, nil
+}
+
+// ownWrite is a frame that the severer has written into a server's socket.
+type ownWrite struct {
+	// after is the number of bytes before it, and lastSendAt is when the server had sent the last of them.
+	after      uint64
+	size       uint32
+	lastSendAt time.Time
+}
+
+// Conceal removes the severer's traces from a socket, so that they don't look like the server's work. It returns false
+// if the whole socket is the severer's.
+func (n *Node) Conceal(s *sockets.Socket) (isServers bool) {
+	if n == nil {
+		return true
+	}
+	if found, isKnown := n.ownWrites.Load(s.Cookie); isKnown && s.TCPInfo != nil {
+		found.(ownWrite).subtractFrom(s)
+	}
+	return !n.owns(s.Cookie)
+}
+
+func (w ownWrite) subtractFrom(s *sockets.Socket) {
+	info := s.TCPInfo
+	written := info.BytesAcked + uint64(s.WriteQueue)
+	if written <= w.after {
+		return
+	}
+	queued := min(s.WriteQueue, w.size)
+	s.WriteQueue, info.BytesAcked = s.WriteQueue-queued, info.BytesAcked-uint64(w.size-queued)
+	if info.DataSegmentsSent--; written == w.after+uint64(w.size) {
+		info.TimeSinceLastSend = time.Since(w.lastSendAt)
+	}
+}

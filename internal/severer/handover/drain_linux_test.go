@@ -1,0 +1,110 @@
+package handover
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+// clients lists the pod's connections as the severer sees them.
+func (n *Node) clients(t testing.TB) (all []sockets.Socket) {
+	p, _ := n.findPod(podUID)
+	err := p.diag.List(t.Context(), sockets.Query{LocalPort: 80, WithTCPInfo: true}, func(s sockets.Socket) error {
+		if n.Conceal(&s) {
+			all = append(all, s)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+	return all
+}
+
+func (s *script) drain() (count int, err error) {
+	drained, err := s.node.Drain(s.Context(), s.order, s.node.clients(s))
+	return len(drained), err
+}
+
+// drainOne also accepts the connection with which the severer tries the receiver.
+func (s *script) drainOne() {
+	s.await("a drain", func() bool {
+		count, err := s.drain()
+		s.must(err)
+		return count > 0
+	})
+	s.accept(s.receivers).expectEnd(io.EOF)
+}
+
+func TestAnotherPodAnswersTheNextRequestOfADrainedConnection(t *testing.T) {
+	s := newScript(t)
+	client, server := s.keptAlive(podAddressIPv6)
+	s.drainOne()
+	if _, err := server.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, io.EOF) {
+		t.Errorf("The server got %v, want the end of its connection", err)
+	}
+	client.send(post)
+	receiver := s.accept(s.receivers)
+	receiver.expect(post)
+	receiver.send(answer)
+	client.expect(closedAnswer)
+	client.expectEnd(io.EOF)
+}
+
+func TestADrainedConnectionWithoutARequestEndsWithoutAReset(t *testing.T) {
+	s, ended := newScript(t), make(chan error, 1)
+	s.order.MaxSilence, s.order.OnEnd = time.Millisecond, func(err error) { ended <- err }
+	client, _ := s.keptAlive(podAddress)
+	s.drainOne()
+	if client.expectEnd(io.EOF); !errors.Is(<-ended, ErrNoRequest) {
+		t.Error("The end would count as a failed handover")
+	}
+}
+
+func TestADrainLeavesAloneWhatItCouldFail(t *testing.T) {
+	s := newScript(t)
+	running, server := s.keptAlive(podAddress)
+	running.tell(server, post)
+	scraper, scraped := s.connect(podAddress), s.accept(s.hung)
+	scraper.tell(scraped, "GET /metrics HTTP/1.1\r\nHost: 10.0.0.1\r\n\r\n")
+	scraped.tell(scraper, answer)
+	s.keptAlive(podAddress)
+	s.drainOne()
+	if count, err := s.drain(); count != 0 || err != nil {
+		t.Errorf("The severer has drained %d more connections, with the error %v", count, err)
+	}
+	var protocols []Protocol
+	for _, c := range s.node.clients(t) {
+		protocols = append(protocols, s.node.Protocol(podUID, c))
+	}
+	if slices.Sort(protocols); !slices.Equal(protocols, []Protocol{Other, HTTP1}) {
+		t.Errorf("The server keeps connections with the protocols %v", protocols)
+	}
+	server.tell(running, answer)
+}
+
+func TestWithoutAReceiverTheServerKeepsItsIdleConnections(t *testing.T) {
+	s := newScript(t)
+	s.receivers.Close()
+	client, server := s.keptAlive(podAddress)
+	s.await("the error", func() bool { _, err := s.drain(); return errors.Is(err, syscall.ECONNREFUSED) })
+	client.tell(server, post)
+}
+
+func TestASilentConnectionDoesNotBlockTheAcceptQueue(t *testing.T) {
+	s := newScript(t)
+	silent, client := s.connect(podAddress), s.connect(podAddress)
+	client.send(post)
+	s.handOver(post).send(answer)
+	client.expect(closedAnswer)
+	silent.send(post)
+	receiver := s.accept(s.receivers)
+	receiver.expect(post)
+	receiver.send(answer)
+	silent.expect(closedAnswer)
+}

@@ -1,0 +1,122 @@
+package handover
+
+import (
+	"bytes"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/sys/unix"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
+)
+
+const (
+	// maxGoAwaysPerPause keeps a pause to a few milliseconds.
+	maxGoAwaysPerPause = 128
+	// pauseRetryDelay is the wait after a server couldn't be paused. Each attempt can hold its other threads up.
+	pauseRetryDelay = 5 * time.Second
+	// concealTime outlasts the deadlines of a stall.
+	concealTime = 15 * time.Minute
+)
+
+// goAwayFrame returns a GOAWAY that refuses the streams after lastStream (RFC 9113, section 6.8).
+func goAwayFrame(lastStream uint32) []byte {
+	var frame bytes.Buffer
+	_ = http2.NewFramer(&frame, nil).WriteGoAway(lastStream, http2.ErrCodeNo, nil) // a buffer takes everything
+	return frame.Bytes()
+}
+
+// goAway is a connection that should get a GOAWAY.
+type goAway struct {
+	sockets.Socket
+	listedAt time.Time
+}
+
+// prepareGoAway reports whether a pause is likely to find the server at the end of a frame. It isn't if the client
+// doesn't keep up with a download.
+func (p *pod) prepareGoAway(s sockets.Socket) (_ goAway, isReady bool) {
+	h, _ := p.node.counter.HTTP2(s.Local, s.Remote)
+	if !h.IsProven || h.IsDraining || h.Boundary == 0 || s.TCPInfo == nil || s.Inode == 0 {
+		return goAway{}, false
+	}
+	return goAway{s, time.Now()}, h.Boundary == podconns.Counters(s).Written || s.WriteQueue == 0 && s.TCPInfo.TimeSinceLastSend < meter.PromptTime
+}
+
+// sendGoAways tells clients to send their next calls elsewhere. It pauses the server, which must not write at the same
+// moment. It returns the cookies of the connections that have got the frame. The caller holds roundMu.
+func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
+	if len(all) == 0 {
+		return nil, nil
+	} else if time.Since(p.pauseFailedAt) < pauseRetryDelay {
+		return nil, p.pauseFailure
+	}
+	if err := p.scanHolders(); err != nil {
+		return nil, err
+	}
+	for batch := range slices.Chunk(all, maxGoAwaysPerPause) {
+		cookies, err := p.sendInOnePause(batch)
+		if sent = append(sent, cookies...); err != nil && !errors.Is(err, takeover.ErrChanged) {
+			p.pauseFailure, p.pauseFailedAt = err, time.Now()
+			return sent, err
+		}
+	}
+	return sent, nil
+}
+
+func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
+	var processes []int
+	copies := map[int]goAway{}
+	for _, g := range batch {
+		held, err := p.copySocket(g.Inode)
+		if errors.Is(err, takeover.ErrChanged) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		defer unix.Close(held.fd)
+		if isPlainTCP(held.fd) {
+			copies[held.fd], processes = g, append(processes, p.holders.sharing[g.Inode]...)
+		}
+	}
+	if len(copies) == 0 {
+		return nil, nil
+	}
+	slices.Sort(processes)
+	var insertErr error
+	err = takeover.WhilePaused(p.node.procDir, slices.Compact(processes), func() {
+		for fd, g := range copies {
+			if err := p.insertGoAway(fd, g); err == nil {
+				sent = append(sent, g.Cookie)
+			} else if !errors.Is(err, takeover.ErrChanged) {
+				insertErr = err
+			}
+		}
+	})
+	return sent, errors.Join(err, insertErr)
+}
+
+// insertGoAway writes a GOAWAY that refuses nothing. The server is paused, so the proof can't become outdated.
+func (p *pod) insertGoAway(fd int, g goAway) error {
+	h, _ := p.node.counter.HTTP2(g.Local, g.Remote)
+	if !h.IsProven || h.IsDraining {
+		return takeover.ErrChanged
+	}
+	frame, own := goAwayFrame(math.MaxInt32), &p.node.ownWrites
+	write := ownWrite{after: h.Boundary, size: uint32(len(frame)), lastSendAt: time.Now()}
+	if h.Boundary == podconns.Counters(g.Socket).Written {
+		write.lastSendAt = g.listedAt.Add(-g.TCPInfo.TimeSinceLastSend)
+	}
+	own.Store(g.Cookie, write)
+	if err := takeover.Insert(fd, h.Boundary, frame); err != nil {
+		own.Delete(g.Cookie)
+		return err
+	}
+	time.AfterFunc(concealTime, func() { own.Delete(g.Cookie) })
+	return nil
+}

@@ -1,0 +1,115 @@
+package handover
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
+)
+
+const (
+	// maxRepeatedBytes is how much of a call grpc-go and gRPC's C core keep, to send it again.
+	maxRepeatedBytes = 256 << 10
+	// goAwayTime is how long a client gets to act on a GOAWAY, before its connection ends.
+	goAwayTime = 250 * time.Millisecond
+)
+
+// Refuse ends an HTTP/2 connection with a GOAWAY that refuses the calls that the server hasn't read. The server never
+// gets them, so the client may repeat them elsewhere. It reports whether the server has lost the connection.
+//
+// With mayFail, it takes the place of a reset. Otherwise it acts only if that should fail no call.
+func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bool) (isRefused bool, err error) {
+	p, err := n.beginRound(o.UID)
+	if err != nil {
+		return false, err
+	}
+	defer p.roundMu.Unlock()
+	isOpen := false
+	if err := p.diag.Refresh(ctx, []sockets.Socket{s}, func(current sockets.Socket) { s, isOpen = current, true }); err != nil || !isOpen {
+		return false, err
+	}
+	c := podconns.Counters(s)
+	h, _ := n.counter.HTTP2(s.Local, s.Remote)
+	calls := n.counter.UnreadCalls(h, c.Read)
+	if calls.FirstID == 0 || h.Boundary == 0 || h.Boundary != c.Written || !mayFail && !isRefusalHarmless(o, h, calls, c.Unread) {
+		return false, nil
+	}
+	at := takeover.Point{
+		Local: s.Local, Remote: s.Remote, Read: c.Read, Written: c.Written,
+		ReadSeq: h.ClientSeq + uint32(c.Read), WriteSeq: h.ServerSeq + uint32(c.Written),
+	}
+	switch err = p.takeAndRefuse(s, at, max(calls.FirstID, 2)-2); {
+	case errors.Is(err, takeover.ErrChanged), errors.Is(err, errNotNow):
+		return false, nil
+	case errors.Is(err, takeover.ErrTorn):
+		return true, err
+	}
+	return err == nil, err
+}
+
+// isRefusalHarmless reports whether the client will repeat each call that the end of its connection costs.
+func isRefusalHarmless(o Order, h outcomes.HTTP2, calls outcomes.UnreadCalls, unreadBytes uint32) bool {
+	return h.IsFromGRPCLibrary && calls.AreAlone && calls.AreComplete && unreadBytes <= maxRepeatedBytes && calls.Wait >= o.MinWait
+}
+
+func (p *pod) takeAndRefuse(s sockets.Socket, at takeover.Point, lastStream uint32) error {
+	slot := p.takeSlot(s.Cookie, int(s.ReadQueue)+uploadSlack)
+	if slot == nil {
+		return errNotNow
+	}
+	at.MaxUnread = slot.bytes
+	client, _, err := p.takeFromHolder(s, at, slot)
+	if err != nil {
+		slot.release()
+		return err
+	}
+	p.node.counter.Ignore(s.Local, s.Remote)
+	go func() {
+		defer slot.release()
+		sayGoAway(client, lastStream)
+	}()
+	return nil
+}
+
+// takeFromHolder takes a connection from the process that holds it. The caller holds roundMu.
+func (p *pod) takeFromHolder(s sockets.Socket, at takeover.Point, slot *slot) (*net.TCPConn, context.Context, error) {
+	held, err := p.copySocket(s.Inode)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer unix.Close(held.fd)
+	client, _, err := p.take(s, held.fd, at, slot)
+	return client, held.lifetime, err
+}
+
+// sayGoAway sends the frame, and closes the connection without a reset, which could overtake the frame.
+func sayGoAway(client *net.TCPConn, lastStream uint32) {
+	defer client.Close()
+	_ = client.SetWriteDeadline(time.Now().Add(closingTime)) // the write fails, too, if the connection is closed
+	if _, err := client.Write(goAwayFrame(lastStream)); err != nil {
+		return
+	}
+	discardFor(client, goAwayTime)
+	closeGently(client)
+}
+
+// closeGently ends a connection as a server ends an idle one.
+func closeGently(client *net.TCPConn) {
+	_, _ = client.SetLinger(-1), client.CloseWrite() // they fail only if the client has gone
+	discardFor(client, closingTime)
+}
+
+// discardFor reads until the client closes its side, or the time has passed.
+func discardFor(client *net.TCPConn, d time.Duration) {
+	if client.SetReadDeadline(time.Now().Add(d)) == nil {
+		_ = copyAll(io.Discard, client) // any error means that there is no more
+	}
+}

@@ -1,0 +1,187 @@
+// These functions find the frames of cleartext HTTP/2 (RFC 9113). They read the headers of frames, and no request.
+//
+// While a side is_exact, they have seen each of its headers since the handshake. The severer relies on that to write
+// a frame of its own. Otherwise they guess where a frame begins, which is good enough to count.
+
+#pragma once
+
+#include "streams.h"
+
+#define PREFACE_SIZE 24
+// The verifier limits both loops. In a packet, the frames after MAX_COUNTED_FRAMES are only skipped.
+#define MAX_COUNTED_FRAMES 128
+#define MAX_SKIPPED_FRAMES 2048
+// The protocol allows larger frames. But they are rare, and the limit helps to recognise a frame.
+#define MAX_LIKELY_LENGTH (1 << 20)
+#define SETTING_SIZE 6
+#define MAX_SETTINGS 12
+#define MAX_STREAM_ID 0x7fffffff
+
+// gRPC's C core has the setting TRUE_BINARY_METADATA.
+enum setting { ENABLE_PUSH = 2, TRUE_BINARY_METADATA = 0xfe03 };
+
+static __always_inline int is_plausible(const struct frame *f)
+{
+	if (f->type > CONTINUATION || length_of(f) > MAX_LIKELY_LENGTH || f->stream[0] & 0x80)
+		return 0;
+	return f->type > RST_STREAM || stream_of(f) != 0;
+}
+
+static __always_inline int is_preface(const struct packet *p)
+{
+	return p->head[0] == 'P' && p->head[1] == 'R' && p->head[2] == 'I' && p->head[3] == ' ' && p->head[4] == '*';
+}
+
+static __always_inline int begins_with_settings(const struct packet *p)
+{
+	struct frame f;
+
+	return !read_data(p, 0, &f, sizeof(f)) && f.type == SETTINGS && !f.flags && !stream_of(&f) && length_of(&f) <= MAX_SETTINGS * SETTING_SIZE;
+}
+
+// begin_http2 starts to follow a connection. It is exact if both sides begin with their first byte.
+static __always_inline void begin_http2(struct conn *c, __u32 client_seq, __u32 server_seq, int is_exact)
+{
+	c->protocol = HTTP2;
+	c->request = NO_REQUEST;
+	c->framing[CLIENT] = (struct framing){ .next_frame = client_seq, .offset = PREFACE_SIZE, .is_exact = is_exact };
+	c->framing[SERVER] = (struct framing){ .next_frame = server_seq, .is_exact = is_exact };
+}
+
+// detect_http2 looks for the first data of either side. On a connection that is older than the program, it looks for
+// a request.
+static __noinline void detect_http2(const struct packet *p, struct conn *c)
+{
+	const struct frame *f = (const struct frame *)p->head;
+	__u32 first_frame = c->first_byte[CLIENT] + PREFACE_SIZE;
+
+	if (p->from == SERVER) {
+		if (c->is_new && p->seq == c->first_byte[SERVER] && c->next_byte[CLIENT] == c->first_byte[CLIENT] && begins_with_settings(p))
+			begin_http2(c, first_frame, p->seq, 1);
+	} else if (is_preface(p)) {
+		begin_http2(c, p->seq + PREFACE_SIZE, c->next_byte[SERVER], c->is_new && p->seq == c->first_byte[CLIENT]);
+	} else if (f->type == HEADERS && (f->flags & ~(END_STREAM | PADDED | HAS_PRIORITY)) == END_HEADERS && f->stream[3] & 1 &&
+		   length_of(f) > 0 && sizeof(*f) + length_of(f) <= p->size) {
+		begin_http2(c, p->seq, c->next_byte[SERVER], 0);
+	}
+}
+
+// note_settings reads which kinds of settings a client's first frame has. They tell gRPC's libraries from proxies.
+static __noinline void note_settings(const struct packet *p, struct conn *c)
+{
+	__u32 at = c->framing[CLIENT].next_frame - p->seq;
+	__u8 settings = HAS_SETTINGS, id[2];
+	struct frame f;
+
+	if (read_data(p, at, &f, sizeof(f)) || f.type != SETTINGS || length_of(&f) > MAX_SETTINGS * SETTING_SIZE)
+		return;
+	for (__u32 i = 0; i < MAX_SETTINGS && i * SETTING_SIZE < length_of(&f); i++) {
+		if (read_data(p, at + sizeof(f) + i * SETTING_SIZE, id, sizeof(id)))
+			return;
+		settings |= (id[0] << 8 | id[1]) == ENABLE_PUSH ? SETS_PUSH : 0;
+		settings |= (id[0] << 8 | id[1]) == TRUE_BINARY_METADATA ? SETS_TRUE_BINARY : 0;
+	}
+	c->client_settings = settings;
+}
+
+// lose_track notes that a header was missed.
+static __always_inline void lose_track(const struct packet *p, struct conn *c, struct framing *side)
+{
+	side->is_exact = 0;
+	side->header_size = 0;
+	if (p->from == SERVER)
+		c->lost_at = p->now;
+}
+
+// collect_header adds the packet's part of a header that takes several packets. It reports whether that is whole.
+static __noinline int collect_header(const struct packet *p, struct framing *side)
+{
+	__u8 *header = (__u8 *)&side->header;
+
+	for (__u32 i = 0; i < sizeof(side->header); i++) {
+		if (i == side->header_size && !read_data(p, side->next_frame + i - p->seq, header + i, 1))
+			side->header_size = i + 1;
+	}
+	return side->header_size == sizeof(side->header);
+}
+
+// next_header returns 0 if the packet has the whole header of the next frame.
+static __always_inline int next_header(const struct packet *p, struct framing *side)
+{
+	if (read_data(p, side->next_frame - p->seq, &side->header, sizeof(side->header)))
+		return -1;
+	return side->is_exact || is_plausible(&side->header) ? 0 : -1;
+}
+
+// A GOAWAY with the highest stream ID refuses nothing. After any other, the severer must send none of its own.
+static __always_inline void on_goaway(const struct packet *p, struct conn *c, struct framing *side)
+{
+	__u32 last_stream;
+
+	c->is_draining = 1;
+	if (read_data(p, side->next_frame + sizeof(struct frame) - p->seq, &last_stream, sizeof(last_stream)) ||
+	    bpf_ntohl(last_stream) != MAX_STREAM_ID)
+		side->is_exact = 0;
+}
+
+// pass_frame moves to the next frame. No other frame may interrupt a block of headers (RFC 9113, section 4.3).
+static __always_inline void pass_frame(const struct packet *p, struct conn *c, struct framing *side)
+{
+	const struct frame *f = &side->header;
+	int has_headers = f->type == HEADERS || f->type == PUSH_PROMISE || f->type == CONTINUATION;
+
+	if (f->type == GOAWAY && p->from == SERVER)
+		on_goaway(p, c, side);
+	side->next_frame += sizeof(*f) + length_of(f);
+	side->offset += sizeof(*f) + length_of(f);
+	if (side->is_exact && (!has_headers || f->flags & END_HEADERS))
+		side->boundary = side->offset;
+}
+
+static __noinline void count_frames(const struct packet *p, struct conn *c, struct framing *side)
+{
+	for (int i = 0; i < MAX_COUNTED_FRAMES && !next_header(p, side); i++) {
+		on_frame(p, c, side);
+		pass_frame(p, c, side);
+	}
+}
+
+// The server's side stays exact, because it matters only for its boundary.
+static __noinline void skip_frames(const struct packet *p, struct conn *c, struct framing *side)
+{
+	for (int i = 0; i < MAX_SKIPPED_FRAMES && !next_header(p, side); i++) {
+		c->lost_at = p->now;
+		pass_frame(p, c, side);
+	}
+}
+
+// After a gap or too many frames, follow_frames tries the start of each packet.
+static __always_inline void follow_frames(const struct packet *p, struct conn *c)
+{
+	struct framing *side = p->from == SERVER ? &c->framing[SERVER] : &c->framing[CLIENT];
+	__s32 left;
+
+	if (p->from == CLIENT && p->seq == c->first_byte[CLIENT] && is_preface(p))
+		c->has_preface = 1;
+	if ((__s32)(side->next_frame + side->header_size - p->seq) < 0) {
+		lose_track(p, c, side);
+		side->next_frame = p->seq;
+	}
+	if (p->from == CLIENT && side->offset == PREFACE_SIZE)
+		note_settings(p, c);
+	if (side->header_size) {
+		if (!collect_header(p, side))
+			return;
+		side->header_size = 0;
+		on_frame(p, c, side);
+		pass_frame(p, c, side);
+	}
+	count_frames(p, c, side);
+	if (p->from == SERVER)
+		skip_frames(p, c, side);
+	left = p->seq + p->size - side->next_frame;
+	if (left > 0 && left < (__s32)sizeof(struct frame) && side->is_exact)
+		collect_header(p, side);
+	else if (left > 0)
+		lose_track(p, c, side);
+}

@@ -1,0 +1,50 @@
+package outcomes
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// FilterCopies lets a packet socket get only the packets that may belong to HTTP/1.x on some ports of a pod. That
+// leaves out acknowledgements, and the data of TLS and HTTP/2. Call release when the socket is closed, or has another
+// filter.
+func (c *Counter) FilterCopies(fd int, addresses []netip.Addr, ports []uint16) (release func(), err error) {
+	if err := c.Problem(); err != nil {
+		return nil, err
+	}
+	var keys []serverKey
+	for _, address := range addresses {
+		for _, port := range ports {
+			keys = append(keys, serverKey{address.As16(), uint32(port)})
+		}
+	}
+	release = func() { _ = c.countCopiers(keys, -1) } // an entry that stays only costs memory
+	err = c.countCopiers(keys, 1)
+	if err == nil {
+		err = os.NewSyscallError("setsockopt", unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_ATTACH_BPF, c.kernel.CopyFilter.FD()))
+	}
+	if err != nil {
+		release()
+		return nil, fmt.Errorf("attach the eBPF filter: %w", err)
+	}
+	return release, nil
+}
+
+// countCopiers keeps each key in the map Copied while a socket needs it. Two pods can have an address for a moment.
+func (c *Counter) countCopiers(keys []serverKey, change int) (err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, key := range keys {
+		if c.copiers[key] += change; c.copiers[key] > 0 {
+			err = errors.Join(err, c.kernel.Copied.Put(key, uint8(1)))
+		} else {
+			delete(c.copiers, key)
+			err = errors.Join(err, c.kernel.Copied.Delete(key))
+		}
+	}
+	return err
+}

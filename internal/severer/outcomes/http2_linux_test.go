@@ -1,0 +1,169 @@
+package outcomes_test
+
+import (
+	"math"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"golang.org/x/net/http2"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
+)
+
+func settings(all ...http2.Setting) string {
+	return frames(func(f *http2.Framer) error { return f.WriteSettings(all...) })
+}
+
+func goAway(lastStream uint32) string {
+	return frames(func(f *http2.Framer) error { return f.WriteGoAway(lastStream, http2.ErrCodeNo, nil) })
+}
+
+func (w *wire) http2() outcomes.HTTP2 {
+	h, _ := w.pod.counter.HTTP2(w.server, w.client)
+	return h
+}
+
+// lastBoundary is the slow and obvious way to find the end of the last frame whose header is in some bytes. It is
+// false after a GOAWAY, which the program may not follow.
+func lastBoundary(sent string) (boundary uint64, isComparable bool) {
+	for at := 0; at < len(sent); {
+		f, err := http2.ReadFrameHeader(strings.NewReader(sent[at:]))
+		if err != nil {
+			break
+		} else if f.Type == http2.FrameGoAway {
+			return 0, false
+		}
+		at += 9 + int(f.Length)
+		hasHeaders := f.Type == http2.FrameHeaders || f.Type == http2.FramePushPromise || f.Type == http2.FrameContinuation
+		if !hasHeaders || f.Flags.Has(http2.FlagHeadersEndHeaders) {
+			boundary = uint64(at)
+		}
+	}
+	return boundary, true
+}
+
+// checkBoundaries sends a server's bytes in packets of random sizes, and repeats some of them.
+func checkBoundaries(t *testing.T, p *pod, bytes string, seed uint64) {
+	random, sent := rand.New(rand.NewPCG(seed, 0)), settings()
+	w := p.connect("10.0.1.1:40000").run(accept(), server(0, sent), client(0, http2.ClientPreface+settings()))
+	for bytes != "" {
+		size := min(len(bytes), 1+random.IntN(1<<random.IntN(12)))
+		again := min(len(sent), random.IntN(20)*random.IntN(2))
+		sent, bytes = sent+bytes[:size], bytes[size:]
+		w.serverSeq -= uint32(again)
+		w.run(server(0, sent[len(sent)-size-again:]))
+		if want, isComparable := lastBoundary(sent); isComparable && (!w.http2().IsProven || w.http2().Boundary != want) {
+			t.Fatalf("after %d bytes, got %+v, want the boundary %d", len(sent), w.http2(), want)
+		}
+	}
+}
+
+func TestTheProgramFindsTheEndOfEachFrame(t *testing.T) {
+	p := newPod(t, load(t), outcomes.Target{})
+	for seed := range uint64(30) {
+		random := rand.New(rand.NewPCG(seed, 1))
+		bytes := frames(func(f *http2.Framer) error {
+			for range 200 {
+				payload := make([]byte, random.IntN(1<<random.IntN(10)))
+				kind := []http2.FrameType{http2.FrameData, http2.FrameHeaders, http2.FrameContinuation, http2.FramePing, 0x10}[random.IntN(5)]
+				if err := f.WriteRawFrame(kind, http2.Flags(random.IntN(8)), 1, payload); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		checkBoundaries(t, p, bytes, seed)
+	}
+}
+
+func FuzzFrames(f *testing.F) {
+	f.Add(headers(1)+data(1, 30, true), uint64(1))
+	c := load(f)
+	f.Fuzz(func(t *testing.T, bytes string, seed uint64) {
+		checkBoundaries(t, newPod(t, c, outcomes.Target{}), bytes, seed)
+	})
+}
+
+func TestOnlyAConnectionThatWasSeenFromItsStartIsProven(t *testing.T) {
+	hello := http2.ClientPreface + settings()
+	for name, c := range map[string]struct {
+		steps                steps
+		isProven, isDraining bool
+	}{
+		"the server speaks first":          {steps{accept(), server(0, settings()), client(0, hello)}, true, false},
+		"the client speaks first":          {steps{accept(), client(0, hello), server(0, settings())}, true, false},
+		"hundreds of frames in one packet": {steps{accept(), client(0, hello), server(0, strings.Repeat(settings(), 300))}, true, false},
+		"the server shuts down":            {steps{accept(), client(0, hello), server(0, settings()+goAway(math.MaxInt32))}, true, true},
+		"it has refused streams":           {steps{accept(), client(0, hello), server(0, settings()+goAway(7))}, false, true},
+		"another protocol looks the same":  {steps{accept(), server(0, settings()), client(0, "hello, this is no preface")}, false, false},
+		"an upgrade from HTTP/1.1":         {steps{accept(), ask, answer, client(0, hello), server(0, settings())}, false, false},
+		"it is older than the severer":     {steps{client(0, call(901)), server(0, headers(901))}, false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newPod(t, load(t), outcomes.Target{}).connect("10.0.1.1:40000").run(c.steps...).http2()
+			if h.IsProven != c.isProven || h.IsDraining != c.isDraining {
+				t.Errorf("got %+v", h)
+			}
+		})
+	}
+}
+
+func TestAMissedHeaderEndsTheProof(t *testing.T) {
+	long := data(1, 3000, false)
+	for missed, isProven := range map[string]bool{long[1000:2000]: true, long[1000:] + headers(1): false} {
+		t.Run("", func(t *testing.T) {
+			w := newPod(t, load(t), outcomes.Target{}).connect("10.0.1.1:40000")
+			w.run(accept(), client(0, http2.ClientPreface+settings()), server(0, settings()+long[:1000]))
+			w.serverSeq += uint32(len(missed))
+			if h := w.run(server(0, long[2000:])).http2(); h.IsProven != isProven {
+				t.Errorf("got %+v, want a proof: %t", h, isProven)
+			}
+		})
+	}
+}
+
+func TestSettingsTellLibrariesFromProxies(t *testing.T) {
+	noPush, window := http2.Setting{ID: http2.SettingEnablePush}, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 22}
+	c := load(t)
+	for first, want := range map[string]bool{
+		settings():       true,
+		settings(window): true,
+		settings(noPush, window, http2.Setting{ID: 0xfe03, Val: 1}): true,
+		settings(noPush, window):                                    false,
+		settings(window)[:10]:                                       false,
+	} {
+		w := newPod(t, c, outcomes.Target{}).connect("10.0.1.1:40000")
+		if h := w.run(accept(), client(0, http2.ClientPreface), client(0, first)).http2(); h.IsFromGRPCLibrary != want {
+			t.Errorf("%q: want a library: %t", first, want)
+		}
+	}
+}
+
+func TestUnreadCallsFollowAllThatTheServerHasBegun(t *testing.T) {
+	trailers := frames(func(f *http2.Framer) error {
+		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte("status"), EndHeaders: true, EndStream: true})
+	})
+	for name, c := range map[string]struct {
+		read, written, unread string
+		want                  outcomes.UnreadCalls
+	}{
+		"the first call is unread":     {"", "", call(1), outcomes.UnreadCalls{FirstID: 1, AreComplete: true, AreAlone: true}},
+		"an earlier call has ended":    {call(1), headers(1) + trailers, call(3) + call(5), outcomes.UnreadCalls{FirstID: 3, AreComplete: true, AreAlone: true}},
+		"it was cancelled":             {call(1), "", reset(1, http2.ErrCodeCancel) + call(3), outcomes.UnreadCalls{FirstID: 3, AreComplete: true, AreAlone: true}},
+		"it runs":                      {call(1), "", call(3), outcomes.UnreadCalls{FirstID: 3, AreComplete: true}},
+		"it streams":                   {call(1), headers(1), call(3), outcomes.UnreadCalls{FirstID: 3, AreComplete: true}},
+		"the server has read one byte": {call(1)[:1], "", call(1)[1:] + call(3), outcomes.UnreadCalls{FirstID: 3, AreComplete: true}},
+		"the client still sends":       {"", "", call(1) + headers(3), outcomes.UnreadCalls{FirstID: 1, AreAlone: true}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			read := http2.ClientPreface + settings() + c.read
+			w := newPod(t, load(t), outcomes.Target{}).connect("10.0.1.1:40000")
+			w.run(accept(), client(0, read), server(0, settings()+c.written), client(0, c.unread))
+			got := w.pod.counter.UnreadCalls(w.http2(), uint64(len(read)))
+			if got.Wait = 0; got != c.want {
+				t.Errorf("got %+v, want %+v", got, c.want)
+			}
+		})
+	}
+}

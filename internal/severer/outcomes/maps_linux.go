@@ -1,0 +1,62 @@
+package outcomes
+
+import "time"
+
+// These are values of the enums protocol, request and client_settings in bpf/state.h.
+const (
+	takesTurns, http2, abandoned, ignored = 0, 1, 2, 3
+	request, tlsHello, shortRequest       = 1, 2, 3
+	hasSettings, setsPush, setsTrueBinary = 1, 2, 4
+)
+
+// These types have the layouts of bpf/state.h.
+type (
+	serverKey struct {
+		Address [16]byte
+		Port    uint32
+	}
+	server struct {
+		ID, DoErrorsFail uint32
+		AnsweredAt       time.Duration
+		Counts           Counts
+	}
+	connKey struct {
+		ServerID, ClientPort uint32
+		Client               [16]byte
+	}
+	conn struct {
+		AskedAt, SentAt, LostAt time.Duration
+		CheckedIn               uint64
+		FirstByte, NextByte     struct{ Client, Server uint32 }
+		LastStream, OpenStreams uint32
+		Client, Server          framing
+		TicketSize              uint16
+		Protocol, Request       uint8
+		IsNew, IsOneWay         bool
+		AwaitsTickets, IsProbe  bool
+		HasPreface, IsDraining  bool
+		ClientSettings          uint8
+		IsTLS                   bool
+		Padding                 [4]byte
+	}
+	framing struct {
+		Boundary, Offset uint64
+		NextFrame        uint32
+		Header           [9]byte
+		HeaderSize       uint8
+		IsExact          bool
+		Padding          byte
+	}
+	streamKey struct {
+		Conn          connKey
+		FirstByte, ID uint32
+	}
+	stream struct {
+		AskedAt time.Duration
+		Offset  uint64
+	}
+	prefixKey struct {
+		Bits    uint32
+		Address [16]byte
+	}
+)

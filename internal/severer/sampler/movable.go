@@ -1,0 +1,45 @@
+package sampler
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+)
+
+func newMovableGauge() *prometheus.GaugeVec {
+	return prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "rollcall_handover_connections",
+		Help: "Client connections of a pod with failover.handover, by how they could be moved: http1, http2, or none.",
+	}, []string{"presence", "server", "way"})
+}
+
+// movableCounts has the client connections of one full scan, by how they could be moved.
+type movableCounts struct{ http1, http2, none int }
+
+func (c *movableCounts) add(p handover.Protocol) {
+	switch p {
+	case handover.HTTP1:
+		c.http1++
+	case handover.HTTP2, handover.DrainingHTTP2:
+		c.http2++
+	case handover.Other, handover.UnprovenHTTP2:
+		c.none++
+	case handover.Undecided:
+	}
+}
+
+// publishMovable shows before an incident how many clients a handover would save.
+func (w *serverWatcher) publishMovable(c movableCounts) {
+	if w.movable == nil || !w.target.handsOver {
+		return
+	}
+	for way, count := range map[string]int{"http1": c.http1, "http2": c.http2, "none": c.none} {
+		w.movable.WithLabelValues(w.target.Presence.String(), w.target.Server, way).Set(float64(count))
+	}
+}
+
+func (w *serverWatcher) forgetMovable() {
+	if w.movable != nil {
+		w.movable.DeletePartialMatch(prometheus.Labels{"server": w.target.Server})
+	}
+}

@@ -1,0 +1,156 @@
+package sever
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/policy"
+	"github.com/rollcall-dev/rollcall/internal/severer/handover"
+	"github.com/rollcall-dev/rollcall/internal/severer/meter"
+	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
+)
+
+const (
+	// routingDelay is how long the proxies get to follow the EndpointSlices, before a client is told to reconnect. A
+	// gRPC client repeats a refused call only once.
+	routingDelay = 400 * time.Millisecond
+	// maxIdleTime is how recently an HTTP/1.x client must have used its connection. The severer has to hold that until
+	// the next request, and can hold only so many.
+	maxIdleTime = 10 * time.Second
+)
+
+// drainState is the part of a job that moves clients without failing a request.
+type drainState struct {
+	limiter tokenBucket
+	// unroutedSince is when the severer first saw that no Service routes to the pod.
+	unroutedSince time.Time
+	// protocols has the open connections that can never be drained. counted has those that the status includes. Both
+	// are by cookie.
+	protocols map[uint64]handover.Protocol
+	counted   map[uint64]bool
+	// hasWork is true while connections wait for their drain.
+	hasWork bool
+}
+
+// drains reports whether the order asks for drains, and the severer can do that.
+func (j *severJob) drains(order *v1alpha1.SeverOrder) bool {
+	return order.Drain.ConnectionsPerSecond > 0 && j.severer.taker.Problem(order.PodUID) == nil
+}
+
+// drainClients moves the clients of a pod that is out of service. It refuses unread calls first, because their clients wait.
+func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn, now time.Time) {
+	d, rate := &j.drain, float64(order.Drain.ConnectionsPerSecond)
+	if d.hasWork = j.drains(order); !d.hasWork || now.Sub(d.unroutedSince) < routingDelay {
+		return
+	}
+	limit, protocols := d.limiter.refill(now, rate, int(rate*firstHandoverWave)), map[uint64]handover.Protocol{}
+	// A refused call may be what has blocked the pod, so it has the safeguards of a handover.
+	mayRefuse := func(port uint16) bool { return j.handover.works && len(j.target.receivers[port]) > 0 }
+	var ready []sockets.Socket
+	for _, c := range clients {
+		if j.target.servicesByRoutedPort[c.Port] != "" {
+			continue
+		}
+		protocol, isKnown := d.protocols[c.Cookie]
+		if !isKnown {
+			protocol = j.severer.taker.Protocol(order.PodUID, c.Socket)
+		}
+		switch {
+		case protocol == handover.Other, protocol == handover.UnprovenHTTP2:
+			protocols[c.Cookie] = protocol
+		case protocol.IsHTTP2() && limit > 0 && mayRefuse(c.Port) && j.refuse(ctx, order, c.Socket, false):
+			limit--
+			d.limiter.consume(1)
+			j.countDrained(now, c.Cookie)
+		case protocol == handover.HTTP2, protocol == handover.HTTP1 && j.shouldHold(c, order):
+			ready = append(ready, c.Socket)
+		}
+	}
+	d.protocols = protocols
+	drained := j.drainSome(ctx, order, ready, limit, now)
+	d.limiter.consume(len(drained))
+	d.hasWork = len(drained) < len(ready)
+}
+
+// shouldHold reports whether the severer should take an idle HTTP/1.x connection. A server that has stopped reading
+// keeps it, because the next request stays unread, and the stall may end before.
+func (j *severJob) shouldHold(c podconns.Conn, order *v1alpha1.SeverOrder) bool {
+	return c.TCPInfo != nil && c.TCPInfo.TimeSinceLastReceive < maxIdleTime && len(j.receiversOfDrain(order)[c.Port]) > 0 &&
+		j.stall.metersByPort[c.Port].IsActive(maxIdleTime)
+}
+
+// receiversOfDrain returns the pods that may get the next request of a drained HTTP/1.x connection.
+func (j *severJob) receiversOfDrain(order *v1alpha1.SeverOrder) map[uint16][]netip.AddrPort {
+	hasReceiver := order.Handover.RequestsPerSecond > 0 && j.target.receiverUID == order.Handover.ReceiverUID
+	if hasReceiver || order.Drain.ToAnyPod {
+		return j.target.receivers
+	}
+	return nil
+}
+
+// drainSome drains up to limit connections, the first ones first. It returns their cookies.
+func (j *severJob) drainSome(ctx context.Context, order *v1alpha1.SeverOrder, conns []sockets.Socket, limit int, now time.Time) []uint64 {
+	drained, err := j.severer.taker.Drain(ctx, handover.Order{
+		UID: order.PodUID, Pod: j.target.Pod, Receivers: j.receiversOfDrain(order), Limit: limit,
+		MaxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit),
+		OnTaken:    func() { j.handover.running.Add(1) }, OnEnd: j.endHandover,
+	}, conns)
+	if err != nil && ctx.Err() == nil {
+		j.reportHandoverProblem(err)
+	}
+	if len(drained) > 0 {
+		j.handover.begunAt = now
+	}
+	j.countDrained(now, drained...)
+	return drained
+}
+
+// refuse ends an HTTP/2 connection with a GOAWAY for its unread calls, and reports whether it has done so.
+func (j *severJob) refuse(ctx context.Context, order *v1alpha1.SeverOrder, s sockets.Socket, mayFail bool) bool {
+	if s.ReadQueue == 0 {
+		return false
+	}
+	isRefused, err := j.severer.taker.Refuse(ctx, handover.Order{UID: order.PodUID, MinWait: meter.PromptTime}, s, mayFail)
+	if err != nil && !errors.Is(err, context.Canceled) {
+		j.reportHandoverProblem(err)
+	}
+	if isRefused {
+		j.severer.metrics.refusedConnsTotal.Inc()
+	}
+	return isRefused
+}
+
+// countDrained adds connections to the status. One that is drained, and later refused, counts once.
+func (j *severJob) countDrained(now time.Time, cookies ...uint64) {
+	cookies = slices.DeleteFunc(slices.Clone(cookies), func(cookie uint64) bool { return j.drain.counted[cookie] })
+	if len(cookies) == 0 {
+		return
+	}
+	for _, cookie := range cookies {
+		j.drain.counted[cookie] = true
+	}
+	j.severer.metrics.drainedConnsTotal.Add(float64(len(cookies)))
+	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
+		d.Drained += int32(len(cookies))
+		addClosed(d, len(cookies), now)
+	})
+}
+
+// reset ends a connection at its deadline. If that has unread HTTP/2 calls, their client may repeat them.
+func (j *severJob) reset(ctx context.Context, order *v1alpha1.SeverOrder, s sockets.Socket) error {
+	if !j.drains(order) || !j.refuse(ctx, order, s, true) {
+		if err := j.podSockets.Destroy(ctx, s); err != nil {
+			return err
+		}
+		j.noteReset(s)
+	}
+	if j.drain.counted[s.Cookie] { // the caller counts it again
+		j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.Connections, d.Drained = d.Connections-1, d.Drained-1 })
+	}
+	return nil
+}
