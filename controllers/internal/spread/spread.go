@@ -89,6 +89,7 @@ func (s *spreader) step(ctx context.Context, now time.Time) error {
 	if err := s.Live.List(ctx, &replicas, client.InNamespace(s.Namespace), labels); err != nil {
 		return fmt.Errorf("listing Rollcall's pods: %w", err)
 	}
+	replicas.Items = slices.DeleteFunc(replicas.Items, func(p corev1.Pod) bool { return pods.IsFinished(&p) }) // the kubelet leaves evicted pods behind
 	pod := choosePod(replicas.Items, crowded.Node, s.Self, now)
 	if pod == nil || slices.ContainsFunc(replicas.Items, func(p corev1.Pod) bool { return isInDoubt(r, &p) }) {
 		return nil

@@ -92,6 +92,11 @@ func TestAPodMovesOnlyIfThatIsSafeAndHelps(t *testing.T) {
 			taint(w)
 			w.pods[0].Spec.Tolerations = []corev1.Toleration{{Key: "gpu", Operator: corev1.TolerationOpExists}}
 		}, true},
+		"the kubelet has evicted an earlier replica": {func(w *world) {
+			evicted := w.pods[2].DeepCopy()
+			evicted.Name, evicted.Status = "server-old", corev1.PodStatus{Phase: corev1.PodFailed}
+			w.pods = append(w.pods, evicted)
+		}, true},
 		"the pods are spread":       {change: func(w *world) { w.pods[0].Spec.NodeName = "node-2" }},
 		"the free node has a taint": {change: taint},
 		"it is cordoned":            {change: func(w *world) { w.nodes[2].Spec.Unschedulable = true }},
