@@ -13,6 +13,7 @@ import (
 
 	"github.com/rollcall-dev/rollcall/cmd/internal/check"
 	"github.com/rollcall-dev/rollcall/cmd/internal/check/testapp"
+	"github.com/rollcall-dev/rollcall/cmd/internal/check/testapp/grpccall"
 )
 
 func checkCommand() *cobra.Command {
@@ -83,7 +84,7 @@ func runCheckServer(ctx context.Context) error {
 // runCheckClient writes the client's result into the status of its pod.
 func runCheckClient(ctx context.Context, address, victim string) error {
 	dial := func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", address) }
-	result, err := json.Marshal(testapp.RunClient(ctx, dial, victim))
+	result, err := json.Marshal(testapp.RunClient(ctx, dial, grpccall.Open, victim))
 	if err != nil {
 		return err
 	}

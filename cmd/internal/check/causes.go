@@ -187,7 +187,7 @@ func (c *checker) printNodeFailover(ctx context.Context) {
 	}
 }
 
-func (c *checker) explainNotHandedOver(ctx context.Context) error {
+func (c *checker) explainNotHandedOver(ctx context.Context, what string) error {
 	var failovers v1alpha1.FailoverList
 	if err := c.API.List(ctx, &failovers, client.InNamespace(c.Namespace)); err != nil {
 		return fmt.Errorf("listing the Failovers of namespace %s: %w", c.Namespace, err)
@@ -198,8 +198,8 @@ func (c *checker) explainNotHandedOver(ctx context.Context) error {
 			cause = d.HandoverProblem
 		}
 		if message := failovers.Items[i].Status.Handover.Message; message != "" {
-			return &fault{cause: "The client's request failed. " + message, fix: "Check that the nodes aren't overloaded, and run the check again."}
+			return &fault{cause: "The client's " + what + " failed. " + message, fix: "Check that the nodes aren't overloaded, and run the check again."}
 		}
 	}
-	return faultFromMessage("The client's request failed: "+cause+".", "Compare the node with the requirements in docs/handover.md.")
+	return faultFromMessage("The client's "+what+" failed: "+cause+".", "Compare the node with the requirements in docs/handover.md.")
 }

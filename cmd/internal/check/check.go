@@ -70,7 +70,7 @@ func Run(ctx context.Context, cfg Config) error {
 		{"detected", c.hangAndDetect}, {"diverted", c.waitUntilDiverted}, {"closed", c.waitUntilClosed}, {"served again", c.checkServedAgain},
 	})
 	if err == nil && c.clientResult.ServedAfter > 0 && c.installation.handsOver() {
-		err = c.runSteps(ctx, []step{{"handed over", c.checkHandedOver}})
+		err = c.runSteps(ctx, []step{{"handed over", c.checkHandedOver}, {"gRPC", c.checkCallRepeated}})
 	}
 	if ctx.Err() != nil {
 		err = errors.New("interrupted")

@@ -244,3 +244,18 @@ func TestTheCheckOfAHandoverHasASparePod(t *testing.T) {
 		t.Errorf("got %v and %q, want a handover among three pods", err, out)
 	}
 }
+
+func TestTheCheckOfAHandoverTriesGRPC(t *testing.T) {
+	for want, c := range map[string]struct {
+		flag       string
+		isRepeated bool
+	}{"ok gRPC": {"--count-requests", true}, "FAIL gRPC": {"--count-requests", false}, "countRequests=true": {"", false}} {
+		f := newWorkingCluster()
+		f.severers.Spec.Template.Spec.Containers[0].Args = []string{"--handover", c.flag}
+		f.before.Counts = v1alpha1.PresenceCounts{Members: 3, Alive: 3}
+		f.clientResult.IsHandedOver, f.clientResult.IsCallRepeated = true, c.isRepeated
+		if out, err := f.run(t, Config{}); !strings.Contains(out, want) || (err != nil) != (want == "FAIL gRPC") {
+			t.Errorf("got %v and %q, want %q", err, out, want)
+		}
+	}
+}

@@ -38,8 +38,10 @@ func (in installation) hasFlag(name string) bool {
 }
 
 // handsOver reports whether the severers may hand requests over.
-func (in installation) handsOver() bool {
-	return in.severers != nil && slices.ContainsFunc(in.severers.Spec.Template.Spec.Containers, func(c corev1.Container) bool { return slices.Contains(c.Args, "--handover") })
+func (in installation) handsOver() bool { return in.severerHas("--handover") }
+
+func (in installation) severerHas(flag string) bool {
+	return in.severers != nil && slices.ContainsFunc(in.severers.Spec.Template.Spec.Containers, func(c corev1.Container) bool { return slices.Contains(c.Args, flag) })
 }
 
 // listOwn lists Rollcall's own objects of one kind.

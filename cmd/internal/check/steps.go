@@ -177,7 +177,7 @@ func (c *checker) waitUntilClosed(ctx context.Context) (string, error) {
 		return "", c.explainNotClosed(ctx)
 	}
 	if c.clientResult.IsHandedOver {
-		return "the client's connection ended after an answer", nil
+		return fmt.Sprintf("a connection that can't be handed over was reset %.1f s after the hang", c.clientResult.ClosedAfter.Seconds()), nil
 	}
 	return fmt.Sprintf("the client's connection was reset %.1f s after the hang", c.clientResult.ClosedAfter.Seconds()), nil
 }
@@ -194,9 +194,19 @@ func (c *checker) checkServedAgain(context.Context) (string, error) {
 
 func (c *checker) checkHandedOver(ctx context.Context) (string, error) {
 	if !c.clientResult.IsHandedOver {
-		return "", c.explainNotHandedOver(ctx)
+		return "", c.explainNotHandedOver(ctx, "request")
 	}
 	return fmt.Sprintf("%s answered the POST that %s hadn't read", c.servers().answering, hungPod), nil
+}
+
+func (c *checker) checkCallRepeated(ctx context.Context) (string, error) {
+	switch {
+	case c.clientResult.IsCallRepeated:
+		return fmt.Sprintf("%s answered the call that %s hadn't read", c.servers().answering, hungPod), nil
+	case !c.installation.severerHas("--count-requests"):
+		return "", &fault{cause: "The client's call failed, because the severer doesn't follow HTTP/2.", fix: "Set the Helm value agent.sever.countRequests=true.", isExpected: true}
+	}
+	return "", c.explainNotHandedOver(ctx, "call")
 }
 
 // readClientResult sets clientResult if the client has ended.

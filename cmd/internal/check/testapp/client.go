@@ -1,12 +1,11 @@
 package testapp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
+	"sync"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/timing"
@@ -33,34 +32,43 @@ type Result struct {
 	HasHung     bool          `json:"hasHung"`
 	ClosedAfter time.Duration `json:"closedAfter"`
 	ServedAfter time.Duration `json:"servedAfter"`
-	// IsHandedOver is true if another server has answered the request to the hung one.
-	IsHandedOver bool `json:"isHandedOver,omitempty"`
+	// IsHandedOver and IsCallRepeated are true if another server has answered the POST or the gRPC call to the hung one.
+	IsHandedOver   bool `json:"isHandedOver,omitempty"`
+	IsCallRepeated bool `json:"isCallRepeated,omitempty"`
 	// Error is why the client has stopped early.
 	Error string `json:"error,omitempty"`
 }
 
-// DialFunc opens a connection to the Service.
-type DialFunc func(context.Context) (net.Conn, error)
-
-// RunClient connects to the server victim through its Service, makes it hang, and sends it a request. Once that
-// connection is closed, it checks that new ones reach another server.
-func RunClient(ctx context.Context, dial DialFunc, victim string) (r Result) {
-	c := client{&http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }}}
-	defer c.CloseIdleConnections()
-	if err := c.run(ctx, victim, &r); err != nil {
+// RunClient connects to the server victim through its Service three times, and makes it hang. It then sends a POST,
+// a gRPC call, and a request that only a reset can end. After that, it checks that new connections reach another server.
+func RunClient(ctx context.Context, dial DialFunc, openGRPC func(DialFunc) (Channel, error), victim string) (r Result) {
+	c := client{dial: dial, victim: victim}
+	if err := c.run(ctx, openGRPC, &r); err != nil {
 		r.Error = err.Error()
+	}
+	for _, channel := range c.opened {
+		_ = channel.Close() // the result is complete
 	}
 	return r
 }
 
-// client uses one connection at a time, and keeps it until CloseIdleConnections.
-type client struct{ *http.Transport }
+type client struct {
+	dial   DialFunc
+	victim string
+	opened []Channel
+}
 
-func (c client) run(ctx context.Context, victim string, r *Result) error {
-	if err := c.connectTo(ctx, victim); err != nil {
-		return err
+func (c *client) run(ctx context.Context, openGRPC func(DialFunc) (Channel, error), r *Result) error {
+	posts, upgrades := newHTTPChannel(c.dial), newHTTPChannel(c.dial)
+	upgrades.asksForUpgrade = true
+	for _, open := range []func() (Channel, error){
+		func() (Channel, error) { return posts, nil }, func() (Channel, error) { return upgrades, nil }, func() (Channel, error) { return openGRPC(c.dial) },
+	} {
+		if err := c.connectToVictim(ctx, open); err != nil {
+			return err
+		}
 	}
-	if _, err := c.post(ctx, hangPath, answerLimit); err != nil {
+	if _, err := within(ctx, answerLimit, func(ctx context.Context) (string, error) { return posts.post(ctx, hangPath) }); err != nil {
 		return err
 	}
 	hungAt := time.Now()
@@ -68,55 +76,85 @@ func (c client) run(ctx context.Context, victim string, r *Result) error {
 	if err := timing.Sleep(ctx, stopDelay); err != nil {
 		return err
 	}
-	switch name, err := c.post(ctx, "/", waitLimit); {
-	case name == victim:
+	ends := c.askVictim(ctx)
+	post, upgrade, call := ends[0], ends[1], ends[2]
+	r.IsHandedOver, r.IsCallRepeated = post.err == nil, call.err == nil
+	switch {
+	case post.server == c.victim, upgrade.err == nil:
 		return errors.New("the server hasn't stopped")
-	case errors.Is(err, context.DeadlineExceeded), ctx.Err() != nil:
+	case errors.Is(upgrade.err, context.DeadlineExceeded), ctx.Err() != nil:
 		return fmt.Errorf("the connection is still open after %v", waitLimit)
-	case err == nil:
-		r.IsHandedOver = true
 	}
-	r.ClosedAfter = time.Since(hungAt)
-	var firstAnswerAt time.Time
-	for i := range newConnections {
-		c.CloseIdleConnections()
-		if _, err := c.post(ctx, "/", answerLimit); err != nil {
-			return fmt.Errorf("connection %d of %d: %w", i+1, newConnections, err)
-		}
-		firstAnswerAt = timing.Earliest(firstAnswerAt, time.Now())
+	r.ClosedAfter = upgrade.at.Sub(hungAt)
+	servedAt, err := tryNewConnections(ctx, posts)
+	if err != nil {
+		return err
 	}
-	r.ServedAfter = firstAnswerAt.Sub(hungAt)
+	if r.IsHandedOver {
+		servedAt = post.at
+	}
+	r.ServedAfter = servedAt.Sub(hungAt)
 	return nil
 }
 
-// connectTo opens new connections until one reaches the given server.
-func (c client) connectTo(ctx context.Context, server string) error {
-	for deadline := time.Now().Add(findLimit); ; c.CloseIdleConnections() {
-		name, err := c.post(ctx, "/", answerLimit)
-		if name == server {
+// connectToVictim opens channels until one reaches the victim, and adds that to c.opened.
+func (c *client) connectToVictim(ctx context.Context, open func() (Channel, error)) error {
+	for deadline := time.Now().Add(findLimit); ; {
+		channel, err := open()
+		if err != nil {
+			return err
+		}
+		name, err := within(ctx, answerLimit, channel.Call)
+		if name == c.victim {
+			c.opened = append(c.opened, channel)
 			return nil
 		}
+		_ = channel.Close() // it has only been tried
 		if time.Now().After(deadline) || timing.Sleep(ctx, retryInterval) != nil {
-			if err == nil {
-				err = fmt.Errorf("only %s answers, and never %s", name, server)
-			}
-			return err
+			return cmp.Or(err, fmt.Errorf("only %s answers, and never %s", name, c.victim))
 		}
 	}
 }
 
-// post sends a request, and returns the name of the server that has answered. net/http doesn't repeat a POST.
-func (c client) post(ctx context.Context, path string, limit time.Duration) (string, error) {
+// requestEnd says how and when a request has ended.
+type requestEnd struct {
+	server string
+	err    error
+	at     time.Time
+}
+
+// askVictim sends a request on each opened channel at the same time.
+func (c *client) askVictim(ctx context.Context) []requestEnd {
+	ends := make([]requestEnd, len(c.opened))
+	var all sync.WaitGroup
+	for i, channel := range c.opened {
+		all.Go(func() {
+			server, err := within(ctx, waitLimit, channel.Call)
+			ends[i] = requestEnd{server, err, time.Now()}
+		})
+	}
+	all.Wait()
+	return ends
+}
+
+// tryNewConnections returns the time of the first answer. An answer through a handover shows that the Service still
+// routes to the hung pod.
+func tryNewConnections(ctx context.Context, posts *httpChannel) (firstAnswerAt time.Time, err error) {
+	for i := range newConnections {
+		posts.CloseIdleConnections()
+		if _, err = within(ctx, answerLimit, posts.Call); err == nil && posts.wasHandedOver {
+			err = errors.New("its request had to be handed over")
+		}
+		if err != nil {
+			return firstAnswerAt, fmt.Errorf("connection %d of %d: %w", i+1, newConnections, err)
+		}
+		firstAnswerAt = timing.Earliest(firstAnswerAt, time.Now())
+	}
+	return firstAnswerAt, nil
+}
+
+func within(ctx context.Context, limit time.Duration, call func(context.Context) (string, error)) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://web"+path, nil)
-	if err != nil {
-		return "", err
-	}
-	response, err := c.RoundTrip(request)
-	if err != nil {
-		return "", err
-	}
-	name, err := io.ReadAll(response.Body)
-	return string(name), errors.Join(err, response.Body.Close())
+	return call(ctx)
 }

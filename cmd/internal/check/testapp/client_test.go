@@ -1,4 +1,4 @@
-package testapp
+package testapp_test
 
 import (
 	"context"
@@ -8,6 +8,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/rollcall-dev/rollcall/cmd/internal/check/testapp"
+	"github.com/rollcall-dev/rollcall/cmd/internal/check/testapp/grpccall"
 )
 
 // pipeListener is a server's listener in memory, so that a test can use the time of a synctest bubble.
@@ -46,7 +49,7 @@ func (s *fakeService) start(ctx context.Context) {
 	for _, name := range []string{"hung", "working"} {
 		l := pipeListener{conns: make(chan net.Conn, 100), closed: ctx.Done()}
 		s.listeners[name] = l
-		go Serve(ctx, l, name, func() { s.hang(ctx) })
+		go testapp.Serve(ctx, l, name, func() { s.hang(ctx) })
 	}
 }
 
@@ -56,7 +59,11 @@ func (s *fakeService) hang(ctx context.Context) {
 	conns := s.toHung
 	s.mu.Unlock()
 	if s.closeAfter > 0 {
-		time.AfterFunc(s.closeAfter, func() { conns[len(conns)-1].Close() })
+		time.AfterFunc(s.closeAfter, func() {
+			for _, c := range conns {
+				c.Close()
+			}
+		})
 	}
 	<-ctx.Done()
 }
@@ -70,9 +77,27 @@ func (s *fakeService) dial(context.Context) (net.Conn, error) {
 		s.listeners["working"].conns <- server
 	case !s.hasHung:
 		s.toHung = append(s.toHung, server)
-		s.listeners["hung"].conns <- server
+		s.listeners["hung"].conns <- stoppable{server, s}
 	}
 	return client, nil
+}
+
+// stoppable is a connection of the server "hung". After the hang, that gets nothing of what it reads.
+type stoppable struct {
+	net.Conn
+	service *fakeService
+}
+
+func (c stoppable) Read(p []byte) (int, error) {
+	for {
+		n, err := c.Conn.Read(p)
+		c.service.mu.Lock()
+		hasHung := c.service.hasHung
+		c.service.mu.Unlock()
+		if !hasHung || err != nil {
+			return n, err
+		}
+	}
 }
 
 func TestClientReportsWhatItSees(t *testing.T) {
@@ -80,17 +105,17 @@ func TestClientReportsWhatItSees(t *testing.T) {
 	for name, c := range map[string]struct {
 		service *fakeService
 		victim  string
-		want    Result
+		want    testapp.Result
 	}{
-		"the failover works":        {&fakeService{closeAfter: closeAfter, isDiverted: true}, "hung", Result{HasHung: true, ClosedAfter: closeAfter, ServedAfter: closeAfter}},
-		"the connection stays open": {&fakeService{isDiverted: true}, "hung", Result{HasHung: true, Error: "still open"}},
-		"the Service still routes":  {&fakeService{closeAfter: closeAfter}, "hung", Result{HasHung: true, ClosedAfter: closeAfter, Error: "connection 2 of 17"}},
-		"the pod is never reached":  {&fakeService{}, "other", Result{Error: "never other"}},
+		"the failover works":        {&fakeService{closeAfter: closeAfter, isDiverted: true}, "hung", testapp.Result{HasHung: true, ClosedAfter: closeAfter, ServedAfter: closeAfter}},
+		"the connection stays open": {&fakeService{isDiverted: true}, "hung", testapp.Result{HasHung: true, Error: "still open"}},
+		"the Service still routes":  {&fakeService{closeAfter: closeAfter}, "hung", testapp.Result{HasHung: true, ClosedAfter: closeAfter, Error: "of 17"}},
+		"the pod is never reached":  {&fakeService{}, "other", testapp.Result{Error: "never other"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c.service.start(t.Context())
-				got := RunClient(t.Context(), c.service.dial, c.victim)
+				got := testapp.RunClient(t.Context(), c.service.dial, grpccall.Open, c.victim)
 				if c.want.Error != "" && strings.Contains(got.Error, c.want.Error) {
 					got.Error = c.want.Error
 				}

@@ -4,16 +4,22 @@ package testapp
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
 	"net"
 	"net/http"
 	"strconv"
 	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
 )
 
 // Port is the port on which the server listens in its pod.
 const Port = 8080
+
+// GRPCMethod takes an empty message, and returns a StringValue with the name of the server.
+const GRPCMethod = "/rollcall.check.Web/Name"
 
 const hangPath = "/hang"
 
@@ -27,10 +33,22 @@ func Serve(ctx context.Context, l net.Listener, name string, hang func()) error 
 			hang()
 		}
 	})
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
+	mux.HandleFunc(GRPCMethod, func(w http.ResponseWriter, r *http.Request) { answerCall(w, r, name) })
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute, Protocols: &http.Protocols{}}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })() // Serve returns the error that matters
 	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
+}
+
+// answerCall answers in gRPC's format: a byte for the compression, the length, and the message.
+func answerCall(w http.ResponseWriter, r *http.Request, name string) {
+	message := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), name)
+	w.Header().Set("Content-Type", "application/grpc")
+	w.Header().Set(http.TrailerPrefix+"Grpc-Status", "0")
+	_, _ = io.Copy(io.Discard, r.Body) // the client notices a missing answer
+	_, _ = w.Write(append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...))
 }
