@@ -31,7 +31,9 @@ type HandoverPod struct {
 	IsSource bool
 	// SharedServices counts its Services that also have a source.
 	SharedServices int
-	Connections    int
+	// SharedZones counts the sources in its zone.
+	SharedZones int
+	Connections int
 }
 
 func (p HandoverPod) canReceive() bool { return p.Works && !p.HasFailed && !p.IsSource }
@@ -99,7 +101,9 @@ func (h Handovers) findObstacle(pods []HandoverPod, working int) HandoverObstacl
 	return ""
 }
 
-// compareReceivers prefers the pod that can serve the most requests, and then the one with the fewest clients at risk.
+// compareReceivers prefers the pod that can serve the most requests, then the nearest, and then the one with the fewest
+// clients at risk.
 func compareReceivers(a, b HandoverPod) int {
-	return cmp.Or(cmp.Compare(b.SharedServices, a.SharedServices), cmp.Compare(a.Connections, b.Connections), cmp.Compare(a.PodName, b.PodName))
+	return cmp.Or(cmp.Compare(b.SharedServices, a.SharedServices), cmp.Compare(b.SharedZones, a.SharedZones),
+		cmp.Compare(a.Connections, b.Connections), cmp.Compare(a.PodName, b.PodName))
 }

@@ -60,3 +60,11 @@ func TestTheReceiverSharesTheServicesAndHasFewClients(t *testing.T) {
 		t.Errorf("got %+v, want the receiver d", h)
 	}
 }
+
+func TestTheReceiverIsInTheZoneOfTheHungPod(t *testing.T) {
+	pods := handoverPods("S...")
+	pods[2].SharedZones, pods[2].Connections = 1, 100
+	if got := (Handovers{}).Next(time.Unix(1, 0), pods).Receiver.PodName; got != "c" {
+		t.Errorf("the receiver is %s, want c", got)
+	}
+}

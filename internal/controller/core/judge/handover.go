@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/failover"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 	"github.com/rollcall-dev/rollcall/internal/policy"
@@ -72,6 +73,13 @@ func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []
 			}
 		}
 	}
+	zoneOf := func(p cluster.Pod) string { return r.Inventory.Nodes[p.Node].Zone }
+	sourcesByZone := map[string]int{}
+	for _, p := range g.Pods {
+		if isSource[p.Name] {
+			sourcesByZone[zoneOf(p)]++
+		}
+	}
 	all := make([]policy.HandoverPod, 0, len(g.Pods))
 	for _, p := range g.Pods {
 		v, kernel := g.Judgement.Verdicts[p.Name], g.Evidence[p.Name].Kernel
@@ -85,6 +93,7 @@ func (g *MemberGroup) handoverPods(r *Result, failovers []*v1alpha1.Failover) []
 			HasFailed:      v.State.IsFailed() || v.StateWithoutExemption.IsFailed() || hasHungProcess,
 			IsSource:       isSource[p.Name],
 			SharedServices: sharedServices[p.Name],
+			SharedZones:    sourcesByZone[zoneOf(p)],
 			Connections:    kernel.Connections,
 		})
 	}
