@@ -1,6 +1,7 @@
 package handover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -10,6 +11,9 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/httpflow"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 )
+
+// minStreamTime is how long an answer must have taken to count as a stream.
+const minStreamTime = 30 * time.Second
 
 // Protocol returns how a connection can be moved.
 func (n *Node) Protocol(uid types.UID, s sockets.Socket) Protocol {
@@ -35,9 +39,11 @@ func (p *pod) protocolOf(s sockets.Socket) Protocol {
 	switch {
 	case !isFollowed:
 		return Other
-	case b.Last == 0:
+	case b.IsAnswering && time.Since(b.Since) >= minStreamTime:
+		return Streaming
+	case cmp.Or(b.Next.Kind, b.Last) == 0:
 		return Undecided
-	case b.Last == httpflow.ForService:
+	case cmp.Or(b.Next.Kind, b.Last) == httpflow.ForService:
 		return HTTP1
 	}
 	return Other
@@ -90,6 +96,26 @@ func (n *Node) beginRound(uid types.UID) (*pod, error) {
 	}
 	p.holders.isFresh = false
 	return p, nil
+}
+
+// PausedAt returns when the severer last paused the processes of a pod. Their states then say nothing about a hang.
+func (n *Node) PausedAt(uid types.UID) time.Time {
+	p, _ := n.findPod(uid) // a pod with a problem wasn't paused
+	if p == nil {
+		return time.Time{}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isPaused {
+		return time.Now()
+	}
+	return p.pausedAt
+}
+
+func (p *pod) setPaused(is bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.isPaused, p.pausedAt = is, time.Now()
 }
 
 // ownWrite is a frame that the severer has written into a server's socket.

@@ -56,9 +56,30 @@ func TestAnotherPodAnswersTheNextRequestOfADrainedConnection(t *testing.T) {
 	client.expectEnd(io.EOF)
 }
 
+func TestADrainedConnectionMayStillAskForAWebSocket(t *testing.T) {
+	const upgrade = postHead + "Upgrade: websocket\r\n\r\n"
+	s := newScript(t)
+	client, _ := s.keptAlive(podAddress)
+	s.drainOne()
+	client.send(upgrade)
+	receiver := s.accept(s.receivers)
+	receiver.expect(upgrade)
+	receiver.tell(client, "HTTP/1.1 101 Switching Protocols\r\n\r\n")
+	client.tell(receiver, "a message")
+}
+
+func TestWithoutTheEBPFProgramNothingIsRefused(t *testing.T) {
+	s := newScript(t)
+	client, _ := s.keptAlive(podAddress)
+	client.send(post)
+	if isRefused, err := s.node.Refuse(t.Context(), s.order, s.node.clients(t)[0], true); isRefused || err != nil {
+		t.Errorf("The connection was refused: %t, with the error %v", isRefused, err)
+	}
+}
+
 func TestADrainedConnectionWithoutARequestEndsWithoutAReset(t *testing.T) {
 	s, ended := newScript(t), make(chan error, 1)
-	s.order.MaxSilence, s.order.OnEnd = time.Millisecond, func(err error) { ended <- err }
+	s.order.MaxHold, s.order.OnEnd = time.Millisecond, func(err error) { ended <- err }
 	client, _ := s.keptAlive(podAddress)
 	s.drainOne()
 	if client.expectEnd(io.EOF); !errors.Is(<-ended, ErrNoRequest) {

@@ -38,8 +38,8 @@ type goAway struct {
 	listedAt time.Time
 }
 
-// prepareGoAway reports whether a pause is likely to find the server at the end of a frame. It isn't if the client
-// doesn't keep up with a download.
+// prepareGoAway reports whether a pause is likely to find the server at the end of a frame. A server is usually
+// within a frame while its client doesn't keep up with a download.
 func (p *pod) prepareGoAway(s sockets.Socket) (_ goAway, isReady bool) {
 	h, _ := p.node.counter.HTTP2(s.Local, s.Remote)
 	if !h.IsProven || h.IsDraining || h.Boundary == 0 || s.TCPInfo == nil || s.Inode == 0 {
@@ -89,6 +89,8 @@ func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
 	}
 	slices.Sort(processes)
 	var insertErr error
+	p.setPaused(true)
+	defer p.setPaused(false)
 	err = takeover.WhilePaused(p.node.procDir, slices.Compact(processes), func() {
 		for fd, g := range copies {
 			if err := p.insertGoAway(fd, g); err == nil {

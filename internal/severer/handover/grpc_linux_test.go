@@ -212,6 +212,7 @@ func TestAServerNeverGetsTheCallsThatWereRefused(t *testing.T) {
 func TestARefusalThatEndsABegunCallWaitsForTheDeadline(t *testing.T) {
 	s := newGRPCScript(t)
 	channel := s.newChannel(podAddress, receiverAddress)
+	s.expectServer("hung")(call(t.Context(), channel, "first", "hi"))
 	stream, err := openStream(t.Context(), channel, "stream")
 	s.must(err)
 	s.expectServer("hung")(echoOn(stream, "hi"))

@@ -58,7 +58,10 @@ type Order struct {
 	MinWait time.Duration
 	// MaxSilence is how long a client and its receiver may both send nothing. Then both get a reset.
 	MaxSilence time.Duration
-	// OnTaken is called for each request that the server loses, and OnEnd when that has ended. Other goroutines call them.
+	// MaxHold is how long a drained HTTP/1.x connection may stay open without a request.
+	MaxHold time.Duration
+	// OnTaken is called for each connection that the server loses, and OnEnd when its request has ended. Any goroutine may
+	// call them, and they must not use the Node.
 	OnTaken func()
 	OnEnd   func(error)
 }
@@ -83,8 +86,10 @@ type Protocol uint8
 const (
 	// Other can't be drained. That includes HTTP/1.x without a proof, and its requests for this very pod.
 	Other Protocol = iota
-	// Undecided may be HTTP/1.x, but has had no answer yet.
+	// Undecided may be HTTP/1.x, but has had no request yet.
 	Undecided
+	// Streaming is HTTP/1.x with an answer that goes on and on, as server-sent events do.
+	Streaming
 	HTTP1
 	HTTP2
 	// DrainingHTTP2 has got its GOAWAY.

@@ -47,7 +47,7 @@ type reach struct {
 func (h *holding) renew(receivers map[uint16][]netip.AddrPort) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(receivers) > 0 {
+	if h.renewedAt = (time.Time{}); len(receivers) > 0 { // otherwise the last ones stay, for a request that is on its way
 		h.receivers, h.renewedAt = receivers, time.Now()
 	}
 }
@@ -59,8 +59,8 @@ func (h *holding) current(port uint16) (receivers []netip.AddrPort, isWanted boo
 	return h.receivers[port], time.Since(h.renewedAt) < maxOrderAge
 }
 
-// checkReach returns nil if the pod has just connected to a receiver. It never waits. A connection that stayed open
-// until the next request would block a server with few workers.
+// checkReach returns nil if the pod has just connected to a receiver. It never waits. It closes its
+// connection at once, because a silent one can block a worker of the receiver.
 func (p *pod) checkReach(to netip.AddrPort) error {
 	h := &p.holding
 	h.mu.Lock()
@@ -115,37 +115,39 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	go func() {
 		defer release()
 		defer client.Close()
-		o.OnEnd(p.relayNextRequest(lifetime, &exchange{client: client, maxSilence: o.MaxSilence}, s.Local.Port(), slot))
+		x := &exchange{client: client, maxSilence: o.MaxSilence}
+		if !p.awaitRequest(lifetime, x, s.Local.Port(), o.MaxHold) {
+			closeGently(client)
+			o.OnEnd(ErrNoRequest)
+			return
+		}
+		current, _ := p.holding.current(s.Local.Port())
+		o.OnEnd(p.relayNextRequest(lifetime, x, current, slot))
 	}()
 	return nil
 }
 
-// relayNextRequest returns ErrNoRequest if the connection has ended without one.
-func (p *pod) relayNextRequest(ctx context.Context, x *exchange, port uint16, slot *slot) error {
-	if !p.awaitRequest(ctx, x, port) {
-		closeGently(x.client)
-		return ErrNoRequest
-	}
+// relayNextRequest passes on the request that begins with x.unread. checkReach has tried the first receiver, so
+// that gets the request if others can't be reached.
+func (p *pod) relayNextRequest(ctx context.Context, x *exchange, receivers []netip.AddrPort, slot *slot) error {
 	r, err := x.readFirstRequest(p.names, x.maxSilence)
-	if err != nil || r.Kind != httpflow.ForService {
-		return errUnfinished
-	}
-	receivers, _ := p.holding.current(port)
-	if len(receivers) == 0 {
+	if err != nil || r.Kind != httpflow.ForService && r.Kind != httpflow.Upgrade || len(receivers) == 0 {
 		return errUnfinished
 	}
 	if x.server, err = p.dialReceiver(receivers); err != nil {
-		return err
+		if x.server, err = p.dialReceiver(receivers[:1]); err != nil {
+			return err
+		}
 	}
 	slot.own(cookieOf(x.server))
-	return x.relay(ctx, r)
+	return x.pass(ctx, r)
 }
 
-// awaitRequest reads the first byte of the next request into x.unread. It gives up after x.maxSilence, or when the
+// awaitRequest reads the first byte of the next request into x.unread. It gives up after maxHold, or when the
 // connection should no longer be held.
-func (p *pod) awaitRequest(ctx context.Context, x *exchange, port uint16) bool {
+func (p *pod) awaitRequest(ctx context.Context, x *exchange, port uint16, maxHold time.Duration) bool {
 	x.unread = make([]byte, 1)
-	for until := time.Now().Add(x.maxSilence); ; {
+	for until := time.Now().Add(maxHold); ; {
 		n, err := readWithin(x.client, x.unread, holdCheckInterval)
 		if _, isWanted := p.holding.current(port); !errors.Is(err, os.ErrDeadlineExceeded) || !isWanted || ctx.Err() != nil || time.Now().After(until) {
 			return n > 0

@@ -98,7 +98,7 @@ func newFollowingNode(ctx context.Context, namespacesDir, procDir string, counte
 func newOrder() Order {
 	return Order{
 		UID: podUID, Pod: podconns.Pod{Addresses: podAddresses, Port: 80}, Receivers: map[uint16][]netip.AddrPort{80: {netip.MustParseAddrPort(receiverAddress)}},
-		Limit: maxRelays, MaxSilence: patience, OnTaken: func() {}, OnEnd: func(error) {},
+		Limit: maxRelays, MaxSilence: patience, MaxHold: patience, OnTaken: func() {}, OnEnd: func(error) {},
 	}
 }
 
@@ -135,15 +135,18 @@ func (n *network) must(err error) {
 	}
 }
 
+// loadCounter loads the program once, because older kernels take long to verify it.
+var loadCounter = sync.OnceValue(outcomes.Load)
+
 // startCountingNode also has the eBPF program, which HTTP/2 needs.
 func (n *network) startCountingNode() *Node {
 	if !namespacetest.IsRealRoot() {
 		n.Skip("this process may not load an eBPF program: run the tests as root")
 	}
-	counter := outcomes.Load()
+	counter := loadCounter()
 	tap, err := counter.Watch(func(f func() error) error { return sockets.RunInNamespace(n.pod, f) }, outcomes.Target{Addresses: podAddresses, Ports: []uint16{80}})
 	n.must(err)
-	n.Cleanup(func() { n.must(errors.Join(tap.Close(), counter.Close())) })
+	n.Cleanup(func() { n.must(tap.Close()) })
 	return n.startNode("/proc", counter)
 }
 

@@ -63,8 +63,8 @@ type pod struct {
 	// failure is the last error that has left a request with the server. Since stillSince, requests wait in vain.
 	failure                 error
 	stillSince, lastRoundAt time.Time
-	isDequeuing             bool
-	dequeuedAt              time.Time
+	isDequeuing, isPaused   bool
+	dequeuedAt, pausedAt    time.Time
 }
 
 func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {

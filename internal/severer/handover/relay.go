@@ -50,13 +50,22 @@ func (x *exchange) relay(ctx context.Context, r httpflow.Request) error {
 	return nil
 }
 
+// pass is relay, but also takes an upgrade. The severer passes on such a request only if no server has its connection.
+func (x *exchange) pass(ctx context.Context, r httpflow.Request) error {
+	if r.Kind != httpflow.Upgrade {
+		return x.relay(ctx, r)
+	}
+	x.pipe(ctx)
+	return nil
+}
+
 // pipe connects the client to the server, whatever they send.
 func (x *exchange) pipe(ctx context.Context) {
 	defer x.watch(ctx)()
 	var upload sync.WaitGroup
 	defer upload.Wait()
 	upload.Go(func() {
-		x.passEnd(copyAll(x.server, x.reader(x.client)))
+		x.passEnd(copyAll(x.server, x.reader(io.MultiReader(bytes.NewReader(x.unread), x.client))))
 		x.allowSilence(closingTime)
 	})
 	if copyAll(x.client, x.reader(x.server)) != nil {

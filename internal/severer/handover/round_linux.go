@@ -147,7 +147,7 @@ func (p *pod) beginRequest(o Order, r request) bool {
 func (p *pod) relay(ctx context.Context, o Order, x *exchange, r httpflow.Request) {
 	p.node.counter.Ignore(addressOf(x.client.LocalAddr()), addressOf(x.client.RemoteAddr()))
 	o.OnTaken()
-	o.OnEnd(x.relay(ctx, r))
+	o.OnEnd(x.pass(ctx, r))
 }
 
 // takeRequest connects to a receiver, and only then takes the connection from the server.

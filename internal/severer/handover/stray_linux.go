@@ -52,7 +52,7 @@ func (d *dequeuer) passOn(listener heldSocket, x *exchange, slot *slot) {
 		return
 	}
 	r, err := x.readFirstRequest(d.names, firstRequestWait)
-	if err != nil || r.Kind != httpflow.ForService {
+	if err != nil || r.Kind != httpflow.ForService && r.Kind != httpflow.Upgrade {
 		return
 	}
 	if x.server, err = d.dialReceiver(d.order.Receivers[d.queue.port]); err != nil {

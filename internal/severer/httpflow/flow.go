@@ -29,6 +29,8 @@ type Boundary struct {
 	Since time.Time
 	// Last is the kind of the last request with a final response, or zero.
 	Last Kind
+	// IsAnswering is true while a final response has begun, and not ended.
+	IsAnswering bool
 	// ReceivedAt is when the client's last data was seen.
 	ReceivedAt time.Time
 }
@@ -47,6 +49,7 @@ func (f *flow) boundary() Boundary {
 	if len(f.unanswered) > 0 {
 		b.Next = f.unanswered[0]
 	}
+	b.IsAnswering = len(f.unanswered) == 0 && f.out.next > b.Written
 	return b
 }
 

@@ -113,14 +113,17 @@ func TestRequestsAboutThePodStayWithIt(t *testing.T) {
 	for head, want := range map[string]Kind{
 		"GET /metrics HTTP/1.1\r\nHost: 10.0.0.1:80":                 ForPod,
 		"OPTIONS / HTTP/1.0":                                         ForPod,
-		post + "Upgrade: websocket":                                  ForPod,
+		post + "Upgrade: websocket":                                  Upgrade,
 		"GET / HTTP/1.1\r\nHost: web\r\nUser-Agent: kube-probe/1.36": Probe,
 		"POST / HTTP/1.1\r\nHost: 10.0.0.1:80":                       ForPod,
 		"PUT / HTTP/1.1\r\nHost: DB-0.db.shop":                       ForPod,
 		"PUT / HTTP/1.1\r\nHost: 10-0-0-1.shop.pod":                  ForPod,
+		"GET / HTTP/1.1\r\nHost: web\r\nUser-Agent: Envoy/HC":        ForPod,
+		"GET / HTTP/1.1\r\nHost: db-0.example.com":                   ForService,
+		"GET / HTTP/1.1\r\nHost: 10.0.0.17":                          ForService,
 		"GET / HTTP/1.1\r\nHost: 10.96.0.7":                          ForService,
 	} {
-		if r, err := ParseRequest([]byte(head+"\r\n\r\n"), NamesOf("db-0", []netip.Addr{testKey.Local.Addr()})); r.Kind != want {
+		if r, err := ParseRequest([]byte(head+"\r\n\r\n"), NamesOf("db-0.db", []netip.Addr{testKey.Local.Addr()})); r.Kind != want {
 			t.Errorf("%q has the kind %d (%v), want %d", head, r.Kind, err, want)
 		}
 	}
@@ -179,5 +182,13 @@ func BenchmarkExchange(b *testing.B) {
 	}
 	if w.Len() != 1 {
 		b.Fatal("The connection has lost its proof")
+	}
+}
+
+func TestAPacketOfBIGTCPHasNoLength(t *testing.T) {
+	packet := make([]byte, 1<<16)
+	packet[0], packet[9], packet[minHeaderSize+12] = 0x45, protocolTCP, 5<<4
+	if s, ok := ParseSegment(packet, true); !ok || len(s.Data) != len(packet)-2*minHeaderSize {
+		t.Errorf("got %d bytes of data (%t)", len(s.Data), ok)
 	}
 }

@@ -33,7 +33,9 @@ type Kind uint8
 const (
 	// ForService is an ordinary request. Every pod of the Service can answer it.
 	ForService Kind = iota + 1
-	// ForPod is an upgrade or a health check of Envoy, or has the pod itself as its Host, as a scrape of metrics does.
+	// Upgrade is the same, but asks for another protocol.
+	Upgrade
+	// ForPod is a health check of Envoy, or has the pod itself as its Host, as a scrape of metrics does.
 	ForPod
 	// Probe calls itself a probe of the kubelet. Any client can do that.
 	Probe
@@ -92,8 +94,10 @@ func kindOf(r *http.Request, pod Names) Kind {
 	switch host := strings.ToLower((&url.URL{Host: r.Host}).Hostname()); {
 	case strings.HasPrefix(r.UserAgent(), "kube-probe/"):
 		return Probe
-	case r.Header["Upgrade"] != nil, pod.include(host), r.UserAgent() == "Envoy/HC":
+	case pod.include(host), r.UserAgent() == "Envoy/HC":
 		return ForPod
+	case r.Header["Upgrade"] != nil:
+		return Upgrade
 	}
 	return ForService
 }

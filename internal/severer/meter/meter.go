@@ -34,6 +34,8 @@ type Port struct {
 	IsStopped bool
 	// DequeuedAt is when the severer last took connections from the accept queue. That isn't the server's work.
 	DequeuedAt time.Time
+	// PausedAt is when the severer last paused the server. For a moment, that hides whether it is stopped.
+	PausedAt time.Time
 	// AnsweredAt dates the last answer that package outcomes has counted, or is zero. It covers the connections that
 	// have ended, which no scan shows.
 	AnsweredAt time.Time
@@ -165,6 +167,9 @@ func (m *Meter) noteTaken(waitedSince time.Time) {
 
 // End ends a scan.
 func (m *Meter) End(port Port) {
+	if m.now.Sub(port.PausedAt) < PromptTime {
+		port.IsStopped = m.port.IsStopped
+	}
 	if m.port.IsStopped && !port.IsStopped {
 		m.noteTaken(time.Time{})
 	}

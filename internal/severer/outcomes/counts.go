@@ -44,7 +44,8 @@ type Waits struct {
 	// Unfinished counts the abandoned requests that the server has neither answered nor closed.
 	Unfinished int
 	// SinceAnswer is the time since the last answer, if HasAnswered. That includes an answer that came too late for its
-	// client. It leaves out TLS records that are as short as a ping.
+	// client. It leaves out TLS records that are as short as a ping, so these start no deadline again. They still end
+	// a Silence, because they may be all that a server ever answers.
 	SinceAnswer time.Duration
 	HasAnswered bool
 }

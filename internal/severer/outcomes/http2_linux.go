@@ -20,8 +20,9 @@ type HTTP2 struct {
 	Boundary uint64
 	// IsDraining is true once the client has been sent a GOAWAY.
 	IsDraining bool
-	// IsFromGRPCLibrary is true if the client's settings are those of grpc-go, grpc-js or gRPC's C core. These repeat
-	// a call that the server refuses. Proxies don't, and they all turn server push off.
+	// IsFromGRPCLibrary is true if a call has ended as in gRPC, and the client's settings are those of grpc-go, grpc-js
+	// or gRPC's C core. These repeat a call that the server refuses. nginx, Envoy and Go's proxies don't, and their
+	// settings turn server push off.
 	IsFromGRPCLibrary bool
 	// ClientSeq and ServerSeq are the sequence numbers of the first bytes.
 	ClientSeq, ServerSeq uint32
@@ -57,18 +58,18 @@ func (c *Counter) HTTP2(local, client netip.AddrPort) (h HTTP2, ok bool) {
 	}
 	found := &h.conn
 	h.IsProven, h.Boundary, h.IsDraining = found.HasPreface && found.Server.IsExact, found.Server.Boundary, found.IsDraining
-	h.IsFromGRPCLibrary = found.ClientSettings == hasSettings || found.ClientSettings&setsTrueBinary != 0
+	h.IsFromGRPCLibrary = found.HasTrailers && (found.ClientSettings == hasSettings || found.ClientSettings&setsTrueBinary != 0)
 	h.ClientSeq, h.ServerSeq = found.FirstByte.Client, found.FirstByte.Server
 	return h, true
 }
 
-// UnreadCalls finds the calls that begin after the bytes that the server has read. Get that number before h. It finds
-// none unless the program has seen each frame of the client.
+// UnreadCalls finds the calls that begin after the bytes that the server has read. That number must be older than h,
+// so that h has all calls that the server can know. It finds none unless the program has seen each frame of the client.
 func (c *Counter) UnreadCalls(h HTTP2, read uint64) (calls UnreadCalls) {
-	now, err := c.clock()
-	if err != nil || !h.IsProven || !h.conn.Client.IsExact || h.conn.Client.Offset <= read {
+	if !h.IsProven || !h.conn.Client.IsExact || h.conn.Client.Offset <= read {
 		return calls
 	}
+	now, _ := c.clock() // without the time, no call has waited
 	calls.AreComplete = true
 	key, found := streamKey{h.key, h.ClientSeq, h.conn.LastStream}, uint32(0)
 	// Clients count their streams up in steps of two. A stream that isn't in the map has ended, or was forgotten.

@@ -15,6 +15,12 @@ func settings(all ...http2.Setting) string {
 	return frames(func(f *http2.Framer) error { return f.WriteSettings(all...) })
 }
 
+func trailers(stream uint32) string {
+	return frames(func(f *http2.Framer) error {
+		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: []byte("status"), EndHeaders: true, EndStream: true})
+	})
+}
+
 func goAway(lastStream uint32) string {
 	return frames(func(f *http2.Framer) error { return f.WriteGoAway(lastStream, http2.ErrCodeNo, nil) })
 }
@@ -131,25 +137,24 @@ func TestSettingsTellLibrariesFromProxies(t *testing.T) {
 		settings(window): true,
 		settings(noPush, window, http2.Setting{ID: 0xfe03, Val: 1}): true,
 		settings(noPush, window):                                    false,
-		settings(window)[:10]:                                       false,
 	} {
 		w := newPod(t, c, outcomes.Target{}).connect("10.0.1.1:40000")
-		if h := w.run(accept(), client(0, http2.ClientPreface), client(0, first)).http2(); h.IsFromGRPCLibrary != want {
+		if w.run(accept(), client(0, http2.ClientPreface), client(0, first+call(1)), server(0, settings()+headers(1))); w.http2().IsFromGRPCLibrary {
+			t.Errorf("%q: nothing has shown gRPC yet", first)
+		}
+		if w.run(server(0, trailers(1))).http2().IsFromGRPCLibrary != want {
 			t.Errorf("%q: want a library: %t", first, want)
 		}
 	}
 }
 
 func TestUnreadCallsFollowAllThatTheServerHasBegun(t *testing.T) {
-	trailers := frames(func(f *http2.Framer) error {
-		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte("status"), EndHeaders: true, EndStream: true})
-	})
 	for name, c := range map[string]struct {
 		read, written, unread string
 		want                  outcomes.UnreadCalls
 	}{
 		"the first call is unread":     {"", "", call(1), outcomes.UnreadCalls{FirstID: 1, AreComplete: true, AreAlone: true}},
-		"an earlier call has ended":    {call(1), headers(1) + trailers, call(3) + call(5), outcomes.UnreadCalls{FirstID: 3, AreComplete: true, AreAlone: true}},
+		"an earlier call has ended":    {call(1), headers(1) + trailers(1), call(3) + call(5), outcomes.UnreadCalls{FirstID: 3, AreComplete: true, AreAlone: true}},
 		"it was cancelled":             {call(1), "", reset(1, http2.ErrCodeCancel) + call(3), outcomes.UnreadCalls{FirstID: 3, AreComplete: true, AreAlone: true}},
 		"it runs":                      {call(1), "", call(3), outcomes.UnreadCalls{FirstID: 3, AreComplete: true}},
 		"it streams":                   {call(1), headers(1), call(3), outcomes.UnreadCalls{FirstID: 3, AreComplete: true}},

@@ -36,8 +36,9 @@ type (
 		AwaitsTickets, IsProbe  bool
 		HasPreface, IsDraining  bool
 		ClientSettings          uint8
-		IsTLS                   bool
-		Padding                 [4]byte
+		IsTLS, HasHandshake     bool
+		HasTrailers, HasMessage bool
+		Padding                 byte
 	}
 	framing struct {
 		Boundary, Offset uint64

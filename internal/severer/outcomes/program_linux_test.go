@@ -190,6 +190,7 @@ func TestWaitsShowOpenRequestsAndWork(t *testing.T) {
 	ping := record(23, 34)
 	traces := append(outcomestest.Waits(),
 		outcomestest.WaitTrace{Name: "a ping inside TLS is no work", Steps: steps{client(0, record(23, 100)), server(0, ping)}},
+		outcomestest.WaitTrace{Name: "a reply within a stream is", Steps: steps{client(0, headers(1)+data(1, 5, false)), server(0, headers(1)+data(1, 5, false))}, Want: outcomestest.WaitResult{HasAnswered: true}},
 		outcomestest.WaitTrace{Name: "an HTTP/2 answer is", Steps: steps{client(0, call(1)), server(0, headers(1))}, Want: outcomestest.WaitResult{HasAnswered: true}},
 	)
 	c := load(t)

@@ -50,7 +50,7 @@ func (c *Counter) listOpenRequests(now time.Duration) (byServer map[uint32]Waits
 	if age = max(0, now-o.listedAt); o.byServer != nil && age < readingInterval {
 		return o.byServer, age, nil
 	}
-	byServer, lostAt := map[uint32]Waits{}, map[connKey]time.Duration{}
+	byServer, lostAt := map[uint32]Waits{}, map[streamKey]time.Duration{} // these keys have no stream ID
 	add := func(serverID uint32, askedAt time.Duration, isAbandoned bool) {
 		w, wait := byServer[serverID], max(0, now-askedAt)
 		switch {
@@ -64,13 +64,13 @@ func (c *Counter) listOpenRequests(now time.Duration) (byServer map[uint32]Waits
 	}
 	connsErr := o.conns.forEach(c.kernel.Conns, func(key *connKey, c *conn) {
 		if c.Protocol == http2 {
-			lostAt[*key] = c.LostAt
+			lostAt[streamKey{Conn: *key, FirstByte: c.FirstByte.Client}] = c.LostAt
 		} else if c.waits() || c.Protocol == abandoned {
 			add(key.ServerID, c.AskedAt, c.Protocol == abandoned)
 		}
 	})
 	streamsErr := o.streams.forEach(c.kernel.Streams, func(key *streamKey, s *stream) {
-		if lost, isOpen := lostAt[key.Conn]; isOpen && s.AskedAt > lost {
+		if lost, isOpen := lostAt[streamKey{Conn: key.Conn, FirstByte: key.FirstByte}]; isOpen && s.AskedAt > lost {
 			add(key.Conn.ServerID, s.AskedAt, false)
 		}
 	})

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"net/netip"
 	"os"
+	"sync"
 	"testing"
 	"time"
 
@@ -28,16 +29,18 @@ func must(t testing.TB, err error) {
 	}
 }
 
+// loadOnce spares the tests the verifier of older kernels, which takes half a minute on an emulated processor.
+var loadOnce = sync.OnceValue(outcomes.Load)
+
 func load(t testing.TB) *outcomes.Counter {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("this process may not load an eBPF program: run the tests as root")
 	}
-	c := outcomes.Load()
+	c := loadOnce()
 	if err := c.Problem(); err != nil {
 		t.Fatalf("%+v", err)
 	}
-	t.Cleanup(func() { must(t, c.Close()) })
 	return c
 }
 

@@ -22,7 +22,7 @@ func (c *movableCounts) add(p handover.Protocol) {
 		c.http1++
 	case handover.HTTP2, handover.DrainingHTTP2:
 		c.http2++
-	case handover.Other, handover.UnprovenHTTP2:
+	case handover.Other, handover.Streaming, handover.UnprovenHTTP2:
 		c.none++
 	case handover.Undecided:
 	}

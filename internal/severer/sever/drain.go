@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -29,10 +28,10 @@ type drainState struct {
 	limiter tokenBucket
 	// unroutedSince is when the severer first saw that no Service routes to the pod.
 	unroutedSince time.Time
-	// protocols has the open connections that can never be drained. counted has those that the status includes. Both
-	// are by cookie.
+	// protocols has the open connections that can never be drained, by cookie.
 	protocols map[uint64]handover.Protocol
-	counted   map[uint64]bool
+	// leaving has the cookies of the connections that were drained, and may still finish their calls.
+	leaving map[uint64]bool
 	// hasWork is true while connections wait for their drain.
 	hasWork bool
 }
@@ -45,11 +44,12 @@ func (j *severJob) drains(order *v1alpha1.SeverOrder) bool {
 // drainClients moves the clients of a pod that is out of service. It refuses unread calls first, because their clients wait.
 func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn, now time.Time) {
 	d, rate := &j.drain, float64(order.Drain.ConnectionsPerSecond)
+	j.countDeparted(clients, now)
 	if d.hasWork = j.drains(order); !d.hasWork || now.Sub(d.unroutedSince) < routingDelay {
 		return
 	}
 	limit, protocols := d.limiter.refill(now, rate, int(rate*firstHandoverWave)), map[uint64]handover.Protocol{}
-	// A refused call may be what has blocked the pod, so it has the safeguards of a handover.
+	// A refused call may be what has blocked the pod. So before the deadline, that needs a handover's spare pods.
 	mayRefuse := func(port uint16) bool { return j.handover.works && len(j.target.receivers[port]) > 0 }
 	var ready []sockets.Socket
 	for _, c := range clients {
@@ -66,7 +66,7 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 		case protocol.IsHTTP2() && limit > 0 && mayRefuse(c.Port) && j.refuse(ctx, order, c.Socket, false):
 			limit--
 			d.limiter.consume(1)
-			j.countDrained(now, c.Cookie)
+			d.leaving[c.Cookie] = true
 		case protocol == handover.HTTP2, protocol == handover.HTTP1 && j.shouldHold(c, order):
 			ready = append(ready, c.Socket)
 		}
@@ -95,10 +95,13 @@ func (j *severJob) receiversOfDrain(order *v1alpha1.SeverOrder) map[uint16][]net
 
 // drainSome drains up to limit connections, the first ones first. It returns their cookies.
 func (j *severJob) drainSome(ctx context.Context, order *v1alpha1.SeverOrder, conns []sockets.Socket, limit int, now time.Time) []uint64 {
+	maxSilence := max(limitsOf(order).Running, policy.DefaultRunningLimit)
+	if order.Drain.ToAnyPod {
+		maxSilence = time.Hour // no pod has failed, so a silent request is only slow
+	}
 	drained, err := j.severer.taker.Drain(ctx, handover.Order{
-		UID: order.PodUID, Pod: j.target.Pod, Receivers: j.receiversOfDrain(order), Limit: limit,
-		MaxSilence: max(limitsOf(order).Running, policy.DefaultRunningLimit),
-		OnTaken:    func() { j.handover.running.Add(1) }, OnEnd: j.endHandover,
+		UID: order.PodUID, Pod: j.target.Pod, Receivers: j.receiversOfDrain(order), Limit: limit, MaxSilence: maxSilence, MaxHold: policy.DefaultRunningLimit,
+		OnTaken: func() { j.handover.running.Add(1) }, OnEnd: j.endHandover,
 	}, conns)
 	if err != nil && ctx.Err() == nil {
 		j.reportHandoverProblem(err)
@@ -106,7 +109,9 @@ func (j *severJob) drainSome(ctx context.Context, order *v1alpha1.SeverOrder, co
 	if len(drained) > 0 {
 		j.handover.begunAt = now
 	}
-	j.countDrained(now, drained...)
+	for _, cookie := range drained {
+		j.drain.leaving[cookie] = true
+	}
 	return drained
 }
 
@@ -125,19 +130,26 @@ func (j *severJob) refuse(ctx context.Context, order *v1alpha1.SeverOrder, s soc
 	return isRefused
 }
 
-// countDrained adds connections to the status. One that is drained, and later refused, counts once.
-func (j *severJob) countDrained(now time.Time, cookies ...uint64) {
-	cookies = slices.DeleteFunc(slices.Clone(cookies), func(cookie uint64) bool { return j.drain.counted[cookie] })
-	if len(cookies) == 0 {
+// countDeparted counts the drained connections that the server no longer has. Until then, they may get a reset.
+func (j *severJob) countDeparted(clients []podconns.Conn, now time.Time) {
+	before := j.drain.leaving
+	j.drain.leaving = map[uint64]bool{}
+	for _, c := range clients {
+		if before[c.Cookie] {
+			j.drain.leaving[c.Cookie] = true
+		}
+	}
+	j.countDrained(len(before)-len(j.drain.leaving), now)
+}
+
+func (j *severJob) countDrained(conns int, now time.Time) {
+	if conns == 0 {
 		return
 	}
-	for _, cookie := range cookies {
-		j.drain.counted[cookie] = true
-	}
-	j.severer.metrics.drainedConnsTotal.Add(float64(len(cookies)))
+	j.severer.metrics.drainedConnsTotal.Add(float64(conns))
 	j.statusReporter.updateCounts(func(d *v1alpha1.Severed) {
-		d.Drained += int32(len(cookies))
-		addClosed(d, len(cookies), now)
+		d.Drained += int32(conns)
+		addClosed(d, conns, now)
 	})
 }
 
@@ -149,8 +161,6 @@ func (j *severJob) reset(ctx context.Context, order *v1alpha1.SeverOrder, s sock
 		}
 		j.noteReset(s)
 	}
-	if j.drain.counted[s.Cookie] { // the caller counts it again
-		j.statusReporter.updateCounts(func(d *v1alpha1.Severed) { d.Connections, d.Drained = d.Connections-1, d.Drained-1 })
-	}
+	delete(j.drain.leaving, s.Cookie)
 	return nil
 }

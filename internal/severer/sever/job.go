@@ -107,7 +107,7 @@ func (s *Severer) newJob(fo *v1alpha1.Failover) *severJob {
 		severer: s, failoverUID: fo.UID, stop: func() { cancel(errFailoverEnded) }, wake: make(chan struct{}, 1), failover: fo, hasReceivedOrder: s.hasUnfinishedSevering(fo),
 		log:            s.cfg.Logger.With("failover", fo.Namespace+"/"+fo.Name, "server", fo.Namespace+"/"+fo.Spec.Server),
 		statusReporter: newStatusReporter(s.cluster, s.cfg.Node, fo),
-		drain:          drainState{counted: map[uint64]bool{}},
+		drain:          drainState{leaving: map[uint64]bool{}},
 		stall:          stallState{metersByPort: map[uint16]*meter.Meter{}},
 	}
 	if d := fo.Status.Severed; d != nil && d.Node == s.cfg.Node {

@@ -61,6 +61,7 @@ func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now 
 	history := j.severer.cfg.History
 	for number, port := range ports {
 		port.AnsweredAt, port.HasProxy = history.AnsweredAt(order.PodUID, number, now), j.connLister.HasSidecar()
+		port.PausedAt = j.severer.cfg.Handover.PausedAt(order.PodUID)
 		s.metersByPort[number].End(port)
 		stall := s.metersByPort[number].Stall()
 		stall.MaxLength = now.Sub(s.noStallBefore)

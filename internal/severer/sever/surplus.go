@@ -32,6 +32,8 @@ type surplusConnState struct {
 	connsListedAt       time.Time
 	// closedConns is how many connections this process has closed. It never exceeds spec.count.
 	closedConns int
+	// unprovenConns counts the HTTP/2 connections that stay, because they can't be drained.
+	unprovenConns int
 	// hasFewConns is true if closableConns began with all connections of the server. Then picker chooses
 	// among them.
 	hasFewConns bool
@@ -75,6 +77,8 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 		j.statusReporter.setCondition(severCondition{metav1.ConditionTrue, v1alpha1.ReasonSevering, "Draining client connections to " + describePorts(j.target.Pod) + "."})
 	case s.openConns <= keep:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("The server has at most %d connections.", keep)})
+	case len(s.closableConns) == 0 && s.unprovenConns > 0:
+		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, fmt.Sprintf("%d HTTP/2 connections stay, because the severer hasn't seen them from their start. A reset would fail their calls.", s.unprovenConns)})
 	case len(s.closableConns) == 0 || s.closedConns >= count:
 		j.statusReporter.setCondition(severCondition{metav1.ConditionFalse, v1alpha1.ReasonNoSurplus, "The severer has closed all connections that it may close. The others may be from clients that have moved already."})
 	case order.ClientsPerSecond == 0:
@@ -85,21 +89,23 @@ func (j *severJob) closeSurplusConns(ctx context.Context, fo *v1alpha1.Failover,
 	return err
 }
 
-// drainSurplus drains up to limit connections, and returns their number. It also removes the connections from
-// closableConns that fill the rest of the limit, and that only a reset can move.
-func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder, limit int, now time.Time) (int, *[]sockets.Socket) {
+// drainSurplus drains up to limit of closableConns, and returns their number. For the rest of the limit, it takes out
+// connections that only a reset can move, and returns them too.
+func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder, limit int, now time.Time) (drained int, toReset *[]sockets.Socket) {
 	s := &j.surplus
 	count := min(len(s.closableConns), limit*wire.MaxFewConnections)
 	rest, next := s.closableConns[:len(s.closableConns)-count], s.closableConns[len(s.closableConns)-count:]
 	var drainable, resettable, waiting []sockets.Socket
 	for _, c := range slices.Backward(next) {
 		switch protocol := j.severer.taker.Protocol(order.PodUID, c); protocol {
-		case handover.DrainingHTTP2, handover.UnprovenHTTP2: // a reset would fail its calls
+		case handover.DrainingHTTP2:
+		case handover.UnprovenHTTP2: // a reset would fail its calls
+			s.unprovenConns++
 		case handover.HTTP1, handover.HTTP2:
 			if waiting = append(waiting, c); !s.hasFewConns || s.picker.mayDrain(c, now) {
 				drainable = append(drainable, c)
 			}
-		case handover.Other, handover.Undecided:
+		case handover.Other, handover.Undecided, handover.Streaming:
 			if s.hasFewConns && !s.picker.mayClose(c, now) {
 				waiting = append(waiting, c)
 			} else {
@@ -107,9 +113,10 @@ func (j *severJob) drainSurplus(ctx context.Context, order *v1alpha1.SeverOrder,
 			}
 		}
 	}
-	drained := len(j.drainSome(ctx, order, drainable, limit, now))
+	drained = len(j.drainSome(ctx, order, drainable, limit, now))
+	j.countDrained(drained, now)
 	resets := min(len(resettable), limit-drained)
-	waiting = slices.DeleteFunc(append(waiting, resettable[resets:]...), func(c sockets.Socket) bool { return j.drain.counted[c.Cookie] })
+	waiting = slices.DeleteFunc(append(waiting, resettable[resets:]...), func(c sockets.Socket) bool { return j.drain.leaving[c.Cookie] })
 	s.closableConns, resettable = append(waiting, rest...), resettable[:resets] // the others get their turn first
 	return drained, &resettable
 }
@@ -123,7 +130,7 @@ func (j *severJob) recountSurplusConns(ctx context.Context, limit int) error {
 		found.capacity = 0
 	}
 	err := j.connLister.List(ctx, j.podSockets, j.target.Pod, sockets.Query{}, j.severer.source.Now(), func(c podconns.Conn) {
-		if c.Peer == podconns.Client && !j.drain.counted[c.Cookie] {
+		if c.Peer == podconns.Client && !j.drain.leaving[c.Cookie] {
 			found.offer(c.Socket)
 		}
 	})

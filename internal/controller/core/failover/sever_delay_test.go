@@ -115,3 +115,21 @@ func TestAFailedReceiverEndsTheHandovers(t *testing.T) {
 		t.Errorf("got the order %+v and the status %+v, want no handovers and the cause", s.Sever, s.Handover)
 	}
 }
+
+func TestADrainDoesNotWaitForTheDeadline(t *testing.T) {
+	for name, c := range map[string]struct {
+		reason v1alpha1.FailoverReason
+		state  verdict.State
+		want   v1alpha1.DrainOrder
+	}{
+		"a pod hangs":                  {v1alpha1.FailoverOverloaded, verdict.Overloaded, v1alpha1.DrainOrder{ConnectionsPerSecond: 400}},
+		"it has no network":            {v1alpha1.FailoverOverloaded, verdict.Dead, v1alpha1.DrainOrder{}},
+		"a user drains one that works": {v1alpha1.FailoverDrain, verdict.Alive, v1alpha1.DrainOrder{ConnectionsPerSecond: 400, ToAnyPod: true}},
+	} {
+		fo, m, f := stalledServiceFailover()
+		fo.Spec.Reason, f.ServerState, f.Sever.DrainsConnections = c.reason, c.state, true
+		if o := NextStep(fo, m, f).Status.Sever; o == nil || o.Drain != c.want || o.ClientsPerSecond != 0 || o.After == nil {
+			t.Errorf("%s: got %+v, want %+v and no reset", name, o, c.want)
+		}
+	}
+}

@@ -8,9 +8,9 @@
 #include "streams.h"
 
 #define PREFACE_SIZE 24
-// The verifier limits both loops. In a packet, the frames after MAX_COUNTED_FRAMES are only skipped.
-#define MAX_COUNTED_FRAMES 128
-#define MAX_SKIPPED_FRAMES 2048
+// The verifier of Linux 5.10 limits both loops. In a packet, the frames after MAX_COUNTED_FRAMES are only skipped.
+#define MAX_COUNTED_FRAMES 64
+#define MAX_SKIPPED_FRAMES 1024
 // The protocol allows larger frames. But they are rare, and the limit helps to recognise a frame.
 #define MAX_LIKELY_LENGTH (1 << 20)
 #define SETTING_SIZE 6
@@ -39,31 +39,35 @@ static __always_inline int begins_with_settings(const struct packet *p)
 	return !read_data(p, 0, &f, sizeof(f)) && f.type == SETTINGS && !f.flags && !stream_of(&f) && length_of(&f) <= MAX_SETTINGS * SETTING_SIZE;
 }
 
-// begin_http2 starts to follow a connection. It is exact if both sides begin with their first byte.
-static __always_inline void begin_http2(struct conn *c, __u32 client_seq, __u32 server_seq, int is_exact)
+// begin_side looks at the first data of a side. The other side's packets may be on another processor meanwhile, so it
+// leaves their framing alone.
+static __noinline void begin_side(const struct packet *p, struct conn *c)
 {
-	c->protocol = HTTP2;
-	c->request = NO_REQUEST;
-	c->framing[CLIENT] = (struct framing){ .next_frame = client_seq, .offset = PREFACE_SIZE, .is_exact = is_exact };
-	c->framing[SERVER] = (struct framing){ .next_frame = server_seq, .is_exact = is_exact };
+	if (p->from == CLIENT && !c->framing[CLIENT].offset && is_preface(p)) {
+		c->framing[CLIENT] = (struct framing){ .next_frame = p->seq + PREFACE_SIZE, .offset = PREFACE_SIZE, .is_exact = 1 };
+		c->has_preface = 1;
+		c->protocol = HTTP2;
+	} else if (p->from == SERVER && !c->framing[SERVER].offset && begins_with_settings(p)) {
+		c->framing[SERVER] = (struct framing){ .next_frame = p->seq, .is_exact = 1 };
+		if (c->next_byte[CLIENT] == c->first_byte[CLIENT])
+			c->protocol = HTTP2;
+	}
 }
 
-// detect_http2 looks for the first data of either side. On a connection that is older than the program, it looks for
-// a request.
+// detect_http2 looks for a client's preface or request on a connection that hasn't begun with HTTP/2, or is older than
+// the program.
 static __noinline void detect_http2(const struct packet *p, struct conn *c)
 {
 	const struct frame *f = (const struct frame *)p->head;
-	__u32 first_frame = c->first_byte[CLIENT] + PREFACE_SIZE;
+	int is_request = f->type == HEADERS && (f->flags & ~(END_STREAM | PADDED | HAS_PRIORITY)) == END_HEADERS &&
+			 f->stream[3] & 1 && length_of(f) > 0 && sizeof(*f) + length_of(f) <= p->size;
 
-	if (p->from == SERVER) {
-		if (c->is_new && p->seq == c->first_byte[SERVER] && c->next_byte[CLIENT] == c->first_byte[CLIENT] && begins_with_settings(p))
-			begin_http2(c, first_frame, p->seq, 1);
-	} else if (is_preface(p)) {
-		begin_http2(c, p->seq + PREFACE_SIZE, c->next_byte[SERVER], c->is_new && p->seq == c->first_byte[CLIENT]);
-	} else if (f->type == HEADERS && (f->flags & ~(END_STREAM | PADDED | HAS_PRIORITY)) == END_HEADERS && f->stream[3] & 1 &&
-		   length_of(f) > 0 && sizeof(*f) + length_of(f) <= p->size) {
-		begin_http2(c, p->seq, c->next_byte[SERVER], 0);
-	}
+	if (!is_preface(p) && !is_request)
+		return;
+	c->protocol = HTTP2;
+	c->request = NO_REQUEST;
+	c->framing[CLIENT] = (struct framing){ .next_frame = p->seq + (is_request ? 0 : PREFACE_SIZE) };
+	c->framing[SERVER] = (struct framing){ .next_frame = c->next_byte[SERVER] };
 }
 
 // note_settings reads which kinds of settings a client's first frame has. They tell gRPC's libraries from proxies.
@@ -124,18 +128,22 @@ static __always_inline void on_goaway(const struct packet *p, struct conn *c, st
 		side->is_exact = 0;
 }
 
-// pass_frame moves to the next frame. No other frame may interrupt a block of headers (RFC 9113, section 4.3).
-static __always_inline void pass_frame(const struct packet *p, struct conn *c, struct framing *side)
+// advance moves to the end of a frame. No other frame may interrupt a block of headers (RFC 9113, section 4.3).
+static __always_inline void advance(struct framing *side, const struct frame *f, __u32 size)
 {
-	const struct frame *f = &side->header;
 	int has_headers = f->type == HEADERS || f->type == PUSH_PROMISE || f->type == CONTINUATION;
 
-	if (f->type == GOAWAY && p->from == SERVER)
-		on_goaway(p, c, side);
-	side->next_frame += sizeof(*f) + length_of(f);
-	side->offset += sizeof(*f) + length_of(f);
+	side->next_frame += size;
+	side->offset += size;
 	if (side->is_exact && (!has_headers || f->flags & END_HEADERS))
 		side->boundary = side->offset;
+}
+
+static __always_inline void pass_frame(const struct packet *p, struct conn *c, struct framing *side)
+{
+	if (side->header.type == GOAWAY && p->from == SERVER)
+		on_goaway(p, c, side);
+	advance(side, &side->header, sizeof(side->header) + length_of(&side->header));
 }
 
 static __noinline void count_frames(const struct packet *p, struct conn *c, struct framing *side)
@@ -146,13 +154,21 @@ static __noinline void count_frames(const struct packet *p, struct conn *c, stru
 	}
 }
 
-// The server's side stays exact, because it matters only for its boundary.
+// skip_frames finds the server's last boundary in a packet with more frames than can be counted. The answers among them
+// are missed. It has few branches, because the verifier keeps each one of each round.
 static __noinline void skip_frames(const struct packet *p, struct conn *c, struct framing *side)
 {
-	for (int i = 0; i < MAX_SKIPPED_FRAMES && !next_header(p, side); i++) {
-		c->lost_at = p->now;
-		pass_frame(p, c, side);
+	__u32 start = side->next_frame - p->seq, at = start;
+	struct frame f, last = {};
+
+	for (int i = 0; i < MAX_SKIPPED_FRAMES && !read_data(p, at, &f, sizeof(f)) && f.type != GOAWAY; i++) {
+		at += sizeof(f) + length_of(&f);
+		last = f;
 	}
+	if (at == start)
+		return;
+	c->lost_at = p->now;
+	advance(side, &last, at - start);
 }
 
 // After a gap or too many frames, follow_frames tries the start of each packet.
@@ -161,8 +177,6 @@ static __always_inline void follow_frames(const struct packet *p, struct conn *c
 	struct framing *side = p->from == SERVER ? &c->framing[SERVER] : &c->framing[CLIENT];
 	__s32 left;
 
-	if (p->from == CLIENT && p->seq == c->first_byte[CLIENT] && is_preface(p))
-		c->has_preface = 1;
 	if ((__s32)(side->next_frame + side->header_size - p->seq) < 0) {
 		lose_track(p, c, side);
 		side->next_frame = p->seq;
@@ -177,7 +191,7 @@ static __always_inline void follow_frames(const struct packet *p, struct conn *c
 		pass_frame(p, c, side);
 	}
 	count_frames(p, c, side);
-	if (p->from == SERVER)
+	if (p->from == SERVER && side->is_exact)
 		skip_frames(p, c, side);
 	left = p->seq + p->size - side->next_frame;
 	if (left > 0 && left < (__s32)sizeof(struct frame) && side->is_exact)

@@ -102,10 +102,12 @@ static __always_inline __u64 second_of(const struct packet *p)
 // start_conn begins to follow a connection at the server's SYN. Otherwise it begins at the client's next data.
 static __noinline void start_conn(const struct packet *p)
 {
-	struct conn c = { .sent_at = p->now, .is_new = p->is_syn, .checked_in = second_of(p) - 1 };
+	struct conn c = { .sent_at = p->now, .has_handshake = p->is_syn, .is_new = p->is_syn, .checked_in = second_of(p) - 1 };
 
-	c.first_byte[CLIENT] = c.next_byte[CLIENT] = p->is_syn ? p->ack : p->seq;
-	c.first_byte[SERVER] = c.next_byte[SERVER] = p->is_syn ? p->seq + 1 : p->ack;
+	c.first_byte[CLIENT] = p->is_syn ? p->ack : p->seq;
+	c.first_byte[SERVER] = p->is_syn ? p->seq + 1 : p->ack;
+	for (int side = CLIENT; side <= SERVER; side++)
+		c.next_byte[side] = c.framing[side].next_frame = c.first_byte[side];
 	bpf_map_update_elem(&conns, &p->key, &c, BPF_ANY);
 }
 
@@ -124,18 +126,21 @@ static __noinline int is_probe(const struct packet *p, struct conn *c)
 static __always_inline void on_data(struct packet *p, struct conn *c)
 {
 	__u32 *next_byte = p->from == SERVER ? &c->next_byte[SERVER] : &c->next_byte[CLIENT];
+	int is_first = c->has_handshake && p->seq == (p->from == SERVER ? c->first_byte[SERVER] : c->first_byte[CLIENT]);
 
 	if ((__s32)(p->seq + p->size - *next_byte) <= 0)
 		return; // a retransmission
-	*next_byte = p->seq + p->size;
-	if (c->protocol != HTTP2 || (p->from == CLIENT && p->seq == c->first_byte[CLIENT]))
+	if (c->protocol != HTTP2 || is_first)
 		read_data(p, 0, p->head, sizeof(p->head));
+	if (is_first && c->protocol != ABANDONED)
+		begin_side(p, c);
+	*next_byte = p->seq + p->size;
 	if (c->protocol == ABANDONED) {
 		if (p->from == SERVER)
 			on_late_data(p, c);
 		return;
 	}
-	if (c->protocol == TAKES_TURNS)
+	if (c->protocol == TAKES_TURNS && p->from == CLIENT)
 		detect_http2(p, c);
 	if (c->protocol == HTTP2)
 		follow_frames(p, c);

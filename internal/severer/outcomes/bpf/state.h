@@ -120,6 +120,12 @@ struct conn {
 	__u8 has_preface, is_draining, client_settings;
 	// is_tls is set if the client has begun with the handshake of TLS.
 	__u8 is_tls;
+	// has_handshake is set if the program has seen the connection from its start.
+	__u8 has_handshake;
+	// has_trailers is set once the server has ended an answer with HEADERS, as gRPC does.
+	__u8 has_trailers;
+	// has_message is set from the client's DATA on a stream that stays open, until the server's next DATA.
+	__u8 has_message;
 };
 
 // first_byte tells a connection from an earlier one with the same ports.

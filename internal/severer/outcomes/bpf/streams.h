@@ -53,6 +53,14 @@ static __always_inline int close_stream(struct conn *c, const struct stream_key 
 	return 0;
 }
 
+// A server that replies within open streams works, although it ends no request.
+static __always_inline void on_message(const struct packet *p, struct conn *c)
+{
+	if (p->from == SERVER && c->has_message)
+		note_work(p, p->now);
+	c->has_message = p->from == CLIENT;
+}
+
 // on_frame handles the frame that begins at a side's next_frame.
 static __noinline void on_frame(const struct packet *p, struct conn *c, const struct framing *side)
 {
@@ -62,6 +70,8 @@ static __noinline void on_frame(const struct packet *p, struct conn *c, const st
 	struct stream *s;
 	__u64 asked_at;
 
+	if (f->type == DATA && !ends_side)
+		on_message(p, c);
 	if (f->type != HEADERS && f->type != RST_STREAM && !ends_side)
 		return;
 	if (p->from == CLIENT && f->type == HEADERS && key.id > c->last_stream)
@@ -80,6 +90,8 @@ static __noinline void on_frame(const struct packet *p, struct conn *c, const st
 		if (f->type == HEADERS && asked_at) {
 			count_answer(p, time_since(p, asked_at), SUCCESS);
 			note_work(p, p->now);
+		} else if (f->type == HEADERS && ends_side) {
+			c->has_trailers = 1;
 		}
 		if (ends_side)
 			close_stream(c, &key);
