@@ -65,6 +65,7 @@ var measurements = []measurement{
 	{"sim-heartbeats", "the simulated scenarios with heartbeat servers", "go run ./hack/sim -write", ownResult},
 	{"sim-rebalance", "simulated connections after a scale-up or a rollout", "go run ./hack/sim -write -rebalance", ownResult},
 	{"handover", "pauses and hangs of five servers on the lab, with and without handover. Needs root", "hack/e2e cases -handover -pods 48 -o bin/e2e/handover", ownResult},
+	{"grpc", "three gRPC libraries and two proxies on the lab, with and without handover. Needs root", "hack/e2e cases -grpc -pods 24 -o bin/e2e/grpc", ownResult},
 	{"handover-cost", "what the severer uses to hand requests over. Needs root", goBench + "./internal/severer/handover -bench . -benchtime 1x -benchmem=false", goBenchmarks},
 	{"request-cost", "what counting requests costs a busy nginx. Needs root, nginx and wrk", goBench + "./internal/severer/outcomes -bench Nginx -benchtime 41x -benchmem=false", goBenchmarks},
 	{"power", "30 power-offs on the lab. Needs root", `hack/e2e test '^TestPower$' -publish -rounds 30`, ownResult},

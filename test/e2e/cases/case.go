@@ -17,7 +17,7 @@ type testCase struct {
 	// server is the Deployment web. others start before it, and have no Presence of the case.
 	server server
 	others []server
-	// presence is how Rollcall watches web. The zero value is the README's Presence.
+	// presence is how Rollcall watches web. The zero value is the README's Presence without handover.
 	presence protection
 	// deadlines are merged into that Presence.
 	deadlines deadlines
@@ -53,7 +53,7 @@ const (
 // allCases returns the table.
 func allCases() []testCase {
 	return slices.Concat(installationCases, workingPodCases, excusedRequestCases, failingRequestCases, hungPodCases, hungProcessCases,
-		deadlineCases, limitCases, handoverCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
+		deadlineCases, limitCases, handoverCases, drainCases, causeCases(), rebalanceCases, nodeCases, derivedCases())
 }
 
 // runsAlone reports whether a case needs the whole cluster.

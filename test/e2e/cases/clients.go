@@ -45,6 +45,10 @@ const (
 	throughStrictHAProxy
 	throughObservingHAProxy
 	throughHAProxyToService
+	throughNginxForGRPC
+	// These lead through Traefik, which follows an Ingress.
+	throughIngress
+	throughGRPCIngress
 	straightToVictim
 	// The peers are the pods without a fault.
 	straightToFirstPeer

@@ -24,16 +24,17 @@ import (
 )
 
 var (
-	onlyQuick  = flag.Bool("quick", false, "run only the cases of `make e2e`")
-	compare    = flag.Bool("handover", false, "run the cases that compare the handover with its rivals instead")
-	list       = flag.Bool("list", false, "only list the cases")
-	listLabs   = flag.Bool("labs", false, "only list the sizes of the labs that the cases need")
-	labSize    = flag.Int("lab", 0, "run only the cases for a lab of this `size`, and add the saved results of smaller labs")
-	outputDir  = flag.String("o", "bin/e2e/cases", "`directory` for the results, and for the logs of failed cases")
-	resume     = flag.Bool("resume", false, "keep the results in that directory, and run only the missing cases")
-	maxPods    = flag.Int("pods", 40, "how many pods the light cases may have that run at the same time")
-	helmValues = flag.String("set", "", "more Helm `values` for each installation")
-	installed  = flag.Bool("installed", false, "use the installation that exists for all cases, and leave it there")
+	onlyQuick   = flag.Bool("quick", false, "run only the cases of `make e2e`")
+	compare     = flag.Bool("handover", false, "run the cases that compare the handover with its rivals instead")
+	compareGRPC = flag.Bool("grpc", false, "run the cases that compare the libraries and proxies of gRPC instead")
+	list        = flag.Bool("list", false, "only list the cases")
+	listLabs    = flag.Bool("labs", false, "only list the sizes of the labs that the cases need")
+	labSize     = flag.Int("lab", 0, "run only the cases for a lab of this `size`, and add the saved results of smaller labs")
+	outputDir   = flag.String("o", "bin/e2e/cases", "`directory` for the results, and for the logs of failed cases")
+	resume      = flag.Bool("resume", false, "keep the results in that directory, and run only the missing cases")
+	maxPods     = flag.Int("pods", 40, "how many pods the light cases may have that run at the same time")
+	helmValues  = flag.String("set", "", "more Helm `values` for each installation")
+	installed   = flag.Bool("installed", false, "use the installation that exists for all cases, and leave it there")
 )
 
 func main() {
@@ -104,6 +105,8 @@ func selectCases(patterns []string) ([]testCase, error) {
 	all := allCases()
 	if *compare {
 		all = comparisonCases()
+	} else if *compareGRPC {
+		all = grpcComparisonCases()
 	}
 	for _, pattern := range patterns {
 		if !slices.ContainsFunc(all, func(c testCase) bool { return matches(pattern, c) }) {
@@ -127,6 +130,9 @@ func publish(selected []testCase, reports []report) error {
 	}
 	if *compare && len(selected) == len(comparisonCases()) {
 		errs = append(errs, results.Write(handoverTable, "make measure NAME=handover", formatComparison(selected, reports)))
+	}
+	if *compareGRPC && len(selected) == len(grpcComparisonCases()) {
+		errs = append(errs, results.Write(grpcTable, "make measure NAME=grpc", formatGRPCComparison(selected, reports)))
 	}
 	var red []string
 	for i, r := range reports {

@@ -26,6 +26,8 @@ type protection struct {
 	// derivedMode is the mode of a Presence that Rollcall derives from the Service. Without it, the case writes one.
 	derivedMode v1alpha1.FailoverMode
 	isNone      bool
+	// lacksHandover removes failover.handover from the changes.
+	lacksHandover bool
 }
 
 var noPresence = protection{isNone: true}
@@ -58,7 +60,11 @@ func protect(p protection) step {
 		if err := errors.Join(err, yaml.Unmarshal([]byte(manifest), &object), yaml.Unmarshal([]byte(cmp.Or(p.changes, "{}")), &changes)); err != nil {
 			return err
 		}
+		unstructured.RemoveNestedField(object.Object, "spec", "servers", "failover", "handover") // a case asks for that
 		maps.Copy(object.Object["spec"].(map[string]any)["servers"].(map[string]any), changes)
+		if p.lacksHandover {
+			unstructured.RemoveNestedField(object.Object, "spec", "servers", "failover", "handover")
+		}
 		if err := s.spec.deadlines.mergeInto(&object); err != nil {
 			return err
 		}

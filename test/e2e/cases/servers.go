@@ -70,7 +70,7 @@ var (
 	nodeCluster = server{text: "Node cluster", script: `PROCESSES=3 exec node "$PROGRAMS/server.js"`}
 	uvicorn     = server{text: "uvicorn", script: `exec /usr/bin/python3 -m uvicorn --app-dir "$PROGRAMS" --host 0.0.0.0 --port 8080 --lifespan off --log-level error --timeout-keep-alive 600 app:asgi`}
 	goHTTP      = server{text: "Go `net/http`", script: `exec "$PROGRAMS/service" serve`}
-	goGRPC      = server{text: "grpc-go", script: `exec "$PROGRAMS/service" serve -protocol grpc`}
+	goGRPC      = server{text: "grpc-go", script: `exec "$PROGRAMS/service" serve -protocol grpc -work-time "${WORK_SECONDS:-0}s"`}
 	engine      = server{text: "imitation of vLLM", script: `exec "$PROGRAMS/service" serve -protocol engine`}
 	jobWorker   = server{text: "Python worker with metrics", script: `exec /usr/bin/python3 "$PROGRAMS/jobs.py"`, hasNoService: true}
 	coreDNS     = server{text: "CoreDNS", script: `exec coredns -conf "$PROGRAMS/Corefile"`}.serving(`{name: udp, port: 8080, protocol: UDP}`)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -17,12 +18,13 @@ const (
 	clientsPodName = "clients"
 	// clientNodeAddress is the address of clientNode in the lab.
 	clientNodeAddress = "10.77.0.11"
+	ingressAddress    = "127.0.0.1:8087"
 )
 
 // proxyAddresses are where the proxies of programs/ listen, in the clients' pod.
 var proxyAddresses = map[route]string{
 	throughNginx: "127.0.0.1:8081", throughHAProxy: "127.0.0.1:8082", throughStrictHAProxy: "127.0.0.1:8083", throughHAProxyToService: "127.0.0.1:8084",
-	throughObservingHAProxy: "127.0.0.1:8085",
+	throughObservingHAProxy: "127.0.0.1:8085", throughNginxForGRPC: "127.0.0.1:8086", throughIngress: ingressAddress, throughGRPCIngress: ingressAddress,
 }
 
 // podAddresses are known only to the clients that start with the fault.
@@ -68,7 +70,7 @@ func (s *side) proxiesScript(ctx context.Context) (string, error) {
 	}
 	var script strings.Builder
 	script.WriteString("cd \"$SCRATCH\"\n")
-	if uses(throughNginx) {
+	if uses(throughNginx, throughNginxForGRPC) {
 		script.WriteString(`for id in $(seq 0 99); do echo "upstream client$id { server $WEB_SERVICE_HOST:8080; keepalive 1; }"; done >upstreams.conf
 cp "$PROGRAMS/nginx-proxy.conf" .
 nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
@@ -90,7 +92,17 @@ nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 		}
 		script.WriteString("haproxy -db -f \"$PROGRAMS/haproxy.cfg\" &\n")
 	}
-	return script.String(), nil
+	if !uses(throughIngress, throughGRPCIngress) {
+		return script.String(), nil
+	}
+	// Without the first variable, Traefik uses the kubeconfig.
+	fmt.Fprintf(&script, `env -u KUBERNETES_SERVICE_HOST KUBECONFIG=%s "$PROGRAMS/traefik/bin/traefik" --global.checknewversion=false --global.sendanonymoususage=false `+
+		"--entrypoints.web.address=%s --providers.kubernetesingress.namespaces=%s &\n", quote(os.Getenv("KUBECONFIG")), ingressAddress, s.namespace)
+	err := s.kubectl(ctx, "create ingress web --rule '/*=web:8080'")
+	if uses(throughGRPCIngress) {
+		err = errors.Join(err, s.kubectl(ctx, "annotate service web traefik.ingress.kubernetes.io/service.serversscheme=h2c"))
+	}
+	return script.String(), err
 }
 
 // addressFor returns the ip:port that a group uses. It is no name, because the pods have the name servers of this

@@ -14,7 +14,7 @@ const handoverLimit = 3500 * time.Millisecond
 
 const handoverTable = "handover"
 
-var withHandover = presenceWith("failover: {mode: Automatic, handover: HTTP}")
+var withHandover = presenceWith(handoverSettings)
 
 // handoverCases repeat the cases in which a reset fails requests.
 var handoverCases = []testCase{
@@ -47,8 +47,8 @@ var handoverCases = []testCase{
 	},
 	{
 		name: "lossless-check", weight: heavy, needs: withExtras, server: node.times(1), presence: noPresence,
-		fault: noFault("`kubectl presence check` tries a handover", onlyWatched(func(ctx context.Context, s *side) error {
-			return s.run(ctx, "kubectl presence check | tee /dev/stderr | grep '^ok *handed over'")
+		fault: noFault("`kubectl presence check` tries a handover and gRPC", onlyWatched(func(ctx context.Context, s *side) error {
+			return s.run(ctx, "kubectl presence check | tee /dev/stderr | grep -A 9 '^ok *handed over' | grep '^ok *gRPC'")
 		})),
 	},
 }
@@ -68,8 +68,8 @@ var handsOver = expectation{"handed over", func(o *outcome) error {
 	return unless(done > 0, "no Failover counts a request that was handed over")
 }}
 
-// resetRival is Rollcall with the README's Presence, and the deadlines of the case.
-var resetRival = rival{"reset", "Rollcall without handover", func(c *testCase) { c.presence = protection{} }}
+// resetRival is Rollcall with the case's Presence, but without handover.
+var resetRival = rival{"reset", "Rollcall without handover", func(c *testCase) { c.presence.lacksHandover = true }}
 
 // comparisonCases are the cases of `make measure NAME=handover`.
 func comparisonCases() (all []testCase) {
@@ -89,19 +89,20 @@ func comparisonCases() (all []testCase) {
 	return all
 }
 
+func failuresAndWait(s score) string {
+	if s.longestWait == 0 {
+		return fmt.Sprintf("%d, no wait", s.failed)
+	}
+	return fmt.Sprintf("%d, %s", s.failed, seconds(s.longestWait))
+}
+
 // comparisonRow returns the row of a case of comparisonCases.
 func comparisonRow(c *testCase, o *outcome) []string {
-	cell := func(s score) string {
-		if s.longestWait == 0 {
-			return fmt.Sprintf("%d, no wait", s.failed)
-		}
-		return fmt.Sprintf("%d, %s", s.failed, seconds(s.longestWait))
-	}
 	done, unproven := o.handovers()
 	g := o.watched.groups
 	return []string{
-		c.server.text, c.fault.text, "**" + cell(o.watched.score) + "**", cell(g[2].score), cell(g[3].score),
-		cell(o.rivals[0].score), cell(o.rivals[1].score), cell(o.twin.score), fmt.Sprintf("%d of %d", unproven, done+unproven),
+		c.server.text, c.fault.text, "**" + failuresAndWait(o.watched.score) + "**", failuresAndWait(g[2].score), failuresAndWait(g[3].score),
+		failuresAndWait(o.rivals[0].score), failuresAndWait(o.rivals[1].score), failuresAndWait(o.twin.score), fmt.Sprintf("%d of %d", unproven, done+unproven),
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/pods"
 	"github.com/rollcall-dev/rollcall/test/e2e/service"
 )
 
@@ -56,11 +58,19 @@ var failingRequestCases = []testCase{
 		fault: allWorkHangs, watch: 45 * time.Second, want: sparesClients,
 	},
 	{
+		name: "short-timeouts-traefik", server: shop, clients: []clients{orders(30, 3*time.Second).through(throughIngress, "Traefik")},
+		fault: allWorkHangs, watch: 45 * time.Second, want: sparesClients,
+	},
+	{
 		name: "one-route", server: shop, clients: []clients{orders(30, 5*time.Second), fresh(15)},
 		fault: oneRouteHangs, watch: 35 * time.Second, want: sparesClients,
 	},
 	{
 		name: "one-route-tls", server: tlsShop, presence: healthPortPresence, clients: overTLS(orders(30, 5*time.Second), fresh(15)),
+		fault: oneRouteHangs, watch: 45 * time.Second, want: sparesClients,
+	},
+	{
+		name: "one-route-traefik", server: shop, clients: []clients{orders(30, 5*time.Second).through(throughIngress, "Traefik"), fresh(15).through(throughIngress, "Traefik")},
 		fault: oneRouteHangs, watch: 45 * time.Second, want: sparesClients,
 	},
 	{
@@ -76,7 +86,7 @@ var failingRequestCases = []testCase{
 		fault: ofPod("a pod has no file descriptors left", toVictim(plant("descriptors"))), watch: 45 * time.Second, want: sparesClients,
 	},
 	{
-		// Its clients keep their connections, and go on failing.
+		// Without handover, its clients keep their connections, and go on failing.
 		name: "grpc-deadlock", server: goGRPC, presence: presenceWith("probe: {grpc: {}}"), clients: []clients{grpcGo(24).each(300 * time.Millisecond).withFlags("-timeout 5s")},
 		fault: ofPod("the handlers of a pod wait for a lock, and calls have a deadline of 5 s", toVictim(plant(service.FaultDeadlock))), watch: 25 * time.Second,
 		want: []expectation{leavesWithin(20 * time.Second), leavesService},
@@ -92,6 +102,11 @@ var excusedRequestCases = []testCase{
 		polls(60).each(10*time.Second), polls(15).withFlags("-timeout 3s").after(26*time.Second)),
 	excused("cancelled-requests", "clients cancel requests after 0.2 s", 20*time.Second, polls(10).withFlags("-timeout 200ms")),
 	excused("client-restarts", "a client with 60 open requests ends", 20*time.Second, polls(60).endingAfter(5*time.Second)),
+	{
+		name: "severer-restarts", weight: heavy, server: shop, presence: onErrors, clients: []clients{keptAlive(30), fresh(20), polls(30)},
+		fault: ofPod("all severers restart while requests are open", wait(5*time.Second), onlyWatched(restartSeverers)), watch: 30 * time.Second,
+		want: []expectation{noFailover, harmless},
+	},
 	{
 		name: "broken-route", server: shop, presence: onErrors, clients: []clients{fresh(20), netHTTP(1).withFlags("-backoff 50ms")},
 		fault: noFault("one kept-alive client asks only for a route that answers 500", toAllOf("web", plant("broken"))), watch: 20 * time.Second,
@@ -115,6 +130,10 @@ func excused(name, text string, watch time.Duration, odd ...clients) testCase {
 		name: name, server: shop, presence: onErrors, clients: append([]clients{fresh(20)}, odd...),
 		fault: ofPod(text), watch: watch, want: []expectation{noFailover},
 	}
+}
+
+func restartSeverers(ctx context.Context, s *side) error {
+	return s.run(ctx, "kubectl delete pods -n %s -l %s=%s", systemNamespace, pods.ComponentLabel, pods.SevererComponent)
 }
 
 // uploads send a line now and then to the victim, and never end their request.

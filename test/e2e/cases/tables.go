@@ -62,6 +62,9 @@ func rowsOf(c *testCase, o *outcome) map[string][][]string {
 	if *compare {
 		rows[handoverTable] = [][]string{comparisonRow(c, o)}
 	}
+	if *compareGRPC {
+		rows[grpcTable] = grpcRows(c, o)
+	}
 	if len(c.rivals) > 0 {
 		addRival("**Rollcall**", c.deadlineText(), watched)
 		for i, r := range c.rivals {

@@ -1,23 +1,26 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"net"
 
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
 const grpcServiceName, grpcMethodName = "rollcall.e2e.Web", "Work"
 
 // serveGRPC serves one method, which answers with the server's name, and the health service.
-func serveGRPC(ctx context.Context, l net.Listener, name string, w *worker) error {
+func serveGRPC(ctx context.Context, l net.Listener, c ServerConfig, w *worker) error {
 	s := grpc.NewServer()
 	s.RegisterService(&grpc.ServiceDesc{ServiceName: grpcServiceName, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{{
 		MethodName: grpcMethodName,
 		Handler: func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-			return wrapperspb.String(name), w.work(ctx)
+			return wrapperspb.String(c.Name), cmp.Or(w.work(ctx), timing.Sleep(ctx, c.WorkTime))
 		},
 	}}}, nil)
 	healthpb.RegisterHealthServer(s, &healthServer{worker: w})

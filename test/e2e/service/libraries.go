@@ -7,10 +7,12 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
@@ -55,6 +57,7 @@ func (c *client) useGRPC(ctx context.Context) error {
 		}
 		defer cancel()
 		var server wrapperspb.StringValue
+		ctx = metadata.AppendToOutgoingContext(ctx, "client", strconv.Itoa(c.id)) // nginx chooses its upstream by that
 		err := conn.Invoke(ctx, "/"+grpcServiceName+"/"+grpcMethodName, &emptypb.Empty{}, &server)
 		return server.GetValue(), err
 	})

@@ -22,6 +22,8 @@ type ServerConfig struct {
 	// Protocol is http, grpc, or engine for an imitation of an inference engine.
 	Protocol string
 	Listener net.Listener
+	// WorkTime is how long each gRPC call takes.
+	WorkTime time.Duration
 	// FaultFile is a file that may name a fault.
 	FaultFile string
 	// DependencyAddress is the host:port of an HTTP server that must answer before this one does. It may be empty.
@@ -45,7 +47,7 @@ func Serve(ctx context.Context, c ServerConfig) error {
 	case "http":
 		return serveHTTP(ctx, listener, newHandler(c.Name, w))
 	case "grpc":
-		return serveGRPC(ctx, listener, c.Name, w)
+		return serveGRPC(ctx, listener, c, w)
 	case "engine":
 		e := &inferenceEngine{name: c.Name, worker: w}
 		background.Go(func() { e.run(ctx) })

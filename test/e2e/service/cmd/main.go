@@ -38,6 +38,7 @@ func serve(ctx context.Context, flags *flag.FlagSet, args []string) (err error) 
 	var c service.ServerConfig
 	flags.StringVar(&c.Protocol, "protocol", "http", "http, grpc or engine")
 	flags.StringVar(&c.DependencyAddress, "needs", "", "`host:port` of an HTTP server that must answer before each answer")
+	flags.DurationVar(&c.WorkTime, "work-time", 0, "how long each gRPC call takes")
 	queue := flags.Int("queue", 128, "how many connections can wait until the server accepts them")
 	if err := flags.Parse(args); err != nil {
 		return err
