@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/policy"
 )
 
 // protection is how Rollcall watches the server web.
@@ -89,7 +90,9 @@ func (s *side) waitUntilWatched(ctx context.Context) error {
 			return err
 		}
 		isTrue := func(kind string) bool { return meta.IsStatusConditionTrue(p.Status.Conditions, kind) }
-		isWatched := isTrue(v1alpha1.ConditionReady) && isTrue(v1alpha1.ConditionKernelAsked) && int(p.Status.Counts.Alive) == s.spec.server.podCount()
+		kernel := meta.FindStatusCondition(p.Status.Conditions, v1alpha1.ConditionKernelAsked)
+		lacksOnlyPods := kernel != nil && kernel.Reason == v1alpha1.ReasonCannotHandOver && s.spec.server.podCount() <= policy.MinHandoverPeers
+		isWatched := isTrue(v1alpha1.ConditionReady) && (isTrue(v1alpha1.ConditionKernelAsked) || lacksOnlyPods) && int(p.Status.Counts.Alive) == s.spec.server.podCount()
 		return unless(isWatched, "the Presence has the reason %q, and %d pods are alive: %+v", p.Status.Reason, p.Status.Counts.Alive, p.Status.NotAlive)
 	})
 }

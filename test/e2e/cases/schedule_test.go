@@ -26,3 +26,14 @@ func TestBatchesHaveEachCaseOnceAndKeepHeavyOnesApart(t *testing.T) {
 		t.Error("No cases share the cluster")
 	}
 }
+
+// A case's name is also that of its result's file.
+func TestEachCaseHasItsOwnName(t *testing.T) {
+	isTaken := map[string]bool{}
+	for _, c := range allCases() {
+		if isTaken[c.name] {
+			t.Errorf("two cases are named %s", c.name)
+		}
+		isTaken[c.name] = true
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -95,9 +96,10 @@ nginx -e stderr -p "$PWD" -c nginx-proxy.conf -g "pid proxy.pid;" &
 	if !uses(throughIngress, throughGRPCIngress) {
 		return script.String(), nil
 	}
-	// Without the first variable, Traefik uses the kubeconfig.
+	// Without the first variable, Traefik uses the kubeconfig that the lab has for its own network.
+	kubeconfig := filepath.Join(filepath.Dir(os.Getenv("KUBECONFIG")), "pki", "admin.kubeconfig")
 	fmt.Fprintf(&script, `env -u KUBERNETES_SERVICE_HOST KUBECONFIG=%s "$PROGRAMS/traefik/bin/traefik" --global.checknewversion=false --global.sendanonymoususage=false `+
-		"--entrypoints.web.address=%s --providers.kubernetesingress.namespaces=%s &\n", quote(os.Getenv("KUBECONFIG")), ingressAddress, s.namespace)
+		"--entrypoints.web.address=%s --providers.kubernetesingress.namespaces=%s &\n", quote(kubeconfig), ingressAddress, s.namespace)
 	err := s.kubectl(ctx, "create ingress web --rule '/*=web:8080'")
 	if uses(throughGRPCIngress) {
 		err = errors.Join(err, s.kubectl(ctx, "annotate service web traefik.ingress.kubernetes.io/service.serversscheme=h2c"))

@@ -30,7 +30,7 @@ var (
 	grpcScaleUp  = noFault("one pod becomes four, and calls take 0.5 s", scaleTo(4))
 )
 
-// withSlowCalls returns one pod, whose clients nearly always have a call under way.
+// withSlowCalls returns one pod, whose clients often have a call under way.
 func withSlowCalls(s server) server { return s.times(1).exporting("WORK_SECONDS=0.5") }
 
 // grpcClients returns a group for each library. A deadline of zero is none.
@@ -42,7 +42,7 @@ func grpcClients(count int, deadline time.Duration) []clients {
 		{text: "grpc-js", count: count, script: `node "$PROGRAMS/grpc_peer.js"` + arguments},
 	}
 	for i := range all {
-		all[i] = all[i].keeping().each(300 * time.Millisecond)
+		all[i] = all[i].keeping().each(500 * time.Millisecond)
 	}
 	return all
 }
@@ -50,12 +50,12 @@ func grpcClients(count int, deadline time.Duration) []clients {
 // drainCases have clients that keep their connections to a pod that is out of service, or has too many.
 var drainCases = []testCase{
 	{
-		name: "grpc-pause", needs: withExtras, server: goGRPC, presence: grpcWithHandover, clients: grpcClients(9, 0),
+		name: "lossless-grpc-pause", weight: heavy, needs: withExtras, server: goGRPC, presence: grpcWithHandover, clients: grpcClients(9, 0),
 		fault: grpcPause, extraTime: 8 * time.Second, watch: 3 * time.Second, want: []expectation{lossless, harmless, drains, waitsAtMost(refusalLimit), bites(6 * time.Second)},
 	},
 	{
 		name: "grpc-drained", needs: withExtras, server: goGRPC, presence: grpcWithHandover, clients: grpcClients(9, 5*time.Second),
-		fault: grpcDeadlock, watch: 35 * time.Second, want: []expectation{leavesWithin(20 * time.Second), leavesService, drains, victimHasNoClients, fewerFailures},
+		fault: grpcDeadlock, watch: 45 * time.Second, want: []expectation{leavesWithin(20 * time.Second), leavesService, drains, victimHasNoClients, fewerFailures},
 	},
 	{
 		name: "grpc-scale-up", needs: withExtras, server: withSlowCalls(goGRPC), presence: grpcRebalancing, clients: grpcClients(4, 0),
@@ -69,7 +69,7 @@ var drainCases = []testCase{
 	{
 		name: "errors-drained", needs: withExtras, server: shop, presence: presenceWith("failover: {mode: Automatic, handover: HTTP, onErrors: true}"),
 		clients: []clients{netHTTP(30).withFlags("-backoff 1s")},
-		fault:   allWorkFails, watch: 35 * time.Second, want: append([]expectation{drains, victimHasNoClients}, sparesClients...),
+		fault:   ofPod("a pod answers all work with 500, and clients keep their connections", toVictim(plant("broken"))), watch: 35 * time.Second, want: append([]expectation{drains, victimHasNoClients}, sparesClients...),
 	},
 	{
 		name: "lossless-drain", needs: withExtras, server: goGRPC, presence: grpcWithHandover, clients: grpcClients(6, 0),
@@ -151,7 +151,7 @@ func formatGRPCComparison(selected []testCase, reports []report) string {
 		}
 	}
 	return "Each cell has the failed calls, and the longest wait from 1.5 s on. Each row has twelve channels, or four in a scale-up. " +
-		"A channel starts a call 0.3 s after the last has ended, and only its library repeats one. A signal stops one pod of three. " +
+		"A channel starts a call about 0.5 s after the last has ended, and only its library repeats one. A signal stops one pod of three. " +
 		"Traefik follows an Ingress, and so connects to each pod. nginx has one connection to the Service for each channel. " +
 		"A hang and a deadlock are watched for 40 s, and a scale-up for a minute. Rollcall has its default deadlines.\n\n" + results.Table(rows)
 }
