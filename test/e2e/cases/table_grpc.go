@@ -27,11 +27,11 @@ var (
 
 	grpcPause    = ofPod("a pause of 8 s", stopFor(8*time.Second))
 	grpcDeadlock = ofPod("the handlers of a pod wait for a lock, and calls have a deadline of 5 s", toVictim(plant(service.FaultLocked)))
-	grpcScaleUp  = noFault("one pod becomes four, and calls take 0.5 s", scaleTo(4))
+	grpcScaleUp  = noFault("one pod becomes four, and calls take 1 s", scaleTo(4))
 )
 
 // withSlowCalls returns one pod, whose clients often have a call under way.
-func withSlowCalls(s server) server { return s.times(1).exporting("WORK_SECONDS=0.5") }
+func withSlowCalls(s server) server { return s.times(1).exporting("WORK_SECONDS=1") }
 
 // grpcClients returns a group for each library. A deadline of zero is none.
 func grpcClients(count int, deadline time.Duration) []clients {
@@ -42,7 +42,7 @@ func grpcClients(count int, deadline time.Duration) []clients {
 		{text: "grpc-js", count: count, script: `node "$PROGRAMS/grpc_peer.js"` + arguments},
 	}
 	for i := range all {
-		all[i] = all[i].keeping().each(500 * time.Millisecond)
+		all[i] = all[i].keeping()
 	}
 	return all
 }
@@ -54,7 +54,7 @@ var drainCases = []testCase{
 		fault: grpcPause, extraTime: 8 * time.Second, watch: 3 * time.Second, want: []expectation{lossless, harmless, drains, waitsAtMost(refusalLimit), bites(6 * time.Second)},
 	},
 	{
-		name: "grpc-drained", needs: withExtras, server: goGRPC, presence: grpcWithHandover, clients: grpcClients(9, 5*time.Second),
+		name: "grpc-drained", needs: withExtras, server: goGRPC, presence: grpcWithHandover, clients: grpcClients(12, 5*time.Second),
 		fault: grpcDeadlock, watch: 45 * time.Second, want: []expectation{leavesWithin(20 * time.Second), leavesService, drains, victimHasNoClients, fewerFailures},
 	},
 	{
@@ -151,7 +151,7 @@ func formatGRPCComparison(selected []testCase, reports []report) string {
 		}
 	}
 	return "Each cell has the failed calls, and the longest wait from 1.5 s on. Each row has twelve channels, or four in a scale-up. " +
-		"A channel starts a call about 0.5 s after the last has ended, and only its library repeats one. A signal stops one pod of three. " +
+		"A channel starts a call about a second after the last has ended, and only its library repeats one. A signal stops one pod of three. " +
 		"Traefik follows an Ingress, and so connects to each pod. nginx has one connection to the Service for each channel. " +
 		"A hang and a deadlock are watched for 40 s, and a scale-up for a minute. Rollcall has its default deadlines.\n\n" + results.Table(rows)
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -70,7 +71,8 @@ type client struct {
 }
 
 func (c *client) note(event ...any) {
-	c.log.Println(append([]any{time.Now().UnixMilli(), c.id}, event...)...)
+	line := strings.Join(strings.Fields(fmt.Sprintln(event...)), " ") // an error can have several lines
+	c.log.Println(time.Now().UnixMilli(), c.id, line)
 }
 
 // nextDelay returns the time until the next request.
