@@ -16,9 +16,10 @@ type (
 		Port    uint32
 	}
 	server struct {
-		ID, DoErrorsFail uint32
-		AnsweredAt       time.Duration
-		Counts           Counts
+		ID                       uint32
+		DoErrorsFail, SpeaksGRPC uint16
+		AnsweredAt               time.Duration
+		Counts                   Counts
 	}
 	connKey struct {
 		ServerID, ClientPort uint32

@@ -102,6 +102,10 @@ func TestHTTP2CountsByStream(t *testing.T) {
 	runTraces(t,
 		trace("each call ends by itself", result{Answered: 1, Abandoned: 1}, start, steps{client(0, call(1)+call(3)), server(0, ping+headers(3)+data(3, 5, false)+headers(3)), cancel(1)}),
 		trace("both sides cancel at the deadline", result{Abandoned: 1}, start, steps{client(0, call(1)), server(5*s, reset(1, http2.ErrCodeCancel)), cancel(1)}),
+		trace("gRPC's server notices the deadline first", result{Answered: 2}, start, steps{
+			client(0, call(1)+call(3)+call(5)), server(0, headers(1)+trailers(1)+trailers(3)), server(5*s, trailers(5)),
+		}),
+		trace("a long poll has no content", result{Answered: 1}, start, steps{client(0, call(1)), server(20*s, trailers(1))}),
 		trace("a hedged call is cancelled", result{}, start, steps{client(0, call(1)), client(50*ms, reset(1, http2.ErrCodeCancel))}),
 		trace("a watch is cancelled after its headers", result{Answered: 1}, start, steps{client(0, call(1)), server(0, headers(1)), cancel(1)}),
 		trace("a client still sends", result{}, start, steps{client(0, headers(1)+data(1, 10, false)), cancel(1)}),

@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	// routingDelay is how long the proxies get to follow the EndpointSlices, before a client is told to reconnect. A
-	// gRPC client repeats a refused call only once.
-	routingDelay = 400 * time.Millisecond
+	// routingDelay is how long the proxies get to follow the EndpointSlices, before a client is told to reconnect.
+	// kube-proxy waits up to that long between two updates (minSyncPeriod). A client that comes back to a hung pod
+	// waits in its accept queue.
+	routingDelay = time.Second
 	// maxIdleTime is how recently an HTTP/1.x client must have used its connection. The severer has to hold that until
 	// the next request, and can hold only so many.
 	maxIdleTime = 10 * time.Second

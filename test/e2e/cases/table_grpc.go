@@ -14,7 +14,7 @@ import (
 const grpcTable = "grpc"
 
 // refusalLimit is how soon the unread calls of a stopped pod must have their answers.
-const refusalLimit = 4500 * time.Millisecond
+const refusalLimit = 5 * time.Second
 
 const handoverSettings = "failover: {mode: Automatic, handover: HTTP}"
 
@@ -126,7 +126,7 @@ func grpcComparisonCases() (all []testCase) {
 		add("pause", testCase{server: sv, presence: grpcWithHandover, clients: groups(12, 0), fault: grpcPause, extraTime: 8 * time.Second, watch: 5 * time.Second, want: []expectation{lossless}})
 		add("hang", testCase{server: sv, presence: grpcWithHandover, clients: groups(12, 0), fault: ofPod("a hang", stop), watch: pastDeadline, want: []expectation{directClientsLoseNothing}})
 		add("deadlock", testCase{server: sv, presence: grpcWithHandover, clients: groups(12, 5*time.Second), fault: grpcDeadlock, watch: pastDeadline, want: []expectation{fewerFailures}})
-		add("scale-up", testCase{server: withSlowCalls(sv), presence: grpcRebalancing, clients: groups(4, 0), fault: grpcScaleUp, watch: time.Minute, want: []expectation{lossless, drains}})
+		add("scale-up", testCase{server: withSlowCalls(sv), presence: grpcRebalancing, clients: groups(4, 0), fault: grpcScaleUp, watch: 90 * time.Second, want: []expectation{lossless, drains}})
 	}
 	return all
 }
@@ -153,5 +153,5 @@ func formatGRPCComparison(selected []testCase, reports []report) string {
 	return "Each cell has the failed calls, and the longest wait from 1.5 s on. Each row has twelve channels, or four in a scale-up. " +
 		"A channel starts a call about a second after the last has ended, and only its library repeats one. A signal stops one pod of three. " +
 		"Traefik follows an Ingress, and so connects to each pod. nginx has one connection to the Service for each channel. " +
-		"A hang and a deadlock are watched for 40 s, and a scale-up for a minute. Rollcall has its default deadlines.\n\n" + results.Table(rows)
+		"A hang and a deadlock are watched for 40 s, and a scale-up for 90 s. Rollcall has its default deadlines.\n\n" + results.Table(rows)
 }

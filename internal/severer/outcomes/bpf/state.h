@@ -42,7 +42,9 @@ struct server {
 	// id differs from that of any earlier pod with this address.
 	__u32 id;
 	// If errors_fail is set, the tallies count 5xx answers as failed.
-	__u32 errors_fail;
+	__u16 errors_fail;
+	// speaks_grpc is set once any connection has_trailers.
+	__u16 speaks_grpc;
 	// answered_at dates the last answer that shows work, also one that came too late for its client.
 	__u64 answered_at;
 	struct counts counts;

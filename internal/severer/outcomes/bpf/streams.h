@@ -61,6 +61,21 @@ static __always_inline void on_message(const struct packet *p, struct conn *c)
 	c->has_message = p->from == CLIENT;
 }
 
+// gRPC ends a call with an error if its first HEADERS end the stream. After a long wait, that is usually the call's
+// deadline, which the server has noticed a moment before the client. So it counts neither as an answer nor as a failure.
+static __always_inline void on_server_headers(const struct packet *p, struct conn *c, __u64 asked_at, int ends_side)
+{
+	__u64 wait = time_since(p, asked_at);
+
+	if (!asked_at && ends_side) {
+		c->has_trailers = 1;
+		p->server->speaks_grpc = 1;
+	} else if (asked_at && (!ends_side || wait < MIN_TIMEOUT || !p->server->speaks_grpc)) {
+		count_answer(p, wait, SUCCESS);
+		note_work(p, p->now);
+	}
+}
+
 // on_frame handles the frame that begins at a side's next_frame.
 static __noinline void on_frame(const struct packet *p, struct conn *c, const struct framing *side)
 {
@@ -87,12 +102,8 @@ static __noinline void on_frame(const struct packet *p, struct conn *c, const st
 		s->asked_at = ends_side ? p->now : 0;
 	} else {
 		s->asked_at = 0;
-		if (f->type == HEADERS && asked_at) {
-			count_answer(p, time_since(p, asked_at), SUCCESS);
-			note_work(p, p->now);
-		} else if (f->type == HEADERS && ends_side) {
-			c->has_trailers = 1;
-		}
+		if (f->type == HEADERS)
+			on_server_headers(p, c, asked_at, ends_side);
 		if (ends_side)
 			close_stream(c, &key);
 	}
