@@ -389,7 +389,7 @@ spec:
                         type: string
                       handover:
                         description: |-
-                          HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS, and fails none of their requests. It passes the
+                          HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS instead of resetting their connections. It passes the
                           requests that a hung pod hasn't read to another pod, and drains the connections of a pod that is out of service.
                           Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
                         enum:

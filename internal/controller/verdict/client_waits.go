@@ -64,6 +64,9 @@ func (j *serverJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState 
 	case failure == policy.Silent:
 		v.State, v.Reason, v.EvidenceSources = Overloaded, ReasonClientsUnanswered, []string{sourceKernel}
 		v.Message = "Its kernel says that clients wait, and that it answers none of them. Its peers answer theirs"
+		if c := j.service.CompareRequests(j.pod.Pod, false); c.Own.Failed() > 0 {
+			v.Message += ". " + describeRequests(c)
+		}
 	case failure == policy.CutOff:
 		v.State, v.Reason, v.EvidenceSources = Dead, ReasonUnreachable, voterNames(j.unreachable)
 		v.Message = j.describeFailures(j.policy.MaxAnswerTime) + "; its node is alive, and they reach its peers. Check the network of this pod"

@@ -129,3 +129,16 @@ func TestAPodReturnsIfANetworkPolicyReachesItsPeersLater(t *testing.T) {
 		t.Errorf("got %+v", v)
 	}
 }
+
+func TestASilenceAlsoNamesTheRequestsThatHaveFailed(t *testing.T) {
+	s := measuredService{now: epoch}
+	s.judgeFor(0, podChange{}, podChange{})
+	silent := podChange{
+		waits:    wire.ClientWaits{Silence: 8 * time.Second, Unanswered: policy.MinUnanswered},
+		requests: wire.RequestCounts{Ended: 60, Abandoned: 41, AbandonedAfter: 5 * time.Second},
+	}
+	v := s.judgeFor(time.Second, silent, podChange{requests: wire.RequestCounts{Ended: 115}})
+	if want := ". 41 of 60 requests were abandoned after 5 s; its peers: 0 of 230"; v.Reason != verdict.ReasonClientsUnanswered || !strings.HasSuffix(v.Message, want) {
+		t.Errorf("got %s (%s), want it to end with %q", v.Reason, v.Message, want)
+	}
+}

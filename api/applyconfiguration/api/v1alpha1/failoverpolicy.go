@@ -3,9 +3,8 @@
 package v1alpha1
 
 import (
-	intstr "k8s.io/apimachinery/pkg/util/intstr"
-
 	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
+	intstr "k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // FailoverPolicyApplyConfiguration represents a declarative configuration of the FailoverPolicy type for use
@@ -47,7 +46,7 @@ type FailoverPolicyApplyConfiguration struct {
 	Sever *SeverPolicyApplyConfiguration `json:"sever,omitempty"`
 	// Evicts a server that keeps hanging. Absent: never.
 	Restart *RestartPolicyApplyConfiguration `json:"restart,omitempty"`
-	// HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS, and fails none of their requests. It passes the
+	// HTTP moves the clients of HTTP/1.x and HTTP/2 without TLS instead of resetting their connections. It passes the
 	// requests that a hung pod hasn't read to another pod, and drains the connections of a pod that is out of service.
 	// Needs sever.mode=Paced, and agent.sever.handover=true in the chart. Absent: Off. Not for heartbeat servers.
 	Handover *apiv1alpha1.HandoverMode `json:"handover,omitempty"`

@@ -3,11 +3,10 @@
 package v1alpha1
 
 import (
+	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 	v1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	types "k8s.io/apimachinery/pkg/types"
 	intstr "k8s.io/apimachinery/pkg/util/intstr"
-
-	apiv1alpha1 "github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
 // SeverOrderApplyConfiguration represents a declarative configuration of the SeverOrder type for use
