@@ -103,7 +103,7 @@ func severCommand() *cobra.Command {
 					}
 					group.Go(func() error { return taker.Run(ctx) })
 				}
-				var history sever.History
+				var history sever.RequestHistory
 				if len(o.serverAddresses) > 0 {
 					cluster, err := sampler.NewCluster(config, o.installation(), o.node)
 					if err != nil {

@@ -114,7 +114,7 @@ func (p *pod) holdIdle(o Order, s sockets.Socket) error {
 	o.OnTaken()
 	go func() {
 		defer release()
-		defer client.Close()
+		defer func() { _ = client.Close() }() // a relay has closed it already
 		x := &exchange{client: client, maxSilence: o.MaxSilence}
 		if !p.awaitRequest(lifetime, x, s.Local.Port(), o.MaxHold) {
 			closeGently(client)

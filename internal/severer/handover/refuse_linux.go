@@ -92,7 +92,7 @@ func (p *pod) takeFromHolder(s sockets.Socket, at takeover.Point, slot *slot) (*
 
 // sayGoAway sends the frame, and closes the connection without a reset, which could overtake the frame.
 func sayGoAway(client *net.TCPConn, lastStream uint32) {
-	defer client.Close()
+	defer func() { _ = client.Close() }()                    // the client has got all that it can
 	_ = client.SetWriteDeadline(time.Now().Add(closingTime)) // the write fails, too, if the connection is closed
 	if _, err := client.Write(goAwayFrame(lastStream)); err != nil {
 		return

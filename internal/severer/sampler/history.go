@@ -9,8 +9,8 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 )
 
-// History is what the watchers know about their pods, for the severer: see sever.History. A nil History keeps nothing.
-type History struct {
+// history is what the watchers know about their pods, for the severer: see sever.RequestHistory. A nil history keeps nothing.
+type history struct {
 	mu   sync.Mutex
 	pods map[types.UID]podHistory
 }
@@ -21,9 +21,9 @@ type podHistory struct {
 	servedAt, silentSince time.Time
 }
 
-func newHistory() *History { return &History{pods: map[types.UID]podHistory{}} }
+func newHistory() *history { return &history{pods: map[types.UID]podHistory{}} }
 
-func (h *History) set(pod types.UID, known podHistory) {
+func (h *history) set(pod types.UID, known podHistory) {
 	if h == nil {
 		return
 	}
@@ -34,20 +34,20 @@ func (h *History) set(pod types.UID, known podHistory) {
 	}
 }
 
-func (h *History) get(pod types.UID) podHistory {
+func (h *history) get(pod types.UID) podHistory {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.pods[pod]
 }
 
-// ServedAt implements sever.History.
-func (h *History) ServedAt(pod types.UID) time.Time { return h.get(pod).servedAt }
+// WorkedAt implements sever.History.
+func (h *history) WorkedAt(pod types.UID) time.Time { return h.get(pod).servedAt }
 
-// SilentSince implements sever.History.
-func (h *History) SilentSince(pod types.UID) time.Time { return h.get(pod).silentSince }
+// SilentSince implements sever.RequestHistory.
+func (h *history) SilentSince(pod types.UID) time.Time { return h.get(pod).silentSince }
 
-// AnsweredAt implements sever.History.
-func (h *History) AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time {
+// AnsweredAt implements sever.RequestHistory.
+func (h *history) AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time {
 	tap := h.get(pod).tap
 	if tap == nil {
 		return time.Time{}

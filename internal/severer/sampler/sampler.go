@@ -119,7 +119,7 @@ type Cluster interface {
 
 // Sampler observes the servers on one node.
 type Sampler struct {
-	*History
+	*history
 
 	cfg                  Config
 	collector            *report.Collector
@@ -191,7 +191,7 @@ func New(cfg Config) (*Sampler, error) {
 // newSampler returns a Sampler without a reporter.
 func newSampler(cfg Config) *Sampler {
 	return &Sampler{
-		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{}, History: newHistory(),
+		cfg: cfg, collector: report.NewCollector(), lastObservations: map[string]wire.Observation{}, history: newHistory(),
 		openNamespace: func(ctx context.Context, addresses []netip.Addr) (podSockets, error) {
 			conn, err := sever.Enter(ctx, cfg.Namespaces, addresses)
 			if err != nil {
@@ -322,7 +322,7 @@ func (s *Sampler) newWatcher(t Target) *serverWatcher {
 		isMovingClients:         func() bool { return s.cfg.Cluster.Moving(t.Presence) },
 		isServerSuspect:         func() bool { return s.cfg.Cluster.Doubted(t.Server) },
 		doesControllerNeedScans: func() bool { return s.cfg.Cluster.Awaited(t.Server) }, wake: make(chan struct{}, 1),
-		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause, history: s.History,
+		log: s.cfg.Logger, onFullScan: s.fullScansTotal.Inc, onWakeup: s.checkForProcessPause, history: s.history,
 		publish: func(o wire.Observation) { s.publishObservation(t.Server, o) },
 	}
 	w.causeFinder = s.newCauseFinder(t)

@@ -89,7 +89,7 @@ type serverWatcher struct {
 	// findProcesses returns the processes in a network namespace. It is nil if they can't be read.
 	findProcesses func(namespaceInode uint64) hungprocess.Processes
 	publish       func(wire.Observation)
-	history       *History // may be nil
+	history       *history // may be nil
 	log           *slog.Logger
 	onFullScan    func() // counts a full scan in the metrics
 	// onWakeup is called whenever the watcher wakes up. due is the scheduled time.

@@ -51,7 +51,7 @@ type Config struct {
 	ProcDir string
 	// Sweeper receives the Failovers of nodes. If it is nil, the severer ignores them.
 	Sweeper Sweeper
-	// History may be nil. The severer then knows only the connections that its own scans show.
+	// History may be nil. Unless it is a RequestHistory, the severer knows only the connections that its own scans show.
 	History History
 	// Handover is for Rollcall's own program. If it is nil, no request is handed over.
 	Handover   *handover.Node
@@ -59,11 +59,15 @@ type Config struct {
 	Registerer prometheus.Registerer
 }
 
-// History knows what a pod has done beside the severer's own scans. A sampler.History is one. Each method returns zero
-// if it doesn't know.
+// History knows what a pod did before the severer got an order for it. A sampler.Sampler is one.
 type History interface {
-	// ServedAt returns when the pod last worked for a client of its main port, as far as earlier scans have shown.
-	ServedAt(pod types.UID) time.Time
+	// WorkedAt returns when the pod last worked for a client of its main port, or zero if that isn't known.
+	WorkedAt(pod types.UID) time.Time
+}
+
+// RequestHistory is a History that also has the counts of requests. Each method returns zero if it doesn't know.
+type RequestHistory interface {
+	History
 	// SilentSince returns since when the pod has left several requests to its main port without an answer.
 	SilentSince(pod types.UID) time.Time
 	// AnsweredAt returns when the pod last answered a request on a port.
@@ -136,6 +140,7 @@ type Severer struct {
 	// findProcesses returns the processes in a network namespace. It is nil if they can't be read.
 	findProcesses func(namespaceInode uint64) hungprocess.Processes
 	taker         requestTaker
+	history       RequestHistory
 	metrics       *severMetrics
 	// Only the simulator changes source and startJob.
 	source   *timing.Source
@@ -179,14 +184,12 @@ func New(cfg Config) (*Severer, error) {
 }
 
 func newSeverer(cfg Config, c clusterAPI, openNamespace func(context.Context, []netip.Addr) (podSockets, error)) (*Severer, error) {
-	if cfg.History == nil {
-		cfg.History = noHistory{}
-	}
 	m, err := newMetrics(cfg.Registerer)
 	if err != nil {
 		return nil, fmt.Errorf("sever: %w", err)
 	}
-	s := &Severer{cfg: cfg, cluster: c, openNamespace: openNamespace, taker: cfg.Handover, metrics: m, jobs: map[types.NamespacedName]*severJob{}}
+	s := &Severer{cfg: cfg, cluster: c, openNamespace: openNamespace, taker: cfg.Handover, history: withRequests(cfg.History),
+		metrics: m, jobs: map[types.NamespacedName]*severJob{}}
 	s.startJob = func(ctx context.Context, j *severJob) {
 		m.activeJobs.Inc()
 		s.wg.Go(func() {

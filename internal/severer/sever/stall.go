@@ -58,7 +58,7 @@ func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now 
 		s.noStallBefore = now.Add(-limitsOf(order).Deadline)
 	}
 	s.hadRate, s.byPort = order.ClientsPerSecond > 0, map[uint16]policy.Stall{}
-	history := j.severer.cfg.History
+	history := j.severer.history
 	for number, port := range ports {
 		port.AnsweredAt, port.HasProxy = history.AnsweredAt(order.PodUID, number, now), j.connLister.HasSidecar()
 		port.PausedAt = j.severer.cfg.Handover.PausedAt(order.PodUID)
@@ -76,7 +76,7 @@ func (j *severJob) measure(ctx context.Context, order *v1alpha1.SeverOrder, now 
 // beginScan reads the listening sockets, and begins a scan on the Meter of each port.
 func (j *severJob) beginScan(ctx context.Context, order *v1alpha1.SeverOrder, now time.Time) (map[uint16]meter.Port, error) {
 	s, pod, ports := &j.stall, j.target.Pod, map[uint16]meter.Port{}
-	isStopped, earlierWork := false, j.severer.cfg.History.ServedAt(order.PodUID)
+	isStopped, earlierWork := false, j.severer.history.WorkedAt(order.PodUID)
 	for _, number := range append([]uint16{pod.Port}, pod.OtherPorts...) {
 		listeners, err := podconns.ListListeners(ctx, j.podSockets, number, nil)
 		if err != nil {
@@ -114,9 +114,22 @@ func (j *severJob) fateOf(c podconns.Conn, order *v1alpha1.SeverOrder) policy.Fa
 	return fate
 }
 
-// noHistory knows nothing.
-type noHistory struct{}
+func withRequests(h History) RequestHistory {
+	if known, ok := h.(RequestHistory); ok {
+		return known
+	}
+	return uncountedHistory{h}
+}
 
-func (noHistory) ServedAt(types.UID) time.Time                      { return time.Time{} }
-func (noHistory) SilentSince(types.UID) time.Time                   { return time.Time{} }
-func (noHistory) AnsweredAt(types.UID, uint16, time.Time) time.Time { return time.Time{} }
+// uncountedHistory knows no requests. Its History may be nil.
+type uncountedHistory struct{ History }
+
+func (h uncountedHistory) WorkedAt(pod types.UID) time.Time {
+	if h.History == nil {
+		return time.Time{}
+	}
+	return h.History.WorkedAt(pod)
+}
+
+func (uncountedHistory) SilentSince(types.UID) time.Time                   { return time.Time{} }
+func (uncountedHistory) AnsweredAt(types.UID, uint16, time.Time) time.Time { return time.Time{} }

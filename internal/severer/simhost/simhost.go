@@ -77,9 +77,9 @@ type Severer interface {
 	Forget(*v1alpha1.Failover)
 }
 
-// History is sever.History.
+// History is sever.RequestHistory.
 type History interface {
-	ServedAt(pod types.UID) time.Time
+	WorkedAt(pod types.UID) time.Time
 	SilentSince(pod types.UID) time.Time
 	AnsweredAt(pod types.UID, port uint16, now time.Time) time.Time
 }

@@ -48,6 +48,13 @@ func Open(ns *os.File) (*DiagConn, error) {
 // before any other method.
 func (c *DiagConn) SetFilter(filter func(*Socket) bool) { c.filter = filter }
 
+// Hide makes List and Refresh skip some sockets.
+//
+// Deprecated: Use SetFilter.
+func (c *DiagConn) Hide(isHidden func(cookie uint64) bool) {
+	c.SetFilter(func(s *Socket) bool { return isHidden == nil || !isHidden(s.Cookie) })
+}
+
 // passFilter copies the socket to the heap only once for the DiagConn.
 func (c *DiagConn) passFilter(s Socket) (Socket, bool) {
 	if c.filtered = s; c.filter != nil && !c.filter(&c.filtered) {

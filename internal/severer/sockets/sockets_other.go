@@ -84,3 +84,9 @@ func (*Conntrack) Delete(ConntrackEntry) error { return ErrUnsupported }
 
 // SetFilter does nothing.
 func (*DiagConn) SetFilter(func(*Socket) bool) {}
+
+// Hide does nothing.
+func (*DiagConn) Hide(func(uint64) bool) {}
+
+// PassiveOpens returns ErrUnsupported.
+func (*DiagConn) PassiveOpens() (int64, error) { return 0, ErrUnsupported }
