@@ -138,13 +138,15 @@ func (t *tap) onServerEnd(now time.Duration, client netip.AddrPort) {
 	if c == nil {
 		return
 	}
+	if c.isAbandoned {
+		delete(t.turns, client)
+		return
+	}
 	if isRefusal := c.isNew && now-c.sentAt < time.Second; isRefusal && !c.isOneWay || c.waitsAt(now) && !c.isShort {
 		t.counts.Dropped++
 		t.tally(client, true)
 	}
-	if c.isClosedByServer = true; c.isAbandoned {
-		delete(t.turns, client)
-	}
+	c.isClosedByServer = true
 }
 
 func (t *tap) countAnswer(client netip.AddrPort, wait time.Duration, status int) {
