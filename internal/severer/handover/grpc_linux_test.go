@@ -272,9 +272,9 @@ func TestEachCallRunsOnceWhileServersStopWakeAndAreDrained(t *testing.T) {
 		channel, random := shared, rand.NewChaCha8([32]byte{byte(id)})
 		clients.Go(func() {
 			for number := next.Add(1); int(number) <= *calls; number = next.Add(1) {
-				name := fmt.Sprint("call", number)
-				_, err := call(t.Context(), channel, name, randomMessage(random, id < channels))
-				check(name, err)
+				name, message := fmt.Sprint("call", number), randomMessage(random, id < channels)
+				_, err := call(t.Context(), channel, name, message)
+				check(fmt.Sprintf("%s of %d bytes", name, len(message)), err)
 			}
 		})
 		if id < channels/2 {
