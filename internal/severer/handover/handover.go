@@ -34,7 +34,7 @@ const (
 // ErrNotGranted is the Problem of a nil Node.
 var ErrNotGranted = errors.New("the severer lacks the privileges. Set the Helm value agent.sever.handover=true")
 
-// ErrNoRequest is the end of a connection that the severer has held, and whose client has sent no other request.
+// ErrNoRequest means that the severer has held a connection, and its client has sent no further request.
 var ErrNoRequest = errors.New("the client has sent no request")
 
 // Target is a pod with requests that may have to be handed over.
