@@ -98,32 +98,14 @@ func (n *Node) beginRound(uid types.UID) (*pod, error) {
 	return p, nil
 }
 
-// PausedAt returns when the severer last paused the processes of a pod. Their states then say nothing about a hang.
-func (n *Node) PausedAt(uid types.UID) time.Time {
-	p, _ := n.findPod(uid) // a pod with a problem wasn't paused
-	if p == nil {
-		return time.Time{}
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.isPaused {
-		return time.Now()
-	}
-	return p.pausedAt
-}
-
-func (p *pod) setPaused(is bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.isPaused, p.pausedAt = is, time.Now()
-}
-
 // ownWrite is a frame that the severer has written into a server's socket.
 type ownWrite struct {
 	// after is the number of bytes before it, and lastSendAt is when the server had sent the last of them.
 	after      uint64
 	size       uint32
 	lastSendAt time.Time
+	// at is when the severer wrote the frame.
+	at time.Time
 }
 
 // Conceal removes the severer's traces from a socket, so that they don't look like the server's work. It returns false

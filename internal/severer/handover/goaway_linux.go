@@ -19,8 +19,6 @@ import (
 const (
 	// maxGoAwaysPerPause keeps a pause to a few milliseconds.
 	maxGoAwaysPerPause = 128
-	// pauseRetryDelay is the wait after a server couldn't be paused. Each attempt can hold its other threads up.
-	pauseRetryDelay = 5 * time.Second
 	// concealTime outlasts the deadlines of a stall.
 	concealTime = 15 * time.Minute
 )
@@ -53,8 +51,8 @@ func (p *pod) prepareGoAway(s sockets.Socket) (_ goAway, isReady bool) {
 func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
 	if len(all) == 0 {
 		return nil, nil
-	} else if time.Since(p.pauseFailedAt) < pauseRetryDelay {
-		return nil, p.pauseFailure
+	} else if err := p.pauser.recentFailure(); err != nil {
+		return nil, err
 	}
 	if err := p.scanHolders(); err != nil {
 		return nil, err
@@ -62,7 +60,6 @@ func (p *pod) sendGoAways(all []goAway) (sent []uint64, err error) {
 	for batch := range slices.Chunk(all, maxGoAwaysPerPause) {
 		cookies, err := p.sendInOnePause(batch)
 		if sent = append(sent, cookies...); err != nil && !errors.Is(err, takeover.ErrChanged) {
-			p.pauseFailure, p.pauseFailedAt = err, time.Now()
 			return sent, err
 		}
 	}
@@ -87,11 +84,8 @@ func (p *pod) sendInOnePause(batch []goAway) (sent []uint64, err error) {
 	if len(copies) == 0 {
 		return nil, nil
 	}
-	slices.Sort(processes)
 	var insertErr error
-	p.setPaused(true)
-	defer p.setPaused(false)
-	err = takeover.WhilePaused(p.node.procDir, slices.Compact(processes), func() {
+	err = p.pauser.whilePaused(processes, func() {
 		for fd, g := range copies {
 			if err := p.insertGoAway(fd, g); err == nil {
 				sent = append(sent, g.Cookie)
@@ -110,7 +104,7 @@ func (p *pod) insertGoAway(fd int, g goAway) error {
 		return takeover.ErrChanged
 	}
 	frame, own := goAwayFrame(math.MaxInt32), &p.node.ownWrites
-	write := ownWrite{after: h.Boundary, size: uint32(len(frame)), lastSendAt: time.Now()}
+	write := ownWrite{after: h.Boundary, size: uint32(len(frame)), lastSendAt: time.Now(), at: time.Now()}
 	if h.Boundary == podconns.Counters(g.Socket).Written {
 		write.lastSendAt = g.listedAt.Add(-g.TCPInfo.TimeSinceLastSend)
 	}

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/outcomes"
 	"github.com/rollcall-dev/rollcall/internal/severer/podconns"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
@@ -146,6 +147,17 @@ func (s grpcScript) awaitGoAway() {
 	})
 }
 
+// warn drains all connections, and returns when their clients have had the time to act on that.
+func (s grpcScript) warn() {
+	p, err := s.node.findPod(podUID)
+	s.must(err)
+	s.await("the warnings", func() bool {
+		_, err := s.drain()
+		s.must(err)
+		return !slices.ContainsFunc(s.node.clients(s), func(c sockets.Socket) bool { return !p.hasHadWarning(c, outcomes.HTTP2{}) })
+	})
+}
+
 func (s grpcScript) refuse(mayFail bool) (count int) {
 	for _, c := range s.node.clients(s) {
 		isRefused, err := s.node.Refuse(s.Context(), s.order, c, mayFail)
@@ -199,6 +211,10 @@ func TestAServerNeverGetsTheCallsThatWereRefused(t *testing.T) {
 	s.expectServer("hung")(call(t.Context(), channel, "first", "hi"))
 	s.must(s.server.stop())
 	wait := s.callInBackground(channel, "second", strings.Repeat("x", 1000))
+	if s.refuse(false) > 0 {
+		t.Fatal("The call was refused while its client could still begin a large one")
+	}
+	s.awaitGoAway()
 	s.await("a refusal", func() bool { return s.refuse(false) == 1 })
 	s.expectServer("receiver")(wait())
 
@@ -218,6 +234,7 @@ func TestARefusalThatEndsABegunCallWaitsForTheDeadline(t *testing.T) {
 	s.expectServer("hung")(echoOn(stream, "hi"))
 	s.must(s.server.stop())
 	wait := s.callInBackground(channel, "call", strings.Repeat("x", 1000))
+	s.warn()
 	if s.refuse(false) > 0 {
 		t.Fatal("The stream has lost its connection before the deadline")
 	}
@@ -239,6 +256,7 @@ func TestACallThatItsClientWouldNotRepeatStaysWithItsServer(t *testing.T) {
 	_, err := framer.ReadFrame()
 	s.must(errors.Join(err, s.server.stop(), framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte{0x82}, EndHeaders: true, EndStream: true})))
 	wait := s.callInBackground(channel, "large", strings.Repeat("x", 1<<20))
+	s.warn()
 	if count := s.refuse(false); count > 0 {
 		t.Errorf("%d connections were refused", count)
 	}
@@ -256,14 +274,13 @@ func TestEachCallRunsOnceWhileServersStopWakeAndAreDrained(t *testing.T) {
 	background.Go(func() { disturber.stopAndWake(ctx, s.server) })
 	background.Go(func() { disturber.drainAndRefuse(ctx, s) })
 
-	var next, streams, unavailable atomic.Int64
+	var next, ended, streams atomic.Int64
 	check := func(name string, err error) {
-		if status.Code(err) == codes.Unavailable && disturber.torn.Load() > 0 {
-			unavailable.Add(1)
-		} else if err != nil {
+		if ended.Add(1); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+	isOver := func(number int64) bool { return int(number) > *calls && disturber.refused.Load() > 0 || t.Failed() }
 	var shared *grpc.ClientConn
 	for id := range 2 * channels {
 		if id%2 == 0 {
@@ -271,7 +288,7 @@ func TestEachCallRunsOnceWhileServersStopWakeAndAreDrained(t *testing.T) {
 		}
 		channel, random := shared, rand.NewChaCha8([32]byte{byte(id)})
 		clients.Go(func() {
-			for number := next.Add(1); int(number) <= *calls; number = next.Add(1) {
+			for number := next.Add(1); !isOver(number); number = next.Add(1) {
 				name, message := fmt.Sprint("call", number), randomMessage(random, id < channels)
 				_, err := call(t.Context(), channel, name, message)
 				check(fmt.Sprintf("%s of %d bytes", name, len(message)), err)
@@ -279,7 +296,7 @@ func TestEachCallRunsOnceWhileServersStopWakeAndAreDrained(t *testing.T) {
 		})
 		if id < channels/2 {
 			clients.Go(func() {
-				for random := rand.NewChaCha8([32]byte{byte(id), 1}); int(next.Load()) < *calls || streams.Load() < minStreams; {
+				for random := rand.NewChaCha8([32]byte{byte(id), 1}); !isOver(next.Load()) || streams.Load() < minStreams; {
 					name := fmt.Sprint("stream", streams.Add(1))
 					check(name, runStream(t.Context(), channel, name, random))
 				}
@@ -291,12 +308,12 @@ func TestEachCallRunsOnceWhileServersStopWakeAndAreDrained(t *testing.T) {
 	background.Wait()
 
 	text, err := os.ReadFile(s.log)
-	runs, want := slices.Sorted(strings.Lines(string(text))), *calls+int(streams.Load())
-	if distinct := len(slices.Compact(runs)); len(runs) != distinct || distinct < want-int(unavailable.Load()) || disturber.drained == 0 || disturber.refused == 0 {
-		t.Errorf("%d of %d calls have run %d times (%v)", distinct, want, len(runs), err)
+	runs := slices.Sorted(strings.Lines(string(text)))
+	if distinct := len(slices.Compact(runs)); len(runs) != distinct || distinct != int(ended.Load()) {
+		t.Errorf("%d of %d calls have run %d times (%v)", distinct, ended.Load(), len(runs), err)
 	}
-	t.Logf("%d calls and %d streams. %d stops, %d drains, %d refusals. %d calls failed, on %d connections that a waking server had read in part",
-		*calls, streams.Load(), disturber.stops, disturber.drained, disturber.refused, unavailable.Load(), disturber.torn.Load())
+	t.Logf("%d calls and %d streams. %d stops, %d drains, %d refusals",
+		ended.Load()-streams.Load(), streams.Load(), disturber.stops, disturber.drained, disturber.refused.Load())
 }
 
 // randomMessage has 10 B to 1 MB, or to 1 kB.
@@ -320,18 +337,25 @@ func runStream(ctx context.Context, channel *grpc.ClientConn, name string, rando
 	return err
 }
 
-// grpcDisturber counts what it has done to the pod. Only torn may be read before its goroutines have ended.
+// grpcDisturber counts what it has done to the pod. Only refused may be read before its goroutines have ended.
 type grpcDisturber struct {
-	stops, drained, refused int
-	torn                    atomic.Int64
+	stops, drained int
+	refused        atomic.Int64
 }
 
+// stopAndWake lets every fourth stop end at about the time of the refusals.
 func (d *grpcDisturber) stopAndWake(ctx context.Context, server child) {
-	for random := rand.New(rand.NewPCG(1, 1)); ctx.Err() == nil; d.stops++ {
-		for _, signal := range []os.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
-			server.Process.Signal(signal)
-			timing.Sleep(ctx, time.Duration(random.Int64N(int64(40*time.Millisecond))))
+	random := rand.New(rand.NewPCG(1, 1))
+	upTo := func(limit time.Duration) time.Duration { return time.Duration(random.Int64N(int64(limit))) }
+	for ; ctx.Err() == nil; d.stops++ {
+		stop := upTo(40 * time.Millisecond)
+		if d.stops%4 == 3 {
+			stop = goAwayTime + upTo(100*time.Millisecond)
 		}
+		server.Process.Signal(syscall.SIGSTOP)
+		timing.Sleep(ctx, stop)
+		server.Process.Signal(syscall.SIGCONT)
+		timing.Sleep(ctx, upTo(40*time.Millisecond))
 	}
 }
 
@@ -344,15 +368,13 @@ func (d *grpcDisturber) drainAndRefuse(ctx context.Context, s grpcScript) {
 		c := all[random.IntN(len(all))]
 		isRefused, err := s.node.Refuse(ctx, s.order, c, false)
 		if isRefused {
-			d.refused++
+			d.refused.Add(1)
 		} else if err == nil && random.IntN(4) == 0 {
 			var drained []uint64
 			drained, err = s.node.Drain(ctx, s.order, []sockets.Socket{c})
 			d.drained += len(drained)
 		}
-		if errors.Is(err, takeover.ErrTorn) {
-			d.torn.Add(1)
-		} else if err != nil && ctx.Err() == nil && !errors.Is(err, takeover.ErrNotPaused) {
+		if err != nil && ctx.Err() == nil && !errors.Is(err, takeover.ErrNotPaused) {
 			s.Error(err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/severer/takeover"
 )
 
@@ -34,6 +35,29 @@ type heldSocket struct {
 	// lifetime ends with the server's container. The pod may lose its network soon after that, so its clients must
 	// get their resets first.
 	lifetime context.Context
+}
+
+// heldConnection is a copy of a socket that the severer is about to take.
+type heldConnection struct {
+	heldSocket
+	// readers has the processes that must not run while the connection is taken.
+	readers []int
+}
+
+// usualReadSize is how much most servers read at once. They get all of a smaller request, or none of it.
+const usualReadSize = 4 << 10
+
+// copyConnection names readers only for a large request, of which a server that wakes could read a part. The
+// caller holds roundMu.
+func (p *pod) copyConnection(s sockets.Socket) (held heldConnection, err error) {
+	if s.ReadQueue > usualReadSize {
+		if err := p.scanHolders(); err != nil {
+			return held, err
+		}
+		held.readers = p.holders.sharing[s.Inode]
+	}
+	held.heldSocket, err = p.copySocket(s.Inode)
+	return held, err
 }
 
 // copySocket returns takeover.ErrChanged if no process holds the socket. The caller holds roundMu.
@@ -76,7 +100,7 @@ func (h *holders) copyKnown(ctx context.Context, inode uint32) (heldSocket, erro
 		}
 	}
 	fd, err := h.processes[d.process].Socket(d.number, inode)
-	return heldSocket{fd, h.processes[d.mainProcess].Lifetime}, err
+	return heldSocket{fd: fd, lifetime: h.processes[d.mainProcess].Lifetime}, err
 }
 
 // scan reads the descriptors of the processes in a network namespace.

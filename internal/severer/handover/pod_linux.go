@@ -47,12 +47,11 @@ type pod struct {
 	namespace   *os.File
 	// calls reaches a thread that waits in the namespace.
 	calls chan func()
-	// roundMu is held during a round, and guards holders and the last failure to pause the server.
-	roundMu       sync.Mutex
-	holders       holders
-	pauseFailure  error
-	pauseFailedAt time.Time
-	holding       holding
+	// roundMu is held during a round, and guards holders.
+	roundMu sync.Mutex
+	holders holders
+	pauser  pauser
+	holding holding
 
 	mu sync.Mutex
 	// busy has the cookies of the connections with a slot. relays counts the pod's slots.
@@ -63,8 +62,8 @@ type pod struct {
 	// failure is the last error that has left a request with the server. Since stillSince, requests wait in vain.
 	failure                 error
 	stillSince, lastRoundAt time.Time
-	isDequeuing, isPaused   bool
-	dequeuedAt, pausedAt    time.Time
+	isDequeuing             bool
+	dequeuedAt              time.Time
 }
 
 func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
@@ -73,6 +72,7 @@ func (n *Node) enterPod(ctx context.Context, t Target) (*pod, error) {
 		return nil, err
 	}
 	p := &pod{node: n, target: t, namespace: ns, calls: make(chan func()), busy: map[uint64]bool{}}
+	p.pauser.procDir = n.procDir
 	p.names = httpflow.NamesOf(t.DNSName, t.Addresses)
 	if p.diag, err = sockets.Open(ns); err != nil {
 		return nil, errors.Join(err, ns.Close())

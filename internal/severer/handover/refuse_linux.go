@@ -18,7 +18,7 @@ import (
 const (
 	// maxRepeatedBytes is how much of a call grpc-go and gRPC's C core keep, to send it again.
 	maxRepeatedBytes = 256 << 10
-	// goAwayTime is how long a client gets to act on a GOAWAY, before its connection ends.
+	// goAwayTime is how long a client gets to act on a GOAWAY.
 	goAwayTime = 250 * time.Millisecond
 )
 
@@ -39,7 +39,10 @@ func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bo
 	c := podconns.Counters(s)
 	h, _ := n.counter.HTTP2(s.Local, s.Remote)
 	calls := n.counter.UnreadCalls(h, c.Read)
-	if calls.FirstID == 0 || h.Boundary == 0 || h.Boundary != c.Written || !mayFail && !isRefusalHarmless(o, h, calls, c.Unread) {
+	if calls.FirstID == 0 || h.Boundary == 0 || h.Boundary != c.Written {
+		return false, nil
+	}
+	if isHarmless := willRepeat(h, calls, c.Unread) && p.hasHadWarning(s, h); !mayFail && (!isHarmless || calls.Wait < o.MinWait) {
 		return false, nil
 	}
 	at := takeover.Point{
@@ -55,9 +58,18 @@ func (n *Node) Refuse(ctx context.Context, o Order, s sockets.Socket, mayFail bo
 	return err == nil, err
 }
 
-// isRefusalHarmless reports whether the client will repeat each call that the end of its connection costs.
-func isRefusalHarmless(o Order, h outcomes.HTTP2, calls outcomes.UnreadCalls, unreadBytes uint32) bool {
-	return h.IsFromGRPCLibrary && calls.AreAlone && calls.AreComplete && unreadBytes <= maxRepeatedBytes && calls.Wait >= o.MinWait
+// willRepeat reports whether the client will repeat each call that the end of its connection costs.
+func willRepeat(h outcomes.HTTP2, calls outcomes.UnreadCalls, unreadBytes uint32) bool {
+	return h.IsFromGRPCLibrary && calls.AreAlone && calls.AreComplete && unreadBytes <= maxRepeatedBytes
+}
+
+// hasHadWarning reports whether the client has had time to act on a GOAWAY that refuses nothing. Until then it can
+// begin a call that is too large to repeat. A pod that can't be paused gets no such GOAWAY, so nothing waits for one.
+func (p *pod) hasHadWarning(s sockets.Socket, h outcomes.HTTP2) bool {
+	if write, isOwn := p.node.ownWrites.Load(s.Cookie); isOwn {
+		return time.Since(write.(ownWrite).at) >= goAwayTime
+	}
+	return h.IsDraining || p.pauser.recentFailure() != nil
 }
 
 func (p *pod) takeAndRefuse(s sockets.Socket, at takeover.Point, lastStream uint32) error {
@@ -81,12 +93,12 @@ func (p *pod) takeAndRefuse(s sockets.Socket, at takeover.Point, lastStream uint
 
 // takeFromHolder takes a connection from the process that holds it. The caller holds roundMu.
 func (p *pod) takeFromHolder(s sockets.Socket, at takeover.Point, slot *slot) (*net.TCPConn, context.Context, error) {
-	held, err := p.copySocket(s.Inode)
+	held, err := p.copyConnection(s)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer unix.Close(held.fd)
-	client, _, err := p.take(s, held.fd, at, slot)
+	client, _, err := p.take(s, held, at, slot)
 	return client, held.lifetime, err
 }
 

@@ -123,7 +123,7 @@ func (p *pod) beginRequest(o Order, r request) bool {
 	if slot == nil {
 		return false
 	}
-	held, err := p.copySocket(r.Inode)
+	held, err := p.copyConnection(r.Socket)
 	if err != nil {
 		p.noteResult(err)
 		slot.release()
@@ -131,7 +131,7 @@ func (p *pod) beginRequest(o Order, r request) bool {
 	}
 	go func() {
 		defer slot.release()
-		x, err := p.takeRequest(o, r, held.fd, slot)
+		x, err := p.takeRequest(o, r, held, slot)
 		unix.Close(held.fd)
 		if p.noteResult(err); err == nil {
 			p.relay(held.lifetime, o, x, r.Next)
@@ -151,7 +151,7 @@ func (p *pod) relay(ctx context.Context, o Order, x *exchange, r httpflow.Reques
 }
 
 // takeRequest connects to a receiver, and only then takes the connection from the server.
-func (p *pod) takeRequest(o Order, r request, old int, slot *slot) (*exchange, error) {
+func (p *pod) takeRequest(o Order, r request, old heldConnection, slot *slot) (*exchange, error) {
 	receiver, err := p.dialReceiver(o.Receivers[r.Local.Port()])
 	if err != nil {
 		return nil, err
@@ -165,8 +165,8 @@ func (p *pod) takeRequest(o Order, r request, old int, slot *slot) (*exchange, e
 }
 
 // take moves a connection from the server's socket old to a new one. It also returns the unread bytes.
-func (p *pod) take(s sockets.Socket, old int, at takeover.Point, slot *slot) (client *net.TCPConn, unread []byte, err error) {
-	if !isPlainTCP(old) {
+func (p *pod) take(s sockets.Socket, old heldConnection, at takeover.Point, slot *slot) (client *net.TCPConn, unread []byte, err error) {
+	if !isPlainTCP(old.fd) {
 		p.withFlows(func(flows *httpflow.Table) { flows.Forget(keyOf(s)) })
 		return nil, nil, takeover.ErrChanged
 	}
@@ -179,7 +179,12 @@ func (p *pod) take(s sockets.Socket, old int, at takeover.Point, slot *slot) (cl
 	}
 	slot.own(socketCookie(spare[0]), socketCookie(spare[1]))
 	p.node.owned.Store(s.Cookie, true)
-	if client, unread, err = takeover.Take(old, spare[0], spare[1], at); err != nil {
+	take := func() { client, unread, err = takeover.Take(old.fd, spare[0], spare[1], at) }
+	// A server that can't be paused is unlikely to wake just now, and its client would otherwise wait for a reset.
+	if len(old.readers) == 0 || p.pauser.whilePaused(old.readers, take) != nil {
+		take()
+	}
+	if err != nil {
 		p.node.owned.Delete(s.Cookie)
 		return nil, nil, err
 	}

@@ -33,7 +33,7 @@ type drainState struct {
 	protocols map[uint64]handover.Protocol
 	// leaving has the cookies of the connections that were drained, and may still finish their calls.
 	leaving map[uint64]bool
-	// hasWork is true while connections wait for their drain.
+	// hasWork is true while connections wait for their drain, or calls for their refusal.
 	hasWork bool
 }
 
@@ -42,7 +42,8 @@ func (j *severJob) drains(order *v1alpha1.SeverOrder) bool {
 	return order.Drain.ConnectionsPerSecond > 0 && j.severer.taker.Problem(order.PodUID) == nil
 }
 
-// drainClients moves the clients of a pod that is out of service. It refuses unread calls first, because their clients wait.
+// drainClients moves the clients of a pod that is out of service. An HTTP/2 connection first gets a GOAWAY that refuses
+// nothing, and a later round refuses its unread calls.
 func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder, clients []podconns.Conn, now time.Time) {
 	d, rate := &j.drain, float64(order.Drain.ConnectionsPerSecond)
 	j.countDeparted(clients, now)
@@ -53,6 +54,7 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 	// A refused call may be what has blocked the pod. So before the deadline, that needs a handover's spare pods.
 	mayRefuse := func(port uint16) bool { return j.handover.works && len(j.target.receivers[port]) > 0 }
 	var ready []sockets.Socket
+	hasUnreadCalls := false
 	for _, c := range clients {
 		if j.target.servicesByRoutedPort[c.Port] != "" {
 			continue
@@ -61,6 +63,7 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 		if !isKnown {
 			protocol = j.severer.taker.Protocol(order.PodUID, c.Socket)
 		}
+		hasUnreadCalls = hasUnreadCalls || protocol.IsHTTP2() && c.ReadQueue > 0 && mayRefuse(c.Port)
 		switch {
 		case protocol == handover.Other, protocol == handover.UnprovenHTTP2:
 			protocols[c.Cookie] = protocol
@@ -75,7 +78,7 @@ func (j *severJob) drainClients(ctx context.Context, order *v1alpha1.SeverOrder,
 	d.protocols = protocols
 	drained := j.drainSome(ctx, order, ready, limit, now)
 	d.limiter.consume(len(drained))
-	d.hasWork = len(drained) < len(ready)
+	d.hasWork = len(drained) < len(ready) || hasUnreadCalls
 }
 
 // shouldHold reports whether the severer should take an idle HTTP/1.x connection. A server that has stopped reading

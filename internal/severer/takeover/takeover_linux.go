@@ -36,7 +36,8 @@ type Point struct {
 // server sees a reset. Closing the result resets the peer, and so does the end of this process. replacement and
 // shield are new TCP sockets in the server's network namespace. The caller closes all three descriptors at once.
 //
-// The old socket first loses only its network, and gets it back if the server was quicker.
+// The old socket first loses only its network, and gets it back if the server was quicker. Within WhilePaused, the
+// server can't read at the same moment.
 func Take(old, replacement, shield int, at Point) (*net.TCPConn, []byte, error) {
 	if err := errors.Join(bindDeaf(replacement, at.Local), bindDeaf(shield, at.Local)); err != nil {
 		return nil, nil, err
