@@ -25,14 +25,14 @@ type Trial struct {
 type TrialEvidence struct {
 	// HasDiverted is true if a failed pod is out of service. CanUndo is true if such a pod still answers.
 	HasDiverted, CanUndo bool
-	// Waiting is the number of their waiting clients. HaveAllFailed is true if none of them works.
-	Waiting       int
-	HaveAllFailed bool
+	// Waiting is the number of their waiting clients. HasRoom is true if one of them works, and has no backlog.
+	Waiting int
+	HasRoom bool
 }
 
 // Next returns the state of the trial after new evidence.
 func (t Trial) Next(now time.Time, e TrialEvidence) Trial {
-	isWorse := e.HaveAllFailed || e.Waiting >= t.WaitingBefore+t.WaitingBefore/2+minExtraWaiting
+	isWorse := !e.HasRoom || e.Waiting >= t.WaitingBefore+t.WaitingBefore/2+minExtraWaiting
 	switch {
 	case !e.HasDiverted:
 		t.WaitingBefore = e.Waiting

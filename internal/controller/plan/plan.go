@@ -136,6 +136,8 @@ type ServerState struct {
 	// can take more clients, and its AnswerTime doesn't matter for a failover.
 	WaitingClients   int
 	AreWaitsMeasured bool
+	// HasBacklog is true if the server answers clients, while others wait for their turn.
+	HasBacklog bool `json:",omitempty"`
 	// BusyConnections is how many of the server's few connections are long-lived and carry requests all the
 	// time. Zero: none, or not known.
 	BusyConnections int

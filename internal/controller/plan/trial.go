@@ -11,13 +11,14 @@ import (
 // followTrial puts the failed servers that still answer back in service, if their diversion has made the others
 // worse. See policy.Trial.
 func (d *Decision) followTrial(now time.Time, trial policy.Trial, f *fleetState) {
-	e := policy.TrialEvidence{HaveAllFailed: true}
+	e := policy.TrialEvidence{}
 	var answering []string
 	for _, s := range f.servers {
 		switch v := &s.Verdict; {
 		case s.ExemptFromFailover || s.Drained:
 		case !s.OutOfService && !f.leavingService[s.Name]:
-			e.Waiting, e.HaveAllFailed = e.Waiting+s.WaitingClients, e.HaveAllFailed && v.State.IsFailed()
+			e.Waiting += s.WaitingClients
+			e.HasRoom = e.HasRoom || !v.State.IsFailed() && !s.HasBacklog
 		// A server that has recovered keeps its directive for a moment. That must not take it out again.
 		case s.OutOfService && (stillAnswers(v) || v.State == verdict.Alive && !isFlapping(s) && trial.IsUndone(now)):
 			e.HasDiverted, e.CanUndo, answering = true, true, append(answering, s.Name)

@@ -13,7 +13,8 @@ import (
 // MeasuresWaits reports whether a severer measures how long the server's clients wait.
 func (k KernelObservation) MeasuresWaits() bool { return k.ObserverOnline && k.Waits.IsMeasured }
 
-func (k KernelObservation) showsBacklog() bool {
+// ShowsBacklog reports whether the server answers clients, while others wait for their turn.
+func (k KernelObservation) ShowsBacklog() bool {
 	return k.MeasuresWaits() && k.Result == string(wire.ProbeWorkersBusy)
 }
 

@@ -259,7 +259,7 @@ func (j *serverJudge) tryProveFailure(v *Verdict, e *ServerEvidence) bool {
 		switch {
 		case j.reportsNoProgress():
 			reason = ReasonStalled
-		case len(j.hung) > 0 && !e.Kernel.showsBacklog():
+		case len(j.hung) > 0 && !e.Kernel.ShowsBacklog():
 			reason = ReasonNotAnswering
 		case j.answersWithErrors():
 			reason = ReasonAnswersErrors

@@ -95,6 +95,7 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	}
 	if k := &e.Kernel; k.ObserverOnline {
 		server.Load, server.WaitingClients, server.AreWaitsMeasured = k.CPULoadPercent, k.WaitingConnections, k.MeasuresWaits()
+		server.HasBacklog = k.ShowsBacklog()
 	}
 	server.Verdict.FailureProven = v.FailureProven && !group.Hangs[p.Name].holdsClients() // package plan acts only on proven failures
 	server.Terminating, server.WhyNotReplaced = p.Terminating, whyNotReplaced(p)
