@@ -30,6 +30,7 @@ var ErrNotPaused = errors.New("a thread of the server can't be paused")
 func WhilePaused(procDir string, processes []int, f func()) error {
 	// The kernel lets go of a thread that hasn't stopped only when the tracing thread ends.
 	return sockets.RunOnDisposableThread(func() error {
+		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // the timers of an idle severer are loose, and would only lengthen the pause
 		p := pause{procDir: procDir, deadline: time.Now().Add(maxPauseWait), isSeized: map[int]bool{}}
 		defer p.end()
 		// A thread can start another until it has stopped, so the last list must have no new one.
@@ -71,7 +72,7 @@ func (p *pause) seizeThreads(process int) error {
 			err = unix.PtraceInterrupt(thread)
 		}
 		if err != nil && !p.hasEnded(thread) {
-			return fmt.Errorf("pause the server with ptrace, which a debugger or kernel.yama.ptrace_scope=3 prevents: %w", err)
+			return fmt.Errorf("pause the server with ptrace, which a debugger prevents: %w", err)
 		}
 	}
 	return nil

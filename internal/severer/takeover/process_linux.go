@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -64,6 +65,10 @@ func (p *Process) Socket(number int, inode uint32) (fd int, err error) {
 func Check(procDir string) error {
 	if self, err := os.Readlink(procDir + "/self"); err != nil || self != strconv.Itoa(os.Getpid()) {
 		return errors.New("the severer can't reach the processes of its node: it needs hostPID and the node's /proc")
+	}
+	// Yama refuses only a call with a real process. Without Yama, the file is missing.
+	if scope, _ := os.ReadFile(procDir + "/sys/kernel/yama/ptrace_scope"); strings.TrimSpace(string(scope)) == "3" {
+		return errors.New("the node forbids reaching into other processes: kernel.yama.ptrace_scope must be below 3")
 	}
 	if _, err := unix.PidfdGetfd(-1, 0, 0); !errors.Is(err, unix.EBADF) {
 		return fmt.Errorf("pidfd_getfd needs Linux 5.6, and a seccomp profile that allows it: %w", err)
