@@ -231,9 +231,9 @@ agent:
     networkNamespaces: /run/netns
     # -- Directory with the namespaces of the node itself. When another node fails, the severer finds connections through Services in this node's conntrack table. For that it gets CAP_SYS_PTRACE and no AppArmor profile; empty: off.
     nodeNamespaces: /proc/1/ns
-    # -- Directory with the node's processes. If one process of a pod hangs while others work, the severer closes only its connections. For that it gets CAP_SYS_PTRACE, CAP_DAC_READ_SEARCH and no AppArmor profile; empty: off.
+    # -- Directory with the node's processes. If one process of a pod hangs while others work, the severer closes only its connections. It also finds Cilium's maps through it. For that it gets CAP_SYS_PTRACE, CAP_DAC_READ_SEARCH and no AppArmor profile; empty: off.
     processes: /proc
-    # -- Grant what `failover.handover` in a Presence needs: hostPID, CAP_NET_RAW and CAP_NET_BIND_SERVICE. The severer then reads the HTTP traffic of the pods of these Presences, and pauses their servers with ptrace to drain HTTP/2.
+    # -- Grant what `failover.handover` in a Presence needs: hostPID, CAP_NET_RAW and CAP_NET_BIND_SERVICE. The severer then reads the HTTP traffic of the pods of these Presences, and pauses their servers with ptrace for a moment.
     handover: false
     # -- SELinux type of the severer. The type of ordinary containers can't close connections. Nodes without SELinux ignore it; empty: the runtime's default.
     seLinuxType: spc_t

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -87,6 +88,9 @@ func severCommand() *cobra.Command {
 				httpServer := o.startStatusServer(ctx, group, metrics)
 				sweepConfig := sweep.Config{
 					Node: o.node, Namespace: o.namespace, Namespaces: o.netnsDir, NodeNetnsPath: o.nodeNetnsFile, Logger: log, Registerer: metrics,
+				}
+				if o.procDir != "" {
+					sweepConfig.NodeRoot = filepath.Join(o.procDir, "1", "root")
 				}
 				// The kubelet sets this variable. Where it holds a name, as on AKS, the address stays empty.
 				sweepConfig.APIServerClusterIP, _ = netip.ParseAddr(os.Getenv("KUBERNETES_PORT_443_TCP_ADDR"))

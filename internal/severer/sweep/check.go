@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/cilium"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -16,9 +18,22 @@ import (
 // errNoNodeConntrack wraps every reason why the node's conntrack table can't be read.
 var errNoNodeConntrack = errors.New("connections through Services can't be found")
 
-// bypassedConntrackError says that the connections to a Service don't appear in the conntrack table.
-func bypassedConntrackError(clusterIP netip.Addr) error {
-	return fmt.Errorf("%w: the network plugin routes those to %v without conntrack. With Cilium, set socketLB.enabled=true and socketLB.hostNamespaceOnly=false", errNoNodeConntrack, clusterIP)
+// bypassedConntrackError says that the connections to a Service appear in no table that the sweeper knows. ciliumErr
+// is why it can't read Cilium's, or nil.
+func bypassedConntrackError(clusterIP netip.Addr, ciliumErr error) error {
+	cause := ""
+	if ciliumErr != nil {
+		cause = fmt.Sprintf(" (%v)", ciliumErr)
+	}
+	return fmt.Errorf("%w: the network plugin routes those to %v without conntrack%s. With Cilium, set socketLB.enabled=true and socketLB.hostNamespaceOnly=false", errNoNodeConntrack, clusterIP, cause)
+}
+
+// findCiliumRoutes has no findings on a node without Cilium. Its error matters only if conntrack lacks a Service.
+func (s *Sweeper) findCiliumRoutes(isWanted func(client, backend netip.AddrPort) bool) (cilium.Findings, error) {
+	if s.cfg.NodeRoot == "" {
+		return cilium.Findings{}, errors.New("Cilium's maps need the Helm value agent.sever.processes") //nolint:staticcheck // Cilium is a name
+	}
+	return cilium.FindRoutes(s.cfg.NodeRoot, isWanted)
 }
 
 // openNodeNetwork opens the node's own network namespace and its conntrack table. The caller closes both.
@@ -66,33 +81,39 @@ func (s *Sweeper) checkPrerequisites(ctx context.Context) error {
 	return cmp.Or(err, nodeErr)
 }
 
-// checkServiceRouting checks that the conntrack table shows where connections through Services lead. Its sample is
+// checkServiceRouting checks that conntrack or Cilium shows where connections through Services lead. Its sample is
 // this process's own connection to the API server. There is none to find if the network plugin connects sockets
 // straight to pods, and sweeps work then too.
 func (s *Sweeper) checkServiceRouting(ctx context.Context, table *sockets.Conntrack) error {
 	clusterIP := s.cfg.APIServerClusterIP
-	if s.servicesUseConntrack || !clusterIP.IsValid() {
+	if s.findsRoutes || !clusterIP.IsValid() {
 		return nil
 	}
 	own, err := sockets.Open(nil)
 	if err != nil {
 		return err
 	}
-	isConnected := false
+	var ownAddresses []netip.AddrPort
 	err = own.List(ctx, sockets.Query{States: []sockets.State{sockets.Established}, Families: own.FamiliesInUse()}, func(socket sockets.Socket) error {
-		isConnected = isConnected || socket.Remote.Addr() == clusterIP
+		if socket.Remote.Addr() == clusterIP {
+			ownAddresses = append(ownAddresses, socket.Local)
+		}
 		return nil
 	})
-	if err := cmp.Or(err, own.Close()); err != nil || !isConnected {
+	if err := cmp.Or(err, own.Close()); err != nil || len(ownAddresses) == 0 {
 		return err
 	}
 	err = table.List(func(flow sockets.ConntrackEntry) {
-		s.servicesUseConntrack = s.servicesUseConntrack || flow.Destination.Addr() == clusterIP && flow.Backend != flow.Destination
+		s.findsRoutes = s.findsRoutes || flow.Destination.Addr() == clusterIP && flow.Backend != flow.Destination
 	})
-	if err == nil && !s.servicesUseConntrack {
-		return bypassedConntrackError(clusterIP)
+	if err != nil || s.findsRoutes {
+		return err
 	}
-	return err
+	found, err := s.findCiliumRoutes(func(client, _ netip.AddrPort) bool { return slices.Contains(ownAddresses, client) })
+	if s.findsRoutes = slices.ContainsFunc(found.Routes, func(r cilium.Route) bool { return r.Service.Addr() == clusterIP }); !s.findsRoutes {
+		return bypassedConntrackError(clusterIP, err)
+	}
+	return nil
 }
 
 // reportWithError returns the report with Problem and Detail set from err. A nil err changes nothing.

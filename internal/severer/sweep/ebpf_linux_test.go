@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+	"github.com/rollcall-dev/rollcall/internal/severer/cilium/ciliumtest"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets/namespacetest"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -46,5 +47,22 @@ func TestServicesThatBypassConntrackAreReportedBeforehandAndInASweep(t *testing.
 				t.Errorf("The sweep reports %+v, want the reason %q", got, want)
 			}
 		})
+	}
+}
+
+func TestCiliumsMapsShowTheConnectionsThroughServices(t *testing.T) {
+	node, n, order := ciliumtest.NewNode(t, ciliumtest.ValueSize), newTestNetwork(t), failingPodOrder()
+	order.Services, n.sweeper.cfg.APIServerClusterIP, n.sweeper.cfg.NodeRoot = []string{"10.96.0.2"}, netip.MustParseAddr("10.96.0.2"), node.Root
+	n.routeWithoutConntrack()
+	n.startEchoServer(hostFailing)
+	toFailing, toHealthy := n.dial(n.hosts[hostClient], "tcp", failingService), n.dial(n.hosts[hostClient], "tcp", failingService)
+	node.Connect(toFailing.LocalAddr().String(), failingService, "10.0.2.2:8080", 0)
+	node.Connect(toHealthy.LocalAddr().String(), failingService, "10.0.3.2:8080", 0) // the sweeper believes the map
+	n.runIn(n.hosts[hostClient], func() error { return n.sweeper.checkPrerequisites(t.Context()) })
+
+	n.powerOffFailingPod()
+	got, err := n.sweeper.sweepOnce(t.Context(), newSweepTargets(order))
+	if err != nil || got.ClosedConnections != 1 || n.isEstablished(toFailing) || !n.isEstablished(toHealthy) {
+		t.Errorf("The sweep reports %+v and %v, want only the connection to the failed pod closed", got, err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/severer/cilium"
 	"github.com/rollcall-dev/rollcall/internal/severer/sockets"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -48,7 +49,7 @@ type sweepState struct {
 	// alivePods are the pods that gave a sign of life.
 	dialAddressByPod map[netip.Addr]netip.AddrPort
 	alivePods        map[netip.Addr]bool
-	// translatedClusterIPs are the Services of the target pods that appear in the conntrack table. If clients
+	// translatedClusterIPs are the Services of the target pods that conntrack or Cilium translates. If clients
 	// are connected to another one, untranslatedClusterIP is its address.
 	translatedClusterIPs  map[netip.Addr]bool
 	untranslatedClusterIP netip.Addr
@@ -69,6 +70,8 @@ func (s *Sweeper) sweepOnce(ctx context.Context, t sweepTargets) (wire.SweepRepo
 		defer func() { _, _ = node.Close(), table.Close() }() // ignore errors from Close, because no requests are outstanding
 		nodeErr = cmp.Or(table.List(f.addConntrackEntry), f.collectStuckSockets(ctx, node, nil))
 	}
+	found, ciliumErr := s.findCiliumRoutes(func(_, backend netip.AddrPort) bool { return t.contains(backend) })
+	f.addCiliumRoutes(found)
 	observers := s.cfg.ObserverAddresses()
 	podsErr := sockets.ForEachNamespace(ctx, s.cfg.Namespaces, func(ns *os.File) error { return f.collectStuckSockets(ctx, ns, observers) })
 	if err := f.dialPods(node); err != nil {
@@ -76,7 +79,7 @@ func (s *Sweeper) sweepOnce(ctx context.Context, t sweepTargets) (wire.SweepRepo
 	}
 	result, closeErr := f.closeConnections(ctx, table)
 	if nodeErr == nil && f.untranslatedClusterIP.IsValid() {
-		nodeErr = bypassedConntrackError(f.untranslatedClusterIP)
+		nodeErr = bypassedConntrackError(f.untranslatedClusterIP, ciliumErr)
 	}
 	return result, cmp.Or(closeErr, podsErr, nodeErr)
 }
@@ -92,6 +95,16 @@ func (f *sweepState) addConntrackEntry(flow sockets.ConntrackEntry) {
 	f.dialAddressByPod[flow.Backend.Addr()] = flow.Backend
 	if flow.IsTCP() {
 		f.backendByConnection[connectionKey{flow.Source, flow.Destination}] = flow.Backend
+	}
+}
+
+// addCiliumRoutes adds no entry to delete. Cilium chooses another pod by itself for the next packet of a connection.
+func (f *sweepState) addCiliumRoutes(found cilium.Findings) {
+	maps.Copy(f.translatedClusterIPs, found.Services)
+	for _, r := range found.Routes {
+		if !f.exemptClusterIPs[r.Service.Addr()] {
+			f.backendByConnection[connectionKey{r.Client, r.Service}], f.dialAddressByPod[r.Backend.Addr()] = r.Backend, r.Backend
+		}
 	}
 }
 

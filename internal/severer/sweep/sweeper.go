@@ -2,8 +2,8 @@
 // can't send a reset, so the clients would wait until TCP gives up, after about 15 minutes.
 //
 // The controller writes an order into the status of the node's Failover. On each renewal of the order, the
-// sweeper goes once through this node's conntrack table and the sockets of all its pods. It never closes
-// connections to a pod that gives a sign of life, even if the order lists that pod.
+// sweeper goes once through this node's conntrack table, that of Cilium, and the sockets of all its pods. It never
+// closes connections to a pod that gives a sign of life, even if the order lists that pod.
 //
 // The sweeper runs in the process of the severer, which has the privileges.
 package sweep
@@ -40,6 +40,9 @@ type Config struct {
 	// NodeNetnsPath is the file of the node's own network namespace. Without it, the sweeper only finds
 	// connections straight from a pod to a pod.
 	NodeNetnsPath string
+	// NodeRoot is the root of the node's file system. With it, the sweeper also finds the connections that Cilium
+	// leads through Services.
+	NodeRoot string
 	// APIServerClusterIP is the cluster IP of the Service kubernetes. With it, the sweeper notices before an
 	// incident if the network plugin bypasses conntrack.
 	APIServerClusterIP netip.Addr
@@ -82,8 +85,8 @@ type Sweeper struct {
 	cfg                                 Config
 	closedConnsTotal, deletedFlowsTotal prometheus.Counter
 	wake                                chan struct{}
-	// servicesUseConntrack is true once a check has shown it. Only Run uses it.
-	servicesUseConntrack bool
+	// findsRoutes is true once a check has found a connection through a Service. Only Run uses it.
+	findsRoutes bool
 
 	mu   sync.Mutex
 	jobs map[types.UID]*sweepJob // keyed by the UID of the Failover

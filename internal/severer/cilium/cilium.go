@@ -1,0 +1,114 @@
+// Package cilium finds out where Cilium leads the TCP connections of this node's pods through Services. By default,
+// Cilium translates these packet by packet in eBPF, so the kernel's conntrack table doesn't have them.
+//
+// It only reads the maps in which Cilium tracks connections. Their layout is no stable API, so it checks their sizes,
+// and its callers act only on a Route that matches a real socket.
+package cilium
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"path/filepath"
+
+	"github.com/cilium/ebpf"
+)
+
+// pinDirs are where Cilium pins its maps. It uses the second if something else occupies the first.
+var pinDirs = []string{"sys/fs/bpf/tc/globals", "run/cilium/bpffs/tc/globals"}
+
+// Route is an open connection through a Service.
+type Route struct {
+	// Client and Service are the addresses of the client's socket. Backend is the pod that Cilium has chosen.
+	Client, Service, Backend netip.AddrPort
+}
+
+// Findings is the result of FindRoutes.
+type Findings struct {
+	Routes []Route
+	// Services has the address of each Service that Cilium translates for a client of this node.
+	Services map[netip.Addr]bool
+}
+
+// FindRoutes returns the routes that isWanted selects. nodeRoot is the root of the node's file system. A node without
+// Cilium has no findings.
+func FindRoutes(nodeRoot string, isWanted func(client, backend netip.AddrPort) bool) (Findings, error) {
+	found := Findings{Services: map[netip.Addr]bool{}}
+	for _, dir := range pinDirs {
+		dir = filepath.Join(nodeRoot, dir)
+		ipv4Err := search[ipv4Key](filepath.Join(dir, "cilium_ct4_global"), isWanted, &found)
+		ipv6Err := search[ipv6Key](filepath.Join(dir, "cilium_ct6_global"), isWanted, &found)
+		if err := errors.Join(ipv4Err, ipv6Err); err != nil {
+			return found, err
+		}
+	}
+	return found, nil
+}
+
+// use names the entries of one connection: that for its Service, and that for its backend.
+type use struct {
+	client    netip.AddrPort
+	serviceID uint16
+}
+
+// search reads a map twice, so that it keeps only the entries of wanted routes.
+//
+// The entry for the Service names its backend only by a number, which Cilium forgets when the endpoint leaves. So the
+// backend comes from the entry for the packets after their translation.
+func search[K key](path string, isWanted func(client, backend netip.AddrPort) bool, found *Findings) error {
+	table, err := openTable[K](path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("open Cilium's map %s: %w", filepath.Base(path), err)
+	}
+	defer func() { _ = table.Close() }() // nothing was written
+
+	routes := map[use]Route{}
+	err = forEachEntry[K](table, func(e entry) {
+		if e.isForService {
+			found.Services[e.server.Addr()] = true
+		} else if e.closedSides == 0 && isWanted(e.client, e.server) {
+			routes[e.use] = Route{Client: e.client, Backend: e.server}
+		}
+	})
+	if err != nil || len(routes) == 0 {
+		return err
+	}
+	err = forEachEntry[K](table, func(e entry) {
+		switch r, isKnown := routes[e.use]; {
+		case !isKnown:
+		case e.isForService:
+			r.Service = e.server
+			routes[e.use] = r
+		case e.server != r.Backend && e.closedSides < 2: // the client's port has been used twice, and either entry may be the old one
+			delete(routes, e.use)
+		}
+	})
+	for _, r := range routes {
+		if err == nil && r.Service.IsValid() {
+			found.Routes = append(found.Routes, r)
+		}
+	}
+	return err
+}
+
+// forEachEntry visits the entries of outgoing TCP connections through Services.
+func forEachEntry[K key](table *ebpf.Map, visit func(entry)) error {
+	const batchSize = 4096
+	keys, values := make([]K, batchSize), make([]value, batchSize)
+	for cursor := new(ebpf.MapBatchCursor); ; {
+		n, err := table.BatchLookup(cursor, keys, values, nil)
+		for i := range n {
+			if e, isThroughService := parseEntry(keys[i].tuple(), &values[i]); isThroughService {
+				visit(e)
+			}
+		}
+		if errors.Is(err, ebpf.ErrKeyNotExist) {
+			return nil
+		} else if err != nil {
+			return fmt.Errorf("read Cilium's connections: %w", err)
+		}
+	}
+}
