@@ -39,7 +39,8 @@ type Kernel struct {
 
 // Probes summarizes the agents' reports on a pod.
 type Probes struct {
-	// AreOff is true for probe.kernel. IncludeProgress is true for a progress probe.
+	// AreOff is true for probe.kernel, and behind a NetworkPolicy that blocks the agents.
+	// IncludeProgress is true for a progress probe.
 	AreOff, IncludeProgress bool
 	// AreUnanswered is true if most agents wait for an answer, or are refused.
 	AreUnanswered bool

@@ -106,7 +106,7 @@ func (c *checker) waitUntilWatched(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if int(p.Status.Counts.Alive) != len(c.servers().names) {
+	if int(p.Status.Counts.Alive) != len(c.servers().names) || p.Status.Reason == v1alpha1.ReasonProbeBlocked {
 		return "", c.explainNotWatched(ctx, p)
 	}
 	// A warning that stays belongs to a later step, which names it if it matters.

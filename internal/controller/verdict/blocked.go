@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rollcall-dev/rollcall/internal/policy"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
@@ -51,28 +52,59 @@ func (j *serverJudge) areRefusalsContradicted(e *ServerEvidence, last Verdict) b
 	return last.RefusalsContradicted && last.Incarnation == e.Incarnation
 }
 
-// trackBlocked sets v.BlockedSince, and adds to the message whether a NetworkPolicy is, or may be, the reason
-// why observers can't connect.
-func (j *serverJudge) trackBlocked(v *Verdict, e *ServerEvidence, last Verdict) {
+// block says how the network keeps the agents from probing a server that runs.
+type block struct {
+	// since is zero without a block. isForMetrics is true if it applies only to the port of the metrics.
+	since                    time.Time
+	isForMetrics, isRejected bool
+	// isPossible is false if something else explains why the agents can't connect.
+	isPossible bool
+}
+
+// findBlock reads the votes. A hang explains why new connections fail, but doesn't end a block that was known before.
+func (j *serverJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block {
 	now := j.controller.Now
 	knowsSockets := e.Kernel.knowsSockets(now)
 	isNodeUp := !e.NodeFailed && (e.NodeState == Alive || knowsSockets && e.NodeState != Dead)
-	if !e.IsApplicationServer || e.Starting || e.Terminating || !isNodeUp || knowsSockets && !e.Kernel.showsServing(now) {
-		return
+	hangsBehindBlock := e.Kernel.showsHang(now) && last.IsProbeBlocked(now)
+	if !e.IsApplicationServer || e.Starting || e.Terminating || !isNodeUp || knowsSockets && !e.Kernel.showsServing(now) && !hangsBehindBlock {
+		return block{}
+	}
+	if j.slowOrHungCount() > 0 && !hangsBehindBlock {
+		return block{}
 	}
 	dropped, rejected := len(j.unreachable), 0
 	if !knowsSockets { // a full accept queue also drops new connections, and only the kernel can rule that out
 		dropped -= j.onlyNewConnectionsFailCount
 	}
-	if v.RefusalsContradicted && !e.ProbesOtherPort {
+	if (v.RefusalsContradicted || hangsBehindBlock) && !e.ProbesOtherPort {
 		rejected = j.rejectedCount
 	}
-	switch {
-	case j.slowOrHungCount() > 0:
-	case j.coversRemoteObservers(e, dropped+rejected), j.coversRemoteObservers(e, j.metricsUnreachableCount):
-		v.BlockedSince = timing.Earliest(last.BlockedSince, now)
-		if j.hasCome(v.BlockedSince.Add(BlockedAfter)) && v.IsProbeBlocked(now) && v.State != Alive {
-			v.Message += ". " + describeBlock(knowsSockets, rejected > 0)
+	b := block{isPossible: true, isRejected: rejected > 0, isForMetrics: !j.coversRemoteObservers(e, dropped+rejected)}
+	if !b.isForMetrics || j.coversRemoteObservers(e, j.metricsUnreachableCount) {
+		b.since = timing.Earliest(last.BlockedSince, now)
+	}
+	return b
+}
+
+// dropBlockedProbes lets the kernel decide alone, as with probe.kernel, if the agents reach neither the server nor its
+// peers. A server that they alone can't reach has a fault of its own.
+func (j *serverJudge) dropBlockedProbes(b block) {
+	if b.since.IsZero() || b.isForMetrics || !j.hasCome(b.since.Add(BlockedAfter)) || !j.service.ExcusesLostProbes(&j.pod) {
+		return
+	}
+	j.voteTally, j.pod.Probes = voteTally{recheckAt: j.recheckAt}, policy.Probes{AreOff: true}
+}
+
+// explainBlock sets v.BlockedSince, and adds to the message whether a NetworkPolicy is, or may be, the reason
+// why observers can't connect.
+func (j *serverJudge) explainBlock(v *Verdict, e *ServerEvidence, b block) {
+	now := j.controller.Now
+	switch v.BlockedSince = b.since; {
+	case !b.isPossible:
+	case !b.since.IsZero():
+		if j.hasCome(b.since.Add(BlockedAfter)) && v.IsProbeBlocked(now) && (v.State != Alive || j.pod.Probes.AreOff) {
+			v.Message += ". " + describeBlock(e.Kernel.knowsSockets(now), b.isRejected)
 		}
 	case v.State == Alive:
 	case j.coversRemoteObservers(e, len(j.unreachable)):

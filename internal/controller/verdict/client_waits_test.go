@@ -77,7 +77,7 @@ func TestAPodIsComparedWithItsPeers(t *testing.T) {
 		{name: "it stalls", pod: hung, want: verdict.ReasonNotAnswering},
 		{name: "it is unreachable for a moment", pod: unreachable, after: 3 * second, want: verdict.ReasonInsufficientEvidence},
 		{name: "it alone is unreachable", pod: unreachable, after: time.Minute, want: verdict.ReasonUnreachable},
-		{name: "all are unreachable", pod: unreachable, peers: unreachable, after: time.Minute, want: verdict.ReasonInsufficientEvidence},
+		{name: "all are unreachable", pod: unreachable, peers: unreachable, after: time.Minute, want: verdict.ReasonReading},
 	} {
 		s := measuredService{now: epoch}
 		s.judgeFor(0, podChange{}, podChange{})
@@ -127,6 +127,33 @@ func TestAPodReturnsIfANetworkPolicyReachesItsPeersLater(t *testing.T) {
 	s.judgeFor(time.Minute, unreachable, podChange{})
 	if v := s.judgeFor(10*time.Second, unreachable, unreachable); v.State.IsFailed() || !v.IsProbeBlocked(s.now) {
 		t.Errorf("got %+v", v)
+	}
+}
+
+func TestTheKernelDecidesBehindANetworkPolicy(t *testing.T) {
+	for _, probes := range []wire.ProbeResult{wire.ProbeUnreachable, wire.ProbeRefused} {
+		s, blocked := measuredService{now: epoch}, podChange{probes: probes}
+		for _, step := range []struct {
+			name   string
+			kernel wire.ProbeResult
+			lasts  time.Duration
+			want   verdict.State
+		}{
+			{"the policy is new", wire.ProbeOK, verdict.BlockedAfter / 2, verdict.Suspect},
+			{"it stays", wire.ProbeOK, verdict.BlockedAfter, verdict.Alive},
+			{"the pod pauses", wire.ProbeInputUnread, time.Second, verdict.Suspect},
+			{"it hangs", wire.ProbeInputUnread, 2 * time.Second, verdict.Overloaded},
+			{"its accept queue is full", wire.ProbeAcceptQueueFull, time.Minute, verdict.Overloaded},
+			{"it reads again", wire.ProbeOK, verdict.DefaultRecoveryPeriod, verdict.Alive},
+		} {
+			v := s.judgeFor(step.lasts, podChange{probes: probes, kernel: step.kernel}, blocked)
+			if v.State != step.want || v.State.IsFailed() && (!v.FailureProven || !v.IsUnresponsive) {
+				t.Errorf("%s, %s: got %+v, want %s", probes, step.name, v, step.want)
+			}
+			if peer := s.verdicts["shop/web-1"]; v.State.IsFailed() && (peer.State != verdict.Alive || !peer.IsProbeBlocked(s.now)) {
+				t.Errorf("%s, %s: its peer is %+v, want Alive behind a block", probes, step.name, peer)
+			}
+		}
 	}
 }
 

@@ -144,9 +144,11 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 	}
 	v.RefusalsContradicted = j.areRefusalsContradicted(e, last)
 	j.describeProbes(&v, e, last)
+	block := j.findBlock(&v, e, last)
+	j.dropBlockedProbes(block)
 	switch {
 	case j.tryJudgeByPolicy(&v, e, prevState):
-	case e.IsKernelOnly:
+	case j.pod.Probes.AreOff:
 		j.judgeByKernel(&v, e, prevState, last)
 	case e.LacksProbe && len(j.ok) == 0:
 		v.State, v.Reason = Unknown, ReasonCannotProbe
@@ -163,7 +165,7 @@ func (j *serverJudge) judge(e *ServerEvidence, last Verdict, known bool) Verdict
 	v.explainDoubtfulStall()
 	v.explainUnreadiness(unreadyResponse)
 	j.applyExemption(&v, e, prevState, last.State)
-	j.trackBlocked(&v, e, last)
+	j.explainBlock(&v, e, block)
 	j.trackStall(&v, last)
 	v.IsUnresponsive = j.isUnresponsive(&v, e, last)
 	j.trackRestartEvidence(&v, e, last)
@@ -414,7 +416,7 @@ func (j *serverJudge) setNonFailedState(v *Verdict, e *ServerEvidence) {
 			v.Reason = ReasonNeverAnswered
 			advice := ". Check that it listens on servers.port, or on servers.probe.port if that is set"
 			if v.RefusalsContradicted {
-				advice = "" // trackBlocked names the cause
+				advice = "" // explainBlock names the cause
 			}
 			parts = append(parts, "but it has not answered since it started"+advice)
 		case j.localAgentIsOnlyObserver && !e.Kernel.ObserverOnline:

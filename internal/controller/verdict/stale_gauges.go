@@ -41,7 +41,8 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 
 // isDoubtful reports whether a vote for a hang rests only on gauges that may be stale.
 func (e *ServerEvidence) isDoubtful(h vote) bool {
-	return !e.IsKernelOnly && usableObservation(h.Name, e).Progress.GaugesMayBeStale
+	o := usableObservation(h.Name, e) // the kernel's vote has none
+	return o != nil && o.Progress.GaugesMayBeStale
 }
 
 // explainDoubtfulStall adds to the message why a stall doesn't count.

@@ -34,6 +34,11 @@ var installationCases = []testCase{
 		fault: noFault("a NetworkPolicy blocks the agents (imitated)", onlyWatched(blockAgents, protect(protection{}), applyPolicyForAgents)), watch: pastDeadline,
 		want: []expectation{harmless, staysInService, says(v1alpha1.ReasonProbeBlocked)},
 	},
+	{
+		name: "network-policy-hang", deadlines: speedyForAll, server: node, clients: []clients{keptAlive(30)},
+		fault:     ofPod("a NetworkPolicy blocks the agents (imitated), and a pod is stopped", onlyWatched(blockAgents), wait(20*time.Second), stop),
+		extraTime: 20 * time.Second, watch: hangWatch, want: []expectation{rescued(10 * time.Second), onlyVictimsFail, leavesService, says(v1alpha1.ReasonProbeBlocked)},
+	},
 }
 
 // followReadme runs the README's commands as they are written.

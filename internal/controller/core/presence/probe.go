@@ -48,7 +48,7 @@ func setProbeCondition(s *v1alpha1.PresenceStatus, p probeProblems, set conditio
 	case !meta.IsStatusConditionTrue(s.Conditions, v1alpha1.ConditionReady): // keep the last known condition
 	case len(p.blocked) > 0:
 		set(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeBlocked, fmt.Sprintf(
-			"Agents can't connect to a probed port of %d of %d running servers, for example %s, so Rollcall may miss a hang. The likely cause is a NetworkPolicy that blocks the agents. %s",
+			"Agents can't connect to a probed port of %d of %d running servers, for example %s, so Rollcall notices only the hangs that their kernels show. The likely cause is a NetworkPolicy that blocks the agents. %s",
 			len(p.blocked), p.members, p.blocked[0], printPolicy))
 	case len(p.refusals) > 0:
 		set(v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeRefused, truncateMessage(fmt.Sprintf(
