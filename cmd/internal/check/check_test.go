@@ -153,6 +153,10 @@ func TestEachFaultIsNamedWithItsFix(t *testing.T) {
 		"the image is missing": {func(f *fakeCluster) {
 			f.controller.Status = corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}}}}
 		}, []string{"FAIL installed No controller is ready", "fix: Set the Helm values image.repository"}},
+		"one server of several can't join etcd": {func(f *fakeCluster) {
+			p := &corev1.Pod{ObjectMeta: ownMeta(pods.ServerComponent), Status: corev1.PodStatus{InitContainerStatuses: []corev1.ContainerStatus{{Name: "etcd"}}}}
+			p.Name, f.others = "server-1", append(f.others, p)
+		}, []string{"FAIL installed Rollcall lacks a replica", "Pod server-1 isn't ready", "waits for its container etcd", "kubectl logs server-1"}},
 		"the user lacks a permission": {func(f *fakeCluster) {
 			f.refusal = apierrors.NewForbidden(corev1.Resource("pods"), "", errors.New(`User "u" cannot create resource "pods"`))
 		}, []string{"FAIL started", "fix: Run the check as an administrator"}},
@@ -165,7 +169,6 @@ func TestEachFaultIsNamedWithItsFix(t *testing.T) {
 		"no controller leads": {func(f *fakeCluster) { f.before = v1alpha1.PresenceStatus{} }, []string{"FAIL watched No controller writes"}},
 		"the agents are blocked": {func(f *fakeCluster) {
 			f.before = withCondition(f.before, v1alpha1.ConditionProbeAccepted, metav1.ConditionFalse, v1alpha1.ReasonProbeBlocked, "")
-			f.before.Counts.Alive = 0
 		}, []string{"FAIL watched", "blocks the agents", "kubectl presence network-policy"}},
 		"the client can't reach its Service": {func(f *fakeCluster) {
 			f.after, f.clientResult = f.before, testapp.Result{Error: "i/o timeout"}

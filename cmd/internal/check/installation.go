@@ -86,11 +86,39 @@ func (c *checker) readInstallation(ctx context.Context) (string, error) {
 	if c.installation.agents.Status.NumberReady == 0 {
 		return "", c.explainDaemonSet(ctx, c.installation.agents, "No agent is ready.")
 	}
+	if err := c.awaitReplicas(ctx); err != nil {
+		return "", err
+	}
 	severers := int32(0)
 	if d := c.installation.severers; d != nil {
 		severers = d.Status.NumberReady
 	}
 	return fmt.Sprintf("namespace %s. Ready controllers: %d, agents: %d, severers: %d", c.SystemNamespace, controllers, c.installation.agents.Status.NumberReady, severers), nil
+}
+
+// awaitReplicas fails if a pod of etcd, the heartbeat servers or the controller stays unready. One of each can be
+// enough for the other steps, but Rollcall would then stop with that pod's node.
+func (c *checker) awaitReplicas(ctx context.Context) error {
+	components := []string{pods.EtcdComponent, pods.ServerComponent, pods.ControllerComponent}
+	var own corev1.PodList
+	areReady, err := poll(ctx, podStartLimit, func() (bool, error) {
+		err := c.listOwn(ctx, &own)
+		return findUnready(own.Items, components) == nil, err
+	})
+	if err != nil || areReady {
+		return err
+	}
+	return c.explainOwnPods(ctx, "Rollcall lacks a replica, so it may not survive the failure of a node.", components...)
+}
+
+// findUnready returns a pod of one of the components that should be ready and isn't, or nil.
+func findUnready(own []corev1.Pod, components []string) *corev1.Pod {
+	for i := range own {
+		if p := &own[i]; slices.Contains(components, p.Labels[pods.ComponentLabel]) && !isReady(p) && !pods.IsFinished(p) {
+			return p
+		}
+	}
+	return nil
 }
 
 func isReady(p *corev1.Pod) bool {
@@ -105,12 +133,10 @@ func (c *checker) explainOwnPods(ctx context.Context, symptom string, components
 	if err := c.listOwn(ctx, &own); err != nil {
 		return err
 	}
-	for i := range own.Items {
-		if p := &own.Items[i]; slices.Contains(components, p.Labels[pods.ComponentLabel]) && !isReady(p) {
-			f := podFault(p)
-			f.cause = symptom + " " + f.cause
-			return f
-		}
+	if p := findUnready(own.Items, components); p != nil {
+		f := podFault(p)
+		f.cause = symptom + " " + f.cause
+		return f
 	}
 	return &fault{cause: symptom, fix: fmt.Sprintf("Run: kubectl get events -n %s --field-selector type=Warning", c.SystemNamespace)}
 }
@@ -143,6 +169,9 @@ func podFault(p *corev1.Pod) *fault {
 		}
 	}
 	f := &fault{cause: fmt.Sprintf("Pod %s isn't ready on node %s.", p.Name, p.Spec.NodeName), fix: "Check that node and its network plugin: kubectl describe node " + p.Spec.NodeName}
+	if i := slices.IndexFunc(p.Status.InitContainerStatuses, func(s corev1.ContainerStatus) bool { return !s.Ready }); i >= 0 {
+		f.cause += fmt.Sprintf(" It waits for its container %s.", p.Status.InitContainerStatuses[i].Name)
+	}
 	if p.Labels[pods.NameLabel] == pods.RollcallName { // the check's own pods are gone by the time the user reads this
 		f.fix = fmt.Sprintf("Its Events and its log say why: kubectl describe pod %[1]s -n %[2]s; kubectl logs %[1]s -n %[2]s --all-containers", p.Name, p.Namespace)
 	}
