@@ -1,6 +1,8 @@
 package chart
 
 import (
+	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +14,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 	"github.com/rollcall-dev/rollcall/test/controlplane"
 	"github.com/rollcall-dev/rollcall/test/harness"
 )
@@ -253,5 +256,15 @@ func TestTheValueHandoverGrantsItsPrivileges(t *testing.T) {
 	spec := podTemplate(t, renderChart(t, "--set", "profile=small,agent.sever.handover=true").mustFind(t, "DaemonSet", "rollcall-sever")).Spec
 	if c := spec.Containers[0]; !spec.HostPID || !slices.Contains(c.Args, "--handover") || !slices.Equal(c.SecurityContext.Capabilities.Add[4:], []corev1.Capability{"NET_RAW", "NET_BIND_SERVICE"}) {
 		t.Errorf("got the pod %+v for the severer", spec)
+	}
+}
+
+func TestThePolicyForSeverersNamesEachFieldOfTheController(t *testing.T) {
+	policy := fmt.Sprint(renderChart(t).mustFind(t, "ValidatingAdmissionPolicy", "rollcall-sever."+releaseNamespace).Object["spec"])
+	for field := range reflect.TypeFor[v1alpha1.FailoverStatus]().Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if name != "severed" && name != "conditions" && !strings.Contains(policy, "object.status.?"+name+" == ") {
+			t.Errorf("A severer may write status.%s", name)
+		}
 	}
 }
