@@ -260,7 +260,7 @@ func TestTheValueHandoverGrantsItsPrivileges(t *testing.T) {
 }
 
 func TestThePolicyForSeverersNamesEachFieldOfTheController(t *testing.T) {
-	policy := fmt.Sprint(renderChart(t).mustFind(t, "ValidatingAdmissionPolicy", "rollcall-sever."+releaseNamespace).Object["spec"])
+	policy := fmt.Sprint(renderChart(t, "--set", "agent.sever.enabled=true").mustFind(t, "ValidatingAdmissionPolicy", "rollcall-sever."+releaseNamespace).Object["spec"])
 	for field := range reflect.TypeFor[v1alpha1.FailoverStatus]().Fields() {
 		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		if name != "severed" && name != "conditions" && !strings.Contains(policy, "object.status.?"+name+" == ") {
