@@ -270,11 +270,11 @@ func TestEachCallRunsOnceWhileServersStopWakeAndAreDrained(t *testing.T) {
 	s := newGRPCScript(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	var background, clients sync.WaitGroup
+	var next, ended, streams atomic.Int64
 	var disturber grpcDisturber
-	background.Go(func() { disturber.stopAndWake(ctx, s.server) })
+	background.Go(func() { disturber.stopAndWake(ctx, s.server, &ended) })
 	background.Go(func() { disturber.drainAndRefuse(ctx, s) })
 
-	var next, ended, streams atomic.Int64
 	check := func(name string, err error) {
 		if ended.Add(1); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -343,8 +343,9 @@ type grpcDisturber struct {
 	refused        atomic.Int64
 }
 
-// stopAndWake lets every fourth stop end at about the time of the refusals.
-func (d *grpcDisturber) stopAndWake(ctx context.Context, server child) {
+// stopAndWake lets every fourth stop end at about the time of the refusals. Up to 100 calls end between two
+// stops, so that a slow machine gets as much work done as a fast one.
+func (d *grpcDisturber) stopAndWake(ctx context.Context, server child, endedCalls *atomic.Int64) {
 	random := rand.New(rand.NewPCG(1, 1))
 	upTo := func(limit time.Duration) time.Duration { return time.Duration(random.Int64N(int64(limit))) }
 	for ; ctx.Err() == nil; d.stops++ {
@@ -355,7 +356,9 @@ func (d *grpcDisturber) stopAndWake(ctx context.Context, server child) {
 		server.Process.Signal(syscall.SIGSTOP)
 		timing.Sleep(ctx, stop)
 		server.Process.Signal(syscall.SIGCONT)
-		timing.Sleep(ctx, upTo(40*time.Millisecond))
+		for until := endedCalls.Load() + random.Int64N(100); endedCalls.Load() < until && ctx.Err() == nil; {
+			timing.Sleep(ctx, time.Millisecond)
+		}
 	}
 }
 
