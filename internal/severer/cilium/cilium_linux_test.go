@@ -25,7 +25,7 @@ func TestOnlyCertainRoutesAreFound(t *testing.T) {
 	n.Connect("10.0.1.2:3", service, livePod, 2) // an earlier connection that has ended
 	n.Connect("10.0.1.2:3", service, deadPod, 0)
 	n.Connect("10.0.1.2:4", service, deadPod, 1)
-	n.Connect("10.0.1.2:5", service, deadPod, 0) // an earlier connection whose end Cilium has missed
+	n.Connect("10.0.1.2:5", service, deadPod, 0) // Cilium has missed the end of this earlier connection
 	n.Connect("10.0.1.2:5", service, livePod, 0)
 	for port := range 5000 { // more than one batch
 		n.Connect(fmt.Sprint("10.0.1.3:", port), service, livePod, 0)

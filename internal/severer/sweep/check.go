@@ -31,7 +31,7 @@ func bypassedConntrackError(clusterIP netip.Addr, ciliumErr error) error {
 // findCiliumRoutes has no findings on a node without Cilium. Its error matters only if conntrack lacks a Service.
 func (s *Sweeper) findCiliumRoutes(isWanted func(client, backend netip.AddrPort) bool) (cilium.Findings, error) {
 	if s.cfg.NodeRoot == "" {
-		return cilium.Findings{}, errors.New("Cilium's maps need the Helm value agent.sever.processes") //nolint:staticcheck // Cilium is a name
+		return cilium.Findings{}, errors.New("the severer needs the Helm value agent.sever.processes to read Cilium's maps")
 	}
 	return cilium.FindRoutes(s.cfg.NodeRoot, isWanted)
 }

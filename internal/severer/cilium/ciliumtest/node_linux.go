@@ -27,7 +27,7 @@ type Node struct {
 	tables map[int]*ebpf.Map
 }
 
-// NewNode pins empty maps, whose entries have valueSize.
+// NewNode pins empty maps. Each value in them has valueSize bytes.
 func NewNode(t testing.TB, valueSize uint32) *Node {
 	namespacetest.RequireRealRoot(t, "create eBPF maps")
 	n := &Node{Root: t.TempDir(), t: t, tables: map[int]*ebpf.Map{}}
