@@ -6,12 +6,12 @@ etcd_version=$(sed -n 's|^\tgo.etcd.io/etcd/server/v3 ||p' "$repository/go.mod")
 containerd_version=v2.4.2
 coredns_version=v1.15.0
 
+# install_packages PROGRAM:PACKAGE... installs the packages whose programs are missing.
 install_packages() {
 	local need=() program
-	for program in runc:runc ip:iproute2 nft:nftables iptables:iptables conntrack:conntrack socat:socat openssl:openssl /usr/lib/cni/bridge:containernetworking-plugins; do
-		PATH=$PATH:/usr/sbin command -v "${program%:*}" >/dev/null || need+=("${program#*:}")
+	for program; do
+		PATH=$PATH:/usr/sbin command -v "${program%:*}" >/dev/null || dpkg -s "${program#*:}" >/dev/null 2>&1 || need+=("${program#*:}")
 	done
-	dpkg -s busybox-static >/dev/null 2>&1 || need+=(busybox-static)
 	[ ${#need[@]} != 0 ] || return 0
 	say "installing ${need[*]}"
 	apt-get update -qq >/dev/null
@@ -40,7 +40,8 @@ make_image() {
 
 build() {
 	local version=k8s.io/component-base/version minor=${kube_version#1.} program busybox
-	install_packages
+	install_packages runc:runc ip:iproute2 nft:nftables iptables:iptables conntrack:conntrack socat:socat openssl:openssl \
+		/usr/lib/cni/bridge:containernetworking-plugins busybox-static:busybox-static
 	mkdir -p "$cache/bin"
 	compile "kube-$kube_version" "$repository/hack/kube" -tags lab \
 		-ldflags "-s -w -X $version.gitVersion=v$kube_version -X $version.gitMajor=1 -X $version.gitMinor=${minor%.*}" .
@@ -63,6 +64,7 @@ build() {
 	make_image etcd.tar "$(sed -n '/^etcd:/,/^[a-z]/s/^ *repository: //p' "$repository/charts/rollcall/values.yaml"):$etcd_version" /usr/local/bin/etcd \
 		"$cache/bin/etcd=/usr/local/bin/etcd" "$cache/bin/etcdctl=/usr/local/bin/etcdctl" /bin/busybox=/bin/sh
 	[ -z "$older" ] || install_older
+	! has_cilium || build_cilium
 }
 
 install_older() {

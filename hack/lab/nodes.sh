@@ -36,20 +36,30 @@ start_node() {
 	retry 5 pgrep -P $! >"$dir/init.pid" || die "$node doesn't start: see $state/log/$node.log"
 }
 
+# describe_cni CIDR prints the configuration of a node's CNI plugins.
+describe_cni() {
+	if has_cilium; then
+		echo '{"cniVersion": "1.0.0", "name": "lab", "plugins": [{"type": "cilium-cni"}]}'
+		return
+	fi
+	cat <<-END
+		{"cniVersion": "1.0.0", "name": "lab", "plugins": [
+		  {"type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true,
+		   "ipam": {"type": "host-local", "dataDir": "/var/lib/cni/networks", "ranges": [[{"subnet": "$1"}]], "routes": [{"dst": "0.0.0.0/0"}]}},
+		  {"type": "portmap", "capabilities": {"portMappings": true}}]}
+	END
+}
+
 # connect_pod_networks configures the CNI plugin of each running node, and the routes to its pods.
 connect_pod_networks() {
 	local node other cidr
 	for node in $(nodes); do
 		is_up "$node" || continue
 		cidr=$(retry 60 pod_cidr_of "$node") || die "$node doesn't register: see $state/log/$node-kubelet.log"
-		cat >"$state/nodes/$node/cni/draft" <<-END
-			{"cniVersion": "1.0.0", "name": "lab", "plugins": [
-			  {"type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true,
-			   "ipam": {"type": "host-local", "dataDir": "/var/lib/cni/networks", "ranges": [[{"subnet": "$cidr"}]], "routes": [{"dst": "0.0.0.0/0"}]}},
-			  {"type": "portmap", "capabilities": {"portMappings": true}}]}
-		END
+		describe_cni "$cidr" >"$state/nodes/$node/cni/draft"
 		mv "$state/nodes/$node/cni/draft" "$state/nodes/$node/cni/10-lab.conflist" # containerd notices only renames within this directory
 		in_network "$lab" ip route replace "$cidr" via "$(address_of "$node")"
+		! has_cilium || continue # It has a tunnel between the nodes.
 		for other in $(nodes); do
 			[ "$other" = "$node" ] || in_network "$lab-$other" ip route replace "$cidr" via "$(address_of "$node")"
 		done
