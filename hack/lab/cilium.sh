@@ -11,7 +11,7 @@ cilium_source() { go list -C "$cilium_build" -m -f '{{.Dir}}' $cilium_module; }
 build_cilium() {
 	install_packages clang-19:clang-19 llc-19:llvm-19 bpftool:bpftool ipset:ipset
 	if [ ! -x "$cilium_build/daemon" ]; then
-		say "building Cilium, which takes about ten minutes"
+		say "building Cilium, which takes about 15 minutes"
 		mkdir -p "$cilium_build"
 		[ -f "$cilium_build/go.mod" ] || go -C "$cilium_build" mod init lab/cilium
 		go get -C "$cilium_build" "$cilium_module@v$cilium_version"

@@ -54,7 +54,7 @@ type use struct {
 
 // search reads a map twice, so that it keeps only the entries of wanted routes.
 //
-// The entry for the Service names its backend only by a number, which Cilium forgets when the endpoint leaves. So the
+// The entry for the Service names its backend only by a number, which Cilium forgets when the pod is deleted. So the
 // backend comes from the entry for the packets after their translation.
 func search[K key](path string, isWanted func(client, backend netip.AddrPort) bool, found *Findings) error {
 	table, err := openTable[K](path)

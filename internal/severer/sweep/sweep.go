@@ -98,7 +98,7 @@ func (f *sweepState) addConntrackEntry(flow sockets.ConntrackEntry) {
 	}
 }
 
-// addCiliumRoutes adds no entry to delete. Cilium chooses another pod by itself for the next packet of a connection.
+// addCiliumRoutes adds no entry to delete, because Rollcall only reads Cilium's maps.
 func (f *sweepState) addCiliumRoutes(found cilium.Findings) {
 	maps.Copy(f.translatedClusterIPs, found.Services)
 	for _, r := range found.Routes {

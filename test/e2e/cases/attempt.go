@@ -43,7 +43,7 @@ type attempt struct {
 // try runs cases that need the same installation once, and leaves the cluster as it was. They go through each phase
 // together, because pods that start or end would disturb the measurement of another case.
 func (c *cluster) try(ctx context.Context, cases ...*testCase) (reports []report) {
-	err := c.install(ctx, cases[0].needs)
+	err := c.install(ctx, cases[0].needs, cases[0])
 	var all []*attempt
 	for i, tc := range cases {
 		all = append(all, &attempt{

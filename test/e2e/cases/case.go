@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -14,6 +16,9 @@ type testCase struct {
 	isQuick bool
 	weight  weight
 	needs   installation
+	profile profile
+	// network is the lab's LAB_NETWORK. The default is the bridge plugin.
+	network string
 	// server is the Deployment web. others start before it, and have no Presence of the case.
 	server server
 	others []server
@@ -61,12 +66,13 @@ func (c *testCase) runsAlone() bool {
 	return c.weight != light || c.prepare != nil || c.fault.chooseNode != nil || c.needs.isChangedByCase()
 }
 
-// nodeCount returns the size of the lab that a case needs.
-func (c *testCase) nodeCount() int {
+// lab names the lab that a case needs, as NODES/NETWORK.
+func (c *testCase) lab() string {
+	nodes := zoneCount
 	if c.fault.isOfZone {
-		return 2 * zoneCount
+		nodes *= 2
 	}
-	return zoneCount
+	return fmt.Sprintf("%d/%s", nodes, cmp.Or(c.network, "bridge"))
 }
 
 // expectations returns those of the case, and the one that all cases have.

@@ -34,11 +34,12 @@ const (
 // cluster is the lab.
 type cluster struct {
 	// root is the directory of the repository.
-	root      string
-	api       client.WithWatch
-	lab       *faults.Lab
-	docs      []docs.CodeBlock
-	installed installation
+	root             string
+	api              client.WithWatch
+	lab              *faults.Lab
+	docs             []docs.CodeBlock
+	installed        installation
+	installedProfile profile
 	// helmValues are added to each installation. They may be empty.
 	helmValues string
 }

@@ -26,6 +26,16 @@ const (
 	unknownInstallation installation = "unknown"
 )
 
+// profile is the chart's value of that name.
+type profile int
+
+const (
+	small profile = iota
+	full
+)
+
+func (p profile) String() string { return [...]string{small: "small", full: "full"}[p] }
+
 // rank is the order in which the installations get their turn.
 func (i installation) rank() int {
 	return slices.Index([]installation{notInstalled, asInReadme, withExtras, lastRelease}, i)
@@ -34,25 +44,27 @@ func (i installation) rank() int {
 // isChangedByCase reports whether the cases that begin with this installation install or upgrade Rollcall.
 func (i installation) isChangedByCase() bool { return i == notInstalled || i == lastRelease }
 
-// install replaces the installation if it isn't the wanted one. It uses the README's command.
-func (c *cluster) install(ctx context.Context, want installation) error {
-	if c.installed == want {
+// install replaces the installation if it isn't the wanted one, with the profile of the case. It uses the README's
+// command.
+func (c *cluster) install(ctx context.Context, want installation, tc *testCase) error {
+	if c.installed == want && c.installedProfile == tc.profile {
 		return nil
 	}
-	if c.installed != notInstalled {
-		if err := c.run(ctx, "helm uninstall rollcall -n %[1]s --wait && kubectl delete namespace %[1]s && kubectl delete crd presences.rollcall.dev failovers.rollcall.dev", systemNamespace); err != nil {
-			return err
-		}
-	}
-	if c.installed = want; want == notInstalled {
-		return nil
+	if err := c.uninstall(ctx); err != nil || want == notInstalled {
+		return err
 	}
 	command, err := c.codeOnPage("README.md", "helm install ")
 	if err != nil {
 		return err
 	}
+	c.installed, c.installedProfile = want, tc.profile
+	if tc.profile != small {
+		command += " --set profile=" + tc.profile.String()
+	}
 	if want == lastRelease {
-		return c.run(ctx, "cd bin/e2e-release && %s --set image.tag=released", command)
+		// On Cilium, the NetworkPolicies of that release keep etcd's members apart in the small profile.
+		hasPolicies := tc.network == "" || tc.profile == full
+		return c.run(ctx, "cd bin/e2e-release && %s --set image.tag=released,networkPolicies.enabled=%t", command, hasPolicies)
 	}
 	for _, values := range []string{string(want), c.helmValues} {
 		if values != "" {
@@ -62,15 +74,34 @@ func (c *cluster) install(ctx context.Context, want installation) error {
 	return c.run(ctx, "%s", command)
 }
 
+func (c *cluster) uninstall(ctx context.Context) error {
+	if c.installed == notInstalled {
+		return nil
+	}
+	err := c.run(ctx, "helm uninstall rollcall -n %[1]s --wait && kubectl delete namespace %[1]s && kubectl delete crd presences.rollcall.dev failovers.rollcall.dev", systemNamespace)
+	if err == nil {
+		c.installed = notInstalled
+	}
+	return err
+}
+
+// podsWith returns the pods that run a part of Rollcall. In the small profile, those of the servers run all parts.
+func (c *cluster) podsWith(ctx context.Context, part string) ([]corev1.Pod, error) {
+	if c.installedProfile == small {
+		return c.ownPods(ctx, "server")
+	}
+	return c.ownPods(ctx, part)
+}
+
 // startUpgrade begins to upgrade the last release to this checkout. It doesn't wait for the new pods.
 func startUpgrade(ctx context.Context, s *side) error {
 	s.installed = unknownInstallation
-	return s.run(ctx, "helm upgrade rollcall charts/rollcall -n %s --set profile=small", systemNamespace)
+	return s.run(ctx, "helm upgrade rollcall charts/rollcall -n %s --set profile=%s", systemNamespace, s.installedProfile)
 }
 
 // waitForUpgrade waits until all of Rollcall's pods are new.
 func waitForUpgrade(ctx context.Context, s *side) error {
-	return s.run(ctx, "kubectl rollout status statefulsets,daemonsets -n %s --timeout %v", systemNamespace, startLimit)
+	return s.run(ctx, "kubectl rollout status statefulsets,daemonsets,deployments -n %s --timeout %v", systemNamespace, startLimit)
 }
 
 // waitUntilHealthy waits until Rollcall could act on any fault, and is done with earlier ones.

@@ -27,9 +27,10 @@ var (
 	onlyQuick   = flag.Bool("quick", false, "run only the cases of `make e2e`")
 	compare     = flag.Bool("handover", false, "run the cases that compare the handover with its rivals instead")
 	compareGRPC = flag.Bool("grpc", false, "run the cases that compare the libraries and proxies of gRPC instead")
+	onCilium    = flag.Bool("cilium", false, "run the cases on Cilium instead")
 	list        = flag.Bool("list", false, "only list the cases")
-	listLabs    = flag.Bool("labs", false, "only list the sizes of the labs that the cases need")
-	labSize     = flag.Int("lab", 0, "run only the cases for a lab of this `size`, and add the saved results of smaller labs")
+	listLabs    = flag.Bool("labs", false, "only list the labs that the cases need, as NODES/NETWORK")
+	currentLab  = flag.String("lab", "", "run only the cases for this `lab`, and add the saved results of the labs before it")
 	outputDir   = flag.String("o", "bin/e2e/cases", "`directory` for the results, and for the logs of failed cases")
 	resume      = flag.Bool("resume", false, "keep the results in that directory, and run only the missing cases")
 	maxPods     = flag.Int("pods", 40, "how many pods the light cases may have that run at the same time")
@@ -55,18 +56,18 @@ func run(ctx context.Context) error {
 	selected, err := selectCases(flag.Args())
 	if err != nil || *list {
 		for _, c := range selected {
-			fmt.Printf("%-26s %s: %s\n", c.name, c.server.text, c.fault.text)
+			fmt.Printf("%-36s %s: %s\n", c.name, c.server.text, c.fault.text)
 		}
 		return err
 	}
+	labs := labsOf(selected)
 	if *listLabs {
-		for _, size := range labSizes(selected) {
-			fmt.Println(size)
-		}
+		fmt.Println(strings.Join(labs, "\n"))
 		return nil
 	}
-	if *labSize > 0 {
-		selected = slices.DeleteFunc(selected, func(c testCase) bool { return c.nodeCount() > *labSize })
+	if *currentLab != "" {
+		laterLabs := labs[slices.Index(labs, *currentLab)+1:]
+		selected = slices.DeleteFunc(selected, func(c testCase) bool { return slices.Contains(laterLabs, c.lab()) })
 	}
 	root, err := assets.RepoRoot()
 	if err != nil {
@@ -82,7 +83,7 @@ func run(ctx context.Context) error {
 	}
 	reports, err := c.runCases(ctx, selected)
 	if !*installed {
-		err = errors.Join(err, c.install(context.WithoutCancel(ctx), notInstalled))
+		err = errors.Join(err, c.uninstall(context.WithoutCancel(ctx)))
 	}
 	err = errors.Join(err, c.run(context.WithoutCancel(ctx), "kubectl delete namespaces -l %s --wait=false", sideLabel))
 	if reports == nil {
@@ -91,22 +92,26 @@ func run(ctx context.Context) error {
 	return errors.Join(err, publish(selected, reports))
 }
 
-// labSizes returns the numbers of nodes that the cases need, in ascending order.
-func labSizes(cases []testCase) (sizes []int) {
+// labsOf returns the labs that the cases need, in the order of the table.
+func labsOf(cases []testCase) (labs []string) {
 	for _, c := range cases {
-		sizes = append(sizes, c.nodeCount())
+		if !slices.Contains(labs, c.lab()) {
+			labs = append(labs, c.lab())
+		}
 	}
-	slices.Sort(sizes)
-	return slices.Compact(sizes)
+	return labs
 }
 
 func selectCases(patterns []string) ([]testCase, error) {
 	matches := func(pattern string, c testCase) bool { ok, _ := path.Match(pattern, c.name); return ok }
 	all := allCases()
-	if *compare {
+	switch {
+	case *compare:
 		all = comparisonCases()
-	} else if *compareGRPC {
+	case *compareGRPC:
 		all = grpcComparisonCases()
+	case *onCilium:
+		all = ciliumCases()
 	}
 	for _, pattern := range patterns {
 		if !slices.ContainsFunc(all, func(c testCase) bool { return matches(pattern, c) }) {
@@ -133,6 +138,9 @@ func publish(selected []testCase, reports []report) error {
 	}
 	if *compareGRPC && len(selected) == len(grpcComparisonCases()) {
 		errs = append(errs, results.Write(grpcTable, "make measure NAME=grpc", formatGRPCComparison(selected, reports)))
+	}
+	if *onCilium && len(selected) == len(ciliumCases()) {
+		errs = append(errs, results.Write(ciliumTable, "hack/e2e cases -cilium", formatTables(reports)[casesTable]))
 	}
 	var red []string
 	for i, r := range reports {

@@ -83,9 +83,10 @@ func (c *cluster) ownPods(ctx context.Context, component string) ([]corev1.Pod, 
 
 // leaderPod returns the pod of the leading controller, according to the metrics.
 func (c *cluster) leaderPod(ctx context.Context) (*corev1.Pod, error) {
-	pods, err := c.ownPods(ctx, "server")
+	port := [...]int{small: 8090, full: 8080}[c.installedProfile]
+	pods, err := c.podsWith(ctx, "controller")
 	for i := range pods {
-		metrics, err := c.shell(ctx, "kubectl get --raw /api/v1/namespaces/"+systemNamespace+"/pods/"+pods[i].Name+":8090/proxy/metrics", "")
+		metrics, err := c.shell(ctx, fmt.Sprintf("kubectl get --raw /api/v1/namespaces/%s/pods/%s:%d/proxy/metrics", systemNamespace, pods[i].Name, port), "")
 		if err == nil && strings.Contains(metrics, "\nrollcall_controller_leading 1\n") {
 			return &pods[i], nil
 		}

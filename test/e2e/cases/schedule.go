@@ -24,10 +24,10 @@ func batches(cases []*testCase, maxPods int) (all [][]*testCase) {
 		return c.watch + c.extraTime
 	}
 	for _, c := range slices.SortedStableFunc(slices.Values(cases), func(a, b *testCase) int {
-		return cmp.Or(a.needs.rank()-b.needs.rank(), cmp.Compare(length(b), length(a)))
+		return cmp.Or(cmp.Compare(a.profile, b.profile), a.needs.rank()-b.needs.rank(), cmp.Compare(length(b), length(a)))
 	}) {
 		i := slices.IndexFunc(all, func(batch []*testCase) bool {
-			mayShare := !c.runsAlone() && !batch[0].runsAlone() && batch[0].needs == c.needs
+			mayShare := !c.runsAlone() && !batch[0].runsAlone() && batch[0].needs == c.needs && batch[0].profile == c.profile
 			return mayShare && countPods(batch...)+countPods(c) <= maxPods
 		})
 		if i >= 0 {
@@ -64,12 +64,12 @@ func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, 
 	var missing []*testCase
 	for i := range selected {
 		tc := &selected[i]
-		hasRunOnSmallerLab := tc.nodeCount() < *labSize
+		hasRunOnEarlierLab := *currentLab != "" && tc.lab() != *currentLab
 		switch r, err := loadReport(tc); {
-		case err == nil && (*resume || hasRunOnSmallerLab):
+		case err == nil && (*resume || hasRunOnEarlierLab):
 			finish(tc, r)
-		case hasRunOnSmallerLab:
-			return nil, fmt.Errorf("%s has no result from the lab of %d nodes: %w", tc.name, tc.nodeCount(), err)
+		case hasRunOnEarlierLab:
+			return nil, fmt.Errorf("%s has no result from the lab %s: %w", tc.name, tc.lab(), err)
 		default:
 			if err := errors.Join(os.RemoveAll(artifactDir(tc)), os.RemoveAll(reportFile(tc))); err != nil {
 				return nil, err
@@ -79,7 +79,7 @@ func (c *cluster) runCases(ctx context.Context, selected []testCase) ([]report, 
 	}
 	for _, batch := range batches(missing, *maxPods) {
 		if *installed {
-			c.installed = batch[0].needs
+			c.installed, c.installedProfile = batch[0].needs, batch[0].profile
 		}
 		for i, first := range c.try(ctx, batch...) {
 			tc := batch[i]

@@ -1,10 +1,13 @@
 package main
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 func TestBatchesHaveEachCaseOnceAndKeepHeavyOnesApart(t *testing.T) {
 	var cases []*testCase
-	for _, c := range allCases() {
+	for _, c := range slices.Concat(allCases(), ciliumCases()) {
 		cases = append(cases, &c)
 	}
 	const maxPods = 24
@@ -12,7 +15,7 @@ func TestBatchesHaveEachCaseOnceAndKeepHeavyOnesApart(t *testing.T) {
 	for _, batch := range all {
 		for _, c := range batch {
 			runs[c.name]++
-			if len(batch) > 1 && (c.runsAlone() || countPods(batch...) > maxPods) || c.needs != batch[0].needs {
+			if len(batch) > 1 && (c.runsAlone() || countPods(batch...) > maxPods) || c.needs != batch[0].needs || c.profile != batch[0].profile {
 				t.Errorf("%s is in a batch of %d with %s", c.name, len(batch), batch[0].name)
 			}
 		}
@@ -30,7 +33,7 @@ func TestBatchesHaveEachCaseOnceAndKeepHeavyOnesApart(t *testing.T) {
 // A case's name is also that of its result's file.
 func TestEachCaseHasItsOwnName(t *testing.T) {
 	isTaken := map[string]bool{}
-	for _, c := range allCases() {
+	for _, c := range slices.Concat(allCases(), ciliumCases()) {
 		if isTaken[c.name] {
 			t.Errorf("two cases are named %s", c.name)
 		}

@@ -3,13 +3,7 @@ package main
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
-
-	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/rollcall-dev/rollcall/api/v1alpha1"
 )
 
 // installationCases set Rollcall up while clients use the Service.
@@ -29,16 +23,6 @@ var installationCases = []testCase{
 		fault: noFault("`kubectl presence adopt`, and the old manifests are applied again", onlyWatched(kubectl("presence adopt web --yes"), wait(5*time.Second), reapply)), watch: 5 * time.Second,
 		want: []expectation{harmless, staysInService},
 	},
-	{
-		name: "network-policy", server: node, presence: noPresence, clients: []clients{keptAlive(12)},
-		fault: noFault("a NetworkPolicy blocks the agents (imitated)", onlyWatched(blockAgents, protect(protection{}), applyPolicyForAgents)), watch: pastDeadline,
-		want: []expectation{harmless, staysInService, says(v1alpha1.ReasonProbeBlocked)},
-	},
-	{
-		name: "network-policy-hang", deadlines: speedyForAll, server: node, clients: []clients{keptAlive(30)},
-		fault:     ofPod("a NetworkPolicy blocks the agents (imitated), and a pod is stopped", onlyWatched(blockAgents), wait(20*time.Second), stop),
-		extraTime: 20 * time.Second, watch: hangWatch, want: []expectation{rescued(10 * time.Second), onlyVictimsFail, leavesService, says(v1alpha1.ReasonProbeBlocked)},
-	},
 }
 
 // followReadme runs the README's commands as they are written.
@@ -46,7 +30,7 @@ func followReadme(ctx context.Context, s *side) error {
 	presence, presenceErr := s.codeOnPage("README.md", "apiVersion: rollcall.dev/")
 	apply, applyErr := s.codeOnPage("README.md", "kubectl apply ")
 	check, checkErr := s.codeOnPage("README.md", "kubectl presence check")
-	if err := errors.Join(presenceErr, applyErr, checkErr, s.writeFile("web.yaml", presence), s.install(ctx, asInReadme)); err != nil {
+	if err := errors.Join(presenceErr, applyErr, checkErr, s.writeFile("web.yaml", presence), s.install(ctx, asInReadme, s.testCase)); err != nil {
 		return err
 	}
 	return errors.Join(s.run(ctx, "cd %s && %s && %s", quote(s.dir), apply, check), s.waitUntilWatched(ctx))
@@ -58,23 +42,4 @@ func reapply(ctx context.Context, s *side) error {
 	labelled := s.spec.server
 	labelled.hasLabel = true
 	return errors.Join(s.apply(ctx, s.spec.server, ""), s.apply(ctx, s.spec.server, serverSide), s.apply(ctx, labelled, serverSide))
-}
-
-// applyPolicyForAgents creates the NetworkPolicy that blockAgents imitates, and the one that the plugin suggests.
-func applyPolicyForAgents(ctx context.Context, s *side) error {
-	denyAll := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "deny-all"}}
-	return errors.Join(s.api.Create(ctx, denyAll), s.kubectl(ctx, "presence network-policy web -n %s | kubectl apply -f -", s.namespace))
-}
-
-// blockAgents drops the packets from Rollcall's pods to those of web. The lab doesn't enforce NetworkPolicies.
-func blockAgents(ctx context.Context, s *side) error {
-	agents, agentsErr := s.ownPods(ctx, "agent")
-	servers, serversErr := s.ownPods(ctx, "server")
-	var addresses []string
-	for _, p := range append(agents, servers...) {
-		addresses = append(addresses, p.Status.PodIP)
-	}
-	return errors.Join(agentsErr, serversErr, toAllOf("web", func(ctx context.Context, s *side, v victim) error {
-		return s.filter(ctx, v.pod.Spec.NodeName, "ip saddr {"+strings.Join(addresses, ",")+"} ip daddr "+v.pod.Status.PodIP+" drop")
-	})(ctx, s))
 }

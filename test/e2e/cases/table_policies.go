@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/api/v1alpha1"
+)
+
+// policyCases need a network plugin that enforces NetworkPolicies.
+var policyCases = []testCase{
+	{
+		name: "default-deny", server: node, presence: noPresence, clients: []clients{keptAlive(12)},
+		fault: noFault("a NetworkPolicy admits only the clients, until `kubectl presence network-policy` adds the agents",
+			admitOnlyClients, onlyWatched(protect(protection{})), wait(pastDeadline), onlyWatched(admitAgents)),
+		extraTime: pastDeadline, watch: 5 * time.Second, want: []expectation{harmless, staysInService, says(v1alpha1.ReasonProbeBlocked), endsHealthy},
+	},
+	{
+		name: "default-deny-hang", deadlines: speedyForAll, server: node, clients: []clients{keptAlive(30)},
+		fault:     ofPod("a NetworkPolicy admits only the clients, and a pod is stopped", admitOnlyClients, wait(20*time.Second), stop),
+		extraTime: 20 * time.Second, watch: hangWatch, want: []expectation{rescued(10 * time.Second), onlyVictimsFail, leavesService, says(v1alpha1.ReasonProbeBlocked)},
+	},
+	{
+		name: "stranger", server: node.times(1), presence: noPresence,
+		fault: noFault("a pod of another namespace tries to connect to Rollcall's etcd", onlyWatched(tryToReachEtcd)), extraTime: 5 * time.Second,
+	},
+	{
+		// The label is a part of a pod's identity, by which Cilium enforces policies. It counts drops for a whole node.
+		name: "label-change", weight: heavy, server: node, presence: noPresence,
+		clients: []clients{keptAlive(9).each(100 * time.Millisecond), fresh(3).each(100 * time.Millisecond)},
+		prelude: inOrder(admitOnlyClients, letClientsReachOnlyWeb, wait(5*time.Second)),
+		fault:   noFault("the label `rollcall.dev/accepting` changes three times on clients and servers behind NetworkPolicies", onlyWatched(relabelWithoutDrops)),
+		want:    []expectation{harmless, lossless},
+	},
+}
+
+func admitOnlyClients(ctx context.Context, s *side) error {
+	_, err := s.shell(ctx, "kubectl apply -f - -n "+s.namespace, `
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: only-clients}
+spec:
+  podSelector: {matchLabels: {app: web}}
+  ingress: [{from: [{podSelector: {matchLabels: {app: clients}}}]}]`)
+	return err
+}
+
+func letClientsReachOnlyWeb(ctx context.Context, s *side) error {
+	_, err := s.shell(ctx, "kubectl apply -f - -n "+s.namespace, `
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: only-to-web}
+spec:
+  podSelector: {matchLabels: {app: clients}}
+  policyTypes: [Egress]
+  egress: [{to: [{podSelector: {matchLabels: {app: web}}}]}]`)
+	return err
+}
+
+// admitAgents applies the NetworkPolicy that the plugin suggests.
+func admitAgents(ctx context.Context, s *side) error {
+	return errors.Join(s.kubectl(ctx, "presence network-policy web -n %s | kubectl apply -f -", s.namespace), s.waitUntilWatched(ctx))
+}
+
+var endsHealthy = expectation{"healthy in the end", func(o *outcome) error {
+	return unless(o.status.Reason == "", "the Presence has the reason %s", o.status.Reason)
+}}
+
+// tryToReachEtcd fails if a pod can connect to the ports for clients or peers. The port for metrics is open to all,
+// and shows that the pod has a route.
+func tryToReachEtcd(ctx context.Context, s *side) error {
+	const clientPort, peerPort, metricsPort = 2379, 2380, 2381
+	members, err := s.podsWith(ctx, "etcd")
+	errs := []error{err, unless(len(members) > 0, "etcd has no pods")}
+	for _, member := range members {
+		errs = append(errs, inParallel([]int{clientPort, peerPort, metricsPort}, func(port int) error {
+			address := fmt.Sprint(member.Status.PodIP, " ", port)
+			isOpen := s.run(ctx, "kubectl exec -n %s deployment/web -- nc -w 2 %s -e true", s.namespace, address) == nil
+			return unless(isOpen == (port == metricsPort), "port %d of %s is open: %t", port, member.Name, isOpen)
+		}))
+	}
+	return errors.Join(errs...)
+}
+
+// relabelWithoutDrops fails if Cilium drops a packet because the label of the side's pods changes.
+func relabelWithoutDrops(ctx context.Context, s *side) error {
+	// Cilium waits for 5 s before a pod gets its new identity.
+	relabel := func(value string) step {
+		return inOrder(kubectl("label pods --all --overwrite "+v1alpha1.AcceptingLabel+"="+value), wait(10*time.Second))
+	}
+	dropped, err := s.countPolicyDropsDuring(ctx, inOrder(relabel("true"), relabel("false"), relabel("true")))
+	control, controlErr := s.countPolicyDropsDuring(ctx, func(ctx context.Context, s *side) error {
+		err := s.run(ctx, "kubectl exec -n %s deployment/%s -- nc -w 1 10.77.0.1 53 -e true", s.namespace, clientsPodName)
+		return unless(err != nil, "the clients can reach the name server in spite of their NetworkPolicy")
+	})
+	return errors.Join(err, controlErr,
+		unless(dropped == 0, "Cilium has dropped %d packets", dropped),
+		unless(control > 0, "a forbidden connection counts as no drop, so the case has tested nothing"))
+}
+
+func (s *side) countPolicyDropsDuring(ctx context.Context, f step) (int, error) {
+	before, beforeErr := s.countPolicyDrops(ctx)
+	err := f(ctx, s)
+	after, afterErr := s.countPolicyDrops(ctx)
+	return after - before, errors.Join(beforeErr, err, afterErr)
+}
+
+// countPolicyDrops returns how many packets Cilium has dropped on all nodes because no policy allowed them.
+func (c *cluster) countPolicyDrops(ctx context.Context) (total int, err error) {
+	const dropPolicy = "0x85" // see DROP_POLICY and metrics_key in Cilium's directory bpf/lib
+	for _, node := range []string{"node1", "node2", "node3"} {
+		var entries []struct {
+			Key    []string
+			Values []struct{ Value []string }
+		}
+		out, err := c.lab.RunOnNode(ctx, node, "bpftool", "--json", "map", "dump", "pinned", "/sys/fs/bpf/tc/globals/cilium_metrics")
+		if err := errors.Join(err, json.Unmarshal([]byte(out), &entries)); err != nil {
+			return 0, err
+		}
+		for _, e := range entries {
+			if e.Key[0] != dropPolicy {
+				continue
+			}
+			for _, ofCPU := range e.Values {
+				count, err := hex.DecodeString(strings.ReplaceAll(strings.Join(ofCPU.Value, ""), "0x", ""))
+				if err != nil {
+					return 0, err
+				}
+				total += int(binary.NativeEndian.Uint64(count))
+			}
+		}
+	}
+	return total, nil
+}
