@@ -68,6 +68,7 @@ var measurements = []measurement{
 	{"grpc", "three gRPC libraries and two proxies on the lab, with and without handover. Needs root", "hack/e2e cases -grpc -pods 24 -o bin/e2e/grpc", ownResult},
 	{"handover-cost", "what the severer uses to hand requests over. Needs root", goBench + "./internal/severer/handover -bench . -benchtime 1x -benchmem=false", goBenchmarks},
 	{"request-cost", "what counting requests costs a busy nginx. Needs root, nginx and wrk", goBench + "./internal/severer/outcomes -bench Nginx -benchtime 41x -benchmem=false", goBenchmarks},
+	{"soak", "two hours on the lab, beside brokers, databases and web servers. Needs root", "hack/e2e soak", ownResult},
 	{"power", "30 power-offs on the lab. Needs root", `hack/e2e test '^TestPower$' -publish -rounds 30`, ownResult},
 }
 

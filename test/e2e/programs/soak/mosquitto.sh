@@ -1,0 +1,17 @@
+# One Mosquitto, under mosquitto_pub and mosquitto_sub. Publishers with QoS 0 never get an answer.
+
+serve() {
+	printf '%s\n' 'listener 1883' 'allow_anonymous true' 'user root' 'persistence true' "persistence_location $data/" >/tmp/mosquitto.conf
+	exec mosquitto -c /tmp/mosquitto.conf
+}
+
+load() {
+	local qos
+	for qos in 0 1 2; do
+		mosquitto_sub -h mosquitto -t "soak/$qos" -q $qos -C $((round * 5)) -W $((round + 20)) >/dev/null &
+		mosquitto_pub -h mosquitto -t "soak/$qos" -q $qos -m hello --repeat $((round * 5 + 10)) --repeat-delay 0.2 &
+	done
+	wait_for_all
+}
+
+back_up() { kill -USR1 1; }
