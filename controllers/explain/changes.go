@@ -78,8 +78,12 @@ func describeWhatWouldChangeState(x Explanation) []string {
 func (x Explanation) simulateVerdict(e verdict.ServerEvidence, at time.Time, previous verdict.Verdict) verdict.Verdict {
 	w := x.World
 	w.Now = at
-	j := verdict.JudgeServers(w, x.Policy, []verdict.ServerEvidence{e}, map[string]verdict.Verdict{e.Name: previous}, x.Brake)
-	return j.Verdicts[e.Name]
+	judge := verdict.JudgeHeartbeatServers
+	if e.IsApplicationServer {
+		judge = verdict.JudgeServicePods
+	}
+	last := verdict.Judgement{Verdicts: map[string]verdict.Verdict{e.Name: previous}, Brake: x.Brake}
+	return judge(w, x.Policy, []verdict.ServerEvidence{e}, last).Verdicts[e.Name]
 }
 
 // evidenceWithChanges returns a copy of the evidence with the changes applied.

@@ -50,8 +50,12 @@ func explainAfterReports(change func(*verdict.ServerEvidence), results ...string
 	}
 	before := x.World
 	before.Now, before.WarmedUp = testNow.Add(-10*time.Second), false // so the first decision accepts the evidence at once
-	j := verdict.JudgeServers(before, x.Policy, []verdict.ServerEvidence{healthy}, nil, verdict.Brake{})
-	j = verdict.JudgeServers(x.World, x.Policy, []verdict.ServerEvidence{e}, j.Verdicts, j.Brake)
+	judge := verdict.JudgeHeartbeatServers
+	if e.IsApplicationServer {
+		judge = verdict.JudgeServicePods
+	}
+	j := judge(before, x.Policy, []verdict.ServerEvidence{healthy}, verdict.Judgement{})
+	j = judge(x.World, x.Policy, []verdict.ServerEvidence{e}, j)
 	x.Verdict, x.Brake = j.Verdicts[e.Name], j.Brake
 	return x
 }

@@ -41,11 +41,11 @@ func BenchmarkJudgement(b *testing.B) {
 		}
 		machines = append(machines, e)
 	}
-	prevServers := verdict.JudgeServers(w, verdict.ServerPolicy{}, servers, nil, verdict.Brake{})
+	prevServers := judgeServers(w, verdict.ServerPolicy{}, servers, nil, verdict.Brake{})
 	prevNodes := verdict.JudgeNodes(w, machines, nil, verdict.Brake{})
 	b.ReportAllocs()
 	for b.Loop() {
-		prevServers = verdict.JudgeServers(w, verdict.ServerPolicy{}, servers, prevServers.Verdicts, prevServers.Brake)
+		prevServers = judgeServers(w, verdict.ServerPolicy{}, servers, prevServers.Verdicts, prevServers.Brake)
 		prevNodes = verdict.JudgeNodes(w, machines, prevNodes.Verdicts, prevNodes.Brake)
 	}
 }

@@ -42,8 +42,8 @@ func (k KernelObservation) showsServing(now time.Time) bool {
 //
 // If the severer stops reporting, for example during its upgrade, its last report stays valid for this
 // purpose. Otherwise each upgrade would turn blocked servers into Dead ones.
-func (j *serverJudge) areRefusalsContradicted(e *ServerEvidence, last Verdict) bool {
-	if !e.IsApplicationServer || e.NodeState == Dead || j.rejectedCount == 0 || len(j.refused)-j.rejectedCount >= j.quorum() {
+func (j *podJudge) areRefusalsContradicted(e *ServerEvidence, last Verdict) bool {
+	if e.NodeState == Dead || j.rejectedCount == 0 || len(j.refused)-j.rejectedCount >= j.quorum() {
 		return false
 	}
 	if e.Kernel.knowsSockets(j.controller.Now) {
@@ -62,15 +62,13 @@ type block struct {
 }
 
 // findBlock reads the votes. A hang explains why new connections fail, but doesn't end a block that was known before.
-func (j *serverJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block {
+func (j *podJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) block {
 	now := j.controller.Now
 	knowsSockets := e.Kernel.knowsSockets(now)
 	isNodeUp := !e.NodeFailed && (e.NodeState == Alive || knowsSockets && e.NodeState != Dead)
 	hangsBehindBlock := e.Kernel.showsHang(now) && last.IsProbeBlocked(now)
-	if !e.IsApplicationServer || e.Starting || e.Terminating || !isNodeUp || knowsSockets && !e.Kernel.showsServing(now) && !hangsBehindBlock {
-		return block{}
-	}
-	if j.slowOrHungCount() > 0 && !hangsBehindBlock {
+	hasOwnFault := knowsSockets && !e.Kernel.showsServing(now) || j.slowOrHungCount() > 0
+	if e.Starting || e.Terminating || !isNodeUp || hasOwnFault && !hangsBehindBlock {
 		return block{}
 	}
 	dropped, rejected := len(j.unreachable), 0
@@ -89,7 +87,7 @@ func (j *serverJudge) findBlock(v *Verdict, e *ServerEvidence, last Verdict) blo
 
 // dropBlockedProbes lets the kernel decide alone, as with probe.kernel, if the agents reach neither the server nor its
 // peers. A server that they alone can't reach has a fault of its own.
-func (j *serverJudge) dropBlockedProbes(b block) {
+func (j *podJudge) dropBlockedProbes(b block) {
 	if b.since.IsZero() || b.isForMetrics || !j.hasCome(b.since.Add(BlockedAfter)) || !j.service.ExcusesLostProbes(&j.pod) {
 		return
 	}
@@ -98,9 +96,10 @@ func (j *serverJudge) dropBlockedProbes(b block) {
 
 // explainBlock sets v.BlockedSince, and adds to the message whether a NetworkPolicy is, or may be, the reason
 // why observers can't connect.
-func (j *serverJudge) explainBlock(v *Verdict, e *ServerEvidence, b block) {
+func (j *podJudge) explainBlock(v *Verdict, e *ServerEvidence, b block) {
 	now := j.controller.Now
-	switch v.BlockedSince = b.since; {
+	v.BlockedSince = b.since
+	switch {
 	case !b.isPossible:
 	case !b.since.IsZero():
 		if j.hasCome(b.since.Add(BlockedAfter)) && v.IsProbeBlocked(now) && (v.State != Alive || j.pod.Probes.AreOff) {
@@ -121,7 +120,7 @@ const severerCanTell = "Only a severer on its node can tell which"
 
 // coversRemoteObservers reports whether count observers are a majority, or all observers on other nodes. A
 // NetworkPolicy may not apply to the agent on the server's own node.
-func (j *serverJudge) coversRemoteObservers(e *ServerEvidence, count int) bool {
+func (j *podJudge) coversRemoteObservers(e *ServerEvidence, count int) bool {
 	remote := 0
 	for _, o := range e.AssignedObservers {
 		if !e.isLocalAgent(o) {

@@ -53,7 +53,7 @@ func (s *blockedService) judgeFor(t *testing.T, d time.Duration, o wire.Observat
 	}
 	s.Kernel = verdict.KernelObservation{Result: string(kernel), ObserverOnline: kernel != "", ObserverHealthy: true}
 	for end := s.now.Add(d); ; {
-		j := verdict.JudgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{s.ServerEvidence}, s.last, verdict.Brake{})
+		j := judgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{s.ServerEvidence}, s.last, verdict.Brake{})
 		v := j.Verdicts[s.Name]
 		if v.State.IsFailed() && !mayFail {
 			t.Fatalf("the server is %s: %s", v.State, v.Message)

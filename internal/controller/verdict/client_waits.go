@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/rollcall-dev/rollcall/internal/policy"
-	"github.com/rollcall-dev/rollcall/internal/timing"
 	"github.com/rollcall-dev/rollcall/internal/wire"
 )
 
@@ -29,7 +28,7 @@ func podOf(e *ServerEvidence, last Verdict) policy.Pod {
 }
 
 // describePod sets j.pod, except for its Probes.
-func (j *serverJudge) describePod(e *ServerEvidence, last Verdict) {
+func (j *podJudge) describePod(e *ServerEvidence, last Verdict) {
 	now, k := j.controller.Now, &e.Kernel
 	j.pod = policy.Evidence{
 		Pod: podOf(e, last), HasFailed: last.State.IsFailed(), WasSilent: last.Reason == ReasonClientsUnanswered,
@@ -42,7 +41,7 @@ func (j *serverJudge) describePod(e *ServerEvidence, last Verdict) {
 }
 
 // describeProbes sets j.pod.Probes from the votes.
-func (j *serverJudge) describeProbes(v *Verdict, e *ServerEvidence, last Verdict) {
+func (j *podJudge) describeProbes(v *Verdict, e *ServerEvidence, last Verdict) {
 	j.pod.Probes = policy.Probes{
 		AreOff: e.IsKernelOnly, IncludeProgress: e.HasProgressProbe, AreUnanswered: len(j.hung)+len(j.refused) >= j.quorum(),
 		Round: e.ProbeInterval * time.Duration(len(e.AssignedObservers)),
@@ -54,7 +53,7 @@ func (j *serverJudge) describeProbes(v *Verdict, e *ServerEvidence, last Verdict
 
 // tryJudgeByPolicy sets v if package policy proves a failure, or suspects a server that gets no probes. Otherwise
 // it returns false.
-func (j *serverJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState State) bool {
+func (j *podJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState State) bool {
 	failure, provenAt := j.service.Judge(&j.pod)
 	v.FailureProven = failure != policy.NoFailure && j.hasCome(provenAt)
 	switch {
@@ -76,7 +75,7 @@ func (j *serverJudge) tryJudgeByPolicy(v *Verdict, e *ServerEvidence, prevState 
 }
 
 // excuseRepeatedStall keeps a server Suspect that has just failed its probes, if another has recently left in vain.
-func (j *serverJudge) excuseRepeatedStall(v *Verdict) {
+func (j *podJudge) excuseRepeatedStall(v *Verdict) {
 	isLate := v.Reason == ReasonNotAnswering || v.Reason == ReasonNotReading || v.Reason == ReasonAnswersLate
 	if isLate && !j.hasCome(j.service.DivertAt(&j.pod, j.stalledSince(time.Time{}))) {
 		v.State, v.Reason, v.FailureProven = Suspect, ReasonUsualStall, false
@@ -85,19 +84,10 @@ func (j *serverJudge) excuseRepeatedStall(v *Verdict) {
 }
 
 // pauseEndedAt returns Verdict.PauseEndedAt.
-func pauseEndedAt(v *Verdict, e *ServerEvidence, last Verdict) time.Time {
+func pauseEndedAt(v *Verdict, last Verdict) time.Time {
 	answersAgain := v.State == Overloaded && v.Reason == ReasonRecovering && v.Incarnation == last.Incarnation
-	if answersAgain && e.IsApplicationServer && policy.HasLeftInVain(v.RecoveringSince.Sub(last.FailedAt)) {
+	if answersAgain && policy.HasLeftInVain(v.RecoveringSince.Sub(last.FailedAt)) {
 		return v.RecoveringSince
 	}
 	return last.PauseEndedAt
-}
-
-// hasCome reports whether a time has come. Otherwise it asks for another judgement then.
-func (j *serverJudge) hasCome(at time.Time) bool {
-	if j.controller.Now.Before(at) {
-		j.recheckAt = timing.Earliest(j.recheckAt, at)
-		return false
-	}
-	return true
 }

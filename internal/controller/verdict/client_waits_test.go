@@ -46,7 +46,7 @@ func (s *measuredService) judgeFor(d time.Duration, first, peers podChange) verd
 		s.pods = append(s.pods, pod.evidence)
 	}
 	for end := s.now.Add(d); !s.now.After(end); s.now = s.now.Add(time.Second) {
-		s.verdicts = verdict.JudgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, s.policy, s.pods, s.verdicts, verdict.Brake{}).Verdicts
+		s.verdicts = judgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, s.policy, s.pods, s.verdicts, verdict.Brake{}).Verdicts
 	}
 	return s.verdicts["shop/web-0"]
 }

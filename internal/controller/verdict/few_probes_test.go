@@ -23,7 +23,7 @@ func runReportSteps(t *testing.T, e verdict.ServerEvidence, steps []reportStep) 
 	t.Helper()
 	now, j := blockedEpoch, verdict.Judgement{}
 	judge := func(at time.Time) {
-		j = verdict.JudgeServers(verdict.ControllerState{Now: at, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, j.Verdicts, j.Brake)
+		j = judgeServers(verdict.ControllerState{Now: at, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, j.Verdicts, j.Brake)
 	}
 	for i, s := range steps {
 		if s.change != nil {

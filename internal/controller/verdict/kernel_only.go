@@ -13,7 +13,7 @@ func (k KernelObservation) vote() vote {
 }
 
 // setNotReading sets the state of a server without probes while the kernel shows a hang.
-func (j *serverJudge) setNotReading(v *Verdict, e *ServerEvidence, prevState State) {
+func (j *podJudge) setNotReading(v *Verdict, e *ServerEvidence, prevState State) {
 	j.hung = append(j.hung, e.Kernel.vote())
 	v.EvidenceSources, v.Message = []string{sourceKernel}, "Its kernel says that "+e.Kernel.Detail
 	if e.Kernel.showsResourcePressure(j.controller.Now) {
@@ -30,12 +30,12 @@ func (j *serverJudge) setNotReading(v *Verdict, e *ServerEvidence, prevState Sta
 }
 
 // judgeByKernel sets the state of a server without probes while the kernel shows no hang.
-func (j *serverJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState State, last Verdict) {
+func (j *podJudge) judgeByKernel(v *Verdict, e *ServerEvidence, prevState State, last Verdict) {
 	now, k := j.controller.Now, e.Kernel
 	switch {
 	case k.showsServing(now):
 		j.ok = append(j.ok, k.vote())
-		if prevState.IsFailed() && !j.trackRecovery(v, e, prevState, last) {
+		if prevState.IsFailed() && !j.hasRecovered(v, prevState, last) {
 			v.Message = fmt.Sprintf("Its kernel no longer shows a hang. It has recovered once that has lasted for %v", j.policy.RecoveryPeriod)
 			return
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 // trackStall sets StalledSince of a failed server. Failed requests alone show no stall, and so lead to no reset.
-func (j *serverJudge) trackStall(v *Verdict, last Verdict) {
+func (j *podJudge) trackStall(v *Verdict, last Verdict) {
 	if !v.State.IsFailed() || v.Reason == ReasonRequestsFail {
 		return
 	}
@@ -22,7 +22,7 @@ func (j *serverJudge) trackStall(v *Verdict, last Verdict) {
 
 // stalledSince returns the time by which the server had stopped answering. It returns zero unless more
 // observers get no answer than get one. last is the result of the previous call.
-func (j *serverJudge) stalledSince(last time.Time) time.Time {
+func (j *voteJudge) stalledSince(last time.Time) time.Time {
 	var silent []time.Time
 	for _, v := range slices.Concat(j.hung, j.unreachable) {
 		silent = append(silent, v.firstSeenAt.Add(-max(HungAfter, j.policy.MaxAnswerTime))) // subtract the time that observers wait before they report

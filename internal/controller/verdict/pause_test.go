@@ -39,7 +39,7 @@ func (s *watchedService) setResults(results ...wire.ProbeResult) {
 func (s *watchedService) advance(d time.Duration) {
 	s.now = s.now.Add(d)
 	last := map[string]verdict.Verdict{s.evidence.Name: s.Verdict}
-	s.Verdict = verdict.JudgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{s.evidence}, last, verdict.Brake{}).Verdicts[s.evidence.Name]
+	s.Verdict = judgeServers(verdict.ControllerState{Now: s.now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{s.evidence}, last, verdict.Brake{}).Verdicts[s.evidence.Name]
 }
 
 // stallFor stalls the service for d. Observers notice the stall after HungAfter.

@@ -32,20 +32,26 @@ const (
 	maxPenaltyDelay = 15 * time.Second
 )
 
-// updateFlapPenalty updates the penalty of a server, and explains it in the message. prevState is the State
-// in the last judgement, or its StateWithoutExemption if that is set.
+// penaltyRule says when a failure earns its penalty.
+type penaltyRule bool
+
+const (
+	penalizeAtOnce penaltyRule = false
+	// excusePauses waits until an overload has lasted for maxPenaltyDelay, because a pause costs the clients of a
+	// Service little. An overload earns nothing if its node is the cause. Failed requests have their own delays.
+	excusePauses penaltyRule = true
+)
+
+// updateFlapPenalty updates the penalty of a server, and explains it in the message.
 //
 // Penalties belong to a pod. They stay when its process restarts, because a process that crashes again and
 // again fails too often as well. A new pod starts without penalties, because it may be fixed.
 //
 // A controller that has just started uses the penalties that the previous leader stored. If the server has
 // failed at that moment, the stored penalties may already include this failure, so none is added.
-//
-// An Overloaded service may only pause, which costs its clients little. Its penalty is added once the failure
-// has lasted for maxPenaltyDelay, and never if its node is the cause. Failed requests have their own delays.
-func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State, last Verdict, e *ServerEvidence) {
-	now, stored := controller.Now, e.StoredPenalty
-	if !controller.WarmedUp && !stored.PenaltyUpdatedAt.IsZero() {
+func (j *voteJudge) updateFlapPenalty(v *Verdict, e *ServerEvidence, last Verdict, rule penaltyRule) {
+	now, stored, prevState := j.controller.Now, e.StoredPenalty, last.stateToRecoverFrom(e)
+	if !j.controller.WarmedUp && !stored.PenaltyUpdatedAt.IsZero() {
 		last.Incarnation, last.FlapPenalty, last.PenaltyUpdatedAt, last.FlapSuppressedUntil = stored.Incarnation, stored.Penalty, stored.PenaltyUpdatedAt, stored.SuppressedUntil
 		prevState = v.State
 	}
@@ -56,7 +62,7 @@ func (v *Verdict) updateFlapPenalty(controller ControllerState, prevState State,
 	if v.State.IsFailed() && !prevState.IsFailed() {
 		v.FlapPenalty, v.PenaltyUpdatedAt, penaltyPending = decayedPenalty(v.FlapPenalty, now.Sub(v.PenaltyUpdatedAt)), now, true
 	}
-	v.PenaltyDeferred = penaltyPending && e.IsApplicationServer && v.State == Overloaded &&
+	v.PenaltyDeferred = penaltyPending && rule == excusePauses && v.State == Overloaded &&
 		(now.Sub(v.PenaltyUpdatedAt) < maxPenaltyDelay || v.Reason == ReasonRecovering || v.Reason == ReasonRequestsFail || e.NodeFailed)
 	if penaltyPending && !v.PenaltyDeferred {
 		v.FlapPenalty = min(v.FlapPenalty+FlapPenalty, MaxFlapPenalty)

@@ -27,7 +27,7 @@ func TestPenaltiesUnderRandomFailures(t *testing.T) {
 			for _, o := range observers {
 				e.Observations = append(e.Observations, verdict.Observation{Observer: o, Result: result, FirstSeenAt: seen, ObserverOnline: true, ObserverHealthy: true})
 			}
-			last = verdict.JudgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
+			last = judgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
 			return last.Verdicts["s"]
 		}
 		judge("ok")
@@ -91,7 +91,7 @@ func TestNewLeaderUsesStoredPenalties(t *testing.T) {
 			}
 			var last verdict.Judgement
 			judge := func(w verdict.ControllerState) verdict.Verdict {
-				last = verdict.JudgeServers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
+				last = judgeServers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
 				return last.Verdicts["s"]
 			}
 			for _, w := range []verdict.ControllerState{{Now: epoch}, {Now: epoch.Add(time.Second)}, {Now: epoch.Add(3 * time.Second), WarmedUp: true}} {

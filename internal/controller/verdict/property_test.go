@@ -110,15 +110,15 @@ func TestServersUnderRandomEvidence(t *testing.T) {
 			for i := range rapid.IntRange(0, 8).Draw(t, "servers") {
 				ev = append(ev, drawServer(t, fmt.Sprint("s", i), now))
 			}
-			j := verdict.JudgeServers(w, policy, ev, last.Verdicts, last.Brake)
+			j := judgeServers(w, policy, ev, last.Verdicts, last.Brake)
 			checkServers(t, w, ev, last, j)
 
-			again := verdict.JudgeServers(w, policy, ev, j.Verdicts, j.Brake)
+			again := judgeServers(w, policy, ev, j.Verdicts, j.Brake)
 			if d := cmp.Diff(j, again); d != "" {
 				t.Fatalf("judging again at the same moment changes the judgement:\n%s", d)
 			}
 			slices.Reverse(ev)
-			turned := verdict.JudgeServers(w, policy, ev, maps.Clone(last.Verdicts), last.Brake)
+			turned := judgeServers(w, policy, ev, maps.Clone(last.Verdicts), last.Brake)
 			if d := cmp.Diff(j, turned); d != "" {
 				t.Fatalf("the order of the evidence changes the judgement:\n%s", d)
 			}
@@ -128,7 +128,7 @@ func TestServersUnderRandomEvidence(t *testing.T) {
 				if w.StoreUnavailableFor > 0 {
 					later.StoreUnavailableFor += at.Sub(now)
 				}
-				return verdict.JudgeServers(later, policy, ev, j.Verdicts, j.Brake)
+				return judgeServers(later, policy, ev, j.Verdicts, j.Brake)
 			}, j)
 			last = j
 		}

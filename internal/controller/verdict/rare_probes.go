@@ -18,7 +18,7 @@ const (
 
 // areAnswersCurrent reports whether the observers have checked their answers since the kernel's report.
 // Observers that probe rarely do so only after the server has become Suspect.
-func (j *serverJudge) areAnswersCurrent(e *ServerEvidence) bool {
+func (j *voteJudge) areAnswersCurrent(e *ServerEvidence) bool {
 	if e.ProbeInterval == 0 {
 		return true
 	}
@@ -29,7 +29,7 @@ func (j *serverJudge) areAnswersCurrent(e *ServerEvidence) bool {
 // dropOutdatedFailures removes the failures that observers haven't checked since another observer began to get
 // answers. An observer probes rarely if a failure is old, or if the server has never answered it. Without this
 // rule, the refusals of a starting server would prove its death as soon as it answers the first observer.
-func (j *serverJudge) dropOutdatedFailures(e *ServerEvidence) {
+func (j *podJudge) dropOutdatedFailures(e *ServerEvidence) {
 	if e.ProbeInterval == 0 || len(j.ok) == 0 {
 		return
 	}
@@ -52,7 +52,7 @@ func (j *serverJudge) dropOutdatedFailures(e *ServerEvidence) {
 // excuseUnreadiness keeps errors of a readiness probe from counting as failures. With them, a pod asks
 // Kubernetes for no clients, for example as a standby, or while it warms up or drains. It returns one of these
 // errors, or "".
-func (j *serverJudge) excuseUnreadiness(e *ServerEvidence) (response string) {
+func (j *podJudge) excuseUnreadiness(e *ServerEvidence) (response string) {
 	if !e.UsesReadinessProbe {
 		return ""
 	}

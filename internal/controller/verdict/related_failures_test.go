@@ -31,7 +31,7 @@ func hangServersInTurn(servers int, gaps []time.Duration) (moved []int) {
 	n, now, last := 0, epoch, verdict.Judgement{}
 	judge := func() {
 		for moves := true; moves; {
-			last = verdict.JudgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{ObserversPerServer: 2}, ev, last.Verdicts, last.Brake)
+			last = judgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{ObserversPerServer: 2}, ev, last.Verdicts, last.Brake)
 			moves = false
 			for s := range ev {
 				if !ev[s].ClientsMoved && !last.Brake.FailoverStopped && last.Verdicts[ev[s].Name].FailureProven {

@@ -11,7 +11,7 @@ import (
 
 // judgeByRequests fails a server if its requests fail clearly more often than those of its peers. Other proof comes
 // first, because it can also date a stall, and show its end.
-func (j *serverJudge) judgeByRequests(v *Verdict, last Verdict) {
+func (j *podJudge) judgeByRequests(v *Verdict, last Verdict) {
 	now := j.controller.Now
 	if v.Incarnation != last.Incarnation {
 		last.Outlier = policy.Outlier{}
@@ -35,7 +35,7 @@ func (j *serverJudge) judgeByRequests(v *Verdict, last Verdict) {
 }
 
 // describeIgnoredErrors returns Verdict.IgnoredErrors.
-func (j *serverJudge) describeIgnoredErrors() string {
+func (j *podJudge) describeIgnoredErrors() string {
 	c := j.service.CompareRequests(j.pod.Pod, true)
 	areMostErrors := 2*(c.Own.Errors+c.Own.Shed) > c.Own.Failed()
 	if j.policy.ActsOnErrors || !areMostErrors || !c.IsClearlyWorse() {

@@ -80,7 +80,7 @@ func (b *scenarioJudge) Judge(at time.Duration) (lines []string, next time.Durat
 		ev = append(ev, c)
 	}
 	last := b.lastJudgements["server"]
-	j := verdict.JudgeServers(w, b.policy, ev, last.Verdicts, last.Brake)
+	j := judgeServers(w, b.policy, ev, last.Verdicts, last.Brake)
 	lines = append(lines, b.changedLines(now, "server", j)...)
 	soon := j.RecheckAt
 

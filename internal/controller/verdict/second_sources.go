@@ -1,6 +1,10 @@
 package verdict
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/rollcall-dev/rollcall/internal/wire"
+)
 
 // Names of the evidence sources that can confirm a failure reported by observers. They appear in
 // Verdict.EvidenceSources.
@@ -15,8 +19,75 @@ const (
 	sourceNode              = "node"
 )
 
+func (j *voteJudge) isLeaseGone(e *ServerEvidence) bool {
+	return j.leasesAreReliable && e.Lease == LeaseGone
+}
+
+// sourceOfAbsence returns the source that shows that a server is gone, or "".
+func (j *voteJudge) sourceOfAbsence(e *ServerEvidence) string {
+	switch {
+	case j.isLeaseGone(e):
+		return sourceLease
+	case e.NodeState == Dead:
+		return sourceNode
+	}
+	return ""
+}
+
+// doesKernelConfirmHang is false while most observers get answers.
+func (j *voteJudge) doesKernelConfirmHang(e *ServerEvidence) bool {
+	return e.Kernel.showsHang(j.controller.Now) && len(j.ok) < j.quorum()
+}
+
+// sourceOfOverload returns the source that confirms late or missing answers, or "".
+func (j *voteJudge) sourceOfOverload(e *ServerEvidence) string {
+	now, k := j.controller.Now, &e.Kernel
+	switch {
+	case j.doesKernelConfirmHang(e), j.localAgentIsOnlyObserver && k.showsResult(now, wire.ProbeUnanswered):
+		return sourceKernel
+	case j.localAgentIsOnlyObserver && j.reportsNoProgress() && k.isUsable(now):
+		return sourceMetrics
+	case !j.mostUnderResourcePressure && k.showsResourcePressure(now) && j.fastAnswerCount(j.policy.MaxAnswerTime) < j.quorum():
+		// A throttled server runs for a moment and then stops for a while. So some observers still
+		// get answers in time, but they need longer than usual.
+		return sourcePressure
+	case j.queueDelay > j.policy.MaxAnswerTime:
+		return sourceQueueDelay
+	case isSignificantClientLoss(e.TimedOutClients, e):
+		return sourceClientTimeouts
+	case j.isLeaseGone(e) && len(j.ok) < j.quorum():
+		// A lease also expires when a healthy server can't reach etcd. Most observers get answers then.
+		return sourceLease
+	}
+	return ""
+}
+
+// suspiciousSources returns the sources that speak against a server whose failure isn't proven.
+func (j *voteJudge) suspiciousSources(e *ServerEvidence) (sources []string) {
+	now := j.controller.Now
+	if j.isLeaseGone(e) {
+		sources = append(sources, sourceLease)
+	}
+	// Ignore unread input while most observers get answers. The server then reads new connections and only
+	// neglects old ones, which isn't evidence of a failure.
+	readsNewConnections := len(j.ok) >= j.quorum() && j.failureCount() == 0 && e.Kernel.Result == string(wire.ProbeInputUnread)
+	if e.Kernel.showsHang(now) && (!readsNewConnections || !j.areAnswersCurrent(e)) {
+		sources = append(sources, sourceKernel)
+	}
+	if j.failureCount() > 0 && e.Kernel.showsResourcePressure(now) {
+		sources = append(sources, sourcePressure)
+	}
+	if j.queueDelay > j.policy.MaxAnswerTime {
+		sources = append(sources, sourceQueueDelay)
+	}
+	if isSignificantClientLoss(e.TimedOutClients, e) {
+		sources = append(sources, sourceClientTimeouts)
+	}
+	return sources
+}
+
 // describeSource describes the evidence from a source, for a message.
-func (j *serverJudge) describeSource(source string, e *ServerEvidence) string {
+func (j *voteJudge) describeSource(source string, e *ServerEvidence) string {
 	switch source {
 	case sourceKernel:
 		return "its kernel says that " + e.Kernel.Detail

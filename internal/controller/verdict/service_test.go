@@ -23,7 +23,7 @@ func TestServiceThatNeverAnsweredIsOnlySuspect(t *testing.T) {
 			})
 		}
 		cold := verdict.ControllerState{Now: now, StartedAt: now}
-		return verdict.JudgeServers(cold, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+		return judgeServers(cold, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 	}
 	for _, tt := range []struct {
 		name              string
@@ -59,7 +59,7 @@ func TestServiceThatCannotBeProbedIsUnknown(t *testing.T) {
 			})
 		}
 		warm := verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true}
-		return verdict.JudgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+		return judgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 	}
 	for _, tt := range []struct {
 		name    string
@@ -87,7 +87,7 @@ func judgeService(kernel verdict.KernelObservation, observations ...verdict.Obse
 		e.AssignedObservers, e.Observations = append(e.AssignedObservers, o.Observer), append(e.Observations, o)
 	}
 	warm := verdict.ControllerState{Now: now, StartedAt: now.Add(-time.Hour), WarmedUp: true}
-	return verdict.JudgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
+	return judgeServers(warm, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, nil, verdict.Brake{}).Verdicts[e.Name]
 }
 
 func TestServiceStateFollowsItsAnswers(t *testing.T) {
@@ -134,9 +134,18 @@ func TestAServiceThatRefusesTheProbeRecovers(t *testing.T) {
 	prev := map[string]verdict.Verdict{e.Name: {State: verdict.Overloaded, HasAnsweredProbe: true, Since: now.Add(-time.Minute), DetectedAt: now.Add(-time.Minute)}}
 	for _, after := range []time.Duration{0, verdict.DefaultRecoveryPeriod} {
 		w := verdict.ControllerState{Now: now.Add(after), WarmedUp: true}
-		prev = verdict.JudgeServers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, prev, verdict.Brake{}).Verdicts
+		prev = judgeServers(w, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, prev, verdict.Brake{}).Verdicts
 	}
 	if v := prev[e.Name]; v.State != verdict.Unknown || v.Reason != verdict.ReasonCannotProbe {
 		t.Errorf("got %s with the reason %s: %s", v.State, v.Reason, v.Message)
 	}
+}
+
+// judgeServers calls the judge for the kind of the first server.
+func judgeServers(controller verdict.ControllerState, p verdict.ServerPolicy, all []verdict.ServerEvidence, last map[string]verdict.Verdict, brake verdict.Brake) verdict.Judgement {
+	judge := verdict.JudgeHeartbeatServers
+	if len(all) > 0 && all[0].IsApplicationServer {
+		judge = verdict.JudgeServicePods
+	}
+	return judge(controller, p, all, verdict.Judgement{Verdicts: last, Brake: brake})
 }

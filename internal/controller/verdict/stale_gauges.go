@@ -11,7 +11,7 @@ import (
 
 // weighDoubtfulStall sets v.DoubtfulStall. If the server counts as idle, it turns the votes for a stall into
 // votes for the server.
-func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Verdict) {
+func (j *podJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Verdict) {
 	s, now := &v.DoubtfulStall, j.controller.Now
 	if v.Incarnation == last.Incarnation {
 		*s = last.DoubtfulStall
@@ -28,7 +28,8 @@ func (j *serverJudge) weighDoubtfulStall(v *Verdict, e *ServerEvidence, last Ver
 		Connections:  e.Kernel.connectionsIfReading(now), MayWorkWithoutClients: e.MayWorkWithoutClients,
 		HasFailed: last.State.IsFailed(), ClientsMoved: e.ClientsMoved,
 	}
-	if j.recheckAt = timing.Earliest(j.recheckAt, s.Follow(now, gauges)); !s.IsIgnored {
+	j.recheckAt = timing.Earliest(j.recheckAt, s.Follow(now, gauges))
+	if !s.IsIgnored {
 		return
 	}
 	for _, h := range j.hung {

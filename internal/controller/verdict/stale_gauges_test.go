@@ -49,7 +49,7 @@ func (c stalledEngine) stateChanges(t *testing.T) (changes []time.Duration) {
 			continue
 		}
 		judge := func() verdict.Judgement {
-			return verdict.JudgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
+			return judgeServers(verdict.ControllerState{Now: now, WarmedUp: true}, verdict.ServerPolicy{}, []verdict.ServerEvidence{e}, last.Verdicts, last.Brake)
 		}
 		last, lastEvidence = judge(), e
 		v := last.Verdicts[e.Name]

@@ -8,9 +8,9 @@ const LiftLimitsAdvice = "To let hung pods leave while half of the pods answer, 
 
 // isUnresponsive returns Verdict.IsUnresponsive. It is false if only the way from Rollcall to the server may have
 // failed.
-func (j *serverJudge) isUnresponsive(v *Verdict, e *ServerEvidence, last Verdict) bool {
+func (j *podJudge) isUnresponsive(v *Verdict, e *ServerEvidence, last Verdict) bool {
 	switch {
-	case !e.IsApplicationServer || !v.State.IsFailed() || e.IsNodeCutOff:
+	case !v.State.IsFailed() || e.IsNodeCutOff:
 		return false
 	case !v.FailureProven:
 		return last.IsUnresponsive

@@ -6,7 +6,7 @@
 // An observer is an agent that probes a server. A reporter is an agent that exchanges gossip with a
 // node. An incarnation is one start of a server's process.
 //
-// Rules for servers:
+// heartbeat_servers.go and service_pods.go each have the steps for one kind of server. These are their rules:
 //
 //   - An Overloaded or Dead server keeps this state until it has recovered. The controller acts on
 //     the state only while the present evidence proves it (Verdict.FailureProven).
@@ -261,9 +261,8 @@ type ServerEvidence struct {
 	// controller moves the clients of such a pod if it hangs, but not if it only refuses connections or
 	// answers with errors.
 	HasLongTerminationGrace bool
-	// IsApplicationServer is true for a server of a user's application, and false for one of Rollcall's
-	// heartbeat servers. An application server has no lease in etcd. Because its probe may be misconfigured,
-	// missing answers count only if the observer has had an answer before.
+	// IsApplicationServer is true for the evidence of JudgeServicePods. It tells readers of a result which judge
+	// has made it. The judges don't read it.
 	IsApplicationServer bool
 	// ProbesOtherPort is true if observers may probe another port than the one that Kernel is about.
 	ProbesOtherPort bool

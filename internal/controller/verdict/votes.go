@@ -57,9 +57,16 @@ type voteTally struct {
 	recheckAt time.Time
 }
 
-// tallyEvidence resets v, and groups the observers' reports on a server by their result. If the server is busy with
-// clients, observers that wait don't count.
-func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence, busy bool) {
+// excuses are reasons why observers that wait for an answer don't count against a server.
+type excuses struct {
+	// isBusy is true if the server answers clients, while probes wait for their turn.
+	isBusy bool
+	// mayBeWrongProbe excuses the server before observers that it has never answered.
+	mayBeWrongProbe bool
+}
+
+// tallyEvidence resets v, and groups the observers' reports on a server by their result.
+func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence, excused excuses) {
 	*v = voteTally{
 		assignedObserverCount: len(e.AssignedObservers), multiZone: spansZones(e.AssignedObservers), queueDelay: e.QueueDelay,
 		ok: v.ok[:0], slow: v.slow[:0], hung: v.hung[:0], refused: v.refused[:0], unreachable: v.unreachable[:0],
@@ -88,11 +95,11 @@ func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence, busy bool) {
 		cast := vote{observer, o.FirstSeenAt, o.AnswerTime, wire.ErrorResponseOf(result, o.Detail), result == wire.ProbeHung && o.Progress.State == wire.ProgressStalled}
 		// An observer that gets a prompt error response doesn't count as waiting for an answer.
 		waits := cast.errorResponse == "" && (result == wire.ProbeSlow || result == wire.ProbeHung)
-		if busy && !cast.metricsShowStall && (waits || result == wire.ProbeUnreachable) {
+		if excused.isBusy && !cast.metricsShowStall && (waits || result == wire.ProbeUnreachable) {
 			v.waitingForWorkerCount++
 			continue
 		}
-		if waits && e.IsApplicationServer && !o.ServerHasAnswered {
+		if waits && excused.mayBeWrongProbe && !o.ServerHasAnswered {
 			v.neverAnsweredVotes = append(v.neverAnsweredVotes, cast)
 			continue
 		}
@@ -114,7 +121,8 @@ func (v *voteTally) tallyEvidence(now time.Time, e *ServerEvidence, busy bool) {
 		case wire.ProbePacketLoss:
 			v.packetLossVoteCount++
 		case wire.ProbeMisconfigured:
-			if v.cannotProbeVotes = append(v.cannotProbeVotes, cast); len(v.cannotProbeVotes) == 1 {
+			v.cannotProbeVotes = append(v.cannotProbeVotes, cast)
+			if len(v.cannotProbeVotes) == 1 {
 				v.cannotProbeDetail = o.Detail
 			}
 		}

@@ -42,31 +42,34 @@ func (r *Result) HangCause(server string) *v1alpha1.HangCause {
 	return nil
 }
 
-// explainHangs sets the Hangs of a group. It needs the verdicts, and must run before the moves are planned.
-func (j *Judge) explainHangs(in Input, g *MemberGroup) {
+// findHangs sets the Hangs of a group. It needs the verdicts, and must run before the moves are planned.
+func (g *MemberGroup) findHangs(explain func(server string) Hang) {
 	for name, v := range g.Judgement.Verdicts {
-		e := g.Evidence[name]
 		isOverloaded := v.State == verdict.Overloaded || v.StateWithoutExemption == verdict.Overloaded
-		if !isOverloaded && e.Kernel.Stuck.Process == "" {
+		if !isOverloaded && g.Evidence[name].Kernel.Stuck.Process == "" {
 			continue
-		}
-		h := Hang{Cause: unobservedCause(&e)}
-		if h.Cause == nil {
-			h = j.hangFromFindings(in, name, e.Kernel.Hang)
-			g.Judgement.RecheckAt = timing.Earliest(g.Judgement.RecheckAt, g.checkForSharedPeer(in.Now, name, &h))
 		}
 		if g.Hangs == nil {
 			g.Hangs = map[string]Hang{}
 		}
-		g.Hangs[name] = h
+		g.Hangs[name] = explain(name)
 	}
 }
 
+// explainHang returns what the severer has found out about a pod that hangs.
+func (j *podJudge) explainHang(name string) Hang {
+	g, kernel := j.group, j.group.Evidence[name].Kernel
+	if cause := unobservedCause(&kernel); cause != nil {
+		return Hang{Cause: cause}
+	}
+	h := j.hangFromFindings(j.input, name, kernel.Hang)
+	g.Judgement.RecheckAt = timing.Earliest(g.Judgement.RecheckAt, g.checkForSharedPeer(j.input.Now, name, &h))
+	return h
+}
+
 // unobservedCause returns the cause Unknown if no severer looks for the cause, and otherwise nil.
-func unobservedCause(e *verdict.ServerEvidence) *v1alpha1.HangCause {
-	switch k := e.Kernel; {
-	case !e.IsApplicationServer:
-		return unknownCause("the severer doesn't look into heartbeat servers")
+func unobservedCause(k *verdict.KernelObservation) *v1alpha1.HangCause {
+	switch {
 	case !k.ObserverOnline || k.Result == "":
 		return unknownCause("no severer reports from the pod's node")
 	case k.Result == string(wire.ProbeSocketsUnreadable):

@@ -21,7 +21,7 @@ func (g *MemberGroup) SeverAfter() time.Duration {
 // keepsSessionsUntil returns plan.ServerState.KeepsSessionsUntil. Sessions end with their process or their node.
 func (g *MemberGroup) keepsSessionsUntil(v *verdict.Verdict, e *verdict.ServerEvidence) time.Time {
 	isGone := v.State == verdict.Dead && (v.Reason == verdict.ReasonRefused || e.NodeFailed)
-	if g.Diversion.AffinityService == "" || !e.IsApplicationServer || !v.State.IsFailed() || isGone {
+	if g.Diversion.AffinityService == "" || !v.State.IsFailed() || isGone {
 		return time.Time{}
 	}
 	pod := policy.FailedPod{Limits: policy.Limits{Deadline: g.SeverAfter()}, FailedAt: v.FailedAt, StalledSince: v.StalledSince}

@@ -168,10 +168,7 @@ func (j *Judge) Evaluate(in Input) *Result {
 				group.Members = append(group.Members, pod.Name)
 				r.pods[pod.Name] = pod
 			}
-			stuck, others := splitStuckFailovers(failoversByPresence[key])
-			j.judgeServers(r, in, group, others)
-			group.planStuckFailovers(r, stuck)
-			j.planHandovers(r, group, failoversByPresence[key], in.IsLeader)
+			j.chooseJudge(r, in, group).judge(failoversByPresence[key])
 			j.serverJudgements[key] = group.Judgement
 			maps.Copy(r.verdicts, group.Judgement.Verdicts)
 		}

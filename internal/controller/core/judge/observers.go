@@ -106,12 +106,12 @@ func (o *observerAssigner) forNode(name string) []verdict.Observer {
 }
 
 // forServer returns the agents that observe a server. Callers must not change the result.
-func (o *observerAssigner) forServer(name, node string, count int, service bool) []verdict.Observer {
-	s := assignmentKey{name, node, count, service}
+func (o *observerAssigner) forServer(name, node string, count int, mayUseLocalAgent bool) []verdict.Observer {
+	s := assignmentKey{name, node, count, mayUseLocalAgent}
 	assigned, known := o.assignments[s]
 	if !known {
 		assign := o.pool.Assign
-		if service {
+		if mayUseLocalAgent {
 			assign = o.pool.AssignWithLocalFallback
 		}
 		assigned = assign(name, node, count)

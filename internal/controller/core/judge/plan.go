@@ -2,7 +2,6 @@ package judge
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/rollcall-dev/rollcall/api/v1alpha1"
@@ -12,43 +11,34 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
 )
 
-// failbackWindow is how long after a server has returned to service Rollcall may still move clients back to
-// it.
-const failbackWindow = 10 * time.Minute
-
-// planMoves decides which clients to move. failovers are the Failovers of the Presence.
-func (j *Judge) planMoves(r *Result, group *MemberGroup, all []verdict.ServerEvidence, failovers []*v1alpha1.Failover) {
-	newest, last := newestRevision(group.Pods), r.lastEndpoints(&group.Diversion)
-	isOutOfService := group.Diversion.OutOfServiceFunc(j.cfg.Endpoints)
-	group.PlanServerStates = slices.Grow(group.PlanServerStates, len(group.Pods))
-	for i, p := range group.Pods {
-		server := j.toPlanServer(r, group, p, all[i], failovers)
-		server.IsNewestRevision = p.TemplateRevision == newest
-		if all[i].IsApplicationServer && (last[p.Name] || server.OutOfService && all[i].ClientsMoved) {
-			server.IsLastEndpoint = !isOutOfService(p)
-		}
-		group.PlanServerStates = append(group.PlanServerStates, server)
+// planMoves applies the limits to the group's PlanServerStates, and decides which clients to move.
+func (s *groupSteps) planMoves(failovers []*v1alpha1.Failover) {
+	r, group := s.result, s.group
+	newest := newestRevision(group.Pods)
+	for i := range group.Pods {
+		group.PlanServerStates[i].IsNewestRevision = group.Pods[i].TemplateRevision == newest
 	}
-	for _, a := range j.cfg.Failovers.PendingCreations() {
+	for _, a := range s.cfg.Failovers.PendingCreations() {
 		if slices.ContainsFunc(group.Pods, func(p cluster.Pod) bool { return p.Name == a.Server }) {
 			group.ActiveFailovers = append(group.ActiveFailovers, a)
 		}
 	}
 	group.planPolicy = policyOf(group.Presence.Spec.Servers)
-	group.planPolicy.ConnectionRebalance, group.planPolicy.History = group.rebalancePolicy(), j.planHistories[group.Key()]
+	group.planPolicy.ConnectionRebalance, group.planPolicy.History = group.rebalancePolicy(), s.planHistories[group.Key()]
 	group.planPolicy.RecentRestarts, group.planPolicy.NodesStopFailover = restartTimes(group.RecentRestarts), r.nodeBrakeForClients().FailoverStopped
 	group.planPolicy.MinHealthy = group.Policy.MinHealthy
 	for _, fo := range failovers {
-		seen := j.cfg.Failovers.FirstSeenAt(fo)
+		seen := s.cfg.Failovers.FirstSeenAt(fo)
 		if !failover.IsFinished(fo) {
 			group.ActiveFailovers = append(group.ActiveFailovers, toActiveFailover(r, fo, seen))
 		}
-		if (fo.Spec.Reason == v1alpha1.FailoverRebalance || group.planPolicy.ConnectionRebalance.Mode != "" && hasSeveredConnections(fo)) && group.planPolicy.History.LastRebalanceAt.Before(seen) {
+		hasRebalanced := fo.Spec.Reason == v1alpha1.FailoverRebalance || group.planPolicy.ConnectionRebalance.Mode != "" && hasSeveredConnections(fo)
+		if hasRebalanced && group.planPolicy.History.LastRebalanceAt.Before(seen) {
 			group.planPolicy.History.LastRebalanceAt = seen
 		}
 	}
 	group.PlanDecision = plan.Decide(r.Controller.Now, group.planPolicy, group.FailoverBrake(r), group.PlanServerStates, group.ActiveFailovers)
-	j.planHistories[group.Key()] = group.PlanDecision.History
+	s.planHistories[group.Key()] = group.PlanDecision.History
 }
 
 // hasSeveredConnections reports whether a Failover has closed connections.
@@ -83,24 +73,39 @@ func newestRevision(pods []cluster.Pod) string {
 	return newest.TemplateRevision
 }
 
-// toPlanServer builds the plan.ServerState of one server, which package plan uses to decide on moves.
-func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e verdict.ServerEvidence, failovers []*v1alpha1.Failover) plan.ServerState {
-	s, v := r.Servers[p.Name], group.Judgement.Verdicts[p.Name]
+// describeForPlan returns what package plan needs to know about a server of either kind.
+func (s *groupSteps) describeForPlan(p *cluster.Pod, e *verdict.ServerEvidence, failovers []*v1alpha1.Failover) plan.ServerState {
+	r, group := s.result, s.group
+	info, v, directive := r.Servers[p.Name], group.Judgement.Verdicts[p.Name], s.cfg.Evidence.Directives()[p.Name]
+	restartsWhenAlive, wasAlive := s.restartCountWhenLastAlive[p.Name]
 	server := plan.ServerState{
-		Name: p.Name, Incarnation: s.Record.Incarnation,
-		Sessions: s.Record.TotalSessions(), Capacity: s.Record.Capacity, BusyConnections: e.Kernel.BusyConnections,
-		Verdict: v, ExemptFromFailover: e.Starting || e.Terminating && !v.State.IsFailed() || e.ExemptFromFailover, BeingReplaced: e.Starting || e.Terminating && !e.HasLongTerminationGrace,
-		ServiceLacksAcceptingLabel: e.IsApplicationServer && !group.Diversion.CanDivertFrom(p),
-		QueueDelay:                 queueDelay(s), AnswerTime: medianAnswerTime(e.Observations),
+		Name:        p.Name,
+		Incarnation: info.Record.Incarnation,
+		Verdict:     v,
+
+		Sessions:   info.Record.TotalSessions(),
+		Capacity:   info.Record.Capacity,
+		QueueDelay: queueDelay(info),
+		AnswerTime: medianAnswerTime(e.Observations),
+
+		ExemptFromFailover:  e.Starting || e.Terminating && !v.State.IsFailed() || e.ExemptFromFailover,
+		BeingReplaced:       e.Starting || e.Terminating && !e.HasLongTerminationGrace,
+		Terminating:         p.Terminating,
+		WhyNotReplaced:      whyNotReplaced(*p),
+		ProcessNotRestarted: p.Running && wasAlive && p.Restarts == restartsWhenAlive,
+		MayRejectOnlyProbes: v.State == verdict.Dead && p.Ready && !e.Kernel.ShowsPortClosed(r.Controller.Now),
+
+		RefusingNewClients:  directive.RefuseNewClients,
+		OutOfService:        directive.Drain,
+		Drained:             directive.Drain && directive.Incarnation == info.Record.Incarnation && isManualDrain(failovers, directive.Failover),
+		HasAdvisoryFailover: s.lastFailoverOnlyAdvised(failovers, p.Name, info.Record.Incarnation),
 	}
-	if k := &e.Kernel; k.ObserverOnline {
-		server.Load, server.WaitingClients, server.AreWaitsMeasured = k.CPULoadPercent, k.WaitingConnections, k.MeasuresWaits()
-		server.HasBacklog = k.ShowsBacklog()
+	if info.AcceptsClients() {
+		server.Address = info.Record.Address
 	}
-	server.Verdict.FailureProven = v.FailureProven && !group.Hangs[p.Name].holdsClients() // package plan acts only on proven failures
-	server.Terminating, server.WhyNotReplaced = p.Terminating, whyNotReplaced(p)
-	server.MayRejectOnlyProbes = v.State == verdict.Dead && p.Ready && !e.Kernel.ShowsPortClosed(r.Controller.Now)
-	server.KeepsSessionsUntil = group.keepsSessionsUntil(&v, &e)
+	if !info.HasLiveRecord || v.State.IsFailed() {
+		server.Sessions = max(0, server.Sessions-info.TakeoversSinceRecordWrite)
+	}
 	if group.Diversion.PrefersSameNode {
 		server.RoutingNode = p.Node
 	}
@@ -110,26 +115,6 @@ func (j *Judge) toPlanServer(r *Result, group *MemberGroup, p cluster.Pod, e ver
 	if e.NodeFailed {
 		server.FailedNode = e.Node
 	}
-	if s.AcceptsClients() && (!e.IsApplicationServer || group.Diversion.IsRoutable(p)) {
-		server.Address = s.Record.Address
-	}
-	if !s.HasLiveRecord || v.State.IsFailed() {
-		server.Sessions = max(0, server.Sessions-s.TakeoversSinceRecordWrite)
-	}
-	d := j.cfg.Evidence.Directives()[p.Name]
-	server.RefusingNewClients = d.RefuseNewClients
-	before, known := j.restartCountWhenLastAlive[p.Name]
-	server.ProcessNotRestarted = p.Running && known && p.Restarts == before
-	if d.Drain {
-		server.OutOfService = true
-		server.Drained = d.Incarnation == s.Record.Incarnation && isManualDrain(failovers, d.Failover)
-	}
-	if failback, ok := j.cfg.Evidence.PendingFailbacks()[p.Name]; ok {
-		if server.FailbackPending = !e.IsApplicationServer && j.needsFailback(failovers, p.Name, failback.RecoveredAt, r.Controller.Now); !server.FailbackPending {
-			group.ServersDoneWithFailback = append(group.ServersDoneWithFailback, p.Name)
-		}
-	}
-	server.HasAdvisoryFailover = j.lastFailoverOnlyAdvised(failovers, p.Name, s.Record.Incarnation)
 	return server
 }
 
@@ -148,24 +133,6 @@ func (j *Judge) wereClientsMoved(failovers []*v1alpha1.Failover, server, incarna
 func isManualDrain(failovers []*v1alpha1.Failover, name string) bool {
 	return slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
 		return fo.Namespace+"/"+fo.Name == name && fo.Spec.Reason == v1alpha1.FailoverDrain
-	})
-}
-
-// needsFailback reports whether clients should still be moved back to a recovered server. It returns false if
-// a Failover has already sent clients to the server since its return to service. It ignores finished
-// Failovers from before this controller started, because they may belong to an earlier failure.
-func (j *Judge) needsFailback(failovers []*v1alpha1.Failover, server string, readmittedAt, now time.Time) bool {
-	if now.Sub(readmittedAt) > failbackWindow {
-		return false
-	}
-	_, pod, _ := strings.Cut(server, "/")
-	return !slices.ContainsFunc(failovers, func(fo *v1alpha1.Failover) bool {
-		if fo.Spec.Reason != v1alpha1.FailoverReturned ||
-			!slices.ContainsFunc(fo.Spec.Targets, func(t v1alpha1.FailoverTarget) bool { return t.Server == pod }) {
-			return false
-		}
-		seen := j.cfg.Failovers.FirstSeenAt(fo)
-		return !failover.IsFinished(fo) || seen.After(j.startedAt) && !seen.Before(readmittedAt)
 	})
 }
 

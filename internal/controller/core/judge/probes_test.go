@@ -61,9 +61,8 @@ func TestOnlyHeartbeatServersAreEvidenceAboutNodes(t *testing.T) {
 			if got != tt.want {
 				t.Errorf("got the signal %q about the node, want %q", got, tt.want)
 			}
-			e := []verdict.ServerEvidence{{Name: pod.Name}}
-			if j.markProbeLimits(now, &MemberGroup{PresenceSelection: selection}, e); e[0].LacksProbe != (tt.want == "") {
-				t.Errorf("LacksProbe is %v", e[0].LacksProbe)
+			if fits := j.hasHeartbeatServer(now, selection.Pods); fits != (tt.want != "") {
+				t.Errorf("the probe fits the pod: %v", fits)
 			}
 		})
 	}

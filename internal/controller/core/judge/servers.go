@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -10,30 +11,93 @@ import (
 	"github.com/rollcall-dev/rollcall/internal/controller/core/cluster"
 	"github.com/rollcall-dev/rollcall/internal/controller/core/evidence"
 	"github.com/rollcall-dev/rollcall/internal/controller/verdict"
-	"github.com/rollcall-dev/rollcall/internal/record"
 	"github.com/rollcall-dev/rollcall/internal/timing"
 )
 
-// judgeServers computes the states of the servers of one Presence, and plans which clients to move. failovers
-// are the existing Failovers of that Presence.
-func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers []*v1alpha1.Failover) {
-	w, spec := r.Controller, group.Presence.Spec.Servers
-	if _, paused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; paused {
-		w.FailoverPaused = true
+// groupJudge computes the states of the servers of one Presence, and plans what to do. It writes both into their
+// MemberGroup. failovers are those of the Presence.
+type groupJudge interface {
+	judge(failovers []*v1alpha1.Failover)
+}
+
+func (j *Judge) chooseJudge(r *Result, in Input, group *MemberGroup) groupJudge {
+	shared := groupSteps{Judge: j, result: r, input: in, group: group, spec: group.Presence.Spec.Servers}
+	if shared.spec.Probe.Heartbeats() {
+		return &heartbeatJudge{shared}
 	}
-	all, presence := make([]verdict.ServerEvidence, 0, len(group.Pods)), group.Key().String()
-	for _, p := range group.Pods {
-		all = append(all, j.gatherEvidence(r, in, spec, p))
-		e := &all[len(all)-1]
-		if e.IsApplicationServer {
-			r.Servers[p.Name] = serverInfoFromConnections(presence, p, e.Kernel)
-		}
-		e.ClientsMoved = j.wereClientsMoved(failovers, p.Name, e.Incarnation)
-		e.IsBehindService = len(group.Diversion.DivertableServices)+len(group.Diversion.UndivertableServices) > 0
+	return &podJudge{shared}
+}
+
+// groupSteps has the steps that heartbeatJudge and podJudge share.
+type groupSteps struct {
+	*Judge
+	result *Result
+	input  Input
+	group  *MemberGroup
+	spec   *v1alpha1.ServersSpec
+}
+
+// nodeOf returns the node of a server.
+func (s *groupSteps) nodeOf(p *cluster.Pod) string {
+	return cmp.Or(p.Node, s.result.Servers[p.Name].Record.Node)
+}
+
+// assignObservers returns the observers of a server. If too few agents can observe it, it adds fallback observers.
+func (s *groupSteps) assignObservers(p *cluster.Pod, mayUseLocalAgent bool) []verdict.Observer {
+	wanted := int(s.spec.Overload.Observers)
+	agents := s.observers.forServer(p.Name, s.nodeOf(p), wanted, mayUseLocalAgent)
+	if len(agents) >= wanted {
+		return agents
 	}
-	j.markProbeLimits(w.Now, group, all)
-	last := j.serverJudgements[group.Key()]
-	policy := verdict.ServerPolicy{
+	s.result.FallbackAssignments[p.Name] = s.chooseFallbackObservers(s.result, *p, s.spec, agents)
+	return s.withFallbackObservers(p.Name, agents, wanted)
+}
+
+// gatherEvidence collects what is known about a server of either kind.
+func (s *groupSteps) gatherEvidence(p *cluster.Pod, observers []verdict.Observer) verdict.ServerEvidence {
+	r, cache, node := s.result, s.cfg.Evidence, s.nodeOf(p)
+	now, server, diversion := r.Controller.Now, r.Servers[p.Name], &s.group.Diversion
+	return verdict.ServerEvidence{
+		Name:         p.Name,
+		Incarnation:  server.Record.Incarnation,
+		RegisteredAt: server.RegisteredAt,
+
+		Node:       node,
+		Zone:       cmp.Or(s.inventory.Nodes[node].Zone, server.Record.Zone),
+		NodeState:  r.NodeJudgement.Verdicts[node].StateForClients(),
+		NodeFailed: s.hasNodeFailed(r, node),
+
+		IsUnready:               !p.Ready,
+		Starting:                !s.hasPodStarted(*p, server),
+		Terminating:             p.Terminating,
+		HasLongTerminationGrace: p.HasLongGracePeriod,
+		ExemptFromFailover:      p.HasPausedAnnotation,
+		IsBehindService:         len(diversion.DivertableServices)+len(diversion.UndivertableServices) > 0,
+
+		AssignedObservers: observers,
+		Observations:      s.markUnreliableFallbacks(cache.Observations(now, p.Name, observers, s.isServerFailing), s.input.IsLeader),
+		Kernel:            cache.KernelReport(now, p.Name, node, string(p.UID)),
+
+		Lease:                   server.LeaseState(),
+		QueueDelay:              queueDelay(server),
+		TimedOutClients:         server.ClientsLeftOnTimeout,
+		DisconnectedClients:     server.ClientsLeftOnDisconnect,
+		SessionsWhenLastHealthy: server.ClientsWhenLastHealthy.ClientCount,
+		StoredPenalty:           s.storedFlapPenalty(p.Name),
+	}
+}
+
+// verdictFunc is one of the judges of package verdict.
+type verdictFunc func(verdict.ControllerState, verdict.ServerPolicy, []verdict.ServerEvidence, verdict.Judgement) verdict.Judgement
+
+// reachVerdicts sets the group's Judgement, and keeps what it rests on.
+func (s *groupSteps) reachVerdicts(judgeAll verdictFunc, all []verdict.ServerEvidence) {
+	group, spec := s.group, s.spec
+	group.ControllerState = s.result.Controller
+	if _, isPaused := group.Presence.Annotations[v1alpha1.PausedAnnotation]; isPaused {
+		group.ControllerState.FailoverPaused = true
+	}
+	group.Policy = verdict.ServerPolicy{
 		MaxAnswerTime:      spec.Overload.AnswerTime.Duration,
 		RecoveryPeriod:     spec.Overload.Recovery.Duration,
 		HandsOver:          spec.Failover.HandsOver(),
@@ -42,101 +106,29 @@ func (j *Judge) judgeServers(r *Result, in Input, group *MemberGroup, failovers 
 		MinHealthy:         limitOf(spec.Failover.MinHealthy, true),
 		MaxFailed:          limitOf(spec.Failover.MaxFailed, false),
 	}
-	group.Judgement = verdict.JudgeServers(w, policy, all, last.Verdicts, last.Brake)
-	group.waitForOtherNodes(r.NodeJudgement.Brake, all)
-	group.ControllerState, group.Policy, group.Evidence = w, policy, make(map[string]verdict.ServerEvidence, len(all))
+	group.Judgement = judgeAll(group.ControllerState, group.Policy, all, s.serverJudgements[group.Key()])
+	group.Evidence = make(map[string]verdict.ServerEvidence, len(all))
 	for _, e := range all {
 		group.Evidence[e.Name] = e
 	}
+
+	now := s.result.Controller.Now
 	for name, v := range group.Judgement.Verdicts {
-		if v.State == verdict.Alive {
-			j.lastAliveAt[name], j.restartCountWhenLastAlive[name] = w.Now, r.pods[name].Restarts
-			if v.DetectedAt.IsZero() {
-				j.cfg.Evidence.UpdateClientBaseline(w.Now, name)
-			}
+		if v.State != verdict.Alive {
+			continue
+		}
+		s.lastAliveAt[name], s.restartCountWhenLastAlive[name] = now, s.result.pods[name].Restarts
+		if v.DetectedAt.IsZero() {
+			s.cfg.Evidence.UpdateClientBaseline(now, name)
 		}
 	}
-	j.updateAnswerTimeBaseline(group, all, w.Now)
-	j.explainHangs(in, group)
-	j.planMoves(r, group, all, failovers)
-	group.readmitServersWithSharedPeer()
-}
-
-// waitForOtherNodes delays the failover of a pod on a failed node while so many other nodes seem to be gone that
-// failover may stop. The Failover of the node waits as long. A small group can't see the common cause by itself,
-// because the reports on its few other pods may be late.
-func (g *MemberGroup) waitForOtherNodes(nodes verdict.Brake, all []verdict.ServerEvidence) {
-	for i := range all {
-		if e := &all[i]; e.IsApplicationServer && e.NodeFailed && g.Judgement.Verdicts[e.Name].State.IsFailed() {
-			g.Judgement.Brake.DelayFailoverUntil = timing.Latest(g.Judgement.Brake.DelayFailoverUntil, nodes.DelayFailoverUntil)
-			return
-		}
-	}
-}
-
-// gatherEvidence collects everything that is known about one server.
-func (j *Judge) gatherEvidence(r *Result, in Input, spec *v1alpha1.ServersSpec, p cluster.Pod) verdict.ServerEvidence {
-	cache, server, service := j.cfg.Evidence, r.Servers[p.Name], !spec.Probe.Heartbeats()
-	node, wanted := p.Node, int(spec.Overload.Observers)
-	if node == "" {
-		node = server.Record.Node
-	}
-	zone := j.inventory.Nodes[node].Zone
-	if zone == "" {
-		zone = server.Record.Zone
-	}
-	var assigned []verdict.Observer
-	if spec.Probe.Kernel == nil {
-		assigned = j.observers.forServer(p.Name, node, wanted, service)
-	}
-	if spec.Probe.Kernel == nil && len(assigned) < wanted {
-		r.FallbackAssignments[p.Name] = j.chooseFallbackObservers(r, p, spec, assigned)
-		assigned = j.withFallbackObservers(p.Name, assigned, wanted)
-	}
-	e := verdict.ServerEvidence{
-		Name: p.Name, Incarnation: server.Record.Incarnation, RegisteredAt: server.RegisteredAt, Zone: zone, Node: node,
-		IsApplicationServer: service, IsUnready: !p.Ready,
-		Starting: !j.hasPodStarted(p, server), Terminating: p.Terminating, HasLongTerminationGrace: p.HasLongGracePeriod, ExemptFromFailover: p.HasPausedAnnotation,
-		AssignedObservers: assigned, Observations: j.markUnreliableFallbacks(cache.Observations(r.Controller.Now, p.Name, assigned, j.isServerFailing), in.IsLeader),
-		Lease: server.LeaseState(), NodeState: r.NodeJudgement.Verdicts[node].StateForClients(), NodeFailed: j.hasNodeFailed(r, node),
-		TimedOutClients: server.ClientsLeftOnTimeout, DisconnectedClients: server.ClientsLeftOnDisconnect, SessionsWhenLastHealthy: server.ClientsWhenLastHealthy.ClientCount,
-		QueueDelay: queueDelay(server), StoredPenalty: j.storedFlapPenalty(p.Name),
-		Kernel: cache.KernelReport(r.Controller.Now, p.Name, node, string(p.UID)),
-	}
-	if service {
-		e.Incarnation = string(p.UID)
-		e.Starting = e.Starting || j.isRestarting(p)
-		e.IsNodeCutOff = r.NodeJudgement.Verdicts[node].Reason == verdict.ReasonCutOff
-		// An agent with an outdated list may still report on an earlier pod of this name.
-		e.Observations = slices.DeleteFunc(e.Observations, func(o verdict.Observation) bool { return o.Incarnation != "" && o.Incarnation != e.Incarnation })
-		e.Observations = j.observers.markAnswered(p.Name, e.Incarnation, e.Observations)
-		j.markHiddenSockets(r.Controller.Now, spec, p, &e)
-	}
-	return e
+	s.updateAnswerTimeBaseline(group, all, now)
 }
 
 // storedFlapPenalty returns what etcd has recorded about earlier failures of a server.
 func (j *Judge) storedFlapPenalty(server string) verdict.PenaltyCheckpoint {
 	p := j.cfg.Evidence.FlapPenalties()[server]
 	return verdict.PenaltyCheckpoint{Incarnation: p.Incarnation, Penalty: p.Value, PenaltyUpdatedAt: p.FailedAt, SuppressedUntil: p.SuppressedUntil}
-}
-
-// serverInfoFromConnections builds a ServerInfo for a pod behind a Service, which has no record in etcd. It
-// uses the pod's UID as the server's incarnation, and counts each TCP connection as a client. Sessions has only
-// those of the main port, because Rollcall rebalances no others.
-func serverInfoFromConnections(presence string, p cluster.Pod, k verdict.KernelObservation) evidence.ServerInfo {
-	s := evidence.ServerInfo{
-		IsServiceBackend: true, RecordEverSeen: true, HasLiveRecord: true,
-		Record: record.Server{Incarnation: string(p.UID), Address: p.ProbeAddress, Node: p.Node},
-	}
-	if s.Record.Address == "" {
-		s.Record.Address = p.Name // a placeholder: clients use the Service, but package plan needs an address for each receiver
-	}
-	if k.Connections > 0 {
-		s.Record.Sessions = map[string]int{presence: k.Connections}
-	}
-	s.ClientsWhenLastHealthy.ClientCount = max(0, k.AllConnections())
-	return s
 }
 
 // updateAnswerTimeBaseline measures how long healthy servers take to answer.

@@ -22,7 +22,8 @@ func TestServerBehindEtcdGetsNoClients(t *testing.T) {
 		{"a server that is gone", evidence.ServerInfo{Record: record.Server{Address: "a:8883"}}, ""},
 	} {
 		r := &Result{Servers: map[string]evidence.ServerInfo{"im/a": tt.s}}
-		if got := j.toPlanServer(r, &MemberGroup{}, cluster.Pod{Name: "im/a"}, verdict.ServerEvidence{}, nil).Address; got != tt.want {
+		steps := groupSteps{Judge: j, result: r, group: &MemberGroup{}}
+		if got := steps.describeForPlan(&cluster.Pod{Name: "im/a"}, &verdict.ServerEvidence{}, nil).Address; got != tt.want {
 			t.Errorf("%s: got address %q for clients, want %q", tt.name, got, tt.want)
 		}
 	}

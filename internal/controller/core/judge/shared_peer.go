@@ -48,7 +48,7 @@ func (g *MemberGroup) hangsAlone(server string) bool {
 // those that one could look at.
 func (g *MemberGroup) countPeerUsers(server string, h *Hang) (users, looked, watched int) {
 	for name, e := range g.Evidence {
-		if name == server || e.Starting || e.Terminating || unobservedCause(&e) != nil {
+		if name == server || e.Starting || e.Terminating || unobservedCause(&e.Kernel) != nil {
 			continue
 		}
 		if watched++; !e.Kernel.Hang.HasLooked {

@@ -1,0 +1,98 @@
+package verdict
+
+import (
+	"slices"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// judgeGroup gets a verdict on each server from judgeOne, which counts that server's votes in j. It then applies the
+// limits. If the time and the evidence are the same, a second judgement has the same result.
+func judgeGroup(j *voteJudge, judgeOne func(e *ServerEvidence, last Verdict, isKnown bool) Verdict, all []ServerEvidence, last Judgement) Judgement {
+	result := Judgement{Verdicts: make(map[string]Verdict, len(all))}
+	health := groupHealth{memberCounts: memberCounts{memberKind: "servers"}, failedNodes: map[string]bool{}}
+	for i := range all {
+		e := &all[i]
+		lastVerdict, isKnown := last.Verdicts[e.Name]
+		v := judgeOne(e, lastVerdict, isKnown)
+		result.Verdicts[e.Name] = v
+		if !e.IsKernelOnly && countAgents(e.AssignedObservers) < j.policy.ObserversPerServer {
+			result.ServersLackingObservers = append(result.ServersLackingObservers, e.Name)
+		}
+		if !v.RecoveringSince.IsZero() {
+			result.RecheckAt = timing.Earliest(result.RecheckAt, v.RecoveringSince.Add(j.policy.RecoveryPeriod))
+		}
+		result.RecheckAt = timing.Earliest(result.RecheckAt, v.FlapSuppressedUntil, j.recheckAt, v.penaltyDeferredUntil(j.controller.Now))
+		health.add(e, &v, &j.voteTally)
+	}
+	slices.Sort(result.ServersLackingObservers)
+	health.applyLimits(&result, j.controller, j.policy, last.Brake)
+	return result
+}
+
+// groupHealth counts the servers of a Presence for the brake.
+type groupHealth struct {
+	memberCounts
+	failures []memberFailure
+	// slow counts the failed servers that still serve their clients.
+	slow            int
+	hasUnresponsive bool
+	// These have the time of detection for each Suspect server with such votes.
+	suspectedSince, unreachableSince []time.Time
+	// failedNodes have been counted. All servers of such a node are one failure.
+	failedNodes map[string]bool
+}
+
+func (h *groupHealth) add(e *ServerEvidence, v *Verdict, votes *voteTally) {
+	if e.Starting || e.Terminating && !v.State.IsFailed() {
+		return
+	}
+	if e.NodeFailed && v.State != Alive {
+		if h.failedNodes[e.Node] {
+			return
+		}
+		h.failedNodes[e.Node] = true
+	}
+	h.total++
+	h.hasUnresponsive = h.hasUnresponsive || v.IsUnresponsive
+	if v.isOnlySlow() {
+		h.slow++
+	}
+	if v.State == Suspect && votes.failureCount() > 0 {
+		h.suspectedSince = append(h.suspectedSince, v.DetectedAt)
+	}
+	if v.State == Suspect && votes.isUnreachable() {
+		h.unreachableSince = append(h.unreachableSince, v.DetectedAt)
+	}
+	switch {
+	case !v.FailedAt.IsZero():
+		h.failures = append(h.failures, memberFailure{
+			name: e.Name, failedAt: v.FailedAt, clientsMoved: e.ClientsMoved,
+			unreachable: v.Reason == ReasonUnreachable, hasNoCapacity: v.IsUnresponsive,
+		})
+	case v.State == Alive, v.State == Suspect && len(votes.ok) >= votes.quorum():
+		h.healthy++
+	case v.Reason == ReasonCannotProbe: // the problem lies with the probe
+		h.healthy++
+	case v.Reason == ReasonUsualStall: // otherwise it would stop the failover of a real hang
+		h.healthy++
+	}
+}
+
+// applyLimits sets the brake of a result.
+func (h *groupHealth) applyLimits(result *Judgement, controller ControllerState, p ServerPolicy, last Brake) {
+	h.maxFailed, h.minHealthy = p.FailureLimit(h.total), p.HealthyLimit(h.total)
+	doHalfAnswer := 2*(h.healthy+h.slow) >= h.total
+	h.countsOnlyCapacity = doHalfAnswer && p.MaxFailed == nil
+	result.updateBrake(controller, last, &h.memberCounts, h.failures)
+	if h.hasUnresponsive {
+		result.Brake.applyToUnresponsive(p, doHalfAnswer)
+	}
+	// Delay failover while many servers are Suspect. If a whole zone fails, some of its servers are proven
+	// Dead seconds before the others.
+	result.Brake.DelayFailoverUntil = timing.Latest(
+		h.failoverDelayedUntil(h.suspectedSince, h.failed, MassSuspectFailoverDelay),
+		h.failoverDelayedUntil(h.unreachableSince, h.unreachableFailures(), MassUnreachableDelay),
+	)
+}

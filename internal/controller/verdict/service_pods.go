@@ -1,0 +1,105 @@
+package verdict
+
+import (
+	"slices"
+
+	"github.com/rollcall-dev/rollcall/internal/policy"
+)
+
+// JudgeServicePods judges the pods of an application, for one Presence. last is the previous result, or the zero
+// value.
+//
+// A verdict depends on the pod's own evidence, its last verdict, and how its peers do. The brake depends on all pods.
+func JudgeServicePods(controller ControllerState, p ServerPolicy, all []ServerEvidence, last Judgement) Judgement {
+	j := podJudge{voteJudge: newVoteJudge(controller, p, all)}
+	for i := range all {
+		j.service.Add(podOf(&all[i], last.Verdicts[all[i].Name]))
+	}
+	return judgeGroup(&j.voteJudge, j.judge, all, last)
+}
+
+// podJudge judges programs that know nothing of Rollcall. Their probe may be wrong, blocked or absent. So what their
+// clients see can excuse the votes, or overrule them.
+type podJudge struct {
+	voteJudge
+	service policy.Service
+	pod     policy.Evidence // the current pod
+}
+
+func (j *podJudge) judge(e *ServerEvidence, last Verdict, isKnown bool) Verdict {
+	// Count the votes, and drop those that something else explains.
+	j.describePod(e, last)
+	j.countVotes(e, excuses{isBusy: j.service.ExcusesLateProbes(&j.pod), mayBeWrongProbe: true})
+	unreadyResponse := j.excuseUnreadiness(e)
+	j.dropOutdatedFailures(e)
+	v := j.newVerdict(e, last)
+	j.weighDoubtfulStall(&v, e, last)
+	v.HasAnsweredProbe = len(j.ok) > 0 || e.hasAnsweredAnObserver() || last.hasAnswered(v.Incarnation)
+	v.RefusalsContradicted = j.areRefusalsContradicted(e, last)
+	j.describeProbes(&v, e, last)
+	block := j.findBlock(&v, e, last)
+	j.dropBlockedProbes(block)
+	prevState := last.stateToRecoverFrom(e)
+
+	// Find the state. A pod that has never answered may listen on another port, so refusals prove nothing then.
+	doRefusalsCount := v.HasAnsweredProbe && !v.RefusalsContradicted
+	switch {
+	case j.tryJudgeByPolicy(&v, e, prevState):
+	case j.pod.Probes.AreOff:
+		j.judgeByKernel(&v, e, prevState, last)
+	case doRefusalsCount && j.tryProveRefusal(&v, e), j.tryProveOverload(&v, e), j.tryProveUnreachable(&v, e):
+	case !prevState.IsFailed() || j.hasRecovered(&v, prevState, last):
+		j.setNonFailedState(&v, e, j.doubtRefusals(&v))
+	}
+	if !prevState.IsFailed() {
+		j.excuseRepeatedStall(&v)
+	}
+	j.judgeByRequests(&v, last)
+	v.PauseEndedAt = pauseEndedAt(&v, last)
+
+	// Say why evidence hasn't counted.
+	v.explainDoubtfulStall()
+	v.explainUnreadiness(unreadyResponse)
+	v.applyExemption(e, prevState, last.State)
+	j.explainBlock(&v, e, block)
+
+	// Note what the limits and the deadlines need.
+	j.trackStall(&v, last)
+	v.IsUnresponsive = j.isUnresponsive(&v, e, last)
+	j.trackRestartEvidence(&v, e, last)
+	j.updateFlapPenalty(&v, e, last, excusePauses)
+	j.setTimes(&v, e, last, isKnown)
+	return v
+}
+
+func (e *ServerEvidence) hasAnsweredAnObserver() bool {
+	return slices.ContainsFunc(e.Observations, func(o Observation) bool { return o.ServerHasAnswered })
+}
+
+// hasRecovered is trackRecovery. It also counts the observers that get no answer through no fault of the pod.
+// Otherwise a wrong probe or a firewall would keep the pod out of service for good.
+func (j *podJudge) hasRecovered(v *Verdict, prevState State, last Verdict) bool {
+	healthy := j.ok
+	if j.failureCount() == 0 {
+		healthy = slices.Concat(j.ok, j.cannotProbeVotes)
+	}
+	if prevState == Dead && v.RefusalsContradicted && j.failureCount() == j.rejectedCount {
+		healthy = slices.Concat(j.ok, j.refused)
+	}
+	if prevState == Dead && !last.BlockedSince.IsZero() && j.service.ExcusesLostProbes(&j.pod) {
+		healthy = slices.Concat(healthy, j.unreachable)
+	}
+	return j.trackRecovery(v, healthy, prevState, last)
+}
+
+// doubtRefusals says why refused connections aren't a failure, or returns "".
+func (j *podJudge) doubtRefusals(v *Verdict) string {
+	const doubt = "but it has not answered since it started"
+	switch {
+	case len(j.refused) == 0 || v.HasAnsweredProbe:
+		return ""
+	case v.RefusalsContradicted:
+		return doubt // explainBlock names the cause
+	}
+	return doubt + ". Check that it listens on servers.port, or on servers.probe.port if that is set"
+}

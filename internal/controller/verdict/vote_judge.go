@@ -1,0 +1,259 @@
+package verdict
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/rollcall-dev/rollcall/internal/timing"
+)
+
+// voteJudge has the rules that heartbeatJudge and podJudge share. It judges one server at a time, and voteTally
+// holds the reports on that server.
+type voteJudge struct {
+	controller                ControllerState
+	policy                    ServerPolicy
+	leasesAreReliable         bool // a missing lease means that its server is gone
+	mostUnderResourcePressure bool
+	lastAnswering             answeringMessage
+	voteTally
+}
+
+func newVoteJudge(controller ControllerState, p ServerPolicy, all []ServerEvidence) voteJudge {
+	if p.MaxAnswerTime <= 0 {
+		p.MaxAnswerTime = DefaultMaxAnswerTime
+	}
+	if p.RecoveryPeriod <= 0 {
+		p.RecoveryPeriod = DefaultRecoveryPeriod
+	}
+	if p.ObserversPerServer <= 0 {
+		p.ObserversPerServer = DefaultObserverCount
+	}
+	return voteJudge{
+		controller: controller, policy: p,
+		leasesAreReliable:         controller.areStoreRecordsReliable(),
+		mostUnderResourcePressure: mostServersUnderPressure(controller.Now, all),
+	}
+}
+
+// mostServersUnderPressure reports whether the pods of most servers are short of CPU or memory. In that case
+// the cause is high overall load, and not a fault of one server.
+func mostServersUnderPressure(now time.Time, ev []ServerEvidence) bool {
+	underPressure := 0
+	for i := range ev {
+		if ev[i].Kernel.showsResourcePressure(now) {
+			underPressure++
+		}
+	}
+	return underPressure > 1 && 2*underPressure > len(ev)
+}
+
+// countVotes begins the judgement of a server.
+func (j *voteJudge) countVotes(e *ServerEvidence, excused excuses) {
+	j.tallyEvidence(j.controller.Now, e, excused)
+	if k := &e.Kernel; k.ObserverOnline && k.ObserverHealthy && isWarmingUp(j.controller.Now, k.ObserverStartedAt) {
+		j.recheckAt = timing.Earliest(j.recheckAt, k.ObserverStartedAt.Add(ObserverWarmup))
+	}
+}
+
+// newVerdict returns a verdict that only names the latest known incarnation.
+func (j *voteJudge) newVerdict(e *ServerEvidence, last Verdict) Verdict {
+	v := Verdict{Incarnation: cmp.Or(e.Incarnation, last.Incarnation)}
+	if v.Incarnation == "" && !j.controller.WarmedUp {
+		v.Incarnation = e.StoredPenalty.Incarnation
+	}
+	return v
+}
+
+// hasAnswered reports whether an earlier verdict shows that an incarnation has answered an observer.
+func (v *Verdict) hasAnswered(incarnation string) bool {
+	return v.HasAnsweredProbe && (v.Incarnation == "" || v.Incarnation == incarnation)
+}
+
+// stateToRecoverFrom returns the state of an earlier verdict, or what it would have been without an exemption.
+func (v *Verdict) stateToRecoverFrom(e *ServerEvidence) State {
+	if v.StateWithoutExemption != "" && (e.Terminating || !v.FailedAt.IsZero()) {
+		return v.StateWithoutExemption
+	}
+	return v.State
+}
+
+// trackRecovery reports whether a server that was Overloaded or Dead has recovered: most observers have been
+// healthy for ServerPolicy.RecoveryPeriod, without a break. Otherwise it sets v to prevState.
+func (j *voteJudge) trackRecovery(v *Verdict, healthy []vote, prevState State, last Verdict) bool {
+	v.State = prevState
+	switch {
+	case len(healthy) >= j.quorum():
+		v.RecoveringSince = last.RecoveringSince
+		if v.RecoveringSince.IsZero() {
+			v.RecoveringSince = j.controller.Now
+		}
+		v.RecoveringSince = timing.Latest(v.RecoveringSince, j.nthVoteTime(healthy, j.quorum()))
+		if !j.controller.Now.Before(v.RecoveringSince.Add(j.policy.RecoveryPeriod)) {
+			v.RecoveringSince = time.Time{}
+			return true
+		}
+		v.Reason = ReasonRecovering
+		v.Message = fmt.Sprintf("%d of %d observers get answers in time again. It has recovered once they have done so for %v",
+			len(healthy), j.assignedObserverCount, j.policy.RecoveryPeriod)
+		if v.RefusalsContradicted && len(j.ok) < j.quorum() {
+			v.Message = fmt.Sprintf("Its kernel shows that it listens again. It has recovered once it has done so for %v", j.policy.RecoveryPeriod)
+		}
+	case j.usableVoteCount() == 0:
+		v.Reason = ReasonNoUsableReports
+		v.Message = fmt.Sprintf("It was %s when last seen. No observer can tell now, so Rollcall takes no new action", prevState)
+	default:
+		v.Reason = ReasonNotRecovered
+		v.Message = fmt.Sprintf("It was %s and has not recovered: %d of %d observers get answers in time. At least %d must, for %v",
+			prevState, len(j.ok), j.assignedObserverCount, j.quorum(), j.policy.RecoveryPeriod)
+		if failures := j.describeFailures(j.policy.MaxAnswerTime); failures != "" {
+			v.Message += "; " + failures
+		}
+	}
+	return false
+}
+
+// nthVoteTime sorts the votes by the time at which they were first seen, and returns the nth time, counting
+// from 1.
+func (j *voteJudge) nthVoteTime(g []vote, n int) time.Time {
+	seen := make([]time.Time, len(g))
+	for i := range g {
+		seen[i] = g[i].firstSeenAt
+	}
+	slices.SortFunc(seen, time.Time.Compare)
+	return seen[n-1]
+}
+
+// setNonFailedState sets v to Alive, Suspect or Unknown. refusalDoubt says why refused connections don't count, or is
+// empty.
+func (j *voteJudge) setNonFailedState(v *Verdict, e *ServerEvidence, refusalDoubt string) {
+	sources := j.suspiciousSources(e)
+	switch {
+	case j.usableVoteCount() == 0 && j.waitingForWorkerCount > 0 && len(sources) == 0:
+		v.State, v.Reason = Alive, ReasonAnswering
+		v.Message = fmt.Sprintf("%d of %d observers wait until a worker is free. Its kernel says that %s", j.waitingForWorkerCount, j.assignedObserverCount, e.Kernel.Detail)
+	case j.usableVoteCount() == 0 && len(j.neverAnsweredVotes) > 0:
+		v.State, v.Reason = Suspect, ReasonNeverAnswered
+		v.EvidenceSources = append(voterNames(j.neverAnsweredVotes), sources...)
+		v.Message = fmt.Sprintf("It has never answered the probe of %s in time. This doesn't count as overload: check servers.port and servers.probe, or raise servers.overload.answerTime",
+			strings.TrimSpace(describeVoters(j.neverAnsweredVotes, j.assignedObserverCount, "observers", "", "")))
+	case j.usableVoteCount() == 0 && j.packetLossVoteCount > 0:
+		v.State, v.Reason = Unknown, ReasonPathLossy
+		v.Message = fmt.Sprintf("%d of %d observers lose packets on the way to it, so they can't judge it", j.packetLossVoteCount, j.assignedObserverCount)
+	case j.usableVoteCount() == 0 && len(j.cannotProbeVotes) > 0:
+		v.State, v.Reason = Unknown, ReasonCannotProbe
+		v.Message = fmt.Sprintf("%d of %d observers can't judge it: %s", len(j.cannotProbeVotes), j.assignedObserverCount, j.cannotProbeDetail)
+	case j.usableVoteCount() == 0:
+		v.State, v.Reason = Unknown, ReasonNoUsableReports
+		v.Message = fmt.Sprintf("None of its %d observers has sent a usable report", j.assignedObserverCount)
+	case j.failureCount() == 0 && len(sources) == 0:
+		v.State, v.Reason = Alive, ReasonAnswering
+		v.Message = j.lastAnswering.describe(len(j.ok)-j.slowButWorkingVoteCount, j.assignedObserverCount)
+		if j.slowButWorkingVoteCount > 0 {
+			v.Message += fmt.Sprintf(". The others (%d) get late answers, but its metrics show that it gets work done", j.slowButWorkingVoteCount)
+		}
+	default:
+		v.State, v.Reason = Suspect, ReasonInsufficientEvidence
+		v.EvidenceSources = append(voterNames(j.hung, j.slow, j.refused, j.unreachable), sources...)
+		parts := make([]string, 0, len(sources)+2)
+		if j.failureCount() > 0 {
+			parts = append(parts, j.describeFailures(j.policy.MaxAnswerTime))
+		}
+		for _, s := range sources {
+			parts = append(parts, j.describeSource(s, e))
+		}
+		switch {
+		case j.slowOrHungCount() > 0 && !v.HasAnsweredProbe:
+			v.Reason = ReasonNeverAnswered
+			parts = append(parts, "but no observer has had a good answer since it started, so this doesn't count as overload")
+		case refusalDoubt != "":
+			v.Reason = ReasonNeverAnswered
+			parts = append(parts, refusalDoubt)
+		case j.localAgentIsOnlyObserver && !e.Kernel.ObserverOnline:
+			parts = append(parts, "that is one source, and Rollcall needs two. Run the severer on its node (Helm value agent.sever.enabled=true)")
+		default:
+			parts = append(parts, fmt.Sprintf("that is not enough to act (%d of %d get answers in time)", len(j.ok), j.assignedObserverCount))
+		}
+		v.Message = strings.Join(parts, "; ")
+	}
+}
+
+// applyExemption changes the state of a failed server to Suspect if the server is exempt from failover. It
+// keeps the real state in StateWithoutExemption, so that the server must recover later.
+//
+// A starting pod refuses connections until it listens. That isn't a failure, so it only gets a StateWithoutExemption
+// if the previous pod with the same name had failed.
+//
+// A pod that is being deleted may refuse connections and answer with errors, so it is exempt, unless it hangs
+// and has a ServerEvidence.HasLongTerminationGrace.
+func (v *Verdict) applyExemption(e *ServerEvidence, prevState, last State) {
+	if !v.State.IsFailed() {
+		return
+	}
+	var why string
+	switch {
+	case e.Starting:
+		v.Reason, why = ReasonStarting, "Its pod hasn't been ready since it started"
+	case e.ExemptFromFailover:
+		v.Reason, why = ReasonExempt, "It is exempt by annotation"
+	case e.Terminating && (!e.HasLongTerminationGrace || v.Reason != ReasonNotAnswering && !last.IsFailed()):
+		v.Reason, why = ReasonTerminating, "Its pod is being deleted"
+	default:
+		return
+	}
+	if !e.Starting || prevState.IsFailed() {
+		v.StateWithoutExemption = v.State
+	}
+	v.State, v.FailureProven = Suspect, false
+	v.Message = why + ", so Rollcall takes no action: " + v.Message
+}
+
+// setTimes sets DetectedAt, FailedAt and Since. It needs the flap penalty.
+func (j *voteJudge) setTimes(v *Verdict, e *ServerEvidence, last Verdict, isKnown bool) {
+	v.DetectedAt = j.detectionTime(v, last)
+	switch {
+	case !v.State.IsFailed() && !v.StateWithoutExemption.IsFailed():
+	case !last.FailedAt.IsZero():
+		v.FailedAt = last.FailedAt
+	case e.Terminating && !v.State.IsFailed():
+		// The server is stopping only because its pod is being deleted. Leave FailedAt unset, so that the
+		// replacement pod needs no recovery period.
+	case v.State.IsFailed():
+		v.FailedAt = v.PenaltyUpdatedAt // the penalty was updated when the failure began, possibly by the previous leader
+	default:
+		v.FailedAt = j.controller.Now
+	}
+	v.Since = j.controller.Now
+	if isKnown && v.State == last.State {
+		v.Since = last.Since
+	}
+}
+
+// detectionTime returns when the first evidence of the present failure was seen.
+func (j *voteJudge) detectionTime(v *Verdict, last Verdict) time.Time {
+	if v.State != Suspect && !v.State.IsFailed() {
+		return time.Time{}
+	}
+	if !last.DetectedAt.IsZero() && (v.State == last.State || !v.FailureProven) {
+		return last.DetectedAt
+	}
+	seen := earliestVoteTime(j.hung, j.slow, j.refused, j.unreachable)
+	if seen.IsZero() {
+		seen = j.controller.Now
+	}
+	if !last.DetectedAt.IsZero() {
+		seen = timing.Earliest(seen, last.DetectedAt)
+	}
+	return seen
+}
+
+// hasCome reports whether a time has come. Otherwise it asks for another judgement then.
+func (j *voteJudge) hasCome(at time.Time) bool {
+	if j.controller.Now.Before(at) {
+		j.recheckAt = timing.Earliest(j.recheckAt, at)
+		return false
+	}
+	return true
+}
